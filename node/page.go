@@ -168,7 +168,7 @@ func isResolved(e events.Event, later []events.Event, s Status) bool {
 
 // memberClient returns the client of the member that serves this node, or nil while there is none.
 func (n control) memberClient() *clientv3.Client {
-	if m := n.core.Member(); m == nil && !n.core.Runner.Served() {
+	if m := n.core.Member(); m == nil && !n.core.Runner.IsProxying() {
 		return nil
 	}
 	return n.Etcd()

@@ -13,23 +13,23 @@ import (
 // cluster RPC server, so no other node knows it.
 
 // startClient begins to look for the members.
-func (n *Core) startClient() error {
-	list, err := n.cfg.JoinList()
+func (c *Core) startClient() error {
+	list, err := c.cfg.JoinList()
 	if err != nil {
 		return err
 	}
-	_, client, err := n.Identity.Current().TLSConfigs()
+	_, client, err := c.Identity.Current().TLSConfigs()
 	if err != nil {
 		return err
 	}
-	f := &env.Cluster{Asker: bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: n.cfg.Cluster, Gate: n.Hook.Gate})}
-	f.Route = n.parts.Connect(f.Asker)
-	rpc := func(gossip []netip.AddrPort) []netip.AddrPort { return rpcAddrs(gossip, n.cfg.Ports) }
-	f.Driver = bootstrap.StartSearchingClient(bootstrap.ClientConfig{
-		State: n.state, Cluster: n.cfg.Cluster, Ask: f.Route.Ask, NextLeader: f.Route.NextLeader, Local: address.IsLocal, Save: n.Dir.SaveState, Logger: n.Log,
+	cl := &env.Cluster{Asker: bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: c.cfg.Cluster, Gate: c.Hook.Gate})}
+	cl.Route = c.parts.Connect(cl.Asker)
+	rpc := func(gossip []netip.AddrPort) []netip.AddrPort { return rpcAddrs(gossip, c.cfg.Ports) }
+	cl.Driver = bootstrap.StartSearchingClient(bootstrap.ClientConfig{
+		State: c.state, Cluster: c.cfg.Cluster, Ask: cl.Route.Ask, NextLeader: cl.Route.NextLeader, Local: address.IsLocal, Save: c.Dir.SaveState, Logger: c.Log,
 		Seeds: func(context.Context) []netip.AddrPort { return rpc(list.Addrs) },
-	}, n.cfg.Search(list, n.Hook.Resolve), n.cfg.Ports.Gossip, rpc)
-	n.owner.Publish(func(s *env.Setup) { s.Cluster = f })
+	}, c.cfg.Search(list, c.Hook.Resolve), c.cfg.Ports.Gossip, rpc)
+	c.owner.Publish(func(s *env.Setup) { s.Cluster = cl })
 	return nil
 }
 

@@ -32,9 +32,9 @@ type Clients struct {
 // releaseAll releases what this process and its callers hold. Calls of recipes then wait until Resume is
 // called.
 func (c *Clients) releaseAll(ctx context.Context) error {
-	given := make(chan error, 1)
-	go func() { given <- c.withApps(c.callers, func(r *recipes.Client) error { return r.Rest(ctx) }) }()
-	return errors.Join(c.Own.Rest(ctx), <-given)
+	callersErr := make(chan error, 1)
+	go func() { callersErr <- c.forEachClient(c.callers, func(r *recipes.Client) error { return r.Rest(ctx) }) }()
+	return errors.Join(c.Own.Rest(ctx), <-callersErr)
 }
 
 // Resume lets the calls of recipes go on after ReleaseHolds.
@@ -71,8 +71,8 @@ func (c *Clients) AddApp(callers *recipes.Client, files *files.Keeper) {
 	c.apps = append(c.apps, app{callers, files})
 }
 
-// withApps calls do concurrently for the client own, unless that is nil, and for that of each application.
-func (c *Clients) withApps(own *recipes.Client, do func(*recipes.Client) error) error {
+// forEachClient calls do concurrently for the client own, unless that is nil, and for that of each application.
+func (c *Clients) forEachClient(own *recipes.Client, do func(*recipes.Client) error) error {
 	errs := make([]error, len(c.apps)+1)
 	var done sync.WaitGroup
 	for i, a := range c.apps {
@@ -85,15 +85,15 @@ func (c *Clients) withApps(own *recipes.Client, do func(*recipes.Client) error) 
 	return errors.Join(errs...)
 }
 
-// TrimTopicsEvery is the pause between two rounds of TrimTopics.
-const TrimTopicsEvery = 30 * time.Second
+// TrimTopicsInterval is the pause between two rounds of TrimTopics.
+const TrimTopicsInterval = 30 * time.Second
 
 // TrimTopics frees the space of old messages in topics that nobody publishes in, until ctx ends. The
 // raft leader does it for the cluster, and each node for its applications. Two that trim at the same
 // time do no harm.
-func (c *Clients) TrimTopics(ctx context.Context, every time.Duration, now func() diagnosis.Status) {
-	for wait.Sleep(ctx, every) {
-		status := now()
+func (c *Clients) TrimTopics(ctx context.Context, interval time.Duration, currentStatus func() diagnosis.Status) {
+	for wait.Sleep(ctx, interval) {
+		status := currentStatus()
 		if !status.Quorum {
 			continue
 		}
@@ -101,8 +101,8 @@ func (c *Clients) TrimTopics(ctx context.Context, every time.Duration, now func(
 		if status.Leader == status.ID {
 			own = c.Own
 		}
-		round, cancel := context.WithTimeout(ctx, 10*TrimTopicsEvery)
-		if err := c.withApps(own, func(r *recipes.Client) error { return r.TrimTopics(round) }); err != nil {
+		round, cancel := context.WithTimeout(ctx, 10*TrimTopicsInterval)
+		if err := c.forEachClient(own, func(r *recipes.Client) error { return r.TrimTopics(round) }); err != nil {
 			c.env.Log.Debug("old topic messages were not trimmed", "err", err)
 		}
 		cancel()

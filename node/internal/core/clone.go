@@ -22,25 +22,25 @@ const originalTimeout = 1500 * time.Millisecond
 // The caller has not yet raised the start counter, nor started gossip, the cluster RPC or raft. So for the other nodes
 // a rejected clone is a machine that was never switched on. A node that starts without a network is checked again when
 // it gets an address; it then looks like a machine that has crashed.
-func (n *Core) claimIdentity(ctx context.Context, asker *bootstrap.Asker, own netip.AddrPort) error {
-	former := address.Last(n.state)
-	hasAddress := n.address.Problem() == nil // otherwise own is a placeholder
+func (c *Core) claimIdentity(ctx context.Context, asker *bootstrap.Asker, own netip.AddrPort) error {
+	former := address.Last(c.state)
+	hasAddress := c.address.Problem() == nil // otherwise own is a placeholder
 	isSelf := (hasAddress && former == own) || (former.Port() == own.Port() && address.IsLocal(former.Addr()))
-	inCluster := n.state.Cluster() != (bootstrap.Hash{})
-	if inCluster && former.IsValid() && !isSelf && !n.claimed {
+	inCluster := c.state.Cluster() != (bootstrap.Hash{})
+	if inCluster && former.IsValid() && !isSelf && !c.claimed {
 		ctx, cancel := context.WithTimeout(ctx, originalTimeout)
 		defer cancel()
 		original, err := asker.Ask(ctx, former, bootstrap.Caller{}) // anonymous, so that the original does not ask back
-		if err == nil && original.ID == n.state.ID {
+		if err == nil && original.ID == c.state.ID {
 			return problem.Refuse(datadir.ErrRefused, "disk-cloned", "this data directory is a clone of a node that still runs at "+former.String(),
 				"a backup or a copied virtual machine was started beside its original, and two processes with one node ID could vote twice",
 				"to test a backup, start it on a network that cannot reach the original cluster; "+
-					"to add this machine as a new node, give it its own name, and run: "+env.ResetCommand(n.Dir))
+					"to add this machine as a new node, give it its own name, and run: "+env.ResetCommand(c.Dir))
 		}
 	}
 	if hasAddress {
-		n.claimed = true
-		n.state.Advertised = own // the driver saves it
+		c.claimed = true
+		c.state.Advertised = own // the driver saves it
 	}
 	return nil
 }

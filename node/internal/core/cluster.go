@@ -20,82 +20,82 @@ import (
 // startCluster opens the node's ports, and starts gossip, the driver and the cluster RPC. A node
 // with data starts its member without asking other nodes. startCluster waits for that start, so
 // that Start can return an error if the data is faulty.
-func (n *Core) startCluster(ctx context.Context) error {
-	cfg := n.Config()
+func (c *Core) startCluster(ctx context.Context) error {
+	cfg := c.Config()
 	list, err := cfg.JoinList()
 	if err != nil {
 		return err
 	}
-	f := &env.Cluster{}
+	cl := &env.Cluster{}
 	defer func() {
-		if f.Driver == nil { // f was not published, so no other code closes its ports
-			f.Close()
+		if cl.Driver == nil { // f was not published, so no other code closes its ports
+			cl.Close()
 		}
 	}()
-	seeds, search := list.Addrs, cfg.Search(list, n.Hook.Resolve)
+	seeds, search := list.Addrs, cfg.Search(list, c.Hook.Resolve)
 	listen := address.Listen(cfg.Listen, seeds)
-	if f.Sockets, err = n.bind(listen, cfg.Ports); err != nil {
+	if cl.Sockets, err = c.bind(listen, cfg.Ports); err != nil {
 		return err
 	}
-	own, err := n.ownAddresses(ctx, listen, list, f.Sockets.Ports)
+	own, err := c.ownAddresses(ctx, listen, list, cl.Sockets.Ports)
 	if err != nil {
 		return err
 	}
-	f.Own = own.Advertise
-	if s := n.Setup(); s.Paired && len(s.File.Join) == 0 {
+	cl.Own = own.Advertise
+	if s := c.Setup(); s.Paired && len(s.File.Join) == 0 {
 		// The first inviter knows no other machine. Let it discover itself, since an empty result is reported
 		// as a problem.
-		search.Discover = func(context.Context) ([]string, error) { return []string{f.Own.Gossip.String()}, nil }
+		search.Discover = func(context.Context) ([]string, error) { return []string{cl.Own.Gossip.String()}, nil }
 	}
-	if err := n.keepPorts(f.Sockets.Ports); err != nil {
+	if err := c.savePorts(cl.Sockets.Ports); err != nil {
 		return err
 	}
-	server, client, err := n.Identity.TLSConfigs()
+	server, client, err := c.Identity.TLSConfigs()
 	if err != nil {
 		return err
 	}
-	f.Asker = bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: cfg.Cluster, Gate: n.Hook.Gate, Compare: n.Identity.CompareSecrets})
-	if err := n.claimIdentity(ctx, f.Asker, f.Own.RPC); err != nil {
+	cl.Asker = bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: cfg.Cluster, Gate: c.Hook.Gate, Compare: c.Identity.CompareSecrets})
+	if err := c.claimIdentity(ctx, cl.Asker, cl.Own.RPC); err != nil {
 		return err
 	}
-	raft := netip.AddrPortFrom(listen, uint16(f.Sockets.Ports.Raft))
-	if raft, err = n.tapRaft(raft, server, client); err != nil {
+	raft := netip.AddrPortFrom(listen, uint16(cl.Sockets.Ports.Raft))
+	if raft, err = c.tapRaft(raft, server, client); err != nil {
 		return err
 	}
-	n.raft.listenURL, n.raft.peerURL = address.RaftURL(raft), f.Own.PeerURL
-	boot, key := bootstrap.NewBoot(), n.Identity.Secrets().GossipKey()
-	f.Gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{
-		Cluster: cfg.Cluster, Key: key[:], TCP: f.Sockets.TCP, UDP: f.Sockets.UDP, Seeds: seeds, Named: cfg.NamedPorts(list, f.Sockets.Ports.Gossip), Logger: n.Log, Gate: n.Hook.Gate,
-		Secrets: n.Identity.GossipSecrets(), Other: n.otherPackets(f),
-		Self: bootstrap.Peer{ID: n.state.ID, Name: cfg.Name, Boot: boot, Phase: "waiting", Version: own.Version, Problems: n.monitor.problemsMark(),
-			Gossip: own.Advertise.Gossip, RPC: own.Advertise.RPC, Raft: netip.AddrPortFrom(own.Advertise.Gossip.Addr(), uint16(f.Sockets.Ports.Raft))},
+	c.raft.listenURL, c.raft.peerURL = address.RaftURL(raft), cl.Own.PeerURL
+	boot, key := bootstrap.NewBoot(), c.Identity.Secrets().GossipKey()
+	cl.Gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{
+		Cluster: cfg.Cluster, Key: key[:], TCP: cl.Sockets.TCP, UDP: cl.Sockets.UDP, Seeds: seeds, Named: cfg.NamedPorts(list, cl.Sockets.Ports.Gossip), Logger: c.Log, Gate: c.Hook.Gate,
+		Secrets: c.Identity.GossipSecrets(), Other: c.packetFilter(cl),
+		Self: bootstrap.Peer{ID: c.state.ID, Name: cfg.Name, Boot: boot, Phase: "waiting", Version: own.Version, Problems: c.monitor.gossipDigest(),
+			Gossip: own.Advertise.Gossip, RPC: own.Advertise.RPC, Raft: netip.AddrPortFrom(own.Advertise.Gossip.Addr(), uint16(cl.Sockets.Ports.Raft))},
 	})
 	if err != nil {
 		return err
 	}
-	f.Route = n.parts.Connect(f.Asker)
-	hadData := n.state.Started || n.state.Member
-	n.state.WALDir = cfg.WALDir // the driver saves it
-	n.Runner.saved.Store(new(n.state))
+	cl.Route = c.parts.Connect(cl.Asker)
+	hadData := c.state.Started || c.state.Member
+	c.state.WALDir = cfg.WALDir // the driver saves it
+	c.Runner.savedState.Store(new(c.state))
 	driver, err := bootstrap.StartDriver(bootstrap.DriverConfig{
-		State: n.state, Boot: boot, Save: n.Runner.save, Reset: env.ResetCommand(n.Dir),
-		Own: own, Seeds: seeds, Search: search, Member: n.Runner, Ask: f.Route.Ask, NextLeader: f.Route.NextLeader, Gossip: f.Gossip, Logger: n.Log,
-		Notify: n.noteStep,
+		State: c.state, Boot: boot, Save: c.Runner.saveState, Reset: env.ResetCommand(c.Dir),
+		Own: own, Seeds: seeds, Search: search, Member: c.Runner, Ask: cl.Route.Ask, NextLeader: cl.Route.NextLeader, Gossip: cl.Gossip, Logger: c.Log,
+		Notify: c.onDriverEvent,
 	})
 	if err != nil {
-		return n.withAdvice(err)
+		return c.withAdvice(err)
 	}
-	f.Driver, f.Member = driver, driver
-	n.owner.Publish(func(s *env.Setup) { s.Cluster = f })
-	f.RPC, err = bootstrap.ServeRPC(bootstrap.RPCConfig{
-		Listener: f.Sockets.RPC, TLS: server, Cluster: cfg.Cluster, Answer: n.attest, Asked: f.Member.Asked, Ended: n.endLeases, Logger: n.Log, Gate: n.Hook.Gate,
-		Etcd: n.parts.Etcd, Files: n.Files.Serve, Secret: n.parts.Secret, Pair: n.parts.Pair, Records: n.parts.Records, Problems: n.monitor.serveProblems,
+	cl.Driver, cl.Member = driver, driver
+	c.owner.Publish(func(s *env.Setup) { s.Cluster = cl })
+	cl.RPC, err = bootstrap.ServeRPC(bootstrap.RPCConfig{
+		Listener: cl.Sockets.RPC, TLS: server, Cluster: cfg.Cluster, Answer: c.describeSelf, Asked: cl.Member.Asked, Ended: c.revokePeerLeases, Logger: c.Log, Gate: c.Hook.Gate,
+		Etcd: c.parts.Etcd, Files: c.Files.Serve, Secret: c.parts.Secret, Pair: c.parts.Pair, Records: c.parts.Records, Problems: c.monitor.serveProblems,
 	})
 	if err != nil {
 		return err
 	}
 	if hadData {
-		return n.awaitFirstStart(ctx)
+		return c.awaitFirstStart(ctx)
 	}
 	return nil
 }
@@ -109,94 +109,94 @@ type raftURLs struct {
 
 // bind opens the node's ports. After a restart in a test, the test's proxy (hook.Raft) still listens on
 // the raft port, so bind uses the port behind the proxy.
-func (n *Core) bind(listen netip.Addr, want bootstrap.Ports) (*bootstrap.Sockets, error) {
+func (c *Core) bind(listen netip.Addr, want bootstrap.Ports) (*bootstrap.Sockets, error) {
 	public := want.Raft
-	inner, tapped := n.raft.tapped[netip.AddrPortFrom(listen, uint16(public))]
+	inner, tapped := c.raft.tapped[netip.AddrPortFrom(listen, uint16(public))]
 	if tapped {
 		want.Raft = int(inner.Port())
 	}
-	s, err := bootstrap.Bind(listen, want, n.state.Ports)
+	s, err := bootstrap.Bind(listen, want, c.state.Ports)
 	if tapped && err == nil {
 		s.Ports.Raft = public
 	}
 	return s, err
 }
 
-// otherPackets returns a filter for the packets that gossip must not handle. It offers packets
+// packetFilter returns a filter for the packets that gossip must not handle. It offers packets
 // to Parts.Packet. It drops the address broadcasts of other nodes (see gossip.IsCall) while the
 // machine has lost the advertised address. Contacting those nodes would give them the old address, and
 // gossip would need many seconds to correct that.
-func (n *Core) otherPackets(f *env.Cluster) func([]byte, netip.AddrPort) bool {
-	own := f.Own.Gossip.Addr()
+func (c *Core) packetFilter(cl *env.Cluster) func([]byte, netip.AddrPort) bool {
+	own := cl.Own.Gossip.Addr()
 	had := address.IsLocal(own) // behind NAT the advertised address is never local
 	return func(packet []byte, from netip.AddrPort) bool {
 		if gossip.IsCall(packet) {
 			return had && !address.IsLocal(own)
 		}
-		return n.parts.Packet(f.Sockets, packet, from)
+		return c.parts.Packet(cl.Sockets, packet, from)
 	}
 }
 
 // tapRaft returns the address on which the member listens. That is the address public, unless a test
 // has put a proxy at that address.
-func (n *Core) tapRaft(public netip.AddrPort, server, client *tls.Config) (netip.AddrPort, error) {
-	if n.Hook.Raft == nil {
+func (c *Core) tapRaft(public netip.AddrPort, server, client *tls.Config) (netip.AddrPort, error) {
+	if c.Hook.Raft == nil {
 		return public, nil
 	}
-	if inner, ok := n.raft.tapped[public]; ok { // the test still listens there
+	if inner, ok := c.raft.tapped[public]; ok { // the test still listens there
 		return inner, nil
 	}
-	inner, err := n.Hook.Raft(public, server, client)
-	n.raft.tapped = map[netip.AddrPort]netip.AddrPort{public: inner}
+	inner, err := c.Hook.Raft(public, server, client)
+	c.raft.tapped = map[netip.AddrPort]netip.AddrPort{public: inner}
 	return inner, err
 }
 
-// attest returns what this node tells others about itself.
-func (n *Core) attest() bootstrap.Answer {
-	a := n.Cluster().Member.Answer()
-	a.Leaderless = n.monitor.leaderless.For() >= diagnosis.LeaderlessGrace
-	a.Problems, a.Relays = n.monitor.problemDigests()
+// describeSelf returns what this node tells others about itself.
+func (c *Core) describeSelf() bootstrap.Answer {
+	a := c.Cluster().Member.Answer()
+	a.Leaderless = c.monitor.leaderless.For() >= diagnosis.LeaderlessGrace
+	a.Problems, a.Relays = c.monitor.problemDigests()
 	return a
 }
 
-// noteStep turns a step of the driver into an event. The driver's "started" becomes
+// onDriverEvent turns a step of the driver into an event. The driver's "started" becomes
 // "member_started", since "started" is the event at the end of Start.
-func (n *Core) noteStep(e bootstrap.DriverEvent) {
+func (c *Core) onDriverEvent(e bootstrap.DriverEvent) {
 	if e.Type == "started" {
 		e.Type = "member_started"
 	}
-	n.Events.Add(events.Event{Type: e.Type, Text: e.Text})
+	c.Events.Add(events.Event{Type: e.Type, Text: e.Text})
 }
 
 // awaitFirstStart waits until the driver has tried to start the member, or has
 // decided not to. A member may die during its start because its disk is an old
-// copy. The other nodes know whether the disk is an old copy; see awaitVerdict.
-func (n *Core) awaitFirstStart(ctx context.Context) error {
-	tried := n.Runner.tried
-	var failed error
+// copy. The other nodes know whether the disk is an old copy; see awaitDiskCheck.
+func (c *Core) awaitFirstStart(ctx context.Context) error {
+	tried := c.Runner.firstStartDone
+	var startErr error
 	var died time.Time
-	var look <-chan time.Time
+	var poll <-chan time.Time
 	for {
-		changed := n.Cluster().Driver.Changed()
-		switch k := n.Cluster().Driver.Status().Plan; k {
+		changed := c.Cluster().Driver.Changed()
+		switch k := c.Cluster().Driver.Status().Plan; k {
 		case "", bootstrap.Restart, bootstrap.Start, bootstrap.Settle:
 		default:
 			return nil // Status reports why
 		}
 		select {
 		case <-tried:
-			failed = n.Runner.first
-			if !errors.Is(failed, embed.ErrDamaged) {
-				return failed
+			startErr = c.Runner.firstStartErr
+			if !errors.Is(startErr, embed.ErrDamaged) {
+				return startErr
 			}
 			tried, died = nil, time.Now()
-			n.Cluster().Driver.Hurry()
-			t := time.NewTicker(verdictEvery)
+			c.Cluster().Driver.Hurry()
+			t := time.NewTicker(diskCheckInterval)
 			defer t.Stop()
-			look = t.C
-		case <-look:
-			if n.unblamed(died) {
-				return failed
+			poll = t.C
+		case <-poll:
+			if c.diskCheckFinished(died) {
+				return startErr
 			}
 		case <-changed:
 		case <-ctx.Done():
@@ -206,27 +206,27 @@ func (n *Core) awaitFirstStart(ctx context.Context) error {
 }
 
 // ownAddresses returns this node's record for rosters and cluster RPC answers.
-func (n *Core) ownAddresses(ctx context.Context, listen netip.Addr, list bootstrap.JoinList, p bootstrap.Ports) (bootstrap.Own, error) {
-	cfg := n.Config()
-	is := cfg.Is(list, p.Gossip)
+func (c *Core) ownAddresses(ctx context.Context, listen netip.Addr, list bootstrap.JoinList, p bootstrap.Ports) (bootstrap.Own, error) {
+	cfg := c.Config()
+	ownName := cfg.Is(list, p.Gossip)
 	find := bootstrap.OwnAddr{Explicit: cfg.Advertise, Listen: listen, Seeds: list.Addrs, Port: p.Gossip}
-	addr, err := n.chooseAddress(ctx, find, cfg.Search(list, n.Hook.Resolve), is)
+	addr, err := c.chooseAddress(ctx, find, cfg.Search(list, c.Hook.Resolve), ownName)
 	if err != nil {
 		return bootstrap.Own{}, err
 	}
 	return bootstrap.Own{
-		Cluster: cfg.Cluster, Voters: cfg.Voters, JoinOnly: cfg.StartAlone, Manual: cfg.NoHeal, Join: list.Texts(), Is: is, Name: cfg.Name, Version: diagnosis.BuildVersion(), Database: cfg.Database,
+		Cluster: cfg.Cluster, Voters: cfg.Voters, JoinOnly: cfg.StartAlone, Manual: cfg.NoHeal, Join: list.Texts(), Is: ownName, Name: cfg.Name, Version: diagnosis.BuildVersion(), Database: cfg.Database,
 		Advertise: bootstrap.Founder{
-			ID: n.state.ID, Gossip: netip.AddrPortFrom(addr, uint16(p.Gossip)), RPC: netip.AddrPortFrom(addr, uint16(p.RPC)),
+			ID: c.state.ID, Gossip: netip.AddrPortFrom(addr, uint16(p.Gossip)), RPC: netip.AddrPortFrom(addr, uint16(p.RPC)),
 			PeerURL: address.RaftURL(netip.AddrPortFrom(addr, uint16(p.Raft))),
 		},
 	}, nil
 }
 
-func (n *Core) keepPorts(p bootstrap.Ports) error {
-	if n.state.Ports == p {
+func (c *Core) savePorts(p bootstrap.Ports) error {
+	if c.state.Ports == p {
 		return nil
 	}
-	n.state.Ports = p
-	return n.saveState()
+	c.state.Ports = p
+	return c.saveState()
 }

@@ -51,14 +51,14 @@ type Core struct {
 	// [Core.Settled] normally waits for a local member, but skips that wait if the flag is set.
 	SawVoters atomic.Bool
 
-	owner   env.Owner
-	cfg     env.Config // as passed to New; the configuration in effect may differ, see [env.Env.Config]
-	parts   Parts
-	own     ownFiles
-	control *api.Server
+	owner       env.Owner
+	cfg         env.Config // as passed to New; the configuration in effect may differ, see [env.Env.Config]
+	parts       Parts
+	fileWatcher fileWatcher
+	control     *api.Server
 
-	changing wait.Mutex     // Start, Change and Close hold it
-	data     wait.Mutex     // guards the snapshots, and data that the node has set aside; see UseData
+	changeMu wait.Mutex     // Start, Change and Close hold it
+	dataMu   wait.Mutex     // guards the snapshots, and data that the node has set aside; see UseData
 	tasks    sync.WaitGroup // the goroutines of ChangeLater
 
 	// Start and Change write these fields while they hold n.changing.
@@ -86,8 +86,8 @@ type Parts struct {
 	// Routes returns the HTTP routes of the control socket, the Unix socket that the peer command talks to. Routes is
 	// called at the first request.
 	Routes func() http.Handler
-	// Show converts the list of members to the value that an HTTP response encodes as JSON.
-	Show func([]diagnosis.Member) any
+	// FormatMembers converts the list of members to the value that an HTTP response encodes as JSON.
+	FormatMembers func([]diagnosis.Member) any
 
 	// The functions Etcd and Pair each handle a connection from another node. The first gets the connections that carry
 	// etcd calls for this node's member. The second gets the connections for pairing, the procedure by which two
@@ -130,28 +130,28 @@ type Parts struct {
 }
 
 // Member returns the node's member, or nil if none runs.
-func (n *Core) Member() *embed.Member {
-	m, _ := n.Runner.Current()
+func (c *Core) Member() *embed.Member {
+	m, _ := c.Runner.Current()
 	return m
 }
 
 // Go runs f on a new goroutine. A restart and Close both wait for that goroutine. Only a function in Parts.Loops may
 // call Go, and f must return when the context of that function ends.
-func (n *Core) Go(f func()) { n.loop.Go(f) }
+func (c *Core) Go(f func()) { c.loop.Go(f) }
 
 // Etcd returns the node's own etcd client, whose calls go through Router, to the local member or to remote ones.
-func (n *Core) Etcd() *clientv3.Client { return n.Router.InternalClient() }
+func (c *Core) Etcd() *clientv3.Client { return c.Router.InternalClient() }
 
 // Ready waits until a quorum check succeeds: a majority of the voters has answered, and this node can send writes.
-func (n *Core) Ready(ctx context.Context) error {
-	if n.Starting() {
+func (c *Core) Ready(ctx context.Context) error {
+	if c.Starting() {
 		return fmt.Errorf("wait for quorum: the node is still starting: %w", recipes.ErrNoQuorum)
 	}
-	ctx, cancel := n.WhileAlive(ctx)
+	ctx, cancel := c.WhileAlive(ctx)
 	defer cancel()
 	alreadyCancelled := errors.Is(ctx.Err(), context.Canceled)
 	for noRoute := false; ; {
-		err := n.Router.Prove(ctx)
+		err := c.Router.Prove(ctx)
 		if err == nil {
 			return nil
 		}
@@ -162,21 +162,21 @@ func (n *Core) Ready(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done(): // ctx is also cancelled when the node ends
-			if n.Life.Err() != nil {
-				return context.Cause(n.Life)
+			if c.Life.Err() != nil {
+				return context.Cause(c.Life)
 			}
 			if alreadyCancelled { // no member had time to respond, so none is to blame
 				return problem.Refuse(errors.Join(recipes.ErrNoQuorum, context.Cause(ctx)), "no-answer",
 					fmt.Sprintf("wait for quorum: %v", context.Cause(ctx)), "the context was cancelled before the call", "use a new context")
 			}
-			if own := n.ownFault(); own != "" {
+			if own := c.localFault(); own != "" {
 				return problem.Refuse(errors.Join(recipes.ErrNoQuorum, context.Cause(ctx)), "no-answer",
 					fmt.Sprintf("wait for quorum: %v", context.Cause(ctx)), own, "see the cause on this machine: peer status")
 			}
 			if noRoute {
 				return fmt.Errorf("wait for quorum: %w: %w: %w", recipes.ErrNoQuorum, majority.ErrNoWay, context.Cause(ctx))
 			}
-			return fmt.Errorf("wait for quorum: %w: %s: %w", recipes.ErrNoQuorum, n.missing(), context.Cause(ctx))
+			return fmt.Errorf("wait for quorum: %w: %s: %w", recipes.ErrNoQuorum, c.describeMissing(), context.Cause(ctx))
 		case <-time.After(pause):
 		}
 	}
@@ -188,13 +188,13 @@ func (n *Core) Ready(ctx context.Context) error {
 //
 // Router's report is recent enough to replace the check. A slow member makes linearizable reads continuously, and
 // records a loss of quorum if a read gets no answer for three seconds.
-func (n *Core) Probe(ctx context.Context) error {
-	if m := n.Member(); m != nil && m.Slow() {
-		if fact, _ := n.Router.Majority(); fact.Lost == nil {
+func (c *Core) Probe(ctx context.Context) error {
+	if m := c.Member(); m != nil && m.Slow() {
+		if fact, _ := c.Router.Majority(); fact.Lost == nil {
 			return nil
 		}
 	}
-	return n.Ready(ctx)
+	return c.Ready(ctx)
 }
 
 // AwaitService waits until the member answers requests. It is called after a restore or a take-over. In a take-over, a
@@ -203,10 +203,10 @@ func (n *Core) Probe(ctx context.Context) error {
 //
 // The wait is normally short, since a single member elects itself in milliseconds. The wait may time out if the disk
 // hangs. AwaitService then only logs a warning, because the node's status already reports such a disk.
-func (n *Core) AwaitService() {
-	ctx, cancel := context.WithTimeout(n.Life, env.StopTimeout)
+func (c *Core) AwaitService() {
+	ctx, cancel := context.WithTimeout(c.Life, env.StopTimeout)
 	defer cancel()
-	if err := n.Ready(ctx); err != nil {
-		n.Log.Warn("the restored data is in place, and not served yet", "err", err)
+	if err := c.Ready(ctx); err != nil {
+		c.Log.Warn("the restored data is in place, and not served yet", "err", err)
 	}
 }

@@ -16,14 +16,14 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// unstarted returns a node with a directory, in which no member has run.
-func unstarted(t *testing.T) *Core {
+// newUnstartedCore returns a node with a directory, in which no member has run.
+func newUnstartedCore(t *testing.T) *Core {
 	n := New(t.Context(), env.Config{Name: "a", DataDir: filepath.Join(t.TempDir(), "data")})
 	t.Cleanup(n.Router.Close)
-	if err := n.takeDir(); err != nil {
+	if err := n.acquireDataDir(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { n.own.lock.Unlock() })
+	t.Cleanup(func() { n.fileWatcher.lock.Unlock() })
 	return n
 }
 
@@ -39,8 +39,8 @@ func TestStartExplainsAFullDisk(t *testing.T) {
 }
 
 // A Change waits for a snapshot. It keeps nothing locked if it gives up, or if its check refuses.
-func TestChangeWaitsForTheData(t *testing.T) {
-	n := unstarted(t)
+func TestChangeWaitsForDataLock(t *testing.T) {
+	n := newUnstartedCore(t)
 	end, err := n.UseData(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -66,8 +66,8 @@ func TestChangeWaitsForTheData(t *testing.T) {
 
 // A member that was removed while it was off may close its socket before the node has set the socket's mode. The driver
 // must still get that member, to learn why it has ended.
-func TestStartOutlastsTheSocket(t *testing.T) {
-	n := unstarted(t)
+func TestStartToleratesClosedSocket(t *testing.T) {
+	n := newUnstartedCore(t)
 	if err := n.loadFiles(); err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func TestStartOutlastsTheSocket(t *testing.T) {
 	withoutSocket := n.memberConfig(nil)
 	withoutSocket.ListenURL = "https://127.0.0.1:0"
 	n.Sockets.Etcd = filepath.Join(t.TempDir(), "closed.sock")
-	if err := n.Runner.run(t.Context(), withoutSocket); err != nil {
+	if err := n.Runner.startMember(t.Context(), withoutSocket); err != nil {
 		t.Fatal(err)
 	}
 	m, _ := n.Runner.Current()
@@ -89,9 +89,9 @@ func TestStartOutlastsTheSocket(t *testing.T) {
 
 // The watchdog learns of a state loop that is stuck, unless a restart has stopped it.
 func TestHealthy(t *testing.T) {
-	n := unstarted(t)
+	n := newUnstartedCore(t)
 	fresh := n.Healthy(t.Context())
-	n.monitor.ran.Add(-int64(2 * loopLimit))
+	n.monitor.lastHeartbeat.Add(-int64(2 * loopStallTimeout))
 	stuck := n.Healthy(t.Context())
 	n.owner.Restarting(true)
 	if restarting := n.Healthy(t.Context()); fresh != nil || stuck == nil || restarting != nil {
@@ -99,22 +99,22 @@ func TestHealthy(t *testing.T) {
 	}
 }
 
-func TestRemovedDirectoryIsTold(t *testing.T) {
-	n := unstarted(t)
-	if p := n.own.lookForData(); p != nil {
+func TestRemovedDirectoryIsReported(t *testing.T) {
+	n := newUnstartedCore(t)
+	if p := n.fileWatcher.checkData(); p != nil {
 		t.Errorf("while it is there: %v", p)
 	}
 	if err := os.RemoveAll(n.Dir.Path); err != nil {
 		t.Fatal(err)
 	}
-	if p := n.own.lookForData(); p == nil || p.Code != "data-gone" {
+	if p := n.fileWatcher.checkData(); p == nil || p.Code != "data-gone" {
 		t.Errorf("once it is gone: %v", p)
 	}
 }
 
 // A node keeps its ID across starts.
-func TestStateOutlastsTheNode(t *testing.T) {
-	n := unstarted(t)
+func TestNodeIDPersists(t *testing.T) {
+	n := newUnstartedCore(t)
 	first := n.loadState()
 	id := n.state.ID
 	n.state = bootstrap.State{}
@@ -123,14 +123,14 @@ func TestStateOutlastsTheNode(t *testing.T) {
 	}
 }
 
-func TestLackOfDescriptorsIsTold(t *testing.T) {
+func TestDescriptorExhaustionIsReported(t *testing.T) {
 	var was syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &was); err != nil {
 		t.Fatal(err)
 	}
 	for limit, told := range map[uint64]bool{0: true, was.Cur: false} {
 		err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: limit, Max: was.Max})
-		p := lookForDescriptors()
+		p := checkDescriptors()
 		if err := errors.Join(err, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &was)); err != nil || (p != nil) != told {
 			t.Errorf("with a limit of %d the problem is %v: %v", limit, p, err)
 		}

@@ -39,21 +39,21 @@ func (f *Files) Root() string { return f.dir }
 // Apart reports whether the files have a directory of their own, which other users may enter.
 func (f *Files) Apart() bool { return f.unlock != nil }
 
-func (n *Core) openFiles() (err error) {
-	c := n.cfg.Files
-	n.Files.replaced = n.replaced
-	n.Files.dir = cmp.Or(c.Dir, n.Dir.Files())
-	if n.Files.dir != n.Dir.Files() && c.Space >= 0 {
-		if n.Files.unlock, err = datadir.LockFiles(c.Dir); err != nil {
+func (c *Core) openFiles() (err error) {
+	cfg := c.cfg.Files
+	c.Files.replaced = c.replacedPeers
+	c.Files.dir = cmp.Or(cfg.Dir, c.Dir.Files())
+	if c.Files.dir != c.Dir.Files() && cfg.Space >= 0 {
+		if c.Files.unlock, err = datadir.LockFiles(cfg.Dir); err != nil {
 			return err
 		}
 	}
-	n.Files.Keeper = files.New(n.Life, files.Config{
-		ID: n.ID, Name: n.cfg.Name, Dir: n.Files.dir, LogDir: n.Dir.Path, Space: c.Space, Rate: max(cmp.Or(c.Rate, defaultFilesRate), 0),
-		Client: n.cfg.Client, TTL: n.cfg.TTL, Log: n.Log,
-		Event: func(name, text string) { n.Events.Add(events.Event{Type: "files_changed", Name: name, Text: text}) },
+	c.Files.Keeper = files.New(c.Life, files.Config{
+		ID: c.ID, Name: c.cfg.Name, Dir: c.Files.dir, LogDir: c.Dir.Path, Space: cfg.Space, Rate: max(cmp.Or(cfg.Rate, defaultFilesRate), 0),
+		Client: c.cfg.Client, TTL: c.cfg.TTL, Log: c.Log,
+		Event: func(name, text string) { c.Events.Add(events.Event{Type: "files_changed", Name: name, Text: text}) },
 		Revision: func() (int64, bool) {
-			if m := n.Member(); m != nil {
+			if m := c.Member(); m != nil {
 				return m.Revision(), true
 			}
 			return 0, false
@@ -62,40 +62,40 @@ func (n *Core) openFiles() (err error) {
 	return nil
 }
 
-func (n *Core) startFiles() {
-	c := files.Cluster{Recipes: n.Clients.Own, Known: n.belonging}
-	c.Nodes = func() map[string]string {
-		running := n.Running()
-		for id := range n.replaced() {
+func (c *Core) startFiles() {
+	cluster := files.Cluster{Recipes: c.Clients.Own, Known: c.knownPeers}
+	cluster.Nodes = func() map[string]string {
+		running := c.Running()
+		for id := range c.replacedPeers() {
 			delete(running, id)
 		}
 		return running
 	}
-	c.RPC = func() string {
-		if f := n.Cluster(); f != nil && !n.cfg.Client {
-			return f.Own.RPC.String()
+	cluster.RPC = func() string {
+		if cl := c.Cluster(); cl != nil && !c.cfg.Client {
+			return cl.Own.RPC.String()
 		}
 		return ""
 	}
-	c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-		if f := n.Cluster(); f != nil {
-			return f.Asker.Files(ctx, addr)
+	cluster.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+		if cl := c.Cluster(); cl != nil {
+			return cl.Asker.Files(ctx, addr)
 		}
 		return nil, errors.New("this node is not in a cluster")
 	}
-	n.Files.Start(c)
-	for _, s := range n.Clients.apps {
-		c.Recipes = s.callers
-		s.files.Start(c)
+	c.Files.Start(cluster)
+	for _, s := range c.Clients.apps {
+		cluster.Recipes = s.callers
+		s.files.Start(cluster)
 	}
 }
 
-func (n *Core) replaced() map[string]bool {
-	c := n.Cluster()
-	if c == nil {
+func (c *Core) replacedPeers() map[string]bool {
+	cl := c.Cluster()
+	if cl == nil {
 		return nil
 	}
-	return replacedNodes(c.Own.RPC, c.Driver.Status().Nodes)
+	return replacedNodes(cl.Own.RPC, cl.Driver.Status().Nodes)
 }
 
 // replacedNodes returns the IDs of the nodes whose address now belongs to this node, or to a node that appeared in
@@ -120,14 +120,14 @@ func replacedNodes(own netip.AddrPort, others []bootstrap.NodeStatus) map[string
 	return replaced
 }
 
-// belonging returns, by node ID, the names of the other members and of the served nodes, also if they
+// knownPeers returns, by node ID, the names of the other members and of the served nodes, also if they
 // are down.
-func (n *Core) belonging() map[string]string {
-	c := n.Cluster()
-	if c == nil {
+func (c *Core) knownPeers() map[string]string {
+	cl := c.Cluster()
+	if cl == nil {
 		return nil
 	}
-	d, names := c.Driver.Status(), map[string]string{}
+	d, names := cl.Driver.Status(), map[string]string{}
 	for _, e := range d.List {
 		names[e.Node] = e.Node
 	}
@@ -183,8 +183,8 @@ func filesProblems(lags []files.Lag, dir, app string) (all []problem.Problem) {
 
 // Files are kept outside the store, so they too decide whether a machine may be stopped.
 
-// settled waits until this machine has its copies.
-func (f *Files) settled(ctx context.Context) error {
+// awaitSettled waits until this machine has its copies.
+func (f *Files) awaitSettled(ctx context.Context) error {
 	err := f.Settled(ctx)
 	if err != nil && ctx.Err() != nil {
 		return fmt.Errorf("wait for this node's files: %s: %w", cmp.Or(f.Lacks(), "it does not know yet which files the cluster has"), context.Cause(ctx))
@@ -192,26 +192,26 @@ func (f *Files) settled(ctx context.Context) error {
 	return err
 }
 
-// soles returns the machines that have the only copy of some files. The keys of a machine outlive it by a
+// soleHolders returns the machines that have the only copy of some files. The keys of a machine outlive it by a
 // TTL, so only machines that answer count.
-func (f *Files) soles(all []diagnosis.Member) map[string]files.Sole {
-	var runs map[string]bool
+func (f *Files) soleHolders(all []diagnosis.Member) map[string]files.Sole {
+	var running map[string]bool
 	return f.Soles(func(id string) bool {
-		if runs == nil {
-			runs = map[string]bool{}
+		if running == nil {
+			running = map[string]bool{}
 			replaced := f.replaced()
 			for _, m := range all {
 				gone := m.Silent || m.Phase == "left" || replaced[m.ID]
-				runs[m.ID] = m.Self || !gone
+				running[m.ID] = m.Self || !gone
 			}
 		}
-		return runs[id]
+		return running[id]
 	})
 }
 
-// stand notes which machines must not be stopped because of their files, and what this one lacks.
-func (f *Files) stand(all []diagnosis.Member) {
-	soles := f.soles(all)
+// annotateMembers notes which machines must not be stopped because of their files, and what this one lacks.
+func (f *Files) annotateMembers(all []diagnosis.Member) {
+	soles := f.soleHolders(all)
 	for i := range all {
 		m := &all[i]
 		if sole, ok := soles[m.ID]; ok && m.SafeToStop {
@@ -233,7 +233,7 @@ func (f *Files) Refresh(ctx context.Context) {
 // MayLeave refuses if this machine would take the only copy of some files with it. force has no effect if waiting would
 // solve that.
 func (f *Files) MayLeave(s diagnosis.Status, force bool) error {
-	switch sole, ok := f.soles(s.Members)[s.ID]; {
+	switch sole, ok := f.soleHolders(s.Members)[s.ID]; {
 	case ok && sole.Coming:
 		return problem.Refuse(env.ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "another machine is still fetching them",
 			"on that machine: peer wait-ready --quorum --timeout 0; then leave again")

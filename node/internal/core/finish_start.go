@@ -20,25 +20,25 @@ import (
 
 // finishStart waits for quorum, and then does the steps of a start that need quorum. It revokes the
 // leases that a killed process of this node left, and corrects this member's peer URL.
-func (n *Core) finishStart(ctx context.Context, m *embed.Member) {
-	if err := n.Ready(ctx); err != nil {
+func (c *Core) finishStart(ctx context.Context, m *embed.Member) {
+	if err := c.Ready(ctx); err != nil {
 		return
 	}
-	n.RevokeInherited(ctx)
-	if n.Cluster() != nil {
-		n.loop.Go(func() { n.watchMembersKeys(ctx, m) })
-		if err := n.deleteExpiredData(m); err != nil {
-			n.Log.Warn("remove the retained data, which this node no longer needs: the next start retries", "err", err)
+	c.RevokeInherited(ctx)
+	if c.Cluster() != nil {
+		c.loop.Go(func() { c.watchMembersKeys(ctx, m) })
+		if err := c.deleteExpiredData(m); err != nil {
+			c.Log.Warn("remove the retained data, which this node no longer needs: the next start retries", "err", err)
 		}
 	}
-	n.publishAddress(ctx, m)
+	c.publishAddress(ctx, m)
 }
 
 // watchMembersKeys wakes the driver when a key below env.MembersKeys changes, so that a request need not
 // wait for the driver's next round.
-func (n *Core) watchMembersKeys(ctx context.Context, m *embed.Member) {
+func (c *Core) watchMembersKeys(ctx context.Context, m *embed.Member) {
 	for range m.Client().Watch(ctx, env.MembersKeys, clientv3.WithPrefix()) { // the watch ends with the member
-		n.Cluster().Driver.Hurry()
+		c.Cluster().Driver.Hurry()
 	}
 }
 
@@ -46,17 +46,17 @@ func (n *Core) watchMembersKeys(ctx context.Context, m *embed.Member) {
 // The URL changes when another program has taken a single node's port, or the machine has a new
 // address. Until the URL is corrected, the others cannot dial this member. But this member dials
 // them, which is enough for raft.
-func (n *Core) publishAddress(ctx context.Context, m *embed.Member) {
-	self, url := m.Status().ID, address.PeerURL(n.state.Ports.Raft)
-	if n.Cluster() != nil {
-		url = n.Cluster().Own.PeerURL
+func (c *Core) publishAddress(ctx context.Context, m *embed.Member) {
+	self, url := m.Status().ID, address.PeerURL(c.state.Ports.Raft)
+	if c.Cluster() != nil {
+		url = c.Cluster().Own.PeerURL
 	}
 	for _, mi := range m.Members() {
 		if mi.ID != self || (len(mi.PeerURLs) == 1 && mi.PeerURLs[0] == url) {
 			continue
 		}
-		err := persist(ctx, func(ctx context.Context) error {
-			err := m.SetPeerURL(ctx, spelled(m, url))
+		err := retryWrite(ctx, func(ctx context.Context) error {
+			err := m.SetPeerURL(ctx, uniquePeerURL(m, url))
 			if err != nil {
 				<-ctx.Done() // wait before the retry: another member may still be listed with this address
 			}
@@ -64,39 +64,39 @@ func (n *Core) publishAddress(ctx context.Context, m *embed.Member) {
 		})
 		if err != nil {
 			if ctx.Err() == nil {
-				n.Log.Warn("publish this member's address: the next start retries", "url", url, "err", err)
+				c.Log.Warn("publish this member's address: the next start retries", "url", url, "err", err)
 			}
 			continue
 		}
-		n.Events.Add(events.Event{Type: "address_changed", Text: "the others reach this member at " + url + " now"})
+		c.Events.Add(events.Event{Type: "address_changed", Text: "the others reach this member at " + url + " now"})
 	}
 }
 
 // RevokeInherited frees what a killed process of this node held.
-func (n *Core) RevokeInherited(ctx context.Context) {
-	if n.Runner.oldDisk.Load() { // the process that wrote the list may live, on another copy of this disk
-		n.Clients.leases.ForgetInherited()
+func (c *Core) RevokeInherited(ctx context.Context) {
+	if c.Runner.staleDisk.Load() { // the process that wrote the list may live, on another copy of this disk
+		c.Clients.leases.ForgetInherited()
 	}
-	old := n.Clients.leases.Inherited()
+	old := c.Clients.leases.Inherited()
 	if len(old) == 0 {
 		return
 	}
-	err := persist(ctx, func(ctx context.Context) error { return recipes.RevokeLeases(ctx, n.Etcd(), old) })
+	err := retryWrite(ctx, func(ctx context.Context) error { return recipes.RevokeLeases(ctx, c.Etcd(), old) })
 	switch {
 	case err == nil:
-		n.Clients.leases.ForgetInherited()
-		n.Log.Info("revoked leases of the previous run", "leases", len(old))
+		c.Clients.leases.ForgetInherited()
+		c.Log.Info("revoked leases of the previous run", "leases", len(old))
 	case ctx.Err() == nil: // otherwise the next start revokes them
-		n.Log.Warn("revoke leases of the previous run: they will expire within their TTL", "err", err)
+		c.Log.Warn("revoke leases of the previous run: they will expire within their TTL", "err", err)
 	}
 }
 
-const persistTries = 5
+const maxWriteAttempts = 5
 
-// persist retries a write until it succeeds, at most persistTries times: a request can get lost
+// retryWrite retries a write until it succeeds, at most maxWriteAttempts times: a request can get lost
 // between two members. The write must do no harm if it is made twice.
-func persist(ctx context.Context, write func(context.Context) error) (err error) {
-	for range persistTries {
+func retryWrite(ctx context.Context, write func(context.Context) error) (err error) {
+	for range maxWriteAttempts {
 		try, cancel := context.WithTimeout(ctx, env.WriteWait)
 		err = write(try)
 		cancel()
@@ -107,9 +107,9 @@ func persist(ctx context.Context, write func(context.Context) error) (err error)
 	return err
 }
 
-// spelled returns the peer URL that the member m can publish. If etcd's list still has that URL
+// uniquePeerURL returns the peer URL that the member m can publish. If etcd's list still has that URL
 // for another member, spelled returns the same URL in a different spelling.
-func spelled(m *embed.Member, url string) string {
+func uniquePeerURL(m *embed.Member, url string) string {
 	self := m.Status().ID
 	if slices.ContainsFunc(m.Members(), func(x embed.MemberInfo) bool { return x.ID != self && slices.Contains(x.PeerURLs, url) }) {
 		return rules.Respell(url)
@@ -117,20 +117,20 @@ func spelled(m *embed.Member, url string) string {
 	return url
 }
 
-// endLeases revokes the leases of another node's process that has ended.
-func (n *Core) endLeases(ctx context.Context, e bootstrap.Ended) error {
-	if n.Phase() != diagnosis.Running {
+// revokePeerLeases revokes the leases of another node's process that has ended.
+func (c *Core) revokePeerLeases(ctx context.Context, e bootstrap.Ended) error {
+	if c.Phase() != diagnosis.Running {
 		return errors.New("this node is starting, or closed")
 	}
 	for {
 		try, cancel := context.WithTimeout(ctx, env.WriteWait)
-		err := recipes.RevokeLeases(try, n.Etcd(), e.Leases)
+		err := recipes.RevokeLeases(try, c.Etcd(), e.Leases)
 		cancel()
 		if err == nil {
-			n.Log.Info("revoked the leases of a process that has exited", "node", e.Node, "leases", e.Leases)
+			c.Log.Info("revoked the leases of a process that has exited", "node", e.Node, "leases", e.Leases)
 			return nil
 		}
-		if !n.Sleep(ctx, 10*time.Millisecond) { // perhaps there is no raft leader yet
+		if !c.Sleep(ctx, 10*time.Millisecond) { // perhaps there is no raft leader yet
 			return err
 		}
 	}

@@ -20,27 +20,27 @@ func onFirstRequest(build func() http.Handler) http.Handler {
 }
 
 // API returns the HTTP API of this node.
-func (n *Core) API(streams api.Capacity) api.API {
-	return api.API{ID: n.ID, Name: n.cfg.Name, Others: n.others, Streams: streams, Ended: n.Done(), Client: n.Started, Members: func(ctx context.Context, refresh bool) any {
+func (c *Core) API(streams api.Capacity) api.API {
+	return api.API{ID: c.ID, Name: c.cfg.Name, Others: c.peerNames, Streams: streams, Ended: c.Done(), Client: c.Started, Members: func(ctx context.Context, refresh bool) any {
 		if refresh {
-			n.Refresh(ctx)
+			c.Refresh(ctx)
 		}
-		return n.parts.Show(n.Status().Members)
+		return c.parts.FormatMembers(c.Status().Members)
 	}}
 }
 
 // Started returns the node's client; nil while the node is still starting.
-func (n *Core) Started() *recipes.Client {
-	if n.Starting() { // Start sets n.Clients.Own before it changes the phase
+func (c *Core) Started() *recipes.Client {
+	if c.Starting() { // Start sets n.Clients.Own before it changes the phase
 		return nil
 	}
-	return n.Clients.Own
+	return c.Clients.Own
 }
 
-// others returns the names of all other nodes that are known, by their IDs.
-func (n *Core) others() map[string]string {
+// peerNames returns the names of all other nodes that are known, by their IDs.
+func (c *Core) peerNames() map[string]string {
 	names := map[string]string{}
-	for _, m := range n.Status().Members {
+	for _, m := range c.Status().Members {
 		if !m.Self {
 			names[m.ID] = m.Name
 		}
@@ -49,11 +49,11 @@ func (n *Core) others() map[string]string {
 }
 
 // Holds returns the handlers through which HTTP callers hold locks and other recipes.
-func (n *Core) Holds() *api.Holds {
-	return &api.Holds{Room: api.AtMost(maxHolds), Caller: n.Audit.Caller, API: n.API(nil), Client: func() *recipes.Client {
-		if n.Starting() { // Start sets n.Clients.callers before it changes the phase
+func (c *Core) Holds() *api.Holds {
+	return &api.Holds{Room: api.AtMost(maxHolds), Caller: c.Audit.Caller, API: c.API(nil), Client: func() *recipes.Client {
+		if c.Starting() { // Start sets n.Clients.callers before it changes the phase
 			return nil
 		}
-		return n.Clients.callers
+		return c.Clients.callers
 	}}
 }

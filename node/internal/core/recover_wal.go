@@ -11,42 +11,42 @@ import (
 )
 
 // connectOrRecover is connect for Start. A single machine with a corrupt WAL tail first recovers its data.
-func (n *Core) connectOrRecover(ctx context.Context) error {
-	cfg := n.Config()
-	if !env.MayRecoverWAL(*cfg, n.state) {
-		return n.connect(ctx)
+func (c *Core) connectOrRecover(ctx context.Context) error {
+	cfg := c.Config()
+	if !env.MayRecoverWAL(*cfg, c.state) {
+		return c.connect(ctx)
 	}
 	var corrupt error
 	if len(cfg.Join) == 0 { // a healthy start reads its data only once
-		corrupt = n.connect(ctx)
+		corrupt = c.connect(ctx)
 		if !errors.Is(corrupt, embed.ErrDamaged) {
 			return corrupt
 		}
 	} else { // startCluster cannot be repeated after a failure
-		_, err := embed.Examine(embed.Config{Name: n.state.ID, Dir: n.Dir.Member(), WALDir: n.Dir.WAL})
+		_, err := embed.Examine(embed.Config{Name: c.state.ID, Dir: c.Dir.Member(), WALDir: c.Dir.WAL})
 		if !errors.Is(err, embed.ErrDamaged) {
-			return n.connect(ctx)
+			return c.connect(ctx)
 		}
-		corrupt = n.withAdvice(err)
+		corrupt = c.withAdvice(err)
 	}
-	recovered, err := n.parts.RecoverWAL(ctx, n.state)
+	recovered, err := c.parts.RecoverWAL(ctx, c.state)
 	if err != nil {
 		return err
 	}
 	if !recovered {
 		return corrupt
 	}
-	n.Runner.reset()
-	if err := n.loadFiles(); err != nil {
+	c.Runner.reset()
+	if err := c.loadFiles(); err != nil {
 		return err
 	}
-	return n.connect(ctx)
+	return c.connect(ctx)
 }
 
 // LastHealing returns when and why the node last replaced its data automatically, or nil. It does not block.
-func (n *Core) LastHealing(f diagnosis.Facts) *rules.Healing {
+func (c *Core) LastHealing(f diagnosis.Facts) *rules.Healing {
 	if f.Driver != nil {
 		return f.Driver.State.Healed
 	}
-	return n.healed.Load()
+	return c.healed.Load()
 }

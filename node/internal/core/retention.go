@@ -9,15 +9,15 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// noteGracefulLeave marks the data of a removed member as deletable, if the member asked to leave and was healthy.
-func (h *Runner) noteGracefulLeave() error {
-	state := h.saved.Load()
-	log := h.History(nil)
-	if state == nil || !leavesGracefully(*state) || h.Damage() != "" || log == nil || len(log.Marks) == 0 {
+// recordGracefulLeave marks the data of a removed member as deletable, if the member asked to leave and was healthy.
+func (r *Runner) recordGracefulLeave() error {
+	state := r.savedState.Load()
+	log := r.History(nil)
+	if state == nil || !leavesGracefully(*state) || r.Damage() != "" || log == nil || len(log.Marks) == 0 {
 		return nil
 	}
 	last := slices.MaxFunc(log.Marks, func(a, b rules.Mark) int { return cmp.Compare(a.Index, b.Index) })
-	return h.n.Dir.NoteLeft(last)
+	return r.core.Dir.NoteLeft(last)
 }
 
 // leavesGracefully reports whether the node has asked to leave, and its data is not suspect.
@@ -27,12 +27,12 @@ func leavesGracefully(s rules.State) bool {
 }
 
 // deleteExpiredData deletes the retained directories that m makes redundant. m must have caught up with its cluster.
-func (n *Core) deleteExpiredData(m *embed.Member) error {
+func (c *Core) deleteExpiredData(m *embed.Member) error {
 	cluster := m.Status().ClusterID
-	expired := n.Dir.ForgetKept(cluster)
-	left := n.Dir.ForgetLeft(cluster, func(last rules.Mark) bool {
-		logs := []*rules.History{n.Runner.History([]uint64{last.Index})}
-		for _, other := range n.Cluster().Driver.Status().Nodes {
+	expired := c.Dir.ForgetKept(cluster)
+	left := c.Dir.ForgetLeft(cluster, func(last rules.Mark) bool {
+		logs := []*rules.History{c.Runner.History([]uint64{last.Index})}
+		for _, other := range c.Cluster().Driver.Status().Nodes {
 			if other.Answer != nil {
 				logs = append(logs, other.Answer.History)
 			}

@@ -18,123 +18,123 @@ import (
 )
 
 const (
-	loopPeriod = time.Second
-	loopLimit  = 15 * time.Second // a state loop that has not run for this long is stuck
+	loopInterval     = time.Second
+	loopStallTimeout = 15 * time.Second // a state loop that has not run for this long is stuck
 )
 
 // run is the state loop: it turns what the member does into events, renews certificates, and ends
 // the node when the member ends. Healthy checks its beat, for the process's watchdog.
-func (n *Core) run(ctx context.Context) {
-	t := time.NewTicker(loopPeriod)
+func (c *Core) run(ctx context.Context) {
+	t := time.NewTicker(loopInterval)
 	defer t.Stop()
-	n.monitor.pulse.begin()
-	n.monitor.reporter.Begin()
-	var served *embed.Member
+	c.monitor.cpu.start()
+	c.monitor.reporter.Begin()
+	var serving *embed.Member
 	alarmed := false
 	for {
-		n.monitor.beat()
-		n.monitor.pulse.wake()
-		if cause := n.Runner.died.Load(); cause != nil {
-			n.memberDied(ctx, *cause)
+		c.monitor.heartbeat()
+		c.monitor.cpu.afterWake()
+		if cause := c.Runner.fatalErr.Load(); cause != nil {
+			c.onMemberDied(ctx, *cause)
 			return
 		}
-		m, exchanged := n.Runner.Current()
-		if m != served { // free the former member's memory before the next member loads its data
-			n.settled.CompareAndSwap(served, nil)
-			served = nil
+		m, memberChanged := c.Runner.Current()
+		if m != serving { // free the former member's memory before the next member loads its data
+			c.settled.CompareAndSwap(serving, nil)
+			serving = nil
 		}
-		var led, ready, dead, rounds, lost <-chan struct{}
+		var leaderChanged, ready, memberDone, driverChanged, peerLost <-chan struct{}
 		if m != nil {
 			// Get the channels before reading the status, so that no change is missed.
-			led, dead = m.LeaderChanged(), m.Done()
+			leaderChanged, memberDone = m.LeaderChanged(), m.Done()
 		}
-		if n.Cluster() != nil {
-			rounds = n.Cluster().Driver.Changed()
+		if c.Cluster() != nil {
+			driverChanged = c.Cluster().Driver.Changed()
 			if m != nil {
-				lost = m.PeerLost()
+				peerLost = m.PeerLost()
 			}
 		}
-		n.monitor.watchLeader(m)
-		f := n.Facts()
+		c.monitor.observeLeader(m)
+		f := c.Facts()
 		f.SilenceTimeout = diagnosis.MissingGrace
-		n.monitor.served.Note(n.ID(), f.Name, f.Peers, f.Now)
-		now := n.StatusOf(f)
-		n.monitor.names.Learn(f, now)
-		n.share(ctx, f, now)
-		n.monitor.reporter.Round(f, now)
-		if m != nil && m != served {
-			ready = n.Runner.Ready()
+		c.monitor.proxies.Note(c.ID(), f.Name, f.Peers, f.Now)
+		status := c.StatusOf(f)
+		c.monitor.names.Learn(f, status)
+		c.exchangeProblems(ctx, f, status)
+		c.monitor.reporter.Round(f, status)
+		if m != nil && m != serving {
+			ready = c.Runner.Ready()
 			if wait.Closed(ready) {
 				ready = nil // if the driver has not yet recorded that the member is ready, its next round wakes the loop
-				if n.noted() {
-					served = m
-					n.Events.Add(events.Event{Type: "ready", Text: "the node is serving"})
-					n.loop.Go(func() { n.finishStart(ctx, m) })
-					n.loop.Go(func() { n.awaitSettled(ctx, m) })
+				if c.membershipPersisted() {
+					serving = m
+					c.Events.Add(events.Event{Type: "ready", Text: "the node is serving"})
+					c.loop.Go(func() { c.finishStart(ctx, m) })
+					c.loop.Go(func() { c.awaitSettled(ctx, m) })
 				}
 			}
 		}
-		n.monitor.pulse.rest(now)
+		c.monitor.cpu.beforeWait(status)
 		select {
 		case <-ctx.Done():
 			return
-		case <-dead:
-			if again := n.Member(); again != m || m.Err() == nil {
+		case <-memberDone:
+			if current := c.Member(); current != m || m.Err() == nil {
 				continue // the member was stopped on purpose
 			}
-			if n.Cluster() != nil && errors.Is(m.Err(), embed.ErrRemoved) {
-				n.Events.Add(events.Event{Type: "removed", Text: "this node was removed from the member list; calls block until it rejoins"})
-				n.Runner.lose(m)
-				n.Cluster().Driver.Hurry()
+			if c.Cluster() != nil && errors.Is(m.Err(), embed.ErrRemoved) {
+				c.Events.Add(events.Event{Type: "removed", Text: "this node was removed from the member list; calls block until it rejoins"})
+				c.Runner.onMemberRemoved(m)
+				c.Cluster().Driver.Hurry()
 				continue
 			}
-			if n.Cluster() != nil && errors.Is(m.Err(), embed.ErrDamaged) && n.awaitVerdict(ctx, exchanged) {
+			if c.Cluster() != nil && errors.Is(m.Err(), embed.ErrDamaged) && c.awaitDiskCheck(ctx, memberChanged) {
 				continue
 			}
-			n.memberDied(ctx, m.Err())
+			c.onMemberDied(ctx, m.Err())
 			return
 		case <-ready:
-		case <-led:
-			if n.Cluster() != nil {
-				n.Cluster().Driver.Hurry() // a new leader must find out which members are up to date
+		case <-leaderChanged:
+			if c.Cluster() != nil {
+				c.Cluster().Driver.Hurry() // a new leader must find out which members are up to date
 			}
-		case <-exchanged:
-		case <-rounds:
-		case <-lost:
-			n.Cluster().Driver.Hurry() // to see which nodes still answer
+		case <-memberChanged:
+		case <-driverChanged:
+		case <-peerLost:
+			c.Cluster().Driver.Hurry() // to see which nodes still answer
 		case <-t.C:
-			if now.InDoubt() || (n.Cluster() != nil && n.Runner.Alarmed() != alarmed) {
-				alarmed = n.Runner.Alarmed()
-				n.Cluster().Driver.Hurry()
+			if status.InDoubt() || (c.Cluster() != nil && c.Runner.Alarmed() != alarmed) {
+				alarmed = c.Runner.Alarmed()
+				c.Cluster().Driver.Hurry()
 			}
-			if n.Identity.Renew() {
-				n.Events.Add(events.Event{Type: "cert_renewed", Text: "this member's certificates were renewed, valid until " + n.Identity.Current().End.UTC().Format(time.RFC3339)})
+			if c.Identity.Renew() {
+				c.Events.Add(events.Event{Type: "cert_renewed", Text: "this member's certificates were renewed, valid until " + c.Identity.Current().End.UTC().Format(time.RFC3339)})
 			}
-			n.followAddress()
+			c.restartOnAddressChange()
 		}
 	}
 }
 
-// memberDied ends the node, so that its program is restarted.
-func (n *Core) memberDied(ctx context.Context, cause error) {
-	n.owner.End(n.withAdvice(cause))
-	n.monitor.reporter.Report(n.Status())
-	n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the member exited: %v", n.Err())})
-	n.closeClients(ctx) // otherwise their callers would wait for ever; callbacks may run until Close
+// onMemberDied ends the node, so that its program is restarted.
+func (c *Core) onMemberDied(ctx context.Context, cause error) {
+	c.owner.End(c.withAdvice(cause))
+	c.monitor.reporter.Report(c.Status())
+	c.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the member exited: %v", c.Err())})
+	c.closeClients(ctx) // otherwise their callers would wait for ever; callbacks may run until Close
 }
 
-// fatal tells the program that the member has died. A removed member is not reported, because its
+// onFatal tells the program that the member has died. A removed member is not reported, because its
 // node keeps running. Nor is a damaged one that can heal.
-func (n *Core) fatal(err error) {
-	if n.cfg.OnFatal != nil && !errors.Is(err, embed.ErrRemoved) && !n.standsAside(err) {
-		n.cfg.OnFatal(err)
+func (c *Core) onFatal(err error) {
+	if c.cfg.OnFatal != nil && !errors.Is(err, embed.ErrRemoved) && !c.survivesCorruption(err) {
+		c.cfg.OnFatal(err)
 	}
 }
 
-// noted reports whether the state file says that the member is part of a quorum. The event "ready"
+// membershipPersisted reports whether the state file says that the member is part of a quorum. The event "ready"
 // comes only then, so that the events are in order.
-func (n *Core) noted() bool {
-	return n.Cluster() == nil || n.Cluster().Driver.Status().State.Member
+func (c *Core) membershipPersisted() bool {
+	return c.Cluster() == nil || c.Cluster().Driver.Status().State.Member
 }
 
 // A member that dies with embed.ErrDamaged may have run on an old copy of its disk. A leader's
@@ -142,39 +142,39 @@ func (n *Core) noted() bool {
 // waits for their answers before it ends. If they know that the disk is old, the node keeps running
 // in the phase Blocked, and reports the cause.
 const (
-	verdictWait  = 3 * time.Second        // the shortest wait
-	verdictMost  = 10 * time.Second       // the longest wait, if no node answers
-	verdictEvery = 100 * time.Millisecond // the pause between two checks of the answers
+	minDiskCheckDelay = 3 * time.Second        // the shortest wait
+	diskCheckTimeout  = 10 * time.Second       // the longest wait, if no node answers
+	diskCheckInterval = 100 * time.Millisecond // the pause between two checks of the answers
 )
 
-// unblamed reports whether the node may stop waiting: the other nodes were asked after the member
-// died and their answers have not blocked this node, or verdictMost has passed.
-func (n *Core) unblamed(died time.Time) bool {
+// diskCheckFinished reports whether the node may stop waiting: the other nodes were asked after the member
+// died and their answers have not blocked this node, or diskCheckTimeout has passed.
+func (c *Core) diskCheckFinished(died time.Time) bool {
 	age := time.Since(died)
-	if n.Runner.Damage() != "" { // the driver is about to block this node
+	if c.Runner.Damage() != "" { // the driver is about to block this node
 		return false
 	}
-	if age < verdictWait || age > verdictMost {
-		return age > verdictMost
+	if age < minDiskCheckDelay || age > diskCheckTimeout {
+		return age > diskCheckTimeout
 	}
-	s := n.Cluster().Driver.Status()
+	s := c.Cluster().Driver.Status()
 	return s.Asked.After(died) && slices.ContainsFunc(s.Nodes, func(x bootstrap.NodeStatus) bool { return x.RPC })
 }
 
-// awaitVerdict waits to see whether the driver blocks this node, whose member has died.
-func (n *Core) awaitVerdict(ctx context.Context, exchanged <-chan struct{}) (blocked bool) {
+// awaitDiskCheck waits to see whether the driver blocks this node, whose member has died.
+func (c *Core) awaitDiskCheck(ctx context.Context, memberChanged <-chan struct{}) (blocked bool) {
 	died := time.Now()
-	n.Cluster().Driver.Hurry()
-	t := time.NewTicker(verdictEvery)
+	c.Cluster().Driver.Hurry()
+	t := time.NewTicker(diskCheckInterval)
 	defer t.Stop()
 	for {
 		select {
-		case <-exchanged:
+		case <-memberChanged:
 			return true
 		case <-ctx.Done():
 			return false
 		case <-t.C:
-			if n.unblamed(died) {
+			if c.diskCheckFinished(died) {
 				return false
 			}
 		}
@@ -182,19 +182,19 @@ func (n *Core) awaitVerdict(ctx context.Context, exchanged <-chan struct{}) (blo
 }
 
 // Healthy returns nil while the state loop runs, and the member answers a read from its own disk.
-func (n *Core) Healthy(ctx context.Context) error {
-	if wait.Closed(n.Done()) { // the state loop has ended too
-		return cmp.Or(n.Err(), recipes.ErrClosed)
+func (c *Core) Healthy(ctx context.Context) error {
+	if wait.Closed(c.Done()) { // the state loop has ended too
+		return cmp.Or(c.Err(), recipes.ErrClosed)
 	}
-	if n.Restarting() { // each step of a restart has its own timeout
+	if c.Restarting() { // each step of a restart has its own timeout
 		return nil
 	}
-	if age := n.monitor.loopAge(); age > loopLimit {
+	if age := c.monitor.loopAge(); age > loopStallTimeout {
 		return fmt.Errorf("check health: the state loop has been stuck for %v", age.Round(time.Second))
 	}
-	if m := n.Member(); m != nil {
+	if m := c.Member(); m != nil {
 		if err := m.Answers(ctx); err != nil {
-			if again := n.Member(); again != m {
+			if current := c.Member(); current != m {
 				return nil // the member was stopped meanwhile
 			}
 			return fmt.Errorf("check health: read from this member: %w", err)
@@ -204,17 +204,17 @@ func (n *Core) Healthy(ctx context.Context) error {
 }
 
 // Leaderless returns how long the member has known no leader; 0 if it knows one.
-func (n *Core) Leaderless() time.Duration { return n.monitor.leaderless.For() }
+func (c *Core) Leaderless() time.Duration { return c.monitor.leaderless.For() }
 
-// followAddress restarts the node in-process if its machine has a new address. The process keeps
+// restartOnAddressChange restarts the node in-process if its machine has a new address. The process keeps
 // its locks if the node reaches the other nodes again within the TTL.
-func (n *Core) followAddress() {
-	if !n.address.Moved() {
+func (c *Core) restartOnAddressChange() {
+	if !c.address.Moved() {
 		return
 	}
-	old := n.Cluster()
-	n.ChangeLater(env.Change{Why: "this machine's address is " + n.address.Next().String() + " now", Check: func() error {
-		if n.Cluster() != old {
+	old := c.Cluster()
+	c.ChangeLater(env.Change{Why: "this machine's address is " + c.address.Next().String() + " now", Check: func() error {
+		if c.Cluster() != old {
 			return errRestarted
 		}
 		return nil

@@ -26,19 +26,19 @@ var (
 	_ bootstrap.ProvingMember = (*Runner)(nil)
 )
 
-// A logReader describes a log, as [embed.Member.History] does.
-type logReader func(at []uint64) (memberdir.Directory, bool)
+// A walReader describes a log, as [embed.Member.History] does.
+type walReader func(at []uint64) (memberdir.Directory, bool)
 
-// readLog makes r the source of History.
-func (h *Runner) readLog(r logReader) { h.log.Store(&r) }
+// setWALReader makes r the source of History.
+func (r *Runner) setWALReader(reader walReader) { r.walReader.Store(&reader) }
 
-// startLog is called before a member starts, and returns the function to call with that member. The committed entries
+// preserveHistory is called before a member starts, and returns the function to call with that member. The committed entries
 // stay known until the member has read its log again, since a voter that asks must learn of them. The end of the log is
 // not known meanwhile, and an earlier one would make other nodes believe that entries are lost.
-func (h *Runner) startLog() (started func(*embed.Member)) {
+func (r *Runner) preserveHistory() (started func(*embed.Member)) {
 	var before memberdir.Directory
 	var known bool
-	if read := h.log.Load(); read != nil {
+	if read := r.walReader.Load(); read != nil {
 		before, known = (*read)(nil)
 	}
 	if torn := before.Applied.Index > before.LastIndex; !torn { // no member starts on a torn log
@@ -46,9 +46,9 @@ func (h *Runner) startLog() (started func(*embed.Member)) {
 		before.Last = memberdir.Mark{}
 		before.Applied = memberdir.Mark{}
 	}
-	h.readLog(func([]uint64) (memberdir.Directory, bool) { return before, known })
+	r.setWALReader(func([]uint64) (memberdir.Directory, bool) { return before, known })
 	return func(m *embed.Member) {
-		h.readLog(func(at []uint64) (memberdir.Directory, bool) {
+		r.setWALReader(func(at []uint64) (memberdir.Directory, bool) {
 			d, ok := m.History(at)
 			if known && d.MemberID == before.MemberID && d.ClusterID == before.ClusterID && d.Committed < before.Committed {
 				d.Committed, d.Members, d.Marks = before.Committed, before.Members, append(d.Marks, before.Marks...)
@@ -58,8 +58,8 @@ func (h *Runner) startLog() (started func(*embed.Member)) {
 	}
 }
 
-// stoppedLog returns the reader of a log that Look has found.
-func stoppedLog(d memberdir.Directory) logReader {
+// offlineWALReader returns the reader of a log that Look has found.
+func offlineWALReader(d memberdir.Directory) walReader {
 	all := d.Marks
 	return func(at []uint64) (memberdir.Directory, bool) {
 		d := d
@@ -69,8 +69,8 @@ func stoppedLog(d memberdir.Directory) logReader {
 }
 
 // History implements [bootstrap.CheckedMember].
-func (h *Runner) History(at []uint64) *rules.History {
-	read := h.log.Load()
+func (r *Runner) History(at []uint64) *rules.History {
+	read := r.walReader.Load()
 	if read == nil {
 		return nil
 	}
@@ -92,8 +92,8 @@ func (h *Runner) History(at []uint64) *rules.History {
 }
 
 // Find implements [bootstrap.ProvingMember].
-func (h *Runner) Find(indexes []uint64) (found []rules.Mark, err error) {
-	marks, err := memberdir.FindMarks(memberdir.Dir{Data: h.n.Dir.Member(), Log: h.n.Dir.WAL}.WAL(), indexes)
+func (r *Runner) Find(indexes []uint64) (found []rules.Mark, err error) {
+	marks, err := memberdir.FindMarks(memberdir.Dir{Data: r.core.Dir.Member(), Log: r.core.Dir.WAL}.WAL(), indexes)
 	for _, m := range marks {
 		found = append(found, rules.Mark(m))
 	}
@@ -101,103 +101,103 @@ func (h *Runner) Find(indexes []uint64) (found []rules.Mark, err error) {
 }
 
 // salvage corrects the data of a damaged member, if its database has survived its log.
-func (h *Runner) salvage(data *bootstrap.MemberData) {
-	left, err := memberdir.Kept{Dir: h.n.Dir.Member(), Log: h.n.Dir.Log()}.Salvage()
-	if left == nil {
-		h.n.Log.Debug("the corruption is not limited to the WAL", "err", err)
+func (r *Runner) salvage(data *bootstrap.MemberData) {
+	remains, err := memberdir.Kept{Dir: r.core.Dir.Member(), Log: r.core.Dir.Log()}.Salvage()
+	if remains == nil {
+		r.core.Log.Debug("the corruption is not limited to the WAL", "err", err)
 		return
 	}
-	whole := env.MemberData(memberdir.Directory{LastIndex: left.Index, LastTerm: left.Term, Members: left.Members})
+	salvaged := env.MemberData(memberdir.Directory{LastIndex: remains.Index, LastTerm: remains.Term, Members: remains.Members})
 	data.Salvage = true
-	data.End = whole.End
-	data.List = whole.List
+	data.End = salvaged.End
+	data.List = salvaged.List
 }
 
 // checkDatabase returns the error of a member whose log is there, but whose database is empty or missing. The member's
 // start would find that too. By then the node has offered its log to the others, and one that took over may have stopped.
 //
 // A node that is no longer a member is not checked: a crash may have interrupted it while it set its data aside.
-func (h *Runner) checkDatabase(d memberdir.Directory) error {
-	s := h.saved.Load()
+func (r *Runner) checkDatabase(d memberdir.Directory) error {
+	s := r.savedState.Load()
 	inCluster := s != nil && s.Member && len(s.Peers) > 0
 	onlyLog := d.Log && !d.Unborn && len(d.Members) == 0
 	if !inCluster || !onlyLog {
 		return nil
 	}
-	_, err := memberdir.Inspect(memberdir.Dir{Data: h.n.Dir.Member(), Log: h.n.Dir.WAL}, memberdir.Owner{Name: s.ID})
+	_, err := memberdir.Inspect(memberdir.Dir{Data: r.core.Dir.Member(), Log: r.core.Dir.WAL}, memberdir.Owner{Name: s.ID})
 	if errors.Is(err, embed.ErrDamaged) {
 		return err
 	}
 	return nil
 }
 
-// standsAside reports whether the node outlives that error of its member, so that it can heal, or say which
+// survivesCorruption reports whether the node outlives that error of its member, so that it can heal, or say which
 // machine has the data. A file that is missing altogether is no damage: its disk may not be mounted.
-func (n *Core) standsAside(err error) bool {
-	cfg := n.Config()
+func (c *Core) survivesCorruption(err error) bool {
+	cfg := c.Config()
 	if !errors.Is(err, embed.ErrDamaged) || errors.Is(err, embed.ErrRestartProcess) || cfg.NoHeal || len(cfg.Join) == 0 {
 		return false
 	}
-	if m := n.Member(); m != nil && strings.Contains(err.Error(), "tocommit") && oneOfTwo(m) {
+	if m := c.Member(); m != nil && strings.Contains(err.Error(), "tocommit") && isOneOfTwoVoters(m) {
 		return false // the other voter has the lost entries, and sends them once this process has restarted
 	}
-	s := n.Runner.saved.Load()
-	if s != nil && n.Member() == nil && env.SalvageSoleMember(n.Dir, *s) != nil {
+	s := c.Runner.savedState.Load()
+	if s != nil && c.Member() == nil && env.SalvageSoleMember(c.Dir, *s) != nil {
 		return false // no other member can heal it or be declared lost, so the error names the restore that works
 	}
-	return s != nil && s.Cluster() != (bootstrap.Hash{}) && len(s.Peers) > 0 && (memberdir.Dir{Data: n.Dir.Member(), Log: n.Dir.WAL}).Misplaced() == ""
+	return s != nil && s.Cluster() != (bootstrap.Hash{}) && len(s.Peers) > 0 && (memberdir.Dir{Data: c.Dir.Member(), Log: c.Dir.WAL}).Misplaced() == ""
 }
 
-// oneOfTwo reports whether the member is one of two voters.
-func oneOfTwo(m *embed.Member) bool {
+// isOneOfTwoVoters reports whether the member is one of two voters.
+func isOneOfTwoVoters(m *embed.Member) bool {
 	voters := slices.DeleteFunc(m.Members(), func(x embed.MemberInfo) bool { return x.Learner })
 	return len(voters) == 2 && !m.Status().Learner
 }
 
-// save writes the state file for the driver.
-func (h *Runner) save(s bootstrap.State) error {
-	err := h.n.Dir.SaveState(s)
+// saveState writes the state file for the driver.
+func (r *Runner) saveState(s bootstrap.State) error {
+	err := r.core.Dir.SaveState(s)
 	if err == nil {
-		h.saved.Store(&s)
+		r.savedState.Store(&s)
 	}
 	return err
 }
 
-// noteDamage records err, if the node outlives it.
-func (h *Runner) noteDamage(err error) bool {
-	if !h.n.standsAside(err) {
+// recordCorruption records err, if the node outlives it.
+func (r *Runner) recordCorruption(err error) bool {
+	if !r.core.survivesCorruption(err) {
 		return false
 	}
 	why := err.Error()
 	if p, ok := errors.AsType[*problem.Error](err); ok {
 		why = p.Why
 	}
-	h.damage.CompareAndSwap(nil, &why)
+	r.corruption.CompareAndSwap(nil, &why)
 	return true
 }
 
 // Damage implements [bootstrap.CheckedMember].
-func (h *Runner) Damage() string {
-	if m, _ := h.Current(); m != nil {
-		h.noteDamage(m.Err())
+func (r *Runner) Damage() string {
+	if m, _ := r.Current(); m != nil {
+		r.recordCorruption(m.Err())
 	}
-	if why := h.damage.Load(); why != nil {
+	if why := r.corruption.Load(); why != nil {
 		return *why
 	}
 	return ""
 }
 
 // Revision implements [bootstrap.CheckedMember].
-func (h *Runner) Revision() int64 {
-	if m, _ := h.Current(); m != nil {
+func (r *Runner) Revision() int64 {
+	if m, _ := r.Current(); m != nil {
 		return m.Revision()
 	}
 	return 0
 }
 
 // Sum implements [bootstrap.CheckedMember].
-func (h *Runner) Sum(ctx context.Context, revision int64) (uint64, bool, error) {
-	m, _ := h.Current()
+func (r *Runner) Sum(ctx context.Context, revision int64) (uint64, bool, error) {
+	m, _ := r.Current()
 	if m == nil || revision == 0 {
 		return 0, false, errNoMember
 	}
@@ -205,15 +205,15 @@ func (h *Runner) Sum(ctx context.Context, revision int64) (uint64, bool, error) 
 }
 
 // Agreed implements [bootstrap.CheckedMember].
-func (h *Runner) Agreed() {
-	if m, _ := h.Current(); m != nil {
+func (r *Runner) Agreed() {
+	if m, _ := r.Current(); m != nil {
 		m.Agreed()
 	}
 }
 
 // Alarmed implements [bootstrap.CheckedMember].
-func (h *Runner) Alarmed() bool {
-	m, _ := h.Current()
+func (r *Runner) Alarmed() bool {
+	m, _ := r.Current()
 	return m != nil && isCorrupt(m)
 }
 
@@ -223,19 +223,19 @@ func isCorrupt(m *embed.Member) bool {
 }
 
 // Alarm implements [bootstrap.CheckedMember].
-func (h *Runner) Alarm(ctx context.Context, raise bool, odd []bootstrap.RaftID) error {
-	m, _ := h.Current()
+func (r *Runner) Alarm(ctx context.Context, raise bool, outliers []bootstrap.RaftID) error {
+	m, _ := r.Current()
 	if m == nil {
 		return errNoMember
 	}
 	if !raise {
-		_, err := lift(ctx, m, func(uint64) bool { return true })
+		_, err := disarmCorruptAlarms(ctx, m, func(uint64) bool { return true })
 		return err
 	}
-	if odd == nil {
-		odd = []bootstrap.RaftID{0}
+	if outliers == nil {
+		outliers = []bootstrap.RaftID{0}
 	}
-	for _, id := range odd {
+	for _, id := range outliers {
 		if _, err := m.Server().Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_CORRUPT, MemberID: uint64(id)}); err != nil {
 			return fmt.Errorf("raise the alarm: %w", err)
 		}
@@ -243,9 +243,9 @@ func (h *Runner) Alarm(ctx context.Context, raise bool, odd []bootstrap.RaftID) 
 	return nil
 }
 
-// lift ends the alarms for damaged data of those members for which ends is true, and returns the other members
+// disarmCorruptAlarms ends the alarms for damaged data of those members for which ends is true, and returns the other members
 // that have one. The ID is 0 if nobody knows which member is the damaged one.
-func lift(ctx context.Context, m *embed.Member, ends func(id uint64) bool) (left []bootstrap.RaftID, err error) {
+func disarmCorruptAlarms(ctx context.Context, m *embed.Member, shouldDisarm func(id uint64) bool) (remaining []bootstrap.RaftID, err error) {
 	if !isCorrupt(m) {
 		return nil, nil
 	}
@@ -256,28 +256,28 @@ func lift(ctx context.Context, m *embed.Member, ends func(id uint64) bool) (left
 	for _, a := range m.Server().Alarms() {
 		switch {
 		case a.Alarm != pb.AlarmType_CORRUPT:
-		case !ends(a.MemberID):
-			left = append(left, bootstrap.RaftID(a.MemberID))
+		case !shouldDisarm(a.MemberID):
+			remaining = append(remaining, bootstrap.RaftID(a.MemberID))
 		default:
 			if _, err := m.Client().AlarmDisarm(ctx, &clientv3.AlarmMember{MemberID: a.MemberID, Alarm: a.Alarm}); err != nil {
 				return nil, fmt.Errorf("disarm the alarm: %w", err)
 			}
 		}
 	}
-	return left, nil
+	return remaining, nil
 }
 
 // Unsound implements [bootstrap.CheckedMember].
-func (h *Runner) Unsound(damage string, _ bool) {
+func (r *Runner) Unsound(damage string, _ bool) {
 	if damage == rules.DamageOld {
-		h.oldDisk.Store(true)
+		r.staleDisk.Store(true)
 	}
 }
 
-// compareFirst is called before a copy from the leader replaces the data. If this member has writes that the leader
+// beforeRaftSnapshot is called before a copy from the leader replaces the data. If this member has writes that the leader
 // lacks, the driver stops it meanwhile.
-func (n *Core) compareFirst(ctx context.Context) {
-	if n.Cluster() != nil {
-		n.AskOthers(ctx, time.Now(), refreshWait)
+func (c *Core) beforeRaftSnapshot(ctx context.Context) {
+	if c.Cluster() != nil {
+		c.AskOthers(ctx, time.Now(), refreshTimeout)
 	}
 }

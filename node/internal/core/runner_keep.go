@@ -12,8 +12,8 @@ import (
 var _ bootstrap.KeepingMember = (*Runner)(nil)
 
 // Check implements [bootstrap.KeepingMember].
-func (h *Runner) Check(ctx context.Context, c rules.Check) (rules.Check, error) {
-	m, _ := h.Current()
+func (r *Runner) Check(ctx context.Context, c rules.Check) (rules.Check, error) {
+	m, _ := r.Current()
 	if m == nil || c.Revision == 0 {
 		return c, errNoMember
 	}
@@ -25,40 +25,40 @@ func (h *Runner) Check(ctx context.Context, c rules.Check) (rules.Check, error) 
 }
 
 // Size implements [bootstrap.KeepingMember].
-func (h *Runner) Size() int64 {
-	if m, _ := h.Current(); m != nil {
+func (r *Runner) Size() int64 {
+	if m, _ := r.Current(); m != nil {
 		return m.Status().DBSize
 	}
 	return 0
 }
 
 // Room implements [bootstrap.KeepingMember].
-func (h *Runner) Room(size int64) (why, do string) {
+func (r *Runner) Room(size int64) (why, do string) {
 	const growth = 16 << 20 // bbolt extends its file by so many bytes at a time
-	return h.n.Dir.LacksForCopy(datadir.Need{Data: size + growth, Log: memberdir.NewLogRoom()})
+	return r.core.Dir.LacksForCopy(datadir.Need{Data: size + growth, Log: memberdir.NewLogRoom()})
 }
 
 // Keep implements [bootstrap.KeepingMember].
-func (h *Runner) Keep(k rules.Keep) {
-	err := h.n.Dir.NoteKeep(k)
+func (r *Runner) Keep(k rules.Keep) {
+	err := r.core.Dir.NoteKeep(k)
 	if err == nil && k == rules.KeepRemoved {
-		err = h.noteGracefulLeave()
+		err = r.recordGracefulLeave()
 	}
 	if err != nil {
-		h.n.Log.Warn("record the retention period of the old data", "err", err)
+		r.core.Log.Warn("record the retention period of the old data", "err", err)
 	}
 }
 
 // Disputed implements [bootstrap.KeepingMember].
-func (h *Runner) Disputed(is bool) {
-	if err := h.n.Dir.NoteDisputed(is); err != nil {
-		h.n.Log.Warn("record whether the data differs from another member's", "err", err)
+func (r *Runner) Disputed(disputed bool) {
+	if err := r.core.Dir.NoteDisputed(disputed); err != nil {
+		r.core.Log.Warn("record whether the data differs from another member's", "err", err)
 	}
 }
 
-// markOwn marks the directories outside the data directory, so that erasing a copy of it spares them.
-func (n *Core) markOwn() {
-	if err := n.Dir.MarkOwn(); err != nil {
-		n.Log.Warn("mark the directories of the WAL and the files as this node's", "err", err)
+// markExternalDirs marks the directories outside the data directory, so that erasing a copy of it spares them.
+func (c *Core) markExternalDirs() {
+	if err := c.Dir.MarkOwn(); err != nil {
+		c.Log.Warn("mark the directories of the WAL and the files as this node's", "err", err)
 	}
 }

@@ -24,13 +24,13 @@ var _ bootstrap.ChangingMember = (*Runner)(nil)
 
 // Enter runs the member of a node that the cluster has admitted. With a list, it starts a new
 // member. Without a list, it starts the member whose data is in the directory.
-func (h *Runner) Enter(ctx context.Context, list []bootstrap.ListEntry, id bootstrap.RaftID) error {
-	return h.try(func() error {
-		c := h.n.memberConfig(nil)
+func (r *Runner) Enter(ctx context.Context, list []bootstrap.ListEntry, id bootstrap.RaftID) error {
+	return r.attemptStart(func() error {
+		c := r.core.memberConfig(nil)
 		c.RaftID = uint64(id)
-		h.empty.Store(list != nil)
+		r.joinedEmpty.Store(list != nil)
 		if list != nil {
-			if err := h.n.Dir.Discard(); err != nil {
+			if err := r.core.Dir.Discard(); err != nil {
 				return err
 			}
 			c.InitialCluster = map[string]string{}
@@ -40,15 +40,15 @@ func (h *Runner) Enter(ctx context.Context, list []bootstrap.ListEntry, id boots
 				}
 			}
 		}
-		return h.run(ctx, c)
+		return r.startMember(ctx, c)
 	})
 }
 
-// serving returns a channel that closes once the member has answered a linearizable read. The read
+// notifyServing returns a channel that closes once the member has answered a linearizable read. The read
 // proves more than etcd's own ready signal, and succeeds seconds earlier.
-func (h *Runner) serving(m *embed.Member) <-chan struct{} {
+func (r *Runner) notifyServing(m *embed.Member) <-chan struct{} {
 	c := make(chan struct{})
-	h.tasks.Go(func() {
+	r.tasks.Go(func() {
 		if _, err := m.List(context.Background()); err == nil { // the call ends with the member
 			close(c)
 		}
@@ -57,18 +57,18 @@ func (h *Runner) serving(m *embed.Member) <-chan struct{} {
 }
 
 // Raft returns the member's current raft state.
-func (h *Runner) Raft() bootstrap.Raft {
-	m, _ := h.Current()
+func (r *Runner) Raft() bootstrap.Raft {
+	m, _ := r.Current()
 	if m == nil {
-		return bootstrap.Raft{Removed: h.removed.Load()}
+		return bootstrap.Raft{Removed: r.removed.Load()}
 	}
 	s := m.Status()
 	return bootstrap.Raft{ID: bootstrap.RaftID(s.ID), Leader: bootstrap.RaftID(s.Leader), Term: s.Term, Applied: s.Applied, Committed: s.Committed, List: env.Entries(m.Members())}
 }
 
 // Lead reads the facts that the leader's node needs for its decisions.
-func (h *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
-	m, _ := h.Current()
+func (r *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
+	m, _ := r.Current()
 	if m == nil {
 		return bootstrap.Leading{}, errNoMember
 	}
@@ -80,7 +80,7 @@ func (h *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 	if err != nil {
 		return bootstrap.Leading{}, fmt.Errorf("read the desired membership: %w", err)
 	}
-	corrupt, err := lift(ctx, m, func(id uint64) bool { // the alarm of a removed member would stop writes for ever
+	corrupt, err := disarmCorruptAlarms(ctx, m, func(id uint64) bool { // the alarm of a removed member would stop writes for ever
 		return id != 0 && !slices.ContainsFunc(list, func(x embed.MemberInfo) bool { return x.ID == id })
 	})
 	if err != nil {
@@ -105,7 +105,7 @@ func (h *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 		}
 	}
 	if l.Voters == 0 && isCorrupt(m) { // env.VotersKey cannot be written before the damaged member is gone
-		if formed := h.formed.Load(); formed != nil {
+		if formed := r.roster.Load(); formed != nil {
 			l.Voters = formed.Voters
 		}
 	}
@@ -113,8 +113,8 @@ func (h *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 }
 
 // Change makes one change of membership.
-func (h *Runner) Change(ctx context.Context, s bootstrap.Step) error {
-	m, _ := h.Current()
+func (r *Runner) Change(ctx context.Context, s bootstrap.Step) error {
+	m, _ := r.Current()
 	if m == nil {
 		return errNoMember
 	}
@@ -145,15 +145,15 @@ func (h *Runner) Change(ctx context.Context, s bootstrap.Step) error {
 			return err
 		}
 		// An alarm without a name may have meant this member. If those that are left differ, it is raised again.
-		_, err := lift(ctx, m, func(of uint64) bool { return of == id || of == 0 })
+		_, err := disarmCorruptAlarms(ctx, m, func(of uint64) bool { return of == id || of == 0 })
 		return err
 	}
 	return nil
 }
 
 // Redirect tells the member that another member is now at url.
-func (h *Runner) Redirect(id bootstrap.RaftID, url string) error {
-	m, _ := h.Current()
+func (r *Runner) Redirect(id bootstrap.RaftID, url string) error {
+	m, _ := r.Current()
 	if m == nil {
 		return errNoMember
 	}
@@ -163,20 +163,20 @@ func (h *Runner) Redirect(id bootstrap.RaftID, url string) error {
 var errNoMember = errors.New("node: no member runs here")
 
 // Expel ends the member after the cluster has removed it, and keeps its data under another name.
-func (h *Runner) Expel(ctx context.Context) error {
-	data, _ := h.Look()
-	if cluster, _ := h.IDs(); cluster != 0 {
+func (r *Runner) Expel(ctx context.Context) error {
+	data, _ := r.Look()
+	if cluster, _ := r.IDs(); cluster != 0 {
 		data.EtcdCluster = cluster
 	}
 	// A member that died or was removed may keep its files open for ever. Its directory is renamed
 	// anyway.
-	if died, err := h.stop(ctx); err != nil && !died {
+	if died, err := r.stop(ctx); err != nil && !died {
 		return err
 	}
-	h.letGo()
-	if err := h.n.Dir.Keep(cmp.Or(data.EtcdCluster, h.n.state.EtcdCluster), time.Now()); err != nil {
+	r.onMemberStopped()
+	if err := r.core.Dir.Keep(cmp.Or(data.EtcdCluster, r.core.state.EtcdCluster), time.Now()); err != nil {
 		return err
 	}
-	h.damage.Store(nil)
+	r.corruption.Store(nil)
 	return nil
 }

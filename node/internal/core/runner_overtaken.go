@@ -16,16 +16,16 @@ var (
 	_ bootstrap.OvertakenMember = (*Runner)(nil)
 )
 
-// bootedWithin is the uptime below which a node assumes that the other machines are booting too.
-const bootedWithin = 2 * time.Minute
+// recentBootUptime is the uptime below which a node assumes that the other machines are booting too.
+const recentBootUptime = 2 * time.Minute
 
 // JustBooted reports whether this machine has booted recently, and the node has not yet started a member. It returns
 // false for a cluster on loopback; see waitsAfterBoot.
-func (h *Runner) JustBooted() bool {
+func (r *Runner) JustBooted() bool {
 	var seconds float64
 	text, _ := os.ReadFile("/proc/uptime")
 	_, err := fmt.Sscan(string(text), &seconds)
-	return err == nil && seconds < bootedWithin.Seconds() && h.waitsAfterBoot()
+	return err == nil && seconds < recentBootUptime.Seconds() && r.waitsAfterBoot()
 }
 
 // waitsAfterBoot reports whether the node should give the other machines time to boot before it starts its member.
@@ -33,28 +33,28 @@ func (h *Runner) JustBooted() bool {
 // A cluster on loopback has no other machines to wait for. But a node may also advertise loopback because its machine
 // has no network address yet, and such a node must wait. When the address arrives, the node restarts in-process. The
 // wait must continue after that restart, so it applies until a member has run (h.ran).
-func (h *Runner) waitsAfterBoot() bool {
-	own, _ := address.RaftAddr(h.n.raft.peerURL)
-	loopbackCluster := own.Addr().IsLoopback() && h.n.address.Problem() == nil
-	return !loopbackCluster && !h.ran.Load()
+func (r *Runner) waitsAfterBoot() bool {
+	own, _ := address.RaftAddr(r.core.raft.peerURL)
+	loopbackCluster := own.Addr().IsLoopback() && r.core.address.Problem() == nil
+	return !loopbackCluster && !r.everStarted.Load()
 }
 
 // EndHolds tells all holders at once that they have lost what they hold. Otherwise they would rely on
 // their locks for the rest of a TTL, while the other cluster grants the same locks to others.
-func (h *Runner) EndHolds(end bool) {
-	switch n := h.n; {
-	case n.Starting(): // nothing is held yet
+func (r *Runner) EndHolds(end bool) {
+	switch c := r.core; {
+	case c.Starting(): // nothing is held yet
 	case end:
-		_ = n.Clients.releaseAll(wait.CanceledContext()) // its error only says that it did not wait
+		_ = c.Clients.releaseAll(wait.CanceledContext()) // its error only says that it did not wait
 	default:
-		n.Clients.Resume()
+		c.Clients.Resume()
 	}
 }
 
 // Unshared implements [bootstrap.OvertakenMember].
-func (h *Runner) Unshared(entries uint64) {
-	h.n.Log.Warn("this node retains data that is newer than the replica that took over", "entries", entries)
-	if err := h.n.Dir.NoteUnshared(entries); err != nil {
-		h.n.Log.Warn("record that the data is newer", "err", err)
+func (r *Runner) Unshared(entries uint64) {
+	r.core.Log.Warn("this node retains data that is newer than the replica that took over", "entries", entries)
+	if err := r.core.Dir.NoteUnshared(entries); err != nil {
+		r.core.Log.Warn("record that the data is newer", "err", err)
 	}
 }

@@ -21,13 +21,13 @@ func TestWaitsAfterBoot(t *testing.T) {
 		{name: "a running member gets a new address", addr: "192.0.2.1", restarts: true, ran: true},
 		{name: "a cluster on loopback", addr: address.Loopback},
 	} {
-		n := unstarted(t)
+		n := newUnstartedCore(t)
 		addr, err := n.address.Choose(bootstrap.OwnAddr{Explicit: tt.addr}, beganAlone, false)
 		if err != nil {
 			t.Fatal(err)
 		}
 		n.raft.peerURL = address.RaftURL(netip.AddrPortFrom(addr, 4782))
-		n.Runner.ran.Store(tt.ran)
+		n.Runner.everStarted.Store(tt.ran)
 		if tt.restarts {
 			n.owner.Started()
 			n.Runner.reset()

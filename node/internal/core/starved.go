@@ -10,56 +10,56 @@ import (
 	"github.com/quorate/quorate/node/internal/diagnosis"
 )
 
-// suspectLate is how late the state loop may wake before the pulse takes a closer look.
-const suspectLate = 10 * time.Millisecond
+// suspectWakeDelay is how late the state loop may wake before the pulse takes a closer look.
+const suspectWakeDelay = 10 * time.Millisecond
 
-// A pulse finds out whether the process gets the processor time that it needs. It has no timer of its own:
+// A cpuSampler finds out whether the process gets the processor time that it needs. It has no timer of its own:
 // it measures how late the state loop wakes for its ticks. Only the time in which the loop rests counts, so
 // a log on a slow disk is not taken for a busy processor. The state loop owns the pulse.
-type pulse struct {
+type cpuSampler struct {
 	diagnosis.Samples
 
-	due     time.Time // the next tick
-	rested  time.Time // when the loop began to wait
-	suspect bool      // a problem blames the disks
+	nextTick  time.Time // the next tick
+	idleSince time.Time // when the loop began to wait
+	suspect   bool      // a problem blames the disks
 
-	read        time.Time // when the kernel's sums were read; zero if not for the last sample
+	statsReadAt time.Time // when the kernel's sums were read; zero if not for the last sample
 	ran, waited time.Duration
 }
 
-// begin must follow the start of the loop's ticker.
-func (p *pulse) begin() {
-	p.due, p.read = time.Now().Add(loopPeriod), time.Time{}
+// start must follow the start of the loop's ticker.
+func (s *cpuSampler) start() {
+	s.nextTick, s.statsReadAt = time.Now().Add(loopInterval), time.Time{}
 }
 
-// rest notes that the loop begins to wait, with this status.
-func (p *pulse) rest(s diagnosis.Status) {
-	p.rested, p.suspect = time.Now(), slices.ContainsFunc(s.Problems, diagnosis.BlamesDisk)
+// beforeWait notes that the loop begins to wait, with this status.
+func (s *cpuSampler) beforeWait(status diagnosis.Status) {
+	s.idleSince, s.suspect = time.Now(), slices.ContainsFunc(status.Problems, diagnosis.BlamesDisk)
 }
 
-// wake takes a sample if a tick has fallen due. While nothing is suspect, it only reads the clock.
-func (p *pulse) wake() {
+// afterWake takes a sample if a tick has fallen due. While nothing is suspect, it only reads the clock.
+func (s *cpuSampler) afterWake() {
 	now := time.Now()
-	if now.Before(p.due) {
+	if now.Before(s.nextTick) {
 		return
 	}
-	s := diagnosis.Sample{Late: min(now.Sub(p.due), now.Sub(p.rested))}
-	p.due = p.due.Add(now.Sub(p.due).Truncate(loopPeriod) + loopPeriod)
-	last := p.read
-	p.read = (time.Time{})
-	if p.suspect || s.Late >= suspectLate {
+	sample := diagnosis.Sample{Late: min(now.Sub(s.nextTick), now.Sub(s.idleSince))}
+	s.nextTick = s.nextTick.Add(now.Sub(s.nextTick).Truncate(loopInterval) + loopInterval)
+	last := s.statsReadAt
+	s.statsReadAt = (time.Time{})
+	if s.suspect || sample.Late >= suspectWakeDelay {
 		// Timers jump Go's queue, so they do not show that the program's own goroutines take all processors.
 		runtime.Gosched()
-		s.Late += time.Since(now)
+		sample.Late += time.Since(now)
 		ran, waited := threadTimes()
-		if !last.IsZero() && ran >= p.ran { // the sums fall when a thread ends
-			s.Ran, s.Waited, s.Over = ran-p.ran, waited-p.waited, now.Sub(last)
+		if !last.IsZero() && ran >= s.ran { // the sums fall when a thread ends
+			sample.Ran, sample.Waited, sample.Over = ran-s.ran, waited-s.waited, now.Sub(last)
 		}
-		p.read = now
-		p.ran = ran
-		p.waited = waited
+		s.statsReadAt = now
+		s.ran = ran
+		s.waited = waited
 	}
-	p.Add(s)
+	s.Add(sample)
 }
 
 // threadTimes returns how long the threads of this process have run, and have waited for a processor. Only

@@ -9,61 +9,61 @@ import (
 // loadState reads the node's identity from the state file, or makes a new identity. A directory
 // with data but without a state file is refused: under a new ID its data would be mistaken for
 // another node's.
-func (n *Core) loadState() error {
-	s, found, err := env.ReadState(*n.Config(), n.Dir)
+func (c *Core) loadState() error {
+	s, found, err := env.ReadState(*c.Config(), c.Dir)
 	if found || err != nil {
-		n.state = s
+		c.state = s
 		return err
 	}
-	n.state = bootstrap.NewState()
-	return n.saveState()
+	c.state = bootstrap.NewState()
+	return c.saveState()
 }
 
-// noteSingle notes in the state file that the data belongs to a single node, so that no later start
+// saveSingleState notes in the state file that the data belongs to a single node, so that no later start
 // mistakes it for something else.
-func (n *Core) noteSingle() error {
-	cluster, member := n.Runner.IDs()
-	if s := &n.state; s.Started && s.Member && s.EtcdCluster == cluster && s.EtcdMember == member && s.WALDir == n.cfg.WALDir {
-		if !n.Dir.StateTwice() {
-			if err := n.saveState(); err != nil { // a node must start on a full disk too
-				n.Log.Warn("write both copies of the state file", "err", err)
+func (c *Core) saveSingleState() error {
+	cluster, member := c.Runner.IDs()
+	if s := &c.state; s.Started && s.Member && s.EtcdCluster == cluster && s.EtcdMember == member && s.WALDir == c.cfg.WALDir {
+		if !c.Dir.StateTwice() {
+			if err := c.saveState(); err != nil { // a node must start on a full disk too
+				c.Log.Warn("write both copies of the state file", "err", err)
 			}
 		}
 		return nil
 	}
-	n.state.Started = true
-	n.state.Member = true
-	n.state.EtcdCluster = cluster
-	n.state.EtcdMember = member
-	n.state.WALDir = n.cfg.WALDir
-	return n.saveState()
+	c.state.Started = true
+	c.state.Member = true
+	c.state.EtcdCluster = cluster
+	c.state.EtcdMember = member
+	c.state.WALDir = c.cfg.WALDir
+	return c.saveState()
 }
 
-func (n *Core) saveState() error {
-	if err := n.Dir.SaveState(n.state); err != nil {
-		return datadir.Refuse("the state file cannot be written", err.Error(), n.Dir.Advice(err), err)
+func (c *Core) saveState() error {
+	if err := c.Dir.SaveState(c.state); err != nil {
+		return datadir.Refuse("the state file cannot be written", err.Error(), c.Dir.Advice(err), err)
 	}
 	return nil
 }
 
 // loadPairing finishes a pending Accept or Unpair, and publishes the effective configuration.
-func (n *Core) loadPairing() error {
-	cfg, p, err := env.WithPairing(n.cfg)
+func (c *Core) loadPairing() error {
+	cfg, p, err := env.WithPairing(c.cfg)
 	if err == nil && p != nil && p.Anew {
-		err = n.Files.Exchange(func() error { return p.FinishAccept(n.Dir) })
+		err = c.Files.Exchange(func() error { return p.FinishAccept(c.Dir) })
 	}
 	if err == nil && p != nil && p.Unpair != "" {
-		err = n.Files.Exchange(func() error { return p.FinishUnpair(n.Dir) })
-		cfg, p = n.cfg, nil
+		err = c.Files.Exchange(func() error { return p.FinishUnpair(c.Dir) })
+		cfg, p = c.cfg, nil
 	}
 	if err != nil {
 		return err
 	}
-	n.owner.Publish(func(s *env.Setup) {
+	c.owner.Publish(func(s *env.Setup) {
 		s.Config, s.Paired, s.File = cfg, p != nil, datadir.Paired{}
 		if p != nil {
 			s.File = *p
-			s.Config.Listen, s.Config.Ports = n.Hook.PairedListen, env.PortsAt(n.Hook.PairedPort)
+			s.Config.Listen, s.Config.Ports = c.Hook.PairedListen, env.PortsAt(c.Hook.PairedPort)
 		}
 	})
 	return nil

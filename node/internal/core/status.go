@@ -12,105 +12,105 @@ import (
 )
 
 // Status returns the node's state. It never blocks and does no I/O.
-func (n *Core) Status() diagnosis.Status { return n.StatusOf(n.Facts()) }
+func (c *Core) Status() diagnosis.Status { return c.StatusOf(c.Facts()) }
 
 // StatusOf returns the status that has these facts.
-func (n *Core) StatusOf(f diagnosis.Facts) diagnosis.Status {
+func (c *Core) StatusOf(f diagnosis.Facts) diagnosis.Status {
 	s := f.Status()
-	n.Files.stand(s.Members)
+	c.Files.annotateMembers(s.Members)
 	return s
 }
 
 // Facts gathers the facts without blocking.
-func (n *Core) Facts() diagnosis.Facts {
-	s := n.Setup()
-	f := diagnosis.Facts{ID: s.ID, Name: n.cfg.Name, Client: n.cfg.Client, Paired: s.Paired, Phase: n.Phase(), Now: time.Now(), Socket: n.Sockets.Etcd, Dead: n.Err(), ProxyFor: http.ProxyFromEnvironment}
-	if m := n.Member(); m != nil {
+func (c *Core) Facts() diagnosis.Facts {
+	s := c.Setup()
+	f := diagnosis.Facts{ID: s.ID, Name: c.cfg.Name, Client: c.cfg.Client, Paired: s.Paired, Phase: c.Phase(), Now: time.Now(), Socket: c.Sockets.Etcd, Dead: c.Err(), ProxyFor: http.ProxyFromEnvironment}
+	if m := c.Member(); m != nil {
 		f.Member, f.List, f.Running, f.Rigid = m.Status(), m.Members(), true, !m.CanRedirect()
 		f.Load, f.Slow, f.Voted = m.Load(), m.Slow(), m.Voted()
 	}
-	f.Majority, _ = n.Router.Majority()
-	f.Unfit, f.Refusals = n.Runner.unfitness(), n.Router.Refusals()
-	if f.Phase == diagnosis.Running && n.Restarting() {
+	f.Majority, _ = c.Router.Majority()
+	f.Unfit, f.Refusals = c.Runner.currentFallbackCause(), c.Router.Refusals()
+	if f.Phase == diagnosis.Running && c.Restarting() {
 		f.Phase = diagnosis.Starting
 	}
-	if c := n.Cluster(); f.Phase != diagnosis.Starting && c != nil {
-		d := c.Driver.Status()
-		f.Driver, f.Own = &d, c.Own.Gossip
-		if n.Runner.Served() || d.Guest {
-			f.Served = c.Route.Facts()
+	if cl := c.Cluster(); f.Phase != diagnosis.Starting && cl != nil {
+		d := cl.Driver.Status()
+		f.Driver, f.Own = &d, cl.Own.Gossip
+		if c.Runner.IsProxying() || d.Guest {
+			f.Served = cl.Route.Facts()
 		}
-		if c.Gossip != nil {
-			f.Peers = c.Gossip.Peers()
+		if cl.Gossip != nil {
+			f.Peers = cl.Gossip.Peers()
 		}
 	}
 	if f.Phase == diagnosis.Running && f.Driver != nil {
 		f.Phase = diagnosis.PhaseOf(f.Driver, f.Served.By.IsValid())
 	}
-	f.TTL, f.LeastTTL = n.cfg.TTL, diagnosis.LeastTTL(s.Config.Timing.Tick, s.Config.Timing.Election)
-	f.Address, f.Hung = n.address.Problem(), n.cfg.Meter.Hangs()
-	f.Alerts = n.cfg.Meter.Alerts()
-	n.monitor.addTo(&f)
-	n.overload.Confirm(&f)
-	f.Largest = n.usage.Largest()
-	if ps := n.own.problems.Load(); ps != nil {
+	f.TTL, f.LeastTTL = c.cfg.TTL, diagnosis.LeastTTL(s.Config.Timing.Tick, s.Config.Timing.Election)
+	f.Address, f.Hung = c.address.Problem(), c.cfg.Meter.Hangs()
+	f.Alerts = c.cfg.Meter.Alerts()
+	c.monitor.addTo(&f)
+	c.overload.Confirm(&f)
+	f.Largest = c.usage.Largest()
+	if ps := c.fileWatcher.problems.Load(); ps != nil {
 		f.Urgent = slices.Clone(*ps)
 	}
-	for _, problems := range n.parts.Urgent {
+	for _, problems := range c.parts.Urgent {
 		f.Urgent = append(f.Urgent, problems()...)
 	}
-	for _, problems := range n.parts.Minor {
+	for _, problems := range c.parts.Minor {
 		f.Minor = append(f.Minor, problems()...)
 	}
-	if c := n.Identity.Current(); c != nil {
-		f.CertEnd, f.OwnTLS, f.Keys = c.End, c.Keys == nil, n.Identity.Secrets()
-		f.Minor = append(f.Minor, c.Problems...)
+	if certs := c.Identity.Current(); certs != nil {
+		f.CertEnd, f.OwnTLS, f.Keys = certs.End, certs.Keys == nil, c.Identity.Secrets()
+		f.Minor = append(f.Minor, certs.Problems...)
 	}
 	return f
 }
 
-// missing names the missing nodes, for errors about quorum.
-func (n *Core) missing() string { return n.Facts().Missing() }
+// describeMissing names the missing nodes, for errors about quorum.
+func (c *Core) describeMissing() string { return c.Facts().Missing() }
 
 // Machines returns on how many machines the cluster runs, as far as this node knows. Until the node
 // has reached the others, it counts the machines in Join.
-func (n *Core) Machines() int {
-	s := n.Setup()
+func (c *Core) Machines() int {
+	s := c.Setup()
 	list, _ := s.Config.JoinList() // Start has checked the list
 	listed := diagnosis.HostsIn(list.Texts())
 	if len(s.Config.Join) > 0 && list.Machines() == 0 && !s.Paired {
 		listed = s.Config.Voters
 	}
-	return max(diagnosis.Machines(n.Status().Members), listed)
+	return max(diagnosis.Machines(c.Status().Members), listed)
 }
 
 // A status over the control socket must be current. The driver asks the other nodes only every
 // few seconds, and gossip takes as long to notice a failure. Without asking again, the status
 // would show a node that was just killed as running.
 const (
-	refreshAfter = 250 * time.Millisecond  // answers up to this age are still used
-	refreshWait  = 1250 * time.Millisecond // one request may take a second
+	maxResponseAge = 250 * time.Millisecond  // answers up to this age are still used
+	refreshTimeout = 1250 * time.Millisecond // one request may take a second
 )
 
-// Refresh asks the other members for their state and their problems, and waits up to refreshWait for the answers.
-func (n *Core) Refresh(ctx context.Context) {
-	c := n.Cluster()
-	if n.Phase() != diagnosis.Running || c == nil || n.Restarting() {
+// Refresh asks the other members for their state and their problems, and waits up to refreshTimeout for the answers.
+func (c *Core) Refresh(ctx context.Context) {
+	cl := c.Cluster()
+	if c.Phase() != diagnosis.Running || cl == nil || c.Restarting() {
 		return
 	}
-	n.Router.Refresh()
-	if s := c.Driver.Status(); !n.cfg.Client && (!s.State.Member || !s.Running) {
+	c.Router.Refresh()
+	if s := cl.Driver.Status(); !c.cfg.Client && (!s.State.Member || !s.Running) {
 		return // while joining, the driver keeps its own schedule
 	}
-	ctx, cancel := context.WithTimeout(ctx, refreshWait)
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	n.AskOthers(ctx, time.Now().Add(-refreshAfter), refreshWait)
-	n.awaitPages(ctx)
+	c.AskOthers(ctx, time.Now().Add(-maxResponseAge), refreshTimeout)
+	c.awaitReports(ctx)
 }
 
 // Address returns the IP address that this node advertises now.
-func (n *Core) Address(context.Context) (string, error) {
-	s := n.Setup()
+func (c *Core) Address(context.Context) (string, error) {
+	s := c.Setup()
 	switch {
 	case s.Cluster != nil && s.Cluster.Own.Gossip.Addr().IsValid():
 		return s.Cluster.Own.Gossip.Addr().String(), nil
@@ -122,26 +122,26 @@ func (n *Core) Address(context.Context) (string, error) {
 
 // Advertised returns the names of this node and of the others that run, by the IP addresses that they advertise. It
 // asks no other machine. A silent node is left out, because its address may have been given away.
-func (n *Core) Advertised(context.Context) (map[string]string, error) {
-	c := n.Cluster()
-	if c == nil {
+func (c *Core) Advertised(context.Context) (map[string]string, error) {
+	cl := c.Cluster()
+	if cl == nil {
 		return nil, nil
 	}
 	names := map[string]string{}
-	for _, other := range c.Driver.Status().Nodes {
+	for _, other := range cl.Driver.Status().Nodes {
 		runs := other.Gossip || other.RPC
 		if runs && other.Founder.Gossip.IsValid() {
 			names[other.Founder.Gossip.Addr().String()] = other.Name
 		}
 	}
-	if c.Own.Gossip.IsValid() {
-		names[c.Own.Gossip.Addr().String()] = n.cfg.Name
+	if cl.Own.Gossip.IsValid() {
+		names[cl.Own.Gossip.Addr().String()] = c.cfg.Name
 	}
 	return names, nil
 }
 
-// ownFault names what keeps this process itself from getting answers, for errors.
-func (n *Core) ownFault() string {
-	m := n.Member()
-	return n.Facts().OwnFault(m != nil && m.HeldUp())
+// localFault names what keeps this process itself from getting answers, for errors.
+func (c *Core) localFault() string {
+	m := c.Member()
+	return c.Facts().OwnFault(m != nil && m.HeldUp())
 }

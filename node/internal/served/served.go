@@ -34,7 +34,7 @@ type Node interface {
 type Runner interface {
 	Current() (*embed.Member, <-chan struct{})
 	Ready() <-chan struct{}
-	Served() bool
+	IsProxying() bool
 	SetRemote(*clientslot.Uplink, fallback.Cause)
 }
 
@@ -42,7 +42,7 @@ type Runner interface {
 type Socket interface {
 	Open()
 	Yield()
-	Free()
+	Reclaim()
 }
 
 // Served is the part of a node that lets the members of other nodes serve it, and that lets its own
@@ -109,7 +109,7 @@ func (s *Served) Run(ctx context.Context) {
 		} else if waits.IsZero() {
 			waits = time.Now()
 		}
-		if !s.SawVoters.Load() && d.Plan == bootstrap.Join && s.Runner.Served() && votersCaughtUp(d.List, s.Config().Voters) &&
+		if !s.SawVoters.Load() && d.Plan == bootstrap.Join && s.Runner.IsProxying() && votersCaughtUp(d.List, s.Config().Voters) &&
 			(s.Config().Client || w.votersHealthy(ctx, d.List)) { // a client cannot be a voter that has lost its disk
 			s.SawVoters.Store(true)
 		}
@@ -182,7 +182,7 @@ func (s *Served) switchUplink(ctx context.Context, old, next *clientslot.Uplink,
 	case old != nil && next == nil:
 		if m := s.Member(); m == nil {
 			s.Socket.Yield()
-			s.Socket.Free()
+			s.Socket.Reclaim()
 		}
 		s.Go(func() {
 			wait.Sleep(ctx, drainTimeout) // give running calls time to finish
