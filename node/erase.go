@@ -73,7 +73,7 @@ func Erase(cfg Config, o EraseOptions) (Erased, error) {
 		defer unlock()
 	}
 	if plan, err = dir.PlanErasure(); err == nil && o.Confirmed {
-		err = plan.Do()
+		err = plan.Execute()
 	}
 	if err != nil {
 		return Erased{}, err

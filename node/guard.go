@@ -98,7 +98,7 @@ func (l *Legacy) Drop() { l.lock.Close() }
 // the error wraps [ErrInUse].
 func (g *Guard) Take() (*Legacy, error) {
 	f, err := g.dir.LockAlive()
-	if errors.Is(err, datadir.ErrOtherLives) {
+	if errors.Is(err, datadir.ErrProcessAlive) {
 		err = fmt.Errorf("%w: a process runs on %s", ErrInUse, g.dir.Path)
 	}
 	if err != nil {
@@ -133,7 +133,7 @@ func (g *Guard) take(f *os.File) (*Legacy, error) {
 	if len(list.Leases) == 0 {
 		return l, nil
 	}
-	if list.Life != was.Life {
+	if list.ProcessID != was.ProcessID {
 		return nil, fmt.Errorf("the lease list in %s does not belong to the process that exited", g.dir.Path)
 	}
 	s, err := g.dir.LoadState()
@@ -234,6 +234,6 @@ func (g *Guard) others() ([]netip.AddrPort, error) {
 // report the guard's end as a problem.
 func (g *Guard) show() {
 	if g.shown == nil {
-		g.shown = g.dir.ShowGuard()
+		g.shown = g.dir.LockGuard()
 	}
 }

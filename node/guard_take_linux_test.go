@@ -21,7 +21,7 @@ import (
 func leave(t *testing.T, dir string, format int, life string, leases ...int64) {
 	t.Helper()
 	for name, content := range map[string]any{
-		"alive": datadir.Alive{Format: format, Life: "one"}, "leases.json": datadir.LeaseList{Format: 1, Leases: leases, Life: life},
+		"alive": datadir.Alive{Format: format, ProcessID: "one"}, "leases.json": datadir.LeaseList{Format: 1, Leases: leases, ProcessID: life},
 	} {
 		b, err := json.Marshal(content)
 		if err == nil {

@@ -229,7 +229,7 @@ func TestBoxWithAPast(t *testing.T) {
 	}
 	names, _ := os.ReadDir(b.DataDir())
 	for _, e := range names {
-		if !datadir.Knows(e.Name()) && e.Name()[0] != '.' { // a file that is being replaced
+		if !datadir.IsKnownName(e.Name()) && e.Name()[0] != '.' { // a file that is being replaced
 			t.Errorf("the table in package datadir lacks %s", e.Name())
 		}
 	}

@@ -241,7 +241,7 @@ func (c *Core) resume() error {
 		c.Clients.leases.ForgetInherited()
 	}
 	if !c.Temporary {
-		c.Clients.leases.Redirect(c.Dir, c.Config().Cluster, c.Identity.Current().Files)
+		c.Clients.leases.UpdateCluster(c.Dir, c.Config().Cluster, c.Identity.Current().Files)
 	}
 	if err := c.connect(context.Background()); err != nil {
 		return err

@@ -154,7 +154,7 @@ func (c *Core) releaseResources(clean bool) {
 	}
 	if c.fileWatcher.lock != nil {
 		if !c.Temporary {
-			c.Dir.GiveFiles(c.Log)
+			c.Dir.RestoreOwnership(c.Log)
 		}
 		if !clean {
 			_ = c.Dir.UnmarkTemporary() // no sweep may take the files from a member that still runs

@@ -17,7 +17,7 @@ func (r *Runner) recordGracefulLeave() error {
 		return nil
 	}
 	last := slices.MaxFunc(log.Marks, func(a, b rules.Mark) int { return cmp.Compare(a.Index, b.Index) })
-	return r.core.Dir.NoteLeft(last)
+	return r.core.Dir.MarkLeft(last)
 }
 
 // leavesGracefully reports whether the node has asked to leave, and its data is not suspect.
@@ -29,8 +29,8 @@ func leavesGracefully(s rules.State) bool {
 // deleteExpiredData deletes the retained directories that m makes redundant. m must have caught up with its cluster.
 func (c *Core) deleteExpiredData(m *embed.Member) error {
 	cluster := m.Status().ClusterID
-	expired := c.Dir.ForgetKept(cluster)
-	left := c.Dir.ForgetLeft(cluster, func(last rules.Mark) bool {
+	expired := c.Dir.PruneRetained(cluster)
+	left := c.Dir.PruneLeft(cluster, func(last rules.Mark) bool {
 		logs := []*rules.History{c.Runner.History([]uint64{last.Index})}
 		for _, other := range c.Cluster().Driver.Status().Nodes {
 			if other.Answer != nil {

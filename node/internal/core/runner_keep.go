@@ -40,7 +40,7 @@ func (r *Runner) Room(size int64) (why, do string) {
 
 // Keep implements [bootstrap.KeepingMember].
 func (r *Runner) Keep(k rules.Keep) {
-	err := r.core.Dir.NoteKeep(k)
+	err := r.core.Dir.SetRetention(k)
 	if err == nil && k == rules.KeepRemoved {
 		err = r.recordGracefulLeave()
 	}
@@ -51,14 +51,14 @@ func (r *Runner) Keep(k rules.Keep) {
 
 // Disputed implements [bootstrap.KeepingMember].
 func (r *Runner) Disputed(disputed bool) {
-	if err := r.core.Dir.NoteDisputed(disputed); err != nil {
+	if err := r.core.Dir.SetDisputed(disputed); err != nil {
 		r.core.Log.Warn("record whether the data differs from another member's", "err", err)
 	}
 }
 
 // markExternalDirs marks the directories outside the data directory, so that erasing a copy of it spares them.
 func (c *Core) markExternalDirs() {
-	if err := c.Dir.MarkOwn(); err != nil {
+	if err := c.Dir.MarkExternalDirs(); err != nil {
 		c.Log.Warn("mark the directories of the WAL and the files as this node's", "err", err)
 	}
 }

@@ -174,7 +174,7 @@ func (r *Runner) Expel(ctx context.Context) error {
 		return err
 	}
 	r.onMemberStopped()
-	if err := r.core.Dir.Keep(cmp.Or(data.EtcdCluster, r.core.state.EtcdCluster), time.Now()); err != nil {
+	if err := r.core.Dir.Retain(cmp.Or(data.EtcdCluster, r.core.state.EtcdCluster), time.Now()); err != nil {
 		return err
 	}
 	r.corruption.Store(nil)

@@ -54,7 +54,7 @@ func (r *Runner) EndHolds(end bool) {
 // Unshared implements [bootstrap.OvertakenMember].
 func (r *Runner) Unshared(entries uint64) {
 	r.core.Log.Warn("this node retains data that is newer than the replica that took over", "entries", entries)
-	if err := r.core.Dir.NoteUnshared(entries); err != nil {
+	if err := r.core.Dir.MarkUnreplicated(entries); err != nil {
 		r.core.Log.Warn("record that the data is newer", "err", err)
 	}
 }

@@ -24,7 +24,7 @@ func (c *Core) loadState() error {
 func (c *Core) saveSingleState() error {
 	cluster, member := c.Runner.IDs()
 	if s := &c.state; s.Started && s.Member && s.EtcdCluster == cluster && s.EtcdMember == member && s.WALDir == c.cfg.WALDir {
-		if !c.Dir.StateTwice() {
+		if !c.Dir.StateCopyMatches() {
 			if err := c.saveState(); err != nil { // a node must start on a full disk too
 				c.Log.Warn("write both copies of the state file", "err", err)
 			}

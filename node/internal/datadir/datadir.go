@@ -41,22 +41,22 @@ var (
 )
 
 const (
-	stateName     = "state.json"
-	stateCopyName = "state.copy"
-	memberName    = "etcd"
-	logName       = "wal"
-	discardedEnd  = ".discarded"
-	snapshotsName = "snapshots"
-	tlsName       = "tls"
-	secretName    = "cluster.secret"
-	leaseName     = "leases.json"
-	aliveName     = "alive"
-	guardName     = "guard"
-	lockName      = "lock"
-	filesName     = "files"
-	pairedName    = "paired.json"
-	retiredName   = "retired.pem"
-	damagedEnd    = ".damaged"
+	stateName       = "state.json"
+	stateCopyName   = "state.copy"
+	memberName      = "etcd"
+	walName         = "wal"
+	discardedSuffix = ".discarded"
+	snapshotsName   = "snapshots"
+	tlsName         = "tls"
+	secretName      = "cluster.secret"
+	leaseName       = "leases.json"
+	aliveName       = "alive"
+	guardName       = "guard"
+	lockName        = "lock"
+	filesName       = "files"
+	pairedName      = "paired.json"
+	retiredName     = "retired.pem"
+	corruptSuffix   = ".damaged"
 )
 
 // A Dir is where a node keeps its data.
@@ -81,7 +81,7 @@ func (d Dir) Log() string {
 	if d.WAL == "" {
 		return ""
 	}
-	return filepath.Join(d.WAL, logName)
+	return filepath.Join(d.WAL, walName)
 }
 
 // TLS is the directory of the certificates that are derived from the cluster secret.
@@ -105,7 +105,7 @@ func (d Dir) Socket() string { return d.join("peer.sock") }
 func (d Dir) LockFile() string { return d.join(lockName) }
 
 // HasState reports whether a node has run in this directory.
-func (d Dir) HasState() bool { return there(d.join(stateName)) }
+func (d Dir) HasState() bool { return exists(d.join(stateName)) }
 
 // HasMember reports whether the member's directory exists.
 func (d Dir) HasMember() bool {
@@ -168,21 +168,21 @@ func Refuse(what, why, do string, err error) error {
 	return &problem.Error{Problem: problem.Problem{Code: "data-dir", What: what, Why: why, Do: do}, Err: errors.Join(ErrRefused, err)}
 }
 
-func there(path string) bool {
+func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return err == nil
 }
 
-func missing(path string) bool {
+func isMissing(path string) bool {
 	_, err := os.Lstat(path)
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// otherFormat returns the error for a file in an unknown format. "has" is the file's format number, and "known" is the
+// formatError returns the error for a file in an unknown format. "has" is the file's format number, and "known" is the
 // one that this program can read.
-func otherFormat(has, known int) error {
-	if has > known {
-		return fmt.Errorf("a newer version wrote it, in format %d, and this program supports %d: update this program", has, known)
+func formatError(got, supported int) error {
+	if got > supported {
+		return fmt.Errorf("a newer version wrote it, in format %d, and this program supports %d: update this program", got, supported)
 	}
-	return fmt.Errorf("its format is %d", has)
+	return fmt.Errorf("its format is %d", got)
 }

@@ -22,13 +22,13 @@ import (
 // only names that a node makes are deleted in it.
 
 var (
-	keptShape    = regexp.MustCompile(`^kept-[0-9a-f]+-\d{8}T\d{6}Z$`)
-	certShape    = regexp.MustCompile(`^(ca|server|client)(-key)?\.pem(\.tmp)?$`)
-	scratchShape = regexp.MustCompile(`^(new|sent\d+|app-\d+)\.tmp$`)
-	versionShape = regexp.MustCompile(`^(\.?[0-9a-f]{64}(\.(list|now)(\.\d+)?)?|\.(put|gone)-[A-Z2-7]+.*)$`) // see package store
-	memberShape  = regexp.MustCompile(`^([0-9a-f]{16}-[0-9a-f]{16}\.(wal|snap).*|\d+\.tmp|db|last-write|unshared|witness|healed|removed|empty|disputed|quota|restored(\.json)?)$`)
-	listShape    = regexp.MustCompile(`^[0-9a-f]{64}\.list$`)
-	halfWritten  = regexp.MustCompile(`^\.(.+)\.\d+$`) // by package durable
+	retainedPattern   = regexp.MustCompile(`^kept-[0-9a-f]+-\d{8}T\d{6}Z$`)
+	certPattern       = regexp.MustCompile(`^(ca|server|client)(-key)?\.pem(\.tmp)?$`)
+	scratchPattern    = regexp.MustCompile(`^(new|sent\d+|app-\d+)\.tmp$`)
+	versionPattern    = regexp.MustCompile(`^(\.?[0-9a-f]{64}(\.(list|now)(\.\d+)?)?|\.(put|gone)-[A-Z2-7]+.*)$`) // see package store
+	memberFilePattern = regexp.MustCompile(`^([0-9a-f]{16}-[0-9a-f]{16}\.(wal|snap).*|\d+\.tmp|db|last-write|unshared|witness|healed|removed|empty|disputed|quota|restored(\.json)?)$`)
+	fileListPattern   = regexp.MustCompile(`^[0-9a-f]{64}\.list$`)
+	tempFilePattern   = regexp.MustCompile(`^\.(.+)\.\d+$`) // by package durable
 )
 
 // An Erasure is what a factory reset deletes.
@@ -36,27 +36,27 @@ type Erasure struct {
 	Paths []string // in the order of deletion; each goes with all that is in it
 	Left  []string // what else is in the data directory and the directory for files
 
-	dir     Dir
-	err     error    // the first directory that could not be read
-	foreign error    // the first directory that is marked as another node's
-	marks   []string // of the directories that lose something
+	dir      Dir
+	err      error    // the first directory that could not be read
+	ownerErr error    // the first directory that is marked as another node's
+	markers  []string // of the directories that lose something
 }
 
 // PlanErasure finds all that the node has stored. It changes nothing. d.WAL may be empty if the node has recorded it.
 func (d Dir) PlanErasure() (*Erasure, error) {
 	e := &Erasure{dir: d}
-	if err := d.checkBelow(); err != nil {
+	if err := d.checkNotParentOfNode(); err != nil {
 		return nil, err
 	}
-	if err := e.findLog(); err != nil {
+	if err := e.locateWAL(); err != nil {
 		return nil, err
 	}
 	e.add(d.Paired()) // first, so that a machine which is half erased cannot join again
 	var last []string
-	for _, entry := range e.read(d.Path) {
+	for _, entry := range e.readDir(d.Path) {
 		name := entry.Name()
 		path := d.join(name)
-		if m := halfWritten.FindStringSubmatch(name); m != nil && Knows(m[1]) && entry.Type().IsRegular() {
+		if m := tempFilePattern.FindStringSubmatch(name); m != nil && IsKnownName(m[1]) && entry.Type().IsRegular() {
 			e.add(path)
 			continue
 		}
@@ -64,39 +64,39 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 		case name == lockName || name == guardName || strings.HasSuffix(name, ".sock"): // they hold nothing, and may be in use
 		case name == "apps" && entry.IsDir(): // the directories of applications' sockets, which containers may have mounted
 		case name == pairedName || name == memberName:
-		case name == aliveName || name == stateName || name == stateName+damagedEnd:
+		case name == aliveName || name == stateName || name == stateName+corruptSuffix:
 			last = append(last, path)
 		case name == snapshotsName:
-			e.sift(path, snapshots)
+			e.addMatching(path, matchSnapshots)
 		case name == filesName:
-			e.sift(path, shelves)
+			e.addMatching(path, matchFileSets)
 		case name == tlsName:
-			e.sift(path, shaped(certShape))
-		case keptShape.MatchString(name):
-			e.keptLog(name)
-			e.data(path, false)
-		case Knows(name) && !IsKept(name):
-			e.data(path, false)
+			e.addMatching(path, matchName(certPattern))
+		case retainedPattern.MatchString(name):
+			e.addRetainedWAL(name)
+			e.addMemberData(path, false)
+		case IsKnownName(name) && !IsKept(name):
+			e.addMemberData(path, false)
 		default:
 			e.Left = append(e.Left, path)
 		}
 	}
 	if d.FilesAt != "" && !sameDir(d.FilesAt, d.Files()) {
-		e.filesApart(d.FilesAt)
+		e.addExternalFiles(d.FilesAt)
 	}
 	// A member without its state file keeps the node from starting, so it goes after all else. The files
 	// that prove whose directory this is go last, so that an interrupted erasure can be repeated.
 	if s, _ := stateAt(d.Path); e.dir.WAL != "" && (s.WALDir != "" || d.HasMember()) { // else nothing says that the log is this node's
-		e.claim(e.dir.WAL)
-		for _, name := range []string{logName, logName + discardedEnd, logName + ".tmp", nextLog} {
-			e.data(filepath.Join(e.dir.WAL, name), false)
+		e.addOwnerMarker(e.dir.WAL)
+		for _, name := range []string{walName, walName + discardedSuffix, walName + ".tmp", nextWAL} {
+			e.addMemberData(filepath.Join(e.dir.WAL, name), false)
 		}
 	}
-	e.data(d.Member(), false)
-	e.Paths = slices.Concat(e.Paths, e.marks, last)
+	e.addMemberData(d.Member(), false)
+	e.Paths = slices.Concat(e.Paths, e.markers, last)
 	switch {
-	case e.foreign != nil:
-		return nil, e.foreign
+	case e.ownerErr != nil:
+		return nil, e.ownerErr
 	case e.err != nil:
 		return nil, Refuse("the node's data cannot be listed, so nothing was erased", e.err.Error(), "run this as root, or as the node's user", e.err)
 	case len(e.Paths) > 0 && !d.belongsToNode():
@@ -106,31 +106,31 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 	return e, nil
 }
 
-// claim checks the mark of a directory, and reports whether there is one. Marks are deleted after all that they mark.
-func (e *Erasure) claim(dir string) (marked bool) {
-	if e.foreign == nil {
-		e.foreign = e.dir.checkMark(dir)
+// addOwnerMarker checks the mark of a directory, and reports whether there is one. Marks are deleted after all that they mark.
+func (e *Erasure) addOwnerMarker(dir string) (marked bool) {
+	if e.ownerErr == nil {
+		e.ownerErr = e.dir.checkOwnerMarker(dir)
 	}
 	mark := filepath.Join(dir, ownerName)
-	marked = there(mark)
-	if marked && !slices.Contains(e.marks, mark) {
-		e.marks = append(e.marks, mark)
+	marked = exists(mark)
+	if marked && !slices.Contains(e.markers, mark) {
+		e.markers = append(e.markers, mark)
 	}
 	return marked
 }
 
-// filesApart adds what is in a configured directory for files. The node does not record that directory, so a person may
+// addExternalFiles adds what is in a configured directory for files. The node does not record that directory, so a person may
 // name the wrong one. It needs a sign that it is a node's: the mark, or the list of a version.
-func (e *Erasure) filesApart(dir string) {
-	own, left := e.sifted(dir, shelves)
+func (e *Erasure) addExternalFiles(dir string) {
+	own, left := e.partition(dir, matchFileSets)
 	e.Left = append(e.Left, left...)
-	marked := e.claim(dir)
-	sign := slices.IndexFunc(own, hasFileList)
+	marked := e.addOwnerMarker(dir)
+	evidence := slices.IndexFunc(own, hasFileList)
 	switch {
 	case marked:
 		e.Paths = append(e.Paths, own...)
-	case sign >= 0: // the sign goes last, so that an interrupted erasure can be repeated
-		e.Paths = slices.Concat(e.Paths, own[sign+1:], own[:sign+1])
+	case evidence >= 0: // the sign goes last, so that an interrupted erasure can be repeated
+		e.Paths = slices.Concat(e.Paths, own[evidence+1:], own[:evidence+1])
 	default:
 		e.Left = append(e.Left, own...)
 	}
@@ -138,7 +138,7 @@ func (e *Erasure) filesApart(dir string) {
 
 // stateAt reads a state file, also one that an interrupted erasure has renamed.
 func stateAt(dir string) (rules.State, bool) {
-	for _, name := range []string{stateName, stateName + damagedEnd} {
+	for _, name := range []string{stateName, stateName + corruptSuffix} {
 		text, _ := os.ReadFile(filepath.Join(dir, name))
 		if s, err := rules.ParseState(text); err == nil {
 			return s, true
@@ -151,20 +151,20 @@ func stateAt(dir string) (rules.State, bool) {
 func (d Dir) belongsToNode() bool {
 	var a Alive
 	text, _ := os.ReadFile(d.join(aliveName))
-	if json.Unmarshal(text, &a) == nil && a.Format > 0 && a.Life != "" {
+	if json.Unmarshal(text, &a) == nil && a.Format > 0 && a.ProcessID != "" {
 		return true
 	}
-	return slices.ContainsFunc(append(named(d.Path, keptPrefix), "."), func(name string) bool {
+	return slices.ContainsFunc(append(namesWithPrefix(d.Path, retainedPrefix), "."), func(name string) bool {
 		_, ok := stateAt(d.join(name))
 		return ok
 	})
 }
 
-// findLog sets the log's directory, and refuses one that the node's own files contradict.
-func (e *Erasure) findLog() error {
+// locateWAL sets the log's directory, and refuses one that the node's own files contradict.
+func (e *Erasure) locateWAL() error {
 	d := e.dir
 	s, _ := stateAt(d.Path)
-	inside := there(memberdir.Dir{Data: d.Member()}.WAL())
+	inside := exists(memberdir.Dir{Data: d.Member()}.WAL())
 	switch {
 	case d.WAL == "" && !inside && filepath.IsAbs(s.WALDir):
 		e.dir.WAL = s.WALDir
@@ -174,107 +174,107 @@ func (e *Erasure) findLog() error {
 	return nil
 }
 
-// keptLog adds the log of kept data. Its name is unique, so it is the node's even in a directory that the node has left.
-func (e *Erasure) keptLog(name string) {
+// addRetainedWAL adds the log of kept data. Its name is unique, so it is the node's even in a directory that the node has left.
+func (e *Erasure) addRetainedWAL(name string) {
 	dirs := []string{e.dir.WAL, e.dir.WALBeforeReset()}
 	if s, ok := stateAt(e.dir.join(name)); ok {
 		dirs = append(dirs, s.WALDir)
 	}
 	slices.Sort(dirs)
 	for _, dir := range slices.Compact(dirs) {
-		if filepath.IsAbs(dir) && there(filepath.Join(dir, name)) {
-			e.claim(dir)
-			e.data(filepath.Join(dir, name), false)
+		if filepath.IsAbs(dir) && exists(filepath.Join(dir, name)) {
+			e.addOwnerMarker(dir)
+			e.addMemberData(filepath.Join(dir, name), false)
 		}
 	}
 }
 
-// data adds a file, or a directory that only the member uses. People put parts of it on other disks, by a link or
+// addMemberData adds a file, or a directory that only the member uses. People put parts of it on other disks, by a link or
 // a mount. Such a location stays, and loses only the member's files. covered says that a directory above is deleted.
-func (e *Erasure) data(path string, covered bool) {
+func (e *Erasure) addMemberData(path string, parentDeleted bool) {
 	fi, err := os.Stat(path)
-	apart := err == nil && fi.IsDir() && isApart(path)
+	external := err == nil && fi.IsDir() && isLinkOrMount(path)
 	if err == nil && fi.IsDir() {
-		for _, name := range []string{memberName, "member", logName, "snap"} {
-			e.data(filepath.Join(path, name), !apart)
+		for _, name := range []string{memberName, "member", walName, "snap"} {
+			e.addMemberData(filepath.Join(path, name), !external)
 		}
 	}
-	if apart {
-		e.claim(path)
-		own, _ := e.sifted(path, shaped(memberShape))
+	if external {
+		e.addOwnerMarker(path)
+		own, _ := e.partition(path, matchName(memberFilePattern))
 		e.Paths = append(e.Paths, own...)
-	} else if !covered {
+	} else if !parentDeleted {
 		e.add(path)
 	}
 }
 
 func (e *Erasure) add(path string) {
-	if there(path) {
+	if exists(path) {
 		e.Paths = append(e.Paths, path)
 	}
 }
 
-// A sieve says whether an entry of a directory is the node's. If only a part of it may be, below sifts that entry.
-type sieve func(path string) (own bool, below sieve)
+// A matcher says whether an entry of a directory is the node's. If only a part of it may be, below sifts that entry.
+type matcher func(path string) (own bool, below matcher)
 
-func shaped(shape *regexp.Regexp) sieve {
-	return func(path string) (bool, sieve) { return shape.MatchString(filepath.Base(path)), nil }
+func matchName(pattern *regexp.Regexp) matcher {
+	return func(path string) (bool, matcher) { return pattern.MatchString(filepath.Base(path)), nil }
 }
 
-func snapshots(path string) (bool, sieve) {
+func matchSnapshots(path string) (bool, matcher) {
 	name := filepath.Base(path)
 	if name == formerName {
-		return false, snapshots
+		return false, matchSnapshots
 	}
 	_, ok := ParseSnapshot(name)
-	return ok || scratchShape.MatchString(name), nil
+	return ok || scratchPattern.MatchString(name), nil
 }
 
-// shelves sifts a directory for files, with those of applications and of kept data.
-func shelves(path string) (bool, sieve) {
+// matchFileSets sifts a directory for files, with those of applications and of kept data.
+func matchFileSets(path string) (bool, matcher) {
 	name := filepath.Base(path)
 	switch {
-	case strings.HasPrefix(name, "@") || keptShape.MatchString(strings.TrimPrefix(name, ".")):
-		return false, shelves
+	case strings.HasPrefix(name, "@") || retainedPattern.MatchString(strings.TrimPrefix(name, ".")):
+		return false, matchFileSets
 	case !filekeys.ValidName(name):
 		return false, nil
 	}
-	return false, versions
+	return false, matchVersions
 }
 
-func versions(path string) (bool, sieve) {
+func matchVersions(path string) (bool, matcher) {
 	name := filepath.Base(path)
 	if name == "current" {
 		sum, _ := os.Readlink(path)
 		return filekeys.ValidSum(sum), nil
 	}
-	return versionShape.MatchString(name), nil
+	return versionPattern.MatchString(name), nil
 }
 
-func (e *Erasure) sift(dir string, s sieve) {
-	own, left := e.sifted(dir, s)
-	if len(own) > 0 && len(left) == 0 && !isApart(dir) {
+func (e *Erasure) addMatching(dir string, match matcher) {
+	own, left := e.partition(dir, match)
+	if len(own) > 0 && len(left) == 0 && !isLinkOrMount(dir) {
 		own = []string{dir}
 	} else {
-		e.claim(dir)
+		e.addOwnerMarker(dir)
 	}
 	e.Paths, e.Left = append(e.Paths, own...), append(e.Left, left...)
 }
 
-// sifted follows no link below dir. A directory counts as the node's if it has something, and nothing else.
-func (e *Erasure) sifted(dir string, s sieve) (own, left []string) {
-	for _, f := range e.read(dir) {
+// partition follows no link below dir. A directory counts as the node's if it has something, and nothing else.
+func (e *Erasure) partition(dir string, match matcher) (own, left []string) {
+	for _, f := range e.readDir(dir) {
 		if f.Name() == ownerName { // see claim
 			continue
 		}
 		path := filepath.Join(dir, f.Name())
-		is, below := s(path)
+		owned, below := match(path)
 		var inner, others []string
 		if below != nil && f.IsDir() {
-			inner, others = e.sifted(path, below)
+			inner, others = e.partition(path, below)
 		}
 		switch {
-		case is || (len(inner) > 0 && len(others) == 0 && !isApart(path)):
+		case owned || (len(inner) > 0 && len(others) == 0 && !isLinkOrMount(path)):
 			own = append(own, path)
 		case len(inner) > 0:
 			own, left = append(own, inner...), append(left, others...)
@@ -285,7 +285,7 @@ func (e *Erasure) sifted(dir string, s sieve) (own, left []string) {
 	return own, left
 }
 
-func (e *Erasure) read(dir string) []fs.DirEntry {
+func (e *Erasure) readDir(dir string) []fs.DirEntry {
 	entries, err := os.ReadDir(dir)
 	if err != nil && e.err == nil && !isAbsent(err) {
 		e.err = err
@@ -293,8 +293,8 @@ func (e *Erasure) read(dir string) []fs.DirEntry {
 	return entries
 }
 
-// isApart reports whether path is a link or a mount point.
-func isApart(path string) bool {
+// isLinkOrMount reports whether path is a link or a mount point.
+func isLinkOrMount(path string) bool {
 	_, err := os.Readlink(path)
 	return err == nil || isMount(path)
 }
@@ -305,8 +305,8 @@ func sameDir(a, b string) bool {
 	return filepath.Clean(a) == filepath.Clean(b) || (err == nil && os.SameFile(one, two))
 }
 
-// Do deletes it all, and returns when that is on disk. The caller holds the lock. It needs no free space.
-func (e *Erasure) Do() error {
+// Execute deletes it all, and returns when that is on disk. The caller holds the lock. It needs no free space.
+func (e *Erasure) Execute() error {
 	d := e.dir
 	if d.WAL != "" { // a copy of a data directory names the log of the original, which may run
 		if err := (memberdir.Dir{Data: d.Member(), Log: d.WAL}).AwaitLog(); err != nil {
@@ -329,7 +329,7 @@ func (e *Erasure) remove() error {
 		return err
 	}
 	parents := map[string]bool{}
-	for _, path := range append(slices.Clone(e.Paths), d.join(stateName+damagedEnd)) {
+	for _, path := range append(slices.Clone(e.Paths), d.join(stateName+corruptSuffix)) {
 		if err := os.RemoveAll(path); err != nil {
 			return err
 		}

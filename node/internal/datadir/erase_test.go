@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 )
 
-// scatter makes files below root. "A>B" is a link from A to B.
-func scatter(t *testing.T, root string, files ...string) {
+// createTree makes files below root. "A>B" is a link from A to B.
+func createTree(t *testing.T, root string, files ...string) {
 	t.Helper()
 	for _, f := range files {
 		name, to, link := strings.Cut(strings.ReplaceAll(f, "SUM", strings.Repeat("a", 64)), ">")
@@ -30,8 +30,8 @@ func scatter(t *testing.T, root string, files ...string) {
 	}
 }
 
-// scattered is the reverse of scatter.
-func scattered(root string) (files []string) {
+// listTree is the reverse of scatter.
+func listTree(root string) (files []string) {
 	filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 		if err == nil && !e.IsDir() {
 			name := strings.TrimPrefix(path, root+"/")
@@ -46,7 +46,7 @@ func scattered(root string) (files []string) {
 	return files
 }
 
-func plantState(t *testing.T, d Dir, wal string) {
+func writeState(t *testing.T, d Dir, wal string) {
 	t.Helper()
 	s := bootstrap.NewState()
 	s.WALDir = wal
@@ -57,7 +57,7 @@ func plantState(t *testing.T, d Dir, wal string) {
 
 // All that is the node's goes, and nothing else. That holds wherever a first try has stopped.
 func TestErase(t *testing.T) {
-	t.Run("marked", func(t *testing.T) { testErase(t, Dir.MarkOwn) })
+	t.Run("marked", func(t *testing.T) { testErase(t, Dir.MarkExternalDirs) })
 	t.Run("unmarked", func(t *testing.T) { testErase(t, func(Dir) error { return nil }) })
 }
 
@@ -79,14 +79,14 @@ func testErase(t *testing.T, mark func(Dir) error) {
 	for stop, more := 0, true; more; stop++ {
 		root := t.TempDir()
 		d := Dir{Path: root + "/d", FilesAt: root + "/f"}
-		plantState(t, d, root+"/w")
-		scatter(t, root, slices.Concat(own, others)...)
+		writeState(t, d, root+"/w")
+		createTree(t, root, slices.Concat(own, others)...)
 		if err := mark(Dir{Path: d.Path, WAL: root + "/w", FilesAt: d.FilesAt}); err != nil {
 			t.Fatal(err)
 		}
-		before := scattered(root)
+		before := listTree(root)
 		e, err := d.PlanErasure()
-		if err != nil || !slices.Equal(scattered(root), before) || !slices.Contains(e.Left, root+"/d/product.db") {
+		if err != nil || !slices.Equal(listTree(root), before) || !slices.Contains(e.Left, root+"/d/product.db") {
 			t.Fatalf("the plan is %+v, %v", e, err)
 		}
 		more = stop < len(e.Paths)
@@ -95,9 +95,9 @@ func testErase(t *testing.T, mark func(Dir) error) {
 			os.RemoveAll(path)
 		}
 		if e, err = d.PlanErasure(); err == nil {
-			err = e.Do()
+			err = e.Execute()
 		}
-		if got := scattered(root); err != nil || !slices.Equal(got, others) {
+		if got := listTree(root); err != nil || !slices.Equal(got, others) {
 			t.Fatalf("after a stop at step %d: %v\nleft %q\nwant %q", stop, err, got, others)
 		}
 	}
@@ -105,9 +105,9 @@ func testErase(t *testing.T, mark func(Dir) error) {
 
 func TestEraseRefuses(t *testing.T) {
 	root := t.TempDir()
-	scatter(t, root, "lib/etcd/member/snap/db", "lib/state.json", "lib/alive", "lib/journal/a", "other/wal/a", "inside/etcd/member/wal/a", "apart/etcd/member/snap/db")
-	plantState(t, Dir{Path: root + "/inside"}, "")
-	plantState(t, Dir{Path: root + "/apart"}, root+"/w")
+	createTree(t, root, "lib/etcd/member/snap/db", "lib/state.json", "lib/alive", "lib/journal/a", "other/wal/a", "inside/etcd/member/wal/a", "apart/etcd/member/snap/db")
+	writeState(t, Dir{Path: root + "/inside"}, "")
+	writeState(t, Dir{Path: root + "/apart"}, root+"/w")
 	for _, d := range []Dir{{Path: root + "/lib"}, {Path: root + "/inside", WAL: root + "/other"}, {Path: root + "/apart", WAL: root + "/other"}} {
 		if e, err := d.PlanErasure(); !errors.Is(err, ErrRefused) {
 			t.Errorf("%+v: %+v, %v", d, e, err)
@@ -129,10 +129,10 @@ func TestEraseOfACopy(t *testing.T) {
 		at := map[string]string{"out": root + "/out"}
 		original := Dir{Path: root + "/d", WAL: at[tt.wal], FilesAt: at[tt.files]}
 		copied := Dir{Path: root + "/copy", FilesAt: original.FilesAt}
-		scatter(t, root, "d/"+tt.inside, "copy/"+tt.inside, tt.shared)
-		plantState(t, original, original.WAL)
-		plantState(t, copied, original.WAL)
-		if err := original.MarkOwn(); err != nil {
+		createTree(t, root, "d/"+tt.inside, "copy/"+tt.inside, tt.shared)
+		writeState(t, original, original.WAL)
+		writeState(t, copied, original.WAL)
+		if err := original.MarkExternalDirs(); err != nil {
 			t.Fatal(err)
 		}
 		if e, err := copied.PlanErasure(); !errors.Is(err, ErrRefused) {
@@ -140,8 +140,8 @@ func TestEraseOfACopy(t *testing.T) {
 		}
 		os.RemoveAll(original.Path)
 		e, err := copied.PlanErasure()
-		if err != nil || e.Do() != nil || scattered(at["out"]) != nil {
-			t.Errorf("%s: after a move: %v, left %q", tt.shared, err, scattered(at["out"]))
+		if err != nil || e.Execute() != nil || listTree(at["out"]) != nil {
+			t.Errorf("%s: after a move: %v, left %q", tt.shared, err, listTree(at["out"]))
 		}
 	}
 }
@@ -149,16 +149,16 @@ func TestEraseOfACopy(t *testing.T) {
 func TestEraseOfWrongDirectories(t *testing.T) {
 	root := t.TempDir()
 	d := Dir{Path: root + "/d", FilesAt: root + "/blobs"}
-	scatter(t, root, "blobs/sha256/SUM")
-	plantState(t, d, "")
-	plantState(t, Dir{Path: d.join("backup")}, "")
+	createTree(t, root, "blobs/sha256/SUM")
+	writeState(t, d, "")
+	writeState(t, Dir{Path: d.join("backup")}, "")
 	if _, err := (Dir{Path: root}).PlanErasure(); err == nil || !strings.Contains(err.Error(), d.Path) {
 		t.Errorf("the directory above: %v", err)
 	}
 	lock, _ := d.Lock()
 	lock.Unlock()
 	for range 2 {
-		if e, err := d.PlanErasure(); err != nil || e.Do() != nil || scattered(d.FilesAt) == nil {
+		if e, err := d.PlanErasure(); err != nil || e.Execute() != nil || listTree(d.FilesAt) == nil {
 			t.Fatalf("%+v, %v", e, err)
 		}
 	}

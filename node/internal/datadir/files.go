@@ -21,8 +21,8 @@ func (d Dir) Files() string { return d.join(filesName) }
 // second node there would remove the first node's versions. The error wraps ErrInUse if another node has
 // the lock.
 func LockFiles(dir string) (unlock func(), err error) {
-	_, missing := os.Stat(dir)
-	if err = os.MkdirAll(dir, 0o750); err == nil && errors.Is(missing, fs.ErrNotExist) {
+	_, statErr := os.Stat(dir)
+	if err = os.MkdirAll(dir, 0o750); err == nil && errors.Is(statErr, fs.ErrNotExist) {
 		err = os.Chmod(dir, 0o750) // whatever the umask
 	}
 	var d *os.File
@@ -43,9 +43,9 @@ func LockFiles(dir string) (unlock func(), err error) {
 	}, nil
 }
 
-// keptFiles returns the directory for files, and the location in it for the files of the kept data of that
+// retainedFilesPaths returns the directory for files, and the location in it for the files of the kept data of that
 // name. They stay there because the directory may be a disk of its own.
-func (d Dir) keptFiles(kept string) (current, aside string) {
+func (d Dir) retainedFilesPaths(kept string) (current, aside string) {
 	current = cmp.Or(d.FilesAt, d.Files())
 	return current, filepath.Join(current, "."+kept)
 }

@@ -43,7 +43,7 @@ func (d Dir) FormerSnapshots() ([]Snapshot, error) { return listSnapshots(d.Snap
 
 // FindSnapshot returns the path of an existing snapshot, which may be a former one.
 func (d Dir) FindSnapshot(name string) string {
-	if former := d.FormerSnapshot(name); missing(d.Snapshot(name)) && there(former) {
+	if former := d.FormerSnapshot(name); isMissing(d.Snapshot(name)) && exists(former) {
 		return former
 	}
 	return d.Snapshot(name)
@@ -55,7 +55,7 @@ func (d Dir) FormerSnapshot(name string) string { return d.join(snapshotsName, f
 // moveSnapshots moves all snapshots from one data directory to another. The directory of snapshots itself
 // stays, since it may be a mount point or a link. If it is on another disk, its snapshots become former ones.
 func moveSnapshots(from, to Dir) error {
-	names := slices.DeleteFunc(named(from.Snapshots(), ""), func(name string) bool {
+	names := slices.DeleteFunc(namesWithPrefix(from.Snapshots(), ""), func(name string) bool {
 		_, ok := ParseSnapshot(name)
 		return !ok
 	})
@@ -66,7 +66,7 @@ func moveSnapshots(from, to Dir) error {
 	if err != nil {
 		return err
 	}
-	return moveAll(from.Snapshot(formerName), to.Snapshot(formerName), named(from.Snapshot(formerName), ""))
+	return moveAll(from.Snapshot(formerName), to.Snapshot(formerName), namesWithPrefix(from.Snapshot(formerName), ""))
 }
 
 // moveAll moves entries of one directory into another, which it creates if it needs it.
@@ -78,7 +78,7 @@ func moveAll(from, to string, names []string) error {
 		return fmt.Errorf("create %s: %w", to, err)
 	}
 	for _, name := range names {
-		if err := moveTo(filepath.Join(from, name), filepath.Join(to, name)); err != nil {
+		if err := renameAndSync(filepath.Join(from, name), filepath.Join(to, name)); err != nil {
 			return err
 		}
 	}

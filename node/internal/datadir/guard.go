@@ -13,14 +13,14 @@ import (
 // A guard keeps the file "guard" locked. So the node notices when its guard was killed. The lock has
 // no other use.
 
-// ShowGuard locks the file "guard", and holds the lock until the returned file is closed. It returns
+// LockGuard locks the file "guard", and holds the lock until the returned file is closed. It returns
 // nil if another guard has the lock.
-func (d Dir) ShowGuard() *os.File {
+func (d Dir) LockGuard() *os.File {
 	f, err := os.OpenFile(d.join(guardName), os.O_RDONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil
 	}
-	if lockWithin(f, aliveWait) != nil {
+	if lockWithTimeout(f, aliveLockTimeout) != nil {
 		f.Close()
 		return nil
 	}
@@ -45,7 +45,7 @@ func (d Dir) Guarded() (bool, error) {
 func (d Dir) OpenAlive() (*os.File, error) { return os.Open(d.join(aliveName)) }
 
 // LockAlive opens and locks the file "alive". Success proves that the process which wrote the file has
-// ended. LockAlive does not wait: the error is ErrOtherLives while a process has the lock.
+// ended. LockAlive does not wait: the error is ErrProcessAlive while a process has the lock.
 func (d Dir) LockAlive() (*os.File, error) {
 	f, err := os.OpenFile(d.join(aliveName), os.O_RDWR, 0)
 	if errors.Is(err, unix.EROFS) { // a failing disk turns read-only; O_RDWR comes first, as NFS locks may need it
@@ -54,7 +54,7 @@ func (d Dir) LockAlive() (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := lockWithin(f, 0); err != nil {
+	if err := lockWithTimeout(f, 0); err != nil {
 		f.Close()
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func ReadAlive(f io.ReaderAt) (c Alive, err error) {
 		err = json.Unmarshal(b, &c)
 	}
 	if err == nil && c.Format != aliveFormat {
-		err = otherFormat(c.Format, aliveFormat)
+		err = formatError(c.Format, aliveFormat)
 	}
 	if err != nil {
 		return c, fmt.Errorf("read the file %s: %w", aliveName, err)

@@ -25,16 +25,16 @@ import (
 //  3. The old data is renamed, then the new. Each start finishes these renames,
 //     or removes etcd.next if there was no commit.
 const (
-	nextDir  = "etcd.next"
-	nextLog  = "wal.next" // in WALDir
-	noteName = "restored.json"
+	nextDir      = "etcd.next"
+	nextWAL      = "wal.next" // in WALDir
+	manifestName = "restored.json"
 )
 
-const noteFormat = 1
+const manifestFormat = 1
 
-// nextNote says what is in etcd.next.
-type nextNote struct {
-	Format  int    `json:"format"`       // noteFormat
+// restoreManifest says what is in etcd.next.
+type restoreManifest struct {
+	Format  int    `json:"format"`       // manifestFormat
 	Cluster string `json:"etcd_cluster"` // the ID of its etcd cluster, in hexadecimal digits
 	Kept    string `json:"kept"`         // the name under which the old data is kept
 }
@@ -45,28 +45,28 @@ type location int
 const (
 	dataLive location = iota
 	dataNext
-	dataKept
-	logLive // the three log locations are used only if the log is in WALDir
-	logNext
-	logKept
+	dataRetained
+	walLive // the three log locations are used only if the log is in WALDir
+	walNext
+	walRetained
 )
 
 type move struct{ from, to location }
 
-// installing returns the renames that are still to do after the commit. etcd.next is renamed
+// pendingMoves returns the renames that are still to do after the commit. etcd.next is renamed
 // last, so the restore is unfinished while it exists. The function is pure.
-func installing(there func(location) bool) (moves []move) {
-	if !there(dataNext) {
+func pendingMoves(present func(location) bool) (moves []move) {
+	if !present(dataNext) {
 		return nil
 	}
-	if there(logNext) {
-		if there(logLive) {
-			moves = append(moves, move{logLive, logKept})
+	if present(walNext) {
+		if present(walLive) {
+			moves = append(moves, move{walLive, walRetained})
 		}
-		moves = append(moves, move{logNext, logLive})
+		moves = append(moves, move{walNext, walLive})
 	}
-	if there(dataLive) {
-		moves = append(moves, move{dataLive, dataKept})
+	if present(dataLive) {
+		moves = append(moves, move{dataLive, dataRetained})
 	}
 	return append(moves, move{dataNext, dataLive})
 }
@@ -77,12 +77,12 @@ func (d Dir) path(p location, kept string) string {
 		return d.Member()
 	case dataNext:
 		return filepath.Join(d.Path, nextDir)
-	case dataKept:
+	case dataRetained:
 		return filepath.Join(d.Path, kept)
-	case logLive:
+	case walLive:
 		return d.Log()
-	case logNext:
-		return filepath.Join(d.WAL, nextLog)
+	case walNext:
+		return filepath.Join(d.WAL, nextWAL)
 	}
 	return filepath.Join(d.WAL, kept)
 }
@@ -90,21 +90,21 @@ func (d Dir) path(p location, kept string) string {
 // Install finishes a committed restore, and removes the files of an uncommitted one.
 func (d Dir) Install(state bootstrap.State) error {
 	next := d.path(dataNext, "")
-	var note nextNote
-	text, err := os.ReadFile(filepath.Join(next, noteName))
+	var manifest restoreManifest
+	text, err := os.ReadFile(filepath.Join(next, manifestName))
 	if err == nil {
-		err = json.Unmarshal(text, &note)
+		err = json.Unmarshal(text, &manifest)
 	}
-	if err != nil || note.Cluster != strconv.FormatUint(state.EtcdCluster, 16) {
+	if err != nil || manifest.Cluster != strconv.FormatUint(state.EtcdCluster, 16) {
 		return d.DiscardNext()
 	}
-	if note.Format > noteFormat {
+	if manifest.Format > manifestFormat {
 		return &problem.Error{Err: embed.ErrVersion, Problem: problem.Problem{Code: "data-newer", What: "a newer version has begun to restore the data in " + d.Path,
-			Why: fmt.Sprintf("its marker file has format %d, and this program supports %d", note.Format, noteFormat), Do: "start that version, so that it finishes the restore"}}
+			Why: fmt.Sprintf("its marker file has format %d, and this program supports %d", manifest.Format, manifestFormat), Do: "start that version, so that it finishes the restore"}}
 	}
-	exists := func(p location) bool { return (p < logLive || d.WAL != "") && there(d.path(p, note.Kept)) }
-	for _, m := range installing(exists) {
-		from, to := d.path(m.from, note.Kept), d.path(m.to, note.Kept)
+	present := func(p location) bool { return (p < walLive || d.WAL != "") && exists(d.path(p, manifest.Kept)) }
+	for _, m := range pendingMoves(present) {
+		from, to := d.path(m.from, manifest.Kept), d.path(m.to, manifest.Kept)
 		if err := os.Rename(from, to); err != nil {
 			return fmt.Errorf("put the restored data in place: %w", err)
 		}
@@ -113,7 +113,7 @@ func (d Dir) Install(state bootstrap.State) error {
 		}
 	}
 	// The note is no longer needed, but does no harm if it stays.
-	os.Remove(filepath.Join(d.path(dataLive, ""), noteName))
+	os.Remove(filepath.Join(d.path(dataLive, ""), manifestName))
 	return nil
 }
 
@@ -121,7 +121,7 @@ func (d Dir) Install(state bootstrap.State) error {
 func (d Dir) DiscardNext() error {
 	paths := []string{d.path(dataNext, "")}
 	if d.WAL != "" {
-		paths = append(paths, d.path(logNext, ""))
+		paths = append(paths, d.path(walNext, ""))
 	}
 	for _, path := range paths {
 		if err := os.RemoveAll(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -137,27 +137,27 @@ func (d Dir) Next() string { return d.path(dataNext, "") }
 // NextLog is where a restore writes the log of the new data.
 func (d Dir) NextLog() string {
 	if d.WAL != "" {
-		return d.path(logNext, "")
+		return d.path(walNext, "")
 	}
-	return filepath.Join(d.Next(), "member", logName)
+	return filepath.Join(d.Next(), "member", walName)
 }
 
 // NextReady reports whether the new data of a restore is completely written.
-func (d Dir) NextReady() bool { return there(filepath.Join(d.Next(), noteName)) }
+func (d Dir) NextReady() bool { return exists(filepath.Join(d.Next(), manifestName)) }
 
 // Order commits a restore: it makes the new data the node's own. cluster and member are the new etcd
 // IDs. From then on the old data must not be used, and Install does the rest. Order returns the name
 // under which the old data will be kept, or "" if there is none.
 func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time) (kept string, err error) {
-	kept = d.unusedKept(state.EtcdCluster, now)
-	note, err := json.Marshal(nextNote{Format: noteFormat, Cluster: strconv.FormatUint(cluster, 16), Kept: kept})
+	kept = d.newRetainedName(state.EtcdCluster, now)
+	manifest, err := json.Marshal(restoreManifest{Format: manifestFormat, Cluster: strconv.FormatUint(cluster, 16), Kept: kept})
 	if err != nil {
 		return "", err
 	}
-	if err := disk.WriteOwned(filepath.Join(d.Next(), noteName), note, 0o600); err != nil {
+	if err := disk.WriteOwned(filepath.Join(d.Next(), manifestName), manifest, 0o600); err != nil {
 		return "", err
 	}
-	if err := d.giveNext(); err != nil {
+	if err := d.chownNext(); err != nil {
 		return "", err
 	}
 	if err := disk.SyncDir(d.Path); err != nil {
@@ -168,17 +168,17 @@ func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time
 	state.Started = true
 	state.Member = true
 	state.Starts++
-	if missing(d.Member()) {
+	if isMissing(d.Member()) {
 		kept = ""
 	}
 	return kept, d.SaveState(*state)
 }
 
-// giveNext makes the node's user the owner of the new data, if root has written it.
-func (d Dir) giveNext() error {
+// chownNext makes the node's user the owner of the new data, if root has written it.
+func (d Dir) chownNext() error {
 	err := disk.GiveAll(d.Path, nextDir)
 	if err == nil && d.WAL != "" {
-		err = disk.GiveAll(d.WAL, nextLog)
+		err = disk.GiveAll(d.WAL, nextWAL)
 	}
 	return err
 }

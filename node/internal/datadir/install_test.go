@@ -15,14 +15,14 @@ func TestInstallAfterCrash(t *testing.T) {
 	for _, begin := range []map[location]string{
 		{dataLive: "old", dataNext: "new"},
 		{dataNext: "new"}, // the old ones were lost
-		{dataLive: "old", dataNext: "new", logLive: "old", logNext: "new"},
-		{dataLive: "old", dataNext: "new", logNext: "new"},
+		{dataLive: "old", dataNext: "new", walLive: "old", walNext: "new"},
+		{dataLive: "old", dataNext: "new", walNext: "new"},
 	} {
 		for crash := range 5 {
 			disk := maps.Clone(begin)
 			there := func(p location) bool { return disk[p] != "" }
 			for _, most := range []int{crash, 5} {
-				for i, m := range installing(there) {
+				for i, m := range pendingMoves(there) {
 					if i == most {
 						break
 					}
@@ -32,19 +32,19 @@ func TestInstallAfterCrash(t *testing.T) {
 					disk[m.to] = disk[m.from]
 					delete(disk, m.from)
 				}
-				if disk[dataNext] == "" && begin[logNext] != "" && disk[logLive] != "new" {
+				if disk[dataNext] == "" && begin[walNext] != "" && disk[walLive] != "new" {
 					t.Fatalf("after %d renames of %v nothing tells that some are missing: %v", crash, begin, disk)
 				}
 			}
 			want := map[location]string{dataLive: "new"}
 			if begin[dataLive] != "" {
-				want[dataKept] = "old"
+				want[dataRetained] = "old"
 			}
-			if begin[logNext] != "" {
-				want[logLive] = "new"
+			if begin[walNext] != "" {
+				want[walLive] = "new"
 			}
-			if begin[logLive] != "" {
-				want[logKept] = "old"
+			if begin[walLive] != "" {
+				want[walRetained] = "old"
 			}
 			if !maps.Equal(disk, want) {
 				t.Errorf("from %v with a crash after %d renames: %v, want %v", begin, crash, disk, want)
@@ -54,10 +54,10 @@ func TestInstallAfterCrash(t *testing.T) {
 }
 
 // Without an order the old data stay, however far a restore had come.
-func TestInstallNeedsOrder(t *testing.T) {
+func TestInstallNeedsCommit(t *testing.T) {
 	for what, note := range map[string]string{"half a copy": "", "a copy that is whole": `{"format": 1, "etcd_cluster": "7", "kept": "kept-5-x"}`} {
 		s := Dir{Path: t.TempDir(), WAL: t.TempDir()}
-		for p, text := range map[location]string{dataLive: "old", dataNext: "new", logLive: "old", logNext: "new"} {
+		for p, text := range map[location]string{dataLive: "old", dataNext: "new", walLive: "old", walNext: "new"} {
 			if err := os.Mkdir(s.path(p, ""), 0o700); err != nil {
 				t.Fatal(err)
 			}
@@ -66,19 +66,19 @@ func TestInstallNeedsOrder(t *testing.T) {
 			}
 		}
 		if note != "" {
-			if err := os.WriteFile(filepath.Join(s.path(dataNext, ""), noteName), []byte(note), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(s.path(dataNext, ""), manifestName), []byte(note), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if err := s.Install(bootstrap.State{EtcdCluster: 5}); err != nil {
 			t.Fatal(err)
 		}
-		for _, p := range []location{dataLive, logLive} {
+		for _, p := range []location{dataLive, walLive} {
 			if b, err := os.ReadFile(filepath.Join(s.path(p, ""), "data")); string(b) != "old" {
 				t.Errorf("%s: the data are %q, %v", what, b, err)
 			}
 		}
-		for _, p := range []location{dataNext, logNext} {
+		for _, p := range []location{dataNext, walNext} {
 			if _, err := os.Stat(s.path(p, "")); err == nil {
 				t.Errorf("%s: %s is left", what, s.path(p, ""))
 			}

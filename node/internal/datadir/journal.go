@@ -15,7 +15,7 @@ const (
 func (d Dir) Journal() [2]string { return [2]string{d.join(journalName), d.join(repeatsName)} }
 
 // HasJournal reports whether a node has kept a journal in this directory, or may have.
-func (d Dir) HasJournal() bool { return !missing(d.join(journalName)) }
+func (d Dir) HasJournal() bool { return !isMissing(d.join(journalName)) }
 
 // Sizes returns the bytes below each name in the directory. Names that the node did not make count as "other".
 func (d Dir) Sizes() (map[string]int64, error) {
@@ -23,7 +23,7 @@ func (d Dir) Sizes() (map[string]int64, error) {
 	sizes := map[string]int64{}
 	for _, top := range entries {
 		name := top.Name()
-		if !Knows(name) {
+		if !IsKnownName(name) {
 			name = "other"
 		}
 		filepath.WalkDir(d.join(top.Name()), func(_ string, e fs.DirEntry, err error) error {

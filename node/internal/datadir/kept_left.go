@@ -16,20 +16,20 @@ const (
 	leftFormat = "1 %d %d %d\n"
 )
 
-// NoteLeft records that the member has left gracefully, with that last committed entry. Call it after NoteKeep.
-func (d Dir) NoteLeft(last rules.Mark) error {
+// MarkLeft records that the member has left gracefully, with that last committed entry. Call it after SetRetention.
+func (d Dir) MarkLeft(last rules.Mark) error {
 	return disk.WriteOwned(d.join(memberName, leftName), fmt.Appendf(nil, leftFormat, last.Index, last.Term, last.Sum), 0o600)
 }
 
-// ForgetLeft deletes the data of members that left that cluster gracefully, if inHistory confirms their last entry.
+// PruneLeft deletes the data of members that left that cluster gracefully, if inHistory confirms their last entry.
 // Data that it rejects is retained until an operator deletes it. The running member must have all of the cluster's data.
-func (d Dir) ForgetLeft(cluster uint64, inHistory func(rules.Mark) bool) error {
+func (d Dir) PruneLeft(cluster uint64, inHistory func(rules.Mark) bool) error {
 	var errs []error
-	for _, name := range named(d.Path, keptOf(cluster)) {
+	for _, name := range namesWithPrefix(d.Path, retainedPrefixFor(cluster)) {
 		text, _ := os.ReadFile(d.join(name, leftName)) // a note that cannot be read allows nothing
 		var last rules.Mark
 		_, err := fmt.Sscanf(string(text), leftFormat, &last.Index, &last.Term, &last.Sum)
-		if err != nil || d.noteOf(name).keep != rules.KeepRemoved {
+		if err != nil || d.readRetention(name).policy != rules.KeepRemoved {
 			continue
 		}
 		if inHistory(last) {

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-func TestForgetLeft(t *testing.T) {
+func TestPruneLeft(t *testing.T) {
 	last := rules.Mark{Index: 9, Term: 2, Sum: 7}
 	for name, tt := range map[string]struct {
 		cluster                              uint64
@@ -21,15 +21,15 @@ func TestForgetLeft(t *testing.T) {
 		"removed by others later": {cluster: 0xab, resumed: true, stays: true},
 	} {
 		d := Dir{Path: t.TempDir()}
-		plant(t, "data", d.join(memberName, "member", "snap", "db"))
-		err := errors.Join(d.NoteDisputed(tt.disputed), d.NoteKeep(rules.KeepRemoved), d.NoteLeft(last))
+		writeFiles(t, "data", d.join(memberName, "member", "snap", "db"))
+		err := errors.Join(d.SetDisputed(tt.disputed), d.SetRetention(rules.KeepRemoved), d.MarkLeft(last))
 		if tt.resumed {
-			err = errors.Join(err, d.NoteKeep(rules.KeepRemoved))
+			err = errors.Join(err, d.SetRetention(rules.KeepRemoved))
 		}
 		err = errors.Join(err,
-			d.Keep(tt.cluster, time.Now()),
-			d.ForgetLeft(0xab, func(m rules.Mark) bool { return m == last && !tt.rolledBack }),
-			d.ForgetLeft(0xab, func(rules.Mark) bool { return true }), // the evidence of a rollback does not last
+			d.Retain(tt.cluster, time.Now()),
+			d.PruneLeft(0xab, func(m rules.Mark) bool { return m == last && !tt.rolledBack }),
+			d.PruneLeft(0xab, func(rules.Mark) bool { return true }), // the evidence of a rollback does not last
 		)
 		if kept := d.KeptNames(); err != nil || (len(kept) == 1) != tt.stays {
 			t.Errorf("%s: retained %v; %v", name, kept, err)

@@ -17,7 +17,7 @@ const salvagedName = "salvaged"
 func (d Dir) RotateSalvaged(kept string) error {
 	var errs []error
 	for _, name := range d.KeptNames() {
-		if name != kept && there(d.join(name, salvagedName)) {
+		if name != kept && exists(d.join(name, salvagedName)) {
 			errs = append(errs, d.RemoveKept(name))
 		}
 	}

@@ -19,15 +19,15 @@ import (
 // once. The list is only a hint. A lease that is missing from it ends by its
 // TTL, and a lease that is already gone is no error.
 type Leases struct {
-	path string
-	life string // this process's random ID; empty if its end cannot be proven
-	log  *slog.Logger
+	path      string
+	processID string // this process's random ID; empty if its end cannot be proven
+	log       *slog.Logger
 
-	mu     sync.Mutex
-	old    []int64 // leases of a previous run that are not revoked yet
-	live   []int64
-	closed bool
-	frozen bool // the file stays as it is
+	mu        sync.Mutex
+	inherited []int64 // leases of a previous run that are not revoked yet
+	live      []int64
+	closed    bool
+	frozen    bool // the file stays as it is
 }
 
 // leaseFormat is the version of leases.json.
@@ -35,39 +35,39 @@ const leaseFormat = 1
 
 // LeaseList is the content of leases.json.
 type LeaseList struct {
-	Format int     `json:"format"`
-	Leases []int64 `json:"leases"`
-	Life   string  `json:"life,omitempty"`   // the random ID of the process that wrote the list; see alive.go
-	Closed bool    `json:"closed,omitempty"` // the node was closed, and could not revoke these leases
+	Format    int     `json:"format"`
+	Leases    []int64 `json:"leases"`
+	ProcessID string  `json:"life,omitempty"`   // the random ID of the process that wrote the list; see alive.go
+	Closed    bool    `json:"closed,omitempty"` // the node was closed, and could not revoke these leases
 }
 
 // OpenLeases reads the leases that the previous process left. While that process lives, one of its
 // callbacks may still run under a lease. The leases are then not revoked, and end with their TTL. A
 // guard needs cluster and tls to reach the other nodes.
 func (d Dir) OpenLeases(cluster string, tls pki.Files, log *slog.Logger) *Leases {
-	life, lifeErr := d.stayAlive(cluster, tls)
-	if lifeErr != nil {
-		log.Warn("the exit of this process cannot be detected: if it dies, its locks stay held for their TTL", "dir", d.Path, "err", lifeErr)
+	processID, lockErr := d.holdAliveLock(cluster, tls)
+	if lockErr != nil {
+		log.Warn("the exit of this process cannot be detected: if it dies, its locks stay held for their TTL", "dir", d.Path, "err", lockErr)
 	}
 	l := d.NewLeases(log)
-	l.life = life
+	l.processID = processID
 	c, err := d.ReadLeases()
 	if err != nil {
 		log.Warn("the lease list cannot be read, and is ignored: the leases expire within their TTL", "file", l.path, "err", err)
 	}
-	if !errors.Is(lifeErr, ErrOtherLives) {
-		l.old = c.Leases
+	if !errors.Is(lockErr, ErrProcessAlive) {
+		l.inherited = c.Leases
 	}
 	return l
 }
 
-// Redirect writes the node's current cluster and certificates into the file "alive", where a guard
+// UpdateCluster writes the node's current cluster and certificates into the file "alive", where a guard
 // reads them. Both may change when the node restarts within its process.
-func (l *Leases) Redirect(d Dir, cluster string, tls pki.Files) {
-	if l.life == "" { // a guard does nothing for this process
+func (l *Leases) UpdateCluster(d Dir, cluster string, tls pki.Files) {
+	if l.processID == "" { // a guard does nothing for this process
 		return
 	}
-	if _, err := d.stayAlive(cluster, tls); err != nil {
+	if _, err := d.holdAliveLock(cluster, tls); err != nil {
 		l.log.Warn("the exit of this process cannot be detected: if it dies, its locks stay held for their TTL", "dir", d.Path, "err", err)
 	}
 }
@@ -85,7 +85,7 @@ func (d Dir) ReadLeases() (c LeaseList, err error) {
 		err = json.Unmarshal(b, &c)
 	}
 	if err == nil && c.Format != leaseFormat {
-		err = otherFormat(c.Format, leaseFormat)
+		err = formatError(c.Format, leaseFormat)
 	}
 	if err != nil {
 		return LeaseList{}, err
@@ -106,14 +106,14 @@ func (l *Leases) Record(live []int64) error {
 func (l *Leases) Inherited() []int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.Clone(l.old)
+	return slices.Clone(l.inherited)
 }
 
 // ForgetInherited notes that the inherited leases are revoked.
 func (l *Leases) ForgetInherited() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.old = nil
+	l.inherited = nil
 	_ = l.write() // an error is harmless: the next start only revokes them again
 }
 
@@ -121,7 +121,7 @@ func (l *Leases) ForgetInherited() {
 func (l *Leases) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.closed = true; len(l.old)+len(l.live) > 0 {
+	if l.closed = true; len(l.inherited)+len(l.live) > 0 {
 		_ = l.write() // without the note, a guard assumes that the process crashed
 	}
 }
@@ -139,9 +139,9 @@ func (l *Leases) write() error {
 	if l.frozen {
 		return nil
 	}
-	all := slices.Concat(l.old, l.live)
+	all := slices.Concat(l.inherited, l.live)
 	slices.Sort(all)
-	b, err := json.Marshal(LeaseList{Format: leaseFormat, Leases: slices.Compact(all), Life: l.life, Closed: l.closed})
+	b, err := json.Marshal(LeaseList{Format: leaseFormat, Leases: slices.Compact(all), ProcessID: l.processID, Closed: l.closed})
 	if err == nil {
 		err = disk.WriteOwned(l.path, append(b, '\n'), 0o600)
 	}
@@ -149,12 +149,12 @@ func (l *Leases) write() error {
 		return nil
 	}
 	l.log.Warn("the lease list cannot be written: after a restart, the leases will last for their TTL", "err", err)
-	gone := os.Remove(l.path)
-	if gone == nil || errors.Is(gone, fs.ErrNotExist) { // a power cut must not bring the old list back
-		gone = disk.SyncDir(filepath.Dir(l.path))
+	removeErr := os.Remove(l.path)
+	if removeErr == nil || errors.Is(removeErr, fs.ErrNotExist) { // a power cut must not bring the old list back
+		removeErr = disk.SyncDir(filepath.Dir(l.path))
 	}
-	if gone != nil && !errors.Is(gone, fs.ErrNotExist) {
-		return errors.Join(err, gone)
+	if removeErr != nil && !errors.Is(removeErr, fs.ErrNotExist) {
+		return errors.Join(err, removeErr)
 	}
 	return nil
 }

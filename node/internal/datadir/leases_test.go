@@ -6,7 +6,7 @@ import (
 )
 
 // The list says whether a process that left leases had closed its node.
-func TestListOfAClosedNode(t *testing.T) {
+func TestLeaseListRecordsClose(t *testing.T) {
 	for _, closed := range []bool{false, true} {
 		d := Dir{Path: t.TempDir()}
 		l := d.NewLeases(slog.New(slog.DiscardHandler))

@@ -20,7 +20,7 @@ import (
 // its files to the pod's fsGroup. MakePrivate also closes a directory that is [Dir.Unused].
 func (d Dir) MakePrivate(log *slog.Logger) error {
 	if d.Unused() {
-		if err := d.closeUnused(); err != nil {
+		if err := d.restrictUnused(); err != nil {
 			return err
 		}
 	}
@@ -36,15 +36,15 @@ func (d Dir) MakePrivate(log *slog.Logger) error {
 	if s, ok := fi.Sys().(*syscall.Stat_t); ok {
 		owner = int(s.Uid)
 	}
-	made := d.HasState()
-	open, err := d.openFiles()
+	hasState := d.HasState()
+	exposed, err := d.exposedFiles()
 	if err != nil {
 		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), problem.Writable(d.Path, err), err)
 	}
-	if made && mode&0o007 == 0 {
-		err := closeFiles(append(open, d.Path))
+	if hasState && mode&0o007 == 0 {
+		err := restrictModes(append(exposed, d.Path))
 		if err == nil {
-			log.Warn("the data directory was accessible to its group; its permissions were reset", "dir", d.Path, "mode", fmt.Sprintf("%#o", mode), "files", len(open),
+			log.Warn("the data directory was accessible to its group; its permissions were reset", "dir", d.Path, "mode", fmt.Sprintf("%#o", mode), "files", len(exposed),
 				"why", "Kubernetes does that to the volumes of a pod with fsGroup; fsGroupChangePolicy: OnRootMismatch keeps it from changing their contents")
 			return nil
 		}
@@ -52,11 +52,11 @@ func (d Dir) MakePrivate(log *slog.Logger) error {
 	}
 	do := "chmod 0700 " + problem.Word(d.Path)
 	switch {
-	case fi.Mode()&fs.ModeSticky != 0, owner != os.Geteuid() && !made: // /tmp, or perhaps a mount point, whose mode this user cannot change
+	case fi.Mode()&fs.ModeSticky != 0, owner != os.Geteuid() && !hasState: // /tmp, or perhaps a mount point, whose mode this user cannot change
 		do = "set DataDir to a directory in it, such as " + problem.Word(filepath.Join(d.Path, "peer")) + ": the node creates that directory"
 	case owner != os.Geteuid():
 		do = problem.Writable(d.Path, nil)
-	case len(open) > 0:
+	case len(exposed) > 0:
 		do = "chmod -R go= " + problem.Word(d.Path)
 	}
 	if mode == 0o777 { // typical of a Windows drive in WSL, and of folders that a host shares
@@ -76,7 +76,7 @@ func (d Dir) Unused() bool {
 	return err == nil && len(entries) == 0
 }
 
-func (d Dir) closeUnused() error {
+func (d Dir) restrictUnused() error {
 	err := os.Chmod(d.Path, 0o700)
 	if err == nil && d.Unused() {
 		err = errors.New("its file system ignores file modes")
@@ -87,48 +87,48 @@ func (d Dir) closeUnused() error {
 	return nil
 }
 
-// openFiles are the files and directories in the data directory that its group or others
+// exposedFiles are the files and directories in the data directory that its group or others
 // can use.
-func (d Dir) openFiles() (open []string, err error) {
+func (d Dir) exposedFiles() (exposed []string, err error) {
 	err = filepath.WalkDir(d.Path, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || path == d.Path || (!e.IsDir() && !e.Type().IsRegular()) {
-			return unlessGone(err)
+			return ignoreNotExist(err)
 		}
 		fi, err := e.Info()
 		if err != nil {
-			return unlessGone(err)
+			return ignoreNotExist(err)
 		}
 		if fi.Mode().Perm()&0o077 != 0 {
-			open = append(open, path)
+			exposed = append(exposed, path)
 		}
 		return nil
 	})
-	return open, err
+	return exposed, err
 }
 
-func unlessGone(err error) error {
+func ignoreNotExist(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return err
 }
 
-func closeFiles(paths []string) error {
+func restrictModes(paths []string) error {
 	for _, p := range paths {
 		fi, err := os.Lstat(p)
 		if err == nil && fi.Mode()&fs.ModeSymlink == 0 {
 			err = os.Chmod(p, fi.Mode()&^0o077)
 		}
-		if unlessGone(err) != nil {
+		if ignoreNotExist(err) != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// GiveFiles makes the directory's owner the owner of the files that root created in it. Otherwise
+// RestoreOwnership makes the directory's owner the owner of the files that root created in it. Otherwise
 // that user's node could not start after a person ran it once by hand as root.
-func (d Dir) GiveFiles(log *slog.Logger) {
+func (d Dir) RestoreOwnership(log *slog.Logger) {
 	for _, dir := range []string{d.Path, d.WAL} {
 		if dir == "" {
 			continue

@@ -21,9 +21,9 @@ func (d Dir) MountPoint() string {
 
 // isMount reports whether path is a mount point. A bind mount counts too.
 func isMount(path string) bool {
-	one, err := os.Stat(path)
-	two, perr := os.Stat(filepath.Dir(path))
-	if err == nil && perr == nil && deviceOf(one) != deviceOf(two) {
+	info, err := os.Stat(path)
+	parent, perr := os.Stat(filepath.Dir(path))
+	if err == nil && perr == nil && deviceOf(info) != deviceOf(parent) {
 		return true
 	}
 	mounts, err := os.ReadFile("/proc/self/mountinfo")

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// A fate says what happens to a name in the data directory when the node gives up its data.
+// A category says what happens to a name in the data directory when the node gives up its data.
 //
 //	                     restore, take-over   reset   accept, unpair   unpair brings back
 //	member's data        replaced             aside   aside            yes
@@ -16,54 +16,54 @@ import (
 //
 // Copies of the data stay at a reset, since the node normally gets the same data again: from its cluster,
 // or from one of those very snapshots. If it gets other data, see [Foreign].
-type fate int
+type category int
 
 const (
-	comesBack fate = iota // the member's data, and the identity
-	madeAnew
-	copies
-	ofMachine
+	essential category = iota // the member's data, and the identity
+	regenerated
+	dataCopy
+	machineLocal
 )
 
-// fates has every name in the data directory. Data is set aside in this order. The state file goes last,
+// layout has every name in the data directory. Data is set aside in this order. The state file goes last,
 // since it says which node the other files belong to.
-var fates = []struct {
-	name string
-	fate fate
+var layout = []struct {
+	name     string
+	category category
 }{
-	{memberName, comesBack},
-	{memberName + discardedEnd, madeAnew},
-	{snapshotsName, copies},
-	{filesName, copies}, // or FilesAt
-	{leaseName, madeAnew},
-	{tlsName, madeAnew},
-	{secretName, comesBack},
-	{stateName + damagedEnd, madeAnew},
-	{stateCopyName, comesBack},
-	{stateName, comesBack},
+	{memberName, essential},
+	{memberName + discardedSuffix, regenerated},
+	{snapshotsName, dataCopy},
+	{filesName, dataCopy}, // or FilesAt
+	{leaseName, regenerated},
+	{tlsName, regenerated},
+	{secretName, essential},
+	{stateName + corruptSuffix, regenerated},
+	{stateCopyName, essential},
+	{stateName, essential},
 
-	{nextDir, ofMachine},     // each start finishes or removes it
-	{pairedName, ofMachine},  // accept replaces it, and unpair removes it
-	{retiredName, ofMachine}, // likewise
-	{journalName, ofMachine}, // it tells who gave up the data, and what came before
-	{repeatsName, ofMachine},
-	{lockName, ofMachine},
-	{aliveName, ofMachine},
-	{guardName, ofMachine},
-	{ownerName, ofMachine}, // if the directory of the log is the data directory itself
+	{nextDir, machineLocal},     // each start finishes or removes it
+	{pairedName, machineLocal},  // accept replaces it, and unpair removes it
+	{retiredName, machineLocal}, // likewise
+	{journalName, machineLocal}, // it tells who gave up the data, and what came before
+	{repeatsName, machineLocal},
+	{lockName, machineLocal},
+	{aliveName, machineLocal},
+	{guardName, machineLocal},
+	{ownerName, machineLocal}, // if the directory of the log is the data directory itself
 }
 
 // namesOf returns the names that have one of these fates, in the order of the table.
-func namesOf(wanted ...fate) (names []string) {
-	for _, f := range fates {
-		if slices.Contains(wanted, f.fate) {
+func namesOf(wanted ...category) (names []string) {
+	for _, f := range layout {
+		if slices.Contains(wanted, f.category) {
 			names = append(names, f.name)
 		}
 	}
 	return names
 }
 
-// Knows reports whether the fate of a name in the data directory is decided. Kept data and sockets stay.
-func Knows(name string) bool {
-	return IsKept(name) || strings.HasSuffix(name, ".sock") || slices.Contains(namesOf(comesBack, madeAnew, copies, ofMachine), name)
+// IsKnownName reports whether the fate of a name in the data directory is decided. Kept data and sockets stay.
+func IsKnownName(name string) bool {
+	return IsKept(name) || strings.HasSuffix(name, ".sock") || slices.Contains(namesOf(essential, regenerated, dataCopy, machineLocal), name)
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func plant(t *testing.T, text string, paths ...string) {
+func writeFiles(t *testing.T, text string, paths ...string) {
 	t.Helper()
 	for _, path := range paths {
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -24,7 +24,7 @@ func plant(t *testing.T, text string, paths ...string) {
 func TestCopiesFollowTheData(t *testing.T) {
 	for _, filesAt := range []string{"", t.TempDir()} {
 		d, now := Dir{Path: t.TempDir(), FilesAt: filesAt}, time.Now()
-		files, _ := d.keptFiles("")
+		files, _ := d.retainedFilesPaths("")
 		name := Snapshot{Revision: 5, At: now}.Name()
 		data := []string{d.join(memberName, "db"), d.join(stateName)}
 		copies := []string{d.Snapshot(name), d.FormerSnapshot(name), filepath.Join(files, "index", "a"), filepath.Join(files, "@app", "index", "a")}
@@ -37,24 +37,24 @@ func TestCopiesFollowTheData(t *testing.T) {
 			}
 		}
 		giveUp := func() string {
-			kept, err := d.GiveUp(now)
+			kept, err := d.ResetAll(now)
 			if err != nil {
 				t.Fatal(err)
 			}
 			return filepath.Base(kept)
 		}
 		all := slices.Concat(data, copies)
-		plant(t, "own", all...)
+		writeFiles(t, "own", all...)
 		own := giveUp()
 		want("after accept", "", all)
-		plant(t, "shared", all...)
+		writeFiles(t, "shared", all...)
 		shared := giveUp()
-		if err := d.BringBack(own); err != nil {
+		if err := d.UndoReset(own); err != nil {
 			t.Fatal(err)
 		}
 		want("after unpair", "own", all)
-		if err := d.RemoveKept(shared); err != nil || named(files, ".") != nil || named(d.Path, keptPrefix) != nil {
-			t.Errorf("after the removal of kept data %v and %v are left: %v", named(files, "."), named(d.Path, keptPrefix), err)
+		if err := d.RemoveKept(shared); err != nil || namesWithPrefix(files, ".") != nil || namesWithPrefix(d.Path, retainedPrefix) != nil {
+			t.Errorf("after the removal of kept data %v and %v are left: %v", namesWithPrefix(files, "."), namesWithPrefix(d.Path, retainedPrefix), err)
 		}
 		if _, err := d.Reset(now); err != nil {
 			t.Fatal(err)
@@ -64,7 +64,7 @@ func TestCopiesFollowTheData(t *testing.T) {
 	}
 }
 
-func TestForeign(t *testing.T) {
+func TestForeignSnapshots(t *testing.T) {
 	at := func(revision int64, minute int) Snapshot {
 		return Snapshot{Revision: revision, At: time.Date(2026, 1, 1, 0, minute, 0, 0, time.UTC)}
 	}
@@ -84,7 +84,7 @@ func FuzzNotes(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		d := Dir{Path: t.TempDir()}
-		plant(t, text, d.join(memberName, lastWriteName), d.join("kept-1", unsharedName))
+		writeFiles(t, text, d.join(memberName, lastWriteName), d.join("kept-1", unreplicatedName))
 		d.Unshared()
 		revision, at := d.LastWrite()
 		if (text == one && (revision != 302 || at.Unix() != 1798300000)) || (!at.IsZero() && (at.Year() < 1970 || at.Year() > 9999)) {

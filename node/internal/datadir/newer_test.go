@@ -28,7 +28,7 @@ func TestFilesOfNewerBuilds(t *testing.T) {
 	}
 	restored := func(dir string) error {
 		next := filepath.Join(dir, nextDir)
-		if err := errors.Join(os.Mkdir(next, 0o700), os.Rename(filepath.Join(dir, noteName), filepath.Join(next, noteName))); err != nil {
+		if err := errors.Join(os.Mkdir(next, 0o700), os.Rename(filepath.Join(dir, manifestName), filepath.Join(next, manifestName))); err != nil {
 			return err
 		}
 		err := Dir{Path: dir}.Install(bootstrap.State{EtcdCluster: 7})
@@ -46,8 +46,8 @@ func TestFilesOfNewerBuilds(t *testing.T) {
 		{leaseName, `{"format":2,"leases":[7]}`, leases, "update this program"},
 		{aliveName, `{"format":1,"cluster":"c","new":{"a":1}}`, alive, ""},
 		{aliveName, `{"format":2,"cluster":"c"}`, alive, "update this program"},
-		{noteName, `{"format":1,"etcd_cluster":"7","kept":"kept-x","new":{"a":1}}`, restored, ""},
-		{noteName, `{"format":2,"etcd_cluster":"7","kept":"kept-x"}`, restored, "start that version"},
+		{manifestName, `{"format":1,"etcd_cluster":"7","kept":"kept-x","new":{"a":1}}`, restored, ""},
+		{manifestName, `{"format":2,"etcd_cluster":"7","kept":"kept-x"}`, restored, "start that version"},
 	} {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, tt.file), []byte(tt.text), 0o600); err != nil {
@@ -57,7 +57,7 @@ func TestFilesOfNewerBuilds(t *testing.T) {
 		if (err == nil) != (tt.refusal == "") || (err != nil && !strings.Contains(err.Error(), tt.refusal)) {
 			t.Errorf("%s with %s: %v, want %q", tt.file, tt.text, err, tt.refusal)
 		}
-		if tt.file == noteName && err != nil && !errors.Is(err, embed.ErrVersion) {
+		if tt.file == manifestName && err != nil && !errors.Is(err, embed.ErrVersion) {
 			t.Errorf("%v is no %v", err, embed.ErrVersion)
 		}
 	}
@@ -76,7 +76,7 @@ func TestGuardFindsCertificates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := absolute(pki.Files{CAFile: "ca.pem", CertFile: "/etc/member.pem", KeyFile: "keys/member.key"})
+	got := absolutePaths(pki.Files{CAFile: "ca.pem", CertFile: "/etc/member.pem", KeyFile: "keys/member.key"})
 	want := pki.Files{CAFile: filepath.Join(here, "ca.pem"), CertFile: "/etc/member.pem", KeyFile: filepath.Join(here, "keys", "member.key")}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, not %+v", got, want)

@@ -13,8 +13,8 @@ import (
 // Two notes lie in the member's directory, so that they go wherever its data goes. Each is one line that
 // begins with its format. They only inform people, so a note that cannot be read counts as missing.
 const (
-	lastWriteName = "last-write" // "1 REVISION UNIX-TIME"
-	unsharedName  = "unshared"   // "1 ENTRIES"
+	lastWriteName    = "last-write" // "1 REVISION UNIX-TIME"
+	unreplicatedName = "unshared"   // "1 ENTRIES"
 )
 
 // NoteWrite records that the member had that revision at that time. It overwrites a line of fixed length
@@ -38,25 +38,25 @@ func (d Dir) LastWrite() (revision int64, at time.Time) {
 	return revision, time.Unix(seconds, 0)
 }
 
-// NoteUnshared records that the member's log ends with entries which the cluster that took over lacks.
-func (d Dir) NoteUnshared(entries uint64) error {
-	return disk.WriteOwned(filepath.Join(d.Member(), unsharedName), fmt.Appendf(nil, "1 %d\n", entries), 0o600)
+// MarkUnreplicated records that the member's log ends with entries which the cluster that took over lacks.
+func (d Dir) MarkUnreplicated(entries uint64) error {
+	return disk.WriteOwned(filepath.Join(d.Member(), unreplicatedName), fmt.Appendf(nil, "1 %d\n", entries), 0o600)
 }
 
 // ForgetUnshared removes that note from data that is in use again.
 func (d Dir) ForgetUnshared() {
-	if path := filepath.Join(d.Member(), unsharedName); there(path) {
+	if path := filepath.Join(d.Member(), unreplicatedName); exists(path) {
 		os.Remove(path)
 	}
 }
 
-// Unshared returns the newest kept data that has the note of NoteUnshared, or "".
+// Unshared returns the newest kept data that has the note of MarkUnreplicated, or "".
 func (d Dir) Unshared() (kept string, entries uint64) {
 	var newest time.Time
-	for _, name := range named(d.Path, keptPrefix) {
+	for _, name := range namesWithPrefix(d.Path, retainedPrefix) {
 		var n uint64
-		text, _ := os.ReadFile(d.join(name, unsharedName))
-		fi, err := os.Stat(d.join(name, unsharedName))
+		text, _ := os.ReadFile(d.join(name, unreplicatedName))
+		fi, err := os.Stat(d.join(name, unreplicatedName))
 		if _, serr := fmt.Sscanf(string(text), "1 %d\n", &n); err == nil && serr == nil && fi.ModTime().After(newest) {
 			kept, entries, newest = name, n, fi.ModTime()
 		}

@@ -14,33 +14,33 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// keptPrefix is the prefix of directories with data that a node no longer uses: kept-<etcd's cluster
+// retainedPrefix is the prefix of directories with data that a node no longer uses: kept-<etcd's cluster
 // ID>-<UTC time>. kept.go says which of them the node deletes.
-const keptPrefix = "kept-"
+const retainedPrefix = "kept-"
 
-// keptTime is the format of the time in such a name.
-const keptTime = "20060102T150405Z"
+// retainedTimeLayout is the format of the time in such a name.
+const retainedTimeLayout = "20060102T150405Z"
 
-func keptOf(cluster uint64) string { return fmt.Sprintf("%s%x-", keptPrefix, cluster) }
+func retainedPrefixFor(cluster uint64) string { return fmt.Sprintf("%s%x-", retainedPrefix, cluster) }
 
-func keptName(cluster uint64, now time.Time) string {
-	return keptOf(cluster) + now.UTC().Format(keptTime)
+func retainedName(cluster uint64, now time.Time) string {
+	return retainedPrefixFor(cluster) + now.UTC().Format(retainedTimeLayout)
 }
 
-// unusedKept returns a name for kept data that is not in use. The check is needed because two names
+// newRetainedName returns a name for kept data that is not in use. The check is needed because two names
 // made within one second are the same if the cluster ID is unknown.
-func (d Dir) unusedKept(cluster uint64, now time.Time) string {
+func (d Dir) newRetainedName(cluster uint64, now time.Time) string {
 	for ; ; now = now.Add(time.Second) {
-		name := keptName(cluster, now)
-		if !there(d.path(dataKept, name)) && (d.WAL == "" || !there(d.path(logKept, name))) {
+		name := retainedName(cluster, now)
+		if !exists(d.path(dataRetained, name)) && (d.WAL == "" || !exists(d.path(walRetained, name))) {
 			return name
 		}
 	}
 }
 
-// named returns the names in dir that begin with prefix, sorted. It uses no glob, because the
+// namesWithPrefix returns the names in dir that begin with prefix, sorted. It uses no glob, because the
 // directory's path may contain brackets.
-func named(dir, prefix string) (names []string) {
+func namesWithPrefix(dir, prefix string) (names []string) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), prefix) {
@@ -52,38 +52,38 @@ func named(dir, prefix string) (names []string) {
 
 // IsKept reports whether name is a valid name for a directory of kept data.
 func IsKept(name string) bool {
-	return strings.HasPrefix(name, keptPrefix) && filepath.Base(name) == name
+	return strings.HasPrefix(name, retainedPrefix) && filepath.Base(name) == name
 }
 
-// Keep renames the member's directory to kept-…, and then the log if that is elsewhere. The log goes
+// Retain renames the member's directory to kept-…, and then the log if that is elsewhere. The log goes
 // last: while it is in place, the node counts as having data. So after a crash between the renames,
 // Keep is called again.
-func (d Dir) Keep(cluster uint64, now time.Time) error {
-	name := keptName(cluster, now)
-	if missing(d.Member()) && d.WAL != "" {
-		if missing(d.WAL) { // a node that never had a member has not made that directory
+func (d Dir) Retain(cluster uint64, now time.Time) error {
+	name := retainedName(cluster, now)
+	if isMissing(d.Member()) && d.WAL != "" {
+		if isMissing(d.WAL) { // a node that never had a member has not made that directory
 			return disk.SyncDir(d.Path)
 		}
-		name = d.halfKept(cluster, name)
+		name = d.interruptedRetainName(cluster, name)
 	}
-	if err := moveTo(d.Member(), d.path(dataKept, name)); err != nil || d.WAL == "" {
+	if err := renameAndSync(d.Member(), d.path(dataRetained, name)); err != nil || d.WAL == "" {
 		return err
 	}
-	return moveTo(d.Log(), d.path(logKept, name))
+	return renameAndSync(d.Log(), d.path(walRetained, name))
 }
 
-// halfKept handles a process that was killed between the two renames of Keep. It returns the name that
+// interruptedRetainName handles a process that was killed between the two renames of Keep. It returns the name that
 // the member's directory got in the first rename. If there is no such directory, it returns name.
-func (d Dir) halfKept(cluster uint64, name string) string {
-	for _, kept := range slices.Backward(named(d.Path, keptOf(cluster))) { // newest first
-		if missing(d.path(logKept, kept)) {
+func (d Dir) interruptedRetainName(cluster uint64, name string) string {
+	for _, kept := range slices.Backward(namesWithPrefix(d.Path, retainedPrefixFor(cluster))) { // newest first
+		if isMissing(d.path(walRetained, kept)) {
 			return kept
 		}
 	}
 	return name
 }
 
-func moveTo(from, to string) error {
+func renameAndSync(from, to string) error {
 	if err := os.Rename(from, to); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("retain the member's data: %w", err)
 	}
@@ -93,19 +93,19 @@ func moveTo(from, to string) error {
 // RemoveKept removes kept data, with its files, and its log if that is elsewhere. The error is
 // fs.ErrNotExist if no kept data has that name.
 func (d Dir) RemoveKept(name string) error {
-	if _, err := os.Lstat(d.path(dataKept, name)); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Lstat(d.path(dataRetained, name)); errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	_, files := d.keptFiles(name)
+	_, files := d.retainedFilesPaths(name)
 	if err := os.RemoveAll(files); err != nil {
 		return err
 	}
 	if d.WAL != "" {
-		if err := os.RemoveAll(d.path(logKept, name)); err != nil {
+		if err := os.RemoveAll(d.path(walRetained, name)); err != nil {
 			return err
 		}
 	}
-	return os.RemoveAll(d.path(dataKept, name))
+	return os.RemoveAll(d.path(dataRetained, name))
 }
 
 // Discard adds .discarded to the name of the member's directory, and deletes the directory
@@ -118,7 +118,7 @@ func (d Dir) Discard() error {
 		dirs = append(dirs, d.Log()) // not WAL itself, which may be a mount point
 	}
 	for _, dir := range dirs {
-		aside := dir + discardedEnd
+		aside := dir + discardedSuffix
 		if err := os.RemoveAll(aside); err != nil {
 			return fmt.Errorf("remove %s: %w", aside, err)
 		}
@@ -139,25 +139,25 @@ func (d Dir) KeptAt(dir string) memberdir.Kept {
 		kept.Dir = whole.Member()
 	}
 	if d.WAL != "" {
-		log := d.path(logKept, filepath.Base(dir))
+		log := d.path(walRetained, filepath.Base(dir))
 		if _, err := os.Stat(log); err == nil {
 			kept.Log = log
 		}
 	}
 	if !kept.HasLog() {
-		kept.Log = recordedLog(dir)
+		kept.Log = recordedWAL(dir)
 	}
 	return kept
 }
 
-// recordedLog returns the log of the kept data in dir, by the log directory that its own node has recorded, or "". So
+// recordedWAL returns the log of the kept data in dir, by the log directory that its own node has recorded, or "". So
 // kept data can be restored into another data directory, which must not use that log directory itself.
-func recordedLog(dir string) string {
+func recordedWAL(dir string) string {
 	dir, _ = filepath.Abs(dir)
 	for _, home := range []string{dir, filepath.Dir(dir)} { // only a reset keeps the state file with the data
 		s, _ := stateAt(home)
 		log := filepath.Join(s.WALDir, filepath.Base(dir))
-		if filepath.IsAbs(log) && there(log) {
+		if filepath.IsAbs(log) && exists(log) {
 			return log
 		}
 	}

@@ -35,7 +35,7 @@ func tree(t *testing.T, files ...string) (dir string, list func() []string) {
 	}
 }
 
-func wants(t *testing.T, what string, got []string, want ...string) {
+func checkNames(t *testing.T, what string, got []string, want ...string) {
 	t.Helper()
 	slices.Sort(want)
 	if !slices.Equal(got, want) {
@@ -45,42 +45,42 @@ func wants(t *testing.T, what string, got []string, want ...string) {
 
 // Data of a removed member is renamed, and deleted only once this node has all of it
 // again; a process that is killed in the middle goes on under the same name.
-func TestKeep(t *testing.T) {
+func TestRetain(t *testing.T) {
 	now := time.Date(2026, 12, 22, 9, 0, 0, 0, time.UTC)
 	const name = "kept-ab-20261222T090000Z"
 	dir, list := tree(t, "data/etcd/member/snap/db", "data/state.json", "fast/wal/0.wal", "data/kept-cd-20200101T000000Z/member/snap/db", "data/kept-ab-20200101T000000Z/state.json", "fast/kept-ab-20200101T000000Z/0.wal")
 	d := Dir{Path: filepath.Join(dir, "data"), WAL: filepath.Join(dir, "fast")}
 	other := []string{"data/kept-cd-20200101T000000Z/member/snap/db", "data/kept-ab-20200101T000000Z/state.json", "fast/kept-ab-20200101T000000Z/0.wal", "data/state.json"}
 
-	if err := moveTo(d.Member(), d.join(name)); err != nil { // as far as a killed process got
+	if err := renameAndSync(d.Member(), d.join(name)); err != nil { // as far as a killed process got
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := d.Keep(0xab, now.Add(time.Hour)); err != nil {
+		if err := d.Retain(0xab, now.Add(time.Hour)); err != nil {
 			t.Fatal(err)
 		}
-		wants(t, "kept", list(), append([]string{"data/" + name + "/member/snap/db", "fast/" + name + "/0.wal"}, other...)...)
+		checkNames(t, "kept", list(), append([]string{"data/" + name + "/member/snap/db", "fast/" + name + "/0.wal"}, other...)...)
 	}
-	plant(t, "1 1\n", d.join(name, "empty"), d.join("kept-cd-20200101T000000Z", "empty"))
+	writeFiles(t, "1 1\n", d.join(name, "empty"), d.join("kept-cd-20200101T000000Z", "empty"))
 	other = append(other, "data/kept-cd-20200101T000000Z/empty")
-	if err := d.ForgetKept(0xab); err != nil {
+	if err := d.PruneRetained(0xab); err != nil {
 		t.Fatal(err)
 	}
-	wants(t, "what is of another cluster, or was put aside by a person, stays", list(), other...)
+	checkNames(t, "what is of another cluster, or was put aside by a person, stays", list(), other...)
 }
 
-func TestKeepWithoutMember(t *testing.T) {
+func TestRetainWithoutMember(t *testing.T) {
 	dir, _ := tree(t, "data/state.json")
 	d := Dir{Path: filepath.Join(dir, "data"), WAL: filepath.Join(dir, "fast")}
-	if err := d.Keep(0xab, time.Now()); err != nil {
+	if err := d.Retain(0xab, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // The notes decide what stays, also while the clock runs backwards.
-func TestWhatStaysKept(t *testing.T) {
+func TestPruneRetained(t *testing.T) {
 	d, now := Dir{Path: t.TempDir()}, time.Date(2026, 12, 22, 9, 0, 0, 0, time.UTC)
-	plant(t, "1\n", d.join("kept-ab-20300101T000000Z", "healed")) // of an older version
+	writeFiles(t, "1\n", d.join("kept-ab-20300101T000000Z", "healed")) // of an older version
 	var want []KeptData
 	for _, step := range []struct {
 		keep            rules.Keep
@@ -90,18 +90,18 @@ func TestWhatStaysKept(t *testing.T) {
 		{rules.KeepHealed, false, true}, {rules.KeepRemoved, false, true}, {rules.KeepEmpty, false, false}, {rules.KeepForPerson, false, true},
 	} {
 		now = now.Add(-time.Hour)
-		plant(t, strings.Repeat("x", 1000), d.join(memberName, "member", "snap", "db"))
-		unsaved := d.NoteKeep(rules.KeepEmpty) // of a plan that was never carried out
-		if err := errors.Join(unsaved, d.NoteDisputed(step.disputed), d.NoteKeep(step.keep), d.Keep(0xab, now)); err != nil {
+		writeFiles(t, strings.Repeat("x", 1000), d.join(memberName, "member", "snap", "db"))
+		unsaved := d.SetRetention(rules.KeepEmpty) // of a plan that was never carried out
+		if err := errors.Join(unsaved, d.SetDisputed(step.disputed), d.SetRetention(step.keep), d.Retain(0xab, now)); err != nil {
 			t.Fatal(err)
 		}
-		name := keptName(0xab, now)
+		name := retainedName(0xab, now)
 		os.Chtimes(d.join(name, string(step.keep)), now, now)
 		if step.stays {
 			want = slices.Insert(want, 0, KeptData{name, 1000})
 		}
 	}
-	err := d.ForgetKept(0xab)
+	err := d.PruneRetained(0xab)
 	same := func(a, b KeptData) bool { return a.Name == b.Name && a.Bytes/100 == b.Bytes/100 }
 	if got := d.ListKept(); err != nil || !slices.EqualFunc(got, want, same) {
 		t.Errorf("%v\ngot  %v\nwant %v", err, got, want)
@@ -119,7 +119,7 @@ func TestReset(t *testing.T) {
 	}
 	stay := []string{"data/lock", "data/snapshots/1.db", "data/notes"}
 	moved := []string{"data/" + name + "/etcd/member/snap/db", "data/" + name + "/leases.json", "data/" + name + "/state.json", "fast/" + name + "/0.wal"}
-	wants(t, "reset", list(), append(moved, stay...)...)
+	checkNames(t, "reset", list(), append(moved, stay...)...)
 	if kept, err := d.Reset(time.Now()); kept != "" || err != nil {
 		t.Errorf("again: %q, %v", kept, err)
 	}
@@ -131,15 +131,15 @@ func TestReset(t *testing.T) {
 	if again, err := d.Reset(time.Now()); again != kept || err != nil {
 		t.Errorf("it went on in %q, %v", again, err)
 	}
-	wants(t, "reset in two steps", list(), append(moved, stay...)...)
+	checkNames(t, "reset in two steps", list(), append(moved, stay...)...)
 }
 
 // Two restores within a second, of data whose cluster is not known, keep both.
-func TestKeptNamesDiffer(t *testing.T) {
+func TestRetainedNamesAreUnique(t *testing.T) {
 	dir, now := t.TempDir(), time.Date(2026, 12, 22, 13, 52, 28, 0, time.UTC)
 	seen := map[string]bool{}
 	for range 3 {
-		name := Dir{Path: dir}.unusedKept(0, now)
+		name := Dir{Path: dir}.newRetainedName(0, now)
 		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil || seen[name] {
 			t.Fatalf("%s was used before: %v", name, err)
 		}

@@ -21,9 +21,9 @@ const (
 	ownerFormat = "1 %q\n"
 )
 
-// MarkOwn marks the directories of the log and the files, and those to which links in the data directory lead. The
-// caller has started the node, so no other node uses them. MarkOwn writes only marks that change.
-func (d Dir) MarkOwn() error {
+// MarkExternalDirs marks the directories of the log and the files, and those to which links in the data directory lead. The
+// caller has started the node, so no other node uses them. MarkExternalDirs writes only marks that change.
+func (d Dir) MarkExternalDirs() error {
 	own, err := filepath.Abs(d.Path)
 	if err != nil {
 		return err
@@ -37,7 +37,7 @@ func (d Dir) MarkOwn() error {
 	}
 	var errs []error
 	for _, dir := range dirs {
-		if !there(dir) {
+		if !exists(dir) {
 			continue
 		}
 		if owner, _ := ownerOf(dir); owner != own {
@@ -68,8 +68,8 @@ func (d Dir) CheckLog() error {
 	switch {
 	case d.WAL == "":
 		return nil
-	case there(filepath.Join(d.WAL, ownerName)):
-		return d.checkMark(d.WAL)
+	case exists(filepath.Join(d.WAL, ownerName)):
+		return d.checkOwnerMarker(d.WAL)
 	}
 	// An older version writes no mark, but locks its log while it runs.
 	if err := (memberdir.Dir{Data: d.Member(), Log: d.WAL}).AwaitLog(); err != nil {
@@ -79,9 +79,9 @@ func (d Dir) CheckLog() error {
 	return nil
 }
 
-// checkMark refuses a change of dir if its mark names another data directory that exists. If that one does not
+// checkOwnerMarker refuses a change of dir if its mark names another data directory that exists. If that one does not
 // exist, it was moved here.
-func (d Dir) checkMark(dir string) error {
+func (d Dir) checkOwnerMarker(dir string) error {
 	if d.contains(dir) { // the mark may have been copied along
 		return nil
 	}
@@ -105,15 +105,15 @@ func (d Dir) contains(dir string) bool {
 	return errors.Join(outerErr, innerErr) == nil && strings.HasPrefix(inner+"/", outer+"/")
 }
 
-// checkBelow refuses the erasure of a directory that is no node's, if a node's lies directly below it. A success would
+// checkNotParentOfNode refuses the erasure of a directory that is no node's, if a node's lies directly below it. A success would
 // make a person believe that this node is erased.
-func (d Dir) checkBelow() error {
+func (d Dir) checkNotParentOfNode() error {
 	lock, err := os.Lstat(d.LockFile())
 	erasedBefore := err == nil && lock.Mode() == 0o600 && lock.Size() == 0 // an erasure leaves just such a file
 	if erasedBefore || d.belongsToNode() {
 		return nil
 	}
-	for _, name := range named(d.Path, "") {
+	for _, name := range namesWithPrefix(d.Path, "") {
 		if below := (Dir{Path: d.join(name)}); below.belongsToNode() {
 			return Refuse(d.Path+" is not a node's data directory, so nothing was erased", "a node's directory lies below it: "+below.Path,
 				"name that one: peer reset --erase --data-dir "+problem.Word(below.Path), nil)
@@ -126,7 +126,7 @@ func (d Dir) checkBelow() error {
 // checksums too, but only a node writes SUM.list.
 func hasFileList(path string) (found bool) {
 	filepath.WalkDir(path, func(path string, _ fs.DirEntry, _ error) error {
-		found = listShape.MatchString(filepath.Base(path))
+		found = fileListPattern.MatchString(filepath.Base(path))
 		if found {
 			return fs.SkipAll
 		}

@@ -104,7 +104,7 @@ func (p Paired) Write(dir Dir) error {
 // FinishAccept moves the node's data aside. It clears Anew only after that, so the next start finishes
 // what a crash has interrupted.
 func (p *Paired) FinishAccept(dir Dir) error {
-	kept, err := dir.GiveUp(time.Now())
+	kept, err := dir.ResetAll(time.Now())
 	if err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ const (
 // FinishUnpair carries out the pending steps of p.Unpair. It removes paired.json last.
 func (p *Paired) FinishUnpair(dir Dir) error {
 	if p.Unpair == UnpairAside {
-		if _, err := dir.GiveUp(time.Now()); err != nil {
+		if _, err := dir.ResetAll(time.Now()); err != nil {
 			return err
 		}
 		p.Unpair = UnpairBack
@@ -135,7 +135,7 @@ func (p *Paired) FinishUnpair(dir Dir) error {
 			return err
 		}
 	}
-	if err := dir.BringBack(p.Back); err != nil {
+	if err := dir.UndoReset(p.Back); err != nil {
 		return Refuse("the data in "+p.Back+" cannot be restored", err.Error(), dir.Advice(err), err)
 	}
 	s, err := dir.LoadState()

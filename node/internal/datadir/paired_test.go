@@ -6,15 +6,15 @@ import (
 	"testing"
 )
 
-// secretOfTests is well-formed, and no cluster's.
-const secretOfTests = "quorate1-777777777777777777777777777777777777777777777777777q-mwaxtmmr"
+// testSecret is well-formed, and no cluster's.
+const testSecret = "quorate1-777777777777777777777777777777777777777777777777777q-mwaxtmmr"
 
 // formatOne is paired.json as the first version with pairing wrote it. Every later one must read it.
-const formatOne = `{"format":1,"cluster":"paired-a","secret":"` + secretOfTests + `","trust":"` + secretOfTests +
+const formatOne = `{"format":1,"cluster":"paired-a","secret":"` + testSecret + `","trust":"` + testSecret +
 	`","join":["10.0.0.1:4780"],"anew":true,"own":true,"with":"box1","kept":"kept-1","back":"kept-2","unpair":"aside"}`
 
 func TestPairedFormat(t *testing.T) {
-	want := Paired{Format: 1, Cluster: "paired-a", Secret: secretOfTests, Trust: secretOfTests, Join: []string{"10.0.0.1:4780"},
+	want := Paired{Format: 1, Cluster: "paired-a", Secret: testSecret, Trust: testSecret, Join: []string{"10.0.0.1:4780"},
 		Anew: true, Own: true, With: "box1", Kept: "kept-1", Back: "kept-2", Unpair: UnpairAside}
 	if got, err := parsePaired([]byte(formatOne)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v", got, err)

@@ -13,24 +13,24 @@ import (
 // there was nothing to move. The caller holds the lock. After an interrupted Reset, the next one
 // continues under the same name.
 func (d Dir) Reset(now time.Time) (kept string, err error) {
-	return d.setAside(namesOf(comesBack, madeAnew), now)
+	return d.retainEntries(namesOf(essential, regenerated), now)
 }
 
-// GiveUp is Reset for a node that goes on with other data. It moves the snapshots and the files too.
-func (d Dir) GiveUp(now time.Time) (kept string, err error) {
-	return d.setAside(namesOf(comesBack, madeAnew, copies), now)
+// ResetAll is Reset for a node that goes on with other data. It moves the snapshots and the files too.
+func (d Dir) ResetAll(now time.Time) (kept string, err error) {
+	return d.retainEntries(namesOf(essential, regenerated, dataCopy), now)
 }
 
-func (d Dir) setAside(files []string, now time.Time) (kept string, err error) {
-	hasLog := d.WAL != "" && there(d.Log())
-	if !hasLog && !slices.ContainsFunc(namesOf(comesBack, madeAnew), func(f string) bool { return there(d.join(f)) }) {
+func (d Dir) retainEntries(files []string, now time.Time) (kept string, err error) {
+	hasLog := d.WAL != "" && exists(d.Log())
+	if !hasLog && !slices.ContainsFunc(namesOf(essential, regenerated), func(f string) bool { return exists(d.join(f)) }) {
 		return "", nil
 	}
-	name := d.halfReset()
+	name := d.interruptedResetName()
 	if name == "" {
-		name = d.unusedKept(d.clusterID(), now)
+		name = d.newRetainedName(d.clusterID(), now)
 	}
-	kept = d.path(dataKept, name)
+	kept = d.path(dataRetained, name)
 	if err := os.MkdirAll(kept, 0o700); err != nil {
 		return "", Refuse("the old data cannot be retained in "+d.Path, err.Error(), "make it writable for this user", err)
 	}
@@ -38,22 +38,22 @@ func (d Dir) setAside(files []string, now time.Time) (kept string, err error) {
 		return "", err
 	}
 	if hasLog {
-		if err := moveTo(d.Log(), d.path(logKept, name)); err != nil {
+		if err := renameAndSync(d.Log(), d.path(walRetained, name)); err != nil {
 			return "", err
 		}
 	}
 	for _, f := range files {
-		if err := d.moveName(f, name, false); err != nil {
+		if err := d.moveEntry(f, name, false); err != nil {
 			return "", err
 		}
 	}
 	return kept, disk.SyncDir(d.Path)
 }
 
-// moveName moves one name of the table to the kept data of that name, or back.
-func (d Dir) moveName(name, kept string, back bool) error {
+// moveEntry moves one name of the table to the kept data of that name, or back.
+func (d Dir) moveEntry(name, kept string, back bool) error {
 	from, to := d, Dir{Path: d.join(kept)}
-	files, aside := d.keptFiles(kept)
+	files, aside := d.retainedFilesPaths(kept)
 	if back {
 		from, to, files, aside = to, from, aside, files
 	}
@@ -62,19 +62,19 @@ func (d Dir) moveName(name, kept string, back bool) error {
 		return moveSnapshots(from, to)
 	case name == filesName:
 		return moveFiles(files, aside)
-	case missing(from.join(name)):
+	case isMissing(from.join(name)):
 		return nil
 	}
-	return moveTo(from.join(name), to.join(name))
+	return renameAndSync(from.join(name), to.join(name))
 }
 
-// halfReset returns the name under which an interrupted Reset has kept some files, or "".
-func (d Dir) halfReset() string {
-	if there(d.Member()) {
+// interruptedResetName returns the name under which an interrupted Reset has kept some files, or "".
+func (d Dir) interruptedResetName() string {
+	if exists(d.Member()) {
 		return ""
 	}
-	for _, name := range slices.Backward(named(d.Path, keptPrefix)) {
-		if there(d.join(name, memberName)) && missing(d.join(name, stateName)) {
+	for _, name := range slices.Backward(namesWithPrefix(d.Path, retainedPrefix)) {
+		if exists(d.join(name, memberName)) && isMissing(d.join(name, stateName)) {
 			return name
 		}
 	}
@@ -93,9 +93,9 @@ func (d Dir) clusterID() uint64 {
 // LastReset returns the directory that Reset made most recently, or "".
 func (d Dir) LastReset() (newest string) {
 	var at time.Time
-	for _, name := range named(d.Path, keptPrefix) {
+	for _, name := range namesWithPrefix(d.Path, retainedPrefix) {
 		fi, err := os.Stat(d.join(name))
-		if err == nil && there(d.join(name, memberName)) && fi.ModTime().After(at) {
+		if err == nil && exists(d.join(name, memberName)) && fi.ModTime().After(at) {
 			newest, at = d.join(name), fi.ModTime()
 		}
 	}
@@ -119,21 +119,21 @@ func (d Dir) WALBeforeReset() string {
 	return s.WALDir
 }
 
-// BringBack undoes an earlier GiveUp: it moves the files back from the directory named kept. The data
-// directory must have just been reset. BringBack does nothing if kept is "" or the directory is gone,
+// UndoReset undoes an earlier ResetAll: it moves the files back from the directory named kept. The data
+// directory must have just been reset. UndoReset does nothing if kept is "" or the directory is gone,
 // and may be repeated after a crash. The list of leases and the certificates do not come back: the node
 // creates them again.
-func (d Dir) BringBack(kept string) error {
-	if !IsKept(kept) || missing(d.path(dataKept, kept)) {
+func (d Dir) UndoReset(kept string) error {
+	if !IsKept(kept) || isMissing(d.path(dataRetained, kept)) {
 		return nil
 	}
 	if d.WAL != "" {
-		if err := moveTo(d.path(logKept, kept), d.Log()); err != nil {
+		if err := renameAndSync(d.path(walRetained, kept), d.Log()); err != nil {
 			return err
 		}
 	}
-	for _, f := range namesOf(comesBack, copies) {
-		if err := d.moveName(f, kept, true); err != nil {
+	for _, f := range namesOf(essential, dataCopy) {
+		if err := d.moveEntry(f, kept, true); err != nil {
 			return err
 		}
 	}

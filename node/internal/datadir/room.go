@@ -18,8 +18,8 @@ type Need struct {
 	Log     int64 // beside the log
 }
 
-// needFiles is more files than a procedure and a new member make.
-const needFiles = 32
+// minFreeInodes is more files than a procedure and a new member make.
+const minFreeInodes = 32
 
 // Lacks says why a procedure does not fit, and what to do. Both are empty if it fits, or if that is not known.
 func (d Dir) Lacks(n Need) (why, do string) {
@@ -41,11 +41,11 @@ func (d Dir) shortage(n Need) (bytes int64, why, do string) {
 	if log.Size == data.Size { // perhaps one disk: its subvolumes have different device numbers
 		own = max(own, n.Data+n.Log)
 	}
-	why, do = lacks(d.Path, data, own)
+	why, do = describeShortage(d.Path, data, own)
 	if why != "" {
 		return own - data.Bytes, why, do
 	}
-	why, do = lacks(d.WAL, log, n.Log)
+	why, do = describeShortage(d.WAL, log, n.Log)
 	return n.Log - log.Bytes, why, do
 }
 
@@ -56,28 +56,28 @@ func (d Dir) LacksForCopy(n Need) (why, do string) {
 		return "", ""
 	}
 	if lacking > 0 {
-		why = fmt.Sprintf("it lacks %d MiB: %s", wholeMiB(lacking), why)
+		why = fmt.Sprintf("it lacks %d MiB: %s", ceilMiB(lacking), why)
 	}
 	do += ", and replication begins automatically"
 	if kept := d.ListKept(); kept != nil {
 		largest := slices.MaxFunc(kept, func(a, b KeptData) int { return cmp.Compare(a.Bytes, b.Bytes) })
-		do += fmt.Sprintf("; old data takes %d MiB, and can be deleted if it is not needed: peer snapshot rm %s", wholeMiB(largest.Bytes), largest.Name)
+		do += fmt.Sprintf("; old data takes %d MiB, and can be deleted if it is not needed: peer snapshot rm %s", ceilMiB(largest.Bytes), largest.Name)
 	}
-	if bytes := bytesIn(d.Snapshots()); bytes > 0 {
-		do += fmt.Sprintf("; snapshots take %d MiB: peer snapshot ls", wholeMiB(bytes))
+	if bytes := dirSize(d.Snapshots()); bytes > 0 {
+		do += fmt.Sprintf("; snapshots take %d MiB: peer snapshot ls", ceilMiB(bytes))
 	}
 	return why, do
 }
 
-// wholeMiB rounds up.
-func wholeMiB(bytes int64) int64 { return (bytes + 1<<20 - 1) >> 20 }
+// ceilMiB rounds up.
+func ceilMiB(bytes int64) int64 { return (bytes + 1<<20 - 1) >> 20 }
 
-func lacks(dir string, free disk.Free, bytes int64) (why, do string) {
+func describeShortage(dir string, free disk.Free, bytes int64) (why, do string) {
 	switch {
 	case free.Bytes < bytes:
-		why = fmt.Sprintf("%d MiB are free, and it needs %d MiB", free.Bytes>>20, wholeMiB(bytes))
-	case free.Files < needFiles:
-		why = fmt.Sprintf("only %d more files can be created, and it needs %d", free.Files, needFiles)
+		why = fmt.Sprintf("%d MiB are free, and it needs %d MiB", free.Bytes>>20, ceilMiB(bytes))
+	case free.Files < minFreeInodes:
+		why = fmt.Sprintf("only %d more files can be created, and it needs %d", free.Files, minFreeInodes)
 	default:
 		return "", ""
 	}
@@ -90,7 +90,7 @@ func (d Dir) MakeRoom(need int64, log *slog.Logger) {
 	if err != nil {
 		return
 	}
-	for _, f := range Spare(files) {
+	for _, f := range EvictableSnapshots(files) {
 		if free, err := memberdir.FreeBytes(d.Snapshots()); err != nil || free >= need {
 			return
 		}

@@ -10,7 +10,7 @@ import (
 )
 
 // However little space there is, two are left until there is another one.
-func TestRoomLeavesTwo(t *testing.T) {
+func TestReclaimSpaceKeepsTwoSnapshots(t *testing.T) {
 	d, log := Dir{Path: t.TempDir()}, slog.New(slog.DiscardHandler)
 	if err := os.Mkdir(d.Snapshots(), 0o700); err != nil {
 		t.Fatal(err)
@@ -32,7 +32,7 @@ func TestRoomLeavesTwo(t *testing.T) {
 }
 
 // On one disk, scratch files are gone before the log is made. Each figure counts.
-func TestLacks(t *testing.T) {
+func TestCheckSpace(t *testing.T) {
 	d := Dir{Path: t.TempDir()}
 	free, err := disk.Look(d.Path)
 	if err != nil {
@@ -49,7 +49,7 @@ func TestLacks(t *testing.T) {
 			}
 		}
 	}
-	if why, _ := lacks(d.Path, disk.Free{Bytes: 1 << 40, Files: needFiles - 1}, 1); why == "" {
+	if why, _ := describeShortage(d.Path, disk.Free{Bytes: 1 << 40, Files: minFreeInodes - 1}, 1); why == "" {
 		t.Error("inodes do not count")
 	}
 }

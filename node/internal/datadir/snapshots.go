@@ -23,36 +23,36 @@ type Snapshot struct {
 }
 
 const (
-	snapshotTime  = "20060102T1504"
-	snapshotEnd   = ".db"
-	snapshotSaved = "-saved"
+	snapshotTimeLayout = "20060102T1504"
+	snapshotExt        = ".db"
+	savedSuffix        = "-saved"
 )
 
 // Name is the name of its file.
-func (f Snapshot) Name() string {
+func (s Snapshot) Name() string {
 	saved := ""
-	if f.Saved {
-		saved = snapshotSaved
+	if s.Saved {
+		saved = savedSuffix
 	}
-	return fmt.Sprintf("%016x-%s%s%s", f.Revision, f.At.UTC().Format(snapshotTime), saved, snapshotEnd)
+	return fmt.Sprintf("%016x-%s%s%s", s.Revision, s.At.UTC().Format(snapshotTimeLayout), saved, snapshotExt)
 }
 
 // ParseSnapshot reads the name of a file, and reports whether it is a snapshot's name.
 func ParseSnapshot(name string) (f Snapshot, ok bool) {
-	stem, ok := strings.CutSuffix(name, snapshotEnd)
+	stem, ok := strings.CutSuffix(name, snapshotExt)
 	if !ok {
 		return f, false
 	}
-	stem, f.Saved = strings.CutSuffix(stem, snapshotSaved)
+	stem, f.Saved = strings.CutSuffix(stem, savedSuffix)
 	rev, at, _ := strings.Cut(stem, "-")
 	var err, terr error
 	f.Revision, err = strconv.ParseInt(rev, 16, 64)
-	f.At, terr = time.Parse(snapshotTime, at)
+	f.At, terr = time.Parse(snapshotTimeLayout, at)
 	return f, err == nil && terr == nil && f.Name() == name
 }
 
-// newestFirst sorts snapshots by revision, the highest first.
-func newestFirst(files []Snapshot) {
+// sortNewestFirst sorts snapshots by revision, the highest first.
+func sortNewestFirst(files []Snapshot) {
 	slices.SortFunc(files, func(a, b Snapshot) int {
 		return cmp.Or(cmp.Compare(b.Revision, a.Revision), b.At.Compare(a.At), cmp.Compare(a.Name(), b.Name()))
 	})
@@ -62,18 +62,18 @@ func newestFirst(files []Snapshot) {
 // each of the latest four dates, and of each of the latest four weeks. Together these are at most
 // eight snapshots, which reach back two to three weeks.
 const (
-	keptNewest = 2
-	keptDates  = 4
-	keptWeeks  = 4
+	keepLatest = 2
+	keepDaily  = 4
+	keepWeekly = 4
 )
 
 // Surplus returns the snapshots to delete. files are all snapshots, newest first.
-func Surplus(files []Snapshot) (gone []Snapshot) {
+func Surplus(files []Snapshot) (expired []Snapshot) {
 	dates := map[string]bool{}
 	weeks := map[string]bool{}
 	seen := 0
-	first := func(have map[string]bool, what string, most int) bool {
-		if have[what] || len(have) == most {
+	first := func(have map[string]bool, what string, limit int) bool {
+		if have[what] || len(have) == limit {
 			return false
 		}
 		have[what] = true
@@ -84,20 +84,20 @@ func Surplus(files []Snapshot) (gone []Snapshot) {
 			continue
 		}
 		year, week := f.At.ISOWeek()
-		ofDate := first(dates, f.At.Format(time.DateOnly), keptDates)
-		ofWeek := first(weeks, fmt.Sprint(year, week), keptWeeks)
-		if !ofDate && !ofWeek && seen >= keptNewest {
-			gone = append(gone, f)
+		ofDate := first(dates, f.At.Format(time.DateOnly), keepDaily)
+		ofWeek := first(weeks, fmt.Sprint(year, week), keepWeekly)
+		if !ofDate && !ofWeek && seen >= keepLatest {
+			expired = append(expired, f)
 		}
 		seen++
 	}
-	return gone
+	return expired
 }
 
-// Spare returns the snapshots that may be deleted when space is short, in the order of deletion.
+// EvictableSnapshots returns the snapshots that may be deleted when space is short, in the order of deletion.
 // Two always stay: the newest snapshot, and the newest one from an earlier date. The newest alone
 // is not enough, since it may already contain the mistake that a user wants to undo.
-func Spare(files []Snapshot) (may []Snapshot) {
+func EvictableSnapshots(files []Snapshot) (evictable []Snapshot) {
 	var newest, earlier *Snapshot
 	for i, f := range files {
 		switch {
@@ -107,32 +107,32 @@ func Spare(files []Snapshot) (may []Snapshot) {
 		case earlier == nil && f.At.Format(time.DateOnly) != newest.At.Format(time.DateOnly):
 			earlier = &files[i]
 		default:
-			may = append(may, f)
+			evictable = append(evictable, f)
 		}
 	}
-	slices.Reverse(may) // the oldest first
-	return may
+	slices.Reverse(evictable) // the oldest first
+	return evictable
 }
 
 const (
-	snapshotEvery = time.Hour
-	flashPerDay   = 1 << 30 // the most bytes of snapshots written in a day
+	defaultSnapshotInterval = time.Hour
+	maxSnapshotBytesPerDay  = 1 << 30 // the most bytes of snapshots written in a day
 )
 
 // SnapshotEach returns the time between two snapshots that have size bytes each.
-func SnapshotEach(every time.Duration, size int64) time.Duration {
-	return max(cmp.Or(every, snapshotEvery), time.Duration(float64(size)/flashPerDay*float64(24*time.Hour)))
+func SnapshotEach(configured time.Duration, size int64) time.Duration {
+	return max(cmp.Or(configured, defaultSnapshotInterval), time.Duration(float64(size)/maxSnapshotBytesPerDay*float64(24*time.Hour)))
 }
 
 // SnapshotAge reports whether the data has changed since the newest snapshot. It also returns that
 // snapshot's age, as a multiple of the interval between snapshots (the argument each). A snapshot
 // dated in the future counts as very old.
-func SnapshotAge(files []Snapshot, revision int64, now time.Time, each time.Duration) (moved bool, age float64) {
+func SnapshotAge(files []Snapshot, revision int64, now time.Time, interval time.Duration) (changed bool, age float64) {
 	const oldest = 1e9
 	if len(files) == 0 {
 		return revision > 1, oldest
 	}
-	age = float64(now.Sub(files[0].At)) / float64(each)
+	age = float64(now.Sub(files[0].At)) / float64(interval)
 	if age < 0 {
 		age = oldest
 	}
@@ -174,7 +174,7 @@ func (d Dir) Scratch() (*os.File, error) {
 
 // SweepSnapshots removes the temporary files of a process that ended while it wrote a snapshot.
 func (d Dir) SweepSnapshots() {
-	for _, name := range named(d.Snapshots(), "") {
+	for _, name := range namesWithPrefix(d.Snapshots(), "") {
 		if strings.HasSuffix(name, snapshotTmp) {
 			os.Remove(d.Snapshot(name))
 		}
@@ -198,6 +198,6 @@ func listSnapshots(dir string) ([]Snapshot, error) {
 			files = append(files, f)
 		}
 	}
-	newestFirst(files)
+	sortNewestFirst(files)
 	return files, nil
 }

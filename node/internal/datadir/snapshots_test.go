@@ -15,7 +15,7 @@ func takeHourly(hours int, moved func(int) bool, clock func(time.Time) time.Time
 	for h := range hours {
 		if now := begin.Add(time.Duration(h) * time.Hour); moved(h) {
 			files = append(files, Snapshot{Revision: int64(h + 2), At: clock(now)})
-			newestFirst(files)
+			sortNewestFirst(files)
 			gone := Surplus(files)
 			files = slices.DeleteFunc(files, func(f Snapshot) bool { return slices.Contains(gone, f) })
 			check(now, slices.Clone(files))
@@ -28,7 +28,7 @@ func rightClock(t time.Time) time.Time { return t }
 
 // A person who notices a mistake after half a day finds a snapshot from before it that is less than
 // two days old, and there is always one of two weeks ago.
-func TestSnapshotsReachBack(t *testing.T) {
+func TestSnapshotRetentionSpan(t *testing.T) {
 	t.Parallel()
 	takeHourly(24*100, always, rightClock, func(now time.Time, left []Snapshot) {
 		if now.Before(time.Date(2026, 4, 1, 0, 0, 0, 0, time.UTC)) {
@@ -90,18 +90,18 @@ func TestSavedSnapshotsStay(t *testing.T) {
 	for h := range 24 * 30 {
 		files = append(files, Snapshot{Revision: int64(h), At: begin.Add(time.Duration(h) * time.Hour), Saved: h%2 == 0})
 	}
-	newestFirst(files)
+	sortNewestFirst(files)
 	own := slices.DeleteFunc(slices.Clone(files), func(f Snapshot) bool { return f.Saved })
 	if got, want := Surplus(files), Surplus(own); !slices.Equal(got, want) || len(want) < 24*15-8 {
 		t.Errorf("%d go, without those that were saved %d", len(got), len(want))
 	}
-	if got, want := Spare(files), Spare(own); !slices.Equal(got, want) || len(want) != 24*15-2 {
+	if got, want := EvictableSnapshots(files), EvictableSnapshots(own); !slices.Equal(got, want) || len(want) != 24*15-2 {
 		t.Errorf("for space %d may go, without those that were saved %d", len(got), len(want))
 	}
 }
 
 // For space all go but two: the newest, and the last one of an earlier day. The oldest goes first.
-func TestSpareSnapshots(t *testing.T) {
+func TestEvictableSnapshots(t *testing.T) {
 	at := func(day, hour int) Snapshot {
 		return Snapshot{Revision: int64(day*100 + hour), At: time.Date(2026, 3, day, hour, 0, 0, 0, time.UTC)}
 	}
@@ -112,7 +112,7 @@ func TestSpareSnapshots(t *testing.T) {
 		{[]Snapshot{at(3, 5), at(3, 4)}, []Snapshot{at(3, 4)}},
 		{[]Snapshot{at(3, 5), at(3, 4), at(2, 23), at(1, 23)}, []Snapshot{at(1, 23), at(3, 4)}},
 	} {
-		if got := Spare(tt.have); !slices.Equal(got, tt.may) {
+		if got := EvictableSnapshots(tt.have); !slices.Equal(got, tt.may) {
 			t.Errorf("of %v may go %v, want %v", tt.have, got, tt.may)
 		}
 	}

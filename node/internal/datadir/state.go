@@ -36,19 +36,19 @@ func (d Dir) SaveState(s bootstrap.State) error {
 	if err != nil {
 		return err
 	}
-	var copied error
-	var both sync.WaitGroup
-	both.Go(func() { copied = disk.WriteOwned(d.join(stateCopyName), text, 0o600) })
+	var copyErr error
+	var wg sync.WaitGroup
+	wg.Go(func() { copyErr = disk.WriteOwned(d.join(stateCopyName), text, 0o600) })
 	err = bootstrap.SaveState(d.Path, s)
-	both.Wait()
-	if err == nil && copied != nil {
-		return fmt.Errorf("write state file: %w", copied)
+	wg.Wait()
+	if err == nil && copyErr != nil {
+		return fmt.Errorf("write state file: %w", copyErr)
 	}
 	return err
 }
 
-// StateTwice reports whether the state file and its copy are the same.
-func (d Dir) StateTwice() bool {
+// StateCopyMatches reports whether the state file and its copy are the same.
+func (d Dir) StateCopyMatches() bool {
 	text, err := os.ReadFile(d.join(stateName))
 	copied, _ := os.ReadFile(d.join(stateCopyName))
 	return err == nil && bytes.Equal(text, copied)
@@ -56,5 +56,5 @@ func (d Dir) StateTwice() bool {
 
 // SetStateAside renames a damaged state file. The file stays for diagnosis.
 func (d Dir) SetStateAside() error {
-	return os.Rename(d.join(stateName), d.join(stateName+damagedEnd))
+	return os.Rename(d.join(stateName), d.join(stateName+corruptSuffix))
 }
