@@ -61,7 +61,7 @@ func (n control) onPage(ctx context.Context) page.Node {
 	}
 	own := countOwnProblems(s)
 	for _, m := range s.Members {
-		p.Members.Rows = append(p.Members.Rows, memberCells(m, others[m.ID], own[m.ID], f.SilentFor(m.ID), now))
+		p.Members.Rows = append(p.Members.Rows, memberCells(m, others[m.ID], own[m.ID], f.UnreachableFor(m.ID), now))
 	}
 	p.Events, p.LastEvent = n.eventsOnPage(s, now)
 	return p

@@ -231,8 +231,8 @@ func (c *Core) suspend() error {
 // a running member to release the node's locks.
 func (c *Core) resume() error {
 	id := c.ID()
-	c.monitor.leaderKnown.Note(false)
-	c.monitor.leaderless.Note(false)
+	c.monitor.leaderKnown.Set(false)
+	c.monitor.leaderless.Set(false)
 	if err := c.loadFiles(); err != nil {
 		return err
 	}

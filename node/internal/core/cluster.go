@@ -154,7 +154,7 @@ func (c *Core) tapRaft(public netip.AddrPort, server, client *tls.Config) (netip
 // describeSelf returns what this node tells others about itself.
 func (c *Core) describeSelf() bootstrap.Answer {
 	a := c.Cluster().Member.Answer()
-	a.Leaderless = c.monitor.leaderless.For() >= diagnosis.LeaderlessGrace
+	a.Leaderless = c.monitor.leaderless.Elapsed() >= diagnosis.LeaderlessGrace
 	a.Problems, a.Relays = c.monitor.problemDigests()
 	return a
 }

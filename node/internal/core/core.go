@@ -73,7 +73,7 @@ type Core struct {
 	monitor  monitor
 	address  address.Own
 	usage    usage.Survey
-	overload diagnosis.Overload
+	overload diagnosis.OverloadFilter
 
 	// settled points to the local member once that member has caught up and has its final role, voter or learner. See
 	// isSettled.

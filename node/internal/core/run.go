@@ -28,7 +28,7 @@ func (c *Core) run(ctx context.Context) {
 	t := time.NewTicker(loopInterval)
 	defer t.Stop()
 	c.monitor.cpu.start()
-	c.monitor.reporter.Begin()
+	c.monitor.reporter.Reset()
 	var serving *embed.Member
 	alarmed := false
 	for {
@@ -56,12 +56,12 @@ func (c *Core) run(ctx context.Context) {
 		}
 		c.monitor.observeLeader(m)
 		f := c.Facts()
-		f.SilenceTimeout = diagnosis.MissingGrace
-		c.monitor.proxies.Note(c.ID(), f.Name, f.Peers, f.Now)
+		f.UnreachableTimeout = diagnosis.MissingGrace
+		c.monitor.proxies.Observe(c.ID(), f.Name, f.Peers, f.Now)
 		status := c.StatusOf(f)
-		c.monitor.names.Learn(f, status)
+		c.monitor.names.Update(f, status)
 		c.exchangeProblems(ctx, f, status)
-		c.monitor.reporter.Round(f, status)
+		c.monitor.reporter.Observe(f, status)
 		if m != nil && m != serving {
 			ready = c.Runner.Ready()
 			if wait.Closed(ready) {
@@ -103,7 +103,7 @@ func (c *Core) run(ctx context.Context) {
 		case <-peerLost:
 			c.Cluster().Driver.Hurry() // to see which nodes still answer
 		case <-t.C:
-			if status.InDoubt() || (c.Cluster() != nil && c.Runner.Alarmed() != alarmed) {
+			if status.HasSuspectMember() || (c.Cluster() != nil && c.Runner.Alarmed() != alarmed) {
 				alarmed = c.Runner.Alarmed()
 				c.Cluster().Driver.Hurry()
 			}
@@ -204,7 +204,7 @@ func (c *Core) Healthy(ctx context.Context) error {
 }
 
 // Leaderless returns how long the member has known no leader; 0 if it knows one.
-func (c *Core) Leaderless() time.Duration { return c.monitor.leaderless.For() }
+func (c *Core) Leaderless() time.Duration { return c.monitor.leaderless.Elapsed() }
 
 // restartOnAddressChange restarts the node in-process if its machine has a new address. The process keeps
 // its locks if the node reaches the other nodes again within the TTL.

@@ -38,7 +38,7 @@ func (c *Core) Settled(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait for this node's final role in the cluster: %s: %w", c.Facts().Unsettled(), context.Cause(ctx))
+			return fmt.Errorf("wait for this node's final role in the cluster: %s: %w", c.Facts().UnsettledReason(), context.Cause(ctx))
 		case <-c.Life.Done():
 			return context.Cause(c.Life)
 		case <-memberChanged:
@@ -100,7 +100,7 @@ func (c *Core) isSettled(ctx context.Context, m *embed.Member) bool {
 	if own := c.Config().Voters; want == 0 && env.WantedByOthers(*f.Driver) == own {
 		want = own // the leader is about to store that number, if more machines have formed the cluster
 	}
-	reported, _ := f.Reported()
+	reported, _ := f.ReportedMembers()
 	for i := range list { // the leader's node says which members are up to date
 		list[i].Near = slices.ContainsFunc(reported, func(e bootstrap.ListEntry) bool { return e.ID == list[i].ID && e.Near })
 	}

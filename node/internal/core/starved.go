@@ -43,17 +43,17 @@ func (s *cpuSampler) afterWake() {
 	if now.Before(s.nextTick) {
 		return
 	}
-	sample := diagnosis.Sample{Late: min(now.Sub(s.nextTick), now.Sub(s.idleSince))}
+	sample := diagnosis.Sample{WakeDelay: min(now.Sub(s.nextTick), now.Sub(s.idleSince))}
 	s.nextTick = s.nextTick.Add(now.Sub(s.nextTick).Truncate(loopInterval) + loopInterval)
 	last := s.statsReadAt
 	s.statsReadAt = (time.Time{})
-	if s.suspect || sample.Late >= suspectWakeDelay {
+	if s.suspect || sample.WakeDelay >= suspectWakeDelay {
 		// Timers jump Go's queue, so they do not show that the program's own goroutines take all processors.
 		runtime.Gosched()
-		sample.Late += time.Since(now)
+		sample.WakeDelay += time.Since(now)
 		ran, waited := threadTimes()
 		if !last.IsZero() && ran >= s.ran { // the sums fall when a thread ends
-			sample.Ran, sample.Waited, sample.Over = ran-s.ran, waited-s.waited, now.Sub(last)
+			sample.Ran, sample.Waited, sample.Window = ran-s.ran, waited-s.waited, now.Sub(last)
 		}
 		s.statsReadAt = now
 		s.ran = ran

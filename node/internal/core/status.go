@@ -26,11 +26,11 @@ func (c *Core) Facts() diagnosis.Facts {
 	s := c.Setup()
 	f := diagnosis.Facts{ID: s.ID, Name: c.cfg.Name, Client: c.cfg.Client, Paired: s.Paired, Phase: c.Phase(), Now: time.Now(), Socket: c.Sockets.Etcd, Dead: c.Err(), ProxyFor: http.ProxyFromEnvironment}
 	if m := c.Member(); m != nil {
-		f.Member, f.List, f.Running, f.Rigid = m.Status(), m.Members(), true, !m.CanRedirect()
+		f.Member, f.List, f.Running, f.CannotRedirect = m.Status(), m.Members(), true, !m.CanRedirect()
 		f.Load, f.Slow, f.Voted = m.Load(), m.Slow(), m.Voted()
 	}
 	f.Majority, _ = c.Router.Majority()
-	f.Unfit, f.Refusals = c.Runner.currentFallbackCause(), c.Router.Refusals()
+	f.FallbackCause, f.Refusals = c.Runner.currentFallbackCause(), c.Router.Refusals()
 	if f.Phase == diagnosis.Running && c.Restarting() {
 		f.Phase = diagnosis.Starting
 	}
@@ -45,9 +45,9 @@ func (c *Core) Facts() diagnosis.Facts {
 		}
 	}
 	if f.Phase == diagnosis.Running && f.Driver != nil {
-		f.Phase = diagnosis.PhaseOf(f.Driver, f.Served.By.IsValid())
+		f.Phase = diagnosis.PhaseOf(f.Driver, f.Served.Upstream.IsValid())
 	}
-	f.TTL, f.LeastTTL = c.cfg.TTL, diagnosis.LeastTTL(s.Config.Timing.Tick, s.Config.Timing.Election)
+	f.TTL, f.MinTTL = c.cfg.TTL, diagnosis.MinTTL(s.Config.Timing.Tick, s.Config.Timing.Election)
 	f.Address, f.Hung = c.address.Problem(), c.cfg.Meter.Hangs()
 	f.Alerts = c.cfg.Meter.Alerts()
 	c.monitor.addTo(&f)
@@ -70,18 +70,18 @@ func (c *Core) Facts() diagnosis.Facts {
 }
 
 // describeMissing names the missing nodes, for errors about quorum.
-func (c *Core) describeMissing() string { return c.Facts().Missing() }
+func (c *Core) describeMissing() string { return c.Facts().DescribeMissing() }
 
 // Machines returns on how many machines the cluster runs, as far as this node knows. Until the node
 // has reached the others, it counts the machines in Join.
 func (c *Core) Machines() int {
 	s := c.Setup()
 	list, _ := s.Config.JoinList() // Start has checked the list
-	listed := diagnosis.HostsIn(list.Texts())
+	listed := diagnosis.CountHosts(list.Texts())
 	if len(s.Config.Join) > 0 && list.Machines() == 0 && !s.Paired {
 		listed = s.Config.Voters
 	}
-	return max(diagnosis.Machines(c.Status().Members), listed)
+	return max(diagnosis.CountMachines(c.Status().Members), listed)
 }
 
 // A status over the control socket must be current. The driver asks the other nodes only every
@@ -143,5 +143,5 @@ func (c *Core) Advertised(context.Context) (map[string]string, error) {
 // localFault names what keeps this process itself from getting answers, for errors.
 func (c *Core) localFault() string {
 	m := c.Member()
-	return c.Facts().OwnFault(m != nil && m.HeldUp())
+	return c.Facts().LocalFault(m != nil && m.HeldUp())
 }

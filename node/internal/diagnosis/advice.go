@@ -12,9 +12,9 @@ import (
 // The rules and raft see only that machines are missing, so they advise starting them. This file replaces
 // that advice where the node knows a better way out. The codes stay, since programs and alerts rely on them.
 
-// explain returns the problems with that advice.
-func (f Facts) explain(ps []problem.Problem) []problem.Problem {
-	ps = f.otherSecret(ps)
+// refineAdvice returns the problems with that advice.
+func (f Facts) refineAdvice(ps []problem.Problem) []problem.Problem {
+	ps = f.addSecretMismatch(ps)
 	if f.Driver == nil || f.Phase == Stopped {
 		return ps
 	}
@@ -51,20 +51,20 @@ func (f Facts) advisePaired(ps []problem.Problem) {
 
 // adviseMissing names the cause if the missing machines run, and the take-over if they may be lost.
 func (f Facts) adviseMissing(ps []problem.Problem) {
-	hole := slices.IndexFunc(ps, func(p problem.Problem) bool { return p.Code == "seed-"+string(rules.FaultLarge) })
+	blackHole := slices.IndexFunc(ps, func(p problem.Problem) bool { return p.Code == "seed-"+string(rules.FaultLarge) })
 	for i := range ps {
 		switch p := &ps[i]; {
-		case hole >= 0 && (strings.HasPrefix(p.Do, rules.StartThem) || p.Code == "voter-missing" || p.Code == "learner-missing"):
-			p.Do = ps[hole].What + ": " + ps[hole].Do
+		case blackHole >= 0 && (strings.HasPrefix(p.Do, rules.StartThem) || p.Code == "voter-missing" || p.Code == "learner-missing"):
+			p.Do = ps[blackHole].What + ": " + ps[blackHole].Do
 		case p.Code == "no-quorum" && !strings.Contains(p.Do, "take-over"):
-			p.Do = f.orTakeOver(p.Do)
+			p.Do = f.appendTakeOverAdvice(p.Do)
 		}
 	}
 }
 
-// orTakeOver adds the take-over to the advice of a node that has the data, while most voters are silent.
-func (f Facts) orTakeOver(do string) string {
-	if t := f.votersPresent(); !f.Running || !f.Driver.State.Member || t.majority() {
+// appendTakeOverAdvice adds the take-over to the advice of a node that has the data, while most voters are silent.
+func (f Facts) appendTakeOverAdvice(do string) string {
+	if t := f.tallyVoters(); !f.Running || !f.Driver.State.Member || t.hasMajority() {
 		return do
 	}
 	for _, m := range f.List {
@@ -74,14 +74,14 @@ func (f Facts) orTakeOver(do string) string {
 		case lost.RPCFault != bootstrap.FaultSilent && lost.RPCFault != rules.FaultNone:
 			return do // it runs
 		case slices.ContainsFunc(f.Driver.Nodes, func(x bootstrap.NodeStatus) bool { return x.RPC && x.Founder.RPC == lost.RPCAddr }):
-			return calledNode(*lost) + " runs without its data, as after a new disk; start the other voters, if there are any; else " + f.takeOver()
+			return nodeName(*lost) + " runs without its data, as after a new disk; start the other voters, if there are any; else " + f.adviseTakeOver()
 		}
 	}
-	return do + "; if they are permanently lost, " + f.takeOver()
+	return do + "; if they are permanently lost, " + f.adviseTakeOver()
 }
 
-// takeOver returns the way to go on without the silent machines. It asks the same rule as the command does.
-func (f Facts) takeOver() string {
+// adviseTakeOver returns the way to go on without the silent machines. It asks the same rule as the command does.
+func (f Facts) adviseTakeOver() string {
 	return takeOverAdvice(f.Driver.MayTakeOver(rules.Word{After: rules.LostAfter}).Refusal)
 }
 

@@ -11,120 +11,120 @@ import (
 )
 
 const (
-	// tellAfter is how long a node has problems before it tells the others. An election gives every node a
+	// publishDelay is how long a node has problems before it tells the others. An election gives every node a
 	// problem for a moment, and all would fetch that from all.
-	tellAfter = 3 * time.Second
-	// retellAfter is how long the texts stay while the codes are the same. Many have an age or a size in them.
-	retellAfter = 15 * time.Second
+	publishDelay = 3 * time.Second
+	// republishInterval is how long the texts stay while the codes are the same. Many have an age or a size in them.
+	republishInterval = 15 * time.Second
 	// A page is fetched again after these times, if its digest is not the announced one. Gossip announces
 	// only a part of the digest.
-	readAgain  = time.Minute
-	retryAfter = 5 * time.Second
+	refetchInterval = time.Minute
+	fetchRetryDelay = 5 * time.Second
 )
 
-// A Board has the page that this node shows to the others, and the pages that it has read of theirs.
+// A Exchange has the page that this node shows to the others, and the pages that it has read of theirs.
 // The zero value is ready to use. No method blocks.
-type Board struct {
-	mu      sync.Mutex
-	own     Page
-	ailing  time.Time       // since when the node has had problems
-	pages   map[string]Page // by node ID; replaced, never changed, so that facts can share it
-	fetches map[string]fetch
-	fetched wait.Notifier
+type Exchange struct {
+	mu             sync.Mutex
+	own            Report
+	unhealthySince time.Time         // since when the node has had problems
+	reports        map[string]Report // by node ID; replaced, never changed, so that facts can share it
+	fetches        map[string]fetch
+	fetched        wait.Notifier
 }
 
 // A fetch is the last request for a node's page.
 type fetch struct {
-	digest string // that caused it
-	busy   bool
-	again  time.Time // when it may be repeated for the same digest
+	digest   string // that caused it
+	inFlight bool
+	retryAt  time.Time // when it may be repeated for the same digest
 }
 
-// Post puts the node's status on its page. The status has the facts f.
-func (b *Board) Post(f Facts, s Status) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+// Publish puts the node's status on its page. The status has the facts f.
+func (e *Exchange) Publish(f Facts, s Status) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	// No election causes a problem of the program or the site. And a process that keeps crashing has no time to wait.
-	mayPass := func(p problem.Problem) bool { return !problem.Is(p.Code, problem.Advisory) }
-	if !slices.ContainsFunc(s.Problems, mayPass) {
-		b.ailing = time.Time{}
-	} else if b.ailing.IsZero() {
-		b.ailing = f.Now
+	maybeTransient := func(p problem.Problem) bool { return !problem.Is(p.Code, problem.Advisory) }
+	if !slices.ContainsFunc(s.Problems, maybeTransient) {
+		e.unhealthySince = time.Time{}
+	} else if e.unhealthySince.IsZero() {
+		e.unhealthySince = f.Now
 	}
-	if f.Now.Sub(b.ailing) < tellAfter {
-		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), mayPass)
+	if f.Now.Sub(e.unhealthySince) < publishDelay {
+		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), maybeTransient)
 	}
-	was, now := b.own.Own, newSheet(f.ID, s.Problems, f.Hung, f.Now)
-	if now.ID != was.ID || Mark(now.Digest) != Mark(was.Digest) || (now.Digest != was.Digest && f.Now.Sub(was.at) >= retellAfter) {
-		b.own.Own = now
+	prev, next := e.own.Own, newSummary(f.ID, s.Problems, f.Hung, f.Now)
+	if next.ID != prev.ID || ShortDigest(next.Digest) != ShortDigest(prev.Digest) || (next.Digest != prev.Digest && f.Now.Sub(prev.at) >= republishInterval) {
+		e.own.Own = next
 	}
-	b.own.Others, b.own.Relays = f.relay(s.Others)
+	e.own.Others, e.own.Relays = f.summariesToRelay(s.Others)
 }
 
-// Page returns this node's page.
-func (b *Board) Page() Page {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	p := b.own
+// LocalReport returns this node's page.
+func (e *Exchange) LocalReport() Report {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	p := e.own
 	if p.Own.Digest == "" {
-		p.Own.Digest = Well
+		p.Own.Digest = HealthyDigest
 	}
 	return p
 }
 
-// Pages returns the pages of other nodes. The caller must not change them.
-func (b *Board) Pages() map[string]Page {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.pages
+// PeerReports returns the pages of other nodes. The caller must not change them.
+func (e *Exchange) PeerReports() map[string]Report {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.reports
 }
 
-// Due forgets the pages of all other nodes than these, and returns the sources to ask now. Take must follow
+// StartFetches forgets the pages of all other nodes than these, and returns the sources to ask now. Take must follow
 // for each.
-func (b *Board) Due(sources []Source, now time.Time) (due []Source) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for id, last := range b.fetches {
-		if !last.busy && !slices.ContainsFunc(sources, func(s Source) bool { return s.ID == id }) {
-			b.pages = maps.Clone(b.pages)
-			delete(b.pages, id)
-			delete(b.fetches, id)
+func (e *Exchange) StartFetches(sources []Source, now time.Time) (due []Source) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for id, last := range e.fetches {
+		if !last.inFlight && !slices.ContainsFunc(sources, func(s Source) bool { return s.ID == id }) {
+			e.reports = maps.Clone(e.reports)
+			delete(e.reports, id)
+			delete(e.fetches, id)
 		}
 	}
 	for _, s := range sources {
-		if !b.fetches[s.ID].busy && b.lacksLocked(s, now) {
-			if b.fetches == nil {
-				b.fetches = map[string]fetch{}
+		if !e.fetches[s.ID].inFlight && e.needsFetchLocked(s, now) {
+			if e.fetches == nil {
+				e.fetches = map[string]fetch{}
 			}
-			b.fetches[s.ID], due = fetch{digest: s.Digest, busy: true}, append(due, s)
+			e.fetches[s.ID], due = fetch{digest: s.Digest, inFlight: true}, append(due, s)
 		}
 	}
 	return due
 }
 
-func (b *Board) lacksLocked(s Source, now time.Time) bool {
-	page, last := b.pages[s.ID], b.fetches[s.ID]
-	return page.Own.Digest+page.Relays != s.Digest && (last.digest != s.Digest || !now.Before(last.again))
+func (e *Exchange) needsFetchLocked(s Source, now time.Time) bool {
+	report, last := e.reports[s.ID], e.fetches[s.ID]
+	return report.Own.Digest+report.Relays != s.Digest && (last.digest != s.Digest || !now.Before(last.retryAt))
 }
 
-// Take ends a request. After an error the last page stays: the node still announces problems.
-func (b *Board) Take(s Source, page Page, err error, now time.Time) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	defer b.fetched.Broadcast()
+// FinishFetch ends a request. After an error the last page stays: the node still announces problems.
+func (e *Exchange) FinishFetch(s Source, report Report, err error, now time.Time) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	defer e.fetched.Broadcast()
 	if err != nil {
-		b.fetches[s.ID] = fetch{digest: s.Digest, again: now.Add(retryAfter)}
+		e.fetches[s.ID] = fetch{digest: s.Digest, retryAt: now.Add(fetchRetryDelay)}
 		return
 	}
-	b.fetches[s.ID] = fetch{digest: s.Digest, again: now.Add(readAgain)}
-	pages := map[string]Page{}
-	maps.Copy(pages, b.pages)
-	pages[s.ID], b.pages = page, pages
+	e.fetches[s.ID] = fetch{digest: s.Digest, retryAt: now.Add(refetchInterval)}
+	reports := map[string]Report{}
+	maps.Copy(reports, e.reports)
+	reports[s.ID], e.reports = report, reports
 }
 
-// Current reports whether no page of these sources is awaited. The channel closes when a request ends.
-func (b *Board) Current(sources []Source, now time.Time) (bool, <-chan struct{}) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return !slices.ContainsFunc(sources, func(s Source) bool { return b.lacksLocked(s, now) }), b.fetched.Changed()
+// UpToDate reports whether no page of these sources is awaited. The channel closes when a request ends.
+func (e *Exchange) UpToDate(sources []Source, now time.Time) (bool, <-chan struct{}) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return !slices.ContainsFunc(sources, func(s Source) bool { return e.needsFetchLocked(s, now) }), e.fetched.Changed()
 }

@@ -10,25 +10,25 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Clocks are a problem from a difference of clocksApart on, until it is below clocksTogether. With one bound, a
+// Clocks are a problem from a difference of skewThreshold on, until it is below skewClearThreshold. With one bound, a
 // clock that drifts slowly would make the problem come and go for days.
 const (
-	clocksApart    = time.Minute
-	clocksTogether = 50 * time.Second
+	skewThreshold      = time.Minute
+	skewClearThreshold = 50 * time.Second
 )
 
-// ClockApart reports whether the status has the problem clock-apart.
-func (s *Status) ClockApart() bool { return slices.ContainsFunc(s.Problems, withCode("clock-apart")) }
+// HasClockSkew reports whether the status has the problem clock-apart.
+func (s *Status) HasClockSkew() bool { return slices.ContainsFunc(s.Problems, withCode("clock-apart")) }
 
-// clockApart returns a problem unless most of the machines that answer have this machine's time. So only the
+// clockSkewProblems returns a problem unless most of the machines that answer have this machine's time. So only the
 // machine with the odd clock has the problem. Of a pair both have it, since neither knows which is right.
-func (f Facts) clockApart() []problem.Problem {
+func (f Facts) clockSkewProblems() []problem.Problem {
 	if f.Driver == nil {
 		return nil
 	}
-	bound := clocksApart
-	if f.ClockWasApart {
-		bound = clocksTogether
+	bound := skewThreshold
+	if f.HadClockSkew {
+		bound = skewClearThreshold
 	}
 	agree := 1
 	var differ, offsets []string
@@ -38,12 +38,12 @@ func (f Facts) clockApart() []problem.Problem {
 		case n.Answer == nil || n.Foreign || hasLeft(n):
 		case n.Answer.ClockAhead.Abs() <= bound:
 			agree++
-		case !f.Running && f.mayHaveOddClock(n.ID, n.Answer.Problems):
+		case !f.Running && f.mayHaveClockSkew(n.ID, n.Answer.Problems):
 			// A served node asks only the leader's node, which compares its clock with more machines.
 		default:
 			name := cmp.Or(n.Name, n.ID)
 			differ = append(differ, name)
-			offsets = append(offsets, offsetFrom(name, n.Answer.ClockAhead))
+			offsets = append(offsets, formatOffset(name, n.Answer.ClockAhead))
 		}
 	}
 	if agree > len(differ) {
@@ -56,14 +56,14 @@ func (f Facts) clockApart() []problem.Problem {
 		Do:  "see which clock is wrong: date -u; set it, or start a time service on that machine"}}
 }
 
-// mayHaveOddClock reports whether another node has the problem clock-apart, or has problems that are not read yet.
-func (f Facts) mayHaveOddClock(id, digest string) bool {
-	read := f.Pages[id].Own.Problems
-	return ails(digest) && (len(read) == 0 || slices.ContainsFunc(read, withCode("clock-apart")))
+// mayHaveClockSkew reports whether another node has the problem clock-apart, or has problems that are not read yet.
+func (f Facts) mayHaveClockSkew(id, digest string) bool {
+	read := f.PeerReports[id].Own.Problems
+	return hasProblems(digest) && (len(read) == 0 || slices.ContainsFunc(read, withCode("clock-apart")))
 }
 
-// offsetFrom says how this machine's clock stands to one that is so far ahead of it.
-func offsetFrom(name string, ahead time.Duration) string {
+// formatOffset says how this machine's clock stands to one that is so far ahead of it.
+func formatOffset(name string, ahead time.Duration) string {
 	amount := strings.TrimSuffix(ahead.Abs().Round(time.Minute).String(), "0s")
 	if ahead > 0 {
 		return fmt.Sprintf("%s behind %s", amount, name)

@@ -8,12 +8,12 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// A process keeps crashing if it has crashed loopCrashes times in a row, each at most loopGap after the one
-// before. The problem ends when the process has run for loopCalm, and for twice the longest of the last gaps.
+// A process keeps crashing if it has crashed minLoopCrashes times in a row, each at most maxCrashInterval after the one
+// before. The problem ends when the process has run for minStableUptime, and for twice the longest of the last gaps.
 const (
-	loopCrashes = 4
-	loopGap     = 15 * time.Minute
-	loopCalm    = 30 * time.Second
+	minLoopCrashes   = 4
+	maxCrashInterval = 15 * time.Minute
+	minStableUptime  = 30 * time.Second
 )
 
 // A CrashLoop is the series of crashes that came just before this start.
@@ -24,9 +24,9 @@ type CrashLoop struct {
 	until   time.Time     // when the series counts as over
 }
 
-// CrashLoopIn reads the journal of a node that starts now. It returns nil if the node does not keep crashing.
+// DetectCrashLoop reads the journal of a node that starts now. It returns nil if the node does not keep crashing.
 // An orderly stop or a power cut ends a series: people cause those, also several times in a row.
-func CrashLoopIn(journal []events.Event, now time.Time) *CrashLoop {
+func DetectCrashLoop(journal []events.Event, now time.Time) *CrashLoop {
 	var series []time.Time
 	var how string
 	running := false
@@ -55,28 +55,28 @@ func CrashLoopIn(journal []events.Event, now time.Time) *CrashLoop {
 		running = false
 	}
 	loop := CrashLoop{how: how}
-	calm := loopCalm
+	stableUptime := minStableUptime
 	next := now
 	for i := len(series) - 1; i >= 0; i-- {
 		gap := next.Sub(series[i])
-		if gap < 0 || gap > loopGap {
+		if gap < 0 || gap > maxCrashInterval {
 			break
 		}
-		if loop.crashes < loopCrashes {
-			calm = max(calm, 2*gap)
+		if loop.crashes < minLoopCrashes {
+			stableUptime = max(stableUptime, 2*gap)
 		}
 		loop.crashes++
 		next = series[i]
 	}
-	if loop.crashes < loopCrashes {
+	if loop.crashes < minLoopCrashes {
 		return nil
 	}
 	loop.span = now.Sub(next)
-	loop.until = now.Add(calm)
+	loop.until = now.Add(stableUptime)
 	return &loop
 }
 
-func (f Facts) crashLoop() []problem.Problem {
+func (f Facts) crashLoopProblems() []problem.Problem {
 	loop := f.CrashLoop
 	if loop == nil || !f.Now.Before(loop.until) {
 		return nil

@@ -25,44 +25,44 @@ import (
 // Facts are the input from which a node's status and problems are computed. They are gathered without
 // blocking.
 type Facts struct {
-	ID, Name       string
-	Now            time.Time
-	Phase          Phase
-	Client         bool          // the node never gets a member
-	Paired         bool          // its cluster and secret come from paired.json
-	Dead           error         // the error with which the member died
-	Socket         string        // etcd's socket
-	TTL            time.Duration // as configured
-	LeastTTL       time.Duration // the shortest TTL that etcd grants
-	SilenceTimeout time.Duration // how long a member may be silent before that is a problem
-	ProxyFor       func(*http.Request) (*url.URL, error)
+	ID, Name           string
+	Now                time.Time
+	Phase              Phase
+	Client             bool          // the node never gets a member
+	Paired             bool          // its cluster and secret come from paired.json
+	Dead               error         // the error with which the member died
+	Socket             string        // etcd's socket
+	TTL                time.Duration // as configured
+	MinTTL             time.Duration // the shortest TTL that etcd grants
+	UnreachableTimeout time.Duration // how long a member may be silent before that is a problem
+	ProxyFor           func(*http.Request) (*url.URL, error)
 
 	// Of the member:
-	Running    bool // there is one
-	Member     embed.Status
-	List       []embed.MemberInfo
-	Load       embed.Load
-	Rigid      bool          // it cannot be told another member's new address
-	Voted      time.Time     // when it last took part in a vote
-	Slow       bool          // it has lately answered reads late
-	Led        time.Duration // how long a raft leader has been known, as the state loop saw it
-	Leaderless time.Duration // how long no leader has been known
+	Running        bool // there is one
+	Member         embed.Status
+	List           []embed.MemberInfo
+	Load           embed.Load
+	CannotRedirect bool          // it cannot be told another member's new address
+	Voted          time.Time     // when it last took part in a vote
+	Slow           bool          // it has lately answered reads late
+	LeaderKnownFor time.Duration // how long a raft leader has been known, as the state loop saw it
+	Leaderless     time.Duration // how long no leader has been known
 
 	// Of whatever serves this process:
-	Majority majority.Fact
-	Served   Served
-	Unfit    fallback.Cause      // why other members serve it although it has a member
-	Refusals clientslot.Refusals // by the leader, if other members serve this process
+	Majority      majority.Fact
+	Served        Served
+	FallbackCause fallback.Cause      // why other members serve it although it has a member
+	Refusals      clientslot.Refusals // by the leader, if other members serve this process
 
 	// Of the other nodes:
-	Driver        *bootstrap.DriverStatus // nil for a single node, and at the start
-	Peers         []gossip.Peer           // nil without gossip
-	Own           netip.AddrPort          // this node's gossip address; not valid for a single node
-	Address       *problem.Problem        // what is wrong with that address, or nil
-	Missed        []problem.Problem       // served machines that are gone
-	OutagePeriods map[string]OutagePeriod // of members that do not work, by node ID
-	Pages         map[string]Page         // what this node has read of their problems, by node ID
-	ClockWasApart bool                    // the last status had the problem clock-apart
+	Driver         *bootstrap.DriverStatus // nil for a single node, and at the start
+	Peers          []gossip.Peer           // nil without gossip
+	Own            netip.AddrPort          // this node's gossip address; not valid for a single node
+	Address        *problem.Problem        // what is wrong with that address, or nil
+	MissingProxies []problem.Problem       // served machines that are gone
+	OutagePeriods  map[string]OutagePeriod // of members that do not work, by node ID
+	PeerReports    map[string]Report       // what this node has read of their problems, by node ID
+	HadClockSkew   bool                    // the last status had the problem clock-apart
 
 	// Of the work on this machine:
 	Hung       []observe.Hang
@@ -115,9 +115,9 @@ var BuildVersion = sync.OnceValue(func() string {
 	return "devel"
 })
 
-// LeastTTL is the shortest TTL that etcd grants: 1.5 election time-outs in whole ticks, rounded up
+// MinTTL is the shortest TTL that etcd grants: 1.5 election time-outs in whole ticks, rounded up
 // to whole seconds.
-func LeastTTL(tick, election time.Duration) time.Duration {
-	least := 3 * (election / tick) / 2 * tick
-	return (least + time.Second - 1).Truncate(time.Second)
+func MinTTL(tick, election time.Duration) time.Duration {
+	ttl := 3 * (election / tick) / 2 * tick
+	return (ttl + time.Second - 1).Truncate(time.Second)
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 )
 
-// stand fills in the state of each member, and whether it may be switched off. It uses the
+// fillMemberStates fills in the state of each member, and whether it may be switched off. It uses the
 // last report of the leader's node, and counts only the members that work.
-func (f Facts) stand(s Status) {
+func (f Facts) fillMemberStates(s Status) {
 	all := s.Members
 	if f.Driver == nil {
 		for i := range all {
@@ -22,10 +22,10 @@ func (f Facts) stand(s Status) {
 		}
 		return
 	}
-	list, lead := f.Reported()
-	led := f.Phase != Stopped && slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.ID == lead && e.Near })
+	list, lead := f.ReportedMembers()
+	hasLeader := f.Phase != Stopped && slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.ID == lead && e.Near })
 	dataDiffers := slices.ContainsFunc(s.Problems, withCode("data-corrupt"))
-	broken := f.broken(s)
+	broken := f.unhealthyMembers(s)
 	working := slices.Clone(list)
 	for i, e := range list {
 		working[i].Near = e.Near && broken[e.Node] == ""
@@ -43,13 +43,13 @@ func (f Facts) stand(s Status) {
 		at := slices.IndexFunc(list, func(e bootstrap.ListEntry) bool { return e.Node == m.ID })
 		switch {
 		case m.Role == "" || at < 0:
-			m.SafeToStop, m.State = m.Role != "voter", waitingState(*m)
-		case !led:
+			m.SafeToStop, m.State = m.Role != "voter", nonMemberState(*m)
+		case !hasLeader:
 			m.SafeToStop = m.Role == "learner"
 			if !m.SafeToStop {
 				m.Needed = "no leader is known"
 			}
-			m.State = aloneState(*m)
+			m.State = leaderlessState(*m)
 		default:
 			e := list[at]
 			m.State = stateOf(e, e.ID == lead)
@@ -60,11 +60,11 @@ func (f Facts) stand(s Status) {
 				m.State = why
 			}
 			if e.Silent > 0 && !e.Learner {
-				m.State += successor(list, e, name)
+				m.State += describeSuccessor(list, e, name)
 			}
 			m.SafeToStop = bootstrap.SafeToStop(working, e.ID)
 			if !m.SafeToStop {
-				m.Needed = neededFor(working, e.ID, name, broken)
+				m.Needed = unsafeToStopReason(working, e.ID, name, broken)
 			}
 		}
 		// After an absence, a member may get a copy of the damaged database.
@@ -74,28 +74,28 @@ func (f Facts) stand(s Status) {
 	}
 }
 
-// Reported returns the member list as the leader's node reports it. A node of an older version reports
+// ReportedMembers returns the member list as the leader's node reports it. A node of an older version reports
 // nothing, and neither does a new leader before it has polled the other nodes once. A member then
 // counts as up to date (ListEntry.Near) if it answers this node and knows a leader. The report may
 // be seconds old, so a member that this node has found silent since then does not count as up to
 // date.
-func (f Facts) Reported() ([]bootstrap.ListEntry, bootstrap.RaftID) {
+func (f Facts) ReportedMembers() ([]bootstrap.ListEntry, bootstrap.RaftID) {
 	list, lead := slices.Clone(f.Driver.List), f.Driver.Leader
-	tells := !f.Running || f.Member.Leader == 0 || slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.Near })
-	if !tells {
+	hasReport := !f.Running || f.Member.Leader == 0 || slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.Near })
+	if !hasReport {
 		lead = bootstrap.RaftID(f.Member.Leader)
 	}
 	for i := range list {
 		e := &list[i]
 		at := slices.IndexFunc(f.Driver.Nodes, func(n bootstrap.NodeStatus) bool { return n.ID == e.Node })
-		answers := at >= 0 && f.Driver.Nodes[at].RPC
+		reachable := at >= 0 && f.Driver.Nodes[at].RPC
 		switch {
-		case !tells:
-			e.Near = uint64(e.ID) == f.Member.ID || (answers && !f.Driver.Nodes[at].Leaderless)
+		case !hasReport:
+			e.Near = uint64(e.ID) == f.Member.ID || (reachable && !f.Driver.Nodes[at].Leaderless)
 			if !e.Near {
 				e.Silent = max(e.Silent, 1)
 			}
-		case answers:
+		case reachable:
 			e.Silent = 0 // it is back
 		case at >= 0 && !f.Driver.Nodes[at].Unasked && !f.Driver.Asked.IsZero():
 			e.Near, e.Silent = false, max(e.Silent, 1)
@@ -121,15 +121,15 @@ func stateOf(e bootstrap.ListEntry, leads bool) string {
 	return "not known to be up to date"
 }
 
-// aloneState describes a member while no leader is known.
-func aloneState(m Member) string {
+// leaderlessState describes a member while no leader is known.
+func leaderlessState(m Member) string {
 	if m.Self || m.RPC == "ok" {
 		return "answers"
 	}
 	return "silent"
 }
 
-func waitingState(m Member) string {
+func nonMemberState(m Member) string {
 	switch {
 	case m.Phase == "left":
 		return "has left"
@@ -141,26 +141,26 @@ func waitingState(m Member) string {
 	return "silent"
 }
 
-// successor says which node replaces a voter that stays silent, and when.
-func successor(list []bootstrap.ListEntry, e bootstrap.ListEntry, name func(string) string) string {
+// describeSuccessor says which node replaces a voter that stays silent, and when.
+func describeSuccessor(list []bootstrap.ListEntry, e bootstrap.ListEntry, name func(string) string) string {
 	for _, l := range list {
 		if l.Learner && l.Near {
-			return fmt.Sprintf("; %s takes its place in %s", name(l.Node), shortly(e.GoneIn()))
+			return fmt.Sprintf("; %s takes its place in %s", name(l.Node), formatMinutes(e.GoneIn()))
 		}
 	}
 	return ""
 }
 
-func shortly(d time.Duration) string {
+func formatMinutes(d time.Duration) string {
 	if d < time.Minute {
 		return "less than a minute"
 	}
 	return fmt.Sprintf("%dm", int(d/time.Minute))
 }
 
-// neededFor says why the cluster needs that voter: which others are missing, or broken.
-func neededFor(list []bootstrap.ListEntry, id bootstrap.RaftID, name func(string) string, broken map[string]string) string {
-	var gone, whys []string
+// unsafeToStopReason says why the cluster needs that voter: which others are missing, or broken.
+func unsafeToStopReason(list []bootstrap.ListEntry, id bootstrap.RaftID, name func(string) string, broken map[string]string) string {
+	var gone, reasons []string
 	voters := 0
 	for _, e := range list {
 		if e.Learner || e.ID == id {
@@ -168,7 +168,7 @@ func neededFor(list []bootstrap.ListEntry, id bootstrap.RaftID, name func(string
 		}
 		voters++
 		if broken[e.Node] != "" {
-			whys = append(whys, name(e.Node)+" is unhealthy")
+			reasons = append(reasons, name(e.Node)+" is unhealthy")
 		} else if !e.Near {
 			gone = append(gone, name(e.Node))
 		}
@@ -176,31 +176,31 @@ func neededFor(list []bootstrap.ListEntry, id bootstrap.RaftID, name func(string
 	switch {
 	case voters == 0:
 		return "it is the only voter"
-	case len(gone)+len(whys) == 0:
+	case len(gone)+len(reasons) == 0:
 		return "the others have no quorum without it"
 	case len(gone) == 1:
-		whys = append(whys, gone[0]+" is missing")
+		reasons = append(reasons, gone[0]+" is missing")
 	case len(gone) > 1:
-		whys = append(whys, strings.Join(gone, ", ")+" are missing")
+		reasons = append(reasons, strings.Join(gone, ", ")+" are missing")
 	}
-	return strings.Join(whys, ", ")
+	return strings.Join(reasons, ", ")
 }
 
-// Machines counts the hosts at which the members reach each other. Several nodes of one machine,
+// CountMachines counts the hosts at which the members reach each other. Several nodes of one machine,
 // as peer dev starts them, have the same host.
-func Machines(all []Member) int {
+func CountMachines(all []Member) int {
 	var addresses []string
 	for _, m := range all {
 		if u, err := url.Parse(m.PeerURL); err == nil && u.Host != "" {
 			addresses = append(addresses, u.Host)
 		}
 	}
-	return HostsIn(addresses)
+	return CountHosts(addresses)
 }
 
-// HostsIn counts different hosts among addresses with or without a port. All loopback addresses are
+// CountHosts counts different hosts among addresses with or without a port. All loopback addresses are
 // one machine.
-func HostsIn(addresses []string) int {
+func CountHosts(addresses []string) int {
 	hosts := map[string]bool{}
 	for _, a := range addresses {
 		host, _, err := net.SplitHostPort(a)

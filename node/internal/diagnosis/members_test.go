@@ -10,7 +10,7 @@ import (
 
 // Status says of each member how it is and whether it may be switched off, by what the
 // leader tells; without a leader, no voter may.
-func TestStand(t *testing.T) {
+func TestFillMemberStates(t *testing.T) {
 	near := func(id bootstrap.RaftID, node string) bootstrap.ListEntry {
 		return bootstrap.ListEntry{ID: id, Node: node, Near: true}
 	}
@@ -43,7 +43,7 @@ func TestStand(t *testing.T) {
 		}
 		all := f.Members()
 		all = all[:len(tt.list)] // the last is this node, which is on no list
-		f.stand(Status{Members: all})
+		f.fillMemberStates(Status{Members: all})
 		var got []string
 		for _, m := range all {
 			safe := "yes"
@@ -59,7 +59,7 @@ func TestStand(t *testing.T) {
 }
 
 // Nodes of one machine are one machine, also where each has its own port.
-func TestMachines(t *testing.T) {
+func TestCountMachines(t *testing.T) {
 	for _, c := range []struct {
 		urls []string
 		want int
@@ -73,12 +73,12 @@ func TestMachines(t *testing.T) {
 		for _, u := range c.urls {
 			all = append(all, Member{PeerURL: u})
 		}
-		if got := Machines(all); got != c.want {
+		if got := CountMachines(all); got != c.want {
 			t.Errorf("%v: %d machines, want %d", c.urls, got, c.want)
 		}
 	}
 	for want, join := range map[int][]string{0: nil, 1: {"127.0.0.1:7001", "127.0.0.1:7011"}, 2: {"10.0.0.1", "[2001:db8::1]", "2001:db8::1"}} {
-		if got := HostsIn(join); got != want {
+		if got := CountHosts(join); got != want {
 			t.Errorf("%v: %d machines, want %d", join, got, want)
 		}
 	}

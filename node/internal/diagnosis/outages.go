@@ -16,9 +16,9 @@ import (
 type outage string
 
 const (
-	noMember  outage = "its node runs without it"
-	unreached outage = "raft does not reach it"
-	stalled   outage = "applies nothing"
+	noMember        outage = "its node runs without it"
+	raftUnreachable outage = "raft does not reach it"
+	stalled         outage = "applies nothing"
 )
 
 // How long the answers of a node must show an outage before it is a problem.
@@ -34,42 +34,42 @@ type OutagePeriod struct {
 	since   time.Time
 }
 
-// OutagePeriods has the periods of the other members, by node ID. One goroutine calls Note, and any may call All.
-type OutagePeriods struct {
+// OutageTracker has the periods of the other members, by node ID. One goroutine calls Note, and any may call All.
+type OutageTracker struct {
 	all atomic.Pointer[map[string]OutagePeriod]
 }
 
 // All returns the periods. The caller must not change them.
-func (s *OutagePeriods) All() map[string]OutagePeriod {
-	if all := s.all.Load(); all != nil {
+func (t *OutageTracker) All() map[string]OutagePeriod {
+	if all := t.all.Load(); all != nil {
 		return *all
 	}
 	return nil
 }
 
-// Note takes the answers of the driver's last round.
-func (s *OutagePeriods) Note(f Facts) {
-	was, all := s.All(), map[string]OutagePeriod{}
+// Observe takes the answers of the driver's last round.
+func (t *OutageTracker) Observe(f Facts) {
+	previous, all := t.All(), map[string]OutagePeriod{}
 	for _, m := range f.List {
 		n := f.node(m)
 		if n == nil || n.Answer == nil {
 			continue
 		}
-		now := OutagePeriod{applied: n.Answer.Applied, since: f.Now}
+		period := OutagePeriod{applied: n.Answer.Applied, since: f.Now}
 		switch {
 		case lacksMember(n):
-			now.outage = noMember
-		case f.Member.Leader != 0 && now.applied != 0 && now.applied < f.Member.Applied: // 0: a new member gets its first copy
-			now.outage = stalled
+			period.outage = noMember
+		case f.Member.Leader != 0 && period.applied != 0 && period.applied < f.Member.Applied: // 0: a new member gets its first copy
+			period.outage = stalled
 		default:
 			continue
 		}
-		if old := was[n.ID]; old.outage == now.outage && old.applied == now.applied {
-			now = old
+		if old := previous[n.ID]; old.outage == period.outage && old.applied == period.applied {
+			period = old
 		}
-		all[n.ID] = now
+		all[n.ID] = period
 	}
-	s.all.Store(&all)
+	t.all.Store(&all)
 }
 
 // lacksMember reports whether the node has just said that no member runs on it. Older builds do not say so.
@@ -85,11 +85,11 @@ func (f Facts) outageOf(n *bootstrap.NodeStatus) outage {
 	}
 	period := f.OutagePeriods[n.ID]
 	switch lasted := f.Driver.Asked.Sub(period.since); {
-	case period.outage == noMember && lacksMember(n) && lasted >= max(noMemberGrace, f.SilenceTimeout):
+	case period.outage == noMember && lacksMember(n) && lasted >= max(noMemberGrace, f.UnreachableTimeout):
 		return noMember
-	case n.Leaderless && f.Led-f.Now.Sub(f.Driver.Asked) >= LeaderlessGrace: // during an election no node knows a leader
-		return unreached
-	case period.outage == stalled && n.Answer != nil && n.Answer.Applied == period.applied && lasted >= max(stalledGrace, f.SilenceTimeout):
+	case n.Leaderless && f.LeaderKnownFor-f.Now.Sub(f.Driver.Asked) >= LeaderlessGrace: // during an election no node knows a leader
+		return raftUnreachable
+	case period.outage == stalled && n.Answer != nil && n.Answer.Applied == period.applied && lasted >= max(stalledGrace, f.UnreachableTimeout):
 		return stalled
 	}
 	return ""
@@ -97,20 +97,20 @@ func (f Facts) outageOf(n *bootstrap.NodeStatus) outage {
 
 // What a problem calls voters and learners in its first sentence, which customers read.
 const (
-	ofVoters   = "machines"
-	ofLearners = "standby machines"
+	voterNoun   = "machines"
+	learnerNoun = "standby machines"
 )
 
-// out returns the voters, or learners, that have this outage, as in "1 of 3 machines: box2"; "" if there is none.
-func (f Facts) out(why outage, role string) string {
+// describeAffected returns the voters, or learners, that have this outage, as in "1 of 3 machines: box2"; "" if there is none.
+func (f Facts) describeAffected(kind outage, role string) string {
 	var names []string
-	of := 0
+	total := 0
 	for _, m := range f.List {
-		if m.Learner != (role == ofLearners) {
+		if m.Learner != (role == learnerNoun) {
 			continue
 		}
-		of++
-		if m.ID != f.Member.ID && f.outageOf(f.node(m)) == why {
+		total++
+		if m.ID != f.Member.ID && f.outageOf(f.node(m)) == kind {
 			names = append(names, nameOf(m, f.node(m)))
 		}
 	}
@@ -118,17 +118,17 @@ func (f Facts) out(why outage, role string) string {
 		return ""
 	}
 	slices.Sort(names)
-	return fmt.Sprintf("%d of %d %s: %s", len(names), of, role, strings.Join(names, ", "))
+	return fmt.Sprintf("%d of %d %s: %s", len(names), total, role, strings.Join(names, ", "))
 }
 
 const (
-	lookThere = "check that machine and its logs: peer status"
-	openRaft  = "open the raft port (4782 by default) for TCP between the nodes"
-	checkWay  = "unless it is receiving a large raft snapshot, check the disk of that machine and the network to it"
+	adviceCheckMachine     = "check that machine and its logs: peer status"
+	adviceOpenRaftPort     = "open the raft port (4782 by default) for TCP between the nodes"
+	adviceCheckReplication = "unless it is receiving a large raft snapshot, check the disk of that machine and the network to it"
 )
 
-// outages returns the problems of a cluster that works without some members whose nodes answer.
-func (f Facts) outages() (ps []problem.Problem) {
+// outageProblems returns the problems of a cluster that works without some members whose nodes answer.
+func (f Facts) outageProblems() (ps []problem.Problem) {
 	if !f.Running || f.Phase == Stopped || f.Phase == Blocked || f.Member.Leader == 0 {
 		return nil
 	}
@@ -138,36 +138,36 @@ func (f Facts) outages() (ps []problem.Problem) {
 		behind     = "they respond to the cluster RPC, but their applied index does not advance"
 		noVote     = "; quorum is not affected: a learner has no vote"
 	)
-	works := "; degraded: " + f.votersPresent().more()
+	works := "; degraded: " + f.tallyVoters().moreFailuresText()
 	// If another member knows no leader, that member's raft port may be blocked. But a slow disk on the leader delays
 	// the heartbeats, and has the same effect. So do not blame the port if the local member is affected too: if it is
 	// slow, or has lost its majority.
 	blamesPort := !f.Slow && !f.lostMajority()
-	if who := f.out(noMember, ofVoters); who != "" {
-		ps = append(ps, problem.Problem{Code: "voter-no-member", What: "no member is running on " + who, Why: without + works, Do: lookThere})
+	if who := f.describeAffected(noMember, voterNoun); who != "" {
+		ps = append(ps, problem.Problem{Code: "voter-no-member", What: "no member is running on " + who, Why: without + works, Do: adviceCheckMachine})
 	}
-	if who := f.out(unreached, ofVoters); who != "" && blamesPort {
-		ps = append(ps, problem.Problem{Code: "voter-cut-off", What: "replication does not reach " + who, Why: leaderless + works, Do: openRaft})
+	if who := f.describeAffected(raftUnreachable, voterNoun); who != "" && blamesPort {
+		ps = append(ps, problem.Problem{Code: "voter-cut-off", What: "replication does not reach " + who, Why: leaderless + works, Do: adviceOpenRaftPort})
 	}
-	if who := f.out(stalled, ofVoters); who != "" {
-		ps = append(ps, problem.Problem{Code: "voter-stalled", What: "replication is stalled on " + who, Why: behind + works, Do: checkWay})
+	if who := f.describeAffected(stalled, voterNoun); who != "" {
+		ps = append(ps, problem.Problem{Code: "voter-stalled", What: "replication is stalled on " + who, Why: behind + works, Do: adviceCheckReplication})
 	}
-	if who := f.out(noMember, ofLearners); who != "" {
-		ps = append(ps, problem.Problem{Code: "learner-no-member", What: "no member is running on " + who, Why: without + noVote, Do: lookThere})
+	if who := f.describeAffected(noMember, learnerNoun); who != "" {
+		ps = append(ps, problem.Problem{Code: "learner-no-member", What: "no member is running on " + who, Why: without + noVote, Do: adviceCheckMachine})
 	}
-	if who := f.out(unreached, ofLearners); who != "" && blamesPort {
-		ps = append(ps, problem.Problem{Code: "learner-cut-off", What: "replication does not reach " + who, Why: leaderless + noVote, Do: openRaft})
+	if who := f.describeAffected(raftUnreachable, learnerNoun); who != "" && blamesPort {
+		ps = append(ps, problem.Problem{Code: "learner-cut-off", What: "replication does not reach " + who, Why: leaderless + noVote, Do: adviceOpenRaftPort})
 	}
-	if who := f.out(stalled, ofLearners); who != "" {
-		ps = append(ps, problem.Problem{Code: "learner-stalled", What: "replication is stalled on " + who, Why: behind + noVote, Do: checkWay})
+	if who := f.describeAffected(stalled, learnerNoun); who != "" {
+		ps = append(ps, problem.Problem{Code: "learner-stalled", What: "replication is stalled on " + who, Why: behind + noVote, Do: adviceCheckReplication})
 	}
 	return ps
 }
 
-// broken returns, by node ID, why members do not work. The leader may still count them as up to date.
-func (f Facts) broken(s Status) map[string]string {
+// unhealthyMembers returns, by node ID, why members do not work. The leader may still count them as up to date.
+func (f Facts) unhealthyMembers(s Status) map[string]string {
 	why := map[string]string{}
-	note := func(id string, ps []problem.Problem) {
+	record := func(id string, ps []problem.Problem) {
 		for _, p := range ps {
 			why[id] = cmp.Or(why[id], problem.RowOf(p.Code).Unfit)
 		}
@@ -178,9 +178,9 @@ func (f Facts) broken(s Status) map[string]string {
 			why[n.ID] = string(noMember)
 		}
 	}
-	note(s.ID, s.Problems)
+	record(s.ID, s.Problems)
 	for _, m := range s.Others {
-		note(m.ID, m.Problems)
+		record(m.ID, m.Problems)
 	}
 	return why
 }

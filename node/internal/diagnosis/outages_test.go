@@ -37,16 +37,16 @@ func TestOutages(t *testing.T) {
 		{"a new member gets its first copy", true, 9, func(_ int, n *bootstrap.NodeStatus) { n.Answer.Applied = 0 }, "", false},
 	} {
 		s, f := newSite(), Facts{}
-		var periods OutagePeriods
+		var periods OutageTracker
 		for round := range tt.rounds {
 			s.now = s.now.Add(5 * time.Second)
 			f = s.facts("a")
-			f.Member.Applied, f.Led, f.List[1].Learner, f.Driver.List[1].Learner = 100, time.Hour, tt.learner, tt.learner
+			f.Member.Applied, f.LeaderKnownFor, f.List[1].Learner, f.Driver.List[1].Learner = 100, time.Hour, tt.learner, tt.learner
 			for _, n := range f.Driver.Nodes {
 				n.Answer.Applied = 100
 			}
 			tt.answer(round, &f.Driver.Nodes[0])
-			periods.Note(f)
+			periods.Observe(f)
 		}
 		f.Now, f.OutagePeriods = f.Now.Add(time.Minute), periods.All()
 		status := f.Status()
@@ -74,7 +74,7 @@ func TestSlowLeaderBlamesNoPort(t *testing.T) {
 		"it gets no answer": {func(f *Facts) { f.Majority.Proven, f.Majority.Lost = f.Now.Add(-time.Minute), errors.New("no answer") }, "member-slow"},
 	} {
 		f := newSite().facts("a")
-		f.Led, f.Driver.Nodes[0].Leaderless = time.Hour, true
+		f.LeaderKnownFor, f.Driver.Nodes[0].Leaderless = time.Hour, true
 		tt.change(&f)
 		if ps := diagnose(f); len(ps) != 1 || ps[0].Code != tt.want {
 			t.Errorf("%s: %v", name, ps)
@@ -96,7 +96,7 @@ func TestNoQuorumWithoutMembers(t *testing.T) {
 func TestLeaderStopped(t *testing.T) {
 	f := newSite().facts("a")
 	f.Member.Leader = f.List[1].ID
-	f.Led = time.Hour
+	f.LeaderKnownFor = time.Hour
 	f.Slow = true
 	f.Majority.Proven, f.Majority.Lost = f.Now.Add(-time.Minute), errors.New("no answer")
 	if got := fmt.Sprint(diagnose(f)); !strings.Contains(got, "too slow") {

@@ -15,7 +15,7 @@ func TestOutageIsNoOverload(t *testing.T) {
 		"Drrrrrrrrrr.":       "............",
 		"Lrrrrrrrrrrrrrrrrr": "................OO",
 	} {
-		var o Overload
+		var o OverloadFilter
 		got := ""
 		for i, letter := range seconds {
 			f := Facts{Now: time.Unix(int64(i), 0), Majority: majority.Fact{Proven: time.Unix(0, 0)}}
@@ -25,7 +25,7 @@ func TestOutageIsNoOverload(t *testing.T) {
 				f.Majority.Lost = majority.ErrSilent
 			}
 			if letter == 'D' {
-				f.Member.ID, f.Led = 1, time.Hour
+				f.Member.ID, f.LeaderKnownFor = 1, time.Hour
 				f.List, f.Driver = voters(time.Second)
 				f.Driver.Asked = f.Now
 			}

@@ -2,21 +2,21 @@ package diagnosis
 
 import "slices"
 
-// OwnFault says, for errors, what keeps this process itself from getting answers. It returns "" if the cause may lie
+// LocalFault says, for errors, what keeps this process itself from getting answers. It returns "" if the cause may lie
 // elsewhere. heldUp says that calls are stuck inside the member of this process.
-func (f Facts) OwnFault(heldUp bool) string {
+func (f Facts) LocalFault(stalled bool) string {
 	if at := slices.IndexFunc(f.Urgent, withCode("no-descriptors")); at >= 0 {
 		return f.Urgent[at].What
 	}
 	if f.Starvation == Starved {
 		return "this process gets too little CPU time"
 	}
-	servesItself := f.Running && f.Phase == Running && !f.Served.Is
+	servesItself := f.Running && f.Phase == Running && !f.Served.Active
 	if !servesItself {
 		return ""
 	}
-	onlyVoter := f.Member.Leader != 0 && f.Member.Leader == f.Member.ID && f.votersPresent().voters == 1
-	if heldUp || onlyVoter {
+	onlyVoter := f.Member.Leader != 0 && f.Member.Leader == f.Member.ID && f.tallyVoters().voters == 1
+	if stalled || onlyVoter {
 		return "the member in this process is slow to respond: it is waiting for this machine's disk or CPUs"
 	}
 	return ""

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-func TestOwnFault(t *testing.T) {
+func TestLocalFault(t *testing.T) {
 	leaderOf := func(voters int) Facts {
 		return Facts{Running: true, Phase: Running, Member: embed.Status{ID: 1, Leader: 1}, List: []embed.MemberInfo{{ID: 1}, {ID: 2}, {ID: 3}}[:voters]}
 	}
@@ -24,7 +24,7 @@ func TestOwnFault(t *testing.T) {
 		"starved":        {Facts{Starvation: Starved}, false, "CPU time"},
 		"no descriptors": {Facts{Urgent: []problem.Problem{{Code: "no-descriptors", What: "no more files"}}}, false, "no more files"},
 	} {
-		if got := c.facts.OwnFault(c.heldUp); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+		if got := c.facts.LocalFault(c.heldUp); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: %q", name, got)
 		}
 	}

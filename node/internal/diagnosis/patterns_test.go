@@ -46,8 +46,8 @@ func TestCrashLoop(t *testing.T) {
 				journal = append(journal, e)
 			}
 		}
-		f := Facts{Now: now, CrashLoop: CrashLoopIn(journal, now)}
-		for f.crashLoop() != nil && f.Now.Sub(now) < time.Hour {
+		f := Facts{Now: now, CrashLoop: DetectCrashLoop(journal, now)}
+		for f.crashLoopProblems() != nil && f.Now.Sub(now) < time.Hour {
 			f.Now = f.Now.Add(time.Second)
 		}
 		if shown := f.Now.Sub(now); shown != tt.shown {
@@ -59,15 +59,15 @@ func TestCrashLoop(t *testing.T) {
 func TestCrashLoopNamesExitWithoutClose(t *testing.T) {
 	now := time.Now()
 	journal := slices.Repeat([]events.Event{{Type: "started", Time: now}, {Type: "crashed", Text: "its process was killed", Time: now}}, 4)
-	got := Facts{Now: now, CrashLoop: CrashLoopIn(journal, now)}.crashLoop()
+	got := Facts{Now: now, CrashLoop: DetectCrashLoop(journal, now)}.crashLoopProblems()
 	if len(got) != 1 || !strings.Contains(got[0].Why, "without calling Close") {
 		t.Errorf("the problems are %v", got)
 	}
 }
 
-func TestClockApart(t *testing.T) {
+func TestClockSkew(t *testing.T) {
 	const h, s = time.Hour, time.Second
-	odd := map[string]Page{"n0": {Own: Sheet{Problems: []problem.Problem{{Code: "clock-apart"}}}}}
+	odd := map[string]Report{"n0": {Own: Summary{Problems: []problem.Problem{{Code: "clock-apart"}}}}}
 	for name, tt := range map[string]struct {
 		facts Facts
 		ahead []time.Duration
@@ -75,21 +75,21 @@ func TestClockApart(t *testing.T) {
 	}{
 		"the odd one":             {Facts{Running: true}, []time.Duration{-3 * h, -3 * h}, "it is 3h0m ahead of n0, 3h0m ahead of n1"},
 		"beside the odd one":      {Facts{Running: true}, []time.Duration{3 * h, 0}, ""},
-		"a pair":                  {Facts{Running: true, Pages: odd}, []time.Duration{61 * s}, "it is 1m behind n0"},
+		"a pair":                  {Facts{Running: true, PeerReports: odd}, []time.Duration{61 * s}, "it is 1m behind n0"},
 		"a minute":                {Facts{Running: true}, []time.Duration{60 * s}, ""},
-		"a minute, after more":    {Facts{Running: true, ClockWasApart: true}, []time.Duration{60 * s}, "it is 1m behind n0"},
+		"a minute, after more":    {Facts{Running: true, HadClockSkew: true}, []time.Duration{60 * s}, "it is 1m behind n0"},
 		"served":                  {Facts{}, []time.Duration{h}, "it is 1h0m behind n0"},
-		"served by an odd leader": {Facts{Pages: odd}, []time.Duration{h}, ""},
+		"served by an odd leader": {Facts{PeerReports: odd}, []time.Duration{h}, ""},
 	} {
 		f := tt.facts
 		f.Driver = &bootstrap.DriverStatus{}
 		for i, ahead := range tt.ahead {
 			id := fmt.Sprint("n", i)
-			digest := newSheet(id, f.Pages[id].Own.Problems, nil, f.Now).Digest
+			digest := newSummary(id, f.PeerReports[id].Own.Problems, nil, f.Now).Digest
 			f.Driver.Nodes = append(f.Driver.Nodes, bootstrap.NodeStatus{ID: id, Answer: &bootstrap.Answer{ClockAhead: ahead, Problems: digest}})
 		}
 		got := ""
-		for _, p := range f.clockApart() {
+		for _, p := range f.clockSkewProblems() {
 			got, _, _ = strings.Cut(p.Why, ";")
 		}
 		if got != tt.want {

@@ -44,8 +44,8 @@ func TestDiagnose(t *testing.T) {
 		{"corrupt alarm", func(f *Facts) { f.Member.Alarms, f.Socket = []string{"CORRUPT"}, "/run/etcd.sock" }, "data-corrupt", "disagree", "etcdctl --endpoints unix:///run/etcd.sock "},
 		{"etcd lacks a field", func(f *Facts) { f.Member.Untested = &embed.UntestedEtcd{Missing: []string{"peerRt"}, Tested: "3.7.3"} }, "etcd-untested", "peerRt", "server/v3@v3.7.3"},
 		{"and locks depend on it", func(f *Facts) { f.Member.Untested = &embed.UntestedEtcd{LocksAtRisk: true} }, "etcd-untested", "expire locks early", "go get"},
-		{"etcd's connections are not found", func(f *Facts) { f.Rigid, f.Driver = true, &bootstrap.DriverStatus{} }, "no-redirect", "linked with etcd", "go.mod"},
-		{"nor are they needed alone", func(f *Facts) { f.Rigid = true }, "", "", ""},
+		{"etcd's connections are not found", func(f *Facts) { f.CannotRedirect, f.Driver = true, &bootstrap.DriverStatus{} }, "no-redirect", "linked with etcd", "go.mod"},
+		{"nor are they needed alone", func(f *Facts) { f.CannotRedirect = true }, "", "", ""},
 		{"clock", func(f *Facts) { f.Now = time.Unix(0, 0) }, "clock-wrong", "lost power", "set the clock"},
 		{"certificate ended", func(f *Facts) { f.CertEnd = now }, "cert-expired", "could not be renewed", "renew certificates"},
 		{"certificate still good", func(f *Facts) { f.CertEnd = now.Add(1) }, "", "", ""},
@@ -56,28 +56,31 @@ func TestDiagnose(t *testing.T) {
 		{"died untyped", func(f *Facts) { f.Phase = Stopped; f.Dead = errors.New("gone") }, "member-dead", "gone", "restart this process"},
 		{"a voter is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace) }, "voter-missing", "degraded: one more failure loses quorum", "check the logs"},
 		{"a voter has just died", func(f *Facts) { f.List, f.Driver = voters(0, 1) }, "voter-missing", "02: no response; degraded", "check the logs"},
-		{"a voter restarts, which is no event", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace-1); f.SilenceTimeout = MissingGrace }, "", "", ""},
+		{"a voter restarts, which is no event", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace-1); f.UnreachableTimeout = MissingGrace }, "", "", ""},
 		{"nobody was asked yet", func(f *Facts) { f.List, f.Driver = voters(0, 1); f.Driver.Asked = time.Time{} }, "", "", ""},
 		{"a learner is away", func(f *Facts) { f.List, f.Driver = voters(0, 0, 1); f.List[3].Learner = true }, "learner-missing", "has no vote", "check the logs"},
 		{"one of five is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace, 0, 0) }, "voter-missing", "tolerates one more failure", "peer status"},
 		{"a voter is away, and the leader", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace); f.Member.Leader = 0 }, "", "", ""},
-		{"raft does not reach a voter", func(f *Facts) { f.List, f.Driver = cutOff(now); f.Led = LeaderlessGrace }, "voter-cut-off", "degraded: one more failure loses quorum", "raft port"},
-		{"a voter was without a leader as all were", func(f *Facts) { f.List, f.Driver = cutOff(now.Add(-time.Second)); f.Led = LeaderlessGrace }, "", "", ""},
+		{"raft does not reach a voter", func(f *Facts) { f.List, f.Driver = partitionedCluster(now); f.LeaderKnownFor = LeaderlessGrace }, "voter-cut-off", "degraded: one more failure loses quorum", "raft port"},
+		{"a voter was without a leader as all were", func(f *Facts) {
+			f.List, f.Driver = partitionedCluster(now.Add(-time.Second))
+			f.LeaderKnownFor = LeaderlessGrace
+		}, "", "", ""},
 		{"no leader, and a voter says so too", func(f *Facts) {
-			f.List, f.Driver = cutOff(now)
+			f.List, f.Driver = partitionedCluster(now)
 			f.Member.Leader, f.Leaderless = 0, LeaderlessGrace
 		}, "no-quorum", "3 of 3 voters", "raft port"},
 		{"two voters do not answer, and raft has yet to notice", func(f *Facts) {
 			f.List, f.Driver = voters(time.Second, time.Second)
-			f.Driver.Asked, f.Led = now, time.Hour
+			f.Driver.Asked, f.LeaderKnownFor = now, time.Hour
 		}, "no-quorum", "01, 02 unreachable", "start the missing ones"},
 		{"they were asked before there was a leader", func(f *Facts) {
 			f.List, f.Driver = voters(time.Second, time.Second)
-			f.Driver.Asked, f.Led = now.Add(-3*time.Second), 2*time.Second
+			f.Driver.Asked, f.LeaderKnownFor = now.Add(-3*time.Second), 2*time.Second
 		}, "", "", ""},
 		{"two voters have not answered for long, and raft goes on", func(f *Facts) {
 			f.List, f.Driver = voters(MissingGrace, MissingGrace)
-			f.Driver.Asked, f.Led = now, time.Hour
+			f.Driver.Asked, f.LeaderKnownFor = now, time.Hour
 		}, "rpc-blocked", "raft still reaches a quorum", "cluster RPC port"},
 		{"they were asked since the leader was lost", func(f *Facts) {
 			f.List, f.Driver = voters(time.Second, time.Second)
@@ -86,10 +89,10 @@ func TestDiagnose(t *testing.T) {
 			f.Leaderless = 2 * time.Millisecond
 		}, "no-quorum", "01, 02 unreachable", "start the missing ones"},
 		{"a TTL that etcd lengthens", func(f *Facts) {
-			f.TTL, f.LeastTTL = 2*time.Second, LeastTTL(100*time.Millisecond, 1500*time.Millisecond)
+			f.TTL, f.MinTTL = 2*time.Second, MinTTL(100*time.Millisecond, 1500*time.Millisecond)
 		}, "ttl-lengthened", "1.5 election", "set TTL to 3s"},
 		{"a TTL that it keeps", func(f *Facts) {
-			f.TTL, f.LeastTTL = 2*time.Second, LeastTTL(100*time.Millisecond, time.Second)
+			f.TTL, f.MinTTL = 2*time.Second, MinTTL(100*time.Millisecond, time.Second)
 		}, "", "", ""},
 		{"own certificates", func(f *Facts) {
 			f.Minor = []problem.Problem{{Code: "cert-expired", Why: "over", Do: "replace"}}
@@ -131,16 +134,16 @@ func voters(away ...time.Duration) ([]embed.MemberInfo, *bootstrap.DriverStatus)
 	return list, &d
 }
 
-// cutOff is a cluster of three in which one of the others said at that time that
+// partitionedCluster is a cluster of three in which one of the others said at that time that
 // it knows no leader.
-func cutOff(asked time.Time) ([]embed.MemberInfo, *bootstrap.DriverStatus) {
+func partitionedCluster(asked time.Time) ([]embed.MemberInfo, *bootstrap.DriverStatus) {
 	list, d := voters(0, 0)
 	d.Asked, d.Nodes[0].Leaderless = asked, true
 	return list, d
 }
 
 // Elections that begin and fail are blamed on slow disks. Without votes, a member is cut off.
-func TestVotesFail(t *testing.T) {
+func TestElectionsFail(t *testing.T) {
 	now := time.Now()
 	for name, tt := range map[string]struct {
 		voted time.Time
@@ -151,7 +154,7 @@ func TestVotesFail(t *testing.T) {
 		"no vote":                    {time.Time{}, false},
 	} {
 		f := Facts{Running: true, Phase: Running, Now: now, Leaderless: 5 * time.Second, Voted: tt.voted, Member: embed.Status{ID: 1}}
-		if _, slow := f.memberSlow(); slow != tt.slow {
+		if _, slow := f.slowMemberProblem(); slow != tt.slow {
 			t.Errorf("%s: member-slow is %t", name, slow)
 		}
 	}
@@ -171,7 +174,7 @@ func TestSlowBetweenLeaders(t *testing.T) {
 			driver.Nodes[i].RPC = tt.othersAnswer
 		}
 		f := Facts{Running: true, Phase: Running, Now: time.Now(), Leaderless: time.Second, Slow: tt.slow, Member: embed.Status{ID: list[0].ID}, List: list, Driver: driver}
-		if _, slow := f.memberSlow(); slow != tt.want {
+		if _, slow := f.slowMemberProblem(); slow != tt.want {
 			t.Errorf("%s: member-slow is %t", name, slow)
 		}
 	}
@@ -185,7 +188,7 @@ func TestQuorumReturns(t *testing.T) {
 		LeaderlessGrace - 1: "[no-quorum]",
 		LeaderlessGrace:     "[member-slow overloaded]",
 	} {
-		f := Facts{Running: true, Phase: Running, Now: now, Led: led, Member: embed.Status{ID: 1, Leader: 1}}
+		f := Facts{Running: true, Phase: Running, Now: now, LeaderKnownFor: led, Member: embed.Status{ID: 1, Leader: 1}}
 		f.List, f.Driver = voters(0, 0)
 		f.Majority = majority.Fact{Proven: now.Add(-time.Minute), Lost: majority.ErrSilent}
 		f.Load.Overloaded = true
@@ -200,9 +203,9 @@ func TestQuorumReturns(t *testing.T) {
 }
 
 // Writes that wait for a missing voter are no sign of load.
-func TestNoOverloadInDoubt(t *testing.T) {
+func TestNoOverloadWhileQuorumSuspect(t *testing.T) {
 	now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
-	f := Facts{Running: true, Phase: Running, Now: now, Led: time.Hour, Member: embed.Status{ID: 1, Leader: 1}}
+	f := Facts{Running: true, Phase: Running, Now: now, LeaderKnownFor: time.Hour, Member: embed.Status{ID: 1, Leader: 1}}
 	f.List, f.Driver = voters(time.Second)
 	f.Driver.Asked = now
 	f.Majority = majority.Fact{Proven: now}
@@ -213,17 +216,17 @@ func TestNoOverloadInDoubt(t *testing.T) {
 	}
 }
 
-func TestDoubtOutlastsTheLeader(t *testing.T) {
-	r := Reporter{was: Status{Quorum: true, Problems: []problem.Problem{{Code: "no-quorum"}}}}
-	if got := r.lasting(Status{}, time.Millisecond); len(got) != 1 {
+func TestSuspectQuorumOutlastsLeader(t *testing.T) {
+	r := Reporter{prev: Status{Quorum: true, Problems: []problem.Problem{{Code: "no-quorum"}}}}
+	if got := r.debounceQuorumLoss(Status{}, time.Millisecond); len(got) != 1 {
 		t.Errorf("after the leader has stepped down: %v", got)
 	}
-	if got := r.lasting(Status{Quorum: true}, 0); len(got) != 0 {
+	if got := r.debounceQuorumLoss(Status{Quorum: true}, 0); len(got) != 0 {
 		t.Errorf("after the voters have answered: %v", got)
 	}
 }
 
-func TestProxied(t *testing.T) {
+func TestHTTPProxyProblem(t *testing.T) {
 	peers := []string{"https://10.0.0.10:4782", "https://10.0.0.2:4782", "https://[fd00::3]:4782", "https://10.0.0.2:4782"}
 	through := func(hosts ...string) func(*http.Request) (*url.URL, error) {
 		return func(r *http.Request) (*url.URL, error) {
@@ -249,7 +252,7 @@ func TestProxied(t *testing.T) {
 		{name: "a setting that cannot be read", urls: peers, proxy: func(*http.Request) (*url.URL, error) { return nil, errors.New("parse http://user:hunter2@") }, what: "because of a proxy setting", do: "NO_PROXY"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			p, found := proxied(tt.urls, tt.proxy)
+			p, found := httpProxyProblem(tt.urls, tt.proxy)
 			if found == tt.noProblem || (found && (p.Code != "proxy" || !strings.Contains(p.What, tt.what) || !strings.Contains(p.Do, tt.do))) {
 				t.Errorf("problem %v: %+v", found, p)
 			}

@@ -43,11 +43,11 @@ func (f Facts) peerURLs() []string {
 	return urls
 }
 
-// proxied returns a problem if the environment sets a proxy for any of the peer
+// httpProxyProblem returns a problem if the environment sets a proxy for any of the peer
 // URLs. etcd's transport between members always uses such a proxy. proxyFor is
 // [http.ProxyFromEnvironment], which etcd calls too. That function exempts
 // loopback addresses, and reads the environment only at its first call.
-func proxied(urls []string, proxyFor func(*http.Request) (*url.URL, error)) (problem.Problem, bool) {
+func httpProxyProblem(urls []string, proxyFor func(*http.Request) (*url.URL, error)) (problem.Problem, bool) {
 	var hosts []string
 	var proxy string
 	for _, raw := range urls {

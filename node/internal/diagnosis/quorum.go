@@ -16,20 +16,20 @@ import (
 	"github.com/quorate/quorate/node/internal/fallback"
 )
 
-// votersPresent says which voters answered the cluster RPC.
-type votersPresent struct {
-	voters  int
-	present int      // including this node
-	absent  []string // names, for people
-	out     int      // present voters whose members do not work
-	idle    []string // those of them that run no member
+// voterTally says which voters answered the cluster RPC.
+type voterTally struct {
+	voters     int
+	present    int      // including this node
+	absent     []string // names, for people
+	unhealthy  int      // present voters whose members do not work
+	memberless []string // those of them that run no member
 }
 
-func (t votersPresent) majority() bool { return t.present > t.voters/2 }
+func (t voterTally) hasMajority() bool { return t.present > t.voters/2 }
 
-// more says, for people, how many further failures the cluster survives.
-func (t votersPresent) more() string {
-	switch spare := t.present - t.out - (t.voters/2 + 1); {
+// moreFailuresText says, for people, how many further failures the cluster survives.
+func (t voterTally) moreFailuresText() string {
+	switch spare := t.present - t.unhealthy - (t.voters/2 + 1); {
 	case spare <= 0:
 		return "one more failure loses quorum"
 	case spare == 1:
@@ -39,10 +39,10 @@ func (t votersPresent) more() string {
 	}
 }
 
-// votersPresent counts the voters on etcd's list. A node that answers the cluster RPC
+// tallyVoters counts the voters on etcd's list. A node that answers the cluster RPC
 // is counted as present, though its raft may not get through.
-func (f Facts) votersPresent() votersPresent {
-	var t votersPresent
+func (f Facts) tallyVoters() voterTally {
+	var t voterTally
 	for _, m := range f.List {
 		if m.Learner {
 			continue
@@ -56,17 +56,17 @@ func (f Facts) votersPresent() votersPresent {
 		if n != nil && n.RPC {
 			t.present++
 			if f.outageOf(n) != "" {
-				t.out++
+				t.unhealthy++
 			}
 			if lacksMember(n) {
-				t.idle = append(t.idle, nameOf(m, n))
+				t.memberless = append(t.memberless, nameOf(m, n))
 			}
 			continue
 		}
 		t.absent = append(t.absent, nameOf(m, n))
 	}
 	slices.Sort(t.absent)
-	slices.Sort(t.idle)
+	slices.Sort(t.memberless)
 	return t
 }
 
@@ -110,44 +110,44 @@ func nameOf(m embed.MemberInfo, n *bootstrap.NodeStatus) string {
 	return name + " (" + addr + ")"
 }
 
-// askedSince reports whether the driver has asked the other nodes within the last d.
-func (f Facts) askedSince(d time.Duration) bool {
+// polledWithin reports whether the driver has asked the other nodes within the last d.
+func (f Facts) polledWithin(d time.Duration) bool {
 	return f.Driver != nil && f.Now.Sub(f.Driver.Asked) < d
 }
 
-// noQuorum returns the problem of a member without a leader. It is shown at once if too few voters
+// noQuorumProblem returns the problem of a member without a leader. It is shown at once if too few voters
 // answer, and otherwise after the time that an election takes.
-func (f Facts) noQuorum() (problem.Problem, bool) {
+func (f Facts) noQuorumProblem() (problem.Problem, bool) {
 	if !f.Running || f.Phase == Stopped || f.Phase == Blocked {
 		return problem.Problem{}, false
 	}
-	t := f.votersPresent()
+	t := f.tallyVoters()
 	switch {
 	case f.Member.Leader != 0 && !f.lostMajority():
-		return f.inDoubt(t)
-	case f.unanswered() && f.leaderStopped() && !f.Served.Is:
+		return f.suspectQuorumProblem(t)
+	case f.quorumCheckTimedOut() && f.leaderStopped() && !f.Served.Active:
 		return problem.Problem{Code: "no-quorum", What: "no quorum: the leader has stopped working",
-			Why: "no member is running on " + strings.Join(t.idle, ", ") + "; writes need a quorum", Do: lookThere}, true
-	case f.Member.Leader != 0 && (t.majority() || len(t.absent) == 0):
-		if f.unanswered() && f.newLeader() && !f.Served.Is {
+			Why: "no member is running on " + strings.Join(t.memberless, ", ") + "; writes need a quorum", Do: adviceCheckMachine}, true
+	case f.Member.Leader != 0 && (t.hasMajority() || len(t.absent) == 0):
+		if f.quorumCheckTimedOut() && f.hasNewLeader() && !f.Served.Active {
 			return problem.Problem{Code: "no-quorum", What: "a new leader was just elected, and has not responded yet",
 				Why: "a new raft leader first commits the entries of the previous term", Do: "wait a second and check again with peer status"}, true
 		}
-		return problem.Problem{}, false // see memberSlow
-	case f.Member.Leader == 0 && f.Unfit == fallback.Partitioned && f.Majority.Lost == nil:
+		return problem.Problem{}, false // see slowMemberProblem
+	case f.Member.Leader == 0 && f.FallbackCause == fallback.Partitioned && f.Majority.Lost == nil:
 		return problem.Problem{Code: "no-quorum", What: "replication does not reach this machine, so it forwards requests to others",
 			Why: "its member has no raft leader, while the others respond to the cluster RPC and have one, so the raft port is blocked; the cluster lacks this member", Do: "open the raft port (4782 by default) for TCP between the nodes"}, true
-	case !t.majority() && len(t.absent) > 0 && (f.lostMajority() || f.Leaderless >= absentGrace || f.askedSince(f.Leaderless)):
+	case !t.hasMajority() && len(t.absent) > 0 && (f.lostMajority() || f.Leaderless >= absentGrace || f.polledWithin(f.Leaderless)):
 		return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("no quorum: %d of %d machines are reachable", t.present, t.voters),
 			Why: strings.Join(t.absent, ", ") + " unreachable; writes need a quorum", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
 	case f.Leaderless >= LeaderlessGrace:
 		p := problem.Problem{Code: "no-quorum", What: "this machine cannot reach a quorum", Why: "no raft leader is known: a majority of the voters is unreachable, or an election is in progress",
 			Do: "wait a second and check again with peer status; then see which members are down"}
-		if f.votesFail() {
+		if f.electionsFail() {
 			p.Why, p.Do = "raft messages arrive, but each election takes longer than timing.election", "see the problem member-slow"
-		} else if len(t.idle) > 0 && t.present-len(t.idle) <= t.voters/2 {
-			p.Why, p.Do = "no member is running on "+strings.Join(t.idle, ", ")+"; writes need a quorum", lookThere
-		} else if t.voters > 1 && t.majority() {
+		} else if len(t.memberless) > 0 && t.present-len(t.memberless) <= t.voters/2 {
+			p.Why, p.Do = "no member is running on "+strings.Join(t.memberless, ", ")+"; writes need a quorum", adviceCheckMachine
+		} else if t.voters > 1 && t.hasMajority() {
 			p.Why = fmt.Sprintf("%d of %d voters, a majority, respond to the cluster RPC, so an election is in progress or the raft port is blocked between them", t.present, t.voters)
 			p.Do = "wait a second and check again with peer status; then open the raft port (4782 by default) for TCP between the nodes"
 		}
@@ -159,19 +159,19 @@ func (f Facts) noQuorum() (problem.Problem, bool) {
 // lostMajority reports whether this node has confirmed a majority before, and no longer can.
 func (f Facts) lostMajority() bool { return f.Majority.Lost != nil && !f.Majority.Proven.IsZero() }
 
-// unanswered reports whether this node has lost its majority because its quorum checks timed out. A member that has
+// quorumCheckTimedOut reports whether this node has lost its majority because its quorum checks timed out. A member that has
 // just restarted, as for a restore, has no confirmed majority either.
-func (f Facts) unanswered() bool {
+func (f Facts) quorumCheckTimedOut() bool {
 	return f.lostMajority() && f.Now.Sub(f.Majority.Proven) >= majority.Timeout
 }
 
-// newLeader reports whether this member has only just learned of a leader. Reads and writes that have waited
+// hasNewLeader reports whether this member has only just learned of a leader. Reads and writes that have waited
 // long have then waited for the election. They say nothing about load or disks.
-func (f Facts) newLeader() bool { return f.Led < LeaderlessGrace }
+func (f Facts) hasNewLeader() bool { return f.LeaderKnownFor < LeaderlessGrace }
 
-// votesFail reports whether elections begin and choose no leader. A vote, unlike a pre-vote, must be on
+// electionsFail reports whether elections begin and choose no leader. A vote, unlike a pre-vote, must be on
 // disk before it is sent, so slow disks are the likely cause.
-func (f Facts) votesFail() bool {
+func (f Facts) electionsFail() bool {
 	return f.Leaderless >= LeaderlessGrace && !f.Voted.IsZero() && f.Now.Sub(f.Voted) < min(f.Leaderless+time.Second, MissingGrace)
 }
 
@@ -180,45 +180,45 @@ const (
 	checkCableOrDisk = "if this is intermittent, or other machines cannot reach this one, check its network cable and its firewall; otherwise " + checkDisk
 )
 
-// memberSlow returns the problem of a member that answers late or not at all, although it is not cut off.
-func (f Facts) memberSlow() (problem.Problem, bool) {
+// slowMemberProblem returns the problem of a member that answers late or not at all, although it is not cut off.
+func (f Facts) slowMemberProblem() (problem.Problem, bool) {
 	if !f.Running || f.Phase != Running {
 		return problem.Problem{}, false
 	}
-	t := f.votersPresent()
-	tooFewAnswer := !t.majority() && len(t.absent) > 0
+	t := f.tallyVoters()
+	tooFewReachable := !t.hasMajority() && len(t.absent) > 0
 	if f.Member.Leader == 0 {
 		// f.votesFail() detects failing elections only after some time without a leader. To bridge that time, keep
 		// reporting a member that was already slow, unless too few voters answer.
-		stillSlow := f.Slow && !tooFewAnswer
-		if !f.votesFail() && !stillSlow {
+		stillSlow := f.Slow && !tooFewReachable
+		if !f.electionsFail() && !stillSlow {
 			return problem.Problem{}, false
 		}
 		return problem.Problem{Code: "member-slow", What: "the machines are too slow to elect a leader",
 			Why: "each vote must be on disk and arrive within timing.election; most likely the disks or CPUs take longer, but the network may be the cause too",
 			Do:  checkDisk + "; if they are healthy, check the network"}, true
 	}
-	if f.Unfit == fallback.Slow {
+	if f.FallbackCause == fallback.Slow {
 		return problem.Problem{Code: "member-slow", What: "this machine is lagging, so it forwards requests to others",
 			Why: "it serves reads much more slowly than another member; the cause is unknown: a network partition, packet loss, or a slow disk or CPU", Do: checkCableOrDisk}, true
 	}
-	late := f.Slow || (f.unanswered() && !f.newLeader())
-	hasOtherCause := f.leaderStopped() || tooFewAnswer
-	if !late || f.Served.Is || hasOtherCause {
+	late := f.Slow || (f.quorumCheckTimedOut() && !f.hasNewLeader())
+	hasOtherCause := f.leaderStopped() || tooFewReachable
+	if !late || f.Served.Active || hasOtherCause {
 		return problem.Problem{}, false
 	}
 	return problem.Problem{Code: "member-slow", What: "this machine responds slowly or not at all",
 		Why: "the disk or the CPUs are too slow, here or on the leader, or the network is losing packets", Do: checkCableOrDisk}, true
 }
 
-// inDoubt returns the problem that too few voters answer while raft still knows a leader. A leader
+// suspectQuorumProblem returns the problem that too few voters answer while raft still knows a leader. A leader
 // without a majority steps down within an election time-out. If quorum checks succeed, raft works, and
 // only the cluster RPC is blocked.
-func (f Facts) inDoubt(t votersPresent) (problem.Problem, bool) {
-	if t.majority() || len(t.absent) == 0 || !f.askedSince(f.Led) {
+func (f Facts) suspectQuorumProblem(t voterTally) (problem.Problem, bool) {
+	if t.hasMajority() || len(t.absent) == 0 || !f.polledWithin(f.LeaderKnownFor) {
 		return problem.Problem{}, false
 	}
-	if f.Led >= MissingGrace && f.silence() >= MissingGrace {
+	if f.LeaderKnownFor >= MissingGrace && f.minUnreachableFor() >= MissingGrace {
 		return problem.Problem{Code: "rpc-blocked", What: fmt.Sprintf("%d of %d machines do not respond to the cluster RPC: %s", len(t.absent), t.voters, strings.Join(t.absent, ", ")),
 			Why: "raft still reaches a quorum", Do: "open the cluster RPC port (4781 by default) for TCP between the nodes"}, true
 	}
@@ -226,15 +226,15 @@ func (f Facts) inDoubt(t votersPresent) (problem.Problem, bool) {
 		Why: strings.Join(t.absent, ", ") + " unreachable; writes need a quorum", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
 }
 
-// silence returns the shortest time for which any silent voter has not answered.
-func (f Facts) silence() time.Duration {
-	least := time.Duration(math.MaxInt64)
+// minUnreachableFor returns the shortest time for which any silent voter has not answered.
+func (f Facts) minUnreachableFor() time.Duration {
+	shortest := time.Duration(math.MaxInt64)
 	for _, m := range f.List {
 		if n := f.node(m); !m.Learner && n != nil && !n.RPC {
-			least = min(least, n.RPCFor)
+			shortest = min(shortest, n.RPCFor)
 		}
 	}
-	return least
+	return shortest
 }
 
 const orCheckLogs = ", or check the logs and the status there: peer status"
@@ -245,9 +245,9 @@ func (f Facts) missingMembers() (ps []problem.Problem) {
 	if !f.Running || f.Phase == Stopped || f.Phase == Blocked || f.Member.Leader == 0 || f.Driver == nil || f.Driver.Asked.IsZero() {
 		return nil
 	}
-	t := f.votersPresent()
-	if !t.majority() {
-		return nil // noQuorum names them
+	t := f.tallyVoters()
+	if !t.hasMajority() {
+		return nil // noQuorumProblem names them
 	}
 	verb := func(n int) string {
 		if n == 1 {
@@ -255,27 +255,27 @@ func (f Facts) missingMembers() (ps []problem.Problem) {
 		}
 		return "are"
 	}
-	if names, why, of := f.silent(false); len(names) > 0 {
-		ps = append(ps, problem.Problem{Code: "voter-missing", What: fmt.Sprintf("%d of %d machines %s unreachable: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
-			Why: why + "; degraded: " + t.more(), Do: "start " + strings.Join(names, ", ") + orCheckLogs})
+	if names, why, total := f.unreachableMembers(false); len(names) > 0 {
+		ps = append(ps, problem.Problem{Code: "voter-missing", What: fmt.Sprintf("%d of %d machines %s unreachable: %s", len(names), total, verb(len(names)), strings.Join(names, ", ")),
+			Why: why + "; degraded: " + t.moreFailuresText(), Do: "start " + strings.Join(names, ", ") + orCheckLogs})
 	}
-	if names, why, of := f.silent(true); len(names) > 0 {
-		ps = append(ps, problem.Problem{Code: "learner-missing", What: fmt.Sprintf("%d of %d standby machines %s unreachable: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
+	if names, why, total := f.unreachableMembers(true); len(names) > 0 {
+		ps = append(ps, problem.Problem{Code: "learner-missing", What: fmt.Sprintf("%d of %d standby machines %s unreachable: %s", len(names), total, verb(len(names)), strings.Join(names, ", ")),
 			Why: why + "; quorum is not affected: a learner has no vote", Do: "start " + strings.Join(names, ", ") + orCheckLogs})
 	}
 	return ps
 }
 
-// silent returns the names of the voters, or learners, that have not answered for at least
+// unreachableMembers returns the names of the voters, or learners, that have not answered for at least
 // f.SilenceTimeout. It also returns the causes, and the total number of voters or learners.
-func (f Facts) silent(learners bool) (names []string, why string, of int) {
+func (f Facts) unreachableMembers(learners bool) (names []string, why string, total int) {
 	var whys []string
 	for _, m := range f.List {
 		if m.Learner != learners {
 			continue
 		}
-		of++
-		if n := f.node(m); m.ID != f.Member.ID && n != nil && !n.RPC && n.RPCFor >= f.SilenceTimeout {
+		total++
+		if n := f.node(m); m.ID != f.Member.ID && n != nil && !n.RPC && n.RPCFor >= f.UnreachableTimeout {
 			names = append(names, cmp.Or(n.Name, m.Name))
 			cause := n.RPCText
 			if at := strings.LastIndex(cause, ": "); at >= 0 {
@@ -286,16 +286,16 @@ func (f Facts) silent(learners bool) (names []string, why string, of int) {
 	}
 	slices.Sort(names)
 	slices.Sort(whys)
-	return names, strings.Join(whys, "; "), of
+	return names, strings.Join(whys, "; "), total
 }
 
-// Missing names the missing nodes, for errors about quorum.
-func (f Facts) Missing() string {
-	if p, slow := f.memberSlow(); slow && !f.Served.Is {
+// DescribeMissing names the missing nodes, for errors about quorum.
+func (f Facts) DescribeMissing() string {
+	if p, slow := f.slowMemberProblem(); slow && !f.Served.Active {
 		return p.What
 	}
-	if f.Running && !f.Served.By.IsValid() {
-		t := f.votersPresent()
+	if f.Running && !f.Served.Upstream.IsValid() {
+		t := f.tallyVoters()
 		if len(t.absent) == 0 {
 			return fmt.Sprintf("this member has no raft leader among %d voters", t.voters)
 		}
@@ -305,23 +305,23 @@ func (f Facts) Missing() string {
 		return "the member of this node has not started"
 	}
 	var texts []string
-	for _, p := range append(slices.DeleteFunc(slices.Clone(f.Driver.Problems), needless), f.servedProblems()...) {
+	for _, p := range append(slices.DeleteFunc(slices.Clone(f.Driver.Problems), irrelevantToProxy), f.proxyNodeProblems()...) {
 		texts = append(texts, p.What)
 	}
 	switch {
 	case len(texts) > 0:
 		return strings.Join(texts, "; ")
-	case f.Served.By.IsValid():
-		return "this node forwards requests to " + f.nameAt(f.Served.By) + ", which cannot reach a quorum"
-	case f.Served.Is:
+	case f.Served.Upstream.IsValid():
+		return "this node forwards requests to " + f.nameAt(f.Served.Upstream) + ", which cannot reach a quorum"
+	case f.Served.Active:
 		return "this node is not connected to any member yet"
 	}
 	return "this node is not in a cluster yet"
 }
 
-// Unsettled says, for errors, why the next machine must wait.
-func (f Facts) Unsettled() string {
-	if t := f.votersPresent(); len(t.absent) > 0 {
+// UnsettledReason says, for errors, why the next machine must wait.
+func (f Facts) UnsettledReason() string {
+	if t := f.tallyVoters(); len(t.absent) > 0 {
 		return fmt.Sprintf("%d of %d voters are reachable; missing: %s", t.present, t.voters, strings.Join(t.absent, ", "))
 	}
 	for _, x := range f.List {

@@ -16,83 +16,83 @@ type Reporter struct {
 	Events  *events.Log
 	Command string // stands for peer in the log; see problem.TextFor
 
-	was       Status // the zero value at first, so the first round reports everything
-	hadQuorum bool
-	wasReady  bool
-	doubt     Since // since when too few voters answer, though a leader is known
-	young     youngProblems
-	open      []*openProblem // oldest first
+	prev          Status // the zero value at first, so the first round reports everything
+	hadQuorum     bool
+	wasReady      bool
+	quorumSuspect Stopwatch // since when too few voters answer, though a leader is known
+	debouncer     debouncer
+	open          []*openProblem // oldest first
 }
 
-// Begin must be called before the first Round, and after each restart of the node.
-func (r *Reporter) Begin() {
-	r.doubt.Note(false)
-	r.young = youngProblems{}
+// Reset must be called before the first Round, and after each restart of the node.
+func (r *Reporter) Reset() {
+	r.quorumSuspect.Set(false)
+	r.debouncer = debouncer{}
 }
 
-// Round reports the status now, which has the facts f. It leaves out problems that may pass quickly.
-func (r *Reporter) Round(f Facts, now Status) {
-	blind := now.blind()
+// Observe reports the status now, which has the facts f. It leaves out problems that may pass quickly.
+func (r *Reporter) Observe(f Facts, status Status) {
+	noClusterView := status.lacksClusterView()
 	var begun []problem.Problem
-	now.Problems, begun = r.young.lasting(r.lasting(now, f.Leaderless), f.transient, f.Now)
+	status.Problems, begun = r.debouncer.filter(r.debounceQuorumLoss(status, f.Leaderless), f.isTransient, f.Now)
 	for _, p := range begun {
 		r.Log.Info(p.What, "problem", p.Code)
 	}
-	r.report(f, now, blind)
+	r.report(f, status, noClusterView)
 }
 
-// blind reports whether the node cannot judge the cluster. Its status then leaves out most problems of it.
-func (s *Status) blind() bool {
+// lacksClusterView reports whether the node cannot judge the cluster. Its status then leaves out most problems of it.
+func (s *Status) lacksClusterView() bool {
 	return s.Phase != Running || !s.Quorum || slices.ContainsFunc(s.Problems, withCode("no-quorum"))
 }
 
-// doubtFor is how long a majority must be unreachable, while raft still knows a leader, before
+// suspectQuorumGrace is how long a majority must be unreachable, while raft still knows a leader, before
 // there is an event. On a busy machine one request may go unanswered; the next request follows
 // within a second.
-const doubtFor = 1500 * time.Millisecond
+const suspectQuorumGrace = 1500 * time.Millisecond
 
-// lasting returns the problems of the current status that deserve an event. It leaves out a lack of
+// debounceQuorumLoss returns the problems of the current status that deserve an event. It leaves out a lack of
 // quorum that may pass quickly, unless that already caused an event. Status shows a lack of quorum
 // at once.
-func (r *Reporter) lasting(now Status, leaderless time.Duration) []problem.Problem {
+func (r *Reporter) debounceQuorumLoss(status Status, leaderless time.Duration) []problem.Problem {
 	isQuorum := func(p problem.Problem) bool { return p.Code == "no-quorum" }
-	lacks := slices.ContainsFunc(now.Problems, isQuorum)
-	r.doubt.Note(lacks && (now.Quorum || leaderless == 0)) // a learner never gives up its leader, and a served node has none
-	reported := slices.IndexFunc(r.was.Problems, isQuorum)
-	if !lacks && reported >= 0 && !now.Quorum && leaderless > 0 {
+	lacks := slices.ContainsFunc(status.Problems, isQuorum)
+	r.quorumSuspect.Set(lacks && (status.Quorum || leaderless == 0)) // a learner never gives up its leader, and a served node has none
+	reported := slices.IndexFunc(r.prev.Problems, isQuorum)
+	if !lacks && reported >= 0 && !status.Quorum && leaderless > 0 {
 		// Status shows no problem at the start of an election. The reported problem is not solved by that.
-		return append(now.Problems, r.was.Problems[reported])
+		return append(status.Problems, r.prev.Problems[reported])
 	}
-	if !lacks || reported >= 0 || r.doubt.For() >= doubtFor || leaderless >= absentGrace {
-		return now.Problems
+	if !lacks || reported >= 0 || r.quorumSuspect.Elapsed() >= suspectQuorumGrace || leaderless >= absentGrace {
+		return status.Problems
 	}
-	return slices.DeleteFunc(now.Problems, isQuorum)
+	return slices.DeleteFunc(status.Problems, isQuorum)
 }
 
 // Report adds an event for each change since the last status that it got.
-func (r *Reporter) Report(now Status) { r.report(Facts{}, now, now.blind()) }
+func (r *Reporter) Report(status Status) { r.report(Facts{}, status, status.lacksClusterView()) }
 
-func (r *Reporter) report(f Facts, now Status, blind bool) {
-	was := r.was
-	r.was = now
-	if was.Quorum && !now.Quorum && now.Phase == Running {
+func (r *Reporter) report(f Facts, status Status, noClusterView bool) {
+	prev := r.prev
+	r.prev = status
+	if prev.Quorum && !status.Quorum && status.Phase == Running {
 		r.Events.Add(events.Event{Type: "quorum_lost", Text: "this node lost quorum"})
 	}
-	if !was.Quorum && now.Quorum && was.Phase == Running && r.hadQuorum {
+	if !prev.Quorum && status.Quorum && prev.Phase == Running && r.hadQuorum {
 		r.Events.Add(events.Event{Type: "quorum_restored", Text: "this node has quorum again"})
 	}
-	r.hadQuorum = r.hadQuorum || now.Quorum
-	if now.Leader != "" && now.Leader != was.Leader {
-		r.Events.Add(events.Event{Type: "leader_changed", Name: now.Leader, Text: "new leader: " + now.nameOf(now.Leader)})
+	r.hadQuorum = r.hadQuorum || status.Quorum
+	if status.Leader != "" && status.Leader != prev.Leader {
+		r.Events.Add(events.Event{Type: "leader_changed", Name: status.Leader, Text: "new leader: " + status.nameOf(status.Leader)})
 		if r.wasReady {
-			r.Log.Info("the cluster has a leader", "leader", now.nameOf(now.Leader))
+			r.Log.Info("the cluster has a leader", "leader", status.nameOf(status.Leader))
 		} else {
-			r.Log.Info("the node is ready", "name", now.nameOf(now.ID), "leader", now.nameOf(now.Leader))
+			r.Log.Info("the node is ready", "name", status.nameOf(status.ID), "leader", status.nameOf(status.Leader))
 		}
 		r.wasReady = true
 	}
-	r.tell(f, now)
-	r.solve(f, now, blind)
+	r.reportNew(f, status)
+	r.reportResolved(f, status, noClusterView)
 }
 
 // transientGrace is how long a problem with other nodes must last before it causes a warning and an
@@ -100,16 +100,16 @@ func (r *Reporter) report(f Facts, now Status, blind bool) {
 // problem at once.
 const transientGrace = 5 * time.Second
 
-// youngProblems records when each possibly transient problem began.
-type youngProblems map[string]time.Time // by code
+// debouncer records when each possibly transient problem began.
+type debouncer map[string]time.Time // by code
 
-// lasting returns ps without the transient problems (see transient) that are younger than
+// filter returns ps without the transient problems (see transient) that are younger than
 // transientGrace. begun lists the transient problems that have just appeared; they are logged as
 // information only.
-func (s youngProblems) lasting(ps []problem.Problem, transient func(code string) bool, now time.Time) (kept, begun []problem.Problem) {
-	for code := range s {
+func (d debouncer) filter(ps []problem.Problem, transient func(code string) bool, now time.Time) (kept, begun []problem.Problem) {
+	for code := range d {
 		if !slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == code }) {
-			delete(s, code)
+			delete(d, code)
 		}
 	}
 	kept = ps[:0:0]
@@ -118,9 +118,9 @@ func (s youngProblems) lasting(ps []problem.Problem, transient func(code string)
 			kept = append(kept, p)
 			continue
 		}
-		since, known := s[p.Code]
+		since, known := d[p.Code]
 		if !known {
-			s[p.Code], since = now, now
+			d[p.Code], since = now, now
 			begun = append(begun, p)
 		}
 		if now.Sub(since) >= transientGrace {
@@ -130,29 +130,29 @@ func (s youngProblems) lasting(ps []problem.Problem, transient func(code string)
 	return kept, begun
 }
 
-// transient reports whether the problem concerns other nodes, and this node is not blocked. Damage
+// isTransient reports whether the problem concerns other nodes, and this node is not blocked. Damage
 // does not pass, even if it is mended within a second.
-func (f Facts) transient(code string) bool {
+func (f Facts) isTransient(code string) bool {
 	if problem.Is(code, problem.Damage) {
 		return false
 	}
 	return f.Driver != nil && f.Phase != Blocked && slices.ContainsFunc(f.Driver.Problems, func(p problem.Problem) bool { return p.Code == code })
 }
 
-// Since records when a condition became true. One goroutine calls Note, and any may call For.
-type Since struct{ at atomic.Pointer[time.Time] }
+// Stopwatch records when a condition became true. One goroutine calls Note, and any may call For.
+type Stopwatch struct{ at atomic.Pointer[time.Time] }
 
-// Note says whether the condition is true now.
-func (s *Since) Note(so bool) {
-	if !so {
+// Set says whether the condition is true now.
+func (s *Stopwatch) Set(active bool) {
+	if !active {
 		s.at.Store(nil)
 	} else if s.at.Load() == nil {
 		s.at.Store(new(time.Now()))
 	}
 }
 
-// For returns how long the condition has been true; 0 if it is false.
-func (s *Since) For() time.Duration {
+// Elapsed returns how long the condition has been true; 0 if it is false.
+func (s *Stopwatch) Elapsed() time.Duration {
 	if at := s.at.Load(); at != nil {
 		return time.Since(*at)
 	}

@@ -13,38 +13,38 @@ import (
 
 // An openProblem is a code that was told, and is not solved yet.
 type openProblem struct {
-	code   string
-	ofPart bool              // a part of the node reports it, whatever the cluster does
-	shown  []problem.Problem // with that code, when it was last shown
-	about  []string          // the other machines that those name
-	gists  []string          // of the last causes that were told
-	toldAt time.Time
+	code         string
+	fromFeature  bool              // a part of the node reports it, whatever the cluster does
+	shown        []problem.Problem // with that code, when it was last shown
+	about        []string          // the other machines that those name
+	fingerprints []string          // of the last causes that were told
+	reportedAt   time.Time
 
 	since      time.Time // when it was first reported
 	asProgress bool      // it has been logged only as information
 }
 
-// A text may change all the time, as when it quotes a command. After causesQuick causes, the next one of that code
-// is told only after causePause.
+// A text may change all the time, as when it quotes a command. After causeBurst causes, the next one of that code
+// is told only after causeInterval.
 const (
-	causesQuick = 16
-	causePause  = 10 * time.Minute
+	causeBurst    = 16
+	causeInterval = 10 * time.Minute
 )
 
-// tell adds an event for each new problem, and for each new cause of an open one.
-func (r *Reporter) tell(f Facts, now Status) {
-	for i, first := range now.Problems {
+// reportNew adds an event for each new problem, and for each new cause of an open one.
+func (r *Reporter) reportNew(f Facts, status Status) {
+	for i, first := range status.Problems {
 		other := func(p problem.Problem) bool { return p.Code != first.Code }
-		if slices.ContainsFunc(now.Problems[:i], withCode(first.Code)) {
+		if slices.ContainsFunc(status.Problems[:i], withCode(first.Code)) {
 			continue
 		}
 		at := slices.IndexFunc(r.open, func(o *openProblem) bool { return o.code == first.Code })
 		if at < 0 {
-			ofPart := slices.Contains(f.Urgent, first) || slices.Contains(f.Minor, first)
-			at, r.open = len(r.open), append(r.open, &openProblem{code: first.Code, ofPart: ofPart, since: f.Now})
+			fromFeature := slices.Contains(f.Urgent, first) || slices.Contains(f.Minor, first)
+			at, r.open = len(r.open), append(r.open, &openProblem{code: first.Code, fromFeature: fromFeature, since: f.Now})
 		}
-		o, shown := r.open[at], slices.DeleteFunc(slices.Clone(now.Problems), other)
-		progress := o.isProgress(f, now)
+		o, shown := r.open[at], slices.DeleteFunc(slices.Clone(status.Problems), other)
+		progress := o.isProgress(f, status)
 		if o.asProgress && !progress {
 			r.logProblem(first, false)
 		}
@@ -52,15 +52,15 @@ func (r *Reporter) tell(f Facts, now Status) {
 		if slices.Equal(shown, o.shown) {
 			continue
 		}
-		about := now.namedIn(shown)
+		about := status.machinesNamedIn(shown)
 		otherMachines := problem.Is(o.code, problem.OfOthers) && !slices.Equal(about, o.about)
 		otherCount := problem.Is(o.code, problem.CountsVoters) && o.shown != nil && first.What != o.shown[0].What
 		if otherMachines || otherCount {
-			o.gists = nil
+			o.fingerprints = nil
 		}
 		o.shown, o.about = shown, about
 		for _, p := range shown {
-			if o.isNew(p) {
+			if o.admitCause(p) {
 				r.logProblem(p, progress)
 				r.Events.Add(events.Event{Type: "problem", Name: p.Code, Text: p.String(), Problem: &p, About: about})
 			}
@@ -72,10 +72,10 @@ func (r *Reporter) tell(f Facts, now Status) {
 const bootstrapGrace = 2 * time.Minute
 
 // isProgress reports whether the problem is a normal step of a cluster's first start.
-func (o *openProblem) isProgress(f Facts, now Status) bool {
+func (o *openProblem) isProgress(f Facts, status Status) bool {
 	isNew := f.Driver != nil && f.Driver.State.Cluster() == (bootstrap.Hash{})
 	waits := o.code == "voters-missing" || o.code == "seed-silent"
-	return waits && (isNew || now.Phase == Forming) && f.Now.Sub(o.since) < bootstrapGrace
+	return waits && (isNew || status.Phase == Forming) && f.Now.Sub(o.since) < bootstrapGrace
 }
 
 func (r *Reporter) logProblem(p problem.Problem, progress bool) {
@@ -90,34 +90,34 @@ func withCode(code string) func(problem.Problem) bool {
 	return func(p problem.Problem) bool { return p.Code == code }
 }
 
-// isNew reports whether p has a cause that must be told, and then counts it as told.
-func (o *openProblem) isNew(p problem.Problem) bool {
-	gist := incident.Gist(p.What + ": " + p.Why)
-	if slices.Contains(o.gists, gist) || (len(o.gists) == causesQuick && time.Since(o.toldAt) < causePause) {
+// admitCause reports whether p has a cause that must be told, and then counts it as told.
+func (o *openProblem) admitCause(p problem.Problem) bool {
+	fingerprint := incident.Gist(p.What + ": " + p.Why)
+	if slices.Contains(o.fingerprints, fingerprint) || (len(o.fingerprints) == causeBurst && time.Since(o.reportedAt) < causeInterval) {
 		return false
 	}
-	o.gists, o.toldAt = append(o.gists[max(0, len(o.gists)-causesQuick+1):], gist), time.Now()
+	o.fingerprints, o.reportedAt = append(o.fingerprints[max(0, len(o.fingerprints)-causeBurst+1):], fingerprint), time.Now()
 	return true
 }
 
 var (
-	counts = regexp.MustCompile(`\b\d+ of \d+\b`)                       // a machine may be called 1
-	placed = regexp.MustCompile(`([^\s,:]+) \(\[?[0-9a-f.:]+\]?:\d+\)`) // a served machine that is gone is on no list
+	countPattern    = regexp.MustCompile(`\b\d+ of \d+\b`)                       // a machine may be called 1
+	nameAddrPattern = regexp.MustCompile(`([^\s,:]+) \(\[?[0-9a-f.:]+\]?:\d+\)`) // a served machine that is gone is on no list
 )
 
-// namedIn returns the other machines that the problems name, sorted. It reads Why only if What names none.
-func (s *Status) namedIn(ps []problem.Problem) (names []string) {
+// machinesNamedIn returns the other machines that the problems name, sorted. It reads Why only if What names none.
+func (s *Status) machinesNamedIn(ps []problem.Problem) (names []string) {
 	for _, p := range ps {
 		for _, text := range []string{p.What, p.Why} {
 			had := len(names)
-			text = counts.ReplaceAllString(text, "")
+			text = countPattern.ReplaceAllString(text, "")
 			for _, m := range s.Members {
 				if !m.Self && (incident.Names(text, Called(m)) || incident.Names(text, m.Address)) {
 					names = append(names, Called(m))
 				}
 			}
 			if p.Code == "served-missing" {
-				for _, found := range placed.FindAllStringSubmatch(text, -1) {
+				for _, found := range nameAddrPattern.FindAllStringSubmatch(text, -1) {
 					names = append(names, found[1])
 				}
 			}
@@ -126,16 +126,16 @@ func (s *Status) namedIn(ps []problem.Problem) (names []string) {
 			}
 		}
 	}
-	names = sortedOnce(names)
+	names = sortedUnique(names)
 	return names[:min(len(names), events.AboutMost)]
 }
 
-// solve adds an event for each open problem whose cause has gone. That a problem is no longer shown is not
+// reportResolved adds an event for each open problem whose cause has gone. That a problem is no longer shown is not
 // enough: something worse may hide it. blind says that the node cannot judge the cluster now.
-func (r *Reporter) solve(f Facts, now Status, blind bool) {
+func (r *Reporter) reportResolved(f Facts, status Status, noClusterView bool) {
 	var open []*openProblem
 	for i, o := range r.open {
-		if slices.ContainsFunc(now.Problems, withCode(o.code)) || now.Phase == Stopped || (blind && !o.local(f)) || o.replaced(now, r.open[i+1:]) {
+		if slices.ContainsFunc(status.Problems, withCode(o.code)) || status.Phase == Stopped || (noClusterView && !o.isLocal(f)) || o.isMasked(status, r.open[i+1:]) {
 			open = append(open, o)
 			continue
 		}
@@ -145,16 +145,16 @@ func (r *Reporter) solve(f Facts, now Status, blind bool) {
 	r.open = open
 }
 
-// local reports whether the node can judge the problem without the cluster.
-func (o *openProblem) local(f Facts) bool {
+// isLocal reports whether the node can judge the problem without the cluster.
+func (o *openProblem) isLocal(f Facts) bool {
 	measured := o.code == "space-low" && f.Running // only a member looks at the disk
-	return o.ofPart || measured || problem.Is(o.code, problem.Local)
+	return o.fromFeature || measured || problem.Is(o.code, problem.Local)
 }
 
-// replaced reports whether a worse problem hides this one. later are the open problems that
+// isMasked reports whether a worse problem hides this one. later are the open problems that
 // began after it.
-func (o *openProblem) replaced(now Status, later []*openProblem) bool {
-	if slices.ContainsFunc(now.Problems, func(p problem.Problem) bool { return problem.Hides(p.Code, o.code) }) {
+func (o *openProblem) isMasked(status Status, later []*openProblem) bool {
+	if slices.ContainsFunc(status.Problems, func(p problem.Problem) bool { return problem.Hides(p.Code, o.code) }) {
 		return true
 	}
 	if !problem.Is(o.code, problem.OfOthers) {
@@ -162,8 +162,8 @@ func (o *openProblem) replaced(now Status, later []*openProblem) bool {
 	}
 	// A machine that was hard to reach is not well once it is silent, or has another such problem.
 	named := func(name string) bool { return slices.Contains(o.about, name) }
-	return slices.ContainsFunc(now.Members, func(m Member) bool { return m.Silent && m.Role != "" && named(Called(m)) }) ||
+	return slices.ContainsFunc(status.Members, func(m Member) bool { return m.Silent && m.Role != "" && named(Called(m)) }) ||
 		slices.ContainsFunc(later, func(l *openProblem) bool {
-			return problem.Is(l.code, problem.OfOthers) && slices.ContainsFunc(l.about, named) && slices.ContainsFunc(now.Problems, withCode(l.code))
+			return problem.Is(l.code, problem.OfOthers) && slices.ContainsFunc(l.about, named) && slices.ContainsFunc(status.Problems, withCode(l.code))
 		})
 }

@@ -12,11 +12,11 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// rounds reports each status, and returns the events of problems, with | between the rounds. A status is a list of
+// reportRounds reports each status, and returns the events of problems, with | between the rounds. A status is a list of
 // "CODE: WHAT", and of the words alone, stopped and silent. The last is about box2.
-func rounds(t *testing.T, all ...string) string {
+func reportRounds(t *testing.T, all ...string) string {
 	r := &Reporter{Events: events.NewLog(), Log: slog.New(slog.DiscardHandler)}
-	r.Begin()
+	r.Reset()
 	var told []string
 	var last string
 	for _, round := range all {
@@ -37,7 +37,7 @@ func rounds(t *testing.T, all ...string) string {
 				}
 			}
 		}
-		r.Round(f, now)
+		r.Observe(f, now)
 		text := ""
 		for e := range r.Events.Stream(t.Context(), events.Options{After: last, Backlog: true}) {
 			switch last = e.ID; e.Type {
@@ -52,7 +52,7 @@ func rounds(t *testing.T, all ...string) string {
 	return strings.Join(told, "|")
 }
 
-func TestCausesAreTold(t *testing.T) {
+func TestNewCausesAreReported(t *testing.T) {
 	for want, all := range map[string][]string{
 		"+no-quorum|+no-quorum@box2||-no-quorum":                {"alone; no-quorum: a firewall", "alone; no-quorum: box2 is silent", "alone; no-quorum: a firewall", ""},
 		"+space-low||":                                          {"space-low: 20 MiB", "space-low: 19 MiB", "space-low: 19 MiB"},
@@ -61,7 +61,7 @@ func TestCausesAreTold(t *testing.T) {
 		"+app-port+app-port|":                                   {"app-port: of shop; app-port: of mail", "app-port: of mail"},
 		"+seed-silent@1@box2+seed-silent@1@box2|+seed-silent@1": {"seed-silent: box2; seed-silent: 10.0.0.3:4780", "seed-silent: 10.0.0.3:4780"},
 	} {
-		if got := rounds(t, all...); got != want {
+		if got := reportRounds(t, all...); got != want {
 			t.Errorf("%q:\n got %s\nwant %s", all, got, want)
 		}
 	}
@@ -76,37 +76,37 @@ func TestSolvedOnlyWhenGone(t *testing.T) {
 		"+cert-expires-soon|+cert-expired|-cert-expires-soon-cert-expired":      {"cert-expires-soon", "cert-expired", ""},
 		"+no-quorum|+voter-missing@box2-no-quorum":                              {"alone; no-quorum", "silent; voter-missing: box2"},
 	} {
-		if got := rounds(t, all...); got != want {
+		if got := reportRounds(t, all...); got != want {
 			t.Errorf("%q:\n got %s\nwant %s", all, got, want)
 		}
 	}
 }
 
 // A command that fails with other words each time does not flood the log.
-func TestEndlessCauses(t *testing.T) {
+func TestCausesAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, told := openProblem{}, 0
 		for i := range 100 {
-			time.Sleep(causePause / 50)
-			if o.isNew(problem.Problem{Why: fmt.Sprint("request r", i)}) {
+			time.Sleep(causeInterval / 50)
+			if o.admitCause(problem.Problem{Why: fmt.Sprint("request r", i)}) {
 				told++
 			}
 		}
-		if told != causesQuick+1 {
+		if told != causeBurst+1 {
 			t.Errorf("%d were told", told)
 		}
 	})
 }
 
 // A learner goes on knowing a leader that hangs. That it has no quorum must get into the journal all the same.
-func TestLearnerTellsOfNoQuorum(t *testing.T) {
+func TestLearnerReportsNoQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Reporter
 		for _, want := range []int{0, 1} {
-			if got := r.lasting(Status{Problems: []problem.Problem{{Code: "no-quorum"}}}, 0); len(got) != want {
+			if got := r.debounceQuorumLoss(Status{Problems: []problem.Problem{{Code: "no-quorum"}}}, 0); len(got) != want {
 				t.Errorf("it tells %v, want %d", got, want)
 			}
-			time.Sleep(doubtFor)
+			time.Sleep(suspectQuorumGrace)
 		}
 	})
 }

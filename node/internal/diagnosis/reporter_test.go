@@ -16,18 +16,18 @@ import (
 
 // One question that went unanswered on a busy machine is no event, nor is a start at which
 // the others are a moment late; a lack of quorum that stays is.
-func TestDoubtMustLast(t *testing.T) {
+func TestQuorumLossIsDebounced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Reporter
-		var leaderless Since
+		var leaderless Stopwatch
 		told := func(quorum bool, codes ...string) []string {
 			now := Status{Quorum: quorum}
 			for _, c := range codes {
 				now.Problems = append(now.Problems, problem.Problem{Code: c})
 			}
-			leaderless.Note(!quorum)
-			now.Problems = r.lasting(now, leaderless.For())
-			r.was = now
+			leaderless.Set(!quorum)
+			now.Problems = r.debounceQuorumLoss(now, leaderless.Elapsed())
+			r.prev = now
 			var out []string
 			for _, p := range now.Problems {
 				out = append(out, p.Code)
@@ -44,7 +44,7 @@ func TestDoubtMustLast(t *testing.T) {
 			{"doubt, at once", 0, true, []string{"no-quorum", "space-low"}, []string{"space-low"}},
 			{"it has passed", time.Second, true, nil, nil},
 			{"it begins anew", time.Second, true, []string{"no-quorum"}, nil},
-			{"it stays", doubtFor, true, []string{"no-quorum"}, []string{"no-quorum"}},
+			{"it stays", suspectQuorumGrace, true, []string{"no-quorum"}, []string{"no-quorum"}},
 			{"the leader steps down", time.Millisecond, false, []string{"no-quorum"}, []string{"no-quorum"}},
 			{"all are back", time.Second, true, nil, nil},
 			{"no leader, at once", 0, false, []string{"no-quorum"}, nil},
@@ -60,12 +60,12 @@ func TestDoubtMustLast(t *testing.T) {
 
 // What nodes say of each other while they start is over in seconds, and no warning. What lasts is one,
 // and so is all that a person must mend.
-func TestPassing(t *testing.T) {
+func TestTransientProblems(t *testing.T) {
 	t.Parallel()
 	start := time.Unix(0, 0)
 	waits, full := problem.Problem{Code: "settling"}, problem.Problem{Code: "space-low"}
 	f := Facts{Phase: Waiting, Driver: &bootstrap.DriverStatus{Problems: []problem.Problem{waits}}}
-	s := youngProblems{}
+	s := debouncer{}
 	for _, tt := range []struct {
 		at    time.Duration
 		phase Phase
@@ -81,7 +81,7 @@ func TestPassing(t *testing.T) {
 		{transientGrace + 3, Blocked, []problem.Problem{waits}, 1, 0}, // nothing goes on by itself
 	} {
 		f.Phase = tt.phase
-		if told, begun := s.lasting(tt.ps, f.transient, start.Add(tt.at)); len(told) != tt.told || len(begun) != tt.begun {
+		if told, begun := s.filter(tt.ps, f.isTransient, start.Add(tt.at)); len(told) != tt.told || len(begun) != tt.begun {
 			t.Errorf("after %v: told %v, begun %v", tt.at, told, begun)
 		}
 	}
@@ -89,7 +89,7 @@ func TestPassing(t *testing.T) {
 
 // The second of five voters that goes is told as the first was: no further one may. What
 // stays as it is, is told once.
-func TestTellOfEachVoter(t *testing.T) {
+func TestEachLostVoterIsReported(t *testing.T) {
 	r := &Reporter{Events: events.NewLog(), Log: slog.New(slog.DiscardHandler)}
 	for _, what := range []string{"1 of 5 voters not there: n4", "1 of 5 voters not there: n4", "2 of 5 voters not there: n4, n5"} {
 		now := Status{Problems: []problem.Problem{{Code: "voter-missing", What: what}, {Code: "seed-silent", What: "no answer for " + what}}}
@@ -113,7 +113,7 @@ func TestStaggeredFirstStartIsNoWarning(t *testing.T) {
 		at       time.Duration
 		warnings int
 	}{{0, 1}, {bootstrapGrace - time.Second, 1}, {bootstrapGrace, 3}, {time.Hour, 3}} {
-		r.tell(Facts{Now: time.Unix(0, 0).Add(step.at), Driver: &bootstrap.DriverStatus{}}, now)
+		r.reportNew(Facts{Now: time.Unix(0, 0).Add(step.at), Driver: &bootstrap.DriverStatus{}}, now)
 		if got := strings.Count(log.String(), "level=WARN"); got != step.warnings {
 			t.Fatalf("%d warnings after %v, want %d:\n%s", got, step.at, step.warnings, &log)
 		}

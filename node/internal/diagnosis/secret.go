@@ -24,34 +24,34 @@ func (f Facts) fillSecrets(all []Member) {
 	}
 }
 
-// otherSecret adds the problem "other-secret" if members run with a secret that does not match this
+// addSecretMismatch adds the problem "other-secret" if members run with a secret that does not match this
 // node's. The resulting problems, such as "no-quorum", stay in the list, since programs and alerts rely
 // on their codes. Their advice is replaced by that of "other-secret", because starting the missing
 // machines would not help.
-func (f Facts) otherSecret(ps []problem.Problem) []problem.Problem {
+func (f Facts) addSecretMismatch(ps []problem.Problem) []problem.Problem {
 	if f.Driver == nil || f.Phase == Stopped {
 		return ps
 	}
 	var names []string
 	for _, m := range f.List {
-		if n := f.node(m); n != nil && refusesSecret(*n) {
+		if n := f.node(m); n != nil && hasSecretMismatch(*n) {
 			names = append(names, nameOf(m, n))
 		}
 	}
 	cutOff := !f.Running && !slices.ContainsFunc(f.Driver.Nodes, func(n bootstrap.NodeStatus) bool { return n.RPC })
 	for _, n := range f.Driver.Nodes {
-		if cutOff && refusesSecret(n) { // a node without a member knows the others from its state file
+		if cutOff && hasSecretMismatch(n) { // a node without a member knows the others from its state file
 			names = append(names, cmp.Or(n.Name, n.ID))
 		}
 	}
 	var outside []string // a machine that was declared lost is on no list, and may serve its old data
 	for _, n := range f.Driver.Nodes {
 		listed := slices.ContainsFunc(f.List, func(m embed.MemberInfo) bool { return m.Name == n.ID })
-		if !cutOff && !listed && refusesSecret(n) && n.Clash.Older {
-			outside = append(outside, calledNode(n))
+		if !cutOff && !listed && hasSecretMismatch(n) && n.Clash.Older {
+			outside = append(outside, nodeName(n))
 		}
 	}
-	names = sortedOnce(append(names, outside...))
+	names = sortedUnique(append(names, outside...))
 	if len(names) == 0 {
 		return ps
 	}
@@ -65,7 +65,7 @@ func (f Facts) otherSecret(ps []problem.Problem) []problem.Problem {
 		Why: "they are running, but one side does not accept the other's certificate; the secret may have changed while a machine was off",
 		Do:  "give the cluster's secret to the machine that lacks it, and restart it; a paired machine needs a code instead: run peer invite on a machine that has the new secret, then peer accept CODE on the one that lacks it, which keeps its data"}
 	if outside != nil && len(f.Driver.State.TookOver) > 0 {
-		p.Why += "; " + strings.Join(sortedOnce(outside), ", ") + " may have been declared lost, and may work as a second cluster with old data"
+		p.Why += "; " + strings.Join(sortedUnique(outside), ", ") + " may have been declared lost, and may work as a second cluster with old data"
 	}
 	if f.Keys != nil {
 		p.Why += "; this node shows secret " + f.Keys.SecretFingerprint()
@@ -82,26 +82,28 @@ func (f Facts) otherSecret(ps []problem.Problem) []problem.Problem {
 	return slices.Insert(ps, 0, p)
 }
 
-// refusesSecret reports whether a node runs, and TLS with it fails because the two nodes have different CAs.
-func refusesSecret(n bootstrap.NodeStatus) bool { return !n.RPC && n.RPCFault == rules.FaultSecret }
+// hasSecretMismatch reports whether a node runs, and TLS with it fails because the two nodes have different CAs.
+func hasSecretMismatch(n bootstrap.NodeStatus) bool { return !n.RPC && n.RPCFault == rules.FaultSecret }
 
 // Clashing returns the names of the running nodes whose secret is newer than this node's, and of those
 // whose secret is older.
 func Clashing(nodes []bootstrap.NodeStatus) (newer, older []string) {
 	for _, x := range nodes {
 		switch {
-		case !refusesSecret(x):
+		case !hasSecretMismatch(x):
 		case x.Clash.Newer:
-			newer = append(newer, calledNode(x))
+			newer = append(newer, nodeName(x))
 		case x.Clash.Older:
-			older = append(older, calledNode(x))
+			older = append(older, nodeName(x))
 		}
 	}
-	return sortedOnce(newer), sortedOnce(older)
+	return sortedUnique(newer), sortedUnique(older)
 }
 
-func calledNode(x bootstrap.NodeStatus) string {
+func nodeName(x bootstrap.NodeStatus) string {
 	return Called(Member{ID: x.ID, Name: x.Name})
 }
 
-func sortedOnce(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+func sortedUnique(names []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}

@@ -23,21 +23,21 @@ const unservedGrace = 2 * time.Second
 
 // Served describes how the members of other nodes serve this node.
 type Served struct {
-	Is      bool           // they do, or this node waits for that
-	By      netip.AddrPort // the serving member's address; not valid if there is none
-	Since   time.Time      // the time since which no member has served this node
-	Full    bool           // no member serves this node, and at least one serves too many nodes
-	Refused bool           // the members have another secret
-	Why     string         // why no member serves this node
+	Active   bool           // they do, or this node waits for that
+	Upstream netip.AddrPort // the serving member's address; not valid if there is none
+	Since    time.Time      // the time since which no member has served this node
+	Full     bool           // no member serves this node, and at least one serves too many nodes
+	Refused  bool           // the members have another secret
+	Why      string         // why no member serves this node
 
 	RefusingLeader netip.AddrPort // valid if the leader refuses this node's writes
 	LeaderFull     bool           // that leader serves too many nodes; if false, it runs an older version
 }
 
-// servedProblems returns the problems of a node that depends on the members of other nodes.
-func (f Facts) servedProblems() []problem.Problem {
+// proxyNodeProblems returns the problems of a node that depends on the members of other nodes.
+func (f Facts) proxyNodeProblems() []problem.Problem {
 	switch g := f.Served; {
-	case !g.Is:
+	case !g.Active:
 		return nil
 	case g.Full || g.LeaderFull:
 		why := g.Why
@@ -46,7 +46,7 @@ func (f Facts) servedProblems() []problem.Problem {
 		}
 		return []problem.Problem{{Code: "members-full", What: "the members have reached their limit of proxy nodes", Why: why,
 			Do: "stop nodes that you do not need, or set voters to 5 on all nodes; a member accepts up to 2,048 connections, but no more than half of its open file limit (LimitNOFILE=)"}}
-	case !g.By.IsValid():
+	case !g.Upstream.IsValid():
 		if g.Since.IsZero() || f.Now.Sub(g.Since) < unservedGrace {
 			return nil
 		}
@@ -61,11 +61,11 @@ func (f Facts) servedProblems() []problem.Problem {
 			Do: "update the machine of that member; until then locks and all writes wait"}}
 	case errors.Is(f.Majority.Lost, majority.ErrNoWay):
 		return []problem.Problem{{Code: "leader-unreachable", What: "this node cannot reach the leader, so it cannot write and its locks are lost",
-			Why: fmt.Sprintf("the member of %s serves its reads, and %s is unreachable", f.nameAt(g.By), f.leaderName()),
+			Why: fmt.Sprintf("the member of %s serves its reads, and %s is unreachable", f.nameAt(g.Upstream), f.leaderName()),
 			Do:  "open the cluster RPC port (4781 by default) of all members for this machine, and check the network between it and the leader"}}
 	case f.lostMajority() && !f.Running && !slices.ContainsFunc(f.Driver.Problems, func(p problem.Problem) bool { return p.Code == "no-quorum" }):
 		return []problem.Problem{{Code: "no-quorum", What: "the machine that this node forwards requests to has no quorum",
-			Why: "reads through the member of " + f.nameAt(g.By) + " get no response", Do: "see on " + f.nameAt(g.By) + " which members are missing: peer status"}}
+			Why: "reads through the member of " + f.nameAt(g.Upstream) + " get no response", Do: "see on " + f.nameAt(g.Upstream) + " which members are missing: peer status"}}
 	}
 	return nil
 }
@@ -80,60 +80,60 @@ func (f Facts) leaderName() string {
 	return "the leader"
 }
 
-// needless reports whether a problem of the driver does not matter for a served node.
-func needless(p problem.Problem) bool { return p.Code == "copy-taken" }
+// irrelevantToProxy reports whether a problem of the driver does not matter for a served node.
+func irrelevantToProxy(p problem.Problem) bool { return p.Code == "copy-taken" }
 
 const (
-	// missedFor is how long a member misses a served machine. Nothing records that such a machine was
+	// missingProxyTTL is how long a member misses a served machine. Nothing records that such a machine was
 	// scrapped, so the problem must end by itself.
-	missedFor = time.Hour
-	// missedNamed is how many of them the problem names.
-	missedNamed = 5
+	missingProxyTTL = time.Hour
+	// maxProxiesNamed is how many of them the problem names.
+	maxProxiesNamed = 5
 )
 
-// ServedMachines are the machines without a member that this node has seen by gossip. It outlasts a
+// ProxyTracker are the machines without a member that this node has seen by gossip. It outlasts a
 // restart, after which gossip begins empty: a machine may get lost just because the members have moved.
-type ServedMachines struct {
+type ProxyTracker struct {
 	mu   sync.Mutex
 	self string // this node's ID; it changes with the cluster
-	seen map[string]servedMachine
+	seen map[string]proxyNode
 }
 
-type servedMachine struct {
+type proxyNode struct {
 	name, address string
-	alive         time.Time // when gossip last showed it alive
+	lastSeen      time.Time // when gossip last showed it alive
 }
 
-// Note takes what gossip shows now. self and name are this node's ID and name.
-func (s *ServedMachines) Note(self, name string, peers []gossip.Peer, now time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.seen == nil || s.self != self {
-		s.self, s.seen = self, map[string]servedMachine{}
+// Observe takes what gossip shows now. self and name are this node's ID and name.
+func (t *ProxyTracker) Observe(self, name string, peers []gossip.Peer, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.seen == nil || t.self != self {
+		t.self, t.seen = self, map[string]proxyNode{}
 	}
 	running := map[string]bool{name: true} // by name: a machine that was reset has another ID
 	for _, p := range peers {
-		_, known := s.seen[p.ID]
+		_, known := t.seen[p.ID]
 		running[p.Name] = running[p.Name] || p.Alive
 		switch {
 		case p.Goodbye || (p.Alive && p.Phase != bootstrap.Served && p.Phase != "joining"):
-			delete(s.seen, p.ID)
+			delete(t.seen, p.ID)
 		case p.Alive && (known || p.Phase == bootstrap.Served):
-			s.seen[p.ID] = servedMachine{p.Name, p.Gossip.String(), now}
+			t.seen[p.ID] = proxyNode{p.Name, p.Gossip.String(), now}
 		}
 	}
-	maps.DeleteFunc(s.seen, func(_ string, m servedMachine) bool {
-		return now.Sub(m.alive) > missedFor || (m.alive.Before(now) && running[m.name])
+	maps.DeleteFunc(t.seen, func(_ string, m proxyNode) bool {
+		return now.Sub(m.lastSeen) > missingProxyTTL || (m.lastSeen.Before(now) && running[m.name])
 	})
 }
 
 // Problems names the machines that gossip has not shown for longer than a restart takes.
-func (s *ServedMachines) Problems(now time.Time) []problem.Problem {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (t *ProxyTracker) Problems(now time.Time) []problem.Problem {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	var names []string
-	for _, m := range s.seen {
-		if now.Sub(m.alive) >= MissingGrace {
+	for _, m := range t.seen {
+		if now.Sub(m.lastSeen) >= MissingGrace {
 			names = append(names, m.name+" ("+m.address+")")
 		}
 	}
@@ -141,9 +141,9 @@ func (s *ServedMachines) Problems(now time.Time) []problem.Problem {
 		return nil
 	}
 	slices.Sort(names)
-	who := strings.Join(names[:min(len(names), missedNamed)], ", ")
-	if len(names) > missedNamed {
-		who += fmt.Sprintf(", and %d more", len(names)-missedNamed)
+	who := strings.Join(names[:min(len(names), maxProxiesNamed)], ", ")
+	if len(names) > maxProxiesNamed {
+		who += fmt.Sprintf(", and %d more", len(names)-maxProxiesNamed)
 	}
 	return []problem.Problem{{Code: "served-missing", What: "proxy nodes are unreachable: " + who,
 		Why: "they were not stopped, and gossip no longer reaches them; the cluster works without them",

@@ -12,23 +12,23 @@ import (
 )
 
 // The error of a call that found no majority does not name what is no fault of a node that is served.
-func TestMissingOnGuest(t *testing.T) {
+func TestMissingOnProxyNode(t *testing.T) {
 	at := netip.MustParseAddrPort("10.0.0.2:4781")
 	d := &bootstrap.DriverStatus{Problems: []problem.Problem{{Code: "copy-taken", What: "this node has no member"}},
 		Nodes: []bootstrap.NodeStatus{{ID: "b", Name: "n2", Founder: bootstrap.Founder{RPC: at}}}}
 	for want, g := range map[string]Served{
-		"this node forwards requests to n2":            {Is: true, By: at},
-		"this node is not connected to any member yet": {Is: true},
-		"this node is not connected to any member, so": {Is: true, Since: time.Now().Add(-time.Minute)},
+		"this node forwards requests to n2":            {Active: true, Upstream: at},
+		"this node is not connected to any member yet": {Active: true},
+		"this node is not connected to any member, so": {Active: true, Since: time.Now().Add(-time.Minute)},
 	} {
-		if got := (Facts{Phase: Waiting, Now: time.Now(), Driver: d, Served: g}).Missing(); !strings.HasPrefix(got, want) {
+		if got := (Facts{Phase: Waiting, Now: time.Now(), Driver: d, Served: g}).DescribeMissing(); !strings.HasPrefix(got, want) {
 			t.Errorf("it says %q, want %q", got, want)
 		}
 	}
 }
 
 // A voter that was removed and is served runs: it forms no cluster any more.
-func TestPhaseOfServed(t *testing.T) {
+func TestPhaseOfProxyNode(t *testing.T) {
 	founder := &bootstrap.DriverStatus{Plan: bootstrap.Join, State: bootstrap.State{Pledge: &bootstrap.Roster{}}}
 	if p := PhaseOf(founder, true); p != Running {
 		t.Errorf("a founder that is served is %s", p)
@@ -43,7 +43,7 @@ func TestPhaseOfServed(t *testing.T) {
 }
 
 // A served node does not ask most members, so gossip decides whether they are silent.
-func TestSilentOnGuest(t *testing.T) {
+func TestUnreachableOnProxyNode(t *testing.T) {
 	for name, tt := range map[string]struct {
 		n    bootstrap.NodeStatus
 		want bool
@@ -53,7 +53,7 @@ func TestSilentOnGuest(t *testing.T) {
 		"dead":         {bootstrap.NodeStatus{Unasked: true, GossipSince: time.Now()}, true},
 	} {
 		var m Member
-		m.meet(tt.n)
+		m.fillFrom(tt.n)
 		if m.Silent != tt.want {
 			t.Errorf("%s: Silent is %v", name, m.Silent)
 		}
@@ -75,16 +75,16 @@ func TestServedMissing(t *testing.T) {
 		"runs":                   {but(func(*gossip.Peer) {}), time.Minute, false},
 		"restarts":               {but(func(p *gossip.Peer) { p.Alive = false }), time.Second, false},
 		"died":                   {but(func(p *gossip.Peer) { p.Alive = false }), time.Minute, true},
-		"died long ago":          {but(func(p *gossip.Peer) { p.Alive = false }), 2 * missedFor, false},
+		"died long ago":          {but(func(p *gossip.Peer) { p.Alive = false }), 2 * missingProxyTTL, false},
 		"was stopped":            {but(func(p *gossip.Peer) { p.Alive, p.Goodbye = false, true }), time.Minute, false},
 		"has left":               {but(func(p *gossip.Peer) { p.Phase = "left" }), time.Minute, false},
 		"was reset":              {but(func(p *gossip.Peer) { p.ID = "f" }), time.Minute, false},
 		"the members have moved": {nil, time.Minute, true},
 	} {
-		var s ServedMachines
+		var s ProxyTracker
 		now := time.Now()
-		s.Note("a", "box1", []gossip.Peer{served}, now)
-		s.Note("a", "box1", tt.peers, now.Add(tt.after))
+		s.Observe("a", "box1", []gossip.Peer{served}, now)
+		s.Observe("a", "box1", tt.peers, now.Add(tt.after))
 		if ps := s.Problems(now.Add(tt.after)); (len(ps) == 1 && strings.Contains(ps[0].What, "box5")) != tt.missed {
 			t.Errorf("%s: %v", name, ps)
 		}
@@ -98,10 +98,10 @@ func TestServedMachineDoesNotMissItself(t *testing.T) {
 	former.Name = "box5"
 	former.Phase = bootstrap.Served
 	former.Alive = true
-	var s ServedMachines
+	var s ProxyTracker
 	now := time.Now()
-	s.Note("new", "box5", []gossip.Peer{former}, now)
-	s.Note("new", "box5", nil, now.Add(time.Minute))
+	s.Observe("new", "box5", []gossip.Peer{former}, now)
+	s.Observe("new", "box5", nil, now.Add(time.Minute))
 	if ps := s.Problems(now.Add(time.Minute)); len(ps) > 0 {
 		t.Error(ps)
 	}

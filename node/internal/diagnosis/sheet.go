@@ -14,27 +14,27 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// pageFormat is the version of a Page in JSON. A build reads all versions, and ignores unknown fields.
-const pageFormat = 1
+// reportFormat is the version of a Page in JSON. A build reads all versions, and ignores unknown fields.
+const reportFormat = 1
 
 // The bounds of a page. The sender keeps them, and the receiver enforces them.
 const (
-	mostProblems = 8  // of one machine
-	mostSheets   = 16 // machines whose problems a node reads, or passes on
-	longestShort = 64 // bytes of a code, a digest, a name
-	longestWhat  = 400
-	longestText  = 800 // of a cause, and of an advice
+	maxProblems  = 8  // of one machine
+	maxSummaries = 16 // machines whose problems a node reads, or passes on
+	maxNameLen   = 64 // bytes of a code, a digest, a name
+	maxWhatLen   = 400
+	maxTextLen   = 800 // of a cause, and of an advice
 )
 
-// Well is the digest of a machine without problems. An older version has the empty digest.
-const Well = "0"
+// HealthyDigest is the digest of a machine without problems. An older version has the empty digest.
+const HealthyDigest = "0"
 
-// markLen is the length of the first part of a digest, which depends only on the codes. Gossip carries only
+// shortDigestLen is the length of the first part of a digest, which depends only on the codes. Gossip carries only
 // that part, so a number that changes in a text is not announced to all machines.
-const markLen = 8
+const shortDigestLen = 8
 
-// A Sheet has the present problems of one machine, as it tells them to the others.
-type Sheet struct {
+// A Summary has the present problems of one machine, as it tells them to the others.
+type Summary struct {
 	ID       string            `json:"id"`
 	Digest   string            `json:"digest"` // empty if they are not known
 	Problems []problem.Problem `json:"problems,omitempty"`
@@ -44,20 +44,20 @@ type Sheet struct {
 	at time.Time // when the ages in Hung were true
 }
 
-// A Page is what a node answers when it is asked for its problems.
-type Page struct {
-	Format int     `json:"format"`
-	Own    Sheet   `json:"own"`
-	Relays string  `json:"relays,omitempty"` // the digest of Others
-	Others []Sheet `json:"others,omitempty"` // only on the leader's node; see Facts.relay
+// A Report is what a node answers when it is asked for its problems.
+type Report struct {
+	Format int       `json:"format"`
+	Own    Summary   `json:"own"`
+	Relays string    `json:"relays,omitempty"` // the digest of Others
+	Others []Summary `json:"others,omitempty"` // only on the leader's node; see Facts.summariesToRelay
 }
 
-// newSheet returns the sheet of a machine with these problems.
-func newSheet(id string, ps []problem.Problem, hung []observe.Hang, now time.Time) Sheet {
+// newSummary returns the sheet of a machine with these problems.
+func newSummary(id string, ps []problem.Problem, hung []observe.Hang, now time.Time) Summary {
 	if len(ps) == 0 {
-		return Sheet{ID: id, Digest: Well}
+		return Summary{ID: id, Digest: HealthyDigest}
 	}
-	s := Sheet{ID: id, Problems: ps, Hung: hung}.bounded(now)
+	s := Summary{ID: id, Problems: ps, Hung: hung}.sanitize(now)
 	var codes []string
 	for _, p := range ps {
 		codes = append(codes, p.Code)
@@ -68,34 +68,34 @@ func newSheet(id string, ps []problem.Problem, hung []observe.Hang, now time.Tim
 
 func digest(v any) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q", v))
-	return hex.EncodeToString(sum[:markLen/2])
+	return hex.EncodeToString(sum[:shortDigestLen/2])
 }
 
-// Mark returns the part of a digest that gossip carries.
-func Mark(digest string) string { return digest[:min(len(digest), markLen)] }
+// ShortDigest returns the part of a digest that gossip carries.
+func ShortDigest(digest string) string { return digest[:min(len(digest), shortDigestLen)] }
 
-// bounded returns a copy that keeps the bounds, and whose texts are safe to print.
-func (s Sheet) bounded(now time.Time) Sheet {
-	b := Sheet{ID: rules.Tidy(s.ID, longestShort), Digest: rules.Tidy(s.Digest, longestShort), More: max(s.More, len(s.Problems)-mostProblems, 0), at: now}
-	for _, p := range s.Problems[:min(len(s.Problems), mostProblems)] {
-		b.Problems = append(b.Problems, problem.Problem{Code: cut(p.Code, longestShort), What: cut(p.What, longestWhat), Why: cut(p.Why, longestText), Do: cut(p.Do, longestText)})
+// sanitize returns a copy that keeps the bounds, and whose texts are safe to print.
+func (s Summary) sanitize(now time.Time) Summary {
+	b := Summary{ID: rules.Tidy(s.ID, maxNameLen), Digest: rules.Tidy(s.Digest, maxNameLen), More: max(s.More, len(s.Problems)-maxProblems, 0), at: now}
+	for _, p := range s.Problems[:min(len(s.Problems), maxProblems)] {
+		b.Problems = append(b.Problems, problem.Problem{Code: truncate(p.Code, maxNameLen), What: truncate(p.What, maxWhatLen), Why: truncate(p.Why, maxTextLen), Do: truncate(p.Do, maxTextLen)})
 	}
-	for _, h := range s.Hung[:min(len(s.Hung), mostProblems)] {
+	for _, h := range s.Hung[:min(len(s.Hung), maxProblems)] {
 		b.Hung = append(b.Hung, h.Tidy())
 	}
 	return b
 }
 
-// cut shows where it has cut, so that nobody types half a command.
-func cut(text string, most int) string {
-	if len(text) <= most {
-		return rules.Tidy(text, most)
+// truncate shows where it has cut, so that nobody types half a command.
+func truncate(text string, limit int) string {
+	if len(text) <= limit {
+		return rules.Tidy(text, limit)
 	}
-	return rules.Tidy(text, most-len("…")) + "…"
+	return rules.Tidy(text, limit-len("…")) + "…"
 }
 
-// aged returns the sheet with the ages of that time.
-func (s Sheet) aged(now time.Time) Sheet {
+// asOf returns the sheet with the ages of that time.
+func (s Summary) asOf(now time.Time) Summary {
 	s.Hung = slices.Clone(s.Hung)
 	for i := range s.Hung {
 		s.Hung[i].Age += now.Sub(s.at)
@@ -105,29 +105,29 @@ func (s Sheet) aged(now time.Time) Sheet {
 }
 
 // Encode returns the page as it is sent at that time.
-func (p Page) Encode(now time.Time) []byte {
-	p.Format, p.Own, p.Others = pageFormat, p.Own.aged(now), slices.Clone(p.Others)
-	for i, s := range p.Others {
-		p.Others[i] = s.aged(now)
+func (r Report) Encode(now time.Time) []byte {
+	r.Format, r.Own, r.Others = reportFormat, r.Own.asOf(now), slices.Clone(r.Others)
+	for i, s := range r.Others {
+		r.Others[i] = s.asOf(now)
 	}
-	b, _ := json.Marshal(p) // cannot fail: texts and numbers
+	b, _ := json.Marshal(r) // cannot fail: texts and numbers
 	return b
 }
 
-var errPage = errors.New("invalid problem list")
+var errInvalidReport = errors.New("invalid problem list")
 
-// DecodePage reads the page that another node has just sent.
-func DecodePage(b []byte, now time.Time) (Page, error) {
-	var sent Page
+// DecodeReport reads the page that another node has just sent.
+func DecodeReport(b []byte, now time.Time) (Report, error) {
+	var sent Report
 	if err := json.Unmarshal(b, &sent); err != nil {
-		return Page{}, fmt.Errorf("%w: %w", errPage, err)
+		return Report{}, fmt.Errorf("%w: %w", errInvalidReport, err)
 	}
 	if sent.Format < 1 {
-		return Page{}, fmt.Errorf("%w: it has no format number", errPage)
+		return Report{}, fmt.Errorf("%w: it has no format number", errInvalidReport)
 	}
-	p := Page{Own: sent.Own.bounded(now), Relays: rules.Tidy(sent.Relays, longestShort)}
-	for _, s := range sent.Others[:min(len(sent.Others), mostSheets)] {
-		p.Others = append(p.Others, s.bounded(now))
+	r := Report{Own: sent.Own.sanitize(now), Relays: rules.Tidy(sent.Relays, maxNameLen)}
+	for _, s := range sent.Others[:min(len(sent.Others), maxSummaries)] {
+		r.Others = append(r.Others, s.sanitize(now))
 	}
-	return p, nil
+	return r, nil
 }

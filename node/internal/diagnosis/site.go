@@ -21,7 +21,7 @@ import (
 type Machine struct {
 	Name   string
 	Member bool
-	Sheet
+	Summary
 }
 
 // A Source is a node whose page this node needs.
@@ -45,13 +45,13 @@ func (f Facts) neighbours(members []Member) (all []neighbour) {
 	if f.Driver == nil || f.Phase == Stopped {
 		return nil
 	}
-	nodes, marks := map[string]*bootstrap.NodeStatus{}, map[string]string{}
+	nodes, digests := map[string]*bootstrap.NodeStatus{}, map[string]string{}
 	for i := range f.Driver.Nodes {
 		nodes[f.Driver.Nodes[i].ID] = &f.Driver.Nodes[i]
 	}
 	for _, p := range f.Peers {
 		if p.Alive {
-			marks[p.ID] = p.Problems
+			digests[p.ID] = p.Problems
 		}
 	}
 	for _, m := range members {
@@ -62,7 +62,7 @@ func (f Facts) neighbours(members []Member) (all []neighbour) {
 		case n.node.Answer != nil:
 			n.digest, n.present = n.node.Answer.Problems, true
 		default:
-			n.digest, n.present = marks[m.ID]
+			n.digest, n.present = digests[m.ID]
 		}
 		all = append(all, n)
 	}
@@ -76,17 +76,17 @@ func hasLeft(n *bootstrap.NodeStatus) bool {
 	return n.Phase == "left"
 }
 
-func ails(digest string) bool { return digest != "" && digest != Well }
+func hasProblems(digest string) bool { return digest != "" && digest != HealthyDigest }
 
-func (f Facts) leads() bool {
+func (f Facts) isLeader() bool {
 	return f.Running && f.Member.Leader != 0 && f.Member.Leader == f.Member.ID
 }
 
-// relays reports whether that node passes on the problems of the others. The leader's node takes nothing at
+// isRelay reports whether that node passes on the problems of the others. The leader's node takes nothing at
 // second hand, or two leaders could keep a solved problem alive between them.
-func (f Facts) relays(n neighbour) bool {
+func (f Facts) isRelay(n neighbour) bool {
 	a := n.node.Answer
-	return !f.leads() && a != nil && a.Problems != "" && a.Runs != 0 && a.Runs == a.Leader
+	return !f.isLeader() && a != nil && a.Problems != "" && a.Runs != 0 && a.Runs == a.Leader
 }
 
 // Sources returns the nodes whose pages this node needs.
@@ -96,74 +96,74 @@ func (f Facts) Sources(members []Member) (all []Source) {
 		if !s.Addr.IsValid() {
 			s.Addr = n.node.Founder.RPC
 		}
-		if f.relays(n) {
+		if f.isRelay(n) {
 			s.Digest += n.node.Answer.Relays
 		}
-		if ails(s.Digest) && (n.node.Answer != nil || (n.node.Unasked && f.leads())) && len(all) < mostSheets {
+		if hasProblems(s.Digest) && (n.node.Answer != nil || (n.node.Unasked && f.isLeader())) && len(all) < maxSummaries {
 			all = append(all, s)
 		}
 	}
 	return all
 }
 
-// others returns the other machines with their problems.
-func (f Facts) others(members []Member) (all []Machine) {
+// otherMachines returns the other machines with their problems.
+func (f Facts) otherMachines(members []Member) (all []Machine) {
 	neighbours := f.neighbours(members)
-	relayed, whole := f.relayed(neighbours)
+	relayed, complete := f.relayedSummaries(neighbours)
 	for _, n := range neighbours {
-		sheet := Sheet{ID: n.ID}
-		read, at := f.Pages[n.ID].Own, slices.IndexFunc(relayed, func(s Sheet) bool { return s.ID == n.ID })
+		summary := Summary{ID: n.ID}
+		read, at := f.PeerReports[n.ID].Own, slices.IndexFunc(relayed, func(s Summary) bool { return s.ID == n.ID })
 		switch {
-		case n.present && !ails(n.digest):
+		case n.present && !hasProblems(n.digest):
 			if !n.Silent { // gossip shows a dead node as it was
-				sheet.Digest = n.digest
+				summary.Digest = n.digest
 			}
 		case n.present && len(read.Problems) > 0:
-			sheet = read
+			summary = read
 		case at >= 0 && (!n.present || len(relayed[at].Problems) > 0):
-			sheet = relayed[at]
+			summary = relayed[at]
 		case n.present:
-			sheet.Digest, sheet.Problems = Mark(n.digest), []problem.Problem{{Code: "problems-unread", What: "it has problems that this node could not fetch",
+			summary.Digest, summary.Problems = ShortDigest(n.digest), []problem.Problem{{Code: "problems-unread", What: "it has problems that this node could not fetch",
 				Why: "they have just begun, or its cluster RPC port is unreachable, or too many machines have problems", Do: "see them there: peer status"}}
-		case whole && n.Role != "":
-			sheet.Digest = Well
+		case complete && n.Role != "":
+			summary.Digest = HealthyDigest
 		}
-		sheet.ID = n.ID
-		all = append(all, Machine{Name: rules.Tidy(Called(n.Member), longestWhat), Member: n.Role != "", Sheet: sheet.aged(f.Now)})
+		summary.ID = n.ID
+		all = append(all, Machine{Name: rules.Tidy(Called(n.Member), maxWhatLen), Member: n.Role != "", Summary: summary.asOf(f.Now)})
 	}
 	return all
 }
 
-// relayed returns what the leader's node passes on. whole says that the members which it leaves out are well.
-func (f Facts) relayed(neighbours []neighbour) (sheets []Sheet, whole bool) {
-	at := slices.IndexFunc(neighbours, f.relays)
+// relayedSummaries returns what the leader's node passes on. whole says that the members which it leaves out are well.
+func (f Facts) relayedSummaries(neighbours []neighbour) (summaries []Summary, complete bool) {
+	at := slices.IndexFunc(neighbours, f.isRelay)
 	switch {
 	case at < 0:
 		return nil, false
 	case neighbours[at].node.Answer.Relays == "":
 		return nil, true
 	}
-	page := f.Pages[neighbours[at].ID]
-	return page.Others, page.Relays != ""
+	report := f.PeerReports[neighbours[at].ID]
+	return report.Others, report.Relays != ""
 }
 
-// relay returns what this node passes on, with its digest: the machines that have problems, and the members
+// summariesToRelay returns what this node passes on, with its digest: the machines that have problems, and the members
 // of which that is not known. Members come first, so the bound never cuts one off.
-func (f Facts) relay(others []Machine) (sheets []Sheet, sum string) {
+func (f Facts) summariesToRelay(others []Machine) (summaries []Summary, sum string) {
 	var digests []string
 	for _, m := range others {
-		if f.leads() && len(sheets) < mostSheets && (ails(m.Digest) || (m.Digest == "" && m.Member)) {
-			sheets, digests = append(sheets, m.Sheet), append(digests, m.ID, m.Digest)
+		if f.isLeader() && len(summaries) < maxSummaries && (hasProblems(m.Digest) || (m.Digest == "" && m.Member)) {
+			summaries, digests = append(summaries, m.Summary), append(digests, m.ID, m.Digest)
 		}
 	}
-	if sheets == nil {
+	if summaries == nil {
 		return nil, ""
 	}
-	return sheets, digest(digests)
+	return summaries, digest(digests)
 }
 
-// SilentFor returns for how long the node with that ID has not answered this node; 0 if it answers, or is not asked.
-func (f Facts) SilentFor(id string) time.Duration {
+// UnreachableFor returns for how long the node with that ID has not answered this node; 0 if it answers, or is not asked.
+func (f Facts) UnreachableFor(id string) time.Duration {
 	if n := f.node(embed.MemberInfo{Name: id}); n != nil && !n.RPC {
 		return n.RPCFor
 	}
@@ -177,7 +177,7 @@ func (f Facts) Healings() map[string]time.Time {
 		return nil
 	}
 	all := map[string]time.Time{}
-	note := func(id string, at int64) {
+	record := func(id string, at int64) {
 		if at != 0 && (&rules.Healing{At: at}).Within(rules.HealsEvery, f.Now) {
 			all[id] = time.Unix(max(at, all[id].Unix()), 0).UTC()
 		}
@@ -186,9 +186,9 @@ func (f Facts) Healings() map[string]time.Time {
 		if n.Answer == nil {
 			continue
 		}
-		note(n.ID, n.Answer.Healed)
+		record(n.ID, n.Answer.Healed)
 		for _, known := range n.Answer.Known {
-			note(known.ID, known.Healed)
+			record(known.ID, known.Healed)
 		}
 	}
 	return all

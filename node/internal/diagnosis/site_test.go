@@ -22,12 +22,12 @@ import (
 // and nobody asks them. The machine "client" has no gossip, and is known to nobody.
 type site struct {
 	now     time.Time
-	boxes   map[string]*box
+	boxes   map[string]*fakeNode
 	fetches []string // "who>whom"
 }
 
-type box struct {
-	Board
+type fakeNode struct {
+	Exchange
 	problems         []problem.Problem
 	hung             []observe.Hang
 	old, off, walled bool // it runs an older version; it is dead; its RPC port is closed
@@ -36,16 +36,16 @@ type box struct {
 var siteVoters = []string{"a", "b", "c"}
 
 func newSite(served ...string) *site {
-	s := &site{now: time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC), boxes: map[string]*box{}}
+	s := &site{now: time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC), boxes: map[string]*fakeNode{}}
 	for _, id := range slices.Concat(siteVoters, served, []string{"client"}) {
-		s.boxes[id] = &box{}
+		s.boxes[id] = &fakeNode{}
 	}
 	return s
 }
 
 func (s *site) facts(id string) Facts {
 	b, raft := s.boxes[id], uint64(slices.Index(siteVoters, id)+1)
-	f := Facts{ID: id, Name: id, Now: s.now, Phase: Running, Client: id == "client", Urgent: b.problems, Hung: b.hung, Pages: b.Pages(),
+	f := Facts{ID: id, Name: id, Now: s.now, Phase: Running, Client: id == "client", Urgent: b.problems, Hung: b.hung, PeerReports: b.PeerReports(),
 		Driver: &bootstrap.DriverStatus{Leader: 1, Asked: s.now}}
 	for i, v := range siteVoters {
 		f.Driver.List = append(f.Driver.List, bootstrap.ListEntry{ID: bootstrap.RaftID(i + 1), Node: v, Near: true})
@@ -59,9 +59,9 @@ func (s *site) facts(id string) Facts {
 		if other == id || other == "client" || (f.Client && runs == 0) {
 			continue
 		}
-		page := o.Page()
+		page := o.LocalReport()
 		if o.old {
-			page = Page{}
+			page = Report{}
 		}
 		n := bootstrap.NodeStatus{ID: other, Name: other, Gossip: !o.off, Unasked: other != "a" && (runs == 0 || raft == 0)}
 		if !n.Unasked && !o.off {
@@ -69,14 +69,14 @@ func (s *site) facts(id string) Facts {
 		}
 		f.Driver.Nodes = append(f.Driver.Nodes, n)
 		if !f.Client {
-			f.Peers = append(f.Peers, gossip.Peer{ID: other, Alive: !o.off, Problems: Mark(page.Own.Digest)})
+			f.Peers = append(f.Peers, gossip.Peer{ID: other, Alive: !o.off, Problems: ShortDigest(page.Own.Digest)})
 		}
 	}
 	return f
 }
 
-// pass runs the state loop of each machine once a second.
-func (s *site) pass(d time.Duration) {
+// advance runs the state loop of each machine once a second.
+func (s *site) advance(d time.Duration) {
 	for end := s.now.Add(d); s.now.Before(end); s.now = s.now.Add(time.Second) {
 		for _, id := range slices.Sorted(maps.Keys(s.boxes)) {
 			b, f := s.boxes[id], s.facts(id)
@@ -84,14 +84,14 @@ func (s *site) pass(d time.Duration) {
 				continue
 			}
 			status := f.Status()
-			b.Post(f, status)
-			for _, source := range b.Due(f.Sources(status.Members), s.now) {
+			b.Publish(f, status)
+			for _, source := range b.StartFetches(f.Sources(status.Members), s.now) {
 				s.fetches = append(s.fetches, id+">"+source.ID)
-				page, err := DecodePage(s.boxes[source.ID].Page().Encode(s.now), s.now)
+				page, err := DecodeReport(s.boxes[source.ID].LocalReport().Encode(s.now), s.now)
 				if s.boxes[source.ID].walled {
 					err = errors.New("refused")
 				}
-				b.Take(source, page, err, s.now)
+				b.FinishFetch(source, page, err, s.now)
 			}
 		}
 	}
@@ -120,17 +120,17 @@ func (s *site) expect(t *testing.T, when string, want map[string]string) {
 	}
 }
 
-func has(codes ...string) (ps []problem.Problem) {
+func problemsWithCodes(codes ...string) (ps []problem.Problem) {
 	for _, code := range codes {
 		ps = append(ps, problem.Problem{Code: code, What: "what", Why: "why", Do: "do"})
 	}
 	return ps
 }
 
-func TestEachShowsAll(t *testing.T) {
+func TestEveryNodeShowsAllProblems(t *testing.T) {
 	s := newSite("s", "t")
-	s.boxes["b"].problems, s.boxes["s"].problems = has("space-low"), has("clock-wrong")
-	s.pass(10 * time.Second)
+	s.boxes["b"].problems, s.boxes["s"].problems = problemsWithCodes("space-low"), problemsWithCodes("clock-wrong")
+	s.advance(10 * time.Second)
 	both := "b:space-low s:clock-wrong"
 	s.expect(t, "with problems", map[string]string{"a": both, "c": both, "t": both, "b": "s:clock-wrong", "s": "b:space-low", "client": "b:space-low"})
 	if own := s.facts("a").Status().Problems; len(own) > 0 {
@@ -142,33 +142,33 @@ func TestEachShowsAll(t *testing.T) {
 		}
 	}
 	s.boxes["b"].problems, s.boxes["s"].problems = nil, nil
-	s.pass(3 * time.Second)
+	s.advance(3 * time.Second)
 	s.expect(t, "once they are solved", map[string]string{"a": "", "c": "", "t": "", "client": ""})
 }
 
 // Nothing is fetched unless it has changed.
 func TestIdleSiteFetchesNothing(t *testing.T) {
 	s := newSite("s")
-	s.pass(time.Minute)
-	s.boxes["b"].problems = has("no-quorum") // an election
-	s.pass(2 * time.Second)
+	s.advance(time.Minute)
+	s.boxes["b"].problems = problemsWithCodes("no-quorum") // an election
+	s.advance(2 * time.Second)
 	s.boxes["b"].problems = nil
-	s.pass(time.Minute)
+	s.advance(time.Minute)
 	if len(s.fetches) > 0 {
 		t.Errorf("while all is well: %v", s.fetches)
 	}
-	s.boxes["b"].problems = has("space-low")
-	s.pass(10 * time.Second)
+	s.boxes["b"].problems = problemsWithCodes("space-low")
+	s.advance(10 * time.Second)
 	s.fetches = nil
-	s.pass(5 * time.Minute)
+	s.advance(5 * time.Minute)
 	if len(s.fetches) > 0 {
 		t.Errorf("while a problem stays the same: %v", s.fetches)
 	}
 	for i := range 60 {
 		s.boxes["b"].problems[0].Why = fmt.Sprint(i, " MiB are free")
-		s.pass(time.Second)
+		s.advance(time.Second)
 	}
-	if n := strings.Count(fmt.Sprint(s.fetches), "a>b"); n != int(time.Minute/retellAfter) {
+	if n := strings.Count(fmt.Sprint(s.fetches), "a>b"); n != int(time.Minute/republishInterval) {
 		t.Errorf("a number that changes each second is fetched %d times in a minute", n)
 	}
 }
@@ -176,62 +176,62 @@ func TestIdleSiteFetchesNothing(t *testing.T) {
 func TestProblemsNotKnown(t *testing.T) {
 	s := newSite("s", "t")
 	s.boxes["b"].old, s.boxes["s"].old = true, true
-	s.pass(10 * time.Second)
+	s.advance(10 * time.Second)
 	s.expect(t, "with older versions", map[string]string{"a": "b? s?", "c": "b? s?", "t": "b? s?", "client": "b?"})
 
 	s = newSite("s", "t")
-	s.boxes["s"].problems, s.boxes["s"].walled = has("unserved"), true
-	s.pass(time.Minute)
+	s.boxes["s"].problems, s.boxes["s"].walled = problemsWithCodes("unserved"), true
+	s.advance(time.Minute)
 	s.expect(t, "behind a closed port", map[string]string{"a": "s:problems-unread", "t": "s:problems-unread"})
-	if n := strings.Count(fmt.Sprint(s.fetches), "a>s"); n > int(time.Minute/retryAfter) {
+	if n := strings.Count(fmt.Sprint(s.fetches), "a>s"); n > int(time.Minute/fetchRetryDelay) {
 		t.Errorf("it is asked %d times in a minute", n)
 	}
 	s.boxes["s"].walled = false
-	s.pass(retryAfter + 2*time.Second)
+	s.advance(fetchRetryDelay + 2*time.Second)
 	s.expect(t, "once it is open", map[string]string{"a": "s:unserved", "t": "s:unserved"})
 	s.boxes["s"].off = true
-	s.pass(2 * time.Second)
+	s.advance(2 * time.Second)
 	s.expect(t, "once it is dead", map[string]string{"a": "", "t": ""})
 }
 
 func TestSiteIsBounded(t *testing.T) {
 	var served []string
-	for i := range 2 * mostSheets {
+	for i := range 2 * maxSummaries {
 		served = append(served, fmt.Sprintf("s%02d", i))
 	}
 	s := newSite(served...)
 	long := strings.Repeat("\x1b[2J€", 1000)
 	for _, id := range append(served, "c") {
-		s.boxes[id].problems = slices.Repeat([]problem.Problem{{Code: long, What: long, Why: long, Do: long}}, mostProblems+3)
+		s.boxes[id].problems = slices.Repeat([]problem.Problem{{Code: long, What: long, Why: long, Do: long}}, maxProblems+3)
 	}
-	s.pass(6 * time.Second)
-	if n := len(s.boxes["a"].Page().Encode(s.now)); n > 300<<10 || len(s.boxes["a"].Pages()) != mostSheets {
-		t.Errorf("the leader has read %d pages, and its own has %d bytes", len(s.boxes["a"].Pages()), n)
+	s.advance(6 * time.Second)
+	if n := len(s.boxes["a"].LocalReport().Encode(s.now)); n > 300<<10 || len(s.boxes["a"].PeerReports()) != maxSummaries {
+		t.Errorf("the leader has read %d pages, and its own has %d bytes", len(s.boxes["a"].PeerReports()), n)
 	}
 	for _, m := range s.facts("b").Status().Others {
-		if (m.ID != "a" && len(m.Problems) == 0) || (m.ID == "c" && (len(m.Problems) != mostProblems || m.More != 3)) {
+		if (m.ID != "a" && len(m.Problems) == 0) || (m.ID == "c" && (len(m.Problems) != maxProblems || m.More != 3)) {
 			t.Errorf("%s has %d problems, and %d more", m.ID, len(m.Problems), m.More)
 		}
 	}
 
-	sheet := Sheet{Problems: s.boxes["c"].problems, Hung: slices.Repeat([]observe.Hang{{Name: long}}, 20)}
-	sent, _ := json.Marshal(Page{Format: 2, Own: sheet, Others: slices.Repeat([]Sheet{{}}, 100)})
-	page, err := DecodePage(sent, s.now)
-	if text := fmt.Sprint(page); err != nil || len(text) > 24<<10 || strings.Contains(text, "\x1b") || len(page.Others) != mostSheets {
+	sheet := Summary{Problems: s.boxes["c"].problems, Hung: slices.Repeat([]observe.Hang{{Name: long}}, 20)}
+	sent, _ := json.Marshal(Report{Format: 2, Own: sheet, Others: slices.Repeat([]Summary{{}}, 100)})
+	page, err := DecodeReport(sent, s.now)
+	if text := fmt.Sprint(page); err != nil || len(text) > 24<<10 || strings.Contains(text, "\x1b") || len(page.Others) != maxSummaries {
 		t.Errorf("of a sender that keeps no bounds, %d bytes are kept: %v", len(text), err)
 	}
 }
 
 // The page of format 1 stays readable, and the age of a hang goes on by the reader's clock.
-func TestPageFormat(t *testing.T) {
+func TestReportFormat(t *testing.T) {
 	const sent = `{"format":1,"own":{"id":"a","digest":"0"},"relays":"77","others":[{"id":"b","digest":"12","problems":[{"code":"c","what":"w","why":"y","do":"d"}],` +
 		`"more":1,"hung":[{"kind":"queue","name":"jobs","owner":"b:7","count":2,"age_ns":%d}]}]}`
 	now := time.Now()
-	page, err := DecodePage(fmt.Appendf(nil, sent, time.Minute), now)
+	page, err := DecodeReport(fmt.Appendf(nil, sent, time.Minute), now)
 	if got := string(page.Encode(now.Add(time.Second))); err != nil || got != fmt.Sprintf(sent, 61*time.Second) {
 		t.Errorf("%s, %v", got, err)
 	}
-	if _, err := DecodePage([]byte("{}"), now); !errors.Is(err, errPage) {
+	if _, err := DecodeReport([]byte("{}"), now); !errors.Is(err, errInvalidReport) {
 		t.Error(err)
 	}
 }
@@ -244,8 +244,8 @@ func TestSafeToStopCountsWorkingMembers(t *testing.T) {
 		"clock-wrong": "a leads: , b runs: , c runs: ",
 	} {
 		s := newSite()
-		s.boxes["b"].problems = has(code)
-		s.pass(10 * time.Second)
+		s.boxes["b"].problems = problemsWithCodes(code)
+		s.advance(10 * time.Second)
 		for _, id := range []string{"a", "b", "client"} {
 			f := s.facts(id)
 			for i := range f.Driver.Nodes {

@@ -58,9 +58,9 @@ type Member struct {
 	AlsoTrusts string
 }
 
-// InDoubt reports whether a member is silent although gossip still shows it alive. Either source
+// HasSuspectMember reports whether a member is silent although gossip still shows it alive. Either source
 // may be out of date.
-func (s *Status) InDoubt() bool {
+func (s *Status) HasSuspectMember() bool {
 	return slices.ContainsFunc(s.Members, func(m Member) bool { return m.Silent && m.Gossip == "alive" })
 }
 
@@ -81,19 +81,19 @@ func (f Facts) hasQuorum() bool {
 	case f.Phase == Stopped || f.Majority.Lost != nil:
 		return false
 	case f.Running:
-		return f.Member.Leader != 0 || f.Served.By.IsValid()
+		return f.Member.Leader != 0 || f.Served.Upstream.IsValid()
 	}
 	return f.Phase == Running && f.Driver != nil && f.Driver.Leader != 0 // as the leader's node reports it
 }
 
 // Status computes the status. It is a pure function of the facts.
 func (f Facts) Status() Status {
-	s := Status{ID: f.ID, Phase: f.Phase, Members: f.Members(), Problems: f.explain(diagnose(f))}
-	s.Others = f.others(s.Members)
-	f.stand(s)
+	s := Status{ID: f.ID, Phase: f.Phase, Members: f.Members(), Problems: f.refineAdvice(diagnose(f))}
+	s.Others = f.otherMachines(s.Members)
+	f.fillMemberStates(s)
 	f.fillSecrets(s.Members)
-	if f.Served.By.IsValid() {
-		s.ServedBy = f.nameAt(f.Served.By)
+	if f.Served.Upstream.IsValid() {
+		s.ServedBy = f.nameAt(f.Served.Upstream)
 	}
 	s.Quorum = f.hasQuorum()
 	for _, m := range s.Members {
@@ -123,7 +123,7 @@ func (f Facts) Members() []Member {
 			f.List = append(f.List, embed.MemberInfo{ID: uint64(e.ID), Name: e.Node, PeerURLs: []string{e.URL}, Learner: e.Learner})
 		}
 	}
-	if f.Driver != nil && (!f.Running || (leader == 0 && f.Served.By.IsValid())) {
+	if f.Driver != nil && (!f.Running || (leader == 0 && f.Served.Upstream.IsValid())) {
 		leader = uint64(f.Driver.Leader)
 	}
 	for _, m := range f.List {
@@ -156,7 +156,7 @@ func (f Facts) Members() []Member {
 			out = append(out, Member{ID: n.ID, PeerURL: n.Founder.PeerURL})
 			at = len(out) - 1
 		}
-		out[at].meet(n)
+		out[at].fillFrom(n)
 	}
 	for i := range out {
 		if out[i].Self {
@@ -182,8 +182,8 @@ func (f Facts) Members() []Member {
 // the cluster RPC for longer, and gossip still shows it alive, its port is blocked.
 const gossipLag = 15 * time.Second
 
-// meet fills in what gossip and the cluster RPC know of the node.
-func (m *Member) meet(n bootstrap.NodeStatus) {
+// fillFrom fills in what gossip and the cluster RPC know of the node.
+func (m *Member) fillFrom(n bootstrap.NodeStatus) {
 	m.Name = n.Name
 	m.Phase = n.Phase
 	m.Version = n.Version

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// votersFull returns the problem of a cluster with several voters, of which too few have room on their disks.
-func (f Facts) votersFull() (problem.Problem, bool) {
+// votersFullProblem returns the problem of a cluster with several voters, of which too few have room on their disks.
+func (f Facts) votersFullProblem() (problem.Problem, bool) {
 	if f.Driver == nil {
 		return problem.Problem{}, false
 	}

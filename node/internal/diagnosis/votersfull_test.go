@@ -14,7 +14,7 @@ func TestVotersFullNamesThem(t *testing.T) {
 		Driver: &bootstrap.DriverStatus{Leader: 1, List: []bootstrap.ListEntry{{ID: 1, Node: "roomy"}, {ID: 2, Node: "crammed"}}},
 		Member: embed.Status{ID: 1, VoterSpaceLow: true, LowVoters: []uint64{2}},
 	}
-	if p, ok := f.votersFull(); !ok || !strings.Contains(p.Why, "crammed") || strings.Contains(p.Why, "roomy") {
+	if p, ok := f.votersFullProblem(); !ok || !strings.Contains(p.Why, "crammed") || strings.Contains(p.Why, "roomy") {
 		t.Errorf("%t, %+v", ok, p)
 	}
 }

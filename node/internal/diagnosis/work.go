@@ -18,7 +18,7 @@ func (f Facts) hungProblems() (ps []problem.Problem) {
 	if f.Phase == Stopped {
 		return nil
 	}
-	for _, h := range f.Hung[:min(len(f.Hung), mostProblems)] {
+	for _, h := range f.Hung[:min(len(f.Hung), maxProblems)] {
 		why := "it ignores its context, and the process " + h.Owner + " does no other work in its place"
 		if h.Count > 1 {
 			why += fmt.Sprintf("; %d of them hang there", h.Count)
@@ -40,18 +40,18 @@ const (
 
 // The thresholds of one sample.
 const (
-	contendedLate  = 200 * time.Millisecond
-	starvedLate    = time.Second
-	contendedShare = 4 // its threads have waited so many times as long as they ran
-	starvationSeen = 3 // samples; a single one may be a pause of the machine
+	contendedDelay     = 200 * time.Millisecond
+	starvedDelay       = time.Second
+	contendedWaitRatio = 4 // its threads have waited so many times as long as they ran
+	minStarvedSamples  = 3 // samples; a single one may be a pause of the machine
 )
 
 // A Sample says how the process was scheduled, usually in one second.
 type Sample struct {
-	Late time.Duration // how much later than it was due a goroutine ran, which waited for no disk
+	WakeDelay time.Duration // how much later than it was due a goroutine ran, which waited for no disk
 	// The kernel's sums over all threads: how long they ran, and waited for a processor, in the time Over.
 	// They are zero if they were not read.
-	Ran, Waited, Over time.Duration
+	Ran, Waited, Window time.Duration
 }
 
 // Samples has the last sixteen samples, which outlast the problem member-slow. One goroutine calls Add,
@@ -65,20 +65,20 @@ type Samples struct {
 // Add takes the next sample.
 func (s *Samples) Add(x Sample) {
 	s.contended, s.starved = s.contended<<1, s.starved<<1
-	if x.Late >= contendedLate || (x.Over > 0 && x.Waited >= x.Over*3/4 && x.Waited >= contendedShare*x.Ran) {
+	if x.WakeDelay >= contendedDelay || (x.Window > 0 && x.Waited >= x.Window*3/4 && x.Waited >= contendedWaitRatio*x.Ran) {
 		s.contended |= 1
 	}
-	if x.Late >= starvedLate {
+	if x.WakeDelay >= starvedDelay {
 		s.starved |= 1
 	}
-	now := NotStarved
+	level := NotStarved
 	switch {
-	case bits.OnesCount8(s.starved) >= starvationSeen:
-		now = Starved
-	case bits.OnesCount16(s.contended) >= starvationSeen:
-		now = Contended
+	case bits.OnesCount8(s.starved) >= minStarvedSamples:
+		level = Starved
+	case bits.OnesCount16(s.contended) >= minStarvedSamples:
+		level = Contended
 	}
-	s.starvation.Store(int32(now))
+	s.starvation.Store(int32(level))
 }
 
 // Starvation returns what the samples show.
@@ -87,9 +87,9 @@ func (s *Samples) Starvation() Starvation { return Starvation(s.starvation.Load(
 // BlamesDisk reports whether the problem names disks as its cause, unless the process is starved.
 func BlamesDisk(p problem.Problem) bool { return problem.Is(p.Code, problem.BlamesDisk) }
 
-// blameProcessors puts the lack of processor time first, and takes the blame off the disks. The codes of
+// attributeToCPU puts the lack of processor time first, and takes the blame off the disks. The codes of
 // the other problems stay, since programs and alerts rely on them.
-func (f Facts) blameProcessors(ps []problem.Problem) []problem.Problem {
+func (f Facts) attributeToCPU(ps []problem.Problem) []problem.Problem {
 	if f.Phase == Stopped || f.Starvation == NotStarved || (f.Starvation == Contended && !slices.ContainsFunc(ps, BlamesDisk)) {
 		return ps
 	}

@@ -390,11 +390,11 @@ func awaitAttempt(results <-chan dialResult, accepted <-chan struct{}, more bool
 // status says which member serves this node. If there is none, it says since when, and why.
 func (r *route) status() diagnosis.Served {
 	rejection := r.recentRejection()
-	s := diagnosis.Served{Is: true, RefusingLeader: rejection.by, LeaderFull: rejection.full}
+	s := diagnosis.Served{Active: true, RefusingLeader: rejection.by, LeaderFull: rejection.full}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.readConn != nil {
-		s.By = r.readConn.To
+		s.Upstream = r.readConn.To
 		return s
 	}
 	s.Since, s.Why = r.disconnectedAt, "none has responded yet"
