@@ -76,7 +76,7 @@ func checkNetwork(c *env.Config) error {
 		return nil // Start waits for the interface or subnet
 	}
 	if _, _, err = find.Find(); err != nil && find.Unlisted && c.Discover == nil { // DNS may find the address
-		_, _, err = find.Locate(context.Background(), search, c.Is(list, port), nil).Find()
+		_, _, err = find.Locate(context.Background(), search, c.OwnJoinName(list, port), nil).Find()
 	}
 	if err != nil && c.Discover != nil && len(list.Addrs) == 0 {
 		return nil // Discover may find the address, but is not called here

@@ -95,7 +95,7 @@ func TestRecoverWALTail(t *testing.T) {
 				t.Fatal(err)
 			}
 			e, owner := env.New(t.Context(), *b.cfg.inner())
-			defer owner.End(nil)
+			defer owner.MarkStopped(nil)
 			began := time.Now()
 			recovered, err := (&backup.Backup{Env: e}).RecoverWAL(t.Context(), state)
 			if !recovered || time.Since(began) < b.cfg.TTL {

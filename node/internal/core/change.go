@@ -68,8 +68,8 @@ func (c *Core) restart(ctx context.Context, change env.Change) error {
 		c.revokeHolds(ctx)
 		defer c.Clients.Resume()
 	}
-	c.owner.Restarting(true)
-	defer c.owner.Restarting(false)
+	c.owner.SetRestarting(true)
+	defer c.owner.SetRestarting(false)
 	stop := c.suspend
 	if change.EndHolds {
 		stop = func() error { return c.Router.ReplaceHistory(c.suspend) }
@@ -93,7 +93,7 @@ func (c *Core) restart(ctx context.Context, change env.Change) error {
 	if err != nil {
 		return errors.Join(applyErr, c.failRestart(err))
 	}
-	c.owner.Restarting(false) // clear the flag before the new state loop can read it; the defer is too late
+	c.owner.SetRestarting(false) // clear the flag before the new state loop can read it; the defer is too late
 	c.startLoops()
 	return applyErr
 }
@@ -129,7 +129,7 @@ func (c *Core) restartMember(change env.Change) error {
 		err = c.startSingle(ctx)
 	}
 	if err != nil { // end the node; its next start finishes the restore
-		c.owner.End(fmt.Errorf("restore: %w", err))
+		c.owner.MarkStopped(fmt.Errorf("restore: %w", err))
 		return err
 	}
 	return applyErr
@@ -252,7 +252,7 @@ func (c *Core) resume() error {
 
 // failRestart ends a node that cannot restart, as if its member had died.
 func (c *Core) failRestart(err error) error {
-	c.owner.End(err)
+	c.owner.MarkStopped(err)
 	c.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the node cannot restart in-process: %v", err)})
 	c.closeClients(wait.CanceledContext()) // otherwise calls of the recipes would wait for ever
 	return err

@@ -41,7 +41,7 @@ func (c *Core) closeWithTimeout() error {
 
 // close does the work of Close. DESIGN.md of package node explains the order of the steps.
 func (c *Core) close() error {
-	c.owner.Closing()
+	c.owner.BeginClose()
 	c.changeMu <- struct{}{} // wait for a running restart, and block further ones
 	c.Events.Add(events.Event{Type: "stopping", Text: "the node is shutting down"})
 	var errs []error
@@ -62,7 +62,7 @@ func (c *Core) close() error {
 	}
 	c.loop.Wait()
 	c.tasks.Wait()
-	c.owner.End(nil)
+	c.owner.MarkStopped(nil)
 	c.Events.Add(events.Event{Type: "stopped", Text: events.Stopped})
 	c.Events.Close()
 	c.releaseResources(stopErr == nil && c.Err() == nil)
@@ -94,7 +94,7 @@ func (c *Core) stopMember() error {
 func (c *Core) kill() {
 	c.closeOnce.Do(func() {
 		c.Clients.leases.Freeze()
-		c.owner.Closing()
+		c.owner.BeginClose()
 		c.changeMu <- struct{}{}
 		c.cancel()
 		if c.Cluster() != nil {
@@ -110,7 +110,7 @@ func (c *Core) kill() {
 		}
 		c.loop.Wait()
 		c.tasks.Wait()
-		c.owner.End(nil)
+		c.owner.MarkStopped(nil)
 		c.Events.Close()
 		c.releaseResources(true)
 	})

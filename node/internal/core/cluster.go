@@ -208,7 +208,7 @@ func (c *Core) awaitFirstStart(ctx context.Context) error {
 // ownAddresses returns this node's record for rosters and cluster RPC answers.
 func (c *Core) ownAddresses(ctx context.Context, listen netip.Addr, list bootstrap.JoinList, p bootstrap.Ports) (bootstrap.Own, error) {
 	cfg := c.Config()
-	ownName := cfg.Is(list, p.Gossip)
+	ownName := cfg.OwnJoinName(list, p.Gossip)
 	find := bootstrap.OwnAddr{Explicit: cfg.Advertise, Listen: listen, Seeds: list.Addrs, Port: p.Gossip}
 	addr, err := c.chooseAddress(ctx, find, cfg.Search(list, c.Hook.Resolve), ownName)
 	if err != nil {

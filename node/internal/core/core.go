@@ -158,7 +158,7 @@ func (c *Core) Ready(ctx context.Context) error {
 		pause := 20 * time.Millisecond
 		if errors.Is(err, majority.ErrNoWay) {
 			noRoute = true
-			pause = env.ServedTick // retry less often: each try may cost the leader a TLS handshake
+			pause = env.ProxyCheckInterval // retry less often: each try may cost the leader a TLS handshake
 		}
 		select {
 		case <-ctx.Done(): // ctx is also cancelled when the node ends

@@ -58,7 +58,7 @@ func TestChangeWaitsForDataLock(t *testing.T) {
 			t.Errorf("after it: %v", err)
 		}
 	}
-	n.owner.Closing()
+	n.owner.BeginClose()
 	if err := n.Change(t.Context(), change); !errors.Is(err, recipes.ErrClosed) {
 		t.Errorf("while the node closes: %v", err)
 	}
@@ -93,7 +93,7 @@ func TestHealthy(t *testing.T) {
 	fresh := n.Healthy(t.Context())
 	n.monitor.lastHeartbeat.Add(-int64(2 * loopStallTimeout))
 	stuck := n.Healthy(t.Context())
-	n.owner.Restarting(true)
+	n.owner.SetRestarting(true)
 	if restarting := n.Healthy(t.Context()); fresh != nil || stuck == nil || restarting != nil {
 		t.Errorf("fresh: %v; stuck: %v; restarting: %v", fresh, stuck, restarting)
 	}

@@ -65,7 +65,7 @@ func (c *Core) openFiles() (err error) {
 func (c *Core) startFiles() {
 	cluster := files.Cluster{Recipes: c.Clients.Own, Known: c.knownPeers}
 	cluster.Nodes = func() map[string]string {
-		running := c.Running()
+		running := c.RunningPeers()
 		for id := range c.replacedPeers() {
 			delete(running, id)
 		}

@@ -97,7 +97,7 @@ const maxWriteAttempts = 5
 // between two members. The write must do no harm if it is made twice.
 func retryWrite(ctx context.Context, write func(context.Context) error) (err error) {
 	for range maxWriteAttempts {
-		try, cancel := context.WithTimeout(ctx, env.WriteWait)
+		try, cancel := context.WithTimeout(ctx, env.WriteTimeout)
 		err = write(try)
 		cancel()
 		if err == nil || ctx.Err() != nil {
@@ -123,7 +123,7 @@ func (c *Core) revokePeerLeases(ctx context.Context, e bootstrap.Ended) error {
 		return errors.New("this node is starting, or closed")
 	}
 	for {
-		try, cancel := context.WithTimeout(ctx, env.WriteWait)
+		try, cancel := context.WithTimeout(ctx, env.WriteTimeout)
 		err := recipes.RevokeLeases(try, c.Etcd(), e.Leases)
 		cancel()
 		if err == nil {

@@ -117,7 +117,7 @@ func (c *Core) run(ctx context.Context) {
 
 // onMemberDied ends the node, so that its program is restarted.
 func (c *Core) onMemberDied(ctx context.Context, cause error) {
-	c.owner.End(c.withAdvice(cause))
+	c.owner.MarkStopped(c.withAdvice(cause))
 	c.monitor.reporter.Report(c.Status())
 	c.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the member exited: %v", c.Err())})
 	c.closeClients(ctx) // otherwise their callers would wait for ever; callbacks may run until Close

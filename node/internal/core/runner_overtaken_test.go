@@ -29,7 +29,7 @@ func TestWaitsAfterBoot(t *testing.T) {
 		n.raft.peerURL = address.RaftURL(netip.AddrPortFrom(addr, 4782))
 		n.Runner.everStarted.Store(tt.ran)
 		if tt.restarts {
-			n.owner.Started()
+			n.owner.MarkStarted()
 			n.Runner.reset()
 		}
 		if got := n.Runner.waitsAfterBoot(); got != tt.want {

@@ -97,7 +97,7 @@ func (c *Core) isSettled(ctx context.Context, m *embed.Member) bool {
 	if !slices.Contains(env.Entries(f.List), list[self]) {
 		return false // Status is a moment behind, and does not show the new vote yet
 	}
-	if own := c.Config().Voters; want == 0 && env.WantedByOthers(*f.Driver) == own {
+	if own := c.Config().Voters; want == 0 && env.PeersVoterTarget(*f.Driver) == own {
 		want = own // the leader is about to store that number, if more machines have formed the cluster
 	}
 	reported, _ := f.ReportedMembers()

@@ -25,15 +25,15 @@ func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
 		first, _, _ := strings.Cut(e.Do, "; ") // what follows is the member's own advice
 		p.Do = first + "; " + adviseOnCorruption(cfg, dir)
 	case errors.Is(err, bootstrap.ErrStateDamaged):
-		p.Do = anew(cfg, dir)
+		p.Do = resetAdvice(cfg, dir)
 	case e.Code == "wal-dir" && len(cfg.Join) == 0:
-		p.Do += "; to put the WAL there anyway, " + anew(cfg, dir)
+		p.Do += "; to put the WAL there anyway, " + resetAdvice(cfg, dir)
 	case e.Code == "wal-dir":
 		p.Do += "; to put the WAL there anyway, if the other voters are a majority: " + AdviceInCluster(dir)
 	case errors.Is(err, embed.ErrVersion):
-		p.Do = "install that version again; else " + recovery(cfg, dir)
+		p.Do = "install that version again; else " + recoveryAdvice(cfg, dir)
 	case errors.Is(err, embed.ErrOtherMember):
-		p.Do = "give this node its own directory; if it has no other, " + recovery(cfg, dir)
+		p.Do = "give this node its own directory; if it has no other, " + recoveryAdvice(cfg, dir)
 	default:
 		return err
 	}
@@ -49,10 +49,10 @@ func adviseOnCorruption(cfg Config, dir datadir.Dir) string {
 	if cfg.NoHeal && len(s.Peers) > 0 {
 		if remains, _ := dir.LiveData().Salvage(); remains != nil {
 			return "the database is intact and may have the newest writes, so start once with heal: true, and follow the advice of peer status; " +
-				"or, if the other voters are a healthy majority, " + recovery(cfg, dir)
+				"or, if the other voters are a healthy majority, " + recoveryAdvice(cfg, dir)
 		}
 	}
-	return "if the data is lost, " + recovery(cfg, dir)
+	return "if the data is lost, " + recoveryAdvice(cfg, dir)
 }
 
 // SalvageCommand returns the command that restores a stopped node from its own database.
@@ -60,27 +60,27 @@ func SalvageCommand(dir datadir.Dir) string {
 	return "peer snapshot restore " + problem.Word(dir.Member()) + " --data-dir " + problem.Word(dir.Path)
 }
 
-// recovery returns the command that recovers this node's data.
-func recovery(cfg Config, dir datadir.Dir) string {
-	if hasOthers(cfg, dir) {
+// recoveryAdvice returns the command that recovers this node's data.
+func recoveryAdvice(cfg Config, dir datadir.Dir) string {
+	if hasReplicas(cfg, dir) {
 		return AdviceInCluster(dir)
 	}
-	return recoveryOfOne(dir)
+	return singleNodeAdvice(dir)
 }
 
-// anew returns the commands that make this node a new one, if its data is whole. They lose no write.
-func anew(cfg Config, dir datadir.Dir) string {
+// resetAdvice returns the commands that make this node a new one, if its data is whole. They lose no write.
+func resetAdvice(cfg Config, dir datadir.Dir) string {
 	switch {
-	case hasOthers(cfg, dir):
+	case hasReplicas(cfg, dir):
 		return AdviceInCluster(dir)
 	case dir.MemberEmpty():
-		return recoveryOfOne(dir)
+		return singleNodeAdvice(dir)
 	}
-	return "run " + ResetCommand(dir) + "; restore its data under the name that this prints: " + withLog("peer snapshot restore kept-… --data-dir "+problem.Word(dir.Path), dir)
+	return "run " + ResetCommand(dir) + "; restore its data under the name that this prints: " + withWALFlag("peer snapshot restore kept-… --data-dir "+problem.Word(dir.Path), dir)
 }
 
-// hasOthers reports whether other nodes may have this node's data.
-func hasOthers(cfg Config, dir datadir.Dir) bool {
+// hasReplicas reports whether other nodes may have this node's data.
+func hasReplicas(cfg Config, dir datadir.Dir) bool {
 	s, _ := dir.LoadState()
 	p, _ := dir.ReadPaired()
 	return len(cfg.Join) > 0 && (p == nil || !s.Member || len(s.Peers) > 0) // else it has only invited
@@ -93,19 +93,19 @@ func AdviceInCluster(dir datadir.Dir) string {
 
 // ResetCommand returns the command that makes the node of dir a new one.
 func ResetCommand(dir datadir.Dir) string {
-	return withLog("peer reset --data-dir "+problem.Word(dir.Path), dir)
+	return withWALFlag("peer reset --data-dir "+problem.Word(dir.Path), dir)
 }
 
-// withLog adds the directory of the log to a command, if it has one.
-func withLog(command string, dir datadir.Dir) string {
+// withWALFlag adds the directory of the log to a command, if it has one.
+func withWALFlag(command string, dir datadir.Dir) string {
 	if dir.WAL != "" {
 		command += " --wal-dir " + problem.Word(dir.WAL)
 	}
 	return command
 }
 
-// recoveryOfOne returns the advice for a single node. It names the newest intact snapshot.
-func recoveryOfOne(dir datadir.Dir) string {
+// singleNodeAdvice returns the advice for a single node. It names the newest intact snapshot.
+func singleNodeAdvice(dir datadir.Dir) string {
 	files, _ := dir.ListSnapshots()
 	for _, f := range files {
 		if _, err := memberdir.CheckSnapshot(dir.Snapshot(f.Name())); err == nil {

@@ -66,37 +66,37 @@ type Route struct {
 
 // Close announces by gossip that this node stops, so the others need not detect its absence. Then it
 // closes the ports. It changes no membership. Only the core calls it.
-func (f *Cluster) Close() error {
-	if f.closed {
+func (c *Cluster) Close() error {
+	if c.closed {
 		return nil
 	}
-	f.closed = true
+	c.closed = true
 	var err error
-	if f.Gossip != nil {
-		err = f.Gossip.Close()
-	} else if f.Sockets != nil {
-		f.Sockets.TCP.Close()
-		f.Sockets.UDP.Close()
+	if c.Gossip != nil {
+		err = c.Gossip.Close()
+	} else if c.Sockets != nil {
+		c.Sockets.TCP.Close()
+		c.Sockets.UDP.Close()
 	}
-	if f.RPC != nil {
-		f.RPC.Close()
-	} else if f.Sockets != nil {
-		f.Sockets.RPC.Close()
+	if c.RPC != nil {
+		c.RPC.Close()
+	} else if c.Sockets != nil {
+		c.Sockets.RPC.Close()
 	}
-	if f.Asker != nil {
-		f.Asker.Close()
+	if c.Asker != nil {
+		c.Asker.Close()
 	}
 	return err
 }
 
 // AskOthers makes the driver ask the other nodes. It waits until the driver has asked them all at a
 // time later than the argument since. The argument most limits the wait.
-func (n *Env) AskOthers(ctx context.Context, since time.Time, most time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, most)
+func (e *Env) AskOthers(ctx context.Context, since time.Time, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	n.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool {
+	e.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool {
 		if d.Asked.Before(since) {
-			if c := n.Cluster(); c != nil {
+			if c := e.Cluster(); c != nil {
 				c.Driver.Hurry()
 			}
 			return false
@@ -107,11 +107,11 @@ func (n *Env) AskOthers(ctx context.Context, since time.Time, most time.Duration
 
 // AwaitDriver waits until the function done returns true for the driver's status. If ctx or the
 // node ends first, it returns the cause.
-func (n *Env) AwaitDriver(ctx context.Context, done func(bootstrap.DriverStatus) bool) error {
+func (e *Env) AwaitDriver(ctx context.Context, done func(bootstrap.DriverStatus) bool) error {
 	for {
-		s := n.Setup()
+		s := e.Setup()
 		if s.Cluster == nil {
-			return Alone("it has no other nodes any more")
+			return StandaloneError("it has no other nodes any more")
 		}
 		changed := s.Cluster.Driver.Changed()
 		if done(s.Cluster.Driver.Status()) {
@@ -122,54 +122,54 @@ func (n *Env) AwaitDriver(ctx context.Context, done func(bootstrap.DriverStatus)
 		case <-s.replaced:
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-n.Life.Done():
-			return context.Cause(n.Life)
+		case <-e.Life.Done():
+			return context.Cause(e.Life)
 		}
 	}
 }
 
-// MemberAt is a member with the cluster RPC address of its node.
-type MemberAt struct {
+// MemberAddr is a member with the cluster RPC address of its node.
+type MemberAddr struct {
 	Node string
 	RPC  netip.AddrPort
 	Raft uint64 // its raft ID; 0 if that is not known
 }
 
 // KnownMembers returns the members of this node's cluster whose address is known.
-func (n *Env) KnownMembers() []MemberAt {
-	c := n.Cluster()
+func (e *Env) KnownMembers() []MemberAddr {
+	c := e.Cluster()
 	if c == nil {
 		return nil
 	}
 	d := c.Driver.Status()
-	at := map[string]MemberAt{}
+	at := map[string]MemberAddr{}
 	for _, x := range d.Nodes {
 		if x.Founder.RPC.IsValid() {
-			at[x.ID] = MemberAt{Node: x.ID, RPC: x.Founder.RPC}
+			at[x.ID] = MemberAddr{Node: x.ID, RPC: x.Founder.RPC}
 		}
 	}
-	var l []MemberAt
-	for _, e := range d.List {
-		m, known := at[e.Node]
-		if e.RPC.IsValid() {
-			m, known = MemberAt{Node: e.Node, RPC: e.RPC}, true
+	var l []MemberAddr
+	for _, entry := range d.List {
+		m, known := at[entry.Node]
+		if entry.RPC.IsValid() {
+			m, known = MemberAddr{Node: entry.Node, RPC: entry.RPC}, true
 		}
-		m.Raft = uint64(e.ID)
-		if known && e.Node != d.State.ID {
+		m.Raft = uint64(entry.ID)
+		if known && entry.Node != d.State.ID {
 			l = append(l, m)
 		}
 	}
 	return l
 }
 
-// Running returns, by node ID, the RPC addresses of the other nodes that seem to run.
-func (n *Env) Running() map[string]string {
-	c := n.Cluster()
+// RunningPeers returns, by node ID, the RPC addresses of the other nodes that seem to run.
+func (e *Env) RunningPeers() map[string]string {
+	c := e.Cluster()
 	if c == nil {
 		return nil
 	}
 	addrs := map[string]string{}
-	for _, m := range n.KnownMembers() {
+	for _, m := range e.KnownMembers() {
 		addrs[m.Node] = m.RPC.String()
 	}
 	for _, x := range c.Driver.Status().Nodes {
@@ -184,9 +184,9 @@ func (n *Env) Running() map[string]string {
 }
 
 // OtherMemberRuns reports whether the machine of another member answers gossip or cluster RPC.
-func (n *Env) OtherMemberRuns() bool {
-	runs := n.Running()
-	return slices.ContainsFunc(n.KnownMembers(), func(m MemberAt) bool { return runs[m.Node] != "" })
+func (e *Env) OtherMemberRuns() bool {
+	runs := e.RunningPeers()
+	return slices.ContainsFunc(e.KnownMembers(), func(m MemberAddr) bool { return runs[m.Node] != "" })
 }
 
 // Entries returns the member list as the driver has it.
@@ -202,8 +202,8 @@ func Entries(l []embed.MemberInfo) []bootstrap.ListEntry {
 	return out
 }
 
-// WantedByOthers returns the other voters' setting of Voters; 0 if their settings differ.
-func WantedByOthers(d bootstrap.DriverStatus) int {
+// PeersVoterTarget returns the other voters' setting of Voters; 0 if their settings differ.
+func PeersVoterTarget(d bootstrap.DriverStatus) int {
 	want := 0
 	for _, e := range d.List {
 		at := slices.IndexFunc(d.Nodes, func(n bootstrap.NodeStatus) bool { return n.ID == e.Node })
@@ -218,5 +218,5 @@ func WantedByOthers(d bootstrap.DriverStatus) int {
 	return want
 }
 
-// ServedTick is how often a node checks whether the members of other nodes should serve it.
-const ServedTick = 500 * time.Millisecond
+// ProxyCheckInterval is how often a node checks whether the members of other nodes should serve it.
+const ProxyCheckInterval = 500 * time.Millisecond

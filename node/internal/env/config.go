@@ -113,8 +113,8 @@ func (c *Config) Search(list bootstrap.JoinList, resolve func(context.Context, s
 	return bootstrap.Search{Names: list.Names, Pools: list.Pools, Discover: c.Discover, Resolve: resolve}
 }
 
-// Is returns the host name in the list that stands for this node, or "".
-func (c *Config) Is(list bootstrap.JoinList, port int) string {
+// OwnJoinName returns the host name in the list that stands for this node, or "".
+func (c *Config) OwnJoinName(list bootstrap.JoinList, port int) string {
 	host, _ := os.Hostname() // if this fails, only Name is compared
 	return list.Is(port, c.Name, host)
 }
@@ -133,11 +133,11 @@ func (c *Config) NamedPorts(list bootstrap.JoinList, own int) []uint16 {
 
 const pairedVoters = 3 // with one or two machines there is one voter; with three, all vote
 
-// whenPaired returns the configuration of a node with that file. cfg has no Join.
+// applyPairing returns the configuration of a node with that file. cfg has no Join.
 //
 // The addresses go to Discover and not to Join. Any of them may belong to another machine by now,
 // so none may count as an entry of Join. That is safe: with StartAlone no node forms a cluster.
-func whenPaired(cfg Config, p datadir.Paired) Config {
+func applyPairing(cfg Config, p datadir.Paired) Config {
 	if cfg.Timing == DefaultTiming(false) { // that is too fast for a network
 		cfg.Timing = DefaultTiming(true)
 	}
@@ -159,5 +159,5 @@ func WithPairing(cfg Config) (_ Config, p *datadir.Paired, err error) {
 	if p, err = cfg.Dir().ReadPaired(); p == nil {
 		return cfg, nil, err
 	}
-	return whenPaired(cfg, *p), p, nil
+	return applyPairing(cfg, *p), p, nil
 }

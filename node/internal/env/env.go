@@ -39,8 +39,8 @@ const (
 	// StopTimeout is how long the node waits for its etcd member to stop. Transferring leadership and closing the
 	// listeners take milliseconds, but a stuck disk may block for ever.
 	StopTimeout = 10 * time.Second
-	// WriteWait is the timeout of one attempt to write to etcd.
-	WriteWait = 2 * time.Second
+	// WriteTimeout is the timeout of one attempt to write to etcd.
+	WriteTimeout = 2 * time.Second
 	// CallersTTL is the minimum lease TTL for locks that programs hold through the HTTP API. The node promises such a
 	// program that its lock is safe for five more seconds, and the TTL must be long enough to keep that promise. The
 	// node repeats the promise every two seconds.
@@ -72,57 +72,57 @@ type Env struct {
 // New returns the Env of a node that is starting, and the Owner through which the core changes that Env. ctx may carry
 // a [testhook.Hook].
 func New(ctx context.Context, cfg Config) (*Env, Owner) {
-	n := &Env{Log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), Dir: cfg.Dir(), Temporary: cfg.DataDir == "", Events: events.NewLog(),
+	e := &Env{Log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), Dir: cfg.Dir(), Temporary: cfg.DataDir == "", Events: events.NewLog(),
 		Hook: testhook.From(ctx), done: make(chan struct{})}
-	n.Audit = api.Audit{Events: n.Events, Machine: cfg.Name}
-	n.Life, n.cancel = context.WithCancelCause(context.Background())
-	n.setup.Store(&Setup{Config: cfg, replaced: make(chan struct{})})
-	n.phase.Store(diagnosis.Starting)
-	return n, Owner{n}
+	e.Audit = api.Audit{Events: e.Events, Machine: cfg.Name}
+	e.Life, e.cancel = context.WithCancelCause(context.Background())
+	e.setup.Store(&Setup{Config: cfg, replaced: make(chan struct{})})
+	e.phase.Store(diagnosis.Starting)
+	return e, Owner{e}
 }
 
 // Phase returns one of the constants Starting, Running and Stopped of package diagnosis. The node's status may show
 // Waiting, Forming or Blocked in place of Running, but this method never returns those three.
-func (n *Env) Phase() diagnosis.Phase { return n.phase.Load().(diagnosis.Phase) }
+func (e *Env) Phase() diagnosis.Phase { return e.phase.Load().(diagnosis.Phase) }
 
 // Starting reports whether the core's Start is still in progress.
-func (n *Env) Starting() bool { return n.Phase() == diagnosis.Starting }
+func (e *Env) Starting() bool { return e.Phase() == diagnosis.Starting }
 
 // Restarting reports whether a Change has stopped the whole node, and has not yet started it again.
-func (n *Env) Restarting() bool { return n.restarting.Load() }
+func (e *Env) Restarting() bool { return e.restarting.Load() }
 
 // Done is closed when the node has ended.
-func (n *Env) Done() <-chan struct{} { return n.done }
+func (e *Env) Done() <-chan struct{} { return e.done }
 
 // Err returns the failure that ended the node, or nil.
-func (n *Env) Err() error {
+func (e *Env) Err() error {
 	select {
-	case <-n.done:
-		return n.err
+	case <-e.done:
+		return e.err
 	default:
 		return nil
 	}
 }
 
 // WhileAlive returns a child of ctx that is also cancelled when Life ends, with the same cause as Life.
-func (n *Env) WhileAlive(ctx context.Context) (context.Context, context.CancelFunc) {
+func (e *Env) WhileAlive(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(n.Life, func() { cancel(context.Cause(n.Life)) })
+	stop := context.AfterFunc(e.Life, func() { cancel(context.Cause(e.Life)) })
 	return ctx, func() { stop(); cancel(nil) }
 }
 
 // Sleep waits for d. It returns false if ctx or Life ends first.
-func (n *Env) Sleep(ctx context.Context, d time.Duration) bool {
-	ctx, cancel := n.WhileAlive(ctx)
+func (e *Env) Sleep(ctx context.Context, d time.Duration) bool {
+	ctx, cancel := e.WhileAlive(ctx)
 	defer cancel()
 	return wait.Sleep(ctx, d)
 }
 
 // NoteReopened logs a warning and adds an event. Both say that the socket file at path was removed while the node ran,
 // and that the node has opened the socket again.
-func (n *Env) NoteReopened(path string) {
-	n.Log.Warn("the socket was removed while this node was running, and was recreated", "socket", path)
-	n.Events.Add(events.Event{Type: "socket_reopened", Name: path, Text: "the socket " + path + " was removed while this node was running, and was recreated"})
+func (e *Env) NoteReopened(path string) {
+	e.Log.Warn("the socket was removed while this node was running, and was recreated", "socket", path)
+	e.Events.Add(events.Event{Type: "socket_reopened", Name: path, Text: "the socket " + path + " was removed while this node was running, and was recreated"})
 }
 
 // A Setup holds the values that a Change may replace while other goroutines read them. A Setup is never modified once
@@ -140,14 +140,14 @@ type Setup struct {
 }
 
 // Setup returns the current Setup.
-func (n *Env) Setup() *Setup { return n.setup.Load() }
+func (e *Env) Setup() *Setup { return e.setup.Load() }
 
 // Config returns the configuration in effect. Pairing with another machine (see [Setup]) may override these fields of
 // the program's configuration: Join, Discover, Cluster, Secret, AlsoTrust, StartAlone, Voters, Timing and the ports.
-func (n *Env) Config() *Config { return &n.Setup().Config }
+func (e *Env) Config() *Config { return &e.Setup().Config }
 
 // ID returns the node ID. It changes when the node gives up its data to join another cluster.
-func (n *Env) ID() string { return n.Setup().ID }
+func (e *Env) ID() string { return e.Setup().ID }
 
 // Cluster returns the parts that connect this node to others, or nil for a single node.
 //
@@ -157,37 +157,37 @@ func (n *Env) ID() string { return n.Setup().ID }
 // The parts cannot be replaced unexpectedly for the following callers, so they may call Cluster repeatedly:
 //   - The core's state loop, which watches the node's status. A restart ends that loop before replacing the parts.
 //   - Start, Change and Close, which never run at the same time.
-func (n *Env) Cluster() *Cluster { return n.Setup().Cluster }
+func (e *Env) Cluster() *Cluster { return e.Setup().Cluster }
 
 // An Owner has the methods that change an Env. Only the core gets the Owner, so features cannot call them.
-type Owner struct{ n *Env }
+type Owner struct{ env *Env }
 
 // Publish copies the current Setup, lets the callback modify the copy, and makes the copy current. Calls of Publish
 // must not run concurrently.
 func (o Owner) Publish(change func(*Setup)) {
-	next := *o.n.Setup()
+	next := *o.env.Setup()
 	change(&next)
 	next.replaced = make(chan struct{})
-	close(o.n.setup.Swap(&next).replaced)
+	close(o.env.setup.Swap(&next).replaced)
 }
 
-// Started sets the phase to Running. The core calls it just before Start returns.
-func (o Owner) Started() { o.n.phase.Store(diagnosis.Running) }
+// MarkStarted sets the phase to Running. The core calls it just before Start returns.
+func (o Owner) MarkStarted() { o.env.phase.Store(diagnosis.Running) }
 
-// Restarting sets the flag that [Env.Restarting] returns.
-func (o Owner) Restarting(is bool) { o.n.restarting.Store(is) }
+// SetRestarting sets the flag that [Env.Restarting] returns.
+func (o Owner) SetRestarting(restarting bool) { o.env.restarting.Store(restarting) }
 
-// Closing cancels the context Env.Life, with the cause recipes.ErrClosed.
-func (o Owner) Closing() { o.n.cancel(recipes.ErrClosed) }
+// BeginClose cancels the context Env.Life, with the cause recipes.ErrClosed.
+func (o Owner) BeginClose() { o.env.cancel(recipes.ErrClosed) }
 
-// End marks the node as ended, cancels Env.Life and closes the channel of [Env.Done]. err is the failure that ended the
+// MarkStopped marks the node as ended, cancels Env.Life and closes the channel of [Env.Done]. err is the failure that ended the
 // node, or nil after a normal Close. Only the first call has an effect.
-func (o Owner) End(err error) {
-	o.n.doneOnce.Do(func() {
-		o.n.err = err
-		o.n.phase.Store(diagnosis.Stopped)
-		o.n.cancel(cmp.Or(err, recipes.ErrClosed))
-		close(o.n.done)
+func (o Owner) MarkStopped(err error) {
+	o.env.doneOnce.Do(func() {
+		o.env.err = err
+		o.env.phase.Store(diagnosis.Stopped)
+		o.env.cancel(cmp.Or(err, recipes.ErrClosed))
+		close(o.env.done)
 	})
 }
 
@@ -196,8 +196,8 @@ func StillStarting(sentinel error) error {
 	return problem.Refuse(sentinel, "starting", "the node is still starting", "it is loading its data", "wait for it: peer wait-ready")
 }
 
-// The function Alone returns the error that refuses a membership change because the node is not part of a cluster.
-func Alone(why string) error {
+// The function StandaloneError returns the error that refuses a membership change because the node is not part of a cluster.
+func StandaloneError(why string) error {
 	return problem.Refuse(ErrMembers, "node-alone", "this node is not in a cluster", why, "to make it a node of a cluster, set join in its configuration")
 }
 

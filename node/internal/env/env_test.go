@@ -57,8 +57,8 @@ func TestAwaitDriver(t *testing.T) {
 		}
 		await(2)
 		died := errors.New("the member has died")
-		owner.End(died)
-		owner.End(nil)
+		owner.MarkStopped(died)
+		owner.MarkStopped(nil)
 		if err := <-result; err != died || e.Err() != died || e.Phase() != diagnosis.Stopped {
 			t.Errorf("the wait ends with %v, and the node with %v in the phase %s", err, e.Err(), e.Phase())
 		}

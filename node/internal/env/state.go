@@ -24,7 +24,7 @@ func ReadState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 		return s, false, WithAdvice(cfg, dir, err)
 	}
 	if dir.HasMember() {
-		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file", "state.json, which identifies the data's owner, is missing", anew(cfg, dir), nil)
+		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file", "state.json, which identifies the data's owner, is missing", resetAdvice(cfg, dir), nil)
 	}
 	return s, false, nil
 }
@@ -41,9 +41,9 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 	if cfg.Client {
 		return false, checkClientDir(dir, s)
 	}
-	letIn := s.Home != (bootstrap.Hash{}) // a running cluster let this node in, perhaps without any roster
+	admitted := s.Home != (bootstrap.Hash{}) // a running cluster let this node in, perhaps without any roster
 	switch {
-	case letIn && len(cfg.Join) == 0:
+	case admitted && len(cfg.Join) == 0:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of a cluster", "without Join this would be a single node",
 			"set Cluster, Join and Secret as they were; to start with no data: "+ResetCommand(dir), nil)
 	case s.Pledge != nil && len(cfg.Join) == 0:
@@ -55,9 +55,9 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 	case s.Pledge == nil && len(cfg.Join) == 0 && s.Member:
 		if dir.MemberEmpty() {
 			return false, datadir.Refuse("the data of this node is missing from "+dir.Member(), "state.json says that the node had data, but it would now start with none",
-				"mount that directory if it has a disk of its own; if the data is lost, "+recovery(cfg, dir), nil)
+				"mount that directory if it has a disk of its own; if the data is lost, "+recoveryAdvice(cfg, dir), nil)
 		}
-	case s.Pledge == nil && !letIn && len(cfg.Join) > 0:
+	case s.Pledge == nil && !admitted && len(cfg.Join) > 0:
 		data, err := LookAt(dir)
 		if err != nil {
 			return false, WithAdvice(cfg, dir, err)
@@ -96,7 +96,7 @@ func LookAt(dir datadir.Dir) (bootstrap.MemberData, error) {
 // MemberData returns what the driver needs to know of a member directory.
 func MemberData(d memberdir.Directory) bootstrap.MemberData {
 	data := bootstrap.MemberData{EtcdCluster: d.ClusterID, EtcdMember: d.MemberID}
-	data.End, data.List = logAndList(d)
+	data.End, data.List = lastEntryAndMembers(d)
 	if d.LastIndex > 0 {
 		data.LogEnd = fmt.Sprintf("entry %d of term %d", d.LastIndex, d.LastTerm)
 	}
@@ -109,8 +109,8 @@ func MemberData(d memberdir.Directory) bootstrap.MemberData {
 	return data
 }
 
-// logAndList returns the end of the log and the member list of a stopped member.
-func logAndList(d memberdir.Directory) (end bootstrap.Position, list []bootstrap.ListEntry) {
+// lastEntryAndMembers returns the end of the log and the member list of a stopped member.
+func lastEntryAndMembers(d memberdir.Directory) (end bootstrap.Position, list []bootstrap.ListEntry) {
 	for _, m := range d.Members {
 		list = append(list, bootstrap.ListEntry{ID: bootstrap.RaftID(m.ID), Node: m.Name, Learner: m.Learner})
 	}

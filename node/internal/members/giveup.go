@@ -15,7 +15,7 @@ import (
 func (m *Members) GiveUpData(ctx context.Context) error {
 	c := m.Cluster()
 	if c == nil {
-		return env.Alone("no other node has its data")
+		return env.StandaloneError("no other node has its data")
 	}
 	if m.Config().Client {
 		return env.IsClient("it has no data")

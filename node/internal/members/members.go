@@ -63,7 +63,7 @@ const (
 // Remove takes a lost node off the member list.
 func (m *Members) Remove(ctx context.Context, name string) error {
 	if m.Cluster() == nil {
-		return env.Alone("there is no member to remove")
+		return env.StandaloneError("there is no member to remove")
 	}
 	m.refreshPeers(ctx)
 	member, err := findMember(m.Status().Members, name)
@@ -89,7 +89,7 @@ func (m *Members) Remove(ctx context.Context, name string) error {
 
 // RequestRemoval writes the key that tells the leader's node that a node will not come back.
 func (m *Members) RequestRemoval(ctx context.Context, node string) error {
-	ctx, cancel := context.WithTimeout(ctx, env.WriteWait)
+	ctx, cancel := context.WithTimeout(ctx, env.WriteTimeout)
 	defer cancel()
 	lease, err := m.Etcd().Grant(ctx, int64(removalTTL/time.Second))
 	if err != nil {
@@ -102,7 +102,7 @@ func (m *Members) RequestRemoval(ctx context.Context, node string) error {
 // refreshPeers asks the other nodes for their state, and waits briefly for the answers. The
 // driver's last round may be seconds old, and a node may have ended since.
 func (m *Members) refreshPeers(ctx context.Context) {
-	m.AskOthers(ctx, time.Now(), env.WriteWait)
+	m.AskOthers(ctx, time.Now(), env.WriteTimeout)
 }
 
 // RemoveID is Remove for an etcd client, which knows a member by its raft ID.
@@ -199,7 +199,7 @@ func checkRemove(m diagnosis.Member) error {
 func (m *Members) Leave(ctx context.Context, force bool) error {
 	c := m.Cluster()
 	if c == nil {
-		return env.Alone("there is no cluster to leave")
+		return env.StandaloneError("there is no cluster to leave")
 	}
 	if m.Config().Client {
 		return env.IsClient("it is not a member, so it cannot leave")
@@ -207,7 +207,7 @@ func (m *Members) Leave(ctx context.Context, force bool) error {
 	m.Files.Refresh(ctx)
 	err := m.awaitPrecondition(ctx, func() error {
 		s := m.Status()
-		return cmp.Or(checkLeave(s, env.WantedByOthers(c.Driver.Status()), force), m.Files.MayLeave(s, force))
+		return cmp.Or(checkLeave(s, env.PeersVoterTarget(c.Driver.Status()), force), m.Files.MayLeave(s, force))
 	})
 	if err != nil {
 		return err
@@ -290,7 +290,7 @@ func checkLeave(s diagnosis.Status, wanted int, force bool) error {
 func (m *Members) Join(ctx context.Context) error {
 	c := m.Cluster()
 	if c == nil {
-		return env.Alone("there is no cluster to join")
+		return env.StandaloneError("there is no cluster to join")
 	}
 	if m.Config().Client {
 		return env.IsClient("it never gets a member")

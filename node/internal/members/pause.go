@@ -17,7 +17,7 @@ const maxPause = 24 * time.Hour
 // Pause keeps silent members on the list for the time d.
 func (m *Members) Pause(ctx context.Context, d time.Duration) error {
 	if m.Cluster() == nil {
-		return env.Alone("no other node can replace it, so there is nothing to pause")
+		return env.StandaloneError("no other node can replace it, so there is nothing to pause")
 	}
 	if d < 0 || d > maxPause {
 		return membershipError("pause-range", fmt.Sprintf("a pause of %v is not possible", d), "a member that is lost during a pause is not replaced", "use a duration of up to 24h, or 0s to end a pause")

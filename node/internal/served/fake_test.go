@@ -56,11 +56,11 @@ func (f *fakeMembers) change(do func()) {
 
 func (f *fakeMembers) at(addr netip.AddrPort) *fakeMember { return &f.members[addr.Addr().As4()[3]] }
 
-func (f *fakeMembers) list() (l []env.MemberAt) {
+func (f *fakeMembers) list() (l []env.MemberAddr) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, i := range f.told {
-		l = append(l, env.MemberAt{Node: fmt.Sprint("n", i), RPC: fakeAddr(i), Raft: uint64(i + 1)})
+		l = append(l, env.MemberAddr{Node: fmt.Sprint("n", i), RPC: fakeAddr(i), Raft: uint64(i + 1)})
 	}
 	return l
 }

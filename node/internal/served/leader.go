@@ -268,7 +268,7 @@ func (r *route) query(ctx context.Context, at netip.AddrPort) (bootstrap.Answer,
 // itself, the other answers are not awaited.
 func (r *route) queryAllForLeader(ctx context.Context) (at netip.AddrPort, ok bool) {
 	var late <-chan time.Time
-	list := slices.DeleteFunc(r.knownMembers(), func(m env.MemberAt) bool { return r.isForeign(m.RPC) })
+	list := slices.DeleteFunc(r.knownMembers(), func(m env.MemberAddr) bool { return r.isForeign(m.RPC) })
 	responses := make(chan *bootstrap.Answer, len(list))
 	for _, m := range list {
 		go func() {
@@ -306,7 +306,7 @@ collect:
 		return at, false
 	}
 	for _, e := range best.List {
-		i := slices.IndexFunc(list, func(m env.MemberAt) bool { return e.ID == best.Leader && m.Node == e.Node })
+		i := slices.IndexFunc(list, func(m env.MemberAddr) bool { return e.ID == best.Leader && m.Node == e.Node })
 		if i >= 0 {
 			return list[i].RPC, true
 		}

@@ -27,7 +27,7 @@ import (
 type route struct {
 	self            string // this node's ID
 	client          rpcClient
-	list            func() []env.MemberAt // the members of the cluster
+	list            func() []env.MemberAddr // the members of the cluster
 	log             *slog.Logger
 	onClusterChange func() // is called before this node uses another cluster; may be nil
 
@@ -47,7 +47,7 @@ type route struct {
 	disconnectedAt time.Time                    // the time since which no member has served this node
 	lastErr        error                        // why no member serves this node
 	rejection      leaderRejection              // the leader's last refusal
-	lastMembers    []env.MemberAt               // the last known list of members
+	lastMembers    []env.MemberAddr             // the last known list of members
 	avoidUntil     map[netip.AddrPort]time.Time // members that did not answer, and until when they go to the end of the order
 	inflight       map[netip.AddrPort]*inflightQuery
 	foreign        map[netip.AddrPort]time.Time // members of another cluster, and when each entry expires
@@ -256,12 +256,12 @@ func (r *route) Leave() {
 // knownMembers returns the members of the cluster. While no leader supplies a list, it returns the
 // previous members: the next leader is among them. A list that lacks the most recent serving member
 // may belong to another cluster. In that case the previous members are returned too.
-func (r *route) knownMembers() []env.MemberAt {
+func (r *route) knownMembers() []env.MemberAddr {
 	list := r.list()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	has := func(l []env.MemberAt, at netip.AddrPort) bool {
-		return slices.ContainsFunc(l, func(m env.MemberAt) bool { return m.RPC == at })
+	has := func(l []env.MemberAddr, at netip.AddrPort) bool {
+		return slices.ContainsFunc(l, func(m env.MemberAddr) bool { return m.RPC == at })
 	}
 	if len(list) > 0 && (!r.lastUpstream.IsValid() || has(list, r.lastUpstream)) {
 		r.lastMembers = list
@@ -279,11 +279,11 @@ func (r *route) knownMembers() []env.MemberAt {
 // order, which spreads the served nodes over the members.
 func (r *route) rankedMembers() []netip.AddrPort {
 	list := r.knownMembers()
-	rank := func(m env.MemberAt) string {
+	rank := func(m env.MemberAddr) string {
 		h := sha256.Sum256([]byte(r.self + m.Node))
 		return string(h[:])
 	}
-	slices.SortFunc(list, func(a, b env.MemberAt) int { return strings.Compare(rank(a), rank(b)) })
+	slices.SortFunc(list, func(a, b env.MemberAddr) int { return strings.Compare(rank(a), rank(b)) })
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var addrs, last []netip.AddrPort
@@ -413,7 +413,7 @@ func (r *route) isDisconnected() bool {
 	if r.readConn != nil || r.disconnectedAt.IsZero() {
 		return false
 	}
-	return time.Since(r.disconnectedAt) >= queryTimeout || (r.lastErr != nil && time.Since(r.disconnectedAt) >= env.ServedTick)
+	return time.Since(r.disconnectedAt) >= queryTimeout || (r.lastErr != nil && time.Since(r.disconnectedAt) >= env.ProxyCheckInterval)
 }
 
 // recordFailure notes why no member serves this node.

@@ -18,8 +18,8 @@ import (
 // After the death of a leader nobody tells for a moment who the members are. A served node finds the next
 // one among those that it knew.
 func TestRouteBetweenLeaders(t *testing.T) {
-	told := []env.MemberAt{{Node: "a", RPC: netip.MustParseAddrPort("10.0.0.1:4781")}, {Node: "b", RPC: netip.MustParseAddrPort("10.0.0.2:4781")}}
-	w := &route{self: "guest", list: func() []env.MemberAt { return told }}
+	told := []env.MemberAddr{{Node: "a", RPC: netip.MustParseAddrPort("10.0.0.1:4781")}, {Node: "b", RPC: netip.MustParseAddrPort("10.0.0.2:4781")}}
+	w := &route{self: "guest", list: func() []env.MemberAddr { return told }}
 	if n := len(w.rankedMembers()); n != 2 {
 		t.Fatalf("it knows %d members", n)
 	}
@@ -27,7 +27,7 @@ func TestRouteBetweenLeaders(t *testing.T) {
 	if n := len(w.rankedMembers()); n != 2 {
 		t.Errorf("without a leader it knows %d members", n)
 	}
-	told = []env.MemberAt{{Node: "c", RPC: netip.MustParseAddrPort("10.0.0.3:4781")}}
+	told = []env.MemberAddr{{Node: "c", RPC: netip.MustParseAddrPort("10.0.0.3:4781")}}
 	if m := w.rankedMembers(); len(m) != 1 || m[0] != told[0].RPC {
 		t.Errorf("the next leader tells %v, and it knows %v", told, m)
 	}
@@ -274,11 +274,11 @@ func TestRouteIsDisconnected(t *testing.T) {
 		c := mustConnect(t)(w.Dial(t.Context()))
 		after(time.Minute, false)
 		c.Close()
-		after(env.ServedTick, false) // it is still connecting
+		after(env.ProxyCheckInterval, false) // it is still connecting
 		after(queryTimeout, true)
 		mustConnect(t)(w.Dial(t.Context())).Close()
 		w.recordFailure(bootstrap.ErrUnreachable)
-		after(env.ServedTick, true)
+		after(env.ProxyCheckInterval, true)
 	})
 }
 

@@ -94,7 +94,7 @@ func (s *Served) Run(ctx context.Context) {
 		s.Log.Warn(text)
 		s.Events.Add(events.Event{Type: "other_data", Text: text})
 	})()
-	t := time.NewTicker(env.ServedTick)
+	t := time.NewTicker(env.ProxyCheckInterval)
 	defer t.Stop()
 	var up *clientslot.Uplink
 	var waits time.Time // since when this node has waited to be admitted

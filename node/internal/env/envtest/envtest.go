@@ -19,8 +19,8 @@ func New(t testing.TB, cfg env.Config) (*env.Env, env.Owner) {
 	cfg.DataDir = t.TempDir()
 	e, owner := env.New(t.Context(), cfg)
 	owner.Publish(func(s *env.Setup) { s.ID = cfg.Name })
-	owner.Started()
-	t.Cleanup(func() { owner.End(nil) })
+	owner.MarkStarted()
+	t.Cleanup(func() { owner.MarkStopped(nil) })
 	return e, owner
 }
 
