@@ -34,7 +34,7 @@ func (n *Node) collector(shown []kinds.Kind) prometheus.Collector {
 		n.core.Router.Refresh()
 		s := n.Status()
 		m := meter.State{
-			Quorum: s.Quorum, Leads: s.Quorum && s.Leader == s.ID, Events: n.core.Events.Counted(), Work: n.core.Config().Meter.Rows(),
+			Quorum: s.Quorum, Leads: s.Quorum && s.Leader == s.ID, Events: n.core.Events.Counts(), Work: n.core.Config().Meter.Rows(),
 			DatabaseSize: s.Etcd.DBSize, DatabaseInUse: s.Etcd.DBInUse, DatabaseQuota: s.Etcd.Quota, DiskFree: s.Etcd.FreeDisk,
 		}
 		for _, p := range s.Problems {

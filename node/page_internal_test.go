@@ -43,7 +43,7 @@ func TestEventsOnPage(t *testing.T) {
 	t.Parallel()
 	n := unstarted(t, Config{})
 	n.core.Events.Add(events.Event{Type: "lock_lost", Name: "vip", Text: "lost", Fence: 7})
-	for range 2 * events.Kept {
+	for range 2 * events.RingSize {
 		n.core.Events.Add(events.Event{Type: "lock_acquired", Name: "x"})
 	}
 	n.core.Events.Add(events.Event{Type: "leader_changed", Text: "new leader: a"})

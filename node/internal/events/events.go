@@ -50,14 +50,14 @@ type Log struct {
 	boot string
 	now  func() time.Time
 
-	mu     sync.Mutex
-	often  ring              // lock and release events; thousands a second must not push out the others
-	rare   ring              // all else
-	next   uint64            // the number of the next event; the first is 1
-	counts map[string]uint64 // the number of events since the start, by type
-	news   wait.Notifier     // signals new events, and that the log was closed
-	rarely wait.Notifier     // the same for the ring rare, so that locks do not wake the journal
-	closed bool
+	mu          sync.Mutex
+	frequent    ring              // lock and release events; thousands a second must not push out the others
+	rare        ring              // all else
+	next        uint64            // the number of the next event; the first is 1
+	counts      map[string]uint64 // the number of events since the start, by type
+	changed     wait.Notifier     // signals new events, and that the log was closed
+	rareChanged wait.Notifier     // the same for the ring rare, so that locks do not wake the journal
+	closed      bool
 }
 
 // NewLog returns an empty Log with a random boot.
@@ -78,15 +78,15 @@ func (l *Log) Add(e Event) {
 	ring := l.ringOf(e)
 	ring.add(l.next, e)
 	if ring == &l.rare {
-		l.rarely.Broadcast()
+		l.rareChanged.Broadcast()
 	}
 	l.next++
 	l.counts[e.Type]++
-	l.news.Broadcast()
+	l.changed.Broadcast()
 }
 
-// Counted returns the number of events of each type since the start.
-func (l *Log) Counted() map[string]uint64 {
+// Counts returns the number of events of each type since the start.
+func (l *Log) Counts() map[string]uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return maps.Clone(l.counts)
@@ -97,23 +97,23 @@ func (l *Log) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true
-	l.rarely.Broadcast()
-	l.news.Broadcast()
+	l.rareChanged.Broadcast()
+	l.changed.Broadcast()
 }
 
 // Stream is node.Node.Events.
 func (l *Log) Stream(ctx context.Context, opts Options) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		pos, reported, known := l.position(opts.After)
-		if !known && !yield(l.reset(pos), nil) {
+		if !known && !yield(l.resetEvent(pos), nil) {
 			return
 		}
 		for {
-			batch, forgotten, wake, closed := l.after(pos)
-			if forgotten > max(pos, reported) && !yield(l.reset(pos), nil) {
+			batch, evicted, wake, closed := l.after(pos)
+			if evicted > max(pos, reported) && !yield(l.resetEvent(pos), nil) {
 				return
 			}
-			reported = forgotten
+			reported = evicted
 			for _, e := range batch {
 				if !yield(e.Event, nil) {
 					return
@@ -135,43 +135,43 @@ func (l *Log) Stream(ctx context.Context, opts Options) iter.Seq2[Event, error] 
 
 // position returns the number of the event with that ID, the number of the last forgotten event,
 // and whether all events after that ID are still known.
-func (l *Log) position(id string) (pos, forgotten uint64, known bool) {
+func (l *Log) position(id string) (pos, evicted uint64, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	forgotten = l.forgotten()
+	evicted = l.lastEvicted()
 	if id == "" {
-		return 0, forgotten, true
+		return 0, evicted, true
 	}
 	boot, num, _ := strings.Cut(id, "-")
 	n, err := strconv.ParseUint(num, 10, 64)
 	if err != nil || boot != l.boot || n >= l.next {
-		return 0, forgotten, false
+		return 0, evicted, false
 	}
-	return n, forgotten, n >= forgotten
+	return n, evicted, n >= evicted
 }
 
 // after returns copies of the events after pos, the number of the last dropped
 // event, and a channel that closes when there are more events.
-func (l *Log) after(pos uint64) (batch []numbered, forgotten uint64, wake <-chan struct{}, closed bool) {
+func (l *Log) after(pos uint64) (batch []numbered, evicted uint64, wake <-chan struct{}, closed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	batch = l.often.after(pos, l.rare.after(pos, nil))
+	batch = l.frequent.after(pos, l.rare.after(pos, nil))
 	slices.SortFunc(batch, func(a, b numbered) int { return cmp.Compare(a.n, b.n) })
-	return batch, l.forgotten(), l.news.Changed(), l.closed
+	return batch, l.lastEvicted(), l.changed.Changed(), l.closed
 }
 
 // rareAfter is like after, but leaves out the frequent events.
-func (l *Log) rareAfter(pos uint64) (batch []numbered, forgotten uint64, wake <-chan struct{}, closed bool) {
+func (l *Log) rareAfter(pos uint64) (batch []numbered, evicted uint64, wake <-chan struct{}, closed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	batch = l.rare.after(pos, nil)
 	slices.Reverse(batch)
-	return batch, l.rare.forgotten, l.rarely.Changed(), l.closed
+	return batch, l.rare.lastEvicted, l.rareChanged.Changed(), l.closed
 }
 
-func (l *Log) forgotten() uint64 { return max(l.often.forgotten, l.rare.forgotten) }
+func (l *Log) lastEvicted() uint64 { return max(l.frequent.lastEvicted, l.rare.lastEvicted) }
 
-func (l *Log) reset(pos uint64) Event {
+func (l *Log) resetEvent(pos uint64) Event {
 	return Event{ID: fmt.Sprintf("%s-%d", l.boot, pos), Time: l.now(), Type: "reset",
 		Text: "earlier events are no longer available; read the status"}
 }
@@ -186,5 +186,5 @@ func IsFailure(kind, text string) bool {
 	}
 	return slices.Contains([]string{"crashed", "problem", "blocked", "expelled", "healed", "journal_gap"}, kind) || (kind == "stopped" && text != Stopped) ||
 		slices.ContainsFunc([]string{"_lost", "_failed", "_dead", "_stuck", "_timed_out", "_rejected", "_refused"},
-			func(end string) bool { return strings.HasSuffix(kind, end) })
+			func(suffix string) bool { return strings.HasSuffix(kind, suffix) })
 }

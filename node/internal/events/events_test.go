@@ -37,13 +37,13 @@ func TestEventsResume(t *testing.T) {
 	}
 }
 
-func TestEventsForgetTheOldest(t *testing.T) {
+func TestOldestEventsAreEvicted(t *testing.T) {
 	l := NewLog()
-	for i := range Kept + 2 {
+	for i := range RingSize + 2 {
 		l.Add(Event{Type: fmt.Sprint(i + 1)})
 	}
 	got := collect(l, Options{Backlog: true})
-	if len(got) != Kept || got[0] != "3" {
+	if len(got) != RingSize || got[0] != "3" {
 		t.Fatalf("%d events from %s on", len(got), got[0])
 	}
 	if got := collect(l, Options{After: l.boot + "-1", Backlog: true}); got[0] != "reset" || got[1] != "3" {
@@ -60,16 +60,16 @@ func TestEventsOfLocks(t *testing.T) {
 	l := NewLog()
 	l.Add(Event{Type: "quorum_lost"})
 	l.Add(Event{Type: "quorum_restored"})
-	for range 2 * Kept {
+	for range 2 * RingSize {
 		l.Add(Event{Type: "lock_acquired"})
 		l.Add(Event{Type: "lock_released"})
 	}
 	l.Add(Event{Type: "stopping"})
 	got := collect(l, Options{Backlog: true})
-	if len(got) != 3+Kept || got[0] != "quorum_lost" || got[1] != "quorum_restored" || got[len(got)-1] != "stopping" {
+	if len(got) != 3+RingSize || got[0] != "quorum_lost" || got[1] != "quorum_restored" || got[len(got)-1] != "stopping" {
 		t.Errorf("%d events: %v … %v", len(got), got[:2], got[len(got)-1])
 	}
-	if got := collect(l, Options{After: l.boot + "-1", Backlog: true}); len(got) != 3+Kept || got[0] != "reset" || got[1] != "quorum_restored" {
+	if got := collect(l, Options{After: l.boot + "-1", Backlog: true}); len(got) != 3+RingSize || got[0] != "reset" || got[1] != "quorum_restored" {
 		t.Errorf("after the first %d events: %v …", len(got), got[:2])
 	}
 	if got := collect(l, Options{After: fmt.Sprintf("%s-%d", l.boot, l.next-3), Backlog: true}); fmt.Sprint(got) != "[lock_released stopping]" {
@@ -85,13 +85,13 @@ func TestEventsSlowReader(t *testing.T) {
 	for e := range l.Stream(context.Background(), Options{}) {
 		got = append(got, e.Type)
 		if len(got) == 1 {
-			for i := range Kept + 10 {
+			for i := range RingSize + 10 {
 				l.Add(Event{Type: fmt.Sprint(i + 2)})
 			}
 			l.Close()
 		}
 	}
-	if len(got) != 1+1+Kept || got[1] != "reset" || got[2] != "12" {
+	if len(got) != 1+1+RingSize || got[1] != "reset" || got[2] != "12" {
 		t.Errorf("%d events: %v …", len(got), got[:3])
 	}
 }

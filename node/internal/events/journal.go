@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	syncAfter  = time.Second      // a power cut costs the lines of this time; a killed process loses none that it wrote
-	retryAfter = 10 * time.Second // after a write has failed
-	closeWait  = 5 * time.Second  // for a disk that hangs
-	recalled   = 256              // the lines that a start decodes
+	syncDelay    = time.Second      // a power cut costs the lines of this time; a killed process loses none that it wrote
+	retryDelay   = 10 * time.Second // after a write has failed
+	closeTimeout = 5 * time.Second  // for a disk that hangs
+	tailLines    = 256              // the lines that a start decodes
 )
 
 // JournalConfig is what [OpenJournal] needs.
@@ -38,10 +38,10 @@ type Journal struct {
 	done    chan struct{}
 
 	// Only run uses these.
-	files   [2]file
+	files   [2]ringFile
 	number  uint64 // of the last line
 	pos     uint64 // the number in the Log of the last event that was written
-	repeats repeats
+	repeats repeatCounter
 	failing bool
 }
 
@@ -59,19 +59,19 @@ func OpenJournal(log *Log, cfg JournalConfig) *Journal {
 	}
 	var last []line
 	for i, in := range lines {
-		j.files[i] = file{path: cfg.Files[i], size: sizes[i]}
+		j.files[i] = ringFile{path: cfg.Files[i], size: fileSizes[i]}
 		if len(in) > 0 {
 			j.files[i].next, j.number = in[len(in)-1].end, max(j.number, in[len(in)-1].number)
 		}
-		last = append(last, in[max(0, len(in)-recalled):]...)
+		last = append(last, in[max(0, len(in)-tailLines):]...)
 	}
-	records := decode(inOrder(last))
+	records := decode(sortLines(last))
 	for _, r := range records {
 		j.earlier = append(j.earlier, r.Event)
-		j.repeats.again(r.Event) // a node that restarts in a loop repeats itself too
+		j.repeats.countRepeat(r.Event) // a node that restarts in a loop repeats itself too
 	}
 	if len(records) > 0 {
-		if text := crash(records[len(records)-1], cfg); text != "" {
+		if text := describeCrash(records[len(records)-1], cfg); text != "" {
 			cfg.Logger.Info(text)
 			log.Add(Event{Type: "crashed", Text: text})
 		}
@@ -80,35 +80,37 @@ func OpenJournal(log *Log, cfg JournalConfig) *Journal {
 	return j
 }
 
-// crash says how the node ended that wrote the last record, or returns "" if it stopped in order. An idle
+// describeCrash says how the node ended that wrote the last record, or returns "" if it stopped in order. An idle
 // node writes nothing, so the time is only a lower bound.
-func crash(last record, now JournalConfig) string {
-	how := killed + ", or has crashed"
+func describeCrash(last record, cfg JournalConfig) string {
+	how := killedText + ", or has crashed"
 	switch {
 	case last.Type == "stopped" || last.Boot == "":
 		return ""
-	case now.Boot == "" || now.Boot == UnknownBoot:
-		how = killed + ", or its machine lost power"
-	case last.Boot != now.Boot:
+	case cfg.Boot == "" || cfg.Boot == UnknownBoot:
+		how = killedText + ", or its machine lost power"
+	case last.Boot != cfg.Boot:
 		how = "its machine lost power, or was reset"
 	}
-	if now.Alive.After(last.Time) {
-		last.Time = now.Alive
+	if cfg.Alive.After(last.Time) {
+		last.Time = cfg.Alive
 	}
-	return "the node did not shut down gracefully: " + how + stillRan + last.Time.Format(time.RFC3339)
+	return "the node did not shut down gracefully: " + how + lastAliveText + last.Time.Format(time.RFC3339)
 }
 
 const (
-	killed   = "its process was killed"
-	stillRan = "; it still ran at "
+	killedText    = "its process was killed"
+	lastAliveText = "; it still ran at "
 )
 
 // ProcessCrashed reports whether the event tells of a crash that is not known to be one of the whole machine.
-func (e Event) ProcessCrashed() bool { return e.Type == "crashed" && strings.Contains(e.Text, killed) }
+func (e Event) ProcessCrashed() bool {
+	return e.Type == "crashed" && strings.Contains(e.Text, killedText)
+}
 
 // LastAlive returns when the node last surely ran before the event "crashed". Of other events it returns the time.
 func (e Event) LastAlive() time.Time {
-	_, text, _ := strings.Cut(e.Text, stillRan)
+	_, text, _ := strings.Cut(e.Text, lastAliveText)
 	if at, err := time.Parse(time.RFC3339, text); e.Type == "crashed" && err == nil && at.Before(e.Time) {
 		return at
 	}
@@ -124,8 +126,8 @@ func (j *Journal) run() {
 	defer j.sync()
 	var due <-chan time.Time
 	for {
-		batch, forgotten, wake, closed := j.log.rareAfter(j.pos)
-		err := j.write(batch, forgotten)
+		batch, evicted, wake, closed := j.log.rareAfter(j.pos)
+		err := j.write(batch, evicted)
 		if err != nil && !j.failing {
 			j.cfg.Logger.Warn("the journal cannot be written; its newest events are buffered in memory", "err", err)
 		}
@@ -133,9 +135,9 @@ func (j *Journal) run() {
 		case closed:
 			return
 		case due == nil && j.failing:
-			due = time.After(retryAfter)
+			due = time.After(retryDelay)
 		case due == nil && len(batch) > 0:
-			due = time.After(syncAfter)
+			due = time.After(syncDelay)
 		}
 		select {
 		case <-wake:
@@ -146,15 +148,15 @@ func (j *Journal) run() {
 	}
 }
 
-func (j *Journal) write(batch []numbered, forgotten uint64) error {
-	if forgotten > j.pos && len(batch) > 0 {
-		gap := Event{ID: fmt.Sprintf("%s-%d", j.log.boot, forgotten), Time: batch[0].Time, Type: "journal_gap", Text: "events are missing here: they could not be written to disk in time"}
-		batch = slices.Insert(batch, 0, numbered{forgotten, gap})
+func (j *Journal) write(batch []numbered, evicted uint64) error {
+	if evicted > j.pos && len(batch) > 0 {
+		gap := Event{ID: fmt.Sprintf("%s-%d", j.log.boot, evicted), Time: batch[0].Time, Type: "journal_gap", Text: "events are missing here: they could not be written to disk in time"}
+		batch = slices.Insert(batch, 0, numbered{evicted, gap})
 	}
 	for _, e := range batch {
 		e.Machine = j.cfg.Machine
 		text := encode(j.number+1, record{e.Event, j.cfg.Boot})
-		if !j.repeats.again(e.Event) || j.files[1].write(text, j.cfg.KeepFree) != nil {
+		if !j.repeats.countRepeat(e.Event) || j.files[1].write(text, j.cfg.KeepFree) != nil {
 			if err := j.files[0].write(text, j.cfg.KeepFree); err != nil {
 				return err
 			}
@@ -178,13 +180,13 @@ func (j *Journal) Close() {
 	j.log.Close()
 	select {
 	case <-j.done:
-	case <-time.After(closeWait):
+	case <-time.After(closeTimeout):
 	}
 }
 
 // Recent returns the last events of earlier starts, and the events that the Log keeps, without the
 // frequent ones. It does no I/O.
-func (j *Journal) Recent() []Event { return j.withKept(slices.Clone(j.earlier), time.Time{}) }
+func (j *Journal) Recent() []Event { return j.mergeBuffered(slices.Clone(j.earlier), time.Time{}) }
 
 // Read returns the events from that time on, oldest first. If the disk fails, or does not answer before ctx
 // ends, Read returns the error and the events that are in memory.
@@ -195,18 +197,18 @@ func (j *Journal) Read(ctx context.Context, since time.Time) (all []Event, err e
 	if len(all) == 0 {
 		all = slices.Clone(j.earlier)
 	}
-	return j.withKept(all, since), err
+	return j.mergeBuffered(all, since), err
 }
 
-// withKept puts the events of the Log in the place of their copies, since some may not be written yet.
-func (j *Journal) withKept(all []Event, since time.Time) []Event {
-	kept, _, _, _ := j.log.rareAfter(0)
+// mergeBuffered puts the events of the Log in the place of their copies, since some may not be written yet.
+func (j *Journal) mergeBuffered(all []Event, since time.Time) []Event {
+	buffered, _, _, _ := j.log.rareAfter(0)
 	ids := map[string]bool{}
-	for _, e := range kept {
+	for _, e := range buffered {
 		ids[e.ID] = true
 	}
 	all = slices.DeleteFunc(all, func(e Event) bool { return strings.HasPrefix(e.ID, j.log.boot) && ids[e.ID] })
-	for _, e := range kept {
+	for _, e := range buffered {
 		e.Machine = j.cfg.Machine
 		all = append(all, e.Event)
 	}
@@ -216,7 +218,7 @@ func (j *Journal) withKept(all []Event, since time.Time) []Event {
 // ReadJournal returns the events in the files from that time on, oldest first. A node may write meanwhile.
 func ReadJournal(files [2]string, since time.Time) (all []Event, err error) {
 	lines, err := load(files)
-	for _, r := range decode(inOrder(append(lines[0], lines[1]...))) {
+	for _, r := range decode(sortLines(append(lines[0], lines[1]...))) {
 		if !r.Time.Before(since) {
 			all = append(all, r.Event)
 		}
@@ -227,22 +229,22 @@ func ReadJournal(files [2]string, since time.Time) (all []Event, err error) {
 // Within an hour of the clock, only so many events go into the file of events. The others go into the file of
 // repeats, where they push out only each other. A handler that fails all week then does not erase a power cut.
 const (
-	perName = 12 // of one type and name
-	perType = 60
+	maxPerName = 12 // of one type and name
+	maxPerType = 60
 )
 
-type repeats struct {
+type repeatCounter struct {
 	hour time.Time
 	seen map[[2]string]int
 }
 
-// again counts e, and reports whether it belongs in the file of repeats.
-func (r *repeats) again(e Event) bool {
+// countRepeat counts e, and reports whether it belongs in the file of repeats.
+func (r *repeatCounter) countRepeat(e Event) bool {
 	if hour := e.Time.Truncate(time.Hour); r.seen == nil || !hour.Equal(r.hour) {
 		r.hour, r.seen = hour, map[[2]string]int{}
 	}
 	ofType, ofName := [2]string{e.Type}, [2]string{e.Type, "/" + e.Name}
-	if r.seen[ofType] >= perType || r.seen[ofName] >= perName {
+	if r.seen[ofType] >= maxPerType || r.seen[ofName] >= maxPerName {
 		return true
 	}
 	r.seen[ofType]++

@@ -30,14 +30,14 @@ import (
 // needs no repair, and a reader needs no lock.
 const lineFormat = "1"
 
-// journalMost is the most bytes in both files together.
-const journalMost = 3 << 20
+// maxJournalBytes is the most bytes in both files together.
+const maxJournalBytes = 3 << 20
 
-// sizes are the most bytes in the file of events, and in that of repeats.
-var sizes = [2]int64{journalMost / 3 * 2, journalMost / 3}
+// fileSizes are the most bytes in the file of events, and in that of repeats.
+var fileSizes = [2]int64{maxJournalBytes / 3 * 2, maxJournalBytes / 3}
 
-// fieldMost is the most bytes that a line keeps of one text.
-const fieldMost = 1024
+// maxFieldBytes is the most bytes that a line keeps of one text.
+const maxFieldBytes = 1024
 
 // A record is the JSON of a line.
 type record struct {
@@ -53,8 +53,8 @@ func encode(number uint64, r record) []byte {
 		texts = append(texts, &p.What, &p.Why, &p.Do)
 	}
 	for _, t := range texts {
-		if len(*t) > fieldMost {
-			*t = strings.ToValidUTF8((*t)[:fieldMost], "") + "…"
+		if len(*t) > maxFieldBytes {
+			*t = strings.ToValidUTF8((*t)[:maxFieldBytes], "") + "…"
 		}
 	}
 	body, _ := json.Marshal(r) // it fails only for a year after 9999, and readers then skip the line
@@ -74,9 +74,9 @@ func scan(data []byte) (all []line) {
 	var end int64
 	for text := range bytes.Lines(data) {
 		end += int64(len(text))
-		text, whole := bytes.CutSuffix(bytes.TrimLeft(text, "\x00"), []byte("\n")) // a power cut may leave zeros
+		text, terminated := bytes.CutSuffix(bytes.TrimLeft(text, "\x00"), []byte("\n")) // a power cut may leave zeros
 		sum, rest, _ := bytes.Cut(text, []byte(" "))
-		if want, err := strconv.ParseUint(string(sum), 16, 32); !whole || err != nil || uint32(want) != crc32.ChecksumIEEE(rest) {
+		if want, err := strconv.ParseUint(string(sum), 16, 32); !terminated || err != nil || uint32(want) != crc32.ChecksumIEEE(rest) {
 			continue
 		}
 		rest, known := bytes.CutPrefix(rest, []byte(lineFormat+" "))
@@ -85,10 +85,10 @@ func scan(data []byte) (all []line) {
 			all = append(all, line{number, body, end})
 		}
 	}
-	return inOrder(all)
+	return sortLines(all)
 }
 
-func inOrder(all []line) []line {
+func sortLines(all []line) []line {
 	slices.SortFunc(all, func(a, b line) int { return cmp.Compare(a.number, b.number) })
 	return all
 }
@@ -107,55 +107,55 @@ func decode(lines []line) (all []record) {
 	return all
 }
 
-// safely keeps root from following a link that the node's user has made, and everybody from waiting at a pipe.
-const safely = syscall.O_NOFOLLOW | syscall.O_NONBLOCK
+// safeOpenFlags keeps root from following a link that the node's user has made, and everybody from waiting at a pipe.
+const safeOpenFlags = syscall.O_NOFOLLOW | syscall.O_NONBLOCK
 
 // load returns the lines of both files. A missing file has none.
 func load(paths [2]string) (lines [2][]line, err error) {
 	for i, path := range paths {
-		f, failed := os.OpenFile(path, os.O_RDONLY|safely, 0)
-		if failed == nil {
+		f, readErr := os.OpenFile(path, os.O_RDONLY|safeOpenFlags, 0)
+		if readErr == nil {
 			var data []byte
-			data, failed = io.ReadAll(io.LimitReader(f, sizes[i]))
+			data, readErr = io.ReadAll(io.LimitReader(f, fileSizes[i]))
 			lines[i] = scan(data)
 			f.Close()
 		}
-		if !errors.Is(failed, fs.ErrNotExist) {
-			err = cmp.Or(err, failed)
+		if !errors.Is(readErr, fs.ErrNotExist) {
+			err = cmp.Or(err, readErr)
 		}
 	}
 	return lines, err
 }
 
-// A file is one ring. It is open from a write until the next sync.
-type file struct {
+// A ringFile is one ring. It is open from a write until the next sync.
+type ringFile struct {
 	path       string
 	size, next int64
 	f          *os.File
-	made       bool // its name has not been synced yet
+	created    bool // its name has not been synced yet
 }
 
-var errNoRoom = errors.New("the disk is nearly full, and the journal does not use the reserved space")
+var errNoSpace = errors.New("the disk is nearly full, and the journal does not use the reserved space")
 
 // open takes all the space that the file will ever need, and only if keepFree bytes stay free. From then on
 // the journal takes nothing from the reserve, and can record that the disk is full.
-func (r *file) open(keepFree int64) (err error) {
-	r.f, err = os.OpenFile(r.path, os.O_WRONLY|safely, 0)
+func (r *ringFile) open(keepFree int64) (err error) {
+	r.f, err = os.OpenFile(r.path, os.O_WRONLY|safeOpenFlags, 0)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if free, err := disk.Look(filepath.Dir(r.path)); err == nil && (free.Bytes < keepFree+r.size || free.FewFiles(true)) {
-		return errNoRoom
+		return errNoSpace
 	}
 	if r.f, err = os.OpenFile(r.path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
 		return err
 	}
-	r.next, r.made = 0, true
+	r.next, r.created = 0, true
 	fileutil.Preallocate(r.f, r.size, false) // without it the file still grows to its size and no further
 	return disk.Give(r.f)
 }
 
-func (r *file) write(text []byte, keepFree int64) error {
+func (r *ringFile) write(text []byte, keepFree int64) error {
 	if r.f == nil {
 		if err := r.open(keepFree); err != nil {
 			return err
@@ -175,14 +175,14 @@ func (r *file) write(text []byte, keepFree int64) error {
 	return nil
 }
 
-func (r *file) sync() error {
+func (r *ringFile) sync() error {
 	if r.f == nil {
 		return nil
 	}
 	err := errors.Join(r.f.Sync(), r.f.Close())
 	r.f = nil
-	if r.made {
-		r.made, err = false, errors.Join(err, disk.SyncDir(filepath.Dir(r.path)))
+	if r.created {
+		r.created, err = false, errors.Join(err, disk.SyncDir(filepath.Dir(r.path)))
 	}
 	return err
 }

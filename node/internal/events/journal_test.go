@@ -20,8 +20,8 @@ func journalIn(dir string) JournalConfig {
 	return JournalConfig{Files: [2]string{filepath.Join(dir, "a"), filepath.Join(dir, "b")}, Machine: "box1", Boot: "one", Logger: slog.New(slog.DiscardHandler)}
 }
 
-// life is one start of a node, with events of these types.
-func life(cfg JournalConfig, types ...string) {
+// runOnce is one start of a node, with events of these types.
+func runOnce(cfg JournalConfig, types ...string) {
 	l := NewLog()
 	j := OpenJournal(l, cfg)
 	for _, kind := range types {
@@ -51,14 +51,14 @@ func typesOf(all []Event) string {
 // A power cut may leave any beginning of the last line, and zeros behind it.
 func TestJournalAfterPowerCut(t *testing.T) {
 	cfg := journalIn(t.TempDir())
-	life(cfg, "started", "lock_acquired", "consumer_released", "stopped")
-	life(cfg, "started", "torn")
+	runOnce(cfg, "started", "lock_acquired", "consumer_released", "stopped")
+	runOnce(cfg, "started", "torn")
 	whole, _ := os.ReadFile(cfg.Files[0])
 	begin := bytes.LastIndexByte(whole[:len(whole)-1], '\n') + 1
 	cfg.Boot = "two"
 	for _, end := range []int{begin, begin + 1, begin + 20, len(whole) - 1} {
 		os.WriteFile(cfg.Files[0], append(slices.Clone(whole[:end]), make([]byte, 4096)...), 0o600)
-		life(cfg, "stopped")
+		runOnce(cfg, "stopped")
 		if all := stored(t, cfg); typesOf(all) != "started stopped started crashed stopped" || !strings.Contains(all[3].Text, "lost power, or was reset") {
 			t.Fatalf("cut at %d: %+v", end, all)
 		}
@@ -82,7 +82,7 @@ func TestCrash(t *testing.T) {
 		{"stopping", "one", "two", at.Add(time.Hour), "lost power, or was reset; it still ran at 2026-01-01T04:00:00Z"},
 		{"ready", UnknownBoot, UnknownBoot, at, "was killed, or its machine lost power"},
 	} {
-		got := crash(record{Event{Type: tt.last, Time: at}, tt.was}, JournalConfig{Boot: tt.is, Alive: tt.alive})
+		got := describeCrash(record{Event{Type: tt.last, Time: at}, tt.was}, JournalConfig{Boot: tt.is, Alive: tt.alive})
 		if !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
 			t.Errorf("%+v: %q", tt, got)
 		}
@@ -91,7 +91,7 @@ func TestCrash(t *testing.T) {
 
 func TestJournalIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg, long := journalIn(t.TempDir()), strings.Repeat("x", 10*fieldMost)
+		cfg, long := journalIn(t.TempDir()), strings.Repeat("x", 10*maxFieldBytes)
 		const events = 1500
 		add := func(e func(int) Event) {
 			l := NewLog()
@@ -102,21 +102,21 @@ func TestJournalIsBounded(t *testing.T) {
 			}
 			l.Add(Event{Type: "stopped"})
 		}
-		life(cfg, "quorum_lost", "stopped")
+		runOnce(cfg, "quorum_lost", "stopped")
 		add(func(int) Event { return Event{Type: "item_failed", Text: long, Error: long} })
 		if all := stored(t, cfg); all[0].Type != "quorum_lost" || len(all) > events/2 {
 			t.Errorf("after a flood, %d events begin with %s", len(all), all[0].Type)
 		}
 		os.Remove(cfg.Files[1])
 		add(func(i int) Event { return Event{Type: fmt.Sprint(i), Text: long, Error: long} })
-		life(cfg, "last")
+		runOnce(cfg, "last")
 		all := stored(t, cfg)
 		for i, e := range all[:len(all)-2] {
 			if want := fmt.Sprint(events - len(all) + 2 + i); e.Type != want {
 				t.Fatalf("event %d of %d is %s, want %s", i, len(all), e.Type, want)
 			}
 		}
-		if fi, _ := os.Stat(cfg.Files[0]); fi.Size() > sizes[0] || len(all) < events/2 || all[len(all)-1].Type != "last" {
+		if fi, _ := os.Stat(cfg.Files[0]); fi.Size() > fileSizes[0] || len(all) < events/2 || all[len(all)-1].Type != "last" {
 			t.Errorf("%d events in %d bytes", len(all), fi.Size())
 		}
 	})
@@ -129,7 +129,7 @@ func TestIdleJournalWritesNothing(t *testing.T) {
 		cfg := journalIn(dir)
 		defer OpenJournal(l, cfg).Close()
 		l.Add(Event{Type: "ready"})
-		time.Sleep(2 * syncAfter)
+		time.Sleep(2 * syncDelay)
 		if err := os.Remove(cfg.Files[0]); err != nil {
 			t.Fatal(err)
 		}
@@ -155,16 +155,16 @@ func TestJournalWaitsForItsDisk(t *testing.T) {
 		cfg := journalIn(dir)
 		j := OpenJournal(l, cfg)
 		defer j.Close()
-		for range Kept + 1 {
+		for range RingSize + 1 {
 			l.Add(Event{Type: "problem"})
 		}
 		synctest.Wait()
-		if all, err := j.Read(t.Context(), time.Time{}); len(all) != Kept || err != nil {
+		if all, err := j.Read(t.Context(), time.Time{}); len(all) != RingSize || err != nil {
 			t.Fatalf("from memory: %d events, %v", len(all), err)
 		}
 		os.Mkdir(dir, 0o700)
-		time.Sleep(2 * retryAfter)
-		if all, _ := j.Read(t.Context(), time.Time{}); len(all) != Kept+1 || len(stored(t, cfg)) != Kept+1 || all[0].Type != "journal_gap" {
+		time.Sleep(2 * retryDelay)
+		if all, _ := j.Read(t.Context(), time.Time{}); len(all) != RingSize+1 || len(stored(t, cfg)) != RingSize+1 || all[0].Type != "journal_gap" {
 			t.Errorf("%d events begin with %s", len(all), all[0].Type)
 		}
 	})

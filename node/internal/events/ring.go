@@ -6,8 +6,8 @@ import (
 	"github.com/quorate/quorate/kinds"
 )
 
-// Kept is how many events of each kind a node keeps for late readers.
-const Kept = 1024
+// RingSize is how many events of each kind a node keeps for late readers.
+const RingSize = 1024
 
 type numbered struct {
 	n uint64 // from 1
@@ -16,22 +16,22 @@ type numbered struct {
 
 // A ring keeps the last events that were added.
 type ring struct {
-	events    [Kept]numbered
-	added     uint64
-	forgotten uint64 // the number of the last dropped event; 0 if none was dropped
+	events      [RingSize]numbered
+	added       uint64
+	lastEvicted uint64 // the number of the last dropped event; 0 if none was dropped
 }
 
 func (r *ring) add(n uint64, e Event) {
-	at := &r.events[r.added%Kept]
-	r.forgotten = at.n
+	at := &r.events[r.added%RingSize]
+	r.lastEvicted = at.n
 	*at = numbered{n, e}
 	r.added++
 }
 
 // after appends the events after pos to batch, the newest first.
 func (r *ring) after(pos uint64, batch []numbered) []numbered {
-	for i := r.added; i > 0 && r.added-i < Kept; i-- {
-		e := r.events[(i-1)%Kept]
+	for i := r.added; i > 0 && r.added-i < RingSize; i-- {
+		e := r.events[(i-1)%RingSize]
 		if e.n <= pos {
 			break
 		}
@@ -47,19 +47,19 @@ func (e Event) Frequent() bool {
 
 func (l *Log) ringOf(e Event) *ring {
 	if e.Frequent() {
-		return &l.often
+		return &l.frequent
 	}
 	return &l.rare
 }
 
 // OfHolds returns the event types with these suffixes, for locks and similar recipes.
-func OfHolds(endings ...string) []string {
+func OfHolds(suffixes ...string) []string {
 	return kinds.OfHolds(func(k kinds.About) (types []string) {
 		if k.Name == kinds.Elections.Name { // the events of elections are named leadership_*
 			return nil
 		}
-		for _, end := range endings {
-			types = append(types, k.Name+end)
+		for _, suffix := range suffixes {
+			types = append(types, k.Name+suffix)
 		}
 		return types
 	})
