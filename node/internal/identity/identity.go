@@ -44,7 +44,7 @@ type Identity struct {
 	current atomic.Pointer[Certificates]
 	secrets atomic.Pointer[pki.Keys]    // set even with the user's own certificates; see deriveKeys
 	retired atomic.Pointer[pki.Notices] // see loadNotices
-	files   sync.Mutex                  // held while the certificates change, since Load may run beside Renew
+	filesMu sync.Mutex                  // held while the certificates change, since Load may run beside Renew
 }
 
 // Cluster is what Load must know of the node's cluster.
@@ -61,12 +61,12 @@ type Certificates struct {
 	End      time.Time         // when derived certificates with a lifetime expire; else zero
 	Problems []problem.Problem // what is wrong with the user's own certificates
 	Keys     *pki.Keys         // nil with the user's own certificates
-	written  string            // the result of sumOf for derived files, when they were made
+	checksum string            // the result of checksumFiles for derived files, when they were made
 	checked  time.Time         // when the user's certificates were last checked, or a renewal of derived ones last failed
 }
 
-// Last returns when the certificates expire, for display. It is zero if they practically never expire.
-func (c *Certificates) Last() time.Time {
+// Expiry returns when the certificates expire, for display. It is zero if they practically never expire.
+func (c *Certificates) Expiry() time.Time {
 	if c.Keys == nil {
 		return c.Files.NotAfter
 	}
@@ -84,10 +84,10 @@ func (i *Identity) Secrets() *pki.Keys { return i.secrets.Load() }
 // secret of its own, made at its first start, so that it can grow into a
 // cluster without a switch from http to https.
 func (i *Identity) Load(c Cluster) error {
-	i.files.Lock()
-	defer i.files.Unlock()
+	i.filesMu.Lock()
+	defer i.filesMu.Unlock()
 	if i.Own != nil {
-		if err := i.checkOwn(); err != nil || c.Secret == nil {
+		if err := i.checkUserCerts(); err != nil || c.Secret == nil {
 			return err
 		}
 	}
@@ -95,7 +95,7 @@ func (i *Identity) Load(c Cluster) error {
 	if err != nil || i.Own != nil {
 		return err
 	}
-	if err := i.mint(keys); err != nil {
+	if err := i.issueCertificates(keys); err != nil {
 		return err
 	}
 	return i.loadNotices(keys, c)
@@ -112,9 +112,9 @@ func (i *Identity) singleSecret() (pki.Secret, error) {
 	return secret, err
 }
 
-// checkOwn checks the user's own certificates. While the node runs, they may
+// checkUserCerts checks the user's own certificates. While the node runs, they may
 // expire or their files may be replaced.
-func (i *Identity) checkOwn() error {
+func (i *Identity) checkUserCerts() error {
 	now := time.Now()
 	files, problems, err := pki.CheckOwn(*i.Own, now)
 	if err != nil {
@@ -124,13 +124,13 @@ func (i *Identity) checkOwn() error {
 	return nil
 }
 
-func (i *Identity) mint(keys *pki.Keys) error {
+func (i *Identity) issueCertificates(keys *pki.Keys) error {
 	files, err := keys.WriteFiles(i.Dir, i.Lifetime, time.Now())
 	if err != nil {
 		return fmt.Errorf("write certificates: %w", err)
 	}
 	c := &Certificates{Files: files, Keys: keys}
-	c.written, _ = sumOf(files) // after an error Repair writes them once more
+	c.checksum, _ = checksumFiles(files) // after an error Repair writes them once more
 	if i.Lifetime != 0 {
 		c.End = files.NotAfter
 	}
@@ -141,17 +141,17 @@ func (i *Identity) mint(keys *pki.Keys) error {
 // Repair writes the derived certificates again if their files are damaged or missing. Each handshake reads them, so
 // the node would otherwise accept no new connection until it restarts.
 func (i *Identity) Repair() {
-	i.files.Lock()
-	defer i.files.Unlock()
+	i.filesMu.Lock()
+	defer i.filesMu.Unlock()
 	if c := i.Current(); c.Keys != nil {
-		if sum, err := sumOf(c.Files); err == nil && sum != c.written {
-			i.Log.Warn("the files of this node's certificates have changed, and are written again", "dir", i.Dir, "err", i.mint(c.Keys))
+		if sum, err := checksumFiles(c.Files); err == nil && sum != c.checksum {
+			i.Log.Warn("the files of this node's certificates have changed, and are written again", "dir", i.Dir, "err", i.issueCertificates(c.Keys))
 		}
 	}
 }
 
-// sumOf returns a checksum of the files. A missing file counts as empty.
-func sumOf(f pki.Files) (string, error) {
+// checksumFiles returns a checksum of the files. A missing file counts as empty.
+func checksumFiles(f pki.Files) (string, error) {
 	sum := sha256.New()
 	for _, path := range []string{f.CAFile, f.CertFile, f.KeyFile, f.ClientCertFile, f.ClientKeyFile} {
 		text, err := os.ReadFile(path)
@@ -163,45 +163,45 @@ func sumOf(f pki.Files) (string, error) {
 	return string(sum.Sum(nil)), nil
 }
 
-// The user's own certificates are checked every ownCheckPeriod. While something is
-// wrong, they are checked every ownCheckAgain, since the user may be replacing
+// The user's own certificates are checked every checkInterval. While something is
+// wrong, they are checked every retryInterval, since the user may be replacing
 // them. A failed renewal of derived certificates, on a full disk for example, is
-// also tried again every ownCheckAgain.
+// also tried again every retryInterval.
 const (
-	ownCheckPeriod = time.Hour
-	ownCheckAgain  = time.Minute
+	checkInterval = time.Hour
+	retryInterval = time.Minute
 )
 
 // Renew creates new certificates when a third of their lifetime is left. It uses the wall
 // clock, since a timer does not notice when the clock is set. etcd reads the files again at each
 // handshake, so nothing restarts.
 func (i *Identity) Renew() (renewed bool) {
-	if !i.files.TryLock() { // the state loop must not wait for the disk
+	if !i.filesMu.TryLock() { // the state loop must not wait for the disk
 		return false
 	}
-	defer i.files.Unlock()
+	defer i.filesMu.Unlock()
 	c := i.Current()
 	if c.Keys == nil {
-		period := ownCheckPeriod
+		period := checkInterval
 		if len(c.Problems) > 0 {
-			period = ownCheckAgain
+			period = retryInterval
 		}
 		if time.Since(c.checked) < period {
 			return false
 		}
-		if err := i.checkOwn(); err != nil {
+		if err := i.checkUserCerts(); err != nil {
 			p := problem.Problem{Code: "cert-file", What: "the certificates of this member can no longer be used", Why: err.Error(), Do: "put the files back"}
 			i.current.Store(&Certificates{Files: c.Files, Problems: []problem.Problem{p}, checked: time.Now()})
 		}
 		return false
 	}
-	if !renewalDue(c.End, i.Lifetime, time.Now()) || time.Since(c.checked) < ownCheckAgain {
+	if !renewalDue(c.End, i.Lifetime, time.Now()) || time.Since(c.checked) < retryInterval {
 		return false
 	}
-	if err := i.mint(c.Keys); err != nil {
-		again := *c
-		again.checked = time.Now()
-		i.current.Store(&again)
+	if err := i.issueCertificates(c.Keys); err != nil {
+		updated := *c
+		updated.checked = time.Now()
+		i.current.Store(&updated)
 		i.Log.Error("renew certificates", "err", err, "end", c.End)
 		return false
 	}
@@ -213,7 +213,7 @@ func (i *Identity) Renew() (renewed bool) {
 // they were made. A clock that is set back by up to a minute causes no renewal. A clock that shows
 // 1970 causes none either, since all other nodes would see the new certificates as expired.
 func renewalDue(end time.Time, lifetime time.Duration, now time.Time) bool {
-	return !end.IsZero() && (!now.Before(end.Add(-lifetime/3)) || (end.Sub(now) > lifetime+time.Minute && !now.Before(Earliest)))
+	return !end.IsZero() && (!now.Before(end.Add(-lifetime/3)) || (end.Sub(now) > lifetime+time.Minute && !now.Before(MinPlausibleTime)))
 }
 
 // TLSConfigs is [Certificates.TLSConfigs] for a node whose server also shows its notices about former secrets.
@@ -317,5 +317,5 @@ func (i *Identity) GossipSecrets() gossip.Secrets {
 	return s
 }
 
-// Earliest is a date in the past: a clock that shows an earlier date is wrong.
-var Earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+// MinPlausibleTime is a date in the past: a clock that shows an earlier date is wrong.
+var MinPlausibleTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)

@@ -28,7 +28,7 @@ func TestOwnCertificatesAmidRenewal(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		i := &Identity{Own: &pki.Own{CAFile: f.CAFile, CertFile: f.CertFile, KeyFile: f.KeyFile, ClientCertFile: f.ClientCertFile, ClientKeyFile: f.ClientKeyFile, ServerName: f.ServerName}}
-		if err := i.checkOwn(); err != nil {
+		if err := i.checkUserCerts(); err != nil {
 			t.Fatal(err)
 		}
 		move := func(from, to string) {
@@ -36,7 +36,7 @@ func TestOwnCertificatesAmidRenewal(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(ownCheckPeriod)
+		time.Sleep(checkInterval)
 		move(f.KeyFile, f.KeyFile+".new")
 		i.Renew()
 		if len(i.Current().Problems) != 1 {
@@ -61,7 +61,7 @@ func TestRenewalFailsQuietly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		i := &Identity{Lifetime: time.Hour, Dir: filepath.Join(dir, "tls"), Log: slog.New(slog.NewTextHandler(&log, nil))}
-		if err := i.mint(keys); err != nil {
+		if err := i.issueCertificates(keys); err != nil {
 			t.Fatal(err)
 		}
 		first := i.Current().End
