@@ -17,23 +17,23 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Own is the address that this node advertises; rule.go has the rule that chooses it. If the choice changes, the node
+// Advertiser is the address that this node advertises; rule.go has the rule that chooses it. If the choice changes, the node
 // restarts in-process. A node with data also starts while no address can be found, and then advertises its former one.
 // After Start has returned, the state loop owns the fields.
-type Own struct {
+type Advertiser struct {
 	Names *Names // set before the first call of Choose; may be nil
 
-	find      bootstrap.OwnAddr
-	current   candidate                       // the advertised address; zero for a single node
-	previous  netip.Addr                      // the last address that was found, by this process or an earlier one
-	paired    bool                            // the node has no address setting, and always follows the route to its peers
-	unplugged bool                            // no address could be found at the start
-	next      netip.Addr                      // the new address that the last check found; not valid if there is none
-	problem   atomic.Pointer[problem.Problem] // nil if the address has no problem
+	find           bootstrap.OwnAddr
+	current        candidate                       // the advertised address; zero for a single node
+	previous       netip.Addr                      // the last address that was found, by this process or an earlier one
+	paired         bool                            // the node has no address setting, and always follows the route to its peers
+	startedOffline bool                            // no address could be found at the start
+	next           netip.Addr                      // the new address that the last check found; not valid if there is none
+	problem        atomic.Pointer[problem.Problem] // nil if the address has no problem
 }
 
 // Choose returns the address at which the others reach the node that has this state.
-func (a *Own) Choose(o bootstrap.OwnAddr, state bootstrap.State, isPaired bool) (netip.Addr, error) {
+func (a *Advertiser) Choose(o bootstrap.OwnAddr, state bootstrap.State, isPaired bool) (netip.Addr, error) {
 	if o.Unlisted && len(o.Near) == 0 { // the machine may get a second network later
 		for _, p := range state.Peers {
 			if !p.RPC.Addr().IsLoopback() {
@@ -55,28 +55,28 @@ func (a *Own) Choose(o bootstrap.OwnAddr, state bootstrap.State, isPaired bool) 
 		return netip.Addr{}, err
 	}
 	a.problem.Store(&p.Problem)
-	was := a.current.addr // set only in a restart, not at the first start
+	former := a.current.addr // set only in a restart, not at the first start
 	if state.Member || state.Started {
 		if !a.paired {
-			was = cmp.Or(was, a.previous)
+			former = cmp.Or(former, a.previous)
 		}
-		was = cmp.Or(was, lastAddr(state))
+		former = cmp.Or(former, foundingAddr(state))
 	}
-	if !was.IsValid() && a.paired { // the program's pairing page must work without a network
-		was = netip.MustParseAddr(Loopback)
+	if !former.IsValid() && a.paired { // the program's pairing page must work without a network
+		former = netip.MustParseAddr(Loopback)
 	}
-	if !was.IsValid() {
+	if !former.IsValid() {
 		return netip.Addr{}, err
 	}
-	a.current = candidate{addr: was}
-	a.unplugged = true
-	return was, nil
+	a.current = candidate{addr: former}
+	a.startedOffline = true
+	return former, nil
 }
 
-func (a *Own) adopt(c candidate) {
+func (a *Advertiser) adopt(c candidate) {
 	a.current = c
 	a.previous = c.addr
-	a.unplugged = false
+	a.startedOffline = false
 	a.next = netip.Addr{}
 	a.problem.Store(nil)
 }
@@ -91,8 +91,8 @@ func Last(s bootstrap.State) netip.AddrPort {
 	return f.RPC
 }
 
-// lastAddr returns the address that the node had when its cluster formed.
-func lastAddr(s bootstrap.State) netip.Addr {
+// foundingAddr returns the address that the node had when its cluster formed.
+func foundingAddr(s bootstrap.State) netip.Addr {
 	if u, err := url.Parse(s.Born); err == nil && s.Born != "" {
 		if a, err := netip.ParseAddr(u.Hostname()); err == nil {
 			return a
@@ -105,12 +105,12 @@ func lastAddr(s bootstrap.State) netip.Addr {
 	return netip.Addr{}
 }
 
-// Forget is for a node that advertises no address any more.
-func (a *Own) Forget() { a.adopt(candidate{}) }
+// Reset is for a node that advertises no address any more.
+func (a *Advertiser) Reset() { a.adopt(candidate{}) }
 
-// Moved checks whether the advertised address is still right. It returns true if the node should move to an address
+// DetectChange checks whether the advertised address is still right. It returns true if the node should move to an address
 // that the previous check had not found.
-func (a *Own) Moved() (moved bool) {
+func (a *Advertiser) DetectChange() (moved bool) {
 	if !a.current.addr.IsValid() {
 		return false
 	}
@@ -124,7 +124,7 @@ func (a *Own) Moved() (moved bool) {
 		a.adopt(best)
 	default:
 		why := "the address changed while this node ran"
-		if a.unplugged {
+		if a.startedOffline {
 			why = "the machine had no address when this node started"
 		}
 		a.problem.Store(&problem.Problem{Code: "advertise",
@@ -161,10 +161,10 @@ func Listen(configured string, seeds []netip.AddrPort) netip.Addr {
 }
 
 // Next returns the new address that Moved has found.
-func (a *Own) Next() netip.Addr { return a.next }
+func (a *Advertiser) Next() netip.Addr { return a.next }
 
 // Problem returns what is wrong with the address, or nil. Any goroutine may call it.
-func (a *Own) Problem() *problem.Problem { return a.problem.Load() }
+func (a *Advertiser) Problem() *problem.Problem { return a.problem.Load() }
 
 // RaftURL returns the peer URL of a member at that address.
 func RaftURL(a netip.AddrPort) string {

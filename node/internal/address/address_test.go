@@ -10,14 +10,14 @@ import (
 )
 
 // Once the network is up it is seen whether the others were told right.
-func TestPluggedIn(t *testing.T) {
+func TestNetworkComesUp(t *testing.T) {
 	for _, tt := range []struct{ was, is, say string }{
 		{"10.0.0.1", "10.0.0.1", ""},
 		{"10.0.0.1", "10.0.0.2", "this machine's address is 10.0.0.2, but it advertises 10.0.0.1 to the others"},
 	} {
-		u := Own{find: bootstrap.OwnAddr{Explicit: tt.is}, current: candidate{addr: netip.MustParseAddr(tt.was)}, unplugged: true}
+		u := Advertiser{find: bootstrap.OwnAddr{Explicit: tt.is}, current: candidate{addr: netip.MustParseAddr(tt.was)}, startedOffline: true}
 		u.problem.Store(&problem.Problem{What: "there is no network"})
-		u.Moved()
+		u.DetectChange()
 		var got string
 		if p := u.problem.Load(); p != nil {
 			got = p.What
@@ -30,18 +30,18 @@ func TestPluggedIn(t *testing.T) {
 
 // A machine whose address changes while its node runs says so, and what to do: to the
 // others it is just gone.
-func TestAddressChangesMeanwhile(t *testing.T) {
+func TestAddressChangeIsDetected(t *testing.T) {
 	seeds := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:4780")}
 	for _, tt := range []struct{ was, is, say string }{
 		{"192.0.2.1", "192.0.2.2", "this machine's address is 192.0.2.2, but it advertises 192.0.2.1 to the others"},
 		{"192.0.2.1", "192.0.2.1", ""},
 	} {
-		var a Own
+		var a Advertiser
 		if _, err := a.Choose(bootstrap.OwnAddr{Explicit: tt.was, Seeds: seeds}, bootstrap.State{}, false); err != nil {
 			t.Fatal(err)
 		}
 		a.find.Explicit = tt.is
-		a.Moved()
+		a.DetectChange()
 		var got string
 		if p := a.problem.Load(); p != nil {
 			got = p.What
@@ -54,14 +54,14 @@ func TestAddressChangesMeanwhile(t *testing.T) {
 
 // A node that has moved to a fallback address, which the machine keeps, goes back when it can.
 func TestAddressComesBack(t *testing.T) {
-	var a Own
+	var a Advertiser
 	for _, addr := range []string{"192.0.2.1", "127.0.0.1"} {
 		if _, err := a.Choose(bootstrap.OwnAddr{Explicit: addr}, bootstrap.State{}, false); err != nil {
 			t.Fatal(err)
 		}
 	}
 	a.find.Explicit = "192.0.2.1"
-	if !a.Moved() || a.Moved() {
+	if !a.DetectChange() || a.DetectChange() {
 		t.Error("it must begin again, once")
 	}
 }

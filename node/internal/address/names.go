@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// minLookupPause also precedes the first lookup. A new pod's name may not exist yet, and DNS would cache that.
-	minLookupPause = 3 * time.Second
-	maxLookupPause = time.Minute
+	// minLookupInterval also precedes the first lookup. A new pod's name may not exist yet, and DNS would cache that.
+	minLookupInterval = 3 * time.Second
+	maxLookupInterval = time.Minute
 
 	// startLookupTimeout is enough for /etc/hosts or a healthy name server.
 	startLookupTimeout = 250 * time.Millisecond
@@ -57,16 +57,16 @@ func (n *Names) Run(ctx context.Context) {
 	}
 	var known []netip.Addr
 	var refreshed time.Time
-	var pause time.Duration
-	for wait.Sleep(ctx, minLookupPause) {
+	var interval time.Duration
+	for wait.Sleep(ctx, minLookupInterval) {
 		if addrs := hostaddr.Global(); !slices.Equal(addrs, known) {
 			known = addrs
-			pause = 0
+			interval = 0
 		}
-		if len(known) > 1 && time.Since(refreshed) >= pause {
+		if len(known) > 1 && time.Since(refreshed) >= interval {
 			n.refresh(ctx)
 			refreshed = time.Now()
-			pause = min(max(2*pause, minLookupPause), maxLookupPause)
+			interval = min(max(2*interval, minLookupInterval), maxLookupInterval)
 		}
 	}
 }

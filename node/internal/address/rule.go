@@ -74,7 +74,7 @@ func Select(o bootstrap.OwnAddr, preferred ...netip.Addr) (bootstrap.OwnAddr, er
 
 // evaluate returns what the node should advertise now. The node keeps an address that the machine still has, unless
 // another one has a higher rank, or the configuration or its join entry names another one.
-func (a *Own) evaluate() (candidate, error) {
+func (a *Advertiser) evaluate() (candidate, error) {
 	best, err := a.findBest()
 	switch {
 	case err != nil || a.paired:
@@ -88,12 +88,12 @@ func (a *Own) evaluate() (candidate, error) {
 }
 
 // hasCurrent reports whether the machine still has the advertised address. Loopback is only a placeholder here.
-func (a *Own) hasCurrent() bool {
+func (a *Advertiser) hasCurrent() bool {
 	return a.current.addr.IsGlobalUnicast() && hostaddr.IsOwn(a.current.addr)
 }
 
 // findBest returns the machine's address with the highest rank.
-func (a *Own) findBest() (candidate, error) {
+func (a *Advertiser) findBest() (candidate, error) {
 	named, others := a.Names.addrs()
 	o, err := Select(a.find, a.previous)
 	if err != nil {
@@ -131,7 +131,7 @@ func (a *Own) findBest() (candidate, error) {
 
 // findByRoute returns the address that leads to the other join entries. If none of those has been resolved, it relies
 // on what the node remembers. It returns the zero candidate if there is no route.
-func (a *Own) findByRoute(entries []netip.AddrPort) candidate {
+func (a *Advertiser) findByRoute(entries []netip.AddrPort) candidate {
 	if len(entries) > 0 {
 		return commonSource(entries, rankJoinRoute)
 	}

@@ -71,7 +71,7 @@ type Core struct {
 	cancel   context.CancelFunc // ends the state loop
 	loop     sync.WaitGroup     // the goroutine of the state loop, and the others that end with it
 	monitor  monitor
-	address  address.Own
+	address  address.Advertiser
 	usage    usage.Survey
 	overload diagnosis.OverloadFilter
 

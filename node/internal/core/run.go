@@ -209,7 +209,7 @@ func (c *Core) Leaderless() time.Duration { return c.monitor.leaderless.Elapsed(
 // restartOnAddressChange restarts the node in-process if its machine has a new address. The process keeps
 // its locks if the node reaches the other nodes again within the TTL.
 func (c *Core) restartOnAddressChange() {
-	if !c.address.Moved() {
+	if !c.address.DetectChange() {
 		return
 	}
 	old := c.Cluster()
