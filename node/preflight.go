@@ -24,11 +24,11 @@ func (c Config) Preflight() error {
 		return err
 	}
 	for _, dir := range []string{c.DataDir, c.WALDir} {
-		if err := sockets.Makeable(dir); err != nil {
+		if err := sockets.CheckCreatable(dir); err != nil {
 			return datadir.Refuse("the data directory "+dir+" cannot be created", err.Error(), "set it elsewhere, or create it for this user", err)
 		}
 	}
-	if err := sockets.Makeable(c.Files.Dir); err != nil && c.Files.Space >= 0 {
+	if err := sockets.CheckCreatable(c.Files.Dir); err != nil && c.Files.Space >= 0 {
 		return datadir.Refuse("the files directory "+c.Files.Dir+" cannot be created", err.Error(), "create it for this user, or set Files.Dir elsewhere", err)
 	}
 	if err := apps.CheckMachine(c.apps()); err != nil {

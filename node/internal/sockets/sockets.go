@@ -64,40 +64,40 @@ func Plan(control, group string) (Pair, error) {
 }
 
 // Share lets the members of a group, given by name or number, use the sockets.
-func (s *Pair) Share(group string) (err error) {
-	s.Mode, s.DirMode = 0o660, 0o750
-	s.GID, err = groupID(group)
+func (p *Pair) Share(group string) (err error) {
+	p.Mode, p.DirMode = 0o660, 0o750
+	p.GID, err = groupID(group)
 	return err
 }
 
 // Listen opens the control socket with its modes. A socket that a killed
 // process left behind is replaced; a socket that still accepts connections is
 // not touched.
-func (s Pair) Listen() (net.Listener, error) {
-	if err := s.prepareDir(); err != nil {
+func (p Pair) Listen() (net.Listener, error) {
+	if err := p.prepareDir(); err != nil {
 		return nil, err
 	}
-	return s.Open(s.Control)
+	return p.Open(p.Control)
 }
 
 // Open is Listen for one of the two paths, in a directory that exists.
-func (s Pair) Open(path string) (net.Listener, error) {
+func (p Pair) Open(path string) (net.Listener, error) {
 	unlock, err := disk.LockPath(path)
 	if errors.Is(err, disk.ErrInUse) {
-		return nil, socketInUse(path, "another node is opening it right now")
+		return nil, inUseError(path, "another node is opening it right now")
 	}
 	if err != nil {
-		return nil, cannotOpen(path, err)
+		return nil, openError(path, err)
 	}
 	defer unlock()
 	if err := listen.Clear(path); err != nil {
-		return nil, inTheWay(path, err)
+		return nil, occupiedError(path, err)
 	}
 	l, err := net.Listen("unix", path)
 	if err != nil {
-		return nil, cannotOpen(path, err)
+		return nil, openError(path, err)
 	}
-	if err := s.Protect(path); err != nil {
+	if err := p.Protect(path); err != nil {
 		l.Close()
 		return nil, err
 	}
@@ -105,13 +105,13 @@ func (s Pair) Open(path string) (net.Listener, error) {
 }
 
 // Protect gives a socket its mode and group.
-func (s Pair) Protect(path string) error {
-	if s.GID >= 0 {
-		if err := os.Lchown(path, -1, s.GID); err != nil {
-			return Refuse("the group of the socket "+path+" cannot be set", err.Error(), joinGroup(err), errors.Join(ErrUnusable, err))
+func (p Pair) Protect(path string) error {
+	if p.GID >= 0 {
+		if err := os.Lchown(path, -1, p.GID); err != nil {
+			return Refuse("the group of the socket "+path+" cannot be set", err.Error(), groupAdvice(err), errors.Join(ErrUnusable, err))
 		}
 	}
-	if err := os.Chmod(path, s.Mode); err != nil {
+	if err := os.Chmod(path, p.Mode); err != nil {
 		return fmt.Errorf("protect socket: %w", err)
 	}
 	return nil
@@ -119,19 +119,19 @@ func (s Pair) Protect(path string) error {
 
 // prepareDir creates the sockets' directory. An existing directory keeps its mode, but other users
 // must not be able to write to it: they could replace our socket with theirs.
-func (s Pair) prepareDir() error {
-	dir := filepath.Dir(s.Control)
-	err := s.checkDir()
+func (p Pair) prepareDir() error {
+	dir := filepath.Dir(p.Control)
+	err := p.checkDir()
 	if errors.Is(err, fs.ErrNotExist) {
-		if err := os.MkdirAll(dir, s.DirMode); err != nil {
-			return cannotCreate(dir, err)
+		if err := os.MkdirAll(dir, p.DirMode); err != nil {
+			return createDirError(dir, err)
 		}
-		if err := os.Chmod(dir, s.DirMode); err != nil { // the umask may have taken bits away
+		if err := os.Chmod(dir, p.DirMode); err != nil { // the umask may have taken bits away
 			return fmt.Errorf("protect socket directory: %w", err)
 		}
-		if s.GID >= 0 {
-			if err := os.Chown(dir, -1, s.GID); err != nil {
-				return Refuse("the group of the directory "+dir+" cannot be set", err.Error(), joinGroup(err), errors.Join(ErrUnusable, err))
+		if p.GID >= 0 {
+			if err := os.Chown(dir, -1, p.GID); err != nil {
+				return Refuse("the group of the directory "+dir+" cannot be set", err.Error(), groupAdvice(err), errors.Join(ErrUnusable, err))
 			}
 		}
 		return nil
@@ -141,8 +141,8 @@ func (s Pair) prepareDir() error {
 
 // checkDir refuses a directory that is unsafe or unusable for a socket. The error is fs.ErrNotExist if
 // the directory does not exist.
-func (s Pair) checkDir() error {
-	dir := filepath.Dir(s.Control)
+func (p Pair) checkDir() error {
+	dir := filepath.Dir(p.Control)
 	fi, err := os.Stat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -159,25 +159,25 @@ func (s Pair) checkDir() error {
 	return nil
 }
 
-// inTheWay turns an error of listen.Stale into a Problem.
-func inTheWay(path string, err error) error {
+// occupiedError turns an error of listen.Stale into a Problem.
+func occupiedError(path string, err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, listen.ErrNotSocket):
-		return notSocket(path)
+		return notSocketError(path)
 	case errors.Is(err, listen.ErrInUse):
-		return socketInUse(path, "another node answers on it")
+		return inUseError(path, "another node answers on it")
 	}
 	return Refuse("the socket "+path+" already exists", err.Error(), "see with ss -xlp which program uses it, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
 }
 
-func notSocket(path string) error {
+func notSocketError(path string) error {
 	return Refuse(path+" is not a socket", "another kind of file exists at that path", "move it away, or set Socket (--socket) elsewhere", ErrUnusable)
 }
 
-// joinGroup returns the advice for a failure to give a file to SocketGroup.
-func joinGroup(err error) string {
+// groupAdvice returns the advice for a failure to give a file to SocketGroup.
+func groupAdvice(err error) string {
 	if errors.Is(err, syscall.EINVAL) { // the group is not mapped in this user namespace
 		return "set SocketGroup to this process's own group: in its user namespace (PrivateUsers= of the unit) there is no other group"
 	}
@@ -195,11 +195,11 @@ func groupID(name string) (int, error) {
 	return strconv.Atoi(g.Gid)
 }
 
-func socketInUse(path, why string) error {
+func inUseError(path, why string) error {
 	return Refuse("the socket "+path+" is in use", why, "see that node with peer status --socket "+problem.Word(path)+", or set Socket (--socket) elsewhere", datadir.ErrInUse)
 }
 
-func cannotOpen(path string, err error) error {
+func openError(path string, err error) error {
 	return Refuse("the socket "+path+" cannot be opened", err.Error(), "set Socket (--socket) to a path in a directory that this user may write", errors.Join(ErrUnusable, err))
 }
 
@@ -208,38 +208,38 @@ func Refuse(what, why, do string, err error) error {
 	return &problem.Error{Problem: problem.Problem{Code: "socket", What: what, Why: why, Do: do}, Err: err}
 }
 
-func cannotCreate(dir string, err error) error {
+func createDirError(dir string, err error) error {
 	return Refuse("the socket directory "+dir+" cannot be created", err.Error(), "create it for this user, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
 }
 
 // Check returns why the sockets could not be opened, and changes nothing. The argument running says that
 // this node already has them open.
-func (s Pair) Check(running bool) error {
-	dir := filepath.Dir(s.Control)
-	switch err := s.checkDir(); {
+func (p Pair) Check(running bool) error {
+	dir := filepath.Dir(p.Control)
+	switch err := p.checkDir(); {
 	case errors.Is(err, fs.ErrNotExist):
-		if err := Makeable(dir); err != nil {
-			return cannotCreate(dir, err)
+		if err := CheckCreatable(dir); err != nil {
+			return createDirError(dir, err)
 		}
 		return nil
 	case err != nil:
 		return err
 	}
-	for _, path := range []string{s.Control, s.Etcd} {
+	for _, path := range []string{p.Control, p.Etcd} {
 		if fi, err := os.Lstat(path); err == nil && fi.Mode()&fs.ModeSocket == 0 {
-			return notSocket(path)
+			return notSocketError(path)
 		}
 	}
 	if running {
 		return nil
 	}
-	_, err := listen.Stale(s.Control)
-	return inTheWay(s.Control, err)
+	_, err := listen.Stale(p.Control)
+	return occupiedError(p.Control, err)
 }
 
-// Makeable returns why this user cannot create the directory. It returns nil if the directory
+// CheckCreatable returns why this user cannot create the directory. It returns nil if the directory
 // exists or can be created.
-func Makeable(dir string) error {
+func CheckCreatable(dir string) error {
 	if dir == "" {
 		return nil
 	}

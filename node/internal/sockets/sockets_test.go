@@ -66,9 +66,9 @@ func TestOneTakesStaleSocket(t *testing.T) {
 }
 
 // In a user namespace, as of a unit with PrivateUsers=, no membership helps.
-func TestJoinGroup(t *testing.T) {
+func TestGroupAdvice(t *testing.T) {
 	for err, want := range map[error]string{syscall.EPERM: "as a member of SocketGroup", syscall.EINVAL: "this process's own group"} {
-		if do := joinGroup(&os.PathError{Op: "lchown", Path: "x", Err: err}); !strings.Contains(do, want) {
+		if do := groupAdvice(&os.PathError{Op: "lchown", Path: "x", Err: err}); !strings.Contains(do, want) {
 			t.Errorf("after %v: %s", err, do)
 		}
 	}
