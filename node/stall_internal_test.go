@@ -20,7 +20,7 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 	if err := os.Chmod(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	impatient := testhook.With(t.Context(), &testhook.Hook{CloseMost: time.Second})
+	impatient := testhook.With(t.Context(), &testhook.Hook{CloseOverhead: time.Second})
 	n, err := Start(impatient, Config{DataDir: dir, TTL: 2 * time.Second, CloseTimeout: time.Second})
 	if err != nil {
 		t.Fatal(err)

@@ -28,7 +28,7 @@ func (c *Core) closeWithTimeout() error {
 	closed := make(chan error, 1)
 	go func() { closed <- c.close() }()
 	// The sum overflows if CloseTimeout is the longest duration (no limit); max guards against that.
-	t := time.NewTimer(max(c.cfg.CloseTimeout, c.cfg.CloseTimeout+cmp.Or(c.Hook.CloseMost, closeOverhead)))
+	t := time.NewTimer(max(c.cfg.CloseTimeout, c.cfg.CloseTimeout+cmp.Or(c.Hook.CloseOverhead, closeOverhead)))
 	defer t.Stop()
 	select {
 	case err := <-closed:

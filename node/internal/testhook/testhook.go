@@ -32,8 +32,8 @@ type Hook struct {
 	PairedPort   int
 	PairedCall   func() []netip.AddrPort
 
-	// CloseMost, if set, replaces the usual time that Close may take beyond CloseTimeout.
-	CloseMost time.Duration
+	// CloseOverhead, if set, replaces the usual time that Close may take beyond CloseTimeout.
+	CloseOverhead time.Duration
 
 	// Kill is set by Start. It ends the node like a killed process, as far as that is possible
 	// inside a process. Shut the Gate before calling it.
