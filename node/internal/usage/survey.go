@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	lookEvery  = 2 * time.Second  // whether the database is full
-	countEvery = 10 * time.Minute // while it stays full, and about as large
+	pollInterval    = 2 * time.Second  // whether the database is full
+	recountInterval = 10 * time.Minute // while it stays full, and about as large
 
-	keysAtOnce   = 10_000
-	valuesAtOnce = 16 // few, since each may have megabytes
+	keyBatchSize   = 10_000
+	valueBatchSize = 16 // few, since each may have megabytes
 )
 
 // A Survey knows the largest users of a full database. The zero value is ready to use.
@@ -38,17 +38,17 @@ func (s *Survey) Largest() string {
 func (s *Survey) Run(ctx context.Context, member func() *embed.Member, log *slog.Logger) {
 	var counted time.Time
 	var size int64 // the bytes in use at that time
-	for wait.Sleep(ctx, lookEvery) {
+	for wait.Sleep(ctx, pollInterval) {
 		m := member()
 		if m == nil {
 			continue
 		}
-		now := m.Status()
-		change := max(now.DBInUse-size, size-now.DBInUse)
-		if time.Since(counted) < countEvery && change < size/8 {
+		status := m.Status()
+		change := max(status.DBInUse-size, size-status.DBInUse)
+		if time.Since(counted) < recountInterval && change < size/8 {
 			continue
 		}
-		if !slices.Contains(now.Alarms, "NOSPACE") {
+		if !slices.Contains(status.Alarms, "NOSPACE") {
 			s.largest.Store("")
 			counted = time.Time{}
 			continue
@@ -60,9 +60,9 @@ func (s *Survey) Run(ctx context.Context, member func() *embed.Member, log *slog
 			s.largest.Store(all.largest())
 			log.Warn("the database is full" + s.Largest())
 			counted = began
-			size = now.DBInUse
+			size = status.DBInUse
 		}
-		wait.Sleep(ctx, min(9*time.Since(began), countEvery))
+		wait.Sleep(ctx, min(9*time.Since(began), recountInterval))
 	}
 }
 
@@ -70,17 +70,17 @@ func (s *Survey) Run(ctx context.Context, member func() *embed.Member, log *slog
 func count(ctx context.Context, kv clientv3.KV) (tally, error) {
 	all := tally{}
 	for from := "\x00"; ; {
-		page, err := kv.Get(ctx, from, clientv3.WithFromKey(), clientv3.WithLimit(keysAtOnce), clientv3.WithKeysOnly(), clientv3.WithSerializable())
+		page, err := kv.Get(ctx, from, clientv3.WithFromKey(), clientv3.WithLimit(keyBatchSize), clientv3.WithKeysOnly(), clientv3.WithSerializable())
 		if err != nil {
 			return nil, err
 		}
-		for keys := range slices.Chunk(page.Kvs, valuesAtOnce) {
+		for keys := range slices.Chunk(page.Kvs, valueBatchSize) {
 			end := string(keys[len(keys)-1].Key) + "\x00"
-			some, err := kv.Get(ctx, from, clientv3.WithRange(end), clientv3.WithLimit(valuesAtOnce), clientv3.WithSerializable())
+			batch, err := kv.Get(ctx, from, clientv3.WithRange(end), clientv3.WithLimit(valueBatchSize), clientv3.WithSerializable())
 			if err != nil {
 				return nil, err
 			}
-			for _, pair := range some.Kvs {
+			for _, pair := range batch.Kvs {
 				all.add(string(pair.Key), len(pair.Value))
 			}
 			from = end

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-const mostNamed = 3
+const maxNamed = 3
 
 // nouns says what owns the keys below /quorate/v1/<part>/<name>/.
 var nouns = map[string]string{
@@ -55,7 +55,7 @@ func (t tally) add(key string, valueBytes int) {
 func (t tally) largest() string {
 	users := slices.SortedFunc(maps.Keys(t), func(a, b string) int { return cmp.Or(cmp.Compare(t[b].bytes, t[a].bytes), strings.Compare(a, b)) })
 	var texts []string
-	for _, user := range users[:min(len(users), mostNamed)] {
+	for _, user := range users[:min(len(users), maxNamed)] {
 		switch s := t[user]; {
 		case s.bytes < 1<<20:
 		case s.dead > 0:
