@@ -22,7 +22,7 @@ var children = map[string]struct {
 	fn   func(t *testing.T, v *nodetest.VirtualNode)
 	want []string
 }{
-	"careless": {careless, []string{"a write with fence", "lease", "expires"}},
+	"careless": {writeAfterLockLoss, []string{"a write with fence", "lease", "expires"}},
 	"stopped":  {func(t *testing.T, v *nodetest.VirtualNode) { t.FailNow() }, nil},
 	"panicked": {func(t *testing.T, v *nodetest.VirtualNode) { panic("out of luck") }, []string{"out of luck"}},
 	"stuck": {func(t *testing.T, v *nodetest.VirtualNode) {
@@ -30,8 +30,8 @@ var children = map[string]struct {
 	}, []string{"deadlock"}},
 }
 
-// careless keeps writing after it has lost the lock.
-func careless(t *testing.T, v *nodetest.VirtualNode) {
+// writeAfterLockLoss keeps writing after it has lost the lock.
+func writeAfterLockLoss(t *testing.T, v *nodetest.VirtualNode) {
 	p := v.Process("careless", recipes.Options{TTL: recipes.MinTTL})
 	h, err := p.Recipes().Mutex("x").Lock(p.Context())
 	if err != nil {

@@ -23,12 +23,12 @@ import (
 // can be cut. They are numbered from 0. The methods must be called from the
 // test's goroutine; any error fails the test.
 type Machines struct {
-	t    testing.TB
-	wire *wire
-	all  []*machine
-	like node.Config // the defaults for the configuration of a node that is added later
-	join []string
-	dns  *resolver // nil if the join list has addresses
+	t        testing.TB
+	network  *raftNetwork
+	all      []*machine
+	defaults node.Config // the defaults for the configuration of a node that is added later
+	join     []string
+	dns      *resolver // nil if the join list has addresses
 }
 
 type machine struct {
@@ -40,13 +40,13 @@ type machine struct {
 	node     *node.Node // nil while it is down
 }
 
-// runs reports whether the node runs; the program under test may have closed it.
-func (x *machine) runs() bool {
-	if x.node == nil {
+// isRunning reports whether the node runs; the program under test may have closed it.
+func (m *machine) isRunning() bool {
+	if m.node == nil {
 		return false
 	}
 	select {
-	case <-x.node.Done():
+	case <-m.node.Done():
 		return false
 	default:
 		return true
@@ -68,11 +68,11 @@ func (x *machine) runs() bool {
 // speed here. Cluster cannot run in a testing/synctest bubble.
 func Cluster(t testing.TB, n int, cfg ...node.Config) *Machines {
 	t.Helper()
-	return cluster(t, n, nil, cfg)
+	return newCluster(t, n, nil, cfg)
 }
 
-// cluster implements Cluster. If dns is not nil, the machines have host names.
-func cluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
+// newCluster implements Cluster. If dns is not nil, the machines have host names.
+func newCluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
 	t.Helper()
 	if n < 1 || n > bootstrap.MaxVoters || (len(cfg) > 1 && len(cfg) != n) {
 		t.Fatalf("a cluster of %d nodes with %d configurations cannot be created", n, len(cfg))
@@ -80,12 +80,12 @@ func cluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
 	log, stopLog := testLog(t, slog.LevelWarn)
 	t.Cleanup(stopLog)
 	blocks := freeBlocks(t, n)
-	m := &Machines{t: t, wire: newWire(), join: joinOf(blocks), dns: dns}
+	m := &Machines{t: t, network: newRaftNetwork(), join: joinOf(blocks), dns: dns}
 	if dns != nil {
-		m.join = dns.begin(n, blocks[0])
+		m.join = dns.initJoinList(n, blocks[0])
 	}
-	m.like = node.Config{
-		Cluster: "test", DataDir: m.tempDir(), Logger: slog.New(quiet{Handler: log.Handler()}),
+	m.defaults = node.Config{
+		Cluster: "test", DataDir: m.tempDir(), Logger: slog.New(quietHandler{Handler: log.Handler()}),
 		// On a busy test machine a vote may take longer than a short election time-out, and
 		// no election would ever finish.
 		Timing: node.Timing{Tick: 50 * time.Millisecond, Election: time.Second},
@@ -106,12 +106,12 @@ func cluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
 	}
 	if len(cfg) > 0 { // later nodes inherit the settings that all nodes share
 		c := m.all[0].cfg
-		m.like.Cluster = c.Cluster
-		m.like.Secret = c.Secret
-		m.like.Timing = c.Timing
-		m.like.Voters = c.Voters
-		m.like.StartAlone = c.StartAlone
-		m.like.Logger = c.Logger
+		m.defaults.Cluster = c.Cluster
+		m.defaults.Secret = c.Secret
+		m.defaults.Timing = c.Timing
+		m.defaults.Voters = c.Voters
+		m.defaults.StartAlone = c.StartAlone
+		m.defaults.Logger = c.Logger
 	}
 	t.Cleanup(m.close)
 	for i := range m.all {
@@ -130,15 +130,15 @@ func cluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
 // add makes a machine for the next node. block is its first port.
 func (m *Machines) add(c node.Config, block int) {
 	name := fmt.Sprint("n", len(m.all)+1)
-	fill(&c.Name, name)
-	fill(&c.DataDir, filepath.Join(m.like.DataDir, name))
-	fill(&c.Cluster, m.like.Cluster)
-	fill(&c.Logger, m.like.Logger)
-	fill(&c.Timing, m.like.Timing)
-	fill(&c.Voters, m.like.Voters)
-	fill(&c.StartAlone, m.like.StartAlone)
+	setDefault(&c.Name, name)
+	setDefault(&c.DataDir, filepath.Join(m.defaults.DataDir, name))
+	setDefault(&c.Cluster, m.defaults.Cluster)
+	setDefault(&c.Logger, m.defaults.Logger)
+	setDefault(&c.Timing, m.defaults.Timing)
+	setDefault(&c.Voters, m.defaults.Voters)
+	setDefault(&c.StartAlone, m.defaults.StartAlone)
 	if c.Secret.String() == (node.Secret{}).String() {
-		c.Secret = m.like.Secret
+		c.Secret = m.defaults.Secret
 	}
 	hook := c.EtcdConfig
 	c.EtcdConfig = func(e *embed.EtcdConfig) {
@@ -154,8 +154,8 @@ func (m *Machines) add(c node.Config, block int) {
 	m.all = append(m.all, &machine{cfg: c, gate: &bootstrap.Gate{}})
 }
 
-// fill sets *p to v if *p is zero.
-func fill[T comparable](p *T, v T) {
+// setDefault sets *p to v if *p is zero.
+func setDefault[T comparable](p *T, v T) {
 	var zero T
 	if *p == zero {
 		*p = v
@@ -187,7 +187,7 @@ func (m *Machines) at(i int) *machine {
 func (m *Machines) start(i int) {
 	m.t.Helper()
 	x := m.at(i)
-	x.hook = &testhook.Hook{Gate: x.gate, Raft: m.wire.tap(i, x.cfg.Ports.Raft+1)}
+	x.hook = &testhook.Hook{Gate: x.gate, Raft: m.network.tap(i, x.cfg.Ports.Raft+1)}
 	if m.dns != nil {
 		x.hook.Resolve = m.dns.resolve
 	}
@@ -195,7 +195,7 @@ func (m *Machines) start(i int) {
 	defer cancel()
 	n, err := node.Start(testhook.With(ctx, x.hook), x.cfg)
 	if err != nil {
-		m.wire.unplug(i)
+		m.network.removeTap(i)
 		m.t.Fatalf("start %s: %v", x.cfg.Name, err)
 	}
 	x.node, x.id = n, n.Status().ID
@@ -215,7 +215,7 @@ func (m *Machines) Node(i int) *node.Node {
 func (m *Machines) Nodes() []*node.Node {
 	var nodes []*node.Node
 	for _, x := range m.all {
-		if x.runs() {
+		if x.isRunning() {
 			nodes = append(nodes, x.node)
 		}
 	}
@@ -243,12 +243,12 @@ func (m *Machines) Leader() int {
 	for {
 		leaders := map[string]bool{}
 		for _, x := range m.all {
-			if x.runs() && !x.isolated {
+			if x.isRunning() && !x.isolated {
 				leaders[x.node.Status().Leader] = true
 			}
 		}
 		for i, x := range m.all {
-			if len(leaders) == 1 && leaders[x.id] && x.runs() && !x.isolated {
+			if len(leaders) == 1 && leaders[x.id] && x.isRunning() && !x.isolated {
 				return i
 			}
 		}

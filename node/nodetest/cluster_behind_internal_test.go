@@ -18,7 +18,7 @@ import (
 // member stays behind. It returns the revision of a write.
 func writeThroughOthers(t *testing.T, ctx context.Context, c *Machines, i int) int64 {
 	t.Helper()
-	c.wire.cut(i, true)
+	c.network.setPartitioned(i, true)
 	for ctx.Err() == nil {
 		try, cancel := context.WithTimeout(ctx, time.Second)
 		r, err := c.Node(i).Etcd().Put(try, "k", "v")
@@ -57,7 +57,7 @@ func TestClusterServedWhileBehind(t *testing.T) {
 		tx.Lock()
 		apply = sync.OnceFunc(tx.Unlock)
 		t.Cleanup(apply)
-		c.wire.cut(i, false)
+		c.network.setPartitioned(i, false)
 		await("the member knows a leader", func() bool { return m.Server().Leader() != 0 })
 		return apply
 	}
@@ -127,7 +127,7 @@ func TestClusterSnapshotOfMemberBehind(t *testing.T) {
 		t.Errorf("SaveSnapshot while the others do not answer: revision %d of %d, %v", in.Revision, written, err)
 	}
 
-	c.wire.cut(i, false)
+	c.network.setPartitioned(i, false)
 	in, err = n.SaveSnapshot(ctx)
 	for refused(err) { // a busy machine
 		in, err = n.SaveSnapshot(ctx)

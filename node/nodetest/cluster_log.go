@@ -7,22 +7,22 @@ import (
 	"strings"
 )
 
-// quiet drops the warnings of etcd and memberlist. In a cluster whose nodes are
+// quietHandler drops the warnings of etcd and memberlist. In a cluster whose nodes are
 // killed and cut off on purpose, they log hundreds of lines for each missing
 // node. Errors and the node's own messages pass.
-type quiet struct {
+type quietHandler struct {
 	slog.Handler
-	foreign bool
+	fromDependency bool
 }
 
-func (q quiet) Enabled(ctx context.Context, l slog.Level) bool {
-	return (!q.foreign || l >= slog.LevelError) && q.Handler.Enabled(ctx, l)
+func (q quietHandler) Enabled(ctx context.Context, l slog.Level) bool {
+	return (!q.fromDependency || l >= slog.LevelError) && q.Handler.Enabled(ctx, l)
 }
 
-func (q quiet) Handle(ctx context.Context, r slog.Record) error {
+func (q quietHandler) Handle(ctx context.Context, r slog.Record) error {
 	drop := false
 	r.Attrs(func(a slog.Attr) bool {
-		drop = isForeign(a)
+		drop = isDependencyLogger(a)
 		return !drop
 	})
 	if drop && r.Level < slog.LevelError {
@@ -31,14 +31,14 @@ func (q quiet) Handle(ctx context.Context, r slog.Record) error {
 	return q.Handler.Handle(ctx, r)
 }
 
-func (q quiet) WithAttrs(as []slog.Attr) slog.Handler {
-	return quiet{q.Handler.WithAttrs(as), q.foreign || slices.ContainsFunc(as, isForeign)}
+func (q quietHandler) WithAttrs(as []slog.Attr) slog.Handler {
+	return quietHandler{q.Handler.WithAttrs(as), q.fromDependency || slices.ContainsFunc(as, isDependencyLogger)}
 }
 
-func (q quiet) WithGroup(name string) slog.Handler {
-	return quiet{q.Handler.WithGroup(name), q.foreign}
+func (q quietHandler) WithGroup(name string) slog.Handler {
+	return quietHandler{q.Handler.WithGroup(name), q.fromDependency}
 }
 
-func isForeign(a slog.Attr) bool {
+func isDependencyLogger(a slog.Attr) bool {
 	return a.Key == "logger" && (strings.HasPrefix(a.Value.String(), "etcd") || a.Value.String() == "memberlist")
 }

@@ -25,7 +25,7 @@ func ClusterByName(t testing.TB, n int, cfg ...node.Config) *Machines {
 		t.Skipf("this system has no further loopback addresses: %v", err)
 	}
 	l.Close()
-	return cluster(t, n, &resolver{last: firstHost, hosts: map[string]netip.Addr{}}, cfg)
+	return newCluster(t, n, &resolver{last: firstHost, hosts: map[string]netip.Addr{}}, cfg)
 }
 
 // SilenceDNS sets whether the resolver of a [ClusterByName] leaves all queries unanswered from now on.
@@ -52,8 +52,8 @@ type resolver struct {
 	silent bool
 }
 
-// begin returns the join list of n machines whose ports begin at block.
-func (r *resolver) begin(n, block int) (join []string) {
+// initJoinList returns the join list of n machines whose ports begin at block.
+func (r *resolver) initJoinList(n, block int) (join []string) {
 	r.block = block
 	for i := range n {
 		join = append(join, fmt.Sprintf("n%d.test", i+1))

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// settledAll waits until all nodes that run have their final role.
-func settledAll(t *testing.T, m *nodetest.Machines) {
+// awaitAllSettled waits until all nodes that run have their final role.
+func awaitAllSettled(t *testing.T, m *nodetest.Machines) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -23,8 +23,8 @@ func settledAll(t *testing.T, m *nodetest.Machines) {
 	}
 }
 
-// listed waits until node i has these voters on its member list, each at the address that it has now.
-func listed(t *testing.T, m *nodetest.Machines, i int, voters ...int) {
+// awaitVoters waits until node i has these voters on its member list, each at the address that it has now.
+func awaitVoters(t *testing.T, m *nodetest.Machines, i int, voters ...int) {
 	t.Helper()
 	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		right, all := 0, 0
@@ -56,22 +56,22 @@ func TestClusterByName(t *testing.T) {
 	t.Parallel()
 	m := nodetest.ClusterByName(t, 3)
 	job := m.Add(node.Config{Client: true}) // which finds the members by their names too
-	settledAll(t, m)
+	awaitAllSettled(t, m)
 	m.Kill(0, 1)
 	m.Exchange(0, 1)
 	restart(m, 0, 1)
-	listed(t, m, 2, 0, 1, 2)
+	awaitVoters(t, m, 2, 0, 1, 2)
 
 	m.Wipe(2) // its successor reads a list on which an address has its other spelling
 	m.Readdress(2)
 	m.Restart(2)
-	listed(t, m, 2, 0, 1, 2)
-	settledAll(t, m)
+	awaitVoters(t, m, 2, 0, 1, 2)
+	awaitAllSettled(t, m)
 
 	m.Readdress(0, 1, 2)
 	restart(m, 0, 1, 2)
-	listed(t, m, 0, 0, 1, 2)
-	listed(t, m, 1, 0, 1, 2)
+	awaitVoters(t, m, 0, 0, 1, 2)
+	awaitVoters(t, m, 1, 0, 1, 2)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	if _, err := m.Node(job).Etcd().Get(ctx, "k"); err != nil {
@@ -82,7 +82,7 @@ func TestClusterByName(t *testing.T) {
 	m.Kill(0, 1, 2)
 	m.SilenceDNS(true)
 	restart(m, 0, 1, 2)
-	settledAll(t, m)
+	awaitAllSettled(t, m)
 }
 
 // A node with LeaveOnClose is no voter once it is closed, and one again after its next start.
@@ -93,14 +93,14 @@ func TestLeaveOnClose(t *testing.T) {
 	m.Configure(2, func(c *node.Config) { c.LeaveOnClose = true })
 	m.Kill(2)
 	m.Restart(2)
-	settledAll(t, m)
+	awaitAllSettled(t, m)
 	if err := m.Node(2).Close(); err != nil {
 		t.Fatal(err)
 	}
-	listed(t, m, 0, 0, 1)
+	awaitVoters(t, m, 0, 0, 1)
 	m.Configure(2, func(c *node.Config) { c.LeaveOnClose = false })
 	m.Restart(2)
-	listed(t, m, 0, 0, 1, 2)
+	awaitVoters(t, m, 0, 0, 1, 2)
 }
 
 func restart(m *nodetest.Machines, which ...int) {

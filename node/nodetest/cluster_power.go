@@ -15,7 +15,7 @@ func (m *Machines) Stop(i int) {
 	if err := m.Node(i).Close(); err != nil && !errors.Is(err, node.ErrClosed) {
 		m.t.Errorf("close %s: %v", x.cfg.Name, err)
 	}
-	m.wire.unplug(i)
+	m.network.removeTap(i)
 	x.node = nil
 }
 
@@ -35,7 +35,7 @@ func (m *Machines) Kill(which ...int) {
 	}
 	for _, i := range which {
 		m.all[i].gate.Shut()
-		m.wire.cut(i, true)
+		m.network.setPartitioned(i, true)
 	}
 	var wg sync.WaitGroup
 	for _, i := range which {
@@ -43,9 +43,9 @@ func (m *Machines) Kill(which ...int) {
 	}
 	wg.Wait()
 	for _, i := range which {
-		m.wire.unplug(i)
+		m.network.removeTap(i)
 		m.all[i].node = nil
-		m.connect(i)
+		m.applyIsolation(i)
 	}
 }
 
@@ -69,25 +69,25 @@ func (m *Machines) Restart(i int) *node.Node {
 func (m *Machines) Isolate(i int) {
 	m.t.Helper()
 	m.at(i).isolated = true
-	m.connect(i)
+	m.applyIsolation(i)
 }
 
 // Heal ends [Machines.Isolate].
 func (m *Machines) Heal(i int) {
 	m.t.Helper()
 	m.at(i).isolated = false
-	m.connect(i)
+	m.applyIsolation(i)
 }
 
-// connect cuts or restores the network of machine i, according to its field isolated.
-func (m *Machines) connect(i int) {
+// applyIsolation cuts or restores the network of machine i, according to its field isolated.
+func (m *Machines) applyIsolation(i int) {
 	x := m.all[i]
 	if x.isolated {
 		x.gate.Shut()
 	} else {
 		x.gate.Open()
 	}
-	m.wire.cut(i, x.isolated)
+	m.network.setPartitioned(i, x.isolated)
 }
 
 // close ends all nodes when the test ends. The leader goes last: otherwise it would wait to hand
@@ -102,7 +102,7 @@ func (m *Machines) close() {
 		if err := x.node.Close(); err != nil && !errors.Is(err, node.ErrClosed) {
 			m.t.Errorf("close %s: %v", x.cfg.Name, err)
 		}
-		m.wire.unplug(i)
+		m.network.removeTap(i)
 	}
 	for i, x := range m.all {
 		switch {

@@ -23,7 +23,7 @@ func awaitStatus(t *testing.T, ctx context.Context, n *node.Node, what string, o
 	}
 }
 
-func shows(s node.Status, code string) bool {
+func hasProblem(s node.Status, code string) bool {
 	return slices.ContainsFunc(s.Problems, func(p node.Problem) bool { return p.Code == code })
 }
 
@@ -96,10 +96,10 @@ func TestClusterServesLaggingMember(t *testing.T) {
 	must(nil, held.Release(ctx))
 	must(nil, <-got)
 	must(socket.Put(ctx, "k", "2"))
-	awaitStatus(t, ctx, n, "it says why others serve", func(s node.Status) bool { return s.Quorum && s.ServedBy != "" && shows(s, "member-slow") })
+	awaitStatus(t, ctx, n, "it says why others serve", func(s node.Status) bool { return s.Quorum && s.ServedBy != "" && hasProblem(s, "member-slow") })
 
 	apply()
-	awaitStatus(t, ctx, n, "it serves again", func(s node.Status) bool { return s.ServedBy == "" && !shows(s, "member-slow") })
+	awaitStatus(t, ctx, n, "it serves again", func(s node.Status) bool { return s.ServedBy == "" && !hasProblem(s, "member-slow") })
 	must(n.Etcd().Put(ctx, "k", "3"))
 	for name, told := range watches {
 		if seen := <-told; seen != "123" {
@@ -109,7 +109,7 @@ func TestClusterServesLaggingMember(t *testing.T) {
 }
 
 // A learner stands for no election, and a served machine has no raft. Both say when they are cut off.
-func TestClusterTruthWithoutVote(t *testing.T) {
+func TestClusterNonVotersReportPartition(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := Cluster(t, 1, node.Config{Voters: 1})
@@ -128,11 +128,11 @@ func TestClusterTruthWithoutVote(t *testing.T) {
 	c.Isolate(0)
 	for _, n := range []*node.Node{learner, served} {
 		awaitStatus(t, ctx, n, "it says that it is cut off", func(s node.Status) bool {
-			return n.Recipes().Majority().Err != nil && n.Keys("/app/").Fresh().Err != nil && !s.Quorum && s.StaleSince != nil && len(s.Problems) > 0 && !shows(s, "rpc-blocked")
+			return n.Recipes().Majority().Err != nil && n.Keys("/app/").Fresh().Err != nil && !s.Quorum && s.StaleSince != nil && len(s.Problems) > 0 && !hasProblem(s, "rpc-blocked")
 		})
 	}
 	m, _ := c.at(1).hook.Member()
-	awaitStatus(t, ctx, learner, "it forgets the silent leader", func(s node.Status) bool { return m.Status().Leader == 0 && shows(s, "no-quorum") })
+	awaitStatus(t, ctx, learner, "it forgets the silent leader", func(s node.Status) bool { return m.Status().Leader == 0 && hasProblem(s, "no-quorum") })
 	c.Heal(0)
 	for _, n := range []*node.Node{learner, served} {
 		awaitStatus(t, ctx, n, "it is current again", func(s node.Status) bool { return current(s) && n.Keys("/app/").Fresh().Err == nil })

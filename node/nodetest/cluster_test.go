@@ -19,7 +19,7 @@ func TestClusterIsolate(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	first := c.Leader()
 	put(t, ctx, c.Node(first), "k", "before")
 
@@ -52,7 +52,7 @@ func TestClusterRaftCutOff(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, 30*time.Second)
+	ctx := testContext(t, 30*time.Second)
 	cut := c.Leader()
 	told := func(want bool) func() bool {
 		return func() bool {
@@ -89,7 +89,7 @@ func TestClusterKill(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3, node.Config{TTL: 10 * time.Minute}) // longer than any timeout: no lock is free by its end
-	ctx := within(t, 30*time.Second)
+	ctx := testContext(t, 30*time.Second)
 	lock := func(i int, name string) {
 		t.Helper()
 		if _, err := c.Node(i).Mutex(name).Lock(ctx); err != nil {
@@ -127,7 +127,7 @@ func TestClusterClosedByProgram(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	first := c.Leader()
 	if err := c.Node(first).Close(); err != nil {
 		t.Error(err)
@@ -168,9 +168,9 @@ func get(t *testing.T, ctx context.Context, n *node.Node, k string, opts ...clie
 	return string(r.Kvs[0].Value)
 }
 
-// within bounds what takes far less than d on a quiet machine. A busy one gets
+// testContext bounds what takes far less than d on a quiet machine. A busy one gets
 // more time, three minutes at least.
-func within(t *testing.T, d time.Duration) context.Context {
+func testContext(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), max(3*d, 3*time.Minute))
 	t.Cleanup(cancel)

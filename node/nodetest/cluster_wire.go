@@ -13,17 +13,17 @@ import (
 	"time"
 )
 
-// wire carries the raft traffic between the members of a cluster. Each member
+// raftNetwork carries the raft traffic between the members of a cluster. Each member
 // has a tap in front of it, at the address that the others know. The tap
 // terminates TLS and learns from the certificate which node is calling, so a
 // node can be cut off in both directions. It then speaks TLS to its member. mu
 // guards all fields.
-type wire struct {
-	mu     sync.Mutex
-	cuts   map[int]bool
-	taps   map[int]*tap
-	keys   map[string]int // the node's number, by the public key of its client certificate
-	relays map[*relay]struct{}
+type raftNetwork struct {
+	mu          sync.Mutex
+	partitioned map[int]bool
+	taps        map[int]*tap
+	keys        map[string]int // the node's number, by the public key of its client certificate
+	relays      map[*relay]struct{}
 }
 
 // tap listens for one member.
@@ -41,13 +41,13 @@ type relay struct {
 
 const handshakeTimeout = 5 * time.Second
 
-func newWire() *wire {
-	return &wire{cuts: map[int]bool{}, taps: map[int]*tap{}, keys: map[string]int{}, relays: map[*relay]struct{}{}}
+func newRaftNetwork() *raftNetwork {
+	return &raftNetwork{partitioned: map[int]bool{}, taps: map[int]*tap{}, keys: map[string]int{}, relays: map[*relay]struct{}{}}
 }
 
 // tap returns the hook that puts a tap in front of node i. The node's member then listens on the
 // port inner.
-func (w *wire) tap(i, inner int) func(netip.AddrPort, *tls.Config, *tls.Config) (netip.AddrPort, error) {
+func (n *raftNetwork) tap(i, inner int) func(netip.AddrPort, *tls.Config, *tls.Config) (netip.AddrPort, error) {
 	return func(public netip.AddrPort, server, client *tls.Config) (netip.AddrPort, error) {
 		key, err := clientKey(client)
 		if err != nil {
@@ -58,13 +58,13 @@ func (w *wire) tap(i, inner int) func(netip.AddrPort, *tls.Config, *tls.Config) 
 			return netip.AddrPort{}, fmt.Errorf("listen on the raft address: %w", err)
 		}
 		t := &tap{l: l}
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		if other, known := w.keys[key]; known && other != i {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if other, known := n.keys[key]; known && other != i {
 			l.Close()
 			return netip.AddrPort{}, errors.New("two nodes have the same client certificate, so their calls cannot be told apart: leave Config.TLS empty or give each node its own certificate")
 		}
-		w.keys[key], w.taps[i] = i, t
+		n.keys[key], n.taps[i] = i, t
 		at := netip.AddrPortFrom(public.Addr(), uint16(inner))
 		client = client.Clone()
 		if client.ServerName == "" {
@@ -74,7 +74,7 @@ func (w *wire) tap(i, inner int) func(netip.AddrPort, *tls.Config, *tls.Config) 
 		client.CurvePreferences = []tls.CurveID{tls.CurveP256}
 		server = server.Clone()
 		server.CurvePreferences = []tls.CurveID{tls.X25519, tls.CurveP256}
-		t.wg.Go(func() { w.accept(i, t, at, server, client) })
+		t.wg.Go(func() { n.accept(i, t, at, server, client) })
 		return at, nil
 	}
 }
@@ -92,19 +92,19 @@ func clientKey(client *tls.Config) (string, error) {
 	return string(leaf.RawSubjectPublicKeyInfo), nil
 }
 
-func (w *wire) accept(i int, t *tap, at netip.AddrPort, server, client *tls.Config) {
+func (n *raftNetwork) accept(i int, t *tap, at netip.AddrPort, server, client *tls.Config) {
 	for {
 		c, err := t.l.Accept()
 		if err != nil {
 			return // closed
 		}
 		r := &relay{from: -1, to: i, caller: c}
-		if !w.add(r) {
+		if !n.add(r) {
 			continue
 		}
 		t.wg.Go(func() {
-			defer w.drop(r)
-			if err := w.connect(r, at, server, client); err == nil {
+			defer n.drop(r)
+			if err := n.connect(r, at, server, client); err == nil {
 				r.copy()
 			}
 		})
@@ -112,52 +112,52 @@ func (w *wire) accept(i int, t *tap, at netip.AddrPort, server, client *tls.Conf
 }
 
 // add accepts a connection, unless its target member is cut off.
-func (w *wire) add(r *relay) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.cuts[r.to] || w.taps[r.to] == nil {
+func (n *raftNetwork) add(r *relay) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.partitioned[r.to] || n.taps[r.to] == nil {
 		r.caller.Close()
 		return false
 	}
-	w.relays[r] = struct{}{}
+	n.relays[r] = struct{}{}
 	return true
 }
 
-func (w *wire) drop(r *relay) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (n *raftNetwork) drop(r *relay) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	r.close()
-	delete(w.relays, r)
+	delete(n.relays, r)
 }
 
 // connect dials the member and finds out which node is calling. It dials before the TLS
 // handshake with the caller, which is wasted if the dial fails. That is common: a node that
 // waits to be admitted has no member yet, and the others call it ten times a second.
-func (w *wire) connect(r *relay, at netip.AddrPort, server, client *tls.Config) (err error) {
+func (n *raftNetwork) connect(r *relay, at netip.AddrPort, server, client *tls.Config) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 	defer cancel()
-	behind, err := (&net.Dialer{}).DialContext(ctx, "tcp", at.String())
+	backend, err := (&net.Dialer{}).DialContext(ctx, "tcp", at.String())
 	if err != nil {
 		return err
 	}
 	defer func() {
 		if err != nil {
-			behind.Close()
+			backend.Close()
 		}
 	}()
 	caller := tls.Server(r.caller, server)
 	if err := caller.HandshakeContext(ctx); err != nil {
 		return err
 	}
-	member := tls.Client(behind, client)
+	member := tls.Client(backend, client)
 	if err := member.HandshakeContext(ctx); err != nil {
 		return err
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	from, known := w.keys[string(caller.ConnectionState().PeerCertificates[0].RawSubjectPublicKeyInfo)]
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	from, known := n.keys[string(caller.ConnectionState().PeerCertificates[0].RawSubjectPublicKeyInfo)]
 	r.from, r.member = from, member
-	if !known || w.cuts[from] || w.cuts[r.to] {
+	if !known || n.partitioned[from] || n.partitioned[r.to] {
 		r.close()
 		return net.ErrClosed
 	}
@@ -191,33 +191,33 @@ func (r *relay) close() {
 	}
 }
 
-// cut takes a machine off the wire, or puts it back.
-func (w *wire) cut(i int, off bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.cuts[i] = off
+// setPartitioned takes a machine off the wire, or puts it back.
+func (n *raftNetwork) setPartitioned(i int, off bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.partitioned[i] = off
 	if off {
-		w.closeRelays(i)
+		n.closeRelays(i)
 	}
 }
 
-func (w *wire) closeRelays(i int) {
-	for r := range w.relays {
+func (n *raftNetwork) closeRelays(i int) {
+	for r := range n.relays {
 		if r.from == i || r.to == i {
 			r.close()
 		}
 	}
 }
 
-// unplug removes the tap of a member that has ended.
-func (w *wire) unplug(i int) {
-	w.mu.Lock()
-	t := w.taps[i]
-	delete(w.taps, i)
+// removeTap removes the tap of a member that has ended.
+func (n *raftNetwork) removeTap(i int) {
+	n.mu.Lock()
+	t := n.taps[i]
+	delete(n.taps, i)
 	if t != nil {
-		w.closeRelays(i)
+		n.closeRelays(i)
 	}
-	w.mu.Unlock()
+	n.mu.Unlock()
 	if t != nil {
 		t.l.Close()
 		t.wg.Wait()

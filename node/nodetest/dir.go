@@ -22,20 +22,20 @@ func shortDir() (string, error) {
 	return os.MkdirTemp(where, "q")
 }
 
-// memory is an in-memory file system on Linux. A server in virtual time makes about twenty
+// tmpfsDir is an in-memory file system on Linux. A server in virtual time makes about twenty
 // files and directories. On a disk, that would take most of the time of a seed's run.
-const memory = "/dev/shm"
+const tmpfsDir = "/dev/shm"
 
 const virtualPrefix = "quorate-virtual-"
 
-var tidy = sync.OnceFunc(func() { sweep(memory) })
+var sweepOnce = sync.OnceFunc(func() { sweep(tmpfsDir) })
 
 // virtualDir makes a directory for a server in virtual time. It is in memory,
 // unless TMPDIR is set or the system has no such file system.
 func virtualDir() (dir string, remove func(), err error) {
 	if os.Getenv("TMPDIR") == "" {
-		tidy()
-		if dir, err := os.MkdirTemp(memory, virtualPrefix); err == nil {
+		sweepOnce()
+		if dir, err := os.MkdirTemp(tmpfsDir, virtualPrefix); err == nil {
 			lock, _ := disk.LockDir(dir) // without the lock, sweep still leaves it alone for an hour
 			return dir, func() { os.RemoveAll(dir); lock.Unlock() }, nil
 		}

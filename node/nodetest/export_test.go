@@ -1,18 +1,18 @@
 package nodetest
 
 var (
-	ChosenSeeds = chosenSeeds
+	ChosenSeeds = parseSeeds
 	ReplayLine  = replayLine
 	Sweep       = sweep
 )
 
-// Story is what was done to v so far, in order.
-func (v *VirtualNode) Story() []string {
+// Trace is what was done to v so far, in order.
+func (v *VirtualNode) Trace() []string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return append([]string(nil), v.notes...)
+	return append([]string(nil), v.trace...)
 }
 
 // CutRaft takes raft from node i, or gives it back, and leaves it gossip and the
 // cluster RPC.
-func (m *Machines) CutRaft(i int, off bool) { m.wire.cut(i, off) }
+func (m *Machines) CutRaft(i int, off bool) { m.network.setPartitioned(i, off) }

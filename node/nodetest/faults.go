@@ -92,8 +92,8 @@ func (f Faults) withDefaults() Faults {
 	return f
 }
 
-// chosen returns the faults for an optional last argument.
-func chosen(f []Faults) *Faults {
+// faultsOrDefault returns the faults for an optional last argument.
+func faultsOrDefault(f []Faults) *Faults {
 	c := DefaultFaults
 	if len(f) > 0 {
 		c = f[0]
@@ -102,21 +102,21 @@ func chosen(f []Faults) *Faults {
 	return &c
 }
 
-// site is where a decision about a fault is made.
-type site uint8
+// faultSite is where a decision about a fault is made.
+type faultSite uint8
 
 const (
-	atRead   site = iota // a call without effects
-	atLocal              // a call that one member answers alone
-	atWrite              // a call with effects, and a renewal
-	atPut                // a call with effects that needs space
-	atOpen               // a watch that is opened
-	atEvents             // a response of a watch
+	atRead   faultSite = iota // a call without effects
+	atLocal                   // a call that one member answers alone
+	atWrite                   // a call with effects, and a renewal
+	atPut                     // a call with effects that needs space
+	atOpen                    // a watch that is opened
+	atEvents                  // a response of a watch
 )
 
-// verdict is one decision about a fault. Every decision draws the same number of random
+// decision is one decision about a fault. Every decision draws the same number of random
 // values, so that a method's n-th decision does not depend on the results of earlier ones.
-type verdict struct {
+type decision struct {
 	fault   Fault         // "" = none
 	after   bool          // Delay: delay the answer instead of the request; Unknown: execute later
 	variant uint64        // which error
@@ -124,10 +124,10 @@ type verdict struct {
 	span    time.Duration // NoLeader
 }
 
-// dice makes the decisions of one process. Each method has its own random
+// faultSource makes the decisions of one process. Each method has its own random
 // stream, derived from the seed, the process's name and the method's name. So
 // other calls do not affect it.
-type dice struct {
+type faultSource struct {
 	seed    int64
 	process string
 
@@ -135,59 +135,59 @@ type dice struct {
 	streams map[string]*rand.Rand
 }
 
-func newDice(seed int64, process string) *dice {
-	return &dice{seed: seed, process: process, streams: map[string]*rand.Rand{}}
+func newFaultSource(seed int64, process string) *faultSource {
+	return &faultSource{seed: seed, process: process, streams: map[string]*rand.Rand{}}
 }
 
-func (d *dice) decide(method string, at site, f *Faults) verdict {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	r := d.streams[method]
+func (s *faultSource) decide(method string, at faultSite, f *Faults) decision {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.streams[method]
 	if r == nil {
 		h := fnv.New64a()
-		h.Write([]byte(d.process + "\x00" + method))
-		r = rand.New(rand.NewPCG(uint64(d.seed), h.Sum64()))
-		d.streams[method] = r
+		h.Write([]byte(s.process + "\x00" + method))
+		r = rand.New(rand.NewPCG(uint64(s.seed), h.Sum64()))
+		s.streams[method] = r
 	}
 	u := r.Float64()
 	length := r.Float64()
 	span := r.Float64()
 	variant := r.Uint64()
 	if f == nil {
-		return verdict{}
+		return decision{}
 	}
-	v := verdict{
+	v := decision{
 		variant: variant >> 1,
 		after:   variant&1 == 0,
 		wait:    time.Duration(math.Pow(length, 3) * float64(f.MaxDelay)),
 		span:    time.Duration(span * float64(f.MaxNoLeader)),
 	}
-	for _, c := range table(at, f) {
+	for _, c := range ratesAt(at, f) {
 		if u < c.p {
 			v.fault = c.fault
 			return v
 		}
 		u -= c.p
 	}
-	return verdict{}
+	return decision{}
 }
 
-type chance struct {
+type faultRate struct {
 	fault Fault
 	p     float64
 }
 
-// table is what can go wrong at a site.
-func table(at site, f *Faults) []chance {
+// ratesAt is what can go wrong at a site.
+func ratesAt(at faultSite, f *Faults) []faultRate {
 	switch at {
 	case atRead:
-		return []chance{{Delay, f.Delay}, {Error, f.Error}, {NoLeader, f.NoLeader}}
+		return []faultRate{{Delay, f.Delay}, {Error, f.Error}, {NoLeader, f.NoLeader}}
 	case atLocal:
-		return []chance{{Delay, f.Delay}, {Error, f.Error}}
+		return []faultRate{{Delay, f.Delay}, {Error, f.Error}}
 	case atWrite, atPut:
-		return []chance{{Delay, f.Delay}, {Error, f.Error}, {NoLeader, f.NoLeader}, {Unknown, f.Unknown}}
+		return []faultRate{{Delay, f.Delay}, {Error, f.Error}, {NoLeader, f.NoLeader}, {Unknown, f.Unknown}}
 	case atOpen:
-		return []chance{{LostWatch, f.LostWatch}}
+		return []faultRate{{LostWatch, f.LostWatch}}
 	}
-	return []chance{{Delay, f.Delay}, {LostWatch, f.LostWatch}, {Compaction, f.Compaction}}
+	return []faultRate{{Delay, f.Delay}, {LostWatch, f.LostWatch}, {Compaction, f.Compaction}}
 }

@@ -50,7 +50,7 @@ func TestSameSeedSameFaults(t *testing.T) {
 				story = append(story, fmt.Sprintf("%v %v %v", time.Since(began), err, gerr))
 			}
 			// An election decides when the server is ready; the rest follows.
-			for _, n := range v.Story() {
+			for _, n := range v.Trace() {
 				story = append(story, strings.Fields(n)[1:]...)
 			}
 		})

@@ -13,41 +13,41 @@ import (
 // and is otherwise executed. The answer waits while the process is paused, and is lost
 // if the process is dead.
 type link struct {
-	v    *VirtualNode
-	name string // names the process and its incarnation
-	dice *dice
+	v      *VirtualNode
+	name   string // names the process and its incarnation
+	source *faultSource
 
 	mu         sync.Mutex
 	faults     *Faults       // used only if own is set
-	own        bool          // use faults instead of the VirtualNode's; nil faults then means none
+	overridden bool          // use faults instead of the VirtualNode's; nil faults then means none
 	paused     chan struct{} // closed by resume; nil = running
 	leaderless time.Time     // the process has no leader until this time
 
-	gone chan struct{} // closed by kill
-	once sync.Once
+	killed chan struct{} // closed by kill
+	once   sync.Once
 }
 
 func newLink(v *VirtualNode, name string) *link {
-	return &link{v: v, name: name, dice: newDice(v.seed, name), gone: make(chan struct{})}
+	return &link{v: v, name: name, source: newFaultSource(v.seed, name), killed: make(chan struct{})}
 }
 
 func (l *link) setFaults(f *Faults) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.faults, l.own = f, true
+	l.faults, l.overridden = f, true
 }
 
-// obey makes the link follow the VirtualNode's faults again.
-func (l *link) obey() {
+// inheritFaults makes the link follow the VirtualNode's faults again.
+func (l *link) inheritFaults() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.faults, l.own = nil, false
+	l.faults, l.overridden = nil, false
 }
 
 func (l *link) currentFaults() *Faults {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.own {
+	if l.overridden {
 		return l.faults
 	}
 	return l.v.currentFaults()
@@ -57,7 +57,7 @@ func (l *link) setLeaderless(until time.Time) {
 	l.mu.Lock()
 	l.leaderless = until
 	l.mu.Unlock()
-	l.v.leaderMoved()
+	l.v.notifyLeaderChange()
 }
 
 // leaderlessUntil returns when the period without a leader ends. The result is in the
@@ -93,13 +93,13 @@ func (l *link) resume() {
 
 // kill marks the process as dead, and reports whether it was alive until now.
 func (l *link) kill() (first bool) {
-	l.once.Do(func() { first = true; close(l.gone) })
+	l.once.Do(func() { first = true; close(l.killed) })
 	return first
 }
 
-func (l *link) dead() bool {
+func (l *link) isDead() bool {
 	select {
-	case <-l.gone:
+	case <-l.killed:
 		return true
 	default:
 		return false
@@ -112,13 +112,13 @@ func (l *link) errDead() error {
 	return fmt.Errorf("process %s has exited: %w", l.name, context.Canceled)
 }
 
-// pass blocks while the process is paused. It returns an error if the process is dead.
-func (l *link) pass() error {
+// awaitRunning blocks while the process is paused. It returns an error if the process is dead.
+func (l *link) awaitRunning() error {
 	for {
 		l.mu.Lock()
 		paused := l.paused
 		l.mu.Unlock()
-		if l.dead() {
+		if l.isDead() {
 			return l.errDead()
 		}
 		if paused == nil {
@@ -126,7 +126,7 @@ func (l *link) pass() error {
 		}
 		select {
 		case <-paused:
-		case <-l.gone:
+		case <-l.killed:
 		}
 	}
 }
@@ -140,7 +140,7 @@ func (l *link) sleep(ctx context.Context, d time.Duration) error {
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-l.gone:
+	case <-l.killed:
 		return l.errDead()
 	}
 }
@@ -150,21 +150,21 @@ func (l *link) awaitLeader(ctx context.Context, maxWait time.Duration) (found bo
 	end := time.NewTimer(maxWait)
 	defer end.Stop()
 	for {
-		moves := l.v.leaderMoves() // subscribe before the check, so that no change is missed
+		leaderChanged := l.v.leaderChanged() // subscribe before the check, so that no change is missed
 		if l.hasLeader() {
 			return true, nil
 		}
 		back := time.NewTimer(time.Until(l.leaderlessUntil()))
 		select {
 		case <-back.C:
-		case <-moves:
+		case <-leaderChanged:
 		case <-end.C:
 			back.Stop()
 			return l.hasLeader(), nil
 		case <-ctx.Done():
 			back.Stop()
 			return false, ctx.Err()
-		case <-l.gone:
+		case <-l.killed:
 			back.Stop()
 			return false, l.errDead()
 		}
@@ -173,13 +173,13 @@ func (l *link) awaitLeader(ctx context.Context, maxWait time.Duration) (found bo
 }
 
 // decide draws the fault for one call of method, and records it.
-func (l *link) decide(method string, at site) verdict {
-	d := l.dice.decide(method, at, l.currentFaults())
+func (l *link) decide(method string, at faultSite) decision {
+	d := l.source.decide(method, at, l.currentFaults())
 	if d.fault == "" {
 		return d
 	}
-	l.v.count(d.fault)
-	l.v.note("%s %s: %s", l.name, method, d.fault)
+	l.v.countInjected(d.fault)
+	l.v.tracef("%s %s: %s", l.name, method, d.fault)
 	if d.fault == NoLeader {
 		l.setLeaderless(time.Now().Add(d.span))
 	}

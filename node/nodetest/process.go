@@ -54,8 +54,8 @@ func (v *VirtualNode) newProcess(name string, incarnation int, o recipes.Options
 // newEtcd returns a client with the faults of the process.
 func (p *Process) newEtcd() *clientv3.Client {
 	c := p.v.member.NewClient(embed.Seam{KV: p.link.kv, Lease: p.link.lease, Watcher: p.link.watcher})
-	c.KV = witnessKV{KV: c.KV, l: p.link}
-	c.Lease = witnessLease{Lease: c.Lease, l: p.link}
+	c.KV = observedKV{KV: c.KV, l: p.link}
+	c.Lease = observedLease{Lease: c.Lease, l: p.link}
 	return c
 }
 
@@ -74,7 +74,7 @@ func (p *Process) Context() context.Context { return p.ctx }
 
 // Faults starts to inject seeded faults into all calls of this process. The rates
 // replace any earlier ones. Without an argument they are DefaultFaults.
-func (p *Process) Faults(f ...Faults) { p.link.setFaults(chosen(f)) }
+func (p *Process) Faults(f ...Faults) { p.link.setFaults(faultsOrDefault(f)) }
 
 // Heal ends the process's faults, any pause, and any period without a leader.
 func (p *Process) Heal() {
@@ -94,9 +94,9 @@ func (p *Process) Crash() {
 	if !p.link.kill() {
 		return
 	}
-	p.v.note("%s crashes", p.link.name)
+	p.v.tracef("%s crashes", p.link.name)
 	p.cancel()
-	p.v.late.Go(func() {
+	p.v.background.Go(func() {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()             // so that Close does not wait; it can release nothing anyway
 		p.recipes.Close(ctx) // its error only says that nothing was released
@@ -106,13 +106,13 @@ func (p *Process) Crash() {
 }
 
 // Crashed reports whether Crash was called.
-func (p *Process) Crashed() bool { return p.link.dead() }
+func (p *Process) Crashed() bool { return p.link.isDead() }
 
 // Pause stops all traffic of the process, as SIGSTOP would. Until Resume, its
 // watches get no events, and its calls do not return, even if their context
 // ends. Unlike under SIGSTOP, its goroutines and timers keep running.
 func (p *Process) Pause() {
-	p.v.note("%s pauses", p.link.name)
+	p.v.tracef("%s pauses", p.link.name)
 	p.link.pause()
 }
 
@@ -123,7 +123,7 @@ func (p *Process) Resume() { p.link.resume() }
 // LoseLeader cuts the process off from any raft leader for the time d; see
 // NoLeader. It returns at once.
 func (p *Process) LoseLeader(d time.Duration) {
-	p.v.note("%s is without a leader for %v", p.link.name, d)
-	p.v.count(NoLeader)
+	p.v.tracef("%s is without a leader for %v", p.link.name, d)
+	p.v.countInjected(NoLeader)
 	p.link.setLeaderless(time.Now().Add(d))
 }

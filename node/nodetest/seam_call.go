@@ -14,22 +14,22 @@ const (
 	// s plus two election timeouts.
 	requestTimeout = 7 * time.Second
 
-	// refusalTime is how long an error takes to come back. It is never zero: a
+	// errorLatency is how long an error takes to come back. It is never zero: a
 	// client that repeats a call at once would stop virtual time.
-	refusalTime = time.Millisecond
+	errorLatency = time.Millisecond
 )
 
-// through sends one call over l, with l's faults. do executes the call on the server.
-func through[T any](ctx context.Context, l *link, method string, at site, do func(context.Context) (T, error)) (T, error) {
+// callWithFaults sends one call over l, with l's faults. do executes the call on the server.
+func callWithFaults[T any](ctx context.Context, l *link, method string, at faultSite, do func(context.Context) (T, error)) (T, error) {
 	var zero T
-	if err := l.pass(); err != nil {
+	if err := l.awaitRunning(); err != nil {
 		return zero, err
 	}
 	if err := ctx.Err(); err != nil {
 		return zero, err // the context ended during a pause: nothing was sent
 	}
 	r, err := attempt(ctx, l, method, at, do)
-	if perr := l.pass(); perr != nil {
+	if perr := l.awaitRunning(); perr != nil {
 		return zero, perr
 	}
 	if err == nil && ctx.Err() != nil {
@@ -41,23 +41,23 @@ func through[T any](ctx context.Context, l *link, method string, at site, do fun
 	return r, nil
 }
 
-func attempt[T any](ctx context.Context, l *link, method string, at site, do func(context.Context) (T, error)) (T, error) {
+func attempt[T any](ctx context.Context, l *link, method string, at faultSite, do func(context.Context) (T, error)) (T, error) {
 	var zero T
 	d := l.decide(method, at)
-	mark(ctx, d.fault)
+	recordFault(ctx, d.fault)
 	if at != atLocal && !l.hasLeader() {
-		mark(ctx, NoLeader)
-		return zero, l.refuse(ctx, rpctypes.ErrGRPCNoLeader)
+		recordFault(ctx, NoLeader)
+		return zero, l.failAfterLatency(ctx, rpctypes.ErrGRPCNoLeader)
 	}
 	if at == atPut && !l.v.hasSpace() {
-		mark(ctx, NoSpace)
-		return zero, l.refuse(ctx, rpctypes.ErrGRPCNoSpace)
+		recordFault(ctx, NoSpace)
+		return zero, l.failAfterLatency(ctx, rpctypes.ErrGRPCNoSpace)
 	}
 	switch {
 	case d.fault == Error:
-		return zero, l.refuse(ctx, refusal(d))
+		return zero, l.failAfterLatency(ctx, rejectionError(d))
 	case d.fault == Unknown:
-		return zero, lose(ctx, l, d, do)
+		return zero, dropResponse(ctx, l, d, do)
 	case d.fault == Delay && !d.after:
 		if err := l.sleep(ctx, d.wait); err != nil {
 			return zero, err // never sent
@@ -72,35 +72,35 @@ func attempt[T any](ctx context.Context, l *link, method string, at site, do fun
 	return r, err
 }
 
-// refuse returns err, after the time an answer takes.
-func (l *link) refuse(ctx context.Context, err error) error {
-	if serr := l.sleep(ctx, refusalTime); serr != nil {
+// failAfterLatency returns err, after the time an answer takes.
+func (l *link) failAfterLatency(ctx context.Context, err error) error {
+	if serr := l.sleep(ctx, errorLatency); serr != nil {
 		return serr
 	}
 	return err
 }
 
-// refusal returns the error for a call that was not executed.
-func refusal(d verdict) error {
+// rejectionError returns the error for a call that was not executed.
+func rejectionError(d decision) error {
 	if d.variant%2 == 0 {
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	return status.Error(codes.Unavailable, "connection error: desc = \"transport: Error while dialing: connect: connection refused\"")
 }
 
-// lose executes a call, but returns an error to its caller. It executes the
+// dropResponse executes a call, but returns an error to its caller. It executes the
 // call now or, if d says so, up to MaxDelay later.
-func lose[T any](ctx context.Context, l *link, d verdict, do func(context.Context) (T, error)) error {
+func dropResponse[T any](ctx context.Context, l *link, d decision, do func(context.Context) (T, error)) error {
 	if d.after {
-		l.v.later(d.wait, func(ctx context.Context) { do(ctx) })
+		l.v.runAfter(d.wait, func(ctx context.Context) { do(ctx) })
 	} else {
 		do(context.WithoutCancel(ctx))
 	}
 	switch d.variant % 3 {
 	case 0: // the connection broke
-		return l.refuse(ctx, status.Error(codes.Unavailable, "error reading from server: EOF"))
+		return l.failAfterLatency(ctx, status.Error(codes.Unavailable, "error reading from server: EOF"))
 	case 1: // the leader died
-		return l.refuse(ctx, rpctypes.ErrGRPCTimeoutDueToLeaderFail)
+		return l.failAfterLatency(ctx, rpctypes.ErrGRPCTimeoutDueToLeaderFail)
 	}
 	// no answer at all
 	if err := l.sleep(ctx, requestTimeout); err != nil {

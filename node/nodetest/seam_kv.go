@@ -20,7 +20,7 @@ func (k *faultyKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.Cal
 	if in.GetSerializable() {
 		method, at = "local-range", atLocal
 	}
-	return through(ctx, k.l, method, at, func(ctx context.Context) (*pb.RangeResponse, error) { return k.KVClient.Range(ctx, in, o...) })
+	return callWithFaults(ctx, k.l, method, at, func(ctx context.Context) (*pb.RangeResponse, error) { return k.KVClient.Range(ctx, in, o...) })
 }
 
 func (k *faultyKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (pb.KV_RangeStreamClient, error) {
@@ -28,46 +28,46 @@ func (k *faultyKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...gr
 	if in.GetSerializable() {
 		method, at = "local-range-stream", atLocal
 	}
-	return through(ctx, k.l, method, at, func(ctx context.Context) (pb.KV_RangeStreamClient, error) {
+	return callWithFaults(ctx, k.l, method, at, func(ctx context.Context) (pb.KV_RangeStreamClient, error) {
 		return k.KVClient.RangeStream(ctx, in, o...)
 	})
 }
 
 func (k *faultyKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
-	return through(ctx, k.l, "put", atPut, func(ctx context.Context) (*pb.PutResponse, error) { return k.KVClient.Put(ctx, in, o...) })
+	return callWithFaults(ctx, k.l, "put", atPut, func(ctx context.Context) (*pb.PutResponse, error) { return k.KVClient.Put(ctx, in, o...) })
 }
 
 func (k *faultyKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
-	return through(ctx, k.l, "delete", atWrite, func(ctx context.Context) (*pb.DeleteRangeResponse, error) {
+	return callWithFaults(ctx, k.l, "delete", atWrite, func(ctx context.Context) (*pb.DeleteRangeResponse, error) {
 		return k.KVClient.DeleteRange(ctx, in, o...)
 	})
 }
 
 func (k *faultyKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
 	method, at := "txn", atWrite
-	if !has(in, isWrite) {
+	if !anyOp(in, isWrite) {
 		method, at = "read-txn", atRead
-		if !has(in, isAsked) {
+		if !anyOp(in, isLinearizable) {
 			method, at = "local-read-txn", atLocal
 		}
-	} else if has(in, isPut) {
+	} else if anyOp(in, isPut) {
 		at = atPut
 	}
-	return through(ctx, k.l, method, at, func(ctx context.Context) (*pb.TxnResponse, error) { return k.KVClient.Txn(ctx, in, o...) })
+	return callWithFaults(ctx, k.l, method, at, func(ctx context.Context) (*pb.TxnResponse, error) { return k.KVClient.Txn(ctx, in, o...) })
 }
 
 func (k *faultyKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...grpc.CallOption) (*pb.CompactionResponse, error) {
-	return through(ctx, k.l, "compact", atWrite, func(ctx context.Context) (*pb.CompactionResponse, error) {
+	return callWithFaults(ctx, k.l, "compact", atWrite, func(ctx context.Context) (*pb.CompactionResponse, error) {
 		return k.KVClient.Compact(ctx, in, o...)
 	})
 }
 
-// has reports whether either branch of t has, at any depth, an operation for which
+// anyOp reports whether either branch of t has, at any depth, an operation for which
 // the function is returns true.
-func has(t *pb.TxnRequest, is func(*pb.RequestOp) bool) bool {
+func anyOp(t *pb.TxnRequest, match func(*pb.RequestOp) bool) bool {
 	for _, ops := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
 		for _, op := range ops {
-			if txn := op.GetRequestTxn(); (txn != nil && has(txn, is)) || (txn == nil && is(op)) {
+			if txn := op.GetRequestTxn(); (txn != nil && anyOp(txn, match)) || (txn == nil && match(op)) {
 				return true
 			}
 		}
@@ -75,6 +75,6 @@ func has(t *pb.TxnRequest, is func(*pb.RequestOp) bool) bool {
 	return false
 }
 
-func isWrite(op *pb.RequestOp) bool { return op.GetRequestRange() == nil }
-func isAsked(op *pb.RequestOp) bool { return !op.GetRequestRange().GetSerializable() } // needs a majority
-func isPut(op *pb.RequestOp) bool   { return op.GetRequestPut() != nil }
+func isWrite(op *pb.RequestOp) bool        { return op.GetRequestRange() == nil }
+func isLinearizable(op *pb.RequestOp) bool { return !op.GetRequestRange().GetSerializable() } // needs a majority
+func isPut(op *pb.RequestOp) bool          { return op.GetRequestPut() != nil }

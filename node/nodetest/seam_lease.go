@@ -20,25 +20,25 @@ func (l *link) lease(next pb.LeaseClient) pb.LeaseClient {
 }
 
 func (f *faultyLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
-	return through(ctx, f.l, "grant", atPut, func(ctx context.Context) (*pb.LeaseGrantResponse, error) {
+	return callWithFaults(ctx, f.l, "grant", atPut, func(ctx context.Context) (*pb.LeaseGrantResponse, error) {
 		return f.LeaseClient.LeaseGrant(ctx, in, o...)
 	})
 }
 
 func (f *faultyLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, o ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
-	return through(ctx, f.l, "revoke", atWrite, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) {
+	return callWithFaults(ctx, f.l, "revoke", atWrite, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) {
 		return f.LeaseClient.LeaseRevoke(ctx, in, o...)
 	})
 }
 
 func (f *faultyLease) LeaseTimeToLive(ctx context.Context, in *pb.LeaseTimeToLiveRequest, o ...grpc.CallOption) (*pb.LeaseTimeToLiveResponse, error) {
-	return through(ctx, f.l, "time-to-live", atRead, func(ctx context.Context) (*pb.LeaseTimeToLiveResponse, error) {
+	return callWithFaults(ctx, f.l, "time-to-live", atRead, func(ctx context.Context) (*pb.LeaseTimeToLiveResponse, error) {
 		return f.LeaseClient.LeaseTimeToLive(ctx, in, o...)
 	})
 }
 
 func (f *faultyLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest, o ...grpc.CallOption) (*pb.LeaseLeasesResponse, error) {
-	return through(ctx, f.l, "leases", atRead, func(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
+	return callWithFaults(ctx, f.l, "leases", atRead, func(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
 		return f.LeaseClient.LeaseLeases(ctx, in, o...)
 	})
 }
@@ -46,7 +46,7 @@ func (f *faultyLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest
 // LeaseKeepAlive returns a stream in which each renewal gets faults like a separate
 // call. An error of one renewal ends the stream, as a broken connection would.
 func (f *faultyLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
-	if err := f.l.pass(); err != nil {
+	if err := f.l.awaitRunning(); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -68,70 +68,70 @@ type faultyRenewals struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	mu  sync.Mutex
-	due []verdict // the decisions for renewals that were sent and are not answered yet
+	mu      sync.Mutex
+	pending []decision // the decisions for renewals that were sent and are not answered yet
 }
 
-// broken is why a stream ended.
-type broken struct{ err error }
+// streamError is why a stream ended.
+type streamError struct{ err error }
 
-func (b broken) Error() string { return b.err.Error() }
+func (e streamError) Error() string { return e.err.Error() }
 
 func (s *faultyRenewals) Send(in *pb.LeaseKeepAliveRequest) error {
-	if err := s.l.pass(); err != nil {
+	if err := s.l.awaitRunning(); err != nil {
 		return err
 	}
 	d := s.l.decide("keep-alive", atWrite)
-	mark(s.ctx, d.fault)
+	recordFault(s.ctx, d.fault)
 	// A member without a leader delays a renewal until there is a leader, the
 	// caller gives up, or the member's own timeout ends.
 	if !s.l.hasLeader() {
-		mark(s.ctx, NoLeader)
+		recordFault(s.ctx, NoLeader)
 		found, err := s.l.awaitLeader(s.ctx, requestTimeout)
 		if err == nil && !found {
 			err = rpctypes.ErrGRPCNoLeader
 		}
 		if err != nil {
-			return s.end(err)
+			return s.abort(err)
 		}
 	}
 	switch {
 	case d.fault == Error:
-		return s.end(s.l.refuse(s.ctx, refusal(d)))
+		return s.abort(s.l.failAfterLatency(s.ctx, rejectionError(d)))
 	case d.fault == Unknown && d.after:
-		return s.end(lose(s.ctx, s.l, d, func(ctx context.Context) (struct{}, error) { return struct{}{}, renewOnce(ctx, s.lease, in) }))
+		return s.abort(dropResponse(s.ctx, s.l, d, func(ctx context.Context) (struct{}, error) { return struct{}{}, renewOnce(ctx, s.lease, in) }))
 	case d.fault == Delay && !d.after:
 		if err := s.l.sleep(s.ctx, d.wait); err != nil {
-			return s.end(err)
+			return s.abort(err)
 		}
 	}
 	s.mu.Lock()
-	s.due = append(s.due, d)
+	s.pending = append(s.pending, d)
 	s.mu.Unlock()
 	return s.Lease_LeaseKeepAliveClient.Send(in)
 }
 
-// end makes Recv return err. Send itself returns nil, like a real Send that has
+// abort makes Recv return err. Send itself returns nil, like a real Send that has
 // buffered its message.
-func (s *faultyRenewals) end(err error) error {
-	s.cancel(broken{err})
+func (s *faultyRenewals) abort(err error) error {
+	s.cancel(streamError{err})
 	return nil
 }
 
 func (s *faultyRenewals) Recv() (*pb.LeaseKeepAliveResponse, error) {
 	r, err := s.Lease_LeaseKeepAliveClient.Recv()
-	if b, ok := context.Cause(s.ctx).(broken); ok {
+	if b, ok := context.Cause(s.ctx).(streamError); ok {
 		return nil, b.err
 	}
-	d := s.answered()
+	d := s.popPending()
 	switch {
 	case err != nil:
 	case d.fault == Unknown:
-		err = lose(s.ctx, s.l, d, func(context.Context) (struct{}, error) { return struct{}{}, nil })
+		err = dropResponse(s.ctx, s.l, d, func(context.Context) (struct{}, error) { return struct{}{}, nil })
 	case d.fault == Delay && d.after:
 		err = s.l.sleep(s.ctx, d.wait)
 	}
-	if perr := s.l.pass(); perr != nil {
+	if perr := s.l.awaitRunning(); perr != nil {
 		return nil, perr
 	}
 	if err == nil {
@@ -144,14 +144,14 @@ func (s *faultyRenewals) Recv() (*pb.LeaseKeepAliveResponse, error) {
 	return r, nil
 }
 
-func (s *faultyRenewals) answered() verdict {
+func (s *faultyRenewals) popPending() decision {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.due) == 0 {
-		return verdict{}
+	if len(s.pending) == 0 {
+		return decision{}
 	}
-	d := s.due[0]
-	s.due = s.due[1:]
+	d := s.pending[0]
+	s.pending = s.pending[1:]
 	return d
 }
 

@@ -22,34 +22,34 @@ type faultyWatcher struct {
 	l    *link
 
 	ctx     context.Context // ends with Close
-	end     context.CancelFunc
+	cancel  context.CancelFunc
 	running sync.WaitGroup
 	mu      sync.Mutex
 	closed  bool
 }
 
 func (l *link) watcher(next clientv3.Watcher) clientv3.Watcher {
-	ctx, end := context.WithCancel(context.Background())
-	return &faultyWatcher{next: next, l: l, ctx: ctx, end: end}
+	ctx, cancel := context.WithCancel(context.Background())
+	return &faultyWatcher{next: next, l: l, ctx: ctx, cancel: cancel}
 }
 
 func (w *faultyWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
 	out := make(chan clientv3.WatchResponse, 1)
-	if w.l.pass() != nil || !w.begin() {
+	if w.l.awaitRunning() != nil || !w.addWatch() {
 		close(out)
 		return out
 	}
 	requires := requiresLeader(ctx)
 	if requires && !w.l.hasLeader() {
-		w.l.v.bite(NoLeader)
-		out <- failed(rpctypes.ErrNoLeader)
+		w.l.v.countObserved(NoLeader)
+		out <- canceledResponse(rpctypes.ErrNoLeader)
 		close(out)
 		w.running.Done()
 		return out
 	}
-	f := &faultyWatch{l: w.l, out: out, requires: requires}
+	f := &faultyWatch{l: w.l, out: out, requiresLeader: requires}
 	if d := w.l.decide("watch", atOpen); d.fault == LostWatch {
-		f.doom = &d
+		f.scheduledLoss = &d
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(w.ctx, cancel)
@@ -65,8 +65,8 @@ func (w *faultyWatcher) Watch(ctx context.Context, key string, opts ...clientv3.
 	return out
 }
 
-// begin admits a watch unless the watcher is closed.
-func (w *faultyWatcher) begin() bool {
+// addWatch admits a watch unless the watcher is closed.
+func (w *faultyWatcher) addWatch() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.closed {
@@ -77,7 +77,7 @@ func (w *faultyWatcher) begin() bool {
 }
 
 func (w *faultyWatcher) RequestProgress(ctx context.Context) error {
-	if err := w.l.pass(); err != nil {
+	if err := w.l.awaitRunning(); err != nil {
 		return err
 	}
 	return w.next.RequestProgress(ctx)
@@ -87,7 +87,7 @@ func (w *faultyWatcher) Close() error {
 	w.mu.Lock()
 	w.closed = true
 	w.mu.Unlock()
-	w.end()
+	w.cancel()
 	err := w.next.Close()
 	w.running.Wait()
 	return err
@@ -100,44 +100,44 @@ func requiresLeader(ctx context.Context) bool {
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }
 
-func failed(err error) clientv3.WatchResponse {
+func canceledResponse(err error) clientv3.WatchResponse {
 	return clientv3.WatchResponse{Canceled: true, CancelReason: err.Error()}
 }
 
 type faultyWatch struct {
-	l        *link
-	ctx      context.Context // ends when the consumer is gone or the client closed
-	in       clientv3.WatchChan
-	out      chan clientv3.WatchResponse
-	requires bool
-	doom     *verdict // if set, the watch is lost after a while, even without any event
+	l              *link
+	ctx            context.Context // ends when the consumer is gone or the client closed
+	in             clientv3.WatchChan
+	out            chan clientv3.WatchResponse
+	requiresLeader bool
+	scheduledLoss  *decision // if set, the watch is lost after a while, even without any event
 }
 
 func (f *faultyWatch) run() {
-	var doomed <-chan time.Time
-	if f.doom != nil {
-		t := time.NewTimer(f.doom.wait)
+	var lossDue <-chan time.Time
+	if f.scheduledLoss != nil {
+		t := time.NewTimer(f.scheduledLoss.wait)
 		defer t.Stop()
-		doomed = t.C
+		lossDue = t.C
 	}
 	for {
-		var moves <-chan struct{}
-		if f.requires {
-			moves = f.l.v.leaderMoves() // subscribe before the check, so that no change is missed
-			if !f.leaderIsThere() {
+		var leaderChanged <-chan struct{}
+		if f.requiresLeader {
+			leaderChanged = f.l.v.leaderChanged() // subscribe before the check, so that no change is missed
+			if !f.awaitLeader() {
 				return
 			}
 		}
 		select {
 		case r, ok := <-f.in:
-			if !ok || !f.carry(r) {
+			if !ok || !f.forward(r) {
 				return
 			}
-		case <-moves:
-		case <-doomed:
-			f.lost(*f.doom)
+		case <-leaderChanged:
+		case <-lossDue:
+			f.injectLoss(*f.scheduledLoss)
 			return
-		case <-f.l.gone:
+		case <-f.l.killed:
 			return
 		case <-f.ctx.Done():
 			return
@@ -145,9 +145,9 @@ func (f *faultyWatch) run() {
 	}
 }
 
-// carry delivers one response to the consumer, and reports whether the watch continues.
-func (f *faultyWatch) carry(r clientv3.WatchResponse) bool {
-	if !f.leaderIsThere() || f.l.pass() != nil {
+// forward delivers one response to the consumer, and reports whether the watch continues.
+func (f *faultyWatch) forward(r clientv3.WatchResponse) bool {
+	if !f.awaitLeader() || f.l.awaitRunning() != nil {
 		return false
 	}
 	d := f.l.decide("watch-response", atEvents)
@@ -156,59 +156,59 @@ func (f *faultyWatch) carry(r clientv3.WatchResponse) bool {
 		if !f.wait(d.wait) {
 			return false
 		}
-		f.l.v.bite(Delay)
+		f.l.v.countObserved(Delay)
 	case LostWatch:
 		if f.wait(d.wait) {
-			f.lost(d)
+			f.injectLoss(d)
 		}
 		return false
 	case Compaction:
-		f.overtaken()
+		f.injectCompaction()
 		return false
 	}
 	if r.CompactRevision != 0 {
-		f.l.v.bite(Compaction)
+		f.l.v.countObserved(Compaction)
 	}
 	return f.deliver(r)
 }
 
-// leaderIsThere holds back a watch's responses while there is no leader. If
+// awaitLeader holds back a watch's responses while there is no leader. If
 // that takes too long, it ends a watch that requires a leader.
-func (f *faultyWatch) leaderIsThere() bool {
+func (f *faultyWatch) awaitLeader() bool {
 	maxWait := time.Duration(math.MaxInt64)
-	if f.requires {
+	if f.requiresLeader {
 		maxWait = leaderTimeout
 	}
 	found, err := f.l.awaitLeader(f.ctx, maxWait)
-	if err == nil && !found && f.deliver(failed(rpctypes.ErrNoLeader)) {
-		f.l.v.bite(NoLeader)
+	if err == nil && !found && f.deliver(canceledResponse(rpctypes.ErrNoLeader)) {
+		f.l.v.countObserved(NoLeader)
 	}
 	return found
 }
 
-// lost ends the watch, in half of the cases after a response with an error.
-func (f *faultyWatch) lost(d verdict) {
-	if f.l.pass() != nil {
+// injectLoss ends the watch, in half of the cases after a response with an error.
+func (f *faultyWatch) injectLoss(d decision) {
+	if f.l.awaitRunning() != nil {
 		return
 	}
-	if d.after && !f.deliver(failed(rpctypes.ErrStopped)) {
+	if d.after && !f.deliver(canceledResponse(rpctypes.ErrStopped)) {
 		return
 	}
 	if f.ctx.Err() == nil {
-		f.l.v.bite(LostWatch)
+		f.l.v.countObserved(LostWatch)
 	}
 }
 
-// overtaken compacts the server past what the watch was about to deliver.
-func (f *faultyWatch) overtaken() {
+// injectCompaction compacts the server past what the watch was about to deliver.
+func (f *faultyWatch) injectCompaction() {
 	rev, err := f.l.v.compact()
 	if err != nil {
 		return // the server is stopping
 	}
-	r := failed(rpctypes.ErrCompacted)
+	r := canceledResponse(rpctypes.ErrCompacted)
 	r.CompactRevision = rev
 	if f.deliver(r) {
-		f.l.v.bite(Compaction)
+		f.l.v.countObserved(Compaction)
 	}
 }
 
@@ -217,14 +217,14 @@ func (f *faultyWatch) wait(d time.Duration) bool { return f.l.sleep(f.ctx, d) ==
 
 // deliver hands r to the consumer, which hears nothing while the process is paused.
 func (f *faultyWatch) deliver(r clientv3.WatchResponse) bool {
-	if f.l.pass() != nil {
+	if f.l.awaitRunning() != nil {
 		return false
 	}
 	select {
 	case f.out <- r:
 		return true
 	case <-f.ctx.Done():
-	case <-f.l.gone:
+	case <-f.l.killed:
 	}
 	return false
 }

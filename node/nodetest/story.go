@@ -22,49 +22,49 @@ func (v *VirtualNode) Injected() map[Fault]int {
 func (v *VirtualNode) Bitten() map[Fault]int {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return maps.Clone(v.bitten)
+	return maps.Clone(v.observed)
 }
 
-func (v *VirtualNode) count(f Fault) {
+func (v *VirtualNode) countInjected(f Fault) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.injected[f]++
 }
 
-func (v *VirtualNode) bite(f Fault) {
+func (v *VirtualNode) countObserved(f Fault) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.bitten[f]++
+	v.observed[f]++
 }
 
-// keptNotes is how many notes a failed seed prints.
-const keptNotes = 60
+// maxTraceLines is how many notes a failed seed prints.
+const maxTraceLines = 60
 
-// note records what was done to a process, for the report that a failed seed prints.
-func (v *VirtualNode) note(format string, args ...any) {
+// tracef records what was done to a process, for the report that a failed seed prints.
+func (v *VirtualNode) tracef(format string, args ...any) {
 	line := fmt.Sprintf("%12v  ", time.Since(v.began)) + fmt.Sprintf(format, args...)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.ended {
 		return
 	}
-	if len(v.notes) == keptNotes {
-		v.notes = append(v.notes[:0], v.notes[1:]...)
+	if len(v.trace) == maxTraceLines {
+		v.trace = append(v.trace[:0], v.trace[1:]...)
 		v.dropped++
 	}
-	v.notes = append(v.notes, line)
+	v.trace = append(v.trace, line)
 }
 
-// story returns a report of what was done to the processes, and when.
-func (v *VirtualNode) story() string {
+// formatTrace returns a report of what was done to the processes, and when.
+func (v *VirtualNode) formatTrace() string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	var b strings.Builder
-	fmt.Fprintf(&b, "injected %v, of which callers saw %v", v.injected, v.bitten)
+	fmt.Fprintf(&b, "injected %v, of which callers saw %v", v.injected, v.observed)
 	if v.dropped > 0 {
 		fmt.Fprintf(&b, "\n%d earlier notes are left out, then", v.dropped)
 	}
-	for _, n := range v.notes {
+	for _, n := range v.trace {
 		b.WriteString("\n" + n)
 	}
 	return b.String()

@@ -19,7 +19,7 @@ const SeedVariable = "QUORATE_SEED"
 
 // The constant "enough" limits failures: once this many seeds have failed, Virtual starts no further seeds. One bug in
 // the code under test often makes all seeds fail.
-const enough = 3
+const maxFailedSeeds = 3
 
 // Virtual runs fn once for each random seed 1, 2, and so on, up to the argument "seeds". The runs are subtests with
 // names such as seed=1. Each run gets a fresh etcd server that uses virtual time: the fake clock of testing/synctest.
@@ -38,7 +38,7 @@ const enough = 3
 // numbers may be higher than the argument seeds. After three seeds have failed, Virtual starts no further seeds.
 func Virtual(t *testing.T, seeds int, fn func(t *testing.T, v *VirtualNode)) {
 	t.Helper()
-	list, err := chosenSeeds(os.Getenv(SeedVariable), seeds)
+	list, err := parseSeeds(os.Getenv(SeedVariable), seeds)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func Virtual(t *testing.T, seeds int, fn func(t *testing.T, v *VirtualNode)) {
 	// Start two workers for each core, since some workers are waiting for file I/O.
 	for range min(2*runtime.GOMAXPROCS(0), len(list)) {
 		workers.Go(func() {
-			for failed.Load() < enough {
+			for failed.Load() < maxFailedSeeds {
 				i := int(next.Add(1)) - 1
 				if i >= len(list) {
 					return
@@ -60,7 +60,7 @@ func Virtual(t *testing.T, seeds int, fn func(t *testing.T, v *VirtualNode)) {
 		})
 	}
 	workers.Wait()
-	if started := min(int(next.Load()), len(list)); failed.Load() >= enough && started < len(list) {
+	if started := min(int(next.Load()), len(list)); failed.Load() >= maxFailedSeeds && started < len(list) {
 		t.Logf("%d seeds failed; %d of %d were not run", failed.Load(), len(list)-started, len(list))
 	}
 }
@@ -79,7 +79,7 @@ func runSeed(t *testing.T, seed int64, fn func(t *testing.T, v *VirtualNode)) {
 			return
 		}
 		if v != nil {
-			t.Log(v.story())
+			t.Log(v.formatTrace())
 		}
 		t.Log(replay)
 	}()
@@ -108,8 +108,8 @@ func replayLine(test string, seed int64) string {
 	return fmt.Sprintf("%s=%d go test -count=1 -run '%s' .", SeedVariable, seed, pattern)
 }
 
-// chosenSeeds parses a value of QUORATE_SEED, and returns its seeds. For an empty value it returns the seeds 1 to n.
-func chosenSeeds(text string, n int) ([]int64, error) {
+// parseSeeds parses a value of QUORATE_SEED, and returns its seeds. For an empty value it returns the seeds 1 to n.
+func parseSeeds(text string, n int) ([]int64, error) {
 	if text == "" {
 		list := make([]int64, max(n, 0))
 		for i := range list {

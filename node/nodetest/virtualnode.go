@@ -29,22 +29,22 @@ type VirtualNode struct {
 	began  time.Time
 	self   *Process
 
-	waiting chan struct{}  // holds a token while Elapse waits for the bubble
-	ending  chan struct{}  // closed when the test's function has returned
-	late    sync.WaitGroup // requests on their way, and processes that are ending
+	waiting    chan struct{}  // holds a token while Elapse waits for the bubble
+	ending     chan struct{}  // closed when the test's function has returned
+	background sync.WaitGroup // requests on their way, and processes that are ending
 
-	mu         sync.Mutex
-	ended      bool
-	faults     *Faults
-	leaderless time.Time
-	full       time.Time     // until when there is no space
-	moved      wait.Notifier // signals that a process may have lost the leader
-	processes  map[string]*Process
-	started    map[string]int
-	injected   map[Fault]int
-	bitten     map[Fault]int
-	notes      []string // the latest notes, at most keptNotes
-	dropped    int
+	mu             sync.Mutex
+	ended          bool
+	faults         *Faults
+	leaderless     time.Time
+	noSpaceUntil   time.Time     // until when there is no space
+	leaderNotifier wait.Notifier // signals that a process may have lost the leader
+	processes      map[string]*Process
+	started        map[string]int
+	injected       map[Fault]int
+	observed       map[Fault]int
+	trace          []string // the latest notes, at most maxTraceLines
+	dropped        int
 }
 
 // startVirtual starts a VirtualNode that ends with t. t must belong to a bubble.
@@ -54,7 +54,7 @@ func startVirtual(t *testing.T, seed int64, dir string) *VirtualNode {
 		t: t, seed: seed, rand: rand.New(rand.NewPCG(uint64(seed), 0)), began: time.Now(),
 		waiting: make(chan struct{}, 1), ending: make(chan struct{}),
 		processes: map[string]*Process{}, started: map[string]int{},
-		injected: map[Fault]int{}, bitten: map[Fault]int{},
+		injected: map[Fault]int{}, observed: map[Fault]int{},
 	}
 	m, err := embed.StartVirtual(t.Context(), embed.Config{Name: "virtual", Dir: dir, Logger: log})
 	if err != nil {
@@ -62,7 +62,7 @@ func startVirtual(t *testing.T, seed int64, dir string) *VirtualNode {
 	}
 	v.member = m
 	t.Cleanup(func() {
-		v.end()
+		v.shutdown()
 		stop()
 	})
 	<-m.Ready()
@@ -70,8 +70,8 @@ func startVirtual(t *testing.T, seed int64, dir string) *VirtualNode {
 	return v
 }
 
-// end crashes all processes, so they release nothing, and then stops the server.
-func (v *VirtualNode) end() {
+// shutdown crashes all processes, so they release nothing, and then stops the server.
+func (v *VirtualNode) shutdown() {
 	v.mu.Lock()
 	v.ended = true
 	v.mu.Unlock()
@@ -79,16 +79,16 @@ func (v *VirtualNode) end() {
 	if v.self != nil {
 		v.self.Crash()
 	}
-	for _, p := range v.all() {
+	for _, p := range v.allProcesses() {
 		p.Crash()
 	}
-	v.late.Wait()
+	v.background.Wait()
 	if err := v.member.Stop(context.Background()); err != nil {
 		v.t.Errorf("stop the server: %v", err)
 	}
 }
 
-func (v *VirtualNode) all() []*Process {
+func (v *VirtualNode) allProcesses() []*Process {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	var ps []*Process
@@ -150,7 +150,7 @@ func (v *VirtualNode) Process(name string, opts ...recipes.Options) *Process {
 func (v *VirtualNode) Faults(f ...Faults) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.faults = chosen(f)
+	v.faults = faultsOrDefault(f)
 }
 
 // Heal ends all faults, pauses and periods without a leader, in all processes.
@@ -158,52 +158,52 @@ func (v *VirtualNode) Faults(f ...Faults) {
 func (v *VirtualNode) Heal() {
 	v.mu.Lock()
 	v.faults = nil
-	v.leaderless, v.full = time.Time{}, time.Time{}
+	v.leaderless, v.noSpaceUntil = time.Time{}, time.Time{}
 	v.mu.Unlock()
-	for _, p := range append(v.all(), v.self) {
+	for _, p := range append(v.allProcesses(), v.self) {
 		p.Heal()
-		p.link.obey()
+		p.link.inheritFaults()
 	}
 }
 
 // LoseLeader cuts all processes off from any raft leader for the time d; see
 // NoLeader. It returns at once.
 func (v *VirtualNode) LoseLeader(d time.Duration) {
-	v.note("no leader for %v", d)
-	v.count(NoLeader)
+	v.tracef("no leader for %v", d)
+	v.countInjected(NoLeader)
 	v.mu.Lock()
 	v.leaderless = time.Now().Add(d)
 	v.mu.Unlock()
-	v.leaderMoved()
+	v.notifyLeaderChange()
 }
 
 // NoSpace makes the server refuse all calls that need space, for the time d; see the
 // Fault of that name. It returns at once.
 func (v *VirtualNode) NoSpace(d time.Duration) {
-	v.note("no space for %v", d)
-	v.count(NoSpace)
+	v.tracef("no space for %v", d)
+	v.countInjected(NoSpace)
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.full = time.Now().Add(d)
+	v.noSpaceUntil = time.Now().Add(d)
 }
 
 func (v *VirtualNode) hasSpace() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return !time.Now().Before(v.full)
+	return !time.Now().Before(v.noSpaceUntil)
 }
 
-// leaderMoved wakes the watches that require a leader.
-func (v *VirtualNode) leaderMoved() {
+// notifyLeaderChange wakes the watches that require a leader.
+func (v *VirtualNode) notifyLeaderChange() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.moved.Broadcast()
+	v.leaderNotifier.Broadcast()
 }
 
-func (v *VirtualNode) leaderMoves() <-chan struct{} {
+func (v *VirtualNode) leaderChanged() <-chan struct{} {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.moved.Changed()
+	return v.leaderNotifier.Changed()
 }
 
 // LeaseOf returns the lease of a key on the server, such as the Key of a
@@ -225,7 +225,7 @@ func (v *VirtualNode) LeaseOf(key string) clientv3.LeaseID {
 // server while its owner still considered it valid. It also simulates etcdctl
 // lease revoke.
 func (v *VirtualNode) ExpireLease(id clientv3.LeaseID) bool {
-	v.note("lease %x expires", int64(id))
+	v.tracef("lease %x expires", int64(id))
 	_, err := v.Server().Revoke(context.Background(), id)
 	if err != nil && !errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		v.t.Errorf("expire lease %x: %v", int64(id), err)
@@ -236,8 +236,8 @@ func (v *VirtualNode) ExpireLease(id clientv3.LeaseID) bool {
 // Compact compacts the server's history up to now. It first puts the key
 // /quorate/nodetest, so that even the newest watch can fall behind the compaction.
 func (v *VirtualNode) Compact() {
-	v.note("compaction")
-	v.count(Compaction)
+	v.tracef("compaction")
+	v.countInjected(Compaction)
 	if _, err := v.compact(); err != nil {
 		v.t.Errorf("compact: %v", err)
 	}
@@ -284,14 +284,14 @@ func (v *VirtualNode) leaderlessUntil() time.Time {
 	return v.leaderless
 }
 
-// later runs f after d, unless the test ends first.
-func (v *VirtualNode) later(d time.Duration, f func(context.Context)) {
+// runAfter runs f after d, unless the test ends first.
+func (v *VirtualNode) runAfter(d time.Duration, f func(context.Context)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.ended {
 		return
 	}
-	v.late.Go(func() {
+	v.background.Go(func() {
 		t := time.NewTimer(d)
 		defer t.Stop()
 		select {
