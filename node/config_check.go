@@ -74,27 +74,27 @@ func (c *Config) check() error {
 	}
 	switch t := c.Timing; {
 	case c.Client && len(c.Join) == 0:
-		return refuse("Client is set without Join", "a client has no data, and finds the members by that list", "set Join to the same list as on the members, or remove Client")
+		return configError("Client is set without Join", "a client has no data, and finds the members by that list", "set Join to the same list as on the members, or remove Client")
 	case c.WALDir != "" && c.DataDir == "":
-		return refuse("WALDir is set without DataDir", "a node without DataDir is temporary, so its WAL cannot be kept", "set DataDir")
+		return configError("WALDir is set without DataDir", "a node without DataDir is temporary, so its WAL cannot be kept", "set DataDir")
 	case c.SocketGroup != "" && c.Socket == "":
-		return refuse("SocketGroup is set without Socket", "the socket would be in DataDir, which other users cannot access", "set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
+		return configError("SocketGroup is set without Socket", "the socket would be in DataDir, which other users cannot access", "set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
 	case c.Database != 0 && (c.Database < rules.DefaultDatabase || c.Database > rules.MostDatabase):
-		return refuse(fmt.Sprintf("Database is %d MiB", c.Database>>20), "the range is 512 MiB to 8 GiB, which is also the maximum that etcd recommends", "set Database within that range, or leave it unset for 512 MiB")
+		return configError(fmt.Sprintf("Database is %d MiB", c.Database>>20), "the range is 512 MiB to 8 GiB, which is also the maximum that etcd recommends", "set Database within that range, or leave it unset for 512 MiB")
 	case c.TTL < minTTL || c.TTL%time.Second != 0:
-		return refuse(fmt.Sprintf("TTL is %v", c.TTL), "leases last whole seconds, and under 2 s an election alone would expire them", "set TTL to 2s or more, in whole seconds")
+		return configError(fmt.Sprintf("TTL is %v", c.TTL), "leases last whole seconds, and under 2 s an election alone would expire them", "set TTL to 2s or more, in whole seconds")
 	case t.Tick < time.Millisecond || t.Tick%time.Millisecond != 0 || t.Election%time.Millisecond != 0 || t.Election < 5*t.Tick || t.Election > 500*t.Tick || t.Election > 50*time.Second:
-		return refuse(fmt.Sprintf("Timing is %v and %v", t.Tick, t.Election), "Election must be 5 to 500 times Tick and at most 50s, Tick at least 1ms, both in whole milliseconds", "leave Timing zero, or set both")
+		return configError(fmt.Sprintf("Timing is %v and %v", t.Tick, t.Election), "Election must be 5 to 500 times Tick and at most 50s, Tick at least 1ms, both in whole milliseconds", "leave Timing zero, or set both")
 	case c.CertLifetime != 0 && !c.TLS.isZero():
-		return refuse("CertLifetime is set together with TLS", "certificates of your own are not renewed by the node", "remove one of the two")
+		return configError("CertLifetime is set together with TLS", "certificates of your own are not renewed by the node", "remove one of the two")
 	case c.CertLifetime != 0 && c.CertLifetime < minCertLifetime:
-		return refuse(fmt.Sprintf("CertLifetime is %v", c.CertLifetime), "the certificates would expire before they could safely be renewed", "set CertLifetime to 1h or more, or leave it zero")
+		return configError(fmt.Sprintf("CertLifetime is %v", c.CertLifetime), "the certificates would expire before they could safely be renewed", "set CertLifetime to 1h or more, or leave it zero")
 	case c.Drain < 0:
-		return refuse(fmt.Sprintf("Drain is %v", c.Drain), "a duration cannot be negative", "leave Drain zero, so that handlers are cancelled immediately")
+		return configError(fmt.Sprintf("Drain is %v", c.Drain), "a duration cannot be negative", "leave Drain zero, so that handlers are cancelled immediately")
 	case c.CloseTimeout < 0:
-		return refuse(fmt.Sprintf("CloseTimeout is %v", c.CloseTimeout), "a timeout cannot be negative", "leave CloseTimeout zero for 10s")
+		return configError(fmt.Sprintf("CloseTimeout is %v", c.CloseTimeout), "a timeout cannot be negative", "leave CloseTimeout zero for 10s")
 	}
-	if control := c.inner().ControlSocket(); control != "" {
+	if control := c.toEnv().ControlSocket(); control != "" {
 		if _, err := sockets.Locate(control); err != nil {
 			return err
 		}
@@ -102,7 +102,7 @@ func (c *Config) check() error {
 	if err := c.checkLocations(); err != nil {
 		return err
 	}
-	if err := apps.Check(c.apps(), c.inner(), c.ZooKeeper != nil); err != nil {
+	if err := apps.Check(c.apps(), c.toEnv(), c.ZooKeeper != nil); err != nil {
 		return err
 	}
 	return c.checkKind()
@@ -117,11 +117,11 @@ func (c *Config) copier() func(context.Context, replace.Snapshot) error {
 	return func(ctx context.Context, s replace.Snapshot) error { return copySnapshot(ctx, SnapshotInfo(s)) }
 }
 
-func refuse(what, why, do string) error { return env.RefuseConfig(what, why, do) }
+func configError(what, why, do string) error { return env.RefuseConfig(what, why, do) }
 
 func (c *FilesConfig) check() (err error) {
 	if c.Rate > 0 && c.Rate < 128<<10 {
-		return refuse(fmt.Sprintf("Files.Rate is %d bytes a second", c.Rate), "files would be copied too slowly", "set it to 128 KiB or more, or omit it for 40 MiB")
+		return configError(fmt.Sprintf("Files.Rate is %d bytes a second", c.Rate), "files would be copied too slowly", "set it to 128 KiB or more, or omit it for 40 MiB")
 	}
 	if c.Dir != "" {
 		c.Dir, err = filepath.Abs(c.Dir)
@@ -138,7 +138,7 @@ func (c *Config) checkLocations() error {
 	}
 	for _, d := range dirs[1:] {
 		if d.path != "" && d.path == c.DataDir {
-			return refuse(d.field+" is the same directory as DataDir", "each of the two is locked for one purpose", "remove "+d.field+", or set it to a separate directory")
+			return configError(d.field+" is the same directory as DataDir", "each of the two is locked for one purpose", "remove "+d.field+", or set it to a separate directory")
 		}
 	}
 	if c.Socket == "" {
@@ -150,7 +150,7 @@ func (c *Config) checkLocations() error {
 	for _, socket := range []string{c.Socket, filepath.Join(filepath.Dir(c.Socket), sockets.EtcdName)} {
 		for _, d := range dirs {
 			if strings.HasPrefix(d.path+"/", socket+"/") {
-				return refuse("Socket puts a socket at "+socket, d.field+" needs a directory there", "set Socket to a file in a dedicated directory, such as /run/peer/peer.sock")
+				return configError("Socket puts a socket at "+socket, d.field+" needs a directory there", "set Socket to a file in a dedicated directory, such as /run/peer/peer.sock")
 			}
 		}
 	}
@@ -163,7 +163,7 @@ func (c *Config) checkKind() error {
 	if len(c.Join) == 0 {
 		return c.checkSingle()
 	}
-	list, listErr := c.inner().JoinList()
+	list, listErr := c.toEnv().JoinList()
 	if c.Voters == 0 {
 		c.Voters = list.Machines()
 	}
@@ -172,25 +172,25 @@ func (c *Config) checkKind() error {
 	}
 	switch {
 	case c.Cluster == "":
-		return refuse("Join is set without Cluster", "the name keeps clusters on one network apart", "set Cluster, to the same name on all nodes")
+		return configError("Join is set without Cluster", "the name keeps clusters on one network apart", "set Cluster, to the same name on all nodes")
 	case c.Secret.read == nil:
-		return refuse("Join is set without Secret", "nodes use the secret to authenticate each other", "make one with peer secret new or NewSecret, and set Secret on all nodes")
+		return configError("Join is set without Secret", "nodes use the secret to authenticate each other", "make one with peer secret new or NewSecret, and set Secret on all nodes")
 	case c.DataDir == "" && !c.Client:
-		return refuse("Join is set without DataDir", "a node of a cluster must remember on disk which cluster it agreed to form", "set DataDir, such as /var/lib/peer")
+		return configError("Join is set without DataDir", "a node of a cluster must remember on disk which cluster it agreed to form", "set DataDir, such as /var/lib/peer")
 	case c.BasePort != 0 && c.Ports != nil:
-		return refuse("BasePort is set together with Ports", "both set the same ports", "remove one of the two")
+		return configError("BasePort is set together with Ports", "both set the same ports", "remove one of the two")
 	case c.BasePort < 0 || c.BasePort > 65532:
-		return refuse(fmt.Sprintf("BasePort is %d", c.BasePort), "the two ports after it must exist too", "set it to a value from 1 to 65532, or leave it zero for 4780")
+		return configError(fmt.Sprintf("BasePort is %d", c.BasePort), "the two ports after it must exist too", "set it to a value from 1 to 65532, or leave it zero for 4780")
 	case listErr != nil:
 		return listErr
 	case c.Voters == 0:
-		return refuse("Join names no machine, and Voters is not set", "the nodes cannot know how many of them form the cluster", "set Voters to 3 on all nodes, and start at most 5 until the cluster has formed")
+		return configError("Join names no machine, and Voters is not set", "the nodes cannot know how many of them form the cluster", "set Voters to 3 on all nodes, and start at most 5 until the cluster has formed")
 	case len(list.Names) == 1 && len(c.Join) == 1 && c.Discover == nil && !c.Client:
 		name := list.Names[0].Host
-		return refuse("Join has only the host name "+name, "a name stands for one machine; does this one resolve to all of them?",
+		return configError("Join has only the host name "+name, "a name stands for one machine; does this one resolve to all of them?",
 			"if it does, write dns:"+strings.TrimSpace(c.Join[0])+" and set Voters; if not, list the names of all machines, or write the address of the only one")
 	case c.Voters < 1 || c.Voters > bootstrap.MaxVoters:
-		return refuse(fmt.Sprintf("Voters is %d", c.Voters), fmt.Sprintf("every write waits for a majority of the voters, so the allowed range is 1 to %d", bootstrap.MaxVoters), enoughVoters(list.Machines()))
+		return configError(fmt.Sprintf("Voters is %d", c.Voters), fmt.Sprintf("every write waits for a majority of the voters, so the allowed range is 1 to %d", bootstrap.MaxVoters), votersAdvice(list.Machines()))
 	}
 	if err := pki.CheckCluster(c.Cluster); err != nil {
 		return err
@@ -199,22 +199,22 @@ func (c *Config) checkKind() error {
 	var err error
 	if c.Listen != "" {
 		if own.Listen, err = netip.ParseAddr(c.Listen); err != nil {
-			return refuse(fmt.Sprintf("Listen is %q", c.Listen), err.Error(), "set Listen to an IP address of this machine, or leave it empty")
+			return configError(fmt.Sprintf("Listen is %q", c.Listen), err.Error(), "set Listen to an IP address of this machine, or leave it empty")
 		}
 	}
-	if err := c.inner().Ports.Check(); err != nil {
+	if err := c.toEnv().Ports.Check(); err != nil {
 		return err
 	}
 	return address.Check(own)
 }
 
-// enoughVoters returns advice on Voters for a Join list of that length.
-func enoughVoters(join int) string {
-	switch least := join/2 + 1; {
-	case least <= 3:
+// votersAdvice returns advice on Voters for a Join list of that length.
+func votersAdvice(join int) string {
+	switch majority := join/2 + 1; {
+	case majority <= 3:
 		return "set Voters to 3, or 5 to survive two failures"
-	case least <= bootstrap.MaxVoters:
-		return fmt.Sprintf("set Voters to %d on all nodes; they serve all other nodes", least|1)
+	case majority <= bootstrap.MaxVoters:
+		return fmt.Sprintf("set Voters to %d on all nodes; they serve all other nodes", majority|1)
 	}
 	return fmt.Sprintf("set Voters to %d and shorten Join to at most %d addresses, on all nodes", bootstrap.MaxVoters, 2*bootstrap.MaxVoters-1)
 }
@@ -228,7 +228,7 @@ func (c *Config) checkSingle() error {
 		{"Listen", c.Listen != ""}, {"Advertise", c.Advertise != ""}, {"BasePort", c.BasePort != 0}, {"Ports", c.Ports != nil}, {"LeaveOnClose", c.LeaveOnClose},
 	} {
 		if f.set {
-			return refuse(f.name+" is set without Join", "a node without Join is standalone, so three such nodes would be three separate clusters", "set Join to the addresses of all nodes, or remove "+f.name)
+			return configError(f.name+" is set without Join", "a node without Join is standalone, so three such nodes would be three separate clusters", "set Join to the addresses of all nodes, or remove "+f.name)
 		}
 	}
 	return nil

@@ -40,42 +40,42 @@ type control struct{ *Node }
 //	POST /v1/members/…        see routeMembers
 //
 // The functions that routes calls add more routes.
-func (n control) routes() http.Handler {
+func (c control) routes() http.Handler {
 	mux := http.NewServeMux()
-	n.routeReads(mux, kinds.All())
-	n.routePage(mux, kinds.All())
-	n.core.API(nil).RouteWrites(mux)
-	n.routeOwn(mux)
-	mux.HandleFunc("POST "+reportsPath, n.serveReport)
-	mux.Handle("GET "+api.AddressPath, api.Address(n.core.Address))
-	mux.Handle("GET "+api.AdvertisedPath, api.Address(n.core.Advertised))
-	n.routeMembers(mux)
-	n.routeSnapshots(mux)
-	n.routeRestore(mux)
-	n.routeApps(mux)
-	n.routePairing(mux)
-	n.routeSecret(mux)
-	n.routeJournal(mux)
-	mux.Handle("POST "+journalPath, serve(n.recordChange))
-	return n.core.Audit.Recorded("", api.Exact(api.WithRouteHints(mux)))
+	c.routeReads(mux, kinds.All())
+	c.routePage(mux, kinds.All())
+	c.core.API(nil).RouteWrites(mux)
+	c.routeRecipes(mux)
+	mux.HandleFunc("POST "+reportsPath, c.serveReport)
+	mux.Handle("GET "+api.AddressPath, api.Address(c.core.Address))
+	mux.Handle("GET "+api.AdvertisedPath, api.Address(c.core.Advertised))
+	c.routeMembers(mux)
+	c.routeSnapshots(mux)
+	c.routeRestore(mux)
+	c.routeApps(mux)
+	c.routePairing(mux)
+	c.routeSecret(mux)
+	c.routeJournal(mux)
+	mux.Handle("POST "+journalPath, jsonHandler(c.recordChange))
+	return c.core.Audit.Recorded("", api.Exact(api.WithRouteHints(mux)))
 }
 
-// routeOwn adds the routes through which callers use the recipes. Of these routes, [Node.Handler] offers
+// routeRecipes adds the routes through which callers use the recipes. Of these routes, [Node.Handler] offers
 // only those for holds.
-func (n control) routeOwn(mux api.Mux) {
-	n.core.API(api.AtMost(api.MaxStreams)).RouteKeys(mux)
-	n.core.API(nil).RouteOperations(mux)
-	holds := n.core.Holds()
+func (c control) routeRecipes(mux api.Mux) {
+	c.core.API(api.AtMost(api.MaxStreams)).RouteKeys(mux)
+	c.core.API(nil).RouteOperations(mux)
+	holds := c.core.Holds()
 	holds.Route(mux)
-	files.Routes{Keeper: n.core.Files.Keeper, Holds: holds, Streams: api.AtMost(api.MaxStreams)}.Route(mux)
+	files.Routes{Keeper: c.core.Files.Keeper, Holds: holds, Streams: api.AtMost(api.MaxStreams)}.Route(mux)
 }
 
-func (n control) serveStatus(w http.ResponseWriter, r *http.Request) {
-	n.core.Refresh(r.Context())
-	web.Answer(w, http.StatusOK, n.Status())
+func (c control) serveStatus(w http.ResponseWriter, r *http.Request) {
+	c.core.Refresh(r.Context())
+	web.Answer(w, http.StatusOK, c.Status())
 }
 
-func (n control) serveEvents(w http.ResponseWriter, r *http.Request) {
+func (c control) serveEvents(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	// The header comes first, since an EventSource that connects again repeats its URL.
 	opts := EventOptions{After: cmp.Or(r.Header.Get("Last-Event-ID"), q.Get("after")), Backlog: q.Get("follow") == "false"}
@@ -84,33 +84,33 @@ func (n control) serveEvents(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer s.Close()
-	for e, err := range n.Events(r.Context(), opts) {
+	for e, err := range c.Events(r.Context(), opts) {
 		if err != nil || s.Event(e.ID, e.Type, e) != nil {
 			return
 		}
 	}
 }
 
-func (n control) serveLive(w http.ResponseWriter, r *http.Request) {
+func (c control) serveLive(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), api.ReadyTimeout)
 	defer cancel()
-	if n.core.Starting() {
+	if c.core.Starting() {
 		fmt.Fprintln(w, "ok: starting")
 		return
 	}
-	if err := n.Healthy(ctx); err != nil {
+	if err := c.Healthy(ctx); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
 	fmt.Fprintln(w, "ok")
 }
 
-func (n control) serveReady(w http.ResponseWriter, r *http.Request) {
+func (c control) serveReady(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), api.ReadyTimeout)
 	defer cancel()
-	ready := n.core.Probe
+	ready := c.core.Probe
 	if r.URL.Query().Get("settled") == "true" {
-		ready = n.Settled
+		ready = c.Settled
 	}
 	if err := ready(ctx); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -119,8 +119,8 @@ func (n control) serveReady(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, "ok")
 }
 
-// answer responds with v, or with the reason for the refusal.
-func answer(w http.ResponseWriter, v any, err error) {
+// respond responds with v, or with the reason for the refusal.
+func respond(w http.ResponseWriter, v any, err error) {
 	if err == nil {
 		web.Answer(w, http.StatusOK, v)
 		return
@@ -135,8 +135,8 @@ func answer(w http.ResponseWriter, v any, err error) {
 
 const maxBody = 64 << 10
 
-// serve returns a handler that reads a Q from the body, if there is one, and answers with the result of do.
-func serve[Q any](do func(context.Context, Q) (any, error)) http.HandlerFunc {
+// jsonHandler returns a handler that reads a Q from the body, if there is one, and answers with the result of do.
+func jsonHandler[Q any](do func(context.Context, Q) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var q Q
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody)).Decode(&q); err != nil && !errors.Is(err, io.EOF) {
@@ -146,6 +146,6 @@ func serve[Q any](do func(context.Context, Q) (any, error)) http.HandlerFunc {
 		// The server's read timeout would end the call, as if its caller had gone.
 		http.NewResponseController(w).SetReadDeadline(time.Time{})
 		v, err := do(r.Context(), q)
-		answer(w, v, err)
+		respond(w, v, err)
 	}
 }

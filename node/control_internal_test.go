@@ -49,7 +49,7 @@ func TestControlAfterFailedAccept(t *testing.T) {
 
 // A user who may not use the socket is told so, and not to start another node.
 func TestSocketOfAnotherUser(t *testing.T) {
-	err := Remote{Socket: "/run/peer/peer.sock"}.unreachable(&net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.EACCES)})
+	err := Remote{Socket: "/run/peer/peer.sock"}.dialError(&net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.EACCES)})
 	var p *Error
 	if !errors.Is(err, ErrSocket) || !errors.As(err, &p) || !strings.Contains(p.Do, "socket_group") || strings.Contains(p.Do, "start") {
 		t.Errorf("err = %v", err)

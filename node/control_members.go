@@ -31,10 +31,10 @@ type memberRequest struct {
 	For time.Duration `json:"for,omitempty"`
 }
 
-func (n control) routeMembers(mux *http.ServeMux) {
+func (c control) routeMembers(mux *http.ServeMux) {
 	post := func(name string, do func(context.Context, memberRequest) error) {
-		mux.Handle("POST "+membersPath+name, serve(func(ctx context.Context, q memberRequest) (any, error) {
-			if n.core.Starting() {
+		mux.Handle("POST "+membersPath+name, jsonHandler(func(ctx context.Context, q memberRequest) (any, error) {
+			if c.core.Starting() {
 				return nil, env.StillStarting(ErrMembers)
 			}
 			err := do(ctx, q)
@@ -44,53 +44,53 @@ func (n control) routeMembers(mux *http.ServeMux) {
 			return struct{}{}, err
 		}))
 	}
-	post("remove", func(ctx context.Context, q memberRequest) error { return n.Remove(ctx, q.Name) })
-	post("give-up-data", func(ctx context.Context, _ memberRequest) error { return n.GiveUpData(ctx) })
-	post("leave", func(ctx context.Context, q memberRequest) error { return n.Leave(ctx, LeaveOptions{Force: q.Force}) })
-	post("pause", func(ctx context.Context, q memberRequest) error { return n.Pause(ctx, q.For) })
-	post("join", func(ctx context.Context, _ memberRequest) error { return n.Join(ctx) })
-	mux.Handle("POST "+membersPath+"take-over", serve(func(ctx context.Context, o TakeOverOptions) (any, error) { return n.TakeOver(ctx, o) }))
+	post("remove", func(ctx context.Context, q memberRequest) error { return c.Remove(ctx, q.Name) })
+	post("give-up-data", func(ctx context.Context, _ memberRequest) error { return c.GiveUpData(ctx) })
+	post("leave", func(ctx context.Context, q memberRequest) error { return c.Leave(ctx, LeaveOptions{Force: q.Force}) })
+	post("pause", func(ctx context.Context, q memberRequest) error { return c.Pause(ctx, q.For) })
+	post("join", func(ctx context.Context, _ memberRequest) error { return c.Join(ctx) })
+	mux.Handle("POST "+membersPath+"take-over", jsonHandler(func(ctx context.Context, o TakeOverOptions) (any, error) { return c.TakeOver(ctx, o) }))
 }
 
 // Remove is [Node.Remove] of the remote node.
 func (r Remote) Remove(ctx context.Context, name string) error {
-	return r.change(ctx, "remove", memberRequest{Name: name})
+	return r.changeMembers(ctx, "remove", memberRequest{Name: name})
 }
 
 // Leave is [Node.Leave] of the remote node.
 func (r Remote) Leave(ctx context.Context, opts ...LeaveOptions) error {
 	observe.WarnExtraOptions(opts, r.warn)
-	return r.change(ctx, "leave", memberRequest{Force: first(opts).Force})
+	return r.changeMembers(ctx, "leave", memberRequest{Force: first(opts).Force})
 }
 
 // Join is [Node.Join] of the remote node.
-func (r Remote) Join(ctx context.Context) error { return r.change(ctx, "join", memberRequest{}) }
+func (r Remote) Join(ctx context.Context) error { return r.changeMembers(ctx, "join", memberRequest{}) }
 
 // GiveUpData is [Node.GiveUpData] of the remote node.
 func (r Remote) GiveUpData(ctx context.Context) error {
-	return r.change(ctx, "give-up-data", memberRequest{})
+	return r.changeMembers(ctx, "give-up-data", memberRequest{})
 }
 
 // Pause is [Node.Pause] of the remote node.
 func (r Remote) Pause(ctx context.Context, d time.Duration) error {
-	return r.change(ctx, "pause", memberRequest{For: d})
+	return r.changeMembers(ctx, "pause", memberRequest{For: d})
 }
 
 // TakeOver is [Node.TakeOver] of the remote node.
 func (r Remote) TakeOver(ctx context.Context, opts ...TakeOverOptions) (did TakeOverReport, err error) {
 	observe.WarnExtraOptions(opts, r.warn)
-	err = r.post(ctx, membersPath+"take-over", first(opts), &did, wrapping(ErrMembers))
+	err = r.post(ctx, membersPath+"take-over", first(opts), &did, wrapWith(ErrMembers))
 	return did, err
 }
 
-func (r Remote) change(ctx context.Context, what string, req memberRequest) error {
-	return r.post(ctx, membersPath+what, req, nil, func(no *answerError) error {
+func (r Remote) changeMembers(ctx context.Context, what string, req memberRequest) error {
+	return r.post(ctx, membersPath+what, req, nil, func(respErr *responseError) error {
 		switch {
-		case no.code != http.StatusConflict:
-			return no
-		case no.problem.Code == "no-quorum":
-			return &Error{Problem: no.problem, Err: errors.Join(ErrMembers, ErrNoQuorum)}
+		case respErr.code != http.StatusConflict:
+			return respErr
+		case respErr.problem.Code == "no-quorum":
+			return &Error{Problem: respErr.problem, Err: errors.Join(ErrMembers, ErrNoQuorum)}
 		}
-		return &Error{Problem: no.problem, Err: ErrMembers}
+		return &Error{Problem: respErr.problem, Err: ErrMembers}
 	})
 }

@@ -18,25 +18,25 @@ import (
 //	POST /v1/restore?from=NAME  Node.Restore from a name; without one, the body is a snapshot.
 //	                            dry_run=true changes nothing; no_wait=true waits for no holder.
 //	                            Answers with Restored.
-func (n control) routeRestore(mux *http.ServeMux) {
+func (c control) routeRestore(mux *http.ServeMux) {
 	mux.HandleFunc("POST /v1/restore", func(w http.ResponseWriter, r *http.Request) {
 		http.NewResponseController(w).SetReadDeadline(time.Time{}) // uploading a snapshot takes long
 		q := r.URL.Query()
 		opts := RestoreOptions{DryRun: q.Get("dry_run") == "true", NoWait: q.Get("no_wait") == "true"}
 		from := q.Get("from")
 		if from == "" {
-			path, err := n.backup.Receive(r.Body)
+			path, err := c.backup.Receive(r.Body)
 			if path != "" {
 				defer os.Remove(path)
 			}
 			if err != nil {
-				answer(w, nil, err)
+				respond(w, nil, err)
 				return
 			}
 			from = path
 		}
-		did, err := n.Restore(r.Context(), from, opts)
-		answer(w, did, err)
+		result, err := c.Restore(r.Context(), from, opts)
+		respond(w, result, err)
 	})
 }
 
@@ -52,7 +52,7 @@ func (r Remote) Restore(ctx context.Context, from string, opts ...RestoreOptions
 			return did, err
 		}
 	}
-	return did, r.fetch(ctx, http.MethodPost, restorePath(from, opts), nil, &did, snapshotRefusal)
+	return did, r.fetch(ctx, http.MethodPost, restorePath(from, opts), nil, &did, snapshotError)
 }
 
 // RestoreFrom is like Restore, but this process reads the snapshot and uploads it to the node.
@@ -61,7 +61,7 @@ func (r Remote) RestoreFrom(ctx context.Context, snapshot io.Reader, opts ...Res
 	if first(opts).App != "" { // the node would not see that option, and replace all its data
 		return did, backup.RefuseImport()
 	}
-	return did, r.fetch(ctx, http.MethodPost, restorePath("", opts), snapshot, &did, snapshotRefusal)
+	return did, r.fetch(ctx, http.MethodPost, restorePath("", opts), snapshot, &did, snapshotError)
 }
 
 func restorePath(from string, opts []RestoreOptions) string {

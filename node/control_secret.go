@@ -26,7 +26,7 @@ type secretLine struct {
 //	POST /v1/secret  {"without": ["box4"], "by_code": false}: Node.ChangeSecret. It answers with lines of JSON:
 //	                 {"step": …} before each step, and then {"changed": …} or {"problem": …}. A refusal before
 //	                 the first step is 409 with a Problem. The change stops when the caller's connection ends.
-func (n control) routeSecret(mux *http.ServeMux) {
+func (c control) routeSecret(mux *http.ServeMux) {
 	mux.HandleFunc("POST /v1/secret", func(w http.ResponseWriter, r *http.Request) {
 		var opts ChangeSecretOptions
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
@@ -39,16 +39,16 @@ func (n control) routeSecret(mux *http.ServeMux) {
 			http.Error(w, "read request: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		control, began := http.NewResponseController(w), false
-		control.SetReadDeadline(time.Time{}) // the server's read timeout would end the call
+		rc, began := http.NewResponseController(w), false
+		rc.SetReadDeadline(time.Time{}) // the server's read timeout would end the call
 		send := func(l secretLine) {
 			w.Header().Set("Content-Type", "application/x-ndjson")
 			began = true
 			json.NewEncoder(w).Encode(l)
-			control.Flush()
+			rc.Flush()
 		}
 		opts.Progress = func(s SecretStep) { send(secretLine{Step: &s}) }
-		done, err := n.ChangeSecret(r.Context(), opts)
+		done, err := c.ChangeSecret(r.Context(), opts)
 		if err == nil {
 			send(secretLine{Changed: &done})
 			return
@@ -60,7 +60,7 @@ func (n control) routeSecret(mux *http.ServeMux) {
 		if began {
 			send(secretLine{Problem: &e.Problem})
 		} else {
-			answer(w, nil, e)
+			respond(w, nil, e)
 		}
 	})
 }
@@ -80,8 +80,8 @@ func (r Remote) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (
 		return SecretChanged{}, fmt.Errorf("change the secret: %w", err)
 	}
 	resp, err := r.call(ctx, http.MethodPost, "/v1/secret", "", bytes.NewReader(body))
-	if no := refusalIn(err); no != nil {
-		return refusal(no.problem)
+	if respErr := asProblemResponse(err); respErr != nil {
+		return refusal(respErr.problem)
 	}
 	if err != nil {
 		return SecretChanged{}, err

@@ -20,57 +20,57 @@ import (
 //	GET    /v1/snapshots/{name}  reads that one, and says what it holds
 //	DELETE /v1/snapshots/{name}  removes it
 //	GET    /v1/snapshot          streams a new snapshot; a connection that ends early is an error
-func (n control) routeSnapshots(mux *http.ServeMux) {
+func (c control) routeSnapshots(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v1/snapshots", func(w http.ResponseWriter, r *http.Request) {
-		all, err := n.Snapshots()
-		answer(w, all, err)
+		all, err := c.Snapshots()
+		respond(w, all, err)
 	})
 	mux.HandleFunc("POST /v1/snapshots", func(w http.ResponseWriter, r *http.Request) {
-		in, err := n.SaveSnapshot(r.Context())
-		answer(w, in, err)
+		in, err := c.SaveSnapshot(r.Context())
+		respond(w, in, err)
 	})
 	mux.HandleFunc("GET /v1/snapshots/{name}", func(w http.ResponseWriter, r *http.Request) {
-		in, err := n.backup.Check(r.PathValue("name"))
-		answer(w, SnapshotInfo(in), err)
+		in, err := c.backup.Check(r.PathValue("name"))
+		respond(w, SnapshotInfo(in), err)
 	})
 	mux.HandleFunc("DELETE /v1/snapshots/{name}", func(w http.ResponseWriter, r *http.Request) {
-		answer(w, struct{}{}, n.RemoveSnapshot(r.Context(), r.PathValue("name")))
+		respond(w, struct{}{}, c.RemoveSnapshot(r.Context(), r.PathValue("name")))
 	})
 	mux.HandleFunc("GET /v1/snapshot", func(w http.ResponseWriter, r *http.Request) {
-		out := &begunWriter{w: w}
-		if err := n.Snapshot(r.Context(), out); err != nil {
-			if out.begun {
+		out := &snapshotWriter{w: w}
+		if err := c.Snapshot(r.Context(), out); err != nil {
+			if out.started {
 				panic(http.ErrAbortHandler) // the reader must not think that the snapshot is complete
 			}
-			answer(w, nil, err)
+			respond(w, nil, err)
 		}
 	})
 }
 
-// begunWriter records whether anything was written.
-type begunWriter struct {
-	w     http.ResponseWriter
-	begun bool
+// snapshotWriter records whether anything was written.
+type snapshotWriter struct {
+	w       http.ResponseWriter
+	started bool
 }
 
-func (b *begunWriter) Write(p []byte) (int, error) {
-	if !b.begun {
-		b.begun = true
-		b.w.Header().Set("Content-Type", "application/octet-stream")
+func (s *snapshotWriter) Write(p []byte) (int, error) {
+	if !s.started {
+		s.started = true
+		s.w.Header().Set("Content-Type", "application/octet-stream")
 	}
-	return b.w.Write(p)
+	return s.w.Write(p)
 }
 
 // SetWriteDeadline allows giving up on a reader that has stopped reading: see [embed.Member.SendSnapshot].
-func (b *begunWriter) SetWriteDeadline(t time.Time) error {
-	return http.NewResponseController(b.w).SetWriteDeadline(t)
+func (s *snapshotWriter) SetWriteDeadline(t time.Time) error {
+	return http.NewResponseController(s.w).SetWriteDeadline(t)
 }
 
 // Snapshot is [Node.Snapshot] of the remote node.
 func (r Remote) Snapshot(ctx context.Context, w io.Writer) error {
 	resp, err := r.get(ctx, "/v1/snapshot", "")
-	if no := refusalIn(err); no != nil {
-		return snapshotRefusal(no)
+	if respErr := asProblemResponse(err); respErr != nil {
+		return snapshotError(respErr)
 	}
 	if err != nil {
 		return err
@@ -87,22 +87,22 @@ func (r Remote) Snapshot(ctx context.Context, w io.Writer) error {
 
 // SaveSnapshot is [Node.SaveSnapshot] of the remote node.
 func (r Remote) SaveSnapshot(ctx context.Context) (in SnapshotInfo, err error) {
-	return in, r.fetch(ctx, http.MethodPost, "/v1/snapshots", nil, &in, snapshotRefusal)
+	return in, r.fetch(ctx, http.MethodPost, "/v1/snapshots", nil, &in, snapshotError)
 }
 
 // Snapshots is [Node.Snapshots] of the remote node.
 func (r Remote) Snapshots(ctx context.Context) (all []SnapshotInfo, err error) {
-	return all, r.fetch(ctx, http.MethodGet, "/v1/snapshots", nil, &all, snapshotRefusal)
+	return all, r.fetch(ctx, http.MethodGet, "/v1/snapshots", nil, &all, snapshotError)
 }
 
 // CheckSnapshot is [CheckSnapshot] on a snapshot of the remote node, by its name.
 func (r Remote) CheckSnapshot(ctx context.Context, name string) (in SnapshotInfo, err error) {
-	return in, r.fetch(ctx, http.MethodGet, "/v1/snapshots/"+url.PathEscape(name), nil, &in, snapshotRefusal)
+	return in, r.fetch(ctx, http.MethodGet, "/v1/snapshots/"+url.PathEscape(name), nil, &in, snapshotError)
 }
 
 // RemoveSnapshot is [Node.RemoveSnapshot] of the remote node.
 func (r Remote) RemoveSnapshot(ctx context.Context, name string) error {
-	return r.fetch(ctx, http.MethodDelete, "/v1/snapshots/"+url.PathEscape(name), nil, &struct{}{}, snapshotRefusal)
+	return r.fetch(ctx, http.MethodDelete, "/v1/snapshots/"+url.PathEscape(name), nil, &struct{}{}, snapshotError)
 }
 
-func snapshotRefusal(no *answerError) error { return wrapping(ErrSnapshot)(no) }
+func snapshotError(respErr *responseError) error { return wrapWith(ErrSnapshot)(respErr) }

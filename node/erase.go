@@ -35,7 +35,7 @@ type Erased struct {
 // A node that still has Join and Secret in its Config joins again, and gets the data back.
 func Erase(cfg Config, o EraseOptions) (Erased, error) {
 	if cfg.DataDir == "" {
-		return Erased{}, refuse("DataDir is empty", "a node without a data directory stores nothing", "name the directory")
+		return Erased{}, configError("DataDir is empty", "a node without a data directory stores nothing", "name the directory")
 	}
 	dir := datadir.Dir{Path: cfg.DataDir, WAL: cfg.WALDir, FilesAt: cfg.Files.Dir}
 	for _, path := range []*string{&dir.Path, &dir.WAL, &dir.FilesAt} {

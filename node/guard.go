@@ -21,12 +21,12 @@ import (
 // The caller must know that all programs that the dead process had started have ended
 // too. See peer guard, and docs/failover.md for what is never ended early.
 type Guard struct {
-	dir   datadir.Dir
-	asker *bootstrap.Asker // for the cluster named in known; nil until first used
-	known datadir.Alive
-	ca    []byte   // the CA certificates that asker trusts; they change when the secret changes
-	shown *os.File // a locked file that tells the node that it has a guard
-	early []byte   // the content of the file "alive" when Begin was called; nil if there was none
+	dir          datadir.Dir
+	client       *bootstrap.Asker // for the cluster named in known; nil until first used
+	known        datadir.Alive
+	ca           []byte   // the CA certificates that asker trusts; they change when the secret changes
+	lockFile     *os.File // a locked file that tells the node that it has a guard
+	aliveAtBegin []byte   // the content of the file "alive" when Begin was called; nil if there was none
 }
 
 // NewGuard returns a Guard for the node with that data directory. The node may be running, or may
@@ -44,30 +44,30 @@ func (g *Guard) Begin() {
 	}
 	defer f.Close()
 	if b, err := io.ReadAll(f); err == nil {
-		g.early = append([]byte{}, b...) // perhaps damaged by a loss of power, or empty
+		g.aliveAtBegin = append([]byte{}, b...) // perhaps damaged by a loss of power, or empty
 	}
 }
 
-// isEarly reports whether no node has started since Begin. Each start writes a new Life into the
+// unchangedSinceBegin reports whether no node has started since Begin. Each start writes a new Life into the
 // file.
-func (g *Guard) isEarly(f io.ReaderAt) bool {
+func (g *Guard) unchangedSinceBegin(f io.ReaderAt) bool {
 	b, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<16))
-	return err == nil && g.early != nil && bytes.Equal(b, g.early)
+	return err == nil && g.aliveAtBegin != nil && bytes.Equal(b, g.aliveAtBegin)
 }
 
 // Close ends the Guard's connections.
 func (g *Guard) Close() error {
-	g.hangUp()
-	if g.shown != nil {
-		g.shown.Close()
-		g.shown = nil
+	g.closeClient()
+	if g.lockFile != nil {
+		g.lockFile.Close()
+		g.lockFile = nil
 	}
 	return nil
 }
 
-func (g *Guard) hangUp() {
-	if g.asker != nil {
-		g.asker.Close()
+func (g *Guard) closeClient() {
+	if g.client != nil {
+		g.client.Close()
 	}
 }
 
@@ -76,7 +76,7 @@ func (g *Guard) hangUp() {
 type Legacy struct {
 	g      *Guard
 	lock   *os.File
-	was    datadir.Alive
+	alive  datadir.Alive
 	node   string
 	leases []int64
 	closed bool
@@ -104,7 +104,7 @@ func (g *Guard) Take() (*Legacy, error) {
 	if err != nil {
 		return nil, fmt.Errorf("guard the node: %w", err)
 	}
-	l, err := g.take(f)
+	l, err := g.readLegacy(f)
 	if err != nil {
 		f.Close()
 		return nil, fmt.Errorf("guard the node: %w", err)
@@ -112,16 +112,16 @@ func (g *Guard) Take() (*Legacy, error) {
 	return l, nil
 }
 
-func (g *Guard) take(f *os.File) (*Legacy, error) {
+func (g *Guard) readLegacy(f *os.File) (*Legacy, error) {
 	// A starting process locks f only once its member runs, which may take long. So check the
 	// directory's lock too.
 	if g.dir.Locked() {
 		return nil, fmt.Errorf("%w: a process is starting on %s", ErrInUse, g.dir.Path)
 	}
-	if g.isEarly(f) {
+	if g.unchangedSinceBegin(f) {
 		return nil, fmt.Errorf("the program has not started a node on %s: %w", g.dir.Path, fs.ErrNotExist)
 	}
-	was, err := datadir.ReadAlive(f)
+	alive, err := datadir.ReadAlive(f)
 	if err != nil {
 		return nil, err
 	}
@@ -129,11 +129,11 @@ func (g *Guard) take(f *os.File) (*Legacy, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Legacy{g: g, lock: f, was: was}
+	l := &Legacy{g: g, lock: f, alive: alive}
 	if len(list.Leases) == 0 {
 		return l, nil
 	}
-	if list.ProcessID != was.ProcessID {
+	if list.ProcessID != alive.ProcessID {
 		return nil, fmt.Errorf("the lease list in %s does not belong to the process that exited", g.dir.Path)
 	}
 	s, err := g.dir.LoadState()
@@ -151,7 +151,7 @@ func (g *Guard) take(f *os.File) (*Legacy, error) {
 // starts on the same directory meanwhile is safe: it has its own leases.
 func (l *Legacy) Release(ctx context.Context) error {
 	l.lock.Close() // a new process need not wait for the answer
-	return l.g.send(ctx, l.was, bootstrap.Ended{Node: l.node, Leases: l.leases})
+	return l.g.broadcast(ctx, l.alive, bootstrap.Ended{Node: l.node, Leases: l.leases})
 }
 
 // Warm opens connections to the other nodes, so that Release needs no handshake. The connections
@@ -162,8 +162,8 @@ func (g *Guard) Warm(ctx context.Context) error {
 		return err
 	}
 	defer f.Close()
-	g.show()
-	is, err := datadir.ReadAlive(f)
+	g.announce()
+	alive, err := datadir.ReadAlive(f)
 	if err != nil {
 		return err
 	}
@@ -171,12 +171,12 @@ func (g *Guard) Warm(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return g.send(ctx, is, bootstrap.Ended{Node: s.ID})
+	return g.broadcast(ctx, alive, bootstrap.Ended{Node: s.ID})
 }
 
-// send sends e to all other nodes at once. The first success is enough.
-func (g *Guard) send(ctx context.Context, c datadir.Alive, e bootstrap.Ended) error {
-	others, err := g.others()
+// broadcast sends e to all other nodes at once. The first success is enough.
+func (g *Guard) broadcast(ctx context.Context, c datadir.Alive, e bootstrap.Ended) error {
+	others, err := g.peerAddrs()
 	if err != nil {
 		return err
 	}
@@ -184,22 +184,22 @@ func (g *Guard) send(ctx context.Context, c datadir.Alive, e bootstrap.Ended) er
 		return fmt.Errorf("no other node is known in %s", g.dir.Path)
 	}
 	ca, _ := os.ReadFile(c.TLS.CAFile) // if this read fails, TLSConfigs reports the error
-	if g.asker == nil || c.Cluster != g.known.Cluster || c.TLS.CAFile != g.known.TLS.CAFile || (ca != nil && !bytes.Equal(ca, g.ca)) {
+	if g.client == nil || c.Cluster != g.known.Cluster || c.TLS.CAFile != g.known.TLS.CAFile || (ca != nil && !bytes.Equal(ca, g.ca)) {
 		_, client, err := (&identity.Certificates{Files: c.TLS}).TLSConfigs()
 		if err != nil {
 			return err
 		}
-		g.hangUp()
+		g.closeClient()
 		g.ca = ca
-		g.asker, g.known = bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: c.Cluster}), c
+		g.client, g.known = bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: c.Cluster}), c
 	}
-	answers := make(chan error, len(others))
+	results := make(chan error, len(others))
 	for _, addr := range others {
-		go func() { answers <- g.asker.TellEnded(ctx, addr, e) }()
+		go func() { results <- g.client.TellEnded(ctx, addr, e) }()
 	}
 	var errs []error
 	for range others {
-		err := <-answers
+		err := <-results
 		if err == nil && len(e.Leases) > 0 {
 			return nil
 		}
@@ -208,8 +208,8 @@ func (g *Guard) send(ctx context.Context, c datadir.Alive, e bootstrap.Ended) er
 	return errors.Join(errs...)
 }
 
-// others returns the last known RPC addresses of the other nodes.
-func (g *Guard) others() ([]netip.AddrPort, error) {
+// peerAddrs returns the last known RPC addresses of the other nodes.
+func (g *Guard) peerAddrs() ([]netip.AddrPort, error) {
 	s, err := g.dir.LoadState()
 	if err != nil {
 		return nil, err
@@ -230,10 +230,10 @@ func (g *Guard) others() ([]netip.AddrPort, error) {
 	return all, nil
 }
 
-// show tells the node that g guards it. If that fails, the only effect is that the node cannot
+// announce tells the node that g guards it. If that fails, the only effect is that the node cannot
 // report the guard's end as a problem.
-func (g *Guard) show() {
-	if g.shown == nil {
-		g.shown = g.dir.LockGuard()
+func (g *Guard) announce() {
+	if g.lockFile == nil {
+		g.lockFile = g.dir.LockGuard()
 	}
 }

@@ -58,19 +58,19 @@ type HandlerOptions struct {
 // [http.Server.Shutdown] waits for them. Each handler serves up to 192 streams at a time.
 func (n *Node) Handler(opts ...HandlerOptions) http.Handler {
 	observe.WarnExtraOptions(opts, n.warn)
-	return control{n}.mounted(first(opts))
+	return control{n}.newHandler(first(opts))
 }
 
-func (n control) mounted(o HandlerOptions) http.Handler {
+func (c control) newHandler(o HandlerOptions) http.Handler {
 	mux := http.NewServeMux()
 	shown := kinds.Mounted()
 	if o.Topics {
 		shown = kinds.Mounted(kinds.Topics.Plural)
 	}
-	a := n.core.API(nil)
+	a := c.core.API(nil)
 	a.Kinds = shown
-	n.routeReads(mux, shown)
-	n.routePage(mux, shown)
+	c.routeReads(mux, shown)
+	c.routePage(mux, shown)
 	h := api.WithRouteHints(mux)
 	if o.Write {
 		a.RouteWrites(mux)
@@ -78,11 +78,11 @@ func (n control) mounted(o HandlerOptions) http.Handler {
 		h = web.ReadOnly(h)
 	}
 	if o.Hold {
-		holds, before := n.core.Holds(), http.NewServeMux()
+		holds, before := c.core.Holds(), http.NewServeMux()
 		holds.API = a
 		holds.Remote = true
 		holds.NoSettings = !o.Write
-		holds.Caller = n.core.Audit.RemoteCaller
+		holds.Caller = c.core.Audit.RemoteCaller
 		holds.Route(before)
 		before.Handle("/", h)
 		h = before
@@ -93,29 +93,29 @@ func (n control) mounted(o HandlerOptions) http.Handler {
 		before.Handle("/", h)
 		h = before
 	}
-	return page.Linked("/", web.Guard(o.Hosts, n.core.Audit.Recorded("", api.Exact(h))))
+	return page.Linked("/", web.Guard(o.Hosts, c.core.Audit.Recorded("", api.Exact(h))))
 }
 
 // routeReads adds the routes that change nothing and show no secret.
-func (n control) routeReads(mux api.Mux, shown []kinds.Kind) {
+func (c control) routeReads(mux api.Mux, shown []kinds.Kind) {
 	streams := api.AtMost(api.MaxStreams)
-	mux.HandleFunc("GET /v1/status", n.serveStatus)
+	mux.HandleFunc("GET /v1/status", c.serveStatus)
 	mux.HandleFunc("GET /v1/events", func(w http.ResponseWriter, r *http.Request) {
-		if err := streams.Serve(func() { n.serveEvents(w, r) }); err != nil {
+		if err := streams.Serve(func() { c.serveEvents(w, r) }); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable) // peer events prints this text
 		}
 	})
-	mux.HandleFunc("GET /livez", n.serveLive)
-	mux.HandleFunc("GET /readyz", n.serveReady)
-	mux.HandleFunc("GET /readyz/safe-to-stop", n.serveSafeToStop)
-	n.routeMetrics(mux, shown)
-	a := n.core.API(streams)
+	mux.HandleFunc("GET /livez", c.serveLive)
+	mux.HandleFunc("GET /readyz", c.serveReady)
+	mux.HandleFunc("GET /readyz/safe-to-stop", c.serveSafeToStop)
+	c.routeMetrics(mux, shown)
+	a := c.core.API(streams)
 	a.Kinds = shown
 	a.Route(mux)
 }
 
-// onlyOf leaves out the metrics of kinds that are not shown, since their labels contain names.
-func onlyOf[F interface{ GetName() string }](shown []kinds.Kind, gather func() ([]F, error)) func() ([]F, error) {
+// filterMetrics leaves out the metrics of kinds that are not shown, since their labels contain names.
+func filterMetrics[F interface{ GetName() string }](shown []kinds.Kind, gather func() ([]F, error)) func() ([]F, error) {
 	hidden := slices.DeleteFunc(kinds.All(), func(k kinds.Kind) bool {
 		return slices.ContainsFunc(shown, func(s kinds.Kind) bool { return s.Name == k.Name })
 	})

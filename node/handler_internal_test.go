@@ -34,7 +34,7 @@ func TestRoutesAreDescribed(t *testing.T) {
 	n := unstarted(t, Config{})
 	n.routeReads(mux, kinds.All())
 	n.core.API(nil).RouteWrites(mux)
-	n.routeOwn(mux)
+	n.routeRecipes(mux)
 	n.routeJournal(mux)
 	w := httptest.NewRecorder()
 	mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/v1/openapi.json", nil))

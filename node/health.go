@@ -29,8 +29,8 @@ type Health struct {
 func (s Status) Health() Health {
 	var h Health
 	for _, m := range s.Members {
-		answers := m.RPC == "ok" || (m.RPC == "" && m.Gossip == "alive")
-		if s.Phase == Running && m.Role != "" && !m.Self && !answers {
+		reachable := m.RPC == "ok" || (m.RPC == "" && m.Gossip == "alive")
+		if s.Phase == Running && m.Role != "" && !m.Self && !reachable {
 			h.Missing = append(h.Missing, m)
 		}
 	}
@@ -42,7 +42,7 @@ func (s Status) Health() Health {
 	has := func(code string) bool {
 		return slices.ContainsFunc(s.Problems, func(p Problem) bool { return p.Code == code })
 	}
-	unwell := slices.ContainsFunc(s.Problems, func(p Problem) bool { return !problem.Is(p.Code, problem.Advisory) })
+	unhealthy := slices.ContainsFunc(s.Problems, func(p Problem) bool { return !problem.Is(p.Code, problem.Advisory) })
 	h.Doubt = s.Quorum && has("no-quorum") && s.ServedBy == ""
 	switch {
 	case s.Phase == Waiting && has("unserved"): // the cluster exists, but this node has no member that could report a lack of quorum
@@ -53,7 +53,7 @@ func (s Status) Health() Health {
 		h.Text = "not running"
 	case !s.Quorum:
 		h.Text = "no quorum"
-	case unwell || len(h.Missing) > 0: // a node of an older version reports a missing member only after ten seconds
+	case unhealthy || len(h.Missing) > 0: // a node of an older version reports a missing member only after ten seconds
 		h.Text = "needs attention"
 	case len(s.Problems) > 0 || len(h.Elsewhere) > 0:
 		h.Text, h.Well = "needs attention", true

@@ -35,7 +35,7 @@ type Inspection struct {
 // read from the disk.
 func Inspect(cfg Config) Inspection {
 	in := Inspection{Problems: []Problem{}}
-	if err := in.look(cfg); err != nil {
+	if err := in.inspect(cfg); err != nil {
 		p := Problem{Code: "unreadable", What: "the data cannot be read", Why: err.Error(), Do: "run it as the user who runs the node"}
 		var e *Error
 		if errors.As(err, &e) {
@@ -46,11 +46,11 @@ func Inspect(cfg Config) Inspection {
 	return in
 }
 
-func (in *Inspection) look(given Config) error {
+func (in *Inspection) inspect(given Config) error {
 	if err := given.check(); err != nil {
 		return err
 	}
-	cfg, pairing, err := env.WithPairing(*given.inner())
+	cfg, pairing, err := env.WithPairing(*given.toEnv())
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (in *Inspection) look(given Config) error {
 	in.Etcd, err = embed.Examine(c)
 	if errors.Is(err, embed.ErrDirInUse) {
 		in.Running = true
-		return in.ask(cfg)
+		return in.queryRunningNode(cfg)
 	}
 	recovers := errors.Is(err, embed.ErrDamaged) && env.FindRecoverableWAL(cfg, dir, state) != nil
 	if err != nil && !recovers {
@@ -91,8 +91,8 @@ func (in *Inspection) look(given Config) error {
 	return err
 }
 
-// ask asks the running node's etcd for the version of its data.
-func (in *Inspection) ask(cfg env.Config) error {
+// queryRunningNode asks the running node's etcd for the version of its data.
+func (in *Inspection) queryRunningNode(cfg env.Config) error {
 	s, err := sockets.Locate(cfg.ControlSocket())
 	if err != nil {
 		return err

@@ -97,16 +97,16 @@ func ReadJournal(dataDir string, since time.Time) (Journal, error) {
 
 const journalPath = "/v1/journal"
 
-// A change is what a command of peer has done through the etcd socket, where the node does not see who asks.
-type change struct {
+// A changeRecord is what a command of peer has done through the etcd socket, where the node does not see who asks.
+type changeRecord struct {
 	Command string `json:"command"`
 	Name    string `json:"name"`
 }
 
-// commandWords keeps values out of a text that goes into reports.
-var commandWords = regexp.MustCompile(`^[a-z][a-z0-9 -]{0,119}$`)
+// commandPattern keeps values out of a text that goes into reports.
+var commandPattern = regexp.MustCompile(`^[a-z][a-z0-9 -]{0,119}$`)
 
-func (n control) routeJournal(mux api.Mux) {
+func (c control) routeJournal(mux api.Mux) {
 	mux.HandleFunc("GET "+journalPath, func(w http.ResponseWriter, r *http.Request) {
 		http.NewResponseController(w).SetReadDeadline(time.Time{}) // the server's read timeout would end the call
 		q := r.URL.Query()
@@ -115,22 +115,22 @@ func (n control) routeJournal(mux api.Mux) {
 			if ago, err := values.ParseDuration(since); err == nil && ago >= 0 {
 				o.Since = time.Now().Add(-ago)
 			} else if o.Since, err = time.Parse(time.RFC3339, since); err != nil {
-				web.Answer(w, http.StatusBadRequest, Problem{Code: "request", What: "since is " + problem.Word(brief(since)),
+				web.Answer(w, http.StatusBadRequest, Problem{Code: "request", What: "since is " + problem.Word(truncateText(since)),
 					Why: "that is neither a duration nor a time", Do: "write since=12h, or since=2026-01-31T08:00:00Z"})
 				return
 			}
 		}
-		j, err := n.Journal(r.Context(), o)
-		answer(w, j, err)
+		j, err := c.Journal(r.Context(), o)
+		respond(w, j, err)
 	})
-	mux.HandleFunc("GET "+reportPath, n.serveArchive)
+	mux.HandleFunc("GET "+reportPath, c.serveArchive)
 }
 
-func (n control) recordChange(ctx context.Context, c change) (any, error) {
-	if !commandWords.MatchString(c.Command) {
+func (c control) recordChange(ctx context.Context, record changeRecord) (any, error) {
+	if !commandPattern.MatchString(record.Command) {
 		return nil, &Error{Problem: Problem{Code: "request", What: "the change was not recorded", Why: "its command must be up to 120 characters from a-z, 0-9, space and -", Do: "leave values out of it"}}
 	}
-	n.reports.Record(ctx, api.Changed(api.Who(ctx), c.Command, brief(c.Name), nil))
+	c.reports.Record(ctx, api.Changed(api.Who(ctx), record.Command, truncateText(record.Name), nil))
 	return struct{}{}, nil
 }
 
@@ -144,7 +144,7 @@ func (r Remote) Journal(ctx context.Context, opts ...JournalOptions) (j Journal,
 	if first(opts).All {
 		q.Set("all_machines", "true")
 	}
-	err = r.fetch(ctx, http.MethodGet, journalPath+"?"+q.Encode(), nil, &j, wrapping(ErrSocket))
+	err = r.fetch(ctx, http.MethodGet, journalPath+"?"+q.Encode(), nil, &j, wrapWith(ErrSocket))
 	return j, err
 }
 
@@ -152,5 +152,5 @@ func (r Remote) Journal(ctx context.Context, opts ...JournalOptions) (j Journal,
 // Event.By. A tool calls it after it has changed a recipe for a person through [Dial]. command is up to 120
 // characters from a-z, 0-9, space and "-", such as "setting set". name is what was changed. Both go into reports.
 func (r Remote) RecordChange(ctx context.Context, command, name string) error {
-	return r.post(ctx, journalPath, change{command, name}, nil, wrapping(ErrSocket))
+	return r.post(ctx, journalPath, changeRecord{command, name}, nil, wrapWith(ErrSocket))
 }

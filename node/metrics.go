@@ -60,8 +60,8 @@ func (n *Node) collector(shown []kinds.Kind) prometheus.Collector {
 }
 
 // routeMetrics serves the node's metrics, etcd's, and those of the process.
-func (n control) routeMetrics(mux api.Mux, shown []kinds.Kind) {
+func (c control) routeMetrics(mux api.Mux, shown []kinds.Kind) {
 	own := prometheus.NewRegistry()
-	own.MustRegister(n.collector(shown), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{prometheus.GathererFunc(onlyOf(shown, own.Gather)), Gatherer()}, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}))
+	own.MustRegister(c.collector(shown), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{prometheus.GathererFunc(filterMetrics(shown, own.Gather)), Gatherer()}, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}))
 }

@@ -18,21 +18,21 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// eventsShown is how many events the page shows.
-const eventsShown = 50
+// maxPageEvents is how many events the page shows.
+const maxPageEvents = 50
 
 // routePage adds the HTML status page. The page's script also reads /v1/events.
-func (n control) routePage(mux *http.ServeMux, shown []kinds.Kind) {
-	mux.Handle("GET /{$}", page.Handler(n.onPage, n.memberClient, shown))
+func (c control) routePage(mux *http.ServeMux, shown []kinds.Kind) {
+	mux.Handle("GET /{$}", page.Handler(c.pageModel, c.memberClient, shown))
 }
 
-// onPage returns this node as the page shows it.
-func (n control) onPage(ctx context.Context) page.Node {
-	n.core.Refresh(ctx)
-	f := n.core.Facts()
-	s, now := n.statusOf(f), f.Now
+// pageModel returns this node as the page shows it.
+func (c control) pageModel(ctx context.Context) page.Node {
+	c.core.Refresh(ctx)
+	f := c.core.Facts()
+	s, now := c.statusOf(f), f.Now
 	p := page.Node{
-		Command: n.core.Config().Command,
+		Command: c.core.Config().Command,
 		Name:    s.Name, Cluster: s.Cluster, Problems: s.Problems, Healed: s.Healed, AlsoOn: map[Problem]string{},
 		Members: page.Section{ID: "members", Title: "Members", Heads: []string{"Name", "State", "Role", "Safe to stop", "Address", "Version"}},
 
@@ -44,7 +44,7 @@ func (n control) onPage(ctx context.Context) page.Node {
 	if s.Etcd.Version != "" {
 		p.Versions = append(p.Versions, "etcd "+s.Etcd.Version)
 	}
-	p.Verdict, p.Well, p.Outdated = verdict(s)
+	p.Verdict, p.Well, p.Outdated = healthHeadline(s)
 	for _, site := range mergeReports(s.SiteProblems()) {
 		if site.Here {
 			p.AlsoOn[site.Problem] = site.Where()
@@ -63,13 +63,13 @@ func (n control) onPage(ctx context.Context) page.Node {
 	for _, m := range s.Members {
 		p.Members.Rows = append(p.Members.Rows, memberCells(m, others[m.ID], own[m.ID], f.UnreachableFor(m.ID), now))
 	}
-	p.Events, p.LastEvent = n.eventsOnPage(s, now)
+	p.Events, p.LastEvent = c.eventsOnPage(s, now)
 	return p
 }
 
-// verdict returns the site's health in the page's words. silent says that the cluster exists, but
+// healthHeadline returns the site's health in the page's words. silent says that the cluster exists, but
 // too few members answer.
-func verdict(s Status) (text string, well, silent bool) {
+func healthHeadline(s Status) (text string, healthy, stale bool) {
 	h := s.Health()
 	switch {
 	case s.Phase == Stopped:
@@ -85,7 +85,7 @@ func verdict(s Status) (text string, well, silent bool) {
 }
 
 // memberCells returns the row of a member, which has not answered this node for the time silent.
-func memberCells(m MemberStatus, its MachineProblems, ownProblems int, silent time.Duration, now time.Time) []page.Cell {
+func memberCells(m MemberStatus, problems MachineProblems, ownProblems int, unreachableFor time.Duration, now time.Time) []page.Cell {
 	name := page.Text(cmp.Or(m.Name, m.ID), m.ID)
 	state := page.Text(problem.DisplayState(m.State)).BadIf(isUnreachable(m))
 	if m.Self {
@@ -93,18 +93,18 @@ func memberCells(m MemberStatus, its MachineProblems, ownProblems int, silent ti
 	}
 	if m.Gossip == "dead" && m.Since != nil {
 		// Behind a firewall that drops one direction, gossip finds a machine and loses it again and again.
-		gone := page.Moment(now.Add(-max(now.Sub(*m.Since), silent)), now)
+		gone := page.Moment(now.Add(-max(now.Sub(*m.Since), unreachableFor)), now)
 		state.More = []string{"since " + gone.Main[0], gone.More[0]}
 	}
 	switch {
 	case ownProblems > 0:
 		state.More = append(state.More, formatProblemCount(ownProblems))
-	case its.ID != "" && !its.Known && !m.Silent:
+	case problems.ID != "" && !problems.Known && !m.Silent:
 		state.More = append(state.More, "problems unknown")
 	}
-	off := page.Text("yes")
+	safeToStop := page.Text("yes")
 	if !m.SafeToStop {
-		off = page.Text("no", m.Needed)
+		safeToStop = page.Text("no", m.Needed)
 	}
 	at := m.Address
 	if at == "" {
@@ -114,19 +114,19 @@ func memberCells(m MemberStatus, its MachineProblems, ownProblems int, silent ti
 	if m.Self {
 		version = diagnosis.BuildVersion() // a single node announces none
 	}
-	return []page.Cell{name, state, page.Text(displayRole(m)), off, page.Text(at), page.Text(version)}
+	return []page.Cell{name, state, page.Text(displayRole(m)), safeToStop, page.Text(at), page.Text(version)}
 }
 
 // eventsOnPage returns the end of the journal, newest first, and the ID of the newest event of all.
-func (n control) eventsOnPage(status Status, now time.Time) (s page.Section, last string) {
+func (c control) eventsOnPage(status Status, now time.Time) (s page.Section, last string) {
 	s = page.Section{ID: "events", Title: "Journal", Heads: []string{"Time", "What", "Details"}, Folded: true}
-	for e := range n.core.Events.Stream(context.Background(), events.Options{Backlog: true}) {
+	for e := range c.core.Events.Stream(context.Background(), events.Options{Backlog: true}) {
 		last = e.ID
 	}
-	shown := n.core.Journal.Recent()
+	shown := c.core.Journal.Recent()
 	slices.Reverse(shown)
-	command := n.core.Config().Command
-	for i, e := range shown[:min(len(shown), eventsShown)] {
+	command := c.core.Config().Command
+	for i, e := range shown[:min(len(shown), maxPageEvents)] {
 		text := page.Text(problem.TextFor(command, e.Text))
 		if e.Problem != nil { // the advice is shown above while the problem lasts
 			text = page.Text(e.Problem.What, problem.TextFor(command, e.Problem.Why))
@@ -167,9 +167,9 @@ func isResolved(e events.Event, later []events.Event, s Status) bool {
 }
 
 // memberClient returns the client of the member that serves this node, or nil while there is none.
-func (n control) memberClient() *clientv3.Client {
-	if m := n.core.Member(); m == nil && !n.core.Runner.IsProxying() {
+func (c control) memberClient() *clientv3.Client {
+	if m := c.core.Member(); m == nil && !c.core.Runner.IsProxying() {
 		return nil
 	}
-	return n.Etcd()
+	return c.Etcd()
 }

@@ -32,7 +32,7 @@ func TestVerdict(t *testing.T) {
 		{Status{Phase: Blocked, Problems: small}, "Blocked", false, false},
 		{Status{Phase: Stopped, Quorum: true}, "Stopped", false, true},
 	} {
-		if text, well, outdated := verdict(c.s); text != c.text || well != c.well || outdated != c.outdated {
+		if text, well, outdated := healthHeadline(c.s); text != c.text || well != c.well || outdated != c.outdated {
 			t.Errorf("%+v: %s, well %t, outdated %t", c.s, text, well, outdated)
 		}
 	}

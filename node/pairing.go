@@ -36,25 +36,27 @@ type Applicant struct {
 	Address string `json:"address"` // the IP address from which it came
 }
 
-func applicant(c pairing.Caller) Applicant { return Applicant{Name: c.Name, Address: c.Addr.String()} }
+func applicantOf(c pairing.Caller) Applicant {
+	return Applicant{Name: c.Name, Address: c.Addr.String()}
+}
 
 // Pairing returns whether this node is paired, and the state of its last invitation. It never blocks.
 func (n *Node) Pairing() Pairing {
 	s := n.core.Setup()
-	return Pairing{Paired: s.Paired, With: s.File.With, Kept: s.File.Kept, Invitation: n.show(n.pairer.Invitation())}
+	return Pairing{Paired: s.Paired, With: s.File.With, Kept: s.File.Kept, Invitation: n.invitationOf(n.pairer.Invitation())}
 }
 
-func (n *Node) show(i *pairing.Invitation) Invitation {
+func (n *Node) invitationOf(i *pairing.Invitation) Invitation {
 	if i == nil {
 		return Invitation{}
 	}
 	state, by, wrong := i.State()
 	shown := Invitation{Ends: i.Ends.Round(0), State: state}
 	if by.Addr.IsValid() {
-		shown.By = applicant(by)
+		shown.By = applicantOf(by)
 	}
 	for _, w := range wrong {
-		shown.Wrong = append(shown.Wrong, applicant(w))
+		shown.Wrong = append(shown.Wrong, applicantOf(w))
 	}
 	if c := n.core.Cluster(); state == pairing.Open && c != nil {
 		shown.Code, shown.Link = i.Code.Text(), i.Code.Link(c.Own.RPC)
@@ -87,11 +89,11 @@ type InviteOptions struct {
 func (n *Node) Invite(ctx context.Context, opts ...InviteOptions) (Invitation, error) {
 	observe.WarnExtraOptions(opts, n.warn)
 	var allow func(context.Context, pairing.Caller) bool
-	if ask := first(opts).Allow; ask != nil {
-		allow = func(ctx context.Context, who pairing.Caller) bool { return ask(ctx, applicant(who)) }
+	if approve := first(opts).Allow; approve != nil {
+		allow = func(ctx context.Context, who pairing.Caller) bool { return approve(ctx, applicantOf(who)) }
 	}
 	i, err := n.pairer.Invite(ctx, allow)
-	return n.show(i), n.core.Audit.Changing(ctx, "invite", "")(err)
+	return n.invitationOf(i), n.core.Audit.Changing(ctx, "invite", "")(err)
 }
 
 // AcceptOptions says what Accept may do. The zero value is the safe default.

@@ -35,10 +35,10 @@ func (c Config) Preflight() error {
 		return err
 	}
 	var in Inspection
-	if err := in.look(c); err != nil {
+	if err := in.inspect(c); err != nil {
 		return err
 	}
-	if control := c.inner().ControlSocket(); control != "" {
+	if control := c.toEnv().ControlSocket(); control != "" {
 		s, err := sockets.Plan(control, c.SocketGroup)
 		if err != nil {
 			return err
@@ -50,7 +50,7 @@ func (c Config) Preflight() error {
 	if len(c.Join) == 0 || c.Client || in.Running {
 		return nil
 	}
-	return checkNetwork(c.inner())
+	return checkNetwork(c.toEnv())
 }
 
 // checkNetwork returns why others could not reach this node. It opens the ports for a moment.

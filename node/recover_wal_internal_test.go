@@ -94,7 +94,7 @@ func TestRecoverWALTail(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			e, owner := env.New(t.Context(), *b.cfg.inner())
+			e, owner := env.New(t.Context(), *b.cfg.toEnv())
 			defer owner.MarkStopped(nil)
 			began := time.Now()
 			recovered, err := (&backup.Backup{Env: e}).RecoverWAL(t.Context(), state)

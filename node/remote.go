@@ -31,8 +31,8 @@ type Remote struct {
 	Socket string // the socket's path; "" means the default socket of [Dial]
 }
 
-// usualSocket returns the default socket, which the commands of peer use too.
-func usualSocket() string { return cmp.Or(os.Getenv("PEER_SOCKET"), "/run/peer/peer.sock") }
+// defaultSocket returns the default socket, which the commands of peer use too.
+func defaultSocket() string { return cmp.Or(os.Getenv("PEER_SOCKET"), "/run/peer/peer.sock") }
 
 // Status is [Node.Status] of the remote node. It returns [ErrSocket] when
 // nothing answers.
@@ -104,17 +104,17 @@ func (r Remote) Events(ctx context.Context, opts ...EventOptions) iter.Seq2[Even
 // [ErrNoQuorum] if quorum was missing.
 func (r Remote) WaitReady(ctx context.Context, quorum bool) error {
 	if !quorum {
-		return r.wait(ctx, r.runs)
+		return r.poll(ctx, r.checkStarted)
 	}
-	return r.wait(ctx, r.ready)
+	return r.poll(ctx, r.checkReady)
 }
 
 // WaitHealthy waits until [Node.Healthy] returns nil in the remote node, which may still be starting.
 // Use it for a probe that restarts a hung node: a lack of quorum is no reason for a restart.
 func (r Remote) WaitHealthy(ctx context.Context) error {
-	return r.wait(ctx, func(ctx context.Context) error {
+	return r.poll(ctx, func(ctx context.Context) error {
 		resp, err := r.get(ctx, "/livez", "")
-		if errors.Is(err, errOlder) {
+		if errors.Is(err, errOlderVersion) {
 			return nil // the node answers, but is too old to have this route
 		}
 		if err != nil {
@@ -129,8 +129,8 @@ func (r Remote) WaitHealthy(ctx context.Context) error {
 // [Remote.SafeToStop] instead. WaitSettled also waits for a node that has not been started yet. A node of an older
 // version says only whether it is ready. It returns the same errors as WaitReady.
 func (r Remote) WaitSettled(ctx context.Context) error {
-	return r.wait(ctx, func(ctx context.Context) error {
-		if err := r.ready(ctx); err != nil {
+	return r.poll(ctx, func(ctx context.Context) error {
+		if err := r.checkReady(ctx); err != nil {
 			return err
 		}
 		resp, err := r.get(ctx, "/readyz?settled=true", "")
@@ -142,25 +142,25 @@ func (r Remote) WaitSettled(ctx context.Context) error {
 	})
 }
 
-// wait tries until ready returns nil, or ctx ends.
-func (r Remote) wait(ctx context.Context, ready func(context.Context) error) error {
-	var missing error // the error of the last try that ctx did not cut short
+// poll tries until ready returns nil, or ctx ends.
+func (r Remote) poll(ctx context.Context, ready func(context.Context) error) error {
+	var lastErr error // the error of the last try that ctx did not cut short
 	for {
 		err := ready(ctx)
 		if err == nil {
 			return nil
 		}
-		if missing == nil || ctx.Err() == nil {
-			missing = err
+		if lastErr == nil || ctx.Err() == nil {
+			lastErr = err
 		}
 		if !wait.Sleep(ctx, 50*time.Millisecond) {
-			return fmt.Errorf("%w (%w)", missing, wait.Cause(ctx))
+			return fmt.Errorf("%w (%w)", lastErr, wait.Cause(ctx))
 		}
 	}
 }
 
-// runs returns nil if Start has returned in the remote node.
-func (r Remote) runs(ctx context.Context) error {
+// checkStarted returns nil if Start has returned in the remote node.
+func (r Remote) checkStarted(ctx context.Context) error {
 	s, err := r.Status(ctx)
 	if err != nil {
 		return err
@@ -171,9 +171,9 @@ func (r Remote) runs(ctx context.Context) error {
 	return nil
 }
 
-// ready returns nil if the remote node has its quorum, as /readyz tells.
-func (r Remote) ready(ctx context.Context) error {
-	if err := r.runs(ctx); err != nil {
+// checkReady returns nil if the remote node has its quorum, as /readyz tells.
+func (r Remote) checkReady(ctx context.Context) error {
+	if err := r.checkStarted(ctx); err != nil {
 		return err
 	}
 	resp, err := r.get(ctx, "/readyz", "")
@@ -188,50 +188,50 @@ func (r Remote) get(ctx context.Context, path, lastID string) (*http.Response, e
 	return r.call(ctx, http.MethodGet, path, lastID, nil)
 }
 
-// answerError is a refusal that the node has sent.
-type answerError struct {
+// responseError is a refusal that the node has sent.
+type responseError struct {
 	socket  string
 	code    int
 	body    []byte
 	problem Problem // zero unless the body is one
 }
 
-func (e *answerError) Error() string {
+func (e *responseError) Error() string {
 	return fmt.Sprintf("query node on %s: %s", e.socket, bytes.TrimSpace(e.body))
 }
 
-// refusalIn returns the node's answer if err is one, and has a Problem. Otherwise it returns nil.
-func refusalIn(err error) *answerError {
-	if no := (*answerError)(nil); errors.As(err, &no) && no.problem.What != "" {
-		return no
+// asProblemResponse returns the node's answer if err is one, and has a Problem. Otherwise it returns nil.
+func asProblemResponse(err error) *responseError {
+	if respErr := (*responseError)(nil); errors.As(err, &respErr) && respErr.problem.What != "" {
+		return respErr
 	}
 	return nil
 }
 
-// wrapping returns a function that turns a refusal into an error that wraps sentinel, unless its code has a
+// wrapWith returns a function that turns a refusal into an error that wraps sentinel, unless its code has a
 // sentinel of its own.
-func wrapping(sentinel error) func(*answerError) error {
-	return func(no *answerError) error {
+func wrapWith(sentinel error) func(*responseError) error {
+	return func(respErr *responseError) error {
 		own := map[string]error{"snapshot-space": embed.ErrNoSpace, "data-newer": embed.ErrVersion}
-		return &Error{Problem: no.problem, Err: cmp.Or(own[no.problem.Code], sentinel)}
+		return &Error{Problem: respErr.problem, Err: cmp.Or(own[respErr.problem.Code], sentinel)}
 	}
 }
 
 // post is fetch for a request whose body is q as JSON.
-func (r Remote) post(ctx context.Context, path string, q, v any, refused func(*answerError) error) error {
+func (r Remote) post(ctx context.Context, path string, q, v any, mapErr func(*responseError) error) error {
 	body, err := json.Marshal(q)
 	if err != nil {
 		return fmt.Errorf("query node: %w", err)
 	}
-	return r.fetch(ctx, http.MethodPost, path, bytes.NewReader(body), v, refused)
+	return r.fetch(ctx, http.MethodPost, path, bytes.NewReader(body), v, mapErr)
 }
 
 // fetch makes a request, and decodes the answer into v, unless v is nil. If the node answers with a
 // Problem, fetch returns the error that refused makes of it.
-func (r Remote) fetch(ctx context.Context, method, path string, body io.Reader, v any, refused func(*answerError) error) error {
+func (r Remote) fetch(ctx context.Context, method, path string, body io.Reader, v any, mapErr func(*responseError) error) error {
 	resp, err := r.call(ctx, method, path, "", body)
-	if no := refusalIn(err); no != nil {
-		return refused(no)
+	if respErr := asProblemResponse(err); respErr != nil {
+		return mapErr(respErr)
 	}
 	if err != nil {
 		return err
@@ -248,7 +248,7 @@ func (r Remote) fetch(ctx context.Context, method, path string, body io.Reader, 
 
 // call returns the response only if its code is 200.
 func (r Remote) call(ctx context.Context, method, path, lastID string, body io.Reader) (*http.Response, error) {
-	r.Socket = cmp.Or(r.Socket, usualSocket())
+	r.Socket = cmp.Or(r.Socket, defaultSocket())
 	req, err := http.NewRequestWithContext(ctx, method, "http://node"+path, body)
 	if err != nil {
 		return nil, fmt.Errorf("query node: %w", err)
@@ -259,10 +259,10 @@ func (r Remote) call(ctx context.Context, method, path, lastID string, body io.R
 	resp, err := web.Unix(r.Socket).RoundTrip(req)
 	var op *net.OpError
 	if errors.As(err, &op) && op.Op == "dial" && ctx.Err() == nil {
-		return nil, r.unreachable(op)
+		return nil, r.dialError(op)
 	}
-	if (errors.Is(err, io.EOF) || hungUp(err)) && ctx.Err() == nil {
-		return nil, r.ended(err)
+	if (errors.Is(err, io.EOF) || isConnClosed(err)) && ctx.Err() == nil {
+		return nil, r.disconnectedError(err)
 	}
 	// A proxy node's etcd.sock speaks only gRPC. net/http exports no type for this error.
 	if err != nil && strings.Contains(err.Error(), "malformed HTTP") {
@@ -275,48 +275,48 @@ func (r Remote) call(ctx context.Context, method, path, lastID string, body io.R
 		b, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
 		resp.Body.Close()
 		if resp.StatusCode == http.StatusNotFound {
-			return nil, r.unknown(ctx, path)
+			return nil, r.notFoundError(ctx, path)
 		}
-		no := &answerError{socket: r.Socket, code: resp.StatusCode, body: b}
-		_ = json.Unmarshal(b, &no.problem) // the body may be plain text
-		return nil, no
+		respErr := &responseError{socket: r.Socket, code: resp.StatusCode, body: b}
+		_ = json.Unmarshal(b, &respErr.problem) // the body may be plain text
+		return nil, respErr
 	}
 	return resp, nil
 }
 
-// hungUp reports whether the other end closed the connection during a read or a write.
+// isConnClosed reports whether the other end closed the connection during a read or a write.
 // If net/http's reading goroutine notices that first, it closes our end, and the write
 // fails with net.ErrClosed.
-func hungUp(err error) bool {
+func isConnClosed(err error) bool {
 	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, net.ErrClosed)
 }
 
-// ended returns the error for a connection that broke before the whole answer had arrived.
-func (r Remote) ended(err error) error {
-	return sockets.Refuse("the node on "+cmp.Or(r.Socket, usualSocket())+" stopped before it responded", "it is being stopped or restarted",
+// disconnectedError returns the error for a connection that broke before the whole answer had arrived.
+func (r Remote) disconnectedError(err error) error {
+	return sockets.Refuse("the node on "+cmp.Or(r.Socket, defaultSocket())+" stopped before it responded", "it is being stopped or restarted",
 		"wait for it with peer wait-ready, and try again; if the request changes something, check first whether it took effect", errors.Join(ErrSocket, err))
 }
 
 // decode reads the answer into v.
-func (r Remote) decode(answer io.Reader, v any) error {
-	err := json.NewDecoder(answer).Decode(v)
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || hungUp(err) {
-		return r.ended(err)
+func (r Remote) decode(body io.Reader, v any) error {
+	err := json.NewDecoder(body).Decode(v)
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || isConnClosed(err) {
+		return r.disconnectedError(err)
 	}
 	return err
 }
 
 const statusPath = "/v1/status"
 
-var errOlder = errors.New("node: of an older version")
+var errOlderVersion = errors.New("node: of an older version")
 
-// unknown explains why the server does not know a path. If the server does serve
+// notFoundError explains why the server does not know a path. If the server does serve
 // the status, it is a node of an older version. Otherwise the socket is not a control socket; it
 // may be etcd's socket.
-func (r Remote) unknown(ctx context.Context, path string) error {
+func (r Remote) notFoundError(ctx context.Context, path string) error {
 	if path != statusPath {
 		if _, err := r.Status(ctx); err == nil {
-			return &Error{Err: errOlder, Problem: Problem{Code: "socket", What: "the node on " + r.Socket + " runs an older version than this program",
+			return &Error{Err: errOlderVersion, Problem: Problem{Code: "socket", What: "the node on " + r.Socket + " runs an older version than this program",
 				Why: "it does not support " + path, Do: "restart it, if this version is installed there (systemctl restart peer); until then use the program that it was started with"}}
 		}
 	}
@@ -329,8 +329,8 @@ func (r Remote) notControlSocket(why string, cause error) error {
 	return sockets.Refuse(r.Socket+" is not a control socket", why, advice, errors.Join(ErrSocket, cause))
 }
 
-// unreachable explains why there is no connection.
-func (r Remote) unreachable(err *net.OpError) error {
+// dialError explains why there is no connection.
+func (r Remote) dialError(err *net.OpError) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return sockets.Refuse("this user may not use "+r.Socket, err.Err.Error()+": the socket is for the user of the node, and for a group if its configuration names one",
 			"use it as that user or as root, or set socket_group for the node and be in that group; for the socket of an application, set its group in apps", errors.Join(ErrSocket, err))

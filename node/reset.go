@@ -20,7 +20,7 @@ import (
 // directories that it creates belong to the owner of DataDir.
 func Reset(cfg Config) (kept string, err error) {
 	if cfg.DataDir == "" {
-		return "", refuse("DataDir is empty", "a node without a data directory stores nothing", "name the directory")
+		return "", configError("DataDir is empty", "a node without a data directory stores nothing", "name the directory")
 	}
 	fi, err := os.Stat(cfg.DataDir)
 	if err == nil && !fi.IsDir() {
@@ -29,7 +29,7 @@ func Reset(cfg Config) (kept string, err error) {
 	if err != nil {
 		return "", datadir.Refuse("there is no data directory "+cfg.DataDir, err.Error(), "name the directory of the node, as its configuration has it", err)
 	}
-	dir := cfg.inner().Dir()
+	dir := cfg.toEnv().Dir()
 	defer func() { // after the lock is free
 		if kept != "" {
 			records.ChangedStopped(dir, "reset", "")

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// recheckAfter exceeds the time for which a status reuses the responses of other members.
-const recheckAfter = 300 * time.Millisecond
+// recheckDelay exceeds the time for which a status reuses the responses of other members.
+const recheckDelay = 300 * time.Millisecond
 
 // SafeToStop returns nil if the cluster keeps its quorum and its files without this node, as
 // [MemberStatus].SafeToStop reports. Otherwise the error says why not; it wraps [ErrNoQuorum] if the node
@@ -42,7 +42,7 @@ func confirmSafeToStop(ctx context.Context, status func(context.Context) (Status
 	if err := check(); err != nil {
 		return err
 	}
-	if !wait.Sleep(ctx, recheckAfter) {
+	if !wait.Sleep(ctx, recheckDelay) {
 		return context.Cause(ctx)
 	}
 	return check()
@@ -64,8 +64,8 @@ func (s Status) checkSafeToStop() error {
 }
 
 // serveSafeToStop has a path of its own, since an older node would ignore a new parameter of /readyz and respond with 200.
-func (n control) serveSafeToStop(w http.ResponseWriter, r *http.Request) {
-	if err := n.SafeToStop(r.Context()); err != nil {
+func (c control) serveSafeToStop(w http.ResponseWriter, r *http.Request) {
+	if err := c.SafeToStop(r.Context()); err != nil {
 		http.Error(w, "not safe to stop: "+err.Error(), http.StatusServiceUnavailable)
 		return
 	}

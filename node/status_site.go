@@ -64,15 +64,15 @@ func (s Status) SiteProblems() (all []SiteProblem) {
 
 // Where names the other machines in a few words, such as "box2, box3".
 func (p SiteProblem) Where() string {
-	const most = 5
-	if len(p.Others) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(p.Others[:most], ", "), len(p.Others)-most)
+	const maxNames = 5
+	if len(p.Others) > maxNames {
+		return fmt.Sprintf("%s and %d more", strings.Join(p.Others[:maxNames], ", "), len(p.Others)-maxNames)
 	}
 	return strings.Join(p.Others, ", ")
 }
 
-// addSite fills in what the status says of the whole site.
-func (s *Status) addSite(f diagnosis.Facts, others []diagnosis.Machine, healed *rules.Healing) {
+// addOtherMachines fills in what the status says of the whole site.
+func (s *Status) addOtherMachines(f diagnosis.Facts, others []diagnosis.Machine, healed *rules.Healing) {
 	hung := func(machine string, hangs []observe.Hang) {
 		for _, h := range hangs {
 			s.Hung = append(s.Hung, HungCallback{Kind: h.Kind, Name: h.Name, Machine: machine, Owner: h.Owner, Count: h.Count, Since: f.Now.Add(-h.Age).UTC()})
