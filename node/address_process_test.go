@@ -29,7 +29,7 @@ func TestNewAddressWithoutRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer pipe.Close()
-	c, _ := written(t, machines(t, 1)[0])
+	c, _ := toProcessConfig(t, machines(t, 1)[0])
 	c.Join, c.Env = []string{fmt.Sprintf("10.98.7.1:%d", c.BasePort)}, []string{"CUE=" + cue}
 	c.Under = []string{"unshare", "-rn", "sh", "-c", setup + ` && exec 3<"$CUE" && { (read x <&3 && ip address flush dev e0 && ip address add 10.98.7.2/24 dev e0) >/dev/null 2>&1 & exec "$0"; }`}
 	r, stop := startProcess(t, c)
@@ -38,7 +38,7 @@ func TestNewAddressWithoutRestart(t *testing.T) {
 			return s.Quorum && len(s.Members) == 1 && strings.Contains(s.Members[0].PeerURL, addr)
 		}
 	}
-	remotely(t, "it serves", r, func(s node.Status) bool { return s.Phase == node.Running && at("10.98.7.1:")(s) })
+	awaitRemoteStatus(t, "it serves", r, func(s node.Status) bool { return s.Phase == node.Running && at("10.98.7.1:")(s) })
 	client, err := node.Dial(t.Context(), r.Socket)
 	if err != nil {
 		t.Fatal(err)
@@ -49,8 +49,8 @@ func TestNewAddressWithoutRestart(t *testing.T) {
 		t.Fatalf("an instance that gives only its port: %v", err)
 	}
 	fmt.Fprintln(pipe)
-	remotely(t, "it has the new address", r, at("10.98.7.2:"))
-	remotely(t, "its instance has followed", r, func(node.Status) bool {
+	awaitRemoteStatus(t, "it has the new address", r, at("10.98.7.2:"))
+	awaitRemoteStatus(t, "its instance has followed", r, func(node.Status) bool {
 		all, _ := client.Service("web").List()
 		return len(all) == 1 && all[0].Addr == "10.98.7.2:8080"
 	})

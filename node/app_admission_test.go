@@ -39,14 +39,14 @@ func TestAppOwnCA(t *testing.T) {
 	n, ctx := start(t, node.Config{Apps: []node.App{
 		{Name: "k8s", Port: port, CAFile: own.CAFile, CertFile: own.CertFile, KeyFile: own.KeyFile},
 		{Name: "shop", Port: port + 1, PasswordFile: passwordFile(t, "p"), CertFile: own.CertFile, KeyFile: own.KeyFile},
-	}}), within(t, time.Minute)
+	}}), testContext(t, time.Minute)
 	get := func(port int, path string, certs ...tls.Certificate) (string, error) {
-		c := appTLS(string(sure(os.ReadFile(own.CAFile))), certs...)
+		c := appTLS(string(must(os.ReadFile(own.CAFile))), certs...)
 		c.ServerName = own.ServerName
-		return appAsk(ctx, &http.Transport{TLSClientConfig: c, DisableKeepAlives: true}, "GET", fmt.Sprint("https://127.0.0.1:", port, path), "")
+		return appRequestText(ctx, &http.Transport{TLSClientConfig: c, DisableKeepAlives: true}, "GET", fmt.Sprint("https://127.0.0.1:", port, path), "")
 	}
 	pair := func(files node.TLS) []tls.Certificate {
-		return []tls.Certificate{sure(tls.LoadX509KeyPair(files.CertFile, files.KeyFile))}
+		return []tls.Certificate{must(tls.LoadX509KeyPair(files.CertFile, files.KeyFile))}
 	}
 	client := pair(a.member(t, "any name", end))
 	if err := os.WriteFile(own.KeyFile, nil, 0o600); err != nil { // a renewal is half done
@@ -55,7 +55,7 @@ func TestAppOwnCA(t *testing.T) {
 	if got, err := get(port, "/v1/locks", client...); !strings.HasPrefix(got, "200 ") {
 		t.Errorf("with a certificate of that CA: %s, %v", got, err)
 	}
-	for whose, certs := range map[string][]tls.Certificate{"no": nil, "another CA's": pair(newAuthority(t).member(t, "etcd", end)), "the cluster's": {appPair(sure(n.AppCertificate(ctx, "shop")))}} {
+	for whose, certs := range map[string][]tls.Certificate{"no": nil, "another CA's": pair(newAuthority(t).member(t, "etcd", end)), "the cluster's": {appPair(must(n.AppCertificate(ctx, "shop")))}} {
 		if got, err := get(port, "/version", certs...); err == nil {
 			t.Errorf("with %s certificate: %s", whose, got)
 		}
@@ -82,24 +82,24 @@ func TestAppPlain(t *testing.T) {
 		return http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, o.App) }))
 	}
 	n := start(t, node.Config{Name: "n1.acme.lan", ZooKeeper: greet, Apps: []node.App{{Name: "shop", Port: port, ZooKeeper: port + 1, Listen: "0.0.0.0", Plain: "192.0.2.0/24"}}})
-	ctx, web := within(t, time.Minute), &http.Transport{DisableKeepAlives: true}
+	ctx, web := testContext(t, time.Minute), &http.Transport{DisableKeepAlives: true}
 	for host, want := range map[string]int{"192.0.2.1:2379": 200, "[fd00::1]": 200, "etcd:2379": 200, "N1.acme.lan:1": 200, "pages.example": 421, "n1.acme.lan.example:2379": 421} {
-		r := sure(http.NewRequestWithContext(ctx, "GET", fmt.Sprint("http://127.0.0.1:", port, "/v1/locks"), nil))
+		r := must(http.NewRequestWithContext(ctx, "GET", fmt.Sprint("http://127.0.0.1:", port, "/v1/locks"), nil))
 		r.Host = host
-		a := sure(web.RoundTrip(r))
+		a := must(web.RoundTrip(r))
 		a.Body.Close()
 		if a.StatusCode != want {
 			t.Errorf("%s: %s", host, a.Status)
 		}
 	}
-	if got := sure(appAsk(ctx, web, "GET", fmt.Sprint("http://127.0.0.1:", port, "/v1/locks"), "", "Sec-Fetch-Site", "cross-site")); !strings.HasPrefix(got, "403 ") {
+	if got := must(appRequestText(ctx, web, "GET", fmt.Sprint("http://127.0.0.1:", port, "/v1/locks"), "", "Sec-Fetch-Site", "cross-site")); !strings.HasPrefix(got, "403 ") {
 		t.Errorf("from a page of another site: %s", got)
 	}
-	if got := sure(appAsk(ctx, web, "GET", fmt.Sprint("http://127.0.0.1:", port+1), "")); got != "200 shop" {
+	if got := must(appRequestText(ctx, web, "GET", fmt.Sprint("http://127.0.0.1:", port+1), "")); got != "200 shop" {
 		t.Errorf("the port for ZooKeeper: %s", got)
 	}
-	shows(t, n, "of-zookeeper")
-	if info := sure(node.Remote{Socket: n.Socket()}.Apps(ctx))[0]; info.Plain != "192.0.2.0/24" || info.TLS || info.ZooKeeper == "" {
+	awaitProblemText(t, n, "of-zookeeper")
+	if info := must(node.Remote{Socket: n.Socket()}.Apps(ctx))[0]; info.Plain != "192.0.2.0/24" || info.TLS || info.ZooKeeper == "" {
 		t.Errorf("listed as %+v", info)
 	}
 	if err := n.RevokeAppCertificates(ctx, "shop"); !errors.Is(err, node.ErrApp) {
@@ -145,13 +145,13 @@ func TestAppAdmissionRefused(t *testing.T) {
 func TestAppsOfRestoredData(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	cfgs := machines(t, 3)
 	port := ports(t, 2)
 	password := passwordFile(t, "p")
 	source := start(t, node.Config{})
 	put(t, ctx, source)
-	saved := sure(source.SaveSnapshot(ctx))
+	saved := must(source.SaveSnapshot(ctx))
 	for i := range cfgs[:2] {
 		cfgs[i].StartAlone, cfgs[i].Apps = true, []node.App{{Name: "shop", Port: port + i, PasswordFile: password}}
 	}
@@ -159,13 +159,13 @@ func TestAppsOfRestoredData(t *testing.T) {
 	if err := os.Mkdir(cfgs[0].DataDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	sure(node.Restore(ctx, node.Config{DataDir: cfgs[0].DataDir, Logger: slog.New(slog.DiscardHandler)}, saved.Path))
+	must(node.Restore(ctx, node.Config{DataDir: cfgs[0].DataDir, Logger: slog.New(slog.DiscardHandler)}, saved.Path))
 	ask := func(i int, path, token, body string) string {
-		got, _ := appAsk(ctx, &http.Transport{DisableKeepAlives: true}, "POST", fmt.Sprint("http://127.0.0.1:", port+i, "/v3/", path), body, "Authorization", token)
+		got, _ := appRequestText(ctx, &http.Transport{DisableKeepAlives: true}, "POST", fmt.Sprint("http://127.0.0.1:", port+i, "/v3/", path), body, "Authorization", token)
 		return got
 	}
 	first := start(t, cfgs[0])
-	shows(t, first, "app-waits", "1 of 2")
+	awaitProblemText(t, first, "app-waits", "1 of 2")
 	if got := ask(0, "cluster/member/list", "", "{}"); got != "" {
 		t.Errorf("the port is open: %s", got)
 	}
@@ -182,12 +182,12 @@ func TestAppsOfRestoredData(t *testing.T) {
 			return err == nil && s.DbSizeQuota == want && first.Status().Etcd.Quota == want
 		}
 	}
-	shows(t, first, "database-differs", "n2")
+	awaitProblemText(t, first, "database-differs", "n2")
 	eventually(t, "the smaller database counts", first, counts(512<<20))
 
 	second.Close()
 	cfgs[1].Database, cfgs[1].Apps[0].PasswordFile = 2<<30, ""
 	second = start(t, cfgs[1])
 	eventually(t, "the larger database counts", first, counts(1<<30))
-	shows(t, second, "app-ports-differ", "n1")
+	awaitProblemText(t, second, "app-ports-differ", "n1")
 }

@@ -27,5 +27,5 @@ func TestPortCertificateIsWatched(t *testing.T) {
 		os.WriteFile(app.KeyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	shows(t, start(t, node.Config{Apps: []node.App{app}}), "app-cert-expired", app.CertFile)
+	awaitProblemText(t, start(t, node.Config{Apps: []node.App{app}}), "app-cert-expired", app.CertFile)
 }

@@ -25,8 +25,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// sure ends the test by a panic, whose trace names the call.
-func sure[T any](v T, err error) T {
+// must ends the test by a panic, whose trace names the call.
+func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
 	}
@@ -35,14 +35,14 @@ func sure[T any](v T, err error) T {
 
 func appEtcd(t *testing.T, cfg clientv3.Config) *clientv3.Client {
 	cfg.Logger = zap.NewNop()
-	c := sure(clientv3.New(cfg))
+	c := must(clientv3.New(cfg))
 	t.Cleanup(func() { c.Close() })
 	return c
 }
 
-// appAsk returns the status and the body of an answer. headers are names and values.
-func appAsk(ctx context.Context, by *http.Transport, method, url, body string, headers ...string) (string, error) {
-	r := sure(http.NewRequestWithContext(ctx, method, url, strings.NewReader(body)))
+// appRequestText returns the status and the body of an answer. headers are names and values.
+func appRequestText(ctx context.Context, by *http.Transport, method, url, body string, headers ...string) (string, error) {
+	r := must(http.NewRequestWithContext(ctx, method, url, strings.NewReader(body)))
 	for h := range slices.Chunk(headers, 2) {
 		r.Header.Set(h[0], h[1])
 		if h[0] == "Host" {
@@ -59,17 +59,17 @@ func appAsk(ctx context.Context, by *http.Transport, method, url, body string, h
 }
 
 // Two applications and the node hold the lock of one name at once. Inside an application it is one lock.
-func TestAppsAreApart(t *testing.T) {
+func TestAppsAreIsolated(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	n := start(t, node.Config{Apps: []node.App{{Name: "shop"}, {Name: "shop-2"}}})
-	ctx := within(t, time.Minute)
-	own := sure(n.Mutex("nightly").Lock(ctx))
+	ctx := testContext(t, time.Minute)
+	own := must(n.Mutex("nightly").Lock(ctx))
 	defer own.Release(ctx)
-	shop, other := sure(node.Dial(ctx, n.AppSocket("shop"))), sure(node.Dial(ctx, n.AppSocket("shop-2")))
+	shop, other := must(node.Dial(ctx, n.AppSocket("shop"))), must(node.Dial(ctx, n.AppSocket("shop-2")))
 	defer shop.Close(ctx)
 	defer other.Close(ctx)
-	sure(shop.Mutex("nightly").Lock(ctx))
+	must(shop.Mutex("nightly").Lock(ctx))
 	byHTTP := call(t, n.AppSocket("shop-2"), "/v1/locks/nightly")
 	if l := byHTTP.until("held"); l.Until <= l.From {
 		t.Errorf("held: %+v", l)
@@ -78,26 +78,26 @@ func TestAppsAreApart(t *testing.T) {
 		t.Errorf("the lock of an HTTP caller of the same application: %v", err)
 	}
 	byHTTP.conn.Close()
-	sure(other.Mutex("nightly").Lock(ctx))
+	must(other.Mutex("nightly").Lock(ctx))
 
 	socket := web.Unix(n.AppSocket("shop"))
 	for _, route := range []string{"GET /v1/events", "GET /v1/members", "POST /v1/members/leave", "GET /v1/snapshot", "POST /v1/snapshots", "POST /v1/restore",
 		"GET /metrics", "GET /v1/apps", "POST /v1/apps/certificate", "POST /v1/pairing/invite", "POST /v1/secret"} {
 		method, path, _ := strings.Cut(route, " ")
-		if got := sure(appAsk(ctx, socket, method, "http://node"+path, "")); !strings.HasPrefix(got, "403 ") {
+		if got := must(appRequestText(ctx, socket, method, "http://node"+path, "")); !strings.HasPrefix(got, "403 ") {
 			t.Errorf("%s: %s", route, got)
 		}
 	}
-	if got := sure(appAsk(ctx, socket, "GET", "http://node/v1/status", "")); !strings.Contains(got, `"quorum": true`) || strings.Contains(got, "127.0.0.1") {
+	if got := must(appRequestText(ctx, socket, "GET", "http://node/v1/status", "")); !strings.Contains(got, `"quorum": true`) || strings.Contains(got, "127.0.0.1") {
 		t.Errorf("the status: %s", got)
 	}
 
 	// The administrator's view.
 	remote := node.Remote{Socket: n.Socket()}
-	sure(n.Etcd().Put(ctx, "/quorate/app/elsewhere/k", "v"))
-	all := sure(remote.Apps(ctx))
+	must(n.Etcd().Put(ctx, "/quorate/app/elsewhere/k", "v"))
+	all := must(remote.Apps(ctx))
 	// A grant that was answered too late leaves an empty lease, which expires.
-	eventually(t, "the shop has one lease", n, func() bool { return sure(remote.Apps(ctx))[1].Leases == 1 })
+	eventually(t, "the shop has one lease", n, func() bool { return must(remote.Apps(ctx))[1].Leases == 1 })
 	if len(all) != 3 || all[0].Name != "elsewhere" || all[0].Socket != "" || all[1].Keys == 0 || all[1].Quota != 64<<20 {
 		t.Errorf("the applications: %+v", all)
 	}
@@ -109,7 +109,7 @@ func TestAppsAreApart(t *testing.T) {
 	if err := errors.Join(remote.RemoveApp(ctx, "elsewhere"), remote.RemoveApp(ctx, "shop", node.RemoveAppOptions{Force: true})); err != nil {
 		t.Error(err)
 	}
-	if all := sure(n.Apps(ctx)); len(all) != 2 || all[0].Keys != 0 || all[1].Keys == 0 {
+	if all := must(n.Apps(ctx)); len(all) != 2 || all[0].Keys != 0 || all[1].Keys == 0 {
 		t.Errorf("after the removal: %+v", all)
 	}
 }
@@ -120,9 +120,9 @@ func TestAppPort(t *testing.T) {
 	t.Parallel()
 	port := ports(t, 1)
 	at := "127.0.0.1:" + strconv.Itoa(port)
-	taken := sure(net.Listen("tcp", at))
+	taken := must(net.Listen("tcp", at))
 	cfg := node.Config{DataDir: shortDir(t), Apps: []node.App{{Name: "patroni", Port: port}}}
-	n, ctx := start(t, cfg), within(t, time.Minute)
+	n, ctx := start(t, cfg), testContext(t, time.Minute)
 	blocked := func() bool {
 		return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "app-port" })
 	}
@@ -133,8 +133,8 @@ func TestAppPort(t *testing.T) {
 	eventually(t, "the port is open", n, func() bool { return !blocked() })
 
 	c := appEtcd(t, clientv3.Config{Endpoints: []string{at}})
-	lease := sure(c.Grant(ctx, 3600)).ID
-	watch := c.Watch(ctx, "k", clientv3.WithRev(sure(c.Put(ctx, "k", "v", clientv3.WithLease(lease))).Header.Revision+1))
+	lease := must(c.Grant(ctx, 3600)).ID
+	watch := c.Watch(ctx, "k", clientv3.WithRev(must(c.Put(ctx, "k", "v", clientv3.WithLease(lease))).Header.Revision+1))
 	by := &http.Transport{DisableKeepAlives: true}
 	for _, c := range []struct {
 		route, body, want string
@@ -151,16 +151,16 @@ func TestAppPort(t *testing.T) {
 		{"POST /v3/kv/put", `{"key": "eA=="}`, "403 ", []string{"Origin", "https://evil.example"}},
 	} {
 		method, path, _ := strings.Cut(c.route, " ")
-		if got := sure(appAsk(ctx, by, method, "http://"+at+path, c.body, c.headers...)); !strings.Contains(got, c.want) {
+		if got := must(appRequestText(ctx, by, method, "http://"+at+path, c.body, c.headers...)); !strings.Contains(got, c.want) {
 			t.Errorf("%s: %s, want %s", c.route, got, c.want)
 		}
 	}
-	stream := sure(by.RoundTrip(sure(http.NewRequestWithContext(ctx, "POST", "http://"+at+"/v3/watch", strings.NewReader(`{"create_request": {"key": "eA=="}}`)))))
+	stream := must(by.RoundTrip(must(http.NewRequestWithContext(ctx, "POST", "http://"+at+"/v3/watch", strings.NewReader(`{"create_request": {"key": "eA=="}}`)))))
 	defer stream.Body.Close()
 	lines := bufio.NewReader(stream.Body)
-	sure(lines.ReadString('\n'))
-	sure(c.Put(ctx, "x", "y"))
-	if line := sure(lines.ReadString('\n')); !strings.Contains(line, `"key":"eA=="`) {
+	must(lines.ReadString('\n'))
+	must(c.Put(ctx, "x", "y"))
+	if line := must(lines.ReadString('\n')); !strings.Contains(line, `"key":"eA=="`) {
 		t.Errorf("the watch in JSON tells %s", line)
 	}
 
@@ -169,10 +169,10 @@ func TestAppPort(t *testing.T) {
 	}
 	n = start(t, cfg)
 	eventually(t, "the port is open again", n, func() bool { return !blocked() })
-	if got := sure(c.Get(ctx, "k")); got.Count != 1 {
+	if got := must(c.Get(ctx, "k")); got.Count != 1 {
 		t.Error("the application's lease has ended with the node")
 	}
-	sure(c.Put(ctx, "k", "after"))
+	must(c.Put(ctx, "k", "after"))
 	if e := <-watch; len(e.Events) != 1 || string(e.Events[0].Kv.Value) != "after" {
 		t.Errorf("the watch tells %v, %v", e.Events, e.Err())
 	}
@@ -199,8 +199,8 @@ func TestAppSockets(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "the sockets are back", n, right)
-	sure(node.Remote{Socket: n.AppSocket("a")}.Status(within(t, time.Minute)))
-	mounted := sure(os.OpenRoot(filepath.Join(run, "apps", "a"))) // as a container has it
+	must(node.Remote{Socket: n.AppSocket("a")}.Status(testContext(t, time.Minute)))
+	mounted := must(os.OpenRoot(filepath.Join(run, "apps", "a"))) // as a container has it
 	defer mounted.Close()
 	n.Close()
 	start(t, node.Config{Socket: filepath.Join(run, "peer.sock"), Apps: []node.App{{Name: "a"}}})
@@ -215,16 +215,16 @@ func TestAppSockets(t *testing.T) {
 // A restore waits for every lease of an application: nobody knows which of its keys are locks.
 func TestRestoreWaitsForApps(t *testing.T) {
 	t.Parallel()
-	n, ctx := start(t, node.Config{DataDir: shortDir(t), Apps: []node.App{{Name: "patroni"}}}), within(t, time.Minute)
+	n, ctx := start(t, node.Config{DataDir: shortDir(t), Apps: []node.App{{Name: "patroni"}}}), testContext(t, time.Minute)
 	c := appEtcd(t, clientv3.Config{Endpoints: []string{"unix://" + filepath.Join(filepath.Dir(n.AppSocket("patroni")), "etcd.sock")}})
-	sure(c.Put(ctx, "/service/demo/config", "{}"))
-	saved := sure(n.SaveSnapshot(ctx))
-	sure(c.Put(ctx, "/service/demo/leader", "pg1", clientv3.WithLease(sure(c.Grant(ctx, 1800)).ID)))
-	if did := sure(n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true})); did.Wait < 30*time.Minute {
+	must(c.Put(ctx, "/service/demo/config", "{}"))
+	saved := must(n.SaveSnapshot(ctx))
+	must(c.Put(ctx, "/service/demo/leader", "pg1", clientv3.WithLease(must(c.Grant(ctx, 1800)).ID)))
+	if did := must(n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true})); did.Wait < 30*time.Minute {
 		t.Errorf("the restore would wait for %v", did.Wait)
 	}
-	sure(n.Restore(ctx, saved.Name, node.RestoreOptions{NoWait: true}))
-	if got := sure(c.Get(ctx, "/service/", clientv3.WithPrefix())); got.Count != 1 {
+	must(n.Restore(ctx, saved.Name, node.RestoreOptions{NoWait: true}))
+	if got := must(c.Get(ctx, "/service/", clientv3.WithPrefix())); got.Count != 1 {
 		t.Errorf("after the restore the application has %v", got.Kvs)
 	}
 }

@@ -63,7 +63,7 @@ func unpack(t *testing.T, archive []byte) map[string]string {
 func TestReportHoldsNoSecret(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx, cancel := context.WithCancel(within(t, time.Minute))
+	ctx, cancel := context.WithCancel(testContext(t, time.Minute))
 	defer cancel()
 	secret, password := node.NewSecret(), filepath.Join(t.TempDir(), "password")
 	os.WriteFile(password, []byte(planted), 0o600)
@@ -224,7 +224,7 @@ func TestReadReportIsBounded(t *testing.T) {
 // The node does not start, which is when a report is needed.
 func TestReportStopped(t *testing.T) {
 	t.Parallel()
-	ctx, cfg := within(t, time.Minute), node.Config{Name: "box1", DataDir: shortDir(t)}
+	ctx, cfg := testContext(t, time.Minute), node.Config{Name: "box1", DataDir: shortDir(t)}
 	if err := node.ReportStopped(ctx, io.Discard, cfg.DataDir, nil); !errors.Is(err, node.ErrDataDir) {
 		t.Errorf("before the first start: %v", err)
 	}

@@ -11,11 +11,11 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// away is a node of three whose other machines are nowhere: addresses that
+// unreachablePeersConfig is a node of three whose other machines are nowhere: addresses that
 // documentation keeps for itself, at which nobody answers.
-func away(t *testing.T, env ...string) processConfig {
+func unreachablePeersConfig(t *testing.T, env ...string) processConfig {
 	t.Helper()
-	c, _ := written(t, machines(t, 1)[0])
+	c, _ := toProcessConfig(t, machines(t, 1)[0])
 	c.Join = nil
 	for i := range 3 {
 		c.Join = append(c.Join, fmt.Sprintf("192.0.2.%d:%d", i+1, c.BasePort))
@@ -37,13 +37,13 @@ func ownNetwork(t *testing.T, setup string) []string {
 
 // The first node of three is switched on alone. It starts at once and says whom
 // it waits for.
-func TestStartWithTwoBoxesOff(t *testing.T) {
+func TestStartWithTwoPeersDown(t *testing.T) {
 	t.Parallel()
-	c := away(t)
+	c := unreachablePeersConfig(t)
 	began := time.Now()
 	r, stop := startProcess(t, c) // which waits for Start
 	t.Logf("Start took %v", time.Since(began))
-	remotely(t, "both are named", r, func(s node.Status) bool {
+	awaitRemoteStatus(t, "both are named", r, func(s node.Status) bool {
 		var text string
 		for _, p := range s.Problems {
 			text += p.String()
@@ -60,7 +60,7 @@ func TestStartWithTwoBoxesOff(t *testing.T) {
 // node has data, so it starts, and says what is wrong with the network.
 func TestStartWithoutANetwork(t *testing.T) {
 	t.Parallel()
-	c, _ := written(t, machines(t, 1)[0])
+	c, _ := toProcessConfig(t, machines(t, 1)[0])
 	c.Join = []string{fmt.Sprintf("10.98.7.1:%d", c.BasePort)}
 	for _, tt := range []struct {
 		setup string
@@ -68,7 +68,7 @@ func TestStartWithoutANetwork(t *testing.T) {
 	}{{"ip address add 10.98.7.1/32 dev lo", false}, {"true", true}} {
 		c.Under = ownNetwork(t, tt.setup)
 		r, stop := startProcess(t, c)
-		if err := r.WaitReady(within(t, 20*time.Second), true); err != nil {
+		if err := r.WaitReady(testContext(t, 20*time.Second), true); err != nil {
 			t.Fatal(err)
 		}
 		s, err := r.Status(t.Context())
@@ -95,8 +95,8 @@ func TestProxyInTheEnvironment(t *testing.T) {
 	} {
 		t.Run(tt.no, func(t *testing.T) {
 			t.Parallel()
-			r, _ := startProcess(t, away(t, "HTTPS_PROXY=http://user:hunter2@proxy.corp:3128", "NO_PROXY="+tt.no))
-			remotely(t, "it says what it thinks of the proxy", r, func(s node.Status) bool {
+			r, _ := startProcess(t, unreachablePeersConfig(t, "HTTPS_PROXY=http://user:hunter2@proxy.corp:3128", "NO_PROXY="+tt.no))
+			awaitRemoteStatus(t, "it says what it thinks of the proxy", r, func(s node.Status) bool {
 				i := slices.IndexFunc(s.Problems, func(p node.Problem) bool { return p.Code == "proxy" })
 				if i < 0 {
 					return tt.want == nil && len(s.Problems) > 0

@@ -46,7 +46,7 @@ func TestDialWrongPath(t *testing.T) {
 		"unix://" + socket: "it is a URL",
 		socket:             "it does not speak HTTP/1",
 	} {
-		_, err := node.Dial(within(t, time.Minute), path)
+		_, err := node.Dial(testContext(t, time.Minute), path)
 		if !errors.Is(err, node.ErrSocket) || !strings.Contains(err.Error(), want) {
 			t.Errorf("Dial(%q): %v, want %q", path, err, want)
 		}

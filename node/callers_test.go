@@ -66,7 +66,7 @@ func TestCallers(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	n := start(t, node.Config{Name: "box1"})
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	var all []*caller
 	for i := range 200 {
 		all = append(all, call(t, n.Socket(), fmt.Sprint("/v1/locks/", i)))
@@ -121,7 +121,7 @@ func TestCallersOutliveTheirNode(t *testing.T) {
 	c.until("held")
 	kill()
 	n := start(t, node.Config{DataDir: dir})
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	h, err := n.Mutex("held").Lock(ctx)
 	if err != nil {
 		t.Fatal(err)

@@ -18,35 +18,35 @@ import (
 	"github.com/quorate/quorate/node/internal/testhook"
 )
 
-// A box is a node without Join that has a loopback address of its own once it is paired.
-type box struct {
+// A testNode is a node without Join that has a loopback address of its own once it is paired.
+type testNode struct {
 	*Node
 	cfg  Config
 	hook *testhook.Hook
 }
 
-const boxPort = 24780
+const pairedPort = 24780
 
 func newLoopback() string {
 	return fmt.Sprintf("127.%d.%d.%d", 1+rand.N(250), rand.N(250), 2+rand.N(250))
 }
 
-func newBox(t *testing.T, name string) *box {
+func newTestNode(t *testing.T, name string) *testNode {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "box") // t.TempDir is too long for a socket
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	b := &box{
+	b := &testNode{
 		cfg:  Config{Name: name, DataDir: dir, TTL: time.Minute, EtcdConfig: func(c *embed.EtcdConfig) { c.UnsafeNoFsync = true }},
-		hook: &testhook.Hook{PairedListen: newLoopback(), PairedPort: boxPort},
+		hook: &testhook.Hook{PairedListen: newLoopback(), PairedPort: pairedPort},
 	}
 	b.start(t)
 	return b
 }
 
-func (b *box) start(t *testing.T) {
+func (b *testNode) start(t *testing.T) {
 	t.Helper()
 	n, err := Start(testhook.With(t.Context(), b.hook), b.cfg)
 	if err != nil {
@@ -57,16 +57,16 @@ func (b *box) start(t *testing.T) {
 }
 
 // gossipAddr is where the box listens once it is paired.
-func (b *box) gossipAddr() string { return fmt.Sprintf("%s:%d", b.hook.PairedListen, boxPort) }
+func (b *testNode) gossipAddr() string { return fmt.Sprintf("%s:%d", b.hook.PairedListen, pairedPort) }
 
-func patient(t *testing.T) context.Context {
+func longContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }
 
 // put repeats its write: one that meets an election may end with an error.
-func (b *box) put(t *testing.T, key, value string) {
+func (b *testNode) put(t *testing.T, key, value string) {
 	t.Helper()
 	b.await(t, "a write", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -76,9 +76,9 @@ func (b *box) put(t *testing.T, key, value string) {
 	})
 }
 
-func (b *box) get(t *testing.T, key string) string {
+func (b *testNode) get(t *testing.T, key string) string {
 	t.Helper()
-	r, err := b.Etcd().Get(patient(t), key)
+	r, err := b.Etcd().Get(longContext(t), key)
 	if err != nil {
 		t.Fatalf("%s reads %s: %v; %v", b.cfg.Name, key, err, b.Status().Problems)
 	}
@@ -88,9 +88,9 @@ func (b *box) get(t *testing.T, key string) string {
 	return string(r.Kvs[0].Value)
 }
 
-func (b *box) await(t *testing.T, what string, so func() bool) {
+func (b *testNode) await(t *testing.T, what string, so func() bool) {
 	t.Helper()
-	for ctx := patient(t); !so(); time.Sleep(10 * time.Millisecond) {
+	for ctx := longContext(t); !so(); time.Sleep(10 * time.Millisecond) {
 		if ctx.Err() != nil {
 			t.Fatalf("%s waits in vain for %s: %+v", b.cfg.Name, what, b.Status())
 		}
@@ -98,20 +98,20 @@ func (b *box) await(t *testing.T, what string, so func() bool) {
 }
 
 // pairByFile writes paired.json in a Change.
-func (b *box) pairByFile(t *testing.T, p datadir.Paired) {
+func (b *testNode) pairByFile(t *testing.T, p datadir.Paired) {
 	t.Helper()
-	if err := b.core.Change(patient(t), env.Change{Why: "a test", EndHolds: p.Anew, Apply: func(context.Context) error { return p.Write(b.core.Dir) }}); err != nil {
+	if err := b.core.Change(longContext(t), env.Change{Why: "a test", EndHolds: p.Anew, Apply: func(context.Context) error { return p.Write(b.core.Dir) }}); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // A node that keeps its data keeps its locks. A node that gives them up loses its locks, gets a new
 // ID, and its handles lead to the other cluster.
-func TestRenew(t *testing.T) {
+func TestInProcessRestart(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx := patient(t)
-	a, b := newBox(t, "a"), newBox(t, "b")
+	ctx := longContext(t)
+	a, b := newTestNode(t, "a"), newTestNode(t, "b")
 	var reading sync.WaitGroup
 	done, stop := context.WithCancel(ctx)
 	defer reading.Wait()
@@ -152,7 +152,7 @@ func TestRenew(t *testing.T) {
 	if a.core.ID() != ids[0] || b.core.ID() == ids[1] || b.Recipes().Node() != b.core.ID() || b.Status().ID != b.core.ID() {
 		t.Errorf("the IDs were %v, and are %s and %s; the recipes of b say %s", ids, a.core.ID(), b.core.ID(), b.Recipes().Node())
 	}
-	for _, x := range []*box{b, a} { // as members of a cluster
+	for _, x := range []*testNode{b, a} { // as members of a cluster
 		if err := x.core.Change(ctx, env.Change{Why: "a test"}); err != nil {
 			t.Fatal(err)
 		}
@@ -170,36 +170,36 @@ func TestRenew(t *testing.T) {
 }
 
 // After a failed change, and after a change on which it cannot begin, the node serves as before.
-func TestRenewFails(t *testing.T) {
+func TestInProcessRestartFails(t *testing.T) {
 	t.Parallel()
-	b := newBox(t, "b")
+	b := newTestNode(t, "b")
 	b.put(t, "k", "v")
 	failure := errors.New("the disk is full")
-	if err := b.core.Change(patient(t), env.Change{Apply: func(context.Context) error { return failure }}); !errors.Is(err, failure) {
+	if err := b.core.Change(longContext(t), env.Change{Apply: func(context.Context) error { return failure }}); !errors.Is(err, failure) {
 		t.Errorf("got %v", err)
 	}
 	damage := env.Change{
 		Apply: func(context.Context) error { return os.WriteFile(b.core.Dir.Paired(), []byte("{"), 0o600) },
 		Undo:  func() error { return os.Remove(b.core.Dir.Paired()) },
 	}
-	if err := b.core.Change(patient(t), damage); !errors.Is(err, ErrDataDir) {
+	if err := b.core.Change(longContext(t), damage); !errors.Is(err, ErrDataDir) {
 		t.Errorf("got %v", err)
 	}
 	if got := b.get(t, "k"); got != "v" {
 		t.Errorf("it reads %q", got)
 	}
 	damage.Undo = nil
-	if err := b.core.Change(patient(t), damage); !errors.Is(err, ErrDataDir) || !errors.Is(b.Err(), ErrDataDir) {
+	if err := b.core.Change(longContext(t), damage); !errors.Is(err, ErrDataDir) || !errors.Is(b.Err(), ErrDataDir) {
 		t.Errorf("without undo: %v; the node: %v", err, b.Err())
 	}
 }
 
 // Close during a renewal leaves no port open.
-func TestCloseWhileRenewing(t *testing.T) {
+func TestCloseDuringRestart(t *testing.T) {
 	t.Parallel()
-	b := newBox(t, "b")
+	b := newTestNode(t, "b")
 	closed := make(chan error, 1)
-	err := b.core.Change(patient(t), env.Change{Apply: func(ctx context.Context) error {
+	err := b.core.Change(longContext(t), env.Change{Apply: func(ctx context.Context) error {
 		go func() { closed <- b.Close() }()
 		<-ctx.Done()
 		return datadir.Paired{Cluster: "boxes", Secret: NewSecret()}.Write(b.core.Dir)
@@ -212,7 +212,7 @@ func TestCloseWhileRenewing(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.Close()
-	if err := b.core.Change(patient(t), env.Change{}); !errors.Is(err, ErrClosed) {
+	if err := b.core.Change(longContext(t), env.Change{}); !errors.Is(err, ErrClosed) {
 		t.Errorf("after Close: %v", err)
 	}
 }

@@ -38,18 +38,18 @@ func holdByHTTP(t *testing.T, socket string) (until func(event string)) {
 }
 
 // Files, holds over HTTP, connections to the sockets, and a node without a member follow a renewal.
-func TestRenewAllParts(t *testing.T) {
+func TestAllPartsSurviveRestart(t *testing.T) {
 	t.Parallel()
-	ctx := patient(t)
+	ctx := longContext(t)
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	all := newBoxes(t, "a", "b")
+	all := newTestNodes(t, "a", "b")
 	a, b := all[0], all[1]
-	put := func(x *box, name string) {
+	put := func(x *testNode, name string) {
 		t.Helper()
 		dir := t.TempDir()
 		must(os.WriteFile(filepath.Join(dir, "f"), []byte(name), 0o600))
@@ -79,7 +79,7 @@ func TestRenewAllParts(t *testing.T) {
 		}
 	}
 	reads(dialled)
-	has := func(x *box, name string) {
+	has := func(x *testNode, name string) {
 		t.Helper()
 		x.await(t, "the files "+name, func() bool { return exists(filepath.Join(x.core.Dir.Files(), name, "current", "f")) })
 	}

@@ -22,7 +22,7 @@ func clientOf(cfg node.Config) node.Config {
 func TestClient(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx := within(t, 3*time.Minute)
+	ctx := testContext(t, 3*time.Minute)
 	cfgs := machines(t, 3)
 	job := start(t, clientOf(cfgs[0])) // before there is a cluster
 	eventually(t, "it says that nobody answers", job, func() bool {

@@ -12,7 +12,7 @@ import (
 // A clone does not start while its original runs. Once the original is off, the same start is a move.
 func TestCloneBesideOriginal(t *testing.T) {
 	t.Parallel()
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	cfgs := machines(t, 2)
 	for i := range cfgs {
 		cfgs[i].Join = joinOf(cfgs[i])

@@ -14,7 +14,7 @@ import (
 func TestThreeNodesFormOneCluster(t *testing.T) {
 	t.Parallel()
 	cfgs := machines(t, 3)
-	ctx := within(t, 60*time.Second)
+	ctx := testContext(t, 60*time.Second)
 	began := time.Now()
 	nodes := []*node.Node{start(t, cfgs[0]), start(t, cfgs[1])}
 	short, cancel := context.WithTimeout(ctx, 700*time.Millisecond)
@@ -23,7 +23,7 @@ func TestThreeNodesFormOneCluster(t *testing.T) {
 	if !errors.Is(err, node.ErrNoQuorum) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Ready without the third: %v", err)
 	}
-	shows(t, nodes[0], "voters-missing", "waiting for 1 of 3 nodes")
+	awaitProblemText(t, nodes[0], "voters-missing", "waiting for 1 of 3 nodes")
 	if s := nodes[0].Status(); s.Phase != node.Waiting {
 		t.Errorf("status without the third: %+v", s)
 	}
@@ -79,7 +79,7 @@ func TestAddressChanges(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	cfgs := machines(t, 3)
-	ctx := within(t, 60*time.Second)
+	ctx := testContext(t, 60*time.Second)
 	var nodes []*node.Node
 	for _, c := range cfgs {
 		nodes = append(nodes, start(t, c))
@@ -93,7 +93,7 @@ func TestAddressChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	moved := cfgs[2]
-	moved.BasePort = other(t, cfgs[2], "").BasePort
+	moved.BasePort = otherNodeConfig(t, cfgs[2], "").BasePort
 	nodes[2] = start(t, moved)
 	if err := nodes[2].Ready(ctx); err != nil {
 		t.Fatal(err)

@@ -31,9 +31,9 @@ func roles(n *node.Node) map[string]string {
 	return out
 }
 
-// impatient is for calls that are to be refused. They look for a while whether they may be granted,
+// shortContext is for calls that are to be refused. They look for a while whether they may be granted,
 // and say why not when the context ends.
-func impatient(t *testing.T) context.Context {
+func shortContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	t.Cleanup(cancel)
 	return ctx
@@ -45,7 +45,7 @@ func TestWipedMachineComesBack(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, 3*time.Minute)
+	ctx := testContext(t, 3*time.Minute)
 	i := (c.Leader() + 1) % 3
 	put(t, ctx, c.Node(i))
 	c.Wipe(i)
@@ -86,11 +86,11 @@ func TestWipedMachineComesBack(t *testing.T) {
 
 // A fourth machine keeps a copy. Its own process is served, and it votes as soon as a
 // voter is lost for good, whom a person names.
-func TestLateMachineKeepsACopy(t *testing.T) {
+func TestLateMachineBecomesLearner(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, 3*time.Minute)
+	ctx := testContext(t, 3*time.Minute)
 	late := c.Add()
 	n := c.Node(late)
 	if err := n.Ready(ctx); err != nil {
@@ -126,10 +126,10 @@ func TestLeaveAndJoin(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3, node.Config{TTL: 10 * time.Minute}) // longer than any timeout: nothing is free by its end
-	ctx := within(t, 3*time.Minute)
+	ctx := testContext(t, 3*time.Minute)
 	i := c.Leader()
 	n, name := c.Node(i), c.Config(i).Name
-	if err := n.Leave(impatient(t)); !errors.Is(err, node.ErrMembers) {
+	if err := n.Leave(shortContext(t)); !errors.Is(err, node.ErrMembers) {
 		t.Fatalf("one of three left without a successor: %v", err)
 	}
 	leads := make(chan struct{}, 4)
@@ -152,7 +152,7 @@ func TestLeaveAndJoin(t *testing.T) {
 		}
 		return err == nil
 	})
-	shows(t, n, "left")
+	awaitProblemText(t, n, "left")
 	other := c.Node((i + 1) % 3)
 	eventually(t, "another one votes in its place", other, func() bool {
 		r := roles(other)
@@ -179,7 +179,7 @@ func TestLeaveAndJoin(t *testing.T) {
 	if err := n.Leave(ctx); err != nil { // a copy may always go
 		t.Fatal(err)
 	}
-	shows(t, c.Restart(i), "left")
+	awaitProblemText(t, c.Restart(i), "left")
 }
 
 // The data of a voter is lost, and its machine is not. It comes back under the same name once
@@ -188,7 +188,7 @@ func TestLostDataIsGivenUp(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, 3*time.Minute)
+	ctx := testContext(t, 3*time.Minute)
 	i := c.Leader()
 	eventually(t, "it has noted that it is a member", c.Node(i), func() bool { return c.Node(i).Status().Phase == node.Running })
 	c.Stop(i)
@@ -196,11 +196,11 @@ func TestLostDataIsGivenUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	n, other := c.Restart(i), (i+1)%3
-	shows(t, n, "data-lost", "peer join --give-up-data")
+	awaitProblemText(t, n, "data-lost", "peer join --give-up-data")
 	c.Stop(other)
 	last := c.Node((i + 2) % 3)
 	eventually(t, "the last one knows that it is alone", last, func() bool { return !last.Status().Quorum })
-	if err := n.GiveUpData(impatient(t)); !errors.Is(err, node.ErrMembers) {
+	if err := n.GiveUpData(shortContext(t)); !errors.Is(err, node.ErrMembers) {
 		t.Fatalf("given up while the others are no majority: %v", err)
 	}
 	c.Restart(other)
@@ -216,10 +216,10 @@ func TestLostDataIsGivenUp(t *testing.T) {
 
 // While the data of one member is known to be damaged, etcd refuses all writes. That ends
 // by itself once its machine begins anew.
-func TestDamagedMemberIsReplaced(t *testing.T) {
+func TestCorruptMemberIsReplaced(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, 3*time.Minute)
+	ctx := testContext(t, 3*time.Minute)
 	l := c.Node(c.Leader())
 	bad := (c.Leader() + 1) % 3
 	id, err := strconv.ParseUint(c.Node(bad).Status().Etcd.MemberID, 16, 64)

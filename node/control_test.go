@@ -23,7 +23,7 @@ func TestRemote(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{Name: "box"})
 	r := node.Remote{Socket: n.Socket()}
-	ctx := within(t, 10*time.Second)
+	ctx := testContext(t, 10*time.Second)
 	if err := r.WaitReady(ctx, true); err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func TestRemote(t *testing.T) {
 func TestRemoteFollowEndsWithTheNode(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{})
-	ctx := within(t, 10*time.Second)
+	ctx := testContext(t, 10*time.Second)
 	began, ended := make(chan struct{}), make(chan error, 1)
 	go func() {
 		first := true
@@ -105,7 +105,7 @@ func TestRemoteFollowOfAKilledNode(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)
 	kill := startChild(t, dir)
-	for _, err := range (node.Remote{Socket: filepath.Join(dir, "peer.sock")}).Events(within(t, 10*time.Second)) {
+	for _, err := range (node.Remote{Socket: filepath.Join(dir, "peer.sock")}).Events(testContext(t, 10*time.Second)) {
 		kill()
 		if err != nil && !errors.Is(err, io.EOF) {
 			t.Errorf("the stream ended with %v", err)
@@ -131,7 +131,7 @@ func TestRemoteWithoutANode(t *testing.T) {
 	}
 }
 
-func TestDialLooksWherePeerDoes(t *testing.T) {
+func TestDialUsesDefaultSocket(t *testing.T) {
 	sock := filepath.Join(shortDir(t), "peer.sock")
 	t.Setenv("PEER_SOCKET", sock)
 	if _, err := node.Dial(t.Context(), ""); !errors.Is(err, node.ErrSocket) || !strings.Contains(err.Error(), sock) {
@@ -139,10 +139,10 @@ func TestDialLooksWherePeerDoes(t *testing.T) {
 	}
 }
 
-func TestDialSharesTheLine(t *testing.T) {
+func TestDialSharesWaitQueue(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{})
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	c, err := node.Dial(ctx, n.Socket())
 	if err != nil {
 		t.Fatal(err)
@@ -181,7 +181,7 @@ func TestDialByAnotherPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	stranger := start(t, node.Config{Socket: filepath.Join(here, "peer.sock")})
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	c, err := node.Dial(ctx, filepath.Join(there, "peer.sock"))
 	if err != nil {
 		t.Fatal(err)
@@ -203,7 +203,7 @@ func TestDialOutlivesTheData(t *testing.T) {
 	t.Parallel()
 	cfg := node.Config{Socket: filepath.Join(shortDir(t), "peer.sock")}
 	n := start(t, cfg)
-	ctx := within(t, 40*time.Second)
+	ctx := testContext(t, 40*time.Second)
 	c, err := node.Dial(ctx, cfg.Socket, recipes.Options{TTL: recipes.MinTTL})
 	if err != nil {
 		t.Fatal(err)
@@ -252,7 +252,7 @@ func TestDialOutlivesTheData(t *testing.T) {
 // A client from another process is back soon after its node: it tries again all
 // the time. Here its node never comes back, and eight tries are counted, which
 // gRPC by itself would take 40 s for.
-func TestDialTriesAgain(t *testing.T) {
+func TestDialReconnects(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)
 	control, err := net.Listen("unix", filepath.Join(dir, "peer.sock"))
@@ -269,7 +269,7 @@ func TestDialTriesAgain(t *testing.T) {
 	web := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(s) })}
 	go web.Serve(control)
 	defer web.Close()
-	ctx := within(t, 10*time.Second)
+	ctx := testContext(t, 10*time.Second)
 	c, err := node.Dial(ctx, filepath.Join(dir, "peer.sock"))
 	if err != nil {
 		t.Fatal(err)
@@ -292,7 +292,7 @@ func TestDialTriesAgain(t *testing.T) {
 func TestControlHTTP(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{})
-	if err := n.Ready(within(t, 10*time.Second)); err != nil {
+	if err := n.Ready(testContext(t, 10*time.Second)); err != nil {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct {
@@ -350,7 +350,7 @@ func request(t *testing.T, n *node.Node, method, path string) *http.Response {
 func TestStatusBesideManyReaders(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{})
-	ctx, cancel := context.WithCancel(within(t, 10*time.Second))
+	ctx, cancel := context.WithCancel(testContext(t, 10*time.Second))
 	r := node.Remote{Socket: n.Socket()}
 	var readers sync.WaitGroup
 	defer readers.Wait()

@@ -10,9 +10,9 @@ import (
 )
 
 // No command on a copy of a data directory touches the log of the original.
-func TestCopiedDirectoryLeavesTheLog(t *testing.T) {
+func TestCopiedDirectoryLeavesWALAlone(t *testing.T) {
 	t.Parallel()
-	root, ctx := t.TempDir(), within(t, time.Minute)
+	root, ctx := t.TempDir(), testContext(t, time.Minute)
 	cfg := node.Config{DataDir: filepath.Join(root, "d"), WALDir: filepath.Join(root, "w")}
 	n := start(t, cfg)
 	put(t, ctx, n)

@@ -38,7 +38,7 @@ func TestDialAfterPowerCut(t *testing.T) {
 	eventually(t, "the first node has both", n, known(n.Recipes()))
 	cluster.Kill(0, 1, 2)
 	n = cluster.Restart(0)
-	c, err := node.Dial(within(t, time.Minute), n.Socket())
+	c, err := node.Dial(testContext(t, time.Minute), n.Socket())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ func TestWholeClusterPowerCut(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, 30*time.Second)
+	ctx := testContext(t, 30*time.Second)
 	put(t, ctx, c.Node(1))
 	for _, n := range c.Nodes() { // it is on all disks
 		if _, err := n.Etcd().Get(ctx, "k"); err != nil {
@@ -41,7 +41,7 @@ func TestWholeClusterPowerCut(t *testing.T) {
 	if err != nil || len(r.Kvs) != 1 || string(r.Kvs[0].Value) != "v" {
 		t.Fatalf("read from the disk: %v, %v", r, err)
 	}
-	shows(t, n, "no-quorum", "1 of 3 machines", "n1 ("+c.Config(0).Join[0]+")", "n2 ("+c.Config(0).Join[1]+")")
+	awaitProblemText(t, n, "no-quorum", "1 of 3 machines", "n1 ("+c.Config(0).Join[0]+")", "n2 ("+c.Config(0).Join[1]+")")
 	short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 	err = n.Ready(short)
 	cancel()
@@ -85,12 +85,12 @@ func TestWipedDisks(t *testing.T) {
 		c.Restart(i)
 	}
 	for _, i := range []int{1, 2} {
-		shows(t, c.Node(i), "leader-missing", "cannot admit nodes")
+		awaitProblemText(t, c.Node(i), "leader-missing", "cannot admit nodes")
 		if s := c.Node(i).Status(); s.Phase != node.Waiting || s.Etcd.MemberID != "" {
 			t.Errorf("%s: %+v", s.Name, s)
 		}
 	}
-	shows(t, c.Node(0), "no-quorum", "1 of 3 machines")
+	awaitProblemText(t, c.Node(0), "no-quorum", "1 of 3 machines")
 	if s := c.Node(0).Status(); s.Etcd.ClusterID != id || s.Quorum {
 		t.Errorf("what is left of the cluster: %+v", s)
 	}
@@ -102,8 +102,8 @@ func TestWipedDisks(t *testing.T) {
 func TestCopiedDisk(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	here, c := trio(t)
-	ctx := within(t, 30*time.Second)
+	here, c := twoNodesAndProcess(t)
+	ctx := testContext(t, 30*time.Second)
 	first, stop := startProcess(t, c)
 	if err := first.WaitReady(ctx, true); err != nil {
 		t.Fatal(err)
@@ -111,17 +111,17 @@ func TestCopiedDisk(t *testing.T) {
 	if err := stop(); err != nil {
 		t.Fatal(err)
 	}
-	twin := other(t, node.Config{}, "twin")
+	twin := otherNodeConfig(t, node.Config{}, "twin")
 	copyDir(t, c.DataDir, twin.DataDir)
 	c2 := c
 	c2.Name = twin.Name
 	c2.DataDir = twin.DataDir
 	c2.BasePort = twin.BasePort
 	copied, stopCopy := startProcess(t, c2) // first, or it would find the original and not start
-	remotely(t, "the copy has started", copied, func(s node.Status) bool { return s.Phase != node.Starting })
+	awaitRemoteStatus(t, "the copy has started", copied, func(s node.Status) bool { return s.Phase != node.Starting })
 	original, stopOriginal := startProcess(t, c)
 	shown := func(r node.Remote) (end string) {
-		remotely(t, "it is blocked, and shows where its log ends", r, func(s node.Status) bool {
+		awaitRemoteStatus(t, "it is blocked, and shows where its log ends", r, func(s node.Status) bool {
 			if !blockedBy("id-twice", "disk-copied", "disk-old")(s) {
 				return false
 			}
@@ -145,18 +145,18 @@ func TestCopiedDisk(t *testing.T) {
 	}
 	// What the problem says to do. Had the other one been kept, its log could be
 	// short of what raft counts on, and its member would end.
-	if later(t, two, one) {
+	if walIsAhead(t, two, one) {
 		copyDir(t, c2.DataDir, c.DataDir)
 	}
 	original, _ = startProcess(t, c)
-	remotely(t, "the node is back", original, func(s node.Status) bool { return s.Phase == node.Running && s.Quorum })
+	awaitRemoteStatus(t, "the node is back", original, func(s node.Status) bool { return s.Phase == node.Running && s.Quorum })
 }
 
 // logEnd is how problems tell where a log ends.
 var logEnd = regexp.MustCompile(`entry \d+ of term \d+`)
 
-// later tells whether the log that ends at a goes further than that at b.
-func later(t *testing.T, a, b string) bool {
+// walIsAhead tells whether the log that ends at a goes further than that at b.
+func walIsAhead(t *testing.T, a, b string) bool {
 	t.Helper()
 	var entry, term [2]int
 	for i, s := range []string{a, b} {
@@ -167,17 +167,17 @@ func later(t *testing.T, a, b string) bool {
 	return term[0] > term[1] || (term[0] == term[1] && entry[0] > entry[1])
 }
 
-// saysDead tells whether the node's member has died, and it says why and what
+// reportsDeadMember tells whether the node's member has died, and it says why and what
 // to do.
-func saysDead(s node.Status) bool {
+func reportsDeadMember(s node.Status) bool {
 	return s.Phase == node.Stopped && slices.ContainsFunc(s.Problems, func(p node.Problem) bool {
 		return p.Code == "member-dead" && p.Why != "" && p.Do != ""
 	})
 }
 
-// raftSays tells whether a member ended because its log is short of what it had
+// isRaftLogLoss tells whether a member ended because its log is short of what it had
 // acknowledged, which can happen at any moment before it is stopped.
-func raftSays(err error) bool {
+func isRaftLogLoss(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "Was the raft log corrupted, truncated, or lost?")
 }
 
@@ -187,8 +187,8 @@ func raftSays(err error) bool {
 func TestRolledBackDisk(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	here, c := trio(t)
-	ctx := within(t, 30*time.Second)
+	here, c := twoNodesAndProcess(t)
+	ctx := testContext(t, 30*time.Second)
 	snapshot := c.DataDir + ".snapshot"
 	for range 3 { // the snapshot is of two starts ago
 		r, stop := startProcess(t, c)
@@ -207,9 +207,9 @@ func TestRolledBackDisk(t *testing.T) {
 	// The others may not have heard of its last start: then its counter is what they
 	// know, and it looks like a copy that runs beside the node.
 	blocked := blockedBy("disk-old", "id-twice", "disk-copied")
-	remotely(t, "it is blocked", r, func(s node.Status) bool { return blocked(s) || saysDead(s) })
+	awaitRemoteStatus(t, "it is blocked", r, func(s node.Status) bool { return blocked(s) || reportsDeadMember(s) })
 	put(t, ctx, here[0])
-	if err := stop(); err != nil && !raftSays(err) {
+	if err := stop(); err != nil && !isRaftLogLoss(err) {
 		t.Error(err)
 	}
 }
@@ -218,7 +218,7 @@ func TestRolledBackDisk(t *testing.T) {
 func TestForeignClusters(t *testing.T) {
 	t.Parallel()
 	cfgs := machines(t, 2)
-	ctx := within(t, 30*time.Second)
+	ctx := testContext(t, 30*time.Second)
 	var ids []string
 	for i := range cfgs {
 		cfgs[i].Join, cfgs[i].Voters = joinOf(cfgs[i]), 1
@@ -234,7 +234,7 @@ func TestForeignClusters(t *testing.T) {
 	cfgs[1].Join = joinOf(cfgs...)
 	a, b := start(t, cfgs[0]), start(t, cfgs[1])
 	for i, n := range []*node.Node{a, b} {
-		shows(t, n, "foreign-cluster", "clusters never merge", "decide which one stays")
+		awaitProblemText(t, n, "foreign-cluster", "clusters never merge", "decide which one stays")
 		if s := n.Status(); s.Phase != node.Running || s.Etcd.ClusterID != ids[i] {
 			t.Errorf("%s: %+v", s.Name, s)
 		}

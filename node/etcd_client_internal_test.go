@@ -20,16 +20,16 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-func afterStartAndDial(t *testing.T, test func(t *testing.T, b *box, c *recipes.Client)) {
+func afterStartAndDial(t *testing.T, test func(t *testing.T, b *testNode, c *recipes.Client)) {
 	t.Parallel()
 	t.Run("Start", func(t *testing.T) {
-		b := newBox(t, "a")
+		b := newTestNode(t, "a")
 		test(t, b, b.Recipes())
 	})
 	t.Run("Dial", func(t *testing.T) {
-		b := newBox(t, "a")
-		c := orPanic(Dial(patient(t), b.Socket()))
-		defer c.Close(patient(t))
+		b := newTestNode(t, "a")
+		c := orPanic(Dial(longContext(t), b.Socket()))
+		defer c.Close(longContext(t))
 		test(t, b, c)
 	})
 }
@@ -41,8 +41,8 @@ func setPrefix(c *clientv3.Client) {
 }
 
 func TestNewEtcdClientIsIndependent(t *testing.T) {
-	afterStartAndDial(t, func(t *testing.T, b *box, c *recipes.Client) {
-		ctx := patient(t)
+	afterStartAndDial(t, func(t *testing.T, b *testNode, c *recipes.Client) {
+		ctx := longContext(t)
 		closed, other := orPanic(c.NewEtcdClient()), orPanic(c.NewEtcdClient())
 		defer other.Close()
 		setPrefix(closed)
@@ -72,8 +72,8 @@ func TestNewEtcdClientIsIndependent(t *testing.T) {
 }
 
 func TestClosingSharedClientHarmsNothing(t *testing.T) {
-	afterStartAndDial(t, func(t *testing.T, b *box, c *recipes.Client) {
-		ctx := patient(t)
+	afterStartAndDial(t, func(t *testing.T, b *testNode, c *recipes.Client) {
+		ctx := longContext(t)
 		watch := c.Etcd().Watch(ctx, "k")
 		wrapper := namespace.NewWatcher(c.Etcd().Watcher, "shop/")
 		wrapper.Watch(ctx, "k")
@@ -100,8 +100,8 @@ func TestClosingSharedClientHarmsNothing(t *testing.T) {
 // The test uses Dial: on a node's own client, the assignments would race with the node's background work.
 func TestPrefixOnSharedClientIsReported(t *testing.T) {
 	t.Parallel()
-	ctx := patient(t)
-	b := newBox(t, "a")
+	ctx := longContext(t)
+	b := newTestNode(t, "a")
 	reported := func() bool {
 		return slices.ContainsFunc(b.Status().Problems, func(p Problem) bool { return p.Code == "client-prefixed" })
 	}
@@ -134,8 +134,8 @@ func (refusingCodec) Unmarshal([]byte, any) error { return errors.New("foreign m
 
 func TestLocalFailureIsNotLostQuorum(t *testing.T) {
 	t.Parallel()
-	ctx := patient(t)
-	b := newBox(t, "a")
+	ctx := longContext(t)
+	b := newTestNode(t, "a")
 	etcd := orPanic(clientv3.New(clientv3.Config{Endpoints: b.Etcd().Endpoints(), Logger: zap.NewNop(),
 		DialOptions: []grpc.DialOption{grpc.WithDefaultCallOptions(grpc.ForceCodec(refusingCodec{}))}}))
 	c := orPanic(recipes.New(etcd, recipes.Options{CloseEtcd: true}))

@@ -31,8 +31,8 @@ func orPanic[T any](v T, err error) T {
 func TestEtcdClientLifecycle(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	invite := func(t *testing.T, a, _ *box) { a.invite(t) }
-	accept := func(t *testing.T, a, b *box) {
+	invite := func(t *testing.T, a, _ *testNode) { a.invite(t) }
+	accept := func(t *testing.T, a, b *testNode) {
 		a.accept(t, b.invite(t).Link)
 		a.awaitRoles(t, 1, 1)
 	}
@@ -45,43 +45,43 @@ func TestEtcdClientLifecycle(t *testing.T) {
 	secret := NewSecret()
 	for _, c := range []struct {
 		name        string
-		setup, step func(t *testing.T, a, b *box)
+		setup, step func(t *testing.T, a, b *testNode)
 		unformed    bool  // there is no cluster before the step
 		watchErr    error // nil if watches and sessions continue; otherwise sessions end too
 	}{
 		{name: "cluster forms", unformed: true,
-			setup: func(t *testing.T, a, b *box) {
+			setup: func(t *testing.T, a, b *testNode) {
 				a.pairByFile(t, datadir.Paired{Cluster: "boxes", Secret: secret, Join: []string{b.gossipAddr()}, Anew: true})
 			},
-			step: func(t *testing.T, _, b *box) { b.pairByFile(t, datadir.Paired{Cluster: "boxes", Secret: secret}) }},
-		{name: "Invite", step: func(t *testing.T, a, b *box) { accept(t, b, a) }},
-		{name: "address change", setup: invite, step: func(t *testing.T, a, _ *box) {
-			check(t, a.core.Change(patient(t), env.Change{Why: "a test", Apply: func(context.Context) error {
+			step: func(t *testing.T, _, b *testNode) { b.pairByFile(t, datadir.Paired{Cluster: "boxes", Secret: secret}) }},
+		{name: "Invite", step: func(t *testing.T, a, b *testNode) { accept(t, b, a) }},
+		{name: "address change", setup: invite, step: func(t *testing.T, a, _ *testNode) {
+			check(t, a.core.Change(longContext(t), env.Change{Why: "a test", Apply: func(context.Context) error {
 				a.hook.PairedListen = newLoopback()
 				return nil
 			}}))
 		}},
-		{name: "Leave and Join", setup: accept, step: func(t *testing.T, a, b *box) {
-			check(t, a.Leave(patient(t)))
+		{name: "Leave and Join", setup: accept, step: func(t *testing.T, a, b *testNode) {
+			check(t, a.Leave(longContext(t)))
 			b.put(t, "/w/while-away", "")
-			check(t, a.Join(patient(t)))
+			check(t, a.Join(longContext(t)))
 		}},
-		{name: "Unpair with own data", setup: invite, step: func(t *testing.T, a, _ *box) { check(t, a.Unpair(patient(t))) }},
+		{name: "Unpair with own data", setup: invite, step: func(t *testing.T, a, _ *testNode) { check(t, a.Unpair(longContext(t))) }},
 		{name: "Accept", step: accept, watchErr: rpctypes.ErrCompacted},
-		{name: "Restore", watchErr: rpctypes.ErrCompacted, step: func(t *testing.T, a, _ *box) {
-			orPanic(a.Restore(patient(t), orPanic(a.SaveSnapshot(patient(t))).Path, RestoreOptions{NoWait: true}))
+		{name: "Restore", watchErr: rpctypes.ErrCompacted, step: func(t *testing.T, a, _ *testNode) {
+			orPanic(a.Restore(longContext(t), orPanic(a.SaveSnapshot(longContext(t))).Path, RestoreOptions{NoWait: true}))
 		}},
-		{name: "TakeOver", setup: accept, watchErr: rpctypes.ErrCompacted, step: func(t *testing.T, a, b *box) {
+		{name: "TakeOver", setup: accept, watchErr: rpctypes.ErrCompacted, step: func(t *testing.T, a, b *testNode) {
 			a.await(t, "its stored membership", func() bool { return a.core.Cluster().Driver.Status().State.Member })
 			check(t, b.Close())
-			a.goOnWithout(t, "b")
+			a.takeOverNow(t, "b")
 		}},
-		{name: "Close", watchErr: rpctypes.ErrStopped, step: func(t *testing.T, a, _ *box) { check(t, a.Close()) }},
+		{name: "Close", watchErr: rpctypes.ErrStopped, step: func(t *testing.T, a, _ *testNode) { check(t, a.Close()) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			ctx := patient(t)
-			a, b := newBox(t, "a"), newBox(t, "b")
+			ctx := longContext(t)
+			a, b := newTestNode(t, "a"), newTestNode(t, "b")
 			if c.setup != nil {
 				c.setup(t, a, b)
 			}
@@ -127,8 +127,8 @@ func TestEtcdClientLifecycle(t *testing.T) {
 // An idle watch must resume at the current revision, because that of its last event may have been compacted.
 func TestIdleWatchSurvivesRestart(t *testing.T) {
 	testenv.Long(t)
-	afterStartAndDial(t, func(t *testing.T, b *box, c *recipes.Client) {
-		ctx := patient(t)
+	afterStartAndDial(t, func(t *testing.T, b *testNode, c *recipes.Client) {
+		ctx := longContext(t)
 		b.put(t, "other", "")
 		watch := c.Etcd().Watch(clientv3.WithRequireLeader(ctx), "k")
 		b.put(t, "other", "")
@@ -151,8 +151,8 @@ func TestIdleWatchSurvivesRestart(t *testing.T) {
 func TestAppWatchEndsAtAccept(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx := patient(t)
-	a, b := newBox(t, "a"), newBox(t, "b")
+	ctx := longContext(t)
+	a, b := newTestNode(t, "a"), newTestNode(t, "b")
 	a.Close()
 	a.cfg.Apps = []App{{Name: "shop"}}
 	a.start(t)
@@ -174,7 +174,7 @@ type etcdUser struct {
 	session *concurrency.Session
 }
 
-func (u *etcdUser) checkEndpoints(t *testing.T, b *box) {
+func (u *etcdUser) checkEndpoints(t *testing.T, b *testNode) {
 	if got := u.client.Endpoints(); !slices.Equal(got, []string{"unix://" + b.core.Sockets.Etcd}) {
 		t.Errorf("%s: the endpoints are %q", u.name, got)
 	}

@@ -41,7 +41,7 @@ func TestFailuresReachTheNode(t *testing.T) {
 			sure(log, err)
 			t.Cleanup(func() { log.Close() })
 			n := start(t, node.Config{Logger: slog.New(slog.NewTextHandler(log, nil))})
-			ctx, stop := context.WithCancel(within(t, 2*time.Minute))
+			ctx, stop := context.WithCancel(testContext(t, 2*time.Minute))
 			c := n.Recipes()
 			if way == "socket" {
 				c, err = node.Dial(ctx, n.Socket())
@@ -112,7 +112,7 @@ func TestFailuresReachTheNode(t *testing.T) {
 func TestCloseDrains(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{Drain: time.Hour})
-	ctx := within(t, 2*time.Minute)
+	ctx := testContext(t, 2*time.Minute)
 	q := recipes.NewQueue[int](n, "jobs")
 	if _, err := q.Enqueue(ctx, 1); err != nil {
 		t.Fatal(err)

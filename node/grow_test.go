@@ -16,7 +16,7 @@ import (
 func TestSingleNodeGrows(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx := within(t, 3*time.Minute)
+	ctx := testContext(t, 3*time.Minute)
 	dir := t.TempDir()
 	n, err := node.Start(ctx, node.Config{DataDir: filepath.Join(dir, "n1")})
 	if err != nil {
@@ -60,5 +60,5 @@ func TestStartAloneWithoutData(t *testing.T) {
 	cfg := machines(t, 1)[0]
 	cfg.StartAlone = true
 	n := start(t, cfg)
-	shows(t, n, "no-cluster", "remove start_alone")
+	awaitProblemText(t, n, "no-cluster", "remove start_alone")
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// leave writes what a process leaves in a data directory whose list is of that life.
-func leave(t *testing.T, dir string, format int, life string, leases ...int64) {
+// writeProcessFiles writes what a process leaves in a data directory whose list is of that life.
+func writeProcessFiles(t *testing.T, dir string, format int, life string, leases ...int64) {
 	t.Helper()
 	for name, content := range map[string]any{
 		"alive": datadir.Alive{Format: format, ProcessID: "one"}, "leases.json": datadir.LeaseList{Format: 1, Leases: leases, ProcessID: life},
@@ -53,7 +53,7 @@ func TestTake(t *testing.T) {
 		{"a later version", 2, "one", []int64{1}, "a newer version wrote it, in format 2"},
 	} {
 		dir := t.TempDir()
-		leave(t, dir, c.format, c.life, c.leases...)
+		writeProcessFiles(t, dir, c.format, c.life, c.leases...)
 		left, err := NewGuard(dir).Take()
 		if c.why != "" {
 			if err == nil || !strings.Contains(err.Error(), c.why) {
@@ -84,7 +84,7 @@ func TestTakeFromReadOnlyDisk(t *testing.T) {
 	}
 	dir := t.TempDir()
 	testenv.Mount(t, dir, "mode=0700")
-	leave(t, dir, 1, "one", 1)
+	writeProcessFiles(t, dir, 1, "one", 1)
 	if err := unix.Mount("none", dir, "tmpfs", unix.MS_REMOUNT|unix.MS_RDONLY, ""); err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +102,7 @@ func TestTakeFromReadOnlyDisk(t *testing.T) {
 func TestTakeOfAClosedNode(t *testing.T) {
 	for _, closed := range []bool{false, true} {
 		dir := t.TempDir()
-		leave(t, dir, 1, "one")
+		writeProcessFiles(t, dir, 1, "one")
 		if err := os.WriteFile(filepath.Join(dir, "leases.json"), fmt.Appendf(nil, `{"format":1,"leases":[7],"life":"one","closed":%v}`, closed), 0o600); err != nil {
 			t.Fatal(err)
 		}

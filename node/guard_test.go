@@ -19,7 +19,7 @@ import (
 // knows that it is dead says so.
 func TestGuard(t *testing.T) {
 	t.Parallel()
-	here, third := trio(t)
+	here, third := twoNodesAndProcess(t)
 	third.Hold = []string{"guarded", "guarded too"}
 	startProcess(t, third)
 	g := node.NewGuard(third.DataDir)
@@ -27,12 +27,12 @@ func TestGuard(t *testing.T) {
 	if _, err := g.Take(); !errors.Is(err, node.ErrInUse) {
 		t.Fatalf("the process lives, and its locks can be taken: %v", err)
 	}
-	if err := g.Warm(within(t, 30*time.Second)); err != nil {
+	if err := g.Warm(testContext(t, 30*time.Second)); err != nil {
 		t.Error(err)
 	}
 	killOn(t, third.DataDir)
 	var left *node.Legacy
-	ctx := within(t, 30*time.Second)
+	ctx := testContext(t, 30*time.Second)
 	for {
 		var err error
 		if left, err = g.Take(); err == nil {
@@ -74,16 +74,16 @@ func TestGuardOfAClosedNode(t *testing.T) {
 }
 
 // What somebody was told to have until later is not ended early.
-func TestGuardKeepsToldDeadlines(t *testing.T) {
+func TestGuardHonorsPromisedDeadlines(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	here, third := trio(t)
+	here, third := twoNodesAndProcess(t)
 	third.Hold, third.Tell = []string{"told"}, true
 	startProcess(t, third)
 	killOn(t, third.DataDir)
 	g := node.NewGuard(third.DataDir)
 	defer g.Close()
-	ctx := within(t, 30*time.Second)
+	ctx := testContext(t, 30*time.Second)
 	for {
 		left, err := g.Take()
 		if err == nil {

@@ -19,7 +19,7 @@ func TestGuardGone(t *testing.T) {
 	gone := func() bool {
 		return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "guard-gone" })
 	}
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	for looked := 2 * time.Second; !gone(); looked *= 2 {
 		if ctx.Err() != nil {
 			t.Fatal("the guard is gone, and nobody says so")

@@ -18,7 +18,7 @@ import (
 func TestHandlerOptions(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{Name: "box"})
-	ctx := within(t, 2*time.Minute)
+	ctx := testContext(t, 2*time.Minute)
 	if err := n.Ready(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestHandlerOptions(t *testing.T) {
 func TestHandlerTopics(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{Name: "box"})
-	ctx := within(t, 2*time.Minute)
+	ctx := testContext(t, 2*time.Minute)
 	if _, err := recipes.NewTopic[int](n, "tidings").Publish(ctx, 1); err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func TestHandlerTopics(t *testing.T) {
 func TestHandlerHolds(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{Name: "box"})
-	ctx := within(t, 2*time.Minute)
+	ctx := testContext(t, 2*time.Minute)
 	server := httptest.NewUnstartedServer(n.Handler(node.HandlerOptions{Hold: true}))
 	server.EnableHTTP2 = true
 	server.StartTLS()

@@ -17,7 +17,7 @@ import (
 func TestHandler(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{Name: "box"})
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	if err := n.Ready(ctx); err != nil {
 		t.Fatal(err)
 	}

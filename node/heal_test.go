@@ -19,11 +19,11 @@ import (
 
 const price = "AMOUNT-1000"
 
-// priced returns machines that all have a key with the price.
-func priced(t *testing.T, machines int, cfg node.Config) (*nodetest.Machines, context.Context) {
+// clusterWithPrice returns machines that all have a key with the price.
+func clusterWithPrice(t *testing.T, machines int, cfg node.Config) (*nodetest.Machines, context.Context) {
 	testenv.Long(t)
 	t.Parallel()
-	c, ctx := nodetest.Cluster(t, cmp.Or(cfg.Voters, machines), cfg), within(t, time.Minute)
+	c, ctx := nodetest.Cluster(t, cmp.Or(cfg.Voters, machines), cfg), testContext(t, time.Minute)
 	for len(c.Nodes()) < machines {
 		c.Add()
 	}
@@ -49,8 +49,8 @@ func priceOn(ctx context.Context, n *node.Node) string {
 	return ""
 }
 
-// spoil stops node i, changes its database, and starts it again.
-func spoil(t *testing.T, c *nodetest.Machines, i int, change func([]byte) []byte) *node.Node {
+// corruptDatabase stops node i, changes its database, and starts it again.
+func corruptDatabase(t *testing.T, c *nodetest.Machines, i int, change func([]byte) []byte) *node.Node {
 	c.Stop(i)
 	path := filepath.Join(c.Config(i).DataDir, "etcd", "member", "snap", "db")
 	db, err := os.ReadFile(path)
@@ -68,17 +68,17 @@ func flipPrice(db []byte) []byte { return bytes.ReplaceAll(db, []byte(price), []
 func follower(c *nodetest.Machines) int { return (c.Leader() + 1) % len(c.Nodes()) }
 
 // A member that may not heal makes the cluster refuse writes, until a person gives its data up.
-func TestDamagedMemberWaitsForPerson(t *testing.T) {
+func TestCorruptMemberWaitsForOperator(t *testing.T) {
 	for name, tt := range map[string]struct {
 		machines int
 		cfg      node.Config
 	}{"pair": {2, node.Config{Voters: 1}}, "three that must not heal": {3, node.Config{NoHeal: true}}} {
 		t.Run(name, func(t *testing.T) {
-			c, ctx := priced(t, tt.machines, tt.cfg)
+			c, ctx := clusterWithPrice(t, tt.machines, tt.cfg)
 			l, i := c.Node(c.Leader()), follower(c)
-			n := spoil(t, c, i, flipPrice)
+			n := corruptDatabase(t, c, i, flipPrice)
 			for _, on := range []*node.Node{l, n} {
-				shows(t, on, "data-corrupt", "the data of "+c.Config(i).Name+" differs", "on "+c.Config(i).Name+": peer join --give-up-data")
+				awaitProblemText(t, on, "data-corrupt", "the data of "+c.Config(i).Name+" differs", "on "+c.Config(i).Name+": peer join --give-up-data")
 			}
 			eventually(t, "writes are refused", l, func() bool {
 				_, err := l.Etcd().Put(ctx, "k", "v")
@@ -103,8 +103,8 @@ func TestDamagedMemberWaitsForPerson(t *testing.T) {
 }
 
 // The voter of a pair does not serve a disk that was set back, and the advice loses nothing.
-func TestVoterOfPairIsSetBack(t *testing.T) {
-	c, ctx := priced(t, 2, node.Config{Voters: 1})
+func TestVoterOfPairIsRolledBack(t *testing.T) {
+	c, ctx := clusterWithPrice(t, 2, node.Config{Voters: 1})
 	voter, copied := c.Leader(), c.Node(follower(c))
 	etcd, photo := filepath.Join(c.Config(voter).DataDir, "etcd"), t.TempDir()
 	c.Stop(voter)
@@ -119,8 +119,8 @@ func TestVoterOfPairIsSetBack(t *testing.T) {
 	copyDir(t, photo, etcd)
 	copied = c.Restart(1 - voter)
 	n = c.Restart(voter)
-	shows(t, n, "history-lost", "peer take-over on "+copied.Status().Name)
-	shows(t, copied, "history-lost-there", "peer take-over")
+	awaitProblemText(t, n, "history-lost", "peer take-over on "+copied.Status().Name)
+	awaitProblemText(t, copied, "history-lost-there", "peer take-over")
 	if got := priceOn(ctx, n); got != "" {
 		t.Fatalf("the voter reads %q", got)
 	}
@@ -133,7 +133,7 @@ func TestVoterOfPairIsSetBack(t *testing.T) {
 // A state file that is empty or gone costs no write.
 func TestStateFileIsLost(t *testing.T) {
 	t.Parallel()
-	cfg, ctx := node.Config{DataDir: filepath.Join(t.TempDir(), "d")}, within(t, time.Minute)
+	cfg, ctx := node.Config{DataDir: filepath.Join(t.TempDir(), "d")}, testContext(t, time.Minute)
 	n := start(t, cfg)
 	put(t, ctx, n)
 	id := n.Status().ID

@@ -10,15 +10,15 @@ import (
 )
 
 // A node that has ended says why.
-func TestHealthyAfterTheEnd(t *testing.T) {
+func TestHealthyAfterStop(t *testing.T) {
 	t.Parallel()
-	for want, end := range map[error]func(*box){
-		ErrClosed: func(b *box) { b.Close() },
-		ErrDataDir: func(b *box) {
+	for want, end := range map[error]func(*testNode){
+		ErrClosed: func(b *testNode) { b.Close() },
+		ErrDataDir: func(b *testNode) {
 			b.core.Change(t.Context(), env.Change{Apply: func(context.Context) error { return os.WriteFile(b.core.Dir.Paired(), []byte("{"), 0o600) }})
 		},
 	} {
-		b := newBox(t, "b")
+		b := newTestNode(t, "b")
 		end(b)
 		if err := b.Healthy(t.Context()); !errors.Is(err, want) {
 			t.Errorf("Healthy says %v, want %v", err, want)

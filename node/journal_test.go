@@ -28,7 +28,7 @@ func changesIn(j node.Journal) (text string) {
 func TestJournal(t *testing.T) {
 	t.Parallel()
 	var said lines
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	cfg := node.Config{Name: "box1", DataDir: shortDir(t), Logger: slog.New(slog.NewTextHandler(&said, nil))}
 	if _, err := node.ReadJournal(cfg.DataDir, time.Time{}); !errors.Is(err, node.ErrDataDir) {
 		t.Errorf("before the first start: %v", err)

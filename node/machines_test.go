@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// fast is a raft clock for tests, on which busy machines can still elect.
-var fast = node.Timing{Tick: 50 * time.Millisecond, Election: time.Second}
+// fastTiming is a raft clock for tests, on which busy machines can still elect.
+var fastTiming = node.Timing{Tick: 50 * time.Millisecond, Election: time.Second}
 
 // machines are the configurations of n nodes on this machine that have one join
 // list.
@@ -28,7 +28,7 @@ func machines(t *testing.T, n int) []node.Config {
 	for i := range n {
 		cfgs = append(cfgs, node.Config{
 			Name: fmt.Sprint("n", i+1), Cluster: "test", DataDir: filepath.Join(dir, fmt.Sprint("n", i+1)), Secret: secret, BasePort: first + 3*i,
-			Timing: fast,
+			Timing: fastTiming,
 		})
 	}
 	join := joinOf(cfgs...)
@@ -58,15 +58,15 @@ func joinOf(cfgs ...node.Config) []string {
 	return join
 }
 
-// other is cfg for another node: its own name, directory and ports.
-func other(t *testing.T, cfg node.Config, name string) node.Config {
+// otherNodeConfig is cfg for another node: its own name, directory and ports.
+func otherNodeConfig(t *testing.T, cfg node.Config, name string) node.Config {
 	t.Helper()
 	cfg.Name, cfg.BasePort, cfg.Ports, cfg.DataDir = name, ports(t, 3), nil, filepath.Join(shortDir(t), name)
 	return cfg
 }
 
-// shows waits until n has a problem of that code, whose texts have all of says.
-func shows(t *testing.T, n *node.Node, code string, says ...string) node.Problem {
+// awaitProblemText waits until n has a problem of that code, whose texts have all of says.
+func awaitProblemText(t *testing.T, n *node.Node, code string, says ...string) node.Problem {
 	t.Helper()
 	var found node.Problem
 	eventually(t, fmt.Sprintf("%s has the problem %s %q", n.Status().Name, code, says), n, func() bool {
@@ -85,7 +85,7 @@ func shows(t *testing.T, n *node.Node, code string, says ...string) node.Problem
 // eventually waits for ok, and shows the status of n if it does not come.
 func eventually(t *testing.T, what string, n *node.Node, ok func() bool) {
 	t.Helper()
-	ctx := within(t, 30*time.Second)
+	ctx := testContext(t, 30*time.Second)
 	for !ok() {
 		select {
 		case <-ctx.Done():

@@ -109,9 +109,9 @@ func start(t *testing.T, cfg node.Config) *node.Node {
 	return n
 }
 
-// within bounds what takes far less than d on a quiet machine. A busy one gets
+// testContext bounds what takes far less than d on a quiet machine. A busy one gets
 // more time, three minutes at least.
-func within(t *testing.T, d time.Duration) context.Context {
+func testContext(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), max(3*d, 3*time.Minute))
 	t.Cleanup(cancel)

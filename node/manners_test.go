@@ -20,14 +20,14 @@ import (
 
 // The host's things are as they were after a node has run: its default logger,
 // its default mux and its metrics registry.
-func TestHostIsLeftAlone(t *testing.T) {
+func TestNoGlobalStateChanges(t *testing.T) {
 	logger := slog.Default()
 	families := gather(t)
 	paths := []string{"/", "/metrics", "/health", "/v1/status", "/livez", "/readyz", "/debug/vars", "/debug/requests"}
 	routes := patterns(paths)
 
 	n := start(t, node.Config{})
-	if err := n.Ready(within(t, 10*time.Second)); err != nil {
+	if err := n.Ready(testContext(t, 10*time.Second)); err != nil {
 		t.Fatal(err)
 	}
 	// Vectors without a label yet are not gathered, so names are compared with
@@ -94,7 +94,7 @@ func TestGathererIsEtcdsPart(t *testing.T) {
 
 // No signal handler is installed: a signal ends a process with a node in it as
 // the kernel's default says, with no chance for anybody to catch it.
-func TestSignalsAreTheHosts(t *testing.T) {
+func TestNoSignalHandlers(t *testing.T) {
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
 		if signal.Ignored(sig) {
 			continue // as SIGHUP is under nohup, which children inherit

@@ -7,7 +7,7 @@ import (
 )
 
 // The leader's node reads the pause, the nodes that are gone, and the wanted number of voters.
-func TestWishes(t *testing.T) {
+func TestLeaderReadsMembershipKeys(t *testing.T) {
 	t.Parallel()
 	n, err := Start(t.Context(), Config{})
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 
 // Two nodes of three that do not fit together start, wait, and both say what is
 // wrong and with whom. The third is off, so nothing can form.
-func TestNodesThatDoNotFit(t *testing.T) {
+func TestMismatchedNodes(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	for _, tt := range []struct {
@@ -52,7 +52,7 @@ func TestNodesThatDoNotFit(t *testing.T) {
 					says[i] = strings.ReplaceAll(says[i], "{third}", third)
 				}
 				if says != nil {
-					shows(t, n, tt.code, says...)
+					awaitProblemText(t, n, tt.code, says...)
 				}
 			}
 			for _, n := range []*node.Node{a, b} {
@@ -99,11 +99,11 @@ func serveHTTP(t *testing.T, gossip string) {
 func TestEvenVoters(t *testing.T) {
 	t.Parallel()
 	cfgs := machines(t, 2)
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	for _, n := range []*node.Node{start(t, cfgs[0]), start(t, cfgs[1])} {
 		if err := n.Ready(ctx); err != nil {
 			t.Fatal(err)
 		}
-		shows(t, n, "voters-even", "2 machines tolerate no more failures than 1")
+		awaitProblemText(t, n, "voters-even", "2 machines tolerate no more failures than 1")
 	}
 }

@@ -17,7 +17,7 @@ func TestRemovedSocketsComeBack(t *testing.T) {
 	t.Parallel()
 	run := filepath.Join(shortDir(t), "run")
 	n := start(t, node.Config{Socket: filepath.Join(run, "peer.sock")})
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	if err := n.Ready(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func TestRemovedSocketsComeBack(t *testing.T) {
 }
 
 // Where the socket cannot be made again, the node says that nobody reaches it.
-func TestRemovedSocketIsTold(t *testing.T) {
+func TestRemovedSocketIsReported(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	run := filepath.Join(shortDir(t), "run")
@@ -59,13 +59,13 @@ func TestRemovedSocketIsTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitEvent(t, n, "problem_solved", "socket-gone")
-	if err := (node.Remote{Socket: n.Socket()}).WaitReady(within(t, time.Minute), false); err != nil {
+	if err := (node.Remote{Socket: n.Socket()}).WaitReady(testContext(t, time.Minute), false); err != nil {
 		t.Error(err)
 	}
 }
 
 // A node whose data was removed or unmounted answers on, from files that end with it.
-func TestLostDataIsTold(t *testing.T) {
+func TestLostDataIsReported(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	for _, lost := range []string{"", "etcd", "etcd/member/wal"} {
@@ -73,7 +73,7 @@ func TestLostDataIsTold(t *testing.T) {
 			t.Parallel()
 			dir := shortDir(t)
 			n := start(t, node.Config{DataDir: filepath.Join(dir, "data"), Socket: filepath.Join(dir, "run", "peer.sock")})
-			if err := n.Ready(within(t, time.Minute)); err != nil {
+			if err := n.Ready(testContext(t, time.Minute)); err != nil {
 				t.Fatal(err)
 			}
 			was := filepath.Join(dir, "data", lost)
@@ -105,7 +105,7 @@ func awaitProblem(t *testing.T, n *node.Node, code string) node.Problem {
 
 func awaitEvent(t *testing.T, n *node.Node, kind, name string) {
 	t.Helper()
-	for e, err := range n.Events(within(t, time.Minute)) {
+	for e, err := range n.Events(testContext(t, time.Minute)) {
 		if err != nil {
 			t.Fatalf("no event %s of %s: %v", kind, name, err)
 		}

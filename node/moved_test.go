@@ -15,7 +15,7 @@ func TestMovedSite(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	put(t, ctx, c.Node(0))
 	urls := func() (l []string) {
 		r, err := c.Node(0).Etcd().MemberList(ctx)

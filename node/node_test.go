@@ -20,7 +20,7 @@ import (
 
 func TestEmptyConfigIsUsableAtOnce(t *testing.T) {
 	n := start(t, node.Config{})
-	ctx := within(t, 10*time.Second)
+	ctx := testContext(t, 10*time.Second)
 	h, err := n.Mutex("x").Lock(ctx) // waits for quorum under its own ctx
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func TestEmptyConfigIsUsableAtOnce(t *testing.T) {
 func TestCloseKeepsIdentityAndData(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(shortDir(t), "data")
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	n := start(t, node.Config{DataDir: dir, Name: "box"})
 	if _, err := n.Etcd().Put(ctx, "k", "v"); err != nil {
 		t.Fatal(err)
@@ -94,7 +94,7 @@ func TestCloseKeepsIdentityAndData(t *testing.T) {
 func TestDataNotMounted(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(shortDir(t), "data")
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	n := start(t, node.Config{DataDir: dir})
 	if _, err := n.Etcd().Put(ctx, "k", "v"); err != nil {
 		t.Fatal(err)
@@ -130,7 +130,7 @@ func TestStartAfterKill(t *testing.T) {
 		t.Fatalf("the killed process left no socket to replace: %v", err)
 	}
 	n := start(t, node.Config{DataDir: dir})
-	h, err := n.Mutex("held").Lock(within(t, 20*time.Second))
+	h, err := n.Mutex("held").Lock(testContext(t, 20*time.Second))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +154,7 @@ func TestTwoProcessesOnOneDirectory(t *testing.T) {
 func TestTwoNodesInOneProcess(t *testing.T) {
 	t.Parallel()
 	a, b := start(t, node.Config{}), start(t, node.Config{})
-	ctx := within(t, 10*time.Second)
+	ctx := testContext(t, 10*time.Second)
 	for _, n := range []*node.Node{a, b} {
 		h, err := n.Mutex("same name").TryLock(ctx)
 		if err != nil {
@@ -177,7 +177,7 @@ func TestTwoNodesInOneProcess(t *testing.T) {
 // knows the old one, so another is chosen and published.
 func TestRaftPortTaken(t *testing.T) {
 	dir := shortDir(t)
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	n := start(t, node.Config{DataDir: dir})
 	if err := n.Ready(ctx); err != nil {
 		t.Fatal(err)
@@ -197,9 +197,9 @@ func TestRaftPortTaken(t *testing.T) {
 	}
 }
 
-func TestCloseEndsWhatIsHeld(t *testing.T) {
+func TestCloseReleasesLocks(t *testing.T) {
 	n := start(t, node.Config{})
-	ctx := within(t, 10*time.Second)
+	ctx := testContext(t, 10*time.Second)
 	h, err := n.Mutex("x").Lock(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -248,7 +248,7 @@ func TestCloseBesideCallback(t *testing.T) {
 
 func TestEvents(t *testing.T) {
 	n := start(t, node.Config{})
-	ctx := within(t, 10*time.Second)
+	ctx := testContext(t, 10*time.Second)
 	if err := n.Ready(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -290,11 +290,11 @@ func TestEvents(t *testing.T) {
 
 // A log gets a directory of its own with the first start, or later by the command
 // that Start tells: the node is not said to have lost its data.
-func TestLogDirectorySetLater(t *testing.T) {
+func TestWALDirSetLater(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]node.Config{"single": {DataDir: filepath.Join(shortDir(t), "data")}, "of a cluster": machines(t, 1)[0]} {
 		t.Run(name, func(t *testing.T) {
-			ctx := within(t, 20*time.Second)
+			ctx := testContext(t, 20*time.Second)
 			n := start(t, c)
 			put(t, ctx, n)
 			if err := n.Close(); err != nil {
@@ -326,7 +326,7 @@ func TestLogDirectorySetLater(t *testing.T) {
 
 // A Start whose ctx ends at any moment leaves nothing: no file, and, as the leak
 // test sees, no goroutine.
-func TestStartCutShort(t *testing.T) {
+func TestCancelledStartLeavesNothing(t *testing.T) {
 	testenv.Long(t)
 	tmp := shortDir(t)
 	t.Setenv("TMPDIR", tmp)

@@ -77,7 +77,7 @@ func (a authority) member(t *testing.T, cn string, end time.Time) node.TLS {
 func TestOwnCertificates(t *testing.T) {
 	t.Parallel()
 	a, cfgs := newAuthority(t), machines(t, 2)
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	var nodes []*node.Node
 	for i := range cfgs {
 		cfgs[i].TLS = a.member(t, "acme member", time.Now().Add(time.Hour*24*30))
@@ -98,7 +98,7 @@ func TestOwnCertificates(t *testing.T) {
 }
 
 // A node with an unusable certificate is told so, and so are the others.
-func TestOwnCertificatesThatDoNotDo(t *testing.T) {
+func TestUnusableOwnCertificates(t *testing.T) {
 	t.Parallel()
 	month := time.Now().Add(30 * 24 * time.Hour)
 	for _, tt := range []struct {
@@ -135,7 +135,7 @@ func TestOwnCertificatesThatDoNotDo(t *testing.T) {
 				})
 			}
 			if tt.own != "" {
-				shows(t, b, tt.own)
+				awaitProblemText(t, b, tt.own)
 			}
 			if n.Status().Phase != node.Waiting || b.Status().Phase != node.Waiting {
 				t.Error("they got on with each other")

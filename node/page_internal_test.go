@@ -12,7 +12,7 @@ import (
 
 // The page's first words say whether somebody must do something, and a list that may be
 // outdated is never shown as if it were not.
-func TestVerdict(t *testing.T) {
+func TestHealthHeadline(t *testing.T) {
 	t.Parallel()
 	small, silent := []Problem{{Code: "cert-expired"}}, []Problem{{Code: "no-quorum"}}
 	for _, c := range []struct {
@@ -53,7 +53,7 @@ func TestEventsOnPage(t *testing.T) {
 	}
 }
 
-func TestPatternsLeaveTheNodeWell(t *testing.T) {
+func TestAdvisoryProblemsLeaveNodeHealthy(t *testing.T) {
 	t.Parallel()
 	for _, code := range []string{"crash-loop", "queue-stands", "leader-flaps", "setting-refused", "clock-apart"} {
 		s := Status{Phase: Running, Quorum: true, Problems: []Problem{{Code: code}}}

@@ -16,7 +16,7 @@ import (
 // end the node has the data that it began with. The simulation does this with power cuts.
 func TestAcceptInterrupted(t *testing.T) {
 	t.Parallel()
-	b := newBox(t, "b")
+	b := newTestNode(t, "b")
 	b.put(t, "k", "of b")
 	id, dir := b.core.ID(), b.core.Dir
 	b.Close()

@@ -18,34 +18,34 @@ import (
 
 func init() { pairing.Cost = 16 }
 
-// newBoxes returns boxes that find each other without a broadcast.
-func newBoxes(t *testing.T, names ...string) (all []*box) {
+// newTestNodes returns boxes that find each other without a broadcast.
+func newTestNodes(t *testing.T, names ...string) (all []*testNode) {
 	var addrs []netip.AddrPort
 	for _, name := range names {
-		b := newBox(t, name)
+		b := newTestNode(t, name)
 		b.hook.PairedCall = func() []netip.AddrPort { return addrs }
 		all, addrs = append(all, b), append(addrs, netip.MustParseAddrPort(b.gossipAddr()))
 	}
 	return all
 }
 
-func (b *box) invite(t *testing.T, opts ...InviteOptions) Invitation {
+func (b *testNode) invite(t *testing.T, opts ...InviteOptions) Invitation {
 	t.Helper()
-	i, err := b.Invite(patient(t), opts...)
+	i, err := b.Invite(longContext(t), opts...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return i
 }
 
-func (b *box) accept(t *testing.T, code string) {
+func (b *testNode) accept(t *testing.T, code string) {
 	t.Helper()
-	if err := b.Accept(patient(t), code, AcceptOptions{GiveUpData: true}); err != nil {
+	if err := b.Accept(longContext(t), code, AcceptOptions{GiveUpData: true}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (b *box) awaitRoles(t *testing.T, voters, learners int) {
+func (b *testNode) awaitRoles(t *testing.T, voters, learners int) {
 	t.Helper()
 	b.await(t, "its members", func() bool {
 		roles := map[string]int{}
@@ -76,8 +76,8 @@ func sameTag(link string) string {
 func TestPairThree(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx := patient(t)
-	all := newBoxes(t, "a", "b", "c")
+	ctx := longContext(t)
+	all := newTestNodes(t, "a", "b", "c")
 	a, b, c := all[0], all[1], all[2]
 	a.put(t, "k", "of a")
 	b.put(t, "k", "of b")
@@ -147,8 +147,8 @@ func TestPairThree(t *testing.T) {
 func TestAcceptAgainAndUnpair(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx := patient(t)
-	all := newBoxes(t, "a", "b")
+	ctx := longContext(t)
+	all := newTestNodes(t, "a", "b")
 	a, b := all[0], all[1]
 	b.put(t, "k", "of b")
 	single := b.core.ID()
@@ -189,9 +189,9 @@ func TestAcceptAgainAndUnpair(t *testing.T) {
 }
 
 // The inviter dies after it has let the other machine in, and before that one has any data.
-func TestUnpairBeforeTheCopy(t *testing.T) {
+func TestUnpairBeforeReplication(t *testing.T) {
 	t.Parallel()
-	all := newBoxes(t, "a", "b")
+	all := newTestNodes(t, "a", "b")
 	a, b := all[0], all[1]
 	b.put(t, "k", "of b")
 	b.accept(t, a.invite(t).Code)
@@ -209,7 +209,7 @@ func TestUnpairBeforeTheCopy(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.start(t)
-	if err := b.Unpair(patient(t)); err != nil {
+	if err := b.Unpair(longContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	if got := b.get(t, "k"); got != "of b" {
@@ -221,8 +221,8 @@ func TestUnpairBeforeTheCopy(t *testing.T) {
 // exchange until the second has ended.
 func TestAcceptEachOther(t *testing.T) {
 	t.Parallel()
-	ctx := patient(t)
-	all := newBoxes(t, "a", "b")
+	ctx := longContext(t)
+	all := newTestNodes(t, "a", "b")
 	a, b := all[0], all[1]
 	asked := make(chan Applicant, 1)
 	ofA := a.invite(t, InviteOptions{Allow: func(ctx context.Context, who Applicant) bool {
@@ -252,8 +252,8 @@ func TestAcceptEachOther(t *testing.T) {
 
 func TestPairingRefused(t *testing.T) {
 	t.Parallel()
-	ctx := patient(t)
-	b := newBox(t, "b")
+	ctx := longContext(t)
+	b := newTestNode(t, "b")
 	l, err := net.Listen("tcp", b.gossipAddr())
 	if err != nil {
 		t.Fatal(err)
@@ -274,12 +274,12 @@ func TestPairingRefused(t *testing.T) {
 // Unpair does nothing for a single node, also for one that could never be paired.
 func TestUnpairTemporaryNode(t *testing.T) {
 	t.Parallel()
-	n, err := Start(patient(t), Config{})
+	n, err := Start(longContext(t), Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	if err := n.Unpair(patient(t)); err != nil {
+	if err := n.Unpair(longContext(t)); err != nil {
 		t.Error(err)
 	}
 }

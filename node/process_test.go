@@ -40,7 +40,7 @@ func process(text string) {
 	}
 	n, err := node.Start(context.Background(), node.Config{
 		Name: c.Name, Cluster: c.Cluster, DataDir: c.DataDir, Secret: node.SecretFile(c.Secret), Join: c.Join, BasePort: c.BasePort, Advertise: c.Advertise,
-		Timing: fast, EtcdConfig: noFsync,
+		Timing: fastTiming, EtcdConfig: noFsync,
 	})
 	if err != nil {
 		fmt.Println("error:", err)
@@ -111,11 +111,11 @@ func startProcess(t *testing.T, c processConfig) (_ node.Remote, stop func() err
 	}
 }
 
-// trio is a cluster of two nodes here and one to be started as a process.
-func trio(t *testing.T) (here []*node.Node, third processConfig) {
+// twoNodesAndProcess is a cluster of two nodes here and one to be started as a process.
+func twoNodesAndProcess(t *testing.T) (here []*node.Node, third processConfig) {
 	t.Helper()
 	cfgs := machines(t, 3)
-	third, secret := written(t, cfgs[2])
+	third, secret := toProcessConfig(t, cfgs[2])
 	for _, c := range cfgs[:2] {
 		c.Secret = secret
 		here = append(here, start(t, c))
@@ -123,8 +123,8 @@ func trio(t *testing.T) (here []*node.Node, third processConfig) {
 	return here, third
 }
 
-// written is a configuration for a process, with a secret of its own.
-func written(t *testing.T, c node.Config) (processConfig, node.Secret) {
+// toProcessConfig is a configuration for a process, with a secret of its own.
+func toProcessConfig(t *testing.T, c node.Config) (processConfig, node.Secret) {
 	t.Helper()
 	file := filepath.Join(shortDir(t), "secret")
 	if err := os.WriteFile(file, []byte(node.NewSecret()), 0o600); err != nil {
@@ -133,10 +133,10 @@ func written(t *testing.T, c node.Config) (processConfig, node.Secret) {
 	return processConfig{Name: c.Name, Cluster: c.Cluster, DataDir: c.DataDir, Secret: file, Join: c.Join, BasePort: c.BasePort}, node.SecretFile(file)
 }
 
-// remotely waits for ok of the status of a node in another process.
-func remotely(t *testing.T, what string, r node.Remote, ok func(node.Status) bool) {
+// awaitRemoteStatus waits for ok of the status of a node in another process.
+func awaitRemoteStatus(t *testing.T, what string, r node.Remote, ok func(node.Status) bool) {
 	t.Helper()
-	ctx := within(t, 30*time.Second)
+	ctx := testContext(t, 30*time.Second)
 	var last node.Status
 	for {
 		s, err := r.Status(ctx)

@@ -27,10 +27,10 @@ func TestQuotaAdvice(t *testing.T) {
 	t.Parallel()
 	const quota = 16 << 20
 	c := nodetest.Cluster(t, 3, node.Config{EtcdConfig: func(e *embed.EtcdConfig) { e.QuotaBackendBytes = quota }})
-	ctx, value := within(t, time.Minute), strings.Repeat("x", 8<<10) // small, so that the file has no holes
+	ctx, value := testContext(t, time.Minute), strings.Repeat("x", 8<<10) // small, so that the file has no holes
 	n := c.Node((c.Leader() + 1) % 3)
 	stopFilling := keepFull(t, ctx, n, value)
-	shows(t, n, "quota-exceeded", "quota of 16 MiB", "delete what is not needed", "less than 12 MiB are in use", "automatically")
+	awaitProblemText(t, n, "quota-exceeded", "quota of 16 MiB", "delete what is not needed", "less than 12 MiB are in use", "automatically")
 	eventually(t, "the largest user is named", n, func() bool {
 		return strings.Contains(fmt.Sprint(n.Status().Problems), "its largest users: plain keys (")
 	})
@@ -83,14 +83,14 @@ func keepFull(t *testing.T, ctx context.Context, n *node.Node, value string) (st
 
 // A member heals although the database is full, and nobody deletes anything.
 func TestFullDatabaseHeals(t *testing.T) {
-	c, ctx := priced(t, 3, node.Config{EtcdConfig: func(e *embed.EtcdConfig) {
+	c, ctx := clusterWithPrice(t, 3, node.Config{EtcdConfig: func(e *embed.EtcdConfig) {
 		e.QuotaBackendBytes = 16 << 20
 		e.SnapshotCount = 10 // so the new member gets a copy of the database, and not the log
 		e.SnapshotCatchUpEntries = 5
 	}})
 	stopFilling := keepFull(t, ctx, c.Node(c.Leader()), strings.Repeat("x", 8<<10))
 	stopFilling()
-	n := spoil(t, c, follower(c), flipPrice)
+	n := corruptDatabase(t, c, follower(c), flipPrice)
 	eventually(t, "it has healed, and votes again", n, func() bool {
 		s := n.Status()
 		votes := slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool { return m.ID == s.ID && m.Role == "voter" })

@@ -30,11 +30,11 @@ const (
 
 // corruptWAL writes the key "last", stops the node, and overwrites length bytes of the WAL from that write on. It
 // returns the revision of the write.
-func (b *box) corruptWAL(t *testing.T, length int) (revision int64) {
+func (b *testNode) corruptWAL(t *testing.T, length int) (revision int64) {
 	t.Helper()
 	const value = "the last value"
 	b.put(t, "first", "v")
-	put, err := b.Etcd().Put(patient(t), "last", value)
+	put, err := b.Etcd().Put(longContext(t), "last", value)
 	if err := errors.Join(err, b.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -53,13 +53,13 @@ func (b *box) corruptWAL(t *testing.T, length int) (revision int64) {
 	return put.Header.Revision
 }
 
-func (b *box) walDir() string { return memberdir.Dir{Data: b.core.Dir.Member()}.WAL() }
+func (b *testNode) walDir() string { return memberdir.Dir{Data: b.core.Dir.Member()}.WAL() }
 
 // checkSalvaged starts the node, and checks that it has the last write, and revisions far above the old one.
-func (b *box) checkSalvaged(t *testing.T, old int64) {
+func (b *testNode) checkSalvaged(t *testing.T, old int64) {
 	t.Helper()
 	b.start(t)
-	got, err := b.Etcd().Get(patient(t), "last")
+	got, err := b.Etcd().Get(longContext(t), "last")
 	if err != nil || got.Count != 1 || got.Header.Revision < old+1<<20 {
 		t.Fatalf("after revision %d: %v, %v", old, got, err)
 	}
@@ -72,7 +72,7 @@ func (b *box) checkSalvaged(t *testing.T, old int64) {
 func TestRecoverWALTail(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	b := newBox(t, "a")
+	b := newTestNode(t, "a")
 	b.cfg.TTL = 5 * time.Minute
 	for _, invited := range []bool{false, true} {
 		if invited {
@@ -113,21 +113,21 @@ func TestRecoverWALTail(t *testing.T) {
 func TestCorruptWALAdvice(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	for name, damage := range map[string]func(*testing.T, *box) int64{
-		"middle": func(t *testing.T, b *box) int64 { return b.corruptWAL(t, oneRecord) },
-		"no-heal": func(t *testing.T, b *box) int64 {
+	for name, damage := range map[string]func(*testing.T, *testNode) int64{
+		"middle": func(t *testing.T, b *testNode) int64 { return b.corruptWAL(t, oneRecord) },
+		"no-heal": func(t *testing.T, b *testNode) int64 {
 			b.cfg.NoHeal = true
 			return b.corruptWAL(t, wholeTail)
 		},
-		"missing": func(t *testing.T, b *box) int64 {
+		"missing": func(t *testing.T, b *testNode) int64 {
 			defer os.RemoveAll(b.walDir())
 			return b.corruptWAL(t, oneRecord)
 		},
-		"former-peer": func(t *testing.T, b *box) int64 {
+		"former-peer": func(t *testing.T, b *testNode) int64 {
 			b.invite(t)
 			revision := b.corruptWAL(t, wholeTail)
 			state, err := b.core.Dir.LoadState()
-			addr := netip.AddrPortFrom(netip.MustParseAddr(b.hook.PairedListen), boxPort+10)
+			addr := netip.AddrPortFrom(netip.MustParseAddr(b.hook.PairedListen), pairedPort+10)
 			state.Peers = []rules.KnownNode{{ID: bootstrap.NewState().ID, Gossip: addr, RPC: addr}}
 			if err := errors.Join(err, b.core.Dir.SaveState(state)); err != nil {
 				t.Fatal(err)
@@ -136,9 +136,9 @@ func TestCorruptWALAdvice(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := newBox(t, "a")
+			b := newTestNode(t, "a")
 			revision := damage(t, b)
-			n, err := Start(testhook.With(patient(t), b.hook), b.cfg)
+			n, err := Start(testhook.With(longContext(t), b.hook), b.cfg)
 			if err == nil {
 				defer n.Close()
 			}
@@ -146,7 +146,7 @@ func TestCorruptWALAdvice(t *testing.T) {
 			if !ok || !errors.Is(err, embed.ErrDamaged) || !strings.HasSuffix(refusal.Do, env.SalvageCommand(b.core.Dir)) {
 				t.Fatalf("the start: %v", err)
 			}
-			did, err := Restore(patient(t), b.cfg, b.core.Dir.Member(), RestoreOptions{NoWait: true})
+			did, err := Restore(longContext(t), b.cfg, b.core.Dir.Member(), RestoreOptions{NoWait: true})
 			if err != nil || !strings.Contains(did.Warning, "may be lost") {
 				t.Fatalf("the restore: %+v, %v", did, err)
 			}
@@ -159,24 +159,24 @@ func TestCorruptWALAdvice(t *testing.T) {
 func TestPairWithCorruptWAL(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	boxes := newBoxes(t, "a", "b")
+	boxes := newTestNodes(t, "a", "b")
 	a := boxes[0]
 	b := boxes[1]
 	b.accept(t, a.invite(t).Code)
 	b.awaitRoles(t, 1, 1)
 	b.await(t, "its membership", func() bool { return b.core.Cluster().Member.State().Member })
 	before := len(b.core.Dir.KeptNames())
-	if err := b.Leave(patient(t), LeaveOptions{Force: true}); err != nil {
+	if err := b.Leave(longContext(t), LeaveOptions{Force: true}); err != nil {
 		t.Fatal(err)
 	}
 	b.await(t, "its retained data", func() bool { return len(b.core.Dir.KeptNames()) == before+1 })
-	if err := b.Join(patient(t)); err != nil {
+	if err := b.Join(longContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	b.await(t, "the deletion of that data", func() bool { return len(b.core.Dir.KeptNames()) == before })
 
 	a.corruptWAL(t, wholeTail)
-	_, err := Restore(patient(t), a.cfg, a.core.Dir.Member(), RestoreOptions{NoWait: true})
+	_, err := Restore(longContext(t), a.cfg, a.core.Dir.Member(), RestoreOptions{NoWait: true})
 	if codeIn(err) != "restore-cluster" {
 		t.Errorf("the restore: %v", err)
 	}

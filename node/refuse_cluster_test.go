@@ -128,7 +128,7 @@ func formed(t *testing.T) node.Config {
 	t.Helper()
 	c := machines(t, 1)[0]
 	n := start(t, c)
-	if err := n.Ready(within(t, 20*time.Second)); err != nil {
+	if err := n.Ready(testContext(t, 20*time.Second)); err != nil {
 		t.Fatal(err)
 	}
 	if err := n.Close(); err != nil {

@@ -37,7 +37,7 @@ func TestRemoteOfOlderNode(t *testing.T) {
 		}
 		s := &http.Server{Handler: tt.serve}
 		go s.Serve(l)
-		_, err = node.Remote{Socket: l.Addr().String()}.Snapshots(within(t, time.Minute))
+		_, err = node.Remote{Socket: l.Addr().String()}.Snapshots(testContext(t, time.Minute))
 		var p *node.Error
 		if !errors.As(err, &p) || !strings.Contains(p.What, tt.what) || !strings.Contains(p.Do, tt.does) || errors.Is(err, node.ErrSocket) != tt.socket {
 			t.Errorf("%s: %v", tt.name, err)
@@ -67,7 +67,7 @@ func TestRemoteOfNodeThatEnds(t *testing.T) {
 		}
 		s := &http.Server{Handler: serve, ErrorLog: log.New(io.Discard, "", 0)}
 		go s.Serve(l)
-		_, err = node.Remote{Socket: l.Addr().String()}.RestoreFrom(within(t, time.Minute), io.LimitReader(zeros{}, 1<<26))
+		_, err = node.Remote{Socket: l.Addr().String()}.RestoreFrom(testContext(t, time.Minute), io.LimitReader(zeros{}, 1<<26))
 		var p *node.Error
 		if !errors.As(err, &p) || !strings.Contains(p.What, "stopped before it responded") || !errors.Is(err, node.ErrSocket) {
 			t.Errorf("%s: %v", name, err)

@@ -16,7 +16,7 @@ import (
 func TestEventsOfTheSocket(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{})
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	c, err := node.Dial(ctx, n.Socket())
 	if err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func TestRestoreInACluster(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3, node.Config{TTL: 2 * time.Minute, Timing: node.Timing{Tick: 100 * time.Millisecond, Election: 2 * time.Second}})
-	ctx := within(t, 3*time.Minute)
+	ctx := testContext(t, 3*time.Minute)
 	n, other := c.Node((c.Leader()+1)%3), c.Node(c.Leader())
 	fill := func(from, to int, value string) {
 		for ; from < to; from += 50 {

@@ -13,37 +13,37 @@ import (
 // A single node keeps its locks in a restore, unless a queue must come back.
 func TestRestoreKeepsLocks(t *testing.T) {
 	t.Parallel()
-	n, ctx := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, TTL: time.Hour}), within(t, time.Minute)
+	n, ctx := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, TTL: time.Hour}), testContext(t, time.Minute)
 	jobs, limit := recipes.NewQueue[int](n, "jobs"), setting.New(n, "limit", 0)
-	sure(jobs.Enqueue(ctx, 1))
-	sure(limit.Set(ctx, 5))
+	must(jobs.Enqueue(ctx, 1))
+	must(limit.Set(ctx, 5))
 	store(t, n, "k", "good")
-	saved := sure(n.SaveSnapshot(ctx))
+	saved := must(n.SaveSnapshot(ctx))
 	store(t, n, "k", "bad")
-	sure(limit.Set(ctx, 99))
-	held := sure(n.Mutex("m").Lock(ctx))
+	must(limit.Set(ctx, 99))
+	held := must(n.Mutex("m").Lock(ctx))
 
-	did := sure(n.Restore(ctx, saved.Name))
-	if info := sure(n.Mutex("m").Info(ctx)); did.Wait != 0 || held.Err() != nil || len(info.Holders) != 1 || value(t, n, "k") != "good" {
+	did := must(n.Restore(ctx, saved.Name))
+	if info := must(n.Mutex("m").Info(ctx)); did.Wait != 0 || held.Err() != nil || len(info.Holders) != 1 || value(t, n, "k") != "good" {
 		t.Errorf("%+v: the lock says %v and is %+v, k is %q", did, held.Err(), info, value(t, n, "k"))
 	}
 	eventually(t, "the setting has its old value", n, func() bool { return limit.Load() == 5 })
-	sure(n.Restore(ctx, did.Kept))
+	must(n.Restore(ctx, did.Kept))
 	if held.Err() != nil || value(t, n, "k") != "bad" {
 		t.Errorf("after the undo the lock says %v, and k is %q", held.Err(), value(t, n, "k"))
 	}
 
 	for key := range keysBelow(ctx, t, n, "/quorate/v1/queue/jobs/") {
-		sure(n.Etcd().Delete(ctx, key))
+		must(n.Etcd().Delete(ctx, key))
 	}
-	if would := sure(n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true})); would.Wait != time.Hour {
+	if would := must(n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true})); would.Wait != time.Hour {
 		t.Fatalf("an item is to come back: %+v", would)
 	}
 	if err := held.Release(ctx); err != nil {
 		t.Fatal(err)
 	}
-	did = sure(n.Restore(ctx, saved.Name, node.RestoreOptions{NoWait: true}))
-	if info := sure(jobs.Info(ctx)); info.Ready != 1 || !strings.HasPrefix(did.Kept, "kept-") {
+	did = must(n.Restore(ctx, saved.Name, node.RestoreOptions{NoWait: true}))
+	if info := must(jobs.Info(ctx)); info.Ready != 1 || !strings.HasPrefix(did.Kept, "kept-") {
 		t.Errorf("%+v: the queue is %+v", did, info)
 	}
 }

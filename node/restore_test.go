@@ -24,7 +24,7 @@ import (
 
 func value(t *testing.T, n *node.Node, key string) string {
 	t.Helper()
-	r, err := n.Etcd().Get(within(t, time.Minute), key)
+	r, err := n.Etcd().Get(testContext(t, time.Minute), key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func TestRestoreAwaitsElection(t *testing.T) {
 	t.Parallel()
 	const tick = 1200 * time.Millisecond
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, Timing: node.Timing{Tick: tick, Election: 5 * tick}})
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	store(t, n, "k", "1")
 	saved, err := n.SaveSnapshot(ctx)
 	if err != nil {
@@ -63,7 +63,7 @@ func TestRestoreRunning(t *testing.T) {
 			cfg.WALDir = shortDir(t)
 		}
 		n := start(t, cfg)
-		ctx := within(t, time.Minute)
+		ctx := testContext(t, time.Minute)
 		store(t, n, "k", "1")
 		saved, err := n.SaveSnapshot(ctx)
 		if err != nil {
@@ -148,12 +148,12 @@ func TestRestoreRunning(t *testing.T) {
 func TestRestoreWaitsForHolders(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, TTL: 2 * time.Second})
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	saved, err := n.SaveSnapshot(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
-	sure(recipes.NewQueue[int](n, "jobs").Enqueue(ctx, 1)) // so that the data must be replaced
+	must(recipes.NewQueue[int](n, "jobs").Enqueue(ctx, 1)) // so that the data must be replaced
 	other, err := node.Dial(ctx, n.Socket(), recipes.Options{TTL: 2 * time.Second})
 	if err != nil {
 		t.Fatal(err)
@@ -221,7 +221,7 @@ func TestRestoreWaitsForLateHolders(t *testing.T) {
 			cfg.WALDir = shortDir(t)
 		}
 		n := start(t, cfg)
-		ctx := within(t, time.Minute)
+		ctx := testContext(t, time.Minute)
 		saved, err := n.SaveSnapshot(ctx)
 		if err != nil {
 			t.Fatal(err)
@@ -230,7 +230,7 @@ func TestRestoreWaitsForLateHolders(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		sure(recipes.NewQueue[int](n, "jobs").Enqueue(ctx, 1)) // so that the data must be replaced
+		must(recipes.NewQueue[int](n, "jobs").Enqueue(ctx, 1)) // so that the data must be replaced
 		for _, hold := range []struct {
 			what string
 			ttl  time.Duration
@@ -287,7 +287,7 @@ func TestRestoreRefuses(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)
 	n := start(t, node.Config{DataDir: dir, EtcdConfig: func(e *embed.EtcdConfig) { e.UnsafeNoFsync, e.QuotaBackendBytes = true, 64<<10 }})
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	saved, err := n.SaveSnapshot(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -303,9 +303,9 @@ func TestRestoreRefuses(t *testing.T) {
 	users := filepath.Join(dir, "users")
 	large := filepath.Join(dir, "large")
 	newer := filepath.Join(dir, "newer")
-	altered(t, users, b, "auth", "authEnabled", "\x01")
-	altered(t, large, b, "auth", "x", strings.Repeat("x", 64<<10))
-	altered(t, newer, b, "cluster", "clusterVersion", "3.99.0")
+	writeAlteredSnapshot(t, users, b, "auth", "authEnabled", "\x01")
+	writeAlteredSnapshot(t, large, b, "auth", "x", strings.Repeat("x", 64<<10))
+	writeAlteredSnapshot(t, newer, b, "cluster", "clusterVersion", "3.99.0")
 	was := n.Status().Etcd.ClusterID
 	for _, tt := range []struct{ what, from, want string }{
 		{"etcd's users", users, "users enabled"},
@@ -328,7 +328,7 @@ func TestRestoreRefuses(t *testing.T) {
 }
 
 // A version that did not note where a node of several had its log has left data that need a word.
-func TestRestoreOfKeptWithoutItsLog(t *testing.T) {
+func TestRestoreRetainedWithoutWAL(t *testing.T) {
 	t.Parallel()
 	cfg := node.Config{DataDir: shortDir(t), WALDir: shortDir(t), EtcdConfig: noFsync}
 	n := start(t, cfg)
@@ -343,7 +343,7 @@ func TestRestoreOfKeptWithoutItsLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	if _, err := node.Restore(ctx, node.Config{DataDir: cfg.DataDir}, filepath.Base(kept)); !errors.Is(err, node.ErrSnapshot) || !strings.Contains(err.Error(), "--wal-dir") {
 		t.Errorf("without its log: %v", err)
 	}
@@ -356,36 +356,36 @@ func TestRestoreOfKeptWithoutItsLog(t *testing.T) {
 }
 
 // A held lock does not keep a restore from replacing a damaged database.
-func TestRestoreReplacesDamagedDatabase(t *testing.T) {
+func TestRestoreReplacesCorruptDatabase(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx := within(t, 3*time.Minute)
+	ctx := testContext(t, 3*time.Minute)
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync})
 	store(t, n, "k", "good")
-	saved := sure(n.SaveSnapshot(ctx))
-	former := sure(n.Etcd().Put(ctx, "k", "bad")).Header.Revision
+	saved := must(n.SaveSnapshot(ctx))
+	former := must(n.Etcd().Put(ctx, "k", "bad")).Header.Revision
 	store(t, n, "k", "worse")
-	sure(n.Mutex("m").Lock(ctx))
-	sure(n.SaveSnapshot(ctx)) // commits the database
+	must(n.Mutex("m").Lock(ctx))
+	must(n.SaveSnapshot(ctx)) // commits the database
 
-	f := sure(os.OpenFile(filepath.Join(n.DataDir(), "etcd", "member", "snap", "db"), os.O_WRONLY, 0))
+	f := must(os.OpenFile(filepath.Join(n.DataDir(), "etcd", "member", "snap", "db"), os.O_WRONLY, 0))
 	defer f.Close()
-	db := sure(os.ReadFile(f.Name()))
+	db := must(os.ReadFile(f.Name()))
 	for at := range db {
 		if bytes.HasPrefix(db[at:], []byte{0, byte(former), '_', 0}) {
-			sure(f.WriteAt([]byte{'^'}, int64(at+2)))
+			must(f.WriteAt([]byte{'^'}, int64(at+2)))
 		}
 	}
-	if did := sure(n.Restore(ctx, saved.Name)); !strings.HasPrefix(did.Kept, "kept-") || value(t, n, "k") != "good" {
+	if did := must(n.Restore(ctx, saved.Name)); !strings.HasPrefix(did.Kept, "kept-") || value(t, n, "k") != "good" {
 		t.Errorf("%+v: k is %q", did, value(t, n, "k"))
 	}
 }
 
 // Kept data can be read in another directory as the manual says, also if its log is apart and its node runs.
-func TestRestoreOfKeptElsewhere(t *testing.T) {
+func TestRestoreRetainedElsewhere(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	cfg := node.Config{DataDir: shortDir(t), WALDir: shortDir(t), EtcdConfig: noFsync}
 	n := start(t, cfg)
 	store(t, n, "k", "1")
@@ -423,7 +423,7 @@ func TestRestoreAfterBeginningWithoutWALDir(t *testing.T) {
 	cfg.WALDir = ""
 	n := start(t, cfg)
 	store(t, n, "k", "1")
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	saved, err := n.SaveSnapshot(ctx)
 	if err := errors.Join(err, n.Close()); err != nil {
 		t.Fatal(err)
@@ -436,8 +436,8 @@ func TestRestoreAfterBeginningWithoutWALDir(t *testing.T) {
 	}
 }
 
-// altered writes the snapshot b into path, with one more pair in a bucket.
-func altered(t *testing.T, path string, b []byte, bucket, key, value string) {
+// writeAlteredSnapshot writes the snapshot b into path, with one more pair in a bucket.
+func writeAlteredSnapshot(t *testing.T, path string, b []byte, bucket, key, value string) {
 	t.Helper()
 	if err := os.WriteFile(path, b[:len(b)-sha256.Size], 0o600); err != nil {
 		t.Fatal(err)

@@ -25,13 +25,13 @@ import (
 // secretLong runs the long tests, and measures. It is no flag, since a test demands that node has none.
 var secretLong = os.Getenv("QUORATE_LONG") != ""
 
-// pairedBoxes returns boxes a, b, … with one secret: three voters, or one voter and a copy. configure may be nil.
-func pairedBoxes(t *testing.T, n int, configure func(i int, c *Config)) []*box {
+// pairedNodes returns boxes a, b, … with one secret: three voters, or one voter and a copy. configure may be nil.
+func pairedNodes(t *testing.T, n int, configure func(i int, c *Config)) []*testNode {
 	t.Helper()
 	p := datadir.Paired{Cluster: "boxes", Secret: NewSecret()}
-	var all []*box
+	var all []*testNode
 	for i := range n {
-		b := newBox(t, string(rune('a'+i)))
+		b := newTestNode(t, string(rune('a'+i)))
 		if configure != nil {
 			b.Close()
 			configure(i, &b.cfg)
@@ -63,7 +63,7 @@ func pairedBoxes(t *testing.T, n int, configure func(i int, c *Config)) []*box {
 }
 
 // secretsOnDisk returns the fingerprints in paired.json.
-func (b *box) secretsOnDisk(t *testing.T) (shows, also string) {
+func (b *testNode) secretsOnDisk(t *testing.T) (shows, also string) {
 	t.Helper()
 	p, err := b.core.Dir.ReadPaired()
 	if err != nil {
@@ -76,7 +76,7 @@ func (b *box) secretsOnDisk(t *testing.T) (shows, also string) {
 
 // changeSecret repeats a call that a busy machine has made wait too long: for a step or the lock of the call before.
 func changeSecret(t *testing.T, call func(context.Context, ...ChangeSecretOptions) (SecretChanged, error), opts ChangeSecretOptions) (SecretChanged, error) {
-	for ctx := patient(t); ; time.Sleep(20 * time.Millisecond) {
+	for ctx := longContext(t); ; time.Sleep(20 * time.Millisecond) {
 		done, err := call(ctx, opts)
 		if code := codeIn(err); (code != "secret-busy" && code != "secret-waits") || ctx.Err() != nil {
 			return done, err
@@ -91,7 +91,7 @@ func codeIn(err error) string {
 	return ""
 }
 
-func wantChanged(t *testing.T, done SecretChanged, err error, boxes ...*box) {
+func wantChanged(t *testing.T, done SecretChanged, err error, boxes ...*testNode) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -116,12 +116,12 @@ func TestChangeSecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(release)
-	boxes := pairedBoxes(t, 2, func(i int, c *Config) {
+	boxes := pairedNodes(t, 2, func(i int, c *Config) {
 		if i == 1 {
 			c.Apps = []App{{Name: "traefik", Port: port, Listen: "0.0.0.0"}}
 		}
 	})
-	a, b, ctx := boxes[0], boxes[1], patient(t)
+	a, b, ctx := boxes[0], boxes[1], longContext(t)
 	old, _ := a.secretsOnDisk(t)
 	held, err := a.Mutex("m").Lock(ctx)
 	if err != nil {
@@ -194,12 +194,12 @@ func TestChangeSecret(t *testing.T) {
 func TestChangeSecretWithout(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	boxes := pairedBoxes(t, 3, func(_ int, c *Config) {
+	boxes := pairedNodes(t, 3, func(_ int, c *Config) {
 		c.Timing = Timing{Tick: 50 * time.Millisecond, Election: time.Second}
 	})
 	a, b, c := boxes[0], boxes[1], boxes[2]
 	a.put(t, "k", "v")
-	ctx, cancel := context.WithCancel(patient(t))
+	ctx, cancel := context.WithCancel(longContext(t))
 	defer cancel()
 	uses := 0
 	_, err := changeSecret(t, func(_ context.Context, o ...ChangeSecretOptions) (SecretChanged, error) {
@@ -224,7 +224,7 @@ func TestChangeSecretWithout(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.await(t, "the refusal", func() bool {
-		_, err = b.ChangeSecret(patient(t))
+		_, err = b.ChangeSecret(longContext(t))
 		return codeIn(err) != "secret-busy"
 	})
 	if codeIn(err) != "secret-waits" || !strings.Contains(err.Error(), "--without c") {
@@ -240,7 +240,7 @@ func TestChangeSecretWithout(t *testing.T) {
 	c.await(t, "other-secret", func() bool {
 		return slices.ContainsFunc(c.Status().Problems, func(p Problem) bool { return p.Code == "other-secret" })
 	})
-	if err := c.Accept(patient(t), a.invite(t).Link); err != nil {
+	if err := c.Accept(longContext(t), a.invite(t).Link); err != nil {
 		t.Fatal(err)
 	}
 	wantChanged(t, SecretChanged{Fingerprint: done.Fingerprint, Machines: []string{"c"}}, nil, c)
@@ -254,9 +254,9 @@ func TestChangeSecretWithout(t *testing.T) {
 func TestChangeSecretByCode(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	boxes := pairedBoxes(t, 2, nil)
+	boxes := pairedNodes(t, 2, nil)
 	a, b := boxes[0], boxes[1]
-	ctx, cancel := context.WithCancel(patient(t))
+	ctx, cancel := context.WithCancel(longContext(t))
 	defer cancel()
 	_, err := b.ChangeSecret(ctx, ChangeSecretOptions{ByCode: true, Progress: func(s SecretStep) {
 		if s.Code != "" {
@@ -276,7 +276,7 @@ func TestChangeSecretByCode(t *testing.T) {
 		if _, also := a.secretsOnDisk(t); also != "" || !slices.Equal(s.Waiting, []string{"a"}) {
 			t.Errorf("before the code a trusts %q; the change waits for %v", also, s.Waiting)
 		}
-		if err := a.Accept(patient(t), s.Link); err != nil {
+		if err := a.Accept(longContext(t), s.Link); err != nil {
 			t.Error(err)
 		}
 	}})
@@ -291,7 +291,7 @@ func TestChangeSecretKilled(t *testing.T) {
 	if !secretLong {
 		t.Skip("it takes a minute: QUORATE_LONG=1")
 	}
-	boxes := pairedBoxes(t, 3, func(_ int, c *Config) { c.TTL = 5 * time.Second })
+	boxes := pairedNodes(t, 3, func(_ int, c *Config) { c.TTL = 5 * time.Second })
 	for steps := 1; steps < 9; steps++ {
 		caller, taken := boxes[steps%3], 0
 		_, err := changeSecret(t, caller.ChangeSecret, ChangeSecretOptions{Progress: func(SecretStep) {
@@ -315,8 +315,8 @@ func TestChangeSecretFive(t *testing.T) {
 	if !secretLong {
 		t.Skip("it takes a minute: QUORATE_LONG=1")
 	}
-	boxes := pairedBoxes(t, 4, nil)
-	a, served := boxes[0], newBox(t, "e")
+	boxes := pairedNodes(t, 4, nil)
+	a, served := boxes[0], newTestNode(t, "e")
 	served.accept(t, a.invite(t).Link)
 	served.await(t, "a member that serves it", func() bool { return served.Status().ServedBy != "" })
 	boxes = append(boxes, served)
@@ -326,7 +326,7 @@ func TestChangeSecretFive(t *testing.T) {
 		all := a.Status().Members
 		return len(all) == 5 && all[4].Phase == bootstrap.Served && all[4].Gossip == "alive"
 	})
-	var off, on []*box
+	var off, on []*testNode
 	for _, m := range a.Status().Members {
 		if b := boxes[m.Name[0]-'a']; m.Role == "voter" {
 			on = append(on, b)
@@ -336,7 +336,7 @@ func TestChangeSecretFive(t *testing.T) {
 		}
 	}
 	names := []string{off[0].cfg.Name, off[1].cfg.Name}
-	if _, err := on[0].ChangeSecret(patient(t), ChangeSecretOptions{Without: names[:1]}); codeIn(err) != "secret-waits" || !strings.Contains(err.Error(), "--without "+names[1]) {
+	if _, err := on[0].ChangeSecret(longContext(t), ChangeSecretOptions{Without: names[:1]}); codeIn(err) != "secret-waits" || !strings.Contains(err.Error(), "--without "+names[1]) {
 		t.Fatalf("while the served box is off: %v", err)
 	}
 	done, err = changeSecret(t, on[0].ChangeSecret, ChangeSecretOptions{Without: names})
@@ -358,8 +358,8 @@ func TestChangeSecretGap(t *testing.T) {
 	if !secretLong {
 		t.Skip("it measures: QUORATE_LONG=1")
 	}
-	boxes := pairedBoxes(t, 3, func(_ int, c *Config) { c.EtcdConfig, c.TTL = nil, 0 })
-	held, err := boxes[0].Mutex("m").Lock(patient(t))
+	boxes := pairedNodes(t, 3, func(_ int, c *Config) { c.EtcdConfig, c.TTL = nil, 0 })
+	held, err := boxes[0].Mutex("m").Lock(longContext(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -376,7 +376,7 @@ func TestChangeSecretGap(t *testing.T) {
 			acks    [3][]time.Time
 			failed  = [3]map[string]int{{}, {}, {}}
 		)
-		ctx, stop := context.WithCancel(patient(t))
+		ctx, stop := context.WithCancel(longContext(t))
 		began := time.Now()
 		for i, b := range boxes {
 			writers.Go(func() {

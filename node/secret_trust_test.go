@@ -28,8 +28,8 @@ func problemCoded(n *node.Node, code string) (node.Problem, bool) {
 
 // appAdmits reports whether the port of an application and the holder of the certificate accept each other.
 func appAdmits(ctx context.Context, port int, c node.AppCertificate) bool {
-	pair := sure(tls.X509KeyPair([]byte(c.Cert), []byte(c.Key)))
-	_, err := appAsk(ctx, &http.Transport{TLSClientConfig: appTLS(c.CA, pair), DisableKeepAlives: true}, "GET", fmt.Sprint("https://127.0.0.1:", port, "/version"), "")
+	pair := must(tls.X509KeyPair([]byte(c.Cert), []byte(c.Key)))
+	_, err := appRequestText(ctx, &http.Transport{TLSClientConfig: appTLS(c.CA, pair), DisableKeepAlives: true}, "GET", fmt.Sprint("https://127.0.0.1:", port, "/version"), "")
 	return err == nil
 }
 
@@ -38,7 +38,7 @@ func appAdmits(ctx context.Context, port int, c node.AppCertificate) bool {
 func TestAlsoTrust(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx := within(t, 4*time.Minute)
+	ctx := testContext(t, 4*time.Minute)
 	cfgs := machines(t, 3)
 	old, fresh, port := cfgs[0].Secret, node.SecretText(node.NewSecret()), ports(t, 1)
 	cfgs[0].Apps = []node.App{{Name: "traefik", Port: port, Listen: "0.0.0.0"}}
@@ -61,7 +61,7 @@ func TestAlsoTrust(t *testing.T) {
 				told := 0
 				for _, m := range n.Status().Members {
 					c := cfgs[slices.IndexFunc(cfgs, func(c node.Config) bool { return m.Name == "" || c.Name == m.Name })]
-					if m.Shows == sure(c.Secret.Fingerprint()) && m.AlsoTrusts == sure(c.AlsoTrust.Fingerprint()) && (m.Self || (m.Gossip == "alive" && m.RPC == "ok")) {
+					if m.Shows == must(c.Secret.Fingerprint()) && m.AlsoTrusts == must(c.AlsoTrust.Fingerprint()) && (m.Self || (m.Gossip == "alive" && m.RPC == "ok")) {
 						told++
 					}
 				}
@@ -74,13 +74,13 @@ func TestAlsoTrust(t *testing.T) {
 	restart(1, old, fresh)
 	restart(2, old, node.Secret{})
 	together("in round 1", nodes...)
-	early := sure(nodes[0].AppCertificate(ctx, "traefik"))
+	early := must(nodes[0].AppCertificate(ctx, "traefik"))
 	restart(2, old, fresh)
 	put(t, ctx, nodes[2])
 
 	restart(0, fresh, old)
 	together("in round 2", nodes...)
-	late := sure(nodes[0].AppCertificate(ctx, "traefik"))
+	late := must(nodes[0].AppCertificate(ctx, "traefik"))
 	if !appAdmits(ctx, port, early) || !appAdmits(ctx, port, late) {
 		t.Error("in round 2 the application is refused")
 	}
@@ -128,7 +128,7 @@ func TestAlsoTrustRefused(t *testing.T) {
 	cfg := machines(t, 1)[0]
 	for want, also := range map[string]node.Secret{"secret-file": node.SecretFile(filepath.Join(shortDir(t), "gone")), "secret-empty": node.SecretText("")} {
 		cfg.AlsoTrust = also
-		n, err := node.Start(within(t, time.Minute), cfg)
+		n, err := node.Start(testContext(t, time.Minute), cfg)
 		if err == nil {
 			n.Close()
 		}

@@ -20,26 +20,26 @@ import (
 )
 
 // Three vote, the fourth has a copy, and the cluster needs no member on the other two.
-func TestGuests(t *testing.T) {
+func TestProxyNodes(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	c := guests(t, 2)
-	t.Run("serve", func(t *testing.T) { guestServes(t, c) })
-	t.Run("socket", func(t *testing.T) { guestSocket(t, c) })
-	t.Run("give-back", func(t *testing.T) { guestGivesBack(t, c) })
-	t.Run("outlive", func(t *testing.T) { guestOutlivesMembers(t, c) })
-	t.Run("settle", func(t *testing.T) { guestSettles(t, c) })
-	t.Run("watch", func(t *testing.T) { guestWatch(t, c) })
-	t.Run("remove", func(t *testing.T) { guestRemoves(t, c) })
+	c := clusterWithProxies(t, 2)
+	t.Run("serve", func(t *testing.T) { testProxyServes(t, c) })
+	t.Run("socket", func(t *testing.T) { testProxySocket(t, c) })
+	t.Run("give-back", func(t *testing.T) { testProxyReleasesLocks(t, c) })
+	t.Run("outlive", func(t *testing.T) { testProxyFailover(t, c) })
+	t.Run("settle", func(t *testing.T) { testProxySettles(t, c) })
+	t.Run("watch", func(t *testing.T) { testProxyWatch(t, c) })
+	t.Run("remove", func(t *testing.T) { testProxyRemovesMember(t, c) })
 }
 
-// guests returns a cluster of three voters and a copy, and that many nodes that get no member.
+// clusterWithProxies returns a cluster of three voters and a copy, and that many nodes that get no member.
 // Their numbers begin at 4.
-func guests(t *testing.T, many int) *nodetest.Machines {
+func clusterWithProxies(t *testing.T, many int) *nodetest.Machines {
 	t.Helper()
 	long := node.Config{TTL: 2 * time.Minute} // a busy machine may take long to elect
 	c := nodetest.Cluster(t, 3, long)
-	ctx := within(t, 3*time.Minute)
+	ctx := testContext(t, 3*time.Minute)
 	c.Node(c.Add(long))
 	eventually(t, "the fourth has a copy", c.Node(3), func() bool { return roles(c.Node(0))["n4"] == "learner" && c.Node(3).Status().Quorum })
 	for range many {
@@ -53,8 +53,8 @@ func guests(t *testing.T, many int) *nodetest.Machines {
 }
 
 // The fifth machine does all that the others do, with the same configuration.
-func guestServes(t *testing.T, c *nodetest.Machines) {
-	ctx := within(t, 3*time.Minute)
+func testProxyServes(t *testing.T, c *nodetest.Machines) {
+	ctx := testContext(t, 3*time.Minute)
 	n, voter := c.Node(4), c.Node(0)
 	eventually(t, "it is in order", n, func() bool {
 		s := n.Status()
@@ -95,8 +95,8 @@ func guestServes(t *testing.T, c *nodetest.Machines) {
 
 // Other processes of a served node's machine use its etcd.sock as on each other machine: etcd's own
 // client, and etcd's own locks. Its member does not lead, and the writes get there all the same.
-func guestSocket(t *testing.T, c *nodetest.Machines) {
-	ctx := within(t, 3*time.Minute)
+func testProxySocket(t *testing.T, c *nodetest.Machines) {
+	ctx := testContext(t, 3*time.Minute)
 	for i := 4; i < 6; i++ {
 		n := c.Node(i)
 		if _, err := n.Etcd().Delete(ctx, "k"); err != nil {
@@ -152,8 +152,8 @@ func guestSocket(t *testing.T, c *nodetest.Machines) {
 }
 
 // What a served node held is free at once after Close, and after a start of a process that was killed.
-func guestGivesBack(t *testing.T, c *nodetest.Machines) {
-	ctx := within(t, 3*time.Minute)
+func testProxyReleasesLocks(t *testing.T, c *nodetest.Machines) {
+	ctx := testContext(t, 3*time.Minute)
 	locked := func(what string) {
 		t.Helper()
 		start := time.Now()
@@ -181,8 +181,8 @@ func guestGivesBack(t *testing.T, c *nodetest.Machines) {
 
 // After its start a served node lets the next machine go only once all voters are there: its disk may
 // replace that of one.
-func guestSettles(t *testing.T, c *nodetest.Machines) {
-	ctx := within(t, 3*time.Minute)
+func testProxySettles(t *testing.T, c *nodetest.Machines) {
+	ctx := testContext(t, 3*time.Minute)
 	if err := c.Node(4).Settled(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -202,8 +202,8 @@ func guestSettles(t *testing.T, c *nodetest.Machines) {
 
 // A watch on a served node tells each event once and in order, while members die and when that node gets
 // a member of its own.
-func guestWatch(t *testing.T, c *nodetest.Machines) {
-	ctx := within(t, 3*time.Minute)
+func testProxyWatch(t *testing.T, c *nodetest.Machines) {
+	ctx := testContext(t, 3*time.Minute)
 	n := c.Node(4)
 	if _, err := n.Etcd().Delete(ctx, "k"); err != nil {
 		t.Fatal(err)
@@ -281,8 +281,8 @@ func guestWatch(t *testing.T, c *nodetest.Machines) {
 }
 
 // A served node whose serving member is cut off or dies goes on with another one, with its lock.
-func guestOutlivesMembers(t *testing.T, c *nodetest.Machines) {
-	ctx := within(t, 3*time.Minute)
+func testProxyFailover(t *testing.T, c *nodetest.Machines) {
+	ctx := testContext(t, 3*time.Minute)
 	n := c.Node(4)
 	held, err := n.Mutex("m").Lock(ctx)
 	if err != nil {
@@ -320,9 +320,9 @@ func guestOutlivesMembers(t *testing.T, c *nodetest.Machines) {
 }
 
 // A served node takes out a member that is lost, and none that runs. It hears when that is done, though the membership
-// goes to another node. It stands behind guestWatch, after which n5 has the copy.
-func guestRemoves(t *testing.T, c *nodetest.Machines) {
-	ctx := within(t, 3*time.Minute)
+// goes to another node. It stands behind testProxyWatch, after which n5 has the copy.
+func testProxyRemovesMember(t *testing.T, c *nodetest.Machines) {
+	ctx := testContext(t, 3*time.Minute)
 	n, next := c.Restart(3), c.Restart(5) // n4 was a member before, so n6 becomes the next one
 	for _, x := range []*node.Node{n, next} {
 		eventually(t, "it is served", x, func() bool { return x.Status().ServedBy != "" })

@@ -12,11 +12,11 @@ import (
 )
 
 // A script exchanges one machine after another, each as soon as the last one lets it go on.
-func TestSettledLetsTheNextGo(t *testing.T) {
+func TestSettledAllowsRollingReplacement(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, 3*time.Minute)
+	ctx := testContext(t, 3*time.Minute)
 	for round := range 2 {
 		for i := range 3 {
 			c.Wipe(i)
@@ -39,7 +39,7 @@ func TestSettledSpare(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, 3*time.Minute)
+	ctx := testContext(t, 3*time.Minute)
 	spare := c.Add()
 	if err := c.Node(spare).Settled(ctx); err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func TestSettledAfterAPowerCut(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, 2*time.Minute)
+	ctx := testContext(t, 2*time.Minute)
 	c.Kill(0, 1, 2)
 	a, b := c.Restart(0), c.Restart(1)
 	for _, n := range []*node.Node{a, b} {

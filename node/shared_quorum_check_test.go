@@ -9,7 +9,7 @@ import (
 
 // A new client on a node's etcd client shares the node's quorum check before its first request. In a
 // flood its own probe would wait behind the writes, and its calls would blame the majority.
-func TestClientOnANodeSharesItsProof(t *testing.T) {
+func TestClientSharesNodeQuorumCheck(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
 	for m := range n.Recipes().WatchMajority(t.Context()) {

@@ -16,15 +16,15 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// A vault takes the snapshots that nodes copy.
-type vault struct {
+// A backupTarget takes the snapshots that nodes copy.
+type backupTarget struct {
 	mu      sync.Mutex
 	by      []string // the nodes, in the order of their copies
 	newest  int64    // revision
 	trouble map[string]func(context.Context) error
 }
 
-func (v *vault) from(name string) func(context.Context, node.SnapshotInfo) error {
+func (v *backupTarget) from(name string) func(context.Context, node.SnapshotInfo) error {
 	return func(ctx context.Context, s node.SnapshotInfo) error {
 		v.mu.Lock()
 		trouble := v.trouble[name]
@@ -42,16 +42,16 @@ func (v *vault) from(name string) func(context.Context, node.SnapshotInfo) error
 	}
 }
 
-func (v *vault) fail(name string, how func(context.Context) error) {
+func (v *backupTarget) fail(name string, how func(context.Context) error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.trouble = map[string]func(context.Context) error{name: how}
 }
 
-// gets writes through n, and waits for a copy that has the write. It returns the node that made the last copy.
-func (v *vault) gets(t *testing.T, n *node.Node) (by string) {
+// awaitBackup writes through n, and waits for a copy that has the write. It returns the node that made the last copy.
+func (v *backupTarget) awaitBackup(t *testing.T, n *node.Node) (by string) {
 	t.Helper()
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	put(t, ctx, n)
 	r, err := n.Etcd().Get(ctx, "k")
 	for ; err != nil && ctx.Err() == nil; r, err = n.Etcd().Get(ctx, "k") {
@@ -78,14 +78,14 @@ func hasProblem(n *node.Node, code string) bool {
 func TestCopyFails(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
-	var v vault
+	var v backupTarget
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, Snapshots: node.Snapshots{Every: time.Millisecond}, CopySnapshot: v.from("box")})
-	v.gets(t, n)
+	v.awaitBackup(t, n)
 	v.fail("box", func(context.Context) error { return errors.New("no route to the vault") })
 	store(t, n, "k", "2")
-	shows(t, n, "snapshot-copy-failed", "no route to the vault")
+	awaitProblemText(t, n, "snapshot-copy-failed", "no route to the vault")
 	v.fail("box", nil)
-	v.gets(t, n)
+	v.awaitBackup(t, n)
 	eventually(t, "the problem is gone", n, func() bool { return !hasProblem(n, "snapshot-copy-failed") })
 }
 
@@ -93,7 +93,7 @@ func TestCopyFails(t *testing.T) {
 func TestOneMachineCopies(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
-	var v vault
+	var v backupTarget
 	nodes := map[string]*node.Node{}
 	for i, cfg := range machines(t, 3) {
 		cfg.EtcdConfig, cfg.Snapshots.Every = noFsync, -1
@@ -102,7 +102,7 @@ func TestOneMachineCopies(t *testing.T) {
 		}
 		nodes[cfg.Name] = start(t, cfg)
 	}
-	n1, ctx := nodes["n1"], within(t, 3*time.Minute)
+	n1, ctx := nodes["n1"], testContext(t, 3*time.Minute)
 	named := func() (name string) {
 		if r, err := n1.Etcd().Get(ctx, "/quorate/v1/sys/copier"); err == nil && len(r.Kvs) > 0 {
 			for _, n := range nodes {
@@ -113,9 +113,9 @@ func TestOneMachineCopies(t *testing.T) {
 		}
 		return name
 	}
-	v.gets(t, n1)
+	v.awaitBackup(t, n1)
 	v.fail("n2", func(context.Context) error { return errors.New("no route to the vault") })
-	if by := v.gets(t, n1); by != "n3" {
+	if by := v.awaitBackup(t, n1); by != "n3" {
 		t.Fatalf("%s has copied, though it cannot", by)
 	}
 	eventually(t, "n3 is the copier", n1, func() bool { return named() == "n3" })
@@ -124,7 +124,7 @@ func TestOneMachineCopies(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "n2 is the copier", n1, func() bool { return named() == "n2" })
-	if by := v.gets(t, n1); by != "n2" {
+	if by := v.awaitBackup(t, n1); by != "n2" {
 		t.Errorf("%s has copied, though it is closed", by)
 	}
 }
@@ -133,16 +133,16 @@ func TestOneMachineCopies(t *testing.T) {
 func TestSaveCopiesAgain(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
-	var v vault
+	var v backupTarget
 	v.fail("box", func(context.Context) error { return errors.New("no route to the vault") })
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, CopySnapshot: v.from("box")})
 	save := func() {
-		if _, err := n.SaveSnapshot(within(t, time.Minute)); err != nil {
+		if _, err := n.SaveSnapshot(testContext(t, time.Minute)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	save()
-	shows(t, n, "snapshot-copy-failed", "no route to the vault")
+	awaitProblemText(t, n, "snapshot-copy-failed", "no route to the vault")
 	v.fail("box", nil)
 	save()
 	eventually(t, "the problem is gone", n, func() bool { return !hasProblem(n, "snapshot-copy-failed") })
@@ -166,26 +166,26 @@ func TestCopiesOnOwnDisk(t *testing.T) {
 			return true
 		})
 	}
-	shows(t, n, "snapshot-same-disk", vault)
+	awaitProblemText(t, n, "snapshot-same-disk", vault)
 }
 
 // The copier's calls hang, so it neither fails nor stops. Another takes the role, and then the cluster rests.
 func TestIdleCopierIsReplaced(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
-	var v vault
+	var v backupTarget
 	var nodes []*node.Node
 	for _, cfg := range machines(t, 3) {
 		cfg.EtcdConfig, cfg.Snapshots.Every, cfg.CopySnapshot = noFsync, time.Millisecond, v.from(cfg.Name)
 		nodes = append(nodes, start(t, cfg))
 	}
-	first := v.gets(t, nodes[0])
+	first := v.awaitBackup(t, nodes[0])
 	v.fail(first, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 	store(t, nodes[0], "k", "2")
-	v.gets(t, nodes[0])
+	v.awaitBackup(t, nodes[0])
 	eventually(t, "the mark is the last write, and covers all others", nodes[0], func() bool {
 		newestFirst := clientv3.WithSort(clientv3.SortByModRevision, clientv3.SortDescend)
-		r, err := nodes[0].Etcd().Get(within(t, time.Minute), "", clientv3.WithPrefix(), newestFirst)
+		r, err := nodes[0].Etcd().Get(testContext(t, time.Minute), "", clientv3.WithPrefix(), newestFirst)
 		if err != nil || string(r.Kvs[0].Key) != "/quorate/v1/sys/copied" {
 			return false
 		}

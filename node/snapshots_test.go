@@ -19,7 +19,7 @@ func TestSnapshots(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)
 	n := start(t, node.Config{DataDir: dir, EtcdConfig: noFsync})
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	if all, err := n.Snapshots(); err != nil || len(all) != 0 {
 		t.Errorf("at first: %v, %v", all, err)
 	}
@@ -79,7 +79,7 @@ func TestSnapshots(t *testing.T) {
 func TestSnapshotToSlowReader(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync})
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	store(t, n, "k", strings.Repeat("x", 1<<20))
 	r, w := io.Pipe()
 	sent := make(chan error, 1)
@@ -109,7 +109,7 @@ func TestSnapshotToSlowReader(t *testing.T) {
 }
 
 // What has the name of a snapshot is whole, at each moment.
-func TestSnapshotHasNoNameBefore(t *testing.T) {
+func TestSnapshotAppearsAtomically(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync})
@@ -144,7 +144,7 @@ func TestSnapshotHasNoNameBefore(t *testing.T) {
 
 // A node takes one by itself once something was written, and none while nothing is; what an
 // ended process left goes.
-func TestSnapshotsByThemselves(t *testing.T) {
+func TestAutomaticSnapshots(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)
 	left := filepath.Join(dir, "snapshots", "new.tmp")
@@ -152,7 +152,7 @@ func TestSnapshotsByThemselves(t *testing.T) {
 	write(t, left)
 	n := start(t, node.Config{DataDir: dir, EtcdConfig: noFsync, Snapshots: node.Snapshots{Every: time.Nanosecond}})
 	store(t, n, "k", "v")
-	ctx := within(t, time.Minute)
+	ctx := testContext(t, time.Minute)
 	for e, err := range n.Events(ctx) {
 		if err != nil {
 			t.Fatal(err)
@@ -172,7 +172,7 @@ func TestSnapshotsByThemselves(t *testing.T) {
 
 func store(t *testing.T, n *node.Node, key, value string) {
 	t.Helper()
-	if _, err := n.Etcd().Put(within(t, time.Minute), key, value); err != nil {
+	if _, err := n.Etcd().Put(testContext(t, time.Minute), key, value); err != nil {
 		t.Fatal(err)
 	}
 }

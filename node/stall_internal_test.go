@@ -78,7 +78,7 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 
 // The longest duration there is, by which one says that Close has all the time it needs, is
 // no bound that is over at once.
-func TestCloseWithoutABound(t *testing.T) {
+func TestCloseWithMaxTimeout(t *testing.T) {
 	t.Parallel()
 	n, err := Start(t.Context(), Config{CloseTimeout: math.MaxInt64})
 	if err != nil {

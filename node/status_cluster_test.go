@@ -20,7 +20,7 @@ func TestEventsOfForming(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	ctx := within(t, 20*time.Second)
+	ctx := testContext(t, 20*time.Second)
 	steps := []string{"started", "pledged", "member_started", "member", "ready"}
 	read := func(n *node.Node) []string {
 		var types []string
@@ -95,7 +95,7 @@ func TestStatusOfMembers(t *testing.T) {
 	}
 	// Gossip takes seconds to notice a killed node. A request for the status shows it at once.
 	c.Kill(away)
-	s, err := (node.Remote{Socket: n.Socket()}).Status(within(t, 10*time.Second))
+	s, err := (node.Remote{Socket: n.Socket()}).Status(testContext(t, 10*time.Second))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ func TestProblemsOfOthers(t *testing.T) {
 	here := c.Node(0)
 	there := c.Node(1)
 	name := c.Config(1).Name
-	ctx, cancel := context.WithCancel(within(t, time.Minute))
+	ctx, cancel := context.WithCancel(testContext(t, time.Minute))
 	client, err := node.Dial(ctx, there.Socket(), recipes.Options{TTL: recipes.MinTTL, Owner: "worker:7"})
 	if err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@ import (
 )
 
 // problem waits until the box shows a problem with that code, and returns it.
-func (b *box) problem(t *testing.T, code string) (p Problem) {
+func (b *testNode) problem(t *testing.T, code string) (p Problem) {
 	t.Helper()
 	b.await(t, code, func() (ok bool) {
 		p, ok = byCode(b.Status().Problems)[code]
@@ -28,22 +28,22 @@ func (b *box) problem(t *testing.T, code string) (p Problem) {
 	return p
 }
 
-// goOnWithout is TakeOver without the ten seconds of silence. Without names it returns the preview.
-func (b *box) goOnWithout(t *testing.T, lost ...string) (r TakeOverReport) {
+// takeOverNow is TakeOver without the ten seconds of silence. Without names it returns the preview.
+func (b *testNode) takeOverNow(t *testing.T, lost ...string) (r TakeOverReport) {
 	t.Helper()
 	b.await(t, "the take-over", func() bool {
-		r, _ = b.TakeOverAtOnce(patient(t), lost...)
+		r, _ = b.TakeOverAtOnce(longContext(t), lost...)
 		return r.Lost != nil
 	})
 	return r
 }
 
 // A copy that was off takes over, and changes the secret. The voter returns with the old secret and newer data.
-func TestLostBoxAfterNewSecret(t *testing.T) {
+func TestLostNodeAfterNewSecret(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	boxes := pairedBoxes(t, 2, nil)
-	a, b, ctx := boxes[0], boxes[1], patient(t)
+	boxes := pairedNodes(t, 2, nil)
+	a, b, ctx := boxes[0], boxes[1], longContext(t)
 	a.put(t, "k", "shared")
 	shared := a.core.Member().Revision() // the voter does not wait for its copy
 	b.await(t, "the note of that write", func() bool { noted, _ := b.core.Dir.LastWrite(); return noted >= shared })
@@ -61,7 +61,7 @@ func TestLostBoxAfterNewSecret(t *testing.T) {
 	if _, err := b.TakeOver(ctx); err != nil {
 		t.Errorf("the advised take-over is refused: %v", err)
 	}
-	for _, r := range []TakeOverReport{b.goOnWithout(t), b.goOnWithout(t, "a")} {
+	for _, r := range []TakeOverReport{b.takeOverNow(t), b.takeOverNow(t, "a")} {
 		if text := strings.Join(r.Text, " "); r.Heard || !r.LastWrite.Equal(stored) || !strings.Contains(text, "may be old") {
 			t.Errorf("a copy that last stored a write at %v says %+v", stored, r)
 		}
@@ -98,10 +98,10 @@ func TestLostBoxAfterNewSecret(t *testing.T) {
 
 // The lost voter returns when other machines have taken all places. It starts no member, and must still tell of its
 // newer writes.
-func TestLostBoxReturnsServed(t *testing.T) {
+func TestLostNodeReturnsAsProxy(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	boxes := pairedBoxes(t, 2, nil)
+	boxes := pairedNodes(t, 2, nil)
 	a, b := boxes[0], boxes[1]
 	b.put(t, "k", "shared")
 	b.Close()
@@ -112,8 +112,8 @@ func TestLostBoxReturnsServed(t *testing.T) {
 	}
 
 	b.start(t)
-	b.goOnWithout(t, "a")
-	for _, spare := range newBoxes(t, "c", "d", "e") {
+	b.takeOverNow(t, "a")
+	for _, spare := range newTestNodes(t, "c", "d", "e") {
 		spare.accept(t, b.invite(t).Link)
 	}
 	b.awaitRoles(t, 3, 1)
@@ -126,10 +126,10 @@ func TestLostBoxReturnsServed(t *testing.T) {
 }
 
 // A machine that is shut out without a take-over stops nobody, and keeps no connection that it had opened.
-func TestShutOutCopy(t *testing.T) {
+func TestExcludedLearner(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	boxes := pairedBoxes(t, 2, nil)
+	boxes := pairedNodes(t, 2, nil)
 	a, b := boxes[0], boxes[1]
 	b.put(t, "k", "before")
 	_, conf, err := b.core.Identity.TLSConfigs()
@@ -163,7 +163,7 @@ func TestShutOutCopy(t *testing.T) {
 		}
 	}
 	a.put(t, "k", "after")
-	ctx, cancel := context.WithTimeout(patient(t), time.Second)
+	ctx, cancel := context.WithTimeout(longContext(t), time.Second)
 	defer cancel()
 	if _, err := copied.Client().Put(ctx, "k", "of b"); err == nil || copied.Revision() >= m.Revision() {
 		t.Errorf("b still takes part: its write ends with %v, and it has revision %d of %d", err, copied.Revision(), m.Revision())
@@ -179,12 +179,12 @@ func TestShutOutCopy(t *testing.T) {
 }
 
 // The life of a box with a past: it accepts a code, gets the vote of the inviter that leaves, and restores alone.
-func TestBoxWithAPast(t *testing.T) {
+func TestPairingNodeWithPriorData(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	all, ctx := newBoxes(t, "a", "b"), patient(t)
+	all, ctx := newTestNodes(t, "a", "b"), longContext(t)
 	a, b := all[0], all[1]
-	save := func(x *box) SnapshotInfo {
+	save := func(x *testNode) SnapshotInfo {
 		t.Helper()
 		in, err := x.SaveSnapshot(ctx)
 		if err != nil {
@@ -192,7 +192,7 @@ func TestBoxWithAPast(t *testing.T) {
 		}
 		return in
 	}
-	listed := func(x *box) []SnapshotInfo { l, _ := x.Snapshots(); return l }
+	listed := func(x *testNode) []SnapshotInfo { l, _ := x.Snapshots(); return l }
 	for range 20 {
 		b.put(t, "k", "of b")
 	}
@@ -246,7 +246,7 @@ func TestBoxWithAPast(t *testing.T) {
 // After a reset a node begins at revision 1. Its snapshots must not stop new ones, and can still be restored.
 func TestSnapshotsOfFormerData(t *testing.T) {
 	t.Parallel()
-	b, ctx := newBox(t, "b"), patient(t)
+	b, ctx := newTestNode(t, "b"), longContext(t)
 	for range 5 {
 		b.put(t, "k", "old")
 	}

@@ -17,15 +17,15 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// twoBoxes returns two machines with one vote. The copy has the key "before".
-func twoBoxes(t *testing.T) (c *nodetest.Machines, voter, spare int) {
+// voterAndLearner returns two machines with one vote. The copy has the key "before".
+func voterAndLearner(t *testing.T) (c *nodetest.Machines, voter, spare int) {
 	t.Helper()
 	c = nodetest.Cluster(t, 2, node.Config{Voters: 1})
 	eventually(t, "one votes and one has a copy", c.Node(0), func() bool {
 		spare = slices.IndexFunc(c.Nodes(), func(n *node.Node) bool { return roles(n)[n.Status().Name] == "learner" })
 		return spare >= 0 && c.Node(spare).Status().Phase == node.Running && roles(c.Node(1 - spare))[c.Config(spare).Name] == "learner"
 	})
-	if err := c.Node(spare).Settled(within(t, time.Minute)); err != nil {
+	if err := c.Node(spare).Settled(testContext(t, time.Minute)); err != nil {
 		t.Fatal(err)
 	}
 	putKey(t, c.Node(spare), "before")
@@ -35,7 +35,7 @@ func twoBoxes(t *testing.T) (c *nodetest.Machines, voter, spare int) {
 func putKey(t *testing.T, n *node.Node, key string) {
 	t.Helper()
 	eventually(t, "a write succeeds", n, func() bool {
-		_, err := n.Etcd().Put(within(t, 2*time.Second), key, "")
+		_, err := n.Etcd().Put(testContext(t, 2*time.Second), key, "")
 		return err == nil
 	})
 }
@@ -45,7 +45,7 @@ func hasKeys(t *testing.T, n *node.Node, want ...string) {
 	t.Helper()
 	eventually(t, fmt.Sprint("it has the keys ", want), n, func() bool {
 		for _, key := range []string{"before", "old", "new"} {
-			if r, err := n.Etcd().Get(within(t, 2*time.Second), key); err != nil || len(r.Kvs) == 1 != slices.Contains(want, key) {
+			if r, err := n.Etcd().Get(testContext(t, 2*time.Second), key); err != nil || len(r.Kvs) == 1 != slices.Contains(want, key) {
 				return false
 			}
 		}
@@ -53,11 +53,11 @@ func hasKeys(t *testing.T, n *node.Node, want ...string) {
 	})
 }
 
-// takesOver gives the word until the node accepts it. On a busy machine a port of the test's network may
+// mustTakeOver gives the word until the node accepts it. On a busy machine a port of the test's network may
 // seem open for a moment.
-func takesOver(t *testing.T, n *node.Node, lost ...string) (did node.TakeOverReport) {
+func mustTakeOver(t *testing.T, n *node.Node, lost ...string) (did node.TakeOverReport) {
 	t.Helper()
-	for ctx := within(t, time.Minute); ; {
+	for ctx := testContext(t, time.Minute); ; {
 		did, err := n.TakeOverAtOnce(ctx, lost...)
 		if err == nil {
 			return did
@@ -82,8 +82,8 @@ func keptData(c *nodetest.Machines, i int) []string {
 
 func TestTakeOverAndReturn(t *testing.T) {
 	t.Parallel()
-	c, voter, spare := twoBoxes(t)
-	ctx := within(t, 2*time.Minute)
+	c, voter, spare := voterAndLearner(t)
+	ctx := testContext(t, 2*time.Minute)
 	n, lost := c.Node(spare), c.Config(voter).Name
 	remote := node.Remote{Socket: n.Socket()}
 	if _, err := remote.TakeOver(ctx, node.TakeOverOptions{Lost: []string{lost}}); refusalCode(err) != "take-over-needless" && refusalCode(err) != "take-over-answers" {
@@ -105,7 +105,7 @@ func TestTakeOverAndReturn(t *testing.T) {
 		t.Fatalf("only asked: %+v", would)
 	}
 	began := time.Now()
-	did := takesOver(t, n, " "+lost+"\n")
+	did := mustTakeOver(t, n, " "+lost+"\n")
 	if took := time.Since(began); (holds && took < 2*time.Second) || held.Err() == nil {
 		t.Errorf("it served after %v, and the lock of 2 s from before says %v", took, held.Err())
 	}
@@ -133,10 +133,10 @@ func TestTakeOverAndReturn(t *testing.T) {
 }
 
 // The lost box has far more writes in its log, but its database is empty.
-func TestTakeOverFromDamagedBox(t *testing.T) {
+func TestTakeOverFromCorruptNode(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	c, voter, spare := twoBoxes(t)
+	c, voter, spare := voterAndLearner(t)
 	hasKeys(t, c.Node(spare), "before")
 	c.Stop(spare)
 	for range 400 {
@@ -147,7 +147,7 @@ func TestTakeOverFromDamagedBox(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := c.Restart(spare)
-	takesOver(t, n, c.Config(voter).Name)
+	mustTakeOver(t, n, c.Config(voter).Name)
 	back := c.Restart(voter)
 	stopped := func(n *node.Node) bool {
 		return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "taken-over" })
@@ -157,7 +157,7 @@ func TestTakeOverFromDamagedBox(t *testing.T) {
 		t.Fatal("the survivor has stopped in favour of an empty database")
 	}
 	putKey(t, n, "new")
-	eventually(t, "it gives its data up", back, func() bool { return back.GiveUpData(within(t, time.Minute)) == nil })
+	eventually(t, "it gives its data up", back, func() bool { return back.GiveUpData(testContext(t, time.Minute)) == nil })
 	hasKeys(t, back, "before", "new")
 }
 
@@ -165,12 +165,12 @@ func TestTakeOverFromDamagedBox(t *testing.T) {
 func TestTakeOverWhileTheLostOneRuns(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	c, voter, spare := twoBoxes(t)
-	ctx := within(t, 2*time.Minute)
+	c, voter, spare := voterAndLearner(t)
+	ctx := testContext(t, 2*time.Minute)
 	old, taker := c.Node(voter), c.Node(spare)
 	hasKeys(t, taker, "before")
 	c.Isolate(voter)
-	takesOver(t, taker, c.Config(voter).Name)
+	mustTakeOver(t, taker, c.Config(voter).Name)
 	putKey(t, taker, "new")
 	putKey(t, old, "old")
 	held, err := taker.Mutex("vip", recipes.LockOptions{TTL: time.Hour}).Lock(ctx) // only the news can end it in time
@@ -178,18 +178,18 @@ func TestTakeOverWhileTheLostOneRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Heal(voter)
-	shows(t, old, "taken-over", c.Config(spare).Name)
-	shows(t, taker, "other-stopped", c.Config(voter).Name)
+	awaitProblemText(t, old, "taken-over", c.Config(spare).Name)
+	awaitProblemText(t, taker, "other-stopped", c.Config(voter).Name)
 	if err := held.Err(); err != nil {
 		t.Fatalf("the side that stays lost its lock: %v", err)
 	}
 	c.Isolate(voter)
 	old = c.Restart(voter)
-	shows(t, old, "taken-over", c.Config(spare).Name)
+	awaitProblemText(t, old, "taken-over", c.Config(spare).Name)
 	c.Heal(voter)
 
-	takesOver(t, old, c.Config(spare).Name)
-	shows(t, taker, "taken-over", c.Config(voter).Name)
+	mustTakeOver(t, old, c.Config(spare).Name)
+	awaitProblemText(t, taker, "taken-over", c.Config(voter).Name)
 	eventually(t, "the holder hears of it", taker, func() bool { return held.Err() != nil })
 	eventually(t, "it gives up its data", taker, func() bool { return taker.GiveUpData(ctx) == nil })
 	hasKeys(t, taker, "before", "old")

@@ -15,7 +15,7 @@ func TestTwoMachinesWithOneVote(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 2, node.Config{Voters: 1})
-	ctx := within(t, 2*time.Minute)
+	ctx := testContext(t, 2*time.Minute)
 	copies := func() int {
 		for i := range 2 {
 			r := roles(c.Node(i))
