@@ -25,7 +25,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// must ends the test by a panic, whose trace names the call.
+// must panics on an error, so that the stack trace names the call.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)

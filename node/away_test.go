@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// unreachablePeersConfig is a node of three whose other machines are nowhere: addresses that
-// documentation keeps for itself, at which nobody answers.
+// unreachablePeersConfig configures one node of three, whose peers have addresses that are reserved for documentation.
 func unreachablePeersConfig(t *testing.T, env ...string) processConfig {
 	t.Helper()
 	c, _ := toProcessConfig(t, machines(t, 1)[0])

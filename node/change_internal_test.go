@@ -169,7 +169,7 @@ func TestInProcessRestart(t *testing.T) {
 	}
 }
 
-// After a failed change, and after a change on which it cannot begin, the node serves as before.
+// After a failed change, or one after which it cannot start, the node serves as before.
 func TestInProcessRestartFails(t *testing.T) {
 	t.Parallel()
 	b := newTestNode(t, "b")
@@ -194,7 +194,7 @@ func TestInProcessRestartFails(t *testing.T) {
 	}
 }
 
-// Close during a renewal leaves no port open.
+// Close during a restart leaves no port open.
 func TestCloseDuringRestart(t *testing.T) {
 	t.Parallel()
 	b := newTestNode(t, "b")

@@ -37,7 +37,7 @@ func holdByHTTP(t *testing.T, socket string) (until func(event string)) {
 	return until
 }
 
-// Files, holds over HTTP, connections to the sockets, and a node without a member follow a renewal.
+// Files, HTTP holds, socket connections and a proxy node survive an in-process restart.
 func TestAllPartsSurviveRestart(t *testing.T) {
 	t.Parallel()
 	ctx := longContext(t)

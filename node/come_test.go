@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// roles are what the members are, as node i sees them, by name.
+// roles returns the members' roles by name, as n sees them.
 func roles(n *node.Node) map[string]string {
 	out := map[string]string{}
 	for _, m := range n.Status().Members {
@@ -31,16 +31,14 @@ func roles(n *node.Node) map[string]string {
 	return out
 }
 
-// shortContext is for calls that are to be refused. They look for a while whether they may be granted,
-// and say why not when the context ends.
+// shortContext is for calls that must fail: they retry their precondition until the context is done.
 func shortContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// A machine whose disk was wiped is started again, and that is all: it comes back with
-// its vote and with what it had forgotten.
+// Restarting a wiped machine is enough to restore its vote and its data.
 func TestWipedMachineComesBack(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -84,8 +82,7 @@ func TestWipedMachineComesBack(t *testing.T) {
 	}
 }
 
-// A fourth machine keeps a copy. Its own process is served, and it votes as soon as a
-// voter is lost for good, whom a person names.
+// A fourth machine becomes a learner, serves its own process, and is promoted when an operator removes a lost voter.
 func TestLateMachineBecomesLearner(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -214,8 +211,7 @@ func TestLostDataIsGivenUp(t *testing.T) {
 	})
 }
 
-// While the data of one member is known to be damaged, etcd refuses all writes. That ends
-// by itself once its machine begins anew.
+// etcd rejects all writes while a member is known to be corrupt. Writes resume once that machine is reset.
 func TestCorruptMemberIsReplaced(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)

@@ -35,7 +35,7 @@ const (
 	minCertLifetime     = time.Hour
 )
 
-// check fills defaults and refuses contradictions. It touches no file.
+// check fills in defaults and validates c. It touches no file.
 func (c *Config) check() error {
 	if c.Discover != nil && len(c.Join) == 0 {
 		c.Join = []string{"*"} // a node of a cluster always has a list, even one that names no machine
@@ -129,8 +129,7 @@ func (c *FilesConfig) check() (err error) {
 	return err
 }
 
-// checkLocations refuses paths that are in each other's way. Start would find that only after it has
-// created some of them.
+// checkLocations rejects conflicting paths, which Start would notice only after creating some of them.
 func (c *Config) checkLocations() error {
 	dirs := []struct{ field, path string }{{"DataDir", c.DataDir}, {"WALDir", c.WALDir}, {"Files.Dir", c.Files.Dir}}
 	if c.Files.Space < 0 { // the directory is not used

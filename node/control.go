@@ -32,7 +32,7 @@ type control struct{ *Node }
 //	GET /readyz/safe-to-stop  200 if Node.SafeToStop returns nil
 //	GET /v1/elections, …      see package api
 //	POST /v1/locks/NAME, …    see api.Holds
-//	POST /v1/events           what a client on the etcd socket holds; see reports.go
+//	POST /v1/events           events of a client on the etcd socket; see client_events.go
 //	GET /v1/address           the node's IP address, for instances that give only a port
 //	GET /v1/advertised        the IP addresses of the running nodes, which no virtual IP may take
 //	GET /v1/journal           Journal as JSON; POST is Remote.RecordChange
@@ -119,7 +119,7 @@ func (c control) serveReady(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, "ok")
 }
 
-// respond responds with v, or with the reason for the refusal.
+// respond writes v, or err as a Problem.
 func respond(w http.ResponseWriter, v any, err error) {
 	if err == nil {
 		web.Answer(w, http.StatusOK, v)

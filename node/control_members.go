@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// Changes of the members, on the control socket:
+// Membership changes, on the control socket:
 //
 //	POST /v1/members/remove   {"name": "n2"}
 //	POST /v1/members/leave    {"force": false}

@@ -70,7 +70,7 @@ func TestRemote(t *testing.T) {
 	}
 }
 
-// A follower is told when the node goes, and does not hold Close up.
+// An event stream ends when the node closes, and does not block Close.
 func TestRemoteFollowEndsWithTheNode(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{})
@@ -99,8 +99,7 @@ func TestRemoteFollowEndsWithTheNode(t *testing.T) {
 	}
 }
 
-// A follower of a node that was killed is told that it is gone, as of one that
-// stopped.
+// The event stream of a killed node ends like that of a stopped one.
 func TestRemoteFollowOfAKilledNode(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)
@@ -249,9 +248,7 @@ func TestDialOutlivesTheData(t *testing.T) {
 	use(2, "new")
 }
 
-// A client from another process is back soon after its node: it tries again all
-// the time. Here its node never comes back, and eight tries are counted, which
-// gRPC by itself would take 40 s for.
+// A socket client reconnects quickly. The test counts eight attempts, which gRPC's default backoff would spread over 40 s.
 func TestDialReconnects(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)

@@ -19,8 +19,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// The power of all machines fails, and they come back one by one. Each starts
-// from its disk without a word from anybody, and says who is missing.
+// After a power cut the machines return one by one. Each starts from its disk alone, and reports who is missing.
 func TestWholeClusterPowerCut(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -152,10 +151,10 @@ func TestCopiedDisk(t *testing.T) {
 	awaitRemoteStatus(t, "the node is back", original, func(s node.Status) bool { return s.Phase == node.Running && s.Quorum })
 }
 
-// logEnd is how problems tell where a log ends.
+// logEnd matches the last WAL entry in a problem's text.
 var logEnd = regexp.MustCompile(`entry \d+ of term \d+`)
 
-// walIsAhead tells whether the log that ends at a goes further than that at b.
+// walIsAhead reports whether the last entry a is later than b.
 func walIsAhead(t *testing.T, a, b string) bool {
 	t.Helper()
 	var entry, term [2]int
@@ -167,23 +166,20 @@ func walIsAhead(t *testing.T, a, b string) bool {
 	return term[0] > term[1] || (term[0] == term[1] && entry[0] > entry[1])
 }
 
-// reportsDeadMember tells whether the node's member has died, and it says why and what
-// to do.
+// reportsDeadMember reports whether s shows a dead member, with cause and advice.
 func reportsDeadMember(s node.Status) bool {
 	return s.Phase == node.Stopped && slices.ContainsFunc(s.Problems, func(p node.Problem) bool {
 		return p.Code == "member-dead" && p.Why != "" && p.Do != ""
 	})
 }
 
-// isRaftLogLoss tells whether a member ended because its log is short of what it had
-// acknowledged, which can happen at any moment before it is stopped.
+// isRaftLogLoss reports whether a member died because its WAL lacks acknowledged entries, which can happen at any time.
 func isRaftLogLoss(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "Was the raft log corrupted, truncated, or lost?")
 }
 
-// A disk that was set back to an older state has forgotten what its member
-// promised: it is noticed, and the member stopped. The node stays to say so,
-// even where raft has found out first, which kills the member.
+// A rolled-back disk is detected, and its member stopped. The node keeps running to report that, even if raft has killed the
+// member first.
 func TestRolledBackDisk(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -41,7 +41,7 @@
 // Whole programs are in the directory examples of the module: begin with examples/service, which
 // runs on several machines.
 //
-// # One of several
+// # Clusters
 //
 // With Config.Join, several nodes run together, each on its own machine. They find each other by
 // gossip, agree once on which nodes form the cluster, and form it. All nodes need the same Cluster,
@@ -58,9 +58,9 @@
 // can read and write, and a node with data starts from its disk without asking other nodes. A node
 // that comes later, or whose disk was emptied, finds the cluster and asks to be let in.
 //
-// Any number of machines may have that configuration. Config.Voters says how many of them vote:
-// three in this example. One more machine keeps a copy of the data. The remaining nodes run no
-// etcd member. The members of those four nodes serve them, and the API is the same on every node.
+// Any number of machines may have that configuration. Config.Voters sets how many of them vote: three in this example. One more
+// is a learner. The rest are proxy nodes, which run no etcd member and forward their requests to those four. The API is the same
+// on every node.
 //
 // Package nodetest has clusters for tests, whose nodes can be killed and cut off.
 //
@@ -74,7 +74,7 @@
 //		Secret: node.SecretFile("cluster.secret"), // made by (umask 077; peer secret new > cluster.secret)
 //	})
 //
-// # Life of a node
+// # Lifecycle
 //
 // [Start] does not wait for other machines, so an error from it is something that a person must fix on
 // this machine. The running node reports whether it reaches the other nodes: [Node.Status] never
@@ -88,17 +88,17 @@
 // membership stay. [Node.Done] and [Node.Err] report that a node has ended because of a failure.
 // Several nodes may live in one process.
 //
-// # What a host must know
+// # Embedding
 //
 // The node installs no signal handler, never calls os.Exit, and logs only to
 // Config.Logger. The member shares the fate of the process: a panic on one of
 // etcd's goroutines cannot be caught and ends the process, so run the process
 // under a supervisor. A fatal error that etcd reports (a failed write of its
-// log, say) ends the node but not the process: [Node.Done] closes, [Node.Err]
+// WAL, say) stops the node but not the process: [Node.Done] closes, [Node.Err]
 // has the cause, and the data directory can only be opened again by a new
 // process.
 //
-// # What linking it does to a program
+// # Side effects of linking
 //
 // Importing this package links etcd's server, which registers names for the
 // whole process; Quorate registers no such names itself. These effects may

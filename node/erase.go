@@ -17,7 +17,7 @@ type EraseOptions struct {
 
 // Erased says what [Erase] has deleted, or would delete.
 type Erased struct {
-	Paths []string `json:"paths"`          // each with all that is in it
+	Paths []string `json:"paths"`          // each is removed recursively
 	Left  []string `json:"left,omitempty"` // what stays in DataDir and Files.Dir, since it is not known to be the node's
 }
 
@@ -53,7 +53,7 @@ func Erase(cfg Config, o EraseOptions) (Erased, error) {
 		}
 		*path = abs
 	}
-	plan, err := dir.PlanErasure() // before the lock, which would leave a file in a stranger's directory
+	plan, err := dir.PlanErasure() // before locking, which would create a file in an unrelated directory
 	if err != nil {
 		return Erased{}, err
 	}

@@ -48,14 +48,13 @@ func (g *Guard) Begin() {
 	}
 }
 
-// unchangedSinceBegin reports whether no node has started since Begin. Each start writes a new Life into the
-// file.
+// unchangedSinceBegin reports whether no node has started since Begin. Each process writes a new ProcessID into the file.
 func (g *Guard) unchangedSinceBegin(f io.ReaderAt) bool {
 	b, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<16))
 	return err == nil && g.aliveAtBegin != nil && bytes.Equal(b, g.aliveAtBegin)
 }
 
-// Close ends the Guard's connections.
+// Close closes the Guard's connections.
 func (g *Guard) Close() error {
 	g.closeClient()
 	if g.lockFile != nil {
@@ -230,8 +229,7 @@ func (g *Guard) peerAddrs() ([]netip.AddrPort, error) {
 	return all, nil
 }
 
-// announce tells the node that g guards it. If that fails, the only effect is that the node cannot
-// report the guard's end as a problem.
+// announce locks the guard file. If that fails, the node merely cannot report the guard's exit.
 func (g *Guard) announce() {
 	if g.lockFile == nil {
 		g.lockFile = g.dir.LockGuard()

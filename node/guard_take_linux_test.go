@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// writeProcessFiles writes what a process leaves in a data directory whose list is of that life.
+// writeProcessFiles writes what a dead process leaves in dir, with a lease list of that process ID.
 func writeProcessFiles(t *testing.T, dir string, format int, life string, leases ...int64) {
 	t.Helper()
 	for name, content := range map[string]any{
@@ -36,8 +36,7 @@ func writeProcessFiles(t *testing.T, dir string, format int, life string, leases
 	}
 }
 
-// What another process than the dead one has held is not ended: something that it had
-// started may live.
+// The leases of an earlier process are not revoked: its children may still be running.
 func TestTake(t *testing.T) {
 	for _, c := range []struct {
 		name   string

@@ -73,7 +73,7 @@ func TestGuardOfAClosedNode(t *testing.T) {
 	}
 }
 
-// What somebody was told to have until later is not ended early.
+// A lease whose deadline was promised to a caller is not revoked early.
 func TestGuardHonorsPromisedDeadlines(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

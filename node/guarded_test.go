@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// A node says that nobody looks after it any more, and says nothing if nobody ever did.
+// A node reports that its guard has exited, but not that it never had one.
 func TestGuardGone(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -56,10 +56,9 @@ type MissingMachine struct {
 // The event problem comes again for each new cause of a problem. problem_solved comes only when the node sees
 // that the cause has gone, and not while something worse hides it.
 //
-// The events changed and change_failed say who has asked for a change. The journal of the node that was asked
-// has them. They cover the calls of Node that change members, data, secrets and applications; the requests
-// over HTTP that change a recipe; and the commands of peer that do so. They do not cover a program's own calls
-// of the recipes, nor plain keys.
+// The events changed and change_failed are an audit log, in the journal of the node that received the request. They cover the
+// methods of Node that change members, data, secrets and applications; the HTTP requests that change a recipe; and the commands of
+// peer that do so. They do not cover a program's own recipe calls, nor plain keys.
 func (n *Node) Journal(ctx context.Context, opts ...JournalOptions) (Journal, error) {
 	observe.WarnExtraOptions(opts, n.warn)
 	all, found, missing := n.reports.Journal(ctx, first(opts).Since, first(opts).All)
@@ -97,7 +96,7 @@ func ReadJournal(dataDir string, since time.Time) (Journal, error) {
 
 const journalPath = "/v1/journal"
 
-// A changeRecord is what a command of peer has done through the etcd socket, where the node does not see who asks.
+// A changeRecord reports a change that peer made through the etcd socket, where the node cannot identify the caller.
 type changeRecord struct {
 	Command string `json:"command"`
 	Name    string `json:"name"`

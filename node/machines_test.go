@@ -95,8 +95,7 @@ func eventually(t *testing.T, what string, n *node.Node, ok func() bool) {
 	}
 }
 
-// put writes k = v until it is acknowledged: what a leader had taken that is lost
-// meanwhile is not known to be written, and is written again.
+// put retries k = v until it is acknowledged, since a leader change leaves the outcome unknown.
 func put(t *testing.T, ctx context.Context, n *node.Node) {
 	t.Helper()
 	for {

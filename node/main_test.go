@@ -17,9 +17,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// childEnv makes the test binary a program that runs a node on that directory
-// until it is killed: what happens to a node that cannot say goodbye can only
-// be seen on a process.
+// childEnv makes the test binary run a node on that directory until it is killed. Only a real process can crash.
 const childEnv = "QUORATE_NODE_TEST_CHILD"
 
 func TestMain(m *testing.M) {
@@ -109,8 +107,7 @@ func start(t *testing.T, cfg node.Config) *node.Node {
 	return n
 }
 
-// testContext bounds what takes far less than d on a quiet machine. A busy one gets
-// more time, three minutes at least.
+// testContext returns a context with the timeout d, but at least three minutes, to allow for a busy machine.
 func testContext(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), max(3*d, 3*time.Minute))

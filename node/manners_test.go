@@ -127,7 +127,6 @@ func TestNoSignalHandlers(t *testing.T) {
 	}
 }
 
-// The directory keeps its secrets to itself.
 func TestFileModes(t *testing.T) {
 	n := start(t, node.Config{DataDir: filepath.Join(shortDir(t), "d")})
 	err := filepath.WalkDir(n.DataDir(), func(path string, d os.DirEntry, err error) error {

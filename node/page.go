@@ -18,7 +18,6 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// maxPageEvents is how many events the page shows.
 const maxPageEvents = 50
 
 // routePage adds the HTML status page. The page's script also reads /v1/events.
@@ -67,8 +66,7 @@ func (c control) pageModel(ctx context.Context) page.Node {
 	return p
 }
 
-// healthHeadline returns the site's health in the page's words. silent says that the cluster exists, but
-// too few members answer.
+// healthHeadline returns the page's headline. stale means that the cluster exists, but too few members are reachable.
 func healthHeadline(s Status) (text string, healthy, stale bool) {
 	h := s.Health()
 	switch {
@@ -84,7 +82,7 @@ func healthHeadline(s Status) (text string, healthy, stale bool) {
 	return strings.ToUpper(h.Text[:1]) + h.Text[1:], false, false
 }
 
-// memberCells returns the row of a member, which has not answered this node for the time silent.
+// memberCells returns a member's row in the table.
 func memberCells(m MemberStatus, problems MachineProblems, ownProblems int, unreachableFor time.Duration, now time.Time) []page.Cell {
 	name := page.Text(cmp.Or(m.Name, m.ID), m.ID)
 	state := page.Text(problem.DisplayState(m.State)).BadIf(isUnreachable(m))

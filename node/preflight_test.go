@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// Preflight refuses what Start refuses, in the same words, and leaves nothing behind. What runs is in order.
+// Preflight returns the same errors as Start, and leaves nothing behind. A running node is no error.
 func TestPreflight(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)

@@ -20,7 +20,7 @@ import (
 // to one in this process: a member that dies leaves goroutines behind.
 const processEnv = "QUORATE_NODE_TEST_PROCESS"
 
-// processConfig is a node.Config that can be written down.
+// processConfig is a serializable node.Config.
 type processConfig struct {
 	Name, Cluster, DataDir, Secret string
 	Join                           []string
@@ -65,8 +65,7 @@ func process(text string) {
 	fmt.Println("closed")
 }
 
-// startProcess runs that node in a process. stop ends it in order and returns
-// the error of Close; the test's end kills it.
+// startProcess runs the node in a child process. stop shuts it down gracefully, and returns the error of Close.
 func startProcess(t *testing.T, c processConfig) (_ node.Remote, stop func() error) {
 	t.Helper()
 	text, err := json.Marshal(c)

@@ -142,9 +142,9 @@ func (r Remote) WaitSettled(ctx context.Context) error {
 	})
 }
 
-// poll tries until ready returns nil, or ctx ends.
+// poll calls ready until it returns nil, or ctx is done.
 func (r Remote) poll(ctx context.Context, ready func(context.Context) error) error {
-	var lastErr error // the error of the last try that ctx did not cut short
+	var lastErr error // of the last attempt that ctx did not interrupt
 	for {
 		err := ready(ctx)
 		if err == nil {
@@ -171,7 +171,7 @@ func (r Remote) checkStarted(ctx context.Context) error {
 	return nil
 }
 
-// checkReady returns nil if the remote node has its quorum, as /readyz tells.
+// checkReady returns nil if /readyz reports quorum.
 func (r Remote) checkReady(ctx context.Context) error {
 	if err := r.checkStarted(ctx); err != nil {
 		return err
@@ -188,7 +188,7 @@ func (r Remote) get(ctx context.Context, path, lastID string) (*http.Response, e
 	return r.call(ctx, http.MethodGet, path, lastID, nil)
 }
 
-// responseError is a refusal that the node has sent.
+// A responseError is a response with an error status.
 type responseError struct {
 	socket  string
 	code    int
@@ -200,7 +200,7 @@ func (e *responseError) Error() string {
 	return fmt.Sprintf("query node on %s: %s", e.socket, bytes.TrimSpace(e.body))
 }
 
-// asProblemResponse returns the node's answer if err is one, and has a Problem. Otherwise it returns nil.
+// asProblemResponse returns the response in err if its body is a Problem, and otherwise nil.
 func asProblemResponse(err error) *responseError {
 	if respErr := (*responseError)(nil); errors.As(err, &respErr) && respErr.problem.What != "" {
 		return respErr
@@ -208,8 +208,7 @@ func asProblemResponse(err error) *responseError {
 	return nil
 }
 
-// wrapWith returns a function that turns a refusal into an error that wraps sentinel, unless its code has a
-// sentinel of its own.
+// wrapWith returns a mapErr for fetch. Its errors wrap sentinel, unless the problem's code has a sentinel of its own.
 func wrapWith(sentinel error) func(*responseError) error {
 	return func(respErr *responseError) error {
 		own := map[string]error{"snapshot-space": embed.ErrNoSpace, "data-newer": embed.ErrVersion}
@@ -226,8 +225,7 @@ func (r Remote) post(ctx context.Context, path string, q, v any, mapErr func(*re
 	return r.fetch(ctx, http.MethodPost, path, bytes.NewReader(body), v, mapErr)
 }
 
-// fetch makes a request, and decodes the answer into v, unless v is nil. If the node answers with a
-// Problem, fetch returns the error that refused makes of it.
+// fetch makes a request, and decodes the response into v, unless v is nil. mapErr converts a Problem response to the error.
 func (r Remote) fetch(ctx context.Context, method, path string, body io.Reader, v any, mapErr func(*responseError) error) error {
 	resp, err := r.call(ctx, method, path, "", body)
 	if respErr := asProblemResponse(err); respErr != nil {

@@ -25,10 +25,10 @@ import (
 // and its metrics.
 const (
 	reportsPath      = "/v1/events"
-	reportTimeout    = time.Second // for one answer; a node that hangs must not hold up its users
-	maxReportEvents  = 256         // the maximum number of events in one request, and in the send queue
-	reportInterval   = time.Second // how long counts and times are gathered
-	maxReportTextLen = 512         // the maximum size of one text, in bytes; the node keeps thousands of texts
+	reportTimeout    = time.Second // per request; a hung node must not block its clients
+	maxReportEvents  = 256         // in one request, and in the send queue
+	reportInterval   = time.Second // for metrics
+	maxReportTextLen = 512         // in bytes; the node buffers thousands of texts
 )
 
 // A report is what has happened in another process. Older nodes refuse Events of a type that they do not
@@ -91,8 +91,8 @@ func truncateText(text string) string {
 	return strings.ToValidUTF8(text[:maxReportTextLen], "") + "…"
 }
 
-// A reporter tells the node what a client on its socket holds. It never blocks the client, and its
-// goroutine runs only while there is something to send.
+// A reporter sends a socket client's events and metrics to the node. It never blocks the client, and its goroutine runs only while
+// there is something to send.
 type reporter struct {
 	to    Remote
 	owner string
@@ -100,7 +100,7 @@ type reporter struct {
 
 	mu         sync.Mutex
 	pending    report
-	flushTimer *time.Timer // sends what the meter has; nil if it is not running
+	flushTimer *time.Timer // nil unless a flush is scheduled
 	sending    bool
 	refused    bool // the node has refused a report, as older versions do
 	sender     sync.WaitGroup
@@ -122,7 +122,7 @@ func (r *reporter) add(e recipes.Event) {
 	r.sendLocked()
 }
 
-// scheduleFlush sends the meter's figures soon, unless they go along with an event before.
+// scheduleFlush sends the metrics after reportInterval, unless an event carries them earlier.
 func (r *reporter) scheduleFlush() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -180,7 +180,7 @@ func (r Remote) warn(e recipes.Event) {
 	_ = sender.post(report{Owner: fmt.Sprint("process ", os.Getpid()), Failures: []Event{{Type: e.Type, Name: e.Name, Text: e.Text}}})
 }
 
-// flushingWatcher is a watcher whose Close waits for the last report. The client's Close calls that method.
+// A flushingWatcher sends the last report when the etcd client closes its Watcher.
 type flushingWatcher struct {
 	clientv3.Watcher
 	*reporter

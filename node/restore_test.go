@@ -144,7 +144,7 @@ func TestRestoreRunning(t *testing.T) {
 	}
 }
 
-// Nothing is served while somebody may still hold a lock that he had before.
+// Nothing is served while a lock from before the restore may still be held.
 func TestRestoreWaitsForHolders(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, TTL: 2 * time.Second})
@@ -212,7 +212,7 @@ func TestRestoreWaitsForHolders(t *testing.T) {
 	}
 }
 
-// After a kill the last 100 ms are in the log alone, also who holds what.
+// After a kill, the locks of the last 100 ms are only in the WAL.
 func TestRestoreWaitsForLateHolders(t *testing.T) {
 	t.Parallel()
 	for _, apart := range []bool{false, true} {
@@ -327,7 +327,7 @@ func TestRestoreRefuses(t *testing.T) {
 	}
 }
 
-// A version that did not note where a node of several had its log has left data that need a word.
+// An older version did not record a cluster node's WAL directory, so the operator must name it.
 func TestRestoreRetainedWithoutWAL(t *testing.T) {
 	t.Parallel()
 	cfg := node.Config{DataDir: shortDir(t), WALDir: shortDir(t), EtcdConfig: noFsync}
@@ -409,8 +409,7 @@ func TestRestoreRetainedElsewhere(t *testing.T) {
 	}
 }
 
-// A node that began anew with its log in the data directory gets its data back there, wherever the log was
-// before.
+// A node that was reset with its WAL in the data directory is restored there, wherever the WAL was before.
 func TestRestoreAfterBeginningWithoutWALDir(t *testing.T) {
 	t.Parallel()
 	cfg := node.Config{DataDir: shortDir(t), WALDir: shortDir(t), EtcdConfig: noFsync}

@@ -25,7 +25,7 @@ import (
 // secretLong runs the long tests, and measures. It is no flag, since a test demands that node has none.
 var secretLong = os.Getenv("QUORATE_LONG") != ""
 
-// pairedNodes returns boxes a, b, … with one secret: three voters, or one voter and a copy. configure may be nil.
+// pairedNodes returns nodes a, b, … with one secret: three voters, or a voter and a learner. configure may be nil.
 func pairedNodes(t *testing.T, n int, configure func(i int, c *Config)) []*testNode {
 	t.Helper()
 	p := datadir.Paired{Cluster: "boxes", Secret: NewSecret()}
@@ -107,7 +107,7 @@ func wantChanged(t *testing.T, done SecretChanged, err error, boxes ...*testNode
 	}
 }
 
-// A voter and its copy change their secret, through the control socket. A lock stays. An application's
+// A voter and its learner change their secret, through the control socket. A lock stays. An application's
 // certificate and its open connection end.
 func TestChangeSecret(t *testing.T) {
 	t.Parallel()
@@ -309,7 +309,7 @@ func TestChangeSecretKilled(t *testing.T) {
 	}
 }
 
-// Of five boxes one has a copy and one is served. Both get the new secret. Then each is off during a change, is
+// Of five nodes one is a learner and one a proxy. Both get the new secret. Then each is off during a change, is
 // named, and comes in again by a code.
 func TestChangeSecretFive(t *testing.T) {
 	if !secretLong {

@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Three vote, the fourth has a copy, and the cluster needs no member on the other two.
+// Three nodes vote, the fourth is a learner, and the other two are proxy nodes.
 func TestProxyNodes(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -33,8 +33,7 @@ func TestProxyNodes(t *testing.T) {
 	t.Run("remove", func(t *testing.T) { testProxyRemovesMember(t, c) })
 }
 
-// clusterWithProxies returns a cluster of three voters and a copy, and that many nodes that get no member.
-// Their numbers begin at 4.
+// clusterWithProxies returns three voters, a learner, and that many proxy nodes, whose numbers begin at 4.
 func clusterWithProxies(t *testing.T, many int) *nodetest.Machines {
 	t.Helper()
 	long := node.Config{TTL: 2 * time.Minute} // a busy machine may take long to elect
@@ -200,8 +199,7 @@ func testProxySettles(t *testing.T, c *nodetest.Machines) {
 	}
 }
 
-// A watch on a served node tells each event once and in order, while members die and when that node gets
-// a member of its own.
+// A watch on a proxy node delivers each event once and in order, while members die and when the node gets a member.
 func testProxyWatch(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	n := c.Node(4)
@@ -319,8 +317,8 @@ func testProxyFailover(t *testing.T, c *nodetest.Machines) {
 	}
 }
 
-// A served node takes out a member that is lost, and none that runs. It hears when that is done, though the membership
-// goes to another node. It stands behind testProxyWatch, after which n5 has the copy.
+// A proxy node can remove a lost member, but not a running one, and sees the removal complete although another node takes the
+// place. It must run after testProxyWatch, which makes n5 the learner.
 func testProxyRemovesMember(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	n, next := c.Restart(3), c.Restart(5) // n4 was a member before, so n6 becomes the next one

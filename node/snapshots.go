@@ -72,7 +72,7 @@ func CheckSnapshot(path string) (SnapshotInfo, error) {
 // that hangs holds up neither the node nor its Close. If dir is on the disk of DataDir, the node shows a Problem,
 // and still copies.
 //
-// If keep is above zero, only so many automatic copies stay. The oldest are deleted after a newer one is whole.
+// If keep is above zero, only so many automatic copies stay. The oldest are deleted once a newer one is complete.
 // That covers only the copies that this cluster has made with a keep above zero; it keeps a list of them in dir.
 // Saved snapshots, those of other clusters and all other files stay.
 func CopyInto(dir string, keep int) func(ctx context.Context, s SnapshotInfo) error {

@@ -75,7 +75,7 @@ func TestSnapshots(t *testing.T) {
 	}
 }
 
-// A reader who takes nothing holds nothing up: the database's file can be rewritten beside it.
+// A stalled reader does not block defragmentation.
 func TestSnapshotToSlowReader(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync})
@@ -108,7 +108,7 @@ func TestSnapshotToSlowReader(t *testing.T) {
 	}
 }
 
-// What has the name of a snapshot is whole, at each moment.
+// A file with a snapshot's name is always complete.
 func TestSnapshotAppearsAtomically(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -142,8 +142,7 @@ func TestSnapshotAppearsAtomically(t *testing.T) {
 	}
 }
 
-// A node takes one by itself once something was written, and none while nothing is; what an
-// ended process left goes.
+// A snapshot is taken only after a write. The temporary files of a dead process are removed.
 func TestAutomaticSnapshots(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)

@@ -76,8 +76,7 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 	}
 }
 
-// The longest duration there is, by which one says that Close has all the time it needs, is
-// no bound that is over at once.
+// The maximum duration, meaning no limit, must not overflow.
 func TestCloseWithMaxTimeout(t *testing.T) {
 	t.Parallel()
 	n, err := Start(t.Context(), Config{CloseTimeout: math.MaxInt64})

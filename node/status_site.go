@@ -16,7 +16,7 @@ import (
 // here some seconds after it began, and its texts may be a minute old.
 type MachineProblems struct {
 	ID   string `json:"id"`   // the node ID
-	Name string `json:"name"` // what people call it; the ID if that is not known
+	Name string `json:"name"` // the display name; the ID if that is not known
 	// Known is false if the machine runs an older version, or does not answer. That is no problem in itself.
 	Known    bool      `json:"known"`
 	Problems []Problem `json:"problems"`       // up to eight; their advice is for that machine. Never nil
@@ -71,7 +71,7 @@ func (p SiteProblem) Where() string {
 	return strings.Join(p.Others, ", ")
 }
 
-// addOtherMachines fills in what the status says of the whole site.
+// addOtherMachines fills in the problems, hung callbacks and healings of all machines.
 func (s *Status) addOtherMachines(f diagnosis.Facts, others []diagnosis.Machine, healed *rules.Healing) {
 	hung := func(machine string, hangs []observe.Hang) {
 		for _, h := range hangs {

@@ -38,7 +38,7 @@ func (b *testNode) takeOverNow(t *testing.T, lost ...string) (r TakeOverReport) 
 	return r
 }
 
-// A copy that was off takes over, and changes the secret. The voter returns with the old secret and newer data.
+// A learner that was off takes over, and changes the secret. The voter returns with the old secret and newer data.
 func TestLostNodeAfterNewSecret(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -178,7 +178,7 @@ func TestExcludedLearner(t *testing.T) {
 	}
 }
 
-// The life of a box with a past: it accepts a code, gets the vote of the inviter that leaves, and restores alone.
+// A node with prior data accepts a code, gets the vote of the inviter that leaves, and restores alone.
 func TestPairingNodeWithPriorData(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// voterAndLearner returns two machines with one vote. The copy has the key "before".
+// voterAndLearner returns two machines with one vote. The learner has the key "before".
 func voterAndLearner(t *testing.T) (c *nodetest.Machines, voter, spare int) {
 	t.Helper()
 	c = nodetest.Cluster(t, 2, node.Config{Voters: 1})
@@ -53,7 +53,7 @@ func hasKeys(t *testing.T, n *node.Node, want ...string) {
 	})
 }
 
-// mustTakeOver gives the word until the node accepts it. On a busy machine a port of the test's network may
+// mustTakeOver retries the take-over until the node accepts it. On a busy machine a port of the test's network may
 // seem open for a moment.
 func mustTakeOver(t *testing.T, n *node.Node, lost ...string) (did node.TakeOverReport) {
 	t.Helper()
@@ -161,7 +161,7 @@ func TestTakeOverFromCorruptNode(t *testing.T) {
 	hasKeys(t, back, "before", "new")
 }
 
-// The lost box ran on behind a broken cable. A person then chooses its data, and the other box gives way.
+// The lost node kept running behind a partition. An operator then chooses its data, and the other node steps down.
 func TestTakeOverWhileTheLostOneRuns(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

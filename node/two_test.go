@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// Two new machines with one vote form a cluster. One of them votes and the other one keeps a copy.
+// Two new machines with one vote form a cluster of a voter and a learner.
 // Both can be exchanged, one after the other.
 func TestTwoMachinesWithOneVote(t *testing.T) {
 	testenv.Long(t)

@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// A node that was run once by another user, as by root beside the service, says how it
-// is given back.
+// After another user has run the node, the error explains how to restore the files' ownership.
 func TestStateOfAnotherUser(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("it takes root to be two users")

@@ -131,7 +131,7 @@ func TestReplayLine(t *testing.T) {
 	}
 }
 
-// What a run left in memory that was killed goes with the next one; what is in use stays.
+// The directories of a killed run are removed by the next run. Those in use stay.
 func TestSweep(t *testing.T) {
 	where := t.TempDir()
 	var dirs []string

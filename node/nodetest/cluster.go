@@ -26,7 +26,7 @@ type Machines struct {
 	t        testing.TB
 	network  *raftNetwork
 	all      []*machine
-	defaults node.Config // the defaults for the configuration of a node that is added later
+	defaults node.Config // for nodes that are added later
 	join     []string
 	dns      *resolver // nil if the join list has addresses
 }

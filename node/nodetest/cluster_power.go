@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// Stop closes node i as in an orderly shutdown, if the program has not done so itself.
+// Stop shuts node i down gracefully, if the program has not done so itself.
 // Its data and its membership stay; see [Machines.Restart].
 func (m *Machines) Stop(i int) {
 	m.t.Helper()
@@ -19,12 +19,10 @@ func (m *Machines) Stop(i int) {
 	x.node = nil
 }
 
-// Kill ends these nodes at the same moment, as kill -9 would. From then on nothing
-// that they send reaches another node. They release no locks, so each lock stays
-// held until its lease ends or its node restarts. They do not hand over
-// leadership, and write nothing more to their lists of leases. The other nodes see
-// closed connections, as after the death of a process. For a machine that falls
-// silent, call [Machines.Isolate] first.
+// Kill stops these nodes at the same moment, as kill -9 would. Nothing that they send reaches another node any more. They
+// release no locks, so each stays held until its lease expires or its node restarts. They do not transfer leadership, and no
+// longer write their lease lists. The other nodes see closed connections, as after the death of a process. To simulate a machine
+// that stops responding, call [Machines.Isolate] first.
 //
 // Unlike after kill -9, the test's own goroutines go on: their contexts end, and their calls
 // return errors. The sockets and the lock file are cleaned up as in a normal shutdown.
@@ -79,7 +77,6 @@ func (m *Machines) Heal(i int) {
 	m.applyIsolation(i)
 }
 
-// applyIsolation cuts or restores the network of machine i, according to its field isolated.
 func (m *Machines) applyIsolation(i int) {
 	x := m.all[i]
 	if x.isolated {
@@ -90,8 +87,7 @@ func (m *Machines) applyIsolation(i int) {
 	m.network.setPartitioned(i, x.isolated)
 }
 
-// close ends all nodes when the test ends. The leader goes last: otherwise it would wait to hand
-// over to a node that is stopping too.
+// close closes all nodes. The leader goes last, or it would try to transfer leadership to a node that is stopping too.
 func (m *Machines) close() {
 	var last *machine
 	var wg sync.WaitGroup

@@ -168,8 +168,7 @@ func get(t *testing.T, ctx context.Context, n *node.Node, k string, opts ...clie
 	return string(r.Kvs[0].Value)
 }
 
-// testContext bounds what takes far less than d on a quiet machine. A busy one gets
-// more time, three minutes at least.
+// testContext returns a context with the timeout d, but at least three minutes, to allow for a busy machine.
 func testContext(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), max(3*d, 3*time.Minute))

@@ -13,11 +13,8 @@ import (
 	"time"
 )
 
-// raftNetwork carries the raft traffic between the members of a cluster. Each member
-// has a tap in front of it, at the address that the others know. The tap
-// terminates TLS and learns from the certificate which node is calling, so a
-// node can be cut off in both directions. It then speaks TLS to its member. mu
-// guards all fields.
+// A raftNetwork carries the raft traffic between members. Each member has a TLS-terminating proxy, its tap, at its advertised
+// address. The tap identifies the caller by its certificate, so a node can be partitioned in both directions.
 type raftNetwork struct {
 	mu          sync.Mutex
 	partitioned map[int]bool
@@ -191,7 +188,6 @@ func (r *relay) close() {
 	}
 }
 
-// setPartitioned takes a machine off the wire, or puts it back.
 func (n *raftNetwork) setPartitioned(i int, off bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -13,6 +13,5 @@ func (v *VirtualNode) Trace() []string {
 	return append([]string(nil), v.trace...)
 }
 
-// CutRaft takes raft from node i, or gives it back, and leaves it gossip and the
-// cluster RPC.
+// CutRaft blocks or restores only the raft traffic of node i.
 func (m *Machines) CutRaft(i int, off bool) { m.network.setPartitioned(i, off) }

@@ -114,8 +114,8 @@ const (
 	atEvents                  // a response of a watch
 )
 
-// decision is one decision about a fault. Every decision draws the same number of random
-// values, so that a method's n-th decision does not depend on the results of earlier ones.
+// A decision selects the fault of one call. Each draws the same number of random values, so that a method's n-th decision does
+// not depend on the results of earlier ones.
 type decision struct {
 	fault   Fault         // "" = none
 	after   bool          // Delay: delay the answer instead of the request; Unknown: execute later
@@ -177,7 +177,7 @@ type faultRate struct {
 	p     float64
 }
 
-// ratesAt is what can go wrong at a site.
+// ratesAt returns the faults that are possible at a site.
 func ratesAt(at faultSite, f *Faults) []faultRate {
 	switch at {
 	case atRead:

@@ -7,18 +7,16 @@ import (
 	"time"
 )
 
-// link sits between one process and the server, and injects the faults. It handles a
-// call in this order. The call waits while the process is paused, and fails if the
-// process is dead. The dice then choose a fault. The call fails if there is no leader,
-// and is otherwise executed. The answer waits while the process is paused, and is lost
-// if the process is dead.
+// A link injects faults between one process and the server. A call waits while the process is paused, and fails if it is dead.
+// Then a fault is drawn. The call fails if there is no leader, and is otherwise executed. The response also waits during a pause,
+// and is lost if the process is dead.
 type link struct {
 	v      *VirtualNode
 	name   string // names the process and its incarnation
 	source *faultSource
 
 	mu         sync.Mutex
-	faults     *Faults       // used only if own is set
+	faults     *Faults       // used only if overridden
 	overridden bool          // use faults instead of the VirtualNode's; nil faults then means none
 	paused     chan struct{} // closed by resume; nil = running
 	leaderless time.Time     // the process has no leader until this time

@@ -62,8 +62,7 @@ func (k *faultyKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...g
 	})
 }
 
-// anyOp reports whether either branch of t has, at any depth, an operation for which
-// the function is returns true.
+// anyOp reports whether an operation in either branch of t matches, at any depth.
 func anyOp(t *pb.TxnRequest, match func(*pb.RequestOp) bool) bool {
 	for _, ops := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
 		for _, op := range ops {
@@ -76,5 +75,5 @@ func anyOp(t *pb.TxnRequest, match func(*pb.RequestOp) bool) bool {
 }
 
 func isWrite(op *pb.RequestOp) bool        { return op.GetRequestRange() == nil }
-func isLinearizable(op *pb.RequestOp) bool { return !op.GetRequestRange().GetSerializable() } // needs a majority
+func isLinearizable(op *pb.RequestOp) bool { return !op.GetRequestRange().GetSerializable() }
 func isPut(op *pb.RequestOp) bool          { return op.GetRequestPut() != nil }

@@ -215,7 +215,7 @@ func (f *faultyWatch) injectCompaction() {
 // wait sleeps for d. It returns false early if the consumer has gone or the process ends.
 func (f *faultyWatch) wait(d time.Duration) bool { return f.l.sleep(f.ctx, d) == nil }
 
-// deliver hands r to the consumer, which hears nothing while the process is paused.
+// deliver sends r to the consumer, once the process is not paused.
 func (f *faultyWatch) deliver(r clientv3.WatchResponse) bool {
 	if f.l.awaitRunning() != nil {
 		return false

@@ -37,7 +37,7 @@ func (v *VirtualNode) countObserved(f Fault) {
 	v.observed[f]++
 }
 
-// maxTraceLines is how many notes a failed seed prints.
+// maxTraceLines limits the trace that a failed seed prints.
 const maxTraceLines = 60
 
 // tracef records what was done to a process, for the report that a failed seed prints.

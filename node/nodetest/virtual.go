@@ -17,12 +17,11 @@ import (
 // instead of the seeds that the test asks for. Its value is one seed, such as "17", or a list such as "3,17,100-200".
 const SeedVariable = "QUORATE_SEED"
 
-// The constant "enough" limits failures: once this many seeds have failed, Virtual starts no further seeds. One bug in
-// the code under test often makes all seeds fail.
+// maxFailedSeeds stops a run early, since one bug often makes all seeds fail.
 const maxFailedSeeds = 3
 
-// Virtual runs fn once for each random seed 1, 2, and so on, up to the argument "seeds". The runs are subtests with
-// names such as seed=1. Each run gets a fresh etcd server that uses virtual time: the fake clock of testing/synctest.
+// Virtual runs fn once for each seed from 1 to seeds, in subtests such as seed=1. Each run gets a fresh etcd server in virtual
+// time: the fake clock of testing/synctest.
 //
 // fn runs inside a testing/synctest bubble, and must follow the rules of that package. In particular, every goroutine
 // that fn starts must end. When fn returns, the context of each simulated process of v is cancelled; see
@@ -136,4 +135,4 @@ func parseSeeds(text string, n int) ([]int64, error) {
 	return list, nil
 }
 
-const maxSeeds = 10_000_000 // the most seeds that one range in QUORATE_SEED may have
+const maxSeeds = 10_000_000 // in one range of QUORATE_SEED

@@ -31,19 +31,19 @@ type VirtualNode struct {
 
 	waiting    chan struct{}  // holds a token while Elapse waits for the bubble
 	ending     chan struct{}  // closed when the test's function has returned
-	background sync.WaitGroup // requests on their way, and processes that are ending
+	background sync.WaitGroup // delayed requests, and exiting processes
 
 	mu             sync.Mutex
 	ended          bool
 	faults         *Faults
 	leaderless     time.Time
-	noSpaceUntil   time.Time     // until when there is no space
+	noSpaceUntil   time.Time
 	leaderNotifier wait.Notifier // signals that a process may have lost the leader
 	processes      map[string]*Process
 	started        map[string]int
 	injected       map[Fault]int
 	observed       map[Fault]int
-	trace          []string // the latest notes, at most maxTraceLines
+	trace          []string // the last maxTraceLines lines
 	dropped        int
 }
 

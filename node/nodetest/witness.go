@@ -9,8 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// A callObserver follows one call of the etcd client through all of the client's own
-// retries. So in the end it knows which faults reached the caller.
+// A callObserver follows one call through the etcd client's retries, to find out which faults reached the caller.
 type callObserver struct {
 	mu      sync.Mutex
 	delayed bool
@@ -19,7 +18,7 @@ type callObserver struct {
 
 type observerKey struct{}
 
-// recordFault records a fault with the witness of ctx's call, if there is one.
+// recordFault reports f to the observer in ctx, if any.
 func recordFault(ctx context.Context, f Fault) {
 	o, _ := ctx.Value(observerKey{}).(*callObserver)
 	if o == nil || f == "" {
@@ -34,7 +33,7 @@ func recordFault(ctx context.Context, f Fault) {
 	o.last = f
 }
 
-// observeCall adds a witness to the context of a call. Pass the call's error to report afterwards.
+// observeCall adds an observer to ctx. Pass the call's error to report afterwards.
 func (l *link) observeCall(ctx context.Context) (_ context.Context, report func(error)) {
 	o := &callObserver{}
 	return context.WithValue(ctx, observerKey{}, o), func(err error) {

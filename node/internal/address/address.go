@@ -17,9 +17,9 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Advertiser is the address that this node advertises; rule.go has the rule that chooses it. If the choice changes, the node
-// restarts in-process. A node with data also starts while no address can be found, and then advertises its former one.
-// After Start has returned, the state loop owns the fields.
+// An Advertiser tracks the address that this node advertises; rule.go chooses it. If the choice changes, the node restarts
+// in-process. A node with data also starts without an address, and then advertises its former one. After Start has returned, the
+// state loop owns the fields.
 type Advertiser struct {
 	Names *Names // set before the first call of Choose; may be nil
 
@@ -105,7 +105,7 @@ func foundingAddr(s bootstrap.State) netip.Addr {
 	return netip.Addr{}
 }
 
-// Reset is for a node that advertises no address any more.
+// Reset clears the address of a node that no longer advertises one.
 func (a *Advertiser) Reset() { a.adopt(candidate{}) }
 
 // DetectChange checks whether the advertised address is still right. It returns true if the node should move to an address
@@ -160,7 +160,7 @@ func Listen(configured string, seeds []netip.AddrPort) netip.Addr {
 	return netip.IPv4Unspecified() // a machine without IPv6
 }
 
-// Next returns the new address that Moved has found.
+// Next returns the new address that DetectChange has found.
 func (a *Advertiser) Next() netip.Addr { return a.next }
 
 // Problem returns what is wrong with the address, or nil. Any goroutine may call it.

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Once the network is up it is seen whether the others were told right.
+// The advertised address is verified once the network is up.
 func TestNetworkComesUp(t *testing.T) {
 	for _, tt := range []struct{ was, is, say string }{
 		{"10.0.0.1", "10.0.0.1", ""},
@@ -28,8 +28,7 @@ func TestNetworkComesUp(t *testing.T) {
 	}
 }
 
-// A machine whose address changes while its node runs says so, and what to do: to the
-// others it is just gone.
+// An address change is reported with advice: to its peers the node just looks unreachable.
 func TestAddressChangeIsDetected(t *testing.T) {
 	seeds := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:4780")}
 	for _, tt := range []struct{ was, is, say string }{

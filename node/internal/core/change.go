@@ -15,17 +15,15 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Change is the only way to change the data, the secrets or the address of a running node. It stops the parts of the
-// node that r.Scope selects, calls r.Apply to change the node's files, and starts those parts again as Start does.
+// Change is the only way to change the data, secrets or address of a running node. It stops the components in change.Scope,
+// calls change.Apply, and starts them again.
 //
-// The program's recipe objects (mutexes, elections and so on) stay usable. The sockets of the node and of its
-// applications stay open. Calls on those objects and sockets wait during the change. Watches continue afterwards,
-// unless the change replaces the data: then they end as compacted.
+// Recipes and sockets stay usable, but their calls block during the change. Watches resume afterwards, or fail as compacted
+// if the data was replaced.
 //
 // Like Start, Change does not wait for quorum. ctx limits only the steps before anything stops.
 //
-// The state loop (the goroutine that watches the node's status) and the handlers of the cluster RPC must call
-// ChangeLater instead of Change. Change waits for them to end, so a direct call would deadlock.
+// The state loop and the cluster RPC handlers must use ChangeAsync: Change waits for them to exit, and would deadlock.
 func (c *Core) Change(ctx context.Context, change env.Change) error {
 	unlock, err := c.lockAll(ctx)
 	if err != nil {
@@ -55,12 +53,11 @@ func (c *Core) Change(ctx context.Context, change env.Change) error {
 	return c.restart(ctx, change)
 }
 
-// State returns a cached copy of the state file, which holds the node's identity. Call State only from inside the
-// callback env.Change.Apply. If the Change has stopped the whole node, the copy dates from that stop. Otherwise it
-// dates from the node's last start.
+// State returns the cached state file. Call it only from env.Change.Apply. It dates from the stop if the Change has stopped
+// the whole node, and otherwise from the last start.
 func (c *Core) State() bootstrap.State { return c.state }
 
-// restart carries out a Change that stops the whole node and starts it again, within the same process.
+// restart stops the whole node, applies the change, and starts the node again in-process.
 func (c *Core) restart(ctx context.Context, change env.Change) error {
 	c.Log.Info("the node is restarting in-process", "why", change.Why)
 	c.Events.Add(events.Event{Type: "renewing", Text: "the node is restarting in-process: " + change.Why})
@@ -98,9 +95,8 @@ func (c *Core) restart(ctx context.Context, change env.Change) error {
 	return applyErr
 }
 
-// restartMember carries out a restore on a node that is not part of a cluster. It stops the member, calls r.Apply, and
-// starts the member again. Apply commits the restore by writing the etcd cluster ID of the restored data to the state
-// file. If Apply has done so, the member starts on the restored data. Otherwise it starts on the old data.
+// restartMember restores a single node. change.Apply commits the restore by writing the new etcd cluster ID to the state
+// file. Without that commit, the member restarts on the old data.
 func (c *Core) restartMember(change env.Change) error {
 	ctx := context.WithoutCancel(c.Life)
 	err := c.Router.ReplaceHistory(func() error {
@@ -114,7 +110,7 @@ func (c *Core) restartMember(change env.Change) error {
 	disk, err := c.Dir.LoadState()
 	if err == nil {
 		if disk.EtcdCluster != c.state.EtcdCluster { // the restore is committed, so ignore an error of Apply
-			// Set only these fields: the state loop still runs, and reads the other fields of n.state.
+			// Set only these fields: the state loop is still running, and reads the others.
 			c.state.EtcdCluster = disk.EtcdCluster
 			c.state.EtcdMember = disk.EtcdMember
 			c.state.Starts = disk.Starts
@@ -135,11 +131,9 @@ func (c *Core) restartMember(change env.Change) error {
 	return applyErr
 }
 
-// ChangeLater starts a goroutine that calls Change and passes the result to the callback done. The callback may be nil.
-// Close waits for that goroutine.
+// ChangeAsync runs Change on a goroutine that Close waits for, and passes the result to done, which may be nil.
 //
-// Only the state loop and the handlers of the cluster RPC may call ChangeLater. Close ends those callers first, so no
-// new goroutine can start while Close waits.
+// Only the state loop and the cluster RPC handlers may call it. Close stops them first, so no goroutine starts while it waits.
 func (c *Core) ChangeLater(change env.Change, done func(error)) {
 	c.tasks.Go(func() {
 		err := c.Change(c.Life, change)
@@ -152,14 +146,12 @@ func (c *Core) ChangeLater(change env.Change, done func(error)) {
 	})
 }
 
-// UseData takes the lock that guards two things in the data directory: snapshots, and data that the node has set aside.
-// It waits while a Change, or another caller of UseData, holds that lock. The returned function releases the lock.
+// LockData locks the snapshots and the retained data. A Change holds this lock too.
 func (c *Core) UseData(ctx context.Context) (unlock func(), err error) {
 	return c.dataMu.Lock(ctx, "another snapshot")
 }
 
-// lockAll takes both locks that a Change needs. It waits until Start has returned, no other Change runs, and nobody
-// holds the lock of UseData.
+// lockAll acquires changeMu and then dataMu.
 func (c *Core) lockAll(ctx context.Context) (unlock func(), err error) {
 	ctx, cancel := c.WhileAlive(ctx)
 	defer cancel()
@@ -180,23 +172,19 @@ func (c *Core) lockAll(ctx context.Context) (unlock func(), err error) {
 	return unlock, nil
 }
 
-// revokeTimeout limits how long a restart waits to revoke the leases of this node's locks and leaderships. The program may
-// be running a callback under such a lease, and the lease can be revoked only after that callback has returned.
-//
-// A short wait is enough, because a lease that is not revoked does no harm. Either it expires after its TTL, or the
-// node stops using the data that contains the lease.
+// revokeTimeout limits how long a restart waits for callbacks to return, so that it can revoke their leases. It can be short:
+// an unrevoked lease either expires, or is in data that the node stops using.
 const revokeTimeout = 200 * time.Millisecond
 
-// revokeHolds releases this node's locks, leaderships and other claims, and tells their holders of the loss.
+// revokeHolds releases this node's locks and other claims, and notifies their holders.
 func (c *Core) revokeHolds(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
 	defer cancel()
 	_ = c.Clients.releaseAll(ctx) // an error means only that a lease was not revoked
 }
 
-// suspend stops the node's parts for a restart: the state loop, the driver, the member, gossip and the cluster RPC. The
-// driver is the membership loop of package bootstrap. If suspend returns an error, the member may still be writing to
-// its directory.
+// suspend stops the state loop, the driver, the member, gossip and the cluster RPC. After an error, the member may still be
+// writing to its directory.
 func (c *Core) suspend() error {
 	c.cancel()
 	c.loop.Wait()
@@ -227,8 +215,7 @@ func (c *Core) suspend() error {
 	return nil
 }
 
-// resume repeats the steps of Start that suspend has undone. It does so even if Close has begun, since Close needs
-// a running member to release the node's locks.
+// resume undoes suspend. It does so even if Close has begun, which needs a member to release the node's locks.
 func (c *Core) resume() error {
 	id := c.ID()
 	c.monitor.leaderKnown.Set(false)
@@ -258,9 +245,8 @@ func (c *Core) failRestart(err error) error {
 	return err
 }
 
-// rekey switches the node to the secrets in the file paired.json, without stopping the member. That file holds the
-// cluster and secret that the node got by pairing with another machine. The caller must hold n.changing. After an error
-// the caller must restart the node, since some parts may still use the old secrets.
+// rekey switches to the secrets in paired.json without stopping the member. The caller holds changeMu, and must restart the
+// node after an error, since some components may still use the old secrets.
 //
 // If an old secret is no longer trusted, rekey closes every connection with another node, because any of them may have
 // been authenticated with that secret. No lease expires and the raft leader does not change, since the connections are
@@ -287,9 +273,8 @@ func (c *Core) rekey() error {
 	if err := errors.Join(cl.RPC.Retrust(server, disconnect), cl.Gossip.Rekey(key[:], c.Identity.GossipSecrets())); err != nil {
 		return err
 	}
-	// n.Member() is also nil while a member is still starting, and such a member may have read the old certificates.
-	// The flag Started in the state file is always set before a member starts. So if the flag is false, no member is
-	// starting, and the next member will read the new certificates.
+	// Member is also nil while a member is starting, perhaps with the old certificates. State.Started is set before any start,
+	// so if it is false, the next member will read the new ones.
 	if m := c.Member(); m != nil {
 		return m.Retrust(disconnect)
 	} else if cl.Member.State().Started {

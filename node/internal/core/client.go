@@ -9,10 +9,8 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// A client is a served node that never gets a member: see node.Config.Client. It runs neither gossip nor a
-// cluster RPC server, so no other node knows it.
-
-// startClient begins to look for the members.
+// startClient starts member discovery for node.Config.Client. A client runs neither gossip nor a cluster RPC server, so no
+// other node knows it.
 func (c *Core) startClient() error {
 	list, err := c.cfg.JoinList()
 	if err != nil {

@@ -14,9 +14,9 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Clients are the recipes' clients of a node. Start sets the fields.
+// Clients holds a node's recipe clients. Start sets the fields.
 type Clients struct {
-	Own    *recipes.Client // of this process; see Core.Started
+	Own    *recipes.Client // for this process; see Core.Recipes
 	leases *datadir.Leases // those of Own
 
 	// callers holds locks for other processes, which use the control socket. They keep running if this
@@ -37,7 +37,7 @@ func (c *Clients) releaseAll(ctx context.Context) error {
 	return errors.Join(c.Own.Rest(ctx), <-callersErr)
 }
 
-// Resume lets the calls of recipes go on after ReleaseHolds.
+// Resume unblocks recipe calls after ReleaseHolds.
 func (c *Clients) Resume() {
 	c.Own.Resume()
 	c.callers.Resume()
@@ -71,7 +71,7 @@ func (c *Clients) AddApp(callers *recipes.Client, files *files.Keeper) {
 	c.apps = append(c.apps, app{callers, files})
 }
 
-// forEachClient calls do concurrently for the client own, unless that is nil, and for that of each application.
+// forEachClient calls do concurrently for own, unless it is nil, and for each application's client.
 func (c *Clients) forEachClient(own *recipes.Client, do func(*recipes.Client) error) error {
 	errs := make([]error, len(c.apps)+1)
 	var done sync.WaitGroup

@@ -19,9 +19,8 @@ import (
 // closeOverhead is how long Close may take beyond CloseTimeout. Most of it is for stopping the member.
 const closeOverhead = env.StopTimeout + 5*time.Second
 
-// closeWithTimeout closes the node, and gives up after a time limit. The limit is needed because an
-// in-process read waits for the disk, whatever its context says. The remaining work ends when the
-// disk answers, or with the process.
+// closeWithTimeout bounds close, because an in-process read waits for the disk regardless of its context. After a timeout,
+// close continues in the background.
 func (c *Core) closeWithTimeout() error {
 	c.Clients.Own.Drain(c.Life) // this process's handlers finish, while their results can still be stored
 	c.parts.Closing()           // it has its own time limit
@@ -69,8 +68,7 @@ func (c *Core) close() error {
 	return errors.Join(errs...)
 }
 
-// stopMember ends the driver, then the member, then gossip and the cluster RPC, by which the
-// others reach this node.
+// stopMember stops the driver, then the member, then gossip and the cluster RPC.
 func (c *Core) stopMember() error {
 	var errs []error
 	if c.Cluster() != nil {
@@ -88,9 +86,8 @@ func (c *Core) stopMember() error {
 	return errors.Join(errs...)
 }
 
-// kill ends the node as if its process were killed: it releases nothing and tells no other node.
-// The test has shut hook.Gate, so no message reaches the other nodes. The files stay as they are,
-// including the list of leases that the next start revokes.
+// kill simulates the death of the process: it releases nothing, and the test has closed Hook.Gate, so no peer is notified.
+// The files stay as they are, including the lease list that the next start revokes.
 func (c *Core) kill() {
 	c.closeOnce.Do(func() {
 		c.Clients.leases.Freeze()
@@ -123,9 +120,8 @@ func (c *Core) Close() error {
 	return err
 }
 
-// awaitAbortedMember waits for the end of a member whose start was interrupted, and reports whether the member
-// ended in time. On a new directory that takes milliseconds. If the member's files were removed
-// before its end, the member would die, and a dead member stays in memory until the process ends.
+// awaitAbortedMember reports whether a member whose start was cancelled exits in time, which takes milliseconds on a new
+// directory. Removing its files earlier would crash it, and a crashed member stays in memory until the process exits.
 func (c *Core) awaitAbortedMember() bool {
 	cleared := embed.Clearing(c.Dir.Member())
 	if cleared == nil {
@@ -139,8 +135,7 @@ func (c *Core) awaitAbortedMember() bool {
 	}
 }
 
-// releaseResources undoes acquireDataDir and openControl. clean says that the member no longer
-// uses the directory.
+// releaseResources undoes acquireDataDir and openControl. clean means that the member no longer uses the directory.
 func (c *Core) releaseResources(clean bool) {
 	c.Journal.Close()
 	c.Files.release()
@@ -163,8 +158,7 @@ func (c *Core) releaseResources(clean bool) {
 	}
 }
 
-// closeClients releases what this process and its callers hold. Callers are told to end their
-// work, and get time to do so.
+// closeClients releases the holds of this process and its HTTP callers, who are notified and get time to finish.
 func (c *Core) closeClients(ctx context.Context) error {
 	callersErr := make(chan error, 1)
 	go func() {

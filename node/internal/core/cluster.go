@@ -28,7 +28,7 @@ func (c *Core) startCluster(ctx context.Context) error {
 	}
 	cl := &env.Cluster{}
 	defer func() {
-		if cl.Driver == nil { // f was not published, so no other code closes its ports
+		if cl.Driver == nil { // not published, so nothing else closes its ports
 			cl.Close()
 		}
 	}()
@@ -151,7 +151,7 @@ func (c *Core) tapRaft(public netip.AddrPort, server, client *tls.Config) (netip
 	return inner, err
 }
 
-// describeSelf returns what this node tells others about itself.
+// describeSelf returns this node's response to a peer's state query.
 func (c *Core) describeSelf() bootstrap.Answer {
 	a := c.Cluster().Member.Answer()
 	a.Leaderless = c.monitor.leaderless.Elapsed() >= diagnosis.LeaderlessGrace
@@ -159,8 +159,7 @@ func (c *Core) describeSelf() bootstrap.Answer {
 	return a
 }
 
-// onDriverEvent turns a step of the driver into an event. The driver's "started" becomes
-// "member_started", since "started" is the event at the end of Start.
+// onDriverEvent records a driver event. It renames "started", which is already the event at the end of Start.
 func (c *Core) onDriverEvent(e bootstrap.DriverEvent) {
 	if e.Type == "started" {
 		e.Type = "member_started"
@@ -168,9 +167,8 @@ func (c *Core) onDriverEvent(e bootstrap.DriverEvent) {
 	c.Events.Add(events.Event{Type: e.Type, Text: e.Text})
 }
 
-// awaitFirstStart waits until the driver has tried to start the member, or has
-// decided not to. A member may die during its start because its disk is an old
-// copy. The other nodes know whether the disk is an old copy; see awaitDiskCheck.
+// awaitFirstStart waits until the driver has tried to start the member, or has decided not to. If the member dies of
+// corruption, it also waits for the peers to report whether the disk was rolled back; see awaitDiskCheck.
 func (c *Core) awaitFirstStart(ctx context.Context) error {
 	tried := c.Runner.firstStartDone
 	var startErr error
@@ -205,7 +203,7 @@ func (c *Core) awaitFirstStart(ctx context.Context) error {
 	}
 }
 
-// ownAddresses returns this node's record for rosters and cluster RPC answers.
+// ownAddresses returns this node's record for rosters and cluster RPC responses.
 func (c *Core) ownAddresses(ctx context.Context, listen netip.Addr, list bootstrap.JoinList, p bootstrap.Ports) (bootstrap.Own, error) {
 	cfg := c.Config()
 	ownName := cfg.OwnJoinName(list, p.Gossip)

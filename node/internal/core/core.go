@@ -46,9 +46,8 @@ type Core struct {
 	Clients *Clients
 	Files   Files
 
-	// SawVoters is set once this node has seen that it is not needed as a voter: the cluster has enough voters, and all
-	// of them are running. Only a node that has no member and sends its etcd calls to other nodes sets the flag.
-	// [Core.Settled] normally waits for a local member, but skips that wait if the flag is set.
+	// SawVoters is set once a proxy node has seen enough voters, all of them running. [Core.Settled] then does not wait for a
+	// local member.
 	SawVoters atomic.Bool
 
 	owner       env.Owner
@@ -58,18 +57,18 @@ type Core struct {
 	control     *api.Server
 
 	changeMu wait.Mutex     // Start, Change and Close hold it
-	dataMu   wait.Mutex     // guards the snapshots, and data that the node has set aside; see UseData
-	tasks    sync.WaitGroup // the goroutines of ChangeLater
+	dataMu   wait.Mutex     // guards snapshots and retained data
+	tasks    sync.WaitGroup // the goroutines of ChangeAsync
 
-	// Start and Change write these fields while they hold n.changing.
+	// Start and Change write these fields under changeMu.
 	state   bootstrap.State // the content of the state file (the node's identity) at the last start
 	raft    raftURLs
 	claimed bool // this process has written state.Advertised; see claimIdentity
 
 	healed atomic.Pointer[rules.Healing] // state.Healed, for readers that hold no lock
 
-	cancel   context.CancelFunc // ends the state loop
-	loop     sync.WaitGroup     // the goroutine of the state loop, and the others that end with it
+	cancel   context.CancelFunc // stops the state loop
+	loop     sync.WaitGroup     // the state loop, and the goroutines that stop with it
 	monitor  monitor
 	address  address.Advertiser
 	usage    usage.Survey
@@ -83,26 +82,20 @@ type Core struct {
 
 // Parts are all that the core knows of the features. Every field is required.
 type Parts struct {
-	// Routes returns the HTTP routes of the control socket, the Unix socket that the peer command talks to. Routes is
-	// called at the first request.
+	// Routes returns the handler of the control socket. It is called at the first request.
 	Routes func() http.Handler
 	// FormatMembers converts the list of members to the value that an HTTP response encodes as JSON.
 	FormatMembers func([]diagnosis.Member) any
 
-	// The functions Etcd and Pair each handle a connection from another node. The first gets the connections that carry
-	// etcd calls for this node's member. The second gets the connections for pairing, the procedure by which two
-	// machines come to share a cluster and its secret.
+	// Etcd and Pair handle connections from other nodes, for proxied etcd requests and for pairing.
 	Etcd, Pair func(net.Conn)
-	// Secret answers another node's request during a change of the cluster secret.
+	// Secret handles a peer's request during a secret rotation.
 	Secret func(context.Context, bootstrap.SecretRequest) bootstrap.SecretAnswer
-	// The function Records handles another node's request for this node's event journal, or for this node's part of a
-	// support report.
+	// Records handles a peer's request for this node's journal, or for its part of a support report.
 	Records func(context.Context, []byte) []byte
-	// The function Packet is called for each packet that arrives at the gossip port. It returns true if it has handled
-	// the packet.
+	// Packet is called for each packet on the gossip port, and reports whether it has handled it.
 	Packet func(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool
-	// Connect returns the functions through which this node reaches the members of other nodes. If this node is part of
-	// a cluster, Connect is called at each start and restart, before the membership loop of package bootstrap starts.
+	// Connect returns the route to remote members. In a cluster it is called at each start and restart, before the driver starts.
 	Connect func(*bootstrap.Asker) env.Route
 	// Remove is called if a client of etcd wants to remove the member with that raft ID.
 	Remove func(context.Context, uint64) error
@@ -115,13 +108,11 @@ type Parts struct {
 	// Open is called late in Start: the member runs, and the clients for the recipes exist. If Open fails, it must
 	// leave nothing open.
 	Open func() error
-	// Loops lists the features' background functions. Each runs on its own goroutine, from the end of Start until its
-	// context ends. When [Core.Change] restarts the node, it ends these functions and then runs them again.
+	// Loops each run on a goroutine from the end of Start until their context is done. A restart stops and reruns them.
 	Loops []func(context.Context)
 	// Closing is called early in Core.Close, while the node still works. Closing must set its own timeout.
 	Closing func()
-	// Close undoes Open, and may be called twice. Programs may hold locks and other claims through the node's HTTP API.
-	// Before the core calls Close, it tells them to release those claims, and waits up to Config.CloseTimeout.
+	// Close undoes Open, and may be called twice. HTTP callers have had Config.CloseTimeout to release their holds by then.
 	Close func()
 
 	// Urgent and Minor return the features' problems, and must not block. The status lists the urgent problems near its
@@ -182,12 +173,9 @@ func (c *Core) Ready(ctx context.Context) error {
 	}
 }
 
-// Probe is like Ready, but for callers with a short timeout. If the local member has recently been slow to answer
-// reads, a quorum check might not finish within that timeout. Probe then skips the check and succeeds at once, unless
-// Router reports that the quorum is lost.
-//
-// Router's report is recent enough to replace the check. A slow member makes linearizable reads continuously, and
-// records a loss of quorum if a read gets no answer for three seconds.
+// Probe is like Ready, but for callers with a short timeout, which a slow member's quorum check might exceed. For such a
+// member it relies on Router's last result. That is recent enough: a slow member makes linearizable reads continuously, and
+// records quorum loss if one takes three seconds.
 func (c *Core) Probe(ctx context.Context) error {
 	if m := c.Member(); m != nil && m.Slow() {
 		if fact, _ := c.Router.Majority(); fact.Lost == nil {
@@ -197,12 +185,9 @@ func (c *Core) Probe(ctx context.Context) error {
 	return c.Ready(ctx)
 }
 
-// AwaitService waits until the member answers requests. It is called after a restore or a take-over. In a take-over, a
-// node that has lost its quorum for good becomes the only voter of a new cluster. Without the wait, a script that asks
-// for the status right afterwards could see a node that does not serve yet.
-//
-// The wait is normally short, since a single member elects itself in milliseconds. The wait may time out if the disk
-// hangs. AwaitService then only logs a warning, because the node's status already reports such a disk.
+// AwaitService waits until the member serves requests after a restore or a take-over, so that a script's next command finds
+// the node ready. A single member elects itself in milliseconds. A timeout is only logged, because the status already reports
+// a hung disk.
 func (c *Core) AwaitService() {
 	ctx, cancel := context.WithTimeout(c.Life, env.StopTimeout)
 	defer cancel()

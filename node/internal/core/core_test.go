@@ -27,7 +27,7 @@ func newUnstartedCore(t *testing.T) *Core {
 	return n
 }
 
-// Whichever write of a start finds the disk full, the error says how to make room.
+// Whichever write finds the disk full, the error has advice on freeing space.
 func TestStartExplainsAFullDisk(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	n := New(t.Context(), env.Config{Name: "a", DataDir: dir})

@@ -36,7 +36,7 @@ type Files struct {
 // Root returns the directory of all files.
 func (f *Files) Root() string { return f.dir }
 
-// Apart reports whether the files have a directory of their own, which other users may enter.
+// HasOwnDir reports whether the files are outside the data directory, where other users may access them.
 func (f *Files) Apart() bool { return f.unlock != nil }
 
 func (c *Core) openFiles() (err error) {
@@ -181,9 +181,7 @@ func filesProblems(lags []files.Lag, dir, app string) (all []problem.Problem) {
 	return all
 }
 
-// Files are kept outside the store, so they too decide whether a machine may be stopped.
-
-// awaitSettled waits until this machine has its copies.
+// awaitSettled waits until this machine has replicated the files.
 func (f *Files) awaitSettled(ctx context.Context) error {
 	err := f.Settled(ctx)
 	if err != nil && ctx.Err() != nil {
@@ -192,8 +190,8 @@ func (f *Files) awaitSettled(ctx context.Context) error {
 	return err
 }
 
-// soleHolders returns the machines that have the only copy of some files. The keys of a machine outlive it by a
-// TTL, so only machines that answer count.
+// soleHolders returns the machines that have the only replica of some files. A machine's keys outlive it by a TTL, so only
+// reachable machines count.
 func (f *Files) soleHolders(all []diagnosis.Member) map[string]files.Sole {
 	var running map[string]bool
 	return f.Soles(func(id string) bool {
@@ -209,7 +207,7 @@ func (f *Files) soleHolders(all []diagnosis.Member) map[string]files.Sole {
 	})
 }
 
-// annotateMembers notes which machines must not be stopped because of their files, and what this one lacks.
+// annotateMembers marks sole holders as unsafe to stop, since raft does not replicate files, and records what this node lacks.
 func (f *Files) annotateMembers(all []diagnosis.Member) {
 	soles := f.soleHolders(all)
 	for i := range all {
@@ -223,7 +221,7 @@ func (f *Files) annotateMembers(all []diagnosis.Member) {
 	}
 }
 
-// Refresh learns of the latest puts. Without a majority, the last known ones have to do.
+// Refresh catches up with the latest puts. Without quorum it keeps the last known ones.
 func (f *Files) Refresh(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

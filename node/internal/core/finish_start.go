@@ -93,8 +93,7 @@ func (c *Core) RevokeInherited(ctx context.Context) {
 
 const maxWriteAttempts = 5
 
-// retryWrite retries a write until it succeeds, at most maxWriteAttempts times: a request can get lost
-// between two members. The write must do no harm if it is made twice.
+// retryWrite retries an idempotent write, because a proposal can get lost between members.
 func retryWrite(ctx context.Context, write func(context.Context) error) (err error) {
 	for range maxWriteAttempts {
 		try, cancel := context.WithTimeout(ctx, env.WriteTimeout)
@@ -107,8 +106,7 @@ func retryWrite(ctx context.Context, write func(context.Context) error) (err err
 	return err
 }
 
-// uniquePeerURL returns the peer URL that the member m can publish. If etcd's list still has that URL
-// for another member, spelled returns the same URL in a different spelling.
+// uniquePeerURL returns url, or an equivalent spelling if etcd still lists url for another member.
 func uniquePeerURL(m *embed.Member, url string) string {
 	self := m.Status().ID
 	if slices.ContainsFunc(m.Members(), func(x embed.MemberInfo) bool { return x.ID != self && slices.Contains(x.PeerURLs, url) }) {

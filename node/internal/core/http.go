@@ -29,9 +29,9 @@ func (c *Core) API(streams api.Capacity) api.API {
 	}}
 }
 
-// Started returns the node's client; nil while the node is still starting.
+// Recipes returns the node's recipe client, or nil while the node is starting.
 func (c *Core) Started() *recipes.Client {
-	if c.Starting() { // Start sets n.Clients.Own before it changes the phase
+	if c.Starting() { // Start sets Clients.Own before it changes the phase
 		return nil
 	}
 	return c.Clients.Own
@@ -51,7 +51,7 @@ func (c *Core) peerNames() map[string]string {
 // Holds returns the handlers through which HTTP callers hold locks and other recipes.
 func (c *Core) Holds() *api.Holds {
 	return &api.Holds{Room: api.AtMost(maxHolds), Caller: c.Audit.Caller, API: c.API(nil), Client: func() *recipes.Client {
-		if c.Starting() { // Start sets n.Clients.callers before it changes the phase
+		if c.Starting() { // Start sets Clients.callers before it changes the phase
 			return nil
 		}
 		return c.Clients.callers

@@ -25,10 +25,9 @@ import (
 // processes, and its next start, expect them.
 const fileCheckInterval = time.Second
 
-// checksPerCertRepair is the number of such checks between two that read the certificates.
 const checksPerCertRepair = 10
 
-// fileWatcher are the files that a running node must keep: the lock of its directory, its sockets and its data.
+// A fileWatcher detects the removal of a running node's lock file, sockets and data.
 type fileWatcher struct {
 	*env.Env
 	member func() *embed.Member
@@ -36,12 +35,10 @@ type fileWatcher struct {
 	socket *listen.Socket // the control socket
 
 	problems atomic.Pointer[[]problem.Problem] // the last result of watch
-	sawGuard bool                              // a guard was seen; owned by watch
+	sawGuard bool                              // owned by watch
 }
 
-// watch detects when somebody removes the files of the running node. It opens removed sockets
-// again, and reports removed data as a problem. It runs on its own goroutine, since a hung disk
-// would block it.
+// watch reopens removed sockets, and reports removed data. It has its own goroutine, since a hung disk would block it.
 func (w *fileWatcher) watch(ctx context.Context) {
 	for round := 1; wait.Sleep(ctx, fileCheckInterval); round++ {
 		var ps []problem.Problem
@@ -62,7 +59,7 @@ func (w *fileWatcher) reopenSockets() *problem.Problem {
 	l := w.socket
 	if !l.Found() {
 		if filepath.Dir(w.Sockets.Control) == w.Dir.Path && !exists(w.Dir.Path) {
-			return sockets.Gone(w.Sockets.Control, errors.New("it was in the data directory, which is gone")) // a new directory would be in the way when a person puts the old one back
+			return sockets.Gone(w.Sockets.Control, errors.New("it was in the data directory, which is gone"))
 		}
 		reopened, err := w.Sockets.Listen()
 		if err != nil {
@@ -121,8 +118,7 @@ func exists(path string) bool {
 	return !isNotExist(err)
 }
 
-// isNotExist reports whether err says that there is no such file. After any other error the file
-// may exist.
+// isNotExist reports whether err proves that the file is absent.
 func isNotExist(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
@@ -141,8 +137,8 @@ func (w *fileWatcher) checkGuard() *problem.Problem {
 		Do:  "restart the program under peer guard when convenient"}
 }
 
-// checkDescriptors returns a problem if the process can open no more files. Its connections go on, so
-// nothing else would show why files, snapshots and new connections fail.
+// checkDescriptors reports file descriptor exhaustion. Existing connections keep working, so nothing else would explain why
+// files, snapshots and new connections fail.
 func checkDescriptors() *problem.Problem {
 	f, err := os.Open(os.DevNull)
 	f.Close()

@@ -19,11 +19,11 @@ import (
 
 const (
 	loopInterval     = time.Second
-	loopStallTimeout = 15 * time.Second // a state loop that has not run for this long is stuck
+	loopStallTimeout = 15 * time.Second
 )
 
-// run is the state loop: it turns what the member does into events, renews certificates, and ends
-// the node when the member ends. Healthy checks its beat, for the process's watchdog.
+// run is the state loop: it turns status changes into events, renews certificates, and stops the node if the member dies.
+// Healthy checks its heartbeat.
 func (c *Core) run(ctx context.Context) {
 	t := time.NewTicker(loopInterval)
 	defer t.Stop()
@@ -101,7 +101,7 @@ func (c *Core) run(ctx context.Context) {
 		case <-memberChanged:
 		case <-driverChanged:
 		case <-peerLost:
-			c.Cluster().Driver.Hurry() // to see which nodes still answer
+			c.Cluster().Driver.Hurry() // to find out which nodes are still reachable
 		case <-t.C:
 			if status.HasSuspectMember() || (c.Cluster() != nil && c.Runner.Alarmed() != alarmed) {
 				alarmed = c.Runner.Alarmed()
@@ -115,7 +115,7 @@ func (c *Core) run(ctx context.Context) {
 	}
 }
 
-// onMemberDied ends the node, so that its program is restarted.
+// onMemberDied stops the node, so that its program is restarted.
 func (c *Core) onMemberDied(ctx context.Context, cause error) {
 	c.owner.MarkStopped(c.withAdvice(cause))
 	c.monitor.reporter.Report(c.Status())
@@ -123,32 +123,29 @@ func (c *Core) onMemberDied(ctx context.Context, cause error) {
 	c.closeClients(ctx) // otherwise their callers would wait for ever; callbacks may run until Close
 }
 
-// onFatal tells the program that the member has died. A removed member is not reported, because its
-// node keeps running. Nor is a damaged one that can heal.
+// onFatal calls Config.OnFatal, unless the node survives: the member was removed, or is corrupt and can heal.
 func (c *Core) onFatal(err error) {
 	if c.cfg.OnFatal != nil && !errors.Is(err, embed.ErrRemoved) && !c.survivesCorruption(err) {
 		c.cfg.OnFatal(err)
 	}
 }
 
-// membershipPersisted reports whether the state file says that the member is part of a quorum. The event "ready"
-// comes only then, so that the events are in order.
+// membershipPersisted reports whether the state file records the membership. The event "ready" must not precede that.
 func (c *Core) membershipPersisted() bool {
 	return c.Cluster() == nil || c.Cluster().Driver.Status().State.Member
 }
 
-// A member that dies with embed.ErrDamaged may have run on an old copy of its disk. A leader's
-// first message kills such a member, perhaps before the other nodes could be asked. So the node
-// waits for their answers before it ends. If they know that the disk is old, the node keeps running
-// in the phase Blocked, and reports the cause.
+// A member that dies with embed.ErrDamaged may have a rolled-back disk. The leader's first message kills such a member,
+// perhaps before the peers were polled. So the node waits for their responses before it stops. If they confirm the rollback,
+// it keeps running in the phase Blocked, and reports the cause.
 const (
-	minDiskCheckDelay = 3 * time.Second        // the shortest wait
-	diskCheckTimeout  = 10 * time.Second       // the longest wait, if no node answers
-	diskCheckInterval = 100 * time.Millisecond // the pause between two checks of the answers
+	minDiskCheckDelay = 3 * time.Second
+	diskCheckTimeout  = 10 * time.Second // if no peer responds
+	diskCheckInterval = 100 * time.Millisecond
 )
 
-// diskCheckFinished reports whether the node may stop waiting: the other nodes were asked after the member
-// died and their answers have not blocked this node, or diskCheckTimeout has passed.
+// diskCheckFinished reports whether the peers were polled after the member died without blocking this node, or the check
+// has timed out.
 func (c *Core) diskCheckFinished(died time.Time) bool {
 	age := time.Since(died)
 	if c.Runner.Damage() != "" { // the driver is about to block this node
@@ -161,7 +158,7 @@ func (c *Core) diskCheckFinished(died time.Time) bool {
 	return s.Asked.After(died) && slices.ContainsFunc(s.Nodes, func(x bootstrap.NodeStatus) bool { return x.RPC })
 }
 
-// awaitDiskCheck waits to see whether the driver blocks this node, whose member has died.
+// awaitDiskCheck reports whether the driver blocks this node, whose member has died.
 func (c *Core) awaitDiskCheck(ctx context.Context, memberChanged <-chan struct{}) (blocked bool) {
 	died := time.Now()
 	c.Cluster().Driver.Hurry()
@@ -181,7 +178,7 @@ func (c *Core) awaitDiskCheck(ctx context.Context, memberChanged <-chan struct{}
 	}
 }
 
-// Healthy returns nil while the state loop runs, and the member answers a read from its own disk.
+// Healthy returns nil while the state loop runs, and the member serves a local read.
 func (c *Core) Healthy(ctx context.Context) error {
 	if wait.Closed(c.Done()) { // the state loop has ended too
 		return cmp.Or(c.Err(), recipes.ErrClosed)

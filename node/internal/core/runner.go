@@ -19,20 +19,19 @@ import (
 	"github.com/quorate/quorate/node/internal/fallback"
 )
 
-// A Runner runs this node's member. No other code starts or stops the member. It
-// is a [bootstrap.Member]: in a cluster the driver calls its methods, and on a single node Start
-// calls them. mu guards the fields below it.
+// A Runner is the only code that starts and stops the local member. It implements [bootstrap.Member]. In a cluster the driver
+// calls it, and on a single node Start does.
 type Runner struct {
 	core   *Core
 	router *clientslot.Slot
 
 	Socket RouterSocket
 
-	tasks       sync.WaitGroup                   // each task ends when its member ends
-	everStarted atomic.Bool                      // a member has started since the node was created
-	removed     atomic.Bool                      // the most recent member ended because it was taken off the list
-	joinedEmpty atomic.Bool                      // the most recent member joined a running cluster with an empty directory
-	roster      atomic.Pointer[bootstrap.Roster] // the roster on which the cluster formed; nil if it formed without this node
+	tasks       sync.WaitGroup // goroutines that exit with their member
+	everStarted atomic.Bool
+	removed     atomic.Bool                      // the latest member was removed from the cluster
+	joinedEmpty atomic.Bool                      // the latest member joined with an empty directory
+	roster      atomic.Pointer[bootstrap.Roster] // nil if the cluster formed without this node
 
 	fatalErr atomic.Pointer[error] // see recordFatalStart
 
@@ -40,17 +39,17 @@ type Runner struct {
 	walReader  atomic.Pointer[walReader]
 	corruption atomic.Pointer[string]          // what is wrong with the member's files
 	savedState atomic.Pointer[bootstrap.State] // the driver's state
-	staleDisk  atomic.Bool                     // the disk was set back or copied before this process started
+	staleDisk  atomic.Bool                     // the disk was rolled back or cloned before this process started
 
 	mu             sync.Mutex
 	member         *embed.Member
-	remote         *clientslot.Uplink // the connection to the members of other nodes
-	fallbackCause  fallback.Cause     // why they serve this process although it has a member
+	remote         *clientslot.Uplink // to the members of other nodes
+	fallbackCause  fallback.Cause     // why remote is used although there is a member
 	ready          <-chan struct{}    // closed once the member serves
-	stopping       *embed.Member      // a member that was asked to stop and has not ended yet
+	stopping       *embed.Member      // detached, but not yet exited
 	changed        wait.Notifier      // signals each change of member
 	firstStartDone chan struct{}      // closed after the first attempt to start a member
-	firstStartErr  error              // the result of that attempt
+	firstStartErr  error
 }
 
 func newRunner(c *Core) *Runner {
@@ -73,7 +72,7 @@ func (r *Runner) setMember(m *embed.Member, ready <-chan struct{}) {
 	r.changed.Broadcast()
 }
 
-// Look says what the member directory holds.
+// Look inspects the member directory.
 func (r *Runner) Look() (bootstrap.MemberData, error) {
 	d, err := embed.Look(embed.Config{Dir: r.core.Dir.Member(), WALDir: r.core.Dir.WAL})
 	if !errors.Is(err, embed.ErrRestartProcess) { // else the dead member knows more
@@ -92,7 +91,7 @@ func (r *Runner) Look() (bootstrap.MemberData, error) {
 	return data, err
 }
 
-// Start runs the member on the roster r, or as a single node if r is nil.
+// Start starts the member on that roster, or as a single node if roster is nil.
 func (r *Runner) Start(ctx context.Context, roster *bootstrap.Roster, discard bool) error {
 	r.roster.Store(roster)
 	r.joinedEmpty.Store(false)
@@ -106,7 +105,7 @@ func (r *Runner) Start(ctx context.Context, roster *bootstrap.Roster, discard bo
 	})
 }
 
-// attemptStart starts a member, and records the result of the first try.
+// attemptStart calls start, and records the result of the first attempt.
 func (r *Runner) attemptStart(start func() error) error {
 	err := start()
 	r.mu.Lock()
@@ -130,8 +129,8 @@ func (r *Runner) startMember(ctx context.Context, c embed.Config) error {
 		r.Socket.Reclaim()
 		return r.core.withAdvice(err)
 	}
-	// A member that was removed while it was off may have learned that and closed its socket already. The driver
-	// must see that end, and no failed start.
+	// A member that was removed while it was down may have closed its socket already. The driver must see that as an exit,
+	// not as a failed start.
 	if err := r.core.Sockets.Protect(r.core.Sockets.Etcd); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.Stop(ctx)
 		return err
@@ -141,7 +140,7 @@ func (r *Runner) startMember(ctx context.Context, c embed.Config) error {
 		ready = r.notifyServing(m)
 	}
 	r.core.markExternalDirs()
-	r.Keep(rules.KeepForPerson) // data that is in use again loses the note by which it could be deleted
+	r.Keep(rules.KeepForPerson) // data that is in use again must not expire
 	r.removed.Store(false)
 	started(m)
 	r.everStarted.Store(true)
@@ -149,8 +148,8 @@ func (r *Runner) startMember(ctx context.Context, c embed.Config) error {
 	return nil
 }
 
-// recordFatalStart has the node end if its member has died while it started, so that no other can start in this process.
-// A damaged or removed member gets another directory, so its node goes on.
+// recordFatalStart makes the node stop if the member crashed during its start, so that no other can start in this process.
+// A corrupt or removed member gets a new directory, so its node continues.
 func (r *Runner) recordFatalStart(err error) {
 	if errors.Is(err, embed.ErrDamaged) || errors.Is(err, embed.ErrRemoved) {
 		return
@@ -169,7 +168,7 @@ func (r *Runner) Ready() <-chan struct{} {
 	return r.ready
 }
 
-// IDs are etcd's cluster and member ID.
+// IDs returns etcd's cluster ID and member ID.
 func (r *Runner) IDs() (cluster, member uint64) {
 	if m, _ := r.Current(); m != nil {
 		s := m.Status()
@@ -188,9 +187,8 @@ func (r *Runner) Stop(ctx context.Context) error {
 	return err
 }
 
-// stop stops the member. If the member does not end in time, the next call waits for it again,
-// because its directory must not be touched before it has ended. The result died says that the
-// member had ended because of a failure.
+// stop stops the member. After a timeout the next call waits for it again, because its directory must not be touched until
+// it has exited. died reports that it had already failed.
 func (r *Runner) stop(ctx context.Context) (died bool, err error) {
 	m := r.detachMember()
 	if m == nil {
@@ -205,8 +203,7 @@ func (r *Runner) stop(ctx context.Context) (died bool, err error) {
 	return false, nil
 }
 
-// detachMember takes the member out of the router, so that calls wait for the next member. It returns the
-// member that must be stopped.
+// detachMember removes the member from the router, so that requests wait for the next one. It returns the member to stop.
 func (r *Runner) detachMember() *embed.Member {
 	r.mu.Lock()
 	m := r.member
@@ -222,7 +219,7 @@ func (r *Runner) detachMember() *embed.Member {
 	return m
 }
 
-// onMemberRemoved takes m out of the router, after m has ended because it was removed from the member list.
+// onMemberRemoved detaches m, which has exited because it was removed from the cluster.
 func (r *Runner) onMemberRemoved(m *embed.Member) {
 	if current, _ := r.Current(); current == m {
 		r.removed.Store(true)
@@ -230,7 +227,6 @@ func (r *Runner) onMemberRemoved(m *embed.Member) {
 	}
 }
 
-// onMemberStopped clears h.leaving, and lets Socket open again.
 func (r *Runner) onMemberStopped() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -249,7 +245,7 @@ func (r *Runner) reset() {
 	r.firstStartDone, r.firstStartErr = make(chan struct{}), nil
 }
 
-// shutdown stops all members when the node closes. Status still shows the most recent member.
+// shutdown stops all members when the node closes. Status still shows the latest one.
 func (r *Runner) shutdown(stop func(*embed.Member, context.Context) error) error {
 	r.mu.Lock()
 	member, stopping := r.member, r.stopping
@@ -261,7 +257,7 @@ func (r *Runner) shutdown(stop func(*embed.Member, context.Context) error) error
 		if m == nil {
 			continue
 		}
-		if err := stop(m, ctx); err != nil && !(m == stopping && m.Err() != nil) { // the leaving member's error was reported when it was stopped
+		if err := stop(m, ctx); err != nil && !(m == stopping && m.Err() != nil) { // stop has already reported that error
 			errs = append(errs, fmt.Errorf("stop member: %w", err))
 		}
 	}
@@ -277,7 +273,7 @@ func (r *Runner) Discard(ctx context.Context) error {
 	return r.core.Dir.Discard()
 }
 
-// memberConfig returns the member's configuration for the roster r, or for a single node if r is nil.
+// memberConfig returns the member's configuration. roster is nil for a single node.
 func (c *Core) memberConfig(roster *bootstrap.Roster) embed.Config {
 	f := c.Identity.Current().Files
 	cfg := embed.Config{
@@ -297,7 +293,7 @@ func (c *Core) memberConfig(roster *bootstrap.Roster) embed.Config {
 	}
 	if roster != nil {
 		cfg.InitialCluster, cfg.Token = roster.InitialCluster(), roster.Token()
-		cfg.PeerURL = c.raft.peerURL // this node's present address, where it answers the others
+		cfg.PeerURL = c.raft.peerURL // the current address, not the roster's
 	}
 	return cfg
 }

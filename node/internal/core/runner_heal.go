@@ -20,28 +20,26 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// This file lets the driver compare the member's log and data with the others', and heal it.
+// These interfaces let the driver compare the member's WAL and data with its peers', and heal it.
 var (
 	_ bootstrap.CheckedMember = (*Runner)(nil)
 	_ bootstrap.ProvingMember = (*Runner)(nil)
 )
 
-// A walReader describes a log, as [embed.Member.History] does.
+// A walReader describes a WAL, as [embed.Member.History] does.
 type walReader func(at []uint64) (memberdir.Directory, bool)
 
-// setWALReader makes r the source of History.
 func (r *Runner) setWALReader(reader walReader) { r.walReader.Store(&reader) }
 
-// preserveHistory is called before a member starts, and returns the function to call with that member. The committed entries
-// stay known until the member has read its log again, since a voter that asks must learn of them. The end of the log is
-// not known meanwhile, and an earlier one would make other nodes believe that entries are lost.
+// preserveHistory keeps the committed entries visible to peers until a starting member has replayed its WAL. It reports the
+// last index as unknown meanwhile, since a stale one would look like lost entries. Call started with the new member.
 func (r *Runner) preserveHistory() (started func(*embed.Member)) {
 	var before memberdir.Directory
 	var known bool
 	if read := r.walReader.Load(); read != nil {
 		before, known = (*read)(nil)
 	}
-	if torn := before.Applied.Index > before.LastIndex; !torn { // no member starts on a torn log
+	if torn := before.Applied.Index > before.LastIndex; !torn { // no member starts on a torn WAL
 		before.LastIndex = math.MaxUint64
 		before.Last = memberdir.Mark{}
 		before.Applied = memberdir.Mark{}
@@ -58,7 +56,7 @@ func (r *Runner) preserveHistory() (started func(*embed.Member)) {
 	}
 }
 
-// offlineWALReader returns the reader of a log that Look has found.
+// offlineWALReader returns a reader for the WAL of a stopped member.
 func offlineWALReader(d memberdir.Directory) walReader {
 	all := d.Marks
 	return func(at []uint64) (memberdir.Directory, bool) {
@@ -100,7 +98,7 @@ func (r *Runner) Find(indexes []uint64) (found []rules.Mark, err error) {
 	return found, err
 }
 
-// salvage corrects the data of a damaged member, if its database has survived its log.
+// salvage fills in data from the database, if only the WAL is corrupt.
 func (r *Runner) salvage(data *bootstrap.MemberData) {
 	remains, err := memberdir.Kept{Dir: r.core.Dir.Member(), Log: r.core.Dir.Log()}.Salvage()
 	if remains == nil {
@@ -113,10 +111,10 @@ func (r *Runner) salvage(data *bootstrap.MemberData) {
 	data.List = salvaged.List
 }
 
-// checkDatabase returns the error of a member whose log is there, but whose database is empty or missing. The member's
-// start would find that too. By then the node has offered its log to the others, and one that took over may have stopped.
+// checkDatabase detects an empty or missing database beside a WAL. Starting the member would too, but by then the node has
+// advertised its WAL, and a peer that took over may have stopped because of it.
 //
-// A node that is no longer a member is not checked: a crash may have interrupted it while it set its data aside.
+// A former member is not checked: it may have crashed while moving its data aside.
 func (r *Runner) checkDatabase(d memberdir.Directory) error {
 	s := r.savedState.Load()
 	inCluster := s != nil && s.Member && len(s.Peers) > 0
@@ -131,8 +129,8 @@ func (r *Runner) checkDatabase(d memberdir.Directory) error {
 	return nil
 }
 
-// survivesCorruption reports whether the node outlives that error of its member, so that it can heal, or say which
-// machine has the data. A file that is missing altogether is no damage: its disk may not be mounted.
+// survivesCorruption reports whether the node keeps running after err, to heal or to report which machine has the data. A
+// missing file is not corruption: its disk may just not be mounted.
 func (c *Core) survivesCorruption(err error) bool {
 	cfg := c.Config()
 	if !errors.Is(err, embed.ErrDamaged) || errors.Is(err, embed.ErrRestartProcess) || cfg.NoHeal || len(cfg.Join) == 0 {
@@ -148,7 +146,6 @@ func (c *Core) survivesCorruption(err error) bool {
 	return s != nil && s.Cluster() != (bootstrap.Hash{}) && len(s.Peers) > 0 && (memberdir.Dir{Data: c.Dir.Member(), Log: c.Dir.WAL}).Misplaced() == ""
 }
 
-// isOneOfTwoVoters reports whether the member is one of two voters.
 func isOneOfTwoVoters(m *embed.Member) bool {
 	voters := slices.DeleteFunc(m.Members(), func(x embed.MemberInfo) bool { return x.Learner })
 	return len(voters) == 2 && !m.Status().Learner
@@ -163,7 +160,7 @@ func (r *Runner) saveState(s bootstrap.State) error {
 	return err
 }
 
-// recordCorruption records err, if the node outlives it.
+// recordCorruption records err, and returns true, if the node survives it.
 func (r *Runner) recordCorruption(err error) bool {
 	if !r.core.survivesCorruption(err) {
 		return false
@@ -217,7 +214,7 @@ func (r *Runner) Alarmed() bool {
 	return m != nil && isCorrupt(m)
 }
 
-// isCorrupt reports whether etcd refuses writes because the data of a member is damaged.
+// isCorrupt reports whether etcd's CORRUPT alarm is raised.
 func isCorrupt(m *embed.Member) bool {
 	return slices.Contains(m.Status().Alarms, pb.AlarmType_CORRUPT.String())
 }
@@ -243,8 +240,8 @@ func (r *Runner) Alarm(ctx context.Context, raise bool, outliers []bootstrap.Raf
 	return nil
 }
 
-// disarmCorruptAlarms ends the alarms for damaged data of those members for which ends is true, and returns the other members
-// that have one. The ID is 0 if nobody knows which member is the damaged one.
+// disarmCorruptAlarms disarms the selected CORRUPT alarms, and returns the members that still have one. The ID is 0 if it is
+// unknown which member is corrupt.
 func disarmCorruptAlarms(ctx context.Context, m *embed.Member, shouldDisarm func(id uint64) bool) (remaining []bootstrap.RaftID, err error) {
 	if !isCorrupt(m) {
 		return nil, nil
@@ -274,8 +271,8 @@ func (r *Runner) Unsound(damage string, _ bool) {
 	}
 }
 
-// beforeRaftSnapshot is called before a copy from the leader replaces the data. If this member has writes that the leader
-// lacks, the driver stops it meanwhile.
+// beforeRaftSnapshot runs a driver round before a raft snapshot replaces the data. The driver stops the member if it has
+// writes that the leader lacks.
 func (c *Core) beforeRaftSnapshot(ctx context.Context) {
 	if c.Cluster() != nil {
 		c.AskOthers(ctx, time.Now(), refreshTimeout)

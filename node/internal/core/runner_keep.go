@@ -56,7 +56,7 @@ func (r *Runner) Disputed(disputed bool) {
 	}
 }
 
-// markExternalDirs marks the directories outside the data directory, so that erasing a copy of it spares them.
+// markExternalDirs writes owner markers, so that erasing a clone of the data directory spares these directories.
 func (c *Core) markExternalDirs() {
 	if err := c.Dir.MarkExternalDirs(); err != nil {
 		c.Log.Warn("mark the directories of the WAL and the files as this node's", "err", err)

@@ -17,9 +17,7 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// The Runner is a [bootstrap.ChangingMember]. It takes this node into a running
-// cluster. While its member leads, it also carries out the driver's changes of
-// membership.
+// The Runner joins a running cluster and, on the leader, applies the driver's membership changes.
 var _ bootstrap.ChangingMember = (*Runner)(nil)
 
 // Enter runs the member of a node that the cluster has admitted. With a list, it starts a new
@@ -44,8 +42,8 @@ func (r *Runner) Enter(ctx context.Context, list []bootstrap.ListEntry, id boots
 	})
 }
 
-// notifyServing returns a channel that closes once the member has answered a linearizable read. The read
-// proves more than etcd's own ready signal, and succeeds seconds earlier.
+// notifyServing returns a channel that closes once m has served a linearizable read. That proves more than etcd's ready
+// signal, and comes seconds earlier.
 func (r *Runner) notifyServing(m *embed.Member) <-chan struct{} {
 	c := make(chan struct{})
 	r.tasks.Go(func() {
@@ -88,7 +86,7 @@ func (r *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 	}
 	s := m.Status()
 	l := bootstrap.Leading{List: env.Entries(list), Corrupt: corrupt, Used: s.DBSize, Quota: s.Quota}
-	if l.Quota > 0 { // while a newcomer gets its copy, writes take the file's free pages first
+	if l.Quota > 0 { // while a raft snapshot is being sent, writes use the free pages first
 		l.Quota += s.DBSize - s.DBInUse
 	}
 	for _, kv := range keys.Kvs {
@@ -112,7 +110,7 @@ func (r *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 	return l, nil
 }
 
-// Change makes one change of membership.
+// Change applies one membership change.
 func (r *Runner) Change(ctx context.Context, s bootstrap.Step) error {
 	m, _ := r.Current()
 	if m == nil {
@@ -144,7 +142,7 @@ func (r *Runner) Change(ctx context.Context, s bootstrap.Step) error {
 		if err := m.Remove(ctx, id); err != nil {
 			return err
 		}
-		// An alarm without a name may have meant this member. If those that are left differ, it is raised again.
+		// An alarm with ID 0 may have meant this member. It is raised again if the remaining members differ.
 		_, err := disarmCorruptAlarms(ctx, m, func(of uint64) bool { return of == id || of == 0 })
 		return err
 	}
@@ -162,7 +160,7 @@ func (r *Runner) Redirect(id bootstrap.RaftID, url string) error {
 
 var errNoMember = errors.New("node: no member runs here")
 
-// Expel ends the member after the cluster has removed it, and keeps its data under another name.
+// Expel stops a member that the cluster has removed, and retains its data.
 func (r *Runner) Expel(ctx context.Context) error {
 	data, _ := r.Look()
 	if cluster, _ := r.IDs(); cluster != 0 {

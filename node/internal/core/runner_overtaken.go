@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/node/internal/address"
 )
 
-// This file has what a node does when another node has taken over its cluster.
+// These interfaces handle a take-over of the cluster by another node.
 var (
 	_ bootstrap.YieldingMember  = (*Runner)(nil)
 	_ bootstrap.OvertakenMember = (*Runner)(nil)
@@ -32,15 +32,15 @@ func (r *Runner) JustBooted() bool {
 //
 // A cluster on loopback has no other machines to wait for. But a node may also advertise loopback because its machine
 // has no network address yet, and such a node must wait. When the address arrives, the node restarts in-process. The
-// wait must continue after that restart, so it applies until a member has run (h.ran).
+// wait must continue after that restart, so it applies until a member has started.
 func (r *Runner) waitsAfterBoot() bool {
 	own, _ := address.RaftAddr(r.core.raft.peerURL)
 	loopbackCluster := own.Addr().IsLoopback() && r.core.address.Problem() == nil
 	return !loopbackCluster && !r.everStarted.Load()
 }
 
-// EndHolds tells all holders at once that they have lost what they hold. Otherwise they would rely on
-// their locks for the rest of a TTL, while the other cluster grants the same locks to others.
+// EndHolds immediately notifies all holders that their locks are lost. Otherwise they would rely on them for the rest of a
+// TTL, while the other cluster grants the same locks.
 func (r *Runner) EndHolds(end bool) {
 	switch c := r.core; {
 	case c.Starting(): // nothing is held yet

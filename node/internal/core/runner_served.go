@@ -10,8 +10,7 @@ import (
 	"github.com/quorate/quorate/node/internal/fallback"
 )
 
-// SetRemote makes the remote connection u serve this process instead of the local member. The local member serves again
-// when u is nil, or when that member is ready and there is no cause against it.
+// SetRemote routes requests over u. The local member is used again when u is nil, or once it is ready and cause is None.
 func (r *Runner) SetRemote(u *clientslot.Uplink, cause fallback.Cause) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -19,7 +18,7 @@ func (r *Runner) SetRemote(u *clientslot.Uplink, cause fallback.Cause) {
 		r.remote, r.fallbackCause = u, cause
 		r.updateRouter()
 	}
-	if r.member != nil && (cause == fallback.Partitioned || cause == fallback.Slow) { // a full member still hears of all writes
+	if r.member != nil && (cause == fallback.Partitioned || cause == fallback.Slow) { // a member with a full disk still applies writes
 		r.router.Dismiss(r.member) // at each call, since a watch may have been opened during the move
 	}
 }
@@ -36,7 +35,7 @@ func (r *Runner) updateRouter() {
 	}
 }
 
-// IsProxying reports whether the members of other nodes serve this process.
+// IsProxying reports whether requests go to the members of other nodes.
 func (r *Runner) IsProxying() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -47,7 +46,6 @@ func (r *Runner) isProxyingLocked() bool {
 	return r.remote != nil && (r.member == nil || !wait.Closed(r.ready) || r.fallbackCause != fallback.None)
 }
 
-// currentFallbackCause returns why other members serve this process although it has a member.
 func (r *Runner) currentFallbackCause() fallback.Cause {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -62,7 +60,7 @@ type RouterSocket struct {
 	mu            sync.Mutex
 	stop          func()      // nil while the socket is closed
 	file          fs.FileInfo // of the socket
-	ownedByMember bool        // a member owns the socket: it is starting, running or stopping
+	ownedByMember bool        // the member is starting, running or stopping
 }
 
 // Open serves etcd.sock through the router, unless a member has the socket.

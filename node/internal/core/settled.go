@@ -13,8 +13,6 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// The first and the longest pause between two checks whether the member is settled; see
-// node.Node.Settled.
 const (
 	minSettledBackoff = 50 * time.Millisecond
 	maxSettledBackoff = 3 * time.Second
@@ -107,8 +105,8 @@ func (c *Core) isSettled(ctx context.Context, m *embed.Member) bool {
 	return bootstrap.SafeToGoOn(list, list[self].ID, want)
 }
 
-// CaughtUp reports whether m runs and has heard a majority since its start. It has then replayed its log,
-// so each further change of its revision is a new write.
+// CaughtUp reports whether m is running and has reached quorum since its start. It has then replayed its WAL, so each
+// further change of its revision is a new write.
 func (c *Core) CaughtUp(m *embed.Member) bool {
 	ready := c.Runner.Ready()
 	current := c.Member()

@@ -10,34 +10,32 @@ import (
 	"github.com/quorate/quorate/node/internal/diagnosis"
 )
 
-// suspectWakeDelay is how late the state loop may wake before the pulse takes a closer look.
+// suspectWakeDelay is the wake-up delay from which the sampler reads the scheduler's statistics.
 const suspectWakeDelay = 10 * time.Millisecond
 
-// A cpuSampler finds out whether the process gets the processor time that it needs. It has no timer of its own:
-// it measures how late the state loop wakes for its ticks. Only the time in which the loop rests counts, so
-// a log on a slow disk is not taken for a busy processor. The state loop owns the pulse.
+// A cpuSampler detects CPU starvation by how late the state loop, which owns it, wakes for its ticks. Only time spent waiting
+// counts, so that logging to a slow disk is not mistaken for a busy CPU.
 type cpuSampler struct {
 	diagnosis.Samples
 
-	nextTick  time.Time // the next tick
-	idleSince time.Time // when the loop began to wait
-	suspect   bool      // a problem blames the disks
+	nextTick  time.Time
+	idleSince time.Time
+	suspect   bool // a problem blames the disks
 
-	statsReadAt time.Time // when the kernel's sums were read; zero if not for the last sample
+	statsReadAt time.Time // zero if the last sample did not read them
 	ran, waited time.Duration
 }
 
-// start must follow the start of the loop's ticker.
+// start must be called after the loop's ticker has started.
 func (s *cpuSampler) start() {
 	s.nextTick, s.statsReadAt = time.Now().Add(loopInterval), time.Time{}
 }
 
-// beforeWait notes that the loop begins to wait, with this status.
 func (s *cpuSampler) beforeWait(status diagnosis.Status) {
 	s.idleSince, s.suspect = time.Now(), slices.ContainsFunc(status.Problems, diagnosis.BlamesDisk)
 }
 
-// afterWake takes a sample if a tick has fallen due. While nothing is suspect, it only reads the clock.
+// afterWake takes a sample if a tick is due. While nothing is suspect, it only reads the clock.
 func (s *cpuSampler) afterWake() {
 	now := time.Now()
 	if now.Before(s.nextTick) {
@@ -48,11 +46,11 @@ func (s *cpuSampler) afterWake() {
 	last := s.statsReadAt
 	s.statsReadAt = (time.Time{})
 	if s.suspect || sample.WakeDelay >= suspectWakeDelay {
-		// Timers jump Go's queue, so they do not show that the program's own goroutines take all processors.
+		// Timers bypass Go's run queue, so they do not show that the program's own goroutines occupy all CPUs.
 		runtime.Gosched()
 		sample.WakeDelay += time.Since(now)
 		ran, waited := threadTimes()
-		if !last.IsZero() && ran >= s.ran { // the sums fall when a thread ends
+		if !last.IsZero() && ran >= s.ran { // the totals drop when a thread exits
 			sample.Ran, sample.Waited, sample.Window = ran-s.ran, waited-s.waited, now.Sub(last)
 		}
 		s.statsReadAt = now
@@ -62,8 +60,7 @@ func (s *cpuSampler) afterWake() {
 	s.Add(sample)
 }
 
-// threadTimes returns how long the threads of this process have run, and have waited for a processor. Only
-// Linux tells that; elsewhere both are zero.
+// threadTimes returns how long this process's threads have run, and have waited for a CPU. Both are zero except on Linux.
 func threadTimes() (ran, waited time.Duration) {
 	threads, _ := os.ReadDir("/proc/self/task")
 	for _, t := range threads {

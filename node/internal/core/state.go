@@ -19,8 +19,7 @@ func (c *Core) loadState() error {
 	return c.saveState()
 }
 
-// saveSingleState notes in the state file that the data belongs to a single node, so that no later start
-// mistakes it for something else.
+// saveSingleState records in the state file that the data belongs to a single node.
 func (c *Core) saveSingleState() error {
 	cluster, member := c.Runner.IDs()
 	if s := &c.state; s.Started && s.Member && s.EtcdCluster == cluster && s.EtcdMember == member && s.WALDir == c.cfg.WALDir {

@@ -14,7 +14,7 @@ import (
 // Status returns the node's state. It never blocks and does no I/O.
 func (c *Core) Status() diagnosis.Status { return c.StatusOf(c.Facts()) }
 
-// StatusOf returns the status that has these facts.
+// StatusOf computes the status from f.
 func (c *Core) StatusOf(f diagnosis.Facts) diagnosis.Status {
 	s := f.Status()
 	c.Files.annotateMembers(s.Members)
@@ -84,15 +84,14 @@ func (c *Core) Machines() int {
 	return max(diagnosis.CountMachines(c.Status().Members), listed)
 }
 
-// A status over the control socket must be current. The driver asks the other nodes only every
-// few seconds, and gossip takes as long to notice a failure. Without asking again, the status
-// would show a node that was just killed as running.
+// The status on the control socket must be current. The driver polls only every few seconds, and gossip is as slow to notice
+// a failure, so without a refresh a node that was just killed would be shown as running.
 const (
-	maxResponseAge = 250 * time.Millisecond  // answers up to this age are still used
+	maxResponseAge = 250 * time.Millisecond
 	refreshTimeout = 1250 * time.Millisecond // one request may take a second
 )
 
-// Refresh asks the other members for their state and their problems, and waits up to refreshTimeout for the answers.
+// Refresh polls the other members for their state and problems, for up to refreshTimeout.
 func (c *Core) Refresh(ctx context.Context) {
 	cl := c.Cluster()
 	if c.Phase() != diagnosis.Running || cl == nil || c.Restarting() {
@@ -140,7 +139,7 @@ func (c *Core) Advertised(context.Context) (map[string]string, error) {
 	return names, nil
 }
 
-// localFault names what keeps this process itself from getting answers, for errors.
+// localFault describes a local cause of timeouts, for error messages.
 func (c *Core) localFault() string {
 	m := c.Member()
 	return c.Facts().LocalFault(m != nil && m.HeldUp())

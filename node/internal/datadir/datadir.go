@@ -7,7 +7,7 @@
 //	etcd.discarded/     data of a member that was never part of a quorum; kept for diagnosis
 //	etcd.next/          data that a restore is about to put in place
 //	kept-…/             data that the node no longer uses
-//	snapshots/          copies of the data
+//	snapshots/          backups of the data
 //	files/              directories that are replicated to all machines, unless configured to be elsewhere
 //	tls/                certificates derived from the cluster secret
 //	cluster.secret      the secret of a single node
@@ -64,8 +64,7 @@ type Dir struct {
 	Path string // the data directory
 	WAL  string // the directory for the member's write-ahead log; empty if that log is in Path
 
-	// FilesAt is the configured location of the directories that are replicated to all machines. It is empty if they
-	// are in Path. Code that moves or removes all of the node's data, for example, needs this field to find them.
+	// FilesDir is the configured directory of the Files recipe. It is empty if the files are in Path.
 	FilesAt string
 }
 
@@ -76,7 +75,7 @@ func (d Dir) join(names ...string) string {
 // Member is the member's directory.
 func (d Dir) Member() string { return d.join(memberName) }
 
-// Log is the directory of the member's write-ahead log. It is "" if that log is inside the member's directory.
+// ExternalWAL returns the directory of the WAL, or "" if the WAL is inside the member's directory.
 func (d Dir) Log() string {
 	if d.WAL == "" {
 		return ""
@@ -93,9 +92,8 @@ func (d Dir) Secret() string { return d.join(secretName) }
 // Paired is the file with the cluster and secret that the node got by pairing.
 func (d Dir) Paired() string { return d.join(pairedName) }
 
-// Retired returns the path of the file that has one certificate for each of the node's last few cluster secrets. A
-// certificate proves that the node knew the secret. The node presents the certificate only after it has stopped
-// trusting that secret. This tells any node that still uses the secret that it has been given up.
+// Retired returns the path of the file with one certificate for each recent cluster secret. The node presents such a
+// certificate once it no longer trusts the secret, to prove to peers that still use it that it was retired.
 func (d Dir) Retired() string { return d.join(retiredName) }
 
 // Socket is the default path of the control socket.
@@ -178,8 +176,6 @@ func isMissing(path string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// formatError returns the error for a file in an unknown format. "has" is the file's format number, and "known" is the
-// one that this program can read.
 func formatError(got, supported int) error {
 	if got > supported {
 		return fmt.Errorf("a newer version wrote it, in format %d, and this program supports %d: update this program", got, supported)

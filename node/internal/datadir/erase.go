@@ -33,13 +33,13 @@ var (
 
 // An Erasure is what a factory reset deletes.
 type Erasure struct {
-	Paths []string // in the order of deletion; each goes with all that is in it
+	Paths []string // in the order of deletion; each is removed recursively
 	Left  []string // what else is in the data directory and the directory for files
 
 	dir      Dir
 	err      error    // the first directory that could not be read
 	ownerErr error    // the first directory that is marked as another node's
-	markers  []string // of the directories that lose something
+	markers  []string // the owner markers of the affected directories
 }
 
 // PlanErasure finds all that the node has stored. It changes nothing. d.WAL may be empty if the node has recorded it.
@@ -86,7 +86,7 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 	}
 	// A member without its state file keeps the node from starting, so it goes after all else. The files
 	// that prove whose directory this is go last, so that an interrupted erasure can be repeated.
-	if s, _ := stateAt(d.Path); e.dir.WAL != "" && (s.WALDir != "" || d.HasMember()) { // else nothing says that the log is this node's
+	if s, _ := stateAt(d.Path); e.dir.WAL != "" && (s.WALDir != "" || d.HasMember()) { // otherwise the WAL may be another node's
 		e.addOwnerMarker(e.dir.WAL)
 		for _, name := range []string{walName, walName + discardedSuffix, walName + ".tmp", nextWAL} {
 			e.addMemberData(filepath.Join(e.dir.WAL, name), false)
@@ -106,7 +106,7 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 	return e, nil
 }
 
-// addOwnerMarker checks the mark of a directory, and reports whether there is one. Marks are deleted after all that they mark.
+// addOwnerMarker checks the owner marker of dir, and reports whether there is one. Markers are deleted after what they mark.
 func (e *Erasure) addOwnerMarker(dir string) (marked bool) {
 	if e.ownerErr == nil {
 		e.ownerErr = e.dir.checkOwnerMarker(dir)
@@ -119,8 +119,8 @@ func (e *Erasure) addOwnerMarker(dir string) (marked bool) {
 	return marked
 }
 
-// addExternalFiles adds what is in a configured directory for files. The node does not record that directory, so a person may
-// name the wrong one. It needs a sign that it is a node's: the mark, or the list of a version.
+// addExternalFiles adds the contents of Files.Dir. The node does not record that directory, so an operator may name the wrong
+// one. It needs evidence that it is a node's: an owner marker, or a version's file list.
 func (e *Erasure) addExternalFiles(dir string) {
 	own, left := e.partition(dir, matchFileSets)
 	e.Left = append(e.Left, left...)
@@ -129,7 +129,7 @@ func (e *Erasure) addExternalFiles(dir string) {
 	switch {
 	case marked:
 		e.Paths = append(e.Paths, own...)
-	case evidence >= 0: // the sign goes last, so that an interrupted erasure can be repeated
+	case evidence >= 0: // the evidence goes last, so that an interrupted erasure can be repeated
 		e.Paths = slices.Concat(e.Paths, own[evidence+1:], own[:evidence+1])
 	default:
 		e.Left = append(e.Left, own...)
@@ -147,7 +147,7 @@ func stateAt(dir string) (rules.State, bool) {
 	return rules.State{}, false
 }
 
-// belongsToNode goes by content, since other programs have an etcd or a state.json too.
+// belongsToNode checks file contents, since other programs have an etcd or a state.json too.
 func (d Dir) belongsToNode() bool {
 	var a Alive
 	text, _ := os.ReadFile(d.join(aliveName))
@@ -160,7 +160,7 @@ func (d Dir) belongsToNode() bool {
 	})
 }
 
-// locateWAL sets the log's directory, and refuses one that the node's own files contradict.
+// locateWAL sets the WAL directory, and rejects one that the node's own files contradict.
 func (e *Erasure) locateWAL() error {
 	d := e.dir
 	s, _ := stateAt(d.Path)
@@ -189,8 +189,8 @@ func (e *Erasure) addRetainedWAL(name string) {
 	}
 }
 
-// addMemberData adds a file, or a directory that only the member uses. People put parts of it on other disks, by a link or
-// a mount. Such a location stays, and loses only the member's files. covered says that a directory above is deleted.
+// addMemberData adds a file or directory that only the member uses. Operators may link or mount parts of it on other disks.
+// Such a location stays, and loses only the member's files.
 func (e *Erasure) addMemberData(path string, parentDeleted bool) {
 	fi, err := os.Stat(path)
 	external := err == nil && fi.IsDir() && isLinkOrMount(path)
@@ -214,7 +214,7 @@ func (e *Erasure) add(path string) {
 	}
 }
 
-// A matcher says whether an entry of a directory is the node's. If only a part of it may be, below sifts that entry.
+// A matcher reports whether a directory entry is the node's. If only parts of it may be, below matches its children.
 type matcher func(path string) (own bool, below matcher)
 
 func matchName(pattern *regexp.Regexp) matcher {
@@ -230,7 +230,7 @@ func matchSnapshots(path string) (bool, matcher) {
 	return ok || scratchPattern.MatchString(name), nil
 }
 
-// matchFileSets sifts a directory for files, with those of applications and of kept data.
+// matchFileSets matches in the files directory, including the subdirectories of applications and retained data.
 func matchFileSets(path string) (bool, matcher) {
 	name := filepath.Base(path)
 	switch {
@@ -261,10 +261,11 @@ func (e *Erasure) addMatching(dir string, match matcher) {
 	e.Paths, e.Left = append(e.Paths, own...), append(e.Left, left...)
 }
 
-// partition follows no link below dir. A directory counts as the node's if it has something, and nothing else.
+// partition splits the entries of dir into the node's and the rest, without following links. A directory is the node's if
+// it is not empty and holds nothing else.
 func (e *Erasure) partition(dir string, match matcher) (own, left []string) {
 	for _, f := range e.readDir(dir) {
-		if f.Name() == ownerName { // see claim
+		if f.Name() == ownerName { // see addOwnerMarker
 			continue
 		}
 		path := filepath.Join(dir, f.Name())
@@ -293,7 +294,6 @@ func (e *Erasure) readDir(dir string) []fs.DirEntry {
 	return entries
 }
 
-// isLinkOrMount reports whether path is a link or a mount point.
 func isLinkOrMount(path string) bool {
 	_, err := os.Readlink(path)
 	return err == nil || isMount(path)
@@ -305,7 +305,7 @@ func sameDir(a, b string) bool {
 	return filepath.Clean(a) == filepath.Clean(b) || (err == nil && os.SameFile(one, two))
 }
 
-// Execute deletes it all, and returns when that is on disk. The caller holds the lock. It needs no free space.
+// Execute deletes e.Paths durably. It needs no free space. The caller holds the directory's lock.
 func (e *Erasure) Execute() error {
 	d := e.dir
 	if d.WAL != "" { // a copy of a data directory names the log of the original, which may run
@@ -321,7 +321,7 @@ func (e *Erasure) Execute() error {
 
 func (e *Erasure) remove() error {
 	d := e.dir
-	// From here on no node starts on a part of the data.
+	// From here on, no node can start on the partial data.
 	if err := d.SetStateAside(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -30,7 +30,7 @@ func createTree(t *testing.T, root string, files ...string) {
 	}
 }
 
-// listTree is the reverse of scatter.
+// listTree is the reverse of createTree.
 func listTree(root string) (files []string) {
 	filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 		if err == nil && !e.IsDir() {
@@ -55,7 +55,7 @@ func writeState(t *testing.T, d Dir, wal string) {
 	}
 }
 
-// All that is the node's goes, and nothing else. That holds wherever a first try has stopped.
+// Exactly the node's files are deleted, wherever a first attempt was interrupted.
 func TestErase(t *testing.T) {
 	t.Run("marked", func(t *testing.T) { testErase(t, Dir.MarkExternalDirs) })
 	t.Run("unmarked", func(t *testing.T) { testErase(t, func(Dir) error { return nil }) })

@@ -43,15 +43,15 @@ func LockFiles(dir string) (unlock func(), err error) {
 	}, nil
 }
 
-// retainedFilesPaths returns the directory for files, and the location in it for the files of the kept data of that
-// name. They stay there because the directory may be a disk of its own.
+// retainedFilesPaths returns the files directory, and where in it the files of that retained data go. They stay inside it,
+// because it may be a separate disk.
 func (d Dir) retainedFilesPaths(kept string) (current, aside string) {
 	current = cmp.Or(d.FilesAt, d.Files())
 	return current, filepath.Join(current, "."+kept)
 }
 
-// moveFiles moves the names of files from one directory to another. The directory of an application,
-// @NAME, stays, since it has that application's group and mode.
+// moveFiles moves all file sets to another directory. An application's directory, @NAME, stays, since it has that
+// application's group and mode.
 func moveFiles(from, to string) error {
 	entries, _ := os.ReadDir(from) // a machine may have no files
 	var names []string

@@ -12,13 +12,12 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// Snapshots are sorted by revision, and a new one is due only above the highest. So snapshots of other data
-// must not stand among them. They move to snapshots/former, where they can still be listed and restored,
-// and where only a person deletes them.
+// formerName is the subdirectory for snapshots of other data, which would disturb the schedule: a new snapshot is due only
+// above the highest revision. Former snapshots can be listed and restored, and only an operator deletes them.
 const formerName = "former"
 
-// Foreign returns the snapshots that cannot be of the data that now has this revision: those with a higher
-// revision, since revisions never fall, and those that were taken before them.
+// ForeignSnapshots returns the snapshots that cannot belong to data at this revision: those with a higher revision, and
+// those taken before them.
 func Foreign(files []Snapshot, revision int64) []Snapshot {
 	var last time.Time
 	for _, f := range files {
@@ -29,7 +28,7 @@ func Foreign(files []Snapshot, revision int64) []Snapshot {
 	return slices.DeleteFunc(slices.Clone(files), func(f Snapshot) bool { return f.Revision <= revision && !f.At.Before(last) })
 }
 
-// SetSnapshotsAside moves these snapshots to the former ones.
+// ArchiveSnapshots moves files to the former snapshots.
 func (d Dir) SetSnapshotsAside(files []Snapshot) error {
 	var names []string
 	for _, f := range files {

@@ -19,9 +19,9 @@ import (
 // A restore replaces a node's data in three steps. A crash at any moment leaves either the
 // complete old data or the complete new data:
 //
-//  1. The new data is written into etcd.next. A note that names its etcd
+//  1. The new data is written into etcd.next. A manifest that names its etcd
 //     cluster is written last.
-//  2. The commit (Order): state.json names that cluster as the node's own.
+//  2. CommitRestore makes state.json name that cluster as the node's own.
 //  3. The old data is renamed, then the new. Each start finishes these renames,
 //     or removes etcd.next if there was no commit.
 const (
@@ -32,11 +32,11 @@ const (
 
 const manifestFormat = 1
 
-// restoreManifest says what is in etcd.next.
+// A restoreManifest describes the data in etcd.next.
 type restoreManifest struct {
 	Format  int    `json:"format"`       // manifestFormat
 	Cluster string `json:"etcd_cluster"` // the ID of its etcd cluster, in hexadecimal digits
-	Kept    string `json:"kept"`         // the name under which the old data is kept
+	Kept    string `json:"kept"`         // the name under which the old data is retained
 }
 
 // A location identifies one of the directories that a restore renames.
@@ -46,7 +46,7 @@ const (
 	dataLive location = iota
 	dataNext
 	dataRetained
-	walLive // the three log locations are used only if the log is in WALDir
+	walLive // the three WAL locations are used only with Dir.WAL
 	walNext
 	walRetained
 )
@@ -112,7 +112,7 @@ func (d Dir) Install(state bootstrap.State) error {
 			return fmt.Errorf("put the restored data in place: %w", err)
 		}
 	}
-	// The note is no longer needed, but does no harm if it stays.
+	// The manifest is no longer needed, but does no harm if it stays.
 	os.Remove(filepath.Join(d.path(dataLive, ""), manifestName))
 	return nil
 }
@@ -134,7 +134,7 @@ func (d Dir) DiscardNext() error {
 // Next is the member's directory into which a restore writes the new data.
 func (d Dir) Next() string { return d.path(dataNext, "") }
 
-// NextLog is where a restore writes the log of the new data.
+// NextWAL is where a restore writes the WAL of the new data.
 func (d Dir) NextLog() string {
 	if d.WAL != "" {
 		return d.path(walNext, "")
@@ -145,9 +145,8 @@ func (d Dir) NextLog() string {
 // NextReady reports whether the new data of a restore is completely written.
 func (d Dir) NextReady() bool { return exists(filepath.Join(d.Next(), manifestName)) }
 
-// Order commits a restore: it makes the new data the node's own. cluster and member are the new etcd
-// IDs. From then on the old data must not be used, and Install does the rest. Order returns the name
-// under which the old data will be kept, or "" if there is none.
+// CommitRestore makes the new data, with these etcd IDs, the node's own. From then on the old data must not be used, and
+// Install does the rest. It returns the name under which the old data will be retained, or "" if there is none.
 func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time) (kept string, err error) {
 	kept = d.newRetainedName(state.EtcdCluster, now)
 	manifest, err := json.Marshal(restoreManifest{Format: manifestFormat, Cluster: strconv.FormatUint(cluster, 16), Kept: kept})

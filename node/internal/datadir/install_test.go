@@ -9,8 +9,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 )
 
-// Whatever renames a crash leaves undone, the next start does: in the end the new data are in
-// place, and the old ones are kept.
+// The next start completes the renames after a crash at any point.
 func TestInstallAfterCrash(t *testing.T) {
 	for _, begin := range []map[location]string{
 		{dataLive: "old", dataNext: "new"},
@@ -53,7 +52,7 @@ func TestInstallAfterCrash(t *testing.T) {
 	}
 }
 
-// Without an order the old data stay, however far a restore had come.
+// Without a commit the old data stays, however far the restore got.
 func TestInstallNeedsCommit(t *testing.T) {
 	for what, note := range map[string]string{"half a copy": "", "a copy that is whole": `{"format": 1, "etcd_cluster": "7", "kept": "kept-5-x"}`} {
 		s := Dir{Path: t.TempDir(), WAL: t.TempDir()}

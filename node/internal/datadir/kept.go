@@ -14,16 +14,15 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// The node deletes kept data only if a note in it allows that. So data stays if its note could not be written, and so
-// does all that a reset, a restore or a take-over has set aside. The note is written into the member's directory, and
-// goes along with it. Its name is one of expiring. It has one line, "1 NUMBER". The number orders the kept data, since
-// clocks can go back.
+// expiringPolicies are the names of the marker files that allow the node to delete retained data. Data without one stays:
+// if the marker could not be written, and after a reset, a restore or a take-over. The marker is in the member's directory,
+// and moves with it. It has one line, "1 SEQ"; the sequence number orders retained data, since clocks can go back.
 var expiringPolicies = []rules.Keep{rules.KeepHealed, rules.KeepRemoved, rules.KeepEmpty}
 
 // disputedName is an empty file that overrules such a note.
 const disputedName = "disputed"
 
-// SetRetention records for how long the member's data stays once it is set aside.
+// SetRetention sets the policy that applies once the member's data is retained.
 func (d Dir) SetRetention(k rules.Keep) error {
 	if err := d.removeMarker(leftName); err != nil {
 		return err
@@ -63,7 +62,7 @@ func (d Dir) removeMarker(name string) error {
 	return errors.Join(os.Remove(path), disk.SyncDir(d.Member()))
 }
 
-// A retention is what the notes say about one directory of kept data.
+// A retention is the policy of one retained directory, as read from its markers.
 type retention struct {
 	name    string
 	policy  rules.Keep
@@ -92,7 +91,7 @@ func (d Dir) readRetention(name string) retention {
 }
 
 // PruneRetained deletes the kept data of that cluster for which [rules.Expired] is true. The member that runs now must
-// have a full copy of that cluster's data.
+// have a full replica of that cluster's data.
 func (d Dir) PruneRetained(cluster uint64) error {
 	var all []retention
 	for _, name := range namesWithPrefix(d.Path, retainedPrefixFor(cluster)) {
@@ -114,16 +113,16 @@ func (d Dir) PruneRetained(cluster uint64) error {
 	return errors.Join(errs...)
 }
 
-// KeptData is a directory kept-….
+// RetainedData describes a directory kept-….
 type KeptData struct {
 	Name  string
 	Bytes int64 // with its log and its files, also if these are elsewhere
 }
 
-// KeptNames returns the names of all kept data, sorted.
+// RetainedNames returns the names of all retained data, sorted.
 func (d Dir) KeptNames() []string { return namesWithPrefix(d.Path, retainedPrefix) }
 
-// ListKept returns the data that the node has set aside, sorted by name.
+// ListRetained returns all retained data, sorted by name.
 func (d Dir) ListKept() (all []KeptData) {
 	for _, name := range d.KeptNames() {
 		if !retainedPattern.MatchString(name) {

@@ -109,7 +109,7 @@ func (l *Leases) Inherited() []int64 {
 	return slices.Clone(l.inherited)
 }
 
-// ForgetInherited notes that the inherited leases are revoked.
+// ForgetInherited drops the inherited leases from the list.
 func (l *Leases) ForgetInherited() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -122,7 +122,7 @@ func (l *Leases) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed = true; len(l.inherited)+len(l.live) > 0 {
-		_ = l.write() // without the note, a guard assumes that the process crashed
+		_ = l.write() // without the flag, a guard assumes that the process crashed
 	}
 }
 

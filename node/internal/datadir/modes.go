@@ -17,7 +17,7 @@ import (
 // MakePrivate refuses a data directory that other users can enter, since the directory holds secret
 // keys. If this node made the directory and only its group has access, MakePrivate removes that
 // access instead. Kubernetes grants such access: at each start of a pod, it opens a volume and all
-// its files to the pod's fsGroup. MakePrivate also closes a directory that is [Dir.Unused].
+// its files to the pod's fsGroup. MakePrivate also restricts a directory that is [Dir.Unused].
 func (d Dir) MakePrivate(log *slog.Logger) error {
 	if d.Unused() {
 		if err := d.restrictUnused(); err != nil {
@@ -87,8 +87,7 @@ func (d Dir) restrictUnused() error {
 	return nil
 }
 
-// exposedFiles are the files and directories in the data directory that its group or others
-// can use.
+// exposedFiles returns the paths in the data directory that are accessible to group or others.
 func (d Dir) exposedFiles() (exposed []string, err error) {
 	err = filepath.WalkDir(d.Path, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || path == d.Path || (!e.IsDir() && !e.Type().IsRegular()) {

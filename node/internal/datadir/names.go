@@ -5,17 +5,17 @@ import (
 	"strings"
 )
 
-// A category says what happens to a name in the data directory when the node gives up its data.
+// A category determines what happens to an entry of the data directory when the node's data is replaced.
 //
-//	                     restore, take-over   reset   accept, unpair   unpair brings back
-//	member's data        replaced             aside   aside            yes
-//	identity             stays                aside   aside            yes
-//	made anew            stays                aside   aside            no
-//	copies of the data   stay                 stay    aside            yes
-//	of the machine       stays                stays   stays
+//	                       restore, take-over   reset      accept, unpair   restored by unpair
+//	essential (member)     replaced             retained   retained         yes
+//	essential (identity)   stays                retained   retained         yes
+//	regenerated            stays                retained   retained         no
+//	dataCopy               stays                stays      retained         yes
+//	machineLocal           stays                stays      stays
 //
-// Copies of the data stay at a reset, since the node normally gets the same data again: from its cluster,
-// or from one of those very snapshots. If it gets other data, see [Foreign].
+// Snapshots and files survive a reset, since the node normally gets the same data again, from its cluster or from one of those
+// snapshots. If it gets other data, see [ForeignSnapshots].
 type category int
 
 const (
@@ -25,8 +25,8 @@ const (
 	machineLocal
 )
 
-// layout has every name in the data directory. Data is set aside in this order. The state file goes last,
-// since it says which node the other files belong to.
+// layout lists every entry of the data directory, in the order in which they are moved. The state file goes last, since it
+// identifies the owner of the others.
 var layout = []struct {
 	name     string
 	category category
@@ -34,7 +34,7 @@ var layout = []struct {
 	{memberName, essential},
 	{memberName + discardedSuffix, regenerated},
 	{snapshotsName, dataCopy},
-	{filesName, dataCopy}, // or FilesAt
+	{filesName, dataCopy}, // or FilesDir
 	{leaseName, regenerated},
 	{tlsName, regenerated},
 	{secretName, essential},
@@ -45,7 +45,7 @@ var layout = []struct {
 	{nextDir, machineLocal},     // each start finishes or removes it
 	{pairedName, machineLocal},  // accept replaces it, and unpair removes it
 	{retiredName, machineLocal}, // likewise
-	{journalName, machineLocal}, // it tells who gave up the data, and what came before
+	{journalName, machineLocal}, // it records who gave up the data, and what came before
 	{repeatsName, machineLocal},
 	{lockName, machineLocal},
 	{aliveName, machineLocal},
@@ -53,7 +53,7 @@ var layout = []struct {
 	{ownerName, machineLocal}, // if the directory of the log is the data directory itself
 }
 
-// namesOf returns the names that have one of these fates, in the order of the table.
+// namesOf returns the names in these categories, in the order of layout.
 func namesOf(wanted ...category) (names []string) {
 	for _, f := range layout {
 		if slices.Contains(wanted, f.category) {
@@ -63,7 +63,7 @@ func namesOf(wanted ...category) (names []string) {
 	return names
 }
 
-// IsKnownName reports whether the fate of a name in the data directory is decided. Kept data and sockets stay.
+// IsKnownName reports whether name is in layout, or is retained data or a socket.
 func IsKnownName(name string) bool {
 	return IsKept(name) || strings.HasSuffix(name, ".sock") || slices.Contains(namesOf(essential, regenerated, dataCopy, machineLocal), name)
 }

@@ -10,15 +10,15 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// Two notes lie in the member's directory, so that they go wherever its data goes. Each is one line that
-// begins with its format. They only inform people, so a note that cannot be read counts as missing.
+// These markers are in the member's directory, so that they move with its data. Each is one line that begins with its format.
+// They are only informational, so an unreadable one counts as missing.
 const (
 	lastWriteName    = "last-write" // "1 REVISION UNIX-TIME"
 	unreplicatedName = "unshared"   // "1 ENTRIES"
 )
 
-// NoteWrite records that the member had that revision at that time. It overwrites a line of fixed length
-// and does not sync, so it costs the disk almost nothing. After a power cut the note may be older than the data.
+// RecordLastWrite records the member's revision at that time. It is cheap: it overwrites a fixed-length line without fsync.
+// After a power cut the record may be older than the data.
 func (d Dir) NoteWrite(revision int64, at time.Time) error {
 	f, err := os.OpenFile(filepath.Join(d.Member(), lastWriteName), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
@@ -28,7 +28,7 @@ func (d Dir) NoteWrite(revision int64, at time.Time) error {
 	return errors.Join(err, f.Close())
 }
 
-// LastWrite returns what NoteWrite has recorded, or zeros.
+// LastWrite returns what RecordLastWrite has recorded, or zeros.
 func (d Dir) LastWrite() (revision int64, at time.Time) {
 	var seconds int64
 	text, _ := os.ReadFile(filepath.Join(d.Member(), lastWriteName))
@@ -43,14 +43,14 @@ func (d Dir) MarkUnreplicated(entries uint64) error {
 	return disk.WriteOwned(filepath.Join(d.Member(), unreplicatedName), fmt.Appendf(nil, "1 %d\n", entries), 0o600)
 }
 
-// ForgetUnshared removes that note from data that is in use again.
+// UnmarkUnreplicated removes that marker from data that is in use again.
 func (d Dir) ForgetUnshared() {
 	if path := filepath.Join(d.Member(), unreplicatedName); exists(path) {
 		os.Remove(path)
 	}
 }
 
-// Unshared returns the newest kept data that has the note of MarkUnreplicated, or "".
+// FindUnreplicated returns the newest retained data with that marker, or "".
 func (d Dir) Unshared() (kept string, entries uint64) {
 	var newest time.Time
 	for _, name := range namesWithPrefix(d.Path, retainedPrefix) {

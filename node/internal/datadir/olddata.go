@@ -15,10 +15,9 @@ import (
 )
 
 // retainedPrefix is the prefix of directories with data that a node no longer uses: kept-<etcd's cluster
-// ID>-<UTC time>. kept.go says which of them the node deletes.
+// ID>-<UTC time>. retention.go decides which of them the node deletes.
 const retainedPrefix = "kept-"
 
-// retainedTimeLayout is the format of the time in such a name.
 const retainedTimeLayout = "20060102T150405Z"
 
 func retainedPrefixFor(cluster uint64) string { return fmt.Sprintf("%s%x-", retainedPrefix, cluster) }
@@ -55,9 +54,8 @@ func IsKept(name string) bool {
 	return strings.HasPrefix(name, retainedPrefix) && filepath.Base(name) == name
 }
 
-// Retain renames the member's directory to kept-…, and then the log if that is elsewhere. The log goes
-// last: while it is in place, the node counts as having data. So after a crash between the renames,
-// Keep is called again.
+// Retain renames the member's directory to kept-…, and then an external WAL. While the WAL is in place, the node counts as
+// having data, so after a crash between the renames Retain is called again.
 func (d Dir) Retain(cluster uint64, now time.Time) error {
 	name := retainedName(cluster, now)
 	if isMissing(d.Member()) && d.WAL != "" {
@@ -72,8 +70,7 @@ func (d Dir) Retain(cluster uint64, now time.Time) error {
 	return renameAndSync(d.Log(), d.path(walRetained, name))
 }
 
-// interruptedRetainName handles a process that was killed between the two renames of Keep. It returns the name that
-// the member's directory got in the first rename. If there is no such directory, it returns name.
+// interruptedRetainName returns the name that an interrupted Retain gave the member's directory, or else name.
 func (d Dir) interruptedRetainName(cluster uint64, name string) string {
 	for _, kept := range slices.Backward(namesWithPrefix(d.Path, retainedPrefixFor(cluster))) { // newest first
 		if isMissing(d.path(walRetained, kept)) {

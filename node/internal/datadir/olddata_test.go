@@ -108,7 +108,7 @@ func TestPruneRetained(t *testing.T) {
 	}
 }
 
-// Reset moves what is the node's, and goes on where it was cut short.
+// Reset moves the node's files, and resumes after an interruption.
 func TestReset(t *testing.T) {
 	dir, list := tree(t, "data/etcd/member/snap/db", "data/leases.json", "data/state.json", "data/lock", "data/snapshots/1.db", "data/notes", "fast/wal/0.wal")
 	d := Dir{Path: filepath.Join(dir, "data"), WAL: filepath.Join(dir, "fast")}

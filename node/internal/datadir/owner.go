@@ -14,15 +14,15 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A copy of a data directory names the same log and files as the original, and has the same links. So each directory
-// outside the data directory has a mark that says whose it is. The mark has one line: 1 "PATH".
+// A clone of a data directory refers to the same WAL and files as the original, and has the same links. So each directory
+// outside the data directory has a marker that names its owner, in one line: 1 "PATH".
 const (
 	ownerName   = ".quorate-owner"
 	ownerFormat = "1 %q\n"
 )
 
 // MarkExternalDirs marks the directories of the log and the files, and those to which links in the data directory lead. The
-// caller has started the node, so no other node uses them. MarkExternalDirs writes only marks that change.
+// caller has started the node, so no other node uses them. Unchanged markers are not rewritten.
 func (d Dir) MarkExternalDirs() error {
 	own, err := filepath.Abs(d.Path)
 	if err != nil {

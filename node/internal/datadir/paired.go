@@ -29,7 +29,7 @@ type Paired struct {
 	Join    []string `json:"join"`            // the last known gossip addresses of the other machines
 	Anew    bool     `json:"anew,omitempty"`  // the directory still has the data from before the pairing
 
-	Own    bool   `json:"own,omitempty"`    // only with Anew: a single node can run on that data
+	Own    bool   `json:"own,omitempty"`    // only with ResetPending: a single node can run on that data
 	With   string `json:"with,omitempty"`   // the name of the last inviter, for people
 	Kept   string `json:"kept,omitempty"`   // where the last Accept has put the node's data
 	Back   string `json:"back,omitempty"`   // the kept data that Unpair brings back
@@ -101,8 +101,7 @@ func (p Paired) Write(dir Dir) error {
 	return nil
 }
 
-// FinishAccept moves the node's data aside. It clears Anew only after that, so the next start finishes
-// what a crash has interrupted.
+// FinishAccept retains the node's data. It clears ResetPending only afterwards, so the next start resumes after a crash.
 func (p *Paired) FinishAccept(dir Dir) error {
 	kept, err := dir.ResetAll(time.Now())
 	if err != nil {

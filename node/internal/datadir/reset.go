@@ -16,7 +16,7 @@ func (d Dir) Reset(now time.Time) (kept string, err error) {
 	return d.retainEntries(namesOf(essential, regenerated), now)
 }
 
-// ResetAll is Reset for a node that goes on with other data. It moves the snapshots and the files too.
+// ResetAll is Reset for a node that continues with other data. It moves the snapshots and the files too.
 func (d Dir) ResetAll(now time.Time) (kept string, err error) {
 	return d.retainEntries(namesOf(essential, regenerated, dataCopy), now)
 }
@@ -50,7 +50,7 @@ func (d Dir) retainEntries(files []string, now time.Time) (kept string, err erro
 	return kept, disk.SyncDir(d.Path)
 }
 
-// moveEntry moves one name of the table to the kept data of that name, or back.
+// moveEntry moves one entry of layout into the retained directory kept, or back.
 func (d Dir) moveEntry(name, kept string, back bool) error {
 	from, to := d, Dir{Path: d.join(kept)}
 	files, aside := d.retainedFilesPaths(kept)

@@ -11,23 +11,23 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// A Need is the free space that a procedure takes, in bytes.
+// SpaceNeeded is the free space that an operation requires, in bytes.
 type Need struct {
-	Data    int64 // beside the member's data, for good
-	Scratch int64 // there too, and free again before the log is made
-	Log     int64 // beside the log
+	Data    int64 // on the data disk, permanently
+	Scratch int64 // on the data disk, freed before the WAL is created
+	Log     int64 // on the WAL's disk
 }
 
-// minFreeInodes is more files than a procedure and a new member make.
+// minFreeInodes exceeds the number of files that an operation and a new member create.
 const minFreeInodes = 32
 
-// Lacks says why a procedure does not fit, and what to do. Both are empty if it fits, or if that is not known.
+// CheckSpace returns why n does not fit, and advice. Both are empty if it fits, or if that is unknown.
 func (d Dir) Lacks(n Need) (why, do string) {
 	_, why, do = d.shortage(n)
 	return why, do
 }
 
-// shortage is Lacks, and also returns how many bytes are lacking.
+// shortage is CheckSpace, and also returns how many bytes are missing.
 func (d Dir) shortage(n Need) (bytes int64, why, do string) {
 	data, err := disk.Look(d.Path)
 	if err != nil {
@@ -49,7 +49,7 @@ func (d Dir) shortage(n Need) (bytes int64, why, do string) {
 	return n.Log - log.Bytes, why, do
 }
 
-// LacksForCopy is Lacks for a copy from the leader. Its advice also names what a person could delete.
+// CheckSpaceForReplica is CheckSpace for receiving a raft snapshot. Its advice names what an operator could delete.
 func (d Dir) LacksForCopy(n Need) (why, do string) {
 	lacking, why, do := d.shortage(n)
 	if why == "" {
@@ -69,7 +69,6 @@ func (d Dir) LacksForCopy(n Need) (why, do string) {
 	return why, do
 }
 
-// ceilMiB rounds up.
 func ceilMiB(bytes int64) int64 { return (bytes + 1<<20 - 1) >> 20 }
 
 func describeShortage(dir string, free disk.Free, bytes int64) (why, do string) {

@@ -17,7 +17,7 @@ import (
 
 // A Snapshot describes a file in the directory of snapshots. All its fields come from the file's name.
 type Snapshot struct {
-	Revision int64 // the highest revision in its data; it also grows across restores, so it sorts snapshots even if clocks are wrong
+	Revision int64 // grows across restores too, so it orders snapshots even if clocks are wrong
 	At       time.Time
 	Saved    bool // saved by hand: it stays until a person removes it
 }
@@ -67,7 +67,7 @@ const (
 	keepWeekly = 4
 )
 
-// Surplus returns the snapshots to delete. files are all snapshots, newest first.
+// ExpiredSnapshots returns the snapshots to delete. files are all snapshots, newest first.
 func Surplus(files []Snapshot) (expired []Snapshot) {
 	dates := map[string]bool{}
 	weeks := map[string]bool{}
@@ -116,7 +116,7 @@ func EvictableSnapshots(files []Snapshot) (evictable []Snapshot) {
 
 const (
 	defaultSnapshotInterval = time.Hour
-	maxSnapshotBytesPerDay  = 1 << 30 // the most bytes of snapshots written in a day
+	maxSnapshotBytesPerDay  = 1 << 30 // limits flash wear
 )
 
 // SnapshotEach returns the time between two snapshots that have size bytes each.
@@ -124,9 +124,8 @@ func SnapshotEach(configured time.Duration, size int64) time.Duration {
 	return max(cmp.Or(configured, defaultSnapshotInterval), time.Duration(float64(size)/maxSnapshotBytesPerDay*float64(24*time.Hour)))
 }
 
-// SnapshotAge reports whether the data has changed since the newest snapshot. It also returns that
-// snapshot's age, as a multiple of the interval between snapshots (the argument each). A snapshot
-// dated in the future counts as very old.
+// SnapshotAge reports whether the data has changed since the newest snapshot, and that snapshot's age in intervals. A
+// snapshot dated in the future counts as very old.
 func SnapshotAge(files []Snapshot, revision int64, now time.Time, interval time.Duration) (changed bool, age float64) {
 	const oldest = 1e9
 	if len(files) == 0 {
@@ -145,7 +144,7 @@ func (d Dir) Snapshots() string { return d.join(snapshotsName) }
 // Snapshot is the path of the snapshot of that name.
 func (d Dir) Snapshot(name string) string { return d.join(snapshotsName, name) }
 
-// Named returns the path for a name that a user gave. The name refers to a snapshot, or to kept data.
+// ResolveName returns the path of the snapshot or retained data with that name.
 func (d Dir) Named(name string) string {
 	if _, ok := ParseSnapshot(name); ok {
 		return d.FindSnapshot(name)

@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// takeHourly takes a snapshot at each of these hours and lets go what is to go. After each,
-// check sees what is left, newest first.
+// takeHourly takes a snapshot each hour and deletes the expired ones. check then gets the rest, newest first.
 func takeHourly(hours int, moved func(int) bool, clock func(time.Time) time.Time, check func(now time.Time, left []Snapshot)) {
 	begin := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 	var files []Snapshot
@@ -83,7 +82,7 @@ func TestSnapshotsByHistory(t *testing.T) {
 	}
 }
 
-// What was taken by hand is never among what goes, and makes nothing else go.
+// Manually saved snapshots never expire, and displace no others.
 func TestSavedSnapshotsStay(t *testing.T) {
 	var files []Snapshot
 	begin := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
@@ -100,7 +99,7 @@ func TestSavedSnapshotsStay(t *testing.T) {
 	}
 }
 
-// For space all go but two: the newest, and the last one of an earlier day. The oldest goes first.
+// All but two can be evicted, oldest first: the newest stays, and the last one of an earlier day.
 func TestEvictableSnapshots(t *testing.T) {
 	at := func(day, hour int) Snapshot {
 		return Snapshot{Revision: int64(day*100 + hour), At: time.Date(2026, 3, day, hour, 0, 0, 0, time.UTC)}

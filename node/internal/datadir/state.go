@@ -47,7 +47,6 @@ func (d Dir) SaveState(s bootstrap.State) error {
 	return err
 }
 
-// StateCopyMatches reports whether the state file and its copy are the same.
 func (d Dir) StateCopyMatches() bool {
 	text, err := os.ReadFile(d.join(stateName))
 	copied, _ := os.ReadFile(d.join(stateCopyName))

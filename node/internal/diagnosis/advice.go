@@ -9,10 +9,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// The rules and raft see only that machines are missing, so they advise starting them. This file replaces
-// that advice where the node knows a better way out. The codes stay, since programs and alerts rely on them.
-
-// refineAdvice returns the problems with that advice.
+// refineAdvice replaces the generic advice to start missing machines, where the node knows better. The codes stay, since
+// programs and alerts rely on them.
 func (f Facts) refineAdvice(ps []problem.Problem) []problem.Problem {
 	ps = f.addSecretMismatch(ps)
 	if f.Driver == nil || f.Phase == Stopped {
@@ -80,7 +78,7 @@ func (f Facts) appendTakeOverAdvice(do string) string {
 	return do + "; if they are permanently lost, " + f.adviseTakeOver()
 }
 
-// adviseTakeOver returns the way to go on without the silent machines. It asks the same rule as the command does.
+// adviseTakeOver returns how to continue without the unreachable machines. It applies the same rule as the command.
 func (f Facts) adviseTakeOver() string {
 	return takeOverAdvice(f.Driver.MayTakeOver(rules.Word{After: rules.LostAfter}).Refusal)
 }

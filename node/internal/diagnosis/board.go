@@ -11,40 +11,38 @@ import (
 )
 
 const (
-	// publishDelay is how long a node has problems before it tells the others. An election gives every node a
-	// problem for a moment, and all would fetch that from all.
+	// publishDelay debounces new problems. An election briefly gives every node one, and all would fetch it from all.
 	publishDelay = 3 * time.Second
-	// republishInterval is how long the texts stay while the codes are the same. Many have an age or a size in them.
+	// republishInterval limits text updates while the codes are unchanged. Many texts contain an age or a size.
 	republishInterval = 15 * time.Second
-	// A page is fetched again after these times, if its digest is not the announced one. Gossip announces
-	// only a part of the digest.
+	// A report is fetched again after these delays, if its digest is not the announced one. Gossip has only the short digest.
 	refetchInterval = time.Minute
 	fetchRetryDelay = 5 * time.Second
 )
 
-// A Exchange has the page that this node shows to the others, and the pages that it has read of theirs.
-// The zero value is ready to use. No method blocks.
+// An Exchange holds the report that this node publishes, and those fetched from its peers. The zero value is ready to use.
+// No method blocks.
 type Exchange struct {
 	mu             sync.Mutex
 	own            Report
-	unhealthySince time.Time         // since when the node has had problems
-	reports        map[string]Report // by node ID; replaced, never changed, so that facts can share it
+	unhealthySince time.Time
+	reports        map[string]Report // by node ID; copy-on-write, so that Facts can share it
 	fetches        map[string]fetch
 	fetched        wait.Notifier
 }
 
-// A fetch is the last request for a node's page.
+// A fetch is the last request for a node's report.
 type fetch struct {
 	digest   string // that caused it
 	inFlight bool
 	retryAt  time.Time // when it may be repeated for the same digest
 }
 
-// Publish puts the node's status on its page. The status has the facts f.
+// Publish updates the local report from s, the status of f.
 func (e *Exchange) Publish(f Facts, s Status) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	// No election causes a problem of the program or the site. And a process that keeps crashing has no time to wait.
+	// Advisory problems are not debounced: no election causes one, and a crash-looping process has no time to wait.
 	maybeTransient := func(p problem.Problem) bool { return !problem.Is(p.Code, problem.Advisory) }
 	if !slices.ContainsFunc(s.Problems, maybeTransient) {
 		e.unhealthySince = time.Time{}
@@ -61,7 +59,7 @@ func (e *Exchange) Publish(f Facts, s Status) {
 	e.own.Others, e.own.Relays = f.summariesToRelay(s.Others)
 }
 
-// LocalReport returns this node's page.
+// LocalReport returns this node's report.
 func (e *Exchange) LocalReport() Report {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -72,15 +70,15 @@ func (e *Exchange) LocalReport() Report {
 	return p
 }
 
-// PeerReports returns the pages of other nodes. The caller must not change them.
+// PeerReports returns the fetched reports by node ID. The caller must not modify them.
 func (e *Exchange) PeerReports() map[string]Report {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.reports
 }
 
-// StartFetches forgets the pages of all other nodes than these, and returns the sources to ask now. Take must follow
-// for each.
+// StartFetches drops the reports of nodes that are not in sources, and returns the sources to fetch now. The caller must call
+// FinishFetch for each.
 func (e *Exchange) StartFetches(sources []Source, now time.Time) (due []Source) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -107,7 +105,7 @@ func (e *Exchange) needsFetchLocked(s Source, now time.Time) bool {
 	return report.Own.Digest+report.Relays != s.Digest && (last.digest != s.Digest || !now.Before(last.retryAt))
 }
 
-// FinishFetch ends a request. After an error the last page stays: the node still announces problems.
+// FinishFetch records a result. After an error the previous report stays: the node still announces problems.
 func (e *Exchange) FinishFetch(s Source, report Report, err error, now time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -122,7 +120,7 @@ func (e *Exchange) FinishFetch(s Source, report Report, err error, now time.Time
 	reports[s.ID], e.reports = report, reports
 }
 
-// UpToDate reports whether no page of these sources is awaited. The channel closes when a request ends.
+// UpToDate reports whether no source needs a fetch. The channel closes when a fetch finishes.
 func (e *Exchange) UpToDate(sources []Source, now time.Time) (bool, <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

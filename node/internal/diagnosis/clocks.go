@@ -10,8 +10,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Clocks are a problem from a difference of skewThreshold on, until it is below skewClearThreshold. With one bound, a
-// clock that drifts slowly would make the problem come and go for days.
+// Without hysteresis, a slowly drifting clock would make the problem flap for days.
 const (
 	skewThreshold      = time.Minute
 	skewClearThreshold = 50 * time.Second
@@ -20,8 +19,8 @@ const (
 // HasClockSkew reports whether the status has the problem clock-apart.
 func (s *Status) HasClockSkew() bool { return slices.ContainsFunc(s.Problems, withCode("clock-apart")) }
 
-// clockSkewProblems returns a problem unless most of the machines that answer have this machine's time. So only the
-// machine with the odd clock has the problem. Of a pair both have it, since neither knows which is right.
+// clockSkewProblems reports skew unless most reachable machines agree with this one, so that only the outlier has the
+// problem. In a pair both have it, since neither knows which is right.
 func (f Facts) clockSkewProblems() []problem.Problem {
 	if f.Driver == nil {
 		return nil
@@ -62,7 +61,7 @@ func (f Facts) mayHaveClockSkew(id, digest string) bool {
 	return hasProblems(digest) && (len(read) == 0 || slices.ContainsFunc(read, withCode("clock-apart")))
 }
 
-// formatOffset says how this machine's clock stands to one that is so far ahead of it.
+// formatOffset describes the local clock relative to one that is so far ahead of it.
 func formatOffset(name string, ahead time.Duration) string {
 	amount := strings.TrimSuffix(ahead.Abs().Round(time.Minute).String(), "0s")
 	if ahead > 0 {

@@ -20,12 +20,12 @@ const (
 type CrashLoop struct {
 	crashes int
 	span    time.Duration // from the first to the last
-	how     string        // the last one ended
+	how     string        // how the last process exited
 	until   time.Time     // when the series counts as over
 }
 
 // DetectCrashLoop reads the journal of a node that starts now. It returns nil if the node does not keep crashing.
-// An orderly stop or a power cut ends a series: people cause those, also several times in a row.
+// A graceful shutdown or a power cut ends a series: operators cause those, also several times in a row.
 func DetectCrashLoop(journal []events.Event, now time.Time) *CrashLoop {
 	var series []time.Time
 	var how string

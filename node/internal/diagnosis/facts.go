@@ -37,46 +37,46 @@ type Facts struct {
 	UnreachableTimeout time.Duration // how long a member may be silent before that is a problem
 	ProxyFor           func(*http.Request) (*url.URL, error)
 
-	// Of the member:
+	// The local member.
 	Running        bool // there is one
 	Member         embed.Status
 	List           []embed.MemberInfo
 	Load           embed.Load
-	CannotRedirect bool          // it cannot be told another member's new address
+	CannotRedirect bool          // it cannot learn another member's new address
 	Voted          time.Time     // when it last took part in a vote
-	Slow           bool          // it has lately answered reads late
-	LeaderKnownFor time.Duration // how long a raft leader has been known, as the state loop saw it
+	Slow           bool          // its recent reads were slow
+	LeaderKnownFor time.Duration // as observed by the state loop
 	Leaderless     time.Duration // how long no leader has been known
 
-	// Of whatever serves this process:
+	// The router's target, local or remote.
 	Majority      majority.Fact
 	Served        Served
-	FallbackCause fallback.Cause      // why other members serve it although it has a member
-	Refusals      clientslot.Refusals // by the leader, if other members serve this process
+	FallbackCause fallback.Cause      // why the node proxies although it has a member
+	Refusals      clientslot.Refusals // by the leader, while the node proxies
 
-	// Of the other nodes:
+	// The other nodes.
 	Driver         *bootstrap.DriverStatus // nil for a single node, and at the start
 	Peers          []gossip.Peer           // nil without gossip
 	Own            netip.AddrPort          // this node's gossip address; not valid for a single node
 	Address        *problem.Problem        // what is wrong with that address, or nil
-	MissingProxies []problem.Problem       // served machines that are gone
-	OutagePeriods  map[string]OutagePeriod // of members that do not work, by node ID
-	PeerReports    map[string]Report       // what this node has read of their problems, by node ID
+	MissingProxies []problem.Problem
+	OutagePeriods  map[string]OutagePeriod // of unhealthy members, by node ID
+	PeerReports    map[string]Report       // by node ID
 	HadClockSkew   bool                    // the last status had the problem clock-apart
 
-	// Of the work on this machine:
+	// The work on this machine.
 	Hung       []observe.Hang
 	Alerts     []problem.Problem // what the running recipes report
 	Starvation Starvation
 	Largest    string     // the largest users of a full database, as the end of a sentence; empty if not known
-	CrashLoop  *CrashLoop // nil unless the process has crashed again and again before this start
+	CrashLoop  *CrashLoop // nil unless one preceded this start
 
-	// Of the certificates:
+	// The certificates.
 	Keys    *pki.Keys // derived from the secrets; nil if there is no secret
 	OwnTLS  bool      // they are the user's own
 	CertEnd time.Time // when derived ones expire; zero if they never do
 
-	// What the parts of the node report themselves:
+	// The problems that the node's components report.
 	Urgent []problem.Problem // shown before the problems of the cluster, and only until the node stops
 	Minor  []problem.Problem // shown last
 }
@@ -84,11 +84,10 @@ type Facts struct {
 // MinFreeBytes is the space that must be free on a member's disk, or it refuses writes.
 const MinFreeBytes = 128 << 20
 
-// PhaseOf derives a cluster node's phase from its driver. served says that another node's member
-// serves this node. A founder that was removed can also be served in this way.
+// PhaseOf derives a cluster node's phase from its driver. served means that it has an upstream, as a removed founder may.
 func PhaseOf(d *bootstrap.DriverStatus, served bool) Phase {
 	switch {
-	case d.Plan == bootstrap.Blocked && !(d.Guest && served): // a damaged member stands aside
+	case d.Plan == bootstrap.Blocked && !(d.Guest && served): // a node with a corrupt member can still proxy
 		return Blocked
 	case d.State.Member || served:
 		return Running

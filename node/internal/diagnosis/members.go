@@ -12,8 +12,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 )
 
-// fillMemberStates fills in the state of each member, and whether it may be switched off. It uses the
-// last report of the leader's node, and counts only the members that work.
+// fillMemberStates sets each member's State and SafeToStop. It uses the leader's last report, and counts only healthy members.
 func (f Facts) fillMemberStates(s Status) {
 	all := s.Members
 	if f.Driver == nil {
@@ -67,18 +66,16 @@ func (f Facts) fillMemberStates(s Status) {
 				m.Needed = unsafeToStopReason(working, e.ID, name, broken)
 			}
 		}
-		// After an absence, a member may get a copy of the damaged database.
+		// A member that was down may get a raft snapshot of the corrupt database.
 		if dataDiffers && m.Role != "" && m.SafeToStop {
 			m.SafeToStop, m.Needed = false, "the members' data differs, and this member may have the correct data"
 		}
 	}
 }
 
-// ReportedMembers returns the member list as the leader's node reports it. A node of an older version reports
-// nothing, and neither does a new leader before it has polled the other nodes once. A member then
-// counts as up to date (ListEntry.Near) if it answers this node and knows a leader. The report may
-// be seconds old, so a member that this node has found silent since then does not count as up to
-// date.
+// ReportedMembers returns the member list as the leader reports it. An older version reports nothing, nor does a new leader
+// before its first poll; a member then counts as caught up if it is reachable and knows a leader. The report may be seconds
+// old, so a member that has since become unreachable does not count.
 func (f Facts) ReportedMembers() ([]bootstrap.ListEntry, bootstrap.RaftID) {
 	list, lead := slices.Clone(f.Driver.List), f.Driver.Leader
 	hasReport := !f.Running || f.Member.Leader == 0 || slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.Near })
@@ -158,7 +155,7 @@ func formatMinutes(d time.Duration) string {
 	return fmt.Sprintf("%dm", int(d/time.Minute))
 }
 
-// unsafeToStopReason says why the cluster needs that voter: which others are missing, or broken.
+// unsafeToStopReason explains why the cluster needs that voter.
 func unsafeToStopReason(list []bootstrap.ListEntry, id bootstrap.RaftID, name func(string) string, broken map[string]string) string {
 	var gone, reasons []string
 	voters := 0

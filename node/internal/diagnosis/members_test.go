@@ -8,8 +8,7 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// Status says of each member how it is and whether it may be switched off, by what the
-// leader tells; without a leader, no voter may.
+// State and SafeToStop follow the leader's report. Without a leader, no voter is safe to stop.
 func TestFillMemberStates(t *testing.T) {
 	near := func(id bootstrap.RaftID, node string) bootstrap.ListEntry {
 		return bootstrap.ListEntry{ID: id, Node: node, Near: true}

@@ -21,20 +21,20 @@ const (
 	stalled         outage = "applies nothing"
 )
 
-// How long the answers of a node must show an outage before it is a problem.
+// How long an outage must last before it is a problem.
 const (
 	noMemberGrace = 3 * time.Second // a node answers a moment before its member has started
 	stalledGrace  = 8 * time.Second // more than a round, so that the last answer was not merely early
 )
 
-// An OutagePeriod is the time for which a node's answers have shown the same outage.
+// An OutagePeriod is the time for which a node has reported the same outage.
 type OutagePeriod struct {
 	outage  outage
 	applied uint64
 	since   time.Time
 }
 
-// OutageTracker has the periods of the other members, by node ID. One goroutine calls Note, and any may call All.
+// An OutageTracker tracks the outages of the other members. One goroutine calls Observe, and any may call All.
 type OutageTracker struct {
 	all atomic.Pointer[map[string]OutagePeriod]
 }
@@ -47,7 +47,7 @@ func (t *OutageTracker) All() map[string]OutagePeriod {
 	return nil
 }
 
-// Observe takes the answers of the driver's last round.
+// Observe records the results of the driver's last round.
 func (t *OutageTracker) Observe(f Facts) {
 	previous, all := t.All(), map[string]OutagePeriod{}
 	for _, m := range f.List {
@@ -59,7 +59,7 @@ func (t *OutageTracker) Observe(f Facts) {
 		switch {
 		case lacksMember(n):
 			period.outage = noMember
-		case f.Member.Leader != 0 && period.applied != 0 && period.applied < f.Member.Applied: // 0: a new member gets its first copy
+		case f.Member.Leader != 0 && period.applied != 0 && period.applied < f.Member.Applied: // 0: a new member awaits its raft snapshot
 			period.outage = stalled
 		default:
 			continue
@@ -72,7 +72,7 @@ func (t *OutageTracker) Observe(f Facts) {
 	t.all.Store(&all)
 }
 
-// lacksMember reports whether the node has just said that no member runs on it. Older builds do not say so.
+// lacksMember reports whether the node's last response shows no running member. Older versions do not report that.
 func lacksMember(n *bootstrap.NodeStatus) bool {
 	return n.Answer != nil && n.Answer.Changes && n.Answer.Runs == 0
 }
@@ -174,7 +174,7 @@ func (f Facts) unhealthyMembers(s Status) map[string]string {
 	}
 	for i := range f.Driver.Nodes {
 		n := &f.Driver.Nodes[i]
-		if why[n.ID] = string(f.outageOf(n)); lacksMember(n) { // at once: a person may be about to switch off
+		if why[n.ID] = string(f.outageOf(n)); lacksMember(n) { // no grace period: an operator may be about to stop a node
 			why[n.ID] = string(noMember)
 		}
 	}

@@ -92,7 +92,7 @@ func TestNoQuorumWithoutMembers(t *testing.T) {
 	}
 }
 
-// A pair's copy keeps its leader for ever. If the leader's member has stopped, no disk is blamed.
+// A pair's learner keeps its leader forever. If the leader's member has stopped, no disk is blamed.
 func TestLeaderStopped(t *testing.T) {
 	f := newSite().facts("a")
 	f.Member.Leader = f.List[1].ID

@@ -12,13 +12,12 @@ const (
 	outageCooldown       = 12 * time.Second               // a refusal counts for ten seconds, and the last ones follow the outage
 )
 
-// OverloadFilter tells load from an outage. Writes also pile up and are refused when a cable is pulled, seconds before the
-// node knows that. So refusals count only once they have lasted, and the node has kept its majority all the while.
-// The zero value is ready to use.
+// An OverloadFilter distinguishes overload from an outage. A partition also makes writes pile up and get rejected, seconds
+// before the node detects it. So rejections count only if they persist while the node has quorum. The zero value is ready to use.
 type OverloadFilter struct {
 	mu         sync.Mutex
 	since      time.Time // when the present signs of overload began; zero without any
-	lastOutage time.Time // when the node last had no majority, or doubted it
+	lastOutage time.Time // when quorum was last lost or suspect
 }
 
 // Confirm removes the signs of overload from f, unless they are confirmed.

@@ -2,8 +2,8 @@ package diagnosis
 
 import "slices"
 
-// LocalFault says, for errors, what keeps this process itself from getting answers. It returns "" if the cause may lie
-// elsewhere. heldUp says that calls are stuck inside the member of this process.
+// LocalFault describes a local cause of timeouts, or returns "" if the cause may lie elsewhere. stalled means that requests are
+// stuck in the local member.
 func (f Facts) LocalFault(stalled bool) string {
 	if at := slices.IndexFunc(f.Urgent, withCode("no-descriptors")); at >= 0 {
 		return f.Urgent[at].What

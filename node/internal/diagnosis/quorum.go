@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/node/internal/fallback"
 )
 
-// voterTally says which voters answered the cluster RPC.
+// A voterTally counts the voters that respond to the cluster RPC.
 type voterTally struct {
 	voters     int
 	present    int      // including this node
@@ -27,7 +27,7 @@ type voterTally struct {
 
 func (t voterTally) hasMajority() bool { return t.present > t.voters/2 }
 
-// moreFailuresText says, for people, how many further failures the cluster survives.
+// moreFailuresText describes how many further failures the cluster tolerates.
 func (t voterTally) moreFailuresText() string {
 	switch spare := t.present - t.unhealthy - (t.voters/2 + 1); {
 	case spare <= 0:
@@ -110,13 +110,11 @@ func nameOf(m embed.MemberInfo, n *bootstrap.NodeStatus) string {
 	return name + " (" + addr + ")"
 }
 
-// polledWithin reports whether the driver has asked the other nodes within the last d.
 func (f Facts) polledWithin(d time.Duration) bool {
 	return f.Driver != nil && f.Now.Sub(f.Driver.Asked) < d
 }
 
-// noQuorumProblem returns the problem of a member without a leader. It is shown at once if too few voters
-// answer, and otherwise after the time that an election takes.
+// noQuorumProblem reports a missing leader: immediately if too few voters are reachable, and otherwise after LeaderlessGrace.
 func (f Facts) noQuorumProblem() (problem.Problem, bool) {
 	if !f.Running || f.Phase == Stopped || f.Phase == Blocked {
 		return problem.Problem{}, false
@@ -211,9 +209,8 @@ func (f Facts) slowMemberProblem() (problem.Problem, bool) {
 		Why: "the disk or the CPUs are too slow, here or on the leader, or the network is losing packets", Do: checkCableOrDisk}, true
 }
 
-// suspectQuorumProblem returns the problem that too few voters answer while raft still knows a leader. A leader
-// without a majority steps down within an election time-out. If quorum checks succeed, raft works, and
-// only the cluster RPC is blocked.
+// suspectQuorumProblem reports that too few voters are reachable although raft knows a leader. A leader without quorum steps
+// down within an election timeout. If quorum checks keep succeeding, only the cluster RPC is blocked.
 func (f Facts) suspectQuorumProblem(t voterTally) (problem.Problem, bool) {
 	if t.hasMajority() || len(t.absent) == 0 || !f.polledWithin(f.LeaderKnownFor) {
 		return problem.Problem{}, false
@@ -226,7 +223,7 @@ func (f Facts) suspectQuorumProblem(t voterTally) (problem.Problem, bool) {
 		Why: strings.Join(t.absent, ", ") + " unreachable; writes need a quorum", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
 }
 
-// minUnreachableFor returns the shortest time for which any silent voter has not answered.
+// minUnreachableFor returns the shortest outage among the unreachable voters.
 func (f Facts) minUnreachableFor() time.Duration {
 	shortest := time.Duration(math.MaxInt64)
 	for _, m := range f.List {
@@ -319,7 +316,7 @@ func (f Facts) DescribeMissing() string {
 	return "this node is not in a cluster yet"
 }
 
-// UnsettledReason says, for errors, why the next machine must wait.
+// UnsettledReason explains, for error messages, why the node is not settled.
 func (f Facts) UnsettledReason() string {
 	if t := f.tallyVoters(); len(t.absent) > 0 {
 		return fmt.Sprintf("%d of %d voters are reachable; missing: %s", t.present, t.voters, strings.Join(t.absent, ", "))

@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// A Reporter turns changes of the status into events and lines of the log. One goroutine owns it.
+// A Reporter turns status changes into events and log lines. One goroutine owns it.
 type Reporter struct {
 	Log     *slog.Logger
 	Events  *events.Log
@@ -19,18 +19,18 @@ type Reporter struct {
 	prev          Status // the zero value at first, so the first round reports everything
 	hadQuorum     bool
 	wasReady      bool
-	quorumSuspect Stopwatch // since when too few voters answer, though a leader is known
+	quorumSuspect Stopwatch // too few voters are reachable, though a leader is known
 	debouncer     debouncer
 	open          []*openProblem // oldest first
 }
 
-// Reset must be called before the first Round, and after each restart of the node.
+// Reset must be called before the first Observe, and after each restart of the node.
 func (r *Reporter) Reset() {
 	r.quorumSuspect.Set(false)
 	r.debouncer = debouncer{}
 }
 
-// Observe reports the status now, which has the facts f. It leaves out problems that may pass quickly.
+// Observe is like Report, but debounces transient problems. status is the status of f.
 func (r *Reporter) Observe(f Facts, status Status) {
 	noClusterView := status.lacksClusterView()
 	var begun []problem.Problem
@@ -41,7 +41,7 @@ func (r *Reporter) Observe(f Facts, status Status) {
 	r.report(f, status, noClusterView)
 }
 
-// lacksClusterView reports whether the node cannot judge the cluster. Its status then leaves out most problems of it.
+// lacksClusterView reports whether the node cannot assess the cluster. Its status then omits most cluster problems.
 func (s *Status) lacksClusterView() bool {
 	return s.Phase != Running || !s.Quorum || slices.ContainsFunc(s.Problems, withCode("no-quorum"))
 }
@@ -51,9 +51,8 @@ func (s *Status) lacksClusterView() bool {
 // within a second.
 const suspectQuorumGrace = 1500 * time.Millisecond
 
-// debounceQuorumLoss returns the problems of the current status that deserve an event. It leaves out a lack of
-// quorum that may pass quickly, unless that already caused an event. Status shows a lack of quorum
-// at once.
+// debounceQuorumLoss returns the problems without a recent no-quorum, unless that was already reported. Only events are
+// debounced; Status shows it immediately.
 func (r *Reporter) debounceQuorumLoss(status Status, leaderless time.Duration) []problem.Problem {
 	isQuorum := func(p problem.Problem) bool { return p.Code == "no-quorum" }
 	lacks := slices.ContainsFunc(status.Problems, isQuorum)
@@ -103,9 +102,8 @@ const transientGrace = 5 * time.Second
 // debouncer records when each possibly transient problem began.
 type debouncer map[string]time.Time // by code
 
-// filter returns ps without the transient problems (see transient) that are younger than
-// transientGrace. begun lists the transient problems that have just appeared; they are logged as
-// information only.
+// filter returns ps without the transient problems that are younger than transientGrace. begun lists those that have just
+// appeared, which are logged as information only.
 func (d debouncer) filter(ps []problem.Problem, transient func(code string) bool, now time.Time) (kept, begun []problem.Problem) {
 	for code := range d {
 		if !slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == code }) {
@@ -130,8 +128,8 @@ func (d debouncer) filter(ps []problem.Problem, transient func(code string) bool
 	return kept, begun
 }
 
-// isTransient reports whether the problem concerns other nodes, and this node is not blocked. Damage
-// does not pass, even if it is mended within a second.
+// isTransient reports whether the problem concerns other nodes, and this node is not blocked. Corruption is never transient,
+// even if it is healed within a second.
 func (f Facts) isTransient(code string) bool {
 	if problem.Is(code, problem.Damage) {
 		return false
@@ -139,10 +137,10 @@ func (f Facts) isTransient(code string) bool {
 	return f.Driver != nil && f.Phase != Blocked && slices.ContainsFunc(f.Driver.Problems, func(p problem.Problem) bool { return p.Code == code })
 }
 
-// Stopwatch records when a condition became true. One goroutine calls Note, and any may call For.
+// A Stopwatch measures how long a condition has held. One goroutine calls Set, and any may call Elapsed.
 type Stopwatch struct{ at atomic.Pointer[time.Time] }
 
-// Set says whether the condition is true now.
+// Set records whether the condition holds now.
 func (s *Stopwatch) Set(active bool) {
 	if !active {
 		s.at.Store(nil)

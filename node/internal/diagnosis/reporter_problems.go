@@ -11,21 +11,20 @@ import (
 	"github.com/quorate/quorate/node/internal/incident"
 )
 
-// An openProblem is a code that was told, and is not solved yet.
+// An openProblem is a code that was reported, and is not resolved yet.
 type openProblem struct {
 	code         string
-	fromFeature  bool              // a part of the node reports it, whatever the cluster does
+	fromFeature  bool              // a component reports it, regardless of the cluster's state
 	shown        []problem.Problem // with that code, when it was last shown
 	about        []string          // the other machines that those name
-	fingerprints []string          // of the last causes that were told
+	fingerprints []string          // of the last reported causes
 	reportedAt   time.Time
 
 	since      time.Time // when it was first reported
 	asProgress bool      // it has been logged only as information
 }
 
-// A text may change all the time, as when it quotes a command. After causeBurst causes, the next one of that code
-// is told only after causeInterval.
+// New causes of one code are rate-limited, because a text may change constantly, as when it quotes a command.
 const (
 	causeBurst    = 16
 	causeInterval = 10 * time.Minute
@@ -90,7 +89,7 @@ func withCode(code string) func(problem.Problem) bool {
 	return func(p problem.Problem) bool { return p.Code == code }
 }
 
-// admitCause reports whether p has a cause that must be told, and then counts it as told.
+// admitCause reports whether p's cause is new and within the rate limit, and if so records it.
 func (o *openProblem) admitCause(p problem.Problem) bool {
 	fingerprint := incident.Gist(p.What + ": " + p.Why)
 	if slices.Contains(o.fingerprints, fingerprint) || (len(o.fingerprints) == causeBurst && time.Since(o.reportedAt) < causeInterval) {
@@ -130,8 +129,8 @@ func (s *Status) machinesNamedIn(ps []problem.Problem) (names []string) {
 	return names[:min(len(names), events.AboutMost)]
 }
 
-// reportResolved adds an event for each open problem whose cause has gone. That a problem is no longer shown is not
-// enough: something worse may hide it. blind says that the node cannot judge the cluster now.
+// reportResolved adds an event for each open problem whose cause has gone. Absence from the status is not enough: a worse
+// problem may mask it.
 func (r *Reporter) reportResolved(f Facts, status Status, noClusterView bool) {
 	var open []*openProblem
 	for i, o := range r.open {
@@ -145,9 +144,9 @@ func (r *Reporter) reportResolved(f Facts, status Status, noClusterView bool) {
 	r.open = open
 }
 
-// isLocal reports whether the node can judge the problem without the cluster.
+// isLocal reports whether the node can assess the problem without the cluster.
 func (o *openProblem) isLocal(f Facts) bool {
-	measured := o.code == "space-low" && f.Running // only a member looks at the disk
+	measured := o.code == "space-low" && f.Running // only a member monitors the disk
 	return o.fromFeature || measured || problem.Is(o.code, problem.Local)
 }
 
@@ -160,7 +159,7 @@ func (o *openProblem) isMasked(status Status, later []*openProblem) bool {
 	if !problem.Is(o.code, problem.OfOthers) {
 		return false
 	}
-	// A machine that was hard to reach is not well once it is silent, or has another such problem.
+	// A flaky machine has not recovered if it is now unreachable, or has another such problem.
 	named := func(name string) bool { return slices.Contains(o.about, name) }
 	return slices.ContainsFunc(status.Members, func(m Member) bool { return m.Silent && m.Role != "" && named(Called(m)) }) ||
 		slices.ContainsFunc(later, func(l *openProblem) bool {

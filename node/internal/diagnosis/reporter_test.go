@@ -14,8 +14,7 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// One question that went unanswered on a busy machine is no event, nor is a start at which
-// the others are a moment late; a lack of quorum that stays is.
+// One failed query, or peers that start slightly late, cause no event. A lasting quorum loss does.
 func TestQuorumLossIsDebounced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Reporter
@@ -58,8 +57,7 @@ func TestQuorumLossIsDebounced(t *testing.T) {
 	})
 }
 
-// What nodes say of each other while they start is over in seconds, and no warning. What lasts is one,
-// and so is all that a person must mend.
+// Problems during startup pass in seconds, and cause no warning. Lasting ones do, as do all that need an operator.
 func TestTransientProblems(t *testing.T) {
 	t.Parallel()
 	start := time.Unix(0, 0)
@@ -87,8 +85,7 @@ func TestTransientProblems(t *testing.T) {
 	}
 }
 
-// The second of five voters that goes is told as the first was: no further one may. What
-// stays as it is, is told once.
+// Losing the second of five voters is reported like losing the first. An unchanged problem is reported once.
 func TestEachLostVoterIsReported(t *testing.T) {
 	r := &Reporter{Events: events.NewLog(), Log: slog.New(slog.DiscardHandler)}
 	for _, what := range []string{"1 of 5 voters not there: n4", "1 of 5 voters not there: n4", "2 of 5 voters not there: n4, n5"} {

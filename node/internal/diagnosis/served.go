@@ -17,24 +17,22 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// unservedGrace is how long a served node may be unserved before that is a problem. Switching to another
-// member normally takes less time.
+// unservedGrace is how long a proxy node may lack an upstream before that is a problem. A failover normally takes less.
 const unservedGrace = 2 * time.Second
 
-// Served describes how the members of other nodes serve this node.
+// Served is the state of a proxy node's connection to the members.
 type Served struct {
-	Active   bool           // they do, or this node waits for that
-	Upstream netip.AddrPort // the serving member's address; not valid if there is none
-	Since    time.Time      // the time since which no member has served this node
-	Full     bool           // no member serves this node, and at least one serves too many nodes
+	Active   bool           // the node proxies, or is trying to
+	Upstream netip.AddrPort // the member that serves its reads; invalid if there is none
+	Since    time.Time      // since when there has been no upstream
+	Full     bool           // there is none, and a member is at its connection limit
 	Refused  bool           // the members have another secret
-	Why      string         // why no member serves this node
+	Why      string         // why there is no upstream
 
 	RefusingLeader netip.AddrPort // valid if the leader refuses this node's writes
 	LeaderFull     bool           // that leader serves too many nodes; if false, it runs an older version
 }
 
-// proxyNodeProblems returns the problems of a node that depends on the members of other nodes.
 func (f Facts) proxyNodeProblems() []problem.Problem {
 	switch g := f.Served; {
 	case !g.Active:
@@ -80,19 +78,16 @@ func (f Facts) leaderName() string {
 	return "the leader"
 }
 
-// irrelevantToProxy reports whether a problem of the driver does not matter for a served node.
 func irrelevantToProxy(p problem.Problem) bool { return p.Code == "copy-taken" }
 
 const (
-	// missingProxyTTL is how long a member misses a served machine. Nothing records that such a machine was
-	// scrapped, so the problem must end by itself.
+	// missingProxyTTL makes the problem expire, since nothing records that a proxy node was decommissioned.
 	missingProxyTTL = time.Hour
-	// maxProxiesNamed is how many of them the problem names.
 	maxProxiesNamed = 5
 )
 
-// ProxyTracker are the machines without a member that this node has seen by gossip. It outlasts a
-// restart, after which gossip begins empty: a machine may get lost just because the members have moved.
+// A ProxyTracker remembers the proxy nodes seen in gossip. It survives an in-process restart, after which gossip is empty: a
+// node may be lost just because the members have moved.
 type ProxyTracker struct {
 	mu   sync.Mutex
 	self string // this node's ID; it changes with the cluster
@@ -101,10 +96,10 @@ type ProxyTracker struct {
 
 type proxyNode struct {
 	name, address string
-	lastSeen      time.Time // when gossip last showed it alive
+	lastSeen      time.Time
 }
 
-// Observe takes what gossip shows now. self and name are this node's ID and name.
+// Observe records the current gossip state. self and name are this node's ID and name.
 func (t *ProxyTracker) Observe(self, name string, peers []gossip.Peer, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

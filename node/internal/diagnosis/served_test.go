@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// The error of a call that found no majority does not name what is no fault of a node that is served.
+// A proxy node's quorum error omits problems that do not concern it.
 func TestMissingOnProxyNode(t *testing.T) {
 	at := netip.MustParseAddrPort("10.0.0.2:4781")
 	d := &bootstrap.DriverStatus{Problems: []problem.Problem{{Code: "copy-taken", What: "this node has no member"}},

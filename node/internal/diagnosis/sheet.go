@@ -14,13 +14,13 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// reportFormat is the version of a Page in JSON. A build reads all versions, and ignores unknown fields.
+// reportFormat is the version of a Report's JSON. A build reads all versions, and ignores unknown fields.
 const reportFormat = 1
 
-// The bounds of a page. The sender keeps them, and the receiver enforces them.
+// Both sender and receiver enforce these limits on a report.
 const (
 	maxProblems  = 8  // of one machine
-	maxSummaries = 16 // machines whose problems a node reads, or passes on
+	maxSummaries = 16 // that a node fetches or relays
 	maxNameLen   = 64 // bytes of a code, a digest, a name
 	maxWhatLen   = 400
 	maxTextLen   = 800 // of a cause, and of an advice
@@ -33,7 +33,7 @@ const HealthyDigest = "0"
 // that part, so a number that changes in a text is not announced to all machines.
 const shortDigestLen = 8
 
-// A Summary has the present problems of one machine, as it tells them to the others.
+// A Summary lists the current problems of one machine, for its peers.
 type Summary struct {
 	ID       string            `json:"id"`
 	Digest   string            `json:"digest"` // empty if they are not known
@@ -44,15 +44,14 @@ type Summary struct {
 	at time.Time // when the ages in Hung were true
 }
 
-// A Report is what a node answers when it is asked for its problems.
+// A Report is a node's response to a request for its problems.
 type Report struct {
 	Format int       `json:"format"`
 	Own    Summary   `json:"own"`
 	Relays string    `json:"relays,omitempty"` // the digest of Others
-	Others []Summary `json:"others,omitempty"` // only on the leader's node; see Facts.summariesToRelay
+	Others []Summary `json:"others,omitempty"` // only on the leader; see summariesToRelay
 }
 
-// newSummary returns the sheet of a machine with these problems.
 func newSummary(id string, ps []problem.Problem, hung []observe.Hang, now time.Time) Summary {
 	if len(ps) == 0 {
 		return Summary{ID: id, Digest: HealthyDigest}
@@ -74,7 +73,7 @@ func digest(v any) string {
 // ShortDigest returns the part of a digest that gossip carries.
 func ShortDigest(digest string) string { return digest[:min(len(digest), shortDigestLen)] }
 
-// sanitize returns a copy that keeps the bounds, and whose texts are safe to print.
+// sanitize returns a copy that is within the limits, and whose texts are safe to print.
 func (s Summary) sanitize(now time.Time) Summary {
 	b := Summary{ID: rules.Tidy(s.ID, maxNameLen), Digest: rules.Tidy(s.Digest, maxNameLen), More: max(s.More, len(s.Problems)-maxProblems, 0), at: now}
 	for _, p := range s.Problems[:min(len(s.Problems), maxProblems)] {
@@ -86,7 +85,7 @@ func (s Summary) sanitize(now time.Time) Summary {
 	return b
 }
 
-// truncate shows where it has cut, so that nobody types half a command.
+// truncate marks the cut with an ellipsis, so that nobody types half a command.
 func truncate(text string, limit int) string {
 	if len(text) <= limit {
 		return rules.Tidy(text, limit)
@@ -94,7 +93,7 @@ func truncate(text string, limit int) string {
 	return rules.Tidy(text, limit-len("…")) + "…"
 }
 
-// asOf returns the sheet with the ages of that time.
+// asOf returns a copy with the ages in Hung advanced to now.
 func (s Summary) asOf(now time.Time) Summary {
 	s.Hung = slices.Clone(s.Hung)
 	for i := range s.Hung {
@@ -104,7 +103,7 @@ func (s Summary) asOf(now time.Time) Summary {
 	return s
 }
 
-// Encode returns the page as it is sent at that time.
+// Encode returns the report as JSON, with ages as of now.
 func (r Report) Encode(now time.Time) []byte {
 	r.Format, r.Own, r.Others = reportFormat, r.Own.asOf(now), slices.Clone(r.Others)
 	for i, s := range r.Others {
@@ -116,7 +115,7 @@ func (r Report) Encode(now time.Time) []byte {
 
 var errInvalidReport = errors.New("invalid problem list")
 
-// DecodeReport reads the page that another node has just sent.
+// DecodeReport parses a report that a peer has just sent.
 func DecodeReport(b []byte, now time.Time) (Report, error) {
 	var sent Report
 	if err := json.Unmarshal(b, &sent); err != nil {

@@ -11,36 +11,33 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Each node shows the problems of all machines. A digest of a node's problems travels in its answers to the
-// cluster RPC, and in gossip. The texts are fetched only when a digest has changed, so a site without
-// problems sends no further message. A node reads them from the nodes that it asks anyway. The leader's node
-// also reads those of the served machines that nobody asks, and passes all on. So a served machine still
-// talks only to the leader's node.
+// Each node shows the problems of all machines. Cluster RPC responses and gossip carry a digest of a node's problems. The texts
+// are fetched only when it changes, so a healthy cluster sends no extra messages. A node fetches from the peers that it polls
+// anyway. The leader also fetches from proxy nodes, and relays everything, so a proxy node still contacts only the leader.
 
-// A Machine is another machine of the site, with what is known of its problems.
+// A Machine is another machine of the cluster, with its known problems.
 type Machine struct {
 	Name   string
 	Member bool
 	Summary
 }
 
-// A Source is a node whose page this node needs.
+// A Source is a node whose report this node needs.
 type Source struct {
 	ID     string
 	Addr   netip.AddrPort
-	Digest string // of the page, as the node has announced it
+	Digest string // as announced by that node
 }
 
 // A neighbour is another machine, before its problems are looked up.
 type neighbour struct {
 	Member
 	node    *bootstrap.NodeStatus
-	digest  string // as it announces it; empty if it runs an older version, or is not heard
+	digest  string // as announced; empty if it runs an older version, or is unreachable
 	present bool   // it has answered, or is alive in gossip
 }
 
-// neighbours returns the other machines of the site, members first. A machine that has left, and a member
-// of another cluster, do not belong to it.
+// neighbours returns the other machines, members first, except those that have left or belong to another cluster.
 func (f Facts) neighbours(members []Member) (all []neighbour) {
 	if f.Driver == nil || f.Phase == Stopped {
 		return nil
@@ -82,14 +79,14 @@ func (f Facts) isLeader() bool {
 	return f.Running && f.Member.Leader != 0 && f.Member.Leader == f.Member.ID
 }
 
-// isRelay reports whether that node passes on the problems of the others. The leader's node takes nothing at
-// second hand, or two leaders could keep a solved problem alive between them.
+// isRelay reports whether n relays the problems of others. A leader accepts no relayed problems, or two leaders could keep a
+// resolved one alive between them.
 func (f Facts) isRelay(n neighbour) bool {
 	a := n.node.Answer
 	return !f.isLeader() && a != nil && a.Problems != "" && a.Runs != 0 && a.Runs == a.Leader
 }
 
-// Sources returns the nodes whose pages this node needs.
+// Sources returns the nodes whose reports this node needs.
 func (f Facts) Sources(members []Member) (all []Source) {
 	for _, n := range f.neighbours(members) {
 		s := Source{ID: n.ID, Addr: n.node.RPCAddr, Digest: n.digest}
@@ -134,7 +131,7 @@ func (f Facts) otherMachines(members []Member) (all []Machine) {
 	return all
 }
 
-// relayedSummaries returns what the leader's node passes on. whole says that the members which it leaves out are well.
+// relayedSummaries returns what the leader relays. complete means that the members it omits are healthy.
 func (f Facts) relayedSummaries(neighbours []neighbour) (summaries []Summary, complete bool) {
 	at := slices.IndexFunc(neighbours, f.isRelay)
 	switch {
@@ -147,8 +144,8 @@ func (f Facts) relayedSummaries(neighbours []neighbour) (summaries []Summary, co
 	return report.Others, report.Relays != ""
 }
 
-// summariesToRelay returns what this node passes on, with its digest: the machines that have problems, and the members
-// of which that is not known. Members come first, so the bound never cuts one off.
+// summariesToRelay returns the machines with problems and the members in an unknown state, and their digest. Members come
+// first, so maxSummaries never drops one.
 func (f Facts) summariesToRelay(others []Machine) (summaries []Summary, sum string) {
 	var digests []string
 	for _, m := range others {
@@ -162,7 +159,7 @@ func (f Facts) summariesToRelay(others []Machine) (summaries []Summary, sum stri
 	return summaries, digest(digests)
 }
 
-// UnreachableFor returns for how long the node with that ID has not answered this node; 0 if it answers, or is not asked.
+// UnreachableFor returns how long that node has been unreachable; 0 if it is reachable, or is not polled.
 func (f Facts) UnreachableFor(id string) time.Duration {
 	if n := f.node(embed.MemberInfo{Name: id}); n != nil && !n.RPC {
 		return n.RPCFor

@@ -222,7 +222,7 @@ func TestSiteIsBounded(t *testing.T) {
 	}
 }
 
-// The page of format 1 stays readable, and the age of a hang goes on by the reader's clock.
+// Format 1 stays readable, and the age of a hang advances by the reader's clock.
 func TestReportFormat(t *testing.T) {
 	const sent = `{"format":1,"own":{"id":"a","digest":"0"},"relays":"77","others":[{"id":"b","digest":"12","problems":[{"code":"c","what":"w","why":"y","do":"d"}],` +
 		`"more":1,"hung":[{"kind":"queue","name":"jobs","owner":"b:7","count":2,"age_ns":%d}]}]}`

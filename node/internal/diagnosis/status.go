@@ -23,7 +23,7 @@ const (
 	Stopped  Phase = "stopped"
 )
 
-// Status has those fields of node.Status that are judged, and not merely copied from the facts.
+// Status has the fields of node.Status that are derived, and not merely copied from the facts.
 type Status struct {
 	ID       string
 	Phase    Phase
@@ -105,7 +105,7 @@ func (f Facts) Status() Status {
 	return s
 }
 
-// Called returns the name by which people know a member.
+// DisplayName returns the member's name, or else its ID.
 func Called(m Member) string {
 	if m.Name != "" {
 		return m.Name

@@ -10,8 +10,6 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// This file has the problems of work that stands still while the cluster is well.
-
 // hungProblems returns a problem for each recipe whose callbacks hang. A report leaves out most causes, so
 // the recipe and the age are in What.
 func (f Facts) hungProblems() (ps []problem.Problem) {
@@ -34,7 +32,7 @@ type Starvation int
 
 const (
 	NotStarved Starvation = iota
-	Contended             // enough to explain a slow member. Alone that is no problem: many machines are just busy
+	Contended             // explains a slow member, but is no problem by itself: many machines are just busy
 	Starved               // timers are so late that elections and leases fail
 )
 
@@ -48,9 +46,8 @@ const (
 
 // A Sample says how the process was scheduled, usually in one second.
 type Sample struct {
-	WakeDelay time.Duration // how much later than it was due a goroutine ran, which waited for no disk
-	// The kernel's sums over all threads: how long they ran, and waited for a processor, in the time Over.
-	// They are zero if they were not read.
+	WakeDelay time.Duration // of a goroutine that waited for no disk
+	// How long all threads ran, and waited for a CPU, during Window. They are zero if they were not read.
 	Ran, Waited, Window time.Duration
 }
 
@@ -87,8 +84,8 @@ func (s *Samples) Starvation() Starvation { return Starvation(s.starvation.Load(
 // BlamesDisk reports whether the problem names disks as its cause, unless the process is starved.
 func BlamesDisk(p problem.Problem) bool { return problem.Is(p.Code, problem.BlamesDisk) }
 
-// attributeToCPU puts the lack of processor time first, and takes the blame off the disks. The codes of
-// the other problems stay, since programs and alerts rely on them.
+// attributeToCPU lists CPU starvation first, and makes it the cause of problems that blame the disk. Their codes stay, since
+// programs and alerts rely on them.
 func (f Facts) attributeToCPU(ps []problem.Problem) []problem.Problem {
 	if f.Phase == Stopped || f.Starvation == NotStarved || (f.Starvation == Contended && !slices.ContainsFunc(ps, BlamesDisk)) {
 		return ps

@@ -68,7 +68,7 @@ func recoveryAdvice(cfg Config, dir datadir.Dir) string {
 	return singleNodeAdvice(dir)
 }
 
-// resetAdvice returns the commands that make this node a new one, if its data is whole. They lose no write.
+// resetAdvice returns the commands that give a node with intact data a new identity. They lose no write.
 func resetAdvice(cfg Config, dir datadir.Dir) string {
 	switch {
 	case hasReplicas(cfg, dir):
@@ -96,7 +96,6 @@ func ResetCommand(dir datadir.Dir) string {
 	return withWALFlag("peer reset --data-dir "+problem.Word(dir.Path), dir)
 }
 
-// withWALFlag adds the directory of the log to a command, if it has one.
 func withWALFlag(command string, dir datadir.Dir) string {
 	if dir.WAL != "" {
 		command += " --wal-dir " + problem.Word(dir.WAL)

@@ -6,12 +6,12 @@ import "context"
 type Scope int
 
 const (
-	// Whole stops the state loop, the driver, the member, gossip and the cluster RPC.
+	// WholeNode stops the state loop, the driver, the member, gossip and the cluster RPC.
 	Whole Scope = iota
-	// OnlySecrets stops nothing if it can: see rekey. Else it is like Whole. Apply must write nothing but
-	// the secrets in paired.json, and may run twice.
+	// OnlySecrets stops nothing if it can, and is otherwise like WholeNode. Apply must write only the secrets in paired.json, and
+	// may run twice.
 	OnlySecrets
-	// OnlyMember stops the member of a single node, and Apply orders other data for it. The node stays
+	// OnlyMember stops the member of a single node, and Apply commits a restore. The node stays
 	// in the phase Running. EndHolds and Undo do not apply.
 	OnlyMember
 )

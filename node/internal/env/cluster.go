@@ -89,8 +89,7 @@ func (c *Cluster) Close() error {
 	return err
 }
 
-// AskOthers makes the driver ask the other nodes. It waits until the driver has asked them all at a
-// time later than the argument since. The argument most limits the wait.
+// PollPeers waits, for up to timeout, until the driver has polled all other nodes later than since.
 func (e *Env) AskOthers(ctx context.Context, since time.Time, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -105,8 +104,7 @@ func (e *Env) AskOthers(ctx context.Context, since time.Time, timeout time.Durat
 	})
 }
 
-// AwaitDriver waits until the function done returns true for the driver's status. If ctx or the
-// node ends first, it returns the cause.
+// AwaitDriver waits until done returns true for the driver's status. If ctx is done or the node stops first, it returns the cause.
 func (e *Env) AwaitDriver(ctx context.Context, done func(bootstrap.DriverStatus) bool) error {
 	for {
 		s := e.Setup()
@@ -174,7 +172,7 @@ func (e *Env) RunningPeers() map[string]string {
 	}
 	for _, x := range c.Driver.Status().Nodes {
 		switch {
-		case x.Foreign || x.Phase == "left" || (!x.Gossip && !x.RPC && (!x.GossipSince.IsZero() || addrs[x.ID] == "")): // only a member may run unheard
+		case x.Foreign || x.Phase == "left" || (!x.Gossip && !x.RPC && (!x.GossipSince.IsZero() || addrs[x.ID] == "")):
 			delete(addrs, x.ID)
 		case x.Founder.RPC.IsValid():
 			addrs[x.ID] = x.Founder.RPC.String()
@@ -183,7 +181,7 @@ func (e *Env) RunningPeers() map[string]string {
 	return addrs
 }
 
-// OtherMemberRuns reports whether the machine of another member answers gossip or cluster RPC.
+// OtherMemberRuns reports whether another member's machine is reachable by gossip or cluster RPC.
 func (e *Env) OtherMemberRuns() bool {
 	runs := e.RunningPeers()
 	return slices.ContainsFunc(e.KnownMembers(), func(m MemberAddr) bool { return runs[m.Node] != "" })
@@ -218,5 +216,5 @@ func PeersVoterTarget(d bootstrap.DriverStatus) int {
 	return want
 }
 
-// ProxyCheckInterval is how often a node checks whether the members of other nodes should serve it.
+// ProxyCheckInterval is how often a node checks whether it should forward its requests to remote members.
 const ProxyCheckInterval = 500 * time.Millisecond

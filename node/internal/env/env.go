@@ -3,9 +3,6 @@
 //
 // An [Env] starts no goroutines. Each feature of a node, such as backup, embeds the Env. If a feature needs more from
 // package core, it declares a small interface for that. So a feature can be tested without an etcd member.
-//
-// In this package, "the core" is core.Core, which starts and stops the node. Start, Change and Close are its methods.
-// Change stops parts of a running node, changes the node's files, and starts those parts again.
 package env
 
 import (
@@ -63,7 +60,7 @@ type Env struct {
 	phase      atomic.Value // a diagnosis.Phase
 	restarting atomic.Bool
 
-	cancel   context.CancelCauseFunc // cancels Life
+	cancel   context.CancelCauseFunc // cancels Ctx
 	done     chan struct{}
 	doneOnce sync.Once
 	err      error // written before done closes
@@ -81,8 +78,7 @@ func New(ctx context.Context, cfg Config) (*Env, Owner) {
 	return e, Owner{e}
 }
 
-// Phase returns one of the constants Starting, Running and Stopped of package diagnosis. The node's status may show
-// Waiting, Forming or Blocked in place of Running, but this method never returns those three.
+// Phase returns Starting, Running or Stopped. Only the status refines Running to Waiting, Forming or Blocked.
 func (e *Env) Phase() diagnosis.Phase { return e.phase.Load().(diagnosis.Phase) }
 
 // Starting reports whether the core's Start is still in progress.
@@ -104,22 +100,21 @@ func (e *Env) Err() error {
 	}
 }
 
-// WhileAlive returns a child of ctx that is also cancelled when Life ends, with the same cause as Life.
+// WithLifetime returns a child of ctx that is also cancelled with Ctx, and with its cause.
 func (e *Env) WhileAlive(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(e.Life, func() { cancel(context.Cause(e.Life)) })
 	return ctx, func() { stop(); cancel(nil) }
 }
 
-// Sleep waits for d. It returns false if ctx or Life ends first.
+// Sleep waits for d. It returns false if ctx or Ctx is done first.
 func (e *Env) Sleep(ctx context.Context, d time.Duration) bool {
 	ctx, cancel := e.WhileAlive(ctx)
 	defer cancel()
 	return wait.Sleep(ctx, d)
 }
 
-// NoteReopened logs a warning and adds an event. Both say that the socket file at path was removed while the node ran,
-// and that the node has opened the socket again.
+// ReportSocketReopened logs a warning and adds an event about a socket that was removed and recreated.
 func (e *Env) NoteReopened(path string) {
 	e.Log.Warn("the socket was removed while this node was running, and was recreated", "socket", path)
 	e.Events.Add(events.Event{Type: "socket_reopened", Name: path, Text: "the socket " + path + " was removed while this node was running, and was recreated"})
@@ -127,9 +122,6 @@ func (e *Env) NoteReopened(path string) {
 
 // A Setup holds the values that a Change may replace while other goroutines read them. A Setup is never modified once
 // [Owner.Publish] has made it visible.
-//
-// A node is "paired" if it got its cluster and secret by pairing, in which a person enters a code that another machine
-// shows. The result is stored in the file paired.json.
 type Setup struct {
 	Config   Config         // the program's configuration, with the values from paired.json applied
 	Paired   bool           // Config has values from paired.json
@@ -154,9 +146,7 @@ func (e *Env) ID() string { return e.Setup().ID }
 // A restart may replace those parts between two calls, so call Cluster once and keep the result. The old parts are
 // still safe to call, and return their last state.
 //
-// The parts cannot be replaced unexpectedly for the following callers, so they may call Cluster repeatedly:
-//   - The core's state loop, which watches the node's status. A restart ends that loop before replacing the parts.
-//   - Start, Change and Close, which never run at the same time.
+// The state loop, Start, Change and Close may call it repeatedly, because no restart runs concurrently with them.
 func (e *Env) Cluster() *Cluster { return e.Setup().Cluster }
 
 // An Owner has the methods that change an Env. Only the core gets the Owner, so features cannot call them.
@@ -177,11 +167,10 @@ func (o Owner) MarkStarted() { o.env.phase.Store(diagnosis.Running) }
 // SetRestarting sets the flag that [Env.Restarting] returns.
 func (o Owner) SetRestarting(restarting bool) { o.env.restarting.Store(restarting) }
 
-// BeginClose cancels the context Env.Life, with the cause recipes.ErrClosed.
+// BeginClose cancels Env.Ctx with the cause recipes.ErrClosed.
 func (o Owner) BeginClose() { o.env.cancel(recipes.ErrClosed) }
 
-// MarkStopped marks the node as ended, cancels Env.Life and closes the channel of [Env.Done]. err is the failure that ended the
-// node, or nil after a normal Close. Only the first call has an effect.
+// MarkStopped cancels Env.Ctx and closes [Env.Done]. err is the node's failure, or nil after Close. Only the first call counts.
 func (o Owner) MarkStopped(err error) {
 	o.env.doneOnce.Do(func() {
 		o.env.err = err
@@ -196,12 +185,12 @@ func StillStarting(sentinel error) error {
 	return problem.Refuse(sentinel, "starting", "the node is still starting", "it is loading its data", "wait for it: peer wait-ready")
 }
 
-// The function StandaloneError returns the error that refuses a membership change because the node is not part of a cluster.
+// StandaloneError rejects a membership change on a node that is not in a cluster.
 func StandaloneError(why string) error {
 	return problem.Refuse(ErrMembers, "node-alone", "this node is not in a cluster", why, "to make it a node of a cluster, set join in its configuration")
 }
 
-// IsClient returns the error with which a client node refuses a change. A client node never runs an etcd member.
+// ClientNodeError rejects a change on a client node.
 func IsClient(why string) error {
 	return problem.Refuse(ErrMembers, "node-client", "this node is a client", why, "run the command on the machine that you mean, or remove Client from the configuration of this one")
 }

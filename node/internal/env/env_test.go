@@ -15,7 +15,6 @@ import (
 	"github.com/quorate/quorate/node/internal/env/envtest"
 )
 
-// What to do about lost data depends on what the member does not know.
 func TestAdvice(t *testing.T) {
 	lost := &problem.Error{Problem: problem.Problem{Code: "data-damaged", Do: "check the disk; move it aside and restore a snapshot"}, Err: embed.ErrDamaged}
 	for _, tt := range []struct {

@@ -41,7 +41,7 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 	if cfg.Client {
 		return false, checkClientDir(dir, s)
 	}
-	admitted := s.Home != (bootstrap.Hash{}) // a running cluster let this node in, perhaps without any roster
+	admitted := s.Home != (bootstrap.Hash{}) // by a running cluster, perhaps without any roster
 	switch {
 	case admitted && len(cfg.Join) == 0:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of a cluster", "without Join this would be a single node",
@@ -87,7 +87,7 @@ func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
 		"give the client another DataDir, or none; to make this machine a client permanently, start it once more without Client, and run on it: peer leave", nil)
 }
 
-// LookAt says what the member directory of dir holds.
+// InspectMemberDir reports what the member directory holds.
 func LookAt(dir datadir.Dir) (bootstrap.MemberData, error) {
 	d, err := embed.Look(embed.Config{Dir: dir.Member(), WALDir: dir.WAL})
 	return MemberData(d), err
@@ -109,7 +109,6 @@ func MemberData(d memberdir.Directory) bootstrap.MemberData {
 	return data
 }
 
-// lastEntryAndMembers returns the end of the log and the member list of a stopped member.
 func lastEntryAndMembers(d memberdir.Directory) (end bootstrap.Position, list []bootstrap.ListEntry) {
 	for _, m := range d.Members {
 		list = append(list, bootstrap.ListEntry{ID: bootstrap.RaftID(m.ID), Node: m.Name, Learner: m.Learner})

@@ -36,7 +36,7 @@ type Event struct {
 	About   []string         `json:"about,omitempty"`   // the other machines that the problems with that code name now
 }
 
-// AboutMost is the most names in Event.About.
+// MaxAbout limits the length of Event.About.
 const AboutMost = 8
 
 // Options has the fields of node.EventOptions, which documents them.
@@ -45,7 +45,7 @@ type Options struct {
 	Backlog bool
 }
 
-// A Log keeps the last events. mu guards it.
+// A Log buffers the most recent events.
 type Log struct {
 	boot string
 	now  func() time.Time
@@ -133,7 +133,7 @@ func (l *Log) Stream(ctx context.Context, opts Options) iter.Seq2[Event, error] 
 	}
 }
 
-// position returns the number of the event with that ID, the number of the last forgotten event,
+// position returns the number of the event with that ID, the number of the last evicted event,
 // and whether all events after that ID are still known.
 func (l *Log) position(id string) (pos, evicted uint64, known bool) {
 	l.mu.Lock()
@@ -181,7 +181,7 @@ const Stopped = "the node has stopped"
 
 // IsFailure reports whether an event of that type and text says that something went wrong.
 func IsFailure(kind, text string) bool {
-	if text == "closed" { // what a node holds when it stops is lost, and that is in order
+	if text == "closed" { // locks are expected to be lost when the node closes
 		return false
 	}
 	return slices.Contains([]string{"crashed", "problem", "blocked", "expelled", "healed", "journal_gap"}, kind) || (kind == "stopped" && text != Stopped) ||

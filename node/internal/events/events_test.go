@@ -54,8 +54,7 @@ func TestOldestEventsAreEvicted(t *testing.T) {
 	}
 }
 
-// Of locks there may be thousands a second. What else happened stays, and who has seen
-// that is told when some of the others are missing.
+// Frequent lock events do not evict the others, and a reader is notified when it has missed some.
 func TestEventsOfLocks(t *testing.T) {
 	l := NewLog()
 	l.Add(Event{Type: "quorum_lost"})

@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// A file of the journal is a ring of lines: at its end, writing goes on at its beginning. A line is
+// A journal file is a ring buffer of lines. A line is
 //
 //	CHECKSUM FORMAT NUMBER JSON
 //
@@ -30,13 +30,12 @@ import (
 // needs no repair, and a reader needs no lock.
 const lineFormat = "1"
 
-// maxJournalBytes is the most bytes in both files together.
+// maxJournalBytes limits both files together.
 const maxJournalBytes = 3 << 20
 
-// fileSizes are the most bytes in the file of events, and in that of repeats.
+// fileSizes are the sizes of the events file and the repeats file.
 var fileSizes = [2]int64{maxJournalBytes / 3 * 2, maxJournalBytes / 3}
 
-// maxFieldBytes is the most bytes that a line keeps of one text.
 const maxFieldBytes = 1024
 
 // A record is the JSON of a line.
@@ -62,14 +61,14 @@ func encode(number uint64, r record) []byte {
 	return fmt.Appendf(nil, "%08x %s\n", crc32.ChecksumIEEE(rest), rest)
 }
 
-// A line is whole, and has not been decoded yet.
+// A line has a valid checksum, and is not decoded yet.
 type line struct {
 	number uint64
 	body   []byte
 	end    int64 // where the next line begins
 }
 
-// scan returns the whole lines of a file, oldest first.
+// scan returns the intact lines of a file, oldest first.
 func scan(data []byte) (all []line) {
 	var end int64
 	for text := range bytes.Lines(data) {
@@ -107,7 +106,7 @@ func decode(lines []line) (all []record) {
 	return all
 }
 
-// safeOpenFlags keeps root from following a link that the node's user has made, and everybody from waiting at a pipe.
+// safeOpenFlags keep root from following a link that the node's user has made, and any user from blocking on a FIFO.
 const safeOpenFlags = syscall.O_NOFOLLOW | syscall.O_NONBLOCK
 
 // load returns the lines of both files. A missing file has none.
@@ -127,18 +126,18 @@ func load(paths [2]string) (lines [2][]line, err error) {
 	return lines, err
 }
 
-// A ringFile is one ring. It is open from a write until the next sync.
+// A ringFile is one journal file. It is open from a write until the next sync.
 type ringFile struct {
 	path       string
 	size, next int64
 	f          *os.File
-	created    bool // its name has not been synced yet
+	created    bool // its directory has not been synced yet
 }
 
 var errNoSpace = errors.New("the disk is nearly full, and the journal does not use the reserved space")
 
-// open takes all the space that the file will ever need, and only if keepFree bytes stay free. From then on
-// the journal takes nothing from the reserve, and can record that the disk is full.
+// open preallocates a new file, if keepFree bytes stay free. From then on the journal needs none of the reserve, and can record
+// that the disk is full.
 func (r *ringFile) open(keepFree int64) (err error) {
 	r.f, err = os.OpenFile(r.path, os.O_WRONLY|safeOpenFlags, 0)
 	if !errors.Is(err, fs.ErrNotExist) {

@@ -18,7 +18,7 @@ type numbered struct {
 type ring struct {
 	events      [RingSize]numbered
 	added       uint64
-	lastEvicted uint64 // the number of the last dropped event; 0 if none was dropped
+	lastEvicted uint64 // 0 if none was evicted
 }
 
 func (r *ring) add(n uint64, e Event) {
@@ -40,7 +40,7 @@ func (r *ring) after(pos uint64, batch []numbered) []numbered {
 	return batch
 }
 
-// Frequent reports whether the event must not push out the rare ones: a lock, a consumer or the like has come or gone.
+// Frequent reports whether e is the acquisition or release of a lock or the like, which must not evict rare events.
 func (e Event) Frequent() bool {
 	return (strings.HasSuffix(e.Type, "_acquired") || strings.HasSuffix(e.Type, "_released")) && !strings.HasPrefix(e.Type, "leadership_")
 }

@@ -12,37 +12,31 @@ type Cause uint8
 const (
 	None        Cause = iota
 	Partitioned       // the member knows no leader
-	Slow              // the member answers reads much later than another member
+	Slow              // the member serves reads much more slowly than another
 	DiskFull          // the member refuses writes for lack of disk space
-	Recovered         // the member is fast again, but the node must use remote members a while longer; see minHoldDown
+	Recovered         // the member is fast again, but the hold-down has not expired
 )
 
 const (
-	// These durations say how long a symptom in [Symptoms] must last before it counts as the Cause of the same name.
+	// How long a symptom must last before it counts as a Cause.
 	partitionThreshold = time.Second
 	slowThreshold      = 500 * time.Millisecond
 	diskFullThreshold  = 3 * time.Second // long enough that a short-lived temporary file causes no fallback
 
-	// A [Latencies] compares the latency of a local read with that of a remote read. ProbeTimeout is the timeout of both reads.
-	// An unanswered read counts as having taken this long.
+	// ProbeTimeout limits both reads of a latency probe. A read that fails counts as having taken this long.
 	ProbeTimeout  = time.Second
-	fastThreshold = slowThreshold / 2 // a local read within this time is fast enough, however fast the remote read is
-	minFastProbes = 3                 // the node returns to the local member after this many fast local reads in a row
+	fastThreshold = slowThreshold / 2 // a local read this fast passes, whatever the remote latency
+	minFastProbes = 3                 // consecutive passes needed to switch back
 
-	// After falling back from a slow member, the node keeps using remote members for a minimum time, called the stay.
-	// Without the stay the node would switch back and forth, because a member with a slow disk looks healthy as long as
-	// nobody writes.
-	//
-	// The first stay has the length minHoldDown. Each completed stay doubles the length of the next one, up to maxHoldDown.
-	// After more than maxHoldDown without a stay, the length is reset to minHoldDown.
+	// After falling back from a slow member, the node stays on remote members for a hold-down period. Otherwise it would
+	// flap, because a slow disk looks healthy while nobody writes. The period doubles each time it is completed, and resets
+	// after maxHoldDown without a fallback.
 	minHoldDown = 10 * time.Second
 	maxHoldDown = 5 * time.Minute
-	// recoveryDelay is how long a slow member must be fast enough in every [Latencies] before its Cause changes from Slow
-	// to Recovered.
+	// recoveryDelay is how long a member must pass every probe before its Cause changes from Slow to Recovered.
 	recoveryDelay = 15 * time.Second
 
-	// The node pauses between attempts to fall back, because each attempt costs a remote member a TLS handshake. The
-	// pause doubles after each attempt that leaves the node on its local member.
+	// Failed attempts to fall back are retried with exponential backoff, because each costs a remote member a TLS handshake.
 	minBackoff = time.Second
 	maxBackoff = 4 * time.Second
 )
@@ -52,8 +46,8 @@ type Symptoms struct {
 	Leaderless  time.Duration // for how long the member has known no leader
 	PendingRead time.Duration // for how long a linearizable read has waited
 	DiskLow     time.Duration // for how long the member has refused writes for lack of disk space
-	IsLeader    bool          // the member is the raft leader
-	Leader      uint64        // the leader's raft ID; 0 if no leader is known
+	IsLeader    bool
+	Leader      uint64 // the leader's raft ID; 0 if no leader is known
 }
 
 func (s Symptoms) cause() Cause {
@@ -68,8 +62,7 @@ func (s Symptoms) cause() Cause {
 	return None
 }
 
-// UntilSlow returns how much longer the pending read (see Unanswered) may wait before the member counts as slow. It returns 0
-// if no read is pending, or if the read has already waited that long.
+// UntilSlow returns how much longer the pending read may take before the member counts as slow, or 0.
 func (s Symptoms) UntilSlow() time.Duration {
 	if s.PendingRead == 0 {
 		return 0
@@ -77,52 +70,48 @@ func (s Symptoms) UntilSlow() time.Duration {
 	return max(0, slowThreshold-s.PendingRead)
 }
 
-// A Latencies holds the latencies of two linearizable reads that began together: Own on the local member, and Other on a
-// remote member.
+// Latencies is the result of a probe: two concurrent linearizable reads, on the local member and on a remote one.
 type Latencies struct{ Local, Remote time.Duration }
 
 // LocalLags reports whether the local member is slow, and the remote member is at least twice as fast. If both are slow,
 // falling back would only add work.
 func (l Latencies) LocalLags() bool { return l.Local >= slowThreshold && l.Remote <= l.Local/2 }
 
-// The function LagThreshold returns how long the local read of a [Latencies] must take for [Latencies.LocalLags] to be true. The argument
-// is the latency of the remote read. The caller need not wait any longer than the result for the local read.
+// LagThreshold returns the local latency from which [Latencies.LocalLags] is true. A probe need not wait any longer.
 func LagThreshold(remote time.Duration) time.Duration { return max(slowThreshold, 2*remote) }
 
-// localKeepsUp reports whether the local member is fast enough to be used again. It is stricter than !Lags, so that a
-// borderline member does not make the node switch back and forth.
+// localKeepsUp is stricter than !LocalLags. The hysteresis keeps a borderline member from causing flapping.
 func (l Latencies) localKeepsUp() bool { return l.Local < fastThreshold || l.Local <= l.Remote*5/4 }
 
 // RemoteHealth says how well the remote members work for this process.
 type RemoteHealth uint8
 
-// The values of Others.
+// The values of RemoteHealth.
 const (
-	RemoteHealthy  RemoteHealth = iota // the remote members answer reads and writes
-	RemoteReadOnly                     // the remote members answer reads, but the leader is out of reach
-	RemoteDown                         // the remote members cannot be used
+	RemoteHealthy  RemoteHealth = iota
+	RemoteReadOnly              // the leader is unreachable
+	RemoteDown
 )
 
 // A Policy decides between the local member and remote members. It remembers earlier decisions, so that the node does
 // not flap between the two. The zero value is ready to use.
 type Policy struct {
 	cause      Cause // why remote members are in use; None while the local member is in use
-	fastProbes int   // the number of races in a row in which the local member was fast enough
+	fastProbes int   // consecutive probes that the local member passed
 
-	holdDown    time.Duration // the length of the latest minimum stay on remote members; see minHoldDown
-	holdUntil   time.Time     // the end of that stay
-	lastSlow    time.Time     // when the local member was last too slow in a race
-	backoff     time.Duration // the length of the pause after the latest attempt to fall back
-	nextAttempt time.Time     // the end of that pause
-	leader      uint64        // the raft leader when that pause began
+	holdDown    time.Duration // the latest hold-down period
+	holdUntil   time.Time
+	lastSlow    time.Time // when the local member last failed a probe
+	backoff     time.Duration
+	nextAttempt time.Time
+	leader      uint64 // the raft leader when the backoff began
 }
 
 // Cause returns why the process uses remote members, or None if it uses the local member.
 func (p *Policy) Cause() Cause { return p.cause }
 
-// The method Evaluate returns the reason why the node should attempt to fall back to remote members now. It returns
-// None if the local member looks healthy. The node pauses between attempts (see minBackoff). During such a pause the
-// result is also None, unless the member is cut off.
+// Evaluate returns why the node should try to fall back now. It returns None if the local member looks healthy, and during
+// a backoff unless the member is partitioned.
 func (p *Policy) Evaluate(s Symptoms, now time.Time) Cause {
 	if s.Leader != p.leader {
 		// The leader has changed, so allow the next attempt to fall back at once. The last attempt may have failed only
@@ -132,14 +121,13 @@ func (p *Policy) Evaluate(s Symptoms, now time.Time) Cause {
 		p.nextAttempt = time.Time{}
 	}
 	c := s.cause()
-	if c != Partitioned && now.Before(p.nextAttempt) { // a member without a leader serves nothing, so no pause applies
+	if c != Partitioned && now.Before(p.nextAttempt) { // a leaderless member serves nothing, so skip the backoff
 		return None
 	}
 	return c
 }
 
-// BackOff records that the node keeps its local member after an attempt to fall back. It starts the pause before the next
-// attempt.
+// BackOff delays the next attempt to fall back, after one that left the node on its local member.
 func (p *Policy) BackOff(now time.Time) {
 	if now.Sub(p.nextAttempt) > maxBackoff {
 		p.backoff = 0
@@ -158,7 +146,7 @@ func (p *Policy) RecordFallback(c Cause, now time.Time) {
 	if now.Sub(p.holdUntil) > maxHoldDown {
 		p.holdDown = 0
 	}
-	// A stay is cut short if the remote members fail, as on a flapping link. That does not show that it was too short.
+	// Failing remote members, as on a flapping link, interrupt a hold-down. That does not show that it was too short.
 	if interrupted := now.Before(p.holdUntil); !interrupted {
 		p.holdDown = min(max(2*p.holdDown, minHoldDown), maxHoldDown)
 	}
@@ -166,11 +154,8 @@ func (p *Policy) RecordFallback(c Cause, now time.Time) {
 	p.lastSlow = now
 }
 
-// The method ShouldSwitchBack reports whether the node should switch back to its local member. Call it while the node uses
-// remote members. It also updates the result of [Policy.Cause].
-//
-// The callback "race" measures the latency of one local read and one remote read. The callback is skipped if the
-// arguments "s" and "others" already decide the result.
+// ShouldSwitchBack reports whether a node that has fallen back should use its local member again, and updates
+// [Policy.Cause]. It calls probe only if s and remote do not decide the result.
 func (p *Policy) ShouldSwitchBack(s Symptoms, remote RemoteHealth, probe func() Latencies, now time.Time) bool {
 	c := s.cause()
 	onlyLocalWrites := remote == RemoteReadOnly && c == None

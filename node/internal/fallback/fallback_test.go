@@ -27,7 +27,7 @@ func TestEvaluate(t *testing.T) {
 	}
 }
 
-// No outcome of a race both sends a member away and lets it return. Equally slow members stay.
+// No probe result causes both a fallback and a switch back. Equally slow members cause no fallback.
 func TestLatencyHysteresis(t *testing.T) {
 	for own := time.Duration(0); own <= ProbeTimeout; own += 10 * ms {
 		for other := time.Duration(0); other <= ProbeTimeout; other += 10 * ms {
@@ -38,7 +38,7 @@ func TestLatencyHysteresis(t *testing.T) {
 	}
 }
 
-// fallbackDuration returns for how long others serve, if the node looks twice a second and sees the same each time.
+// fallbackDuration returns how long a fallback lasts, if the node polls twice a second with constant results.
 func fallbackDuration(j *Policy, now *time.Time, s Symptoms, others RemoteHealth, r Latencies) time.Duration {
 	const never = time.Hour
 	for began := *now; ; *now = now.Add(500 * ms) {
@@ -77,7 +77,7 @@ func TestShouldSwitchBack(t *testing.T) {
 	}
 }
 
-// A slow disk looks quick while nobody writes. Such a member moves its process ever more seldom.
+// A slow disk looks fast while nobody writes, so the node must switch back less and less often.
 func TestHoldDownGrows(t *testing.T) {
 	var j Policy
 	var stays []time.Duration
@@ -114,7 +114,7 @@ func TestBackoffWhenAllAreSlow(t *testing.T) {
 	}
 }
 
-// A flapping link ends each stay early. The node must not avoid its healthy member for minutes afterwards.
+// A flapping link interrupts each hold-down. The node must not avoid its healthy member for minutes afterwards.
 func TestFlappingLink(t *testing.T) {
 	var j Policy
 	now := time.Now()
@@ -133,7 +133,7 @@ func TestFlappingLink(t *testing.T) {
 	}
 }
 
-// A member counts as slow only while it lags, however long it stays away.
+// A member is reported as slow only while it lags, however long the hold-down is.
 func TestSlownessEndsWithItsCause(t *testing.T) {
 	var j Policy
 	now := time.Now()

@@ -1,5 +1,4 @@
-// Package identity keeps the certificates by which a node and the others trust each other: it derives or
-// checks them, renews them, and remembers which secrets the node has given up.
+// Package identity manages a node's peer certificates: it derives or validates them, renews them, and remembers retired secrets.
 package identity
 
 import (
@@ -51,7 +50,7 @@ type Identity struct {
 type Cluster struct {
 	Name              string
 	Secret, AlsoTrust Source   // nil for a single node
-	Serves            bool     // the node answers other nodes, so it is neither a single node nor a client
+	Serves            bool     // it runs the cluster RPC, so it is neither a single node nor a client
 	TookOver          []string // the clusters that this one has taken over
 }
 
@@ -61,7 +60,7 @@ type Certificates struct {
 	End      time.Time         // when derived certificates with a lifetime expire; else zero
 	Problems []problem.Problem // what is wrong with the user's own certificates
 	Keys     *pki.Keys         // nil with the user's own certificates
-	checksum string            // the result of checksumFiles for derived files, when they were made
+	checksum string            // of the derived files, when they were written
 	checked  time.Time         // when the user's certificates were last checked, or a renewal of derived ones last failed
 }
 
@@ -163,10 +162,8 @@ func checksumFiles(f pki.Files) (string, error) {
 	return string(sum.Sum(nil)), nil
 }
 
-// The user's own certificates are checked every checkInterval. While something is
-// wrong, they are checked every retryInterval, since the user may be replacing
-// them. A failed renewal of derived certificates, on a full disk for example, is
-// also tried again every retryInterval.
+// The user's certificates are checked every checkInterval, or every retryInterval while they have a problem, since the user may
+// be replacing them. A failed renewal of derived certificates is also retried every retryInterval.
 const (
 	checkInterval = time.Hour
 	retryInterval = time.Minute
@@ -317,5 +314,5 @@ func (i *Identity) GossipSecrets() gossip.Secrets {
 	return s
 }
 
-// MinPlausibleTime is a date in the past: a clock that shows an earlier date is wrong.
+// MinPlausibleTime is a date in the past: a clock that shows an earlier one is wrong.
 var MinPlausibleTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)

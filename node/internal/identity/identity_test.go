@@ -15,8 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// A check between the two writes of a renewed pair sees no pair. That is told for
-// a moment, not for an hour.
+// A check between the writes of certificate and key sees a mismatch. That problem must clear soon, not after an hour.
 func TestOwnCertificatesAmidRenewal(t *testing.T) {
 	keys, err := pki.Derive(pki.NewSecret(), "acme")
 	if err != nil {
@@ -51,7 +50,7 @@ func TestOwnCertificatesAmidRenewal(t *testing.T) {
 	})
 }
 
-// A disk that is full when certificates are due is not filled with the news of it.
+// A renewal that fails on a full disk does not flood the log.
 func TestRenewalFailsQuietly(t *testing.T) {
 	keys, err := pki.Derive(pki.NewSecret(), "acme")
 	if err != nil {

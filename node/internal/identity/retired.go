@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// Two nodes with different secrets cannot talk, but they see each other's certificates. So a node shows a
-// notice (see pki.Notices) about each secret that it has given up. Both sides then know whose secret is newer.
+// Two nodes with different secrets cannot connect, but they see each other's certificates. So a node presents a notice (see
+// pki.Notices) for each retired secret. Both sides then know whose secret is newer.
 
 func (i *Identity) readNotices() pki.Notices {
 	text, _ := os.ReadFile(i.RetiredFile) // without the file, the node knows no former secret
@@ -45,7 +45,7 @@ func (i *Identity) loadNotices(keys *pki.Keys, c Cluster) error {
 	return nil
 }
 
-// Notices returns the notices that this node shows.
+// Notices returns the notices that this node presents.
 func (i *Identity) Notices() pki.Notices {
 	if all := i.retired.Load(); all != nil {
 		return *all

@@ -11,8 +11,7 @@ import (
 // leaveTimeout bounds how long Close waits for this node to leave.
 const leaveTimeout = 15 * time.Second
 
-// Closing takes a member out of its cluster until its next start, if Config.LeaveOnClose says
-// so. A node that cannot leave closes anyway, and stays a member.
+// Closing implements Config.LeaveOnClose. A node that cannot leave closes anyway, and stays a member.
 func (m *Members) Closing() {
 	if !m.LeaveOnClose || m.Life.Err() != nil || m.Cluster().Member == nil || !m.Cluster().Member.State().Started {
 		return
@@ -45,7 +44,6 @@ func (m *Members) leaveUntilRestart(ctx context.Context) error {
 	return errors.Join(err, lastMemberErr)
 }
 
-// checkNotLastMember refuses to leave if the member list has no other member.
 func (m *Members) checkNotLastMember() error {
 	if len(m.Raft().List) == 1 {
 		return errors.New("it is the only member")

@@ -89,8 +89,7 @@ func rejoinTarget(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	return own, nil
 }
 
-// winnerUnreachableError returns the error with which GiveUpData refuses if the node has stopped after a
-// take-over, and the winning side does not answer. The node would have no cluster to join.
+// winnerUnreachableError is for a node that stopped after a take-over by another. It would have no cluster to join.
 func winnerUnreachableError(d bootstrap.DriverStatus) error {
 	name := cmp.Or(d.State.Yields.Name, "the other machine")
 	return membershipError("winner-silent", "the data of "+name+" cannot be used now", "that machine is unreachable, or has stopped too; this machine keeps its data",

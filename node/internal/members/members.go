@@ -38,7 +38,7 @@ type Holders interface {
 	Resume()
 }
 
-// Files are kept outside the store, so they too decide whether a machine may leave.
+// Files are stored outside etcd, so they need their own check before a machine may leave.
 type Files interface {
 	Refresh(context.Context)
 	MayLeave(s diagnosis.Status, force bool) error
@@ -87,7 +87,7 @@ func (m *Members) Remove(ctx context.Context, name string) error {
 	return nil
 }
 
-// RequestRemoval writes the key that tells the leader's node that a node will not come back.
+// RequestRemoval writes the key that asks the leader to remove a permanently lost node.
 func (m *Members) RequestRemoval(ctx context.Context, node string) error {
 	ctx, cancel := context.WithTimeout(ctx, env.WriteTimeout)
 	defer cancel()
@@ -99,8 +99,7 @@ func (m *Members) RequestRemoval(ctx context.Context, node string) error {
 	return err
 }
 
-// refreshPeers asks the other nodes for their state, and waits briefly for the answers. The
-// driver's last round may be seconds old, and a node may have ended since.
+// refreshPeers polls the other nodes, because the driver's last round may be seconds old.
 func (m *Members) refreshPeers(ctx context.Context) {
 	m.AskOthers(ctx, time.Now(), env.WriteTimeout)
 }
@@ -115,13 +114,13 @@ func (m *Members) RemoveID(ctx context.Context, id uint64) error {
 	return membershipError("no-member", fmt.Sprintf("no member has the ID %x", id), "the member list does not have it", "see peer member ls")
 }
 
-// isMember asks a majority whether the node is on the member list.
+// isMember looks the node up in the member list, with a linearizable read.
 func (m *Members) isMember(ctx context.Context, node string) (bool, error) {
 	if member := m.Member(); member != nil {
 		l, err := member.List(ctx)
 		return slices.ContainsFunc(env.Entries(l), func(e bootstrap.ListEntry) bool { return e.Node == node }), err
 	}
-	r, err := m.Etcd().MemberList(ctx) // the members of other nodes serve this one
+	r, err := m.Etcd().MemberList(ctx) // on a proxy node
 	if err != nil {
 		return false, err
 	}
@@ -133,8 +132,7 @@ func (m *Members) isMember(ctx context.Context, node string) (bool, error) {
 	return false, nil
 }
 
-// incompleteError returns the error for an operation that did not finish. It adds what the node waits
-// for.
+// incompleteError returns the error for an operation that did not finish, with the node's current problems.
 func (m *Members) incompleteError(what string, err error) error {
 	if m.Life.Err() != nil {
 		return context.Cause(m.Life)
@@ -142,7 +140,6 @@ func (m *Members) incompleteError(what string, err error) error {
 	return fmt.Errorf("%s: %w%s", what, err, m.problemSummary())
 }
 
-// problemSummary returns what the node waits for, to be added to an error.
 func (m *Members) problemSummary() string {
 	var texts []string
 	for _, p := range m.Status().Problems {
@@ -183,8 +180,7 @@ func findMember(all []diagnosis.Member, name string) (diagnosis.Member, error) {
 	return diagnosis.Member{}, membershipError("name-twice", fmt.Sprintf("%d members are named %q", len(found), name), "names are not unique", "name the member by its ID: "+strings.Join(ids, ", "))
 }
 
-// checkRemove refuses to remove a member that runs. A node without a member asks only the leader's
-// node, and knows the other nodes only from gossip.
+// checkRemove rejects the removal of a running member. A proxy node polls only the leader, and knows the others from gossip.
 func checkRemove(m diagnosis.Member) error {
 	switch {
 	case m.Self:
@@ -223,8 +219,8 @@ func (m *Members) Leave(ctx context.Context, force bool) error {
 	return nil
 }
 
-// awaitPrecondition calls the function may until it returns nil, for at most preconditionTimeout. A reason to refuse
-// may pass quickly: the replacing node may be starting, or an answer may have come late.
+// awaitPrecondition retries check for up to preconditionTimeout. A failure may be transient: the replacement node may be
+// starting, or a response may have been late.
 func (m *Members) awaitPrecondition(ctx context.Context, check func() error) error {
 	checkCtx, cancel := context.WithTimeout(ctx, preconditionTimeout)
 	defer cancel()
@@ -234,7 +230,7 @@ func (m *Members) awaitPrecondition(ctx context.Context, check func() error) err
 	})
 }
 
-// retry calls f until it returns nil. If the context soon ends first, it returns f's last error.
+// retry calls f until it succeeds. If ctx is done first, it returns f's last error.
 func retry(ctx, nodeCtx context.Context, f func() error) error {
 	for {
 		err := f()

@@ -10,8 +10,7 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// maxPause is the longest pause. No lost machine is replaced in a pause, and people forget to end
-// pauses.
+// maxPause limits a pause, because operators forget to end one, and no lost machine is replaced meanwhile.
 const maxPause = 24 * time.Hour
 
 // Pause keeps silent members on the list for the time d.

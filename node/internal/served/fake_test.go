@@ -106,7 +106,7 @@ func leaderIs(id uint64) func(context.Context) (uint64, error) {
 	return func(context.Context) (uint64, error) { return id, nil }
 }
 
-// mustConnect returns a function that demands a connection, and says where it leads.
+// mustConnect returns a function that fails the test on a dial error.
 func mustConnect(t *testing.T) func(net.Conn, error) *memberConn {
 	return func(c net.Conn, err error) *memberConn {
 		t.Helper()

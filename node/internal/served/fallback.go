@@ -11,15 +11,13 @@ import (
 	"github.com/quorate/quorate/node/internal/fallback"
 )
 
-// A fallbackState lets the members of other nodes serve this process while its own member is unfit. Package fallback
-// has the rule. Run owns it.
+// A fallbackState applies the fallback policy to the local member. Only Run's goroutine uses it.
 type fallbackState struct {
 	fallback.Policy
 	route        *route
-	diskLowSince time.Time // since when the member refuses writes for its disk; zero if it does not
+	diskLowSince time.Time // zero unless the member rejects writes for lack of disk space
 }
 
-// observe returns what the node sees of its member m.
 func (s *fallbackState) observe(m *embed.Member, leaderless time.Duration) fallback.Symptoms {
 	status := m.Status()
 	symptoms := fallback.Symptoms{Leaderless: leaderless, PendingRead: m.Proof().Look().Waiting(), IsLeader: status.Leader == status.ID, Leader: status.Leader}
@@ -37,7 +35,7 @@ func (s *fallbackState) observe(m *embed.Member, leaderless time.Duration) fallb
 	return symptoms
 }
 
-// maybeFallBack returns a remote connection if other members serve better than m does. Otherwise it returns nil.
+// maybeFallBack returns an uplink if m is unhealthy and remote members perform better. Otherwise it returns nil.
 func (s *fallbackState) maybeFallBack(ctx context.Context, m *embed.Member, symptoms fallback.Symptoms) *clientslot.Uplink {
 	cause := s.Evaluate(symptoms, time.Now())
 	if cause == fallback.None {
@@ -54,7 +52,7 @@ func (s *fallbackState) maybeFallBack(ctx context.Context, m *embed.Member, symp
 	return nil
 }
 
-// remoteIsBetter reports whether up serves better than m, which is suspected for that cause.
+// remoteIsBetter reports whether up performs better than m with respect to cause.
 func remoteIsBetter(ctx context.Context, up *clientslot.Uplink, m *embed.Member, cause fallback.Cause, isLeader bool) bool {
 	readCtx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -74,8 +72,8 @@ func remoteIsBetter(ctx context.Context, up *clientslot.Uplink, m *embed.Member,
 	return up.ProveWay(readCtx) == nil
 }
 
-// shouldSwitchBack reports whether m should serve the process again, instead of up. A member that was cut
-// off knows a leader long before it has caught up, and all calls would wait for that.
+// shouldSwitchBack reports whether to use m again. Knowing a leader is not enough: after a partition, requests would
+// wait until m has caught up.
 func (s *fallbackState) shouldSwitchBack(ctx context.Context, m *embed.Member, symptoms fallback.Symptoms, up *clientslot.Uplink) bool {
 	others := fallback.RemoteHealthy
 	switch lost := up.Fact().Lost; {
@@ -87,8 +85,8 @@ func (s *fallbackState) shouldSwitchBack(ctx context.Context, m *embed.Member, s
 	return s.ShouldSwitchBack(symptoms, others, func() fallback.Latencies { return compareLatency(ctx, m.Prove, up.Read) }, time.Now())
 }
 
-// compareLatency makes a linearizable read on the own member, and one on another. It ends as soon as the own one lags for
-// sure, since the leases of this process run out meanwhile.
+// compareLatency times two concurrent linearizable reads. It returns as soon as the local one is known to lag,
+// because this process's leases are running out meanwhile.
 func compareLatency(ctx context.Context, local, remote func(context.Context) error) (r fallback.Latencies) {
 	ctx, cancel := context.WithTimeout(ctx, fallback.ProbeTimeout)
 	defer cancel()

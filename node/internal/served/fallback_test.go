@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/node/internal/fallback"
 )
 
-// A race ends as soon as its result is certain, and that result is the one of a whole race.
+// Returning early must not change the result of the comparison.
 func TestCompareLatencyReturnsEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond

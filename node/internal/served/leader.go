@@ -19,17 +19,17 @@ import (
 )
 
 const (
-	queryTimeout       = 2 * time.Second        // for the first answer about the leader
-	stragglerTimeout   = 300 * time.Millisecond // for the other answers after the first
-	minLeaderBackoff   = 4 * time.Millisecond   // the first pause between two searches for the leader
+	queryTimeout       = 2 * time.Second
+	stragglerTimeout   = 300 * time.Millisecond // for the other responses, after the first
+	minLeaderBackoff   = 4 * time.Millisecond
 	maxLeaderBackoff   = 500 * time.Millisecond
 	recheckStep        = 50 * time.Millisecond
-	maxRecheckInterval = time.Second            // short enough for a served node with the shortest TTL to find the next leader in time
-	queryAllDelay      = 500 * time.Millisecond // how long the serving member may take to say who leads; then all members are asked
-	rejectionTTL       = 10 * time.Second       // how long a refusal counts; a node that stops writing never learns that refusals have ended
+	maxRecheckInterval = time.Second            // lets a node with the shortest TTL find a new leader in time
+	queryAllDelay      = 500 * time.Millisecond // if the upstream has not named the leader by then, query all
+	rejectionTTL       = 10 * time.Second       // a node that stops writing never sees rejections end
 )
 
-// Lead connects to the member that leads.
+// Lead connects to the leader.
 func (r *route) Lead(ctx context.Context, leaderID func(context.Context) (uint64, error)) (net.Conn, error) {
 	r.mu.Lock()
 	at := r.leaderHint
@@ -44,7 +44,7 @@ func (r *route) Lead(ctx context.Context, leaderID func(context.Context) (uint64
 			if err == nil {
 				return c, nil
 			}
-			leaderID = r.queryUpstream // of the newest remote connection
+			leaderID = r.queryUpstream // uses the newest uplink
 			if errors.Is(err, bootstrap.ErrFull) {
 				wait.Sleep(ctx, fullBackoff+rand.N(fullBackoff))
 			}
@@ -56,10 +56,9 @@ func (r *route) Lead(ctx context.Context, leaderID func(context.Context) (uint64
 	}
 }
 
-// findLeader returns the leader's address, if it is known. It asks the serving member by ask, over the
-// existing connection, and asks the others only if that one does not answer. If each of a thousand
-// served nodes asked all members, the handshakes would take seconds. A serving member that is cut off knows no
-// better for a moment, but it answers no read, so the remote connection leaves it.
+// findLeader returns the leader's address, if known. It calls leaderID, which uses the existing connection, and queries
+// all members only if that fails: the handshakes of a thousand proxy nodes would take seconds. A partitioned upstream may
+// briefly name a stale leader, but it serves no reads, so the uplink soon abandons it.
 func (r *route) findLeader(ctx context.Context, leaderID func(context.Context) (uint64, error)) (netip.AddrPort, bool) {
 	short, cancel := context.WithTimeout(ctx, queryAllDelay)
 	defer cancel()
@@ -69,8 +68,7 @@ func (r *route) findLeader(ctx context.Context, leaderID func(context.Context) (
 	return r.queryAllForLeader(ctx)
 }
 
-// resolveLeader returns the address of the leader that ask names. The address is not valid during an
-// election.
+// resolveLeader maps the result of leaderID to an address, which is invalid during an election.
 func (r *route) resolveLeader(ctx context.Context, leaderID func(context.Context) (uint64, error)) (at netip.AddrPort, responded bool) {
 	id, err := leaderID(ctx)
 	if err != nil || id == 0 {
@@ -84,7 +82,7 @@ func (r *route) resolveLeader(ctx context.Context, leaderID func(context.Context
 	return at, false
 }
 
-// queryUpstream asks the serving member for the leader's raft ID.
+// queryUpstream returns the leader's raft ID according to the upstream member.
 func (r *route) queryUpstream(ctx context.Context) (uint64, error) {
 	if up := r.up.Load(); up != nil {
 		return up.Leader(ctx)
@@ -92,8 +90,8 @@ func (r *route) queryUpstream(ctx context.Context) (uint64, error) {
 	return 0, majority.ErrNoMember
 }
 
-// awaitNewLeader waits until the serving member names another leader than the one at was. The driver calls
-// it when that one has failed, so that it need not ask all members.
+// awaitNewLeader waits until the upstream reports a leader at an address other than was. It saves the driver from
+// querying all members when the leader has failed.
 func (r *route) awaitNewLeader(ctx context.Context, was netip.AddrPort) (netip.AddrPort, bool) {
 	ctx, cancel := context.WithTimeout(ctx, majority.Timeout)
 	defer cancel()
@@ -142,8 +140,7 @@ func (r *route) dialLeader(ctx context.Context, at netip.AddrPort) (net.Conn, er
 	return r.writeConn, nil
 }
 
-// Reach returns nil if the node whose member leads answers. It uses the connection of the cluster RPC,
-// which has the address and port that writes take.
+// Reach returns nil if the leader's node responds to the cluster RPC, whose address and port writes use too.
 func (r *route) Reach(ctx context.Context, leaderID func(context.Context) (uint64, error)) error {
 	at, ok := r.findLeader(ctx, leaderID)
 	if !ok {
@@ -165,14 +162,13 @@ func (r *route) Reach(ctx context.Context, leaderID func(context.Context) (uint6
 	}
 }
 
-// leaderRejection says that the leader refuses this node's writes.
+// A leaderRejection records that the leader rejected this node's write connection.
 type leaderRejection struct {
-	by   netip.AddrPort // not valid if there is no refusal
+	by   netip.AddrPort // invalid if there is no rejection
 	full bool           // the leader has too many served nodes; if false, it runs an older version
 	at   time.Time
 }
 
-// recentRejection returns the last refusal, unless it is older than rejectionTTL.
 func (r *route) recentRejection() leaderRejection {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -202,7 +198,7 @@ func (r *route) Look(ctx context.Context, reconnect bool) {
 		reconnect = ok && at != l.To
 		if reconnect {
 			r.mu.Lock()
-			r.leaderHint = at // the serving member may be the one that hangs
+			r.leaderHint = at // the upstream may be the member that hangs
 			r.mu.Unlock()
 		}
 	}
@@ -211,8 +207,8 @@ func (r *route) Look(ctx context.Context, reconnect bool) {
 	}
 }
 
-// recheckBackoff backs off the searches for the leader while writes are slow and the leader stays the same.
-// A leader with a slow disk would otherwise be asked ten times a second by each served node.
+// recheckBackoff spaces out leader lookups while writes are slow and the leader is unchanged. Otherwise each proxy node
+// would query a leader with a slow disk ten times a second.
 type recheckBackoff struct {
 	next  time.Time
 	delay time.Duration
@@ -228,18 +224,15 @@ func (b *recheckBackoff) record(sameLeader bool) {
 	}
 }
 
-// inflightQuery is a request to one member that is in flight. All goroutines that want to ask that member
-// share it.
+// An inflightQuery is shared by all concurrent callers of query for one member.
 type inflightQuery struct {
 	done chan struct{}
 	resp bootstrap.Answer
 	err  error
 }
 
-// query requests one member's state. The request continues even if its answer is no longer needed.
-// Cancelling it would close the connection, and the next request would cost a busy member a handshake.
-// A second concurrent request would also cost a handshake, so callers share the request. Closing the
-// asker ends the request.
+// query requests one member's state. To save the member handshakes, concurrent callers share one request, and cancelling
+// ctx does not abort it, which would close the connection. Closing the client does.
 func (r *route) query(ctx context.Context, at netip.AddrPort) (bootstrap.Answer, error) {
 	r.mu.Lock()
 	if q := r.inflight[at]; q != nil {
@@ -264,8 +257,7 @@ func (r *route) query(ctx context.Context, at netip.AddrPort) (bootstrap.Answer,
 	return q.resp, q.err
 }
 
-// queryAllForLeader asks all members concurrently for the leader. If a member says that it is the leader
-// itself, the other answers are not awaited.
+// queryAllForLeader queries all members concurrently. It returns early if one reports that it is the leader.
 func (r *route) queryAllForLeader(ctx context.Context) (at netip.AddrPort, ok bool) {
 	var late <-chan time.Time
 	list := slices.DeleteFunc(r.knownMembers(), func(m env.MemberAddr) bool { return r.isForeign(m.RPC) })
@@ -314,8 +306,8 @@ collect:
 	return at, false
 }
 
-// votersHealthy asks the voters on the list, and reports whether all of them run and know a
-// leader. The list itself comes from the leader's node, and may be seconds old.
+// votersHealthy reports whether all voters are running and know a leader. It queries them, because list comes from the
+// leader and may be seconds old.
 func (r *route) votersHealthy(ctx context.Context, list []bootstrap.ListEntry) bool {
 	at := map[string]netip.AddrPort{}
 	for _, m := range r.knownMembers() {

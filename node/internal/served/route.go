@@ -23,32 +23,33 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// A route connects this node's calls to the members of other nodes. It is a [clientslot.Members].
+// A route implements [clientslot.Members]. It sends writes to the leader, and reads and watches to one member of its
+// choice, the upstream.
 type route struct {
 	self            string // this node's ID
 	client          rpcClient
 	list            func() []env.MemberAddr // the members of the cluster
 	log             *slog.Logger
-	onClusterChange func() // is called before this node uses another cluster; may be nil
+	onClusterChange func() // called before switching to another cluster; may be nil
 
 	up atomic.Pointer[clientslot.Uplink] // the newest one; it may be closed
 
-	rechecking atomic.Bool    // a search for the leader is running
-	recheck    recheckBackoff // the backoff of that search; only the running search uses it
+	rechecking atomic.Bool    // a leader lookup is running
+	recheck    recheckBackoff // owned by that lookup
 
 	mu             sync.Mutex
-	readConn       *memberConn                  // for reads and watches
-	writeConn      *memberConn                  // for writes
-	spare          *bootstrap.EtcdConn          // a connection to a member that has just answered; the next Dial takes it
-	leaderHint     netip.AddrPort               // where Look has found the next leader
-	cluster        uint64                       // etcd's ID of the cluster that serves this node; 0 until a cluster has served it
-	pinned         bool                         // this node has a member in that cluster, so it uses no other
-	lastUpstream   netip.AddrPort               // the member that served most recently
-	disconnectedAt time.Time                    // the time since which no member has served this node
-	lastErr        error                        // why no member serves this node
-	rejection      leaderRejection              // the leader's last refusal
-	lastMembers    []env.MemberAddr             // the last known list of members
-	avoidUntil     map[netip.AddrPort]time.Time // members that did not answer, and until when they go to the end of the order
+	readConn       *memberConn         // for reads and watches
+	writeConn      *memberConn         // for writes
+	spare          *bootstrap.EtcdConn // established in advance, for the next Dial
+	leaderHint     netip.AddrPort      // the new leader, as found by the last lookup
+	cluster        uint64              // the upstream's etcd cluster ID; 0 before the first
+	pinned         bool                // the node has a member in that cluster, so it uses no other
+	lastUpstream   netip.AddrPort
+	disconnectedAt time.Time
+	lastErr        error // why there is no upstream
+	rejection      leaderRejection
+	lastMembers    []env.MemberAddr
+	avoidUntil     map[netip.AddrPort]time.Time // unresponsive members, which are tried last
 	inflight       map[netip.AddrPort]*inflightQuery
 	foreign        map[netip.AddrPort]time.Time // members of another cluster, and when each entry expires
 }
@@ -61,22 +62,19 @@ type rpcClient interface {
 
 const (
 	avoidTTL   = 10 * time.Second
-	hedgeDelay = 30 * time.Millisecond // how long a member may be silent before the next one is tried too
-	// acceptedHedgeDelay replaces hedgeDelay once a machine has accepted the connection. When a member dies, all its
-	// served nodes reconnect at once. If each served node tried all members, the handshakes would take three times as
-	// long.
+	hedgeDelay = 30 * time.Millisecond // how long to wait for a member before also dialing the next
+	// acceptedHedgeDelay replaces hedgeDelay once the TCP connection is accepted. When a member dies, all its proxy nodes
+	// reconnect at once; if each dialed every member, the handshakes would take three times as long.
 	acceptedHedgeDelay = 750 * time.Millisecond
-	// fullBackoff is the minimum pause after a member with too many served nodes has refused. Each try costs that member a
-	// handshake.
+	// fullBackoff is the minimum delay after a member at its connection limit has refused. Each attempt costs a handshake.
 	fullBackoff = time.Second
-	// clusterSwitchDelay is how long this node must be unserved by its own cluster before it accepts a member
-	// of another cluster. It is longer than an election.
+	// clusterSwitchDelay is how long the node must be disconnected before it accepts another cluster. It outlasts an election.
 	clusterSwitchDelay = 3 * time.Second
 )
 
 var errOtherCluster = errors.New("its member belongs to a different cluster from the one that served this node")
 
-// memberConn is a connection to a member. Closing it also removes it from the route that uses it.
+// A memberConn is a connection to a member. Closing it removes it from its route.
 type memberConn struct {
 	*bootstrap.EtcdConn
 	route *route
@@ -128,7 +126,7 @@ func (r *route) Dial(ctx context.Context) (net.Conn, error) {
 	return r.readConn, nil
 }
 
-// connectAny connects to a member that serves, or records why no member serves.
+// connectAny connects to any available member, or records why that failed.
 func (r *route) connectAny(ctx context.Context) (*bootstrap.EtcdConn, error) {
 	r.mu.Lock()
 	clusterLost := r.cluster != 0 && !r.disconnectedAt.IsZero() && time.Since(r.disconnectedAt) >= clusterSwitchDelay
@@ -203,8 +201,7 @@ func (r *route) Other(ctx context.Context) (net.Conn, error) {
 	defer cancel()
 	c, err := r.dialHedged(attemptCtx, others, false)
 	if l != nil && r.canSwitchCluster() && errors.Is(err, errOtherCluster) {
-		// The serving member may be the only member that still runs. Then it knows no leader, and sends no
-		// greeting.
+		// The upstream may be the last running member. It then knows no leader, and sends no greeting.
 		attemptCtx, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()
 		if c, err := r.connect(attemptCtx, l.To, false, nil); err == nil {
@@ -231,7 +228,7 @@ func (r *route) Return(ctx context.Context, serves func(net.Conn) bool) {
 	if c, err := r.connect(ctx, first[0], false, nil); err != nil || !serves(c) {
 		return
 	}
-	// Dial the first choice directly: in a race a nearer member might win again.
+	// Dial the preferred member directly: a nearer one might win a hedged dial again.
 	if c, err := r.connect(ctx, first[0], false, nil); err == nil {
 		r.setSpare(c)
 		l.Close()
@@ -253,9 +250,8 @@ func (r *route) Leave() {
 	}
 }
 
-// knownMembers returns the members of the cluster. While no leader supplies a list, it returns the
-// previous members: the next leader is among them. A list that lacks the most recent serving member
-// may belong to another cluster. In that case the previous members are returned too.
+// knownMembers returns the cluster's members. It includes the previous list while there is no leader to supply one, since
+// the next leader is on it. It also does so if the current list lacks the last upstream, and may be another cluster's.
 func (r *route) knownMembers() []env.MemberAddr {
 	list := r.list()
 	r.mu.Lock()
@@ -275,8 +271,7 @@ func (r *route) knownMembers() []env.MemberAddr {
 	return all
 }
 
-// rankedMembers returns the members' addresses, the best one for this node first. Each node has its own
-// order, which spreads the served nodes over the members.
+// rankedMembers returns the members' addresses in order of preference. Rendezvous hashing spreads the proxy nodes evenly.
 func (r *route) rankedMembers() []netip.AddrPort {
 	list := r.knownMembers()
 	rank := func(m env.MemberAddr) string {
@@ -297,8 +292,8 @@ func (r *route) rankedMembers() []netip.AddrPort {
 	return append(addrs, last...)
 }
 
-// dialHedged tries the members in order. It starts the next try at once after a refusal, or after a short
-// silence. It returns the first connection on which a member answers.
+// dialHedged dials addrs in order, and returns the first connection that succeeds. It starts the next attempt when the
+// previous one fails, or after hedgeDelay.
 func (r *route) dialHedged(ctx context.Context, addrs []netip.AddrPort, anyCluster bool) (*bootstrap.EtcdConn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -347,9 +342,8 @@ func (r *route) dialHedged(ctx context.Context, addrs []netip.AddrPort, anyClust
 	}
 }
 
-// lockHandshake waits until no other try of a race makes its handshake. A process that is short of processor time
-// learns late that a connection was accepted, and has begun the next tries by then. The mutex is released by pass, or
-// after acceptedHedgeDelay.
+// lockHandshake serializes the handshakes of one hedged dial. A CPU-starved process notices an accepted connection late,
+// when it has already started further attempts. The mutex is released by unlock, or after acceptedHedgeDelay.
 func lockHandshake(ctx context.Context, mutex chan struct{}) (unlock func()) {
 	select {
 	case mutex <- struct{}{}:
@@ -361,7 +355,6 @@ func lockHandshake(ctx context.Context, mutex chan struct{}) (unlock func()) {
 	return unlock
 }
 
-// dialResult is the result of one attempt to connect.
 type dialResult struct {
 	c   *bootstrap.EtcdConn
 	err error
@@ -387,7 +380,7 @@ func awaitAttempt(results <-chan dialResult, accepted <-chan struct{}, more bool
 	}
 }
 
-// status says which member serves this node. If there is none, it says since when, and why.
+// status reports the upstream, or since when and why there is none.
 func (r *route) status() diagnosis.Served {
 	rejection := r.recentRejection()
 	s := diagnosis.Served{Active: true, RefusingLeader: rejection.by, LeaderFull: rejection.full}
@@ -405,8 +398,7 @@ func (r *route) status() diagnosis.Served {
 	return s
 }
 
-// isDisconnected reports whether no member serves this node, and the attempts to connect have failed or have long
-// been unanswered.
+// isDisconnected reports whether there is no upstream, and reconnecting has failed or timed out.
 func (r *route) isDisconnected() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -416,7 +408,6 @@ func (r *route) isDisconnected() bool {
 	return time.Since(r.disconnectedAt) >= queryTimeout || (r.lastErr != nil && time.Since(r.disconnectedAt) >= env.ProxyCheckInterval)
 }
 
-// recordFailure notes why no member serves this node.
 func (r *route) recordFailure(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -426,7 +417,7 @@ func (r *route) recordFailure(err error) {
 	}
 }
 
-// reset clears the record of being unserved, because this node has its own member in that cluster.
+// reset clears the failure state, once the node uses its own member in that cluster.
 func (r *route) reset(cluster uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -435,14 +426,13 @@ func (r *route) reset(cluster uint64) {
 	r.cluster = cluster
 }
 
-// setPinned says whether this node has a member.
 func (r *route) setPinned(pinned bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pinned = pinned
 }
 
-// canSwitchCluster reports whether this node may use another cluster. Its member would stay in the old one.
+// canSwitchCluster is false for a node with a member, which would stay in the old cluster.
 func (r *route) canSwitchCluster() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

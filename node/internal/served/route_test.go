@@ -15,8 +15,7 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// After the death of a leader nobody tells for a moment who the members are. A served node finds the next
-// one among those that it knew.
+// Right after the leader dies there is no member list. A proxy node finds the next leader among the previous members.
 func TestRouteBetweenLeaders(t *testing.T) {
 	told := []env.MemberAddr{{Node: "a", RPC: netip.MustParseAddrPort("10.0.0.1:4781")}, {Node: "b", RPC: netip.MustParseAddrPort("10.0.0.2:4781")}}
 	w := &route{self: "guest", list: func() []env.MemberAddr { return told }}
@@ -132,8 +131,7 @@ func TestRouteKeepsToOneCluster(t *testing.T) {
 	})
 }
 
-// The serving member says who leads, so no other is asked. A leader that hangs is given up when the
-// others have the next one.
+// Only the upstream is queried for the leader. A hung leader is abandoned once a new one is elected.
 func TestRouteFindsLeader(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
@@ -192,7 +190,7 @@ func TestMembersFull(t *testing.T) {
 	})
 }
 
-// A leader that is slow for long is asked seldom. A member that hangs has one question at a time.
+// A persistently slow leader is queried rarely. A hung member has at most one query in flight.
 func TestRouteBacksOffFromSlowMembers(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
@@ -282,7 +280,7 @@ func TestRouteIsDisconnected(t *testing.T) {
 	})
 }
 
-// handshakeCounter accepts each connection, and never answers a question in time.
+// handshakeCounter accepts every connection, and lets every query time out.
 type handshakeCounter struct{ made int }
 
 func (h *handshakeCounter) Ask(context.Context, netip.AddrPort, bootstrap.Caller) (bootstrap.Answer, error) {
@@ -296,7 +294,7 @@ func (h *handshakeCounter) Etcd(_ context.Context, _ netip.AddrPort, accepted fu
 	return nil, bootstrap.ErrUnreachable
 }
 
-// Questions and connections share one budget, and questions never make a connection wait.
+// Queries and connections share one limiter, and queries never delay a connection.
 func TestHandshakeLimiter(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		h := &handshakeCounter{}

@@ -1,9 +1,8 @@
-// Package served sends a node's etcd calls to the etcd members of other nodes, over a [clientslot.Uplink]. A node whose
-// calls go to other nodes in this way is called "served".
+// Package served forwards a node's etcd requests to the members of other nodes, over a [clientslot.Uplink]. Such a node is
+// a proxy node; the public API calls it "served".
 //
-// A node is served in two cases. In the first case, the node runs no etcd member, and the raft leader's node has told
-// it that the cluster has enough members. The node then stays served until it has a working member of its own. In the
-// second case, the node's own member is cut off, lags, or has a full disk. The node is served while that fault lasts.
+// A node without a member proxies once the leader has reported that the cluster has enough members, and until it has a
+// working member of its own. A node with a member proxies while that member is partitioned, lags or has a full disk.
 package served
 
 import (
@@ -30,7 +29,7 @@ type Node interface {
 	Go(func())
 }
 
-// A Runner has the node's own member, and decides between that one and a remote connection.
+// A Runner owns the local member, and routes requests to it or to an uplink.
 type Runner interface {
 	Current() (*embed.Member, <-chan struct{})
 	Ready() <-chan struct{}
@@ -38,24 +37,23 @@ type Runner interface {
 	SetRemote(*clientslot.Uplink, fallback.Cause)
 }
 
-// A Socket is etcd.sock, while no member has it.
+// A Socket is etcd.sock while no member owns it.
 type Socket interface {
 	Open()
 	Yield()
 	Reclaim()
 }
 
-// Served is the part of a node that lets the members of other nodes serve it, and that lets its own
-// member serve other nodes.
+// Served implements both ends of proxying: it forwards this node's requests, and accepts those of other nodes.
 type Served struct {
 	*env.Env
 	Node
 	Runner    Runner
 	Socket    Socket
 	Router    *clientslot.Slot
-	SawVoters *atomic.Bool // set once other nodes serve this one, and it has seen all voters running
+	SawVoters *atomic.Bool // set once this node proxies, and has seen all voters running
 
-	route *route // of the node's present start
+	route *route // replaced at each restart
 }
 
 // Connect returns the route of a node that starts, or restarts. Call it before Run.
@@ -67,22 +65,21 @@ func (s *Served) Connect(asker *bootstrap.Asker) env.Route {
 }
 
 const (
-	// admissionTimeout is how long a node waits to be admitted as a member before other nodes serve it.
-	// Admission can take long, for example while copying the data would stop all writes.
+	// admissionTimeout is how long a node waits to become a member before it proxies. Admission can take long, for example
+	// while sending a raft snapshot would block all writes.
 	admissionTimeout = 15 * time.Second
-	// drainTimeout is how long running calls may go on over a remote connection that is no longer needed.
+	// drainTimeout is how long in-flight requests may continue on an uplink that is no longer needed.
 	drainTimeout = 5 * time.Second
 )
 
-// Serve lets another node use the member of this one, on a connection that the cluster RPC
-// has accepted.
+// Serve hands a proxy node's connection, accepted by the cluster RPC, to the local member.
 func (s *Served) Serve(c net.Conn) {
 	if m := s.Member(); m != nil {
 		m.ServeGuest(c, func(full bool) error { return bootstrap.Greet(c, m.Status().ClusterID, full) })
 	}
 }
 
-// Run makes the members of other nodes serve this process whenever its own member does not.
+// Run forwards this process's requests to remote members whenever the local member cannot serve them.
 func (s *Served) Run(ctx context.Context) {
 	if s.Cluster() == nil {
 		return
@@ -170,8 +167,7 @@ func (s *Served) Run(ctx context.Context) {
 	}
 }
 
-// switchUplink makes the remote connection next serve this process, where old has done so. Either may be nil. cause says
-// why the node's own member does not serve.
+// switchUplink replaces old with next. Either may be nil. cause is why the local member is not used.
 func (s *Served) switchUplink(ctx context.Context, old, next *clientslot.Uplink, cause fallback.Cause) {
 	s.Runner.SetRemote(next, cause)
 	switch {
@@ -185,7 +181,7 @@ func (s *Served) switchUplink(ctx context.Context, old, next *clientslot.Uplink,
 			s.Socket.Reclaim()
 		}
 		s.Go(func() {
-			wait.Sleep(ctx, drainTimeout) // give running calls time to finish
+			wait.Sleep(ctx, drainTimeout)
 			old.Close()
 		})
 	}
@@ -214,7 +210,7 @@ func votersCaughtUp(list []bootstrap.ListEntry, want int) bool {
 	return voters >= want
 }
 
-// openRemote returns a remote connection if a member would serve this node, and otherwise nil.
+// openRemote returns a new uplink, or nil if no member is available.
 func (r *route) openRemote(ctx context.Context) *clientslot.Uplink {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -222,7 +218,7 @@ func (r *route) openRemote(ctx context.Context) *clientslot.Uplink {
 	if err != nil {
 		return nil
 	}
-	r.setSpare(c) // for the remote connection's first Dial
+	r.setSpare(c) // for the uplink's first Dial
 	up, err := clientslot.NewUplink(r)
 	if err != nil {
 		r.log.Warn("use the members of other nodes", "err", err)

@@ -212,8 +212,7 @@ func createDirError(dir string, err error) error {
 	return Refuse("the socket directory "+dir+" cannot be created", err.Error(), "create it for this user, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
 }
 
-// Check returns why the sockets could not be opened, and changes nothing. The argument running says that
-// this node already has them open.
+// Check returns why the sockets could not be opened, and changes nothing. running means that this node has them open.
 func (p Pair) Check(running bool) error {
 	dir := filepath.Dir(p.Control)
 	switch err := p.checkDir(); {
@@ -263,7 +262,7 @@ func CheckCreatable(dir string) error {
 	}
 }
 
-// Gone returns the problem of a socket that was removed, and that cannot be opened again because of err.
+// RemovedProblem describes a socket that was removed, and cannot be reopened because of err.
 func Gone(path string, err error) *problem.Problem {
 	why := err.Error()
 	var p *problem.Error

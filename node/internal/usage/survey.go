@@ -16,7 +16,7 @@ import (
 
 const (
 	pollInterval    = 2 * time.Second  // whether the database is full
-	recountInterval = 10 * time.Minute // while it stays full, and about as large
+	recountInterval = 10 * time.Minute // while it stays full, and its size is stable
 
 	keyBatchSize   = 10_000
 	valueBatchSize = 16 // few, since each may have megabytes
@@ -66,7 +66,7 @@ func (s *Survey) Run(ctx context.Context, member func() *embed.Member, log *slog
 	}
 }
 
-// count reads all keys. It keeps to no revision, since a full database is compacted every few seconds.
+// count reads all keys. It pins no revision, since a full database is compacted every few seconds.
 func count(ctx context.Context, kv clientv3.KV) (tally, error) {
 	all := tally{}
 	for from := "\x00"; ; {

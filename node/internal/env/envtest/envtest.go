@@ -1,4 +1,4 @@
-// Package envtest makes what the tests of a feature need in place of a running node.
+// Package envtest provides fakes for testing a feature without a running node.
 package envtest
 
 import (
@@ -24,11 +24,11 @@ func New(t testing.TB, cfg env.Config) (*env.Env, env.Owner) {
 	return e, owner
 }
 
-// A Driver stands for the driver of a node. It shows what the test sets, and ends a round at once when it is hurried.
+// A Driver is a fake driver. It reports the status that the test sets, and completes a requested round immediately.
 type Driver struct {
 	// Calls gets the name of each request of a feature: leave, part, rejoin or give up.
 	Calls chan string
-	// Deaf says that it ends no round.
+	// Stalled keeps it from completing any round.
 	Deaf bool
 
 	mu      sync.Mutex
