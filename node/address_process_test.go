@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A machine gets another address while its node runs. The node tells the new one by itself.
+// A machine gets another address while its node runs. The node tells the new one automatically.
 func TestNewAddressWithoutRestart(t *testing.T) {
 	t.Parallel()
 	const setup = "ip link set lo up && ip link add e0 type veth peer name e1 && ip link set e0 up && ip link set e1 up && ip address add 10.98.7.1/24 dev e0"

@@ -40,7 +40,7 @@ func appEtcd(t *testing.T, cfg clientv3.Config) *clientv3.Client {
 	return c
 }
 
-// appRequestText returns the status and the body of an answer. headers are names and values.
+// appRequestText returns the status and the body of a response. headers are names and values.
 func appRequestText(ctx context.Context, by *http.Transport, method, url, body string, headers ...string) (string, error) {
 	r := must(http.NewRequestWithContext(ctx, method, url, strings.NewReader(body)))
 	for h := range slices.Chunk(headers, 2) {

@@ -56,7 +56,7 @@ func (b *testNode) start(t *testing.T) {
 	b.Node = n
 }
 
-// gossipAddr is where the box listens once it is paired.
+// gossipAddr is where the node listens once it is paired.
 func (b *testNode) gossipAddr() string { return fmt.Sprintf("%s:%d", b.hook.PairedListen, pairedPort) }
 
 func longContext(t *testing.T) context.Context {

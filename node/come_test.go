@@ -180,7 +180,7 @@ func TestLeaveAndJoin(t *testing.T) {
 }
 
 // The data of a voter is lost, and its machine is not. It comes back under the same name once
-// a person says so, and not while its vote is needed.
+// an operator says so, and not while its vote is needed.
 func TestLostDataIsGivenUp(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

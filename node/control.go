@@ -135,7 +135,7 @@ func respond(w http.ResponseWriter, v any, err error) {
 
 const maxBody = 64 << 10
 
-// jsonHandler returns a handler that reads a Q from the body, if there is one, and answers with the result of do.
+// jsonHandler returns a handler that reads a Q from the body, if there is one, and responds with the result of do.
 func jsonHandler[Q any](do func(context.Context, Q) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var q Q

@@ -19,7 +19,7 @@ import (
 //	POST /v1/members/take-over {"lost": ["box1"]}; without lost it changes nothing
 //	POST /v1/members/pause    {"for": 7200000000000}, in nanoseconds
 //
-// Each route answers when the change is done. The answer is {} or a TakeOverReport, or status 409 with a
+// Each route responds when the change is done. The response is {} or a TakeOverReport, or status 409 with a
 // Problem. If the caller's connection ends first, the change may still be made.
 const membersPath = "/v1/members/"
 

@@ -15,7 +15,7 @@ import (
 //	POST /v1/pairing/accept  {"code": "K7QF-2M9X-P4TD", "give_up_data": false}
 //	POST /v1/pairing/unpair  {}
 //
-// Each route answers when its work is done. The answer is a [Pairing], or status 409 with a Problem.
+// Each route responds when its work is done. The response is a [Pairing], or status 409 with a Problem.
 const pairingPath = "/v1/pairing"
 
 // pairingRequest is the body of all these requests. Fields may be added.

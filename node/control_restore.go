@@ -17,7 +17,7 @@ import (
 //
 //	POST /v1/restore?from=NAME  Node.Restore from a name; without one, the body is a snapshot.
 //	                            dry_run=true changes nothing; no_wait=true waits for no holder.
-//	                            Answers with Restored.
+//	                            Responds with Restored.
 func (c control) routeRestore(mux *http.ServeMux) {
 	mux.HandleFunc("POST /v1/restore", func(w http.ResponseWriter, r *http.Request) {
 		http.NewResponseController(w).SetReadDeadline(time.Time{}) // uploading a snapshot takes long
@@ -41,7 +41,7 @@ func (c control) routeRestore(mux *http.ServeMux) {
 }
 
 // Restore is [Node.Restore] of the remote node. If from has no directory part, the node looks it up
-// among its snapshots and kept data.
+// among its snapshots and retained data.
 func (r Remote) Restore(ctx context.Context, from string, opts ...RestoreOptions) (did Restored, err error) {
 	observe.WarnExtraOptions(opts, r.warn)
 	if first(opts).App != "" { // the node would not see that option, and replace all its data

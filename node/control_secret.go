@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// secretLine is one line of the answer to POST /v1/secret. Exactly one field is set.
+// secretLine is one line of the response to POST /v1/secret. Exactly one field is set.
 type secretLine struct {
 	Step    *SecretStep    `json:"step,omitempty"`
 	Changed *SecretChanged `json:"changed,omitempty"`
@@ -23,7 +23,7 @@ type secretLine struct {
 
 // routeSecret adds to the control socket:
 //
-//	POST /v1/secret  {"without": ["box4"], "by_code": false}: Node.ChangeSecret. It answers with lines of JSON:
+//	POST /v1/secret  {"without": ["box4"], "by_code": false}: Node.ChangeSecret. It responds with lines of JSON:
 //	                 {"step": …} before each step, and then {"changed": …} or {"problem": …}. A refusal before
 //	                 the first step is 409 with a Problem. The change stops when the caller's connection ends.
 func (c control) routeSecret(mux *http.ServeMux) {

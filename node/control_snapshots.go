@@ -16,7 +16,7 @@ import (
 // routeSnapshots adds the snapshot routes to the control socket. A refusal is a Problem as JSON.
 //
 //	GET    /v1/snapshots         the list, as SnapshotInfo
-//	POST   /v1/snapshots         takes one, and answers with it
+//	POST   /v1/snapshots         takes one, and responds with it
 //	GET    /v1/snapshots/{name}  reads that one, and says what it holds
 //	DELETE /v1/snapshots/{name}  removes it
 //	GET    /v1/snapshot          streams a new snapshot; a connection that ends early is an error

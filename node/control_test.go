@@ -99,7 +99,7 @@ func TestRemoteFollowEndsWithTheNode(t *testing.T) {
 	}
 }
 
-// The event stream of a killed node ends like that of a stopped one.
+// The event stream of a killed node stops like that of a stopped one.
 func TestRemoteFollowOfAKilledNode(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// No command on a copy of a data directory touches the log of the original.
+// No command on a copy of a data directory touches the WAL of the original.
 func TestCopiedDirectoryLeavesWALAlone(t *testing.T) {
 	t.Parallel()
 	root, ctx := t.TempDir(), testContext(t, time.Minute)

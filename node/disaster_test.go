@@ -96,8 +96,8 @@ func TestWipedDisks(t *testing.T) {
 }
 
 // Two processes that come from one disk both stop their member: nobody can tell
-// which of them the cluster knows. The others go on, and so does the node once a
-// person has kept the disk that went further.
+// which of them the cluster knows. The others continue, and so does the node once an
+// operator has kept the disk that went further.
 func TestCopiedDisk(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -3,7 +3,7 @@
 //
 // The main types: a [Node] runs an etcd member in the process, or uses the members of other
 // nodes, and offers locks, keys and watches through direct calls. Its [Status] gives its state,
-// with a [Problem] for each thing that a person may have to fix; its [Event]s say what happened.
+// with a [Problem] for each thing that an operator may have to fix; its [Event]s say what happened.
 // Other processes of the same machine reach it through its sockets, by [Dial] and [Remote].
 //
 // # Where to begin
@@ -55,8 +55,8 @@
 //
 // Only one cluster forms for a given secret, name and join list, even with partitions and crashes.
 // The nodes that form it must all run at the same time, once. From then on a majority of the voters
-// can read and write, and a node with data starts from its disk without asking other nodes. A node
-// that comes later, or whose disk was emptied, finds the cluster and asks to be let in.
+// can read and write, and a node with data starts from its disk without contacting other nodes. A node
+// that comes later, or whose disk was emptied, finds the cluster and asks to be admitted.
 //
 // Any number of machines may have that configuration. Config.Voters sets how many of them vote: three in this example. One more
 // is a learner. The rest are proxy nodes, which run no etcd member and forward their requests to those four. The API is the same
@@ -76,7 +76,7 @@
 //
 // # Lifecycle
 //
-// [Start] does not wait for other machines, so an error from it is something that a person must fix on
+// [Start] does not wait for other machines, so an error from it is something that an operator must fix on
 // this machine. The running node reports whether it reaches the other nodes: [Node.Status] never
 // blocks, [Node.Events] streams, and [Node.Ready] waits until one linearizable read has succeeded.
 // Recipes can be used at once. They wait under their own ctx, and their errors say which nodes are
@@ -85,7 +85,7 @@
 // continue once [Node.Settled] has returned nil.
 //
 // [Node.Close] releases the node's locks and other holds, and stops the node. Its data and its
-// membership stay. [Node.Done] and [Node.Err] report that a node has ended because of a failure.
+// membership stay. [Node.Done] and [Node.Err] report that a node has stopped because of a failure.
 // Several nodes may live in one process.
 //
 // # Embedding

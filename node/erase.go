@@ -10,26 +10,26 @@ import (
 
 // EraseOptions are for [Erase].
 type EraseOptions struct {
-	// Confirmed says that a person has agreed to lose the data. If false, Erase changes nothing, and
+	// Confirmed means that an operator has agreed to lose the data. If false, Erase changes nothing, and
 	// only says what it would delete.
 	Confirmed bool
 }
 
-// Erased says what [Erase] has deleted, or would delete.
+// Erased describes what [Erase] has deleted, or would delete.
 type Erased struct {
 	Paths []string `json:"paths"`          // each is removed recursively
 	Left  []string `json:"left,omitempty"` // what stays in DataDir and Files.Dir, since it is not known to be the node's
 }
 
-// Erase is the factory reset of a stopped node. It deletes the node's data, log, kept data, snapshots, files,
+// Erase is the factory reset of a stopped node. It deletes the node's data, WAL, retained data, snapshots, files,
 // journal, pairing and the secret in DataDir. That cannot be undone. The next start is like the first one.
-// Erase uses only cfg.DataDir, cfg.WALDir and cfg.Files.Dir; if WALDir is empty, it uses the log directory that
+// Erase uses only cfg.DataDir, cfg.WALDir and cfg.Files.Dir; if WALDir is empty, it uses the WAL directory that
 // the node has recorded. The error wraps [ErrInUse] if a node runs there.
 //
 // Erase deletes only names that a node makes, so the program's own files in these directories stay. It
-// refuses a directory in which no node has run, and a log or files that a node in another existing directory has used
+// refuses a directory in which no node has run, and a WAL or files that a node in another existing directory has used
 // last. If it is interrupted, call it again before you start the node.
-// It does not overwrite the disk's blocks, and does not touch copies of snapshots.
+// It does not overwrite the disk's blocks, and does not touch snapshot copies.
 //
 // The other machines are not told: call [Node.Leave] before, or [Node.Remove] on another machine afterwards.
 // A node that still has Join and Secret in its Config joins again, and gets the data back.

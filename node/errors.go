@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A Problem is something that a person may have to fix. It has the same fields
+// A Problem is something that an operator may have to fix. It has the same fields
 // everywhere. Code is a stable kebab-case identifier, What says what is wrong,
 // Why gives the cause as far as it is known, and Do says what to do next.
 type Problem = problem.Problem
@@ -44,7 +44,7 @@ var (
 	// Do: what the text says; never delete a directory to avoid this error, since it may hold acknowledged data.
 	ErrDataDir = datadir.ErrRefused
 
-	// ErrSocket: a socket cannot be used, or nothing answers there.
+	// ErrSocket: a socket cannot be used, or nothing responds there.
 	// Why: the path is too long or in use; for Dial and Remote, no node listens on it.
 	// Do: give another path, or start the node first.
 	ErrSocket = sockets.ErrUnusable
@@ -54,14 +54,14 @@ var (
 	// Do: see which nodes are missing with `peer status`, and start or reconnect them.
 	ErrNoQuorum = recipes.ErrNoQuorum
 
-	// ErrMembers: a change of membership was refused.
+	// ErrMembers: a membership change was refused.
 	// Why: the node to remove still runs, the others need it for a majority, or there is no such member.
 	// Do: follow the error's advice; `peer member ls` shows the members, and which of them may be
 	// switched off.
 	ErrMembers = env.ErrMembers
 
 	// ErrSnapshot: a snapshot cannot be taken, read or removed.
-	// Why: there is no such file, it is damaged or cut short, or the node has no data yet.
+	// Why: there is no such file, it is corrupt or truncated, or the node has no data yet.
 	// Do: what the text says; `peer snapshot ls` lists the existing snapshots.
 	ErrSnapshot = embed.ErrSnapshot
 
@@ -71,7 +71,7 @@ var (
 	ErrApp = apps.ErrApp
 
 	// ErrRestartProcess: the member on this data directory died in this process.
-	// Why: after a failure that etcd cannot survive, its goroutines stay until the process ends.
+	// Why: after a failure that etcd cannot survive, its goroutines stay until the process exits.
 	// Do: restart the process; only a new process can open the directory.
 	ErrRestartProcess = embed.ErrRestartProcess
 )
@@ -83,7 +83,7 @@ var (
 	ErrPairing = pairer.ErrPairing
 )
 
-// ErrSecretChange: a change of the cluster's secret was refused, or did not finish.
+// ErrSecretChange: a secret rotation was refused, or did not finish.
 // Why: a machine is off, has an old version or is not paired, or another change is running; the text says which.
-// Do: what the text says, and change the secret again; the machines go on working together meanwhile.
+// Do: what the text says, and change the secret again; the machines keep working together meanwhile.
 var ErrSecretChange = rekey.ErrSecretChange

@@ -44,7 +44,7 @@ func (g *Guard) Begin() {
 	}
 	defer f.Close()
 	if b, err := io.ReadAll(f); err == nil {
-		g.aliveAtBegin = append([]byte{}, b...) // perhaps damaged by a loss of power, or empty
+		g.aliveAtBegin = append([]byte{}, b...) // perhaps corrupt by a loss of power, or empty
 	}
 }
 
@@ -149,7 +149,7 @@ func (g *Guard) readLegacy(f *os.File) (*Legacy, error) {
 // done so. Those nodes wait for a raft leader if necessary; ctx bounds the call. A process that
 // starts on the same directory meanwhile is safe: it has its own leases.
 func (l *Legacy) Release(ctx context.Context) error {
-	l.lock.Close() // a new process need not wait for the answer
+	l.lock.Close() // a new process need not wait for the response
 	return l.g.broadcast(ctx, l.alive, bootstrap.Ended{Node: l.node, Leases: l.leases})
 }
 

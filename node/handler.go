@@ -54,7 +54,7 @@ type HandlerOptions struct {
 // coordinates: put it behind the program's login. Requests from web pages of other sites are
 // refused.
 //
-// Streams last until their caller disconnects or the node ends, so
+// Streams last until their caller disconnects or the node stops, so
 // [http.Server.Shutdown] waits for them. Each handler serves up to 192 streams at a time.
 func (n *Node) Handler(opts ...HandlerOptions) http.Handler {
 	observe.WarnExtraOptions(opts, n.warn)

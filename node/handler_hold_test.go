@@ -119,7 +119,7 @@ func TestHandlerTopics(t *testing.T) {
 	}
 }
 
-// A caller holds a lock over HTTP/2 with TLS, as a web page does. No list shows its ID, and all answers
+// A caller holds a lock over HTTP/2 with TLS, as a web page does. No list shows its ID, and all responses
 // end with the node.
 func TestHandlerHolds(t *testing.T) {
 	t.Parallel()

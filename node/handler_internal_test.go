@@ -26,7 +26,7 @@ func (p *patterns) HandleFunc(pattern string, h func(http.ResponseWriter, *http.
 	p.Handle(pattern, http.HandlerFunc(h))
 }
 
-// /v1/openapi.json has each route, and no other. That the answers are as it says is tested
+// /v1/openapi.json has each route, and no other. That the responses are as it says is tested
 // with a validator, in cluster-test.
 func TestRoutesAreDescribed(t *testing.T) {
 	t.Parallel()
@@ -55,7 +55,7 @@ func TestRoutesAreDescribed(t *testing.T) {
 	for i, p := range mux.all {
 		p = strings.Replace(p, "{key...}", "{key}", 1) // in OpenAPI a parameter has no /
 		mux.all[i] = p
-		if strings.Contains(p, " ") && !strings.HasSuffix(p, "/{$}") && !strings.HasSuffix(p, "/{rest...}") && !slices.Contains(described, p) { // others say why there is nothing; pages are for people
+		if strings.Contains(p, " ") && !strings.HasSuffix(p, "/{$}") && !strings.HasSuffix(p, "/{rest...}") && !slices.Contains(described, p) { // others say why there is nothing; pages are for display
 			t.Errorf("%s is not described", p)
 		}
 	}

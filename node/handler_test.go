@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// What only reads is mounted and nothing else, and streams outlast the time-outs of the
+// What only reads is mounted and nothing else, and streams outlast the timeouts of the
 // program's server and end with the node.
 func TestHandler(t *testing.T) {
 	t.Parallel()
@@ -74,7 +74,7 @@ func TestHandler(t *testing.T) {
 
 	events, locks := ask(http.MethodGet, "/v1/events", ""), ask(http.MethodGet, "/v1/locks", "text/event-stream")
 	members := ask(http.MethodGet, "/v1/members", "text/event-stream")
-	time.Sleep(1200 * time.Millisecond) // longer than the server's time-outs
+	time.Sleep(1200 * time.Millisecond) // longer than the server's timeouts
 	h, err := n.Mutex("x").Lock(ctx)
 	if err != nil {
 		t.Fatal(err)

@@ -67,7 +67,7 @@ func flipPrice(db []byte) []byte { return bytes.ReplaceAll(db, []byte(price), []
 
 func follower(c *nodetest.Machines) int { return (c.Leader() + 1) % len(c.Nodes()) }
 
-// A member that may not heal makes the cluster refuse writes, until a person gives its data up.
+// A member that may not heal makes the cluster refuse writes, until an operator gives its data up.
 func TestCorruptMemberWaitsForOperator(t *testing.T) {
 	for name, tt := range map[string]struct {
 		machines int
@@ -102,7 +102,7 @@ func TestCorruptMemberWaitsForOperator(t *testing.T) {
 	}
 }
 
-// The voter of a pair does not serve a disk that was set back, and the advice loses nothing.
+// The voter of a pair does not serve a disk that was rolled back, and the advice loses nothing.
 func TestVoterOfPairIsRolledBack(t *testing.T) {
 	c, ctx := clusterWithPrice(t, 2, node.Config{Voters: 1})
 	voter, copied := c.Leader(), c.Node(follower(c))

@@ -26,7 +26,7 @@ type Incident struct {
 type IncidentCause struct {
 	Time   time.Time `json:"time"`
 	Code   string    `json:"code"`    // of a problem; or "crashed" or "stopped"
-	Text   string    `json:"text"`    // for people
+	Text   string    `json:"text"`    // for display
 	SeenBy string    `json:"seen_by"` // the name of the machine whose journal has it
 }
 

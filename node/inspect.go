@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/node/internal/sockets"
 )
 
-// Inspection says whether this build would start on a node's data.
+// Inspection reports whether this build would start on a node's data.
 type Inspection struct {
 	Running  bool      `json:"running"`  // a node uses the data now
 	Missing  bool      `json:"missing"`  // there is no data directory: Start would create it, or its name is wrong

@@ -38,15 +38,15 @@ type Journal struct {
 	Incidents []Incident `json:"incidents"` // in those events, by their start
 }
 
-// A MissingMachine has not answered, or could not read its journal.
+// A MissingMachine has not responded, or could not read its journal.
 type MissingMachine struct {
 	Name string `json:"name"`
 	ID   string `json:"id"`  // the node ID
-	Why  string `json:"why"` // for people
+	Why  string `json:"why"` // for display
 }
 
 // Journal returns the events of this start and of earlier ones, except those of acquiring and releasing
-// locks and semaphores. It returns an error only if ctx has ended.
+// locks and semaphores. It returns an error only if ctx is done.
 //
 // A node keeps its journal in DataDir, in at most 3 MiB; then new events replace the oldest. Events that repeat
 // often replace only each other. A power cut costs the events of its last second. The journal belongs to the
@@ -148,7 +148,7 @@ func (r Remote) Journal(ctx context.Context, opts ...JournalOptions) (j Journal,
 }
 
 // RecordChange adds the event changed to the journal of the remote node, with this process and its user as
-// Event.By. A tool calls it after it has changed a recipe for a person through [Dial]. command is up to 120
+// Event.By. A tool calls it after it has changed a recipe for an operator through [Dial]. command is up to 120
 // characters from a-z, 0-9, space and "-", such as "setting set". name is what was changed. Both go into reports.
 func (r Remote) RecordChange(ctx context.Context, command, name string) error {
 	return r.post(ctx, journalPath, changeRecord{command, name}, nil, wrapWith(ErrSocket))

@@ -109,7 +109,7 @@ func put(t *testing.T, ctx context.Context, n *node.Node) {
 	}
 }
 
-// copyDir copies a data directory as a person would who clones a disk.
+// copyDir copies a data directory as an operator would who clones a disk.
 func copyDir(t *testing.T, from, to string) {
 	t.Helper()
 	if err := os.RemoveAll(to); err != nil {

@@ -30,8 +30,8 @@ func TestMain(m *testing.M) {
 		return
 	}
 	// memberlist's Shutdown does not wait for the probe that is under way, which
-	// ends with its time-out. It holds no socket then. etcd's connections between
-	// members are closed by their idle time-out or by the other side, seconds after
+	// ends with its timeout. It holds no socket then. etcd's connections between
+	// members are closed by their idle timeout or by the other side, seconds after
 	// the member has stopped, and are waited for.
 	testenv.Main(testenv.Parallel{M: m}, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }

@@ -25,7 +25,7 @@ func Gatherer() prometheus.Gatherer { return embed.Gatherer() }
 // Handlers, waits and holds are counted at the node where they happen, also those of processes that use
 // [Dial] or HTTP. The member that leads raft also reports on locks, queues, topics and schedules. For that it
 // queries the cluster. It spends at most a tenth of the time on these queries, and leaves out
-// metrics that get no answer within two seconds.
+// metrics that get no response within two seconds.
 func (n *Node) Collector() prometheus.Collector { return n.collector(kinds.All()) }
 
 // collector leaves out the names of hung callbacks whose kind is not shown.

@@ -50,7 +50,7 @@ func TestVolumeOfAGroup(t *testing.T) {
 			t.Errorf("%s is still open: %v, %v", name, fi.Mode(), err)
 		}
 	}
-	// What everybody could read is for a person to judge, and is mended by one command.
+	// What everybody could read is for an operator to judge, and is mended by one command.
 	give(0o077)
 	_, err := node.Start(t.Context(), node.Config{DataDir: dir})
 	var p *node.Error

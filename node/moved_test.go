@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// All machines have other addresses after a power cut. They write again by themselves, and
+// All machines have other addresses after a power cut. They write again automatically, and
 // the member list is corrected.
 func TestMovedSite(t *testing.T) {
 	testenv.Long(t)

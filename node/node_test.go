@@ -221,7 +221,7 @@ func TestCloseReleasesLocks(t *testing.T) {
 	}
 }
 
-// A callback that goes on keeps its lease, and nothing of the disk.
+// A callback that continues keeps its lease, and nothing of the disk.
 func TestCloseBesideCallback(t *testing.T) {
 	n := start(t, node.Config{CloseTimeout: time.Millisecond})
 	began := make(chan struct{})
@@ -324,7 +324,7 @@ func TestWALDirSetLater(t *testing.T) {
 	}
 }
 
-// A Start whose ctx ends at any moment leaves nothing: no file, and, as the leak
+// A Start whose ctx is done at any moment leaves nothing: no file, and, as the leak
 // test sees, no goroutine.
 func TestCancelledStartLeavesNothing(t *testing.T) {
 	testenv.Long(t)

@@ -68,8 +68,8 @@ func (n *Node) invitationOf(i *pairing.Invitation) Invitation {
 // code.
 type InviteOptions struct {
 	// Allow, if set, is asked before a machine that has the code gets anything. Show the applicant, and
-	// let a person decide: a stranger who has seen the code could use it first. Allow is called at most
-	// once, on another goroutine, and must return when ctx ends. If it returns false, the invitation is
+	// let an operator decide: a stranger who has seen the code could use it first. Allow is called at most
+	// once, on another goroutine, and must return when ctx is done. If it returns false, the invitation is
 	// over.
 	Allow func(ctx context.Context, who Applicant) bool
 }
@@ -82,7 +82,7 @@ type InviteOptions struct {
 // Invite is for a node without Config.Join. The first call makes the node a cluster of one, with a new
 // secret in DataDir/paired.json, and opens the ports 4780 to 4782. The node's keys and locks stay, and
 // calls wait for about a second. Certificates that it has made for applications must be made again.
-// With two machines, one votes and the other keeps a copy of the data. With three machines, all vote.
+// With two machines, one votes and the other is a learner. With three machines, all vote.
 // Any paired machine can invite another machine.
 //
 // If the node cannot be paired, the error wraps [ErrPairing].
@@ -104,8 +104,8 @@ type AcceptOptions struct {
 	GiveUpData bool
 }
 
-// Accept makes this node join the inviter: the machine that created the code with [Node.Invite]. The
-// argument code is [Invitation].Code or Link, as a person has typed it: case, spaces and dashes do
+// Accept makes this node join the inviter: the machine that created the code with [Node.Invite]. code
+// is [Invitation].Code or Link, as an operator has typed it: case, spaces and dashes do
 // not matter. With a code, Accept finds the inviter by a broadcast on this machine's networks; a
 // link contains the inviter's address. Accept ends this node's own invitation, and waits for the
 // inviter's [InviteOptions].Allow.
@@ -128,7 +128,7 @@ func (n *Node) Accept(ctx context.Context, code string, opts ...AcceptOptions) e
 }
 
 // Unpair makes a paired node a single node again, and closes its ports. A node that has accepted a
-// code gets back the data that it had before; its copy of the cluster's data is kept in DataDir, and
+// code gets back the data that it had before; its copy of the cluster's data is retained in DataDir, and
 // the program loses what it holds. A node that made the invitation, and is now the only member,
 // keeps its data and locks. Unpair does nothing for a single node.
 //

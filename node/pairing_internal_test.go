@@ -18,7 +18,7 @@ import (
 
 func init() { pairing.Cost = 16 }
 
-// newTestNodes returns boxes that find each other without a broadcast.
+// newTestNodes returns nodes that find each other without a broadcast.
 func newTestNodes(t *testing.T, names ...string) (all []*testNode) {
 	var addrs []netip.AddrPort
 	for _, name := range names {
@@ -142,7 +142,7 @@ func TestPairThree(t *testing.T) {
 	}
 }
 
-// A machine that has missed a change of the secret gets both secrets by a code, and keeps its data.
+// A machine that has missed a secret rotation gets both secrets by a code, and keeps its data.
 // When its inviter has died, it gets back what it had before.
 func TestAcceptAgainAndUnpair(t *testing.T) {
 	testenv.Long(t)

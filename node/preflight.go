@@ -82,7 +82,7 @@ func checkNetwork(c *env.Config) error {
 		return nil // Discover may find the address, but is not called here
 	}
 	if err != nil && kept != (bootstrap.Ports{}) {
-		return nil // Start goes on with the address that the node had
+		return nil // Start continues with the address that the node had
 	}
 	return err
 }

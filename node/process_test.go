@@ -153,7 +153,7 @@ func awaitRemoteStatus(t *testing.T, what string, r node.Remote, ok func(node.St
 	}
 }
 
-// blockedBy tells whether the node is blocked by a problem of one of the codes,
+// blockedBy reports whether the node is blocked by a problem of one of the codes,
 // its member is stopped, and it says what to do.
 func blockedBy(codes ...string) func(node.Status) bool {
 	return func(s node.Status) bool {

@@ -44,7 +44,7 @@ func TestStartRefusesInACluster(t *testing.T) {
 		{name: "eight voters", cfg: but(func(c *node.Config) { c.Voters = 8 }), want: node.ErrConfig, say: "Voters is 8", do: "3, or 5"},
 		{name: "eight machines", cfg: but(func(c *node.Config) {
 			c.Join = strings.Fields("10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4 10.0.0.5 10.0.0.6 10.0.0.7 10.0.0.8")
-		}), want: node.ErrConfig, say: "Voters is 8", do: "set Voters to 5"}, // 3 would wait for ever: they are no majority of the eight
+		}), want: node.ErrConfig, say: "Voters is 8", do: "set Voters to 5"}, // 3 would wait forever: they are no majority of the eight
 		{name: "minus one voters", cfg: but(func(c *node.Config) { c.Voters = -1 }), want: node.ErrConfig, say: "1 to 7", do: "3, or 5"},
 		{name: "a cluster name with a dot", cfg: but(func(c *node.Config) { c.Cluster = "acme.example" }), say: "acme.example", do: "on every machine"},
 		{name: "a cluster name in capitals", cfg: but(func(c *node.Config) { c.Cluster = "ACME" }), say: "ACME", do: "on every machine"},

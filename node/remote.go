@@ -35,7 +35,7 @@ type Remote struct {
 func defaultSocket() string { return cmp.Or(os.Getenv("PEER_SOCKET"), "/run/peer/peer.sock") }
 
 // Status is [Node.Status] of the remote node. It returns [ErrSocket] when
-// nothing answers.
+// nothing responds.
 func (r Remote) Status(ctx context.Context) (Status, error) {
 	var s Status
 	resp, err := r.get(ctx, statusPath, "")
@@ -100,7 +100,7 @@ func (r Remote) Events(ctx context.Context, opts ...EventOptions) iter.Seq2[Even
 
 // WaitReady waits until Start has returned in the remote node. If quorum is
 // true, it waits until [Node.Ready] would return nil there. It also waits for a
-// node that has not been started yet. If ctx ends first, the error wraps ctx's error, and also
+// node that has not been started yet. If ctx is done first, the error wraps ctx's error, and also
 // [ErrNoQuorum] if quorum was missing.
 func (r Remote) WaitReady(ctx context.Context, quorum bool) error {
 	if !quorum {
@@ -115,7 +115,7 @@ func (r Remote) WaitHealthy(ctx context.Context) error {
 	return r.poll(ctx, func(ctx context.Context) error {
 		resp, err := r.get(ctx, "/livez", "")
 		if errors.Is(err, errOlderVersion) {
-			return nil // the node answers, but is too old to have this route
+			return nil // the node responds, but is too old to have this route
 		}
 		if err != nil {
 			return err
@@ -289,13 +289,13 @@ func isConnClosed(err error) bool {
 	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, net.ErrClosed)
 }
 
-// disconnectedError returns the error for a connection that broke before the whole answer had arrived.
+// disconnectedError returns the error for a connection that broke before the whole response had arrived.
 func (r Remote) disconnectedError(err error) error {
 	return sockets.Refuse("the node on "+cmp.Or(r.Socket, defaultSocket())+" stopped before it responded", "it is being stopped or restarted",
 		"wait for it with peer wait-ready, and try again; if the request changes something, check first whether it took effect", errors.Join(ErrSocket, err))
 }
 
-// decode reads the answer into v.
+// decode reads the response into v.
 func (r Remote) decode(body io.Reader, v any) error {
 	err := json.NewDecoder(body).Decode(v)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || isConnClosed(err) {

@@ -11,8 +11,8 @@ import (
 
 // Reset turns the node of cfg into a new node: it next starts without data and with another node ID,
 // and joins its cluster as a new machine does. Reset uses only cfg.DataDir and cfg.WALDir; if WALDir is
-// empty, it uses the log directory that the node last had. The error wraps [ErrInUse] if a node runs
-// there, and [ErrDataDir] if the log belongs to a node in another directory, of which DataDir may be a copy.
+// empty, it uses the WAL directory that the node last had. The error wraps [ErrInUse] if a node runs
+// there, and [ErrDataDir] if the WAL belongs to a node in another directory, of which DataDir may be a copy.
 //
 // Nothing is deleted. Reset moves what the node had to DataDir/kept-<etcd's cluster ID>-<UTC time> and
 // returns that path, which is empty if there was nothing. A log in WALDir is moved to a directory of

@@ -34,7 +34,7 @@ func value(t *testing.T, n *node.Node, key string) string {
 	return string(r.Kvs[0].Value)
 }
 
-// A member's start waits up to a second for its log, which is enough for a usual election. Here the election takes
+// A member's start waits up to a second for its WAL, which is enough for a usual election. Here the election takes
 // longer, so only Restore's own wait covers it.
 func TestRestoreAwaitsElection(t *testing.T) {
 	t.Parallel()
@@ -54,7 +54,7 @@ func TestRestoreAwaitsElection(t *testing.T) {
 	}
 }
 
-// A running node gets other data: its programs go on, and what it had before comes back the same way.
+// A running node gets other data: its programs continue, and what it had before comes back the same way.
 func TestRestoreRunning(t *testing.T) {
 	t.Parallel()
 	for _, apart := range []bool{false, true} {
@@ -133,7 +133,7 @@ func TestRestoreRunning(t *testing.T) {
 		if !apart {
 			continue
 		}
-		// A person puts the old data back by hand, and forgets the log.
+		// An operator puts the old data back by hand, and forgets the WAL.
 		if err := errors.Join(n.Close(), os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")), os.Rename(filepath.Join(cfg.DataDir, did.Kept), filepath.Join(cfg.DataDir, "etcd"))); err != nil {
 			t.Fatal(err)
 		}
@@ -336,7 +336,7 @@ func TestRestoreRetainedWithoutWAL(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
-	kept, err := node.Reset(node.Config{DataDir: cfg.DataDir}) // it knows where the log is
+	kept, err := node.Reset(node.Config{DataDir: cfg.DataDir}) // it knows where the WAL is
 	if err == nil {
 		err = errors.Join(os.Remove(filepath.Join(kept, "state.json")), os.Remove(filepath.Join(kept, "state.copy")))
 	}
@@ -355,7 +355,7 @@ func TestRestoreRetainedWithoutWAL(t *testing.T) {
 	}
 }
 
-// A held lock does not keep a restore from replacing a damaged database.
+// A held lock does not keep a restore from replacing a corrupt database.
 func TestRestoreReplacesCorruptDatabase(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -381,7 +381,7 @@ func TestRestoreReplacesCorruptDatabase(t *testing.T) {
 	}
 }
 
-// Kept data can be read in another directory as the manual says, also if its log is apart and its node runs.
+// Retained data can be read in another directory as the manual says, also if its WAL is apart and its node runs.
 func TestRestoreRetainedElsewhere(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

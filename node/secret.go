@@ -41,7 +41,7 @@ func (s Secret) Fingerprint() (string, error) {
 	return secret.Fingerprint(), err
 }
 
-// String says whether there is a secret, but reveals nothing else.
+// String reports whether there is a secret, but reveals nothing else.
 func (s Secret) String() string {
 	if s.read == nil {
 		return "node.Secret(none)"
@@ -61,7 +61,7 @@ type ChangeSecretOptions struct {
 
 	// ByCode hides the new secret from somebody who has the old one: use it after a leak. Each other machine
 	// then gets the new secret through a pairing code. Progress receives the codes one at a time, and
-	// [Node.Pairing] shows the current one. A person must pass each code to [Node.Accept] on one of the
+	// [Node.Pairing] shows the current one. An operator must pass each code to [Node.Accept] on one of the
 	// waiting machines, within ten minutes. If false, the new secret travels over TLS that the old secret
 	// authenticates.
 	ByCode bool `json:"by_code,omitempty"`
@@ -70,11 +70,11 @@ type ChangeSecretOptions struct {
 	Progress func(SecretStep) `json:"-"`
 }
 
-// A SecretStep is what a change of the secret does next.
+// A SecretStep is what a secret rotation does next.
 type SecretStep struct {
 	Round   int    `json:"round"`   // 1 to 3
 	Machine string `json:"machine"` // the name of the machine that takes the step; empty with Code
-	Text    string `json:"text"`    // for people; it never contains Code
+	Text    string `json:"text"`    // for display; it never contains Code
 
 	// With ChangeSecretOptions.ByCode: the change waits until one of the machines in Waiting accepts Code or
 	// Link, which are those of an [Invitation].
@@ -93,11 +93,11 @@ type SecretChanged struct {
 
 // ChangeSecret gives all paired machines a new secret, and returns when no machine accepts the old
 // secret any more. The change has three rounds. No member restarts, and locks stay. In the last
-// round all connections between the machines are opened anew, so a write may fail as it does when a leader
+// round all connections between the machines are reopened, so a write may fail as it does when a leader
 // stops.
 //
 // ChangeSecret needs a majority and every machine. It refuses before the first step if a machine is off,
-// unless Without names that machine. If the call fails or this machine dies halfway, all machines go on
+// unless Without names that machine. If the call fails or this machine dies halfway, all machines keep
 // working together, and the old secret may still be accepted: call ChangeSecret again, on any machine.
 //
 // After the change, the existing certificates of applications are invalid, and processes with

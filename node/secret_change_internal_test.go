@@ -54,7 +54,7 @@ func pairedNodes(t *testing.T, n int, configure func(i int, c *Config)) []*testN
 					voters++
 				}
 			}
-			// A box reads a moment before it has saved that its copy is whole. Without that it cannot take over.
+			// A node reads a moment before it has saved that its copy is whole. Without that it cannot take over.
 			saved := slices.ContainsFunc(s.Members, func(m MemberStatus) bool { return m.Self && m.Phase == "member" })
 			return s.Quorum && saved && members == n && (n < 3 || voters == 3)
 		})
@@ -189,8 +189,8 @@ func TestChangeSecret(t *testing.T) {
 	}
 }
 
-// A change is interrupted in round 2. Then a machine is off, which is named. The others go on without it, to
-// a secret that it has never had. It returns, and says why it is cut off.
+// A change is interrupted in round 2. Then a machine is off, which is named. The others continue without it, to
+// a secret that it has never had. It returns, and says why it is partitioned.
 func TestChangeSecretWithout(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -249,7 +249,7 @@ func TestChangeSecretWithout(t *testing.T) {
 	}
 }
 
-// By code, the other machine has the new secret only after a person has typed. A call that ends leaves no code
+// By code, the other machine has the new secret only after an operator has typed. A call that ends leaves no code
 // open, and the next call has another secret.
 func TestChangeSecretByCode(t *testing.T) {
 	testenv.Long(t)
@@ -286,7 +286,7 @@ func TestChangeSecretByCode(t *testing.T) {
 	}
 }
 
-// The caller's process ends after each step in turn, and another machine makes the next call.
+// The caller's process exits after each step in turn, and another machine makes the next call.
 func TestChangeSecretKilled(t *testing.T) {
 	if !secretLong {
 		t.Skip("it takes a minute: QUORATE_LONG=1")
@@ -351,7 +351,7 @@ func TestChangeSecretFive(t *testing.T) {
 	wantChanged(t, done, nil, boxes...)
 }
 
-// TestChangeSecretGap measures five changes on three boxes with fsync, while each box writes without a pause:
+// TestChangeSecretGap measures five changes on three nodes with fsync, while each node writes without a pause:
 //
 //	QUORATE_LONG=1 go test ./node -run TestChangeSecretGap -v
 func TestChangeSecretGap(t *testing.T) {

@@ -34,7 +34,7 @@ func appAdmits(ctx context.Context, port int, c node.AppCertificate) bool {
 }
 
 // The three rounds with files. Raft, gossip, the cluster RPC, a client, files and an application work between nodes
-// that are a round apart. A node that misses round 2 is cut off by round 3, says so, and returns with its data.
+// that are a round apart. A node that misses round 2 is partitioned by round 3, says so, and returns with its data.
 func TestAlsoTrust(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

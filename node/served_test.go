@@ -92,7 +92,7 @@ func testProxyServes(t *testing.T, c *nodetest.Machines) {
 	})
 }
 
-// Other processes of a served node's machine use its etcd.sock as on each other machine: etcd's own
+// Other processes of a proxy node's machine use its etcd.sock as on each other machine: etcd's own
 // client, and etcd's own locks. Its member does not lead, and the writes get there all the same.
 func testProxySocket(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
@@ -150,7 +150,7 @@ func testProxySocket(t *testing.T, c *nodetest.Machines) {
 	}
 }
 
-// What a served node held is free at once after Close, and after a start of a process that was killed.
+// What a proxy node held is free at once after Close, and after a start of a process that was killed.
 func testProxyReleasesLocks(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	locked := func(what string) {
@@ -178,7 +178,7 @@ func testProxyReleasesLocks(t *testing.T, c *nodetest.Machines) {
 	locked("killed")
 }
 
-// After its start a served node lets the next machine go only once all voters are there: its disk may
+// After its start a proxy node lets the next machine go only once all voters are there: its disk may
 // replace that of one.
 func testProxySettles(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
@@ -257,7 +257,7 @@ func testProxyWatch(t *testing.T, c *nodetest.Machines) {
 		}
 	}
 	c.Stop(5)
-	c.Stop(3) // the learner leaves, and the served node replaces it
+	c.Stop(3) // the learner leaves, and the proxy node replaces it
 	if err := c.Node(0).Remove(ctx, "n4"); err != nil {
 		t.Fatal(err)
 	}
@@ -278,7 +278,7 @@ func testProxyWatch(t *testing.T, c *nodetest.Machines) {
 	}
 }
 
-// A served node whose serving member is cut off or dies goes on with another one, with its lock.
+// A proxy node whose serving member is cut off or dies continues with another one, with its lock.
 func testProxyFailover(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	n := c.Node(4)

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// A script exchanges one machine after another, each as soon as the last one lets it go on.
+// A script exchanges one machine after another, each as soon as the last one lets it continue.
 func TestSettledAllowsRollingReplacement(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

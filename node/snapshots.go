@@ -21,14 +21,14 @@ type SnapshotInfo struct {
 	Saved    bool      `json:"saved"`          // it was taken on demand, and stays until it is removed
 	Etcd     string    `json:"etcd,omitempty"` // the etcd version of its cluster; set only by CheckSnapshot
 
-	// Former says that the snapshot is of other data, which the node had before a reset or before it joined
+	// Former means that the snapshot is of other data, which the node had before a reset or before it joined
 	// another cluster. It can be restored, and stays until it is removed.
 	Former bool `json:"former,omitempty"`
 }
 
 // Snapshot writes a snapshot of this node's data to w, as etcdctl snapshot save does. It needs no
 // quorum. The snapshot is first written into DataDir, so that a slow w delays nothing. If there is
-// no room for that, w gets the snapshot straight from the database. The database file then grows
+// no space for that, w gets the snapshot straight from the database. The database file then grows
 // with each write until w has the whole snapshot. The snapshot contains the same writes as a
 // snapshot from [Node.SaveSnapshot].
 func (n *Node) Snapshot(ctx context.Context, w io.Writer) error {
@@ -38,12 +38,12 @@ func (n *Node) Snapshot(ctx context.Context, w io.Writer) error {
 // SaveSnapshot takes a snapshot of this node's data into DataDir/snapshots. Unlike automatic
 // snapshots, this one stays until RemoveSnapshot removes it. SaveSnapshot needs no quorum. Before
 // it returns, it reads the file back from the disk and verifies it. It returns an error that wraps
-// [github.com/quorate/quorate/embed.ErrNoSpace] if there is no room for the file.
+// [github.com/quorate/quorate/embed.ErrNoSpace] if there is no space for the file.
 //
-// The snapshot has every write that was acknowledged to this node. While the local member is cut
-// off, other members acknowledge the node's writes, so the local member may lack some. SaveSnapshot
+// The snapshot has every write that was acknowledged to this node. While the local member is
+// partitioned, other members acknowledge the node's writes, so the local member may lack some. SaveSnapshot
 // then waits up to 5 s for it to catch up. If the member does not catch up, the error wraps
-// [ErrSnapshot]. But if no other member answers, SaveSnapshot saves what the local member has.
+// [ErrSnapshot]. But if no other member responds, SaveSnapshot saves what the local member has.
 func (n *Node) SaveSnapshot(ctx context.Context) (SnapshotInfo, error) {
 	in, err := n.backup.Save(ctx)
 	return SnapshotInfo(in), wait.WithContextErr(ctx, err)
@@ -61,7 +61,7 @@ func (n *Node) RemoveSnapshot(ctx context.Context, name string) error {
 }
 
 // CheckSnapshot reads the whole file at path, a snapshot of this or any other etcd, and says what
-// it holds. The error wraps [ErrSnapshot] if the file is damaged or cut short.
+// it holds. The error wraps [ErrSnapshot] if the file is corrupt or truncated.
 func CheckSnapshot(path string) (SnapshotInfo, error) {
 	in, _, err := replace.CheckSnapshot(path)
 	return SnapshotInfo(in), err

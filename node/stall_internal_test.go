@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/node/internal/testhook"
 )
 
-// A node whose disk does not answer closes with an error after its bound: in the process a
+// A node whose disk does not respond closes with an error after its bound: in the process a
 // call waits for the disk, whatever its context says.
 func TestCloseWhileDiskStalls(t *testing.T) {
 	testenv.Long(t)

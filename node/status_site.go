@@ -12,12 +12,12 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// MachineProblems are the present problems of another machine, as its own Status has them. A problem arrives
+// MachineProblems are the current problems of another machine, as its own Status has them. A problem arrives
 // here some seconds after it began, and its texts may be a minute old.
 type MachineProblems struct {
 	ID   string `json:"id"`   // the node ID
 	Name string `json:"name"` // the display name; the ID if that is not known
-	// Known is false if the machine runs an older version, or does not answer. That is no problem in itself.
+	// Known is false if the machine runs an older version, or does not respond. That is no problem in itself.
 	Known    bool      `json:"known"`
 	Problems []Problem `json:"problems"`       // up to eight; their advice is for that machine. Never nil
 	More     int       `json:"more,omitempty"` // how many were left out
@@ -27,7 +27,7 @@ type MachineProblems struct {
 }
 
 // A HungCallback stands for the callbacks of one recipe in one process that still run more than a TTL after
-// their contexts ended. Its machine has the problem callback-hung.
+// their contexts were cancelled. Its machine has the problem callback-hung.
 type HungCallback struct {
 	Kind    string    `json:"kind"`    // of the recipe: queue, topic, schedule, lock, semaphore, election, service, setting or files
 	Name    string    `json:"name"`    // of the recipe

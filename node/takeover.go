@@ -14,22 +14,22 @@ import (
 // TakeOverOptions says which machines are lost. The zero value only asks what would happen.
 type TakeOverOptions struct {
 	// Lost has the names or node IDs of the lost machines, as [TakeOverReport.Lost] gives them. By
-	// setting it, a person confirms that these machines are off. Never fill it in without asking a
-	// person.
+	// setting it, an operator confirms that these machines are off. Never fill it in without asking an
+	// operator.
 	Lost []string `json:"lost,omitempty"`
 }
 
-// A TakeOverReport says what a take-over would do, or did. Its texts are for a product's customers:
-// show all of Text, and have the person agree to Confirm before you pass Lost to TakeOver. The
+// A TakeOverReport describes what a take-over would do, or did. Its texts are for a product's customers:
+// show all of Text, and have the operator agree to Confirm before you pass Lost to TakeOver. The
 // wording may change.
 type TakeOverReport struct {
 	Done    bool     `json:"done"`              // the node has taken over; false for a preview
-	Lost    []string `json:"lost"`              // the machines that it goes on without
+	Lost    []string `json:"lost"`              // the machines that it continues without
 	Text    []string `json:"text"`              // paragraphs of plain text
-	Confirm string   `json:"confirm,omitempty"` // what the person must affirm, as the label of a check box; empty once Done
+	Confirm string   `json:"confirm,omitempty"` // what the operator must affirm, as the label of a check box; empty once Done
 	Kept    string   `json:"kept,omitempty"`    // once Done, the name in DataDir of the data as it was before
 
-	// Heard says that this node has been in contact with a majority since it started. If it is false, the
+	// Heard means that this node has been in contact with a majority since it started. If it is false, the
 	// node may lack everything that was written since LastWrite.
 	Heard bool `json:"heard"`
 	// LastWrite is when this node last stored a write, by its own clock. After a power cut it may be up to
@@ -37,23 +37,23 @@ type TakeOverReport struct {
 	LastWrite time.Time `json:"last_write,omitzero"`
 }
 
-// TakeOver lets this node go on alone with its data, after the machines that it needs for a majority
+// TakeOver lets this node continue alone with its data, after the machines that it needs for a majority
 // are permanently lost. Without Lost it changes nothing, and says what would happen or why it is
 // refused.
 //
 // No program can tell a dead machine from a broken cable. If a machine that was called lost still runs,
-// there are two clusters, and one lock can have two holders. So a person must have switched that
+// there are two clusters, and one lock can have two holders. So an operator must have switched that
 // machine off.
 //
 // The node becomes the only voter of a new cluster, under a new node ID. Writes that it has not received
-// are lost: see [TakeOverReport].Heard. Your keys on leases are gone, and fences go on growing. The process loses what it holds, and
+// are lost: see [TakeOverReport].Heard. Your keys on leases are gone, and fences keep growing. The process loses what it holds, and
 // its calls wait. If anybody held a lock, nothing is served for that lock's TTL. Other machines join the
 // new cluster automatically. A lost machine that returns also joins, unless it has kept running. In that
 // case there are two sides, and the side that has written less stops with the problem "taken-over". On a
 // node that has stopped for this reason, [Node.GiveUpData] joins the other side, and TakeOver makes the
 // other side stop.
 //
-// A lost machine must have been silent for 10 seconds; with Lost, TakeOver waits for that. Once the
+// A lost machine must have been unreachable for 10 seconds; with Lost, TakeOver waits for that. Once the
 // member has stopped, ctx no longer cancels the call. A refusal wraps [ErrMembers], and nothing has changed.
 func (n *Node) TakeOver(ctx context.Context, opts ...TakeOverOptions) (TakeOverReport, error) {
 	observe.WarnExtraOptions(opts, n.warn)

@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// problem waits until the box shows a problem with that code, and returns it.
+// problem waits until the node shows a problem with that code, and returns it.
 func (b *testNode) problem(t *testing.T, code string) (p Problem) {
 	t.Helper()
 	b.await(t, code, func() (ok bool) {
@@ -82,7 +82,7 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 
 	a.accept(t, b.invite(t).Link)
 	a.await(t, "a decision", func() bool { kept, _ := a.core.Dir.Unshared(); return kept != "" || a.Status().Phase == Blocked })
-	if a.Status().Phase == Blocked { // on a busy machine its member may have started first, and a person must choose
+	if a.Status().Phase == Blocked { // on a busy machine its member may have started first, and an operator must choose
 		a.problem(t, "taken-over")
 		return
 	}

@@ -123,7 +123,7 @@ func TestTakeOverAndReturn(t *testing.T) {
 
 	began = time.Now()
 	back := c.Restart(voter)
-	if time.Since(began) >= 500*time.Millisecond { // on a busy machine the answer may have come too late
+	if time.Since(began) >= 500*time.Millisecond { // on a busy machine the response may have come too late
 		eventually(t, "it joins or stops", back, func() bool { return keptData(c, voter) != nil || back.GiveUpData(ctx) == nil })
 	}
 	hasKeys(t, back, "before", "new")
@@ -132,7 +132,7 @@ func TestTakeOverAndReturn(t *testing.T) {
 	}
 }
 
-// The lost box has far more writes in its log, but its database is empty.
+// The lost node has far more writes in its WAL, but its database is empty.
 func TestTakeOverFromCorruptNode(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -56,7 +56,7 @@ func (m *machine) isRunning() bool {
 // Cluster returns n real nodes that have formed one cluster over loopback and are
 // Ready: gossip, cluster RPC, mutual TLS and raft are the same as in production.
 // The nodes are closed when the test ends. The test fails if Close returns an
-// error, or if a node has ended unexpectedly.
+// error, or if a node has stopped unexpectedly.
 //
 // Give no Config, one for all nodes, or one for each. With one Config for all, each node gets its
 // own directory inside DataDir. Join and Ports are always set by Cluster. By default the nodes are
@@ -86,7 +86,7 @@ func newCluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines
 	}
 	m.defaults = node.Config{
 		Cluster: "test", DataDir: m.tempDir(), Logger: slog.New(quietHandler{Handler: log.Handler()}),
-		// On a busy test machine a vote may take longer than a short election time-out, and
+		// On a busy test machine a vote may take longer than a short election timeout, and
 		// no election would ever finish.
 		Timing: node.Timing{Tick: 50 * time.Millisecond, Election: time.Second},
 		Secret: node.SecretText(node.NewSecret()),

@@ -24,7 +24,7 @@ func (m *Machines) Stop(i int) {
 // longer write their lease lists. The other nodes see closed connections, as after the death of a process. To simulate a machine
 // that stops responding, call [Machines.Isolate] first.
 //
-// Unlike after kill -9, the test's own goroutines go on: their contexts end, and their calls
+// Unlike after kill -9, the test's own goroutines continue: their contexts are cancelled, and their calls
 // return errors. The sockets and the lock file are cleaned up as in a normal shutdown.
 func (m *Machines) Kill(which ...int) {
 	m.t.Helper()
@@ -60,7 +60,7 @@ func (m *Machines) Restart(i int) *node.Node {
 }
 
 // Isolate cuts node i off: raft, gossip and cluster RPC, in both directions. The
-// node stays cut off across Stop, Kill and Restart, until [Machines.Heal]. Gossip
+// node stays partitioned across Stop, Kill and Restart, until [Machines.Heal]. Gossip
 // packets are lost. Connections are closed, and new ones fail at once; with a
 // pulled cable they would hang. The unix sockets and calls in this process still
 // work.

@@ -44,7 +44,7 @@ func threeValues(w clientv3.WatchChan) (seen string) {
 }
 
 // A member that applies nothing holds up neither its process nor its socket. Watches that were quiet for
-// longer than the history go on too.
+// longer than the history continue too.
 func TestClusterServesLaggingMember(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -108,7 +108,7 @@ func TestClusterServesLaggingMember(t *testing.T) {
 	}
 }
 
-// A learner stands for no election, and a served machine has no raft. Both say when they are cut off.
+// A learner stands for no election, and a proxy node has no raft. Both say when they are partitioned.
 func TestClusterNonVotersReportPartition(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -121,7 +121,7 @@ func TestClusterKill(t *testing.T) {
 	lock(other, "y")
 }
 
-// A program under test may close its node itself: the others go on, and it can be started
+// A program under test may close its node itself: the others continue, and it can be started
 // again.
 func TestClusterClosedByProgram(t *testing.T) {
 	testenv.Long(t)

@@ -108,7 +108,7 @@ func (n *raftNetwork) accept(i int, t *tap, at netip.AddrPort, server, client *t
 	}
 }
 
-// add accepts a connection, unless its target member is cut off.
+// add accepts a connection, unless its target member is partitioned.
 func (n *raftNetwork) add(r *relay) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -10,7 +10,7 @@
 //
 // [Virtual] runs a test many times, each time with another seed, on a fresh and
 // real etcd server in virtual time: inside a testing/synctest bubble, where a sleep
-// of ten minutes takes no time. Use it to test timeouts, lost answers and crashes,
+// of ten minutes takes no time. Use it to test timeouts, lost responses and crashes,
 // in thousands of different orders. Virtual uses these terms:
 //
 //   - [VirtualNode]: the server, and the first process on it. It is a
@@ -38,7 +38,7 @@
 // nothing, but unlike under SIGSTOP its goroutines and timers keep running. To test the
 // behavior of processes, machines and disks, use real ones.
 //
-// Importing this package makes the segments of etcd's log small in this process.
+// Importing this package makes the segments of etcd's WAL small in this process.
 // Servers in virtual time keep their files in /dev/shm, if it exists and TMPDIR is
 // not set.
 package nodetest

@@ -12,7 +12,7 @@ import (
 type Fault string
 
 const (
-	// Delay: a request, an answer, a renewal or a watch's response takes up to
+	// Delay: a request, a response, a renewal or a watch's response takes up to
 	// Faults.MaxDelay. This fault simulates a slow network, a lost packet that is
 	// sent again, or a process on either side that collects garbage or gets no CPU.
 	Delay Fault = "delay"
@@ -24,7 +24,7 @@ const (
 
 	// Unknown: a write or a renewal is executed, now or up to MaxDelay later, and
 	// its caller gets an error. This fault simulates four cases. The connection
-	// breaks before the answer (status Unavailable). The caller's deadline ends
+	// breaks before the response (status Unavailable). The caller's deadline ends
 	// first (context.DeadlineExceeded, or rpctypes.ErrTimeout without a deadline).
 	// The request is still queued in the network or at a deposed leader when its
 	// caller gives up. Or a leader dies after it has replicated the entry
@@ -47,7 +47,7 @@ const (
 	// NoLeader: for up to Faults.MaxNoLeader the process reaches no raft leader.
 	// This fault simulates an election, and a process on the wrong side of a
 	// partition. Writes fail with rpctypes.ErrNoLeader and are not executed. The
-	// client retries reads and renewals until their context ends or the leader is
+	// client retries reads and renewals until their context is done or the leader is
 	// back. Serializable reads are answered. Watches get no events. Watches opened
 	// with clientv3.WithRequireLeader end with ErrNoLeader after three election
 	// timeouts (3 s), and new ones are refused. The server keeps running, so its
@@ -118,7 +118,7 @@ const (
 // not depend on the results of earlier ones.
 type decision struct {
 	fault   Fault         // "" = none
-	after   bool          // Delay: delay the answer instead of the request; Unknown: execute later
+	after   bool          // Delay: delay the response instead of the request; Unknown: execute later
 	variant uint64        // which error
 	wait    time.Duration // Delay, Unknown, LostWatch
 	span    time.Duration // NoLeader

@@ -12,6 +12,6 @@ import (
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // a thousand servers come and go
 	// memberlist's Shutdown does not wait for the probe that is under way, which
-	// ends with its time-out. It holds no socket then.
+	// ends with its timeout. It holds no socket then.
 	testenv.Main(testenv.Parallel{M: m}, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }

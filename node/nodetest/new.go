@@ -22,7 +22,7 @@ import (
 const readyTimeout = 3 * time.Minute
 
 // New returns a running node that is closed when the test ends. The test fails
-// if Close returns an error, or if the node has ended unexpectedly. The node is
+// if Close returns an error, or if the node has stopped unexpectedly. The node is
 // Ready.
 //
 // Without a Config, or where its fields are empty, New uses these defaults: a

@@ -68,7 +68,7 @@ func (p *Process) Recipes() *recipes.Client { return p.recipes }
 // Etcd returns the process's etcd client, with its faults.
 func (p *Process) Etcd() *clientv3.Client { return p.etcd }
 
-// Context ends when the process crashes, and when the test's function returns.
+// Context is done when the process crashes, and when the test's function returns.
 // Run the process's own work under it.
 func (p *Process) Context() context.Context { return p.ctx }
 
@@ -86,7 +86,7 @@ func (p *Process) Heal() {
 // Crash ends the process as kill -9 does: nothing reaches the server any more,
 // nothing is released, and its leases expire after their TTL. Requests in flight
 // may still arrive. The process sees at once that it has lost what it held. Its
-// Context ends, and its clients refuse all calls. Calling Crash again has no
+// Context is done, and its clients refuse all calls. Calling Crash again has no
 // effect.
 //
 // [VirtualNode.Process] with the same name starts it again.
@@ -110,13 +110,13 @@ func (p *Process) Crashed() bool { return p.link.isDead() }
 
 // Pause stops all traffic of the process, as SIGSTOP would. Until Resume, its
 // watches get no events, and its calls do not return, even if their context
-// ends. Unlike under SIGSTOP, its goroutines and timers keep running.
+// is done. Unlike under SIGSTOP, its goroutines and timers keep running.
 func (p *Process) Pause() {
 	p.v.tracef("%s pauses", p.link.name)
 	p.link.pause()
 }
 
-// Resume ends a Pause. Calls whose context has ended meanwhile fail. The other
+// Resume ends a Pause. Calls whose context is done meanwhile fail. The other
 // calls continue.
 func (p *Process) Resume() { p.link.resume() }
 

@@ -33,7 +33,7 @@ func callWithFaults[T any](ctx context.Context, l *link, method string, at fault
 		return zero, perr
 	}
 	if err == nil && ctx.Err() != nil {
-		err = ctx.Err() // the call was executed, but its answer came too late
+		err = ctx.Err() // the call was executed, but its response came too late
 	}
 	if err != nil {
 		return zero, err
@@ -72,7 +72,7 @@ func attempt[T any](ctx context.Context, l *link, method string, at faultSite, d
 	return r, err
 }
 
-// failAfterLatency returns err, after the time an answer takes.
+// failAfterLatency returns err, after the time a response takes.
 func (l *link) failAfterLatency(ctx context.Context, err error) error {
 	if serr := l.sleep(ctx, errorLatency); serr != nil {
 		return serr
@@ -102,7 +102,7 @@ func dropResponse[T any](ctx context.Context, l *link, d decision, do func(conte
 	case 1: // the leader died
 		return l.failAfterLatency(ctx, rpctypes.ErrGRPCTimeoutDueToLeaderFail)
 	}
-	// no answer at all
+	// no response at all
 	if err := l.sleep(ctx, requestTimeout); err != nil {
 		return err
 	}

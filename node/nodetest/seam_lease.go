@@ -60,7 +60,7 @@ func (f *faultyLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) 
 
 // faultyRenewals is a stream of renewals. Faults before a renewal is executed
 // happen in Send, all others in Recv. A fault that ends the stream cancels it.
-// That wakes a Recv that waits for an answer which will not come.
+// That wakes a Recv that waits for a response which will not come.
 type faultyRenewals struct {
 	pb.Lease_LeaseKeepAliveClient
 	l      *link

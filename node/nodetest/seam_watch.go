@@ -212,7 +212,7 @@ func (f *faultyWatch) injectCompaction() {
 	}
 }
 
-// wait sleeps for d. It returns false early if the consumer has gone or the process ends.
+// wait sleeps for d. It returns false early if the consumer has gone or the process exits.
 func (f *faultyWatch) wait(d time.Duration) bool { return f.l.sleep(f.ctx, d) == nil }
 
 // deliver sends r to the consumer, once the process is not paused.

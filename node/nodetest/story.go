@@ -16,7 +16,7 @@ func (v *VirtualNode) Injected() map[Fault]int {
 }
 
 // Bitten counts the faults that reached a caller of an etcd client: an error it
-// got, an answer it had to wait for, a watch that ended while it was reading.
+// got, a response it had to wait for, a watch that ended while it was reading.
 // The counts are lower than those of Injected, since clients retry reads and
 // renewals automatically.
 func (v *VirtualNode) Bitten() map[Fault]int {

@@ -37,7 +37,7 @@ func recordFault(ctx context.Context, f Fault) {
 func (l *link) observeCall(ctx context.Context) (_ context.Context, report func(error)) {
 	o := &callObserver{}
 	return context.WithValue(ctx, observerKey{}, o), func(err error) {
-		l.awaitRunning() // a paused process does not see its answer
+		l.awaitRunning() // a paused process does not see its response
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if o.delayed {

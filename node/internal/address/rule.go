@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A rank says why an address was chosen. The highest rank wins; those below rankJoinRoute are fallbacks.
+// A rank describes why an address was chosen. The highest rank wins; those below rankJoinRoute are fallbacks.
 type rank int
 
 const (

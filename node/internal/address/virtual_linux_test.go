@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/internal/lan"
 )
 
-// Before DHCP has answered, a virtual IP is the machine's only address, and the source of its packets.
+// Before DHCP has responded, a virtual IP is the machine's only address, and the source of its packets.
 func TestVirtualIPIsNotAdvertised(t *testing.T) {
 	l, err := lan.New(1)
 	if err != nil {

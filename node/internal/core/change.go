@@ -199,8 +199,7 @@ func (c *Core) suspend() error {
 			c.state = cl.Member.State()
 		}
 	}
-	// A member that has died cannot start again on the same data in this process. After such a death the restart can go
-	// on only if the member was removed from the cluster or its data is damaged. In both cases the node gets new data.
+	// A member that has died cannot start again on the same data in this process. After such a death the restart can continue only if the member was removed from the cluster or its data is corrupt. In both cases the node gets new data.
 	died, err := c.Runner.stop(context.Background())
 	getsNewData := died && (errors.Is(err, embed.ErrRemoved) || errors.Is(err, embed.ErrDamaged))
 	if err != nil && !getsNewData {
@@ -241,7 +240,7 @@ func (c *Core) resume() error {
 func (c *Core) failRestart(err error) error {
 	c.owner.MarkStopped(err)
 	c.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the node cannot restart in-process: %v", err)})
-	c.closeClients(wait.CanceledContext()) // otherwise calls of the recipes would wait for ever
+	c.closeClients(wait.CanceledContext()) // otherwise calls of the recipes would wait forever
 	return err
 }
 

@@ -88,7 +88,7 @@ func (c *Clients) forEachClient(own *recipes.Client, do func(*recipes.Client) er
 // TrimTopicsInterval is the pause between two rounds of TrimTopics.
 const TrimTopicsInterval = 30 * time.Second
 
-// TrimTopics frees the space of old messages in topics that nobody publishes in, until ctx ends. The
+// TrimTopics frees the space of old messages in topics that nobody publishes in, until ctx is done. The
 // raft leader does it for the cluster, and each node for its applications. Two that trim at the same
 // time do no harm.
 func (c *Clients) TrimTopics(ctx context.Context, interval time.Duration, currentStatus func() diagnosis.Status) {

@@ -46,7 +46,7 @@ func (c *Core) close() error {
 	var errs []error
 	ctx, cancel := context.WithTimeout(context.Background(), c.cfg.CloseTimeout)
 	if c.Err() != nil {
-		cancel() // the member has ended, so nothing can be released
+		cancel() // the member has exited, so nothing can be released
 	}
 	if err := c.closeClients(ctx); err != nil && c.Err() == nil {
 		errs = append(errs, fmt.Errorf("release what the node holds: %w", err))

@@ -18,7 +18,7 @@ import (
 )
 
 // startCluster opens the node's ports, and starts gossip, the driver and the cluster RPC. A node
-// with data starts its member without asking other nodes. startCluster waits for that start, so
+// with data starts its member without contacting other nodes. startCluster waits for that start, so
 // that Start can return an error if the data is faulty.
 func (c *Core) startCluster(ctx context.Context) error {
 	cfg := c.Config()

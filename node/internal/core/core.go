@@ -133,7 +133,7 @@ func (c *Core) Go(f func()) { c.loop.Go(f) }
 // Etcd returns the node's own etcd client, whose calls go through Router, to the local member or to remote ones.
 func (c *Core) Etcd() *clientv3.Client { return c.Router.InternalClient() }
 
-// Ready waits until a quorum check succeeds: a majority of the voters has answered, and this node can send writes.
+// Ready waits until a quorum check succeeds: a majority of the voters has responded, and this node can send writes.
 func (c *Core) Ready(ctx context.Context) error {
 	if c.Starting() {
 		return fmt.Errorf("wait for quorum: the node is still starting: %w", recipes.ErrNoQuorum)
@@ -152,7 +152,7 @@ func (c *Core) Ready(ctx context.Context) error {
 			pause = env.ProxyCheckInterval // retry less often: each try may cost the leader a TLS handshake
 		}
 		select {
-		case <-ctx.Done(): // ctx is also cancelled when the node ends
+		case <-ctx.Done(): // ctx is also cancelled when the node stops
 			if c.Life.Err() != nil {
 				return context.Cause(c.Life)
 			}

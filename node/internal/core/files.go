@@ -120,7 +120,7 @@ func replacedNodes(own netip.AddrPort, others []bootstrap.NodeStatus) map[string
 	return replaced
 }
 
-// knownPeers returns, by node ID, the names of the other members and of the served nodes, also if they
+// knownPeers returns, by node ID, the names of the other members and of the proxy nodes, also if they
 // are down.
 func (c *Core) knownPeers() map[string]string {
 	cl := c.Cluster()

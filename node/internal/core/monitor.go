@@ -18,7 +18,7 @@ type monitor struct {
 	proxies       diagnosis.ProxyTracker  // that this node has seen
 	outages       diagnosis.OutageTracker // of the other members that do not work
 	exchange      diagnosis.Exchange      // the problems that this node tells, and has read
-	cpu           cpuSampler              // whether the process gets processor time
+	cpu           cpuSampler              // whether the process gets CPU time
 	leaderKnown   diagnosis.Stopwatch     // since when a raft leader has been known
 	leaderless    diagnosis.Stopwatch     // since when the member has known no leader
 	lastHeartbeat atomic.Int64            // when the state loop last ran, in nanoseconds since processStart
@@ -89,7 +89,7 @@ func fetchReport(ctx context.Context, asker *bootstrap.Asker, s diagnosis.Source
 	return diagnosis.DecodeReport(b, time.Now())
 }
 
-// awaitReports waits until the state loop has fetched the problems that the other nodes announce, or ctx ends.
+// awaitReports waits until the state loop has fetched the problems that the other nodes announce, or ctx is done.
 func (c *Core) awaitReports(ctx context.Context) {
 	_ = wait.Until(ctx, func() (bool, <-chan struct{}, error) { // the status says what is unread
 		f := c.Facts()

@@ -42,7 +42,7 @@ func (c *Core) deleteExpiredData(m *embed.Member) error {
 	return errors.Join(expired, left)
 }
 
-// historyIncludes reports whether the cluster has applied entries beyond the given one, and no member's log contradicts
+// historyIncludes reports whether the cluster has applied entries beyond the given one, and no member's WAL contradicts
 // it. The cluster ID alone proves nothing: the other disks may have been rolled back while this node was away.
 func historyIncludes(entry rules.Mark, cluster rules.RaftID, applied uint64, logs []*rules.History) bool {
 	contradicted := slices.ContainsFunc(logs, func(log *rules.History) bool {

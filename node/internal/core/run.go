@@ -120,7 +120,7 @@ func (c *Core) onMemberDied(ctx context.Context, cause error) {
 	c.owner.MarkStopped(c.withAdvice(cause))
 	c.monitor.reporter.Report(c.Status())
 	c.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the member exited: %v", c.Err())})
-	c.closeClients(ctx) // otherwise their callers would wait for ever; callbacks may run until Close
+	c.closeClients(ctx) // otherwise their callers would wait forever; callbacks may run until Close
 }
 
 // onFatal calls Config.OnFatal, unless the node survives: the member was removed, or is corrupt and can heal.

@@ -234,7 +234,7 @@ func (r *Runner) onMemberStopped() {
 	r.Socket.Reclaim()
 }
 
-// reset prepares for the first start after a Change. The previous member must have ended.
+// reset prepares for the first start after a Change. The previous member must have exited.
 func (r *Runner) reset() {
 	r.onMemberStopped()
 	r.removed.Store(false)

@@ -78,7 +78,7 @@ func (r *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 	if err != nil {
 		return bootstrap.Leading{}, fmt.Errorf("read the desired membership: %w", err)
 	}
-	corrupt, err := disarmCorruptAlarms(ctx, m, func(id uint64) bool { // the alarm of a removed member would stop writes for ever
+	corrupt, err := disarmCorruptAlarms(ctx, m, func(id uint64) bool { // the alarm of a removed member would stop writes forever
 		return id != 0 && !slices.ContainsFunc(list, func(x embed.MemberInfo) bool { return x.ID == id })
 	})
 	if err != nil {
@@ -102,7 +102,7 @@ func (r *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 			fmt.Sscan(string(kv.Value), &l.Voters) // a value that is not a number counts as unset
 		}
 	}
-	if l.Voters == 0 && isCorrupt(m) { // env.VotersKey cannot be written before the damaged member is gone
+	if l.Voters == 0 && isCorrupt(m) { // env.VotersKey cannot be written before the corrupt member is gone
 		if formed := r.roster.Load(); formed != nil {
 			l.Voters = formed.Voters
 		}
@@ -166,7 +166,7 @@ func (r *Runner) Expel(ctx context.Context) error {
 	if cluster, _ := r.IDs(); cluster != 0 {
 		data.EtcdCluster = cluster
 	}
-	// A member that died or was removed may keep its files open for ever. Its directory is renamed
+	// A member that died or was removed may keep its files open forever. Its directory is renamed
 	// anyway.
 	if died, err := r.stop(ctx); err != nil && !died {
 		return err

@@ -99,7 +99,7 @@ func (s *RouterSocket) Yield() {
 	}
 }
 
-// Reclaim lets Open use the socket again after the member has ended.
+// Reclaim lets Open use the socket again after the member has exited.
 func (s *RouterSocket) Reclaim() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -120,7 +120,7 @@ func (c *Core) Address(context.Context) (string, error) {
 }
 
 // Advertised returns the names of this node and of the others that run, by the IP addresses that they advertise. It
-// asks no other machine. A silent node is left out, because its address may have been given away.
+// contacts no other machine. An unreachable node is left out, because its address may have been given away.
 func (c *Core) Advertised(context.Context) (map[string]string, error) {
 	cl := c.Cluster()
 	if cl == nil {

@@ -2,7 +2,7 @@
 // directory, keeps it private, and does all renames in it. No other package builds a path in the directory.
 //
 //	state.json          the node's identity; see package bootstrap
-//	state.copy          a copy of state.json, used if that file is damaged
+//	state.copy          a copy of state.json, used if that file is corrupt
 //	etcd/               the etcd member's data; if Dir.WAL is set, the write-ahead log is in Dir.WAL/wal
 //	etcd.discarded/     data of a member that was never part of a quorum; kept for diagnosis
 //	etcd.next/          data that a restore is about to put in place
@@ -62,7 +62,7 @@ const (
 // A Dir is where a node keeps its data.
 type Dir struct {
 	Path string // the data directory
-	WAL  string // the directory for the member's write-ahead log; empty if that log is in Path
+	WAL  string // the directory for the member's write-ahead log; empty if that WAL is in Path
 
 	// FilesDir is the configured directory of the Files recipe. It is empty if the files are in Path.
 	FilesAt string

@@ -18,7 +18,7 @@ import (
 )
 
 // A factory reset is the one thing that deletes a node's data. A product may keep files of its own in the
-// same directories, and a person may name the wrong ones. So a directory must prove that it is a node's, and
+// same directories, and an operator may name the wrong ones. So a directory must prove that it is a node's, and
 // only names that a node makes are deleted in it.
 
 var (
@@ -174,7 +174,7 @@ func (e *Erasure) locateWAL() error {
 	return nil
 }
 
-// addRetainedWAL adds the log of kept data. Its name is unique, so it is the node's even in a directory that the node has left.
+// addRetainedWAL adds the WAL of retained data. Its name is unique, so it is the node's even in a directory that the node has left.
 func (e *Erasure) addRetainedWAL(name string) {
 	dirs := []string{e.dir.WAL, e.dir.WALBeforeReset()}
 	if s, ok := stateAt(e.dir.join(name)); ok {
@@ -308,7 +308,7 @@ func sameDir(a, b string) bool {
 // Execute deletes e.Paths durably. It needs no free space. The caller holds the directory's lock.
 func (e *Erasure) Execute() error {
 	d := e.dir
-	if d.WAL != "" { // a copy of a data directory names the log of the original, which may run
+	if d.WAL != "" { // a copy of a data directory names the WAL of the original, which may run
 		if err := (memberdir.Dir{Data: d.Member(), Log: d.WAL}).AwaitLog(); err != nil {
 			return problem.RefuseCause(ErrInUse, err, "in-use", "the WAL in "+d.WAL+" is in use, so nothing was erased", err.Error(), "stop the node that uses it")
 		}

@@ -19,7 +19,7 @@ import (
 // and moves with it. It has one line, "1 SEQ"; the sequence number orders retained data, since clocks can go back.
 var expiringPolicies = []rules.Keep{rules.KeepHealed, rules.KeepRemoved, rules.KeepEmpty}
 
-// disputedName is an empty file that overrules such a note.
+// disputedName is an empty file that overrules such a marker.
 const disputedName = "disputed"
 
 // SetRetention sets the policy that applies once the member's data is retained.
@@ -66,7 +66,7 @@ func (d Dir) removeMarker(name string) error {
 type retention struct {
 	name    string
 	policy  rules.Keep
-	seq     uint64 // 0 if an older version wrote the note
+	seq     uint64 // 0 if an older version wrote the marker
 	written time.Time
 }
 
@@ -80,7 +80,7 @@ func (d Dir) readRetention(name string) retention {
 		path := d.join(name, string(k))
 		text, _ := os.ReadFile(path)
 		var format int
-		fmt.Sscan(string(text), &format, &r.seq) // a note that cannot be read allows nothing
+		fmt.Sscan(string(text), &format, &r.seq) // a marker that cannot be read allows nothing
 		if fi, err := os.Stat(path); err == nil && format == 1 {
 			r.policy = k
 			r.written = fi.ModTime()
@@ -90,7 +90,7 @@ func (d Dir) readRetention(name string) retention {
 	return r
 }
 
-// PruneRetained deletes the kept data of that cluster for which [rules.Expired] is true. The member that runs now must
+// PruneRetained deletes the retained data of that cluster for which [rules.Expired] is true. The member that runs now must
 // have a full replica of that cluster's data.
 func (d Dir) PruneRetained(cluster uint64) error {
 	var all []retention
@@ -116,7 +116,7 @@ func (d Dir) PruneRetained(cluster uint64) error {
 // RetainedData describes a directory kept-….
 type KeptData struct {
 	Name  string
-	Bytes int64 // with its log and its files, also if these are elsewhere
+	Bytes int64 // with its WAL and its files, also if these are elsewhere
 }
 
 // RetainedNames returns the names of all retained data, sorted.

@@ -16,8 +16,7 @@ import (
 
 // Leases records the leases of this node in its data directory. The next start
 // can then revoke what a killed process left, so that its locks are free at
-// once. The list is only a hint. A lease that is missing from it ends by its
-// TTL, and a lease that is already gone is no error.
+// once. The list is only a hint. A lease that is missing from it expires, and a lease that is already gone is no error.
 type Leases struct {
 	path      string
 	processID string // this process's random ID; empty if its end cannot be proven
@@ -42,7 +41,7 @@ type LeaseList struct {
 }
 
 // OpenLeases reads the leases that the previous process left. While that process lives, one of its
-// callbacks may still run under a lease. The leases are then not revoked, and end with their TTL. A
+// callbacks may still run under a lease. The leases are then not revoked, and expire with their TTL. A
 // guard needs cluster and tls to reach the other nodes.
 func (d Dir) OpenLeases(cluster string, tls pki.Files, log *slog.Logger) *Leases {
 	processID, lockErr := d.holdAliveLock(cluster, tls)

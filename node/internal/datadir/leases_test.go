@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The list says whether a process that left leases had closed its node.
+// The list reports whether a process that left leases had closed its node.
 func TestLeaseListRecordsClose(t *testing.T) {
 	for _, closed := range []bool{false, true} {
 		d := Dir{Path: t.TempDir()}

@@ -126,7 +126,7 @@ func restrictModes(paths []string) error {
 }
 
 // RestoreOwnership makes the directory's owner the owner of the files that root created in it. Otherwise
-// that user's node could not start after a person ran it once by hand as root.
+// that user's node could not start after an operator ran it once by hand as root.
 func (d Dir) RestoreOwnership(log *slog.Logger) {
 	for _, dir := range []string{d.Path, d.WAL} {
 		if dir == "" {
@@ -142,7 +142,7 @@ func (d Dir) RestoreOwnership(log *slog.Logger) {
 // node could not read the files that any other user writes.
 func (d Dir) CheckOwner() error {
 	fi, err := os.Stat(d.Path)
-	if errors.Is(err, fs.ErrNotExist) { // only the person knows which user the node will run as
+	if errors.Is(err, fs.ErrNotExist) { // only the operator knows which user the node will run as
 		return Refuse("there is no data directory "+d.Path, "no node has run there yet",
 			"check the name; on a new machine, create it for the user of the node, which is peer in the packages: install -d -m 0700 -o peer "+problem.Word(d.Path), err)
 	}

@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// MountPoint returns the member's directory or its log if a disk is mounted there, else "". A
+// MountPoint returns the member's directory or its WAL if a disk is mounted there, else "". A
 // restore cannot rename such a directory.
 func (d Dir) MountPoint() string {
 	for _, path := range []string{d.Member(), d.Log()} {

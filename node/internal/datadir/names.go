@@ -50,7 +50,7 @@ var layout = []struct {
 	{lockName, machineLocal},
 	{aliveName, machineLocal},
 	{guardName, machineLocal},
-	{ownerName, machineLocal}, // if the directory of the log is the data directory itself
+	{ownerName, machineLocal}, // if the directory of the WAL is the data directory itself
 }
 
 // namesOf returns the names in these categories, in the order of layout.

@@ -38,7 +38,7 @@ func (d Dir) LastWrite() (revision int64, at time.Time) {
 	return revision, time.Unix(seconds, 0)
 }
 
-// MarkUnreplicated records that the member's log ends with entries which the cluster that took over lacks.
+// MarkUnreplicated records that the member's WAL ends with entries which the cluster that took over lacks.
 func (d Dir) MarkUnreplicated(entries uint64) error {
 	return disk.WriteOwned(filepath.Join(d.Member(), unreplicatedName), fmt.Appendf(nil, "1 %d\n", entries), 0o600)
 }

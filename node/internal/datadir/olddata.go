@@ -26,7 +26,7 @@ func retainedName(cluster uint64, now time.Time) string {
 	return retainedPrefixFor(cluster) + now.UTC().Format(retainedTimeLayout)
 }
 
-// newRetainedName returns a name for kept data that is not in use. The check is needed because two names
+// newRetainedName returns a name for retained data that is not in use. The check is needed because two names
 // made within one second are the same if the cluster ID is unknown.
 func (d Dir) newRetainedName(cluster uint64, now time.Time) string {
 	for ; ; now = now.Add(time.Second) {
@@ -49,7 +49,7 @@ func namesWithPrefix(dir, prefix string) (names []string) {
 	return names
 }
 
-// IsKept reports whether name is a valid name for a directory of kept data.
+// IsRetainedName reports whether name is a valid name for a directory of retained data.
 func IsKept(name string) bool {
 	return strings.HasPrefix(name, retainedPrefix) && filepath.Base(name) == name
 }
@@ -87,8 +87,8 @@ func renameAndSync(from, to string) error {
 	return disk.SyncDir(filepath.Dir(to))
 }
 
-// RemoveKept removes kept data, with its files, and its log if that is elsewhere. The error is
-// fs.ErrNotExist if no kept data has that name.
+// RemoveRetained removes retained data, with its files, and its WAL if that is elsewhere. The error is
+// fs.ErrNotExist if no retained data has that name.
 func (d Dir) RemoveKept(name string) error {
 	if _, err := os.Lstat(d.path(dataRetained, name)); errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -129,7 +129,7 @@ func (d Dir) Discard() error {
 // LiveData returns the paths of the current member's data and WAL.
 func (d Dir) LiveData() memberdir.Kept { return memberdir.Kept{Dir: d.Member(), Log: d.Log()} }
 
-// KeptAt returns the paths of the member's data and log for dir, which is a directory of kept data (kept-…).
+// RetainedAt returns the paths of the member's data and WAL for dir, which is a directory of retained data (kept-…).
 func (d Dir) KeptAt(dir string) memberdir.Kept {
 	kept := memberdir.Kept{Dir: dir}
 	if whole := (Dir{Path: dir}); whole.HasMember() { // Reset kept a whole data directory
@@ -147,8 +147,8 @@ func (d Dir) KeptAt(dir string) memberdir.Kept {
 	return kept
 }
 
-// recordedWAL returns the log of the kept data in dir, by the log directory that its own node has recorded, or "". So
-// kept data can be restored into another data directory, which must not use that log directory itself.
+// recordedWAL returns the WAL of the retained data in dir, by the WAL directory that its own node has recorded, or "". So
+// retained data can be restored into another data directory, which must not use that WAL directory itself.
 func recordedWAL(dir string) string {
 	dir, _ = filepath.Abs(dir)
 	for _, home := range []string{dir, filepath.Dir(dir)} { // only a reset keeps the state file with the data

@@ -44,7 +44,7 @@ func checkNames(t *testing.T, what string, got []string, want ...string) {
 }
 
 // Data of a removed member is renamed, and deleted only once this node has all of it
-// again; a process that is killed in the middle goes on under the same name.
+// again; a process that is killed in the middle continues under the same name.
 func TestRetain(t *testing.T) {
 	now := time.Date(2026, 12, 22, 9, 0, 0, 0, time.UTC)
 	const name = "kept-ab-20261222T090000Z"
@@ -77,7 +77,7 @@ func TestRetainWithoutMember(t *testing.T) {
 	}
 }
 
-// The notes decide what stays, also while the clock runs backwards.
+// The markers decide what stays, also while the clock runs backwards.
 func TestPruneRetained(t *testing.T) {
 	d, now := Dir{Path: t.TempDir()}, time.Date(2026, 12, 22, 9, 0, 0, 0, time.UTC)
 	writeFiles(t, "1\n", d.join("kept-ab-20300101T000000Z", "healed")) // of an older version

@@ -21,7 +21,7 @@ const (
 	ownerFormat = "1 %q\n"
 )
 
-// MarkExternalDirs marks the directories of the log and the files, and those to which links in the data directory lead. The
+// MarkExternalDirs marks the directories of the WAL and the files, and those to which links in the data directory lead. The
 // caller has started the node, so no other node uses them. Unchanged markers are not rewritten.
 func (d Dir) MarkExternalDirs() error {
 	own, err := filepath.Abs(d.Path)
@@ -47,7 +47,7 @@ func (d Dir) MarkExternalDirs() error {
 	return errors.Join(errs...)
 }
 
-// ownerOf returns the data directory that the mark in dir names, or "" if there is no mark.
+// ownerOf returns the data directory that the marker in dir names, or "" if there is no marker.
 func ownerOf(dir string) (owner string, err error) {
 	text, err := os.ReadFile(filepath.Join(dir, ownerName))
 	if isAbsent(err) {
@@ -63,7 +63,7 @@ func isAbsent(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// CheckLog refuses to move or replace the log of a stopped node, if that log is another node's.
+// CheckWALOwner refuses to move or replace the WAL of a stopped node, if that WAL is another node's.
 func (d Dir) CheckLog() error {
 	switch {
 	case d.WAL == "":
@@ -71,7 +71,7 @@ func (d Dir) CheckLog() error {
 	case exists(filepath.Join(d.WAL, ownerName)):
 		return d.checkOwnerMarker(d.WAL)
 	}
-	// An older version writes no mark, but locks its log while it runs.
+	// An older version writes no marker, but locks its WAL while it runs.
 	if err := (memberdir.Dir{Data: d.Member(), Log: d.WAL}).AwaitLog(); err != nil {
 		return problem.RefuseCause(ErrInUse, err, "in-use", "the WAL in "+d.WAL+" is in use, so nothing was changed", err.Error(),
 			"if "+d.Path+" is a copy, leave that WAL to the original; otherwise stop the node that uses it")
@@ -79,10 +79,10 @@ func (d Dir) CheckLog() error {
 	return nil
 }
 
-// checkOwnerMarker refuses a change of dir if its mark names another data directory that exists. If that one does not
+// checkOwnerMarker refuses a change of dir if its marker names another data directory that exists. If that one does not
 // exist, it was moved here.
 func (d Dir) checkOwnerMarker(dir string) error {
-	if d.contains(dir) { // the mark may have been copied along
+	if d.contains(dir) { // the marker may have been copied along
 		return nil
 	}
 	unmark := "rm " + problem.Word(filepath.Join(dir, ownerName))
@@ -106,7 +106,7 @@ func (d Dir) contains(dir string) bool {
 }
 
 // checkNotParentOfNode refuses the erasure of a directory that is no node's, if a node's lies directly below it. A success would
-// make a person believe that this node is erased.
+// make an operator believe that this node is erased.
 func (d Dir) checkNotParentOfNode() error {
 	lock, err := os.Lstat(d.LockFile())
 	erasedBefore := err == nil && lock.Mode() == 0o600 && lock.Size() == 0 // an erasure leaves just such a file

@@ -30,10 +30,10 @@ type Paired struct {
 	Anew    bool     `json:"anew,omitempty"`  // the directory still has the data from before the pairing
 
 	Own    bool   `json:"own,omitempty"`    // only with ResetPending: a single node can run on that data
-	With   string `json:"with,omitempty"`   // the name of the last inviter, for people
+	With   string `json:"with,omitempty"`   // the name of the last inviter, for display
 	Kept   string `json:"kept,omitempty"`   // where the last Accept has put the node's data
-	Back   string `json:"back,omitempty"`   // the kept data that Unpair brings back
-	Unpair string `json:"unpair,omitempty"` // the next step of Unpair; see UnpairAside
+	Back   string `json:"back,omitempty"`   // the retained data that Unpair brings back
+	Unpair string `json:"unpair,omitempty"` // the next step of Unpair; see UnpairRetain
 }
 
 // ReadPaired reads paired.json. It returns nil if there is none.

@@ -102,7 +102,7 @@ func (d Dir) LastReset() (newest string) {
 	return newest
 }
 
-// WALBeforeReset returns the log directory that the node had before Reset, or "". If the node has
+// WALBeforeReset returns the WAL directory that the node had before Reset, or "". If the node has
 // started again since then, it returns "", since only the new state file counts.
 func (d Dir) WALBeforeReset() string {
 	if d.HasState() {

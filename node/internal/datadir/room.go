@@ -34,7 +34,7 @@ func (d Dir) shortage(n Need) (bytes int64, why, do string) {
 		return 0, "", ""
 	}
 	log, err := disk.Look(d.WAL)
-	if err != nil { // there is no such directory, so the log is beside the data
+	if err != nil { // there is no such directory, so the WAL is beside the data
 		log = data
 	}
 	own := n.Data + n.Scratch
@@ -83,7 +83,7 @@ func describeShortage(dir string, free disk.Free, bytes int64) (why, do string) 
 	return why, disk.Room(dir, nil)
 }
 
-// MakeRoom removes snapshots until need bytes are free, or until no removable snapshot is left.
+// ReclaimSpace removes snapshots until need bytes are free, or until no removable snapshot is left.
 func (d Dir) MakeRoom(need int64, log *slog.Logger) {
 	files, err := d.ListSnapshots()
 	if err != nil {

@@ -31,7 +31,7 @@ func TestReclaimSpaceKeepsTwoSnapshots(t *testing.T) {
 	}
 }
 
-// On one disk, scratch files are gone before the log is made. Each figure counts.
+// On one disk, scratch files are gone before the WAL is made. Each figure counts.
 func TestCheckSpace(t *testing.T) {
 	d := Dir{Path: t.TempDir()}
 	free, err := disk.Look(d.Path)

@@ -19,7 +19,7 @@ import (
 type Snapshot struct {
 	Revision int64 // grows across restores too, so it orders snapshots even if clocks are wrong
 	At       time.Time
-	Saved    bool // saved by hand: it stays until a person removes it
+	Saved    bool // saved by hand: it stays until an operator removes it
 }
 
 const (
@@ -119,7 +119,7 @@ const (
 	maxSnapshotBytesPerDay  = 1 << 30 // limits flash wear
 )
 
-// SnapshotEach returns the time between two snapshots that have size bytes each.
+// SnapshotInterval returns the time between two snapshots that have size bytes each.
 func SnapshotEach(configured time.Duration, size int64) time.Duration {
 	return max(cmp.Or(configured, defaultSnapshotInterval), time.Duration(float64(size)/maxSnapshotBytesPerDay*float64(24*time.Hour)))
 }
@@ -162,7 +162,7 @@ func (d Dir) TempSnapshot() (*os.File, error) {
 	return os.CreateTemp(d.Snapshots(), "sent*"+snapshotTmp)
 }
 
-// Scratch creates a temporary file for a snapshot. If the process ends before it has removed the file,
+// Scratch creates a temporary file for a snapshot. If the process exits before it has removed the file,
 // SweepSnapshots does.
 func (d Dir) Scratch() (*os.File, error) {
 	if err := os.MkdirAll(d.Snapshots(), 0o700); err != nil {

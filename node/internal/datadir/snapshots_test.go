@@ -25,7 +25,7 @@ func takeHourly(hours int, moved func(int) bool, clock func(time.Time) time.Time
 func always(int) bool                  { return true }
 func rightClock(t time.Time) time.Time { return t }
 
-// A person who notices a mistake after half a day finds a snapshot from before it that is less than
+// An operator who notices a mistake after half a day finds a snapshot from before it that is less than
 // two days old, and there is always one of two weeks ago.
 func TestSnapshotRetentionSpan(t *testing.T) {
 	t.Parallel()

@@ -17,7 +17,7 @@ import (
 // disk before the node acts, so either is good. An older version leaves the copy as it is. If that copy is ever
 // needed, the start counter shows that it is old.
 
-// LoadState reads the state file, or its copy if that file is damaged. The copy replaces a missing file only
+// LoadState reads the state file, or its copy if that file is corrupt. The copy replaces a missing file only
 // beside a member's data: without both, the node is a new one.
 func (d Dir) LoadState() (bootstrap.State, error) {
 	s, err := bootstrap.LoadState(d.Path)
@@ -53,7 +53,7 @@ func (d Dir) StateCopyMatches() bool {
 	return err == nil && bytes.Equal(text, copied)
 }
 
-// SetStateAside renames a damaged state file. The file stays for diagnosis.
+// QuarantineState renames a corrupt state file. The file stays for diagnosis.
 func (d Dir) SetStateAside() error {
 	return os.Rename(d.join(stateName), d.join(stateName+corruptSuffix))
 }

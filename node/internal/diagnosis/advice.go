@@ -60,7 +60,7 @@ func (f Facts) adviseMissing(ps []problem.Problem) {
 	}
 }
 
-// appendTakeOverAdvice adds the take-over to the advice of a node that has the data, while most voters are silent.
+// appendTakeOverAdvice adds the take-over to the advice of a node that has the data, while most voters are unreachable.
 func (f Facts) appendTakeOverAdvice(do string) string {
 	if t := f.tallyVoters(); !f.Running || !f.Driver.State.Member || t.hasMajority() {
 		return do

@@ -38,7 +38,7 @@ func (f Facts) clockSkewProblems() []problem.Problem {
 		case n.Answer.ClockAhead.Abs() <= bound:
 			agree++
 		case !f.Running && f.mayHaveClockSkew(n.ID, n.Answer.Problems):
-			// A served node asks only the leader's node, which compares its clock with more machines.
+			// A proxy node polls only the leader's node, which compares its clock with more machines.
 		default:
 			name := cmp.Or(n.Name, n.ID)
 			differ = append(differ, name)

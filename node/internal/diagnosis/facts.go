@@ -34,7 +34,7 @@ type Facts struct {
 	Socket             string        // etcd's socket
 	TTL                time.Duration // as configured
 	MinTTL             time.Duration // the shortest TTL that etcd grants
-	UnreachableTimeout time.Duration // how long a member may be silent before that is a problem
+	UnreachableTimeout time.Duration // how long a member may be unreachable before that is a problem
 	ProxyFor           func(*http.Request) (*url.URL, error)
 
 	// The local member.
@@ -114,7 +114,7 @@ var BuildVersion = sync.OnceValue(func() string {
 	return "devel"
 })
 
-// MinTTL is the shortest TTL that etcd grants: 1.5 election time-outs in whole ticks, rounded up
+// MinTTL is the shortest TTL that etcd grants: 1.5 election timeouts in whole ticks, rounded up
 // to whole seconds.
 func MinTTL(tick, election time.Duration) time.Duration {
 	ttl := 3 * (election / tick) / 2 * tick

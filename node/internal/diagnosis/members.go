@@ -138,7 +138,7 @@ func nonMemberState(m Member) string {
 	return "silent"
 }
 
-// describeSuccessor says which node replaces a voter that stays silent, and when.
+// describeSuccessor says which node replaces a voter that stays unreachable, and when.
 func describeSuccessor(list []bootstrap.ListEntry, e bootstrap.ListEntry, name func(string) string) string {
 	for _, l := range list {
 		if l.Learner && l.Near {

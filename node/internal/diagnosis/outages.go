@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// An outage is why a member does not work although its node answers. The texts are for Member.State.
+// An outage is why a member does not work although its node responds. The texts are for Member.State.
 type outage string
 
 const (
@@ -24,7 +24,7 @@ const (
 // How long an outage must last before it is a problem.
 const (
 	noMemberGrace = 3 * time.Second // a node answers a moment before its member has started
-	stalledGrace  = 8 * time.Second // more than a round, so that the last answer was not merely early
+	stalledGrace  = 8 * time.Second // more than a round, so that the last response was not merely early
 )
 
 // An OutagePeriod is the time for which a node has reported the same outage.
@@ -77,7 +77,7 @@ func lacksMember(n *bootstrap.NodeStatus) bool {
 	return n.Answer != nil && n.Answer.Changes && n.Answer.Runs == 0
 }
 
-// outageOf returns the lasting outage of another node's member, or "". Only the time up to the last answer
+// outageOf returns the lasting outage of another node's member, or "". Only the time up to the last response
 // counts, so a node that has not been asked again is not blamed.
 func (f Facts) outageOf(n *bootstrap.NodeStatus) outage {
 	if n == nil || !n.RPC {

@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 )
 
-// A member whose node answers, and that does not work, is a problem on the other members.
+// A member whose node responds, and that does not work, is a problem on the other members.
 func TestOutages(t *testing.T) {
 	stopped := func(_ int, n *bootstrap.NodeStatus) { n.Answer.Runs = 0 }
 	leaderless := func(_ int, n *bootstrap.NodeStatus) { n.Leaderless, n.Answer.Applied = true, 7 }
@@ -82,7 +82,7 @@ func TestSlowLeaderBlamesNoPort(t *testing.T) {
 	}
 }
 
-// If the majority lacks a voter whose node answers, no port is blamed.
+// If the majority lacks a voter whose node responds, no port is blamed.
 func TestNoQuorumWithoutMembers(t *testing.T) {
 	f := newSite().facts("a")
 	f.Member.Leader, f.Leaderless = 0, time.Minute

@@ -16,7 +16,7 @@ const (
 // before the node detects it. So rejections count only if they persist while the node has quorum. The zero value is ready to use.
 type OverloadFilter struct {
 	mu         sync.Mutex
-	since      time.Time // when the present signs of overload began; zero without any
+	since      time.Time // when the current signs of overload began; zero without any
 	lastOutage time.Time // when quorum was last lost or suspect
 }
 
@@ -40,7 +40,7 @@ func (o *OverloadFilter) Confirm(f *Facts) {
 	f.Refusals.Busy = false
 }
 
-// quorumSuspect reports whether too few voters answer. A short outage may end before the majority counts as lost.
+// quorumSuspect reports whether too few voters respond. A short outage may end before the majority counts as lost.
 func (f Facts) quorumSuspect() bool {
 	p, _ := f.suspectQuorumProblem(f.tallyVoters())
 	return p.Code == "no-quorum"

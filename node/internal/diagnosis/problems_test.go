@@ -121,7 +121,7 @@ func TestDiagnose(t *testing.T) {
 	}
 }
 
-// voters is a cluster of this member and others, each of which has not answered
+// voters is a cluster of this member and others, each of which has not responded
 // for so long.
 func voters(away ...time.Duration) ([]embed.MemberInfo, *bootstrap.DriverStatus) {
 	list := []embed.MemberInfo{{ID: 1, Name: "00"}}
@@ -142,7 +142,7 @@ func partitionedCluster(asked time.Time) ([]embed.MemberInfo, *bootstrap.DriverS
 	return list, d
 }
 
-// Elections that begin and fail are blamed on slow disks. Without votes, a member is cut off.
+// Elections that begin and fail are blamed on slow disks. Without votes, a member is partitioned.
 func TestElectionsFail(t *testing.T) {
 	now := time.Now()
 	for name, tt := range map[string]struct {
@@ -160,7 +160,7 @@ func TestElectionsFail(t *testing.T) {
 	}
 }
 
-// A slow member stays slow between two leaders, unless the cause is that too few voters answer.
+// A slow member stays slow between two leaders, unless the cause is that too few voters respond.
 func TestSlowBetweenLeaders(t *testing.T) {
 	for name, tt := range map[string]struct {
 		slow, othersAnswer, want bool

@@ -12,7 +12,7 @@ import (
 )
 
 // peerURLs returns the present and future raft URLs of the other nodes. It
-// takes them from etcd's list, the nodes' answers, the roster, and the join
+// takes them from etcd's list, the nodes' responses, the roster, and the join
 // list with its consecutive ports.
 func (f Facts) peerURLs() []string {
 	if f.Driver == nil || f.Client {

@@ -20,7 +20,7 @@ import (
 type voterTally struct {
 	voters     int
 	present    int      // including this node
-	absent     []string // names, for people
+	absent     []string // names, for display
 	unhealthy  int      // present voters whose members do not work
 	memberless []string // those of them that run no member
 }
@@ -39,7 +39,7 @@ func (t voterTally) moreFailuresText() string {
 	}
 }
 
-// tallyVoters counts the voters on etcd's list. A node that answers the cluster RPC
+// tallyVoters counts the voters on etcd's list. A node that responds to the cluster RPC
 // is counted as present, though its raft may not get through.
 func (f Facts) tallyVoters() voterTally {
 	var t voterTally
@@ -178,7 +178,7 @@ const (
 	checkCableOrDisk = "if this is intermittent, or other machines cannot reach this one, check its network cable and its firewall; otherwise " + checkDisk
 )
 
-// slowMemberProblem returns the problem of a member that answers late or not at all, although it is not cut off.
+// slowMemberProblem returns the problem of a member that responds late or not at all, although it is not cut off.
 func (f Facts) slowMemberProblem() (problem.Problem, bool) {
 	if !f.Running || f.Phase != Running {
 		return problem.Problem{}, false
@@ -187,7 +187,7 @@ func (f Facts) slowMemberProblem() (problem.Problem, bool) {
 	tooFewReachable := !t.hasMajority() && len(t.absent) > 0
 	if f.Member.Leader == 0 {
 		// f.votesFail() detects failing elections only after some time without a leader. To bridge that time, keep
-		// reporting a member that was already slow, unless too few voters answer.
+		// reporting a member that was already slow, unless too few voters respond.
 		stillSlow := f.Slow && !tooFewReachable
 		if !f.electionsFail() && !stillSlow {
 			return problem.Problem{}, false
@@ -263,7 +263,7 @@ func (f Facts) missingMembers() (ps []problem.Problem) {
 	return ps
 }
 
-// unreachableMembers returns the names of the voters, or learners, that have not answered for at least
+// unreachableMembers returns the names of the voters, or learners, that have not responded for at least
 // f.SilenceTimeout. It also returns the causes, and the total number of voters or learners.
 func (f Facts) unreachableMembers(learners bool) (names []string, why string, total int) {
 	var whys []string

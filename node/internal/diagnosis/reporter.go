@@ -56,7 +56,7 @@ const suspectQuorumGrace = 1500 * time.Millisecond
 func (r *Reporter) debounceQuorumLoss(status Status, leaderless time.Duration) []problem.Problem {
 	isQuorum := func(p problem.Problem) bool { return p.Code == "no-quorum" }
 	lacks := slices.ContainsFunc(status.Problems, isQuorum)
-	r.quorumSuspect.Set(lacks && (status.Quorum || leaderless == 0)) // a learner never gives up its leader, and a served node has none
+	r.quorumSuspect.Set(lacks && (status.Quorum || leaderless == 0)) // a learner never gives up its leader, and a proxy node has none
 	reported := slices.IndexFunc(r.prev.Problems, isQuorum)
 	if !lacks && reported >= 0 && !status.Quorum && leaderless > 0 {
 		// Status shows no problem at the start of an election. The reported problem is not solved by that.

@@ -101,7 +101,7 @@ func (o *openProblem) admitCause(p problem.Problem) bool {
 
 var (
 	countPattern    = regexp.MustCompile(`\b\d+ of \d+\b`)                       // a machine may be called 1
-	nameAddrPattern = regexp.MustCompile(`([^\s,:]+) \(\[?[0-9a-f.:]+\]?:\d+\)`) // a served machine that is gone is on no list
+	nameAddrPattern = regexp.MustCompile(`([^\s,:]+) \(\[?[0-9a-f.:]+\]?:\d+\)`) // a proxy node that is gone is on no list
 )
 
 // machinesNamedIn returns the other machines that the problems name, sorted. It reads Why only if What names none.

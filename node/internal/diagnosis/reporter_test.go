@@ -76,7 +76,7 @@ func TestTransientProblems(t *testing.T) {
 		{transientGrace, Waiting, []problem.Problem{waits}, 1, 0},
 		{transientGrace + 1, Running, nil, 0, 0},
 		{transientGrace + 2, Running, []problem.Problem{waits}, 0, 1}, // once more
-		{transientGrace + 3, Blocked, []problem.Problem{waits}, 1, 0}, // nothing goes on by itself
+		{transientGrace + 3, Blocked, []problem.Problem{waits}, 1, 0}, // nothing continues automatically
 	} {
 		f.Phase = tt.phase
 		if told, begun := s.filter(tt.ps, f.isTransient, start.Add(tt.at)); len(told) != tt.told || len(begun) != tt.begun {

@@ -85,7 +85,7 @@ func (f Facts) addSecretMismatch(ps []problem.Problem) []problem.Problem {
 // hasSecretMismatch reports whether a node runs, and TLS with it fails because the two nodes have different CAs.
 func hasSecretMismatch(n bootstrap.NodeStatus) bool { return !n.RPC && n.RPCFault == rules.FaultSecret }
 
-// Clashing returns the names of the running nodes whose secret is newer than this node's, and of those
+// SecretMismatches returns the names of the running nodes whose secret is newer than this node's, and of those
 // whose secret is older.
 func Clashing(nodes []bootstrap.NodeStatus) (newer, older []string) {
 	for _, x := range nodes {

@@ -42,7 +42,7 @@ func TestPhaseOfProxyNode(t *testing.T) {
 	}
 }
 
-// A served node does not ask most members, so gossip decides whether they are silent.
+// A proxy node does not ask most members, so gossip decides whether they are unreachable.
 func TestUnreachableOnProxyNode(t *testing.T) {
 	for name, tt := range map[string]struct {
 		n    bootstrap.NodeStatus

@@ -34,7 +34,7 @@ type neighbour struct {
 	Member
 	node    *bootstrap.NodeStatus
 	digest  string // as announced; empty if it runs an older version, or is unreachable
-	present bool   // it has answered, or is alive in gossip
+	present bool   // it has responded, or is alive in gossip
 }
 
 // neighbours returns the other machines, members first, except those that have left or belong to another cluster.
@@ -168,7 +168,7 @@ func (f Facts) UnreachableFor(id string) time.Duration {
 }
 
 // Healings returns when the other nodes have healed themselves, by node ID, if that was within the last day. A
-// served node asks only the leader's node, so it takes what that node knows of the rest.
+// proxy node polls only the leader's node, so it takes what that node knows of the rest.
 func (f Facts) Healings() map[string]time.Time {
 	if f.Driver == nil {
 		return nil

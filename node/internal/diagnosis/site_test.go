@@ -265,7 +265,7 @@ func TestSafeToStopCountsWorkingMembers(t *testing.T) {
 	}
 }
 
-// A served node learns of a healing from the leader's node.
+// A proxy node learns of a healing from the leader's node.
 func TestHealings(t *testing.T) {
 	now := time.Now()
 	leader := &bootstrap.Answer{Healed: now.Add(-48 * time.Hour).Unix(), Known: []rules.Counter{{ID: "b", Healed: now.Unix()}, {ID: "c"}}}

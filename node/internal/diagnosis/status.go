@@ -58,7 +58,7 @@ type Member struct {
 	AlsoTrusts string
 }
 
-// HasSuspectMember reports whether a member is silent although gossip still shows it alive. Either source
+// HasSuspectMember reports whether a member is unreachable although gossip still shows it alive. Either source
 // may be out of date.
 func (s *Status) HasSuspectMember() bool {
 	return slices.ContainsFunc(s.Members, func(m Member) bool { return m.Silent && m.Gossip == "alive" })
@@ -74,7 +74,7 @@ func (s *Status) nameOf(id string) string {
 	return id
 }
 
-// hasQuorum needs a confirmed majority. A known leader is not enough, since it may have fallen silent. But a
+// hasQuorum needs a confirmed majority. A known leader is not enough, since it may have become unreachable. But a
 // node that knows no leader need not wait until its quorum check fails.
 func (f Facts) hasQuorum() bool {
 	switch {
@@ -150,7 +150,7 @@ func (f Facts) Members() []Member {
 	for _, n := range f.Driver.Nodes {
 		at := slices.IndexFunc(out, func(m Member) bool { return m.ID == n.ID })
 		if at < 0 && len(f.Driver.List) > 0 && !n.Gossip && !n.RPC {
-			continue // a former member or applicant that no longer answers
+			continue // a former member or applicant that no longer responds
 		}
 		if at < 0 {
 			out = append(out, Member{ID: n.ID, PeerURL: n.Founder.PeerURL})
@@ -178,8 +178,8 @@ func (f Facts) Members() []Member {
 	return out
 }
 
-// gossipLag is how long gossip may take to notice that a node is gone. If a node does not answer
-// the cluster RPC for longer, and gossip still shows it alive, its port is blocked.
+// gossipLag is how long gossip may take to notice that a node is gone. If a node does not respond
+// to the cluster RPC for longer, and gossip still shows it alive, its port is blocked.
 const gossipLag = 15 * time.Second
 
 // fillFrom fills in what gossip and the cluster RPC know of the node.
@@ -203,7 +203,7 @@ func (m *Member) fillFrom(n bootstrap.NodeStatus) {
 		m.Since = &since
 	}
 	m.Silent = !n.RPC && n.RPCFault == bootstrap.FaultSilent && (!n.Gossip || n.RPCFor < gossipLag)
-	if n.Unasked { // a served node asks few nodes, and knows of the others only by gossip
+	if n.Unasked { // a proxy node polls few nodes, and knows of the others only by gossip
 		m.Silent = m.Gossip == "dead"
 	}
 	switch {

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// The problem names the voter that lacks room, also if another one leads.
+// The problem names the voter that lacks free space, also if another one leads.
 func TestVotersFullNamesThem(t *testing.T) {
 	f := Facts{
 		Driver: &bootstrap.DriverStatus{Leader: 1, List: []bootstrap.ListEntry{{ID: 1, Node: "roomy"}, {ID: 2, Node: "crammed"}}},

@@ -27,7 +27,7 @@ func (f Facts) hungProblems() (ps []problem.Problem) {
 	return ps
 }
 
-// A Starvation says how much the process lacks processor time.
+// A Starvation describes how much the process lacks CPU time.
 type Starvation int
 
 const (
@@ -44,7 +44,7 @@ const (
 	minStarvedSamples  = 3 // samples; a single one may be a pause of the machine
 )
 
-// A Sample says how the process was scheduled, usually in one second.
+// A Sample describes how the process was scheduled, usually in one second.
 type Sample struct {
 	WakeDelay time.Duration // of a goroutine that waited for no disk
 	// How long all threads ran, and waited for a CPU, during Window. They are zero if they were not read.

@@ -2,7 +2,7 @@ package env
 
 import "context"
 
-// A Scope says which parts of the node a Change stops.
+// A Scope describes which parts of the node a Change stops.
 type Scope int
 
 const (
@@ -22,7 +22,7 @@ type Change struct {
 	Scope Scope
 
 	// Check runs before anything stops, while no other Change runs and nobody uses the data (see
-	// the core's UseData). An error ends the call, and nothing has changed.
+	// the core's LockData). An error ends the call, and nothing has changed.
 	Check func() error
 
 	// DryRun ends the call after Check.
@@ -34,11 +34,11 @@ type Change struct {
 	EndHolds bool
 
 	// Apply changes the files in the data directory. The parts in Scope have ended, and the directory is
-	// still locked. ctx ends with the node. Even if Apply fails, the node restarts, with whatever the
-	// directory then holds. Apply must not call UseData.
+	// still locked. ctx is done with the node. Even if Apply fails, the node restarts, with whatever the
+	// directory then holds. Apply must not call LockData.
 	Apply func(ctx context.Context) error
 
 	// Undo reverts Apply if the node cannot restart after it. If Undo is nil and the restart fails,
-	// the node ends.
+	// the node stops.
 	Undo func() error
 }

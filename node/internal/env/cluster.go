@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/node/internal/diagnosis"
 )
 
-// The leader's node bases its changes of membership on etcd's member list and on these keys.
+// The leader's node bases its membership changes on etcd's member list and on these keys.
 // VotersKey holds how many voters are wanted. Below GoneKey are the IDs of nodes that will not come
 // back. The keys below GoneKey, and PauseKey, are on leases.
 const (

@@ -34,7 +34,7 @@ var (
 
 const (
 	// StopTimeout is how long the node waits for its etcd member to stop. Transferring leadership and closing the
-	// listeners take milliseconds, but a stuck disk may block for ever.
+	// listeners take milliseconds, but a stuck disk may block forever.
 	StopTimeout = 10 * time.Second
 	// WriteTimeout is the timeout of one attempt to write to etcd.
 	WriteTimeout = 2 * time.Second
@@ -87,10 +87,10 @@ func (e *Env) Starting() bool { return e.Phase() == diagnosis.Starting }
 // Restarting reports whether a Change has stopped the whole node, and has not yet started it again.
 func (e *Env) Restarting() bool { return e.restarting.Load() }
 
-// Done is closed when the node has ended.
+// Done is closed when the node has stopped.
 func (e *Env) Done() <-chan struct{} { return e.done }
 
-// Err returns the failure that ended the node, or nil.
+// Err returns the failure that stopped the node, or nil.
 func (e *Env) Err() error {
 	select {
 	case <-e.done:
@@ -180,7 +180,7 @@ func (o Owner) MarkStopped(err error) {
 	})
 }
 
-// StillStarting returns the error for a call that arrived while the node was starting. The error wraps sentinel.
+// StartingError returns the error for a call that arrived while the node was starting. The error wraps sentinel.
 func StillStarting(sentinel error) error {
 	return problem.Refuse(sentinel, "starting", "the node is still starting", "it is loading its data", "wait for it: peer wait-ready")
 }

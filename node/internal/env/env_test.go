@@ -34,7 +34,7 @@ func TestAdvice(t *testing.T) {
 	}
 }
 
-// A restart replaces the driver. A wait goes on with the new one, and ends with the node.
+// A restart replaces the driver. A wait continues with the new one, and ends with the node.
 func TestAwaitDriver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, owner := envtest.New(t, env.Config{Name: "a"})

@@ -77,8 +77,8 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 	return false, nil
 }
 
-// checkClientDir refuses to run a client on a member's data directory. A client does not answer
-// other nodes, so the cluster would lose a vote without knowing why.
+// checkClientDir refuses to run a client on a member's data directory. A client does not respond to
+// to other nodes, so the cluster would lose a vote without knowing why.
 func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
 	if !s.Started && !s.Member && (s.Pledge == nil || s.Left) && !dir.HasMember() {
 		return nil

@@ -188,8 +188,8 @@ func (j *Journal) Close() {
 // frequent ones. It does no I/O.
 func (j *Journal) Recent() []Event { return j.mergeBuffered(slices.Clone(j.earlier), time.Time{}) }
 
-// Read returns the events from that time on, oldest first. If the disk fails, or does not answer before ctx
-// ends, Read returns the error and the events that are in memory.
+// Read returns the events from that time on, oldest first. If the disk fails, or does not respond before ctx
+// is done, Read returns the error and the events that are in memory.
 func (j *Journal) Read(ctx context.Context, since time.Time) (all []Event, err error) {
 	if j.cfg.Files[0] != "" {
 		all, err = wait.RunDetached(ctx, j.reading, func() ([]Event, error) { return ReadJournal(j.cfg.Files, since) })
@@ -200,7 +200,7 @@ func (j *Journal) Read(ctx context.Context, since time.Time) (all []Event, err e
 	return j.mergeBuffered(all, since), err
 }
 
-// mergeBuffered puts the events of the Log in the place of their copies, since some may not be written yet.
+// mergeBuffered puts the events of the Log in place of their copies, since some may not be written yet.
 func (j *Journal) mergeBuffered(all []Event, since time.Time) []Event {
 	buffered, _, _, _ := j.log.rareAfter(0)
 	ids := map[string]bool{}

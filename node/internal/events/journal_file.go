@@ -161,7 +161,7 @@ func (r *ringFile) write(text []byte, keepFree int64) error {
 		}
 	}
 	if left := r.size - r.next; int64(len(text)) > left {
-		// Otherwise a line at the very end could outlast newer ones for ever.
+		// Otherwise a line at the very end could outlast newer ones forever.
 		if _, err := r.f.WriteAt(bytes.Repeat([]byte("\n"), int(left)), r.next); err != nil {
 			return err
 		}

@@ -191,7 +191,7 @@ func TestJournalFormat(t *testing.T) {
 	}
 }
 
-// No damage before a line costs that line.
+// No corruption before a line costs that line.
 func FuzzJournal(f *testing.F) {
 	for _, seed := range []string{"", golden, golden[:30], "\x00\x00", "00000000 \n"} {
 		f.Add([]byte(seed))

@@ -1,11 +1,11 @@
 // Package fallback decides when a node sends its etcd calls to remote members instead of its local member, and when it
-// switches back. The same logic handles all three causes: the local member is cut off, it lags, or its disk is full.
+// switches back. The same logic handles all three causes: the local member is partitioned, it lags, or its disk is full.
 // The package reads no clock and does no I/O: the caller passes in the time and its observations.
 package fallback
 
 import "time"
 
-// A Cause says why the local member should not get the etcd calls of its own process.
+// A Cause describes why the local member should not get the etcd calls of its own process.
 type Cause uint8
 
 // The values of Cause.
@@ -83,7 +83,7 @@ func LagThreshold(remote time.Duration) time.Duration { return max(slowThreshold
 // localKeepsUp is stricter than !LocalLags. The hysteresis keeps a borderline member from causing flapping.
 func (l Latencies) localKeepsUp() bool { return l.Local < fastThreshold || l.Local <= l.Remote*5/4 }
 
-// RemoteHealth says how well the remote members work for this process.
+// RemoteHealth describes how well the remote members work for this process.
 type RemoteHealth uint8
 
 // The values of RemoteHealth.

@@ -137,7 +137,7 @@ func (i *Identity) issueCertificates(keys *pki.Keys) error {
 	return nil
 }
 
-// Repair writes the derived certificates again if their files are damaged or missing. Each handshake reads them, so
+// Repair writes the derived certificates again if their files are corrupt or missing. Each handshake reads them, so
 // the node would otherwise accept no new connection until it restarts.
 func (i *Identity) Repair() {
 	i.filesMu.Lock()

@@ -67,7 +67,7 @@ func TestRenewalFailsQuietly(t *testing.T) {
 		tls := filepath.Join(dir, "tls")
 		for _, move := range []func() error{
 			func() error { return os.Rename(tls, tls+".away") },
-			func() error { return os.WriteFile(tls, nil, 0o600) }, // in the place of the directory
+			func() error { return os.WriteFile(tls, nil, 0o600) }, // in place of the directory
 		} {
 			if err := move(); err != nil {
 				t.Fatal(err)

@@ -62,7 +62,7 @@ func (i *Identity) CompareSecrets(chain []*x509.Certificate) (c rules.Clash) {
 	return c
 }
 
-// TakeNotices stores the notices that an inviter has sent. keep says that this node's own notices still apply.
+// ImportNotices stores the notices that an inviter has sent. keep says that this node's own notices still apply.
 func (i *Identity) TakeNotices(pem string, keep bool) {
 	var all pki.Notices
 	if keep {

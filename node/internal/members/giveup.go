@@ -63,10 +63,10 @@ func rejoinTarget(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	if d.Damage == rules.DamageOld && len(others) == 0 && !d.State.Member && d.Leader != 0 {
 		return own, nil
 	}
-	if d.Disputed && len(others) == 0 { // the person chooses the other history, with or without a majority
+	if d.Disputed && len(others) == 0 { // the operator chooses the other history, with or without a majority
 		return own, nil
 	}
-	// A joining node has data before its state says that it is a member, and that data can be damaged too.
+	// A joining node has data before its state says that it is a member, and that data can be corrupt too.
 	hasData := d.State.Member || (d.State.Started && d.Damage != "")
 	switch blocked := d.Plan == bootstrap.Blocked && d.State.Yields == nil; {
 	case !blocked && len(others) == 1:

@@ -1,4 +1,4 @@
-// Package members handles requests to change the cluster's membership. It removes nodes that are lost for good. It also
+// Package members handles requests to change the cluster's membership. It removes nodes that are permanently lost. It also
 // lets a node leave the cluster, join it again, or give up its data and rejoin empty.
 //
 // The package does not change etcd's member list itself. It refuses a request that would harm the cluster, and records
@@ -44,7 +44,7 @@ type Files interface {
 	MayLeave(s diagnosis.Status, force bool) error
 }
 
-// Members carries out a person's requests to change the members of a node's cluster. Package node documents
+// Members carries out an operator's requests to change the members of a node's cluster. Package node documents
 // the calls.
 type Members struct {
 	*env.Env

@@ -14,7 +14,6 @@ import (
 	"github.com/quorate/quorate/node/internal/env/envtest"
 )
 
-// Which members may be removed, by what this node sees of the others.
 func TestCheckRemoveAndLeave(t *testing.T) {
 	voter := func(name, rpc string) diagnosis.Member {
 		return diagnosis.Member{ID: "id-" + name, Name: name, Role: "voter", RPC: rpc, Phase: "member"}
@@ -78,7 +77,6 @@ func codeOf(err error) string {
 	return ""
 }
 
-// A reason to refuse a request may pass in a moment, or may last.
 func TestRetry(t *testing.T) {
 	t.Parallel()
 	refusal := errors.New("nobody is there yet")
@@ -99,7 +97,6 @@ func TestRetry(t *testing.T) {
 	}
 }
 
-// Whose data a person may give up, and for which cluster.
 func TestRejoinTarget(t *testing.T) {
 	ours := bootstrap.Hash{1}
 	theirs := bootstrap.Hash{2}
@@ -145,7 +142,7 @@ func TestRejoinTarget(t *testing.T) {
 	}
 }
 
-// fakeNode is a node whose member list the test sets. It notes its calls among those of the driver.
+// fakeNode is a node whose member list the test sets. It records its calls among those of the driver.
 type fakeNode struct {
 	Node
 	members []diagnosis.Member

@@ -13,7 +13,7 @@ import (
 // maxPause limits a pause, because operators forget to end one, and no lost machine is replaced meanwhile.
 const maxPause = 24 * time.Hour
 
-// Pause keeps silent members on the list for the time d.
+// Pause keeps unreachable members on the list for the time d.
 func (m *Members) Pause(ctx context.Context, d time.Duration) error {
 	if m.Cluster() == nil {
 		return env.StandaloneError("no other node can replace it, so there is nothing to pause")

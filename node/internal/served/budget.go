@@ -13,9 +13,9 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// Late answers make served nodes search for other members. Each search costs a handshake, and handshakes make answers
+// Late answers make proxy nodes search for other members. Each search costs a handshake, and handshakes make answers
 // late. So a node has one budget for the handshakes that it causes: a few at once, then one a second. Whatever happens,
-// a thousand served nodes then cost the members a bounded amount.
+// a thousand proxy nodes then cost the members a bounded amount.
 const (
 	handshakeInterval = time.Second
 	// queryBurst is the budget for questions that a node can do without.
@@ -25,7 +25,7 @@ const (
 	connectBurst = 7
 	// probeBurst is the budget for test reads on other members. It lies in between.
 	probeBurst = 5
-	// idleConnTTL is how long the cluster RPC surely keeps a connection after an answer.
+	// idleConnTTL is how long the cluster RPC surely keeps a connection after a response.
 	idleConnTTL = 25 * time.Second
 )
 
@@ -93,7 +93,7 @@ func (l *handshakeLimiter) Ask(ctx context.Context, at netip.AddrPort, from boot
 }
 
 // queryUnlimited is Ask for the driver. Its rounds have a pace of their own, and a question that is left out
-// would count as a silent node. So it only takes from the budget.
+// would count as an unreachable node. So it only takes from the budget.
 func (l *handshakeLimiter) queryUnlimited(ctx context.Context, at netip.AddrPort, from bootstrap.Caller) (bootstrap.Answer, error) {
 	return l.query(ctx, at, from, true)
 }

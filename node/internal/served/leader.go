@@ -165,7 +165,7 @@ func (r *route) Reach(ctx context.Context, leaderID func(context.Context) (uint6
 // A leaderRejection records that the leader rejected this node's write connection.
 type leaderRejection struct {
 	by   netip.AddrPort // invalid if there is no rejection
-	full bool           // the leader has too many served nodes; if false, it runs an older version
+	full bool           // the leader has too many proxy nodes; if false, it runs an older version
 	at   time.Time
 }
 

@@ -47,7 +47,7 @@ func TestRouteForgetsOldLeader(t *testing.T) {
 	})
 }
 
-// Each node has its own first choice, so the members share the served nodes.
+// Each node has its own first choice, so the members share the proxy nodes.
 func TestRouteBalancesLoad(t *testing.T) {
 	w, _ := newFakeRoute()
 	served := map[netip.AddrPort]int{}
@@ -62,7 +62,7 @@ func TestRouteBalancesLoad(t *testing.T) {
 	}
 }
 
-// A served node goes back to its first choice when that serves again, and not before.
+// A proxy node goes back to its first choice when that serves again, and not before.
 func TestRouteReturnsToPreferredMember(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
@@ -92,7 +92,7 @@ func TestRouteReturnsToPreferredMember(t *testing.T) {
 	})
 }
 
-// Where two clusters have one name, a served node reads and writes in the same one. It changes only when its
+// Where two clusters have one name, a proxy node reads and writes in the same one. It changes only when its
 // own has not served it for some seconds.
 func TestRouteKeepsToOneCluster(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
@@ -147,7 +147,7 @@ func TestRouteFindsLeader(t *testing.T) {
 	})
 }
 
-// A full member sends a served node to the next one. If all are full, or the leader is, the status says so.
+// A full member sends a proxy node to the next one. If all are full, or the leader is, the status says so.
 func TestMembersFull(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
@@ -316,7 +316,7 @@ func TestHandshakeLimiter(t *testing.T) {
 	})
 }
 
-// However long an election takes, a served node asks only the member that serves it.
+// However long an election takes, a proxy node polls only the member that serves it.
 func TestRouteWaitsForElection(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()

@@ -187,7 +187,7 @@ func (s *Served) switchUplink(ctx context.Context, old, next *clientslot.Uplink,
 	}
 }
 
-// leaderReachable reports whether the leader's node has answered in the driver's last round.
+// leaderReachable reports whether the leader's node has responded in the driver's last round.
 func leaderReachable(d bootstrap.DriverStatus) bool {
 	i := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.ID == d.Leader })
 	return i >= 0 && slices.ContainsFunc(d.Nodes, func(x bootstrap.NodeStatus) bool { return x.ID == d.List[i].Node && x.RPC })

@@ -1,5 +1,5 @@
 // Package sockets locates and opens the two Unix sockets of a node or an application: the control socket, and
-// etcd.sock beside it. Each refusal says what a person can do about it.
+// etcd.sock beside it. Each refusal says what an operator can do about it.
 package sockets
 
 import (
@@ -28,7 +28,7 @@ const EtcdName = "etcd.sock"
 // ErrUnusable is node.ErrSocket.
 var ErrUnusable = errors.New("node: socket not usable")
 
-// A Pair says where the two sockets of a node or an application are, and who may use them.
+// A Pair describes where the two sockets of a node or an application are, and who may use them.
 type Pair struct {
 	Control, Etcd string
 	Mode          fs.FileMode // of the sockets

@@ -27,7 +27,7 @@ type Hook struct {
 
 	// PairedListen and PairedPort replace Config.Listen and Config.BasePort for a paired
 	// node, whose configuration has no such fields. With PairedListen set, the node does not
-	// broadcast to find an inviter. It asks only the addresses that PairedCall returns.
+	// broadcast to find an inviter. It contacts only the addresses that InviterAddrs returns.
 	PairedListen string
 	PairedPort   int
 	PairedCall   func() []netip.AddrPort
@@ -35,7 +35,7 @@ type Hook struct {
 	// CloseOverhead, if set, replaces the usual time that Close may take beyond CloseTimeout.
 	CloseOverhead time.Duration
 
-	// Kill is set by Start. It ends the node like a killed process, as far as that is possible
+	// Kill is set by Start. It stops the node like a killed process, as far as that is possible
 	// inside a process. Shut the Gate before calling it.
 	Kill func()
 
