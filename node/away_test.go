@@ -34,7 +34,7 @@ func ownNetwork(t *testing.T, setup string) []string {
 	return under
 }
 
-// The first node of three is switched on alone. It starts at once and says whom
+// The first node of three is switched on alone. It starts at once and reports whom
 // it waits for.
 func TestStartWithTwoPeersDown(t *testing.T) {
 	t.Parallel()
@@ -56,7 +56,7 @@ func TestStartWithTwoPeersDown(t *testing.T) {
 }
 
 // A machine is switched on while its cable is out, or its switch still boots. Its
-// node has data, so it starts, and says what is wrong with the network.
+// node has data, so it starts, and reports what is wrong with the network.
 func TestStartWithoutANetwork(t *testing.T) {
 	t.Parallel()
 	c, _ := toProcessConfig(t, machines(t, 1)[0])

@@ -17,7 +17,7 @@ import (
 //
 //	GET    /v1/snapshots         the list, as SnapshotInfo
 //	POST   /v1/snapshots         takes one, and responds with it
-//	GET    /v1/snapshots/{name}  reads that one, and says what it holds
+//	GET    /v1/snapshots/{name}  reads that one, and reports what it holds
 //	DELETE /v1/snapshots/{name}  removes it
 //	GET    /v1/snapshot          streams a new snapshot; a connection that ends early is an error
 func (c control) routeSnapshots(mux *http.ServeMux) {

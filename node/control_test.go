@@ -248,7 +248,8 @@ func TestDialOutlivesTheData(t *testing.T) {
 	use(2, "new")
 }
 
-// A socket client reconnects quickly. The test counts eight attempts, which gRPC's default backoff would spread over 40 s.
+// A socket client reconnects quickly. The test counts eight attempts, which gRPC's default backoff would spread over 40
+// s.
 func TestDialReconnects(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)

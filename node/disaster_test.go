@@ -178,8 +178,8 @@ func isRaftLogLoss(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "Was the raft log corrupted, truncated, or lost?")
 }
 
-// A rolled-back disk is detected, and its member stopped. The node keeps running to report that, even if raft has killed the
-// member first.
+// A rolled-back disk is detected, and its member stopped. The node keeps running to report that, even if raft has
+// killed the member first.
 func TestRolledBackDisk(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -58,9 +58,9 @@
 // can read and write, and a node with data starts from its disk without contacting other nodes. A node
 // that comes later, or whose disk was emptied, finds the cluster and asks to be admitted.
 //
-// Any number of machines may have that configuration. Config.Voters sets how many of them vote: three in this example. One more
-// is a learner. The rest are proxy nodes, which run no etcd member and forward their requests to those four. The API is the same
-// on every node.
+// Any number of machines may have that configuration. Config.Voters sets how many of them vote: three in this example.
+// One more is a learner. The rest are proxy nodes, which run no etcd member and forward their requests to those four.
+// The API is the same on every node.
 //
 // Package nodetest has clusters for tests, whose nodes can be killed and cut off.
 //

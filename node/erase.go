@@ -11,7 +11,7 @@ import (
 // EraseOptions are for [Erase].
 type EraseOptions struct {
 	// Confirmed means that an operator has agreed to lose the data. If false, Erase changes nothing, and
-	// only says what it would delete.
+	// only reports what it would delete.
 	Confirmed bool
 }
 
@@ -31,7 +31,7 @@ type Erased struct {
 // last. If it is interrupted, call it again before you start the node.
 // It does not overwrite the disk's blocks, and does not touch snapshot copies.
 //
-// The other machines are not told: call [Node.Leave] before, or [Node.Remove] on another machine afterwards.
+// The other machines are not notified: call [Node.Leave] before, or [Node.Remove] on another machine afterwards.
 // A node that still has Join and Secret in its Config joins again, and gets the data back.
 func Erase(cfg Config, o EraseOptions) (Erased, error) {
 	if cfg.DataDir == "" {

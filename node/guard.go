@@ -18,8 +18,8 @@ import (
 
 // A Guard releases what a dead process held, through the other nodes of its cluster.
 // Locks, elections and registrations are then free at once, and not only after their TTL.
-// The caller must know that all programs that the dead process had started have ended
-// too. See peer guard, and docs/failover.md for what is never ended early.
+// The caller must know that all programs that the dead process had started have exited
+// too. See peer guard, and docs/failover.md for what is never revoked early.
 type Guard struct {
 	dir          datadir.Dir
 	client       *bootstrap.Asker // for the cluster named in known; nil until first used
@@ -48,7 +48,8 @@ func (g *Guard) Begin() {
 	}
 }
 
-// unchangedSinceBegin reports whether no node has started since Begin. Each process writes a new ProcessID into the file.
+// unchangedSinceBegin reports whether no node has started since Begin. Each process writes a new ProcessID into the
+// file.
 func (g *Guard) unchangedSinceBegin(f io.ReaderAt) bool {
 	b, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<16))
 	return err == nil && g.aliveAtBegin != nil && bytes.Equal(b, g.aliveAtBegin)
@@ -85,7 +86,7 @@ type Legacy struct {
 // or held nothing that may end early.
 func (l *Legacy) Empty() bool { return len(l.leases) == 0 }
 
-// Closed reports whether the process closed its node before it ended. If so, Close could not
+// Closed reports whether the process closed its node before it exited. If so, Close could not
 // release the remaining leases, perhaps because there was no majority. A new process may be about
 // to start.
 func (l *Legacy) Closed() bool { return l.closed }

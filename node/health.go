@@ -9,14 +9,14 @@ import (
 // Health is the summary of a Status. The status page, peer status and systemd's status line all
 // use it, so they never disagree.
 type Health struct {
-	// Text is for display: "in order" (healthy), "needs attention", "no quorum", "waiting", "forming", "blocked" or "not running". It
-	// covers the whole cluster: a problem of another machine needs attention too.
+	// Text is for display: "in order" (healthy), "needs attention", "no quorum", "waiting", "forming", "blocked" or
+	// "not running". It covers the whole cluster: a problem of another machine needs attention too.
 	Text string
-	// Well reports that this node is healthy. Other machines may not be: see Elsewhere. It stays true despite advisory problems, such
-	// as a rejected setting; docs/problems.md lists them.
+	// Well reports that this node is healthy. Other machines may not be: see Elsewhere. It stays true despite advisory
+	// problems, such as a rejected setting; docs/problems.md lists them.
 	Well bool
-	// Doubt reports that quorum is suspect: raft still knows a leader, but too few voters are reachable. A leader without quorum steps
-	// down within an election timeout.
+	// Doubt reports that quorum is suspect: raft still knows a leader, but too few voters are reachable. A leader
+	// without quorum steps down within an election timeout.
 	Doubt bool
 	// Missing are the members that this node cannot reach. It is empty until the cluster has formed.
 	Missing []MemberStatus

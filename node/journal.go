@@ -22,7 +22,7 @@ import (
 	"github.com/quorate/quorate/node/internal/records"
 )
 
-// JournalOptions says which events [Node.Journal] returns; the zero value gives all events of this node.
+// JournalOptions specifies which events [Node.Journal] returns; the zero value gives all events of this node.
 type JournalOptions struct {
 	// Since leaves out the events before that time, by the clock of their machine.
 	Since time.Time
@@ -56,9 +56,9 @@ type MissingMachine struct {
 // The event problem comes again for each new cause of a problem. problem_solved comes only when the node sees
 // that the cause has gone, and not while something worse hides it.
 //
-// The events changed and change_failed are an audit log, in the journal of the node that received the request. They cover the
-// methods of Node that change members, data, secrets and applications; the HTTP requests that change a recipe; and the commands of
-// peer that do so. They do not cover a program's own recipe calls, nor plain keys.
+// The events changed and change_failed are an audit log, in the journal of the node that received the request. They
+// cover the methods of Node that change members, data, secrets and applications; the HTTP requests that change a
+// recipe; and the commands of peer that do so. They do not cover a program's own recipe calls, nor plain keys.
 func (n *Node) Journal(ctx context.Context, opts ...JournalOptions) (Journal, error) {
 	observe.WarnExtraOptions(opts, n.warn)
 	all, found, missing := n.reports.Journal(ctx, first(opts).Since, first(opts).All)

@@ -64,10 +64,10 @@ func (n *Node) invitationOf(i *pairing.Invitation) Invitation {
 	return shown
 }
 
-// InviteOptions says whom an invitation lets in. The zero value lets in the first machine that has the
+// InviteOptions specifies whom an invitation lets in. The zero value lets in the first machine that has the
 // code.
 type InviteOptions struct {
-	// Allow, if set, is asked before a machine that has the code gets anything. Show the applicant, and
+	// Allow, if set, is called before a machine that has the code gets anything. Show the applicant, and
 	// let an operator decide: a stranger who has seen the code could use it first. Allow is called at most
 	// once, on another goroutine, and must return when ctx is done. If it returns false, the invitation is
 	// over.
@@ -96,7 +96,7 @@ func (n *Node) Invite(ctx context.Context, opts ...InviteOptions) (Invitation, e
 	return n.invitationOf(i), n.core.Audit.Changing(ctx, "invite", "")(err)
 }
 
-// AcceptOptions says what Accept may do. The zero value is the safe default.
+// AcceptOptions specifies what Accept may do. The zero value is the safe default.
 type AcceptOptions struct {
 	// GiveUpData lets a node accept a code although it has data. The node then uses the other
 	// machine's data. Its old data is not deleted: it stays in DataDir, as [Pairing].Kept. If false,
@@ -119,7 +119,7 @@ type AcceptOptions struct {
 // locks. That brings back a machine that was off while the secret changed. Accept refuses a secret
 // that this machine has given up.
 //
-// If Accept is refused, the error wraps [ErrPairing], and its Problem says why, in words that suit
+// If Accept is refused, the error wraps [ErrPairing], and its Problem reports why, in words that suit
 // end users. A mistyped code does not count as one of the five allowed guesses. A node whose cluster
 // has other members must call [Node.Leave] first.
 func (n *Node) Accept(ctx context.Context, code string, opts ...AcceptOptions) error {

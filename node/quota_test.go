@@ -53,8 +53,8 @@ func TestQuotaAdvice(t *testing.T) {
 	}
 }
 
-// keepFull puts the value under new keys, and returns once the database is full. The puts continue until stop is called,
-// because a later commit may free enough pages for another write.
+// keepFull puts the value under new keys, and returns once the database is full. The puts continue until stop is
+// called, because a later commit may free enough pages for another write.
 func keepFull(t *testing.T, ctx context.Context, n *node.Node, value string) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var writer sync.WaitGroup

@@ -127,7 +127,7 @@ func (r Remote) WaitHealthy(ctx context.Context) error {
 
 // WaitSettled waits until [Node.Settled] would return nil in the remote node. Before you stop a node, use
 // [Remote.SafeToStop] instead. WaitSettled also waits for a node that has not been started yet. A node of an older
-// version says only whether it is ready. It returns the same errors as WaitReady.
+// version reports only whether it is ready. It returns the same errors as WaitReady.
 func (r Remote) WaitSettled(ctx context.Context) error {
 	return r.poll(ctx, func(ctx context.Context) error {
 		if err := r.checkReady(ctx); err != nil {
@@ -225,7 +225,8 @@ func (r Remote) post(ctx context.Context, path string, q, v any, mapErr func(*re
 	return r.fetch(ctx, http.MethodPost, path, bytes.NewReader(body), v, mapErr)
 }
 
-// fetch makes a request, and decodes the response into v, unless v is nil. mapErr converts a Problem response to the error.
+// fetch makes a request, and decodes the response into v, unless v is nil. mapErr converts a Problem response to the
+// error.
 func (r Remote) fetch(ctx context.Context, method, path string, body io.Reader, v any, mapErr func(*responseError) error) error {
 	resp, err := r.call(ctx, method, path, "", body)
 	if respErr := asProblemResponse(err); respErr != nil {

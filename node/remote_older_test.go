@@ -46,7 +46,7 @@ func TestRemoteOfOlderNode(t *testing.T) {
 	}
 }
 
-// Where the connection breaks, the error says that the node ended, and what to do: while the node is
+// Where the connection breaks, the error reports that the node ended, and what to do: while the node is
 // told much, and amid its response.
 func TestRemoteOfNodeThatEnds(t *testing.T) {
 	for name, serve := range map[string]http.HandlerFunc{

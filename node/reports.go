@@ -91,8 +91,8 @@ func truncateText(text string) string {
 	return strings.ToValidUTF8(text[:maxReportTextLen], "") + "…"
 }
 
-// A reporter sends a socket client's events and metrics to the node. It never blocks the client, and its goroutine runs only while
-// there is something to send.
+// A reporter sends a socket client's events and metrics to the node. It never blocks the client, and its goroutine runs
+// only while there is something to send.
 type reporter struct {
 	to    Remote
 	owner string

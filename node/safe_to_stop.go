@@ -15,7 +15,7 @@ import (
 const recheckDelay = 300 * time.Millisecond
 
 // SafeToStop returns nil if the cluster keeps its quorum and its files without this node, as
-// [MemberStatus].SafeToStop reports. Otherwise the error says why not; it wraps [ErrNoQuorum] if the node
+// [MemberStatus].SafeToStop reports. Otherwise the error reports why not; it wraps [ErrNoQuorum] if the node
 // has no quorum now. Call it before each stop of a rolling upgrade. It polls the other members twice, and
 // does not wait for them to recover.
 //
@@ -63,7 +63,8 @@ func (s Status) checkSafeToStop() error {
 	return nil
 }
 
-// serveSafeToStop has a path of its own, since an older node would ignore a new parameter of /readyz and respond with 200.
+// serveSafeToStop has a path of its own, since an older node would ignore a new parameter of /readyz and respond with
+// 200.
 func (c control) serveSafeToStop(w http.ResponseWriter, r *http.Request) {
 	if err := c.SafeToStop(r.Context()); err != nil {
 		http.Error(w, "not safe to stop: "+err.Error(), http.StatusServiceUnavailable)

@@ -190,7 +190,7 @@ func TestChangeSecret(t *testing.T) {
 }
 
 // A change is interrupted in round 2. Then a machine is off, which is named. The others continue without it, to
-// a secret that it has never had. It returns, and says why it is partitioned.
+// a secret that it has never had. It returns, and reports why it is partitioned.
 func TestChangeSecretWithout(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

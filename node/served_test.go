@@ -51,7 +51,7 @@ func clusterWithProxies(t *testing.T, many int) *nodetest.Machines {
 	return c
 }
 
-// The fifth machine does all that the others do, with the same configuration.
+// testProxyServes checks that a proxy node offers the full API, with the same configuration.
 func testProxyServes(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	n, voter := c.Node(4), c.Node(0)
@@ -92,8 +92,8 @@ func testProxyServes(t *testing.T, c *nodetest.Machines) {
 	})
 }
 
-// Other processes of a proxy node's machine use its etcd.sock as on each other machine: etcd's own
-// client, and etcd's own locks. Its member does not lead, and the writes get there all the same.
+// testProxySocket checks that etcd's own client and locks work on a proxy node's etcd.sock, although its upstream is
+// not the leader.
 func testProxySocket(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	for i := 4; i < 6; i++ {
@@ -150,7 +150,7 @@ func testProxySocket(t *testing.T, c *nodetest.Machines) {
 	}
 }
 
-// What a proxy node held is free at once after Close, and after a start of a process that was killed.
+// testProxyReleasesLocks checks that locks are free immediately after Close, and after the restart of a killed node.
 func testProxyReleasesLocks(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	locked := func(what string) {
@@ -178,8 +178,7 @@ func testProxyReleasesLocks(t *testing.T, c *nodetest.Machines) {
 	locked("killed")
 }
 
-// After its start a proxy node lets the next machine go only once all voters are there: its disk may
-// replace that of one.
+// testProxySettles checks that a proxy node settles only once all voters run: it might be a voter with a new disk.
 func testProxySettles(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	if err := c.Node(4).Settled(ctx); err != nil {
@@ -199,7 +198,7 @@ func testProxySettles(t *testing.T, c *nodetest.Machines) {
 	}
 }
 
-// A watch on a proxy node delivers each event once and in order, while members die and when the node gets a member.
+// testProxyWatch checks that each event arrives once and in order, while members die and when the node gets a member.
 func testProxyWatch(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	n := c.Node(4)
@@ -278,7 +277,7 @@ func testProxyWatch(t *testing.T, c *nodetest.Machines) {
 	}
 }
 
-// A proxy node whose serving member is cut off or dies continues with another one, with its lock.
+// testProxyFailover checks that a proxy node keeps its lock when its upstream is partitioned or dies.
 func testProxyFailover(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	n := c.Node(4)
@@ -317,8 +316,8 @@ func testProxyFailover(t *testing.T, c *nodetest.Machines) {
 	}
 }
 
-// A proxy node can remove a lost member, but not a running one, and sees the removal complete although another node takes the
-// place. It must run after testProxyWatch, which makes n5 the learner.
+// testProxyRemovesMember checks that a proxy node can remove a lost member but not a running one, and sees the removal
+// complete although another node takes the place. It must run after testProxyWatch, which makes n5 the learner.
 func testProxyRemovesMember(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	n, next := c.Restart(3), c.Restart(5) // n4 was a member before, so n6 becomes the next one

@@ -60,7 +60,7 @@ func (n *Node) RemoveSnapshot(ctx context.Context, name string) error {
 	return n.core.Audit.Changing(ctx, "snapshot rm", name)(n.backup.Remove(ctx, name))
 }
 
-// CheckSnapshot reads the whole file at path, a snapshot of this or any other etcd, and says what
+// CheckSnapshot reads the whole file at path, a snapshot of this or any other etcd, and reports what
 // it holds. The error wraps [ErrSnapshot] if the file is corrupt or truncated.
 func CheckSnapshot(path string) (SnapshotInfo, error) {
 	in, _, err := replace.CheckSnapshot(path)

@@ -34,7 +34,7 @@ type HungCallback struct {
 	Machine string    `json:"machine"` // the name of its node
 	Owner   string    `json:"owner"`   // the process, as in recipes.Options.Owner
 	Count   int       `json:"count"`   // how many hang
-	Since   time.Time `json:"since"`   // when the context of the oldest ended, by this machine's clock
+	Since   time.Time `json:"since"`   // when the context of the oldest was cancelled, by this machine's clock
 }
 
 // A SiteProblem is a problem with the machines that have it.

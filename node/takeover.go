@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/node/internal/takeover"
 )
 
-// TakeOverOptions says which machines are lost. The zero value only asks what would happen.
+// TakeOverOptions specifies which machines are lost. The zero value only asks what would happen.
 type TakeOverOptions struct {
 	// Lost has the names or node IDs of the lost machines, as [TakeOverReport.Lost] gives them. By
 	// setting it, an operator confirms that these machines are off. Never fill it in without asking an
@@ -38,20 +38,19 @@ type TakeOverReport struct {
 }
 
 // TakeOver lets this node continue alone with its data, after the machines that it needs for a majority
-// are permanently lost. Without Lost it changes nothing, and says what would happen or why it is
+// are permanently lost. Without Lost it changes nothing, and reports what would happen or why it is
 // refused.
 //
 // No program can tell a dead machine from a broken cable. If a machine that was called lost still runs,
 // there are two clusters, and one lock can have two holders. So an operator must have switched that
 // machine off.
 //
-// The node becomes the only voter of a new cluster, under a new node ID. Writes that it has not received
-// are lost: see [TakeOverReport].Heard. Your keys on leases are gone, and fences keep growing. The process loses what it holds, and
-// its calls wait. If anybody held a lock, nothing is served for that lock's TTL. Other machines join the
-// new cluster automatically. A lost machine that returns also joins, unless it has kept running. In that
-// case there are two sides, and the side that has written less stops with the problem "taken-over". On a
-// node that has stopped for this reason, [Node.GiveUpData] joins the other side, and TakeOver makes the
-// other side stop.
+// The node becomes the only voter of a new cluster, under a new node ID. Writes that it has not received are lost: see
+// [TakeOverReport].Heard. Your keys on leases are gone, and fences keep growing. The process loses what it holds, and
+// its calls wait. If anybody held a lock, nothing is served for that lock's TTL. Other machines join the new cluster
+// automatically. A lost machine that returns also joins, unless it has kept running. In that case there are two sides,
+// and the side that has written less stops with the problem "taken-over". On a node that has stopped for this reason,
+// [Node.GiveUpData] joins the other side, and TakeOver makes the other side stop.
 //
 // A lost machine must have been unreachable for 10 seconds; with Lost, TakeOver waits for that. Once the
 // member has stopped, ctx no longer cancels the call. A refusal wraps [ErrMembers], and nothing has changed.

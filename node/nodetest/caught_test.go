@@ -54,7 +54,7 @@ func writeAfterLockLoss(t *testing.T, v *nodetest.VirtualNode) {
 	write(h.Fence()) // without a look at h.Valid
 }
 
-// A test that should fail does, and says which seed it was and how to repeat
+// A test that should fail does, and reports which seed it was and how to repeat
 // it; no more seeds are started once a few have failed.
 func TestCaught(t *testing.T) {
 	if name := os.Getenv(asChild); name != "" {

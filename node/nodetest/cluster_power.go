@@ -19,10 +19,10 @@ func (m *Machines) Stop(i int) {
 	x.node = nil
 }
 
-// Kill stops these nodes at the same moment, as kill -9 would. Nothing that they send reaches another node any more. They
-// release no locks, so each stays held until its lease expires or its node restarts. They do not transfer leadership, and no
-// longer write their lease lists. The other nodes see closed connections, as after the death of a process. To simulate a machine
-// that stops responding, call [Machines.Isolate] first.
+// Kill stops these nodes at the same moment, as kill -9 would. Nothing that they send reaches another node any more.
+// They release no locks, so each stays held until its lease expires or its node restarts. They do not transfer
+// leadership, and no longer write their lease lists. The other nodes see closed connections, as after the death of a
+// process. To simulate a machine that stops responding, call [Machines.Isolate] first.
 //
 // Unlike after kill -9, the test's own goroutines continue: their contexts are cancelled, and their calls
 // return errors. The sockets and the lock file are cleaned up as in a normal shutdown.

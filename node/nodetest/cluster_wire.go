@@ -13,8 +13,9 @@ import (
 	"time"
 )
 
-// A raftNetwork carries the raft traffic between members. Each member has a TLS-terminating proxy, its tap, at its advertised
-// address. The tap identifies the caller by its certificate, so a node can be partitioned in both directions.
+// A raftNetwork carries the raft traffic between members. Each member has a TLS-terminating proxy, its tap, at its
+// advertised address. The tap identifies the caller by its certificate, so a node can be partitioned in both
+// directions.
 type raftNetwork struct {
 	mu          sync.Mutex
 	partitioned map[int]bool
@@ -205,7 +206,7 @@ func (n *raftNetwork) closeRelays(i int) {
 	}
 }
 
-// removeTap removes the tap of a member that has ended.
+// removeTap removes the tap of a member that has exited.
 func (n *raftNetwork) removeTap(i int) {
 	n.mu.Lock()
 	t := n.taps[i]

@@ -60,7 +60,7 @@ const (
 	NoSpace Fault = "no-space"
 )
 
-// Faults says how often things go wrong. Each rate is a probability between 0
+// Faults specifies how often things go wrong. Each rate is a probability between 0
 // and 1. A random decision is made for each call, each response of a watch, and
 // each watch that is opened. The sum of the rates should be at most 1.
 type Faults struct {
@@ -114,8 +114,8 @@ const (
 	atEvents                  // a response of a watch
 )
 
-// A decision selects the fault of one call. Each draws the same number of random values, so that a method's n-th decision does
-// not depend on the results of earlier ones.
+// A decision selects the fault of one call. Each draws the same number of random values, so that a method's n-th
+// decision does not depend on the results of earlier ones.
 type decision struct {
 	fault   Fault         // "" = none
 	after   bool          // Delay: delay the response instead of the request; Unknown: execute later

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// A link injects faults between one process and the server. A call waits while the process is paused, and fails if it is dead.
-// Then a fault is drawn. The call fails if there is no leader, and is otherwise executed. The response also waits during a pause,
-// and is lost if the process is dead.
+// A link injects faults between one process and the server. A call waits while the process is paused, and fails if it
+// is dead. Then a fault is drawn. The call fails if there is no leader, and is otherwise executed. The response also
+// waits during a pause, and is lost if the process is dead.
 type link struct {
 	v      *VirtualNode
 	name   string // names the process and its incarnation

@@ -99,7 +99,7 @@ func (p *Process) Crash() {
 	p.v.background.Go(func() {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()             // so that Close does not wait; it can release nothing anyway
-		p.recipes.Close(ctx) // its error only says that nothing was released
+		p.recipes.Close(ctx) // its error only reports that nothing was released
 		p.etcd.Close()
 	})
 	p.v.awaitIdle() // the process has now lost what it held; the rest of Close may finish later

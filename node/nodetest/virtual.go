@@ -20,8 +20,8 @@ const SeedVariable = "QUORATE_SEED"
 // maxFailedSeeds stops a run early, since one bug often makes all seeds fail.
 const maxFailedSeeds = 3
 
-// Virtual runs fn once for each seed from 1 to seeds, in subtests such as seed=1. Each run gets a fresh etcd server in virtual
-// time: the fake clock of testing/synctest.
+// Virtual runs fn once for each seed from 1 to seeds, in subtests such as seed=1. Each run gets a fresh etcd server in
+// virtual time: the fake clock of testing/synctest.
 //
 // fn runs inside a testing/synctest bubble, and must follow the rules of that package. In particular, every goroutine
 // that fn starts must end. When fn returns, the context of each simulated process of v is cancelled; see

@@ -17,9 +17,9 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// An Advertiser tracks the address that this node advertises; rule.go chooses it. If the choice changes, the node restarts
-// in-process. A node with data also starts without an address, and then advertises its former one. After Start has returned, the
-// state loop owns the fields.
+// An Advertiser tracks the address that this node advertises; rule.go chooses it. If the choice changes, the node
+// restarts in-process. A node with data also starts without an address, and then advertises its former one. After Start
+// has returned, the state loop owns the fields.
 type Advertiser struct {
 	Names *Names // set before the first call of Choose; may be nil
 
@@ -108,8 +108,8 @@ func foundingAddr(s bootstrap.State) netip.Addr {
 // Reset clears the address of a node that no longer advertises one.
 func (a *Advertiser) Reset() { a.adopt(candidate{}) }
 
-// DetectChange checks whether the advertised address is still right. It returns true if the node should move to an address
-// that the previous check had not found.
+// DetectChange checks whether the advertised address is still right. It returns true if the node should move to an
+// address that the previous check had not found.
 func (a *Advertiser) DetectChange() (moved bool) {
 	if !a.current.addr.IsValid() {
 		return false

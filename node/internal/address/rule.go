@@ -114,7 +114,8 @@ func (a *Advertiser) findBest() (candidate, error) {
 		return candidate{named[0], rankJoinEntry}, nil
 	}
 	best := a.findByRoute(slices.Concat(o.Seeds, others))
-	// If the own name has several addresses, the route chooses among them. systemd-resolved returns all of the machine's.
+	// If the own name has several addresses, the route chooses among them. systemd-resolved returns all of the
+	// machine's.
 	if len(named) > 1 && !slices.Contains(named, best.addr) {
 		if local := firstIn(named, hostaddr.Global()); local.IsValid() {
 			return candidate{local, rankRemembered}, nil

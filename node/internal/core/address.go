@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/node/internal/address"
 )
 
-// chooseAddress returns the address to advertise. ownName is the node's host name on the join list. If advertise names an
-// interface or a subnet without an address, a node that has no former address waits here.
+// chooseAddress returns the address to advertise. ownName is the node's host name on the join list. If advertise names
+// an interface or a subnet without an address, a node that has no former address waits here.
 func (c *Core) chooseAddress(ctx context.Context, find bootstrap.OwnAddr, search bootstrap.Search, ownName string) (netip.Addr, error) {
 	if c.Starting() {
 		c.address.Names = address.NewNames(find, search, ownName)

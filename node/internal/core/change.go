@@ -15,11 +15,11 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Change is the only way to change the data, secrets or address of a running node. It stops the components in change.Scope,
-// calls change.Apply, and starts them again.
+// Change is the only way to change the data, secrets or address of a running node. It stops the components in
+// change.Scope, calls change.Apply, and starts them again.
 //
-// Recipes and sockets stay usable, but their calls block during the change. Watches resume afterwards, or fail as compacted
-// if the data was replaced.
+// Recipes and sockets stay usable, but their calls block during the change. Watches resume afterwards, or fail as
+// compacted if the data was replaced.
 //
 // Like Start, Change does not wait for quorum. ctx limits only the steps before anything stops.
 //
@@ -53,8 +53,8 @@ func (c *Core) Change(ctx context.Context, change env.Change) error {
 	return c.restart(ctx, change)
 }
 
-// State returns the cached state file. Call it only from env.Change.Apply. It dates from the stop if the Change has stopped
-// the whole node, and otherwise from the last start.
+// State returns the cached state file. Call it only from env.Change.Apply. It dates from the stop if the Change has
+// stopped the whole node, and otherwise from the last start.
 func (c *Core) State() bootstrap.State { return c.state }
 
 // restart stops the whole node, applies the change, and starts the node again in-process.
@@ -95,8 +95,8 @@ func (c *Core) restart(ctx context.Context, change env.Change) error {
 	return applyErr
 }
 
-// restartMember restores a single node. change.Apply commits the restore by writing the new etcd cluster ID to the state
-// file. Without that commit, the member restarts on the old data.
+// restartMember restores a single node. change.Apply commits the restore by writing the new etcd cluster ID to the
+// state file. Without that commit, the member restarts on the old data.
 func (c *Core) restartMember(change env.Change) error {
 	ctx := context.WithoutCancel(c.Life)
 	err := c.Router.ReplaceHistory(func() error {
@@ -133,7 +133,8 @@ func (c *Core) restartMember(change env.Change) error {
 
 // ChangeAsync runs Change on a goroutine that Close waits for, and passes the result to done, which may be nil.
 //
-// Only the state loop and the cluster RPC handlers may call it. Close stops them first, so no goroutine starts while it waits.
+// Only the state loop and the cluster RPC handlers may call it. Close stops them first, so no goroutine starts while it
+// waits.
 func (c *Core) ChangeLater(change env.Change, done func(error)) {
 	c.tasks.Go(func() {
 		err := c.Change(c.Life, change)
@@ -172,8 +173,8 @@ func (c *Core) lockAll(ctx context.Context) (unlock func(), err error) {
 	return unlock, nil
 }
 
-// revokeTimeout limits how long a restart waits for callbacks to return, so that it can revoke their leases. It can be short:
-// an unrevoked lease either expires, or is in data that the node stops using.
+// revokeTimeout limits how long a restart waits for callbacks to return, so that it can revoke their leases. It can be
+// short: an unrevoked lease either expires, or is in data that the node stops using.
 const revokeTimeout = 200 * time.Millisecond
 
 // revokeHolds releases this node's locks and other claims, and notifies their holders.
@@ -183,8 +184,8 @@ func (c *Core) revokeHolds(ctx context.Context) {
 	_ = c.Clients.releaseAll(ctx) // an error means only that a lease was not revoked
 }
 
-// suspend stops the state loop, the driver, the member, gossip and the cluster RPC. After an error, the member may still be
-// writing to its directory.
+// suspend stops the state loop, the driver, the member, gossip and the cluster RPC. After an error, the member may
+// still be writing to its directory.
 func (c *Core) suspend() error {
 	c.cancel()
 	c.loop.Wait()
@@ -199,7 +200,9 @@ func (c *Core) suspend() error {
 			c.state = cl.Member.State()
 		}
 	}
-	// A member that has died cannot start again on the same data in this process. After such a death the restart can continue only if the member was removed from the cluster or its data is corrupt. In both cases the node gets new data.
+	// A member that has died cannot start again on the same data in this process. After such a death the restart can
+	// continue only if the member was removed from the cluster or its data is corrupt. In both cases the node gets new
+	// data.
 	died, err := c.Runner.stop(context.Background())
 	getsNewData := died && (errors.Is(err, embed.ErrRemoved) || errors.Is(err, embed.ErrDamaged))
 	if err != nil && !getsNewData {
@@ -244,8 +247,8 @@ func (c *Core) failRestart(err error) error {
 	return err
 }
 
-// rekey switches to the secrets in paired.json without stopping the member. The caller holds changeMu, and must restart the
-// node after an error, since some components may still use the old secrets.
+// rekey switches to the secrets in paired.json without stopping the member. The caller holds changeMu, and must restart
+// the node after an error, since some components may still use the old secrets.
 //
 // If an old secret is no longer trusted, rekey closes every connection with another node, because any of them may have
 // been authenticated with that secret. No lease expires and the raft leader does not change, since the connections are
@@ -272,8 +275,8 @@ func (c *Core) rekey() error {
 	if err := errors.Join(cl.RPC.Retrust(server, disconnect), cl.Gossip.Rekey(key[:], c.Identity.GossipSecrets())); err != nil {
 		return err
 	}
-	// Member is also nil while a member is starting, perhaps with the old certificates. State.Started is set before any start,
-	// so if it is false, the next member will read the new ones.
+	// Member is also nil while a member is starting, perhaps with the old certificates. State.Started is set before any
+	// start, so if it is false, the next member will read the new ones.
 	if m := c.Member(); m != nil {
 		return m.Retrust(disconnect)
 	} else if cl.Member.State().Started {

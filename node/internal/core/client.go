@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// startClient starts member discovery for node.Config.Client. A client runs neither gossip nor a cluster RPC server, so no
-// other node knows it.
+// startClient starts member discovery for node.Config.Client. A client runs neither gossip nor a cluster RPC server, so
+// no other node knows it.
 func (c *Core) startClient() error {
 	list, err := c.cfg.JoinList()
 	if err != nil {

@@ -19,8 +19,8 @@ import (
 // closeOverhead is how long Close may take beyond CloseTimeout. Most of it is for stopping the member.
 const closeOverhead = env.StopTimeout + 5*time.Second
 
-// closeWithTimeout bounds close, because an in-process read waits for the disk regardless of its context. After a timeout,
-// close continues in the background.
+// closeWithTimeout bounds close, because an in-process read waits for the disk regardless of its context. After a
+// timeout, close continues in the background.
 func (c *Core) closeWithTimeout() error {
 	c.Clients.Own.Drain(c.Life) // this process's handlers finish, while their results can still be stored
 	c.parts.Closing()           // it has its own time limit
@@ -86,8 +86,8 @@ func (c *Core) stopMember() error {
 	return errors.Join(errs...)
 }
 
-// kill simulates the death of the process: it releases nothing, and the test has closed Hook.Gate, so no peer is notified.
-// The files stay as they are, including the lease list that the next start revokes.
+// kill simulates the death of the process: it releases nothing, and the test has closed Hook.Gate, so no peer is
+// notified. The files stay as they are, including the lease list that the next start revokes.
 func (c *Core) kill() {
 	c.closeOnce.Do(func() {
 		c.Clients.leases.Freeze()
@@ -120,8 +120,9 @@ func (c *Core) Close() error {
 	return err
 }
 
-// awaitAbortedMember reports whether a member whose start was cancelled exits in time, which takes milliseconds on a new
-// directory. Removing its files earlier would crash it, and a crashed member stays in memory until the process exits.
+// awaitAbortedMember reports whether a member whose start was cancelled exits in time, which takes milliseconds on a
+// new directory. Removing its files earlier would crash it, and a crashed member stays in memory until the process
+// exits.
 func (c *Core) awaitAbortedMember() bool {
 	cleared := embed.Clearing(c.Dir.Member())
 	if cleared == nil {

@@ -46,8 +46,8 @@ type Core struct {
 	Clients *Clients
 	Files   Files
 
-	// SawVoters is set once a proxy node has seen enough voters, all of them running. [Core.Settled] then does not wait for a
-	// local member.
+	// SawVoters is set once a proxy node has seen enough voters, all of them running. [Core.Settled] then does not wait
+	// for a local member.
 	SawVoters atomic.Bool
 
 	owner       env.Owner
@@ -95,7 +95,8 @@ type Parts struct {
 	Records func(context.Context, []byte) []byte
 	// Packet is called for each packet on the gossip port, and reports whether it has handled it.
 	Packet func(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool
-	// Connect returns the route to remote members. In a cluster it is called at each start and restart, before the driver starts.
+	// Connect returns the route to remote members. In a cluster it is called at each start and restart, before the
+	// driver starts.
 	Connect func(*bootstrap.Asker) env.Route
 	// Remove is called if a client of etcd wants to remove the member with that raft ID.
 	Remove func(context.Context, uint64) error
@@ -112,7 +113,8 @@ type Parts struct {
 	Loops []func(context.Context)
 	// Closing is called early in Core.Close, while the node still works. Closing must set its own timeout.
 	Closing func()
-	// Close undoes Open, and may be called twice. HTTP callers have had Config.CloseTimeout to release their holds by then.
+	// Close undoes Open, and may be called twice. HTTP callers have had Config.CloseTimeout to release their holds by
+	// then.
 	Close func()
 
 	// Urgent and Minor return the features' problems, and must not block. The status lists the urgent problems near its
@@ -173,9 +175,9 @@ func (c *Core) Ready(ctx context.Context) error {
 	}
 }
 
-// Probe is like Ready, but for callers with a short timeout, which a slow member's quorum check might exceed. For such a
-// member it relies on Router's last result. That is recent enough: a slow member makes linearizable reads continuously, and
-// records quorum loss if one takes three seconds.
+// Probe is like Ready, but for callers with a short timeout, which a slow member's quorum check might exceed. For such
+// a member it relies on Router's last result. That is recent enough: a slow member makes linearizable reads
+// continuously, and records quorum loss if one takes three seconds.
 func (c *Core) Probe(ctx context.Context) error {
 	if m := c.Member(); m != nil && m.Slow() {
 		if fact, _ := c.Router.Majority(); fact.Lost == nil {
@@ -185,9 +187,9 @@ func (c *Core) Probe(ctx context.Context) error {
 	return c.Ready(ctx)
 }
 
-// AwaitService waits until the member serves requests after a restore or a take-over, so that a script's next command finds
-// the node ready. A single member elects itself in milliseconds. A timeout is only logged, because the status already reports
-// a hung disk.
+// AwaitService waits until the member serves requests after a restore or a take-over, so that a script's next command
+// finds the node ready. A single member elects itself in milliseconds. A timeout is only logged, because the status
+// already reports a hung disk.
 func (c *Core) AwaitService() {
 	ctx, cancel := context.WithTimeout(c.Life, env.StopTimeout)
 	defer cancel()

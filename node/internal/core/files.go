@@ -190,8 +190,8 @@ func (f *Files) awaitSettled(ctx context.Context) error {
 	return err
 }
 
-// soleHolders returns the machines that have the only replica of some files. A machine's keys outlive it by a TTL, so only
-// reachable machines count.
+// soleHolders returns the machines that have the only replica of some files. A machine's keys outlive it by a TTL, so
+// only reachable machines count.
 func (f *Files) soleHolders(all []diagnosis.Member) map[string]files.Sole {
 	var running map[string]bool
 	return f.Soles(func(id string) bool {
@@ -207,7 +207,8 @@ func (f *Files) soleHolders(all []diagnosis.Member) map[string]files.Sole {
 	})
 }
 
-// annotateMembers marks sole holders as unsafe to stop, since raft does not replicate files, and records what this node lacks.
+// annotateMembers marks sole holders as unsafe to stop, since raft does not replicate files, and records what this node
+// lacks.
 func (f *Files) annotateMembers(all []diagnosis.Member) {
 	soles := f.soleHolders(all)
 	for i := range all {

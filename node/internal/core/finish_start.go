@@ -115,7 +115,7 @@ func uniquePeerURL(m *embed.Member, url string) string {
 	return url
 }
 
-// revokePeerLeases revokes the leases of another node's process that has ended.
+// revokePeerLeases revokes the leases of another node's process that has exited.
 func (c *Core) revokePeerLeases(ctx context.Context, e bootstrap.Ended) error {
 	if c.Phase() != diagnosis.Running {
 		return errors.New("this node is starting, or closed")

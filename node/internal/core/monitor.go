@@ -11,25 +11,24 @@ import (
 	"github.com/quorate/quorate/node/internal/diagnosis"
 )
 
-// A monitor has what the state loop notes of this node and the others, for the status.
+// A monitor holds the state loop's observations, for the status.
 type monitor struct {
 	reporter      diagnosis.Reporter
-	names         diagnosis.Names         // of the members, for the log
-	proxies       diagnosis.ProxyTracker  // that this node has seen
-	outages       diagnosis.OutageTracker // of the other members that do not work
-	exchange      diagnosis.Exchange      // the problems that this node tells, and has read
-	cpu           cpuSampler              // whether the process gets CPU time
-	leaderKnown   diagnosis.Stopwatch     // since when a raft leader has been known
-	leaderless    diagnosis.Stopwatch     // since when the member has known no leader
-	lastHeartbeat atomic.Int64            // when the state loop last ran, in nanoseconds since processStart
+	names         diagnosis.Names // of the members, for the log
+	proxies       diagnosis.ProxyTracker
+	outages       diagnosis.OutageTracker
+	exchange      diagnosis.Exchange
+	cpu           cpuSampler
+	leaderKnown   diagnosis.Stopwatch
+	leaderless    diagnosis.Stopwatch
+	lastHeartbeat atomic.Int64 // of the state loop, in nanoseconds since processStart
 
-	crashLoop   atomic.Pointer[diagnosis.CrashLoop] // that the journal showed at the start
-	clockSkewed atomic.Bool                         // the last status had that problem
+	crashLoop   atomic.Pointer[diagnosis.CrashLoop] // detected in the journal at startup
+	clockSkewed atomic.Bool                         // in the last status
 }
 
 var processStart = time.Now()
 
-// heartbeat notes that the state loop runs.
 func (m *monitor) heartbeat() { m.lastHeartbeat.Store(int64(time.Since(processStart))) }
 
 // loopAge returns how long ago the state loop last ran.
@@ -37,7 +36,6 @@ func (m *monitor) loopAge() time.Duration {
 	return time.Since(processStart) - time.Duration(m.lastHeartbeat.Load())
 }
 
-// observeLeader records since when a leader has been known, or since when none has been known.
 func (m *monitor) observeLeader(member *embed.Member) {
 	hasLeader := member != nil && member.Status().Leader != 0
 	m.leaderKnown.Set(hasLeader)
@@ -55,8 +53,8 @@ func (m *monitor) addTo(f *diagnosis.Facts) {
 // fetchTimeout is the timeout of a request for another node's problems.
 const fetchTimeout = 5 * time.Second
 
-// exchangeProblems tells the other nodes this node's problems, and begins to fetch their changed ones.
-// Only the state loop calls it. The status has the facts f.
+// exchangeProblems publishes this node's problems, and starts to fetch the peers' changed ones. Only the state loop
+// calls it.
 func (c *Core) exchangeProblems(ctx context.Context, f diagnosis.Facts, s diagnosis.Status) {
 	c.monitor.outages.Observe(f)
 	c.monitor.clockSkewed.Store(s.HasClockSkew())
@@ -91,23 +89,22 @@ func fetchReport(ctx context.Context, asker *bootstrap.Asker, s diagnosis.Source
 
 // awaitReports waits until the state loop has fetched the problems that the other nodes announce, or ctx is done.
 func (c *Core) awaitReports(ctx context.Context) {
-	_ = wait.Until(ctx, func() (bool, <-chan struct{}, error) { // the status says what is unread
+	_ = wait.Until(ctx, func() (bool, <-chan struct{}, error) { // the status shows what was not fetched
 		f := c.Facts()
 		current, fetched := c.monitor.exchange.UpToDate(f.Sources(f.Members()), f.Now)
 		return current, fetched, nil
 	})
 }
 
-// gossipDigest returns what gossip says of this node's problems.
 func (m *monitor) gossipDigest() string {
 	return diagnosis.ShortDigest(m.exchange.LocalReport().Own.Digest)
 }
 
-// problemDigests returns what this node's answers say of its page.
+// problemDigests returns the digests that this node's cluster RPC responses carry.
 func (m *monitor) problemDigests() (own, relays string) {
 	p := m.exchange.LocalReport()
 	return p.Own.Digest, p.Relays
 }
 
-// serveProblems answers another node that asks for this node's page.
+// serveProblems handles a peer's request for this node's problem report.
 func (m *monitor) serveProblems() []byte { return m.exchange.LocalReport().Encode(time.Now()) }

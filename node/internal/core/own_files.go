@@ -137,8 +137,8 @@ func (w *fileWatcher) checkGuard() *problem.Problem {
 		Do:  "restart the program under peer guard when convenient"}
 }
 
-// checkDescriptors reports file descriptor exhaustion. Existing connections keep working, so nothing else would explain why
-// files, snapshots and new connections fail.
+// checkDescriptors reports file descriptor exhaustion. Existing connections keep working, so nothing else would explain
+// why files, snapshots and new connections fail.
 func checkDescriptors() *problem.Problem {
 	f, err := os.Open(os.DevNull)
 	f.Close()

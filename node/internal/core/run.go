@@ -22,8 +22,8 @@ const (
 	loopStallTimeout = 15 * time.Second
 )
 
-// run is the state loop: it turns status changes into events, renews certificates, and stops the node if the member dies.
-// Healthy checks its heartbeat.
+// run is the state loop: it turns status changes into events, renews certificates, and stops the node if the member
+// dies. Healthy checks its heartbeat.
 func (c *Core) run(ctx context.Context) {
 	t := time.NewTicker(loopInterval)
 	defer t.Stop()
@@ -136,16 +136,16 @@ func (c *Core) membershipPersisted() bool {
 }
 
 // A member that dies with embed.ErrDamaged may have a rolled-back disk. The leader's first message kills such a member,
-// perhaps before the peers were polled. So the node waits for their responses before it stops. If they confirm the rollback,
-// it keeps running in the phase Blocked, and reports the cause.
+// perhaps before the peers were polled. So the node waits for their responses before it stops. If they confirm the
+// rollback, it keeps running in the phase Blocked, and reports the cause.
 const (
 	minDiskCheckDelay = 3 * time.Second
 	diskCheckTimeout  = 10 * time.Second // if no peer responds
 	diskCheckInterval = 100 * time.Millisecond
 )
 
-// diskCheckFinished reports whether the peers were polled after the member died without blocking this node, or the check
-// has timed out.
+// diskCheckFinished reports whether the peers were polled after the member died without blocking this node, or the
+// check has timed out.
 func (c *Core) diskCheckFinished(died time.Time) bool {
 	age := time.Since(died)
 	if c.Runner.Damage() != "" { // the driver is about to block this node

@@ -19,8 +19,8 @@ import (
 	"github.com/quorate/quorate/node/internal/fallback"
 )
 
-// A Runner is the only code that starts and stops the local member. It implements [bootstrap.Member]. In a cluster the driver
-// calls it, and on a single node Start does.
+// A Runner is the only code that starts and stops the local member. It implements [bootstrap.Member]. In a cluster the
+// driver calls it, and on a single node Start does.
 type Runner struct {
 	core   *Core
 	router *clientslot.Slot
@@ -129,8 +129,8 @@ func (r *Runner) startMember(ctx context.Context, c embed.Config) error {
 		r.Socket.Reclaim()
 		return r.core.withAdvice(err)
 	}
-	// A member that was removed while it was down may have closed its socket already. The driver must see that as an exit,
-	// not as a failed start.
+	// A member that was removed while it was down may have closed its socket already. The driver must see that as an
+	// exit, not as a failed start.
 	if err := r.core.Sockets.Protect(r.core.Sockets.Etcd); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.Stop(ctx)
 		return err
@@ -148,8 +148,8 @@ func (r *Runner) startMember(ctx context.Context, c embed.Config) error {
 	return nil
 }
 
-// recordFatalStart makes the node stop if the member crashed during its start, so that no other can start in this process.
-// A corrupt or removed member gets a new directory, so its node continues.
+// recordFatalStart makes the node stop if the member crashed during its start, so that no other can start in this
+// process. A corrupt or removed member gets a new directory, so its node continues.
 func (r *Runner) recordFatalStart(err error) {
 	if errors.Is(err, embed.ErrDamaged) || errors.Is(err, embed.ErrRemoved) {
 		return
@@ -187,8 +187,8 @@ func (r *Runner) Stop(ctx context.Context) error {
 	return err
 }
 
-// stop stops the member. After a timeout the next call waits for it again, because its directory must not be touched until
-// it has exited. died reports that it had already failed.
+// stop stops the member. After a timeout the next call waits for it again, because its directory must not be touched
+// until it has exited. died reports that it had already failed.
 func (r *Runner) stop(ctx context.Context) (died bool, err error) {
 	m := r.detachMember()
 	if m == nil {
@@ -203,7 +203,8 @@ func (r *Runner) stop(ctx context.Context) (died bool, err error) {
 	return false, nil
 }
 
-// detachMember removes the member from the router, so that requests wait for the next one. It returns the member to stop.
+// detachMember removes the member from the router, so that requests wait for the next one. It returns the member to
+// stop.
 func (r *Runner) detachMember() *embed.Member {
 	r.mu.Lock()
 	m := r.member

@@ -31,8 +31,9 @@ type walReader func(at []uint64) (memberdir.Directory, bool)
 
 func (r *Runner) setWALReader(reader walReader) { r.walReader.Store(&reader) }
 
-// preserveHistory keeps the committed entries visible to peers until a starting member has replayed its WAL. It reports the
-// last index as unknown meanwhile, since a stale one would look like lost entries. Call started with the new member.
+// preserveHistory keeps the committed entries visible to peers until a starting member has replayed its WAL. It reports
+// the last index as unknown meanwhile, since a stale one would look like lost entries. Call started with the new
+// member.
 func (r *Runner) preserveHistory() (started func(*embed.Member)) {
 	var before memberdir.Directory
 	var known bool
@@ -111,8 +112,8 @@ func (r *Runner) salvage(data *bootstrap.MemberData) {
 	data.List = salvaged.List
 }
 
-// checkDatabase detects an empty or missing database beside a WAL. Starting the member would too, but by then the node has
-// advertised its WAL, and a peer that took over may have stopped because of it.
+// checkDatabase detects an empty or missing database beside a WAL. Starting the member would too, but by then the node
+// has advertised its WAL, and a peer that took over may have stopped because of it.
 //
 // A former member is not checked: it may have crashed while moving its data aside.
 func (r *Runner) checkDatabase(d memberdir.Directory) error {
@@ -129,8 +130,8 @@ func (r *Runner) checkDatabase(d memberdir.Directory) error {
 	return nil
 }
 
-// survivesCorruption reports whether the node keeps running after err, to heal or to report which machine has the data. A
-// missing file is not corruption: its disk may just not be mounted.
+// survivesCorruption reports whether the node keeps running after err, to heal or to report which machine has the data.
+// A missing file is not corruption: its disk may just not be mounted.
 func (c *Core) survivesCorruption(err error) bool {
 	cfg := c.Config()
 	if !errors.Is(err, embed.ErrDamaged) || errors.Is(err, embed.ErrRestartProcess) || cfg.NoHeal || len(cfg.Join) == 0 {
@@ -240,8 +241,8 @@ func (r *Runner) Alarm(ctx context.Context, raise bool, outliers []bootstrap.Raf
 	return nil
 }
 
-// disarmCorruptAlarms disarms the selected CORRUPT alarms, and returns the members that still have one. The ID is 0 if it is
-// unknown which member is corrupt.
+// disarmCorruptAlarms disarms the selected CORRUPT alarms, and returns the members that still have one. The ID is 0 if
+// it is unknown which member is corrupt.
 func disarmCorruptAlarms(ctx context.Context, m *embed.Member, shouldDisarm func(id uint64) bool) (remaining []bootstrap.RaftID, err error) {
 	if !isCorrupt(m) {
 		return nil, nil
@@ -271,8 +272,8 @@ func (r *Runner) Unsound(damage string, _ bool) {
 	}
 }
 
-// beforeRaftSnapshot runs a driver round before a raft snapshot replaces the data. The driver stops the member if it has
-// writes that the leader lacks.
+// beforeRaftSnapshot runs a driver round before a raft snapshot replaces the data. The driver stops the member if it
+// has writes that the leader lacks.
 func (c *Core) beforeRaftSnapshot(ctx context.Context) {
 	if c.Cluster() != nil {
 		c.AskOthers(ctx, time.Now(), refreshTimeout)

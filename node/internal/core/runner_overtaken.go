@@ -39,13 +39,13 @@ func (r *Runner) waitsAfterBoot() bool {
 	return !loopbackCluster && !r.everStarted.Load()
 }
 
-// EndHolds immediately notifies all holders that their locks are lost. Otherwise they would rely on them for the rest of a
-// TTL, while the other cluster grants the same locks.
+// EndHolds immediately notifies all holders that their locks are lost. Otherwise they would rely on them for the rest
+// of a TTL, while the other cluster grants the same locks.
 func (r *Runner) EndHolds(end bool) {
 	switch c := r.core; {
 	case c.Starting(): // nothing is held yet
 	case end:
-		_ = c.Clients.releaseAll(wait.CanceledContext()) // its error only says that it did not wait
+		_ = c.Clients.releaseAll(wait.CanceledContext()) // its error only reports that it did not wait
 	default:
 		c.Clients.Resume()
 	}

@@ -10,7 +10,8 @@ import (
 	"github.com/quorate/quorate/node/internal/fallback"
 )
 
-// SetRemote routes requests over u. The local member is used again when u is nil, or once it is ready and cause is None.
+// SetRemote routes requests over u. The local member is used again when u is nil, or once it is ready and cause is
+// None.
 func (r *Runner) SetRemote(u *clientslot.Uplink, cause fallback.Cause) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 // suspectWakeDelay is the wake-up delay from which the sampler reads the scheduler's statistics.
 const suspectWakeDelay = 10 * time.Millisecond
 
-// A cpuSampler detects CPU starvation by how late the state loop, which owns it, wakes for its ticks. Only time spent waiting
-// counts, so that logging to a slow disk is not mistaken for a busy CPU.
+// A cpuSampler detects CPU starvation by how late the state loop, which owns it, wakes for its ticks. Only time spent
+// waiting counts, so that logging to a slow disk is not mistaken for a busy CPU.
 type cpuSampler struct {
 	diagnosis.Samples
 
@@ -60,7 +60,8 @@ func (s *cpuSampler) afterWake() {
 	s.Add(sample)
 }
 
-// threadTimes returns how long this process's threads have run, and have waited for a CPU. Both are zero except on Linux.
+// threadTimes returns how long this process's threads have run, and have waited for a CPU. Both are zero except on
+// Linux.
 func threadTimes() (ran, waited time.Duration) {
 	threads, _ := os.ReadDir("/proc/self/task")
 	for _, t := range threads {

@@ -84,8 +84,8 @@ func (c *Core) Machines() int {
 	return max(diagnosis.CountMachines(c.Status().Members), listed)
 }
 
-// The status on the control socket must be current. The driver polls only every few seconds, and gossip is as slow to notice
-// a failure, so without a refresh a node that was just killed would be shown as running.
+// The status on the control socket must be current. The driver polls only every few seconds, and gossip is as slow to
+// notice a failure, so without a refresh a node that was just killed would be shown as running.
 const (
 	maxResponseAge = 250 * time.Millisecond
 	refreshTimeout = 1250 * time.Millisecond // one request may take a second

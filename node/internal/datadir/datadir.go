@@ -19,7 +19,7 @@
 //	peer.sock           the control socket, unless it is elsewhere
 //
 // A node stops using its data in three cases: it is reset, it joins another cluster by pairing, or its pairing is
-// undone. names.go says which of these files are then moved aside, and which stay.
+// undone. layout.go defines which of these files are then moved aside, and which stay.
 package datadir
 
 import (

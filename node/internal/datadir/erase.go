@@ -106,7 +106,8 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 	return e, nil
 }
 
-// addOwnerMarker checks the owner marker of dir, and reports whether there is one. Markers are deleted after what they mark.
+// addOwnerMarker checks the owner marker of dir, and reports whether there is one. Markers are deleted after what they
+// mark.
 func (e *Erasure) addOwnerMarker(dir string) (marked bool) {
 	if e.ownerErr == nil {
 		e.ownerErr = e.dir.checkOwnerMarker(dir)
@@ -119,8 +120,8 @@ func (e *Erasure) addOwnerMarker(dir string) (marked bool) {
 	return marked
 }
 
-// addExternalFiles adds the contents of Files.Dir. The node does not record that directory, so an operator may name the wrong
-// one. It needs evidence that it is a node's: an owner marker, or a version's file list.
+// addExternalFiles adds the contents of Files.Dir. The node does not record that directory, so an operator may name the
+// wrong one. It needs evidence that it is a node's: an owner marker, or a version's file list.
 func (e *Erasure) addExternalFiles(dir string) {
 	own, left := e.partition(dir, matchFileSets)
 	e.Left = append(e.Left, left...)
@@ -174,7 +175,8 @@ func (e *Erasure) locateWAL() error {
 	return nil
 }
 
-// addRetainedWAL adds the WAL of retained data. Its name is unique, so it is the node's even in a directory that the node has left.
+// addRetainedWAL adds the WAL of retained data. Its name is unique, so it is the node's even in a directory that the
+// node has left.
 func (e *Erasure) addRetainedWAL(name string) {
 	dirs := []string{e.dir.WAL, e.dir.WALBeforeReset()}
 	if s, ok := stateAt(e.dir.join(name)); ok {
@@ -189,8 +191,8 @@ func (e *Erasure) addRetainedWAL(name string) {
 	}
 }
 
-// addMemberData adds a file or directory that only the member uses. Operators may link or mount parts of it on other disks.
-// Such a location stays, and loses only the member's files.
+// addMemberData adds a file or directory that only the member uses. Operators may link or mount parts of it on other
+// disks. Such a location stays, and loses only the member's files.
 func (e *Erasure) addMemberData(path string, parentDeleted bool) {
 	fi, err := os.Stat(path)
 	external := err == nil && fi.IsDir() && isLinkOrMount(path)
@@ -261,8 +263,8 @@ func (e *Erasure) addMatching(dir string, match matcher) {
 	e.Paths, e.Left = append(e.Paths, own...), append(e.Left, left...)
 }
 
-// partition splits the entries of dir into the node's and the rest, without following links. A directory is the node's if
-// it is not empty and holds nothing else.
+// partition splits the entries of dir into the node's and the rest, without following links. A directory is the node's
+// if it is not empty and holds nothing else.
 func (e *Erasure) partition(dir string, match matcher) (own, left []string) {
 	for _, f := range e.readDir(dir) {
 		if f.Name() == ownerName { // see addOwnerMarker

@@ -43,8 +43,8 @@ func LockFiles(dir string) (unlock func(), err error) {
 	}, nil
 }
 
-// retainedFilesPaths returns the files directory, and where in it the files of that retained data go. They stay inside it,
-// because it may be a separate disk.
+// retainedFilesPaths returns the files directory, and where in it the files of that retained data go. They stay inside
+// it, because it may be a separate disk.
 func (d Dir) retainedFilesPaths(kept string) (current, aside string) {
 	current = cmp.Or(d.FilesAt, d.Files())
 	return current, filepath.Join(current, "."+kept)

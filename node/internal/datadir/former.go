@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// formerName is the subdirectory for snapshots of other data, which would disturb the schedule: a new snapshot is due only
-// above the highest revision. Former snapshots can be listed and restored, and only an operator deletes them.
+// formerName is the subdirectory for snapshots of other data, which would disturb the schedule: a new snapshot is due
+// only above the highest revision. Former snapshots can be listed and restored, and only an operator deletes them.
 const formerName = "former"
 
 // ForeignSnapshots returns the snapshots that cannot belong to data at this revision: those with a higher revision, and

@@ -45,7 +45,7 @@ func (d Dir) Guarded() (bool, error) {
 func (d Dir) OpenAlive() (*os.File, error) { return os.Open(d.join(aliveName)) }
 
 // LockAlive opens and locks the file "alive". Success proves that the process which wrote the file has
-// ended. LockAlive does not wait: the error is ErrProcessAlive while a process has the lock.
+// exited. LockAlive does not wait: the error is ErrProcessAlive while a process has the lock.
 func (d Dir) LockAlive() (*os.File, error) {
 	f, err := os.OpenFile(d.join(aliveName), os.O_RDWR, 0)
 	if errors.Is(err, unix.EROFS) { // a failing disk turns read-only; O_RDWR comes first, as NFS locks may need it

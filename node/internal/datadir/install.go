@@ -145,8 +145,8 @@ func (d Dir) NextLog() string {
 // NextReady reports whether the new data of a restore is completely written.
 func (d Dir) NextReady() bool { return exists(filepath.Join(d.Next(), manifestName)) }
 
-// CommitRestore makes the new data, with these etcd IDs, the node's own. From then on the old data must not be used, and
-// Install does the rest. It returns the name under which the old data will be retained, or "" if there is none.
+// CommitRestore makes the new data, with these etcd IDs, the node's own. From then on the old data must not be used,
+// and Install does the rest. It returns the name under which the old data will be retained, or "" if there is none.
 func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time) (kept string, err error) {
 	kept = d.newRetainedName(state.EtcdCluster, now)
 	manifest, err := json.Marshal(restoreManifest{Format: manifestFormat, Cluster: strconv.FormatUint(cluster, 16), Kept: kept})

@@ -14,9 +14,10 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// expiringPolicies are the names of the marker files that allow the node to delete retained data. Data without one stays:
-// if the marker could not be written, and after a reset, a restore or a take-over. The marker is in the member's directory,
-// and moves with it. It has one line, "1 SEQ"; the sequence number orders retained data, since clocks can go back.
+// expiringPolicies are the names of the marker files that allow the node to delete retained data. Data without one
+// stays: if the marker could not be written, and after a reset, a restore or a take-over. The marker is in the member's
+// directory, and moves with it. It has one line, "1 SEQ"; the sequence number orders retained data, since clocks can go
+// back.
 var expiringPolicies = []rules.Keep{rules.KeepHealed, rules.KeepRemoved, rules.KeepEmpty}
 
 // disputedName is an empty file that overrules such a marker.
@@ -90,8 +91,8 @@ func (d Dir) readRetention(name string) retention {
 	return r
 }
 
-// PruneRetained deletes the retained data of that cluster for which [rules.Expired] is true. The member that runs now must
-// have a full replica of that cluster's data.
+// PruneRetained deletes the retained data of that cluster for which [rules.Expired] is true. The member that runs now
+// must have a full replica of that cluster's data.
 func (d Dir) PruneRetained(cluster uint64) error {
 	var all []retention
 	for _, name := range namesWithPrefix(d.Path, retainedPrefixFor(cluster)) {

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// leftName is a marker beside that of [rules.KeepRemoved]: the member left at its own request. It identifies the member's
-// last committed entry by index, term and checksum. Older versions ignore it.
+// leftName is a marker beside that of [rules.KeepRemoved]: the member left at its own request. It identifies the
+// member's last committed entry by index, term and checksum. Older versions ignore it.
 const (
 	leftName   = "left"
 	leftFormat = "1 %d %d %d\n"
@@ -21,8 +21,8 @@ func (d Dir) MarkLeft(last rules.Mark) error {
 	return disk.WriteOwned(d.join(memberName, leftName), fmt.Appendf(nil, leftFormat, last.Index, last.Term, last.Sum), 0o600)
 }
 
-// PruneLeft deletes the data of members that left that cluster gracefully, if inHistory confirms their last entry.
-// Data that it rejects is retained until an operator deletes it. The running member must have all of the cluster's data.
+// PruneLeft deletes the data of members that left that cluster gracefully, if inHistory confirms their last entry. Data
+// that it rejects is retained until an operator deletes it. The running member must have all of the cluster's data.
 func (d Dir) PruneLeft(cluster uint64, inHistory func(rules.Mark) bool) error {
 	var errs []error
 	for _, name := range namesWithPrefix(d.Path, retainedPrefixFor(cluster)) {

@@ -14,8 +14,8 @@ import (
 //	dataCopy               stays                stays      retained         yes
 //	machineLocal           stays                stays      stays
 //
-// Snapshots and files survive a reset, since the node normally gets the same data again, from its cluster or from one of those
-// snapshots. If it gets other data, see [ForeignSnapshots].
+// Snapshots and files survive a reset, since the node normally gets the same data again, from its cluster or from one
+// of those snapshots. If it gets other data, see [ForeignSnapshots].
 type category int
 
 const (
@@ -25,8 +25,8 @@ const (
 	machineLocal
 )
 
-// layout lists every entry of the data directory, in the order in which they are moved. The state file goes last, since it
-// identifies the owner of the others.
+// layout lists every entry of the data directory, in the order in which they are moved. The state file goes last, since
+// it identifies the owner of the others.
 var layout = []struct {
 	name     string
 	category category

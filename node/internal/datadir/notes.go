@@ -10,15 +10,15 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// These markers are in the member's directory, so that they move with its data. Each is one line that begins with its format.
-// They are only informational, so an unreadable one counts as missing.
+// These markers are in the member's directory, so that they move with its data. Each is one line that begins with its
+// format. They are only informational, so an unreadable one counts as missing.
 const (
 	lastWriteName    = "last-write" // "1 REVISION UNIX-TIME"
 	unreplicatedName = "unshared"   // "1 ENTRIES"
 )
 
-// RecordLastWrite records the member's revision at that time. It is cheap: it overwrites a fixed-length line without fsync.
-// After a power cut the record may be older than the data.
+// RecordLastWrite records the member's revision at that time. It is cheap: it overwrites a fixed-length line without
+// fsync. After a power cut the record may be older than the data.
 func (d Dir) NoteWrite(revision int64, at time.Time) error {
 	f, err := os.OpenFile(filepath.Join(d.Member(), lastWriteName), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {

@@ -54,8 +54,8 @@ func IsKept(name string) bool {
 	return strings.HasPrefix(name, retainedPrefix) && filepath.Base(name) == name
 }
 
-// Retain renames the member's directory to kept-…, and then an external WAL. While the WAL is in place, the node counts as
-// having data, so after a crash between the renames Retain is called again.
+// Retain renames the member's directory to kept-…, and then an external WAL. While the WAL is in place, the node counts
+// as having data, so after a crash between the renames Retain is called again.
 func (d Dir) Retain(cluster uint64, now time.Time) error {
 	name := retainedName(cluster, now)
 	if isMissing(d.Member()) && d.WAL != "" {
@@ -132,7 +132,7 @@ func (d Dir) LiveData() memberdir.Kept { return memberdir.Kept{Dir: d.Member(), 
 // RetainedAt returns the paths of the member's data and WAL for dir, which is a directory of retained data (kept-…).
 func (d Dir) KeptAt(dir string) memberdir.Kept {
 	kept := memberdir.Kept{Dir: dir}
-	if whole := (Dir{Path: dir}); whole.HasMember() { // Reset kept a whole data directory
+	if whole := (Dir{Path: dir}); whole.HasMember() { // Reset retained a whole data directory
 		kept.Dir = whole.Member()
 	}
 	if d.WAL != "" {
@@ -147,8 +147,8 @@ func (d Dir) KeptAt(dir string) memberdir.Kept {
 	return kept
 }
 
-// recordedWAL returns the WAL of the retained data in dir, by the WAL directory that its own node has recorded, or "". So
-// retained data can be restored into another data directory, which must not use that WAL directory itself.
+// recordedWAL returns the WAL of the retained data in dir, by the WAL directory that its own node has recorded, or "".
+// So retained data can be restored into another data directory, which must not use that WAL directory itself.
 func recordedWAL(dir string) string {
 	dir, _ = filepath.Abs(dir)
 	for _, home := range []string{dir, filepath.Dir(dir)} { // only a reset keeps the state file with the data

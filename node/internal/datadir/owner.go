@@ -14,15 +14,15 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A clone of a data directory refers to the same WAL and files as the original, and has the same links. So each directory
-// outside the data directory has a marker that names its owner, in one line: 1 "PATH".
+// A clone of a data directory refers to the same WAL and files as the original, and has the same links. So each
+// directory outside the data directory has a marker that names its owner, in one line: 1 "PATH".
 const (
 	ownerName   = ".quorate-owner"
 	ownerFormat = "1 %q\n"
 )
 
-// MarkExternalDirs marks the directories of the WAL and the files, and those to which links in the data directory lead. The
-// caller has started the node, so no other node uses them. Unchanged markers are not rewritten.
+// MarkExternalDirs marks the directories of the WAL and the files, and those to which links in the data directory lead.
+// The caller has started the node, so no other node uses them. Unchanged markers are not rewritten.
 func (d Dir) MarkExternalDirs() error {
 	own, err := filepath.Abs(d.Path)
 	if err != nil {
@@ -105,8 +105,8 @@ func (d Dir) contains(dir string) bool {
 	return errors.Join(outerErr, innerErr) == nil && strings.HasPrefix(inner+"/", outer+"/")
 }
 
-// checkNotParentOfNode refuses the erasure of a directory that is no node's, if a node's lies directly below it. A success would
-// make an operator believe that this node is erased.
+// checkNotParentOfNode refuses the erasure of a directory that is no node's, if a node's lies directly below it. A
+// success would make an operator believe that this node is erased.
 func (d Dir) checkNotParentOfNode() error {
 	lock, err := os.Lstat(d.LockFile())
 	erasedBefore := err == nil && lock.Mode() == 0o600 && lock.Size() == 0 // an erasure leaves just such a file

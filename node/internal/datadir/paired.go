@@ -101,7 +101,8 @@ func (p Paired) Write(dir Dir) error {
 	return nil
 }
 
-// FinishAccept retains the node's data. It clears ResetPending only afterwards, so the next start resumes after a crash.
+// FinishAccept retains the node's data. It clears ResetPending only afterwards, so the next start resumes after a
+// crash.
 func (p *Paired) FinishAccept(dir Dir) error {
 	kept, err := dir.ResetAll(time.Now())
 	if err != nil {

@@ -68,7 +68,7 @@ func (d Dir) moveEntry(name, kept string, back bool) error {
 	return renameAndSync(from.join(name), to.join(name))
 }
 
-// interruptedResetName returns the name under which an interrupted Reset has kept some files, or "".
+// interruptedResetName returns the name under which an interrupted Reset has retained some files, or "".
 func (d Dir) interruptedResetName() string {
 	if exists(d.Member()) {
 		return ""

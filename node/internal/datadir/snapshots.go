@@ -171,7 +171,7 @@ func (d Dir) Scratch() (*os.File, error) {
 	return os.CreateTemp(d.Snapshots(), "app-*"+snapshotTmp)
 }
 
-// SweepSnapshots removes the temporary files of a process that ended while it wrote a snapshot.
+// SweepSnapshots removes the temporary files of a process that exited while it wrote a snapshot.
 func (d Dir) SweepSnapshots() {
 	for _, name := range namesWithPrefix(d.Snapshots(), "") {
 		if strings.HasSuffix(name, snapshotTmp) {

@@ -41,7 +41,8 @@ func (d Dir) isTemporary() bool {
 	return err == nil && os.SameFile(marked, self)
 }
 
-// SweepTemporary removes the directories in parent that this user's temporary nodes left when they exited without Close.
+// SweepTemporary removes the directories in parent that this user's temporary nodes left when they exited without
+// Close.
 func SweepTemporary(parent string, log *slog.Logger) {
 	entries, _ := os.ReadDir(parent) // the caller fails next if it cannot use parent
 	for _, e := range entries {

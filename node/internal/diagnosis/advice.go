@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// refineAdvice replaces the generic advice to start missing machines, where the node knows better. The codes stay, since
-// programs and alerts rely on them.
+// refineAdvice replaces the generic advice to start missing machines, where the node knows better. The codes stay,
+// since programs and alerts rely on them.
 func (f Facts) refineAdvice(ps []problem.Problem) []problem.Problem {
 	ps = f.addSecretMismatch(ps)
 	if f.Driver == nil || f.Phase == Stopped {

@@ -15,13 +15,14 @@ const (
 	publishDelay = 3 * time.Second
 	// republishInterval limits text updates while the codes are unchanged. Many texts contain an age or a size.
 	republishInterval = 15 * time.Second
-	// A report is fetched again after these delays, if its digest is not the announced one. Gossip has only the short digest.
+	// A report is fetched again after these delays, if its digest is not the announced one. Gossip has only the short
+	// digest.
 	refetchInterval = time.Minute
 	fetchRetryDelay = 5 * time.Second
 )
 
-// An Exchange holds the report that this node publishes, and those fetched from its peers. The zero value is ready to use.
-// No method blocks.
+// An Exchange holds the report that this node publishes, and those fetched from its peers. The zero value is ready to
+// use. No method blocks.
 type Exchange struct {
 	mu             sync.Mutex
 	own            Report
@@ -77,8 +78,8 @@ func (e *Exchange) PeerReports() map[string]Report {
 	return e.reports
 }
 
-// StartFetches drops the reports of nodes that are not in sources, and returns the sources to fetch now. The caller must call
-// FinishFetch for each.
+// StartFetches drops the reports of nodes that are not in sources, and returns the sources to fetch now. The caller
+// must call FinishFetch for each.
 func (e *Exchange) StartFetches(sources []Source, now time.Time) (due []Source) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

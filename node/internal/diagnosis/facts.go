@@ -84,7 +84,8 @@ type Facts struct {
 // MinFreeBytes is the space that must be free on a member's disk, or it refuses writes.
 const MinFreeBytes = 128 << 20
 
-// PhaseOf derives a cluster node's phase from its driver. served means that it has an upstream, as a removed founder may.
+// PhaseOf derives a cluster node's phase from its driver. served means that it has an upstream, as a removed founder
+// may.
 func PhaseOf(d *bootstrap.DriverStatus, served bool) Phase {
 	switch {
 	case d.Plan == bootstrap.Blocked && !(d.Guest && served): // a node with a corrupt member can still proxy

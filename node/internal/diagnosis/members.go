@@ -12,7 +12,8 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 )
 
-// fillMemberStates sets each member's State and SafeToStop. It uses the leader's last report, and counts only healthy members.
+// fillMemberStates sets each member's State and SafeToStop. It uses the leader's last report, and counts only healthy
+// members.
 func (f Facts) fillMemberStates(s Status) {
 	all := s.Members
 	if f.Driver == nil {
@@ -73,9 +74,9 @@ func (f Facts) fillMemberStates(s Status) {
 	}
 }
 
-// ReportedMembers returns the member list as the leader reports it. An older version reports nothing, nor does a new leader
-// before its first poll; a member then counts as caught up if it is reachable and knows a leader. The report may be seconds
-// old, so a member that has since become unreachable does not count.
+// ReportedMembers returns the member list as the leader reports it. An older version reports nothing, nor does a new
+// leader before its first poll; a member then counts as caught up if it is reachable and knows a leader. The report may
+// be seconds old, so a member that has since become unreachable does not count.
 func (f Facts) ReportedMembers() ([]bootstrap.ListEntry, bootstrap.RaftID) {
 	list, lead := slices.Clone(f.Driver.List), f.Driver.Leader
 	hasReport := !f.Running || f.Member.Leader == 0 || slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.Near })

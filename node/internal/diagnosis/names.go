@@ -28,7 +28,8 @@ func (n *Names) Update(f Facts, s Status) {
 // idPattern matches a node ID or a raft ID between words. In a path or another longer word, an ID must stay as it is.
 var idPattern = regexp.MustCompile(`(^|[ \[(])([0-9a-f]{10,16})\b`)
 
-// annotate writes name/ID for each ID that it knows. The ID stays, since etcdctl shows it and two machines may share a name.
+// annotate writes name/ID for each ID that it knows. The ID stays, since etcdctl shows it and two machines may share a
+// name.
 func (n *Names) annotate(text string) string {
 	names := n.byID.Load()
 	if names == nil {

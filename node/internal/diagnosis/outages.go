@@ -23,7 +23,7 @@ const (
 
 // How long an outage must last before it is a problem.
 const (
-	noMemberGrace = 3 * time.Second // a node answers a moment before its member has started
+	noMemberGrace = 3 * time.Second // a node responds a moment before its member has started
 	stalledGrace  = 8 * time.Second // more than a round, so that the last response was not merely early
 )
 
@@ -78,7 +78,7 @@ func lacksMember(n *bootstrap.NodeStatus) bool {
 }
 
 // outageOf returns the lasting outage of another node's member, or "". Only the time up to the last response
-// counts, so a node that has not been asked again is not blamed.
+// counts, so a node that has not been polled again is not blamed.
 func (f Facts) outageOf(n *bootstrap.NodeStatus) outage {
 	if n == nil || !n.RPC {
 		return ""
@@ -101,7 +101,8 @@ const (
 	learnerNoun = "standby machines"
 )
 
-// describeAffected returns the voters, or learners, that have this outage, as in "1 of 3 machines: box2"; "" if there is none.
+// describeAffected returns the voters, or learners, that have this outage, as in "1 of 3 machines: box2"; "" if there
+// is none.
 func (f Facts) describeAffected(kind outage, role string) string {
 	var names []string
 	total := 0
@@ -127,7 +128,7 @@ const (
 	adviceCheckReplication = "unless it is receiving a large raft snapshot, check the disk of that machine and the network to it"
 )
 
-// outageProblems returns the problems of a cluster that works without some members whose nodes answer.
+// outageProblems returns the problems of a cluster that works without some members whose nodes respond.
 func (f Facts) outageProblems() (ps []problem.Problem) {
 	if !f.Running || f.Phase == Stopped || f.Phase == Blocked || f.Member.Leader == 0 {
 		return nil

@@ -12,8 +12,9 @@ const (
 	outageCooldown       = 12 * time.Second               // a refusal counts for ten seconds, and the last ones follow the outage
 )
 
-// An OverloadFilter distinguishes overload from an outage. A partition also makes writes pile up and get rejected, seconds
-// before the node detects it. So rejections count only if they persist while the node has quorum. The zero value is ready to use.
+// An OverloadFilter distinguishes overload from an outage. A partition also makes writes pile up and get rejected,
+// seconds before the node detects it. So rejections count only if they persist while the node has quorum. The zero
+// value is ready to use.
 type OverloadFilter struct {
 	mu         sync.Mutex
 	since      time.Time // when the current signs of overload began; zero without any

@@ -2,8 +2,8 @@ package diagnosis
 
 import "slices"
 
-// LocalFault describes a local cause of timeouts, or returns "" if the cause may lie elsewhere. stalled means that requests are
-// stuck in the local member.
+// LocalFault describes a local cause of timeouts, or returns "" if the cause may lie elsewhere. stalled means that
+// requests are stuck in the local member.
 func (f Facts) LocalFault(stalled bool) string {
 	if at := slices.IndexFunc(f.Urgent, withCode("no-descriptors")); at >= 0 {
 		return f.Urgent[at].What

@@ -114,7 +114,8 @@ func (f Facts) polledWithin(d time.Duration) bool {
 	return f.Driver != nil && f.Now.Sub(f.Driver.Asked) < d
 }
 
-// noQuorumProblem reports a missing leader: immediately if too few voters are reachable, and otherwise after LeaderlessGrace.
+// noQuorumProblem reports a missing leader: immediately if too few voters are reachable, and otherwise after
+// LeaderlessGrace.
 func (f Facts) noQuorumProblem() (problem.Problem, bool) {
 	if !f.Running || f.Phase == Stopped || f.Phase == Blocked {
 		return problem.Problem{}, false
@@ -157,8 +158,8 @@ func (f Facts) noQuorumProblem() (problem.Problem, bool) {
 // lostMajority reports whether this node has confirmed a majority before, and no longer can.
 func (f Facts) lostMajority() bool { return f.Majority.Lost != nil && !f.Majority.Proven.IsZero() }
 
-// quorumCheckTimedOut reports whether this node has lost its majority because its quorum checks timed out. A member that has
-// just restarted, as for a restore, has no confirmed majority either.
+// quorumCheckTimedOut reports whether this node has lost its majority because its quorum checks timed out. A member
+// that has just restarted, as for a restore, has no confirmed majority either.
 func (f Facts) quorumCheckTimedOut() bool {
 	return f.lostMajority() && f.Now.Sub(f.Majority.Proven) >= majority.Timeout
 }
@@ -209,8 +210,8 @@ func (f Facts) slowMemberProblem() (problem.Problem, bool) {
 		Why: "the disk or the CPUs are too slow, here or on the leader, or the network is losing packets", Do: checkCableOrDisk}, true
 }
 
-// suspectQuorumProblem reports that too few voters are reachable although raft knows a leader. A leader without quorum steps
-// down within an election timeout. If quorum checks keep succeeding, only the cluster RPC is blocked.
+// suspectQuorumProblem reports that too few voters are reachable although raft knows a leader. A leader without quorum
+// steps down within an election timeout. If quorum checks keep succeeding, only the cluster RPC is blocked.
 func (f Facts) suspectQuorumProblem(t voterTally) (problem.Problem, bool) {
 	if t.hasMajority() || len(t.absent) == 0 || !f.polledWithin(f.LeaderKnownFor) {
 		return problem.Problem{}, false

@@ -102,8 +102,8 @@ const transientGrace = 5 * time.Second
 // debouncer records when each possibly transient problem began.
 type debouncer map[string]time.Time // by code
 
-// filter returns ps without the transient problems that are younger than transientGrace. begun lists those that have just
-// appeared, which are logged as information only.
+// filter returns ps without the transient problems that are younger than transientGrace. begun lists those that have
+// just appeared, which are logged as information only.
 func (d debouncer) filter(ps []problem.Problem, transient func(code string) bool, now time.Time) (kept, begun []problem.Problem) {
 	for code := range d {
 		if !slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == code }) {
@@ -128,8 +128,8 @@ func (d debouncer) filter(ps []problem.Problem, transient func(code string) bool
 	return kept, begun
 }
 
-// isTransient reports whether the problem concerns other nodes, and this node is not blocked. Corruption is never transient,
-// even if it is healed within a second.
+// isTransient reports whether the problem concerns other nodes, and this node is not blocked. Corruption is never
+// transient, even if it is healed within a second.
 func (f Facts) isTransient(code string) bool {
 	if problem.Is(code, problem.Damage) {
 		return false

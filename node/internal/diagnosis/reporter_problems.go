@@ -129,8 +129,8 @@ func (s *Status) machinesNamedIn(ps []problem.Problem) (names []string) {
 	return names[:min(len(names), events.AboutMost)]
 }
 
-// reportResolved adds an event for each open problem whose cause has gone. Absence from the status is not enough: a worse
-// problem may mask it.
+// reportResolved adds an event for each open problem whose cause has gone. Absence from the status is not enough: a
+// worse problem may mask it.
 func (r *Reporter) reportResolved(f Facts, status Status, noClusterView bool) {
 	var open []*openProblem
 	for i, o := range r.open {

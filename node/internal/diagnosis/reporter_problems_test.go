@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// reportRounds reports each status, and returns the events of problems, with | between the rounds. A status is a list of
-// "CODE: WHAT", and of the words alone, stopped and silent. The last is about box2.
+// reportRounds reports each status, and returns the events of problems, with | between the rounds. A status is a list
+// of "CODE: WHAT", and of the words alone, stopped and silent. The last is about box2.
 func reportRounds(t *testing.T, all ...string) string {
 	r := &Reporter{Events: events.NewLog(), Log: slog.New(slog.DiscardHandler)}
 	r.Reset()

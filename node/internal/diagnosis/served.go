@@ -86,8 +86,8 @@ const (
 	maxProxiesNamed = 5
 )
 
-// A ProxyTracker remembers the proxy nodes seen in gossip. It survives an in-process restart, after which gossip is empty: a
-// node may be lost just because the members have moved.
+// A ProxyTracker remembers the proxy nodes seen in gossip. It survives an in-process restart, after which gossip is
+// empty: a node may be lost just because the members have moved.
 type ProxyTracker struct {
 	mu   sync.Mutex
 	self string // this node's ID; it changes with the cluster

@@ -11,9 +11,10 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Each node shows the problems of all machines. Cluster RPC responses and gossip carry a digest of a node's problems. The texts
-// are fetched only when it changes, so a healthy cluster sends no extra messages. A node fetches from the peers that it polls
-// anyway. The leader also fetches from proxy nodes, and relays everything, so a proxy node still contacts only the leader.
+// Each node shows the problems of all machines. Cluster RPC responses and gossip carry a digest of a node's problems.
+// The texts are fetched only when it changes, so a healthy cluster sends no extra messages. A node fetches from the
+// peers that it polls anyway. The leader also fetches from proxy nodes, and relays everything, so a proxy node still
+// contacts only the leader.
 
 // A Machine is another machine of the cluster, with its known problems.
 type Machine struct {
@@ -79,8 +80,8 @@ func (f Facts) isLeader() bool {
 	return f.Running && f.Member.Leader != 0 && f.Member.Leader == f.Member.ID
 }
 
-// isRelay reports whether n relays the problems of others. A leader accepts no relayed problems, or two leaders could keep a
-// resolved one alive between them.
+// isRelay reports whether n relays the problems of others. A leader accepts no relayed problems, or two leaders could
+// keep a resolved one alive between them.
 func (f Facts) isRelay(n neighbour) bool {
 	a := n.node.Answer
 	return !f.isLeader() && a != nil && a.Problems != "" && a.Runs != 0 && a.Runs == a.Leader
@@ -144,8 +145,8 @@ func (f Facts) relayedSummaries(neighbours []neighbour) (summaries []Summary, co
 	return report.Others, report.Relays != ""
 }
 
-// summariesToRelay returns the machines with problems and the members in an unknown state, and their digest. Members come
-// first, so maxSummaries never drops one.
+// summariesToRelay returns the machines with problems and the members in an unknown state, and their digest. Members
+// come first, so maxSummaries never drops one.
 func (f Facts) summariesToRelay(others []Machine) (summaries []Summary, sum string) {
 	var digests []string
 	for _, m := range others {

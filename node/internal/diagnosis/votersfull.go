@@ -9,7 +9,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// votersFullProblem returns the problem of a cluster with several voters, of which too few have free space on their disks.
+// votersFullProblem returns the problem of a cluster with several voters, of which too few have free space on their
+// disks.
 func (f Facts) votersFullProblem() (problem.Problem, bool) {
 	if f.Driver == nil {
 		return problem.Problem{}, false

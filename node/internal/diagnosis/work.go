@@ -84,8 +84,8 @@ func (s *Samples) Starvation() Starvation { return Starvation(s.starvation.Load(
 // BlamesDisk reports whether the problem names disks as its cause, unless the process is starved.
 func BlamesDisk(p problem.Problem) bool { return problem.Is(p.Code, problem.BlamesDisk) }
 
-// attributeToCPU lists CPU starvation first, and makes it the cause of problems that blame the disk. Their codes stay, since
-// programs and alerts rely on them.
+// attributeToCPU lists CPU starvation first, and makes it the cause of problems that blame the disk. Their codes stay,
+// since programs and alerts rely on them.
 func (f Facts) attributeToCPU(ps []problem.Problem) []problem.Problem {
 	if f.Phase == Stopped || f.Starvation == NotStarved || (f.Starvation == Contended && !slices.ContainsFunc(ps, BlamesDisk)) {
 		return ps

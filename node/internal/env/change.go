@@ -8,8 +8,8 @@ type Scope int
 const (
 	// WholeNode stops the state loop, the driver, the member, gossip and the cluster RPC.
 	Whole Scope = iota
-	// OnlySecrets stops nothing if it can, and is otherwise like WholeNode. Apply must write only the secrets in paired.json, and
-	// may run twice.
+	// OnlySecrets stops nothing if it can, and is otherwise like WholeNode. Apply must write only the secrets in
+	// paired.json, and may run twice.
 	OnlySecrets
 	// OnlyMember stops the member of a single node, and Apply commits a restore. The node stays
 	// in the phase Running. EndHolds and Undo do not apply.
@@ -33,7 +33,7 @@ type Change struct {
 	// node is back within their TTL.
 	EndHolds bool
 
-	// Apply changes the files in the data directory. The parts in Scope have ended, and the directory is
+	// Apply changes the files in the data directory. The parts in Scope have stopped, and the directory is
 	// still locked. ctx is done with the node. Even if Apply fails, the node restarts, with whatever the
 	// directory then holds. Apply must not call LockData.
 	Apply func(ctx context.Context) error

@@ -104,7 +104,8 @@ func (e *Env) AskOthers(ctx context.Context, since time.Time, timeout time.Durat
 	})
 }
 
-// AwaitDriver waits until done returns true for the driver's status. If ctx is done or the node stops first, it returns the cause.
+// AwaitDriver waits until done returns true for the driver's status. If ctx is done or the node stops first, it returns
+// the cause.
 func (e *Env) AwaitDriver(ctx context.Context, done func(bootstrap.DriverStatus) bool) error {
 	for {
 		s := e.Setup()

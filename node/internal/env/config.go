@@ -108,7 +108,7 @@ func (c *Config) JoinList() (bootstrap.JoinList, error) {
 	return bootstrap.ParseJoin(entries, c.Ports.Gossip)
 }
 
-// Search says how to find the machines whose addresses are not in the list. resolve is nil except in tests.
+// Search specifies how to find the machines whose addresses are not in the list. resolve is nil except in tests.
 func (c *Config) Search(list bootstrap.JoinList, resolve func(context.Context, string) ([]netip.Addr, error)) bootstrap.Search {
 	return bootstrap.Search{Names: list.Names, Pools: list.Pools, Discover: c.Discover, Resolve: resolve}
 }

@@ -170,7 +170,8 @@ func (o Owner) SetRestarting(restarting bool) { o.env.restarting.Store(restartin
 // BeginClose cancels Env.Ctx with the cause recipes.ErrClosed.
 func (o Owner) BeginClose() { o.env.cancel(recipes.ErrClosed) }
 
-// MarkStopped cancels Env.Ctx and closes [Env.Done]. err is the node's failure, or nil after Close. Only the first call counts.
+// MarkStopped cancels Env.Ctx and closes [Env.Done]. err is the node's failure, or nil after Close. Only the first call
+// counts.
 func (o Owner) MarkStopped(err error) {
 	o.env.doneOnce.Do(func() {
 		o.env.err = err

@@ -6,7 +6,8 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// DamageWALTail is the kind of corruption that the state file records after an automatic recovery from a corrupt WAL tail.
+// DamageWALTail is the kind of corruption that the state file records after an automatic recovery from a corrupt WAL
+// tail.
 const DamageWALTail = "wal-tail"
 
 // SalvageSoleMember returns what is left of the stopped member's data, if its WAL is corrupt, its database is intact,

@@ -15,7 +15,7 @@ const (
 	syncDelay    = time.Second      // a power cut costs the lines of this time; a killed process loses none that it wrote
 	retryDelay   = 10 * time.Second // after a write has failed
 	closeTimeout = 5 * time.Second  // for a disk that hangs
-	tailLines    = 256              // the lines that a start decodes
+	tailLines    = 256              // decoded at startup
 )
 
 // JournalConfig is what [OpenJournal] needs.
@@ -45,8 +45,8 @@ type Journal struct {
 	failing bool
 }
 
-// OpenJournal reads the end of the journal, and follows log until that is closed. If the last node did not
-// stop in order, it adds the event "crashed". The caller must hold the lock of the directory.
+// OpenJournal reads the journal's tail, and follows log until that is closed. If the previous node did not shut down
+// gracefully, it adds the event "crashed". The caller must hold the directory's lock.
 func OpenJournal(log *Log, cfg JournalConfig) *Journal {
 	j := &Journal{cfg: cfg, log: log, reading: make(chan struct{}, 1), done: make(chan struct{})}
 	if cfg.Files[0] == "" {
@@ -80,8 +80,8 @@ func OpenJournal(log *Log, cfg JournalConfig) *Journal {
 	return j
 }
 
-// describeCrash says how the node ended that wrote the last record, or returns "" if it stopped in order. An idle
-// node writes nothing, so the time is only a lower bound.
+// describeCrash returns how the node that wrote the last record exited, or "" after a graceful shutdown. An idle node
+// writes nothing, so the time is only a lower bound.
 func describeCrash(last record, cfg JournalConfig) string {
 	how := killedText + ", or has crashed"
 	switch {
@@ -103,7 +103,7 @@ const (
 	lastAliveText = "; it still ran at "
 )
 
-// ProcessCrashed reports whether the event tells of a crash that is not known to be one of the whole machine.
+// ProcessCrashed reports whether e is a crash that is not known to have affected the whole machine.
 func (e Event) ProcessCrashed() bool {
 	return e.Type == "crashed" && strings.Contains(e.Text, killedText)
 }
@@ -200,7 +200,7 @@ func (j *Journal) Read(ctx context.Context, since time.Time) (all []Event, err e
 	return j.mergeBuffered(all, since), err
 }
 
-// mergeBuffered puts the events of the Log in place of their copies, since some may not be written yet.
+// mergeBuffered replaces stored events with those buffered in the Log, since some may not be written yet.
 func (j *Journal) mergeBuffered(all []Event, since time.Time) []Event {
 	buffered, _, _, _ := j.log.rareAfter(0)
 	ids := map[string]bool{}
@@ -226,8 +226,8 @@ func ReadJournal(files [2]string, since time.Time) (all []Event, err error) {
 	return all, err
 }
 
-// Within an hour of the clock, only so many events go into the file of events. The others go into the file of
-// repeats, where they push out only each other. A handler that fails all week then does not erase a power cut.
+// Events beyond these hourly limits go to the repeats file, where they evict only each other. So a handler that fails
+// all week does not erase the record of a power cut.
 const (
 	maxPerName = 12 // of one type and name
 	maxPerType = 60

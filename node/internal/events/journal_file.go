@@ -136,8 +136,8 @@ type ringFile struct {
 
 var errNoSpace = errors.New("the disk is nearly full, and the journal does not use the reserved space")
 
-// open preallocates a new file, if keepFree bytes stay free. From then on the journal needs none of the reserve, and can record
-// that the disk is full.
+// open preallocates a new file, if keepFree bytes stay free. From then on the journal needs none of the reserve, and
+// can record that the disk is full.
 func (r *ringFile) open(keepFree int64) (err error) {
 	r.f, err = os.OpenFile(r.path, os.O_WRONLY|safeOpenFlags, 0)
 	if !errors.Is(err, fs.ErrNotExist) {

@@ -1,6 +1,6 @@
 // Package fallback decides when a node sends its etcd calls to remote members instead of its local member, and when it
-// switches back. The same logic handles all three causes: the local member is partitioned, it lags, or its disk is full.
-// The package reads no clock and does no I/O: the caller passes in the time and its observations.
+// switches back. The same logic handles all three causes: the local member is partitioned, it lags, or its disk is
+// full. The package reads no clock and does no I/O: the caller passes in the time and its observations.
 package fallback
 
 import "time"
@@ -28,15 +28,16 @@ const (
 	fastThreshold = slowThreshold / 2 // a local read this fast passes, whatever the remote latency
 	minFastProbes = 3                 // consecutive passes needed to switch back
 
-	// After falling back from a slow member, the node stays on remote members for a hold-down period. Otherwise it would
-	// flap, because a slow disk looks healthy while nobody writes. The period doubles each time it is completed, and resets
-	// after maxHoldDown without a fallback.
+	// After falling back from a slow member, the node stays on remote members for a hold-down period. Otherwise it
+	// would flap, because a slow disk looks healthy while nobody writes. The period doubles each time it is completed,
+	// and resets after maxHoldDown without a fallback.
 	minHoldDown = 10 * time.Second
 	maxHoldDown = 5 * time.Minute
 	// recoveryDelay is how long a member must pass every probe before its Cause changes from Slow to Recovered.
 	recoveryDelay = 15 * time.Second
 
-	// Failed attempts to fall back are retried with exponential backoff, because each costs a remote member a TLS handshake.
+	// Failed attempts to fall back are retried with exponential backoff, because each costs a remote member a TLS
+	// handshake.
 	minBackoff = time.Second
 	maxBackoff = 4 * time.Second
 )
@@ -73,8 +74,8 @@ func (s Symptoms) UntilSlow() time.Duration {
 // Latencies is the result of a probe: two concurrent linearizable reads, on the local member and on a remote one.
 type Latencies struct{ Local, Remote time.Duration }
 
-// LocalLags reports whether the local member is slow, and the remote member is at least twice as fast. If both are slow,
-// falling back would only add work.
+// LocalLags reports whether the local member is slow, and the remote member is at least twice as fast. If both are
+// slow, falling back would only add work.
 func (l Latencies) LocalLags() bool { return l.Local >= slowThreshold && l.Remote <= l.Local/2 }
 
 // LagThreshold returns the local latency from which [Latencies.LocalLags] is true. A probe need not wait any longer.
@@ -110,8 +111,8 @@ type Policy struct {
 // Cause returns why the process uses remote members, or None if it uses the local member.
 func (p *Policy) Cause() Cause { return p.cause }
 
-// Evaluate returns why the node should try to fall back now. It returns None if the local member looks healthy, and during
-// a backoff unless the member is partitioned.
+// Evaluate returns why the node should try to fall back now. It returns None if the local member looks healthy, and
+// during a backoff unless the member is partitioned.
 func (p *Policy) Evaluate(s Symptoms, now time.Time) Cause {
 	if s.Leader != p.leader {
 		// The leader has changed, so allow the next attempt to fall back at once. The last attempt may have failed only

@@ -1,4 +1,5 @@
-// Package identity manages a node's peer certificates: it derives or validates them, renews them, and remembers retired secrets.
+// Package identity manages a node's peer certificates: it derives or validates them, renews them, and remembers retired
+// secrets.
 package identity
 
 import (
@@ -162,8 +163,8 @@ func checksumFiles(f pki.Files) (string, error) {
 	return string(sum.Sum(nil)), nil
 }
 
-// The user's certificates are checked every checkInterval, or every retryInterval while they have a problem, since the user may
-// be replacing them. A failed renewal of derived certificates is also retried every retryInterval.
+// The user's certificates are checked every checkInterval, or every retryInterval while they have a problem, since the
+// user may be replacing them. A failed renewal of derived certificates is also retried every retryInterval.
 const (
 	checkInterval = time.Hour
 	retryInterval = time.Minute

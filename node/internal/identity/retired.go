@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// Two nodes with different secrets cannot connect, but they see each other's certificates. So a node presents a notice (see
-// pki.Notices) for each retired secret. Both sides then know whose secret is newer.
+// Two nodes with different secrets cannot connect, but they see each other's certificates. So a node presents a notice
+// (see pki.Notices) for each retired secret. Both sides then know whose secret is newer.
 
 func (i *Identity) readNotices() pki.Notices {
 	text, _ := os.ReadFile(i.RetiredFile) // without the file, the node knows no former secret
@@ -62,7 +62,7 @@ func (i *Identity) CompareSecrets(chain []*x509.Certificate) (c rules.Clash) {
 	return c
 }
 
-// ImportNotices stores the notices that an inviter has sent. keep says that this node's own notices still apply.
+// ImportNotices stores the notices that an inviter has sent. keep means that this node's own notices still apply.
 func (i *Identity) TakeNotices(pem string, keep bool) {
 	var all pki.Notices
 	if keep {

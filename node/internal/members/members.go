@@ -1,5 +1,5 @@
-// Package members handles requests to change the cluster's membership. It removes nodes that are permanently lost. It also
-// lets a node leave the cluster, join it again, or give up its data and rejoin empty.
+// Package members handles requests to change the cluster's membership. It removes nodes that are permanently lost. It
+// also lets a node leave the cluster, join it again, or give up its data and rejoin empty.
 //
 // The package does not change etcd's member list itself. It refuses a request that would harm the cluster, and records
 // any other request. The membership loop on the raft leader's node (the driver of package bootstrap) then changes the
@@ -180,7 +180,8 @@ func findMember(all []diagnosis.Member, name string) (diagnosis.Member, error) {
 	return diagnosis.Member{}, membershipError("name-twice", fmt.Sprintf("%d members are named %q", len(found), name), "names are not unique", "name the member by its ID: "+strings.Join(ids, ", "))
 }
 
-// checkRemove rejects the removal of a running member. A proxy node polls only the leader, and knows the others from gossip.
+// checkRemove rejects the removal of a running member. A proxy node polls only the leader, and knows the others from
+// gossip.
 func checkRemove(m diagnosis.Member) error {
 	switch {
 	case m.Self:
@@ -219,8 +220,8 @@ func (m *Members) Leave(ctx context.Context, force bool) error {
 	return nil
 }
 
-// awaitPrecondition retries check for up to preconditionTimeout. A failure may be transient: the replacement node may be
-// starting, or a response may have been late.
+// awaitPrecondition retries check for up to preconditionTimeout. A failure may be transient: the replacement node may
+// be starting, or a response may have been late.
 func (m *Members) awaitPrecondition(ctx context.Context, check func() error) error {
 	checkCtx, cancel := context.WithTimeout(ctx, preconditionTimeout)
 	defer cancel()

@@ -13,38 +13,36 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// Late answers make proxy nodes search for other members. Each search costs a handshake, and handshakes make answers
-// late. So a node has one budget for the handshakes that it causes: a few at once, then one a second. Whatever happens,
-// a thousand proxy nodes then cost the members a bounded amount.
+// Slow responses make proxy nodes look for other members, which costs TLS handshakes, which slow responses further.
+// To break that loop, each node limits its handshakes with one token bucket: a small burst, then one a second.
 const (
 	handshakeInterval = time.Second
-	// queryBurst is the budget for questions that a node can do without.
+	// queryBurst applies to optional queries.
 	queryBurst = 3
-	// connectBurst is the budget for the connections that carry calls. It is larger, so that questions
-	// never delay a call.
+	// connectBurst applies to connections that carry etcd requests. It is larger, so that queries never delay them.
 	connectBurst = 7
-	// probeBurst is the budget for test reads on other members. It lies in between.
+	// probeBurst applies to connections for latency probes.
 	probeBurst = 5
-	// idleConnTTL is how long the cluster RPC surely keeps a connection after a response.
+	// idleConnTTL is the minimum time for which the cluster RPC keeps an idle connection.
 	idleConnTTL = 25 * time.Second
 )
 
 var errRateLimited = errors.New("skipped, to limit TLS handshakes")
 
-// A handshakeLimiter is a rpcClient that limits handshakes.
+// A handshakeLimiter is an rpcClient that rate-limits TLS handshakes.
 type handshakeLimiter struct {
 	next rpcClient
 
 	mu           sync.Mutex
-	refilledAt   time.Time                    // when all handshakes so far are paid for
-	lastResponse map[netip.AddrPort]time.Time // when each address last answered
+	refilledAt   time.Time // when the bucket is full again
+	lastResponse map[netip.AddrPort]time.Time
 }
 
 func newHandshakeLimiter(next rpcClient) *handshakeLimiter {
 	return &handshakeLimiter{next: next, lastResponse: map[netip.AddrPort]time.Time{}}
 }
 
-// delay returns how long it takes until a budget of that size has room for a handshake.
+// delay returns how long a caller with that burst must wait for a token.
 func (l *handshakeLimiter) delay(burst int) time.Duration {
 	return max(0, time.Until(l.refilledAt)) - time.Duration(burst-1)*handshakeInterval
 }
@@ -55,10 +53,10 @@ func (l *handshakeLimiter) takeToken() {
 
 type probeKey struct{}
 
-// withProbe marks the connections of ctx as ones for a test read.
+// withProbe marks the connections dialed with ctx as latency probes.
 func withProbe(ctx context.Context) context.Context { return context.WithValue(ctx, probeKey{}, true) }
 
-// Etcd waits for the budget. A member that does not accept the connection costs nothing.
+// Etcd waits for a token. A connection that the member does not accept costs none.
 func (l *handshakeLimiter) Etcd(ctx context.Context, at netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error) {
 	burst := connectBurst
 	if ctx.Value(probeKey{}) != nil {
@@ -87,13 +85,13 @@ func (l *handshakeLimiter) Etcd(ctx context.Context, at netip.AddrPort, accepted
 	})
 }
 
-// Ask fails at once if the question needs a handshake, and the budget is spent.
+// Ask fails immediately if the query needs a handshake and no token is available.
 func (l *handshakeLimiter) Ask(ctx context.Context, at netip.AddrPort, from bootstrap.Caller) (bootstrap.Answer, error) {
 	return l.query(ctx, at, from, false)
 }
 
-// queryUnlimited is Ask for the driver. Its rounds have a pace of their own, and a question that is left out
-// would count as an unreachable node. So it only takes from the budget.
+// queryUnlimited takes a token if there is one, but never fails for lack of it. It is for the driver, which paces
+// itself and would count a skipped query as an unreachable node.
 func (l *handshakeLimiter) queryUnlimited(ctx context.Context, at netip.AddrPort, from bootstrap.Caller) (bootstrap.Answer, error) {
 	return l.query(ctx, at, from, true)
 }

@@ -57,8 +57,8 @@ func (r *route) Lead(ctx context.Context, leaderID func(context.Context) (uint64
 }
 
 // findLeader returns the leader's address, if known. It calls leaderID, which uses the existing connection, and queries
-// all members only if that fails: the handshakes of a thousand proxy nodes would take seconds. A partitioned upstream may
-// briefly name a stale leader, but it serves no reads, so the uplink soon abandons it.
+// all members only if that fails: the handshakes of a thousand proxy nodes would take seconds. A partitioned upstream
+// may briefly name a stale leader, but it serves no reads, so the uplink soon abandons it.
 func (r *route) findLeader(ctx context.Context, leaderID func(context.Context) (uint64, error)) (netip.AddrPort, bool) {
 	short, cancel := context.WithTimeout(ctx, queryAllDelay)
 	defer cancel()
@@ -231,8 +231,8 @@ type inflightQuery struct {
 	err  error
 }
 
-// query requests one member's state. To save the member handshakes, concurrent callers share one request, and cancelling
-// ctx does not abort it, which would close the connection. Closing the client does.
+// query requests one member's state. To save the member handshakes, concurrent callers share one request, and
+// cancelling ctx does not abort it, which would close the connection. Closing the client does.
 func (r *route) query(ctx context.Context, at netip.AddrPort) (bootstrap.Answer, error) {
 	r.mu.Lock()
 	if q := r.inflight[at]; q != nil {

@@ -63,12 +63,14 @@ type rpcClient interface {
 const (
 	avoidTTL   = 10 * time.Second
 	hedgeDelay = 30 * time.Millisecond // how long to wait for a member before also dialing the next
-	// acceptedHedgeDelay replaces hedgeDelay once the TCP connection is accepted. When a member dies, all its proxy nodes
-	// reconnect at once; if each dialed every member, the handshakes would take three times as long.
+	// acceptedHedgeDelay replaces hedgeDelay once the TCP connection is accepted. When a member dies, all its proxy
+	// nodes reconnect at once; if each dialed every member, the handshakes would take three times as long.
 	acceptedHedgeDelay = 750 * time.Millisecond
-	// fullBackoff is the minimum delay after a member at its connection limit has refused. Each attempt costs a handshake.
+	// fullBackoff is the minimum delay after a member at its connection limit has refused. Each attempt costs a
+	// handshake.
 	fullBackoff = time.Second
-	// clusterSwitchDelay is how long the node must be disconnected before it accepts another cluster. It outlasts an election.
+	// clusterSwitchDelay is how long the node must be disconnected before it accepts another cluster. It outlasts an
+	// election.
 	clusterSwitchDelay = 3 * time.Second
 )
 
@@ -250,8 +252,9 @@ func (r *route) Leave() {
 	}
 }
 
-// knownMembers returns the cluster's members. It includes the previous list while there is no leader to supply one, since
-// the next leader is on it. It also does so if the current list lacks the last upstream, and may be another cluster's.
+// knownMembers returns the cluster's members. It includes the previous list while there is no leader to supply one,
+// since the next leader is on it. It also does so if the current list lacks the last upstream, and may be another
+// cluster's.
 func (r *route) knownMembers() []env.MemberAddr {
 	list := r.list()
 	r.mu.Lock()
@@ -271,7 +274,8 @@ func (r *route) knownMembers() []env.MemberAddr {
 	return all
 }
 
-// rankedMembers returns the members' addresses in order of preference. Rendezvous hashing spreads the proxy nodes evenly.
+// rankedMembers returns the members' addresses in order of preference. Rendezvous hashing spreads the proxy nodes
+// evenly.
 func (r *route) rankedMembers() []netip.AddrPort {
 	list := r.knownMembers()
 	rank := func(m env.MemberAddr) string {
@@ -342,8 +346,8 @@ func (r *route) dialHedged(ctx context.Context, addrs []netip.AddrPort, anyClust
 	}
 }
 
-// lockHandshake serializes the handshakes of one hedged dial. A CPU-starved process notices an accepted connection late,
-// when it has already started further attempts. The mutex is released by unlock, or after acceptedHedgeDelay.
+// lockHandshake serializes the handshakes of one hedged dial. A CPU-starved process notices an accepted connection
+// late, when it has already started further attempts. The mutex is released by unlock, or after acceptedHedgeDelay.
 func lockHandshake(ctx context.Context, mutex chan struct{}) (unlock func()) {
 	select {
 	case mutex <- struct{}{}:

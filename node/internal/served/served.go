@@ -1,5 +1,5 @@
-// Package served forwards a node's etcd requests to the members of other nodes, over a [clientslot.Uplink]. Such a node is
-// a proxy node; the public API calls it "served".
+// Package served forwards a node's etcd requests to the members of other nodes, over a [clientslot.Uplink]. Such a node
+// is a proxy node; the public API calls it "served".
 //
 // A node without a member proxies once the leader has reported that the cluster has enough members, and until it has a
 // working member of its own. A node with a member proxies while that member is partitioned, lags or has a full disk.
@@ -65,8 +65,8 @@ func (s *Served) Connect(asker *bootstrap.Asker) env.Route {
 }
 
 const (
-	// admissionTimeout is how long a node waits to become a member before it proxies. Admission can take long, for example
-	// while sending a raft snapshot would block all writes.
+	// admissionTimeout is how long a node waits to become a member before it proxies. Admission can take long, for
+	// example while sending a raft snapshot would block all writes.
 	admissionTimeout = 15 * time.Second
 	// drainTimeout is how long in-flight requests may continue on an uplink that is no longer needed.
 	drainTimeout = 5 * time.Second

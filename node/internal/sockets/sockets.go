@@ -1,5 +1,5 @@
 // Package sockets locates and opens the two Unix sockets of a node or an application: the control socket, and
-// etcd.sock beside it. Each refusal says what an operator can do about it.
+// etcd.sock beside it. Each error explains what an operator can do about it.
 package sockets
 
 import (

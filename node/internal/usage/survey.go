@@ -33,8 +33,8 @@ func (s *Survey) Largest() string {
 	return text
 }
 
-// Run counts the data of the node's own member, until ctx is done. A count reads all of it. So Run counts only while the
-// database is full, and for a tenth of the time at most.
+// Run counts the data of the node's own member, until ctx is done. A count reads all of it. So Run counts only while
+// the database is full, and for a tenth of the time at most.
 func (s *Survey) Run(ctx context.Context, member func() *embed.Member, log *slog.Logger) {
 	var counted time.Time
 	var size int64 // the bytes in use at that time
