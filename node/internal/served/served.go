@@ -84,86 +84,149 @@ func (s *Served) Run(ctx context.Context) {
 	if s.Cluster() == nil {
 		return
 	}
-	w := s.route
-	w.onClusterChange = s.Router.Forget
-	defer s.Router.OnOtherData(func() {
-		const text = "the cluster was recreated or rolled back: this node lost its locks, and fencing tokens may restart"
-		s.Log.Warn(text)
-		s.Events.Add(events.Event{Type: "other_data", Text: text})
-	})()
-	t := time.NewTicker(env.ProxyCheckInterval)
-	defer t.Stop()
-	var up *clientslot.Uplink
-	var waits time.Time // since when this node has waited to be admitted
-	var hurried, asked time.Time
-	for in := (fallbackState{route: w}); ctx.Err() == nil; {
-		m, exchanged := s.Runner.Current()
-		rounds := s.Cluster().Driver.Changed()
+	s.route.onClusterChange = s.Router.Forget
+	unsubscribe := s.Router.OnOtherData(s.reportOtherData)
+	defer unsubscribe()
+	ticker := time.NewTicker(env.ProxyCheckInterval)
+	defer ticker.Stop()
+	loop := proxyLoop{Served: s, fallback: fallbackState{route: s.route}}
+	for ctx.Err() == nil {
+		m, memberChanged := s.Runner.Current()
+		driverChanged := s.Cluster().Driver.Changed()
 		ready := s.Runner.Ready()
-		d := s.Cluster().Driver.Status()
-		if d.Plan != bootstrap.Join || m != nil {
-			waits = time.Time{}
-		} else if waits.IsZero() {
-			waits = time.Now()
-		}
-		if !s.SawVoters.Load() && d.Plan == bootstrap.Join && s.Runner.IsProxying() && votersCaughtUp(d.List, s.Config().Voters) &&
-			(s.Config().Client || w.votersHealthy(ctx, d.List)) { // a client cannot be a voter that has lost its disk
-			s.SawVoters.Store(true)
-		}
-		w.setPinned(m != nil && wait.Closed(ready))
-		next := up
-		var due <-chan time.Time // the member may turn out slow before the next tick
-		switch {
-		case m == nil:
-			in = fallbackState{route: w}
-			if up == nil && (d.Guest || (!waits.IsZero() && time.Since(waits) >= admissionTimeout)) {
-				next = w.openRemote(ctx)
-			} else if d.State.Left {
-				next = nil
-			}
-		case !wait.Closed(ready):
-		case up == nil:
-			signs := in.observe(m, s.Leaderless())
-			next = in.maybeFallBack(ctx, m, signs)
-			if signs.UntilSlow() > 0 {
-				due = time.After(signs.UntilSlow())
-			}
-		case in.Cause() == fallback.None && !wait.Closed(m.Ready()): // m.Ready means that a new member serves etcd.sock
-		case in.Cause() == fallback.None || in.shouldSwitchBack(ctx, m, in.observe(m, s.Leaderless()), up):
-			next = nil
-		}
-		s.switchUplink(ctx, up, next, in.Cause())
-		up = next
-		if up == nil && m != nil {
-			w.reset(m.Status().ClusterID)
-		}
-		if up != nil && !d.Asked.Equal(asked) && !leaderReachable(d) {
-			up.DoubtWay() // a node that never writes would not notice it otherwise
-		}
-		asked = d.Asked
-		if s.Config().Client && up != nil && w.isDisconnected() && time.Since(hurried) >= queryTimeout {
-			hurried = time.Now()
-			s.Cluster().Driver.Hurry() // the member list may be stale, and the next round may be ten seconds away
-		}
-		if up != nil && m == nil {
-			s.Socket.Open()
-		}
+		recheck := loop.step(ctx, m, ready, s.Cluster().Driver.Status())
 		if wait.Closed(ready) {
 			ready = nil
 		}
 		select {
 		case <-ctx.Done():
 		case <-ready:
-		case <-exchanged:
-		case <-rounds:
-		case <-due:
-		case <-t.C:
+		case <-memberChanged:
+		case <-driverChanged:
+		case <-recheck:
+		case <-ticker.C:
 		}
 	}
-	s.Socket.Yield()
-	if up != nil {
-		s.Runner.SetRemote(nil, fallback.None) // do this first, so that no watch is resumed on the closed connection
-		up.Close()
+	loop.stop()
+}
+
+func (s *Served) reportOtherData() {
+	const text = "the cluster was recreated or rolled back: this node lost its locks, and fencing tokens may restart"
+	s.Log.Warn(text)
+	s.Events.Add(events.Event{Type: "other_data", Text: text})
+}
+
+// A proxyLoop is the state that Run keeps between iterations.
+type proxyLoop struct {
+	*Served
+	fallback fallbackState
+	uplink   *clientslot.Uplink // nil unless the node proxies
+
+	joiningSince time.Time // zero unless the node is waiting for admission
+	lastRound    time.Time // the latest driver round that step has seen
+	lastRefresh  time.Time // when a client last requested a new member list
+}
+
+// step routes requests to the local member m, which may be nil, or to an uplink. The returned channel, if any, fires
+// when m may turn out to be slow before the next tick.
+func (l *proxyLoop) step(ctx context.Context, m *embed.Member, ready <-chan struct{}, d bootstrap.DriverStatus) <-chan time.Time {
+	l.trackAdmission(m, d)
+	l.checkVoters(ctx, d)
+	l.route.setPinned(m != nil && wait.Closed(ready))
+
+	next := l.uplink
+	var recheck <-chan time.Time
+	switch {
+	case m == nil:
+		l.fallback = fallbackState{route: l.route}
+		next = l.uplinkWithoutMember(ctx, d)
+	case wait.Closed(ready):
+		next, recheck = l.uplinkWithMember(ctx, m)
+	}
+	l.switchUplink(ctx, l.uplink, next, l.fallback.Cause())
+	l.uplink = next
+
+	if l.uplink != nil {
+		l.checkUplink(d)
+		if m == nil {
+			l.Socket.Open()
+		}
+	} else if m != nil {
+		l.route.reset(m.Status().ClusterID)
+	}
+	l.lastRound = d.Asked
+	return recheck
+}
+
+func (l *proxyLoop) trackAdmission(m *embed.Member, d bootstrap.DriverStatus) {
+	if d.Plan != bootstrap.Join || m != nil {
+		l.joiningSince = time.Time{}
+	} else if l.joiningSince.IsZero() {
+		l.joiningSince = time.Now()
+	}
+}
+
+// checkVoters sets SawVoters once it is certain that this node is not a voter that has lost its disk.
+func (l *proxyLoop) checkVoters(ctx context.Context, d bootstrap.DriverStatus) {
+	if l.SawVoters.Load() || d.Plan != bootstrap.Join || !l.Runner.IsProxying() {
+		return
+	}
+	if !votersCaughtUp(d.List, l.Config().Voters) {
+		return
+	}
+	if l.Config().Client || l.route.votersHealthy(ctx, d.List) { // a client was never a voter
+		l.SawVoters.Store(true)
+	}
+}
+
+// uplinkWithoutMember returns the uplink that a node without a member should use, or nil.
+func (l *proxyLoop) uplinkWithoutMember(ctx context.Context, d bootstrap.DriverStatus) *clientslot.Uplink {
+	admissionOverdue := !l.joiningSince.IsZero() && time.Since(l.joiningSince) >= admissionTimeout
+	switch {
+	case l.uplink == nil && (d.Guest || admissionOverdue):
+		return l.route.openRemote(ctx)
+	case d.State.Left:
+		return nil
+	}
+	return l.uplink
+}
+
+// uplinkWithMember returns the uplink to use instead of the ready member m, or nil.
+func (l *proxyLoop) uplinkWithMember(ctx context.Context, m *embed.Member) (next *clientslot.Uplink, recheck <-chan time.Time) {
+	switch {
+	case l.uplink == nil:
+		symptoms := l.fallback.observe(m, l.Leaderless())
+		next = l.fallback.maybeFallBack(ctx, m, symptoms)
+		if delay := symptoms.UntilSlow(); delay > 0 {
+			recheck = time.After(delay)
+		}
+		return next, recheck
+	case l.fallback.Cause() == fallback.None: // m is new: keep proxying until it serves etcd.sock
+		if wait.Closed(m.Ready()) {
+			return nil, nil
+		}
+	case l.fallback.shouldSwitchBack(ctx, m, l.fallback.observe(m, l.Leaderless()), l.uplink):
+		return nil, nil
+	}
+	return l.uplink, nil
+}
+
+// checkUplink reacts to failures that the uplink cannot detect or repair itself.
+func (l *proxyLoop) checkUplink(d bootstrap.DriverStatus) {
+	if !d.Asked.Equal(l.lastRound) && !leaderReachable(d) {
+		l.uplink.DoubtWay() // a node that never writes would not notice it otherwise
+	}
+	if l.Config().Client && l.route.isDisconnected() && time.Since(l.lastRefresh) >= queryTimeout {
+		l.lastRefresh = time.Now()
+		l.Cluster().Driver.Hurry() // the member list may be stale, and the next round may be ten seconds away
+	}
+}
+
+func (l *proxyLoop) stop() {
+	l.Socket.Yield()
+	if l.uplink != nil {
+		l.Runner.SetRemote(nil, fallback.None) // do this first, so that no watch is resumed on the closed connection
+		l.uplink.Close()
 	}
 }
 
