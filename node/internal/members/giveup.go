@@ -49,18 +49,12 @@ func rejoinTarget(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	if own == (bootstrap.Hash{}) {
 		own = d.State.MemberOf()
 	}
-	var others []bootstrap.Hash
-	for _, n := range d.Nodes {
-		if n.RPC && !n.Yields && n.Member != (bootstrap.Hash{}) && n.Member != own && !slices.Contains(others, n.Member) {
-			others = append(others, n.Member)
-		}
+	if err := checkUniqueID(d); err != nil {
+		return own, err
 	}
-	for _, p := range d.Problems {
-		if p.Code == "id-twice" || (d.Damage == "" && (p.Code == "disk-copied" || p.Code == "disk-old")) {
-			return own, membershipError(p.Code, p.What, "another disk has this node's ID, so this node must join as a new one", p.Do)
-		}
-	}
-	if d.Damage == rules.DamageOld && len(others) == 0 && !d.State.Member && d.Leader != 0 {
+	others := otherClusters(d.Nodes, own)
+	rolledBackNonMember := d.Damage == rules.DamageOld && !d.State.Member
+	if rolledBackNonMember && len(others) == 0 && d.Leader != 0 {
 		return own, nil
 	}
 	if d.Disputed && len(others) == 0 { // the operator chooses the other history, with or without a majority
@@ -78,15 +72,44 @@ func rejoinTarget(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	case !hasData:
 		return own, membershipError("no-data", "this node has no data of a cluster to give up", "it has not been a member, or was removed", "peer status says what it waits for")
 	}
+	return own, checkQuorumWithoutSelf(d)
+}
+
+// otherClusters returns the clusters other than own that have a reachable member which has not stepped down.
+func otherClusters(nodes []bootstrap.NodeStatus, own bootstrap.Hash) (others []bootstrap.Hash) {
+	for _, n := range nodes {
+		active := n.RPC && !n.Yields
+		foreign := n.Member != (bootstrap.Hash{}) && n.Member != own
+		if active && foreign && !slices.Contains(others, n.Member) {
+			others = append(others, n.Member)
+		}
+	}
+	return others
+}
+
+// checkUniqueID fails if another disk has this node's ID.
+func checkUniqueID(d bootstrap.DriverStatus) error {
+	for _, p := range d.Problems {
+		cloned := d.Damage == "" && (p.Code == "disk-copied" || p.Code == "disk-old")
+		if p.Code == "id-twice" || cloned {
+			return membershipError(p.Code, p.What, "another disk has this node's ID, so this node must join as a new one", p.Do)
+		}
+	}
+	return nil
+}
+
+// checkQuorumWithoutSelf fails if the cluster may still need this node's data.
+func checkQuorumWithoutSelf(d bootstrap.DriverStatus) error {
+	isOtherVoter := func(e bootstrap.ListEntry) bool { return !e.Learner && e.Node != d.State.ID }
 	at := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.Node == d.State.ID })
-	if at >= 0 && !d.List[at].Learner && !slices.ContainsFunc(d.List, func(e bootstrap.ListEntry) bool { return !e.Learner && e.Node != d.State.ID }) {
-		return own, membershipError("no-quorum", "this node's data may be needed", "it is the only voter",
+	if at >= 0 && !d.List[at].Learner && !slices.ContainsFunc(d.List, isOtherVoter) {
+		return membershipError("no-quorum", "this node's data may be needed", "it is the only voter",
 			"if another machine is a learner, make it the voter: peer leave, then peer join; this node then gets that machine's data. Otherwise restore a snapshot: peer snapshot ls")
 	}
 	if d.Leader == 0 || (at >= 0 && !bootstrap.SafeToStop(d.List, d.List[at].ID)) {
-		return own, membershipError("no-quorum", "this node's data may be needed", "the other running voters are not a quorum", "start the others first: peer status")
+		return membershipError("no-quorum", "this node's data may be needed", "the other running voters are not a quorum", "start the others first: peer status")
 	}
-	return own, nil
+	return nil
 }
 
 // winnerUnreachableError is for a node that stopped after a take-over by another. It would have no cluster to join.
