@@ -37,6 +37,26 @@ const (
 
 // check fills in defaults and validates c. It touches no file.
 func (c *Config) check() error {
+	c.setDefaults()
+	steps := []func() error{
+		c.resolvePaths,
+		c.Files.check,
+		c.checkDependencies,
+		c.checkRanges,
+		c.checkSocketPath,
+		c.checkLocations,
+		c.checkApps,
+		c.checkKind,
+	}
+	for _, step := range steps {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *Config) setDefaults() {
 	if c.Discover != nil && len(c.Join) == 0 {
 		c.Join = []string{"*"} // a node of a cluster always has a list, even one that names no machine
 	}
@@ -59,6 +79,9 @@ func (c *Config) check() error {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
+}
+
+func (c *Config) resolvePaths() error {
 	for _, p := range []*string{&c.DataDir, &c.WALDir, &c.Socket} {
 		if *p == "" {
 			continue
@@ -69,21 +92,30 @@ func (c *Config) check() error {
 		}
 		*p = abs
 	}
-	if err := c.Files.check(); err != nil {
-		return err
-	}
-	switch t := c.Timing; {
+	return nil
+}
+
+// checkDependencies rejects fields that are set without another that they need.
+func (c *Config) checkDependencies() error {
+	switch {
 	case c.Client && len(c.Join) == 0:
 		return configError("Client is set without Join", "a client has no data, and finds the members by that list", "set Join to the same list as on the members, or remove Client")
 	case c.WALDir != "" && c.DataDir == "":
 		return configError("WALDir is set without DataDir", "a node without DataDir is temporary, so its WAL cannot be kept", "set DataDir")
 	case c.SocketGroup != "" && c.Socket == "":
 		return configError("SocketGroup is set without Socket", "the socket would be in DataDir, which other users cannot access", "set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
+	}
+	return nil
+}
+
+// checkRanges validates sizes and durations.
+func (c *Config) checkRanges() error {
+	switch t := c.Timing; {
 	case c.Database != 0 && (c.Database < rules.DefaultDatabase || c.Database > rules.MostDatabase):
 		return configError(fmt.Sprintf("Database is %d MiB", c.Database>>20), "the range is 512 MiB to 8 GiB, which is also the maximum that etcd recommends", "set Database within that range, or leave it unset for 512 MiB")
 	case c.TTL < minTTL || c.TTL%time.Second != 0:
 		return configError(fmt.Sprintf("TTL is %v", c.TTL), "leases last whole seconds, and under 2 s an election alone would expire them", "set TTL to 2s or more, in whole seconds")
-	case t.Tick < time.Millisecond || t.Tick%time.Millisecond != 0 || t.Election%time.Millisecond != 0 || t.Election < 5*t.Tick || t.Election > 500*t.Tick || t.Election > 50*time.Second:
+	case !t.isValid():
 		return configError(fmt.Sprintf("Timing is %v and %v", t.Tick, t.Election), "Election must be 5 to 500 times Tick and at most 50s, Tick at least 1ms, both in whole milliseconds", "leave Timing zero, or set both")
 	case c.CertLifetime != 0 && !c.TLS.isZero():
 		return configError("CertLifetime is set together with TLS", "certificates of your own are not renewed by the node", "remove one of the two")
@@ -94,18 +126,27 @@ func (c *Config) check() error {
 	case c.CloseTimeout < 0:
 		return configError(fmt.Sprintf("CloseTimeout is %v", c.CloseTimeout), "a timeout cannot be negative", "leave CloseTimeout zero for 10s")
 	}
-	if control := c.toEnv().ControlSocket(); control != "" {
-		if _, err := sockets.Locate(control); err != nil {
-			return err
-		}
+	return nil
+}
+
+func (t Timing) isValid() bool {
+	wholeMillis := t.Tick%time.Millisecond == 0 && t.Election%time.Millisecond == 0
+	inRange := t.Tick >= time.Millisecond && t.Election <= 50*time.Second
+	inProportion := t.Election >= 5*t.Tick && t.Election <= 500*t.Tick
+	return wholeMillis && inRange && inProportion
+}
+
+func (c *Config) checkSocketPath() error {
+	control := c.toEnv().ControlSocket()
+	if control == "" {
+		return nil
 	}
-	if err := c.checkLocations(); err != nil {
-		return err
-	}
-	if err := apps.Check(c.apps(), c.toEnv(), c.ZooKeeper != nil); err != nil {
-		return err
-	}
-	return c.checkKind()
+	_, err := sockets.Locate(control)
+	return err
+}
+
+func (c *Config) checkApps() error {
+	return apps.Check(c.apps(), c.toEnv(), c.ZooKeeper != nil)
 }
 
 // copier returns CopySnapshot as package backup takes it, or nil.
@@ -169,6 +210,7 @@ func (c *Config) checkKind() error {
 	if c.Voters == 0 && c.Client { // a client forms no cluster, and any member can serve it
 		c.Voters = 1
 	}
+	oneHostName := len(list.Names) == 1 && len(c.Join) == 1 && c.Discover == nil
 	switch {
 	case c.Cluster == "":
 		return configError("Join is set without Cluster", "the name keeps clusters on one network apart", "set Cluster, to the same name on all nodes")
@@ -184,7 +226,7 @@ func (c *Config) checkKind() error {
 		return listErr
 	case c.Voters == 0:
 		return configError("Join names no machine, and Voters is not set", "the nodes cannot know how many of them form the cluster", "set Voters to 3 on all nodes, and start at most 5 until the cluster has formed")
-	case len(list.Names) == 1 && len(c.Join) == 1 && c.Discover == nil && !c.Client:
+	case oneHostName && !c.Client:
 		name := list.Names[0].Host
 		return configError("Join has only the host name "+name, "a name stands for one machine; does this one resolve to all of them?",
 			"if it does, write dns:"+strings.TrimSpace(c.Join[0])+" and set Voters; if not, list the names of all machines, or write the address of the only one")
@@ -194,6 +236,10 @@ func (c *Config) checkKind() error {
 	if err := pki.CheckCluster(c.Cluster); err != nil {
 		return err
 	}
+	return c.checkAddresses(list)
+}
+
+func (c *Config) checkAddresses(list bootstrap.JoinList) error {
 	own := bootstrap.OwnAddr{Explicit: c.Advertise, Seeds: list.Addrs}
 	var err error
 	if c.Listen != "" {
