@@ -39,7 +39,8 @@ func (c control) routeSecret(mux *http.ServeMux) {
 			http.Error(w, "read request: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		rc, began := http.NewResponseController(w), false
+		rc := http.NewResponseController(w)
+		began := false
 		rc.SetReadDeadline(time.Time{}) // the server's read timeout would end the call
 		send := func(l secretLine) {
 			w.Header().Set("Content-Type", "application/x-ndjson")

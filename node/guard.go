@@ -184,14 +184,17 @@ func (g *Guard) broadcast(ctx context.Context, c datadir.Alive, e bootstrap.Ende
 		return fmt.Errorf("no other node is known in %s", g.dir.Path)
 	}
 	ca, _ := os.ReadFile(c.TLS.CAFile) // if this read fails, TLSConfigs reports the error
-	if g.client == nil || c.Cluster != g.known.Cluster || c.TLS.CAFile != g.known.TLS.CAFile || (ca != nil && !bytes.Equal(ca, g.ca)) {
+	clusterChanged := c.Cluster != g.known.Cluster
+	caChanged := c.TLS.CAFile != g.known.TLS.CAFile || (ca != nil && !bytes.Equal(ca, g.ca))
+	if g.client == nil || clusterChanged || caChanged {
 		_, client, err := (&identity.Certificates{Files: c.TLS}).TLSConfigs()
 		if err != nil {
 			return err
 		}
 		g.closeClient()
 		g.ca = ca
-		g.client, g.known = bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: c.Cluster}), c
+		g.client = bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: c.Cluster})
+		g.known = c
 	}
 	results := make(chan error, len(others))
 	for _, addr := range others {

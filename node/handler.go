@@ -78,7 +78,8 @@ func (c control) newHandler(o HandlerOptions) http.Handler {
 		h = web.ReadOnly(h)
 	}
 	if o.Hold {
-		holds, before := c.core.Holds(), http.NewServeMux()
+		holds := c.core.Holds()
+		before := http.NewServeMux()
 		holds.API = a
 		holds.Remote = true
 		holds.NoSettings = !o.Write

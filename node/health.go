@@ -29,7 +29,8 @@ func (s Status) Health() Health {
 	var h Health
 	for _, m := range s.Members {
 		reachable := m.RPC == "ok" || (m.RPC == "" && m.Gossip == "alive")
-		if s.Phase == Running && m.Role != "" && !m.Self && !reachable {
+		isOtherMember := m.Role != "" && !m.Self
+		if s.Phase == Running && isOtherMember && !reachable {
 			h.Missing = append(h.Missing, m)
 		}
 	}

@@ -70,8 +70,10 @@ func (in *Inspection) inspect(given Config) error {
 	if !found || err != nil {
 		return err
 	}
-	in.ID, in.Running = state.ID, dir.Locked() // a node without a member also locks the directory
-	if dir.NextReady() || (pairing != nil && (pairing.Anew || pairing.Unpair != "")) {
+	in.ID = state.ID
+	in.Running = dir.Locked() // a node without a member also locks the directory
+	pairingPending := pairing != nil && (pairing.Anew || pairing.Unpair != "")
+	if dir.NextReady() || pairingPending {
 		return nil // a restore or a pairing is pending, and the next start finishes it
 	}
 	c := embed.Config{Name: state.ID, Dir: dir.Member(), WALDir: cfg.WALDir}

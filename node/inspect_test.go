@@ -58,7 +58,10 @@ func TestInspect(t *testing.T) {
 		t.Fatal(err)
 	}
 	grows := cfg
-	grows.Cluster, grows.Secret, grows.Join, grows.StartAlone = "acme", node.SecretText(node.NewSecret()), []string{"127.0.0.1"}, true
+	grows.Cluster = "acme"
+	grows.Secret = node.SecretText(node.NewSecret())
+	grows.Join = []string{"127.0.0.1"}
+	grows.StartAlone = true
 	if in := node.Inspect(grows); in.Running || len(in.Problems) != 0 {
 		t.Errorf("of the stopped node, whose data are to be those of a cluster: %+v", in)
 	}

@@ -61,7 +61,10 @@ func joinOf(cfgs ...node.Config) []string {
 // otherNodeConfig is cfg for another node: its own name, directory and ports.
 func otherNodeConfig(t *testing.T, cfg node.Config, name string) node.Config {
 	t.Helper()
-	cfg.Name, cfg.BasePort, cfg.Ports, cfg.DataDir = name, ports(t, 3), nil, filepath.Join(shortDir(t), name)
+	cfg.Name = name
+	cfg.BasePort = ports(t, 3)
+	cfg.Ports = nil
+	cfg.DataDir = filepath.Join(shortDir(t), name)
 	return cfg
 }
 

@@ -29,7 +29,8 @@ func (c control) routePage(mux *http.ServeMux, shown []kinds.Kind) {
 func (c control) pageModel(ctx context.Context) page.Node {
 	c.core.Refresh(ctx)
 	f := c.core.Facts()
-	s, now := c.statusOf(f), f.Now
+	s := c.statusOf(f)
+	now := f.Now
 	p := page.Node{
 		Command: c.core.Config().Command,
 		Name:    s.Name, Cluster: s.Cluster, Problems: s.Problems, Healed: s.Healed, AlsoOn: map[Problem]string{},

@@ -69,7 +69,8 @@ func checkNetwork(c *env.Config) error {
 		return err
 	}
 	opened.Close()
-	search, port := c.Search(list, nil), opened.Ports.Gossip
+	search := c.Search(list, nil)
+	port := opened.Ports.Gossip
 	find := bootstrap.OwnAddr{Explicit: c.Advertise, Listen: listen, Seeds: list.Addrs, Port: port, Unlisted: len(list.Addrs) < len(c.Join) || c.Discover != nil}
 	find, err = address.Select(find)
 	if err != nil {

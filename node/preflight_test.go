@@ -40,7 +40,9 @@ func TestPreflight(t *testing.T) {
 	port := busy.Addr().(*net.TCPAddr).Port
 	secret := node.SecretText(node.NewSecret())
 	cluster := func(c node.Config) node.Config {
-		c.Cluster, c.Secret, c.DataDir = "acme", secret, at("new")
+		c.Cluster = "acme"
+		c.Secret = secret
+		c.DataDir = at("new")
 		return c
 	}
 	for name, c := range map[string]node.Config{

@@ -136,7 +136,8 @@ func (r *reporter) flush() {
 	defer r.mu.Unlock()
 	if r.flushTimer != nil {
 		r.flushTimer.Stop()
-		r.flushTimer, r.pending.Work = nil, append(r.pending.Work, r.meter.Take()...)
+		r.flushTimer = nil
+		r.pending.Work = append(r.pending.Work, r.meter.Take()...)
 		r.sendLocked()
 	}
 }
@@ -159,7 +160,8 @@ func (r *reporter) send() {
 			return
 		}
 		r.mu.Unlock()
-		next.Owner, next.Work = r.owner, append(next.Work, r.meter.Take()...)
+		next.Owner = r.owner
+		next.Work = append(next.Work, r.meter.Take()...)
 		err := r.post(next)
 		r.mu.Lock()
 		var respErr *responseError

@@ -121,7 +121,9 @@ func TestChangeSecret(t *testing.T) {
 			c.Apps = []App{{Name: "traefik", Port: port, Listen: "0.0.0.0"}}
 		}
 	})
-	a, b, ctx := boxes[0], boxes[1], longContext(t)
+	a := boxes[0]
+	b := boxes[1]
+	ctx := longContext(t)
 	old, _ := a.secretsOnDisk(t)
 	held, err := a.Mutex("m").Lock(ctx)
 	if err != nil {

@@ -40,7 +40,9 @@ func TestAlsoTrust(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t, 4*time.Minute)
 	cfgs := machines(t, 3)
-	old, fresh, port := cfgs[0].Secret, node.SecretText(node.NewSecret()), ports(t, 1)
+	old := cfgs[0].Secret
+	fresh := node.SecretText(node.NewSecret())
+	port := ports(t, 1)
 	cfgs[0].Apps = []node.App{{Name: "traefik", Port: port, Listen: "0.0.0.0"}}
 	nodes := make([]*node.Node, 3)
 	restart := func(i int, shows, also node.Secret) {

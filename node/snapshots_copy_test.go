@@ -176,7 +176,9 @@ func TestIdleCopierIsReplaced(t *testing.T) {
 	var v backupTarget
 	var nodes []*node.Node
 	for _, cfg := range machines(t, 3) {
-		cfg.EtcdConfig, cfg.Snapshots.Every, cfg.CopySnapshot = noFsync, time.Millisecond, v.from(cfg.Name)
+		cfg.EtcdConfig = noFsync
+		cfg.Snapshots.Every = time.Millisecond
+		cfg.CopySnapshot = v.from(cfg.Name)
 		nodes = append(nodes, start(t, cfg))
 	}
 	first := v.awaitBackup(t, nodes[0])

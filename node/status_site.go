@@ -54,7 +54,8 @@ func (s Status) SiteProblems() (all []SiteProblem) {
 		for _, p := range m.Problems {
 			at := slices.IndexFunc(all, func(known SiteProblem) bool { return known.Problem == p })
 			if at < 0 {
-				at, all = len(all), append(all, SiteProblem{Problem: p})
+				at = len(all)
+				all = append(all, SiteProblem{Problem: p})
 			}
 			all[at].Others = append(all[at].Others, m.Name)
 		}

@@ -43,7 +43,9 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	boxes := pairedNodes(t, 2, nil)
-	a, b, ctx := boxes[0], boxes[1], longContext(t)
+	a := boxes[0]
+	b := boxes[1]
+	ctx := longContext(t)
 	a.put(t, "k", "shared")
 	shared := a.core.Member().Revision() // the voter does not wait for its copy
 	b.await(t, "the note of that write", func() bool { noted, _ := b.core.Dir.LastWrite(); return noted >= shared })

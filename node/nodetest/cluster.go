@@ -147,9 +147,13 @@ func (m *Machines) add(c node.Config, block int) {
 			hook(e)
 		}
 	}
-	c.Join, c.BasePort, c.Ports = m.join, 0, portsOf(block)
+	c.Join = m.join
+	c.BasePort = 0
+	c.Ports = portsOf(block)
 	if m.dns != nil {
-		c.Name, c.Ports, c.Listen = name, portsOf(m.dns.block), m.dns.assign(name)
+		c.Name = name
+		c.Ports = portsOf(m.dns.block)
+		c.Listen = m.dns.assign(name)
 	}
 	m.all = append(m.all, &machine{cfg: c, gate: &bootstrap.Gate{}})
 }

@@ -27,7 +27,8 @@ func (c *Core) claimIdentity(ctx context.Context, asker *bootstrap.Asker, own ne
 	hasAddress := c.address.Problem() == nil // otherwise own is a placeholder
 	isSelf := (hasAddress && former == own) || (former.Port() == own.Port() && address.IsLocal(former.Addr()))
 	inCluster := c.state.Cluster() != (bootstrap.Hash{})
-	if inCluster && former.IsValid() && !isSelf && !c.claimed {
+	moved := former.IsValid() && !isSelf
+	if inCluster && moved && !c.claimed {
 		ctx, cancel := context.WithTimeout(ctx, originalTimeout)
 		defer cancel()
 		original, err := asker.Ask(ctx, former, bootstrap.Caller{}) // anonymous, so that the original does not call back

@@ -32,7 +32,8 @@ func (c *Core) startCluster(ctx context.Context) error {
 			cl.Close()
 		}
 	}()
-	seeds, search := list.Addrs, cfg.Search(list, c.Hook.Resolve)
+	seeds := list.Addrs
+	search := cfg.Search(list, c.Hook.Resolve)
 	listen := address.Listen(cfg.Listen, seeds)
 	if cl.Sockets, err = c.bind(listen, cfg.Ports); err != nil {
 		return err
@@ -62,8 +63,10 @@ func (c *Core) startCluster(ctx context.Context) error {
 	if raft, err = c.tapRaft(raft, server, client); err != nil {
 		return err
 	}
-	c.raft.listenURL, c.raft.peerURL = address.RaftURL(raft), cl.Own.PeerURL
-	boot, key := bootstrap.NewBoot(), c.Identity.Secrets().GossipKey()
+	c.raft.listenURL = address.RaftURL(raft)
+	c.raft.peerURL = cl.Own.PeerURL
+	boot := bootstrap.NewBoot()
+	key := c.Identity.Secrets().GossipKey()
 	cl.Gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{
 		Cluster: cfg.Cluster, Key: key[:], TCP: cl.Sockets.TCP, UDP: cl.Sockets.UDP, Seeds: seeds, Named: cfg.NamedPorts(list, cl.Sockets.Ports.Gossip), Logger: c.Log, Gate: c.Hook.Gate,
 		Secrets: c.Identity.GossipSecrets(), Other: c.packetFilter(cl),
@@ -187,7 +190,8 @@ func (c *Core) awaitFirstStart(ctx context.Context) error {
 			if !errors.Is(startErr, embed.ErrDamaged) {
 				return startErr
 			}
-			tried, died = nil, time.Now()
+			tried = nil
+			died = time.Now()
 			c.Cluster().Driver.Hurry()
 			t := time.NewTicker(diskCheckInterval)
 			defer t.Stop()

@@ -127,7 +127,8 @@ func (c *Core) knownPeers() map[string]string {
 	if cl == nil {
 		return nil
 	}
-	d, names := cl.Driver.Status(), map[string]string{}
+	d := cl.Driver.Status()
+	names := map[string]string{}
 	for _, e := range d.List {
 		names[e.Node] = e.Node
 	}

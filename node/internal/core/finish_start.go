@@ -47,7 +47,8 @@ func (c *Core) watchMembersKeys(ctx context.Context, m *embed.Member) {
 // address. Until the URL is corrected, the others cannot dial this member. But this member dials
 // them, which is enough for raft.
 func (c *Core) publishAddress(ctx context.Context, m *embed.Member) {
-	self, url := m.Status().ID, address.PeerURL(c.state.Ports.Raft)
+	self := m.Status().ID
+	url := address.PeerURL(c.state.Ports.Raft)
 	if c.Cluster() != nil {
 		url = c.Cluster().Own.PeerURL
 	}

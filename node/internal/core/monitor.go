@@ -44,10 +44,14 @@ func (m *monitor) observeLeader(member *embed.Member) {
 
 // addTo adds what the monitor knows to the facts.
 func (m *monitor) addTo(f *diagnosis.Facts) {
-	f.LeaderKnownFor, f.Leaderless = m.leaderKnown.Elapsed(), m.leaderless.Elapsed()
+	f.LeaderKnownFor = m.leaderKnown.Elapsed()
+	f.Leaderless = m.leaderless.Elapsed()
 	f.CrashLoop = m.crashLoop.Load()
 	f.HadClockSkew = m.clockSkewed.Load()
-	f.MissingProxies, f.OutagePeriods, f.PeerReports, f.Starvation = m.proxies.Problems(f.Now), m.outages.All(), m.exchange.PeerReports(), m.cpu.Starvation()
+	f.MissingProxies = m.proxies.Problems(f.Now)
+	f.OutagePeriods = m.outages.All()
+	f.PeerReports = m.exchange.PeerReports()
+	f.Starvation = m.cpu.Starvation()
 }
 
 // fetchTimeout is the timeout of a request for another node's problems.

@@ -13,7 +13,8 @@ import (
 func (r *Runner) recordGracefulLeave() error {
 	state := r.savedState.Load()
 	log := r.History(nil)
-	if state == nil || !leavesGracefully(*state) || r.Damage() != "" || log == nil || len(log.Marks) == 0 {
+	noHistory := log == nil || len(log.Marks) == 0
+	if state == nil || !leavesGracefully(*state) || r.Damage() != "" || noHistory {
 		return nil
 	}
 	last := slices.MaxFunc(log.Marks, func(a, b rules.Mark) int { return cmp.Compare(a.Index, b.Index) })

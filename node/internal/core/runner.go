@@ -83,7 +83,8 @@ func (r *Runner) Look() (bootstrap.MemberData, error) {
 	}
 	data := env.MemberData(d)
 	if r.recordCorruption(err) || r.corruption.Load() != nil {
-		data.Data, err = bootstrap.DataWhole, nil
+		data.Data = bootstrap.DataWhole
+		err = nil
 	}
 	if r.corruption.Load() != nil || d.Applied.Index > d.LastIndex {
 		r.salvage(&data)
@@ -243,7 +244,8 @@ func (r *Runner) reset() {
 	r.fatalErr.Store(nil)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.firstStartDone, r.firstStartErr = make(chan struct{}), nil
+	r.firstStartDone = make(chan struct{})
+	r.firstStartErr = nil
 }
 
 // shutdown stops all members when the node closes. Status still shows the latest one.

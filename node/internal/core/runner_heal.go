@@ -49,8 +49,11 @@ func (r *Runner) preserveHistory() (started func(*embed.Member)) {
 	return func(m *embed.Member) {
 		r.setWALReader(func(at []uint64) (memberdir.Directory, bool) {
 			d, ok := m.History(at)
-			if known && d.MemberID == before.MemberID && d.ClusterID == before.ClusterID && d.Committed < before.Committed {
-				d.Committed, d.Members, d.Marks = before.Committed, before.Members, append(d.Marks, before.Marks...)
+			sameMember := d.MemberID == before.MemberID && d.ClusterID == before.ClusterID
+			if known && sameMember && d.Committed < before.Committed {
+				d.Committed = before.Committed
+				d.Members = before.Members
+				d.Marks = append(d.Marks, before.Marks...)
 			}
 			return d, ok
 		})
@@ -134,7 +137,8 @@ func (r *Runner) checkDatabase(d memberdir.Directory) error {
 // A missing file is not corruption: its disk may just not be mounted.
 func (c *Core) survivesCorruption(err error) bool {
 	cfg := c.Config()
-	if !errors.Is(err, embed.ErrDamaged) || errors.Is(err, embed.ErrRestartProcess) || cfg.NoHeal || len(cfg.Join) == 0 {
+	cannotHeal := cfg.NoHeal || len(cfg.Join) == 0
+	if !errors.Is(err, embed.ErrDamaged) || errors.Is(err, embed.ErrRestartProcess) || cannotHeal {
 		return false
 	}
 	if m := c.Member(); m != nil && strings.Contains(err.Error(), "tocommit") && isOneOfTwoVoters(m) {
@@ -144,7 +148,8 @@ func (c *Core) survivesCorruption(err error) bool {
 	if s != nil && c.Member() == nil && env.SalvageSoleMember(c.Dir, *s) != nil {
 		return false // no other member can heal it or be declared lost, so the error names the restore that works
 	}
-	return s != nil && s.Cluster() != (bootstrap.Hash{}) && len(s.Peers) > 0 && (memberdir.Dir{Data: c.Dir.Member(), Log: c.Dir.WAL}).Misplaced() == ""
+	hasPeers := s != nil && s.Cluster() != (bootstrap.Hash{}) && len(s.Peers) > 0
+	return hasPeers && (memberdir.Dir{Data: c.Dir.Member(), Log: c.Dir.WAL}).Misplaced() == ""
 }
 
 func isOneOfTwoVoters(m *embed.Member) bool {

@@ -44,7 +44,8 @@ func (r *Runner) IsProxying() bool {
 }
 
 func (r *Runner) isProxyingLocked() bool {
-	return r.remote != nil && (r.member == nil || !wait.Closed(r.ready) || r.fallbackCause != fallback.None)
+	localUnusable := r.member == nil || !wait.Closed(r.ready) || r.fallbackCause != fallback.None
+	return r.remote != nil && localUnusable
 }
 
 func (r *Runner) currentFallbackCause() fallback.Cause {

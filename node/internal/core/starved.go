@@ -28,11 +28,13 @@ type cpuSampler struct {
 
 // start must be called after the loop's ticker has started.
 func (s *cpuSampler) start() {
-	s.nextTick, s.statsReadAt = time.Now().Add(loopInterval), time.Time{}
+	s.nextTick = time.Now().Add(loopInterval)
+	s.statsReadAt = time.Time{}
 }
 
 func (s *cpuSampler) beforeWait(status diagnosis.Status) {
-	s.idleSince, s.suspect = time.Now(), slices.ContainsFunc(status.Problems, diagnosis.BlamesDisk)
+	s.idleSince = time.Now()
+	s.suspect = slices.ContainsFunc(status.Problems, diagnosis.BlamesDisk)
 }
 
 // afterWake takes a sample if a tick is due. While nothing is suspect, it only reads the clock.
@@ -44,14 +46,16 @@ func (s *cpuSampler) afterWake() {
 	sample := diagnosis.Sample{WakeDelay: min(now.Sub(s.nextTick), now.Sub(s.idleSince))}
 	s.nextTick = s.nextTick.Add(now.Sub(s.nextTick).Truncate(loopInterval) + loopInterval)
 	last := s.statsReadAt
-	s.statsReadAt = (time.Time{})
+	s.statsReadAt = time.Time{}
 	if s.suspect || sample.WakeDelay >= suspectWakeDelay {
 		// Timers bypass Go's run queue, so they do not show that the program's own goroutines occupy all CPUs.
 		runtime.Gosched()
 		sample.WakeDelay += time.Since(now)
 		ran, waited := threadTimes()
 		if !last.IsZero() && ran >= s.ran { // the totals drop when a thread exits
-			sample.Ran, sample.Waited, sample.Window = ran-s.ran, waited-s.waited, now.Sub(last)
+			sample.Ran = ran - s.ran
+			sample.Waited = waited - s.waited
+			sample.Window = now.Sub(last)
 		}
 		s.statsReadAt = now
 		s.ran = ran

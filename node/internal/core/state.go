@@ -22,7 +22,9 @@ func (c *Core) loadState() error {
 // saveSingleState records in the state file that the data belongs to a single node.
 func (c *Core) saveSingleState() error {
 	cluster, member := c.Runner.IDs()
-	if s := &c.state; s.Started && s.Member && s.EtcdCluster == cluster && s.EtcdMember == member && s.WALDir == c.cfg.WALDir {
+	s := &c.state
+	unchanged := s.EtcdCluster == cluster && s.EtcdMember == member && s.WALDir == c.cfg.WALDir
+	if s.Started && s.Member && unchanged {
 		if !c.Dir.StateCopyMatches() {
 			if err := c.saveState(); err != nil { // a node must start on a full disk too
 				c.Log.Warn("write both copies of the state file", "err", err)
@@ -59,10 +61,13 @@ func (c *Core) loadPairing() error {
 		return err
 	}
 	c.owner.Publish(func(s *env.Setup) {
-		s.Config, s.Paired, s.File = cfg, p != nil, datadir.Paired{}
+		s.Config = cfg
+		s.Paired = p != nil
+		s.File = datadir.Paired{}
 		if p != nil {
 			s.File = *p
-			s.Config.Listen, s.Config.Ports = c.Hook.PairedListen, env.PortsAt(c.Hook.PairedPort)
+			s.Config.Listen = c.Hook.PairedListen
+			s.Config.Ports = env.PortsAt(c.Hook.PairedPort)
 		}
 	})
 	return nil

@@ -26,17 +26,24 @@ func (c *Core) Facts() diagnosis.Facts {
 	s := c.Setup()
 	f := diagnosis.Facts{ID: s.ID, Name: c.cfg.Name, Client: c.cfg.Client, Paired: s.Paired, Phase: c.Phase(), Now: time.Now(), Socket: c.Sockets.Etcd, Dead: c.Err(), ProxyFor: http.ProxyFromEnvironment}
 	if m := c.Member(); m != nil {
-		f.Member, f.List, f.Running, f.CannotRedirect = m.Status(), m.Members(), true, !m.CanRedirect()
-		f.Load, f.Slow, f.Voted = m.Load(), m.Slow(), m.Voted()
+		f.Member = m.Status()
+		f.List = m.Members()
+		f.Running = true
+		f.CannotRedirect = !m.CanRedirect()
+		f.Load = m.Load()
+		f.Slow = m.Slow()
+		f.Voted = m.Voted()
 	}
 	f.Majority, _ = c.Router.Majority()
-	f.FallbackCause, f.Refusals = c.Runner.currentFallbackCause(), c.Router.Refusals()
+	f.FallbackCause = c.Runner.currentFallbackCause()
+	f.Refusals = c.Router.Refusals()
 	if f.Phase == diagnosis.Running && c.Restarting() {
 		f.Phase = diagnosis.Starting
 	}
 	if cl := c.Cluster(); f.Phase != diagnosis.Starting && cl != nil {
 		d := cl.Driver.Status()
-		f.Driver, f.Own = &d, cl.Own.Gossip
+		f.Driver = &d
+		f.Own = cl.Own.Gossip
 		if c.Runner.IsProxying() || d.Guest {
 			f.Served = cl.Route.Facts()
 		}
@@ -47,8 +54,10 @@ func (c *Core) Facts() diagnosis.Facts {
 	if f.Phase == diagnosis.Running && f.Driver != nil {
 		f.Phase = diagnosis.PhaseOf(f.Driver, f.Served.Upstream.IsValid())
 	}
-	f.TTL, f.MinTTL = c.cfg.TTL, diagnosis.MinTTL(s.Config.Timing.Tick, s.Config.Timing.Election)
-	f.Address, f.Hung = c.address.Problem(), c.cfg.Meter.Hangs()
+	f.TTL = c.cfg.TTL
+	f.MinTTL = diagnosis.MinTTL(s.Config.Timing.Tick, s.Config.Timing.Election)
+	f.Address = c.address.Problem()
+	f.Hung = c.cfg.Meter.Hangs()
 	f.Alerts = c.cfg.Meter.Alerts()
 	c.monitor.addTo(&f)
 	c.overload.Confirm(&f)
@@ -63,7 +72,9 @@ func (c *Core) Facts() diagnosis.Facts {
 		f.Minor = append(f.Minor, problems()...)
 	}
 	if certs := c.Identity.Current(); certs != nil {
-		f.CertEnd, f.OwnTLS, f.Keys = certs.End, certs.Keys == nil, c.Identity.Secrets()
+		f.CertEnd = certs.End
+		f.OwnTLS = certs.Keys == nil
+		f.Keys = c.Identity.Secrets()
 		f.Minor = append(f.Minor, certs.Problems...)
 	}
 	return f

@@ -260,7 +260,8 @@ func (e *Erasure) addMatching(dir string, match matcher) {
 	} else {
 		e.addOwnerMarker(dir)
 	}
-	e.Paths, e.Left = append(e.Paths, own...), append(e.Left, left...)
+	e.Paths = append(e.Paths, own...)
+	e.Left = append(e.Left, left...)
 }
 
 // partition splits the entries of dir into the node's and the rest, without following links. A directory is the node's
@@ -280,7 +281,8 @@ func (e *Erasure) partition(dir string, match matcher) (own, left []string) {
 		case owned || (len(inner) > 0 && len(others) == 0 && !isLinkOrMount(path)):
 			own = append(own, path)
 		case len(inner) > 0:
-			own, left = append(own, inner...), append(left, others...)
+			own = append(own, inner...)
+			left = append(left, others...)
 		default:
 			left = append(left, path)
 		}

@@ -120,7 +120,8 @@ func (l *Leases) ForgetInherited() {
 func (l *Leases) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.closed = true; len(l.inherited)+len(l.live) > 0 {
+	l.closed = true
+	if len(l.inherited)+len(l.live) > 0 {
 		_ = l.write() // without the flag, a guard assumes that the process crashed
 	}
 }

@@ -108,7 +108,8 @@ func (p *Paired) FinishAccept(dir Dir) error {
 	if err != nil {
 		return err
 	}
-	if kept = cmp.Or(kept, dir.LastReset()); kept != "" { // a crash may have come right after the reset
+	kept = cmp.Or(kept, dir.LastReset()) // a crash may have come right after the reset
+	if kept != "" {
 		p.Kept = filepath.Base(kept)
 	}
 	if p.Own {

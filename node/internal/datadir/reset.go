@@ -55,7 +55,8 @@ func (d Dir) moveEntry(name, kept string, back bool) error {
 	from, to := d, Dir{Path: d.join(kept)}
 	files, aside := d.retainedFilesPaths(kept)
 	if back {
-		from, to, files, aside = to, from, aside, files
+		from, to = to, from
+		files, aside = aside, files
 	}
 	switch {
 	case name == snapshotsName:

@@ -51,7 +51,8 @@ func SweepTemporary(parent string, log *slog.Logger) {
 		}
 		d := Dir{Path: filepath.Join(parent, e.Name())}
 		info, err := e.Info()
-		if err != nil || !ownedByUser(info) || info.Mode().Perm() != 0o700 || !d.isTemporary() || d.Locked() {
+		private := err == nil && ownedByUser(info) && info.Mode().Perm() == 0o700
+		if !private || !d.isTemporary() || d.Locked() {
 			continue
 		}
 		lock, err := d.Lock()

@@ -40,7 +40,8 @@ func (f Facts) advisePaired(ps []problem.Problem) {
 			p.Do = `switch on a paired machine that has the data; if none has it any more, see "All machines are lost" in docs/operations.md; to run standalone without that data: peer unpair`
 		case code == "":
 		case p.Code == "other-secret":
-			general, p.Do = p.Do, code
+			general = p.Do
+			p.Do = code
 		case p.Do == general || p.Code == "seed-other-secret":
 			p.Do = code
 		}

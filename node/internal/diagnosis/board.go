@@ -53,8 +53,11 @@ func (e *Exchange) Publish(f Facts, s Status) {
 	if f.Now.Sub(e.unhealthySince) < publishDelay {
 		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), maybeTransient)
 	}
-	prev, next := e.own.Own, newSummary(f.ID, s.Problems, f.Hung, f.Now)
-	if next.ID != prev.ID || ShortDigest(next.Digest) != ShortDigest(prev.Digest) || (next.Digest != prev.Digest && f.Now.Sub(prev.at) >= republishInterval) {
+	prev := e.own.Own
+	next := newSummary(f.ID, s.Problems, f.Hung, f.Now)
+	codesChanged := ShortDigest(next.Digest) != ShortDigest(prev.Digest)
+	textsDue := next.Digest != prev.Digest && f.Now.Sub(prev.at) >= republishInterval
+	if next.ID != prev.ID || codesChanged || textsDue {
 		e.own.Own = next
 	}
 	e.own.Others, e.own.Relays = f.summariesToRelay(s.Others)
@@ -95,7 +98,8 @@ func (e *Exchange) StartFetches(sources []Source, now time.Time) (due []Source) 
 			if e.fetches == nil {
 				e.fetches = map[string]fetch{}
 			}
-			e.fetches[s.ID], due = fetch{digest: s.Digest, inFlight: true}, append(due, s)
+			e.fetches[s.ID] = fetch{digest: s.Digest, inFlight: true}
+			due = append(due, s)
 		}
 	}
 	return due
@@ -118,7 +122,8 @@ func (e *Exchange) FinishFetch(s Source, report Report, err error, now time.Time
 	e.fetches[s.ID] = fetch{digest: s.Digest, retryAt: now.Add(refetchInterval)}
 	reports := map[string]Report{}
 	maps.Copy(reports, e.reports)
-	reports[s.ID], e.reports = report, reports
+	reports[s.ID] = report
+	e.reports = reports
 }
 
 // UpToDate reports whether no source needs a fetch. The channel closes when a fetch finishes.

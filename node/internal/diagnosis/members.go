@@ -43,7 +43,8 @@ func (f Facts) fillMemberStates(s Status) {
 		at := slices.IndexFunc(list, func(e bootstrap.ListEntry) bool { return e.Node == m.ID })
 		switch {
 		case m.Role == "" || at < 0:
-			m.SafeToStop, m.State = m.Role != "voter", nonMemberState(*m)
+			m.SafeToStop = m.Role != "voter"
+			m.State = nonMemberState(*m)
 		case !hasLeader:
 			m.SafeToStop = m.Role == "learner"
 			if !m.SafeToStop {
@@ -78,7 +79,8 @@ func (f Facts) fillMemberStates(s Status) {
 // leader before its first poll; a member then counts as caught up if it is reachable and knows a leader. The report may
 // be seconds old, so a member that has since become unreachable does not count.
 func (f Facts) ReportedMembers() ([]bootstrap.ListEntry, bootstrap.RaftID) {
-	list, lead := slices.Clone(f.Driver.List), f.Driver.Leader
+	list := slices.Clone(f.Driver.List)
+	lead := f.Driver.Leader
 	hasReport := !f.Running || f.Member.Leader == 0 || slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.Near })
 	if !hasReport {
 		lead = bootstrap.RaftID(f.Member.Leader)

@@ -49,7 +49,8 @@ func (t *OutageTracker) All() map[string]OutagePeriod {
 
 // Observe records the results of the driver's last round.
 func (t *OutageTracker) Observe(f Facts) {
-	previous, all := t.All(), map[string]OutagePeriod{}
+	previous := t.All()
+	all := map[string]OutagePeriod{}
 	for _, m := range f.List {
 		n := f.node(m)
 		if n == nil || n.Answer == nil {
@@ -84,12 +85,13 @@ func (f Facts) outageOf(n *bootstrap.NodeStatus) outage {
 		return ""
 	}
 	period := f.OutagePeriods[n.ID]
+	noProgress := n.Answer != nil && n.Answer.Applied == period.applied
 	switch lasted := f.Driver.Asked.Sub(period.since); {
 	case period.outage == noMember && lacksMember(n) && lasted >= max(noMemberGrace, f.UnreachableTimeout):
 		return noMember
 	case n.Leaderless && f.LeaderKnownFor-f.Now.Sub(f.Driver.Asked) >= LeaderlessGrace: // during an election no node knows a leader
 		return raftUnreachable
-	case period.outage == stalled && n.Answer != nil && n.Answer.Applied == period.applied && lasted >= max(stalledGrace, f.UnreachableTimeout):
+	case period.outage == stalled && noProgress && lasted >= max(stalledGrace, f.UnreachableTimeout):
 		return stalled
 	}
 	return ""
@@ -130,7 +132,7 @@ const (
 
 // outageProblems returns the problems of a cluster that works without some members whose nodes respond.
 func (f Facts) outageProblems() (ps []problem.Problem) {
-	if !f.Running || f.Phase == Stopped || f.Phase == Blocked || f.Member.Leader == 0 {
+	if !f.hasActiveMember() || f.Member.Leader == 0 {
 		return nil
 	}
 	const (
@@ -175,7 +177,8 @@ func (f Facts) unhealthyMembers(s Status) map[string]string {
 	}
 	for i := range f.Driver.Nodes {
 		n := &f.Driver.Nodes[i]
-		if why[n.ID] = string(f.outageOf(n)); lacksMember(n) { // no grace period: an operator may be about to stop a node
+		why[n.ID] = string(f.outageOf(n))
+		if lacksMember(n) { // no grace period: an operator may be about to stop a node
 			why[n.ID] = string(noMember)
 		}
 	}

@@ -41,7 +41,10 @@ func TestOutages(t *testing.T) {
 		for round := range tt.rounds {
 			s.now = s.now.Add(5 * time.Second)
 			f = s.facts("a")
-			f.Member.Applied, f.LeaderKnownFor, f.List[1].Learner, f.Driver.List[1].Learner = 100, time.Hour, tt.learner, tt.learner
+			f.Member.Applied = 100
+			f.LeaderKnownFor = time.Hour
+			f.List[1].Learner = tt.learner
+			f.Driver.List[1].Learner = tt.learner
 			for _, n := range f.Driver.Nodes {
 				n.Answer.Applied = 100
 			}

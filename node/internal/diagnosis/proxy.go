@@ -61,7 +61,8 @@ func httpProxyProblem(urls []string, proxyFor func(*http.Request) (*url.URL, err
 			return problem.Problem{Code: "proxy", What: "this machine cannot send data to any other because of a proxy setting",
 				Why: "HTTPS_PROXY cannot be used, and traffic between members obeys it", Do: "correct or unset HTTPS_PROXY in this process's environment, or add " + u.Hostname() + " to NO_PROXY, and restart"}, true
 		case p != nil:
-			hosts, proxy = append(hosts, u.Hostname()), p.Host // never p itself, which may have a password
+			hosts = append(hosts, u.Hostname())
+			proxy = p.Host // never p itself, which may have a password
 		}
 	}
 	if len(hosts) == 0 {

@@ -110,6 +110,8 @@ func nameOf(m embed.MemberInfo, n *bootstrap.NodeStatus) string {
 	return name + " (" + addr + ")"
 }
 
+func (f Facts) hasActiveMember() bool { return f.Running && f.Phase != Stopped && f.Phase != Blocked }
+
 func (f Facts) polledWithin(d time.Duration) bool {
 	return f.Driver != nil && f.Now.Sub(f.Driver.Asked) < d
 }
@@ -117,10 +119,11 @@ func (f Facts) polledWithin(d time.Duration) bool {
 // noQuorumProblem reports a missing leader: immediately if too few voters are reachable, and otherwise after
 // LeaderlessGrace.
 func (f Facts) noQuorumProblem() (problem.Problem, bool) {
-	if !f.Running || f.Phase == Stopped || f.Phase == Blocked {
+	if !f.hasActiveMember() {
 		return problem.Problem{}, false
 	}
 	t := f.tallyVoters()
+	absenceConfirmed := f.lostMajority() || f.Leaderless >= absentGrace || f.polledWithin(f.Leaderless)
 	switch {
 	case f.Member.Leader != 0 && !f.lostMajority():
 		return f.suspectQuorumProblem(t)
@@ -136,7 +139,7 @@ func (f Facts) noQuorumProblem() (problem.Problem, bool) {
 	case f.Member.Leader == 0 && f.FallbackCause == fallback.Partitioned && f.Majority.Lost == nil:
 		return problem.Problem{Code: "no-quorum", What: "replication does not reach this machine, so it forwards requests to others",
 			Why: "its member has no raft leader, while the others respond to the cluster RPC and have one, so the raft port is blocked; the cluster lacks this member", Do: "open the raft port (4782 by default) for TCP between the nodes"}, true
-	case !t.hasMajority() && len(t.absent) > 0 && (f.lostMajority() || f.Leaderless >= absentGrace || f.polledWithin(f.Leaderless)):
+	case !t.hasMajority() && len(t.absent) > 0 && absenceConfirmed:
 		return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("no quorum: %d of %d machines are reachable", t.present, t.voters),
 			Why: strings.Join(t.absent, ", ") + " unreachable; writes need a quorum", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
 	case f.Leaderless >= LeaderlessGrace:
@@ -240,7 +243,8 @@ const orCheckLogs = ", or check the logs and the status there: peer status"
 // missingMembers returns the problems of a cluster that works without some of its members. The
 // field What does not change while the same members are missing.
 func (f Facts) missingMembers() (ps []problem.Problem) {
-	if !f.Running || f.Phase == Stopped || f.Phase == Blocked || f.Member.Leader == 0 || f.Driver == nil || f.Driver.Asked.IsZero() {
+	polled := f.Driver != nil && !f.Driver.Asked.IsZero()
+	if !f.hasActiveMember() || f.Member.Leader == 0 || !polled {
 		return nil
 	}
 	t := f.tallyVoters()

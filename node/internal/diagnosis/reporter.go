@@ -58,11 +58,13 @@ func (r *Reporter) debounceQuorumLoss(status Status, leaderless time.Duration) [
 	lacks := slices.ContainsFunc(status.Problems, isQuorum)
 	r.quorumSuspect.Set(lacks && (status.Quorum || leaderless == 0)) // a learner never gives up its leader, and a proxy node has none
 	reported := slices.IndexFunc(r.prev.Problems, isQuorum)
-	if !lacks && reported >= 0 && !status.Quorum && leaderless > 0 {
+	electing := !status.Quorum && leaderless > 0
+	if !lacks && reported >= 0 && electing {
 		// Status shows no problem at the start of an election. The reported problem is not solved by that.
 		return append(status.Problems, r.prev.Problems[reported])
 	}
-	if !lacks || reported >= 0 || r.quorumSuspect.Elapsed() >= suspectQuorumGrace || leaderless >= absentGrace {
+	persistent := r.quorumSuspect.Elapsed() >= suspectQuorumGrace || leaderless >= absentGrace
+	if !lacks || reported >= 0 || persistent {
 		return status.Problems
 	}
 	return slices.DeleteFunc(status.Problems, isQuorum)

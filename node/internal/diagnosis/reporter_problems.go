@@ -40,9 +40,11 @@ func (r *Reporter) reportNew(f Facts, status Status) {
 		at := slices.IndexFunc(r.open, func(o *openProblem) bool { return o.code == first.Code })
 		if at < 0 {
 			fromFeature := slices.Contains(f.Urgent, first) || slices.Contains(f.Minor, first)
-			at, r.open = len(r.open), append(r.open, &openProblem{code: first.Code, fromFeature: fromFeature, since: f.Now})
+			at = len(r.open)
+			r.open = append(r.open, &openProblem{code: first.Code, fromFeature: fromFeature, since: f.Now})
 		}
-		o, shown := r.open[at], slices.DeleteFunc(slices.Clone(status.Problems), other)
+		o := r.open[at]
+		shown := slices.DeleteFunc(slices.Clone(status.Problems), other)
 		progress := o.isProgress(f, status)
 		if o.asProgress && !progress {
 			r.logProblem(first, false)
@@ -95,7 +97,8 @@ func (o *openProblem) admitCause(p problem.Problem) bool {
 	if slices.Contains(o.fingerprints, fingerprint) || (len(o.fingerprints) == causeBurst && time.Since(o.reportedAt) < causeInterval) {
 		return false
 	}
-	o.fingerprints, o.reportedAt = append(o.fingerprints[max(0, len(o.fingerprints)-causeBurst+1):], fingerprint), time.Now()
+	o.fingerprints = append(o.fingerprints[max(0, len(o.fingerprints)-causeBurst+1):], fingerprint)
+	o.reportedAt = time.Now()
 	return true
 }
 
@@ -134,7 +137,9 @@ func (s *Status) machinesNamedIn(ps []problem.Problem) (names []string) {
 func (r *Reporter) reportResolved(f Facts, status Status, noClusterView bool) {
 	var open []*openProblem
 	for i, o := range r.open {
-		if slices.ContainsFunc(status.Problems, withCode(o.code)) || status.Phase == Stopped || (noClusterView && !o.isLocal(f)) || o.isMasked(status, r.open[i+1:]) {
+		present := slices.ContainsFunc(status.Problems, withCode(o.code))
+		unknown := status.Phase == Stopped || (noClusterView && !o.isLocal(f))
+		if present || unknown || o.isMasked(status, r.open[i+1:]) {
 			open = append(open, o)
 			continue
 		}

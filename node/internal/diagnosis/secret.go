@@ -58,7 +58,8 @@ func (f Facts) addSecretMismatch(ps []problem.Problem) []problem.Problem {
 	has := func(code string) bool {
 		return slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == code })
 	}
-	if outside == nil && has("seed-other-secret") && (has("voters-missing") || (!cutOff && !has("no-quorum"))) {
+	lostNoCluster := has("voters-missing") || (!cutOff && !has("no-quorum"))
+	if outside == nil && has("seed-other-secret") && lostNoCluster {
 		return ps // "seed-other-secret" says the same, and this node has not lost a cluster
 	}
 	p := problem.Problem{Code: "other-secret", What: "this node has a different secret from " + strings.Join(names, ", "),
@@ -72,7 +73,8 @@ func (f Facts) addSecretMismatch(ps []problem.Problem) []problem.Problem {
 	}
 	if f.OwnTLS {
 		p.What = "this node has certificates from a different CA than " + strings.Join(names, ", ")
-		p.Why, p.Do = "they are running, but one side does not accept the other's certificate", "compare tls.ca_file, tls.server_name and tls.allowed_cns on these machines"
+		p.Why = "they are running, but one side does not accept the other's certificate"
+		p.Do = "compare tls.ca_file, tls.server_name and tls.allowed_cns on these machines"
 	}
 	for i := range ps {
 		if ps[i].Code == "no-quorum" || ps[i].Code == "members-silent" {

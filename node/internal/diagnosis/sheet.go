@@ -105,7 +105,9 @@ func (s Summary) asOf(now time.Time) Summary {
 
 // Encode returns the report as JSON, with ages as of now.
 func (r Report) Encode(now time.Time) []byte {
-	r.Format, r.Own, r.Others = reportFormat, r.Own.asOf(now), slices.Clone(r.Others)
+	r.Format = reportFormat
+	r.Own = r.Own.asOf(now)
+	r.Others = slices.Clone(r.Others)
 	for i, s := range r.Others {
 		r.Others[i] = s.asOf(now)
 	}

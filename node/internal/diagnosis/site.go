@@ -43,7 +43,8 @@ func (f Facts) neighbours(members []Member) (all []neighbour) {
 	if f.Driver == nil || f.Phase == Stopped {
 		return nil
 	}
-	nodes, digests := map[string]*bootstrap.NodeStatus{}, map[string]string{}
+	nodes := map[string]*bootstrap.NodeStatus{}
+	digests := map[string]string{}
 	for i := range f.Driver.Nodes {
 		nodes[f.Driver.Nodes[i].ID] = &f.Driver.Nodes[i]
 	}
@@ -84,7 +85,8 @@ func (f Facts) isLeader() bool {
 // keep a resolved one alive between them.
 func (f Facts) isRelay(n neighbour) bool {
 	a := n.node.Answer
-	return !f.isLeader() && a != nil && a.Problems != "" && a.Runs != 0 && a.Runs == a.Leader
+	peerLeads := a != nil && a.Runs != 0 && a.Runs == a.Leader
+	return !f.isLeader() && peerLeads && a.Problems != ""
 }
 
 // Sources returns the nodes whose reports this node needs.
@@ -97,7 +99,8 @@ func (f Facts) Sources(members []Member) (all []Source) {
 		if f.isRelay(n) {
 			s.Digest += n.node.Answer.Relays
 		}
-		if hasProblems(s.Digest) && (n.node.Answer != nil || (n.node.Unasked && f.isLeader())) && len(all) < maxSummaries {
+		fetchable := n.node.Answer != nil || (n.node.Unasked && f.isLeader())
+		if hasProblems(s.Digest) && fetchable && len(all) < maxSummaries {
 			all = append(all, s)
 		}
 	}
@@ -110,7 +113,8 @@ func (f Facts) otherMachines(members []Member) (all []Machine) {
 	relayed, complete := f.relayedSummaries(neighbours)
 	for _, n := range neighbours {
 		summary := Summary{ID: n.ID}
-		read, at := f.PeerReports[n.ID].Own, slices.IndexFunc(relayed, func(s Summary) bool { return s.ID == n.ID })
+		read := f.PeerReports[n.ID].Own
+		at := slices.IndexFunc(relayed, func(s Summary) bool { return s.ID == n.ID })
 		switch {
 		case n.present && !hasProblems(n.digest):
 			if !n.Silent { // gossip shows a dead node as it was
@@ -121,7 +125,8 @@ func (f Facts) otherMachines(members []Member) (all []Machine) {
 		case at >= 0 && (!n.present || len(relayed[at].Problems) > 0):
 			summary = relayed[at]
 		case n.present:
-			summary.Digest, summary.Problems = ShortDigest(n.digest), []problem.Problem{{Code: "problems-unread", What: "it has problems that this node could not fetch",
+			summary.Digest = ShortDigest(n.digest)
+			summary.Problems = []problem.Problem{{Code: "problems-unread", What: "it has problems that this node could not fetch",
 				Why: "they have just begun, or its cluster RPC port is unreachable, or too many machines have problems", Do: "see them there: peer status"}}
 		case complete && n.Role != "":
 			summary.Digest = HealthyDigest
@@ -150,8 +155,10 @@ func (f Facts) relayedSummaries(neighbours []neighbour) (summaries []Summary, co
 func (f Facts) summariesToRelay(others []Machine) (summaries []Summary, sum string) {
 	var digests []string
 	for _, m := range others {
-		if f.isLeader() && len(summaries) < maxSummaries && (hasProblems(m.Digest) || (m.Digest == "" && m.Member)) {
-			summaries, digests = append(summaries, m.Summary), append(digests, m.ID, m.Digest)
+		notable := hasProblems(m.Digest) || (m.Digest == "" && m.Member)
+		if f.isLeader() && len(summaries) < maxSummaries && notable {
+			summaries = append(summaries, m.Summary)
+			digests = append(digests, m.ID, m.Digest)
 		}
 	}
 	if summaries == nil {

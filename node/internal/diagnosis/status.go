@@ -117,13 +117,15 @@ func Called(m Member) string {
 // and then the other nodes that are known.
 func (f Facts) Members() []Member {
 	self, name := f.ID, f.Name
-	out, leader := []Member{}, f.Member.Leader
+	out := []Member{}
+	leader := f.Member.Leader
 	if !f.Running && f.Driver != nil { // no member runs here: show the list from the leader's node
 		for _, e := range f.Driver.List {
 			f.List = append(f.List, embed.MemberInfo{ID: uint64(e.ID), Name: e.Node, PeerURLs: []string{e.URL}, Learner: e.Learner})
 		}
 	}
-	if f.Driver != nil && (!f.Running || (leader == 0 && f.Served.Upstream.IsValid())) {
+	proxiesWithoutLeader := leader == 0 && f.Served.Upstream.IsValid()
+	if f.Driver != nil && (!f.Running || proxiesWithoutLeader) {
 		leader = uint64(f.Driver.Leader)
 	}
 	for _, m := range f.List {
@@ -149,7 +151,8 @@ func (f Facts) Members() []Member {
 	}
 	for _, n := range f.Driver.Nodes {
 		at := slices.IndexFunc(out, func(m Member) bool { return m.ID == n.ID })
-		if at < 0 && len(f.Driver.List) > 0 && !n.Gossip && !n.RPC {
+		unreachable := !n.Gossip && !n.RPC
+		if at < 0 && len(f.Driver.List) > 0 && unreachable {
 			continue // a former member or applicant that no longer responds
 		}
 		if at < 0 {
@@ -160,7 +163,10 @@ func (f Facts) Members() []Member {
 	}
 	for i := range out {
 		if out[i].Self {
-			out[i].Name, out[i].Phase, out[i].Version, out[i].Address = name, f.Driver.Phase, BuildVersion(), f.Own.String()
+			out[i].Name = name
+			out[i].Phase = f.Driver.Phase
+			out[i].Version = BuildVersion()
+			out[i].Address = f.Own.String()
 		}
 		if f.Client { // a client takes no part in gossip
 			out[i].Gossip = ""

@@ -62,7 +62,8 @@ type Samples struct {
 // Add takes the next sample.
 func (s *Samples) Add(x Sample) {
 	s.contended, s.starved = s.contended<<1, s.starved<<1
-	if x.WakeDelay >= contendedDelay || (x.Window > 0 && x.Waited >= x.Window*3/4 && x.Waited >= contendedWaitRatio*x.Ran) {
+	mostlyWaiting := x.Window > 0 && x.Waited >= x.Window*3/4 && x.Waited >= contendedWaitRatio*x.Ran
+	if x.WakeDelay >= contendedDelay || mostlyWaiting {
 		s.contended |= 1
 	}
 	if x.WakeDelay >= starvedDelay {
@@ -87,7 +88,8 @@ func BlamesDisk(p problem.Problem) bool { return problem.Is(p.Code, problem.Blam
 // attributeToCPU lists CPU starvation first, and makes it the cause of problems that blame the disk. Their codes stay,
 // since programs and alerts rely on them.
 func (f Facts) attributeToCPU(ps []problem.Problem) []problem.Problem {
-	if f.Phase == Stopped || f.Starvation == NotStarved || (f.Starvation == Contended && !slices.ContainsFunc(ps, BlamesDisk)) {
+	merelyBusy := f.Starvation == Contended && !slices.ContainsFunc(ps, BlamesDisk)
+	if f.Phase == Stopped || f.Starvation == NotStarved || merelyBusy {
 		return ps
 	}
 	starved := problem.Problem{Code: "starved", What: "this process gets too little CPU time",

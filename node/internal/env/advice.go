@@ -83,7 +83,8 @@ func resetAdvice(cfg Config, dir datadir.Dir) string {
 func hasReplicas(cfg Config, dir datadir.Dir) bool {
 	s, _ := dir.LoadState()
 	p, _ := dir.ReadPaired()
-	return len(cfg.Join) > 0 && (p == nil || !s.Member || len(s.Peers) > 0) // else it has only invited
+	onlyInvited := p != nil && s.Member && len(s.Peers) == 0
+	return len(cfg.Join) > 0 && !onlyInvited
 }
 
 // AdviceInCluster returns the advice for a node of a cluster, where other nodes have the data.

@@ -172,8 +172,11 @@ func (e *Env) RunningPeers() map[string]string {
 		addrs[m.Node] = m.RPC.String()
 	}
 	for _, x := range c.Driver.Status().Nodes {
+		reachable := x.Gossip || x.RPC
+		unseenMember := x.GossipSince.IsZero() && addrs[x.ID] != "" // it is assumed to run
+		down := !reachable && !unseenMember
 		switch {
-		case x.Foreign || x.Phase == "left" || (!x.Gossip && !x.RPC && (!x.GossipSince.IsZero() || addrs[x.ID] == "")):
+		case x.Foreign || x.Phase == "left" || down:
 			delete(addrs, x.ID)
 		case x.Founder.RPC.IsValid():
 			addrs[x.ID] = x.Founder.RPC.String()

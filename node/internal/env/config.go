@@ -141,12 +141,15 @@ func applyPairing(cfg Config, p datadir.Paired) Config {
 	if cfg.Timing == DefaultTiming(false) { // that is too fast for a network
 		cfg.Timing = DefaultTiming(true)
 	}
-	cfg.Cluster, cfg.Secret = p.Cluster, func() (pki.Secret, error) { return pki.ParseSecret(p.Secret) }
+	cfg.Cluster = p.Cluster
+	cfg.Secret = func() (pki.Secret, error) { return pki.ParseSecret(p.Secret) }
 	if p.Trust != "" {
 		cfg.AlsoTrust = func() (pki.Secret, error) { return pki.ParseSecret(p.Trust) }
 	}
-	cfg.StartAlone, cfg.Voters = true, pairedVoters
-	cfg.Join, cfg.Discover = []string{rules.OpenList}, func(context.Context) ([]string, error) { return p.Join, nil }
+	cfg.StartAlone = true
+	cfg.Voters = pairedVoters
+	cfg.Join = []string{rules.OpenList}
+	cfg.Discover = func(context.Context) ([]string, error) { return p.Join, nil }
 	return cfg
 }
 

@@ -80,7 +80,9 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 // checkClientDir refuses to run a client on a member's data directory. A client does not respond to
 // to other nodes, so the cluster would lose a vote without knowing why.
 func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
-	if !s.Started && !s.Member && (s.Pledge == nil || s.Left) && !dir.HasMember() {
+	notMember := !s.Started && !s.Member
+	notPledged := s.Pledge == nil || s.Left
+	if notMember && notPledged && !dir.HasMember() {
 		return nil
 	}
 	return datadir.Refuse("the data directory "+dir.Path+" belongs to a member", "Client is set, and a client has no data and no vote",

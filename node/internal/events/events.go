@@ -74,7 +74,8 @@ func (l *Log) Add(e Event) {
 	if l.closed {
 		return
 	}
-	e.ID, e.Time = fmt.Sprintf("%s-%d", l.boot, l.next), l.now()
+	e.ID = fmt.Sprintf("%s-%d", l.boot, l.next)
+	e.Time = l.now()
 	ring := l.ringOf(e)
 	ring.add(l.next, e)
 	if ring == &l.rare {
@@ -184,7 +185,12 @@ func IsFailure(kind, text string) bool {
 	if text == "closed" { // locks are expected to be lost when the node closes
 		return false
 	}
-	return slices.Contains([]string{"crashed", "problem", "blocked", "expelled", "healed", "journal_gap"}, kind) || (kind == "stopped" && text != Stopped) ||
-		slices.ContainsFunc([]string{"_lost", "_failed", "_dead", "_stuck", "_timed_out", "_rejected", "_refused"},
-			func(suffix string) bool { return strings.HasSuffix(kind, suffix) })
+	switch kind {
+	case "crashed", "problem", "blocked", "expelled", "healed", "journal_gap":
+		return true
+	case "stopped":
+		return text != Stopped
+	}
+	return slices.ContainsFunc([]string{"_lost", "_failed", "_dead", "_stuck", "_timed_out", "_rejected", "_refused"},
+		func(suffix string) bool { return strings.HasSuffix(kind, suffix) })
 }

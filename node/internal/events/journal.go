@@ -61,7 +61,8 @@ func OpenJournal(log *Log, cfg JournalConfig) *Journal {
 	for i, in := range lines {
 		j.files[i] = ringFile{path: cfg.Files[i], size: fileSizes[i]}
 		if len(in) > 0 {
-			j.files[i].next, j.number = in[len(in)-1].end, max(j.number, in[len(in)-1].number)
+			j.files[i].next = in[len(in)-1].end
+			j.number = max(j.number, in[len(in)-1].number)
 		}
 		last = append(last, in[max(0, len(in)-tailLines):]...)
 	}
@@ -131,7 +132,8 @@ func (j *Journal) run() {
 		if err != nil && !j.failing {
 			j.cfg.Logger.Warn("the journal cannot be written; its newest events are buffered in memory", "err", err)
 		}
-		switch j.failing = err != nil; {
+		j.failing = err != nil
+		switch {
 		case closed:
 			return
 		case due == nil && j.failing:
@@ -161,7 +163,8 @@ func (j *Journal) write(batch []numbered, evicted uint64) error {
 				return err
 			}
 		}
-		j.number, j.pos = j.number+1, e.n
+		j.number = j.number + 1
+		j.pos = e.n
 	}
 	return nil
 }

@@ -48,7 +48,8 @@ func encode(number uint64, r record) []byte {
 	texts := []*string{&r.Name, &r.Text, &r.Error, &r.By}
 	if r.Problem != nil {
 		p := *r.Problem
-		r.Problem, r.Text = &p, "" // decode makes Text again
+		r.Problem = &p
+		r.Text = "" // decode makes Text again
 		texts = append(texts, &p.What, &p.Why, &p.Do)
 	}
 	for _, t := range texts {
@@ -149,7 +150,8 @@ func (r *ringFile) open(keepFree int64) (err error) {
 	if r.f, err = os.OpenFile(r.path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
 		return err
 	}
-	r.next, r.created = 0, true
+	r.next = 0
+	r.created = true
 	fileutil.Preallocate(r.f, r.size, false) // without it the file still grows to its size and no further
 	return disk.Give(r.f)
 }
@@ -181,7 +183,8 @@ func (r *ringFile) sync() error {
 	err := errors.Join(r.f.Sync(), r.f.Close())
 	r.f = nil
 	if r.created {
-		r.created, err = false, errors.Join(err, disk.SyncDir(filepath.Dir(r.path)))
+		r.created = false
+		err = errors.Join(err, disk.SyncDir(filepath.Dir(r.path)))
 	}
 	return err
 }

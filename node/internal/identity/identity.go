@@ -211,7 +211,9 @@ func (i *Identity) Renew() (renewed bool) {
 // they were made. A clock that is set back by up to a minute causes no renewal. A clock that shows
 // 1970 causes none either, since all other nodes would see the new certificates as expired.
 func renewalDue(end time.Time, lifetime time.Duration, now time.Time) bool {
-	return !end.IsZero() && (!now.Before(end.Add(-lifetime/3)) || (end.Sub(now) > lifetime+time.Minute && !now.Before(MinPlausibleTime)))
+	expiresSoon := !now.Before(end.Add(-lifetime / 3))
+	issuedInFuture := end.Sub(now) > lifetime+time.Minute && !now.Before(MinPlausibleTime)
+	return !end.IsZero() && (expiresSoon || issuedInFuture)
 }
 
 // TLSConfigs is [Certificates.TLSConfigs] for a node whose server also shows its notices about former secrets.

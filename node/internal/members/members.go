@@ -183,10 +183,11 @@ func findMember(all []diagnosis.Member, name string) (diagnosis.Member, error) {
 // checkRemove rejects the removal of a running member. A proxy node polls only the leader, and knows the others from
 // gossip.
 func checkRemove(m diagnosis.Member) error {
+	reachable := m.RPC == "ok" || (m.RPC == "" && m.Gossip == "alive")
 	switch {
 	case m.Self:
 		return membershipError("member-runs", "cannot remove "+diagnosis.Called(m)+": it is this node, and is still running", "a running node must leave instead", "peer leave")
-	case (m.RPC == "ok" || (m.RPC == "" && m.Gossip == "alive")) && m.Phase != string(diagnosis.Blocked):
+	case reachable && m.Phase != string(diagnosis.Blocked):
 		return membershipError("member-runs", "cannot remove "+diagnosis.Called(m)+": it is still running", "a running node must leave instead, and keeps its vote until another node has replaced it", "on that machine: peer leave")
 	}
 	return nil

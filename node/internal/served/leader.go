@@ -49,7 +49,7 @@ func (r *route) Lead(ctx context.Context, leaderID func(context.Context) (uint64
 				wait.Sleep(ctx, fullBackoff+rand.N(fullBackoff))
 			}
 		}
-		at = (netip.AddrPort{})
+		at = netip.AddrPort{}
 		if !wait.Sleep(ctx, backoff+rand.N(backoff)) {
 			return nil, ctx.Err()
 		}
@@ -124,7 +124,7 @@ func (r *route) dialLeader(ctx context.Context, at netip.AddrPort) (net.Conn, er
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.rejection = (leaderRejection{})
+	r.rejection = leaderRejection{}
 	if errors.Is(err, bootstrap.ErrVersion) || errors.Is(err, bootstrap.ErrFull) {
 		r.rejection = leaderRejection{by: at, full: errors.Is(err, bootstrap.ErrFull), at: time.Now()}
 	}

@@ -86,7 +86,8 @@ func (c *memberConn) Close() error {
 	c.route.mu.Lock()
 	defer c.route.mu.Unlock()
 	if c.route.readConn == c {
-		c.route.readConn, c.route.disconnectedAt = nil, time.Now()
+		c.route.readConn = nil
+		c.route.disconnectedAt = time.Now()
 	}
 	if c.route.writeConn == c {
 		c.route.writeConn = nil
@@ -140,7 +141,8 @@ func (r *route) connectAny(ctx context.Context) (*bootstrap.EtcdConn, error) {
 		defer time.AfterFunc(queryTimeout, cancel).Stop()
 	}
 	c, err := r.dialHedged(attemptCtx, r.rankedMembers(), false)
-	if clusterLost && r.canSwitchCluster() && errors.Is(err, errOtherCluster) && !errors.Is(err, bootstrap.ErrFull) {
+	onlyOtherCluster := errors.Is(err, errOtherCluster) && !errors.Is(err, bootstrap.ErrFull)
+	if clusterLost && r.canSwitchCluster() && onlyOtherCluster {
 		c, err = r.dialHedged(ctx, r.rankedMembers(), true)
 	}
 	if err != nil {
@@ -306,12 +308,15 @@ func (r *route) dialHedged(ctx context.Context, addrs []netip.AddrPort, anyClust
 	if len(addrs) == 0 {
 		return nil, errors.New("no member is known")
 	}
-	next, pending, mutex := 0, 0, make(chan struct{}, 1)
+	next := 0
+	pending := 0
+	mutex := make(chan struct{}, 1)
 	for {
 		accepted := make(chan struct{}, 1)
 		if next < len(addrs) {
 			at := addrs[next]
-			next, pending = next+1, pending+1
+			next++
+			pending++
 			go func() {
 				unlock := func() {}
 				c, err := r.connect(ctx, at, anyCluster, func() {
@@ -397,7 +402,8 @@ func (r *route) status() diagnosis.Served {
 	s.Since, s.Why = r.disconnectedAt, "none has responded yet"
 	if r.lastErr != nil {
 		s.Why = strings.ReplaceAll(r.lastErr.Error(), "\n", "; ")
-		s.Full, s.Refused = errors.Is(r.lastErr, bootstrap.ErrFull), errors.Is(r.lastErr, bootstrap.ErrOtherSecret)
+		s.Full = errors.Is(r.lastErr, bootstrap.ErrFull)
+		s.Refused = errors.Is(r.lastErr, bootstrap.ErrOtherSecret)
 	}
 	return s
 }

@@ -138,7 +138,9 @@ func TestRouteFindsLeader(t *testing.T) {
 		if c := mustConnect(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(0) || f.asked != 0 {
 			t.Errorf("it writes to %v, after %d questions", c.To, f.asked)
 		}
-		f.members[0].hangs, f.members[1].leader, f.members[2].leader = true, 2, 2
+		f.members[0].hangs = true
+		f.members[1].leader = 2
+		f.members[2].leader = 2
 		began := time.Now()
 		if c := mustConnect(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(1) || time.Since(began) > 2*time.Second {
 			t.Errorf("it writes to %v, after %v", c.To, time.Since(began))
