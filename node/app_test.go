@@ -121,7 +121,7 @@ func TestAppPort(t *testing.T) {
 	port := ports(t, 1)
 	at := "127.0.0.1:" + strconv.Itoa(port)
 	taken := must(net.Listen("tcp", at))
-	cfg := node.Config{DataDir: shortDir(t), Apps: []node.App{{Name: "patroni", Port: port}}}
+	cfg := node.Config{DataDir: testenv.ShortDir(t), Apps: []node.App{{Name: "patroni", Port: port}}}
 	n, ctx := start(t, cfg), testContext(t, time.Minute)
 	blocked := func() bool {
 		return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "app-port" })
@@ -181,7 +181,7 @@ func TestAppPort(t *testing.T) {
 // The group may use the sockets and cannot replace them. The node's own stay closed.
 func TestAppSockets(t *testing.T) {
 	t.Parallel()
-	run := filepath.Join(shortDir(t), "run")
+	run := filepath.Join(testenv.ShortDir(t), "run")
 	n := start(t, node.Config{Socket: filepath.Join(run, "peer.sock"), Apps: []node.App{{Name: "a", Group: strconv.Itoa(os.Getegid())}, {Name: "b"}}})
 	right := func() bool {
 		for path, want := range map[string]os.FileMode{".": 0o711, "peer.sock": 0o600, "apps": 0o711,
@@ -215,7 +215,7 @@ func TestAppSockets(t *testing.T) {
 // A restore waits for every lease of an application: nobody knows which of its keys are locks.
 func TestRestoreWaitsForApps(t *testing.T) {
 	t.Parallel()
-	n, ctx := start(t, node.Config{DataDir: shortDir(t), Apps: []node.App{{Name: "patroni"}}}), testContext(t, time.Minute)
+	n, ctx := start(t, node.Config{DataDir: testenv.ShortDir(t), Apps: []node.App{{Name: "patroni"}}}), testContext(t, time.Minute)
 	c := appEtcd(t, clientv3.Config{Endpoints: []string{"unix://" + filepath.Join(filepath.Dir(n.AppSocket("patroni")), "etcd.sock")}})
 	must(c.Put(ctx, "/service/demo/config", "{}"))
 	saved := must(n.SaveSnapshot(ctx))
@@ -246,7 +246,7 @@ func TestAppsRefused(t *testing.T) {
 			t.Errorf("%+v: %v, want %s", apps, err, want)
 		}
 	}
-	cfg := node.Config{Socket: filepath.Join(shortDir(t), "peer.sock"), Apps: []node.App{{Name: "a", Group: "no-such-group"}}}
+	cfg := node.Config{Socket: filepath.Join(testenv.ShortDir(t), "peer.sock"), Apps: []node.App{{Name: "a", Group: "no-such-group"}}}
 	if err := cfg.Preflight(); !errors.Is(err, node.ErrSocket) {
 		t.Errorf("an unknown group: %v", err)
 	}

@@ -224,7 +224,7 @@ func TestReadReportIsBounded(t *testing.T) {
 // The node does not start, which is when a report is needed.
 func TestReportStopped(t *testing.T) {
 	t.Parallel()
-	ctx, cfg := testContext(t, time.Minute), node.Config{Name: "box1", DataDir: shortDir(t)}
+	ctx, cfg := testContext(t, time.Minute), node.Config{Name: "box1", DataDir: testenv.ShortDir(t)}
 	if err := node.ReportStopped(ctx, io.Discard, cfg.DataDir, nil); !errors.Is(err, node.ErrDataDir) {
 		t.Errorf("before the first start: %v", err)
 	}

@@ -115,7 +115,7 @@ func TestCallers(t *testing.T) {
 // still hold.
 func TestCallersOutliveTheirNode(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join(shortDir(t), "d")
+	dir := filepath.Join(testenv.ShortDir(t), "d")
 	kill := startChild(t, dir)
 	c := call(t, filepath.Join(dir, "peer.sock"), "/v1/locks/of-a-caller")
 	c.until("held")

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
@@ -102,7 +103,7 @@ func TestRemoteFollowEndsWithTheNode(t *testing.T) {
 // The event stream of a killed node stops like that of a stopped one.
 func TestRemoteFollowOfAKilledNode(t *testing.T) {
 	t.Parallel()
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	kill := startChild(t, dir)
 	for _, err := range (node.Remote{Socket: filepath.Join(dir, "peer.sock")}).Events(testContext(t, 10*time.Second)) {
 		kill()
@@ -114,7 +115,7 @@ func TestRemoteFollowOfAKilledNode(t *testing.T) {
 
 func TestRemoteWithoutANode(t *testing.T) {
 	t.Parallel()
-	sock := filepath.Join(shortDir(t), "peer.sock")
+	sock := filepath.Join(testenv.ShortDir(t), "peer.sock")
 	_, err := node.Remote{Socket: sock}.Status(t.Context())
 	var p *node.Error
 	if !errors.Is(err, node.ErrSocket) || !errors.As(err, &p) || !strings.Contains(p.Do, "peer dev") {
@@ -131,7 +132,7 @@ func TestRemoteWithoutANode(t *testing.T) {
 }
 
 func TestDialUsesDefaultSocket(t *testing.T) {
-	sock := filepath.Join(shortDir(t), "peer.sock")
+	sock := filepath.Join(testenv.ShortDir(t), "peer.sock")
 	t.Setenv("PEER_SOCKET", sock)
 	if _, err := node.Dial(t.Context(), ""); !errors.Is(err, node.ErrSocket) || !strings.Contains(err.Error(), sock) {
 		t.Errorf("Dial: %v", err)
@@ -173,7 +174,7 @@ func TestDialSharesWaitQueue(t *testing.T) {
 // say, and at the path that the node knows there may be another node.
 func TestDialByAnotherPath(t *testing.T) {
 	t.Parallel()
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	here, there := filepath.Join(dir, "here"), filepath.Join(dir, "there")
 	n := start(t, node.Config{Socket: filepath.Join(here, "peer.sock")})
 	if err := os.Rename(here, there); err != nil {
@@ -200,7 +201,7 @@ func TestDialByAnotherPath(t *testing.T) {
 // `peer dev`: nothing that it knew of them counts any more.
 func TestDialOutlivesTheData(t *testing.T) {
 	t.Parallel()
-	cfg := node.Config{Socket: filepath.Join(shortDir(t), "peer.sock")}
+	cfg := node.Config{Socket: filepath.Join(testenv.ShortDir(t), "peer.sock")}
 	n := start(t, cfg)
 	ctx := testContext(t, 40*time.Second)
 	c, err := node.Dial(ctx, cfg.Socket, recipes.Options{TTL: recipes.MinTTL})
@@ -252,7 +253,7 @@ func TestDialOutlivesTheData(t *testing.T) {
 // s.
 func TestDialReconnects(t *testing.T) {
 	t.Parallel()
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	control, err := net.Listen("unix", filepath.Join(dir, "peer.sock"))
 	if err != nil {
 		t.Fatal(err)

@@ -63,7 +63,7 @@ func TestGuard(t *testing.T) {
 
 // A node that was closed is no proof: a callback may still run in its process.
 func TestGuardOfAClosedNode(t *testing.T) {
-	dir := filepath.Join(shortDir(t), "data")
+	dir := filepath.Join(testenv.ShortDir(t), "data")
 	n := start(t, node.Config{DataDir: dir})
 	if err := n.Close(); err != nil {
 		t.Fatal(err)

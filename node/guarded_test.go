@@ -14,7 +14,7 @@ import (
 func TestGuardGone(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	dir := filepath.Join(shortDir(t), "data")
+	dir := filepath.Join(testenv.ShortDir(t), "data")
 	n := start(t, node.Config{DataDir: dir, EtcdConfig: noFsync})
 	gone := func() bool {
 		return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "guard-gone" })
@@ -33,7 +33,7 @@ func TestGuardGone(t *testing.T) {
 		g.Close()
 		time.Sleep(looked)
 	}
-	never := start(t, node.Config{DataDir: filepath.Join(shortDir(t), "data"), EtcdConfig: noFsync})
+	never := start(t, node.Config{DataDir: filepath.Join(testenv.ShortDir(t), "data"), EtcdConfig: noFsync})
 	time.Sleep(2 * time.Second)
 	if ps := never.Status().Problems; slices.ContainsFunc(ps, func(p node.Problem) bool { return p.Code == "guard-gone" }) {
 		t.Errorf("nobody ever looked after it: %v", ps)

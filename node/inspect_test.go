@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -32,7 +33,7 @@ func files(t *testing.T, dir string) string {
 
 func TestInspect(t *testing.T) {
 	t.Parallel()
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	cfg := node.Config{DataDir: filepath.Join(dir, "data"), EtcdConfig: noFsync}
 	if in := node.Inspect(cfg); in.ID != "" || !in.Missing || len(in.Problems) != 0 {
 		t.Errorf("without data: %+v", in)

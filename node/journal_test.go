@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -29,7 +30,7 @@ func TestJournal(t *testing.T) {
 	t.Parallel()
 	var said lines
 	ctx := testContext(t, time.Minute)
-	cfg := node.Config{Name: "box1", DataDir: shortDir(t), Logger: slog.New(slog.NewTextHandler(&said, nil))}
+	cfg := node.Config{Name: "box1", DataDir: testenv.ShortDir(t), Logger: slog.New(slog.NewTextHandler(&said, nil))}
 	if _, err := node.ReadJournal(cfg.DataDir, time.Time{}); !errors.Is(err, node.ErrDataDir) {
 		t.Errorf("before the first start: %v", err)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -23,7 +24,7 @@ var fastTiming = node.Timing{Tick: 50 * time.Millisecond, Election: time.Second}
 func machines(t *testing.T, n int) []node.Config {
 	t.Helper()
 	first := ports(t, 3*n)
-	dir, secret := shortDir(t), node.SecretText(node.NewSecret())
+	dir, secret := testenv.ShortDir(t), node.SecretText(node.NewSecret())
 	var cfgs []node.Config
 	for i := range n {
 		cfgs = append(cfgs, node.Config{
@@ -64,7 +65,7 @@ func otherNodeConfig(t *testing.T, cfg node.Config, name string) node.Config {
 	cfg.Name = name
 	cfg.BasePort = ports(t, 3)
 	cfg.Ports = nil
-	cfg.DataDir = filepath.Join(shortDir(t), name)
+	cfg.DataDir = filepath.Join(testenv.ShortDir(t), name)
 	return cfg
 }
 
@@ -88,13 +89,8 @@ func awaitProblemText(t *testing.T, n *node.Node, code string, says ...string) n
 // eventually waits for ok, and shows the status of n if it does not come.
 func eventually(t *testing.T, what string, n *node.Node, ok func() bool) {
 	t.Helper()
-	ctx := testContext(t, 30*time.Second)
-	for !ok() {
-		select {
-		case <-ctx.Done():
-			t.Fatalf("not in time: %s\n%+v", what, n.Status())
-		case <-time.After(2 * time.Millisecond):
-		}
+	if !testenv.Poll(3*time.Minute, ok) {
+		t.Fatalf("not in time: %s\n%+v", what, n.Status())
 	}
 }
 

@@ -83,17 +83,6 @@ func startChild(t *testing.T, dir string) (kill func()) {
 
 func noFsync(c *embed.EtcdConfig) { c.UnsafeNoFsync = true }
 
-// shortDir is a directory whose path leaves room for a socket's name.
-func shortDir(t *testing.T) string {
-	t.Helper()
-	dir, err := os.MkdirTemp("", "q")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
-}
-
 func start(t *testing.T, cfg node.Config) *node.Node {
 	t.Helper()
 	if cfg.EtcdConfig == nil {

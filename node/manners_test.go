@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -102,7 +103,7 @@ func TestNoSignalHandlers(t *testing.T) {
 		t.Run(sig.String(), func(t *testing.T) {
 			t.Parallel()
 			cmd := exec.Command(os.Args[0])
-			cmd.Env = append(os.Environ(), childEnv+"="+shortDir(t))
+			cmd.Env = append(os.Environ(), childEnv+"="+testenv.ShortDir(t))
 			out, err := cmd.StdoutPipe()
 			if err != nil {
 				t.Fatal(err)
@@ -128,7 +129,7 @@ func TestNoSignalHandlers(t *testing.T) {
 }
 
 func TestFileModes(t *testing.T) {
-	n := start(t, node.Config{DataDir: filepath.Join(shortDir(t), "d")})
+	n := start(t, node.Config{DataDir: filepath.Join(testenv.ShortDir(t), "d")})
 	err := filepath.WalkDir(n.DataDir(), func(path string, d os.DirEntry, err error) error {
 		if err != nil {
 			return nil // a temporary file that went meanwhile

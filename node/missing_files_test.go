@@ -15,7 +15,7 @@ import (
 // must not run on where nobody reaches it.
 func TestRemovedSocketsComeBack(t *testing.T) {
 	t.Parallel()
-	run := filepath.Join(shortDir(t), "run")
+	run := filepath.Join(testenv.ShortDir(t), "run")
 	n := start(t, node.Config{Socket: filepath.Join(run, "peer.sock")})
 	ctx := testContext(t, time.Minute)
 	if err := n.Ready(ctx); err != nil {
@@ -43,7 +43,7 @@ func TestRemovedSocketsComeBack(t *testing.T) {
 func TestRemovedSocketIsReported(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	run := filepath.Join(shortDir(t), "run")
+	run := filepath.Join(testenv.ShortDir(t), "run")
 	n := start(t, node.Config{Socket: filepath.Join(run, "peer.sock")})
 	if err := os.RemoveAll(run); err != nil {
 		t.Fatal(err)
@@ -71,7 +71,7 @@ func TestLostDataIsReported(t *testing.T) {
 	for _, lost := range []string{"", "etcd", "etcd/member/wal"} {
 		t.Run("data/"+lost, func(t *testing.T) {
 			t.Parallel()
-			dir := shortDir(t)
+			dir := testenv.ShortDir(t)
 			n := start(t, node.Config{DataDir: filepath.Join(dir, "data"), Socket: filepath.Join(dir, "run", "peer.sock")})
 			if err := n.Ready(testContext(t, time.Minute)); err != nil {
 				t.Fatal(err)

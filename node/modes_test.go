@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -15,7 +16,7 @@ import (
 // readable and writable by the group.
 func TestVolumeOfAGroup(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join(shortDir(t), "data")
+	dir := filepath.Join(testenv.ShortDir(t), "data")
 	give := func(more fs.FileMode) {
 		t.Helper()
 		err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
@@ -58,7 +59,7 @@ func TestVolumeOfAGroup(t *testing.T) {
 		t.Fatalf("open to all: %v", err)
 	}
 	// A directory that no node has made may be somebody else's.
-	other := filepath.Join(shortDir(t), "shared")
+	other := filepath.Join(testenv.ShortDir(t), "shared")
 	if err := errors.Join(os.Mkdir(other, 0o700), os.Chmod(other, 0o770)); err != nil {
 		t.Fatal(err)
 	}

@@ -53,7 +53,7 @@ func TestEmptyConfigIsUsableAtOnce(t *testing.T) {
 
 func TestCloseKeepsIdentityAndData(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join(shortDir(t), "data")
+	dir := filepath.Join(testenv.ShortDir(t), "data")
 	ctx := testContext(t, 20*time.Second)
 	n := start(t, node.Config{DataDir: dir, Name: "box"})
 	if _, err := n.Etcd().Put(ctx, "k", "v"); err != nil {
@@ -93,7 +93,7 @@ func TestCloseKeepsIdentityAndData(t *testing.T) {
 // A single node whose member's directory is a mount point without its disk.
 func TestDataNotMounted(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join(shortDir(t), "data")
+	dir := filepath.Join(testenv.ShortDir(t), "data")
 	ctx := testContext(t, 20*time.Second)
 	n := start(t, node.Config{DataDir: dir})
 	if _, err := n.Etcd().Put(ctx, "k", "v"); err != nil {
@@ -123,7 +123,7 @@ func TestDataNotMounted(t *testing.T) {
 // all of them over, and its locks are free at once rather than after their TTL.
 func TestStartAfterKill(t *testing.T) {
 	t.Parallel()
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	kill := startChild(t, dir)
 	kill()
 	if _, err := os.Stat(filepath.Join(dir, "peer.sock")); err != nil {
@@ -140,7 +140,7 @@ func TestStartAfterKill(t *testing.T) {
 // What a running node holds is not touched by a second one on its directory.
 func TestTwoProcessesOnOneDirectory(t *testing.T) {
 	t.Parallel()
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	startChild(t, dir)
 	_, err := node.Start(t.Context(), node.Config{DataDir: dir})
 	if !errors.Is(err, node.ErrInUse) {
@@ -176,7 +176,7 @@ func TestTwoNodesInOneProcess(t *testing.T) {
 // The raft port may be taken by a stranger between two starts. Nobody else
 // knows the old one, so another is chosen and published.
 func TestRaftPortTaken(t *testing.T) {
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	ctx := testContext(t, 20*time.Second)
 	n := start(t, node.Config{DataDir: dir})
 	if err := n.Ready(ctx); err != nil {
@@ -292,7 +292,7 @@ func TestEvents(t *testing.T) {
 // that Start tells: the node is not said to have lost its data.
 func TestWALDirSetLater(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]node.Config{"single": {DataDir: filepath.Join(shortDir(t), "data")}, "of a cluster": machines(t, 1)[0]} {
+	for name, c := range map[string]node.Config{"single": {DataDir: filepath.Join(testenv.ShortDir(t), "data")}, "of a cluster": machines(t, 1)[0]} {
 		t.Run(name, func(t *testing.T) {
 			ctx := testContext(t, 20*time.Second)
 			n := start(t, c)
@@ -300,7 +300,7 @@ func TestWALDirSetLater(t *testing.T) {
 			if err := n.Close(); err != nil {
 				t.Fatal(err)
 			}
-			c.WALDir = filepath.Join(shortDir(t), "wal")
+			c.WALDir = filepath.Join(testenv.ShortDir(t), "wal")
 			_, err := node.Start(t.Context(), c)
 			var p *node.Error
 			if !errors.As(err, &p) || !strings.Contains(p.What, "WALDir is "+c.WALDir) {
@@ -328,7 +328,7 @@ func TestWALDirSetLater(t *testing.T) {
 // test sees, no goroutine.
 func TestCancelledStartLeavesNothing(t *testing.T) {
 	testenv.Long(t)
-	tmp := shortDir(t)
+	tmp := testenv.ShortDir(t)
 	t.Setenv("TMPDIR", tmp)
 	cut := 0
 	for i := range 20 {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -60,7 +61,7 @@ func (a authority) member(t *testing.T, cn string, end time.Time) node.TLS {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	write := func(name, kind string, der []byte) string {
 		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {

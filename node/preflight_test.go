@@ -9,13 +9,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
 // Preflight returns the same errors as Start, and leaves nothing behind. A running node is no error.
 func TestPreflight(t *testing.T) {
 	t.Parallel()
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	at := func(names ...string) string { return filepath.Join(append([]string{dir}, names...)...) }
 	must := func(err error) {
 		t.Helper()

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
@@ -125,7 +126,7 @@ func twoNodesAndProcess(t *testing.T) (here []*node.Node, third processConfig) {
 // toProcessConfig is a configuration for a process, with a secret of its own.
 func toProcessConfig(t *testing.T, c node.Config) (processConfig, node.Secret) {
 	t.Helper()
-	file := filepath.Join(shortDir(t), "secret")
+	file := filepath.Join(testenv.ShortDir(t), "secret")
 	if err := os.WriteFile(file, []byte(node.NewSecret()), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -99,7 +100,7 @@ type refusal struct {
 }
 
 func (tt refusal) run(t *testing.T) {
-	_, err := node.Start(t.Context(), tt.cfg(t, shortDir(t)))
+	_, err := node.Start(t.Context(), tt.cfg(t, testenv.ShortDir(t)))
 	if err == nil {
 		t.Fatal("it started")
 	}
@@ -116,7 +117,7 @@ func (tt refusal) run(t *testing.T) {
 }
 
 func TestSocketInUse(t *testing.T) {
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	sock := filepath.Join(dir, "peer.sock")
 	start(t, node.Config{Socket: sock})
 	_, err := node.Start(t.Context(), node.Config{Socket: sock})
@@ -131,7 +132,7 @@ func TestSocketModes(t *testing.T) {
 		group     string
 		dir, sock os.FileMode
 	}{{"", 0o700, 0o600}, {own, 0o750, 0o660}} {
-		dir := filepath.Join(shortDir(t), "run")
+		dir := filepath.Join(testenv.ShortDir(t), "run")
 		n := start(t, node.Config{Socket: filepath.Join(dir, "peer.sock"), SocketGroup: tt.group})
 		for path, want := range map[string]os.FileMode{dir: tt.dir, n.Socket(): tt.sock, filepath.Join(dir, "etcd.sock"): tt.sock} {
 			fi, err := os.Stat(path)

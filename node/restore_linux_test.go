@@ -94,7 +94,7 @@ func TestRestoreAsItsOwner(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("it takes root to be two users")
 	}
-	dir, file := shortDir(t), filepath.Join(t.TempDir(), "s.db")
+	dir, file := testenv.ShortDir(t), filepath.Join(t.TempDir(), "s.db")
 	smallSnapshot(t, file, 1)
 	if err := os.Chown(dir, 65534, 65534); err != nil {
 		t.Fatal(err)
@@ -137,13 +137,13 @@ func TestRestoreOfUnreadable(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("it takes root to be two users")
 	}
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	kept := filepath.Join(dir, "kept-1-20260101T000000Z")
 	mkdir(t, kept, 0o700)
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	n := start(t, node.Config{DataDir: filepath.Join(shortDir(t), "node")})
+	n := start(t, node.Config{DataDir: filepath.Join(testenv.ShortDir(t), "node")})
 	runtime.LockOSThread() // whose user for files it is; it ends with this test
 	unix.SetfsuidRetUid(65534)
 	defer func() {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
@@ -13,7 +14,7 @@ import (
 // A single node keeps its locks in a restore, unless a queue must come back.
 func TestRestoreKeepsLocks(t *testing.T) {
 	t.Parallel()
-	n, ctx := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, TTL: time.Hour}), testContext(t, time.Minute)
+	n, ctx := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync, TTL: time.Hour}), testContext(t, time.Minute)
 	jobs, limit := recipes.NewQueue[int](n, "jobs"), setting.New(n, "limit", 0)
 	must(jobs.Enqueue(ctx, 1))
 	must(limit.Set(ctx, 5))

@@ -39,7 +39,7 @@ func value(t *testing.T, n *node.Node, key string) string {
 func TestRestoreAwaitsElection(t *testing.T) {
 	t.Parallel()
 	const tick = 1200 * time.Millisecond
-	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, Timing: node.Timing{Tick: tick, Election: 5 * tick}})
+	n := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync, Timing: node.Timing{Tick: tick, Election: 5 * tick}})
 	ctx := testContext(t, time.Minute)
 	store(t, n, "k", "1")
 	saved, err := n.SaveSnapshot(ctx)
@@ -58,9 +58,9 @@ func TestRestoreAwaitsElection(t *testing.T) {
 func TestRestoreRunning(t *testing.T) {
 	t.Parallel()
 	for _, apart := range []bool{false, true} {
-		cfg := node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, TTL: 2 * time.Second}
+		cfg := node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync, TTL: 2 * time.Second}
 		if apart {
-			cfg.WALDir = shortDir(t)
+			cfg.WALDir = testenv.ShortDir(t)
 		}
 		n := start(t, cfg)
 		ctx := testContext(t, time.Minute)
@@ -147,7 +147,7 @@ func TestRestoreRunning(t *testing.T) {
 // Nothing is served while a lock from before the restore may still be held.
 func TestRestoreWaitsForHolders(t *testing.T) {
 	t.Parallel()
-	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, TTL: 2 * time.Second})
+	n := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync, TTL: 2 * time.Second})
 	ctx := testContext(t, time.Minute)
 	saved, err := n.SaveSnapshot(ctx)
 	if err != nil {
@@ -216,9 +216,9 @@ func TestRestoreWaitsForHolders(t *testing.T) {
 func TestRestoreWaitsForLateHolders(t *testing.T) {
 	t.Parallel()
 	for _, apart := range []bool{false, true} {
-		cfg := node.Config{DataDir: shortDir(t), EtcdConfig: noFsync}
+		cfg := node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync}
 		if apart {
-			cfg.WALDir = shortDir(t)
+			cfg.WALDir = testenv.ShortDir(t)
 		}
 		n := start(t, cfg)
 		ctx := testContext(t, time.Minute)
@@ -285,7 +285,7 @@ func TestRestoreWaitsForLateHolders(t *testing.T) {
 // What a restore refuses, it refuses before anything has changed.
 func TestRestoreRefuses(t *testing.T) {
 	t.Parallel()
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	n := start(t, node.Config{DataDir: dir, EtcdConfig: func(e *embed.EtcdConfig) { e.UnsafeNoFsync, e.QuotaBackendBytes = true, 64<<10 }})
 	ctx := testContext(t, time.Minute)
 	saved, err := n.SaveSnapshot(ctx)
@@ -330,7 +330,7 @@ func TestRestoreRefuses(t *testing.T) {
 // An older version did not record a cluster node's WAL directory, so the operator must name it.
 func TestRestoreRetainedWithoutWAL(t *testing.T) {
 	t.Parallel()
-	cfg := node.Config{DataDir: shortDir(t), WALDir: shortDir(t), EtcdConfig: noFsync}
+	cfg := node.Config{DataDir: testenv.ShortDir(t), WALDir: testenv.ShortDir(t), EtcdConfig: noFsync}
 	n := start(t, cfg)
 	store(t, n, "k", "1")
 	if err := n.Close(); err != nil {
@@ -360,7 +360,7 @@ func TestRestoreReplacesCorruptDatabase(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	ctx := testContext(t, 3*time.Minute)
-	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync})
+	n := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync})
 	store(t, n, "k", "good")
 	saved := must(n.SaveSnapshot(ctx))
 	former := must(n.Etcd().Put(ctx, "k", "bad")).Header.Revision
@@ -386,7 +386,7 @@ func TestRestoreRetainedElsewhere(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	ctx := testContext(t, time.Minute)
-	cfg := node.Config{DataDir: shortDir(t), WALDir: shortDir(t), EtcdConfig: noFsync}
+	cfg := node.Config{DataDir: testenv.ShortDir(t), WALDir: testenv.ShortDir(t), EtcdConfig: noFsync}
 	n := start(t, cfg)
 	store(t, n, "k", "1")
 	if err := n.Close(); err != nil {
@@ -398,7 +398,7 @@ func TestRestoreRetainedElsewhere(t *testing.T) {
 	}
 	start(t, cfg)
 	for _, recorded := range []string{"in the kept data", "only in the data directory, as after a healing"} {
-		other := node.Config{DataDir: shortDir(t), EtcdConfig: noFsync}
+		other := node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync}
 		if _, err := node.Restore(ctx, other, kept); err != nil {
 			t.Fatalf("the log is recorded %s: %v", recorded, err)
 		}
@@ -412,7 +412,7 @@ func TestRestoreRetainedElsewhere(t *testing.T) {
 // A node that was reset with its WAL in the data directory is restored there, wherever the WAL was before.
 func TestRestoreAfterBeginningWithoutWALDir(t *testing.T) {
 	t.Parallel()
-	cfg := node.Config{DataDir: shortDir(t), WALDir: shortDir(t), EtcdConfig: noFsync}
+	cfg := node.Config{DataDir: testenv.ShortDir(t), WALDir: testenv.ShortDir(t), EtcdConfig: noFsync}
 	if err := start(t, cfg).Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -93,7 +93,7 @@ func TestAlsoTrust(t *testing.T) {
 	if err := client.Close(); err != nil {
 		t.Error(err)
 	}
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	if err := os.WriteFile(filepath.Join(dir, "a"), []byte("a"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func TestAlsoTrustRefused(t *testing.T) {
 		t.Errorf("without Join: %v", err)
 	}
 	cfg := machines(t, 1)[0]
-	for want, also := range map[string]node.Secret{"secret-file": node.SecretFile(filepath.Join(shortDir(t), "gone")), "secret-empty": node.SecretText("")} {
+	for want, also := range map[string]node.Secret{"secret-file": node.SecretFile(filepath.Join(testenv.ShortDir(t), "gone")), "secret-empty": node.SecretText("")} {
 		cfg.AlsoTrust = also
 		n, err := node.Start(testContext(t, time.Minute), cfg)
 		if err == nil {

@@ -79,7 +79,7 @@ func TestCopyFails(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
 	var v backupTarget
-	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, Snapshots: node.Snapshots{Every: time.Millisecond}, CopySnapshot: v.from("box")})
+	n := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync, Snapshots: node.Snapshots{Every: time.Millisecond}, CopySnapshot: v.from("box")})
 	v.awaitBackup(t, n)
 	v.fail("box", func(context.Context) error { return errors.New("no route to the vault") })
 	store(t, n, "k", "2")
@@ -135,7 +135,7 @@ func TestSaveCopiesAgain(t *testing.T) {
 	testenv.Long(t)
 	var v backupTarget
 	v.fail("box", func(context.Context) error { return errors.New("no route to the vault") })
-	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, CopySnapshot: v.from("box")})
+	n := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync, CopySnapshot: v.from("box")})
 	save := func() {
 		if _, err := n.SaveSnapshot(testContext(t, time.Minute)); err != nil {
 			t.Fatal(err)
@@ -152,8 +152,8 @@ func TestSaveCopiesAgain(t *testing.T) {
 func TestCopiesOnOwnDisk(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
-	vault := shortDir(t)
-	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, Snapshots: node.Snapshots{Every: time.Millisecond}, CopySnapshot: node.CopyInto(vault, 1)})
+	vault := testenv.ShortDir(t)
+	n := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync, Snapshots: node.Snapshots{Every: time.Millisecond}, CopySnapshot: node.CopyInto(vault, 1)})
 	last := ""
 	for _, value := range []string{"1", "2"} {
 		store(t, n, "k", value)

@@ -17,7 +17,7 @@ import (
 
 func TestSnapshots(t *testing.T) {
 	t.Parallel()
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	n := start(t, node.Config{DataDir: dir, EtcdConfig: noFsync})
 	ctx := testContext(t, time.Minute)
 	if all, err := n.Snapshots(); err != nil || len(all) != 0 {
@@ -78,7 +78,7 @@ func TestSnapshots(t *testing.T) {
 // A stalled reader does not block defragmentation.
 func TestSnapshotToSlowReader(t *testing.T) {
 	t.Parallel()
-	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync})
+	n := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync})
 	ctx := testContext(t, time.Minute)
 	store(t, n, "k", strings.Repeat("x", 1<<20))
 	r, w := io.Pipe()
@@ -112,7 +112,7 @@ func TestSnapshotToSlowReader(t *testing.T) {
 func TestSnapshotAppearsAtomically(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync})
+	n := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync})
 	for range 16 {
 		store(t, n, "k", strings.Repeat("x", 1<<20))
 	}
@@ -145,7 +145,7 @@ func TestSnapshotAppearsAtomically(t *testing.T) {
 // A snapshot is taken only after a write. The temporary files of a dead process are removed.
 func TestAutomaticSnapshots(t *testing.T) {
 	t.Parallel()
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	left := filepath.Join(dir, "snapshots", "new.tmp")
 	mkdir(t, filepath.Dir(left), 0o700)
 	write(t, left)

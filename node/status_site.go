@@ -1,13 +1,12 @@
 package node
 
 import (
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/observe"
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/diagnosis"
 	"github.com/quorate/quorate/node/internal/env"
 )
@@ -66,10 +65,7 @@ func (s Status) SiteProblems() (all []SiteProblem) {
 // Where names the other machines in a few words, such as "box2, box3".
 func (p SiteProblem) Where() string {
 	const maxNames = 5
-	if len(p.Others) > maxNames {
-		return fmt.Sprintf("%s and %d more", strings.Join(p.Others[:maxNames], ", "), len(p.Others)-maxNames)
-	}
-	return strings.Join(p.Others, ", ")
+	return problem.JoinAbbreviated(p.Others, maxNames)
 }
 
 // addOtherMachines fills in the problems, hung callbacks and healings of all machines.

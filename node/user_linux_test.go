@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -18,7 +19,7 @@ func TestStateOfAnotherUser(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("it takes root to be two users")
 	}
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	data := filepath.Join(dir, "data")
 	mkdir(t, data, 0o700)
 	write(t, filepath.Join(data, "state.json"))

@@ -14,6 +14,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/internal/testhook"
 )
@@ -42,15 +43,7 @@ type machine struct {
 
 // isRunning reports whether the node runs; the program under test may have closed it.
 func (m *machine) isRunning() bool {
-	if m.node == nil {
-		return false
-	}
-	select {
-	case <-m.node.Done():
-		return false
-	default:
-		return true
-	}
+	return m.node != nil && !wait.Closed(m.node.Done())
 }
 
 // Cluster returns n real nodes that have formed one cluster over loopback and are

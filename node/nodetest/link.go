@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // A link injects faults between one process and the server. A call waits while the process is paused, and fails if it
@@ -95,14 +97,7 @@ func (l *link) kill() (first bool) {
 	return first
 }
 
-func (l *link) isDead() bool {
-	select {
-	case <-l.killed:
-		return true
-	default:
-		return false
-	}
-}
+func (l *link) isDead() bool { return wait.Closed(l.killed) }
 
 // errDead returns the error for calls of a dead process. It wraps context.Canceled, so
 // no client retries the call.

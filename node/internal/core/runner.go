@@ -111,9 +111,7 @@ func (r *Runner) attemptStart(start func() error) error {
 	err := start()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	select {
-	case <-r.firstStartDone:
-	default:
+	if !wait.Closed(r.firstStartDone) {
 		r.firstStartErr = err
 		close(r.firstStartDone)
 	}

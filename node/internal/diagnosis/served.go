@@ -136,10 +136,7 @@ func (t *ProxyTracker) Problems(now time.Time) []problem.Problem {
 		return nil
 	}
 	slices.Sort(names)
-	who := strings.Join(names[:min(len(names), maxProxiesNamed)], ", ")
-	if len(names) > maxProxiesNamed {
-		who += fmt.Sprintf(", and %d more", len(names)-maxProxiesNamed)
-	}
+	who := strings.Join(problem.Abbreviate(names, maxProxiesNamed), ", ")
 	return []problem.Problem{{Code: "served-missing", What: "proxy nodes are unreachable: " + who,
 		Why: "they were not stopped, and gossip no longer reaches them; the cluster works without them",
 		Do:  "start the missing nodes, or check that machine and its logs: peer status; for a machine that is permanently gone, this clears after an hour"}}

@@ -92,12 +92,10 @@ func (e *Env) Done() <-chan struct{} { return e.done }
 
 // Err returns the failure that stopped the node, or nil.
 func (e *Env) Err() error {
-	select {
-	case <-e.done:
-		return e.err
-	default:
+	if !wait.Closed(e.done) {
 		return nil
 	}
+	return e.err
 }
 
 // WithLifetime returns a child of ctx that is also cancelled with Ctx, and with its cause.
