@@ -31,7 +31,8 @@ func TestNewAddressWithoutRestart(t *testing.T) {
 	defer pipe.Close()
 	c, _ := toProcessConfig(t, machines(t, 1)[0])
 	c.Join, c.Env = []string{fmt.Sprintf("10.98.7.1:%d", c.BasePort)}, []string{"CUE=" + cue}
-	c.Under = []string{"unshare", "-rn", "sh", "-c", setup + ` && exec 3<"$CUE" && { (read x <&3 && ip address flush dev e0 && ip address add 10.98.7.2/24 dev e0) >/dev/null 2>&1 & exec "$0"; }`}
+	c.Under = []string{"unshare", "-rn", "sh", "-c",
+		setup + ` && exec 3<"$CUE" && { (read x <&3 && ip address flush dev e0 && ip address add 10.98.7.2/24 dev e0) >/dev/null 2>&1 & exec "$0"; }`}
 	r, stop := startProcess(t, c)
 	at := func(addr string) func(node.Status) bool {
 		return func(s node.Status) bool {

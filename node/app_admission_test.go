@@ -55,7 +55,8 @@ func TestAppOwnCA(t *testing.T) {
 	if got, err := get(port, "/v1/locks", client...); !strings.HasPrefix(got, "200 ") {
 		t.Errorf("with a certificate of that CA: %s, %v", got, err)
 	}
-	for whose, certs := range map[string][]tls.Certificate{"no": nil, "another CA's": pair(newAuthority(t).member(t, "etcd", end)), "the cluster's": {appPair(must(n.AppCertificate(ctx, "shop")))}} {
+	for whose, certs := range map[string][]tls.Certificate{"no": nil,
+		"another CA's": pair(newAuthority(t).member(t, "etcd", end)), "the cluster's": {appPair(must(n.AppCertificate(ctx, "shop")))}} {
 		if got, err := get(port, "/version", certs...); err == nil {
 			t.Errorf("with %s certificate: %s", whose, got)
 		}
@@ -81,9 +82,14 @@ func TestAppPlain(t *testing.T) {
 		o.Report([]node.Problem{{Code: "of-zookeeper"}})
 		return http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, o.App) }))
 	}
-	n := start(t, node.Config{Name: "n1.acme.lan", ZooKeeper: greet, Apps: []node.App{{Name: "shop", Port: port, ZooKeeper: port + 1, Listen: "0.0.0.0", Plain: "192.0.2.0/24"}}})
+	n := start(t, node.Config{
+		Name:      "n1.acme.lan",
+		ZooKeeper: greet,
+		Apps:      []node.App{{Name: "shop", Port: port, ZooKeeper: port + 1, Listen: "0.0.0.0", Plain: "192.0.2.0/24"}},
+	})
 	ctx, web := testContext(t, time.Minute), &http.Transport{DisableKeepAlives: true}
-	for host, want := range map[string]int{"192.0.2.1:2379": 200, "[fd00::1]": 200, "etcd:2379": 200, "N1.acme.lan:1": 200, "pages.example": 421, "n1.acme.lan.example:2379": 421} {
+	for host, want := range map[string]int{"192.0.2.1:2379": 200, "[fd00::1]": 200, "etcd:2379": 200,
+		"N1.acme.lan:1": 200, "pages.example": 421, "n1.acme.lan.example:2379": 421} {
 		r := must(http.NewRequestWithContext(ctx, "GET", fmt.Sprint("http://127.0.0.1:", port, "/v1/locks"), nil))
 		r.Host = host
 		a := must(web.RoundTrip(r))
@@ -92,7 +98,8 @@ func TestAppPlain(t *testing.T) {
 			t.Errorf("%s: %s", host, a.Status)
 		}
 	}
-	if got := must(appRequestText(ctx, web, "GET", fmt.Sprint("http://127.0.0.1:", port, "/v1/locks"), "", "Sec-Fetch-Site", "cross-site")); !strings.HasPrefix(got, "403 ") {
+	if got := must(appRequestText(ctx, web, "GET", fmt.Sprint("http://127.0.0.1:", port, "/v1/locks"),
+		"", "Sec-Fetch-Site", "cross-site")); !strings.HasPrefix(got, "403 ") {
 		t.Errorf("from a page of another site: %s", got)
 	}
 	if got := must(appRequestText(ctx, web, "GET", fmt.Sprint("http://127.0.0.1:", port+1), "")); got != "200 shop" {
@@ -161,7 +168,8 @@ func TestAppsOfRestoredData(t *testing.T) {
 	}
 	must(node.Restore(ctx, node.Config{DataDir: cfgs[0].DataDir, Logger: slog.New(slog.DiscardHandler)}, saved.Path))
 	ask := func(i int, path, token, body string) string {
-		got, _ := appRequestText(ctx, &http.Transport{DisableKeepAlives: true}, "POST", fmt.Sprint("http://127.0.0.1:", port+i, "/v3/", path), body, "Authorization", token)
+		got, _ := appRequestText(ctx, &http.Transport{DisableKeepAlives: true}, "POST",
+			fmt.Sprint("http://127.0.0.1:", port+i, "/v3/", path), body, "Authorization", token)
 		return got
 	}
 	first := start(t, cfgs[0])

@@ -149,7 +149,8 @@ func TestAppOwnCertificates(t *testing.T) {
 		own := a.member(t, cn, end)
 		c := appTLS(string(must(os.ReadFile(own.CAFile))), must(tls.LoadX509KeyPair(own.CertFile, own.KeyFile)))
 		c.ServerName = own.ServerName
-		if _, err := appRequestText(ctx, &http.Transport{TLSClientConfig: c, DisableKeepAlives: true}, "GET", fmt.Sprint("https://127.0.0.1:", port, "/version"), ""); (err == nil) != want {
+		if _, err := appRequestText(ctx, &http.Transport{TLSClientConfig: c, DisableKeepAlives: true},
+			"GET", fmt.Sprint("https://127.0.0.1:", port, "/version"), ""); (err == nil) != want {
 			t.Errorf("%s: %v", cn, err)
 		}
 	}
@@ -169,7 +170,8 @@ func TestAppPortAsEtcd(t *testing.T) {
 		{"GET", "/metrics", "", `grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 1`},
 		{"GET", "/metrics", "", "etcd_server_has_leader"},
 	} {
-		if got := must(appRequestText(ctx, web, c[0], url+c[1], c[2])); !strings.HasPrefix(got, "200 ") || !strings.Contains(strings.ReplaceAll(got, `": "`, `":"`), c[3]) || strings.Contains(got, "quorate_") {
+		if got := must(appRequestText(ctx, web, c[0], url+c[1], c[2])); !strings.HasPrefix(got, "200 ") ||
+			!strings.Contains(strings.ReplaceAll(got, `": "`, `":"`), c[3]) || strings.Contains(got, "quorate_") {
 			t.Errorf("%s: %.300s", c[1], got)
 		}
 	}

@@ -88,7 +88,8 @@ func TestAppsAreIsolated(t *testing.T) {
 			t.Errorf("%s: %s", route, got)
 		}
 	}
-	if got := must(appRequestText(ctx, socket, "GET", "http://node/v1/status", "")); !strings.Contains(got, `"quorum": true`) || strings.Contains(got, "127.0.0.1") {
+	if got := must(appRequestText(ctx, socket, "GET", "http://node/v1/status", "")); !strings.Contains(got, `"quorum": true`) ||
+		strings.Contains(got, "127.0.0.1") {
 		t.Errorf("the status: %s", got)
 	}
 
@@ -155,7 +156,8 @@ func TestAppPort(t *testing.T) {
 			t.Errorf("%s: %s, want %s", c.route, got, c.want)
 		}
 	}
-	stream := must(by.RoundTrip(must(http.NewRequestWithContext(ctx, "POST", "http://"+at+"/v3/watch", strings.NewReader(`{"create_request": {"key": "eA=="}}`)))))
+	stream := must(by.RoundTrip(must(http.NewRequestWithContext(ctx, "POST", "http://"+at+"/v3/watch",
+		strings.NewReader(`{"create_request": {"key": "eA=="}}`)))))
 	defer stream.Body.Close()
 	lines := bufio.NewReader(stream.Body)
 	must(lines.ReadString('\n'))

@@ -158,7 +158,8 @@ func zipOf(files ...string) []byte {
 }
 
 const (
-	reportIndex = `{"format": 1, "time": "2026-01-01T08:00:00+01:00", "cluster": "acme", "machines": [{"name": "a", "dir": "1-a"}, {"name": "b", "missing": "off"}]}`
+	reportIndex = `{"format": 1, "time": "2026-01-01T08:00:00+01:00", "cluster": "acme", ` +
+		`"machines": [{"name": "a", "dir": "1-a"}, {"name": "b", "missing": "off"}]}`
 	reportEvent = `{"id":"b-1","time":"2026-01-01T03:00:00Z","type":"crashed","text":"cut"}` + "\n"
 )
 
@@ -190,7 +191,8 @@ func TestReadReport(t *testing.T) {
 			if !errors.Is(err, node.ErrReport) || !strings.Contains(err.Error(), tt.refusal) {
 				t.Errorf("%s: %v", name, err)
 			}
-		case err != nil || len(r.Events) != 1 || r.Events[0].Machine != "a" || r.Machines[0].Version != "v1" || len(r.Machines[0].Problems) != 1 || r.Machines[1].Missing != "off":
+		case err != nil || len(r.Events) != 1 || r.Events[0].Machine != "a" || r.Machines[0].Version != "v1" ||
+			len(r.Machines[0].Problems) != 1 || r.Machines[1].Missing != "off":
 			t.Errorf("%s: %+v, %v", name, r, err)
 		case !strings.Contains(strings.Join(r.Machines[0].Trouble, ";"), tt.trouble) || (tt.trouble == "" && r.Machines[0].Trouble != nil):
 			t.Errorf("%s: the trouble is %q", name, r.Machines[0].Trouble)
@@ -232,7 +234,8 @@ func TestReportStopped(t *testing.T) {
 	if s := n.Status(); s.Quorate != node.QuorateVersion() {
 		t.Errorf("the status has the version %q", s.Quorate)
 	}
-	if err := errors.Join(n.Close(), os.WriteFile(filepath.Join(cfg.DataDir, "state.json"), []byte("{"), 0o600), os.Remove(filepath.Join(cfg.DataDir, "state.copy"))); err != nil {
+	if err := errors.Join(n.Close(), os.WriteFile(filepath.Join(cfg.DataDir, "state.json"), []byte("{"), 0o600),
+		os.Remove(filepath.Join(cfg.DataDir, "state.copy"))); err != nil {
 		t.Fatal(err)
 	}
 	for _, known := range []*node.Config{&cfg, nil} {

@@ -100,7 +100,8 @@ func (b *testNode) await(t *testing.T, what string, so func() bool) {
 // pairByFile writes paired.json in a Change.
 func (b *testNode) pairByFile(t *testing.T, p datadir.Paired) {
 	t.Helper()
-	if err := b.core.Change(longContext(t), env.Change{Why: "a test", EndHolds: p.Anew, Apply: func(context.Context) error { return p.Write(b.core.Dir) }}); err != nil {
+	if err := b.core.Change(longContext(t),
+		env.Change{Why: "a test", EndHolds: p.Anew, Apply: func(context.Context) error { return p.Write(b.core.Dir) }}); err != nil {
 		t.Fatal(err)
 	}
 }

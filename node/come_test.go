@@ -227,7 +227,8 @@ func TestCorruptMemberIsReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if _, err := pb.NewMaintenanceClient(conn).Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: id, Alarm: pb.AlarmType_CORRUPT}); err != nil {
+	if _, err := pb.NewMaintenanceClient(conn).Alarm(ctx,
+		&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: id, Alarm: pb.AlarmType_CORRUPT}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := l.Etcd().Put(ctx, "k", "v"); !errors.Is(err, rpctypes.ErrCorrupt) {

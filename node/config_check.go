@@ -99,11 +99,13 @@ func (c *Config) resolvePaths() error {
 func (c *Config) checkDependencies() error {
 	switch {
 	case c.Client && len(c.Join) == 0:
-		return configError("Client is set without Join", "a client has no data, and finds the members by that list", "set Join to the same list as on the members, or remove Client")
+		return configError("Client is set without Join", "a client has no data, and finds the members by that list",
+			"set Join to the same list as on the members, or remove Client")
 	case c.WALDir != "" && c.DataDir == "":
 		return configError("WALDir is set without DataDir", "a node without DataDir is temporary, so its WAL cannot be kept", "set DataDir")
 	case c.SocketGroup != "" && c.Socket == "":
-		return configError("SocketGroup is set without Socket", "the socket would be in DataDir, which other users cannot access", "set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
+		return configError("SocketGroup is set without Socket", "the socket would be in DataDir, which other users cannot access",
+			"set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
 	}
 	return nil
 }
@@ -112,15 +114,19 @@ func (c *Config) checkDependencies() error {
 func (c *Config) checkRanges() error {
 	switch t := c.Timing; {
 	case c.Database != 0 && (c.Database < rules.DefaultDatabase || c.Database > rules.MostDatabase):
-		return configError(fmt.Sprintf("Database is %d MiB", c.Database>>20), "the range is 512 MiB to 8 GiB, which is also the maximum that etcd recommends", "set Database within that range, or leave it unset for 512 MiB")
+		return configError(fmt.Sprintf("Database is %d MiB", c.Database>>20),
+			"the range is 512 MiB to 8 GiB, which is also the maximum that etcd recommends", "set Database within that range, or leave it unset for 512 MiB")
 	case c.TTL < minTTL || c.TTL%time.Second != 0:
-		return configError(fmt.Sprintf("TTL is %v", c.TTL), "leases last whole seconds, and under 2 s an election alone would expire them", "set TTL to 2s or more, in whole seconds")
+		return configError(fmt.Sprintf("TTL is %v", c.TTL),
+			"leases last whole seconds, and under 2 s an election alone would expire them", "set TTL to 2s or more, in whole seconds")
 	case !t.isValid():
-		return configError(fmt.Sprintf("Timing is %v and %v", t.Tick, t.Election), "Election must be 5 to 500 times Tick and at most 50s, Tick at least 1ms, both in whole milliseconds", "leave Timing zero, or set both")
+		return configError(fmt.Sprintf("Timing is %v and %v", t.Tick, t.Election),
+			"Election must be 5 to 500 times Tick and at most 50s, Tick at least 1ms, both in whole milliseconds", "leave Timing zero, or set both")
 	case c.CertLifetime != 0 && !c.TLS.isZero():
 		return configError("CertLifetime is set together with TLS", "certificates of your own are not renewed by the node", "remove one of the two")
 	case c.CertLifetime != 0 && c.CertLifetime < minCertLifetime:
-		return configError(fmt.Sprintf("CertLifetime is %v", c.CertLifetime), "the certificates would expire before they could safely be renewed", "set CertLifetime to 1h or more, or leave it zero")
+		return configError(fmt.Sprintf("CertLifetime is %v", c.CertLifetime),
+			"the certificates would expire before they could safely be renewed", "set CertLifetime to 1h or more, or leave it zero")
 	case c.Drain < 0:
 		return configError(fmt.Sprintf("Drain is %v", c.Drain), "a duration cannot be negative", "leave Drain zero, so that handlers are cancelled immediately")
 	case c.CloseTimeout < 0:
@@ -162,7 +168,8 @@ func configError(what, why, do string) error { return env.RefuseConfig(what, why
 
 func (c *FilesConfig) check() (err error) {
 	if c.Rate > 0 && c.Rate < 128<<10 {
-		return configError(fmt.Sprintf("Files.Rate is %d bytes a second", c.Rate), "files would be copied too slowly", "set it to 128 KiB or more, or omit it for 40 MiB")
+		return configError(fmt.Sprintf("Files.Rate is %d bytes a second", c.Rate), "files would be copied too slowly",
+			"set it to 128 KiB or more, or omit it for 40 MiB")
 	}
 	if c.Dir != "" {
 		c.Dir, err = filepath.Abs(c.Dir)
@@ -178,7 +185,8 @@ func (c *Config) checkLocations() error {
 	}
 	for _, d := range dirs[1:] {
 		if d.path != "" && d.path == c.DataDir {
-			return configError(d.field+" is the same directory as DataDir", "each of the two is locked for one purpose", "remove "+d.field+", or set it to a separate directory")
+			return configError(d.field+" is the same directory as DataDir", "each of the two is locked for one purpose",
+				"remove "+d.field+", or set it to a separate directory")
 		}
 	}
 	if c.Socket == "" {
@@ -190,7 +198,8 @@ func (c *Config) checkLocations() error {
 	for _, socket := range []string{c.Socket, filepath.Join(filepath.Dir(c.Socket), sockets.EtcdName)} {
 		for _, d := range dirs {
 			if strings.HasPrefix(d.path+"/", socket+"/") {
-				return configError("Socket puts a socket at "+socket, d.field+" needs a directory there", "set Socket to a file in a dedicated directory, such as /run/peer/peer.sock")
+				return configError("Socket puts a socket at "+socket, d.field+" needs a directory there",
+					"set Socket to a file in a dedicated directory, such as /run/peer/peer.sock")
 			}
 		}
 	}
@@ -215,23 +224,29 @@ func (c *Config) checkKind() error {
 	case c.Cluster == "":
 		return configError("Join is set without Cluster", "the name keeps clusters on one network apart", "set Cluster, to the same name on all nodes")
 	case c.Secret.read == nil:
-		return configError("Join is set without Secret", "nodes use the secret to authenticate each other", "make one with peer secret new or NewSecret, and set Secret on all nodes")
+		return configError("Join is set without Secret", "nodes use the secret to authenticate each other",
+			"make one with peer secret new or NewSecret, and set Secret on all nodes")
 	case c.DataDir == "" && !c.Client:
-		return configError("Join is set without DataDir", "a node of a cluster must remember on disk which cluster it agreed to form", "set DataDir, such as /var/lib/peer")
+		return configError("Join is set without DataDir",
+			"a node of a cluster must remember on disk which cluster it agreed to form", "set DataDir, such as /var/lib/peer")
 	case c.BasePort != 0 && c.Ports != nil:
 		return configError("BasePort is set together with Ports", "both set the same ports", "remove one of the two")
 	case c.BasePort < 0 || c.BasePort > 65532:
-		return configError(fmt.Sprintf("BasePort is %d", c.BasePort), "the two ports after it must exist too", "set it to a value from 1 to 65532, or leave it zero for 4780")
+		return configError(fmt.Sprintf("BasePort is %d", c.BasePort), "the two ports after it must exist too",
+			"set it to a value from 1 to 65532, or leave it zero for 4780")
 	case listErr != nil:
 		return listErr
 	case c.Voters == 0:
-		return configError("Join names no machine, and Voters is not set", "the nodes cannot know how many of them form the cluster", "set Voters to 3 on all nodes, and start at most 5 until the cluster has formed")
+		return configError("Join names no machine, and Voters is not set", "the nodes cannot know how many of them form the cluster",
+			"set Voters to 3 on all nodes, and start at most 5 until the cluster has formed")
 	case oneHostName && !c.Client:
 		name := list.Names[0].Host
 		return configError("Join has only the host name "+name, "a name stands for one machine; does this one resolve to all of them?",
-			"if it does, write dns:"+strings.TrimSpace(c.Join[0])+" and set Voters; if not, list the names of all machines, or write the address of the only one")
+			"if it does, write dns:"+strings.TrimSpace(c.Join[0])+
+				" and set Voters; if not, list the names of all machines, or write the address of the only one")
 	case c.Voters < 1 || c.Voters > bootstrap.MaxVoters:
-		return configError(fmt.Sprintf("Voters is %d", c.Voters), fmt.Sprintf("every write waits for a majority of the voters, so the allowed range is 1 to %d", bootstrap.MaxVoters), votersAdvice(list.Machines()))
+		return configError(fmt.Sprintf("Voters is %d", c.Voters),
+			fmt.Sprintf("every write waits for a majority of the voters, so the allowed range is 1 to %d", bootstrap.MaxVoters), votersAdvice(list.Machines()))
 	}
 	if err := pki.CheckCluster(c.Cluster); err != nil {
 		return err
@@ -269,11 +284,21 @@ func (c *Config) checkSingle() error {
 		name string
 		set  bool
 	}{
-		{"Cluster", c.Cluster != ""}, {"Secret", c.Secret.read != nil}, {"AlsoTrust", c.AlsoTrust.read != nil}, {"StartAlone", c.StartAlone}, {"Voters", c.Voters != 0},
-		{"Listen", c.Listen != ""}, {"Advertise", c.Advertise != ""}, {"BasePort", c.BasePort != 0}, {"Ports", c.Ports != nil}, {"LeaveOnClose", c.LeaveOnClose},
+		{"Cluster", c.Cluster != ""},
+		{"Secret", c.Secret.read != nil},
+		{"AlsoTrust", c.AlsoTrust.read != nil},
+		{"StartAlone", c.StartAlone},
+		{"Voters", c.Voters != 0},
+		{"Listen", c.Listen != ""},
+		{"Advertise", c.Advertise != ""},
+		{"BasePort", c.BasePort != 0},
+		{"Ports", c.Ports != nil},
+		{"LeaveOnClose", c.LeaveOnClose},
 	} {
 		if f.set {
-			return configError(f.name+" is set without Join", "a node without Join is standalone, so three such nodes would be three separate clusters", "set Join to the addresses of all nodes, or remove "+f.name)
+			return configError(f.name+" is set without Join",
+				"a node without Join is standalone, so three such nodes would be three separate clusters",
+				"set Join to the addresses of all nodes, or remove "+f.name)
 		}
 	}
 	return nil

@@ -39,7 +39,10 @@ func TestControlAfterFailedAccept(t *testing.T) {
 	c := api.NewServer(slog.New(slog.DiscardHandler), time.Minute)
 	c.Serve(c.Limited(&failsOnce{Listener: l}, "a test"), unstarted(t, Config{}).routes())
 	defer c.Stop()
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", path) }}}
+	client := &http.Client{Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext:       func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", path) },
+	}}
 	r, err := client.Get("http://node/livez")
 	if err != nil {
 		t.Fatal(err)

@@ -54,7 +54,12 @@ func (c control) routeSecret(mux *http.ServeMux) {
 			send(secretLine{Changed: &done})
 			return
 		}
-		e := &Error{Problem: Problem{Code: "secret-interrupted", What: "the secret rotation did not finish", Why: err.Error(), Do: "see peer status, and change the secret again"}}
+		e := &Error{Problem: Problem{
+			Code: "secret-interrupted",
+			What: "the secret rotation did not finish",
+			Why:  err.Error(),
+			Do:   "see peer status, and change the secret again",
+		}}
 		if !errors.As(err, &e) && errors.Is(err, ErrNoQuorum) {
 			e.Code = "no-quorum"
 		}

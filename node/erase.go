@@ -49,7 +49,8 @@ func Erase(cfg Config, o EraseOptions) (Erased, error) {
 			err = fmt.Errorf("%s is a file", *path)
 		}
 		if err != nil { // a disk that is not mounted would keep its data
-			return Erased{}, datadir.Refuse("there is no directory "+*path+", so nothing was erased", err.Error(), "name the node's directories as its configuration has them, and mount their disks", err)
+			return Erased{}, datadir.Refuse("there is no directory "+*path+", so nothing was erased",
+				err.Error(), "name the node's directories as its configuration has them, and mount their disks", err)
 		}
 		*path = abs
 	}

@@ -102,7 +102,8 @@ func TestTakeOfAClosedNode(t *testing.T) {
 	for _, closed := range []bool{false, true} {
 		dir := t.TempDir()
 		writeProcessFiles(t, dir, 1, "one")
-		if err := os.WriteFile(filepath.Join(dir, "leases.json"), fmt.Appendf(nil, `{"format":1,"leases":[7],"life":"one","closed":%v}`, closed), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, "leases.json"),
+			fmt.Appendf(nil, `{"format":1,"leases":[7],"life":"one","closed":%v}`, closed), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		left, err := NewGuard(dir).Take()

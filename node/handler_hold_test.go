@@ -69,7 +69,8 @@ func TestHandlerTopics(t *testing.T) {
 	if _, err := recipes.NewTopic[int](n, "tidings").Publish(ctx, 1); err != nil {
 		t.Fatal(err)
 	}
-	requests := []string{"GET /v1/topics", "GET /v1/topics/tidings/messages", "POST /v1/topics/tidings/messages", "POST /v1/topics/tidings/subscribers/a", "DELETE /v1/topics/tidings/subscribers/a"}
+	requests := []string{"GET /v1/topics", "GET /v1/topics/tidings/messages", "POST /v1/topics/tidings/messages",
+		"POST /v1/topics/tidings/subscribers/a", "DELETE /v1/topics/tidings/subscribers/a"}
 	for _, c := range []struct {
 		node.HandlerOptions
 		want []int

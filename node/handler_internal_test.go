@@ -55,7 +55,8 @@ func TestRoutesAreDescribed(t *testing.T) {
 	for i, p := range mux.all {
 		p = strings.Replace(p, "{key...}", "{key}", 1) // in OpenAPI a parameter has no /
 		mux.all[i] = p
-		if strings.Contains(p, " ") && !strings.HasSuffix(p, "/{$}") && !strings.HasSuffix(p, "/{rest...}") && !slices.Contains(described, p) { // others say why there is nothing; pages are for display
+		// others say why there is nothing; pages are for browsers
+		if strings.Contains(p, " ") && !strings.HasSuffix(p, "/{$}") && !strings.HasSuffix(p, "/{rest...}") && !slices.Contains(described, p) {
 			t.Errorf("%s is not described", p)
 		}
 	}

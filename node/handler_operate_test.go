@@ -13,8 +13,10 @@ import (
 func TestHandlerOperates(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{})
-	requests := []string{"PUT /v1/queues/jobs/pause", "GET /v1/settings/limits/versions", "POST /v1/locks/a/break?fence=7", "DELETE /v1/topics/logs/messages", "PUT /v1/settings/limits", "POST /v1/members/leave"}
-	for options, served := range map[*node.HandlerOptions]int{{Write: true, Hold: true, Topics: true}: 0, {Operate: true}: 3, {Operate: true, Hold: true, Topics: true}: 4} {
+	requests := []string{"PUT /v1/queues/jobs/pause", "GET /v1/settings/limits/versions", "POST /v1/locks/a/break?fence=7",
+		"DELETE /v1/topics/logs/messages", "PUT /v1/settings/limits", "POST /v1/members/leave"}
+	for options, served := range map[*node.HandlerOptions]int{{Write: true, Hold: true, Topics: true}: 0,
+		{Operate: true}: 3, {Operate: true, Hold: true, Topics: true}: 4} {
 		options.Hosts = []string{"example.com"}
 		h := n.Handler(*options)
 		for i, request := range requests {

@@ -40,7 +40,8 @@ func TestHandler(t *testing.T) {
 		return resp
 	}
 	for path, want := range map[string]int{
-		"/": 200, "/v1/status": 200, "/livez": 200, "/readyz": 200, "/v1/events?follow=false": 200, "/v1/queues": 200, "/v1/members": 200, "/v1/elections/x/leader": 503,
+		"/": 200, "/v1/status": 200, "/livez": 200, "/readyz": 200, "/v1/events?follow=false": 200, "/v1/queues": 200,
+		"/v1/members": 200, "/v1/elections/x/leader": 503,
 		"/v1/snapshots": 404, "/v1/members/remove": 404,
 	} {
 		if r := ask(http.MethodGet, path, ""); r.StatusCode != want {
@@ -56,7 +57,8 @@ func TestHandler(t *testing.T) {
 	writes := httptest.NewServer(n.Handler(node.HandlerOptions{Write: true}))
 	defer writes.Close()
 	for what, want := range map[[2]string]int{
-		{http.MethodPut, "/v1/settings/x"}: 200, {http.MethodPost, "/v1/queues/x/items"}: 201, {http.MethodPost, "/v1/members/leave"}: 404, {http.MethodPost, "/v1/restore"}: 404,
+		{http.MethodPut, "/v1/settings/x"}: 200, {http.MethodPost, "/v1/queues/x/items"}: 201,
+		{http.MethodPost, "/v1/members/leave"}: 404, {http.MethodPost, "/v1/restore"}: 404,
 	} {
 		r, err := http.NewRequestWithContext(ctx, what[0], writes.URL+what[1], strings.NewReader("1"))
 		if err != nil {

@@ -87,9 +87,11 @@ func ReadJournal(dataDir string, since time.Time) (Journal, error) {
 	}
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return Journal{}, datadir.Refuse("this user may not read the journal in "+dataDir, err.Error(), "run the same command as root, or as the node's user", err)
+		return Journal{}, datadir.Refuse("this user may not read the journal in "+dataDir, err.Error(),
+			"run the same command as root, or as the node's user", err)
 	case err != nil:
-		return Journal{}, datadir.Refuse("there is no journal in "+dataDir, err.Error(), "name the data directory of a node that has run with this version", err)
+		return Journal{}, datadir.Refuse("there is no journal in "+dataDir, err.Error(),
+			"name the data directory of a node that has run with this version", err)
 	}
 	return journalOf(all, incident.Find([][]events.Event{all}), nil), nil
 }
@@ -127,7 +129,12 @@ func (c control) routeJournal(mux api.Mux) {
 
 func (c control) recordChange(ctx context.Context, record changeRecord) (any, error) {
 	if !commandPattern.MatchString(record.Command) {
-		return nil, &Error{Problem: Problem{Code: "request", What: "the change was not recorded", Why: "its command must be up to 120 characters from a-z, 0-9, space and -", Do: "leave values out of it"}}
+		return nil, &Error{Problem: Problem{
+			Code: "request",
+			What: "the change was not recorded",
+			Why:  "its command must be up to 120 characters from a-z, 0-9, space and -",
+			Do:   "leave values out of it",
+		}}
 	}
 	c.reports.Record(ctx, api.Changed(api.Who(ctx), record.Command, truncateText(record.Name), nil))
 	return struct{}{}, nil

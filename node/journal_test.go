@@ -72,12 +72,14 @@ func TestJournal(t *testing.T) {
 	again := time.Now()
 	n = start(t, cfg)
 	j, err := remote.Journal(ctx, node.JournalOptions{All: true})
-	const want = "changed||PUT /v1/settings/limits\nchange_failed|box2|member remove: refused, or not finished (node-alone)\nchanged|limits|setting set\nchanged||reset\n"
+	const want = "changed||PUT /v1/settings/limits\nchange_failed|box2|member remove: refused, " +
+		"or not finished (node-alone)\nchanged|limits|setting set\nchanged||reset\n"
 	if got := changesIn(j); err != nil || got != want {
 		t.Fatalf("%v; the changes are\n%s", err, got)
 	}
 	by := slices.DeleteFunc(slices.Clone(j.Events), func(e node.Event) bool { return e.By == "" })
-	if by[0].By != "192.0.2.1:1234" || !strings.Contains(by[1].By, fmt.Sprint("(process ", os.Getpid())) || slices.ContainsFunc(j.Events, func(e node.Event) bool { return e.Type == "crashed" }) {
+	if by[0].By != "192.0.2.1:1234" || !strings.Contains(by[1].By, fmt.Sprint("(process ", os.Getpid())) ||
+		slices.ContainsFunc(j.Events, func(e node.Event) bool { return e.Type == "crashed" }) {
 		t.Errorf("the journal is %+v", j)
 	}
 	if j, err := remote.Journal(ctx, node.JournalOptions{Since: again}); err != nil || len(j.Events) == 0 || changesIn(j) != "" {

@@ -63,5 +63,6 @@ func (n *Node) collector(shown []kinds.Kind) prometheus.Collector {
 func (c control) routeMetrics(mux api.Mux, shown []kinds.Kind) {
 	own := prometheus.NewRegistry()
 	own.MustRegister(c.collector(shown), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{prometheus.GathererFunc(filterMetrics(shown, own.Gather)), Gatherer()}, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}))
+	all := prometheus.Gatherers{prometheus.GathererFunc(filterMetrics(shown, own.Gather)), Gatherer()}
+	mux.Handle("GET /metrics", promhttp.HandlerFor(all, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}))
 }

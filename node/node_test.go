@@ -39,7 +39,8 @@ func TestEmptyConfigIsUsableAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := n.Status()
-	if s.Phase != node.Running || !s.Quorum || s.Leader != s.ID || len(s.Problems) != 0 || len(s.Members) != 1 || !s.Members[0].Self || s.Members[0].Role != "voter" {
+	if s.Phase != node.Running || !s.Quorum || s.Leader != s.ID || len(s.Problems) != 0 || len(s.Members) != 1 ||
+		!s.Members[0].Self || s.Members[0].Role != "voter" {
 		t.Errorf("status = %+v", s)
 	}
 	dir := n.DataDir()

@@ -51,8 +51,15 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 func (a authority) member(t *testing.T, cn string, end time.Time) node.TLS {
 	t.Helper()
 	key := newKey(t)
-	c := &x509.Certificate{SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: cn}, DNSNames: []string{"peers.acme"}, KeyUsage: x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}, NotBefore: time.Now().Add(-24 * time.Hour), NotAfter: end}
+	c := &x509.Certificate{
+		SerialNumber: big.NewInt(2),
+		Subject:      pkix.Name{CommonName: cn},
+		DNSNames:     []string{"peers.acme"},
+		KeyUsage:     x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		NotBefore:    time.Now().Add(-24 * time.Hour),
+		NotAfter:     end,
+	}
 	der, err := x509.CreateCertificate(rand.Reader, c, a.cert, key.Public(), a.key)
 	if err != nil {
 		t.Fatal(err)
@@ -69,8 +76,13 @@ func (a authority) member(t *testing.T, cn string, end time.Time) node.TLS {
 		}
 		return path
 	}
-	return node.TLS{CAFile: write("ca.pem", "CERTIFICATE", a.cert.Raw), CertFile: write("member.pem", "CERTIFICATE", der), KeyFile: write("member.key", "PRIVATE KEY", secret),
-		ServerName: "peers.acme", AllowedCNs: []string{"acme member"}}
+	return node.TLS{
+		CAFile:     write("ca.pem", "CERTIFICATE", a.cert.Raw),
+		CertFile:   write("member.pem", "CERTIFICATE", der),
+		KeyFile:    write("member.key", "PRIVATE KEY", secret),
+		ServerName: "peers.acme",
+		AllowedCNs: []string{"acme member"},
+	}
 }
 
 // Nodes with certificates of somebody's own form a cluster; gossip is encrypted
@@ -111,7 +123,11 @@ func TestUnusableOwnCertificates(t *testing.T) {
 		{name: "expired", b: func(t *testing.T, a authority) node.TLS {
 			return a.member(t, "acme member", time.Now().Add(-time.Hour))
 		}, at: []string{"seed-dates"}, own: "cert-expired"},
-		{name: "of another authority", b: func(t *testing.T, _ authority) node.TLS { return newAuthority(t).member(t, "acme member", month) }, at: []string{"seed-other-secret"}},
+		{
+			name: "of another authority",
+			b:    func(t *testing.T, _ authority) node.TLS { return newAuthority(t).member(t, "acme member", month) },
+			at:   []string{"seed-other-secret"},
+		},
 		{name: "for another role", b: func(t *testing.T, a authority) node.TLS {
 			c := a.member(t, "acme client", month)
 			c.AllowedCNs = append(c.AllowedCNs, "acme client") // or it would refuse itself

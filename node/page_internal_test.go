@@ -48,7 +48,8 @@ func TestEventsOnPage(t *testing.T) {
 	}
 	n.core.Events.Add(events.Event{Type: "leader_changed", Text: "new leader: a"})
 	s, last := n.eventsOnPage(Status{}, time.Now())
-	if len(s.Rows) != 2 || s.Rows[0][1].Main[0] != "leader_changed" || strings.Join(s.Rows[1][2].More, " ") != "vip fence 7" || !strings.HasSuffix(last, "-2050") {
+	if len(s.Rows) != 2 || s.Rows[0][1].Main[0] != "leader_changed" || strings.Join(s.Rows[1][2].More, " ") != "vip fence 7" ||
+		!strings.HasSuffix(last, "-2050") {
 		t.Errorf("%s: %+v", last, s.Rows)
 	}
 }

@@ -71,7 +71,13 @@ func checkNetwork(c *env.Config) error {
 	opened.Close()
 	search := c.Search(list, nil)
 	port := opened.Ports.Gossip
-	find := bootstrap.OwnAddr{Explicit: c.Advertise, Listen: listen, Seeds: list.Addrs, Port: port, Unlisted: len(list.Addrs) < len(c.Join) || c.Discover != nil}
+	find := bootstrap.OwnAddr{
+		Explicit: c.Advertise,
+		Listen:   listen,
+		Seeds:    list.Addrs,
+		Port:     port,
+		Unlisted: len(list.Addrs) < len(c.Join) || c.Discover != nil,
+	}
 	find, err = address.Select(find)
 	if err != nil {
 		return nil // Start waits for the interface or subnet

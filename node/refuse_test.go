@@ -20,14 +20,44 @@ import (
 // to that.
 func TestStartRefuses(t *testing.T) {
 	for _, tt := range []refusal{
-		{name: "WALDir without DataDir", cfg: func(*testing.T, string) node.Config { return node.Config{WALDir: "/x"} }, want: node.ErrConfig, say: "without DataDir", do: "set DataDir"},
-		{name: "SocketGroup without Socket", cfg: func(*testing.T, string) node.Config { return node.Config{SocketGroup: "0"} }, want: node.ErrConfig, say: "other users cannot access", do: "set Socket"},
-		{name: "short TTL", cfg: func(*testing.T, string) node.Config { return node.Config{TTL: time.Second} }, want: node.ErrConfig, say: "TTL is 1s", do: "2s or more"},
-		{name: "uneven TTL", cfg: func(*testing.T, string) node.Config { return node.Config{TTL: 2500 * time.Millisecond} }, want: node.ErrConfig, say: "whole seconds", do: "2s or more"},
+		{
+			name: "WALDir without DataDir",
+			cfg:  func(*testing.T, string) node.Config { return node.Config{WALDir: "/x"} },
+			want: node.ErrConfig,
+			say:  "without DataDir",
+			do:   "set DataDir",
+		},
+		{
+			name: "SocketGroup without Socket",
+			cfg:  func(*testing.T, string) node.Config { return node.Config{SocketGroup: "0"} },
+			want: node.ErrConfig,
+			say:  "other users cannot access",
+			do:   "set Socket",
+		},
+		{
+			name: "short TTL",
+			cfg:  func(*testing.T, string) node.Config { return node.Config{TTL: time.Second} },
+			want: node.ErrConfig,
+			say:  "TTL is 1s",
+			do:   "2s or more",
+		},
+		{
+			name: "uneven TTL",
+			cfg:  func(*testing.T, string) node.Config { return node.Config{TTL: 2500 * time.Millisecond} },
+			want: node.ErrConfig,
+			say:  "whole seconds",
+			do:   "2s or more",
+		},
 		{name: "timing", cfg: func(*testing.T, string) node.Config {
 			return node.Config{Timing: node.Timing{Tick: time.Second, Election: time.Second}}
 		}, want: node.ErrConfig, say: "5 to 500 times", do: "leave Timing zero"},
-		{name: "short CertLifetime", cfg: func(*testing.T, string) node.Config { return node.Config{CertLifetime: time.Minute} }, want: node.ErrConfig, say: "1m0s", do: "1h or more"},
+		{
+			name: "short CertLifetime",
+			cfg:  func(*testing.T, string) node.Config { return node.Config{CertLifetime: time.Minute} },
+			want: node.ErrConfig,
+			say:  "1m0s",
+			do:   "1h or more",
+		},
 		{name: "CertLifetime with own certificates", cfg: func(*testing.T, string) node.Config {
 			return node.Config{CertLifetime: time.Hour, TLS: node.TLS{CAFile: "x"}}
 		}, want: node.ErrConfig, say: "together with TLS", do: "remove one"},

@@ -315,8 +315,15 @@ var errOlderVersion = errors.New("node: of an older version")
 func (r Remote) notFoundError(ctx context.Context, path string) error {
 	if path != statusPath {
 		if _, err := r.Status(ctx); err == nil {
-			return &Error{Err: errOlderVersion, Problem: Problem{Code: "socket", What: "the node on " + r.Socket + " runs an older version than this program",
-				Why: "it does not support " + path, Do: "restart it, if this version is installed there (systemctl restart peer); until then use the program that it was started with"}}
+			return &Error{
+				Err: errOlderVersion,
+				Problem: Problem{
+					Code: "socket",
+					What: "the node on " + r.Socket + " runs an older version than this program",
+					Why:  "it does not support " + path,
+					Do:   "restart it, if this version is installed there (systemctl restart peer); until then use the program that it was started with",
+				},
+			}
 		}
 	}
 	return r.notControlSocket("it does not support "+path, nil)
@@ -331,8 +338,10 @@ func (r Remote) notControlSocket(why string, cause error) error {
 // dialError explains why there is no connection.
 func (r Remote) dialError(err *net.OpError) error {
 	if errors.Is(err, fs.ErrPermission) {
-		return sockets.Refuse("this user may not use "+r.Socket, err.Err.Error()+": the socket is for the user of the node, and for a group if its configuration names one",
-			"use it as that user or as root, or set socket_group for the node and be in that group; for the socket of an application, set its group in apps", errors.Join(ErrSocket, err))
+		return sockets.Refuse("this user may not use "+r.Socket,
+			err.Err.Error()+": the socket is for the user of the node, and for a group if its configuration names one",
+			"use it as that user or as root, or set socket_group for the node and be in that group; "+
+				"for the socket of an application, set its group in apps", errors.Join(ErrSocket, err))
 	}
 	if strings.HasPrefix(r.Socket, "unix://") {
 		return r.notControlSocket("it is a URL, not a path", err)
@@ -340,5 +349,7 @@ func (r Remote) dialError(err *net.OpError) error {
 	if info, statErr := os.Stat(r.Socket); statErr == nil && info.IsDir() {
 		return r.notControlSocket("it is a directory", err)
 	}
-	return sockets.Refuse("no node answers on "+r.Socket, err.Err.Error(), "start one with peer dev or peer run (systemctl start peer, where systemd runs it), or name its socket with --socket or PEER_SOCKET", errors.Join(ErrSocket, err))
+	return sockets.Refuse("no node answers on "+r.Socket, err.Err.Error(),
+		"start one with peer dev or peer run (systemctl start peer, where systemd runs it), or name its socket with --socket or PEER_SOCKET",
+		errors.Join(ErrSocket, err))
 }

@@ -28,7 +28,8 @@ func TestRemoteOfOlderNode(t *testing.T) {
 		what, does string
 	}{
 		{"a node of an older version", older, false, "runs an older version", "restart it"},
-		{"a node that ends", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }), true, "stopped before it responded", "peer wait-ready"},
+		{"a node that ends", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }),
+			true, "stopped before it responded", "peer wait-ready"},
 		{"etcd", http.NotFoundHandler(), true, "is not a control socket", "name the node's peer.sock"},
 	} {
 		l, err := net.Listen("unix", filepath.Join(dir, fmt.Sprint(i)))

@@ -41,7 +41,8 @@ type report struct {
 }
 
 // reportableEvents are the events that another process may add.
-var reportableEvents = append(events.OfHolds("_acquired", "_released", "_lost"), "session_lost", "leadership_acquired", "leadership_released", "leadership_lost")
+var reportableEvents = append(events.OfHolds("_acquired", "_released", "_lost"), "session_lost", "leadership_acquired",
+	"leadership_released", "leadership_lost")
 
 func (c control) serveReport(w http.ResponseWriter, r *http.Request) {
 	var sent report
@@ -64,11 +65,22 @@ func (c control) serveReport(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(e.Type, "_lost") && text != "" {
 			text += "; held" // the owner has lost it, and is not who took it away
 		}
-		c.core.Events.Add(events.Event{Type: e.Type, Name: truncateText(e.Name), Text: strings.TrimSpace(text + " by " + truncateText(sent.Owner) + " through the socket"), Fence: e.Fence})
+		c.core.Events.Add(events.Event{
+			Type:  e.Type,
+			Name:  truncateText(e.Name),
+			Text:  strings.TrimSpace(text + " by " + truncateText(sent.Owner) + " through the socket"),
+			Fence: e.Fence,
+		})
 	}
 	for _, e := range sent.Failures {
 		if client := c.core.Started(); client != nil && observe.Failures[e.Type] != "" { // a newer program may know more types
-			client.Warn(recipes.Event{Type: e.Type, Name: truncateText(e.Name), Text: truncateText(e.Text) + "; says " + truncateText(sent.Owner), Fence: e.Fence, Error: e.Error})
+			client.Warn(recipes.Event{
+				Type:  e.Type,
+				Name:  truncateText(e.Name),
+				Text:  truncateText(e.Text) + "; says " + truncateText(sent.Owner),
+				Fence: e.Fence,
+				Error: e.Error,
+			})
 		}
 	}
 	for _, row := range sent.Work {

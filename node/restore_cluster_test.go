@@ -79,7 +79,8 @@ func TestRestoreInACluster(t *testing.T) {
 	defer session.Close()
 	must(nil, concurrency.NewMutex(session, "stock").Lock(ctx))
 
-	if would, err := n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true}); err != nil || would.Keys != 250 || would.Settings != 2 || !maps.Equal(keysBelow(ctx, t, n, "cfg/"), bad) {
+	if would, err := n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true}); err != nil || would.Keys != 250 ||
+		would.Settings != 2 || !maps.Equal(keysBelow(ctx, t, n, "cfg/"), bad) {
 		t.Fatalf("dry run: %+v, %v", would, err)
 	}
 	writing, stop := context.WithCancel(ctx)
@@ -114,7 +115,8 @@ func TestRestoreInACluster(t *testing.T) {
 	if !maps.Equal(keysBelow(ctx, t, other, "cfg/"), bad) {
 		t.Error("the undo did not bring the keys back")
 	}
-	if then, err := n.Etcd().Get(ctx, "busy", clientv3.WithRev(at)); err == nil && len(then.Kvs) > 0 && keysBelow(ctx, t, n, "busy")["busy"] != string(then.Kvs[0].Value) {
+	if then, err := n.Etcd().Get(ctx, "busy", clientv3.WithRev(at)); err == nil && len(then.Kvs) > 0 &&
+		keysBelow(ctx, t, n, "busy")["busy"] != string(then.Kvs[0].Value) {
 		t.Errorf("the undo has %v, and the store had %s", keysBelow(ctx, t, n, "busy"), then.Kvs[0].Value)
 	}
 	eventually(t, "the undo brings the settings back", other, func() bool { return limit.Load() == 99 && late.Load() == "set" })

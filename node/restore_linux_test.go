@@ -67,9 +67,12 @@ func TestRestoreRefusesDisks(t *testing.T) {
 		code string
 		says []string
 	}{
-		{node.Config{DataDir: small}, "restore-space", []string{"not enough space to restore: 3 MiB are free, and it needs 9 MiB, for twice the size of the data and for the WAL", "free space on that disk (see: df -h " + small + ")"}},
+		{node.Config{DataDir: small}, "restore-space",
+			[]string{"not enough space to restore: 3 MiB are free, and it needs 9 MiB, for twice the size of the data and for the WAL",
+				"free space on that disk (see: df -h " + small + ")"}},
 		{node.Config{DataDir: mounted}, "restore-mount", []string{mounted + "/etcd cannot be replaced", "is a mount point", "one level higher, at " + mounted}},
-		{node.Config{DataDir: filepath.Join(at, "plain"), WALDir: log}, "restore-mount", []string{log + "/wal cannot be replaced", "one level higher, at " + log}},
+		{node.Config{DataDir: filepath.Join(at, "plain"), WALDir: log}, "restore-mount",
+			[]string{log + "/wal cannot be replaced", "one level higher, at " + log}},
 		{node.Config{DataDir: foreign}, "data-dir", []string{"there is no data directory", "install -d -m 0700"}},
 	} {
 		_, err := node.Restore(t.Context(), tt.cfg, file)

@@ -134,11 +134,13 @@ func TestRestoreRunning(t *testing.T) {
 			continue
 		}
 		// An operator puts the old data back by hand, and forgets the WAL.
-		if err := errors.Join(n.Close(), os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")), os.Rename(filepath.Join(cfg.DataDir, did.Kept), filepath.Join(cfg.DataDir, "etcd"))); err != nil {
+		if err := errors.Join(n.Close(), os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")),
+			os.Rename(filepath.Join(cfg.DataDir, did.Kept), filepath.Join(cfg.DataDir, "etcd"))); err != nil {
 			t.Fatal(err)
 		}
 		_, serr := node.Start(ctx, cfg)
-		if in := node.Inspect(cfg); len(in.Problems) != 1 || !strings.Contains(in.Problems[0].Why, "do not belong together") || serr == nil || serr.Error() != in.Problems[0].String() {
+		if in := node.Inspect(cfg); len(in.Problems) != 1 || !strings.Contains(in.Problems[0].Why, "do not belong together") ||
+			serr == nil || serr.Error() != in.Problems[0].String() {
 			t.Errorf("a log and a database of two: %+v, and Start says %v", in, serr)
 		}
 	}
@@ -344,7 +346,8 @@ func TestRestoreRetainedWithoutWAL(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx := testContext(t, time.Minute)
-	if _, err := node.Restore(ctx, node.Config{DataDir: cfg.DataDir}, filepath.Base(kept)); !errors.Is(err, node.ErrSnapshot) || !strings.Contains(err.Error(), "--wal-dir") {
+	if _, err := node.Restore(ctx, node.Config{DataDir: cfg.DataDir}, filepath.Base(kept)); !errors.Is(err, node.ErrSnapshot) ||
+		!strings.Contains(err.Error(), "--wal-dir") {
 		t.Errorf("without its log: %v", err)
 	}
 	if _, err := node.Restore(ctx, node.Config{DataDir: cfg.DataDir, WALDir: cfg.WALDir}, filepath.Base(kept)); err != nil {

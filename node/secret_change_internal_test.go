@@ -155,7 +155,8 @@ func TestChangeSecret(t *testing.T) {
 	b.await(t, "the application's port", func() bool { open, err = connect(early); return err == nil })
 
 	for without, want := range map[string]string{"x": "no machine is named", "": "no machine is named", "b": "cannot be left out", "a": "only 0 of 1 voters"} {
-		if _, err := changeSecret(t, b.ChangeSecret, ChangeSecretOptions{Without: []string{without}}); !errors.Is(err, ErrSecretChange) || !strings.Contains(err.Error(), want) {
+		if _, err := changeSecret(t, b.ChangeSecret, ChangeSecretOptions{Without: []string{without}}); !errors.Is(err, ErrSecretChange) ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("without %q: %v", without, err)
 		}
 	}
@@ -338,7 +339,8 @@ func TestChangeSecretFive(t *testing.T) {
 		}
 	}
 	names := []string{off[0].cfg.Name, off[1].cfg.Name}
-	if _, err := on[0].ChangeSecret(longContext(t), ChangeSecretOptions{Without: names[:1]}); codeIn(err) != "secret-waits" || !strings.Contains(err.Error(), "--without "+names[1]) {
+	if _, err := on[0].ChangeSecret(longContext(t), ChangeSecretOptions{Without: names[:1]}); codeIn(err) != "secret-waits" ||
+		!strings.Contains(err.Error(), "--without "+names[1]) {
 		t.Fatalf("while the served box is off: %v", err)
 	}
 	done, err = changeSecret(t, on[0].ChangeSecret, ChangeSecretOptions{Without: names})

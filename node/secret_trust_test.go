@@ -29,7 +29,8 @@ func problemCoded(n *node.Node, code string) (node.Problem, bool) {
 // appAdmits reports whether the port of an application and the holder of the certificate accept each other.
 func appAdmits(ctx context.Context, port int, c node.AppCertificate) bool {
 	pair := must(tls.X509KeyPair([]byte(c.Cert), []byte(c.Key)))
-	_, err := appRequestText(ctx, &http.Transport{TLSClientConfig: appTLS(c.CA, pair), DisableKeepAlives: true}, "GET", fmt.Sprint("https://127.0.0.1:", port, "/version"), "")
+	_, err := appRequestText(ctx, &http.Transport{TLSClientConfig: appTLS(c.CA, pair), DisableKeepAlives: true},
+		"GET", fmt.Sprint("https://127.0.0.1:", port, "/version"), "")
 	return err == nil
 }
 
@@ -63,7 +64,8 @@ func TestAlsoTrust(t *testing.T) {
 				told := 0
 				for _, m := range n.Status().Members {
 					c := cfgs[slices.IndexFunc(cfgs, func(c node.Config) bool { return m.Name == "" || c.Name == m.Name })]
-					if m.Shows == must(c.Secret.Fingerprint()) && m.AlsoTrusts == must(c.AlsoTrust.Fingerprint()) && (m.Self || (m.Gossip == "alive" && m.RPC == "ok")) {
+					if m.Shows == must(c.Secret.Fingerprint()) && m.AlsoTrusts == must(c.AlsoTrust.Fingerprint()) &&
+						(m.Self || (m.Gossip == "alive" && m.RPC == "ok")) {
 						told++
 					}
 				}
@@ -128,7 +130,8 @@ func TestAlsoTrustRefused(t *testing.T) {
 		t.Errorf("without Join: %v", err)
 	}
 	cfg := machines(t, 1)[0]
-	for want, also := range map[string]node.Secret{"secret-file": node.SecretFile(filepath.Join(testenv.ShortDir(t), "gone")), "secret-empty": node.SecretText("")} {
+	for want, also := range map[string]node.Secret{"secret-file": node.SecretFile(filepath.Join(testenv.ShortDir(t), "gone")),
+		"secret-empty": node.SecretText("")} {
 		cfg.AlsoTrust = also
 		n, err := node.Start(testContext(t, time.Minute), cfg)
 		if err == nil {

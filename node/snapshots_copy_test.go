@@ -79,7 +79,12 @@ func TestCopyFails(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
 	var v backupTarget
-	n := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync, Snapshots: node.Snapshots{Every: time.Millisecond}, CopySnapshot: v.from("box")})
+	n := start(t, node.Config{
+		DataDir:      testenv.ShortDir(t),
+		EtcdConfig:   noFsync,
+		Snapshots:    node.Snapshots{Every: time.Millisecond},
+		CopySnapshot: v.from("box"),
+	})
 	v.awaitBackup(t, n)
 	v.fail("box", func(context.Context) error { return errors.New("no route to the vault") })
 	store(t, n, "k", "2")
@@ -153,7 +158,12 @@ func TestCopiesOnOwnDisk(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
 	vault := testenv.ShortDir(t)
-	n := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync, Snapshots: node.Snapshots{Every: time.Millisecond}, CopySnapshot: node.CopyInto(vault, 1)})
+	n := start(t, node.Config{
+		DataDir:      testenv.ShortDir(t),
+		EtcdConfig:   noFsync,
+		Snapshots:    node.Snapshots{Every: time.Millisecond},
+		CopySnapshot: node.CopyInto(vault, 1),
+	})
 	last := ""
 	for _, value := range []string{"1", "2"} {
 		store(t, n, "k", value)

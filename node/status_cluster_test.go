@@ -82,9 +82,11 @@ func TestStatusOfMembers(t *testing.T) {
 					selves++
 				}
 			}
-			return len(s.Members) == 3 && leaders == 1 && selves == 1 && len(s.Problems) == 0 && s.Certificates.Authority != "" && whole(member(n, (at+1)%3), (at+1)%3)
+			return len(s.Members) == 3 && leaders == 1 && selves == 1 && len(s.Problems) == 0 &&
+				s.Certificates.Authority != "" && whole(member(n, (at+1)%3), (at+1)%3)
 		})
-		if self := member(n, at); !self.Self || self.Role != "voter" || self.Phase != "member" || self.Address != c.Config(at).Join[at] || self.Version == "" || self.Gossip != "" || self.RPC != "" {
+		if self := member(n, at); !self.Self || self.Role != "voter" || self.Phase != "member" ||
+			self.Address != c.Config(at).Join[at] || self.Version == "" || self.Gossip != "" || self.RPC != "" {
 			t.Errorf("%s shows itself as %+v", c.Config(at).Name, self)
 		}
 	}

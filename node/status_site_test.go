@@ -33,7 +33,8 @@ func TestProblemsOfOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close(context.Background())
-	jobs := recipes.NewQueue[int](client, "jobs", recipes.QueueOptions{TimeLimit: 100 * time.Millisecond}) // an item that ends before its handler begins comes again
+	// an item that ends before its handler begins comes again
+	jobs := recipes.NewQueue[int](client, "jobs", recipes.QueueOptions{TimeLimit: 100 * time.Millisecond})
 	if _, err := jobs.Enqueue(ctx, 1); err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +63,8 @@ func TestProblemsOfOthers(t *testing.T) {
 		n.Handler(node.HandlerOptions{Hosts: []string{"example.com"}}).ServeHTTP(w, httptest.NewRequest("GET", path, nil))
 		return w.Body.String()
 	}
-	if page := get(here, "/"); !strings.Contains(page, `class="bad">Needs attention`) || !strings.Contains(page, "On <bdi>"+name+"</bdi>: a callback of the queue") {
+	if page := get(here, "/"); !strings.Contains(page, `class="bad">Needs attention`) ||
+		!strings.Contains(page, "On <bdi>"+name+"</bdi>: a callback of the queue") {
 		t.Errorf("the page:\n%s", page)
 	}
 	for _, series := range []string{`quorate_callback_hung_seconds{kind="queue",name="jobs"}`, `quorate_problem{code="callback-hung"}`} {

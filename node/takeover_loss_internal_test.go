@@ -75,7 +75,8 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 	a.start(t)
 	a.problem(t, "taken-over-secret")
 	a.await(t, "its member's end", func() bool { m := a.core.Member(); return m == nil })
-	if ours, theirs := b.problem(t, "other-secret"), a.problem(t, "other-secret"); !strings.Contains(ours.Do, "invite here") || !strings.Contains(theirs.Do, "invite on b") {
+	if ours, theirs := b.problem(t, "other-secret"), a.problem(t, "other-secret"); !strings.Contains(ours.Do, "invite here") ||
+		!strings.Contains(theirs.Do, "invite on b") {
 		t.Errorf("b advises %q, and a advises %q", ours.Do, theirs.Do)
 	}
 	_, err = a.Invite(ctx)

@@ -86,7 +86,8 @@ func TestTakeOverAndReturn(t *testing.T) {
 	ctx := testContext(t, 2*time.Minute)
 	n, lost := c.Node(spare), c.Config(voter).Name
 	remote := node.Remote{Socket: n.Socket()}
-	if _, err := remote.TakeOver(ctx, node.TakeOverOptions{Lost: []string{lost}}); refusalCode(err) != "take-over-needless" && refusalCode(err) != "take-over-answers" {
+	if _, err := remote.TakeOver(ctx, node.TakeOverOptions{Lost: []string{lost}}); refusalCode(err) != "take-over-needless" &&
+		refusalCode(err) != "take-over-answers" {
 		t.Fatalf("while the voter runs: %v", err)
 	}
 	held, err := n.Mutex("vip", recipes.LockOptions{TTL: 2 * time.Second}).Lock(ctx)

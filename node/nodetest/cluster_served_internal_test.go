@@ -128,7 +128,8 @@ func TestClusterNonVotersReportPartition(t *testing.T) {
 	c.Isolate(0)
 	for _, n := range []*node.Node{learner, served} {
 		awaitStatus(t, ctx, n, "it says that it is cut off", func(s node.Status) bool {
-			return n.Recipes().Majority().Err != nil && n.Keys("/app/").Fresh().Err != nil && !s.Quorum && s.StaleSince != nil && len(s.Problems) > 0 && !hasProblem(s, "rpc-blocked")
+			return n.Recipes().Majority().Err != nil && n.Keys("/app/").Fresh().Err != nil && !s.Quorum &&
+				s.StaleSince != nil && len(s.Problems) > 0 && !hasProblem(s, "rpc-blocked")
 		})
 	}
 	m, _ := c.at(1).hook.Member()

@@ -60,7 +60,8 @@ func (n *raftNetwork) tap(i, inner int) func(netip.AddrPort, *tls.Config, *tls.C
 		defer n.mu.Unlock()
 		if other, known := n.keys[key]; known && other != i {
 			l.Close()
-			return netip.AddrPort{}, errors.New("two nodes have the same client certificate, so their calls cannot be told apart: leave Config.TLS empty or give each node its own certificate")
+			return netip.AddrPort{}, errors.New("two nodes have the same client certificate, " +
+				"so their calls cannot be told apart: leave Config.TLS empty or give each node its own certificate")
 		}
 		n.keys[key], n.taps[i] = i, t
 		at := netip.AddrPortFrom(public.Addr(), uint16(inner))

@@ -24,8 +24,14 @@ func (c *Core) startClient() error {
 	cl.Route = c.parts.Connect(cl.Asker)
 	rpc := func(gossip []netip.AddrPort) []netip.AddrPort { return rpcAddrs(gossip, c.cfg.Ports) }
 	cl.Driver = bootstrap.StartSearchingClient(bootstrap.ClientConfig{
-		State: c.state, Cluster: c.cfg.Cluster, Ask: cl.Route.Ask, NextLeader: cl.Route.NextLeader, Local: address.IsLocal, Save: c.Dir.SaveState, Logger: c.Log,
-		Seeds: func(context.Context) []netip.AddrPort { return rpc(list.Addrs) },
+		State:      c.state,
+		Cluster:    c.cfg.Cluster,
+		Ask:        cl.Route.Ask,
+		NextLeader: cl.Route.NextLeader,
+		Local:      address.IsLocal,
+		Save:       c.Dir.SaveState,
+		Logger:     c.Log,
+		Seeds:      func(context.Context) []netip.AddrPort { return rpc(list.Addrs) },
 	}, c.cfg.Search(list, c.Hook.Resolve), c.cfg.Ports.Gossip, rpc)
 	c.owner.Publish(func(s *env.Setup) { s.Cluster = cl })
 	return nil

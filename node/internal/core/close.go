@@ -33,8 +33,15 @@ func (c *Core) closeWithTimeout() error {
 	case err := <-closed:
 		return err
 	case <-t.C:
-		return &problem.Error{Problem: problem.Problem{Code: "not-closed", What: "the node has not shut down", Why: "a part of it is still waiting, most likely for a disk that does not respond",
-			Do: "kill the process, and check for disk errors with dmesg"}, Err: context.DeadlineExceeded}
+		return &problem.Error{
+			Problem: problem.Problem{
+				Code: "not-closed",
+				What: "the node has not shut down",
+				Why:  "a part of it is still waiting, most likely for a disk that does not respond",
+				Do:   "kill the process, and check for disk errors with dmesg",
+			},
+			Err: context.DeadlineExceeded,
+		}
 	}
 }
 

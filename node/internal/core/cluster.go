@@ -68,8 +68,16 @@ func (c *Core) startCluster(ctx context.Context) error {
 	boot := bootstrap.NewBoot()
 	key := c.Identity.Secrets().GossipKey()
 	cl.Gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{
-		Cluster: cfg.Cluster, Key: key[:], TCP: cl.Sockets.TCP, UDP: cl.Sockets.UDP, Seeds: seeds, Named: cfg.NamedPorts(list, cl.Sockets.Ports.Gossip), Logger: c.Log, Gate: c.Hook.Gate,
-		Secrets: c.Identity.GossipSecrets(), Other: c.packetFilter(cl),
+		Cluster: cfg.Cluster,
+		Key:     key[:],
+		TCP:     cl.Sockets.TCP,
+		UDP:     cl.Sockets.UDP,
+		Seeds:   seeds,
+		Named:   cfg.NamedPorts(list, cl.Sockets.Ports.Gossip),
+		Logger:  c.Log,
+		Gate:    c.Hook.Gate,
+		Secrets: c.Identity.GossipSecrets(),
+		Other:   c.packetFilter(cl),
 		Self: bootstrap.Peer{ID: c.state.ID, Name: cfg.Name, Boot: boot, Phase: "waiting", Version: own.Version, Problems: c.monitor.gossipDigest(),
 			Gossip: own.Advertise.Gossip, RPC: own.Advertise.RPC, Raft: netip.AddrPortFrom(own.Advertise.Gossip.Addr(), uint16(cl.Sockets.Ports.Raft))},
 	})
@@ -91,8 +99,20 @@ func (c *Core) startCluster(ctx context.Context) error {
 	cl.Driver, cl.Member = driver, driver
 	c.owner.Publish(func(s *env.Setup) { s.Cluster = cl })
 	cl.RPC, err = bootstrap.ServeRPC(bootstrap.RPCConfig{
-		Listener: cl.Sockets.RPC, TLS: server, Cluster: cfg.Cluster, Answer: c.describeSelf, Asked: cl.Member.Asked, Ended: c.revokePeerLeases, Logger: c.Log, Gate: c.Hook.Gate,
-		Etcd: c.parts.Etcd, Files: c.Files.Serve, Secret: c.parts.Secret, Pair: c.parts.Pair, Records: c.parts.Records, Problems: c.monitor.serveProblems,
+		Listener: cl.Sockets.RPC,
+		TLS:      server,
+		Cluster:  cfg.Cluster,
+		Answer:   c.describeSelf,
+		Asked:    cl.Member.Asked,
+		Ended:    c.revokePeerLeases,
+		Logger:   c.Log,
+		Gate:     c.Hook.Gate,
+		Etcd:     c.parts.Etcd,
+		Files:    c.Files.Serve,
+		Secret:   c.parts.Secret,
+		Pair:     c.parts.Pair,
+		Records:  c.parts.Records,
+		Problems: c.monitor.serveProblems,
 	})
 	if err != nil {
 		return err
@@ -217,7 +237,15 @@ func (c *Core) ownAddresses(ctx context.Context, listen netip.Addr, list bootstr
 		return bootstrap.Own{}, err
 	}
 	return bootstrap.Own{
-		Cluster: cfg.Cluster, Voters: cfg.Voters, JoinOnly: cfg.StartAlone, Manual: cfg.NoHeal, Join: list.Texts(), Is: ownName, Name: cfg.Name, Version: diagnosis.BuildVersion(), Database: cfg.Database,
+		Cluster:  cfg.Cluster,
+		Voters:   cfg.Voters,
+		JoinOnly: cfg.StartAlone,
+		Manual:   cfg.NoHeal,
+		Join:     list.Texts(),
+		Is:       ownName,
+		Name:     cfg.Name,
+		Version:  diagnosis.BuildVersion(),
+		Database: cfg.Database,
 		Advertise: bootstrap.Founder{
 			ID: c.state.ID, Gossip: netip.AddrPortFrom(addr, uint16(p.Gossip)), RPC: netip.AddrPortFrom(addr, uint16(p.RPC)),
 			PeerURL: address.RaftURL(netip.AddrPortFrom(addr, uint16(p.Raft))),

@@ -167,9 +167,13 @@ func filesProblems(lags []files.Lag, dir, app string) (all []problem.Problem) {
 			what, flag = l.Name+" of application "+app, " --app "+app
 		}
 		if l.Gone {
-			all = append(all, problem.Problem{Code: "files-gone", What: fmt.Sprintf("no machine has version %d of the files %s", l.Number, what),
-				Why: "the machines that had it are down or have lost it, or the store was restored; each machine keeps what it has",
-				Do:  "start a machine that has it; or, on a machine that has another version, publish that one: peer files put " + l.Name + " " + problem.Word(filepath.Join(dir, l.Name, "current")) + flag})
+			all = append(all, problem.Problem{
+				Code: "files-gone",
+				What: fmt.Sprintf("no machine has version %d of the files %s", l.Number, what),
+				Why:  "the machines that had it are down or have lost it, or the store was restored; each machine keeps what it has",
+				Do: "start a machine that has it; or, on a machine that has another version, publish that one: peer files put " +
+					l.Name + " " + problem.Word(filepath.Join(dir, l.Name, "current")) + flag,
+			})
 			continue
 		}
 		p := problem.Problem{Code: "files-behind", What: fmt.Sprintf("this machine cannot get version %d of the files %s", l.Number, what), Why: l.Why,
@@ -238,7 +242,8 @@ func (f *Files) MayLeave(s diagnosis.Status, force bool) error {
 		return problem.Refuse(env.ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "another machine is still fetching them",
 			"on that machine: peer wait-ready --quorum --timeout 0; then leave again")
 	case ok && !force:
-		return problem.Refuse(env.ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "the other machines are down, have no free space, or store no files",
+		return problem.Refuse(env.ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files,
+			"the other machines are down, have no free space, or store no files",
 			"start a machine that can take them (peer files ls says what the others lack), or leave anyway: peer leave --force")
 	}
 	return nil

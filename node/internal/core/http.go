@@ -21,12 +21,20 @@ func onFirstRequest(build func() http.Handler) http.Handler {
 
 // API returns the HTTP API of this node.
 func (c *Core) API(streams api.Capacity) api.API {
-	return api.API{ID: c.ID, Name: c.cfg.Name, Others: c.peerNames, Streams: streams, Ended: c.Done(), Client: c.Started, Members: func(ctx context.Context, refresh bool) any {
-		if refresh {
-			c.Refresh(ctx)
-		}
-		return c.parts.FormatMembers(c.Status().Members)
-	}}
+	return api.API{
+		ID:      c.ID,
+		Name:    c.cfg.Name,
+		Others:  c.peerNames,
+		Streams: streams,
+		Ended:   c.Done(),
+		Client:  c.Started,
+		Members: func(ctx context.Context, refresh bool) any {
+			if refresh {
+				c.Refresh(ctx)
+			}
+			return c.parts.FormatMembers(c.Status().Members)
+		},
+	}
 }
 
 // Recipes returns the node's recipe client, or nil while the node is starting.

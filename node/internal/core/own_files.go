@@ -59,6 +59,7 @@ func (w *fileWatcher) reopenSockets() *problem.Problem {
 	l := w.socket
 	if !l.Found() {
 		if filepath.Dir(w.Sockets.Control) == w.Dir.Path && !exists(w.Dir.Path) {
+			// A new directory would be in the way when an operator restores the old one.
 			return sockets.Gone(w.Sockets.Control, errors.New("it was in the data directory, which is gone"))
 		}
 		reopened, err := w.Sockets.Listen()
@@ -88,8 +89,12 @@ func (w *fileWatcher) reopenSockets() *problem.Problem {
 func (w *fileWatcher) checkData() *problem.Problem {
 	err := w.lock.Keep()
 	if errors.Is(err, disk.ErrInUse) {
-		return &problem.Problem{Code: "data-shared", What: "another process uses the data directory " + w.Dir.Path, Why: "its lock file was removed while this node ran: " + err.Error(),
-			Do: "stop that process, and leave the file " + problem.Word(w.Dir.LockFile()) + " alone: it is never stale"}
+		return &problem.Problem{
+			Code: "data-shared",
+			What: "another process uses the data directory " + w.Dir.Path,
+			Why:  "its lock file was removed while this node ran: " + err.Error(),
+			Do:   "stop that process, and leave the file " + problem.Word(w.Dir.LockFile()) + " alone: it is never stale",
+		}
 	}
 	gone := w.Dir.Path
 	if !errors.Is(err, disk.ErrGone) {
@@ -109,7 +114,8 @@ func (w *fileWatcher) checkData() *problem.Problem {
 		p.Do = back + "; if it was removed, the other nodes have it: once this one is restarted, " + problem.AsNew
 		return p
 	}
-	p.Do = back + fmt.Sprintf("; if it was removed, save it now: etcdctl --endpoints %s snapshot save FILE", problem.Word((&url.URL{Scheme: "unix", Path: w.Sockets.Etcd}).String()))
+	p.Do = back + fmt.Sprintf("; if it was removed, save it now: etcdctl --endpoints %s snapshot save FILE",
+		problem.Word((&url.URL{Scheme: "unix", Path: w.Sockets.Etcd}).String()))
 	return p
 }
 

@@ -108,7 +108,10 @@ func (c *Core) run(ctx context.Context) {
 				c.Cluster().Driver.Hurry()
 			}
 			if c.Identity.Renew() {
-				c.Events.Add(events.Event{Type: "cert_renewed", Text: "this member's certificates were renewed, valid until " + c.Identity.Current().End.UTC().Format(time.RFC3339)})
+				c.Events.Add(events.Event{
+					Type: "cert_renewed",
+					Text: "this member's certificates were renewed, valid until " + c.Identity.Current().End.UTC().Format(time.RFC3339),
+				})
 			}
 			c.restartOnAddressChange()
 		}

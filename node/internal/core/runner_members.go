@@ -61,7 +61,14 @@ func (r *Runner) Raft() bootstrap.Raft {
 		return bootstrap.Raft{Removed: r.removed.Load()}
 	}
 	s := m.Status()
-	return bootstrap.Raft{ID: bootstrap.RaftID(s.ID), Leader: bootstrap.RaftID(s.Leader), Term: s.Term, Applied: s.Applied, Committed: s.Committed, List: env.Entries(m.Members())}
+	return bootstrap.Raft{
+		ID:        bootstrap.RaftID(s.ID),
+		Leader:    bootstrap.RaftID(s.Leader),
+		Term:      s.Term,
+		Applied:   s.Applied,
+		Committed: s.Committed,
+		List:      env.Entries(m.Members()),
+	}
 }
 
 // Lead reads the facts that the leader's node needs for its decisions.

@@ -45,7 +45,7 @@ func (r *Runner) EndHolds(end bool) {
 	switch c := r.core; {
 	case c.Starting(): // nothing is held yet
 	case end:
-		_ = c.Clients.releaseAll(wait.CanceledContext()) // its error only reports that it did not wait
+		_ = c.Clients.releaseAll(wait.CanceledContext()) // its error only says that it did not wait
 	default:
 		c.Clients.Resume()
 	}

@@ -24,7 +24,17 @@ func (c *Core) StatusOf(f diagnosis.Facts) diagnosis.Status {
 // Facts gathers the facts without blocking.
 func (c *Core) Facts() diagnosis.Facts {
 	s := c.Setup()
-	f := diagnosis.Facts{ID: s.ID, Name: c.cfg.Name, Client: c.cfg.Client, Paired: s.Paired, Phase: c.Phase(), Now: time.Now(), Socket: c.Sockets.Etcd, Dead: c.Err(), ProxyFor: http.ProxyFromEnvironment}
+	f := diagnosis.Facts{
+		ID:       s.ID,
+		Name:     c.cfg.Name,
+		Client:   c.cfg.Client,
+		Paired:   s.Paired,
+		Phase:    c.Phase(),
+		Now:      time.Now(),
+		Socket:   c.Sockets.Etcd,
+		Dead:     c.Err(),
+		ProxyFor: http.ProxyFromEnvironment,
+	}
 	if m := c.Member(); m != nil {
 		f.Member = m.Status()
 		f.List = m.Members()

@@ -136,7 +136,12 @@ func (d Dir) Create() error {
 func (d Dir) Lock() (*disk.DirLock, error) {
 	lock, err := disk.LockDir(d.Path)
 	if errors.Is(err, disk.ErrInUse) {
-		p := problem.Problem{Code: "in-use", What: "the data directory " + d.Path + " is in use", Why: err.Error(), Do: "stop the process that uses it, or set DataDir elsewhere"}
+		p := problem.Problem{
+			Code: "in-use",
+			What: "the data directory " + d.Path + " is in use",
+			Why:  err.Error(),
+			Do:   "stop the process that uses it, or set DataDir elsewhere",
+		}
 		var held *problem.Error
 		if errors.As(err, &held) {
 			p.Why, p.Do = held.Why, held.Do

@@ -26,9 +26,10 @@ var (
 	certPattern       = regexp.MustCompile(`^(ca|server|client)(-key)?\.pem(\.tmp)?$`)
 	scratchPattern    = regexp.MustCompile(`^(new|sent\d+|app-\d+)\.tmp$`)
 	versionPattern    = regexp.MustCompile(`^(\.?[0-9a-f]{64}(\.(list|now)(\.\d+)?)?|\.(put|gone)-[A-Z2-7]+.*)$`) // see package store
-	memberFilePattern = regexp.MustCompile(`^([0-9a-f]{16}-[0-9a-f]{16}\.(wal|snap).*|\d+\.tmp|db|last-write|unshared|witness|healed|removed|empty|disputed|quota|restored(\.json)?)$`)
-	fileListPattern   = regexp.MustCompile(`^[0-9a-f]{64}\.list$`)
-	tempFilePattern   = regexp.MustCompile(`^\.(.+)\.\d+$`) // by package durable
+	memberFilePattern = regexp.MustCompile(`^([0-9a-f]{16}-[0-9a-f]{16}\.(wal|snap).*|\d+\.tmp|db|` +
+		`last-write|unshared|witness|healed|removed|empty|disputed|quota|restored(\.json)?)$`)
+	fileListPattern = regexp.MustCompile(`^[0-9a-f]{64}\.list$`)
+	tempFilePattern = regexp.MustCompile(`^\.(.+)\.\d+$`) // by package durable
 )
 
 // An Erasure is what a factory reset deletes.
@@ -100,7 +101,8 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 	case e.err != nil:
 		return nil, Refuse("the node's data cannot be listed, so nothing was erased", e.err.Error(), "run this as root, or as the node's user", e.err)
 	case len(e.Paths) > 0 && !d.belongsToNode():
-		return nil, Refuse(d.Path+" is not a node's data directory, so nothing was erased", "it has no file that only a node writes, such as a valid "+stateName,
+		return nil, Refuse(d.Path+" is not a node's data directory, so nothing was erased",
+			"it has no file that only a node writes, such as a valid "+stateName,
 			"name the directory of the node, as its configuration has it", nil)
 	}
 	return e, nil
@@ -170,7 +172,8 @@ func (e *Erasure) locateWAL() error {
 	case d.WAL == "" && !inside && filepath.IsAbs(s.WALDir):
 		e.dir.WAL = s.WALDir
 	case d.WAL != "" && (inside || (s.WALDir != "" && !sameDir(s.WALDir, d.WAL))):
-		return Refuse(d.WAL+" does not have this node's WAL, so nothing was erased", "the node in "+d.Path+" has its WAL elsewhere", "omit the WAL directory: the node has recorded it", nil)
+		return Refuse(d.WAL+" does not have this node's WAL, so nothing was erased",
+			"the node in "+d.Path+" has its WAL elsewhere", "omit the WAL directory: the node has recorded it", nil)
 	}
 	return nil
 }
@@ -314,7 +317,8 @@ func (e *Erasure) Execute() error {
 	d := e.dir
 	if d.WAL != "" { // a copy of a data directory names the WAL of the original, which may run
 		if err := (memberdir.Dir{Data: d.Member(), Log: d.WAL}).AwaitLog(); err != nil {
-			return problem.RefuseCause(ErrInUse, err, "in-use", "the WAL in "+d.WAL+" is in use, so nothing was erased", err.Error(), "stop the node that uses it")
+			return problem.RefuseCause(ErrInUse, err, "in-use", "the WAL in "+d.WAL+" is in use, so nothing was erased",
+				err.Error(), "stop the node that uses it")
 		}
 	}
 	if err := e.remove(); err != nil {

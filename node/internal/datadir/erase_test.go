@@ -68,7 +68,8 @@ func testErase(t *testing.T, mark func(Dir) error) {
 		"d/tls/ca.pem", "d/etcd.next/member/snap/db", "d/etcd.discarded/quota", "d/" + kept + "/member/snap/db",
 		"ssd/member/snap/db", "ssd/last-write", "usb/" + snapshot, "usb/former/" + snapshot, "usb/new.tmp",
 		"w/wal/" + segment, "w/" + kept + "/" + segment,
-		"d/files/old/SUM/a", "f/site/SUM/index.html", "f/site/SUM.list", "f/site/SUM.now", "f/site/current>SUM", "f/@shop/x/.SUM/a", "f/." + kept + "/site/SUM/a",
+		"d/files/old/SUM/a", "f/site/SUM/index.html", "f/site/SUM.list", "f/site/SUM.now", "f/site/current>SUM",
+		"f/@shop/x/.SUM/a", "f/." + kept + "/site/SUM/a",
 	}
 	others := []string{
 		"d/lock", "d/product.db", "d/kept-notes/a", "d/tls/product.pem", "d/files/uploads/a.png", "d/etcd>../ssd", "d/snapshots>../usb",
@@ -105,7 +106,8 @@ func testErase(t *testing.T, mark func(Dir) error) {
 
 func TestEraseRefuses(t *testing.T) {
 	root := t.TempDir()
-	createTree(t, root, "lib/etcd/member/snap/db", "lib/state.json", "lib/alive", "lib/journal/a", "other/wal/a", "inside/etcd/member/wal/a", "apart/etcd/member/snap/db")
+	createTree(t, root, "lib/etcd/member/snap/db", "lib/state.json", "lib/alive", "lib/journal/a", "other/wal/a",
+		"inside/etcd/member/wal/a", "apart/etcd/member/snap/db")
 	writeState(t, Dir{Path: root + "/inside"}, "")
 	writeState(t, Dir{Path: root + "/apart"}, root+"/w")
 	for _, d := range []Dir{{Path: root + "/lib"}, {Path: root + "/inside", WAL: root + "/other"}, {Path: root + "/apart", WAL: root + "/other"}} {

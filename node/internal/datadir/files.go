@@ -34,7 +34,8 @@ func LockFiles(dir string) (unlock func(), err error) {
 	}
 	if err := unix.Flock(int(d.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		d.Close()
-		return nil, problem.RefuseCause(ErrInUse, err, "in-use", "the files directory "+dir+" is in use", "it cannot be locked, most likely since another node has it: "+err.Error(),
+		return nil, problem.RefuseCause(ErrInUse, err, "in-use", "the files directory "+dir+" is in use",
+			"it cannot be locked, most likely since another node has it: "+err.Error(),
 			"give each node its own files directory, and use it for nothing else")
 	}
 	return func() {

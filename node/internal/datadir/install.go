@@ -99,8 +99,15 @@ func (d Dir) Install(state bootstrap.State) error {
 		return d.DiscardNext()
 	}
 	if manifest.Format > manifestFormat {
-		return &problem.Error{Err: embed.ErrVersion, Problem: problem.Problem{Code: "data-newer", What: "a newer version has begun to restore the data in " + d.Path,
-			Why: fmt.Sprintf("its marker file has format %d, and this program supports %d", manifest.Format, manifestFormat), Do: "start that version, so that it finishes the restore"}}
+		return &problem.Error{
+			Err: embed.ErrVersion,
+			Problem: problem.Problem{
+				Code: "data-newer",
+				What: "a newer version has begun to restore the data in " + d.Path,
+				Why:  fmt.Sprintf("its marker file has format %d, and this program supports %d", manifest.Format, manifestFormat),
+				Do:   "start that version, so that it finishes the restore",
+			},
+		}
 	}
 	present := func(p location) bool { return (p < walLive || d.WAL != "") && exists(d.path(p, manifest.Kept)) }
 	for _, m := range pendingMoves(present) {

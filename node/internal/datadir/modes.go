@@ -44,11 +44,13 @@ func (d Dir) MakePrivate(log *slog.Logger) error {
 	if hasState && mode&0o007 == 0 {
 		err := restrictModes(append(exposed, d.Path))
 		if err == nil {
-			log.Warn("the data directory was accessible to its group; its permissions were reset", "dir", d.Path, "mode", fmt.Sprintf("%#o", mode), "files", len(exposed),
+			log.Warn("the data directory was accessible to its group; its permissions were reset",
+				"dir", d.Path, "mode", fmt.Sprintf("%#o", mode), "files", len(exposed),
 				"why", "Kubernetes does that to the volumes of a pod with fsGroup; fsGroupChangePolicy: OnRootMismatch keeps it from changing their contents")
 			return nil
 		}
-		return Refuse("the data directory "+d.Path+" is accessible to its group, and its permissions cannot be changed", err.Error(), problem.Writable(d.Path, err), err)
+		return Refuse("the data directory "+d.Path+" is accessible to its group, and its permissions cannot be changed",
+			err.Error(), problem.Writable(d.Path, err), err)
 	}
 	do := "chmod 0700 " + problem.Word(d.Path)
 	switch {
@@ -82,7 +84,8 @@ func (d Dir) restrictUnused() error {
 		err = errors.New("its file system ignores file modes")
 	}
 	if err != nil {
-		return Refuse("the data directory "+d.Path+" cannot be made private", err.Error(), "set DataDir on a writable file system that supports file modes", err)
+		return Refuse("the data directory "+d.Path+" cannot be made private", err.Error(),
+			"set DataDir on a writable file system that supports file modes", err)
 	}
 	return nil
 }
@@ -144,13 +147,15 @@ func (d Dir) CheckOwner() error {
 	fi, err := os.Stat(d.Path)
 	if errors.Is(err, fs.ErrNotExist) { // only the operator knows which user the node will run as
 		return Refuse("there is no data directory "+d.Path, "no node has run there yet",
-			"check the name; on a new machine, create it for the user of the node, which is peer in the packages: install -d -m 0700 -o peer "+problem.Word(d.Path), err)
+			"check the name; on a new machine, create it for the user of the node, which is peer in the packages: "+
+				"install -d -m 0700 -o peer "+problem.Word(d.Path), err)
 	}
 	if err != nil {
 		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), "name the directory of a node", err)
 	}
 	if st, ok := fi.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() && os.Geteuid() != 0 { // root's files are handed over to the owner
-		return Refuse("the data directory "+d.Path+" belongs to another user", fmt.Sprintf("its owner is user %d, and the node could not read files that you (user %d) write", st.Uid, os.Geteuid()),
+		return Refuse("the data directory "+d.Path+" belongs to another user",
+			fmt.Sprintf("its owner is user %d, and the node could not read files that you (user %d) write", st.Uid, os.Geteuid()),
 			"run the same command as root", nil)
 	}
 	return nil

@@ -48,9 +48,11 @@ func checkNames(t *testing.T, what string, got []string, want ...string) {
 func TestRetain(t *testing.T) {
 	now := time.Date(2026, 12, 22, 9, 0, 0, 0, time.UTC)
 	const name = "kept-ab-20261222T090000Z"
-	dir, list := tree(t, "data/etcd/member/snap/db", "data/state.json", "fast/wal/0.wal", "data/kept-cd-20200101T000000Z/member/snap/db", "data/kept-ab-20200101T000000Z/state.json", "fast/kept-ab-20200101T000000Z/0.wal")
+	dir, list := tree(t, "data/etcd/member/snap/db", "data/state.json", "fast/wal/0.wal",
+		"data/kept-cd-20200101T000000Z/member/snap/db", "data/kept-ab-20200101T000000Z/state.json", "fast/kept-ab-20200101T000000Z/0.wal")
 	d := Dir{Path: filepath.Join(dir, "data"), WAL: filepath.Join(dir, "fast")}
-	other := []string{"data/kept-cd-20200101T000000Z/member/snap/db", "data/kept-ab-20200101T000000Z/state.json", "fast/kept-ab-20200101T000000Z/0.wal", "data/state.json"}
+	other := []string{"data/kept-cd-20200101T000000Z/member/snap/db", "data/kept-ab-20200101T000000Z/state.json",
+		"fast/kept-ab-20200101T000000Z/0.wal", "data/state.json"}
 
 	if err := renameAndSync(d.Member(), d.join(name)); err != nil { // as far as a killed process got
 		t.Fatal(err)

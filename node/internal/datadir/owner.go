@@ -94,8 +94,10 @@ func (d Dir) checkOwnerMarker(dir string) error {
 	if _, err := os.Stat(owner); isAbsent(err) || sameDir(owner, d.Path) {
 		return nil
 	}
-	return Refuse(dir+" belongs to the node in "+owner+", so nothing was changed", "that node was the last to start with it; "+d.Path+" may be a copy of its directory",
-		"delete a mere copy like any other directory, and try out a restore in an empty one; if the node has moved here and "+owner+" is no longer used, try again after: "+unmark, nil)
+	return Refuse(dir+" belongs to the node in "+owner+", so nothing was changed",
+		"that node was the last to start with it; "+d.Path+" may be a copy of its directory",
+		"delete a mere copy like any other directory, and try out a restore in an empty one; "+
+			"if the node has moved here and "+owner+" is no longer used, try again after: "+unmark, nil)
 }
 
 // contains reports whether dir is the data directory or lies in it, after all links are followed.

@@ -19,7 +19,8 @@ func TestPairedFormat(t *testing.T) {
 	if got, err := parsePaired([]byte(formatOne)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v", got, err)
 	}
-	for text, say := range map[string]string{"": "corrupt", "{}": "corrupt", `{"format":2,"join":5}`: "newer version", strings.Replace(formatOne, "quorate1-", "quorate1-a", 1): "secret is corrupt"} {
+	for text, say := range map[string]string{"": "corrupt", "{}": "corrupt", `{"format":2,"join":5}`: "newer version",
+		strings.Replace(formatOne, "quorate1-", "quorate1-a", 1): "secret is corrupt"} {
 		if _, err := parsePaired([]byte(text)); err == nil || !strings.Contains(err.Error(), say) {
 			t.Errorf("%q: %v", text, err)
 		}

@@ -156,7 +156,8 @@ func TestSnapshotNames(t *testing.T) {
 			t.Errorf("%s is %+v, %v", name, f, ok)
 		}
 	}
-	for _, name := range []string{"", "new.tmp", "x.db", "3a1f-20261222T0912.db", "0000000000003a1f-20261222T0912.db.tmp", "../0000000000003a1f-20261222T0912.db", "0000000000003a1f-20261399T0912.db"} {
+	for _, name := range []string{"", "new.tmp", "x.db", "3a1f-20261222T0912.db", "0000000000003a1f-20261222T0912.db.tmp",
+		"../0000000000003a1f-20261222T0912.db", "0000000000003a1f-20261399T0912.db"} {
 		if _, ok := ParseSnapshot(name); ok {
 			t.Errorf("%q is taken for a snapshot", name)
 		}

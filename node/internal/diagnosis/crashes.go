@@ -42,7 +42,8 @@ func DetectCrashLoop(journal []events.Event, now time.Time) *CrashLoop {
 			counted = false
 		case e.ProcessCrashed():
 			series = append(series, e.Time)
-			how = "it exits without calling Close, as on Ctrl-C or SIGTERM without a signal handler; or it panics, or is killed, as by the kernel when memory runs out, or by a watchdog"
+			how = "it exits without calling Close, as on Ctrl-C or SIGTERM without a signal handler; " +
+				"or it panics, or is killed, as by the kernel when memory runs out, or by a watchdog"
 		case died:
 			series = append(series, e.Time)
 			how = e.Text
@@ -81,6 +82,10 @@ func (f Facts) crashLoopProblems() []problem.Problem {
 	if loop == nil || !f.Now.Before(loop.until) {
 		return nil
 	}
-	return []problem.Problem{{Code: "crash-loop", What: fmt.Sprintf("the program on this machine keeps crashing: %d times in %v", loop.crashes, loop.span.Round(time.Second)),
-		Why: loop.how, Do: "read the program's log before its last start, and the kernel's: dmesg; to send the history to the vendor: peer report"}}
+	return []problem.Problem{{
+		Code: "crash-loop",
+		What: fmt.Sprintf("the program on this machine keeps crashing: %d times in %v", loop.crashes, loop.span.Round(time.Second)),
+		Why:  loop.how,
+		Do:   "read the program's log before its last start, and the kernel's: dmesg; to send the history to the vendor: peer report",
+	}}
 }

@@ -28,8 +28,10 @@ func TestFillMemberStates(t *testing.T) {
 		{"one away, and a copy", 1, []bootstrap.ListEntry{near(1, "a"), silent, near(3, "c"), copied},
 			"a leads no: b is missing, b silent; d takes its place in 8m yes, c runs no: b is missing, d up to date yes"},
 		{"one that comes", 1, []bootstrap.ListEntry{near(1, "a"), copies}, "a leads no: it is the only voter, d copies the data yes"},
-		{"two voters", 1, []bootstrap.ListEntry{near(1, "a"), near(2, "b")}, "a leads no: the others have no quorum without it, b runs no: the others have no quorum without it"},
-		{"a leader that tells nothing", 0, []bootstrap.ListEntry{{ID: 1, Node: "a"}, {ID: 2, Node: "b"}, {ID: 3, Node: "c"}}, "a leads no: c is missing, b runs no: c is missing, c silent yes"},
+		{"two voters", 1, []bootstrap.ListEntry{near(1, "a"), near(2, "b")},
+			"a leads no: the others have no quorum without it, b runs no: the others have no quorum without it"},
+		{"a leader that tells nothing", 0, []bootstrap.ListEntry{{ID: 1, Node: "a"}, {ID: 2, Node: "b"}, {ID: 3, Node: "c"}},
+			"a leads no: c is missing, b runs no: c is missing, c silent yes"},
 		{"no leader", 0, []bootstrap.ListEntry{{ID: 1, Node: "a"}, {ID: 4, Node: "d", Learner: true}}, "a silent no: no leader is known, d silent yes"},
 	} {
 		f := Facts{Phase: Running, Driver: &bootstrap.DriverStatus{List: tt.list, Leader: tt.lead}}

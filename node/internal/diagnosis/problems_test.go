@@ -38,13 +38,23 @@ func TestDiagnose(t *testing.T) {
 		{"little space", func(f *Facts) { f.Member.SpaceLow, f.Member.FreeBytes = true, 127<<20 }, "space-low", "127 MiB free", "df -h"},
 		{"no inodes", func(f *Facts) { f.Member.SpaceLow, f.Member.FreeFiles = true, 3 }, "space-low", "3 more files", "df -i"},
 		{"little space, stopped", func(f *Facts) { f.Phase, f.Member.SpaceLow = Stopped, true }, "", "", ""},
-		{"a part has a problem", func(f *Facts) { f.Urgent = []problem.Problem{{Code: "data-gone", Why: "removed", Do: "put it back"}} }, "data-gone", "removed", "put it back"},
+		{"a part has a problem", func(f *Facts) {
+			f.Urgent = []problem.Problem{{Code: "data-gone", Why: "removed", Do: "put it back"}}
+		}, "data-gone", "removed", "put it back"},
 		{"and the node has stopped", func(f *Facts) { f.Phase, f.Urgent = Stopped, []problem.Problem{{Code: "data-gone"}} }, "", "", ""},
 		{"quota", func(f *Facts) { f.Member.Alarms = []string{"NOSPACE"} }, "quota-exceeded", "512 MiB", "less than 384 MiB are in use"},
-		{"corrupt alarm", func(f *Facts) { f.Member.Alarms, f.Socket = []string{"CORRUPT"}, "/run/etcd.sock" }, "data-corrupt", "disagree", "etcdctl --endpoints unix:///run/etcd.sock "},
-		{"etcd lacks a field", func(f *Facts) { f.Member.Untested = &embed.UntestedEtcd{Missing: []string{"peerRt"}, Tested: "3.7.3"} }, "etcd-untested", "peerRt", "server/v3@v3.7.3"},
-		{"and locks depend on it", func(f *Facts) { f.Member.Untested = &embed.UntestedEtcd{LocksAtRisk: true} }, "etcd-untested", "expire locks early", "go get"},
-		{"etcd's connections are not found", func(f *Facts) { f.CannotRedirect, f.Driver = true, &bootstrap.DriverStatus{} }, "no-redirect", "linked with etcd", "go.mod"},
+		{"corrupt alarm", func(f *Facts) {
+			f.Member.Alarms, f.Socket = []string{"CORRUPT"}, "/run/etcd.sock"
+		}, "data-corrupt", "disagree", "etcdctl --endpoints unix:///run/etcd.sock "},
+		{"etcd lacks a field", func(f *Facts) {
+			f.Member.Untested = &embed.UntestedEtcd{Missing: []string{"peerRt"}, Tested: "3.7.3"}
+		}, "etcd-untested", "peerRt", "server/v3@v3.7.3"},
+		{"and locks depend on it", func(f *Facts) {
+			f.Member.Untested = &embed.UntestedEtcd{LocksAtRisk: true}
+		}, "etcd-untested", "expire locks early", "go get"},
+		{"etcd's connections are not found", func(f *Facts) {
+			f.CannotRedirect, f.Driver = true, &bootstrap.DriverStatus{}
+		}, "no-redirect", "linked with etcd", "go.mod"},
 		{"nor are they needed alone", func(f *Facts) { f.CannotRedirect = true }, "", "", ""},
 		{"clock", func(f *Facts) { f.Now = time.Unix(0, 0) }, "clock-wrong", "lost power", "set the clock"},
 		{"certificate ended", func(f *Facts) { f.CertEnd = now }, "cert-expired", "could not be renewed", "renew certificates"},
@@ -54,14 +64,25 @@ func TestDiagnose(t *testing.T) {
 			f.Dead = &problem.Error{Problem: problem.Problem{What: "log", Why: "no space", Do: "free some"}}
 		}, "member-dead", "log: no space", "free some"},
 		{"died untyped", func(f *Facts) { f.Phase = Stopped; f.Dead = errors.New("gone") }, "member-dead", "gone", "restart this process"},
-		{"a voter is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace) }, "voter-missing", "degraded: one more failure loses quorum", "check the logs"},
+		{"a voter is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace) }, "voter-missing",
+			"degraded: one more failure loses quorum", "check the logs"},
 		{"a voter has just died", func(f *Facts) { f.List, f.Driver = voters(0, 1) }, "voter-missing", "02: no response; degraded", "check the logs"},
-		{"a voter restarts, which is no event", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace-1); f.UnreachableTimeout = MissingGrace }, "", "", ""},
+		{"a voter restarts, which is no event", func(f *Facts) {
+			f.List, f.Driver = voters(0, MissingGrace-1)
+			f.UnreachableTimeout = MissingGrace
+		}, "", "", ""},
 		{"nobody was asked yet", func(f *Facts) { f.List, f.Driver = voters(0, 1); f.Driver.Asked = time.Time{} }, "", "", ""},
-		{"a learner is away", func(f *Facts) { f.List, f.Driver = voters(0, 0, 1); f.List[3].Learner = true }, "learner-missing", "has no vote", "check the logs"},
-		{"one of five is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace, 0, 0) }, "voter-missing", "tolerates one more failure", "peer status"},
+		{"a learner is away", func(f *Facts) {
+			f.List, f.Driver = voters(0, 0, 1)
+			f.List[3].Learner = true
+		}, "learner-missing", "has no vote", "check the logs"},
+		{"one of five is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace, 0, 0) },
+			"voter-missing", "tolerates one more failure", "peer status"},
 		{"a voter is away, and the leader", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace); f.Member.Leader = 0 }, "", "", ""},
-		{"raft does not reach a voter", func(f *Facts) { f.List, f.Driver = partitionedCluster(now); f.LeaderKnownFor = LeaderlessGrace }, "voter-cut-off", "degraded: one more failure loses quorum", "raft port"},
+		{"raft does not reach a voter", func(f *Facts) {
+			f.List, f.Driver = partitionedCluster(now)
+			f.LeaderKnownFor = LeaderlessGrace
+		}, "voter-cut-off", "degraded: one more failure loses quorum", "raft port"},
 		{"a voter was without a leader as all were", func(f *Facts) {
 			f.List, f.Driver = partitionedCluster(now.Add(-time.Second))
 			f.LeaderKnownFor = LeaderlessGrace
@@ -173,7 +194,16 @@ func TestSlowBetweenLeaders(t *testing.T) {
 		for i := range driver.Nodes {
 			driver.Nodes[i].RPC = tt.othersAnswer
 		}
-		f := Facts{Running: true, Phase: Running, Now: time.Now(), Leaderless: time.Second, Slow: tt.slow, Member: embed.Status{ID: list[0].ID}, List: list, Driver: driver}
+		f := Facts{
+			Running:    true,
+			Phase:      Running,
+			Now:        time.Now(),
+			Leaderless: time.Second,
+			Slow:       tt.slow,
+			Member:     embed.Status{ID: list[0].ID},
+			List:       list,
+			Driver:     driver,
+		}
 		if _, slow := f.slowMemberProblem(); slow != tt.want {
 			t.Errorf("%s: member-slow is %t", name, slow)
 		}
@@ -247,9 +277,21 @@ func TestHTTPProxyProblem(t *testing.T) {
 	}{
 		{name: "no proxy", urls: peers, proxy: through(), noProblem: true},
 		{name: "no peers", proxy: through("10.0.0.2"), noProblem: true},
-		{name: "all", urls: peers, proxy: through("10.0.0.2", "10.0.0.10", "fd00::3"), what: "10.0.0.2, 10.0.0.10, fd00::3 would go through the proxy proxy.corp:3128", do: "add 10.0.0.2,10.0.0.10,fd00::3 to NO_PROXY"},
+		{
+			name:  "all",
+			urls:  peers,
+			proxy: through("10.0.0.2", "10.0.0.10", "fd00::3"),
+			what:  "10.0.0.2, 10.0.0.10, fd00::3 would go through the proxy proxy.corp:3128",
+			do:    "add 10.0.0.2,10.0.0.10,fd00::3 to NO_PROXY",
+		},
 		{name: "one", urls: peers, proxy: through("fd00::3"), what: "for fd00::3 would", do: "add fd00::3 to NO_PROXY"},
-		{name: "a setting that cannot be read", urls: peers, proxy: func(*http.Request) (*url.URL, error) { return nil, errors.New("parse http://user:hunter2@") }, what: "because of a proxy setting", do: "NO_PROXY"},
+		{
+			name:  "a setting that cannot be read",
+			urls:  peers,
+			proxy: func(*http.Request) (*url.URL, error) { return nil, errors.New("parse http://user:hunter2@") },
+			what:  "because of a proxy setting",
+			do:    "NO_PROXY",
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p, found := httpProxyProblem(tt.urls, tt.proxy)

@@ -58,8 +58,12 @@ func httpProxyProblem(urls []string, proxyFor func(*http.Request) (*url.URL, err
 		p, err := proxyFor(&http.Request{URL: u})
 		switch {
 		case err != nil:
-			return problem.Problem{Code: "proxy", What: "this machine cannot send data to any other because of a proxy setting",
-				Why: "HTTPS_PROXY cannot be used, and traffic between members obeys it", Do: "correct or unset HTTPS_PROXY in this process's environment, or add " + u.Hostname() + " to NO_PROXY, and restart"}, true
+			return problem.Problem{
+				Code: "proxy",
+				What: "this machine cannot send data to any other because of a proxy setting",
+				Why:  "HTTPS_PROXY cannot be used, and traffic between members obeys it",
+				Do:   "correct or unset HTTPS_PROXY in this process's environment, or add " + u.Hostname() + " to NO_PROXY, and restart",
+			}, true
 		case p != nil:
 			hosts = append(hosts, u.Hostname())
 			proxy = p.Host // never p itself, which may have a password
@@ -69,8 +73,12 @@ func httpProxyProblem(urls []string, proxyFor func(*http.Request) (*url.URL, err
 		return problem.Problem{}, false
 	}
 	slices.SortFunc(hosts, compareHosts)
-	return problem.Problem{Code: "proxy", What: "the cluster's data for " + strings.Join(hosts, ", ") + " would go through the proxy " + proxy,
-		Why: "HTTPS_PROXY is set for this process, and traffic between members obeys it", Do: "add " + strings.Join(hosts, ",") + " to NO_PROXY in its environment and restart it"}, true
+	return problem.Problem{
+		Code: "proxy",
+		What: "the cluster's data for " + strings.Join(hosts, ", ") + " would go through the proxy " + proxy,
+		Why:  "HTTPS_PROXY is set for this process, and traffic between members obeys it",
+		Do:   "add " + strings.Join(hosts, ",") + " to NO_PROXY in its environment and restart it",
+	}, true
 }
 
 // compareHosts compares two IP addresses numerically, and other hosts as text.

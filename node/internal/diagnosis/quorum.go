@@ -137,20 +137,34 @@ func (f Facts) noQuorumProblem() (problem.Problem, bool) {
 		}
 		return problem.Problem{}, false // see slowMemberProblem
 	case f.Member.Leader == 0 && f.FallbackCause == fallback.Partitioned && f.Majority.Lost == nil:
-		return problem.Problem{Code: "no-quorum", What: "replication does not reach this machine, so it forwards requests to others",
-			Why: "its member has no raft leader, while the others respond to the cluster RPC and have one, so the raft port is blocked; the cluster lacks this member", Do: "open the raft port (4782 by default) for TCP between the nodes"}, true
+		return problem.Problem{
+			Code: "no-quorum",
+			What: "replication does not reach this machine, so it forwards requests to others",
+			Why: "its member has no raft leader, while the others respond to the cluster RPC and have one, so the raft port is blocked; " +
+				"the cluster lacks this member",
+			Do: "open the raft port (4782 by default) for TCP between the nodes",
+		}, true
 	case !t.hasMajority() && len(t.absent) > 0 && absenceConfirmed:
-		return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("no quorum: %d of %d machines are reachable", t.present, t.voters),
-			Why: strings.Join(t.absent, ", ") + " unreachable; writes need a quorum", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
+		return problem.Problem{
+			Code: "no-quorum",
+			What: fmt.Sprintf("no quorum: %d of %d machines are reachable", t.present, t.voters),
+			Why:  strings.Join(t.absent, ", ") + " unreachable; writes need a quorum",
+			Do:   "start the missing ones, or see why they cannot be reached: peer status there",
+		}, true
 	case f.Leaderless >= LeaderlessGrace:
-		p := problem.Problem{Code: "no-quorum", What: "this machine cannot reach a quorum", Why: "no raft leader is known: a majority of the voters is unreachable, or an election is in progress",
-			Do: "wait a second and check again with peer status; then see which members are down"}
+		p := problem.Problem{
+			Code: "no-quorum",
+			What: "this machine cannot reach a quorum",
+			Why:  "no raft leader is known: a majority of the voters is unreachable, or an election is in progress",
+			Do:   "wait a second and check again with peer status; then see which members are down",
+		}
 		if f.electionsFail() {
 			p.Why, p.Do = "raft messages arrive, but each election takes longer than timing.election", "see the problem member-slow"
 		} else if len(t.memberless) > 0 && t.present-len(t.memberless) <= t.voters/2 {
 			p.Why, p.Do = "no member is running on "+strings.Join(t.memberless, ", ")+"; writes need a quorum", adviceCheckMachine
 		} else if t.voters > 1 && t.hasMajority() {
-			p.Why = fmt.Sprintf("%d of %d voters, a majority, respond to the cluster RPC, so an election is in progress or the raft port is blocked between them", t.present, t.voters)
+			p.Why = fmt.Sprintf("%d of %d voters, a majority, respond to the cluster RPC, "+
+				"so an election is in progress or the raft port is blocked between them", t.present, t.voters)
 			p.Do = "wait a second and check again with peer status; then open the raft port (4782 by default) for TCP between the nodes"
 		}
 		return p, true
@@ -201,8 +215,12 @@ func (f Facts) slowMemberProblem() (problem.Problem, bool) {
 			Do:  checkDisk + "; if they are healthy, check the network"}, true
 	}
 	if f.FallbackCause == fallback.Slow {
-		return problem.Problem{Code: "member-slow", What: "this machine is lagging, so it forwards requests to others",
-			Why: "it serves reads much more slowly than another member; the cause is unknown: a network partition, packet loss, or a slow disk or CPU", Do: checkCableOrDisk}, true
+		return problem.Problem{
+			Code: "member-slow",
+			What: "this machine is lagging, so it forwards requests to others",
+			Why:  "it serves reads much more slowly than another member; the cause is unknown: a network partition, packet loss, or a slow disk or CPU",
+			Do:   checkCableOrDisk,
+		}, true
 	}
 	late := f.Slow || (f.quorumCheckTimedOut() && !f.hasNewLeader())
 	hasOtherCause := f.leaderStopped() || tooFewReachable
@@ -220,11 +238,19 @@ func (f Facts) suspectQuorumProblem(t voterTally) (problem.Problem, bool) {
 		return problem.Problem{}, false
 	}
 	if f.LeaderKnownFor >= MissingGrace && f.minUnreachableFor() >= MissingGrace {
-		return problem.Problem{Code: "rpc-blocked", What: fmt.Sprintf("%d of %d machines do not respond to the cluster RPC: %s", len(t.absent), t.voters, strings.Join(t.absent, ", ")),
-			Why: "raft still reaches a quorum", Do: "open the cluster RPC port (4781 by default) for TCP between the nodes"}, true
+		return problem.Problem{
+			Code: "rpc-blocked",
+			What: fmt.Sprintf("%d of %d machines do not respond to the cluster RPC: %s", len(t.absent), t.voters, strings.Join(t.absent, ", ")),
+			Why:  "raft still reaches a quorum",
+			Do:   "open the cluster RPC port (4781 by default) for TCP between the nodes",
+		}, true
 	}
-	return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("quorum is unconfirmed: %d of %d machines are reachable", t.present, t.voters),
-		Why: strings.Join(t.absent, ", ") + " unreachable; writes need a quorum", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
+	return problem.Problem{
+		Code: "no-quorum",
+		What: fmt.Sprintf("quorum is unconfirmed: %d of %d machines are reachable", t.present, t.voters),
+		Why:  strings.Join(t.absent, ", ") + " unreachable; writes need a quorum",
+		Do:   "start the missing ones, or see why they cannot be reached: peer status there",
+	}, true
 }
 
 // minUnreachableFor returns the shortest outage among the unreachable voters.
@@ -258,12 +284,20 @@ func (f Facts) missingMembers() (ps []problem.Problem) {
 		return "are"
 	}
 	if names, why, total := f.unreachableMembers(false); len(names) > 0 {
-		ps = append(ps, problem.Problem{Code: "voter-missing", What: fmt.Sprintf("%d of %d machines %s unreachable: %s", len(names), total, verb(len(names)), strings.Join(names, ", ")),
-			Why: why + "; degraded: " + t.moreFailuresText(), Do: "start " + strings.Join(names, ", ") + orCheckLogs})
+		ps = append(ps, problem.Problem{
+			Code: "voter-missing",
+			What: fmt.Sprintf("%d of %d machines %s unreachable: %s", len(names), total, verb(len(names)), strings.Join(names, ", ")),
+			Why:  why + "; degraded: " + t.moreFailuresText(),
+			Do:   "start " + strings.Join(names, ", ") + orCheckLogs,
+		})
 	}
 	if names, why, total := f.unreachableMembers(true); len(names) > 0 {
-		ps = append(ps, problem.Problem{Code: "learner-missing", What: fmt.Sprintf("%d of %d standby machines %s unreachable: %s", len(names), total, verb(len(names)), strings.Join(names, ", ")),
-			Why: why + "; quorum is not affected: a learner has no vote", Do: "start " + strings.Join(names, ", ") + orCheckLogs})
+		ps = append(ps, problem.Problem{
+			Code: "learner-missing",
+			What: fmt.Sprintf("%d of %d standby machines %s unreachable: %s", len(names), total, verb(len(names)), strings.Join(names, ", ")),
+			Why:  why + "; quorum is not affected: a learner has no vote",
+			Do:   "start " + strings.Join(names, ", ") + orCheckLogs,
+		})
 	}
 	return ps
 }

@@ -20,7 +20,11 @@ func reportRounds(t *testing.T, all ...string) string {
 	var told []string
 	var last string
 	for _, round := range all {
-		f, now := Facts{Running: true}, Status{Phase: Running, Quorum: true, Members: []Member{{Name: "box1", Self: true}, {Name: "box2", Role: "voter"}, {Name: "1", Address: "10.0.0.3:4780"}}}
+		f, now := Facts{Running: true}, Status{
+			Phase:   Running,
+			Quorum:  true,
+			Members: []Member{{Name: "box1", Self: true}, {Name: "box2", Role: "voter"}, {Name: "1", Address: "10.0.0.3:4780"}},
+		}
 		for item := range strings.SplitSeq(round, "; ") {
 			switch code, what, _ := strings.Cut(item, ": "); code {
 			case "":
@@ -54,11 +58,12 @@ func reportRounds(t *testing.T, all ...string) string {
 
 func TestNewCausesAreReported(t *testing.T) {
 	for want, all := range map[string][]string{
-		"+no-quorum|+no-quorum@box2||-no-quorum":                {"alone; no-quorum: a firewall", "alone; no-quorum: box2 is silent", "alone; no-quorum: a firewall", ""},
-		"+space-low||":                                          {"space-low: 20 MiB", "space-low: 19 MiB", "space-low: 19 MiB"},
-		"+voter-missing@box2":                                   {"voter-missing: 1 of 3 voters: box2"},
-		"+served-missing@cam7":                                  {"served-missing: gone: cam7 (10.0.0.9:4780)"},
-		"+app-port+app-port|":                                   {"app-port: of shop; app-port: of mail", "app-port: of mail"},
+		"+no-quorum|+no-quorum@box2||-no-quorum": {"alone; no-quorum: a firewall",
+			"alone; no-quorum: box2 is silent", "alone; no-quorum: a firewall", ""},
+		"+space-low||":         {"space-low: 20 MiB", "space-low: 19 MiB", "space-low: 19 MiB"},
+		"+voter-missing@box2":  {"voter-missing: 1 of 3 voters: box2"},
+		"+served-missing@cam7": {"served-missing: gone: cam7 (10.0.0.9:4780)"},
+		"+app-port+app-port|":  {"app-port: of shop; app-port: of mail", "app-port: of mail"},
 		"+seed-silent@1@box2+seed-silent@1@box2|+seed-silent@1": {"seed-silent: box2; seed-silent: 10.0.0.3:4780", "seed-silent: 10.0.0.3:4780"},
 	} {
 		if got := reportRounds(t, all...); got != want {

@@ -62,9 +62,14 @@ func (f Facts) addSecretMismatch(ps []problem.Problem) []problem.Problem {
 	if outside == nil && has("seed-other-secret") && lostNoCluster {
 		return ps // "seed-other-secret" says the same, and this node has not lost a cluster
 	}
-	p := problem.Problem{Code: "other-secret", What: "this node has a different secret from " + strings.Join(names, ", "),
-		Why: "they are running, but one side does not accept the other's certificate; the secret may have changed while a machine was off",
-		Do:  "give the cluster's secret to the machine that lacks it, and restart it; a paired machine needs a code instead: run peer invite on a machine that has the new secret, then peer accept CODE on the one that lacks it, which keeps its data"}
+	p := problem.Problem{
+		Code: "other-secret",
+		What: "this node has a different secret from " + strings.Join(names, ", "),
+		Why:  "they are running, but one side does not accept the other's certificate; the secret may have changed while a machine was off",
+		Do: "give the cluster's secret to the machine that lacks it, and restart it; " +
+			"a paired machine needs a code instead: run peer invite on a machine that has the new secret, " +
+			"then peer accept CODE on the one that lacks it, which keeps its data",
+	}
 	if outside != nil && len(f.Driver.State.TookOver) > 0 {
 		p.Why += "; " + strings.Join(sortedUnique(outside), ", ") + " may have been declared lost, and may work as a second cluster with old data"
 	}

@@ -42,8 +42,13 @@ func (f Facts) proxyNodeProblems() []problem.Problem {
 		if !g.Full {
 			why = fmt.Sprintf("the leader, at %s, accepts no more connections, so this node is read-only", g.RefusingLeader)
 		}
-		return []problem.Problem{{Code: "members-full", What: "the members have reached their limit of proxy nodes", Why: why,
-			Do: "stop nodes that you do not need, or set voters to 5 on all nodes; a member accepts up to 2,048 connections, but no more than half of its open file limit (LimitNOFILE=)"}}
+		return []problem.Problem{{
+			Code: "members-full",
+			What: "the members have reached their limit of proxy nodes",
+			Why:  why,
+			Do: "stop nodes that you do not need, or set voters to 5 on all nodes; " +
+				"a member accepts up to 2,048 connections, but no more than half of its open file limit (LimitNOFILE=)",
+		}}
 	case !g.Upstream.IsValid():
 		if g.Since.IsZero() || f.Now.Sub(g.Since) < unservedGrace {
 			return nil
@@ -55,15 +60,23 @@ func (f Facts) proxyNodeProblems() []problem.Problem {
 		return []problem.Problem{{Code: "unserved", What: "this node is not connected to any member, so locks and all other calls block", Why: g.Why,
 			Do: "run peer status on a voter; if it shows no problem, open the cluster RPC port (4781 by default) of all members for this machine"}}
 	case g.RefusingLeader.IsValid():
-		return []problem.Problem{{Code: "reads-only", What: "this node is read-only", Why: fmt.Sprintf("the leader, at %s, runs a version that does not support proxy nodes", g.RefusingLeader),
-			Do: "update the machine of that member; until then locks and all writes wait"}}
+		return []problem.Problem{{
+			Code: "reads-only",
+			What: "this node is read-only",
+			Why:  fmt.Sprintf("the leader, at %s, runs a version that does not support proxy nodes", g.RefusingLeader),
+			Do:   "update the machine of that member; until then locks and all writes wait",
+		}}
 	case errors.Is(f.Majority.Lost, majority.ErrNoWay):
 		return []problem.Problem{{Code: "leader-unreachable", What: "this node cannot reach the leader, so it cannot write and its locks are lost",
 			Why: fmt.Sprintf("the member of %s serves its reads, and %s is unreachable", f.nameAt(g.Upstream), f.leaderName()),
 			Do:  "open the cluster RPC port (4781 by default) of all members for this machine, and check the network between it and the leader"}}
 	case f.lostMajority() && !f.Running && !slices.ContainsFunc(f.Driver.Problems, func(p problem.Problem) bool { return p.Code == "no-quorum" }):
-		return []problem.Problem{{Code: "no-quorum", What: "the machine that this node forwards requests to has no quorum",
-			Why: "reads through the member of " + f.nameAt(g.Upstream) + " get no response", Do: "see on " + f.nameAt(g.Upstream) + " which members are missing: peer status"}}
+		return []problem.Problem{{
+			Code: "no-quorum",
+			What: "the machine that this node forwards requests to has no quorum",
+			Why:  "reads through the member of " + f.nameAt(g.Upstream) + " get no response",
+			Do:   "see on " + f.nameAt(g.Upstream) + " which members are missing: peer status",
+		}}
 	}
 	return nil
 }

@@ -224,7 +224,8 @@ func TestSiteIsBounded(t *testing.T) {
 
 // Format 1 stays readable, and the age of a hang advances by the reader's clock.
 func TestReportFormat(t *testing.T) {
-	const sent = `{"format":1,"own":{"id":"a","digest":"0"},"relays":"77","others":[{"id":"b","digest":"12","problems":[{"code":"c","what":"w","why":"y","do":"d"}],` +
+	const sent = `{"format":1,"own":{"id":"a","digest":"0"},"relays":"77",` +
+		`"others":[{"id":"b","digest":"12","problems":[{"code":"c","what":"w","why":"y","do":"d"}],` +
 		`"more":1,"hung":[{"kind":"queue","name":"jobs","owner":"b:7","count":2,"age_ns":%d}]}]}`
 	now := time.Now()
 	page, err := DecodeReport(fmt.Appendf(nil, sent, time.Minute), now)

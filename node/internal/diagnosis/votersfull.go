@@ -29,6 +29,10 @@ func (f Facts) votersFullProblem() (problem.Problem, bool) {
 	if len(names) > 0 {
 		where, do = strings.Join(names, " and "), "free space there; see there how much: peer status"
 	}
-	return problem.Problem{Code: "leader-space-low", What: "the cluster rejects writes that add data, because too few machines have free space",
-		Why: "the disk is nearly full on " + where + ", and the other voters are not a quorum; locks, deletes and the draining of queues still work", Do: do}, true
+	return problem.Problem{
+		Code: "leader-space-low",
+		What: "the cluster rejects writes that add data, because too few machines have free space",
+		Why:  "the disk is nearly full on " + where + ", and the other voters are not a quorum; locks, deletes and the draining of queues still work",
+		Do:   do,
+	}, true
 }

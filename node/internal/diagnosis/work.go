@@ -21,8 +21,13 @@ func (f Facts) hungProblems() (ps []problem.Problem) {
 		if h.Count > 1 {
 			why += fmt.Sprintf("; %d of them hang there", h.Count)
 		}
-		ps = append(ps, problem.Problem{Code: "callback-hung", What: fmt.Sprintf("a callback of the %s %q hangs: it is still running %v after its context was cancelled", h.Kind, h.Name, h.Age.Round(time.Second)),
-			Why: why, Do: "restart the process " + h.Owner + "; then change the callback, so that it returns when its context is cancelled"})
+		ps = append(ps, problem.Problem{
+			Code: "callback-hung",
+			What: fmt.Sprintf("a callback of the %s %q hangs: it is still running %v after its context was cancelled",
+				h.Kind, h.Name, h.Age.Round(time.Second)),
+			Why: why,
+			Do:  "restart the process " + h.Owner + "; then change the callback, so that it returns when its context is cancelled",
+		})
 	}
 	return ps
 }
@@ -92,9 +97,13 @@ func (f Facts) attributeToCPU(ps []problem.Problem) []problem.Problem {
 	if f.Phase == Stopped || f.Starvation == NotStarved || merelyBusy {
 		return ps
 	}
-	starved := problem.Problem{Code: "starved", What: "this process gets too little CPU time",
-		Why: "it is runnable, but waits for a CPU most of the time",
-		Do:  "stop what keeps the CPUs busy, in this program or beside it; or raise the limit or the priority of this process (CPUQuota=, CPUWeight=, nice), or of its virtual machine"}
+	starved := problem.Problem{
+		Code: "starved",
+		What: "this process gets too little CPU time",
+		Why:  "it is runnable, but waits for a CPU most of the time",
+		Do: "stop what keeps the CPUs busy, in this program or beside it; " +
+			"or raise the limit or the priority of this process (CPUQuota=, CPUWeight=, nice), or of its virtual machine",
+	}
 	for i, p := range ps {
 		if BlamesDisk(p) {
 			ps[i].Why, ps[i].Do = starved.What, "see the problem starved"

@@ -76,7 +76,8 @@ func resetAdvice(cfg Config, dir datadir.Dir) string {
 	case dir.MemberEmpty():
 		return singleNodeAdvice(dir)
 	}
-	return "run " + ResetCommand(dir) + "; restore its data under the name that this prints: " + withWALFlag("peer snapshot restore kept-… --data-dir "+problem.Word(dir.Path), dir)
+	return "run " + ResetCommand(dir) + "; restore its data under the name that this prints: " +
+		withWALFlag("peer snapshot restore kept-… --data-dir "+problem.Word(dir.Path), dir)
 }
 
 // hasReplicas reports whether other nodes may have this node's data.
@@ -112,5 +113,6 @@ func singleNodeAdvice(dir datadir.Dir) string {
 			return fmt.Sprintf("restore the newest snapshot: peer snapshot restore %s --data-dir %s", f.Name(), problem.Word(dir.Path))
 		}
 	}
-	return fmt.Sprintf("there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir %s; to start with no data: %s", problem.Word(dir.Path), ResetCommand(dir))
+	return fmt.Sprintf("there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir %s; "+
+		"to start with no data: %s", problem.Word(dir.Path), ResetCommand(dir))
 }

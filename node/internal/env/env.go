@@ -191,5 +191,6 @@ func StandaloneError(why string) error {
 
 // ClientNodeError rejects a change on a client node.
 func IsClient(why string) error {
-	return problem.Refuse(ErrMembers, "node-client", "this node is a client", why, "run the command on the machine that you mean, or remove Client from the configuration of this one")
+	return problem.Refuse(ErrMembers, "node-client", "this node is a client", why,
+		"run the command on the machine that you mean, or remove Client from the configuration of this one")
 }

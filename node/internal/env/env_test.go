@@ -21,10 +21,13 @@ func TestAdvice(t *testing.T) {
 		cfg  env.Config
 		want string
 	}{
-		{env.Config{}, "check the disk; if the data is lost, there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir '/a b'; " +
-			"to start with no data: peer reset --data-dir '/a b'"},
-		{env.Config{Join: []string{"10.0.0.1"}, WALDir: "/fast"}, "check the disk; if the data is lost, peer reset --data-dir '/a b' --wal-dir /fast and start it again: " +
-			"the node rejoins as a new member and gets a fresh replica; do so on one node at a time"},
+		{env.Config{},
+			"check the disk; " +
+				"if the data is lost, there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir '/a b'; " +
+				"to start with no data: peer reset --data-dir '/a b'"},
+		{env.Config{Join: []string{"10.0.0.1"}, WALDir: "/fast"},
+			"check the disk; if the data is lost, peer reset --data-dir '/a b' --wal-dir /fast and start it again: " +
+				"the node rejoins as a new member and gets a fresh replica; do so on one node at a time"},
 	} {
 		dir := datadir.Dir{Path: "/a b", WAL: tt.cfg.WALDir}
 		var got *problem.Error

@@ -24,7 +24,8 @@ func ReadState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 		return s, false, WithAdvice(cfg, dir, err)
 	}
 	if dir.HasMember() {
-		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file", "state.json, which identifies the data's owner, is missing", resetAdvice(cfg, dir), nil)
+		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file",
+			"state.json, which identifies the data's owner, is missing", resetAdvice(cfg, dir), nil)
 	}
 	return s, false, nil
 }
@@ -47,14 +48,16 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of a cluster", "without Join this would be a single node",
 			"set Cluster, Join and Secret as they were; to start with no data: "+ResetCommand(dir), nil)
 	case s.Pledge != nil && len(cfg.Join) == 0:
-		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of cluster "+s.Pledge.Cluster, "without Join this would be a single node",
+		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of cluster "+s.Pledge.Cluster,
+			"without Join this would be a single node",
 			"set Cluster, Join and Secret as they were; to start with no data: "+ResetCommand(dir), nil)
 	case s.Started && s.Pledge != nil && s.Pledge.Cluster != cfg.Cluster:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to cluster "+s.Pledge.Cluster, "this node is configured for cluster "+cfg.Cluster,
 			"set Cluster to "+s.Pledge.Cluster+"; to join as a new node: "+ResetCommand(dir), nil)
 	case s.Pledge == nil && len(cfg.Join) == 0 && s.Member:
 		if dir.MemberEmpty() {
-			return false, datadir.Refuse("the data of this node is missing from "+dir.Member(), "state.json says that the node had data, but it would now start with none",
+			return false, datadir.Refuse("the data of this node is missing from "+dir.Member(),
+				"state.json says that the node had data, but it would now start with none",
 				"mount that directory if it has a disk of its own; if the data is lost, "+recoveryAdvice(cfg, dir), nil)
 		}
 	case s.Pledge == nil && !admitted && len(cfg.Join) > 0:
@@ -66,8 +69,10 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 		switch {
 		case !single.Member:
 		case !cfg.StartAlone:
-			return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a single node", "Join is set, but each former single node would form a separate cluster",
-				"to start the cluster with this node's data, set StartAlone on all nodes; to join without that data, "+ResetCommand(dir)+"; to run it as it was, remove Cluster, Join and Secret", nil)
+			return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a single node",
+				"Join is set, but each former single node would form a separate cluster",
+				"to start the cluster with this node's data, set StartAlone on all nodes; to join without that data, "+
+					ResetCommand(dir)+"; to run it as it was, remove Cluster, Join and Secret", nil)
 		default:
 			s.Started, s.Member = true, true // state files of format 1 lack these flags
 			*state = bootstrap.Grow(s)
@@ -86,7 +91,8 @@ func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
 		return nil
 	}
 	return datadir.Refuse("the data directory "+dir.Path+" belongs to a member", "Client is set, and a client has no data and no vote",
-		"give the client another DataDir, or none; to make this machine a client permanently, start it once more without Client, and run on it: peer leave", nil)
+		"give the client another DataDir, or none; "+
+			"to make this machine a client permanently, start it once more without Client, and run on it: peer leave", nil)
 }
 
 // InspectMemberDir reports what the member directory holds.

@@ -152,7 +152,12 @@ func (j *Journal) run() {
 
 func (j *Journal) write(batch []numbered, evicted uint64) error {
 	if evicted > j.pos && len(batch) > 0 {
-		gap := Event{ID: fmt.Sprintf("%s-%d", j.log.boot, evicted), Time: batch[0].Time, Type: "journal_gap", Text: "events are missing here: they could not be written to disk in time"}
+		gap := Event{
+			ID:   fmt.Sprintf("%s-%d", j.log.boot, evicted),
+			Time: batch[0].Time,
+			Type: "journal_gap",
+			Text: "events are missing here: they could not be written to disk in time",
+		}
 		batch = slices.Insert(batch, 0, numbered{evicted, gap})
 	}
 	for _, e := range batch {
@@ -163,7 +168,7 @@ func (j *Journal) write(batch []numbered, evicted uint64) error {
 				return err
 			}
 		}
-		j.number = j.number + 1
+		j.number++
 		j.pos = e.n
 	}
 	return nil

@@ -17,7 +17,12 @@ import (
 )
 
 func journalIn(dir string) JournalConfig {
-	return JournalConfig{Files: [2]string{filepath.Join(dir, "a"), filepath.Join(dir, "b")}, Machine: "box1", Boot: "one", Logger: slog.New(slog.DiscardHandler)}
+	return JournalConfig{
+		Files:   [2]string{filepath.Join(dir, "a"), filepath.Join(dir, "b")},
+		Machine: "box1",
+		Boot:    "one",
+		Logger:  slog.New(slog.DiscardHandler),
+	}
 }
 
 // runOnce is one start of a node, with events of these types.

@@ -257,8 +257,11 @@ func (c *Certificates) TLSConfigs() (server, client *tls.Config, err error) {
 				return nil
 			}
 		}
-		return &tls.CertificateVerificationError{UnverifiedCertificates: cs.PeerCertificates,
-			Err: fmt.Errorf("its common name %q, which is its role, is not among the allowed %q", cs.PeerCertificates[0].Subject.CommonName, c.Files.AllowedCNs)}
+		return &tls.CertificateVerificationError{
+			UnverifiedCertificates: cs.PeerCertificates,
+			Err: fmt.Errorf("its common name %q, which is its role, is not among the allowed %q",
+				cs.PeerCertificates[0].Subject.CommonName, c.Files.AllowedCNs),
+		}
 	}
 	server = &tls.Config{
 		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: pool, VerifyConnection: allowed,

@@ -26,7 +26,14 @@ func TestOwnCertificatesAmidRenewal(t *testing.T) {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		i := &Identity{Own: &pki.Own{CAFile: f.CAFile, CertFile: f.CertFile, KeyFile: f.KeyFile, ClientCertFile: f.ClientCertFile, ClientKeyFile: f.ClientKeyFile, ServerName: f.ServerName}}
+		i := &Identity{Own: &pki.Own{
+			CAFile:         f.CAFile,
+			CertFile:       f.CertFile,
+			KeyFile:        f.KeyFile,
+			ClientCertFile: f.ClientCertFile,
+			ClientKeyFile:  f.ClientKeyFile,
+			ServerName:     f.ServerName,
+		}}
 		if err := i.checkUserCerts(); err != nil {
 			t.Fatal(err)
 		}
@@ -116,7 +123,12 @@ func TestRenewalDue(t *testing.T) {
 
 func TestRepair(t *testing.T) {
 	dir := t.TempDir()
-	i := &Identity{Dir: filepath.Join(dir, "tls"), SecretFile: filepath.Join(dir, "secret"), RetiredFile: filepath.Join(dir, "retired"), Log: slog.New(slog.DiscardHandler)}
+	i := &Identity{
+		Dir:         filepath.Join(dir, "tls"),
+		SecretFile:  filepath.Join(dir, "secret"),
+		RetiredFile: filepath.Join(dir, "retired"),
+		Log:         slog.New(slog.DiscardHandler),
+	}
 	if err := i.Load(Cluster{Name: "c"}); err != nil {
 		t.Fatal(err)
 	}

@@ -66,11 +66,13 @@ func rejoinTarget(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	case !blocked && len(others) == 1:
 		return others[0], nil
 	case !blocked && len(others) > 1:
-		return own, membershipError("two-clusters", fmt.Sprintf("%d other clusters are reachable", len(others)), "this node cannot know which one it should join", "switch off the nodes of the unwanted clusters: peer status")
+		return own, membershipError("two-clusters", fmt.Sprintf("%d other clusters are reachable", len(others)),
+			"this node cannot know which one it should join", "switch off the nodes of the unwanted clusters: peer status")
 	case d.State.Yields != nil && d.Leader == 0:
 		return own, winnerUnreachableError(d)
 	case !hasData:
-		return own, membershipError("no-data", "this node has no data of a cluster to give up", "it has not been a member, or was removed", "peer status says what it waits for")
+		return own, membershipError("no-data", "this node has no data of a cluster to give up",
+			"it has not been a member, or was removed", "peer status says what it waits for")
 	}
 	return own, checkQuorumWithoutSelf(d)
 }
@@ -104,10 +106,12 @@ func checkQuorumWithoutSelf(d bootstrap.DriverStatus) error {
 	at := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.Node == d.State.ID })
 	if at >= 0 && !d.List[at].Learner && !slices.ContainsFunc(d.List, isOtherVoter) {
 		return membershipError("no-quorum", "this node's data may be needed", "it is the only voter",
-			"if another machine is a learner, make it the voter: peer leave, then peer join; this node then gets that machine's data. Otherwise restore a snapshot: peer snapshot ls")
+			"if another machine is a learner, make it the voter: peer leave, then peer join; "+
+				"this node then gets that machine's data. Otherwise restore a snapshot: peer snapshot ls")
 	}
 	if d.Leader == 0 || (at >= 0 && !bootstrap.SafeToStop(d.List, d.List[at].ID)) {
-		return membershipError("no-quorum", "this node's data may be needed", "the other running voters are not a quorum", "start the others first: peer status")
+		return membershipError("no-quorum", "this node's data may be needed", "the other running voters are not a quorum",
+			"start the others first: peer status")
 	}
 	return nil
 }
@@ -115,6 +119,7 @@ func checkQuorumWithoutSelf(d bootstrap.DriverStatus) error {
 // winnerUnreachableError is for a node that stopped after a take-over by another. It would have no cluster to join.
 func winnerUnreachableError(d bootstrap.DriverStatus) error {
 	name := cmp.Or(d.State.Yields.Name, "the other machine")
-	return membershipError("winner-silent", "the data of "+name+" cannot be used now", "that machine is unreachable, or has stopped too; this machine keeps its data",
+	return membershipError("winner-silent", "the data of "+name+" cannot be used now",
+		"that machine is unreachable, or has stopped too; this machine keeps its data",
 		"switch it on and check its network cable; if it is lost, use this machine's data: peer take-over")
 }

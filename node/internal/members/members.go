@@ -171,13 +171,15 @@ func findMember(all []diagnosis.Member, name string) (diagnosis.Member, error) {
 	case 1:
 		return found[0], nil
 	case 0:
-		return diagnosis.Member{}, membershipError("no-member", fmt.Sprintf("no member is named %q", name), "the members are "+strings.Join(names, ", "), "see peer member ls")
+		return diagnosis.Member{}, membershipError("no-member", fmt.Sprintf("no member is named %q", name),
+			"the members are "+strings.Join(names, ", "), "see peer member ls")
 	}
 	var ids []string
 	for _, m := range found {
 		ids = append(ids, m.ID)
 	}
-	return diagnosis.Member{}, membershipError("name-twice", fmt.Sprintf("%d members are named %q", len(found), name), "names are not unique", "name the member by its ID: "+strings.Join(ids, ", "))
+	return diagnosis.Member{}, membershipError("name-twice", fmt.Sprintf("%d members are named %q", len(found), name),
+		"names are not unique", "name the member by its ID: "+strings.Join(ids, ", "))
 }
 
 // checkRemove rejects the removal of a running member. A proxy node polls only the leader, and knows the others from
@@ -186,9 +188,11 @@ func checkRemove(m diagnosis.Member) error {
 	reachable := m.RPC == "ok" || (m.RPC == "" && m.Gossip == "alive")
 	switch {
 	case m.Self:
-		return membershipError("member-runs", "cannot remove "+diagnosis.Called(m)+": it is this node, and is still running", "a running node must leave instead", "peer leave")
+		return membershipError("member-runs", "cannot remove "+diagnosis.Called(m)+": it is this node, and is still running",
+			"a running node must leave instead", "peer leave")
 	case reachable && m.Phase != string(diagnosis.Blocked):
-		return membershipError("member-runs", "cannot remove "+diagnosis.Called(m)+": it is still running", "a running node must leave instead, and keeps its vote until another node has replaced it", "on that machine: peer leave")
+		return membershipError("member-runs", "cannot remove "+diagnosis.Called(m)+": it is still running",
+			"a running node must leave instead, and keeps its vote until another node has replaced it", "on that machine: peer leave")
 	}
 	return nil
 }
@@ -273,12 +277,21 @@ func checkLeave(s diagnosis.Status, wanted int, force bool) error {
 		return nil
 	case voters == 0 && spares == 0:
 		return membershipError("last-voter", "this node is the only voter", "the cluster would have no voter left",
-			"start another machine first. A paired machine that is alone need not leave: peer unpair. To start again with no data, stop the node, and run peer reset --data-dir DIR")
+			"start another machine first. A paired machine that is alone need not leave: peer unpair. "+
+				"To start again with no data, stop the node, and run peer reset --data-dir DIR")
 	case !s.Quorum || (reachable < voters/2+1 && spares == 0):
-		return &problem.Error{Problem: problem.Problem{Code: "no-quorum", What: "this node cannot leave now", Why: fmt.Sprintf("%d of the %d other voters are running, which is not a quorum", reachable, voters), Do: "start the others first: peer status"},
-			Err: errors.Join(env.ErrMembers, recipes.ErrNoQuorum)}
+		return &problem.Error{
+			Problem: problem.Problem{
+				Code: "no-quorum",
+				What: "this node cannot leave now",
+				Why:  fmt.Sprintf("%d of the %d other voters are running, which is not a quorum", reachable, voters),
+				Do:   "start the others first: peer status",
+			},
+			Err: errors.Join(env.ErrMembers, recipes.ErrNoQuorum),
+		}
 	case spares == 0 && !force && (wanted == 0 || wanted > voters):
-		return membershipError("no-successor", "no other node can replace this one", fmt.Sprintf("%d voters would be left, and the cluster would tolerate %d failures", voters, (voters-1)/2),
+		return membershipError("no-successor", "no other node can replace this one",
+			fmt.Sprintf("%d voters would be left, and the cluster would tolerate %d failures", voters, (voters-1)/2),
 			"start another machine with the same configuration first, or leave anyway: peer leave --force")
 	}
 	return nil

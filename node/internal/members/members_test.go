@@ -54,7 +54,11 @@ func TestCheckRemoveAndLeave(t *testing.T) {
 		member  diagnosis.Member
 		refused string
 	}{
-		"one that is silent": {gone, ""}, "one that only answers": {blocked, ""}, "one that runs": {a, "member-runs"}, "one that runs, and is not asked": {unasked, "member-runs"}, "this one": {self, "member-runs"},
+		"one that is silent":              {gone, ""},
+		"one that only answers":           {blocked, ""},
+		"one that runs":                   {a, "member-runs"},
+		"one that runs, and is not asked": {unasked, "member-runs"},
+		"this one":                        {self, "member-runs"},
 	} {
 		if got := codeOf(checkRemove(tt.member)); got != tt.refused {
 			t.Errorf("%s: removal is refused for %q, want %q", name, got, tt.refused)
@@ -120,20 +124,28 @@ func TestRejoinTarget(t *testing.T) {
 		refused string
 		home    bootstrap.Hash
 	}{
-		"the others have it all":              {bootstrap.DriverStatus{State: member, List: list(false, true, true), Leader: 2}, "", ours},
-		"one of two is missing":               {bootstrap.DriverStatus{State: member, List: list(true, true, false), Leader: 2}, "no-quorum", ours},
-		"of two voters each has it all":       {bootstrap.DriverStatus{State: member, List: list(true, true), Leader: 2}, "no-quorum", ours},
-		"no leader":                           {bootstrap.DriverStatus{State: member, List: list(false, true, true)}, "no-quorum", ours},
-		"removed meanwhile":                   {bootstrap.DriverStatus{State: member, List: list(true, true)[1:], Leader: 2}, "", ours},
-		"another cluster answers":             {bootstrap.DriverStatus{State: member, List: list(true), Leader: 1, Nodes: of(ours, theirs)}, "", theirs},
-		"but the own data is lost":            {bootstrap.DriverStatus{State: member, List: list(false, true, true), Leader: 2, Nodes: of(ours, theirs), Plan: bootstrap.Blocked}, "", ours},
+		"the others have it all":        {bootstrap.DriverStatus{State: member, List: list(false, true, true), Leader: 2}, "", ours},
+		"one of two is missing":         {bootstrap.DriverStatus{State: member, List: list(true, true, false), Leader: 2}, "no-quorum", ours},
+		"of two voters each has it all": {bootstrap.DriverStatus{State: member, List: list(true, true), Leader: 2}, "no-quorum", ours},
+		"no leader":                     {bootstrap.DriverStatus{State: member, List: list(false, true, true)}, "no-quorum", ours},
+		"removed meanwhile":             {bootstrap.DriverStatus{State: member, List: list(true, true)[1:], Leader: 2}, "", ours},
+		"another cluster answers":       {bootstrap.DriverStatus{State: member, List: list(true), Leader: 1, Nodes: of(ours, theirs)}, "", theirs},
+		"but the own data is lost": {bootstrap.DriverStatus{State: member, List: list(false, true, true),
+			Leader: 2, Nodes: of(ours, theirs), Plan: bootstrap.Blocked}, "", ours},
 		"two others answer":                   {bootstrap.DriverStatus{State: member, Nodes: of(theirs, third)}, "two-clusters", ours},
 		"no data, and its cluster is no more": {bootstrap.DriverStatus{State: bootstrap.State{ID: "a", Home: ours}, Nodes: of(theirs)}, "", theirs},
 		"no data":                             {bootstrap.DriverStatus{State: bootstrap.State{ID: "a"}}, "no-data", bootstrap.Hash{}},
 		"it is joining":                       {bootstrap.DriverStatus{State: joining, List: list(false, true, true), Leader: 2}, "no-data", ours},
-		"damaged while it joined":             {bootstrap.DriverStatus{State: joining, List: list(false, true, true), Leader: 2, Plan: bootstrap.Blocked, Damage: "files"}, "", ours},
-		"the same without a leader":           {bootstrap.DriverStatus{State: joining, Plan: bootstrap.Blocked, Damage: "files"}, "no-quorum", ours},
-		"another disk has the ID":             {bootstrap.DriverStatus{State: member, List: list(false, true, true), Leader: 2, Plan: bootstrap.Blocked, Problems: []problem.Problem{{Code: "disk-old"}}}, "disk-old", ours},
+		"damaged while it joined": {bootstrap.DriverStatus{State: joining, List: list(false, true, true),
+			Leader: 2, Plan: bootstrap.Blocked, Damage: "files"}, "", ours},
+		"the same without a leader": {bootstrap.DriverStatus{State: joining, Plan: bootstrap.Blocked, Damage: "files"}, "no-quorum", ours},
+		"another disk has the ID": {bootstrap.DriverStatus{
+			State:    member,
+			List:     list(false, true, true),
+			Leader:   2,
+			Plan:     bootstrap.Blocked,
+			Problems: []problem.Problem{{Code: "disk-old"}},
+		}, "disk-old", ours},
 	} {
 		home, err := rejoinTarget(tt.d)
 		if codeOf(err) != tt.refused || home != tt.home {

@@ -19,7 +19,8 @@ func (m *Members) Pause(ctx context.Context, d time.Duration) error {
 		return env.StandaloneError("no other node can replace it, so there is nothing to pause")
 	}
 	if d < 0 || d > maxPause {
-		return membershipError("pause-range", fmt.Sprintf("a pause of %v is not possible", d), "a member that is lost during a pause is not replaced", "use a duration of up to 24h, or 0s to end a pause")
+		return membershipError("pause-range", fmt.Sprintf("a pause of %v is not possible", d),
+			"a member that is lost during a pause is not replaced", "use a duration of up to 24h, or 0s to end a pause")
 	}
 	if d == 0 {
 		if _, err := m.Etcd().Delete(ctx, env.PauseKey); err != nil {

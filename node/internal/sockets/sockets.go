@@ -42,7 +42,8 @@ func Locate(control string) (Pair, error) {
 	s.Etcd = filepath.Join(filepath.Dir(s.Control), EtcdName)
 	for _, p := range []string{s.Control, s.Etcd} {
 		if len(p) > maxPath {
-			return s, Refuse("the socket path "+p+" is too long", fmt.Sprintf("it has %d bytes and the kernel allows %d", len(p), maxPath), "set Socket (--socket) to a shorter path, such as /run/peer/peer.sock", ErrUnusable)
+			return s, Refuse("the socket path "+p+" is too long", fmt.Sprintf("it has %d bytes and the kernel allows %d", len(p), maxPath),
+				"set Socket (--socket) to a shorter path, such as /run/peer/peer.sock", ErrUnusable)
 		}
 	}
 	if s.Control == s.Etcd {
@@ -154,7 +155,9 @@ func (p Pair) checkDir() error {
 		return Refuse(dir+" is not a directory", "Socket names a file in it", "set Socket (--socket) elsewhere", ErrUnusable)
 	}
 	if fi.Mode().Perm()&0o002 != 0 {
-		return Refuse("the socket directory "+dir+" is world-writable", fmt.Sprintf("its mode is %#o, and another user could put a socket in the place of this one", fi.Mode().Perm()), "use a dedicated directory: mkdir -m 0700 "+problem.Word(filepath.Join(dir, "peer"))+" and a Socket in it", ErrUnusable)
+		return Refuse("the socket directory "+dir+" is world-writable",
+			fmt.Sprintf("its mode is %#o, and another user could put a socket in the place of this one", fi.Mode().Perm()),
+			"use a dedicated directory: mkdir -m 0700 "+problem.Word(filepath.Join(dir, "peer"))+" and a Socket in it", ErrUnusable)
 	}
 	return nil
 }
@@ -169,7 +172,8 @@ func occupiedError(path string, err error) error {
 	case errors.Is(err, listen.ErrInUse):
 		return inUseError(path, "another node answers on it")
 	}
-	return Refuse("the socket "+path+" already exists", err.Error(), "see with ss -xlp which program uses it, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
+	return Refuse("the socket "+path+" already exists", err.Error(),
+		"see with ss -xlp which program uses it, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
 }
 
 func notSocketError(path string) error {
@@ -196,11 +200,13 @@ func groupID(name string) (int, error) {
 }
 
 func inUseError(path, why string) error {
-	return Refuse("the socket "+path+" is in use", why, "see that node with peer status --socket "+problem.Word(path)+", or set Socket (--socket) elsewhere", datadir.ErrInUse)
+	return Refuse("the socket "+path+" is in use", why,
+		"see that node with peer status --socket "+problem.Word(path)+", or set Socket (--socket) elsewhere", datadir.ErrInUse)
 }
 
 func openError(path string, err error) error {
-	return Refuse("the socket "+path+" cannot be opened", err.Error(), "set Socket (--socket) to a path in a directory that this user may write", errors.Join(ErrUnusable, err))
+	return Refuse("the socket "+path+" cannot be opened", err.Error(),
+		"set Socket (--socket) to a path in a directory that this user may write", errors.Join(ErrUnusable, err))
 }
 
 // Refuse returns an error with the code "socket", which wraps err.
@@ -209,7 +215,8 @@ func Refuse(what, why, do string, err error) error {
 }
 
 func createDirError(dir string, err error) error {
-	return Refuse("the socket directory "+dir+" cannot be created", err.Error(), "create it for this user, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
+	return Refuse("the socket directory "+dir+" cannot be created", err.Error(),
+		"create it for this user, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
 }
 
 // Check returns why the sockets could not be opened, and changes nothing. running means that this node has them open.
@@ -269,7 +276,11 @@ func Gone(path string, err error) *problem.Problem {
 	if errors.As(err, &p) {
 		why = p.What + ": " + p.Why
 	}
-	return &problem.Problem{Code: "socket-gone", What: "this node is unreachable at " + path,
-		Why: "the socket was removed while the node was running, and cannot be recreated: " + why,
-		Do:  "create the directory " + filepath.Dir(path) + " for this node's user, and the node opens the socket again; or restart the node, if its service manager creates that directory"}
+	return &problem.Problem{
+		Code: "socket-gone",
+		What: "this node is unreachable at " + path,
+		Why:  "the socket was removed while the node was running, and cannot be recreated: " + why,
+		Do: "create the directory " + filepath.Dir(path) + " for this node's user, and the node opens the socket again; " +
+			"or restart the node, if its service manager creates that directory",
+	}
 }
