@@ -148,10 +148,10 @@ func (c *Core) Ready(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		pause := 20 * time.Millisecond
+		delay := 20 * time.Millisecond
 		if errors.Is(err, majority.ErrNoWay) {
 			noRoute = true
-			pause = env.ProxyCheckInterval // retry less often: each try may cost the leader a TLS handshake
+			delay = env.ProxyCheckInterval // retry less often: each try may cost the leader a TLS handshake
 		}
 		select {
 		case <-ctx.Done(): // ctx is also cancelled when the node stops
@@ -162,15 +162,15 @@ func (c *Core) Ready(ctx context.Context) error {
 				return problem.Refuse(errors.Join(recipes.ErrNoQuorum, context.Cause(ctx)), "no-answer",
 					fmt.Sprintf("wait for quorum: %v", context.Cause(ctx)), "the context was cancelled before the call", "use a new context")
 			}
-			if own := c.localFault(); own != "" {
+			if fault := c.localFault(); fault != "" {
 				return problem.Refuse(errors.Join(recipes.ErrNoQuorum, context.Cause(ctx)), "no-answer",
-					fmt.Sprintf("wait for quorum: %v", context.Cause(ctx)), own, "see the cause on this machine: peer status")
+					fmt.Sprintf("wait for quorum: %v", context.Cause(ctx)), fault, "see the cause on this machine: peer status")
 			}
 			if noRoute {
 				return fmt.Errorf("wait for quorum: %w: %w: %w", recipes.ErrNoQuorum, majority.ErrNoWay, context.Cause(ctx))
 			}
 			return fmt.Errorf("wait for quorum: %w: %s: %w", recipes.ErrNoQuorum, c.describeMissing(), context.Cause(ctx))
-		case <-time.After(pause):
+		case <-time.After(delay):
 		}
 	}
 }
