@@ -114,10 +114,10 @@ func (e *Erasure) addOwnerMarker(dir string) (marked bool) {
 	if e.ownerErr == nil {
 		e.ownerErr = e.dir.checkOwnerMarker(dir)
 	}
-	mark := filepath.Join(dir, ownerName)
-	marked = exists(mark)
-	if marked && !slices.Contains(e.markers, mark) {
-		e.markers = append(e.markers, mark)
+	marker := filepath.Join(dir, ownerName)
+	marked = exists(marker)
+	if marked && !slices.Contains(e.markers, marker) {
+		e.markers = append(e.markers, marker)
 	}
 	return marked
 }

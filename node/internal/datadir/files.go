@@ -46,9 +46,9 @@ func LockFiles(dir string) (unlock func(), err error) {
 
 // retainedFilesPaths returns the files directory, and where in it the files of that retained data go. They stay inside
 // it, because it may be a separate disk.
-func (d Dir) retainedFilesPaths(kept string) (current, aside string) {
+func (d Dir) retainedFilesPaths(retained string) (current, aside string) {
 	current = cmp.Or(d.FilesAt, d.Files())
-	return current, filepath.Join(current, "."+kept)
+	return current, filepath.Join(current, "."+retained)
 }
 
 // moveFiles moves all file sets to another directory. An application's directory, @NAME, stays, since it has that

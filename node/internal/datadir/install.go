@@ -71,20 +71,20 @@ func pendingMoves(present func(location) bool) (moves []move) {
 	return append(moves, move{dataNext, dataLive})
 }
 
-func (d Dir) path(p location, kept string) string {
+func (d Dir) path(p location, retained string) string {
 	switch p {
 	case dataLive:
 		return d.Member()
 	case dataNext:
 		return filepath.Join(d.Path, nextDir)
 	case dataRetained:
-		return filepath.Join(d.Path, kept)
+		return filepath.Join(d.Path, retained)
 	case walLive:
 		return d.Log()
 	case walNext:
 		return filepath.Join(d.WAL, nextWAL)
 	}
-	return filepath.Join(d.WAL, kept)
+	return filepath.Join(d.WAL, retained)
 }
 
 // Install finishes a committed restore, and removes the files of an uncommitted one.
@@ -154,9 +154,9 @@ func (d Dir) NextReady() bool { return exists(filepath.Join(d.Next(), manifestNa
 
 // CommitRestore makes the new data, with these etcd IDs, the node's own. From then on the old data must not be used,
 // and Install does the rest. It returns the name under which the old data will be retained, or "" if there is none.
-func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time) (kept string, err error) {
-	kept = d.newRetainedName(state.EtcdCluster, now)
-	manifest, err := json.Marshal(restoreManifest{Format: manifestFormat, Cluster: strconv.FormatUint(cluster, 16), Kept: kept})
+func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time) (retained string, err error) {
+	retained = d.newRetainedName(state.EtcdCluster, now)
+	manifest, err := json.Marshal(restoreManifest{Format: manifestFormat, Cluster: strconv.FormatUint(cluster, 16), Kept: retained})
 	if err != nil {
 		return "", err
 	}
@@ -175,9 +175,9 @@ func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time
 	state.Member = true
 	state.Starts++
 	if isMissing(d.Member()) {
-		kept = ""
+		retained = ""
 	}
-	return kept, d.SaveState(*state)
+	return retained, d.SaveState(*state)
 }
 
 // chownNext makes the node's user the owner of the new data, if root has written it.

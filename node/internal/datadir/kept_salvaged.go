@@ -14,14 +14,14 @@ const salvagedName = "salvaged"
 
 // RotateSalvaged marks the directory that a recovery has just retained, and deletes those of earlier recoveries.
 // Otherwise nightly power cuts would fill the disk.
-func (d Dir) RotateSalvaged(kept string) error {
+func (d Dir) RotateSalvaged(retained string) error {
 	var errs []error
 	for _, name := range d.KeptNames() {
-		if name != kept && exists(d.join(name, salvagedName)) {
+		if name != retained && exists(d.join(name, salvagedName)) {
 			errs = append(errs, d.RemoveKept(name))
 		}
 	}
-	errs = append(errs, disk.WriteOwned(d.join(kept, salvagedName), nil, 0o600))
+	errs = append(errs, disk.WriteOwned(d.join(retained, salvagedName), nil, 0o600))
 	return errors.Join(errs...)
 }
 

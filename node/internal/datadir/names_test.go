@@ -37,11 +37,11 @@ func TestCopiesFollowTheData(t *testing.T) {
 			}
 		}
 		giveUp := func() string {
-			kept, err := d.ResetAll(now)
+			retained, err := d.ResetAll(now)
 			if err != nil {
 				t.Fatal(err)
 			}
-			return filepath.Base(kept)
+			return filepath.Base(retained)
 		}
 		all := slices.Concat(data, copies)
 		writeFiles(t, "own", all...)

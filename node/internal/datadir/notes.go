@@ -51,15 +51,15 @@ func (d Dir) ForgetUnshared() {
 }
 
 // FindUnreplicated returns the newest retained data with that marker, or "".
-func (d Dir) Unshared() (kept string, entries uint64) {
+func (d Dir) Unshared() (retained string, entries uint64) {
 	var newest time.Time
 	for _, name := range namesWithPrefix(d.Path, retainedPrefix) {
 		var n uint64
 		text, _ := os.ReadFile(d.join(name, unreplicatedName))
 		fi, err := os.Stat(d.join(name, unreplicatedName))
 		if _, serr := fmt.Sscanf(string(text), "1 %d\n", &n); err == nil && serr == nil && fi.ModTime().After(newest) {
-			kept, entries, newest = name, n, fi.ModTime()
+			retained, entries, newest = name, n, fi.ModTime()
 		}
 	}
-	return kept, entries
+	return retained, entries
 }

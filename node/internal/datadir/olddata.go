@@ -72,9 +72,9 @@ func (d Dir) Retain(cluster uint64, now time.Time) error {
 
 // interruptedRetainName returns the name that an interrupted Retain gave the member's directory, or else name.
 func (d Dir) interruptedRetainName(cluster uint64, name string) string {
-	for _, kept := range slices.Backward(namesWithPrefix(d.Path, retainedPrefixFor(cluster))) { // newest first
-		if isMissing(d.path(walRetained, kept)) {
-			return kept
+	for _, retained := range slices.Backward(namesWithPrefix(d.Path, retainedPrefixFor(cluster))) { // newest first
+		if isMissing(d.path(walRetained, retained)) {
+			return retained
 		}
 	}
 	return name
@@ -131,20 +131,20 @@ func (d Dir) LiveData() memberdir.Kept { return memberdir.Kept{Dir: d.Member(), 
 
 // RetainedAt returns the paths of the member's data and WAL for dir, which is a directory of retained data (kept-…).
 func (d Dir) KeptAt(dir string) memberdir.Kept {
-	kept := memberdir.Kept{Dir: dir}
+	retained := memberdir.Kept{Dir: dir}
 	if whole := (Dir{Path: dir}); whole.HasMember() { // Reset retained a whole data directory
-		kept.Dir = whole.Member()
+		retained.Dir = whole.Member()
 	}
 	if d.WAL != "" {
-		log := d.path(walRetained, filepath.Base(dir))
-		if _, err := os.Stat(log); err == nil {
-			kept.Log = log
+		wal := d.path(walRetained, filepath.Base(dir))
+		if _, err := os.Stat(wal); err == nil {
+			retained.Log = wal
 		}
 	}
-	if !kept.HasLog() {
-		kept.Log = recordedWAL(dir)
+	if !retained.HasLog() {
+		retained.Log = recordedWAL(dir)
 	}
-	return kept
+	return retained
 }
 
 // recordedWAL returns the WAL of the retained data in dir, by the WAL directory that its own node has recorded, or "".
@@ -153,9 +153,9 @@ func recordedWAL(dir string) string {
 	dir, _ = filepath.Abs(dir)
 	for _, home := range []string{dir, filepath.Dir(dir)} { // only a reset keeps the state file with the data
 		s, _ := stateAt(home)
-		log := filepath.Join(s.WALDir, filepath.Base(dir))
-		if filepath.IsAbs(log) && exists(log) {
-			return log
+		wal := filepath.Join(s.WALDir, filepath.Base(dir))
+		if filepath.IsAbs(wal) && exists(wal) {
+			return wal
 		}
 	}
 	return ""

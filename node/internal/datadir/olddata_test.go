@@ -114,23 +114,23 @@ func TestPruneRetained(t *testing.T) {
 func TestReset(t *testing.T) {
 	dir, list := tree(t, "data/etcd/member/snap/db", "data/leases.json", "data/state.json", "data/lock", "data/snapshots/1.db", "data/notes", "fast/wal/0.wal")
 	d := Dir{Path: filepath.Join(dir, "data"), WAL: filepath.Join(dir, "fast")}
-	kept, err := d.Reset(time.Now())
-	name := filepath.Base(kept)
-	if err != nil || filepath.Dir(kept) != d.Path {
-		t.Fatal(kept, err)
+	retained, err := d.Reset(time.Now())
+	name := filepath.Base(retained)
+	if err != nil || filepath.Dir(retained) != d.Path {
+		t.Fatal(retained, err)
 	}
 	stay := []string{"data/lock", "data/snapshots/1.db", "data/notes"}
 	moved := []string{"data/" + name + "/etcd/member/snap/db", "data/" + name + "/leases.json", "data/" + name + "/state.json", "fast/" + name + "/0.wal"}
 	checkNames(t, "reset", list(), append(moved, stay...)...)
-	if kept, err := d.Reset(time.Now()); kept != "" || err != nil {
-		t.Errorf("again: %q, %v", kept, err)
+	if retained, err := d.Reset(time.Now()); retained != "" || err != nil {
+		t.Errorf("again: %q, %v", retained, err)
 	}
 
 	// Killed after the data was moved and before the state file was.
-	if err := os.Rename(filepath.Join(kept, "state.json"), filepath.Join(d.Path, "state.json")); err != nil {
+	if err := os.Rename(filepath.Join(retained, "state.json"), filepath.Join(d.Path, "state.json")); err != nil {
 		t.Fatal(err)
 	}
-	if again, err := d.Reset(time.Now()); again != kept || err != nil {
+	if again, err := d.Reset(time.Now()); again != retained || err != nil {
 		t.Errorf("it went on in %q, %v", again, err)
 	}
 	checkNames(t, "reset in two steps", list(), append(moved, stay...)...)

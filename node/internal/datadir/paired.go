@@ -104,13 +104,13 @@ func (p Paired) Write(dir Dir) error {
 // FinishAccept retains the node's data. It clears ResetPending only afterwards, so the next start resumes after a
 // crash.
 func (p *Paired) FinishAccept(dir Dir) error {
-	kept, err := dir.ResetAll(time.Now())
+	retained, err := dir.ResetAll(time.Now())
 	if err != nil {
 		return err
 	}
-	kept = cmp.Or(kept, dir.LastReset()) // a crash may have come right after the reset
-	if kept != "" {
-		p.Kept = filepath.Base(kept)
+	retained = cmp.Or(retained, dir.LastReset()) // a crash may have come right after the reset
+	if retained != "" {
+		p.Kept = filepath.Base(retained)
 	}
 	if p.Own {
 		p.Back = p.Kept

@@ -12,32 +12,32 @@ import (
 // Reset moves the node's identity and data into a directory kept-…, and returns its path, or "" if
 // there was nothing to move. The caller holds the lock. After an interrupted Reset, the next one
 // continues under the same name.
-func (d Dir) Reset(now time.Time) (kept string, err error) {
+func (d Dir) Reset(now time.Time) (retained string, err error) {
 	return d.retainEntries(namesOf(essential, regenerated), now)
 }
 
 // ResetAll is Reset for a node that continues with other data. It moves the snapshots and the files too.
-func (d Dir) ResetAll(now time.Time) (kept string, err error) {
+func (d Dir) ResetAll(now time.Time) (retained string, err error) {
 	return d.retainEntries(namesOf(essential, regenerated, dataCopy), now)
 }
 
-func (d Dir) retainEntries(files []string, now time.Time) (kept string, err error) {
-	hasLog := d.WAL != "" && exists(d.Log())
-	if !hasLog && !slices.ContainsFunc(namesOf(essential, regenerated), func(f string) bool { return exists(d.join(f)) }) {
+func (d Dir) retainEntries(files []string, now time.Time) (retained string, err error) {
+	hasWAL := d.WAL != "" && exists(d.Log())
+	if !hasWAL && !slices.ContainsFunc(namesOf(essential, regenerated), func(f string) bool { return exists(d.join(f)) }) {
 		return "", nil
 	}
 	name := d.interruptedResetName()
 	if name == "" {
 		name = d.newRetainedName(d.clusterID(), now)
 	}
-	kept = d.path(dataRetained, name)
-	if err := os.MkdirAll(kept, 0o700); err != nil {
+	retained = d.path(dataRetained, name)
+	if err := os.MkdirAll(retained, 0o700); err != nil {
 		return "", Refuse("the old data cannot be retained in "+d.Path, err.Error(), "make it writable for this user", err)
 	}
 	if err := disk.GiveAll(d.Path, name); err != nil { // to the node's user, if root does this
 		return "", err
 	}
-	if hasLog {
+	if hasWAL {
 		if err := renameAndSync(d.Log(), d.path(walRetained, name)); err != nil {
 			return "", err
 		}
@@ -47,13 +47,13 @@ func (d Dir) retainEntries(files []string, now time.Time) (kept string, err erro
 			return "", err
 		}
 	}
-	return kept, disk.SyncDir(d.Path)
+	return retained, disk.SyncDir(d.Path)
 }
 
 // moveEntry moves one entry of layout into the retained directory kept, or back.
-func (d Dir) moveEntry(name, kept string, back bool) error {
-	from, to := d, Dir{Path: d.join(kept)}
-	files, aside := d.retainedFilesPaths(kept)
+func (d Dir) moveEntry(name, retained string, back bool) error {
+	from, to := d, Dir{Path: d.join(retained)}
+	files, aside := d.retainedFilesPaths(retained)
 	if back {
 		from, to = to, from
 		files, aside = aside, files
@@ -109,11 +109,11 @@ func (d Dir) WALBeforeReset() string {
 	if d.HasState() {
 		return ""
 	}
-	kept := d.LastReset()
-	if kept == "" {
+	retained := d.LastReset()
+	if retained == "" {
 		return ""
 	}
-	s, err := Dir{Path: kept}.LoadState()
+	s, err := Dir{Path: retained}.LoadState()
 	if err != nil {
 		return ""
 	}
@@ -124,19 +124,19 @@ func (d Dir) WALBeforeReset() string {
 // directory must have just been reset. UndoReset does nothing if kept is "" or the directory is gone,
 // and may be repeated after a crash. The list of leases and the certificates do not come back: the node
 // creates them again.
-func (d Dir) UndoReset(kept string) error {
-	if !IsKept(kept) || isMissing(d.path(dataRetained, kept)) {
+func (d Dir) UndoReset(retained string) error {
+	if !IsKept(retained) || isMissing(d.path(dataRetained, retained)) {
 		return nil
 	}
 	if d.WAL != "" {
-		if err := renameAndSync(d.path(walRetained, kept), d.Log()); err != nil {
+		if err := renameAndSync(d.path(walRetained, retained), d.Log()); err != nil {
 			return err
 		}
 	}
 	for _, f := range namesOf(essential, dataCopy) {
-		if err := d.moveEntry(f, kept, true); err != nil {
+		if err := d.moveEntry(f, retained, true); err != nil {
 			return err
 		}
 	}
-	return d.RemoveKept(kept)
+	return d.RemoveKept(retained)
 }

@@ -33,20 +33,20 @@ func (d Dir) shortage(n Need) (bytes int64, why, do string) {
 	if err != nil {
 		return 0, "", ""
 	}
-	log, err := disk.Look(d.WAL)
+	wal, err := disk.Look(d.WAL)
 	if err != nil { // there is no such directory, so the WAL is beside the data
-		log = data
+		wal = data
 	}
 	own := n.Data + n.Scratch
-	if log.Size == data.Size { // perhaps one disk: its subvolumes have different device numbers
+	if wal.Size == data.Size { // perhaps one disk: its subvolumes have different device numbers
 		own = max(own, n.Data+n.Log)
 	}
 	why, do = describeShortage(d.Path, data, own)
 	if why != "" {
 		return own - data.Bytes, why, do
 	}
-	why, do = describeShortage(d.WAL, log, n.Log)
-	return n.Log - log.Bytes, why, do
+	why, do = describeShortage(d.WAL, wal, n.Log)
+	return n.Log - wal.Bytes, why, do
 }
 
 // CheckSpaceForReplica is CheckSpace for receiving a raft snapshot. Its advice names what an operator could delete.
@@ -59,8 +59,8 @@ func (d Dir) LacksForCopy(n Need) (why, do string) {
 		why = fmt.Sprintf("it lacks %d MiB: %s", ceilMiB(lacking), why)
 	}
 	do += ", and replication begins automatically"
-	if kept := d.ListKept(); kept != nil {
-		largest := slices.MaxFunc(kept, func(a, b KeptData) int { return cmp.Compare(a.Bytes, b.Bytes) })
+	if retained := d.ListKept(); retained != nil {
+		largest := slices.MaxFunc(retained, func(a, b KeptData) int { return cmp.Compare(a.Bytes, b.Bytes) })
 		do += fmt.Sprintf("; old data takes %d MiB, and can be deleted if it is not needed: peer snapshot rm %s", ceilMiB(largest.Bytes), largest.Name)
 	}
 	if bytes := dirSize(d.Snapshots()); bytes > 0 {
