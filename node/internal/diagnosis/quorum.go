@@ -305,7 +305,7 @@ func (f Facts) missingMembers() (ps []problem.Problem) {
 // unreachableMembers returns the names of the voters, or learners, that have not responded for at least
 // f.SilenceTimeout. It also returns the causes, and the total number of voters or learners.
 func (f Facts) unreachableMembers(learners bool) (names []string, why string, total int) {
-	var whys []string
+	var causes []string
 	for _, m := range f.List {
 		if m.Learner != learners {
 			continue
@@ -317,12 +317,12 @@ func (f Facts) unreachableMembers(learners bool) (names []string, why string, to
 			if at := strings.LastIndex(cause, ": "); at >= 0 {
 				cause = cause[at+2:] // "connection refused", without the addresses
 			}
-			whys = append(whys, nameOf(m, n)+": "+cmp.Or(cause, "no response"))
+			causes = append(causes, nameOf(m, n)+": "+cmp.Or(cause, "no response"))
 		}
 	}
 	slices.Sort(names)
-	slices.Sort(whys)
-	return names, strings.Join(whys, "; "), total
+	slices.Sort(causes)
+	return names, strings.Join(causes, "; "), total
 }
 
 // DescribeMissing names the missing nodes, for errors about quorum.

@@ -38,16 +38,16 @@ func (f Facts) addSecretMismatch(ps []problem.Problem) []problem.Problem {
 			names = append(names, nameOf(m, n))
 		}
 	}
-	cutOff := !f.Running && !slices.ContainsFunc(f.Driver.Nodes, func(n bootstrap.NodeStatus) bool { return n.RPC })
+	isolated := !f.Running && !slices.ContainsFunc(f.Driver.Nodes, func(n bootstrap.NodeStatus) bool { return n.RPC })
 	for _, n := range f.Driver.Nodes {
-		if cutOff && hasSecretMismatch(n) { // a node without a member knows the others from its state file
+		if isolated && hasSecretMismatch(n) { // a node without a member knows the others from its state file
 			names = append(names, cmp.Or(n.Name, n.ID))
 		}
 	}
 	var outside []string // a machine that was declared lost is on no list, and may serve its old data
 	for _, n := range f.Driver.Nodes {
 		listed := slices.ContainsFunc(f.List, func(m embed.MemberInfo) bool { return m.Name == n.ID })
-		if !cutOff && !listed && hasSecretMismatch(n) && n.Clash.Older {
+		if !isolated && !listed && hasSecretMismatch(n) && n.Clash.Older {
 			outside = append(outside, nodeName(n))
 		}
 	}
@@ -58,7 +58,7 @@ func (f Facts) addSecretMismatch(ps []problem.Problem) []problem.Problem {
 	has := func(code string) bool {
 		return slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == code })
 	}
-	lostNoCluster := has("voters-missing") || (!cutOff && !has("no-quorum"))
+	lostNoCluster := has("voters-missing") || (!isolated && !has("no-quorum"))
 	if outside == nil && has("seed-other-secret") && lostNoCluster {
 		return ps // "seed-other-secret" says the same, and this node has not lost a cluster
 	}
