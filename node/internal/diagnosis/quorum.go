@@ -204,7 +204,7 @@ func (f Facts) slowMemberProblem() (problem.Problem, bool) {
 	t := f.tallyVoters()
 	tooFewReachable := !t.hasMajority() && len(t.absent) > 0
 	if f.Member.Leader == 0 {
-		// f.votesFail() detects failing elections only after some time without a leader. To bridge that time, keep
+		// electionsFail detects failing elections only after some time without a leader. To bridge that time, keep
 		// reporting a member that was already slow, unless too few voters respond.
 		stillSlow := f.Slow && !tooFewReachable
 		if !f.electionsFail() && !stillSlow {
@@ -303,7 +303,7 @@ func (f Facts) missingMembers() (ps []problem.Problem) {
 }
 
 // unreachableMembers returns the names of the voters, or learners, that have not responded for at least
-// f.SilenceTimeout. It also returns the causes, and the total number of voters or learners.
+// f.UnreachableTimeout. It also returns the causes, and the total number of voters or learners.
 func (f Facts) unreachableMembers(learners bool) (names []string, why string, total int) {
 	var causes []string
 	for _, m := range f.List {
