@@ -46,18 +46,20 @@ func newTestNode(t *testing.T, name string) *testNode {
 	return b
 }
 
-func (b *testNode) start(t *testing.T) {
+func (tn *testNode) start(t *testing.T) {
 	t.Helper()
-	n, err := Start(testhook.With(t.Context(), b.hook), b.cfg)
+	n, err := Start(testhook.With(t.Context(), tn.hook), tn.cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Close() })
-	b.Node = n
+	tn.Node = n
 }
 
 // gossipAddr is where the node listens once it is paired.
-func (b *testNode) gossipAddr() string { return fmt.Sprintf("%s:%d", b.hook.PairedListen, pairedPort) }
+func (tn *testNode) gossipAddr() string {
+	return fmt.Sprintf("%s:%d", tn.hook.PairedListen, pairedPort)
+}
 
 func longContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
@@ -66,21 +68,21 @@ func longContext(t *testing.T) context.Context {
 }
 
 // put repeats its write: one that meets an election may end with an error.
-func (b *testNode) put(t *testing.T, key, value string) {
+func (tn *testNode) put(t *testing.T, key, value string) {
 	t.Helper()
-	b.await(t, "a write", func() bool {
+	tn.await(t, "a write", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		_, err := b.Etcd().Put(ctx, key, value)
+		_, err := tn.Etcd().Put(ctx, key, value)
 		return err == nil
 	})
 }
 
-func (b *testNode) get(t *testing.T, key string) string {
+func (tn *testNode) get(t *testing.T, key string) string {
 	t.Helper()
-	r, err := b.Etcd().Get(longContext(t), key)
+	r, err := tn.Etcd().Get(longContext(t), key)
 	if err != nil {
-		t.Fatalf("%s reads %s: %v; %v", b.cfg.Name, key, err, b.Status().Problems)
+		t.Fatalf("%s reads %s: %v; %v", tn.cfg.Name, key, err, tn.Status().Problems)
 	}
 	if len(r.Kvs) == 0 {
 		return ""
@@ -88,20 +90,20 @@ func (b *testNode) get(t *testing.T, key string) string {
 	return string(r.Kvs[0].Value)
 }
 
-func (b *testNode) await(t *testing.T, what string, so func() bool) {
+func (tn *testNode) await(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for ctx := longContext(t); !so(); time.Sleep(10 * time.Millisecond) {
+	for ctx := longContext(t); !cond(); time.Sleep(10 * time.Millisecond) {
 		if ctx.Err() != nil {
-			t.Fatalf("%s waits in vain for %s: %+v", b.cfg.Name, what, b.Status())
+			t.Fatalf("%s waits in vain for %s: %+v", tn.cfg.Name, what, tn.Status())
 		}
 	}
 }
 
 // pairByFile writes paired.json in a Change.
-func (b *testNode) pairByFile(t *testing.T, p datadir.Paired) {
+func (tn *testNode) pairByFile(t *testing.T, p datadir.Paired) {
 	t.Helper()
-	if err := b.core.Change(longContext(t),
-		env.Change{Why: "a test", EndHolds: p.Anew, Apply: func(context.Context) error { return p.Write(b.core.Dir) }}); err != nil {
+	if err := tn.core.Change(longContext(t),
+		env.Change{Why: "a test", EndHolds: p.Anew, Apply: func(context.Context) error { return p.Write(tn.core.Dir) }}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -18,10 +18,10 @@ import (
 )
 
 // writeProcessFiles writes what a dead process leaves in dir, with a lease list of that process ID.
-func writeProcessFiles(t *testing.T, dir string, format int, life string, leases ...int64) {
+func writeProcessFiles(t *testing.T, dir string, format int, processID string, leases ...int64) {
 	t.Helper()
 	for name, content := range map[string]any{
-		"alive": datadir.Alive{Format: format, ProcessID: "one"}, "leases.json": datadir.LeaseList{Format: 1, Leases: leases, ProcessID: life},
+		"alive": datadir.Alive{Format: format, ProcessID: "one"}, "leases.json": datadir.LeaseList{Format: 1, Leases: leases, ProcessID: processID},
 	} {
 		b, err := json.Marshal(content)
 		if err == nil {

@@ -29,27 +29,27 @@ func newTestNodes(t *testing.T, names ...string) (all []*testNode) {
 	return all
 }
 
-func (b *testNode) invite(t *testing.T, opts ...InviteOptions) Invitation {
+func (tn *testNode) invite(t *testing.T, opts ...InviteOptions) Invitation {
 	t.Helper()
-	i, err := b.Invite(longContext(t), opts...)
+	i, err := tn.Invite(longContext(t), opts...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return i
 }
 
-func (b *testNode) accept(t *testing.T, code string) {
+func (tn *testNode) accept(t *testing.T, code string) {
 	t.Helper()
-	if err := b.Accept(longContext(t), code, AcceptOptions{GiveUpData: true}); err != nil {
+	if err := tn.Accept(longContext(t), code, AcceptOptions{GiveUpData: true}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (b *testNode) awaitRoles(t *testing.T, voters, learners int) {
+func (tn *testNode) awaitRoles(t *testing.T, voters, learners int) {
 	t.Helper()
-	b.await(t, "its members", func() bool {
+	tn.await(t, "its members", func() bool {
 		roles := map[string]int{}
-		for _, m := range b.Status().Members {
+		for _, m := range tn.Status().Members {
 			roles[m.Role]++
 		}
 		return roles["voter"] == voters && roles["learner"] == learners

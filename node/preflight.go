@@ -60,11 +60,11 @@ func checkNetwork(c *env.Config) error {
 		return err
 	}
 	listen := address.Listen(c.Listen, list.Addrs)
-	var kept bootstrap.Ports
+	var savedPorts bootstrap.Ports
 	if s, err := bootstrap.LoadState(c.DataDir); err == nil {
-		kept = s.Ports
+		savedPorts = s.Ports
 	}
-	opened, err := bootstrap.Bind(listen, c.Ports, kept)
+	opened, err := bootstrap.Bind(listen, c.Ports, savedPorts)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func checkNetwork(c *env.Config) error {
 	if err != nil && c.Discover != nil && len(list.Addrs) == 0 {
 		return nil // Discover may find the address, but is not called here
 	}
-	if err != nil && kept != (bootstrap.Ports{}) {
+	if err != nil && savedPorts != (bootstrap.Ports{}) {
 		return nil // Start continues with the address that the node had
 	}
 	return err

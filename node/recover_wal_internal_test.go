@@ -30,15 +30,15 @@ const (
 
 // corruptWAL writes the key "last", stops the node, and overwrites length bytes of the WAL from that write on. It
 // returns the revision of the write.
-func (b *testNode) corruptWAL(t *testing.T, length int) (revision int64) {
+func (tn *testNode) corruptWAL(t *testing.T, length int) (revision int64) {
 	t.Helper()
 	const value = "the last value"
-	b.put(t, "first", "v")
-	put, err := b.Etcd().Put(longContext(t), "last", value)
-	if err := errors.Join(err, b.Close()); err != nil {
+	tn.put(t, "first", "v")
+	put, err := tn.Etcd().Put(longContext(t), "last", value)
+	if err := errors.Join(err, tn.Close()); err != nil {
 		t.Fatal(err)
 	}
-	segment, err := os.OpenFile(filepath.Join(b.walDir(), "0000000000000000-0000000000000000.wal"), os.O_RDWR, 0)
+	segment, err := os.OpenFile(filepath.Join(tn.walDir(), "0000000000000000-0000000000000000.wal"), os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,17 +53,17 @@ func (b *testNode) corruptWAL(t *testing.T, length int) (revision int64) {
 	return put.Header.Revision
 }
 
-func (b *testNode) walDir() string { return memberdir.Dir{Data: b.core.Dir.Member()}.WAL() }
+func (tn *testNode) walDir() string { return memberdir.Dir{Data: tn.core.Dir.Member()}.WAL() }
 
 // checkSalvaged starts the node, and checks that it has the last write, and revisions far above the old one.
-func (b *testNode) checkSalvaged(t *testing.T, old int64) {
+func (tn *testNode) checkSalvaged(t *testing.T, old int64) {
 	t.Helper()
-	b.start(t)
-	got, err := b.Etcd().Get(longContext(t), "last")
+	tn.start(t)
+	got, err := tn.Etcd().Get(longContext(t), "last")
 	if err != nil || got.Count != 1 || got.Header.Revision < old+1<<20 {
 		t.Fatalf("after revision %d: %v, %v", old, got, err)
 	}
-	if kept := b.core.Dir.KeptNames(); len(kept) != 1 {
+	if kept := tn.core.Dir.KeptNames(); len(kept) != 1 {
 		t.Errorf("retained data: %v", kept)
 	}
 }
@@ -159,9 +159,9 @@ func TestCorruptWALAdvice(t *testing.T) {
 func TestPairWithCorruptWAL(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	boxes := newTestNodes(t, "a", "b")
-	a := boxes[0]
-	b := boxes[1]
+	nodes := newTestNodes(t, "a", "b")
+	a := nodes[0]
+	b := nodes[1]
 	b.accept(t, a.invite(t).Code)
 	b.awaitRoles(t, 1, 1)
 	b.await(t, "its membership", func() bool { return b.core.Cluster().Member.State().Member })

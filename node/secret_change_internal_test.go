@@ -63,9 +63,9 @@ func pairedNodes(t *testing.T, n int, configure func(i int, c *Config)) []*testN
 }
 
 // secretsOnDisk returns the fingerprints in paired.json.
-func (b *testNode) secretsOnDisk(t *testing.T) (shows, also string) {
+func (tn *testNode) secretsOnDisk(t *testing.T) (shows, also string) {
 	t.Helper()
-	p, err := b.core.Dir.ReadPaired()
+	p, err := tn.core.Dir.ReadPaired()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,15 +91,15 @@ func codeIn(err error) string {
 	return ""
 }
 
-func wantChanged(t *testing.T, done SecretChanged, err error, boxes ...*testNode) {
+func wantChanged(t *testing.T, done SecretChanged, err error, nodes ...*testNode) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(done.Machines) != len(boxes) {
+	if len(done.Machines) != len(nodes) {
 		t.Errorf("it changed %v", done.Machines)
 	}
-	for _, b := range boxes {
+	for _, b := range nodes {
 		if shows, also := b.secretsOnDisk(t); shows != done.Fingerprint || also != "" {
 			t.Errorf("%s has %s and %q, want only %s", b.cfg.Name, shows, also, done.Fingerprint)
 		}
@@ -116,13 +116,13 @@ func TestChangeSecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(release)
-	boxes := pairedNodes(t, 2, func(i int, c *Config) {
+	nodes := pairedNodes(t, 2, func(i int, c *Config) {
 		if i == 1 {
 			c.Apps = []App{{Name: "traefik", Port: port, Listen: "0.0.0.0"}}
 		}
 	})
-	a := boxes[0]
-	b := boxes[1]
+	a := nodes[0]
+	b := nodes[1]
 	ctx := longContext(t)
 	old, _ := a.secretsOnDisk(t)
 	held, err := a.Mutex("m").Lock(ctx)
@@ -197,10 +197,10 @@ func TestChangeSecret(t *testing.T) {
 func TestChangeSecretWithout(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	boxes := pairedNodes(t, 3, func(_ int, c *Config) {
+	nodes := pairedNodes(t, 3, func(_ int, c *Config) {
 		c.Timing = Timing{Tick: 50 * time.Millisecond, Election: time.Second}
 	})
-	a, b, c := boxes[0], boxes[1], boxes[2]
+	a, b, c := nodes[0], nodes[1], nodes[2]
 	a.put(t, "k", "v")
 	ctx, cancel := context.WithCancel(longContext(t))
 	defer cancel()
@@ -219,7 +219,7 @@ func TestChangeSecretWithout(t *testing.T) {
 	if !errors.Is(err, context.Canceled) || !errors.Is(err, ErrSecretChange) {
 		t.Fatalf("interrupted: %v", err)
 	}
-	for _, x := range boxes {
+	for _, x := range nodes {
 		x.put(t, "between", x.cfg.Name)
 	}
 	member := c.Status().Etcd.MemberID
@@ -257,8 +257,8 @@ func TestChangeSecretWithout(t *testing.T) {
 func TestChangeSecretByCode(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	boxes := pairedNodes(t, 2, nil)
-	a, b := boxes[0], boxes[1]
+	nodes := pairedNodes(t, 2, nil)
+	a, b := nodes[0], nodes[1]
 	ctx, cancel := context.WithCancel(longContext(t))
 	defer cancel()
 	_, err := b.ChangeSecret(ctx, ChangeSecretOptions{ByCode: true, Progress: func(s SecretStep) {
@@ -294,9 +294,9 @@ func TestChangeSecretKilled(t *testing.T) {
 	if !secretLong {
 		t.Skip("it takes a minute: QUORATE_LONG=1")
 	}
-	boxes := pairedNodes(t, 3, func(_ int, c *Config) { c.TTL = 5 * time.Second })
+	nodes := pairedNodes(t, 3, func(_ int, c *Config) { c.TTL = 5 * time.Second })
 	for steps := 1; steps < 9; steps++ {
-		caller, taken := boxes[steps%3], 0
+		caller, taken := nodes[steps%3], 0
 		_, err := changeSecret(t, caller.ChangeSecret, ChangeSecretOptions{Progress: func(SecretStep) {
 			taken++
 			if taken > steps {
@@ -307,8 +307,8 @@ func TestChangeSecretKilled(t *testing.T) {
 			t.Fatalf("killed after %d steps: %v", steps, err)
 		}
 		caller.start(t)
-		done, err := changeSecret(t, boxes[(steps+1)%3].ChangeSecret, ChangeSecretOptions{})
-		wantChanged(t, done, err, boxes...)
+		done, err := changeSecret(t, nodes[(steps+1)%3].ChangeSecret, ChangeSecretOptions{})
+		wantChanged(t, done, err, nodes...)
 	}
 }
 
@@ -318,20 +318,20 @@ func TestChangeSecretFive(t *testing.T) {
 	if !secretLong {
 		t.Skip("it takes a minute: QUORATE_LONG=1")
 	}
-	boxes := pairedNodes(t, 4, nil)
-	a, served := boxes[0], newTestNode(t, "e")
+	nodes := pairedNodes(t, 4, nil)
+	a, served := nodes[0], newTestNode(t, "e")
 	served.accept(t, a.invite(t).Link)
 	served.await(t, "a member that serves it", func() bool { return served.Status().ServedBy != "" })
-	boxes = append(boxes, served)
+	nodes = append(nodes, served)
 	done, err := changeSecret(t, served.ChangeSecret, ChangeSecretOptions{})
-	wantChanged(t, done, err, boxes...)
+	wantChanged(t, done, err, nodes...)
 	a.await(t, "all in gossip", func() bool {
 		all := a.Status().Members
 		return len(all) == 5 && all[4].Phase == bootstrap.Served && all[4].Gossip == "alive"
 	})
 	var off, on []*testNode
 	for _, m := range a.Status().Members {
-		if b := boxes[m.Name[0]-'a']; m.Role == "voter" {
+		if b := nodes[m.Name[0]-'a']; m.Role == "voter" {
 			on = append(on, b)
 		} else {
 			off = append(off, b)
@@ -352,7 +352,7 @@ func TestChangeSecretFive(t *testing.T) {
 		b.accept(t, on[0].invite(t).Link)
 	}
 	done.Machines = append(done.Machines, names...)
-	wantChanged(t, done, nil, boxes...)
+	wantChanged(t, done, nil, nodes...)
 }
 
 // TestChangeSecretGap measures five changes on three nodes with fsync, while each node writes without a pause:
@@ -362,8 +362,8 @@ func TestChangeSecretGap(t *testing.T) {
 	if !secretLong {
 		t.Skip("it measures: QUORATE_LONG=1")
 	}
-	boxes := pairedNodes(t, 3, func(_ int, c *Config) { c.EtcdConfig, c.TTL = nil, 0 })
-	held, err := boxes[0].Mutex("m").Lock(longContext(t))
+	nodes := pairedNodes(t, 3, func(_ int, c *Config) { c.EtcdConfig, c.TTL = nil, 0 })
+	held, err := nodes[0].Mutex("m").Lock(longContext(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -382,7 +382,7 @@ func TestChangeSecretGap(t *testing.T) {
 		)
 		ctx, stop := context.WithCancel(longContext(t))
 		began := time.Now()
-		for i, b := range boxes {
+		for i, b := range nodes {
 			writers.Go(func() {
 				for acks[i] = []time.Time{began}; ctx.Err() == nil; {
 					if _, err := b.Etcd().Put(ctx, b.cfg.Name, "v"); err == nil {
@@ -394,11 +394,11 @@ func TestChangeSecretGap(t *testing.T) {
 				acks[i] = append(acks[i], time.Now())
 			})
 		}
-		done, err := boxes[run%3].ChangeSecret(ctx)
+		done, err := nodes[run%3].ChangeSecret(ctx)
 		took := time.Since(began).Round(time.Millisecond)
 		stop()
 		writers.Wait()
-		wantChanged(t, done, err, boxes...)
+		wantChanged(t, done, err, nodes...)
 		all := slices.Concat(acks[:]...)
 		gap := longest(all)
 		t.Logf("took %v; longest gap %v in the cluster, %v for one box; %d writes; failed on each box: %v", took, gap,

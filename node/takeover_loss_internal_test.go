@@ -19,20 +19,20 @@ import (
 )
 
 // problem waits until the node shows a problem with that code, and returns it.
-func (b *testNode) problem(t *testing.T, code string) (p Problem) {
+func (tn *testNode) problem(t *testing.T, code string) (p Problem) {
 	t.Helper()
-	b.await(t, code, func() (ok bool) {
-		p, ok = byCode(b.Status().Problems)[code]
+	tn.await(t, code, func() (ok bool) {
+		p, ok = byCode(tn.Status().Problems)[code]
 		return ok
 	})
 	return p
 }
 
 // takeOverNow is TakeOver without the ten seconds of silence. Without names it returns the preview.
-func (b *testNode) takeOverNow(t *testing.T, lost ...string) (r TakeOverReport) {
+func (tn *testNode) takeOverNow(t *testing.T, lost ...string) (r TakeOverReport) {
 	t.Helper()
-	b.await(t, "the take-over", func() bool {
-		r, _ = b.TakeOverAtOnce(longContext(t), lost...)
+	tn.await(t, "the take-over", func() bool {
+		r, _ = tn.TakeOverAtOnce(longContext(t), lost...)
 		return r.Lost != nil
 	})
 	return r
@@ -42,9 +42,9 @@ func (b *testNode) takeOverNow(t *testing.T, lost ...string) (r TakeOverReport) 
 func TestLostNodeAfterNewSecret(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	boxes := pairedNodes(t, 2, nil)
-	a := boxes[0]
-	b := boxes[1]
+	nodes := pairedNodes(t, 2, nil)
+	a := nodes[0]
+	b := nodes[1]
 	ctx := longContext(t)
 	a.put(t, "k", "shared")
 	shared := a.core.Member().Revision() // the voter does not wait for its copy
@@ -104,8 +104,8 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 func TestLostNodeReturnsAsProxy(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	boxes := pairedNodes(t, 2, nil)
-	a, b := boxes[0], boxes[1]
+	nodes := pairedNodes(t, 2, nil)
+	a, b := nodes[0], nodes[1]
 	b.put(t, "k", "shared")
 	b.Close()
 	a.put(t, "k", "only on a")
@@ -132,8 +132,8 @@ func TestLostNodeReturnsAsProxy(t *testing.T) {
 func TestExcludedLearner(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	boxes := pairedNodes(t, 2, nil)
-	a, b := boxes[0], boxes[1]
+	nodes := pairedNodes(t, 2, nil)
+	a, b := nodes[0], nodes[1]
 	b.put(t, "k", "before")
 	_, conf, err := b.core.Identity.TLSConfigs()
 	if err != nil {
