@@ -15,17 +15,17 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-func (w *witness) countInLog(text string) int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return strings.Count(w.log, text)
+func (rec *eventRecorder) countInLog(text string) int {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	return strings.Count(rec.log, text)
 }
 
 func onlyError[T any](_ T, err error) error { return err }
 
 func TestPointerMarshalerKeepsValue(t *testing.T) {
 	type refund struct{ Cents big.Int }
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		sent := refund{*big.NewInt(4200)}
 		q := recipes.NewQueue[refund](w.any, "r")
 		must(q.Enqueue(w.ctx, sent))
@@ -44,8 +44,8 @@ func TestPointerMarshalerKeepsValue(t *testing.T) {
 }
 
 func TestLostArgumentsAreLogged(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
-		var saw witness
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		var saw eventRecorder
 		c, _ := w.process(saw.options(t))
 		q := recipes.NewQueue[int](c, "q", recipes.QueueOptions{})
 		must(q.Enqueue(w.ctx, 1, recipes.ItemOptions{}, recipes.ItemOptions{}))
@@ -62,7 +62,7 @@ func TestLostArgumentsAreLogged(t *testing.T) {
 }
 
 func TestNegativeDelayMeansNow(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "q")
 		must(q.Enqueue(w.ctx, 1))
 		must(q.Enqueue(w.ctx, 2, recipes.ItemOptions{Delay: -time.Hour}))
@@ -73,7 +73,7 @@ func TestNegativeDelayMeansNow(t *testing.T) {
 }
 
 func TestCancellationWithCauseMatchesCanceled(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "q")
 		topic := recipes.NewTopic[int](c, "t")
@@ -110,7 +110,7 @@ func TestCancellationWithCauseMatchesCanceled(t *testing.T) {
 }
 
 func TestRecoverPanicsCoversReturnedError(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var typedNil *fs.PathError
 		results := []error{typedNil, fmt.Errorf("open: %w", typedNil), errors.Join(recipes.RetryAfter(time.Hour), typedNil)}
 		q := recipes.NewQueue[int](w.any, "q", recipes.QueueOptions{RecoverPanics: true, MaxAttempts: 1})

@@ -19,33 +19,33 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A shutDoor refuses claims or leases as an overloaded member does.
-type shutDoor struct {
+// A overloadedServer refuses claims or leases as an overloaded member does.
+type overloadedServer struct {
 	pb.KVClient
 	pb.LeaseClient
 	claims, leases atomic.Bool
 	withdrawals    atomic.Int64
 }
 
-func (d *shutDoor) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
+func (s *overloadedServer) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
 	if len(in.Success) > 0 && in.Success[0].GetRequestDeleteRange() != nil {
-		d.withdrawals.Add(1)
-	} else if d.claims.Load() {
+		s.withdrawals.Add(1)
+	} else if s.claims.Load() {
 		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	return d.KVClient.Txn(ctx, in, o...)
+	return s.KVClient.Txn(ctx, in, o...)
 }
 
-func (d *shutDoor) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
-	if d.leases.Load() {
+func (s *overloadedServer) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
+	if s.leases.Load() {
 		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	return d.LeaseClient.LeaseGrant(ctx, in, o...)
+	return s.LeaseClient.LeaseGrant(ctx, in, o...)
 }
 
-func TestLocksAtAShutDoor(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
-		var d shutDoor
+func TestLocksOnOverloadedServer(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		var d overloadedServer
 		c := must(recipes.New(w.m.NewClient(embed.Seam{
 			KV:    func(k pb.KVClient) pb.KVClient { d.KVClient = k; return &d },
 			Lease: func(l pb.LeaseClient) pb.LeaseClient { d.LeaseClient = l; return &d },
@@ -83,13 +83,13 @@ func TestLocksAtAShutDoor(t *testing.T) {
 }
 
 // A flood of tries is refused before it costs the process a read or a watch.
-func TestFloodOfTries(t *testing.T) {
-	t.Run("one client", func(t *testing.T) { floodOfTries(t, false) })
-	t.Run("new clients", func(t *testing.T) { floodOfTries(t, true) })
+func TestTryLockFlood(t *testing.T) {
+	t.Run("one client", func(t *testing.T) { testTryLockFlood(t, false) })
+	t.Run("new clients", func(t *testing.T) { testTryLockFlood(t, true) })
 }
 
-func floodOfTries(t *testing.T, eachNew bool) {
-	virtually(t, func(t *testing.T, w *world) {
+func testTryLockFlood(t *testing.T, eachNew bool) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		kv := &slowReads{turn: make(chan struct{}, 1)}
 		c := must(recipes.New(w.m.NewClient(embed.Seam{KV: func(k pb.KVClient) pb.KVClient { kv.KVClient = k; return kv }}), recipes.Options{CloseEtcd: true}))
 		defer c.Close(w.ctx)
@@ -136,10 +136,10 @@ func (k *slowReads) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.Ca
 }
 
 // A member without a majority still gives its last state, also if it is slow to do so.
-func TestCopyFromASlowMember(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestCachePreloadsFromSlowMember(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		must(w.any.Etcd().Put(w.ctx, "a/k", "v"))
-		c := must(recipes.New(w.m.NewClient(embed.Seam{KV: func(k pb.KVClient) pb.KVClient { return slowAndAlone{k} }}), recipes.Options{CloseEtcd: true}))
+		c := must(recipes.New(w.m.NewClient(embed.Seam{KV: func(k pb.KVClient) pb.KVClient { return slowIsolatedKV{k} }}), recipes.Options{CloseEtcd: true}))
 		defer c.Close(w.ctx)
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
@@ -153,10 +153,10 @@ func TestCopyFromASlowMember(t *testing.T) {
 	})
 }
 
-// slowAndAlone answers only the reads that need no majority, each after 0.6 s.
-type slowAndAlone struct{ pb.KVClient }
+// slowIsolatedKV answers only the reads that need no majority, each after 0.6 s.
+type slowIsolatedKV struct{ pb.KVClient }
 
-func (k slowAndAlone) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+func (k slowIsolatedKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
 	if !wait.Sleep(ctx, 600*time.Millisecond) || !in.Serializable {
 		return nil, context.DeadlineExceeded
 	}

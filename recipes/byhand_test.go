@@ -10,15 +10,15 @@ import (
 
 // An item that somebody mends by hand, with etcdctl say, is delivered as it is then. It
 // was longer before, and everybody who consumes has a copy.
-func TestItemMendedByHand(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestItemEditedByHand(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[string](c, "a")
 		must(q.Enqueue(w.ctx, "first"))
 		own := must(q.Receive(w.ctx, 1))[0].Guard() // the copy follows from here on
 		check(t, q.Pause(w.ctx))
 		must(q.Enqueue(w.ctx, strings.Repeat("x", 500)))
-		for _, key := range under(t, w.m.Client(), queueKeys+"a/q/i/") {
+		for _, key := range keysUnder(t, w.m.Client(), queueKeys+"a/q/i/") {
 			if key != string(own.KeyBytes()) {
 				must(w.m.Client().Put(w.ctx, key, "{\"v\":1}\n{}\n\"mended\""))
 			}
@@ -33,7 +33,7 @@ func TestItemMendedByHand(t *testing.T) {
 // Keys that somebody has put under a name that is not escaped as it should be belong to
 // nobody, and keep nobody from seeing the others.
 func TestNamesWrittenByHand(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		must(c.Register(w.ctx, recipes.Instance{Service: "mail", Addr: "10.0.0.1:80"}))
 		must(recipes.NewQueue[int](c, "jobs").Enqueue(w.ctx, 0))
@@ -51,11 +51,11 @@ func TestNamesWrittenByHand(t *testing.T) {
 
 // A registration that somebody writes over by hand is as it was declared again, and goes
 // with its process: etcdctl put takes a key off its lease.
-func TestRegistrationWrittenOverByHand(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestRegistrationOverwrittenByHand(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 2 * time.Second})
 		must(c.Register(w.ctx, mail("a")))
-		key := under(t, w.m.Client(), mailKeys)[0]
+		key := keysUnder(t, w.m.Client(), mailKeys)[0]
 		must(w.m.Client().Put(w.ctx, key, `{"addr":"10.9.9.9:1","v":1}`))
 		time.Sleep(time.Second)
 		if list, _ := w.any.Service("mail").List(); len(list) != 1 || list[0].Addr != mail("a").Addr {
@@ -63,7 +63,7 @@ func TestRegistrationWrittenOverByHand(t *testing.T) {
 		}
 		f.set(func(f *faults) { f.cut = true })
 		time.Sleep(5 * time.Second)
-		if ks := under(t, w.m.Client(), mailKeys); len(ks) != 0 {
+		if ks := keysUnder(t, w.m.Client(), mailKeys); len(ks) != 0 {
 			t.Errorf("its process is dead, and it is still there: %v", ks)
 		}
 	})

@@ -14,9 +14,9 @@ import (
 // process. It is for the packages of this module, such as vip.
 func (c *Client) Alert() *observe.Alert { return c.observer.Alert() }
 
-// alertRefusal shows a problem while the refused version is the newest, until stop is called or the client is
+// alertRejection shows a problem while the refused version is the newest, until stop is called or the client is
 // closed. It watches the setting itself, since the program may not read the next version for days.
-func (c *Client) alertRefusal(name string, refused Applied) (stop func()) {
+func (c *Client) alertRejection(name string, refused Applied) (stop func()) {
 	ctx, stop := context.WithCancel(c.engine.Open)
 	c.engine.Go(func() {
 		alert := c.Alert()

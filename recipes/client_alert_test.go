@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// alertsAfter lets time pass, and then demands these codes, with spaces between.
-func alertsAfter(t *testing.T, m *observe.Meter, d time.Duration, when, want string) {
+// wantAlertsAfter lets time pass, and then demands these codes, with spaces between.
+func wantAlertsAfter(t *testing.T, m *observe.Meter, d time.Duration, when, want string) {
 	t.Helper()
 	time.Sleep(d)
 	var codes []string
@@ -30,7 +30,7 @@ func alertsAfter(t *testing.T, m *observe.Meter, d time.Duration, when, want str
 }
 
 func TestAlertOfRefusedSetting(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		m := new(observe.Meter)
 		c, _ := w.process(recipes.Options{Meter: m})
 		person, _ := w.process(recipes.Options{})
@@ -40,25 +40,25 @@ func TestAlertOfRefusedSetting(t *testing.T) {
 			must(written.Set(w.ctx, 20261231))
 			time.Sleep(time.Second)
 			password.Load()
-			alertsAfter(t, m, 3*time.Minute, "a number for a text", "setting-refused")
+			wantAlertsAfter(t, m, 3*time.Minute, "a number for a text", "setting-refused")
 		}
 		refuse()
 		if err := written.MarkSecret(w.ctx, true); err != nil {
 			t.Fatal(err)
 		}
-		alertsAfter(t, m, time.Second, "as a secret", "setting-refused")
+		wantAlertsAfter(t, m, time.Second, "as a secret", "setting-refused")
 		if why := m.Alerts()[0].Why; strings.Contains(why, "number") {
 			t.Errorf("the cause may quote the secret: %s", why)
 		}
 		must(written.Set(w.ctx, "tulip"))
-		alertsAfter(t, m, time.Second, "a version that the program has not read", "")
+		wantAlertsAfter(t, m, time.Second, "a version that the program has not read", "")
 		refuse()
 		c.Close(w.ctx)
-		alertsAfter(t, m, 0, "after Close", "")
+		wantAlertsAfter(t, m, 0, "after Close", "")
 	})
 }
 
-func TestAlertOfStandingQueue(t *testing.T) {
+func TestStalledQueueAlert(t *testing.T) {
 	type queue = *recipes.Queue[time.Duration]
 	const forEver = 1000 * time.Hour
 	for name, tt := range map[string]struct {
@@ -82,7 +82,7 @@ func TestAlertOfStandingQueue(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				m := new(observe.Meter)
 				ctx, cancel := context.WithCancel(w.ctx)
 				var consumers sync.WaitGroup
@@ -109,7 +109,7 @@ func TestAlertOfStandingQueue(t *testing.T) {
 				for range 19 - tt.fewer {
 					must(q.Enqueue(ctx, time.Second/10))
 				}
-				alertsAfter(t, m, 90*time.Second, "while it is idle", "")
+				wantAlertsAfter(t, m, 90*time.Second, "while it is idle", "")
 				must(q.Enqueue(ctx, forEver))
 				must(q.Enqueue(ctx, 0))
 				time.Sleep(time.Second)
@@ -117,21 +117,21 @@ func TestAlertOfStandingQueue(t *testing.T) {
 					tt.then(w, q, func() { consume() })
 				}
 				if tt.after == 0 {
-					alertsAfter(t, m, 110*time.Second, "after a long time", "")
+					wantAlertsAfter(t, m, 110*time.Second, "after a long time", "")
 					return
 				}
-				alertsAfter(t, m, tt.after-3*time.Second, "just before", "")
-				alertsAfter(t, m, 6*time.Second, "just after", "queue-stands")
+				wantAlertsAfter(t, m, tt.after-3*time.Second, "just before", "")
+				wantAlertsAfter(t, m, 6*time.Second, "just after", "queue-stands")
 				close(mended)
-				alertsAfter(t, m, time.Second, "once it goes on", "")
+				wantAlertsAfter(t, m, time.Second, "once it goes on", "")
 			})
 		})
 	}
 }
 
 // The first process learns the pace. It is stopped, the second one dies, and each hangs at the same item.
-func TestStandingQueueAfterRestart(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestStalledQueueAfterRestart(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		jobs := make([]time.Duration, 20)
 		jobs[0] = 9 * time.Second
 		q := recipes.NewQueue[time.Duration](w.any, "readings")
@@ -150,8 +150,8 @@ func TestStandingQueueAfterRestart(t *testing.T) {
 					return ctx.Err()
 				})
 			})
-			alertsAfter(t, m, 85*time.Second, "before ten times the longest job", "")
-			alertsAfter(t, m, 25*time.Second, "after that", "queue-stands")
+			wantAlertsAfter(t, m, 85*time.Second, "before ten times the longest job", "")
+			wantAlertsAfter(t, m, 25*time.Second, "after that", "queue-stands")
 			f.set(func(f *faults) { f.cut = dies })
 		}
 		run(false)
@@ -162,7 +162,7 @@ func TestStandingQueueAfterRestart(t *testing.T) {
 
 func TestAlertOfFlappingLeader(t *testing.T) {
 	for _, result := range []error{nil, errors.New("the port is taken")} {
-		virtually(t, func(t *testing.T, w *world) {
+		inVirtualTime(t, func(t *testing.T, w *world) {
 			m := new(observe.Meter)
 			ctx, cancel := context.WithCancel(w.ctx)
 			var candidates sync.WaitGroup
@@ -182,21 +182,21 @@ func TestAlertOfFlappingLeader(t *testing.T) {
 			}
 			const short = 900 * time.Millisecond
 			lasts := stand(short)
-			alertsAfter(t, m, 29*time.Second, "at first", "")
-			alertsAfter(t, m, 35*time.Second, "after short terms", "leader-flaps")
+			wantAlertsAfter(t, m, 29*time.Second, "at first", "")
+			wantAlertsAfter(t, m, 35*time.Second, "after short terms", "leader-flaps")
 			lasts.Store(int64(1100 * time.Millisecond))
-			alertsAfter(t, m, 35*time.Second, "after a longer term", "")
+			wantAlertsAfter(t, m, 35*time.Second, "after a longer term", "")
 			lasts.Store(int64(short))
-			alertsAfter(t, m, 100*time.Second, "after short terms again", "leader-flaps")
+			wantAlertsAfter(t, m, 100*time.Second, "after short terms again", "leader-flaps")
 			stand(time.Hour)
-			alertsAfter(t, m, 45*time.Second, "while another leads", "")
+			wantAlertsAfter(t, m, 45*time.Second, "while another leads", "")
 		})
 	}
 }
 
 func TestAlertOfStuckSubscriber(t *testing.T) {
 	for _, value := range []any{1, "not a number"} {
-		virtually(t, func(t *testing.T, w *world) {
+		inVirtualTime(t, func(t *testing.T, w *world) {
 			m := new(observe.Meter)
 			c, _ := w.process(recipes.Options{Meter: m})
 			topic := recipes.NewTopic[any](w.any, "a")
@@ -208,17 +208,17 @@ func TestAlertOfStuckSubscriber(t *testing.T) {
 				}
 				return nil
 			}, recipes.SubscribeOptions{RetryUndecodable: true})
-			alertsAfter(t, m, 20*time.Second, "a brief failure", "")
-			alertsAfter(t, m, 20*time.Second, "a lasting failure", "subscriber-stuck")
+			wantAlertsAfter(t, m, 20*time.Second, "a brief failure", "")
+			wantAlertsAfter(t, m, 20*time.Second, "a lasting failure", "subscriber-stuck")
 			go topic.Subscribe(w.ctx, "s", func(context.Context, *recipes.Message[any]) error { return nil })
-			alertsAfter(t, m, 35*time.Second, "after this process or another has handled it", "")
+			wantAlertsAfter(t, m, 35*time.Second, "after this process or another has handled it", "")
 		})
 	}
 }
 
 // The failures of a schedule add up across processes, and a run past its time limit is one of them.
 func TestAlertOfFailingSchedule(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		m := new(observe.Meter)
 		var runs atomic.Int64
 		unblock := make(chan struct{})
@@ -244,18 +244,18 @@ func TestAlertOfFailingSchedule(t *testing.T) {
 		hung := new(observe.Meter)
 		f := start(hung)
 		trigger()
-		alertsAfter(t, hung, 12*time.Second, "a job that ignores its context", "schedule-overrun")
+		wantAlertsAfter(t, hung, 12*time.Second, "a job that ignores its context", "schedule-overrun")
 		f.set(func(f *faults) { f.cut = true })
 		start(m)
 		trigger()
-		alertsAfter(t, m, 10*time.Second, "two failures", "")
+		wantAlertsAfter(t, m, 10*time.Second, "two failures", "")
 		info := must(schedule.List(w.ctx, w.any))[0]
-		if runs.Load() != 2 || info.Failures != 2 || !strings.Contains(info.Error, "time limit") || len(under(t, w.m.Client(), "acked")) > 0 {
+		if runs.Load() != 2 || info.Failures != 2 || !strings.Contains(info.Error, "time limit") || len(keysUnder(t, w.m.Client(), "acked")) > 0 {
 			t.Errorf("after %d runs: %+v", runs.Load(), info)
 		}
 		trigger()
-		alertsAfter(t, m, time.Second, "three failures", "schedule-failing")
+		wantAlertsAfter(t, m, time.Second, "three failures", "schedule-failing")
 		trigger()
-		alertsAfter(t, m, time.Second, "a success", "")
+		wantAlertsAfter(t, m, time.Second, "a success", "")
 	})
 }

@@ -30,7 +30,7 @@ func (c *Client) enterCallback(h *Held) bool {
 	if c.isClosing {
 		return false
 	}
-	c.callbacks[h.s.ID]++
+	c.callbacks[h.session.ID]++
 	h.inCallback, h.counted = true, true
 	return true
 }
@@ -49,11 +49,11 @@ func (c *Client) leaveCallback(ctx context.Context, h *Held) error {
 	return nil // released, or soon will be
 }
 
-// handBack starts the release of h. If Close has ended h before, the claim still exists, and is withdrawn now.
-func (c *Client) handBack(h *Held) error {
-	_, err := h.giveBack()
-	if errors.Is(err, ErrClosed) && !h.s.RanOut() {
-		h.cl.Withdraw()
+// releaseAfterUse starts the release of h. If Close has ended h before, the claim still exists, and is withdrawn now.
+func (c *Client) releaseAfterUse(h *Held) error {
+	_, err := h.releaseAsync()
+	if errors.Is(err, ErrClosed) && !h.session.Expired() {
+		h.claim.Withdraw()
 	}
 	return err
 }
@@ -72,7 +72,7 @@ func (c *Client) enterReceiver(h *Held) bool {
 }
 
 func (c *Client) leaveReceiver(h *Held) {
-	_ = c.handBack(h) // a loss does not matter any more
+	_ = c.releaseAfterUse(h) // a loss does not matter any more
 	c.receivers.Done()
 }
 
@@ -87,14 +87,14 @@ func (c *Client) waitReceivers() {
 }
 
 func (c *Client) endCallback(h *Held) error {
-	err := c.handBack(h)
+	err := c.releaseAfterUse(h)
 	c.mu.Lock()
-	c.callbacks[h.s.ID]--
-	if c.callbacks[h.s.ID] == 0 {
-		delete(c.callbacks, h.s.ID)
+	c.callbacks[h.session.ID]--
+	if c.callbacks[h.session.ID] == 0 {
+		delete(c.callbacks, h.session.ID)
 	}
 	h.inCallback = false
-	c.back.Broadcast()
+	c.callbackDone.Broadcast()
 	c.mu.Unlock()
 	select {
 	case c.returned <- struct{}{}:
@@ -103,8 +103,8 @@ func (c *Client) endCallback(h *Held) error {
 	return err
 }
 
-// running returns how many callbacks run.
-func (c *Client) running() (n int) {
+// runningCallbacks returns how many callbacks run.
+func (c *Client) runningCallbacks() (n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, k := range c.callbacks {
@@ -134,14 +134,14 @@ func (c *Client) Close(ctx context.Context) error {
 		}
 	}
 	c.isClosing = true
-	c.engine.Shut()
+	c.engine.BeginClose()
 	c.mu.Unlock()
-	c.takeBack()
+	c.revokeAllHeld()
 	c.ops.Wait()
-	c.takeBack() // what was granted meanwhile
+	c.revokeAllHeld() // what was granted meanwhile
 	err := c.waitCallbacks(ctx)
 	c.waitReceivers()
-	c.engine.Close(c.busy)
+	c.engine.Close(c.isLeaseInUse)
 	if c.opt.CloseEtcd {
 		if closeErr := c.closeEtcd(); closeErr != nil {
 			err = errors.Join(err, closeErr)
@@ -152,40 +152,40 @@ func (c *Client) Close(ctx context.Context) error {
 	return err
 }
 
-// takeBack ends every Held of the client. The claims are withdrawn now, or after their callbacks.
-func (c *Client) takeBack() {
+// revokeAllHeld ends every Held of the client. The claims are withdrawn now, or after their callbacks.
+func (c *Client) revokeAllHeld() {
 	c.mu.Lock()
-	var mine []*Held
+	var held []*Held
 	for h := range c.held {
-		mine = append(mine, h)
+		held = append(held, h)
 	}
 	c.mu.Unlock()
-	for _, h := range mine {
-		ranOut := h.s.RanOut() // even if h has not been told yet: a lost lock is not given back
+	for _, h := range held {
+		expired := h.session.Expired() // even if h has not been told yet: a lost lock is not given back
 		if !h.lose(ErrClosed) {
 			continue
 		}
 		defer h.report(ErrClosed)
-		if ranOut {
+		if expired {
 			continue
 		}
-		told := h.deadlineWasRead()
+		deadlineRead := h.deadlineWasRead()
 		c.mu.Lock()
 		wait := h.inCallback
-		if !wait && told {
+		if !wait && deadlineRead {
 			wait = true
-			c.kept[h.s.ID] = true
+			c.retainedLeases[h.session.ID] = true
 		}
 		c.mu.Unlock()
 		if !wait {
-			h.cl.Withdraw()
+			h.claim.Withdraw()
 		}
 	}
 }
 
 func (c *Client) waitCallbacks(ctx context.Context) error {
 	for {
-		n := c.running()
+		n := c.runningCallbacks()
 		if n == 0 {
 			return nil
 		}
@@ -197,82 +197,82 @@ func (c *Client) waitCallbacks(ctx context.Context) error {
 	}
 }
 
-// busy reports whether a lease must not end yet: a callback runs under it, or somebody was told
+// isLeaseInUse reports whether a lease must not end yet: a callback runs under it, or somebody was told
 // its deadline.
-func (c *Client) busy(id clientv3.LeaseID) bool {
+func (c *Client) isLeaseInUse(id clientv3.LeaseID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.callbacks[id] > 0 || c.kept[id]
+	return c.callbacks[id] > 0 || c.retainedLeases[id]
 }
 
-// draining is what a client needs for Options.Drain.
-type draining struct {
-	begun context.Context // ends with the first call of Drain
-	begin context.CancelFunc
+// drainState is what a client needs for Options.Drain.
+type drainState struct {
+	ctx    context.Context // ends with the first call of Drain
+	cancel context.CancelFunc
 
-	mu    sync.Mutex
-	until time.Time // when the time of the handlers is over
-	calls int       // of Consume and Subscribe
-	left  wait.Notifier
+	mu       sync.Mutex
+	deadline time.Time // when the time of the handlers is over
+	calls    int       // of Consume and Subscribe
+	changes  wait.Notifier
 }
 
 // Drain is the first step of Close. Consume and Subscribe begin no more handlers, and return ErrClosed
 // once the running ones have returned. Drain waits for that until Options.Drain has passed or ctx
 // ends. All other calls go on working. Without Options.Drain it does nothing.
 func (c *Client) Drain(ctx context.Context) {
-	d := &c.draining
+	d := &c.drain
 	d.mu.Lock()
-	if d.until.IsZero() {
-		d.until = time.Now().Add(c.opt.Drain)
+	if d.deadline.IsZero() {
+		d.deadline = time.Now().Add(c.opt.Drain)
 	}
-	ctx, cancel := context.WithDeadline(ctx, d.until)
+	ctx, cancel := context.WithDeadline(ctx, d.deadline)
 	defer cancel()
 	d.mu.Unlock()
-	d.begin()
+	d.cancel()
 	_ = wait.Until(ctx, func() (bool, <-chan struct{}, error) { // Close deals with handlers that still run
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		return d.calls == 0, d.left.Changed(), nil
+		return d.calls == 0, d.changes.Changed(), nil
 	})
 }
 
-// drained splits the context of a Consume or Subscribe. Handlers begin until taking ends, and run
+// drainContexts splits the context of a Consume or Subscribe. Handlers begin until taking ends, and run
 // until working ends, which is Options.Drain later. The caller must call done.
-func (c *Client) drained(ctx context.Context) (taking, working context.Context, done func()) {
+func (c *Client) drainContexts(ctx context.Context) (acceptCtx, handlerCtx context.Context, done func()) {
 	if c.opt.Drain <= 0 {
 		return ctx, ctx, func() {}
 	}
-	d := &c.draining
-	d.count(1)
-	taking, stop := context.WithCancelCause(ctx)
-	working, halt := context.WithCancelCause(context.WithoutCancel(ctx))
+	d := &c.drain
+	d.addCalls(1)
+	acceptCtx, stop := context.WithCancelCause(ctx)
+	handlerCtx, cancelHandlers := context.WithCancelCause(context.WithoutCancel(ctx))
 	closed := func() { stop(session.ClosedError()) }
-	if d.begun.Err() != nil {
+	if d.ctx.Err() != nil {
 		closed()
 	}
 	var timing sync.WaitGroup
 	timing.Go(func() {
 		select {
-		case <-taking.Done():
-		case <-d.begun.Done():
+		case <-acceptCtx.Done():
+		case <-d.ctx.Done():
 			closed()
 		}
-		wait.Sleep(working, c.opt.Drain)
-		halt(context.Cause(taking))
+		wait.Sleep(handlerCtx, c.opt.Drain)
+		cancelHandlers(context.Cause(acceptCtx))
 	})
-	return taking, working, func() {
+	return acceptCtx, handlerCtx, func() {
 		stop(nil)
-		halt(nil)
+		cancelHandlers(nil)
 		timing.Wait()
-		d.count(-1)
+		d.addCalls(-1)
 	}
 }
 
-func (d *draining) count(n int) {
+func (d *drainState) addCalls(n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.calls += n
-	d.left.Broadcast()
+	d.changes.Broadcast()
 }
 
 // Rest releases everything that this client holds, so that others need not wait for a TTL. Use it
@@ -284,28 +284,28 @@ func (d *draining) count(n int) {
 // Rest returns once everything is released. If ctx ends first, the release continues in the
 // background.
 func (c *Client) Rest(ctx context.Context) error {
-	c.engine.Rest()
-	if err := c.engine.Given(ctx); err != nil {
+	c.engine.Suspend()
+	if err := c.engine.WaitReleased(ctx); err != nil {
 		return fmt.Errorf("release what is held: %w", err)
 	}
 	return nil
 }
 
 // Resume ends Rest: calls that wait go on.
-func (c *Client) Resume() { c.engine.Wake() }
+func (c *Client) Resume() { c.engine.Resume() }
 
-// allReturned waits until no callback runs under that lease, and says whether it may end
+// waitLeaseCallbacks waits until no callback runs under that lease, and says whether it may end
 // early then.
-func (c *Client) allReturned(ctx context.Context, id clientv3.LeaseID) bool {
+func (c *Client) waitLeaseCallbacks(ctx context.Context, id clientv3.LeaseID) bool {
 	for {
 		c.mu.Lock()
-		n, kept, moved := c.callbacks[id], c.kept[id], c.back.Changed()
+		n, retained, changed := c.callbacks[id], c.retainedLeases[id], c.callbackDone.Changed()
 		c.mu.Unlock()
 		if n == 0 {
-			return !kept
+			return !retained
 		}
 		select {
-		case <-moved:
+		case <-changed:
 		case <-ctx.Done():
 			return false
 		}
@@ -318,8 +318,8 @@ func (c *Client) allReturned(ctx context.Context, id clientv3.LeaseID) bool {
 // stays until the callback has returned, as after any other end. Locks are no roles: their work may need no write.
 
 const (
-	giveWayEvery = 5 * time.Second
-	giveWayAfter = 3 // refusals in a row, which leaves other members ten seconds to take over the process
+	diskCheckInterval = 5 * time.Second
+	stepDownThreshold = 3 // refusals in a row, which leaves other members ten seconds to take over the process
 )
 
 // A role is a name of a kind.
@@ -328,64 +328,64 @@ type role struct {
 	name string
 }
 
-func (h *Held) role() (r role, is bool) {
+func (h *Held) role() (r role, ok bool) {
 	r = role{h.req.kind, h.req.name}
 	return r, r.kind == session.Election || r.kind == session.Queue || r.kind == session.Condition || (r.kind == session.Lock && strings.HasPrefix(r.name, "topic/"))
 }
 
-// giveWay gives up the roles that this process cannot fill, until the client closes.
-func (c *Client) giveWay() {
+// stepDownOnFullDisk gives up the roles that this process cannot fill, until the client closes.
+func (c *Client) stepDownOnFullDisk() {
 	// If all disks are full, a role would move for ever. So it is given up once while the disk is full.
-	given := map[role]bool{}
+	steppedDown := map[role]bool{}
 	refusals := map[bool]int{} // in a row, by whether the write may use the reserve
-	for wait.Sleep(c.engine.Open, giveWayEvery) {
-		wanted := c.wantedRoles()
-		if len(wanted)+len(given) == 0 || !c.diskRefuses(false) {
-			clear(given)
+	for wait.Sleep(c.engine.Open, diskCheckInterval) {
+		wanted := c.contendedRoles()
+		if len(wanted)+len(steppedDown) == 0 || !c.isDiskFull(false) {
+			clear(steppedDown)
 			clear(refusals)
 			continue
 		}
 		refusals[false]++
 		refusals[true]++
-		if !c.diskRefuses(true) {
+		if !c.isDiskFull(true) {
 			refusals[true] = 0
 		}
 		var ended []role
 		for _, h := range wanted {
 			// Subscribers and consumers work on with the reserve. What a leader writes is not known.
-			if r, _ := h.role(); !given[r] && refusals[r.kind != session.Election] >= giveWayAfter {
+			if r, _ := h.role(); !steppedDown[r] && refusals[r.kind != session.Election] >= stepDownThreshold {
 				c.engine.Log.Warn("this node cannot write, so another machine takes over", r.kind.Noun, r.name)
-				h.cancel(fmt.Errorf("%s fails over to another machine: %w: %w", h.req.what(), ErrLost, ErrDiskFull))
+				h.cancel(fmt.Errorf("%s fails over to another machine: %w: %w", h.req.describe(), ErrLost, ErrDiskFull))
 				ended = append(ended, r)
 			}
 		}
 		for _, r := range ended {
-			given[r] = true
+			steppedDown[r] = true
 		}
 	}
 }
 
-// wantedRoles returns the roles that run in a callback here, and for which another machine is waiting.
-func (c *Client) wantedRoles() []*Held {
+// contendedRoles returns the roles that run in a callback here, and for which another machine is waiting.
+func (c *Client) contendedRoles() []*Held {
 	c.mu.Lock()
 	roles := slices.DeleteFunc(slices.Collect(maps.Keys(c.held)), func(h *Held) bool {
-		_, is := h.role()
-		return !is || !h.inCallback
+		_, ok := h.role()
+		return !ok || !h.inCallback
 	})
 	c.mu.Unlock()
 	own := c.Node()
 	return slices.DeleteFunc(roles, func(h *Held) bool {
 		wanted := false
-		h.cl.WaitQueue.Look(func(order []session.Entry, _ session.Limit) {
+		h.claim.WaitQueue.Inspect(func(order []session.Entry, _ session.Limit) {
 			wanted = slices.ContainsFunc(order, func(e session.Entry) bool { return e.Value.Node != "" && e.Value.Node != own })
 		})
 		return !wanted
 	})
 }
 
-// diskRefuses reports whether a write would be refused for lack of disk space. It writes nothing: a
+// isDiskFull reports whether a write would be refused for lack of disk space. It writes nothing: a
 // member looks at its disk first, and then refuses the empty key before its log.
-func (c *Client) diskRefuses(reserve bool) bool {
+func (c *Client) isDiskFull(reserve bool) bool {
 	ctx, cancel := context.WithTimeout(c.engine.Open, session.QuorumCheckTimeout)
 	defer cancel()
 	if reserve {

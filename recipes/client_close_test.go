@@ -14,7 +14,7 @@ import (
 )
 
 func TestCloseWhileHoldingAndWaiting(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{TTL: ttl})
 		other, _ := w.process(recipes.Options{TTL: ttl})
 		h := must(c.Mutex("a").Lock(w.ctx))
@@ -29,9 +29,9 @@ func TestCloseWhileHoldingAndWaiting(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		start := time.Now()
-		told := make(chan struct{})
+		deadlineRead := make(chan struct{})
 		go func() {
-			defer close(told)
+			defer close(deadlineRead)
 			for range 2 {
 				if err := <-waited; !errors.Is(err, recipes.ErrClosed) {
 					t.Error(err)
@@ -41,7 +41,7 @@ func TestCloseWhileHoldingAndWaiting(t *testing.T) {
 		if err := c.Close(w.ctx); err != nil {
 			t.Fatal(err)
 		}
-		<-told
+		<-deadlineRead
 		if d := time.Since(start); d > 100*time.Millisecond {
 			t.Errorf("Close took %v", d)
 		}
@@ -66,7 +66,7 @@ func TestCloseWhileHoldingAndWaiting(t *testing.T) {
 
 // Close waits for a callback, and revokes its lease only then.
 func TestCloseWaitsForCallbacks(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{TTL: ttl})
 		inside := make(chan string)
 		result := make(chan error)
@@ -102,8 +102,8 @@ func TestCloseWaitsForCallbacks(t *testing.T) {
 
 // A callback that does not end in time keeps its lease until that expires; the
 // others, and what waits on the same lease, are freed.
-func TestCloseLeavesStubbornCallbacks(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestCloseKeepsLeaseOfHungCallback(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{TTL: ttl})
 		holder, _ := w.process(recipes.Options{TTL: time.Minute})
 		must(holder.Mutex("b").Lock(w.ctx))
@@ -144,8 +144,8 @@ func TestCloseLeavesStubbornCallbacks(t *testing.T) {
 }
 
 // Without a quorum Close ends all the same.
-func TestCloseCutOff(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestCloseWithoutQuorum(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
 		h := must(c.Mutex("a").Lock(w.ctx))
 		go c.Mutex("a").Lock(w.ctx)
@@ -167,7 +167,7 @@ func TestCloseCutOff(t *testing.T) {
 // What a killed process held is free as soon as the next one revokes the leases
 // it remembered; they are remembered before a key is put under them.
 func TestRememberAndRevoke(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var mu sync.Mutex
 		var leases []int64
 		early := true
@@ -175,7 +175,7 @@ func TestRememberAndRevoke(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			leases = slices.Clone(ids)
-			early = early && len(under(t, w.m.Client(), "/quorate/v1/")) <= 1
+			early = early && len(keysUnder(t, w.m.Client(), "/quorate/v1/")) <= 1
 		}})
 		must(c.Mutex("a").Lock(w.ctx))
 		must(c.Mutex("b", recipes.LockOptions{TTL: 30 * time.Second}).Lock(w.ctx))
@@ -207,8 +207,8 @@ func TestRememberAndRevoke(t *testing.T) {
 
 // The next node of a process revokes what the last one left (Options.Remember), but
 // not the lease of a callback that still runs.
-func TestCloseForgetsStubbornCallbacks(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestCloseUntracksLeaseOfHungCallback(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var left []int64
 		c, _ := w.process(recipes.Options{TTL: time.Minute, Remember: func(ids []int64) { left = ids }})
 		inside, end := make(chan string), make(chan struct{})
@@ -250,7 +250,7 @@ func TestDeadlineOutlastsTheProcess(t *testing.T) {
 		}},
 	} {
 		t.Run(end.name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				var mu sync.Mutex
 				var left []int64
 				c, f := w.process(recipes.Options{TTL: ttl, Record: func(ids []int64) error {
@@ -260,12 +260,12 @@ func TestDeadlineOutlastsTheProcess(t *testing.T) {
 					return nil
 				}})
 				next, _ := w.process(recipes.Options{TTL: ttl})
-				told := must(c.Mutex("told").Lock(w.ctx))
+				deadlineRead := must(c.Mutex("told").Lock(w.ctx))
 				must(c.Mutex("silent").Lock(w.ctx))
 				released := must(c.Mutex("released").Lock(w.ctx))
-				until := told.Deadline()
+				until := deadlineRead.Deadline()
 				released.Deadline()
-				free(t, released)
+				releaseAll(t, released)
 				mu.Lock()
 				now := slices.Clone(left)
 				mu.Unlock()
@@ -286,7 +286,7 @@ func TestDeadlineOutlastsTheProcess(t *testing.T) {
 // A disk that refuses the list, or does not answer, makes nobody believe in a time
 // that the next start would not respect; and the lock itself goes on.
 func TestDeadlineWithoutDisk(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var mu sync.Mutex
 		hung, refused := false, errors.New("no space left on device")
 		c, _ := w.process(recipes.Options{TTL: 10 * time.Second, Record: func(ids []int64) error {

@@ -24,7 +24,7 @@ func TestDrain(t *testing.T) {
 		"ctx ends, too slow": {needs: time.Hour}, "closes, too slow": {closes: true, needs: time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				p, _ := w.process(recipes.Options{Drain: drain})
 				ctx, cancel := context.WithCancel(w.ctx)
 				defer cancel()
@@ -95,7 +95,7 @@ func TestDrain(t *testing.T) {
 
 // No Drain keeps a handler running beyond its lease.
 func TestDrainEndsWithTheLease(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		p, f := w.process(recipes.Options{Drain: 10 * time.Minute})
 		q, topic := recipes.NewQueue[int](p, "a"), recipes.NewTopic[int](p, "a")
 		must(q.Enqueue(w.ctx, 1))
@@ -124,7 +124,7 @@ func TestDrainEndsWithTheLease(t *testing.T) {
 
 // The last machine that is switched off has no majority, and must not wait for one.
 func TestDeregisterWithoutMajority(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		p, f := w.process(recipes.Options{})
 		r := must(p.Register(w.ctx, recipes.Instance{Service: "a", Addr: recipes.NoAddr}))
 		f.set(func(f *faults) { f.cut = true })

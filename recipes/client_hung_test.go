@@ -23,7 +23,7 @@ func hungNames(m *observe.Meter) (all []string) {
 
 // Each sort of callback is known to hang from a TTL after its context has ended until it returns.
 func TestHungCallbacks(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		const ttl, drain = 3 * time.Second, 10 * time.Second
 		m := new(observe.Meter)
 		c, _ := w.process(recipes.Options{TTL: ttl, Drain: drain, Meter: m})

@@ -15,8 +15,8 @@ import (
 )
 
 // A cut leaves watches open and quiet. Copies are stale all the same, and current again afterwards.
-func TestCopiesReadMajority(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestCachesAreStaleWithoutQuorum(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		keys := c.Keys("/app/")
 		var turns atomic.Int64
@@ -25,7 +25,7 @@ func TestCopiesReadMajority(t *testing.T) {
 				turns.Add(1)
 			}
 		}()
-		is := func(what string, stale bool, n int64) {
+		ok := func(what string, stale bool, n int64) {
 			t.Helper()
 			synctest.Wait()
 			fresh := keys.Fresh()
@@ -37,18 +37,18 @@ func TestCopiesReadMajority(t *testing.T) {
 			}
 		}
 		time.Sleep(15 * time.Second)
-		is("idle", false, 1)
+		ok("idle", false, 1)
 		f.set(func(f *faults) { f.cut = true })
 		time.Sleep(20 * time.Second)
-		is("cut off", true, 2)
+		ok("cut off", true, 2)
 		f.heal()
 		time.Sleep(7 * time.Second)
-		is("healed", false, 3)
+		ok("healed", false, 3)
 	})
 }
 
 func TestWatchMajority(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		var cut time.Time
 		turn := 0
@@ -83,8 +83,8 @@ func (d fullDisk) Put(ctx context.Context, key, value string, opts ...clientv3.O
 }
 
 // A leader that cannot write gives way to another machine, but only once, and keeps its locks.
-func TestFullDiskGivesWay(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestLeaderStepsDownOnFullDisk(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var terms, leading atomic.Int64
 		causes := make(chan error, 100)
 		candidate := func(node string) *recipes.Client {

@@ -14,7 +14,7 @@ import (
 // Before a process goes out of service others get what it holds: as soon as its callbacks have
 // returned, and not before. Its own calls wait until it goes on.
 func TestRest(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{TTL: time.Hour})
 		other, _ := w.process(recipes.Options{TTL: time.Hour})
 		inside := make(chan string)
@@ -63,7 +63,7 @@ func TestRest(t *testing.T) {
 		if _, err := c.Mutex("b").Lock(short); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a lock while all is given back: %v", err)
 		}
-		if ks := append(under(t, w.m.Client(), "/quorate/v1/lock/"), under(t, w.m.Client(), "/quorate/v1/election/")...); len(ks) != 0 {
+		if ks := append(keysUnder(t, w.m.Client(), "/quorate/v1/lock/"), keysUnder(t, w.m.Client(), "/quorate/v1/election/")...); len(ks) != 0 {
 			t.Errorf("left behind: %v", ks)
 		}
 		c.Resume()
@@ -75,7 +75,7 @@ func TestRest(t *testing.T) {
 
 // What was taken without a callback may still be in use, so that it ends with its TTL.
 func TestRestLeavesWhatMayBeInUse(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{TTL: ttl})
 		h := must(c.Mutex("a").Lock(w.ctx))
 		began := time.Now()

@@ -13,38 +13,38 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A witness keeps the log of a client, and its events about items and messages.
-type witness struct {
+// A eventRecorder keeps the log of a client, and its events about items and messages.
+type eventRecorder struct {
 	mu     sync.Mutex
 	log    string
 	events []string // "type name error"
 }
 
-func (w *witness) Write(p []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.log += string(p)
+func (rec *eventRecorder) Write(p []byte) (int, error) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	rec.log += string(p)
 	return len(p), nil
 }
 
-func (w *witness) options(t *testing.T) recipes.Options {
-	return recipes.Options{Logger: slog.New(slog.NewTextHandler(w, nil)), Notify: func(e recipes.Event) {
+func (rec *eventRecorder) options(t *testing.T) recipes.Options {
+	return recipes.Options{Logger: slog.New(slog.NewTextHandler(rec, nil)), Notify: func(e recipes.Event) {
 		if !strings.HasPrefix(e.Type, "item_") && !strings.HasPrefix(e.Type, "message_") {
 			return
 		}
 		if strings.Contains(e.Text, "private") || e.Fence == 0 {
 			t.Errorf("the event is %+v", e)
 		}
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.events = append(w.events, strings.TrimSpace(e.Type+" "+e.Name+" "+e.Error))
+		rec.mu.Lock()
+		defer rec.mu.Unlock()
+		rec.events = append(rec.events, strings.TrimSpace(e.Type+" "+e.Name+" "+e.Error))
 	}}
 }
 
 // Each failure is told once, in the log and as an event whose Text has nothing of the user's.
-func TestFailuresAreTold(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
-		var saw witness
+func TestFailuresAreReported(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		var saw eventRecorder
 		c, _ := w.process(saw.options(t))
 		ctx, cancel := context.WithCancel(w.ctx)
 		var all sync.WaitGroup
@@ -119,7 +119,7 @@ func TestFailuresAreTold(t *testing.T) {
 // A trace stays with its item through a failure, and with its message in a batch of others.
 func TestTraceparent(t *testing.T) {
 	const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a")
 		must(q.Enqueue(w.ctx, 1, recipes.ItemOptions{Traceparent: trace, Tracestate: "acme=1"}))
 		for _, result := range []error{errors.New("once more"), nil} {

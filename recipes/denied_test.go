@@ -14,7 +14,7 @@ import (
 // Who may not use the recipes' keys, in an etcd that has users, is told that, and does not
 // wait for ever; nor is anybody missing.
 func TestDenied(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { f.denied = true })
 		for range 2 { // at first there is a lease, which is then not confirmed

@@ -9,27 +9,27 @@ import (
 
 // Whom a leader named counts more than any priority, and the latest request most.
 func TestPreference(t *testing.T) {
-	order := []session.Value{{Priority: -1}, {}, {Priority: 3}, {Heir: 5, Priority: -9}, {Heir: 5}, {Heir: 6}}
+	order := []session.Value{{Priority: -1}, {}, {Priority: 3}, {Successor: 5, Priority: -9}, {Successor: 5}, {Successor: 6}}
 	for i, a := range order {
 		for j, b := range order {
-			if got := preference(a, b); got > 0 != (i > j) || got < 0 != (i < j) {
+			if got := comparePreference(a, b); got > 0 != (i > j) || got < 0 != (i < j) {
 				t.Errorf("preference of %+v to %+v is %d", a, b, got)
 			}
 		}
 	}
 }
 
-func TestNamed(t *testing.T) {
+func TestMatchesName(t *testing.T) {
 	e := session.Entry{Key: "/quorate/v1/election/x/1.1", Value: session.Value{Owner: "box2:47:11"}}
 	for name, want := range map[string]bool{
 		"box2:47:11": true, "box2:47": true, e.Key: true,
 		"box2": false, "": false, "box": false, "1.1": false, "box2:47:": false,
 	} {
-		if isNamed(e, name) != want {
+		if matchesName(e, name) != want {
 			t.Errorf("%q: %v", name, !want)
 		}
 	}
-	if isNamed(session.Entry{}, "") {
+	if matchesName(session.Entry{}, "") {
 		t.Error("nobody's name is everybody's")
 	}
 }

@@ -16,7 +16,7 @@ import (
 // Faults of other elections, each against ours. The first: a candidate whose
 // session ended while it waited is told that it leads.
 func TestNoZombieLeads(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		first := must(w.any.Election("x").Campaign(w.ctx, ""))
 		c, f := w.process(recipes.Options{TTL: ttl, Owner: "c"})
 		leads := make(chan *recipes.Leadership, 1)
@@ -39,7 +39,7 @@ func TestNoZombieLeads(t *testing.T) {
 
 // The error of a campaign leaves its key alive, and nobody leads.
 func TestFailedCampaignLeavesNothing(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		first := must(w.any.Election("x").Campaign(w.ctx, ""))
 		c, f := w.process(recipes.Options{TTL: time.Hour})
 		f.set(func(f *faults) { f.lostReply = func(int) bool { return true } })
@@ -60,7 +60,7 @@ func TestFailedCampaignLeavesNothing(t *testing.T) {
 
 // Resign forgets its key when the request fails.
 func TestResignIsNotForgotten(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: time.Hour})
 		l := must(c.Election("x").Campaign(w.ctx, ""))
 		f.set(func(f *faults) { f.cut = true })
@@ -77,7 +77,7 @@ func TestResignIsNotForgotten(t *testing.T) {
 // Observe says nothing when nobody leads, is wrong after a reconnect, and ends
 // silently when the store is compacted.
 func TestObserveThroughFaults(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{Owner: "observer"})
 		seen := make(chan recipes.Candidate, 9)
 		ctx, cancel := context.WithCancel(w.ctx)
@@ -93,7 +93,7 @@ func TestObserveThroughFaults(t *testing.T) {
 		if l := <-seen; l.Fence != 0 {
 			t.Errorf("%+v leads an election without candidates", l)
 		}
-		leads := w.standing("x", []string{"a", "b", "c"}, plainly)
+		leads := w.startCandidates("x", []string{"a", "b", "c"}, defaultElectionOptions)
 		first := <-leads
 		if l := <-seen; l.Value != "a" || l.Fence != first.Fence() {
 			t.Errorf("observed %+v", l)
@@ -127,7 +127,7 @@ func TestObserveThroughFaults(t *testing.T) {
 
 // A Proclaim that arrives late brings an older value back.
 func TestLateProclaim(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{Owner: "c"})
 		l := must(c.Election("x").Campaign(w.ctx, "0"))
 		late := make(chan struct{})
@@ -151,8 +151,8 @@ func TestLateProclaim(t *testing.T) {
 
 // A candidate that yields leaves nothing behind that could queue again: the first try to put its claim is still under
 // way when it yields.
-func TestYieldShutsTheDoor(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestYieldVoidsLatePut(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		first := must(w.any.Election("x").Campaign(w.ctx, ""))
 		c, f := w.process(recipes.Options{Owner: "c", TTL: time.Hour})
 		late := make(chan struct{})
@@ -194,7 +194,7 @@ func TestYieldShutsTheDoor(t *testing.T) {
 
 // A yield whose outcome is not known takes effect later, under a leader.
 func TestLateYield(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		first := must(w.any.Election("x").Campaign(w.ctx, ""))
 		c, f := w.process(recipes.Options{Owner: "c", TTL: time.Hour})
 		leads := make(chan *recipes.Leadership, 1)
@@ -222,7 +222,7 @@ func TestLateYield(t *testing.T) {
 
 // etcd's own Election, and so `etcdctl elect`, on the same prefix is in the same wait queue, and its value is seen.
 func TestElectionInterop(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		etcd := w.m.NewClient(newFaults().seam())
 		defer etcd.Close()
 		s := must(concurrency.NewSession(etcd))

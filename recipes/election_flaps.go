@@ -9,19 +9,19 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A leader flaps if its callback has ended by itself within shortTerm, in each term for flapsAfter.
+// A leader flaps if its callback has ended by itself within minStableTerm, in each term for minFlapDuration.
 const (
-	shortTerm  = time.Second
-	flapsAfter = 30 * time.Second
-	flapsLeast = 3 // terms
+	minStableTerm   = time.Second
+	minFlapDuration = 30 * time.Second
+	minFlapTerms    = 3 // terms
 
-	// electedWithin is how soon a candidate leads again if all candidates flap. If it waits for longer, another
+	// reelectionTimeout is how soon a candidate leads again if all candidates flap. If it waits for longer, another
 	// one leads properly, or nobody can.
-	electedWithin = 10 * time.Second
+	reelectionTimeout = 10 * time.Second
 )
 
-// flaps follows the series of short terms of one call of Run, and tells the node of a long series.
-type flaps struct {
+// flapDetector follows the series of short terms of one call of Run, and tells the node of a long series.
+type flapDetector struct {
 	alert       *observe.Alert
 	name, owner string
 
@@ -31,37 +31,37 @@ type flaps struct {
 	timer *time.Timer // ends it; nil if there is no series
 }
 
-// elected ends the series, unless the term that begins now is short too.
-func (f *flaps) elected() {
+// onElected ends the series, unless the term that begins now is short too.
+func (f *flapDetector) onElected() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.terms > 0 {
-		f.endAfterLocked(shortTerm)
+		f.resetAfterLocked(minStableTerm)
 	}
 }
 
-// returned keeps the series while the leadership is given back, which may be slow.
-func (f *flaps) returned() {
+// onReturned keeps the series while the leadership is given back, which may be slow.
+func (f *flapDetector) onReturned() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.stopTimerLocked()
 }
 
-// note takes a term, after which the candidate rests for that long.
-func (f *flaps) note(t term, rest time.Duration) {
+// recordTerm takes a term, after which the candidate rests for that long.
+func (f *flapDetector) recordTerm(t term, backoff time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	byItself := t.cause == nil || t.gaveUp()
-	if !t.led || !byItself || t.ran >= shortTerm {
-		f.endLocked()
+	byItself := t.cause == nil || t.resignedWithError()
+	if !t.led || !byItself || t.ran >= minStableTerm {
+		f.resetLocked()
 		return
 	}
 	if f.terms == 0 {
 		f.first = time.Now()
 	}
 	f.terms++
-	f.endAfterLocked(rest + electedWithin)
-	if f.terms < flapsLeast || time.Since(f.first) < flapsAfter {
+	f.resetAfterLocked(backoff + reelectionTimeout)
+	if f.terms < minFlapTerms || time.Since(f.first) < minFlapDuration {
 		return
 	}
 	result := "no error"
@@ -73,34 +73,34 @@ func (f *flaps) note(t term, rest time.Duration) {
 		Do:  "fix what makes the callback return; it must run for as long as the process is to lead"})
 }
 
-func (f *flaps) endAfterLocked(d time.Duration) {
+func (f *flapDetector) resetAfterLocked(d time.Duration) {
 	f.stopTimerLocked()
 	var timer *time.Timer
 	timer = time.AfterFunc(d, func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if f.timer == timer { // else it was stopped too late
-			f.endLocked()
+			f.resetLocked()
 		}
 	})
 	f.timer = timer
 }
 
-func (f *flaps) stopTimerLocked() {
+func (f *flapDetector) stopTimerLocked() {
 	if f.timer != nil {
 		f.timer.Stop()
 		f.timer = nil
 	}
 }
 
-// end ends the series, and its problem.
-func (f *flaps) end() {
+// reset ends the series, and its problem.
+func (f *flapDetector) reset() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.endLocked()
+	f.resetLocked()
 }
 
-func (f *flaps) endLocked() {
+func (f *flapDetector) resetLocked() {
 	f.stopTimerLocked()
 	f.terms = 0
 	f.alert.Set()

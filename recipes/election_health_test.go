@@ -13,7 +13,7 @@ import (
 
 // A process that is not fit stays out of the wait queue, leaves it, and gives way.
 func TestHealth(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		sick := make([]atomic.Bool, 2)
 		leads := make(chan string, 1)
 		ended := make(chan error, 1)
@@ -78,7 +78,7 @@ func TestHealth(t *testing.T) {
 
 // A check that hangs counts as failed, and is not started again beside itself.
 func TestHealthCheckThatHangs(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		var asked atomic.Int32
 		hang := make(chan struct{})

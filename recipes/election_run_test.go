@@ -15,7 +15,7 @@ import (
 
 // What the callback returns says how Run goes on, and others lead in between.
 func TestRun(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var (
 			mu      sync.Mutex
 			leading int
@@ -69,7 +69,7 @@ func TestRun(t *testing.T) {
 // A callback that fails at once does not keep others from leading, and its pauses
 // grow.
 func TestRunBacksOff(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		ctx, cancel := context.WithTimeout(w.ctx, 5*time.Minute)
 		defer cancel()
@@ -92,7 +92,7 @@ func TestRunBacksOff(t *testing.T) {
 
 // So do those of one that resigns before it says that it failed.
 func TestRunBacksOffAfterResign(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		ctx, cancel := context.WithTimeout(w.ctx, 5*time.Minute)
 		defer cancel()
@@ -111,7 +111,7 @@ func TestRunBacksOffAfterResign(t *testing.T) {
 // What could not be proclaimed, since the term was over, is not what the next begins
 // with.
 func TestProclaimTooLate(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		terms := 0
 		check(t, c.Election("x").Run(w.ctx, "old", func(ctx context.Context, l *recipes.Leadership) error {
@@ -144,7 +144,7 @@ func TestRunWaitsForItsCallback(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				a, _ := w.process(recipes.Options{Owner: "a"})
 				b, _ := w.process(recipes.Options{Owner: "b"})
 				ctx, cancel := context.WithCancel(w.ctx)
@@ -193,8 +193,8 @@ func check(t *testing.T, err error) {
 }
 
 // A leader that is lost leads again, with the value it proclaimed last.
-func TestRunGoesOnAfterALoss(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestRunResumesAfterLoss(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
 		ctx, cancel := context.WithCancel(w.ctx)
 		terms := 0
@@ -232,7 +232,7 @@ func TestRunGoesOnAfterALoss(t *testing.T) {
 
 // Close waits for the callback; its lease lives until then.
 func TestCloseWaitsForLead(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{TTL: ttl})
 		ran, began := make(chan error, 1), make(chan string, 1)
 		var ended time.Time

@@ -12,13 +12,13 @@ import (
 // candidates are the keys in an election's wait queue, in the order of keys.
 func (w *world) candidates(name string) []string {
 	w.t.Helper()
-	return under(w.t, w.m.Client(), "/quorate/v1/election/"+name+"/")
+	return keysUnder(w.t, w.m.Client(), "/quorate/v1/election/"+name+"/")
 }
 
 // One leads at a time, in the order in which they came, and observers see each of
 // them, each value and, between two, nobody.
 func TestElection(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a:1"})
 		b, _ := w.process(recipes.Options{Owner: "b:1"})
 		ctx, cancel := context.WithCancel(w.ctx)
@@ -79,7 +79,7 @@ func TestElection(t *testing.T) {
 // What a process did it sees at once, also while its watch lags behind: a leader
 // is never told that nobody leads, nor of a value that it has replaced.
 func TestOwnWritesAreSeen(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{Owner: "c"})
 		f.set(func(f *faults) { f.lag = 100 * time.Millisecond })
 		x := c.Election("x")

@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// standing starts candidates in this order, each a process of its own, and tells
+// startCandidates starts candidates in this order, each a process of its own, and tells
 // of each that leads.
-func (w *world) standing(name string, owners []string, o func(i int) recipes.ElectionOptions) <-chan *recipes.Leadership {
+func (w *world) startCandidates(name string, owners []string, o func(i int) recipes.ElectionOptions) <-chan *recipes.Leadership {
 	w.t.Helper()
 	leads := make(chan *recipes.Leadership)
 	for i, owner := range owners {
@@ -30,9 +30,9 @@ func (w *world) standing(name string, owners []string, o func(i int) recipes.Ele
 	return leads
 }
 
-func plainly(int) recipes.ElectionOptions { return recipes.ElectionOptions{} }
+func defaultElectionOptions(int) recipes.ElectionOptions { return recipes.ElectionOptions{} }
 
-func whoLeads(w *world, name string) string {
+func leaderOwner(w *world, name string) string {
 	i, err := w.any.Election(name).Info(w.ctx)
 	if err != nil || i.Leader == nil {
 		return fmt.Sprint("nobody ", err)
@@ -43,8 +43,8 @@ func whoLeads(w *world, name string) string {
 // A leader names who follows it, by owner or by key; all who stand before that
 // one yield. Without a follower it leads on.
 func TestTransfer(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
-		leads := w.standing("x", []string{"a:1", "b:1", "c:1", "d:1", "d:2"}, func(i int) recipes.ElectionOptions {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		leads := w.startCandidates("x", []string{"a:1", "b:1", "c:1", "d:1", "d:2"}, func(i int) recipes.ElectionOptions {
 			return recipes.ElectionOptions{Priority: i % 3} // the request counts more
 		})
 		l := <-leads
@@ -59,7 +59,7 @@ func TestTransfer(t *testing.T) {
 				t.Error("still valid after Transfer")
 			}
 			next := <-leads
-			if who := whoLeads(w, "x"); who != step.follows || next.Fence() <= l.Fence() {
+			if who := leaderOwner(w, "x"); who != step.follows || next.Fence() <= l.Fence() {
 				t.Errorf("after Transfer to %s, %s leads with fence %d after %d", step.to, who, next.Fence(), l.Fence())
 			}
 			l = next
@@ -85,12 +85,12 @@ func TestTransfer(t *testing.T) {
 
 // Anybody may ask the leader to give way; the answer comes when it has.
 func TestAskForTransfer(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		x := w.any.Election("x")
 		if err := x.Transfer(w.ctx, ""); !errors.Is(err, recipes.ErrNoCandidate) {
 			t.Errorf("nobody leads: %v", err)
 		}
-		leads := w.standing("x", []string{"a:1", "b:1", "c:1"}, plainly)
+		leads := w.startCandidates("x", []string{"a:1", "b:1", "c:1"}, defaultElectionOptions)
 		l := <-leads
 		if err := x.Transfer(w.ctx, "e"); !errors.Is(err, recipes.ErrNoCandidate) || !strings.Contains(err.Error(), `"e"`) {
 			t.Errorf("to nobody: %v", err)
@@ -106,12 +106,12 @@ func TestAskForTransfer(t *testing.T) {
 			t.Errorf("valid %v, cause %v", l.Valid(), context.Cause(ctx))
 		}
 		<-leads
-		if who := whoLeads(w, "x"); who != "c:1" {
+		if who := leaderOwner(w, "x"); who != "c:1" {
 			t.Errorf("%s leads", who)
 		}
 		check(t, x.Transfer(w.ctx, ""))
 		<-leads
-		if who := whoLeads(w, "x"); who != "b:1" {
+		if who := leaderOwner(w, "x"); who != "b:1" {
 			t.Errorf("%s leads", who)
 		}
 	})
@@ -120,9 +120,9 @@ func TestAskForTransfer(t *testing.T) {
 // Of those who wait the preferred one leads next, the first of several; who leads
 // is never replaced.
 func TestPriority(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		prio := []int{0, 1, -1, 5, 2, 5}
-		leads := w.standing("x", []string{"a", "b", "c", "d", "e", "f"}, func(i int) recipes.ElectionOptions {
+		leads := w.startCandidates("x", []string{"a", "b", "c", "d", "e", "f"}, func(i int) recipes.ElectionOptions {
 			return recipes.ElectionOptions{Priority: prio[i]}
 		})
 		order := ""
@@ -132,7 +132,7 @@ func TestPriority(t *testing.T) {
 			if !l.Valid() {
 				t.Error("a leader was replaced")
 			}
-			order += whoLeads(w, "x")
+			order += leaderOwner(w, "x")
 			check(t, l.Resign(w.ctx))
 		}
 		if order != "adfeb"+"c" {
@@ -143,7 +143,7 @@ func TestPriority(t *testing.T) {
 
 // One request for another leader makes one leader give way, also if its answer is lost.
 func TestTransferAsksOne(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		leads := make(chan string, 9)
 		for _, who := range []string{"a", "b", "c"} {
 			c, _ := w.process(recipes.Options{Owner: who})

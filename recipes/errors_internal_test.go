@@ -31,7 +31,7 @@ func TestNoSpace(t *testing.T) {
 		if tc.err != nil {
 			tc.err = fmt.Errorf("put: %w", tc.err)
 		}
-		if got := session.NoSpace(tc.err); got != tc.want {
+		if got := session.IsNoSpace(tc.err); got != tc.want {
 			t.Errorf("%v: %v", tc.err, got)
 		}
 	}

@@ -76,10 +76,10 @@ func (f *faults) heal() {
 }
 
 // pass blocks while is says so.
-func (f *faults) pass(ctx context.Context, is func(f *faults) bool) error {
+func (f *faults) pass(ctx context.Context, ok func(f *faults) bool) error {
 	for {
 		f.mu.Lock()
-		blocked, healed := is(f), f.healed
+		blocked, healed := ok(f), f.healed
 		f.mu.Unlock()
 		if !blocked {
 			return nil
@@ -159,7 +159,7 @@ func (k *faultyKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o
 func (k *faultyKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
 	puts := false
 	for _, branch := range [][]*pb.RequestOp{in.Success, in.Failure} {
-		key, all := twice(branch)
+		key, all := findPutAndDelete(branch)
 		if key != "" {
 			panic("one transaction deletes and puts " + key)
 		}

@@ -99,7 +99,7 @@ func (f *Files) node(ctx context.Context) (filekeys.Node, context.Context, conte
 	return f.c.opt.Files, ctx, func() { stop(); cancel(nil) }, nil
 }
 
-func termsOf(opts []PutOptions) (t filekeys.Terms, err error) {
+func parsePutOptions(opts []PutOptions) (t filekeys.Terms, err error) {
 	if len(opts) == 0 {
 		return t, nil
 	}
@@ -137,7 +137,7 @@ func (f *Files) Back(ctx context.Context, opts ...PutOptions) (FilesVersion, err
 
 func (f *Files) change(ctx context.Context, opts []PutOptions, do func(context.Context, filekeys.Node, filekeys.Terms) (filekeys.Version, error)) (FilesVersion, error) {
 	observe.WarnExtraOptions(opts, f.c.Warn)
-	t, err := termsOf(opts)
+	t, err := parsePutOptions(opts)
 	if err != nil {
 		return FilesVersion{}, err
 	}
@@ -156,7 +156,7 @@ func (f *Files) change(ctx context.Context, opts []PutOptions, do func(context.C
 // not called. Of the options only Guard counts.
 func (f *Files) Remove(ctx context.Context, opts ...PutOptions) error {
 	observe.WarnExtraOptions(opts, f.c.Warn)
-	t, err := termsOf(opts)
+	t, err := parsePutOptions(opts)
 	if err := errors.Join(f.err, err); err != nil {
 		return err
 	}
@@ -173,19 +173,19 @@ func (f *Files) Remove(ctx context.Context, opts ...PutOptions) error {
 		if !read.Succeeded {
 			return lostError("remove the files "+f.name, errors.New("its guard does not hold"))
 		}
-		var was filekeys.Record
+		var prev filekeys.Record
 		var revision int64
 		if kvs := read.Responses[0].GetResponseRange().Kvs; len(kvs) > 0 {
-			was, _ = filekeys.ReadRecord(kvs[0].Value)
+			prev, _ = filekeys.ReadRecord(kvs[0].Value)
 			revision = kvs[0].ModRevision
 		}
-		if was.Deleted {
+		if prev.Deleted {
 			return nil
 		}
-		gone := filekeys.Record{V: filekeys.Format, Number: was.Number + 1, Deleted: true, By: f.c.opt.Owner, At: time.Now().UTC().Truncate(time.Millisecond), Put: rand.Text(), Times: was.Times}
-		wrote, err := f.c.Etcd().Txn(space.Reserve(ctx)).If(append(guard, clientv3.Compare(clientv3.ModRevision(key), "=", revision))...).Then(clientv3.OpPut(key, filekeys.Encode(gone))).Commit()
-		if space.Cause(err) != nil || session.Busy(err) {
-			return fmt.Errorf("remove the files %s: %w", f.name, session.Advised(err))
+		tombstone := filekeys.Record{V: filekeys.Format, Number: prev.Number + 1, Deleted: true, By: f.c.opt.Owner, At: time.Now().UTC().Truncate(time.Millisecond), Put: rand.Text(), Times: prev.Times}
+		wrote, err := f.c.Etcd().Txn(space.Reserve(ctx)).If(append(guard, clientv3.Compare(clientv3.ModRevision(key), "=", revision))...).Then(clientv3.OpPut(key, filekeys.Encode(tombstone))).Commit()
+		if space.Cause(err) != nil || session.IsBusy(err) {
+			return fmt.Errorf("remove the files %s: %w", f.name, session.WithAdvice(err))
 		} else if err != nil {
 			return fmt.Errorf("remove the files %s: %w: %w", f.name, ErrUnknownOutcome, err)
 		}
@@ -224,11 +224,11 @@ func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v File
 		})
 	}()
 	defer func() { cancel(); <-ended }()
-	r := reader{node: n, inUse: func() {}, failed: func() {}, use: func(ctx context.Context, v FilesVersion) error {
+	r := filesReader{node: n, releaseCurrent: func() {}, releaseFailed: func() {}, use: func(ctx context.Context, v FilesVersion) error {
 		defer f.c.Supervise(ctx, "files", f.name)()
 		return use(ctx, v)
 	}}
-	defer func() { r.inUse(); r.failed() }()
+	defer func() { r.releaseCurrent(); r.releaseFailed() }()
 	var newest, done filekeys.Version
 	var retry <-chan time.Time
 	for fails := 0; ; {
@@ -246,11 +246,11 @@ func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v File
 		if newest.Number == 0 || sameVersion(newest, done) || ctx.Err() != nil {
 			continue
 		}
-		again, err := r.take(ctx, newest)
+		retryable, err := r.apply(ctx, newest)
 		switch {
 		case err == nil:
 			done = newest
-		case !again:
+		case !retryable:
 			return err
 		case ctx.Err() == nil:
 			f.c.opt.Logger.Warn("files were not applied, and will be retried", "name", f.name, "version", newest.Number, "error", err)
@@ -263,16 +263,16 @@ func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v File
 
 func sameVersion(a, b filekeys.Version) bool { return a.Number == b.Number && a.Dir == b.Dir }
 
-// A reader holds the directories that the program may be reading.
-type reader struct {
-	node          filekeys.Node
-	use           func(context.Context, FilesVersion) error
-	inUse, failed func() // functions that release these directories
-	worked        bool   // it has read a version before
+// A filesReader holds the directories that the program may be reading.
+type filesReader struct {
+	node                          filekeys.Node
+	use                           func(context.Context, FilesVersion) error
+	releaseCurrent, releaseFailed func() // functions that release these directories
+	worked                        bool   // it has read a version before
 }
 
-// take locks a version and gives it to the program. again says that the error may be temporary.
-func (r *reader) take(ctx context.Context, v filekeys.Version) (again bool, err error) {
+// apply locks a version and gives it to the program. again says that the error may be temporary.
+func (r *filesReader) apply(ctx context.Context, v filekeys.Version) (retryable bool, err error) {
 	release, err := r.node.Hold(v.Dir)
 	if errors.Is(err, filekeys.ErrGone) { // and a newer one follows, unless this process sees another disk than the node
 		if _, serr := os.Stat(filepath.Dir(v.Dir)); serr == nil || r.worked {
@@ -284,14 +284,14 @@ func (r *reader) take(ctx context.Context, v filekeys.Version) (again bool, err 
 			"the node keeps the files there, but it runs as another user or sees other disks", "set files.dir to a directory that this user may read, and mount it at the same path into containers")
 	}
 	err = r.use(ctx, FilesVersion(v))
-	r.failed()
+	r.releaseFailed()
 	if err != nil {
-		r.failed = release
+		r.releaseFailed = release
 		return true, err
 	}
-	r.inUse()
-	r.inUse = release
-	r.failed = func() {}
+	r.releaseCurrent()
+	r.releaseCurrent = release
+	r.releaseFailed = func() {}
 	r.worked = true
 	return false, nil
 }
@@ -348,7 +348,7 @@ func (c *Client) readFiles(ctx context.Context, prefix string, deleted bool) ([]
 	if err != nil {
 		return nil, fmt.Errorf("read the versions of files: %w", err)
 	}
-	all, sums := []FilesInfo{}, map[string]string{}
+	all, checksums := []FilesInfo{}, map[string]string{}
 	for _, kv := range kvs { // next and now of a name follow each other
 		name, which, named := filekeys.SplitFiles(string(kv.Key))
 		r, ok := filekeys.ReadRecord(kv.Value)
@@ -362,7 +362,7 @@ func (c *Client) readFiles(ctx context.Context, prefix string, deleted bool) ([]
 		if which == "next" {
 			in.Next = &v
 		} else {
-			in.FilesVersion, in.Deleted, sums[name] = v, r.Deleted, r.Sum
+			in.FilesVersion, in.Deleted, checksums[name] = v, r.Deleted, r.Sum
 		}
 	}
 	all = slices.DeleteFunc(all, func(in FilesInfo) bool { return in.Deleted && in.Next == nil && !deleted })
@@ -380,7 +380,7 @@ func (c *Client) readFiles(ctx context.Context, prefix string, deleted bool) ([]
 		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.ID, b.ID))
 	})
 	for i := range all {
-		in, sum := &all[i], sums[all[i].Name]
+		in, sum := &all[i], checksums[all[i].Name]
 		if sum == "" {
 			continue
 		}

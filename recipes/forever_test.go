@@ -11,7 +11,7 @@ import (
 
 // Who says "for ever" by the longest time there is gets that, and not a sum that is
 // below zero.
-func TestForever(t *testing.T) {
+func TestMaxDurationDoesNotOverflow(t *testing.T) {
 	const forever = math.MaxInt64
 	lasts := func(o recipes.LockOptions) func(*testing.T, *world, *recipes.Client) {
 		return func(t *testing.T, w *world, c *recipes.Client) {
@@ -57,7 +57,7 @@ func TestForever(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				c, _ := w.process(recipes.Options{})
 				time.Sleep(time.Second) // the client's own time is not 0
 				f(t, w, c)

@@ -55,7 +55,7 @@ func TestLimitGolden(t *testing.T) {
 }
 
 func TestCandidateGolden(t *testing.T) {
-	v := session.Value{Version: session.Version, Owner: "box1:4711", Value: "10.0.0.1", Priority: -2, Heir: 99, Asked: "box2:1"}
+	v := session.Value{Version: session.Version, Owner: "box1:4711", Value: "10.0.0.1", Priority: -2, Successor: 99, StepDownBy: "box2:1"}
 	golden(t, "candidate.json", v.Encode()+"\n")
 	golden(t, "candidate-key.txt", session.Election.Prefix("a/b")+session.ClaimID(0x694d8a1b2c3d4e5f, 12)+"\n")
 }
@@ -97,5 +97,5 @@ func TestCutGolden(t *testing.T) {
 	c := backlog.NewCut()
 	c.Generation = 2
 	last := &backlog.Item{Rev: 4711, ID: "694d8a1b2c3d4e5f-0000000007"}
-	golden(t, "cut.json", c.Opened(last, false)+"\n"+c.Opened(last, true)+"\n")
+	golden(t, "cut.json", c.EncodeOpened(last, false)+"\n"+c.EncodeOpened(last, true)+"\n")
 }

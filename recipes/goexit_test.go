@@ -12,7 +12,7 @@ import (
 
 // A handler that ends its goroutine, as t.FailNow does, has failed, and the queue goes on.
 func TestQueueHandlerEndsItsGoroutine(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a", recipes.QueueOptions{MaxAttempts: 2})
 		must(q.EnqueueAll(w.ctx, []int{0, 1, 2}))
@@ -35,7 +35,7 @@ func TestQueueHandlerEndsItsGoroutine(t *testing.T) {
 // A probe that ends its goroutine, as t.FailNow does, has failed; the next one is made, and
 // Close does not wait for an answer that never comes.
 func TestCheckEndsItsGoroutine(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		var ends atomic.Bool
 		ends.Store(true)

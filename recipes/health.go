@@ -13,64 +13,64 @@ import (
 )
 
 const (
-	healthEvery   = time.Second     // between two checks
-	healthLimit   = 2 * time.Second // for one check
-	healthStrikes = 3               // failures in a row that end a leadership
+	healthCheckInterval = time.Second     // between two checks
+	healthCheckTimeout  = 2 * time.Second // for one check
+	maxHealthFailures   = 3               // failures in a row that end a leadership
 )
 
 // A healthRunner runs a health check, one at a time. Only one goroutine may use it.
 type healthRunner struct {
-	check  func(ctx context.Context) error // nil: always healthy
-	limit  time.Duration                   // for one answer
-	answer chan error                      // of the check under way; nil if there is none
+	check   func(ctx context.Context) error // nil: always healthy
+	timeout time.Duration                   // for one answer
+	result  chan error                      // of the check under way; nil if there is none
 }
 
-// errNoReturn is the result of a user's function that ended its goroutine, as t.FailNow does.
-var errNoReturn = errors.New("the function exited its goroutine instead of returning")
+// errGoexit is the result of a user's function that ended its goroutine, as t.FailNow does.
+var errGoexit = errors.New("the function exited its goroutine instead of returning")
 
-// unfit says that the health check failed.
-type unfit struct{ why error }
+// healthError says that the health check failed.
+type healthError struct{ cause error }
 
-func (u *unfit) Error() string { return "the health check failed: " + u.why.Error() }
-func (u *unfit) Unwrap() error { return u.why }
+func (e *healthError) Error() string { return "the health check failed: " + e.cause.Error() }
+func (e *healthError) Unwrap() error { return e.cause }
 
-// ask returns nil if the check passes, or if ctx ends before that is known. A check that does
+// probe returns nil if the check passes, or if ctx ends before that is known. A check that does
 // not return in time has failed. Later calls wait for it, and do not start another one beside
 // it.
-func (g *healthRunner) ask(ctx context.Context) *unfit {
-	if g.check == nil {
+func (r *healthRunner) probe(ctx context.Context) *healthError {
+	if r.check == nil {
 		return nil
 	}
-	limit, silent := time.NewTimer(g.limit), fmt.Errorf("no response in %v", g.limit)
-	defer limit.Stop()
-	late := g.answer != nil
+	timer, errTimeout := time.NewTimer(r.timeout), fmt.Errorf("no response in %v", r.timeout)
+	defer timer.Stop()
+	late := r.result != nil
 	for {
-		if g.answer == nil {
-			g.answer = make(chan error, 1)
-			go func(answer chan<- error) { // ends when the user's check returns
-				err := errNoReturn
-				defer func() { answer <- err }()
-				ctx, cancel := context.WithTimeoutCause(ctx, g.limit, silent)
+		if r.result == nil {
+			r.result = make(chan error, 1)
+			go func(result chan<- error) { // ends when the user's check returns
+				err := errGoexit
+				defer func() { result <- err }()
+				ctx, cancel := context.WithTimeoutCause(ctx, r.timeout, errTimeout)
 				defer cancel()
-				if err = g.check(ctx); err == nil {
+				if err = r.check(ctx); err == nil {
 					err = context.Cause(ctx) // healthy, but too late
 				}
-			}(g.answer)
+			}(r.result)
 		}
 		select {
-		case err := <-g.answer:
-			g.answer = nil
+		case err := <-r.result:
+			r.result = nil
 			switch {
 			case late: // the result of an earlier check; now run a new one with all its time
 				late = false
-				limit.Reset(g.limit)
+				timer.Reset(r.timeout)
 				continue
 			case err == nil || ctx.Err() != nil:
 				return nil
 			}
-			return &unfit{err}
-		case <-limit.C:
-			return &unfit{silent}
+			return &healthError{err}
+		case <-timer.C:
+			return &healthError{errTimeout}
 		case <-ctx.Done():
 			return nil
 		}
@@ -79,31 +79,31 @@ func (g *healthRunner) ask(ctx context.Context) *unfit {
 
 // watch returns a context that ends when the check has failed strikes times in a row; its cause
 // is the *unfit. stop ends the watching and returns that failure, or nil.
-func (g *healthRunner) watch(ctx context.Context, strikes int) (fit context.Context, stop func() *unfit) {
-	if g.check == nil {
-		return ctx, func() *unfit { return nil }
+func (r *healthRunner) watch(ctx context.Context, maxFailures int) (healthyCtx context.Context, stop func() *healthError) {
+	if r.check == nil {
+		return ctx, func() *healthError { return nil }
 	}
-	fit, cancel := context.WithCancelCause(ctx)
+	healthyCtx, cancel := context.WithCancelCause(ctx)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for failed := 0; wait.Sleep(fit, healthEvery); {
-			sick := g.ask(fit)
+		for failed := 0; wait.Sleep(healthyCtx, healthCheckInterval); {
+			failure := r.probe(healthyCtx)
 			failed++
-			if sick == nil {
+			if failure == nil {
 				failed = 0
 			}
-			if failed >= strikes {
-				cancel(sick)
+			if failed >= maxFailures {
+				cancel(failure)
 			}
 		}
 	}()
-	return fit, func() *unfit {
+	return healthyCtx, func() *healthError {
 		cancel(nil)
 		<-done
-		var sick *unfit
-		errors.As(context.Cause(fit), &sick)
-		return sick
+		var failure *healthError
+		errors.As(context.Cause(healthyCtx), &failure)
+		return failure
 	}
 }
 
@@ -135,7 +135,7 @@ func (c *Client) majority() (Majority, <-chan struct{}) {
 	fact, changed := c.engine.Majority()
 	m := Majority{Proven: fact.Proven}
 	if fact.Lost != nil {
-		m.Err = session.Unconfirmed(fact.Lost)
+		m.Err = session.StaleCacheError(fact.Lost)
 	}
 	if time.Since(fact.Proven) >= majority.Timeout {
 		c.engine.Refresh()

@@ -20,23 +20,23 @@ import (
 // Held is what an acquire returns: a lock that is held until Release, or until it is lost. All
 // methods may be called by many goroutines, and also after its end.
 type Held struct {
-	c     *Client
-	s     *session.Session
-	cl    *session.Claim
-	req   request
-	fence int64
-	since session.Instant
-	span  *observe.Span // of the holding
+	c       *Client
+	session *session.Session
+	claim   *session.Claim
+	req     request
+	fence   int64
+	since   session.Instant
+	span    *observe.Span // of the holding
 
 	inCallback bool // guarded by c.mu
 	counted    bool // guarded by c.mu; it is counted in c.callbacks, so its user's end is known
 
-	ended  atomic.Bool
-	lost   chan struct{}
-	ctx    context.Context // ends when the lock is not held any more
-	cancel context.CancelCauseFunc
-	ties   sync.Map // what Context returned: parent → *tied
-	busy   atomic.Bool
+	ended    atomic.Bool
+	lost     chan struct{}
+	ctx      context.Context // ends when the lock is not held any more
+	cancel   context.CancelCauseFunc
+	contexts sync.Map // what Context returned: parent → *tied
+	busy     atomic.Bool
 
 	mu           sync.Mutex
 	err          error // why it was lost
@@ -46,16 +46,16 @@ type Held struct {
 }
 
 // grant returns the claim as a Held; nil if it was lost meanwhile.
-func (c *Client) grant(asked context.Context, r request, cl *session.Claim, rev int64) *Held {
+func (c *Client) grant(callerCtx context.Context, r request, cl *session.Claim, rev int64) *Held {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	h := &Held{c: c, s: cl.Session, cl: cl, req: r, fence: rev, lost: make(chan struct{}), ctx: ctx, cancel: cancel}
-	if r.observed() {
-		h.since, h.span = c.engine.Clock.Now(), c.observer.Start(asked, "hold", r.kind.Noun, r.name)
+	h := &Held{c: c, session: cl.Session, claim: cl, req: r, fence: rev, lost: make(chan struct{}), ctx: ctx, cancel: cancel}
+	if r.isObserved() {
+		h.since, h.span = c.engine.Clock.Now(), c.observer.Start(callerCtx, "hold", r.kind.Noun, r.name)
 	}
 	c.mu.Lock()
 	c.held[h] = struct{}{}
 	c.mu.Unlock()
-	if cl.Hold((*ending)(h)) {
+	if cl.Hold((*sessionHolder)(h)) {
 		return h
 	}
 	c.mu.Lock()
@@ -68,7 +68,7 @@ func (c *Client) grant(asked context.Context, r request, cl *session.Claim, rev 
 
 // Key returns the etcd key of the claim: /quorate/v1/lock/<name>/<lease>.<n>. It is never used
 // again.
-func (h *Held) Key() string { return h.cl.Key }
+func (h *Held) Key() string { return h.claim.Key }
 
 // Fence returns the fencing token: the create revision of Key. Later holders of a lock always
 // have higher fences. Pass it to the resource that the lock protects, which must refuse a fence
@@ -76,12 +76,12 @@ func (h *Held) Key() string { return h.cl.Key }
 func (h *Held) Fence() int64 { return h.fence }
 
 // TTL returns the time to live that the server granted the lease.
-func (h *Held) TTL() time.Duration { return h.s.TTL() }
+func (h *Held) TTL() time.Duration { return h.session.TTL() }
 
 // Valid reports whether the lock is held now. It only reads the clock, which takes about 1 µs.
 // If the process or the machine was paused, it is false on the first instruction afterwards,
 // before any channel or context can tell.
-func (h *Held) Valid() bool { return !h.ended.Load() && h.s.Alive() }
+func (h *Held) Valid() bool { return !h.ended.Load() && h.session.Alive() }
 
 // Deadline changes how the lock is freed: once it was called, a crash or Client.Close frees the lock
 // only after its TTL. It returns until when the lock is held if the cluster stops answering; that
@@ -98,15 +98,15 @@ func (h *Held) Deadline() time.Time {
 	ended := h.ended.Load()
 	h.deadlineRead = h.deadlineRead || !ended // before it is known, or Close could free the lock in between
 	h.mu.Unlock()
-	if !ended && !h.c.engine.LeaveToTTL(h.s) {
-		return h.c.engine.Clock.Time(min(h.c.engine.Clock.Now(), h.s.Deadline()))
+	if !ended && !h.c.engine.PreventEarlyRevoke(h.session) {
+		return h.c.engine.Clock.Time(min(h.c.engine.Clock.Now(), h.session.Deadline()))
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.ended.Load() {
 		return h.c.engine.Clock.Time(h.deadline)
 	}
-	return h.c.engine.Clock.Time(h.s.Deadline())
+	return h.c.engine.Clock.Time(h.session.Deadline())
 }
 
 func (h *Held) deadlineWasRead() bool {
@@ -123,7 +123,7 @@ func (h *Held) Lost() <-chan struct{} { return h.lost }
 // lock was lost, and wraps ErrLost, or ErrClosed if the client was closed.
 func (h *Held) Err() error {
 	if !h.ended.Load() {
-		h.s.IsLost() // ends the session if the deadline has passed
+		h.session.IsLost() // ends the session if the deadline has passed
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -139,16 +139,16 @@ func (h *Held) Err() error {
 func (h *Held) Context(parent context.Context) context.Context {
 	key := any(parent)
 	if !reflect.ValueOf(parent).Comparable() {
-		key = new(tied) // a parent that cannot be compared gets a new context each time
+		key = new(heldContext) // a parent that cannot be compared gets a new context each time
 	}
-	v, _ := h.ties.Load(key)
-	t, known := v.(*tied)
+	v, _ := h.contexts.Load(key)
+	t, known := v.(*heldContext)
 	if !known {
-		ctx, cancel := context.WithCancelCause(context.WithValue(h.span.Within(parent), h, parent)) // Held.beyond reads this value
-		t = &tied{ctx, cancel}
-		h.ties.Store(key, t)
+		ctx, cancel := context.WithCancelCause(context.WithValue(h.span.Within(parent), h, parent)) // Held.releaseContext reads this value
+		t = &heldContext{ctx, cancel}
+		h.contexts.Store(key, t)
 		stop := context.AfterFunc(h.ctx, func() { cancel(context.Cause(h.ctx)) })
-		context.AfterFunc(ctx, func() { stop(); h.ties.CompareAndDelete(key, t) })
+		context.AfterFunc(ctx, func() { stop(); h.contexts.CompareAndDelete(key, t) })
 	}
 	if h.ctx.Err() != nil {
 		t.cancel(context.Cause(h.ctx)) // at once, without waiting for AfterFunc
@@ -156,8 +156,8 @@ func (h *Held) Context(parent context.Context) context.Context {
 	return t.ctx
 }
 
-// tied is a context that ends with its parent and with a Held.
-type tied struct {
+// heldContext is a context that ends with its parent and with a Held.
+type heldContext struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 }
@@ -165,7 +165,7 @@ type tied struct {
 // Guard returns a condition for any etcd transaction: that this claim still exists. So a former
 // holder's write is refused.
 func (h *Held) Guard() clientv3.Cmp {
-	return clientv3.Compare(clientv3.CreateRevision(h.cl.Key), "=", h.fence)
+	return clientv3.Compare(clientv3.CreateRevision(h.claim.Key), "=", h.fence)
 }
 
 // Busy marks the lock as in use, as the callback of Do does. Client.Close waits for done, and
@@ -175,12 +175,12 @@ func (h *Held) Guard() clientv3.Cmp {
 // The error wraps ErrReleased, ErrLost or ErrClosed if the lock is not held any more. Any other
 // error says that it is busy already.
 func (h *Held) Busy() (done func(), err error) {
-	h.s.IsLost() // ends the session if the deadline has passed
+	h.session.IsLost() // ends the session if the deadline has passed
 	if h.ctx.Err() != nil {
 		return nil, context.Cause(h.ctx)
 	}
 	if !h.busy.CompareAndSwap(false, true) {
-		return nil, fmt.Errorf("%s is in use by another call, which releases it at the end; acquire it again for this one", h.req.what())
+		return nil, fmt.Errorf("%s is in use by another call, which releases it at the end; acquire it again for this one", h.req.describe())
 	}
 	if !h.c.enterCallback(h) {
 		return nil, session.ClosedError()
@@ -197,11 +197,11 @@ func (h *Held) Busy() (done func(), err error) {
 // Another call waits again and does nothing else. If the lock had been lost before, the error
 // wraps ErrLost or ErrClosed: another process may have held it at the same time.
 func (h *Held) Release(ctx context.Context) error {
-	ctx, cancel := h.beyond(ctx)
+	ctx, cancel := h.releaseContext(ctx)
 	defer cancel()
 	ctx, stop := h.boundByTTL(ctx)
 	defer stop()
-	w, err := h.giveBackFor(ctx)
+	w, err := h.beginRelease(ctx)
 	if err != nil {
 		return err
 	}
@@ -209,13 +209,13 @@ func (h *Held) Release(ctx context.Context) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, session.ErrKeyGone), errors.Is(err, session.ErrLeaseGone):
-		return lostError(h.req.what(), err)
+		return lostError(h.req.describe(), err)
 	case context.Cause(ctx) == errReleaseTimeout:
-		why, do := h.c.engine.NoMajority()
-		what := "the release of " + h.req.what() + " was not confirmed within its TTL, and continues in the background"
+		why, do := h.c.engine.ExplainNoQuorum()
+		what := "the release of " + h.req.describe() + " was not confirmed within its TTL, and continues in the background"
 		return problem.Refuse(errors.Join(ErrUnknownOutcome, ErrNoQuorum), "no-quorum", what, why, do)
 	default:
-		return fmt.Errorf("release %s, which continues in the background: %w", h.req.what(), err)
+		return fmt.Errorf("release %s, which continues in the background: %w", h.req.describe(), err)
 	}
 }
 
@@ -229,7 +229,7 @@ func (h *Held) boundByTTL(ctx context.Context) (context.Context, func()) {
 	}
 	bounded, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(h.TTL(), func() {
-		for h.s.Alive() && bounded.Err() == nil {
+		for h.session.Alive() && bounded.Err() == nil {
 			wait.Sleep(bounded, h.TTL()/10)
 		}
 		cancel(errReleaseTimeout)
@@ -240,10 +240,10 @@ func (h *Held) boundByTTL(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// beyond returns a context for a wait that continues after the release of h. If ctx was made by
+// releaseContext returns a context for a wait that continues after the release of h. If ctx was made by
 // h.Context, the release ends it. Then its parent counts instead, with ctx's deadline, for
 // releaseTimeout at most.
-func (h *Held) beyond(ctx context.Context) (context.Context, context.CancelFunc) {
+func (h *Held) releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	parent, own := ctx.Value(h).(context.Context)
 	if !own || (ctx.Err() != nil && !errors.Is(context.Cause(ctx), ErrReleased)) {
 		return ctx, func() {}
@@ -255,15 +255,15 @@ func (h *Held) beyond(ctx context.Context) (context.Context, context.CancelFunc)
 	return context.WithDeadline(parent, until)
 }
 
-// giveBack starts the release, once, and does not wait for it. It returns an error if the lock was
+// releaseAsync starts the release, once, and does not wait for it. It returns an error if the lock was
 // already lost.
-func (h *Held) giveBack() (*session.Withdrawal, error) {
-	return h.giveBackFor(h.ctx) // this context has ended by then, so nothing waits
+func (h *Held) releaseAsync() (*session.Withdrawal, error) {
+	return h.beginRelease(h.ctx) // this context has ended by then, so nothing waits
 }
 
-// giveBackFor is giveBack for a caller that waits until ctx ends. It may wait itself.
-func (h *Held) giveBackFor(ctx context.Context) (*session.Withdrawal, error) {
-	h.s.IsLost() // ends the session if the deadline has passed
+// beginRelease is giveBack for a caller that waits until ctx ends. It may wait itself.
+func (h *Held) beginRelease(ctx context.Context) (*session.Withdrawal, error) {
+	h.session.IsLost() // ends the session if the deadline has passed
 	h.mu.Lock()
 	if h.err != nil {
 		defer h.mu.Unlock()
@@ -274,7 +274,7 @@ func (h *Held) giveBackFor(ctx context.Context) (*session.Withdrawal, error) {
 	if first {
 		h.endLocked() // before the key can be deleted
 		h.cancel(releasedError{h})
-		h.released, run = h.cl.BeginWithdrawal()
+		h.released, run = h.claim.BeginWithdrawal()
 	}
 	w := h.released
 	h.mu.Unlock()
@@ -292,7 +292,7 @@ func (h *Held) giveBackFor(ctx context.Context) (*session.Withdrawal, error) {
 // releasedError is the cause of contexts that a release ends. Its text is built only on demand.
 type releasedError struct{ h *Held }
 
-func (e releasedError) Error() string { return e.h.req.what() + ": " + ErrReleased.Error() }
+func (e releasedError) Error() string { return e.h.req.describe() + ": " + ErrReleased.Error() }
 func (releasedError) Unwrap() error   { return ErrReleased }
 
 // lose ends the Held after a loss, or in Close. See session.Holder.
@@ -303,13 +303,13 @@ func (h *Held) lose(why error) bool {
 		return false
 	}
 	h.endLocked()
-	h.err = lostError(h.req.what(), why)
-	told := h.deadlineRead
+	h.err = lostError(h.req.describe(), why)
+	deadlineRead := h.deadlineRead
 	h.mu.Unlock()
-	if errors.Is(why, session.ErrResting) {
+	if errors.Is(why, session.ErrSuspended) {
 		h.c.mu.Lock()
-		if told || !h.counted {
-			h.c.kept[h.s.ID] = true // its user may rely on the TTL
+		if deadlineRead || !h.counted {
+			h.c.retainedLeases[h.session.ID] = true // its user may rely on the TTL
 		}
 		h.c.mu.Unlock()
 	}
@@ -317,9 +317,9 @@ func (h *Held) lose(why error) bool {
 	close(h.lost)
 	switch {
 	case errors.Is(why, session.ErrKeyGone):
-		h.cl.Withdraw() // else a put that was sent twice could bring the key back
+		h.claim.Withdraw() // else a put that was sent twice could bring the key back
 	case !errors.Is(why, ErrClosed):
-		h.cl.Forget() // the lease takes the key with it
+		h.claim.Forget() // the lease takes the key with it
 	}
 	return true
 }
@@ -332,20 +332,20 @@ func (h *Held) report(why error) {
 }
 
 func (h *Held) observeEnd(lost error) {
-	if h.req.observed() {
+	if h.req.isObserved() {
 		h.c.observer.Meter.Series(observe.Holds, h.req.kind.Noun).Time(time.Duration(h.c.engine.Clock.Now() - h.since))
 		h.span.End(lost)
 	}
 }
 
-// ending gives package session the methods that end a Held, and hides them from users.
-type ending Held
+// sessionHolder gives package session the methods that end a Held, and hides them from users.
+type sessionHolder Held
 
-func (h *ending) Lose(why error) bool { return (*Held)(h).lose(why) }
-func (h *ending) Report(why error)    { (*Held)(h).report(why) }
+func (h *sessionHolder) Lose(why error) bool { return (*Held)(h).lose(why) }
+func (h *sessionHolder) Report(why error)    { (*Held)(h).report(why) }
 
 func (h *Held) endLocked() {
-	h.deadline = h.s.Deadline()
+	h.deadline = h.session.Deadline()
 	if !h.deadlineRead { // nobody is told a future time for a lock that is over
 		h.deadline = min(h.deadline, h.c.engine.Clock.Now())
 	}
@@ -354,7 +354,7 @@ func (h *Held) endLocked() {
 
 func (h *Held) finish(cause error) {
 	h.cancel(cause)
-	h.s.Drop((*ending)(h))
+	h.session.RemoveHolder((*sessionHolder)(h))
 	h.c.mu.Lock()
 	delete(h.c.held, h)
 	h.c.mu.Unlock()

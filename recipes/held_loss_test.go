@@ -28,7 +28,7 @@ func TestHolderEndsBeforeItsLease(t *testing.T) {
 		"an older leader": func(f *faults) { f.oldTerm = true },
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				c, f := w.process(recipes.Options{TTL: ttl})
 				h := must(c.Mutex("a").Lock(w.ctx))
 				hctx := h.Context(w.ctx)
@@ -40,7 +40,7 @@ func TestHolderEndsBeforeItsLease(t *testing.T) {
 				last := h.Deadline().Add(margin - ttl) // when the last quorum check was sent
 				var gone time.Time
 				vanished := make(chan struct{})
-				go func() { defer close(vanished); gone = w.vanishes(h.Key()) }()
+				go func() { defer close(vanished); gone = w.waitDeleted(h.Key()) }()
 				time.Sleep(time.Until(h.Deadline()) - time.Millisecond)
 				synctest.Wait()
 				if !h.Valid() || h.Err() != nil || hctx.Err() != nil {
@@ -76,8 +76,8 @@ func TestHolderEndsBeforeItsLease(t *testing.T) {
 }
 
 // The deadline counts from when a quorum check was sent, not from when its answer came.
-func TestDeadlineFromTheSending(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestDeadlineCountsFromSendTime(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
 		h := must(c.Mutex("a").Lock(w.ctx))
 		const delay = 900 * time.Millisecond
@@ -85,7 +85,7 @@ func TestDeadlineFromTheSending(t *testing.T) {
 		time.Sleep(15 * time.Second) // some slow quorum checks
 		f.set(func(f *faults) { f.replyDelay, f.cut = 0, true })
 		gone := make(chan time.Time)
-		go func() { gone <- w.vanishes(h.Key()) }()
+		go func() { gone <- w.waitDeleted(h.Key()) }()
 		<-h.Lost()
 		ended := time.Now()
 		if d := (<-gone).Sub(ended); d < margin {
@@ -97,7 +97,7 @@ func TestDeadlineFromTheSending(t *testing.T) {
 // Where every answer takes longer than one is waited for at first, as over a bad
 // link to the raft leader, a lease is kept all the same.
 func TestSlowNetwork(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
 		h := must(c.Mutex("a").Lock(w.ctx))
 		f.set(func(f *faults) { f.replyDelay = 1300 * time.Millisecond })
@@ -123,7 +123,7 @@ func TestDeletedFromOutside(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				c, _ := w.process(recipes.Options{TTL: ttl})
 				h := must(c.Mutex("a").Lock(w.ctx))
 				start := time.Now()
@@ -146,7 +146,7 @@ func TestDeletedFromOutside(t *testing.T) {
 
 // What was held before a loss stays lost; a waiter goes on under a new session.
 func TestWaiterOutlivesItsSession(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		other, _ := w.process(recipes.Options{TTL: ttl, Owner: "other"})
 		c, _ := w.process(recipes.Options{TTL: ttl, Owner: "c"})
 		first := must(other.Mutex("a").Lock(w.ctx))
@@ -171,7 +171,7 @@ func TestWaiterOutlivesItsSession(t *testing.T) {
 // TestLostRequests: what got lost on its way to the raft leader is soon sent again, so
 // that a lock is not kept from others for longer than the cut.
 func TestLostRequests(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
 		other, _ := w.process(recipes.Options{TTL: ttl})
 		must(c.Mutex("b").Lock(w.ctx)) // there is a lease
@@ -196,7 +196,7 @@ func TestLostRequests(t *testing.T) {
 // A request for a lease that got lost, as with a raft leader that dies, is soon
 // followed by another.
 func TestLostGrant(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
 		f.set(func(f *faults) { f.noGrants = true })
 		began, got := time.Now(), make(chan time.Duration)
@@ -214,7 +214,7 @@ func TestLostGrant(t *testing.T) {
 
 // Nothing is granted while the session is Suspect.
 func TestNothingGrantedWhileSuspect(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		other, _ := w.process(recipes.Options{TTL: ttl, Owner: "other"})
 		c, f := w.process(recipes.Options{TTL: ttl, Owner: "c"})
 		first := must(other.Mutex("a").Lock(w.ctx))
@@ -243,7 +243,7 @@ func TestNothingGrantedWhileSuspect(t *testing.T) {
 // A log that takes nothing for a while, as that of a machine whose disk stalls, which
 // may also be why the lease is lost, keeps nobody from knowing of the loss in time.
 func TestLossWhileTheLogBlocks(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		log := blockedLog{slog.DiscardHandler, make(chan struct{})}
 		defer close(log.free)
 		c, f := w.process(recipes.Options{TTL: ttl, Logger: slog.New(log)})
@@ -277,7 +277,7 @@ func (l blockedLog) WithGroup(string) slog.Handler                 { return l }
 // Who asks for a context for each thing it does gets the one that it has: a new one would
 // stay in memory until the lock is released, in years perhaps.
 func TestContextOfOneParent(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		h := must(w.any.Mutex("a").Lock(w.ctx))
 		parent, cancel := context.WithCancel(w.ctx)
 		defer cancel()
@@ -293,7 +293,7 @@ func TestContextOfOneParent(t *testing.T) {
 		if h.Context(other) == ctx || h.Context(other).Err() != nil {
 			t.Error("another parent has the same context")
 		}
-		free(t, h)
+		releaseAll(t, h)
 		ctx = h.Context(parent)
 		if !errors.Is(context.Cause(ctx), recipes.ErrReleased) {
 			t.Errorf("after the release: %v", context.Cause(ctx))
@@ -303,7 +303,7 @@ func TestContextOfOneParent(t *testing.T) {
 
 // So does each of several that work under one lock, in turns: a leader has them for years.
 func TestContextOfTwoParents(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		h := must(w.any.Mutex("a").Lock(w.ctx))
 		one, end := context.WithCancel(w.ctx)
 		two, cancel := context.WithCancel(w.ctx)
@@ -316,6 +316,6 @@ func TestContextOfTwoParents(t *testing.T) {
 		if h.Context(one).Err() == nil || h.Context(two).Err() != nil {
 			t.Errorf("one has ended: %v, %v", h.Context(one).Err(), h.Context(two).Err())
 		}
-		free(t, h)
+		releaseAll(t, h)
 	})
 }

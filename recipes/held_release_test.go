@@ -12,7 +12,7 @@ import (
 // A release is confirmed also where it is given the context that ends with it, as the
 // callback of Do has it.
 func TestReleaseByItsOwnContext(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		free := func() {
 			t.Helper()
@@ -40,7 +40,7 @@ func TestReleaseByItsOwnContext(t *testing.T) {
 
 // Who waits for a closed semaphore is told so, and not that others are before it.
 func TestWaitForClosedSemaphore(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		s := w.any.Semaphore("x", 1)
 		check(t, s.SetLimit(w.ctx, 0))
 		ctx, cancel := context.WithTimeout(w.ctx, time.Second)

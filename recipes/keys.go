@@ -30,7 +30,7 @@ import (
 // what is on the disk of the member that was asked, also marked as stale.
 //
 // The copy is in memory: it is meant for up to 100,000 keys and 64 MiB.
-type Keys struct{ copy session.Reader[keysShown] }
+type Keys struct{ cache session.Reader[keysSnapshot] }
 
 // A Change says how a key has changed since [Keys.Watch] last yielded.
 type Change struct {
@@ -45,11 +45,11 @@ type Change struct {
 // Freshness.Err, which wraps ErrOption.
 func (c *Client) Keys(prefix string) *Keys {
 	k := &Keys{}
-	k.copy.None.tree = noKeys()
-	k.copy.Open = func() *session.Copy[keysShown] { return session.OpenView(c.engine, prefix, newKeysCopy) }
+	k.cache.Empty.tree = newKeyTree()
+	k.cache.Open = func() *session.Cache[keysSnapshot] { return session.OpenView(c.engine, prefix, newKeysCache) }
 	last, _ := utf8.DecodeLastRuneInString(prefix)
 	if prefix == "" || ((unicode.IsLetter(last) || unicode.IsDigit(last)) && !strings.HasSuffix(strings.ToUpper(prefix), "%2F")) {
-		k.copy.Err = optionError(fmt.Sprintf("the prefix %q", prefix), "it does not end in a separator, so it would include other names that begin with the same text", fmt.Sprintf("write %q", prefix+"/"))
+		k.cache.Err = optionError(fmt.Sprintf("the prefix %q", prefix), "it does not end in a separator, so it would include other names that begin with the same text", fmt.Sprintf("write %q", prefix+"/"))
 	}
 	return k
 }
@@ -57,7 +57,7 @@ func (c *Client) Keys(prefix string) *Keys {
 // Get returns the value of a key and the revision that wrote it. Give the full key, including the
 // prefix. Get returns nil and 0 if there is no such key under the prefix. Do not change the value.
 func (k *Keys) Get(key string) (value []byte, revision int64) {
-	e, _ := k.copy.Look().Data.tree.Get(entry{key: key})
+	e, _ := k.cache.Load().Data.tree.Get(keyEntry{key: key})
 	return e.value, e.revision
 }
 
@@ -65,17 +65,17 @@ func (k *Keys) Get(key string) (value []byte, revision int64) {
 // the values.
 func (k *Keys) All() iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
-		k.copy.Look().Data.tree.Ascend(func(e entry) bool { return yield(e.key, e.value) })
+		k.cache.Load().Data.tree.Ascend(func(e keyEntry) bool { return yield(e.key, e.value) })
 	}
 }
 
 // Fresh says how current the copy is.
-func (k *Keys) Fresh() Freshness { return Freshness(k.copy.Look().Fresh) }
+func (k *Keys) Fresh() Freshness { return Freshness(k.cache.Load().Fresh) }
 
 // Turn returns a number that changes whenever the copy shows something new, keys or their
 // Freshness. It takes a few nanoseconds. If you cache decoded values, compare Turn to know whether
 // to decode again.
-func (k *Keys) Turn() uint64 { return k.copy.Look().Data.epoch }
+func (k *Keys) Turn() uint64 { return k.cache.Load().Data.epoch }
 
 // Watch first yields all keys. After that, each iteration yields the changes since the previous one, in key order. An
 // iteration without changes means that the Freshness has changed.
@@ -88,78 +88,80 @@ func (k *Keys) Turn() uint64 { return k.copy.Look().Data.epoch }
 // It ends with ctx, or when the client is closed; then the last Freshness has ErrClosed.
 func (k *Keys) Watch(ctx context.Context) iter.Seq2[[]Change, Freshness] {
 	return func(yield func([]Change, Freshness) bool) {
-		was := keysShown{tree: noKeys()}
-		for now := range k.copy.Watch(ctx) {
-			if !yield(now.Data.since(was), Freshness(now.Fresh)) {
+		prev := keysSnapshot{tree: newKeyTree()}
+		for state := range k.cache.Watch(ctx) {
+			if !yield(state.Data.changesSince(prev), Freshness(state.Fresh)) {
 				return
 			}
-			was = now.Data
+			prev = state.Data
 		}
 	}
 }
 
-func noKeys() *btree.BTreeG[entry] {
-	return btree.NewG(32, func(a, b entry) bool { return a.key < b.key })
+func newKeyTree() *btree.BTreeG[keyEntry] {
+	return btree.NewG(32, func(a, b keyEntry) bool { return a.key < b.key })
 }
 
-// recentKeys is how many changed keys a copy remembers. A reader who has missed more compares
+// maxRecentKeys is how many changed keys a copy remembers. A reader who has missed more compares
 // all keys.
-const recentKeys = 1024
+const maxRecentKeys = 1024
 
-// An entry is one key of a copy.
-type entry struct {
+// An keyEntry is one key of a copy.
+type keyEntry struct {
 	key      string
 	value    []byte
 	revision int64
 }
 
-func (e entry) equal(o entry) bool { return e.revision == o.revision && bytes.Equal(e.value, o.value) }
-
-// keysShown is a copy as readers see it.
-type keysShown struct {
-	of    *keysCopy
-	tree  *btree.BTreeG[entry]
-	epoch uint64    // distinguishes this state from all others
-	upto  int64     // how many changes are in it; see keysCopy.recent
-	step  *keysStep // from the state before; nil if not every change since then is known
+func (e keyEntry) equal(o keyEntry) bool {
+	return e.revision == o.revision && bytes.Equal(e.value, o.value)
 }
 
-// A keysStep is what changed from one state to the next. The first reader computes it for all
+// keysSnapshot is a copy as readers see it.
+type keysSnapshot struct {
+	cache       *keysCache
+	tree        *btree.BTreeG[keyEntry]
+	epoch       uint64     // distinguishes this state from all others
+	changeCount int64      // how many changes are in it; see keysCache.recent
+	delta       *keysDelta // from the state before; nil if not every change since then is known
+}
+
+// A keysDelta is what changed from one state to the next. The first reader computes it for all
 // readers. Each reader gets its own slice.
-type keysStep struct {
-	after uint64 // the epoch of the state before
-	once  sync.Once
-	cs    []Change
+type keysDelta struct {
+	baseEpoch uint64 // the epoch of the state before
+	once      sync.Once
+	changes   []Change
 }
 
-// keysCopy keeps the keys under one prefix.
-type keysCopy struct {
-	epochs *atomic.Uint64       // the counter of the whole client
-	tree   *btree.BTreeG[entry] // readers may have it: a change makes another one
+// keysCache keeps the keys under one prefix.
+type keysCache struct {
+	epochs *atomic.Uint64          // the counter of the whole client
+	tree   *btree.BTreeG[keyEntry] // readers may have it: a change makes another one
 
-	mu     sync.Mutex         // guards what follows, which readers look up
-	count  int64              // how many changes there were
-	recent [recentKeys]string // the keys of the last ones; number n is at n % recentKeys
-	since  int64              // changes up to here are not in recent
+	mu     sync.Mutex            // guards what follows, which readers look up
+	count  int64                 // how many changes there were
+	recent [maxRecentKeys]string // the keys of the last ones; number n is at n % maxRecentKeys
+	since  int64                 // changes up to here are not in recent
 
-	shown keysShown // last; only Show uses it
+	published keysSnapshot // last; only Publish uses it
 }
 
-var _ session.Contents[keysShown] = (*keysCopy)(nil)
+var _ session.Contents[keysSnapshot] = (*keysCache)(nil)
 
-func newKeysCopy(v *session.View) *session.Copy[keysShown] {
-	return session.NewCopy(v, fmt.Sprintf("the keys under %q", v.Prefix), &keysCopy{epochs: &v.Engine.Epochs, tree: noKeys()})
+func newKeysCache(v *session.View) *session.Cache[keysSnapshot] {
+	return session.NewCache(v, fmt.Sprintf("the keys under %q", v.Prefix), &keysCache{epochs: &v.Engine.Epochs, tree: newKeyTree()})
 }
 
 // Replace takes all keys. It does not know the single changes. If the cluster has other data,
 // readers get the difference, as after any gap.
-func (c *keysCopy) Replace(kvs []*mvccpb.KeyValue, _ bool) { c.take(treeOf(kvs)) }
+func (c *keysCache) Replace(kvs []*mvccpb.KeyValue, _ bool) { c.setTree(treeOf(kvs)) }
 
 // Inherit shares the tree of an earlier copy. No event is applied to it before all keys are
 // replaced.
-func (c *keysCopy) Inherit(was keysShown) { c.take(was.tree) }
+func (c *keysCache) Inherit(prev keysSnapshot) { c.setTree(prev.tree) }
 
-func (c *keysCopy) take(tree *btree.BTreeG[entry]) {
+func (c *keysCache) setTree(tree *btree.BTreeG[keyEntry]) {
 	c.tree = tree
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -167,97 +169,97 @@ func (c *keysCopy) take(tree *btree.BTreeG[entry]) {
 	c.since = c.count
 }
 
-// Change applies new events.
-func (c *keysCopy) Change(events []*clientv3.Event) time.Duration {
+// Apply applies new events.
+func (c *keysCache) Apply(events []*clientv3.Event) time.Duration {
 	c.tree = c.tree.Clone() // copies only what is written below
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, e := range events {
 		key := string(e.Kv.Key)
 		if e.Type == mvccpb.Event_DELETE {
-			c.tree.Delete(entry{key: key})
+			c.tree.Delete(keyEntry{key: key})
 		} else {
-			c.tree.ReplaceOrInsert(entry{key, e.Kv.Value, e.Kv.ModRevision})
+			c.tree.ReplaceOrInsert(keyEntry{key, e.Kv.Value, e.Kv.ModRevision})
 		}
-		c.recent[c.count%recentKeys] = key
+		c.recent[c.count%maxRecentKeys] = key
 		c.count++
 	}
 	return 0
 }
 
-// Show shows the present tree.
-func (c *keysCopy) Show(s *session.Shown[keysShown]) {
-	s.Data = keysShown{of: c, tree: c.tree, epoch: c.epochs.Add(1), upto: c.count}
-	if c.shown.upto >= c.since && c.count-c.shown.upto <= recentKeys {
-		s.Data.step = &keysStep{after: c.shown.epoch}
+// Publish shows the present tree.
+func (c *keysCache) Publish(s *session.State[keysSnapshot]) {
+	s.Data = keysSnapshot{cache: c, tree: c.tree, epoch: c.epochs.Add(1), changeCount: c.count}
+	if c.published.changeCount >= c.since && c.count-c.published.changeCount <= maxRecentKeys {
+		s.Data.delta = &keysDelta{baseEpoch: c.published.epoch}
 	}
-	c.shown = s.Data
+	c.published = s.Data
 }
 
-func treeOf(kvs []*mvccpb.KeyValue) *btree.BTreeG[entry] {
-	t := noKeys()
+func treeOf(kvs []*mvccpb.KeyValue) *btree.BTreeG[keyEntry] {
+	t := newKeyTree()
 	for _, kv := range kvs {
-		t.ReplaceOrInsert(entry{string(kv.Key), kv.Value, kv.ModRevision})
+		t.ReplaceOrInsert(keyEntry{string(kv.Key), kv.Value, kv.ModRevision})
 	}
 	return t
 }
 
-// since returns the changes since the state was, in key order.
-func (now keysShown) since(was keysShown) []Change {
-	if s := now.step; s != nil && s.after == was.epoch {
-		s.once.Do(func() { s.cs = now.compare(was) })
-		return slices.Clone(s.cs)
+// changesSince returns the changes since the state was, in key order.
+func (s keysSnapshot) changesSince(prev keysSnapshot) []Change {
+	if delta := s.delta; delta != nil && delta.baseEpoch == prev.epoch {
+		delta.once.Do(func() { delta.changes = s.diff(prev) })
+		return slices.Clone(delta.changes)
 	}
-	return now.compare(was)
+	return s.diff(prev)
 }
 
-func (now keysShown) compare(was keysShown) (cs []Change) {
-	for _, key := range now.changed(was) {
-		old, known := was.tree.Get(entry{key: key})
-		e, is := now.tree.Get(entry{key: key})
-		if known != is || !old.equal(e) {
-			cs = append(cs, Change{Key: key, Value: e.value, Gone: !is, Revision: e.revision})
+func (s keysSnapshot) diff(prev keysSnapshot) (cs []Change) {
+	for _, key := range s.changedKeys(prev) {
+		old, known := prev.tree.Get(keyEntry{key: key})
+		e, ok := s.tree.Get(keyEntry{key: key})
+		if known != ok || !old.equal(e) {
+			cs = append(cs, Change{Key: key, Value: e.value, Gone: !ok, Revision: e.revision})
 		}
 	}
 	return cs
 }
 
-// changed returns the keys that may differ between the two, each once and in order.
-func (now keysShown) changed(was keysShown) []string {
-	if was.tree == now.tree {
+// changedKeys returns the keys that may differ between the two, each once and in order.
+func (s keysSnapshot) changedKeys(prev keysSnapshot) []string {
+	if prev.tree == s.tree {
 		return nil
 	}
-	if c := now.of; c != nil && was.of == c {
+	if c := s.cache; c != nil && prev.cache == c {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if was.upto >= c.since && c.count-was.upto <= recentKeys {
-			keys := make([]string, 0, now.upto-was.upto)
-			for n := was.upto; n < now.upto; n++ {
-				keys = append(keys, c.recent[n%recentKeys])
+		if prev.changeCount >= c.since && c.count-prev.changeCount <= maxRecentKeys {
+			keys := make([]string, 0, s.changeCount-prev.changeCount)
+			for n := prev.changeCount; n < s.changeCount; n++ {
+				keys = append(keys, c.recent[n%maxRecentKeys])
 			}
 			slices.Sort(keys)
 			return slices.Compact(keys)
 		}
 	}
-	return differing(was.tree, now.tree)
+	return diffKeys(prev.tree, s.tree)
 }
 
-// differing compares all keys.
-func differing(was, now *btree.BTreeG[entry]) (keys []string) {
-	now.Ascend(func(e entry) bool {
-		if old, known := was.Get(e); !known || !old.equal(e) {
+// diffKeys compares all keys.
+func diffKeys(prev, now *btree.BTreeG[keyEntry]) (keys []string) {
+	now.Ascend(func(e keyEntry) bool {
+		if old, known := prev.Get(e); !known || !old.equal(e) {
 			keys = append(keys, e.key)
 		}
 		return true
 	})
-	come := len(keys)
-	was.Ascend(func(e entry) bool {
+	numPut := len(keys)
+	prev.Ascend(func(e keyEntry) bool {
 		if !now.Has(e) {
 			keys = append(keys, e.key)
 		}
 		return true
 	})
-	if come < len(keys) {
+	if numPut < len(keys) {
 		slices.SortFunc(keys, strings.Compare)
 	}
 	return keys

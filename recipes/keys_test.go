@@ -20,16 +20,16 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A sum is what a reader of Keys.Watch was told, added up.
-type sum struct {
+// A keysReplica is what a reader of Keys.Watch was told, added up.
+type keysReplica struct {
 	t     *testing.T
 	keys  map[string]string
 	fresh recipes.Freshness
 }
 
-func newSum(t *testing.T) *sum { return &sum{t: t, keys: map[string]string{}} }
+func newKeysReplica(t *testing.T) *keysReplica { return &keysReplica{t: t, keys: map[string]string{}} }
 
-func (s *sum) add(cs []recipes.Change, fresh recipes.Freshness) {
+func (s *keysReplica) add(cs []recipes.Change, fresh recipes.Freshness) {
 	s.fresh = fresh
 	if !slices.IsSortedFunc(cs, func(a, b recipes.Change) int { return strings.Compare(a.Key, b.Key) }) {
 		s.t.Errorf("not in the order of keys: %v", cs)
@@ -45,8 +45,8 @@ func (s *sum) add(cs []recipes.Change, fresh recipes.Freshness) {
 	}
 }
 
-// A sight is what was there at a revision.
-type sight struct {
+// A keysAtRevision is what was there at a revision.
+type keysAtRevision struct {
 	revision int64
 	keys     map[string]string
 }
@@ -70,11 +70,11 @@ func TestKeysThroughFaults(t *testing.T) {
 	nodetest.Virtual(t, testenv.Cases(40), func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx, stop := context.WithCancel(context.Background())
 		var work sync.WaitGroup
-		sums, seen := make([]*sum, 3), make([][]sight, 3)
+		sums, seen := make([]*keysReplica, 3), make([][]keysAtRevision, 3)
 		for i := range sums {
 			p := v.Process(fmt.Sprint("r", i))
 			p.Faults()
-			sums[i] = newSum(t)
+			sums[i] = newKeysReplica(t)
 			work.Go(func() {
 				for cs, fresh := range p.Recipes().Keys("/topics/").Watch(ctx) {
 					last := sums[i].fresh
@@ -85,18 +85,18 @@ func TestKeysThroughFaults(t *testing.T) {
 					case fresh.Err != nil && fresh.Revision == last.Revision && len(cs) > 0:
 						t.Errorf("reader %d: an error changed %v: %v", i, cs, fresh.Err)
 					}
-					seen[i] = append(seen[i], sight{fresh.Revision, maps.Clone(sums[i].keys)})
+					seen[i] = append(seen[i], keysAtRevision{fresh.Revision, maps.Clone(sums[i].keys)})
 				}
 			})
 		}
 		s, r := v.Server(), v.Rand()
-		history := []sight{{}} // by revision
+		history := []keysAtRevision{{}} // by revision
 		for n := range 80 {
 			k := fmt.Sprintf("/topics/%d/%d", r.IntN(3), r.IntN(12))
 			if r.IntN(3) == 0 {
-				history = append(history, sight{must(s.Delete(ctx, k)).Header.Revision, stored(t, s, "/topics/")})
+				history = append(history, keysAtRevision{must(s.Delete(ctx, k)).Header.Revision, stored(t, s, "/topics/")})
 			} else {
-				history = append(history, sight{must(s.Put(ctx, k, fmt.Sprint(n))).Header.Revision, stored(t, s, "/topics/")})
+				history = append(history, keysAtRevision{must(s.Put(ctx, k, fmt.Sprint(n))).Header.Revision, stored(t, s, "/topics/")})
 			}
 			must(s.Put(ctx, "/topicsofothers", fmt.Sprint(n)))
 			time.Sleep(time.Duration(r.IntN(20)) * time.Millisecond)
@@ -105,13 +105,13 @@ func TestKeysThroughFaults(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		stop()
 		work.Wait()
-		is := stored(t, s, "/topics/")
+		ok := stored(t, s, "/topics/")
 		for i, sum := range sums {
-			if !maps.Equal(is, sum.keys) || sum.fresh.Err != nil {
-				t.Errorf("reader %d ended with %v, %+v; there is %v", i, sum.keys, sum.fresh, is)
+			if !maps.Equal(ok, sum.keys) || sum.fresh.Err != nil {
+				t.Errorf("reader %d ended with %v, %+v; there is %v", i, sum.keys, sum.fresh, ok)
 			}
 			for _, saw := range seen[i] {
-				n, _ := slices.BinarySearchFunc(history, saw.revision+1, func(h sight, rev int64) int { return cmp.Compare(h.revision, rev) })
+				n, _ := slices.BinarySearchFunc(history, saw.revision+1, func(h keysAtRevision, rev int64) int { return cmp.Compare(h.revision, rev) })
 				if !maps.Equal(saw.keys, history[n-1].keys) {
 					t.Fatalf("reader %d had at revision %d\n%v, and there was\n%v", i, saw.revision, saw.keys, history[n-1].keys)
 				}
@@ -124,9 +124,9 @@ func TestKeysThroughFaults(t *testing.T) {
 // than a copy remembers.
 func TestKeysSlowReader(t *testing.T) {
 	testenv.Long(t)
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
-		sum, turn := newSum(t), 0
+		sum, turn := newKeysReplica(t), 0
 		write := func(from, to int) {
 			for i := from; i < to; i++ {
 				must(w.m.Client().Put(w.ctx, fmt.Sprint("/t/", i%1500), fmt.Sprint(i)))
@@ -135,8 +135,8 @@ func TestKeysSlowReader(t *testing.T) {
 		}
 		for cs, fresh := range c.Keys("/t/").Watch(w.ctx) {
 			sum.add(cs, fresh)
-			if is := stored(t, w.m.Client(), "/t/"); !maps.Equal(is, sum.keys) {
-				t.Fatalf("turn %d: %d keys of %d", turn, len(sum.keys), len(is))
+			if ok := stored(t, w.m.Client(), "/t/"); !maps.Equal(ok, sum.keys) {
+				t.Fatalf("turn %d: %d keys of %d", turn, len(sum.keys), len(ok))
 			}
 			switch turn++; turn {
 			case 1:
@@ -160,18 +160,18 @@ func TestKeysSlowReader(t *testing.T) {
 }
 
 // Each reader of one copy is told every change, whatever the others do with theirs.
-func TestKeysReadersApart(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestKeysReadersAreIndependent(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		ctx, stop := context.WithCancel(w.ctx)
-		told := make([]string, 3)
+		deadlineRead := make([]string, 3)
 		var done sync.WaitGroup
-		for i := range told {
+		for i := range deadlineRead {
 			done.Go(func() {
 				for cs := range c.Keys("/t/").Watch(ctx) {
 					time.Sleep(time.Duration(i) * time.Millisecond)
 					for n := range cs {
-						told[i] += cs[n].Key + " "
+						deadlineRead[i] += cs[n].Key + " "
 						cs[n] = recipes.Change{}
 					}
 				}
@@ -184,7 +184,7 @@ func TestKeysReadersApart(t *testing.T) {
 		time.Sleep(time.Second)
 		stop()
 		done.Wait()
-		for i, keys := range told {
+		for i, keys := range deadlineRead {
 			if keys != "/t/a /t/b /t/a " {
 				t.Errorf("reader %d was told of %s", i, keys)
 			}
@@ -194,7 +194,7 @@ func TestKeysReadersApart(t *testing.T) {
 
 // Readers ask nobody; they see what is there, also what they wrote a moment ago.
 func TestKeysRead(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		rev := must(w.m.Client().Put(w.ctx, "/t/b", "1")).Header.Revision
 		must(w.m.Client().Put(w.ctx, "/t/a", ""))
@@ -230,7 +230,7 @@ func TestKeysRead(t *testing.T) {
 
 // A service and its keys can be followed at the same time.
 func TestKeysOfService(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		must(w.m.Client().Put(w.ctx, "backends/a", `{"Op":0,"Addr":"a:1","Metadata":null}`))
 		list, _ := c.Service("backends", recipes.ServiceOptions{Endpoints: true}).List()
@@ -241,8 +241,8 @@ func TestKeysOfService(t *testing.T) {
 }
 
 // Whoever watches ends with the client, also while the cluster is away.
-func TestWatchersEndWhileAway(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestWatchersStopDuringOutage(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		var all sync.WaitGroup
 		all.Go(func() {
@@ -264,7 +264,7 @@ func TestWatchersEndWhileAway(t *testing.T) {
 
 // A first read that is refused waits, and a prefix that would take in other names is refused.
 func TestKeysRefused(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		must(w.m.Client().Put(w.ctx, "/t/a", "1"))
 		f.set(func(f *faults) { f.failing = func(string) bool { return true } })
@@ -295,14 +295,14 @@ func TestKeysRefused(t *testing.T) {
 // end with their client.
 func TestKeysAfterRestore(t *testing.T) {
 	dir := t.TempDir()
-	virtually(t, func(t *testing.T, w *world) {
-		anew := w.newCluster(dir)
-		c, move := anew.process(0)
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		clusterReplaced := w.newCluster(dir)
+		c, move := clusterReplaced.process(0)
 		must(w.m.Client().Put(w.ctx, "/t/old", "1"))
 		must(w.m.Client().Put(w.ctx, "/t/both", "1"))
-		must(anew.m.Client().Put(w.ctx, "/t/both", "2"))
-		must(anew.m.Client().Put(w.ctx, "/t/new", "2"))
-		sum := newSum(t)
+		must(clusterReplaced.m.Client().Put(w.ctx, "/t/both", "2"))
+		must(clusterReplaced.m.Client().Put(w.ctx, "/t/new", "2"))
+		sum := newKeysReplica(t)
 		var done sync.WaitGroup
 		done.Go(func() {
 			for cs, fresh := range c.Keys("/t/").Watch(w.ctx) {
@@ -316,7 +316,7 @@ func TestKeysAfterRestore(t *testing.T) {
 		if got := fmt.Sprint(sum.keys); got != "map[/t/both:2 /t/new:2]" || sum.fresh.Err != nil {
 			t.Errorf("%s, %+v", got, sum.fresh)
 		}
-		must(anew.m.Client().Delete(w.ctx, "/t/new"))
+		must(clusterReplaced.m.Client().Delete(w.ctx, "/t/new"))
 		synctest.Wait()
 		c.Close(w.ctx)
 		done.Wait()

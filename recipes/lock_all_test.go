@@ -19,7 +19,7 @@ import (
 // Many that want the same locks, each in an order of its own, never wait for each
 // other in a circle.
 func TestLockAll(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var wg sync.WaitGroup
 		inside := 0
 		for range 3 {
@@ -54,7 +54,7 @@ func TestLockAll(t *testing.T) {
 
 // A name that is none is refused at once, and not after the locks before it were waited for.
 func TestLockAllBadName(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		must(w.any.Mutex("a").Lock(w.ctx))
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
@@ -66,7 +66,7 @@ func TestLockAllBadName(t *testing.T) {
 
 // A loss while others are awaited begins anew; one later is told.
 func TestLockAllLost(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})
 		b, _ := w.process(recipes.Options{Owner: "b"})
 		h := must(b.Mutex("y").Lock(w.ctx))
@@ -78,7 +78,7 @@ func TestLockAllLost(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		free(t, h)
+		releaseAll(t, h)
 		all := <-got
 		if !all.Valid() || all.Held("x").Fence() <= first {
 			t.Fatalf("valid %v, x with fence %d, which was %d when it was lost", all.Valid(), all.Held("x").Fence(), first)
@@ -107,14 +107,14 @@ func TestLockAllLost(t *testing.T) {
 		if _, err := a.LockAll(w.ctx, []string{"x", ""}); !errors.Is(err, recipes.ErrName) || len(w.keys("x")) != 0 {
 			t.Error(err)
 		}
-		free(t, h)
+		releaseAll(t, h)
 	})
 }
 
 // What is kept for many locks grows with their number, and not with its square.
 func TestLockAllOfMany(t *testing.T) {
 	testenv.Long(t)
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		heap := func() int64 {
 			var m runtime.MemStats
 			runtime.GC()

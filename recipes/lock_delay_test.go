@@ -22,7 +22,7 @@ func TestDelay(t *testing.T) {
 		"lost, then closed": func(c *recipes.Client, f *faults) { f.heal(); c.Close(context.Background()) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				var kept []int64
 				c, f := w.process(recipes.Options{Remember: func(ids []int64) { kept = slices.Clone(ids) }})
 				other, _ := w.process(recipes.Options{})
@@ -45,17 +45,17 @@ func TestDelay(t *testing.T) {
 			})
 		})
 	}
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		other, _ := w.process(recipes.Options{})
 		m := c.Mutex("x", opts)
-		free(t, must(m.Lock(w.ctx)))
-		free(t, must(other.Mutex("x").TryLock(w.ctx)))
+		releaseAll(t, must(m.Lock(w.ctx)))
+		releaseAll(t, must(other.Mutex("x").TryLock(w.ctx)))
 		h := must(m.Lock(w.ctx))
 		if err := m.Break(w.ctx, h.Fence()); err != nil {
 			t.Fatal(err)
 		}
-		free(t, must(other.Mutex("x").TryLock(w.ctx)))
+		releaseAll(t, must(other.Mutex("x").TryLock(w.ctx)))
 		must(m.Lock(w.ctx))
 		c.Close(w.ctx)
 		must(other.Mutex("x").TryLock(w.ctx))
@@ -68,7 +68,7 @@ func TestDelay(t *testing.T) {
 // Nor does it open where the process closes at the very moment of the loss, as one does
 // that is paused for too long, and finds that it is to end when it wakes.
 func TestDelayClosedAtTheLoss(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		open := 0
 		for i := range 30 { // nothing says who is first at that moment
 			c, f := w.process(recipes.Options{})
@@ -88,7 +88,7 @@ func TestDelayClosedAtTheLoss(t *testing.T) {
 
 // Nor where the lease is lost while Close waits for the callback.
 func TestDelayLostWhileClosing(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		inside, ended := make(chan struct{}), make(chan error)
 		go func() {
@@ -112,7 +112,7 @@ func TestDelayLostWhileClosing(t *testing.T) {
 // After a sleep the deadline has passed, but no timer has fired yet. So Close is always the first to
 // notice the loss.
 func TestDelayClosedAfterASleep(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		var slept atomic.Int64
 		recipes.SetSlept(c, func() time.Duration { return time.Duration(slept.Load()) })

@@ -11,7 +11,7 @@ import (
 )
 
 func TestReleaseReturnsWithoutQuorum(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		for name, lock := range map[string]func() func(context.Context) error{
 			"Lock":    func() func(context.Context) error { return must(c.Mutex("a").Lock(w.ctx)).Release },
@@ -30,7 +30,7 @@ func TestReleaseReturnsWithoutQuorum(t *testing.T) {
 }
 
 func TestLockTimeoutNamesOwnProcess(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		namesake, _ := w.process(recipes.Options{Owner: w.any.Owner()})
 		must(w.any.Mutex("m").Lock(w.ctx))
 		for c, want := range map[*recipes.Client]bool{w.any: true, namesake: false} {

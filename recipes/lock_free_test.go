@@ -12,7 +12,7 @@ import (
 // Who finds a lock free has it with the answer to the put, without waiting for the watch, if
 // nobody can have come in between. Who cannot know that waits, and finds the other one.
 func TestFreeLockAtOnce(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})
 		b, f := w.process(recipes.Options{Owner: "b"})
 		f.set(func(f *faults) { f.lag = 2 * time.Second })

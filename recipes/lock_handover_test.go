@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// real is two processes on a member in real time.
-func real(t testing.TB) (a, b *recipes.Client) {
+// realTimeClients is two processes on a member in real time.
+func realTimeClients(t testing.TB) (a, b *recipes.Client) {
 	t.Helper()
 	m, _ := member(t)
 	return process(t, m.NewClient(embed.Seam{}), "a"), process(t, m.NewClient(embed.Seam{}), "b")
@@ -65,7 +65,7 @@ func member(t testing.TB) (*embed.Member, string) {
 // A released lock is the next one's at once: no watch waits for etcd's resync loop, which runs every
 // 100 ms. Virtual time passes only while everything waits, so a hand-over takes none.
 func TestHandOver(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})
 		b, _ := w.process(recipes.Options{Owner: "b"})
 		handOver(t, a, b, 2) // each process opens its watch
@@ -111,7 +111,7 @@ func handOver(t *testing.T, a, b *recipes.Client, n int) (took time.Duration) {
 		next := []*recipes.Client{b, a}[i%2]
 		got := make(chan *recipes.Held, 1)
 		go func() { got <- must(next.Mutex("x").Lock(ctx)) }()
-		for end := time.Now().Add(time.Minute); len(under(t, a.Etcd(), "/quorate/v1/lock/x/")) < 2; time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(time.Minute); len(keysUnder(t, a.Etcd(), "/quorate/v1/lock/x/")) < 2; time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatal("the waiter never stood in line")
 			}
@@ -130,7 +130,7 @@ func handOver(t *testing.T, a, b *recipes.Client, n int) (took time.Duration) {
 }
 
 func BenchmarkLockRelease(b *testing.B) {
-	c, _ := real(b)
+	c, _ := realTimeClients(b)
 	ctx := b.Context()
 	m := c.Mutex("x")
 	must(m.Lock(ctx)).Release(ctx)
@@ -142,7 +142,7 @@ func BenchmarkLockRelease(b *testing.B) {
 }
 
 func BenchmarkContended(b *testing.B) {
-	c1, c2 := real(b)
+	c1, c2 := realTimeClients(b)
 	ctx := b.Context()
 	turns := make(chan struct{})
 	done := make(chan struct{})
@@ -166,7 +166,7 @@ func BenchmarkContended(b *testing.B) {
 }
 
 func BenchmarkValid(b *testing.B) {
-	c, _ := real(b)
+	c, _ := realTimeClients(b)
 	h := must(c.Mutex("x").Lock(b.Context()))
 	for b.Loop() {
 		if !h.Valid() {

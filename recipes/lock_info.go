@@ -46,7 +46,7 @@ func (m *Mutex) Info(ctx context.Context) (LockInfo, error) {
 	if m.err != nil {
 		return LockInfo{}, m.err
 	}
-	return lookAt(ctx, m.c, m.req, lockInfo)
+	return describeWaitQueue(ctx, m.c, m.req, lockInfo)
 }
 
 // Watch yields the lock's state now, and again after each change. If changes follow quickly it
@@ -73,7 +73,7 @@ func contenders(kind *session.Kind, order []session.Entry, lim session.Limit) (h
 	for i, e := range order {
 		all[i] = Contender{Owner: e.Value.Owner, Node: e.Value.Node, Fence: e.Rev, Since: e.Value.Since, Key: e.Key, Shared: e.Value.Shared}
 		if kind.HasLimitKey {
-			all[i].Weight = e.Value.HowMuch()
+			all[i].Weight = e.Value.EffectiveWeight()
 		}
 	}
 	n := kind.Rule(order, lim)
@@ -83,9 +83,9 @@ func contenders(kind *session.Kind, order []session.Entry, lim session.Limit) (h
 // A describer describes a wait queue for users. It must not keep order.
 type describer[T any] func(name string, order []session.Entry, lim session.Limit) T
 
-// lookAt asks the server for one wait queue.
-func lookAt[T any](ctx context.Context, c *Client, r request, describe describer[T]) (info T, err error) {
-	err = c.engine.Ask(ctx, "read the holders of "+r.what(), func(ctx context.Context) error {
+// describeWaitQueue asks the server for one wait queue.
+func describeWaitQueue[T any](ctx context.Context, c *Client, r request, describe describer[T]) (info T, err error) {
+	err = c.engine.Retry(ctx, "read the holders of "+r.describe(), func(ctx context.Context) error {
 		order, lim, _, err := c.engine.ReadWaitQueue(ctx, r.kind, r.name)
 		if err == nil {
 			info = describe(r.name, order, lim)
@@ -97,9 +97,9 @@ func lookAt[T any](ctx context.Context, c *Client, r request, describe describer
 
 // listWaitQueues asks the server for all wait queues of a kind, as of one revision.
 func listWaitQueues[T any](ctx context.Context, c *Client, kind *session.Kind, describe describer[T]) ([]T, error) {
-	prefix := kind.All()
+	prefix := kind.RootPrefix()
 	var kvs []*mvccpb.KeyValue
-	err := c.engine.Ask(ctx, "list every "+kind.Noun, func(ctx context.Context) (err error) {
+	err := c.engine.Retry(ctx, "list every "+kind.Noun, func(ctx context.Context) (err error) {
 		kvs, _, err = c.engine.Snapshot(ctx, prefix)
 		return err
 	})
@@ -107,7 +107,7 @@ func listWaitQueues[T any](ctx context.Context, c *Client, kind *session.Kind, d
 		return nil, err
 	}
 	byName := map[string]T{}
-	for name, own := range waitQueues(prefix, kvs) {
+	for name, own := range groupByName(prefix, kvs) {
 		order, lim := session.Parse(kind.LimitKey(name), own)
 		byName[name] = describe(name, order, lim)
 	}
@@ -118,8 +118,8 @@ func listWaitQueues[T any](ctx context.Context, c *Client, kind *session.Kind, d
 	return all, nil
 }
 
-// waitQueues groups keys by the name of their wait queue. They must be sorted.
-func waitQueues(prefix string, kvs []*mvccpb.KeyValue) iter.Seq2[string, []*mvccpb.KeyValue] {
+// groupByName groups keys by the name of their wait queue. They must be sorted.
+func groupByName(prefix string, kvs []*mvccpb.KeyValue) iter.Seq2[string, []*mvccpb.KeyValue] {
 	return func(yield func(string, []*mvccpb.KeyValue) bool) {
 		for len(kvs) > 0 {
 			escaped, _, _ := strings.Cut(strings.TrimPrefix(string(kvs[0].Key), prefix), "/")
@@ -127,7 +127,7 @@ func waitQueues(prefix string, kvs []*mvccpb.KeyValue) iter.Seq2[string, []*mvcc
 			if n < 0 {
 				n = len(kvs)
 			}
-			if name, ok := session.NameOf(escaped); ok && n > 0 && !yield(name, kvs[:n]) {
+			if name, ok := session.UnescapeName(escaped); ok && n > 0 && !yield(name, kvs[:n]) {
 				return
 			}
 			kvs = kvs[max(n, 1):] // skip a key that is in no wait queue
@@ -146,16 +146,16 @@ func watchWaitQueue[T any](ctx context.Context, c *Client, r request, err error,
 		open, cancel := wait.MergeCancel(ctx, c.engine.Open)
 		defer cancel()
 		l := c.engine.WaitQueue(r.kind, r.name)
-		defer l.View.Leave()
-		why := l.View.Ready(open)
-		for ; why == nil && open.Err() == nil; why = l.View.Ready(open) {
+		defer l.View.Release()
+		syncErr := l.View.WaitSynced(open)
+		for ; syncErr == nil && open.Err() == nil; syncErr = l.View.WaitSynced(open) {
 			var info T
-			whole, moved := l.Look(func(order []session.Entry, lim session.Limit) { info = describe(r.name, order, lim) })
-			if whole && !yield(info, nil) {
+			upToDate, changed := l.Inspect(func(order []session.Entry, lim session.Limit) { info = describe(r.name, order, lim) })
+			if upToDate && !yield(info, nil) {
 				return
 			}
 			select {
-			case <-moved:
+			case <-changed:
 			case <-open.Done():
 			}
 		}
@@ -163,6 +163,6 @@ func watchWaitQueue[T any](ctx context.Context, c *Client, r request, err error,
 			yield(none, session.ClosedError())
 			return
 		}
-		yield(none, fmt.Errorf("watch %s: %w", r.what(), cmp.Or(ctx.Err(), why)))
+		yield(none, fmt.Errorf("watch %s: %w", r.describe(), cmp.Or(ctx.Err(), syncErr)))
 	}
 }

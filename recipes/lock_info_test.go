@@ -12,7 +12,7 @@ import (
 )
 
 func TestInfo(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})
 		b, _ := w.process(recipes.Options{Owner: "b"})
 		if i := must(a.Mutex("a/b").Info(w.ctx)); len(i.Holders) != 0 || len(i.Waiters) != 0 || i.Path != "/quorate/v1/lock/a%2Fb/" {
@@ -21,7 +21,7 @@ func TestInfo(t *testing.T) {
 		h := must(a.Mutex("a/b").Lock(w.ctx))
 		began := time.Now()
 		time.Sleep(time.Second)
-		next := later(t, b.Mutex("a/b").Lock)
+		next := startAcquire(t, b.Mutex("a/b").Lock)
 		must(w.m.Client().Put(w.ctx, "/quorate/v1/lock/a%2Fb/cafe", "")) // etcdctl lock
 		i := must(b.Mutex("a/b").Info(w.ctx))
 		want := recipes.Contender{Owner: "a", Fence: h.Fence(), Since: began.UTC(), Key: h.Key()}
@@ -54,13 +54,13 @@ func TestInfo(t *testing.T) {
 		if len(all) != 2 || all[0].Limit != 3 || all[0].Used != 2 || all[1].Name != "t" || all[1].Limit != 7 {
 			t.Errorf("%+v", all)
 		}
-		free(t, h)
-		free(t, <-next) // or it might still wait when its client is closed
+		releaseAll(t, h)
+		releaseAll(t, <-next) // or it might still wait when its client is closed
 	})
 }
 
 func TestWatchLock(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{Owner: "a"})
 		b, _ := w.process(recipes.Options{Owner: "b"})
 		ctx, cancel := context.WithCancel(w.ctx)
@@ -93,7 +93,7 @@ func TestWatchLock(t *testing.T) {
 		h := must(b.Mutex("x").Lock(w.ctx))
 		next("b")
 		f.loseWatches()
-		free(t, h)
+		releaseAll(t, h)
 		time.Sleep(time.Second)
 		next("nobody")
 		cancel()
@@ -116,15 +116,15 @@ func TestWatchLock(t *testing.T) {
 }
 
 func TestBreak(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{Owner: "a"})
 		b, _ := w.process(recipes.Options{Owner: "b"})
 		must(a.Mutex("warm").Lock(w.ctx))
 		late := make(chan struct{})
 		f.set(func(f *faults) { f.late, f.lateOnce = late, true })
 		h := must(a.Mutex("x").Lock(w.ctx)) // by its second try: the first is still under way
-		next := later(t, b.Mutex("x").Lock)
-		last := later(t, a.Mutex("x").Lock)
+		next := startAcquire(t, b.Mutex("x").Lock)
+		last := startAcquire(t, a.Mutex("x").Lock)
 		if err := b.Mutex("x").Break(w.ctx, h.Fence()+1000); err != nil || !h.Valid() {
 			t.Fatalf("broke another fence: %v", err)
 		}
@@ -132,25 +132,25 @@ func TestBreak(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		if h.Valid() || !errors.Is(h.Err(), recipes.ErrLost) || !has(next) {
+		if h.Valid() || !errors.Is(h.Err(), recipes.ErrLost) || !isAcquired(next) {
 			t.Fatalf("valid %v, %v", h.Valid(), h.Err())
 		}
 		close(late)
-		free(t, <-next)
-		free(t, <-last) // unless the first try joined the wait queue now
+		releaseAll(t, <-next)
+		releaseAll(t, <-last) // unless the first try joined the wait queue now
 
 		// One that waits goes to the end.
 		h = must(a.Mutex("x").Lock(w.ctx))
-		first, second := later(t, b.Mutex("x").Lock), later(t, a.Mutex("x").Lock)
+		first, second := startAcquire(t, b.Mutex("x").Lock), startAcquire(t, a.Mutex("x").Lock)
 		if err := a.Mutex("x").Break(w.ctx, must(a.Mutex("x").Info(w.ctx)).Waiters[0].Fence); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		free(t, h)
-		if has(first) || !has(second) {
+		releaseAll(t, h)
+		if isAcquired(first) || !isAcquired(second) {
 			t.Fatal("who was broken keeps its place")
 		}
-		free(t, <-second)
-		free(t, <-first)
+		releaseAll(t, <-second)
+		releaseAll(t, <-first)
 	})
 }

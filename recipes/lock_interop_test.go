@@ -16,7 +16,7 @@ import (
 // etcd's own Mutex (and so `etcdctl lock`) on the same prefix is in the same wait queue: neither holds while the other
 // does, and both get their turn.
 func TestInterop(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		etcd := w.m.NewClient(newFaults().seam())
 		defer etcd.Close()

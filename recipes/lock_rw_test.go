@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// later starts an acquire that has to wait, and returns where its Held comes.
-func later(t *testing.T, take func(context.Context) (*recipes.Held, error)) <-chan *recipes.Held {
+// startAcquire starts an acquire that has to wait, and returns where its Held comes.
+func startAcquire(t *testing.T, take func(context.Context) (*recipes.Held, error)) <-chan *recipes.Held {
 	t.Helper()
 	got := make(chan *recipes.Held, 1)
 	go func() {
@@ -27,12 +27,12 @@ func later(t *testing.T, take func(context.Context) (*recipes.Held, error)) <-ch
 	return got
 }
 
-func has(got <-chan *recipes.Held) bool {
+func isAcquired(got <-chan *recipes.Held) bool {
 	synctest.Wait()
 	return len(got) > 0
 }
 
-func free(t *testing.T, hs ...*recipes.Held) {
+func releaseAll(t *testing.T, hs ...*recipes.Held) {
 	t.Helper()
 	for _, h := range hs {
 		if err := h.Release(context.Background()); err != nil {
@@ -42,7 +42,7 @@ func free(t *testing.T, hs ...*recipes.Held) {
 }
 
 func TestRWMutex(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})
 		b, _ := w.process(recipes.Options{Owner: "b"})
 		x, y := a.RWMutex("x"), b.RWMutex("x")
@@ -51,9 +51,9 @@ func TestRWMutex(t *testing.T) {
 		if _, err := x.TryLock(w.ctx); !errors.Is(err, recipes.ErrLocked) {
 			t.Errorf("a writer beside readers: %v", err)
 		}
-		w1 := later(t, y.Lock)
-		r4 := later(t, x.RLock)
-		if has(w1) || has(r4) {
+		w1 := startAcquire(t, y.Lock)
+		r4 := startAcquire(t, x.RLock)
+		if isAcquired(w1) || isAcquired(r4) {
 			t.Fatal("a writer holds it beside readers, or a reader overtook a writer")
 		}
 		if _, err := x.TryRLock(w.ctx); !errors.Is(err, recipes.ErrLocked) {
@@ -62,22 +62,22 @@ func TestRWMutex(t *testing.T) {
 		if ks := w.keys("x"); len(ks) != 5 {
 			t.Errorf("a refusal left something in line: %v", ks)
 		}
-		free(t, r2, r1)
-		if has(w1) {
+		releaseAll(t, r2, r1)
+		if isAcquired(w1) {
 			t.Fatal("a writer holds it beside a reader")
 		}
-		free(t, r3)
-		if !has(w1) || has(r4) {
+		releaseAll(t, r3)
+		if !isAcquired(w1) || isAcquired(r4) {
 			t.Fatal("not the writer alone")
 		}
 		if _, err := b.Mutex("x").TryLock(w.ctx); !errors.Is(err, recipes.ErrLocked) {
 			t.Errorf("Mutex and RWMutex of one name are one lock: %v", err)
 		}
-		free(t, <-w1)
-		if !has(r4) {
+		releaseAll(t, <-w1)
+		if !isAcquired(r4) {
 			t.Fatal("the reader waits for nobody")
 		}
-		free(t, <-r4)
+		releaseAll(t, <-r4)
 		if err := x.RDo(w.ctx, func(context.Context, *recipes.Held) error { _, err := y.TryRLock(w.ctx); return err }); err != nil {
 			t.Error(err)
 		}
@@ -87,7 +87,7 @@ func TestRWMutex(t *testing.T) {
 // A reader that wants to write waits for itself, but not for ever, and leaves
 // nothing behind.
 func TestNoUpgrade(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		m := c.RWMutex("x")
 		r := must(m.RLock(w.ctx))
@@ -107,7 +107,7 @@ func TestNoUpgrade(t *testing.T) {
 
 // etcd's own Mutex is in the same wait queue: it waits for readers, and they for it.
 func TestReadersAndForeignWriter(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		s := must(concurrency.NewSession(w.m.Client()))
 		defer s.Close()
@@ -116,24 +116,24 @@ func TestReadersAndForeignWriter(t *testing.T) {
 		if err := theirs.TryLock(w.ctx); !errors.Is(err, concurrency.ErrLocked) {
 			t.Fatalf("etcd's Mutex beside a reader: %v", err)
 		}
-		free(t, r)
+		releaseAll(t, r)
 		if err := theirs.Lock(w.ctx); err != nil {
 			t.Fatal(err)
 		}
-		got := later(t, c.RWMutex("x").RLock)
-		if has(got) {
+		got := startAcquire(t, c.RWMutex("x").RLock)
+		if isAcquired(got) {
 			t.Fatal("a reader beside etcd's Mutex")
 		}
 		if err := theirs.Unlock(w.ctx); err != nil {
 			t.Fatal(err)
 		}
-		free(t, <-got)
+		releaseAll(t, <-got)
 	})
 }
 
 // A try that is refused by who came in between leaves nothing behind.
 func TestTryOvertaken(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{Owner: "a"})
 		b, _ := w.process(recipes.Options{Owner: "b"})
 		must(a.Mutex("warm").Lock(w.ctx))

@@ -32,7 +32,7 @@ func (w *world) newCluster(dir string) newCluster {
 
 // process is one that is on the old cluster until it is moved.
 func (n newCluster) process(ttl time.Duration) (c *recipes.Client, move func()) {
-	at, f := &moving{}, newFaults()
+	at, f := &clusterSwitch{}, newFaults()
 	n.m.NewClient(embed.Seam{ // it only shows the way to the new member
 		KV:      func(k pb.KVClient) pb.KVClient { at.kv = k; return k },
 		Lease:   func(l pb.LeaseClient) pb.LeaseClient { at.lease = l; return l },
@@ -40,64 +40,64 @@ func (n newCluster) process(ttl time.Duration) (c *recipes.Client, move func()) 
 	})
 	seam := f.seam()
 	c = must(recipes.New(n.w.m.NewClient(embed.Seam{
-		KV:      func(k pb.KVClient) pb.KVClient { return seam.KV(movingKV{k, at}) },
-		Lease:   func(l pb.LeaseClient) pb.LeaseClient { return seam.Lease(movingLease{l, at}) },
-		Watcher: func(w clientv3.Watcher) clientv3.Watcher { return seam.Watcher(movingWatcher{w, at}) },
+		KV:      func(k pb.KVClient) pb.KVClient { return seam.KV(switchingKV{k, at}) },
+		Lease:   func(l pb.LeaseClient) pb.LeaseClient { return seam.Lease(switchingLease{l, at}) },
+		Watcher: func(w clientv3.Watcher) clientv3.Watcher { return seam.Watcher(switchingWatcher{w, at}) },
 	}), recipes.Options{CloseEtcd: true, TTL: ttl}))
 	n.w.close = append([]func(){func() { c.Close(context.Background()) }}, n.w.close...) // before the member stops
 	return c, func() { at.moved.Store(true); f.loseWatches() }
 }
 
-// moving leads a client to another member, once it has moved.
-type moving struct {
+// clusterSwitch leads a client to another member, once it has moved.
+type clusterSwitch struct {
 	moved   atomic.Bool
 	kv      pb.KVClient
 	lease   pb.LeaseClient
 	watcher clientv3.Watcher
 }
 
-func choose[T any](m *moving, old, anew T) T {
+func choose[T any](m *clusterSwitch, old, replacement T) T {
 	if m.moved.Load() {
-		return anew
+		return replacement
 	}
 	return old
 }
 
-type movingKV struct {
+type switchingKV struct {
 	pb.KVClient
-	m *moving
+	m *clusterSwitch
 }
 
-func (k movingKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+func (k switchingKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
 	return choose(k.m, k.KVClient, k.m.kv).Range(ctx, in, o...)
 }
 
-func (k movingKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
+func (k switchingKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
 	return choose(k.m, k.KVClient, k.m.kv).Txn(ctx, in, o...)
 }
 
-type movingLease struct {
+type switchingLease struct {
 	pb.LeaseClient
-	m *moving
+	m *clusterSwitch
 }
 
-func (l movingLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
+func (l switchingLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
 	return choose(l.m, l.LeaseClient, l.m.lease).LeaseGrant(ctx, in, o...)
 }
 
-func (l movingLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, o ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
+func (l switchingLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, o ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
 	return choose(l.m, l.LeaseClient, l.m.lease).LeaseRevoke(ctx, in, o...)
 }
 
-func (l movingLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
+func (l switchingLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
 	return choose(l.m, l.LeaseClient, l.m.lease).LeaseKeepAlive(ctx, o...)
 }
 
-type movingWatcher struct {
+type switchingWatcher struct {
 	clientv3.Watcher
-	m *moving
+	m *clusterSwitch
 }
 
-func (w movingWatcher) Watch(ctx context.Context, key string, o ...clientv3.OpOption) clientv3.WatchChan {
+func (w switchingWatcher) Watch(ctx context.Context, key string, o ...clientv3.OpOption) clientv3.WatchChan {
 	return choose(w.m, w.Watcher, w.m.watcher).Watch(ctx, key, o...)
 }

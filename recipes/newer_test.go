@@ -12,7 +12,7 @@ import (
 // What a newer build may write while this one uses the same cluster: whoever is in a wait queue counts, and an item
 // that is not understood is left to those who do.
 func TestKeysOfNewerBuilds(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		lease := must(w.m.Client().Grant(w.ctx, 3600))
 		for key, value := range map[string]string{

@@ -16,7 +16,7 @@ import (
 )
 
 func TestOwnFaultIsNamed(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		names := func(cause string, call func(context.Context) (any, error)) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(w.ctx, 4*time.Second)
@@ -42,13 +42,13 @@ func TestOwnFaultIsNamed(t *testing.T) {
 	})
 }
 
-func TestDamageIsNamed(t *testing.T) {
-	t.Run("each try is refused", func(t *testing.T) { damageIsNamed(t, false) })
-	t.Run("the last try has no answer", func(t *testing.T) { damageIsNamed(t, true) })
+func TestCorruptionIsNamed(t *testing.T) {
+	t.Run("each try is refused", func(t *testing.T) { testCorruptionIsNamed(t, false) })
+	t.Run("the last try has no answer", func(t *testing.T) { testCorruptionIsNamed(t, true) })
 }
 
-func damageIsNamed(t *testing.T, lastHangs bool) {
-	virtually(t, func(t *testing.T, w *world) {
+func testCorruptionIsNamed(t *testing.T, lastHangs bool) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		withLease, f := w.process(recipes.Options{})
 		if _, err := withLease.Mutex("first").Lock(w.ctx); err != nil {
 			t.Fatal(err)

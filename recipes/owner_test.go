@@ -9,7 +9,7 @@ import (
 
 // A holder that takes something for another process is shown as that one.
 func TestOwner(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{Owner: "me"})
 		must(c.Mutex("a", recipes.LockOptions{Owner: "it"}).Lock(w.ctx))
 		must(c.Election("a", recipes.ElectionOptions{Owner: strings.Repeat("ä", 300)}).Campaign(w.ctx, ""))

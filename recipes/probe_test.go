@@ -14,7 +14,7 @@ import (
 // A cluster that was restored from a snapshot may have its old ID: its revision tells. What
 // was held is lost, and can be had again.
 func TestRestoredSnapshot(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: recipes.MinTTL})
 		must(w.m.Client().Put(w.ctx, "since the snapshot", ""))
 		h := must(c.Mutex("a").Lock(w.ctx))

@@ -112,13 +112,13 @@ type Queue[T any] struct {
 
 // queue is a handle without the type.
 type queue struct {
-	c      *Client
-	kind   *session.Kind
-	name   string
-	prefix string // of all its keys
-	opt    QueueOptions
-	when   Condition // of a condition queue
-	err    error     // what was wrong with the name or the options
+	c         *Client
+	kind      *session.Kind
+	name      string
+	prefix    string // of all its keys
+	opt       QueueOptions
+	condition Condition // of a condition queue
+	err       error     // what was wrong with the name or the options
 }
 
 // NewQueue returns the queue of that name: any 1 to 255 bytes. src is a node or a *Client. A bad
@@ -151,9 +151,9 @@ func newQueue(c *Client, kind *session.Kind, name string, opts ...QueueOptions) 
 	if o.Window == 0 {
 		o.Window = defaultWindow
 	}
-	o.Window = min(o.Window, session.Longest)
+	o.Window = min(o.Window, session.MaxDuration)
 	if q.err == nil {
-		o.TTL, q.err = wholeTTL(o.TTL, c.opt.TTL)
+		o.TTL, q.err = normalizeTTL(o.TTL, c.opt.TTL)
 	}
 	if q.err == nil && (o.Backoff < 0 || o.Bound < 0 || o.Window < MinTTL) {
 		q.err = optionError(fmt.Sprintf("queue %q: a backoff, bound or window below its minimum", name),
@@ -171,8 +171,8 @@ func newQueue(c *Client, kind *session.Kind, name string, opts ...QueueOptions) 
 	return q
 }
 
-// shown returns the queue's name in events and metrics.
-func (q *queue) shown() string {
+// displayName returns the queue's name in events and metrics.
+func (q *queue) displayName() string {
 	if q.kind.Gated {
 		return "cond/" + q.name
 	}
@@ -260,7 +260,7 @@ func (q *Queue[T]) EnqueueAll(ctx context.Context, vs []T, opts ...ItemOptions) 
 
 func (q *Queue[T]) enqueue(ctx context.Context, vs []T, many bool, opts []ItemOptions) ([]Receipt, error) {
 	observe.WarnExtraOptions(opts, q.q.c.Warn)
-	if err := q.q.c.queueing.writes.admit(ctx); err != nil { // first, since a flood gets no further
+	if err := q.q.c.queueState.writes.admit(ctx); err != nil { // first, since a flood gets no further
 		return nil, err
 	}
 	payloads := make([][]byte, len(vs))
@@ -330,8 +330,8 @@ func unchanged(key []byte, mod int64) (cmp clientv3.Cmp) {
 	return cmp
 }
 
-// itemBytes is itemKey as bytes.
-func (q *queue) itemBytes(id string) []byte {
+// itemKeyBytes is itemKey as bytes.
+func (q *queue) itemKeyBytes(id string) []byte {
 	const part = "q/" + backlog.ItemPart
 	return append(append(append(make([]byte, 0, len(q.prefix)+len(part)+len(id)), q.prefix...), part...), id...)
 }
@@ -387,56 +387,56 @@ func optionError(what, why, do string) error {
 	return &problem.Error{Problem: problem.Problem{Code: "option", What: what + " is refused", Why: why, Do: do}, Err: ErrOption}
 }
 
-// failed returns the error for a batch that is not in the queue, or may not be.
-func (b *batch) failed(ctx context.Context, err error) error {
+// enqueueError returns the error for a batch that is not in the queue, or may not be.
+func (b *batch) enqueueError(ctx context.Context, err error) error {
 	if errors.Is(err, ErrClosed) && !errors.Is(err, ErrUnknownOutcome) {
 		return session.ClosedError()
 	}
 	p := problem.Problem{Code: "not-enqueued", What: fmt.Sprintf("nothing was enqueued into queue %q", b.q.name), Why: err.Error(), Do: "enqueue it again"}
-	if b.later {
+	if b.continuation {
 		p.What = fmt.Sprintf("only the first items were enqueued into queue %q", b.q.name)
 	}
-	unknown, busy := errors.Is(err, ErrUnknownOutcome), session.Busy(err)
+	unknown, busy := errors.Is(err, ErrUnknownOutcome), session.IsBusy(err)
 	switch {
-	case busy && (unknown || b.doubt):
-		err, unknown = errors.Join(ErrUnknownOutcome, errEarlierTry, ctx.Err()), true
-		p.Why = errEarlierTry.Error()
+	case busy && (unknown || b.unconfirmed):
+		err, unknown = errors.Join(ErrUnknownOutcome, errEarlierAttempt, ctx.Err()), true
+		p.Why = errEarlierAttempt.Error()
 	case busy:
 		p.Code = "busy"
 		p.Why = "the cluster is overloaded: more writes arrive than its members can apply"
-		p.Do = session.TryLater
+		p.Do = session.OverloadAdvice
 		err = errors.Join(ErrBusy, err)
 	case errors.Is(err, ErrLost):
 		p.Why, p.Do = "the lock or leadership of its guard is no longer held", "acquire that again first"
-	case session.TooLarge(err):
+	case session.IsTooLarge(err):
 		p.Why, p.Do = "an item may have 1 MiB, and the server has refused this one: "+p.Why, "store the data elsewhere, and enqueue its location"
-	case session.NoSpace(err):
-		p.Do, err = session.MakeSpace, session.Advised(err)
+	case session.IsNoSpace(err):
+		p.Do, err = session.NoSpaceAdvice, session.WithAdvice(err)
 	}
 	if unknown {
 		p.What = fmt.Sprintf("it is not known whether queue %q received the item", b.q.name)
 		p.Do = "inspect the queue first, or enqueue with an ItemOptions.ID, which is safe to repeat"
 	}
 	if !busy {
-		err = b.q.c.explainSilence(ctx, b.began, &p, err)
+		err = b.q.c.explainNoResponse(ctx, b.began, &p, err)
 	}
 	return &problem.Error{Problem: p, Err: err}
 }
 
-// explainSilence adds to p and to err why a write that began then had no answer when ctx ended. It also names
+// explainNoResponse adds to p and to err why a write that began then had no answer when ctx ended. It also names
 // damaged data, whose refusals are retried like lost answers.
-func (c *Client) explainSilence(ctx context.Context, began session.Instant, p *problem.Problem, err error) error {
+func (c *Client) explainNoResponse(ctx context.Context, began session.Instant, p *problem.Problem, err error) error {
 	switch {
-	case etcderr.Corrupt(err), ctx.Err() != nil && c.engine.Damaged():
-		return session.BlameDamage(p, err)
-	case ctx.Err() == nil || c.engine.Clock.Now()-began < session.Instant(session.Silence):
+	case etcderr.Corrupt(err), ctx.Err() != nil && c.engine.HasCorruptAlarm():
+		return session.ExplainCorruption(p, err)
+	case ctx.Err() == nil || c.engine.Clock.Now()-began < session.Instant(session.MinNoQuorumWait):
 		return err
-	case !c.queueing.writes.answering(began) && !c.engine.Slow(began):
-		cause, _ := c.engine.NoMajority()
+	case !c.queueState.writes.isResponsive(began) && !c.engine.IsSlow(began):
+		cause, _ := c.engine.ExplainNoQuorum()
 		p.Why += "; " + cause
 		return errors.Join(err, ErrNoQuorum)
 	}
-	cause, advice := c.engine.Slowness()
+	cause, advice := c.engine.ExplainSlowness()
 	p.Why += "; " + cause
 	if errors.Is(err, ErrUnknownOutcome) {
 		return err

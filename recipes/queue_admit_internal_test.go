@@ -8,35 +8,35 @@ import (
 
 func TestQueueLoadRefuses(t *testing.T) {
 	for _, c := range []struct {
-		load
+		writeLoad
 		maxWait time.Duration
 		want    bool
 	}{
-		{load{writes: mostWaiting - 1}, time.Second, false},
-		{load{writes: mostWaiting}, time.Second, true},
-		{load{writes: 1, bytes: mostWaitingBytes - 1}, time.Second, false},
-		{load{writes: 1, bytes: mostWaitingBytes}, time.Second, true},
-		{load{writes: fullGroup - 1, round: time.Minute}, 0, false}, // a slow cluster is no flood
-		{load{writes: 8 * fullGroup, round: time.Second}, time.Second, false},
-		{load{writes: 9 * fullGroup, round: time.Second}, time.Second, true},
-		{load{writes: 9, bytes: 9 * mostBytes, round: time.Second}, time.Second, true},
+		{writeLoad{writes: maxWaiting - 1}, time.Second, false},
+		{writeLoad{writes: maxWaiting}, time.Second, true},
+		{writeLoad{writes: 1, bytes: maxWaitingBytes - 1}, time.Second, false},
+		{writeLoad{writes: 1, bytes: maxWaitingBytes}, time.Second, true},
+		{writeLoad{writes: fullGroupSize - 1, roundTrip: time.Minute}, 0, false}, // a slow cluster is no flood
+		{writeLoad{writes: 8 * fullGroupSize, roundTrip: time.Second}, time.Second, false},
+		{writeLoad{writes: 9 * fullGroupSize, roundTrip: time.Second}, time.Second, true},
+		{writeLoad{writes: 9, bytes: 9 * maxGroupBytes, roundTrip: time.Second}, time.Second, true},
 	} {
-		if got := c.refuses(c.maxWait); got != c.want {
-			t.Errorf("%+v with a patience of %v: %v", c.load, c.maxWait, got)
+		if got := c.rejects(c.maxWait); got != c.want {
+			t.Errorf("%+v with a patience of %v: %v", c.writeLoad, c.maxWait, got)
 		}
 	}
 }
 
 // Each write is cut once, and one that must be alone is.
-func TestQueueCutGroups(t *testing.T) {
-	g := &writes{}
-	for i, size := range []int{1, -2, 3, -4, mostBytes, 6, 7} { // below 0 stands for alone
+func TestCommitterGroups(t *testing.T) {
+	g := &committer{}
+	for i, size := range []int{1, -2, 3, -4, maxGroupBytes, 6, 7} { // below 0 stands for alone
 		w := &write{size: max(size, -size), alone: size < 0, sent: i}
-		g.waiting, g.bytes = append(g.waiting, w), g.bytes+w.size
+		g.pending, g.bytes = append(g.pending, w), g.bytes+w.size
 	}
 	var got []int
-	for len(g.waiting) > 0 {
-		for _, w := range g.cutLocked() {
+	for len(g.pending) > 0 {
+		for _, w := range g.nextGroupLocked() {
 			got = append(got, w.sent)
 		}
 		got = append(got, -1)

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	mostWoken = 100 // followers that one transaction writes anew
-	mostNamed = 100 // dead letters in QueueInfo.WaitsFor, and items in QueueInfo.Working
+	maxWakeBatch   = 100 // followers that one transaction writes anew
+	maxListedItems = 100 // dead letters in QueueInfo.WaitsFor, and items in QueueInfo.Working
 
-	noteTimeout = time.Second // for the note that items were removed
+	recordRemovedTimeout = time.Second // for the note that items were removed
 )
 
 // checkAfter refuses an ItemOptions.After that cannot work.
@@ -32,7 +32,7 @@ func (q *queue) checkAfter(o ItemOptions) error {
 		return optionError(fmt.Sprintf("queue %q: an item that waits for others, with a key or in a strict queue,", q.name),
 			"a requeued dead letter goes behind the other items of its key; if one of those items waits for it, they deadlock",
 			"leave out the key, and let the item also wait for the one before it")
-	case len(o.After) > backlog.MostAfter:
+	case len(o.After) > backlog.MaxAfter:
 		return q.tooManyError(len(o.After))
 	case slices.Contains(o.After, ""):
 		return optionError(fmt.Sprintf("queue %q: an empty ID of an item to wait for", q.name),
@@ -43,67 +43,67 @@ func (q *queue) checkAfter(o ItemOptions) error {
 
 func (q *queue) tooManyError(n int) error {
 	return optionError(fmt.Sprintf("queue %q: an item that waits for %d others", q.name, n),
-		fmt.Sprintf("one item can wait for %d; for more, put items in between that each wait for some of them", backlog.MostAfter), "give fewer")
+		fmt.Sprintf("one item can wait for %d; for more, put items in between that each wait for some of them", backlog.MaxAfter), "give fewer")
 }
 
-// refsOf turns the names in ItemOptions.After into the IDs in the keys of items. It tries each name
+// resolveRefs turns the names in ItemOptions.After into the IDs in the keys of items. It tries each name
 // as an ItemOptions.ID first, because such an ID may look like a Ref.
-func (q *queue) refsOf(ctx context.Context, names []string) (refs []string, err error) {
+func (q *queue) resolveRefs(ctx context.Context, names []string) (refs []string, err error) {
 	keys := make([]string, len(names))
 	for i, name := range names {
 		keys[i] = q.idKey(name[:min(len(name), session.MaxName+32)]) // no ID is longer, with the number from EnqueueAll
 	}
 	var kvs []*mvccpb.KeyValue
-	if err := q.ask(ctx, func(ctx context.Context) (err error) {
-		kvs, err = q.c.engine.Values(ctx, keys, 0)
+	if err := q.retryRead(ctx, func(ctx context.Context) (err error) {
+		kvs, err = q.c.engine.GetKeys(ctx, keys, 0)
 		return err
 	}); err != nil {
 		return nil, err
 	}
-	var labeled map[string][]string
+	var byID map[string][]string
 	for i, name := range names {
 		if j := slices.IndexFunc(kvs, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == keys[i] }); j >= 0 {
 			refs = append(refs, string(kvs[j].Value))
 			continue
 		}
-		foreign := backlog.Foreign(q.prefix, name)
+		foreign := backlog.IsForeignRef(q.prefix, name)
 		if backlog.IsRef(name) && !foreign {
 			refs = append(refs, name)
 			continue
 		}
-		if labeled == nil {
-			if labeled, err = q.labeled(ctx); err != nil {
+		if byID == nil {
+			if byID, err = q.refsByID(ctx); err != nil {
 				return nil, err
 			}
 		}
-		if len(labeled[name]) == 0 && foreign {
+		if len(byID[name]) == 0 && foreign {
 			return nil, optionError(fmt.Sprintf("queue %q: waiting for the item %q of another queue", q.name, name),
 				"an item can wait only for items of its own queue", "put both items into one queue, or let the handler of the first one enqueue the second")
 		}
-		if len(labeled[name]) == 0 {
+		if len(byID[name]) == 0 {
 			return nil, optionError(fmt.Sprintf("queue %q: waiting for the unknown item %.300q", q.name, name),
 				"the queue has no item or dead letter with that ID, and remembers none; it would count as done, and the new item could begin too early",
 				"enqueue that item first, and give its Receipt.Ref; leave it out if it is done")
 		}
-		refs = append(refs, labeled[name]...)
+		refs = append(refs, byID[name]...)
 	}
 	slices.Sort(refs)
 	refs = slices.Compact(refs)
-	if len(refs) > backlog.MostAfter {
+	if len(refs) > backlog.MaxAfter {
 		return nil, q.tooManyError(len(refs))
 	}
-	return refs, q.noneRemoved(ctx, refs)
+	return refs, q.checkNotRemoved(ctx, refs)
 }
 
-// noneRemoved refuses to wait for an item of which it is known that it will never be done.
-func (q *queue) noneRemoved(ctx context.Context, refs []string) error {
+// checkNotRemoved refuses to wait for an item of which it is known that it will never be done.
+func (q *queue) checkNotRemoved(ctx context.Context, refs []string) error {
 	keys := make([]string, len(refs))
 	for i, ref := range refs {
 		keys[i] = q.prefix + removedPart + ref
 	}
 	var kvs []*mvccpb.KeyValue
-	if err := q.ask(ctx, func(ctx context.Context) (err error) {
-		kvs, err = q.c.engine.Values(ctx, keys, 0)
+	if err := q.retryRead(ctx, func(ctx context.Context) (err error) {
+		kvs, err = q.c.engine.GetKeys(ctx, keys, 0)
 		return err
 	}); err != nil || len(kvs) == 0 {
 		return err
@@ -112,19 +112,19 @@ func (q *queue) noneRemoved(ctx context.Context, refs []string) error {
 		"that item was never done", "enqueue it again under another ID, and wait for that one; or leave it out")
 }
 
-// noteRemoved remembers for the window that the items of these edits were never done. That adds
+// recordRemoved remembers for the window that the items of these edits were never done. That adds
 // keys, and a removal must work without space. So it is only tried, once and briefly.
-func (q *queue) noteRemoved(ctx context.Context, es []edit) {
-	es = es[:min(len(es), mostRemembered)]
-	if len(es) == 0 {
+func (q *queue) recordRemoved(ctx context.Context, edits []edit) {
+	edits = edits[:min(len(edits), maxIDsPerLease)]
+	if len(edits) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
+	ctx, cancel := context.WithTimeout(ctx, recordRemovedTimeout)
 	defer cancel()
-	lease, _, err := q.c.queueing.windowLease(ctx, q.opt.Window, len(es), 0)
-	for some := range slices.Chunk(es, mostWoken) {
-		ops := make([]clientv3.Op, len(some))
-		for i, e := range some {
+	lease, _, err := q.c.queueState.windowLease(ctx, q.opt.Window, len(edits), 0)
+	for chunk := range slices.Chunk(edits, maxWakeBatch) {
+		ops := make([]clientv3.Op, len(chunk))
+		for i, e := range chunk {
 			ops[i] = clientv3.OpPut(q.prefix+removedPart+e.item.ID, e.item.Name(), clientv3.WithLease(lease))
 		}
 		if err == nil {
@@ -136,18 +136,18 @@ func (q *queue) noteRemoved(ctx context.Context, es []edit) {
 	}
 }
 
-// labeled returns the items and dead letters by their ItemOptions.ID, which may be older than the
+// refsByID returns the items and dead letters by their ItemOptions.ID, which may be older than the
 // window for which it is remembered. It also has those whose keys were copied from another queue.
-func (q *queue) labeled(ctx context.Context) (refs map[string][]string, err error) {
-	err = q.ask(ctx, func(ctx context.Context) error {
+func (q *queue) refsByID(ctx context.Context) (refs map[string][]string, err error) {
+	err = q.retryRead(ctx, func(ctx context.Context) error {
 		refs = map[string][]string{}
-		note := func(root string, kvs []*mvccpb.KeyValue) {
+		collect := func(root string, kvs []*mvccpb.KeyValue) {
 			for _, kv := range kvs {
 				ref := string(kv.Key[len(root):])
 				if _, l, _, ok := backlog.Decode(kv.Value); ok && l.ID != "" {
 					refs[string(l.ID)] = append(refs[string(l.ID)], ref)
 				}
-				if backlog.Foreign(q.prefix, ref) {
+				if backlog.IsForeignRef(q.prefix, ref) {
 					refs[ref] = append(refs[ref], ref)
 				}
 			}
@@ -156,9 +156,9 @@ func (q *queue) labeled(ctx context.Context) (refs map[string][]string, err erro
 		if err != nil {
 			return err
 		}
-		note(q.itemKey(""), kvs)
+		collect(q.itemKey(""), kvs)
 		kvs, _, err = q.c.engine.Snapshot(ctx, q.deadKey(""), clientv3.WithRev(rev))
-		note(q.deadKey(""), kvs)
+		collect(q.deadKey(""), kvs)
 		return err
 	})
 	return refs, err
@@ -173,18 +173,18 @@ func (q *queue) allDone(ids []string) (ifs []clientv3.Cmp) {
 	return ifs
 }
 
-// followers returns a backlog that has all followers of the queue. Their IDs have the mark of
+// readDependents returns a backlog that has all followers of the queue. Their IDs have the mark of
 // delayed items, so it need not read the values of the others.
-func (q *queue) followers(ctx context.Context) (b *backlog.Backlog, err error) {
-	err = q.ask(ctx, func(ctx context.Context) (err error) {
-		b, err = q.readFollowers(ctx)
+func (q *queue) readDependents(ctx context.Context) (b *backlog.Backlog, err error) {
+	err = q.retryRead(ctx, func(ctx context.Context) (err error) {
+		b, err = q.readDependentsOnce(ctx)
 		return err
 	})
 	return b, err
 }
 
-// readFollowers is one try of followers.
-func (q *queue) readFollowers(ctx context.Context) (*backlog.Backlog, error) {
+// readDependentsOnce is one try of followers.
+func (q *queue) readDependentsOnce(ctx context.Context) (*backlog.Backlog, error) {
 	kvs, rev, err := q.c.engine.Snapshot(ctx, q.itemKey(""), clientv3.WithKeysOnly())
 	if err != nil {
 		return nil, err
@@ -196,31 +196,31 @@ func (q *queue) readFollowers(ctx context.Context) (*backlog.Backlog, error) {
 			keys = append(keys, string(kv.Key))
 		}
 	}
-	if len(keys) > mostSingly {
+	if len(keys) > maxPointReads {
 		kvs, _, err = q.c.engine.Snapshot(ctx, q.itemKey(""))
 	} else {
-		kvs, err = q.c.engine.Values(ctx, keys, rev)
+		kvs, err = q.c.engine.GetKeys(ctx, keys, rev)
 	}
 	return q.backlogOf(kvs), err
 }
 
-// dependents returns the edits that remove all items that wait for the item id, in a safe order.
-func (q *queue) dependents(b *backlog.Backlog, id string) (es []edit) {
+// dependentRemovals returns the edits that remove all items that wait for the item id, in a safe order.
+func (q *queue) dependentRemovals(b *backlog.Backlog, id string) (edits []edit) {
 	for _, it := range b.Dependents(id) {
-		es = append(es, q.removal(it))
+		edits = append(edits, q.removal(it))
 	}
-	return es
+	return edits
 }
 
-// wake ends the pauses of followers that waited for a former dead letter. If it fails, they are
+// wakeDependents ends the pauses of followers that waited for a former dead letter. If it fails, they are
 // tried when their pauses are over. So the caller's operation still succeeds.
-func (q *queue) wake(ctx context.Context, ids []string) {
-	b, err := q.followers(ctx)
+func (q *queue) wakeDependents(ctx context.Context, ids []string) {
+	b, err := q.readDependents(ctx)
 	var ops []clientv3.Op
 	if err == nil {
-		for it := range b.Stuck(ids) {
-			was, _, _ := it.Read()
-			if s, ok := was.Woken(); ok {
+		for it := range b.BlockedBy(ids) {
+			prev, _, _ := it.Read()
+			if s, ok := prev.WithoutBackoff(); ok {
 				key := q.itemKey(it.ID)
 				ops = append(ops, clientv3.OpTxn(
 					[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", it.Mod)},
@@ -228,8 +228,8 @@ func (q *queue) wake(ctx context.Context, ids []string) {
 			}
 		}
 	}
-	for some := range slices.Chunk(ops, mostWoken) {
-		if err = q.write(ctx, fmt.Sprintf("wake items of queue %q", q.name), clientv3.OpTxn(nil, some, nil)); err != nil {
+	for chunk := range slices.Chunk(ops, maxWakeBatch) {
+		if err = q.write(ctx, fmt.Sprintf("wake items of queue %q", q.name), clientv3.OpTxn(nil, chunk, nil)); err != nil {
 			break
 		}
 	}
@@ -240,7 +240,7 @@ func (q *queue) wake(ctx context.Context, ids []string) {
 
 // deadIDs returns the IDs in the keys of all dead letters.
 func (q *queue) deadIDs(ctx context.Context) (ids []string, err error) {
-	err = q.ask(ctx, func(ctx context.Context) error {
+	err = q.retryRead(ctx, func(ctx context.Context) error {
 		kvs, _, err := q.c.engine.Snapshot(ctx, q.deadKey(""), clientv3.WithKeysOnly())
 		ids = ids[:0]
 		for _, kv := range kvs {
@@ -253,13 +253,13 @@ func (q *queue) deadIDs(ctx context.Context) (ids []string, err error) {
 
 // deadNames returns the Item.IDs of those dead letters that still exist, sorted.
 func (q *queue) deadNames(ctx context.Context, ids []string) (names []string, err error) {
-	keys := make([]string, min(len(ids), mostNamed))
+	keys := make([]string, min(len(ids), maxListedItems))
 	for i := range keys {
 		keys[i] = q.deadKey(ids[i])
 	}
 	var kvs []*mvccpb.KeyValue
-	err = q.ask(ctx, func(ctx context.Context) (err error) {
-		kvs, err = q.c.engine.Values(ctx, keys, 0)
+	err = q.retryRead(ctx, func(ctx context.Context) (err error) {
+		kvs, err = q.c.engine.GetKeys(ctx, keys, 0)
 		return err
 	})
 	for _, kv := range kvs {
@@ -310,8 +310,8 @@ type Condition struct {
 func NewConditionQueue[T any](src Source, name string, when Condition, opts ...QueueOptions) *ConditionQueue[T] {
 	checkPayloadType[T](src.Recipes())
 	q := newQueue(src.Recipes(), session.Condition, name, opts...)
-	q.when = when
-	q.when.IDs = slices.Clone(when.IDs) // the caller may change its slice
+	q.condition = when
+	q.condition.IDs = slices.Clone(when.IDs) // the caller may change its slice
 	if q.err == nil && (when.Size < 0 || when.After < 0) {
 		q.err = optionError(fmt.Sprintf("queue %q: a negative condition", name), "a size and a time are 0 or more", "leave it out if there is none")
 	}
@@ -334,11 +334,11 @@ func (q *ConditionQueue[T]) Open(ctx context.Context) error {
 			return &problem.Error{Problem: problem.Problem{What: fmt.Sprintf("queue %q is not opened", q.q.name), Why: "a newer version of this program has opened it before", Do: "update this one"}}
 		case first:
 			target = &backlog.Item{}
-			if last, some := b.Cut.Waiting.Max(); some {
+			if last, ok := b.Cut.Waiting.Max(); ok {
 				target = last
 			}
 		}
-		if b.Cut.Open || (!q.q.when.Once && b.Cut.Passes(target)) {
+		if b.Cut.Open || (!q.q.condition.Once && b.Cut.Passes(target)) {
 			return nil
 		}
 		if err := q.q.write(ctx, fmt.Sprintf("open queue %q", q.q.name), q.q.openOp(b.Cut, target)); err != nil {
@@ -349,46 +349,46 @@ func (q *ConditionQueue[T]) Open(ctx context.Context) error {
 
 // openOp returns the operation that opens the queue up to last, unless another process has
 // opened it since this copy of the cut.
-func (q *queue) openOp(g *backlog.Cut, last *backlog.Item) clientv3.Op {
+func (q *queue) openOp(cut *backlog.Cut, last *backlog.Item) clientv3.Op {
 	key := q.prefix + "q/" + backlog.CutPart
 	return clientv3.OpTxn(
-		[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", g.Mod)},
-		[]clientv3.Op{clientv3.OpPut(key, g.Opened(last, q.when.Once))}, nil)
+		[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", cut.Mod)},
+		[]clientv3.Op{clientv3.OpPut(key, cut.EncodeOpened(last, q.condition.Once))}, nil)
 }
 
-// openLocked returns the operation that opens the queue, if it is time; else when to look
+// evaluateConditionLocked returns the operation that opens the queue, if it is time; else when to look
 // again.
-func (k *consumer) openLocked(now session.Instant) (op *clientv3.Op, again session.Instant) {
-	g := k.q.backlog.Cut
-	if g == nil || g.Open {
+func (c *consumer) evaluateConditionLocked(now session.Instant) (op *clientv3.Op, wakeAt session.Instant) {
+	cut := c.cache.backlog.Cut
+	if cut == nil || cut.Open {
 		return nil, 0
 	}
-	last, again := g.Opening(backlog.Condition(k.of.when), now)
+	last, wakeAt := cut.Evaluate(backlog.Condition(c.queue.condition), now)
 	if last == nil {
-		return nil, again
+		return nil, wakeAt
 	}
-	g.Asked = g.Mod
-	open := k.of.openOp(g, last)
+	cut.OpeningRev = cut.Mod
+	open := c.queue.openOp(cut, last)
 	return &open, 0
 }
 
-// open sends that operation until it is answered. A late one changes nothing, since the cut has
+// commitOpen sends that operation until it is answered. A late one changes nothing, since the cut has
 // another revision by then.
-func (k *consumer) open(op clientv3.Op) {
+func (c *consumer) commitOpen(op clientv3.Op) {
 	for try := 1; ; try++ {
-		ctx, cancel := context.WithTimeout(k.c.queueing.settles.ctx, session.TryTimeout)
-		_, err := k.c.engine.Etcd.Do(ctx, op)
+		ctx, cancel := context.WithTimeout(c.client.queueState.settles.ctx, session.RequestTimeout)
+		_, err := c.client.engine.Etcd.Do(ctx, op)
 		cancel()
 		if err == nil {
 			return // the copy shows the result
 		}
-		k.c.engine.Log.Debug("queue not opened", "queue", k.of.name, "error", err)
-		if !wait.Backoff(k.ctx, try) {
+		c.client.engine.Log.Debug("queue not opened", "queue", c.queue.name, "error", err)
+		if !wait.Backoff(c.ctx, try) {
 			break
 		}
 	}
-	k.q.mu.Lock()
-	k.q.backlog.Cut.Asked = -1
-	k.q.moved.Broadcast() // other consumers of this process may open it
-	k.q.mu.Unlock()
+	c.cache.mu.Lock()
+	c.cache.backlog.Cut.OpeningRev = -1
+	c.cache.changes.Broadcast() // other consumers of this process may open it
+	c.cache.mu.Unlock()
 }

@@ -132,7 +132,7 @@ func TestAfter(t *testing.T) {
 
 // Priorities count among the items that can begin, a delay lasts, and Peek and Info agree.
 func TestAfterOrder(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a")
 		low := must(q.Enqueue(w.ctx, "low", recipes.ItemOptions{Priority: -1})).Ref
 		must(q.Enqueue(w.ctx, "high", recipes.ItemOptions{Priority: 9, After: []string{low, low}}))
@@ -141,8 +141,8 @@ func TestAfterOrder(t *testing.T) {
 		if i := must(q.Info(w.ctx)); i.Ready != 4 || i.Waiting != 2 || i.Delayed != 0 || i.WaitsFor != nil {
 			t.Errorf("%+v", i)
 		}
-		if its := must(q.Peek(w.ctx, 1)); its[0].Value != "usual" {
-			t.Errorf("the next is %+v", its)
+		if items := must(q.Peek(w.ctx, 1)); items[0].Value != "usual" {
+			t.Errorf("the next is %+v", items)
 		}
 		wantItems(t, "at once", handledWithin(w, "a", 4*time.Second), "usual", "usual", "usual", "low", "high")
 		must(q.Enqueue(w.ctx, "afterwards", recipes.ItemOptions{After: []string{low}}))
@@ -155,7 +155,7 @@ func TestAfterOrder(t *testing.T) {
 func TestAfterDead(t *testing.T) {
 	for _, cure := range []string{"requeue", "waive"} {
 		t.Run(cure, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				q := recipes.NewQueue[string](w.any, "a", recipes.QueueOptions{Bound: 4})
 				enqueueAfter(w, q, "build")
 				enqueueAfter(w, q, "test", "build")
@@ -185,7 +185,7 @@ func TestAfterDead(t *testing.T) {
 					q.Consume(ctx, 1, func(context.Context, *recipes.Delivery[string]) error { cancel(); return nil })
 				}
 				wantItems(t, "after the cure", handledWithin(w, "a", time.Second), "test", "ship")
-				wantItems(t, "left", append(under(t, w.m.Client(), queueKeys+"a/dead/"), under(t, w.m.Client(), queueKeys+"a/slot/")...))
+				wantItems(t, "left", append(keysUnder(t, w.m.Client(), queueKeys+"a/dead/"), keysUnder(t, w.m.Client(), queueKeys+"a/slot/")...))
 				if err := q.Waive(w.ctx, "build"); !errors.Is(err, recipes.ErrNoItem) {
 					t.Errorf("waived again: %v", err)
 				}
@@ -195,8 +195,8 @@ func TestAfterDead(t *testing.T) {
 }
 
 // A consumer whose copy is behind does not know that a dead letter is back in the queue.
-func TestAfterOldCopy(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestAfterStaleCache(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a")
 		build := enqueueAfter(w, q, "build")
 		handledWithin(w, "a", time.Second, "build")
@@ -221,10 +221,10 @@ func TestAfterOldCopy(t *testing.T) {
 
 // Remove and Drop take all that waits with them. However few of their transactions get through,
 // nothing of it begins.
-func TestRemoveFollowers(t *testing.T) {
+func TestRemoveDependents(t *testing.T) {
 	for _, verb := range []string{"remove", "drop"} {
 		t.Run(verb, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				q := recipes.NewQueue[string](w.any, "a", recipes.QueueOptions{Bound: 100})
 				c, f := w.process(recipes.Options{})
 				cancelAll := recipes.NewQueue[string](c, "a").Remove
@@ -255,7 +255,7 @@ func TestRemoveFollowers(t *testing.T) {
 				wantItems(t, "half way", handledWithin(w, "a", time.Second), "other")
 				f.heal()
 				must(0, cancelAll(w.ctx, "root"))
-				left := slices.DeleteFunc(under(t, w.m.Client(), queueKeys), func(key string) bool {
+				left := slices.DeleteFunc(keysUnder(t, w.m.Client(), queueKeys), func(key string) bool {
 					return strings.Contains(key, "/id/") || strings.Contains(key, "/removed/") // these end with the window
 				})
 				wantItems(t, "left", left)
@@ -266,7 +266,7 @@ func TestRemoveFollowers(t *testing.T) {
 
 // If a consumer takes an item while it is being removed, the items that wait for it stay.
 func TestRemoveTakenMeanwhile(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a")
 		enqueueAfter(w, q, "root")
 		must(q.EnqueueAll(w.ctx, make([]string, 45), recipes.ItemOptions{After: []string{"root"}}))
@@ -284,7 +284,7 @@ func TestRemoveTakenMeanwhile(t *testing.T) {
 
 // The widest followers fit into etcd's transactions, however many a consumer asks for.
 func TestAfterMany(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a")
 		var refs []string
 		for _, r := range must(q.EnqueueAll(w.ctx, make([]int, 50))) {
@@ -303,7 +303,7 @@ func TestAfterMany(t *testing.T) {
 }
 
 func TestAfterNames(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a", recipes.QueueOptions{Window: 2 * time.Second})
 		enqueueAfter(w, q, "done")
 		enqueueAfter(w, q, "dead")
@@ -347,7 +347,7 @@ func TestAfterNames(t *testing.T) {
 // Older builds take only items whose state has version 1. A follower has that version once it
 // has been taken, and not before.
 func TestAfterOlderBuilds(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a")
 		enqueueAfter(w, q, "build")
 		key := queueKeys + "a/q/i/" + enqueueAfter(w, q, "test", "build")

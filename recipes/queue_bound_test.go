@@ -9,8 +9,8 @@ import (
 )
 
 // Close does not wait for who looks for room in a bounded queue while nobody answers.
-func TestCloseWhileLookingForRoom(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestCloseWhileReservingSlots(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { f.cut = true })
 		ended := make(chan error, 1)
@@ -36,8 +36,8 @@ func TestCloseWhileLookingForRoom(t *testing.T) {
 
 // Of many items those get into a bounded queue for which there is room: who enqueues
 // the others later gets on, also if the queue never has room for all.
-func TestQueueRoomForSome(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestQueuePartialCapacity(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a", recipes.QueueOptions{Bound: 3})
 		todo := []int{0, 1, 2, 3, 4, 5, 6}
@@ -59,7 +59,7 @@ func TestQueueRoomForSome(t *testing.T) {
 // Who enqueues an item again, not knowing that it is in the queue, is not told that
 // there is no room for it.
 func TestQueueFullOfDuplicates(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a", recipes.QueueOptions{Bound: 2})
 		must(q.EnqueueAll(w.ctx, []int{0, 1}, recipes.ItemOptions{ID: "x"}))
@@ -72,7 +72,7 @@ func TestQueueFullOfDuplicates(t *testing.T) {
 
 // Who tries again since others were quicker goes on with the lease that it has.
 func TestQueueOneLeaseForManyTries(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		o := recipes.QueueOptions{Bound: 1}
 		q, other := recipes.NewQueue[int](c, "a", o), recipes.NewQueue[int](w.any, "a", o)
@@ -96,7 +96,7 @@ func TestQueueOneLeaseForManyTries(t *testing.T) {
 
 // Two processes choose the last slot. The one whose request arrives second is refused.
 func TestQueueBoundLastSlot(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		o := recipes.QueueOptions{Bound: 1}
 		slow, f := w.process(recipes.Options{})
 		fast, _ := w.process(recipes.Options{})

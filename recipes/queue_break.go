@@ -20,8 +20,8 @@ import (
 // its handler. So Break asks, and the holder takes the item from its own handler.
 
 var (
-	errBroken   = fmt.Errorf("%w: somebody has broken this delivery", ErrLost)
-	errOverTime = fmt.Errorf("%w: the handler has exceeded its time limit", ErrLost)
+	errBroken    = fmt.Errorf("%w: somebody has broken this delivery", ErrLost)
+	errTimeLimit = fmt.Errorf("%w: the handler has exceeded its time limit", ErrLost)
 )
 
 // Break takes an item from the handler that has it. id and fence are those in QueueInfo.Working. The
@@ -37,7 +37,7 @@ func (q *Queue[T]) Break(ctx context.Context, id string, fence int64) error {
 
 func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error {
 	what := fmt.Sprintf("break item %q of queue %q", id, q.name)
-	b, _, err := q.summary(ctx)
+	b, _, err := q.readSummary(ctx)
 	if err != nil {
 		return err
 	}
@@ -60,13 +60,13 @@ func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error
 	}
 	// The request is on the holder's lease, so it cannot stay for ever.
 	key, itemKey := q.prefix+"q/"+backlog.BreakKey(it.ID, fence), q.itemKey(it.ID)
-	still := []clientv3.Cmp{unchanged([]byte(itemKey), fence), clientv3.Compare(clientv3.CreateRevision(holder.Key), "=", holder.Rev)}
-	ask := clientv3.OpPut(key, "", clientv3.WithLease(b.Consumers[it.Owner].Lease))
-	if err := q.write(ctx, what, clientv3.OpTxn(still, []clientv3.Op{ask}, nil)); err != nil {
+	stillHeld := []clientv3.Cmp{unchanged([]byte(itemKey), fence), clientv3.Compare(clientv3.CreateRevision(holder.Key), "=", holder.Rev)}
+	putRequest := clientv3.OpPut(key, "", clientv3.WithLease(b.Consumers[it.Owner].Lease))
+	if err := q.write(ctx, what, clientv3.OpTxn(stillHeld, []clientv3.Op{putRequest}, nil)); err != nil {
 		return err
 	}
 	for try := 1; ; try++ {
-		if r, err := q.c.engine.Etcd.Txn(ctx).If(still...).Commit(); err == nil && !r.Succeeded {
+		if r, err := q.c.engine.Etcd.Txn(ctx).If(stillHeld...).Commit(); err == nil && !r.Succeeded {
 			_, _ = q.c.engine.Etcd.Delete(ctx, key) // else it ends with the lease
 			return nil
 		}
@@ -77,115 +77,115 @@ func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error
 	}
 }
 
-// obeyLocked breaks this consumer's deliveries for which a break was requested.
-func (k *consumer) obeyLocked() {
-	for _, r := range k.q.backlog.Breaks {
-		if t, ok := k.q.backlog.Handed(k.share, r).(*delivery); ok {
-			t.interruptLocked(errBroken)
+// applyBreaksLocked breaks this consumer's deliveries for which a break was requested.
+func (c *consumer) applyBreaksLocked() {
+	for _, r := range c.cache.backlog.Breaks {
+		if d, ok := c.cache.backlog.FindDelivery(c.share, r).(*delivery); ok {
+			d.interruptLocked(errBroken)
 		}
 	}
 }
 
-// limitLocked begins the time limit of a delivery.
-func (t *delivery) limitLocked(d time.Duration) {
-	t.limit = time.AfterFunc(d, func() {
-		t.k.q.mu.Lock()
-		defer t.k.q.mu.Unlock()
-		t.interruptLocked(errOverTime)
+// startTimeLimitLocked begins the time limit of a delivery.
+func (d *delivery) startTimeLimitLocked(limit time.Duration) {
+	d.limitTimer = time.AfterFunc(limit, func() {
+		d.consumer.cache.mu.Lock()
+		defer d.consumer.cache.mu.Unlock()
+		d.interruptLocked(errTimeLimit)
 	})
 }
 
 // interruptLocked takes the item from its handler, unless a verdict was first. leave ends k.ctx and
 // takes the lock before it waits for k.settling, so nothing is added during that wait.
-func (t *delivery) interruptLocked(why error) {
-	if t.asked || t.gone || t.k.ctx.Err() != nil {
+func (d *delivery) interruptLocked(why error) {
+	if d.verdictSent || d.finished || d.consumer.ctx.Err() != nil {
 		return
 	}
-	t.broken, t.letGo = why, make(chan struct{}, 1)
-	if t.told.IsZero() {
-		t.told = time.Now()
+	d.broken, d.handlerDone = why, make(chan struct{}, 1)
+	if d.reportedDeadline.IsZero() {
+		d.reportedDeadline = time.Now()
 	}
-	if t.halt != nil {
-		t.halt(fmt.Errorf("item %s: %w", t.id, why))
+	if d.cancelHandler != nil {
+		d.cancelHandler(fmt.Errorf("item %s: %w", d.id, why))
 	}
-	t.Over()
-	t.k.settling.Go(t.takeBack)
+	d.Finish()
+	d.consumer.settling.Go(d.reclaim)
 }
 
-// takeBack changes the item, so that the handler's Guard fails, and keeps it until the handler has let
+// reclaim changes the item, so that the handler's Guard fails, and keeps it until the handler has let
 // go or its deadline is over. If the consumer ends first, the item is freed with the presence.
-func (t *delivery) takeBack() {
-	k := t.k
-	ttl := time.NewTimer(k.held.TTL()) // no deadline that was told is later
+func (d *delivery) reclaim() {
+	c := d.consumer
+	ttl := time.NewTimer(c.held.TTL()) // no deadline that was told is later
 	defer ttl.Stop()
-	k.seen.End(&t.work, t.broken)
-	switch t.broken {
+	c.observer.End(&d.work, d.broken)
+	switch d.broken {
 	case errBroken:
-		k.c.observer.Warn(k.seen.Event(&t.work, "broken", "is taken from its handler by a break", ""))
-	case errOverTime:
-		k.c.observer.Warn(k.seen.Event(&t.work, "timed_out", fmt.Sprintf("is taken from its handler after %v", k.of.opt.TimeLimit), ""))
+		c.client.observer.Warn(c.observer.Event(&d.work, "broken", "is taken from its handler by a break", ""))
+	case errTimeLimit:
+		c.client.observer.Warn(c.observer.Event(&d.work, "timed_out", fmt.Sprintf("is taken from its handler after %v", c.queue.opt.TimeLimit), ""))
 	}
-	kept := t.markBroken()
-	if kept == nil {
+	marked := d.markBroken()
+	if marked == nil {
 		return
 	}
-	state := t.state
+	state := d.state
 	select {
-	case <-t.letGo:
+	case <-d.handlerDone:
 		state.Deaths = 0
 	case <-ttl.C:
-	case <-k.ctx.Done():
-		if len(t.letGo) == 0 {
+	case <-c.ctx.Done():
+		if len(d.handlerDone) == 0 {
 			return
 		}
 	}
-	if t.broken == errDeliveryCancelled {
-		k.removeTombstone(&backlog.Item{ID: t.id, Rev: kept.CreateRevision, Mod: kept.ModRevision, Value: kept.Value})
+	if d.broken == errDeliveryCancelled {
+		c.removeTombstone(&backlog.Item{ID: d.id, Rev: marked.CreateRevision, Mod: marked.ModRevision, Value: marked.Value})
 		return
 	}
-	v := backlog.Judge(t.broken, t.state.Attempt, false, k.of.retries())
-	if t.broken == errBroken {
+	v := backlog.Classify(d.broken, d.state.Attempt, false, c.queue.retryPolicy())
+	if d.broken == errBroken {
 		v.Delay = 0 // a person waits for it
 	}
-	work := observe.Work{ID: t.id, Attempt: t.state.Attempt, Fence: t.mod}
-	k.carryOut(&delivery{k: k, id: t.id, mod: kept.ModRevision, value: kept.Value, state: state, label: t.label, work: work, quiet: true}, v, nil)
+	work := observe.Work{ID: d.id, Attempt: d.state.Attempt, Fence: d.mod}
+	c.settleAsync(&delivery{consumer: c, id: d.id, mod: marked.ModRevision, value: marked.Value, state: state, label: d.label, work: work, failureReported: true}, v, nil)
 }
 
 // markBroken returns the item as it is afterwards; nil if this consumer does not have it any more.
-func (t *delivery) markBroken() (kept *mvccpb.KeyValue) {
-	k, s, key := t.k, t.state, t.k.of.itemKey(t.id)
+func (d *delivery) markBroken() (marked *mvccpb.KeyValue) {
+	c, s, key := d.consumer, d.state, d.consumer.queue.itemKey(d.id)
 	s.Broken = true
-	if t.broken == errDeliveryCancelled {
+	if d.broken == errDeliveryCancelled {
 		s = s.Tombstone()
 	}
 	get := clientv3.OpGet(key)
 	for try := 1; ; try++ {
-		ctx, cancel := context.WithTimeout(space.Reserve(k.ctx), session.TryTimeout)
-		r, err := k.c.engine.Etcd.Txn(ctx).If(t.guard()).Then(clientv3.OpPut(key, backlog.WithState(t.value, s)), get).Else(get).Commit()
+		ctx, cancel := context.WithTimeout(space.Reserve(c.ctx), session.RequestTimeout)
+		r, err := c.client.engine.Etcd.Txn(ctx).If(d.guard()).Then(clientv3.OpPut(key, backlog.WithState(d.value, s)), get).Else(get).Commit()
 		cancel()
 		if err == nil {
-			for _, kv := range session.Ranged(r, len(r.Responses)-1) {
+			for _, kv := range session.RangeKVs(r, len(r.Responses)-1) {
 				if now, _, _, _ := backlog.Decode(kv.Value); now == s { // by this try, or by an earlier one
-					kept = kv
+					marked = kv
 				}
 			}
-			return kept
+			return marked
 		}
-		if !wait.Backoff(k.ctx, try) {
+		if !wait.Backoff(c.ctx, try) {
 			return nil
 		}
 	}
 }
 
 // deadline returns the consumer's deadline. After a break it does not move any more.
-func (t *delivery) deadline() time.Time {
-	d := t.k.held.Deadline()
-	t.k.q.mu.Lock()
-	defer t.k.q.mu.Unlock()
-	if t.broken == nil {
-		t.told = d
+func (d *delivery) deadline() time.Time {
+	deadline := d.consumer.held.Deadline()
+	d.consumer.cache.mu.Lock()
+	defer d.consumer.cache.mu.Unlock()
+	if d.broken == nil {
+		d.reportedDeadline = deadline
 	}
-	return t.told
+	return d.reportedDeadline
 }
 
 // A handlerContext is shared by the handlers that one goroutine runs, until a break ends it. A context
@@ -193,19 +193,19 @@ func (t *delivery) deadline() time.Time {
 type handlerContext struct {
 	parent context.Context
 	ctx    context.Context
-	halt   context.CancelCauseFunc
+	cancel context.CancelCauseFunc
 }
 
 // contextFor returns the context for the handler of t.
-func (w *handlerContext) contextFor(t *delivery) context.Context {
-	if w.ctx == nil || w.ctx.Err() != nil {
-		w.ctx, w.halt = context.WithCancelCause(w.parent)
+func (h *handlerContext) contextFor(d *delivery) context.Context {
+	if h.ctx == nil || h.ctx.Err() != nil {
+		h.ctx, h.cancel = context.WithCancelCause(h.parent)
 	}
-	t.k.q.mu.Lock()
-	defer t.k.q.mu.Unlock()
-	t.halt = w.halt
-	if t.broken != nil {
-		w.halt(t.broken)
+	d.consumer.cache.mu.Lock()
+	defer d.consumer.cache.mu.Unlock()
+	d.cancelHandler = h.cancel
+	if d.broken != nil {
+		h.cancel(d.broken)
 	}
-	return w.ctx
+	return h.ctx
 }

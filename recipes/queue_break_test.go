@@ -22,7 +22,7 @@ func TestQueueBreak(t *testing.T) {
 		"time limit": {limit: 20 * time.Second, hangs: 2 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				q := recipes.NewQueue[int](w.any, "a")
 				for _, o := range []recipes.ItemOptions{{ID: "hung", Key: "k"}, {ID: "same key", Key: "k"}, {ID: "follower", After: []string{"hung"}}} {
 					must(q.Enqueue(w.ctx, 0, o))
@@ -66,11 +66,11 @@ func TestQueueBreak(t *testing.T) {
 				})
 				d, began := <-first, time.Now()
 				time.Sleep(15 * time.Second)
-				working := must(q.Info(w.ctx)).Working
-				if len(working) != 1 {
-					t.Fatalf("taken: %+v", working)
+				handlerCtx := must(q.Info(w.ctx)).Working
+				if len(handlerCtx) != 1 {
+					t.Fatalf("taken: %+v", handlerCtx)
 				}
-				if it := working[0]; it.ID != "hung" || it.Owner != "holder" || it.Attempt != 1 || it.Fence != d.Fence() || it.Key != "k" ||
+				if it := handlerCtx[0]; it.ID != "hung" || it.Owner != "holder" || it.Attempt != 1 || it.Fence != d.Fence() || it.Key != "k" ||
 					began.Sub(it.Since).Abs() > time.Second || !slices.Equal(it.Followers, []string{"follower"}) {
 					t.Errorf("taken: %+v", it)
 				}
@@ -96,7 +96,7 @@ func TestQueueBreak(t *testing.T) {
 				if len(order) != 3 || order[0] != "hung" || again.Before(free) || again.Sub(broken) > min(c.hangs+2*time.Second, 11*time.Second) {
 					t.Errorf("then came %q, %v after the break; it was free after %v", order, again.Sub(broken), free.Sub(broken))
 				}
-				if n := must(q.Len(w.ctx)); n != 0 || len(under(t, w.m.Client(), "acked"))+len(under(t, w.m.Client(), queueKeys+"q/b/")) > 0 {
+				if n := must(q.Len(w.ctx)); n != 0 || len(keysUnder(t, w.m.Client(), "acked"))+len(keysUnder(t, w.m.Client(), queueKeys+"q/b/")) > 0 {
 					t.Errorf("%d items are left, or the broken ack counted", n)
 				}
 			})
@@ -106,7 +106,7 @@ func TestQueueBreak(t *testing.T) {
 
 // An item of Receive that is always kept too long ends as a dead letter.
 func TestQueueTimeLimitOfReceive(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a", recipes.QueueOptions{TimeLimit: time.Second, MaxAttempts: 2})
 		must(q.Enqueue(w.ctx, 0))
 		for range 2 {

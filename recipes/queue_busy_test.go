@@ -33,8 +33,8 @@ func (k guardedKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpt
 	return k.KVClient.Txn(ctx, in, o...)
 }
 
-// behind is a process whose transactions must pass before.
-func (w *world) behind(before func(ctx context.Context, in *pb.TxnRequest) error) *recipes.Client {
+// interceptedProcess is a process whose transactions must pass before.
+func (w *world) interceptedProcess(before func(ctx context.Context, in *pb.TxnRequest) error) *recipes.Client {
 	c := must(recipes.New(w.m.NewClient(embed.Seam{KV: func(k pb.KVClient) pb.KVClient { return guardedKV{k, before} }}), recipes.Options{CloseEtcd: true}))
 	w.close = append(w.close, func() { c.Close(context.Background()) })
 	return c
@@ -42,7 +42,7 @@ func (w *world) behind(before func(ctx context.Context, in *pb.TxnRequest) error
 
 // addsData reports whether a transaction puts a key without the mark of the reserve.
 func addsData(ctx context.Context, in *pb.TxnRequest) bool {
-	_, all := twice(in.Success)
+	_, all := findPutAndDelete(in.Success)
 	return len(all.puts) > 0 && !space.MayUseReserve(ctx)
 }
 
@@ -56,8 +56,8 @@ func wantBusy(t *testing.T, what string, err error) {
 // What exceeds the capacity is refused at once and has no effect. The rest gets in, and a consumer
 // in the flooding process does not wait behind it.
 func TestQueueFlood(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
-		c := w.behind(func(ctx context.Context, in *pb.TxnRequest) error {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		c := w.interceptedProcess(func(ctx context.Context, in *pb.TxnRequest) error {
 			if addsData(ctx, in) {
 				wait.Sleep(ctx, time.Second) // about 900 items a second
 			}
@@ -105,10 +105,10 @@ func TestQueueFlood(t *testing.T) {
 
 // While the server refuses writes as busy, an enqueue is told so, and a consumer keeps trying with pauses.
 func TestQueueBusyServer(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var busy atomic.Bool
 		var refused atomic.Int64
-		c := w.behind(func(context.Context, *pb.TxnRequest) error {
+		c := w.interceptedProcess(func(context.Context, *pb.TxnRequest) error {
 			if busy.Load() {
 				refused.Add(1)
 				return rpctypes.ErrGRPCRequestTooManyRequests
@@ -151,8 +151,8 @@ func TestQueueBusyServer(t *testing.T) {
 // A full store refuses what adds, or lets it wait. All that drains a queue goes on.
 func TestQueueDrainedWhenFull(t *testing.T) {
 	for _, waits := range []bool{false, true} {
-		virtually(t, func(t *testing.T, w *world) {
-			c := w.behind(func(ctx context.Context, in *pb.TxnRequest) error {
+		inVirtualTime(t, func(t *testing.T, w *world) {
+			c := w.interceptedProcess(func(ctx context.Context, in *pb.TxnRequest) error {
 				if !addsData(ctx, in) {
 					return nil
 				}
@@ -181,7 +181,7 @@ func TestQueueDrainedWhenFull(t *testing.T) {
 					t.Errorf("%s: %v", what, err)
 				}
 			}
-			if n := must(q.Len(w.ctx)); n != 2 || len(under(t, w.m.Client(), "mine")) > 0 {
+			if n := must(q.Len(w.ctx)); n != 2 || len(keysUnder(t, w.m.Client(), "mine")) > 0 {
 				t.Errorf("%d items are left", n)
 			}
 		})
@@ -189,10 +189,10 @@ func TestQueueDrainedWhenFull(t *testing.T) {
 }
 
 // A write that is slow does not blame a majority that answers all else.
-func TestSlowWriteBlamesNoMajority(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestSlowWriteIsNotReportedAsNoQuorum(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var slow atomic.Bool
-		c := w.behind(func(ctx context.Context, _ *pb.TxnRequest) error {
+		c := w.interceptedProcess(func(ctx context.Context, _ *pb.TxnRequest) error {
 			if slow.Load() {
 				<-ctx.Done()
 			}
@@ -215,8 +215,8 @@ func TestSlowWriteBlamesNoMajority(t *testing.T) {
 }
 
 // A consumer that gets no lease for lack of space says so, whenever its context ends.
-func TestReceiveSaysFull(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestReceiveReportsNoSpace(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { f.full = true })
 		for wait := 3 * time.Second; wait < 9*time.Second; wait += 700 * time.Millisecond {

@@ -19,9 +19,9 @@ import (
 // QUEUES.md describes the protocol (Q8).
 
 const (
-	holderPoll      = 500 * time.Millisecond // how often Cancel checks whether the holder is still alive
-	reapDelay       = time.Second            // how long consumers leave a tombstone to the caller of Cancel
-	maxCancelledTxn = 24                     // items that one transaction removes; each has up to five operations
+	holderPollInterval = 500 * time.Millisecond // how often Cancel checks whether the holder is still alive
+	reapDelay          = time.Second            // how long consumers leave a tombstone to the caller of Cancel
+	maxCancelledTxn    = 24                     // items that one transaction removes; each has up to five operations
 )
 
 var errDeliveryCancelled = fmt.Errorf("%w: %w", ErrLost, ErrCancelled)
@@ -89,7 +89,7 @@ func (c *cancellation) run(ctx context.Context) error {
 	defer cancel()
 	w := c.q.watchJob(c.job.Ref)
 	defer w.view.Close()
-	if err := c.q.ask(ctx, w.view.Ready); err != nil {
+	if err := c.q.retryRead(ctx, w.view.WaitSynced); err != nil {
 		return err
 	}
 	last := c.job.item
@@ -116,11 +116,11 @@ func (c *cancellation) run(ctx context.Context) error {
 		return nil
 	}
 	c.written = true
-	c.q.noteRemoved(ctx, []edit{{item: last}})
+	c.q.recordRemoved(ctx, []edit{{item: last}})
 	if c.job.item == nil {
 		return nil
 	}
-	return c.q.change(ctx, c.what, func(ctx context.Context) error { return c.q.removeCancelled(ctx, c.job.item, c.job.holder == nil) })
+	return c.q.retryWrite(ctx, c.what, func(ctx context.Context) error { return c.q.removeCancelled(ctx, c.job.item, c.job.holder == nil) })
 }
 
 // revoke takes one step towards the tombstone: it writes it, requests it from the holder, or waits for the holder.
@@ -148,7 +148,7 @@ func (c *cancellation) revoke(ctx context.Context, w *jobWatch) error {
 	}
 	select {
 	case <-changed:
-	case <-time.After(holderPoll):
+	case <-time.After(holderPollInterval):
 	case <-ctx.Done():
 		return fmt.Errorf("its consumer %s has not responded: %w", c.job.Owner, wait.Cause(ctx))
 	}
@@ -156,9 +156,9 @@ func (c *cancellation) revoke(ctx context.Context, w *jobWatch) error {
 }
 
 func (c *cancellation) commit(ctx context.Context, op clientv3.Op, ifs ...clientv3.Cmp) error {
-	return c.q.change(ctx, c.what, func(ctx context.Context) error {
+	return c.q.retryWrite(ctx, c.what, func(ctx context.Context) error {
 		r, err := c.q.c.engine.Etcd.Txn(space.Reserve(ctx)).If(ifs...).Then(op).Commit()
-		unanswered := err != nil && !session.Refused(err) && !session.Busy(err)
+		unanswered := err != nil && !session.IsRejected(err) && !session.IsBusy(err)
 		if unanswered || (err == nil && r.Succeeded) {
 			c.written = true
 		}
@@ -187,13 +187,13 @@ func (c *cancellation) explainRemoval(ctx context.Context, w *jobWatch, mod int6
 // Several processes may do that at once. It also works while the client closes.
 func (q *queue) removeCancelled(ctx context.Context, tombstone *backlog.Item, released bool) error {
 	var removed []edit
-	defer func() { q.noteRemoved(ctx, removed) }()
+	defer func() { q.recordRemoved(ctx, removed) }()
 	for {
-		b, err := q.readFollowers(ctx)
+		b, err := q.readDependentsOnce(ctx)
 		if err != nil {
 			return err
 		}
-		edits := q.dependents(b, tombstone.ID)
+		edits := q.dependentRemovals(b, tombstone.ID)
 		if released {
 			edits = append(edits, q.removal(tombstone))
 		}
@@ -221,12 +221,12 @@ func (q *queue) commitCancelled(ctx context.Context, tombstone *backlog.Item, ba
 	var exist []clientv3.Cmp
 	var deletes []clientv3.Op
 	for _, e := range batch {
-		exist = append(exist, clientv3.Compare(clientv3.CreateRevision(e.key), "=", e.made))
+		exist = append(exist, clientv3.Compare(clientv3.CreateRevision(e.key), "=", e.createRev))
 		deletes = append(deletes, e.ops...)
 		deletes = append(deletes, clientv3.OpDelete(q.cancelKey(e.item.ID)))
 	}
 	commit := func(ctx context.Context, ops []clientv3.Op) (*clientv3.TxnResponse, error) {
-		return q.c.engine.Etcd.Txn(ctx).If(unchanged(q.itemBytes(tombstone.ID), tombstone.Mod)).Then(clientv3.OpTxn(exist, ops, nil)).Commit()
+		return q.c.engine.Etcd.Txn(ctx).If(unchanged(q.itemKeyBytes(tombstone.ID), tombstone.Mod)).Then(clientv3.OpTxn(exist, ops, nil)).Commit()
 	}
 	leases := make([]clientv3.LeaseID, len(batch))
 	for range 2 { // a restore may have dropped the cached leases
@@ -238,10 +238,10 @@ func (q *queue) commitCancelled(ctx context.Context, tombstone *backlog.Item, ba
 		if err == nil {
 			r, err = commit(ctx, append(outcomes, deletes...))
 		}
-		if !session.Refused(err) {
+		if !session.IsRejected(err) {
 			return r, err
 		}
-		if !session.LeaseGone(err) {
+		if !session.IsLeaseNotFound(err) {
 			break
 		}
 	}
@@ -255,7 +255,7 @@ func (q *queue) cancelledOutcomes(ctx context.Context, batch []edit, leases []cl
 		if l.Retain <= 0 {
 			continue
 		}
-		leases[i], err = q.c.queueing.outcomeLease(ctx, l.Retain, leases[i])
+		leases[i], err = q.c.queueState.outcomeLease(ctx, l.Retain, leases[i])
 		if err != nil {
 			return nil, err
 		}
@@ -265,62 +265,62 @@ func (q *queue) cancelledOutcomes(ctx context.Context, batch []edit, leases []cl
 }
 
 // applyCancelsLocked interrupts this consumer's items for which a cancellation was requested.
-func (k *consumer) applyCancelsLocked() {
-	b := k.q.backlog
+func (c *consumer) applyCancelsLocked() {
+	b := c.cache.backlog
 	if len(b.Tombstones) > 0 {
-		wait.Signal(k.reapDue)
+		wait.Signal(c.reapDue)
 	}
-	if len(b.CancelRequests) == 0 || k.ctx.Err() != nil {
+	if len(b.CancelRequests) == 0 || c.ctx.Err() != nil {
 		return
 	}
 	for id := range b.CancelRequests {
 		prefetched := false
-		t, held := b.HandOutItem(k.share, id, func(it *backlog.Item) backlog.Handed {
+		d, held := b.DispatchItem(c.share, id, func(it *backlog.Item) backlog.Delivery {
 			prefetched = true
-			return newDelivery(k, it)
+			return newDelivery(c, it)
 		}).(*delivery)
 		if held {
-			t.interruptLocked(errDeliveryCancelled)
+			d.interruptLocked(errDeliveryCancelled)
 		}
 		if prefetched {
-			wait.Signal(t.letGo)
+			wait.Signal(d.handlerDone)
 		}
 	}
 }
 
 // removeTombstone tries removeCancelled until it succeeds or the consumer stops. It tries once even after that.
-func (k *consumer) removeTombstone(tombstone *backlog.Item) {
-	ctx, cancel := outlast(k.held.s.Gone, k.ctx, lastAnswers)
+func (c *consumer) removeTombstone(tombstone *backlog.Item) {
+	ctx, cancel := withGracePeriod(c.held.session.Context, c.ctx, consumerStopTimeout)
 	defer cancel()
-	remove := session.Bounded(func(ctx context.Context) error { return k.of.removeCancelled(ctx, tombstone, true) })
+	remove := session.WithAttemptTimeout(func(ctx context.Context) error { return c.queue.removeCancelled(ctx, tombstone, true) })
 	for try := 1; ; try++ {
 		err := remove(ctx)
-		if err == nil || !wait.Backoff(k.ctx, try) {
+		if err == nil || !wait.Backoff(c.ctx, try) {
 			return
 		}
 	}
 }
 
 // reapTombstones completes the cancellations whose caller or holder has died.
-func (k *consumer) reapTombstones() {
+func (c *consumer) reapTombstones() {
 	for {
 		select {
-		case <-k.reapDue:
-		case <-k.ctx.Done():
+		case <-c.reapDue:
+		case <-c.ctx.Done():
 			return
 		}
-		k.q.mu.Lock()
-		abandoned := k.q.backlog.Abandoned()
-		k.q.mu.Unlock()
+		c.cache.mu.Lock()
+		abandoned := c.cache.backlog.Abandoned()
+		c.cache.mu.Unlock()
 		if len(abandoned) > 0 {
-			wait.Sleep(k.ctx, reapDelay)
+			wait.Sleep(c.ctx, reapDelay)
 		}
 		for _, tombstone := range abandoned {
-			k.q.mu.Lock()
-			_, remains := k.q.backlog.Tombstones[tombstone.ID]
-			k.q.mu.Unlock()
-			if remains && k.ctx.Err() == nil {
-				k.removeTombstone(tombstone)
+			c.cache.mu.Lock()
+			_, remains := c.cache.backlog.Tombstones[tombstone.ID]
+			c.cache.mu.Unlock()
+			if remains && c.ctx.Err() == nil {
+				c.removeTombstone(tombstone)
 			}
 		}
 	}

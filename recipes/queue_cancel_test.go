@@ -25,7 +25,7 @@ func (w *world) wantNoDelivery(q *recipes.Queue[int], d time.Duration) {
 func TestCancelRunningJob(t *testing.T) {
 	for _, fate := range []string{"returns", "hangs", "dies", "was cut off"} {
 		t.Run(fate, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				q, _ := w.queueProcess("")
 				holder, f := w.queueProcess("")
 				ref := must(q.Enqueue(w.ctx, 1, recipes.ItemOptions{Key: "k", Retain: time.Minute})).Ref
@@ -62,8 +62,8 @@ func TestCancelRunningJob(t *testing.T) {
 				}
 				wantError(t, d.Settle(nil), recipes.ErrLost)
 				wantError(t, q.Cancel(w.ctx, ref), nil)
-				if must(q.Len(w.ctx)) != 1 || len(under(t, w.m.Client(), "acked"))+len(under(t, w.m.Client(), queueKeys+"a/q/cancel/")) > 0 {
-					t.Errorf("keys are left: %q", under(t, w.m.Client(), ""))
+				if must(q.Len(w.ctx)) != 1 || len(keysUnder(t, w.m.Client(), "acked"))+len(keysUnder(t, w.m.Client(), queueKeys+"a/q/cancel/")) > 0 {
+					t.Errorf("keys are left: %q", keysUnder(t, w.m.Client(), ""))
 				}
 			})
 		})
@@ -72,7 +72,7 @@ func TestCancelRunningJob(t *testing.T) {
 
 // The holder may remove the job before Cancel reads it again, and no outcome is retained.
 func TestCancelHandlerWithoutRetention(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q, f := w.queueProcess("")
 		f.set(func(f *faults) { f.lag = time.Second })
 		ref := must(q.Enqueue(w.ctx, 0)).Ref
@@ -91,7 +91,7 @@ func TestCancelHandlerWithoutRetention(t *testing.T) {
 }
 
 func TestCancelPrefetchedJob(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q, _ := w.queueProcess("")
 		jobs := must(q.EnqueueAll(w.ctx, []int{0, 1, 2, 3}))
 		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
@@ -117,7 +117,7 @@ func TestCancelPrefetchedJob(t *testing.T) {
 
 func TestCancelLosesToAck(t *testing.T) {
 	for _, o := range []recipes.ItemOptions{{}, retained} {
-		virtually(t, func(t *testing.T, w *world) {
+		inVirtualTime(t, func(t *testing.T, w *world) {
 			q, _ := w.queueProcess("")
 			holder, f := w.queueProcess("")
 			ref := must(q.Enqueue(w.ctx, 0, o)).Ref
@@ -130,7 +130,7 @@ func TestCancelLosesToAck(t *testing.T) {
 			wantError(t, <-acked, nil)
 			wantError(t, <-cancelled, recipes.ErrFinished)
 			w.wantState(q, dependent, recipes.JobReady)
-			if left := under(t, w.m.Client(), queueKeys+"a/q/cancel/"); len(left) > 0 {
+			if left := keysUnder(t, w.m.Client(), queueKeys+"a/q/cancel/"); len(left) > 0 {
 				t.Errorf("the request is left: %q", left)
 			}
 		})
@@ -139,7 +139,7 @@ func TestCancelLosesToAck(t *testing.T) {
 
 // Cancel is interrupted at each of its transactions. Another call, or a consumer, completes it.
 func TestCancelInterrupted(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a", recipes.QueueOptions{Bound: 31})
 		caller, f := w.queueProcess("")
 		for step, err := 2, recipes.ErrUnknownOutcome; err != nil; step++ {
@@ -169,7 +169,7 @@ func TestCancelInterrupted(t *testing.T) {
 }
 
 func TestCancelHeldByOlderVersion(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q, _ := w.queueProcess("")
 		ref := must(q.Enqueue(w.ctx, 0)).Ref
 		must(q.Receive(w.ctx, 1))

@@ -16,7 +16,7 @@ import (
 // When Consume ends, what nobody had begun is there for others at once, and has no
 // attempt more; what was begun is settled.
 func TestQueueStop(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
 		b, _ := w.process(recipes.Options{})
 		qa, qb := recipes.NewQueue[int](a, "a"), recipes.NewQueue[int](b, "a")
@@ -46,7 +46,7 @@ func TestQueueStop(t *testing.T) {
 
 // Close waits for handlers, and what they return still counts.
 func TestQueueClose(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		must(q.EnqueueAll(w.ctx, []int{0, 1}))
@@ -82,9 +82,9 @@ func TestQueueClose(t *testing.T) {
 
 // What nobody has begun when the client is closed has no attempt more either: an item of which
 // one was allowed would go to the dead letters, and nobody have seen it.
-func TestQueueCloseGivesBack(t *testing.T) {
+func TestQueueCloseReleasesPrefetched(t *testing.T) {
 	testenv.Long(t)
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		for round := range 10 {
 			name := strconv.Itoa(round)
 			c, _ := w.process(recipes.Options{})
@@ -118,7 +118,7 @@ func TestQueueCloseGivesBack(t *testing.T) {
 // Nor has what was taken for a Receive that Close ended, while it still read the payloads.
 func TestQueueCloseWhileReceiving(t *testing.T) {
 	testenv.Long(t)
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		for round := range 20 {
 			name := strconv.Itoa(round)
 			c, _ := w.process(recipes.Options{})

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	txnOps     = 128       // etcd's MaxTxnOps, unless it is configured otherwise
-	fullGroup  = 100       // writes that are sent without waiting for others
-	mostBytes  = 512 << 10 // of one group; a larger write is sent alone
-	mostGroups = 8         // under way at the same time
+	maxTxnOps         = 128       // etcd's MaxTxnOps, unless it is configured otherwise
+	fullGroupSize     = 100       // writes that are sent without waiting for others
+	maxGroupBytes     = 512 << 10 // of one group; a larger write is sent alone
+	maxGroupsInFlight = 8         // under way at the same time
 
-	longestMoment = 2 * time.Millisecond // for which a group waits for more writes
+	maxGatherDelay = 2 * time.Millisecond // for which a group waits for more writes
 )
 
 // A write is one operation, most often a nested transaction. Any transaction may carry it.
@@ -30,19 +30,19 @@ type write struct {
 	size  int  // approximate, in bytes
 	alone bool // to be sent alone: it may be refused, or touch the keys of other writes
 
-	// refusable says that done gets ErrBusy if the server has refused session.BusyTries tries as busy, and
+	// failWhenBusy says that done gets ErrBusy if the server has refused session.MaxBusyAttempts tries as busy, and
 	// none can have taken effect. Other writes are sent again for as long as they are wanted.
-	refusable bool
-	refusals  int
+	failWhenBusy bool
+	rejections   int
 
 	// While under is held, bare has the same effect as op, without op's comparison. If under is
 	// nil, only op may be sent.
-	under *Held
-	bare  *clientv3.Op
+	guard       *Held
+	unguardedOp *clientv3.Op
 
-	// again reports whether the write is still wanted, after an unknown outcome or while nobody
+	// shouldRetry reports whether the write is still wanted, after an unknown outcome or while nobody
 	// answers. It is nil for a write that must not be sent twice.
-	again func() bool
+	shouldRetry func() bool
 
 	// done gets the answer and its revision, or the error. It is called once. It must not
 	// block, and may add writes.
@@ -51,167 +51,167 @@ type write struct {
 	sent int // in how many tries it may have taken effect
 }
 
-// writes commits many writes in one transaction. While a transaction is under way, it collects the
+// committer commits many writes in one transaction. While a transaction is under way, it collects the
 // next writes. A client has two, which all its queues and topics share: see queueing.
-type writes struct {
+type committer struct {
 	c   *Client
 	ctx context.Context // of its transactions
 
-	mu      sync.Mutex
-	waiting []*write
-	bytes   int             // size of the waiting writes
-	groups  int             // under way
-	doubt   bool            // the last group was not answered
-	busy    int             // groups in a row that the server refused as busy
-	round   time.Duration   // how long groups take; recent ones count more
-	heard   session.Instant // when the last group was answered
-	before  int             // how many were waiting then
-	enough  int             // how many to gather
+	mu                sync.Mutex
+	pending           []*write
+	bytes             int             // size of the waiting writes
+	inFlight          int             // under way
+	unconfirmed       bool            // the last group was not answered
+	busy              int             // groups in a row that the server refused as busy
+	roundTrip         time.Duration   // how long groups take; recent ones count more
+	lastResponse      session.Instant // when the last group was answered
+	pendingAtResponse int             // how many were waiting then
+	gatherTarget      int             // how many to gather
 
-	gathered chan struct{} // signals that enough are waiting
-	lingers  bool          // a goroutine of run waits for wake
-	wake     chan struct{}
+	gathered  chan struct{} // signals that enough are waiting
+	lingering bool          // a goroutine of run waits for wake
+	wake      chan struct{}
 }
 
-func newWrites(ctx context.Context, c *Client) *writes {
-	return &writes{c: c, ctx: ctx, gathered: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
+func newCommitter(ctx context.Context, c *Client) *committer {
+	return &committer{c: c, ctx: ctx, gathered: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 }
 
 // add sends w. Two writes that are under way at the same time may take effect in either order.
-func (g *writes) add(w *write) {
-	g.mu.Lock()
-	g.waiting, g.bytes = append(g.waiting, w), g.bytes+w.size
-	if len(g.waiting) == g.enough {
-		wait.Signal(g.gathered)
+func (cm *committer) add(w *write) {
+	cm.mu.Lock()
+	cm.pending, cm.bytes = append(cm.pending, w), cm.bytes+w.size
+	if len(cm.pending) == cm.gatherTarget {
+		wait.Signal(cm.gathered)
 	}
-	start := g.dueLocked()
+	start := cm.shouldSendLocked()
 	if start {
-		g.groups++
+		cm.inFlight++
 	}
-	if start && g.lingers {
-		start, g.lingers = false, false
-		wait.Signal(g.wake)
+	if start && cm.lingering {
+		start, cm.lingering = false, false
+		wait.Signal(cm.wake)
 	}
-	g.mu.Unlock()
-	if start && !g.c.engine.Go(g.run) {
-		g.run() // after Close; refuses all writes
+	cm.mu.Unlock()
+	if start && !cm.c.engine.Go(cm.run) {
+		cm.run() // after Close; refuses all writes
 	}
 }
 
-// dueLocked reports whether to send another group now: if none is under way, or if waiting
+// shouldSendLocked reports whether to send another group now: if none is under way, or if waiting
 // would not make it larger. A busy server gets one group at a time.
-func (g *writes) dueLocked() bool {
-	if len(g.waiting) == 0 || g.groups == 0 {
-		return len(g.waiting) > 0
+func (cm *committer) shouldSendLocked() bool {
+	if len(cm.pending) == 0 || cm.inFlight == 0 {
+		return len(cm.pending) > 0
 	}
-	return g.groups < mostGroups && g.busy == 0 && (len(g.waiting) >= fullGroup || g.bytes >= mostBytes || g.waiting[0].alone)
+	return cm.inFlight < maxGroupsInFlight && cm.busy == 0 && (len(cm.pending) >= fullGroupSize || cm.bytes >= maxGroupBytes || cm.pending[0].alone)
 }
 
 // drop takes w back. It returns false if w may have taken effect, or still may.
-func (g *writes) drop(w *write) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.removeLocked(w) && w.sent == 0
+func (cm *committer) drop(w *write) bool {
+	cm.mu.Lock()
+	defer cm.mu.Unlock()
+	return cm.removeLocked(w) && w.sent == 0
 }
 
 // removeLocked reports whether w was waiting.
-func (g *writes) removeLocked(w *write) bool {
-	i := slices.Index(g.waiting, w)
+func (cm *committer) removeLocked(w *write) bool {
+	i := slices.Index(cm.pending, w)
 	if i >= 0 {
-		g.waiting, g.bytes = slices.Delete(g.waiting, i, i+1), g.bytes-w.size
+		cm.pending, cm.bytes = slices.Delete(cm.pending, i, i+1), cm.bytes-w.size
 	}
 	return i >= 0
 }
 
 // run sends groups, one after the other, while one is due.
-func (g *writes) run() {
+func (cm *committer) run() {
 	for {
-		open := g.answered()
-		g.mu.Lock()
-		g.groups--
-		if !g.dueLocked() {
-			lingers := open && g.groups == 0 && !g.lingers
-			g.lingers = g.lingers || lingers
-			g.mu.Unlock()
-			if lingers && g.linger() {
+		open := cm.waitReachable()
+		cm.mu.Lock()
+		cm.inFlight--
+		if !cm.shouldSendLocked() {
+			lingers := open && cm.inFlight == 0 && !cm.lingering
+			cm.lingering = cm.lingering || lingers
+			cm.mu.Unlock()
+			if lingers && cm.linger() {
 				continue
 			}
 			return
 		}
-		g.groups++
-		group := g.cutLocked()
-		g.mu.Unlock()
+		cm.inFlight++
+		group := cm.nextGroupLocked()
+		cm.mu.Unlock()
 		if !open {
-			g.refuse(group...)
+			cm.failClosed(group...)
 			continue
 		}
 		sent := time.Now()
-		again := g.send(group)
+		retry := cm.send(group)
 		took := time.Since(sent)
-		g.mu.Lock()
-		busy := g.busy
-		for _, w := range again {
-			g.bytes += w.size
-			if w.refusable && w.sent == 0 {
-				busy = min(busy, max(w.refusals, 1)) // its caller must hear of a refusal soon
+		cm.mu.Lock()
+		busy := cm.busy
+		for _, w := range retry {
+			cm.bytes += w.size
+			if w.failWhenBusy && w.sent == 0 {
+				busy = min(busy, max(w.rejections, 1)) // its caller must hear of a refusal soon
 			}
 		}
-		g.waiting = slices.Insert(g.waiting, 0, again...)
-		enough, last := g.before+len(group), g.groups == 1
-		g.mu.Unlock()
+		cm.pending = slices.Insert(cm.pending, 0, retry...)
+		target, last := cm.pendingAtResponse+len(group), cm.inFlight == 1
+		cm.mu.Unlock()
 		switch {
-		case busy > 0 && last && len(again) > 0:
-			wait.Backoff(g.ctx, busy)
-		case len(group) > 1 && len(again) == 0:
-			g.gather(enough, took/8)
+		case busy > 0 && last && len(retry) > 0:
+			wait.Backoff(cm.ctx, busy)
+		case len(group) > 1 && len(retry) == 0:
+			cm.gather(target, took/8)
 		}
 	}
 }
 
 // linger keeps the last goroutine of run for a moment, and reports whether add has given it a group.
 // A new goroutine would grow its stack through the whole server for each write of a single producer.
-func (g *writes) linger() bool {
-	t := time.NewTimer(longestMoment)
+func (cm *committer) linger() bool {
+	t := time.NewTimer(maxGatherDelay)
 	defer t.Stop()
 	select {
-	case <-g.wake:
+	case <-cm.wake:
 		return true
 	case <-t.C:
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
+	cm.mu.Lock()
+	defer cm.mu.Unlock()
 	select {
-	case <-g.wake: // add signals while it holds the lock
+	case <-cm.wake: // add signals while it holds the lock
 		return true
 	default:
-		g.lingers = false
+		cm.lingering = false
 		return false
 	}
 }
 
 // gather waits a moment for more writes. Callers that just got their answers often write again, and
 // every group costs all members a raft round.
-func (g *writes) gather(enough int, moment time.Duration) {
-	g.mu.Lock()
-	g.enough = min(enough, fullGroup)
-	there := len(g.waiting) >= g.enough
+func (cm *committer) gather(target int, delay time.Duration) {
+	cm.mu.Lock()
+	cm.gatherTarget = min(target, fullGroupSize)
+	reachedTarget := len(cm.pending) >= cm.gatherTarget
 	select {
-	case <-g.gathered: // of an earlier group
+	case <-cm.gathered: // of an earlier group
 	default:
 	}
-	g.mu.Unlock()
-	if there {
+	cm.mu.Unlock()
+	if reachedTarget {
 		return
 	}
-	t := time.NewTimer(min(moment, longestMoment))
+	t := time.NewTimer(min(delay, maxGatherDelay))
 	defer t.Stop()
 	select {
-	case <-g.gathered:
+	case <-cm.gathered:
 	case <-t.C:
 	}
 }
 
-func (g *writes) refuse(ws ...*write) {
+func (cm *committer) failClosed(ws ...*write) {
 	for _, w := range ws {
 		err := session.ClosedError()
 		if w.sent > 0 {
@@ -221,80 +221,80 @@ func (g *writes) refuse(ws ...*write) {
 	}
 }
 
-// answered returns at once, unless the last group got no answer. Then it waits until the
+// waitReachable returns at once, unless the last group got no answer. Then it waits until the
 // cluster answers a read: so an outage leaves at most one group of unknown outcome. It returns
 // false if the client is closed.
-func (g *writes) answered() bool {
-	g.mu.Lock()
-	doubt := g.doubt
-	g.mu.Unlock()
-	for try := 1; doubt && wait.Backoff(g.c.engine.Context, try); try++ {
-		ctx, cancel := context.WithTimeout(g.c.engine.Context, session.QuorumCheckTimeout)
-		_, err := g.c.engine.Probe(ctx)
+func (cm *committer) waitReachable() bool {
+	cm.mu.Lock()
+	unconfirmed := cm.unconfirmed
+	cm.mu.Unlock()
+	for try := 1; unconfirmed && wait.Backoff(cm.c.engine.Context, try); try++ {
+		ctx, cancel := context.WithTimeout(cm.c.engine.Context, session.QuorumCheckTimeout)
+		_, err := cm.c.engine.Probe(ctx)
 		cancel()
-		doubt = err != nil
-		if doubt {
-			g.giveUp(err)
+		unconfirmed = err != nil
+		if unconfirmed {
+			cm.dropAbandoned(err)
 		}
 	}
-	return g.c.engine.Context.Err() == nil
+	return cm.c.engine.Context.Err() == nil
 }
 
-// giveUp drops the waiting writes that nobody wants any more.
-func (g *writes) giveUp(err error) {
-	g.mu.Lock()
-	all := slices.Clone(g.waiting)
-	g.mu.Unlock()
+// dropAbandoned drops the waiting writes that nobody wants any more.
+func (cm *committer) dropAbandoned(err error) {
+	cm.mu.Lock()
+	all := slices.Clone(cm.pending)
+	cm.mu.Unlock()
 	for _, w := range all {
-		if w.again == nil || w.again() {
+		if w.shouldRetry == nil || w.shouldRetry() {
 			continue
 		}
-		g.mu.Lock()
-		waited := g.removeLocked(w)
-		g.mu.Unlock()
+		cm.mu.Lock()
+		waited := cm.removeLocked(w)
+		cm.mu.Unlock()
 		if waited {
 			w.done(nil, 0, errors.Join(ErrUnknownOutcome, err))
 		}
 	}
 }
 
-// cutLocked takes as many writes as one transaction may hold. Its cost does not depend on how many
+// nextGroupLocked takes as many writes as one transaction may hold. Its cost does not depend on how many
 // wait behind them.
-func (g *writes) cutLocked() (group []*write) {
+func (cm *committer) nextGroupLocked() (group []*write) {
 	n, width, size := 0, 1, 0 // a bundle adds one level
-	var passed []*write
-	group = make([]*write, 0, min(len(g.waiting), txnOps))
-	for _, w := range g.waiting {
+	var skipped []*write
+	group = make([]*write, 0, min(len(cm.pending), maxTxnOps))
+	for _, w := range cm.pending {
 		if len(group) > 0 && group[0].alone {
 			break
 		}
 		if w.alone && len(group) > 0 {
-			passed, n = append(passed, w), n+1
+			skipped, n = append(skipped, w), n+1
 			continue
 		}
 		width = max(width, w.width)
-		if len(group) > 0 && (len(group)+1+width > txnOps || size+w.size > mostBytes) {
+		if len(group) > 0 && (len(group)+1+width > maxTxnOps || size+w.size > maxGroupBytes) {
 			break
 		}
 		group = append(group, w)
 		n = n + 1
 		size = size + w.size
 	}
-	copy(g.waiting[len(group):n], passed)
-	clear(g.waiting[:len(group)])
-	g.bytes -= size
-	if len(group) == len(g.waiting) {
-		g.waiting = g.waiting[:0] // keep the room
+	copy(cm.pending[len(group):n], skipped)
+	clear(cm.pending[:len(group)])
+	cm.bytes -= size
+	if len(group) == len(cm.pending) {
+		cm.pending = cm.pending[:0] // keep the room
 	} else {
-		g.waiting = g.waiting[len(group):]
+		cm.pending = cm.pending[len(group):]
 	}
 	return group
 }
 
 // send commits one group, and returns the writes to send again. If the server refuses a group,
 // nothing of it has taken effect: send halves it until it has found the refused write.
-func (g *writes) send(group []*write) (again []*write) {
-	bs := bundled(group)
+func (cm *committer) send(group []*write) (retry []*write) {
+	bs := bundleWrites(group)
 	ops := make([]clientv3.Op, len(bs))
 	for i, b := range bs {
 		ops[i] = b.op() // before this try counts as sent
@@ -302,33 +302,33 @@ func (g *writes) send(group []*write) (again []*write) {
 	for _, w := range group {
 		w.sent++
 	}
-	sent := g.c.engine.Clock.Now()
-	ctx, cancel := context.WithTimeout(g.ctx, session.TryTimeout)
-	answers, rev, err := sendBundles(g.c.engine.Etcd.Txn(ctx), bs, ops)
+	sent := cm.c.engine.Clock.Now()
+	ctx, cancel := context.WithTimeout(cm.ctx, session.RequestTimeout)
+	responses, rev, err := sendBundles(cm.c.engine.Etcd.Txn(ctx), bs, ops)
 	cancel()
-	now := g.c.engine.Clock.Now()
-	only := g.note(err, sent, now)
-	g.c.engine.NoteCorrupt(err)
+	now := cm.c.engine.Clock.Now()
+	only := cm.recordResult(err, sent, now)
+	cm.c.engine.RecordCorruptAlarm(err)
 	if err == nil {
-		g.c.queueing.reached.note(rev, now)
+		cm.c.queueState.recentRev.record(rev, now)
 		for i, b := range bs {
-			again = append(again, b.done(answers[i], rev)...)
+			retry = append(retry, b.done(responses[i], rev)...)
 		}
-		return again
+		return retry
 	}
-	g.c.engine.Log.Debug("write batch failed", "writes", len(group), "error", err)
-	if session.Refused(err) || session.Busy(err) {
+	cm.c.engine.Log.Debug("write batch failed", "writes", len(group), "error", err)
+	if session.IsRejected(err) || session.IsBusy(err) {
 		for _, w := range group {
 			w.sent--
 		}
 	}
 	switch half := len(group) / 2; {
-	case session.Busy(err):
-		return g.rejected(group, err, only)
-	case !session.Refused(err):
-		return g.doubtful(group, err)
+	case session.IsBusy(err):
+		return cm.handleBusy(group, err, only)
+	case !session.IsRejected(err):
+		return cm.handleUnknownOutcome(group, err)
 	case half > 0:
-		return append(g.send(group[:half]), g.send(group[half:])...)
+		return append(cm.send(group[:half]), cm.send(group[half:])...)
 	}
 	if group[0].sent > 0 {
 		err = errors.Join(ErrUnknownOutcome, err) // an earlier try may have taken effect
@@ -337,58 +337,58 @@ func (g *writes) send(group []*write) (again []*write) {
 	return nil
 }
 
-// note records how a group has ended. It reports whether no other group is under way.
-func (g *writes) note(err error, sent, now session.Instant) (only bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	busy := session.Busy(err)
-	g.doubt, g.before = err != nil && !busy && !session.Refused(err), len(g.waiting)
-	if !g.doubt {
-		g.heard = now
+// recordResult records how a group has ended. It reports whether no other group is under way.
+func (cm *committer) recordResult(err error, sent, now session.Instant) (only bool) {
+	cm.mu.Lock()
+	defer cm.mu.Unlock()
+	busy := session.IsBusy(err)
+	cm.unconfirmed, cm.pendingAtResponse = err != nil && !busy && !session.IsRejected(err), len(cm.pending)
+	if !cm.unconfirmed {
+		cm.lastResponse = now
 	}
-	g.busy++
+	cm.busy++
 	if !busy {
-		g.busy = 0
+		cm.busy = 0
 	}
 	if err == nil {
-		g.round += (time.Duration(now-sent) - g.round) / 2
+		cm.roundTrip += (time.Duration(now-sent) - cm.roundTrip) / 2
 	}
-	return g.groups == 1
+	return cm.inFlight == 1
 }
 
-// rejected returns the writes to send again after a busy server refused them, and reports the error to the others.
+// handleBusy returns the writes to send again after a busy server refused them, and reports the error to the others.
 // While other groups of this client are under way, those may be the only cause. So the refusal does not count then.
-func (g *writes) rejected(group []*write, err error, only bool) (again []*write) {
+func (cm *committer) handleBusy(group []*write, err error, only bool) (retry []*write) {
 	for _, w := range group {
-		if w.refusable && only {
-			w.refusals++
+		if w.failWhenBusy && only {
+			w.rejections++
 		}
-		switch wanted := w.again == nil || w.again(); {
-		case w.sent == 0 && (!wanted || w.refusals >= session.BusyTries):
+		switch wanted := w.shouldRetry == nil || w.shouldRetry(); {
+		case w.sent == 0 && (!wanted || w.rejections >= session.MaxBusyAttempts):
 			w.done(nil, 0, err)
 		case !wanted:
-			w.done(nil, 0, errors.Join(ErrUnknownOutcome, errEarlierTry))
+			w.done(nil, 0, errors.Join(ErrUnknownOutcome, errEarlierAttempt))
 		default:
-			again = append(again, w)
+			retry = append(retry, w)
 		}
 	}
-	return again
+	return retry
 }
 
-// errEarlierTry stands for ErrBusy where that would be untrue: ErrBusy promises no effect.
-var errEarlierTry = errors.New("an earlier attempt got no response, and now the cluster is overloaded")
+// errEarlierAttempt stands for ErrBusy where that would be untrue: ErrBusy promises no effect.
+var errEarlierAttempt = errors.New("an earlier attempt got no response, and now the cluster is overloaded")
 
-// doubtful returns the writes that may be sent again after an unknown outcome, and reports the
+// handleUnknownOutcome returns the writes that may be sent again after an unknown outcome, and reports the
 // error to the others.
-func (g *writes) doubtful(group []*write, err error) (again []*write) {
+func (cm *committer) handleUnknownOutcome(group []*write, err error) (retry []*write) {
 	for _, w := range group {
-		if w.again != nil && w.again() && g.c.engine.Context.Err() == nil {
-			again = append(again, w)
+		if w.shouldRetry != nil && w.shouldRetry() && cm.c.engine.Context.Err() == nil {
+			retry = append(retry, w)
 		} else {
 			w.done(nil, 0, errors.Join(ErrUnknownOutcome, err))
 		}
 	}
-	return again
+	return retry
 }
 
 // A bundle is one operation that carries several writes. Writes under the same presence share
@@ -396,19 +396,19 @@ func (g *writes) doubtful(group []*write, err error) (again []*write) {
 // every item.
 type bundle []*write
 
-// bundled sorts a group into bundles.
-func bundled(group []*write) (bs []bundle) {
-	bs, under := make([]bundle, 0, len(group)), map[*Held]int{}
+// bundleWrites sorts a group into bundles.
+func bundleWrites(group []*write) (bs []bundle) {
+	bs, byGuard := make([]bundle, 0, len(group)), map[*Held]int{}
 	for n, w := range group {
 		own := bundle(group[n : n+1 : n+1]) // an append copies it
-		i, found := under[w.under]
+		i, found := byGuard[w.guard]
 		switch {
-		case w.under == nil:
+		case w.guard == nil:
 			bs = append(bs, own)
 		case found:
 			bs[i] = append(bs[i], w)
 		default:
-			under[w.under] = len(bs)
+			byGuard[w.guard] = len(bs)
 			bs = append(bs, own)
 		}
 	}
@@ -421,14 +421,14 @@ func (b bundle) op() clientv3.Op {
 	}
 	bare := make([]clientv3.Op, len(b))
 	for i, w := range b {
-		bare[i] = *w.bare
+		bare[i] = *w.unguardedOp
 	}
-	return clientv3.OpTxn([]clientv3.Cmp{b[0].under.Guard()}, bare, nil)
+	return clientv3.OpTxn([]clientv3.Cmp{b[0].guard.Guard()}, bare, nil)
 }
 
 // sendBundles sends the operations of bundles as one transaction, and returns the answer to each. A
 // bundle of acks that is alone becomes that transaction, since the server checks the keys of each level anew.
-func sendBundles(txn clientv3.Txn, bs []bundle, ops []clientv3.Op) (answers []*pb.ResponseOp, rev int64, err error) {
+func sendBundles(txn clientv3.Txn, bs []bundle, ops []clientv3.Op) (responses []*pb.ResponseOp, rev int64, err error) {
 	flat := len(bs) == 1 && len(bs[0]) > 1
 	if flat {
 		ifs, then, _ := ops[0].Txn()
@@ -449,7 +449,7 @@ var succeeded = &pb.ResponseOp{Response: &pb.ResponseOp_ResponseTxn{ResponseTxn:
 
 // done passes the answer to the writes. If the presence is gone, nothing has happened: done returns
 // the writes, which must be sent again, each with a comparison of its own.
-func (b bundle) done(r *pb.ResponseOp, rev int64) (again []*write) {
+func (b bundle) done(r *pb.ResponseOp, rev int64) (retry []*write) {
 	if len(b) == 1 {
 		b[0].done(r, rev, nil)
 		return nil
@@ -458,7 +458,7 @@ func (b bundle) done(r *pb.ResponseOp, rev int64) (again []*write) {
 	for _, w := range b {
 		if gone {
 			w.sent--
-			w.under = nil
+			w.guard = nil
 		} else {
 			w.done(succeeded, rev, nil)
 		}

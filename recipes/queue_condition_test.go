@@ -57,7 +57,7 @@ func conditionQueues(w *world, when recipes.Condition) (qs []*recipes.ConditionQ
 // A queue that waits for a size gives out batches of just that size, in the order of
 // commits, however many processes see it at the same time.
 func TestConditionSize(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		qs := conditionQueues(w, recipes.Condition{Size: 3})
 		began := time.Now()
 		var b batches
@@ -83,7 +83,7 @@ func TestConditionSize(t *testing.T) {
 
 // A queue that waits for named items opens with the last of them, for all before it.
 func TestConditionIDs(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		ids := []string{"disk", "net"}
 		qs := conditionQueues(w, recipes.Condition{IDs: ids})
 		clear(ids) // the caller's to use again
@@ -105,7 +105,7 @@ func TestConditionIDs(t *testing.T) {
 // The same names make the next generation, once they are forgotten: until then they are
 // repetitions, which must not count for it.
 func TestConditionIDsAgain(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewConditionQueue[int](c, "a", recipes.Condition{IDs: []string{"a", "b"}}, recipes.QueueOptions{Window: 30 * time.Second})
 		began := time.Now()
@@ -130,7 +130,7 @@ func TestConditionIDsAgain(t *testing.T) {
 
 // A queue with a deadline opens that long after the first item that waits.
 func TestConditionAfter(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		qs := conditionQueues(w, recipes.Condition{Size: 100, After: 10 * time.Second})
 		began := time.Now()
 		must(qs[0].Enqueue(w.ctx, 0)) // nobody sees it come
@@ -150,7 +150,7 @@ func TestConditionAfter(t *testing.T) {
 // Open lets through what was there before it, once; with Once the queue stays open.
 func TestConditionOpen(t *testing.T) {
 	for _, once := range []bool{false, true} {
-		virtually(t, func(t *testing.T, w *world) {
+		inVirtualTime(t, func(t *testing.T, w *world) {
 			qs := conditionQueues(w, recipes.Condition{Once: once})
 			f := w.lastFaults
 			began := time.Now()
@@ -186,7 +186,7 @@ func TestConditionOpen(t *testing.T) {
 
 // A failed item was let through already, and a queue of the same name is another.
 func TestConditionFailure(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewConditionQueue[int](c, "a", recipes.Condition{Size: 2})
 		must(recipes.NewQueue[int](c, "a").Enqueue(w.ctx, 7))
@@ -217,7 +217,7 @@ func TestConditionFailure(t *testing.T) {
 
 // What a newer build wrote into a queue's cut is neither guessed at nor written over.
 func TestConditionOfNewerBuild(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		qs := conditionQueues(w, recipes.Condition{Size: 1})
 		const key, text = "/quorate/v1/cond/a/q/cut", `{"v":2,"generation":7,"revision":99999}`
 		must(w.m.Client().Put(w.ctx, key, text))
@@ -237,7 +237,7 @@ func TestConditionOfNewerBuild(t *testing.T) {
 // A queue and a condition queue of one name are two, also for one process that
 // receives from both.
 func TestConditionReceive(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		must(q.EnqueueAll(w.ctx, []int{1, 2}))
@@ -252,7 +252,7 @@ func TestConditionReceive(t *testing.T) {
 
 // An item that is requeued waits like a new one, also for who comes later.
 func TestConditionRequeued(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		qs := conditionQueues(w, recipes.Condition{After: time.Minute})
 		must(qs[0].Enqueue(w.ctx, 1))
 		d := must(qs[0].Receive(w.ctx, 1))[0]
@@ -270,7 +270,7 @@ func TestConditionRequeued(t *testing.T) {
 // An opening that was refused is tried again, also if nothing else happens in the queue,
 // and if the consumer that asked for it has ended.
 func TestConditionOpensLater(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewConditionQueue[int](c, "a", recipes.Condition{After: 10 * time.Second})
 		for ended := range 3 { // the first or the second consumer, or none
@@ -298,7 +298,7 @@ func TestConditionOpensLater(t *testing.T) {
 
 // No item has an empty ID, as the end of "a,b," is: a queue that waits for one would never open.
 func TestConditionEmptyID(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewConditionQueue[int](w.any, "a", recipes.Condition{IDs: strings.Split("a,b,", ",")})
 		if _, err := q.Enqueue(w.ctx, 0); !errors.Is(err, recipes.ErrOption) {
 			t.Errorf("a condition with an empty ID: %v", err)

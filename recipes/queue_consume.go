@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	mostAhead = 256                   // most items taken before a handler is free
-	aheadFor  = 20 * time.Millisecond // take ahead what the handlers need in this time
+	maxPrefetch    = 256                   // most items taken before a handler is free
+	prefetchWindow = 20 * time.Millisecond // take ahead what the handlers need in this time
 )
 
 // A handler works on one item. The operations in more are carried out together with the item's
@@ -32,28 +32,28 @@ func (q *queue) consume(ctx context.Context, n int, handle handler) error {
 	if n < 1 {
 		return optionError(fmt.Sprintf("queue %q: a concurrency of %d", q.name, n), "it is how many items are handled at the same time", "give 1 or more")
 	}
-	free := make(chan struct{}, n) // holds one value for each running handler
-	ctx, working, done := q.c.drained(ctx)
+	sem := make(chan struct{}, n) // holds one value for each running handler
+	ctx, handlerCtx, done := q.c.drainContexts(ctx)
 	defer done()
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	for {
-		k, err := q.newConsumer(ctx)
+		c, err := q.newConsumer(ctx)
 		if err != nil && errors.Is(context.Cause(ctx), ErrClosed) {
 			return session.ClosedError()
 		}
 		if err != nil {
 			return err
 		}
-		if !q.c.enterCallback(k.held) {
-			k.leave()
+		if !q.c.enterCallback(c.held) {
+			c.shutdown()
 			return session.ClosedError()
 		}
-		sctx := k.held.Context(ctx)
+		sctx := c.held.Context(ctx)
 		serving.Go(func() {
-			k.serve(sctx, k.held.Context(working), n, free, handle)
-			k.leave()
-			q.c.leaveCallback(ctx, k.held)
+			c.serve(sctx, c.held.Context(handlerCtx), n, sem, handle)
+			c.shutdown()
+			q.c.leaveCallback(ctx, c.held)
 		})
 		<-sctx.Done()
 		switch {
@@ -62,26 +62,26 @@ func (q *queue) consume(ctx context.Context, n int, handle handler) error {
 		case ctx.Err() != nil:
 			return fmt.Errorf("consume queue %q: %w", q.name, wait.Cause(ctx))
 		}
-		q.c.engine.Log.Warn("consumer lost its lease; restarting", "queue", q.name, "error", k.held.Err())
+		q.c.engine.Log.Warn("consumer lost its lease; restarting", "queue", q.name, "error", c.held.Err())
 	}
 }
 
 // serve handles items with n goroutines until ctx ends. The handlers run until working ends.
-func (k *consumer) serve(ctx, working context.Context, n int, free chan struct{}, handle handler) {
+func (c *consumer) serve(ctx, handlerCtx context.Context, n int, sem chan struct{}, handle handler) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
-	defer context.AfterFunc(ctx, k.close)()
-	p := &pace{n: n}
+	defer context.AfterFunc(ctx, c.stopDispatch)()
+	p := &prefetchEstimator{n: n}
 	var run func()
 	run = func() {
-		w, more := &handlerContext{parent: working}, true
+		w, more := &handlerContext{parent: handlerCtx}, true
 		defer func() {
 			if more { // a handler has ended this goroutine, as t.FailNow does
 				workers.Go(run)
 			}
 		}()
 		for more {
-			more = k.handleNext(ctx, w, p, free, handle)
+			more = c.handleNext(ctx, w, p, sem, handle)
 		}
 	}
 	for range n {
@@ -90,112 +90,112 @@ func (k *consumer) serve(ctx, working context.Context, n int, free chan struct{}
 }
 
 // handleNext waits for an item and handles it. It returns false if no other will come.
-func (k *consumer) handleNext(ctx context.Context, w *handlerContext, p *pace, free chan struct{}, handle handler) bool {
+func (c *consumer) handleNext(ctx context.Context, w *handlerContext, p *prefetchEstimator, sem chan struct{}, handle handler) bool {
 	select {
-	case free <- struct{}{}:
-		defer func() { <-free }()
+	case sem <- struct{}{}:
+		defer func() { <-sem }()
 	case <-ctx.Done():
 		return false
 	}
-	ts := k.next(ctx, 1)
-	for _, t := range ts {
-		if k.fit(ctx, t) {
-			k.work(w, t, p, handle)
+	deliveries := c.next(ctx, 1)
+	for _, d := range deliveries {
+		if c.prepareDelivery(ctx, d) {
+			c.runHandler(w, d, p, handle)
 		}
 	}
-	return len(ts) > 0
+	return len(deliveries) > 0
 }
 
-func (k *consumer) work(w *handlerContext, t *delivery, p *pace, handle handler) {
+func (c *consumer) runHandler(w *handlerContext, d *delivery, p *prefetchEstimator, handle handler) {
 	ctx := w.parent
-	k.seen.Begin(&t.work, t.label.Trace, t.label.TraceState)
-	var more []clientv3.Op
-	began, err := time.Now(), errNoReturn
+	c.observer.Begin(&d.work, d.label.Trace, d.label.TraceState)
+	var ackOps []clientv3.Op
+	began, err := time.Now(), errGoexit
 	defer func() {
 		took := time.Since(began)
-		k.q.mu.Lock()
-		settled := t.settled // the handler has settled it by itself, and that counts
-		t.halt = nil
-		if !k.over {
-			k.ahead = p.ahead(took)
+		c.cache.mu.Lock()
+		settled := d.settled // the handler has settled it by itself, and that counts
+		d.cancelHandler = nil
+		if !c.closed {
+			c.prefetch = p.update(took)
 		}
-		k.q.mu.Unlock()
+		c.cache.mu.Unlock()
 		if settled {
 			return
 		}
-		v := backlog.Judge(err, t.state.Attempt, ctx.Err() != nil, k.of.retries())
-		if v.Fate != backlog.Done {
-			more = nil
+		v := backlog.Classify(err, d.state.Attempt, ctx.Err() != nil, c.queue.retryPolicy())
+		if v.Action != backlog.Done {
+			ackOps = nil
 		}
-		k.carryOut(t, v, more)
+		c.settleAsync(d, v, ackOps)
 	}()
-	hctx := w.contextFor(t)
-	defer k.supervise(hctx)()
-	more, err = handle(t.work.Context(hctx), t)
+	hctx := w.contextFor(d)
+	defer c.supervise(hctx)()
+	ackOps, err = handle(d.work.Context(hctx), d)
 }
 
-// fit reports whether to handle the item: its payload exists, and not too many consumers have died
+// prepareDelivery reports whether to handle the item: its payload exists, and not too many consumers have died
 // while they had it.
-func (k *consumer) fit(ctx context.Context, t *delivery) bool {
-	if t.isGone() || errors.Is(k.held.Err(), ErrLost) {
-		k.q.mu.Lock()
-		wait.Signal(t.letGo) // an interrupted delivery need not wait for a handler
-		k.q.mu.Unlock()
+func (c *consumer) prepareDelivery(ctx context.Context, d *delivery) bool {
+	if d.isFinished() || errors.Is(c.held.Err(), ErrLost) {
+		c.cache.mu.Lock()
+		wait.Signal(d.handlerDone) // an interrupted delivery need not wait for a handler
+		c.cache.mu.Unlock()
 		return false // another consumer may have it by now
 	}
-	if ctx.Err() != nil || k.held.ctx.Err() != nil {
-		k.carryOut(t, backlog.Verdict{Fate: backlog.Back, Uncounted: true}, nil)
+	if ctx.Err() != nil || c.held.ctx.Err() != nil {
+		c.settleAsync(d, backlog.Verdict{Action: backlog.Retry, Uncounted: true}, nil)
 		return false
 	}
-	if t.exhausted() {
-		why := t.state.Why
+	if d.exhausted() {
+		why := d.state.Why
 		if why == "" {
 			why = "its consumer was gone before it was settled"
 		}
-		k.carryOut(t, backlog.Verdict{Fate: backlog.Dead, Why: why}, nil)
+		c.settleAsync(d, backlog.Verdict{Action: backlog.Dead, Why: why}, nil)
 		return false
 	}
-	if !t.label.Large {
+	if !d.label.Large {
 		return true
 	}
 	var err error
-	if t.payload, err = k.of.payload(ctx, t.id); err != nil {
-		k.carryOut(t, backlog.Verdict{Fate: backlog.Back, Uncounted: true}, nil)
+	if d.payload, err = c.queue.readPayload(ctx, d.id); err != nil {
+		c.settleAsync(d, backlog.Verdict{Action: backlog.Retry, Uncounted: true}, nil)
 		return false
 	}
-	if t.payload == nil {
-		k.carryOut(t, backlog.Verdict{Fate: backlog.Dead, Why: "its payload is gone"}, nil)
+	if d.payload == nil {
+		c.settleAsync(d, backlog.Verdict{Action: backlog.Dead, Why: "its payload is gone"}, nil)
 	}
-	return t.payload != nil
+	return d.payload != nil
 }
 
-// A pace says how many items to take ahead: as many as the handlers need within a moment. More
+// A prefetchEstimator says how many items to take ahead: as many as the handlers need within a moment. More
 // would keep them from idle consumers.
-type pace struct {
+type prefetchEstimator struct {
 	n int // handlers
 
 	mu   sync.Mutex
 	mean time.Duration // mean time of a handler; recent ones count more
 }
 
-func (p *pace) ahead(took time.Duration) int {
+func (p *prefetchEstimator) update(took time.Duration) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mean == 0 {
 		p.mean = took
 	}
 	p.mean += (took - p.mean) / 8
-	if p.mean > aheadFor {
+	if p.mean > prefetchWindow {
 		return 0
 	}
-	return int(min(int64(p.n)*int64(aheadFor)/int64(max(p.mean, time.Microsecond)), mostAhead))
+	return int(min(int64(p.n)*int64(prefetchWindow)/int64(max(p.mean, time.Microsecond)), maxPrefetch))
 }
 
-// receiverIdle is how long a process remains a consumer after its last Receive.
-const receiverIdle = time.Minute
+// receiverIdleTimeout is how long a process remains a consumer after its last Receive.
+const receiverIdleTimeout = time.Minute
 
-// receiving is the key by which calls of Receive share a consumer.
-type receiving struct {
+// receiverKey is the key by which calls of Receive share a consumer.
+type receiverKey struct {
 	kind *session.Kind
 	name string
 	opt  QueueOptions
@@ -204,9 +204,9 @@ type receiving struct {
 // A receiver keeps the consumer behind Receive for a while, so that not every call needs a new
 // one.
 type receiver struct {
-	lock chan struct{} // a lock that can be waited for with a context
-	k    *consumer     // nil if there is none
-	used session.Instant
+	lock     chan struct{} // a lock that can be waited for with a context
+	consumer *consumer     // nil if there is none
+	lastUsed session.Instant
 }
 
 // receive waits for up to n items and passes them to deliver, whose error rejects an item. It
@@ -219,12 +219,12 @@ func (q *queue) receive(ctx context.Context, n int, deliver func(*delivery) erro
 		return optionError(fmt.Sprintf("queue %q: receiving %d items", q.name, n), "it is the largest number to return", "give 1 or more")
 	}
 	for {
-		k, err := q.receiver(ctx)
+		c, err := q.receiver(ctx)
 		if err != nil {
 			return err
 		}
-		switch some := k.deliver(ctx, n, deliver); {
-		case some:
+		switch delivered := c.deliver(ctx, n, deliver); {
+		case delivered:
 			return nil
 		case q.c.engine.Open.Err() != nil:
 			return session.ClosedError()
@@ -236,34 +236,34 @@ func (q *queue) receive(ctx context.Context, n int, deliver func(*delivery) erro
 
 // deliver reports whether it has delivered any item. The others go back, and the attempt does
 // not count. leave waits for that, so nothing is handed out after it has begun.
-func (k *consumer) deliver(ctx context.Context, n int, deliver func(*delivery) error) (some bool) {
-	k.q.mu.Lock()
-	over := k.over
-	if !over {
-		k.delivering.Add(1)
+func (c *consumer) deliver(ctx context.Context, n int, deliver func(*delivery) error) (delivered bool) {
+	c.cache.mu.Lock()
+	closed := c.closed
+	if !closed {
+		c.delivering.Add(1)
 	}
-	k.q.mu.Unlock()
-	if over {
+	c.cache.mu.Unlock()
+	if closed {
 		return false
 	}
-	defer k.delivering.Done()
-	for _, t := range k.next(ctx, n) {
-		if !k.fit(ctx, t) {
+	defer c.delivering.Done()
+	for _, d := range c.next(ctx, n) {
+		if !c.prepareDelivery(ctx, d) {
 			continue
 		}
-		k.seen.Begin(&t.work, t.label.Trace, t.label.TraceState)
-		if err := deliver(t); err != nil {
-			k.carryOut(t, backlog.Judge(err, t.state.Attempt, false, k.of.retries()), nil)
+		c.observer.Begin(&d.work, d.label.Trace, d.label.TraceState)
+		if err := deliver(d); err != nil {
+			c.settleAsync(d, backlog.Classify(err, d.state.Attempt, false, c.queue.retryPolicy()), nil)
 			continue
 		}
-		some = true
+		delivered = true
 	}
-	return some
+	return delivered
 }
 
 // receiver returns the consumer that the calls of Receive share.
 func (q *queue) receiver(ctx context.Context) (*consumer, error) {
-	s, key := q.c.queueing, receiving{q.kind, q.name, q.opt}
+	s, key := q.c.queueState, receiverKey{q.kind, q.name, q.opt}
 	s.mu.Lock()
 	r := s.receivers[key]
 	if r == nil {
@@ -277,47 +277,47 @@ func (q *queue) receiver(ctx context.Context) (*consumer, error) {
 		return nil, fmt.Errorf("receive from queue %q: %w", q.name, wait.Cause(ctx))
 	}
 	defer func() { <-r.lock }()
-	r.used = q.c.engine.Clock.Now()
-	if r.k != nil && r.k.ctx.Err() == nil {
-		return r.k, nil
+	r.lastUsed = q.c.engine.Clock.Now()
+	if r.consumer != nil && r.consumer.ctx.Err() == nil {
+		return r.consumer, nil
 	}
-	k, err := q.newConsumer(ctx)
+	c, err := q.newConsumer(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if !q.c.enterReceiver(k.held) {
-		k.leave()
+	if !q.c.enterReceiver(c.held) {
+		c.shutdown()
 		return nil, session.ClosedError()
 	}
-	if retire := func() { q.retire(r, k) }; !q.c.engine.Go(retire) {
+	if retire := func() { q.closeWhenIdle(r, c) }; !q.c.engine.Go(retire) {
 		retire() // after Close
 	}
-	r.k = k
-	return k, nil
+	r.consumer = c
+	return c, nil
 }
 
-// retire ends a receiver's consumer after it was idle, or lost.
-func (q *queue) retire(r *receiver, k *consumer) {
-	for wait.Sleep(k.ctx, receiverIdle) && !q.unused(r, k) {
+// closeWhenIdle ends a receiver's consumer after it was idle, or lost.
+func (q *queue) closeWhenIdle(r *receiver, c *consumer) {
+	for wait.Sleep(c.ctx, receiverIdleTimeout) && !q.detachIfIdle(r, c) {
 	}
-	k.leave()
-	q.c.leaveReceiver(k.held)
+	c.shutdown()
+	q.c.leaveReceiver(c.held)
 }
 
-// unused removes the consumer from its receiver if nobody needs it.
-func (q *queue) unused(r *receiver, k *consumer) bool {
+// detachIfIdle removes the consumer from its receiver if nobody needs it.
+func (q *queue) detachIfIdle(r *receiver, c *consumer) bool {
 	r.lock <- struct{}{}
 	defer func() { <-r.lock }()
-	k.q.mu.Lock()
-	busy := len(k.callers) > 0 || k.share.Out > 0
-	k.q.mu.Unlock()
-	if busy || q.c.engine.Clock.Now()-r.used < session.Instant(receiverIdle) {
+	c.cache.mu.Lock()
+	busy := len(c.waiters) > 0 || c.share.InFlight > 0
+	c.cache.mu.Unlock()
+	if busy || q.c.engine.Clock.Now()-r.lastUsed < session.Instant(receiverIdleTimeout) {
 		return false
 	}
-	r.k = nil
-	s := q.c.queueing
+	r.consumer = nil
+	s := q.c.queueState
 	s.mu.Lock()
-	delete(s.receivers, receiving{q.kind, q.name, q.opt})
+	delete(s.receivers, receiverKey{q.kind, q.name, q.opt})
 	s.mu.Unlock()
 	return true
 }
@@ -327,8 +327,8 @@ func (q *queue) unused(r *receiver, k *consumer) bool {
 type Delivery[T any] struct {
 	Item[T]
 
-	t   *delivery
-	ops []clientv3.Op
+	inner *delivery
+	ops   []clientv3.Op
 }
 
 // Consume calls handle for each item, for up to n at the same time, until ctx ends or the
@@ -358,7 +358,7 @@ type Delivery[T any] struct {
 func (q *Queue[T]) Consume(ctx context.Context, n int, handle func(ctx context.Context, d *Delivery[T]) error) error {
 	return q.q.consume(ctx, n, func(ctx context.Context, t *delivery) (_ []clientv3.Op, err error) {
 		if q.q.opt.RecoverPanics {
-			defer q.q.c.Recover("queue", q.q.shown(), &err)
+			defer q.q.c.Recover("queue", q.q.displayName(), &err)
 		}
 		d, err := typedDelivery[T](t)
 		if err != nil {
@@ -371,11 +371,11 @@ func (q *Queue[T]) Consume(ctx context.Context, n int, handle func(ctx context.C
 
 // RetryAfter makes a handler's item available again after delay, to the millisecond, for this
 // process or another. It does not count as an attempt.
-func RetryAfter(delay time.Duration) error { return backlog.Later(delay) }
+func RetryAfter(delay time.Duration) error { return backlog.RetryAfter(delay) }
 
 // Reject sends a handler's item to the dead letters, with this reason. Return it when another
 // attempt cannot help.
-func Reject(reason string) error { return backlog.Never(reason) }
+func Reject(reason string) error { return backlog.Reject(reason) }
 
 // Receive waits for items and returns up to n of them. Settle each by Delivery.Settle. An item
 // that is never settled stays with this process while that lives. An item that cannot be
@@ -395,13 +395,13 @@ func (q *Queue[T]) Receive(ctx context.Context, n int) ([]*Delivery[T], error) {
 
 func typedDelivery[T any](t *delivery) (*Delivery[T], error) {
 	it, err := itemOf[T](t.id, t.state, t.label, t.payload)
-	if err != nil && t.k.of.opt.RetryUndecodable {
+	if err != nil && t.consumer.queue.opt.RetryUndecodable {
 		return nil, err
 	}
 	if err != nil {
 		return nil, Reject(err.Error())
 	}
-	return &Delivery[T]{Item: it, t: t}, nil
+	return &Delivery[T]{Item: it, inner: t}, nil
 }
 
 // OnAck adds operations to the transaction that settles the item as done. Either all take
@@ -411,22 +411,22 @@ func typedDelivery[T any](t *delivery) (*Delivery[T], error) {
 func (d *Delivery[T]) OnAck(ops ...clientv3.Op) { d.ops = append(d.ops, ops...) }
 
 // Valid reports whether this process has the item now. It asks nobody.
-func (d *Delivery[T]) Valid() bool { return d.t.valid() }
+func (d *Delivery[T]) Valid() bool { return d.inner.valid() }
 
 // Fence returns the fencing token: later deliveries of one item have higher ones.
-func (d *Delivery[T]) Fence() int64 { return d.t.mod }
+func (d *Delivery[T]) Fence() int64 { return d.inner.mod }
 
 // Guard returns a condition for any etcd transaction: that this delivery is neither settled nor
 // lost.
-func (d *Delivery[T]) Guard() clientv3.Cmp { return d.t.guard() }
+func (d *Delivery[T]) Guard() clientv3.Cmp { return d.inner.guard() }
 
 // Context returns a context that ends with parent, when this process may lose the item, and
 // when the item is settled. See Held.Context.
-func (d *Delivery[T]) Context(parent context.Context) context.Context { return d.t.context(parent) }
+func (d *Delivery[T]) Context(parent context.Context) context.Context { return d.inner.context(parent) }
 
 // Deadline returns until when this process has the item if the cluster stops answering. See
 // Held.Deadline, also for the side effects of the first call. After a Break it does not move any more.
-func (d *Delivery[T]) Deadline() time.Time { return d.t.deadline() }
+func (d *Delivery[T]) Deadline() time.Time { return d.inner.deadline() }
 
 // Settle ends a delivery of Receive. result means the same as the result of a handler; see
 // Consume. Settle returns when the outcome is on the disks of a majority, or when this process
@@ -438,29 +438,29 @@ func (d *Delivery[T]) Deadline() time.Time { return d.t.deadline() }
 // other. In a handler of Consume, the first successful Settle counts, and not the handler's
 // result.
 func (d *Delivery[T]) Settle(result error) error {
-	if !d.t.lockSettle() {
+	if !d.inner.lockSettle() {
 		return nil
 	}
-	v := backlog.Judge(result, d.t.state.Attempt, false, d.t.k.of.retries())
+	v := backlog.Classify(result, d.inner.state.Attempt, false, d.inner.consumer.queue.retryPolicy())
 	ops := d.ops
-	if v.Fate != backlog.Done {
+	if v.Action != backlog.Done {
 		ops = nil
 	}
 	c := make(chan error, 1)
-	d.t.end(v, ops, func(err error) { c <- err })
-	return d.t.unlockSettle(<-c)
+	d.inner.settle(v, ops, func(err error) { c <- err })
+	return d.inner.unlockSettle(<-c)
 }
 
 // lockSettle waits for a Settle that is under way. If two ran at the same time, a repeated request could mistake the
 // other's result for its own. It returns false if the item is settled.
-func (t *delivery) lockSettle() bool {
+func (d *delivery) lockSettle() bool {
 	for {
-		t.k.q.mu.Lock()
-		before, settled := t.settling, t.settled
+		d.consumer.cache.mu.Lock()
+		before, settled := d.settling, d.settled
 		if before == nil && !settled {
-			t.settling = make(chan struct{})
+			d.settling = make(chan struct{})
 		}
-		t.k.q.mu.Unlock()
+		d.consumer.cache.mu.Unlock()
 		if before == nil {
 			return !settled
 		}
@@ -468,15 +468,15 @@ func (t *delivery) lockSettle() bool {
 	}
 }
 
-func (t *delivery) unlockSettle(err error) error {
-	t.k.q.mu.Lock()
-	defer t.k.q.mu.Unlock()
-	close(t.settling)
-	t.settling, t.settled = nil, err == nil
+func (d *delivery) unlockSettle(err error) error {
+	d.consumer.cache.mu.Lock()
+	defer d.consumer.cache.mu.Unlock()
+	close(d.settling)
+	d.settling, d.settled = nil, err == nil
 	switch {
 	case errors.Is(err, ErrUnknownOutcome):
-		t.doubt = true
-	case t.doubt && errors.Is(err, ErrLost):
+		d.unconfirmed = true
+	case d.unconfirmed && errors.Is(err, ErrLost):
 		return fmt.Errorf("%w: an earlier call may have settled it: %w", ErrUnknownOutcome, err)
 	}
 	return err

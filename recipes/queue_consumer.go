@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	mostAsked   = 120                    // items asked for by one transaction
-	mostOut     = 1024                   // items of one consumer that are handed out and not settled
-	idleForLong = 100 * time.Millisecond // give back what was taken ahead and not needed for this long
-	lastAnswers = time.Second            // how long a stopping consumer waits for items that it asked for
+	maxFetchBatch       = 120                    // items asked for by one transaction
+	maxItemsInFlight    = 1024                   // items of one consumer that are handed out and not settled
+	prefetchIdleTimeout = 100 * time.Millisecond // give back what was taken ahead and not needed for this long
+	consumerStopTimeout = time.Second            // how long a stopping consumer waits for items that it asked for
 )
 
 // A consumer takes items for this process while its presence, a leased key, exists. That key is deleted last. Items of
@@ -30,78 +30,78 @@ const (
 // An item's own key says who has it. So the consumer learns from the copy which items it got, not from the answers to
 // its transactions: these may come late, or not at all.
 type consumer struct {
-	c     *Client
-	of    *queue
-	q     *queueCopy
-	held  *Held // the presence
-	share *backlog.Share
-	seen  *observe.Handlers
+	client   *Client
+	queue    *queue
+	cache    *queueCache
+	held     *Held // the presence
+	share    *backlog.Share
+	observer *observe.Handlers
 
-	ctx      context.Context // ends when the consumer takes no more items
-	stop     context.CancelFunc
-	taking   sync.WaitGroup
-	round    time.Duration  // duration of the last request for items; this and failed are owned by take
-	failed   int            // requests for items that failed in a row
-	settling sync.WaitGroup // verdicts under way
+	ctx           context.Context // ends when the consumer takes no more items
+	stop          context.CancelFunc
+	loops         sync.WaitGroup
+	roundTrip     time.Duration  // duration of the last request for items; this and failed are owned by take
+	fetchFailures int            // requests for items that failed in a row
+	settling      sync.WaitGroup // verdicts under way
 
 	delivering sync.WaitGroup // calls of Receive that may have items to give back
 	trimDue    chan struct{}  // signals that there may be too many dead letters; nil without MaxDead
 	reapDue    chan struct{}  // signals that there may be abandoned tombstones
 
 	// guarded by q.mu
-	limiter backlog.Limiter
-	callers []*caller       // calls that wait for items, in their order
-	ahead   int             // items to take beyond what callers wait for
-	idle    session.Instant // since when items wait for a caller; 0 if none do
-	over    bool            // nothing is taken or handed out any more
+	limiter   backlog.Limiter
+	waiters   []*waiter       // calls that wait for items, in their order
+	prefetch  int             // items to take beyond what callers wait for
+	idleSince session.Instant // since when items wait for a caller; 0 if none do
+	closed    bool            // nothing is taken or handed out any more
 
 	lastFailure time.Time // when an item last got a back-off; guarded by q.mu
 }
 
-// A caller waits for items.
-type caller struct {
-	max int
-	got chan []*delivery // gets one answer, or is closed
+// A waiter waits for items.
+type waiter struct {
+	max    int
+	result chan []*delivery // gets one answer, or is closed
 }
 
 // newConsumer makes this process one more consumer of the queue. leave must follow, and then
 // the release of its presence.
 func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
-	h, err := q.presence(ctx)
+	h, err := q.acquirePresence(ctx)
 	if err != nil {
 		return nil, err
 	}
-	k := &consumer{c: q.c, of: q, q: q.c.openQueue(q.kind, q.name), held: h, reapDue: make(chan struct{}, 1)}
-	k.share = backlog.NewShare(h.Key()[len(k.q.waitQueue.Root):])
-	k.share.Isolates = q.opt.MaxAttempts < 0 || q.opt.MaxAttempts > backlog.SuspectDeaths
-	k.seen = q.c.observer.Handlers(observe.Items, q.shown(), q.opt.TTL)
-	k.limiter = backlog.NewLimiter(backlog.Limits{PerSecond: q.opt.PerSecond, AtOnce: q.opt.AtOnce}, q.c.engine.Clock.Now())
-	k.ctx, k.stop = context.WithCancel(h.ctx)
-	k.q.mu.Lock()
-	k.q.consumers[k.share.ID] = k
-	k.q.backlog.Shares[k.share.ID] = k.share
-	k.q.mu.Unlock()
+	c := &consumer{client: q.c, queue: q, cache: q.c.openQueue(q.kind, q.name), held: h, reapDue: make(chan struct{}, 1)}
+	c.share = backlog.NewShare(h.Key()[len(c.cache.waitQueue.Root):])
+	c.share.Isolates = q.opt.MaxAttempts < 0 || q.opt.MaxAttempts > backlog.SuspectDeaths
+	c.observer = q.c.observer.Handlers(observe.Items, q.displayName(), q.opt.TTL)
+	c.limiter = backlog.NewLimiter(backlog.Limits{PerSecond: q.opt.PerSecond, AtOnce: q.opt.AtOnce}, q.c.engine.Clock.Now())
+	c.ctx, c.stop = context.WithCancel(h.ctx)
+	c.cache.mu.Lock()
+	c.cache.consumers[c.share.ID] = c
+	c.cache.backlog.Shares[c.share.ID] = c.share
+	c.cache.mu.Unlock()
 	if q.opt.MaxDead > 0 {
-		k.trimDue = make(chan struct{}, 1)
-		wait.Signal(k.trimDue)
-		k.taking.Go(k.boundDead)
+		c.trimDue = make(chan struct{}, 1)
+		wait.Signal(c.trimDue)
+		c.loops.Go(c.trimDeadLoop)
 	}
-	k.taking.Go(k.reapTombstones)
-	k.taking.Go(k.take)
-	return k, nil
+	c.loops.Go(c.reapTombstones)
+	c.loops.Go(c.fetchLoop)
+	return c, nil
 }
 
-// presence acquires the consumer's presence. If the server has no space or is busy, it waits.
-func (q *queue) presence(ctx context.Context) (*Held, error) {
-	value := session.Value{Owner: q.opt.Owner, Obeys: true, Cancels: true, AtOnce: q.opt.AtOnce, PerSecond: min(q.opt.PerSecond, backlog.MostPerSecond)}
+// acquirePresence acquires the consumer's presence. If the server has no space or is busy, it waits.
+func (q *queue) acquirePresence(ctx context.Context) (*Held, error) {
+	value := session.Value{Owner: q.opt.Owner, Obeys: true, Cancels: true, AtOnce: q.opt.AtOnce, PerSecond: min(q.opt.PerSecond, backlog.MaxPerSecond)}
 	var full error // the last refusal for lack of space
 	for try := 1; ; try++ {
 		h, err := q.c.acquire(ctx, request{kind: q.kind, name: q.name, ttl: q.opt.TTL, value: value, waitQueue: func() *session.WaitQueue { return q.c.openQueue(q.kind, q.name).waitQueue }})
-		if session.Busy(err) && wait.Backoff(ctx, try) {
+		if session.IsBusy(err) && wait.Backoff(ctx, try) {
 			continue
 		}
 		switch {
-		case session.NoSpace(err):
+		case session.IsNoSpace(err):
 			if full == nil {
 				q.c.engine.Log.Warn("cannot register the consumer yet", "queue", q.name, "error", err)
 			}
@@ -115,165 +115,165 @@ func (q *queue) presence(ctx context.Context) (*Held, error) {
 	}
 }
 
-// leave gives back the items that no handler has begun, and waits until the others are settled.
-func (k *consumer) leave() {
-	k.close()
-	k.stop()
-	k.taking.Wait()
-	k.delivering.Wait()
-	k.awaitAsked()
-	k.giveBack()
-	k.settling.Wait()
-	k.lastTrim()
-	k.seen.Close()
-	k.q.mu.Lock()
-	delete(k.q.consumers, k.share.ID)
-	delete(k.q.backlog.Shares, k.share.ID)
-	k.q.mu.Unlock()
-	k.q.v.Leave()
+// shutdown gives back the items that no handler has begun, and waits until the others are settled.
+func (c *consumer) shutdown() {
+	c.stopDispatch()
+	c.stop()
+	c.loops.Wait()
+	c.delivering.Wait()
+	c.waitPendingFetch()
+	c.releasePrefetched()
+	c.settling.Wait()
+	c.lastTrim()
+	c.observer.Close()
+	c.cache.mu.Lock()
+	delete(c.cache.consumers, c.share.ID)
+	delete(c.cache.backlog.Shares, c.share.ID)
+	c.cache.mu.Unlock()
+	c.cache.view.Release()
 }
 
-// close stops handing out items. All callers return.
-func (k *consumer) close() {
-	k.q.mu.Lock()
-	defer k.q.mu.Unlock()
-	k.over, k.ahead = true, 0
-	for _, c := range k.callers {
-		close(c.got)
+// stopDispatch stops handing out items. All callers return.
+func (c *consumer) stopDispatch() {
+	c.cache.mu.Lock()
+	defer c.cache.mu.Unlock()
+	c.closed, c.prefetch = true, 0
+	for _, w := range c.waiters {
+		close(w.result)
 	}
-	k.callers = nil
+	c.waiters = nil
 }
 
-// awaitAsked waits until the copy shows the result of the last request for items, also while the client closes.
-func (k *consumer) awaitAsked() {
-	ctx, cancel := context.WithTimeout(k.held.s.Gone, lastAnswers)
+// waitPendingFetch waits until the copy shows the result of the last request for items, also while the client closes.
+func (c *consumer) waitPendingFetch() {
+	ctx, cancel := context.WithTimeout(c.held.session.Context, consumerStopTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		k.q.mu.Lock()
-		asked, moved := k.share.Asked, k.q.moved.Changed()
-		k.q.mu.Unlock()
-		if asked == 0 {
+		c.cache.mu.Lock()
+		requested, changed := c.share.Requested, c.cache.changes.Changed()
+		c.cache.mu.Unlock()
+		if requested == 0 {
 			return
 		}
 		select {
-		case <-moved:
+		case <-changed:
 		case <-ctx.Done():
 		}
 	}
 }
 
-// take asks for items while some are needed.
-func (k *consumer) take() {
-	still := standstill{alert: k.c.Alert()}
-	defer still.alert.Set()
-	for k.ctx.Err() == nil {
-		k.q.mu.Lock()
-		now := k.c.engine.Clock.Now()
-		room, more := k.limiter.Room(k.q.backlog, k.share, now)
-		its, again := k.q.backlog.Choose(k.share, min(k.needLocked(), room), now, max(backlog.Courtesy, 2*k.round))
-		asks := make([]ask, len(its))
-		for i, it := range its {
-			asks[i] = k.askFor(it) // with the revision at which it was chosen; another consumer may take it next
+// fetchLoop asks for items while some are needed.
+func (c *consumer) fetchLoop() {
+	stall := stallDetector{alert: c.client.Alert()}
+	defer stall.alert.Set()
+	for c.ctx.Err() == nil {
+		c.cache.mu.Lock()
+		now := c.client.engine.Clock.Now()
+		available, availableAt := c.limiter.Available(c.cache.backlog, c.share, now)
+		items, wakeAt := c.cache.backlog.Choose(c.share, min(c.demandLocked(), available), now, max(backlog.StealDelay, 2*c.roundTrip))
+		requests := make([]takeRequest, len(items))
+		for i, it := range items {
+			requests[i] = c.newTakeRequest(it) // with the revision at which it was chosen; another consumer may take it next
 		}
-		open, due := k.openLocked(now)
-		again = backlog.Sooner(backlog.Sooner(again, more), due)
-		stale := k.idle != 0 && now >= k.idle+session.Instant(idleForLong)
-		if k.idle != 0 {
-			again = backlog.Sooner(again, k.idle+session.Instant(idleForLong))
+		open, due := c.evaluateConditionLocked(now)
+		wakeAt = backlog.Earliest(backlog.Earliest(wakeAt, availableAt), due)
+		stale := c.idleSince != 0 && now >= c.idleSince+session.Instant(prefetchIdleTimeout)
+		if c.idleSince != 0 {
+			wakeAt = backlog.Earliest(wakeAt, c.idleSince+session.Instant(prefetchIdleTimeout))
 		}
-		again = backlog.Sooner(again, still.judgeLocked(k, now))
-		moved := k.q.moved.Changed()
-		k.q.mu.Unlock()
+		wakeAt = backlog.Earliest(wakeAt, stall.checkLocked(c, now))
+		changed := c.cache.changes.Changed()
+		c.cache.mu.Unlock()
 		if open != nil {
-			k.open(*open)
+			c.commitOpen(*open)
 		}
 		switch {
-		case len(its) > 0:
-			k.ask(its, asks)
+		case len(items) > 0:
+			c.takeItems(items, requests)
 		case stale:
-			k.giveBack()
+			c.releasePrefetched()
 		default:
-			k.rest(moved, again)
+			c.waitForChange(changed, wakeAt)
 		}
 	}
 }
 
-// rest waits for a change, or until the given instant unless that is 0.
-func (k *consumer) rest(moved <-chan struct{}, until session.Instant) {
+// waitForChange waits for a change, or until the given instant unless that is 0.
+func (c *consumer) waitForChange(changed <-chan struct{}, until session.Instant) {
 	var due <-chan time.Time
 	if until != 0 {
-		t := time.NewTimer(time.Duration(until - k.c.engine.Clock.Now()))
+		t := time.NewTimer(time.Duration(until - c.client.engine.Clock.Now()))
 		defer t.Stop()
 		due = t.C
 	}
 	select {
-	case <-moved:
+	case <-changed:
 	case <-due:
-	case <-k.ctx.Done():
+	case <-c.ctx.Done():
 	}
 }
 
-// needLocked returns how many items to ask for now.
-func (k *consumer) needLocked() int {
-	need := k.ahead
-	for _, c := range k.callers {
-		need += min(c.max, mostOut) // a caller that wants everything may give the largest int
+// demandLocked returns how many items to ask for now.
+func (c *consumer) demandLocked() int {
+	need := c.prefetch
+	for _, w := range c.waiters {
+		need += min(w.max, maxItemsInFlight) // a caller that wants everything may give the largest int
 	}
 	// etcd adds up the widest part of each level, and a follower has two conditions for each item
 	// that it waits for.
-	most := mostAsked - 2*k.q.backlog.Widest
-	return min(need-k.share.Idle.Len()-k.share.Asked, most, mostOut-k.share.Out)
+	limit := maxFetchBatch - 2*c.cache.backlog.MaxDependencies
+	return min(need-c.share.Prefetched.Len()-c.share.Requested, limit, maxItemsInFlight-c.share.InFlight)
 }
 
-// An ask makes this consumer the owner of one item, if the item has not changed since.
-type ask struct {
+// An takeRequest makes this consumer the owner of one item, if the item has not changed since.
+type takeRequest struct {
 	unchanged  clientv3.Cmp
 	key, value []byte
-	sure       bool // it suits this consumer best, so the others leave it alone
+	preferred  bool // it suits this consumer best, so the others leave it alone
 
 	// Of a follower: the condition that it may begin, and its value if it may not.
-	after  []clientv3.Cmp
-	rested []byte
+	after        []clientv3.Cmp
+	backoffValue []byte
 }
 
 // op returns the operation for this ask alone. It changes the item if that is unchanged, so the
 // copy always shows that the ask is over.
-func (a ask) op() clientv3.Op {
-	put := putOp(a.key, a.value)
-	if a.after != nil {
-		put = clientv3.OpTxn(a.after, []clientv3.Op{put}, []clientv3.Op{putOp(a.key, a.rested)})
+func (r takeRequest) op() clientv3.Op {
+	put := putOp(r.key, r.value)
+	if r.after != nil {
+		put = clientv3.OpTxn(r.after, []clientv3.Op{put}, []clientv3.Op{putOp(r.key, r.backoffValue)})
 	}
-	return clientv3.OpTxn([]clientv3.Cmp{a.unchanged}, []clientv3.Op{put}, nil)
+	return clientv3.OpTxn([]clientv3.Cmp{r.unchanged}, []clientv3.Op{put}, nil)
 }
 
-func (k *consumer) askFor(it *backlog.Item) ask {
-	key := k.of.itemBytes(it.ID)
-	was, _, _ := it.Read()
-	s := backlog.State{Version: backlog.Version, Owner: k.share.ID, Attempt: was.Attempt + 1, Taken: time.Now().UnixMilli(), Slot: was.Slot, Why: was.Why}
+func (c *consumer) newTakeRequest(it *backlog.Item) takeRequest {
+	key := c.queue.itemKeyBytes(it.ID)
+	prev, _, _ := it.Read()
+	s := backlog.State{Version: backlog.Version, Owner: c.share.ID, Attempt: prev.Attempt + 1, Taken: time.Now().UnixMilli(), Slot: prev.Slot, Why: prev.Why}
 	s.Deaths = it.Deaths()
-	s.Patience = k.q.backlog.Progress.Record()
-	after, rested := k.of.allDone(it.After()), []byte(nil)
+	s.StallTimeout = c.cache.backlog.Progress.StallTimeoutSeconds()
+	after, backoffValue := c.queue.allDone(it.After()), []byte(nil)
 	if after != nil {
-		s.Why, rested = "", backlog.Restated(it.Value, was.Rested())
+		s.Why, backoffValue = "", backlog.WithStateBytes(it.Value, prev.WithBackoff())
 	}
-	return ask{
-		unchanged: unchanged(key, it.Mod),
-		key:       key,
-		value:     backlog.Restated(it.Value, s),
-		sure:      it.Sure && after == nil,
-		after:     after,
-		rested:    rested,
+	return takeRequest{
+		unchanged:    unchanged(key, it.Mod),
+		key:          key,
+		value:        backlog.WithStateBytes(it.Value, s),
+		preferred:    it.Preferred && after == nil,
+		after:        after,
+		backoffValue: backoffValue,
 	}
 }
 
-// transaction returns the transaction that takes the items. If together is true, the items marked
+// takeTxn returns the transaction that takes the items. If together is true, the items marked
 // sure share one condition. That costs the members less, but if one of these items has changed,
 // none is taken.
-func (k *consumer) transaction(asks []ask, together bool) (ifs []clientv3.Cmp, then []clientv3.Op) {
-	ifs = append(make([]clientv3.Cmp, 0, len(asks)+2), k.held.Guard(), session.Absent(k.of.pausedKey()))
-	then = make([]clientv3.Op, len(asks))
-	for i, a := range asks {
-		if together && a.sure {
+func (c *consumer) takeTxn(requests []takeRequest, together bool) (ifs []clientv3.Cmp, then []clientv3.Op) {
+	ifs = append(make([]clientv3.Cmp, 0, len(requests)+2), c.held.Guard(), session.Absent(c.queue.pausedKey()))
+	then = make([]clientv3.Op, len(requests))
+	for i, a := range requests {
+		if together && a.preferred {
 			ifs, then[i] = append(ifs, a.unchanged), putOp(a.key, a.value)
 		} else {
 			then[i] = a.op()
@@ -282,144 +282,144 @@ func (k *consumer) transaction(asks []ask, together bool) (ifs []clientv3.Cmp, t
 	return ifs, then
 }
 
-// ask takes the given items, and tries until it gets an answer. Sending it twice changes nothing.
-func (k *consumer) ask(its []*backlog.Item, asks []ask) {
+// takeItems takes the given items, and tries until it gets an answer. Sending it twice changes nothing.
+func (c *consumer) takeItems(items []*backlog.Item, requests []takeRequest) {
 	for together := true; ; {
-		ifs, then := k.transaction(asks, together)
-		sent := k.c.engine.Clock.Now()
-		tctx, cancel := context.WithTimeout(k.c.queueing.settles.ctx, session.TryTimeout) // a delivery leads to an ack, so it may use the reserve
-		r, err := k.c.engine.Etcd.Txn(tctx).If(ifs...).Then(then...).Commit()
+		ifs, then := c.takeTxn(requests, together)
+		sent := c.client.engine.Clock.Now()
+		tctx, cancel := context.WithTimeout(c.client.queueState.settles.ctx, session.RequestTimeout) // a delivery leads to an ack, so it may use the reserve
+		r, err := c.client.engine.Etcd.Txn(tctx).If(ifs...).Then(then...).Commit()
 		cancel()
-		k.round = min(time.Duration(k.c.engine.Clock.Now()-sent), time.Second)
+		c.roundTrip = min(time.Duration(c.client.engine.Clock.Now()-sent), time.Second)
 		if err == nil && r.Succeeded {
-			k.failed = 0
+			c.fetchFailures = 0
 			return
 		}
 		if err == nil && together {
 			together = false
 			continue
 		}
-		k.failed++
-		k.c.engine.Log.Debug("no items taken", "queue", k.of.name, "error", err)
-		if over := !wait.Backoff(k.ctx, k.failed); over || err == nil || session.Refused(err) {
+		c.fetchFailures++
+		c.client.engine.Log.Debug("no items taken", "queue", c.queue.name, "error", err)
+		if over := !wait.Backoff(c.ctx, c.fetchFailures); over || err == nil || session.IsRejected(err) {
 			break // paused, or the presence is gone; the copy shows which
 		}
 	}
-	k.q.mu.Lock()
-	k.q.backlog.Unask(k.share, its, k.c.engine.Clock.Now())
-	k.q.mu.Unlock()
+	c.cache.mu.Lock()
+	c.cache.backlog.AbortRequest(c.share, items, c.client.engine.Clock.Now())
+	c.cache.mu.Unlock()
 }
 
 // next waits for up to n items, and returns as soon as there is one. It returns none when ctx
 // or the consumer ends.
-func (k *consumer) next(ctx context.Context, n int) []*delivery {
-	k.q.mu.Lock()
-	if k.over {
-		k.q.mu.Unlock()
+func (c *consumer) next(ctx context.Context, n int) []*delivery {
+	c.cache.mu.Lock()
+	if c.closed {
+		c.cache.mu.Unlock()
 		return nil
 	}
-	if len(k.callers) == 0 && k.share.Idle.Len() > 0 { // a busy consumer has taken ahead
-		defer k.q.mu.Unlock()
-		defer k.feedLocked()
-		return k.beginLocked(n)
+	if len(c.waiters) == 0 && c.share.Prefetched.Len() > 0 { // a busy consumer has taken ahead
+		defer c.cache.mu.Unlock()
+		defer c.serveWaitersLocked()
+		return c.startDeliveriesLocked(n)
 	}
-	c := &caller{max: n, got: make(chan []*delivery, 1)}
-	k.callers = append(k.callers, c)
-	k.feedLocked()
-	if len(k.callers) > 0 {
-		k.q.moved.Broadcast() // more items are needed now
+	w := &waiter{max: n, result: make(chan []*delivery, 1)}
+	c.waiters = append(c.waiters, w)
+	c.serveWaitersLocked()
+	if len(c.waiters) > 0 {
+		c.cache.changes.Broadcast() // more items are needed now
 	}
-	k.q.mu.Unlock()
+	c.cache.mu.Unlock()
 	select {
-	case ts := <-c.got:
-		return ts
+	case deliveries := <-w.result:
+		return deliveries
 	case <-ctx.Done():
 	}
-	k.q.mu.Lock()
-	defer k.q.mu.Unlock()
-	if i := slices.Index(k.callers, c); i >= 0 {
-		k.callers = slices.Delete(k.callers, i, i+1)
+	c.cache.mu.Lock()
+	defer c.cache.mu.Unlock()
+	if i := slices.Index(c.waiters, w); i >= 0 {
+		c.waiters = slices.Delete(c.waiters, i, i+1)
 		return nil
 	}
-	return <-c.got // the answer came at the same moment
+	return <-w.result // the answer came at the same moment
 }
 
-// feedLocked gives the callers the items that are there.
-func (k *consumer) feedLocked() {
-	k.applyCancelsLocked() // first, so that a prefetched item does not start
-	for len(k.callers) > 0 && k.share.Idle.Len() > 0 {
-		c := k.callers[0]
-		k.callers = k.callers[1:]
-		c.got <- k.beginLocked(c.max)
+// serveWaitersLocked gives the callers the items that are there.
+func (c *consumer) serveWaitersLocked() {
+	c.applyCancelsLocked() // first, so that a prefetched item does not start
+	for len(c.waiters) > 0 && c.share.Prefetched.Len() > 0 {
+		w := c.waiters[0]
+		c.waiters = c.waiters[1:]
+		w.result <- c.startDeliveriesLocked(w.max)
 	}
-	k.obeyLocked()
+	c.applyBreaksLocked()
 	switch {
-	case k.share.Idle.Len() == 0:
-		k.idle = 0
-	case k.idle == 0:
-		k.idle = k.c.engine.Clock.Now()
+	case c.share.Prefetched.Len() == 0:
+		c.idleSince = 0
+	case c.idleSince == 0:
+		c.idleSince = c.client.engine.Clock.Now()
 	}
 }
 
-// beginLocked hands out up to n items for a caller to work on.
-func (k *consumer) beginLocked(n int) []*delivery {
-	ts := k.handOutLocked(n)
-	k.limiter.Begin(k.q.backlog, len(ts), k.c.engine.Clock.Now)
-	k.idle = 0
-	if limit := k.of.opt.TimeLimit; limit > 0 {
-		for _, t := range ts {
-			t.limitLocked(limit)
+// startDeliveriesLocked hands out up to n items for a caller to work on.
+func (c *consumer) startDeliveriesLocked(n int) []*delivery {
+	deliveries := c.dispatchLocked(n)
+	c.limiter.RecordStarts(c.cache.backlog, len(deliveries), c.client.engine.Clock.Now)
+	c.idleSince = 0
+	if limit := c.queue.opt.TimeLimit; limit > 0 {
+		for _, d := range deliveries {
+			d.startTimeLimitLocked(limit)
 		}
 	}
-	return ts
+	return deliveries
 }
 
-func (k *consumer) handOutLocked(n int) (ts []*delivery) {
-	k.q.backlog.HandOut(k.share, n, func(it *backlog.Item) backlog.Handed {
-		t := newDelivery(k, it)
-		ts = append(ts, t)
-		return t
+func (c *consumer) dispatchLocked(n int) (deliveries []*delivery) {
+	c.cache.backlog.Dispatch(c.share, n, func(it *backlog.Item) backlog.Delivery {
+		d := newDelivery(c, it)
+		deliveries = append(deliveries, d)
+		return d
 	})
-	return ts
+	return deliveries
 }
 
-// A queueCopy is this process's copy of a queue: the backlog and the wait queue of its consumers. Both are under one
+// A queueCache is this process's copy of a queue: the backlog and the wait queue of its consumers. Both are under one
 // prefix, so they always show the same revision. An item whose owner is not in the copy is therefore free.
-type queueCopy struct {
-	v         *session.View
+type queueCache struct {
+	view      *session.View
 	waitQueue *session.WaitQueue
 
 	mu        sync.Mutex
 	backlog   *backlog.Backlog
 	rev       int64                // the backlog has all changes up to this revision
 	consumers map[string]*consumer // of this process, by their ID
-	moved     wait.Notifier
+	changes   wait.Notifier
 }
 
 // openQueue returns the copy of a queue, for one more user. v.Leave must follow.
-func (c *Client) openQueue(kind *session.Kind, name string) *queueCopy {
-	return session.OpenView(c.engine, kind.Prefix(name)+"q/", func(v *session.View) *queueCopy {
-		return &queueCopy{v: v, waitQueue: session.NewWaitQueue(v, v.Prefix+backlog.ConsumerPart, kind.Rule, ""), backlog: backlog.New(kind.Gated), consumers: map[string]*consumer{}}
+func (c *Client) openQueue(kind *session.Kind, name string) *queueCache {
+	return session.OpenView(c.engine, kind.Prefix(name)+"q/", func(v *session.View) *queueCache {
+		return &queueCache{view: v, waitQueue: session.NewWaitQueue(v, v.Prefix+backlog.ConsumerPart, kind.Rule, ""), backlog: backlog.New(kind.Gated), consumers: map[string]*consumer{}}
 	})
 }
 
-func (q *queueCopy) Reset(kvs []*mvccpb.KeyValue, rev int64) {
+func (q *queueCache) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	q.mu.Lock()
-	claims := q.backlog.Reset(kvs, len(q.v.Prefix), q.v.Engine.Clock.Now(), time.Now())
+	claims := q.backlog.Reset(kvs, len(q.view.Prefix), q.view.Engine.Clock.Now(), time.Now())
 	q.rev = rev
 	q.changedLocked()
 	q.mu.Unlock()
 	q.waitQueue.Reset(claims, rev)
 }
 
-func (q *queueCopy) Renew() {
+func (q *queueCache) Invalidate() {
 	q.Reset(nil, math.MaxInt64)
-	q.waitQueue.Renew()
+	q.waitQueue.Invalidate()
 }
 
-func (q *queueCopy) Apply(events []*clientv3.Event) {
+func (q *queueCache) Apply(events []*clientv3.Event) {
 	q.mu.Lock()
-	claims := q.backlog.Apply(events, len(q.v.Prefix), q.v.Engine.Clock.Now())
+	claims := q.backlog.Apply(events, len(q.view.Prefix), q.view.Engine.Clock.Now())
 	q.rev = events[len(events)-1].Kv.ModRevision
 	q.changedLocked()
 	q.mu.Unlock()
@@ -428,9 +428,9 @@ func (q *queueCopy) Apply(events []*clientv3.Event) {
 	}
 }
 
-func (q *queueCopy) changedLocked() {
+func (q *queueCache) changedLocked() {
 	for _, k := range q.consumers {
-		k.feedLocked()
+		k.serveWaitersLocked()
 	}
-	q.moved.Broadcast()
+	q.changes.Broadcast()
 }

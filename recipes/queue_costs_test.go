@@ -83,7 +83,7 @@ func (w *world) reader(old bool) (*recipes.Client, *atomic.Int64) {
 
 // What a look at a queue reads follows what it asks for, not how much is there.
 func TestQueueCosts(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, values := w.reader(false)
 		q := recipes.NewQueue[int](w.any, "jobs")
 		looker := recipes.NewQueue[int](c, "jobs")
@@ -95,9 +95,9 @@ func TestQueueCosts(t *testing.T) {
 			look func() error
 		}{
 			"Peek(10)": {2000, func() error {
-				its, err := looker.Peek(w.ctx, 10)
-				if len(its) != 10 || its[0].Value != 1 {
-					t.Errorf("the first: %+v", its)
+				items, err := looker.Peek(w.ctx, 10)
+				if len(items) != 10 || items[0].Value != 1 {
+					t.Errorf("the first: %+v", items)
 				}
 				return err
 			}},
@@ -139,7 +139,7 @@ func TestQueueCosts(t *testing.T) {
 // Info counts as a consumer's copy does, whatever the items have gone through, also those that
 // an older build has put, and on an etcd that has no streams.
 func TestInfoAgrees(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "jobs", recipes.QueueOptions{Backoff: time.Hour})
 		for i, o := range []recipes.ItemOptions{{Priority: 9}, {Priority: 8}, {Priority: 7}, {}, {}, {Key: "k"}, {Key: "k"}, {Key: "k", Delay: time.Hour}, {Delay: time.Hour}, {Delay: time.Millisecond}, {Priority: -1}} {
 			must(q.Enqueue(w.ctx, i, o))
@@ -173,17 +173,17 @@ func TestInfoAgrees(t *testing.T) {
 				t.Errorf("old %v: %+v, want %+v", old, got, want)
 			}
 			for n := range 11 {
-				its, next := must(looker.Peek(w.ctx, n)), []int{3, 4, 5, 6, 9, 11, 10}
-				if len(its) != n || !slices.Equal(shown(its)[:min(n, 7)], next[:min(n, 7)]) {
-					t.Errorf("old %v: Peek(%d): %v", old, n, shown(its))
+				items, next := must(looker.Peek(w.ctx, n)), []int{3, 4, 5, 6, 9, 11, 10}
+				if len(items) != n || !slices.Equal(itemValues(items)[:min(n, 7)], next[:min(n, 7)]) {
+					t.Errorf("old %v: Peek(%d): %v", old, n, itemValues(items))
 				}
 			}
 		}
 	})
 }
 
-func shown(its []recipes.Item[int]) (vs []int) {
-	for _, it := range its {
+func itemValues(items []recipes.Item[int]) (vs []int) {
+	for _, it := range items {
 		vs = append(vs, it.Value)
 	}
 	return vs
@@ -191,7 +191,7 @@ func shown(its []recipes.Item[int]) (vs []int) {
 
 // A snapshot of many keys is whole on every etcd.
 func TestManyKeys(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		const n = 5100 // more than one page
 		for i := 0; i < n; i += 100 {
 			var ops []clientv3.Op
@@ -223,7 +223,7 @@ func (k slowKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption
 
 // Producers that wait for one item before they bring the next share their transactions.
 func TestQueueProducersTogether(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		txns := new(atomic.Int64)
 		c := must(recipes.New(w.m.NewClient(embed.Seam{KV: func(k pb.KVClient) pb.KVClient { return slowKV{k, txns} }}), recipes.Options{CloseEtcd: true}))
 		defer c.Close(context.Background())

@@ -22,126 +22,126 @@ import (
 // A delivery is an item that was handed out. It is over when the item's key changes. While the consumer's presence
 // exists, only that consumer changes the key.
 type delivery struct {
-	k       *consumer
-	id      string
-	mod     int64 // revision at which it was taken
-	value   []byte
-	state   backlog.State
-	label   backlog.Label
-	payload []byte
-	work    observe.Work
-	quiet   bool                   // its failure has been told already
-	result  atomic.Pointer[[]byte] // see Delivery.SetResult
+	consumer        *consumer
+	id              string
+	mod             int64 // revision at which it was taken
+	value           []byte
+	state           backlog.State
+	label           backlog.Label
+	payload         []byte
+	work            observe.Work
+	failureReported bool                   // its failure has been told already
+	result          atomic.Pointer[[]byte] // see Delivery.SetResult
 
 	// Guarded by k.q.mu.
-	asked bool                      // a verdict has been sent
-	gone  bool                      // the copy shows another revision, or the delivery is broken
-	ends  []context.CancelCauseFunc // cancel the contexts that end with the delivery
+	verdictSent bool                      // a verdict has been sent
+	finished    bool                      // the copy shows another revision, or the delivery is broken
+	cancels     []context.CancelCauseFunc // cancel the contexts that end with the delivery
 
 	// For a break; guarded by k.q.mu.
-	halt   context.CancelCauseFunc // ends the context of the handler, while that runs
-	limit  *time.Timer             // of QueueOptions.TimeLimit
-	told   time.Time               // the last deadline that was told
-	broken error                   // why the item was taken from the handler; set once
-	letGo  chan struct{}           // signals that the handler of a broken delivery has a result
+	cancelHandler    context.CancelCauseFunc // ends the context of the handler, while that runs
+	limitTimer       *time.Timer             // of QueueOptions.TimeLimit
+	reportedDeadline time.Time               // the last deadline that was told
+	broken           error                   // why the item was taken from the handler; set once
+	handlerDone      chan struct{}           // signals that the handler of a broken delivery has a result
 
 	// For Delivery.Settle; guarded by k.q.mu.
-	settling chan struct{} // closed when the Settle under way ends; nil if there is none
-	settled  bool
-	doubt    bool // the outcome of an earlier call is unknown
+	settling    chan struct{} // closed when the Settle under way ends; nil if there is none
+	settled     bool
+	unconfirmed bool // the outcome of an earlier call is unknown
 }
 
-func newDelivery(k *consumer, it *backlog.Item) *delivery {
+func newDelivery(c *consumer, it *backlog.Item) *delivery {
 	s, l, payload := it.Read()
-	t := &delivery{k: k, id: it.ID, mod: it.Mod, value: it.Value, state: s, label: l, payload: payload,
+	d := &delivery{consumer: c, id: it.ID, mod: it.Mod, value: it.Value, state: s, label: l, payload: payload,
 		work: observe.Work{ID: it.ID, Attempt: s.Attempt, Fence: it.Mod}}
-	if t.exhausted() {
-		t.work.Attempt-- // as in its dead letter
+	if d.exhausted() {
+		d.work.Attempt-- // as in its dead letter
 	}
-	return t
+	return d
 }
 
 // guard is the condition that the delivery is not over.
-func (t *delivery) guard() clientv3.Cmp {
-	return clientv3.Compare(clientv3.ModRevision(t.k.of.itemKey(t.id)), "=", t.mod)
+func (d *delivery) guard() clientv3.Cmp {
+	return clientv3.Compare(clientv3.ModRevision(d.consumer.queue.itemKey(d.id)), "=", d.mod)
 }
 
-func (t *delivery) isGone() bool {
-	t.k.q.mu.Lock()
-	defer t.k.q.mu.Unlock()
-	return t.gone
+func (d *delivery) isFinished() bool {
+	d.consumer.cache.mu.Lock()
+	defer d.consumer.cache.mu.Unlock()
+	return d.finished
 }
 
-func (t *delivery) valid() bool { return !t.isGone() && t.k.held.Valid() }
+func (d *delivery) valid() bool { return !d.isFinished() && d.consumer.held.Valid() }
 
 // context returns a context that ends with the delivery at the latest.
-func (t *delivery) context(parent context.Context) context.Context {
-	parent, end := context.WithCancelCause(t.work.Context(parent))
-	ctx := t.k.held.Context(parent)
-	context.AfterFunc(ctx, func() { end(nil) }) // so that parent does not keep it
-	t.k.q.mu.Lock()
-	defer t.k.q.mu.Unlock()
-	t.ends = append(t.ends, end)
-	if t.gone {
-		t.Over()
+func (d *delivery) context(parent context.Context) context.Context {
+	parent, cancel := context.WithCancelCause(d.work.Context(parent))
+	ctx := d.consumer.held.Context(parent)
+	context.AfterFunc(ctx, func() { cancel(nil) }) // so that parent does not keep it
+	d.consumer.cache.mu.Lock()
+	defer d.consumer.cache.mu.Unlock()
+	d.cancels = append(d.cancels, cancel)
+	if d.finished {
+		d.Finish()
 	}
 	return ctx
 }
 
-// Over notes that the delivery is over. The caller holds k.q.mu.
-func (t *delivery) Over() {
-	why := cmp.Or(t.broken, ErrLost)
-	if t.asked {
+// Finish notes that the delivery is over. The caller holds k.q.mu.
+func (d *delivery) Finish() {
+	why := cmp.Or(d.broken, ErrLost)
+	if d.verdictSent {
 		why = ErrReleased
 	}
-	if t.limit != nil {
-		t.limit.Stop()
+	if d.limitTimer != nil {
+		d.limitTimer.Stop()
 	}
-	for _, end := range t.ends {
-		end(fmt.Errorf("item %s: %w", t.id, why))
+	for _, end := range d.cancels {
+		end(fmt.Errorf("item %s: %w", d.id, why))
 	}
-	t.gone, t.ends = true, nil
+	d.finished, d.cancels = true, nil
 }
 
 // exhausted reports whether the item had used up its attempts before this delivery.
-func (t *delivery) exhausted() bool {
-	most := t.k.of.opt.MaxAttempts
-	return most > 0 && t.state.Attempt > most
+func (d *delivery) exhausted() bool {
+	limit := d.consumer.queue.opt.MaxAttempts
+	return limit > 0 && d.state.Attempt > limit
 }
 
-// ops returns the operations that carry out a verdict.
-func (t *delivery) ops(v backlog.Verdict) []clientv3.Op {
-	s := backlog.State{Version: backlog.Version, Attempt: t.state.Attempt, Why: v.Why}
+// verdictOps returns the operations that carry out a verdict.
+func (d *delivery) verdictOps(v backlog.Verdict) []clientv3.Op {
+	s := backlog.State{Version: backlog.Version, Attempt: d.state.Attempt, Why: v.Why}
 	if v.Uncounted {
-		s.Attempt, s.Why = s.Attempt-1, t.state.Why
+		s.Attempt, s.Why = s.Attempt-1, d.state.Why
 	}
-	if v.Fate == backlog.Back {
-		s.Slot = t.state.Slot
-		if !t.work.Begun() { // a handler that returns shows that the item does not kill its process
-			s.Deaths = t.state.Deaths
+	if v.Action == backlog.Retry {
+		s.Slot = d.state.Slot
+		if !d.work.Begun() { // a handler that returns shows that the item does not kill its process
+			s.Deaths = d.state.Deaths
 		}
 		if v.BacksOff() {
-			s.FailedOn = t.k.share.ID
+			s.FailedOn = d.consumer.share.ID
 		}
-		s.Patience = t.state.Patience
-		s.Lasting(v.Delay)
-		return []clientv3.Op{clientv3.OpPut(t.k.of.itemKey(t.id), backlog.WithState(t.value, s))}
+		s.StallTimeout = d.state.StallTimeout
+		s.SetDelay(v.Delay)
+		return []clientv3.Op{clientv3.OpPut(d.consumer.queue.itemKey(d.id), backlog.WithState(d.value, s))}
 	}
-	if v.Fate == backlog.Done {
-		return t.k.of.deletion(t.id, t.state, t.label)
+	if v.Action == backlog.Done {
+		return d.consumer.queue.deleteOps(d.id, d.state, d.label)
 	}
-	if t.exhausted() {
+	if d.exhausted() {
 		s.Attempt-- // it was taken only to be moved to the dead letters
 	}
 	s.At = time.Now().UnixMilli()
-	l := t.label
+	l := d.label
 	l.Large = false // keep the payload
-	return append(t.k.of.deletion(t.id, t.state, l), clientv3.OpPut(t.k.of.deadKey(t.id), backlog.WithState(t.value, s)))
+	return append(d.consumer.queue.deleteOps(d.id, d.state, l), clientv3.OpPut(d.consumer.queue.deadKey(d.id), backlog.WithState(d.value, s)))
 }
 
-// deletion returns the operations that remove an item and all that belongs to it.
-func (q *queue) deletion(id string, s backlog.State, l backlog.Label) []clientv3.Op {
-	ops := []clientv3.Op{deleteOp(q.itemBytes(id))}
+// deleteOps returns the operations that remove an item and all that belongs to it.
+func (q *queue) deleteOps(id string, s backlog.State, l backlog.Label) []clientv3.Op {
+	ops := []clientv3.Op{deleteOp(q.itemKeyBytes(id))}
 	if s.Slot != 0 {
 		ops = append(ops, clientv3.OpDelete(q.slotKey(s.Slot)))
 	}
@@ -151,95 +151,95 @@ func (q *queue) deletion(id string, s backlog.State, l backlog.Label) []clientv3
 	return ops
 }
 
-// end carries out a verdict, with the operations in more in the same transaction. done gets the result. ErrLost means
+// settle carries out a verdict, with the operations in more in the same transaction. done gets the result. ErrLost means
 // that the item had been taken from this consumer. Any error without ErrLost and ErrUnknownOutcome means that the
 // server refused the request, and the delivery goes on.
-func (t *delivery) end(v backlog.Verdict, more []clientv3.Op, done func(error)) {
-	k := t.k
-	k.q.mu.Lock()
-	first, broken := !t.asked, t.broken
-	t.asked = broken == nil
-	if v.BacksOff() && k.failsWithOthersLocked() {
-		v.Delay = backlog.Spread(v.Delay, rand.Float64())
+func (d *delivery) settle(v backlog.Verdict, ackOps []clientv3.Op, done func(error)) {
+	c := d.consumer
+	c.cache.mu.Lock()
+	first, broken := !d.verdictSent, d.broken
+	d.verdictSent = broken == nil
+	if v.BacksOff() && c.failsWithOthersLocked() {
+		v.Delay = backlog.AddJitter(v.Delay, rand.Float64())
 	}
-	k.q.mu.Unlock()
-	k.seen.End(&t.work, cmp.Or(broken, failureOf(v)))
+	c.cache.mu.Unlock()
+	c.observer.End(&d.work, cmp.Or(broken, failureOf(v)))
 	if broken != nil {
-		wait.Signal(t.letGo)
-		done(fmt.Errorf("settle item %s of queue %q: %w", t.id, k.of.name, broken))
+		wait.Signal(d.handlerDone)
+		done(fmt.Errorf("settle item %s of queue %q: %w", d.id, c.queue.name, broken))
 		return
 	}
-	ops := append(t.ops(v), more...)
-	w := &write{width: len(ops), size: 100, alone: len(more) > 0}
-	if v.Fate != backlog.Done {
-		w.size += len(t.value)
+	ops := append(d.verdictOps(v), ackOps...)
+	w := &write{width: len(ops), size: 100, alone: len(ackOps) > 0}
+	if v.Action != backlog.Done {
+		w.size += len(d.value)
 	}
-	w.op = func() clientv3.Op { return t.settlement(ops) }
-	retains := v.Fate == backlog.Done && t.label.Retain > 0
-	if first && v.Fate == backlog.Done && len(ops) == 1 && !retains {
+	w.op = func() clientv3.Op { return d.settleTxn(ops) }
+	retains := v.Action == backlog.Done && d.label.Retain > 0
+	if first && v.Action == backlog.Done && len(ops) == 1 && !retains {
 		// While the presence exists, the item is as this delivery left it, or an earlier try has deleted it already.
 		// That does not hold after another verdict, which may have given the item back.
-		w.under, w.bare = k.held, &ops[0]
+		w.guard, w.unguardedOp = c.held, &ops[0]
 	}
-	w.again = func() bool { return !errors.Is(k.held.Err(), ErrLost) }
+	w.shouldRetry = func() bool { return !errors.Is(c.held.Err(), ErrLost) }
 	w.done = func(r *pb.ResponseOp, _ int64, err error) {
-		if err = t.outcome(w, r, err); err != nil {
-			err = fmt.Errorf("settle item %s of queue %q: %w", t.id, k.of.name, err)
+		if err = d.outcome(w, r, err); err != nil {
+			err = fmt.Errorf("settle item %s of queue %q: %w", d.id, c.queue.name, err)
 		}
-		t.tell(v, err)
+		d.report(v, err)
 		done(err)
 	}
-	sender := k.c.queueing.settles
-	if !onlyDeletes(more) { // it may add anything
-		sender = k.c.queueing.writes
+	sender := c.client.queueState.settles
+	if !onlyDeletes(ackOps) { // it may add anything
+		sender = c.client.queueState.writes
 	}
 	if retains {
-		ack := &retainingAck{t: t, w: w, ops: ops, fallback: sender, done: w.done}
+		ack := &retainingAck{d: d, w: w, ops: ops, fallback: sender, done: w.done}
 		ack.start(0)
 		return
 	}
 	sender.add(w)
 }
 
-// settlement returns the transaction that applies ops unless the delivery is over. In that case it reads the presence.
-func (t *delivery) settlement(ops []clientv3.Op) clientv3.Op {
-	return clientv3.OpTxn([]clientv3.Cmp{t.guard()}, ops, []clientv3.Op{clientv3.OpGet(t.k.held.Key(), clientv3.WithKeysOnly())})
+// settleTxn returns the transaction that applies ops unless the delivery is over. In that case it reads the presence.
+func (d *delivery) settleTxn(ops []clientv3.Op) clientv3.Op {
+	return clientv3.OpTxn([]clientv3.Cmp{d.guard()}, ops, []clientv3.Op{clientv3.OpGet(d.consumer.held.Key(), clientv3.WithKeysOnly())})
 }
 
 // failsWithOthersLocked notes a failure. It reports whether another item may have failed in the last second, at
 // this consumer or at another.
-func (k *consumer) failsWithOthersLocked() bool {
-	recent := time.Since(k.lastFailure) < time.Second
-	k.lastFailure = time.Now()
-	return recent || len(k.q.backlog.Consumers) > 1
+func (c *consumer) failsWithOthersLocked() bool {
+	recent := time.Since(c.lastFailure) < time.Second
+	c.lastFailure = time.Now()
+	return recent || len(c.cache.backlog.Consumers) > 1
 }
 
-// tell counts a verdict that was stored, and tells of a failure. After an error that does not end the delivery, the
+// report counts a verdict that was stored, and tells of a failure. After an error that does not end the delivery, the
 // verdict is sent again and told then.
-func (t *delivery) tell(v backlog.Verdict, err error) {
-	seen, result := t.k.seen, resultOf(v)
-	if err == nil && (result != observe.Later || t.work.Begun()) { // items that were taken ahead go back too
-		seen.Count(result)
+func (d *delivery) report(v backlog.Verdict, err error) {
+	observer, result := d.consumer.observer, resultOf(v)
+	if err == nil && (result != observe.Later || d.work.Begun()) { // items that were taken ahead go back too
+		observer.Count(result)
 	}
 	switch {
 	case result == observe.Dead && err == nil:
-		t.k.c.observer.Warn(seen.Event(&t.work, "dead", "became a dead letter", v.Why))
-		wait.Signal(t.k.trimDue)
-	case failureOf(v) != nil && !t.quiet && (err == nil || errors.Is(err, ErrLost)):
-		t.k.c.observer.Warn(seen.Event(&t.work, "failed", "has failed", v.Why))
+		d.consumer.client.observer.Warn(observer.Event(&d.work, "dead", "became a dead letter", v.Why))
+		wait.Signal(d.consumer.trimDue)
+	case failureOf(v) != nil && !d.failureReported && (err == nil || errors.Is(err, ErrLost)):
+		d.consumer.client.observer.Warn(observer.Event(&d.work, "failed", "has failed", v.Why))
 	}
 }
 
 // outcome interprets the answer to the last try of w.
-func (t *delivery) outcome(w *write, r *pb.ResponseOp, err error) error {
+func (d *delivery) outcome(w *write, r *pb.ResponseOp, err error) error {
 	txn := r.GetResponseTxn()
 	switch {
 	case errors.Is(err, ErrUnknownOutcome):
-		return errors.Join(err, t.k.held.Err())
-	case session.Busy(err): // it was sent until the lease was lost
-		return errors.Join(err, t.k.held.Err())
+		return errors.Join(err, d.consumer.held.Err())
+	case session.IsBusy(err): // it was sent until the lease was lost
+		return errors.Join(err, d.consumer.held.Err())
 	case err != nil || txn.GetSucceeded():
-		return session.Advised(err)
+		return session.WithAdvice(err)
 	case w.sent == 1:
 		return fmt.Errorf("%w: another consumer has it, or it is gone", ErrLost)
 	case len(txn.GetResponses()[0].GetResponseRange().GetKvs()) > 0:
@@ -249,68 +249,68 @@ func (t *delivery) outcome(w *write, r *pb.ResponseOp, err error) error {
 	return fmt.Errorf("%w, and this consumer's lease is gone: %w", ErrUnknownOutcome, ErrLost)
 }
 
-// carryOut writes a verdict in the background. If the server refuses the operations in more,
-// the item has failed. If it refuses the verdict itself, or has no space, carryOut tries again
+// settleAsync writes a verdict in the background. If the server refuses the operations in more,
+// the item has failed. If it refuses the verdict itself, or has no space, settleAsync tries again
 // while this consumer exists.
-func (k *consumer) carryOut(t *delivery, v backlog.Verdict, more []clientv3.Op) {
-	k.settling.Add(1)
+func (c *consumer) settleAsync(d *delivery, v backlog.Verdict, ackOps []clientv3.Op) {
+	c.settling.Add(1)
 	try := 0
 	var done func(error)
 	done = func(err error) {
 		switch try++; {
-		case err == nil, errors.Is(err, errBroken), errors.Is(err, errOverTime), errors.Is(err, ErrCancelled): // takeBack tells of these
-		case errors.Is(err, ErrLost), errors.Is(err, ErrUnknownOutcome) && !session.Refused(err), errors.Is(err, ErrClosed):
-			k.warnUnsettled(t, v, err)
-		case len(more) > 0 && !session.NoSpace(err):
-			v, more = backlog.Judge(err, t.state.Attempt, false, k.of.retries()), nil
-			t.end(v, nil, done)
+		case err == nil, errors.Is(err, errBroken), errors.Is(err, errTimeLimit), errors.Is(err, ErrCancelled): // takeBack tells of these
+		case errors.Is(err, ErrLost), errors.Is(err, ErrUnknownOutcome) && !session.IsRejected(err), errors.Is(err, ErrClosed):
+			c.warnUnsettled(d, v, err)
+		case len(ackOps) > 0 && !session.IsNoSpace(err):
+			v, ackOps = backlog.Classify(err, d.state.Attempt, false, c.queue.retryPolicy()), nil
+			d.settle(v, nil, done)
 			return
-		case k.c.engine.Go(func() {
-			if wait.Backoff(k.ctx, try) {
-				t.end(v, more, done)
+		case c.client.engine.Go(func() {
+			if wait.Backoff(c.ctx, try) {
+				d.settle(v, ackOps, done)
 			} else {
-				k.warnUnsettled(t, v, err)
-				k.settling.Done() // the presence goes, and the delivery with it
+				c.warnUnsettled(d, v, err)
+				c.settling.Done() // the presence goes, and the delivery with it
 			}
 		}):
 			return
 		}
-		k.settling.Done()
+		c.settling.Done()
 	}
-	t.end(v, more, done)
+	d.settle(v, ackOps, done)
 }
 
 // warnUnsettled logs that a verdict may not be stored.
-func (k *consumer) warnUnsettled(t *delivery, v backlog.Verdict, err error) {
-	attrs := []any{"queue", k.of.name, "item", t.id, "error", err}
-	if v.Fate == backlog.Done && k.c.engine.LostMajority() {
+func (c *consumer) warnUnsettled(d *delivery, v backlog.Verdict, err error) {
+	attrs := []any{"queue", c.queue.name, "item", d.id, "error", err}
+	if v.Action == backlog.Done && c.client.engine.LostQuorum() {
 		attrs = append(attrs, "why", "its handler has finished, but there was no quorum to store the ack, as when all machines are stopped at once",
 			"do", "before you stop all machines, pause the queue, and wait until no item is taken")
 	}
-	k.c.engine.Log.Warn("an item may be delivered again", attrs...)
+	c.client.engine.Log.Warn("an item may be delivered again", attrs...)
 }
 
-func (q *queue) retries() backlog.Retries {
-	return backlog.Retries{Most: q.opt.MaxAttempts, Backoff: q.opt.Backoff}
+func (q *queue) retryPolicy() backlog.RetryPolicy {
+	return backlog.RetryPolicy{MaxAttempts: q.opt.MaxAttempts, Backoff: q.opt.Backoff}
 }
 
-// giveBack returns the items that no handler has begun. The attempts do not count.
-func (k *consumer) giveBack() {
-	k.q.mu.Lock()
-	ts := k.handOutLocked(k.share.Idle.Len())
-	k.ahead, k.idle = 0, 0
-	k.q.mu.Unlock()
-	for _, t := range ts {
-		k.carryOut(t, backlog.Verdict{Fate: backlog.Back, Uncounted: true}, nil)
+// releasePrefetched returns the items that no handler has begun. The attempts do not count.
+func (c *consumer) releasePrefetched() {
+	c.cache.mu.Lock()
+	deliveries := c.dispatchLocked(c.share.Prefetched.Len())
+	c.prefetch, c.idleSince = 0, 0
+	c.cache.mu.Unlock()
+	for _, d := range deliveries {
+		c.settleAsync(d, backlog.Verdict{Action: backlog.Retry, Uncounted: true}, nil)
 	}
 }
 
-// ask reads something of the queue, and repeats that until the server answers.
-func (q *queue) ask(ctx context.Context, read func(context.Context) error) error {
+// retryRead reads something of the queue, and repeats that until the server answers.
+func (q *queue) retryRead(ctx context.Context, read func(context.Context) error) error {
 	if q.err != nil {
 		return q.err
 	}
-	return q.c.engine.Ask(ctx, fmt.Sprintf("read queue %q", q.name), read)
+	return q.c.engine.Retry(ctx, fmt.Sprintf("read queue %q", q.name), read)
 }
 
 // backlogOf builds a backlog from these keys, in their order.
@@ -322,7 +322,7 @@ func (q *queue) backlogOf(kvs []*mvccpb.KeyValue) *backlog.Backlog {
 
 // read returns the queue as the server has it.
 func (q *queue) read(ctx context.Context) (b *backlog.Backlog, err error) {
-	err = q.ask(ctx, func(ctx context.Context) error {
+	err = q.retryRead(ctx, func(ctx context.Context) error {
 		kvs, _, err := q.c.engine.Snapshot(ctx, q.prefix+"q/")
 		b = q.backlogOf(kvs)
 		return err
@@ -330,12 +330,12 @@ func (q *queue) read(ctx context.Context) (b *backlog.Backlog, err error) {
 	return b, err
 }
 
-// first returns the first n items that nobody has, in the order of delivery. The consumers' keys
+// readFirst returns the first n items that nobody has, in the order of delivery. The consumers' keys
 // sort before the items' keys, and the items sort roughly in delivery order. So it stops reading
 // once no unread item can come before those n.
-func (q *queue) first(ctx context.Context, n int) (its []*backlog.Item, err error) {
+func (q *queue) readFirst(ctx context.Context, n int) (items []*backlog.Item, err error) {
 	prefix := q.prefix + "q/"
-	err = q.ask(ctx, func(ctx context.Context) error {
+	err = q.retryRead(ctx, func(ctx context.Context) error {
 		var kvs []*mvccpb.KeyValue
 		known, enough := false, n
 		err := q.c.engine.Stream(ctx, prefix, clientv3.GetPrefixRangeEnd(prefix), func(part []*mvccpb.KeyValue) bool {
@@ -343,17 +343,17 @@ func (q *queue) first(ctx context.Context, n int) (its []*backlog.Item, err erro
 			if len(kvs) >= enough {
 				enough = 2 * len(kvs) // so that all checks together cost at most twice the last one
 				id, _ := q.idOf(kvs[len(kvs)-1])
-				its, known = q.backlogOf(kvs).First(n, id)
+				items, known = q.backlogOf(kvs).First(n, id)
 			}
 			return !known
 		})
 		if err == nil && !known {
-			its = q.backlogOf(kvs).Next()
-			its = its[:min(n, len(its))]
+			items = q.backlogOf(kvs).Pending()
+			items = items[:min(n, len(items))]
 		}
 		return err
 	})
-	return its, err
+	return items, err
 }
 
 func (q *queue) idOf(kv *mvccpb.KeyValue) (id string, ok bool) {
@@ -365,18 +365,18 @@ func (q *queue) idOf(kv *mvccpb.KeyValue) (id string, ok bool) {
 }
 
 const (
-	mostSingly = 2000 // values that summary reads one by one; rather than more, it reads them all
+	maxPointReads = 2000 // values that summary reads one by one; rather than more, it reads them all
 )
 
-// summary returns the queue without most of its untouched items, and the number of those items.
+// readSummary returns the queue without most of its untouched items, and the number of those items.
 // Untouched items are all ready. It reads only their keys, which the server has in memory. The
 // returned queue includes the oldest of them.
-func (q *queue) summary(ctx context.Context) (b *backlog.Backlog, untouched int, err error) {
+func (q *queue) readSummary(ctx context.Context) (b *backlog.Backlog, untouched int, err error) {
 	if q.kind.Gated { // whether an item is ready depends on others
 		b, err = q.read(ctx)
 		return b, 0, err
 	}
-	err = q.ask(ctx, func(ctx context.Context) error {
+	err = q.retryRead(ctx, func(ctx context.Context) error {
 		items := q.itemKey("")
 		kvs, rev, err := q.c.engine.Range(ctx, q.prefix+"q/", items) // the consumers
 		if err != nil {
@@ -397,12 +397,12 @@ func (q *queue) summary(ctx context.Context) (b *backlog.Backlog, untouched int,
 				}
 				untouched++
 			}
-			return len(single) <= mostSingly
+			return len(single) <= maxPointReads
 		}, clientv3.WithRev(rev), clientv3.WithKeysOnly())
 		switch {
 		case err != nil:
 			return err
-		case len(single) > mostSingly:
+		case len(single) > maxPointReads:
 			kvs, _, err = q.c.engine.Snapshot(ctx, q.prefix+"q/")
 			b, untouched = q.backlogOf(kvs), 0
 			return err
@@ -410,11 +410,11 @@ func (q *queue) summary(ctx context.Context) (b *backlog.Backlog, untouched int,
 			single = append(single, string(oldest.Key))
 			untouched--
 		}
-		values, err := q.c.engine.Values(ctx, single, rev)
+		values, err := q.c.engine.GetKeys(ctx, single, rev)
 		b = q.backlogOf(append(kvs, values...))
 		return err
 	})
-	if err == nil && untouched > 0 && b.Widest > 0 { // followers may wait for the untouched items
+	if err == nil && untouched > 0 && b.MaxDependencies > 0 { // followers may wait for the untouched items
 		b, err = q.read(ctx)
 		return b, 0, err
 	}

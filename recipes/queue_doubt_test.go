@@ -25,7 +25,7 @@ func secondRefused(f *faults, do func() error) error {
 // An enqueue whose first sending took effect unheard, and whose second was refused, is
 // not said to have put nothing into the queue.
 func TestQueueEnqueueRefusedLater(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		err := secondRefused(f, func() error {
@@ -40,7 +40,7 @@ func TestQueueEnqueueRefusedLater(t *testing.T) {
 
 // Nor is a delivery said to stand then that is settled.
 func TestQueueSettleRefusedLater(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		must(q.Enqueue(w.ctx, 1))
@@ -53,8 +53,8 @@ func TestQueueSettleRefusedLater(t *testing.T) {
 }
 
 // An item that took the last room of a queue unheard is not kept out by itself.
-func TestQueueFullOfItself(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestQueueRetryIntoLastSlot(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a", recipes.QueueOptions{Bound: 2})
 		f.set(func(f *faults) { f.lostReply = nth(1) })
@@ -66,8 +66,8 @@ func TestQueueFullOfItself(t *testing.T) {
 }
 
 // Nobody is told that there was no room while an item may still come to be.
-func TestQueueFullWhileUnderWay(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestQueueFullWhileInFlight(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		o := recipes.QueueOptions{Bound: 1}
 		q := recipes.NewQueue[int](c, "a", o)
@@ -95,8 +95,8 @@ func TestQueueFullWhileUnderWay(t *testing.T) {
 
 // What a handler has done is settled although its first sending got lost and the
 // second was refused: it does not stay with its consumer.
-func TestQueueSettledInTheEnd(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestQueueEventuallySettled(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		must(q.Enqueue(w.ctx, 1))
@@ -124,7 +124,7 @@ func TestQueueSettledInTheEnd(t *testing.T) {
 // An ID is remembered for its whole window from when its item got in, however long
 // that took.
 func TestQueueWindowAfterOutage(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a", recipes.QueueOptions{Window: time.Minute})
 		must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: "before"}))
@@ -141,7 +141,7 @@ func TestQueueWindowAfterOutage(t *testing.T) {
 // What is asked for a queue, and gets lost with the server that it was sent to, is soon
 // asked of another.
 func TestQueueLostRequests(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[string](c, "a")
 		read := func(f *faults, lost bool) { f.noReads = lost }
@@ -184,7 +184,7 @@ func TestQueueLostRequests(t *testing.T) {
 // A payload that is asked for in vain for minutes, and each try fails at once, is read
 // when the cluster is there again.
 func TestQueuePayloadAfterOutage(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[string](c, "a")
 		must(q.Enqueue(w.ctx, strings.Repeat("x", 2000)))

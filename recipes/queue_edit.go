@@ -27,25 +27,25 @@ import (
 // Those go first. So if it fails half way, some of them are gone, and the rest still wait. An item
 // that is enqueued meanwhile treats a removed item as done; for later ones see ItemOptions.After.
 func (q *Queue[T]) Remove(ctx context.Context, id string) error {
-	return q.q.edit(ctx, "remove", id, removeFollowers, func(ctx context.Context) ([]edit, error) {
+	return q.q.edit(ctx, "remove", id, removeDependents, func(ctx context.Context) ([]edit, error) {
 		b, err := q.q.read(ctx)
 		if err != nil {
 			return nil, err
 		}
-		var es []edit
-		for _, it := range b.Next() {
+		var edits []edit
+		for _, it := range b.Pending() {
 			if it.ID == id || it.Name() == id {
 				e := q.q.removal(it)
-				e.first = q.q.dependents(b, it.ID)
-				es = append(es, e)
+				e.dependents = q.q.dependentRemovals(b, it.ID)
+				edits = append(edits, e)
 			}
 		}
 		for _, it := range b.Items {
 			if _, l, _ := it.Read(); it.Status == backlog.Taken && (it.ID == id || string(l.ID) == id) {
-				return es, takenError(q.q.name, id, b.Consumers[it.Owner].Claim.Value.Owner)
+				return edits, takenError(q.q.name, id, b.Consumers[it.Owner].Claim.Value.Owner)
 			}
 		}
-		return es, nil
+		return edits, nil
 	})
 }
 
@@ -66,46 +66,46 @@ func (q *Queue[T]) DeadLetters(ctx context.Context, n int) ([]Item[T], error) {
 	if err != nil {
 		return nil, err
 	}
-	var its []*backlog.Item
+	var items []*backlog.Item
 	for _, kv := range kvs {
 		if it := q.q.deadItem(kv); it != nil {
-			its = append(its, it)
+			items = append(items, it)
 		}
 	}
-	return itemsOf[T](ctx, q.q, its)
+	return itemsOf[T](ctx, q.q, items)
 }
 
 // Requeue puts a dead letter back into the queue, behind the others, and resets its attempts. If
 // several have that ItemOptions.ID, all go back. It works even if a bounded queue is full. The
 // error wraps ErrNoItem if there is none.
 func (q *Queue[T]) Requeue(ctx context.Context, id string) error {
-	return q.q.editDead(ctx, "requeue", id, keepFollowers, q.q.revival)
+	return q.q.editDead(ctx, "requeue", id, keepDependents, q.q.requeueOps)
 }
 
-func (q *queue) revival(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
+func (q *queue) requeueOps(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
 	return []clientv3.Op{clientv3.OpDelete(string(kv.Key)), clientv3.OpPut(q.itemKey(it.ID), backlog.WithState(kv.Value, backlog.State{Version: backlog.Version, At: time.Now().UnixMilli()}))}
 }
 
 // removal returns the edit that removes an item which nobody has.
 func (q *queue) removal(it *backlog.Item) edit {
 	s, l, _ := it.Read()
-	return edit{item: it, key: q.itemKey(it.ID), made: it.Rev, mod: it.Mod, ops: q.deletion(it.ID, s, l)}
+	return edit{item: it, key: q.itemKey(it.ID), createRev: it.Rev, mod: it.Mod, ops: q.deleteOps(it.ID, s, l)}
 }
 
 // Drop deletes a dead letter for good. If several have that ItemOptions.ID, all are deleted.
 // The error wraps ErrNoItem if there is none. Like Remove, it also removes all items that wait
 // for it.
 func (q *Queue[T]) Drop(ctx context.Context, id string) error {
-	return q.q.editDead(ctx, "drop", id, removeFollowers, q.q.deadDeletion)
+	return q.q.editDead(ctx, "drop", id, removeDependents, q.q.deleteDeadOps)
 }
 
 // Waive deletes a dead letter as Drop does, but it then counts as done: the items that wait for
 // it go on (ItemOptions.After).
 func (q *Queue[T]) Waive(ctx context.Context, id string) error {
-	return q.q.editDead(ctx, "waive", id, keepFollowers, q.q.deadDeletion)
+	return q.q.editDead(ctx, "waive", id, keepDependents, q.q.deleteDeadOps)
 }
 
-func (q *queue) deadDeletion(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
+func (q *queue) deleteDeadOps(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
 	ops := []clientv3.Op{clientv3.OpDelete(string(kv.Key))}
 	if _, l, _ := it.Read(); l.Large {
 		ops = append(ops, clientv3.OpDelete(q.prefix+payloadPart+it.ID))
@@ -120,12 +120,12 @@ func (q *queue) pausedKey() string        { return q.prefix + "q/" + backlog.Pau
 // latestDead reads the keys of all dead letters, and only n values.
 func (q *queue) latestDead(ctx context.Context, n int) (kvs []*mvccpb.KeyValue, err error) {
 	latest := func(a, b *mvccpb.KeyValue) int { return cmp.Compare(b.ModRevision, a.ModRevision) }
-	if n > mostSingly {
-		kvs, err = q.dead(ctx)
+	if n > maxPointReads {
+		kvs, err = q.readDead(ctx)
 		slices.SortFunc(kvs, latest)
 		return kvs[:min(n, len(kvs))], err
 	}
-	err = q.ask(ctx, func(ctx context.Context) error {
+	err = q.retryRead(ctx, func(ctx context.Context) error {
 		all, rev, err := q.c.engine.Snapshot(ctx, q.prefix+deadPart, clientv3.WithKeysOnly())
 		if err != nil {
 			return err
@@ -135,17 +135,17 @@ func (q *queue) latestDead(ctx context.Context, n int) (kvs []*mvccpb.KeyValue, 
 		for i := range keys {
 			keys[i] = string(all[i].Key)
 		}
-		kvs, err = q.c.engine.Values(ctx, keys, rev)
+		kvs, err = q.c.engine.GetKeys(ctx, keys, rev)
 		return err
 	})
 	return kvs, err
 }
 
-func (q *queue) dead(ctx context.Context) (kvs []*mvccpb.KeyValue, err error) {
+func (q *queue) readDead(ctx context.Context) (kvs []*mvccpb.KeyValue, err error) {
 	if q.err != nil {
 		return nil, q.err
 	}
-	err = q.c.engine.Ask(ctx, fmt.Sprintf("read the dead letters of queue %q", q.name), func(ctx context.Context) (err error) {
+	err = q.c.engine.Retry(ctx, fmt.Sprintf("read the dead letters of queue %q", q.name), func(ctx context.Context) (err error) {
 		kvs, _, err = q.c.engine.Snapshot(ctx, q.prefix+deadPart)
 		return err
 	})
@@ -161,8 +161,8 @@ func (q *queue) deadItem(kv *mvccpb.KeyValue) *backlog.Item {
 
 // These values say what editDead does with the items that wait for a dead letter.
 const (
-	keepFollowers   = false
-	removeFollowers = true
+	keepDependents   = false
+	removeDependents = true
 )
 
 // A deadEdit returns what to do to a dead letter.
@@ -171,40 +171,40 @@ type deadEdit func(*mvccpb.KeyValue, *backlog.Item) []clientv3.Op
 func (q *queue) editDead(ctx context.Context, verb, id string, remove bool, ops deadEdit) error {
 	var found []string
 	err := q.edit(ctx, verb, id, remove, func(ctx context.Context) ([]edit, error) {
-		es, err := q.deadEdits(ctx, remove, ops, func(it *backlog.Item) bool { return it.ID == id || it.Name() == id })
-		found = append(found, idsOf(es)...)
-		return es, err
+		edits, err := q.deadEdits(ctx, remove, ops, func(it *backlog.Item) bool { return it.ID == id || it.Name() == id })
+		found = append(found, idsOf(edits)...)
+		return edits, err
 	})
 	if err == nil && !remove {
-		q.wake(ctx, found)
+		q.wakeDependents(ctx, found)
 	}
 	return err
 }
 
 // deadEdits returns the edits of the dead letters that are meant.
-func (q *queue) deadEdits(ctx context.Context, remove bool, ops deadEdit, meant func(*backlog.Item) bool) (es []edit, err error) {
-	kvs, err := q.dead(ctx)
+func (q *queue) deadEdits(ctx context.Context, remove bool, ops deadEdit, match func(*backlog.Item) bool) (edits []edit, err error) {
+	kvs, err := q.readDead(ctx)
 	for _, kv := range kvs {
-		if it := q.deadItem(kv); it != nil && meant(it) {
-			es = append(es, edit{item: it, key: string(kv.Key), made: kv.CreateRevision, mod: kv.ModRevision, ops: ops(kv, it)})
+		if it := q.deadItem(kv); it != nil && match(it) {
+			edits = append(edits, edit{item: it, key: string(kv.Key), createRev: kv.CreateRevision, mod: kv.ModRevision, ops: ops(kv, it)})
 		}
 	}
-	if !remove || len(es) == 0 {
-		return es, err
+	if !remove || len(edits) == 0 {
+		return edits, err
 	}
-	b, err := q.followers(ctx)
+	b, err := q.readDependents(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for i, e := range es {
-		es[i].first = q.dependents(b, e.item.ID)
+	for i, e := range edits {
+		edits[i].dependents = q.dependentRemovals(b, e.item.ID)
 	}
-	return es, nil
+	return edits, nil
 }
 
-func idsOf(es []edit) []string {
-	ids := make([]string, len(es))
-	for i, e := range es {
+func idsOf(edits []edit) []string {
+	ids := make([]string, len(edits))
+	for i, e := range edits {
 		ids[i] = e.item.ID
 	}
 	return ids
@@ -212,28 +212,28 @@ func idsOf(es []edit) []string {
 
 // An edit says what to do to a key that has not changed since mod.
 type edit struct {
-	item  *backlog.Item
-	key   string
-	made  int64 // create revision
-	mod   int64
-	ops   []clientv3.Op
-	first []edit // removals of the items that wait for it, in their order
+	item       *backlog.Item
+	key        string
+	createRev  int64 // create revision
+	mod        int64
+	ops        []clientv3.Op
+	dependents []edit // removals of the items that wait for it, in their order
 }
 
-// mostRemoved is how many followers one transaction removes. Each has up to three keys.
-const mostRemoved = 40
+// maxRemoveBatch is how many followers one transaction removes. Each has up to three keys.
+const maxRemoveBatch = 40
 
 // apply carries out an edit. Each of its transactions demands that the key is unchanged: then
 // nobody can have taken an item that waits for it. apply stops at the first one that is refused,
 // so no item goes before its followers. It returns the edits that are known to have taken effect.
 func (q *queue) apply(ctx context.Context, what string, e edit) (done []edit, err error) {
-	for rest, ok := e.first, true; ok; {
-		some := rest[:min(len(rest), mostRemoved)]
-		rest = rest[len(some):]
+	for rest, ok := e.dependents, true; ok; {
+		chunk := rest[:min(len(rest), maxRemoveBatch)]
+		rest = rest[len(chunk):]
 		ifs := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(e.key), "=", e.mod)}
 		var ops []clientv3.Op
-		for _, f := range some {
-			ifs = append(ifs, clientv3.Compare(clientv3.CreateRevision(f.key), "=", f.made)) // else its slot may be another's
+		for _, f := range chunk {
+			ifs = append(ifs, clientv3.Compare(clientv3.CreateRevision(f.key), "=", f.createRev)) // else its slot may be another's
 			ops = append(ops, f.ops...)
 		}
 		if len(rest) == 0 {
@@ -242,7 +242,7 @@ func (q *queue) apply(ctx context.Context, what string, e edit) (done []edit, er
 		if ok, err = q.commit(ctx, what, ifs, ops); !ok {
 			break
 		}
-		done, ok = append(done, some...), len(rest) > 0
+		done, ok = append(done, chunk...), len(rest) > 0
 		if !ok {
 			done = append(done, e)
 		}
@@ -255,7 +255,7 @@ func (q *queue) commit(ctx context.Context, what string, ifs []clientv3.Cmp, ops
 	if onlyDeletes(ops) {
 		ctx = space.Reserve(ctx) // so that it does not wait behind writes that add
 	}
-	err = q.change(ctx, what, func(ctx context.Context) error {
+	err = q.retryWrite(ctx, what, func(ctx context.Context) error {
 		r, err := q.c.engine.Etcd.Txn(ctx).If(ifs...).Then(ops...).Commit()
 		ok = err == nil && r.Succeeded
 		return err
@@ -273,20 +273,20 @@ func (q *queue) edit(ctx context.Context, verb, id string, remove bool, find fun
 	what := fmt.Sprintf("%s item %q of queue %q", verb, id, q.name)
 	var done []edit
 	if remove {
-		defer func() { q.noteRemoved(ctx, done) }()
+		defer func() { q.recordRemoved(ctx, done) }()
 	}
-	meant := map[string]int64{}
+	targets := map[string]int64{}
 	for found := false; ; found = true {
-		es, err := find(ctx)
+		edits, err := find(ctx)
 		if !found {
-			for _, e := range es {
-				meant[e.key] = e.made
+			for _, e := range edits {
+				targets[e.key] = e.createRev
 			}
 		}
-		es = slices.DeleteFunc(es, func(e edit) bool { return meant[e.key] != e.made })
-		for _, e := range es {
-			some, err := q.apply(ctx, what, e)
-			done = append(done, some...)
+		edits = slices.DeleteFunc(edits, func(e edit) bool { return targets[e.key] != e.createRev })
+		for _, e := range edits {
+			chunk, err := q.apply(ctx, what, e)
+			done = append(done, chunk...)
 			if err != nil {
 				return err
 			}
@@ -294,9 +294,9 @@ func (q *queue) edit(ctx context.Context, verb, id string, remove bool, find fun
 		switch {
 		case err != nil:
 			return err
-		case len(es) == 0 && !found:
+		case len(edits) == 0 && !found:
 			return noItemError(what)
-		case len(es) == 0:
+		case len(edits) == 0:
 			return nil
 		}
 	}
@@ -305,32 +305,32 @@ func (q *queue) edit(ctx context.Context, verb, id string, remove bool, find fun
 // write sends an operation until it is answered. The operation must do no harm if it is sent
 // twice. It may use the reserve, so it must store no data of users.
 func (q *queue) write(ctx context.Context, what string, op clientv3.Op) error {
-	return q.change(ctx, what, func(ctx context.Context) error {
+	return q.retryWrite(ctx, what, func(ctx context.Context) error {
 		_, err := q.c.engine.Etcd.Do(space.Reserve(ctx), op)
 		return err
 	})
 }
 
-// change repeats a change until it is answered.
-func (q *queue) change(ctx context.Context, what string, try func(context.Context) error) error {
+// retryWrite repeats a change until it is answered.
+func (q *queue) retryWrite(ctx context.Context, what string, try func(context.Context) error) error {
 	if q.err != nil {
 		return q.err
 	}
-	if err := q.c.begin(); err != nil {
+	if err := q.c.beginOp(); err != nil {
 		return err
 	}
-	defer q.c.end()
-	doubt := false // whether a try got no answer
-	err := q.c.engine.Ask(ctx, what, session.Bounded(func(ctx context.Context) error {
+	defer q.c.endOp()
+	unconfirmed := false // whether a try got no answer
+	err := q.c.engine.Retry(ctx, what, session.WithAttemptTimeout(func(ctx context.Context) error {
 		err := try(ctx)
-		doubt = doubt || (err != nil && !session.Refused(err) && !session.Busy(err))
+		unconfirmed = unconfirmed || (err != nil && !session.IsRejected(err) && !session.IsBusy(err))
 		return err
 	}))
 	switch {
-	case err == nil || !doubt:
-		return session.Advised(err)
-	case session.Busy(err):
-		err = errors.Join(fmt.Errorf("%s: %w", what, errEarlierTry), ctx.Err())
+	case err == nil || !unconfirmed:
+		return session.WithAdvice(err)
+	case session.IsBusy(err):
+		err = errors.Join(fmt.Errorf("%s: %w", what, errEarlierAttempt), ctx.Err())
 	}
 	return errors.Join(err, ErrUnknownOutcome)
 }
@@ -346,10 +346,10 @@ func onlyDeletes(ops []clientv3.Op) bool {
 
 const pausingPart = "pausing"
 
-var errPauseMoved = errors.New("another client paused or resumed it at the same time")
+var errPauseConflict = errors.New("another client paused or resumed it at the same time")
 
 func (q *queue) pause(ctx context.Context) error {
-	return q.change(ctx, fmt.Sprintf("pause queue %q", q.name), func(ctx context.Context) error {
+	return q.retryWrite(ctx, fmt.Sprintf("pause queue %q", q.name), func(ctx context.Context) error {
 		r, err := q.c.engine.Etcd.Put(ctx, q.prefix+pausingPart, "")
 		if err != nil {
 			return err
@@ -361,9 +361,9 @@ func (q *queue) pause(ctx context.Context) error {
 }
 
 func (q *queue) resume(ctx context.Context) error {
-	return q.change(ctx, fmt.Sprintf("resume queue %q", q.name), func(ctx context.Context) error {
+	return q.retryWrite(ctx, fmt.Sprintf("resume queue %q", q.name), func(ctx context.Context) error {
 		var seen []clientv3.Cmp
-		var gone []clientv3.Op
+		var deletes []clientv3.Op
 		found := false
 		for _, key := range []string{q.prefix + pausingPart, q.pausedKey()} {
 			r, err := q.c.engine.Etcd.Get(ctx, key, clientv3.WithKeysOnly())
@@ -374,26 +374,26 @@ func (q *queue) resume(ctx context.Context) error {
 			if len(r.Kvs) > 0 {
 				mod, found = r.Kvs[0].ModRevision, true
 			}
-			seen, gone = append(seen, clientv3.Compare(clientv3.ModRevision(key), "=", mod)), append(gone, clientv3.OpDelete(key))
+			seen, deletes = append(seen, clientv3.Compare(clientv3.ModRevision(key), "=", mod)), append(deletes, clientv3.OpDelete(key))
 		}
 		if !found {
 			return nil // and no earlier pause can still arrive
 		}
-		return q.pauseTxn(ctx, seen, gone...)
+		return q.pauseTxn(ctx, seen, deletes...)
 	})
 }
 
 func (q *queue) pauseTxn(ctx context.Context, ifs []clientv3.Cmp, then ...clientv3.Op) error {
 	r, err := q.c.engine.Etcd.Txn(ctx).If(ifs...).Then(then...).Commit()
 	if err == nil && !r.Succeeded {
-		return errPauseMoved
+		return errPauseConflict
 	}
 	return err
 }
 
 const (
-	mostSwept   = 120  // operations of one transaction of a sweep
-	mostDeleted = 1000 // keys of one transaction of Delete; a larger one would hold up all other writes
+	maxSweepOps    = 120  // operations of one transaction of a sweep
+	maxDeleteBatch = 1000 // keys of one transaction of Delete; a larger one would hold up all other writes
 )
 
 // Purge removes all items that nobody has taken, and returns how many. Dead letters stay, and so do items that are
@@ -402,33 +402,33 @@ const (
 // It may fail half way. No item that stays then begins out of order. After a lost answer the count is too low.
 func (q *Queue[T]) Purge(ctx context.Context) (int, error) {
 	done, err := q.q.purge(ctx)
-	q.q.noteRemoved(ctx, done)
+	q.q.recordRemoved(ctx, done)
 	return len(done), err
 }
 
 func (q *queue) purge(ctx context.Context) ([]edit, error) {
-	return q.sweep(ctx, fmt.Sprintf("purge queue %q", q.name), func(ctx context.Context) (es []edit, err error) {
+	return q.sweep(ctx, fmt.Sprintf("purge queue %q", q.name), func(ctx context.Context) (edits []edit, err error) {
 		b, err := q.read(ctx)
 		if err != nil {
 			return nil, err
 		}
 		// Each item goes before those that it waits for: followers first, and the youngest first.
-		its := b.Next()
-		slices.SortFunc(its, func(x, y *backlog.Item) int {
+		items := b.Pending()
+		slices.SortFunc(items, func(x, y *backlog.Item) int {
 			return cmp.Or(min(len(y.After()), 1)-min(len(x.After()), 1), cmp.Compare(y.Rev, x.Rev), cmp.Compare(y.ID, x.ID))
 		})
-		for _, it := range its {
-			es = append(es, q.removal(it))
+		for _, it := range items {
+			edits = append(edits, q.removal(it))
 		}
-		return es, nil
+		return edits, nil
 	})
 }
 
 // RequeueAll does Requeue for each dead letter, and returns how many there were.
 func (q *Queue[T]) RequeueAll(ctx context.Context) (int, error) {
-	done, err := q.q.sweepDead(ctx, "requeue", keepFollowers, q.q.revival)
+	done, err := q.q.sweepDead(ctx, "requeue", keepDependents, q.q.requeueOps)
 	if len(done) > 0 {
-		q.q.wake(ctx, idsOf(done))
+		q.q.wakeDependents(ctx, idsOf(done))
 	}
 	return len(done), err
 }
@@ -436,8 +436,8 @@ func (q *Queue[T]) RequeueAll(ctx context.Context) (int, error) {
 // DropAll does Drop for each dead letter. It returns how many dead letters and waiting items it has
 // removed.
 func (q *Queue[T]) DropAll(ctx context.Context) (int, error) {
-	done, err := q.q.sweepDead(ctx, "drop", removeFollowers, q.q.deadDeletion)
-	q.q.noteRemoved(ctx, done)
+	done, err := q.q.sweepDead(ctx, "drop", removeDependents, q.q.deleteDeadOps)
+	q.q.recordRemoved(ctx, done)
 	return len(done), err
 }
 
@@ -453,40 +453,40 @@ func (q *queue) sweepDead(ctx context.Context, verb string, remove bool, ops dea
 func (q *queue) sweep(ctx context.Context, what string, find func(context.Context) ([]edit, error)) (done []edit, err error) {
 	var newest int64
 	for first := true; ; first = false {
-		es, err := find(ctx)
+		edits, err := find(ctx)
 		if err != nil {
 			return done, err
 		}
-		for _, e := range es {
+		for _, e := range edits {
 			if first {
-				newest = max(newest, e.made)
+				newest = max(newest, e.createRev)
 			}
 		}
-		es = slices.DeleteFunc(es, func(e edit) bool { return e.made > newest })
+		edits = slices.DeleteFunc(edits, func(e edit) bool { return e.createRev > newest })
 		for ok := true; ok; {
-			if len(es) == 0 {
+			if len(edits) == 0 {
 				return done, nil
 			}
-			var some []edit
-			if some, es, ok, err = q.applyFirst(ctx, what, es); err != nil {
-				return append(done, some...), err
+			var chunk []edit
+			if chunk, edits, ok, err = q.applyFirst(ctx, what, edits); err != nil {
+				return append(done, chunk...), err
 			}
-			done = append(done, some...)
+			done = append(done, chunk...)
 		}
 	}
 }
 
 // applyFirst carries out the first edits, all or none. One with followers goes alone. ok is false if a
 // key has changed.
-func (q *queue) applyFirst(ctx context.Context, what string, es []edit) (done, rest []edit, ok bool, err error) {
-	if len(es[0].first) > 0 {
-		done, err = q.apply(ctx, what, es[0])
-		return done, es[1:], len(done) > len(es[0].first), err
+func (q *queue) applyFirst(ctx context.Context, what string, edits []edit) (done, rest []edit, ok bool, err error) {
+	if len(edits[0].dependents) > 0 {
+		done, err = q.apply(ctx, what, edits[0])
+		return done, edits[1:], len(done) > len(edits[0].dependents), err
 	}
 	var ifs []clientv3.Cmp
 	var ops []clientv3.Op
-	for _, e := range es {
-		if len(e.first) > 0 || len(ops)+len(e.ops) > mostSwept {
+	for _, e := range edits {
+		if len(e.dependents) > 0 || len(ops)+len(e.ops) > maxSweepOps {
 			break
 		}
 		ifs, ops = append(ifs, clientv3.Compare(clientv3.ModRevision(e.key), "=", e.mod)), append(ops, e.ops...)
@@ -494,7 +494,7 @@ func (q *queue) applyFirst(ctx context.Context, what string, es []edit) (done, r
 	if ok, err = q.commit(ctx, what, ifs, ops); !ok {
 		return nil, nil, false, err
 	}
-	return es[:len(ifs)], es[len(ifs):], true, nil
+	return edits[:len(ifs)], edits[len(ifs):], true, nil
 }
 
 // Delete removes the queue with all its keys: items, dead letters, remembered IDs, limits and a pause.
@@ -517,19 +517,19 @@ func (q *queue) delete(ctx context.Context) error {
 	if _, err := q.purge(ctx); err != nil {
 		return err
 	}
-	if _, err := q.sweepDead(ctx, "drop", removeFollowers, q.deadDeletion); err != nil {
+	if _, err := q.sweepDead(ctx, "drop", removeDependents, q.deleteDeadOps); err != nil {
 		return err
 	}
 	var kvs []*mvccpb.KeyValue
 	var rev int64
-	if err := q.ask(ctx, func(ctx context.Context) (err error) {
+	if err := q.retryRead(ctx, func(ctx context.Context) (err error) {
 		kvs, rev, err = q.c.engine.Snapshot(ctx, q.prefix, clientv3.WithKeysOnly())
 		return err
 	}); err != nil {
 		return err
 	}
-	for some := range slices.Chunk(kvs, mostDeleted) {
-		from, end := string(some[0].Key), string(some[len(some)-1].Key)+"\x00"
+	for chunk := range slices.Chunk(kvs, maxDeleteBatch) {
+		from, end := string(chunk[0].Key), string(chunk[len(chunk)-1].Key)+"\x00"
 		// The last two conditions also keep a request that arrives late from deleting newer keys.
 		ok, err := q.commit(ctx, fmt.Sprintf("remove queue %q", q.name), []clientv3.Cmp{
 			session.Absent(consumers).WithPrefix(),

@@ -18,7 +18,7 @@ import (
 // A dead letter is put back once by each Requeue, also if it is dead again before that
 // has looked.
 func TestQueueRequeuedOnce(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		ctx, cancel := context.WithCancel(w.ctx)
 		defer cancel()
@@ -48,7 +48,7 @@ func TestQueueRequeuedOnce(t *testing.T) {
 // What works on an item by its Context is told when that is over, and a parent that
 // lives as long as the process does not collect the contexts of all items.
 func TestDeliveryContextEnds(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		must(q.EnqueueAll(w.ctx, []int{0, 1}))
@@ -70,7 +70,7 @@ func TestDeliveryContextEnds(t *testing.T) {
 
 // IDs and keys may be any bytes, as names may: those of a hash, say.
 func TestQueueBinaryIDs(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		a, b := "\xff\x00a", "\xfe\x00a"
 		q := recipes.NewConditionQueue[int](c, "a", recipes.Condition{IDs: []string{a, b}})
@@ -93,7 +93,7 @@ func TestQueueBinaryIDs(t *testing.T) {
 
 // An item that is done while Peek reads its large value is not shown without one.
 func TestPeekWhileDone(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[string](c, "a")
 		must(q.Enqueue(w.ctx, strings.Repeat("x", 5000)))
@@ -105,8 +105,8 @@ func TestPeekWhileDone(t *testing.T) {
 				return nil
 			}
 		})
-		if its, err := q.Peek(w.ctx, 1); err != nil || len(its) != 0 {
-			t.Errorf("%+v, %v", its, err)
+		if items, err := q.Peek(w.ctx, 1); err != nil || len(items) != 0 {
+			t.Errorf("%+v, %v", items, err)
 		}
 	})
 }
@@ -114,7 +114,7 @@ func TestPeekWhileDone(t *testing.T) {
 // An empty ID, of a variable that is not set, say, names no item. All that were enqueued
 // without an ID have it.
 func TestQueueEmptyID(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		must(q.EnqueueAll(w.ctx, []int{0, 1, 2, 3}))

@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	mostInline = 1 << 10 // largest payload in the item's own key, in bytes
-	batchItems = 100     // most items in one write
+	maxInlinePayload = 1 << 10 // largest payload in the item's own key, in bytes
+	maxBatchItems    = 100     // most items in one write
 )
 
 func (q *queue) slotKey(n int) string   { return q.prefix + slotPart + strconv.Itoa(n) }
@@ -48,23 +48,23 @@ func (q *queue) enqueue(ctx context.Context, payloads [][]byte, o ItemOptions, m
 	if err := q.checkItem(o); err != nil {
 		return nil, err
 	}
-	if err := q.c.begin(); err != nil {
+	if err := q.c.beginOp(); err != nil {
 		return nil, err
 	}
-	defer q.c.end()
+	defer q.c.endOp()
 	if len(o.After) > 0 {
-		if o.After, err = q.refsOf(ctx, o.After); err != nil {
+		if o.After, err = q.resolveRefs(ctx, o.After); err != nil {
 			return nil, err
 		}
 	}
 	o.Traceparent, o.Tracestate = q.c.observer.Carried(ctx, o.Traceparent, o.Tracestate)
 	after := afterSize(o)
 	for len(payloads) > 0 {
-		b := batch{q: q, o: o, began: q.c.engine.Clock.Now(), later: len(rs) > 0}
-		size, since := 0, q.c.queueing.reached.revision(ctx, q.c.engine, b.began)
-		for n := 0; n < min(len(payloads), batchItems); n++ {
+		b := batch{q: q, o: o, began: q.c.engine.Clock.Now(), continuation: len(rs) > 0}
+		size, since := 0, q.c.queueState.recentRev.refresh(ctx, q.c.engine, b.began)
+		for n := 0; n < min(len(payloads), maxBatchItems); n++ {
 			size += len(payloads[n]) + after
-			if n > 0 && size > mostBytes {
+			if n > 0 && size > maxGroupBytes {
 				break
 			}
 			id := ""
@@ -105,16 +105,16 @@ func afterSize(o ItemOptions) int { return 60*len(o.After) + len(o.Traceparent) 
 
 // A batch is what one write puts into a queue.
 type batch struct {
-	q     *queue
-	o     ItemOptions
-	items []newItem
-	began session.Instant
-	lease clientv3.LeaseID // on which IDs are remembered
-	gone  clientv3.LeaseID // a lease that cannot be used any more
-	fresh session.Instant  // until when lease may be used
-	slots []int            // of a bounded queue, one for each item
-	doubt bool             // the outcome of an earlier try is unknown
-	later bool             // other items of the same call are in the queue already
+	q                *queue
+	o                ItemOptions
+	items            []newItem
+	began            session.Instant
+	lease            clientv3.LeaseID // on which IDs are remembered
+	expiredLease     clientv3.LeaseID // a lease that cannot be used any more
+	leaseUsableUntil session.Instant  // until when lease may be used
+	slots            []int            // of a bounded queue, one for each item
+	unconfirmed      bool             // the outcome of an earlier try is unknown
+	continuation     bool             // other items of the same call are in the queue already
 }
 
 type newItem struct {
@@ -123,15 +123,15 @@ type newItem struct {
 }
 
 func (b *batch) enqueue(ctx context.Context) ([]Receipt, error) {
-	var s *slots
+	var s *slotCache
 	if b.q.opt.Bound > 0 {
 		s = b.q.openSlots()
-		defer s.v.Leave()
+		defer s.view.Release()
 	}
 	for try := 1; ; try++ {
-		rs, err := b.try(ctx, s)
-		if err != nil && b.doubt && !errors.Is(err, ErrUnknownOutcome) {
-			err = b.failed(ctx, errors.Join(ErrUnknownOutcome, err))
+		rs, err := b.sendOnce(ctx, s)
+		if err != nil && b.unconfirmed && !errors.Is(err, ErrUnknownOutcome) {
+			err = b.enqueueError(ctx, errors.Join(ErrUnknownOutcome, err))
 		}
 		if rs != nil || err != nil {
 			return rs, err
@@ -140,61 +140,61 @@ func (b *batch) enqueue(ctx context.Context) ([]Receipt, error) {
 	}
 }
 
-// try sends the batch once. If it returns neither receipts nor an error, the batch must be sent
+// sendOnce sends the batch once. If it returns neither receipts nor an error, the batch must be sent
 // again.
-func (b *batch) try(ctx context.Context, s *slots) (rs []Receipt, err error) {
+func (b *batch) sendOnce(ctx context.Context, s *slotCache) (rs []Receipt, err error) {
 	if b.o.ID != "" {
-		if b.lease, b.fresh, err = b.q.c.queueing.windowLease(ctx, b.q.opt.Window, len(b.items), b.gone); err != nil {
+		if b.lease, b.leaseUsableUntil, err = b.q.c.queueState.windowLease(ctx, b.q.opt.Window, len(b.items), b.expiredLease); err != nil {
 			return nil, err
 		}
 	}
 	if s != nil {
-		if b.slots, err = b.q.slots(ctx, s, len(b.items), b.doubt); err != nil {
-			return b.needless(ctx, err)
+		if b.slots, err = b.q.reserveSlots(ctx, s, len(b.items), b.unconfirmed); err != nil {
+			return b.duplicateReceipts(ctx, err)
 		}
 		b.items = b.items[:len(b.slots)] // the next batch has the others
 	}
 	put := make([]int64, len(b.items)) // the revision at which each was put, or 0
 	if s != nil {
-		defer func() { s.note(b.slots, put) }()
+		defer func() { s.recordResult(b.slots, put) }()
 	}
-	w, c := b.write(ctx)
-	b.q.c.queueing.writes.add(w)
+	w, c := b.newWrite(ctx)
+	b.q.c.queueState.writes.add(w)
 	a := b.await(ctx, w, c)
-	b.doubt = b.doubt || (a.err == nil && w.sent > 1)
-	a = b.pastGuard(a)
+	b.unconfirmed = b.unconfirmed || (a.err == nil && w.sent > 1)
+	a = b.unwrapGuard(a)
 	switch {
-	case session.LeaseGone(a.err) && !errors.Is(a.err, ErrUnknownOutcome): // the machine slept, say; take another lease
-		b.gone = b.lease
+	case session.IsLeaseNotFound(a.err) && !errors.Is(a.err, ErrUnknownOutcome): // the machine slept, say; take another lease
+		b.expiredLease = b.lease
 		return nil, nil
-	case session.Busy(a.err) && !w.refusable && ctx.Err() == nil: // it was sent until its lease was too old
+	case session.IsBusy(a.err) && !w.failWhenBusy && ctx.Err() == nil: // it was sent until its lease was too old
 		return nil, nil
-	case b.outdated(ctx, a.err):
-		b.gone, b.doubt = b.lease, true
+	case b.needsNewLease(ctx, a.err):
+		b.expiredLease, b.unconfirmed = b.lease, true
 		return nil, nil
 	case a.err != nil:
-		return nil, b.failed(ctx, a.err)
+		return nil, b.enqueueError(ctx, a.err)
 	case s != nil && !a.r.GetResponseTxn().GetSucceeded():
 		return nil, nil // others took a slot first, or an earlier try succeeded: the IDs show which
 	}
 	return b.receipts(a, put), nil
 }
 
-// outdated reports whether the batch needs another lease: it was not sent again because its IDs
+// needsNewLease reports whether the batch needs another lease: it was not sent again because its IDs
 // would have been remembered for less than their window.
-func (b *batch) outdated(ctx context.Context, err error) bool {
-	return b.o.ID != "" && errors.Is(err, ErrUnknownOutcome) && !session.Refused(err) && ctx.Err() == nil && b.q.c.engine.Open.Err() == nil
+func (b *batch) needsNewLease(ctx context.Context, err error) bool {
+	return b.o.ID != "" && errors.Is(err, ErrUnknownOutcome) && !session.IsRejected(err) && ctx.Err() == nil && b.q.c.engine.Open.Err() == nil
 }
 
-type answer struct {
+type writeResult struct {
 	r   *pb.ResponseOp
 	rev int64
 	err error
 }
 
-func (b *batch) write(ctx context.Context) (*write, <-chan answer) {
-	c := make(chan answer, 1)
-	w := &write{refusable: !b.later && !b.doubt, done: func(r *pb.ResponseOp, rev int64, err error) { c <- answer{r, rev, err} }}
+func (b *batch) newWrite(ctx context.Context) (*write, <-chan writeResult) {
+	c := make(chan writeResult, 1)
+	w := &write{failWhenBusy: !b.continuation && !b.unconfirmed, done: func(r *pb.ResponseOp, rev int64, err error) { c <- writeResult{r, rev, err} }}
 	ops := make([]clientv3.Op, len(b.items))
 	for i, it := range b.items {
 		ops[i] = b.put(it, i)
@@ -217,14 +217,14 @@ func (b *batch) write(ctx context.Context) (*write, <-chan answer) {
 		w.op = func() clientv3.Op { return clientv3.OpTxn(guard, []clientv3.Op{inner()}, nil) }
 	}
 	if b.o.ID != "" {
-		fresh := b.fresh
-		w.again = func() bool { return ctx.Err() == nil && b.q.c.engine.Clock.Now() <= fresh }
+		usableUntil := b.leaseUsableUntil
+		w.shouldRetry = func() bool { return ctx.Err() == nil && b.q.c.engine.Clock.Now() <= usableUntil }
 	}
 	return w, c
 }
 
-// pastGuard returns the answer of the operation behind ItemOptions.Guard.
-func (b *batch) pastGuard(a answer) answer {
+// unwrapGuard returns the answer of the operation behind ItemOptions.Guard.
+func (b *batch) unwrapGuard(a writeResult) writeResult {
 	switch txn := a.r.GetResponseTxn(); {
 	case b.o.Guard == nil || a.err != nil:
 	case txn.GetSucceeded():
@@ -238,11 +238,11 @@ func (b *batch) pastGuard(a answer) answer {
 // put returns the operation that enqueues one item.
 func (b *batch) put(it newItem, i int) clientv3.Op {
 	s := backlog.State{Version: backlog.Version}
-	s.Lasting(b.o.Delay)
-	l := backlog.Label{ID: session.Text(it.id), Priority: b.o.Priority, Key: session.Text(b.o.Key), Strict: b.q.opt.Strict, Since: time.Now().UnixMilli(), Large: len(it.payload) > mostInline, Trace: b.o.Traceparent, TraceState: b.o.Tracestate}
+	s.SetDelay(b.o.Delay)
+	l := backlog.Label{ID: session.Text(it.id), Priority: b.o.Priority, Key: session.Text(b.o.Key), Strict: b.q.opt.Strict, Since: time.Now().UnixMilli(), Large: len(it.payload) > maxInlinePayload, Trace: b.o.Traceparent, TraceState: b.o.Tracestate}
 	l.Retain = retentionSeconds(b.o.Retain)
 	if len(b.o.After) > 0 {
-		s.Version, l.After = backlog.FollowerVersion, strings.Join(b.o.After, " ")
+		s.Version, l.After = backlog.DependentVersion, strings.Join(b.o.After, " ")
 	}
 	inline := it.payload
 	if l.Large {
@@ -251,7 +251,7 @@ func (b *batch) put(it newItem, i int) clientv3.Op {
 	if len(b.slots) > 0 {
 		s.Slot = b.slots[i]
 	}
-	item := putOp(b.q.itemBytes(it.uid), backlog.Value(s, l, inline))
+	item := putOp(b.q.itemKeyBytes(it.uid), backlog.EncodeBytes(s, l, inline))
 	if s.Slot == 0 && !l.Large && it.id == "" {
 		return item
 	}
@@ -271,7 +271,7 @@ func (b *batch) put(it newItem, i int) clientv3.Op {
 }
 
 // await waits for the answer until ctx ends or the client closes.
-func (b *batch) await(ctx context.Context, w *write, c <-chan answer) answer {
+func (b *batch) await(ctx context.Context, w *write, c <-chan writeResult) writeResult {
 	var err error
 	select {
 	case a := <-c:
@@ -281,11 +281,11 @@ func (b *batch) await(ctx context.Context, w *write, c <-chan answer) answer {
 	case <-b.q.c.engine.Open.Done():
 		err = ErrClosed
 	}
-	if b.q.c.queueing.writes.drop(w) {
-		if errors.Is(err, context.DeadlineExceeded) && b.q.c.queueing.writes.answering(b.began) {
+	if b.q.c.queueState.writes.drop(w) {
+		if errors.Is(err, context.DeadlineExceeded) && b.q.c.queueState.writes.isResponsive(b.began) {
 			err = errors.Join(ErrBusy, err) // it has waited behind other writes, or was rejected
 		}
-		return answer{err: err}
+		return writeResult{err: err}
 	}
 	t := time.NewTimer(withdrawTimeout)
 	defer t.Stop()
@@ -293,12 +293,12 @@ func (b *batch) await(ctx context.Context, w *write, c <-chan answer) answer {
 	case a := <-c:
 		return a
 	case <-t.C:
-		return answer{err: errors.Join(err, ErrUnknownOutcome)}
+		return writeResult{err: errors.Join(err, ErrUnknownOutcome)}
 	}
 }
 
 // receipts returns the result for each item, and writes into put at which revision it was put.
-func (b *batch) receipts(a answer, put []int64) []Receipt {
+func (b *batch) receipts(a writeResult, put []int64) []Receipt {
 	rs := make([]Receipt, len(b.items))
 	for i, it := range b.items {
 		put[i] = a.rev
@@ -347,37 +347,37 @@ func (q *Queue[T]) Op(v T) (clientv3.Op, error) {
 	if err != nil {
 		return clientv3.Op{}, fmt.Errorf("encode an item for queue %q: %w", q.q.name, err)
 	}
-	s, b := q.q.c.queueing, batch{q: q.q}
-	it := newItem{uid: q.q.nextRef(b.o, s.reached.rev.Load()), payload: value}
+	s, b := q.q.c.queueState, batch{q: q.q}
+	it := newItem{uid: q.q.nextRef(b.o, s.recentRev.rev.Load()), payload: value}
 	// A second put would take the item from the consumer that has it.
 	return clientv3.OpTxn([]clientv3.Cmp{session.Absent(q.q.itemKey(it.uid))}, []clientv3.Op{b.put(it, 0)}, nil), nil
 }
 
-// queueing is what all queues of a client share.
-type queueing struct {
+// queueState is what all queues of a client share.
+type queueState struct {
 	c *Client
 
 	// Writes that add data never share a transaction or a wait queue with writes that free space. So a settlement does
 	// not wait behind a flood, and no new data gets into the reserve of a full store.
-	writes  *writes
-	settles *writes // may use the reserve
+	writes  *committer
+	settles *committer // may use the reserve
 
-	process string // random part of its items' IDs
-	reached reached
-	items   atomic.Uint64 // counts its batches of messages
-	refs    atomic.Uint64 // counts its items, from a random number on
+	process   string // random part of its items' IDs
+	recentRev recentRevision
+	items     atomic.Uint64 // counts its batches of messages
+	refs      atomic.Uint64 // counts its items, from a random number on
 
 	mu        sync.Mutex
 	windows   map[windowKey]*window
-	receivers map[receiving]*receiver
+	receivers map[receiverKey]*receiver
 }
 
-func newQueueing(c *Client) *queueing {
+func newQueueState(c *Client) *queueState {
 	b := make([]byte, 6+8)
 	rand.Read(b) // never fails
-	q := &queueing{
-		c: c, writes: newWrites(space.Named(c.engine.Context), c), settles: newWrites(space.Reserve(c.engine.Context), c),
-		process: hex.EncodeToString(b[:6]), windows: map[windowKey]*window{}, receivers: map[receiving]*receiver{},
+	q := &queueState{
+		c: c, writes: newCommitter(space.Named(c.engine.Context), c), settles: newCommitter(space.Reserve(c.engine.Context), c),
+		process: hex.EncodeToString(b[:6]), windows: map[windowKey]*window{}, receivers: map[receiverKey]*receiver{},
 	}
 	q.refs.Store(binary.BigEndian.Uint64(b[6:]) >> 28)
 	return q
@@ -385,43 +385,43 @@ func newQueueing(c *Client) *queueing {
 
 // nextID returns an ID that no other item ever has. IDs with the same since and options are in
 // the order of the calls, which orders the items of one transaction.
-func (q *queueing) nextID(o ItemOptions, since int64) string {
+func (q *queueState) nextID(o ItemOptions, since int64) string {
 	return backlog.NewID(o.Priority, since, o.Delay > 0 || len(o.After) > 0, q.process, q.items.Add(1))
 }
 
 // nextRef is nextID for an item of this queue.
 func (q *queue) nextRef(o ItemOptions, since int64) string {
-	s := q.c.queueing
+	s := q.c.queueState
 	return backlog.NewRef(q.prefix, o.Priority, since, o.Delay > 0 || len(o.After) > 0, s.process, s.refs.Add(1))
 }
 
-// reached is a revision that the store has reached. An old revision is correct too, but a search
+// recentRevision is a revision that the store has reached. An old revision is correct too, but a search
 // for the first items of a queue then reads more.
-type reached struct {
-	rev  atomic.Int64
-	when atomic.Int64 // a session.Instant
+type recentRevision struct {
+	rev       atomic.Int64
+	updatedAt atomic.Int64 // a session.Instant
 }
 
 const (
-	reachedFor  = 10 * time.Second
-	reachedWait = 100 * time.Millisecond
+	recentRevisionTTL   = 10 * time.Second
+	revisionReadTimeout = 100 * time.Millisecond
 )
 
-// note records the revision of an answer. It may be lower than the one before: the cluster can get
+// record records the revision of an answer. It may be lower than the one before: the cluster can get
 // other data.
-func (r *reached) note(rev int64, now session.Instant) {
+func (r *recentRevision) record(rev int64, now session.Instant) {
 	r.rev.Store(rev)
-	r.when.Store(int64(now))
+	r.updatedAt.Store(int64(now))
 }
 
-// revision returns the revision of the last answer. If that answer is old, it asks the nearest
+// refresh returns the revision of the last answer. If that answer is old, it asks the nearest
 // member, which needs no majority.
-func (r *reached) revision(ctx context.Context, e *session.Engine, now session.Instant) int64 {
-	when := r.when.Load()
-	if (when != 0 && now-session.Instant(when) < session.Instant(reachedFor)) || !r.when.CompareAndSwap(when, max(int64(now), 1)) {
+func (r *recentRevision) refresh(ctx context.Context, e *session.Engine, now session.Instant) int64 {
+	when := r.updatedAt.Load()
+	if (when != 0 && now-session.Instant(when) < session.Instant(recentRevisionTTL)) || !r.updatedAt.CompareAndSwap(when, max(int64(now), 1)) {
 		return r.rev.Load()
 	}
-	ctx, cancel := context.WithTimeout(ctx, reachedWait)
+	ctx, cancel := context.WithTimeout(ctx, revisionReadTimeout)
 	defer cancel()
 	if a, err := e.Etcd.Get(ctx, session.QuorumCheckKey, clientv3.WithKeysOnly(), clientv3.WithSerializable()); err == nil {
 		r.rev.Store(a.Header.GetRevision())
@@ -429,7 +429,7 @@ func (r *reached) revision(ctx context.Context, e *session.Engine, now session.I
 	return r.rev.Load()
 }
 
-const mostRemembered = 1000 // IDs on one lease; all their keys are deleted in one transaction
+const maxIDsPerLease = 1000 // IDs on one lease; all their keys are deleted in one transaction
 
 // A window remembers IDs for some time, on leases that nobody keeps alive. It takes a new lease
 // for every quarter of that time. Close does not revoke them.
@@ -448,15 +448,15 @@ type windowKey struct {
 
 // windowLease returns a lease for n more IDs, which remembers them for at least d if they are
 // put by fresh. gone is a lease that the server has reported as gone.
-func (q *queueing) windowLease(ctx context.Context, d time.Duration, n int, gone clientv3.LeaseID) (lease clientv3.LeaseID, fresh session.Instant, err error) {
-	return q.sharedLease(ctx, windowKey{length: d}, n, gone, func(grant func(context.Context) error) error {
-		return q.c.engine.Ask(ctx, "grant a lease for deduplication IDs", session.Bounded(grant))
+func (q *queueState) windowLease(ctx context.Context, d time.Duration, n int, expired clientv3.LeaseID) (lease clientv3.LeaseID, usableUntil session.Instant, err error) {
+	return q.sharedLease(ctx, windowKey{length: d}, n, expired, func(grant func(context.Context) error) error {
+		return q.c.engine.Retry(ctx, "grant a lease for deduplication IDs", session.WithAttemptTimeout(grant))
 	})
 }
 
 // sharedLease is windowLease for any window. If a new lease is needed, send runs the request.
-func (q *queueing) sharedLease(
-	ctx context.Context, key windowKey, n int, gone clientv3.LeaseID, send func(grant func(context.Context) error) error,
+func (q *queueState) sharedLease(
+	ctx context.Context, key windowKey, n int, expired clientv3.LeaseID, send func(grant func(context.Context) error) error,
 ) (clientv3.LeaseID, session.Instant, error) {
 	d := key.length
 	q.mu.Lock()
@@ -472,7 +472,7 @@ func (q *queueing) sharedLease(
 		return 0, 0, ctx.Err()
 	}
 	defer func() { <-w.lock }()
-	if now := q.c.engine.Clock.Now(); w.lease == gone || now-w.since > session.Instant(d/4) || w.ids >= mostRemembered {
+	if now := q.c.engine.Clock.Now(); w.lease == expired || now-w.since > session.Instant(d/4) || w.ids >= maxIDsPerLease {
 		ttl := (d + d/4 + 2*time.Second - 1) / time.Second
 		err := send(func(ctx context.Context) error {
 			now = q.c.engine.Clock.Now()
@@ -494,48 +494,48 @@ func (q *queueing) sharedLease(
 // These bound the writes of one client that wait to be sent. Without a bound, a flood would fill the memory, and each
 // write would be sent only when its caller has given up.
 const (
-	mostWaiting      = 32_768
-	mostWaitingBytes = 64 << 20
-	longestWait      = 3500 * time.Millisecond
+	maxWaiting      = 32_768
+	maxWaitingBytes = 64 << 20
+	maxWriteWait    = 3500 * time.Millisecond
 )
 
-// errCrowded is made once, since a flood gets it many times.
-var errCrowded = &problem.Error{Problem: problem.Problem{
+// errWriteQueueFull is made once, since a flood gets it many times.
+var errWriteQueueFull = &problem.Error{Problem: problem.Problem{
 	Code: "busy", What: "the cluster is overloaded, and the request had no effect",
 	Why: fmt.Sprintf("this process writes faster than the members can apply; a write may wait for a quarter of its caller's time and at most %v, behind at most %d writes and %d MiB",
-		longestWait, mostWaiting, mostWaitingBytes>>20),
-	Do: session.TryLater,
+		maxWriteWait, maxWaiting, maxWaitingBytes>>20),
+	Do: session.OverloadAdvice,
 }, Err: ErrBusy}
 
-// A load is what waits to be sent.
-type load struct {
+// A writeLoad is what waits to be sent.
+type writeLoad struct {
 	writes, bytes int
-	round         time.Duration // how long recent groups took; 0 if that says nothing
+	roundTrip     time.Duration // how long recent groups took; 0 if that says nothing
 }
 
 // groups returns about how many groups the load fills.
-func (l load) groups() int { return max(l.writes/fullGroup, l.bytes/mostBytes) }
+func (l writeLoad) groups() int { return max(l.writes/fullGroupSize, l.bytes/maxGroupBytes) }
 
-// refuses reports whether one more write must be refused, if it may wait for maxWait.
-func (l load) refuses(maxWait time.Duration) bool {
-	if l.writes >= mostWaiting || l.bytes >= mostWaitingBytes {
+// rejects reports whether one more write must be refused, if it may wait for maxWait.
+func (l writeLoad) rejects(maxWait time.Duration) bool {
+	if l.writes >= maxWaiting || l.bytes >= maxWaitingBytes {
 		return true
 	}
-	return l.groups() > 0 && l.round*time.Duration(l.groups())/mostGroups > maxWait
+	return l.groups() > 0 && l.roundTrip*time.Duration(l.groups())/maxGroupsInFlight > maxWait
 }
 
 // admit returns an error that wraps ErrBusy if a new write would wait too long. A caller that adds
 // data asks before it prepares its write. Callers at the same moment may pass the bound by one write
 // each.
-func (g *writes) admit(ctx context.Context) error {
-	g.mu.Lock()
-	l := load{writes: len(g.waiting), bytes: g.bytes, round: g.round}
-	if g.doubt {
-		l.round = 0 // this may be an election, after which all that waits is sent quickly
+func (cm *committer) admit(ctx context.Context) error {
+	cm.mu.Lock()
+	l := writeLoad{writes: len(cm.pending), bytes: cm.bytes, roundTrip: cm.roundTrip}
+	if cm.unconfirmed {
+		l.roundTrip = 0 // this may be an election, after which all that waits is sent quickly
 	}
-	g.mu.Unlock()
-	if l.groups() > 0 && l.refuses(maxWaitOf(ctx)) {
-		return errCrowded
+	cm.mu.Unlock()
+	if l.groups() > 0 && l.rejects(maxWaitOf(ctx)) {
+		return errWriteQueueFull
 	}
 	return nil
 }
@@ -543,13 +543,13 @@ func (g *writes) admit(ctx context.Context) error {
 // maxWaitOf is the longest expected wait with which a write is accepted. As in a member's admission control, that is a
 // quarter of its caller's time.
 func maxWaitOf(ctx context.Context) time.Duration {
-	return max(admit.MaxWait(ctx, 4*longestWait)/2, 0)
+	return max(admit.MaxWait(ctx, 4*maxWriteWait)/2, 0)
 }
 
-// answering reports whether the cluster has answered a group since began, and lately. If so, a caller that timed out
+// isResponsive reports whether the cluster has answered a group since began, and lately. If so, a caller that timed out
 // was waiting for other writes, not for a majority.
-func (g *writes) answering(began session.Instant) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return !g.doubt && g.heard > began && time.Duration(g.c.engine.Clock.Now()-g.heard) < max(2*g.round, time.Second)
+func (cm *committer) isResponsive(began session.Instant) bool {
+	cm.mu.Lock()
+	defer cm.mu.Unlock()
+	return !cm.unconfirmed && cm.lastResponse > began && time.Duration(cm.c.engine.Clock.Now()-cm.lastResponse) < max(2*cm.roundTrip, time.Second)
 }

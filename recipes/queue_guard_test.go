@@ -10,7 +10,7 @@ import (
 
 // A former leader enqueues nothing, whatever the shape of its write.
 func TestEnqueueGuard(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		p, f := w.process(recipes.Options{})
 		for shape := range 8 {
 			q := recipes.NewQueue[int](p, fmt.Sprint(shape), recipes.QueueOptions{Bound: shape & 1 * 10})

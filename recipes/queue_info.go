@@ -51,21 +51,21 @@ type TakenItem struct {
 	Isolated  bool      `json:"isolated,omitempty"`  // its consumer takes no other item beside it
 }
 
-const mostFollowers = 10 // in a TakenItem
+const maxListedDependents = 10 // in a TakenItem
 
 func takenItemOf(b *backlog.Backlog, it *backlog.Item) TakenItem {
 	s, l, _ := it.Read()
-	shown := TakenItem{ID: it.Name(), Owner: b.Consumers[it.Owner].Claim.Value.Owner, Attempt: s.Attempt, Fence: it.Mod, Key: string(l.Key), Broken: s.Broken}
-	shown.Cancelled = s.Cancelled
-	shown.Isolated = it.Deaths() >= backlog.SuspectDeaths
+	taken := TakenItem{ID: it.Name(), Owner: b.Consumers[it.Owner].Claim.Value.Owner, Attempt: s.Attempt, Fence: it.Mod, Key: string(l.Key), Broken: s.Broken}
+	taken.Cancelled = s.Cancelled
+	taken.Isolated = it.Deaths() >= backlog.SuspectDeaths
 	if s.Taken != 0 {
-		shown.Since = time.UnixMilli(s.Taken)
+		taken.Since = time.UnixMilli(s.Taken)
 	}
-	fs := b.Followers(it.ID)
-	for _, f := range fs[:min(len(fs), mostFollowers)] {
-		shown.Followers = append(shown.Followers, f.Name())
+	dependents := b.DirectDependents(it.ID)
+	for _, f := range dependents[:min(len(dependents), maxListedDependents)] {
+		taken.Followers = append(taken.Followers, f.Name())
 	}
-	return shown
+	return taken
 }
 
 // A QueueConsumer is a process that works on a queue's items.
@@ -116,41 +116,41 @@ func (q *Queue[T]) Watch(ctx context.Context) iter.Seq2[QueueInfo, error] {
 		}
 		open, cancel := wait.MergeCancel(ctx, q.q.c.engine.Open)
 		defer cancel()
-		k := q.q.c.openQueue(q.q.kind, q.q.name)
-		defer k.v.Leave()
-		err := k.v.Ready(open)
-		for ; err == nil && open.Err() == nil; err = k.v.Ready(open) {
-			k.mu.Lock()
-			moved, followers := k.moved.Changed(), k.backlog.Widest > 0
-			k.mu.Unlock()
+		cache := q.q.c.openQueue(q.q.kind, q.q.name)
+		defer cache.view.Release()
+		err := cache.view.WaitSynced(open)
+		for ; err == nil && open.Err() == nil; err = cache.view.WaitSynced(open) {
+			cache.mu.Lock()
+			changed, hasDependents := cache.changes.Changed(), cache.backlog.MaxDependencies > 0
+			cache.mu.Unlock()
 			var dead []string
-			if followers {
+			if hasDependents {
 				if dead, err = q.q.deadIDs(open); err != nil {
 					break
 				}
 			}
-			k.mu.Lock()
-			now, rest := q.q.c.engine.Clock.Now(), session.Longest
-			k.backlog.PromoteDue(now)
-			if it, some := k.backlog.Delayed.Min(); some {
-				rest = time.Duration(it.Due - now)
+			cache.mu.Lock()
+			now, untilDue := q.q.c.engine.Clock.Now(), session.MaxDuration
+			cache.backlog.PromoteDue(now)
+			if it, ok := cache.backlog.Delayed.Min(); ok {
+				untilDue = time.Duration(it.Due - now)
 			}
-			i := infoOf(k.backlog, dead)
-			k.mu.Unlock()
-			if i, err = q.q.fill(open, i); err != nil {
+			i := infoOf(cache.backlog, dead)
+			cache.mu.Unlock()
+			if i, err = q.q.completeInfo(open, i); err != nil {
 				break
 			}
 			if !yield(i, nil) {
 				return
 			}
-			ripe := time.NewTimer(rest)
+			dueTimer := time.NewTimer(untilDue)
 			select {
-			case <-moved:
-			case <-ripe.C:
+			case <-changed:
+			case <-dueTimer.C:
 			case <-open.Done():
 			}
-			ripe.Stop()
-			wait.Sleep(open, watchPause)
+			dueTimer.Stop()
+			wait.Sleep(open, minWatchInterval)
 		}
 		if q.q.c.engine.Open.Err() != nil {
 			yield(QueueInfo{}, session.ClosedError())
@@ -160,29 +160,29 @@ func (q *Queue[T]) Watch(ctx context.Context) iter.Seq2[QueueInfo, error] {
 	}
 }
 
-const watchPause = 100 * time.Millisecond
+const minWatchInterval = 100 * time.Millisecond
 
 // Peek asks the server for the next n items that nobody has taken, in the order of delivery,
 // delayed and waiting ones last. It takes none of them. It reads little more than the items that it
 // returns, plus the taken or delayed items before them. It reads the whole queue if fewer than n
 // items are ready, or if one of them has ItemOptions.After.
 func (q *Queue[T]) Peek(ctx context.Context, n int) ([]Item[T], error) {
-	its, err := q.q.first(ctx, max(n, 0))
+	items, err := q.q.readFirst(ctx, max(n, 0))
 	if err != nil {
 		return nil, err
 	}
-	return itemsOf[T](ctx, q.q, its)
+	return itemsOf[T](ctx, q.q, items)
 }
 
 // itemsOf returns items as users see them.
-func itemsOf[T any](ctx context.Context, q *queue, its []*backlog.Item) ([]Item[T], error) {
-	shown := make([]Item[T], 0, len(its))
-	size, most := 0, values.Budget(ctx)
-	for _, it := range its {
+func itemsOf[T any](ctx context.Context, q *queue, items []*backlog.Item) ([]Item[T], error) {
+	out := make([]Item[T], 0, len(items))
+	size, budget := 0, values.Budget(ctx)
+	for _, it := range items {
 		s, l, value := it.Read()
 		if l.Large {
 			var err error
-			if value, err = q.payload(ctx, it.ID); err != nil {
+			if value, err = q.readPayload(ctx, it.ID); err != nil {
 				return nil, err
 			}
 			if value == nil {
@@ -190,14 +190,14 @@ func itemsOf[T any](ctx context.Context, q *queue, its []*backlog.Item) ([]Item[
 			}
 		}
 		size += len(value)
-		if size > most {
-			return nil, optionError(fmt.Sprintf("queue %q: a list of %d items", q.name, len(its)),
-				fmt.Sprintf("the values in one list may have %d bytes together", most), fmt.Sprintf("ask for at most %d", len(shown)))
+		if size > budget {
+			return nil, optionError(fmt.Sprintf("queue %q: a list of %d items", q.name, len(items)),
+				fmt.Sprintf("the values in one list may have %d bytes together", budget), fmt.Sprintf("ask for at most %d", len(out)))
 		}
 		v, _ := itemOf[T](it.ID, s, l, value)
-		shown = append(shown, v)
+		out = append(out, v)
 	}
-	return shown, nil
+	return out, nil
 }
 
 // itemOf returns an item as users see it. The error says why its value is not a T.
@@ -232,7 +232,7 @@ func (q *queue) count(ctx context.Context, part string) (n int, err error) {
 	if q.err != nil {
 		return 0, q.err
 	}
-	err = q.c.engine.Ask(ctx, fmt.Sprintf("count the items of queue %q", q.name), session.Bounded(func(ctx context.Context) error {
+	err = q.c.engine.Retry(ctx, fmt.Sprintf("count the items of queue %q", q.name), session.WithAttemptTimeout(func(ctx context.Context) error {
 		r, err := q.c.engine.Etcd.Get(ctx, q.prefix+part, clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err == nil {
 			n = int(r.Count)
@@ -243,23 +243,23 @@ func (q *queue) count(ctx context.Context, part string) (n int, err error) {
 }
 
 func (q *queue) info(ctx context.Context) (QueueInfo, error) {
-	b, untouched, err := q.summary(ctx)
+	b, untouched, err := q.readSummary(ctx)
 	if err != nil {
 		return QueueInfo{}, err
 	}
 	var dead []string
-	if b.Widest > 0 {
+	if b.MaxDependencies > 0 {
 		if dead, err = q.deadIDs(ctx); err != nil {
 			return QueueInfo{}, err
 		}
 	}
 	i := infoOf(b, dead)
 	i.Ready += untouched
-	return q.fill(ctx, i)
+	return q.completeInfo(ctx, i)
 }
 
-// fill adds the facts that a backlog does not have.
-func (q *queue) fill(ctx context.Context, i QueueInfo) (_ QueueInfo, err error) {
+// completeInfo adds the facts that a backlog does not have.
+func (q *queue) completeInfo(ctx context.Context, i QueueInfo) (_ QueueInfo, err error) {
 	i.Name, i.Path = q.name, q.prefix
 	if len(i.WaitsFor) > 0 {
 		if i.WaitsFor, err = q.deadNames(ctx, i.WaitsFor); err != nil {
@@ -269,16 +269,16 @@ func (q *queue) fill(ctx context.Context, i QueueInfo) (_ QueueInfo, err error) 
 	if i.Dead, err = q.count(ctx, deadPart); err != nil {
 		return i, err
 	}
-	err = q.ask(ctx, session.Bounded(func(ctx context.Context) (err error) {
-		i.Dropped, _, err = q.dropped(ctx)
+	err = q.retryRead(ctx, session.WithAttemptTimeout(func(ctx context.Context) (err error) {
+		i.Dropped, _, err = q.readDroppedCount(ctx)
 		return err
 	}))
 	return i, err
 }
 
-// payload reads a payload that has a key of its own; nil if it is gone.
-func (q *queue) payload(ctx context.Context, id string) (payload []byte, err error) {
-	err = q.c.engine.Ask(ctx, fmt.Sprintf("read item %s of queue %q", id, q.name), session.Bounded(func(ctx context.Context) error {
+// readPayload reads a payload that has a key of its own; nil if it is gone.
+func (q *queue) readPayload(ctx context.Context, id string) (payload []byte, err error) {
+	err = q.c.engine.Retry(ctx, fmt.Sprintf("read item %s of queue %q", id, q.name), session.WithAttemptTimeout(func(ctx context.Context) error {
 		r, err := q.c.engine.Etcd.Get(ctx, q.prefix+payloadPart+id)
 		if err == nil && len(r.Kvs) > 0 {
 			payload = r.Kvs[0].Value
@@ -291,7 +291,7 @@ func (q *queue) payload(ctx context.Context, id string) (payload []byte, err err
 // infoOf describes a backlog for users. dead are the IDs in the keys of its dead letters; fill
 // turns those in WaitsFor into names.
 func infoOf(b *backlog.Backlog, dead []string) QueueInfo {
-	n, stuck := b.Count, b.Stuck(dead)
+	n, stuck := b.Count, b.BlockedBy(dead)
 	for it := range stuck {
 		if it.Status != backlog.Held {
 			n[it.Status]--
@@ -299,11 +299,11 @@ func infoOf(b *backlog.Backlog, dead []string) QueueInfo {
 		}
 	}
 	i := QueueInfo{
-		Ready: n[backlog.Ready] + n[backlog.Behind] + n[backlog.Asked], Delayed: n[backlog.Delayed], Held: n[backlog.Held],
+		Ready: n[backlog.Ready] + n[backlog.Behind] + n[backlog.Requested], Delayed: n[backlog.Delayed], Held: n[backlog.Held],
 		Waiting: n[backlog.Waiting], Taken: n[backlog.Taken], Paused: b.Paused, Limits: QueueLimits(b.Limits), Isolated: b.Suspects(),
 	}
 	for _, id := range dead {
-		if b.Awaited(id) {
+		if b.HasDependents(id) {
 			i.WaitsFor = append(i.WaitsFor, id)
 		}
 	}
@@ -312,7 +312,7 @@ func infoOf(b *backlog.Backlog, dead []string) QueueInfo {
 	}
 	ps := slices.SortedFunc(maps.Values(b.Consumers), func(x, y *backlog.Presence) int { return session.ByRevision(x.Claim, y.Claim) })
 	i.Consumers = make([]QueueConsumer, 0, len(ps))
-	for _, it := range b.Working(mostNamed) {
+	for _, it := range b.TakenItems(maxListedItems) {
 		i.Working = append(i.Working, takenItemOf(b, it))
 	}
 	lowest := b.Limits

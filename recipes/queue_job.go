@@ -105,8 +105,8 @@ func (q *queue) findJob(ctx context.Context, name string) (jobRecord, error) {
 		}
 	}
 	var ids []*mvccpb.KeyValue
-	err = q.ask(ctx, func(ctx context.Context) (err error) {
-		ids, err = q.c.engine.Values(ctx, []string{q.idKey(name[:min(len(name), 2*session.MaxName)])}, 0)
+	err = q.retryRead(ctx, func(ctx context.Context) (err error) {
+		ids, err = q.c.engine.GetKeys(ctx, []string{q.idKey(name[:min(len(name), 2*session.MaxName)])}, 0)
 		return err
 	})
 	switch {
@@ -122,7 +122,7 @@ func (q *queue) findJob(ctx context.Context, name string) (jobRecord, error) {
 }
 
 func (q *queue) readJob(ctx context.Context, ref string) (j jobRecord, err error) {
-	err = q.ask(ctx, session.Bounded(func(ctx context.Context) error {
+	err = q.retryRead(ctx, session.WithAttemptTimeout(func(ctx context.Context) error {
 		r, err := q.c.engine.Etcd.Txn(ctx).Then(
 			clientv3.OpGet(q.itemKey(ref)),
 			clientv3.OpGet(q.deadKey(ref)),
@@ -134,13 +134,13 @@ func (q *queue) readJob(ctx context.Context, ref string) (j jobRecord, err error
 		if err != nil {
 			return err
 		}
-		item := session.Ranged(r, 0)
-		dead := session.Ranged(r, 1)
-		outcome := session.Ranged(r, 2)
-		j = jobRecord{JobInfo: JobInfo{Ref: ref}, cancelRequested: len(session.Ranged(r, 5)) > 0}
+		item := session.RangeKVs(r, 0)
+		dead := session.RangeKVs(r, 1)
+		outcome := session.RangeKVs(r, 2)
+		j = jobRecord{JobInfo: JobInfo{Ref: ref}, cancelRequested: len(session.RangeKVs(r, 5)) > 0}
 		switch {
 		case len(item) > 0:
-			b := q.backlogOf(slices.Concat(session.Ranged(r, 3), session.Ranged(r, 4), item))
+			b := q.backlogOf(slices.Concat(session.RangeKVs(r, 3), session.RangeKVs(r, 4), item))
 			return q.describeQueued(ctx, &j, b, r.Header.GetRevision())
 		case len(dead) > 0:
 			s, _, _, _ := backlog.Decode(dead[0].Value)
@@ -170,7 +170,7 @@ func (q *queue) describeQueued(ctx context.Context, j *jobRecord, b *backlog.Bac
 	for _, ref := range j.item.After() {
 		keys = append(keys, q.itemKey(ref), q.deadKey(ref))
 	}
-	blockers, err := q.c.engine.Values(ctx, keys, rev)
+	blockers, err := q.c.engine.GetKeys(ctx, keys, rev)
 	if err != nil {
 		return err
 	}

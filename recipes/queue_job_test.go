@@ -52,7 +52,7 @@ func (w *world) queueProcess(owner string) (*recipes.Queue[int], *faults) {
 }
 
 func TestJobLifecycle(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q, f := w.queueProcess("producer")
 		worker, _ := w.queueProcess("worker")
 		ref := must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: "first", Delay: time.Second, Retain: 20 * time.Second})).Ref
@@ -101,7 +101,7 @@ func TestJobLifecycle(t *testing.T) {
 }
 
 func TestWaitNeverGuesses(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q, _ := w.queueProcess("")
 		waiting := w.startWait(q, must(q.Enqueue(w.ctx, 0)).Ref)
 		collect(w, q, 1)
@@ -109,7 +109,7 @@ func TestWaitNeverGuesses(t *testing.T) {
 		waiting = w.startWait(q, must(q.Enqueue(w.ctx, 0, retained)).Ref)
 		must(q.Purge(w.ctx))
 		wantError(t, <-waiting, recipes.ErrNoItem)
-		if left := under(t, w.m.Client(), queueKeys+"a/outcome/"); len(left) > 0 {
+		if left := keysUnder(t, w.m.Client(), queueKeys+"a/outcome/"); len(left) > 0 {
 			t.Errorf("keys are left: %q", left)
 		}
 		waiting = w.startWait(recipes.NewQueue[int](w.any, "a"), must(q.Enqueue(w.ctx, 0)).Ref)
@@ -119,7 +119,7 @@ func TestWaitNeverGuesses(t *testing.T) {
 }
 
 func TestOutcomeNeverFailsTheAck(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q, _ := w.queueProcess("")
 		worker, f := w.queueProcess("")
 		jobs := must(q.EnqueueAll(w.ctx, make([]int, 5), retained))
@@ -146,7 +146,7 @@ func TestOutcomeNeverFailsTheAck(t *testing.T) {
 
 // A handler that completes during a graceful shutdown keeps its result.
 func TestOutcomeDuringClose(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q, _ := w.queueProcess("")
 		ref := must(q.Enqueue(w.ctx, 0, retained)).Ref
 		go recipes.NewQueue[int](w.any, "a").Consume(w.ctx, 1, func(ctx context.Context, d *recipes.Delivery[int]) error {
@@ -160,7 +160,7 @@ func TestOutcomeDuringClose(t *testing.T) {
 }
 
 func TestJobRaftEntries(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q, _ := w.queueProcess("")
 		go q.Consume(w.ctx, 1, func(_ context.Context, d *recipes.Delivery[int]) error {
 			time.Sleep(10 * time.Millisecond)

@@ -19,7 +19,7 @@ import (
 // of one key, while others go past them.
 func TestQueueKeys(t *testing.T) {
 	for name, o := range map[string]recipes.QueueOptions{"strict": {Strict: true}, "key": {}} {
-		virtually(t, func(t *testing.T, w *world) {
+		inVirtualTime(t, func(t *testing.T, w *world) {
 			a, _ := w.process(recipes.Options{})
 			b, _ := w.process(recipes.Options{})
 			qa, qb := recipes.NewQueue[int](a, "a", o), recipes.NewQueue[int](b, "a", o)
@@ -65,7 +65,7 @@ func TestQueueKeys(t *testing.T) {
 }
 
 func TestQueueDelay(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		late, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
@@ -86,7 +86,7 @@ func TestQueueDelay(t *testing.T) {
 }
 
 func TestQueuePause(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		must(q.Enqueue(w.ctx, 0))
@@ -110,8 +110,8 @@ func TestQueuePause(t *testing.T) {
 }
 
 // An item becomes ready by itself, and who watches the queue sees that.
-func TestQueueWatchSeesItemsRipen(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestQueueWatchSeesDelayExpire(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{Delay: time.Minute}))
@@ -134,7 +134,7 @@ func TestQueueWatchSeesItemsRipen(t *testing.T) {
 
 // Watch tells of all changes, and ends with its context alone.
 func TestQueueWatch(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		ctx, cancel := context.WithCancel(w.ctx)
@@ -168,7 +168,7 @@ func TestQueueWatch(t *testing.T) {
 }
 
 func TestQueueRemove(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{Owner: "worker 7"})
 		q := recipes.NewQueue[int](c, "a", recipes.QueueOptions{Bound: 3})
 		r := must(q.Enqueue(w.ctx, 0))
@@ -193,7 +193,7 @@ func TestQueueRemove(t *testing.T) {
 
 // A bound is exact, however many enqueue at the same time.
 func TestQueueBound(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var wg sync.WaitGroup
 		var mu sync.Mutex
 		in, full := 0, 0
@@ -234,7 +234,7 @@ func TestQueueBound(t *testing.T) {
 // A process that loses its lease goes on with a new one, beside the handlers that
 // still wind down, and never above its concurrency.
 func TestQueueLeaseLost(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 2 * time.Second})
 		q := recipes.NewQueue[int](c, "a")
 		must(q.EnqueueAll(w.ctx, []int{0, 1, 2}))
@@ -273,7 +273,7 @@ func TestQueueLeaseLost(t *testing.T) {
 
 // Names that were used once cost nothing a while later.
 func TestQueueTouchedOnce(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		for i := range 100 {
 			q := recipes.NewQueue[int](c, fmt.Sprint(i), recipes.QueueOptions{Bound: 1})
@@ -287,14 +287,14 @@ func TestQueueTouchedOnce(t *testing.T) {
 		}
 		time.Sleep(5 * time.Minute)
 		synctest.Wait()
-		if ks := under(t, w.m.Client(), queueKeys); len(ks) != 0 || f.open() != 0 {
+		if ks := keysUnder(t, w.m.Client(), queueKeys); len(ks) != 0 || f.open() != 0 {
 			t.Errorf("%d watches, keys %v", f.open(), ks)
 		}
 	})
 }
 
 func TestQueueRefusals(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		new := func(name string, o recipes.QueueOptions) func(recipes.ItemOptions) error {
 			return func(io recipes.ItemOptions) error {
@@ -333,7 +333,7 @@ func TestQueueRefusals(t *testing.T) {
 // Of Pause and Resume the one that was answered last counts, also if a request of the
 // other arrives later.
 func TestQueuePauseComesLate(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		for n := range 2 {
 			for _, paused := range []bool{false, true} {
 				c, f := w.process(recipes.Options{})

@@ -36,7 +36,7 @@ func (l QueueLimits) check(queue string) error {
 
 func (q *queue) limitKey() string { return q.prefix + "q/" + backlog.LimitPart }
 
-var errLimitsMoved = errors.New("another client set its limits at the same time")
+var errLimitsConflict = errors.New("another client set its limits at the same time")
 
 // SetLimits stores limits that every consumer obeys, also those that run already. The zero value
 // clears them. If a consumer's options have a limit too, the lower one wins. Items that are taken
@@ -50,7 +50,7 @@ func (q *Queue[T]) SetLimits(ctx context.Context, l QueueLimits) error {
 	key, value := q.q.limitKey(), backlog.Limits(l).Encode()
 	// A clear keeps the key. So its revision never repeats, and a request that arrives late cannot
 	// undo a newer one.
-	return q.q.change(ctx, fmt.Sprintf("set the limits of queue %q", q.q.name), func(ctx context.Context) error {
+	return q.q.retryWrite(ctx, fmt.Sprintf("set the limits of queue %q", q.q.name), func(ctx context.Context) error {
 		r, err := q.q.c.engine.Etcd.Get(ctx, key, clientv3.WithKeysOnly())
 		if err != nil {
 			return err
@@ -63,47 +63,47 @@ func (q *Queue[T]) SetLimits(ctx context.Context, l QueueLimits) error {
 		}
 		set, err := q.q.c.engine.Etcd.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", mod)).Then(clientv3.OpPut(key, value)).Commit()
 		if err == nil && !set.Succeeded {
-			return errLimitsMoved
+			return errLimitsConflict
 		}
 		return err
 	})
 }
 
-// slots is this process's copy of the used slots of a bounded queue. Each item is put together with the key of a free,
+// slotCache is this process's copy of the used slots of a bounded queue. Each item is put together with the key of a free,
 // numbered slot. So the bound is exact, and two enqueues conflict only if they choose the same slot.
-type slots struct {
-	v *session.View
+type slotCache struct {
+	view *session.View
 
-	mu    sync.Mutex
-	used  map[int]bool
-	asked map[int]int64 // slots that we have asked for: 0, or the revision that put them
-	moved wait.Notifier
+	mu       sync.Mutex
+	used     map[int]bool
+	reserved map[int]int64 // slots that we have asked for: 0, or the revision that put them
+	changes  wait.Notifier
 }
 
-func (q *queue) openSlots() *slots {
-	return session.OpenView(q.c.engine, q.prefix+slotPart, func(v *session.View) *slots {
-		return &slots{v: v, used: map[int]bool{}, asked: map[int]int64{}}
+func (q *queue) openSlots() *slotCache {
+	return session.OpenView(q.c.engine, q.prefix+slotPart, func(v *session.View) *slotCache {
+		return &slotCache{view: v, used: map[int]bool{}, reserved: map[int]int64{}}
 	})
 }
 
-func (s *slots) Reset(kvs []*mvccpb.KeyValue, rev int64) {
+func (s *slotCache) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clear(s.used)
 	for _, kv := range kvs {
 		s.used[s.number(kv)] = true
 	}
-	for n, put := range s.asked {
+	for n, put := range s.reserved {
 		if s.used[n] || (put != 0 && put <= rev) {
-			delete(s.asked, n)
+			delete(s.reserved, n)
 		}
 	}
-	s.moved.Broadcast()
+	s.changes.Broadcast()
 }
 
-func (s *slots) Renew() { s.Reset(nil, math.MaxInt64) }
+func (s *slotCache) Invalidate() { s.Reset(nil, math.MaxInt64) }
 
-func (s *slots) Apply(events []*clientv3.Event) {
+func (s *slotCache) Apply(events []*clientv3.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range events {
@@ -112,63 +112,63 @@ func (s *slots) Apply(events []*clientv3.Event) {
 			delete(s.used, n)
 		} else {
 			s.used[n] = true
-			delete(s.asked, n)
+			delete(s.reserved, n)
 		}
 	}
-	s.moved.Broadcast()
+	s.changes.Broadcast()
 }
 
-func (s *slots) number(kv *mvccpb.KeyValue) int {
-	n, _ := strconv.Atoi(string(kv.Key[len(s.v.Prefix):])) // a key that is no number takes no slot
+func (s *slotCache) number(kv *mvccpb.KeyValue) int {
+	n, _ := strconv.Atoi(string(kv.Key[len(s.view.Prefix):])) // a key that is no number takes no slot
 	return n
 }
 
-// ask chooses n slots from 1 to bound that look free, beginning at a random one. It returns
+// reserve chooses n slots from 1 to bound that look free, beginning at a random one. It returns
 // none if there are too few.
-func (s *slots) ask(n, bound int) (ns []int, moved <-chan struct{}) {
+func (s *slotCache) reserve(n, bound int) (ns []int, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if bound-len(s.used)-len(s.asked) >= n {
+	if bound-len(s.used)-len(s.reserved) >= n {
 		for i, from := 0, rand.N(bound); i < bound && len(ns) < n; i++ {
 			if k := (from+i)%bound + 1; !s.used[k] {
-				if _, ok := s.asked[k]; !ok {
+				if _, ok := s.reserved[k]; !ok {
 					ns = append(ns, k)
 				}
 			}
 		}
 	}
 	if len(ns) < n {
-		return nil, s.moved.Changed()
+		return nil, s.changes.Changed()
 	}
 	for _, k := range ns {
-		s.asked[k] = 0
+		s.reserved[k] = 0
 	}
 	return ns, nil
 }
 
-// note records the result for slots that were asked for: the revision that put each, or 0.
-func (s *slots) note(ns []int, put []int64) {
+// recordResult records the result for slots that were asked for: the revision that put each, or 0.
+func (s *slotCache) recordResult(ns []int, put []int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, n := range ns {
-		if _, ok := s.asked[n]; ok && put[i] != 0 {
-			s.asked[n] = put[i] // until the copy shows it
+		if _, ok := s.reserved[n]; ok && put[i] != 0 {
+			s.reserved[n] = put[i] // until the copy shows it
 		} else {
-			delete(s.asked, n)
+			delete(s.reserved, n)
 		}
 	}
-	s.moved.Broadcast()
+	s.changes.Broadcast()
 }
 
-// slots finds room for n items in a bounded queue, or for the first of them unless all is set.
+// reserveSlots finds room for n items in a bounded queue, or for the first of them unless all is set.
 // Only the server can say that there is no room.
-func (q *queue) slots(ctx context.Context, s *slots, n int, all bool) (ns []int, err error) {
+func (q *queue) reserveSlots(ctx context.Context, s *slotCache, n int, all bool) (ns []int, err error) {
 	var full error
-	err = q.c.engine.Ask(ctx, fmt.Sprintf("reserve capacity in queue %q", q.name), func(ctx context.Context) error {
-		s.v.Ready(ctx)
+	err = q.c.engine.Retry(ctx, fmt.Sprintf("reserve capacity in queue %q", q.name), func(ctx context.Context) error {
+		s.view.WaitSynced(ctx)
 		for ctx.Err() == nil {
-			var moved <-chan struct{}
-			ns, moved = s.ask(n, q.opt.Bound)
+			var changed <-chan struct{}
+			ns, changed = s.reserve(n, q.opt.Bound)
 			if len(ns) > 0 {
 				return nil
 			}
@@ -176,17 +176,17 @@ func (q *queue) slots(ctx context.Context, s *slots, n int, all bool) (ns []int,
 			if err != nil {
 				return err
 			}
-			switch room := q.opt.Bound - used; {
-			case room >= n: // the copy was outdated
+			switch free := q.opt.Bound - used; {
+			case free >= n: // the copy was outdated
 				select {
-				case <-moved:
+				case <-changed:
 				case <-ctx.Done():
 				}
-			case all || room <= 0:
+			case all || free <= 0:
 				full = fullError(q.name, q.opt.Bound)
 				return nil
 			default:
-				n = room
+				n = free
 			}
 		}
 		return ctx.Err()
@@ -194,9 +194,9 @@ func (q *queue) slots(ctx context.Context, s *slots, n int, all bool) (ns []int,
 	return ns, cmp.Or(err, full)
 }
 
-// needless returns receipts for the first items of a batch if they are duplicates, which need no
+// duplicateReceipts returns receipts for the first items of a batch if they are duplicates, which need no
 // room. If there are none, it returns full.
-func (b *batch) needless(ctx context.Context, full error) (rs []Receipt, err error) {
+func (b *batch) duplicateReceipts(ctx context.Context, full error) (rs []Receipt, err error) {
 	if b.o.ID == "" || !errors.Is(full, ErrFull) {
 		return nil, full
 	}
@@ -204,20 +204,20 @@ func (b *batch) needless(ctx context.Context, full error) (rs []Receipt, err err
 	for i, it := range b.items {
 		ids[i] = clientv3.OpGet(b.q.idKey(it.id))
 	}
-	err = b.q.c.engine.Ask(ctx, fmt.Sprintf("read the contents of queue %q", b.q.name), session.Bounded(func(ctx context.Context) error {
+	err = b.q.c.engine.Retry(ctx, fmt.Sprintf("read the contents of queue %q", b.q.name), session.WithAttemptTimeout(func(ctx context.Context) error {
 		r, err := b.q.c.engine.Etcd.Txn(ctx).Then(ids...).Commit()
 		if err != nil {
 			return err
 		}
 		for i, it := range b.items {
-			if len(session.Ranged(r, i)) == 0 {
+			if len(session.RangeKVs(r, i)) == 0 {
 				break
 			}
 			rs = append(rs, it.receipt(r.Responses[i]))
 		}
 		return nil
 	}))
-	if err != nil || len(rs) == 0 || (b.doubt && len(rs) < len(b.items)) {
+	if err != nil || len(rs) == 0 || (b.unconfirmed && len(rs) < len(b.items)) {
 		return nil, cmp.Or(err, full)
 	}
 	b.items = b.items[:len(rs)]

@@ -68,7 +68,7 @@ func TestShareOfLimits(t *testing.T) {
 		{recipes.QueueOptions{PerSecond: 0.5}, 0, 1, 3},
 	} {
 		t.Run(fmt.Sprint(tc.o.PerSecond, " a second, ", tc.o.AtOnce, " at once"), func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				ctx, cancel := context.WithTimeout(w.ctx, 6500*time.Millisecond)
 				defer cancel()
 				g, all := &gauge{by: map[int]bool{}}, &sync.WaitGroup{}
@@ -96,7 +96,7 @@ func TestShareOfLimits(t *testing.T) {
 // has gone, the new one has all.
 func TestLimitsComeAndGo(t *testing.T) {
 	for _, o := range []recipes.QueueOptions{{AtOnce: 4}, {PerSecond: 4}} {
-		virtually(t, func(t *testing.T, w *world) {
+		inVirtualTime(t, func(t *testing.T, w *world) {
 			must(recipes.NewQueue[int](w.any, "a").EnqueueAll(w.ctx, make([]int, 100)))
 			g := &gauge{by: map[int]bool{}}
 			first := &sync.WaitGroup{}
@@ -124,7 +124,7 @@ func TestLimitsComeAndGo(t *testing.T) {
 }
 
 func TestLimitsOfReceive(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		for _, o := range []recipes.QueueOptions{{AtOnce: 3}, {PerSecond: 3}, {PerSecond: math.Inf(1), AtOnce: 3}} {
 			q := recipes.NewQueue[int](w.any, fmt.Sprint(o), o)
 			must(q.EnqueueAll(w.ctx, make([]int, 9)))

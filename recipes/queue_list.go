@@ -27,14 +27,14 @@ type listedQueue struct {
 }
 
 func (c *Client) queues(ctx context.Context, kind *session.Kind) ([]QueueInfo, error) {
-	listed, err := c.scanQueues(ctx, kind.All())
+	listed, err := c.scanQueues(ctx, kind.RootPrefix())
 	if err != nil {
 		return nil, err
 	}
 	infos := []QueueInfo{}
 	var small []*queue
 	for _, l := range listed {
-		name, ours := session.NameOf(l.escaped)
+		name, ours := session.UnescapeName(l.escaped)
 		switch {
 		case !ours:
 		case l.keys >= maxScannedKeys || l.live > maxBatchedItems:
@@ -92,7 +92,7 @@ func (c *Client) scanQueues(ctx context.Context, prefix string) (listed []listed
 	}
 	for more && err == nil {
 		more = false
-		err = c.engine.Ask(ctx, "list the queues", func(ctx context.Context) error {
+		err = c.engine.Retry(ctx, "list the queues", func(ctx context.Context) error {
 			return c.engine.Stream(ctx, from, clientv3.GetPrefixRangeEnd(prefix), count, clientv3.WithKeysOnly())
 		})
 	}
@@ -109,7 +109,7 @@ func (c *Client) readSmallQueues(ctx context.Context, queues []*queue) ([]QueueI
 			clientv3.OpGet(q.prefix+droppedPart))
 	}
 	var r *clientv3.TxnResponse
-	err := c.engine.Ask(ctx, "list the queues", session.Bounded(func(ctx context.Context) (err error) {
+	err := c.engine.Retry(ctx, "list the queues", session.WithAttemptTimeout(func(ctx context.Context) (err error) {
 		r, err = c.engine.Etcd.Txn(ctx).Then(ops...).Commit()
 		return err
 	}))
@@ -118,15 +118,15 @@ func (c *Client) readSmallQueues(ctx context.Context, queues []*queue) ([]QueueI
 	}
 	infos := make([]QueueInfo, len(queues))
 	for i, q := range queues {
-		b := q.backlogOf(session.Ranged(r, 3*i))
+		b := q.backlogOf(session.RangeKVs(r, 3*i))
 		info := infoOf(b, nil)
 		info.Name = q.name
 		info.Path = q.prefix
 		info.Dead = int(r.Responses[3*i+1].GetResponseRange().GetCount())
-		for _, kv := range session.Ranged(r, 3*i+2) {
+		for _, kv := range session.RangeKVs(r, 3*i+2) {
 			info.Dropped, _ = strconv.ParseInt(string(kv.Value), 10, 64) // any other value counts as 0
 		}
-		if b.Widest > 0 && info.Dead > 0 { // items may wait for dead letters
+		if b.MaxDependencies > 0 && info.Dead > 0 { // items may wait for dead letters
 			info, err = q.info(ctx)
 			if err != nil {
 				return nil, err

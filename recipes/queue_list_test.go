@@ -11,7 +11,7 @@ import (
 
 // A listing agrees with Info for queues of all sizes, and needs no request for each small one.
 func TestListManyQueues(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		sizes := map[int]int{10: 150, 20: 2100}
 		for i := range 60 {
 			q := recipes.NewQueue[int](w.any, fmt.Sprint("q", i))
@@ -42,7 +42,7 @@ func TestListManyQueues(t *testing.T) {
 // MaxDead finds the dependent items of a long queue in the cache, unless that is stale.
 func TestMaxDeadOfLongQueue(t *testing.T) {
 	for _, lag := range []time.Duration{0, 2 * time.Second} {
-		virtually(t, func(t *testing.T, w *world) {
+		inVirtualTime(t, func(t *testing.T, w *world) {
 			q := recipes.NewQueue[int](w.any, "a")
 			items := must(q.EnqueueAll(w.ctx, make([]int, 1100)))
 			c, f := w.process(recipes.Options{})

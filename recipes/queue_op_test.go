@@ -11,7 +11,7 @@ import (
 
 // Items move from one queue to another together with an ack, in the order of the calls.
 func TestQueueOp(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		from, to := recipes.NewQueue[int](c, "from"), recipes.NewQueue[string](c, "to")
 		want := []string{"small", strings.Repeat("large", 1000), "last"}

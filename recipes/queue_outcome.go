@@ -33,8 +33,8 @@ func (d *Delivery[T]) SetResult(v any) error {
 		return problem.Refuse(ErrValue, "result-too-large", "the job's result is too large",
 			fmt.Sprintf("the limit is %d bytes of JSON", MaxResultSize), "store the data elsewhere, and return its location")
 	}
-	if d.t != nil { // a handler's unit test may construct the Delivery
-		d.t.result.Store(&result)
+	if d.inner != nil { // a handler's unit test may construct the Delivery
+		d.inner.result.Store(&result)
 	}
 	return nil
 }
@@ -70,82 +70,82 @@ func decodeOutcome(ref string, value []byte) JobInfo {
 
 // retentionSeconds converts ItemOptions.Retain to its stored form.
 func retentionSeconds(d time.Duration) int64 {
-	return int64((min(d, session.Longest) + time.Second - 1) / time.Second)
+	return int64((min(d, session.MaxDuration) + time.Second - 1) / time.Second)
 }
 
 // outcomeLease returns a shared lease that lasts for at least that many seconds. gone is a lease that must not be used.
 // It tries once, and also works while the client closes.
-func (q *queueing) outcomeLease(ctx context.Context, seconds int64, gone clientv3.LeaseID) (clientv3.LeaseID, error) {
+func (q *queueState) outcomeLease(ctx context.Context, seconds int64, expired clientv3.LeaseID) (clientv3.LeaseID, error) {
 	// Round up by at most an eighth, so that retention times computed from deadlines share leases too.
-	seconds = min(seconds, retentionSeconds(session.Longest))
+	seconds = min(seconds, retentionSeconds(session.MaxDuration))
 	step := int64(1) << max(bits.Len64(uint64(seconds))-4, 0)
 	key := windowKey{length: time.Duration((seconds+step-1)/step*step) * time.Second, outcomes: true}
-	lease, _, err := q.sharedLease(ctx, key, 1, gone, func(grant func(context.Context) error) error { return grant(ctx) })
+	lease, _, err := q.sharedLease(ctx, key, 1, expired, func(grant func(context.Context) error) error { return grant(ctx) })
 	return lease, err
 }
 
 // A retainingAck is an ack that also stores the job's outcome. If the server refuses that, the plain ack is sent.
 // All tries share one write, which counts how many of them may have taken effect.
 type retainingAck struct {
-	t        *delivery
+	d        *delivery
 	w        *write
 	ops      []clientv3.Op // of the plain ack
-	fallback *writes       // sends the plain ack
+	fallback *committer    // sends the plain ack
 	done     func(*pb.ResponseOp, int64, error)
 }
 
 // start sends the ack in the background, since it may need a new lease. gone is a lease that has expired, or 0.
-func (a *retainingAck) start(gone clientv3.LeaseID) {
-	started := a.t.k.c.engine.Go(func() { a.send(gone) })
+func (a *retainingAck) start(expired clientv3.LeaseID) {
+	started := a.d.consumer.client.engine.Go(func() { a.send(expired) })
 	if !started {
 		a.sendPlain(ErrClosed)
 	}
 }
 
-func (a *retainingAck) send(gone clientv3.LeaseID) {
-	lease, err := a.acquireLease(gone)
+func (a *retainingAck) send(expired clientv3.LeaseID) {
+	lease, err := a.acquireLease(expired)
 	if err != nil {
 		a.sendPlain(err)
 		return
 	}
-	outcome := JobInfo{Ref: a.t.id, State: JobDone, Attempt: a.t.state.Attempt}
-	if result := a.t.result.Load(); result != nil {
+	outcome := JobInfo{Ref: a.d.id, State: JobDone, Attempt: a.d.state.Attempt}
+	if result := a.d.result.Load(); result != nil {
 		outcome.Result = *result
 	}
-	ops := append([]clientv3.Op{a.t.k.of.outcomeOp(outcome, lease)}, a.ops...)
-	a.w.op = func() clientv3.Op { return a.t.settlement(ops) }
+	ops := append([]clientv3.Op{a.d.consumer.queue.outcomeOp(outcome, lease)}, a.ops...)
+	a.w.op = func() clientv3.Op { return a.d.settleTxn(ops) }
 	a.w.width = len(ops)
 	a.w.size += len(outcome.Result)
 	a.w.done = func(r *pb.ResponseOp, rev int64, err error) {
 		switch {
-		case session.LeaseGone(err) && gone == 0:
+		case session.IsLeaseNotFound(err) && expired == 0:
 			a.start(lease)
-		case session.Refused(err):
+		case session.IsRejected(err):
 			a.sendPlain(err)
 		default:
 			a.done(r, rev, err)
 		}
 	}
-	a.t.k.c.queueing.writes.add(a.w) // a result must not use the reserve
+	a.d.consumer.client.queueState.writes.add(a.w) // a result must not use the reserve
 }
 
-func (a *retainingAck) acquireLease(gone clientv3.LeaseID) (clientv3.LeaseID, error) {
-	c := a.t.k.c
+func (a *retainingAck) acquireLease(expired clientv3.LeaseID) (clientv3.LeaseID, error) {
+	c := a.d.consumer.client
 	for try := 1; ; try++ {
-		ctx, cancel := context.WithTimeout(c.engine.Context, session.TryTimeout)
-		lease, err := c.queueing.outcomeLease(ctx, a.t.label.Retain, gone)
+		ctx, cancel := context.WithTimeout(c.engine.Context, session.RequestTimeout)
+		lease, err := c.queueState.outcomeLease(ctx, a.d.label.Retain, expired)
 		cancel()
-		if err == nil || etcderr.Final(err) || !a.w.again() || !wait.Backoff(c.engine.Context, try) {
+		if err == nil || etcderr.Final(err) || !a.w.shouldRetry() || !wait.Backoff(c.engine.Context, try) {
 			return lease, err
 		}
 	}
 }
 
 func (a *retainingAck) sendPlain(why error) {
-	a.w.op = func() clientv3.Op { return a.t.settlement(a.ops) }
+	a.w.op = func() clientv3.Op { return a.d.settleTxn(a.ops) }
 	a.w.done = func(r *pb.ResponseOp, rev int64, err error) {
 		if r.GetResponseTxn().GetSucceeded() {
-			a.t.k.c.engine.Log.Warn("job is done, but its outcome was not retained", "queue", a.t.k.of.name, "item", a.t.id, "error", why)
+			a.d.consumer.client.engine.Log.Warn("job is done, but its outcome was not retained", "queue", a.d.consumer.queue.name, "item", a.d.id, "error", why)
 		}
 		a.done(r, rev, err)
 	}

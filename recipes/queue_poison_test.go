@@ -17,7 +17,7 @@ import (
 
 // Each process that gets item 3 dies, with all that it has.
 func TestPoisonTakesNoNeighbours(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		o := recipes.QueueOptions{MaxAttempts: 3, TTL: 2 * time.Second}
 		q := recipes.NewQueue[int](w.any, "a", o)
 		must(q.EnqueueAll(w.ctx, []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11}))
@@ -48,7 +48,7 @@ func TestPoisonTakesNoNeighbours(t *testing.T) {
 
 // A consumer that always has work makes room for a suspect, and takes nothing beside it.
 func TestSuspectAtABusyConsumer(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a")
 		must(q.Enqueue(w.ctx, -1))
 		c, _ := w.process(recipes.Options{})
@@ -75,7 +75,7 @@ func TestSuspectAtABusyConsumer(t *testing.T) {
 }
 
 func TestRetriesAreSpread(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a", recipes.QueueOptions{Backoff: 4 * time.Second})
 		must(q.EnqueueAll(w.ctx, make([]int, 50)))
 		all := must(q.Receive(w.ctx, 50))
@@ -96,7 +96,7 @@ func TestRetriesAreSpread(t *testing.T) {
 }
 
 func TestMaxDead(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		o := recipes.QueueOptions{MaxDead: 3}
 		q := recipes.NewQueue[string](w.any, "a", o)
 		large := strings.Repeat("x", 2000)
@@ -125,7 +125,7 @@ func TestMaxDead(t *testing.T) {
 		reject(6)
 		c.Close(w.ctx)
 		expect(67, "n/69", "n/68", "n/67", "awaited")
-		if left := under(t, w.m.Client(), queueKeys+"a/payload/"); len(left) != 4 {
+		if left := keysUnder(t, w.m.Client(), queueKeys+"a/payload/"); len(left) != 4 {
 			t.Errorf("%d payloads are left", len(left))
 		}
 		if _, err := q.Enqueue(w.ctx, "", recipes.ItemOptions{After: []string{"n/30"}}); !errors.Is(err, recipes.ErrOption) {
@@ -136,7 +136,7 @@ func TestMaxDead(t *testing.T) {
 
 // A finished item whose ack finds no majority runs again, and the log says why.
 func TestFinishedWithoutMajority(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var log transcript
 		c, f := w.process(recipes.Options{Drain: time.Minute, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		q := recipes.NewQueue[int](c, "a")
@@ -210,7 +210,7 @@ func deploy[T any](p *deployment) (stop func()) {
 }
 
 func TestRollingDeploy(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		p := &deployment{w: w}
 		first, second := deploy[int](p), deploy[int](p)
 		jobs := recipes.NewQueue[any](w.any, "jobs")
@@ -241,7 +241,7 @@ func TestRollingDeploy(t *testing.T) {
 }
 
 func TestUndecodableUntilKeep(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		p := &deployment{w: w}
 		defer deploy[int](p)()
 		news := recipes.NewTopic[any](w.any, "news", recipes.TopicOptions{Keep: time.Minute})

@@ -13,7 +13,7 @@ import (
 
 // A full store lets a queue be purged beside its consumer, and then be removed with all its keys.
 func TestQueuePurgeAndDelete(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		worker, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[string](worker, "a", recipes.QueueOptions{Bound: 1000})
 		must(recipes.NewQueue[string](w.any, "a-b").Enqueue(w.ctx, "a neighbour"))
@@ -33,7 +33,7 @@ func TestQueuePurgeAndDelete(t *testing.T) {
 			t.Errorf("beside a consumer: %v", err)
 		}
 		n, err := admin.Purge(w.ctx)
-		if i := must(q.Info(w.ctx)); n != 151 || err != nil || i.Taken != 1 || i.Dead != 2 || !ds[2].Valid() || len(under(t, w.m.Client(), i.Path+"slot/")) != 1 {
+		if i := must(q.Info(w.ctx)); n != 151 || err != nil || i.Taken != 1 || i.Dead != 2 || !ds[2].Valid() || len(keysUnder(t, w.m.Client(), i.Path+"slot/")) != 1 {
 			t.Errorf("%d are purged, %v; the queue is %+v", n, err, i)
 		}
 		worker.Close(w.ctx)
@@ -43,7 +43,7 @@ func TestQueuePurgeAndDelete(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if left := under(t, w.m.Client(), "/quorate/v1/queue/"); len(left) != 1 || !strings.Contains(left[0], "/a-b/") {
+		if left := keysUnder(t, w.m.Client(), "/quorate/v1/queue/"); len(left) != 1 || !strings.Contains(left[0], "/a-b/") {
 			t.Errorf("left: %q", left)
 		}
 	})
@@ -51,7 +51,7 @@ func TestQueuePurgeAndDelete(t *testing.T) {
 
 // A purge that ends half way lets no item begin before those that it waits for.
 func TestQueuePurgeHalfWay(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a")
 		root := must(q.Enqueue(w.ctx, "root", recipes.ItemOptions{ID: "root"}))
 		handledWithin(w, "a", time.Second, "root")
@@ -76,7 +76,7 @@ func TestQueuePurgeHalfWay(t *testing.T) {
 
 // A request of Purge or Delete that arrives late removes nothing that came since.
 func TestQueueDeleteComesLate(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a")
 		must(q.Enqueue(w.ctx, "", recipes.ItemOptions{ID: "x"}))
 		handledWithin(w, "a", time.Second)
@@ -98,7 +98,7 @@ func TestQueueDeleteComesLate(t *testing.T) {
 
 // No item waits for one that is known never to be done in its queue.
 func TestAfterKnownWrong(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a", recipes.QueueOptions{Window: time.Minute})
 		enqueue := func(id string, after ...string) (recipes.Receipt, error) {
 			return q.Enqueue(w.ctx, id, recipes.ItemOptions{ID: id, After: after})
@@ -121,7 +121,7 @@ func TestAfterKnownWrong(t *testing.T) {
 		must(enqueue("goes on", done.Ref, "waived", "m00000000001267-9c01b5e2d477-0000000007")) // the last is of an earlier version
 		wantItems(t, "after done ones", handledWithin(w, "a", time.Second), "goes on")
 		time.Sleep(2 * time.Minute)
-		if left := under(t, w.m.Client(), "/quorate/v1/queue/a/"); len(left) > 0 {
+		if left := keysUnder(t, w.m.Client(), "/quorate/v1/queue/a/"); len(left) > 0 {
 			t.Errorf("after the window: %q", left)
 		}
 	})
@@ -129,7 +129,7 @@ func TestAfterKnownWrong(t *testing.T) {
 
 // Stored limits bind consumers that run already and give none, and the lower limit wins.
 func TestStoredLimits(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a")
 		ctx, cancel := context.WithTimeout(w.ctx, time.Hour)
 		var all sync.WaitGroup

@@ -14,7 +14,7 @@ import (
 func TestRetryPrefersAnotherConsumer(t *testing.T) {
 	for name, work := range map[string]time.Duration{"idle": 0, "busy": 300 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				o := recipes.QueueOptions{MaxAttempts: 2, Backoff: 3 * time.Second}
 				var failed atomic.Int64
 				broken, _ := w.process(recipes.Options{})
@@ -48,7 +48,7 @@ func TestRetryPrefersAnotherConsumer(t *testing.T) {
 
 // Items that poll with RetryAfter leave isolation, and do not starve those that are still isolated.
 func TestIsolationIsLifted(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a")
 		must(q.EnqueueAll(w.ctx, make([]int, 8)))
 		for range 2 {

@@ -14,7 +14,7 @@ import (
 
 // What a handler has settled by hand is settled so, whatever it returns.
 func TestQueueSettledInHandler(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		const n = 16 // settled together, and so by one transaction
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
@@ -45,7 +45,7 @@ func TestQueueSettledInHandler(t *testing.T) {
 
 // Who settles an item when its handler has given it back comes too late.
 func TestQueueSettledAfterHandler(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		const n = 16
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
@@ -79,7 +79,7 @@ func TestQueueSettledAfterHandler(t *testing.T) {
 
 // Who lost its lease settles nothing of another's.
 func TestQueueLateSettle(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{TTL: 2 * time.Second})
 		b, _ := w.process(recipes.Options{})
 		qa, qb := recipes.NewQueue[int](a, "a"), recipes.NewQueue[int](b, "a")
@@ -98,7 +98,7 @@ func TestQueueLateSettle(t *testing.T) {
 				t.Errorf("a late %v: %v", result, err)
 			}
 		}
-		if len(under(t, w.m.Client(), "done")) != 0 {
+		if len(keysUnder(t, w.m.Client(), "done")) != 0 {
 			t.Error("a late OnAck was carried out")
 		}
 		for _, d := range ds {
@@ -115,7 +115,7 @@ func TestQueueLateSettle(t *testing.T) {
 // Settlings that go together are looked at together, and still one by one where it
 // matters: some of these come too late, and some just in time.
 func TestQueueLateSettles(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{TTL: 2 * time.Second})
 		b, _ := w.process(recipes.Options{})
 		qa, qb := recipes.NewQueue[int](a, "a"), recipes.NewQueue[int](b, "a")
@@ -146,7 +146,7 @@ func TestQueueLateSettles(t *testing.T) {
 
 // A settle of which the answer is lost was done, once, and the caller is told so.
 func TestQueueSettleUnanswered(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		must(q.EnqueueAll(w.ctx, []int{0, 1, 2, 3}))
@@ -173,7 +173,7 @@ func TestQueueSettleUnanswered(t *testing.T) {
 // While a settling is under way nobody else settles the item, by another result or
 // by removing it. So nil is never said of what was not carried out.
 func TestQueueSettledByOne(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		id := must(q.Enqueue(w.ctx, 0)).ID
@@ -189,7 +189,7 @@ func TestQueueSettledByOne(t *testing.T) {
 		if err := d.Settle(recipes.Reject("bad")); err != nil {
 			t.Errorf("settled meanwhile: %v", err)
 		}
-		if err := <-settled; err != nil || len(under(t, w.m.Client(), "done")) != 1 {
+		if err := <-settled; err != nil || len(keysUnder(t, w.m.Client(), "done")) != 1 {
 			t.Errorf("%v, and what OnAck added was not carried out", err)
 		}
 	})
@@ -198,7 +198,7 @@ func TestQueueSettledByOne(t *testing.T) {
 // If the lease has gone too, nobody can say whose work it was, and nil would be a
 // guess.
 func TestQueueSettleUnanswerable(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{TTL: 2 * time.Second})
 		b, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](a, "a")
@@ -223,7 +223,7 @@ func TestQueueSettleUnanswerable(t *testing.T) {
 // What was settled without an answer is not said to be another's when it is settled
 // again.
 func TestQueueSettleStaysUnknown(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 2 * time.Second})
 		q := recipes.NewQueue[int](c, "a")
 		must(q.Enqueue(w.ctx, 0))

@@ -14,7 +14,7 @@ import (
 
 // Of many idle consumers one asks for an item: etcd's own all do, for each.
 func TestQueueNoHerd(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var all []*faults
 		got := make(chan int, 100)
 		ctx, cancel := context.WithCancel(w.ctx)
@@ -54,8 +54,8 @@ func TestQueueNoHerd(t *testing.T) {
 }
 
 // A consumer whose copy is behind asks for what another has, and does not get it.
-func TestQueueOldCopy(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestQueueStaleCache(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		ctx, cancel := context.WithCancel(w.ctx)
 		defer cancel()
 		var mu sync.Mutex
@@ -100,7 +100,7 @@ func TestQueueOldCopy(t *testing.T) {
 // What others take between a consumer's choice and its asking stays theirs. Here that
 // is long: it opens the queue for the next item first, and is not answered.
 func TestQueueTakenAfterTheChoice(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{})
 		b, _ := w.process(recipes.Options{})
 		when := recipes.Condition{Size: 1}
@@ -135,8 +135,8 @@ func TestQueueTakenAfterTheChoice(t *testing.T) {
 }
 
 // An item that suits a consumer which is busy goes to an idle one after a moment.
-func TestQueueNotLeftToTheBusy(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestQueueStealsFromBusyConsumer(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		ctx, cancel := context.WithCancel(w.ctx)
 		defer cancel()
 		a, _ := w.process(recipes.Options{})
@@ -170,7 +170,7 @@ func TestQueueNotLeftToTheBusy(t *testing.T) {
 
 // Several callers may each want all that there is.
 func TestQueueReceiveAll(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)

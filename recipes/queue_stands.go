@@ -9,55 +9,55 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// takenWithin is how soon a free handler of any process takes a ready item. If an item waits for longer, all
+// pickupTimeout is how soon a free handler of any process takes a ready item. If an item waits for longer, all
 // handlers are busy.
-const takenWithin = session.Instant(5 * time.Second)
+const pickupTimeout = session.Instant(5 * time.Second)
 
-// A standstill tells the node while a consumer's queue stands. The consumer's loop owns it.
-type standstill struct {
-	alert   *observe.Alert
-	waiting session.Instant // since when items have waited while this consumer was busy; 0 if they do not
+// A stallDetector tells the node while a consumer's queue stands. The consumer's loop owns it.
+type stallDetector struct {
+	alert        *observe.Alert
+	waitingSince session.Instant // since when items have waited while this consumer was busy; 0 if they do not
 }
 
-// judgeLocked sets or clears the problem queue-stands. It returns when time alone may change the verdict, or 0.
-func (s *standstill) judgeLocked(k *consumer, now session.Instant) (again session.Instant) {
-	stands, again := s.standsLocked(k, now)
-	if !stands {
+// checkLocked sets or clears the problem queue-stands. It returns when time alone may change the verdict, or 0.
+func (s *stallDetector) checkLocked(c *consumer, now session.Instant) (wakeAt session.Instant) {
+	stalled, wakeAt := s.isStalledLocked(c, now)
+	if !stalled {
 		s.alert.Set()
-		return again
+		return wakeAt
 	}
-	seen := k.q.backlog.Progress
+	progress := c.cache.backlog.Progress
 	do := "wait, if it is a long job; otherwise fix what the handlers wait for, or restart that process"
-	if !k.of.kind.Gated { // no command shows a condition queue
-		do += fmt.Sprintf("; to see the items: peer queue show %s", problem.Name(k.of.name))
+	if !c.queue.kind.Gated { // no command shows a condition queue
+		do += fmt.Sprintf("; to see the items: peer queue show %s", problem.Name(c.queue.name))
 	}
 	s.alert.Set(problem.Problem{Code: "queue-stands",
-		What: fmt.Sprintf("queue %q is stalled: items are waiting, and none has finished for more than %v", k.of.shown(), seen.Patience().Round(time.Second)),
+		What: fmt.Sprintf("queue %q is stalled: items are waiting, and none has finished for more than %v", c.queue.displayName(), progress.StallTimeout().Round(time.Second)),
 		Why: fmt.Sprintf("all handlers are busy; those of the process %s may hang, or it may be a long job; earlier items took a tenth of that time at most",
-			k.c.opt.Owner),
+			c.client.opt.Owner),
 		Do: do})
-	return again
+	return wakeAt
 }
 
-func (s *standstill) standsLocked(k *consumer, now session.Instant) (stands bool, again session.Instant) {
-	busy := k.share.Out > 0 && len(k.callers) == 0
-	if !busy || k.over || k.of.opt.TimeLimit > 0 {
-		s.waiting = 0
+func (s *stallDetector) isStalledLocked(c *consumer, now session.Instant) (stalled bool, wakeAt session.Instant) {
+	busy := c.share.InFlight > 0 && len(c.waiters) == 0
+	if !busy || c.closed || c.queue.opt.TimeLimit > 0 {
+		s.waitingSince = 0
 		return false, 0
 	}
-	from, waits := k.q.backlog.WaitsFrom(now)
+	from, waits := c.cache.backlog.NextReadyAt(now)
 	if !waits || from > now {
-		s.waiting = 0
+		s.waitingSince = 0
 		return false, from
 	}
-	if s.waiting == 0 {
-		s.waiting = now
+	if s.waitingSince == 0 {
+		s.waitingSince = now
 	}
-	seen := k.q.backlog.Progress
-	due := max(seen.Moved+session.Instant(seen.Patience()), s.waiting+takenWithin)
+	progress := c.cache.backlog.Progress
+	due := max(progress.LastActivity+session.Instant(progress.StallTimeout()), s.waitingSince+pickupTimeout)
 	if now < due {
 		return false, due
 	}
 	// If the handlers have returned, their results wait for the cluster, and another problem says why.
-	return k.seen.Running(), now + takenWithin
+	return c.observer.Running(), now + pickupTimeout
 }

@@ -43,7 +43,7 @@ func valuesOf[T any](ds []*recipes.Delivery[T]) (vs []T) {
 // One consumer gets the items by priority, then in the order of their commits,
 // those of one transaction in the order of the call.
 func TestQueueOrder(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		other, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
@@ -64,7 +64,7 @@ func TestQueueOrder(t *testing.T) {
 
 // What can never be in a queue is not to be tried again.
 func TestQueueTooLarge(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		_, err := recipes.NewQueue[string](c, "a").Enqueue(w.ctx, strings.Repeat("x", 2<<20))
 		if err == nil || strings.Contains(err.Error(), "again") || !strings.Contains(err.Error(), "elsewhere") {
@@ -76,7 +76,7 @@ func TestQueueTooLarge(t *testing.T) {
 // Queues of different names never meet: etcd's own "q" eats the items of "q2".
 func TestQueueNames(t *testing.T) {
 	names := []string{"q", "q2", "q/i", "q/", "/q", "q%2Fi", "..", "ü"}
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		for _, name := range names {
 			must(recipes.NewQueue[string](c, name).Enqueue(w.ctx, name, recipes.ItemOptions{ID: "x/y"}))
@@ -93,7 +93,7 @@ func TestQueueNames(t *testing.T) {
 }
 
 func TestQueuesInOrder(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		names := []string{"jobs", "jobs of today", "jobs-old", "mail"}
 		var got []string
@@ -112,7 +112,7 @@ func TestQueuesInOrder(t *testing.T) {
 // What a crashed consumer had taken, begun or not, is another's after the TTL.
 // etcd's own deletes an item as it is taken, and loses it.
 func TestQueueCrash(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{TTL: 2 * time.Second})
 		b, _ := w.process(recipes.Options{})
 		qa, qb := recipes.NewQueue[int](a, "a"), recipes.NewQueue[int](b, "a")
@@ -137,7 +137,7 @@ func TestQueueCrash(t *testing.T) {
 
 // A request for an item counts even if its answer is lost, and the item comes once.
 func TestQueueTakeUnanswered(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		for i := range 10 {
@@ -155,7 +155,7 @@ func TestQueueTakeUnanswered(t *testing.T) {
 // An enqueue of which the answer is lost is reported as such, and not repeated;
 // with an ID it is, and there is still one item.
 func TestQueueEnqueueUnanswered(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		lose := func() {
@@ -181,7 +181,7 @@ func TestQueueEnqueueUnanswered(t *testing.T) {
 
 // An ID is remembered for its window, whether or not its item is still there.
 func TestQueueWindow(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a", recipes.QueueOptions{Window: time.Minute})
 		o := recipes.ItemOptions{ID: "x"}
@@ -208,7 +208,7 @@ func TestQueueWindow(t *testing.T) {
 
 // What a handler returns decides what becomes of the item.
 func TestQueueVerdicts(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[string](c, "a", recipes.QueueOptions{MaxAttempts: 3, Backoff: 10 * time.Second})
 		for _, v := range []string{"done", "later", "fails", "rejected"} {
@@ -245,7 +245,7 @@ func TestQueueVerdicts(t *testing.T) {
 
 // An item that its consumers die of ends as a dead letter too.
 func TestQueuePoison(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		o := recipes.QueueOptions{MaxAttempts: 3}
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a", o)
@@ -268,7 +268,7 @@ func TestQueuePoison(t *testing.T) {
 
 // Dead letters go back into the queue, with all attempts before them, or for good.
 func TestQueueDeadLetters(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		big := strings.Repeat("x", 5000)
 		q := recipes.NewQueue[string](c, "a")
@@ -299,7 +299,7 @@ func TestQueueDeadLetters(t *testing.T) {
 			t.Errorf("requeued: %v", got)
 		}
 		c.Close(w.ctx)
-		if ks := under(t, w.m.Client(), queueKeys); len(ks) != 1 || !strings.Contains(ks[0], "/removed/") { // which ends with the window
+		if ks := keysUnder(t, w.m.Client(), queueKeys); len(ks) != 1 || !strings.Contains(ks[0], "/removed/") { // which ends with the window
 			t.Errorf("left: %v", ks)
 		}
 	})
@@ -308,7 +308,7 @@ func TestQueueDeadLetters(t *testing.T) {
 // What OnAck adds happens with the settling, once, or the item fails; other items
 // are not touched by that.
 func TestQueueOnAck(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a", recipes.QueueOptions{MaxAttempts: 1})
 		must(q.EnqueueAll(w.ctx, []int{0, 1, 2, 3}))
@@ -331,7 +331,7 @@ func TestQueueOnAck(t *testing.T) {
 		if dead := must(q.DeadLetters(w.ctx, 9)); len(dead) != 2 || !strings.Contains(dead[0].Why+dead[1].Why, "duplicate key") {
 			t.Errorf("dead letters: %+v", dead)
 		}
-		if len(under(t, w.m.Client(), "x")) != 0 || must(q.Len(w.ctx)) != 0 {
+		if len(keysUnder(t, w.m.Client(), "x")) != 0 || must(q.Len(w.ctx)) != 0 {
 			t.Error("refused operations were carried out, or an item is left")
 		}
 	})

@@ -20,95 +20,95 @@ import (
 const (
 	droppedPart = "dropped" // the key that counts the dead letters which MaxDead has dropped, in decimal
 
-	mostDropped   = 50                     // dead letters of one transaction; each has up to two keys
-	deadTrimPause = 250 * time.Millisecond // between two trims, since each reads the keys of all dead letters
+	maxDropBatch     = 50                     // dead letters of one transaction; each has up to two keys
+	deadTrimInterval = 250 * time.Millisecond // between two trims, since each reads the keys of all dead letters
 
-	minCachedTrim = 1000        // items from which a trim finds dependent items in the consumer's cache
-	cacheCatchUp  = time.Second // how long it waits for that cache
+	minCachedTrim       = 1000        // items from which a trim finds dependent items in the consumer's cache
+	cacheCatchUpTimeout = time.Second // how long it waits for that cache
 )
 
-var errDeadMoved = errors.New("another process has changed the dead letters")
+var errDeadConflict = errors.New("another process has changed the dead letters")
 
-// boundDead keeps QueueOptions.MaxDead while the consumer takes items.
-func (k *consumer) boundDead() {
+// trimDeadLoop keeps QueueOptions.MaxDead while the consumer takes items.
+func (c *consumer) trimDeadLoop() {
 	for {
 		select {
-		case <-k.trimDue:
-		case <-k.ctx.Done():
+		case <-c.trimDue:
+		case <-c.ctx.Done():
 			return
 		}
-		k.trim(k.ctx, session.TryTimeout)
-		if !wait.Sleep(k.ctx, deadTrimPause) {
+		c.trim(c.ctx, session.RequestTimeout)
+		if !wait.Sleep(c.ctx, deadTrimInterval) {
 			return
 		}
 	}
 }
 
 // lastTrim is for programs that end right after they have made a dead letter. It also works while the client closes.
-func (k *consumer) lastTrim() {
-	if len(k.trimDue) > 0 {
-		k.trim(k.held.s.Gone, lastAnswers)
+func (c *consumer) lastTrim() {
+	if len(c.trimDue) > 0 {
+		c.trim(c.held.session.Context, consumerStopTimeout)
 	}
 }
 
 // trim tries trimDead once. After a failure another trim is due.
-func (k *consumer) trim(ctx context.Context, limit time.Duration) {
+func (c *consumer) trim(ctx context.Context, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if err := k.trimDead(ctx); err != nil {
-		k.c.engine.Log.Debug("old dead letters are not dropped yet", "queue", k.of.name, "error", err)
-		wait.Signal(k.trimDue)
+	if err := c.trimDead(ctx); err != nil {
+		c.client.engine.Log.Debug("old dead letters are not dropped yet", "queue", c.queue.name, "error", err)
+		wait.Signal(c.trimDue)
 	}
 }
 
 // trimDead drops all dead letters but the latest MaxDead, and those that items wait for. It repeats no request, so
 // that it never acts on an old list of the waiting items.
-func (k *consumer) trimDead(ctx context.Context) error {
-	q := k.of
+func (c *consumer) trimDead(ctx context.Context) error {
+	q := c.queue
 	dead, rev, err := q.c.engine.Snapshot(ctx, q.deadKey(""), clientv3.WithKeysOnly())
 	if err != nil || len(dead) <= q.opt.MaxDead {
 		return err
 	}
 	slices.SortStableFunc(dead, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.ModRevision, b.ModRevision) })
 	old := dead[:len(dead)-q.opt.MaxDead]
-	err = k.inspectDependents(ctx, rev, func(b *backlog.Backlog) { old = q.withoutAwaited(old, b) })
+	err = c.inspectDependents(ctx, rev, func(b *backlog.Backlog) { old = q.withoutDependents(old, b) })
 	if err != nil {
 		return err
 	}
-	for some := range slices.Chunk(old, mostDropped) {
-		if err := q.dropCounted(ctx, some); err != nil {
+	for chunk := range slices.Chunk(old, maxDropBatch) {
+		if err := q.dropCounted(ctx, chunk); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (q *queue) withoutAwaited(dead []*mvccpb.KeyValue, b *backlog.Backlog) []*mvccpb.KeyValue {
+func (q *queue) withoutDependents(dead []*mvccpb.KeyValue, b *backlog.Backlog) []*mvccpb.KeyValue {
 	return slices.DeleteFunc(dead, func(kv *mvccpb.KeyValue) bool {
-		return b.Awaited(string(kv.Key[len(q.deadKey("")):]))
+		return b.HasDependents(string(kv.Key[len(q.deadKey("")):]))
 	})
 }
 
 // inspectDependents calls inspect with a backlog that has all dependent items as of rev or later. A long queue uses the
 // cache if that reaches rev in time. The cache of an idle queue does not, and cannot be told from a stale one.
-func (k *consumer) inspectDependents(ctx context.Context, rev int64, inspect func(*backlog.Backlog)) error {
-	catchUp, cancel := context.WithTimeout(k.ctx, cacheCatchUp)
+func (c *consumer) inspectDependents(ctx context.Context, rev int64, inspect func(*backlog.Backlog)) error {
+	catchUp, cancel := context.WithTimeout(c.ctx, cacheCatchUpTimeout)
 	defer cancel()
 	cached := false
 	_ = wait.Until(catchUp, func() (bool, <-chan struct{}, error) {
-		k.q.mu.Lock()
-		defer k.q.mu.Unlock()
-		long := len(k.q.backlog.Items) >= minCachedTrim
-		cached = long && k.q.rev >= rev
+		c.cache.mu.Lock()
+		defer c.cache.mu.Unlock()
+		long := len(c.cache.backlog.Items) >= minCachedTrim
+		cached = long && c.cache.rev >= rev
 		if cached {
-			inspect(k.q.backlog)
+			inspect(c.cache.backlog)
 		}
-		return cached || !long, k.q.moved.Changed(), nil
+		return cached || !long, c.cache.changes.Changed(), nil
 	})
 	if cached {
 		return nil
 	}
-	b, err := k.of.readFollowers(ctx)
+	b, err := c.queue.readDependentsOnce(ctx)
 	if err == nil {
 		inspect(b)
 	}
@@ -117,7 +117,7 @@ func (k *consumer) inspectDependents(ctx context.Context, rev int64, inspect fun
 
 // dropCounted deletes the dead letters with these keys, and counts them in the same transaction.
 func (q *queue) dropCounted(ctx context.Context, dead []*mvccpb.KeyValue) error {
-	count, mod, err := q.dropped(ctx)
+	count, mod, err := q.readDroppedCount(ctx)
 	if err != nil {
 		return err
 	}
@@ -127,32 +127,32 @@ func (q *queue) dropCounted(ctx context.Context, dead []*mvccpb.KeyValue) error 
 		keys = append(keys, string(kv.Key))
 		ifs = append(ifs, unchanged(kv.Key, kv.ModRevision)) // a requeued item needs its payload
 	}
-	whole, err := q.c.engine.Values(ctx, keys, 0)
+	kvs, err := q.c.engine.GetKeys(ctx, keys, 0)
 	var ops []clientv3.Op
-	var gone []edit
-	for _, kv := range whole {
+	var removed []edit
+	for _, kv := range kvs {
 		if it := q.deadItem(kv); it != nil {
-			ops = append(ops, q.deadDeletion(kv, it)...)
-			gone = append(gone, edit{item: it})
+			ops = append(ops, q.deleteDeadOps(kv, it)...)
+			removed = append(removed, edit{item: it})
 		}
 	}
-	if err != nil || len(gone) == 0 {
+	if err != nil || len(removed) == 0 {
 		return err
 	}
-	ops = append(ops, clientv3.OpPut(q.prefix+droppedPart, strconv.FormatInt(count+int64(len(gone)), 10)))
+	ops = append(ops, clientv3.OpPut(q.prefix+droppedPart, strconv.FormatInt(count+int64(len(removed)), 10)))
 	r, err := q.c.engine.Etcd.Txn(space.Reserve(ctx)).If(ifs...).Then(ops...).Commit()
 	if err != nil {
 		return err
 	}
 	if !r.Succeeded {
-		return errDeadMoved
+		return errDeadConflict
 	}
-	q.noteRemoved(ctx, gone)
+	q.recordRemoved(ctx, removed)
 	return nil
 }
 
-// dropped reads the count of dropped dead letters, and the revision of its key.
-func (q *queue) dropped(ctx context.Context) (count, mod int64, err error) {
+// readDroppedCount reads the count of dropped dead letters, and the revision of its key.
+func (q *queue) readDroppedCount(ctx context.Context) (count, mod int64, err error) {
 	r, err := q.c.engine.Etcd.Get(ctx, q.prefix+droppedPart)
 	if err != nil || len(r.Kvs) == 0 {
 		return 0, 0, err

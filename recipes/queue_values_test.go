@@ -11,12 +11,12 @@ import (
 )
 
 // What NewQueue recommends for values that JSON would change keeps them whole.
-func TestQueueValuesWhole(t *testing.T) {
+func TestQueueValuesRoundTrip(t *testing.T) {
 	type file struct {
 		Name  []byte
 		Sizes map[string]int64
 	}
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		in := file{[]byte("caf\xe9.jpg"), map[string]int64{"order": 3889108265204450031}}
 		files := recipes.NewQueue[file](c, "files")
@@ -34,7 +34,7 @@ func TestQueueValuesWhole(t *testing.T) {
 
 // A list ends at its budget, and says how many items fit.
 func TestQueueListBudget(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a")
 		must(q.EnqueueAll(w.ctx, []string{"x", strings.Repeat("x", 1998), "x"}))
 		must(q.Peek(values.WithBudget(w.ctx, 2006), 9))

@@ -35,7 +35,7 @@ func (q *queue) awaitJob(ctx context.Context, ref string) (j jobRecord, err erro
 	defer cancel()
 	w := q.watchJob(ref)
 	defer w.view.Close()
-	err = w.view.Ready(open)
+	err = w.view.WaitSynced(open)
 	if err == nil {
 		err = w.await(open, func(seen jobObservation) (over bool, err error) {
 			if !seen.gone && !seen.cancelled {
@@ -53,7 +53,7 @@ func (q *queue) awaitJob(ctx context.Context, ref string) (j jobRecord, err erro
 		return j, nil
 	case q.c.engine.Open.Err() != nil:
 		return j, session.ClosedError()
-	case ctx.Err() != nil && q.c.engine.LostMajority():
+	case ctx.Err() != nil && q.c.engine.LostQuorum():
 		err = fmt.Errorf("%w: %w", ErrNoQuorum, wait.Cause(ctx))
 	}
 	return j, fmt.Errorf("wait for %s: %w", q.jobName(ref), err)
@@ -118,7 +118,7 @@ func (w *jobWatch) Reset(kvs []*mvccpb.KeyValue, _ int64) {
 	w.store(jobObservation{gone: true, cancelled: seen.cancelled})
 }
 
-func (w *jobWatch) Renew() { w.store(jobObservation{}) }
+func (w *jobWatch) Invalidate() { w.store(jobObservation{}) }
 
 func (w *jobWatch) Apply(events []*clientv3.Event) {
 	seen, _ := w.load()

@@ -17,7 +17,7 @@ func TestAddresses(t *testing.T) {
 		"http://web1": "web1:80", "https://web1/": "web1:443", "HTTP://web1:8080/": "web1:8080", "http://2001:db8::1": "[2001:db8::1]:80",
 		"http://[2001:db8::1]": "[2001:db8::1]:80", "tcp://web1:25": "web1:25", "web1:8080/": "web1:8080",
 	} {
-		if got, err := addressOf(text); err != nil || got != want {
+		if got, err := parseAddress(text); err != nil || got != want {
 			t.Errorf("%q: %q, %v, want %q", text, got, err, want)
 		}
 	}
@@ -51,7 +51,7 @@ func TestAddresses(t *testing.T) {
 		"web1:no-such-service":      "no service has that name; write a number, as in web1:8080",
 		"web1..example:80":          "DNS has no such host name",
 	} {
-		if got, err := addressOf(text); err == nil || !strings.Contains(err.Error(), want) {
+		if got, err := parseAddress(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %q, %v, want %q", text, got, err, want)
 		}
 	}
@@ -68,7 +68,7 @@ func TestAnyAddress(t *testing.T) {
 		for range r.IntN(5) {
 			text += parts[r.IntN(len(parts))]
 		}
-		addr, err := addressOf(text)
+		addr, err := parseAddress(text)
 		var why *addressError
 		if err != nil {
 			if !errors.As(err, &why) || why.why == "" || why.do == "" {
@@ -77,7 +77,7 @@ func TestAnyAddress(t *testing.T) {
 			continue
 		}
 		taken++
-		if again, err := addressOf(addr); err != nil || again != addr {
+		if again, err := parseAddress(addr); err != nil || again != addr {
 			t.Fatalf("%q is read as %q, and that as %q, %v", text, addr, again, err)
 		}
 		if _, _, err := net.SplitHostPort(addr); err != nil && addr != NoAddr {

@@ -17,7 +17,7 @@ import (
 
 // Who has no address is listed, and nothing picks it.
 func TestNoAddr(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		agent := mail("agent")
 		agent.Addr, agent.Weight = recipes.NoAddr, recipes.MaxWeight
@@ -52,7 +52,7 @@ func TestNoAddr(t *testing.T) {
 // A loop that tells its progress costs a write a second. What it said last stands, also if
 // the lease was lost in between, and other changes take it along at once.
 func TestSetMetadataIsPaced(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		r := must(c.Register(w.ctx, mail("a")))
 		var writes atomic.Int64
@@ -91,7 +91,7 @@ func TestSetMetadataIsPaced(t *testing.T) {
 		check(t, r.SetMetadata("progress", ""))
 		check(t, r.Wait(w.ctx))
 		stands("")
-		if _, is := r.Instance().Metadata["progress"]; is {
+		if _, ok := r.Instance().Metadata["progress"]; ok {
 			t.Error("an empty value is kept")
 		}
 		for _, bad := range []string{"\xff", strings.Repeat("x", 40_000)} {
@@ -102,7 +102,7 @@ func TestSetMetadataIsPaced(t *testing.T) {
 		check(t, r.Close(w.ctx))
 		check(t, r.SetMetadata("progress", "z")) // which nobody sees
 		time.Sleep(2 * time.Second)
-		if ks := under(t, w.m.Client(), mailKeys); len(ks) != 0 {
+		if ks := keysUnder(t, w.m.Client(), mailKeys); len(ks) != 0 {
 			t.Errorf("closed, and there: %v", ks)
 		}
 	})
@@ -110,7 +110,7 @@ func TestSetMetadataIsPaced(t *testing.T) {
 
 // Every key is the work of one instance, whoever asks; and few keys move when one goes.
 func TestAssignAgrees(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
 		b, _ := w.process(recipes.Options{})
 		var last *recipes.Registration

@@ -17,7 +17,7 @@ import (
 
 // A first read that is refused is no answer: it waits for the cluster like one that hangs.
 func TestFirstReadRefused(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
 		must(a.Register(w.ctx, mail("a")))
 		b, f := w.process(recipes.Options{})
@@ -44,11 +44,11 @@ func TestFirstReadRefused(t *testing.T) {
 // back is gone after a while.
 func TestServiceOfNewCluster(t *testing.T) {
 	dir := t.TempDir()
-	virtually(t, func(t *testing.T, w *world) {
-		anew := w.newCluster(dir)
-		a, moveA := anew.process(20 * time.Second)
-		b, _ := anew.process(0) // it does not come back
-		reader, moveReader := anew.process(2 * time.Second)
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		clusterReplaced := w.newCluster(dir)
+		a, moveA := clusterReplaced.process(20 * time.Second)
+		b, _ := clusterReplaced.process(0) // it does not come back
+		reader, moveReader := clusterReplaced.process(2 * time.Second)
 		must(a.Register(w.ctx, mail("a")))
 		must(b.Register(w.ctx, mail("b")))
 		must(reader.Register(w.ctx, recipes.Instance{Service: "web", ID: "r", Addr: "r:1"})) // so that it notices first
@@ -56,11 +56,11 @@ func TestServiceOfNewCluster(t *testing.T) {
 		s.List()
 		moveA()
 		moveReader()
-		moved, stale := time.Now(), false
-		for time.Since(moved) < 30*time.Second {
+		changed, stale := time.Now(), false
+		for time.Since(changed) < 30*time.Second {
 			list, fresh := s.List()
 			if len(list) == 0 || list[0].ID != "a" {
-				t.Fatalf("%v after the move: %v, %+v", time.Since(moved), list, fresh)
+				t.Fatalf("%v after the move: %v, %+v", time.Since(changed), list, fresh)
 			}
 			if _, err := s.Pick(recipes.Random); err != nil {
 				t.Fatal(err)
@@ -84,9 +84,9 @@ func TestServiceOfNewCluster(t *testing.T) {
 // that.
 func TestSettingOfNewCluster(t *testing.T) {
 	dir := t.TempDir()
-	virtually(t, func(t *testing.T, w *world) {
-		anew := w.newCluster(dir)
-		c, move := anew.process(0)
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		clusterReplaced := w.newCluster(dir)
+		c, move := clusterReplaced.process(0)
 		s := setting.New(c, "limits", -1)
 		backup := map[string]string{}
 		for i := range 3 {
@@ -107,9 +107,9 @@ func TestSettingOfNewCluster(t *testing.T) {
 		})
 		time.Sleep(time.Second)
 		move()
-		for moved := time.Now(); time.Since(moved) < 30*time.Second; time.Sleep(10 * time.Millisecond) {
+		for changed := time.Now(); time.Since(changed) < 30*time.Second; time.Sleep(10 * time.Millisecond) {
 			if now, _ := s.Now(); now.Value != 12 || now.Number != 3 {
-				t.Fatalf("%v after the move: %+v", time.Since(moved), now)
+				t.Fatalf("%v after the move: %+v", time.Since(changed), now)
 			}
 		}
 		if fresh := s.Fresh(); fresh.Err != nil || fresh.Revision > 50 {
@@ -122,7 +122,7 @@ func TestSettingOfNewCluster(t *testing.T) {
 			t.Errorf("an update of a value that the cluster does not have: %v", err)
 		}
 		for k, v := range backup {
-			must(anew.m.Client().Put(w.ctx, k, v))
+			must(clusterReplaced.m.Client().Put(w.ctx, k, v))
 		}
 		time.Sleep(time.Second)
 		if s.Load() != 11 || !slices.Equal(applied, []int{12, 11}) {
@@ -137,15 +137,15 @@ func TestSettingOfNewCluster(t *testing.T) {
 // first of them are not all.
 func TestAppliedInNewCluster(t *testing.T) {
 	dir := t.TempDir()
-	virtually(t, func(t *testing.T, w *world) {
-		anew := w.newCluster(dir)
-		controller, move := anew.process(0)
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		clusterReplaced := w.newCluster(dir)
+		controller, move := clusterReplaced.process(0)
 		s, agents := setting.New(controller, "limits", 0), controller.Service("agents")
 		ctx, stop := context.WithCancel(w.ctx)
 		var applying sync.WaitGroup
 		var moves []func()
 		for _, id := range []string{"a", "b"} {
-			c, move := anew.process(0)
+			c, move := clusterReplaced.process(0)
 			moves = append(moves, move)
 			me := must(c.Register(w.ctx, recipes.Instance{Service: "agents", ID: id, Addr: recipes.NoAddr}))
 			applying.Go(func() {

@@ -25,29 +25,29 @@ import (
 // in proportion to the number of instances. It sees only one key, so it ignores
 // Instance.EvenShares.
 func (s *Service) Assign(key string) (Instance, error) {
-	now := s.copy.Look()
-	if r := now.Data.assign(key); r != nil {
+	state := s.cache.Load()
+	if r := state.Data.assign(key); r != nil {
 		return r.Instance, nil
 	}
-	return Instance{}, s.nobody(now)
+	return Instance{}, s.pickError(state)
 }
 
 // assign returns the instance that is responsible for the key; nil if there is nobody.
-func (s shown) assign(key string) (best *record) {
-	k, most := rendezvous.Hash(key), uint64(0)
+func (s serviceSnapshot) assign(key string) (best *record) {
+	k, maxWeight := rendezvous.Hash(key), uint64(0)
 	for _, r := range s.records {
 		if r.NotServing {
 			continue
 		}
-		if w := rendezvous.Weight(k, rendezvous.Hash(r.ID)); best == nil || w > most {
-			best, most = r, w
+		if w := rendezvous.Weight(k, rendezvous.Hash(r.ID)); best == nil || w > maxWeight {
+			best, maxWeight = r, w
 		}
 	}
 	return best
 }
 
-// shares returns the ID of the responsible instance for each key. The keys must be different.
-func (s shown) shares(keys []string) []string {
+// assignAll returns the ID of the responsible instance for each key. The keys must be different.
+func (s serviceSnapshot) assignAll(keys []string) []string {
 	to := make([]string, len(keys))
 	ids := []string{}
 	weights := []int{}
@@ -92,7 +92,7 @@ type worker struct {
 }
 
 // workers returns the instances that share the keys.
-func (s shown) workers() []worker {
+func (s serviceSnapshot) workers() []worker {
 	all := make([]worker, 0, len(s.records))
 	for _, r := range s.records {
 		if !r.NotServing {
@@ -102,8 +102,8 @@ func (s shown) workers() []worker {
 	return all
 }
 
-// askKeys is how often RunAssigned asks for the keys.
-const askKeys = time.Second
+// keyPollInterval is how often RunAssigned asks for the keys.
+const keyPollInterval = time.Second
 
 // RunAssigned calls work for each key that [Service.Assign] gives to this instance, each on its own
 // goroutine. All instances of the service call it with the same keys and so share them out. It
@@ -134,20 +134,20 @@ const askKeys = time.Second
 // put them into groups and assign the groups.
 func (r *Registration) RunAssigned(ctx context.Context, keys iter.Seq[string], work func(ctx context.Context, key string, h *Held) error) error {
 	open, cancel := wait.MergeCancel(ctx, r.ctx)
-	w := assigner{r: r, work: work, mine: map[string]context.CancelCauseFunc{}}
+	w := assigner{r: r, work: work, assigned: map[string]context.CancelCauseFunc{}}
 	defer w.running.Wait()
 	defer cancel() // before, also if keys panics
 	s := r.c.Service(r.service)
 	for open.Err() == nil {
-		round, end := context.WithTimeout(open, askKeys)
-		var among []worker // nil until the keys are shared
-		for now := range s.copy.Watch(round) {
-			if all := now.Data.workers(); among == nil || !slices.Equal(all, among) {
-				w.share(open, now.Data, keys)
-				among = all
+		round, cancelWork := context.WithTimeout(open, keyPollInterval)
+		var workers []worker // nil until the keys are shared
+		for state := range s.cache.Watch(round) {
+			if all := state.Data.workers(); workers == nil || !slices.Equal(all, workers) {
+				w.rebalance(open, state.Data, keys)
+				workers = all
 			}
 		}
-		end()
+		cancelWork()
 	}
 	switch {
 	case r.c.engine.Open.Err() != nil:
@@ -155,71 +155,71 @@ func (r *Registration) RunAssigned(ctx context.Context, keys iter.Seq[string], w
 	case ctx.Err() != nil:
 		return fmt.Errorf("run the keys of %s: %w", r.id, ctx.Err())
 	}
-	return registrationClosed(r.id)
+	return registrationClosedError(r.id)
 }
 
 // An assigner is one call of RunAssigned.
 type assigner struct {
-	r       *Registration
-	work    func(context.Context, string, *Held) error
-	mine    map[string]context.CancelCauseFunc // ends the work on a key; also of those that are done
-	running sync.WaitGroup
+	r        *Registration
+	work     func(context.Context, string, *Held) error
+	assigned map[string]context.CancelCauseFunc // ends the work on a key; also of those that are done
+	running  sync.WaitGroup
 }
 
-// share starts work on newly assigned keys, and stops work on keys that have moved away.
-func (w *assigner) share(ctx context.Context, now shown, keys iter.Seq[string]) {
-	ours, id := map[string]bool{}, w.r.Instance().ID
+// rebalance starts work on newly assigned keys, and stops work on keys that have moved away.
+func (a *assigner) rebalance(ctx context.Context, state serviceSnapshot, keys iter.Seq[string]) {
+	ours, id := map[string]bool{}, a.r.Instance().ID
 	all := slices.Compact(slices.Sorted(keys))
-	for i, who := range now.shares(all) {
+	for i, who := range state.assignAll(all) {
 		if who == id {
 			ours[all[i]] = true
 		}
 	}
-	for key, end := range w.mine {
+	for key, cancelWork := range a.assigned {
 		if !ours[key] {
-			end(fmt.Errorf("%q is no longer assigned to %s: %w", key, w.r.id, ErrReleased))
-			delete(w.mine, key)
+			cancelWork(fmt.Errorf("%q is no longer assigned to %s: %w", key, a.r.id, ErrReleased))
+			delete(a.assigned, key)
 		}
 	}
 	for key := range ours {
-		if w.mine[key] == nil {
-			ctx, end := context.WithCancelCause(ctx)
-			w.mine[key] = end
-			w.running.Go(func() { w.workOn(ctx, key) })
+		if a.assigned[key] == nil {
+			ctx, cancelWork := context.WithCancelCause(ctx)
+			a.assigned[key] = cancelWork
+			a.running.Go(func() { a.workOn(ctx, key) })
 		}
 	}
 }
 
 // workOn works on a key until that is done, or ctx ends.
-func (w *assigner) workOn(ctx context.Context, key string) {
-	lock := w.r.c.Mutex(lockOf(w.r.service, key), LockOptions{TTL: w.r.ttl})
+func (a *assigner) workOn(ctx context.Context, key string) {
+	lock := a.r.c.Mutex(assignmentLockName(a.r.service, key), LockOptions{TTL: a.r.ttl})
 	for failed, stuck := 0, false; ; {
-		t := w.runOnce(ctx, lock, key)
+		t := a.runOnce(ctx, lock, key)
 		if ctx.Err() != nil || (t.led && t.err == nil && t.cause == nil) {
 			return
 		}
-		var rest time.Duration
-		rest, failed = t.rest(failed)
+		var backoff time.Duration
+		backoff, failed = t.backoff(failed)
 		if t.led || !stuck {
-			w.r.c.engine.Log.Warn("restarting the work on a key", "instance", w.r.id, "key", key, "error", t.err, "ended by", t.cause, "pause", rest)
+			a.r.c.engine.Log.Warn("restarting the work on a key", "instance", a.r.id, "key", key, "error", t.err, "ended by", t.cause, "pause", backoff)
 		}
 		stuck = !t.led
-		wait.Sleep(ctx, rest)
+		wait.Sleep(ctx, backoff)
 	}
 }
 
 // runOnce is one call of work. It resembles the term of a leader.
-func (w *assigner) runOnce(ctx context.Context, lock *Mutex, key string) (t term) {
+func (a *assigner) runOnce(ctx context.Context, lock *Mutex, key string) (t term) {
 	ended := make(chan struct{})
 	go func() { // of its own, since work may end it, as t.FailNow does
 		defer close(ended)
 		err := lock.Do(ctx, func(ctx context.Context, h *Held) error {
-			began := w.r.c.engine.Clock.Now()
-			t.led, t.err = true, errNoReturn
+			began := a.r.c.engine.Clock.Now()
+			t.led, t.err = true, errGoexit
 			defer func() {
-				t.cause, t.took = context.Cause(ctx), time.Duration(w.r.c.engine.Clock.Now()-began)
+				t.cause, t.took = context.Cause(ctx), time.Duration(a.r.c.engine.Clock.Now()-began)
 			}()
-			t.err = w.work(ctx, key, h)
+			t.err = a.work(ctx, key, h)
 			return nil
 		})
 		if !t.led {
@@ -230,9 +230,9 @@ func (w *assigner) runOnce(ctx context.Context, lock *Mutex, key string) (t term
 	return t
 }
 
-// lockOf returns the name of the lock under which an instance works on a key. Different keys and
+// assignmentLockName returns the name of the lock under which an instance works on a key. Different keys and
 // services have different locks.
-func lockOf(service, key string) string {
+func assignmentLockName(service, key string) string {
 	name := url.PathEscape(service) + "/" + key
 	if len(name) > 255 { // too long for a lock
 		name = fmt.Sprintf("%s-%x", name[:190], sha256.Sum256([]byte(name)))

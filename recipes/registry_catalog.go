@@ -15,22 +15,22 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// crowd is the number of instances from which quick changes are published in batches.
-const crowd = 1000
+// batchPublishThreshold is the number of instances from which quick changes are published in batches.
+const batchPublishThreshold = 1000
 
 // A catalog is what this process knows of the instances of one service.
 type catalog struct {
-	copy    *session.Copy[shown]
+	cache   *session.Cache[serviceSnapshot]
 	service string
 
-	order   []*record // all known records, by ID, then the newest first
-	byKey   map[string]*record
-	room    []usage             // spare room for new instances
-	zones   map[string]struct{} // zones of this process's readers
-	formers formers
+	order      []*record // all known records, by ID, then the newest first
+	byKey      map[string]*record
+	spareUsage []usage             // spare room for new instances
+	zones      map[string]struct{} // zones of this process's readers
+	retained   retainedInstances
 }
 
-var _ session.Contents[shown] = (*catalog)(nil)
+var _ session.Contents[serviceSnapshot] = (*catalog)(nil)
 
 // A record is the instance in one key.
 type record struct {
@@ -42,38 +42,38 @@ type record struct {
 
 // usage counts what this process does with an instance.
 type usage struct {
-	load atomic.Int64 // picks and requests under way
-	shun atomic.Int64 // it is passed over until this instant
+	load         atomic.Int64 // picks and requests under way
+	ejectedUntil atomic.Int64 // it is passed over until this instant
 }
 
 func byID(a, b *record) int {
 	return cmp.Or(strings.Compare(a.ID, b.ID), cmp.Compare(b.created, a.created), strings.Compare(a.key, b.key))
 }
 
-// shown is a catalog as readers see it.
-type shown struct {
+// serviceSnapshot is a catalog as readers see it.
+type serviceSnapshot struct {
 	records []*record // one for each ID
-	serving group
-	zones   map[string]*group // those in the zones of readers
-	epoch   uint64            // tells this state from all others
+	serving pickGroup
+	zones   map[string]*pickGroup // those in the zones of readers
+	epoch   uint64                // tells this state from all others
 }
 
 // Turn returns a number that changes whenever the copy shows something new, instances or their
 // Freshness. It takes a few nanoseconds. If you cache what you compute from [Service.List], compare
 // Turn to know whether to compute it again.
-func (s *Service) Turn() uint64 { return s.copy.Look().Data.epoch }
+func (s *Service) Turn() uint64 { return s.cache.Load().Data.epoch }
 
 // newCatalog returns an empty catalog. After the cluster was set up anew, it keeps instances for timeout unless they
 // register again.
 func newCatalog(v *session.View, service string, timeout time.Duration) *catalog {
-	c := &catalog{service: service, byKey: map[string]*record{}, zones: map[string]struct{}{}, formers: formers{timeout: timeout}}
-	c.copy = session.NewCopy(v, fmt.Sprintf("the instances of service %q", service), c)
+	c := &catalog{service: service, byKey: map[string]*record{}, zones: map[string]struct{}{}, retained: retainedInstances{timeout: timeout}}
+	c.cache = session.NewCache(v, fmt.Sprintf("the instances of service %q", service), c)
 	return c
 }
 
-// serve prepares for readers in a zone.
-func (c *catalog) serve(zone string) {
-	c.copy.Adjust(func(bool) bool {
+// addZone prepares for readers in a zone.
+func (c *catalog) addZone(zone string) {
+	c.cache.Update(func(bool) bool {
 		_, known := c.zones[zone]
 		if !known && zone != "" {
 			c.zones[zone] = struct{}{}
@@ -84,29 +84,29 @@ func (c *catalog) serve(zone string) {
 
 // Replace takes all instances. If the cluster has other data, the former instances are kept until
 // they register again.
-func (c *catalog) Replace(kvs []*mvccpb.KeyValue, anew bool) {
-	awaited := c.formers.records
-	if anew {
-		awaited = c.formers.among(newest(c.order))
-		c.formers.since = time.Now()
+func (c *catalog) Replace(kvs []*mvccpb.KeyValue, clusterReplaced bool) {
+	awaited := c.retained.records
+	if clusterReplaced {
+		awaited = c.retained.mergeWith(newestPerID(c.order))
+		c.retained.since = time.Now()
 	}
-	c.take(c.records(kvs))
-	c.await(awaited)
+	c.setRecords(c.decodeRecords(kvs))
+	c.retainMissing(awaited)
 }
 
 // Inherit takes copies of the records, since others still read those.
-func (c *catalog) Inherit(was shown) {
-	rs := make([]*record, len(was.records))
-	for i, r := range was.records {
+func (c *catalog) Inherit(prev serviceSnapshot) {
+	rs := make([]*record, len(prev.records))
+	for i, r := range prev.records {
 		own := *r
 		rs[i] = &own
 	}
-	c.take(rs)
+	c.setRecords(rs)
 }
 
-// Change applies new events. Publishing a state walks over all instances, at about 30 ns each. Without batches, a
+// Apply applies new events. Publishing a state walks over all instances, at about 30 ns each. Without batches, a
 // process would do nothing else while thousands restart.
-func (c *catalog) Change(events []*clientv3.Event) time.Duration {
+func (c *catalog) Apply(events []*clientv3.Event) time.Duration {
 	for _, e := range events {
 		if e.Type == mvccpb.Event_DELETE {
 			c.remove(string(e.Kv.Key))
@@ -114,20 +114,20 @@ func (c *catalog) Change(events []*clientv3.Event) time.Duration {
 			c.put(e.Kv)
 		}
 	}
-	if n := len(c.order); n >= crowd {
+	if n := len(c.order); n >= batchPublishThreshold {
 		return time.Duration(n) * time.Microsecond
 	}
 	return 0
 }
 
 func (c *catalog) put(kv *mvccpb.KeyValue) {
-	r := c.record(kv)
+	r := c.decodeRecord(kv)
 	if r != nil {
 		// Do this before the old record goes: it may be the only one of that ID.
 		i, found := findID(c.order, r.ID)
 		if found {
 			r.use = c.order[i].use
-		} else if r.use = c.formers.take(r.ID); r.use == nil {
+		} else if r.use = c.retained.take(r.ID); r.use == nil {
 			r.use = c.newUsage()
 		}
 	}
@@ -147,13 +147,13 @@ func (c *catalog) remove(key string) {
 	}
 }
 
-// take replaces all records.
-func (c *catalog) take(rs []*record) {
+// setRecords replaces all records.
+func (c *catalog) setRecords(rs []*record) {
 	uses := map[string]*usage{}
-	for _, r := range c.formers.among(c.order) {
+	for _, r := range c.retained.mergeWith(c.order) {
 		uses[r.ID] = r.use
 	}
-	c.room = make([]usage, len(rs))
+	c.spareUsage = make([]usage, len(rs))
 	c.byKey = make(map[string]*record, len(rs))
 	for _, r := range rs {
 		if r.use == nil { // else it was inherited
@@ -171,28 +171,28 @@ func (c *catalog) take(rs []*record) {
 // newUsage keeps the counters close together in memory. LeastLoaded reads two at random,
 // and cache misses would take longer than all the rest.
 func (c *catalog) newUsage() *usage {
-	if len(c.room) == 0 {
-		c.room = make([]usage, 1+len(c.order)/8)
+	if len(c.spareUsage) == 0 {
+		c.spareUsage = make([]usage, 1+len(c.order)/8)
 	}
-	u := &c.room[0]
-	c.room = c.room[1:]
+	u := &c.spareUsage[0]
+	c.spareUsage = c.spareUsage[1:]
 	return u
 }
 
-func (c *catalog) records(kvs []*mvccpb.KeyValue) []*record {
+func (c *catalog) decodeRecords(kvs []*mvccpb.KeyValue) []*record {
 	rs := make([]*record, 0, len(kvs))
 	for _, kv := range kvs {
-		if r := c.record(kv); r != nil {
+		if r := c.decodeRecord(kv); r != nil {
 			rs = append(rs, r)
 		}
 	}
 	return rs
 }
 
-func (c *catalog) record(kv *mvccpb.KeyValue) *record {
-	r := recordOf(c.service, c.copy.View.Prefix, kv)
+func (c *catalog) decodeRecord(kv *mvccpb.KeyValue) *record {
+	r := recordOf(c.service, c.cache.View.Prefix, kv)
 	if r == nil {
-		c.copy.View.Engine.Log.Warn("ignore a key that holds no instance", "key", string(kv.Key))
+		c.cache.View.Engine.Log.Warn("ignore a key that holds no instance", "key", string(kv.Key))
 	}
 	return r
 }
@@ -207,11 +207,11 @@ func recordOf(service, prefix string, kv *mvccpb.KeyValue) *record {
 	return &record{Instance: in, key: key, created: kv.CreateRevision}
 }
 
-// Show shows what is known now. Instances that are awaited make it stale.
-func (c *catalog) Show(s *session.Shown[shown]) {
-	s.Data = shown{records: c.formers.among(newest(c.order)), zones: make(map[string]*group, len(c.zones)), epoch: c.copy.View.Engine.Epochs.Add(1)}
-	if len(c.formers.records) > 0 && s.Fresh.Err == nil {
-		s.Fresh.StaleSince, s.Fresh.Err = c.formers.since, errFormer
+// Publish shows what is known now. Instances that are awaited make it stale.
+func (c *catalog) Publish(s *session.State[serviceSnapshot]) {
+	s.Data = serviceSnapshot{records: c.retained.mergeWith(newestPerID(c.order)), zones: make(map[string]*pickGroup, len(c.zones)), epoch: c.cache.View.Engine.Epochs.Add(1)}
+	if len(c.retained.records) > 0 && s.Fresh.Err == nil {
+		s.Fresh.StaleSince, s.Fresh.Err = c.retained.since, errAwaitingInstances
 	}
 	s.Data.serving = groupOf(s.Data.records, "")
 	for zone := range c.zones {
@@ -221,8 +221,8 @@ func (c *catalog) Show(s *session.Shown[shown]) {
 	}
 }
 
-// newest returns the records that readers see: one for each ID.
-func newest(order []*record) []*record {
+// newestPerID returns the records that readers see: one for each ID.
+func newestPerID(order []*record) []*record {
 	rs := make([]*record, 0, len(order))
 	for i, r := range order {
 		if i == 0 || r.ID != order[i-1].ID {
@@ -232,7 +232,7 @@ func newest(order []*record) []*record {
 	return rs
 }
 
-func list(rs []*record) []Instance {
+func instancesOf(rs []*record) []Instance {
 	all := make([]Instance, len(rs))
 	for i, r := range rs {
 		all[i] = r.Instance
@@ -240,20 +240,20 @@ func list(rs []*record) []Instance {
 	return all
 }
 
-// compare checks whether another node has an instance with the same ID. If so, it appends this
+// resolveIDConflict checks whether another node has an instance with the same ID. If so, it appends this
 // node's ID to ours. It runs after each put of a claim: of two processes that register at the same
 // time, the one whose put came later sees the other.
-func (r *Registration) compare(p *claimState) error {
-	ctx, cancel := p.cl.Session.During(r.ctx)
+func (r *Registration) resolveIDConflict(cs *claimState) error {
+	ctx, cancel := cs.claim.Session.Bind(r.ctx)
 	defer cancel()
-	ctx, end := context.WithTimeout(ctx, session.TryTimeout)
+	ctx, end := context.WithTimeout(ctx, session.RequestTimeout)
 	defer end()
 	info, err := r.c.Service(r.service).Info(ctx)
 	if err != nil {
-		return r.refused(p, err)
+		return r.handleWriteError(cs, err)
 	}
-	p.compared = true
-	if !slices.ContainsFunc(info.All, r.isTwin) {
+	cs.conflictChecked = true
+	if !slices.ContainsFunc(info.All, r.conflictsWith) {
 		return nil
 	}
 	r.mu.Lock()
@@ -265,8 +265,8 @@ func (r *Registration) compare(p *claimState) error {
 	return nil
 }
 
-// isTwin reports whether an instance of another node was registered under our ID, which it may have
+// conflictsWith reports whether an instance of another node was registered under our ID, which it may have
 // changed since. An instance with an unknown node may be a former process of this machine.
-func (r *Registration) isTwin(in Instance) bool {
+func (r *Registration) conflictsWith(in Instance) bool {
 	return in.Node != "" && in.Node != r.c.Node() && (in.ID == r.base || in.ID == r.base+"-"+in.Node)
 }

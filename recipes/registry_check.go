@@ -62,7 +62,7 @@ func ProbeHTTP(address string) func(context.Context) error {
 		}
 		resp.Body.Close()
 		if resp.StatusCode < 200 || resp.StatusCode > 299 {
-			return fmt.Errorf("GET %s: %s%s", redactURL(address), resp.Status, redirected(resp))
+			return fmt.Errorf("GET %s: %s%s", redactURL(address), resp.Status, describeRedirect(resp))
 		}
 		return nil
 	}
@@ -88,8 +88,8 @@ func redactURLError(err error) error {
 	return err
 }
 
-// redirected says where a redirect leads, without the parts that may be secret.
-func redirected(resp *http.Response) string {
+// describeRedirect says where a redirect leads, without the parts that may be secret.
+func describeRedirect(resp *http.Response) string {
 	to, err := resp.Location()
 	if err != nil || resp.StatusCode < 300 || resp.StatusCode > 399 {
 		return ""
@@ -97,8 +97,8 @@ func redirected(resp *http.Response) string {
 	return ", a redirect to " + (&url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path}).String() + ", which the check does not follow"
 }
 
-// checked returns c with its defaults.
-func (c Check) checked() (Check, error) {
+// normalize returns c with its defaults.
+func (c Check) normalize() (Check, error) {
 	c.Interval = cmp.Or(c.Interval, 3*time.Second)
 	c.Timeout = cmp.Or(c.Timeout, min(time.Second, c.Interval))
 	c.FailureThreshold = cmp.Or(c.FailureThreshold, 3)
@@ -117,54 +117,54 @@ func (c Check) checked() (Check, error) {
 	return c, instanceError("the health check is invalid", why, "set only Probe to get the defaults")
 }
 
-// health is the result of the probes so far. It is a pure value.
-type health struct {
+// healthState is the result of the probes so far. It is a pure value.
+type healthState struct {
 	Check
-	known bool // whether there was a probe
-	sick  bool
-	row   int // probes in a row that contradict sick
+	known     bool // whether there was a probe
+	unhealthy bool
+	streak    int // probes in a row that contradict sick
 }
 
-// note takes the result of a probe, and returns whether the instance is sick.
-func (h *health) note(ok bool) bool {
+// record takes the result of a probe, and returns whether the instance is sick.
+func (h *healthState) record(ok bool) bool {
 	need := h.FailureThreshold
-	if h.sick {
+	if h.unhealthy {
 		need = h.SuccessThreshold
 	}
-	switch h.row++; {
+	switch h.streak++; {
 	case !h.known:
 		h.known = true
-		h.sick = !ok
-		h.row = 0
-	case ok != h.sick:
-		h.row = 0
-	case h.row >= need:
-		h.sick, h.row = !ok, 0
+		h.unhealthy = !ok
+		h.streak = 0
+	case ok != h.unhealthy:
+		h.streak = 0
+	case h.streak >= need:
+		h.unhealthy, h.streak = !ok, 0
 	}
-	return h.sick
+	return h.unhealthy
 }
 
 // run probes until ctx ends. A probe that does not return in time has failed, and so have those
 // that fall due meanwhile. When run returns, no probe is under way.
-func (h *health) run(ctx context.Context, tell func(sick bool, why error)) {
-	g := &healthRunner{check: h.Probe, limit: h.Timeout}
+func (h *healthState) run(ctx context.Context, report func(unhealthy bool, why error)) {
+	runner := &healthRunner{check: h.Probe, timeout: h.Timeout}
 	next := time.NewTicker(h.Interval)
 	defer next.Stop()
 	for ctx.Err() == nil {
 		var why error
-		if sick := g.ask(ctx); sick != nil {
-			why = sick.why
+		if unhealthy := runner.probe(ctx); unhealthy != nil {
+			why = unhealthy.cause
 		}
 		if ctx.Err() != nil {
 			break
 		}
-		tell(h.note(why == nil), why)
+		report(h.record(why == nil), why)
 		select {
 		case <-next.C:
 		case <-ctx.Done():
 		}
 	}
-	if g.answer != nil {
-		<-g.answer
+	if runner.result != nil {
+		<-runner.result
 	}
 }

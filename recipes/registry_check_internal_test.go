@@ -16,13 +16,13 @@ func TestHealthVerdicts(t *testing.T) {
 		{1, 3, "+-++-+++-", "S......S."},
 		{2, 2, "--++--++", "...SS..S"},
 	} {
-		c, err := Check{Probe: ProbeTCP("a:1"), FailureThreshold: x.fail, SuccessThreshold: x.succeed}.checked()
+		c, err := Check{Probe: ProbeTCP("a:1"), FailureThreshold: x.fail, SuccessThreshold: x.succeed}.normalize()
 		if err != nil {
 			t.Fatal(err)
 		}
-		h, got := health{Check: c}, ""
+		h, got := healthState{Check: c}, ""
 		for _, p := range x.probes {
-			if h.note(p == '+') {
+			if h.record(p == '+') {
 				got += "."
 			} else {
 				got += "S"

@@ -17,7 +17,7 @@ import (
 // fails; one that does not come back in time has failed. SetServing has its own
 // word.
 func TestCheck(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		var hangs, fails atomic.Bool
 		hangs.Store(true)
@@ -67,7 +67,7 @@ func TestCheck(t *testing.T) {
 // A probe that hangs whatever its context says, as one of a database may whose disk
 // stalls, has failed too.
 func TestCheckThatHangs(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		var asked atomic.Int32
 		hang := make(chan struct{})
@@ -111,11 +111,11 @@ func TestProbes(t *testing.T) {
 		ok     bool
 	}{
 		{"TCP", recipes.ProbeTCP(addr), 200, true},
-		{"TCP, nobody there", recipes.ProbeTCP(nobodyAt(t)), 200, false},
+		{"TCP, nobody there", recipes.ProbeTCP(refusingAddr(t)), 200, false},
 		{"HTTP", recipes.ProbeHTTP(s.URL), 204, true},
 		{"HTTP, failing", recipes.ProbeHTTP(s.URL), 503, false},
 		{"HTTP, redirected", recipes.ProbeHTTP(s.URL), 302, false},
-		{"HTTP, nobody there", recipes.ProbeHTTP("http://" + nobodyAt(t)), 200, false},
+		{"HTTP, nobody there", recipes.ProbeHTTP("http://" + refusingAddr(t)), 200, false},
 		{"HTTP, no URL", recipes.ProbeHTTP("\x00"), 200, false},
 	} {
 		status.Store(x.status)

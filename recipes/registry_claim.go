@@ -15,40 +15,40 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// maxFormer is how many former claims one put replaces. Each also needs a void key, and a
+// maxReplacedClaims is how many former claims one put replaces. Each also needs a void key, and a
 // transaction has at most 128 operations.
-const maxFormer = 50
+const maxReplacedClaims = 50
 
 // A claimState is what the goroutine of a registration knows about its claim.
 type claimState struct {
-	cl      *session.Claim
+	claim   *session.Claim
 	sent    int   // version in all tries of its put; 0 if there was none, -1 if they differ
 	mod     int64 // revision of the value on the server; 0 until the put is confirmed
 	version int   // version on the server; 0 if unknown
 
-	compared bool // whether the instances of other nodes were looked at since the put
+	conflictChecked bool // whether the instances of other nodes were looked at since the put
 }
 
-// A step is the next action that brings the server to the declared state.
-type step uint8
+// A reconcileStep is the next action that brings the server to the declared state.
+type reconcileStep uint8
 
 const (
-	stepWait    step = iota // nothing to do
-	stepMove                // take a new claim
-	stepPut                 // put it
-	stepRewrite             // change its value
+	stepWait     reconcileStep = iota // nothing to do
+	stepNewClaim                      // take a new claim
+	stepPut                           // put it
+	stepUpdate                        // change its value
 )
 
 // next decides that step. over says whether the session is lost or the key gone; declared is
 // the version that the server should have.
-func (p claimState) next(over bool, declared int) step {
+func (cs claimState) next(lost bool, declared int) reconcileStep {
 	switch {
-	case p.cl == nil || over:
-		return stepMove
-	case p.mod == 0:
+	case cs.claim == nil || lost:
+		return stepNewClaim
+	case cs.mod == 0:
 		return stepPut
-	case p.version != declared:
-		return stepRewrite
+	case cs.version != declared:
+		return stepUpdate
 	}
 	return stepWait
 }
@@ -56,10 +56,10 @@ func (p claimState) next(over bool, declared int) step {
 // run keeps the instance on the server until the registration or the client is closed. Then it
 // removes it.
 func (r *Registration) run() {
-	var p claimState
+	var cs claimState
 	for try := 0; r.ctx.Err() == nil; {
-		err := r.advance(&p)
-		r.report(p, err)
+		err := r.reconcile(&cs)
+		r.report(cs, err)
 		if err == nil {
 			try = 0
 			continue
@@ -68,91 +68,91 @@ func (r *Registration) run() {
 		r.c.engine.Log.Debug("not registered as declared", "instance", r.id, "error", err)
 		wait.Backoff(r.ctx, try)
 	}
-	r.leave(p)
+	r.deregister(cs)
 }
 
-// advance does one step, or waits until there may be one.
-func (r *Registration) advance(p *claimState) error {
+// reconcile does one step, or waits until there may be one.
+func (r *Registration) reconcile(cs *claimState) error {
 	r.mu.Lock()
-	declared, in := r.declared, r.shownLocked()
+	declared, in := r.declared, r.effectiveLocked()
 	r.mu.Unlock()
-	next := p.next(p.cl != nil && p.isOver(), declared)
-	if r.base != "" && next != stepMove && next != stepPut && !p.compared {
-		return r.compare(p)
+	next := cs.next(cs.claim != nil && cs.isLost(), declared)
+	if r.base != "" && next != stepNewClaim && next != stepPut && !cs.conflictChecked {
+		return r.resolveIDConflict(cs)
 	}
 	switch next {
-	case stepMove:
-		return r.move(p)
+	case stepNewClaim:
+		return r.newClaim(cs)
 	case stepPut:
-		return r.put(p, in.encode(), declared)
-	case stepRewrite:
-		return r.rewrite(p, in.encode(), declared)
+		return r.put(cs, in.encode(), declared)
+	case stepUpdate:
+		return r.updateValue(cs, in.encode(), declared)
 	}
-	if e, ok := p.cl.Entry(); ok && e.Mod > p.mod { // somebody changed the value by hand, and may have removed its lease
-		p.mod, p.version = e.Mod, 0
+	if e, ok := cs.claim.Entry(); ok && e.Mod > cs.mod { // somebody changed the value by hand, and may have removed its lease
+		cs.mod, cs.version = e.Mod, 0
 		return nil
 	}
 	select {
 	case <-r.dirty:
-	case <-p.cl.Wake:
-	case <-p.cl.Session.Gone.Done():
+	case <-cs.claim.Wake:
+	case <-cs.claim.Session.Context.Done():
 	case <-r.ctx.Done():
 	}
 	return nil
 }
 
-// move makes a new claim under the live session.
-func (r *Registration) move(p *claimState) error {
-	if p.cl != nil {
-		r.former = append(slices.DeleteFunc(r.former, (*session.Claim).IsWithdrawn), p.cl)
-		r.k.Hurry() // if the key is gone, the whole lease may be
-		*p = claimState{}
+// newClaim makes a new claim under the live session.
+func (r *Registration) newClaim(cs *claimState) error {
+	if cs.claim != nil {
+		r.oldClaims = append(slices.DeleteFunc(r.oldClaims, (*session.Claim).IsWithdrawn), cs.claim)
+		r.keeper.RenewNow() // if the key is gone, the whole lease may be
+		*cs = claimState{}
 	}
-	s, err := r.k.Session(r.ctx)
+	s, err := r.keeper.Session(r.ctx)
 	if err == nil {
-		p.cl = r.c.engine.Part(session.Service, r.service, fmt.Sprintf("%x.", int64(s.ID))).Enter(s)
-		r.stays = append(r.stays, s.Stay())
+		cs.claim = r.c.engine.PartialWaitQueue(session.Service, r.service, fmt.Sprintf("%x.", int64(s.ID))).NewClaim(s)
+		r.leasePins = append(r.leasePins, s.PinLease())
 	}
 	return err
 }
 
-func (r *Registration) put(p *claimState, value string, version int) error {
-	if p.sent == 0 {
-		p.sent = version
-	} else if p.sent != version {
-		p.sent = -1
+func (r *Registration) put(cs *claimState, value string, version int) error {
+	if cs.sent == 0 {
+		cs.sent = version
+	} else if cs.sent != version {
+		cs.sent = -1
 	}
-	rev, _, _ := p.cl.Look()
+	rev, _, _ := cs.claim.State()
 	if rev == 0 {
-		err := r.send(p.cl, value)
-		rev, _, _ = p.cl.Look()
+		err := r.send(cs.claim, value)
+		rev, _, _ = cs.claim.State()
 		if rev == 0 {
-			return r.refused(p, err)
+			return r.handleWriteError(cs, err)
 		}
 	}
-	p.mod, p.version = rev, max(p.sent, 0) // confirmed by an answer or by the copy
-	for _, old := range r.former {
+	cs.mod, cs.version = rev, max(cs.sent, 0) // confirmed by an answer or by the copy
+	for _, old := range r.oldClaims {
 		old.Withdraw()
 	}
-	r.releaseLeases(len(r.stays) - 1)
+	r.unpinLeases(len(r.leasePins) - 1)
 	return nil
 }
 
-// releaseLeases releases the first n leases that the registration has used.
-func (r *Registration) releaseLeases(n int) {
-	for _, leave := range r.stays[:n] {
-		leave()
+// unpinLeases releases the first n leases that the registration has used.
+func (r *Registration) unpinLeases(n int) {
+	for _, unpin := range r.leasePins[:n] {
+		unpin()
 	}
-	r.stays = r.stays[n:]
+	r.leasePins = r.leasePins[n:]
 }
 
-// replace returns the operations that remove the former claims in the transaction that puts the
+// replaceOps returns the operations that remove the former claims in the transaction that puts the
 // new one. Readers go by the newest claim of an ID: they see no gap, and no late put looks
 // newer. Void keys on the new lease block the former claims, until their withdrawals have written
 // void keys on the old leases.
-func (r *Registration) replace(by *session.Claim) (ops []clientv3.Op) {
-	for _, old := range r.former[max(len(r.former)-maxFormer, 0):] {
-		ops = append(ops, old.ReplacedBy(by)...)
+func (r *Registration) replaceOps(by *session.Claim) (ops []clientv3.Op) {
+	for _, old := range r.oldClaims[max(len(r.oldClaims)-maxReplacedClaims, 0):] {
+		ops = append(ops, old.ReplaceOps(by)...)
 	}
 	return ops
 }
@@ -160,11 +160,11 @@ func (r *Registration) replace(by *session.Claim) (ops []clientv3.Op) {
 // send puts the claim. It stops waiting for the answer when the session is lost, or when the claim's copy shows that it
 // exists.
 func (r *Registration) send(cl *session.Claim, value string) error {
-	ctx, cancel := cl.Session.During(r.ctx)
+	ctx, cancel := cl.Session.Bind(r.ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		defer cancel()
-		for rev, gone := int64(0), false; rev == 0 && !gone; rev, _, gone = cl.Look() {
+		for rev, gone := int64(0), false; rev == 0 && !gone; rev, _, gone = cl.State() {
 			select {
 			case <-cl.Wake:
 			case <-ctx.Done():
@@ -172,89 +172,89 @@ func (r *Registration) send(cl *session.Claim, value string) error {
 			}
 		}
 	})
-	err := cl.Put(ctx, value, false, r.replace(cl)...)
+	err := cl.Put(ctx, value, false, r.replaceOps(cl)...)
 	cancel()
 	watching.Wait()
 	return err
 }
 
-func (r *Registration) rewrite(p *claimState, value string, version int) error {
-	ctx, cancel := p.cl.Session.During(r.ctx)
+func (r *Registration) updateValue(cs *claimState, value string, version int) error {
+	ctx, cancel := cs.claim.Session.Bind(r.ctx)
 	defer cancel()
-	now, done, err := p.cl.Rewrite(ctx, value, p.mod)
+	now, done, err := cs.claim.UpdateValue(ctx, value, cs.mod)
 	if err != nil {
-		return r.refused(p, err)
+		return r.handleWriteError(cs, err)
 	}
-	p.mod = max(p.mod, now)
+	cs.mod = max(cs.mod, now)
 	if done {
-		p.version = version
+		cs.version = version
 	}
 	return nil
 }
 
-// refused returns the error of a write; nil if the claim is over, since the next step then
+// handleWriteError returns the error of a write; nil if the claim is over, since the next step then
 // deals with it.
-func (r *Registration) refused(p *claimState, err error) error {
-	if session.LeaseGone(err) {
-		p.cl.Session.End(session.ErrLeaseGone)
+func (r *Registration) handleWriteError(cs *claimState, err error) error {
+	if session.IsLeaseNotFound(err) {
+		cs.claim.Session.End(session.ErrLeaseGone)
 	}
-	if p.isOver() {
+	if cs.isLost() {
 		return nil
 	}
 	return err
 }
 
-// isOver reports whether the claim's session is lost or its key gone.
-func (p *claimState) isOver() bool {
-	_, _, gone := p.cl.Look()
-	return gone || p.cl.Session.IsLost()
+// isLost reports whether the claim's session is lost or its key gone.
+func (cs *claimState) isLost() bool {
+	_, _, gone := cs.claim.State()
+	return gone || cs.claim.Session.IsLost()
 }
 
 // report tells everybody who waits.
-func (r *Registration) report(p claimState, err error) {
+func (r *Registration) report(cs claimState, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.standing, r.trouble = p.version, nil
-	r.c.engine.NoteCorrupt(err)
-	r.k.NoteBusy(err)
-	if err != nil && session.Refused(err) {
-		r.trouble = err
+	r.published, r.rejection = cs.version, nil
+	r.c.engine.RecordCorruptAlarm(err)
+	r.keeper.RecordBusy(err)
+	if err != nil && session.IsRejected(err) {
+		r.rejection = err
 	}
-	r.moved.Broadcast()
+	r.changes.Broadcast()
 }
 
-// leave removes the instance for good.
-func (r *Registration) leave(p claimState) {
-	r.releaseLeases(len(r.stays))
-	claims := r.former
-	if p.cl != nil {
-		claims = append(claims, p.cl)
+// deregister removes the instance for good.
+func (r *Registration) deregister(cs claimState) {
+	r.unpinLeases(len(r.leasePins))
+	claims := r.oldClaims
+	if cs.claim != nil {
+		claims = append(claims, cs.claim)
 	}
 	for _, cl := range claims {
 		cl.Withdraw()
 	}
-	r.c.end() // the client may close now; the engine finishes the withdrawals
+	r.c.endOp() // the client may close now; the engine finishes the withdrawals
 	for _, cl := range claims {
 		w := cl.Withdraw()
 		if err := w.Wait(context.Background()); err != nil && !errors.Is(err, session.ErrKeyGone) && !errors.Is(err, session.ErrLeaseGone) {
 			r.err = fmt.Errorf("deregister %s: %w", r.id, err)
 		}
 	}
-	close(r.gone)
+	close(r.deregistered)
 }
 
 // A cluster that was set up anew has no registrations at first, and one that was restored has
 // old ones. The registered processes still run. Each notices within a third of its TTL, and
 // registers again. Until then readers see the instances of before, marked as stale.
 
-var errFormer = errors.New("the cluster was recreated or restored, and some instances have not registered again yet")
+var errAwaitingInstances = errors.New("the cluster was recreated or restored, and some instances have not registered again yet")
 
-// formers are the former instances that the cluster does not have yet.
-type formers struct {
+// retainedInstances are the former instances that the cluster does not have yet.
+type retainedInstances struct {
 	records []*record // one for each ID, by ID
 	since   time.Time
 	timeout time.Duration
-	end     *time.Timer // forgets them
+	expiry  *time.Timer // forgets them
 }
 
 func findID(rs []*record, id string) (int, bool) {
@@ -263,53 +263,53 @@ func findID(rs []*record, id string) (int, bool) {
 
 // take returns the usage of an instance that has registered again, and forgets it here; nil if
 // it is not awaited.
-func (f *formers) take(id string) *usage {
-	i, found := findID(f.records, id)
+func (ri *retainedInstances) take(id string) *usage {
+	i, found := findID(ri.records, id)
 	if !found {
 		return nil
 	}
-	use := f.records[i].use
-	f.records = slices.Delete(slices.Clone(f.records), i, i+1)
+	use := ri.records[i].use
+	ri.records = slices.Delete(slices.Clone(ri.records), i, i+1)
 	return use
 }
 
-// among returns the records that readers see: those in now, one for each ID, and those still
+// mergeWith returns the records that readers see: those in now, one for each ID, and those still
 // awaited.
-func (f *formers) among(now []*record) []*record {
-	if len(f.records) == 0 {
+func (ri *retainedInstances) mergeWith(now []*record) []*record {
+	if len(ri.records) == 0 {
 		return now
 	}
-	all := slices.Concat(now, f.records)
+	all := slices.Concat(now, ri.records)
 	slices.SortFunc(all, byID)
 	return all
 }
 
-// await keeps those of rs that the cluster does not have, for a time in which they can
+// retainMissing keeps those of rs that the cluster does not have, for a time in which they can
 // register again. That time starts again with each Reset, since nobody can register while the
 // cluster is unreachable.
-func (c *catalog) await(rs []*record) {
-	f := &c.formers
-	f.records = nil
+func (c *catalog) retainMissing(rs []*record) {
+	ri := &c.retained
+	ri.records = nil
 	for _, r := range rs {
 		if _, back := findID(c.order, r.ID); !back {
-			f.records = append(f.records, r)
+			ri.records = append(ri.records, r)
 		}
 	}
-	if f.end != nil {
-		f.end.Stop()
+	if ri.expiry != nil {
+		ri.expiry.Stop()
 	}
-	if len(f.records) == 0 {
+	if len(ri.records) == 0 {
 		return
 	}
-	var end *time.Timer
-	end = time.AfterFunc(f.timeout, func() {
-		c.copy.Adjust(func(follows bool) bool {
-			over := f.end == end && follows // else the next Reset decides
+	var expiry *time.Timer
+	expiry = time.AfterFunc(ri.timeout, func() {
+		c.cache.Update(func(synced bool) bool {
+			over := ri.expiry == expiry && synced // else the next Reset decides
 			if over {
-				f.records = nil
+				ri.records = nil
 			}
 			return over
 		})
 	})
-	f.end = end
+	ri.expiry = expiry
 }

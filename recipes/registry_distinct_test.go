@@ -17,7 +17,7 @@ import (
 // Machines that share a name are listed one by one, whoever registers first, and a machine that
 // starts again is no other machine.
 func TestDistinct(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		register := func(node, id string) *recipes.Registration {
 			c, _ := w.process(recipes.Options{Node: node})
 			return must(c.Register(w.ctx, recipes.Instance{Service: "agents", ID: id, Addr: recipes.NoAddr}, recipes.RegisterOptions{Distinct: true, NoWait: true}))
@@ -57,7 +57,7 @@ func TestDistinct(t *testing.T) {
 // keyOf returns the key of an instance.
 func keyOf(w *world, service, id string) string {
 	prefix := "/quorate/v1/svc/" + service + "/"
-	for _, key := range under(w.t, w.m.Client(), prefix) {
+	for _, key := range keysUnder(w.t, w.m.Client(), prefix) {
 		if v := must(w.m.Client().Get(w.ctx, key)).Kvs[0].Value; strings.Contains(string(v), `"`+id+`"`) {
 			return key
 		}
@@ -68,7 +68,7 @@ func keyOf(w *world, service, id string) string {
 
 // Where the cluster has several machines, localhost is another one on each.
 func TestRegisterLocalhost(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		for machines, want := range map[int]error{1: nil, 3: recipes.ErrInstance} {
 			c, _ := w.process(recipes.Options{Machines: func() int { return machines }})
 			r, err := c.Register(w.ctx, recipes.Instance{Service: "web", Addr: "localhost:8080"})
@@ -88,7 +88,7 @@ func TestRegisterLocalhost(t *testing.T) {
 // Whoever looks at the instance learns why its check fails: others, the log, and the process
 // itself. A text that is another one each time is not written each time.
 func TestWhyCheckFails(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var events []recipes.Event
 		c, _ := w.process(recipes.Options{Notify: func(e recipes.Event) { events = append(events, e) }})
 		var tries atomic.Int32

@@ -14,7 +14,7 @@ import (
 )
 
 // collector begins a process that works on its share of twelve keys.
-func collector(v *nodetest.VirtualNode, d *diary, in recipes.Instance) *nodetest.Process {
+func collector(v *nodetest.VirtualNode, d *assignmentLog, in recipes.Instance) *nodetest.Process {
 	p := v.Process(in.ID, recipes.Options{TTL: 3 * time.Second})
 	in.Service, in.Addr = "collectors", recipes.NoAddr
 	var keys []string
@@ -50,10 +50,10 @@ func shares(want ...int) func(map[string]string) bool {
 
 // Instances come and go, also by crashes. In the end nobody has two keys more than another, and no
 // key ever has two of them.
-func TestEven(t *testing.T) {
+func TestEvenShares(t *testing.T) {
 	testenv.Long(t)
 	nodetest.Virtual(t, 10, func(t *testing.T, v *nodetest.VirtualNode) {
-		d := newDiary(t)
+		d := newAssignmentLog(t)
 		name := func(letter string) recipes.Instance {
 			return recipes.Instance{ID: fmt.Sprint(letter, v.Seed()), EvenShares: true}
 		}
@@ -74,9 +74,9 @@ func TestEven(t *testing.T) {
 
 // While an instance of before is among them, all go by its rule: every key has one instance. When it
 // has gone, the shares are even.
-func TestEvenMixed(t *testing.T) {
+func TestEvenSharesMixedVersions(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		d := newDiary(t)
+		d := newAssignmentLog(t)
 		ids := []string{"old", "x", "y"}
 		old := collector(v, d, recipes.Instance{ID: "old"})
 		for _, id := range ids[1:] {

@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// addressEvery is how often a client asks for the node's address while instances follow it, and how long it waits.
-const addressEvery = 2 * time.Second
+// addressPollInterval is how often a client asks for the node's address while instances follow it, and how long it waits.
+const addressPollInterval = 2 * time.Second
 
 // completeAddr puts the node's address before an Addr that is only a port, and returns that port. It leaves any other
 // Addr as it is, and returns "".
@@ -34,7 +34,7 @@ func (c *Client) completeAddr(in *Instance) (port string, err error) {
 }
 
 func (c *Client) nodeAddress(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, addressEvery)
+	ctx, cancel := context.WithTimeout(ctx, addressPollInterval)
 	defer cancel()
 	return c.opt.Address(ctx)
 }
@@ -42,10 +42,10 @@ func (c *Client) nodeAddress(ctx context.Context) (string, error) {
 // addressFollowers are a client's instances that gave only their port. One goroutine polls the address for all of them.
 type addressFollowers struct {
 	mu  sync.Mutex
-	all map[*Registration]struct{} // nil while followNode does not run
+	all map[*Registration]struct{} // nil while pollNodeAddress does not run
 }
 
-// add adds an instance, and reports whether the caller must start followNode.
+// add adds an instance, and reports whether the caller must start pollNodeAddress.
 func (f *addressFollowers) add(r *Registration) (first bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -57,7 +57,7 @@ func (f *addressFollowers) add(r *Registration) (first bool) {
 	return first
 }
 
-// prune drops the closed instances, and returns the others. If there are none, followNode must return.
+// prune drops the closed instances, and returns the others. If there are none, pollNodeAddress must return.
 func (f *addressFollowers) prune() []*Registration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -76,13 +76,13 @@ func (r *Registration) followLocked(port string) {
 	}
 	first := r.c.addressFollowers.add(r)
 	if first {
-		r.c.engine.Go(r.c.followNode)
+		r.c.engine.Go(r.c.pollNodeAddress)
 	}
 }
 
-// followNode declares each new address of the node. While the node tells none, as in a restart, the last one stays.
-func (c *Client) followNode() {
-	for wait.Sleep(c.engine.Open, addressEvery) {
+// pollNodeAddress declares each new address of the node. While the node tells none, as in a restart, the last one stays.
+func (c *Client) pollNodeAddress() {
+	for wait.Sleep(c.engine.Open, addressPollInterval) {
 		followers := c.addressFollowers.prune()
 		if len(followers) == 0 {
 			return
@@ -92,12 +92,12 @@ func (c *Client) followNode() {
 			continue
 		}
 		for _, r := range followers {
-			r.moveTo(host)
+			r.setHost(host)
 		}
 	}
 }
 
-func (r *Registration) moveTo(host string) {
+func (r *Registration) setHost(host string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if addr := net.JoinHostPort(host, r.port); r.port != "" && addr != r.in.Addr {

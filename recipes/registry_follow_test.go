@@ -14,7 +14,7 @@ import (
 )
 
 func TestInstanceFollowsItsNode(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var host atomic.Value
 		host.Store("10.0.0.1")
 		c, _ := w.process(recipes.Options{Address: func(context.Context) (string, error) { return host.Load().(string), nil }})
@@ -42,7 +42,7 @@ func TestInstanceFollowsItsNode(t *testing.T) {
 }
 
 func TestInstancesShareOneAddressPoll(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		var host atomic.Value
 		var queries atomic.Int64
 		host.Store("10.0.0.1")
@@ -90,7 +90,7 @@ func (d deadAt) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func TestRequestToAnUnlistedInstance(t *testing.T) {
 	for method, want := range map[string]error{"GET": nil, "POST": recipes.ErrUnlisted} {
-		virtually(t, func(t *testing.T, w *world) {
+		inVirtualTime(t, func(t *testing.T, w *world) {
 			dead := must(w.any.Register(w.ctx, recipes.Instance{Service: "web", Addr: "dead:80"}))
 			var other atomic.Pointer[recipes.Registration]
 			time.AfterFunc(10*time.Second, func() {

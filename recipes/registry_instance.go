@@ -75,8 +75,8 @@ func (in Instance) Serves() bool { return !in.NotServing && in.Addr != NoAddr }
 const MaxWeight = 1_000_000
 
 const (
-	maxInstance  = 32 << 10 // bytes of an encoded instance
-	instanceVers = 1
+	maxInstance     = 32 << 10 // bytes of an encoded instance
+	instanceVersion = 1
 )
 
 // instanceValue is the JSON in an instance's key. It also reads the format of etcd's own
@@ -96,7 +96,7 @@ type instanceValue struct {
 }
 
 func (in Instance) encode() string {
-	v := instanceValue{Addr: in.Addr, Applied: in.Applied, EvenShares: in.EvenShares, ID: in.ID, Node: in.Node, NotServing: in.NotServing, Version: instanceVers, Weight: in.Weight, Why: in.Why, Zone: in.Zone}
+	v := instanceValue{Addr: in.Addr, Applied: in.Applied, EvenShares: in.EvenShares, ID: in.ID, Node: in.Node, NotServing: in.NotServing, Version: instanceVersion, Weight: in.Weight, Why: in.Why, Zone: in.Zone}
 	if len(in.Metadata) > 0 {
 		v.Metadata = in.Metadata
 	}
@@ -116,13 +116,13 @@ func decodeInstance(service, last string, b []byte) (Instance, bool) {
 	}
 	return Instance{
 		Service: service, ID: cmp.Or(v.ID, last), Addr: v.Addr, Zone: v.Zone,
-		Weight: min(max(v.Weight, 1), MaxWeight), Metadata: texts(v.Metadata), NotServing: v.NotServing, Applied: v.Applied,
+		Weight: min(max(v.Weight, 1), MaxWeight), Metadata: stringifyMetadata(v.Metadata), NotServing: v.NotServing, Applied: v.Applied,
 		Node: v.Node, Why: v.Why, EvenShares: v.EvenShares,
 	}, true
 }
 
-// texts converts metadata of any type to strings. Values that are not strings become JSON.
-func texts(v any) map[string]string {
+// stringifyMetadata converts metadata of any type to strings. Values that are not strings become JSON.
+func stringifyMetadata(v any) map[string]string {
 	fields, ok := v.(map[string]any)
 	switch {
 	case v == nil || (ok && len(fields) == 0):
@@ -142,8 +142,8 @@ func texts(v any) map[string]string {
 	return m
 }
 
-// checked returns in with its defaults and a copy of its metadata.
-func (in Instance) checked() (Instance, error) {
+// normalize returns in with its defaults and a copy of its metadata.
+func (in Instance) normalize() (Instance, error) {
 	if err := checkName("service", in.Service); err != nil {
 		return in, err
 	}
@@ -152,9 +152,9 @@ func (in Instance) checked() (Instance, error) {
 	}
 	in.Weight = cmp.Or(in.Weight, 1)
 	in.Metadata = maps.Clone(in.Metadata)
-	addr, err := addressOf(in.Addr)
+	addr, err := parseAddress(in.Addr)
 	if err != nil {
-		return in, addressRefused(in.Addr, err)
+		return in, invalidAddressError(in.Addr, err)
 	}
 	in.Addr = addr
 	if in.Weight < 1 || in.Weight > MaxWeight {
@@ -188,9 +188,9 @@ func badAddress(why, do string, args ...any) error {
 // ports are the default ports of URL schemes.
 var ports = map[string]string{"http": "80", "https": "443", "ws": "80", "wss": "443"}
 
-// addressOf reads an address as people write it, also a URL or one that was pasted with blanks
+// parseAddress reads an address as people write it, also a URL or one that was pasted with blanks
 // around it, and returns host:port. It refuses what others can never reach.
-func addressOf(text string) (string, error) {
+func parseAddress(text string) (string, error) {
 	addr := strings.TrimFunc(text, isBlank)
 	if addr == NoAddr {
 		return addr, nil
@@ -198,9 +198,9 @@ func addressOf(text string) (string, error) {
 	if addr == "" {
 		return "", badAddress("it is empty; an unset variable may be the cause", "write host:port, such as 10.0.0.1:8080")
 	}
-	usual := ""
-	if scheme, rest, is := strings.Cut(addr, "://"); is {
-		usual, addr = ports[strings.ToLower(scheme)], rest
+	defaultPort := ""
+	if scheme, rest, ok := strings.Cut(addr, "://"); ok {
+		defaultPort, addr = ports[strings.ToLower(scheme)], rest
 	}
 	addr = strings.TrimSuffix(addr, "/")
 	if at := strings.IndexAny(addr, "/?#"); at >= 0 {
@@ -210,7 +210,7 @@ func addressOf(text string) (string, error) {
 		}
 		return "", badAddress(fmt.Sprintf("it has a path, %s, and an instance is a host and a port", addr[at:]), "%s; users of the service add the path, which its metadata may tell them", instead)
 	}
-	host, port, err := splitAddress(addr, usual)
+	host, port, err := splitAddress(addr, defaultPort)
 	if err == nil {
 		err = checkHost(host, port)
 	}
@@ -227,14 +227,14 @@ func addressOf(text string) (string, error) {
 func isBlank(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
 
 // splitAddress returns the two parts. usual is the port if the address has none.
-func splitAddress(addr, usual string) (host, port string, err error) {
+func splitAddress(addr, defaultPort string) (host, port string, err error) {
 	if host, port, err = net.SplitHostPort(addr); err == nil && port != "" {
 		return host, port, nil
 	}
 	ip, err := netip.ParseAddr(strings.Trim(addr, "[]"))
 	switch {
-	case err == nil && ip.Is6() && usual != "":
-		return ip.String(), usual, nil
+	case err == nil && ip.Is6() && defaultPort != "":
+		return ip.String(), defaultPort, nil
 	case err == nil && ip.Is6():
 		return "", "", badAddress("an IPv6 address is written in brackets, followed by a port", "write for example [%s]:8080", ip)
 	case strings.Count(addr, ":") > 1:
@@ -242,8 +242,8 @@ func splitAddress(addr, usual string) (host, port string, err error) {
 	}
 	host = strings.TrimSuffix(addr, ":")
 	switch n, err := strconv.Atoi(host); {
-	case usual != "":
-		return host, usual, nil
+	case defaultPort != "":
+		return host, defaultPort, nil
 	case err == nil && n > 0 && n <= 65535:
 		return "", "", badAddress("it has no host", "write the name or address of this machine before the port, such as 10.0.0.1:%d", n)
 	}
@@ -300,7 +300,7 @@ func checkPort(host, port string) error {
 	return nil
 }
 
-// isLocal reports whether an address of [addressOf] always means the caller's own machine.
+// isLocal reports whether an address of [parseAddress] always means the caller's own machine.
 func isLocal(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
@@ -308,8 +308,8 @@ func isLocal(addr string) bool {
 	return (err == nil && ip.Unmap().IsLoopback()) || host == "localhost" || strings.HasSuffix(host, ".localhost") || host == "ip6-localhost" || host == "localhost.localdomain"
 }
 
-// reachable refuses an address that means another process on each machine of the cluster.
-func (c *Client) reachable(in Instance) error {
+// checkReachable refuses an address that means another process on each machine of the cluster.
+func (c *Client) checkReachable(in Instance) error {
 	if c.opt.Machines == nil || !isLocal(in.Addr) {
 		return nil
 	}
@@ -318,13 +318,13 @@ func (c *Client) reachable(in Instance) error {
 		return nil
 	}
 	_, port, _ := net.SplitHostPort(in.Addr)
-	return addressRefused(in.Addr, &addressError{
+	return invalidAddressError(in.Addr, &addressError{
 		fmt.Sprintf("the cluster has %d machines, and each of them would reach itself at this address", n),
 		"write an address at which the others reach this process, such as 10.0.0.1:" + port + ", and have it listen there",
 	})
 }
 
-func addressRefused(addr string, err error) error {
+func invalidAddressError(addr string, err error) error {
 	return instanceError(fmt.Sprintf("the address %q is invalid", addr), err.Error(), fmt.Sprintf("correct it, or give %q if nobody calls it", NoAddr))
 }
 
@@ -350,37 +350,37 @@ func instanceError(what, why, do string) error {
 	return &problem.Error{Problem: problem.Problem{Code: "instance", What: what, Why: why, Do: do}, Err: ErrInstance}
 }
 
-func noInstance(service, why string) error {
+func noInstanceError(service, why string) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "no-instance", What: fmt.Sprintf("no healthy instances of service %q", service), Why: why,
 		Do: "start one, or see who is registered: " + session.Service.Command("show", service),
 	}, Err: ErrNoInstance}
 }
 
-// notRegistered is the error of a wait for a registration whose context has ended.
-func (c *Client) notRegistered(ctx context.Context, r *Registration, began session.Instant) error {
+// notRegisteredError is the error of a wait for a registration whose context has ended.
+func (c *Client) notRegisteredError(ctx context.Context, r *Registration, began session.Instant) error {
 	err := ctx.Err()
 	p := problem.Problem{
 		Code: "not-registered",
 		What: fmt.Sprintf("%s was not registered in time (%v)", r.id, err),
 		Why:  "the cluster is slow to respond", Do: "wait longer",
 	}
-	s, _ := r.k.Look()
+	s, _ := r.keeper.Current()
 	hasLease := s != nil && s.IsLive()
-	waitedLong := c.engine.Clock.Now()-began >= session.Instant(session.Silence)
+	waitedLong := c.engine.Clock.Now()-began >= session.Instant(session.MinNoQuorumWait)
 	switch {
-	case c.engine.Damaged():
-		err = session.BlameDamage(&p, err)
-	case c.overloaded(r.k, began):
-		p.Why, p.Do = "the cluster is overloaded: "+session.Overloaded, session.TryLater
-	case !hasLease && waitedLong && !c.engine.Slow(began):
+	case c.engine.HasCorruptAlarm():
+		err = session.ExplainCorruption(&p, err)
+	case c.isOverloaded(r.keeper, began):
+		p.Why, p.Do = "the cluster is overloaded: "+session.OverloadCause, session.OverloadAdvice
+	case !hasLease && waitedLong && !c.engine.IsSlow(began):
 		err = errors.Join(err, ErrNoQuorum)
-		p.Why, p.Do = c.engine.NoMajority()
+		p.Why, p.Do = c.engine.ExplainNoQuorum()
 	}
 	return &problem.Error{Problem: p, Err: err}
 }
 
-func registrationClosed(id string) error {
+func registrationClosedError(id string) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "deregistered", What: id + " is not registered", Why: "the registration was closed", Do: "register it again",
 	}, Err: ErrClosed}

@@ -15,7 +15,7 @@ import (
 // whole time again, so what is registered under it stands, and must not go until
 // it stands under the next one.
 func TestRegistrationOutlivesElection(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 3 * time.Second})
 		r := must(c.Register(w.ctx, mail("a")))
 		defer w.neverGone(mailKeys)()
@@ -37,7 +37,7 @@ func TestRegistrationOutlivesElection(t *testing.T) {
 // A write can wait for seconds in the socket of a leader that is paused: its answer
 // is not waited for once the session is lost.
 func TestRegistrationLeavesLostWrite(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 3 * time.Second})
 		r := must(c.Register(w.ctx, mail("a")))
 		f.set(func(f *faults) { f.swallow, f.noReads = true, true })

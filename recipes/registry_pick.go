@@ -43,10 +43,10 @@ func (p Picked) Done() {
 // Pick chooses an instance that serves, from the local copy. It takes about 50 ns and does not
 // allocate. The error wraps ErrNoInstance if none serves.
 func (s *Service) Pick(p Policy) (Picked, error) {
-	now := s.copy.Look()
-	r := now.Data.near(s.zone).pick(p, &s.picks)
+	state := s.cache.Load()
+	r := state.Data.groupFor(s.zone).pick(p, &s.picks)
 	if r == nil {
-		return Picked{}, s.nobody(now)
+		return Picked{}, s.pickError(state)
 	}
 	if p != LeastLoaded {
 		return Picked{Instance: r.Instance}, nil
@@ -55,8 +55,8 @@ func (s *Service) Pick(p Policy) (Picked, error) {
 	return Picked{r.Instance, r.use}, nil
 }
 
-// near returns the instances to pick from for a reader in that zone.
-func (s *shown) near(zone string) *group {
+// groupFor returns the instances to pick from for a reader in that zone.
+func (s *serviceSnapshot) groupFor(zone string) *pickGroup {
 	if zone != "" {
 		if g := s.zones[zone]; g != nil {
 			return g
@@ -65,18 +65,18 @@ func (s *shown) near(zone string) *group {
 	return &s.serving
 }
 
-// A group is a set of instances to pick from. It never changes. Its data is contiguous in memory,
+// A pickGroup is a set of instances to pick from. It never changes. Its data is contiguous in memory,
 // since 10,000 instances do not fit the processor's cache.
-type group struct {
-	records []*record
-	uses    []*usage // of each record
-	upto    []int64  // sum of the weights up to each record, including its own
-	guide   []int32  // for each n-th part of the whole sum, the first record whose share reaches into it
+type pickGroup struct {
+	records    []*record
+	uses       []*usage // of each record
+	cumWeights []int64  // sum of the weights up to each record, including its own
+	guide      []int32  // for each n-th part of the whole sum, the first record whose share reaches into it
 }
 
 // groupOf returns the group of all that serve, in that zone only unless it is "".
-func groupOf(all []*record, zone string) group {
-	var g group
+func groupOf(all []*record, zone string) pickGroup {
+	var g pickGroup
 	in := func(r *record) bool { return r.Serves() && (zone == "" || r.Zone == zone) }
 	n := 0
 	for _, r := range all {
@@ -84,17 +84,17 @@ func groupOf(all []*record, zone string) group {
 			n++
 		}
 	}
-	g.records, g.uses, g.upto, g.guide = make([]*record, 0, n), make([]*usage, 0, n), make([]int64, 0, n), make([]int32, n)
+	g.records, g.uses, g.cumWeights, g.guide = make([]*record, 0, n), make([]*usage, 0, n), make([]int64, 0, n), make([]int32, n)
 	sum := int64(0)
 	for _, r := range all {
 		if in(r) {
 			sum += int64(r.Weight)
-			g.records, g.uses, g.upto = append(g.records, r), append(g.uses, r.use), append(g.upto, sum)
+			g.records, g.uses, g.cumWeights = append(g.records, r), append(g.uses, r.use), append(g.cumWeights, sum)
 		}
 	}
 	i := int32(0)
 	for k := range g.guide {
-		for g.upto[i] <= int64(k)*sum/int64(n) {
+		for g.cumWeights[i] <= int64(k)*sum/int64(n) {
 			i++
 		}
 		g.guide[k] = i
@@ -102,15 +102,15 @@ func groupOf(all []*record, zone string) group {
 	return g
 }
 
-func (g *group) weight(i int) int64 {
+func (g *pickGroup) weight(i int) int64 {
 	if i == 0 {
-		return g.upto[0]
+		return g.cumWeights[0]
 	}
-	return g.upto[i] - g.upto[i-1]
+	return g.cumWeights[i] - g.cumWeights[i-1]
 }
 
 // pick returns nil if there is nobody.
-func (g *group) pick(p Policy, picks *atomic.Uint64) *record {
+func (g *pickGroup) pick(p Policy, picks *atomic.Uint64) *record {
 	n := len(g.records)
 	switch {
 	case n == 0:
@@ -124,9 +124,9 @@ func (g *group) pick(p Policy, picks *atomic.Uint64) *record {
 	case Weighted:
 		r := rand.Uint64()
 		k, _ := bits.Mul64(r, uint64(n))
-		x, _ := bits.Mul64(r, uint64(g.upto[n-1])) // a random position in the whole sum; it lies in part k
+		x, _ := bits.Mul64(r, uint64(g.cumWeights[n-1])) // a random position in the whole sum; it lies in part k
 		i := g.guide[k]
-		for g.upto[i] <= int64(x) {
+		for g.cumWeights[i] <= int64(x) {
 			i++
 		}
 		return g.records[i]
@@ -144,26 +144,26 @@ func (g *group) pick(p Policy, picks *atomic.Uint64) *record {
 	return g.records[picks.Add(1)%uint64(n)]
 }
 
-// nobody returns the error for a pick without a result.
-func (s *Service) nobody(now *session.Shown[shown]) error {
-	if s.copy.Err != nil {
-		return s.copy.Err
+// pickError returns the error for a pick without a result.
+func (s *Service) pickError(state *session.State[serviceSnapshot]) error {
+	if s.cache.Err != nil {
+		return s.cache.Err
 	}
 	why := "none is registered"
-	switch n := len(now.Data.records); {
+	switch n := len(state.Data.records); {
 	case n == 1:
 		why = "1 is registered, and it is not serving"
 	case n > 1:
 		why = fmt.Sprintf("%d are registered, and none of them is serving", n)
 	}
-	for _, r := range now.Data.records {
+	for _, r := range state.Data.records {
 		if r.Why != "" {
 			why += fmt.Sprintf(" (%s: %s)", r.ID, r.Why)
 			break
 		}
 	}
-	if now.Fresh.Err != nil {
-		why += fmt.Sprintf(", according to a cache that may be stale since %v: %v", now.Fresh.StaleSince.Format("15:04:05"), now.Fresh.Err)
+	if state.Fresh.Err != nil {
+		why += fmt.Sprintf(", according to a cache that may be stale since %v: %v", state.Fresh.StaleSince.Format("15:04:05"), state.Fresh.Err)
 	}
-	return noInstance(s.name, why)
+	return noInstanceError(s.name, why)
 }

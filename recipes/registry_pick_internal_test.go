@@ -24,16 +24,16 @@ func serviceOf(zone string, all ...Instance) *Service {
 		kvs = append(kvs, &mvccpb.KeyValue{Key: fmt.Appendf(nil, "%s%x.1", v.Prefix, i), Value: []byte(in.encode()), CreateRevision: int64(i + 1)})
 	}
 	cat := newCatalog(v, "mail", DefaultTTL)
-	cat.serve(zone)
-	cat.copy.Reset(kvs, int64(len(all)))
+	cat.addZone(zone)
+	cat.cache.Reset(kvs, int64(len(all)))
 	s := &Service{name: "mail", prefix: v.Prefix, zone: zone}
-	s.copy.Open = func() *session.Copy[shown] { return cat.copy }
-	s.copy.Use(cat.copy)
+	s.cache.Open = func() *session.Cache[serviceSnapshot] { return cat.cache }
+	s.cache.Attach(cat.cache)
 	return s
 }
 
 func (s *Service) apply(kv *mvccpb.KeyValue) {
-	s.copy.Open().Apply([]*clientv3.Event{{Type: mvccpb.Event_PUT, Kv: kv}})
+	s.cache.Open().Apply([]*clientv3.Event{{Type: mvccpb.Event_PUT, Kv: kv}})
 }
 
 func many(n int) (all []Instance) {
@@ -130,7 +130,7 @@ func TestPickZoneFirst(t *testing.T) {
 	}
 }
 
-func TestPickNobody(t *testing.T) {
+func TestPickWithoutInstances(t *testing.T) {
 	for name, p := range policies {
 		for _, s := range []*Service{serviceOf(""), serviceOf("", Instance{ID: "a", Addr: "a:1", NotServing: true})} {
 			if _, err := s.Pick(p); !errors.Is(err, ErrNoInstance) {
@@ -152,12 +152,12 @@ func TestLoadOutlastsUpdate(t *testing.T) {
 	}
 	for i, key := range []string{"0.1", "5.1", "5.1"} {
 		put(key, int64(i+2))
-		if n := s.copy.Look().Data.records[0].use.load.Load(); n != 1 {
+		if n := s.cache.Load().Data.records[0].use.load.Load(); n != 1 {
 			t.Errorf("after update %d: %d under way, want 1", i, n)
 		}
 	}
 	p.Done()
-	if n := s.copy.Look().Data.records[0].use.load.Load(); n != 0 {
+	if n := s.cache.Load().Data.records[0].use.load.Load(); n != 0 {
 		t.Errorf("%d under way, want none", n)
 	}
 }
@@ -204,12 +204,12 @@ func TestBurstOfChanges(t *testing.T) {
 		s := serviceOf("", all...)
 		shown := 0
 		for i := range changes {
-			was := s.copy.Look()
+			prev := s.cache.Load()
 			all[i].NotServing = true
 			kv := &mvccpb.KeyValue{Key: fmt.Appendf(nil, "%s%x.1", s.prefix, i), Value: []byte(all[i].encode()), CreateRevision: int64(i + 1), ModRevision: int64(n + i + 1)}
 			s.apply(kv)
 			time.Sleep(100 * time.Microsecond)
-			if s.copy.Look() != was {
+			if s.cache.Load() != prev {
 				shown++
 			}
 		}
@@ -217,12 +217,12 @@ func TestBurstOfChanges(t *testing.T) {
 			t.Errorf("%d states were shown of %d changes in 50 ms", shown, changes)
 		}
 		time.Sleep(20 * time.Millisecond)
-		if now := s.copy.Look(); len(now.Data.serving.records) != n-changes || now.Fresh.Revision != n+changes {
+		if now := s.cache.Load(); len(now.Data.serving.records) != n-changes || now.Fresh.Revision != n+changes {
 			t.Errorf("%d serve at revision %d, want %d at %d", len(now.Data.serving.records), now.Fresh.Revision, n-changes, n+changes)
 		}
-		was := s.copy.Look()
+		prev := s.cache.Load()
 		time.Sleep(time.Second)
-		if s.copy.Look() != was {
+		if s.cache.Load() != prev {
 			t.Error("shown again without a change")
 		}
 	})
@@ -232,11 +232,11 @@ func TestBurstOfChanges(t *testing.T) {
 func BenchmarkChange(b *testing.B) {
 	for _, n := range sizes {
 		s := serviceOf("", many(n)...)
-		cat, in := s.copy.Open().Contents.(*catalog), many(n)[n/2]
+		cat, in := s.cache.Open().Contents.(*catalog), many(n)[n/2]
 		kv := &mvccpb.KeyValue{Key: fmt.Appendf(nil, "%s%x.1", s.prefix, n/2), Value: []byte(in.encode()), CreateRevision: int64(n/2 + 1)}
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			for b.Loop() {
-				cat.copy.Adjust(func(bool) bool { cat.put(kv); return true })
+				cat.cache.Update(func(bool) bool { cat.put(kv); return true })
 			}
 		})
 	}

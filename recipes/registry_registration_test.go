@@ -43,7 +43,7 @@ func (w *world) leaseOf(prefix string) clientv3.LeaseID {
 
 // What one process registers, updates and closes, another sees at once.
 func TestRegister(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
 		b, _ := w.process(recipes.Options{})
 		s := b.Service("mail")
@@ -82,7 +82,7 @@ func TestRegister(t *testing.T) {
 		if err := r.Update(w.ctx, weigh(8)); !errors.Is(err, recipes.ErrClosed) {
 			t.Errorf("update after Close: %v", err)
 		}
-		if ks := under(t, w.m.Client(), "/quorate/v1/"); len(ks) != 0 {
+		if ks := keysUnder(t, w.m.Client(), "/quorate/v1/"); len(ks) != 0 {
 			t.Errorf("left: %v", ks)
 		}
 	})
@@ -92,7 +92,7 @@ func TestRegister(t *testing.T) {
 // the key is deleted, the payload has changed since. Every time the instance is
 // back at once, as it is declared now.
 func TestRegisteredAgain(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		r := must(c.Register(w.ctx, mail("a")))
 		for i, harm := range []func(){
@@ -116,7 +116,7 @@ func TestRegisteredAgain(t *testing.T) {
 // meanwhile. However long that takes, it is back when the cluster is; and it did
 // not storm the cluster.
 func TestRegisteredAfterOutage(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 2 * time.Second})
 		r := must(c.Register(w.ctx, mail("a")))
 		f.set(func(f *faults) { f.cut = true })
@@ -141,7 +141,7 @@ func TestRegisteredAfterOutage(t *testing.T) {
 
 // Whoever registers with a context that has ended is told that, and nothing of the cluster.
 func TestRegisterCancelledBefore(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		gone, cancel := context.WithCancel(w.ctx)
 		cancel()
@@ -155,7 +155,7 @@ func TestRegisterCancelledBefore(t *testing.T) {
 // The cluster is away when the process starts: it is registered as soon as that
 // is back, and a call that gives up leaves nothing behind.
 func TestRegisterWithoutCluster(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{Missing: func() string { return "box2" }})
 		f.set(func(f *faults) { f.cut = true })
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
@@ -179,7 +179,7 @@ func TestRegisterWithoutCluster(t *testing.T) {
 // An update whose outcome was not known arrives after a later one: the later one
 // stays.
 func TestLateUpdate(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		r := must(c.Register(w.ctx, mail("a")))
 		late := make(chan struct{})
@@ -208,7 +208,7 @@ func TestLateUpdate(t *testing.T) {
 // Updates back to what stood before, while one is under way that says otherwise:
 // what was declared last stands in the end.
 func TestUpdateBack(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		r := must(c.Register(w.ctx, mail("a")))
 		late := make(chan struct{})
@@ -231,7 +231,7 @@ func TestUpdateBack(t *testing.T) {
 
 // A registration that was closed never comes back, neither by its first put nor
 // by an update that arrives late.
-func TestClosedForGood(t *testing.T) {
+func TestCloseIsPermanent(t *testing.T) {
 	for name, what := range map[string]func(c *recipes.Client, r *recipes.Registration, ctx context.Context){
 		"put": func(c *recipes.Client, _ *recipes.Registration, ctx context.Context) { c.Register(ctx, mail("b")) },
 		"update": func(_ *recipes.Client, r *recipes.Registration, ctx context.Context) {
@@ -240,7 +240,7 @@ func TestClosedForGood(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				c, f := w.process(recipes.Options{})
 				r := must(c.Register(w.ctx, mail("a")))
 				late := make(chan struct{})
@@ -254,7 +254,7 @@ func TestClosedForGood(t *testing.T) {
 				time.Sleep(time.Second)
 				close(late)
 				time.Sleep(time.Second)
-				if ks := under(t, w.m.Client(), mailKeys); len(ks) != 0 {
+				if ks := keysUnder(t, w.m.Client(), mailKeys); len(ks) != 0 {
 					t.Errorf("came back: %v", ks)
 				}
 			})
@@ -265,18 +265,18 @@ func TestClosedForGood(t *testing.T) {
 // A registration that the server refused at first stands once there is space, and
 // goes when it is closed.
 func TestClosedAfterRefusal(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { f.refuse = true })
 		r := must(c.Register(w.ctx, mail("a"), recipes.RegisterOptions{NoWait: true}))
 		time.Sleep(time.Second)
-		if err := r.Wait(w.ctx); err != nil || len(under(t, w.m.Client(), mailKeys)) != 1 {
+		if err := r.Wait(w.ctx); err != nil || len(keysUnder(t, w.m.Client(), mailKeys)) != 1 {
 			t.Fatalf("not registered: %v", err)
 		}
 		if err := r.Close(w.ctx); err != nil {
 			t.Error(err)
 		}
-		if ks := under(t, w.m.Client(), mailKeys); len(ks) != 0 {
+		if ks := keysUnder(t, w.m.Client(), mailKeys); len(ks) != 0 {
 			t.Errorf("closed, and still there: %v", ks)
 		}
 	})
@@ -288,7 +288,7 @@ func TestClosedAfterRefusal(t *testing.T) {
 func TestOldPayloadStaysAway(t *testing.T) {
 	for name, isLate := range map[string]bool{"late put": true, "new lease ends": false} {
 		t.Run(name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				c, f := w.process(recipes.Options{TTL: 10 * time.Second})
 				held := must(c.Mutex("warm").Lock(w.ctx)) // so that there is a session
 				late := make(chan struct{})
@@ -322,7 +322,7 @@ func TestOldPayloadStaysAway(t *testing.T) {
 // The session is lost while its lease lives on: the instance comes to stand under a
 // new one, and nobody sees it gone in between.
 func TestMoveWithoutGap(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		must(c.Register(w.ctx, mail("a")))
 		held := must(c.Mutex("same session").Lock(w.ctx))
@@ -367,7 +367,7 @@ func canceled() context.Context {
 // Update never takes the instance away, not for one revision; of many in quick
 // succession few are written.
 func TestUpdateWithoutGap(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		r := must(c.Register(w.ctx, mail("a")))
 		ctx, cancel := context.WithCancel(w.ctx)
@@ -405,13 +405,13 @@ func TestGoneInTime(t *testing.T) {
 	for _, ttl := range []time.Duration{2 * time.Second, 10 * time.Second} {
 		for _, after := range []time.Duration{0, ttl / 4, ttl/3 - 1, ttl / 2} {
 			t.Run(fmt.Sprint(ttl, after), func(t *testing.T) {
-				virtually(t, func(t *testing.T, w *world) {
+				inVirtualTime(t, func(t *testing.T, w *world) {
 					c, f := w.process(recipes.Options{TTL: ttl})
 					must(c.Register(w.ctx, mail("a")))
 					time.Sleep(after)
 					f.set(func(f *faults) { f.cut = true }) // as far as others can tell
 					died := time.Now()
-					if took := w.vanishes(under(t, w.m.Client(), mailKeys)[0]).Sub(died); took > ttl+time.Second {
+					if took := w.waitDeleted(keysUnder(t, w.m.Client(), mailKeys)[0]).Sub(died); took > ttl+time.Second {
 						t.Errorf("gone after %v", took)
 					}
 				})
@@ -422,7 +422,7 @@ func TestGoneInTime(t *testing.T) {
 
 // What others cannot use is refused, with what to do.
 func TestInstanceRefused(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		large := strings.Repeat("x", 40<<10)
 		for name, x := range map[string]struct {
@@ -468,7 +468,7 @@ func TestInstanceRefused(t *testing.T) {
 
 // Who registered by a client that is closed cannot register again there.
 func TestUpdateAfterClose(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		r := must(c.Register(w.ctx, recipes.Instance{Service: "mail", ID: "a", Addr: "10.0.0.1:25"}))
 		check(t, c.Close(w.ctx))

@@ -19,19 +19,19 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// diary is what happened to each key, as the processes themselves know it.
-type diary struct {
+// assignmentLog is what happened to each key, as the processes themselves know it.
+type assignmentLog struct {
 	t     *testing.T
 	mu    sync.Mutex
 	now   map[string]string // who works on the key
 	calls map[string]int
 }
 
-func newDiary(t *testing.T) *diary {
-	return &diary{t: t, now: map[string]string{}, calls: map[string]int{}}
+func newAssignmentLog(t *testing.T) *assignmentLog {
+	return &assignmentLog{t: t, now: map[string]string{}, calls: map[string]int{}}
 }
 
-func (d *diary) begin(who, key string) (end func()) {
+func (d *assignmentLog) begin(who, key string) (end func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if other := d.now[key]; other != "" {
@@ -47,7 +47,7 @@ func (d *diary) begin(who, key string) (end func()) {
 }
 
 // until waits until who works on what is as wanted.
-func (d *diary) until(what string, ok func(now map[string]string) bool) {
+func (d *assignmentLog) until(what string, ok func(now map[string]string) bool) {
 	d.t.Helper()
 	for range 600 {
 		time.Sleep(100 * time.Millisecond)
@@ -64,8 +64,8 @@ func (d *diary) until(what string, ok func(now map[string]string) bool) {
 // Members come and go, are cut off and slow to end: no key ever has two of them, and each soon
 // has one that lives.
 func TestRunAssigned(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
-		d := newDiary(t)
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		d := newAssignmentLog(t)
 		keys := []string{"", "größe\n%2F", strings.Repeat("long", 200), strings.Repeat("long", 200) + "er"}
 		for i := range 16 {
 			keys = append(keys, fmt.Sprint("shard/", i))
@@ -127,8 +127,8 @@ func TestRunAssigned(t *testing.T) {
 
 // What work returns, and how it ends, says whether it is called again, and when. A key that
 // leaves is ended.
-func TestRunAssignedGoesOn(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestRunAssignedRestartsWork(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		me := must(c.Register(w.ctx, recipes.Instance{Service: "collectors", Addr: recipes.NoAddr}))
 		var mu sync.Mutex
@@ -192,7 +192,7 @@ func TestRunAssignedGoesOn(t *testing.T) {
 			t.Errorf("the registration was closed: %v", err)
 		}
 		synctest.Wait()
-		if ks := under(t, w.m.Client(), "/quorate/v1/lock/"); len(ks) != 0 {
+		if ks := keysUnder(t, w.m.Client(), "/quorate/v1/lock/"); len(ks) != 0 {
 			t.Errorf("left behind: %v", ks)
 		}
 	})
@@ -200,31 +200,31 @@ func TestRunAssignedGoesOn(t *testing.T) {
 
 // Closing the client ends the work and waits for it; afterwards nothing begins.
 func TestRunAssignedClosed(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		me := must(c.Register(w.ctx, recipes.Instance{Service: "collectors", Addr: recipes.NoAddr}))
-		var working atomic.Bool
+		var handlerCtx atomic.Bool
 		ended := make(chan error, 1)
 		run := func() {
 			ended <- me.RunAssigned(w.ctx, slices.Values([]string{"a"}), func(ctx context.Context, _ string, _ *recipes.Held) error {
-				working.Store(true)
+				handlerCtx.Store(true)
 				<-ctx.Done()
 				time.Sleep(time.Second)
-				working.Store(false)
+				handlerCtx.Store(false)
 				return nil
 			})
 		}
 		go run()
 		time.Sleep(time.Second)
-		if !working.Load() {
+		if !handlerCtx.Load() {
 			t.Error("it does not work")
 		}
 		check(t, c.Close(w.ctx))
-		if err := <-ended; working.Load() || !errors.Is(err, recipes.ErrClosed) {
-			t.Errorf("after Close: working %v, %v", working.Load(), err)
+		if err := <-ended; handlerCtx.Load() || !errors.Is(err, recipes.ErrClosed) {
+			t.Errorf("after Close: working %v, %v", handlerCtx.Load(), err)
 		}
 		run()
-		if !errors.Is(<-ended, recipes.ErrClosed) || working.Load() {
+		if !errors.Is(<-ended, recipes.ErrClosed) || handlerCtx.Load() {
 			t.Error("it began after Close")
 		}
 	})
@@ -232,14 +232,14 @@ func TestRunAssignedClosed(t *testing.T) {
 
 // A panic of keys is the caller's, and leaves nothing running.
 func TestRunAssignedKeysPanic(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		me := must(c.Register(w.ctx, recipes.Instance{Service: "collectors", Addr: recipes.NoAddr}))
-		var working atomic.Bool
+		var handlerCtx atomic.Bool
 		asked := 0
 		defer func() {
-			if why := recover(); why != "no more keys" || working.Load() {
-				t.Errorf("recovered %v, working %v", why, working.Load())
+			if why := recover(); why != "no more keys" || handlerCtx.Load() {
+				t.Errorf("recovered %v, working %v", why, handlerCtx.Load())
 			}
 		}()
 		me.RunAssigned(w.ctx, func(yield func(string) bool) {
@@ -249,9 +249,9 @@ func TestRunAssignedKeysPanic(t *testing.T) {
 			}
 			yield("a")
 		}, func(ctx context.Context, _ string, _ *recipes.Held) error {
-			working.Store(true)
+			handlerCtx.Store(true)
 			<-ctx.Done()
-			working.Store(false)
+			handlerCtx.Store(false)
 			return nil
 		})
 	})
@@ -261,7 +261,7 @@ func TestRunAssignedKeysPanic(t *testing.T) {
 func TestRunAssignedThroughFaults(t *testing.T) {
 	keys := []string{"a", "b", "c", "d", "e", "f", "g", "h"}
 	nodetest.Virtual(t, testenv.Cases(12), func(t *testing.T, v *nodetest.VirtualNode) {
-		d := newDiary(t)
+		d := newAssignmentLog(t)
 		var all sync.WaitGroup
 		healed := make(chan struct{})
 		start := func(name string) {
@@ -309,8 +309,8 @@ func TestRunAssignedThroughFaults(t *testing.T) {
 
 // The keys are asked for when an instance comes or goes, and once a second, but not whenever one
 // of them says how far it is: with a hundred that do, a process would do nothing else.
-func TestRunAssignedAsksSeldom(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestRunAssignedThrottlesKeyPolls(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		me := must(c.Register(w.ctx, recipes.Instance{Service: "collectors", ID: "a", Addr: recipes.NoAddr}))
 		ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)

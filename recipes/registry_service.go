@@ -44,7 +44,7 @@ type Service struct {
 	name   string
 	prefix string
 	zone   string
-	copy   session.Reader[shown]
+	cache  session.Reader[serviceSnapshot]
 	picks  atomic.Uint64 // counts picks, for RoundRobin
 }
 
@@ -67,12 +67,12 @@ type Freshness struct {
 func (c *Client) Service(name string, opts ...ServiceOptions) *Service {
 	observe.WarnExtraOptions(opts, c.Warn)
 	s := &Service{c: c, name: name, prefix: session.Service.Prefix(name)}
-	s.copy.Open, s.copy.Err = s.open, checkName("service", name)
+	s.cache.Open, s.cache.Err = s.open, checkName("service", name)
 	s.picks.Store(uint64(rand.Uint32())) // so that processes which start together begin with different ones
 	if len(opts) > 0 {
 		s.zone = opts[0].Zone
-		if opts[0].Endpoints && s.copy.Err == nil {
-			s.prefix, s.copy.Err = targetPrefix(name)
+		if opts[0].Endpoints && s.cache.Err == nil {
+			s.prefix, s.cache.Err = targetPrefix(name)
 		}
 	}
 	return s
@@ -81,8 +81,8 @@ func (c *Client) Service(name string, opts ...ServiceOptions) *Service {
 // List returns all instances, sorted by ID, including those that do not serve, and how current
 // they are. The slice is yours. The instances' Metadata is shared: do not change it.
 func (s *Service) List() ([]Instance, Freshness) {
-	now := s.copy.Look()
-	return list(now.Data.records), Freshness(now.Fresh)
+	state := s.cache.Load()
+	return instancesOf(state.Data.records), Freshness(state.Fresh)
 }
 
 // Watch yields the result of List now, and again after each change. If changes follow quickly
@@ -90,8 +90,8 @@ func (s *Service) List() ([]Instance, Freshness) {
 // Freshness has ErrClosed.
 func (s *Service) Watch(ctx context.Context) iter.Seq2[[]Instance, Freshness] {
 	return func(yield func([]Instance, Freshness) bool) {
-		for now := range s.copy.Watch(ctx) {
-			if !yield(list(now.Data.records), Freshness(now.Fresh)) {
+		for state := range s.cache.Watch(ctx) {
+			if !yield(instancesOf(state.Data.records), Freshness(state.Fresh)) {
 				return
 			}
 		}
@@ -99,11 +99,11 @@ func (s *Service) Watch(ctx context.Context) iter.Seq2[[]Instance, Freshness] {
 }
 
 // open returns the service's copy, for one more user.
-func (s *Service) open() *session.Copy[shown] {
-	cp := session.OpenView(s.c.engine, s.prefix, func(v *session.View) *session.Copy[shown] {
-		return newCatalog(v, s.name, max(s.c.opt.TTL, DefaultTTL)).copy
+func (s *Service) open() *session.Cache[serviceSnapshot] {
+	cp := session.OpenView(s.c.engine, s.prefix, func(v *session.View) *session.Cache[serviceSnapshot] {
+		return newCatalog(v, s.name, max(s.c.opt.TTL, DefaultTTL)).cache
 	})
-	cp.Contents.(*catalog).serve(s.zone)
+	cp.Contents.(*catalog).addZone(s.zone)
 	return cp
 }
 
@@ -138,10 +138,10 @@ func (i ServiceInfo) Serving() (n int) {
 // Info asks the cluster who is registered, rather than the local copy. It contains everybody
 // who was registered before the call. Without a quorum it waits until ctx ends.
 func (s *Service) Info(ctx context.Context) (info ServiceInfo, err error) {
-	if s.copy.Err != nil {
-		return info, s.copy.Err
+	if s.cache.Err != nil {
+		return info, s.cache.Err
 	}
-	err = s.c.engine.Ask(ctx, "read the instances of service "+s.name, func(ctx context.Context) error {
+	err = s.c.engine.Retry(ctx, "read the instances of service "+s.name, func(ctx context.Context) error {
 		kvs, _, err := s.c.engine.Snapshot(ctx, s.prefix)
 		info = serviceInfo(s.name, s.prefix, kvs)
 		return err
@@ -152,11 +152,11 @@ func (s *Service) Info(ctx context.Context) (info ServiceInfo, err error) {
 // Services asks the cluster for all services with a registered instance, sorted by name and all
 // as of one moment. It leaves out refused-settings, which is how package setting stores refusals.
 func (c *Client) Services(ctx context.Context) ([]ServiceInfo, error) {
-	prefix := session.Service.All()
+	prefix := session.Service.RootPrefix()
 	all := []ServiceInfo{}
-	err := c.engine.Ask(ctx, "list the services", func(ctx context.Context) error {
+	err := c.engine.Retry(ctx, "list the services", func(ctx context.Context) error {
 		kvs, _, err := c.engine.Snapshot(ctx, prefix)
-		for name, own := range waitQueues(prefix, kvs) {
+		for name, own := range groupByName(prefix, kvs) {
 			if name != settingform.Refusers {
 				all = append(all, serviceInfo(name, session.Service.Prefix(name), own))
 			}
@@ -175,5 +175,5 @@ func serviceInfo(name, prefix string, kvs []*mvccpb.KeyValue) ServiceInfo {
 		}
 	}
 	slices.SortFunc(rs, byID)
-	return ServiceInfo{Name: name, Instances: list(newest(rs)), All: list(rs)}
+	return ServiceInfo{Name: name, Instances: instancesOf(newestPerID(rs)), All: instancesOf(rs)}
 }

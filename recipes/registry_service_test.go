@@ -18,8 +18,8 @@ import (
 
 // No error empties a copy: cut off it keeps what it knew, says since when it may
 // be behind, and why; and a process that comes back catches up.
-func TestCopyOutlastsOutage(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestCacheSurvivesOutage(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
 		b, f := w.process(recipes.Options{})
 		must(a.Register(w.ctx, mail("a")))
@@ -48,8 +48,8 @@ func TestCopyOutlastsOutage(t *testing.T) {
 
 // A process that starts while no majority answers knows what the disk of its
 // member knows, marked stale.
-func TestCopyFromDisk(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestCacheFromDisk(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
 		must(a.Register(w.ctx, mail("a")))
 		b, f := w.process(recipes.Options{})
@@ -72,8 +72,8 @@ func TestCopyFromDisk(t *testing.T) {
 
 // What a copy knew is better than an older disk, also when it was closed in
 // between because nobody read it.
-func TestCopyKeptOverIdling(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestCacheSurvivesIdleClose(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
 		b, f := w.process(recipes.Options{})
 		must(a.Register(w.ctx, mail("a")))
@@ -103,8 +103,8 @@ func TestCopyKeptOverIdling(t *testing.T) {
 }
 
 // The disk of the member that is asked is behind what the copy has shown.
-func TestCopyNewerThanDisk(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestCacheNewerThanDisk(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
 		b, f := w.process(recipes.Options{})
 		must(a.Register(w.ctx, mail("a")))
@@ -125,7 +125,7 @@ func TestCopyNewerThanDisk(t *testing.T) {
 
 // Services that were looked at once leave nothing behind.
 func TestServicesTouchedOnce(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		for i := range 500 {
 			c.Service(fmt.Sprint(i)).List()
@@ -143,7 +143,7 @@ func TestServicesTouchedOnce(t *testing.T) {
 // A thousand subscribers cost one watch, all see the last of many changes, and
 // their loops end with the client.
 func TestWatchService(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		reader, _ := recipes.New(w.m.NewClient(f.seam()), recipes.Options{CloseEtcd: true})
 		var all, first sync.WaitGroup
@@ -189,7 +189,7 @@ func TestWatchService(t *testing.T) {
 // A break in the loop, and the end of its context, end a watch; a bad name is
 // reported by each method.
 func TestWatchServiceEnds(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		for range c.Service("mail").Watch(w.ctx) {
 			break
@@ -219,7 +219,7 @@ func TestWatchServiceEnds(t *testing.T) {
 // Of two registrations with one ID readers see the newer, and the older again when
 // that goes. Another service's instances are not seen, whatever its name.
 func TestSameID(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
 		b, _ := w.process(recipes.Options{})
 		s := a.Service("mail")
@@ -254,7 +254,7 @@ func TestSameID(t *testing.T) {
 
 // What etcd's own endpoints.Manager writes can be read as a service.
 func TestEndpoints(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		m := must(endpoints.NewManager(w.m.Client(), "backends/mail"))
 		for id, meta := range map[string]any{
@@ -285,8 +285,8 @@ func TestEndpoints(t *testing.T) {
 }
 
 // A compaction and lost watches go unnoticed by those who read.
-func TestCopyAfterCompaction(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestCacheAfterCompaction(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
 		b, f := w.process(recipes.Options{})
 		r := must(a.Register(w.ctx, mail("a")))
@@ -312,8 +312,8 @@ func TestCopyAfterCompaction(t *testing.T) {
 }
 
 // A copy that cannot follow says so, also while its process has confirmed a majority.
-func TestCopyThatCannotFollow(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestCacheWithoutWatchIsStale(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		must(c.Register(w.ctx, mail("a")))
 		s := c.Service("mail")

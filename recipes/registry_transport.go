@@ -19,13 +19,13 @@ import (
 )
 
 const (
-	dialTimeout = time.Second     // for a connection to an instance
-	shunned     = 3 * time.Second // how long an unreachable instance is passed over
+	dialTimeout     = time.Second     // for a connection to an instance
+	ejectionTimeout = 3 * time.Second // how long an unreachable instance is passed over
 
 	// Idle connections to keep. If there are more instances than that, picks in turn always
 	// find their connection just closed.
-	mostKept   = 1000
-	mostKeptTo = 100 // to one instance
+	maxIdleConns        = 1000
+	maxIdleConnsPerHost = 100 // to one instance
 )
 
 // TransportOptions for RoundTripper; the zero value is usable.
@@ -61,7 +61,7 @@ func (s *Service) RoundTripper(opts ...TransportOptions) http.RoundTripper {
 	t := &transport{s: s}
 	if len(opts) > 0 {
 		t.policy, t.base = opts[0].Policy, opts[0].Base
-		t.unlisted = opts[0].UnlistedTimeout
+		t.unlistedTimeout = opts[0].UnlistedTimeout
 	}
 	if t.base == nil {
 		d, ok := http.DefaultTransport.(*http.Transport)
@@ -70,17 +70,17 @@ func (s *Service) RoundTripper(opts ...TransportOptions) http.RoundTripper {
 		}
 		d = d.Clone()
 		d.Proxy, d.DialContext = nil, (&net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second}).DialContext
-		d.MaxIdleConns, d.MaxIdleConnsPerHost = mostKept, mostKeptTo
+		d.MaxIdleConns, d.MaxIdleConnsPerHost = maxIdleConns, maxIdleConnsPerHost
 		t.base = d
 	}
 	return t
 }
 
 type transport struct {
-	s        *Service
-	policy   Policy
-	base     http.RoundTripper
-	unlisted time.Duration // TransportOptions.UnlistedTimeout
+	s               *Service
+	policy          Policy
+	base            http.RoundTripper
+	unlistedTimeout time.Duration // TransportOptions.UnlistedTimeout
 }
 
 // CloseIdleConnections is called by http.Client.CloseIdleConnections.
@@ -95,7 +95,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		return t.base.RoundTrip(req)
 	}
 	body := newRetryBody(req.Body)
-	others := instanceSearch{s: t.s, policy: t.policy, tried: map[*usage]struct{}{}}
+	others := instanceSearch{service: t.s, policy: t.policy, tried: map[*usage]struct{}{}}
 	var failed error // error of the last instance
 	for repeated := false; ; {
 		r, err := others.next()
@@ -108,12 +108,12 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 			body.finish(true)
 			return resp, nil
 		}
-		if !sent && !gaveUp(req.Context()) {
-			r.use.shun.Store(int64(t.s.c.engine.Clock.Now()) + int64(shunned))
+		if !sent && !cancelledByCaller(req.Context()) {
+			r.use.ejectedUntil.Store(int64(t.s.c.engine.Clock.Now()) + int64(ejectionTimeout))
 		}
 		next, ok := body, false
 		if req.Context().Err() == nil && (!sent || (!repeated && replayable(req))) {
-			next, ok = body.again(req)
+			next, ok = body.rewind(req)
 		}
 		if !ok {
 			body.finish(true)
@@ -125,9 +125,9 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 }
 
-// gaveUp reports whether the caller cancelled the request before its deadline. That says
+// cancelledByCaller reports whether the caller cancelled the request before its deadline. That says
 // nothing about the instance.
-func gaveUp(ctx context.Context) bool {
+func cancelledByCaller(ctx context.Context) bool {
 	until, timed := ctx.Deadline()
 	return errors.Is(ctx.Err(), context.Canceled) && (!timed || time.Now().Before(until))
 }
@@ -151,12 +151,12 @@ func (t *transport) send(req *http.Request, body *retryBody, r *record) (resp *h
 		out.Body = body
 	}
 	r.use.load.Add(1)
-	resp, err = t.whileListed(out, r)
+	resp, err = t.sendWhileListed(out, r)
 	if err != nil {
 		r.use.load.Add(-1)
 		return nil, conn.Load() != dialing, err
 	}
-	resp.Body = counted(resp.Body, func() { r.use.load.Add(-1) })
+	resp.Body = notifyOnClose(resp.Body, func() { r.use.load.Add(-1) })
 	return resp, true, nil
 }
 
@@ -164,55 +164,55 @@ func (t *transport) send(req *http.Request, body *retryBody, r *record) (resp *h
 // them the ones in the zone. Even if no instance is reachable, it looks at each one only a few times in total. It does
 // not scan all instances for each attempt.
 type instanceSearch struct {
-	s      *Service
-	policy Policy
-	tried  map[*usage]struct{}
+	service *Service
+	policy  Policy
+	tried   map[*usage]struct{}
 
-	now          *session.Shown[shown]
-	round        int // 0 and 1: reachable instances, in the zone and anywhere; 2 and 3: the others
-	from, looked int // this round has looked at so many instances in turn, beginning at from
+	state         *session.State[serviceSnapshot]
+	round         int // 0 and 1: reachable instances, in the zone and anywhere; 2 and 3: the others
+	from, scanned int // this round has looked at so many instances in turn, beginning at from
 }
 
 // next returns the next instance; nil and the reason if none is left.
-func (h *instanceSearch) next() (*record, error) {
-	if now := h.s.copy.Look(); now != h.now {
-		h.now = now
-		h.round = 0
-		h.looked = 0
+func (s *instanceSearch) next() (*record, error) {
+	if state := s.service.cache.Load(); state != s.state {
+		s.state = state
+		s.round = 0
+		s.scanned = 0
 	}
-	at := int64(h.s.c.engine.Clock.Now())
+	at := int64(s.service.c.engine.Clock.Now())
 	ok := func(r *record) bool {
-		_, tried := h.tried[r.use]
-		return !tried && (h.round >= 2 || r.use.shun.Load() < at)
+		_, tried := s.tried[r.use]
+		return !tried && (s.round >= 2 || r.use.ejectedUntil.Load() < at)
 	}
-	for ; h.round < 4; h.round, h.looked = h.round+1, 0 {
-		g := &h.now.Data.serving
-		if h.round%2 == 0 {
-			g = h.now.Data.near(h.s.zone)
+	for ; s.round < 4; s.round, s.scanned = s.round+1, 0 {
+		g := &s.state.Data.serving
+		if s.round%2 == 0 {
+			g = s.state.Data.groupFor(s.service.zone)
 		}
-		if r := h.pick(g, ok); r != nil {
-			h.tried[r.use] = struct{}{}
+		if r := s.pick(g, ok); r != nil {
+			s.tried[r.use] = struct{}{}
 			return r, nil
 		}
 	}
-	return nil, h.s.nobody(h.now)
+	return nil, s.service.pickError(s.state)
 }
 
 // pick returns an instance that ok accepts: by the policy, or, if that finds none soon, the
 // next one in turn. An instance that was refused in turn stays refused for this round.
-func (h *instanceSearch) pick(g *group, ok func(*record) bool) *record {
+func (s *instanceSearch) pick(g *pickGroup, ok func(*record) bool) *record {
 	n := len(g.records)
 	for range min(n, 3) {
-		if r := g.pick(h.policy, &h.s.picks); ok(r) {
+		if r := g.pick(s.policy, &s.service.picks); ok(r) {
 			return r
 		}
 	}
-	if h.looked == 0 && n > 0 {
-		h.from = rand.IntN(n)
+	if s.scanned == 0 && n > 0 {
+		s.from = rand.IntN(n)
 	}
-	for h.looked < n {
-		r := g.records[(h.from+h.looked)%n]
-		h.looked++
+	for s.scanned < n {
+		r := g.records[(s.from+s.scanned)%n]
+		s.scanned++
 		if ok(r) {
 			return r
 		}
@@ -247,82 +247,82 @@ func newRetryBody(body io.ReadCloser) *retryBody {
 	return &retryBody{ReadCloser: body}
 }
 
-func (d *retryBody) Read(b []byte) (int, error) {
-	d.mu.Lock()
-	d.read = true
-	d.mu.Unlock()
-	return d.ReadCloser.Read(b)
+func (b *retryBody) Read(p []byte) (int, error) {
+	b.mu.Lock()
+	b.read = true
+	b.mu.Unlock()
+	return b.ReadCloser.Read(p)
 }
 
-func (d *retryBody) Close() error {
-	d.mu.Lock()
-	d.closed = true
-	keep := !d.read && !d.finished
-	d.mu.Unlock()
+func (b *retryBody) Close() error {
+	b.mu.Lock()
+	b.closed = true
+	keep := !b.read && !b.finished
+	b.mu.Unlock()
 	if keep {
 		return nil
 	}
-	return d.ReadCloser.Close()
+	return b.ReadCloser.Close()
 }
 
-// again returns the body for another attempt, from its beginning. It returns false if that is
+// rewind returns the body for another attempt, from its beginning. It returns false if that is
 // impossible.
-func (d *retryBody) again(req *http.Request) (*retryBody, bool) {
-	if d == nil {
+func (b *retryBody) rewind(req *http.Request) (*retryBody, bool) {
+	if b == nil {
 		return nil, true
 	}
-	d.mu.Lock()
-	read := d.read
-	d.mu.Unlock()
+	b.mu.Lock()
+	read := b.read
+	b.mu.Unlock()
 	if !read {
-		return d, true
+		return b, true
 	}
 	if req.GetBody == nil {
-		return d, false
+		return b, false
 	}
 	body, err := req.GetBody()
 	if err != nil {
-		return d, false
+		return b, false
 	}
 	return newRetryBody(body), true
 }
 
 // finish says that no other attempt follows. It closes the body if nobody else will.
-func (d *retryBody) finish(attempted bool) {
-	if d == nil {
+func (b *retryBody) finish(attempted bool) {
+	if b == nil {
 		return
 	}
-	d.mu.Lock()
-	d.finished = true
-	due := !attempted || (d.closed && !d.read)
-	d.mu.Unlock()
+	b.mu.Lock()
+	b.finished = true
+	due := !attempted || (b.closed && !b.read)
+	b.mu.Unlock()
 	if due {
-		d.ReadCloser.Close()
+		b.ReadCloser.Close()
 	}
 }
 
-// counted returns a response's body that calls done when it is closed.
-func counted(body io.ReadCloser, done func()) io.ReadCloser {
+// notifyOnClose returns a response's body that calls done when it is closed.
+func notifyOnClose(body io.ReadCloser, done func()) io.ReadCloser {
 	if body == nil { // a test's Base may return none; http.Client then makes an empty one
 		done()
 		return nil
 	}
-	c := &countedBody{ReadCloser: body, done: sync.OnceFunc(done)}
+	c := &notifyingBody{ReadCloser: body, done: sync.OnceFunc(done)}
 	if w, ok := body.(io.Writer); ok { // after 101 Switching Protocols the body is writable
 		return struct {
-			*countedBody
+			*notifyingBody
 			io.Writer
 		}{c, w}
 	}
 	return c
 }
 
-type countedBody struct {
+type notifyingBody struct {
 	io.ReadCloser
 	done func()
 }
 
-func (b *countedBody) Close() error {
+func (b *notifyingBody) Close() error {
 	b.done()
 	return b.ReadCloser.Close()
 }

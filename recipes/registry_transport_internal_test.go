@@ -81,7 +81,7 @@ func TestRoundTripperKeepsConnections(t *testing.T) {
 			all = append(all, Instance{ID: fmt.Sprint(i), Addr: server.Listener.Addr().String()})
 		}
 		s := serviceOf("", all...)
-		s.c = &Client{engine: &session.Engine{Clock: session.NewClock(awake)}}
+		s.c = &Client{engine: &session.Engine{Clock: session.NewClock(neverSuspended)}}
 		c := http.Client{Transport: s.RoundTripper()}
 		defer c.CloseIdleConnections()
 		for range 3 {
@@ -110,11 +110,11 @@ func TestRoundTripperKeepsConnections(t *testing.T) {
 // Programs that trace their requests put something else in the place of net/http's
 // default transport.
 func TestRoundTripperBesideTracing(t *testing.T) {
-	was := http.DefaultTransport
-	defer func() { http.DefaultTransport = was }()
+	prev := http.DefaultTransport
+	defer func() { http.DefaultTransport = prev }()
 	http.DefaultTransport = unplugged{map[string]int{}}
 	s := serviceOf("")
-	s.c = &Client{engine: &session.Engine{Clock: session.NewClock(awake)}}
+	s.c = &Client{engine: &session.Engine{Clock: session.NewClock(neverSuspended)}}
 	c := http.Client{Transport: s.RoundTripper()}
 	if _, err := c.Get("http://mail/"); !errors.Is(err, ErrNoInstance) {
 		t.Error(err)
@@ -131,7 +131,7 @@ func (bodiless) RoundTrip(*http.Request) (*http.Response, error) {
 // A response without a body, as a Base of a test gives, is what it is to any http.Client.
 func TestRoundTripperWithoutBody(t *testing.T) {
 	s := serviceOf("", Instance{ID: "a", Addr: "a:1", Weight: 1})
-	s.c = &Client{engine: &session.Engine{Clock: session.NewClock(awake)}}
+	s.c = &Client{engine: &session.Engine{Clock: session.NewClock(neverSuspended)}}
 	c := http.Client{Transport: s.RoundTripper(TransportOptions{Base: bodiless{}})}
 	r, err := c.Get("http://mail/")
 	if err != nil {
@@ -143,5 +143,5 @@ func TestRoundTripperWithoutBody(t *testing.T) {
 	}
 }
 
-// awake is a machine that never sleeps.
-func awake() time.Duration { return 0 }
+// neverSuspended is a machine that never sleeps.
+func neverSuspended() time.Duration { return 0 }

@@ -41,8 +41,8 @@ func (w *web) register(id, addr string) {
 	}
 }
 
-// nobodyAt is an address that refuses connections.
-func nobodyAt(t *testing.T) string {
+// refusingAddr is an address that refuses connections.
+func refusingAddr(t *testing.T) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -91,7 +91,7 @@ func TestRoundTripper(t *testing.T) {
 	w := newWeb(t)
 	w.serve("a", name("a"))
 	w.serve("b", name("b"))
-	w.register("dead", nobodyAt(t))
+	w.register("dead", refusingAddr(t))
 	for pname, p := range map[string]recipes.Policy{"round robin": recipes.RoundRobin, "least loaded": recipes.LeastLoaded} {
 		c := w.client(3, recipes.TransportOptions{Policy: p})
 		got := map[string]int{}
@@ -152,9 +152,9 @@ func TestRoundTripperRepeats(t *testing.T) {
 
 // What net/http demands of a RoundTripper: the body is closed, exactly when no
 // attempt needs it any more; a context ends the call; errors name the service.
-func TestRoundTripperManners(t *testing.T) {
+func TestRoundTripperContract(t *testing.T) {
 	w := newWeb(t)
-	w.register("dead", nobodyAt(t))
+	w.register("dead", refusingAddr(t))
 	c := w.client(1)
 	closed := &closing{Reader: strings.NewReader("x"), closed: make(chan struct{})}
 	if r, err := c.Post("http://web/", "text/plain", closed); err == nil {
@@ -196,7 +196,7 @@ func TestRoundTripperManners(t *testing.T) {
 }
 
 // A caller that gave up while its connection was made says nothing about the instance.
-func TestRoundTripperGivenUp(t *testing.T) {
+func TestRoundTripperCancelled(t *testing.T) {
 	w := newWeb(t)
 	w.serve("a", name("a"))
 	w.serve("b", name("b"))

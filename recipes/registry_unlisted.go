@@ -13,25 +13,25 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// listedEvery is how often a request that waits for its response looks whether its instance is listed.
-const listedEvery = 250 * time.Millisecond
+// listedPollInterval is how often a request that waits for its response looks whether its instance is listed.
+const listedPollInterval = 250 * time.Millisecond
 
-// whileListed sends a request to the instance, and keeps TransportOptions.UnlistedTimeout.
-func (t *transport) whileListed(req *http.Request, to *record) (*http.Response, error) {
-	if t.unlisted <= 0 {
+// sendWhileListed sends a request to the instance, and keeps TransportOptions.UnlistedTimeout.
+func (t *transport) sendWhileListed(req *http.Request, to *record) (*http.Response, error) {
+	if t.unlistedTimeout <= 0 {
 		return t.base.RoundTrip(req)
 	}
 	ctx, cancel := context.WithCancelCause(req.Context())
-	waiting, answered := context.WithCancel(ctx)
+	waiting, stopWaiting := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		if t.awaitUnlisted(waiting, to) {
 			cancel(problem.Refuse(ErrUnlisted, "unlisted", fmt.Sprintf("instance %q of service %q has not responded at %s", to.ID, t.s.name, to.Addr),
-				fmt.Sprintf("it has not been listed there for %v", t.unlisted), "see who is registered: "+session.Service.Command("show", t.s.name)))
+				fmt.Sprintf("it has not been listed there for %v", t.unlistedTimeout), "see who is registered: "+session.Service.Command("show", t.s.name)))
 		}
 	})
 	resp, err := t.base.RoundTrip(req.WithContext(ctx))
-	answered()
+	stopWaiting()
 	watching.Wait()
 	if cause := context.Cause(ctx); errors.Is(cause, ErrUnlisted) {
 		if err == nil && resp.Body != nil { // the header came at the same moment, and the body is cut off
@@ -43,21 +43,21 @@ func (t *transport) whileListed(req *http.Request, to *record) (*http.Response, 
 		cancel(nil)
 		return nil, err
 	}
-	resp.Body = counted(resp.Body, func() { cancel(nil) })
+	resp.Body = notifyOnClose(resp.Body, func() { cancel(nil) })
 	return resp, nil
 }
 
 // awaitUnlisted waits until the instance has been unlisted for the timeout. It returns false if ctx ends first.
 func (t *transport) awaitUnlisted(ctx context.Context, in *record) bool {
 	var since time.Time // zero while it is listed
-	for wait.Sleep(ctx, listedEvery) {
-		all := t.s.copy.Look().Data.records
+	for wait.Sleep(ctx, listedPollInterval) {
+		all := t.s.cache.Load().Data.records
 		switch i, found := findID(all, in.ID); {
 		case found && all[i].Addr == in.Addr:
 			since = time.Time{}
 		case since.IsZero():
 			since = time.Now()
-		case time.Since(since) >= t.unlisted:
+		case time.Since(since) >= t.unlistedTimeout:
 			return true
 		}
 	}

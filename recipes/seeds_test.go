@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// referee checks the promises of a lock over the holders of one test.
-type referee struct {
+// lockChecker checks the promises of a lock over the holders of one test.
+type lockChecker struct {
 	t     *testing.T
 	mu    sync.Mutex
 	held  []*recipes.Held
@@ -25,12 +25,12 @@ type referee struct {
 	gone  map[string]bool // leases revoked from outside: no promise covers that
 }
 
-func (r *referee) tampered(h *recipes.Held) bool {
+func (r *lockChecker) tampered(h *recipes.Held) bool {
 	lease, _, _ := strings.Cut(path.Base(h.Key()), ".")
 	return r.gone[lease]
 }
 
-func (r *referee) enter(h *recipes.Held) {
+func (r *lockChecker) enter(h *recipes.Held) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.turns++
@@ -54,7 +54,7 @@ func TestSeeds(t *testing.T) {
 	turns := 0
 	for seed := range *seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) { turns += storm(w, rand.New(rand.NewPCG(seed, 1))) })
+			inVirtualTime(t, func(t *testing.T, w *world) { turns += storm(w, rand.New(rand.NewPCG(seed, 1))) })
 		})
 	}
 	t.Logf("%d seeds, %d turns", *seeds, turns)
@@ -64,7 +64,7 @@ func TestSeeds(t *testing.T) {
 }
 
 func storm(w *world, rng *rand.Rand) int {
-	ref := &referee{t: w.t, gone: map[string]bool{}}
+	ref := &lockChecker{t: w.t, gone: map[string]bool{}}
 	var wg sync.WaitGroup
 	var fs []*faults
 	over := time.Now().Add(2 * time.Minute)
@@ -78,7 +78,7 @@ func storm(w *world, rng *rand.Rand) int {
 	}
 	for time.Now().Before(over) {
 		time.Sleep(time.Duration(rng.IntN(8000)) * time.Millisecond)
-		disturb(w, fs[rng.IntN(3)], rng, ref)
+		injectFault(w, fs[rng.IntN(3)], rng, ref)
 	}
 	for _, f := range fs {
 		f.heal()
@@ -92,7 +92,7 @@ func storm(w *world, rng *rand.Rand) int {
 }
 
 // work takes turns with the lock, each with a timeout.
-func work(ctx context.Context, c *recipes.Client, ref *referee, r *rand.Rand, over time.Time) {
+func work(ctx context.Context, c *recipes.Client, ref *lockChecker, r *rand.Rand, over time.Time) {
 	for time.Now().Before(over) {
 		tctx, cancel := context.WithTimeout(ctx, time.Duration(r.IntN(30000))*time.Millisecond)
 		take := c.Mutex("x").Lock
@@ -119,7 +119,7 @@ func work(ctx context.Context, c *recipes.Client, ref *referee, r *rand.Rand, ov
 	}
 }
 
-func disturb(w *world, f *faults, rng *rand.Rand, ref *referee) {
+func injectFault(w *world, f *faults, rng *rand.Rand, ref *lockChecker) {
 	switch rng.IntN(9) {
 	case 0:
 		f.set(func(f *faults) { f.cut = true })

@@ -26,10 +26,10 @@ type Semaphore struct {
 // instead. Its methods return ErrName, ErrTTL or ErrWeight for a bad name, TTL or limit.
 func (c *Client) Semaphore(name string, limit int, opts ...LockOptions) *Semaphore {
 	s := &Semaphore{c: c}
-	s.req, s.err = c.request(session.Semaphore, name, opts)
+	s.req, s.err = c.newRequest(session.Semaphore, name, opts)
 	s.req.value.Limit = limit
 	if s.err == nil && limit < 1 {
-		s.err = weightError(fmt.Sprintf("a limit of %d is invalid", limit), "nobody could ever acquire "+s.req.what())
+		s.err = weightError(fmt.Sprintf("a limit of %d is invalid", limit), "nobody could ever acquire "+s.req.describe())
 	}
 	return s
 }
@@ -52,7 +52,7 @@ func (s *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Held, e
 		return nil, s.err
 	}
 	if weight < 1 {
-		return nil, weightError(fmt.Sprintf("a weight of %d is invalid for %s", weight, s.req.what()), "the smallest weight is 1")
+		return nil, weightError(fmt.Sprintf("a weight of %d is invalid for %s", weight, s.req.describe()), "the smallest weight is 1")
 	}
 	r := s.req
 	r.value.Weight, r.try = weight, try
@@ -88,35 +88,35 @@ func (s *Semaphore) SetLimit(ctx context.Context, n int) error {
 	if n < 0 {
 		return weightError(fmt.Sprintf("a limit of %d is invalid", n), "0 closes the semaphore, and a limit cannot be negative")
 	}
-	open := false // whether a put was not answered
-	err := s.c.engine.Ask(ctx, "set the limit of "+s.req.what(), func(ctx context.Context) error {
+	unconfirmed := false // whether a put was not answered
+	err := s.c.engine.Retry(ctx, "set the limit of "+s.req.describe(), func(ctx context.Context) error {
 		key := s.req.kind.LimitKey(s.req.name)
-		order, was, _, err := s.c.engine.ReadWaitQueue(ctx, s.req.kind, s.req.name)
+		order, prev, _, err := s.c.engine.ReadWaitQueue(ctx, s.req.kind, s.req.name)
 		if err != nil {
 			return err
 		}
 		to := session.Limit{N: n}
-		if holders := s.req.kind.Rule(order, was); holders > 0 {
+		if holders := s.req.kind.Rule(order, prev); holders > 0 {
 			to.Held = order[holders-1].Rev
 		}
-		tctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
+		tctx, cancel := context.WithTimeout(ctx, session.RequestTimeout)
 		defer cancel()
 		r, err := s.c.engine.Etcd.Txn(tctx).
-			If(clientv3.Compare(clientv3.ModRevision(key), "=", was.Mod)).
+			If(clientv3.Compare(clientv3.ModRevision(key), "=", prev.Mod)).
 			Then(clientv3.OpPut(key, to.Encode())).Commit()
 		if err == nil && !r.Succeeded {
-			return errLimitMoved
+			return errLimitConflict
 		}
-		open = open || (err != nil && !session.Refused(err))
+		unconfirmed = unconfirmed || (err != nil && !session.IsRejected(err))
 		return err
 	})
-	if err != nil && open {
+	if err != nil && unconfirmed {
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	}
 	return err
 }
 
-var errLimitMoved = errors.New("another client set it at the same time")
+var errLimitConflict = errors.New("another client set it at the same time")
 
 // A SemaphoreInfo shows a semaphore at one moment.
 type SemaphoreInfo struct {
@@ -133,7 +133,7 @@ func (s *Semaphore) Info(ctx context.Context) (SemaphoreInfo, error) {
 	if s.err != nil {
 		return SemaphoreInfo{}, s.err
 	}
-	return lookAt(ctx, s.c, s.req, s.info)
+	return describeWaitQueue(ctx, s.c, s.req, s.info)
 }
 
 // Watch yields the semaphore's state now, and again after each change; see Mutex.Watch.
@@ -176,20 +176,20 @@ func (s *Semaphore) Remove(ctx context.Context) error {
 		return s.err
 	}
 	var used error
-	err := s.c.engine.Ask(ctx, "remove "+s.req.what(), session.Bounded(func(ctx context.Context) error {
-		order, was, rev, err := s.c.engine.ReadWaitQueue(ctx, s.req.kind, s.req.name)
+	err := s.c.engine.Retry(ctx, "remove "+s.req.describe(), session.WithAttemptTimeout(func(ctx context.Context) error {
+		order, prev, rev, err := s.c.engine.ReadWaitQueue(ctx, s.req.kind, s.req.name)
 		if len(order) > 0 {
-			used = problem.Refuse(ErrLocked, "locked", s.req.what()+" is in use, and was not removed", fmt.Sprintf("%d holders and waiters, first %s", len(order), order[0].Who()),
+			used = problem.Refuse(ErrLocked, "locked", s.req.describe()+" is in use, and was not removed", fmt.Sprintf("%d holders and waiters, first %s", len(order), order[0].Describe()),
 				"stop them first: "+s.req.kind.Command("show", s.req.name))
 		}
-		if err != nil || used != nil || was.Mod == 0 {
+		if err != nil || used != nil || prev.Mod == 0 {
 			return err
 		}
 		// The limit decides which claims hold. So it goes only if no claim has come since the read.
 		unchanged := clientv3.Compare(clientv3.ModRevision(s.req.kind.Prefix(s.req.name)), "<", rev+1).WithPrefix()
 		r, err := s.c.engine.Etcd.Txn(ctx).If(unchanged).Then(clientv3.OpDelete(s.req.kind.LimitKey(s.req.name))).Commit()
 		if err == nil && !r.Succeeded {
-			return errLimitMoved
+			return errLimitConflict
 		}
 		return err
 	}))

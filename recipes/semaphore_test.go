@@ -10,20 +10,20 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// wants is an Acquire of that weight.
-func wants(s *recipes.Semaphore, weight int) func(context.Context) (*recipes.Held, error) {
+// acquireWeight is an Acquire of that weight.
+func acquireWeight(s *recipes.Semaphore, weight int) func(context.Context) (*recipes.Held, error) {
 	return func(ctx context.Context) (*recipes.Held, error) { return s.Acquire(ctx, weight) }
 }
 
 func TestSemaphore(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})
 		b, _ := w.process(recipes.Options{Owner: "b"})
 		x, y := a.Semaphore("x", 4), b.Semaphore("x", 4)
 		h1, h2 := must(x.Acquire(w.ctx, 1)), must(y.Acquire(w.ctx, 2))
-		big := later(t, wants(x, 3))
-		small := later(t, wants(y, 1))
-		if has(big) || has(small) {
+		big := startAcquire(t, acquireWeight(x, 3))
+		small := startAcquire(t, acquireWeight(y, 1))
+		if isAcquired(big) || isAcquired(small) {
 			t.Fatal("more than 4 are held, or the small one overtook the big one")
 		}
 		if _, err := y.TryAcquire(w.ctx, 1); !errors.Is(err, recipes.ErrLocked) {
@@ -33,13 +33,13 @@ func TestSemaphore(t *testing.T) {
 		if i.Limit != 4 || i.Used != 3 || len(i.Holders) != 2 || len(i.Waiters) != 2 || i.Waiters[0].Weight != 3 || i.Holders[1].Owner != "b" {
 			t.Errorf("%+v", i)
 		}
-		free(t, h2)
-		if !has(big) || has(small) {
+		releaseAll(t, h2)
+		if !isAcquired(big) || isAcquired(small) {
 			t.Fatal("the big one has room, the small one has none")
 		}
-		free(t, h1)
-		free(t, <-small, <-big)
-		free(t, must(x.TryAcquire(w.ctx, 4)))
+		releaseAll(t, h1)
+		releaseAll(t, <-small, <-big)
+		releaseAll(t, must(x.TryAcquire(w.ctx, 4)))
 		err := x.Do(w.ctx, 3, func(ctx context.Context, h *recipes.Held) error {
 			_, err := y.TryAcquire(ctx, 2)
 			return err
@@ -51,7 +51,7 @@ func TestSemaphore(t *testing.T) {
 }
 
 func TestSemaphoreRefusals(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		for _, tt := range []struct{ limit, weight int }{{0, 1}, {-1, 1}, {3, 0}, {3, -1}, {3, 4}} {
 			s := c.Semaphore("x", tt.limit)
@@ -74,7 +74,7 @@ func TestSemaphoreRefusals(t *testing.T) {
 // The limit that is set counts for all; a lower one takes nothing away, and
 // nobody who comes after it gets more than it allows.
 func TestSetLimit(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})
 		b, _ := w.process(recipes.Options{Owner: "b"})
 		x, y := a.Semaphore("x", 2), b.Semaphore("x", 2)
@@ -85,9 +85,9 @@ func TestSetLimit(t *testing.T) {
 			}
 		}
 		held := []*recipes.Held{must(x.Acquire(w.ctx, 1)), must(y.Acquire(w.ctx, 1))}
-		third := later(t, wants(y, 1))
+		third := startAcquire(t, acquireWeight(y, 1))
 		set(3)
-		if !has(third) {
+		if !isAcquired(third) {
 			t.Fatal("the limit was raised, and nobody got more")
 		}
 		held = append(held, <-third)
@@ -101,35 +101,35 @@ func TestSetLimit(t *testing.T) {
 		if err := <-heavy; !errors.Is(err, recipes.ErrWeight) {
 			t.Errorf("2 can never be had of 1: %v", err)
 		}
-		next := later(t, wants(x, 1))
+		next := startAcquire(t, acquireWeight(x, 1))
 		i := must(y.Info(w.ctx))
 		if i.Limit != 1 || i.Used != 3 || len(i.Waiters) != 1 {
 			t.Errorf("%+v", i)
 		}
 		for _, h := range held {
-			if has(next) || !h.Valid() {
+			if isAcquired(next) || !h.Valid() {
 				t.Fatal("one more than the limit allows, or a holder was ended")
 			}
-			free(t, h)
+			releaseAll(t, h)
 		}
-		if !has(next) {
+		if !isAcquired(next) {
 			t.Fatal("there is room")
 		}
-		free(t, <-next)
+		releaseAll(t, <-next)
 		set(0)
-		closed := later(t, wants(x, 1))
-		if _, err := y.TryAcquire(w.ctx, 1); !errors.Is(err, recipes.ErrLocked) || has(closed) {
+		closed := startAcquire(t, acquireWeight(x, 1))
+		if _, err := y.TryAcquire(w.ctx, 1); !errors.Is(err, recipes.ErrLocked) || isAcquired(closed) {
 			t.Errorf("got something of a closed semaphore: %v", err)
 		}
 		set(1)
-		free(t, <-closed)
+		releaseAll(t, <-closed)
 	})
 }
 
 // A limit whose outcome was not known comes through late: it must not undo what
 // was set since.
 func TestLateLimit(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		s := c.Semaphore("x", 1)
 		late := make(chan struct{})
@@ -152,8 +152,8 @@ func TestLateLimit(t *testing.T) {
 }
 
 // Things of one name and different kinds have nothing to do with each other.
-func TestKindsApart(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestKindsAreIndependent(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		must(c.Mutex("x").Lock(w.ctx))
 		must(c.Semaphore("x", 1).TryAcquire(w.ctx, 1))

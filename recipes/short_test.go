@@ -18,7 +18,7 @@ func TestShortLease(t *testing.T) {
 	for _, o := range []recipes.LockOptions{
 		{TTL: recipes.MinLockTTL}, {TTL: 1234 * time.Millisecond}, {TTL: recipes.MinTTL - time.Millisecond}, {TTL: recipes.MinLockTTL, Delay: time.Second},
 	} {
-		virtually(t, func(t *testing.T, w *world) {
+		inVirtualTime(t, func(t *testing.T, w *world) {
 			for after := time.Duration(0); after < o.TTL/2; after += o.TTL / 23 {
 				c, f := w.process(recipes.Options{})
 				h := must(c.Mutex("a", o).Lock(w.ctx))
@@ -45,24 +45,24 @@ func TestShortLease(t *testing.T) {
 }
 
 func TestWhichLeasesAreMarked(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		const ttl = 3 * time.Second
 		c, _ := w.process(recipes.Options{TTL: ttl})
 		must(c.Mutex("a", recipes.LockOptions{TTL: recipes.MinTTL}).Lock(w.ctx))
 		must(c.Election("b", recipes.ElectionOptions{TTL: 2500 * time.Millisecond}).Campaign(w.ctx, ""))
 		time.Sleep(time.Minute)
-		if marks := under(t, w.m.Client(), leasemark.Root); len(marks) != 0 {
+		if marks := keysUnder(t, w.m.Client(), leasemark.Root); len(marks) != 0 {
 			t.Errorf("leases of 2 s or more have the marks %q", marks)
 		}
 		l := must(c.Election("c", recipes.ElectionOptions{ExactTTL: true}).Campaign(w.ctx, ""))
 		must(c.Register(w.ctx, recipes.Instance{Service: "mail", Addr: "10.0.0.1:25"}))
 		time.Sleep(time.Minute)
-		marks := under(t, w.m.Client(), leasemark.Root)
+		marks := keysUnder(t, w.m.Client(), leasemark.Root)
 		if len(marks) != 1 || !l.Valid() || l.TTL() != ttl {
 			t.Fatalf("an exact TTL of %v has the marks %q: %v", l.TTL(), marks, l.Err())
 		}
 		lease := "/" + strings.TrimPrefix(marks[0], leasemark.Root) + "."
-		if instance := under(t, w.m.Client(), "/quorate/v1/svc/")[0]; !strings.Contains(l.Key(), lease) || strings.Contains(instance, lease) {
+		if instance := keysUnder(t, w.m.Client(), "/quorate/v1/svc/")[0]; !strings.Contains(l.Key(), lease) || strings.Contains(instance, lease) {
 			t.Errorf("the mark is %s, the leader %s, the instance %s", marks[0], l.Key(), instance)
 		}
 	})
@@ -79,11 +79,11 @@ func TestShortTTLIsWarnedOf(t *testing.T) {
 		{2 * time.Second, time.Second, 300 * ms, ""},
 		{500 * ms, 0, 100 * ms, "requests take 100ms, because the disks are slow or the machines are busy; use a TTL of 1s or more"},
 	} {
-		virtually(t, func(t *testing.T, w *world) {
-			told := make(chan string, 100)
+		inVirtualTime(t, func(t *testing.T, w *world) {
+			deadlineRead := make(chan string, 100)
 			c, f := w.process(recipes.Options{ElectionTimeout: tc.election, Notify: func(e recipes.Event) {
 				if e.Type == "ttl_short" {
-					told <- e.Text
+					deadlineRead <- e.Text
 				}
 			}})
 			f.set(func(f *faults) { f.replyDelay = tc.answer })
@@ -92,10 +92,10 @@ func TestShortTTLIsWarnedOf(t *testing.T) {
 			if !h.Valid() {
 				t.Errorf("%+v: %v", tc, h.Err())
 			}
-			if n := len(told); n != min(len(tc.want), 1) {
+			if n := len(deadlineRead); n != min(len(tc.want), 1) {
 				t.Errorf("%+v: %d warnings", tc, n)
 			} else if n > 0 {
-				if got := <-told; !strings.Contains(got, tc.want) {
+				if got := <-deadlineRead; !strings.Contains(got, tc.want) {
 					t.Errorf("%+v: %s", tc, got)
 				}
 			}
@@ -104,8 +104,8 @@ func TestShortTTLIsWarnedOf(t *testing.T) {
 }
 
 // lockexec ends a command when its lease is in doubt, and resigns. That is not the candidate's fault.
-func TestDoubtIsNoFailure(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestSuspectLeaseIsNoFailure(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		began, terms := time.Now(), 0
 		err := w.any.Election("a").Run(w.ctx, "", func(ctx context.Context, l *recipes.Leadership) error {
 			terms++

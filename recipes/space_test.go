@@ -15,7 +15,7 @@ import (
 // A process that has no lease yet, and gets none since the disk is nearly full, is told
 // that, and where it says what to delete: nobody is missing.
 func TestNoSpaceForALease(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { f.full = true })
 		for name, take := range map[string]func(ctx context.Context) error{
@@ -46,7 +46,7 @@ func TestNoSpaceForALease(t *testing.T) {
 
 // A refusal that has crossed a socket is only a status and a text. It still matches its sentinel.
 func TestRefusalSaysWhatIsFull(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		l := must(c.Election("a").Campaign(w.ctx, ""))
 		f.set(func(f *faults) { f.full = true })
@@ -61,7 +61,7 @@ func TestRefusalSaysWhatIsFull(t *testing.T) {
 // Who consumes, stands for election or is registered goes on when there is space again,
 // whether there was none at its beginning or when it had lost its lease.
 func TestSpaceAgain(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 2 * time.Second})
 		other := recipes.NewQueue[int](w.any, "a")
 		r := must(c.Register(w.ctx, recipes.Instance{Service: "a", Addr: "10.0.0.1:80"}))
@@ -114,7 +114,7 @@ func TestSpaceAgain(t *testing.T) {
 // A handler that has done its work need not do it again since there was no space for
 // what goes with the ack.
 func TestAckWaitsForSpace(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		must(q.Enqueue(w.ctx, 0))
@@ -128,7 +128,7 @@ func TestAckWaitsForSpace(t *testing.T) {
 			time.AfterFunc(time.Minute, f.heal)
 			return nil
 		})
-		if n := must(q.Len(w.ctx)); n != 0 || handled != 1 || len(under(t, w.m.Client(), "done")) != 1 {
+		if n := must(q.Len(w.ctx)); n != 0 || handled != 1 || len(keysUnder(t, w.m.Client(), "done")) != 1 {
 			t.Errorf("handled %d times, %d left", handled, n)
 		}
 	})
@@ -136,7 +136,7 @@ func TestAckWaitsForSpace(t *testing.T) {
 
 // While there is no space a consumer does not ask for it all the time.
 func TestConsumerWithoutSpace(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		q := recipes.NewQueue[int](c, "a")
 		go q.Consume(w.ctx, 1, func(context.Context, *recipes.Delivery[int]) error { return nil })

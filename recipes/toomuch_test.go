@@ -15,8 +15,8 @@ import (
 
 // What is more than the server takes is refused at once, by an error that says so,
 // and nothing is repeated for ever.
-func TestTooMuch(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+func TestOversizedRequests(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		large := strings.Repeat("x", 2<<20)
 		var many []clientv3.Op

@@ -38,9 +38,9 @@ type TopicOptions struct {
 }
 
 const (
-	leastTopicKeep = time.Minute
-	mostTopicBound = 100_000
-	mostTopicBytes = 64 << 20
+	minTopicKeep  = time.Minute
+	maxTopicBound = 100_000
+	maxTopicBytes = 64 << 20
 )
 
 // A Topic delivers each message to each subscriber. All subscribers see the same order. Messages
@@ -59,20 +59,20 @@ type topic struct {
 	name   string
 	prefix string // of all its keys
 	limits topiclog.Limits
-	copy   session.Reader[topiclog.Log]
+	cache  session.Reader[topiclog.Log]
 	err    error // what was wrong with the name or the options
 }
 
 const topicRoot = session.Root + "topic/"
 
 // The parts of a topic, below its prefix. Copies follow only what is below log/.
-func (t *topic) logKey(key string) string   { return t.prefix + "log/" + key }
-func (t *topic) markKey(name string) string { return t.prefix + "at/" + url.PathEscape(name) }
-func (t *topic) idKey(id string) string     { return t.prefix + "id/" + url.PathEscape(id) }
+func (t *topic) logKey(key string) string         { return t.prefix + "log/" + key }
+func (t *topic) checkpointKey(name string) string { return t.prefix + "at/" + url.PathEscape(name) }
+func (t *topic) idKey(id string) string           { return t.prefix + "id/" + url.PathEscape(id) }
 
 // lockName names the lock of a subscriber. Its holder has the name.
 func (t *topic) lockName(subscriber string) string {
-	return lockOf("topic", url.PathEscape(t.name)+"/"+url.PathEscape(subscriber))
+	return assignmentLockName("topic", url.PathEscape(t.name)+"/"+url.PathEscape(subscriber))
 }
 
 // NewTopic returns the topic of that name: any 1 to 255 bytes. src is a node or a *Client. A bad
@@ -92,16 +92,16 @@ func firstOption[O any](opts []O) (o O) {
 
 func newTopic(c *Client, name string, o TopicOptions) *topic {
 	t := &topic{c: c, name: name, prefix: topicRoot + url.PathEscape(name) + "/", err: checkName("topic", name)}
-	t.limits = topiclog.Limits{Keep: int64(wholeSeconds(o.Keep) / time.Second), Bound: o.Bound, Bytes: o.Bytes}
-	t.copy.Open = t.openCopy
+	t.limits = topiclog.Limits{Keep: int64(ceilSeconds(o.Keep) / time.Second), Bound: o.Bound, Bytes: o.Bytes}
+	t.cache.Open = t.openCache
 	const why = "every process that uses the topic has its messages in memory"
 	switch {
 	case t.err != nil:
-	case o.Keep != 0 && o.Keep < leastTopicKeep:
+	case o.Keep != 0 && o.Keep < minTopicKeep:
 		t.err = optionError(fmt.Sprintf("topic %q: a retention of %v", name, o.Keep), "a subscriber that starts again would miss some", "use a minute or more, or omit it for 7 days")
-	case o.Bound < 0 || o.Bound > mostTopicBound:
+	case o.Bound < 0 || o.Bound > maxTopicBound:
 		t.err = optionError(fmt.Sprintf("topic %q: a limit of %d messages", name, o.Bound), why, "use 1 to 100000, or omit it for 10000")
-	case o.Bytes < 0 || o.Bytes > mostTopicBytes:
+	case o.Bytes < 0 || o.Bytes > maxTopicBytes:
 		t.err = optionError(fmt.Sprintf("topic %q: a limit of %d bytes", name, o.Bytes), why, "use up to 64 MiB, or omit it for 16 MiB")
 	}
 	return t
@@ -137,11 +137,11 @@ type PublishOptions struct {
 // cluster can take, the error wraps ErrBusy at once.
 func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOptions) (id string, err error) {
 	observe.WarnExtraOptions(opts, t.t.c.Warn)
-	if err := t.t.c.publishing.load.rejectEarly(ctx); err != nil { // first, since a flood gets no further
+	if err := t.t.c.topicState.load.rejectEarly(ctx); err != nil { // first, since a flood gets no further
 		return "", err
 	}
 	o := firstOption(opts)
-	e, err := t.t.entry(ctx, v, o)
+	e, err := t.t.encodeEntry(ctx, v, o)
 	if err != nil {
 		return "", err
 	}
@@ -155,25 +155,25 @@ func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOptions) (id
 func (t *Topic[T]) Op(v T, opts ...PublishOptions) (clientv3.Op, error) {
 	observe.WarnExtraOptions(opts, t.t.c.Warn)
 	o := firstOption(opts)
-	e, err := t.t.entry(context.Background(), v, o)
+	e, err := t.t.encodeEntry(context.Background(), v, o)
 	if err != nil {
 		return clientv3.Op{}, err
 	}
 	if o.ID != "" {
 		return clientv3.Op{}, optionError("an ID for a message in a transaction", "the transaction's own condition decides whether it is published", "leave the ID out")
 	}
-	q := t.t.c.queueing
+	q := t.t.c.queueState
 	value := topiclog.Encode(time.Now(), e)
-	op := clientv3.OpPut(t.t.logKey(q.nextID(ItemOptions{}, q.reached.rev.Load())), value)
+	op := clientv3.OpPut(t.t.logKey(q.nextID(ItemOptions{}, q.recentRev.rev.Load())), value)
 	if o.Guard != nil {
 		op = clientv3.OpTxn([]clientv3.Cmp{o.Guard.Guard()}, []clientv3.Op{op}, nil)
 	}
-	t.t.c.publishing.of(t.t).count(1, len(value), 0) // else a topic that gets no other messages grows for ever
+	t.t.c.topicState.publisherFor(t.t).recordPublished(1, len(value), 0) // else a topic that gets no other messages grows for ever
 	return op, nil
 }
 
-// entry checks a message and encodes it.
-func (t *topic) entry(ctx context.Context, v any, o PublishOptions) (topiclog.Entry, error) {
+// encodeEntry checks a message and encodes it.
+func (t *topic) encodeEntry(ctx context.Context, v any, o PublishOptions) (topiclog.Entry, error) {
 	if t.err != nil {
 		return topiclog.Entry{}, t.err
 	}
@@ -214,8 +214,8 @@ func (t *topic) noTopicError() error {
 	return &problem.Error{Problem: problem.Problem{Code: "no-topic", What: fmt.Sprintf("there is no topic %q", t.name), Why: why, Do: "list the topics: peer topic ls"}, Err: ErrNoTopic}
 }
 
-// checkMeant refuses to read an unused topic whose name looks like a pattern. The reader would wait for ever.
-func (t *topic) checkMeant(o topicOutline) error {
+// checkNotPattern refuses to read an unused topic whose name looks like a pattern. The reader would wait for ever.
+func (t *topic) checkNotPattern(o topicSummary) error {
 	w := values.FindWildcard(t.name)
 	if w == "" || !o.unused() {
 		return nil
@@ -235,7 +235,7 @@ func (t *topic) inUseError(who string) error {
 
 // busyError is the error of a Publish that was refused because too many others wait.
 func (t *topic) busyError(why string) error {
-	return &problem.Error{Problem: problem.Problem{Code: "busy", What: fmt.Sprintf("nothing was published in topic %q", t.name), Why: why, Do: session.TryLater}, Err: ErrBusy}
+	return &problem.Error{Problem: problem.Problem{Code: "busy", What: fmt.Sprintf("nothing was published in topic %q", t.name), Why: why, Do: session.OverloadAdvice}, Err: ErrBusy}
 }
 
 func (t *topic) showCommand() string { return "peer topic show " + problem.Name(t.name) }
@@ -252,8 +252,8 @@ func (t *topic) takenError(subscriber, owner string) error {
 	}, Err: ErrTaken}
 }
 
-// unreadable is the error for data that a newer version has written.
-func (t *topic) unreadable(what, why string) error {
+// formatError is the error for data that a newer version has written.
+func (t *topic) formatError(what, why string) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "topic-format", What: fmt.Sprintf("%s of topic %q cannot be read", what, t.name), Why: why, Do: "use the newest version that runs in the cluster",
 	}}
@@ -263,9 +263,9 @@ func (t *topic) idError(id, why string) error {
 	return optionError(fmt.Sprintf("the message ID %.80q", id), why, "use one that a publish returned, or that a message had")
 }
 
-// notPublished returns the error for a message that is not in the topic, or may not be. began is when
+// publishError returns the error for a message that is not in the topic, or may not be. began is when
 // its call began.
-func (t *topic) notPublished(ctx context.Context, began session.Instant, err error) error {
+func (t *topic) publishError(ctx context.Context, began session.Instant, err error) error {
 	unknown := errors.Is(err, ErrUnknownOutcome)
 	if errors.Is(err, ErrClosed) && !unknown {
 		return session.ClosedError()
@@ -277,17 +277,17 @@ func (t *topic) notPublished(ctx context.Context, began session.Instant, err err
 		p.Do = "check the topic first, or publish with a PublishOptions.ID, which is safe to repeat"
 	case errors.Is(err, ErrLost):
 		p.Why, p.Do = "the lock or leadership of its guard is no longer held", "acquire that again first"
-	case session.TooLarge(err):
+	case session.IsTooLarge(err):
 		p.Do = "store the data elsewhere, and publish its location"
-	case session.NoSpace(err):
-		p.Do, err = session.MakeSpace, errors.Join(space.Cause(err), err)
-	case session.Busy(err) && ctx.Err() == nil:
+	case session.IsNoSpace(err):
+		p.Do, err = session.NoSpaceAdvice, errors.Join(space.Cause(err), err)
+	case session.IsBusy(err) && ctx.Err() == nil:
 		return t.busyError("more writes arrive than the members can apply")
-	case session.Busy(err):
-		p.Do = session.TryLater
+	case session.IsBusy(err):
+		p.Do = session.OverloadAdvice
 		return &problem.Error{Problem: p, Err: err}
 	}
-	err = t.c.explainSilence(ctx, began, &p, err)
+	err = t.c.explainNoResponse(ctx, began, &p, err)
 	return &problem.Error{Problem: p, Err: err}
 }
 
@@ -301,9 +301,9 @@ func (t *topic) fullError(ctx context.Context, largest string) error {
 	if largest != "" {
 		p.Why += "; the largest topics: " + largest
 	}
-	return &problem.Error{Problem: p, Err: errors.Join(ErrFull, endCause(ctx))}
+	return &problem.Error{Problem: p, Err: errors.Join(ErrFull, contextError(ctx))}
 }
 
 func (t *topic) newerError(version int) error {
-	return t.unreadable("a message", fmt.Sprintf("it has format %d, and this program supports %d", version, topiclog.Version))
+	return t.formatError("a message", fmt.Sprintf("it has format %d, and this program supports %d", version, topiclog.Version))
 }

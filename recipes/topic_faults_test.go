@@ -27,7 +27,7 @@ type ledger struct {
 
 func newLedger() *ledger { return &ledger{acked: map[string]string{}, never: map[string]error{}} }
 
-func (l *ledger) note(value, id string, err error) {
+func (l *ledger) record(value, id string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil {
@@ -44,24 +44,24 @@ func (l *ledger) publish(p *nodetest.Process, o recipes.TopicOptions, n int, pac
 			for i := 0; time.Now().Before(until); i++ {
 				value := fmt.Sprint(p.Name(), "/", g, "/", i)
 				id, err := recipes.NewTopic[string](p, "t", o).Publish(p.Context(), value)
-				l.note(value, id, err)
+				l.record(value, id, err)
 				time.Sleep(pace)
 			}
 		})
 	}
 }
 
-// judge checks what subscribers had: each value has one ID and one number, and the ID that its
+// check checks what subscribers had: each value has one ID and one number, and the ID that its
 // publisher got. It returns the values.
-func (l *ledger) judge(t *testing.T, had []*textMessage) map[string]*textMessage {
+func (l *ledger) check(t *testing.T, had []*textMessage) map[string]*textMessage {
 	t.Helper()
 	byValue, byNumber := map[string]*textMessage{}, map[int64]string{}
 	for _, m := range had {
-		if was := byValue[m.Value]; was != nil && (was.ID != m.ID || was.Number != m.Number) {
-			t.Fatalf("%s is message %d (%s) and %d (%s)", m.Value, was.Number, was.ID, m.Number, m.ID)
+		if prev := byValue[m.Value]; prev != nil && (prev.ID != m.ID || prev.Number != m.Number) {
+			t.Fatalf("%s is message %d (%s) and %d (%s)", m.Value, prev.Number, prev.ID, m.Number, m.ID)
 		}
-		if was, ok := byNumber[m.Number]; ok && was != m.Value {
-			t.Fatalf("message %d is %s and %s", m.Number, was, m.Value)
+		if prev, ok := byNumber[m.Number]; ok && prev != m.Value {
+			t.Fatalf("message %d is %s and %s", m.Number, prev, m.Value)
 		}
 		if id := l.acked[m.Value]; id != "" && id != m.ID {
 			t.Fatalf("%s has the ID %s, but its publisher got %s", m.Value, m.ID, id)
@@ -147,14 +147,14 @@ func TestTopicTakeOver(t *testing.T) {
 			return nil
 		})
 		had := settleTopic(t, v, l, ls...)
-		l.noneLost(t, l.judge(t, had))
+		l.noneLost(t, l.check(t, had))
 		called := func(m *textMessage) time.Time { at, _ := calls.Load(m); return at.(time.Time) }
 		last, began := map[int64]*textMessage{}, map[int64]int64{} // by fence
 		for _, m := range had {
-			if was := last[m.Fence()]; was == nil {
+			if prev := last[m.Fence()]; prev == nil {
 				began[m.Fence()] = m.Number
-			} else if m.Number != was.Number+1 || m.ID <= was.ID || m.Missed != 0 {
-				t.Fatalf("%+v came after %+v", m, was)
+			} else if m.Number != prev.Number+1 || m.ID <= prev.ID || m.Missed != 0 {
+				t.Fatalf("%+v came after %+v", m, prev)
 			}
 			last[m.Fence()] = m
 		}
@@ -179,7 +179,7 @@ func TestTopicOnAck(t *testing.T) {
 			}
 			return nil
 		})
-		had, want := l.judge(t, settleTopic(t, v, l, ls...)), 0
+		had, want := l.check(t, settleTopic(t, v, l, ls...)), 0
 		l.noneLost(t, had)
 		for _, m := range had {
 			if m.Number%4 != 0 {
@@ -236,7 +236,7 @@ func TestTopicTwice(t *testing.T) {
 			l.publish(p, recipes.TopicOptions{Bound: 2}, 3, 50*time.Millisecond, until)
 		}
 		l.publish(v.Process("steady"), recipes.TopicOptions{Bound: 2}, 2, 40*time.Millisecond, until)
-		l.judge(t, settleTopic(t, v, l, sub))
+		l.check(t, settleTopic(t, v, l, sub))
 	})
 }
 
@@ -264,7 +264,7 @@ func TestTopicBound(t *testing.T) {
 			}
 		}
 		had := settleTopic(t, v, l, sub)
-		l.judge(t, had)
+		l.check(t, had)
 		var number, missed int64
 		for _, m := range had {
 			number += m.Missed + 1
@@ -331,13 +331,13 @@ func TestTopicMixed(t *testing.T) {
 				for i := 0; time.Now().Before(until); i++ {
 					value := fmt.Sprint(g, "/", i)
 					id, err := publish((g+i)%8, value)
-					l.note(value, id, err)
+					l.record(value, id, err)
 					time.Sleep(time.Duration(300+g%2*5) * time.Millisecond)
 				}
 			})
 		}
 		had := settleTopic(t, v, l, listenTo(v.Process("sub"), "s", nil))
-		l.noneLost(t, l.judge(t, append(had, must(tp.Last(ctx, 10_000))...)))
+		l.noneLost(t, l.check(t, append(had, must(tp.Last(ctx, 10_000))...)))
 		for _, kv := range must(v.Server().Get(ctx, "/quorate/v1/topic/t/log/m", clientv3.WithPrefix())).Kvs {
 			if kv.Version != 1 {
 				t.Fatalf("%s was put %d times", kv.Key, kv.Version)

@@ -90,8 +90,8 @@ func messageOf[T any](m topiclog.Message) (*Message[T], error) {
 	return out, nil
 }
 
-// start checks the options, and returns where they begin.
-func (t *topic) start(o SubscribeOptions) (topiclog.Start, error) {
+// parseStart checks the options, and returns where they begin.
+func (t *topic) parseStart(o SubscribeOptions) (topiclog.Start, error) {
 	start, ok := topiclog.ParseStart(o.After)
 	switch why := topiclog.CheckPattern(o.Only); {
 	case t.err != nil:
@@ -105,17 +105,17 @@ func (t *topic) start(o SubscribeOptions) (topiclog.Start, error) {
 	return start, nil
 }
 
-// ask reads something of the topic, and repeats that until the server answers.
-func (t *topic) ask(ctx context.Context, read func(context.Context) error) error {
+// retryRead reads something of the topic, and repeats that until the server answers.
+func (t *topic) retryRead(ctx context.Context, read func(context.Context) error) error {
 	if t.err != nil {
 		return t.err
 	}
-	return t.c.engine.Ask(ctx, fmt.Sprintf("read topic %q", t.name), read)
+	return t.c.engine.Retry(ctx, fmt.Sprintf("read topic %q", t.name), read)
 }
 
 // get reads a key, which is nil if there is none, and the revision that the store has reached.
 func (t *topic) get(ctx context.Context, key string) (kv *mvccpb.KeyValue, rev int64, err error) {
-	err = t.ask(ctx, session.Bounded(func(ctx context.Context) error {
+	err = t.retryRead(ctx, session.WithAttemptTimeout(func(ctx context.Context) error {
 		r, err := t.c.engine.Etcd.Get(ctx, key)
 		if err != nil {
 			return err
@@ -156,51 +156,51 @@ func (t *Topic[T]) Follow(ctx context.Context, opts ...SubscribeOptions) iter.Se
 		}
 		ctx, cancel := wait.MergeCancel(ctx, t.t.c.engine.Open)
 		defer cancel()
-		choice := topiclog.Choice{Only: o.Only}
+		filter := topiclog.Filter{Only: o.Only}
 		err := t.t.read(ctx, at, func(m topiclog.Message) error {
-			if !choice.Take(&m, time.Now()) {
+			if !filter.Accept(&m, time.Now()) {
 				return nil
 			}
 			if ctx.Err() != nil {
-				return t.t.ended(ctx, "follow")
+				return t.t.interruptedError(ctx, "follow")
 			}
 			if !yield(messageOf[T](m)) {
-				return errEnoughRead
+				return errStopIteration
 			}
 			return nil
 		})
-		if !errors.Is(err, errEnoughRead) {
+		if !errors.Is(err, errStopIteration) {
 			yield(nil, err)
 		}
 	}
 }
 
-var errEnoughRead = errors.New("the reader has stopped")
+var errStopIteration = errors.New("the reader has stopped")
 
 func (t *topic) beginFollow(ctx context.Context, o SubscribeOptions) (topiclog.Cursor, error) {
-	start, err := t.start(o)
+	start, err := t.parseStart(o)
 	if err != nil {
 		return topiclog.Cursor{}, err
 	}
-	now, err := t.outline(ctx)
+	summary, err := t.readSummary(ctx)
 	if err != nil {
 		return topiclog.Cursor{}, err
 	}
 	if o.Since.IsZero() && o.After == "" {
-		start.Rev = now.rev
+		start.Rev = summary.rev
 	}
-	return t.begin(ctx, start, now)
+	return t.seek(ctx, start, summary)
 }
 
-// begin returns a cursor at the start, in a log that is not older than the outline. So messages that were
+// seek returns a cursor at the start, in a log that is not older than the outline. So messages that were
 // dropped before the reader began do not count as missed.
-func (t *topic) begin(ctx context.Context, start topiclog.Start, now topicOutline) (topiclog.Cursor, error) {
-	if err := cmp.Or(t.checkMeant(now), t.checkReached(start.After, now.rev)); err != nil {
+func (t *topic) seek(ctx context.Context, start topiclog.Start, summary topicSummary) (topiclog.Cursor, error) {
+	if err := cmp.Or(t.checkNotPattern(summary), t.checkReached(start.After, summary.rev)); err != nil {
 		return topiclog.Cursor{}, err
 	}
-	log, err := t.logAt(ctx, now)
+	log, err := t.logAt(ctx, summary)
 	start.Now = time.Now()
-	return log.Begin(start), err
+	return log.Seek(start), err
 }
 
 // Last returns the newest n messages that the options choose, in order. It sees all that was published
@@ -208,33 +208,33 @@ func (t *topic) begin(ctx context.Context, start topiclog.Start, now topicOutlin
 func (t *Topic[T]) Last(ctx context.Context, n int, opts ...SubscribeOptions) ([]*Message[T], error) {
 	observe.WarnExtraOptions(opts, t.t.c.Warn)
 	o := firstOption(opts)
-	start, err := t.t.start(o)
+	start, err := t.t.parseStart(o)
 	if err != nil {
 		return nil, err
 	}
-	now, err := t.t.outline(ctx)
+	summary, err := t.t.readSummary(ctx)
 	if err == nil {
-		err = t.t.checkMeant(now)
+		err = t.t.checkNotPattern(summary)
 	}
 	if err != nil {
 		return nil, err
 	}
-	log, err := t.t.lookAt(ctx, now)
+	log, err := t.t.peekLog(ctx, summary)
 	if err != nil {
 		return nil, err
 	}
-	var chosen, some []topiclog.Message
-	choice := topiclog.Choice{Only: o.Only}
+	var chosen, messages []topiclog.Message
+	filter := topiclog.Filter{Only: o.Only}
 	start.Now = time.Now()
-	for at, newer := log.Begin(start), 0; ; {
-		some, newer = at.Next(log, some[:0])
+	for at, newer := log.Seek(start), 0; ; {
+		messages, newer = at.Next(log, messages[:0])
 		if newer != 0 {
 			return nil, t.t.newerError(newer)
-		} else if len(some) == 0 {
+		} else if len(messages) == 0 {
 			break
 		}
-		for _, m := range some {
-			if choice.Take(&m, start.Now) {
+		for _, m := range messages {
+			if filter.Accept(&m, start.Now) {
 				chosen = append(chosen, m)
 				if len(chosen) > n {
 					chosen = chosen[1:]
@@ -249,123 +249,123 @@ func (t *Topic[T]) Last(ctx context.Context, n int, opts ...SubscribeOptions) ([
 	return ms, nil
 }
 
-// A topicCopy is this process's copy of a topic's log. It serves all subscribers of the process. Each
+// A topicCache is this process's copy of a topic's log. It serves all subscribers of the process. Each
 // reads at its own pace, so a slow one holds up nobody and needs no buffer.
-type topicCopy struct {
-	skip int // length of the prefix
-	log  topiclog.Log
+type topicCache struct {
+	prefixLen int // length of the prefix
+	log       topiclog.Log
 }
 
-func (t *topic) openCopy() *session.Copy[topiclog.Log] {
-	return session.OpenView(t.c.engine, t.logKey(""), func(v *session.View) *session.Copy[topiclog.Log] {
-		return session.NewCopy(v, fmt.Sprintf("topic %q", t.name), &topicCopy{skip: len(v.Prefix)})
+func (t *topic) openCache() *session.Cache[topiclog.Log] {
+	return session.OpenView(t.c.engine, t.logKey(""), func(v *session.View) *session.Cache[topiclog.Log] {
+		return session.NewCache(v, fmt.Sprintf("topic %q", t.name), &topicCache{prefixLen: len(v.Prefix)})
 	})
 }
 
-func (c *topicCopy) Replace(kvs []*mvccpb.KeyValue, _ bool) {
-	c.log = topiclog.New(kvs, c.skip, time.Now())
+func (c *topicCache) Replace(kvs []*mvccpb.KeyValue, _ bool) {
+	c.log = topiclog.New(kvs, c.prefixLen, time.Now())
 }
 
-func (c *topicCopy) Change(events []*clientv3.Event) time.Duration {
-	c.log.Apply(events, c.skip, time.Now())
+func (c *topicCache) Apply(events []*clientv3.Event) time.Duration {
+	c.log.Apply(events, c.prefixLen, time.Now())
 	return 0
 }
 
-func (c *topicCopy) Inherit(was topiclog.Log) {
-	c.log = was
-	c.log.Batches = slices.Clip(was.Batches)
+func (c *topicCache) Inherit(prev topiclog.Log) {
+	c.log = prev
+	c.log.Batches = slices.Clip(prev.Batches)
 }
 
-func (c *topicCopy) Show(s *session.Shown[topiclog.Log]) { s.Data = c.log }
+func (c *topicCache) Publish(s *session.State[topiclog.Log]) { s.Data = c.log }
 
 // await waits until the copy follows the cluster and has a state that is recent enough.
-func (t *topic) await(ctx context.Context, recent func(*session.Shown[topiclog.Log]) bool) (*session.Shown[topiclog.Log], error) {
-	for now := range t.copy.Watch(ctx) {
-		if err := lastingError(now.Fresh); err != nil {
+func (t *topic) await(ctx context.Context, recent func(*session.State[topiclog.Log]) bool) (*session.State[topiclog.Log], error) {
+	for state := range t.cache.Watch(ctx) {
+		if err := permanentError(state.Fresh); err != nil {
 			return nil, fmt.Errorf("read topic %q: %w", t.name, err)
 		}
-		if now.Fresh.StaleSince.IsZero() && recent(now) {
-			return now, nil
+		if state.Fresh.StaleSince.IsZero() && recent(state) {
+			return state, nil
 		}
 	}
-	return nil, t.ended(ctx, "read")
+	return nil, t.interruptedError(ctx, "read")
 }
 
-// current waits until the copy follows the cluster and has revision rev, which must be 0 or that of
+// awaitRevision waits until the copy follows the cluster and has revision rev, which must be 0 or that of
 // a change of the log.
-func (t *topic) current(ctx context.Context, rev int64) (*session.Shown[topiclog.Log], error) {
-	return t.await(ctx, func(now *session.Shown[topiclog.Log]) bool { return now.Fresh.Revision >= rev })
+func (t *topic) awaitRevision(ctx context.Context, rev int64) (*session.State[topiclog.Log], error) {
+	return t.await(ctx, func(state *session.State[topiclog.Log]) bool { return state.Fresh.Revision >= rev })
 }
 
-// A topicOutline is what a majority says of a log, without its messages.
-type topicOutline struct {
+// A topicSummary is what a majority says of a log, without its messages.
+type topicSummary struct {
 	bare    topiclog.Log // has no batches
 	batches int
 	rev     int64 // of the store
 }
 
-func (t *topic) outline(ctx context.Context) (o topicOutline, err error) {
-	err = t.ask(ctx, session.Bounded(func(ctx context.Context) error {
+func (t *topic) readSummary(ctx context.Context) (o topicSummary, err error) {
+	err = t.retryRead(ctx, session.WithAttemptTimeout(func(ctx context.Context) error {
 		r, err := t.c.engine.Etcd.Txn(ctx).Then(clientv3.OpGet(t.logKey(topiclog.CutKey)), clientv3.OpGet(t.logKey(topiclog.EpochKey)),
-			clientv3.OpGet(t.logKey(topiclog.BatchKeys), clientv3.WithPrefix(), clientv3.WithCountOnly())).Commit()
+			clientv3.OpGet(t.logKey(topiclog.BatchPrefix), clientv3.WithPrefix(), clientv3.WithCountOnly())).Commit()
 		if err != nil {
 			return err
 		}
-		o.bare = topiclog.New(append(session.Ranged(r, 0), session.Ranged(r, 1)...), len(t.logKey("")), time.Now())
+		o.bare = topiclog.New(append(session.RangeKVs(r, 0), session.RangeKVs(r, 1)...), len(t.logKey("")), time.Now())
 		o.batches, o.rev = int(r.Responses[2].GetResponseRange().GetCount()), r.Header.GetRevision()
 		return nil
 	}))
 	return o, err
 }
 
-func (o topicOutline) unused() bool { return o.batches == 0 && o.bare.CutRev == 0 && o.bare.Epoch == 0 }
+func (s topicSummary) unused() bool { return s.batches == 0 && s.bare.CutRev == 0 && s.bare.Epoch == 0 }
 
 // reachedBy reports whether a copy has all that the log had. Batches are only added until the cut or the epoch changes.
 // So a copy with the same two keys and as many batches is the same log.
-func (o topicOutline) reachedBy(now *session.Shown[topiclog.Log]) bool {
-	l := now.Data
-	return now.Fresh.Revision >= o.rev || (l.CutRev == o.bare.CutRev && l.Epoch == o.bare.Epoch && len(l.Batches) == o.batches)
+func (s topicSummary) reachedBy(state *session.State[topiclog.Log]) bool {
+	l := state.Data
+	return state.Fresh.Revision >= s.rev || (l.CutRev == s.bare.CutRev && l.Epoch == s.bare.Epoch && len(l.Batches) == s.batches)
 }
 
 // logAt returns the log as the outline saw it, or a later one. It is the copy that all readers of this
 // process share, so many readers cost no more memory than one.
-func (t *topic) logAt(ctx context.Context, o topicOutline) (topiclog.Log, error) {
+func (t *topic) logAt(ctx context.Context, o topicSummary) (topiclog.Log, error) {
 	ctx, cancel := wait.MergeCancel(ctx, t.c.engine.Open)
 	defer cancel()
-	now, err := t.await(ctx, o.reachedBy)
+	state, err := t.await(ctx, o.reachedBy)
 	if err != nil {
 		return topiclog.Log{}, err
 	}
-	return now.Data, nil
+	return state.Data, nil
 }
 
-// lookAt is logAt for a reader that looks once. It opens no copy for a topic without messages, since each
+// peekLog is logAt for a reader that looks once. It opens no copy for a topic without messages, since each
 // copy stays for a minute, and names cost nothing.
-func (t *topic) lookAt(ctx context.Context, o topicOutline) (topiclog.Log, error) {
+func (t *topic) peekLog(ctx context.Context, o topicSummary) (topiclog.Log, error) {
 	if o.batches == 0 {
 		return o.bare, nil
 	}
 	return t.logAt(ctx, o)
 }
 
-// lastingError returns why a copy will not follow the cluster again, or nil.
-func lastingError(f session.Freshness) error {
-	if errors.Is(f.Err, ErrClosed) || (f.Err != nil && session.Denied(f.Err)) {
+// permanentError returns why a copy will not follow the cluster again, or nil.
+func permanentError(f session.Freshness) error {
+	if errors.Is(f.Err, ErrClosed) || (f.Err != nil && session.IsDenied(f.Err)) {
 		return f.Err
 	}
 	return nil
 }
 
-// ended returns the error of a call that has ended with ctx or with the client.
-func (t *topic) ended(ctx context.Context, verb string) error {
+// interruptedError returns the error of a call that has ended with ctx or with the client.
+func (t *topic) interruptedError(ctx context.Context, verb string) error {
 	if t.c.engine.Open.Err() != nil {
 		return session.ClosedError()
 	}
-	return fmt.Errorf("%s topic %q: %w", verb, t.name, endCause(ctx))
+	return fmt.Errorf("%s topic %q: %w", verb, t.name, contextError(ctx))
 }
 
-// endCause returns ctx's error, together with its cause if that is another.
-func endCause(ctx context.Context) error {
+// contextError returns ctx's error, together with its cause if that is another.
+func contextError(ctx context.Context) error {
 	err, cause := ctx.Err(), context.Cause(ctx)
 	if errors.Is(cause, err) {
 		return cause
@@ -376,35 +376,35 @@ func endCause(ctx context.Context) error {
 // read calls the function each for every message after the cursor, until it returns an error or ctx
 // ends. An outdated copy is the beginning of the log, so it is safe to read on in it.
 func (t *topic) read(ctx context.Context, at topiclog.Cursor, each func(topiclog.Message) error) error {
-	defer t.copy.Use(t.copy.Open()).View.Leave()
-	var some []topiclog.Message
+	defer t.cache.Attach(t.cache.Open()).View.Release()
+	var messages []topiclog.Message
 	var seen int64 // the newest revision of the copy
 	// Only next sees a whole log. So a stuck reader holds on to one batch, and not to all that is dropped meanwhile.
-	next := func(now *session.Shown[topiclog.Log]) error {
-		if now.Fresh.Revision < seen { // the cluster was set up anew: all its messages are new
-			at = now.Data.Begin(topiclog.Start{})
+	next := func(state *session.State[topiclog.Log]) error {
+		if state.Fresh.Revision < seen { // the cluster was set up anew: all its messages are new
+			at = state.Data.Seek(topiclog.Start{})
 		}
-		seen = now.Fresh.Revision
+		seen = state.Fresh.Revision
 		var newer int
-		clear(some)
-		some, newer = at.Next(now.Data, some[:0])
+		clear(messages)
+		messages, newer = at.Next(state.Data, messages[:0])
 		if newer != 0 {
 			return t.newerError(newer)
 		}
-		if err := lastingError(now.Fresh); err != nil {
+		if err := permanentError(state.Fresh); err != nil {
 			return fmt.Errorf("read topic %q: %w", t.name, err)
 		}
 		return nil
 	}
 	for ctx.Err() == nil {
 		var err error
-		for now := range t.copy.Watch(ctx) {
-			if err = next(now); err != nil || len(some) > 0 {
+		for state := range t.cache.Watch(ctx) {
+			if err = next(state); err != nil || len(messages) > 0 {
 				break
 			}
 		}
-		for ; err == nil && len(some) > 0 && ctx.Err() == nil; err = next(t.copy.Look()) {
-			for _, m := range some {
+		for ; err == nil && len(messages) > 0 && ctx.Err() == nil; err = next(t.cache.Load()) {
+			for _, m := range messages {
 				if err := each(m); err != nil {
 					return err
 				}
@@ -414,5 +414,5 @@ func (t *topic) read(ctx context.Context, at topiclog.Cursor, each func(topiclog
 			return err
 		}
 	}
-	return t.ended(ctx, "follow")
+	return t.interruptedError(ctx, "follow")
 }

@@ -56,16 +56,16 @@ type TopicSubscriber struct {
 // Info returns the topic's state, with all that was published before the call.
 func (t *Topic[T]) Info(ctx context.Context) (TopicInfo, error) {
 	return t.t.info(ctx, func(ctx context.Context) (topiclog.Log, error) {
-		now, err := t.t.outline(ctx)
+		summary, err := t.t.readSummary(ctx)
 		if err != nil {
 			return topiclog.Log{}, err
 		}
-		return t.t.lookAt(ctx, now)
+		return t.t.peekLog(ctx, summary)
 	})
 }
 
 func (t *topic) info(ctx context.Context, read func(context.Context) (topiclog.Log, error)) (TopicInfo, error) {
-	marks, locks, err := t.subscribers(ctx) // first, so that no position is ahead of the log
+	checkpoints, locks, err := t.subscribers(ctx) // first, so that no position is ahead of the log
 	if err != nil {
 		return TopicInfo{}, err
 	}
@@ -73,14 +73,14 @@ func (t *topic) info(ctx context.Context, read func(context.Context) (topiclog.L
 	if err != nil {
 		return TopicInfo{}, err
 	}
-	return t.infoOf(log, marks, locks), nil
+	return t.infoOf(log, checkpoints, locks), nil
 }
 
 // readLog returns the log as the server has it. A list of all topics uses it, since it must not keep a copy
 // of each. A client reads one log at a time, so many lists cost no more memory than one.
 func (t *topic) readLog(ctx context.Context) (log topiclog.Log, err error) {
-	err = t.ask(ctx, func(ctx context.Context) error {
-		mutex := t.c.publishing.listMutex()
+	err = t.retryRead(ctx, func(ctx context.Context) error {
+		mutex := t.c.topicState.listMutex()
 		select {
 		case mutex <- struct{}{}:
 			defer func() { <-mutex }()
@@ -98,21 +98,21 @@ func (t *topic) readLog(ctx context.Context) (log topiclog.Log, err error) {
 // 190 bytes.
 func (t *topic) lockPrefix() string {
 	name := "topic/" + url.PathEscape(t.name) + "/"
-	return session.Lock.All() + url.PathEscape(name[:min(len(name), 190)])
+	return session.Lock.RootPrefix() + url.PathEscape(name[:min(len(name), 190)])
 }
 
 // subscribers reads the subscribers' positions and the claims on their locks.
-func (t *topic) subscribers(ctx context.Context) (marks, locks []*mvccpb.KeyValue, err error) {
-	err = t.ask(ctx, func(ctx context.Context) (err error) {
-		if marks, _, err = t.c.engine.Snapshot(ctx, t.markKey("")); err == nil && len(marks) > 0 {
+func (t *topic) subscribers(ctx context.Context) (checkpoints, locks []*mvccpb.KeyValue, err error) {
+	err = t.retryRead(ctx, func(ctx context.Context) (err error) {
+		if checkpoints, _, err = t.c.engine.Snapshot(ctx, t.checkpointKey("")); err == nil && len(checkpoints) > 0 {
 			locks, _, err = t.c.engine.Snapshot(ctx, t.lockPrefix())
 		}
 		return err
 	})
-	return marks, locks, err
+	return checkpoints, locks, err
 }
 
-func (t *topic) infoOf(log topiclog.Log, marks, locks []*mvccpb.KeyValue) TopicInfo {
+func (t *topic) infoOf(log topiclog.Log, checkpoints, locks []*mvccpb.KeyValue) TopicInfo {
 	l := log.Cut.Limits.Or(topiclog.Defaults())
 	i := TopicInfo{
 		Name: t.name, Path: t.prefix, Messages: log.Messages(), Bytes: log.Bytes(), Published: log.Newest(),
@@ -122,16 +122,16 @@ func (t *topic) infoOf(log topiclog.Log, marks, locks []*mvccpb.KeyValue) TopicI
 		i.Oldest, i.Newest = time.UnixMilli(log.Batches[0].At), time.UnixMilli(log.Batches[n-1].At)
 	}
 	claims := map[string][]session.Entry{}
-	for name, own := range waitQueues(session.Lock.All(), locks) {
+	for name, own := range groupByName(session.Lock.RootPrefix(), locks) {
 		claims[name], _ = session.Parse("", own)
 	}
-	for _, kv := range marks {
-		name, ok := session.NameOf(string(kv.Key[len(t.markKey("")):]))
+	for _, kv := range checkpoints {
+		name, ok := session.UnescapeName(string(kv.Key[len(t.checkpointKey("")):]))
 		if !ok {
 			continue
 		}
-		m, _ := topiclog.DecodeMark(kv.Value) // one that cannot be read has done nothing, as far as we know
-		s := TopicSubscriber{Name: name, At: m.Position.ID(), Behind: log.Behind(m.Position), Missed: m.Missed + max(log.Cut.Count-m.Number, 0), Rejected: m.Rejected}
+		m, _ := topiclog.DecodeCheckpoint(kv.Value) // one that cannot be read has done nothing, as far as we know
+		s := TopicSubscriber{Name: name, At: m.Position.ID(), Behind: log.CountAfter(m.Position), Missed: m.Missed + max(log.Cut.Count-m.Number, 0), Rejected: m.Rejected}
 		if order := claims[t.lockName(name)]; len(order) > 0 {
 			s.Owner = order[0].Value.Owner
 			s.Node = order[0].Value.Node
@@ -146,7 +146,7 @@ func (t *topic) infoOf(log topiclog.Log, marks, locks []*mvccpb.KeyValue) TopicI
 // keysUnder returns this process's copy of the keys under a prefix, however that ends.
 func (t *topic) keysUnder(prefix string) *Keys {
 	k := t.c.Keys(prefix)
-	k.copy.Err = nil
+	k.cache.Err = nil
 	return k
 }
 
@@ -164,39 +164,39 @@ func (t *topic) watch(ctx context.Context) iter.Seq2[TopicInfo, error] {
 		defer watching.Wait()
 		open, cancel := wait.MergeCancel(ctx, t.c.engine.Open)
 		defer cancel()
-		moved := make(chan struct{}, 1)
-		watching.Go(func() { pokeOnChange(open, &t.copy, moved) })
-		watching.Go(func() { pokeOnChange(open, &t.keysUnder(t.markKey("")).copy, moved) })
-		watching.Go(func() { pokeOnChange(open, &t.keysUnder(t.lockPrefix()).copy, moved) })
-		var was TopicInfo
+		changed := make(chan struct{}, 1)
+		watching.Go(func() { signalOnChange(open, &t.cache, changed) })
+		watching.Go(func() { signalOnChange(open, &t.keysUnder(t.checkpointKey("")).cache, changed) })
+		watching.Go(func() { signalOnChange(open, &t.keysUnder(t.lockPrefix()).cache, changed) })
+		var prev TopicInfo
 		for open.Err() == nil {
-			now, err := t.current(open, 0)
-			var marks, locks []*mvccpb.KeyValue
+			now, err := t.awaitRevision(open, 0)
+			var checkpoints, locks []*mvccpb.KeyValue
 			if err == nil {
-				marks, locks, err = t.subscribers(open)
+				checkpoints, locks, err = t.subscribers(open)
 			}
 			if err != nil {
 				yield(TopicInfo{}, err)
 				return
 			}
-			if i := t.infoOf(now.Data, marks, locks); !reflect.DeepEqual(i, was) {
-				was = i
-				was.Subscribers = slices.Clone(i.Subscribers)
+			if i := t.infoOf(now.Data, checkpoints, locks); !reflect.DeepEqual(i, prev) {
+				prev = i
+				prev.Subscribers = slices.Clone(i.Subscribers)
 				if !yield(i, nil) {
 					return
 				}
 			}
-			wait.Sleep(open, watchPause)
+			wait.Sleep(open, minWatchInterval)
 			select {
-			case <-moved:
+			case <-changed:
 			case <-open.Done():
 			}
 		}
-		yield(TopicInfo{}, t.ended(ctx, "watch"))
+		yield(TopicInfo{}, t.interruptedError(ctx, "watch"))
 	}
 }
 
-func pokeOnChange[T any](ctx context.Context, r *session.Reader[T], c chan<- struct{}) {
+func signalOnChange[T any](ctx context.Context, r *session.Reader[T], c chan<- struct{}) {
 	for range r.Watch(ctx) {
 		wait.Signal(c)
 	}
@@ -221,15 +221,15 @@ func (c *Client) Topics(ctx context.Context) ([]TopicInfo, error) {
 }
 
 // eachTopic calls each for every topic that has keys, until it returns an error.
-func (c *Client) eachTopic(ctx context.Context, each func(*topic) error, how ...clientv3.OpOption) error {
-	how = append(how, clientv3.WithKeysOnly())
+func (c *Client) eachTopic(ctx context.Context, each func(*topic) error, opts ...clientv3.OpOption) error {
+	opts = append(opts, clientv3.WithKeysOnly())
 	for from, end := topicRoot, clientv3.GetPrefixRangeEnd(topicRoot); ; {
 		var kvs []*mvccpb.KeyValue
-		err := c.engine.Ask(ctx, "list the topics", func(ctx context.Context) error {
+		err := c.engine.Retry(ctx, "list the topics", func(ctx context.Context) error {
 			return c.engine.Stream(ctx, from, end, func(part []*mvccpb.KeyValue) bool {
 				kvs = part
 				return false
-			}, how...)
+			}, opts...)
 		})
 		if err != nil || len(kvs) == 0 {
 			return err
@@ -238,7 +238,7 @@ func (c *Client) eachTopic(ctx context.Context, each func(*topic) error, how ...
 		if from = topicRoot + escaped + "0"; !below { // right after all that begins with "<escaped>/"
 			from = string(kvs[0].Key) + "\x00"
 		}
-		name, ok := session.NameOf(escaped)
+		name, ok := session.UnescapeName(escaped)
 		if !ok || !below {
 			continue // not one of our keys
 		}
@@ -262,66 +262,66 @@ func (t *topic) handled(ctx context.Context, id string) error {
 	if t.err == nil && (!ok || id == "") {
 		return t.idError(id, "no message has an ID of that form")
 	}
-	var late []string
+	var lagging []string
 	check := func() error { // asks the server, since a copy may lack a new subscriber
-		var marks []*mvccpb.KeyValue
+		var checkpoints []*mvccpb.KeyValue
 		var rev int64
-		err := t.ask(ctx, func(ctx context.Context) (err error) {
-			marks, rev, err = t.c.engine.Snapshot(ctx, t.markKey(""))
+		err := t.retryRead(ctx, func(ctx context.Context) (err error) {
+			checkpoints, rev, err = t.c.engine.Snapshot(ctx, t.checkpointKey(""))
 			return err
 		})
 		switch {
 		case err != nil:
 			return err
-		case len(marks) == 0:
+		case len(checkpoints) == 0:
 			return t.noSubscriberError(fmt.Sprintf("topic %q has no named subscriber", t.name))
 		}
-		late = late[:0]
-		for _, kv := range marks {
-			late = t.appendLate(late, string(kv.Key), kv.Value, p)
+		lagging = lagging[:0]
+		for _, kv := range checkpoints {
+			lagging = t.appendLagging(lagging, string(kv.Key), kv.Value, p)
 		}
 		return t.checkReached(p, rev)
 	}
-	if err := check(); err != nil || len(late) == 0 {
+	if err := check(); err != nil || len(lagging) == 0 {
 		return err
 	}
 	open, cancel := wait.MergeCancel(ctx, t.c.engine.Open)
 	defer cancel()
-	marks := t.keysUnder(t.markKey(""))
-	for now := range marks.copy.Watch(open) {
+	checkpoints := t.keysUnder(t.checkpointKey(""))
+	for now := range checkpoints.cache.Watch(open) {
 		if !now.Fresh.StaleSince.IsZero() {
 			continue
 		}
 		var still []string
-		for key, value := range marks.All() {
-			still = t.appendLate(still, key, value, p)
+		for key, value := range checkpoints.All() {
+			still = t.appendLagging(still, key, value, p)
 		}
 		if len(still) > 0 {
-			late = still
-		} else if err := check(); err != nil || len(late) == 0 {
+			lagging = still
+		} else if err := check(); err != nil || len(lagging) == 0 {
 			return err
 		}
 	}
 	if t.c.engine.Open.Err() != nil {
 		return session.ClosedError()
 	}
-	names := strings.Join(late[:min(len(late), 10)], ", ")
-	if len(late) > 10 {
-		names += fmt.Sprintf(" and %d more", len(late)-10)
+	names := strings.Join(lagging[:min(len(lagging), 10)], ", ")
+	if len(lagging) > 10 {
+		names += fmt.Sprintf(" and %d more", len(lagging)-10)
 	}
 	return &problem.Error{Problem: problem.Problem{
 		Code: "not-handled", What: fmt.Sprintf("message %s of topic %q was not handled by all subscribers in time (%v)", id, t.name, ctx.Err()),
 		Why: "not done: " + names, Do: "wait longer, or check that they run: " + t.showCommand(),
-	}, Err: endCause(ctx)}
+	}, Err: contextError(ctx)}
 }
 
-// appendLate appends the subscriber of that key, quoted, unless it has passed p.
-func (t *topic) appendLate(late []string, key string, value []byte, p topiclog.Position) []string {
-	name, ok := session.NameOf(key[len(t.markKey("")):])
-	if m, _ := topiclog.DecodeMark(value); ok && m.Position.Compare(p) < 0 {
-		return append(late, fmt.Sprintf("%q", name))
+// appendLagging appends the subscriber of that key, quoted, unless it has passed p.
+func (t *topic) appendLagging(lagging []string, key string, value []byte, p topiclog.Position) []string {
+	name, ok := session.UnescapeName(key[len(t.checkpointKey("")):])
+	if m, _ := topiclog.DecodeCheckpoint(value); ok && m.Position.Compare(p) < 0 {
+		return append(lagging, fmt.Sprintf("%q", name))
 	}
-	return late
+	return lagging
 }
 
 // Forget deletes a subscriber's position, as only Remove does too. Handled no longer waits for the
@@ -335,7 +335,7 @@ func (t *topic) forget(ctx context.Context, subscriber string) error {
 	if err := errors.Join(t.err, checkName("subscriber", subscriber)); err != nil {
 		return err
 	}
-	key, lock := t.markKey(subscriber), session.Lock.Prefix(t.lockName(subscriber))
+	key, lock := t.checkpointKey(subscriber), session.Lock.Prefix(t.lockName(subscriber))
 	for known := false; ; known = true {
 		kv, _, err := t.get(ctx, key)
 		switch {
@@ -348,17 +348,17 @@ func (t *topic) forget(ctx context.Context, subscriber string) error {
 		// With the revision, a request that arrives late cannot delete the position of a later
 		// process.
 		ifs := []clientv3.Cmp{session.Absent(lock).WithPrefix(), clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision)}
-		err = t.c.engine.Ask(ctx, fmt.Sprintf("forget subscriber %q of topic %q", subscriber, t.name), session.Bounded(func(ctx context.Context) (err error) {
+		err = t.c.engine.Retry(ctx, fmt.Sprintf("forget subscriber %q of topic %q", subscriber, t.name), session.WithAttemptTimeout(func(ctx context.Context) (err error) {
 			r, err = t.c.engine.Etcd.Txn(ctx).If(ifs...).Then(clientv3.OpDelete(key)).Else(clientv3.OpGet(lock, clientv3.WithPrefix())).Commit()
 			return err
 		}))
 		if err != nil || r.Succeeded {
 			return err
 		}
-		if claims := session.Ranged(r, 0); len(claims) > 0 {
+		if claims := session.RangeKVs(r, 0); len(claims) > 0 {
 			owner := "a process"
 			if order, _ := session.Parse("", claims); len(order) > 0 {
-				owner = order[0].Who()
+				owner = order[0].Describe()
 			}
 			return t.takenError(subscriber, owner)
 		}

@@ -14,15 +14,15 @@ func TestTopicGolden(t *testing.T) {
 	const key = "m0000000000a3f2-9c01b5e2d477-0000000007"
 	tp, long := newTopic(nil, "a/b", TopicOptions{}), newTopic(nil, strings.Repeat("ä", 100), TopicOptions{})
 	place := topiclog.Position{Rev: 0xa3f4, Key: key, Line: 17}
-	mark := topiclog.Mark{Position: place, Number: 812, Missed: 5, Untold: 2, Rejected: 1}
+	mark := topiclog.Checkpoint{Position: place, Number: 812, Missed: 5, Unreported: 2, Rejected: 1}
 	golden(t, "topic.txt", strings.Join([]string{
-		tp.logKey(key), tp.logKey(topiclog.CutKey), tp.logKey(topiclog.EpochKey), tp.markKey("push/7"), tp.idKey("order/4711"),
+		tp.logKey(key), tp.logKey(topiclog.CutKey), tp.logKey(topiclog.EpochKey), tp.checkpointKey("push/7"), tp.idKey("order/4711"),
 		session.Lock.Prefix(tp.lockName("push/7")), session.Lock.Prefix(long.lockName("push/7")), place.ID(),
 		topiclog.Encode(time.UnixMilli(1766465696123), topiclog.Entry{Path: "web/box 1/ä", Value: []byte(`{"disk":"full"}`)}, topiclog.Entry{Value: []byte("7")}),
 		topiclog.Cut{Count: 640, Rev: 4711, Limits: topiclog.Limits{Keep: 3600, Bound: 200, Bytes: 1 << 20}}.Encode(),
-		topiclog.Mark{}.Encode(), mark.Encode(), "",
+		topiclog.Checkpoint{}.Encode(), mark.Encode(), "",
 	}, "\n"))
-	if got, err := topiclog.DecodeMark([]byte(mark.Encode())); err != nil || got != mark {
+	if got, err := topiclog.DecodeCheckpoint([]byte(mark.Encode())); err != nil || got != mark {
 		t.Errorf("read back: %+v, %v", got, err)
 	}
 	if !strings.HasPrefix(session.Lock.Prefix(long.lockName("push/7")), long.lockPrefix()) {
@@ -31,10 +31,10 @@ func TestTopicGolden(t *testing.T) {
 }
 
 // A batch that may have arrived demands the epoch of its first try, whatever other batches have learned.
-func TestTopicKeepsTurn(t *testing.T) {
+func TestTopicRetryKeepsEpoch(t *testing.T) {
 	c := &Client{engine: &session.Engine{Context: t.Context()}}
-	c.queueing = newQueueing(c)
-	p := c.publishing.of(newTopic(c, "t", TopicOptions{}))
+	c.queueState = newQueueState(c)
+	p := c.topicState.publisherFor(newTopic(c, "t", TopicOptions{}))
 	b := p.newBatch()
 	b.messages = []*outgoing{{}}
 	p.epoch.Store(5)

@@ -19,13 +19,13 @@ import (
 )
 
 const (
-	mostBatchMessages = 1000     // so that a line's number has three digits
-	mostBatchBytes    = 64 << 10 // a larger message is alone
-	mostPublishers    = 1000     // topics of which a client remembers what it has published
+	maxBatchMessages = 1000     // so that a line's number has three digits
+	maxBatchBytes    = 64 << 10 // a larger message is alone
+	maxPublishers    = 1000     // topics of which a client remembers what it has published
 )
 
-// publishing is what all topics of a client share.
-type publishing struct {
+// topicState is what all topics of a client share.
+type topicState struct {
 	space topicSpace
 	load  publishLoad
 
@@ -34,13 +34,13 @@ type publishing struct {
 	listing chan struct{} // see readLog
 }
 
-func (ps *publishing) listMutex() chan struct{} {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	if ps.listing == nil {
-		ps.listing = make(chan struct{}, 1)
+func (ts *topicState) listMutex() chan struct{} {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if ts.listing == nil {
+		ts.listing = make(chan struct{}, 1)
 	}
-	return ps.listing
+	return ts.listing
 }
 
 // A publisher is one client's state for a topic, shared by all its handles. It puts the messages
@@ -49,30 +49,30 @@ type publisher struct {
 	t     *topic
 	epoch atomic.Int64 // the topic's epoch, as the last refusal reported it; 0 if it is not known
 
-	opener atomic.Pointer[topicBatch] // see learnEpoch
+	opener atomic.Pointer[topicBatch] // see readEpochOp
 
-	mu       sync.Mutex
-	open     *topicBatch // takes more messages, and is not sent yet; or nil
-	underWay int         // batches that several messages may share
-	enough   int         // while callers are waited for: how many; else 0
-	moment   *time.Timer // ends that wait
-	trimming
+	mu           sync.Mutex
+	open         *topicBatch // takes more messages, and is not sent yet; or nil
+	inFlight     int         // batches that several messages may share
+	gatherTarget int         // while callers are waited for: how many; else 0
+	gatherTimer  *time.Timer // ends that wait
+	trimState
 }
 
-// of returns the publisher of a handle's topic, and tells it the handle's limits.
-func (ps *publishing) of(t *topic) *publisher {
-	ps.mu.Lock()
-	p := ps.topics[t.name]
+// publisherFor returns the publisher of a handle's topic, and tells it the handle's limits.
+func (ts *topicState) publisherFor(t *topic) *publisher {
+	ts.mu.Lock()
+	p := ts.topics[t.name]
 	if p == nil {
-		if ps.topics == nil || len(ps.topics) >= mostPublishers {
-			ps.topics = map[string]*publisher{} // the old ones finish their work, as other processes would
+		if ts.topics == nil || len(ts.topics) >= maxPublishers {
+			ts.topics = map[string]*publisher{} // the old ones finish their work, as other processes would
 		}
-		p = &publisher{t: newTopic(t.c, t.name, TopicOptions{}), trimming: trimming{limits: topiclog.Defaults()}}
-		ps.topics[t.name] = p
+		p = &publisher{t: newTopic(t.c, t.name, TopicOptions{}), trimState: trimState{limits: topiclog.Defaults()}}
+		ts.topics[t.name] = p
 	}
-	ps.mu.Unlock()
+	ts.mu.Unlock()
 	if t.limits != (topiclog.Limits{}) {
-		p.want(t.limits)
+		p.setLimits(t.limits)
 	}
 	return p
 }
@@ -85,34 +85,34 @@ type outgoing struct {
 }
 
 func (t *topic) publish(ctx context.Context, e topiclog.Entry, o PublishOptions) (id string, _ error) {
-	if err := t.c.begin(); err != nil {
+	if err := t.c.beginOp(); err != nil {
 		return "", err
 	}
-	defer t.c.end()
-	cost := e.Size() + publishCost
-	if why := t.c.publishing.load.enter(ctx, cost); why != "" {
+	defer t.c.endOp()
+	cost := e.Size() + publishOverhead
+	if why := t.c.topicState.load.acquire(ctx, cost); why != "" {
 		return "", t.busyError(why)
 	}
-	defer func() { t.c.publishing.load.leave(cost, id != "") }()
-	began, p := t.c.engine.Clock.Now(), t.c.publishing.of(t)
-	if err := t.c.publishing.space.await(ctx, t); err != nil {
+	defer func() { t.c.topicState.load.release(cost, id != "") }()
+	began, p := t.c.engine.Clock.Now(), t.c.topicState.publisherFor(t)
+	if err := t.c.topicState.space.await(ctx, t); err != nil {
 		return "", err
 	}
-	if err := p.awaitTrim(ctx, p.aheadLocked); err != nil {
-		return "", t.notPublished(ctx, began, err)
+	if err := p.awaitTrim(ctx, p.mustWaitForTrimLocked); err != nil {
+		return "", t.publishError(ctx, began, err)
 	}
-	t.c.queueing.reached.revision(ctx, t.c.engine, began) // batches need a recent one, and cannot wait for it
+	t.c.queueState.recentRev.refresh(ctx, t.c.engine, began) // batches need a recent one, and cannot wait for it
 	m := &outgoing{Entry: e, ctx: ctx}
 	var b *topicBatch
 	var err error
 	if o.ID == "" && o.Guard == nil {
-		b = p.join(m)
+		b = p.addToBatch(m)
 		err = b.await(m)
 	} else {
 		b, err = p.sendAlone(m, o)
 	}
 	if err != nil {
-		return "", t.notPublished(ctx, began, err)
+		return "", t.publishError(ctx, began, err)
 	}
 	_ = p.awaitTrim(ctx, p.unannouncedLocked) // so the limits are stored; the message is published in any case
 	return topiclog.Position{Rev: b.rev, Key: b.key, Line: m.line}.ID(), nil
@@ -121,7 +121,7 @@ func (t *topic) publish(ctx context.Context, e topiclog.Entry, o PublishOptions)
 // sendAlone publishes a message with a condition of its own. It is a batch of one, so that the
 // condition refuses no other message.
 func (p *publisher) sendAlone(m *outgoing, o PublishOptions) (*topicBatch, error) {
-	q := p.t.c.queueing
+	q := p.t.c.queueState
 	for last := new(topicBatch); ; {
 		b := p.newBatch()
 		b.messages, b.bytes, b.id = []*outgoing{m}, m.Size(), o.ID
@@ -130,25 +130,25 @@ func (p *publisher) sendAlone(m *outgoing, o PublishOptions) (*topicBatch, error
 		}
 		if o.ID != "" {
 			var err error
-			if b.lease, b.fresh, err = q.windowLease(m.ctx, defaultWindow, 1, last.lease); err != nil {
+			if b.lease, b.leaseUsableUntil, err = q.windowLease(m.ctx, defaultWindow, 1, last.lease); err != nil {
 				return nil, err
 			}
 		}
 		b.send()
-		if err := b.await(m); !session.LeaseGone(err) || errors.Is(err, ErrUnknownOutcome) {
+		if err := b.await(m); !session.IsLeaseNotFound(err) || errors.Is(err, ErrUnknownOutcome) {
 			return b, err
 		}
 		last = b // the machine slept, say; take another lease
 	}
 }
 
-// join adds a message to the open batch. No message waits for a batch to fill: the first one is sent at
+// addToBatch adds a message to the open batch. No message waits for a batch to fill: the first one is sent at
 // once, and those that come until it is answered are the next batch.
-func (p *publisher) join(m *outgoing) *topicBatch {
+func (p *publisher) addToBatch(m *outgoing) *topicBatch {
 	p.mu.Lock()
 	var full, due *topicBatch
-	if b := p.open; b != nil && (len(b.messages) >= min(mostBatchMessages, p.limits.Bound/16) || b.bytes+m.Size() > min(mostBatchBytes, p.limits.Bytes/16)) {
-		full = p.takeLocked()
+	if b := p.open; b != nil && (len(b.messages) >= min(maxBatchMessages, p.limits.Bound/16) || b.bytes+m.Size() > min(maxBatchBytes, p.limits.Bytes/16)) {
+		full = p.closeBatchLocked()
 	}
 	if p.open == nil {
 		p.open = p.newBatch()
@@ -156,8 +156,8 @@ func (p *publisher) join(m *outgoing) *topicBatch {
 	}
 	b := p.open
 	b.messages, b.bytes = append(b.messages, m), b.bytes+m.Size()
-	if p.underWay == 0 && len(b.messages) >= p.enough {
-		due = p.takeLocked()
+	if p.inFlight == 0 && len(b.messages) >= p.gatherTarget {
+		due = p.closeBatchLocked()
 	}
 	p.mu.Unlock()
 	full.send()
@@ -165,54 +165,54 @@ func (p *publisher) join(m *outgoing) *topicBatch {
 	return b
 }
 
-// takeLocked closes the open batch and returns it, or nil. The caller must send it.
-func (p *publisher) takeLocked() *topicBatch {
-	if p.moment != nil {
-		p.moment.Stop()
+// closeBatchLocked closes the open batch and returns it, or nil. The caller must send it.
+func (p *publisher) closeBatchLocked() *topicBatch {
+	if p.gatherTimer != nil {
+		p.gatherTimer.Stop()
 	}
 	b := p.open
 	p.open = nil
-	p.enough = 0
-	p.moment = nil
+	p.gatherTarget = 0
+	p.gatherTimer = nil
 	if b != nil {
-		p.underWay++
+		p.inFlight++
 	}
 	return b
 }
 
-// next sends the open batch after another has ended. If the ended batch had several callers, next
+// sendNext sends the open batch after another has ended. If the ended batch had several callers, next
 // first waits for them, for a quarter of its round trip at most. They often publish again, and each
 // round costs all members work.
-func (p *publisher) next(callers int, took time.Duration) {
+func (p *publisher) sendNext(callers int, took time.Duration) {
 	p.mu.Lock()
 	var due *topicBatch
-	switch p.underWay--; {
-	case p.underWay > 0:
+	switch p.inFlight--; {
+	case p.inFlight > 0:
 	case callers < 2 || took <= 0:
-		due = p.takeLocked()
+		due = p.closeBatchLocked()
 	default:
-		p.enough = callers
+		p.gatherTarget = callers
 		if p.open != nil {
-			p.enough += len(p.open.messages)
+			p.gatherTarget += len(p.open.messages)
 		}
-		var moment *time.Timer
-		moment = time.AfterFunc(min(took/4, longestMoment), func() {
+		var timer *time.Timer
+		timer = time.AfterFunc(min(took/4, maxGatherDelay), func() {
 			p.mu.Lock()
 			var due *topicBatch
-			if p.moment == moment {
-				due = p.takeLocked()
+			if p.gatherTimer == timer {
+				due = p.closeBatchLocked()
 			}
 			p.mu.Unlock()
 			due.send()
 		})
-		p.moment = moment
+		p.gatherTimer = timer
 	}
 	p.mu.Unlock()
 	due.send()
 }
 
-// leave takes a message out of its batch. It returns false if the batch may have been sent.
-func (b *topicBatch) leave(m *outgoing) bool {
+// remove takes a message out of its batch. It returns false if the batch may have been sent.
+func (b *topicBatch) remove(m *outgoing) bool {
 	b.p.mu.Lock()
 	defer b.p.mu.Unlock()
 	if b.sealed {
@@ -230,20 +230,20 @@ func (b *topicBatch) leave(m *outgoing) bool {
 func (b *topicBatch) await(m *outgoing) error {
 	var err error
 	select {
-	case <-b.ended:
+	case <-b.done:
 		return b.err
 	case <-m.ctx.Done():
-		err = endCause(m.ctx)
+		err = contextError(m.ctx)
 	case <-b.p.t.c.engine.Open.Done():
 		err = ErrClosed
 	}
-	if b.leave(m) {
+	if b.remove(m) {
 		return err
 	}
 	t := time.NewTimer(withdrawTimeout)
 	defer t.Stop()
 	select {
-	case <-b.ended:
+	case <-b.done:
 		if b.err == nil {
 			return nil
 		}
@@ -262,7 +262,7 @@ func (b *topicBatch) await(m *outgoing) error {
 type topicBatch struct {
 	p      *publisher
 	w      write
-	shared bool // it counts in publisher.underWay
+	shared bool // it counts in publisher.inFlight
 
 	// Guarded by publisher.mu.
 	messages []*outgoing
@@ -270,26 +270,26 @@ type topicBatch struct {
 	sealed   bool // it may have been sent, so no message can leave
 
 	// Of a message that is alone.
-	guard []clientv3.Cmp
-	id    string           // PublishOptions.ID
-	lease clientv3.LeaseID // on which that is remembered
-	fresh session.Instant  // until when the lease may be used
+	guard            []clientv3.Cmp
+	id               string           // PublishOptions.ID
+	lease            clientv3.LeaseID // on which that is remembered
+	leaseUsableUntil session.Instant  // until when the lease may be used
 
 	// Owned by the goroutine that sends the write.
-	key, value string
-	epoch      int64 // the epoch that the tries demand
-	since      int64 // a revision that the store had reached before the first of these tries
-	began      time.Time
-	doubt      bool // a try in an earlier epoch may have arrived
+	key, value  string
+	epoch       int64 // the epoch that the tries demand
+	since       int64 // a revision that the store had reached before the first of these tries
+	began       time.Time
+	unconfirmed bool // a try in an earlier epoch may have arrived
 
-	ended chan struct{} // closes when key, rev and err are final
-	rev   int64         // at which it was put
-	err   error
+	done chan struct{} // closes when key, rev and err are final
+	rev  int64         // at which it was put
+	err  error
 }
 
 func (p *publisher) newBatch() *topicBatch {
-	b := &topicBatch{p: p, ended: make(chan struct{})}
-	b.w = write{op: b.op, width: 8, again: b.wanted, done: b.answered}
+	b := &topicBatch{p: p, done: make(chan struct{})}
+	b.w = write{op: b.op, width: 8, shouldRetry: b.hasWaiters, done: b.onResponse}
 	return b
 }
 
@@ -301,13 +301,13 @@ func (b *topicBatch) send() {
 	b.p.mu.Lock()
 	b.w.size = b.bytes + 4*len(b.p.t.prefix) + 200
 	b.p.mu.Unlock()
-	b.w.refusable = !b.doubt
-	b.p.t.c.queueing.writes.add(&b.w)
+	b.w.failWhenBusy = !b.unconfirmed
+	b.p.t.c.queueState.writes.add(&b.w)
 }
 
-// wanted reports whether a caller still waits for the batch.
-func (b *topicBatch) wanted() bool {
-	if b.id != "" && b.p.t.c.engine.Clock.Now() > b.fresh {
+// hasWaiters reports whether a caller still waits for the batch.
+func (b *topicBatch) hasWaiters() bool {
+	if b.id != "" && b.p.t.c.engine.Clock.Now() > b.leaseUsableUntil {
 		return false // its ID would be remembered for less than ten minutes
 	}
 	b.p.mu.Lock()
@@ -318,19 +318,19 @@ func (b *topicBatch) wanted() bool {
 // seal fixes the batch's key and value, once. The key stays empty if all messages have left.
 func (b *topicBatch) seal() {
 	b.p.mu.Lock()
-	was := b.sealed
+	prev := b.sealed
 	b.sealed = true
 	b.p.mu.Unlock()
-	if was || len(b.messages) == 0 {
+	if prev || len(b.messages) == 0 {
 		return
 	}
 	entries := make([]topiclog.Entry, len(b.messages))
 	for i, m := range b.messages {
 		m.line, entries[i] = i, m.Entry
 	}
-	q := b.p.t.c.queueing
+	q := b.p.t.c.queueState
 	b.began = time.Now()
-	b.key, b.value = q.nextID(ItemOptions{}, q.reached.rev.Load()), topiclog.Encode(b.began, entries...)
+	b.key, b.value = q.nextID(ItemOptions{}, q.recentRev.rev.Load()), topiclog.Encode(b.began, entries...)
 }
 
 func (b *topicBatch) op() clientv3.Op {
@@ -338,11 +338,11 @@ func (b *topicBatch) op() clientv3.Op {
 	// Another batch may have learned of a newer epoch. In that one, this batch could have been dropped already, and
 	// would come again.
 	if b.w.sent == 0 {
-		b.epoch, b.since = b.p.epoch.Load(), t.c.queueing.reached.rev.Load()
+		b.epoch, b.since = b.p.epoch.Load(), t.c.queueState.recentRev.rev.Load()
 	}
 	epoch := t.logKey(topiclog.EpochKey)
 	if b.epoch == 0 {
-		return b.learnEpoch(epoch)
+		return b.readEpochOp(epoch)
 	}
 	b.seal()
 	if b.key == "" {
@@ -361,9 +361,9 @@ func (b *topicBatch) op() clientv3.Op {
 	return clientv3.OpTxn(ifs, then, instead)
 }
 
-// learnEpoch is a try that only reads the epoch. One batch at a time also creates the epoch key, since a transaction
+// readEpochOp is a try that only reads the epoch. One batch at a time also creates the epoch key, since a transaction
 // may put a key only once.
-func (b *topicBatch) learnEpoch(key string) clientv3.Op {
+func (b *topicBatch) readEpochOp(key string) clientv3.Op {
 	get := clientv3.OpGet(key)
 	then := []clientv3.Op{get}
 	b.p.opener.CompareAndSwap(nil, b)
@@ -375,43 +375,43 @@ func (b *topicBatch) learnEpoch(key string) clientv3.Op {
 
 var errMayBeDropped = fmt.Errorf("%w: a response was lost, and the topic has dropped messages since", ErrUnknownOutcome)
 
-func (b *topicBatch) answered(r *pb.ResponseOp, rev int64, err error) {
+func (b *topicBatch) onResponse(r *pb.ResponseOp, rev int64, err error) {
 	txn := r.GetResponseTxn()
 	b.p.opener.CompareAndSwap(b, nil)
 	if err == nil && b.epoch == 0 {
 		b.p.epoch.CompareAndSwap(0, rangedKey(txn, len(txn.GetResponses())-1).ModRevision)
 		if txn.GetSucceeded() {
-			b.p.begunAnew()
+			b.p.onTopicCreated()
 		}
-		b.sendAnew()
+		b.restart()
 		return
 	}
 	if err != nil || txn.GetSucceeded() {
-		b.end(rev, err)
+		b.finish(rev, err)
 		return
 	}
 	epoch, own, known := rangedKey(txn, 0).ModRevision, rangedKey(txn, 1), rangedKey(txn, 2)
 	b.p.epoch.Store(epoch)
 	// An earlier try can have arrived and been dropped only if the epoch has changed since it was sent.
-	b.doubt = b.doubt || (b.w.sent > 1 && epoch != b.epoch && (epoch > b.since || epoch == 0))
+	b.unconfirmed = b.unconfirmed || (b.w.sent > 1 && epoch != b.epoch && (epoch > b.since || epoch == 0))
 	switch {
 	case own.CreateRevision != 0: // an earlier try has arrived
-		b.end(own.CreateRevision, nil)
+		b.finish(own.CreateRevision, nil)
 	case known.CreateRevision != 0: // an earlier try arrived, or another message has this ID; both keys have one revision
 		b.key = string(known.Value)
-		b.end(known.CreateRevision, nil)
-	case b.doubt && b.id == "":
-		b.end(0, errMayBeDropped)
+		b.finish(known.CreateRevision, nil)
+	case b.unconfirmed && b.id == "":
+		b.finish(0, errMayBeDropped)
 	case epoch == b.epoch: // only the guard is left to blame
-		b.end(0, ErrLost)
+		b.finish(0, ErrLost)
 	default:
 		// No earlier try can arrive any more, and none has. With an ID that is sure if the next try
 		// succeeds: then the lease still lives, and the ID's key would have been there.
-		b.sendAnew()
+		b.restart()
 	}
 }
 
-func (b *topicBatch) sendAnew() {
+func (b *topicBatch) restart() {
 	b.w.sent = 0
 	b.send()
 }
@@ -424,40 +424,40 @@ func rangedKey(txn *pb.TxnResponse, i int) *mvccpb.KeyValue {
 	return &mvccpb.KeyValue{}
 }
 
-func (b *topicBatch) end(rev int64, err error) {
+func (b *topicBatch) finish(rev int64, err error) {
 	b.p.mu.Lock()
 	sealed, n := b.sealed, len(b.messages)
 	b.p.mu.Unlock()
 	unknown := errors.Is(err, ErrUnknownOutcome)
-	if err != nil && b.doubt && !unknown {
-		if session.Busy(err) { // that would promise that the message has not come
-			err = errEarlierTry
+	if err != nil && b.unconfirmed && !unknown {
+		if session.IsBusy(err) { // that would promise that the message has not come
+			err = errEarlierAttempt
 		}
 		err, unknown = errors.Join(errMayBeDropped, err), true
 	}
 	var took time.Duration
 	switch {
-	case session.NoSpace(err) && !unknown:
+	case session.IsNoSpace(err) && !unknown:
 		b.p.trimSoon()
 	case !sealed || n == 0:
 	case err == nil:
 		took = time.Since(b.began)
-		b.p.count(n, len(b.value), rev) // before the callers go on, so that their Close waits for the trim
+		b.p.recordPublished(n, len(b.value), rev) // before the callers go on, so that their Close waits for the trim
 	case unknown:
-		b.p.count(n, len(b.value), 0)
+		b.p.recordPublished(n, len(b.value), 0)
 	}
 	b.rev, b.err = rev, err
 	if b.shared {
-		b.p.next(n, took)
+		b.p.sendNext(n, took)
 	}
-	close(b.ended)
+	close(b.done)
 }
 
 const (
-	mostPublishing = 64 << 20 // bytes of the messages that wait in one client; past it Publish returns ErrBusy
-	publishCost    = 1 << 10  // bytes that a waiting message counts beside its size
+	maxPublishing   = 64 << 20 // bytes of the messages that wait in one client; past it Publish returns ErrBusy
+	publishOverhead = 1 << 10  // bytes that a waiting message counts beside its size
 
-	fewPublishing = 512 << 10 // bytes that may wait, however slow the cluster is
+	minThrottledBytes = 512 << 10 // bytes that may wait, however slow the cluster is
 )
 
 // A publishLoad is the messages of one client that are being published. Most of a flood waits for a trim or
@@ -470,11 +470,11 @@ type publishLoad struct {
 	pace admit.Pace // in bytes; zero while few wait
 }
 
-// refusal returns why one more message must not wait, or "". It may wait for maxWait.
-func (l *publishLoad) refusal(cost int, maxWait time.Duration) string {
+// rejectReason returns why one more message must not wait, or "". It may wait for maxWait.
+func (l *publishLoad) rejectReason(cost int, maxWait time.Duration) string {
 	switch {
-	case l.waiting > 0 && l.waiting+cost > mostPublishing:
-		return fmt.Sprintf("this process has %d MiB of messages that wait to be published, which is the limit", mostPublishing>>20)
+	case l.waiting > 0 && l.waiting+cost > maxPublishing:
+		return fmt.Sprintf("this process has %d MiB of messages that wait to be published, which is the limit", maxPublishing>>20)
 	case l.pace.Wait(l.waiting) > maxWait:
 		return "this process publishes faster than the members can store, so the message would wait too long"
 	}
@@ -485,38 +485,38 @@ func (l *publishLoad) refusal(cost int, maxWait time.Duration) string {
 func (l *publishLoad) rejectEarly(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.pace == (admit.Pace{}) || l.refusal(publishCost, maxWaitOf(ctx)) == "" {
+	if l.pace == (admit.Pace{}) || l.rejectReason(publishOverhead, maxWaitOf(ctx)) == "" {
 		return nil
 	}
-	return errCrowded
+	return errWriteQueueFull
 }
 
-// enter counts a message, unless it returns why that is refused. leave must follow.
-func (l *publishLoad) enter(ctx context.Context, cost int) (refusal string) {
+// acquire counts a message, unless it returns why that is refused. leave must follow.
+func (l *publishLoad) acquire(ctx context.Context, cost int) (refusal string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.waiting+cost <= fewPublishing {
+	if l.waiting+cost <= minThrottledBytes {
 		l.waiting += cost
 		return ""
 	}
 	if l.pace == (admit.Pace{}) {
 		l.pace = admit.NewPace()
 	}
-	refusal = l.refusal(cost, maxWaitOf(ctx))
+	refusal = l.rejectReason(cost, maxWaitOf(ctx))
 	if refusal == "" {
 		l.waiting += cost
 	}
 	return refusal
 }
 
-func (l *publishLoad) leave(cost int, published bool) {
+func (l *publishLoad) release(cost int, published bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if published && l.pace != (admit.Pace{}) {
 		l.pace.Note(cost)
 	}
 	l.waiting -= cost
-	if l.waiting <= fewPublishing {
+	if l.waiting <= minThrottledBytes {
 		l.pace = admit.Pace{}
 	}
 }

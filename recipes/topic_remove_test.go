@@ -109,7 +109,7 @@ func TestTopicRemove(t *testing.T) {
 			t.Fatal(err)
 		}
 		v.Elapse(2 * time.Second)
-		if left := under(t, v.Server(), "/quorate/v1/topic/t/"); len(left) > 0 || len(must(v.Recipes().Topics(ctx))) != 1 {
+		if left := keysUnder(t, v.Server(), "/quorate/v1/topic/t/"); len(left) > 0 || len(must(v.Recipes().Topics(ctx))) != 1 {
 			t.Errorf("left behind: %q", left)
 		}
 		publishAll(tp, "anew")
@@ -127,7 +127,7 @@ func TestTopicRemove(t *testing.T) {
 
 // A message whose answer was lost does not come again in the topic that follows a removed one.
 func TestTopicRemovedBetweenTries(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { // the first transaction creates the epoch key
 			f.lostReply, f.hang = func(n int) bool { return n == 2 }, func(n int) bool { return n == 3 }
@@ -151,7 +151,7 @@ func TestTopicRemovedBetweenTries(t *testing.T) {
 
 // Readers share one copy, and still see all that was published before.
 func TestTopicLastIsCurrent(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { f.lag = 200 * time.Millisecond })
 		writer, reader := recipes.NewTopic[json.RawMessage](w.any, "t"), recipes.NewTopic[values.Shared](c, "t")
@@ -191,7 +191,7 @@ func TestTopicNameLikeAPattern(t *testing.T) {
 
 // Past the bound on waiting messages, a publish is refused at once and has no effect.
 func TestTopicFlood(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { f.cut = true })
 		ctx, cancel := context.WithCancel(w.ctx)
@@ -222,7 +222,7 @@ func TestTopicFlood(t *testing.T) {
 // At ten times what the cluster takes, most calls are refused at once, and the others succeed at its pace.
 func TestTopicOverload(t *testing.T) {
 	testenv.Long(t)
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		const round, seconds = 200 * time.Millisecond, 6
 		c := must(recipes.New(w.m.NewClient(embed.Seam{KV: func(kv pb.KVClient) pb.KVClient {
 			return &oneByOneKV{KVClient: kv, round: round, turn: make(chan struct{}, 1)}

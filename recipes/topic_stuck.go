@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	stuckFailures = 6               // at one message; the backoff between them adds up to 31 s
-	standbyAfter  = 5 * time.Second // a process that waits this long for the subscriber's lock has been replaced
+	stuckFailures  = 6               // at one message; the backoff between them adds up to 31 s
+	standbyTimeout = 5 * time.Second // a process that waits this long for the subscriber's lock has been replaced
 )
 
 // A stuckAlert reports a subscriber that cannot get past one message.

@@ -214,7 +214,7 @@ func TestTopicHandlerFails(t *testing.T) {
 		if got, want := strings.Join(calls, " "), "fails1@0s fails2@1s fails3@3s rejected1@3s later1@3s later2@8s refused1@8s refused2@9s fine1@9s"; got != want {
 			t.Errorf("calls %s\n want %s", got, want)
 		}
-		if got := fmt.Sprint(under(t, v.Server(), "/did/")); got != "[/did/fails3 /did/fine1 /did/later2 /did/refused2]" {
+		if got := fmt.Sprint(keysUnder(t, v.Server(), "/did/")); got != "[/did/fails3 /did/fine1 /did/later2 /did/refused2]" {
 			t.Errorf("effects: %s", got)
 		}
 		if s := must(tp.Info(ctx)).Subscribers[0]; s.Rejected != 2 {
@@ -407,7 +407,7 @@ func TestTopicLostName(t *testing.T) {
 		must(v.Recipes().Mutex("topic/t/s").Lock(t.Context()))
 		p.Resume()
 		v.Elapse(time.Second)
-		if len(under(t, v.Server(), "/effect")) > 0 {
+		if len(keysUnder(t, v.Server(), "/effect")) > 0 {
 			t.Error("the effect of a former holder")
 		}
 	})

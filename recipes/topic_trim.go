@@ -21,56 +21,56 @@ import (
 )
 
 const (
-	trimAt     = 1.0 / 32    // a process trims the topic after it has published this fraction of the limits
-	trimWaitAt = 1.0 / 16    // from this fraction on, its publishers wait for the trim
-	mostDrops  = 100         // batches in one transaction
-	trimGrace  = time.Second // how long Close waits for a trim
+	trimThreshold     = 1.0 / 32    // a process trims the topic after it has published this fraction of the limits
+	trimWaitThreshold = 1.0 / 16    // from this fraction on, its publishers wait for the trim
+	maxTrimBatches    = 100         // batches in one transaction
+	trimCloseTimeout  = time.Second // how long Close waits for a trim
 )
 
-// trimming is what a publisher knows about its topic's limits. publisher.mu guards it.
-type trimming struct {
-	given     topiclog.Limits // by the handles of this client
-	announced bool            // the store has had these
-	limits    topiclog.Limits // that count, as far as known
+// trimState is what a publisher knows about its topic's limits. publisher.mu guards it.
+type trimState struct {
+	configured topiclog.Limits // by the handles of this client
+	announced  bool            // the store has had these
+	limits     topiclog.Limits // that count, as far as known
 
 	messages, bytes int           // published since the last trim began
 	newest          int64         // revision of the last of them, if known
 	due             float64       // the part of the limits at which the next trim begins
-	trimmed         time.Time     // when the last one began
-	trims           bool          // one is under way
+	lastTrim        time.Time     // when the last one began
+	trimming        bool          // one is under way
 	done            wait.Notifier // signals the end of a trim
 }
 
-// want notes the limits of a handle. New ones are stored with the next message.
-func (p *publisher) want(l topiclog.Limits) {
+// setLimits notes the limits of a handle. New ones are stored with the next message.
+func (p *publisher) setLimits(l topiclog.Limits) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l = l.Or(p.given)
-	if l != p.given {
-		p.given, p.announced, p.limits = l, false, l.Or(p.limits)
+	l = l.Or(p.configured)
+	if l != p.configured {
+		p.configured, p.announced, p.limits = l, false, l.Or(p.limits)
 	}
 }
 
-// begunAnew notes that the topic is new. If it was removed, its limits went with it.
-func (p *publisher) begunAnew() {
+// onTopicCreated notes that the topic is new. If it was removed, its limits went with it.
+func (p *publisher) onTopicCreated() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.announced, p.limits = false, p.given.Or(topiclog.Defaults())
+	p.announced, p.limits = false, p.configured.Or(topiclog.Defaults())
 }
 
-// partLocked returns which part of the limits this process has published since its last trim.
-func (p *publisher) partLocked() float64 {
+// untrimmedFractionLocked returns which part of the limits this process has published since its last trim.
+func (p *publisher) untrimmedFractionLocked() float64 {
 	return max(float64(p.messages)/float64(p.limits.Bound), float64(p.bytes)/float64(p.limits.Bytes))
 }
 
-// count notes what was published, and begins a trim if one is due. rev is 0 if it is not known.
-func (p *publisher) count(messages, bytes int, rev int64) {
-	p.t.c.publishing.space.count(p.t.c, bytes)
+// recordPublished notes what was published, and begins a trim if one is due. rev is 0 if it is not known.
+func (p *publisher) recordPublished(messages, bytes int, rev int64) {
+	p.t.c.topicState.space.recordWrite(p.t.c, bytes)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.messages, p.bytes = p.messages+messages, p.bytes+bytes
 	p.newest = max(p.newest, rev)
-	if p.unannouncedLocked() || p.partLocked() >= p.due || time.Since(p.trimmed).Seconds() >= float64(p.limits.Keep)*trimAt {
+	if p.unannouncedLocked() || p.untrimmedFractionLocked() >= p.due || time.Since(p.lastTrim).Seconds() >= float64(p.limits.Keep)*trimThreshold {
 		p.beginTrimLocked()
 	}
 }
@@ -79,7 +79,7 @@ func (p *publisher) count(messages, bytes int, rev int64) {
 func (p *publisher) trimSoon() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if time.Since(p.trimmed) >= time.Second {
+	if time.Since(p.lastTrim) >= time.Second {
 		p.beginTrimLocked()
 	}
 }
@@ -88,21 +88,21 @@ func (p *publisher) trimSoon() {
 // ever if each of its publishers ends after one message.
 func (p *publisher) beginTrimLocked() {
 	c := p.t.c
-	if p.trims || c.begin() != nil {
+	if p.trimming || c.beginOp() != nil {
 		return
 	}
-	p.trims = true
+	p.trimming = true
 	c.engine.Go(func() { // cannot fail before c.end
-		defer c.end()
-		ctx, cancel := outlast(c.engine.Context, c.engine.Open, trimGrace)
+		defer c.endOp()
+		ctx, cancel := withGracePeriod(c.engine.Context, c.engine.Open, trimCloseTimeout)
 		defer cancel()
 		for p.trimOnce(ctx) {
 		}
 	})
 }
 
-// outlast returns a context that ends with parent, and d after other has ended.
-func outlast(parent, other context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+// withGracePeriod returns a context that ends with parent, and d after other has ended.
+func withGracePeriod(parent, other context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(parent)
 	stop := context.AfterFunc(other, func() {
 		wait.Sleep(ctx, d)
@@ -117,42 +117,46 @@ func (p *publisher) trimOnce(ctx context.Context) (again bool) {
 	messages := p.messages
 	bytes := p.bytes
 	rev := p.newest
-	given := p.given
+	configured := p.configured
 	announced := p.announced
-	p.due = trimAt
-	if p.trimmed.IsZero() {
+	p.due = trimThreshold
+	if p.lastTrim.IsZero() {
 		p.due *= rand.Float64() // else processes that began together would all trim at the same time, and late
 	}
-	p.trimmed, p.newest = time.Now(), 0
+	p.lastTrim, p.newest = time.Now(), 0
 	p.mu.Unlock()
 
-	limits, stored, err := p.t.trim(ctx, trimJob{rev: rev, given: given, announced: announced})
-	if err != nil && ctx.Err() == nil && !session.NoSpace(err) { // a publisher hears of that itself
+	limits, stored, err := p.t.trim(ctx, trimJob{rev: rev, configured: configured, announced: announced})
+	if err != nil && ctx.Err() == nil && !session.IsNoSpace(err) { // a publisher hears of that itself
 		p.t.c.engine.Log.Warn("a topic could not be trimmed", "topic", p.t.name, "error", err)
 	}
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err == nil && p.given == given {
+	if err == nil && p.configured == configured {
 		p.limits, p.announced = limits, stored
 	}
 	p.messages, p.bytes = p.messages-messages, p.bytes-bytes
-	p.trims = ctx.Err() == nil && p.messages > 0 && (p.partLocked() >= p.due || p.given != given)
+	p.trimming = ctx.Err() == nil && p.messages > 0 && (p.untrimmedFractionLocked() >= p.due || p.configured != configured)
 	p.done.Broadcast()
-	return p.trims
+	return p.trimming
 }
 
-// aheadLocked reports whether this process has published so much that it must wait for its trim.
-func (p *publisher) aheadLocked() bool { return p.partLocked() >= trimWaitAt }
+// mustWaitForTrimLocked reports whether this process has published so much that it must wait for its trim.
+func (p *publisher) mustWaitForTrimLocked() bool {
+	return p.untrimmedFractionLocked() >= trimWaitThreshold
+}
 
 // unannouncedLocked reports whether this process has limits that the store has not had yet.
-func (p *publisher) unannouncedLocked() bool { return !p.announced && p.given != topiclog.Limits{} }
+func (p *publisher) unannouncedLocked() bool {
+	return !p.announced && p.configured != topiclog.Limits{}
+}
 
 // awaitTrim waits while a trim is under way and needed returns true. needed runs under p.mu.
 func (p *publisher) awaitTrim(ctx context.Context, needed func() bool) error {
 	for ctx.Err() == nil {
 		p.mu.Lock()
-		if !p.trims || !needed() {
+		if !p.trimming || !needed() {
 			p.mu.Unlock()
 			return nil
 		}
@@ -165,15 +169,15 @@ func (p *publisher) awaitTrim(ctx context.Context, needed func() bool) error {
 			return ErrClosed
 		}
 	}
-	return endCause(ctx)
+	return contextError(ctx)
 }
 
 // A trimJob says what one trim does.
 type trimJob struct {
-	rev       int64           // that the copy must have first; 0 or that of a change of the log
-	given     topiclog.Limits // of this client; they replace the stored ones, unless they were announced before
-	announced bool
-	all       int64 // if not 0, all batches up to this revision are dropped, whatever the limits
+	rev        int64           // that the copy must have first; 0 or that of a change of the log
+	configured topiclog.Limits // of this client; they replace the stored ones, unless they were announced before
+	announced  bool
+	all        int64 // if not 0, all batches up to this revision are dropped, whatever the limits
 }
 
 // trim drops the messages beyond the limits, and returns those limits. stored says that the given limits
@@ -182,8 +186,8 @@ type trimJob struct {
 func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored bool, _ error) {
 	upTo := int64(-1) // the newest batch to drop; fixed, so that the trim ends while others publish
 	for try, rev := 1, j.rev; ; {
-		tctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
-		now, err := t.current(tctx, rev)
+		tctx, cancel := context.WithTimeout(ctx, session.RequestTimeout)
+		state, err := t.awaitRevision(tctx, rev)
 		late := tctx.Err() != nil
 		cancel()
 		rev = 0
@@ -192,16 +196,16 @@ func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored 
 		} else if err != nil {
 			return topiclog.Limits{}, false, err
 		}
-		log, cut := now.Data, now.Data.Cut
+		log, cut := state.Data, state.Data.Cut
 		if cut.Version > topiclog.Version {
-			return topiclog.Limits{}, false, t.unreadable("the limits", "a newer version has written them")
+			return topiclog.Limits{}, false, t.formatError("the limits", "a newer version has written them")
 		}
-		cut.Limits = j.given.Or(log.Cut.Limits)
+		cut.Limits = j.configured.Or(log.Cut.Limits)
 		if j.announced {
-			cut.Limits = log.Cut.Limits.Or(j.given)
+			cut.Limits = log.Cut.Limits.Or(j.configured)
 		}
 		limits := cut.Limits.Or(topiclog.Defaults())
-		if j.announced && log.CutRev == 0 && log.Born == 0 && len(log.Batches) == 0 {
+		if j.announced && log.CutRev == 0 && log.CreateRev == 0 && len(log.Batches) == 0 {
 			return limits, false, nil // the topic was removed, and its limits must not bring it back
 		}
 		drop := log.Batches[:log.Excess(limits, time.Now())]
@@ -216,12 +220,12 @@ func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored 
 		}
 		rev, err = t.drop(ctx, log, cut, drop)
 		switch {
-		case session.Refused(err) || (err != nil && !wait.Backoff(ctx, try)):
+		case session.IsRejected(err) || (err != nil && !wait.Backoff(ctx, try)):
 			return topiclog.Limits{}, false, err
 		case err != nil:
 			try++
 		case rev == 0: // so the log has changed since this state of the copy
-			rev = now.Fresh.Revision + 1
+			rev = state.Fresh.Revision + 1
 		}
 	}
 }
@@ -229,7 +233,7 @@ func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored 
 // batchesBefore returns the first batches that are older than rev, as many as one transaction drops.
 func batchesBefore(bs []topiclog.Batch, rev int64) []topiclog.Batch {
 	n := 0
-	for n < min(len(bs), mostDrops) && bs[n].Rev < rev {
+	for n < min(len(bs), maxTrimBatches) && bs[n].Rev < rev {
 		n++
 	}
 	return bs[:n]
@@ -239,7 +243,7 @@ func batchesBefore(bs []topiclog.Batch, rev int64) []topiclog.Batch {
 // if another process has trimmed or removed the topic first.
 func (t *topic) drop(ctx context.Context, log topiclog.Log, cut topiclog.Cut, bs []topiclog.Batch) (int64, error) {
 	key, epoch := t.logKey(topiclog.CutKey), t.logKey(topiclog.EpochKey)
-	ifs := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", log.CutRev), clientv3.Compare(clientv3.CreateRevision(epoch), "=", log.Born)}
+	ifs := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", log.CutRev), clientv3.Compare(clientv3.CreateRevision(epoch), "=", log.CreateRev)}
 	var ops []clientv3.Op
 	for _, b := range bs {
 		cut.Count, cut.Rev = cut.Count+int64(b.N), b.Rev
@@ -253,7 +257,7 @@ func (t *topic) drop(ctx context.Context, log topiclog.Log, cut topiclog.Cut, bs
 	if len(bs) > 0 && cut.Rev >= log.Epoch { // a late try of such a batch would put it again
 		ops = append(ops, clientv3.OpPut(epoch, ""))
 	}
-	ctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, session.RequestTimeout)
 	defer cancel()
 	r, err := t.c.engine.Etcd.Txn(ctx).If(ifs...).Then(append(ops, clientv3.OpPut(key, cut.Encode()))...).Commit()
 	if err != nil || !r.Succeeded {
@@ -275,7 +279,7 @@ func (c *Client) TrimTopics(ctx context.Context) error {
 			_, _, err = t.trim(ctx, trimJob{announced: true})
 		}
 		if failed == nil { // one topic's trouble keeps no other from being trimmed
-			failed = session.Advised(err)
+			failed = session.WithAdvice(err)
 		}
 		return nil
 	}, clientv3.WithSerializable())
@@ -286,13 +290,13 @@ func (c *Client) TrimTopics(ctx context.Context) error {
 // trim decides again. Keys begin with a recent revision, so the first key is among the oldest batches.
 func (t *topic) hasExpired(ctx context.Context) (bool, error) {
 	var kvs []*mvccpb.KeyValue
-	err := t.ask(ctx, session.Bounded(func(ctx context.Context) error {
+	err := t.retryRead(ctx, session.WithAttemptTimeout(func(ctx context.Context) error {
 		r, err := t.c.engine.Etcd.Txn(ctx).Then(
 			clientv3.OpGet(t.logKey(topiclog.CutKey), clientv3.WithSerializable()),
-			clientv3.OpGet(t.logKey(topiclog.BatchKeys), clientv3.WithPrefix(), clientv3.WithLimit(1), clientv3.WithSerializable()),
+			clientv3.OpGet(t.logKey(topiclog.BatchPrefix), clientv3.WithPrefix(), clientv3.WithLimit(1), clientv3.WithSerializable()),
 		).Commit()
 		if err == nil {
-			kvs = append(session.Ranged(r, 0), session.Ranged(r, 1)...)
+			kvs = append(session.RangeKVs(r, 0), session.RangeKVs(r, 1)...)
 		}
 		return err
 	}))
@@ -301,10 +305,10 @@ func (t *topic) hasExpired(ctx context.Context) (bool, error) {
 }
 
 const (
-	spaceAfter = 1 << 20                // bytes that a client publishes between two questions
-	spacePoll  = 100 * time.Millisecond // between two questions while publishers wait
-	spaceTrim  = 2 * time.Second        // between two looks for old messages while publishers wait
-	spaceBatch = 200                    // bytes that a batch takes beside its value
+	spaceCheckBytes   = 1 << 20                // bytes that a client publishes between two questions
+	spacePollInterval = 100 * time.Millisecond // between two questions while publishers wait
+	spaceTrimInterval = 2 * time.Second        // between two looks for old messages while publishers wait
+	batchOverhead     = 200                    // bytes that a batch takes beside its value
 )
 
 // topicSpace keeps a client's topics from filling the database. Dropped messages stay there as history
@@ -315,7 +319,7 @@ type topicSpace struct {
 	mu      sync.Mutex
 	written int  // bytes since the last question
 	due     int  // at which to ask again; 0 before the first message
-	asks    bool // a goroutine is asking
+	polling bool // a goroutine is asking
 	full    bool
 	free    wait.Notifier // signals that the database is no longer full
 
@@ -323,27 +327,27 @@ type topicSpace struct {
 	listed  time.Time // when they were listed
 }
 
-// count notes a batch, and asks in the background if that is due.
-func (s *topicSpace) count(c *Client, bytes int) {
+// recordWrite notes a batch, and asks in the background if that is due.
+func (s *topicSpace) recordWrite(c *Client, bytes int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.due == 0 {
-		s.due = 1 + rand.IntN(spaceAfter) // else processes that began together would all ask late
+		s.due = 1 + rand.IntN(spaceCheckBytes) // else processes that began together would all ask late
 	}
-	s.written += bytes + spaceBatch
-	if s.written >= s.due && !s.asks {
-		s.written, s.due = 0, spaceAfter
-		s.asks = c.engine.Go(func() { s.watch(c) })
+	s.written += bytes + batchOverhead
+	if s.written >= s.due && !s.polling {
+		s.written, s.due = 0, spaceCheckBytes
+		s.polling = c.engine.Go(func() { s.poll(c) })
 	}
 }
 
-// watch asks until the database has room. Meanwhile it trims all topics, since no publish does.
-func (s *topicSpace) watch(c *Client) {
+// poll asks until the database has room. Meanwhile it trims all topics, since no publish does.
+func (s *topicSpace) poll(c *Client) {
 	var trimmed time.Time
-	for ctx := c.engine.Open; ; wait.Sleep(ctx, spacePoll) {
+	for ctx := c.engine.Open; ; wait.Sleep(ctx, spacePollInterval) {
 		full := c.databaseFull(ctx)
 		s.mu.Lock()
-		s.full, s.asks = full, full
+		s.full, s.polling = full, full
 		list := full && (s.listed.IsZero() || time.Since(s.listed) > time.Minute)
 		if !full {
 			s.free.Broadcast()
@@ -358,8 +362,8 @@ func (s *topicSpace) watch(c *Client) {
 			s.largest, s.listed = largest, time.Now()
 			s.mu.Unlock()
 		}
-		if time.Since(trimmed) >= spaceTrim {
-			tctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
+		if time.Since(trimmed) >= spaceTrimInterval {
+			tctx, cancel := context.WithTimeout(ctx, session.RequestTimeout)
 			_ = c.TrimTopics(tctx) // it is tried again
 			cancel()
 			trimmed = time.Now()
@@ -369,7 +373,7 @@ func (s *topicSpace) watch(c *Client) {
 
 // databaseFull reports whether a member says that three quarters of its quota are in use.
 func (c *Client) databaseFull(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, session.RequestTimeout)
 	defer cancel()
 	endpoints := c.engine.Etcd.Endpoints()
 	if len(endpoints) == 0 {
@@ -384,7 +388,7 @@ func (c *Client) databaseFull(ctx context.Context) bool {
 }
 
 func (c *Client) largestTopics(ctx context.Context) string {
-	ctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, session.RequestTimeout)
 	defer cancel()
 	all, _ := c.Topics(ctx) // the error is as true without them
 	slices.SortStableFunc(all, func(a, b TopicInfo) int { return cmp.Compare(b.Bytes, a.Bytes) })
@@ -422,7 +426,7 @@ func (s *topicSpace) await(ctx context.Context, t *topic) error {
 func (t *Topic[T]) Purge(ctx context.Context) error { return t.t.purge(ctx) }
 
 func (t *topic) purge(ctx context.Context) error {
-	o, _, err := t.existing(ctx)
+	o, _, err := t.readExisting(ctx)
 	if err != nil || o.batches == 0 {
 		return err
 	}
@@ -435,9 +439,9 @@ func (t *topic) purge(ctx context.Context) error {
 	case err == nil:
 		return nil
 	case open.Err() != nil:
-		return t.ended(ctx, "purge")
+		return t.interruptedError(ctx, "purge")
 	}
-	return fmt.Errorf("purge topic %q: %w", t.name, session.Advised(err))
+	return fmt.Errorf("purge topic %q: %w", t.name, session.WithAdvice(err))
 }
 
 // Remove deletes the topic with its messages, its limits and the positions of its subscribers. It needs no
@@ -450,7 +454,7 @@ func (t *Topic[T]) Remove(ctx context.Context) error { return t.t.remove(ctx) }
 
 func (t *topic) remove(ctx context.Context) error {
 	for sent := false; ; sent = true {
-		o, running, err := t.existing(ctx)
+		o, running, err := t.readExisting(ctx)
 		switch {
 		case sent && isNoTopic(err):
 			return nil
@@ -462,12 +466,12 @@ func (t *topic) remove(ctx context.Context) error {
 		// No subscriber has come since. And a request that arrives late leaves a later topic alone.
 		ifs := []clientv3.Cmp{
 			clientv3.Compare(clientv3.CreateRevision(t.lockPrefix()), "<", o.rev+1).WithPrefix(),
-			clientv3.Compare(clientv3.CreateRevision(t.logKey(topiclog.EpochKey)), "=", o.bare.Born),
+			clientv3.Compare(clientv3.CreateRevision(t.logKey(topiclog.EpochKey)), "=", o.bare.CreateRev),
 		}
 		// The keys of IDs stay: a repeated try of a batch relies on its key.
-		all := []clientv3.Op{clientv3.OpDelete(t.logKey(""), clientv3.WithPrefix()), clientv3.OpDelete(t.markKey(""), clientv3.WithPrefix())}
+		all := []clientv3.Op{clientv3.OpDelete(t.logKey(""), clientv3.WithPrefix()), clientv3.OpDelete(t.checkpointKey(""), clientv3.WithPrefix())}
 		var r *clientv3.TxnResponse
-		err = t.c.engine.Ask(ctx, fmt.Sprintf("remove topic %q", t.name), session.Bounded(func(ctx context.Context) (err error) {
+		err = t.c.engine.Retry(ctx, fmt.Sprintf("remove topic %q", t.name), session.WithAttemptTimeout(func(ctx context.Context) (err error) {
 			r, err = t.c.engine.Etcd.Txn(ctx).If(ifs...).Then(all...).Commit()
 			return err
 		}))
@@ -477,25 +481,25 @@ func (t *topic) remove(ctx context.Context) error {
 	}
 }
 
-// existing returns the outline of a topic that has keys, and a process that has a subscriber's name.
-func (t *topic) existing(ctx context.Context) (o topicOutline, running string, err error) {
-	if o, err = t.outline(ctx); err != nil {
+// readExisting returns the outline of a topic that has keys, and a process that has a subscriber's name.
+func (t *topic) readExisting(ctx context.Context) (o topicSummary, running string, err error) {
+	if o, err = t.readSummary(ctx); err != nil {
 		return o, "", err
 	}
-	var marks, locks []*mvccpb.KeyValue
-	err = t.ask(ctx, func(ctx context.Context) (err error) {
-		if marks, _, err = t.c.engine.Snapshot(ctx, t.markKey("")); err == nil {
+	var checkpoints, locks []*mvccpb.KeyValue
+	err = t.retryRead(ctx, func(ctx context.Context) (err error) {
+		if checkpoints, _, err = t.c.engine.Snapshot(ctx, t.checkpointKey("")); err == nil {
 			locks, _, err = t.c.engine.Snapshot(ctx, t.lockPrefix())
 		}
 		return err
 	})
-	if err == nil && o.unused() && len(marks) == 0 {
+	if err == nil && o.unused() && len(checkpoints) == 0 {
 		err = t.noTopicError()
 	}
 	if err != nil {
 		return o, "", err
 	}
-	subscribers := t.infoOf(o.bare, marks, locks).Subscribers
+	subscribers := t.infoOf(o.bare, checkpoints, locks).Subscribers
 	if i := slices.IndexFunc(subscribers, func(s TopicSubscriber) bool { return s.Owner != "" }); i >= 0 {
 		running = fmt.Sprintf("%s is its subscriber %q", subscribers[i].Owner, subscribers[i].Name)
 	}

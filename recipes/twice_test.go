@@ -14,9 +14,9 @@ type touched struct {
 	deletes [][2][]byte // from, to; to is empty for one key
 }
 
-// twice returns a key that the operations, of one transaction, both delete and
+// findPutAndDelete returns a key that the operations, of one transaction, both delete and
 // put: after a compaction at that revision etcd has lost it (etcd#22376).
-func twice(ops []*pb.RequestOp) (key string, all touched) {
+func findPutAndDelete(ops []*pb.RequestOp) (key string, all touched) {
 	for _, op := range ops {
 		var t touched
 		switch r := op.Request.(type) {
@@ -26,7 +26,7 @@ func twice(ops []*pb.RequestOp) (key string, all touched) {
 			t.deletes = append(t.deletes, [2][]byte{r.RequestDeleteRange.Key, r.RequestDeleteRange.RangeEnd})
 		case *pb.RequestOp_RequestTxn: // either branch may be the one
 			for _, branch := range [][]*pb.RequestOp{r.RequestTxn.Success, r.RequestTxn.Failure} {
-				k, b := twice(branch)
+				k, b := findPutAndDelete(branch)
 				if k != "" {
 					return k, all
 				}
@@ -47,7 +47,7 @@ func twice(ops []*pb.RequestOp) (key string, all touched) {
 	return "", all
 }
 
-func TestTwice(t *testing.T) {
+func TestFindPutAndDelete(t *testing.T) {
 	put, del := clientv3.OpPut("b", ""), clientv3.OpDelete("b")
 	txn := func(then, els clientv3.Op) clientv3.Op {
 		return clientv3.OpTxn(nil, []clientv3.Op{then}, []clientv3.Op{els})
@@ -68,7 +68,7 @@ func TestTwice(t *testing.T) {
 		for _, op := range tt.ops {
 			ops = append(ops, requestOp(op))
 		}
-		if got, _ := twice(ops); got != tt.want {
+		if got, _ := findPutAndDelete(ops); got != tt.want {
 			t.Errorf("%v: %q, want %q", tt.ops, got, tt.want)
 		}
 	}

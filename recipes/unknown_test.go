@@ -28,7 +28,7 @@ func TestLostAnswer(t *testing.T) {
 		"Lock": (*recipes.Mutex).Lock, "TryLock": (*recipes.Mutex).TryLock,
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtually(t, func(t *testing.T, w *world) {
+			inVirtualTime(t, func(t *testing.T, w *world) {
 				c, f := w.process(recipes.Options{})
 				f.set(func(f *faults) { f.lostReply = nth(1, 2) })
 				revision := func() int64 { return must(w.m.Client().Get(w.ctx, "any")).Header.Revision }
@@ -62,7 +62,7 @@ func TestLostAnswer(t *testing.T) {
 // A put of unknown outcome arrives after its caller gave up, and after the withdrawal: it must not be in the wait
 // queue.
 func TestLatePut(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		must(c.Mutex("warm").Lock(w.ctx))
 		late := make(chan struct{})
@@ -95,7 +95,7 @@ func TestLatePut(t *testing.T) {
 
 // The first put is under way while the second gets through, is granted and released: the first must be refused.
 func TestLateFirstPut(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		must(c.Mutex("warm").Lock(w.ctx))
 		late := make(chan struct{})
@@ -109,7 +109,7 @@ func TestLateFirstPut(t *testing.T) {
 		if ks := w.keys("a"); len(ks) != 0 {
 			t.Fatalf("a late put stands in line: %v", ks)
 		}
-		if ks := under(t, w.m.Client(), "/quorate/v1/sys/void/"); len(ks) != 1 {
+		if ks := keysUnder(t, w.m.Client(), "/quorate/v1/sys/void/"); len(ks) != 1 {
 			t.Fatalf("void keys: %v", ks)
 		}
 	})
@@ -117,7 +117,7 @@ func TestLateFirstPut(t *testing.T) {
 
 // A wait that ends while nobody answers says so, and who is missing.
 func TestNoQuorum(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{Missing: func() string { return "box2, box3" }})
 		ctx, cancel := context.WithTimeout(w.ctx, 3*time.Second)
 		defer cancel()
@@ -155,7 +155,7 @@ func TestNoQuorum(t *testing.T) {
 
 // A release that is not confirmed in time goes on in the background.
 func TestReleaseInTheBackground(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: time.Minute})
 		h := must(c.Mutex("a").Lock(w.ctx))
 		f.set(func(f *faults) { f.cut = true })
@@ -176,7 +176,7 @@ func TestReleaseInTheBackground(t *testing.T) {
 
 // Many waits that are cancelled at any moment leave nothing behind.
 func TestCancelStorm(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		holder, _ := w.process(recipes.Options{Owner: "holder"})
 		f.set(func(f *faults) { f.lostReply = func(n int) bool { return n%7 == 0 } })

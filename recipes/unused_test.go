@@ -12,7 +12,7 @@ import (
 // time does not keep, and renew, one for each of them.
 func TestUnusedLeases(t *testing.T) {
 	testenv.Long(t)
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{Notify: func(e recipes.Event) {
 			if e.Type == "session_lost" {
 				t.Errorf("told of a loss: %+v", e)
@@ -44,7 +44,7 @@ func TestUnusedLeases(t *testing.T) {
 
 // A caller that once waited for a renewal does not make the process replace a lease that it has given back.
 func TestUnusedLeaseAfterAWait(t *testing.T) {
-	virtually(t, func(t *testing.T, w *world) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		lock := c.Mutex("a", recipes.LockOptions{TTL: time.Minute})
 		check(t, must(lock.Lock(w.ctx)).Release(w.ctx))

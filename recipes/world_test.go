@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// patience is how much virtual time a test may take.
-const patience = 20 * time.Minute
+// testTimeout is how much virtual time a test may take.
+const testTimeout = 20 * time.Minute
 
 // world is one real etcd server in virtual time, and its processes.
 type world struct {
@@ -27,7 +27,7 @@ type world struct {
 	any        *recipes.Client // some process without faults
 }
 
-func virtually(t *testing.T, f func(t *testing.T, w *world)) {
+func inVirtualTime(t *testing.T, f func(t *testing.T, w *world)) {
 	t.Helper()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -41,7 +41,7 @@ func virtually(t *testing.T, f func(t *testing.T, w *world)) {
 		w.any, _ = w.process(recipes.Options{Owner: "any"})
 		// The server's ticks go on for ever: without this a hang would take as
 		// long as go test's own limit.
-		hang := time.AfterFunc(patience, func() { panic(t.Name() + ": hangs") })
+		hang := time.AfterFunc(testTimeout, func() { panic(t.Name() + ": hangs") })
 		defer func() {
 			hang.Stop()
 			cancel()
@@ -78,10 +78,10 @@ func (w *world) process(o recipes.Options) (*recipes.Client, *faults) {
 // keys are the keys in a lock's wait queue.
 func (w *world) keys(name string) (ks []string) {
 	w.t.Helper()
-	return under(w.t, w.m.Client(), "/quorate/v1/lock/"+name+"/")
+	return keysUnder(w.t, w.m.Client(), "/quorate/v1/lock/"+name+"/")
 }
 
-func under(t *testing.T, c *clientv3.Client, prefix string) (ks []string) {
+func keysUnder(t *testing.T, c *clientv3.Client, prefix string) (ks []string) {
 	t.Helper()
 	r, err := c.Get(context.Background(), prefix, clientv3.WithPrefix())
 	if err != nil {
@@ -93,14 +93,14 @@ func under(t *testing.T, c *clientv3.Client, prefix string) (ks []string) {
 	return ks
 }
 
-// vanishes waits until key does, and returns when.
-func (w *world) vanishes(key string) time.Time {
+// waitDeleted waits until key does, and returns when.
+func (w *world) waitDeleted(key string) time.Time {
 	w.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	ch := w.m.Client().Watch(ctx, key, clientv3.WithFilterPut(), clientv3.WithCreatedNotify())
 	<-ch
-	if len(under(w.t, w.m.Client(), key)) == 0 {
+	if len(keysUnder(w.t, w.m.Client(), key)) == 0 {
 		return time.Now()
 	}
 	for r := range ch {

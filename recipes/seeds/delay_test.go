@@ -18,18 +18,18 @@ const lockDelay = 2 * time.Second
 // stays closed for so long after a holder was lost, however its process ends.
 func TestDelay(t *testing.T) {
 	testenv.Long(t)
-	over(t, plan{
+	runSeeds(t, plan{
 		seeds:   300,
 		trouble: 10 * time.Second,
 		must:    []string{"acquired", "after a loss"},
 		begin: func(w *world) actor {
-			return &patient{w: w, given: map[*recipes.Held]bool{}, ended: map[string]bool{}}
+			return &delayLockers{w: w, given: map[*recipes.Held]bool{}, ended: map[string]bool{}}
 		},
 	})
 }
 
-// patient are the users of one lock with a delay, and their judge.
-type patient struct {
+// delayLockers are the users of one lock with a delay, and their judge.
+type delayLockers struct {
 	w *world
 
 	mu    sync.Mutex
@@ -38,13 +38,13 @@ type patient struct {
 	ended map[string]bool // leases that somebody else ended
 }
 
-func (a *patient) start(p *nodetest.Process, _ int, _ *rand.Rand) {
-	a.w.use(p, func(r *rand.Rand) {
+func (a *delayLockers) start(p *nodetest.Process, _ int, _ *rand.Rand) {
+	a.w.repeat(p, func(r *rand.Rand) {
 		ctx, cancel := context.WithTimeout(p.Context(), time.Second+upTo(r, 10*time.Second))
 		defer cancel()
 		h, err := a.lock(ctx, p.Recipes())
 		if err != nil {
-			refused(a.w, p, err)
+			classifyAcquireError(a.w, p, err)
 			return
 		}
 		select {
@@ -55,16 +55,16 @@ func (a *patient) start(p *nodetest.Process, _ int, _ *rand.Rand) {
 	})
 }
 
-func (a *patient) lock(ctx context.Context, c *recipes.Client) (*recipes.Held, error) {
+func (a *delayLockers) lock(ctx context.Context, c *recipes.Client) (*recipes.Held, error) {
 	h, err := c.Mutex("x", recipes.LockOptions{Delay: lockDelay}).Lock(ctx)
 	if err == nil {
 		a.w.count("acquired")
-		a.judge(h)
+		a.checkGrant(h)
 	}
 	return h, err
 }
 
-func (a *patient) release(h *recipes.Held, r *rand.Rand) {
+func (a *delayLockers) release(h *recipes.Held, r *rand.Rand) {
 	a.mu.Lock()
 	if h.Err() == nil {
 		a.given[h] = true // in time, or it is lost at this very moment, and the next line says so
@@ -76,9 +76,9 @@ func (a *patient) release(h *recipes.Held, r *rand.Rand) {
 	a.given[h] = a.given[h] && h.Err() == nil
 }
 
-// judge holds the moment of a grant against the deadlines of those who had the lock
+// checkGrant holds the moment of a grant against the deadlines of those who had the lock
 // before, and neither gave it back nor were robbed of it.
-func (a *patient) judge(h *recipes.Held) {
+func (a *delayLockers) checkGrant(h *recipes.Held) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, o := range a.held {
@@ -93,7 +93,7 @@ func (a *patient) judge(h *recipes.Held) {
 	a.held = append(a.held, h)
 }
 
-func (a *patient) victim(*rand.Rand) string {
+func (a *delayLockers) victim(*rand.Rand) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(a.held) == 0 || !a.held[len(a.held)-1].Valid() {
@@ -104,7 +104,7 @@ func (a *patient) victim(*rand.Rand) string {
 	return key
 }
 
-func (a *patient) afterFaults() {
+func (a *delayLockers) afterFaults() {
 	ctx, cancel := context.WithTimeout(a.w.t.Context(), time.Minute)
 	defer cancel()
 	h, err := a.lock(ctx, a.w.v.Recipes())
@@ -114,10 +114,10 @@ func (a *patient) afterFaults() {
 	a.release(h, a.w.rand())
 }
 
-func (a *patient) idle() {
+func (a *delayLockers) idle() {
 	if left := a.w.keys(lockKeys); len(left) > 0 {
 		a.w.t.Errorf("left in line by live processes: %v", left)
 	}
 }
 
-func (a *patient) left(string) bool { return false }
+func (a *delayLockers) mayRemain(string) bool { return false }

@@ -24,11 +24,11 @@ const electionKeys = allKeys + "election/"
 // with priorities, transfers, health checks that fail and callbacks that do.
 func TestElection(t *testing.T) {
 	testenv.Long(t)
-	over(t, plan{
+	runSeeds(t, plan{
 		seeds: 1000,
 		must:  []string{"acquired", "lost", "unknown outcome", "heir led", "gave way", "unfit", "proclaimed"},
 		begin: func(w *world) actor {
-			j := newJudge(w.t, w.v)
+			j := newLockChecker(w.t, w.v)
 			w.t.Cleanup(j.watch(electionKeys))
 			return &candidates{w: w, judge: j}
 		},
@@ -38,7 +38,7 @@ func TestElection(t *testing.T) {
 // candidates stand for one election.
 type candidates struct {
 	w     *world
-	judge *judge
+	judge *lockChecker
 	value atomic.Int64 // values are numbers that grow
 }
 
@@ -47,7 +47,7 @@ func (c *candidates) next() string { return strconv.FormatInt(c.value.Add(1), 10
 func (c *candidates) start(p *nodetest.Process, i int, r *rand.Rand) {
 	x := p.Recipes().Election("x", recipes.ElectionOptions{Priority: i % 2, Health: c.health(upTo(r, time.Second))})
 	for range 2 - min(i, 1) { // the first has two, which share its session
-		c.w.use(p, func(r *rand.Rand) { c.use(p, x, r) })
+		c.w.repeat(p, func(r *rand.Rand) { c.use(p, x, r) })
 	}
 	c.w.work.Go(func() { c.observe(p, x) })
 }
@@ -55,7 +55,7 @@ func (c *candidates) start(p *nodetest.Process, i int, r *rand.Rand) {
 // health fails about a tenth of the time, each process at its own.
 func (c *candidates) health(phase time.Duration) func(context.Context) error {
 	return func(context.Context) error {
-		if c.w.over() || (time.Duration(time.Now().UnixNano())+phase)%(3*time.Second) > 300*time.Millisecond {
+		if c.w.faultsEnded() || (time.Duration(time.Now().UnixNano())+phase)%(3*time.Second) > 300*time.Millisecond {
 			return nil
 		}
 		c.w.count("unfit")
@@ -69,15 +69,15 @@ func (c *candidates) use(p *nodetest.Process, x *recipes.Election, r *rand.Rand)
 	defer cancel()
 	switch r.IntN(6) {
 	case 0: // somebody wants another leader
-		if err := x.Transfer(ctx, c.somebody(r)); err == nil {
+		if err := x.Transfer(ctx, c.randomOwner(r)); err == nil {
 			c.w.count("gave way")
 		} else if !errors.Is(err, recipes.ErrNoCandidate) {
-			refused(c.w, p, err)
+			classifyAcquireError(c.w, p, err)
 		}
 	case 1, 2:
 		l, err := x.Campaign(ctx, c.next())
 		if err != nil {
-			refused(c.w, p, err)
+			classifyAcquireError(c.w, p, err)
 			return
 		}
 		c.lead(p, p.Context(), l, r)
@@ -92,23 +92,23 @@ func (c *candidates) use(p *nodetest.Process, x *recipes.Election, r *rand.Rand)
 				c.transfer(l, r)
 			}
 			time.Sleep(upTo(r, 300*time.Millisecond)) // its work takes a while to end
-			c.stands(l)
+			c.checkClaimExists(l)
 			return []error{nil, errors.New("some failure"), recipes.ErrStandDown}[r.IntN(3)]
 		})
 		if err != nil {
-			refused(c.w, p, err)
+			classifyAcquireError(c.w, p, err)
 		}
 	}
 }
 
-func (c *candidates) somebody(r *rand.Rand) string {
+func (c *candidates) randomOwner(r *rand.Rand) string {
 	return []string{"", "p0", "p1", "p2"}[r.IntN(4)]
 }
 
 func (c *candidates) transfer(l *recipes.Leadership, r *rand.Rand) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond+upTo(r, 2*time.Second))
 	defer cancel()
-	l.Transfer(ctx, c.somebody(r)) // what comes of it is seen by who leads next
+	l.Transfer(ctx, c.randomOwner(r)) // what comes of it is seen by who leads next
 }
 
 // lead leads for a while, and proclaims.
@@ -137,9 +137,9 @@ func (c *candidates) lead(p *nodetest.Process, ctx context.Context, l *recipes.L
 	}
 }
 
-// stands: the claim of a valid leader stands, whatever was wished, until its
+// checkClaimExists: the claim of a valid leader stands, whatever was wished, until its
 // callback has returned.
-func (c *candidates) stands(l *recipes.Leadership) {
+func (c *candidates) checkClaimExists(l *recipes.Leadership) {
 	kvs := c.w.keys(l.Key())
 	c.judge.mu.Lock()
 	forced := c.judge.force[lease(l.Key())]
@@ -156,7 +156,7 @@ func (c *candidates) observe(p *nodetest.Process, x *recipes.Election) {
 	defer cancel()
 	for l, err := range x.Observe(ctx) {
 		if err != nil {
-			refused(c.w, p, err)
+			classifyAcquireError(c.w, p, err)
 			return
 		}
 		if l.Fence == 0 {
@@ -171,7 +171,7 @@ func (c *candidates) observe(p *nodetest.Process, x *recipes.Election) {
 }
 
 func (c *candidates) victim(r *rand.Rand) string {
-	h := c.judge.someHolder(r)
+	h := c.judge.randomHolder(r)
 	if h == nil {
 		return ""
 	}
@@ -199,4 +199,4 @@ func (c *candidates) idle() {
 	}
 }
 
-func (c *candidates) left(string) bool { return false }
+func (c *candidates) mayRemain(string) bool { return false }

@@ -53,8 +53,8 @@ type actor interface {
 	// idle is called when all work has ended and some seconds have passed, with
 	// the processes alive: nothing unwanted may be left.
 	idle()
-	// left says of a key that stands when all processes are closed whether it may.
-	left(key string) bool
+	// mayRemain says of a key that stands when all processes are closed whether it may.
+	mayRemain(key string) bool
 }
 
 // A world is one seed's processes and what befalls them.
@@ -73,16 +73,16 @@ type world struct {
 
 const processes = 3
 
-// over runs the plan over its seeds, and demands that enough has happened.
-func over(t *testing.T, p plan) {
+// runSeeds runs the plan over its seeds, and demands that enough has happened.
+func runSeeds(t *testing.T, p plan) {
 	if p.trouble == 0 {
 		p.trouble = 3 * time.Second
 	}
-	enough := least
+	enough := minOccurrences
 	if slow {
 		p.seeds = max(p.seeds/25, 1)
 	} else {
-		p.seeds, enough = testenv.Cases(p.seeds), testenv.Cases(least)
+		p.seeds, enough = testenv.Cases(p.seeds), testenv.Cases(minOccurrences)
 	}
 	p.must = append([]string{"crash", "pause", "expired", "no space"}, p.must...)
 	total := newTally()
@@ -96,7 +96,7 @@ func over(t *testing.T, p plan) {
 	if os.Getenv(nodetest.SeedVariable) != "" || t.Failed() || slow {
 		return
 	}
-	for _, why := range total.void(p.must, enough) {
+	for _, why := range total.coverageGaps(p.must, enough) {
 		t.Error("void: " + why)
 	}
 }
@@ -106,7 +106,7 @@ func (w *world) run(a actor) {
 	for i := range processes {
 		w.start(a, i)
 	}
-	w.befall(a)
+	w.injectFaults(a)
 	w.v.Heal()
 	a.afterFaults()
 	w.work.Wait()
@@ -129,19 +129,19 @@ func (w *world) rand() *rand.Rand {
 	return rand.New(rand.NewPCG(uint64(w.v.Seed()), w.calls))
 }
 
-// use runs f again and again, with pauses, until the process or the trouble is
+// repeat runs f again and again, with pauses, until the process or the trouble is
 // over.
-func (w *world) use(p *nodetest.Process, f func(r *rand.Rand)) {
+func (w *world) repeat(p *nodetest.Process, f func(r *rand.Rand)) {
 	r := w.rand()
 	w.work.Go(func() {
-		for p.Context().Err() == nil && !w.over() {
+		for p.Context().Err() == nil && !w.faultsEnded() {
 			f(r)
 			time.Sleep(upTo(r, 200*time.Millisecond))
 		}
 	})
 }
 
-func (w *world) over() bool { return !time.Now().Before(w.end) }
+func (w *world) faultsEnded() bool { return !time.Now().Before(w.end) }
 
 func (w *world) count(what string) {
 	w.mu.Lock()
@@ -149,13 +149,13 @@ func (w *world) count(what string) {
 	w.n[what]++
 }
 
-// befall is the trouble of processes and leases, beyond the faults of calls.
-func (w *world) befall(a actor) {
+// injectFaults is the trouble of processes and leases, beyond the faults of calls.
+func (w *world) injectFaults(a actor) {
 	r := w.v.Rand()
 	var down []int
 	for {
 		time.Sleep(100*time.Millisecond + upTo(r, 900*time.Millisecond))
-		if w.over() {
+		if w.faultsEnded() {
 			break
 		}
 		i := r.IntN(processes)
@@ -209,32 +209,32 @@ func (w *world) close(a actor) {
 	}
 	w.v.Elapse(time.Second)
 	for _, kv := range w.keys(allKeys) {
-		if !a.left(string(kv.key)) {
+		if !a.mayRemain(string(kv.key)) {
 			w.t.Errorf("left by closed processes: %v", kv)
 		}
 	}
 }
 
-// A standing is a key on the server.
-type standing struct {
+// A storedKey is a key on the server.
+type storedKey struct {
 	key   string
 	value string
 	rev   int64 // create revision
 	lease int64
 }
 
-func (s standing) String() string {
-	return fmt.Sprintf("%s@%d on lease %x", strings.TrimPrefix(s.key, allKeys), s.rev, s.lease)
+func (k storedKey) String() string {
+	return fmt.Sprintf("%s@%d on lease %x", strings.TrimPrefix(k.key, allKeys), k.rev, k.lease)
 }
 
 // keys are those under prefix, as the server has them.
-func (w *world) keys(prefix string) (ks []standing) {
+func (w *world) keys(prefix string) (ks []storedKey) {
 	r, err := w.v.Server().Get(context.Background(), prefix, clientv3.WithPrefix())
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	for _, kv := range r.Kvs {
-		ks = append(ks, standing{string(kv.Key), string(kv.Value), kv.CreateRevision, kv.Lease})
+		ks = append(ks, storedKey{string(kv.Key), string(kv.Value), kv.CreateRevision, kv.Lease})
 	}
 	return ks
 }

@@ -15,10 +15,10 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A judge sees every acquire, every write and, through a watch without faults,
+// A lockChecker sees every acquire, every write and, through a watch without faults,
 // every key that goes, all at the very instant at which they happen: virtual
 // time stands still while anything is left to do.
-type judge struct {
+type lockChecker struct {
 	t *testing.T
 	v *nodetest.VirtualNode
 
@@ -33,48 +33,48 @@ type judge struct {
 	readers map[*recipes.Held]bool
 }
 
-func newJudge(t *testing.T, v *nodetest.VirtualNode) *judge {
-	return &judge{t: t, v: v, fence: map[string]int64{}, written: map[string]int64{}, read: map[string]int64{}, readers: map[*recipes.Held]bool{}, held: map[string]*recipes.Held{}, force: map[string]bool{}, ended: map[string]time.Time{}}
+func newLockChecker(t *testing.T, v *nodetest.VirtualNode) *lockChecker {
+	return &lockChecker{t: t, v: v, fence: map[string]int64{}, written: map[string]int64{}, read: map[string]int64{}, readers: map[*recipes.Held]bool{}, held: map[string]*recipes.Held{}, force: map[string]bool{}, ended: map[string]time.Time{}}
 }
 
 // acquired holds h against all earlier holders and against the server. Readers
 // hold a lock together, and learn of it in any order.
-func (j *judge) acquired(name string, h *recipes.Held, reads bool) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.held[h.Key()] != nil {
-		j.t.Errorf("key %s was acquired twice", h.Key())
+func (lc *lockChecker) acquired(name string, h *recipes.Held, reads bool) {
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	if lc.held[h.Key()] != nil {
+		lc.t.Errorf("key %s was acquired twice", h.Key())
 	}
-	j.held[h.Key()] = h
+	lc.held[h.Key()] = h
 	context.AfterFunc(h.Context(context.Background()), func() {
-		j.mu.Lock()
-		defer j.mu.Unlock()
-		j.ended[h.Key()] = time.Now()
+		lc.mu.Lock()
+		defer lc.mu.Unlock()
+		lc.ended[h.Key()] = time.Now()
 	})
-	j.order = append(j.order, h)
-	j.readers[h] = reads
-	if !h.Valid() || j.exempt(h) {
+	lc.order = append(lc.order, h)
+	lc.readers[h] = reads
+	if !h.Valid() || lc.isExempt(h) {
 		return // lost at the instant it was granted
 	}
-	if h.Fence() <= j.fence[name] {
-		j.t.Errorf("%s acquired %q with fence %d after fence %d", h.Key(), name, h.Fence(), j.fence[name])
+	if h.Fence() <= lc.fence[name] {
+		lc.t.Errorf("%s acquired %q with fence %d after fence %d", h.Key(), name, h.Fence(), lc.fence[name])
 	}
 	if !reads {
-		j.fence[name] = h.Fence()
+		lc.fence[name] = h.Fence()
 	}
-	for _, o := range j.order {
-		if o != h && !(reads && j.readers[o]) && dir(o.Key()) == dir(h.Key()) && o.Valid() && h.Valid() && !j.exempt(o) {
-			j.t.Errorf("two valid holders of %q: %s, fence %d, and %s, fence %d", name, o.Key(), o.Fence(), h.Key(), h.Fence())
+	for _, o := range lc.order {
+		if o != h && !(reads && lc.readers[o]) && dir(o.Key()) == dir(h.Key()) && o.Valid() && h.Valid() && !lc.isExempt(o) {
+			lc.t.Errorf("two valid holders of %q: %s, fence %d, and %s, fence %d", name, o.Key(), o.Fence(), h.Key(), h.Fence())
 		}
 	}
 	// The server's own word. No time passes. Not a serializable read: a store
 	// tells its watchers of a change an instant before it shows it to those.
-	r, err := j.v.Server().Get(context.Background(), dir(h.Key()), clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
+	r, err := lc.v.Server().Get(context.Background(), dir(h.Key()), clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
 	if err != nil {
-		j.t.Errorf("look at the line: %v", err)
+		lc.t.Errorf("look at the line: %v", err)
 		return
 	}
-	if !h.Valid() || j.exempt(h) {
+	if !h.Valid() || lc.isExempt(h) {
 		return
 	}
 	ahead := 0 // who is in the way
@@ -86,57 +86,59 @@ func (j *judge) acquired(name string, h *recipes.Held, reads bool) {
 			ahead++
 		}
 	}
-	j.t.Errorf("%s with fence %d holds %q, but the server has %v in line", h.Key(), h.Fence(), name, r.Kvs)
+	lc.t.Errorf("%s with fence %d holds %q, but the server has %v in line", h.Key(), h.Fence(), name, r.Kvs)
 }
 
 // write is a write to what the lock protects, which keeps no record of fences
 // itself: Valid alone must keep writes in the order of fences, and readers from
 // seeing what a later writer does. It cannot where somebody else ended the lease:
 // nobody can know that before being told.
-func (j *judge) write(name string, h *recipes.Held) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if !h.Valid() || j.exempt(h) {
+func (lc *lockChecker) write(name string, h *recipes.Held) {
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	if !h.Valid() || lc.isExempt(h) {
 		return
 	}
-	if j.readers[h] {
-		if h.Fence() < j.written[name] {
-			j.t.Errorf("a read under a valid lock with fence %d came after a write with %d", h.Fence(), j.written[name])
+	if lc.readers[h] {
+		if h.Fence() < lc.written[name] {
+			lc.t.Errorf("a read under a valid lock with fence %d came after a write with %d", h.Fence(), lc.written[name])
 		}
-		j.read[name] = max(j.read[name], h.Fence())
+		lc.read[name] = max(lc.read[name], h.Fence())
 		return
 	}
-	if last := max(j.written[name], j.read[name]); h.Fence() < last {
-		j.t.Errorf("a write under a valid lock with fence %d came after a use with %d", h.Fence(), last)
+	if last := max(lc.written[name], lc.read[name]); h.Fence() < last {
+		lc.t.Errorf("a write under a valid lock with fence %d came after a use with %d", h.Fence(), last)
 	}
-	j.written[name] = max(j.written[name], h.Fence())
+	lc.written[name] = max(lc.written[name], h.Fence())
 }
 
 // contextEnded: a context that ended is never of a lock that is still valid.
-func (j *judge) contextEnded(p *nodetest.Process, h *recipes.Held) {
+func (lc *lockChecker) contextEnded(p *nodetest.Process, h *recipes.Held) {
 	if h.Valid() && !p.Crashed() {
-		j.t.Errorf("the context of %s has ended, and it is valid", h.Key())
+		lc.t.Errorf("the context of %s has ended, and it is valid", h.Key())
 	}
 }
 
 // forced notes that the lease under h is about to be ended by somebody else.
-func (j *judge) forced(h *recipes.Held) { j.ending(lease(h.Key())) }
+func (lc *lockChecker) forced(h *recipes.Held) { lc.markForced(lease(h.Key())) }
 
-// ending notes that of a lease or a key.
-func (j *judge) ending(leaseOrKey string) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.force[leaseOrKey] = true
+// markForced notes that of a lease or a key.
+func (lc *lockChecker) markForced(leaseOrKey string) {
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	lc.force[leaseOrKey] = true
 }
 
-// exempt: nobody can know of what others end before being told.
-func (j *judge) exempt(h *recipes.Held) bool { return j.force[lease(h.Key())] || j.force[h.Key()] }
+// isExempt: nobody can know of what others end before being told.
+func (lc *lockChecker) isExempt(h *recipes.Held) bool {
+	return lc.force[lease(h.Key())] || lc.force[h.Key()]
+}
 
-func (j *judge) someHolder(r *rand.Rand) *recipes.Held {
-	j.mu.Lock()
-	defer j.mu.Unlock()
+func (lc *lockChecker) randomHolder(r *rand.Rand) *recipes.Held {
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
 	var valid []*recipes.Held
-	for _, h := range j.order {
+	for _, h := range lc.order {
 		if h.Valid() {
 			valid = append(valid, h)
 		}
@@ -149,18 +151,18 @@ func (j *judge) someHolder(r *rand.Rand) *recipes.Held {
 
 // watch looks at every key that goes from a wait queue under prefix: its holder must have known before. The function it
 // returns ends it.
-func (j *judge) watch(prefix string) (stop func()) {
+func (lc *lockChecker) watch(prefix string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var done sync.WaitGroup
-	ch := j.v.Server().Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithFilterPut())
+	ch := lc.v.Server().Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithFilterPut())
 	done.Go(func() {
 		for r := range ch {
 			if err := r.Err(); err != nil {
-				j.t.Errorf("the judge's watch: %v", err)
+				lc.t.Errorf("the judge's watch: %v", err)
 			}
 			for _, e := range r.Events {
 				if e.Type == mvccpb.Event_DELETE {
-					j.gone(string(e.Kv.Key))
+					lc.checkDeleted(string(e.Kv.Key))
 				}
 			}
 		}
@@ -171,21 +173,21 @@ func (j *judge) watch(prefix string) (stop func()) {
 	}
 }
 
-func (j *judge) gone(key string) {
+func (lc *lockChecker) checkDeleted(key string) {
 	at := time.Now()
-	j.mu.Lock()
-	h := j.held[key]
+	lc.mu.Lock()
+	h := lc.held[key]
 	valid := h != nil && h.Valid()
-	exempt := h == nil || j.exempt(h)
-	j.mu.Unlock()
+	exempt := h == nil || lc.isExempt(h)
+	lc.mu.Unlock()
 	if exempt {
 		return
 	}
 	time.Sleep(time.Nanosecond) // all that ends at this instant has ended after it
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	ended, ok := j.ended[key]
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	ended, ok := lc.ended[key]
 	if valid || !ok || ended.After(at) {
-		j.t.Errorf("%s went on the server at %v: its holder was valid: %v; its context had ended: %v, at %v", key, at, valid, ok, ended)
+		lc.t.Errorf("%s went on the server at %v: its holder was valid: %v; its context had ended: %v, at %v", key, at, valid, ok, ended)
 	}
 }

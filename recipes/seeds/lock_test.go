@@ -29,11 +29,11 @@ const (
 // left in any wait queue.
 func TestLock(t *testing.T) {
 	testenv.Long(t)
-	over(t, plan{
+	runSeeds(t, plan{
 		seeds: 1000,
 		must:  []string{"acquired", "shared", "all acquired", "lost", "unknown outcome", "locked", "broken"},
 		begin: func(w *world) actor {
-			j := newJudge(w.t, w.v)
+			j := newLockChecker(w.t, w.v)
 			w.t.Cleanup(j.watch(lockKeys))
 			return &lockers{w: w, judge: j}
 		},
@@ -43,12 +43,12 @@ func TestLock(t *testing.T) {
 // lockers are the users of two locks, of which the second is shared by readers.
 type lockers struct {
 	w     *world
-	judge *judge
+	judge *lockChecker
 }
 
 func (l *lockers) start(p *nodetest.Process, i int, _ *rand.Rand) {
 	for range 2 - min(i, 1) { // the first has two, which share its session
-		l.w.use(p, func(r *rand.Rand) { l.use(p, r) })
+		l.w.repeat(p, func(r *rand.Rand) { l.use(p, r) })
 	}
 }
 
@@ -77,14 +77,14 @@ func (l *lockers) use(p *nodetest.Process, r *rand.Rand) {
 			l.hold(p, name, h, keep, false)
 			return nil
 		})
-		refused(l.w, p, err)
+		classifyAcquireError(l.w, p, err)
 		return
 	case 4:
 		l.useAll(ctx, p, r, keep)
 		return
 	case 5:
-		if h := l.judge.someHolder(r); h != nil && dir(h.Key()) == lockKeys+url.PathEscape(name)+"/" {
-			l.judge.ending(h.Key())
+		if h := l.judge.randomHolder(r); h != nil && dir(h.Key()) == lockKeys+url.PathEscape(name)+"/" {
+			l.judge.markForced(h.Key())
 			if m.Break(ctx, h.Fence()) == nil {
 				l.w.count("broken")
 			}
@@ -98,7 +98,7 @@ func (l *lockers) use(p *nodetest.Process, r *rand.Rand) {
 	case errors.Is(err, recipes.ErrLocked):
 		l.w.count("locked")
 	default:
-		refused(l.w, p, err)
+		classifyAcquireError(l.w, p, err)
 	}
 }
 
@@ -106,7 +106,7 @@ func (l *lockers) use(p *nodetest.Process, r *rand.Rand) {
 func (l *lockers) useAll(ctx context.Context, p *nodetest.Process, r *rand.Rand, keep time.Duration) {
 	all, err := p.Recipes().LockAll(ctx, []string{lockName(1), lockName(0)})
 	if err != nil {
-		refused(l.w, p, err)
+		classifyAcquireError(l.w, p, err)
 		return
 	}
 	l.w.count("all acquired")
@@ -147,7 +147,7 @@ func (l *lockers) hold(p *nodetest.Process, name string, h *recipes.Held, keep t
 }
 
 func (l *lockers) victim(r *rand.Rand) string {
-	h := l.judge.someHolder(r)
+	h := l.judge.randomHolder(r)
 	if h == nil {
 		return ""
 	}
@@ -180,7 +180,7 @@ func (l *lockers) idle() {
 	}
 }
 
-func (l *lockers) left(string) bool { return false }
+func (l *lockers) mayRemain(string) bool { return false }
 
 // release gives back what was acquired, within a timeout.
 func release(w *world, h *recipes.Held, r *rand.Rand) {
@@ -202,8 +202,8 @@ func release(w *world, h *recipes.Held, r *rand.Rand) {
 	}
 }
 
-// refused sorts the errors of an acquire.
-func refused(w *world, p *nodetest.Process, err error) {
+// classifyAcquireError sorts the errors of an acquire.
+func classifyAcquireError(w *world, p *nodetest.Process, err error) {
 	switch {
 	case err == nil:
 		w.count("released")
@@ -234,7 +234,7 @@ func TestSlowAnswers(t *testing.T) {
 	}
 	var gone int64
 	nodetest.Virtual(t, seeds, func(t *testing.T, v *nodetest.VirtualNode) {
-		j := newJudge(t, v)
+		j := newLockChecker(t, v)
 		defer j.watch(lockKeys)()
 		p := v.Process("p", recipes.Options{TTL: recipes.MinTTL})
 		v.Faults(nodetest.Faults{Delay: 1, MaxDelay: 1500 * time.Millisecond})

@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A queueJudge knows what became of each job.
-type queueJudge struct {
+// A queueChecker knows what became of each job.
+type queueChecker struct {
 	t *testing.T
 	w *world
 
@@ -26,40 +26,40 @@ type queueJudge struct {
 	cut    cut                         // of a condition queue
 }
 
-func newQueueJudge(w *world) *queueJudge {
-	j := &queueJudge{t: w.t, w: w, jobs: map[string]*jobSeen{}, owners: map[int64]map[string]string{}, force: map[string]bool{}}
+func newQueueChecker(w *world) *queueChecker {
+	j := &queueChecker{t: w.t, w: w, jobs: map[string]*jobSeen{}, owners: map[int64]map[string]string{}, force: map[string]bool{}}
 	ctx := w.t.Context()
 	for _, prefix := range []string{queueKeys, conditionKeys} {
 		ch := w.v.Server().Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithFilterDelete(), clientv3.WithCreatedNotify())
 		<-ch
 		go func() {
 			for r := range ch {
-				j.follow(r.Events)
+				j.apply(r.Events)
 			}
 		}()
 	}
 	return j
 }
 
-func (j *queueJudge) follow(events []*clientv3.Event) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
+func (qc *queueChecker) apply(events []*clientv3.Event) {
+	qc.mu.Lock()
+	defer qc.mu.Unlock()
 	for _, e := range events {
 		key, value := string(e.Kv.Key), string(e.Kv.Value)
 		if strings.HasSuffix(key, "/q/cut") {
 			var c cut
-			if err := json.Unmarshal(e.Kv.Value, &c); err != nil || c.Generation != j.cut.Generation+1 || !j.cut.before(c) {
-				j.t.Errorf("opened up to %+v (%v), after %+v", c, err, j.cut)
+			if err := json.Unmarshal(e.Kv.Value, &c); err != nil || c.Generation != qc.cut.Generation+1 || !qc.cut.before(c) {
+				qc.t.Errorf("opened up to %+v (%v), after %+v", c, err, qc.cut)
 			}
-			j.cut = c
+			qc.cut = c
 			continue
 		}
 		_, owner, _ := strings.Cut(value, `"owner":"`)
 		owner, _, _ = strings.Cut(owner, ".")
-		if j.owners[e.Kv.ModRevision] == nil {
-			j.owners[e.Kv.ModRevision] = map[string]string{}
+		if qc.owners[e.Kv.ModRevision] == nil {
+			qc.owners[e.Kv.ModRevision] = map[string]string{}
 		}
-		j.owners[e.Kv.ModRevision][key] = owner
+		qc.owners[e.Kv.ModRevision][key] = owner
 	}
 }
 
@@ -82,58 +82,58 @@ type jobSeen struct {
 	job          job
 }
 
-func (j *queueJudge) forced(lease string) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.force[lease] = true
+func (qc *queueChecker) forced(lease string) {
+	qc.mu.Lock()
+	defer qc.mu.Unlock()
+	qc.force[lease] = true
 }
 
 // enqueuing comes before the first enqueue of b, which must not be delivered before
 // ready.
-func (j *queueJudge) enqueuing(b job, ready time.Time) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.jobs[b.Name] = &jobSeen{job: b, ready: ready}
+func (qc *queueChecker) enqueuing(b job, ready time.Time) {
+	qc.mu.Lock()
+	defer qc.mu.Unlock()
+	qc.jobs[b.Name] = &jobSeen{job: b, ready: ready}
 }
 
-func (j *queueJudge) enqueued(b job) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.jobs[b.Name].acknowledged++
+func (qc *queueChecker) enqueued(b job) {
+	qc.mu.Lock()
+	defer qc.mu.Unlock()
+	qc.jobs[b.Name].acknowledged++
 }
 
 // removing comes before somebody tries to take b out of the queue.
-func (j *queueJudge) removing(b job) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.jobs[b.Name].removed = true
+func (qc *queueChecker) removing(b job) {
+	qc.mu.Lock()
+	defer qc.mu.Unlock()
+	qc.jobs[b.Name].removed = true
 }
 
-func (j *queueJudge) first(b job) bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.jobs[b.Name].begun == 1
+func (qc *queueChecker) first(b job) bool {
+	qc.mu.Lock()
+	defer qc.mu.Unlock()
+	return qc.jobs[b.Name].begun == 1
 }
 
-// begun judges a delivery by what the server has at its first instant.
-func (j *queueJudge) begun(d *recipes.Delivery[job]) {
-	j.mu.Lock()
-	s := j.jobs[d.Value.Name]
+// checkDelivery judges a delivery by what the server has at its first instant.
+func (qc *queueChecker) checkDelivery(d *recipes.Delivery[job]) {
+	qc.mu.Lock()
+	s := qc.jobs[d.Value.Name]
 	s.begun++
 	early := time.Until(s.ready)
-	j.mu.Unlock()
+	qc.mu.Unlock()
 	if early > 0 {
-		j.t.Errorf("%s was delivered %v before its delay was over", d.Value.Name, early)
+		qc.t.Errorf("%s was delivered %v before its delay was over", d.Value.Name, early)
 	}
 	if d.Attempt > 4 {
-		j.t.Errorf("attempt %d of %s, of 4", d.Attempt, d.Value.Name)
+		qc.t.Errorf("attempt %d of %s, of 4", d.Attempt, d.Value.Name)
 	}
-	j.holds(d)
+	qc.checkHeld(d)
 }
 
-// holds: while a delivery is valid its item is as this delivery took it, so nobody
+// checkHeld: while a delivery is valid its item is as this delivery took it, so nobody
 // else has it and it was not settled; and no older item of its key is there.
-func (j *queueJudge) holds(d *recipes.Delivery[job]) {
+func (qc *queueChecker) checkHeld(d *recipes.Delivery[job]) {
 	if !d.Valid() {
 		return
 	}
@@ -141,48 +141,48 @@ func (j *queueJudge) holds(d *recipes.Delivery[job]) {
 	own := string(guard.KeyBytes())
 	// The read makes it linearizable: a store tells its watchers of a change an
 	// instant before it shows it to others.
-	r, err := j.w.v.Server().Txn(context.Background()).If(guard).Then(clientv3.OpGet(own)).Commit()
+	r, err := qc.w.v.Server().Txn(context.Background()).If(guard).Then(clientv3.OpGet(own)).Commit()
 	if err != nil {
-		j.t.Fatal(err)
+		qc.t.Fatal(err)
 	}
 	if !d.Valid() {
 		return
 	}
 	if !r.Succeeded {
 		time.Sleep(time.Microsecond) // for the watch
-		j.mu.Lock()
-		defer j.mu.Unlock()
-		if j.force[j.owners[d.Fence()][own]] {
+		qc.mu.Lock()
+		defer qc.mu.Unlock()
+		if qc.force[qc.owners[d.Fence()][own]] {
 			return // nobody can know that before being told
 		}
-		j.t.Errorf("%s is delivered at fence %d and another's, or settled", d.Value.Name, d.Fence())
+		qc.t.Errorf("%s is delivered at fence %d and another's, or settled", d.Value.Name, d.Fence())
 		return
 	}
 	if strings.HasPrefix(own, conditionKeys) {
-		j.letThrough(d, cut{0, r.Responses[0].GetResponseRange().Kvs[0].CreateRevision, path.Base(own)})
+		qc.checkOpened(d, cut{0, r.Responses[0].GetResponseRange().Kvs[0].CreateRevision, path.Base(own)})
 	}
 	if d.Key == "" && !strings.Contains(own, "/strict/") {
 		return
 	}
-	its := j.w.keys(own[:strings.LastIndexByte(own, '/')+1])
+	its := qc.w.keys(own[:strings.LastIndexByte(own, '/')+1])
 	for _, it := range its {
 		if it.key == own {
 			for _, other := range its {
 				if sameOrder(it.value, other.value) && (other.rev < it.rev || (other.rev == it.rev && other.key < it.key)) {
-					j.t.Errorf("%s was begun before %v, which is older and has the same key", d.Value.Name, other)
+					qc.t.Errorf("%s was begun before %v, which is older and has the same key", d.Value.Name, other)
 				}
 			}
 		}
 	}
 }
 
-// letThrough: an item of a condition queue is delivered after it was opened that far.
-func (j *queueJudge) letThrough(d *recipes.Delivery[job], place cut) {
+// checkOpened: an item of a condition queue is delivered after it was opened that far.
+func (qc *queueChecker) checkOpened(d *recipes.Delivery[job], place cut) {
 	time.Sleep(time.Microsecond) // for the watch
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.cut.before(place) {
-		j.t.Errorf("%s, at %+v, was delivered while the queue was open up to %+v", d.Value.Name, place, j.cut)
+	qc.mu.Lock()
+	defer qc.mu.Unlock()
+	if qc.cut.before(place) {
+		qc.t.Errorf("%s, at %+v, was delivered while the queue was open up to %+v", d.Value.Name, place, qc.cut)
 	}
 }
 
@@ -198,28 +198,28 @@ func orderKey(value string) string {
 	return key[:1]
 }
 
-func (j *queueJudge) died(it recipes.Item[job]) {
+func (qc *queueChecker) died(it recipes.Item[job]) {
 	b := it.Value
 	if !b.Never && it.Attempt < 4 {
-		j.t.Errorf("%s died after %d attempts: %s", b.Name, it.Attempt, it.Why)
+		qc.t.Errorf("%s died after %d attempts: %s", b.Name, it.Attempt, it.Why)
 	}
 }
 
-// end judges what was done and what is dead when the queues are empty.
-func (j *queueJudge) end(dead map[string]bool, done map[string]int64) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	for name, s := range j.jobs {
+// checkFinal judges what was done and what is dead when the queues are empty.
+func (qc *queueChecker) checkFinal(dead map[string]bool, done map[string]int64) {
+	qc.mu.Lock()
+	defer qc.mu.Unlock()
+	for name, s := range qc.jobs {
 		switch {
 		case s.removed:
 		case s.acknowledged > 0 && s.begun == 0 && !dead[name]:
-			j.t.Errorf("%s was acknowledged and never delivered", name)
+			qc.t.Errorf("%s was acknowledged and never delivered", name)
 		case s.job.Never && s.acknowledged > 0 && !dead[name]:
-			j.t.Errorf("%s was rejected and is no dead letter", name)
+			qc.t.Errorf("%s was rejected and is no dead letter", name)
 		case s.job.Marks && s.acknowledged > 0 && !dead[name] && done[name] != 1:
-			j.t.Errorf("%s was settled %d times with its operation", name, done[name])
+			qc.t.Errorf("%s was settled %d times with its operation", name, done[name])
 		case dead[name] && done[name] != 0:
-			j.t.Errorf("%s is done and dead", name)
+			qc.t.Errorf("%s is done and dead", name)
 		}
 	}
 }

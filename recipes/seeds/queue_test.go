@@ -31,19 +31,19 @@ const (
 // and in the end nothing is left.
 func TestQueue(t *testing.T) {
 	testenv.Long(t)
-	over(t, plan{
+	runSeeds(t, plan{
 		seeds:   1000,
 		trouble: 2 * time.Second,
 		must:    []string{"handled", "lost", "unknown outcome", "dead", "again", "duplicate", "paused", "requeued", "removed"},
 		begin: func(w *world) actor {
-			a := &workers{w: w, judge: newQueueJudge(w), name: []string{"any/order", "strict", "bound", "cond"}[w.v.Seed()%4]}
+			a := &workers{w: w, judge: newQueueChecker(w), name: []string{"any/order", "strict", "bound", "cond"}[w.v.Seed()%4]}
 			a.ctx, a.stop = context.WithCancel(w.t.Context())
 			return a
 		},
 	})
 }
 
-const longestEnqueue = 3 * time.Second
+const enqueueTimeout = 3 * time.Second
 
 // A job says what its handlers do.
 type job struct {
@@ -60,7 +60,7 @@ type job struct {
 type workers struct {
 	w     *world
 	name  string
-	judge *queueJudge
+	judge *queueChecker
 	ctx   context.Context // of the consumers: it ends once the queue is empty
 	stop  context.CancelFunc
 }
@@ -83,11 +83,11 @@ func (a *workers) queue(src recipes.Source) *recipes.Queue[job] {
 func (a *workers) start(p *nodetest.Process, _ int, r *rand.Rand) {
 	n := 1 + r.IntN(3)
 	a.w.work.Go(func() { a.consume(p, n) })
-	a.w.use(p, func(r *rand.Rand) { a.enqueue(p, r) })
-	a.w.use(p, func(r *rand.Rand) { a.operate(p, r) })
+	a.w.repeat(p, func(r *rand.Rand) { a.enqueue(p, r) })
+	a.w.repeat(p, func(r *rand.Rand) { a.operate(p, r) })
 }
 
-func someJob(p *nodetest.Process, r *rand.Rand) job {
+func randomJob(p *nodetest.Process, r *rand.Rand) job {
 	j := job{Name: fmt.Sprintf("%s-%d", p.Name(), r.Uint32()), Marks: r.IntN(3) == 0, For: upTo(r, 100*time.Millisecond)}
 	switch r.IntN(8) {
 	case 0:
@@ -106,9 +106,9 @@ func someJob(p *nodetest.Process, r *rand.Rand) job {
 
 func (a *workers) enqueue(p *nodetest.Process, r *rand.Rand) {
 	q := a.queue(p)
-	js := []job{someJob(p, r)}
+	js := []job{randomJob(p, r)}
 	for len(js) < 6 && r.IntN(4) == 0 { // a bounded queue never has room for so many
-		js = append(js, someJob(p, r))
+		js = append(js, randomJob(p, r))
 	}
 	var o recipes.ItemOptions
 	if a.name != "strict" {
@@ -121,7 +121,7 @@ func (a *workers) enqueue(p *nodetest.Process, r *rand.Rand) {
 	if r.IntN(2) == 0 {
 		o.ID = js[0].Name
 	}
-	ctx, cancel := context.WithTimeout(p.Context(), time.Millisecond+upTo(r, longestEnqueue))
+	ctx, cancel := context.WithTimeout(p.Context(), time.Millisecond+upTo(r, enqueueTimeout))
 	defer cancel()
 	for _, j := range js {
 		a.judge.enqueuing(j, time.Now().Add(o.Delay.Truncate(time.Millisecond)))
@@ -161,7 +161,7 @@ func (a *workers) consume(p *nodetest.Process, n int) {
 	defer cancel()
 	defer context.AfterFunc(a.ctx, cancel)()
 	err := a.queue(p).Consume(ctx, n, func(ctx context.Context, d *recipes.Delivery[job]) error {
-		a.judge.begun(d)
+		a.judge.checkDelivery(d)
 		j := d.Value
 		select {
 		case <-time.After(j.For):
@@ -169,7 +169,7 @@ func (a *workers) consume(p *nodetest.Process, n int) {
 			a.w.count("lost")
 			return ctx.Err()
 		}
-		a.judge.holds(d)
+		a.judge.checkHeld(d)
 		switch {
 		case j.Never:
 			return recipes.Reject("never")
@@ -204,7 +204,7 @@ func (a *workers) victim(r *rand.Rand) string {
 // afterFaults checks that the queue becomes empty.
 func (a *workers) afterFaults() {
 	defer a.stop()
-	a.w.v.Elapse(longestEnqueue + 5*time.Second) // for the last enqueues, and those still on their way
+	a.w.v.Elapse(enqueueTimeout + 5*time.Second) // for the last enqueues, and those still on their way
 	if err := a.queue(a.w.v).Resume(a.w.t.Context()); err != nil {
 		a.w.t.Error(err)
 	}
@@ -248,17 +248,17 @@ func (a *workers) idle() {
 	for _, kv := range r.Kvs {
 		done[strings.TrimPrefix(string(kv.Key), "/done/")] = kv.Version
 	}
-	a.judge.end(dead, done)
+	a.judge.checkFinal(dead, done)
 	for _, k := range a.keys() {
-		if !a.left(k.key) {
+		if !a.mayRemain(k.key) {
 			a.w.t.Errorf("left by live processes: %v", k)
 		}
 	}
 }
 
-func (a *workers) keys() []standing { return append(a.w.keys(queueKeys), a.w.keys(conditionKeys)...) }
+func (a *workers) keys() []storedKey { return append(a.w.keys(queueKeys), a.w.keys(conditionKeys)...) }
 
-// left: IDs and the notes of removals stay for their window, and a cut for ever.
-func (a *workers) left(key string) bool {
+// mayRemain: IDs and the notes of removals stay for their window, and a cut for ever.
+func (a *workers) mayRemain(key string) bool {
 	return strings.Contains(key, "/id/") || strings.Contains(key, "/removed/") || key == conditionKeys+"cond/q/cut"
 }

@@ -18,24 +18,24 @@ import (
 
 const mailKeys = allKeys + "svc/mail/"
 
-// A clerk keeps the history of a service as the server has it, by a watch
+// A registryChecker keeps the history of a service as the server has it, by a watch
 // without faults, and holds all that anybody sees against it.
-type clerk struct {
+type registryChecker struct {
 	t *testing.T
 	v *nodetest.VirtualNode
 
 	mu      sync.Mutex
-	keys    map[string]posted
-	history []page            // in the order of revisions
+	keys    map[string]storedInstance
+	history []serviceState    // in the order of revisions
 	closed  map[string]int64  // by ID: at what revision it was gone for good
 	open    map[string]bool   // by ID: registered, and nobody has asked to close it
 	stood   map[string]string // by ID: its newest key
 	moved   int               // how often that was another than before
-	seen    []sight
+	seen    []observation
 }
 
-// posted is one key's instance.
-type posted struct {
+// storedInstance is one key's instance.
+type storedInstance struct {
 	id, key string
 	text    string // all that matters of the instance
 	turn    int    // counts the updates of its registration
@@ -43,21 +43,21 @@ type posted struct {
 	lease   int64
 }
 
-// A page is the service at one revision: what stands for each ID.
-type page struct {
+// A serviceState is the service at one revision: what stands for each ID.
+type serviceState struct {
 	rev int64
-	now map[string]posted
+	now map[string]storedInstance
 }
 
-// A sight is what somebody's copy showed.
-type sight struct {
+// A observation is what somebody's copy showed.
+type observation struct {
 	who  string
 	rev  int64
 	list string
 }
 
-func newClerk(w *world) *clerk {
-	c := &clerk{t: w.t, v: w.v, keys: map[string]posted{}, closed: map[string]int64{}, open: map[string]bool{}, stood: map[string]string{}, history: []page{{}}}
+func newRegistryChecker(w *world) *registryChecker {
+	c := &registryChecker{t: w.t, v: w.v, keys: map[string]storedInstance{}, closed: map[string]int64{}, open: map[string]bool{}, stood: map[string]string{}, history: []serviceState{{}}}
 	ctx, cancel := context.WithCancel(context.Background())
 	var done sync.WaitGroup
 	ch := c.v.Server().Watch(ctx, mailKeys, clientv3.WithPrefix())
@@ -66,15 +66,15 @@ func newClerk(w *world) *clerk {
 			if err := r.Err(); err != nil {
 				c.t.Errorf("the clerk's watch: %v", err)
 			}
-			c.write(r.Events)
+			c.apply(r.Events)
 		}
 	})
 	w.t.Cleanup(func() { cancel(); done.Wait() })
 	return c
 }
 
-// write takes events, and judges every revision.
-func (c *clerk) write(events []*clientv3.Event) {
+// apply takes events, and judges every revision.
+func (c *registryChecker) apply(events []*clientv3.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, e := range events {
@@ -92,14 +92,14 @@ func (c *clerk) write(events []*clientv3.Event) {
 			c.stood[p.id], c.keys[key] = key, p
 		}
 		if i+1 == len(events) || events[i+1].Kv.ModRevision != e.Kv.ModRevision {
-			c.turn(e.Kv.ModRevision)
+			c.recordRevision(e.Kv.ModRevision)
 		}
 	}
 }
 
-// turn begins a new page.
-func (c *clerk) turn(rev int64) {
-	was, now := c.history[len(c.history)-1].now, map[string]posted{}
+// recordRevision begins a new page.
+func (c *registryChecker) recordRevision(rev int64) {
+	was, now := c.history[len(c.history)-1].now, map[string]storedInstance{}
 	for _, p := range c.keys {
 		if o, ok := now[p.id]; !ok || o.created < p.created {
 			now[p.id] = p
@@ -114,15 +114,15 @@ func (c *clerk) turn(rev int64) {
 			c.t.Errorf("%s was gone at revision %d, though nobody closed it and its lease lives", id, rev)
 		}
 	}
-	c.history = append(c.history, page{rev, now})
+	c.history = append(c.history, serviceState{rev, now})
 }
 
-func (c *clerk) leaseLives(id int64) bool {
+func (c *registryChecker) leaseLives(id int64) bool {
 	r, err := c.v.Server().TimeToLive(context.Background(), clientv3.LeaseID(id))
 	return err == nil && r.TTL > 0
 }
 
-func read(kv *mvccpb.KeyValue) posted {
+func read(kv *mvccpb.KeyValue) storedInstance {
 	var v struct {
 		ID, Addr, Zone string
 		Weight         int
@@ -133,7 +133,7 @@ func read(kv *mvccpb.KeyValue) posted {
 		panic(err)
 	}
 	in := recipes.Instance{Service: "mail", ID: v.ID, Addr: v.Addr, Zone: v.Zone, Weight: v.Weight, NotServing: v.NotServing, Metadata: v.Metadata}
-	return posted{id: v.ID, key: string(kv.Key), text: textOf(in), turn: turnOf(in), created: kv.CreateRevision, lease: kv.Lease}
+	return storedInstance{id: v.ID, key: string(kv.Key), text: textOf(in), turn: turnOf(in), created: kv.CreateRevision, lease: kv.Lease}
 }
 
 func textOf(in recipes.Instance) string { return fmt.Sprintf("%+v", in) }
@@ -143,15 +143,15 @@ func turnOf(in recipes.Instance) (n int) {
 	return n
 }
 
-// saw takes what a copy showed; it is judged at the end, when the history is
+// observe takes what a copy showed; it is judged at the end, when the history is
 // whole.
-func (c *clerk) saw(who string, list []recipes.Instance, f recipes.Freshness) {
+func (c *registryChecker) observe(who string, list []recipes.Instance, f recipes.Freshness) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if (f.Err == nil) != f.StaleSince.IsZero() {
 		c.t.Errorf("%s is stale since %v because of %v", who, f.StaleSince, f.Err)
 	}
-	c.seen = append(c.seen, sight{who, f.Revision, sorted(list)})
+	c.seen = append(c.seen, observation{who, f.Revision, sorted(list)})
 }
 
 func sorted(list []recipes.Instance) string {
@@ -163,7 +163,7 @@ func sorted(list []recipes.Instance) string {
 	return strings.Join(texts, "\n")
 }
 
-func (p page) String() string {
+func (p serviceState) String() string {
 	var texts []string
 	for _, x := range p.now {
 		texts = append(texts, x.text)
@@ -173,17 +173,17 @@ func (p page) String() string {
 }
 
 // at is the service at a revision.
-func (c *clerk) at(rev int64) page {
-	i, found := slices.BinarySearchFunc(c.history, rev, func(p page, rev int64) int { return int(p.rev - rev) })
+func (c *registryChecker) at(rev int64) serviceState {
+	i, found := slices.BinarySearchFunc(c.history, rev, func(p serviceState, rev int64) int { return int(p.rev - rev) })
 	if !found {
 		i--
 	}
 	return c.history[i]
 }
 
-// judge holds every copy anybody ever saw against the history: it was the
+// checkObservations holds every copy anybody ever saw against the history: it was the
 // service as it stood at the copy's revision, and no copy's revision went back.
-func (c *clerk) judge() {
+func (c *registryChecker) checkObservations() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	last := map[string]int64{}
@@ -202,14 +202,14 @@ func (c *clerk) judge() {
 }
 
 // registered notes that an instance is, and must not vanish by itself.
-func (c *clerk) registered(id string, is bool) {
+func (c *registryChecker) registered(id string, is bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.open[id] = is
 }
 
 // gone: the instance was closed, and that was confirmed.
-func (c *clerk) gone(id string) {
+func (c *registryChecker) gone(id string) {
 	r, err := c.v.Server().Get(context.Background(), mailKeys, clientv3.WithPrefix())
 	if err != nil {
 		c.t.Errorf("look at the service: %v", err)
@@ -226,7 +226,7 @@ func (c *clerk) gone(id string) {
 }
 
 // end: nobody is expected to stay from here on.
-func (c *clerk) end() (moved int) {
+func (c *registryChecker) end() (moved int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clear(c.open)

@@ -24,12 +24,12 @@ import (
 // copy's revision, which never goes back; and in the end all copies are equal.
 func TestRegistry(t *testing.T) {
 	testenv.Long(t)
-	over(t, plan{
+	runSeeds(t, plan{
 		seeds:   1000,
 		trouble: 3 * time.Second,
 		must:    []string{"registered", "updated", "closed", "unknown outcome", "moved", "stale"},
 		begin: func(w *world) actor {
-			r := &registrants{w: w, clerk: newClerk(w)}
+			r := &registrants{w: w, clerk: newRegistryChecker(w)}
 			r.ctx, r.end = context.WithCancel(context.Background())
 			w.t.Cleanup(func() { r.end(); r.readers.Wait() })
 			r.read("self", w.v.Recipes())
@@ -41,7 +41,7 @@ func TestRegistry(t *testing.T) {
 // registrants are processes that register at one service, and read it.
 type registrants struct {
 	w     *world
-	clerk *clerk
+	clerk *registryChecker
 
 	ctx     context.Context // of the readers
 	end     context.CancelFunc
@@ -68,7 +68,7 @@ func (a *registrants) start(p *nodetest.Process, i int, r *rand.Rand) {
 	a.read(name, p.Recipes())
 	for range 2 - min(i, 1) { // the first has two, which share its session
 		mine := &registrant{p: p}
-		a.w.use(p, func(r *rand.Rand) { a.turn(mine, r) })
+		a.w.repeat(p, func(r *rand.Rand) { a.step(mine, r) })
 	}
 }
 
@@ -76,7 +76,7 @@ func (a *registrants) start(p *nodetest.Process, i int, r *rand.Rand) {
 func (a *registrants) read(who string, c *recipes.Client) {
 	a.readers.Go(func() {
 		for list, fresh := range c.Service("mail").Watch(a.ctx) {
-			a.clerk.saw(who, list, fresh)
+			a.clerk.observe(who, list, fresh)
 			if fresh.Err != nil {
 				a.w.count("stale")
 			}
@@ -84,8 +84,8 @@ func (a *registrants) read(who string, c *recipes.Client) {
 	})
 }
 
-// turn does one thing with a registration.
-func (a *registrants) turn(m *registrant, r *rand.Rand) {
+// step does one thing with a registration.
+func (a *registrants) step(m *registrant, r *rand.Rand) {
 	ctx, cancel := context.WithTimeout(m.p.Context(), time.Millisecond+upTo(r, 4*time.Second))
 	defer cancel()
 	time.Sleep(upTo(r, 150*time.Millisecond))
@@ -102,7 +102,7 @@ func (a *registrants) turn(m *registrant, r *rand.Rand) {
 			in.Weight = 1 + r.IntN(9)
 			in.Metadata = map[string]string{"turn": fmt.Sprint(m.turn)}
 		})
-		a.sort("updated", m, err)
+		a.countResult("updated", m, err)
 	}
 }
 
@@ -112,7 +112,7 @@ func (a *registrants) register(ctx context.Context, m *registrant, r *rand.Rand)
 	*m = registrant{p: m.p, id: fmt.Sprintf("%s/%d", m.p.Name(), a.n)}
 	a.mu.Unlock()
 	reg, err := m.p.Recipes().Register(ctx, recipes.Instance{Service: "mail", ID: m.id, Addr: "10.0.0.1:25"}, recipes.RegisterOptions{NoWait: r.IntN(3) == 0})
-	a.sort("registered", m, err)
+	a.countResult("registered", m, err)
 	if err != nil {
 		return
 	}
@@ -130,7 +130,7 @@ func (a *registrants) close(ctx context.Context, m *registrant) {
 	if err == nil {
 		a.clerk.gone(m.id)
 	}
-	a.sort("closed", m, err)
+	a.countResult("closed", m, err)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.regs = slices.DeleteFunc(a.regs, func(o *registrant) bool { return o.id == m.id })
@@ -138,8 +138,8 @@ func (a *registrants) close(ctx context.Context, m *registrant) {
 
 func (m *registrant) copy() *registrant { c := *m; return &c }
 
-// sort counts what came of a call.
-func (a *registrants) sort(what string, m *registrant, err error) {
+// countResult counts what came of a call.
+func (a *registrants) countResult(what string, m *registrant, err error) {
 	switch {
 	case err == nil:
 		a.w.count(what)
@@ -205,7 +205,7 @@ func (a *registrants) idle() {
 	}
 	a.end()
 	a.readers.Wait()
-	a.clerk.judge()
+	a.clerk.checkObservations()
 }
 
-func (a *registrants) left(string) bool { return false }
+func (a *registrants) mayRemain(string) bool { return false }

@@ -28,20 +28,20 @@ const (
 // nothing is left.
 func TestSemaphore(t *testing.T) {
 	testenv.Long(t)
-	over(t, plan{
+	runSeeds(t, plan{
 		seeds:   1000,
 		trouble: 3 * time.Second,
 		must:    []string{"acquired", "lost", "unknown outcome", "locked", "limit set", "too heavy", "shared"},
 		begin: func(w *world) actor {
-			s := &sharers{w: w, limits: []limitAt{{time.Now(), semLimit}}, ended: map[string]bool{}}
+			s := &semaphoreUsers{w: w, limits: []limitAt{{time.Now(), semLimit}}, ended: map[string]bool{}}
 			w.t.Cleanup(s.watch())
 			return s
 		},
 	})
 }
 
-// sharers are the users of one semaphore, and their judge.
-type sharers struct {
+// semaphoreUsers are the users of one semaphore, and their judge.
+type semaphoreUsers struct {
 	w *world
 
 	mu     sync.Mutex
@@ -62,7 +62,7 @@ type share struct {
 }
 
 // watch sees each limit at the instant it is set.
-func (s *sharers) watch() (stop func()) {
+func (s *semaphoreUsers) watch() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var done sync.WaitGroup
 	ch := s.w.v.Server().Watch(ctx, semKeys+"x/limit")
@@ -85,16 +85,16 @@ func (s *sharers) watch() (stop func()) {
 	}
 }
 
-func (s *sharers) start(p *nodetest.Process, i int, _ *rand.Rand) {
+func (s *semaphoreUsers) start(p *nodetest.Process, i int, _ *rand.Rand) {
 	for range 2 {
-		s.w.use(p, func(r *rand.Rand) { s.use(p, r) })
+		s.w.repeat(p, func(r *rand.Rand) { s.use(p, r) })
 	}
 	if i == 0 {
-		s.w.use(p, func(r *rand.Rand) { s.set(p, r) })
+		s.w.repeat(p, func(r *rand.Rand) { s.set(p, r) })
 	}
 }
 
-func (s *sharers) use(p *nodetest.Process, r *rand.Rand) {
+func (s *semaphoreUsers) use(p *nodetest.Process, r *rand.Rand) {
 	x := p.Recipes().Semaphore("x", semLimit)
 	ctx, cancel := context.WithTimeout(p.Context(), time.Second+upTo(r, 5*time.Second))
 	defer cancel()
@@ -117,11 +117,11 @@ func (s *sharers) use(p *nodetest.Process, r *rand.Rand) {
 	case errors.Is(err, recipes.ErrWeight):
 		s.w.count("too heavy")
 	default:
-		refused(s.w, p, err)
+		classifyAcquireError(s.w, p, err)
 	}
 }
 
-func (s *sharers) set(p *nodetest.Process, r *rand.Rand) {
+func (s *semaphoreUsers) set(p *nodetest.Process, r *rand.Rand) {
 	ctx, cancel := context.WithTimeout(p.Context(), upTo(r, time.Second))
 	defer cancel()
 	n := 1 + r.IntN(6)
@@ -132,13 +132,13 @@ func (s *sharers) set(p *nodetest.Process, r *rand.Rand) {
 	if err == nil {
 		s.w.count("limit set")
 	} else if !p.Crashed() {
-		refused(s.w, p, err)
+		classifyAcquireError(s.w, p, err)
 	}
 	time.Sleep(upTo(r, time.Second))
 }
 
 // acquired holds what is held now against the limits since h was asked for.
-func (s *sharers) acquired(h *recipes.Held, weight int, began time.Time) {
+func (s *semaphoreUsers) acquired(h *recipes.Held, weight int, began time.Time) {
 	s.w.count("acquired")
 	s.mu.Lock()
 	s.shares = append(s.shares, share{h, weight})
@@ -170,7 +170,7 @@ func (s *sharers) acquired(h *recipes.Held, weight int, began time.Time) {
 	}
 }
 
-func (s *sharers) victim(r *rand.Rand) string {
+func (s *semaphoreUsers) victim(r *rand.Rand) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, i := range r.Perm(len(s.shares)) {
@@ -183,7 +183,7 @@ func (s *sharers) victim(r *rand.Rand) string {
 }
 
 // afterFaults checks that when nobody changes the limit any more, all of it can be had at once.
-func (s *sharers) afterFaults() {
+func (s *semaphoreUsers) afterFaults() {
 	s.w.work.Wait()
 	ctx, cancel := context.WithTimeout(s.w.t.Context(), 40*time.Second)
 	defer cancel()
@@ -202,13 +202,13 @@ func (s *sharers) afterFaults() {
 	}
 }
 
-func (s *sharers) idle() {
+func (s *semaphoreUsers) idle() {
 	for _, kv := range s.w.keys(semKeys) {
-		if !s.left(kv.key) {
+		if !s.mayRemain(kv.key) {
 			s.w.t.Errorf("left in line by live processes: %v", kv)
 		}
 	}
 }
 
-// left: a limit outlives those who use it.
-func (s *sharers) left(key string) bool { return strings.HasSuffix(key, "/limit") }
+// mayRemain: a limit outlives those who use it.
+func (s *semaphoreUsers) mayRemain(key string) bool { return strings.HasSuffix(key, "/limit") }

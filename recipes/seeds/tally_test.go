@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// least is how often each thing has to happen: a run in which it happened more
+// minOccurrences is how often each thing has to happen: a run in which it happened more
 // rarely proves nothing.
-const least = 20
+const minOccurrences = 20
 
 // A tally sums what happened over all seeds.
 type tally struct {
@@ -26,13 +26,13 @@ func newTally() *tally {
 	return &tally{n: map[string]int{}, bitten: map[nodetest.Fault]int{}}
 }
 
-func (t *tally) add(n map[string]int, bitten map[nodetest.Fault]int) {
+func (t *tally) add(n map[string]int, injected map[nodetest.Fault]int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for k, c := range n {
 		t.n[k] += c
 	}
-	for k, c := range bitten {
+	for k, c := range injected {
 		t.bitten[k] += c
 	}
 }
@@ -45,50 +45,50 @@ func (t *tally) String() string {
 	return s.String() + fmt.Sprintf("faults that reached callers: %v", t.bitten)
 }
 
-// void says why the run proves nothing; empty if it does. least is for its number of
+// coverageGaps says why the run proves nothing; empty if it does. least is for its number of
 // seeds.
-func (t *tally) void(must []string, least int) (why []string) {
+func (t *tally) coverageGaps(must []string, minCount int) (why []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, f := range []nodetest.Fault{nodetest.Delay, nodetest.Error, nodetest.Unknown, nodetest.LostWatch, nodetest.Compaction, nodetest.NoLeader} {
-		if t.bitten[f] < least {
-			why = append(why, fmt.Sprintf("fault %s reached a caller %d times, fewer than %d", f, t.bitten[f], least))
+		if t.bitten[f] < minCount {
+			why = append(why, fmt.Sprintf("fault %s reached a caller %d times, fewer than %d", f, t.bitten[f], minCount))
 		}
 	}
 	for _, what := range must {
-		if t.n[what] < least {
-			why = append(why, fmt.Sprintf("%q happened %d times, fewer than %d", what, t.n[what], least))
+		if t.n[what] < minCount {
+			why = append(why, fmt.Sprintf("%q happened %d times, fewer than %d", what, t.n[what], minCount))
 		}
 	}
 	return why
 }
 
 // The rule that voids a run must itself be able to say so.
-func TestVoid(t *testing.T) {
+func TestCoverageGaps(t *testing.T) {
 	full := func() *tally {
 		t := newTally()
 		for _, f := range []nodetest.Fault{nodetest.Delay, nodetest.Error, nodetest.Unknown, nodetest.LostWatch, nodetest.Compaction, nodetest.NoLeader} {
-			t.bitten[f] = least
+			t.bitten[f] = minOccurrences
 		}
-		t.n["lost"] = least
+		t.n["lost"] = minOccurrences
 		return t
 	}
-	if why := full().void([]string{"lost"}, least); len(why) != 0 {
+	if why := full().coverageGaps([]string{"lost"}, minOccurrences); len(why) != 0 {
 		t.Errorf("a full run is void: %q", why)
 	}
 	for _, f := range []nodetest.Fault{nodetest.Delay, nodetest.Error, nodetest.Unknown, nodetest.LostWatch, nodetest.Compaction, nodetest.NoLeader} {
 		x := full()
 		x.bitten[f]--
-		if why := x.void(nil, least); len(why) != 1 || !strings.Contains(why[0], string(f)) {
+		if why := x.coverageGaps(nil, minOccurrences); len(why) != 1 || !strings.Contains(why[0], string(f)) {
 			t.Errorf("with too little of %s: %q", f, why)
 		}
 	}
 	x := full()
 	x.n["lost"]--
-	if why := x.void([]string{"lost"}, least); len(why) != 1 || !strings.Contains(why[0], "lost") {
+	if why := x.coverageGaps([]string{"lost"}, minOccurrences); len(why) != 1 || !strings.Contains(why[0], "lost") {
 		t.Errorf("with too few losses: %q", why)
 	}
-	if why := newTally().void([]string{"lost"}, least); len(why) != 7 {
+	if why := newTally().coverageGaps([]string{"lost"}, minOccurrences); len(why) != 7 {
 		t.Errorf("an empty run: %q", why)
 	}
 }

@@ -7,52 +7,52 @@ import (
 	"time"
 )
 
-// A follower is an item that waits for others (ItemOptions.After). Its state has the version FollowerVersion, so builds
+// A follower is an item that waits for others (ItemOptions.After). Its state has the version DependentVersion, so builds
 // that would begin it too early leave it alone. Its first delivery shows that the others are done, and a done item
 // never comes back. From then on it is an item like any other.
 //
 // A backlog holds a follower back while one of the others is in the queue. It does not know the dead letters, so the
 // server decides when a consumer asks for the follower.
 const (
-	FollowerVersion = 2
-	MostAfter       = 50 // items that one follower waits for
+	DependentVersion = 2
+	MaxAfter         = 50 // items that one follower waits for
 
-	firstRest   = 10 * time.Second
-	longestRest = 5 * time.Minute
+	minBlockedBackoff = 10 * time.Second
+	maxBlockedBackoff = 5 * time.Minute
 )
 
-// following is what a backlog keeps about a follower.
-type following struct {
-	ids     []string
-	resting bool // its delay is a rest, not the delay of its enqueue
+// dependencies is what a backlog keeps about a follower.
+type dependencies struct {
+	ids        []string
+	backingOff bool // its delay is a rest, not the delay of its enqueue
 }
 
-// refForm matches the IDs of NewID, and those of earlier builds.
-var refForm = regexp.MustCompile(`^((m|[ht][0-9a-f]{16})[0-9a-f]{14}d?-[0-9a-f]{12}|[0-9a-f]{16})-[0-9a-f]{10}$`)
+// refPattern matches the IDs of NewID, and those of earlier builds.
+var refPattern = regexp.MustCompile(`^((m|[ht][0-9a-f]{16})[0-9a-f]{14}d?-[0-9a-f]{12}|[0-9a-f]{16})-[0-9a-f]{10}$`)
 
 // IsRef reports whether id has the form of an item's ID.
-func IsRef(id string) bool { return refForm.MatchString(id) }
+func IsRef(id string) bool { return refPattern.MatchString(id) }
 
-// understood reports whether this build may work on an item with this state and label.
-func understood(s State, l Label) bool {
-	if s.Version != FollowerVersion {
+// isSupported reports whether this build may work on an item with this state and label.
+func isSupported(s State, l Label) bool {
+	if s.Version != DependentVersion {
 		return true
 	}
 	n := len(strings.Fields(l.After))
-	return n > 0 && n <= MostAfter
+	return n > 0 && n <= MaxAfter
 }
 
-// Rested returns the state of a follower that the server has refused to deliver.
-func (s State) Rested() State {
-	r := State{Version: FollowerVersion, Slot: s.Slot, Rests: s.Rests + 1, Why: "waits for a dead letter"}
-	r.Lasting(min(firstRest<<min(max(s.Rests, 0), 8), longestRest))
+// WithBackoff returns the state of a follower that the server has refused to deliver.
+func (s State) WithBackoff() State {
+	r := State{Version: DependentVersion, Slot: s.Slot, Backoffs: s.Backoffs + 1, Why: "waits for a dead letter"}
+	r.SetDelay(min(minBlockedBackoff<<min(max(s.Backoffs, 0), 8), maxBlockedBackoff))
 	return r
 }
 
-// Woken returns the state of a follower that is to be tried now. It returns false if the delay of
+// WithoutBackoff returns the state of a follower that is to be tried now. It returns false if the delay of
 // its enqueue may still last: a new state would end that delay.
-func (s State) Woken() (State, bool) {
-	return State{Version: FollowerVersion, Slot: s.Slot, At: time.Now().UnixMilli()}, s.Rests > 0 || s.Delay == 0
+func (s State) WithoutBackoff() (State, bool) {
+	return State{Version: DependentVersion, Slot: s.Slot, At: time.Now().UnixMilli()}, s.Backoffs > 0 || s.Delay == 0
 }
 
 // After returns the IDs of the items that a follower waits for; nil for any other item.
@@ -63,68 +63,68 @@ func (it *Item) After() []string {
 	return it.after.ids
 }
 
-// follow notes what a lifted item waits for, by its new state.
-func (b *Backlog) follow(it *Item, s State, l Label) {
-	if s.Version != FollowerVersion {
-		b.unfollow(it)
+// trackDependencies notes what a lifted item waits for, by its new state.
+func (b *Backlog) trackDependencies(it *Item, s State, l Label) {
+	if s.Version != DependentVersion {
+		b.untrackDependencies(it)
 		return
 	}
 	if it.after == nil {
-		it.after = &following{ids: strings.Fields(l.After)}
-		b.Widest = max(b.Widest, len(it.after.ids))
+		it.after = &dependencies{ids: strings.Fields(l.After)}
+		b.MaxDependencies = max(b.MaxDependencies, len(it.after.ids))
 		for _, id := range it.after.ids {
-			if b.followers[id] == nil {
-				b.followers[id] = map[*Item]struct{}{}
+			if b.dependents[id] == nil {
+				b.dependents[id] = map[*Item]struct{}{}
 			}
-			b.followers[id][it] = struct{}{}
+			b.dependents[id][it] = struct{}{}
 		}
 	}
-	it.after.resting = s.Rests > 0
+	it.after.backingOff = s.Backoffs > 0
 }
 
-func (b *Backlog) unfollow(it *Item) {
+func (b *Backlog) untrackDependencies(it *Item) {
 	if it.after == nil {
 		return
 	}
 	for _, id := range it.after.ids {
-		delete(b.followers[id], it)
-		if len(b.followers[id]) == 0 {
-			delete(b.followers, id)
+		delete(b.dependents[id], it)
+		if len(b.dependents[id]) == 0 {
+			delete(b.dependents, id)
 		}
 	}
 	it.after = nil
-	if len(b.followers) == 0 {
-		b.Widest = 0
+	if len(b.dependents) == 0 {
+		b.MaxDependencies = 0
 	}
 }
 
-// recheckFollowers checks again the followers of an item that has come or gone. Their rest ends, because the dead
+// recheckDependents checks again the followers of an item that has come or gone. Their rest ends, because the dead
 // letter that caused it may have been this item.
-func (b *Backlog) recheckFollowers(id string) {
-	for f := range b.followers[id] {
-		if f.Status == Asked {
+func (b *Backlog) recheckDependents(id string) {
+	for dep := range b.dependents[id] {
+		if dep.Status == Requested {
 			continue // the server decides, and the copy will show how
 		}
-		b.lift(f)
-		if f.after.resting {
-			f.Due = 0
+		b.unindex(dep)
+		if dep.after.backingOff {
+			dep.Due = 0
 		}
-		b.loose = append(b.loose, f)
+		b.dirty = append(b.dirty, dep)
 	}
 }
 
-// waits reports whether an item that must be done before it is still in the queue.
-func (b *Backlog) waits(it *Item) bool {
+// hasPendingDependency reports whether an item that must be done before it is still in the queue.
+func (b *Backlog) hasPendingDependency(it *Item) bool {
 	return slices.ContainsFunc(it.After(), func(id string) bool { return b.Items[id] != nil })
 }
 
-// Followers returns the items that wait for the item id itself, the oldest first.
-func (b *Backlog) Followers(id string) (fs []*Item) {
-	for f := range b.followers[id] {
-		fs = append(fs, f)
+// DirectDependents returns the items that wait for the item id itself, the oldest first.
+func (b *Backlog) DirectDependents(id string) (deps []*Item) {
+	for dep := range b.dependents[id] {
+		deps = append(deps, dep)
 	}
-	slices.SortFunc(fs, older)
-	return fs
+	slices.SortFunc(deps, compareAge)
+	return deps
 }
 
 // Dependents returns all items that wait for the item id, also through others. Each item comes
@@ -134,11 +134,11 @@ func (b *Backlog) Dependents(id string) (all []*Item) {
 	seen := map[*Item]bool{}
 	var visit func(id string)
 	visit = func(id string) {
-		for _, f := range b.Followers(id) {
-			if !seen[f] {
-				seen[f] = true
-				visit(f.ID)
-				all = append(all, f)
+		for _, dep := range b.DirectDependents(id) {
+			if !seen[dep] {
+				seen[dep] = true
+				visit(dep.ID)
+				all = append(all, dep)
 			}
 		}
 	}
@@ -146,16 +146,16 @@ func (b *Backlog) Dependents(id string) (all []*Item) {
 	return all
 }
 
-// Stuck returns the followers that wait for one of these dead letters.
-func (b *Backlog) Stuck(dead []string) map[*Item]bool {
-	stuck := map[*Item]bool{}
+// BlockedBy returns the followers that wait for one of these dead letters.
+func (b *Backlog) BlockedBy(dead []string) map[*Item]bool {
+	blocked := map[*Item]bool{}
 	for _, id := range dead {
-		for f := range b.followers[id] {
-			stuck[f] = true
+		for dep := range b.dependents[id] {
+			blocked[dep] = true
 		}
 	}
-	return stuck
+	return blocked
 }
 
-// Awaited reports whether an item waits for the item id.
-func (b *Backlog) Awaited(id string) bool { return len(b.followers[id]) > 0 }
+// HasDependents reports whether an item waits for the item id.
+func (b *Backlog) HasDependents(id string) bool { return len(b.dependents[id]) > 0 }

@@ -11,12 +11,12 @@ import (
 )
 
 // This text is what stands in the store. It never changes.
-func TestFollowerFormat(t *testing.T) {
+func TestDependentItemFormat(t *testing.T) {
 	const stored = `{"v":2,"delay":20000,"at":1767225600000,"slot":3,"why":"waits for a dead letter","rests":2}
 {"since":1767225600000,"after":"m00000000001267-9c01b5e2d477-0000000007 9c01b5e2d4771234-0000000008"}
 7`
 	s, l, payload, ok := Decode([]byte(stored))
-	want := State{Version: FollowerVersion, Slot: 3, Rests: 1}.Rested()
+	want := State{Version: DependentVersion, Slot: 3, Backoffs: 1}.WithBackoff()
 	want.At = s.At
 	if !ok || s != want || Encode(s, l, payload) != stored {
 		t.Errorf("read %+v, %+v, %v", s, l, ok)
@@ -26,16 +26,16 @@ func TestFollowerFormat(t *testing.T) {
 			t.Errorf("%s is no Ref", id)
 		}
 	}
-	if _, _, _, ok := Decode([]byte(Encode(s, Label{After: strings.Repeat("a ", MostAfter+1)}, nil))); ok {
+	if _, _, _, ok := Decode([]byte(Encode(s, Label{After: strings.Repeat("a ", MaxAfter+1)}, nil))); ok {
 		t.Error("a follower that no transaction can take was read")
 	}
-	if d := (State{Rests: math.MaxInt - 1}).Rested().Delay; d != longestRest.Milliseconds() {
+	if d := (State{Backoffs: math.MaxInt - 1}).WithBackoff().Delay; d != maxBlockedBackoff.Milliseconds() {
 		t.Errorf("the last rest lasts %d ms", d)
 	}
 }
 
 // A rest ends when the dead letter is back and done. The delay of an enqueue does not.
-func TestRestEnds(t *testing.T) {
+func TestBlockedBackoffEnds(t *testing.T) {
 	b, rev := New(false), int64(0)
 	put := func(id string, s State, after string) {
 		rev++
@@ -50,8 +50,8 @@ func TestRestEnds(t *testing.T) {
 			t.Errorf("places %d and %d, want %d and %d", r, d, rests, delayed)
 		}
 	}
-	put("rests", State{}.Rested(), "dead")
-	put("delayed", State{Version: FollowerVersion, Delay: time.Hour.Milliseconds()}, "dead")
+	put("rests", State{}.WithBackoff(), "dead")
+	put("delayed", State{Version: DependentVersion, Delay: time.Hour.Milliseconds()}, "dead")
 	expect(Delayed, Delayed)
 	put("dead", State{Version: Version}, "")
 	expect(Waiting, Waiting)
@@ -59,20 +59,20 @@ func TestRestEnds(t *testing.T) {
 	expect(Ready, Delayed)
 	remove("rests")
 	remove("delayed")
-	if len(b.followers) > 0 || b.Widest != 0 {
-		t.Errorf("left: %v, %d", b.followers, b.Widest)
+	if len(b.dependents) > 0 || b.MaxDependencies != 0 {
+		t.Errorf("left: %v, %d", b.dependents, b.MaxDependencies)
 	}
 }
 
 // For all small limits and lists of consumers, the parts add up to the whole, and each consumer
 // with a part of one limit has a part of the other.
-func TestParts(t *testing.T) {
+func TestLimitShares(t *testing.T) {
 	for n := 1; n < 12; n++ {
 		for atOnce := range 12 {
 			for rate := 0.0; rate < 12; rate += 0.25 {
 				whole, sum := Limits{PerSecond: rate, AtOnce: atOnce}, Limits{}
 				for rank := range n {
-					p, ok := whole.part(rank, n)
+					p, ok := whole.shareOf(rank, n)
 					if (ok && ((p.AtOnce > 0) != (atOnce > 0) || (p.PerSecond > 0) != (rate > 0))) || (!ok && rank == 0) {
 						t.Fatalf("of %+v, consumer %d of %d has %+v", whole, rank, n, p)
 					}

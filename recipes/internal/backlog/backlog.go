@@ -35,13 +35,13 @@ type Backlog struct {
 	Delayed *btree.BTreeG[*Item] // the next due first
 	Cut     *Cut                 // of a condition queue; else nil
 	ordered *btree.BTreeG[*Item] // items with a key, by key and age
-	Count   [statuses]int
+	Count   [numStatuses]int
 
-	followers map[string]map[*Item]struct{} // by the ID of each item that they wait for
-	Widest    int                           // no follower waits for more items; 0 if there are no followers
+	dependents      map[string]map[*Item]struct{} // by the ID of each item that they wait for
+	MaxDependencies int                           // no follower waits for more items; 0 if there are no followers
 
-	loose   []*Item             // items whose status arrange must compute
-	touched map[string]struct{} // keys that may have a new first item
+	dirty     []*Item             // items whose status arrange must compute
+	dirtyKeys map[string]struct{} // keys that may have a new first item
 }
 
 // An Item is one item of the queue. Each process that consumes has all items, so an Item keeps
@@ -52,21 +52,21 @@ type Item struct {
 	Value    []byte
 	Owner    string // ID of the consumer that has it, or had
 	priority int
-	order    string // items with the same are delivered one by one, unless it is empty
+	orderKey string // items with the same are delivered one by one, unless it is empty
 	hash     uint64
-	after    *following // nil unless it is a follower
-	retry    *retry     // nil unless its last attempt failed
+	after    *dependencies // nil unless it is a follower
+	retry    *retry        // nil unless its last attempt failed
 
-	since  int64           // when it could be taken, in Unix ms
-	seen   session.Instant // when it was enqueued, as far as this process knows
-	Due    session.Instant // cannot be taken before
-	Status status
-	deaths uint8           // see State.Deaths
-	Broken bool            // see State.Broken; it is not handed out
-	Sure   bool            // Choose found that it suits the consumer best
-	share  *Share          // of our consumer that asked for the item or has it; else nil
-	left   session.Instant // since when we leave it to its preferred consumer; 0 if we do not
-	out    Handed          // who works on it; nil if nobody of ours
+	readyAt    int64           // when it could be taken, in Unix ms
+	enqueuedAt session.Instant // when it was enqueued, as far as this process knows
+	Due        session.Instant // cannot be taken before
+	Status     status
+	deaths     uint8           // see State.Deaths
+	Broken     bool            // see State.Broken; it is not handed out
+	Preferred  bool            // Choose found that it suits the consumer best
+	share      *Share          // of our consumer that asked for the item or has it; else nil
+	deferredAt session.Instant // since when we leave it to its preferred consumer; 0 if we do not
+	delivery   Delivery        // who works on it; nil if nobody of ours
 }
 
 // Read decodes the item's value.
@@ -75,25 +75,25 @@ func (it *Item) Read() (s State, l Label, payload []byte) {
 	return s, l, payload
 }
 
-// Handed is told about an item that was handed out.
-type Handed interface {
-	// Over says that the item's key has changed, so its work is over.
-	Over()
+// Delivery is told about an item that was handed out.
+type Delivery interface {
+	// Finish says that the item's key has changed, so its work is over.
+	Finish()
 }
 
 // A status says what can happen to an item next. It follows from the item and the others, and is never set by hand.
 type status uint8
 
 const (
-	nowhere  status = iota
-	Ready           // can be taken
-	Delayed         // cannot be taken yet
-	Behind          // waits for an older item of its key
-	Waiting         // waits for other items of the queue
-	Held            // waits for the condition
-	Asked           // we have asked for it
-	Taken           // a living consumer has it
-	statuses = iota
+	unindexed   status = iota
+	Ready              // can be taken
+	Delayed            // cannot be taken yet
+	Behind             // waits for an older item of its key
+	Waiting            // waits for other items of the queue
+	Held               // waits for the condition
+	Requested          // we have asked for it
+	Taken              // a living consumer has it
+	numStatuses = iota
 )
 
 // A Presence is a living consumer of any process.
@@ -108,26 +108,26 @@ type Presence struct {
 
 // A Share is what one consumer of this process has of the backlog.
 type Share struct {
-	ID    string
-	hash  uint64
-	Idle  *btree.BTreeG[*Item] // taken and not handed out, in the order of delivery
-	Asked int                  // items that it has asked for
-	Out   int                  // items handed out and not settled
+	ID         string
+	hash       uint64
+	Prefetched *btree.BTreeG[*Item] // taken and not handed out, in the order of delivery
+	Requested  int                  // items that it has asked for
+	InFlight   int                  // items handed out and not settled
 
 	Isolates bool // it holds no other item beside a suspect
 	suspects int  // among the items that it has asked for
 }
 
 func NewShare(id string) *Share {
-	return &Share{ID: id, hash: rendezvous.Hash(id), Idle: btree.NewG(32, before)}
+	return &Share{ID: id, hash: rendezvous.Hash(id), Prefetched: btree.NewG(32, deliveredBefore)}
 }
 
 func New(gated bool) *Backlog {
 	b := &Backlog{
-		Items: map[string]*Item{}, Consumers: map[string]*Presence{}, Shares: map[string]*Share{}, touched: map[string]struct{}{},
+		Items: map[string]*Item{}, Consumers: map[string]*Presence{}, Shares: map[string]*Share{}, dirtyKeys: map[string]struct{}{},
 		CancelRequests: map[string]struct{}{}, Tombstones: map[string]struct{}{},
-		followers: map[string]map[*Item]struct{}{},
-		ready:     btree.NewG(32, before), Delayed: btree.NewG(32, dueBefore), ordered: btree.NewG(32, orderedBefore),
+		dependents: map[string]map[*Item]struct{}{},
+		ready:      btree.NewG(32, deliveredBefore), Delayed: btree.NewG(32, dueBefore), ordered: btree.NewG(32, orderedBefore),
 	}
 	if gated {
 		b.Cut = NewCut()
@@ -135,15 +135,15 @@ func New(gated bool) *Backlog {
 	return b
 }
 
-// before is the order of delivery: by priority, then by commit, then by the position in the transaction.
-func before(a, b *Item) bool {
+// deliveredBefore is the order of delivery: by priority, then by commit, then by the position in the transaction.
+func deliveredBefore(a, b *Item) bool {
 	if a.priority != b.priority {
 		return a.priority > b.priority
 	}
-	return older(a, b) < 0
+	return compareAge(a, b) < 0
 }
 
-func older(a, b *Item) int {
+func compareAge(a, b *Item) int {
 	if a.Rev != b.Rev {
 		return cmp.Compare(a.Rev, b.Rev)
 	}
@@ -155,11 +155,11 @@ func dueBefore(a, b *Item) bool {
 }
 
 func orderedBefore(a, b *Item) bool {
-	return cmp.Or(strings.Compare(a.order, b.order), older(a, b)) < 0
+	return cmp.Or(strings.Compare(a.orderKey, b.orderKey), compareAge(a, b)) < 0
 }
 
-// order returns what the item is ordered by; "" if nothing.
-func (l Label) order() string {
+// orderKey returns what the item is ordered by; "" if nothing.
+func (l Label) orderKey() string {
 	switch {
 	case l.Strict:
 		return "s"
@@ -186,30 +186,30 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now session.Instant, since
 		return
 	}
 	if it == nil {
-		it = b.add(&Item{ID: string(id), Rev: kv.CreateRevision, priority: l.Priority, order: l.order(), seen: now - session.Instant(since(max(l.Since, s.At)))})
+		it = b.add(&Item{ID: string(id), Rev: kv.CreateRevision, priority: l.Priority, orderKey: l.orderKey(), enqueuedAt: now - session.Instant(since(max(l.Since, s.At)))})
 	}
-	b.lift(it)
-	it.Mod, it.Value, it.Owner, it.Due = kv.ModRevision, kv.Value, s.Owner, now+session.Instant(s.rest(since(s.At)))
-	it.since, it.Broken = max(l.Since, s.At+s.Delay), s.Broken
+	b.unindex(it)
+	it.Mod, it.Value, it.Owner, it.Due = kv.ModRevision, kv.Value, s.Owner, now+session.Instant(s.remainingDelay(since(s.At)))
+	it.readyAt, it.Broken = max(l.Since, s.At+s.Delay), s.Broken
 	it.deaths = uint8(min(max(s.Deaths, 0), SuspectDeaths))
 	it.retry = newRetry(it, s)
 	setMember(b.Tombstones, it.ID, s.Cancelled)
-	b.Progress.inherit(s.Patience)
-	b.follow(it, s, l)
+	b.Progress.inherit(s.StallTimeout)
+	b.trackDependencies(it, s, l)
 	if p := b.Consumers[s.Owner]; p != nil {
 		it.Owner = p.id // one text for all that it has
 		p.active = true
-		b.Progress.Moved = now
+		b.Progress.LastActivity = now
 	}
-	b.loose = append(b.loose, it)
+	b.dirty = append(b.dirty, it)
 }
 
 func (b *Backlog) add(it *Item) *Item {
 	b.Items[it.ID] = it
-	b.recheckFollowers(it.ID)
+	b.recheckDependents(it.ID)
 	it.hash = rendezvous.Hash(it.ID)
-	if it.order != "" {
-		it.hash = rendezvous.Hash(it.order) // so that items of one key suit the same consumer
+	if it.orderKey != "" {
+		it.hash = rendezvous.Hash(it.orderKey) // so that items of one key suit the same consumer
 		b.ordered.ReplaceOrInsert(it)
 	}
 	return it
@@ -218,7 +218,7 @@ func (b *Backlog) add(it *Item) *Item {
 // remove removes an item that is gone.
 func (b *Backlog) remove(id []byte) {
 	if it := b.Items[string(id)]; it != nil {
-		b.lift(it)
+		b.unindex(it)
 		b.forget(it)
 	}
 }
@@ -226,28 +226,28 @@ func (b *Backlog) remove(id []byte) {
 func (b *Backlog) forget(it *Item) {
 	delete(b.Items, it.ID)
 	delete(b.Tombstones, it.ID)
-	b.unfollow(it)
-	b.recheckFollowers(it.ID)
-	if it.order != "" {
+	b.untrackDependencies(it)
+	b.recheckDependents(it.ID)
+	if it.orderKey != "" {
 		b.ordered.Delete(it)
-		b.touched[it.order] = struct{}{}
+		b.dirtyKeys[it.orderKey] = struct{}{}
 	}
 }
 
-// appear and vanish note who consumes. IDs of consumers are never used again, so the items of a
+// addConsumer and vanish note who consumes. IDs of consumers are never used again, so the items of a
 // vanished one are free for good.
-func (b *Backlog) appear(id string, kv *mvccpb.KeyValue) {
+func (b *Backlog) addConsumer(id string, kv *mvccpb.KeyValue) {
 	if b.Consumers[id] == nil {
 		b.Consumers[id] = &Presence{id: id, Claim: session.EntryOf(kv), Lease: clientv3.LeaseID(kv.Lease)}
 		b.hashes = append(b.hashes, rendezvous.Hash(id))
 	}
 }
 
-func (b *Backlog) vanish(id string) {
+func (b *Backlog) removeConsumer(id string) {
 	for _, it := range b.Items {
 		if it.Status == Taken && it.Owner == id {
-			b.lift(it)
-			b.loose = append(b.loose, it)
+			b.unindex(it)
+			b.dirty = append(b.dirty, it)
 		}
 	}
 	if b.Consumers[id] != nil {
@@ -257,30 +257,30 @@ func (b *Backlog) vanish(id string) {
 	}
 }
 
-// arrange gives every changed item its status.
-func (b *Backlog) arrange(now session.Instant) {
-	for k := range b.touched {
-		if first := b.first(k); first != nil && first.Status == Behind {
-			b.lift(first)
-			b.loose = append(b.loose, first)
+// reindex gives every changed item its status.
+func (b *Backlog) reindex(now session.Instant) {
+	for k := range b.dirtyKeys {
+		if first := b.oldestOfKey(k); first != nil && first.Status == Behind {
+			b.unindex(first)
+			b.dirty = append(b.dirty, first)
 		}
-		delete(b.touched, k)
+		delete(b.dirtyKeys, k)
 	}
-	for _, it := range b.loose {
-		if it.Status == nowhere && b.Items[it.ID] == it {
-			b.lay(it, now)
+	for _, it := range b.dirty {
+		if it.Status == unindexed && b.Items[it.ID] == it {
+			b.index(it, now)
 		}
 	}
-	clear(b.loose)
-	b.loose = b.loose[:0]
+	clear(b.dirty)
+	b.dirty = b.dirty[:0]
 }
 
-// first returns the oldest item of a key. It stays the oldest until it is gone, since new items
+// oldestOfKey returns the oldest item of a key. It stays the oldest until it is gone, since new items
 // are younger. So keeping the order needs no lock.
-func (b *Backlog) first(key string) (first *Item) {
-	probe := &Item{order: key}
+func (b *Backlog) oldestOfKey(key string) (first *Item) {
+	probe := &Item{orderKey: key}
 	b.ordered.AscendGreaterOrEqual(probe, func(it *Item) bool {
-		if it.order == key {
+		if it.orderKey == key {
 			first = it
 		}
 		return false
@@ -294,20 +294,20 @@ func (b *Backlog) statusOf(it *Item, now session.Instant) status {
 		return Taken
 	case !b.Cut.Passes(it):
 		return Held
-	case b.waits(it):
+	case b.hasPendingDependency(it):
 		return Waiting
 	case it.Due > now:
 		return Delayed
-	case it.order != "" && b.first(it.order) != it:
+	case it.orderKey != "" && b.oldestOfKey(it.orderKey) != it:
 		return Behind
 	case it.share != nil:
-		return Asked
+		return Requested
 	}
 	return Ready
 }
 
-// lay gives an item its status, and indexes it. lift must have been called before.
-func (b *Backlog) lay(it *Item, now session.Instant) {
+// index gives an item its status, and indexes it. lift must have been called before.
+func (b *Backlog) index(it *Item, now session.Instant) {
 	it.Status = b.statusOf(it, now)
 	b.Count[it.Status]++
 	b.countSuspect(it, 1)
@@ -318,20 +318,20 @@ func (b *Backlog) lay(it *Item, now session.Instant) {
 		b.Delayed.ReplaceOrInsert(it)
 	case Held:
 		b.Cut.hold(it)
-	case Asked:
-		it.share.Asked++
+	case Requested:
+		it.share.Requested++
 	case Taken:
 		b.Consumers[it.Owner].Taken++
 		if s := b.Shares[it.Owner]; s != nil && !it.Broken {
 			it.share = s
-			s.Idle.ReplaceOrInsert(it)
+			s.Prefetched.ReplaceOrInsert(it)
 		}
 	}
 }
 
-// lift removes an item from the index of its status. It must come before any change of the item.
-func (b *Backlog) lift(it *Item) {
-	if it.Status != nowhere {
+// unindex removes an item from the index of its status. It must come before any change of the item.
+func (b *Backlog) unindex(it *Item) {
+	if it.Status != unindexed {
 		b.Count[it.Status]--
 		b.countSuspect(it, -1)
 	}
@@ -342,20 +342,20 @@ func (b *Backlog) lift(it *Item) {
 		b.Delayed.Delete(it)
 	case Held:
 		b.Cut.release(it)
-	case Asked:
-		it.share.Asked--
+	case Requested:
+		it.share.Requested--
 	case Taken:
 		b.Consumers[it.Owner].Taken--
-		if it.share != nil && it.out == nil {
-			it.share.Idle.Delete(it)
+		if it.share != nil && it.delivery == nil {
+			it.share.Prefetched.Delete(it)
 		}
 	}
-	if it.out != nil {
-		it.share.Out--
-		it.out.Over()
-		it.out = nil
+	if it.delivery != nil {
+		it.share.InFlight--
+		it.delivery.Finish()
+		it.delivery = nil
 	}
-	it.Status = nowhere
+	it.Status = unindexed
 	it.share = nil
-	it.left = 0
+	it.deferredAt = 0
 }

@@ -31,17 +31,17 @@ func TestItemOfOtherVersions(t *testing.T) {
 }
 
 // A wrong clock never changes a delay by more than its own length.
-func TestItemRest(t *testing.T) {
+func TestRemainingDelay(t *testing.T) {
 	s := State{Delay: 1000}
 	for waited, want := range map[time.Duration]time.Duration{0: time.Second, 300 * time.Millisecond: 700 * time.Millisecond, time.Hour: 0, -time.Hour: time.Second} {
-		if got := s.rest(waited); got != want {
+		if got := s.remainingDelay(waited); got != want {
 			t.Errorf("after %v: %v, want %v", waited, got, want)
 		}
 	}
 }
 
-func TestJudge(t *testing.T) {
-	o := Retries{Most: 3, Backoff: time.Second}
+func TestClassify(t *testing.T) {
+	o := RetryPolicy{MaxAttempts: 3, Backoff: time.Second}
 	bad := errors.New("bad")
 	for _, tc := range []struct {
 		err     error
@@ -49,30 +49,30 @@ func TestJudge(t *testing.T) {
 		stopped bool
 		want    Verdict
 	}{
-		{nil, 9, true, Verdict{Fate: Done}},
-		{bad, 1, false, Verdict{Fate: Back, Delay: time.Second, Why: "bad"}},
-		{bad, 2, false, Verdict{Fate: Back, Delay: 2 * time.Second, Why: "bad"}},
-		{bad, 3, false, Verdict{Fate: Dead, Why: "bad"}},
-		{bad, 3, true, Verdict{Fate: Back, Uncounted: true}},
-		{Later(time.Minute), 9, true, Verdict{Fate: Back, Delay: time.Minute, Uncounted: true}},
-		{fmt.Errorf("x: %w", Never("never")), 1, true, Verdict{Fate: Dead, Why: "x: never"}},
-		{errors.New(strings.Repeat("ü", 400)), 1, false, Verdict{Fate: Back, Delay: time.Second, Why: strings.Repeat("ü", 250)}},
-		{errors.New("x" + strings.Repeat("ü", 400)), 1, false, Verdict{Fate: Back, Delay: time.Second, Why: "x" + strings.Repeat("ü", 249)}},
+		{nil, 9, true, Verdict{Action: Done}},
+		{bad, 1, false, Verdict{Action: Retry, Delay: time.Second, Why: "bad"}},
+		{bad, 2, false, Verdict{Action: Retry, Delay: 2 * time.Second, Why: "bad"}},
+		{bad, 3, false, Verdict{Action: Dead, Why: "bad"}},
+		{bad, 3, true, Verdict{Action: Retry, Uncounted: true}},
+		{RetryAfter(time.Minute), 9, true, Verdict{Action: Retry, Delay: time.Minute, Uncounted: true}},
+		{fmt.Errorf("x: %w", Reject("never")), 1, true, Verdict{Action: Dead, Why: "x: never"}},
+		{errors.New(strings.Repeat("ü", 400)), 1, false, Verdict{Action: Retry, Delay: time.Second, Why: strings.Repeat("ü", 250)}},
+		{errors.New("x" + strings.Repeat("ü", 400)), 1, false, Verdict{Action: Retry, Delay: time.Second, Why: "x" + strings.Repeat("ü", 249)}},
 	} {
-		if got := Judge(tc.err, tc.attempt, tc.stopped, o); got != tc.want {
+		if got := Classify(tc.err, tc.attempt, tc.stopped, o); got != tc.want {
 			t.Errorf("%v, attempt %d, stopped %v: %+v, want %+v", tc.err, tc.attempt, tc.stopped, got, tc.want)
 		}
 	}
-	if d := backoff(1000, o); d != longestBackoff {
+	if d := backoff(1000, o); d != maxBackoff {
 		t.Errorf("after 1000 attempts: %v", d)
 	}
-	if d := backoff(5, Retries{Backoff: time.Hour}); d != time.Hour {
+	if d := backoff(5, RetryPolicy{Backoff: time.Hour}); d != time.Hour {
 		t.Errorf("from an hour: %v", d)
 	}
 }
 
-// shadow is a queue as the server has it, in the simplest way.
-type shadow struct {
+// storeModel is a queue as the server has it, in the simplest way.
+type storeModel struct {
 	r    *rand.Rand
 	kvs  map[string]*mvccpb.KeyValue
 	rev  int64
@@ -81,7 +81,7 @@ type shadow struct {
 }
 
 // change does something to the queue and returns its events, of one revision.
-func (s *shadow) change() (es []*clientv3.Event) {
+func (s *storeModel) change() (es []*clientv3.Event) {
 	s.rev++
 	touched := map[string]bool{}
 	put := func(key, value string) {
@@ -147,26 +147,26 @@ func (s *shadow) change() (es []*clientv3.Event) {
 }
 
 // free are the items that may be taken, next first: looked up one by one.
-func (s *shadow) free(due map[string]session.Instant, now session.Instant) (ids []string) {
-	its := map[string]*Item{}
+func (s *storeModel) free(due map[string]session.Instant, now session.Instant) (ids []string) {
+	items := map[string]*Item{}
 	for k, kv := range s.kvs {
 		if id, ok := strings.CutPrefix(k, "i/"); ok {
 			st, l, _, _ := Decode(kv.Value)
-			its[id] = &Item{ID: id, Rev: kv.CreateRevision, Owner: st.Owner, priority: l.Priority, order: l.order()}
+			items[id] = &Item{ID: id, Rev: kv.CreateRevision, Owner: st.Owner, priority: l.Priority, orderKey: l.orderKey()}
 		}
 	}
 	var free []*Item
-	for id, it := range its {
+	for id, it := range items {
 		ok := s.kvs["c/"+it.Owner] == nil && due[id] <= now
-		for _, o := range its {
-			ok = ok && (it.order == "" || o.order != it.order || older(it, o) <= 0)
+		for _, o := range items {
+			ok = ok && (it.orderKey == "" || o.orderKey != it.orderKey || compareAge(it, o) <= 0)
 		}
 		if ok {
 			free = append(free, it)
 		}
 	}
 	slices.SortFunc(free, func(a, b *Item) int {
-		if before(a, b) {
+		if deliveredBefore(a, b) {
 			return -1
 		}
 		return 1
@@ -181,7 +181,7 @@ func (s *shadow) free(due map[string]session.Instant, now session.Instant) (ids 
 // happens, by events and by snapshots; and it never offers what somebody has.
 func TestBacklogModel(t *testing.T) {
 	for seed := range uint64(20) {
-		s := &shadow{r: rand.New(rand.NewPCG(seed, 0)), kvs: map[string]*mvccpb.KeyValue{}, gone: map[string]bool{}}
+		s := &storeModel{r: rand.New(rand.NewPCG(seed, 0)), kvs: map[string]*mvccpb.KeyValue{}, gone: map[string]bool{}}
 		b := New(false)
 		due := map[string]session.Instant{}
 		for now := session.Instant(1); now < 100; now++ {
@@ -210,21 +210,21 @@ func TestBacklogModel(t *testing.T) {
 				b.Reset(kvs, 0, now, time.UnixMilli(0))
 			}
 			me := NewShare("me")
-			its, _ := b.Choose(me, 1000, now, 0)
+			items, _ := b.Choose(me, 1000, now, 0)
 			var got []string
-			for _, it := range its {
+			for _, it := range items {
 				got = append(got, it.ID)
 			}
 			if want := s.free(due, now); !slices.Equal(got, want) {
 				t.Fatalf("seed %d, at %d: offered %v, want %v", seed, now, got, want)
 			}
-			b.Unask(me, its, now)
+			b.AbortRequest(me, items, now)
 			total := 0
 			for _, n := range b.Count {
 				total += n
 			}
-			if total != len(b.Items) || me.Asked != 0 {
-				t.Fatalf("seed %d, at %d: %d items, counted %v; %d asked for", seed, now, len(b.Items), b.Count, me.Asked)
+			if total != len(b.Items) || me.Requested != 0 {
+				t.Fatalf("seed %d, at %d: %d items, counted %v; %d asked for", seed, now, len(b.Items), b.Count, me.Requested)
 			}
 		}
 	}
@@ -232,7 +232,7 @@ func TestBacklogModel(t *testing.T) {
 
 // Consumers that look at one backlog at the same time want different items, as long
 // as each finds its share, and none is left for long.
-func TestChooseApart(t *testing.T) {
+func TestConsumersChooseDisjointItems(t *testing.T) {
 	b := New(false)
 	var es []*clientv3.Event
 	add := func(key, value string, rev int64) {
@@ -250,11 +250,11 @@ func TestChooseApart(t *testing.T) {
 	b.Apply(es, 0, 1)
 	taken := map[string]string{}
 	for id := range shares {
-		its, _ := b.Choose(NewShare(id), 100, 1, Courtesy)
-		if len(its) != 100 {
-			t.Errorf("%s found %d items of 2000", id, len(its))
+		items, _ := b.Choose(NewShare(id), 100, 1, StealDelay)
+		if len(items) != 100 {
+			t.Errorf("%s found %d items of 2000", id, len(items))
 		}
-		for _, it := range its {
+		for _, it := range items {
 			if o := taken[it.ID]; o != "" {
 				t.Errorf("%s suits %s and %s", it.ID, o, id)
 			}
@@ -262,15 +262,15 @@ func TestChooseApart(t *testing.T) {
 		}
 	}
 	for _, it := range b.Items {
-		if it.Status == Asked {
-			b.lift(it)
-			b.lay(it, 1)
+		if it.Status == Requested {
+			b.unindex(it)
+			b.index(it, 1)
 		}
 	}
 	alone := NewShare("694d8a1b2c3d4e50.0")
-	its, _ := b.Choose(alone, 2000, session.Instant(Courtesy)+1, Courtesy)
-	if its2, _ := b.Choose(alone, 2000, session.Instant(2*Courtesy)+1, Courtesy); len(its)+len(its2) != 2000 {
-		t.Errorf("after a moment one consumer finds %d and %d of 2000 items", len(its), len(its2))
+	items, _ := b.Choose(alone, 2000, session.Instant(StealDelay)+1, StealDelay)
+	if its2, _ := b.Choose(alone, 2000, session.Instant(2*StealDelay)+1, StealDelay); len(items)+len(its2) != 2000 {
+		t.Errorf("after a moment one consumer finds %d and %d of 2000 items", len(items), len(its2))
 	}
 }
 
@@ -292,7 +292,7 @@ func TestItemStates(t *testing.T) {
 }
 
 // The short ways of writing and reading an item say the same as JSON.
-func TestItemShortForms(t *testing.T) {
+func TestItemFastPathsMatchJSON(t *testing.T) {
 	for _, s := range []State{{Version: 1}, {Version: 1, Owner: "1f.1", Attempt: 12}, {Version: 1, Owner: "1f.1"}, {Version: 1, Attempt: 2}, {Version: 1, Owner: `a"\`, Attempt: 1}, {Version: 1, Owner: "1f.1", Attempt: 2, Why: "w"}, {Version: 1, At: 5, Delay: 7, Slot: 3}} {
 		for _, l := range []Label{{}, {Since: 1766400000000}, {Since: -1}, {Since: 5, Priority: -1}, {Since: 5, ID: "i"}, {Since: 5, Key: "k"}, {Since: 5, Strict: true}, {Since: 5, Large: true}} {
 			long := string(jsonLine(s)) + "\n" + string(jsonLine(l)) + "\n[1,\n2]"

@@ -19,35 +19,35 @@ func BreakKey(id string, fence int64) string {
 	return BreakPart + strconv.FormatInt(fence, 10) + "/" + id
 }
 
-// noteBreak takes a key below BreakPart that has come or gone.
-func (b *Backlog) noteBreak(part string, gone bool) {
+// applyBreak takes a key below BreakPart that has come or gone.
+func (b *Backlog) applyBreak(part string, deleted bool) {
 	number, id, _ := strings.Cut(part, "/")
 	fence, _ := strconv.ParseInt(number, 10, 64) // no delivery has the fence 0
 	r := Break{id, fence}
 	b.Breaks = slices.DeleteFunc(b.Breaks, func(o Break) bool { return o == r })
-	if !gone {
+	if !deleted {
 		b.Breaks = append(b.Breaks, r)
 	}
 }
 
-// Handed returns who works for s on the delivery that r names; nil if nobody does.
-func (b *Backlog) Handed(s *Share, r Break) Handed {
+// FindDelivery returns who works for s on the delivery that r names; nil if nobody does.
+func (b *Backlog) FindDelivery(s *Share, r Break) Delivery {
 	if it := b.Items[r.ID]; it != nil && it.Mod == r.Fence && it.share == s {
-		return it.out
+		return it.delivery
 	}
 	return nil
 }
 
-// Working returns up to n taken items, the longest taken first.
-func (b *Backlog) Working(n int) (its []*Item) {
+// TakenItems returns up to n taken items, the longest taken first.
+func (b *Backlog) TakenItems(n int) (items []*Item) {
 	if b.Count[Taken] == 0 {
 		return nil
 	}
 	for _, it := range b.Items {
 		if it.Status == Taken {
-			its = append(its, it)
+			items = append(items, it)
 		}
 	}
-	slices.SortFunc(its, func(x, y *Item) int { return cmp.Or(cmp.Compare(x.Mod, y.Mod), older(x, y)) })
-	return its[:min(n, len(its))]
+	slices.SortFunc(items, func(x, y *Item) int { return cmp.Or(cmp.Compare(x.Mod, y.Mod), compareAge(x, y)) })
+	return items[:min(n, len(items))]
 }

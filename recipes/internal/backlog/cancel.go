@@ -8,22 +8,22 @@ func (s State) Tombstone() State {
 	s.Version = Version
 	s.Cancelled = true
 	s.Why = "cancelled"
-	s.Lasting(session.Longest)
+	s.SetDelay(session.MaxDuration)
 	return s
 }
 
-// HandOutItem returns who works for s on the item id; nil unless s holds it. It hands out a prefetched item first.
-func (b *Backlog) HandOutItem(s *Share, id string, hand func(*Item) Handed) Handed {
+// DispatchItem returns who works for s on the item id; nil unless s holds it. It hands out a prefetched item first.
+func (b *Backlog) DispatchItem(s *Share, id string, newDelivery func(*Item) Delivery) Delivery {
 	it := b.Items[id]
 	if it == nil || it.Status != Taken || it.share != s {
 		return nil
 	}
-	if it.out == nil {
-		s.Idle.Delete(it)
-		s.Out++
-		it.out = hand(it)
+	if it.delivery == nil {
+		s.Prefetched.Delete(it)
+		s.InFlight++
+		it.delivery = newDelivery(it)
 	}
-	return it.out
+	return it.delivery
 }
 
 // Abandoned returns snapshots of the tombstones that no live consumer holds.

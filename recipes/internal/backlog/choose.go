@@ -15,15 +15,15 @@ import (
 // items. So each item suits one consumer best, and the others leave it to that one for a
 // moment.
 const (
-	Courtesy   = 10 * time.Millisecond // how long an idle consumer leaves an item to another
-	longer     = 10                    // times as long, if it has other items to take
-	mostLooked = 4096                  // items that one choice looks at
+	StealDelay      = 10 * time.Millisecond // how long an idle consumer leaves an item to another
+	busyStealFactor = 10                    // times as long, if it has other items to take
+	maxScannedItems = 4096                  // items that one choice looks at
 )
 
 // Choose picks up to n items for s to ask for, in the order of delivery. leave is how long s
 // leaves items to consumers that they suit better. again is when to choose again, because of
 // those items or of delayed ones; 0 if there are none.
-func (b *Backlog) Choose(s *Share, n int, now session.Instant, leave time.Duration) (its []*Item, again session.Instant) {
+func (b *Backlog) Choose(s *Share, n int, now session.Instant, stealDelay time.Duration) (items []*Item, wakeAt session.Instant) {
 	b.PromoteDue(now)
 	if b.Paused || n <= 0 {
 		return nil, 0
@@ -31,44 +31,44 @@ func (b *Backlog) Choose(s *Share, n int, now session.Instant, leave time.Durati
 	if b.holdsSuspect(s) {
 		return nil, 0
 	}
-	var left []*Item // left to others for long enough
-	looked := 0
+	var stealable []*Item // left to others for long enough
+	scanned := 0
 	if first, ok := b.Delayed.Min(); ok {
-		again = first.Due
+		wakeAt = first.Due
 	}
 	b.ready.Ascend(func(it *Item) bool {
-		suits := b.suits(it, s)
-		if !suits && it.left == 0 {
-			it.left = max(now, 1)
+		preferred := b.prefers(it, s)
+		if !preferred && it.deferredAt == 0 {
+			it.deferredAt = max(now, 1)
 		}
-		switch since := time.Duration(now - it.left); {
-		case !suits && b.leavesSuspect(s, it, since):
-		case b.avoids(it, s.hash) && since < b.retryCourtesy(it, s, leave):
-			again = Sooner(again, it.left+session.Instant(b.retryCourtesy(it, s, leave)))
-		case suits || since >= leave*longer:
-			it.Sure = suits
-			its = append(its, it)
-		case since >= leave:
-			it.Sure = false
-			left = append(left, it)
+		switch since := time.Duration(now - it.deferredAt); {
+		case !preferred && b.skipsSuspect(s, it, since):
+		case b.avoids(it, s.hash) && since < b.retryStealDelay(it, s, stealDelay):
+			wakeAt = Earliest(wakeAt, it.deferredAt+session.Instant(b.retryStealDelay(it, s, stealDelay)))
+		case preferred || since >= stealDelay*busyStealFactor:
+			it.Preferred = preferred
+			items = append(items, it)
+		case since >= stealDelay:
+			it.Preferred = false
+			stealable = append(stealable, it)
 		default:
-			again = Sooner(again, it.left+session.Instant(leave))
+			wakeAt = Earliest(wakeAt, it.deferredAt+session.Instant(stealDelay))
 		}
-		looked++
-		return len(its) < n && looked < mostLooked
+		scanned++
+		return len(items) < n && scanned < maxScannedItems
 	})
-	its = append(its, left[:min(n-len(its), len(left))]...)
-	its = b.isolate(s, its)
-	for _, it := range its {
-		b.lift(it)
+	items = append(items, stealable[:min(n-len(items), len(stealable))]...)
+	items = b.isolate(s, items)
+	for _, it := range items {
+		b.unindex(it)
 		it.share = s
-		b.lay(it, now)
+		b.index(it, now)
 	}
-	return its, again
+	return items, wakeAt
 }
 
-// Sooner returns the earlier of two instants. 0 means never.
-func Sooner(a, b session.Instant) session.Instant {
+// Earliest returns the earlier of two instants. 0 means never.
+func Earliest(a, b session.Instant) session.Instant {
 	if a == 0 || (b != 0 && b < a) {
 		return b
 	}
@@ -82,14 +82,14 @@ func (b *Backlog) PromoteDue(now session.Instant) {
 		if !ok || it.Due > now {
 			return
 		}
-		b.lift(it)
-		b.lay(it, now)
+		b.unindex(it)
+		b.index(it, now)
 	}
 }
 
-// suits reports whether s suits the item best. All processes agree on that, and another
+// prefers reports whether s suits the item best. All processes agree on that, and another
 // consumer changes it for few items only.
-func (b *Backlog) suits(it *Item, s *Share) bool {
+func (b *Backlog) prefers(it *Item, s *Share) bool {
 	if b.avoids(it, s.hash) {
 		return false
 	}
@@ -106,49 +106,49 @@ func (b *Backlog) suits(it *Item, s *Share) bool {
 	return true
 }
 
-// Unask puts back the items that s asked for without success, for example because the queue was paused. Items that have
+// AbortRequest puts back the items that s asked for without success, for example because the queue was paused. Items that have
 // changed since keep their status.
-func (b *Backlog) Unask(s *Share, its []*Item, now session.Instant) {
-	for _, it := range its {
-		if it.Status == Asked && it.share == s {
-			b.lift(it)
-			b.lay(it, now)
+func (b *Backlog) AbortRequest(s *Share, items []*Item, now session.Instant) {
+	for _, it := range items {
+		if it.Status == Requested && it.share == s {
+			b.unindex(it)
+			b.index(it, now)
 		}
 	}
 }
 
-// HandOut hands out up to n items that s has taken, in the order of delivery. hand returns who
+// Dispatch hands out up to n items that s has taken, in the order of delivery. hand returns who
 // works on each.
-func (b *Backlog) HandOut(s *Share, n int, hand func(*Item) Handed) {
+func (b *Backlog) Dispatch(s *Share, n int, newDelivery func(*Item) Delivery) {
 	for range n {
-		it, ok := s.Idle.DeleteMin()
+		it, ok := s.Prefetched.DeleteMin()
 		if !ok {
 			break
 		}
-		s.Out++
-		it.out = hand(it)
+		s.InFlight++
+		it.delivery = newDelivery(it)
 	}
 }
 
 // Oldest returns when the longest-waiting ready item became ready, in Unix milliseconds; 0 if none
 // waits. The items in stuck cannot be taken.
-func (b *Backlog) Oldest(stuck map[*Item]bool) (since int64) {
+func (b *Backlog) Oldest(blocked map[*Item]bool) (since int64) {
 	for _, it := range b.Items {
-		if (it.Status != Ready && it.Status != Behind && it.Status != Asked) || stuck[it] {
+		if (it.Status != Ready && it.Status != Behind && it.Status != Requested) || blocked[it] {
 			continue
 		}
-		if it.since > 0 && (since == 0 || it.since < since) {
-			since = it.since
+		if it.readyAt > 0 && (since == 0 || it.readyAt < since) {
+			since = it.readyAt
 		}
 	}
 	return since
 }
 
-// Next returns the items that nobody has, in the order of delivery. Those that cannot be taken
+// Pending returns the items that nobody has, in the order of delivery. Those that cannot be taken
 // yet come last.
-func (b *Backlog) Next() []*Item {
-	its := slices.Collect(maps.Values(b.Items))
-	its = slices.DeleteFunc(its, func(it *Item) bool { return it.Status == Taken })
+func (b *Backlog) Pending() []*Item {
+	items := slices.Collect(maps.Values(b.Items))
+	items = slices.DeleteFunc(items, func(it *Item) bool { return it.Status == Taken })
 	due := func(it *Item) session.Instant { // the latest instant means "unknown"
 		switch it.Status {
 		case Held, Waiting:
@@ -158,8 +158,8 @@ func (b *Backlog) Next() []*Item {
 		}
 		return 0
 	}
-	slices.SortFunc(its, func(x, y *Item) int {
-		return cmp.Or(cmp.Compare(due(x), due(y)), cmp.Compare(y.priority, x.priority), older(x, y))
+	slices.SortFunc(items, func(x, y *Item) int {
+		return cmp.Or(cmp.Compare(due(x), due(y)), cmp.Compare(y.priority, x.priority), compareAge(x, y))
 	})
-	return its
+	return items
 }

@@ -20,9 +20,9 @@ type Cut struct {
 	Mod   int64 // revision of its key; 0 if the queue was never opened
 	Newer bool  // a newer build wrote it; leave it alone
 
-	Waiting *btree.BTreeG[*Item] // items that are held back, oldest first
-	named   map[string]int       // how many of them have each ItemOptions.ID
-	Asked   int64                // revision after which an opening is under way; -1 if none is
+	Waiting    *btree.BTreeG[*Item] // items that are held back, oldest first
+	named      map[string]int       // how many of them have each ItemOptions.ID
+	OpeningRev int64                // revision after which an opening is under way; -1 if none is
 }
 
 // cutValue is the JSON in the cut's key.
@@ -34,36 +34,36 @@ type cutValue struct {
 	Open       bool   `json:"open,omitempty"` // lets every item through, for good
 }
 
-const cutVers = 1
+const cutVersion = 1
 
 func NewCut() *Cut {
-	return &Cut{Waiting: btree.NewG(32, func(a, b *Item) bool { return older(a, b) < 0 }), named: map[string]int{}, Asked: -1}
+	return &Cut{Waiting: btree.NewG(32, func(a, b *Item) bool { return compareAge(a, b) < 0 }), named: map[string]int{}, OpeningRev: -1}
 }
 
 // Passes reports whether the cut lets an item through. Without a cut all pass.
 func (c *Cut) Passes(it *Item) bool {
-	return c == nil || c.Open || older(it, &Item{Rev: c.Revision, ID: c.ID}) <= 0
+	return c == nil || c.Open || compareAge(it, &Item{Rev: c.Revision, ID: c.ID}) <= 0
 }
 
-// name returns the item's ItemOptions.ID.
-func (it *Item) name() string {
+// userID returns the item's ItemOptions.ID.
+func (it *Item) userID() string {
 	_, l, _ := it.Read()
 	return string(l.ID)
 }
 
 // Name returns the ID by which users know the item.
-func (it *Item) Name() string { return cmp.Or(it.name(), it.ID) }
+func (it *Item) Name() string { return cmp.Or(it.userID(), it.ID) }
 
 func (c *Cut) hold(it *Item) {
 	c.Waiting.ReplaceOrInsert(it)
-	if id := it.name(); id != "" {
+	if id := it.userID(); id != "" {
 		c.named[id]++
 	}
 }
 
 func (c *Cut) release(it *Item) {
 	c.Waiting.Delete(it)
-	if id := it.name(); id != "" {
+	if id := it.userID(); id != "" {
 		c.named[id]--
 		if c.named[id] == 0 {
 			delete(c.named, id)
@@ -82,10 +82,10 @@ func (b *Backlog) setCut(kv *mvccpb.KeyValue) {
 	c.cutValue = cutValue{}
 	c.Mod = 0
 	c.Newer = false
-	c.Asked = -1
+	c.OpeningRev = -1
 	if kv != nil {
 		c.Mod = kv.ModRevision
-		if json.Unmarshal(kv.Value, &c.cutValue) != nil || c.Version != cutVers {
+		if json.Unmarshal(kv.Value, &c.cutValue) != nil || c.Version != cutVersion {
 			c.cutValue, c.Newer = old, true
 		}
 	}
@@ -94,16 +94,16 @@ func (b *Backlog) setCut(kv *mvccpb.KeyValue) {
 		if !ok || !c.Passes(it) {
 			break
 		}
-		b.lift(it)
-		b.loose = append(b.loose, it)
+		b.unindex(it)
+		b.dirty = append(b.dirty, it)
 	}
 	if c.Generation >= old.Generation {
 		return
 	}
 	for _, it := range b.Items { // somebody deleted the key, so all items wait again
-		if it.Status != Taken && it.Status != Asked {
-			b.lift(it)
-			b.loose = append(b.loose, it)
+		if it.Status != Taken && it.Status != Requested {
+			b.unindex(it)
+			b.dirty = append(b.dirty, it)
 		}
 	}
 }
@@ -116,28 +116,28 @@ type Condition struct {
 	Once  bool
 }
 
-// Opening returns the last item to be let through now, if the condition is met. Else it returns
+// Evaluate returns the last item to be let through now, if the condition is met. Else it returns
 // when to look again; 0 if only another item can meet the condition.
-func (c *Cut) Opening(when Condition, now session.Instant) (last *Item, again session.Instant) {
-	oldest, some := c.Waiting.Min()
-	if !some || c.Newer || c.Asked == c.Mod {
+func (c *Cut) Evaluate(when Condition, now session.Instant) (last *Item, wakeAt session.Instant) {
+	oldest, ok := c.Waiting.Min()
+	if !ok || c.Newer || c.OpeningRev == c.Mod {
 		return nil, 0
 	}
 	if when.Size > 0 && c.Waiting.Len() >= when.Size {
-		return c.at(func(n int, _ *Item) bool { return n == when.Size }), 0
+		return c.find(func(n int, _ *Item) bool { return n == when.Size }), 0
 	}
-	if missing := len(when.IDs); missing > 0 && c.have(when.IDs) {
+	if missing := len(when.IDs); missing > 0 && c.hasAll(when.IDs) {
 		wanted := map[string]bool{}
 		for _, id := range when.IDs {
 			wanted[id] = true
 		}
-		return c.at(func(_ int, it *Item) bool {
-			delete(wanted, it.name())
+		return c.find(func(_ int, it *Item) bool {
+			delete(wanted, it.userID())
 			return len(wanted) == 0
 		}), 0
 	}
 	if when.After > 0 {
-		if due := oldest.seen + session.Instant(min(when.After, session.Longest)); now < due {
+		if due := oldest.enqueuedAt + session.Instant(min(when.After, session.MaxDuration)); now < due {
 			return nil, due
 		}
 		last, _ = c.Waiting.Max()
@@ -145,7 +145,7 @@ func (c *Cut) Opening(when Condition, now session.Instant) (last *Item, again se
 	return last, 0
 }
 
-func (c *Cut) have(ids []string) bool {
+func (c *Cut) hasAll(ids []string) bool {
 	for _, id := range ids {
 		if c.named[id] == 0 {
 			return false
@@ -154,13 +154,13 @@ func (c *Cut) have(ids []string) bool {
 	return true
 }
 
-// at returns the first waiting item for which is returns true, from the oldest on. n counts
+// find returns the first waiting item for which is returns true, from the oldest on. n counts
 // them from 1.
-func (c *Cut) at(is func(n int, it *Item) bool) (found *Item) {
+func (c *Cut) find(match func(n int, it *Item) bool) (found *Item) {
 	n := 0
 	c.Waiting.Ascend(func(it *Item) bool {
 		n++
-		if is(n, it) {
+		if match(n, it) {
 			found = it
 		}
 		return found == nil
@@ -168,9 +168,9 @@ func (c *Cut) at(is func(n int, it *Item) bool) (found *Item) {
 	return found
 }
 
-// Opened returns the value of a cut that lets all items up to last through.
-func (c *Cut) Opened(last *Item, once bool) string {
-	v := cutValue{Version: cutVers, Generation: c.Generation + 1, Revision: last.Rev, ID: last.ID, Open: once}
+// EncodeOpened returns the value of a cut that lets all items up to last through.
+func (c *Cut) EncodeOpened(last *Item, once bool) string {
+	v := cutValue{Version: cutVersion, Generation: c.Generation + 1, Revision: last.Rev, ID: last.ID, Open: once}
 	b, err := json.Marshal(v)
 	if err != nil {
 		panic(fmt.Sprintf("encode cut: %v", err)) // numbers and a string cannot fail

@@ -24,7 +24,7 @@ const (
 
 // Reset takes the whole queue. skip is the length of the keys' common prefix. wall is the
 // wall-clock time. It is used for delays that began earlier.
-func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now session.Instant, wall time.Time) (claims []*mvccpb.KeyValue) {
+func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, prefixLen int, now session.Instant, wall time.Time) (claims []*mvccpb.KeyValue) {
 	since := func(at int64) time.Duration { return max(wall.Sub(time.UnixMilli(at)), 0) }
 	var cut *mvccpb.KeyValue
 	b.Paused = false
@@ -33,26 +33,26 @@ func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now session.Instant, w
 	clear(b.CancelRequests)
 	items, consumers := map[string]bool{}, map[string]bool{}
 	for _, kv := range kvs {
-		if id, ok := bytes.CutPrefix(kv.Key[skip:], []byte(ItemPart)); ok {
+		if id, ok := bytes.CutPrefix(kv.Key[prefixLen:], []byte(ItemPart)); ok {
 			b.put(id, kv, now, since)
 			if it := b.Items[string(id)]; it != nil {
 				items[it.ID] = true
 			}
 			continue
 		}
-		part := string(kv.Key[skip:])
+		part := string(kv.Key[prefixLen:])
 		if id, ok := strings.CutPrefix(part, ConsumerPart); ok {
 			consumers[id] = true
-			b.appear(id, kv)
+			b.addConsumer(id, kv)
 			claims = append(claims, kv)
 		} else if request, ok := strings.CutPrefix(part, BreakPart); ok {
-			b.noteBreak(request, false)
+			b.applyBreak(request, false)
 		} else if id, ok := strings.CutPrefix(part, CancelPart); ok {
 			setMember(b.CancelRequests, id, true)
 		} else if part == PausedPart {
 			b.Paused = true
 		} else if part == LimitPart {
-			b.Limits = LimitsOf(kv.Value)
+			b.Limits = DecodeLimits(kv.Value)
 		} else if part == CutPart {
 			cut = kv
 		}
@@ -65,49 +65,49 @@ func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now session.Instant, w
 	}
 	for id := range b.Consumers {
 		if !consumers[id] {
-			b.vanish(id)
+			b.removeConsumer(id)
 		}
 	}
-	b.arrange(now)
+	b.reindex(now)
 	return claims
 }
 
 // Apply applies new events. Delays in them count from now, so dates do not matter.
-func (b *Backlog) Apply(events []*clientv3.Event, skip int, now session.Instant) (claims []*clientv3.Event) {
+func (b *Backlog) Apply(events []*clientv3.Event, prefixLen int, now session.Instant) (claims []*clientv3.Event) {
 	justNow := func(int64) time.Duration { return 0 }
 	for _, e := range events {
-		gone := e.Type == mvccpb.Event_DELETE
-		if id, ok := bytes.CutPrefix(e.Kv.Key[skip:], []byte(ItemPart)); ok {
-			b.noteChange(b.Items[string(id)], gone, now)
-			if gone {
+		deleted := e.Type == mvccpb.Event_DELETE
+		if id, ok := bytes.CutPrefix(e.Kv.Key[prefixLen:], []byte(ItemPart)); ok {
+			b.recordProgress(b.Items[string(id)], deleted, now)
+			if deleted {
 				b.remove(id)
 			} else {
 				b.put(id, e.Kv, now, justNow)
 			}
 			continue
 		}
-		part := string(e.Kv.Key[skip:])
+		part := string(e.Kv.Key[prefixLen:])
 		if id, ok := strings.CutPrefix(part, ConsumerPart); ok {
 			claims = append(claims, e)
-			if gone {
-				b.vanish(id)
+			if deleted {
+				b.removeConsumer(id)
 			} else {
-				b.appear(id, e.Kv)
+				b.addConsumer(id, e.Kv)
 			}
 		} else if request, ok := strings.CutPrefix(part, BreakPart); ok {
-			b.noteBreak(request, gone)
+			b.applyBreak(request, deleted)
 		} else if id, ok := strings.CutPrefix(part, CancelPart); ok {
-			setMember(b.CancelRequests, id, !gone)
+			setMember(b.CancelRequests, id, !deleted)
 		} else if part == PausedPart {
-			b.Paused = !gone
+			b.Paused = !deleted
 		} else if part == LimitPart {
-			b.Limits = LimitsOf(e.Kv.Value) // a deletion has no value
-		} else if part == CutPart && gone {
+			b.Limits = DecodeLimits(e.Kv.Value) // a deletion has no value
+		} else if part == CutPart && deleted {
 			b.setCut(nil)
 		} else if part == CutPart {
 			b.setCut(e.Kv)
 		}
 	}
-	b.arrange(now)
+	b.reindex(now)
 	return claims
 }

@@ -41,9 +41,9 @@ func NewID(priority int, since int64, delayed bool, process string, n uint64) st
 	return string(appendHex(b, n, 10))
 }
 
-// tagged is added to the counter of an ID whose process ends with the tag of its queue. The counters
+// taggedBit is added to the counter of an ID whose process ends with the tag of its queue. The counters
 // of earlier builds begin at 1, and stay far below it.
-const tagged = 1 << 39
+const taggedBit = 1 << 39
 
 func appendTag(b []byte, queue string) []byte {
 	return appendHex(b, rendezvous.Weight(rendezvous.Hash(queue), 0)&0xffff, 4)
@@ -52,13 +52,13 @@ func appendTag(b []byte, queue string) []byte {
 // NewRef is NewID for an item of the queue with that prefix. The queue's tag replaces four digits of
 // the process, so n must begin at a random number, below 2^36.
 func NewRef(queue string, priority int, since int64, delayed bool, process string, n uint64) string {
-	var room [12]byte
-	return NewID(priority, since, delayed, string(appendTag(append(room[:0], process[:8]...), queue)), tagged+n)
+	var buf [12]byte
+	return NewID(priority, since, delayed, string(appendTag(append(buf[:0], process[:8]...), queue)), taggedBit+n)
 }
 
-// Foreign reports whether ref was surely made for another queue. It misses the IDs of earlier builds,
+// IsForeignRef reports whether ref was surely made for another queue. It misses the IDs of earlier builds,
 // and one pair of queues in 65,536.
-func Foreign(queue, ref string) bool {
+func IsForeignRef(queue, ref string) bool {
 	parts := strings.Split(ref, "-")
 	return IsRef(ref) && len(parts) == 3 && parts[2][0] >= '8' && parts[1][8:] != string(appendTag(nil, queue))
 }
@@ -107,14 +107,14 @@ func OrderOf(id string) (o Order, ok bool) {
 // First returns the first n items that nobody has, in the order of delivery, if they are known. The
 // caller has read all items up to the key of last. If that is not enough, First returns false, and
 // the caller must read more.
-func (b *Backlog) First(n int, last string) (its []*Item, ok bool) {
+func (b *Backlog) First(n int, last string) (items []*Item, ok bool) {
 	end, ok := OrderOf(last)
-	its = b.Next()
-	if !ok || len(its) < n {
+	items = b.Pending()
+	if !ok || len(items) < n {
 		return nil, false
 	}
-	its = its[:n]
-	for _, it := range its {
+	items = items[:n]
+	for _, it := range items {
 		if it.after != nil {
 			return nil, false // it may wait for an item that was not read
 		}
@@ -123,5 +123,5 @@ func (b *Backlog) First(n int, last string) (its []*Item, ok bool) {
 			return nil, false // an item that was not read may come before it
 		}
 	}
-	return its, true
+	return items, true
 }

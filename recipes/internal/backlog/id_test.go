@@ -69,15 +69,15 @@ func TestFirst(t *testing.T) {
 			b.Reset(kvs[:upto], 0, 1, time.UnixMilli(5000))
 			return b
 		}
-		all := read(len(kvs)).Next()
+		all := read(len(kvs)).Pending()
 		for upto := 2; upto <= len(kvs); upto++ {
 			n := 1 + r.IntN(8)
-			its, ok := read(upto).First(n, string(kvs[upto-1].Key[2:]))
+			items, ok := read(upto).First(n, string(kvs[upto-1].Key[2:]))
 			if !ok {
 				continue
 			}
 			known++
-			for i, it := range its {
+			for i, it := range items {
 				if it.ID != all[i].ID {
 					t.Fatalf("seed %d, %d of %d keys read: item %d is %s, not %s", seed, upto, len(kvs), i+1, it.ID, all[i].ID)
 				}

@@ -19,19 +19,19 @@ const Version = 1
 
 // State says who has an item, or how long nobody may take it.
 type State struct {
-	Version int    `json:"v"`
-	Owner   string `json:"owner,omitempty"`   // ID of the consumer that has it
-	Attempt int    `json:"attempt,omitempty"` // how often it was taken, including this time
-	Taken   int64  `json:"taken,omitempty"`   // when its owner took it, in Unix ms, by the owner's clock; for people
-	Delay   int64  `json:"delay,omitempty"`   // in ms, from the moment at which this state was written
-	At      int64  `json:"at,omitempty"`      // that moment in Unix ms, by the writer's clock
-	Slot    int    `json:"slot,omitempty"`    // of a bounded queue, from 1
-	Why     string `json:"why,omitempty"`     // why it came back or died
-	Broken  bool   `json:"broken,omitempty"`  // its owner has taken it from the handler, and waits for that to let go
-	Rests   int    `json:"rests,omitempty"`   // of a follower: how often in a row its delivery was refused
-	Deaths  int    `json:"deaths,omitempty"`  // how many of its earlier owners vanished while they had it, up to SuspectDeaths
+	Version  int    `json:"v"`
+	Owner    string `json:"owner,omitempty"`   // ID of the consumer that has it
+	Attempt  int    `json:"attempt,omitempty"` // how often it was taken, including this time
+	Taken    int64  `json:"taken,omitempty"`   // when its owner took it, in Unix ms, by the owner's clock; for people
+	Delay    int64  `json:"delay,omitempty"`   // in ms, from the moment at which this state was written
+	At       int64  `json:"at,omitempty"`      // that moment in Unix ms, by the writer's clock
+	Slot     int    `json:"slot,omitempty"`    // of a bounded queue, from 1
+	Why      string `json:"why,omitempty"`     // why it came back or died
+	Broken   bool   `json:"broken,omitempty"`  // its owner has taken it from the handler, and waits for that to let go
+	Backoffs int    `json:"rests,omitempty"`   // of a follower: how often in a row its delivery was refused
+	Deaths   int    `json:"deaths,omitempty"`  // how many of its earlier owners vanished while they had it, up to SuspectDeaths
 
-	Patience int32 `json:"patience,omitempty"` // in seconds; see Progress.Record
+	StallTimeout int32 `json:"patience,omitempty"` // in seconds; see Progress.StallTimeoutSeconds
 
 	FailedOn  string `json:"failed_on,omitempty"` // ID of the consumer on which the last attempt failed
 	Cancelled bool   `json:"cancelled,omitempty"` // see Tombstone
@@ -62,19 +62,19 @@ func jsonLine(v any) []byte {
 }
 
 // Encode returns the value of an item.
-func Encode(s State, l Label, payload []byte) string { return string(Value(s, l, payload)) }
+func Encode(s State, l Label, payload []byte) string { return string(EncodeBytes(s, l, payload)) }
 
-// Value is Encode with bytes as its result.
-func Value(s State, l Label, payload []byte) []byte {
+// EncodeBytes is Encode with bytes as its result.
+func EncodeBytes(s State, l Label, payload []byte) []byte {
 	b := append(s.appendTo(make([]byte, 0, len(payload)+48)), '\n')
 	return append(append(l.appendTo(b), '\n'), payload...)
 }
 
 // WithState replaces the first line of an item's value.
-func WithState(value []byte, s State) string { return string(Restated(value, s)) }
+func WithState(value []byte, s State) string { return string(WithStateBytes(value, s)) }
 
-// Restated is WithState with bytes as its result.
-func Restated(value []byte, s State) []byte {
+// WithStateBytes is WithState with bytes as its result.
+func WithStateBytes(value []byte, s State) []byte {
 	rest := value[min(bytes.IndexByte(value, '\n')+1, len(value)):]
 	return append(append(s.appendTo(make([]byte, 0, len(rest)+len(s.Owner)+80)), '\n'), rest...)
 }
@@ -82,29 +82,29 @@ func Restated(value []byte, s State) []byte {
 // appendTo writes a state as JSON. Every delivery has one, so the usual forms, {"v":1} and
 // {"v":1,"owner":"1f.1","attempt":1,"taken":1766400000000,"patience":60}, have a fast path.
 func (s State) appendTo(b []byte) []byte {
-	switch usual := (State{Version: Version, Owner: s.Owner, Attempt: s.Attempt, Taken: s.Taken, Patience: s.Patience}); {
+	switch usual := (State{Version: Version, Owner: s.Owner, Attempt: s.Attempt, Taken: s.Taken, StallTimeout: s.StallTimeout}); {
 	case s == State{Version: Version}:
 		return append(b, unowned...)
 	case s != usual || s.Attempt <= 0 || s.Owner == "" || strings.Trim(s.Owner, "0123456789abcdef.") != "":
 		return append(b, jsonLine(s)...)
 	}
-	b = strconv.AppendInt(append(append(append(b, ownerBegins...), s.Owner...), attemptBegins...), int64(s.Attempt), 10)
+	b = strconv.AppendInt(append(append(append(b, ownerPrefix...), s.Owner...), attemptPrefix...), int64(s.Attempt), 10)
 	if s.Taken != 0 {
-		b = strconv.AppendInt(append(b, takenBegins...), s.Taken, 10)
+		b = strconv.AppendInt(append(b, takenPrefix...), s.Taken, 10)
 	}
-	if s.Patience != 0 {
-		b = strconv.AppendInt(append(b, patienceBegins...), int64(s.Patience), 10)
+	if s.StallTimeout != 0 {
+		b = strconv.AppendInt(append(b, stallTimeoutPrefix...), int64(s.StallTimeout), 10)
 	}
 	return append(b, '}')
 }
 
 const (
-	unowned        = `{"v":1}`
-	ownerBegins    = `{"v":1,"owner":"`
-	attemptBegins  = `","attempt":`
-	takenBegins    = `,"taken":`
-	patienceBegins = `,"patience":`
-	sinceBegins    = `{"since":`
+	unowned            = `{"v":1}`
+	ownerPrefix        = `{"v":1,"owner":"`
+	attemptPrefix      = `","attempt":`
+	takenPrefix        = `,"taken":`
+	stallTimeoutPrefix = `,"patience":`
+	sincePrefix        = `{"since":`
 )
 
 // appendTo writes a label as JSON, with a fast path for {"since":1766400000000}.
@@ -112,12 +112,12 @@ func (l Label) appendTo(b []byte) []byte {
 	if l != (Label{Since: l.Since}) || l.Since == 0 {
 		return append(b, jsonLine(l)...)
 	}
-	return append(strconv.AppendInt(append(b, sinceBegins...), l.Since, 10), '}')
+	return append(strconv.AppendInt(append(b, sincePrefix...), l.Since, 10), '}')
 }
 
 // readLabel reads the second line of a value.
 func readLabel(line []byte) (l Label, ok bool) {
-	if rest, ok := bytes.CutPrefix(line, []byte(sinceBegins)); ok {
+	if rest, ok := bytes.CutPrefix(line, []byte(sincePrefix)); ok {
 		number, rest, ok := bytes.Cut(rest, []byte("}"))
 		if n, err := strconv.ParseInt(string(number), 10, 64); ok && err == nil && len(rest) == 0 {
 			return Label{Since: n}, true
@@ -138,7 +138,7 @@ func Decode(value []byte) (s State, l Label, payload []byte, ok bool) {
 	first, rest, _ := bytes.Cut(value, []byte("\n"))
 	second, payload, ok := bytes.Cut(rest, []byte("\n"))
 	s, known := readState(first)
-	if l, readable := readLabel(second); ok && known && readable && understood(s, l) {
+	if l, readable := readLabel(second); ok && known && readable && isSupported(s, l) {
 		return s, l, payload, true
 	}
 	return State{}, Label{}, nil, false
@@ -146,8 +146,8 @@ func Decode(value []byte) (s State, l Label, payload []byte, ok bool) {
 
 // cutLastField takes an integer of that many bits off the end of some fields. If they end otherwise, it returns them
 // unchanged, and 0.
-func cutLastField(fields []byte, begins string, bits int) ([]byte, int64) {
-	if before, text, found := bytes.Cut(fields, []byte(begins)); found {
+func cutLastField(fields []byte, prefix string, bits int) ([]byte, int64) {
+	if before, text, found := bytes.Cut(fields, []byte(prefix)); found {
 		if n, err := strconv.ParseInt(string(text), 10, bits); err == nil {
 			return before, n
 		}
@@ -161,30 +161,30 @@ func readState(line []byte) (s State, ok bool) {
 	if string(line) == unowned {
 		return State{Version: 1}, true
 	}
-	if rest, ok := bytes.CutPrefix(line, []byte(ownerBegins)); ok {
-		owner, rest, _ := bytes.Cut(rest, []byte(attemptBegins))
+	if rest, ok := bytes.CutPrefix(line, []byte(ownerPrefix)); ok {
+		owner, rest, _ := bytes.Cut(rest, []byte(attemptPrefix))
 		number, rest, ok := bytes.Cut(rest, []byte("}"))
-		number, patience := cutLastField(number, patienceBegins, 32)
-		number, taken := cutLastField(number, takenBegins, 64)
+		number, stallTimeout := cutLastField(number, stallTimeoutPrefix, 32)
+		number, taken := cutLastField(number, takenPrefix, 64)
 		if n, err := strconv.Atoi(string(number)); ok && err == nil && len(rest) == 0 && !bytes.ContainsAny(owner, `"\`) {
-			return State{Version: 1, Owner: string(owner), Attempt: n, Taken: taken, Patience: int32(patience)}, true
+			return State{Version: 1, Owner: string(owner), Attempt: n, Taken: taken, StallTimeout: int32(stallTimeout)}, true
 		}
 	}
 	s, ok = readJSON[State](line)
-	return s, ok && (s.Version == Version || (s.Version == FollowerVersion && s.Owner == ""))
+	return s, ok && (s.Version == Version || (s.Version == DependentVersion && s.Owner == ""))
 }
 
-// Lasting starts a delay now.
-func (s *State) Lasting(d time.Duration) {
+// SetDelay starts a delay now.
+func (s *State) SetDelay(d time.Duration) {
 	s.Delay = d.Milliseconds()
 	if s.Delay > 0 {
 		s.At = time.Now().Add(time.Millisecond).UnixMilli() // rounded up, so that it is never too short
 	}
 }
 
-// rest returns how much of the delay is left, when waited has passed since the state was
+// remainingDelay returns how much of the delay is left, when waited has passed since the state was
 // written. Clocks may disagree about waited, so the result lies between 0 and the whole delay.
-func (s State) rest(waited time.Duration) time.Duration {
-	delay := min(time.Duration(s.Delay)*time.Millisecond, session.Longest)
+func (s State) remainingDelay(waited time.Duration) time.Duration {
+	delay := min(time.Duration(s.Delay)*time.Millisecond, session.MaxDuration)
 	return min(max(delay-waited, 0), delay)
 }

@@ -13,21 +13,21 @@ type Limits struct {
 	PerSecond float64 `json:"per_second,omitempty"`
 }
 
-// MostPerSecond is as good as no limit. JSON has no infinity.
-const MostPerSecond = math.MaxInt32
+// MaxPerSecond is as good as no limit. JSON has no infinity.
+const MaxPerSecond = math.MaxInt32
 
 // Encode returns the value of the key LimitPart.
 func (l Limits) Encode() string {
-	l.PerSecond = min(l.PerSecond, MostPerSecond)
+	l.PerSecond = min(l.PerSecond, MaxPerSecond)
 	return string(jsonLine(struct {
 		Version int `json:"v"`
 		Limits
 	}{1, l}))
 }
 
-// LimitsOf reads the value of that key. Later versions may add limits, so it takes the fields that
+// DecodeLimits reads the value of that key. Later versions may add limits, so it takes the fields that
 // it knows from any version.
-func LimitsOf(value []byte) Limits {
+func DecodeLimits(value []byte) Limits {
 	l, _ := readJSON[Limits](value) // what cannot be read is no limit
 	return Limits{AtOnce: max(l.AtOnce, 0), PerSecond: max(l.PerSecond, 0)}
 }
@@ -44,14 +44,14 @@ func lower[N int | float64](a, b N) N {
 	return a
 }
 
-// part returns the limits of one of n consumers. rank is the number of older consumers. The parts
+// shareOf returns the limits of one of n consumers. rank is the number of older consumers. The parts
 // add up to the whole. It returns false for a consumer that gets nothing. Such a consumer has no
 // part of either limit, since it could not use it.
-func (l Limits) part(rank, n int) (p Limits, ok bool) {
+func (l Limits) shareOf(rank, n int) (p Limits, ok bool) {
 	if l.AtOnce > 0 {
 		n = min(n, l.AtOnce)
 	}
-	whole := int(min(l.PerSecond, MostPerSecond))
+	whole := int(min(l.PerSecond, MaxPerSecond))
 	if l.PerSecond > 0 {
 		n = min(n, max(whole, 1))
 	}
@@ -66,7 +66,7 @@ func (l Limits) part(rank, n int) (p Limits, ok bool) {
 	}
 	p = Limits{PerSecond: float64(divide(whole)), AtOnce: divide(l.AtOnce)}
 	if rank == 0 {
-		p.PerSecond += min(l.PerSecond, MostPerSecond) - float64(whole)
+		p.PerSecond += min(l.PerSecond, MaxPerSecond) - float64(whole)
 	}
 	return p, true
 }
@@ -74,46 +74,46 @@ func (l Limits) part(rank, n int) (p Limits, ok bool) {
 // A Limiter keeps one consumer within its part of the limits. Every process has the same list of
 // consumers, so the parts need no write.
 type Limiter struct {
-	own   Limits            // of its options; the stored ones are in the backlog
-	born  session.Instant   // when the consumer began
-	begun []session.Instant // when it handed out the items that still count, the oldest first
+	own       Limits            // of its options; the stored ones are in the backlog
+	createdAt session.Instant   // when the consumer began
+	starts    []session.Instant // when it handed out the items that still count, the oldest first
 }
 
 // NewLimiter returns the limiter of a consumer that begins now.
-func NewLimiter(own Limits, now session.Instant) Limiter { return Limiter{own: own, born: now} }
+func NewLimiter(own Limits, now session.Instant) Limiter { return Limiter{own: own, createdAt: now} }
 
-// from returns the earliest time at which the consumer may take an item. With PerSecond it waits for a second: the
+// earliestStart returns the earliest time at which the consumer may take an item. With PerSecond it waits for a second: the
 // others may just have used the part that is now its own. A stored limit below 1 also binds processes that take one
 // item and end, so it makes a new consumer wait for its whole period.
-func (l *Limiter) from(stored Limits) session.Instant {
+func (l *Limiter) earliestStart(stored Limits) session.Instant {
 	switch {
 	case stored.PerSecond > 0:
-		return l.born + session.Instant(min(max(1/stored.PerSecond, 1)*float64(time.Second), float64(session.Longest)))
+		return l.createdAt + session.Instant(min(max(1/stored.PerSecond, 1)*float64(time.Second), float64(session.MaxDuration)))
 	case l.own.PerSecond > 0:
-		return l.born + session.Instant(time.Second)
+		return l.createdAt + session.Instant(time.Second)
 	}
-	return l.born
+	return l.createdAt
 }
 
-// Begin notes that n items are handed out now. Only PerSecond needs that.
-func (l *Limiter) Begin(b *Backlog, n int, clock func() session.Instant) {
+// RecordStarts notes that n items are handed out now. Only PerSecond needs that.
+func (l *Limiter) RecordStarts(b *Backlog, n int, clock func() session.Instant) {
 	if l.own.PerSecond == 0 && b.Limits.PerSecond == 0 {
-		l.begun = nil
+		l.starts = nil
 		return
 	}
 	now := clock()
 	for range n {
-		l.begun = append(l.begun, now)
+		l.starts = append(l.starts, now)
 	}
 }
 
-// Room returns how many more items s may ask for. again is when time alone makes more room, or 0.
-func (l *Limiter) Room(b *Backlog, s *Share, now session.Instant) (n int, again session.Instant) {
+// Available returns how many more items s may ask for. again is when time alone makes more room, or 0.
+func (l *Limiter) Available(b *Backlog, s *Share, now session.Instant) (n int, wakeAt session.Instant) {
 	limits := l.own.Lower(b.Limits)
 	if limits == (Limits{}) {
 		return math.MaxInt, 0
 	}
-	if from := l.from(b.Limits); now < from {
+	if from := l.earliestStart(b.Limits); now < from {
 		return 0, from
 	}
 	me, rank := b.Consumers[s.ID], 0
@@ -127,31 +127,31 @@ func (l *Limiter) Room(b *Backlog, s *Share, now session.Instant) (n int, again 
 	}
 	// Each kind of limits is divided by itself. Else a consumer's own options could give it a larger
 	// part of a stored limit than the others leave to it.
-	part, ok := l.own.part(rank, len(b.Consumers))
-	stored, some := b.Limits.part(rank, len(b.Consumers))
+	part, ok := l.own.shareOf(rank, len(b.Consumers))
+	stored, storedOK := b.Limits.shareOf(rank, len(b.Consumers))
 	part = part.Lower(stored)
-	if !ok || !some {
+	if !ok || !storedOK {
 		return 0, 0
 	}
 	n = math.MaxInt
 	if part.AtOnce > 0 {
 		// The second bound is for a new consumer, while older ones still work on a larger part.
-		n = min(part.AtOnce-me.Taken-s.Asked, limits.AtOnce-b.Count[Taken]-b.Count[Asked])
+		n = min(part.AtOnce-me.Taken-s.Requested, limits.AtOnce-b.Count[Taken]-b.Count[Requested])
 	}
 	if part.PerSecond > 0 {
-		most := math.Ceil(part.PerSecond)
-		window := session.Instant(min(most/part.PerSecond*float64(time.Second), float64(session.Longest)))
-		for len(l.begun) > 0 && l.begun[0]+window <= now {
-			l.begun = l.begun[1:]
+		burst := math.Ceil(part.PerSecond)
+		window := session.Instant(min(burst/part.PerSecond*float64(time.Second), float64(session.MaxDuration)))
+		for len(l.starts) > 0 && l.starts[0]+window <= now {
+			l.starts = l.starts[1:]
 		}
 		// Items on their way count already, so they need not wait when they arrive.
-		free := int(most) - len(l.begun) - s.Asked - s.Idle.Len()
+		free := int(burst) - len(l.starts) - s.Requested - s.Prefetched.Len()
 		n = min(n, free)
-		if free <= 0 && len(l.begun) > 0 {
-			again = l.begun[0] + window
+		if free <= 0 && len(l.starts) > 0 {
+			wakeAt = l.starts[0] + window
 		}
 	}
-	return n, again
+	return n, wakeAt
 }
 
 // Limits returns those of the consumer's options. Earlier builds do not tell them.

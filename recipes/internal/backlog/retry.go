@@ -6,13 +6,13 @@ import (
 	"github.com/quorate/quorate/internal/rendezvous"
 )
 
-const maxRetryCourtesy = time.Minute
+const maxRetryStealDelay = time.Minute
 
 // A retry routes an item whose last attempt failed. The cause may be the consumer, so the item prefers another one.
 type retry struct {
 	hash     uint64        // differs with each attempt, so that two broken consumers cannot keep the item between them
 	failedOn uint64        // hash of State.FailedOn
-	backoff  time.Duration // up to maxRetryCourtesy
+	backoff  time.Duration // up to maxRetryStealDelay
 }
 
 // newRetry returns nil unless the item waits for a retry.
@@ -23,7 +23,7 @@ func newRetry(it *Item, s State) *retry {
 	return &retry{
 		hash:     rendezvous.Weight(it.hash, uint64(s.Attempt)),
 		failedOn: rendezvous.Hash(s.FailedOn),
-		backoff:  min(s.rest(0), maxRetryCourtesy),
+		backoff:  min(s.remainingDelay(0), maxRetryStealDelay),
 	}
 }
 
@@ -32,13 +32,13 @@ func (b *Backlog) avoids(it *Item, consumer uint64) bool {
 	return it.retry != nil && it.retry.failedOn == consumer && len(b.hashes) > 1
 }
 
-// retryCourtesy returns how long s leaves an item that failed on it to the others. A broken consumer fails fast and is
+// retryStealDelay returns how long s leaves an item that failed on it to the others. A broken consumer fails fast and is
 // always idle, so it must give busy ones time. It does not wait that long for consumers that never take an item.
-func (b *Backlog) retryCourtesy(it *Item, s *Share, leave time.Duration) time.Duration {
+func (b *Backlog) retryStealDelay(it *Item, s *Share, stealDelay time.Duration) time.Duration {
 	for _, p := range b.Consumers {
 		if p.active && p.id != s.ID {
-			return max(leave*longer, it.retry.backoff)
+			return max(stealDelay*busyStealFactor, it.retry.backoff)
 		}
 	}
-	return leave * longer
+	return stealDelay * busyStealFactor
 }

@@ -10,7 +10,7 @@ import (
 const (
 	SuspectDeaths = 2 // deaths of its consumers that make an item a suspect
 
-	suspectCourtesy = time.Minute // how long a busy consumer leaves a suspect to the consumer that it suits best
+	suspectStealDelay = time.Minute // how long a busy consumer leaves a suspect to the consumer that it suits best
 )
 
 // Deaths returns how many consumers vanished while they had the item, up to SuspectDeaths.
@@ -21,53 +21,53 @@ func (it *Item) Deaths() int {
 	return int(it.deaths)
 }
 
-func (it *Item) suspect() bool { return it.Deaths() >= SuspectDeaths }
+func (it *Item) isSuspect() bool { return it.Deaths() >= SuspectDeaths }
 
 // countSuspect adds n to the suspects of the consumer that has the item, or has asked for it.
 func (b *Backlog) countSuspect(it *Item, n int) {
 	switch {
-	case !it.suspect():
-	case it.Status == Asked:
+	case !it.isSuspect():
+	case it.Status == Requested:
 		it.share.suspects += n
 	case it.Status == Taken:
 		b.Consumers[it.Owner].suspects += n
 	}
 }
 
-// holds returns how many items s has or has asked for, and how many of those are suspects.
-func (b *Backlog) holds(s *Share) (items, suspects int) {
+// countHeld returns how many items s has or has asked for, and how many of those are suspects.
+func (b *Backlog) countHeld(s *Share) (items, suspects int) {
 	if p := b.Consumers[s.ID]; p != nil {
-		return s.Asked + p.Taken, s.suspects + p.suspects
+		return s.Requested + p.Taken, s.suspects + p.suspects
 	}
-	return s.Asked, s.suspects
+	return s.Requested, s.suspects
 }
 
 func (b *Backlog) holdsSuspect(s *Share) bool {
-	_, suspects := b.holds(s)
+	_, suspects := b.countHeld(s)
 	return s.Isolates && suspects > 0
 }
 
-// leavesSuspect reports whether s passes over an item that suits another consumer, and that has waited for that
+// skipsSuspect reports whether s passes over an item that suits another consumer, and that has waited for that
 // long. So at first only one consumer stops its work for a suspect.
-func (b *Backlog) leavesSuspect(s *Share, it *Item, waited time.Duration) bool {
-	if !s.Isolates || !it.suspect() {
+func (b *Backlog) skipsSuspect(s *Share, it *Item, waited time.Duration) bool {
+	if !s.Isolates || !it.isSuspect() {
 		return false
 	}
-	held, _ := b.holds(s)
-	return held > 0 && waited < suspectCourtesy
+	held, _ := b.countHeld(s)
+	return held > 0 && waited < suspectStealDelay
 }
 
 // isolate returns those of the chosen items that s may ask for. It takes nothing from behind a suspect, since a
 // consumer that is never empty could never take the suspect.
 func (b *Backlog) isolate(s *Share, chosen []*Item) []*Item {
-	first := slices.IndexFunc(chosen, (*Item).suspect)
+	first := slices.IndexFunc(chosen, (*Item).isSuspect)
 	if !s.Isolates || first < 0 {
 		return chosen
 	}
 	// Items that have had a turn since the suspect's last one wait too. Otherwise items that poll would starve it.
 	suspect := chosen[first]
 	ahead := slices.DeleteFunc(slices.Clone(chosen[:first]), func(it *Item) bool { return it.Mod != it.Rev && it.Mod > suspect.Mod })
-	if held, _ := b.holds(s); len(ahead) == 0 && held == 0 {
+	if held, _ := b.countHeld(s); len(ahead) == 0 && held == 0 {
 		return []*Item{suspect}
 	}
 	return ahead
@@ -76,7 +76,7 @@ func (b *Backlog) isolate(s *Share, chosen []*Item) []*Item {
 // Suspects returns how many items are suspects.
 func (b *Backlog) Suspects() (n int) {
 	for _, it := range b.Items {
-		if it.suspect() {
+		if it.isSuspect() {
 			n++
 		}
 	}

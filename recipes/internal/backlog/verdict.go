@@ -11,84 +11,84 @@ import (
 
 // A Verdict says what happens to an item after its handler has returned.
 type Verdict struct {
-	Fate      fate
+	Action    action
 	Delay     time.Duration // Back: how long nobody may take it
 	Uncounted bool          // Back: the attempt does not count
 	Why       string
 }
 
-type fate uint8
+type action uint8
 
 const (
-	Done fate = iota
-	Back
+	Done action = iota
+	Retry
 	Dead
 )
 
 const (
-	mostWhy        = 500 // bytes kept of an error's text
-	longestBackoff = 10 * time.Minute
+	maxReasonSize = 500 // bytes kept of an error's text
+	maxBackoff    = 10 * time.Minute
 )
 
-// Retries say how often a failed item is tried again.
-type Retries struct {
-	Most    int // attempts; no limit if not above 0
-	Backoff time.Duration
+// RetryPolicy say how often a failed item is tried again.
+type RetryPolicy struct {
+	MaxAttempts int // attempts; no limit if not above 0
+	Backoff     time.Duration
 }
 
-// Judge turns the result of a handler into a verdict. attempt counts from 1. stopped says that
+// Classify turns the result of a handler into a verdict. attempt counts from 1. stopped says that
 // the handler's context had ended by then: an error says nothing about the item in that case.
-func Judge(err error, attempt int, stopped bool, o Retries) Verdict {
+func Classify(err error, attempt int, stopped bool, policy RetryPolicy) Verdict {
 	if err == nil {
-		return Verdict{Fate: Done} // before the variables below are put on the heap
+		return Verdict{Action: Done} // before the variables below are put on the heap
 	}
-	var again *later
-	var dead *never
+	var again *retryAfterError
+	var dead *rejectError
 	switch {
 	case errors.As(err, &dead):
-		return Verdict{Fate: Dead, Why: shorten(err.Error())}
+		return Verdict{Action: Dead, Why: truncateReason(err.Error())}
 	case errors.As(err, &again):
-		return Verdict{Fate: Back, Delay: again.delay, Uncounted: true}
+		return Verdict{Action: Retry, Delay: again.delay, Uncounted: true}
 	case stopped:
-		return Verdict{Fate: Back, Uncounted: true}
-	case o.Most > 0 && attempt >= o.Most:
-		return Verdict{Fate: Dead, Why: shorten(err.Error())}
+		return Verdict{Action: Retry, Uncounted: true}
+	case policy.MaxAttempts > 0 && attempt >= policy.MaxAttempts:
+		return Verdict{Action: Dead, Why: truncateReason(err.Error())}
 	}
-	return Verdict{Fate: Back, Delay: backoff(attempt, o), Why: shorten(err.Error())}
+	return Verdict{Action: Retry, Delay: backoff(attempt, policy), Why: truncateReason(err.Error())}
 }
 
 // backoff returns the pause after a failed attempt. It doubles each time.
-func backoff(attempt int, o Retries) time.Duration {
-	d, most := o.Backoff, max(o.Backoff, longestBackoff)
-	for i := 1; i < attempt && d < most; i++ {
+func backoff(attempt int, policy RetryPolicy) time.Duration {
+	d, limit := policy.Backoff, max(policy.Backoff, maxBackoff)
+	for i := 1; i < attempt && d < limit; i++ {
 		d *= 2
 	}
-	return min(d, most)
+	return min(d, limit)
 }
 
 // BacksOff reports whether the delay is the pause after a failure, and not one that the handler has asked for.
-func (v Verdict) BacksOff() bool { return v.Fate == Back && !v.Uncounted }
+func (v Verdict) BacksOff() bool { return v.Action == Retry && !v.Uncounted }
 
-// Spread lengthens a back-off by up to a quarter, according to chance, which is from 0 to 1.
-func Spread(pause time.Duration, chance float64) time.Duration {
-	if pause >= session.Longest {
+// AddJitter lengthens a back-off by up to a quarter, according to chance, which is from 0 to 1.
+func AddJitter(pause time.Duration, random float64) time.Duration {
+	if pause >= session.MaxDuration {
 		return pause
 	}
-	return pause + time.Duration(chance*float64(pause/4))
+	return pause + time.Duration(random*float64(pause/4))
 }
 
-func shorten(s string) string { return strings.ToValidUTF8(s[:min(len(s), mostWhy)], "") }
+func truncateReason(s string) string { return strings.ToValidUTF8(s[:min(len(s), maxReasonSize)], "") }
 
-// later asks for another attempt after a delay.
-type later struct{ delay time.Duration }
+// retryAfterError asks for another attempt after a delay.
+type retryAfterError struct{ delay time.Duration }
 
-func Later(delay time.Duration) error { return &later{max(delay, 0)} }
+func RetryAfter(delay time.Duration) error { return &retryAfterError{max(delay, 0)} }
 
-func (l *later) Error() string { return fmt.Sprintf("not now, again after %v", l.delay) }
+func (e *retryAfterError) Error() string { return fmt.Sprintf("not now, again after %v", e.delay) }
 
-// never gives an item up.
-type never struct{ reason string }
+// rejectError gives an item up.
+type rejectError struct{ reason string }
 
-func Never(reason string) error { return &never{reason} }
+func Reject(reason string) error { return &rejectError{reason} }
 
-func (n *never) Error() string { return n.reason }
+func (e *rejectError) Error() string { return e.reason }

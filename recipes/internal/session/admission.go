@@ -18,24 +18,24 @@ import (
 //
 // Without try, Admit waits until ctx ends. With try it returns ErrBusy at once if the wait would take
 // much of the caller's time, unless the majority is lost.
-func (k *Keeper) Admit(ctx context.Context, try bool) (leave func(), err error) {
-	leave, err = k.admission.Enter(ctx, k.e.maxWait(ctx, try))
+func (k *Keeper) Admit(ctx context.Context, try bool) (release func(), err error) {
+	release, err = k.admission.Enter(ctx, k.e.maxWait(ctx, try))
 	if err == admit.ErrHopeless {
-		k.NoteBusy(ErrBusy)
+		k.RecordBusy(ErrBusy)
 		return nil, ErrBusy
 	}
 	if err != nil && k.admission.Moves() { // other claims get their answers
-		k.NoteBusy(ErrBusy)
+		k.RecordBusy(ErrBusy)
 	}
-	return leave, err
+	return release, err
 }
 
 // maxWait is how long a claim may wait for admission; 0 means no limit.
 func (e *Engine) maxWait(ctx context.Context, try bool) time.Duration {
-	if !try || e.LostMajority() {
+	if !try || e.LostQuorum() {
 		return 0
 	}
-	return admit.MaxWait(ctx, TryTimeout)
+	return admit.MaxWait(ctx, RequestTimeout)
 }
 
 // AdmitFirst is Admit for the first claim of an engine, which also costs a lease. An engine always admits its own first
@@ -45,22 +45,22 @@ func (e *Engine) AdmitFirst(ctx context.Context, try bool) (leave func(), err er
 	e.mu.Lock()
 	first := len(e.keepers) == 0
 	e.mu.Unlock()
-	if !first || e.shared == nil {
+	if !first || e.sharedAdmission == nil {
 		return func() {}, nil
 	}
 	if f, _ := e.Majority(); e.Source != nil && f.Lost != nil {
 		return func() {}, nil // the cause is no overload, and the keeper's own wait reports it
 	}
-	release, err := e.shared.Enter(ctx, e.maxWait(ctx, try))
+	release, err := e.sharedAdmission.Enter(ctx, e.maxWait(ctx, try))
 	switch {
 	case err == admit.ErrHopeless:
 		return nil, ErrBusy
-	case err != nil && e.shared.Moves() && e.Open.Err() == nil && !e.LostMajority():
+	case err != nil && e.sharedAdmission.Moves() && e.Open.Err() == nil && !e.LostQuorum():
 		return nil, errors.Join(ErrBusy, err)
 	case err != nil:
 		return nil, err
 	}
 	release = sync.OnceFunc(release)
-	late := time.AfterFunc(TryTimeout, release) // an engine that rests must not keep the others out
-	return func() { late.Stop(); release() }, nil
+	timeout := time.AfterFunc(RequestTimeout, release) // an engine that rests must not keep the others out
+	return func() { timeout.Stop(); release() }, nil
 }

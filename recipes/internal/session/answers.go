@@ -33,29 +33,29 @@ func ClosedError() error {
 	}, Err: ErrClosed}
 }
 
-// LostMajority reports whether this process had confirmed a majority, and has lost it since.
-func (e *Engine) LostMajority() bool {
+// LostQuorum reports whether this process had confirmed a majority, and has lost it since.
+func (e *Engine) LostQuorum() bool {
 	f, _ := e.Majority()
 	return f.Lost != nil && !f.Proven.IsZero()
 }
 
-// Slow reports whether a majority has answered other requests since began, and still does. An unanswered call that is
+// IsSlow reports whether a majority has answered other requests since began, and still does. An unanswered call that is
 // that old must not blame the majority.
-func (e *Engine) Slow(began Instant) bool {
+func (e *Engine) IsSlow(began Instant) bool {
 	f, _ := e.Majority()
 	return f.AnsweredWithin(min(time.Duration(e.Clock.Now()-began), majority.Timeout))
 }
 
-// SlowToAnswer is the cause of a call that has no answer while Slow holds.
-const SlowToAnswer = "the cluster has quorum, but is slow to respond"
+// SlowCause is the cause of a call that has no answer while Slow holds.
+const SlowCause = "the cluster has quorum, but is slow to respond"
 
-// silentError says that the cluster did not answer before ctx ended.
-func (e *Engine) silentError(ctx context.Context, what string, began Instant) error {
-	if e.Slow(began) {
-		why, do := e.Slowness()
+// noResponseError says that the cluster did not answer before ctx ended.
+func (e *Engine) noResponseError(ctx context.Context, what string, began Instant) error {
+	if e.IsSlow(began) {
+		why, do := e.ExplainSlowness()
 		return problem.Refuse(ctx.Err(), "busy", fmt.Sprintf("%s: no response (%v)", what, ctx.Err()), why, do)
 	}
-	why, do := e.NoMajority()
+	why, do := e.ExplainNoQuorum()
 	return &problem.Error{Problem: problem.Problem{
 		Code: "no-quorum",
 		What: fmt.Sprintf("%s: no response (%v)", what, ctx.Err()),
@@ -64,57 +64,57 @@ func (e *Engine) silentError(ctx context.Context, what string, began Instant) er
 	}, Err: errors.Join(ctx.Err(), ErrNoQuorum)}
 }
 
-// Refused reports whether the server refused a write: it has no effect, and a retry is useless.
-func Refused(err error) bool { return etcderr.Refused(err) }
+// IsRejected reports whether the server refused a write: it has no effect, and a retry is useless.
+func IsRejected(err error) bool { return etcderr.Refused(err) }
 
-// NoSpace reports whether the server refused a write for lack of space, which may be temporary. A
+// IsNoSpace reports whether the server refused a write for lack of space, which may be temporary. A
 // node reports that on its socket with its own text. gRPC uses the same code for a message that is
 // too large, which is permanent.
-func NoSpace(err error) bool {
-	return Refused(err) && etcderr.Code(err) == codes.ResourceExhausted && !TooLarge(err)
+func IsNoSpace(err error) bool {
+	return IsRejected(err) && etcderr.Code(err) == codes.ResourceExhausted && !IsTooLarge(err)
 }
 
-// MakeSpace is the advice for a lack of space, where a retry does not help.
-const MakeSpace = "make room first: peer status says what is full, and how much to delete"
+// NoSpaceAdvice is the advice for a lack of space, where a retry does not help.
+const NoSpaceAdvice = "make room first: peer status says what is full, and how much to delete"
 
-// Overloaded and TryLater are the cause and the advice for a refusal by an overloaded cluster.
+// Overloaded and OverloadAdvice are the cause and the advice for a refusal by an overloaded cluster.
 const (
-	Overloaded = "more writes arrive than the members can apply"
-	TryLater   = "try again after a pause, or write less; peer status says what is slow"
+	OverloadCause  = "more writes arrive than the members can apply"
+	OverloadAdvice = "try again after a pause, or write less; peer status says what is slow"
 )
 
-// Advised adds advice to a refusal for lack of space or for overload. The result also wraps the
+// WithAdvice adds advice to a refusal for lack of space or for overload. The result also wraps the
 // sentinel that says what is full.
-func Advised(err error) error {
+func WithAdvice(err error) error {
 	switch {
-	case Busy(err):
+	case IsBusy(err):
 		return &problem.Error{Problem: problem.Problem{
-			Code: "busy", What: "the cluster is overloaded, and the request had no effect", Why: Overloaded, Do: TryLater,
+			Code: "busy", What: "the cluster is overloaded, and the request had no effect", Why: OverloadCause, Do: OverloadAdvice,
 		}, Err: errors.Join(ErrBusy, err)}
-	case NoSpace(err):
+	case IsNoSpace(err):
 		return &problem.Error{Problem: problem.Problem{
-			Code: "no-space", What: "the cluster has no space for it", Why: err.Error(), Do: MakeSpace,
+			Code: "no-space", What: "the cluster has no space for it", Why: err.Error(), Do: NoSpaceAdvice,
 		}, Err: errors.Join(space.Cause(err), err)}
 	}
 	return err
 }
 
-// TooLarge reports whether the server or gRPC refused a write for its size.
-func TooLarge(err error) bool { return etcderr.TooLarge(err) }
+// IsTooLarge reports whether the server or gRPC refused a write for its size.
+func IsTooLarge(err error) bool { return etcderr.TooLarge(err) }
 
-// Denied reports whether this user lacks the permission. Only an etcd with users says so; a
+// IsDenied reports whether this user lacks the permission. Only an etcd with users says so; a
 // node has none.
-func Denied(err error) bool {
+func IsDenied(err error) bool {
 	return etcderr.Code(err) == codes.PermissionDenied || errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, rpctypes.ErrGRPCUserEmpty)
 }
 
-func LeaseGone(err error) bool {
+func IsLeaseNotFound(err error) bool {
 	return errors.Is(err, rpctypes.ErrLeaseNotFound) || errors.Is(err, rpctypes.ErrGRPCLeaseNotFound)
 }
 
-// BusyTries is how often a call that does not wait lets the server refuse it as too busy. A single
+// MaxBusyAttempts is how often a call that does not wait lets the server refuse it as too busy. A single
 // refusal says little, and callers should not have to handle it.
-const BusyTries = 4
+const MaxBusyAttempts = 4
 
-// Busy reports whether the server refused a write because it is behind with its work.
-func Busy(err error) bool { return etcderr.Busy(err) }
+// IsBusy reports whether the server refused a write because it is behind with its work.
+func IsBusy(err error) bool { return etcderr.Busy(err) }

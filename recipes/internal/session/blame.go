@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/sharedetcd"
 )
 
-// NoMajority returns the cause and the advice for a call that has heard of no majority.
-func (e *Engine) NoMajority() (why, do string) {
+// ExplainNoQuorum returns the cause and the advice for a call that has heard of no majority.
+func (e *Engine) ExplainNoQuorum() (why, do string) {
 	why = "a majority of the members is unreachable"
 	if e.Missing != nil {
 		m := e.Missing()
@@ -22,33 +22,33 @@ func (e *Engine) NoMajority() (why, do string) {
 			why += "; missing: " + m
 		}
 	}
-	return e.unlessKnownCause(why, "see who is missing: peer status")
+	return e.knownCauseOr(why, "see who is missing: peer status")
 }
 
-// Slowness returns the cause and the advice for a call that has no answer while Slow holds.
-func (e *Engine) Slowness() (why, do string) { return e.unlessKnownCause(SlowToAnswer, TryLater) }
+// ExplainSlowness returns the cause and the advice for a call that has no answer while Slow holds.
+func (e *Engine) ExplainSlowness() (why, do string) { return e.knownCauseOr(SlowCause, OverloadAdvice) }
 
-// NoteCorrupt takes the result of a write, and records whether the alarm for damaged data has refused it. Calls retry
+// RecordCorruptAlarm takes the result of a write, and records whether the alarm for damaged data has refused it. Calls retry
 // such a write until their context ends, and their errors then name that cause.
-func (e *Engine) NoteCorrupt(err error) {
+func (e *Engine) RecordCorruptAlarm(err error) {
 	switch {
 	case err != nil && etcderr.Corrupt(err):
-		e.corrupt.Store(new(e.Clock.Now()))
-	case err == nil && e.corrupt.Load() != nil:
-		e.corrupt.Store(nil)
+		e.corruptAlarmAt.Store(new(e.Clock.Now()))
+	case err == nil && e.corruptAlarmAt.Load() != nil:
+		e.corruptAlarmAt.Store(nil)
 	}
 }
 
-// Damaged reports whether the alarm for damaged data has just refused a write, and no write has succeeded since.
-func (e *Engine) Damaged() bool {
-	at := e.corrupt.Load()
-	return at != nil && e.Clock.Now()-*at < Instant(TryTimeout) && !e.LostMajority()
+// HasCorruptAlarm reports whether the alarm for damaged data has just refused a write, and no write has succeeded since.
+func (e *Engine) HasCorruptAlarm() bool {
+	at := e.corruptAlarmAt.Load()
+	return at != nil && e.Clock.Now()-*at < Instant(RequestTimeout) && !e.LostQuorum()
 }
 
-// BlameDamage names damaged data as the cause in p, and returns err joined with etcd's ErrCorrupt. After an unknown
+// ExplainCorruption names damaged data as the cause in p, and returns err joined with etcd's ErrCorrupt. After an unknown
 // outcome, p keeps its advice, which says how to find out the outcome.
-func BlameDamage(p *problem.Problem, err error) error {
-	why, do := damage()
+func ExplainCorruption(p *problem.Problem, err error) error {
+	why, do := corruptionCause()
 	p.Why = why
 	if !errors.Is(err, ErrUnknownOutcome) {
 		p.Do = do
@@ -56,18 +56,18 @@ func BlameDamage(p *problem.Problem, err error) error {
 	return errors.Join(rpctypes.ErrCorrupt, err)
 }
 
-func damage() (why, do string) {
+func corruptionCause() (why, do string) {
 	p := etcderr.Damaged()
 	return p.What + ", because " + p.Why, p.Do
 }
 
-// unlessKnownCause returns its arguments, which are a guess, unless this process knows the cause.
-func (e *Engine) unlessKnownCause(why, do string) (string, string) {
-	if e.rests() != nil && !e.LostMajority() {
+// knownCauseOr returns its arguments, which are a guess, unless this process knows the cause.
+func (e *Engine) knownCauseOr(why, do string) (string, string) {
+	if e.suspension() != nil && !e.LostQuorum() {
 		return "this process is suspended, and acquires no lease", "call Resume, or use another machine"
 	}
-	if e.Damaged() {
-		return damage()
+	if e.HasCorruptAlarm() {
+		return corruptionCause()
 	}
 	if ctx := sharedetcd.Lifetime(e.Etcd); ctx != nil && ctx.Err() != nil {
 		return "the etcd client is closed", "close it only after the recipes' client"

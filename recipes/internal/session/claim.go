@@ -19,79 +19,79 @@ type Claim struct {
 	WaitQueue *WaitQueue
 	Session   *Session
 	Key       string
-	void      string        // while this key exists, the claim's key cannot be put
+	voidKey   string        // while this key exists, the claim's key cannot be put
 	Wake      chan struct{} // signals a change of head, gone or the value
 	Forget    func()        // removes the claim from its wait queue; repeated calls do nothing
 
-	tries int // puts that were sent and not refused; owned by the claimant, then by the withdrawal
+	putsSent int // puts that were sent and not refused; owned by the claimant, then by the withdrawal
 
-	once sync.Once // guards out
-	out  *Withdrawal
+	once       sync.Once // guards out
+	withdrawal *Withdrawal
 
 	// Guarded by WaitQueue.mu.
-	rev  int64 // create revision; 0 until it is known
-	head bool  // it holds, by the wait queue's rule
-	gone bool
-	held Holder
+	rev     int64 // create revision; 0 until it is known
+	granted bool  // it holds, by the wait queue's rule
+	gone    bool
+	holder  Holder
 }
 
-// Enter adds a claim to its wait queue before the key can exist, so the wait queue misses no event of the key.
-func (l *WaitQueue) Enter(s *Session) *Claim {
+// NewClaim adds a claim to its wait queue before the key can exist, so the wait queue misses no event of the key.
+func (q *WaitQueue) NewClaim(s *Session) *Claim {
 	id := ClaimID(s.ID, s.claims.Add(1))
-	cl := &Claim{WaitQueue: l, Session: s, Key: l.Root + id, void: VoidRoot + id, Wake: make(chan struct{}, 1)}
+	cl := &Claim{WaitQueue: q, Session: s, Key: q.Root + id, voidKey: VoidRoot + id, Wake: make(chan struct{}, 1)}
 	cl.Forget = sync.OnceFunc(func() {
-		l.mu.Lock()
-		delete(l.claims, cl.Key)
-		l.mu.Unlock()
-		l.View.Leave()
-		s.use(-1)
+		q.mu.Lock()
+		delete(q.claims, cl.Key)
+		q.mu.Unlock()
+		q.View.Release()
+		s.addUsers(-1)
 	})
-	s.use(1)
-	l.mu.Lock()
-	l.claims[cl.Key] = cl
-	l.mu.Unlock()
+	s.addUsers(1)
+	q.mu.Lock()
+	q.claims[cl.Key] = cl
+	q.mu.Unlock()
 	return cl
 }
 
-func (cl *Claim) nudge() { wait.Signal(cl.Wake) }
+func (cl *Claim) wake() { wait.Signal(cl.Wake) }
 
 // A loss is a holder whose claim is gone.
 type loss struct {
-	of Holder
-	s  *Session
+	holder  Holder
+	session *Session
 }
 
-func (cl *Claim) goneLocked(ls []loss) []loss {
+func (cl *Claim) markGoneLocked(losses []loss) []loss {
 	if cl.gone {
-		return ls
+		return losses
 	}
 	cl.gone = true
-	cl.nudge()
-	if cl.held != nil {
-		ls = append(ls, loss{cl.held, cl.Session})
+	cl.wake()
+	if cl.holder != nil {
+		losses = append(losses, loss{cl.holder, cl.Session})
 	}
-	return ls
+	return losses
 }
 
-// loseAll tells the holders. The caller holds no lock.
-func loseAll(ls []loss) {
-	for _, l := range ls {
-		if l.of.Lose(ErrKeyGone) {
-			defer l.of.Report(ErrKeyGone)
-			l.s.hurry() // the whole lease may be gone
+// notifyLosses tells the holders. The caller holds no lock.
+func notifyLosses(losses []loss) {
+	for _, l := range losses {
+		if l.holder.Lose(ErrKeyGone) {
+			defer l.holder.Report(ErrKeyGone)
+			l.session.renewNow() // the whole lease may be gone
 		}
 	}
 }
 
-// Deleted notes that the server found the claim's key deleted. When it returns, the holder has lost
+// MarkDeleted notes that the server found the claim's key deleted. When it returns, the holder has lost
 // its lock.
-func (cl *Claim) Deleted() {
+func (cl *Claim) MarkDeleted() {
 	cl.WaitQueue.mu.Lock()
 	cl.gone = true
-	of := cl.held
+	holder := cl.holder
 	cl.WaitQueue.mu.Unlock()
-	if of != nil {
-		loseAll([]loss{{of, cl.Session}})
+	if holder != nil {
+		notifyLosses([]loss{{holder, cl.Session}})
 	}
 }
 
@@ -99,23 +99,23 @@ func (cl *Claim) Deleted() {
 func (cl *Claim) Hold(h Holder) bool {
 	cl.WaitQueue.mu.Lock()
 	gone := cl.gone
-	cl.held = h
+	cl.holder = h
 	cl.WaitQueue.mu.Unlock()
-	if !gone && cl.Session.hold(h) {
+	if !gone && cl.Session.addHolder(h) {
 		return true
 	}
 	cl.WaitQueue.mu.Lock()
-	cl.held = nil
+	cl.holder = nil
 	cl.WaitQueue.mu.Unlock()
 	return false
 }
 
-// notePresent notes that the wait queue's copy contains the claim. The caller holds WaitQueue.mu. Once the claim holds,
+// markPresentLocked notes that the wait queue's copy contains the claim. The caller holds WaitQueue.mu. Once the claim holds,
 // only a new value wakes its owner.
-func (cl *Claim) notePresent(e Entry) {
+func (cl *Claim) markPresentLocked(e Entry) {
 	cl.rev = e.Rev
-	if !cl.head || e.Mod != e.Rev {
-		cl.nudge()
+	if !cl.granted || e.Mod != e.Rev {
+		cl.wake()
 	}
 }
 
@@ -129,10 +129,10 @@ func (cl *Claim) Entry() (Entry, bool) {
 	return Entry{}, false
 }
 
-func (cl *Claim) Look() (rev int64, head, gone bool) {
+func (cl *Claim) State() (rev int64, granted, gone bool) {
 	cl.WaitQueue.mu.Lock()
 	defer cl.WaitQueue.mu.Unlock()
-	return cl.rev, cl.head, cl.gone
+	return cl.rev, cl.granted, cl.gone
 }
 
 // A Position says where a claim is in this process's copy of its wait queue.
@@ -146,30 +146,30 @@ type Position struct {
 
 // Position calls f with the claim's position. The wait queue does not change meanwhile.
 func (cl *Claim) Position(f func(Position)) {
-	l := cl.WaitQueue
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	f(Position{Order: l.order, Limit: l.limit, At: l.indexOf(cl), Known: cl.rev != 0 && l.rev >= cl.rev, Holds: cl.head})
+	q := cl.WaitQueue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	f(Position{Order: q.order, Limit: q.limit, At: q.indexOf(cl), Known: cl.rev != 0 && q.rev >= cl.rev, Holds: cl.granted})
 }
 
 // confirm notes the server's answer that the claim has been in the wait queue since rev.
-func (cl *Claim) confirm(rev int64, head bool) {
-	l := cl.WaitQueue
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	cl.rev, l.heardRev = rev, max(l.heardRev, rev)
-	cl.head = cl.head || head || l.wasEmptyLocked(rev)
-	if l.rev >= rev { // the copy is newer than the put
-		cl.gone = cl.gone || l.indexOf(cl) < 0
+func (cl *Claim) confirm(rev int64, granted bool) {
+	q := cl.WaitQueue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	cl.rev, q.observedRev = rev, max(q.observedRev, rev)
+	cl.granted = cl.granted || granted || q.wasEmptyLocked(rev)
+	if q.rev >= rev { // the copy is newer than the put
+		cl.gone = cl.gone || q.indexOf(cl) < 0
 	}
 }
 
 // wasEmptyLocked reports whether the wait queue is known to have been empty right before revision rev. Then a claim
 // that was put at rev is the first, and need not wait until the copy shows it. Each change of the store has the next
 // revision, so nobody can have come in between.
-func (l *WaitQueue) wasEmptyLocked(rev int64) bool {
-	whole := len(l.View.Prefix) <= len(l.Root) // see Engine.Part
-	return whole && l.rev == rev-1 && len(l.order) == 0 && l.limitKey == ""
+func (q *WaitQueue) wasEmptyLocked(rev int64) bool {
+	complete := len(q.View.Prefix) <= len(q.Root) // see Engine.PartialWaitQueue
+	return complete && q.rev == rev-1 && len(q.order) == 0 && q.limitKey == ""
 }
 
 // Absent is the condition that a key does not exist.
@@ -184,34 +184,34 @@ func Absent(key string) clientv3.Cmp {
 // The transaction does not ask for the other claims; the local copy shows that when the put arrives in it. A range
 // inside the transaction would be slow: the store keeps deleted keys until it is compacted, so every member would walk
 // over all claims of the last half minute while it applies the put.
-func (cl *Claim) Put(ctx context.Context, value string, onlyFree bool, along ...clientv3.Op) error {
-	cl.tries++
-	tctx, cancel := context.WithTimeout(ctx, waits(cl.tries))
+func (cl *Claim) Put(ctx context.Context, value string, onlyFree bool, extraOps ...clientv3.Op) error {
+	cl.putsSent++
+	tctx, cancel := context.WithTimeout(ctx, attemptTimeout(cl.putsSent))
 	defer cancel()
 	free := Absent(cl.Key)
 	if onlyFree {
 		free = Absent(cl.WaitQueue.View.Prefix).WithPrefix()
 	}
 	txn := cl.WaitQueue.View.Engine.Etcd.Txn(reserveFor(tctx, value)).
-		If(free, Absent(cl.void)).
-		Then(append(along, clientv3.OpPut(cl.Key, value, clientv3.WithLease(cl.Session.ID)))...)
-	if cl.tries > 1 { // else there is nothing of ours to find
+		If(free, Absent(cl.voidKey)).
+		Then(append(extraOps, clientv3.OpPut(cl.Key, value, clientv3.WithLease(cl.Session.ID)))...)
+	if cl.putsSent > 1 { // else there is nothing of ours to find
 		txn = txn.Else(clientv3.OpGet(cl.Key))
 	}
 	r, err := txn.Commit()
 	if err != nil {
 		if etcderr.NoEffect(err) {
-			cl.tries--
+			cl.putsSent--
 		}
 		return err
 	}
 	switch {
 	case r.Succeeded:
 		cl.confirm(r.Header.Revision, onlyFree)
-	case len(Ranged(r, 0)) > 0:
-		cl.confirm(Ranged(r, 0)[0].CreateRevision, onlyFree)
+	case len(RangeKVs(r, 0)) > 0:
+		cl.confirm(RangeKVs(r, 0)[0].CreateRevision, onlyFree)
 	case onlyFree:
-		cl.tries--
+		cl.putsSent--
 		return ErrLocked
 	default: // the void key exists: impossible, since only a withdrawal writes it
 		cl.markGone()
@@ -219,26 +219,26 @@ func (cl *Claim) Put(ctx context.Context, value string, onlyFree bool, along ...
 	return nil
 }
 
-// smallClaim is the size in bytes up to which a claim's value may use the reserve of a full store.
-const smallClaim = 4 << 10
+// maxReserveClaimSize is the size in bytes up to which a claim's value may use the reserve of a full store.
+const maxReserveClaimSize = 4 << 10
 
 // reserveFor lets a small claim pass when the store is full. Workers and subscribers need a claim
 // before they can free space, and a claim ends with its lease.
 func reserveFor(ctx context.Context, value string) context.Context {
-	if len(value) > smallClaim {
+	if len(value) > maxReserveClaimSize {
 		return ctx
 	}
 	return space.Reserve(ctx)
 }
 
 // WasSent reports whether a put of the claim was sent and not refused.
-func (cl *Claim) WasSent() bool { return cl.tries > 0 }
+func (cl *Claim) WasSent() bool { return cl.putsSent > 0 }
 
-// Rewrite replaces the value whose revision is mod. It returns the revision of the value that
+// UpdateValue replaces the value whose revision is mod. It returns the revision of the value that
 // stands there now, and whether that is the new value. A late request finds another revision
 // and changes nothing. So neither an old value nor a deleted claim comes back.
-func (cl *Claim) Rewrite(ctx context.Context, value string, mod int64) (now int64, done bool, err error) {
-	tctx, cancel := context.WithTimeout(ctx, TryTimeout)
+func (cl *Claim) UpdateValue(ctx context.Context, value string, mod int64) (currentRev int64, done bool, err error) {
+	tctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	r, err := cl.WaitQueue.View.Engine.Etcd.Txn(tctx).
 		If(clientv3.Compare(clientv3.ModRevision(cl.Key), "=", mod)).
@@ -251,7 +251,7 @@ func (cl *Claim) Rewrite(ctx context.Context, value string, mod int64) (now int6
 	if r.Succeeded {
 		return r.Header.Revision, true, nil
 	}
-	kvs := Ranged(r, 0)
+	kvs := RangeKVs(r, 0)
 	if len(kvs) == 0 {
 		cl.markGone()
 		return 0, false, nil
@@ -265,7 +265,7 @@ func (cl *Claim) markGone() {
 	cl.WaitQueue.mu.Unlock()
 }
 
-func Ranged(r *clientv3.TxnResponse, i int) []*mvccpb.KeyValue {
+func RangeKVs(r *clientv3.TxnResponse, i int) []*mvccpb.KeyValue {
 	if i >= len(r.Responses) {
 		return nil
 	}

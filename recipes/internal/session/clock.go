@@ -9,39 +9,39 @@ import (
 // slept. Deadlines are instants, never dates: setting the wall clock changes nothing.
 type Instant time.Duration
 
-// Longest replaces every longer span, such as "for ever". Sums of it and the present still fit
+// MaxDuration replaces every longer span, such as "for ever". Sums of it and the present still fit
 // into an Instant, and etcd grants no lease of three times that length.
-const Longest = 100 * 365 * 24 * time.Hour
+const MaxDuration = 100 * 365 * 24 * time.Hour
 
 // Clock is the one source of time. Go's monotonic clock stands still while the machine sleeps,
 // but leases on the server go on. So the clock adds the time slept.
 type Clock struct {
-	base      time.Time
-	suspended func() time.Duration // total sleep since boot
-	before    time.Duration        // suspended at base
+	base            time.Time
+	suspended       func() time.Duration // total sleep since boot
+	suspendedAtBase time.Duration        // suspended at base
 
-	wall   func(time.Time) int64 // the wall clock, in Unix ns; for tests
-	looked atomic.Pointer[look]  // the latest reading of suspended
+	wall       func(time.Time) int64       // the wall clock, in Unix ns; for tests
+	lastSample atomic.Pointer[sleepSample] // the latest reading of suspended
 }
 
-// A look is a cached reading of suspended, which takes several system calls.
-type look struct {
-	ran   time.Duration // since base
-	ahead time.Duration // the wall clock less ran
-	slept time.Duration
+// A sleepSample is a cached reading of suspended, which takes several system calls.
+type sleepSample struct {
+	elapsed    time.Duration // since base
+	wallOffset time.Duration // the wall clock less ran
+	slept      time.Duration
 }
 
-// sampling is the largest measuring error of Clock.suspended, which returns how long the machine has slept. That
+// maxSampleError is the largest measuring error of Clock.suspended, which returns how long the machine has slept. That
 // function reads two clocks by two system calls, and the thread may be descheduled in between. The safety margin of a
 // lease (life.margin) covers this error.
-const sampling = 10 * time.Millisecond
+const maxSampleError = 10 * time.Millisecond
 
-// current is how long later readings may reuse a look. It is also the largest error of these
+// sampleTTL is how long later readings may reuse a look. It is also the largest error of these
 // readings, and life.margin covers both.
-const current = 2 * time.Millisecond
+const sampleTTL = 2 * time.Millisecond
 
 func NewClock(suspended func() time.Duration) *Clock {
-	return &Clock{base: time.Now(), suspended: suspended, before: suspended(), wall: time.Time.UnixNano}
+	return &Clock{base: time.Now(), suspended: suspended, suspendedAtBase: suspended(), wall: time.Time.UnixNano}
 }
 
 // Now returns the time at one moment of the call. If the machine sleeps after that moment, the next
@@ -61,15 +61,15 @@ func (c *Clock) Time(i Instant) time.Time {
 // cached reading. That reading is trusted for a moment only, since somebody may set the wall clock back by as much as
 // the machine slept.
 func (c *Clock) slept(t time.Time) time.Duration {
-	ran := t.Sub(c.base)
-	ahead := time.Duration(c.wall(t)) - ran
-	if l := c.looked.Load(); l != nil && (ran-l.ran).Abs() < current && (ahead-l.ahead).Abs() < current {
+	elapsed := t.Sub(c.base)
+	wallOffset := time.Duration(c.wall(t)) - elapsed
+	if l := c.lastSample.Load(); l != nil && (elapsed-l.elapsed).Abs() < sampleTTL && (wallOffset-l.wallOffset).Abs() < sampleTTL {
 		return l.slept
 	}
-	slept := c.suspended() - c.before
-	if slept < sampling {
+	slept := c.suspended() - c.suspendedAtBase
+	if slept < maxSampleError {
 		slept = 0
 	}
-	c.looked.Store(&look{ran, ahead, slept})
+	c.lastSample.Store(&sleepSample{elapsed, wallOffset, slept})
 	return slept
 }

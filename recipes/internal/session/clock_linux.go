@@ -13,20 +13,20 @@ import (
 func suspended() time.Duration {
 	var best, width time.Duration
 	for i := range 4 {
-		m1 := read(unix.CLOCK_MONOTONIC)
-		b := read(unix.CLOCK_BOOTTIME)
-		m2 := read(unix.CLOCK_MONOTONIC)
+		m1 := readClock(unix.CLOCK_MONOTONIC)
+		b := readClock(unix.CLOCK_BOOTTIME)
+		m2 := readClock(unix.CLOCK_MONOTONIC)
 		if w := m2 - m1; i == 0 || w < width {
 			best, width = b-m1-w/2, w
 		}
-		if width < sampling/4 {
+		if width < maxSampleError/4 {
 			break
 		}
 	}
 	return max(best, 0)
 }
 
-func read(id int32) time.Duration {
+func readClock(id int32) time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(id, &ts); err != nil {
 		return 0 // a kernel without the clock: no suspend is seen

@@ -23,77 +23,77 @@ type Engine struct {
 	Etcd  *clientv3.Client
 	Clock *Clock
 
-	shared *admit.Limiter // admission control of all engines on Etcd; nil if there is none
+	sharedAdmission *admit.Limiter // admission control of all engines on Etcd; nil if there is none
 
-	Context     context.Context // ends when all background work must end
-	stopWorking context.CancelFunc
-	bg          sync.WaitGroup // goroutines that Go started
+	Context context.Context // ends when all background work must end
+	cancel  context.CancelFunc
+	bg      sync.WaitGroup // goroutines that Go started
 
-	Open       context.Context // ends when the client begins to close
-	Shut       context.CancelFunc
-	keep       context.Context // ends when keepers must stop renewing leases
-	endKeeping context.CancelFunc
-	keeping    sync.WaitGroup
+	Open        context.Context // ends when the client begins to close
+	BeginClose  context.CancelFunc
+	keepersCtx  context.Context // ends when keepers must stop renewing leases
+	stopKeepers context.CancelFunc
+	keepersWG   sync.WaitGroup
 
-	mu       sync.Mutex
-	hasEnded bool // no goroutine may start any more
-	keepers  map[Terms]*Keeper
-	views    map[viewKey]*View
-	idle     linked.List // views without users, longest idle first; without lasting ones
-	pending  map[*Withdrawal]struct{}
-	probing  bool          // whether probeAlways runs
-	awake    chan struct{} // closes with Wake; nil unless the engine rests
+	mu      sync.Mutex
+	closed  bool // no goroutine may start any more
+	keepers map[LeaseConfig]*Keeper
+	views   map[viewKey]*View
+	idle    linked.List // views without users, longest idle first; without lasting ones
+	pending map[*Withdrawal]struct{}
+	probing bool          // whether probeLoop runs
+	resumed chan struct{} // closes with Wake; nil unless the engine rests
 
 	Epochs atomic.Uint64 // counts the states that copies of keys have shown
 
-	source atomic.Pointer[pb.ResponseHeader] // the newest answer that heard has seen
-	quorum quorumState
+	lastHeader atomic.Pointer[pb.ResponseHeader] // the newest answer that heard has seen
+	quorum     quorumState
 
-	leasesMu sync.Mutex
-	leases   map[clientv3.LeaseID]bool // leases that may be ours; true if the next start may end them early
-	given    wait.Notifier             // signals that a lease is gone
+	leasesMu      sync.Mutex
+	leases        map[clientv3.LeaseID]bool // leases that may be ours; true if the next start may end them early
+	leaseReleased wait.Notifier             // signals that a lease is gone
 
-	corrupt atomic.Pointer[Instant] // see NoteCorrupt
+	corruptAlarmAt atomic.Pointer[Instant] // see RecordCorruptAlarm
 }
 
 // Hooks connect an engine with its client.
 type Hooks struct {
-	Log      *slog.Logger
-	Record   func(leases []int64) error // stores the leases that the next start may revoke; nil if nobody does
-	Missing  func() string              // Options.Missing, or nil
-	Lost     func(why error)            // called when a session is lost
-	OwnFault func() string              // Options.OwnFault, or nil
-	Source   majority.Source            // Options.Majority, or nil
+	Log           *slog.Logger
+	RecordLeases  func(leases []int64) error // stores the leases that the next start may revoke; nil if nobody does
+	Missing       func() string              // Options.Missing, or nil
+	OnSessionLost func(why error)            // called when a session is lost
+	OwnFault      func() string              // Options.OwnFault, or nil
+	Source        majority.Source            // Options.Majority, or nil
 
-	Election time.Duration     // Options.ElectionTimeout
-	TooShort func(text string) // warns of a TTL that the cluster may not keep
+	ElectionTimeout time.Duration     // Options.ElectionTimeout
+	OnShortTTL      func(text string) // warns of a TTL that the cluster may not keep
 
-	// Returned waits until nothing runs under that lease any more, and says whether it may then
+	// WaitCallbacks waits until nothing runs under that lease any more, and says whether it may then
 	// end early.
-	Returned func(context.Context, clientv3.LeaseID) bool
+	WaitCallbacks func(context.Context, clientv3.LeaseID) bool
 }
 
 // New returns an engine on an etcd client. It sends no request.
 func New(c *clientv3.Client, h Hooks) *Engine {
 	e := &Engine{
 		Hooks: h, Etcd: c, Clock: NewClock(suspended),
-		keepers: map[Terms]*Keeper{}, views: map[viewKey]*View{}, pending: map[*Withdrawal]struct{}{}, leases: map[clientv3.LeaseID]bool{},
+		keepers: map[LeaseConfig]*Keeper{}, views: map[viewKey]*View{}, pending: map[*Withdrawal]struct{}{}, leases: map[clientv3.LeaseID]bool{},
 	}
 	if c != nil && c.Ctx() != nil { // a client that was made by hand has no context
 		ctx := c.Ctx()
-		e.shared = admit.LimiterOf(ctx)
+		e.sharedAdmission = admit.LimiterOf(ctx)
 		if e.Source == nil {
 			e.Source = majority.SourceOf(ctx)
 		}
 	}
-	e.Context, e.stopWorking = context.WithCancel(context.Background())
-	e.keep, e.endKeeping = context.WithCancel(e.Context)
-	e.Open, e.Shut = context.WithCancel(e.Context)
+	e.Context, e.cancel = context.WithCancel(context.Background())
+	e.keepersCtx, e.stopKeepers = context.WithCancel(e.Context)
+	e.Open, e.BeginClose = context.WithCancel(e.Context)
 	e.quorum.own.OnChange(e.quorum.changed)
 	if e.Source != nil {
 		context.AfterFunc(e.Context, e.Source.OnOtherData(func() {
-			e.source.Store(nil) // so that the next answer does not end the next sessions
-			e.forgetData()
+			e.lastHeader.Store(nil) // so that the next answer does not end the next sessions
+			e.onClusterReplaced()
 		}))
 	}
 	return e
@@ -108,7 +108,7 @@ func (e *Engine) Go(f func()) bool {
 }
 
 func (e *Engine) goLocked(f func()) bool {
-	if e.hasEnded {
+	if e.closed {
 		return false
 	}
 	e.bg.Go(f)
@@ -116,14 +116,14 @@ func (e *Engine) goLocked(f func()) bool {
 }
 
 // Keeper returns the keeper of the session on those terms.
-func (e *Engine) Keeper(t Terms) *Keeper {
+func (e *Engine) Keeper(cfg LeaseConfig) *Keeper {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	k := e.keepers[t]
+	k := e.keepers[cfg]
 	if k == nil {
-		k = newKeeper(e, t)
-		e.keepers[t] = k
-		e.keeping.Go(func() { k.run(e.keep) })
+		k = newKeeper(e, cfg)
+		e.keepers[cfg] = k
+		e.keepersWG.Go(func() { k.run(e.keepersCtx) })
 	}
 	return k
 }
@@ -131,17 +131,17 @@ func (e *Engine) Keeper(t Terms) *Keeper {
 // Close ends all goroutines of the engine and revokes its leases, except those that are busy:
 // something still runs under them.
 func (e *Engine) Close(busy func(clientv3.LeaseID) bool) {
-	e.endKeeping() // or a keeper would replace the leases that are revoked now
-	e.keeping.Wait()
+	e.stopKeepers() // or a keeper would replace the leases that are revoked now
+	e.keepersWG.Wait()
 	e.revokeAll(busy)
 	e.mu.Lock()
-	e.hasEnded = true
+	e.closed = true
 	for _, v := range e.views {
 		if v.idle != nil {
 			v.idle.Stop()
 		}
 	}
 	e.mu.Unlock()
-	e.stopWorking()
+	e.cancel()
 	e.bg.Wait()
 }

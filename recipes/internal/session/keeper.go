@@ -19,33 +19,33 @@ import (
 
 const (
 	QuorumCheckTimeout = time.Second     // usual timeout of each request of a lease renewal; see checkTimeout
-	TryTimeout         = 5 * time.Second // timeout for one try of any other request
-	wakeEvery          = time.Second     // longest wait between clock readings, since timers stop during a suspend
-	unusedFor          = 5 * time.Minute // how long a lease is kept while no lock or other recipe uses it
+	RequestTimeout     = 5 * time.Second // timeout for one try of any other request
+	clockCheckInterval = time.Second     // longest wait between clock readings, since timers stop during a suspend
+	idleLeaseTimeout   = 5 * time.Minute // how long a lease is kept while no lock or other recipe uses it
 )
 
-// Terms are the settings of a lease. The fields TTL and Delay are normally whole seconds, because etcd times leases in
+// LeaseConfig are the settings of a lease. The fields TTL and Delay are normally whole seconds, because etcd times leases in
 // whole seconds. A "marked" lease is timed more precisely. It has an extra key attached, the mark, which holds
 // TTL+Delay in milliseconds. The raft leader revokes a marked lease that has not been renewed for that long. etcd's own
 // expiry can come later: it uses the time rounded up to seconds, and adds an election timeout with each new leader.
-type Terms struct {
+type LeaseConfig struct {
 	TTL    time.Duration
 	Delay  time.Duration // how much longer than TTL the server keeps the lease; see recipes.LockOptions.Delay
 	Marked bool          // the lease gets a mark; package leasemark has the format
 }
 
 // seconds returns the lease duration to request from etcd: t.TTL plus t.Delay, rounded up to whole seconds.
-func (t Terms) seconds() int64 { return int64((t.TTL + t.Delay + time.Second - 1) / time.Second) }
+func (c LeaseConfig) seconds() int64 { return int64((c.TTL + c.Delay + time.Second - 1) / time.Second) }
 
-// usable returns how long the owner may rely on a lease that etcd has granted for the given number of seconds. The
+// usableTTL returns how long the owner may rely on a lease that etcd has granted for the given number of seconds. The
 // result is the granted time minus t.Delay. It may exceed t.TTL, because etcd may grant more than was asked for.
 //
 // If t.Marked is set, the result is at most t.TTL. The raft leader revokes such a lease after t.TTL plus t.Delay, even
 // if etcd has granted more.
-func (t Terms) usable(seconds int64) time.Duration {
-	granted := time.Duration(seconds)*time.Second - t.Delay
-	if t.Marked {
-		return min(granted, t.TTL)
+func (c LeaseConfig) usableTTL(seconds int64) time.Duration {
+	granted := time.Duration(seconds)*time.Second - c.Delay
+	if c.Marked {
+		return min(granted, c.TTL)
 	}
 	return granted
 }
@@ -59,51 +59,51 @@ func (t Terms) usable(seconds int64) time.Duration {
 // would keep a lease for every TTL that it has ever used.
 type Keeper struct {
 	e *Engine
-	Terms
+	LeaseConfig
 
-	probe  chan struct{} // asks for a quorum check now
-	wanted chan struct{} // signals that a caller waits for a session
+	renewNow chan struct{} // asks for a quorum check now
+	wanted   chan struct{} // signals that a caller waits for a session
 	// The field "slow" lengthens the timeout of a quorum check when the server takes long to answer; see checkTimeout.
 	// After a successful check, it is twice that check's duration. After a failed check, it is twice that check's
 	// timeout. Only the keeper's own goroutine (the method run) uses this field.
-	slow time.Duration
+	adaptiveTimeout time.Duration
 
-	answers   answerTimes
+	latency   latencyStats
 	admission admit.Limiter
-	refused   atomic.Pointer[Instant] // when the server last refused a lease or a claim as too busy; or nil
+	lastBusy  atomic.Pointer[Instant] // when the server last refused a lease or a claim as too busy; or nil
 
 	mu        sync.Mutex
 	cur       *Session      // the current session; nil while there is none
-	trouble   error         // why the server refuses a lease or its quorum check
+	err       error         // why the server refuses a lease or its quorum check
 	published int           // counts the calls of the method publish, which sets the two fields above
-	moved     wait.Notifier // signals a change of k.cur, k.trouble or the session's state
+	changes   wait.Notifier // signals a change of k.cur, k.trouble or the session's state
 }
 
-func newKeeper(e *Engine, t Terms) *Keeper {
-	return &Keeper{e: e, Terms: t, probe: make(chan struct{}, 1), wanted: make(chan struct{}, 1)}
+func newKeeper(e *Engine, cfg LeaseConfig) *Keeper {
+	return &Keeper{e: e, LeaseConfig: cfg, renewNow: make(chan struct{}, 1), wanted: make(chan struct{}, 1)}
 }
 
 func (k *Keeper) notify() {
 	k.mu.Lock()
-	k.moved.Broadcast()
+	k.changes.Broadcast()
 	k.mu.Unlock()
 }
 
-func (k *Keeper) publish(s *Session, trouble error) {
+func (k *Keeper) publish(s *Session, rejection error) {
 	k.mu.Lock()
 	k.cur = s
-	k.trouble = trouble
+	k.err = rejection
 	k.published++
 	k.mu.Unlock()
 	k.notify()
 }
 
-// Look returns the current session, or nil if there is none. It also returns a channel that closes when the session or
+// Current returns the current session, or nil if there is none. It also returns a channel that closes when the session or
 // its state may have changed.
-func (k *Keeper) Look() (*Session, <-chan struct{}) {
+func (k *Keeper) Current() (*Session, <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.cur, k.moved.Changed()
+	return k.cur, k.changes.Changed()
 }
 
 // Session waits for a live session, which is one whose lease was renewed recently. It returns an error if ctx ends, or
@@ -120,71 +120,71 @@ func (k *Keeper) SessionUnlessBusy(ctx context.Context) (*Session, error) {
 }
 
 func (k *Keeper) session(ctx context.Context, unlessBusy bool) (live *Session, err error) {
-	fresh := 0 // refusals are ignored as possibly outdated until k.published reaches this value; see Session
+	minPublished := 0 // refusals are ignored as possibly outdated until k.published reaches this value; see Session
 	err = wait.Until(ctx, func() (bool, <-chan struct{}, error) {
 		k.mu.Lock()
 		s := k.cur
-		trouble := k.trouble
-		told := k.published
-		moved := k.moved.Changed()
+		rejection := k.err
+		published := k.published
+		changed := k.changes.Changed()
 		k.mu.Unlock()
-		if fresh == 0 {
-			fresh = told + 2
+		if minPublished == 0 {
+			minPublished = published + 2
 		}
-		waitsOutOverload := !unlessBusy && Busy(trouble)
-		if told < fresh || waitsOutOverload {
-			trouble = nil
+		waitsOutOverload := !unlessBusy && IsBusy(rejection)
+		if published < minPublished || waitsOutOverload {
+			rejection = nil
 		}
 		if s != nil && s.IsLive() {
 			live = s
 			return true, nil, nil
 		}
 		wait.Signal(k.wanted)
-		return false, moved, trouble
+		return false, changed, rejection
 	})
 	return live, err
 }
 
-// Hurry asks for a renewal of the lease now. Call it when there is a sign that the lease may be gone.
-func (k *Keeper) Hurry() { wait.Signal(k.probe) }
+// RenewNow asks for a renewal of the lease now. Call it when there is a sign that the lease may be gone.
+func (k *Keeper) RenewNow() { wait.Signal(k.renewNow) }
 
-// NoteBusy reports whether err says that the server is too busy. If so, it records the time for WasBusy.
-func (k *Keeper) NoteBusy(err error) bool {
-	if !Busy(err) {
+// RecordBusy reports whether err says that the server is too busy. If so, it records the time for WasBusy.
+func (k *Keeper) RecordBusy(err error) bool {
+	if !IsBusy(err) {
 		return false
 	}
 	now := k.e.Clock.Now()
-	k.refused.Store(&now)
+	k.lastBusy.Store(&now)
 	return true
 }
 
 // WasBusy reports whether the server was too busy to accept a lease or a claim after the time "since". A call that
 // times out uses WasBusy to distinguish overload from a lost quorum. Such a call may have waited for a request that the
-// keeper sent before the call began. So refusals up to TryTimeout before "since" count too.
+// keeper sent before the call began. So refusals up to RequestTimeout before "since" count too.
 func (k *Keeper) WasBusy(since Instant) bool {
-	at := k.refused.Load()
-	return at != nil && *at >= since-Instant(TryTimeout)
+	at := k.lastBusy.Load()
+	return at != nil && *at >= since-Instant(RequestTimeout)
 }
 
 func (k *Keeper) run(ctx context.Context) {
-	k.checkElection()
+	k.checkElectionTimeout()
 	for try, busy := 0, 0; ctx.Err() == nil; {
-		if over := k.e.rests(); over != nil {
+		if resumed := k.e.suspension(); resumed != nil {
 			select {
-			case <-over:
+			case <-resumed:
 			case <-ctx.Done():
 			}
 			continue
 		}
-		s, err := k.grant(ctx, waits(try+1))
+		s, err := k.grant(ctx, attemptTimeout(try+1))
 		if err != nil {
 			try++
 			k.e.Log.Debug("no lease granted", "ttl", k.TTL, "error", err)
-			k.e.NoteCorrupt(err)
-			if k.NoteBusy(err) {
+			k.e.RecordCorruptAlarm(err)
+			if k.RecordBusy(err) {
 				busy++
 			}
-			if !NoSpace(err) && !etcderr.CodecFailed(err) && (!Busy(err) || busy < BusyTries) {
+			if !IsNoSpace(err) && !etcderr.CodecFailed(err) && (!IsBusy(err) || busy < MaxBusyAttempts) {
 				err = nil // do not fail the waiting callers: the error may pass soon, as when the member is still a learner
 			}
 			k.publish(nil, err)
@@ -193,13 +193,13 @@ func (k *Keeper) run(ctx context.Context) {
 		}
 		try, busy = 0, 0
 		k.publish(s, nil)
-		if k.e.rests() != nil { // Engine.Rest, which ends all sessions, was called during the grant
-			s.End(ErrResting)
+		if k.e.suspension() != nil { // Engine.Suspend, which ends all sessions, was called during the grant
+			s.End(ErrSuspended)
 		}
-		k.keep(ctx, s)
+		k.renewLoop(ctx, s)
 		if ctx.Err() != nil {
 			s.End(ErrClosed)
-			if errors.Is(s.why, ErrClosed) {
+			if errors.Is(s.cause, ErrClosed) {
 				return // Engine.Close decides whether to revoke the lease
 			}
 		}
@@ -210,28 +210,30 @@ func (k *Keeper) run(ctx context.Context) {
 		default:
 		}
 		k.publish(nil, nil)
-		if errors.Is(s.why, errUnused) {
-			k.e.Go(func() { k.e.giveBack(s.ID) }) // no key uses the lease, so there is no need to wait for Terms.Delay
+		if errors.Is(s.cause, errUnused) {
+			k.e.Go(func() { k.e.revokeWithRetry(s.ID) }) // no key uses the lease, so there is no need to wait for Terms.Delay
 			select {
 			case <-k.wanted:
 			case <-ctx.Done():
 			}
 			continue
 		}
-		if errors.Is(s.why, ErrResting) {
-			k.e.handOver(s)
+		if errors.Is(s.cause, ErrSuspended) {
+			k.e.revokeAfterCallbacks(s)
 			continue
 		}
-		k.e.Log.Warn("session lost", "lease", fmt.Sprintf("%x", int64(s.ID)), "why", s.why)
-		k.e.Lost(s.why)
-		k.e.retire(s)
+		k.e.Log.Warn("session lost", "lease", fmt.Sprintf("%x", int64(s.ID)), "why", s.cause)
+		k.e.OnSessionLost(s.cause)
+		k.e.revokeAfterExpiry(s)
 	}
 }
 
-// waits returns the timeout for the given try of an idempotent request, counting from 1. A request can be lost silently
+// attemptTimeout returns the timeout for the given try of an idempotent request, counting from 1. A request can be lost silently
 // when the raft leader or a connection fails. So the first timeouts are short, and the retry goes out soon after the
 // cluster is back.
-func waits(try int) time.Duration { return min(QuorumCheckTimeout<<min(try-1, 3), TryTimeout) }
+func attemptTimeout(try int) time.Duration {
+	return min(QuorumCheckTimeout<<min(try-1, 3), RequestTimeout)
+}
 
 // grant asks etcd for a new lease, and returns a session for it. The session's deadline counts from the sending of the
 // request. That is safe, because the server starts the TTL later, once a majority has committed the request.
@@ -241,46 +243,46 @@ func (k *Keeper) grant(ctx context.Context, timeout time.Duration) (*Session, er
 	tctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	sent := k.e.Clock.Now()
-	before := k.e.source.Load()
+	before := k.e.lastHeader.Load()
 	r, err := k.e.Etcd.Grant(space.Reserve(tctx), k.seconds())
 	if err != nil {
 		return nil, fmt.Errorf("grant a lease: %w", err)
 	}
-	k.e.asking()(nil) // record that a majority has answered
-	k.e.heard(before, r.ResponseHeader)
-	k.answered(sent)
-	k.e.remember(r.ID, k.Delay) // before any key can be put under it
-	s := newSession(k.e.Clock, r.ID, life{ttl: k.usable(r.TTL), delay: k.Delay, sent: sent}, k.notify, k.Hurry)
-	if !s.check() {
-		k.e.retire(s)
+	k.e.beginProbe()(nil) // record that a majority has answered
+	k.e.observeHeader(before, r.ResponseHeader)
+	k.recordLatency(sent)
+	k.e.trackLease(r.ID, k.Delay) // before any key can be put under it
+	s := newSession(k.e.Clock, r.ID, leaseState{ttl: k.usableTTL(r.TTL), delay: k.Delay, sent: sent}, k.notify, k.RenewNow)
+	if !s.checkDeadline() {
+		k.e.revokeAfterExpiry(s)
 		return nil, fmt.Errorf("grant a lease: the response came after %v, past its deadline", time.Duration(k.e.Clock.Now()-sent))
 	}
 	if k.Marked {
-		k.e.Go(func() { k.mark(s) })
+		k.e.Go(func() { k.putMark(s) })
 	}
 	return s, nil
 }
 
-// keep renews the session until it is lost or ctx ends.
-func (k *Keeper) keep(ctx context.Context, s *Session) {
+// renewLoop renews the session until it is lost or ctx ends.
+func (k *Keeper) renewLoop(ctx context.Context, s *Session) {
 	for {
 		l := s.snapshot()
-		l.brisk = k.Marked && s.isHeld()
-		left := time.Duration(l.next() - k.e.Clock.Now())
-		t := time.NewTimer(min(max(left, 0), wakeEvery))
-		due := left <= wakeEvery
+		l.fastRenewal = k.Marked && s.isHeld()
+		left := time.Duration(l.nextRenewal() - k.e.Clock.Now())
+		t := time.NewTimer(min(max(left, 0), clockCheckInterval))
+		due := left <= clockCheckInterval
 		select {
 		case <-t.C:
-		case <-k.probe:
+		case <-k.renewNow:
 			due = true
-		case <-s.Gone.Done():
+		case <-s.Context.Done():
 		case <-ctx.Done():
 		}
 		t.Stop()
-		if ctx.Err() != nil || !s.check() {
+		if ctx.Err() != nil || !s.checkDeadline() {
 			return
 		}
-		if s.endUnused(k.e.Clock.Now() - Instant(unusedFor)) {
+		if s.endIfIdle(k.e.Clock.Now() - Instant(idleLeaseTimeout)) {
 			return
 		}
 		if !due {
@@ -288,9 +290,9 @@ func (k *Keeper) keep(ctx context.Context, s *Session) {
 		}
 		err := k.checkQuorum(ctx, s)
 		switch {
-		case Denied(err):
+		case IsDenied(err):
 			k.publish(s, err)
-		case k.trouble != nil: // safe without mu: only this goroutine writes k.trouble
+		case k.err != nil: // safe without mu: only this goroutine writes k.trouble
 			k.publish(s, nil)
 		}
 		if err != nil && ctx.Err() == nil {
@@ -307,31 +309,31 @@ func (k *Keeper) keep(ctx context.Context, s *Session) {
 // less. The timeout grows when answers are slow, because otherwise no renewal would ever succeed. But it grows to at
 // most a third of the remaining time, so that another try fits in before the deadline.
 func (k *Keeper) checkTimeout(left time.Duration) time.Duration {
-	return max(min(QuorumCheckTimeout, k.TTL/2), min(k.slow, left/3, TryTimeout))
+	return max(min(QuorumCheckTimeout, k.TTL/2), min(k.adaptiveTimeout, left/3, RequestTimeout))
 }
 
 // checkQuorum sends one quorum check: the linearizable read first, then the keep-alive.
 func (k *Keeper) checkQuorum(ctx context.Context, s *Session) error {
 	sent := k.e.Clock.Now()
-	timeout := k.checkTimeout(time.Duration(s.snapshot().until() - sent))
-	k.slow = 2 * timeout // replaced below if the check succeeds
+	timeout := k.checkTimeout(time.Duration(s.snapshot().deadline() - sent))
+	k.adaptiveTimeout = 2 * timeout // replaced below if the check succeeds
 	readTerm, err := k.read(ctx, timeout)
 	if err != nil {
-		s.failed()
+		s.recordFailure()
 		return fmt.Errorf("read before the lease is renewed: %w", err)
 	}
 	ttl, keepTerm, err := k.keepAlive(ctx, timeout, s.ID)
 	switch {
-	case LeaseGone(err):
+	case IsLeaseNotFound(err):
 		s.End(ErrLeaseGone)
 		return err
 	case err != nil:
-		s.failed()
+		s.recordFailure()
 		return fmt.Errorf("keep the lease alive: %w", err)
 	}
-	k.slow = 2 * time.Duration(k.e.Clock.Now()-sent)
-	k.answered(sent)
-	return s.confirmed(quorumCheck{sent: sent, ttl: ttl, readTerm: readTerm, keepTerm: keepTerm})
+	k.adaptiveTimeout = 2 * time.Duration(k.e.Clock.Now()-sent)
+	k.recordLatency(sent)
+	return s.recordRenewal(quorumCheck{sent: sent, ttl: ttl, readTerm: readTerm, keepTerm: keepTerm})
 }
 
 func (k *Keeper) read(ctx context.Context, timeout time.Duration) (term uint64, err error) {
@@ -348,5 +350,5 @@ func (k *Keeper) keepAlive(ctx context.Context, timeout time.Duration, id client
 	if err != nil {
 		return 0, 0, err
 	}
-	return k.usable(r.TTL), r.ResponseHeader.GetRaftTerm(), nil
+	return k.usableTTL(r.TTL), r.ResponseHeader.GetRaftTerm(), nil
 }

@@ -8,9 +8,9 @@ import (
 )
 
 // Who asks after the user has got the right is not refused for what was asked before.
-func TestDeniedBefore(t *testing.T) {
+func TestStaleDenialIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := newKeeper(nil, Terms{})
+		k := newKeeper(nil, LeaseConfig{})
 		k.publish(nil, rpctypes.ErrPermissionDenied)
 		refused := make(chan error, 1)
 		go func() {
@@ -28,7 +28,7 @@ func TestDeniedBefore(t *testing.T) {
 			}
 			k.publish(nil, rpctypes.ErrPermissionDenied)
 		}
-		if err := <-refused; !Denied(err) {
+		if err := <-refused; !IsDenied(err) {
 			t.Errorf("the second proof since then was denied too: %v", err)
 		}
 	})

@@ -16,8 +16,8 @@ const (
 	MaxName        = 255                // bytes, before escaping
 )
 
-// NameOf returns the name that is escaped in a key; false if there is none.
-func NameOf(escaped string) (name string, ok bool) {
+// UnescapeName returns the name that is escaped in a key; false if there is none.
+func UnescapeName(escaped string) (name string, ok bool) {
 	name, err := url.PathUnescape(escaped)
 	return name, err == nil && url.PathEscape(name) == escaped && ValidName(name)
 }

@@ -13,7 +13,7 @@ import (
 type Kind struct {
 	path        string // its part of the keys: /quorate/v1/<path>/<name>/
 	Noun        string // what people call the thing that a claim holds
-	topic       string // the word after "peer" in commands about it
+	command     string // the word after "peer" in commands about it
 	Rule        Rule
 	HasLimitKey bool // the wait queue has a limit key, and each claim has a weight
 	Yields      bool // the first claim lets a preferred one go ahead
@@ -22,20 +22,20 @@ type Kind struct {
 
 // All kinds that there are. ../../DESIGN.md has the keys of each.
 var (
-	Lock      = &Kind{path: "lock", Noun: "lock", topic: "lock", Rule: locked}
-	Election  = &Kind{path: "election", Noun: "leadership", topic: "election", Rule: exclusive, Yields: true}
-	Semaphore = &Kind{path: "sem", Noun: "semaphore", topic: "semaphore", Rule: fitting, HasLimitKey: true}
-	Service   = &Kind{path: "svc", Noun: "service", topic: "registry", Rule: everybody}
-	Queue     = &Kind{path: "queue", Noun: "consumer", topic: "queue", Rule: everybody}
-	Condition = &Kind{path: "cond", Noun: "consumer", topic: "queue", Rule: everybody, Gated: true}
+	Lock      = &Kind{path: "lock", Noun: "lock", command: "lock", Rule: lockRule}
+	Election  = &Kind{path: "election", Noun: "leadership", command: "election", Rule: exclusiveRule, Yields: true}
+	Semaphore = &Kind{path: "sem", Noun: "semaphore", command: "semaphore", Rule: semaphoreRule, HasLimitKey: true}
+	Service   = &Kind{path: "svc", Noun: "service", command: "registry", Rule: sharedRule}
+	Queue     = &Kind{path: "queue", Noun: "consumer", command: "queue", Rule: sharedRule}
+	Condition = &Kind{path: "cond", Noun: "consumer", command: "queue", Rule: sharedRule, Gated: true}
 )
 
-// All returns the prefix of all wait queues of the kind.
-func (k *Kind) All() string { return Root + k.path + "/" }
+// RootPrefix returns the prefix of all wait queues of the kind.
+func (k *Kind) RootPrefix() string { return Root + k.path + "/" }
 
 // Prefix returns the prefix of one wait queue. The name is escaped, "/" included, so that one name never reaches into
 // another's keys.
-func (k *Kind) Prefix(name string) string { return k.All() + url.PathEscape(name) + "/" }
+func (k *Kind) Prefix(name string) string { return k.RootPrefix() + url.PathEscape(name) + "/" }
 
 // LimitKey is the key of the limit. It is under the wait queue's prefix, so that one copy has claims and limit in
 // order. It is empty for kinds without a limit.
@@ -48,36 +48,36 @@ func (k *Kind) LimitKey(name string) string {
 
 // Command returns a peer command for a thing of this kind, ready to be pasted.
 func (k *Kind) Command(verb, name string) string {
-	return "peer " + k.topic + " " + verb + " " + problem.Name(name)
+	return "peer " + k.command + " " + verb + " " + problem.Name(name)
 }
 
 // A Rule returns how many claims at the front of a wait queue hold. A claim that holds must go on holding, whichever
 // claims join behind it or leave, since a process may decide by an old copy.
 type Rule func(order []Entry, lim Limit) int
 
-// exclusive lets one claim hold: the one with the lowest create revision.
-func exclusive(order []Entry, _ Limit) int { return min(len(order), 1) }
+// exclusiveRule lets one claim hold: the one with the lowest create revision.
+func exclusiveRule(order []Entry, _ Limit) int { return min(len(order), 1) }
 
-// everybody lets all claims hold.
-func everybody(order []Entry, _ Limit) int { return len(order) }
+// sharedRule lets all claims hold.
+func sharedRule(order []Entry, _ Limit) int { return len(order) }
 
-// locked is the rule of locks: the first claim holds. If it is shared, so do the shared claims
+// lockRule is the rule of locks: the first claim holds. If it is shared, so do the shared claims
 // right behind it.
-func locked(order []Entry, lim Limit) int {
+func lockRule(order []Entry, lim Limit) int {
 	n := 0
 	for n < len(order) && order[n].Value.Shared {
 		n++
 	}
-	return max(n, exclusive(order, lim))
+	return max(n, exclusiveRule(order, lim))
 }
 
-// fitting is the rule of semaphores: claims hold in their order while their weights fit the
+// semaphoreRule is the rule of semaphores: claims hold in their order while their weights fit the
 // limit. A claim that does not fit holds back all behind it, so that no claim starves.
-func fitting(order []Entry, lim Limit) int {
+func semaphoreRule(order []Entry, lim Limit) int {
 	used, taken := 0, false
 	for i := range order {
 		e := &order[i]
-		w, alone := e.Value.HowMuch(), e.Value.Limit == 0 // a foreign claim assumes that it holds alone
+		w, alone := e.Value.EffectiveWeight(), e.Value.Limit == 0 // a foreign claim assumes that it holds alone
 		if e.Rev > lim.Held && (taken || (alone && i > 0) || w > lim.Of(e.Value)-used) {
 			return i
 		}
@@ -102,7 +102,7 @@ func (l Limit) Of(v Value) int {
 	return max(v.Limit, 1)
 }
 
-const limitVers = 1
+const limitVersion = 1
 
 type limitValue struct {
 	Held    int64 `json:"held"`
@@ -111,13 +111,13 @@ type limitValue struct {
 }
 
 func (l Limit) Encode() string {
-	b, _ := json.Marshal(limitValue{l.Held, l.N, limitVers}) // numbers cannot fail
+	b, _ := json.Marshal(limitValue{l.Held, l.N, limitVersion}) // numbers cannot fail
 	return string(b)
 }
 
-// limitOf reads a limit. One that cannot be read is 0: holding too little is safer than too
+// decodeLimit reads a limit. One that cannot be read is 0: holding too little is safer than too
 // much.
-func limitOf(kv *mvccpb.KeyValue) Limit {
+func decodeLimit(kv *mvccpb.KeyValue) Limit {
 	var v limitValue
 	if json.Unmarshal(kv.Value, &v) != nil {
 		v = limitValue{}

@@ -13,24 +13,24 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// remember notes a lease that this client may own.
-func (e *Engine) remember(id clientv3.LeaseID, delay time.Duration) {
+// trackLease notes a lease that this client may own.
+func (e *Engine) trackLease(id clientv3.LeaseID, delay time.Duration) {
 	e.leasesMu.Lock()
 	defer e.leasesMu.Unlock()
 	e.leases[id] = delay == 0
 	_ = e.recordLocked() // a lease that is missing in the list ends by its TTL
 }
 
-func (e *Engine) forget(id clientv3.LeaseID) {
+func (e *Engine) untrackLease(id clientv3.LeaseID) {
 	e.leasesMu.Lock()
 	defer e.leasesMu.Unlock()
 	delete(e.leases, id)
-	e.given.Broadcast()
+	e.leaseReleased.Broadcast()
 	_ = e.recordLocked() // to revoke a lease that is gone does no harm
 }
 
 func (e *Engine) recordLocked() error {
-	if e.Record == nil {
+	if e.RecordLeases == nil {
 		return nil
 	}
 	ids := make([]int64, 0, len(e.leases))
@@ -40,39 +40,39 @@ func (e *Engine) recordLocked() error {
 		}
 	}
 	slices.Sort(ids)
-	return e.Record(ids)
+	return e.RecordLeases(ids)
 }
 
-// LeaveToTTL makes sure that the next start of this process does not revoke the session's
+// PreventEarlyRevoke makes sure that the next start of this process does not revoke the session's
 // lease. It must return true before anybody is told the deadline: the caller may pass that time to
 // something that outlives the process, such as an address with a lifetime in the kernel.
 //
 // The disk may not answer. So it waits until the deadline at most, and then returns false: no
 // future time may be told.
-func (e *Engine) LeaveToTTL(s *Session) bool {
-	if s.outlasts.Load() {
+func (e *Engine) PreventEarlyRevoke(s *Session) bool {
+	if s.survivesRestart.Load() {
 		return true
 	}
 	deadline := time.NewTimer(time.Duration(s.Deadline() - e.Clock.Now()))
 	defer deadline.Stop()
-	noted := make(chan error, 1)
-	if !e.Go(func() { noted <- e.leaveToTTL(s.ID) }) {
+	recorded := make(chan error, 1)
+	if !e.Go(func() { recorded <- e.preventEarlyRevoke(s.ID) }) {
 		return false
 	}
 	select {
-	case err := <-noted:
+	case err := <-recorded:
 		if err != nil {
 			e.Log.Warn("no deadline is reported: the lease list was not updated, so the next start would revoke this lease early", "err", err)
 			return false
 		}
-		s.outlasts.Store(true)
+		s.survivesRestart.Store(true)
 		return true
 	case <-deadline.C:
 		return false
 	}
 }
 
-func (e *Engine) leaveToTTL(id clientv3.LeaseID) error {
+func (e *Engine) preventEarlyRevoke(id clientv3.LeaseID) error {
 	e.leasesMu.Lock()
 	defer e.leasesMu.Unlock()
 	if !e.leases[id] {
@@ -84,29 +84,29 @@ func (e *Engine) leaveToTTL(id clientv3.LeaseID) error {
 	return err
 }
 
-// retire revokes the lease of a lost session, but not early. Holders have until the earliest natural end to notice the
+// revokeAfterExpiry revokes the lease of a lost session, but not early. Holders have until the earliest natural end to notice the
 // loss. And registrations may need the lease longer, until they have moved to another one: after an election the new
 // leader gives every lease its whole TTL again. A lease with a delay is never revoked: the server ends it.
-func (e *Engine) retire(s *Session) {
+func (e *Engine) revokeAfterExpiry(s *Session) {
 	if s.snapshot().delay > 0 {
-		e.forget(s.ID)
+		e.untrackLease(s.ID)
 		return
 	}
 	e.Go(func() {
-		if left := time.Duration(s.snapshot().expires() - e.Clock.Now()); left > 0 && s.why != ErrLeaseGone && !wait.Sleep(e.Context, left) {
+		if left := time.Duration(s.snapshot().earliestExpiry() - e.Clock.Now()); left > 0 && s.cause != ErrLeaseGone && !wait.Sleep(e.Context, left) {
 			return
 		}
-		if !s.awaitStays(e.Context) {
+		if !s.waitUnpinned(e.Context) {
 			return
 		}
-		e.giveBack(s.ID)
+		e.revokeWithRetry(s.ID)
 	})
 }
 
-// giveBack revokes a lease. It repeats the request until the server answers.
-func (e *Engine) giveBack(id clientv3.LeaseID) {
+// revokeWithRetry revokes a lease. It repeats the request until the server answers.
+func (e *Engine) revokeWithRetry(id clientv3.LeaseID) {
 	for try := 1; ; try++ {
-		err := e.revoke(e.Context, id, waits(try))
+		err := e.revoke(e.Context, id, attemptTimeout(try))
 		if err == nil {
 			return
 		}
@@ -123,13 +123,13 @@ func (e *Engine) revoke(ctx context.Context, id clientv3.LeaseID, timeout time.D
 	if err := Revoke(tctx, e.Etcd, id); err != nil {
 		return err
 	}
-	e.forget(id)
+	e.untrackLease(id)
 	return nil
 }
 
 // Revoke revokes a lease. It is no error if the lease is gone already.
 func Revoke(ctx context.Context, c *clientv3.Client, id clientv3.LeaseID) error {
-	if _, err := c.Revoke(ctx, id); err != nil && !LeaseGone(err) {
+	if _, err := c.Revoke(ctx, id); err != nil && !IsLeaseNotFound(err) {
 		return fmt.Errorf("revoke lease %x: %w", int64(id), err)
 	}
 	return nil
@@ -148,7 +148,7 @@ func (e *Engine) revokeAll(busy func(clientv3.LeaseID) bool) {
 	e.leasesMu.Unlock()
 	for _, id := range ids {
 		if busy(id) {
-			e.forget(id) // or the next client of this process would revoke it: see Options.Remember
+			e.untrackLease(id) // or the next client of this process would revoke it: see Options.Remember
 			continue
 		}
 		if err := e.revoke(ctx, id, closeTimeout); err != nil {

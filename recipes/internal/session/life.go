@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// A state is what the owner of a lease may assume about the lease. It decides whether locks and other recipes that use
+// A leaseStatus is what the owner of a lease may assume about the lease. It decides whether locks and other recipes that use
 // the lease may be acquired or kept.
-type state uint8
+type leaseStatus uint8
 
 const (
-	live    state = iota // renewed recently: locks may be acquired
-	suspect              // a renewal has failed or is overdue: held locks stay held, but none may be acquired
-	lost                 // the server may have ended the lease; this is final
+	live    leaseStatus = iota // renewed recently: locks may be acquired
+	suspect                    // a renewal has failed or is overdue: held locks stay held, but none may be acquired
+	lost                       // the server may have ended the lease; this is final
 )
 
 // minMargin is the minimum safety margin: the owner stops relying on a lease at least this long before the server may
@@ -34,32 +34,32 @@ type quorumCheck struct {
 	readTerm, keepTerm uint64 // raft terms in the two answers
 }
 
-// life is the state of one lease, as its owner sees it. It is a pure value: it has no clock and
+// leaseState is the state of one lease, as its owner sees it. It is a pure value: it has no clock and
 // does no I/O.
-type life struct {
-	ttl      time.Duration // for how long after a renewal the owner may count on the lease
-	delay    time.Duration // extra time that the server adds, so that a dead holder's lock is not taken at once
-	brisk    bool          // renew more often; see the method period
-	sent     Instant       // when the newest valid quorum check was sent
-	failures int           // failed quorum checks since then
-	failedAt Instant       // when the last quorum check failed
-	over     bool          // the lease is lost, and no later renewal can change that
+type leaseState struct {
+	ttl         time.Duration // for how long after a renewal the owner may count on the lease
+	delay       time.Duration // extra time that the server adds, so that a dead holder's lock is not taken at once
+	fastRenewal bool          // renew more often; see the method period
+	sent        Instant       // when the newest valid quorum check was sent
+	failures    int           // failed quorum checks since then
+	failedAt    Instant       // when the last quorum check failed
+	expired     bool          // the lease is lost, and no later renewal can change that
 }
 
 // margin returns the safety margin: the owner stops relying on the lease this long before the TTL ends. The margin
 // allows for timers that fire late, and for owner and server clocks whose speeds differ by less than 10%.
-func (l life) margin() time.Duration { return max(l.ttl/10, min(minMargin, l.ttl/8)) }
+func (l leaseState) margin() time.Duration { return max(l.ttl/10, min(minMargin, l.ttl/8)) }
 
-// until returns the deadline: the time at which the owner must treat everything held under the lease as lost.
-func (l life) until() Instant { return l.sent + Instant(l.ttl-l.margin()) }
+// deadline returns the deadline: the time at which the owner must treat everything held under the lease as lost.
+func (l leaseState) deadline() Instant { return l.sent + Instant(l.ttl-l.margin()) }
 
-// expires returns the earliest time at which the server may end the lease. It counts from the sending of the last
+// earliestExpiry returns the earliest time at which the server may end the lease. It counts from the sending of the last
 // successful renewal.
-func (l life) expires() Instant { return l.sent + Instant(l.ttl+l.delay) }
+func (l leaseState) earliestExpiry() Instant { return l.sent + Instant(l.ttl+l.delay) }
 
-func (l life) state(now Instant) state {
+func (l leaseState) status(now Instant) leaseStatus {
 	switch {
-	case l.over || now >= l.until():
+	case l.expired || now >= l.deadline():
 		return lost
 	case l.failures > 0 || now-l.sent > Instant(l.ttl/2):
 		return suspect
@@ -69,13 +69,13 @@ func (l life) state(now Instant) state {
 
 // The method "confirmed" records the lease renewal p, whose answer arrived at the time "now". It returns an error if p
 // does not extend the lease: either the deadline had passed, or an outdated raft leader answered the keep-alive.
-func (l *life) confirmed(now Instant, p quorumCheck) error {
-	if l.state(now) == lost {
-		l.over = true
+func (l *leaseState) recordRenewal(now Instant, p quorumCheck) error {
+	if l.status(now) == lost {
+		l.expired = true
 		return fmt.Errorf("the lease was renewed only after its deadline")
 	}
 	if p.keepTerm < p.readTerm {
-		l.failed(now)
+		l.recordFailure(now)
 		return fmt.Errorf("the keep-alive was answered in raft term %d, before term %d of the read", p.keepTerm, p.readTerm)
 	}
 	if p.sent > l.sent {
@@ -86,19 +86,19 @@ func (l *life) confirmed(now Instant, p quorumCheck) error {
 	return nil
 }
 
-// failed notes that a quorum check failed.
-func (l *life) failed(now Instant) {
+// recordFailure notes that a quorum check failed.
+func (l *leaseState) recordFailure(now Instant) {
 	l.failures++
 	l.failedAt = now
-	if l.state(now) == lost {
-		l.over = true
+	if l.status(now) == lost {
+		l.expired = true
 	}
 }
 
-// ended notes that the lease is gone on the server.
-func (l *life) ended() { l.over = true }
+// markExpired notes that the lease is gone on the server.
+func (l *leaseState) markExpired() { l.expired = true }
 
-// period returns the time between two renewals of the lease when all goes well.
+// renewInterval returns the time between two renewals of the lease when all goes well.
 //
 // The period is shorter if l.brisk is set, which means that a lock is held under a marked lease (see Terms). The TTL of
 // a marked lease is not rounded up to whole seconds, and may be only slightly longer than a raft election. No renewal
@@ -106,19 +106,19 @@ func (l *life) ended() { l.over = true }
 //
 // If only waiters use the lease, the period stays normal. Renewals are costly, and a waiter can lose only its place in
 // the wait queue.
-func (l life) period() time.Duration {
-	if l.brisk {
+func (l leaseState) renewInterval() time.Duration {
+	if l.fastRenewal {
 		return l.ttl / 5
 	}
 	return l.ttl / 3
 }
 
-// next returns when to send the next quorum check. Normally that is one period after the last check was sent. After the
+// nextRenewal returns when to send the next quorum check. Normally that is one period after the last check was sent. After the
 // first failure the check is repeated at once, and after further failures at growing intervals.
-func (l life) next() Instant {
+func (l leaseState) nextRenewal() Instant {
 	if l.failures == 0 {
-		return l.sent + Instant(l.period())
+		return l.sent + Instant(l.renewInterval())
 	}
 	wait := time.Duration(l.failures-1) * 100 * time.Millisecond
-	return l.failedAt + Instant(min(wait, l.period()/2, time.Second))
+	return l.failedAt + Instant(min(wait, l.renewInterval()/2, time.Second))
 }

@@ -9,19 +9,19 @@ import (
 
 const sec = Instant(time.Second)
 
-func TestLife(t *testing.T) {
-	fresh := life{ttl: 10 * time.Second, sent: 100 * sec}
+func TestLeaseState(t *testing.T) {
+	fresh := leaseState{ttl: 10 * time.Second, sent: 100 * sec}
 	failing := fresh
-	failing.failed(103 * sec)
+	failing.recordFailure(103 * sec)
 	failing2 := failing
-	failing2.failed(104 * sec)
+	failing2.recordFailure(104 * sec)
 	over := fresh
-	over.ended()
+	over.markExpired()
 	for _, tc := range []struct {
 		name  string
-		l     life
+		l     leaseState
 		now   Instant
-		state state
+		state leaseStatus
 		next  Instant
 	}{
 		{"fresh", fresh, 100 * sec, live, 103*sec + sec/3},
@@ -33,10 +33,10 @@ func TestLife(t *testing.T) {
 		{"failed twice", failing2, 104 * sec, suspect, 104*sec + sec/10},
 		{"gone on the server", over, 100 * sec, lost, 103*sec + sec/3},
 	} {
-		if st := tc.l.state(tc.now); st != tc.state {
+		if st := tc.l.status(tc.now); st != tc.state {
 			t.Errorf("%s: state %v, want %v", tc.name, st, tc.state)
 		}
-		if n := tc.l.next(); n/1000 != tc.next/1000 {
+		if n := tc.l.nextRenewal(); n/1000 != tc.next/1000 {
 			t.Errorf("%s: next proof at %v, want %v", tc.name, time.Duration(n), time.Duration(tc.next))
 		}
 	}
@@ -47,21 +47,21 @@ func TestMargin(t *testing.T) {
 		500 * time.Millisecond: 62500 * time.Microsecond, time.Second: 125 * time.Millisecond,
 		2 * time.Second: 250 * time.Millisecond, 10 * time.Second: time.Second, time.Minute: 6 * time.Second,
 	} {
-		if m := (life{ttl: ttl}).margin(); m != want {
+		if m := (leaseState{ttl: ttl}).margin(); m != want {
 			t.Errorf("TTL %v: margin %v, want %v", ttl, m, want)
 		}
 	}
 }
 
-func TestProof(t *testing.T) {
+func TestQuorumCheck(t *testing.T) {
 	const ttl = 10 * time.Second
 	for _, tc := range []struct {
 		name    string
 		arrived Instant
 		p       quorumCheck
 		counts  bool
-		state   state   // at arrived
-		until   Instant // afterwards
+		state   leaseStatus // at arrived
+		until   Instant     // afterwards
 	}{
 		{"same term", 104 * sec, quorumCheck{103 * sec, ttl, 7, 7}, true, live, 112 * sec},
 		{"the deadline counts from the sending", 106 * sec, quorumCheck{103 * sec, ttl, 7, 7}, true, live, 112 * sec},
@@ -72,17 +72,17 @@ func TestProof(t *testing.T) {
 		{"older than the last", 104 * sec, quorumCheck{99 * sec, ttl, 7, 7}, true, live, 109 * sec},
 		{"the server gives more", 104 * sec, quorumCheck{103 * sec, 20 * time.Second, 7, 7}, true, live, 121 * sec},
 	} {
-		l := life{ttl: ttl, sent: 100 * sec}
-		if err := l.confirmed(tc.arrived, tc.p); (err == nil) != tc.counts {
+		l := leaseState{ttl: ttl, sent: 100 * sec}
+		if err := l.recordRenewal(tc.arrived, tc.p); (err == nil) != tc.counts {
 			t.Errorf("%s: %v", tc.name, err)
 		}
-		if st := l.state(tc.arrived); st != tc.state || l.until() != tc.until {
-			t.Errorf("%s: state %v until %v, want %v until %v", tc.name, st, time.Duration(l.until()), tc.state, time.Duration(tc.until))
+		if st := l.status(tc.arrived); st != tc.state || l.deadline() != tc.until {
+			t.Errorf("%s: state %v until %v, want %v until %v", tc.name, st, time.Duration(l.deadline()), tc.state, time.Duration(tc.until))
 		}
 	}
-	late := life{ttl: ttl, sent: 100 * sec}
-	late.failed(110 * sec)
-	if err := late.confirmed(111*sec, quorumCheck{110 * sec, ttl, 7, 7}); err == nil || late.state(111*sec) != lost {
+	late := leaseState{ttl: ttl, sent: 100 * sec}
+	late.recordFailure(110 * sec)
+	if err := late.recordRenewal(111*sec, quorumCheck{110 * sec, ttl, 7, 7}); err == nil || late.status(111*sec) != lost {
 		t.Error("a lost session came back")
 	}
 }
@@ -91,12 +91,12 @@ func TestProof(t *testing.T) {
 // the sleep, unless somebody sets it back at the same time.
 func TestSuspend(t *testing.T) {
 	t.Run("seen at once", func(t *testing.T) { testSuspend(t, time.Nanosecond, 1) })
-	t.Run("wall clock set back", func(t *testing.T) { testSuspend(t, current, 0) })
+	t.Run("wall clock set back", func(t *testing.T) { testSuspend(t, sampleTTL, 0) })
 }
 
 // testSuspend has the clock looked at so long after each sleep, by whose length, times so much,
 // the wall clock has moved on.
-func testSuspend(t *testing.T, later time.Duration, moved int64) {
+func testSuspend(t *testing.T, later time.Duration, changed int64) {
 	synctest.Test(t, func(t *testing.T) {
 		var slept time.Duration
 		sleeps := func(total time.Duration) {
@@ -104,38 +104,38 @@ func testSuspend(t *testing.T, later time.Duration, moved int64) {
 			time.Sleep(later) // what runs afterwards runs later
 		}
 		clk := NewClock(func() time.Duration { return time.Hour + slept })
-		clk.wall = func(t time.Time) int64 { return t.UnixNano() + moved*int64(slept) }
+		clk.wall = func(t time.Time) int64 { return t.UnixNano() + changed*int64(slept) }
 		told := 0
-		s := newSession(clk, 1, life{ttl: 10 * time.Second, sent: clk.Now()}, func() { told++ }, func() {})
-		deadline := clk.Time(s.snapshot().until())
+		s := newSession(clk, 1, leaseState{ttl: 10 * time.Second, sent: clk.Now()}, func() { told++ }, func() {})
+		deadline := clk.Time(s.snapshot().deadline())
 		time.Sleep(2 * time.Second)
 		if !s.Alive() || !s.IsLive() || time.Until(deadline) != 7*time.Second {
-			t.Fatalf("alive %v, state %v, %v left", s.Alive(), s.state(), time.Until(deadline))
+			t.Fatalf("alive %v, state %v, %v left", s.Alive(), s.status(), time.Until(deadline))
 		}
 		sleeps(5 * time.Millisecond) // the noise of two system calls
-		if left := time.Until(clk.Time(s.snapshot().until())); left != 7*time.Second-later {
+		if left := time.Until(clk.Time(s.snapshot().deadline())); left != 7*time.Second-later {
 			t.Fatalf("%v left", left)
 		}
 		sleeps(3100 * time.Millisecond)
-		if left := time.Until(clk.Time(s.snapshot().until())); !s.Alive() || s.state() != suspect || left != 3900*time.Millisecond-2*later {
-			t.Fatalf("alive %v, state %v, %v left", s.Alive(), s.state(), left)
+		if left := time.Until(clk.Time(s.snapshot().deadline())); !s.Alive() || s.status() != suspect || left != 3900*time.Millisecond-2*later {
+			t.Fatalf("alive %v, state %v, %v left", s.Alive(), s.status(), left)
 		}
 		sleeps(7 * time.Second)
 		// No timer has fired and nobody was told: the clock alone says so.
 		if s.Alive() {
 			t.Fatal("alive on the first look after a sleep past the deadline")
 		}
-		if s.state() != lost || told == 0 || !errors.Is(s.why, errDeadline) {
-			t.Fatalf("state %v, why %v", s.state(), s.why)
+		if s.status() != lost || told == 0 || !errors.Is(s.cause, errDeadline) {
+			t.Fatalf("state %v, why %v", s.status(), s.cause)
 		}
-		<-s.Gone.Done()
+		<-s.Context.Done()
 	})
 }
 
 func TestSuspendedOfThisSystem(t *testing.T) {
 	for range 1000 {
 		before := suspended()
-		if d := suspended() - before; d < -sampling || d > sampling {
+		if d := suspended() - before; d < -maxSampleError || d > maxSampleError {
 			t.Fatalf("two readings differ by %v", d)
 		}
 	}

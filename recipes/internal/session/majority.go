@@ -16,22 +16,22 @@ import (
 // engine uses the probes that it sends anyway. Leases never depend on it: a lock's deadline comes from its own renewals
 // alone.
 type quorumState struct {
-	own     majority.Record
-	probing atomic.Bool // reprobe runs
-	told    bool        // tellCopies runs; guarded by Engine.mu
+	own       majority.Record
+	probing   atomic.Bool // reprobe runs
+	notifying bool        // notifyQuorumObservers runs; guarded by Engine.mu
 
-	mu   sync.Mutex
-	news wait.Notifier
+	mu      sync.Mutex
+	changes wait.Notifier
 }
 
-func (p *quorumState) changed() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.news.Broadcast()
+func (q *quorumState) changed() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.changes.Broadcast()
 }
 
-// reprobePause is the pause between two probes while there is no answer.
-const reprobePause = time.Second
+// reprobeInterval is the pause between two probes while there is no answer.
+const reprobeInterval = time.Second
 
 // Majority says whether this process is current. The channel is closed when that may have changed.
 func (e *Engine) Majority() (majority.Fact, <-chan struct{}) {
@@ -40,7 +40,7 @@ func (e *Engine) Majority() (majority.Fact, <-chan struct{}) {
 	}
 	e.quorum.mu.Lock()
 	defer e.quorum.mu.Unlock()
-	return e.quorum.own.Look().Fact(), e.quorum.news.Changed()
+	return e.quorum.own.Look().Fact(), e.quorum.changes.Changed()
 }
 
 // Refresh asks for a new quorum check in the background, if the last one is old.
@@ -53,17 +53,17 @@ func (e *Engine) Refresh() {
 	}
 }
 
-// asking notes a probe. The caller passes the probe's error to the result.
-func (e *Engine) asking() (answered func(error)) {
+// beginProbe notes a probe. The caller passes the probe's error to the result.
+func (e *Engine) beginProbe() (finish func(error)) {
 	if e.Source != nil {
 		return func(error) {}
 	}
 	e.quorum.own.Asked()
 	return func(err error) {
-		if err == nil || Denied(err) { // a user may be allowed to read only some keys
+		if err == nil || IsDenied(err) { // a user may be allowed to read only some keys
 			e.quorum.own.Proved()
 		} else {
-			e.reprobe(reprobePause)
+			e.reprobe(reprobeInterval)
 		}
 	}
 }
@@ -74,9 +74,9 @@ func (e *Engine) reprobe(pause time.Duration) {
 		return
 	}
 	e.Go(func() {
-		for ; wait.Sleep(e.Context, pause); pause = reprobePause {
+		for ; wait.Sleep(e.Context, pause); pause = reprobeInterval {
 			if !e.quorum.own.Sure() {
-				ctx, cancel := context.WithTimeout(e.Context, TryTimeout)
+				ctx, cancel := context.WithTimeout(e.Context, RequestTimeout)
 				e.Probe(ctx) // the record has the outcome
 				cancel()
 			}
@@ -89,23 +89,23 @@ func (e *Engine) reprobe(pause time.Duration) {
 	})
 }
 
-// reconsidering is a copy whose readers see whether a majority is confirmed.
-type reconsidering interface{ Reconsider() }
+// quorumObserver is a copy whose readers see whether a majority is confirmed.
+type quorumObserver interface{ OnQuorumChange() }
 
-// tellCopies tells these copies each time that the majority is lost or regained.
-func (e *Engine) tellCopies() {
+// notifyQuorumObservers tells these copies each time that the majority is lost or regained.
+func (e *Engine) notifyQuorumObservers() {
 	for {
 		_, changed := e.Majority()
-		var copies []reconsidering
+		var observers []quorumObserver
 		e.mu.Lock()
 		for _, v := range e.views {
-			if c, ok := v.copy.(reconsidering); ok {
-				copies = append(copies, c)
+			if c, ok := v.replica.(quorumObserver); ok {
+				observers = append(observers, c)
 			}
 		}
 		e.mu.Unlock()
-		for _, c := range copies {
-			c.Reconsider()
+		for _, c := range observers {
+			c.OnQuorumChange()
 		}
 		select {
 		case <-changed:
@@ -115,8 +115,8 @@ func (e *Engine) tellCopies() {
 	}
 }
 
-// Unconfirmed returns the error for a cause from package majority.
-func Unconfirmed(cause error) error {
+// StaleCacheError returns the error for a cause from package majority.
+func StaleCacheError(cause error) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "no-quorum", What: "this process's cache may be stale", Why: cause.Error(), Do: "see the cause: peer status",
 	}, Err: errors.Join(ErrNoQuorum, cause)}

@@ -17,28 +17,28 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// page is how many keys one request of a snapshot reads.
-const page = 5000
+// pageSize is how many keys one request of a snapshot reads.
+const pageSize = 5000
 
 // Snapshot reads all keys under prefix at one revision. The read is linearizable unless how says
 // otherwise: it contains everything that was acknowledged before.
-func (e *Engine) Snapshot(ctx context.Context, prefix string, how ...clientv3.OpOption) (kvs []*mvccpb.KeyValue, rev int64, err error) {
+func (e *Engine) Snapshot(ctx context.Context, prefix string, opts ...clientv3.OpOption) (kvs []*mvccpb.KeyValue, rev int64, err error) {
 	end := clientv3.GetPrefixRangeEnd(prefix)
-	tctx, cancel := context.WithTimeout(ctx, TryTimeout)
+	tctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
-	r, err := e.Etcd.Get(tctx, prefix, append([]clientv3.OpOption{clientv3.WithRange(end), clientv3.WithLimit(page)}, how...)...)
+	r, err := e.Etcd.Get(tctx, prefix, append([]clientv3.OpOption{clientv3.WithRange(end), clientv3.WithLimit(pageSize)}, opts...)...)
 	if err != nil {
 		return nil, 0, fmt.Errorf("read %s: %w", prefix, err)
 	}
-	if len(how) == 0 {
-		e.source.CompareAndSwap(nil, r.Header) // else the first probe has nothing to compare with
+	if len(opts) == 0 {
+		e.lastHeader.CompareAndSwap(nil, r.Header) // else the first probe has nothing to compare with
 	}
 	kvs, rev = r.Kvs, r.Header.GetRevision()
 	if r.More && len(kvs) > 0 {
-		err = e.Stream(ctx, after(kvs), end, func(part []*mvccpb.KeyValue) bool {
+		err = e.Stream(ctx, nextKey(kvs), end, func(part []*mvccpb.KeyValue) bool {
 			kvs = append(kvs, part...)
 			return true
-		}, append(how[:len(how):len(how)], clientv3.WithRev(rev))...)
+		}, append(opts[:len(opts):len(opts)], clientv3.WithRev(rev))...)
 	}
 	return kvs, rev, err
 }
@@ -46,7 +46,7 @@ func (e *Engine) Snapshot(ctx context.Context, prefix string, how ...clientv3.Op
 // Range reads the keys from key up to end, of which there must be few, and says as of which
 // revision.
 func (e *Engine) Range(ctx context.Context, key, end string) (kvs []*mvccpb.KeyValue, rev int64, err error) {
-	tctx, cancel := context.WithTimeout(ctx, TryTimeout)
+	tctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	r, err := e.Etcd.Get(tctx, key, clientv3.WithRange(end))
 	if err != nil {
@@ -55,36 +55,36 @@ func (e *Engine) Range(ctx context.Context, key, end string) (kvs []*mvccpb.KeyV
 	return r.Kvs, r.Header.GetRevision(), nil
 }
 
-// Values reads those keys that exist, as of revision rev.
-func (e *Engine) Values(ctx context.Context, keys []string, rev int64) (kvs []*mvccpb.KeyValue, err error) {
-	for some := range slices.Chunk(keys, 100) {
-		ops := make([]clientv3.Op, len(some))
-		for i, key := range some {
+// GetKeys reads those keys that exist, as of revision rev.
+func (e *Engine) GetKeys(ctx context.Context, keys []string, rev int64) (kvs []*mvccpb.KeyValue, err error) {
+	for chunk := range slices.Chunk(keys, 100) {
+		ops := make([]clientv3.Op, len(chunk))
+		for i, key := range chunk {
 			ops[i] = clientv3.OpGet(key, clientv3.WithRev(rev))
 		}
-		tctx, cancel := context.WithTimeout(ctx, TryTimeout)
+		tctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 		r, err := e.Etcd.Txn(tctx).Then(ops...).Commit()
 		cancel()
 		if err != nil {
-			return nil, fmt.Errorf("read %s: %w", some[0], err)
+			return nil, fmt.Errorf("read %s: %w", chunk[0], err)
 		}
-		for i := range some {
-			kvs = append(kvs, Ranged(r, i)...)
+		for i := range chunk {
+			kvs = append(kvs, RangeKVs(r, i)...)
 		}
 	}
 	return kvs, nil
 }
 
-// after returns the first key behind all of these.
-func after(kvs []*mvccpb.KeyValue) string { return string(kvs[len(kvs)-1].Key) + "\x00" }
+// nextKey returns the first key behind all of these.
+func nextKey(kvs []*mvccpb.KeyValue) string { return string(kvs[len(kvs)-1].Key) + "\x00" }
 
 // Stream reads the keys from key up to end in their order, as of one revision, and passes them
 // to each in parts, small ones first, until it returns false. Its cost depends only on the keys
 // that it reads. A Get with a limit costs more, since etcd counts all keys behind the limit too.
-func (e *Engine) Stream(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) (more bool), how ...clientv3.OpOption) error {
-	err := e.parts(ctx, key, end, each, how)
+func (e *Engine) Stream(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) (more bool), opts ...clientv3.OpOption) error {
+	err := e.streamRange(ctx, key, end, each, opts)
 	if err != nil && etcderr.Code(err) == codes.Unimplemented { // by etcd before 3.7, and by its proxy
-		err = e.pages(ctx, key, end, each, how)
+		err = e.paginateRange(ctx, key, end, each, opts)
 	}
 	if err != nil {
 		return fmt.Errorf("read %s: %w", key, err)
@@ -92,11 +92,11 @@ func (e *Engine) Stream(ctx context.Context, key, end string, each func([]*mvccp
 	return nil
 }
 
-func (e *Engine) parts(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) bool, how []clientv3.OpOption) error {
+func (e *Engine) streamRange(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) bool, opts []clientv3.OpOption) error {
 	ctx, cancel := context.WithCancelCause(ctx)
-	silence := time.AfterFunc(TryTimeout, func() { cancel(fmt.Errorf("no response in %v", TryTimeout)) })
-	defer silence.Stop()
-	parts, err := e.Etcd.GetStream(ctx, key, append([]clientv3.OpOption{clientv3.WithRange(end)}, how...)...)
+	idleTimer := time.AfterFunc(RequestTimeout, func() { cancel(fmt.Errorf("no response in %v", RequestTimeout)) })
+	defer idleTimer.Stop()
+	parts, err := e.Etcd.GetStream(ctx, key, append([]clientv3.OpOption{clientv3.WithRange(end)}, opts...)...)
 	if err != nil {
 		cancel(nil)
 		return err
@@ -115,16 +115,16 @@ func (e *Engine) parts(ctx context.Context, key, end string, each func([]*mvccpb
 		case len(p.Kvs) > 0 && !each(p.Kvs):
 			return nil
 		}
-		silence.Reset(TryTimeout)
+		idleTimer.Reset(RequestTimeout)
 	}
 	return nil
 }
 
-func (e *Engine) pages(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) bool, how []clientv3.OpOption) error {
+func (e *Engine) paginateRange(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) bool, opts []clientv3.OpOption) error {
 	for rev := int64(0); ; {
-		opts := []clientv3.OpOption{clientv3.WithRange(end), clientv3.WithLimit(page), clientv3.WithRev(rev)} // the first page sets the revision
-		tctx, cancel := context.WithTimeout(ctx, TryTimeout)
-		r, err := e.Etcd.Get(tctx, key, append(opts, how...)...)
+		pageOpts := []clientv3.OpOption{clientv3.WithRange(end), clientv3.WithLimit(pageSize), clientv3.WithRev(rev)} // the first page sets the revision
+		tctx, cancel := context.WithTimeout(ctx, RequestTimeout)
+		r, err := e.Etcd.Get(tctx, key, append(pageOpts, opts...)...)
 		cancel()
 		if err != nil {
 			return err
@@ -132,7 +132,7 @@ func (e *Engine) pages(ctx context.Context, key, end string, each func([]*mvccpb
 		if len(r.Kvs) == 0 || !each(r.Kvs) || !r.More {
 			return nil
 		}
-		key, rev = after(r.Kvs), cmp.Or(rev, r.Header.GetRevision())
+		key, rev = nextKey(r.Kvs), cmp.Or(rev, r.Header.GetRevision())
 	}
 }
 
@@ -143,12 +143,12 @@ func (e *Engine) ReadWaitQueue(ctx context.Context, kind *Kind, name string) (or
 	return order, lim, rev, err
 }
 
-// Silence is how long a request may go unanswered before the cause is called "no quorum".
-const Silence = 100 * time.Millisecond
+// MinNoQuorumWait is how long a request may go unanswered before the cause is called "no quorum".
+const MinNoQuorumWait = 100 * time.Millisecond
 
-// Ask repeats a read until the server answers or ctx ends. Every error of read, except a refusal,
+// Retry repeats a read until the server answers or ctx ends. Every error of read, except a refusal,
 // counts as no answer and is retried. Errors begin with what, the purpose.
-func (e *Engine) Ask(ctx context.Context, what string, read func(context.Context) error) error {
+func (e *Engine) Retry(ctx context.Context, what string, read func(context.Context) error) error {
 	ctx, cancel := wait.MergeCancel(ctx, e.Open) // closing the client ends it too
 	defer cancel()
 	began := e.Clock.Now()
@@ -157,28 +157,28 @@ func (e *Engine) Ask(ctx context.Context, what string, read func(context.Context
 		switch {
 		case err == nil:
 			return nil
-		case NoSpace(err) && !errors.Is(err, space.Cause(err)): // a socket carries only the text
-			return fmt.Errorf("%s: %w", what, Advised(err))
+		case IsNoSpace(err) && !errors.Is(err, space.Cause(err)): // a socket carries only the text
+			return fmt.Errorf("%s: %w", what, WithAdvice(err))
 		case etcderr.Final(err):
 			return fmt.Errorf("%s: %w", what, err)
 		case wait.Backoff(ctx, try):
 			continue
 		case e.Open.Err() != nil:
 			return ClosedError()
-		case Busy(err): // the server has answered
-			return fmt.Errorf("%s: %w", what, Advised(errors.Join(err, ctx.Err())))
-		case e.Clock.Now()-began < Instant(Silence):
+		case IsBusy(err): // the server has answered
+			return fmt.Errorf("%s: %w", what, WithAdvice(errors.Join(err, ctx.Err())))
+		case e.Clock.Now()-began < Instant(MinNoQuorumWait):
 			return fmt.Errorf("%s: %w", what, ctx.Err())
 		}
-		return e.silentError(ctx, what, began)
+		return e.noResponseError(ctx, what, began)
 	}
 }
 
-// Bounded gives each try of a request a time limit, since an answer can get lost with its
+// WithAttemptTimeout gives each try of a request a time limit, since an answer can get lost with its
 // server. The limit doubles with each try, up to a minute, so that large answers arrive over
 // slow links too.
-func Bounded(request func(context.Context) error) func(context.Context) error {
-	timeout := TryTimeout
+func WithAttemptTimeout(request func(context.Context) error) func(context.Context) error {
+	timeout := RequestTimeout
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()

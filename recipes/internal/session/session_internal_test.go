@@ -17,9 +17,9 @@ func (slowHolder) Report(error)      {}
 func TestLostOnlyWhenHoldersKnow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ttl = 10 * time.Second
-		s := newSession(NewClock(func() time.Duration { return 0 }), 1, life{ttl: ttl}, func() {}, func() {})
+		s := newSession(NewClock(func() time.Duration { return 0 }), 1, leaseState{ttl: ttl}, func() {}, func() {})
 		h := make(slowHolder)
-		if !s.hold(h) {
+		if !s.addHolder(h) {
 			t.Fatal("a new session is not live")
 		}
 		time.Sleep(ttl) // the session's timer begins to tell h

@@ -13,27 +13,27 @@ const Version = 1
 // Value is the JSON in a claim's key. A foreign claim (etcd's own Mutex, etcdctl lock) has
 // none: it is exclusive, and wants all of a semaphore.
 type Value struct {
-	Asked     string    `json:"asked,omitempty"`      // of a leader: who asked it to give way
-	AtOnce    int       `json:"at_once,omitempty"`    // of a consumer: its QueueOptions.AtOnce, for people
-	Cancels   bool      `json:"cancels,omitempty"`    // of a consumer: it carries out cancel requests
-	Heir      int64     `json:"heir,omitempty"`       // of a candidate: a leader named it its successor; the highest is the latest
-	Limit     int       `json:"limit,omitempty"`      // of a semaphore: how much there is, while no limit is set
-	Node      string    `json:"node,omitempty"`       // ID of the node that its owner uses, if known
-	Obeys     bool      `json:"obeys,omitempty"`      // of a consumer: it obeys stored limits and breaks
-	Owner     string    `json:"owner"`                // for people
-	PerSecond float64   `json:"per_second,omitempty"` // of a consumer: its QueueOptions.PerSecond, for people
-	Priority  int       `json:"priority,omitempty"`   // of a candidate: more is preferred
-	Shared    bool      `json:"shared,omitempty"`     // of a lock: held together with other shared claims
-	Since     time.Time `json:"since,omitzero"`       // when it was made, by its owner's clock, for people
-	Version   int       `json:"v"`                    // of the format, 1; a newer one is still a claim
-	Value     Text      `json:"value,omitempty"`      // of a candidate: what it tells observers
-	Weight    int       `json:"weight,omitempty"`     // of a semaphore: how much of it; 0 is 1
+	StepDownBy string    `json:"asked,omitempty"`      // of a leader: who asked it to give way
+	AtOnce     int       `json:"at_once,omitempty"`    // of a consumer: its QueueOptions.AtOnce, for people
+	Cancels    bool      `json:"cancels,omitempty"`    // of a consumer: it carries out cancel requests
+	Successor  int64     `json:"heir,omitempty"`       // of a candidate: a leader named it its successor; the highest is the latest
+	Limit      int       `json:"limit,omitempty"`      // of a semaphore: how much there is, while no limit is set
+	Node       string    `json:"node,omitempty"`       // ID of the node that its owner uses, if known
+	Obeys      bool      `json:"obeys,omitempty"`      // of a consumer: it obeys stored limits and breaks
+	Owner      string    `json:"owner"`                // for people
+	PerSecond  float64   `json:"per_second,omitempty"` // of a consumer: its QueueOptions.PerSecond, for people
+	Priority   int       `json:"priority,omitempty"`   // of a candidate: more is preferred
+	Shared     bool      `json:"shared,omitempty"`     // of a lock: held together with other shared claims
+	Since      time.Time `json:"since,omitzero"`       // when it was made, by its owner's clock, for people
+	Version    int       `json:"v"`                    // of the format, 1; a newer one is still a claim
+	Value      Text      `json:"value,omitempty"`      // of a candidate: what it tells observers
+	Weight     int       `json:"weight,omitempty"`     // of a semaphore: how much of it; 0 is 1
 
-	read []byte // the JSON it was read from, with fields of newer builds
+	raw []byte // the JSON it was read from, with fields of newer builds
 }
 
-// HowMuch returns how much of a semaphore the claim wants.
-func (v Value) HowMuch() int { return max(v.Weight, 1) }
+// EffectiveWeight returns how much of a semaphore the claim wants.
+func (v Value) EffectiveWeight() int { return max(v.Weight, 1) }
 
 func (v Value) Encode() string {
 	if text, ok := v.plain(); ok {
@@ -43,16 +43,16 @@ func (v Value) Encode() string {
 	if err != nil {
 		panic(fmt.Sprintf("encode claim: %v", err)) // plain values cannot fail
 	}
-	if len(v.read) == 0 {
+	if len(v.raw) == 0 {
 		return string(b)
 	}
-	all := fields(v.read)
-	was := decodeClaim(v.read)
-	was.read = nil
-	for name := range fields([]byte(was.Encode())) {
+	all := jsonFields(v.raw)
+	known := decodeClaim(v.raw)
+	known.raw = nil
+	for name := range jsonFields([]byte(known.Encode())) {
 		delete(all, name) // replaced by this build; the others are kept
 	}
-	maps.Copy(all, fields(b))
+	maps.Copy(all, jsonFields(b))
 	b, _ = json.Marshal(all) // maps are encoded in the order of their keys
 	return string(b)
 }
@@ -77,7 +77,7 @@ func (t *Text) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-func fields(b []byte) map[string]json.RawMessage {
+func jsonFields(b []byte) map[string]json.RawMessage {
 	m := map[string]json.RawMessage{}
 	json.Unmarshal(b, &m) // a value that is not an object has no fields
 	return m
@@ -91,6 +91,6 @@ func decodeClaim(b []byte) Value {
 	}
 	v := Value{}
 	json.Unmarshal(b, &v)
-	v.read = b
+	v.raw = b
 	return v
 }

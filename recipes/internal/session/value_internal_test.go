@@ -49,7 +49,7 @@ func TestCandidateValues(t *testing.T) {
 func TestForeignCandidate(t *testing.T) {
 	const value = `{"priority":7,"heir":9}`
 	e := EntryOf(&mvccpb.KeyValue{Key: []byte("/quorate/v1/election/x/694d8a1b2c3d4e5f"), Value: []byte(value)})
-	if v := e.Value; v.Value != value || v.Priority != 0 || v.Heir != 0 {
+	if v := e.Value; v.Value != value || v.Priority != 0 || v.Successor != 0 {
 		t.Errorf("%+v", v)
 	}
 }

@@ -66,6 +66,6 @@ func readPlain(b []byte) (v Value, ok bool) {
 	v.Node = string(node)
 	v.Owner = string(owner)
 	v.Version = Version
-	v.read = b
+	v.raw = b
 	return v, isPlain(v.Node) && isPlain(v.Owner)
 }

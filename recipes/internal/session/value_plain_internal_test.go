@@ -64,7 +64,7 @@ func TestPlainValues(t *testing.T) {
 			continue
 		}
 		fast++
-		want := Value{read: []byte(text)}
+		want := Value{raw: []byte(text)}
 		if err := json.Unmarshal([]byte(text), &want); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s is read as %+v, want %+v, %v", text, got, want, err)
 		}

@@ -20,20 +20,20 @@ import (
 )
 
 const (
-	viewIdle       = time.Minute            // how long a view stays open after its last user
-	mostIdle       = 1000                   // views kept open without a user: 20 MB
-	preloadTimeout = 250 * time.Millisecond // for a read that needs no other member
+	viewIdleTimeout = time.Minute            // how long a view stays open after its last user
+	maxIdleViews    = 1000                   // views kept open without a user: 20 MB
+	preloadTimeout  = 250 * time.Millisecond // for a read that needs no other member
 )
 
 // A View keeps this process's copy of the keys under one prefix up to date, by one long-lived
 // watch for all users. No operation opens a watch of its own: a watch that starts at the
 // store's revision or below waits up to 100 ms for etcd's resync loop.
 type View struct {
-	Engine *Engine
-	key    viewKey
-	Prefix string
-	copy   Replica
-	cancel context.CancelFunc
+	Engine  *Engine
+	key     viewKey
+	Prefix  string
+	replica Replica
+	cancel  context.CancelFunc
 
 	users    int             // guarded by Engine.mu, as are the next two
 	idle     *time.Timer     // closes the view when it fires
@@ -44,12 +44,12 @@ type View struct {
 	read   atomic.Bool // set by readers that do not count as users; cleared by expire
 	closed atomic.Bool // the copy is not updated any more
 
-	mu      sync.Mutex
-	synced  bool          // a watch keeps the copy up to date
-	trouble error         // etcd has users, and this one may not read the keys
-	moved   wait.Notifier // signals a change of synced or trouble
-	anew    bool          // the cluster got other data after the watch was opened
-	again   func()        // ends the watch; run then opens another
+	mu              sync.Mutex
+	synced          bool          // a watch keeps the copy up to date
+	err             error         // etcd has users, and this one may not read the keys
+	changes         wait.Notifier // signals a change of synced or trouble
+	clusterReplaced bool          // the cluster got other data after the watch was opened
+	cancelWatch     func()        // ends the watch; run then opens another
 }
 
 // A Replica is the copy that a view keeps up to date. Only the view's goroutine calls these
@@ -60,30 +60,30 @@ type Replica interface {
 	// Apply applies new events, in their order. All events of one revision come in one call, which may hold several
 	// revisions.
 	Apply(events []*clientv3.Event)
-	// Renew says that the cluster has other data now. What follows is unrelated to the copy.
-	Renew()
+	// Invalidate says that the cluster has other data now. What follows is unrelated to the copy.
+	Invalidate()
 }
 
-// A Lasting replica is read also while its view cannot follow the store.
-type Lasting interface {
+// A StaleReadable replica is read also while its view cannot follow the store.
+type StaleReadable interface {
 	Replica
 	// Preload takes the keys from the disk of the member that was asked. They may be old. It is called before the first
 	// Reset, or never.
 	Preload(kvs []*mvccpb.KeyValue, rev int64)
-	// Lost says that the copy may be outdated from now on, until the next Reset.
-	Lost(why error)
+	// MarkStale says that the copy may be outdated from now on, until the next Reset.
+	MarkStale(why error)
 }
 
 // A viewKey names a view by the type of its copy and the prefix of its keys.
 type viewKey struct {
-	copy   reflect.Type
-	prefix string
+	replica reflect.Type
+	prefix  string
 }
 
 // OpenView returns this process's copy of the keys under prefix, and counts one more user of
-// its view: View.Leave must follow. The first user starts the view, on the copy that fresh
+// its view: View.Release must follow. The first user starts the view, on the copy that fresh
 // makes.
-func OpenView[R Replica](e *Engine, prefix string, fresh func(*View) R) R {
+func OpenView[R Replica](e *Engine, prefix string, newReplica func(*View) R) R {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	key := viewKey{reflect.TypeFor[R](), prefix}
@@ -91,65 +91,65 @@ func OpenView[R Replica](e *Engine, prefix string, fresh func(*View) R) R {
 	if v == nil {
 		ctx, cancel := context.WithCancel(e.Context)
 		v = &View{Engine: e, key: key, Prefix: prefix, cancel: cancel}
-		v.copy = fresh(v)
+		v.replica = newReplica(v)
 		e.views[key] = v
 		e.goLocked(func() { v.run(ctx) })
 		if !e.probing {
-			e.probing = e.goLocked(e.probeAlways)
+			e.probing = e.goLocked(e.probeLoop)
 		}
-		if _, shows := v.copy.(reconsidering); shows && !e.quorum.told {
-			e.quorum.told = e.goLocked(e.tellCopies)
+		if _, ok := v.replica.(quorumObserver); ok && !e.quorum.notifying {
+			e.quorum.notifying = e.goLocked(e.notifyQuorumObservers)
 		}
 	}
-	v.joinLocked()
-	return v.copy.(R)
+	v.retainLocked()
+	return v.replica.(R)
 }
 
-// join counts one more user of a view that has users already; Leave must follow.
-func (v *View) join() {
+// retain counts one more user of a view that has users already; Leave must follow.
+func (v *View) retain() {
 	v.Engine.mu.Lock()
 	defer v.Engine.mu.Unlock()
-	v.joinLocked()
+	v.retainLocked()
 }
 
-func (v *View) joinLocked() {
+func (v *View) retainLocked() {
 	v.users++
 	if v.idle != nil {
 		v.idle.Stop()
 	}
-	v.Engine.busyLocked(v)
+	v.Engine.removeIdleLocked(v)
 }
 
-// busyLocked removes a view from the list of idle ones.
-func (e *Engine) busyLocked(v *View) {
+// removeIdleLocked removes a view from the list of idle ones.
+func (e *Engine) removeIdleLocked(v *View) {
 	if v.idleElem != nil {
 		e.idle.Remove(v.idleElem)
 		v.idleElem = nil
 	}
 }
 
-// Leave removes one user. The last one to leave starts the view's idle time, a minute. If too
+// Release removes one user. The last one to leave starts the view's idle time, a minute. If too
 // many views are idle, the one that was idle longest closes at once: a program that locks each
 // order by its number uses a new name every time. Lasting copies are not on that list, since
 // their readers do not count as users.
-func (v *View) Leave() {
+func (v *View) Release() {
 	e := v.Engine
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	v.users--
-	if v.users > 0 || e.hasEnded {
+	if v.users > 0 || e.closed {
 		return
 	}
 	if v.idle == nil {
-		v.idle = time.AfterFunc(viewIdle, v.expire)
+		v.idle = time.AfterFunc(viewIdleTimeout, v.expire)
 	} else {
-		v.idle.Reset(viewIdle)
+		v.idle.Reset(viewIdleTimeout)
 	}
-	if _, lasts := v.copy.(Lasting); lasts {
+	if _, staleReadable := v.replica.(StaleReadable); staleReadable {
 		return
 	}
 	v.idleElem = e.idle.PushBack(v)
-	if e.idle.Len() > mostIdle {
+	if e.idle.Len() > maxIdleViews {
 		longest := e.idle.Front().Value.(*View)
 		longest.idle.Stop()
 		longest.closeLocked()
@@ -161,7 +161,7 @@ func (v *View) Close() {
 	v.Engine.mu.Lock()
 	defer v.Engine.mu.Unlock()
 	v.users--
-	if v.users == 0 && !v.Engine.hasEnded {
+	if v.users == 0 && !v.Engine.closed {
 		v.closeLocked()
 	}
 }
@@ -172,9 +172,9 @@ func (v *View) expire() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	switch {
-	case v.users > 0 || e.hasEnded || e.views[v.key] != v:
+	case v.users > 0 || e.closed || e.views[v.key] != v:
 	case v.read.Swap(false):
-		v.idle.Reset(viewIdle)
+		v.idle.Reset(viewIdleTimeout)
 	default:
 		v.closeLocked()
 	}
@@ -182,7 +182,7 @@ func (v *View) expire() {
 
 // closeLocked closes a view without users. The caller holds Engine.mu.
 func (v *View) closeLocked() {
-	v.Engine.busyLocked(v)
+	v.Engine.removeIdleLocked(v)
 	delete(v.Engine.views, v.key)
 	v.closed.Store(true)
 	v.cancel()
@@ -190,29 +190,29 @@ func (v *View) closeLocked() {
 
 // run keeps the copy up to date until ctx ends. It opens a lost watch again.
 func (v *View) run(ctx context.Context) {
-	l, lasts := v.copy.(Lasting)
-	for try, seen := 1, !lasts; ; try++ {
+	l, staleReadable := v.replica.(StaleReadable)
+	for try, loaded := 1, !staleReadable; ; try++ {
 		began := v.Engine.Clock.Now()
-		seen = seen || v.rev > 0 || v.preload(ctx, l, try)
+		loaded = loaded || v.rev > 0 || v.preload(ctx, l, try)
 		fctx, cancel := context.WithCancel(ctx)
 		v.mu.Lock()
-		anew := v.anew
-		v.anew, v.again = false, cancel
+		clusterReplaced := v.clusterReplaced
+		v.clusterReplaced, v.cancelWatch = false, cancel
 		v.mu.Unlock()
-		if anew {
+		if clusterReplaced {
 			v.rev = 0
-			v.copy.Renew()
+			v.replica.Invalidate()
 		}
-		err := v.follow(fctx)
+		err := v.listAndWatch(fctx)
 		if fctx.Err() != nil && ctx.Err() == nil {
-			err = errOtherData
+			err = errClusterReplaced
 		}
 		cancel()
 		if ctx.Err() != nil && !v.closed.Load() {
 			err = ClosedError()
 		}
-		if lasts {
-			l.Lost(err)
+		if staleReadable {
+			l.MarkStale(err)
 		}
 		if ctx.Err() != nil {
 			return
@@ -223,29 +223,29 @@ func (v *View) run(ctx context.Context) {
 			try = 1
 		}
 		if !wait.Backoff(ctx, try) {
-			if lasts && !v.closed.Load() {
-				l.Lost(ClosedError()) // readers end with the client, also while the cluster is away
+			if staleReadable && !v.closed.Load() {
+				l.MarkStale(ClosedError()) // readers end with the client, also while the cluster is away
 			}
 			return
 		}
 	}
 }
 
-// renew empties the copy and follows the store anew.
-func (v *View) renew() {
+// invalidate empties the copy and follows the store anew.
+func (v *View) invalidate() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.anew = true
-	if v.again != nil {
-		v.again()
+	v.clusterReplaced = true
+	if v.cancelWatch != nil {
+		v.cancelWatch()
 	}
 }
 
 var errWatchEnded = errors.New("the watch was closed")
 
-// follow opens the watch before it reads the keys. Events in between then arrive twice, and the
+// listAndWatch opens the watch before it reads the keys. Events in between then arrive twice, and the
 // second one is dropped. In the other order they would be missed.
-func (v *View) follow(ctx context.Context) error {
+func (v *View) listAndWatch(ctx context.Context) error {
 	wctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
 	defer cancel()
 	ch := sharedetcd.Watcher(v.Engine.Etcd).Watch(wctx, v.Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
@@ -254,7 +254,7 @@ func (v *View) follow(ctx context.Context) error {
 		return err
 	}
 	if v.rev > 0 {
-		if err := v.Engine.checkSameData(ctx); err != nil {
+		if err := v.Engine.checkSameCluster(ctx); err != nil {
 			return err
 		}
 	}
@@ -267,7 +267,7 @@ func (v *View) follow(ctx context.Context) error {
 	}
 	v.rev = rev
 	v.Engine.quorum.own.Proved()
-	v.copy.Reset(kvs, rev)
+	v.replica.Reset(kvs, rev)
 	v.setSynced(true, nil)
 	for r := range ch {
 		if err := r.Err(); err != nil {
@@ -279,14 +279,14 @@ func (v *View) follow(ctx context.Context) error {
 		}
 		if len(events) > 0 {
 			v.rev = max(v.rev, events[len(events)-1].Kv.ModRevision)
-			v.copy.Apply(events)
+			v.replica.Apply(events)
 		}
 	}
 	return errWatchEnded
 }
 
 func awaitCreated(ctx context.Context, ch clientv3.WatchChan) (int64, error) {
-	t := time.NewTimer(TryTimeout)
+	t := time.NewTimer(RequestTimeout)
 	defer t.Stop()
 	select {
 	case r, ok := <-ch:
@@ -300,7 +300,7 @@ func awaitCreated(ctx context.Context, ch clientv3.WatchChan) (int64, error) {
 		}
 		return r.Header.GetRevision(), nil
 	case <-t.C:
-		return 0, fmt.Errorf("open the watch: no response in %v", TryTimeout)
+		return 0, fmt.Errorf("open the watch: no response in %v", RequestTimeout)
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
@@ -319,8 +319,8 @@ func watchError(err error) error {
 // preload reads the keys from the disk of the member that is asked, without a quorum: a member that is cut off still
 // has its last state. It returns false if the member does not answer. Later tries wait longer, since the member may be
 // slow.
-func (v *View) preload(ctx context.Context, l Lasting, try int) bool {
-	ctx, cancel := context.WithTimeout(ctx, min(preloadTimeout*time.Duration(try), TryTimeout))
+func (v *View) preload(ctx context.Context, l StaleReadable, try int) bool {
+	ctx, cancel := context.WithTimeout(ctx, min(preloadTimeout*time.Duration(try), RequestTimeout))
 	defer cancel()
 	kvs, rev, err := v.Engine.Snapshot(ctx, v.Prefix, clientv3.WithSerializable())
 	if err != nil {
@@ -330,38 +330,38 @@ func (v *View) preload(ctx context.Context, l Lasting, try int) bool {
 	return true
 }
 
-func (v *View) setSynced(to bool, why error) {
-	if !Denied(why) {
-		why = nil
+func (v *View) setSynced(synced bool, err error) {
+	if !IsDenied(err) {
+		err = nil
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.synced != to || why != nil || v.trouble != nil {
-		v.synced, v.trouble = to, why
-		v.moved.Broadcast()
+	if v.synced != synced || err != nil || v.err != nil {
+		v.synced, v.err = synced, err
+		v.changes.Broadcast()
 	}
 }
 
-// isRead keeps the view open for readers that do not count as users.
-func (v *View) isRead() {
+// markRead keeps the view open for readers that do not count as users.
+func (v *View) markRead() {
 	if !v.read.Load() {
 		v.read.Store(true)
 	}
 }
 
-// Follows reports whether the copy is up to date, as far as this process knows.
-func (v *View) Follows() bool {
+// IsSynced reports whether the copy is up to date, as far as this process knows.
+func (v *View) IsSynced() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.synced
 }
 
-// Ready waits until the copy follows the store. It returns ctx's error, or the server's if this
+// WaitSynced waits until the copy follows the store. It returns ctx's error, or the server's if this
 // user may not read the keys.
-func (v *View) Ready(ctx context.Context) error {
+func (v *View) WaitSynced(ctx context.Context) error {
 	return wait.Until(ctx, func() (bool, <-chan struct{}, error) {
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		return v.synced, v.moved.Changed(), v.trouble
+		return v.synced, v.changes.Changed(), v.err
 	})
 }

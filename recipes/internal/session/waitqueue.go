@@ -20,14 +20,14 @@ type WaitQueue struct {
 	rule     Rule
 	limitKey string // the key of a semaphore's limit; else empty
 
-	mu       sync.Mutex
-	rev      int64 // the copy contains everything up to here
-	heardRev int64 // the newest change that the server has reported to this process
-	order    []Entry
-	let      int               // how many claims at the front of order hold; ours have been told
-	limit    Limit             // of a semaphore
-	claims   map[string]*Claim // ours, by key
-	moved    wait.Notifier
+	mu          sync.Mutex
+	rev         int64 // the copy contains everything up to here
+	observedRev int64 // the newest change that the server has reported to this process
+	order       []Entry
+	granted     int               // how many claims at the front of order hold; ours have been told
+	limit       Limit             // of a semaphore
+	claims      map[string]*Claim // ours, by key
+	changes     wait.Notifier
 }
 
 // An Entry is one claim in a wait queue, of any process.
@@ -38,8 +38,8 @@ type Entry struct {
 	Value Value
 }
 
-// Who names the owner in messages.
-func (e Entry) Who() string {
+// Describe names the owner in messages.
+func (e Entry) Describe() string {
 	if e.Value.Owner == "" {
 		return fmt.Sprintf("the foreign key %s (fence %d)", e.Key, e.Rev)
 	}
@@ -50,12 +50,14 @@ func ByRevision(a, b Entry) int {
 	return cmp.Or(cmp.Compare(a.Rev, b.Rev), cmp.Compare(a.Key, b.Key))
 }
 
-// WaitQueue returns the wait queue of that name, for one claim or reader. Claim.Forget or View.Leave must follow.
-func (e *Engine) WaitQueue(kind *Kind, name string) *WaitQueue { return e.Part(kind, name, "") }
+// WaitQueue returns the wait queue of that name, for one claim or reader. Claim.Forget or View.Release must follow.
+func (e *Engine) WaitQueue(kind *Kind, name string) *WaitQueue {
+	return e.PartialWaitQueue(kind, name, "")
+}
 
-// Part returns a copy of a wait queue that contains only the claims whose IDs begin with part. It is for claims that
+// PartialWaitQueue returns a copy of a wait queue that contains only the claims whose IDs begin with part. It is for claims that
 // need no others.
-func (e *Engine) Part(kind *Kind, name, part string) *WaitQueue {
+func (e *Engine) PartialWaitQueue(kind *Kind, name, part string) *WaitQueue {
 	return OpenView(e, kind.Prefix(name)+part, func(v *View) *WaitQueue {
 		return NewWaitQueue(v, kind.Prefix(name), kind.Rule, kind.LimitKey(name))
 	})
@@ -66,40 +68,40 @@ func NewWaitQueue(v *View, root string, rule Rule, limitKey string) *WaitQueue {
 }
 
 // Reset replaces the copy by the wait queue as of rev.
-func (l *WaitQueue) Reset(kvs []*mvccpb.KeyValue, rev int64) {
-	order, lim := Parse(l.limitKey, kvs)
-	l.mu.Lock()
-	l.order = order
-	l.let = 0
-	l.limit = lim
-	l.rev = rev
+func (q *WaitQueue) Reset(kvs []*mvccpb.KeyValue, rev int64) {
+	order, lim := Parse(q.limitKey, kvs)
+	q.mu.Lock()
+	q.order = order
+	q.granted = 0
+	q.limit = lim
+	q.rev = rev
 	for _, e := range order {
-		if cl := l.claims[e.Key]; cl != nil {
-			cl.notePresent(e)
+		if cl := q.claims[e.Key]; cl != nil {
+			cl.markPresentLocked(e)
 		}
 	}
 	var gone []loss
-	for _, cl := range l.claims {
+	for _, cl := range q.claims {
 		switch {
-		case l.indexOf(cl) >= 0:
+		case q.indexOf(cl) >= 0:
 		case cl.rev != 0 && cl.rev <= rev: // a claim that may not have been put yet may be absent
-			gone = cl.goneLocked(gone)
+			gone = cl.markGoneLocked(gone)
 		}
 	}
-	l.admitLocked()
-	l.mu.Unlock()
-	loseAll(gone)
+	q.grantLocked()
+	q.mu.Unlock()
+	notifyLosses(gone)
 }
 
-func (l *WaitQueue) Renew() {
-	l.Reset(nil, math.MaxInt64) // all claims that were known to exist are gone
-	l.mu.Lock()
-	l.rev, l.heardRev = 0, 0
-	l.mu.Unlock()
+func (q *WaitQueue) Invalidate() {
+	q.Reset(nil, math.MaxInt64) // all claims that were known to exist are gone
+	q.mu.Lock()
+	q.rev, q.observedRev = 0, 0
+	q.mu.Unlock()
 }
 
 // Apply applies new events.
-func (l *WaitQueue) Apply(events []*clientv3.Event) {
+func (q *WaitQueue) Apply(events []*clientv3.Event) {
 	put := make([]Entry, len(events)) // read without the lock: the owner of a new claim wants the lock right now
 	for i, e := range events {
 		if e.Type == mvccpb.Event_PUT {
@@ -107,57 +109,57 @@ func (l *WaitQueue) Apply(events []*clientv3.Event) {
 		}
 	}
 	var gone []loss // they are told when l.mu is free
-	l.mu.Lock()
+	q.mu.Lock()
 	for n, e := range events {
-		l.rev = max(l.rev, e.Kv.ModRevision)
+		q.rev = max(q.rev, e.Kv.ModRevision)
 		key := string(e.Kv.Key)
-		if l.limitKey != "" && key == l.limitKey {
-			l.limitLocked(e)
+		if q.limitKey != "" && key == q.limitKey {
+			q.applyLimitLocked(e)
 			continue
 		}
-		cl := l.claims[key]
+		cl := q.claims[key]
 		if e.Type == mvccpb.Event_DELETE {
-			l.removeLocked(slices.IndexFunc(l.order, func(e Entry) bool { return e.Key == key })) // most often the first one
+			q.removeLocked(slices.IndexFunc(q.order, func(e Entry) bool { return e.Key == key })) // most often the first one
 			if cl != nil {
-				gone = cl.goneLocked(gone)
+				gone = cl.markGoneLocked(gone)
 			}
 			continue
 		}
 		en := put[n]
-		i, ok := slices.BinarySearchFunc(l.order, en, ByRevision)
+		i, ok := slices.BinarySearchFunc(q.order, en, ByRevision)
 		if ok {
-			l.order[i] = en
+			q.order[i] = en
 		} else {
-			l.order, l.let = slices.Insert(l.order, i, en), min(l.let, i)
+			q.order, q.granted = slices.Insert(q.order, i, en), min(q.granted, i)
 		}
 		if cl != nil {
-			cl.notePresent(en)
+			cl.markPresentLocked(en)
 		}
 	}
-	l.admitLocked()
-	l.mu.Unlock()
-	loseAll(gone)
+	q.grantLocked()
+	q.mu.Unlock()
+	notifyLosses(gone)
 }
 
-// limitLocked takes a new limit. It wakes the claims that want more than the limit.
-func (l *WaitQueue) limitLocked(e *clientv3.Event) {
-	l.limit = Limit{}
+// applyLimitLocked takes a new limit. It wakes the claims that want more than the limit.
+func (q *WaitQueue) applyLimitLocked(e *clientv3.Event) {
+	q.limit = Limit{}
 	if e.Type != mvccpb.Event_DELETE {
-		l.limit = limitOf(e.Kv)
+		q.limit = decodeLimit(e.Kv)
 	}
-	for _, cl := range l.claims {
-		cl.nudge()
+	for _, cl := range q.claims {
+		cl.wake()
 	}
 }
 
-func (e Entry) Foreign() bool { return isForeign(e.Key) }
+func (e Entry) IsForeign() bool { return isForeign(e.Key) }
 
 // Parse separates the keys under a wait queue's prefix into claims, in their order, and the limit.
 func Parse(limitKey string, kvs []*mvccpb.KeyValue) (order []Entry, lim Limit) {
 	order = make([]Entry, 0, len(kvs))
 	for _, kv := range kvs {
 		if string(kv.Key) == limitKey {
-			lim = limitOf(kv)
+			lim = decodeLimit(kv)
 			continue
 		}
 		order = append(order, EntryOf(kv))
@@ -177,53 +179,53 @@ func EntryOf(kv *mvccpb.KeyValue) Entry {
 }
 
 // removeLocked removes entry i. Removing the first one moves no others.
-func (l *WaitQueue) removeLocked(i int) {
+func (q *WaitQueue) removeLocked(i int) {
 	switch {
 	case i == 0:
-		l.order[0] = Entry{}
-		l.order = l.order[1:]
+		q.order[0] = Entry{}
+		q.order = q.order[1:]
 	case i > 0:
-		l.order = slices.Delete(l.order, i, i+1)
+		q.order = slices.Delete(q.order, i, i+1)
 	}
-	if i >= 0 && i < l.let {
-		l.let--
+	if i >= 0 && i < q.granted {
+		q.granted--
 	}
 }
 
 // indexOf returns the index of one of our claims in l.order, or -1. A claim that is in l.order knows its revision.
-func (l *WaitQueue) indexOf(cl *Claim) int {
-	if i, ok := slices.BinarySearchFunc(l.order, Entry{Key: cl.Key, Rev: cl.rev}, ByRevision); ok {
+func (q *WaitQueue) indexOf(cl *Claim) int {
+	if i, ok := slices.BinarySearchFunc(q.order, Entry{Key: cl.Key, Rev: cl.rev}, ByRevision); ok {
 		return i
 	}
 	return -1
 }
 
-// Hears notes that the server told this process of a change at rev.
-func (l *WaitQueue) Hears(rev int64) {
-	l.mu.Lock()
-	l.heardRev = max(l.heardRev, rev)
-	l.mu.Unlock()
+// ObserveRevision notes that the server told this process of a change at rev.
+func (q *WaitQueue) ObserveRevision(rev int64) {
+	q.mu.Lock()
+	q.observedRev = max(q.observedRev, rev)
+	q.mu.Unlock()
 }
 
-// Look calls f with the wait queue, which f must not keep, and returns a channel that closes with the next change.
+// Inspect calls f with the wait queue, which f must not keep, and returns a channel that closes with the next change.
 // whole is false if the copy lacks a change that the server has told this process of. So a leader never sees a state in
 // which nobody leads.
-func (l *WaitQueue) Look(f func(order []Entry, lim Limit)) (whole bool, moved <-chan struct{}) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	f(l.order, l.limit)
-	return l.rev >= l.heardRev, l.moved.Changed()
+func (q *WaitQueue) Inspect(f func(order []Entry, lim Limit)) (upToDate bool, changed <-chan struct{}) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	f(q.order, q.limit)
+	return q.rev >= q.observedRev, q.changes.Changed()
 }
 
-// admitLocked tells our claims that hold now, and everybody who looks at the wait queue. It wakes nobody else.
-func (l *WaitQueue) admitLocked() {
-	l.moved.Broadcast()
-	n := l.rule(l.order, l.limit)
-	for i := l.let; i < n; i++ { // the earlier ones know it
-		if cl := l.claims[l.order[i].Key]; cl != nil && !cl.head {
-			cl.head = true
-			cl.nudge()
+// grantLocked tells our claims that hold now, and everybody who looks at the wait queue. It wakes nobody else.
+func (q *WaitQueue) grantLocked() {
+	q.changes.Broadcast()
+	n := q.rule(q.order, q.limit)
+	for i := q.granted; i < n; i++ { // the earlier ones know it
+		if cl := q.claims[q.order[i].Key]; cl != nil && !cl.granted {
+			cl.granted = true
+			cl.wake()
 		}
 	}
-	l.let = n
+	q.granted = n
 }

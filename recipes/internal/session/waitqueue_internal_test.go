@@ -21,22 +21,22 @@ func newTestWaitQueue(kind *Kind) *testWaitQueue {
 }
 
 // put is the event of a new claim at the end.
-func (l *testWaitQueue) put(v Value) *clientv3.Event {
-	l.rev++
-	cl := &Claim{WaitQueue: l.WaitQueue, Key: l.Root + ClaimID(0x694d9a0f5c3e1a07, uint64(l.rev)), Wake: make(chan struct{}, 1)}
-	l.claims[cl.Key] = cl
-	return &clientv3.Event{Type: mvccpb.Event_PUT, Kv: &mvccpb.KeyValue{Key: []byte(cl.Key), Value: []byte(v.Encode()), CreateRevision: l.rev, ModRevision: l.rev}}
+func (q *testWaitQueue) put(v Value) *clientv3.Event {
+	q.rev++
+	cl := &Claim{WaitQueue: q.WaitQueue, Key: q.Root + ClaimID(0x694d9a0f5c3e1a07, uint64(q.rev)), Wake: make(chan struct{}, 1)}
+	q.claims[cl.Key] = cl
+	return &clientv3.Event{Type: mvccpb.Event_PUT, Kv: &mvccpb.KeyValue{Key: []byte(cl.Key), Value: []byte(v.Encode()), CreateRevision: q.rev, ModRevision: q.rev}}
 }
 
-func (l *testWaitQueue) remove(key string) *clientv3.Event {
-	l.rev++
-	delete(l.claims, key)
-	return &clientv3.Event{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: []byte(key), ModRevision: l.rev}}
+func (q *testWaitQueue) remove(key string) *clientv3.Event {
+	q.rev++
+	delete(q.claims, key)
+	return &clientv3.Event{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: []byte(key), ModRevision: q.rev}}
 }
 
 // Whoever holds by the wait queue's rule has been told so, and nobody else, whatever comes and goes; and every claim is
 // found where it stands.
-func TestLineTellsWhoHolds(t *testing.T) {
+func TestWaitQueueNotifiesHolders(t *testing.T) {
 	for _, kind := range []*Kind{Lock, Election, Semaphore, Service} {
 		for seed := range uint64(200) {
 			rnd := rand.New(rand.NewPCG(seed, 0))
@@ -71,8 +71,8 @@ func TestLineTellsWhoHolds(t *testing.T) {
 				n := l.rule(l.order, l.limit)
 				for i, e := range l.order {
 					cl := l.claims[e.Key]
-					if cl.head != (i < n) || cl.gone || l.indexOf(cl) != i {
-						t.Fatalf("%s, seed %d: %d of %d, where %d hold: head %v, gone %v, found at %d", kind.Noun, seed, i, len(l.order), n, cl.head, cl.gone, l.indexOf(cl))
+					if cl.granted != (i < n) || cl.gone || l.indexOf(cl) != i {
+						t.Fatalf("%s, seed %d: %d of %d, where %d hold: head %v, gone %v, found at %d", kind.Noun, seed, i, len(l.order), n, cl.granted, cl.gone, l.indexOf(cl))
 					}
 				}
 			}
@@ -80,9 +80,9 @@ func TestLineTellsWhoHolds(t *testing.T) {
 	}
 }
 
-// BenchmarkLongLine is what a process does for each that leaves the front of a wait queue and stands at its end again:
+// BenchmarkLongWaitQueue is what a process does for each that leaves the front of a wait queue and stands at its end again:
 // it must not grow with the wait queue.
-func BenchmarkLongLine(b *testing.B) {
+func BenchmarkLongWaitQueue(b *testing.B) {
 	for name, v := range map[string]Value{"writers": {}, "readers": {Shared: true}} {
 		for _, n := range []int{1, 5000} {
 			b.Run(fmt.Sprint(name, "/", n), func(b *testing.B) {

@@ -27,7 +27,7 @@ type Withdrawal struct {
 // same transaction writes the claim's void key. Every put of the claim demands that the void
 // key is absent. Both keys end with the lease.
 func (cl *Claim) Withdraw() *Withdrawal {
-	w, first := cl.begin()
+	w, first := cl.initWithdrawal()
 	if first {
 		go w.run(cl, 1)
 	}
@@ -38,7 +38,7 @@ func (cl *Claim) Withdraw() *Withdrawal {
 // nil. run works on the caller's goroutine until ctx ends, and leaves the rest to the background. That saves waking a
 // goroutine, which can take as long as the request itself.
 func (cl *Claim) BeginWithdrawal() (w *Withdrawal, run func(ctx context.Context)) {
-	w, first := cl.begin()
+	w, first := cl.initWithdrawal()
 	if !first {
 		return w, nil
 	}
@@ -50,54 +50,54 @@ func (cl *Claim) BeginWithdrawal() (w *Withdrawal, run func(ctx context.Context)
 		e := cl.WaitQueue.View.Engine
 		both, cancel := wait.MergeCancel(ctx, e.Context)
 		defer cancel()
-		if err := e.withdrawing(both, cl, 1); err != errEnded || e.Context.Err() != nil {
-			w.over(cl, err)
+		if err := e.withdrawWithRetry(both, cl, 1); err != errAborted || e.Context.Err() != nil {
+			w.finish(cl, err)
 			return
 		}
 		go w.run(cl, 2) // the first request may have taken effect
 	}
 }
 
-// begin reports whether this is the first call, and the caller must run the withdrawal. Close
+// initWithdrawal reports whether this is the first call, and the caller must run the withdrawal. Close
 // waits for it, on whatever goroutine it runs.
-func (cl *Claim) begin() (w *Withdrawal, first bool) {
+func (cl *Claim) initWithdrawal() (w *Withdrawal, first bool) {
 	e := cl.WaitQueue.View.Engine
 	cl.once.Do(func() {
-		cl.out = &Withdrawal{done: make(chan struct{})}
-		if cl.tries == 0 {
-			cl.out.end(cl, nil)
+		cl.withdrawal = &Withdrawal{done: make(chan struct{})}
+		if cl.putsSent == 0 {
+			cl.withdrawal.complete(cl, nil)
 			return
 		}
 		e.mu.Lock()
-		first = !e.hasEnded
+		first = !e.closed
 		if first {
-			e.pending[cl.out] = struct{}{}
+			e.pending[cl.withdrawal] = struct{}{}
 			e.bg.Add(1)
 		}
 		e.mu.Unlock()
 		if !first {
-			cl.out.end(cl, errEnded)
+			cl.withdrawal.complete(cl, errAborted)
 		}
 	})
-	return cl.out, first
+	return cl.withdrawal, first
 }
 
 // run withdraws the claim, beginning with try number try.
 func (w *Withdrawal) run(cl *Claim, try int) {
 	e := cl.WaitQueue.View.Engine
-	w.over(cl, e.withdrawing(e.Context, cl, try))
+	w.finish(cl, e.withdrawWithRetry(e.Context, cl, try))
 }
 
-func (w *Withdrawal) over(cl *Claim, err error) {
+func (w *Withdrawal) finish(cl *Claim, err error) {
 	e := cl.WaitQueue.View.Engine
 	defer e.bg.Done()
 	e.mu.Lock()
 	delete(e.pending, w)
 	e.mu.Unlock()
-	w.end(cl, err)
+	w.complete(cl, err)
 }
 
-func (w *Withdrawal) end(cl *Claim, err error) {
+func (w *Withdrawal) complete(cl *Claim, err error) {
 	w.err = err
 	cl.Forget()
 	close(w.done)
@@ -114,64 +114,64 @@ func (w *Withdrawal) isDone() bool {
 
 // IsWithdrawn reports whether the claim is out for good. Only the goroutine that withdraws it
 // may ask.
-func (cl *Claim) IsWithdrawn() bool { return cl.out != nil && cl.out.isDone() }
+func (cl *Claim) IsWithdrawn() bool { return cl.withdrawal != nil && cl.withdrawal.isDone() }
 
 var (
 	ErrKeyGone = errors.New("its key had been deleted")
-	errEnded   = fmt.Errorf("%w before the server responded; the lease is revoked with all others", ErrClosed)
+	errAborted = fmt.Errorf("%w before the server responded; the lease is revoked with all others", ErrClosed)
 )
 
-// withdrawing removes the claim, beginning with try number try. It returns errEnded if ctx ends
+// withdrawWithRetry removes the claim, beginning with try number try. It returns errAborted if ctx ends
 // first.
-func (e *Engine) withdrawing(ctx context.Context, cl *Claim, try int) error {
-	rev, _, _ := cl.Look()
-	void := cl.mayArrive(rev)
+func (e *Engine) withdrawWithRetry(ctx context.Context, cl *Claim, try int) error {
+	rev, _, _ := cl.State()
+	void := cl.putMayBeInFlight(rev)
 	for ; ; try++ {
-		deleted, err := e.withdrawOnce(ctx, cl, void, waits(try))
+		deleted, err := e.withdrawOnce(ctx, cl, void, attemptTimeout(try))
 		switch {
 		case err == nil && (deleted || try > 1): // an earlier try may have deleted it
 			return nil
 		case err == nil:
 			return ErrKeyGone
-		case LeaseGone(err):
+		case IsLeaseNotFound(err):
 			return ErrLeaseGone
-		case void && Refused(err):
+		case void && IsRejected(err):
 			// There is no space for the void key. At least unblock the wait queue, then try again.
-			if _, err := e.withdrawOnce(ctx, cl, false, waits(try)); err != nil {
+			if _, err := e.withdrawOnce(ctx, cl, false, attemptTimeout(try)); err != nil {
 				e.Log.Debug("claim not withdrawn", "key", cl.Key, "error", err)
 			}
 		}
 		e.Log.Debug("claim not withdrawn", "key", cl.Key, "error", err)
 		if !wait.Backoff(ctx, try) {
-			return errEnded
+			return errAborted
 		}
 	}
 }
 
-// mayArrive reports whether a put of the claim may still be under way. rev is the claim's create revision.
-func (cl *Claim) mayArrive(rev int64) bool { return rev == 0 || cl.tries > 1 }
+// putMayBeInFlight reports whether a put of the claim may still be under way. rev is the claim's create revision.
+func (cl *Claim) putMayBeInFlight(rev int64) bool { return rev == 0 || cl.putsSent > 1 }
 
-// ReplacedBy returns the operations that delete the claim together with the put of another one,
+// ReplaceOps returns the operations that delete the claim together with the put of another one,
 // and keep it void while the other one's lease lives. Withdraw must follow.
-func (cl *Claim) ReplacedBy(by *Claim) []clientv3.Op {
-	return []clientv3.Op{clientv3.OpDelete(cl.Key), clientv3.OpPut(cl.void, "", clientv3.WithLease(by.Session.ID))}
+func (cl *Claim) ReplaceOps(by *Claim) []clientv3.Op {
+	return []clientv3.Op{clientv3.OpDelete(cl.Key), clientv3.OpPut(cl.voidKey, "", clientv3.WithLease(by.Session.ID))}
 }
 
-// removal returns the operations that delete the claim's key and, with void, rule out any later
+// removeOps returns the operations that delete the claim's key and, with void, rule out any later
 // put.
-func (cl *Claim) removal(void bool) []clientv3.Op {
+func (cl *Claim) removeOps(void bool) []clientv3.Op {
 	ops := []clientv3.Op{clientv3.OpDelete(cl.Key)}
 	if void {
-		ops = append(ops, clientv3.OpPut(cl.void, "", clientv3.WithLease(cl.Session.ID)))
+		ops = append(ops, clientv3.OpPut(cl.voidKey, "", clientv3.WithLease(cl.Session.ID)))
 	}
 	return ops
 }
 
-// removed notes that another transaction has taken the claim out. No withdrawal is needed.
-func (cl *Claim) removed() {
+// markRemoved notes that another transaction has taken the claim out. No withdrawal is needed.
+func (cl *Claim) markRemoved() {
 	cl.once.Do(func() {
-		cl.out = &Withdrawal{done: make(chan struct{})}
-		cl.out.end(cl, nil)
+		cl.withdrawal = &Withdrawal{done: make(chan struct{})}
+		cl.withdrawal.complete(cl, nil)
 	})
 }
 
@@ -181,7 +181,7 @@ func (e *Engine) withdrawOnce(ctx context.Context, cl *Claim, void bool, timeout
 	defer cancel()
 	var n, rev int64
 	if void {
-		r, err := e.Etcd.Txn(space.Reserve(tctx)).Then(cl.removal(true)...).Commit()
+		r, err := e.Etcd.Txn(space.Reserve(tctx)).Then(cl.removeOps(true)...).Commit()
 		if err != nil {
 			return false, err
 		}
@@ -194,7 +194,7 @@ func (e *Engine) withdrawOnce(ctx context.Context, cl *Claim, void bool, timeout
 		n, rev = r.Deleted, r.Header.Revision
 	}
 	if n > 0 {
-		cl.WaitQueue.Hears(rev)
+		cl.WaitQueue.ObserveRevision(rev)
 	}
 	return n > 0, nil
 }

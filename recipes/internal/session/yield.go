@@ -7,8 +7,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// ErrAgain says that a claim failed through no fault of its caller, who should make another.
-var ErrAgain = errors.New("claim lost while waiting")
+// ErrClaimLost says that a claim failed through no fault of its caller, who should make another.
+var ErrClaimLost = errors.New("claim lost while waiting")
 
 // Yield moves this process to the end of the wait queue: one transaction deletes the claim and puts another one, if the
 // preferred claim to is still waiting. The claim must be at the head, and nobody may know yet that it holds. If to has
@@ -16,42 +16,42 @@ var ErrAgain = errors.New("claim lost while waiting")
 //
 // After an error the outcome is unknown, and the caller must withdraw both claims. Keys of claims are never used again,
 // so a late request does no harm.
-func (cl *Claim) Yield(ctx context.Context, value string, to Entry) (behind *Claim, err error) {
-	tctx, cancel := context.WithTimeout(ctx, TryTimeout)
+func (cl *Claim) Yield(ctx context.Context, value string, to Entry) (requeued *Claim, err error) {
+	tctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	e := cl.WaitQueue.View.Engine
-	rev, _, _ := cl.Look()
-	cl.WaitQueue.View.join()
-	next := cl.WaitQueue.Enter(cl.Session)
+	rev, _, _ := cl.State()
+	cl.WaitQueue.View.retain()
+	next := cl.WaitQueue.NewClaim(cl.Session)
 	defer func() {
-		if behind == nil {
+		if requeued == nil {
 			next.Withdraw()
 		}
 	}()
-	next.tries = 1
+	next.putsSent = 1
 	t, err := e.Etcd.Txn(tctx).
 		If(clientv3.Compare(clientv3.CreateRevision(cl.Key), "=", rev), clientv3.Compare(clientv3.CreateRevision(to.Key), "=", to.Rev),
-			Absent(next.Key), Absent(next.void)).
-		Then(append(cl.removal(cl.mayArrive(rev)), clientv3.OpPut(next.Key, value, clientv3.WithLease(cl.Session.ID)))...).
+			Absent(next.Key), Absent(next.voidKey)).
+		Then(append(cl.removeOps(cl.putMayBeInFlight(rev)), clientv3.OpPut(next.Key, value, clientv3.WithLease(cl.Session.ID)))...).
 		Else(clientv3.OpGet(cl.Key, clientv3.WithKeysOnly())).
 		Commit()
-	if (err == nil && !t.Succeeded) || Refused(err) || Busy(err) {
-		next.tries = 0
+	if (err == nil && !t.Succeeded) || IsRejected(err) || IsBusy(err) {
+		next.putsSent = 0
 	}
 	switch {
-	case LeaseGone(err):
+	case IsLeaseNotFound(err):
 		cl.Session.End(ErrLeaseGone)
-		return nil, ErrAgain
-	case Refused(err), Busy(err): // for want of space, say: this claim holds then, rather than none
+		return nil, ErrClaimLost
+	case IsRejected(err), IsBusy(err): // for want of space, say: this claim holds then, rather than none
 		return nil, nil
 	case err != nil:
-		return nil, ErrAgain
+		return nil, ErrClaimLost
 	case t.Succeeded:
-		cl.removed()
+		cl.markRemoved()
 		next.confirm(t.Header.Revision, false)
 		return next, nil
-	case len(Ranged(t, 0)) == 0:
-		return nil, ErrAgain
+	case len(RangeKVs(t, 0)) == 0:
+		return nil, ErrClaimLost
 	}
 	return nil, nil
 }

@@ -18,7 +18,7 @@ func batchAt(key string, rev int64, at time.Time) *mvccpb.KeyValue {
 // kept returns how many messages a reader gets at that time, and how many a trim leaves.
 func kept(l Log, now time.Time) (read, left int) {
 	for _, m := range all(l, Start{Now: now}) {
-		if !m.Gone(now) {
+		if !m.IsExpired(now) {
 			read++
 		}
 	}

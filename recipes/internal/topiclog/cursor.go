@@ -15,19 +15,19 @@ type Message struct {
 	Number   int64
 	Missed   int64 // messages right before it that were dropped before this reader had them
 
-	// Until is when it becomes older than Keep, on the log's clock. It is negative for a message that was
+	// ExpiresAt is when it becomes older than Keep, on the log's clock. It is negative for a message that was
 	// dropped: that only tells a reader at the end of the log how far the topic has come.
-	Until int64
+	ExpiresAt int64
 
 	since int64 // from when its age counts
 	clock clock
 }
 
 // Refresh applies the Keep that the log has now. A publisher stores its limits after its first message.
-func (m *Message) Refresh(l Log) { m.Until = l.until(m.since) }
+func (m *Message) Refresh(l Log) { m.ExpiresAt = l.expiry(m.since) }
 
-// Gone reports whether it is too late to deliver the message. The reader then counts it as missed.
-func (m Message) Gone(now time.Time) bool { return m.clock.at(now) >= m.Until }
+// IsExpired reports whether it is too late to deliver the message. The reader then counts it as missed.
+func (m Message) IsExpired(now time.Time) bool { return m.clock.at(now) >= m.ExpiresAt }
 
 // A Start says where a reader without a stored position begins. The zero value is the oldest message.
 type Start struct {
@@ -64,13 +64,13 @@ type Cursor struct {
 
 	start Start // until the first message, since a copy can get batches from before the start later
 
-	born, newest int64 // of the log, when the cursor last saw it
-	removed      int64 // messages that went with a removed topic, and that no message has reported yet
+	createRev, newest int64 // of the log, when the cursor last saw it
+	removed           int64 // messages that went with a removed topic, and that no message has reported yet
 }
 
-// Begin returns a cursor at the start.
-func (l Log) Begin(s Start) Cursor {
-	c := Cursor{Position: s.After, Number: l.Newest() - int64(l.Behind(s.After)), start: s, born: l.Born, newest: l.Newest()}
+// Seek returns a cursor at the start.
+func (l Log) Seek(s Start) Cursor {
+	c := Cursor{Position: s.After, Number: l.Newest() - int64(l.CountAfter(s.After)), start: s, createRev: l.CreateRev, newest: l.Newest()}
 	switch last := l.Cut.Last(); {
 	case s.After.Rev == 0:
 		c.Position = last
@@ -92,11 +92,11 @@ func (c *Cursor) skip(l Log) int {
 	i := l.search(c.Position)
 	for ; i < len(l.Batches); i++ {
 		b, s := l.Batches[i], c.start
-		old := s.After.Rev == 0 && !s.Now.IsZero() && l.clock.at(s.Now) >= l.until(b.since)
+		old := s.After.Rev == 0 && !s.Now.IsZero() && l.clock.at(s.Now) >= l.expiry(b.since)
 		if b.N > 0 && !old && b.Rev > s.Rev && (s.Since.IsZero() || b.At >= s.Since.UnixMilli()) {
 			break
 		}
-		rest, _ := l.from(i + 1)
+		rest, _ := l.sizeFrom(i + 1)
 		c.Position, c.Number = b.End(), l.Newest()-int64(rest)
 	}
 	c.start.Now = time.Time{} // a message that comes later and is old already counts as missed
@@ -105,29 +105,29 @@ func (c *Cursor) skip(l Log) int {
 
 // Next appends the messages of the next batch to room, and passes them. It appends none at the end of
 // the log. If the next batch has a newer format, Next returns that version, and stays before it.
-func (c *Cursor) Next(l Log, room []Message) (_ []Message, newer int) {
-	if c.born != 0 && c.born != l.Born { // the topic was removed, so its numbers begin anew
+func (c *Cursor) Next(l Log, buf []Message) (_ []Message, newer int) {
+	if c.createRev != 0 && c.createRev != l.CreateRev { // the topic was removed, so its numbers begin anew
 		c.removed, c.Number = c.removed+max(c.newest-c.Number, 0), 0
 	}
-	c.born, c.newest = l.Born, l.Newest()
+	c.createRev, c.newest = l.CreateRev, l.Newest()
 	i := c.skip(l)
 	if i == len(l.Batches) {
 		if last := l.Cut.Last(); c.Number < l.Cut.Count && last.Rev != 0 && last.Compare(c.Position) >= 0 {
-			room = append(room, c.pass(Message{Position: last, Number: l.Cut.Count, Until: -1, clock: l.clock}))
+			buf = append(buf, c.advance(Message{Position: last, Number: l.Cut.Count, ExpiresAt: -1, clock: l.clock}))
 		}
-		return room, 0
+		return buf, 0
 	}
 	b := l.Batches[i]
 	if b.Version > Version {
-		return room, b.Version
+		return buf, b.Version
 	}
 	c.start = Start{}
-	rest, _ := l.from(i)
-	first, lines, until := l.Newest()-int64(rest)+1, b.lines, l.until(b.since)
+	rest, _ := l.sizeFrom(i)
+	first, lines, expiresAt := l.Newest()-int64(rest)+1, b.lines, l.expiry(b.since)
 	for line := range b.N {
 		var text []byte
 		text, lines, _ = bytes.Cut(lines, newline)
-		m := Message{Position: Position{b.Rev, b.Key, line}, At: b.At, Number: first + int64(line), Until: until, since: b.since, clock: l.clock}
+		m := Message{Position: Position{b.Rev, b.Key, line}, At: b.At, Number: first + int64(line), ExpiresAt: expiresAt, since: b.since, clock: l.clock}
 		if m.Position.Compare(c.Position) <= 0 {
 			continue
 		}
@@ -138,13 +138,13 @@ func (c *Cursor) Next(l Log, room []Message) (_ []Message, newer int) {
 		if line < len(b.states) {
 			m.TraceState = b.states[line]
 		}
-		room = append(room, c.pass(m))
+		buf = append(buf, c.advance(m))
 	}
-	return room, 0
+	return buf, 0
 }
 
-// pass moves the cursor behind m, and returns m with the count of what lay between.
-func (c *Cursor) pass(m Message) Message {
+// advance moves the cursor behind m, and returns m with the count of what lay between.
+func (c *Cursor) advance(m Message) Message {
 	// Numbers go back when an earlier version has dropped batches without a count.
 	m.Missed = max(m.Number-c.Number-1, 0) + c.removed
 	c.Position = m.Position
@@ -153,20 +153,20 @@ func (c *Cursor) pass(m Message) Message {
 	return m
 }
 
-// A Choice decides which messages a reader without a name gets.
-type Choice struct {
+// A Filter decides which messages a reader without a name gets.
+type Filter struct {
 	Only   string
 	missed int64 // since the last message that was taken
 }
 
-// Take reports whether the reader gets m. If so, m.Missed includes the counts of the skipped messages before it.
-func (c *Choice) Take(m *Message, now time.Time) bool {
-	c.missed += m.Missed
+// Accept reports whether the reader gets m. If so, m.Missed includes the counts of the skipped messages before it.
+func (f *Filter) Accept(m *Message, now time.Time) bool {
+	f.missed += m.Missed
 	switch {
-	case m.Gone(now):
-		c.missed++
-	case Matches(c.Only, m.Path):
-		m.Missed, c.missed = c.missed, 0
+	case m.IsExpired(now):
+		f.missed++
+	case Matches(f.Only, m.Path):
+		m.Missed, f.missed = f.missed, 0
 		return true
 	}
 	return false

@@ -24,8 +24,8 @@ const (
 	EpochKey = "turn"
 )
 
-// BatchKeys is what the keys of batches begin with, below topic/<name>/log/.
-const BatchKeys = "m"
+// BatchPrefix is what the keys of batches begin with, below topic/<name>/log/.
+const BatchPrefix = "m"
 
 var newline = []byte("\n")
 
@@ -95,7 +95,7 @@ func decodeEntry(text []byte) Entry {
 	return Entry{Path: path, Value: value}
 }
 
-type head struct {
+type batchHeader struct {
 	Version int      `json:"v"`
 	At      int64    `json:"at"`
 	Traces  []string `json:"traces"`
@@ -122,14 +122,14 @@ func (p Position) ID() string {
 		return ""
 	}
 	b := make([]byte, 0, 80)
-	b = append(padded(b, p.Rev, 16, revisionDigits), '.')
+	b = append(appendPadded(b, p.Rev, 16, revisionDigits), '.')
 	b = append(append(b, p.Key...), '.')
-	return string(padded(b, int64(p.Line), 10, 3))
+	return string(appendPadded(b, int64(p.Line), 10, 3))
 }
 
-func padded(b []byte, n int64, base, digits int) []byte {
-	var room [20]byte
-	text := strconv.AppendInt(room[:0], n, base)
+func appendPadded(b []byte, n int64, base, digits int) []byte {
+	var buf [20]byte
+	text := strconv.AppendInt(buf[:0], n, base)
 	for range digits - len(text) {
 		b = append(b, '0')
 	}
@@ -151,7 +151,7 @@ func ParseID(id string) (p Position, ok bool) {
 }
 
 // isBatch reports whether a key below log/ is a batch. Later versions may add other keys.
-func isBatch(key string) bool { return strings.HasPrefix(key, BatchKeys) }
+func isBatch(key string) bool { return strings.HasPrefix(key, BatchPrefix) }
 
 // Limits say how much a topic keeps. Zero stands for "not given".
 type Limits struct {
@@ -191,40 +191,40 @@ func (c Cut) Encode() string {
 	return string(b)
 }
 
-// A Mark is the value of a key below at/: how far a named subscriber has come.
-type Mark struct {
-	Position Position // of the last message that is done
-	Number   int64    // of that message
-	Missed   int64    // messages that were dropped before it had them, ever
-	Untold   int64    // those of them that no handled message has reported yet
-	Rejected int64
+// A Checkpoint is the value of a key below at/: how far a named subscriber has come.
+type Checkpoint struct {
+	Position   Position // of the last message that is done
+	Number     int64    // of that message
+	Missed     int64    // messages that were dropped before it had them, ever
+	Unreported int64    // those of them that no handled message has reported yet
+	Rejected   int64
 }
 
-type storedMark struct {
-	Version  int    `json:"v"`
-	ID       string `json:"id"`
-	Number   int64  `json:"number"`
-	Missed   int64  `json:"missed"`
-	Untold   int64  `json:"untold,omitempty"`
-	Rejected int64  `json:"rejected,omitempty"`
+type storedCheckpoint struct {
+	Version    int    `json:"v"`
+	ID         string `json:"id"`
+	Number     int64  `json:"number"`
+	Missed     int64  `json:"missed"`
+	Unreported int64  `json:"untold,omitempty"`
+	Rejected   int64  `json:"rejected,omitempty"`
 }
 
 // Encode returns the value of the key.
-func (m Mark) Encode() string {
-	b, _ := json.Marshal(storedMark{Version, m.Position.ID(), m.Number, m.Missed, m.Untold, m.Rejected}) // cannot fail
+func (c Checkpoint) Encode() string {
+	b, _ := json.Marshal(storedCheckpoint{Version, c.Position.ID(), c.Number, c.Missed, c.Unreported, c.Rejected}) // cannot fail
 	return string(b)
 }
 
-// DecodeMark is the reverse of Mark.Encode.
-func DecodeMark(value []byte) (Mark, error) {
-	var s storedMark
+// DecodeCheckpoint is the reverse of Mark.Encode.
+func DecodeCheckpoint(value []byte) (Checkpoint, error) {
+	var s storedCheckpoint
 	err := json.Unmarshal(value, &s)
 	if s.Version > Version {
-		return Mark{}, fmt.Errorf("it has format %d, and this program supports %d", s.Version, Version)
+		return Checkpoint{}, fmt.Errorf("it has format %d, and this program supports %d", s.Version, Version)
 	}
 	p, ok := ParseID(s.ID)
 	if err != nil || !ok {
-		return Mark{}, fmt.Errorf("%.80q is not a position in a topic", value)
+		return Checkpoint{}, fmt.Errorf("%.80q is not a position in a topic", value)
 	}
-	return Mark{p, s.Number, s.Missed, s.Untold, s.Rejected}, nil
+	return Checkpoint{p, s.Number, s.Missed, s.Unreported, s.Rejected}, nil
 }

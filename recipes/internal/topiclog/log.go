@@ -34,7 +34,7 @@ type Batch struct {
 
 func newBatch(key string, kv *mvccpb.KeyValue) Batch {
 	first, lines, _ := bytes.Cut(kv.Value, newline)
-	var h head
+	var h batchHeader
 	_ = json.Unmarshal(first, &h) // without a time, the batch counts as old
 	return Batch{Rev: kv.CreateRevision, Key: key, At: h.At, Version: h.Version, N: bytes.Count(kv.Value, newline), size: len(kv.Value), lines: lines, traces: h.Traces, states: h.States}
 }
@@ -46,37 +46,37 @@ func (b Batch) End() Position { return Position{b.Rev, b.Key, max(b.N-1, 0)} }
 // so the current keys give the same information as their events. A copy of a Log stays as it is
 // when the original changes.
 type Log struct {
-	Batches []Batch // by create revision, then by key
-	Cut     Cut
-	CutRev  int64 // mod revision of the key cut; 0 if there is none
-	Epoch   int64 // mod revision of EpochKey; 0 if there is none
-	Born    int64 // create revision of EpochKey, which is deleted only with the topic
+	Batches   []Batch // by create revision, then by key
+	Cut       Cut
+	CutRev    int64 // mod revision of the key cut; 0 if there is none
+	Epoch     int64 // mod revision of EpochKey; 0 if there is none
+	CreateRev int64 // create revision of EpochKey, which is deleted only with the topic
 
 	clock clock // on which ages are measured
 
-	loose int // bytes of dropped batches that the array behind Batches still holds
+	garbageBytes int // bytes of dropped batches that the array behind Batches still holds
 }
 
 // A clock reads the wall clock once, and runs on by the monotonic one. So a wall clock that jumps makes
 // no message older, and no subscriber loses its backlog to it.
-type clock struct{ set time.Time }
+type clock struct{ base time.Time }
 
 // at returns the clock's time in Unix ms.
 func (c clock) at(now time.Time) int64 {
-	if c.set.IsZero() {
+	if c.base.IsZero() {
 		return now.UnixMilli()
 	}
-	return c.set.Add(now.Sub(c.set)).UnixMilli()
+	return c.base.Add(now.Sub(c.base)).UnixMilli()
 }
 
 // New builds a log from these keys, as they are now. They are in their order, and skip is the length of the
 // prefix up to and including log/.
-func New(kvs []*mvccpb.KeyValue, skip int, now time.Time) Log {
+func New(kvs []*mvccpb.KeyValue, prefixLen int, now time.Time) Log {
 	l := Log{clock: clock{now}}
 	kvs = slices.Clone(kvs)
 	slices.SortStableFunc(kvs, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 	for _, kv := range kvs {
-		l.put(string(kv.Key[skip:]), kv, 0)
+		l.put(string(kv.Key[prefixLen:]), kv, 0)
 	}
 	return l
 }
@@ -89,10 +89,10 @@ func (l *Log) put(key string, kv *mvccpb.KeyValue, arrived int64) {
 		l.Cut, l.CutRev = Cut{}, kv.ModRevision
 		_ = json.Unmarshal(kv.Value, &l.Cut) // the next cut replaces what cannot be read
 	case key == EpochKey:
-		l.Epoch, l.Born = kv.ModRevision, kv.CreateRevision
+		l.Epoch, l.CreateRev = kv.ModRevision, kv.CreateRevision
 	case isBatch(key):
 		b := newBatch(key, kv)
-		b.since = cmp.Or(arrived, min(b.At, l.clock.set.UnixMilli()))
+		b.since = cmp.Or(arrived, min(b.At, l.clock.base.UnixMilli()))
 		l.add(b)
 	}
 }
@@ -106,56 +106,56 @@ func (l *Log) add(b Batch) {
 }
 
 // Apply takes the events of whole revisions.
-func (l *Log) Apply(events []*clientv3.Event, skip int, now time.Time) {
+func (l *Log) Apply(events []*clientv3.Event, prefixLen int, now time.Time) {
 	// Within a transaction the keys decide, as in New. Else two processes would count differently.
 	events = slices.Clone(events)
 	slices.SortStableFunc(events, func(a, b *clientv3.Event) int {
 		return cmp.Or(cmp.Compare(a.Kv.ModRevision, b.Kv.ModRevision), bytes.Compare(a.Kv.Key, b.Kv.Key))
 	})
-	var gone map[string]bool
+	var deleted map[string]bool
 	for _, e := range events {
-		key := string(e.Kv.Key[skip:])
+		key := string(e.Kv.Key[prefixLen:])
 		switch {
 		case e.Type == mvccpb.Event_DELETE && isBatch(key):
-			if gone == nil {
-				gone = map[string]bool{}
+			if deleted == nil {
+				deleted = map[string]bool{}
 			}
-			gone[key] = true
+			deleted[key] = true
 		case e.Type == mvccpb.Event_DELETE: // by hand
 			l.put(key, &mvccpb.KeyValue{}, 0)
 		case isBatch(key) && !e.IsCreate(): // a user's transaction has put it twice
 		default:
-			if gone[key] { // or has put it again after it was dropped
-				l.remove(gone)
+			if deleted[key] { // or has put it again after it was dropped
+				l.remove(deleted)
 			}
 			l.put(key, e.Kv, l.clock.at(now))
 		}
 	}
-	l.remove(gone)
+	l.remove(deleted)
 }
 
 // remove takes these batches out, and empties gone.
-func (l *Log) remove(gone map[string]bool) {
-	for len(l.Batches) > 0 && gone[l.Batches[0].Key] {
-		delete(gone, l.Batches[0].Key)
-		l.loose += l.Batches[0].size
+func (l *Log) remove(deleted map[string]bool) {
+	for len(l.Batches) > 0 && deleted[l.Batches[0].Key] {
+		delete(deleted, l.Batches[0].Key)
+		l.garbageBytes += l.Batches[0].size
 		l.Batches = l.Batches[1:]
 	}
-	if len(gone) == 0 && l.loose <= l.Bytes()/8 {
+	if len(deleted) == 0 && l.garbageBytes <= l.Bytes()/8 {
 		return
 	}
-	was := l.Batches // a new array, since copies of the log still read the old one
-	l.Batches, l.loose = make([]Batch, 0, len(was)+len(was)/4), 0
-	for _, b := range was {
-		if !gone[b.Key] {
+	old := l.Batches // a new array, since copies of the log still read the old one
+	l.Batches, l.garbageBytes = make([]Batch, 0, len(old)+len(old)/4), 0
+	for _, b := range old {
+		if !deleted[b.Key] {
 			l.add(b)
 		}
 	}
-	clear(gone)
+	clear(deleted)
 }
 
-// from returns how many messages and bytes the batches from index i on have.
-func (l Log) from(i int) (messages, size int) {
+// sizeFrom returns how many messages and bytes the batches from index i on have.
+func (l Log) sizeFrom(i int) (messages, size int) {
 	if i >= len(l.Batches) {
 		return 0, 0
 	}
@@ -165,13 +165,13 @@ func (l Log) from(i int) (messages, size int) {
 
 // Messages returns how many are kept.
 func (l Log) Messages() int {
-	n, _ := l.from(0)
+	n, _ := l.sizeFrom(0)
 	return n
 }
 
 // Bytes returns the total size of the values of all batches.
 func (l Log) Bytes() int {
-	_, n := l.from(0)
+	_, n := l.sizeFrom(0)
 	return n
 }
 
@@ -180,10 +180,10 @@ func (l Log) search(p Position) int {
 	return sort.Search(len(l.Batches), func(i int) bool { return l.Batches[i].End().Compare(p) > 0 })
 }
 
-// Behind returns how many of the messages that are kept come after p.
-func (l Log) Behind(p Position) int {
+// CountAfter returns how many of the messages that are kept come after p.
+func (l Log) CountAfter(p Position) int {
 	i := l.search(p)
-	n, _ := l.from(i)
+	n, _ := l.sizeFrom(i)
 	if i < len(l.Batches) && l.Batches[i].Rev == p.Rev && l.Batches[i].Key == p.Key {
 		n -= p.Line + 1
 	}
@@ -193,20 +193,20 @@ func (l Log) Behind(p Position) int {
 // Newest returns the number of the newest message, or 0.
 func (l Log) Newest() int64 { return l.Cut.Count + int64(l.Messages()) }
 
-// until returns when a batch of that time becomes older than Keep.
-func (l Log) until(since int64) int64 {
-	const longest = math.MaxInt64 / 4000 // seconds, so that the sum cannot overflow
-	if since == 0 {                      // written by hand
+// expiry returns when a batch of that time becomes older than Keep.
+func (l Log) expiry(since int64) int64 {
+	const maxSeconds = math.MaxInt64 / 4000 // seconds, so that the sum cannot overflow
+	if since == 0 {                         // written by hand
 		return math.MaxInt64
 	}
-	return min(since, longest*1000) + min(l.Cut.Limits.Or(Defaults()).Keep, longest)*1000
+	return min(since, maxSeconds*1000) + min(l.Cut.Limits.Or(Defaults()).Keep, maxSeconds)*1000
 }
 
 // Excess returns how many of the oldest batches are beyond the limits. The remaining batches exceed
 // Bound and Bytes by less than one batch.
 func (l Log) Excess(limits Limits, now time.Time) int {
 	for i, b := range l.Batches {
-		messages, size := l.from(i + 1)
+		messages, size := l.sizeFrom(i + 1)
 		if messages < limits.Bound && size < limits.Bytes && (l.clock.at(now)-b.since)/1000 < limits.Keep {
 			return i
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 func all(l Log, s Start) (ms []Message) {
-	for c, n := l.Begin(s), -1; n < len(ms); {
+	for c, n := l.Seek(s), -1; n < len(ms); {
 		n = len(ms)
 		ms, _ = c.Next(l, ms)
 	}
@@ -63,8 +63,8 @@ func TestEventsAndState(t *testing.T) {
 				t.Fatalf("seed %d, revision %d: an earlier state has changed", seed, rev)
 			}
 			for i, m := range ms {
-				if m.Number != cut.Count+int64(i)+1 || m.Missed != 0 || m.Path != "a b/ä" || l.Behind(m.Position) != len(ms)-i-1 {
-					t.Fatalf("seed %d: message %d is %+v, with %d behind it", seed, i, m, l.Behind(m.Position))
+				if m.Number != cut.Count+int64(i)+1 || m.Missed != 0 || m.Path != "a b/ä" || l.CountAfter(m.Position) != len(ms)-i-1 {
+					t.Fatalf("seed %d: message %d is %+v, with %d behind it", seed, i, m, l.CountAfter(m.Position))
 				}
 			}
 		}
@@ -110,7 +110,7 @@ func FuzzFormats(f *testing.F) {
 		if p, ok := ParseID(s); ok && p.ID() != s {
 			t.Errorf("the ID %q is read as %q", s, p.ID())
 		}
-		_, _ = DecodeMark([]byte(s))
+		_, _ = DecodeCheckpoint([]byte(s))
 		l := New([]*mvccpb.KeyValue{
 			{Key: []byte("m1"), CreateRevision: 1, Value: []byte(Encode(time.Now(), Entry{Path: s, Value: []byte(`"a b"`)}))},
 			{Key: []byte("m2"), CreateRevision: 2, Value: []byte(s)},
