@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A overloadedServer refuses claims or leases as an overloaded member does.
+// A overloadedServer rejects claims or leases as an overloaded member does.
 type overloadedServer struct {
 	pb.KVClient
 	pb.LeaseClient
@@ -82,7 +82,7 @@ func TestLocksOnOverloadedServer(t *testing.T) {
 	})
 }
 
-// A flood of tries is refused before it costs the process a read or a watch.
+// A flood of tries is rejected before it costs the process a read or a watch.
 func TestTryLockFlood(t *testing.T) {
 	t.Run("one client", func(t *testing.T) { testTryLockFlood(t, false) })
 	t.Run("new clients", func(t *testing.T) { testTryLockFlood(t, true) })
@@ -96,7 +96,7 @@ func testTryLockFlood(t *testing.T, eachNew bool) {
 		var good, busy, other atomic.Int64
 		var flood sync.WaitGroup
 		for i := range 1500 {
-			time.Sleep(4 * time.Millisecond) // ten times the capacity: a try makes two reads
+			time.Sleep(4 * time.Millisecond) // ten times the capacity: an attempt makes two reads
 			flood.Go(func() {
 				ctx, cancel := context.WithTimeout(w.ctx, 3*time.Second)
 				defer cancel()

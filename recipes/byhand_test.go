@@ -8,14 +8,14 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// An item that somebody mends by hand, with etcdctl say, is delivered as it is then. It
-// was longer before, and everybody who consumes has a copy.
+// An item that somebody mends by hand, with etcdctl say, is delivered as it is then. It was longer before, and
+// everybody who consumes has a cache.
 func TestItemEditedByHand(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		q := recipes.NewQueue[string](c, "a")
 		must(q.Enqueue(w.ctx, "first"))
-		own := must(q.Receive(w.ctx, 1))[0].Guard() // the copy follows from here on
+		own := must(q.Receive(w.ctx, 1))[0].Guard() // the cache follows from here on
 		check(t, q.Pause(w.ctx))
 		must(q.Enqueue(w.ctx, strings.Repeat("x", 500)))
 		for _, key := range keysUnder(t, w.m.Client(), queueKeys+"a/q/i/") {

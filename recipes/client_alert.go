@@ -10,11 +10,11 @@ import (
 	"github.com/quorate/quorate/internal/settingform"
 )
 
-// Alert returns the means by which a running recipe shows problems in the status of its node, also from another
+// Alert returns a handle through which a running recipe raises problems in its node's status, also from another
 // process. It is for the packages of this module, such as vip.
 func (c *Client) Alert() *observe.Alert { return c.observer.Alert() }
 
-// alertRejection shows a problem while the refused version is the newest, until stop is called or the client is
+// alertRejection shows a problem while the rejected version is the newest, until stop is called or the client is
 // closed. It watches the setting itself, since the program may not read the next version for days.
 func (c *Client) alertRejection(name string, refused Applied) (stop func()) {
 	ctx, stop := context.WithCancel(c.engine.Open)

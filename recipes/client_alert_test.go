@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// wantAlertsAfter lets time pass, and then demands these codes, with spaces between.
+// wantAlertsAfter lets time pass, and then requires these codes, with spaces between.
 func wantAlertsAfter(t *testing.T, m *observe.Meter, d time.Duration, when, want string) {
 	t.Helper()
 	time.Sleep(d)

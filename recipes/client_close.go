@@ -19,11 +19,11 @@ import (
 
 const (
 	releaseTimeout   = 5 * time.Second // how long Do waits for its release to be confirmed
-	receiversTimeout = time.Second     // how long Close waits for what receivers give back
+	receiversTimeout = time.Second     // how long Close waits for receivers to release their items
 )
 
-// enterCallback notes that a callback runs under h: Close then neither revokes the lease nor
-// withdraws the claim. It returns false if the client is closing.
+// enterCallback records that a callback runs under h: Close then neither revokes the lease nor withdraws the claim. It
+// returns false if the client is closing.
 func (c *Client) enterCallback(h *Held) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,8 +58,8 @@ func (c *Client) releaseAfterUse(h *Held) error {
 	return err
 }
 
-// enterReceiver notes that a receiver may have items to give back before its presence h ends.
-// It returns false if the client is closing; else leaveReceiver must follow.
+// enterReceiver records that a receiver may have items to release before its presence h is withdrawn. It returns false
+// if the client is closing; otherwise the caller must call leaveReceiver.
 func (c *Client) enterReceiver(h *Held) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,7 +76,7 @@ func (c *Client) leaveReceiver(h *Held) {
 	c.receivers.Done()
 }
 
-// waitReceivers gives receivers a moment, even if Close's own time is over.
+// waitReceivers waits briefly for receivers, even if the context of Close is done.
 func (c *Client) waitReceivers() {
 	left := make(chan struct{})
 	c.engine.Go(func() { c.receivers.Wait(); close(left) })
@@ -103,7 +103,6 @@ func (c *Client) endCallback(h *Held) error {
 	return err
 }
 
-// runningCallbacks returns how many callbacks run.
 func (c *Client) runningCallbacks() (n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -113,14 +112,13 @@ func (c *Client) runningCallbacks() (n int) {
 	return n
 }
 
-// Close ends the client, after a Drain. New and waiting calls return ErrClosed. All held locks are lost
-// with ErrClosed. Close waits for callbacks of Do until ctx ends. Then it revokes the leases, so
-// that others get the locks without waiting for a TTL. It never revokes a lease under which a
-// callback still runs: that one expires, and Close says so in its error. It also keeps a held lock
-// whose Held.Deadline was read, so that the deadline stays true.
+// Close drains and closes the client. New and waiting calls return ErrClosed, and all held locks are lost with
+// ErrClosed. Close waits for callbacks of Do until ctx is done. Then it revokes the leases, so that others get the
+// locks without waiting for a TTL. A lease under which a callback still runs is left to expire, which Close reports in
+// its error. So that the deadline stays true, it also keeps a held lock whose Held.Deadline was read.
 //
-// When Close returns, every goroutine of the client has ended. If the cluster does not answer,
-// that takes a second or two longer than ctx. Another call waits for the first one.
+// When Close returns, every goroutine of the client has exited. If the cluster is unreachable, that takes a second or
+// two longer than ctx. Further calls wait for the first one.
 func (c *Client) Close(ctx context.Context) error {
 	c.Drain(ctx)
 	c.mu.Lock()
@@ -152,7 +150,7 @@ func (c *Client) Close(ctx context.Context) error {
 	return err
 }
 
-// revokeAllHeld ends every Held of the client. The claims are withdrawn now, or after their callbacks.
+// revokeAllHeld marks every Held as lost. The claims are withdrawn now, or after their callbacks.
 func (c *Client) revokeAllHeld() {
 	c.mu.Lock()
 	var held []*Held
@@ -161,7 +159,7 @@ func (c *Client) revokeAllHeld() {
 	}
 	c.mu.Unlock()
 	for _, h := range held {
-		expired := h.session.Expired() // even if h has not been told yet: a lost lock is not given back
+		expired := h.session.Expired() // even if h has not been notified yet: a lost lock is not released
 		if !h.lose(ErrClosed) {
 			continue
 		}
@@ -197,28 +195,27 @@ func (c *Client) waitCallbacks(ctx context.Context) error {
 	}
 }
 
-// isLeaseInUse reports whether a lease must not end yet: a callback runs under it, or somebody was told
-// its deadline.
+// isLeaseInUse reports whether a lease must not be revoked: a callback runs under it, or its deadline was read.
 func (c *Client) isLeaseInUse(id clientv3.LeaseID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.callbacks[id] > 0 || c.retainedLeases[id]
 }
 
-// drainState is what a client needs for Options.Drain.
+// drainState implements Options.Drain.
 type drainState struct {
-	ctx    context.Context // ends with the first call of Drain
+	ctx    context.Context // cancelled by the first call of Drain
 	cancel context.CancelFunc
 
 	mu       sync.Mutex
-	deadline time.Time // when the time of the handlers is over
+	deadline time.Time // end of the grace period
 	calls    int       // of Consume and Subscribe
 	changes  wait.Notifier
 }
 
-// Drain is the first step of Close. Consume and Subscribe begin no more handlers, and return ErrClosed
-// once the running ones have returned. Drain waits for that until Options.Drain has passed or ctx
-// ends. All other calls go on working. Without Options.Drain it does nothing.
+// Drain is the first step of Close. Consume and Subscribe begin no more handlers, and return ErrClosed once the running
+// ones have returned. Drain waits for that until Options.Drain has passed or ctx is done. All other calls keep working.
+// Without Options.Drain it does nothing.
 func (c *Client) Drain(ctx context.Context) {
 	d := &c.drain
 	d.mu.Lock()
@@ -236,8 +233,8 @@ func (c *Client) Drain(ctx context.Context) {
 	})
 }
 
-// drainContexts splits the context of a Consume or Subscribe. Handlers begin until taking ends, and run
-// until working ends, which is Options.Drain later. The caller must call done.
+// drainContexts splits the context of a Consume or Subscribe. Handlers start until acceptCtx is done, and run until
+// handlerCtx is done, Options.Drain later. The caller must call done.
 func (c *Client) drainContexts(ctx context.Context) (acceptCtx, handlerCtx context.Context, done func()) {
 	if c.opt.Drain <= 0 {
 		return ctx, ctx, func() {}
@@ -275,14 +272,12 @@ func (d *drainState) addCalls(n int) {
 	d.changes.Broadcast()
 }
 
-// Rest releases everything that this client holds, so that others need not wait for a TTL. Use it
-// before this machine is taken out of service. Contexts of callbacks end at once, with an error
-// that wraps ErrLost, and their locks are free as soon as they have returned. A lock that was taken
-// without a callback, or whose Held.Deadline was read, ends with its TTL. From then on calls wait,
-// until Resume.
+// Rest suspends the client: it releases everything that it holds, so that others need not wait for a TTL. Use it before
+// this machine is taken out of service. The contexts of callbacks are cancelled immediately, with a cause that wraps
+// ErrLost, and their locks are free as soon as they return. A lock that was acquired without a callback, or whose
+// Held.Deadline was read, expires with its TTL. Later calls block until Resume.
 //
-// Rest returns once everything is released. If ctx ends first, the release continues in the
-// background.
+// Rest returns once everything is released. If ctx is done first, the release continues in the background.
 func (c *Client) Rest(ctx context.Context) error {
 	c.engine.Suspend()
 	if err := c.engine.WaitReleased(ctx); err != nil {
@@ -291,11 +286,10 @@ func (c *Client) Rest(ctx context.Context) error {
 	return nil
 }
 
-// Resume ends Rest: calls that wait go on.
+// Resume undoes Rest, and unblocks waiting calls.
 func (c *Client) Resume() { c.engine.Resume() }
 
-// waitLeaseCallbacks waits until no callback runs under that lease, and says whether it may end
-// early then.
+// waitLeaseCallbacks implements session.Hooks.WaitCallbacks.
 func (c *Client) waitLeaseCallbacks(ctx context.Context, id clientv3.LeaseID) bool {
 	for {
 		c.mu.Lock()
@@ -312,17 +306,17 @@ func (c *Client) waitLeaseCallbacks(ctx context.Context, id clientv3.LeaseID) bo
 	}
 }
 
-// A node whose disk is full lets other members serve its process. If none can, the process keeps its leases and cannot
-// write, while standbys on healthy machines wait. So the client then gives up its roles: leaderships, the names of
-// subscribers, and its membership among a queue's consumers. It ends only the context of the role's callback. The claim
-// stays until the callback has returned, as after any other end. Locks are no roles: their work may need no write.
+// A node whose disk is full routes its requests to other members. If none can serve them, the process keeps its leases
+// but cannot write, while standbys on healthy machines wait. So the client steps down from its roles: leader,
+// subscriber and queue consumer. It only cancels the context of the role's callback; as usual, the claim remains until
+// the callback returns. Locks are not roles, since their work may need no write.
 
 const (
 	diskCheckInterval = 5 * time.Second
-	stepDownThreshold = 3 // refusals in a row, which leaves other members ten seconds to take over the process
+	stepDownThreshold = 3 // consecutive rejections; gives other members ten seconds to serve the process
 )
 
-// A role is a name of a kind.
+// A role identifies a leadership, a subscription or a queue consumer.
 type role struct {
 	kind *session.Kind
 	name string
@@ -333,9 +327,9 @@ func (h *Held) role() (r role, ok bool) {
 	return r, r.kind == session.Election || r.kind == session.Queue || r.kind == session.Condition || (r.kind == session.Lock && strings.HasPrefix(r.name, "topic/"))
 }
 
-// stepDownOnFullDisk gives up the roles that this process cannot fill, until the client closes.
+// stepDownOnFullDisk steps down from the roles that this process cannot fill, until the client closes.
 func (c *Client) stepDownOnFullDisk() {
-	// If all disks are full, a role would move for ever. So it is given up once while the disk is full.
+	// If all disks are full, a role would move forever. So each is given up only once while the disk stays full.
 	steppedDown := map[role]bool{}
 	refusals := map[bool]int{} // in a row, by whether the write may use the reserve
 	for wait.Sleep(c.engine.Open, diskCheckInterval) {
@@ -352,7 +346,7 @@ func (c *Client) stepDownOnFullDisk() {
 		}
 		var ended []role
 		for _, h := range wanted {
-			// Subscribers and consumers work on with the reserve. What a leader writes is not known.
+			// Subscribers and consumers can continue on the reserve. What a leader writes is unknown.
 			if r, _ := h.role(); !steppedDown[r] && refusals[r.kind != session.Election] >= stepDownThreshold {
 				c.engine.Log.Warn("this node cannot write, so another machine takes over", r.kind.Noun, r.name)
 				h.cancel(fmt.Errorf("%s fails over to another machine: %w: %w", h.req.describe(), ErrLost, ErrDiskFull))
@@ -383,8 +377,8 @@ func (c *Client) contendedRoles() []*Held {
 	})
 }
 
-// isDiskFull reports whether a write would be refused for lack of disk space. It writes nothing: a
-// member looks at its disk first, and then refuses the empty key before its log.
+// isDiskFull reports whether a write would be rejected for lack of disk space. It writes nothing: a member checks its
+// disk first, and then rejects the empty key before it reaches the WAL.
 func (c *Client) isDiskFull(reserve bool) bool {
 	ctx, cancel := context.WithTimeout(c.engine.Open, session.QuorumCheckTimeout)
 	defer cancel()

@@ -231,8 +231,8 @@ func TestCloseUntracksLeaseOfHungCallback(t *testing.T) {
 	})
 }
 
-// Who asked until when a lock lasts may have given that time to something that outlives
-// the process. So neither the next start nor Close ends the lease before.
+// A caller that asked until when a lock lasts may have given that time to something that outlives the process. So
+// neither the next start nor Close ends the lease before.
 func TestDeadlineOutlastsTheProcess(t *testing.T) {
 	const ttl = time.Minute
 	for _, end := range []struct {
@@ -283,8 +283,8 @@ func TestDeadlineOutlastsTheProcess(t *testing.T) {
 	}
 }
 
-// A disk that refuses the list, or does not answer, makes nobody believe in a time
-// that the next start would not respect; and the lock itself goes on.
+// A disk that rejects the list, or does not answer, makes nobody believe in a time that the next start would not
+// respect; and the lock itself continues.
 func TestDeadlineWithoutDisk(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var mu sync.Mutex

@@ -52,7 +52,7 @@ func (c *Client) reportPrefix(prefix string) {
 	}
 }
 
-// closeEtcd carries out Options.CloseEtcd.
+// closeEtcd implements Options.CloseEtcd.
 func (c *Client) closeEtcd() error {
 	var released error
 	if c.opt.NewEtcdClient != nil { // otherwise a shared client is only borrowed

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A cut leaves watches open and quiet. Copies are stale all the same, and current again afterwards.
+// A cut leaves watches open and quiet. Caches are stale all the same, and current again afterwards.
 func TestCachesAreStaleWithoutQuorum(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -72,7 +72,7 @@ func TestWatchMajority(t *testing.T) {
 	})
 }
 
-// fullDisk refuses the puts that may not use the reserve.
+// fullDisk rejects the puts that may not use the reserve.
 type fullDisk struct{ clientv3.KV }
 
 func (d fullDisk) Put(ctx context.Context, key, value string, opts ...clientv3.OpOption) (*clientv3.PutResponse, error) {
@@ -82,7 +82,7 @@ func (d fullDisk) Put(ctx context.Context, key, value string, opts ...clientv3.O
 	return d.KV.Put(ctx, key, value, opts...)
 }
 
-// A leader that cannot write gives way to another machine, but only once, and keeps its locks.
+// A leader that cannot write steps down to another machine, but only once, and keeps its locks.
 func TestLeaderStepsDownOnFullDisk(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var terms, leading atomic.Int64

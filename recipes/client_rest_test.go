@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Before a process goes out of service others get what it holds: as soon as its callbacks have
-// returned, and not before. Its own calls wait until it goes on.
+// Before a process goes out of service others get what it holds: as soon as its callbacks have returned, and not
+// before. Its own calls wait until it continues.
 func TestRest(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{TTL: time.Hour})

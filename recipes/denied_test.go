@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Who may not use the recipes' keys, in an etcd that has users, is told that, and does not
-// wait for ever; nor is anybody missing.
+// A caller that may not use the recipes' keys, in an etcd that has users, gets that error, and does not wait forever;
+// nor is anybody missing.
 func TestDenied(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

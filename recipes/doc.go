@@ -1,39 +1,39 @@
-// Package recipes lets processes work together through an etcd cluster. A [Client] gives them:
+// Package recipes coordinates processes through an etcd cluster. A [Client] provides:
 //
 //   - locks: [Client.Mutex], [Client.RWMutex], [Client.Semaphore] and [Client.LockAll]. An acquired lock is a [Held];
 //   - leaders: [Client.Election]. The winner gets a [Leadership];
 //   - jobs: [NewQueue] and [NewConditionQueue], which holds jobs back until a condition is met. Each job comes as a
 //     [Delivery];
 //   - messages: [NewTopic] delivers each [Message] to each subscriber, in order;
-//   - services: [Client.Register] makes an [Instance] known, and [Client.Service] is the local copy from which others
+//   - services: [Client.Register] makes an [Instance] known, and [Client.Service] is the local cache from which others
 //     pick one. [Registration.RunAssigned] divides lasting work among the instances;
 //   - directories: [Client.Files] puts versions of a directory on all machines. It needs a node;
-//   - plain keys: [Client.Keys] is the local copy of all keys under a prefix, and reports their changes.
+//   - plain keys: [Client.Keys] is the local cache of all keys under a prefix, and reports their changes.
 //
-// The directory examples of the module has whole programs that use them.
+// The module's examples directory has complete programs that use them.
 //
 // It needs a *clientv3.Client and nothing else: in process, over a node's socket, or over TLS to any etcd cluster.
-// Plain etcd may report a write that fills its quota as refused, although it took effect. Nothing is promised here
+// Plain etcd may report a write that fills its quota as rejected, although it took effect. Nothing is promised here
 // about that write. A node of Quorate does not do that.
 //
-// # Words
+// # Terms
 //
 //   - A lease is an etcd lease: its keys are deleted if nobody renews it within its TTL.
-//   - A session is the life of one lease. Regular quorum checks confirm it. It is live, suspect (nothing new is
+//   - A session is one lease, as its owner sees it. Quorum checks renew it. It is live, suspect (nothing new is
 //     granted) or lost. A Client outlives its sessions.
 //   - A claim is a leased key in a wait queue. The lowest create revision holds.
 //   - A fence is a fencing token: the create revision of the holder's claim.
 //
 // # Guarantees
 //
-// Lock. Promised: fences strictly grow, and the holder's context ends before the lease can end on the server. If the
-// process or the machine was paused, [Held.Valid] is false on its first instruction afterwards. Not promised: exclusion
-// over outside resources that ignore the fence.
+// Lock. Promised: fences strictly increase, and the holder's context is cancelled before the lease can expire on the
+// server. If the process or the machine was paused, [Held.Valid] is false on its first instruction afterwards. Not
+// promised: exclusion over external resources that ignore the fence.
 //
 // Election. Promised: one leader per fence. Not promised: that a paused former leader has stopped.
 //
 // Semaphore. Promised: the weights held together never exceed a limit that applied at some moment since the last holder
-// asked. In all else it works like a lock. Not promised: that a lower limit ends present holders.
+// asked. In all else it works like a lock. Not promised: that a lower limit ends current holders.
 //
 // Queue. Promised: an acknowledged enqueue is delivered at least once, a settled item never again, in the order of
 // priority, then of commit. Not promised: effects that happen exactly once, except those of [Delivery.OnAck].
@@ -43,7 +43,7 @@
 // except for the effects of [Message.OnAck].
 //
 // Registry. Promised: a process stays registered while it lives. A dead one is gone within its TTL and a second. Each
-// time the raft leader changes meanwhile, the TTL begins anew, after an election and an election timeout. Not promised:
+// time the raft leader changes meanwhile, the TTL restarts, after an election and an election timeout. Not promised:
 // that all see a change at the same moment.
 //
 // Assigned work. Promised: among all instances, at most one call for a key runs at a time, as under a lock of its own.
@@ -53,6 +53,6 @@
 // value in between.
 //
 // A lock protects keys in etcd fully, if each transaction has [Held.Guard] as a condition. It protects an outside
-// resource if that refuses any [Held.Fence] lower than one it has seen. A holder may be paused after it checked Valid,
+// resource if that rejects any [Held.Fence] lower than one it has seen. A holder may be paused after it checked Valid,
 // and then act too late. No lock service can prevent that.
 package recipes

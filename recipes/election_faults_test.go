@@ -37,7 +37,7 @@ func TestNoZombieLeads(t *testing.T) {
 	})
 }
 
-// The error of a campaign leaves its key alive, and nobody leads.
+// The error of a campaign leaves its key alive, and there is no leader.
 func TestFailedCampaignLeavesNothing(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		first := must(w.any.Election("x").Campaign(w.ctx, ""))
@@ -74,8 +74,8 @@ func TestResignIsNotForgotten(t *testing.T) {
 	})
 }
 
-// Observe says nothing when nobody leads, is wrong after a reconnect, and ends
-// silently when the store is compacted.
+// Observe says nothing when there is no leader, is wrong after a reconnect, and ends silently when the store is
+// compacted.
 func TestObserveThroughFaults(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{Owner: "observer"})
@@ -149,8 +149,8 @@ func TestLateProclaim(t *testing.T) {
 	})
 }
 
-// A candidate that yields leaves nothing behind that could queue again: the first try to put its claim is still under
-// way when it yields.
+// A candidate that yields leaves nothing behind that could queue again: the first attempt to put its claim is still in
+// flight when it yields.
 func TestYieldVoidsLatePut(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		first := must(w.any.Election("x").Campaign(w.ctx, ""))

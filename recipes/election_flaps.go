@@ -9,18 +9,18 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A leader flaps if its callback has ended by itself within minStableTerm, in each term for minFlapDuration.
+// A leader flaps if its callback returns on its own within minStableTerm, in every term for minFlapDuration.
 const (
 	minStableTerm   = time.Second
 	minFlapDuration = 30 * time.Second
-	minFlapTerms    = 3 // terms
+	minFlapTerms    = 3
 
-	// reelectionTimeout is how soon a candidate leads again if all candidates flap. If it waits for longer, another
-	// one leads properly, or nobody can.
+	// reelectionTimeout is how soon a candidate leads again if all candidates flap. A longer wait means that another
+	// leader is stable, or that none can lead.
 	reelectionTimeout = 10 * time.Second
 )
 
-// flapDetector follows the series of short terms of one call of Run, and tells the node of a long series.
+// A flapDetector tracks the series of short terms in one call of Run, and raises a problem for a long one.
 type flapDetector struct {
 	alert       *observe.Alert
 	name, owner string
@@ -28,10 +28,10 @@ type flapDetector struct {
 	mu    sync.Mutex
 	terms int         // in the series
 	first time.Time   // when it began
-	timer *time.Timer // ends it; nil if there is no series
+	timer *time.Timer // resets it; nil if there is no series
 }
 
-// onElected ends the series, unless the term that begins now is short too.
+// onElected schedules a reset, which applies unless this term is short too.
 func (f *flapDetector) onElected() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -40,14 +40,14 @@ func (f *flapDetector) onElected() {
 	}
 }
 
-// onReturned keeps the series while the leadership is given back, which may be slow.
+// onReturned keeps the series while the leadership is released, which may be slow.
 func (f *flapDetector) onReturned() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.stopTimerLocked()
 }
 
-// recordTerm takes a term, after which the candidate rests for that long.
+// recordTerm records a finished term, after which the candidate waits for backoff.
 func (f *flapDetector) recordTerm(t term, backoff time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -79,7 +79,7 @@ func (f *flapDetector) resetAfterLocked(d time.Duration) {
 	timer = time.AfterFunc(d, func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if f.timer == timer { // else it was stopped too late
+		if f.timer == timer { // otherwise it was stopped too late
 			f.resetLocked()
 		}
 	})
@@ -93,7 +93,7 @@ func (f *flapDetector) stopTimerLocked() {
 	}
 }
 
-// reset ends the series, and its problem.
+// reset forgets the series, and clears its problem.
 func (f *flapDetector) reset() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

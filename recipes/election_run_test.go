@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// What the callback returns says how Run goes on, and others lead in between.
+// What the callback returns says how Run continues, and others lead in between.
 func TestRun(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var (

@@ -76,8 +76,8 @@ func TestElection(t *testing.T) {
 	})
 }
 
-// What a process did it sees at once, also while its watch lags behind: a leader
-// is never told that nobody leads, nor of a value that it has replaced.
+// What a process did it sees at once, also while its watch lags behind: a leader is never told that there is no leader,
+// nor of a value that it has replaced.
 func TestOwnWritesAreSeen(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{Owner: "c"})

@@ -83,7 +83,7 @@ func TestTransfer(t *testing.T) {
 	})
 }
 
-// Anybody may ask the leader to give way; the answer comes when it has.
+// Anybody may ask the leader to step down; the response comes when it has.
 func TestAskForTransfer(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		x := w.any.Election("x")
@@ -141,7 +141,7 @@ func TestPriority(t *testing.T) {
 	})
 }
 
-// One request for another leader makes one leader give way, also if its answer is lost.
+// One request for another leader makes one leader step down, also if its response is lost.
 func TestTransferAsksOne(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		leads := make(chan string, 9)

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// Who waits for space must not wait for a message to become smaller.
+// A caller that waits for space must not wait for a message to become smaller.
 func TestNoSpace(t *testing.T) {
 	for _, tc := range []struct {
 		err  error

@@ -17,7 +17,7 @@ import (
 type faults struct {
 	mu         sync.Mutex
 	healed     chan struct{}
-	cut        bool                                     // no request and no answer gets through; open watches go on, see loseWatches
+	cut        bool                                     // no request and no response gets through; open watches continue, see loseWatches
 	noRenewals bool                                     // keep-alives hang
 	noReads    bool                                     // linearizable reads hang
 	failing    func(key string) bool                    // reads of such keys fail at once
@@ -27,14 +27,14 @@ type faults struct {
 	lag        time.Duration                            // of all that watches say which are opened now
 	stale      func(*pb.RangeRequest) *pb.RangeResponse // what a range is answered with instead
 	noGrants   bool                                     // lease grants hang
-	lostReply  func(n int) bool                         // the nth txn takes effect, its answer is lost
+	lostReply  func(n int) bool                         // the nth txn takes effect, its response is lost
 	lateOnce   bool                                     // only the next txn is late
-	swallow    bool                                     // the next txn gets lost, and no answer comes
+	swallow    bool                                     // the next txn gets lost, and no response comes
 	hang       func(n int) bool                         // the nth txn waits for heal
-	refuse     bool                                     // the next txn is refused: there is no space
-	full       bool                                     // there is no space: what puts a key is refused, and lease grants
+	refuse     bool                                     // the next txn is rejected: there is no space
+	full       bool                                     // there is no space: what puts a key is rejected, and lease grants
 	denied     bool                                     // etcd has users, and this one may neither read nor write
-	late       chan struct{}                            // while set, txns are carried out only once it closes
+	late       chan struct{}                            // while set, txns are applied only once it closes
 	lateAt     func(n int) bool                         // and then only the nth
 	txns       int
 	watches    []watch

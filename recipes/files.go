@@ -31,19 +31,20 @@ var (
 	ErrNoNode = errors.New("no node")
 
 	// ErrFiles: a directory cannot be a version of files, or there is no former version to go back to.
-	// Why: it is empty, unreadable or being written; or it has a device, a name that is not UTF-8, or a link that leads outside.
+	// Why: it is empty, unreadable or being written; or it has a device, a name that is not UTF-8, or a link that leads
+	// outside.
 	// Do: follow the error's advice; the current version stays.
 	ErrFiles = filekeys.ErrRefused
 
-	// ErrNoRoom: this machine cannot take a version of files, or no second one can.
-	// Why: a disk is nearly full or fails, files.space is reached, or the others are down or cannot reach this machine; the text names each.
-	// Do: make room, and put it again; the current version stays.
+	// ErrNoRoom: this machine cannot store a version of files, or no second one can.
+	// Why: a disk is nearly full or fails, files.space is reached, or the others are down or cannot reach this machine;
+	// the text names each.
+	// Do: free space, and put it again; the current version stays.
 	ErrNoRoom = filekeys.ErrNoRoom
 )
 
-// Files is a directory that all machines have. A new version comes as a whole, and the old one stays
-// until then. The data travels between the nodes; the store has one small record. Make as many
-// handles as you like.
+// Files is a directory that is replicated to all machines. A new version replaces the old one atomically. The data is
+// transferred between the nodes; etcd stores only one small record. Files is a cheap handle.
 //
 // A version keeps files, directories, the executable bit, links that stay inside, and times in
 // seconds. It does not keep owners, other modes or attributes. Files are not encrypted on the
@@ -70,10 +71,9 @@ type PutOptions struct {
 	// and the error wraps ErrLost.
 	Guard interface{ Guard() clientv3.Cmp }
 
-	// Copies is how many machines must have the whole version before it becomes current. If fewer
-	// machines run and have room, those are enough, but they must be two. One machine is enough
-	// only if no other machine accepts files. With Copies of 1, it is also enough while all
-	// those machines are down.
+	// Copies is how many machines must have a complete replica before the version becomes current. If fewer machines
+	// are running and have free space, those suffice, but at least two. One suffices only if no other machine accepts
+	// files, or, with Copies of 1, while all that do are down.
 	Copies int
 }
 
@@ -83,7 +83,7 @@ func (c *Client) Files(name string) *Files {
 	return &Files{c: c, name: name, err: filekeys.CheckName(name, ErrName)}
 }
 
-// node returns the way to this machine's files, and a context that also ends with the client.
+// node returns the node's file service, and a context that Close also cancels.
 func (f *Files) node(ctx context.Context) (filekeys.Node, context.Context, context.CancelFunc, error) {
 	switch {
 	case f.err != nil:
@@ -113,10 +113,9 @@ func parsePutOptions(opts []PutOptions) (t filekeys.Terms, err error) {
 	return t, nil
 }
 
-// Put copies dir and makes it the next version. Nobody may write to dir meanwhile. Put returns once enough
-// machines have the version on their disks and it is current. The other machines follow. Puts of
-// one name run one after the other. Unchanged content makes no new version: Put waits for enough
-// copies, and returns the current version.
+// Put copies dir and makes it the next version. dir must not be modified meanwhile. Put returns once enough machines
+// have stored the version and it is current; the others fetch it later. Puts of one name are serialized. Unchanged
+// content creates no new version: Put waits for enough replicas, and returns the current version.
 //
 // After an error the former version stays, unless it wraps ErrUnknownOutcome. Others are ErrFiles,
 // ErrNoRoom, ErrLost and ErrNoNode. Without a majority Put waits for as long as ctx lasts.
@@ -126,9 +125,9 @@ func (f *Files) Put(ctx context.Context, dir string, opts ...PutOptions) (FilesV
 	})
 }
 
-// Back makes the contents of the former version current again, under the next number. Files that
-// change by this get later times, as with Put, and so need room. A second Back undoes the
-// first. Errors are those of Put; ErrFiles if there is no former version, or no machine has it.
+// Back rolls back to the contents of the previous version, under the next number. As with Put, changed files get later
+// modification times, and so need disk space. A second Back undoes the first. It returns the errors of Put, and
+// ErrFiles if there is no previous version or no machine has it.
 func (f *Files) Back(ctx context.Context, opts ...PutOptions) (FilesVersion, error) {
 	return f.change(ctx, opts, func(ctx context.Context, n filekeys.Node, t filekeys.Terms) (filekeys.Version, error) {
 		return n.Back(ctx, f.name, t)
@@ -150,10 +149,9 @@ func (f *Files) change(ctx context.Context, opts []PutOptions, do func(context.C
 	return FilesVersion(v), wait.WithContextErr(ctx, err)
 }
 
-// Remove deletes the files from all machines, for good: Back does not bring them back. It writes a
-// version that marks the deletion. It does so even for a name that the cluster does not know, since
-// disks may have files of a former cluster. A program that follows them keeps its directory, and is
-// not called. Of the options only Guard counts.
+// Remove permanently deletes the files from all machines; Back does not restore them. It writes a tombstone version,
+// even for an unknown name, since disks may have files of a former cluster. A program that follows the files keeps its
+// directory, and is not called. Only the option Guard applies.
 func (f *Files) Remove(ctx context.Context, opts ...PutOptions) error {
 	observe.WarnExtraOptions(opts, f.c.Warn)
 	t, err := parsePutOptions(opts)
@@ -203,8 +201,8 @@ func (f *Files) Remove(ctx context.Context, opts ...PutOptions) error {
 // The Dir of a version stays on the disk until use has returned nil for a later one, or Follow has
 // returned. If use has failed for it, it stays only until the next call has returned.
 //
-// Follow returns when ctx ends or the client is closed; the error says which. It also returns if this
-// process cannot read the node's directory of files, or the machine takes none.
+// Follow returns when ctx is done or the client is closed; the error says which. It also returns if this process cannot
+// read the node's directory of files, or the machine takes none.
 func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v FilesVersion) error) error {
 	caller := ctx
 	n, ctx, cancel, err := f.node(ctx)
@@ -267,11 +265,11 @@ func sameVersion(a, b filekeys.Version) bool { return a.Number == b.Number && a.
 type filesReader struct {
 	node                          filekeys.Node
 	use                           func(context.Context, FilesVersion) error
-	releaseCurrent, releaseFailed func() // functions that release these directories
-	worked                        bool   // it has read a version before
+	releaseCurrent, releaseFailed func()
+	worked                        bool // it has read a version before
 }
 
-// apply locks a version and gives it to the program. again says that the error may be temporary.
+// apply pins a version and passes it to the program.
 func (r *filesReader) apply(ctx context.Context, v filekeys.Version) (retryable bool, err error) {
 	release, err := r.node.Hold(v.Dir)
 	if errors.Is(err, filekeys.ErrGone) { // and a newer one follows, unless this process sees another disk than the node
@@ -301,7 +299,7 @@ type FilesInfo struct {
 	Name string `json:"name"`
 	FilesVersion
 	Deleted  bool           `json:"deleted,omitempty"` // that version has removed them
-	Next     *FilesVersion  `json:"next,omitempty"`    // a version that is on its way, and is not current yet
+	Next     *FilesVersion  `json:"next,omitempty"`    // a version that is being replicated, and is not current yet
 	Machines []FilesMachine `json:"machines"`          // by name; never nil
 }
 
@@ -311,12 +309,12 @@ type FilesMachine struct {
 	Name    string `json:"name"`          // of its node
 	ID      string `json:"id"`            // of its node
 	Number  int64  `json:"number"`        // of the version that its programs read; 0 if it has none
-	Current bool   `json:"current"`       // it has the current version, with no known damage
+	Current bool   `json:"current"`       // it has the current version, with no known corruption
 	Why     string `json:"why,omitempty"` // why it cannot get that version; empty while it fetches it
 }
 
-// Info returns the current version, and the machines that have it. It asks a majority. A name that
-// was never put has Number 0.
+// Info returns the current version, and the machines that have it. It needs a quorum. A name that was never put has
+// Number 0.
 func (f *Files) Info(ctx context.Context) (FilesInfo, error) {
 	if f.err != nil {
 		return FilesInfo{}, f.err
@@ -328,13 +326,13 @@ func (f *Files) Info(ctx context.Context) (FilesInfo, error) {
 	return all[0], nil
 }
 
-// Machines returns which version each machine has, or why it has none. It asks a majority.
+// Machines returns which version each machine has, or why it has none. It needs a quorum.
 func (f *Files) Machines(ctx context.Context) ([]FilesMachine, error) {
 	in, err := f.Info(ctx)
 	return in.Machines, err
 }
 
-// AllFiles returns the files of all names that are in use, by name. It asks a majority.
+// AllFiles returns the files of all names that are in use, by name. It needs a quorum.
 func (c *Client) AllFiles(ctx context.Context) ([]FilesInfo, error) {
 	return c.readFiles(ctx, "", false)
 }

@@ -9,8 +9,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Who says "for ever" by the longest time there is gets that, and not a sum that is
-// below zero.
+// A caller that says "forever" by the longest time there is gets that, and not a sum that is below zero.
 func TestMaxDurationDoesNotOverflow(t *testing.T) {
 	const forever = math.MaxInt64
 	lasts := func(o recipes.LockOptions) func(*testing.T, *world, *recipes.Client) {

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// What stands in the store. Every process of a cluster must agree on all of it, also
-// across versions: no line of testdata ever changes, but for a new version of its kind.
+// What is stored. Every process of a cluster must agree on all of it, also across versions: no line of testdata ever
+// changes, but for a new version of its kind.
 
 var update = flag.Bool("update", false, "write the golden files")
 

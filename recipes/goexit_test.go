@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A handler that ends its goroutine, as t.FailNow does, has failed, and the queue goes on.
+// A handler that exits its goroutine, as t.FailNow does, has failed, and the queue continues.
 func TestQueueHandlerEndsItsGoroutine(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -32,8 +32,8 @@ func TestQueueHandlerEndsItsGoroutine(t *testing.T) {
 	})
 }
 
-// A probe that ends its goroutine, as t.FailNow does, has failed; the next one is made, and
-// Close does not wait for an answer that never comes.
+// A probe that exits its goroutine, as t.FailNow does, has failed; the next one is made, and Close does not wait for a
+// response that never comes.
 func TestCheckEndsItsGoroutine(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -13,30 +13,29 @@ import (
 )
 
 const (
-	healthCheckInterval = time.Second     // between two checks
-	healthCheckTimeout  = 2 * time.Second // for one check
-	maxHealthFailures   = 3               // failures in a row that end a leadership
+	healthCheckInterval = time.Second
+	healthCheckTimeout  = 2 * time.Second
+	maxHealthFailures   = 3 // consecutive failures that end a leadership
 )
 
 // A healthRunner runs a health check, one at a time. Only one goroutine may use it.
 type healthRunner struct {
 	check   func(ctx context.Context) error // nil: always healthy
-	timeout time.Duration                   // for one answer
-	result  chan error                      // of the check under way; nil if there is none
+	timeout time.Duration                   // of one check
+	result  chan error                      // of the check in flight; nil if there is none
 }
 
-// errGoexit is the result of a user's function that ended its goroutine, as t.FailNow does.
+// errGoexit is the result of a user's function that called runtime.Goexit, as t.FailNow does.
 var errGoexit = errors.New("the function exited its goroutine instead of returning")
 
-// healthError says that the health check failed.
+// A healthError is a failed health check.
 type healthError struct{ cause error }
 
 func (e *healthError) Error() string { return "the health check failed: " + e.cause.Error() }
 func (e *healthError) Unwrap() error { return e.cause }
 
-// probe returns nil if the check passes, or if ctx ends before that is known. A check that does
-// not return in time has failed. Later calls wait for it, and do not start another one beside
-// it.
+// probe returns nil if the check passes, or if ctx is done first. A check that times out has failed. Later calls wait
+// for it, so that checks never overlap.
 func (r *healthRunner) probe(ctx context.Context) *healthError {
 	if r.check == nil {
 		return nil
@@ -61,7 +60,7 @@ func (r *healthRunner) probe(ctx context.Context) *healthError {
 		case err := <-r.result:
 			r.result = nil
 			switch {
-			case late: // the result of an earlier check; now run a new one with all its time
+			case late: // the result of an earlier check; run a new one with the full timeout
 				late = false
 				timer.Reset(r.timeout)
 				continue
@@ -77,8 +76,8 @@ func (r *healthRunner) probe(ctx context.Context) *healthError {
 	}
 }
 
-// watch returns a context that ends when the check has failed strikes times in a row; its cause
-// is the *unfit. stop ends the watching and returns that failure, or nil.
+// watch returns a context that is cancelled, with the *healthError as its cause, after maxFailures consecutive
+// failures. stop stops the checks and returns that failure, or nil.
 func (r *healthRunner) watch(ctx context.Context, maxFailures int) (healthyCtx context.Context, stop func() *healthError) {
 	if r.check == nil {
 		return ctx, func() *healthError { return nil }
@@ -107,16 +106,16 @@ func (r *healthRunner) watch(ctx context.Context, maxFailures int) (healthyCtx c
 	}
 }
 
-// Majority says whether this process is current: whether it reaches a majority of the voters, by the path that its
-// writes take. It is a fact for people, probes and caches. It never protects a lock: use the context or the Deadline of
-// what you hold.
+// Majority describes whether this process is current: whether it reaches a quorum of the voters, by the path that its
+// writes take. It is meant for operators, probes and caches. It never protects a lock: use the context or the Deadline
+// of what you hold.
 type Majority struct {
 	// Proven is when the process last confirmed a majority; zero if it never did. On a node without a member, and in a
 	// process without a node, it may be ten seconds old while all is well.
 	Proven time.Time
 
 	// Err is nil while the process is current. It wraps ErrNoQuorum and names the cause until the first successful
-	// quorum check, and after requests have had no answer for three seconds. A cluster that refuses writes because it
+	// quorum check, and after requests have had no response for three seconds. A cluster that rejects writes because it
 	// is busy or full has a majority. After Close, the error of Client.Majority also wraps ErrClosed.
 	Err error
 }
@@ -143,9 +142,9 @@ func (c *Client) majority() (Majority, <-chan struct{}) {
 	return m, changed
 }
 
-// WatchMajority yields the Majority now, and again whenever the process becomes current or ceases to be. It ends with
-// ctx, or when the client is closed. While it runs, the process sends a quorum check whenever none has succeeded for
-// three seconds.
+// WatchMajority yields the Majority now, and again whenever the process becomes current or ceases to be. It stops when
+// ctx is done, or when the client is closed. While it runs, the process sends a quorum check whenever none has
+// succeeded for three seconds.
 func (c *Client) WatchMajority(ctx context.Context) iter.Seq[Majority] {
 	return func(yield func(Majority) bool) {
 		t := time.NewTicker(majority.Timeout / 3)

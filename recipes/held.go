@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// Held is what an acquire returns: a lock that is held until Release, or until it is lost. All
-// methods may be called by many goroutines, and also after its end.
+// Held is what an acquire returns: a lock that is held until Release, or until it is lost. All methods are safe for
+// concurrent use, also after a release or loss.
 type Held struct {
 	c       *Client
 	session *session.Session
@@ -26,22 +26,22 @@ type Held struct {
 	req     request
 	fence   int64
 	since   session.Instant
-	span    *observe.Span // of the holding
+	span    *observe.Span // covers the time that it is held
 
 	inCallback bool // guarded by c.mu
-	counted    bool // guarded by c.mu; it is counted in c.callbacks, so its user's end is known
+	counted    bool // guarded by c.mu; it is counted in c.callbacks
 
 	ended    atomic.Bool
 	lost     chan struct{}
-	ctx      context.Context // ends when the lock is not held any more
+	ctx      context.Context // cancelled when the lock is no longer held
 	cancel   context.CancelCauseFunc
-	contexts sync.Map // what Context returned: parent → *tied
+	contexts sync.Map // results of Context: parent → *heldContext
 	busy     atomic.Bool
 
 	mu           sync.Mutex
 	err          error // why it was lost
 	deadline     session.Instant
-	deadlineRead bool // somebody knows the deadline
+	deadlineRead bool // Deadline was called while the lock was held
 	released     *session.Withdrawal
 }
 
@@ -70,9 +70,8 @@ func (c *Client) grant(callerCtx context.Context, r request, cl *session.Claim, 
 // again.
 func (h *Held) Key() string { return h.claim.Key }
 
-// Fence returns the fencing token: the create revision of Key. Later holders of a lock always
-// have higher fences. Pass it to the resource that the lock protects, which must refuse a fence
-// that is lower than one it has seen.
+// Fence returns the fencing token: the create revision of Key. Later holders of a lock always have higher fences. Pass
+// it to the resource that the lock protects, which must reject a fence that is lower than one it has seen.
 func (h *Held) Fence() int64 { return h.fence }
 
 // TTL returns the time to live that the server granted the lease.
@@ -83,16 +82,15 @@ func (h *Held) TTL() time.Duration { return h.session.TTL() }
 // before any channel or context can tell.
 func (h *Held) Valid() bool { return !h.ended.Load() && h.session.Alive() }
 
-// Deadline changes how the lock is freed: once it was called, a crash or Client.Close frees the lock
-// only after its TTL. It returns until when the lock is held if the cluster stops answering; that
-// time moves on while the cluster answers. It is a tenth of the TTL, and at least 250 ms, before the earliest end
-// of the lease on the server; below MinTTL, an eighth. After a loss or a release it does not change.
+// Deadline changes how the lock is freed: once it was called, a crash or Client.Close frees the lock only after its
+// TTL. It returns the time until which the lock is held if the cluster becomes unreachable; each renewal advances it.
+// It precedes the lease's earliest expiry on the server by a tenth of the TTL, and at least 250 ms; below MinTTL, by an
+// eighth. After a loss or a release it does not change.
 //
-// You may give this time to something that outlives the process, such as an address with a
-// lifetime in the kernel. From the first call on, only a release or Break frees the lock early.
-// After a restart of the process or Client.Close, the next holder waits for the TTL. So do the next
-// holders of this client's other locks with the same TTL. The first call may write to disk, and
-// waits for that until the deadline at most. If the disk refuses, the deadline is now.
+// You may give this time to something that outlives the process, such as an address with a lifetime in the kernel. From
+// the first call on, only a release or Break frees the lock early. After a restart of the process or Client.Close, the
+// next holder waits for the TTL. So do the next holders of this client's other locks with the same TTL. The first call
+// may write to disk, and waits for that until the deadline at most. If the disk rejects, the deadline is now.
 func (h *Held) Deadline() time.Time {
 	h.mu.Lock()
 	ended := h.ended.Load()
@@ -119,8 +117,8 @@ func (h *Held) deadlineWasRead() bool {
 // found deleted, or by Client.Close. Release does not close it.
 func (h *Held) Lost() <-chan struct{} { return h.lost }
 
-// Err returns nil while the lock is held, and after a Release in time. Else it says why the
-// lock was lost, and wraps ErrLost, or ErrClosed if the client was closed.
+// Err returns nil while the lock is held, and after a Release in time. Otherwise it says why the lock was lost, and
+// wraps ErrLost, or ErrClosed if the client was closed.
 func (h *Held) Err() error {
 	if !h.ended.Load() {
 		h.session.IsLost() // ends the session if the deadline has passed
@@ -130,12 +128,11 @@ func (h *Held) Err() error {
 	return h.err
 }
 
-// Context returns a context that ends with parent, and when the lock is lost or released. It
-// ends by the Deadline, before the lease can end on the server. context.Cause wraps ErrLost,
-// ErrClosed or ErrReleased. If the process or the machine is paused, contexts end late: ask
-// Valid right before any step that needs the lock.
+// Context returns a context that is cancelled with parent, and when the lock is lost or released. That happens by the
+// Deadline, before the lease can expire on the server. context.Cause wraps ErrLost, ErrClosed or ErrReleased. If the
+// process or the machine is paused, cancellation is late: check Valid right before any step that needs the lock.
 //
-// For the same parent it returns the same context, which stays in memory until it ends.
+// For the same parent it returns the same context, which stays in memory until it is cancelled.
 func (h *Held) Context(parent context.Context) context.Context {
 	key := any(parent)
 	if !reflect.ValueOf(parent).Comparable() {
@@ -144,7 +141,7 @@ func (h *Held) Context(parent context.Context) context.Context {
 	v, _ := h.contexts.Load(key)
 	t, known := v.(*heldContext)
 	if !known {
-		ctx, cancel := context.WithCancelCause(context.WithValue(h.span.Within(parent), h, parent)) // Held.releaseContext reads this value
+		ctx, cancel := context.WithCancelCause(context.WithValue(h.span.Within(parent), h, parent)) // for releaseContext
 		t = &heldContext{ctx, cancel}
 		h.contexts.Store(key, t)
 		stop := context.AfterFunc(h.ctx, func() { cancel(context.Cause(h.ctx)) })
@@ -156,21 +153,20 @@ func (h *Held) Context(parent context.Context) context.Context {
 	return t.ctx
 }
 
-// heldContext is a context that ends with its parent and with a Held.
+// A heldContext is cancelled with its parent and with a Held.
 type heldContext struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 }
 
-// Guard returns a condition for any etcd transaction: that this claim still exists. So a former
-// holder's write is refused.
+// Guard returns a condition for any etcd transaction: that this claim still exists. So a former holder's write is
+// rejected.
 func (h *Held) Guard() clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(h.claim.Key), "=", h.fence)
 }
 
-// Busy marks the lock as in use, as the callback of Do does. Client.Close waits for done, and
-// until then neither gives the lock back nor revokes its lease. done also starts the release. A
-// lock can be busy once only.
+// Busy marks the lock as in use, as the callback of Do does. Client.Close waits for done, and until then neither
+// releases the lock nor revokes its lease. done also starts the release. A lock can be marked only once.
 //
 // The error wraps ErrReleased, ErrLost or ErrClosed if the lock is not held any more. Any other
 // error says that it is busy already.
@@ -188,11 +184,10 @@ func (h *Held) Busy() (done func(), err error) {
 	return sync.OnceFunc(func() { h.c.endCallback(h) }), nil // Err and Release report a loss
 }
 
-// Release gives the lock back. Valid is false and the contexts end from its first instruction
-// on. It returns when the server has confirmed the release. If ctx ends first, the error wraps
-// ErrUnknownOutcome, and the release goes on in the background. If ctx is a context of this
-// lock, which the release itself ends, Release still waits for up to 5 s. If ctx can never end, like
-// context.Background, Release stops waiting in the same way after one TTL without quorum.
+// Release releases the lock. It first makes Valid false and cancels the lock's contexts, and returns when the server
+// has confirmed the release. If ctx is done first, the error wraps ErrUnknownOutcome, and the release continues in the
+// background. If ctx is a context of this lock, which the release itself cancels, Release still waits for up to 5 s. If
+// ctx can never be cancelled, like context.Background, Release gives up in the same way after one TTL without quorum.
 //
 // Another call waits again and does nothing else. If the lock had been lost before, the error
 // wraps ErrLost or ErrClosed: another process may have held it at the same time.
@@ -221,8 +216,8 @@ func (h *Held) Release(ctx context.Context) error {
 
 var errReleaseTimeout = errors.New("no quorum for one TTL")
 
-// boundByTTL replaces a context that can never end. The result ends after one TTL, or later if the cluster is only slow
-// and still renews the lease.
+// boundByTTL replaces a context that can never be cancelled. The result is cancelled after one TTL, or later if the
+// cluster is only slow and still renews the lease.
 func (h *Held) boundByTTL(ctx context.Context) (context.Context, func()) {
 	if ctx.Done() != nil {
 		return ctx, func() {}
@@ -240,9 +235,8 @@ func (h *Held) boundByTTL(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// releaseContext returns a context for a wait that continues after the release of h. If ctx was made by
-// h.Context, the release ends it. Then its parent counts instead, with ctx's deadline, for
-// releaseTimeout at most.
+// releaseContext returns a context that survives the release of h. If ctx came from h.Context, which the release
+// cancels, it uses the parent instead, with ctx's deadline and at most releaseTimeout.
 func (h *Held) releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	parent, own := ctx.Value(h).(context.Context)
 	if !own || (ctx.Err() != nil && !errors.Is(context.Cause(ctx), ErrReleased)) {
@@ -258,10 +252,10 @@ func (h *Held) releaseContext(ctx context.Context) (context.Context, context.Can
 // releaseAsync starts the release, once, and does not wait for it. It returns an error if the lock was
 // already lost.
 func (h *Held) releaseAsync() (*session.Withdrawal, error) {
-	return h.beginRelease(h.ctx) // this context has ended by then, so nothing waits
+	return h.beginRelease(h.ctx) // h.ctx is cancelled by then, so this does not block
 }
 
-// beginRelease is giveBack for a caller that waits until ctx ends. It may wait itself.
+// beginRelease is releaseAsync for a caller that waits anyway. It may block until ctx is done.
 func (h *Held) beginRelease(ctx context.Context) (*session.Withdrawal, error) {
 	h.session.IsLost() // ends the session if the deadline has passed
 	h.mu.Lock()
@@ -289,7 +283,7 @@ func (h *Held) beginRelease(ctx context.Context) (*session.Withdrawal, error) {
 	return w, nil
 }
 
-// releasedError is the cause of contexts that a release ends. Its text is built only on demand.
+// releasedError is the cause of contexts that a release cancels. Its text is built on demand.
 type releasedError struct{ h *Held }
 
 func (e releasedError) Error() string { return e.h.req.describe() + ": " + ErrReleased.Error() }
@@ -317,7 +311,7 @@ func (h *Held) lose(why error) bool {
 	close(h.lost)
 	switch {
 	case errors.Is(why, session.ErrKeyGone):
-		h.claim.Withdraw() // else a put that was sent twice could bring the key back
+		h.claim.Withdraw() // otherwise a put that was sent twice could bring the key back
 	case !errors.Is(why, ErrClosed):
 		h.claim.Forget() // the lease takes the key with it
 	}
@@ -338,7 +332,7 @@ func (h *Held) observeEnd(lost error) {
 	}
 }
 
-// sessionHolder gives package session the methods that end a Held, and hides them from users.
+// sessionHolder implements session.Holder without exporting those methods on Held.
 type sessionHolder Held
 
 func (h *sessionHolder) Lose(why error) bool { return (*Held)(h).lose(why) }
@@ -346,7 +340,7 @@ func (h *sessionHolder) Report(why error)    { (*Held)(h).report(why) }
 
 func (h *Held) endLocked() {
 	h.deadline = h.session.Deadline()
-	if !h.deadlineRead { // nobody is told a future time for a lock that is over
+	if !h.deadlineRead { // never report a future deadline for a finished lock
 		h.deadline = min(h.deadline, h.c.engine.Clock.Now())
 	}
 	h.ended.Store(true)

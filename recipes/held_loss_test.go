@@ -75,7 +75,7 @@ func TestHolderEndsBeforeItsLease(t *testing.T) {
 	}
 }
 
-// The deadline counts from when a quorum check was sent, not from when its answer came.
+// The deadline counts from when a quorum check was sent, not from when its response came.
 func TestDeadlineCountsFromSendTime(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
@@ -94,8 +94,8 @@ func TestDeadlineCountsFromSendTime(t *testing.T) {
 	})
 }
 
-// Where every answer takes longer than one is waited for at first, as over a bad
-// link to the raft leader, a lease is kept all the same.
+// Where every response takes longer than one is waited for at first, as over a bad link to the raft leader, a lease is
+// kept all the same.
 func TestSlowNetwork(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
@@ -144,7 +144,7 @@ func TestDeletedFromOutside(t *testing.T) {
 	}
 }
 
-// What was held before a loss stays lost; a waiter goes on under a new session.
+// What was held before a loss stays lost; a waiter continues under a new session.
 func TestWaiterOutlivesItsSession(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		other, _ := w.process(recipes.Options{TTL: ttl, Owner: "other"})
@@ -274,8 +274,8 @@ func (l blockedLog) Handle(context.Context, slog.Record) error     { <-l.free; r
 func (l blockedLog) WithAttrs([]slog.Attr) slog.Handler            { return l }
 func (l blockedLog) WithGroup(string) slog.Handler                 { return l }
 
-// Who asks for a context for each thing it does gets the one that it has: a new one would
-// stay in memory until the lock is released, in years perhaps.
+// A caller that asks for a context for each thing it does gets the one that it has: a new one would stay in memory
+// until the lock is released, in years perhaps.
 func TestContextOfOneParent(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		h := must(w.any.Mutex("a").Lock(w.ctx))

@@ -9,8 +9,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A release is confirmed also where it is given the context that ends with it, as the
-// callback of Do has it.
+// A release is confirmed also where it is given the context that is cancelled with it, as the callback of Do has it.
 func TestReleaseByItsOwnContext(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -38,7 +37,7 @@ func TestReleaseByItsOwnContext(t *testing.T) {
 	})
 }
 
-// Who waits for a closed semaphore is told so, and not that others are before it.
+// A caller that waits for a closed semaphore gets that error, and not that others are before it.
 func TestWaitForClosedSemaphore(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		s := w.any.Semaphore("x", 1)

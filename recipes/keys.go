@@ -20,29 +20,27 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// Keys is this process's copy of all keys under one prefix. They are ordinary keys of etcd,
-// which anybody may have written. Reads use only the copy: they take no lock and ask nobody.
-// One watch keeps it up to date for the whole process. Make as many handles as you like. A copy
-// that nobody reads for a minute or two is closed, and the next read opens it again.
+// Keys is a local cache of all etcd keys under one prefix, whoever wrote them. Reads take no lock and send no request.
+// All handles in a process share one cache and one watch. A cache that is not read for a minute or two is closed, and
+// the next read reopens it.
 //
-// Errors never change the keys. While the cluster does not answer, the last known ones stay,
-// marked as stale. The first read waits for the cluster for up to a second. After that it gets
-// what is on the disk of the member that was asked, also marked as stale.
+// Errors never change the keys. While the cluster is unreachable, the last known ones remain, marked as stale. The
+// first read waits for the cluster for up to a second. It then falls back to the connected member's local data, also
+// marked as stale.
 //
-// The copy is in memory: it is meant for up to 100,000 keys and 64 MiB.
+// The cache is in memory: it is meant for up to 100,000 keys and 64 MiB.
 type Keys struct{ cache session.Reader[keysSnapshot] }
 
 // A Change says how a key has changed since [Keys.Watch] last yielded.
 type Change struct {
 	Key      string
 	Value    []byte // shared: do not change it
-	Gone     bool   // the key was deleted, or its lease ended
+	Gone     bool   // the key was deleted, or its lease expired
 	Revision int64  // that wrote the value, for a transaction's condition; 0 if Gone
 }
 
-// Keys returns the copy of all keys that begin with prefix. The prefix must end in a separator,
-// such as / or %2F: "/app" would also match "/apple". A prefix without a separator is reported by
-// Freshness.Err, which wraps ErrOption.
+// Keys returns the cache of all keys that begin with prefix. The prefix must end in a separator, such as / or %2F:
+// "/app" would also match "/apple". A prefix without a separator is reported by Freshness.Err, which wraps ErrOption.
 func (c *Client) Keys(prefix string) *Keys {
 	k := &Keys{}
 	k.cache.Empty.tree = newKeyTree()
@@ -69,12 +67,11 @@ func (k *Keys) All() iter.Seq2[string, []byte] {
 	}
 }
 
-// Fresh says how current the copy is.
+// Fresh reports how current the cache is.
 func (k *Keys) Fresh() Freshness { return Freshness(k.cache.Load().Fresh) }
 
-// Turn returns a number that changes whenever the copy shows something new, keys or their
-// Freshness. It takes a few nanoseconds. If you cache decoded values, compare Turn to know whether
-// to decode again.
+// Turn returns a generation number, which changes whenever the keys or their Freshness change. It takes a few
+// nanoseconds. If you cache decoded values, compare Turn to know whether to decode again.
 func (k *Keys) Turn() uint64 { return k.cache.Load().Data.epoch }
 
 // Watch first yields all keys. After that, each iteration yields the changes since the previous one, in key order. An
@@ -85,7 +82,7 @@ func (k *Keys) Turn() uint64 { return k.cache.Load().Data.epoch }
 // it may yield only the last value. If the cluster is recreated or restored, Watch yields the difference to the new
 // keys.
 //
-// It ends with ctx, or when the client is closed; then the last Freshness has ErrClosed.
+// It stops when ctx is done, or when the client is closed; then the last Freshness has ErrClosed.
 func (k *Keys) Watch(ctx context.Context) iter.Seq2[[]Change, Freshness] {
 	return func(yield func([]Change, Freshness) bool) {
 		prev := keysSnapshot{tree: newKeyTree()}
@@ -102,11 +99,9 @@ func newKeyTree() *btree.BTreeG[keyEntry] {
 	return btree.NewG(32, func(a, b keyEntry) bool { return a.key < b.key })
 }
 
-// maxRecentKeys is how many changed keys a copy remembers. A reader who has missed more compares
-// all keys.
+// maxRecentKeys is how many changed keys a cache remembers. A reader that has missed more compares all keys.
 const maxRecentKeys = 1024
 
-// An keyEntry is one key of a copy.
 type keyEntry struct {
 	key      string
 	value    []byte
@@ -117,7 +112,7 @@ func (e keyEntry) equal(o keyEntry) bool {
 	return e.revision == o.revision && bytes.Equal(e.value, o.value)
 }
 
-// keysSnapshot is a copy as readers see it.
+// A keysSnapshot is an immutable state of a keysCache.
 type keysSnapshot struct {
 	cache       *keysCache
 	tree        *btree.BTreeG[keyEntry]
@@ -129,7 +124,7 @@ type keysSnapshot struct {
 // A keysDelta is what changed from one state to the next. The first reader computes it for all
 // readers. Each reader gets its own slice.
 type keysDelta struct {
-	baseEpoch uint64 // the epoch of the state before
+	baseEpoch uint64 // of the previous state
 	once      sync.Once
 	changes   []Change
 }
@@ -137,14 +132,14 @@ type keysDelta struct {
 // keysCache keeps the keys under one prefix.
 type keysCache struct {
 	epochs *atomic.Uint64          // the counter of the whole client
-	tree   *btree.BTreeG[keyEntry] // readers may have it: a change makes another one
+	tree   *btree.BTreeG[keyEntry] // shared with readers, so it is cloned before a change
 
 	mu     sync.Mutex            // guards what follows, which readers look up
 	count  int64                 // how many changes there were
 	recent [maxRecentKeys]string // the keys of the last ones; number n is at n % maxRecentKeys
 	since  int64                 // changes up to here are not in recent
 
-	published keysSnapshot // last; only Publish uses it
+	published keysSnapshot // the latest; owned by Publish
 }
 
 var _ session.Contents[keysSnapshot] = (*keysCache)(nil)
@@ -153,12 +148,10 @@ func newKeysCache(v *session.View) *session.Cache[keysSnapshot] {
 	return session.NewCache(v, fmt.Sprintf("the keys under %q", v.Prefix), &keysCache{epochs: &v.Engine.Epochs, tree: newKeyTree()})
 }
 
-// Replace takes all keys. It does not know the single changes. If the cluster has other data,
-// readers get the difference, as after any gap.
+// Replace replaces all keys. Readers get the difference, also if the cluster was replaced.
 func (c *keysCache) Replace(kvs []*mvccpb.KeyValue, _ bool) { c.setTree(treeOf(kvs)) }
 
-// Inherit shares the tree of an earlier copy. No event is applied to it before all keys are
-// replaced.
+// Inherit shares the tree of an earlier cache. No event is applied to it before all keys are replaced.
 func (c *keysCache) Inherit(prev keysSnapshot) { c.setTree(prev.tree) }
 
 func (c *keysCache) setTree(tree *btree.BTreeG[keyEntry]) {
@@ -187,7 +180,7 @@ func (c *keysCache) Apply(events []*clientv3.Event) time.Duration {
 	return 0
 }
 
-// Publish shows the present tree.
+// Publish publishes the current tree.
 func (c *keysCache) Publish(s *session.State[keysSnapshot]) {
 	s.Data = keysSnapshot{cache: c, tree: c.tree, epoch: c.epochs.Add(1), changeCount: c.count}
 	if c.published.changeCount >= c.since && c.count-c.published.changeCount <= maxRecentKeys {
@@ -204,7 +197,7 @@ func treeOf(kvs []*mvccpb.KeyValue) *btree.BTreeG[keyEntry] {
 	return t
 }
 
-// changesSince returns the changes since the state was, in key order.
+// changesSince returns the changes since prev, in key order.
 func (s keysSnapshot) changesSince(prev keysSnapshot) []Change {
 	if delta := s.delta; delta != nil && delta.baseEpoch == prev.epoch {
 		delta.once.Do(func() { delta.changes = s.diff(prev) })

@@ -120,8 +120,7 @@ func TestKeysThroughFaults(t *testing.T) {
 	})
 }
 
-// A reader that was busy is told the difference, in one turn: a few keys of many, or more
-// than a copy remembers.
+// A reader that was busy is told the difference, in one turn: a few keys of many, or more than a cache remembers.
 func TestKeysSlowReader(t *testing.T) {
 	testenv.Long(t)
 	inVirtualTime(t, func(t *testing.T, w *world) {
@@ -159,7 +158,7 @@ func TestKeysSlowReader(t *testing.T) {
 	})
 }
 
-// Each reader of one copy is told every change, whatever the others do with theirs.
+// Each reader of one cache is told every change, whatever the others do with theirs.
 func TestKeysReadersAreIndependent(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -221,7 +220,7 @@ func TestKeysRead(t *testing.T) {
 		if v, _ := k.Get("/t/b"); string(v) != "1" || k.Fresh().Err == nil {
 			t.Errorf("cut off: %q, %+v", v, k.Fresh())
 		}
-		time.Sleep(10 * time.Minute) // the copy was closed
+		time.Sleep(10 * time.Minute) // the cache was closed
 		if v, _ := k.Get("/t/b"); string(v) != "1" || k.Fresh().Err == nil || f.open() > 1 {
 			t.Errorf("opened again: %q, %+v", v, k.Fresh())
 		}
@@ -240,7 +239,7 @@ func TestKeysOfService(t *testing.T) {
 	})
 }
 
-// Whoever watches ends with the client, also while the cluster is away.
+// Whoever watches ends with the client, also while the cluster is unreachable.
 func TestWatchersStopDuringOutage(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -262,7 +261,7 @@ func TestWatchersStopDuringOutage(t *testing.T) {
 	})
 }
 
-// A first read that is refused waits, and a prefix that would take in other names is refused.
+// A first read that is rejected waits, and a prefix that would take in other names is rejected.
 func TestKeysRefused(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -291,8 +290,7 @@ func TestKeysRefused(t *testing.T) {
 	})
 }
 
-// Readers of a cluster that was set up anew are told the difference to what is there now, and
-// end with their client.
+// Readers of a cluster that was recreated are told the difference to what is there now, and end with their client.
 func TestKeysAfterRestore(t *testing.T) {
 	dir := t.TempDir()
 	inVirtualTime(t, func(t *testing.T, w *world) {

@@ -52,7 +52,7 @@ func TestLockAll(t *testing.T) {
 	})
 }
 
-// A name that is none is refused at once, and not after the locks before it were waited for.
+// A name that is none is rejected immediately, and not after the locks before it were waited for.
 func TestLockAllBadName(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		must(w.any.Mutex("a").Lock(w.ctx))
@@ -64,7 +64,7 @@ func TestLockAllBadName(t *testing.T) {
 	})
 }
 
-// A loss while others are awaited begins anew; one later is told.
+// A loss while others are awaited restarts; one later is told.
 func TestLockAllLost(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})

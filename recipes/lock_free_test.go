@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Who finds a lock free has it with the answer to the put, without waiting for the watch, if
-// nobody can have come in between. Who cannot know that waits, and finds the other one.
+// A caller that finds a lock free has it with the response to the put, without waiting for the watch, if nobody can
+// have come in between. Who cannot know that waits, and finds the other one.
 func TestFreeLockAtOnce(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})
@@ -21,7 +21,7 @@ func TestFreeLockAtOnce(t *testing.T) {
 			if err := h.Release(w.ctx); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(time.Minute / 2) // until the copy shows it
+			time.Sleep(time.Minute / 2) // until the cache shows it
 		}
 		must(a.Mutex("other").Lock(w.ctx)) // so that a has a lease
 		release(must(b.Mutex("x").Lock(w.ctx)))

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// A LockInfo shows a lock at one moment.
+// A LockInfo is a snapshot of a lock.
 type LockInfo struct {
 	Name    string      `json:"name"`
 	Path    string      `json:"path"`    // prefix of its keys; without the last slash, etcdctl lock takes it
@@ -40,8 +40,8 @@ type Contender struct {
 	Key    string `json:"key"`
 }
 
-// Info asks the server who holds the lock and who waits for it. The answer may be outdated when
-// it arrives: never decide by it who may act.
+// Info reads the lock's holders and waiters from the server. The result may already be stale: never use it to decide
+// who may act.
 func (m *Mutex) Info(ctx context.Context) (LockInfo, error) {
 	if m.err != nil {
 		return LockInfo{}, m.err
@@ -49,15 +49,13 @@ func (m *Mutex) Info(ctx context.Context) (LockInfo, error) {
 	return describeWaitQueue(ctx, m.c, m.req, lockInfo)
 }
 
-// Watch yields the lock's state now, and again after each change. If changes follow quickly it
-// may skip all but the last. It yields nothing while the cluster does not answer. When ctx ends
-// or the client is closed, the last pair has the error.
+// Watch yields the lock's state now, and again after each change. Rapid changes may be coalesced. It yields nothing
+// while the cluster is unreachable. When ctx is done or the client is closed, the last pair has the error.
 func (m *Mutex) Watch(ctx context.Context) iter.Seq2[LockInfo, error] {
 	return watchWaitQueue(ctx, m.c, m.req, m.err, lockInfo)
 }
 
-// Locks asks the server for all locks that somebody holds, sorted by name and all as of one
-// moment. See Mutex.Info.
+// Locks queries the server for all locks that somebody holds, sorted by name and all at one revision. See Mutex.Info.
 func (c *Client) Locks(ctx context.Context) ([]LockInfo, error) {
 	return listWaitQueues(ctx, c, session.Lock, lockInfo)
 }
@@ -80,10 +78,10 @@ func contenders(kind *session.Kind, order []session.Entry, lim session.Limit) (h
 	return all[:n:n], all[n:]
 }
 
-// A describer describes a wait queue for users. It must not keep order.
+// A describer converts a wait queue to its public form. It must not retain the slice.
 type describer[T any] func(name string, order []session.Entry, lim session.Limit) T
 
-// describeWaitQueue asks the server for one wait queue.
+// describeWaitQueue queries the server for one wait queue.
 func describeWaitQueue[T any](ctx context.Context, c *Client, r request, describe describer[T]) (info T, err error) {
 	err = c.engine.Retry(ctx, "read the holders of "+r.describe(), func(ctx context.Context) error {
 		order, lim, _, err := c.engine.ReadWaitQueue(ctx, r.kind, r.name)
@@ -95,7 +93,7 @@ func describeWaitQueue[T any](ctx context.Context, c *Client, r request, describ
 	return info, err
 }
 
-// listWaitQueues asks the server for all wait queues of a kind, as of one revision.
+// listWaitQueues queries the server for all wait queues of a kind, as of one revision.
 func listWaitQueues[T any](ctx context.Context, c *Client, kind *session.Kind, describe describer[T]) ([]T, error) {
 	prefix := kind.RootPrefix()
 	var kvs []*mvccpb.KeyValue
@@ -135,7 +133,7 @@ func groupByName(prefix string, kvs []*mvccpb.KeyValue) iter.Seq2[string, []*mvc
 	}
 }
 
-// watchWaitQueue yields a wait queue now and after each change, from this process's copy.
+// watchWaitQueue yields a wait queue now and after each change, from the local cache.
 func watchWaitQueue[T any](ctx context.Context, c *Client, r request, err error, describe describer[T]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var none T

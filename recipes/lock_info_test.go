@@ -122,7 +122,7 @@ func TestBreak(t *testing.T) {
 		must(a.Mutex("warm").Lock(w.ctx))
 		late := make(chan struct{})
 		f.set(func(f *faults) { f.late, f.lateOnce = late, true })
-		h := must(a.Mutex("x").Lock(w.ctx)) // by its second try: the first is still under way
+		h := must(a.Mutex("x").Lock(w.ctx)) // by its second try: the first is still in flight
 		next := startAcquire(t, b.Mutex("x").Lock)
 		last := startAcquire(t, a.Mutex("x").Lock)
 		if err := b.Mutex("x").Break(w.ctx, h.Fence()+1000); err != nil || !h.Valid() {
@@ -137,7 +137,7 @@ func TestBreak(t *testing.T) {
 		}
 		close(late)
 		releaseAll(t, <-next)
-		releaseAll(t, <-last) // unless the first try joined the wait queue now
+		releaseAll(t, <-last) // unless the first attempt joined the wait queue now
 
 		// One that waits goes to the end.
 		h = must(a.Mutex("x").Lock(w.ctx))

@@ -84,8 +84,7 @@ func TestRWMutex(t *testing.T) {
 	})
 }
 
-// A reader that wants to write waits for itself, but not for ever, and leaves
-// nothing behind.
+// A reader that wants to write waits for itself, but not forever, and leaves nothing behind.
 func TestNoUpgrade(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -131,7 +130,7 @@ func TestReadersAndForeignWriter(t *testing.T) {
 	})
 }
 
-// A try that is refused by who came in between leaves nothing behind.
+// An attempt that is rejected by who came in between leaves nothing behind.
 func TestTryOvertaken(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{Owner: "a"})

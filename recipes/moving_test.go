@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// newCluster is a second server, without data, to which processes move: to them, their cluster
-// was set up anew.
+// newCluster is a second server, without data, to which processes move: to them, their cluster was recreated.
 type newCluster struct {
 	w *world
 	m *embed.Member

@@ -134,7 +134,7 @@ func TestDo(t *testing.T) {
 	})
 }
 
-// Guarded writes of a former holder are refused.
+// Guarded writes of a former holder are rejected.
 func TestGuard(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

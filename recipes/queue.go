@@ -48,16 +48,16 @@ type QueueOptions struct {
 	// before is settled. Items cannot have priorities then.
 	Strict bool
 
-	// Bound is how many items the queue may hold, without dead letters. Enqueue returns ErrFull
-	// if there is no room. If zero, there is no bound. A bound costs one more key per item.
+	// Bound is the queue's capacity in items, excluding dead letters. Enqueue returns ErrFull if it is reached. If
+	// zero, the queue is unbounded. A bound costs one more key per item.
 	Bound int
 
-	// Window is how long an ItemOptions.ID is remembered after its enqueue. Whole seconds,
-	// rounded up. If zero, ten minutes. A new raft leader or a restore may start this time anew.
+	// Window is the deduplication window: how long an ItemOptions.ID is remembered after its enqueue. Whole seconds,
+	// rounded up. If zero, ten minutes. A raft leader change or a restore may restart it.
 	Window time.Duration
 
-	// Owner names a consumer to others in place of the client's Options.Owner, for a process that
-	// consumes on behalf of another. It is cut after 255 bytes.
+	// Owner names a consumer to others in place of the client's Options.Owner, for a process that consumes on behalf of
+	// another. It is truncated to 255 bytes.
 	Owner string
 
 	// AtOnce is how many items all consumers together work on at the same time. If zero, there
@@ -69,7 +69,7 @@ type QueueOptions struct {
 	// While consumers come and go, a limit can be exceeded for a moment. If that is not acceptable,
 	// use a Semaphore.
 	//
-	// Both limits bind only the consumers that give them. Queue.SetLimits binds all.
+	// Both limits apply only to the consumers that set them. Queue.SetLimits applies to all.
 	AtOnce int
 
 	// PerSecond is how many items all consumers together begin in any second. They may all begin
@@ -77,16 +77,16 @@ type QueueOptions struct {
 	// no limit. With a limit, a new consumer takes its first item after a second. See AtOnce.
 	PerSecond float64
 
-	// TimeLimit is how long a handler, or a caller of Receive, may have an item. Then the item is
-	// taken from it as by Queue.Break, and comes again after the Backoff. If zero, there is no limit.
+	// TimeLimit is how long a handler, or a caller of Receive, may have an item. Then the item is taken from it as by
+	// Queue.Break, and is redelivered after the Backoff. If zero, there is no limit.
 	TimeLimit time.Duration
 
-	// RecoverPanics turns a panic in a handler of Consume into that handler's error, and logs its stack.
-	// If false, the panic ends the program. A panic on another goroutine always does.
+	// RecoverPanics turns a panic in a handler of Consume into that handler's error, and logs its stack. If false, the
+	// panic crashes the program. A panic on another goroutine always does.
 	RecoverPanics bool
 
-	// RetryUndecodable lets an item whose value is not a T fail like any other, with Backoff and MaxAttempts, so
-	// that a newer build can get it. Later items of its key wait. If false, it is a dead letter at once.
+	// RetryUndecodable lets an item whose value is not a T fail like any other, with Backoff and MaxAttempts, so that a
+	// newer build can get it. Later items of its key wait. If false, it is a dead letter immediately.
 	RetryUndecodable bool
 
 	// MaxDead is how many dead letters are kept. A consumer drops older ones within seconds, as by Drop, and
@@ -100,12 +100,10 @@ const (
 	defaultWindow   = 10 * time.Minute
 )
 
-// A Queue holds values of type T, as JSON, for processes to work on. Each value is handled at least
-// once. It is delivered again if its consumer died or failed before it was settled. A Queue is only
-// a handle: make as many as you like.
+// A Queue holds values of type T, as JSON, for processes to work on. Each value is handled at least once. It is
+// delivered again if its consumer died or failed before it was settled. A Queue is only a handle, and cheap to create.
 //
-// It is made for jobs, not for streams. It holds up to about 100,000 items, and every process
-// that consumes keeps a copy.
+// It is made for jobs, not for streams. It holds up to about 100,000 items, and every consuming process caches them.
 type Queue[T any] struct {
 	q *queue
 }
@@ -118,7 +116,7 @@ type queue struct {
 	prefix    string // of all its keys
 	opt       QueueOptions
 	condition Condition // of a condition queue
-	err       error     // what was wrong with the name or the options
+	err       error     // from validating the name and the options
 }
 
 // NewQueue returns the queue of that name: any 1 to 255 bytes. src is a node or a *Client. A bad
@@ -203,10 +201,10 @@ type ItemOptions struct {
 	// or its ItemOptions.ID. While one of them is in the queue or a dead letter, this item waits.
 	// Priorities count among the items that can begin; they are not inherited.
 	//
-	// A Ref that the queue does not have counts as done. An ID must belong to an item, a dead letter,
-	// or an enqueue within QueueOptions.Window. Any other name is refused with ErrOption. So are the
-	// Ref of another queue, an item that was removed or dropped within the Window, and After together
-	// with a Key, or in a strict queue. A removal is not remembered if the store was full or busy.
+	// A Ref that the queue does not have counts as done. An ID must belong to an item, a dead letter, or an enqueue
+	// within QueueOptions.Window. Any other name is rejected with ErrOption. So are the Ref of another queue, an item
+	// that was removed or dropped within the Window, and After together with a Key, or in a strict queue. A removal is
+	// not remembered if the store was full or busy.
 	After []string
 
 	// Guard is a Held, a Leadership, a Delivery or a Message. If that is lost, nothing is enqueued, and
@@ -237,12 +235,12 @@ type Receipt struct {
 // Enqueue puts v into the queue. When it returns nil, v is on the disks of a majority and will
 // be delivered at least once.
 //
-// If the error wraps ErrUnknownOutcome, v may be in the queue, or may still get there. A second
-// enqueue may then duplicate it, unless it has an ItemOptions.ID. With an ID, Enqueue itself
-// repeats unanswered requests until ctx ends.
+// If the error wraps ErrUnknownOutcome, v may be in the queue, or may still get there. A second enqueue may then
+// duplicate it, unless it has an ItemOptions.ID. With an ID, Enqueue itself repeats unanswered requests until ctx is
+// done.
 //
-// If the error wraps ErrBusy, the cluster is overloaded, and v is not in the queue. That error comes
-// at once if v would have to wait behind other writes for a quarter of the time of ctx, or for 3.5 s.
+// If the error wraps ErrBusy, the cluster is overloaded, and v is not in the queue. That error comes immediately if v
+// would have to wait behind other writes for a quarter of the time of ctx, or for 3.5 s.
 func (q *Queue[T]) Enqueue(ctx context.Context, v T, opts ...ItemOptions) (Receipt, error) {
 	rs, err := q.enqueue(ctx, []T{v}, false, opts)
 	if err != nil {
@@ -251,16 +249,16 @@ func (q *Queue[T]) Enqueue(ctx context.Context, v T, opts ...ItemOptions) (Recei
 	return rs[0], nil
 }
 
-// EnqueueAll puts all vs into the queue, in this order and with the same options. It may fail half
-// way, for example if the queue is full. The first items are then in the queue, and EnqueueAll
-// returns their receipts. Once the first items are in, it waits for a busy cluster until ctx ends.
+// EnqueueAll puts all vs into the queue, in this order and with the same options. It may fail partway, for example if
+// the queue is full. The first items are then in the queue, and EnqueueAll returns their receipts. Once the first items
+// are in, it waits for a busy cluster until ctx is done.
 func (q *Queue[T]) EnqueueAll(ctx context.Context, vs []T, opts ...ItemOptions) ([]Receipt, error) {
 	return q.enqueue(ctx, vs, true, opts)
 }
 
 func (q *Queue[T]) enqueue(ctx context.Context, vs []T, many bool, opts []ItemOptions) ([]Receipt, error) {
 	observe.WarnExtraOptions(opts, q.q.c.Warn)
-	if err := q.q.c.queueState.writes.admit(ctx); err != nil { // first, since a flood gets no further
+	if err := q.q.c.queueState.writes.admit(ctx); err != nil { // first, to shed load cheaply
 		return nil, err
 	}
 	payloads := make([][]byte, len(vs))
@@ -301,9 +299,9 @@ func encodeValue(v any) ([]byte, error) {
 	return b, values.Check(b, ErrValue)
 }
 
-// Each item passes these functions. Those of clientv3 put each operation on the heap, copy its key and
-// its value, and clone each comparison by reflection. These take the caller's bytes, which must not
-// change afterwards.
+// These functions are on the path of every item. Their clientv3 equivalents allocate each operation, duplicate its key
+// and value, and clone each comparison by reflection. These retain the caller's bytes, which must not change
+// afterwards.
 
 var blankPut, blankDelete = clientv3.OpPut("", ""), clientv3.OpDelete("")
 
@@ -344,7 +342,8 @@ var (
 	ErrOption = errors.New("option not acceptable")
 
 	// ErrFull: a bounded queue is full, or the database has no space for topics.
-	// Why: the queue has as many items as QueueOptions.Bound says; topics wait while three quarters of the database are in use.
+	// Why: the queue has as many items as QueueOptions.Bound says; topics wait while three quarters of the database are
+	// in use.
 	// Do: try again later; more consumers drain a queue, and lower TopicOptions free space in
 	// the database.
 	ErrFull = errors.New("queue full")
@@ -423,8 +422,8 @@ func (b *batch) enqueueError(ctx context.Context, err error) error {
 	return &problem.Error{Problem: p, Err: err}
 }
 
-// explainNoResponse adds to p and to err why a write that began then had no answer when ctx ended. It also names
-// damaged data, whose refusals are retried like lost answers.
+// explainNoResponse adds to p and err why a write got no response before ctx was done. It also reports the CORRUPT
+// alarm, whose rejections are retried like lost responses.
 func (c *Client) explainNoResponse(ctx context.Context, began session.Instant, p *problem.Problem, err error) error {
 	switch {
 	case etcderr.Corrupt(err), ctx.Err() != nil && c.engine.HasCorruptAlarm():

@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	maxWakeBatch   = 100 // followers that one transaction writes anew
+	maxWakeBatch   = 100 // dependent items that one transaction updates
 	maxListedItems = 100 // dead letters in QueueInfo.WaitsFor, and items in QueueInfo.Working
 
-	recordRemovedTimeout = time.Second // for the note that items were removed
+	recordRemovedTimeout = time.Second
 )
 
-// checkAfter refuses an ItemOptions.After that cannot work.
+// checkAfter rejects an ItemOptions.After that cannot work.
 func (q *queue) checkAfter(o ItemOptions) error {
 	switch {
 	case len(o.After) == 0:
@@ -95,7 +95,7 @@ func (q *queue) resolveRefs(ctx context.Context, names []string) (refs []string,
 	return refs, q.checkNotRemoved(ctx, refs)
 }
 
-// checkNotRemoved refuses to wait for an item of which it is known that it will never be done.
+// checkNotRemoved rejects a dependency that is known to have been removed.
 func (q *queue) checkNotRemoved(ctx context.Context, refs []string) error {
 	keys := make([]string, len(refs))
 	for i, ref := range refs {
@@ -112,8 +112,8 @@ func (q *queue) checkNotRemoved(ctx context.Context, refs []string) error {
 		"that item was never done", "enqueue it again under another ID, and wait for that one; or leave it out")
 }
 
-// recordRemoved remembers for the window that the items of these edits were never done. That adds
-// keys, and a removal must work without space. So it is only tried, once and briefly.
+// recordRemoved records, for the deduplication window, that these items were removed unfinished. That adds keys, and a
+// removal must work on a full store, so it is best effort.
 func (q *queue) recordRemoved(ctx context.Context, edits []edit) {
 	edits = edits[:min(len(edits), maxIDsPerLease)]
 	if len(edits) == 0 {
@@ -173,8 +173,8 @@ func (q *queue) allDone(ids []string) (ifs []clientv3.Cmp) {
 	return ifs
 }
 
-// readDependents returns a backlog that has all followers of the queue. Their IDs have the mark of
-// delayed items, so it need not read the values of the others.
+// readDependents returns a backlog with all dependent items of the queue. Their IDs are flagged as delayed, so it need
+// not read the values of other items.
 func (q *queue) readDependents(ctx context.Context) (b *backlog.Backlog, err error) {
 	err = q.retryRead(ctx, func(ctx context.Context) (err error) {
 		b, err = q.readDependentsOnce(ctx)
@@ -183,7 +183,6 @@ func (q *queue) readDependents(ctx context.Context) (b *backlog.Backlog, err err
 	return b, err
 }
 
-// readDependentsOnce is one try of followers.
 func (q *queue) readDependentsOnce(ctx context.Context) (*backlog.Backlog, error) {
 	kvs, rev, err := q.c.engine.Snapshot(ctx, q.itemKey(""), clientv3.WithKeysOnly())
 	if err != nil {
@@ -212,8 +211,8 @@ func (q *queue) dependentRemovals(b *backlog.Backlog, id string) (edits []edit) 
 	return edits
 }
 
-// wakeDependents ends the pauses of followers that waited for a former dead letter. If it fails, they are
-// tried when their pauses are over. So the caller's operation still succeeds.
+// wakeDependents clears the backoff of items that waited for these former dead letters. A failure is only logged, since
+// the items are retried when their backoff expires.
 func (q *queue) wakeDependents(ctx context.Context, ids []string) {
 	b, err := q.readDependents(ctx)
 	var ops []clientv3.Op
@@ -347,8 +346,7 @@ func (q *ConditionQueue[T]) Open(ctx context.Context) error {
 	}
 }
 
-// openOp returns the operation that opens the queue up to last, unless another process has
-// opened it since this copy of the cut.
+// openOp returns the operation that opens the queue up to last, unless the cut has changed.
 func (q *queue) openOp(cut *backlog.Cut, last *backlog.Item) clientv3.Op {
 	key := q.prefix + "q/" + backlog.CutPart
 	return clientv3.OpTxn(
@@ -356,8 +354,8 @@ func (q *queue) openOp(cut *backlog.Cut, last *backlog.Item) clientv3.Op {
 		[]clientv3.Op{clientv3.OpPut(key, cut.EncodeOpened(last, q.condition.Once))}, nil)
 }
 
-// evaluateConditionLocked returns the operation that opens the queue, if it is time; else when to look
-// again.
+// evaluateConditionLocked returns the operation that opens the queue if its condition is met, or else when to evaluate
+// it again.
 func (c *consumer) evaluateConditionLocked(now session.Instant) (op *clientv3.Op, wakeAt session.Instant) {
 	cut := c.cache.backlog.Cut
 	if cut == nil || cut.Open {
@@ -372,15 +370,15 @@ func (c *consumer) evaluateConditionLocked(now session.Instant) (op *clientv3.Op
 	return &open, 0
 }
 
-// commitOpen sends that operation until it is answered. A late one changes nothing, since the cut has
-// another revision by then.
+// commitOpen retries op until it gets a response. A delayed attempt changes nothing, since the cut has another revision
+// by then.
 func (c *consumer) commitOpen(op clientv3.Op) {
 	for try := 1; ; try++ {
 		ctx, cancel := context.WithTimeout(c.client.queueState.settles.ctx, session.RequestTimeout)
 		_, err := c.client.engine.Etcd.Do(ctx, op)
 		cancel()
 		if err == nil {
-			return // the copy shows the result
+			return // the watch delivers the result
 		}
 		c.client.engine.Log.Debug("queue not opened", "queue", c.queue.name, "error", err)
 		if !wait.Backoff(c.ctx, try) {

@@ -150,8 +150,8 @@ func TestAfterOrder(t *testing.T) {
 	})
 }
 
-// A dead letter is not done. What waits for it goes on at once when it is, also in a process that
-// has not seen that happen.
+// A dead letter is not done. What waits for it continues at once when it is, also in a process that has not seen that
+// happen.
 func TestAfterDead(t *testing.T) {
 	for _, cure := range []string{"requeue", "waive"} {
 		t.Run(cure, func(t *testing.T) {
@@ -194,7 +194,7 @@ func TestAfterDead(t *testing.T) {
 	}
 }
 
-// A consumer whose copy is behind does not know that a dead letter is back in the queue.
+// A consumer whose cache is behind does not know that a dead letter is back in the queue.
 func TestAfterStaleCache(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a")
@@ -204,7 +204,7 @@ func TestAfterStaleCache(t *testing.T) {
 		f.set(func(f *faults) { f.lag = 3 * time.Second })
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
-		time.AfterFunc(15*time.Second, func() { // the consumer has its copy by then
+		time.AfterFunc(15*time.Second, func() { // the consumer has its cache by then
 			// With a delay, Requeue does not write it anew, which would stop the delivery by itself.
 			must(q.Enqueue(w.ctx, "test", recipes.ItemOptions{After: []string{build}, Delay: time.Millisecond}))
 			time.Sleep(time.Second)
@@ -282,7 +282,7 @@ func TestRemoveTakenMeanwhile(t *testing.T) {
 	})
 }
 
-// The widest followers fit into etcd's transactions, however many a consumer asks for.
+// The widest dependent items fit into etcd's transactions, however many a consumer asks for.
 func TestAfterMany(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a")
@@ -344,8 +344,8 @@ func TestAfterNames(t *testing.T) {
 	})
 }
 
-// Older builds take only items whose state has version 1. A follower has that version once it
-// has been taken, and not before.
+// Older builds take only items whose state has version 1. A dependent item has that version once it has been taken, and
+// not before.
 func TestAfterOlderBuilds(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a")

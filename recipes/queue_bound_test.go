@@ -34,8 +34,8 @@ func TestCloseWhileReservingSlots(t *testing.T) {
 	})
 }
 
-// Of many items those get into a bounded queue for which there is room: who enqueues
-// the others later gets on, also if the queue never has room for all.
+// Of many items those get into a bounded queue for which there is capacity: who enqueues the others later gets on, also
+// if the queue never has room for all.
 func TestQueuePartialCapacity(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -56,8 +56,8 @@ func TestQueuePartialCapacity(t *testing.T) {
 	})
 }
 
-// Who enqueues an item again, not knowing that it is in the queue, is not told that
-// there is no room for it.
+// A caller that enqueues an item again, not knowing that it is in the queue, is not told that there is no capacity for
+// it.
 func TestQueueFullOfDuplicates(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -70,7 +70,7 @@ func TestQueueFullOfDuplicates(t *testing.T) {
 	})
 }
 
-// Who tries again since others were quicker goes on with the lease that it has.
+// A caller that retries since others were quicker continues with the lease that it has.
 func TestQueueOneLeaseForManyTries(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -94,7 +94,7 @@ func TestQueueOneLeaseForManyTries(t *testing.T) {
 	})
 }
 
-// Two processes choose the last slot. The one whose request arrives second is refused.
+// Two processes choose the last slot. The one whose request arrives second is rejected.
 func TestQueueBoundLastSlot(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		o := recipes.QueueOptions{Bound: 1}

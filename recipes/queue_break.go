@@ -16,18 +16,18 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// Only the holder changes a taken item (Q3), and only the holder knows which deadline it has told
-// its handler. So Break asks, and the holder takes the item from its own handler.
+// Only the holder changes a taken item (Q3), and only the holder knows which deadline its handler has read. So Break
+// stores a request, and the holder interrupts its own handler.
 
 var (
 	errBroken    = fmt.Errorf("%w: somebody has broken this delivery", ErrLost)
 	errTimeLimit = fmt.Errorf("%w: the handler has exceeded its time limit", ErrLost)
 )
 
-// Break takes an item from the handler that has it. id and fence are those in QueueInfo.Working. The
-// handler's context ends with ErrLost, and its Guard and its result fail; a result that is already on its
-// way may still count. The attempt counts as failed. The item comes again as soon as the handler has
-// returned, or else after one TTL, so the order of its key and Delivery.Deadline hold.
+// Break interrupts the delivery of an item. id and fence are those in QueueInfo.Working. The handler's context is
+// cancelled with ErrLost, and its Guard and its result fail; a result that is already in flight may still count. The
+// attempt counts as failed. The item is redelivered when the handler has returned, or after one TTL, which preserves
+// the order of its key and Delivery.Deadline.
 //
 // Break returns when the delivery is over. The error wraps ErrNoItem if no consumer has that item with
 // that fence, and ErrTaken if the consumer's version is too old.
@@ -58,7 +58,7 @@ func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error
 	if !holder.Value.Obeys {
 		return problem.Refuse(ErrTaken, "item-taken", what+": its consumer does not support that", holder.Value.Owner+" runs a version without Break", "stop that process; the item is redelivered after its TTL")
 	}
-	// The request is on the holder's lease, so it cannot stay for ever.
+	// The request is on the holder's lease, so it cannot stay forever.
 	key, itemKey := q.prefix+"q/"+backlog.BreakKey(it.ID, fence), q.itemKey(it.ID)
 	stillHeld := []clientv3.Cmp{unchanged([]byte(itemKey), fence), clientv3.Compare(clientv3.CreateRevision(holder.Key), "=", holder.Rev)}
 	putRequest := clientv3.OpPut(key, "", clientv3.WithLease(b.Consumers[it.Owner].Lease))
@@ -67,7 +67,7 @@ func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error
 	}
 	for try := 1; ; try++ {
 		if r, err := q.c.engine.Etcd.Txn(ctx).If(stillHeld...).Commit(); err == nil && !r.Succeeded {
-			_, _ = q.c.engine.Etcd.Delete(ctx, key) // else it ends with the lease
+			_, _ = q.c.engine.Etcd.Delete(ctx, key) // otherwise it expires with the lease
 			return nil
 		}
 		if !wait.Backoff(ctx, try) || q.c.engine.Open.Err() != nil {
@@ -86,7 +86,6 @@ func (c *consumer) applyBreaksLocked() {
 	}
 }
 
-// startTimeLimitLocked begins the time limit of a delivery.
 func (d *delivery) startTimeLimitLocked(limit time.Duration) {
 	d.limitTimer = time.AfterFunc(limit, func() {
 		d.consumer.cache.mu.Lock()
@@ -95,8 +94,8 @@ func (d *delivery) startTimeLimitLocked(limit time.Duration) {
 	})
 }
 
-// interruptLocked takes the item from its handler, unless a verdict was first. leave ends k.ctx and
-// takes the lock before it waits for k.settling, so nothing is added during that wait.
+// interruptLocked takes the item from its handler, unless a verdict was already sent. shutdown cancels the consumer's
+// context and takes the lock before it waits for settling, so nothing is added during that wait.
 func (d *delivery) interruptLocked(why error) {
 	if d.verdictSent || d.finished || d.consumer.ctx.Err() != nil {
 		return
@@ -112,11 +111,11 @@ func (d *delivery) interruptLocked(why error) {
 	d.consumer.settling.Go(d.reclaim)
 }
 
-// reclaim changes the item, so that the handler's Guard fails, and keeps it until the handler has let
-// go or its deadline is over. If the consumer ends first, the item is freed with the presence.
+// reclaim modifies the item, so that the handler's Guard fails, and holds it until the handler returns or its deadline
+// passes. If the consumer stops first, the item is freed with the presence.
 func (d *delivery) reclaim() {
 	c := d.consumer
-	ttl := time.NewTimer(c.held.TTL()) // no deadline that was told is later
+	ttl := time.NewTimer(c.held.TTL()) // no reported deadline is later
 	defer ttl.Stop()
 	c.observer.End(&d.work, d.broken)
 	switch d.broken {
@@ -145,13 +144,13 @@ func (d *delivery) reclaim() {
 	}
 	v := backlog.Classify(d.broken, d.state.Attempt, false, c.queue.retryPolicy())
 	if d.broken == errBroken {
-		v.Delay = 0 // a person waits for it
+		v.Delay = 0 // an operator is waiting for it
 	}
 	work := observe.Work{ID: d.id, Attempt: d.state.Attempt, Fence: d.mod}
 	c.settleAsync(&delivery{consumer: c, id: d.id, mod: marked.ModRevision, value: marked.Value, state: state, label: d.label, work: work, failureReported: true}, v, nil)
 }
 
-// markBroken returns the item as it is afterwards; nil if this consumer does not have it any more.
+// markBroken returns the updated item; nil if this consumer no longer holds it.
 func (d *delivery) markBroken() (marked *mvccpb.KeyValue) {
 	c, s, key := d.consumer, d.state, d.consumer.queue.itemKey(d.id)
 	s.Broken = true
@@ -165,7 +164,7 @@ func (d *delivery) markBroken() (marked *mvccpb.KeyValue) {
 		cancel()
 		if err == nil {
 			for _, kv := range session.RangeKVs(r, len(r.Responses)-1) {
-				if now, _, _, _ := backlog.Decode(kv.Value); now == s { // by this try, or by an earlier one
+				if now, _, _, _ := backlog.Decode(kv.Value); now == s { // by this attempt, or by an earlier one
 					marked = kv
 				}
 			}
@@ -188,8 +187,8 @@ func (d *delivery) deadline() time.Time {
 	return d.reportedDeadline
 }
 
-// A handlerContext is shared by the handlers that one goroutine runs, until a break ends it. A context
-// for each item would have to end with its handler, and programs may use theirs for longer.
+// A handlerContext is shared by the handlers of one goroutine, until a break cancels it. A context per item would have
+// to be cancelled when its handler returns, and programs may use theirs for longer.
 type handlerContext struct {
 	parent context.Context
 	ctx    context.Context

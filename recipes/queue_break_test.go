@@ -15,7 +15,7 @@ import (
 // let go, or after its deadline, and before the next item of its key. A time limit does the same.
 func TestQueueBreak(t *testing.T) {
 	for name, c := range map[string]struct {
-		limit, hangs time.Duration // hangs is how long the handler goes on after its context has ended
+		limit, hangs time.Duration // hangs is how long the handler continues after its context has been cancelled
 		lostAnswer   bool
 	}{
 		"lets go": {hangs: 2 * time.Second}, "hangs": {hangs: time.Minute}, "lost answer": {hangs: 2 * time.Second, lostAnswer: true},

@@ -53,8 +53,8 @@ func wantBusy(t *testing.T, what string, err error) {
 	}
 }
 
-// What exceeds the capacity is refused at once and has no effect. The rest gets in, and a consumer
-// in the flooding process does not wait behind it.
+// What exceeds the capacity is rejected immediately and has no effect. The rest gets in, and a consumer in the flooding
+// process does not wait behind it.
 func TestQueueFlood(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c := w.interceptedProcess(func(ctx context.Context, in *pb.TxnRequest) error {
@@ -103,7 +103,7 @@ func TestQueueFlood(t *testing.T) {
 	})
 }
 
-// While the server refuses writes as busy, an enqueue is told so, and a consumer keeps trying with pauses.
+// While the server rejects writes as busy, an enqueue gets that error, and a consumer keeps trying with pauses.
 func TestQueueBusyServer(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var busy atomic.Bool
@@ -148,7 +148,7 @@ func TestQueueBusyServer(t *testing.T) {
 	})
 }
 
-// A full store refuses what adds, or lets it wait. All that drains a queue goes on.
+// A full store rejects what adds, or lets it wait. All that drains a queue continues.
 func TestQueueDrainedWhenFull(t *testing.T) {
 	for _, waits := range []bool{false, true} {
 		inVirtualTime(t, func(t *testing.T, w *world) {
@@ -214,7 +214,7 @@ func TestSlowWriteIsNotReportedAsNoQuorum(t *testing.T) {
 	})
 }
 
-// A consumer that gets no lease for lack of space says so, whenever its context ends.
+// A consumer that gets no lease for lack of space says so, whenever its context is done.
 func TestReceiveReportsNoSpace(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

@@ -64,7 +64,8 @@ func (q *Queue[T]) Cancel(ctx context.Context, ref string) error {
 	return q.q.jobError(c.job.JobInfo)
 }
 
-// closedOrNoQuorum returns err if it is one of those. Other errors, such as ErrBusy, would promise that nothing changed.
+// closedOrNoQuorum returns err if it is one of those. Other errors, such as ErrBusy, would promise that nothing
+// changed.
 func closedOrNoQuorum(err error) error {
 	if errors.Is(err, ErrClosed) || errors.Is(err, ErrNoQuorum) {
 		return err
@@ -215,7 +216,7 @@ func (q *queue) removeCancelled(ctx context.Context, tombstone *backlog.Item, re
 	}
 }
 
-// commitCancelled removes a batch and stores its outcomes, or omits those if the server refuses them. The outer
+// commitCancelled removes a batch and stores its outcomes, or omits those if the server rejects them. The outer
 // transaction requires the tombstone, so no dependent item has started. The inner one requires the batch's items.
 func (q *queue) commitCancelled(ctx context.Context, tombstone *backlog.Item, batch []edit) (*clientv3.TxnResponse, error) {
 	var exist []clientv3.Cmp
@@ -248,7 +249,8 @@ func (q *queue) commitCancelled(ctx context.Context, tombstone *backlog.Item, ba
 	return commit(space.Reserve(ctx), deletes)
 }
 
-// cancelledOutcomes returns the outcomes that a batch retains. It replaces each lease in leases by the one that it used.
+// cancelledOutcomes returns the outcomes that a batch retains. It replaces each lease in leases by the one that it
+// used.
 func (q *queue) cancelledOutcomes(ctx context.Context, batch []edit, leases []clientv3.LeaseID) (ops []clientv3.Op, err error) {
 	for i, e := range batch {
 		s, l, _ := e.item.Read()

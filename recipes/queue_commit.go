@@ -18,57 +18,56 @@ const (
 	maxTxnOps         = 128       // etcd's MaxTxnOps, unless it is configured otherwise
 	fullGroupSize     = 100       // writes that are sent without waiting for others
 	maxGroupBytes     = 512 << 10 // of one group; a larger write is sent alone
-	maxGroupsInFlight = 8         // under way at the same time
+	maxGroupsInFlight = 8
 
-	maxGatherDelay = 2 * time.Millisecond // for which a group waits for more writes
+	maxGatherDelay = 2 * time.Millisecond // how long a group waits for more writes
 )
 
 // A write is one operation, most often a nested transaction. Any transaction may carry it.
 type write struct {
 	op    func() clientv3.Op
-	width int  // operations inside, as etcd counts them: the most on each level, added up
+	width int  // nested operations, as etcd counts them: the sum of each level's maximum
 	size  int  // approximate, in bytes
-	alone bool // to be sent alone: it may be refused, or touch the keys of other writes
+	alone bool // to be sent alone: it may be rejected, or touch the keys of other writes
 
-	// failWhenBusy says that done gets ErrBusy if the server has refused session.MaxBusyAttempts tries as busy, and
-	// none can have taken effect. Other writes are sent again for as long as they are wanted.
+	// failWhenBusy makes done get ErrBusy after session.MaxBusyAttempts rejections, if no attempt can have taken
+	// effect. Other writes are retried while shouldRetry allows.
 	failWhenBusy bool
 	rejections   int
 
-	// While under is held, bare has the same effect as op, without op's comparison. If under is
-	// nil, only op may be sent.
+	// While guard is held, unguardedOp is equivalent to op, without its comparison. If guard is nil, only op may be
+	// sent.
 	guard       *Held
 	unguardedOp *clientv3.Op
 
-	// shouldRetry reports whether the write is still wanted, after an unknown outcome or while nobody
-	// answers. It is nil for a write that must not be sent twice.
+	// shouldRetry reports whether the write is still wanted, after an unknown outcome or during an outage. It is nil
+	// for a write that must not be sent twice.
 	shouldRetry func() bool
 
-	// done gets the answer and its revision, or the error. It is called once. It must not
-	// block, and may add writes.
+	// done gets the response and its revision, or the error. It is called once. It must not block, and may add writes.
 	done func(r *pb.ResponseOp, rev int64, err error)
 
-	sent int // in how many tries it may have taken effect
+	sent int // attempts that may have taken effect
 }
 
-// committer commits many writes in one transaction. While a transaction is under way, it collects the
-// next writes. A client has two, which all its queues and topics share: see queueing.
+// A committer does group commit: while one transaction is in flight, it collects writes for the next. A client has two,
+// which all its queues and topics share; see queueState.
 type committer struct {
 	c   *Client
 	ctx context.Context // of its transactions
 
 	mu                sync.Mutex
 	pending           []*write
-	bytes             int             // size of the waiting writes
-	inFlight          int             // under way
-	unconfirmed       bool            // the last group was not answered
-	busy              int             // groups in a row that the server refused as busy
-	roundTrip         time.Duration   // how long groups take; recent ones count more
-	lastResponse      session.Instant // when the last group was answered
-	pendingAtResponse int             // how many were waiting then
-	gatherTarget      int             // how many to gather
+	bytes             int           // of the pending writes
+	inFlight          int           // groups
+	unconfirmed       bool          // the last group got no response
+	busy              int           // consecutive groups rejected with ErrBusy
+	roundTrip         time.Duration // moving average
+	lastResponse      session.Instant
+	pendingAtResponse int // len(pending) at lastResponse
+	gatherTarget      int
 
-	gathered  chan struct{} // signals that enough are waiting
+	gathered  chan struct{} // signals that gatherTarget is reached
 	lingering bool          // a goroutine of run waits for wake
 	wake      chan struct{}
 }
@@ -77,7 +76,7 @@ func newCommitter(ctx context.Context, c *Client) *committer {
 	return &committer{c: c, ctx: ctx, gathered: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 }
 
-// add sends w. Two writes that are under way at the same time may take effect in either order.
+// add sends w. Two writes that are in flight at the same time may take effect in either order.
 func (cm *committer) add(w *write) {
 	cm.mu.Lock()
 	cm.pending, cm.bytes = append(cm.pending, w), cm.bytes+w.size
@@ -94,12 +93,12 @@ func (cm *committer) add(w *write) {
 	}
 	cm.mu.Unlock()
 	if start && !cm.c.engine.Go(cm.run) {
-		cm.run() // after Close; refuses all writes
+		cm.run() // after Close; rejects all writes
 	}
 }
 
-// shouldSendLocked reports whether to send another group now: if none is under way, or if waiting
-// would not make it larger. A busy server gets one group at a time.
+// shouldSendLocked reports whether to send another group now: if none is in flight, or if waiting would not make it
+// larger. A busy server gets one group at a time.
 func (cm *committer) shouldSendLocked() bool {
 	if len(cm.pending) == 0 || cm.inFlight == 0 {
 		return len(cm.pending) > 0
@@ -107,14 +106,14 @@ func (cm *committer) shouldSendLocked() bool {
 	return cm.inFlight < maxGroupsInFlight && cm.busy == 0 && (len(cm.pending) >= fullGroupSize || cm.bytes >= maxGroupBytes || cm.pending[0].alone)
 }
 
-// drop takes w back. It returns false if w may have taken effect, or still may.
+// drop cancels w. It returns false if w may have taken effect, or still may.
 func (cm *committer) drop(w *write) bool {
 	cm.mu.Lock()
 	defer cm.mu.Unlock()
 	return cm.removeLocked(w) && w.sent == 0
 }
 
-// removeLocked reports whether w was waiting.
+// removeLocked reports whether w was pending.
 func (cm *committer) removeLocked(w *write) bool {
 	i := slices.Index(cm.pending, w)
 	if i >= 0 {
@@ -153,7 +152,7 @@ func (cm *committer) run() {
 		for _, w := range retry {
 			cm.bytes += w.size
 			if w.failWhenBusy && w.sent == 0 {
-				busy = min(busy, max(w.rejections, 1)) // its caller must hear of a refusal soon
+				busy = min(busy, max(w.rejections, 1)) // its caller should get ErrBusy soon
 			}
 		}
 		cm.pending = slices.Insert(cm.pending, 0, retry...)
@@ -189,8 +188,8 @@ func (cm *committer) linger() bool {
 	}
 }
 
-// gather waits a moment for more writes. Callers that just got their answers often write again, and
-// every group costs all members a raft round.
+// gather waits a moment for more writes. Callers that just got their responses often write again, and every group costs
+// all members a raft round.
 func (cm *committer) gather(target int, delay time.Duration) {
 	cm.mu.Lock()
 	cm.gatherTarget = min(target, fullGroupSize)
@@ -221,9 +220,8 @@ func (cm *committer) failClosed(ws ...*write) {
 	}
 }
 
-// waitReachable returns at once, unless the last group got no answer. Then it waits until the
-// cluster answers a read: so an outage leaves at most one group of unknown outcome. It returns
-// false if the client is closed.
+// waitReachable blocks after a group without a response until a probe succeeds, so an outage leaves at most one group
+// of unknown outcome. It returns false if the client is closed.
 func (cm *committer) waitReachable() bool {
 	cm.mu.Lock()
 	unconfirmed := cm.unconfirmed
@@ -240,7 +238,7 @@ func (cm *committer) waitReachable() bool {
 	return cm.c.engine.Context.Err() == nil
 }
 
-// dropAbandoned drops the waiting writes that nobody wants any more.
+// dropAbandoned fails the pending writes that are no longer wanted.
 func (cm *committer) dropAbandoned(err error) {
 	cm.mu.Lock()
 	all := slices.Clone(cm.pending)
@@ -284,20 +282,20 @@ func (cm *committer) nextGroupLocked() (group []*write) {
 	clear(cm.pending[:len(group)])
 	cm.bytes -= size
 	if len(group) == len(cm.pending) {
-		cm.pending = cm.pending[:0] // keep the room
+		cm.pending = cm.pending[:0] // keep the capacity
 	} else {
 		cm.pending = cm.pending[len(group):]
 	}
 	return group
 }
 
-// send commits one group, and returns the writes to send again. If the server refuses a group,
-// nothing of it has taken effect: send halves it until it has found the refused write.
+// send commits one group, and returns the writes to retry. A rejected group had no effect, so send bisects it to find
+// the offending write.
 func (cm *committer) send(group []*write) (retry []*write) {
 	bs := bundleWrites(group)
 	ops := make([]clientv3.Op, len(bs))
 	for i, b := range bs {
-		ops[i] = b.op() // before this try counts as sent
+		ops[i] = b.op() // before this attempt counts as sent
 	}
 	for _, w := range group {
 		w.sent++
@@ -331,13 +329,13 @@ func (cm *committer) send(group []*write) (retry []*write) {
 		return append(cm.send(group[:half]), cm.send(group[half:])...)
 	}
 	if group[0].sent > 0 {
-		err = errors.Join(ErrUnknownOutcome, err) // an earlier try may have taken effect
+		err = errors.Join(ErrUnknownOutcome, err) // an earlier attempt may have taken effect
 	}
 	group[0].done(nil, 0, err)
 	return nil
 }
 
-// recordResult records how a group has ended. It reports whether no other group is under way.
+// recordResult records the result of a group. It reports whether no other group is in flight.
 func (cm *committer) recordResult(err error, sent, now session.Instant) (only bool) {
 	cm.mu.Lock()
 	defer cm.mu.Unlock()
@@ -356,8 +354,8 @@ func (cm *committer) recordResult(err error, sent, now session.Instant) (only bo
 	return cm.inFlight == 1
 }
 
-// handleBusy returns the writes to send again after a busy server refused them, and reports the error to the others.
-// While other groups of this client are under way, those may be the only cause. So the refusal does not count then.
+// handleBusy returns the writes to send again after a busy server rejected them, and reports the error to the others.
+// While other groups of this client are in flight, those may be the only cause. So the rejection does not count then.
 func (cm *committer) handleBusy(group []*write, err error, only bool) (retry []*write) {
 	for _, w := range group {
 		if w.failWhenBusy && only {
@@ -375,7 +373,7 @@ func (cm *committer) handleBusy(group []*write, err error, only bool) (retry []*
 	return retry
 }
 
-// errEarlierAttempt stands for ErrBusy where that would be untrue: ErrBusy promises no effect.
+// errEarlierAttempt replaces ErrBusy after an unknown outcome, since ErrBusy promises no effect.
 var errEarlierAttempt = errors.New("an earlier attempt got no response, and now the cluster is overloaded")
 
 // handleUnknownOutcome returns the writes that may be sent again after an unknown outcome, and reports the
@@ -426,8 +424,8 @@ func (b bundle) op() clientv3.Op {
 	return clientv3.OpTxn([]clientv3.Cmp{b[0].guard.Guard()}, bare, nil)
 }
 
-// sendBundles sends the operations of bundles as one transaction, and returns the answer to each. A
-// bundle of acks that is alone becomes that transaction, since the server checks the keys of each level anew.
+// sendBundles commits ops as one transaction, and returns the response to each bundle. A single bundle of acks is
+// flattened into that transaction, since the server checks the keys again at each nesting level.
 func sendBundles(txn clientv3.Txn, bs []bundle, ops []clientv3.Op) (responses []*pb.ResponseOp, rev int64, err error) {
 	flat := len(bs) == 1 && len(bs[0]) > 1
 	if flat {
@@ -444,11 +442,11 @@ func sendBundles(txn clientv3.Txn, bs []bundle, ops []clientv3.Op) (responses []
 	return r.Responses, r.Header.Revision, nil
 }
 
-// succeeded is the answer to a transaction whose condition was met.
+// succeeded is the response to a transaction whose condition was met.
 var succeeded = &pb.ResponseOp{Response: &pb.ResponseOp_ResponseTxn{ResponseTxn: &pb.TxnResponse{Succeeded: true}}}
 
-// done passes the answer to the writes. If the presence is gone, nothing has happened: done returns
-// the writes, which must be sent again, each with a comparison of its own.
+// done passes the response to the writes. If the presence is gone, nothing has happened: done returns the writes, which
+// must be sent again, each with a comparison of its own.
 func (b bundle) done(r *pb.ResponseOp, rev int64) (retry []*write) {
 	if len(b) == 1 {
 		b[0].done(r, rev, nil)

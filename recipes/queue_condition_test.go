@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// batches consumes q in every process and notes which items came at which second.
+// batches consumes q in every process and records which items came at which second.
 type batches struct {
 	mu  sync.Mutex
 	got map[time.Duration][]int
@@ -267,8 +267,8 @@ func TestConditionRequeued(t *testing.T) {
 	})
 }
 
-// An opening that was refused is tried again, also if nothing else happens in the queue,
-// and if the consumer that asked for it has ended.
+// An opening that was rejected is tried again, also if nothing else happens in the queue, and if the consumer that
+// asked for it has ended.
 func TestConditionOpensLater(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

@@ -15,16 +15,15 @@ import (
 )
 
 const (
-	maxPrefetch    = 256                   // most items taken before a handler is free
-	prefetchWindow = 20 * time.Millisecond // take ahead what the handlers need in this time
+	maxPrefetch    = 256                   // items
+	prefetchWindow = 20 * time.Millisecond // prefetch what the handlers process in this time
 )
 
-// A handler works on one item. The operations in more are carried out together with the item's
-// ack.
+// A handler works on one item. The operations in more are applied together with the item's ack.
 type handler func(ctx context.Context, t *delivery) (more []clientv3.Op, err error)
 
-// consume handles up to n items at a time, until ctx ends or the client is closed. After the
-// loss of its lease it continues on another one, while the earlier handlers end.
+// consume handles up to n items at a time, until ctx is done or the client is closed. After losing its lease it
+// continues on a new one, while the earlier handlers finish.
 func (q *queue) consume(ctx context.Context, n int, handle handler) error {
 	if q.err != nil {
 		return q.err
@@ -66,7 +65,7 @@ func (q *queue) consume(ctx context.Context, n int, handle handler) error {
 	}
 }
 
-// serve handles items with n goroutines until ctx ends. The handlers run until working ends.
+// serve handles items with n goroutines until ctx is done. The handlers run under handlerCtx.
 func (c *consumer) serve(ctx, handlerCtx context.Context, n int, sem chan struct{}, handle handler) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
@@ -76,7 +75,7 @@ func (c *consumer) serve(ctx, handlerCtx context.Context, n int, sem chan struct
 	run = func() {
 		w, more := &handlerContext{parent: handlerCtx}, true
 		defer func() {
-			if more { // a handler has ended this goroutine, as t.FailNow does
+			if more { // a handler called runtime.Goexit, as t.FailNow does
 				workers.Go(run)
 			}
 		}()
@@ -89,7 +88,7 @@ func (c *consumer) serve(ctx, handlerCtx context.Context, n int, sem chan struct
 	}
 }
 
-// handleNext waits for an item and handles it. It returns false if no other will come.
+// handleNext waits for an item and handles it. It returns false when the consumer stops.
 func (c *consumer) handleNext(ctx context.Context, w *handlerContext, p *prefetchEstimator, sem chan struct{}, handle handler) bool {
 	select {
 	case sem <- struct{}{}:
@@ -114,7 +113,7 @@ func (c *consumer) runHandler(w *handlerContext, d *delivery, p *prefetchEstimat
 	defer func() {
 		took := time.Since(began)
 		c.cache.mu.Lock()
-		settled := d.settled // the handler has settled it by itself, and that counts
+		settled := d.settled // an explicit Settle overrides the handler's result
 		d.cancelHandler = nil
 		if !c.closed {
 			c.prefetch = p.update(took)
@@ -134,8 +133,8 @@ func (c *consumer) runHandler(w *handlerContext, d *delivery, p *prefetchEstimat
 	ackOps, err = handle(d.work.Context(hctx), d)
 }
 
-// prepareDelivery reports whether to handle the item: its payload exists, and not too many consumers have died
-// while they had it.
+// prepareDelivery loads the payload, and reports whether to run the handler. If not, it releases the item or makes it a
+// dead letter, unless the item is already lost.
 func (c *consumer) prepareDelivery(ctx context.Context, d *delivery) bool {
 	if d.isFinished() || errors.Is(c.held.Err(), ErrLost) {
 		c.cache.mu.Lock()
@@ -169,15 +168,16 @@ func (c *consumer) prepareDelivery(ctx context.Context, d *delivery) bool {
 	return d.payload != nil
 }
 
-// A prefetchEstimator says how many items to take ahead: as many as the handlers need within a moment. More
-// would keep them from idle consumers.
+// A prefetchEstimator computes how many items the handlers process within prefetchWindow. Prefetching more would starve
+// idle consumers.
 type prefetchEstimator struct {
 	n int // handlers
 
 	mu   sync.Mutex
-	mean time.Duration // mean time of a handler; recent ones count more
+	mean time.Duration // moving average of the handler's duration
 }
 
+// update records a handler's duration, and returns how many items to prefetch.
 func (p *prefetchEstimator) update(took time.Duration) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -234,8 +234,8 @@ func (q *queue) receive(ctx context.Context, n int, deliver func(*delivery) erro
 	}
 }
 
-// deliver reports whether it has delivered any item. The others go back, and the attempt does
-// not count. leave waits for that, so nothing is handed out after it has begun.
+// deliver reports whether it has delivered any item. The others are released without counting the attempt. shutdown
+// waits for that, so nothing is dispatched once it has begun.
 func (c *consumer) deliver(ctx context.Context, n int, deliver func(*delivery) error) (delivered bool) {
 	c.cache.mu.Lock()
 	closed := c.closed
@@ -296,7 +296,7 @@ func (q *queue) receiver(ctx context.Context) (*consumer, error) {
 	return c, nil
 }
 
-// closeWhenIdle ends a receiver's consumer after it was idle, or lost.
+// closeWhenIdle shuts a receiver's consumer down once it is idle or lost.
 func (q *queue) closeWhenIdle(r *receiver, c *consumer) {
 	for wait.Sleep(c.ctx, receiverIdleTimeout) && !q.detachIfIdle(r, c) {
 	}
@@ -331,24 +331,23 @@ type Delivery[T any] struct {
 	ops   []clientv3.Op
 }
 
-// Consume calls handle for each item, for up to n at the same time, until ctx ends or the
-// client is closed; the error says which. The result of handle settles the item:
+// Consume calls handle for each item, for up to n at the same time, until ctx is done or the client is closed; the
+// error says which. The result of handle settles the item:
 //
 //   - nil: it is done, and never delivered again;
 //   - RetryAfter(d): again after d;
 //   - Reject(reason): to the dead letters;
 //   - any other error: again after QueueOptions.Backoff, and after MaxAttempts to
-//     the dead letters. The same applies if handle ends its goroutine, as t.FailNow does.
+//     the dead letters. The same applies if handle exits its goroutine, as t.FailNow does.
 //
-// The context of handle ends with ctx, and when this process loses its lease: another process
-// may get the item then. A result after that settles the item only if it is nil or a Reject,
-// and in time. Any other error gives the item back, and the attempt does not count. Consume returns
-// when all calls of handle have returned; Client.Close waits for them. A panic in handle ends the
-// program, unless QueueOptions.RecoverPanics is set. An item whose value is not a T goes to the dead
-// letters, unless QueueOptions.RetryUndecodable is set.
+// The context of handle is cancelled with ctx, and when this process loses its lease, since another process may then
+// get the item. After that, only a timely nil or Reject settles the item. Any other error releases it, and the attempt
+// does not count. Consume returns when all calls of handle have returned; Client.Close waits for them. A panic in
+// handle crashes the program, unless QueueOptions.RecoverPanics is set. An item whose value is not a T becomes a dead
+// letter, unless QueueOptions.RetryUndecodable is set.
 //
-// Cancel, Break and QueueOptions.TimeLimit end the context too. No result counts after that. Options.Drain
-// lets running handlers finish after ctx has ended.
+// Cancel, Break and QueueOptions.TimeLimit also cancel the context, and no result counts after that. Options.Drain lets
+// running handlers finish after ctx is done.
 //
 // The context outlives the call of handle. For a watch or a goroutine that must end with the item, derive a context
 // with context.WithCancel, and defer its cancel function.
@@ -404,13 +403,13 @@ func typedDelivery[T any](t *delivery) (*Delivery[T], error) {
 	return &Delivery[T]{Item: it, inner: t}, nil
 }
 
-// OnAck adds operations to the transaction that settles the item as done. Either all take
-// effect, or none. If the server refuses them, the item has failed. There may be up to 100, and
-// none may touch a key twice. A full store has a reserve for acks, but not for what these operations
-// add: then Consume keeps the item until there is space, and Settle returns the refusal.
+// OnAck adds operations to the transaction that settles the item as done. Either all take effect, or none. If the
+// server rejects them, the item has failed. There may be up to 100, and none may touch a key twice. A full store has a
+// reserve for acks, but not for what these operations add: then Consume keeps the item until there is space, and Settle
+// returns the rejection.
 func (d *Delivery[T]) OnAck(ops ...clientv3.Op) { d.ops = append(d.ops, ops...) }
 
-// Valid reports whether this process has the item now. It asks nobody.
+// Valid reports whether this process has the item now. It sends no request.
 func (d *Delivery[T]) Valid() bool { return d.inner.valid() }
 
 // Fence returns the fencing token: later deliveries of one item have higher ones.
@@ -420,12 +419,12 @@ func (d *Delivery[T]) Fence() int64 { return d.inner.mod }
 // lost.
 func (d *Delivery[T]) Guard() clientv3.Cmp { return d.inner.guard() }
 
-// Context returns a context that ends with parent, when this process may lose the item, and
-// when the item is settled. See Held.Context.
+// Context returns a context that is cancelled with parent, when this process may lose the item, and when the item is
+// settled. See Held.Context.
 func (d *Delivery[T]) Context(parent context.Context) context.Context { return d.inner.context(parent) }
 
-// Deadline returns until when this process has the item if the cluster stops answering. See
-// Held.Deadline, also for the side effects of the first call. After a Break it does not move any more.
+// Deadline returns until when this process has the item if the cluster becomes unreachable. See Held.Deadline, also for
+// the side effects of the first call. After a Break it does not move any more.
 func (d *Delivery[T]) Deadline() time.Time { return d.inner.deadline() }
 
 // Settle ends a delivery of Receive. result means the same as the result of a handler; see
@@ -451,7 +450,7 @@ func (d *Delivery[T]) Settle(result error) error {
 	return d.inner.unlockSettle(<-c)
 }
 
-// lockSettle waits for a Settle that is under way. If two ran at the same time, a repeated request could mistake the
+// lockSettle waits for a Settle that is in flight. If two ran at the same time, a repeated request could mistake the
 // other's result for its own. It returns false if the item is settled.
 func (d *delivery) lockSettle() bool {
 	for {

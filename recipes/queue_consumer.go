@@ -18,17 +18,17 @@ import (
 )
 
 const (
-	maxFetchBatch       = 120                    // items asked for by one transaction
-	maxItemsInFlight    = 1024                   // items of one consumer that are handed out and not settled
-	prefetchIdleTimeout = 100 * time.Millisecond // give back what was taken ahead and not needed for this long
-	consumerStopTimeout = time.Second            // how long a stopping consumer waits for items that it asked for
+	maxFetchBatch       = 120                    // items per transaction
+	maxItemsInFlight    = 1024                   // dispatched and unsettled items of one consumer
+	prefetchIdleTimeout = 100 * time.Millisecond // prefetched items that are unused for this long are released
+	consumerStopTimeout = time.Second            // how long a stopping consumer waits for its last requests
 )
 
 // A consumer takes items for this process while its presence, a leased key, exists. That key is deleted last. Items of
 // a consumer without a presence are free.
 //
-// An item's own key says who has it. So the consumer learns from the copy which items it got, not from the answers to
-// its transactions: these may come late, or not at all.
+// An item's key names its owner. So the consumer learns which items it got from the cache, not from the responses to
+// its transactions, which may be late or lost.
 type consumer struct {
 	client   *Client
 	queue    *queue
@@ -37,35 +37,34 @@ type consumer struct {
 	share    *backlog.Share
 	observer *observe.Handlers
 
-	ctx           context.Context // ends when the consumer takes no more items
+	ctx           context.Context // cancelled when the consumer stops taking items
 	stop          context.CancelFunc
 	loops         sync.WaitGroup
-	roundTrip     time.Duration  // duration of the last request for items; this and failed are owned by take
-	fetchFailures int            // requests for items that failed in a row
-	settling      sync.WaitGroup // verdicts under way
+	roundTrip     time.Duration  // of the last fetch; owned by fetchLoop
+	fetchFailures int            // consecutive; owned by fetchLoop
+	settling      sync.WaitGroup // verdicts in flight
 
-	delivering sync.WaitGroup // calls of Receive that may have items to give back
+	delivering sync.WaitGroup // calls of Receive that may have items to release
 	trimDue    chan struct{}  // signals that there may be too many dead letters; nil without MaxDead
 	reapDue    chan struct{}  // signals that there may be abandoned tombstones
 
-	// guarded by q.mu
+	// Guarded by cache.mu.
 	limiter   backlog.Limiter
-	waiters   []*waiter       // calls that wait for items, in their order
-	prefetch  int             // items to take beyond what callers wait for
-	idleSince session.Instant // since when items wait for a caller; 0 if none do
-	closed    bool            // nothing is taken or handed out any more
+	waiters   []*waiter       // in order of arrival
+	prefetch  int             // items to take beyond the waiters' demand
+	idleSince session.Instant // since when prefetched items are unused, or 0
+	closed    bool            // nothing is taken or dispatched any more
 
-	lastFailure time.Time // when an item last got a back-off; guarded by q.mu
+	lastFailure time.Time // when an item last got a backoff; guarded by cache.mu
 }
 
-// A waiter waits for items.
+// A waiter is a call that is blocked in next.
 type waiter struct {
 	max    int
-	result chan []*delivery // gets one answer, or is closed
+	result chan []*delivery // receives once, or is closed
 }
 
-// newConsumer makes this process one more consumer of the queue. leave must follow, and then
-// the release of its presence.
+// newConsumer registers a consumer of the queue. The caller must call shutdown, and then release its presence.
 func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 	h, err := q.acquirePresence(ctx)
 	if err != nil {
@@ -91,10 +90,10 @@ func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 	return c, nil
 }
 
-// acquirePresence acquires the consumer's presence. If the server has no space or is busy, it waits.
+// acquirePresence retries while the server is full or overloaded.
 func (q *queue) acquirePresence(ctx context.Context) (*Held, error) {
 	value := session.Value{Owner: q.opt.Owner, Obeys: true, Cancels: true, AtOnce: q.opt.AtOnce, PerSecond: min(q.opt.PerSecond, backlog.MaxPerSecond)}
-	var full error // the last refusal for lack of space
+	var full error // the last rejection for lack of space
 	for try := 1; ; try++ {
 		h, err := q.c.acquire(ctx, request{kind: q.kind, name: q.name, ttl: q.opt.TTL, value: value, waitQueue: func() *session.WaitQueue { return q.c.openQueue(q.kind, q.name).waitQueue }})
 		if session.IsBusy(err) && wait.Backoff(ctx, try) {
@@ -109,13 +108,13 @@ func (q *queue) acquirePresence(ctx context.Context) (*Held, error) {
 		case err == nil || full == nil || ctx.Err() == nil:
 			return h, err
 		}
-		if !wait.Backoff(ctx, try) { // also if ctx has ended before the next refusal
+		if !wait.Backoff(ctx, try) { // also if ctx is done before the next rejection
 			return nil, fmt.Errorf("consume queue %q: %w: %w", q.name, wait.Cause(ctx), full)
 		}
 	}
 }
 
-// shutdown gives back the items that no handler has begun, and waits until the others are settled.
+// shutdown releases the prefetched items, and waits until the others are settled.
 func (c *consumer) shutdown() {
 	c.stopDispatch()
 	c.stop()
@@ -133,7 +132,7 @@ func (c *consumer) shutdown() {
 	c.cache.view.Release()
 }
 
-// stopDispatch stops handing out items. All callers return.
+// stopDispatch stops dispatching items, and wakes all waiters.
 func (c *consumer) stopDispatch() {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
@@ -144,7 +143,7 @@ func (c *consumer) stopDispatch() {
 	c.waiters = nil
 }
 
-// waitPendingFetch waits until the copy shows the result of the last request for items, also while the client closes.
+// waitPendingFetch waits until the cache shows the result of the last fetch, even while the client closes.
 func (c *consumer) waitPendingFetch() {
 	ctx, cancel := context.WithTimeout(c.held.session.Context, consumerStopTimeout)
 	defer cancel()
@@ -162,7 +161,7 @@ func (c *consumer) waitPendingFetch() {
 	}
 }
 
-// fetchLoop asks for items while some are needed.
+// fetchLoop takes items whenever there is demand.
 func (c *consumer) fetchLoop() {
 	stall := stallDetector{alert: c.client.Alert()}
 	defer stall.alert.Set()
@@ -213,31 +212,30 @@ func (c *consumer) waitForChange(changed <-chan struct{}, until session.Instant)
 	}
 }
 
-// demandLocked returns how many items to ask for now.
+// demandLocked returns how many items to request now.
 func (c *consumer) demandLocked() int {
 	need := c.prefetch
 	for _, w := range c.waiters {
 		need += min(w.max, maxItemsInFlight) // a caller that wants everything may give the largest int
 	}
-	// etcd adds up the widest part of each level, and a follower has two conditions for each item
-	// that it waits for.
+	// etcd sums the widest part of each nesting level, and a dependent item has two conditions per dependency.
 	limit := maxFetchBatch - 2*c.cache.backlog.MaxDependencies
 	return min(need-c.share.Prefetched.Len()-c.share.Requested, limit, maxItemsInFlight-c.share.InFlight)
 }
 
-// An takeRequest makes this consumer the owner of one item, if the item has not changed since.
+// A takeRequest makes this consumer the owner of one item, if the item is unchanged.
 type takeRequest struct {
 	unchanged  clientv3.Cmp
 	key, value []byte
-	preferred  bool // it suits this consumer best, so the others leave it alone
+	preferred  bool // the item prefers this consumer, so a conflict is unlikely
 
-	// Of a follower: the condition that it may begin, and its value if it may not.
+	// For a dependent item: the condition that it may start, and its new value if it may not.
 	after        []clientv3.Cmp
 	backoffValue []byte
 }
 
-// op returns the operation for this ask alone. It changes the item if that is unchanged, so the
-// copy always shows that the ask is over.
+// op returns the operation for this request alone. It always modifies an unchanged item, so the cache always sees the
+// request complete.
 func (r takeRequest) op() clientv3.Op {
 	put := putOp(r.key, r.value)
 	if r.after != nil {
@@ -266,9 +264,8 @@ func (c *consumer) newTakeRequest(it *backlog.Item) takeRequest {
 	}
 }
 
-// takeTxn returns the transaction that takes the items. If together is true, the items marked
-// sure share one condition. That costs the members less, but if one of these items has changed,
-// none is taken.
+// takeTxn returns the transaction that takes the items. If together is true, the preferred items share one condition.
+// That is cheaper for the members, but if one of them has changed, none is taken.
 func (c *consumer) takeTxn(requests []takeRequest, together bool) (ifs []clientv3.Cmp, then []clientv3.Op) {
 	ifs = append(make([]clientv3.Cmp, 0, len(requests)+2), c.held.Guard(), session.Absent(c.queue.pausedKey()))
 	then = make([]clientv3.Op, len(requests))
@@ -282,7 +279,7 @@ func (c *consumer) takeTxn(requests []takeRequest, together bool) (ifs []clientv
 	return ifs, then
 }
 
-// takeItems takes the given items, and tries until it gets an answer. Sending it twice changes nothing.
+// takeItems takes the given items, retrying until it gets a response. The transaction is idempotent.
 func (c *consumer) takeItems(items []*backlog.Item, requests []takeRequest) {
 	for together := true; ; {
 		ifs, then := c.takeTxn(requests, together)
@@ -302,7 +299,7 @@ func (c *consumer) takeItems(items []*backlog.Item, requests []takeRequest) {
 		c.fetchFailures++
 		c.client.engine.Log.Debug("no items taken", "queue", c.queue.name, "error", err)
 		if over := !wait.Backoff(c.ctx, c.fetchFailures); over || err == nil || session.IsRejected(err) {
-			break // paused, or the presence is gone; the copy shows which
+			break // paused, or the presence is gone; the cache shows which
 		}
 	}
 	c.cache.mu.Lock()
@@ -318,7 +315,7 @@ func (c *consumer) next(ctx context.Context, n int) []*delivery {
 		c.cache.mu.Unlock()
 		return nil
 	}
-	if len(c.waiters) == 0 && c.share.Prefetched.Len() > 0 { // a busy consumer has taken ahead
+	if len(c.waiters) == 0 && c.share.Prefetched.Len() > 0 { // fast path: prefetched items
 		defer c.cache.mu.Unlock()
 		defer c.serveWaitersLocked()
 		return c.startDeliveriesLocked(n)
@@ -341,10 +338,10 @@ func (c *consumer) next(ctx context.Context, n int) []*delivery {
 		c.waiters = slices.Delete(c.waiters, i, i+1)
 		return nil
 	}
-	return <-w.result // the answer came at the same moment
+	return <-w.result // the items arrived concurrently
 }
 
-// serveWaitersLocked gives the callers the items that are there.
+// serveWaitersLocked dispatches prefetched items to the waiters.
 func (c *consumer) serveWaitersLocked() {
 	c.applyCancelsLocked() // first, so that a prefetched item does not start
 	for len(c.waiters) > 0 && c.share.Prefetched.Len() > 0 {
@@ -361,7 +358,7 @@ func (c *consumer) serveWaitersLocked() {
 	}
 }
 
-// startDeliveriesLocked hands out up to n items for a caller to work on.
+// startDeliveriesLocked dispatches up to n items, counts them for the rate limit, and starts their time limits.
 func (c *consumer) startDeliveriesLocked(n int) []*delivery {
 	deliveries := c.dispatchLocked(n)
 	c.limiter.RecordStarts(c.cache.backlog, len(deliveries), c.client.engine.Clock.Now)
@@ -383,8 +380,8 @@ func (c *consumer) dispatchLocked(n int) (deliveries []*delivery) {
 	return deliveries
 }
 
-// A queueCache is this process's copy of a queue: the backlog and the wait queue of its consumers. Both are under one
-// prefix, so they always show the same revision. An item whose owner is not in the copy is therefore free.
+// A queueCache holds a queue's backlog and the wait queue of its consumers. Both are under one prefix, so they always
+// show the same revision. An item whose owner is not in the cache is therefore free.
 type queueCache struct {
 	view      *session.View
 	waitQueue *session.WaitQueue
@@ -396,7 +393,7 @@ type queueCache struct {
 	changes   wait.Notifier
 }
 
-// openQueue returns the copy of a queue, for one more user. v.Leave must follow.
+// openQueue returns the shared cache of a queue. The caller must call view.Release.
 func (c *Client) openQueue(kind *session.Kind, name string) *queueCache {
 	return session.OpenView(c.engine, kind.Prefix(name)+"q/", func(v *session.View) *queueCache {
 		return &queueCache{view: v, waitQueue: session.NewWaitQueue(v, v.Prefix+backlog.ConsumerPart, kind.Rule, ""), backlog: backlog.New(kind.Gated), consumers: map[string]*consumer{}}

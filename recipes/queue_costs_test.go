@@ -136,8 +136,8 @@ func TestQueueCosts(t *testing.T) {
 	})
 }
 
-// Info counts as a consumer's copy does, whatever the items have gone through, also those that
-// an older build has put, and on an etcd that has no streams.
+// Info counts as a consumer's cache does, whatever the items have gone through, also those that an older build has put,
+// and on an etcd that has no streams.
 func TestInfoAgrees(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "jobs", recipes.QueueOptions{Backoff: time.Hour})

@@ -19,8 +19,8 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// A delivery is an item that was handed out. It is over when the item's key changes. While the consumer's presence
-// exists, only that consumer changes the key.
+// A delivery is a dispatched item. It is finished when the item's key changes. While the consumer's presence exists,
+// only that consumer changes the key.
 type delivery struct {
 	consumer        *consumer
 	id              string
@@ -30,23 +30,23 @@ type delivery struct {
 	label           backlog.Label
 	payload         []byte
 	work            observe.Work
-	failureReported bool                   // its failure has been told already
+	failureReported bool
 	result          atomic.Pointer[[]byte] // see Delivery.SetResult
 
-	// Guarded by k.q.mu.
-	verdictSent bool                      // a verdict has been sent
-	finished    bool                      // the copy shows another revision, or the delivery is broken
-	cancels     []context.CancelCauseFunc // cancel the contexts that end with the delivery
+	// Guarded by consumer.cache.mu.
+	verdictSent bool
+	finished    bool                      // the cache shows another revision, or the delivery is broken
+	cancels     []context.CancelCauseFunc // of the contexts that are tied to the delivery
 
-	// For a break; guarded by k.q.mu.
-	cancelHandler    context.CancelCauseFunc // ends the context of the handler, while that runs
+	// For a break; guarded by consumer.cache.mu.
+	cancelHandler    context.CancelCauseFunc // set while the handler runs
 	limitTimer       *time.Timer             // of QueueOptions.TimeLimit
-	reportedDeadline time.Time               // the last deadline that was told
+	reportedDeadline time.Time               // the last result of deadline
 	broken           error                   // why the item was taken from the handler; set once
 	handlerDone      chan struct{}           // signals that the handler of a broken delivery has a result
 
-	// For Delivery.Settle; guarded by k.q.mu.
-	settling    chan struct{} // closed when the Settle under way ends; nil if there is none
+	// For Delivery.Settle; guarded by consumer.cache.mu.
+	settling    chan struct{} // closed when the running Settle returns; nil if there is none
 	settled     bool
 	unconfirmed bool // the outcome of an earlier call is unknown
 }
@@ -61,7 +61,7 @@ func newDelivery(c *consumer, it *backlog.Item) *delivery {
 	return d
 }
 
-// guard is the condition that the delivery is not over.
+// guard is the condition that the delivery is not finished.
 func (d *delivery) guard() clientv3.Cmp {
 	return clientv3.Compare(clientv3.ModRevision(d.consumer.queue.itemKey(d.id)), "=", d.mod)
 }
@@ -74,7 +74,7 @@ func (d *delivery) isFinished() bool {
 
 func (d *delivery) valid() bool { return !d.isFinished() && d.consumer.held.Valid() }
 
-// context returns a context that ends with the delivery at the latest.
+// context returns a context that is cancelled with the delivery at the latest.
 func (d *delivery) context(parent context.Context) context.Context {
 	parent, cancel := context.WithCancelCause(d.work.Context(parent))
 	ctx := d.consumer.held.Context(parent)
@@ -88,7 +88,7 @@ func (d *delivery) context(parent context.Context) context.Context {
 	return ctx
 }
 
-// Finish notes that the delivery is over. The caller holds k.q.mu.
+// Finish implements backlog.Delivery. The caller holds consumer.cache.mu.
 func (d *delivery) Finish() {
 	why := cmp.Or(d.broken, ErrLost)
 	if d.verdictSent {
@@ -109,7 +109,7 @@ func (d *delivery) exhausted() bool {
 	return limit > 0 && d.state.Attempt > limit
 }
 
-// verdictOps returns the operations that carry out a verdict.
+// verdictOps returns the operations that apply a verdict.
 func (d *delivery) verdictOps(v backlog.Verdict) []clientv3.Op {
 	s := backlog.State{Version: backlog.Version, Attempt: d.state.Attempt, Why: v.Why}
 	if v.Uncounted {
@@ -151,9 +151,9 @@ func (q *queue) deleteOps(id string, s backlog.State, l backlog.Label) []clientv
 	return ops
 }
 
-// settle carries out a verdict, with the operations in more in the same transaction. done gets the result. ErrLost means
-// that the item had been taken from this consumer. Any error without ErrLost and ErrUnknownOutcome means that the
-// server refused the request, and the delivery goes on.
+// settle commits a verdict together with ackOps, and passes the result to done. ErrLost means that this consumer had
+// lost the item. Any error other than ErrLost and ErrUnknownOutcome means that the server rejected the request, and the
+// delivery continues.
 func (d *delivery) settle(v backlog.Verdict, ackOps []clientv3.Op, done func(error)) {
 	c := d.consumer
 	c.cache.mu.Lock()
@@ -177,8 +177,8 @@ func (d *delivery) settle(v backlog.Verdict, ackOps []clientv3.Op, done func(err
 	w.op = func() clientv3.Op { return d.settleTxn(ops) }
 	retains := v.Action == backlog.Done && d.label.Retain > 0
 	if first && v.Action == backlog.Done && len(ops) == 1 && !retains {
-		// While the presence exists, the item is as this delivery left it, or an earlier try has deleted it already.
-		// That does not hold after another verdict, which may have given the item back.
+		// While the presence exists, the item is as this delivery left it, or an earlier attempt has deleted it
+		// already. That does not hold after another verdict, which may have released the item.
 		w.guard, w.unguardedOp = c.held, &ops[0]
 	}
 	w.shouldRetry = func() bool { return !errors.Is(c.held.Err(), ErrLost) }
@@ -206,19 +206,19 @@ func (d *delivery) settleTxn(ops []clientv3.Op) clientv3.Op {
 	return clientv3.OpTxn([]clientv3.Cmp{d.guard()}, ops, []clientv3.Op{clientv3.OpGet(d.consumer.held.Key(), clientv3.WithKeysOnly())})
 }
 
-// failsWithOthersLocked notes a failure. It reports whether another item may have failed in the last second, at
-// this consumer or at another.
+// failsWithOthersLocked records a failure. It reports whether another item may have failed in the last second, at this
+// consumer or at another.
 func (c *consumer) failsWithOthersLocked() bool {
 	recent := time.Since(c.lastFailure) < time.Second
 	c.lastFailure = time.Now()
 	return recent || len(c.cache.backlog.Consumers) > 1
 }
 
-// report counts a verdict that was stored, and tells of a failure. After an error that does not end the delivery, the
-// verdict is sent again and told then.
+// report counts a stored verdict, and reports a failure. After a retryable error, the verdict is reported when it is
+// resent.
 func (d *delivery) report(v backlog.Verdict, err error) {
 	observer, result := d.consumer.observer, resultOf(v)
-	if err == nil && (result != observe.Later || d.work.Begun()) { // items that were taken ahead go back too
+	if err == nil && (result != observe.Later || d.work.Begun()) { // releasing a prefetched item is not counted
 		observer.Count(result)
 	}
 	switch {
@@ -230,7 +230,7 @@ func (d *delivery) report(v backlog.Verdict, err error) {
 	}
 }
 
-// outcome interprets the answer to the last try of w.
+// outcome interprets the response to the last attempt of w.
 func (d *delivery) outcome(w *write, r *pb.ResponseOp, err error) error {
 	txn := r.GetResponseTxn()
 	switch {
@@ -243,22 +243,21 @@ func (d *delivery) outcome(w *write, r *pb.ResponseOp, err error) error {
 	case w.sent == 1:
 		return fmt.Errorf("%w: another consumer has it, or it is gone", ErrLost)
 	case len(txn.GetResponses()[0].GetResponseRange().GetKvs()) > 0:
-		// The presence exists, so nobody else has changed the item: an earlier try of ours did.
+		// The presence exists, so nobody else has changed the item: an earlier attempt of ours did.
 		return nil
 	}
 	return fmt.Errorf("%w, and this consumer's lease is gone: %w", ErrUnknownOutcome, ErrLost)
 }
 
-// settleAsync writes a verdict in the background. If the server refuses the operations in more,
-// the item has failed. If it refuses the verdict itself, or has no space, settleAsync tries again
-// while this consumer exists.
+// settleAsync commits a verdict in the background. If the server rejects ackOps, the item has failed. If it rejects the
+// verdict itself, or has no space, settleAsync retries until the consumer stops.
 func (c *consumer) settleAsync(d *delivery, v backlog.Verdict, ackOps []clientv3.Op) {
 	c.settling.Add(1)
 	try := 0
 	var done func(error)
 	done = func(err error) {
 		switch try++; {
-		case err == nil, errors.Is(err, errBroken), errors.Is(err, errTimeLimit), errors.Is(err, ErrCancelled): // takeBack tells of these
+		case err == nil, errors.Is(err, errBroken), errors.Is(err, errTimeLimit), errors.Is(err, ErrCancelled): // reclaim reports these
 		case errors.Is(err, ErrLost), errors.Is(err, ErrUnknownOutcome) && !session.IsRejected(err), errors.Is(err, ErrClosed):
 			c.warnUnsettled(d, v, err)
 		case len(ackOps) > 0 && !session.IsNoSpace(err):
@@ -270,7 +269,7 @@ func (c *consumer) settleAsync(d *delivery, v backlog.Verdict, ackOps []clientv3
 				d.settle(v, ackOps, done)
 			} else {
 				c.warnUnsettled(d, v, err)
-				c.settling.Done() // the presence goes, and the delivery with it
+				c.settling.Done() // the item is freed with the presence
 			}
 		}):
 			return
@@ -294,7 +293,7 @@ func (q *queue) retryPolicy() backlog.RetryPolicy {
 	return backlog.RetryPolicy{MaxAttempts: q.opt.MaxAttempts, Backoff: q.opt.Backoff}
 }
 
-// releasePrefetched returns the items that no handler has begun. The attempts do not count.
+// releasePrefetched releases the items that no handler has started. Their attempts do not count.
 func (c *consumer) releasePrefetched() {
 	c.cache.mu.Lock()
 	deliveries := c.dispatchLocked(c.share.Prefetched.Len())
@@ -305,7 +304,7 @@ func (c *consumer) releasePrefetched() {
 	}
 }
 
-// retryRead reads something of the queue, and repeats that until the server answers.
+// retryRead retries read until the server responds.
 func (q *queue) retryRead(ctx context.Context, read func(context.Context) error) error {
 	if q.err != nil {
 		return q.err
@@ -330,9 +329,9 @@ func (q *queue) read(ctx context.Context) (b *backlog.Backlog, err error) {
 	return b, err
 }
 
-// readFirst returns the first n items that nobody has, in the order of delivery. The consumers' keys
-// sort before the items' keys, and the items sort roughly in delivery order. So it stops reading
-// once no unread item can come before those n.
+// readFirst returns the first n items that are not taken, in the order of delivery. The consumers' keys sort before the
+// items' keys, and the items sort roughly in delivery order. So it stops reading once no unread item can come before
+// those n.
 func (q *queue) readFirst(ctx context.Context, n int) (items []*backlog.Item, err error) {
 	prefix := q.prefix + "q/"
 	err = q.retryRead(ctx, func(ctx context.Context) error {
@@ -365,7 +364,7 @@ func (q *queue) idOf(kv *mvccpb.KeyValue) (id string, ok bool) {
 }
 
 const (
-	maxPointReads = 2000 // values that summary reads one by one; rather than more, it reads them all
+	maxPointReads = 2000 // values to read by key; beyond that, one range read fetches all
 )
 
 // readSummary returns the queue without most of its untouched items, and the number of those items.
@@ -414,7 +413,7 @@ func (q *queue) readSummary(ctx context.Context) (b *backlog.Backlog, untouched 
 		b = q.backlogOf(append(kvs, values...))
 		return err
 	})
-	if err == nil && untouched > 0 && b.MaxDependencies > 0 { // followers may wait for the untouched items
+	if err == nil && untouched > 0 && b.MaxDependencies > 0 { // dependent items may wait for the untouched items
 		b, err = q.read(ctx)
 		return b, 0, err
 	}

@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// secondRefused makes the next transaction take effect without an answer, and has the
-// server refuse the one after it.
+// secondRefused makes the next transaction take effect without a response, and has the server reject the one after it.
 func secondRefused(f *faults, do func() error) error {
 	f.set(func(f *faults) { f.lostReply = nth(f.txns + 1) })
 	done := make(chan error, 1)
@@ -22,8 +21,8 @@ func secondRefused(f *faults, do func() error) error {
 	return <-done
 }
 
-// An enqueue whose first sending took effect unheard, and whose second was refused, is
-// not said to have put nothing into the queue.
+// An enqueue whose first sending took effect unheard, and whose second was rejected, is not said to have put nothing
+// into the queue.
 func TestQueueEnqueueRefusedLater(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -65,7 +64,7 @@ func TestQueueRetryIntoLastSlot(t *testing.T) {
 	})
 }
 
-// Nobody is told that there was no room while an item may still come to be.
+// Nobody is told that there was no capacity while an item may still come to be.
 func TestQueueFullWhileInFlight(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -93,8 +92,8 @@ func TestQueueFullWhileInFlight(t *testing.T) {
 	})
 }
 
-// What a handler has done is settled although its first sending got lost and the
-// second was refused: it does not stay with its consumer.
+// What a handler has done is settled although its first sending got lost and the second was rejected: it does not stay
+// with its consumer.
 func TestQueueEventuallySettled(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -181,8 +180,8 @@ func TestQueueLostRequests(t *testing.T) {
 	})
 }
 
-// A payload that is asked for in vain for minutes, and each try fails at once, is read
-// when the cluster is there again.
+// A payload that is asked for in vain for minutes, and each attempt fails at once, is read when the cluster is there
+// again.
 func TestQueuePayloadAfterOutage(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

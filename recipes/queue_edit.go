@@ -16,16 +16,15 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// Remove removes items that nobody has taken: the item with that ID, or all items that were
-// enqueued with that ItemOptions.ID. The error wraps ErrNoItem if there is none, and ErrTaken
-// if a consumer has one.
+// Remove removes items that are not taken: the item with that ID, or all items that were enqueued with that
+// ItemOptions.ID. The error wraps ErrNoItem if there is none, and ErrTaken if a consumer has one.
 //
 // The ID stays taken for the rest of its QueueOptions.Window: an enqueue with the same ID returns no
 // error, but Receipt.Duplicate, and adds no item. Give a replacement another ID, as the example does.
 //
-// Remove also removes all items that wait for it, directly or through others (ItemOptions.After).
-// Those go first. So if it fails half way, some of them are gone, and the rest still wait. An item
-// that is enqueued meanwhile treats a removed item as done; for later ones see ItemOptions.After.
+// Remove also removes all items that wait for it, directly or through others (ItemOptions.After). Those go first. So if
+// it fails partway, some of them are gone, and the rest still wait. An item that is enqueued meanwhile treats a removed
+// item as done; for later ones see ItemOptions.After.
 func (q *Queue[T]) Remove(ctx context.Context, id string) error {
 	return q.q.edit(ctx, "remove", id, removeDependents, func(ctx context.Context) ([]edit, error) {
 		b, err := q.q.read(ctx)
@@ -49,8 +48,8 @@ func (q *Queue[T]) Remove(ctx context.Context, id string) error {
 	})
 }
 
-// Pause stops all consumers of the queue from taking items, until Resume. They finish those
-// that they have, and enqueues go on.
+// Pause stops all consumers of the queue from taking items, until Resume. They finish those that they have, and
+// enqueues continue.
 func (q *Queue[T]) Pause(ctx context.Context) error {
 	return q.q.pause(ctx)
 }
@@ -60,7 +59,7 @@ func (q *Queue[T]) Resume(ctx context.Context) error {
 	return q.q.resume(ctx)
 }
 
-// DeadLetters asks the server for up to n dead letters, latest first. Item.Why has the reason.
+// DeadLetters queries the server for up to n dead letters, latest first. Item.Why has the reason.
 func (q *Queue[T]) DeadLetters(ctx context.Context, n int) ([]Item[T], error) {
 	kvs, err := q.q.latestDead(ctx, max(n, 0))
 	if err != nil {
@@ -92,15 +91,14 @@ func (q *queue) removal(it *backlog.Item) edit {
 	return edit{item: it, key: q.itemKey(it.ID), createRev: it.Rev, mod: it.Mod, ops: q.deleteOps(it.ID, s, l)}
 }
 
-// Drop deletes a dead letter for good. If several have that ItemOptions.ID, all are deleted.
-// The error wraps ErrNoItem if there is none. Like Remove, it also removes all items that wait
-// for it.
+// Drop deletes a dead letter permanently. If several have that ItemOptions.ID, all are deleted. The error wraps
+// ErrNoItem if there is none. Like Remove, it also removes all items that wait for it.
 func (q *Queue[T]) Drop(ctx context.Context, id string) error {
 	return q.q.editDead(ctx, "drop", id, removeDependents, q.q.deleteDeadOps)
 }
 
-// Waive deletes a dead letter as Drop does, but it then counts as done: the items that wait for
-// it go on (ItemOptions.After).
+// Waive deletes a dead letter as Drop does, but it then counts as done: the items that wait for it continue
+// (ItemOptions.After).
 func (q *Queue[T]) Waive(ctx context.Context, id string) error {
 	return q.q.editDead(ctx, "waive", id, keepDependents, q.q.deleteDeadOps)
 }
@@ -181,7 +179,7 @@ func (q *queue) editDead(ctx context.Context, verb, id string, remove bool, ops 
 	return err
 }
 
-// deadEdits returns the edits of the dead letters that are meant.
+// deadEdits returns the edits of the matching dead letters.
 func (q *queue) deadEdits(ctx context.Context, remove bool, ops deadEdit, match func(*backlog.Item) bool) (edits []edit, err error) {
 	kvs, err := q.readDead(ctx)
 	for _, kv := range kvs {
@@ -214,18 +212,18 @@ func idsOf(edits []edit) []string {
 type edit struct {
 	item       *backlog.Item
 	key        string
-	createRev  int64 // create revision
+	createRev  int64
 	mod        int64
 	ops        []clientv3.Op
 	dependents []edit // removals of the items that wait for it, in their order
 }
 
-// maxRemoveBatch is how many followers one transaction removes. Each has up to three keys.
+// maxRemoveBatch is how many dependent items one transaction removes. Each has up to three keys.
 const maxRemoveBatch = 40
 
-// apply carries out an edit. Each of its transactions demands that the key is unchanged: then
-// nobody can have taken an item that waits for it. apply stops at the first one that is refused,
-// so no item goes before its followers. It returns the edits that are known to have taken effect.
+// apply commits an edit. Each of its transactions requires the key to be unchanged, so no dependent item can have been
+// taken. apply stops at the first failure, so no item is removed before its dependents. It returns the edits that are
+// known to have taken effect.
 func (q *queue) apply(ctx context.Context, what string, e edit) (done []edit, err error) {
 	for rest, ok := e.dependents, true; ok; {
 		chunk := rest[:min(len(rest), maxRemoveBatch)]
@@ -233,7 +231,7 @@ func (q *queue) apply(ctx context.Context, what string, e edit) (done []edit, er
 		ifs := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(e.key), "=", e.mod)}
 		var ops []clientv3.Op
 		for _, f := range chunk {
-			ifs = append(ifs, clientv3.Compare(clientv3.CreateRevision(f.key), "=", f.createRev)) // else its slot may be another's
+			ifs = append(ifs, clientv3.Compare(clientv3.CreateRevision(f.key), "=", f.createRev)) // otherwise its slot may be another's
 			ops = append(ops, f.ops...)
 		}
 		if len(rest) == 0 {
@@ -250,7 +248,7 @@ func (q *queue) apply(ctx context.Context, what string, e edit) (done []edit, er
 	return done, err
 }
 
-// commit sends a transaction until it is answered, and reports whether its last try succeeded.
+// commit sends a transaction until it gets a response, and reports whether its last attempt succeeded.
 func (q *queue) commit(ctx context.Context, what string, ifs []clientv3.Cmp, ops []clientv3.Op) (ok bool, err error) {
 	if onlyDeletes(ops) {
 		ctx = space.Reserve(ctx) // so that it does not wait behind writes that add
@@ -302,8 +300,8 @@ func (q *queue) edit(ctx context.Context, verb, id string, remove bool, find fun
 	}
 }
 
-// write sends an operation until it is answered. The operation must do no harm if it is sent
-// twice. It may use the reserve, so it must store no data of users.
+// write retries an idempotent operation until it gets a response. It may use the reserve, so op must store no user
+// data.
 func (q *queue) write(ctx context.Context, what string, op clientv3.Op) error {
 	return q.retryWrite(ctx, what, func(ctx context.Context) error {
 		_, err := q.c.engine.Etcd.Do(space.Reserve(ctx), op)
@@ -311,7 +309,8 @@ func (q *queue) write(ctx context.Context, what string, op clientv3.Op) error {
 	})
 }
 
-// retryWrite repeats a change until it is answered.
+// retryWrite retries a write until it gets a response. The error wraps ErrUnknownOutcome if an attempt may have taken
+// effect.
 func (q *queue) retryWrite(ctx context.Context, what string, try func(context.Context) error) error {
 	if q.err != nil {
 		return q.err
@@ -320,7 +319,7 @@ func (q *queue) retryWrite(ctx context.Context, what string, try func(context.Co
 		return err
 	}
 	defer q.c.endOp()
-	unconfirmed := false // whether a try got no answer
+	unconfirmed := false // whether an attempt got no response
 	err := q.c.engine.Retry(ctx, what, session.WithAttemptTimeout(func(ctx context.Context) error {
 		err := try(ctx)
 		unconfirmed = unconfirmed || (err != nil && !session.IsRejected(err) && !session.IsBusy(err))
@@ -339,10 +338,9 @@ func onlyDeletes(ops []clientv3.Op) bool {
 	return !slices.ContainsFunc(ops, func(op clientv3.Op) bool { return !op.IsDelete() })
 }
 
-// While the paused key exists, nobody takes items. A request to write or delete it may arrive
-// late, and must not undo a newer one that was answered. So a pause first writes the pausing
-// key, and then demands its revision. A resumption deletes both keys as it has seen them, which
-// needs no space.
+// While the paused key exists, nobody takes items. A request to write or delete it may arrive late, and must not undo a
+// newer one that was answered. So a pause first writes the pausing key, and then requires its revision. A resumption
+// deletes both keys as it has seen them, which needs no space.
 
 const pausingPart = "pausing"
 
@@ -396,10 +394,10 @@ const (
 	maxDeleteBatch = 1000 // keys of one transaction of Delete; a larger one would hold up all other writes
 )
 
-// Purge removes all items that nobody has taken, and returns how many. Dead letters stay, and so do items that are
+// Purge removes all items that are not taken, and returns how many. Dead letters stay, and so do items that are
 // enqueued meanwhile. It works while the store is full.
 //
-// It may fail half way. No item that stays then begins out of order. After a lost answer the count is too low.
+// It may fail partway. No item that stays then begins out of order. After a lost response the count is too low.
 func (q *Queue[T]) Purge(ctx context.Context) (int, error) {
 	done, err := q.q.purge(ctx)
 	q.q.recordRemoved(ctx, done)
@@ -412,7 +410,7 @@ func (q *queue) purge(ctx context.Context) ([]edit, error) {
 		if err != nil {
 			return nil, err
 		}
-		// Each item goes before those that it waits for: followers first, and the youngest first.
+		// Each item goes before those that it waits for: dependent items first, and the youngest first.
 		items := b.Pending()
 		slices.SortFunc(items, func(x, y *backlog.Item) int {
 			return cmp.Or(min(len(y.After()), 1)-min(len(x.After()), 1), cmp.Compare(y.Rev, x.Rev), cmp.Compare(y.ID, x.ID))
@@ -447,9 +445,8 @@ func (q *queue) sweepDead(ctx context.Context, verb string, remove bool, ops dea
 	})
 }
 
-// sweep carries out the edits that find returns, in their order and many in a transaction. If a key
-// has changed meanwhile, it calls find again. As edit does, it ignores keys that came after the first
-// call, so it ends beside producers and consumers.
+// sweep commits the edits that find returns, in order and in batches. After a conflict it calls find again. Like edit,
+// it ignores keys created after the first call, so it terminates while producers and consumers run.
 func (q *queue) sweep(ctx context.Context, what string, find func(context.Context) ([]edit, error)) (done []edit, err error) {
 	var newest int64
 	for first := true; ; first = false {
@@ -476,8 +473,8 @@ func (q *queue) sweep(ctx context.Context, what string, find func(context.Contex
 	}
 }
 
-// applyFirst carries out the first edits, all or none. One with followers goes alone. ok is false if a
-// key has changed.
+// applyFirst applies the first edits, all or none. One with dependent items goes alone. ok is false if a key has
+// changed.
 func (q *queue) applyFirst(ctx context.Context, what string, edits []edit) (done, rest []edit, ok bool, err error) {
 	if len(edits[0].dependents) > 0 {
 		done, err = q.apply(ctx, what, edits[0])
@@ -497,12 +494,11 @@ func (q *queue) applyFirst(ctx context.Context, what string, edits []edit) (done
 	return edits[:len(ifs)], edits[len(ifs):], true, nil
 }
 
-// Delete removes the queue with all its keys: items, dead letters, remembered IDs, limits and a pause.
-// It works while the store is full, and for a queue that does not exist. A later enqueue makes the
-// queue anew.
+// Delete removes the queue with all its keys: items, dead letters, remembered IDs, limits and a pause. It works while
+// the store is full, and for a queue that does not exist. A later enqueue recreates the queue.
 //
-// The error wraps ErrTaken while the queue has a consumer, or if it changes meanwhile. A process remains
-// a consumer for a minute after its last Receive. Like Purge, Delete may fail half way.
+// The error wraps ErrTaken while the queue has a consumer, or if it changes meanwhile. A process remains a consumer for
+// a minute after its last Receive. Like Purge, Delete may fail partway.
 func (q *Queue[T]) Delete(ctx context.Context) error { return q.q.delete(ctx) }
 
 func (q *queue) delete(ctx context.Context) error {

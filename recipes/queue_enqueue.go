@@ -27,13 +27,13 @@ import (
 
 const (
 	maxInlinePayload = 1 << 10 // largest payload in the item's own key, in bytes
-	maxBatchItems    = 100     // most items in one write
+	maxBatchItems    = 100     // per write
 )
 
 func (q *queue) slotKey(n int) string   { return q.prefix + slotPart + strconv.Itoa(n) }
 func (q *queue) idKey(id string) string { return q.prefix + idPart + url.PathEscape(id) }
 
-// The parts of a queue, below its prefix. Consumers follow only what is below q/.
+// The parts of a queue, below its prefix. Consumers watch only q/.
 const (
 	payloadPart = "payload/" // + <id>: a large payload
 	deadPart    = "dead/"    // + <id>
@@ -110,11 +110,11 @@ type batch struct {
 	items            []newItem
 	began            session.Instant
 	lease            clientv3.LeaseID // on which IDs are remembered
-	expiredLease     clientv3.LeaseID // a lease that cannot be used any more
-	leaseUsableUntil session.Instant  // until when lease may be used
-	slots            []int            // of a bounded queue, one for each item
-	unconfirmed      bool             // the outcome of an earlier try is unknown
-	continuation     bool             // other items of the same call are in the queue already
+	expiredLease     clientv3.LeaseID // must not be used again
+	leaseUsableUntil session.Instant
+	slots            []int // of a bounded queue, one for each item
+	unconfirmed      bool  // the outcome of an earlier attempt is unknown
+	continuation     bool  // other items of the same call are in the queue already
 }
 
 type newItem struct {
@@ -136,7 +136,7 @@ func (b *batch) enqueue(ctx context.Context) ([]Receipt, error) {
 		if rs != nil || err != nil {
 			return rs, err
 		}
-		wait.Backoff(ctx, try) // the copy of the slots may be behind
+		wait.Backoff(ctx, try) // the cache of the slots may be behind
 	}
 }
 
@@ -164,7 +164,7 @@ func (b *batch) sendOnce(ctx context.Context, s *slotCache) (rs []Receipt, err e
 	b.unconfirmed = b.unconfirmed || (a.err == nil && w.sent > 1)
 	a = b.unwrapGuard(a)
 	switch {
-	case session.IsLeaseNotFound(a.err) && !errors.Is(a.err, ErrUnknownOutcome): // the machine slept, say; take another lease
+	case session.IsLeaseNotFound(a.err) && !errors.Is(a.err, ErrUnknownOutcome): // for example after a suspend; use another lease
 		b.expiredLease = b.lease
 		return nil, nil
 	case session.IsBusy(a.err) && !w.failWhenBusy && ctx.Err() == nil: // it was sent until its lease was too old
@@ -175,7 +175,7 @@ func (b *batch) sendOnce(ctx context.Context, s *slotCache) (rs []Receipt, err e
 	case a.err != nil:
 		return nil, b.enqueueError(ctx, a.err)
 	case s != nil && !a.r.GetResponseTxn().GetSucceeded():
-		return nil, nil // others took a slot first, or an earlier try succeeded: the IDs show which
+		return nil, nil // others took a slot first, or an earlier attempt succeeded: the IDs show which
 	}
 	return b.receipts(a, put), nil
 }
@@ -207,7 +207,7 @@ func (b *batch) newWrite(ctx context.Context) (*write, <-chan writeResult) {
 	w.width = len(ops) + 4
 	w.op = func() clientv3.Op {
 		if len(ops) == 1 && len(free) == 0 {
-			return ops[0] // the usual case; its answer needs no decoding
+			return ops[0] // the usual case; its response needs no decoding
 		}
 		return clientv3.OpTxn(free, ops, nil)
 	}
@@ -223,7 +223,7 @@ func (b *batch) newWrite(ctx context.Context) (*write, <-chan writeResult) {
 	return w, c
 }
 
-// unwrapGuard returns the answer of the operation behind ItemOptions.Guard.
+// unwrapGuard returns the response of the operation behind ItemOptions.Guard.
 func (b *batch) unwrapGuard(a writeResult) writeResult {
 	switch txn := a.r.GetResponseTxn(); {
 	case b.o.Guard == nil || a.err != nil:
@@ -270,7 +270,7 @@ func (b *batch) put(it newItem, i int) clientv3.Op {
 	return clientv3.OpTxn([]clientv3.Cmp{session.Absent(known)}, ops, []clientv3.Op{clientv3.OpGet(known)})
 }
 
-// await waits for the answer until ctx ends or the client closes.
+// await waits for the response until ctx is done or the client closes.
 func (b *batch) await(ctx context.Context, w *write, c <-chan writeResult) writeResult {
 	var err error
 	select {
@@ -319,8 +319,7 @@ func (b *batch) receipts(a writeResult, put []int64) []Receipt {
 	return rs
 }
 
-// receipt reads the key of the item's ID. It belongs to an earlier try of ours, or to another
-// enqueue.
+// receipt reads the key of the item's ID. It belongs to an earlier attempt of ours, or to another enqueue.
 func (it newItem) receipt(r *pb.ResponseOp) Receipt {
 	ref := ""
 	if kvs := r.GetResponseRange().GetKvs(); len(kvs) > 0 {
@@ -329,8 +328,8 @@ func (it newItem) receipt(r *pb.ResponseOp) Receipt {
 	return Receipt{ID: it.id, Ref: ref, Duplicate: ref != it.uid}
 }
 
-// Op returns an operation that enqueues v as part of a transaction of yours, such as that of
-// Delivery.OnAck. Op itself asks nobody. The error wraps ErrOption if the queue has a Bound.
+// Op returns an operation that enqueues v as part of a transaction of yours, such as that of Delivery.OnAck. Op itself
+// sends no request. The error wraps ErrOption if the queue has a Bound.
 //
 // Call Op again for each item. A second commit of the same operation changes nothing while the item
 // is in the queue, but enqueues it again afterwards. So a transaction that you may send twice needs
@@ -353,7 +352,7 @@ func (q *Queue[T]) Op(v T) (clientv3.Op, error) {
 	return clientv3.OpTxn([]clientv3.Cmp{session.Absent(q.q.itemKey(it.uid))}, []clientv3.Op{b.put(it, 0)}, nil), nil
 }
 
-// queueState is what all queues of a client share.
+// queueState is shared by all queues of a client.
 type queueState struct {
 	c *Client
 
@@ -395,8 +394,7 @@ func (q *queue) nextRef(o ItemOptions, since int64) string {
 	return backlog.NewRef(q.prefix, o.Priority, since, o.Delay > 0 || len(o.After) > 0, s.process, s.refs.Add(1))
 }
 
-// recentRevision is a revision that the store has reached. An old revision is correct too, but a search
-// for the first items of a queue then reads more.
+// recentRevision is a revision that the store has reached. An old one is also correct, but makes readFirst read more.
 type recentRevision struct {
 	rev       atomic.Int64
 	updatedAt atomic.Int64 // a session.Instant
@@ -407,15 +405,13 @@ const (
 	revisionReadTimeout = 100 * time.Millisecond
 )
 
-// record records the revision of an answer. It may be lower than the one before: the cluster can get
-// other data.
+// record stores the revision of a response. It may decrease if the cluster is replaced.
 func (r *recentRevision) record(rev int64, now session.Instant) {
 	r.rev.Store(rev)
 	r.updatedAt.Store(int64(now))
 }
 
-// refresh returns the revision of the last answer. If that answer is old, it asks the nearest
-// member, which needs no majority.
+// refresh returns the recorded revision. If that is old, it first updates it by a serializable read.
 func (r *recentRevision) refresh(ctx context.Context, e *session.Engine, now session.Instant) int64 {
 	when := r.updatedAt.Load()
 	if (when != 0 && now-session.Instant(when) < session.Instant(recentRevisionTTL)) || !r.updatedAt.CompareAndSwap(when, max(int64(now), 1)) {
@@ -446,8 +442,8 @@ type windowKey struct {
 	outcomes bool
 }
 
-// windowLease returns a lease for n more IDs, which remembers them for at least d if they are
-// put by fresh. gone is a lease that the server has reported as gone.
+// windowLease returns a lease for n more IDs, which lasts for at least d if they are put by usableUntil. expired is a
+// lease that must not be returned.
 func (q *queueState) windowLease(ctx context.Context, d time.Duration, n int, expired clientv3.LeaseID) (lease clientv3.LeaseID, usableUntil session.Instant, err error) {
 	return q.sharedLease(ctx, windowKey{length: d}, n, expired, func(grant func(context.Context) error) error {
 		return q.c.engine.Retry(ctx, "grant a lease for deduplication IDs", session.WithAttemptTimeout(grant))
@@ -476,7 +472,7 @@ func (q *queueState) sharedLease(
 		ttl := (d + d/4 + 2*time.Second - 1) / time.Second
 		err := send(func(ctx context.Context) error {
 			now = q.c.engine.Clock.Now()
-			r, err := q.c.engine.Etcd.Grant(space.Named(ctx), int64(ttl)) // if the answer is lost, the lease expires by itself
+			r, err := q.c.engine.Etcd.Grant(space.Named(ctx), int64(ttl)) // if the response is lost, the lease expires by itself
 			if err == nil {
 				w.lease = r.ID
 			}
@@ -499,7 +495,7 @@ const (
 	maxWriteWait    = 3500 * time.Millisecond
 )
 
-// errWriteQueueFull is made once, since a flood gets it many times.
+// errWriteQueueFull is preallocated, since an overload returns it many times.
 var errWriteQueueFull = &problem.Error{Problem: problem.Problem{
 	Code: "busy", What: "the cluster is overloaded, and the request had no effect",
 	Why: fmt.Sprintf("this process writes faster than the members can apply; a write may wait for a quarter of its caller's time and at most %v, behind at most %d writes and %d MiB",
@@ -507,16 +503,16 @@ var errWriteQueueFull = &problem.Error{Problem: problem.Problem{
 	Do: session.OverloadAdvice,
 }, Err: ErrBusy}
 
-// A writeLoad is what waits to be sent.
+// A writeLoad describes a committer's pending writes.
 type writeLoad struct {
 	writes, bytes int
-	roundTrip     time.Duration // how long recent groups took; 0 if that says nothing
+	roundTrip     time.Duration // of recent groups; 0 if unknown
 }
 
 // groups returns about how many groups the load fills.
 func (l writeLoad) groups() int { return max(l.writes/fullGroupSize, l.bytes/maxGroupBytes) }
 
-// rejects reports whether one more write must be refused, if it may wait for maxWait.
+// rejects reports whether one more write must be rejected, if it may wait for maxWait.
 func (l writeLoad) rejects(maxWait time.Duration) bool {
 	if l.writes >= maxWaiting || l.bytes >= maxWaitingBytes {
 		return true
@@ -524,14 +520,13 @@ func (l writeLoad) rejects(maxWait time.Duration) bool {
 	return l.groups() > 0 && l.roundTrip*time.Duration(l.groups())/maxGroupsInFlight > maxWait
 }
 
-// admit returns an error that wraps ErrBusy if a new write would wait too long. A caller that adds
-// data asks before it prepares its write. Callers at the same moment may pass the bound by one write
-// each.
+// admit returns an error that wraps ErrBusy if a new write would wait too long. Callers that add data call it before
+// they prepare the write. Concurrent callers may exceed the bound by one write each.
 func (cm *committer) admit(ctx context.Context) error {
 	cm.mu.Lock()
 	l := writeLoad{writes: len(cm.pending), bytes: cm.bytes, roundTrip: cm.roundTrip}
 	if cm.unconfirmed {
-		l.roundTrip = 0 // this may be an election, after which all that waits is sent quickly
+		l.roundTrip = 0 // possibly an election, after which pending writes drain quickly
 	}
 	cm.mu.Unlock()
 	if l.groups() > 0 && l.rejects(maxWaitOf(ctx)) {
@@ -546,8 +541,8 @@ func maxWaitOf(ctx context.Context) time.Duration {
 	return max(admit.MaxWait(ctx, 4*maxWriteWait)/2, 0)
 }
 
-// isResponsive reports whether the cluster has answered a group since began, and lately. If so, a caller that timed out
-// was waiting for other writes, not for a majority.
+// isResponsive reports whether a group got a response recently, and after began. If so, a caller that timed out was
+// waiting for other writes, not for a quorum.
 func (cm *committer) isResponsive(began session.Instant) bool {
 	cm.mu.Lock()
 	defer cm.mu.Unlock()

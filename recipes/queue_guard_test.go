@@ -38,7 +38,7 @@ func TestEnqueueGuard(t *testing.T) {
 		}
 		must(q.EnqueueAll(w.ctx, large, recipes.ItemOptions{Guard: l, ID: "all"}))
 
-		// The first try arrives, its answer is lost, and then the leadership is. ErrLost alone would be a lie.
+		// The first attempt arrives, its response is lost, and then the leadership is. ErrLost alone would be a lie.
 		lose := func(int) bool {
 			f.lostReply = nil
 			must(w.any.Etcd().Delete(w.ctx, l.Key()))

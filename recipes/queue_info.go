@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// A QueueInfo shows a queue at one moment.
+// A QueueInfo is a snapshot of a queue.
 type QueueInfo struct {
 	Name      string          `json:"name"`
 	Path      string          `json:"path"`                // prefix of its keys
@@ -43,10 +43,10 @@ type TakenItem struct {
 	Owner     string    `json:"owner"` // as in its QueueConsumer
 	Attempt   int       `json:"attempt"`
 	Fence     int64     `json:"fence"`               // for Queue.Break
-	Since     time.Time `json:"since,omitzero"`      // when it was taken, by its consumer's clock; earlier versions do not say
+	Since     time.Time `json:"since,omitzero"`      // when it was taken, by its consumer's clock; zero for earlier versions
 	Key       string    `json:"key,omitempty"`       // later items with this key wait for it
-	Followers []string  `json:"followers,omitempty"` // IDs of the items that name it in ItemOptions.After; up to 10
-	Broken    bool      `json:"broken,omitempty"`    // it was taken from its handler, which has not let go yet
+	Followers []string  `json:"followers,omitempty"` // IDs of its dependent items (ItemOptions.After); up to 10
+	Broken    bool      `json:"broken,omitempty"`    // its handler was interrupted, and has not returned yet
 	Cancelled bool      `json:"cancelled,omitempty"` // it is broken because of Queue.Cancel
 	Isolated  bool      `json:"isolated,omitempty"`  // its consumer takes no other item beside it
 }
@@ -95,19 +95,16 @@ type Item[T any] struct {
 	Tracestate  string `json:"tracestate,omitempty"`
 }
 
-// Len asks the server how many items there are, including taken, delayed and waiting ones,
-// without dead letters.
+// Len queries the server for the number of items, including taken, delayed and waiting ones, without dead letters.
 func (q *Queue[T]) Len(ctx context.Context) (int, error) {
 	return q.q.count(ctx, "q/"+backlog.ItemPart)
 }
 
-// Info asks the server for the queue's state. That takes longer the more items there are; Watch
-// reads them once.
+// Info queries the server for the queue's state. That takes longer the more items there are; Watch reads them once.
 func (q *Queue[T]) Info(ctx context.Context) (QueueInfo, error) { return q.q.info(ctx) }
 
-// Watch yields the queue's state now, and again after changes, at most every 100 ms. It yields
-// nothing while the cluster does not answer. When ctx ends or the client is closed, the last
-// pair has the error.
+// Watch yields the queue's state now, and again after changes, at most every 100 ms. It yields nothing while the
+// cluster is unreachable. When ctx is done or the client is closed, the last pair has the error.
 func (q *Queue[T]) Watch(ctx context.Context) iter.Seq2[QueueInfo, error] {
 	return func(yield func(QueueInfo, error) bool) {
 		if q.q.err != nil {
@@ -162,10 +159,9 @@ func (q *Queue[T]) Watch(ctx context.Context) iter.Seq2[QueueInfo, error] {
 
 const minWatchInterval = 100 * time.Millisecond
 
-// Peek asks the server for the next n items that nobody has taken, in the order of delivery,
-// delayed and waiting ones last. It takes none of them. It reads little more than the items that it
-// returns, plus the taken or delayed items before them. It reads the whole queue if fewer than n
-// items are ready, or if one of them has ItemOptions.After.
+// Peek queries the server for the next n items that are not taken, in the order of delivery, delayed and waiting ones
+// last. It takes none of them. It reads little more than the items that it returns, plus the taken or delayed items
+// before them. It reads the whole queue if fewer than n items are ready, or if one of them has ItemOptions.After.
 func (q *Queue[T]) Peek(ctx context.Context, n int) ([]Item[T], error) {
 	items, err := q.q.readFirst(ctx, max(n, 0))
 	if err != nil {
@@ -217,8 +213,8 @@ func itemOf[T any](id string, s backlog.State, l backlog.Label, value []byte) (I
 	return it, nil
 }
 
-// Queues asks the server for all queues that have an item, a dead letter or a consumer, or are
-// paused or limited, sorted by name.
+// Queues queries the server for all queues that have an item, a dead letter or a consumer, or are paused or limited,
+// sorted by name.
 func (c *Client) Queues(ctx context.Context) ([]QueueInfo, error) {
 	return c.queues(ctx, session.Queue)
 }
@@ -288,8 +284,8 @@ func (q *queue) readPayload(ctx context.Context, id string) (payload []byte, err
 	return payload, err
 }
 
-// infoOf describes a backlog for users. dead are the IDs in the keys of its dead letters; fill
-// turns those in WaitsFor into names.
+// infoOf converts a backlog to a QueueInfo. dead are the key IDs of its dead letters; completeInfo turns those in
+// WaitsFor into names.
 func infoOf(b *backlog.Backlog, dead []string) QueueInfo {
 	n, stuck := b.Count, b.BlockedBy(dead)
 	for it := range stuck {

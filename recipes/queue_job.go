@@ -86,7 +86,7 @@ func (q *Queue[T]) Lookup(ctx context.Context, ref string) (JobInfo, error) {
 	return j.JobInfo, err
 }
 
-// A jobRecord is what the store has about a job at one revision.
+// A jobRecord is the stored state of a job at one revision.
 type jobRecord struct {
 	JobInfo
 	item            *backlog.Item     // nil unless it is in the queue

@@ -130,9 +130,9 @@ func TestOutcomeNeverFailsTheAck(t *testing.T) {
 			wantError(t, taken[i].Settle(nil), nil)
 			w.wantState(q, jobs[i].Ref, want)
 		}
-		ack(0, true, recipes.JobNotFound) // the grant is refused
+		ack(0, true, recipes.JobNotFound) // the grant is rejected
 		ack(1, false, recipes.JobDone)
-		ack(2, true, recipes.JobNotFound) // the put is refused
+		ack(2, true, recipes.JobNotFound) // the put is rejected
 		lease := must(w.any.Etcd().Get(w.ctx, queueKeys+"a/outcome/"+jobs[1].Ref)).Kvs[0].Lease
 		must(w.any.Etcd().Revoke(w.ctx, clientv3.LeaseID(lease)))
 		ack(3, false, recipes.JobDone)
@@ -140,7 +140,7 @@ func TestOutcomeNeverFailsTheAck(t *testing.T) {
 			f.lostReply = func(int) bool { return !f.full }
 		})
 		time.AfterFunc(time.Second, func() { f.set(func(f *faults) { f.full = true }) })
-		ack(4, false, recipes.JobDone) // the response is lost, and the retry refused
+		ack(4, false, recipes.JobDone) // the response is lost, and the retry rejected
 	})
 }
 

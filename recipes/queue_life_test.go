@@ -231,8 +231,8 @@ func TestQueueBound(t *testing.T) {
 	})
 }
 
-// A process that loses its lease goes on with a new one, beside the handlers that
-// still wind down, and never above its concurrency.
+// A process that loses its lease continues with a new one, beside the handlers that still wind down, and never above
+// its concurrency.
 func TestQueueLeaseLost(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 2 * time.Second})

@@ -19,8 +19,8 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// QueueLimits hold for all consumers of a queue together. They work as the fields of QueueOptions
-// with the same names do. Zero means no limit.
+// QueueLimits apply to all consumers of a queue together. They work like the QueueOptions fields with the same names.
+// Zero means no limit.
 type QueueLimits struct {
 	AtOnce    int     `json:"at_once,omitempty"`
 	PerSecond float64 `json:"per_second,omitempty"`
@@ -69,14 +69,14 @@ func (q *Queue[T]) SetLimits(ctx context.Context, l QueueLimits) error {
 	})
 }
 
-// slotCache is this process's copy of the used slots of a bounded queue. Each item is put together with the key of a free,
-// numbered slot. So the bound is exact, and two enqueues conflict only if they choose the same slot.
+// A slotCache tracks the used slots of a bounded queue. Each item is put together with the key of a free, numbered
+// slot. So the bound is exact, and two enqueues conflict only if they choose the same slot.
 type slotCache struct {
 	view *session.View
 
 	mu       sync.Mutex
 	used     map[int]bool
-	reserved map[int]int64 // slots that we have asked for: 0, or the revision that put them
+	reserved map[int]int64 // by this process: 0, or the revision that put the slot
 	changes  wait.Notifier
 }
 
@@ -146,13 +146,13 @@ func (s *slotCache) reserve(n, bound int) (ns []int, changed <-chan struct{}) {
 	return ns, nil
 }
 
-// recordResult records the result for slots that were asked for: the revision that put each, or 0.
+// recordResult records, for reserved slots, the revision that put each, or 0.
 func (s *slotCache) recordResult(ns []int, put []int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, n := range ns {
 		if _, ok := s.reserved[n]; ok && put[i] != 0 {
-			s.reserved[n] = put[i] // until the copy shows it
+			s.reserved[n] = put[i] // until the cache shows it
 		} else {
 			delete(s.reserved, n)
 		}
@@ -160,8 +160,8 @@ func (s *slotCache) recordResult(ns []int, put []int64) {
 	s.changes.Broadcast()
 }
 
-// reserveSlots finds room for n items in a bounded queue, or for the first of them unless all is set.
-// Only the server can say that there is no room.
+// reserveSlots reserves slots for n items, or for as many as fit unless all is set. Only a read from the server can
+// show that the queue is full.
 func (q *queue) reserveSlots(ctx context.Context, s *slotCache, n int, all bool) (ns []int, err error) {
 	var full error
 	err = q.c.engine.Retry(ctx, fmt.Sprintf("reserve capacity in queue %q", q.name), func(ctx context.Context) error {
@@ -177,7 +177,7 @@ func (q *queue) reserveSlots(ctx context.Context, s *slotCache, n int, all bool)
 				return err
 			}
 			switch free := q.opt.Bound - used; {
-			case free >= n: // the copy was outdated
+			case free >= n: // the cache was stale
 				select {
 				case <-changed:
 				case <-ctx.Done():
@@ -194,8 +194,8 @@ func (q *queue) reserveSlots(ctx context.Context, s *slotCache, n int, all bool)
 	return ns, cmp.Or(err, full)
 }
 
-// duplicateReceipts returns receipts for the first items of a batch if they are duplicates, which need no
-// room. If there are none, it returns full.
+// duplicateReceipts returns receipts for the leading duplicates of a batch, which need no slots. If there are none, it
+// returns full.
 func (b *batch) duplicateReceipts(ctx context.Context, full error) (rs []Receipt, err error) {
 	if b.o.ID == "" || !errors.Is(full, ErrFull) {
 		return nil, full

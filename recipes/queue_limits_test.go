@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// gauge notes when handlers begin, and how many run at the same time.
+// gauge records when handlers begin, and how many run at the same time.
 type gauge struct {
 	mu        sync.Mutex
 	began     []time.Time

@@ -73,8 +73,8 @@ func retentionSeconds(d time.Duration) int64 {
 	return int64((min(d, session.MaxDuration) + time.Second - 1) / time.Second)
 }
 
-// outcomeLease returns a shared lease that lasts for at least that many seconds. gone is a lease that must not be used.
-// It tries once, and also works while the client closes.
+// outcomeLease returns a shared lease, other than expired, that lasts for at least that many seconds. It tries once,
+// and also works while the client closes.
 func (q *queueState) outcomeLease(ctx context.Context, seconds int64, expired clientv3.LeaseID) (clientv3.LeaseID, error) {
 	// Round up by at most an eighth, so that retention times computed from deadlines share leases too.
 	seconds = min(seconds, retentionSeconds(session.MaxDuration))
@@ -84,8 +84,8 @@ func (q *queueState) outcomeLease(ctx context.Context, seconds int64, expired cl
 	return lease, err
 }
 
-// A retainingAck is an ack that also stores the job's outcome. If the server refuses that, the plain ack is sent.
-// All tries share one write, which counts how many of them may have taken effect.
+// A retainingAck is an ack that also stores the job's outcome. If the server rejects that, the plain ack is sent. All
+// attempts share one write, which counts how many of them may have taken effect.
 type retainingAck struct {
 	d        *delivery
 	w        *write
@@ -94,7 +94,7 @@ type retainingAck struct {
 	done     func(*pb.ResponseOp, int64, error)
 }
 
-// start sends the ack in the background, since it may need a new lease. gone is a lease that has expired, or 0.
+// start sends the ack in the background, since it may need a new lease. expired is a lease to avoid, or 0.
 func (a *retainingAck) start(expired clientv3.LeaseID) {
 	started := a.d.consumer.client.engine.Go(func() { a.send(expired) })
 	if !started {

@@ -49,14 +49,14 @@ func TestQueuePurgeAndDelete(t *testing.T) {
 	})
 }
 
-// A purge that ends half way lets no item begin before those that it waits for.
+// A purge that ends partway lets no item begin before those that it waits for.
 func TestQueuePurgeHalfWay(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a")
 		root := must(q.Enqueue(w.ctx, "root", recipes.ItemOptions{ID: "root"}))
 		handledWithin(w, "a", time.Second, "root")
 		must(q.EnqueueAll(w.ctx, make([]string, 130), recipes.ItemOptions{After: []string{root.Ref}}))
-		if n, err := q.RequeueAll(w.ctx); n != 1 || err != nil { // now it is younger than its followers
+		if n, err := q.RequeueAll(w.ctx); n != 1 || err != nil { // now it is younger than its dependent items
 			t.Fatal(n, err)
 		}
 		c, f := w.process(recipes.Options{})

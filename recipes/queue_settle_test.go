@@ -43,7 +43,7 @@ func TestQueueSettledInHandler(t *testing.T) {
 	})
 }
 
-// Who settles an item when its handler has given it back comes too late.
+// A caller that settles an item when its handler has given it back comes too late.
 func TestQueueSettledAfterHandler(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		const n = 16
@@ -77,7 +77,7 @@ func TestQueueSettledAfterHandler(t *testing.T) {
 	})
 }
 
-// Who lost its lease settles nothing of another's.
+// A caller that lost its lease settles nothing of another's.
 func TestQueueLateSettle(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{TTL: 2 * time.Second})
@@ -144,7 +144,7 @@ func TestQueueLateSettles(t *testing.T) {
 	})
 }
 
-// A settle of which the answer is lost was done, once, and the caller is told so.
+// A settle of which the response is lost was done, once, and the caller gets that error.
 func TestQueueSettleUnanswered(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -170,8 +170,8 @@ func TestQueueSettleUnanswered(t *testing.T) {
 	})
 }
 
-// While a settling is under way nobody else settles the item, by another result or
-// by removing it. So nil is never said of what was not carried out.
+// While a settling is in flight nobody else settles the item, by another result or by removing it. So nil is never said
+// of what was not applied.
 func TestQueueSettledByOne(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -220,8 +220,7 @@ func TestQueueSettleUnanswerable(t *testing.T) {
 	})
 }
 
-// What was settled without an answer is not said to be another's when it is settled
-// again.
+// What was settled without a response is not said to be another's when it is settled again.
 func TestQueueSettleStaysUnknown(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 2 * time.Second})

@@ -53,7 +53,7 @@ func TestQueueNoHerd(t *testing.T) {
 	})
 }
 
-// A consumer whose copy is behind asks for what another has, and does not get it.
+// A consumer whose cache is behind asks for what another has, and does not get it.
 func TestQueueStaleCache(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		ctx, cancel := context.WithCancel(w.ctx)

@@ -13,13 +13,13 @@ import (
 // handlers are busy.
 const pickupTimeout = session.Instant(5 * time.Second)
 
-// A stallDetector tells the node while a consumer's queue stands. The consumer's loop owns it.
+// A stallDetector raises a problem while a consumer's queue is stalled. It is owned by fetchLoop.
 type stallDetector struct {
 	alert        *observe.Alert
 	waitingSince session.Instant // since when items have waited while this consumer was busy; 0 if they do not
 }
 
-// checkLocked sets or clears the problem queue-stands. It returns when time alone may change the verdict, or 0.
+// checkLocked sets or clears the problem queue-stands. It returns when to check again, or 0.
 func (s *stallDetector) checkLocked(c *consumer, now session.Instant) (wakeAt session.Instant) {
 	stalled, wakeAt := s.isStalledLocked(c, now)
 	if !stalled {

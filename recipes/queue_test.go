@@ -135,7 +135,7 @@ func TestQueueCrash(t *testing.T) {
 	})
 }
 
-// A request for an item counts even if its answer is lost, and the item comes once.
+// A request for an item counts even if its response is lost, and the item comes once.
 func TestQueueTakeUnanswered(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -152,8 +152,8 @@ func TestQueueTakeUnanswered(t *testing.T) {
 	})
 }
 
-// An enqueue of which the answer is lost is reported as such, and not repeated;
-// with an ID it is, and there is still one item.
+// An enqueue of which the response is lost is reported as such, and not repeated; with an ID it is, and there is still
+// one item.
 func TestQueueEnqueueUnanswered(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -266,7 +266,7 @@ func TestQueuePoison(t *testing.T) {
 	})
 }
 
-// Dead letters go back into the queue, with all attempts before them, or for good.
+// Dead letters go back into the queue, with all attempts before them, or permanently.
 func TestQueueDeadLetters(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -29,7 +29,7 @@ const (
 
 var errDeadConflict = errors.New("another process has changed the dead letters")
 
-// trimDeadLoop keeps QueueOptions.MaxDead while the consumer takes items.
+// trimDeadLoop enforces QueueOptions.MaxDead while the consumer runs.
 func (c *consumer) trimDeadLoop() {
 	for {
 		select {
@@ -44,7 +44,7 @@ func (c *consumer) trimDeadLoop() {
 	}
 }
 
-// lastTrim is for programs that end right after they have made a dead letter. It also works while the client closes.
+// lastTrim is for programs that exit right after creating a dead letter. It also works while the client closes.
 func (c *consumer) lastTrim() {
 	if len(c.trimDue) > 0 {
 		c.trim(c.held.session.Context, consumerStopTimeout)

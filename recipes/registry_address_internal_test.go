@@ -57,8 +57,8 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// Whatever the text is, the answer is an address that stays as it is when it is read again, or a
-// cause and what to write.
+// Whatever the text is, the response is an address that stays as it is when it is read again, or a cause and what to
+// write.
 func TestAnyAddress(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	parts := []string{"http://", "https://", "tcp://", "10.0.0.1", "10.0.0.256", "web1", "localhost", "[::1]", "::1", "fe80::1%eth0", ":", ":80", ":http", ":0", "/", "/api", "?", "#", " ", "\n", "\u200b", "-", ".", "@", "%", "[", "]", "ö", "\xff", "\x00", "8080", "99999999999999999999"}

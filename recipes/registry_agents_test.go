@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Who has no address is listed, and nothing picks it.
+// A caller that has no address is listed, and nothing picks it.
 func TestNoAddr(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// A first read that is refused is no answer: it waits for the cluster like one that hangs.
+// A first read that is rejected is no response: it waits for the cluster like one that hangs.
 func TestFirstReadRefused(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
@@ -39,9 +39,8 @@ func TestFirstReadRefused(t *testing.T) {
 	})
 }
 
-// The cluster is set up anew under running processes. They register again, each when it
-// notices; nobody who follows the service sees it without them meanwhile. Who does not come
-// back is gone after a while.
+// The cluster is recreated under running processes. They register again, each when it notices; nobody who follows the
+// service sees it without them meanwhile. Who does not come back is gone after a while.
 func TestServiceOfNewCluster(t *testing.T) {
 	dir := t.TempDir()
 	inVirtualTime(t, func(t *testing.T, w *world) {
@@ -79,9 +78,8 @@ func TestServiceOfNewCluster(t *testing.T) {
 	})
 }
 
-// The cluster is set up anew under running processes, without the setting: they go on with its
-// last value, and nothing is applied. Then it is restored from an older backup, and they follow
-// that.
+// The cluster is recreated under running processes, without the setting: they continue with its last value, and nothing
+// is applied. Then it is restored from an older backup, and they follow that.
 func TestSettingOfNewCluster(t *testing.T) {
 	dir := t.TempDir()
 	inVirtualTime(t, func(t *testing.T, w *world) {
@@ -133,8 +131,7 @@ func TestSettingOfNewCluster(t *testing.T) {
 	})
 }
 
-// After the cluster was set up anew, agents that live register again one after the other. The
-// first of them are not all.
+// After the cluster was recreated, agents that live register again one after the other. The first of them are not all.
 func TestAppliedInNewCluster(t *testing.T) {
 	dir := t.TempDir()
 	inVirtualTime(t, func(t *testing.T, w *world) {

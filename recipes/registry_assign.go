@@ -15,15 +15,13 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// Assign returns the instance that is responsible for the key, from the local copy. It chooses
-// among all instances that are not NotServing, whatever their zone and address. Every process that
-// sees the same instances gets the same answer. If one of n comes or goes, about one key in n
-// moves. The error wraps ErrNoInstance if there is none.
+// Assign returns the instance that is responsible for the key, from the local cache. It chooses among all instances
+// that are not NotServing, whatever their zone and address. Every process that sees the same instances gets the same
+// answer. If one of n comes or goes, about one key in n moves. The error wraps ErrNoInstance if there is none.
 //
-// For a moment after a change two instances can both believe that a key is theirs. Where work on
-// a key must not overlap, or goes on for long, use [Registration.RunAssigned]. Assign takes a time
-// in proportion to the number of instances. It sees only one key, so it ignores
-// Instance.EvenShares.
+// For a moment after a change two instances can both believe that a key is theirs. Where work on a key must not
+// overlap, or continues for long, use [Registration.RunAssigned]. Assign takes a time in proportion to the number of
+// instances. It sees only one key, so it ignores Instance.EvenShares.
 func (s *Service) Assign(key string) (Instance, error) {
 	state := s.cache.Load()
 	if r := state.Data.assign(key); r != nil {
@@ -32,7 +30,7 @@ func (s *Service) Assign(key string) (Instance, error) {
 	return Instance{}, s.pickError(state)
 }
 
-// assign returns the instance that is responsible for the key; nil if there is nobody.
+// assign returns the instance that is responsible for the key, or nil.
 func (s serviceSnapshot) assign(key string) (best *record) {
 	k, maxWeight := rendezvous.Hash(key), uint64(0)
 	for _, r := range s.records {
@@ -60,7 +58,7 @@ func (s serviceSnapshot) assignAll(keys []string) []string {
 	if len(ids) == 0 {
 		return to
 	}
-	if !even { // an older instance knows only this rule, and by two rules a key could be nobody's
+	if !even { // older instances know only this rule, and mixed rules could leave a key unassigned
 		for i, key := range keys {
 			to[i] = s.assign(key).ID
 		}
@@ -75,7 +73,7 @@ func (s serviceSnapshot) assignAll(keys []string) []string {
 	}
 	who := hashes(ids)
 	for i, at := range rendezvous.Even(hashes(keys), who, rendezvous.Room(len(keys), who, weights)) {
-		if at < 0 { // two hashes are the same
+		if at < 0 { // hash collision
 			to[i] = s.assign(keys[i]).ID
 			continue
 		}
@@ -102,32 +100,32 @@ func (s serviceSnapshot) workers() []worker {
 	return all
 }
 
-// keyPollInterval is how often RunAssigned asks for the keys.
+// keyPollInterval is how often RunAssigned reads the keys.
 const keyPollInterval = time.Second
 
 // RunAssigned calls work for each key that [Service.Assign] gives to this instance, each on its own
 // goroutine. All instances of the service call it with the same keys and so share them out. It
 // reads keys again every second, so the set may change. For a fixed list, use slices.Values.
 //
-// Promised: among all instances, at most one call for a key runs at a time. Each runs under a lock,
-// as by Mutex.Do with the registration's TTL. So work's context ends when the key moves to another
-// instance, or is no longer in keys. The other instance begins once work has returned. The context
-// also ends when the lock is lost, before another can have it; see [Held.Context]. As with any
-// lock, a process that was paused may act too late: have outside resources compare [Held.Fence].
+// Promised: among all instances, at most one call for a key runs at a time. Each runs under a lock, as by Mutex.Do with
+// the registration's TTL. So work's context is cancelled when the key moves to another instance, or is no longer in
+// keys. The other instance begins once work has returned. The context is also cancelled when the lock is lost, before
+// another can have it; see [Held.Context]. As with any lock, a process that was paused may act too late: have outside
+// resources compare [Held.Fence].
 //
-// While the context of work has not ended, its result says how to go on:
+// While the context of work has not ended, its result says how to continue:
 //
 //   - nil: the key is done. It is not called again here while the key stays with this instance.
 //   - an error: RunAssigned logs it, and calls work again after a pause: half a second at first,
-//     up to half a minute if it fails again and again.
+//     up to half a minute if it fails repeatedly.
 //
 // By default some instances may have many more keys than others. If all serving instances have
 // Instance.EvenShares, each gets its share by weight, or one key more. The price is that more keys
 // move. When a key comes or goes, one to four other keys can move. When a fourth instance joins
 // three that share twelve keys, 3.6 keys move instead of 3.
 //
-// RunAssigned returns when ctx ends, or the registration or the client is closed, and all calls of
-// work have returned. The error says which, and wraps ctx's error or ErrClosed.
+// RunAssigned returns when ctx is done, or the registration or the client is closed, and all calls of work have
+// returned. The error says which, and wraps ctx's error or ErrClosed.
 //
 // The lock of a key is the Mutex "<service>/<key>", so `peer lock ls` shows who works on what. It
 // takes about 40 KB of memory, and writes when the key moves: with more than a few thousand keys,
@@ -136,11 +134,11 @@ func (r *Registration) RunAssigned(ctx context.Context, keys iter.Seq[string], w
 	open, cancel := wait.MergeCancel(ctx, r.ctx)
 	w := assigner{r: r, work: work, assigned: map[string]context.CancelCauseFunc{}}
 	defer w.running.Wait()
-	defer cancel() // before, also if keys panics
+	defer cancel() // runs before the wait, even if keys panics
 	s := r.c.Service(r.service)
 	for open.Err() == nil {
 		round, cancelWork := context.WithTimeout(open, keyPollInterval)
-		var workers []worker // nil until the keys are shared
+		var workers []worker // nil until the first rebalance
 		for state := range s.cache.Watch(round) {
 			if all := state.Data.workers(); workers == nil || !slices.Equal(all, workers) {
 				w.rebalance(open, state.Data, keys)
@@ -162,7 +160,7 @@ func (r *Registration) RunAssigned(ctx context.Context, keys iter.Seq[string], w
 type assigner struct {
 	r        *Registration
 	work     func(context.Context, string, *Held) error
-	assigned map[string]context.CancelCauseFunc // ends the work on a key; also of those that are done
+	assigned map[string]context.CancelCauseFunc // cancels the work on a key; includes finished keys
 	running  sync.WaitGroup
 }
 
@@ -190,7 +188,7 @@ func (a *assigner) rebalance(ctx context.Context, state serviceSnapshot, keys it
 	}
 }
 
-// workOn works on a key until that is done, or ctx ends.
+// workOn works on a key until that is done, or ctx is done.
 func (a *assigner) workOn(ctx context.Context, key string) {
 	lock := a.r.c.Mutex(assignmentLockName(a.r.service, key), LockOptions{TTL: a.r.ttl})
 	for failed, stuck := 0, false; ; {
@@ -211,7 +209,7 @@ func (a *assigner) workOn(ctx context.Context, key string) {
 // runOnce is one call of work. It resembles the term of a leader.
 func (a *assigner) runOnce(ctx context.Context, lock *Mutex, key string) (t term) {
 	ended := make(chan struct{})
-	go func() { // of its own, since work may end it, as t.FailNow does
+	go func() { // work may call runtime.Goexit, as t.FailNow does
 		defer close(ended)
 		err := lock.Do(ctx, func(ctx context.Context, h *Held) error {
 			began := a.r.c.engine.Clock.Now()

@@ -18,14 +18,14 @@ import (
 // batchPublishThreshold is the number of instances from which quick changes are published in batches.
 const batchPublishThreshold = 1000
 
-// A catalog is what this process knows of the instances of one service.
+// A catalog holds the cached instances of one service.
 type catalog struct {
 	cache   *session.Cache[serviceSnapshot]
 	service string
 
 	order      []*record // all known records, by ID, then the newest first
 	byKey      map[string]*record
-	spareUsage []usage             // spare room for new instances
+	spareUsage []usage             // preallocated for new instances
 	zones      map[string]struct{} // zones of this process's readers
 	retained   retainedInstances
 }
@@ -42,28 +42,27 @@ type record struct {
 
 // usage counts what this process does with an instance.
 type usage struct {
-	load         atomic.Int64 // picks and requests under way
-	ejectedUntil atomic.Int64 // it is passed over until this instant
+	load         atomic.Int64 // picks and requests in flight
+	ejectedUntil atomic.Int64 // a session.Instant; the transport avoids the instance until then
 }
 
 func byID(a, b *record) int {
 	return cmp.Or(strings.Compare(a.ID, b.ID), cmp.Compare(b.created, a.created), strings.Compare(a.key, b.key))
 }
 
-// serviceSnapshot is a catalog as readers see it.
+// A serviceSnapshot is an immutable state of a catalog.
 type serviceSnapshot struct {
 	records []*record // one for each ID
 	serving pickGroup
 	zones   map[string]*pickGroup // those in the zones of readers
-	epoch   uint64                // tells this state from all others
+	epoch   uint64                // distinguishes this state from all others
 }
 
-// Turn returns a number that changes whenever the copy shows something new, instances or their
-// Freshness. It takes a few nanoseconds. If you cache what you compute from [Service.List], compare
-// Turn to know whether to compute it again.
+// Turn returns a generation number, which changes whenever the instances or their Freshness change. It takes a few
+// nanoseconds. If you cache what you compute from [Service.List], compare Turn to know whether to recompute it.
 func (s *Service) Turn() uint64 { return s.cache.Load().Data.epoch }
 
-// newCatalog returns an empty catalog. After the cluster was set up anew, it keeps instances for timeout unless they
+// newCatalog returns an empty catalog. After the cluster was recreated, it keeps instances for timeout unless they
 // register again.
 func newCatalog(v *session.View, service string, timeout time.Duration) *catalog {
 	c := &catalog{service: service, byKey: map[string]*record{}, zones: map[string]struct{}{}, retained: retainedInstances{timeout: timeout}}
@@ -82,8 +81,8 @@ func (c *catalog) addZone(zone string) {
 	})
 }
 
-// Replace takes all instances. If the cluster has other data, the former instances are kept until
-// they register again.
+// Replace replaces all instances. If the cluster was replaced, the previous ones are retained until they register
+// again.
 func (c *catalog) Replace(kvs []*mvccpb.KeyValue, clusterReplaced bool) {
 	awaited := c.retained.records
 	if clusterReplaced {
@@ -94,7 +93,7 @@ func (c *catalog) Replace(kvs []*mvccpb.KeyValue, clusterReplaced bool) {
 	c.retainMissing(awaited)
 }
 
-// Inherit takes copies of the records, since others still read those.
+// Inherit clones the records, since readers still use the originals.
 func (c *catalog) Inherit(prev serviceSnapshot) {
 	rs := make([]*record, len(prev.records))
 	for i, r := range prev.records {
@@ -147,7 +146,6 @@ func (c *catalog) remove(key string) {
 	}
 }
 
-// setRecords replaces all records.
 func (c *catalog) setRecords(rs []*record) {
 	uses := map[string]*usage{}
 	for _, r := range c.retained.mergeWith(c.order) {
@@ -156,7 +154,7 @@ func (c *catalog) setRecords(rs []*record) {
 	c.spareUsage = make([]usage, len(rs))
 	c.byKey = make(map[string]*record, len(rs))
 	for _, r := range rs {
-		if r.use == nil { // else it was inherited
+		if r.use == nil { // otherwise it was inherited
 			if uses[r.ID] == nil {
 				uses[r.ID] = c.newUsage()
 			}
@@ -207,7 +205,7 @@ func recordOf(service, prefix string, kv *mvccpb.KeyValue) *record {
 	return &record{Instance: in, key: key, created: kv.CreateRevision}
 }
 
-// Publish shows what is known now. Instances that are awaited make it stale.
+// Publish publishes the current instances. The state is stale while any are retained.
 func (c *catalog) Publish(s *session.State[serviceSnapshot]) {
 	s.Data = serviceSnapshot{records: c.retained.mergeWith(newestPerID(c.order)), zones: make(map[string]*pickGroup, len(c.zones)), epoch: c.cache.View.Engine.Epochs.Add(1)}
 	if len(c.retained.records) > 0 && s.Fresh.Err == nil {

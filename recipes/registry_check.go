@@ -11,8 +11,7 @@ import (
 	"time"
 )
 
-// A Check says whether an instance can serve. The process that registered it runs the check,
-// and others see the result.
+// A Check is a health check. The registering process runs it, and others see the result.
 type Check struct {
 	// Probe returns nil if all is well. Use [ProbeTCP], [ProbeHTTP], or a function of your own,
 	// which should return by the end of ctx. Client.Close waits for it.
@@ -122,10 +121,10 @@ type healthState struct {
 	Check
 	known     bool // whether there was a probe
 	unhealthy bool
-	streak    int // probes in a row that contradict sick
+	streak    int // consecutive probes that contradict unhealthy
 }
 
-// record takes the result of a probe, and returns whether the instance is sick.
+// record records the result of a probe, and reports whether the instance is unhealthy.
 func (h *healthState) record(ok bool) bool {
 	need := h.FailureThreshold
 	if h.unhealthy {
@@ -144,8 +143,8 @@ func (h *healthState) record(ok bool) bool {
 	return h.unhealthy
 }
 
-// run probes until ctx ends. A probe that does not return in time has failed, and so have those
-// that fall due meanwhile. When run returns, no probe is under way.
+// run probes until ctx is done. A probe that does not return in time has failed, and so have those that fall due
+// meanwhile. When run returns, no probe is in flight.
 func (h *healthState) run(ctx context.Context, report func(unhealthy bool, why error)) {
 	runner := &healthRunner{check: h.Probe, timeout: h.Timeout}
 	next := time.NewTicker(h.Interval)

@@ -22,25 +22,24 @@ const maxReplacedClaims = 50
 // A claimState is what the goroutine of a registration knows about its claim.
 type claimState struct {
 	claim   *session.Claim
-	sent    int   // version in all tries of its put; 0 if there was none, -1 if they differ
+	sent    int   // version in all attempts of its put; 0 if there was none, -1 if they differ
 	mod     int64 // revision of the value on the server; 0 until the put is confirmed
 	version int   // version on the server; 0 if unknown
 
-	conflictChecked bool // whether the instances of other nodes were looked at since the put
+	conflictChecked bool // resolveIDConflict has run since the put
 }
 
 // A reconcileStep is the next action that brings the server to the declared state.
 type reconcileStep uint8
 
 const (
-	stepWait     reconcileStep = iota // nothing to do
-	stepNewClaim                      // take a new claim
-	stepPut                           // put it
-	stepUpdate                        // change its value
+	stepWait reconcileStep = iota // nothing to do
+	stepNewClaim
+	stepPut    // create its key
+	stepUpdate // change its value
 )
 
-// next decides that step. over says whether the session is lost or the key gone; declared is
-// the version that the server should have.
+// next returns the next step. declared is the version that the server should have.
 func (cs claimState) next(lost bool, declared int) reconcileStep {
 	switch {
 	case cs.claim == nil || lost:
@@ -71,7 +70,7 @@ func (r *Registration) run() {
 	r.deregister(cs)
 }
 
-// reconcile does one step, or waits until there may be one.
+// reconcile takes one step, or waits until one may be needed.
 func (r *Registration) reconcile(cs *claimState) error {
 	r.mu.Lock()
 	declared, in := r.declared, r.effectiveLocked()
@@ -130,7 +129,7 @@ func (r *Registration) put(cs *claimState, value string, version int) error {
 			return r.handleWriteError(cs, err)
 		}
 	}
-	cs.mod, cs.version = rev, max(cs.sent, 0) // confirmed by an answer or by the copy
+	cs.mod, cs.version = rev, max(cs.sent, 0) // confirmed by a response or by the cache
 	for _, old := range r.oldClaims {
 		old.Withdraw()
 	}
@@ -138,7 +137,7 @@ func (r *Registration) put(cs *claimState, value string, version int) error {
 	return nil
 }
 
-// unpinLeases releases the first n leases that the registration has used.
+// unpinLeases unpins the first n leases that the registration has used.
 func (r *Registration) unpinLeases(n int) {
 	for _, unpin := range r.leasePins[:n] {
 		unpin()
@@ -157,8 +156,8 @@ func (r *Registration) replaceOps(by *session.Claim) (ops []clientv3.Op) {
 	return ops
 }
 
-// send puts the claim. It stops waiting for the answer when the session is lost, or when the claim's copy shows that it
-// exists.
+// send puts the claim. It stops waiting for the response when the session is lost, or when the claim's cache shows that
+// it exists.
 func (r *Registration) send(cl *session.Claim, value string) error {
 	ctx, cancel := cl.Session.Bind(r.ctx)
 	var watching sync.WaitGroup
@@ -192,8 +191,7 @@ func (r *Registration) updateValue(cs *claimState, value string, version int) er
 	return nil
 }
 
-// handleWriteError returns the error of a write; nil if the claim is over, since the next step then
-// deals with it.
+// handleWriteError returns err, or nil if the claim is lost, which the next step handles.
 func (r *Registration) handleWriteError(cs *claimState, err error) error {
 	if session.IsLeaseNotFound(err) {
 		cs.claim.Session.End(session.ErrLeaseGone)
@@ -210,7 +208,7 @@ func (cs *claimState) isLost() bool {
 	return gone || cs.claim.Session.IsLost()
 }
 
-// report tells everybody who waits.
+// report publishes the result of a step to the callers of Wait.
 func (r *Registration) report(cs claimState, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -223,7 +221,7 @@ func (r *Registration) report(cs claimState, err error) {
 	r.changes.Broadcast()
 }
 
-// deregister removes the instance for good.
+// deregister removes the instance permanently.
 func (r *Registration) deregister(cs claimState) {
 	r.unpinLeases(len(r.leasePins))
 	claims := r.oldClaims
@@ -243,13 +241,12 @@ func (r *Registration) deregister(cs claimState) {
 	close(r.deregistered)
 }
 
-// A cluster that was set up anew has no registrations at first, and one that was restored has
-// old ones. The registered processes still run. Each notices within a third of its TTL, and
-// registers again. Until then readers see the instances of before, marked as stale.
+// A recreated cluster has no registrations, and a restored one has old ones. Each registered process notices that
+// within a third of its TTL, and registers again. Until then readers see the previous instances, marked as stale.
 
 var errAwaitingInstances = errors.New("the cluster was recreated or restored, and some instances have not registered again yet")
 
-// retainedInstances are the former instances that the cluster does not have yet.
+// retainedInstances are the previous instances that have not registered again yet.
 type retainedInstances struct {
 	records []*record // one for each ID, by ID
 	since   time.Time
@@ -261,8 +258,7 @@ func findID(rs []*record, id string) (int, bool) {
 	return slices.BinarySearchFunc(rs, id, func(r *record, id string) int { return strings.Compare(r.ID, id) })
 }
 
-// take returns the usage of an instance that has registered again, and forgets it here; nil if
-// it is not awaited.
+// take removes an instance that has registered again, and returns its usage; nil if it was not retained.
 func (ri *retainedInstances) take(id string) *usage {
 	i, found := findID(ri.records, id)
 	if !found {
@@ -273,8 +269,7 @@ func (ri *retainedInstances) take(id string) *usage {
 	return use
 }
 
-// mergeWith returns the records that readers see: those in now, one for each ID, and those still
-// awaited.
+// mergeWith returns the retained records together with now, sorted by ID.
 func (ri *retainedInstances) mergeWith(now []*record) []*record {
 	if len(ri.records) == 0 {
 		return now
@@ -284,9 +279,8 @@ func (ri *retainedInstances) mergeWith(now []*record) []*record {
 	return all
 }
 
-// retainMissing keeps those of rs that the cluster does not have, for a time in which they can
-// register again. That time starts again with each Reset, since nobody can register while the
-// cluster is unreachable.
+// retainMissing retains those of rs that the cluster lacks, long enough for them to register again. Each Reset restarts
+// the timeout, since no instance can register while the cluster is unreachable.
 func (c *catalog) retainMissing(rs []*record) {
 	ri := &c.retained
 	ri.records = nil
@@ -304,7 +298,7 @@ func (c *catalog) retainMissing(rs []*record) {
 	var expiry *time.Timer
 	expiry = time.AfterFunc(ri.timeout, func() {
 		c.cache.Update(func(synced bool) bool {
-			over := ri.expiry == expiry && synced // else the next Reset decides
+			over := ri.expiry == expiry && synced // otherwise the next Reset decides
 			if over {
 				ri.records = nil
 			}

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// addressPollInterval is how often a client asks for the node's address while instances follow it, and how long it waits.
+// addressPollInterval is the interval and the timeout for polling the node's address.
 const addressPollInterval = 2 * time.Second
 
 // completeAddr puts the node's address before an Addr that is only a port, and returns that port. It leaves any other
@@ -80,7 +80,8 @@ func (r *Registration) followLocked(port string) {
 	}
 }
 
-// pollNodeAddress declares each new address of the node. While the node tells none, as in a restart, the last one stays.
+// pollNodeAddress declares each new address of the node. While the node reports none, as in a restart, the last one
+// remains.
 func (c *Client) pollNodeAddress() {
 	for wait.Sleep(c.engine.Open, addressPollInterval) {
 		followers := c.addressFollowers.prune()

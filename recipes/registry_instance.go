@@ -64,8 +64,8 @@ type Instance struct {
 	Applied map[string]Applied `json:"applied,omitempty"`
 }
 
-// NoAddr is the Addr of an instance that nobody calls, such as an agent or a worker. It is
-// listed and watched, and never picked. An empty Addr is refused, since it may be an oversight.
+// NoAddr is the Addr of an instance that nobody calls, such as an agent or a worker. It is listed and watched, and
+// never picked. An empty Addr is rejected, since it may be an oversight.
 const NoAddr = "-"
 
 // Serves reports whether the instance can be picked: it has an address, and is not NotServing.
@@ -188,8 +188,8 @@ func badAddress(why, do string, args ...any) error {
 // ports are the default ports of URL schemes.
 var ports = map[string]string{"http": "80", "https": "443", "ws": "80", "wss": "443"}
 
-// parseAddress reads an address as people write it, also a URL or one that was pasted with blanks
-// around it, and returns host:port. It refuses what others can never reach.
+// parseAddress returns the host:port of an address, which may be a URL or have surrounding white space. It rejects
+// addresses that others can never reach.
 func parseAddress(text string) (string, error) {
 	addr := strings.TrimFunc(text, isBlank)
 	if addr == NoAddr {
@@ -226,7 +226,7 @@ func parseAddress(text string) (string, error) {
 // isBlank also matches the invisible characters that come with text copied from web pages.
 func isBlank(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
 
-// splitAddress returns the two parts. usual is the port if the address has none.
+// splitAddress splits addr, using defaultPort if it has no port.
 func splitAddress(addr, defaultPort string) (host, port string, err error) {
 	if host, port, err = net.SplitHostPort(addr); err == nil && port != "" {
 		return host, port, nil
@@ -250,8 +250,7 @@ func splitAddress(addr, defaultPort string) (host, port string, err error) {
 	return "", "", badAddress("it has no port", "write for example %s:8080", host)
 }
 
-// checkHost refuses hosts that no machine can have, and hosts that mean a different machine to each
-// caller.
+// checkHost rejects hosts that no machine can have, and hosts that mean a different machine to each caller.
 func checkHost(host, port string) error {
 	if host == "" || host == "*" {
 		return badAddress("it has no host: it is an address to listen on", "write the name or address of this machine before it, such as 10.0.0.1:%s, or the port's number alone for the node's address", port)
@@ -308,7 +307,7 @@ func isLocal(addr string) bool {
 	return (err == nil && ip.Unmap().IsLoopback()) || host == "localhost" || strings.HasSuffix(host, ".localhost") || host == "ip6-localhost" || host == "localhost.localdomain"
 }
 
-// checkReachable refuses an address that means another process on each machine of the cluster.
+// checkReachable rejects an address that means another process on each machine of the cluster.
 func (c *Client) checkReachable(in Instance) error {
 	if c.opt.Machines == nil || !isLocal(in.Addr) {
 		return nil
@@ -340,8 +339,8 @@ var (
 	// Do: list the instances with `peer registry show NAME`.
 	ErrNoInstance = errors.New("no instance")
 
-	// ErrUnlisted: a request was given up, because its instance had left the list and did not answer.
-	// Why: its machine is dead or cut off; see TransportOptions.UnlistedTimeout.
+	// ErrUnlisted: a request was aborted, because its instance was deregistered and did not respond.
+	// Why: its machine is dead or partitioned; see TransportOptions.UnlistedTimeout.
 	// Do: send it again if that is safe: the instance may have carried it out.
 	ErrUnlisted = errors.New("instance no longer listed")
 )
@@ -357,7 +356,7 @@ func noInstanceError(service, why string) error {
 	}, Err: ErrNoInstance}
 }
 
-// notRegisteredError is the error of a wait for a registration whose context has ended.
+// notRegisteredError is the error of a wait for a registration whose context has been cancelled.
 func (c *Client) notRegisteredError(ctx context.Context, r *Registration, began session.Instant) error {
 	err := ctx.Err()
 	p := problem.Problem{

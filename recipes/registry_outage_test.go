@@ -34,8 +34,8 @@ func TestRegistrationOutlivesElection(t *testing.T) {
 	})
 }
 
-// A write can wait for seconds in the socket of a leader that is paused: its answer
-// is not waited for once the session is lost.
+// A write can wait for seconds in the socket of a leader that is paused: its response is not waited for once the
+// session is lost.
 func TestRegistrationLeavesLostWrite(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 3 * time.Second})

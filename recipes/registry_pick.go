@@ -40,8 +40,8 @@ func (p Picked) Done() {
 	}
 }
 
-// Pick chooses an instance that serves, from the local copy. It takes about 50 ns and does not
-// allocate. The error wraps ErrNoInstance if none serves.
+// Pick chooses an instance that serves, from the local cache. It takes about 50 ns and does not allocate. The error
+// wraps ErrNoInstance if none serves.
 func (s *Service) Pick(p Policy) (Picked, error) {
 	state := s.cache.Load()
 	r := state.Data.groupFor(s.zone).pick(p, &s.picks)
@@ -109,7 +109,7 @@ func (g *pickGroup) weight(i int) int64 {
 	return g.cumWeights[i] - g.cumWeights[i-1]
 }
 
-// pick returns nil if there is nobody.
+// pick returns nil if the group is empty.
 func (g *pickGroup) pick(p Policy, picks *atomic.Uint64) *record {
 	n := len(g.records)
 	switch {

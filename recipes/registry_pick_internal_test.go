@@ -93,7 +93,7 @@ func TestPickInTurn(t *testing.T) {
 	}
 }
 
-// Who has work under way gets less, in proportion to what it can bear.
+// A caller that has work in flight gets less, in proportion to what it can bear.
 func TestPickLeastLoaded(t *testing.T) {
 	s := serviceOf("", Instance{ID: "a", Addr: "a:1", Weight: 1}, Instance{ID: "b", Addr: "b:1", Weight: 3})
 	n := map[string]int{}
@@ -140,8 +140,7 @@ func TestPickWithoutInstances(t *testing.T) {
 	}
 }
 
-// What is under way is still known after an instance was updated, or came to stand
-// at another key.
+// What is in flight is still known after an instance was updated, or came to stand at another key.
 func TestLoadOutlastsUpdate(t *testing.T) {
 	a := Instance{ID: "a", Addr: "a:1"}
 	s := serviceOf("", a)
@@ -195,8 +194,8 @@ func BenchmarkPick(b *testing.B) {
 	}
 }
 
-// While instances come and go by the thousand, as when all are started anew, readers
-// are shown the last state now and then, and not each: that takes a look at all.
+// While instances come and go by the thousand, as when all are started again, readers are shown the last state now and
+// then, and not each: that takes a look at all.
 func TestBurstOfChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, changes = 10_000, 500

@@ -112,9 +112,8 @@ func TestRegisteredAgain(t *testing.T) {
 	})
 }
 
-// The process is cut off for longer than its lease lives, and the instance changes
-// meanwhile. However long that takes, it is back when the cluster is; and it did
-// not storm the cluster.
+// The process is partitioned for longer than its lease lives, and the instance changes meanwhile. However long that
+// takes, it is back when the cluster is; and it did not storm the cluster.
 func TestRegisteredAfterOutage(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 2 * time.Second})
@@ -139,7 +138,7 @@ func TestRegisteredAfterOutage(t *testing.T) {
 	})
 }
 
-// Whoever registers with a context that has ended is told that, and nothing of the cluster.
+// Whoever registers with a context that has ended gets that error, and nothing of the cluster.
 func TestRegisterCancelledBefore(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -152,8 +151,8 @@ func TestRegisterCancelledBefore(t *testing.T) {
 	})
 }
 
-// The cluster is away when the process starts: it is registered as soon as that
-// is back, and a call that gives up leaves nothing behind.
+// The cluster is unreachable when the process starts: it is registered as soon as that is back, and a call that gives
+// up leaves nothing behind.
 func TestRegisterWithoutCluster(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{Missing: func() string { return "box2" }})
@@ -205,8 +204,8 @@ func TestLateUpdate(t *testing.T) {
 	})
 }
 
-// Updates back to what stood before, while one is under way that says otherwise:
-// what was declared last stands in the end.
+// Updates back to what stood before, while one is in flight that says otherwise: what was declared last stands in the
+// end.
 func TestUpdateBack(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -262,8 +261,7 @@ func TestCloseIsPermanent(t *testing.T) {
 	}
 }
 
-// A registration that the server refused at first stands once there is space, and
-// goes when it is closed.
+// A registration that the server rejected at first stands once there is space, and goes when it is closed.
 func TestClosedAfterRefusal(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -296,7 +294,7 @@ func TestOldPayloadStaysAway(t *testing.T) {
 					f.set(func(f *faults) { f.late = late })
 				}
 				r := must(c.Register(w.ctx, mail("a"), recipes.RegisterOptions{NoWait: true}))
-				synctest.Wait() // the put is under way, or through
+				synctest.Wait() // the put is in flight, or through
 				f.set(func(f *faults) { f.noRenewals = true })
 				<-held.Lost()
 				r.Update(canceled(), weigh(2))
@@ -420,7 +418,7 @@ func TestGoneInTime(t *testing.T) {
 	}
 }
 
-// What others cannot use is refused, with what to do.
+// What others cannot use is rejected, with what to do.
 func TestInstanceRefused(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -466,7 +464,7 @@ func TestInstanceRefused(t *testing.T) {
 	})
 }
 
-// Who registered by a client that is closed cannot register again there.
+// A caller that registered by a client that is closed cannot register again there.
 func TestUpdateAfterClose(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

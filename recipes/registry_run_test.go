@@ -61,8 +61,7 @@ func (d *assignmentLog) until(what string, ok func(now map[string]string) bool) 
 	d.t.Fatalf("%s: after a minute, %v", what, d.now)
 }
 
-// Members come and go, are cut off and slow to end: no key ever has two of them, and each soon
-// has one that lives.
+// Members come and go, are partitioned and slow to end: no key ever has two of them, and each soon has one that lives.
 func TestRunAssigned(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		d := newAssignmentLog(t)

@@ -27,14 +27,13 @@ type ServiceOptions struct {
 	Endpoints bool
 }
 
-// A Service is a local copy of the instances of one service. Reads use only that copy: they
-// take no lock and ask nobody. One watch keeps it up to date for the whole process. Make as
-// many handles as you like. A copy that nobody reads for a minute or two is closed, and the
-// next read opens it again.
+// A Service is a local cache of the instances of one service. Reads take no lock and send no request. All handles in a
+// process share one cache and one watch. A cache that is not read for a minute or two is closed, and the next read
+// reopens it.
 //
-// Errors never empty the copy. While the cluster does not answer, the last known instances
-// stay, marked as stale. The first read waits for the cluster for up to a second. After that it
-// gets what is on the disk of the member that was asked, also marked as stale.
+// Errors never empty the cache. While the cluster is unreachable, the last known instances remain, marked as stale. The
+// first read waits for the cluster for up to a second. It then falls back to the connected member's local data, also
+// marked as stale.
 //
 // If the cluster is recreated or restored, running processes register again. Until an instance has
 // done so, it is still listed and marked as stale. That lasts for the client's TTL, but at least 10
@@ -48,17 +47,17 @@ type Service struct {
 	picks  atomic.Uint64 // counts picks, for RoundRobin
 }
 
-// Freshness says how current a local copy is.
+// Freshness says how current a local cache is.
 type Freshness struct {
-	// Revision of the cluster's store that the copy shows. It goes back only if the cluster's data
-	// did, for example after a restore.
+	// Revision of the cluster's store that the cache shows. It goes back only if the cluster's data did, for example
+	// after a restore.
 	Revision int64
 
-	// StaleSince is the time from which the copy may be outdated; zero while it follows the
-	// cluster. A copy is stale whenever [Client.Majority] has an error.
+	// StaleSince is the time from which the cache may be stale; zero while it is in sync. A cache is stale whenever
+	// [Client.Majority] has an error.
 	StaleSince time.Time
 
-	// Err says why the copy does not follow the cluster; nil while it does.
+	// Err is why the cache is out of sync, or nil.
 	Err error
 }
 
@@ -85,9 +84,8 @@ func (s *Service) List() ([]Instance, Freshness) {
 	return instancesOf(state.Data.records), Freshness(state.Fresh)
 }
 
-// Watch yields the result of List now, and again after each change. If changes follow quickly
-// it may skip all but the last. It ends with ctx, or when the client is closed; then the last
-// Freshness has ErrClosed.
+// Watch yields the result of List now, and again after each change. Rapid changes may be coalesced. It stops when ctx
+// is done, or when the client is closed; then the last Freshness has ErrClosed.
 func (s *Service) Watch(ctx context.Context) iter.Seq2[[]Instance, Freshness] {
 	return func(yield func([]Instance, Freshness) bool) {
 		for state := range s.cache.Watch(ctx) {
@@ -98,7 +96,7 @@ func (s *Service) Watch(ctx context.Context) iter.Seq2[[]Instance, Freshness] {
 	}
 }
 
-// open returns the service's copy, for one more user.
+// open returns the service's cache, for one more user.
 func (s *Service) open() *session.Cache[serviceSnapshot] {
 	cp := session.OpenView(s.c.engine, s.prefix, func(v *session.View) *session.Cache[serviceSnapshot] {
 		return newCatalog(v, s.name, max(s.c.opt.TTL, DefaultTTL)).cache
@@ -115,7 +113,7 @@ func targetPrefix(target string) (string, error) {
 	return target + "/", nil
 }
 
-// ServiceInfo shows a service at one moment.
+// ServiceInfo is a snapshot of a service.
 type ServiceInfo struct {
 	Name      string     `json:"name"`
 	Instances []Instance `json:"instances"` // by ID
@@ -135,8 +133,8 @@ func (i ServiceInfo) Serving() (n int) {
 	return n
 }
 
-// Info asks the cluster who is registered, rather than the local copy. It contains everybody
-// who was registered before the call. Without a quorum it waits until ctx ends.
+// Info reads the instances from the cluster, bypassing the cache. The result includes every registration that completed
+// before the call. Without a quorum it waits until ctx is done.
 func (s *Service) Info(ctx context.Context) (info ServiceInfo, err error) {
 	if s.cache.Err != nil {
 		return info, s.cache.Err
@@ -149,8 +147,8 @@ func (s *Service) Info(ctx context.Context) (info ServiceInfo, err error) {
 	return info, err
 }
 
-// Services asks the cluster for all services with a registered instance, sorted by name and all
-// as of one moment. It leaves out refused-settings, which is how package setting stores refusals.
+// Services queries the cluster for all services with a registered instance, sorted by name and all at one revision. It
+// leaves out refused-settings, which is how package setting stores rejections.
 func (c *Client) Services(ctx context.Context) ([]ServiceInfo, error) {
 	prefix := session.Service.RootPrefix()
 	all := []ServiceInfo{}

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// No error empties a copy: cut off it keeps what it knew, says since when it may
-// be behind, and why; and a process that comes back catches up.
+// No error empties a cache: partitioned it keeps what it knew, says since when it may be behind, and why; and a process
+// that comes back catches up.
 func TestCacheSurvivesOutage(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
@@ -70,8 +70,7 @@ func TestCacheFromDisk(t *testing.T) {
 	})
 }
 
-// What a copy knew is better than an older disk, also when it was closed in
-// between because nobody read it.
+// What a cache knew is better than an older disk, also when it was closed in between because nobody read it.
 func TestCacheSurvivesIdleClose(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
@@ -79,7 +78,7 @@ func TestCacheSurvivesIdleClose(t *testing.T) {
 		must(a.Register(w.ctx, mail("a")))
 		s := b.Service("mail")
 		s.List()
-		for range 10 { // a copy that is read stays open
+		for range 10 { // a cache that is read stays open
 			time.Sleep(50 * time.Second)
 			s.List()
 		}
@@ -102,7 +101,7 @@ func TestCacheSurvivesIdleClose(t *testing.T) {
 	})
 }
 
-// The disk of the member that is asked is behind what the copy has shown.
+// The disk of the member that is asked is behind what the cache has shown.
 func TestCacheNewerThanDisk(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
@@ -311,7 +310,7 @@ func TestCacheAfterCompaction(t *testing.T) {
 	})
 }
 
-// A copy that cannot follow says so, also while its process has confirmed a majority.
+// A cache that cannot follow says so, also while its process has confirmed a majority.
 func TestCacheWithoutWatchIsStale(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

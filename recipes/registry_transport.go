@@ -20,12 +20,11 @@ import (
 
 const (
 	dialTimeout     = time.Second     // for a connection to an instance
-	ejectionTimeout = 3 * time.Second // how long an unreachable instance is passed over
+	ejectionTimeout = 3 * time.Second // how long an unreachable instance is avoided
 
-	// Idle connections to keep. If there are more instances than that, picks in turn always
-	// find their connection just closed.
+	// With more instances than idle connections, round robin always finds its connection just closed.
 	maxIdleConns        = 1000
-	maxIdleConnsPerHost = 100 // to one instance
+	maxIdleConnsPerHost = 100
 )
 
 // TransportOptions for RoundTripper; the zero value is usable.
@@ -39,9 +38,9 @@ type TransportOptions struct {
 	// are reached by address.
 	Base http.RoundTripper
 
-	// UnlistedTimeout gives up a request that has no response header yet, once its instance has not been listed
-	// at that address for this long. The request is repeated if that is safe; otherwise the error wraps ErrUnlisted.
-	// Give more than an instance needs to finish its requests after it has left the list. If zero or less, requests wait.
+	// UnlistedTimeout gives up a request that has no response header yet, once its instance has not been listed at that
+	// address for this long. The request is repeated if that is safe; otherwise the error wraps ErrUnlisted. Give more
+	// than an instance needs to finish its requests after it has left the list. If zero or less, requests wait.
 	UnlistedTimeout time.Duration
 }
 
@@ -49,12 +48,11 @@ type TransportOptions struct {
 // http.Client that uses it sends http://mail/inbox to one that serves "mail". Requests to other
 // hosts, for example after a redirect, are sent to those hosts.
 //
-// If no connection to an instance can be made, the request goes to another one, and that
-// instance is passed over for 3 s. A request that may have been sent is repeated once, at
-// another instance, and only if net/http considers that safe: GET, HEAD, OPTIONS, TRACE, or
-// with an Idempotency-Key, and with a body that can be read again.
+// If no connection to an instance can be made, the request goes to another one, and that instance is avoided for 3 s. A
+// request that may have been sent is repeated once, at another instance, and only if net/http considers that safe: GET,
+// HEAD, OPTIONS, TRACE, or with an Idempotency-Key, and with a body that can be read again.
 //
-// A machine that loses its power closes no connection, so a request to it may wait for ever. Set
+// A machine that loses its power closes no connection, so a request to it may wait forever. Set
 // TransportOptions.UnlistedTimeout. Only the request's own deadline limits the reading of a body.
 func (s *Service) RoundTripper(opts ...TransportOptions) http.RoundTripper {
 	observe.WarnExtraOptions(opts, s.c.Warn)
@@ -160,9 +158,8 @@ func (t *transport) send(req *http.Request, body *retryBody, r *record) (resp *h
 	return resp, true, nil
 }
 
-// An instanceSearch finds instances for a request, never the same one twice: first those that were reachable, and among
-// them the ones in the zone. Even if no instance is reachable, it looks at each one only a few times in total. It does
-// not scan all instances for each attempt.
+// An instanceSearch finds instances for a request, never the same one twice. It prefers those that are not ejected, and
+// among them the local zone. Even if none is reachable, it inspects each only a few times in total.
 type instanceSearch struct {
 	service *Service
 	policy  Policy
@@ -170,7 +167,7 @@ type instanceSearch struct {
 
 	state         *session.State[serviceSnapshot]
 	round         int // 0 and 1: reachable instances, in the zone and anywhere; 2 and 3: the others
-	from, scanned int // this round has looked at so many instances in turn, beginning at from
+	from, scanned int // start and length of this round's sequential scan
 }
 
 // next returns the next instance; nil and the reason if none is left.
@@ -198,8 +195,8 @@ func (s *instanceSearch) next() (*record, error) {
 	return nil, s.service.pickError(s.state)
 }
 
-// pick returns an instance that ok accepts: by the policy, or, if that finds none soon, the
-// next one in turn. An instance that was refused in turn stays refused for this round.
+// pick returns an instance that ok accepts: by the policy or, after a few misses, by a sequential scan. The scan visits
+// each instance once per round.
 func (s *instanceSearch) pick(g *pickGroup, ok func(*record) bool) *record {
 	n := len(g.records)
 	for range min(n, 3) {

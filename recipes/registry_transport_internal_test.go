@@ -35,9 +35,9 @@ func TestRoundTripperUnplugged(t *testing.T) {
 	}
 	for _, zone := range []string{"", "z1"} {
 		s := serviceOf(zone, all...)
-		looks := 0 // at the clock: to see whether an instance is to be passed over
+		looks := 0 // at the clock: to see whether an instance is to be avoided
 		s.c = &Client{engine: &session.Engine{Clock: session.NewClock(func() time.Duration { looks++; return 0 })}}
-		for range 2 { // in the second all are to be passed over
+		for range 2 { // in the second all are to be avoided
 			looks = 0
 			u := unplugged{map[string]int{}}
 			c := http.Client{Transport: s.RoundTripper(TransportOptions{Base: u})}
@@ -69,7 +69,7 @@ func TestRoundTripperKeepsConnections(t *testing.T) {
 		for i := range x.instances {
 			server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 				came.Done()
-				came.Wait() // so all of a round are under way at the same time
+				came.Wait() // so all of a round are in flight at the same time
 			}))
 			server.Config.ConnState = func(_ net.Conn, s http.ConnState) {
 				if s == http.StateNew {

@@ -51,7 +51,7 @@ func refusingAddr(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// client waits until the local copy has n instances.
+// client waits until the local cache has n instances.
 func (w *web) client(n int, opts ...recipes.TransportOptions) *http.Client {
 	s := w.c.Service("web")
 	for list := range s.Watch(w.t.Context()) {
@@ -115,7 +115,7 @@ func TestRoundTripperRepeats(t *testing.T) {
 	var calls atomic.Int32
 	breaks := func(http.ResponseWriter, *http.Request) {
 		calls.Add(1)
-		panic(http.ErrAbortHandler) // the connection closes without an answer
+		panic(http.ErrAbortHandler) // the connection closes without a response
 	}
 	for _, id := range []string{"a", "b", "c", "d"} {
 		w.serve(id, breaks)
@@ -150,8 +150,8 @@ func TestRoundTripperRepeats(t *testing.T) {
 	}
 }
 
-// What net/http demands of a RoundTripper: the body is closed, exactly when no
-// attempt needs it any more; a context ends the call; errors name the service.
+// What net/http demands of a RoundTripper: the body is closed, exactly when no attempt needs it any more; a context is
+// cancelled the call; errors name the service.
 func TestRoundTripperContract(t *testing.T) {
 	w := newWeb(t)
 	w.register("dead", refusingAddr(t))

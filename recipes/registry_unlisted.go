@@ -13,10 +13,10 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// listedPollInterval is how often a request that waits for its response looks whether its instance is listed.
+// listedPollInterval is how often a pending request checks that its instance is still listed.
 const listedPollInterval = 250 * time.Millisecond
 
-// sendWhileListed sends a request to the instance, and keeps TransportOptions.UnlistedTimeout.
+// sendWhileListed sends a request to the instance, and enforces TransportOptions.UnlistedTimeout.
 func (t *transport) sendWhileListed(req *http.Request, to *record) (*http.Response, error) {
 	if t.unlistedTimeout <= 0 {
 		return t.base.RoundTrip(req)
@@ -34,7 +34,7 @@ func (t *transport) sendWhileListed(req *http.Request, to *record) (*http.Respon
 	stopWaiting()
 	watching.Wait()
 	if cause := context.Cause(ctx); errors.Is(cause, ErrUnlisted) {
-		if err == nil && resp.Body != nil { // the header came at the same moment, and the body is cut off
+		if err == nil && resp.Body != nil { // the header arrived concurrently, and the body is truncated
 			resp.Body.Close()
 		}
 		err = cause
@@ -47,7 +47,7 @@ func (t *transport) sendWhileListed(req *http.Request, to *record) (*http.Respon
 	return resp, nil
 }
 
-// awaitUnlisted waits until the instance has been unlisted for the timeout. It returns false if ctx ends first.
+// awaitUnlisted waits until the instance has been unlisted for the timeout. It returns false if ctx is done first.
 func (t *transport) awaitUnlisted(ctx context.Context, in *record) bool {
 	var since time.Time // zero while it is listed
 	for wait.Sleep(ctx, listedPollInterval) {

@@ -145,7 +145,7 @@ func injectFault(w *world, f *faults, rng *rand.Rand, ref *lockChecker) {
 			ref.mu.Unlock()
 			w.m.Client().Revoke(w.ctx, id)
 		}
-	case 7: // txns are under way for a while
+	case 7: // txns are in flight for a while
 		late := make(chan struct{})
 		f.set(func(f *faults) { f.late = late })
 		d := time.Duration(rng.IntN(5000)) * time.Millisecond

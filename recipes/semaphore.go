@@ -41,8 +41,8 @@ func (s *Semaphore) Acquire(ctx context.Context, weight int) (*Held, error) {
 	return s.acquire(ctx, weight, false)
 }
 
-// TryAcquire takes weight units of the semaphore if it need not wait. Otherwise the error wraps
-// ErrLocked. It always asks the server.
+// TryAcquire takes weight units of the semaphore if it need not wait. Otherwise the error wraps ErrLocked. It always
+// queries the server.
 func (s *Semaphore) TryAcquire(ctx context.Context, weight int) (*Held, error) {
 	return s.acquire(ctx, weight, true)
 }
@@ -75,9 +75,8 @@ func (s *Semaphore) Break(ctx context.Context, fence int64) error {
 // SetLimit sets the limit for all processes, until it is set again. 0 closes the semaphore:
 // nobody gets any of it until the limit is raised.
 //
-// A lower limit takes nothing from present holders. A call of Acquire that begins after
-// SetLimit has returned waits until the held units fit the new limit. An earlier one may still
-// succeed under the old limit.
+// A lower limit takes nothing from current holders. A call of Acquire that begins after SetLimit has returned waits
+// until the held units fit the new limit. An earlier one may still succeed under the old limit.
 //
 // If the error wraps ErrUnknownOutcome, the limit may still change to n, but not after the next
 // SetLimit of any process.
@@ -88,7 +87,7 @@ func (s *Semaphore) SetLimit(ctx context.Context, n int) error {
 	if n < 0 {
 		return weightError(fmt.Sprintf("a limit of %d is invalid", n), "0 closes the semaphore, and a limit cannot be negative")
 	}
-	unconfirmed := false // whether a put was not answered
+	unconfirmed := false // whether a put got no response
 	err := s.c.engine.Retry(ctx, "set the limit of "+s.req.describe(), func(ctx context.Context) error {
 		key := s.req.kind.LimitKey(s.req.name)
 		order, prev, _, err := s.c.engine.ReadWaitQueue(ctx, s.req.kind, s.req.name)
@@ -118,7 +117,7 @@ func (s *Semaphore) SetLimit(ctx context.Context, n int) error {
 
 var errLimitConflict = errors.New("another client set it at the same time")
 
-// A SemaphoreInfo shows a semaphore at one moment.
+// A SemaphoreInfo is a snapshot of a semaphore.
 type SemaphoreInfo struct {
 	Name    string      `json:"name"`
 	Path    string      `json:"path"` // prefix of its keys
@@ -128,7 +127,7 @@ type SemaphoreInfo struct {
 	Waiters []Contender `json:"waiters"` // in the order in which they will get it
 }
 
-// Info asks the server who holds the semaphore and who waits for it; see Mutex.Info.
+// Info reads the semaphore's holders and waiters from the server; see Mutex.Info.
 func (s *Semaphore) Info(ctx context.Context) (SemaphoreInfo, error) {
 	if s.err != nil {
 		return SemaphoreInfo{}, s.err
@@ -141,8 +140,8 @@ func (s *Semaphore) Watch(ctx context.Context) iter.Seq2[SemaphoreInfo, error] {
 	return watchWaitQueue(ctx, s.c, s.req, s.err, s.info)
 }
 
-// Semaphores asks the server for all semaphores that somebody holds or that have a limit set,
-// sorted by name and all as of one moment.
+// Semaphores queries the server for all semaphores that somebody holds or that have a limit set, sorted by name and all
+// at one revision.
 func (c *Client) Semaphores(ctx context.Context) ([]SemaphoreInfo, error) {
 	return listWaitQueues(ctx, c, session.Semaphore, semaphoreInfo)
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A process that has no lease yet, and gets none since the disk is nearly full, is told
-// that, and where it says what to delete: nobody is missing.
+// A process that has no lease yet, and gets none since the disk is nearly full, gets that error, and where it says what
+// to delete: nobody is missing.
 func TestNoSpaceForALease(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -44,7 +44,7 @@ func TestNoSpaceForALease(t *testing.T) {
 	})
 }
 
-// A refusal that has crossed a socket is only a status and a text. It still matches its sentinel.
+// A rejection that has crossed a socket is only a status and a text. It still matches its sentinel.
 func TestRefusalSaysWhatIsFull(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -58,8 +58,8 @@ func TestRefusalSaysWhatIsFull(t *testing.T) {
 	})
 }
 
-// Who consumes, stands for election or is registered goes on when there is space again,
-// whether there was none at its beginning or when it had lost its lease.
+// A caller that consumes, stands for election or is registered continues when there is space again, whether there was
+// none at its beginning or when it had lost its lease.
 func TestSpaceAgain(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 2 * time.Second})

@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// What is more than the server takes is refused at once, by an error that says so,
-// and nothing is repeated for ever.
+// What is more than the server takes is rejected immediately, by an error that says so, and nothing is repeated
+// forever.
 func TestOversizedRequests(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -29,7 +29,7 @@ type TopicOptions struct {
 	// clock that jumps while the topic is open makes no message older.
 	Keep time.Duration
 
-	// Bound is how many messages are kept, or a few more. If zero, 10,000; at most 100,000.
+	// Bound is how many messages are retained, or a few more. If zero, 10,000; at most 100,000.
 	Bound int
 
 	// Bytes limits the total size of the messages; it may be exceeded a little. If zero, 16 MiB; at
@@ -43,10 +43,9 @@ const (
 	maxTopicBytes = 64 << 20
 )
 
-// A Topic delivers each message to each subscriber. All subscribers see the same order. Messages
-// are values of type T, as JSON; NewQueue says what that changes. They are kept within the limits
-// of TopicOptions, so a subscriber may be away for a while. A Topic is only a handle: make as many
-// as you like.
+// A Topic delivers each message to each subscriber. All subscribers see the same order. Messages are values of type T,
+// as JSON; NewQueue says what that changes. They are kept within the limits of TopicOptions, so a subscriber may be
+// away for a while. A Topic is only a handle, and cheap to create.
 //
 // To have each value handled by one of several processes, take a Queue.
 type Topic[T any] struct {
@@ -60,17 +59,17 @@ type topic struct {
 	prefix string // of all its keys
 	limits topiclog.Limits
 	cache  session.Reader[topiclog.Log]
-	err    error // what was wrong with the name or the options
+	err    error // from validating the name and the options
 }
 
 const topicRoot = session.Root + "topic/"
 
-// The parts of a topic, below its prefix. Copies follow only what is below log/.
+// The parts of a topic, below its prefix. Caches watch only log/.
 func (t *topic) logKey(key string) string         { return t.prefix + "log/" + key }
 func (t *topic) checkpointKey(name string) string { return t.prefix + "at/" + url.PathEscape(name) }
 func (t *topic) idKey(id string) string           { return t.prefix + "id/" + url.PathEscape(id) }
 
-// lockName names the lock of a subscriber. Its holder has the name.
+// lockName returns the name of the lock that a running subscriber holds.
 func (t *topic) lockName(subscriber string) string {
 	return assignmentLockName("topic", url.PathEscape(t.name)+"/"+url.PathEscape(subscriber))
 }
@@ -130,14 +129,14 @@ type PublishOptions struct {
 // Messages of consecutive calls are delivered in the order of the calls. No order is promised for
 // calls at the same time; these share one write, so many publishers are cheap.
 //
-// Publish repeats unanswered requests until ctx ends, and never publishes v twice. If the error wraps
-// ErrUnknownOutcome, v may be in the topic, or may still get there; after any other it never will. It
-// wraps ErrLost if PublishOptions.Guard does not hold. While three quarters of the database are in
-// use, Publish waits, and the error wraps ErrFull if ctx ends meanwhile. If more messages arrive than the
-// cluster can take, the error wraps ErrBusy at once.
+// Publish repeats unanswered requests until ctx is done, and never publishes v twice. If the error wraps
+// ErrUnknownOutcome, v may be in the topic, or may still get there; after any other it never will. It wraps ErrLost if
+// PublishOptions.Guard does not hold. While three quarters of the database are in use, Publish waits, and the error
+// wraps ErrFull if ctx is done meanwhile. If more messages arrive than the cluster can take, the error wraps ErrBusy
+// immediately.
 func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOptions) (id string, err error) {
 	observe.WarnExtraOptions(opts, t.t.c.Warn)
-	if err := t.t.c.topicState.load.rejectEarly(ctx); err != nil { // first, since a flood gets no further
+	if err := t.t.c.topicState.load.rejectEarly(ctx); err != nil { // first, to shed load cheaply
 		return "", err
 	}
 	o := firstOption(opts)
@@ -148,10 +147,9 @@ func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOptions) (id
 	return t.t.publish(ctx, e, o)
 }
 
-// Op returns an operation that publishes v as part of your own transaction, such as that of
-// Delivery.OnAck. Use each operation in one transaction, and give that a condition which holds only
-// once: a transaction that is carried out twice may publish v twice. Op does not wait for space in
-// the database, and refuses a PublishOptions.ID with ErrOption.
+// Op returns an operation that publishes v as part of your own transaction, such as that of Delivery.OnAck. Use each
+// operation in one transaction, and give that a condition which holds only once: a transaction that is applied twice
+// may publish v twice. Op does not wait for space in the database, and rejects a PublishOptions.ID with ErrOption.
 func (t *Topic[T]) Op(v T, opts ...PublishOptions) (clientv3.Op, error) {
 	observe.WarnExtraOptions(opts, t.t.c.Warn)
 	o := firstOption(opts)
@@ -168,7 +166,7 @@ func (t *Topic[T]) Op(v T, opts ...PublishOptions) (clientv3.Op, error) {
 	if o.Guard != nil {
 		op = clientv3.OpTxn([]clientv3.Cmp{o.Guard.Guard()}, []clientv3.Op{op}, nil)
 	}
-	t.t.c.topicState.publisherFor(t.t).recordPublished(1, len(value), 0) // else a topic that gets no other messages grows for ever
+	t.t.c.topicState.publisherFor(t.t).recordPublished(1, len(value), 0) // otherwise a topic that gets no other messages grows forever
 	return op, nil
 }
 
@@ -214,7 +212,7 @@ func (t *topic) noTopicError() error {
 	return &problem.Error{Problem: problem.Problem{Code: "no-topic", What: fmt.Sprintf("there is no topic %q", t.name), Why: why, Do: "list the topics: peer topic ls"}, Err: ErrNoTopic}
 }
 
-// checkNotPattern refuses to read an unused topic whose name looks like a pattern. The reader would wait for ever.
+// checkNotPattern refuses to read an unused topic whose name looks like a pattern. The reader would wait forever.
 func (t *topic) checkNotPattern(o topicSummary) error {
 	w := values.FindWildcard(t.name)
 	if w == "" || !o.unused() {
@@ -233,7 +231,7 @@ func (t *topic) inUseError(who string) error {
 	}, Err: ErrTaken}
 }
 
-// busyError is the error of a Publish that was refused because too many others wait.
+// busyError is the error of a Publish that was rejected because too many others wait.
 func (t *topic) busyError(why string) error {
 	return &problem.Error{Problem: problem.Problem{Code: "busy", What: fmt.Sprintf("nothing was published in topic %q", t.name), Why: why, Do: session.OverloadAdvice}, Err: ErrBusy}
 }
@@ -291,7 +289,7 @@ func (t *topic) publishError(ctx context.Context, began session.Instant, err err
 	return &problem.Error{Problem: p, Err: err}
 }
 
-// fullError is the error of a Publish whose context ended while it waited for space.
+// fullError is the error of a Publish whose context was cancelled while it waited for space.
 func (t *topic) fullError(ctx context.Context, largest string) error {
 	p := problem.Problem{
 		Code: "topic-full", What: fmt.Sprintf("nothing was published in topic %q", t.name),

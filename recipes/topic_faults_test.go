@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A ledger notes what became of each Publish.
+// A ledger records what became of each Publish.
 type ledger struct {
 	mu    sync.Mutex
 	acked map[string]string // value → ID
@@ -223,7 +223,7 @@ func TestTopicLateWrite(t *testing.T) {
 	})
 }
 
-// With a bound that is passed within a second, and many lost answers, no message comes twice.
+// With a bound that is passed within a second, and many lost responses, no message comes twice.
 func TestTopicTwice(t *testing.T) {
 	testenv.Long(t)
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -280,8 +280,8 @@ func TestTopicBound(t *testing.T) {
 	})
 }
 
-// Messages of all kinds at the same moments, and lost answers: each comes once, with the ID that its
-// publisher got, or not at all if its publisher was told so.
+// Messages of all kinds at the same moments, and lost responses: each comes once, with the ID that its publisher got,
+// or not at all if its publisher was told so.
 func TestTopicMixed(t *testing.T) {
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx := t.Context()

@@ -22,14 +22,14 @@ import (
 
 // SubscribeOptions are options for Subscribe, Follow and Last. The zero value is ready to use.
 type SubscribeOptions struct {
-	// Only chooses messages by their path. "+" matches one part, and a final "/" matches everything
-	// below: web/+/errors, or web/. If empty, all messages are chosen, also those without a path. The
-	// wildcards of other systems, such as "*", "#" and ">", are refused.
+	// Only chooses messages by their path. "+" matches one part, and a final "/" matches everything below:
+	// web/+/errors, or web/. If empty, all messages are chosen, also those without a path. The wildcards of other
+	// systems, such as "*", "#" and ">", are rejected.
 	Only string
 
-	// Since begins with the first kept message that was published at this time or later, by its
-	// publisher's clock. After begins after the message with this ID. A subscriber that has a
-	// stored position resumes there, and ignores both fields.
+	// Since begins with the first retained message that was published at this time or later, by its publisher's clock.
+	// After begins after the message with this ID. A subscriber that has a stored position resumes there, and ignores
+	// both fields.
 	Since time.Time
 	After string
 
@@ -38,13 +38,13 @@ type SubscribeOptions struct {
 	TTL   time.Duration
 	Owner string
 
-	// RecoverPanics turns a panic in the handler of Subscribe into that handler's error, and logs its stack.
-	// If false, the panic ends the program. A panic on another goroutine always does.
+	// RecoverPanics turns a panic in the handler of Subscribe into that handler's error, and logs its stack. If false,
+	// the panic crashes the program. A panic on another goroutine always does.
 	RecoverPanics bool
 
 	// RetryUndecodable makes Subscribe give its name up at a value that is not a T, and queue again, so that a newer
 	// build can take over. Later messages wait, until that one is handled or the topic's limits drop it; see
-	// TopicOptions.Keep. If false, the message is skipped for good.
+	// TopicOptions.Keep. If false, the message is skipped permanently.
 	RetryUndecodable bool
 }
 
@@ -77,7 +77,7 @@ func messageOf[T any](m topiclog.Message) (*Message[T], error) {
 	out := &Message[T]{ID: m.Position.ID(), Number: m.Number, Path: m.Path, At: time.UnixMilli(m.At), Missed: m.Missed, Traceparent: m.Trace, Tracestate: m.TraceState}
 	stored := values.FromLine(m.Value)
 	if shared, ok := any(&out.Value).(*values.Shared); ok {
-		if json.Valid(stored) { // else it was written by hand
+		if json.Valid(stored) { // otherwise it was written by hand
 			*shared = stored
 		}
 		return out, nil
@@ -105,7 +105,7 @@ func (t *topic) parseStart(o SubscribeOptions) (topiclog.Start, error) {
 	return start, nil
 }
 
-// retryRead reads something of the topic, and repeats that until the server answers.
+// retryRead retries read until the server responds.
 func (t *topic) retryRead(ctx context.Context, read func(context.Context) error) error {
 	if t.err != nil {
 		return t.err
@@ -129,8 +129,7 @@ func (t *topic) get(ctx context.Context, key string) (kv *mvccpb.KeyValue, rev i
 	return kv, rev, err
 }
 
-// checkReached refuses a position that the store has not reached: a reader would skip all messages
-// up to it.
+// checkReached rejects a position that the store has not reached: a reader would skip all messages up to it.
 func (t *topic) checkReached(p topiclog.Position, rev int64) error {
 	if p.Rev > rev {
 		return t.idError(p.ID(), "this cluster has not issued that ID")
@@ -138,13 +137,12 @@ func (t *topic) checkReached(p topiclog.Position, rev int64) error {
 	return nil
 }
 
-// Follow yields the messages that are published after it was called, in order, or those from
-// SubscribeOptions.Since or After on. It has no name, and nothing is remembered. The call waits until
-// the cluster has answered once.
+// Follow yields the messages that are published after it was called, in order, or those from SubscribeOptions.Since or
+// After on. It has no name, and nothing is remembered. The call waits until the cluster has responded once.
 //
-// It yields nothing while the cluster does not answer, and then goes on where it was. When ctx ends or
-// the client is closed, the last pair has the error and no message. If a value is not a T, its pair
-// has both an error and the message, and you may go on.
+// It yields nothing while the cluster is unreachable, and then continues where it was. When ctx is done or the client
+// is closed, the last pair has the error and no message. If a value is not a T, its pair has both an error and the
+// message, and you may continue.
 func (t *Topic[T]) Follow(ctx context.Context, opts ...SubscribeOptions) iter.Seq2[*Message[T], error] {
 	observe.WarnExtraOptions(opts, t.t.c.Warn)
 	o := firstOption(opts)
@@ -192,8 +190,8 @@ func (t *topic) beginFollow(ctx context.Context, o SubscribeOptions) (topiclog.C
 	return t.seek(ctx, start, summary)
 }
 
-// seek returns a cursor at the start, in a log that is not older than the outline. So messages that were
-// dropped before the reader began do not count as missed.
+// seek returns a cursor at start, in a log that is at least as new as the summary. So messages that were dropped before
+// the reader began do not count as missed.
 func (t *topic) seek(ctx context.Context, start topiclog.Start, summary topicSummary) (topiclog.Cursor, error) {
 	if err := cmp.Or(t.checkNotPattern(summary), t.checkReached(start.After, summary.rev)); err != nil {
 		return topiclog.Cursor{}, err
@@ -249,10 +247,10 @@ func (t *Topic[T]) Last(ctx context.Context, n int, opts ...SubscribeOptions) ([
 	return ms, nil
 }
 
-// A topicCache is this process's copy of a topic's log. It serves all subscribers of the process. Each
-// reads at its own pace, so a slow one holds up nobody and needs no buffer.
+// A topicCache holds a topic's log for all subscribers of the process. Each reads at its own pace, so a slow one blocks
+// no other and needs no buffer.
 type topicCache struct {
-	prefixLen int // length of the prefix
+	prefixLen int
 	log       topiclog.Log
 }
 
@@ -278,7 +276,7 @@ func (c *topicCache) Inherit(prev topiclog.Log) {
 
 func (c *topicCache) Publish(s *session.State[topiclog.Log]) { s.Data = c.log }
 
-// await waits until the copy follows the cluster and has a state that is recent enough.
+// await waits until the cache is in sync and has a state that is recent enough.
 func (t *topic) await(ctx context.Context, recent func(*session.State[topiclog.Log]) bool) (*session.State[topiclog.Log], error) {
 	for state := range t.cache.Watch(ctx) {
 		if err := permanentError(state.Fresh); err != nil {
@@ -291,13 +289,12 @@ func (t *topic) await(ctx context.Context, recent func(*session.State[topiclog.L
 	return nil, t.interruptedError(ctx, "read")
 }
 
-// awaitRevision waits until the copy follows the cluster and has revision rev, which must be 0 or that of
-// a change of the log.
+// awaitRevision waits until the cache is in sync and has revision rev, which must be 0 or that of a change of the log.
 func (t *topic) awaitRevision(ctx context.Context, rev int64) (*session.State[topiclog.Log], error) {
 	return t.await(ctx, func(state *session.State[topiclog.Log]) bool { return state.Fresh.Revision >= rev })
 }
 
-// A topicSummary is what a majority says of a log, without its messages.
+// A topicSummary is the result of a linearizable read of a log, without its messages.
 type topicSummary struct {
 	bare    topiclog.Log // has no batches
 	batches int
@@ -320,15 +317,15 @@ func (t *topic) readSummary(ctx context.Context) (o topicSummary, err error) {
 
 func (s topicSummary) unused() bool { return s.batches == 0 && s.bare.CutRev == 0 && s.bare.Epoch == 0 }
 
-// reachedBy reports whether a copy has all that the log had. Batches are only added until the cut or the epoch changes.
-// So a copy with the same two keys and as many batches is the same log.
+// reachedBy reports whether a cache has all that the log had. Batches are only added until the cut or the epoch
+// changes. So a cache with the same two keys and as many batches is the same log.
 func (s topicSummary) reachedBy(state *session.State[topiclog.Log]) bool {
 	l := state.Data
 	return state.Fresh.Revision >= s.rev || (l.CutRev == s.bare.CutRev && l.Epoch == s.bare.Epoch && len(l.Batches) == s.batches)
 }
 
-// logAt returns the log as the outline saw it, or a later one. It is the copy that all readers of this
-// process share, so many readers cost no more memory than one.
+// logAt returns the log as of the summary, or later. All readers of the process share it, so many cost no more memory
+// than one.
 func (t *topic) logAt(ctx context.Context, o topicSummary) (topiclog.Log, error) {
 	ctx, cancel := wait.MergeCancel(ctx, t.c.engine.Open)
 	defer cancel()
@@ -339,8 +336,8 @@ func (t *topic) logAt(ctx context.Context, o topicSummary) (topiclog.Log, error)
 	return state.Data, nil
 }
 
-// peekLog is logAt for a reader that looks once. It opens no copy for a topic without messages, since each
-// copy stays for a minute, and names cost nothing.
+// peekLog is logAt for a one-off read. It opens no cache for an empty topic, since each cache stays for a minute, and
+// callers may query any number of names.
 func (t *topic) peekLog(ctx context.Context, o topicSummary) (topiclog.Log, error) {
 	if o.batches == 0 {
 		return o.bare, nil
@@ -348,7 +345,7 @@ func (t *topic) peekLog(ctx context.Context, o topicSummary) (topiclog.Log, erro
 	return t.logAt(ctx, o)
 }
 
-// permanentError returns why a copy will not follow the cluster again, or nil.
+// permanentError returns why a cache will never sync again, or nil.
 func permanentError(f session.Freshness) error {
 	if errors.Is(f.Err, ErrClosed) || (f.Err != nil && session.IsDenied(f.Err)) {
 		return f.Err
@@ -356,7 +353,7 @@ func permanentError(f session.Freshness) error {
 	return nil
 }
 
-// interruptedError returns the error of a call that has ended with ctx or with the client.
+// interruptedError returns the error for a call that ctx or Client.Close interrupted.
 func (t *topic) interruptedError(ctx context.Context, verb string) error {
 	if t.c.engine.Open.Err() != nil {
 		return session.ClosedError()
@@ -373,15 +370,15 @@ func contextError(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// read calls the function each for every message after the cursor, until it returns an error or ctx
-// ends. An outdated copy is the beginning of the log, so it is safe to read on in it.
+// read calls each for every message after the cursor, until it returns an error or ctx is done. A stale cache is a
+// prefix of the log, so it is safe to read.
 func (t *topic) read(ctx context.Context, at topiclog.Cursor, each func(topiclog.Message) error) error {
 	defer t.cache.Attach(t.cache.Open()).View.Release()
 	var messages []topiclog.Message
-	var seen int64 // the newest revision of the copy
+	var seen int64 // the newest revision of the cache
 	// Only next sees a whole log. So a stuck reader holds on to one batch, and not to all that is dropped meanwhile.
 	next := func(state *session.State[topiclog.Log]) error {
-		if state.Fresh.Revision < seen { // the cluster was set up anew: all its messages are new
+		if state.Fresh.Revision < seen { // the cluster was recreated: all its messages are new
 			at = state.Data.Seek(topiclog.Start{})
 		}
 		seen = state.Fresh.Revision

@@ -21,12 +21,12 @@ import (
 	"github.com/quorate/quorate/recipes/internal/topiclog"
 )
 
-// A TopicInfo shows a topic at one moment.
+// A TopicInfo is a snapshot of a topic.
 type TopicInfo struct {
 	Name        string            `json:"name"`
 	Path        string            `json:"path"`            // prefix of its keys
-	Messages    int               `json:"messages"`        // that are kept
-	Bytes       int               `json:"bytes"`           // that they take
+	Messages    int               `json:"messages"`        // retained
+	Bytes       int               `json:"bytes"`           // their total size
 	Published   int64             `json:"published"`       // messages so far: the Number of the newest
 	Oldest      time.Time         `json:"oldest,omitzero"` // Message.At of the first that is kept; zero if there is none
 	Newest      time.Time         `json:"newest,omitzero"`
@@ -48,7 +48,7 @@ type TopicSubscriber struct {
 	Node     string `json:"node,omitempty"`    // ID of the node that this process uses, if known
 	Waiting  int    `json:"waiting,omitempty"` // other processes that wait for the name
 	At       string `json:"at,omitempty"`      // ID of the last message that is done
-	Behind   int    `json:"behind"`            // kept messages that come after that one
+	Behind   int    `json:"behind"`            // retained messages that come after that one
 	Missed   int64  `json:"missed"`            // messages that were dropped before it had them, ever
 	Rejected int64  `json:"rejected"`          // messages that it has skipped, ever
 }
@@ -76,8 +76,8 @@ func (t *topic) info(ctx context.Context, read func(context.Context) (topiclog.L
 	return t.infoOf(log, checkpoints, locks), nil
 }
 
-// readLog returns the log as the server has it. A list of all topics uses it, since it must not keep a copy
-// of each. A client reads one log at a time, so many lists cost no more memory than one.
+// readLog reads the log from the server. Topics uses it, since it must not cache every topic. A client reads one log at
+// a time, so concurrent listings cost no more memory than one.
 func (t *topic) readLog(ctx context.Context) (log topiclog.Log, err error) {
 	err = t.retryRead(ctx, func(ctx context.Context) error {
 		mutex := t.c.topicState.listMutex()
@@ -130,7 +130,7 @@ func (t *topic) infoOf(log topiclog.Log, checkpoints, locks []*mvccpb.KeyValue) 
 		if !ok {
 			continue
 		}
-		m, _ := topiclog.DecodeCheckpoint(kv.Value) // one that cannot be read has done nothing, as far as we know
+		m, _ := topiclog.DecodeCheckpoint(kv.Value) // an unreadable checkpoint counts as the start
 		s := TopicSubscriber{Name: name, At: m.Position.ID(), Behind: log.CountAfter(m.Position), Missed: m.Missed + max(log.Cut.Count-m.Number, 0), Rejected: m.Rejected}
 		if order := claims[t.lockName(name)]; len(order) > 0 {
 			s.Owner = order[0].Value.Owner
@@ -143,15 +143,15 @@ func (t *topic) infoOf(log topiclog.Log, checkpoints, locks []*mvccpb.KeyValue) 
 	return i
 }
 
-// keysUnder returns this process's copy of the keys under a prefix, however that ends.
+// keysUnder is Client.Keys for a prefix that need not end in a separator.
 func (t *topic) keysUnder(prefix string) *Keys {
 	k := t.c.Keys(prefix)
 	k.cache.Err = nil
 	return k
 }
 
-// Watch yields the topic's state now, and again after changes, at most every 100 ms. It yields nothing
-// while the cluster does not answer. When ctx ends or the client is closed, the last pair has the error.
+// Watch yields the topic's state now, and again after changes, at most every 100 ms. It yields nothing while the
+// cluster is unreachable. When ctx is done or the client is closed, the last pair has the error.
 func (t *Topic[T]) Watch(ctx context.Context) iter.Seq2[TopicInfo, error] { return t.t.watch(ctx) }
 
 func (t *topic) watch(ctx context.Context) iter.Seq2[TopicInfo, error] {
@@ -202,8 +202,8 @@ func signalOnChange[T any](ctx context.Context, r *session.Reader[T], c chan<- s
 	}
 }
 
-// Topics asks the server for all topics that have had a message or have a named subscriber, sorted by
-// name. It reads all their messages.
+// Topics queries the server for all topics that have had a message or have a named subscriber, sorted by name. It reads
+// all their messages.
 func (c *Client) Topics(ctx context.Context) ([]TopicInfo, error) {
 	all := []TopicInfo{}
 	err := c.eachTopic(ctx, func(t *topic) error {
@@ -253,8 +253,8 @@ func (c *Client) eachTopic(ctx context.Context, each func(*topic) error, opts ..
 // subscriber has also passed a message that it rejected, filtered out, or missed; Info has the
 // counts.
 //
-// If ctx ends first, the error names the subscribers that are not done. If the topic has none, it wraps
-// ErrNoSubscriber at once.
+// If ctx is done first, the error names the subscribers that are not done. If the topic has none, it wraps
+// ErrNoSubscriber immediately.
 func (t *Topic[T]) Handled(ctx context.Context, id string) error { return t.t.handled(ctx, id) }
 
 func (t *topic) handled(ctx context.Context, id string) error {
@@ -263,7 +263,7 @@ func (t *topic) handled(ctx context.Context, id string) error {
 		return t.idError(id, "no message has an ID of that form")
 	}
 	var lagging []string
-	check := func() error { // asks the server, since a copy may lack a new subscriber
+	check := func() error { // queries the server, since a cache may lack a new subscriber
 		var checkpoints []*mvccpb.KeyValue
 		var rev int64
 		err := t.retryRead(ctx, func(ctx context.Context) (err error) {

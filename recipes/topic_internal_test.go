@@ -30,7 +30,7 @@ func TestTopicGolden(t *testing.T) {
 	}
 }
 
-// A batch that may have arrived demands the epoch of its first try, whatever other batches have learned.
+// A batch that may have arrived requires the epoch of its first attempt, whatever other batches have learned.
 func TestTopicRetryKeepsEpoch(t *testing.T) {
 	c := &Client{engine: &session.Engine{Context: t.Context()}}
 	c.queueState = newQueueState(c)

@@ -21,10 +21,10 @@ import (
 const (
 	maxBatchMessages = 1000     // so that a line's number has three digits
 	maxBatchBytes    = 64 << 10 // a larger message is alone
-	maxPublishers    = 1000     // topics of which a client remembers what it has published
+	maxPublishers    = 1000     // publishers that a client caches
 )
 
-// topicState is what all topics of a client share.
+// topicState is shared by all topics of a client.
 type topicState struct {
 	space topicSpace
 	load  publishLoad
@@ -47,19 +47,19 @@ func (ts *topicState) listMutex() chan struct{} {
 // that come at the same time into one batch, and keeps the topic within its limits.
 type publisher struct {
 	t     *topic
-	epoch atomic.Int64 // the topic's epoch, as the last refusal reported it; 0 if it is not known
+	epoch atomic.Int64 // the topic's epoch, as the last rejection reported it; 0 if it is not known
 
 	opener atomic.Pointer[topicBatch] // see readEpochOp
 
 	mu           sync.Mutex
 	open         *topicBatch // takes more messages, and is not sent yet; or nil
-	inFlight     int         // batches that several messages may share
-	gatherTarget int         // while callers are waited for: how many; else 0
+	inFlight     int         // shared batches
+	gatherTarget int         // how many messages to wait for, or 0
 	gatherTimer  *time.Timer // ends that wait
 	trimState
 }
 
-// publisherFor returns the publisher of a handle's topic, and tells it the handle's limits.
+// publisherFor returns the publisher of a handle's topic, and applies the handle's limits to it.
 func (ts *topicState) publisherFor(t *topic) *publisher {
 	ts.mu.Lock()
 	p := ts.topics[t.name]
@@ -118,8 +118,8 @@ func (t *topic) publish(ctx context.Context, e topiclog.Entry, o PublishOptions)
 	return topiclog.Position{Rev: b.rev, Key: b.key, Line: m.line}.ID(), nil
 }
 
-// sendAlone publishes a message with a condition of its own. It is a batch of one, so that the
-// condition refuses no other message.
+// sendAlone publishes a message with a condition of its own. It is a batch of one, so that the condition rejects no
+// other message.
 func (p *publisher) sendAlone(m *outgoing, o PublishOptions) (*topicBatch, error) {
 	q := p.t.c.queueState
 	for last := new(topicBatch); ; {
@@ -138,12 +138,12 @@ func (p *publisher) sendAlone(m *outgoing, o PublishOptions) (*topicBatch, error
 		if err := b.await(m); !session.IsLeaseNotFound(err) || errors.Is(err, ErrUnknownOutcome) {
 			return b, err
 		}
-		last = b // the machine slept, say; take another lease
+		last = b // the lease expired, for example after a suspend
 	}
 }
 
-// addToBatch adds a message to the open batch. No message waits for a batch to fill: the first one is sent at
-// once, and those that come until it is answered are the next batch.
+// addToBatch adds a message to the open batch. No message waits for a batch to fill: the first one is sent immediately,
+// and those that come until it gets a response are the next batch.
 func (p *publisher) addToBatch(m *outgoing) *topicBatch {
 	p.mu.Lock()
 	var full, due *topicBatch
@@ -180,9 +180,8 @@ func (p *publisher) closeBatchLocked() *topicBatch {
 	return b
 }
 
-// sendNext sends the open batch after another has ended. If the ended batch had several callers, next
-// first waits for them, for a quarter of its round trip at most. They often publish again, and each
-// round costs all members work.
+// sendNext sends the open batch after another has finished. If that had several callers, it first waits for them, for
+// at most a quarter of its round trip: they often publish again, and each raft round costs all members work.
 func (p *publisher) sendNext(callers int, took time.Duration) {
 	p.mu.Lock()
 	var due *topicBatch
@@ -211,7 +210,7 @@ func (p *publisher) sendNext(callers int, took time.Duration) {
 	due.send()
 }
 
-// remove takes a message out of its batch. It returns false if the batch may have been sent.
+// remove removes a message from the batch. It returns false if the batch may have been sent.
 func (b *topicBatch) remove(m *outgoing) bool {
 	b.p.mu.Lock()
 	defer b.p.mu.Unlock()
@@ -226,7 +225,7 @@ func (b *topicBatch) remove(m *outgoing) bool {
 	return true
 }
 
-// await waits for the batch's end, until the message's context ends or the client closes.
+// await waits for the batch's end, until the message's context is done or the client closes.
 func (b *topicBatch) await(m *outgoing) error {
 	var err error
 	select {
@@ -253,12 +252,12 @@ func (b *topicBatch) await(m *outgoing) error {
 	}
 }
 
-// A topicBatch is the messages that one key gets. It is sent until it is answered.
+// A topicBatch is the messages that are stored in one key. It is retried until it gets a response.
 //
-// Each try demands that the key is absent, and that the topic's epoch (the revision of topiclog.EpochKey) is the same
-// as at the first try. A trim that drops a batch of the current epoch begins a new epoch. Otherwise a late try would
-// find its key absent, and publish the batch again. No try demands that the epoch key is absent, since it is absent
-// again once the topic is removed.
+// Each attempt requires that the key is absent, and that the topic's epoch (the revision of topiclog.EpochKey) is the
+// same as at the first attempt. A trim that drops a batch of the current epoch begins a new epoch. Otherwise a late
+// attempt would find its key absent, and publish the batch again. No attempt requires that the epoch key is absent,
+// since it is absent again once the topic is removed.
 type topicBatch struct {
 	p      *publisher
 	w      write
@@ -269,18 +268,18 @@ type topicBatch struct {
 	bytes    int
 	sealed   bool // it may have been sent, so no message can leave
 
-	// Of a message that is alone.
+	// For a batch of sendAlone.
 	guard            []clientv3.Cmp
 	id               string           // PublishOptions.ID
 	lease            clientv3.LeaseID // on which that is remembered
-	leaseUsableUntil session.Instant  // until when the lease may be used
+	leaseUsableUntil session.Instant
 
 	// Owned by the goroutine that sends the write.
 	key, value  string
-	epoch       int64 // the epoch that the tries demand
-	since       int64 // a revision that the store had reached before the first of these tries
+	epoch       int64 // the epoch that the attempts demand
+	since       int64 // a revision that the store had reached before the first of these attempts
 	began       time.Time
-	unconfirmed bool // a try in an earlier epoch may have arrived
+	unconfirmed bool // an attempt in an earlier epoch may have arrived
 
 	done chan struct{} // closes when key, rev and err are final
 	rev  int64         // at which it was put
@@ -293,7 +292,7 @@ func (p *publisher) newBatch() *topicBatch {
 	return b
 }
 
-// send hands the batch to the client's writes. A nil batch is nothing to send.
+// send passes the batch to the committer. It does nothing for a nil batch.
 func (b *topicBatch) send() {
 	if b == nil {
 		return
@@ -361,8 +360,8 @@ func (b *topicBatch) op() clientv3.Op {
 	return clientv3.OpTxn(ifs, then, instead)
 }
 
-// readEpochOp is a try that only reads the epoch. One batch at a time also creates the epoch key, since a transaction
-// may put a key only once.
+// readEpochOp is an attempt that only reads the epoch. One batch at a time also creates the epoch key, since a
+// transaction may put a key only once.
 func (b *topicBatch) readEpochOp(key string) clientv3.Op {
 	get := clientv3.OpGet(key)
 	then := []clientv3.Op{get}
@@ -392,12 +391,12 @@ func (b *topicBatch) onResponse(r *pb.ResponseOp, rev int64, err error) {
 	}
 	epoch, own, known := rangedKey(txn, 0).ModRevision, rangedKey(txn, 1), rangedKey(txn, 2)
 	b.p.epoch.Store(epoch)
-	// An earlier try can have arrived and been dropped only if the epoch has changed since it was sent.
+	// An earlier attempt can have arrived and been dropped only if the epoch has changed since it was sent.
 	b.unconfirmed = b.unconfirmed || (b.w.sent > 1 && epoch != b.epoch && (epoch > b.since || epoch == 0))
 	switch {
-	case own.CreateRevision != 0: // an earlier try has arrived
+	case own.CreateRevision != 0: // an earlier attempt has arrived
 		b.finish(own.CreateRevision, nil)
-	case known.CreateRevision != 0: // an earlier try arrived, or another message has this ID; both keys have one revision
+	case known.CreateRevision != 0: // an earlier attempt arrived, or another message has this ID; both keys have one revision
 		b.key = string(known.Value)
 		b.finish(known.CreateRevision, nil)
 	case b.unconfirmed && b.id == "":
@@ -405,8 +404,8 @@ func (b *topicBatch) onResponse(r *pb.ResponseOp, rev int64, err error) {
 	case epoch == b.epoch: // only the guard is left to blame
 		b.finish(0, ErrLost)
 	default:
-		// No earlier try can arrive any more, and none has. With an ID that is sure if the next try
-		// succeeds: then the lease still lives, and the ID's key would have been there.
+		// No earlier attempt can arrive any more, and none has. With an ID that is sure if the next attempt succeeds:
+		// then the lease still lives, and the ID's key would have been there.
 		b.restart()
 	}
 }
@@ -442,7 +441,7 @@ func (b *topicBatch) finish(rev int64, err error) {
 	case !sealed || n == 0:
 	case err == nil:
 		took = time.Since(b.began)
-		b.p.recordPublished(n, len(b.value), rev) // before the callers go on, so that their Close waits for the trim
+		b.p.recordPublished(n, len(b.value), rev) // before the callers continue, so that their Close waits for the trim
 	case unknown:
 		b.p.recordPublished(n, len(b.value), 0)
 	}
@@ -460,13 +459,13 @@ const (
 	minThrottledBytes = 512 << 10 // bytes that may wait, however slow the cluster is
 )
 
-// A publishLoad is the messages of one client that are being published. Most of a flood waits for a trim or
-// for its batch, where the client's writes do not see it.
+// A publishLoad tracks the messages that a client is publishing. In an overload most wait for a trim or for their
+// batch, where the committer does not see them.
 type publishLoad struct {
 	mu      sync.Mutex
 	waiting int // bytes
 
-	// The pace since more than a few wait. Before that it shows only how much the callers ask for.
+	// The throughput since waiting exceeded minThrottledBytes. Below that it would only measure the offered load.
 	pace admit.Pace // in bytes; zero while few wait
 }
 
@@ -481,7 +480,7 @@ func (l *publishLoad) rejectReason(cost int, maxWait time.Duration) string {
 	return ""
 }
 
-// rejectEarly returns an error if enter would refuse even the smallest message.
+// rejectEarly returns an error if acquire would reject even the smallest message.
 func (l *publishLoad) rejectEarly(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -491,7 +490,7 @@ func (l *publishLoad) rejectEarly(ctx context.Context) error {
 	return errWriteQueueFull
 }
 
-// acquire counts a message, unless it returns why that is refused. leave must follow.
+// acquire admits a message, or returns why it is rejected. After success the caller must call release.
 func (l *publishLoad) acquire(ctx context.Context, cost int) (refusal string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -125,7 +125,7 @@ func TestTopicRemove(t *testing.T) {
 	})
 }
 
-// A message whose answer was lost does not come again in the topic that follows a removed one.
+// A message whose response was lost does not come again in the topic that follows a removed one.
 func TestTopicRemovedBetweenTries(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -149,7 +149,7 @@ func TestTopicRemovedBetweenTries(t *testing.T) {
 	})
 }
 
-// Readers share one copy, and still see all that was published before.
+// Readers share one cache, and still see all that was published before.
 func TestTopicLastIsCurrent(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -189,7 +189,7 @@ func TestTopicNameLikeAPattern(t *testing.T) {
 	})
 }
 
-// Past the bound on waiting messages, a publish is refused at once and has no effect.
+// Past the bound on waiting messages, a publish is rejected immediately and has no effect.
 func TestTopicFlood(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -219,7 +219,7 @@ func TestTopicFlood(t *testing.T) {
 	})
 }
 
-// At ten times what the cluster takes, most calls are refused at once, and the others succeed at its pace.
+// At ten times what the cluster takes, most calls are rejected immediately, and the others succeed at its pace.
 func TestTopicOverload(t *testing.T) {
 	testenv.Long(t)
 	inVirtualTime(t, func(t *testing.T, w *world) {
@@ -256,7 +256,7 @@ func TestTopicOverload(t *testing.T) {
 	})
 }
 
-// oneByOneKV carries out one transaction after the other, and each takes a round.
+// oneByOneKV applies one transaction after the other, and each takes a round.
 type oneByOneKV struct {
 	pb.KVClient
 	round time.Duration

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A restore waits for a subscriber's lock as for any other. Then the subscriber goes on from its position in the
+// A restore waits for a subscriber's lock as for any other. Then the subscriber continues from its position in the
 // snapshot, and a follower gets the new messages.
 func TestTopicRestore(t *testing.T) {
 	testenv.Long(t)

@@ -18,7 +18,7 @@ import (
 
 type textMessage = recipes.Message[string]
 
-// A listener is a named subscriber that notes what it has handled.
+// A listener is a named subscriber that records what it has handled.
 type listener struct {
 	mu   sync.Mutex
 	had  []*textMessage
@@ -314,7 +314,7 @@ func TestTopicLimits(t *testing.T) {
 	})
 }
 
-// While every put is refused, no message is dropped, since it could not be counted.
+// While every put is rejected, no message is dropped, since it could not be counted.
 func TestTopicNoSpace(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx, tp := t.Context(), recipes.NewTopic[string](v, "t", recipes.TopicOptions{Bound: 3})

@@ -27,21 +27,21 @@ const (
 	trimCloseTimeout  = time.Second // how long Close waits for a trim
 )
 
-// trimState is what a publisher knows about its topic's limits. publisher.mu guards it.
+// trimState tracks a publisher's limits and trims. It is guarded by publisher.mu.
 type trimState struct {
 	configured topiclog.Limits // by the handles of this client
-	announced  bool            // the store has had these
-	limits     topiclog.Limits // that count, as far as known
+	announced  bool            // configured has been stored
+	limits     topiclog.Limits // in effect, as far as known
 
-	messages, bytes int           // published since the last trim began
-	newest          int64         // revision of the last of them, if known
-	due             float64       // the part of the limits at which the next trim begins
-	lastTrim        time.Time     // when the last one began
-	trimming        bool          // one is under way
+	messages, bytes int       // published since the last trim began
+	newest          int64     // revision of the last of them, if known
+	due             float64   // the fraction of the limits at which the next trim begins
+	lastTrim        time.Time // start time
+	trimming        bool
 	done            wait.Notifier // signals the end of a trim
 }
 
-// setLimits notes the limits of a handle. New ones are stored with the next message.
+// setLimits records the limits of a handle. New ones are stored with the next message.
 func (p *publisher) setLimits(l topiclog.Limits) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -51,19 +51,19 @@ func (p *publisher) setLimits(l topiclog.Limits) {
 	}
 }
 
-// onTopicCreated notes that the topic is new. If it was removed, its limits went with it.
+// onTopicCreated marks the limits as unstored, since a removal deletes them with the topic.
 func (p *publisher) onTopicCreated() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.announced, p.limits = false, p.configured.Or(topiclog.Defaults())
 }
 
-// untrimmedFractionLocked returns which part of the limits this process has published since its last trim.
+// untrimmedFractionLocked returns the fraction of the limits that this process has published since its last trim.
 func (p *publisher) untrimmedFractionLocked() float64 {
 	return max(float64(p.messages)/float64(p.limits.Bound), float64(p.bytes)/float64(p.limits.Bytes))
 }
 
-// recordPublished notes what was published, and begins a trim if one is due. rev is 0 if it is not known.
+// recordPublished counts a batch, and starts a trim if one is due. rev is 0 if unknown.
 func (p *publisher) recordPublished(messages, bytes int, rev int64) {
 	p.t.c.topicState.space.recordWrite(p.t.c, bytes)
 	p.mu.Lock()
@@ -84,15 +84,15 @@ func (p *publisher) trimSoon() {
 	}
 }
 
-// beginTrimLocked trims in the background. Close waits a moment for that: else a topic would grow for
-// ever if each of its publishers ends after one message.
+// beginTrimLocked trims in the background. Close waits briefly for it, or a topic would grow forever if each publisher
+// exits after one message.
 func (p *publisher) beginTrimLocked() {
 	c := p.t.c
 	if p.trimming || c.beginOp() != nil {
 		return
 	}
 	p.trimming = true
-	c.engine.Go(func() { // cannot fail before c.end
+	c.engine.Go(func() { // cannot fail before c.endOp
 		defer c.endOp()
 		ctx, cancel := withGracePeriod(c.engine.Context, c.engine.Open, trimCloseTimeout)
 		defer cancel()
@@ -101,7 +101,7 @@ func (p *publisher) beginTrimLocked() {
 	})
 }
 
-// withGracePeriod returns a context that ends with parent, and d after other has ended.
+// withGracePeriod returns a context that is cancelled with parent, or d after other is done.
 func withGracePeriod(parent, other context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(parent)
 	stop := context.AfterFunc(other, func() {
@@ -121,13 +121,13 @@ func (p *publisher) trimOnce(ctx context.Context) (again bool) {
 	announced := p.announced
 	p.due = trimThreshold
 	if p.lastTrim.IsZero() {
-		p.due *= rand.Float64() // else processes that began together would all trim at the same time, and late
+		p.due *= rand.Float64() // otherwise processes that began together would all trim at the same time, and late
 	}
 	p.lastTrim, p.newest = time.Now(), 0
 	p.mu.Unlock()
 
 	limits, stored, err := p.t.trim(ctx, trimJob{rev: rev, configured: configured, announced: announced})
-	if err != nil && ctx.Err() == nil && !session.IsNoSpace(err) { // a publisher hears of that itself
+	if err != nil && ctx.Err() == nil && !session.IsNoSpace(err) { // publishers get that error themselves
 		p.t.c.engine.Log.Warn("a topic could not be trimmed", "topic", p.t.name, "error", err)
 	}
 
@@ -152,7 +152,7 @@ func (p *publisher) unannouncedLocked() bool {
 	return !p.announced && p.configured != topiclog.Limits{}
 }
 
-// awaitTrim waits while a trim is under way and needed returns true. needed runs under p.mu.
+// awaitTrim waits while a trim is in flight and needed returns true. needed runs under p.mu.
 func (p *publisher) awaitTrim(ctx context.Context, needed func() bool) error {
 	for ctx.Err() == nil {
 		p.mu.Lock()
@@ -174,15 +174,15 @@ func (p *publisher) awaitTrim(ctx context.Context, needed func() bool) error {
 
 // A trimJob says what one trim does.
 type trimJob struct {
-	rev        int64           // that the copy must have first; 0 or that of a change of the log
+	rev        int64           // that the cache must have first; 0 or that of a change of the log
 	configured topiclog.Limits // of this client; they replace the stored ones, unless they were announced before
 	announced  bool
 	all        int64 // if not 0, all batches up to this revision are dropped, whatever the limits
 }
 
-// trim drops the messages beyond the limits, and returns those limits. stored says that the given limits
-// are announced now. It repeats its requests until they are answered. If even the reserve of a full store
-// refuses it, the messages stay: none is dropped without being counted.
+// trim drops the messages beyond the limits, and returns those limits. stored says that the given limits are announced
+// now. It repeats its requests until they get a response. If even the reserve of a full store rejects it, the messages
+// stay: none is dropped without being counted.
 func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored bool, _ error) {
 	upTo := int64(-1) // the newest batch to drop; fixed, so that the trim ends while others publish
 	for try, rev := 1, j.rev; ; {
@@ -224,7 +224,7 @@ func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored 
 			return topiclog.Limits{}, false, err
 		case err != nil:
 			try++
-		case rev == 0: // so the log has changed since this state of the copy
+		case rev == 0: // so the log has changed since this state of the cache
 			rev = state.Fresh.Revision + 1
 		}
 	}
@@ -254,7 +254,7 @@ func (t *topic) drop(ctx context.Context, log topiclog.Log, cut topiclog.Cut, bs
 		ifs = append(ifs, clientv3.Compare(clientv3.CreateRevision(t.logKey(bs[0].Key)), "=", bs[0].Rev)) // a topic may have neither of the two keys
 		ctx = space.Reserve(ctx)
 	}
-	if len(bs) > 0 && cut.Rev >= log.Epoch { // a late try of such a batch would put it again
+	if len(bs) > 0 && cut.Rev >= log.Epoch { // a late attempt of such a batch would put it again
 		ops = append(ops, clientv3.OpPut(epoch, ""))
 	}
 	ctx, cancel := context.WithTimeout(ctx, session.RequestTimeout)
@@ -266,9 +266,9 @@ func (t *topic) drop(ctx context.Context, log topiclog.Log, cut topiclog.Cut, bs
 	return r.Header.Revision, nil
 }
 
-// TrimTopics drops the messages that are older than their topic's Keep, in all topics. No subscriber gets
-// such messages, but a topic without a publisher goes on storing them. Nodes call TrimTopics twice a
-// minute, so only a program on another etcd needs to. It reads one batch of messages for each topic.
+// TrimTopics drops the messages that are older than their topic's Keep, in all topics. No subscriber gets such
+// messages, but a topic without a publisher keeps storing them. Nodes call TrimTopics twice a minute, so only a program
+// on another etcd needs to. It reads one batch of messages for each topic.
 func (c *Client) TrimTopics(ctx context.Context) error {
 	ctx, cancel := wait.MergeCancel(ctx, c.engine.Open)
 	defer cancel()
@@ -278,7 +278,7 @@ func (c *Client) TrimTopics(ctx context.Context) error {
 		if due {
 			_, _, err = t.trim(ctx, trimJob{announced: true})
 		}
-		if failed == nil { // one topic's trouble keeps no other from being trimmed
+		if failed == nil { // one topic's error does not stop the others
 			failed = session.WithAdvice(err)
 		}
 		return nil
@@ -305,9 +305,9 @@ func (t *topic) hasExpired(ctx context.Context) (bool, error) {
 }
 
 const (
-	spaceCheckBytes   = 1 << 20                // bytes that a client publishes between two questions
-	spacePollInterval = 100 * time.Millisecond // between two questions while publishers wait
-	spaceTrimInterval = 2 * time.Second        // between two looks for old messages while publishers wait
+	spaceCheckBytes   = 1 << 20                // bytes that a client publishes between two checks
+	spacePollInterval = 100 * time.Millisecond // between checks while publishers wait
+	spaceTrimInterval = 2 * time.Second        // between trims while publishers wait
 	batchOverhead     = 200                    // bytes that a batch takes beside its value
 )
 
@@ -317,22 +317,22 @@ const (
 // minute.
 type topicSpace struct {
 	mu      sync.Mutex
-	written int  // bytes since the last question
-	due     int  // at which to ask again; 0 before the first message
-	polling bool // a goroutine is asking
+	written int // bytes since the last check
+	due     int // bytes at which to check again; 0 before the first message
+	polling bool
 	full    bool
 	free    wait.Notifier // signals that the database is no longer full
 
-	largest string    // the largest topics, for people
+	largest string    // the largest topics, for display
 	listed  time.Time // when they were listed
 }
 
-// recordWrite notes a batch, and asks in the background if that is due.
+// recordWrite counts a batch, and starts a check in the background if one is due.
 func (s *topicSpace) recordWrite(c *Client, bytes int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.due == 0 {
-		s.due = 1 + rand.IntN(spaceCheckBytes) // else processes that began together would all ask late
+		s.due = 1 + rand.IntN(spaceCheckBytes) // jitter, so that processes that start together do not all check late
 	}
 	s.written += bytes + batchOverhead
 	if s.written >= s.due && !s.polling {
@@ -341,7 +341,7 @@ func (s *topicSpace) recordWrite(c *Client, bytes int) {
 	}
 }
 
-// poll asks until the database has room. Meanwhile it trims all topics, since no publish does.
+// poll checks until the database has free space. Meanwhile it trims all topics, since no publish does.
 func (s *topicSpace) poll(c *Client) {
 	var trimmed time.Time
 	for ctx := c.engine.Open; ; wait.Sleep(ctx, spacePollInterval) {
@@ -390,7 +390,7 @@ func (c *Client) databaseFull(ctx context.Context) bool {
 func (c *Client) largestTopics(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, session.RequestTimeout)
 	defer cancel()
-	all, _ := c.Topics(ctx) // the error is as true without them
+	all, _ := c.Topics(ctx) // best effort
 	slices.SortStableFunc(all, func(a, b TopicInfo) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	var names []string
 	for _, t := range all[:min(len(all), 3)] {
@@ -444,9 +444,9 @@ func (t *topic) purge(ctx context.Context) error {
 	return fmt.Errorf("purge topic %q: %w", t.name, session.WithAdvice(err))
 }
 
-// Remove deletes the topic with its messages, its limits and the positions of its subscribers. It needs no
-// space. The next Publish or Subscribe begins a new topic of that name, and Follow goes on with that one.
-// A PublishOptions.ID is still remembered for its ten minutes.
+// Remove deletes the topic with its messages, its limits and the positions of its subscribers. It needs no space. The
+// next Publish or Subscribe begins a new topic of that name, and Follow continues with that one. A PublishOptions.ID is
+// still remembered for its ten minutes.
 //
 // The error wraps ErrTaken while a process has the name of a subscriber; see Purge. It wraps ErrNoTopic
 // if there is no such topic.
@@ -468,7 +468,7 @@ func (t *topic) remove(ctx context.Context) error {
 			clientv3.Compare(clientv3.CreateRevision(t.lockPrefix()), "<", o.rev+1).WithPrefix(),
 			clientv3.Compare(clientv3.CreateRevision(t.logKey(topiclog.EpochKey)), "=", o.bare.CreateRev),
 		}
-		// The keys of IDs stay: a repeated try of a batch relies on its key.
+		// The keys of IDs stay: a repeated attempt of a batch relies on its key.
 		all := []clientv3.Op{clientv3.OpDelete(t.logKey(""), clientv3.WithPrefix()), clientv3.OpDelete(t.checkpointKey(""), clientv3.WithPrefix())}
 		var r *clientv3.TxnResponse
 		err = t.c.engine.Retry(ctx, fmt.Sprintf("remove topic %q", t.name), session.WithAttemptTimeout(func(ctx context.Context) (err error) {
@@ -481,7 +481,7 @@ func (t *topic) remove(ctx context.Context) error {
 	}
 }
 
-// readExisting returns the outline of a topic that has keys, and a process that has a subscriber's name.
+// readExisting returns the summary of a topic that has keys, and describes a running subscriber, if any.
 func (t *topic) readExisting(ctx context.Context) (o topicSummary, running string, err error) {
 	if o, err = t.readSummary(ctx); err != nil {
 		return o, "", err

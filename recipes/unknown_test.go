@@ -22,7 +22,7 @@ func nth(ns ...int) func(int) bool {
 	}
 }
 
-// The claim got through and its answer was lost: the next try finds it.
+// The claim got through and its response was lost: the next attempt finds it.
 func TestLostAnswer(t *testing.T) {
 	for name, take := range map[string]func(m *recipes.Mutex, ctx context.Context) (*recipes.Held, error){
 		"Lock": (*recipes.Mutex).Lock, "TryLock": (*recipes.Mutex).TryLock,
@@ -48,7 +48,7 @@ func TestLostAnswer(t *testing.T) {
 					t.Fatalf("fence %d, create revision %d", h.Fence(), r.Kvs[0].CreateRevision)
 				}
 				f.set(func(f *faults) { f.txns = 0 })
-				if err := h.Release(w.ctx); err != nil { // its answers are lost too
+				if err := h.Release(w.ctx); err != nil { // its responses are lost too
 					t.Fatal(err)
 				}
 				if ks := w.keys("a"); len(ks) != 0 {
@@ -74,7 +74,7 @@ func TestLatePut(t *testing.T) {
 			_, err := c.Mutex("a").Lock(ctx)
 			ended <- err
 		}()
-		synctest.Wait() // the put is under way; the withdrawal must not share its fate
+		synctest.Wait() // the put is in flight; the withdrawal must not share its fate
 		f.set(func(f *faults) { f.late = nil })
 		cancel()
 		err := <-ended
@@ -93,7 +93,7 @@ func TestLatePut(t *testing.T) {
 	})
 }
 
-// The first put is under way while the second gets through, is granted and released: the first must be refused.
+// The first put is in flight while the second gets through, is granted and released: the first must be rejected.
 func TestLateFirstPut(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -153,7 +153,7 @@ func TestNoQuorum(t *testing.T) {
 	})
 }
 
-// A release that is not confirmed in time goes on in the background.
+// A release that is not confirmed in time continues in the background.
 func TestReleaseInTheBackground(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: time.Minute})

@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A lease that nothing stands on any more is given back, so that a process which asks for many TTLs in the course of
-// time does not keep, and renew, one for each of them.
+// A lease that nothing stands on any more is released, so that a process which asks for many TTLs in the course of time
+// does not keep, and renew, one for each of them.
 func TestUnusedLeases(t *testing.T) {
 	testenv.Long(t)
 	inVirtualTime(t, func(t *testing.T, w *world) {
@@ -42,7 +42,7 @@ func TestUnusedLeases(t *testing.T) {
 	})
 }
 
-// A caller that once waited for a renewal does not make the process replace a lease that it has given back.
+// A caller that once waited for a renewal does not make the process replace a lease that it has released.
 func TestUnusedLeaseAfterAWait(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

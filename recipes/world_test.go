@@ -39,8 +39,7 @@ func inVirtualTime(t *testing.T, f func(t *testing.T, w *world)) {
 		ctx, cancel := context.WithCancel(context.Background())
 		w := &world{t: t, m: m, ctx: ctx}
 		w.any, _ = w.process(recipes.Options{Owner: "any"})
-		// The server's ticks go on for ever: without this a hang would take as
-		// long as go test's own limit.
+		// The server's ticks continue forever: without this a hang would take as long as go test's own limit.
 		hang := time.AfterFunc(testTimeout, func() { panic(t.Name() + ": hangs") })
 		defer func() {
 			hang.Stop()

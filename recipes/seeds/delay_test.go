@@ -14,8 +14,8 @@ import (
 
 const lockDelay = 2 * time.Second
 
-// TestDelay holds the promise about LockOptions.Delay over hundreds of seeds: the lock
-// stays closed for so long after a holder was lost, however its process ends.
+// TestDelay checks the guarantee about LockOptions.Delay over hundreds of seeds: the lock stays closed for so long
+// after a holder was lost, however its process ends.
 func TestDelay(t *testing.T) {
 	testenv.Long(t)
 	runSeeds(t, plan{
@@ -28,7 +28,7 @@ func TestDelay(t *testing.T) {
 	})
 }
 
-// delayLockers are the users of one lock with a delay, and their judge.
+// delayLockers use one lock with a delay, and check its grants.
 type delayLockers struct {
 	w *world
 
@@ -76,8 +76,8 @@ func (a *delayLockers) release(h *recipes.Held, r *rand.Rand) {
 	a.given[h] = a.given[h] && h.Err() == nil
 }
 
-// checkGrant holds the moment of a grant against the deadlines of those who had the lock
-// before, and neither gave it back nor were robbed of it.
+// checkGrant compares the time of a grant with the deadlines of earlier holders that neither released the lock nor had
+// it broken.
 func (a *delayLockers) checkGrant(h *recipes.Held) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

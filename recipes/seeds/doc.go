@@ -1,5 +1,4 @@
-// Package seeds holds the tests that run every recipe over a thousand seeds of
-// trouble, on the real etcd server in virtual time. They are long tests:
-// QUORATE_TESTS=each runs a tenth of the seeds, and QUORATE_TESTS=all, as in CI,
-// all of them. The package has no code of its own; the tests share harness_test.go.
+// Package seeds tests every recipe under random faults, over a thousand seeds, on the real etcd server in virtual time.
+// They are long tests: QUORATE_TESTS=each runs a tenth of the seeds, and QUORATE_TESTS=all, as in CI, all of them. The
+// package has no code of its own; the tests share harness_test.go.
 package seeds

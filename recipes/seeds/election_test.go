@@ -17,11 +17,11 @@ import (
 
 const electionKeys = allKeys + "election/"
 
-// TestElection holds the promises about elections over a thousand seeds: one leader per fence, fences grow, no two
-// leaders are valid at once, the head of the wait queue on the server is the leader, a leader's context ends before its
-// key goes, and under Run its callback has returned by then; observers never go back to an older leader, nor to an
-// older value of one; with the faults over somebody leads, and in the end nothing is left in the wait queue. All this
-// with priorities, transfers, health checks that fail and callbacks that do.
+// TestElection checks the guarantees about elections over a thousand seeds: one leader per fence, fences grow, no two
+// leaders are valid at once, the head of the wait queue on the server is the leader, a leader's context is cancelled
+// before its key goes, and under Run its callback has returned by then; observers never go back to an older leader, nor
+// to an older value of one; with the faults over somebody leads, and in the end nothing is left in the wait queue. All
+// this with priorities, transfers, health checks that fail and callbacks that do.
 func TestElection(t *testing.T) {
 	testenv.Long(t)
 	runSeeds(t, plan{
@@ -35,7 +35,7 @@ func TestElection(t *testing.T) {
 	})
 }
 
-// candidates stand for one election.
+// candidates campaign in one election.
 type candidates struct {
 	w     *world
 	judge *lockChecker
@@ -63,7 +63,7 @@ func (c *candidates) health(phase time.Duration) func(context.Context) error {
 	}
 }
 
-// use stands for election for a while, in one of the ways there are.
+// use campaigns for a while, through a randomly chosen API.
 func (c *candidates) use(p *nodetest.Process, x *recipes.Election, r *rand.Rand) {
 	ctx, cancel := context.WithTimeout(p.Context(), time.Second+upTo(r, 5*time.Second))
 	defer cancel()
@@ -137,8 +137,8 @@ func (c *candidates) lead(p *nodetest.Process, ctx context.Context, l *recipes.L
 	}
 }
 
-// checkClaimExists: the claim of a valid leader stands, whatever was wished, until its
-// callback has returned.
+// checkClaimExists checks that a valid leader's claim exists until its callback has returned, despite transfer
+// requests.
 func (c *candidates) checkClaimExists(l *recipes.Leadership) {
 	kvs := c.w.keys(l.Key())
 	c.judge.mu.Lock()
@@ -149,7 +149,7 @@ func (c *candidates) checkClaimExists(l *recipes.Leadership) {
 	}
 }
 
-// observe holds what an observer sees against what it has seen.
+// observe checks that an observer never goes back to an earlier state.
 func (c *candidates) observe(p *nodetest.Process, x *recipes.Election) {
 	var fence, value int64
 	ctx, cancel := context.WithDeadline(p.Context(), c.w.end)

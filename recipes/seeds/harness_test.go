@@ -25,14 +25,14 @@ func TestMain(m *testing.M) {
 
 const allKeys = "/quorate/v1/"
 
-// A plan is how one recipe is tried.
+// A plan describes the test of one recipe.
 type plan struct {
 	seeds   int           // if all are wanted; a 25th under the race detector
 	trouble time.Duration // of faults; if zero, 3 s
 
-	// must names what has to happen at least `least` times over all seeds, and a tenth as
-	// often over a tenth, as counted by world.count; else the run is void. The faults of calls and
-	// "crash", "pause", "expired" and "no space" are always among them.
+	// must names what has to happen at least `least` times over all seeds, and a tenth as often over a tenth, as
+	// counted by world.count; otherwise the run is void. The faults of calls and "crash", "pause", "expired" and "no
+	// space" are always among them.
 	must []string
 
 	// begin makes the recipe's part of one seed.
@@ -42,8 +42,8 @@ type plan struct {
 // An actor is one recipe's part of one seed. Its methods are called by one
 // goroutine.
 type actor interface {
-	// start starts what process i does: at first, and again after each crash.
-	// It returns at once; the work runs under w.use, until w.over.
+	// start starts what process i does: at first, and again after each crash. It returns immediately; the work runs
+	// under w.use, until w.over.
 	start(p *nodetest.Process, i int, r *rand.Rand)
 	// victim names a key whose lease somebody ends from outside, or "".
 	victim(r *rand.Rand) string
@@ -57,7 +57,7 @@ type actor interface {
 	mayRemain(key string) bool
 }
 
-// A world is one seed's processes and what befalls them.
+// A world is one seed's processes and their faults.
 type world struct {
 	t    *testing.T
 	v    *nodetest.VirtualNode
@@ -73,7 +73,7 @@ type world struct {
 
 const processes = 3
 
-// runSeeds runs the plan over its seeds, and demands that enough has happened.
+// runSeeds runs the plan over its seeds, and checks its coverage.
 func runSeeds(t *testing.T, p plan) {
 	if p.trouble == 0 {
 		p.trouble = 3 * time.Second
@@ -129,8 +129,7 @@ func (w *world) rand() *rand.Rand {
 	return rand.New(rand.NewPCG(uint64(w.v.Seed()), w.calls))
 }
 
-// repeat runs f again and again, with pauses, until the process or the trouble is
-// over.
+// repeat calls f with pauses, until the process exits or the faults end.
 func (w *world) repeat(p *nodetest.Process, f func(r *rand.Rand)) {
 	r := w.rand()
 	w.work.Go(func() {
@@ -149,7 +148,7 @@ func (w *world) count(what string) {
 	w.n[what]++
 }
 
-// injectFaults is the trouble of processes and leases, beyond the faults of calls.
+// injectFaults injects process and lease faults, in addition to the request faults.
 func (w *world) injectFaults(a actor) {
 	r := w.v.Rand()
 	var down []int
@@ -194,7 +193,7 @@ func (w *world) injectFaults(a actor) {
 	}
 }
 
-// close closes all processes in order: nothing of theirs may be left.
+// close shuts all processes down gracefully, and checks that they leave no keys.
 func (w *world) close(a actor) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()

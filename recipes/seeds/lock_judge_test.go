@@ -15,9 +15,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A lockChecker sees every acquire, every write and, through a watch without faults,
-// every key that goes, all at the very instant at which they happen: virtual
-// time stands still while anything is left to do.
+// A lockChecker sees every acquire, every write and, through a fault-free watch, every deletion, at the instant at
+// which it happens: virtual time does not advance while any goroutine can run.
 type lockChecker struct {
 	t *testing.T
 	v *nodetest.VirtualNode
@@ -37,8 +36,8 @@ func newLockChecker(t *testing.T, v *nodetest.VirtualNode) *lockChecker {
 	return &lockChecker{t: t, v: v, fence: map[string]int64{}, written: map[string]int64{}, read: map[string]int64{}, readers: map[*recipes.Held]bool{}, held: map[string]*recipes.Held{}, force: map[string]bool{}, ended: map[string]time.Time{}}
 }
 
-// acquired holds h against all earlier holders and against the server. Readers
-// hold a lock together, and learn of it in any order.
+// acquired checks h against all earlier holders and the server. Readers hold a lock together, and learn of it in any
+// order.
 func (lc *lockChecker) acquired(name string, h *recipes.Held, reads bool) {
 	lc.mu.Lock()
 	defer lc.mu.Unlock()
@@ -119,17 +118,17 @@ func (lc *lockChecker) contextEnded(p *nodetest.Process, h *recipes.Held) {
 	}
 }
 
-// forced notes that the lease under h is about to be ended by somebody else.
+// forced records that the lease under h is about to be ended by somebody else.
 func (lc *lockChecker) forced(h *recipes.Held) { lc.markForced(lease(h.Key())) }
 
-// markForced notes that of a lease or a key.
+// markForced records that a lease or a key is about to be removed externally.
 func (lc *lockChecker) markForced(leaseOrKey string) {
 	lc.mu.Lock()
 	defer lc.mu.Unlock()
 	lc.force[leaseOrKey] = true
 }
 
-// isExempt: nobody can know of what others end before being told.
+// isExempt reports whether h was removed externally, which it cannot know in advance.
 func (lc *lockChecker) isExempt(h *recipes.Held) bool {
 	return lc.force[lease(h.Key())] || lc.force[h.Key()]
 }
@@ -149,8 +148,7 @@ func (lc *lockChecker) randomHolder(r *rand.Rand) *recipes.Held {
 	return valid[r.IntN(len(valid))]
 }
 
-// watch looks at every key that goes from a wait queue under prefix: its holder must have known before. The function it
-// returns ends it.
+// watch checks that the holder of each deleted key under prefix already knew of its loss.
 func (lc *lockChecker) watch(prefix string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var done sync.WaitGroup

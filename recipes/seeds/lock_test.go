@@ -23,10 +23,10 @@ const (
 	lockKeys  = allKeys + "lock/"
 )
 
-// TestLock holds the promises about locks over a thousand seeds: fences strictly grow; of the Valid() intervals of one
-// lock's holders no two overlap, unless both only read; the head of the wait queue on the server is the holder; a
-// holder's context ends before its key goes; with the faults over, every lock can be had, and in the end nothing is
-// left in any wait queue.
+// TestLock checks the guarantees about locks over a thousand seeds: fences strictly grow; of the Valid() intervals of
+// one lock's holders no two overlap, unless both only read; the head of the wait queue on the server is the holder; a
+// holder's context is cancelled before its key goes; with the faults over, every lock can be had, and in the end
+// nothing is left in any wait queue.
 func TestLock(t *testing.T) {
 	testenv.Long(t)
 	runSeeds(t, plan{
@@ -52,7 +52,7 @@ func (l *lockers) start(p *nodetest.Process, i int, _ *rand.Rand) {
 	}
 }
 
-// use takes a lock one time, in one of the ways there are.
+// use takes a lock once, through a randomly chosen API.
 func (l *lockers) use(p *nodetest.Process, r *rand.Rand) {
 	n := r.IntN(lockNames)
 	name, m := lockName(n), p.Recipes().Mutex(lockName(n))
@@ -125,8 +125,7 @@ func (l *lockers) useAll(ctx context.Context, p *nodetest.Process, r *rand.Rand,
 
 func lockName(n int) string { return fmt.Sprintf("lock/%d", n) }
 
-// hold keeps h and writes to what the lock protects, each time after a look at
-// Valid and nothing else.
+// hold keeps h and writes to the protected resource, guarded only by Valid.
 func (l *lockers) hold(p *nodetest.Process, name string, h *recipes.Held, keep time.Duration, reads bool) {
 	l.w.count("acquired")
 	if reads {
@@ -182,7 +181,7 @@ func (l *lockers) idle() {
 
 func (l *lockers) mayRemain(string) bool { return false }
 
-// release gives back what was acquired, within a timeout.
+// release releases what was acquired, within a timeout.
 func release(w *world, h *recipes.Held, r *rand.Rand) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond+upTo(r, 2*time.Second))
 	defer cancel()
@@ -202,7 +201,6 @@ func release(w *world, h *recipes.Held, r *rand.Rand) {
 	}
 }
 
-// classifyAcquireError sorts the errors of an acquire.
 func classifyAcquireError(w *world, p *nodetest.Process, err error) {
 	switch {
 	case err == nil:
@@ -223,9 +221,8 @@ func classifyAcquireError(w *world, p *nodetest.Process, err error) {
 	}
 }
 
-// TestSlowAnswers: a lease lives from when the server got its renewal, so a
-// holder must not count from when it got the answer. Every call and every
-// answer takes long here, and then none comes any more.
+// TestSlowAnswers: a lease lives from when the server got its renewal, so a holder must not count from when it got the
+// response. Every call and every response takes long here, and then none comes any more.
 func TestSlowAnswers(t *testing.T) {
 	testenv.Long(t)
 	seeds := 200
@@ -259,7 +256,7 @@ func TestSlowAnswers(t *testing.T) {
 // dir is the wait queue of a key.
 func dir(key string) string { return key[:strings.LastIndexByte(key, '/')+1] }
 
-// lease is the one a key stands on: its last part is <lease-hex>.<n>.
+// lease returns the lease of a key, whose last part is <lease-hex>.<n>.
 func lease(key string) string {
 	l, _, _ := strings.Cut(key[len(dir(key)):], ".")
 	return l

@@ -115,7 +115,7 @@ func (qc *queueChecker) first(b job) bool {
 	return qc.jobs[b.Name].begun == 1
 }
 
-// checkDelivery judges a delivery by what the server has at its first instant.
+// checkDelivery compares a new delivery with the server's state.
 func (qc *queueChecker) checkDelivery(d *recipes.Delivery[job]) {
 	qc.mu.Lock()
 	s := qc.jobs[d.Value.Name]
@@ -205,7 +205,7 @@ func (qc *queueChecker) died(it recipes.Item[job]) {
 	}
 }
 
-// checkFinal judges what was done and what is dead when the queues are empty.
+// checkFinal checks the done and dead items once the queues are empty.
 func (qc *queueChecker) checkFinal(dead map[string]bool, done map[string]int64) {
 	qc.mu.Lock()
 	defer qc.mu.Unlock()

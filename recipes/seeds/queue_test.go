@@ -22,13 +22,11 @@ const (
 	conditionKeys = allKeys + "cond/"
 )
 
-// TestQueue holds the promises about queues over a thousand seeds: an acknowledged
-// enqueue is delivered at least once and then settled once, with its OnAck
-// operations or not at all; of a settled item nothing comes any more; no item has
-// two holders; the items of one key, and of a strict queue, are begun in the order
-// of their commits, each after the one before was settled; the number of attempts
-// is kept; a condition queue is opened once a generation, and delivers nothing before;
-// and in the end nothing is left.
+// TestQueue checks the guarantees about queues over a thousand seeds: an acknowledged enqueue is delivered at least
+// once and then settled once, with its OnAck operations or not at all; of a settled item nothing comes any more; no
+// item has two holders; the items of one key, and of a strict queue, are begun in the order of their commits, each
+// after the one before was settled; the number of attempts is kept; a condition queue is opened once a generation, and
+// delivers nothing before; and in the end nothing is left.
 func TestQueue(t *testing.T) {
 	testenv.Long(t)
 	runSeeds(t, plan{
@@ -258,7 +256,7 @@ func (a *workers) idle() {
 
 func (a *workers) keys() []storedKey { return append(a.w.keys(queueKeys), a.w.keys(conditionKeys)...) }
 
-// mayRemain: IDs and the notes of removals stay for their window, and a cut for ever.
+// mayRemain: IDs and the notes of removals stay for their window, and a cut forever.
 func (a *workers) mayRemain(key string) bool {
 	return strings.Contains(key, "/id/") || strings.Contains(key, "/removed/") || key == conditionKeys+"cond/q/cut"
 }

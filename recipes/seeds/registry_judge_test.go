@@ -18,8 +18,7 @@ import (
 
 const mailKeys = allKeys + "svc/mail/"
 
-// A registryChecker keeps the history of a service as the server has it, by a watch
-// without faults, and holds all that anybody sees against it.
+// A registryChecker records a service's history through a fault-free watch, and checks all observations against it.
 type registryChecker struct {
 	t *testing.T
 	v *nodetest.VirtualNode
@@ -27,7 +26,7 @@ type registryChecker struct {
 	mu      sync.Mutex
 	keys    map[string]storedInstance
 	history []serviceState    // in the order of revisions
-	closed  map[string]int64  // by ID: at what revision it was gone for good
+	closed  map[string]int64  // by ID: at what revision it was gone permanently
 	open    map[string]bool   // by ID: registered, and nobody has asked to close it
 	stood   map[string]string // by ID: its newest key
 	moved   int               // how often that was another than before
@@ -43,13 +42,13 @@ type storedInstance struct {
 	lease   int64
 }
 
-// A serviceState is the service at one revision: what stands for each ID.
+// A serviceState is the service at one revision, by instance ID.
 type serviceState struct {
 	rev int64
 	now map[string]storedInstance
 }
 
-// A observation is what somebody's copy showed.
+// An observation is a state that a process's cache returned.
 type observation struct {
 	who  string
 	rev  int64
@@ -73,7 +72,7 @@ func newRegistryChecker(w *world) *registryChecker {
 	return c
 }
 
-// apply takes events, and judges every revision.
+// apply applies events, and checks every revision.
 func (c *registryChecker) apply(events []*clientv3.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,7 +96,7 @@ func (c *registryChecker) apply(events []*clientv3.Event) {
 	}
 }
 
-// recordRevision begins a new page.
+// recordRevision appends a state to the history.
 func (c *registryChecker) recordRevision(rev int64) {
 	was, now := c.history[len(c.history)-1].now, map[string]storedInstance{}
 	for _, p := range c.keys {
@@ -143,8 +142,7 @@ func turnOf(in recipes.Instance) (n int) {
 	return n
 }
 
-// observe takes what a copy showed; it is judged at the end, when the history is
-// whole.
+// observe records a cache's state. It is checked at the end, when the history is complete.
 func (c *registryChecker) observe(who string, list []recipes.Instance, f recipes.Freshness) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -181,8 +179,8 @@ func (c *registryChecker) at(rev int64) serviceState {
 	return c.history[i]
 }
 
-// checkObservations holds every copy anybody ever saw against the history: it was the
-// service as it stood at the copy's revision, and no copy's revision went back.
+// checkObservations checks that each observation equals the service at its revision, and that no cache's revision
+// decreased.
 func (c *registryChecker) checkObservations() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -201,7 +199,7 @@ func (c *registryChecker) checkObservations() {
 	}
 }
 
-// registered notes that an instance is, and must not vanish by itself.
+// registered records that an instance is, and must not vanish by itself.
 func (c *registryChecker) registered(id string, is bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

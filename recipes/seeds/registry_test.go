@@ -17,11 +17,10 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// TestRegistry holds the promises about the registry over a thousand seeds: with
-// the faults over, whoever lives is registered as it was declared last; who was
-// closed never comes back; an old payload never does; a dead process is gone
-// within its TTL and a second; whatever a copy shows was the service at the
-// copy's revision, which never goes back; and in the end all copies are equal.
+// TestRegistry checks the guarantees about the registry over a thousand seeds: with the faults over, whoever lives is
+// registered as it was declared last; who was closed never comes back; an old payload never does; a dead process is
+// gone within its TTL and a second; whatever a cache shows was the service at the cache's revision, which never goes
+// back; and in the end all caches are equal.
 func TestRegistry(t *testing.T) {
 	testenv.Long(t)
 	runSeeds(t, plan{
@@ -182,7 +181,7 @@ func (a *registrants) afterFaults() {
 	}
 }
 
-// idle: nobody else is, every copy says so, and none ever said what was not so.
+// idle: nobody else is, every cache says so, and none ever said what was not so.
 func (a *registrants) idle() {
 	a.w.v.Elapse(3 * time.Second) // the last request of a crashed process came up to 3 s late
 	var want []recipes.Instance

@@ -22,10 +22,9 @@ const (
 	semLimit = 4 // until somebody sets another
 )
 
-// TestSemaphore holds the promise about semaphores over a thousand seeds: what is
-// held together never weighs more than the limit allowed at some moment since the
-// last of the holders asked for it; nobody is overtaken for ever; in the end
-// nothing is left.
+// TestSemaphore checks the guarantee about semaphores over a thousand seeds: what is held together never weighs more
+// than the limit allowed at some moment since the last of the holders asked for it; nobody is overtaken forever; in the
+// end nothing is left.
 func TestSemaphore(t *testing.T) {
 	testenv.Long(t)
 	runSeeds(t, plan{
@@ -40,7 +39,7 @@ func TestSemaphore(t *testing.T) {
 	})
 }
 
-// semaphoreUsers are the users of one semaphore, and their judge.
+// semaphoreUsers use one semaphore, and check its grants.
 type semaphoreUsers struct {
 	w *world
 
@@ -137,7 +136,7 @@ func (s *semaphoreUsers) set(p *nodetest.Process, r *rand.Rand) {
 	time.Sleep(upTo(r, time.Second))
 }
 
-// acquired holds what is held now against the limits since h was asked for.
+// acquired checks the held weights against the limits since h was requested.
 func (s *semaphoreUsers) acquired(h *recipes.Held, weight int, began time.Time) {
 	s.w.count("acquired")
 	s.mu.Lock()

@@ -45,8 +45,7 @@ func (t *tally) String() string {
 	return s.String() + fmt.Sprintf("faults that reached callers: %v", t.bitten)
 }
 
-// coverageGaps says why the run proves nothing; empty if it does. least is for its number of
-// seeds.
+// coverageGaps returns the events that occurred fewer than minCount times.
 func (t *tally) coverageGaps(must []string, minCount int) (why []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,7 +62,6 @@ func (t *tally) coverageGaps(must []string, minCount int) (why []string) {
 	return why
 }
 
-// The rule that voids a run must itself be able to say so.
 func TestCoverageGaps(t *testing.T) {
 	full := func() *tally {
 		t := newTally()

@@ -7,24 +7,24 @@ import (
 	"time"
 )
 
-// A follower is an item that waits for others (ItemOptions.After). Its state has the version DependentVersion, so builds
-// that would begin it too early leave it alone. Its first delivery shows that the others are done, and a done item
-// never comes back. From then on it is an item like any other.
+// A dependent item waits for other items (ItemOptions.After). Its state has DependentVersion, so builds that would
+// start it too early ignore it. Its first delivery proves that its dependencies are done, which is permanent. From then
+// on it is an ordinary item.
 //
-// A backlog holds a follower back while one of the others is in the queue. It does not know the dead letters, so the
-// server decides when a consumer asks for the follower.
+// A backlog blocks a dependent item while a dependency is in the queue. It does not cache dead letters, so the server
+// has the final say when a consumer requests the item.
 const (
 	DependentVersion = 2
-	MaxAfter         = 50 // items that one follower waits for
+	MaxAfter         = 50 // dependencies of one item
 
 	minBlockedBackoff = 10 * time.Second
 	maxBlockedBackoff = 5 * time.Minute
 )
 
-// dependencies is what a backlog keeps about a follower.
+// dependencies are the items that a dependent item waits for.
 type dependencies struct {
 	ids        []string
-	backingOff bool // its delay is a rest, not the delay of its enqueue
+	backingOff bool // its delay is a backoff, not ItemOptions.Delay
 }
 
 // refPattern matches the IDs of NewID, and those of earlier builds.
@@ -42,20 +42,20 @@ func isSupported(s State, l Label) bool {
 	return n > 0 && n <= MaxAfter
 }
 
-// WithBackoff returns the state of a follower that the server has refused to deliver.
+// WithBackoff returns the state of a dependent item whose delivery a dead letter has blocked.
 func (s State) WithBackoff() State {
 	r := State{Version: DependentVersion, Slot: s.Slot, Backoffs: s.Backoffs + 1, Why: "waits for a dead letter"}
 	r.SetDelay(min(minBlockedBackoff<<min(max(s.Backoffs, 0), 8), maxBlockedBackoff))
 	return r
 }
 
-// WithoutBackoff returns the state of a follower that is to be tried now. It returns false if the delay of
-// its enqueue may still last: a new state would end that delay.
+// WithoutBackoff returns the state of a dependent item that is to be retried now. It returns false if the item's own
+// delay may still be running, which a new state would cancel.
 func (s State) WithoutBackoff() (State, bool) {
 	return State{Version: DependentVersion, Slot: s.Slot, At: time.Now().UnixMilli()}, s.Backoffs > 0 || s.Delay == 0
 }
 
-// After returns the IDs of the items that a follower waits for; nil for any other item.
+// After returns the IDs of the items that a dependent item waits for; nil for any other item.
 func (it *Item) After() []string {
 	if it.after == nil {
 		return nil
@@ -63,7 +63,7 @@ func (it *Item) After() []string {
 	return it.after.ids
 }
 
-// trackDependencies notes what a lifted item waits for, by its new state.
+// trackDependencies updates the dependencies of an unindexed item from its new state.
 func (b *Backlog) trackDependencies(it *Item, s State, l Label) {
 	if s.Version != DependentVersion {
 		b.untrackDependencies(it)
@@ -98,12 +98,12 @@ func (b *Backlog) untrackDependencies(it *Item) {
 	}
 }
 
-// recheckDependents checks again the followers of an item that has come or gone. Their rest ends, because the dead
-// letter that caused it may have been this item.
+// recheckDependents marks the dependents of an added or removed item as dirty. It clears their backoff, since this item
+// may have been the dead letter that caused it.
 func (b *Backlog) recheckDependents(id string) {
 	for dep := range b.dependents[id] {
 		if dep.Status == Requested {
-			continue // the server decides, and the copy will show how
+			continue // the server decides, and the watch delivers the result
 		}
 		b.unindex(dep)
 		if dep.after.backingOff {
@@ -113,7 +113,7 @@ func (b *Backlog) recheckDependents(id string) {
 	}
 }
 
-// hasPendingDependency reports whether an item that must be done before it is still in the queue.
+// hasPendingDependency reports whether one of the item's dependencies is still in the queue.
 func (b *Backlog) hasPendingDependency(it *Item) bool {
 	return slices.ContainsFunc(it.After(), func(id string) bool { return b.Items[id] != nil })
 }
@@ -127,9 +127,8 @@ func (b *Backlog) DirectDependents(id string) (deps []*Item) {
 	return deps
 }
 
-// Dependents returns all items that wait for the item id, also through others. Each item comes
-// before the items that it waits for. So removing them in this order never lets a remaining one
-// begin.
+// Dependents returns all items that depend on the item id, transitively. Each precedes its dependencies, so removing
+// them in this order never unblocks a remaining one.
 func (b *Backlog) Dependents(id string) (all []*Item) {
 	seen := map[*Item]bool{}
 	var visit func(id string)
@@ -146,7 +145,7 @@ func (b *Backlog) Dependents(id string) (all []*Item) {
 	return all
 }
 
-// BlockedBy returns the followers that wait for one of these dead letters.
+// BlockedBy returns the dependent items that wait for one of these dead letters.
 func (b *Backlog) BlockedBy(dead []string) map[*Item]bool {
 	blocked := map[*Item]bool{}
 	for _, id := range dead {

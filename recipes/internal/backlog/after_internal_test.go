@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// This text is what stands in the store. It never changes.
+// This text is what is stored. It never changes.
 func TestDependentItemFormat(t *testing.T) {
 	const stored = `{"v":2,"delay":20000,"at":1767225600000,"slot":3,"why":"waits for a dead letter","rests":2}
 {"since":1767225600000,"after":"m00000000001267-9c01b5e2d477-0000000007 9c01b5e2d4771234-0000000008"}

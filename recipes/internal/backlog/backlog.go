@@ -16,15 +16,15 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// A Backlog is this process's copy of a queue. It is pure: it has no clock and does no I/O. Reset and Apply take what
-// the server says, and then update the status of each item.
+// A Backlog is the cached state of a queue. It is pure: it has no clock and does no I/O. Reset and Apply take the
+// server's data, and then update the status of each item.
 type Backlog struct {
 	Items     map[string]*Item     // by ID
 	Consumers map[string]*Presence // of all processes, by their ID
 	hashes    []uint64             // of the consumers' IDs
 	Shares    map[string]*Share    // of this process's consumers, by their ID
 	Paused    bool
-	Limits    Limits // that are stored
+	Limits    Limits // the stored limits
 	Breaks    []Break
 	Progress  Progress
 
@@ -33,14 +33,14 @@ type Backlog struct {
 
 	ready   *btree.BTreeG[*Item] // in the order of delivery
 	Delayed *btree.BTreeG[*Item] // the next due first
-	Cut     *Cut                 // of a condition queue; else nil
+	Cut     *Cut                 // of a condition queue; otherwise nil
 	ordered *btree.BTreeG[*Item] // items with a key, by key and age
 	Count   [numStatuses]int
 
-	dependents      map[string]map[*Item]struct{} // by the ID of each item that they wait for
-	MaxDependencies int                           // no follower waits for more items; 0 if there are no followers
+	dependents      map[string]map[*Item]struct{} // by the ID of each dependency
+	MaxDependencies int                           // upper bound for one item; 0 if there are no dependent items
 
-	dirty     []*Item             // items whose status arrange must compute
+	dirty     []*Item             // items whose status reindex must compute
 	dirtyKeys map[string]struct{} // keys that may have a new first item
 }
 
@@ -50,23 +50,23 @@ type Item struct {
 	ID       string // the last part of its etcd key
 	Rev, Mod int64  // create and modification revision
 	Value    []byte
-	Owner    string // ID of the consumer that has it, or had
+	Owner    string // ID of the consumer that holds it, or last held it
 	priority int
-	orderKey string // items with the same are delivered one by one, unless it is empty
+	orderKey string // items with the same non-empty key are delivered one by one
 	hash     uint64
-	after    *dependencies // nil unless it is a follower
+	after    *dependencies // nil unless it is a dependent item
 	retry    *retry        // nil unless its last attempt failed
 
-	readyAt    int64           // when it could be taken, in Unix ms
-	enqueuedAt session.Instant // when it was enqueued, as far as this process knows
+	readyAt    int64           // in Unix ms
+	enqueuedAt session.Instant // as far as this process knows
 	Due        session.Instant // cannot be taken before
 	Status     status
 	deaths     uint8           // see State.Deaths
-	Broken     bool            // see State.Broken; it is not handed out
-	Preferred  bool            // Choose found that it suits the consumer best
-	share      *Share          // of our consumer that asked for the item or has it; else nil
-	deferredAt session.Instant // since when we leave it to its preferred consumer; 0 if we do not
-	delivery   Delivery        // who works on it; nil if nobody of ours
+	Broken     bool            // see State.Broken; it is not dispatched
+	Preferred  bool            // Choose found that it prefers the requesting consumer
+	share      *Share          // of the local consumer that requested or holds it, or nil
+	deferredAt session.Instant // since when we defer to its preferred consumer, or 0
+	delivery   Delivery        // nil unless it is dispatched in this process
 }
 
 // Read decodes the item's value.
@@ -75,13 +75,13 @@ func (it *Item) Read() (s State, l Label, payload []byte) {
 	return s, l, payload
 }
 
-// Delivery is told about an item that was handed out.
+// A Delivery is an item that was dispatched to a handler.
 type Delivery interface {
-	// Finish says that the item's key has changed, so its work is over.
+	// Finish is called when the item's key has changed, which ends the delivery.
 	Finish()
 }
 
-// A status says what can happen to an item next. It follows from the item and the others, and is never set by hand.
+// A status is what can happen to an item next. It is always derived by statusOf.
 type status uint8
 
 const (
@@ -91,12 +91,12 @@ const (
 	Behind             // waits for an older item of its key
 	Waiting            // waits for other items of the queue
 	Held               // waits for the condition
-	Requested          // we have asked for it
-	Taken              // a living consumer has it
+	Requested          // a local consumer has requested it
+	Taken              // a live consumer holds it
 	numStatuses = iota
 )
 
-// A Presence is a living consumer of any process.
+// A Presence is a live consumer in any process.
 type Presence struct {
 	id       string
 	Taken    int  // items that it has
@@ -106,22 +106,24 @@ type Presence struct {
 	Lease    clientv3.LeaseID
 }
 
-// A Share is what one consumer of this process has of the backlog.
+// A Share is the part of the backlog that one local consumer holds or has requested.
 type Share struct {
 	ID         string
 	hash       uint64
-	Prefetched *btree.BTreeG[*Item] // taken and not handed out, in the order of delivery
-	Requested  int                  // items that it has asked for
-	InFlight   int                  // items handed out and not settled
+	Prefetched *btree.BTreeG[*Item] // taken and not yet dispatched, in delivery order
+	Requested  int
+	InFlight   int // dispatched and not settled
 
 	Isolates bool // it holds no other item beside a suspect
-	suspects int  // among the items that it has asked for
+	suspects int  // among the requested items
 }
 
+// NewShare returns an empty share for the consumer id.
 func NewShare(id string) *Share {
 	return &Share{ID: id, hash: rendezvous.Hash(id), Prefetched: btree.NewG(32, deliveredBefore)}
 }
 
+// New returns an empty backlog. gated is true for a condition queue.
 func New(gated bool) *Backlog {
 	b := &Backlog{
 		Items: map[string]*Item{}, Consumers: map[string]*Presence{}, Shares: map[string]*Share{}, dirtyKeys: map[string]struct{}{},
@@ -158,7 +160,7 @@ func orderedBefore(a, b *Item) bool {
 	return cmp.Or(strings.Compare(a.orderKey, b.orderKey), compareAge(a, b)) < 0
 }
 
-// orderKey returns what the item is ordered by; "" if nothing.
+// orderKey returns the key by which the item is serialized, or "".
 func (l Label) orderKey() string {
 	switch {
 	case l.Strict:
@@ -169,8 +171,7 @@ func (l Label) orderKey() string {
 	return ""
 }
 
-// put takes an item as the server has it. since converts a date of the item into the time that
-// has passed since.
+// put adds or updates an item. since converts one of its timestamps into an age.
 func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now session.Instant, since func(unixMilli int64) time.Duration) {
 	it := b.Items[string(id)]
 	if it != nil && it.Mod == kv.ModRevision {
@@ -197,7 +198,7 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now session.Instant, since
 	b.Progress.inherit(s.StallTimeout)
 	b.trackDependencies(it, s, l)
 	if p := b.Consumers[s.Owner]; p != nil {
-		it.Owner = p.id // one text for all that it has
+		it.Owner = p.id // interned
 		p.active = true
 		b.Progress.LastActivity = now
 	}
@@ -215,7 +216,6 @@ func (b *Backlog) add(it *Item) *Item {
 	return it
 }
 
-// remove removes an item that is gone.
 func (b *Backlog) remove(id []byte) {
 	if it := b.Items[string(id)]; it != nil {
 		b.unindex(it)
@@ -234,8 +234,7 @@ func (b *Backlog) forget(it *Item) {
 	}
 }
 
-// addConsumer and vanish note who consumes. IDs of consumers are never used again, so the items of a
-// vanished one are free for good.
+// addConsumer records a live consumer. Consumer IDs are never reused, so the items of a removed one stay free.
 func (b *Backlog) addConsumer(id string, kv *mvccpb.KeyValue) {
 	if b.Consumers[id] == nil {
 		b.Consumers[id] = &Presence{id: id, Claim: session.EntryOf(kv), Lease: clientv3.LeaseID(kv.Lease)}
@@ -257,7 +256,7 @@ func (b *Backlog) removeConsumer(id string) {
 	}
 }
 
-// reindex gives every changed item its status.
+// reindex computes the status of every dirty item.
 func (b *Backlog) reindex(now session.Instant) {
 	for k := range b.dirtyKeys {
 		if first := b.oldestOfKey(k); first != nil && first.Status == Behind {
@@ -306,7 +305,7 @@ func (b *Backlog) statusOf(it *Item, now session.Instant) status {
 	return Ready
 }
 
-// index gives an item its status, and indexes it. lift must have been called before.
+// index computes the status of an unindexed item, and adds it to that status's index.
 func (b *Backlog) index(it *Item, now session.Instant) {
 	it.Status = b.statusOf(it, now)
 	b.Count[it.Status]++

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// Who changes an item's state keeps what a newer build wrote beside it, and what
-// has a newer state is left alone.
+// A caller that changes an item's state keeps what a newer build wrote beside it, and what has a newer state is left
+// alone.
 func TestItemOfOtherVersions(t *testing.T) {
 	const rest = "{\"color\":\"red\",\"priority\":7}\nany\nthing\x00"
 	if got := WithState([]byte(`{"v":1}`+"\n"+rest), State{Version: 1, Owner: "x"}); got != `{"v":1,"owner":"x"}`+"\n"+rest {

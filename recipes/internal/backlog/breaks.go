@@ -19,7 +19,7 @@ func BreakKey(id string, fence int64) string {
 	return BreakPart + strconv.FormatInt(fence, 10) + "/" + id
 }
 
-// applyBreak takes a key below BreakPart that has come or gone.
+// applyBreak applies the creation or deletion of a key below BreakPart.
 func (b *Backlog) applyBreak(part string, deleted bool) {
 	number, id, _ := strings.Cut(part, "/")
 	fence, _ := strconv.ParseInt(number, 10, 64) // no delivery has the fence 0
@@ -30,7 +30,7 @@ func (b *Backlog) applyBreak(part string, deleted bool) {
 	}
 }
 
-// FindDelivery returns who works for s on the delivery that r names; nil if nobody does.
+// FindDelivery returns the delivery of s that r names, or nil.
 func (b *Backlog) FindDelivery(s *Share, r Break) Delivery {
 	if it := b.Items[r.ID]; it != nil && it.Mod == r.Fence && it.share == s {
 		return it.delivery

@@ -12,7 +12,7 @@ func (s State) Tombstone() State {
 	return s
 }
 
-// DispatchItem returns who works for s on the item id; nil unless s holds it. It hands out a prefetched item first.
+// DispatchItem returns the delivery of the item id; nil unless s holds it. It dispatches a prefetched item first.
 func (b *Backlog) DispatchItem(s *Share, id string, newDelivery func(*Item) Delivery) Delivery {
 	it := b.Items[id]
 	if it == nil || it.Status != Taken || it.share != s {

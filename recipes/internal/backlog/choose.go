@@ -11,18 +11,16 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// All consumers see the same queue at about the same time, and would all ask for its first
-// items. So each item suits one consumer best, and the others leave it to that one for a
-// moment.
+// All consumers see the same queue at about the same time, and would all request its first items. So each item prefers
+// one consumer, by rendezvous hashing, and the others steal it only after a delay.
 const (
-	StealDelay      = 10 * time.Millisecond // how long an idle consumer leaves an item to another
-	busyStealFactor = 10                    // times as long, if it has other items to take
-	maxScannedItems = 4096                  // items that one choice looks at
+	StealDelay      = 10 * time.Millisecond // how long an idle consumer defers to the preferred one
+	busyStealFactor = 10                    // multiplies the delay if it has other items to take
+	maxScannedItems = 4096                  // per call of Choose
 )
 
-// Choose picks up to n items for s to ask for, in the order of delivery. leave is how long s
-// leaves items to consumers that they suit better. again is when to choose again, because of
-// those items or of delayed ones; 0 if there are none.
+// Choose picks up to n items for s to request, in delivery order. It steals items that prefer another consumer after
+// stealDelay. wakeAt is when a deferred or delayed item becomes eligible, or 0.
 func (b *Backlog) Choose(s *Share, n int, now session.Instant, stealDelay time.Duration) (items []*Item, wakeAt session.Instant) {
 	b.PromoteDue(now)
 	if b.Paused || n <= 0 {
@@ -31,7 +29,7 @@ func (b *Backlog) Choose(s *Share, n int, now session.Instant, stealDelay time.D
 	if b.holdsSuspect(s) {
 		return nil, 0
 	}
-	var stealable []*Item // left to others for long enough
+	var stealable []*Item
 	scanned := 0
 	if first, ok := b.Delayed.Min(); ok {
 		wakeAt = first.Due
@@ -87,8 +85,8 @@ func (b *Backlog) PromoteDue(now session.Instant) {
 	}
 }
 
-// prefers reports whether s suits the item best. All processes agree on that, and another
-// consumer changes it for few items only.
+// prefers reports whether s is the item's preferred consumer. All processes agree on that, and adding a consumer
+// changes it for few items.
 func (b *Backlog) prefers(it *Item, s *Share) bool {
 	if b.avoids(it, s.hash) {
 		return false
@@ -106,8 +104,8 @@ func (b *Backlog) prefers(it *Item, s *Share) bool {
 	return true
 }
 
-// AbortRequest puts back the items that s asked for without success, for example because the queue was paused. Items that have
-// changed since keep their status.
+// AbortRequest releases the items that s requested without success, for example because the queue was paused. Items
+// that have changed since keep their status.
 func (b *Backlog) AbortRequest(s *Share, items []*Item, now session.Instant) {
 	for _, it := range items {
 		if it.Status == Requested && it.share == s {
@@ -117,8 +115,7 @@ func (b *Backlog) AbortRequest(s *Share, items []*Item, now session.Instant) {
 	}
 }
 
-// Dispatch hands out up to n items that s has taken, in the order of delivery. hand returns who
-// works on each.
+// Dispatch creates deliveries for up to n prefetched items of s, in delivery order.
 func (b *Backlog) Dispatch(s *Share, n int, newDelivery func(*Item) Delivery) {
 	for range n {
 		it, ok := s.Prefetched.DeleteMin()
@@ -130,8 +127,7 @@ func (b *Backlog) Dispatch(s *Share, n int, newDelivery func(*Item) Delivery) {
 	}
 }
 
-// Oldest returns when the longest-waiting ready item became ready, in Unix milliseconds; 0 if none
-// waits. The items in stuck cannot be taken.
+// Oldest returns when the longest-waiting ready item became ready, in Unix ms, or 0. It ignores the items in blocked.
 func (b *Backlog) Oldest(blocked map[*Item]bool) (since int64) {
 	for _, it := range b.Items {
 		if (it.Status != Ready && it.Status != Behind && it.Status != Requested) || blocked[it] {
@@ -144,8 +140,7 @@ func (b *Backlog) Oldest(blocked map[*Item]bool) (since int64) {
 	return since
 }
 
-// Pending returns the items that nobody has, in the order of delivery. Those that cannot be taken
-// yet come last.
+// Pending returns the items that are not taken, in delivery order. Those that cannot be taken yet come last.
 func (b *Backlog) Pending() []*Item {
 	items := slices.Collect(maps.Values(b.Items))
 	items = slices.DeleteFunc(items, func(it *Item) bool { return it.Status == Taken })

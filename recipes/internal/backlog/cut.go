@@ -22,7 +22,7 @@ type Cut struct {
 
 	Waiting    *btree.BTreeG[*Item] // items that are held back, oldest first
 	named      map[string]int       // how many of them have each ItemOptions.ID
-	OpeningRev int64                // revision after which an opening is under way; -1 if none is
+	OpeningRev int64                // the Mod on which an opening is in flight, or -1
 }
 
 // cutValue is the JSON in the cut's key.
@@ -31,7 +31,7 @@ type cutValue struct {
 	Generation int    `json:"generation"` // how often the queue was opened
 	Revision   int64  `json:"revision,omitempty"`
 	ID         string `json:"id,omitempty"`
-	Open       bool   `json:"open,omitempty"` // lets every item through, for good
+	Open       bool   `json:"open,omitempty"` // lets every item through, permanently
 }
 
 const cutVersion = 1
@@ -71,8 +71,7 @@ func (c *Cut) release(it *Item) {
 	}
 }
 
-// setCut takes the cut's key; nil if it is gone. If a newer build wrote it, the cut stays where
-// it was.
+// setCut applies the cut's key; kv is nil if it was deleted. A cut in a newer format leaves the position unchanged.
 func (b *Backlog) setCut(kv *mvccpb.KeyValue) {
 	c := b.Cut
 	if c == nil {
@@ -116,8 +115,8 @@ type Condition struct {
 	Once  bool
 }
 
-// Evaluate returns the last item to be let through now, if the condition is met. Else it returns
-// when to look again; 0 if only another item can meet the condition.
+// Evaluate returns the last item to release if the condition is met. Otherwise it returns when to evaluate again, or 0
+// if only another item can meet the condition.
 func (c *Cut) Evaluate(when Condition, now session.Instant) (last *Item, wakeAt session.Instant) {
 	oldest, ok := c.Waiting.Min()
 	if !ok || c.Newer || c.OpeningRev == c.Mod {
@@ -154,8 +153,7 @@ func (c *Cut) hasAll(ids []string) bool {
 	return true
 }
 
-// find returns the first waiting item for which is returns true, from the oldest on. n counts
-// them from 1.
+// find returns the oldest waiting item that matches. n counts the items from 1.
 func (c *Cut) find(match func(n int, it *Item) bool) (found *Item) {
 	n := 0
 	c.Waiting.Ascend(func(it *Item) bool {

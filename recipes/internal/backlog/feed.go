@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// The keys of a queue that consumers follow, below q/.
+// The keys of a queue that consumers watch, below q/.
 const (
 	ItemPart     = "i/"      // + <id>
 	ConsumerPart = "c/"      // + <lease-hex>.<n>
@@ -22,8 +22,8 @@ const (
 	CutPart      = "cut"
 )
 
-// Reset takes the whole queue. skip is the length of the keys' common prefix. wall is the
-// wall-clock time. It is used for delays that began earlier.
+// Reset replaces the backlog with these keys, and returns the consumers' claims. wall is the wall-clock time, for
+// delays that began earlier.
 func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, prefixLen int, now session.Instant, wall time.Time) (claims []*mvccpb.KeyValue) {
 	since := func(at int64) time.Duration { return max(wall.Sub(time.UnixMilli(at)), 0) }
 	var cut *mvccpb.KeyValue
@@ -72,7 +72,8 @@ func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, prefixLen int, now session.Insta
 	return claims
 }
 
-// Apply applies new events. Delays in them count from now, so dates do not matter.
+// Apply applies new events, and returns those of the consumers' claims. Delays count from now, so clock skew does not
+// matter.
 func (b *Backlog) Apply(events []*clientv3.Event, prefixLen int, now session.Instant) (claims []*clientv3.Event) {
 	justNow := func(int64) time.Duration { return 0 }
 	for _, e := range events {

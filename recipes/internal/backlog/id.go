@@ -16,10 +16,9 @@ import (
 //
 //	m0000000000a3f2-9c01b5e2d477-0000000007
 //
-// The letter is h, m or t: above, at, or below priority 0, with 16 digits for the priority unless
-// that is 0. Then the revision in 14 hex digits, "d" if the item was put with a delay or as a
-// follower, and what makes the ID unique.
-const revisionDigits = 14 // a restore lets revisions go on at the time in seconds times 2^20
+// The letter is h, m or t: above, at, or below priority 0, with 16 digits for the priority unless that is 0. Then the
+// revision in 14 hex digits, "d" if the item was put with a delay or as a dependent item, and what makes the ID unique.
+const revisionDigits = 14 // after a restore, revisions continue at the Unix time times 2^20
 
 // NewID returns the ID of a new item. since is a revision that the store has reached. process and
 // n make the ID unique.
@@ -75,7 +74,7 @@ func appendHex(b []byte, n uint64, digits int) []byte {
 type Order struct {
 	Priority int
 	Since    int64 // the item was committed after this revision
-	Delayed  bool  // it was put with a delay, or as a follower
+	Delayed  bool  // it was put with a delay, or as a dependent item
 }
 
 // OrderOf reads an ID. It returns false for those of older builds.
@@ -104,9 +103,8 @@ func OrderOf(id string) (o Order, ok bool) {
 	return o, err == nil
 }
 
-// First returns the first n items that nobody has, in the order of delivery, if they are known. The
-// caller has read all items up to the key of last. If that is not enough, First returns false, and
-// the caller must read more.
+// First returns the first n items that are not taken, in the order of delivery, if they are known. The caller has read
+// all items up to the key of last. If that is not enough, First returns false, and the caller must read more.
 func (b *Backlog) First(n int, last string) (items []*Item, ok bool) {
 	end, ok := OrderOf(last)
 	items = b.Pending()

@@ -11,24 +11,23 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// An item's value has three lines of JSON: its state, its label, and what the user enqueued.
-// A change of the state rewrites the first line and copies the others byte for byte. So fields of
-// newer builds survive.
+// An item's value has three lines of JSON: its state, its label, and what the user enqueued. A change of the state
+// rewrites the first line and caches the others byte for byte. So fields of newer builds survive.
 
 const Version = 1
 
-// State says who has an item, or how long nobody may take it.
+// State is the mutable part of an item: its owner, attempts and delay.
 type State struct {
 	Version  int    `json:"v"`
 	Owner    string `json:"owner,omitempty"`   // ID of the consumer that has it
 	Attempt  int    `json:"attempt,omitempty"` // how often it was taken, including this time
-	Taken    int64  `json:"taken,omitempty"`   // when its owner took it, in Unix ms, by the owner's clock; for people
+	Taken    int64  `json:"taken,omitempty"`   // when its owner took it, in Unix ms, by the owner's clock; for display
 	Delay    int64  `json:"delay,omitempty"`   // in ms, from the moment at which this state was written
 	At       int64  `json:"at,omitempty"`      // that moment in Unix ms, by the writer's clock
 	Slot     int    `json:"slot,omitempty"`    // of a bounded queue, from 1
-	Why      string `json:"why,omitempty"`     // why it came back or died
-	Broken   bool   `json:"broken,omitempty"`  // its owner has taken it from the handler, and waits for that to let go
-	Backoffs int    `json:"rests,omitempty"`   // of a follower: how often in a row its delivery was refused
+	Why      string `json:"why,omitempty"`     // the reason for the last failure
+	Broken   bool   `json:"broken,omitempty"`  // its owner has interrupted the handler, and waits for it to return
+	Backoffs int    `json:"rests,omitempty"`   // dependent item: consecutive blocked deliveries
 	Deaths   int    `json:"deaths,omitempty"`  // how many of its earlier owners vanished while they had it, up to SuspectDeaths
 
 	StallTimeout int32 `json:"patience,omitempty"` // in seconds; see Progress.StallTimeoutSeconds

@@ -7,13 +7,13 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// Limits hold for all consumers of a queue together. 0 means none.
+// Limits apply to all consumers of a queue together. 0 means no limit.
 type Limits struct {
 	AtOnce    int     `json:"at_once,omitempty"`
 	PerSecond float64 `json:"per_second,omitempty"`
 }
 
-// MaxPerSecond is as good as no limit. JSON has no infinity.
+// MaxPerSecond stands for no limit, since JSON has no infinity.
 const MaxPerSecond = math.MaxInt32
 
 // Encode returns the value of the key LimitPart.
@@ -25,10 +25,9 @@ func (l Limits) Encode() string {
 	}{1, l}))
 }
 
-// DecodeLimits reads the value of that key. Later versions may add limits, so it takes the fields that
-// it knows from any version.
+// DecodeLimits is the reverse of Encode. Later versions may add limits, so it reads the known fields of any version.
 func DecodeLimits(value []byte) Limits {
-	l, _ := readJSON[Limits](value) // what cannot be read is no limit
+	l, _ := readJSON[Limits](value) // an unreadable value means no limit
 	return Limits{AtOnce: max(l.AtOnce, 0), PerSecond: max(l.PerSecond, 0)}
 }
 
@@ -44,9 +43,8 @@ func lower[N int | float64](a, b N) N {
 	return a
 }
 
-// shareOf returns the limits of one of n consumers. rank is the number of older consumers. The parts
-// add up to the whole. It returns false for a consumer that gets nothing. Such a consumer has no
-// part of either limit, since it could not use it.
+// shareOf returns the share of one of n consumers; rank is the number of older ones. The shares add up to l. It returns
+// false for a consumer that gets nothing of one limit, and so could not use the other.
 func (l Limits) shareOf(rank, n int) (p Limits, ok bool) {
 	if l.AtOnce > 0 {
 		n = min(n, l.AtOnce)
@@ -71,20 +69,20 @@ func (l Limits) shareOf(rank, n int) (p Limits, ok bool) {
 	return p, true
 }
 
-// A Limiter keeps one consumer within its part of the limits. Every process has the same list of
-// consumers, so the parts need no write.
+// A Limiter keeps one consumer within its share of the limits. Every process has the same list of consumers, so
+// dividing them needs no write.
 type Limiter struct {
-	own       Limits            // of its options; the stored ones are in the backlog
-	createdAt session.Instant   // when the consumer began
-	starts    []session.Instant // when it handed out the items that still count, the oldest first
+	own       Limits // of its options; the stored ones are in the backlog
+	createdAt session.Instant
+	starts    []session.Instant // dispatch times within the rate window, oldest first
 }
 
 // NewLimiter returns the limiter of a consumer that begins now.
 func NewLimiter(own Limits, now session.Instant) Limiter { return Limiter{own: own, createdAt: now} }
 
-// earliestStart returns the earliest time at which the consumer may take an item. With PerSecond it waits for a second: the
-// others may just have used the part that is now its own. A stored limit below 1 also binds processes that take one
-// item and end, so it makes a new consumer wait for its whole period.
+// earliestStart returns when the consumer may take its first item. With PerSecond it waits a second, since the others
+// may just have used its share. A stored limit below 1 must also bind processes that take one item and exit, so a new
+// consumer waits a full period.
 func (l *Limiter) earliestStart(stored Limits) session.Instant {
 	switch {
 	case stored.PerSecond > 0:
@@ -95,7 +93,7 @@ func (l *Limiter) earliestStart(stored Limits) session.Instant {
 	return l.createdAt
 }
 
-// RecordStarts notes that n items are handed out now. Only PerSecond needs that.
+// RecordStarts records that n items are dispatched now, for PerSecond.
 func (l *Limiter) RecordStarts(b *Backlog, n int, clock func() session.Instant) {
 	if l.own.PerSecond == 0 && b.Limits.PerSecond == 0 {
 		l.starts = nil
@@ -107,7 +105,7 @@ func (l *Limiter) RecordStarts(b *Backlog, n int, clock func() session.Instant) 
 	}
 }
 
-// Available returns how many more items s may ask for. again is when time alone makes more room, or 0.
+// Available returns how many more items s may request. wakeAt is when the rate limit allows more, or 0.
 func (l *Limiter) Available(b *Backlog, s *Share, now session.Instant) (n int, wakeAt session.Instant) {
 	limits := l.own.Lower(b.Limits)
 	if limits == (Limits{}) {
@@ -118,15 +116,15 @@ func (l *Limiter) Available(b *Backlog, s *Share, now session.Instant) (n int, w
 	}
 	me, rank := b.Consumers[s.ID], 0
 	if me == nil {
-		return 0, 0 // the copy does not show its presence yet
+		return 0, 0 // the cache does not show its presence yet
 	}
 	for _, p := range b.Consumers {
 		if session.ByRevision(p.Claim, me.Claim) < 0 {
 			rank++
 		}
 	}
-	// Each kind of limits is divided by itself. Else a consumer's own options could give it a larger
-	// part of a stored limit than the others leave to it.
+	// Configured and stored limits are divided separately. Otherwise a consumer's options could give it more of a
+	// stored limit than the others leave to it.
 	part, ok := l.own.shareOf(rank, len(b.Consumers))
 	stored, storedOK := b.Limits.shareOf(rank, len(b.Consumers))
 	part = part.Lower(stored)
@@ -144,7 +142,7 @@ func (l *Limiter) Available(b *Backlog, s *Share, now session.Instant) (n int, w
 		for len(l.starts) > 0 && l.starts[0]+window <= now {
 			l.starts = l.starts[1:]
 		}
-		// Items on their way count already, so they need not wait when they arrive.
+		// Requested and prefetched items already count, so they need not wait when they arrive.
 		free := int(burst) - len(l.starts) - s.Requested - s.Prefetched.Len()
 		n = min(n, free)
 		if free <= 0 && len(l.starts) > 0 {
@@ -154,12 +152,12 @@ func (l *Limiter) Available(b *Backlog, s *Share, now session.Instant) (n int, w
 	return n, wakeAt
 }
 
-// Limits returns those of the consumer's options. Earlier builds do not tell them.
+// Limits returns the limits of the consumer's options. Earlier builds do not publish them.
 func (p *Presence) Limits() Limits {
 	return Limits{AtOnce: p.Claim.Value.AtOnce, PerSecond: p.Claim.Value.PerSecond}
 }
 
-// Ignores reports whether the consumer is known not to keep the lowest limits that anybody gives.
+// Ignores reports whether the consumer is known to ignore the lowest configured limits.
 func (p *Presence) Ignores(stored, lowest Limits) bool {
 	if !p.Claim.Value.Obeys {
 		return stored != Limits{}

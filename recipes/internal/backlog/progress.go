@@ -7,27 +7,27 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// A queue stands if no item has moved for minStallTimeout, and for stallFactor times as long as the slowest
-// item took. Fewer than minStallSamples items say too little about what is usual.
+// A queue is stalled if no item was taken or settled for minStallTimeout, and for stallFactor times the duration of the
+// slowest item. Fewer than minStallSamples items are no baseline.
 const (
 	minStallTimeout = time.Minute
 	stallFactor     = 10
 	minStallSamples = 20
 )
 
-// Progress is what this copy has seen of the work of all consumers, also of those in other processes.
+// Progress tracks the work of all consumers, including those in other processes.
 type Progress struct {
 	Done         int             // items that a consumer has finished
-	MaxDuration  time.Duration   // that one of them was with its consumer
+	MaxDuration  time.Duration   // of those items
 	LastActivity session.Instant // when an item was last taken or settled
 
-	inherited time.Duration // the longest patience that an item has shown; see Record
+	inherited time.Duration // the longest stall timeout found in an item
 }
 
 // hasBaseline reports whether this process or an earlier one has seen enough items.
 func (p Progress) hasBaseline() bool { return p.Done >= minStallSamples || p.inherited > 0 }
 
-// StallTimeout returns how long nothing may move before the queue stands.
+// StallTimeout returns how long the queue may make no progress before it counts as stalled.
 func (p Progress) StallTimeout() time.Duration {
 	own := max(minStallTimeout, stallFactor*p.MaxDuration)
 	if p.Done < minStallSamples {
@@ -36,8 +36,8 @@ func (p Progress) StallTimeout() time.Duration {
 	return own
 }
 
-// StallTimeoutSeconds returns the patience in seconds, or 0 if it is not known. A consumer stores it in each item that it takes.
-// If the handler hangs and the process is restarted, the new process finishes no item, and learns the pace from that one.
+// StallTimeoutSeconds returns the stall timeout, or 0 without a baseline. A consumer stores it in each item that it
+// takes. If the handler hangs and the process restarts, the new process finishes no item, and inherits this baseline.
 func (p Progress) StallTimeoutSeconds() int32 {
 	if !p.hasBaseline() {
 		return 0
@@ -61,8 +61,8 @@ func (b *Backlog) recordProgress(it *Item, deleted bool, now session.Instant) {
 	}
 }
 
-// NextReadyAt returns from when on an item waits for nothing but a free handler; the result is not before now. ok is
-// false if no item will, if the queue is held back on purpose, or if its usual pace is not known.
+// NextReadyAt returns when an item will wait only for a free handler, no earlier than now. ok is false if no item will,
+// if the queue is paused or limited, or if there is no baseline.
 func (b *Backlog) NextReadyAt(now session.Instant) (from session.Instant, ok bool) {
 	if !b.Progress.hasBaseline() || b.Paused || b.hasLimits() {
 		return 0, false

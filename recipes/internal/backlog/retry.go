@@ -32,8 +32,8 @@ func (b *Backlog) avoids(it *Item, consumer uint64) bool {
 	return it.retry != nil && it.retry.failedOn == consumer && len(b.hashes) > 1
 }
 
-// retryStealDelay returns how long s leaves an item that failed on it to the others. A broken consumer fails fast and is
-// always idle, so it must give busy ones time. It does not wait that long for consumers that never take an item.
+// retryStealDelay returns how long s leaves an item that failed on it to the others. A broken consumer fails fast and
+// is always idle, so it must give busy ones time. It does not wait that long for consumers that never take an item.
 func (b *Backlog) retryStealDelay(it *Item, s *Share, stealDelay time.Duration) time.Duration {
 	for _, p := range b.Consumers {
 		if p.active && p.id != s.ID {

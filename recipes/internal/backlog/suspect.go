@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// A suspect is an item that may kill the process that handles it. Each death costs all items of that process an
-// attempt. So a consumer holds a suspect alone, and the items that were only beside it get through.
+// A suspect is a possible poison item: it may crash the process that handles it. Each crash costs all items of that
+// process an attempt, so a consumer holds a suspect in isolation.
 const (
 	SuspectDeaths = 2 // deaths of its consumers that make an item a suspect
 
-	suspectStealDelay = time.Minute // how long a busy consumer leaves a suspect to the consumer that it suits best
+	suspectStealDelay = time.Minute // how long a busy consumer defers to a suspect's preferred consumer
 )
 
 // Deaths returns how many consumers vanished while they had the item, up to SuspectDeaths.
@@ -23,7 +23,7 @@ func (it *Item) Deaths() int {
 
 func (it *Item) isSuspect() bool { return it.Deaths() >= SuspectDeaths }
 
-// countSuspect adds n to the suspects of the consumer that has the item, or has asked for it.
+// countSuspect adds n to the suspects of the consumer that has the item, or has requested it.
 func (b *Backlog) countSuspect(it *Item, n int) {
 	switch {
 	case !it.isSuspect():
@@ -34,7 +34,7 @@ func (b *Backlog) countSuspect(it *Item, n int) {
 	}
 }
 
-// countHeld returns how many items s has or has asked for, and how many of those are suspects.
+// countHeld returns how many items s has or has requested, and how many of those are suspects.
 func (b *Backlog) countHeld(s *Share) (items, suspects int) {
 	if p := b.Consumers[s.ID]; p != nil {
 		return s.Requested + p.Taken, s.suspects + p.suspects
@@ -47,8 +47,8 @@ func (b *Backlog) holdsSuspect(s *Share) bool {
 	return s.Isolates && suspects > 0
 }
 
-// skipsSuspect reports whether s passes over an item that suits another consumer, and that has waited for that
-// long. So at first only one consumer stops its work for a suspect.
+// skipsSuspect reports whether s skips a suspect that prefers another consumer, so that at first only one consumer
+// drains for it.
 func (b *Backlog) skipsSuspect(s *Share, it *Item, waited time.Duration) bool {
 	if !s.Isolates || !it.isSuspect() {
 		return false
@@ -57,7 +57,7 @@ func (b *Backlog) skipsSuspect(s *Share, it *Item, waited time.Duration) bool {
 	return held > 0 && waited < suspectStealDelay
 }
 
-// isolate returns those of the chosen items that s may ask for. It takes nothing from behind a suspect, since a
+// isolate returns those of the chosen items that s may request. It takes nothing from behind a suspect, since a
 // consumer that is never empty could never take the suspect.
 func (b *Backlog) isolate(s *Share, chosen []*Item) []*Item {
 	first := slices.IndexFunc(chosen, (*Item).isSuspect)

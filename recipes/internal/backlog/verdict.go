@@ -12,8 +12,8 @@ import (
 // A Verdict says what happens to an item after its handler has returned.
 type Verdict struct {
 	Action    action
-	Delay     time.Duration // Back: how long nobody may take it
-	Uncounted bool          // Back: the attempt does not count
+	Delay     time.Duration // for Retry
+	Uncounted bool          // for Retry: the attempt does not count
 	Why       string
 }
 
@@ -30,14 +30,14 @@ const (
 	maxBackoff    = 10 * time.Minute
 )
 
-// RetryPolicy say how often a failed item is tried again.
+// A RetryPolicy says how a failed item is retried.
 type RetryPolicy struct {
-	MaxAttempts int // attempts; no limit if not above 0
+	MaxAttempts int // unlimited unless positive
 	Backoff     time.Duration
 }
 
-// Classify turns the result of a handler into a verdict. attempt counts from 1. stopped says that
-// the handler's context had ended by then: an error says nothing about the item in that case.
+// Classify turns a handler's result into a verdict. attempt counts from 1. stopped means that the handler's context was
+// cancelled, so an error says nothing about the item.
 func Classify(err error, attempt int, stopped bool, policy RetryPolicy) Verdict {
 	if err == nil {
 		return Verdict{Action: Done} // before the variables below are put on the heap
@@ -66,10 +66,10 @@ func backoff(attempt int, policy RetryPolicy) time.Duration {
 	return min(d, limit)
 }
 
-// BacksOff reports whether the delay is the pause after a failure, and not one that the handler has asked for.
+// BacksOff reports whether the delay is a backoff after a failure, and not one that the handler requested.
 func (v Verdict) BacksOff() bool { return v.Action == Retry && !v.Uncounted }
 
-// AddJitter lengthens a back-off by up to a quarter, according to chance, which is from 0 to 1.
+// AddJitter lengthens a backoff by up to a quarter. random is between 0 and 1.
 func AddJitter(pause time.Duration, random float64) time.Duration {
 	if pause >= session.MaxDuration {
 		return pause
@@ -79,16 +79,16 @@ func AddJitter(pause time.Duration, random float64) time.Duration {
 
 func truncateReason(s string) string { return strings.ToValidUTF8(s[:min(len(s), maxReasonSize)], "") }
 
-// retryAfterError asks for another attempt after a delay.
 type retryAfterError struct{ delay time.Duration }
 
+// RetryAfter returns the error that requests another attempt after delay.
 func RetryAfter(delay time.Duration) error { return &retryAfterError{max(delay, 0)} }
 
 func (e *retryAfterError) Error() string { return fmt.Sprintf("not now, again after %v", e.delay) }
 
-// rejectError gives an item up.
 type rejectError struct{ reason string }
 
+// Reject returns the error that makes an item a dead letter.
 func Reject(reason string) error { return &rejectError{reason} }
 
 func (e *rejectError) Error() string { return e.reason }

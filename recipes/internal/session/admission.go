@@ -14,17 +14,17 @@ import (
 // wait for admission in the process, where waiting costs nothing. A claim returns its permit once it is in its wait
 // queue.
 
-// Admit waits until this process has room for one more new claim. The caller calls leave once.
+// Admit waits for a permit for one new claim. The caller must call release once.
 //
-// Without try, Admit waits until ctx ends. With try it returns ErrBusy at once if the wait would take
-// much of the caller's time, unless the majority is lost.
+// Without try, Admit waits until ctx is done. With try it returns ErrBusy immediately if the wait would use up much of
+// the caller's deadline, unless quorum is lost.
 func (k *Keeper) Admit(ctx context.Context, try bool) (release func(), err error) {
 	release, err = k.admission.Enter(ctx, k.e.maxWait(ctx, try))
 	if err == admit.ErrHopeless {
 		k.RecordBusy(ErrBusy)
 		return nil, ErrBusy
 	}
-	if err != nil && k.admission.Moves() { // other claims get their answers
+	if err != nil && k.admission.Moves() { // other claims are making progress
 		k.RecordBusy(ErrBusy)
 	}
 	return release, err
@@ -39,8 +39,8 @@ func (e *Engine) maxWait(ctx context.Context, try bool) time.Duration {
 }
 
 // AdmitFirst is Admit for the first claim of an engine, which also costs a lease. An engine always admits its own first
-// claim. So when many clients start at once, their claims wait for admission on the shared etcd client. The caller may
-// call leave several times.
+// claim, so when many clients start at once, their claims wait for admission on the shared etcd client. The returned
+// function releases the permit, and is idempotent.
 func (e *Engine) AdmitFirst(ctx context.Context, try bool) (leave func(), err error) {
 	e.mu.Lock()
 	first := len(e.keepers) == 0
@@ -49,7 +49,7 @@ func (e *Engine) AdmitFirst(ctx context.Context, try bool) (leave func(), err er
 		return func() {}, nil
 	}
 	if f, _ := e.Majority(); e.Source != nil && f.Lost != nil {
-		return func() {}, nil // the cause is no overload, and the keeper's own wait reports it
+		return func() {}, nil // not an overload; the keeper reports the lost quorum
 	}
 	release, err := e.sharedAdmission.Enter(ctx, e.maxWait(ctx, try))
 	switch {
@@ -61,6 +61,6 @@ func (e *Engine) AdmitFirst(ctx context.Context, try bool) (leave func(), err er
 		return nil, err
 	}
 	release = sync.OnceFunc(release)
-	timeout := time.AfterFunc(RequestTimeout, release) // an engine that rests must not keep the others out
+	timeout := time.AfterFunc(RequestTimeout, release) // a suspended engine must not block the others
 	return func() { timeout.Stop(); release() }, nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/sharedetcd"
 )
 
-// ExplainNoQuorum returns the cause and the advice for a call that has heard of no majority.
+// ExplainNoQuorum returns the cause and the advice for a call that reached no quorum.
 func (e *Engine) ExplainNoQuorum() (why, do string) {
 	why = "a majority of the members is unreachable"
 	if e.Missing != nil {
@@ -25,11 +25,11 @@ func (e *Engine) ExplainNoQuorum() (why, do string) {
 	return e.knownCauseOr(why, "see who is missing: peer status")
 }
 
-// ExplainSlowness returns the cause and the advice for a call that has no answer while Slow holds.
+// ExplainSlowness returns the cause and the advice for a timeout while IsSlow is true.
 func (e *Engine) ExplainSlowness() (why, do string) { return e.knownCauseOr(SlowCause, OverloadAdvice) }
 
-// RecordCorruptAlarm takes the result of a write, and records whether the alarm for damaged data has refused it. Calls retry
-// such a write until their context ends, and their errors then name that cause.
+// RecordCorruptAlarm records whether etcd's CORRUPT alarm rejected a write. Calls retry such a write until their
+// context is done, and their errors then name that cause.
 func (e *Engine) RecordCorruptAlarm(err error) {
 	switch {
 	case err != nil && etcderr.Corrupt(err):
@@ -39,14 +39,14 @@ func (e *Engine) RecordCorruptAlarm(err error) {
 	}
 }
 
-// HasCorruptAlarm reports whether the alarm for damaged data has just refused a write, and no write has succeeded since.
+// HasCorruptAlarm reports whether the CORRUPT alarm recently rejected a write, and no write has succeeded since.
 func (e *Engine) HasCorruptAlarm() bool {
 	at := e.corruptAlarmAt.Load()
 	return at != nil && e.Clock.Now()-*at < Instant(RequestTimeout) && !e.LostQuorum()
 }
 
-// ExplainCorruption names damaged data as the cause in p, and returns err joined with etcd's ErrCorrupt. After an unknown
-// outcome, p keeps its advice, which says how to find out the outcome.
+// ExplainCorruption names corrupt data as the cause in p, and returns err joined with etcd's ErrCorrupt. After an
+// unknown outcome, p keeps its advice, which says how to find out the outcome.
 func ExplainCorruption(p *problem.Problem, err error) error {
 	why, do := corruptionCause()
 	p.Why = why
@@ -61,7 +61,7 @@ func corruptionCause() (why, do string) {
 	return p.What + ", because " + p.Why, p.Do
 }
 
-// knownCauseOr returns its arguments, which are a guess, unless this process knows the cause.
+// knownCauseOr returns the cause and advice that this process knows, or else its arguments, which are a guess.
 func (e *Engine) knownCauseOr(why, do string) (string, string) {
 	if e.suspension() != nil && !e.LostQuorum() {
 		return "this process is suspended, and acquires no lease", "call Resume, or use another machine"

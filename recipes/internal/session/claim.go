@@ -13,29 +13,29 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A Claim is the key of one attempt in a wait queue. The key is put once at most, and never again after it was deleted.
-// The claim with the lowest create revision holds.
+// A Claim is a leased key in a wait queue. The key is created at most once, and never again after its deletion. Claims
+// are granted in the order of their create revisions.
 type Claim struct {
 	WaitQueue *WaitQueue
 	Session   *Session
 	Key       string
 	voidKey   string        // while this key exists, the claim's key cannot be put
-	Wake      chan struct{} // signals a change of head, gone or the value
+	Wake      chan struct{} // signals a change of granted, gone or the value
 	Forget    func()        // removes the claim from its wait queue; repeated calls do nothing
 
-	putsSent int // puts that were sent and not refused; owned by the claimant, then by the withdrawal
+	putsSent int // puts that were sent and not rejected; owned by the claimant, then by the withdrawal
 
-	once       sync.Once // guards out
+	once       sync.Once // guards withdrawal
 	withdrawal *Withdrawal
 
 	// Guarded by WaitQueue.mu.
 	rev     int64 // create revision; 0 until it is known
-	granted bool  // it holds, by the wait queue's rule
+	granted bool  // by the wait queue's rule
 	gone    bool
 	holder  Holder
 }
 
-// NewClaim adds a claim to its wait queue before the key can exist, so the wait queue misses no event of the key.
+// NewClaim registers a claim before its key can exist, so the wait queue misses no event of the key.
 func (q *WaitQueue) NewClaim(s *Session) *Claim {
 	id := ClaimID(s.ID, s.claims.Add(1))
 	cl := &Claim{WaitQueue: q, Session: s, Key: q.Root + id, voidKey: VoidRoot + id, Wake: make(chan struct{}, 1)}
@@ -73,7 +73,7 @@ func (cl *Claim) markGoneLocked(losses []loss) []loss {
 	return losses
 }
 
-// notifyLosses tells the holders. The caller holds no lock.
+// notifyLosses notifies the holders. The caller must hold no lock.
 func notifyLosses(losses []loss) {
 	for _, l := range losses {
 		if l.holder.Lose(ErrKeyGone) {
@@ -83,8 +83,7 @@ func notifyLosses(losses []loss) {
 	}
 }
 
-// MarkDeleted notes that the server found the claim's key deleted. When it returns, the holder has lost
-// its lock.
+// MarkDeleted records that the server found the claim's key deleted. When it returns, the holder has lost its lock.
 func (cl *Claim) MarkDeleted() {
 	cl.WaitQueue.mu.Lock()
 	cl.gone = true
@@ -110,8 +109,8 @@ func (cl *Claim) Hold(h Holder) bool {
 	return false
 }
 
-// markPresentLocked notes that the wait queue's copy contains the claim. The caller holds WaitQueue.mu. Once the claim holds,
-// only a new value wakes its owner.
+// markPresentLocked records that the cache contains the claim. Once the claim is granted, only a new value wakes its
+// owner.
 func (cl *Claim) markPresentLocked(e Entry) {
 	cl.rev = e.Rev
 	if !cl.granted || e.Mod != e.Rev {
@@ -119,7 +118,7 @@ func (cl *Claim) markPresentLocked(e Entry) {
 	}
 }
 
-// Entry returns the claim's key as the wait queue's copy has it; false if the copy lacks it.
+// Entry returns the claim's cached entry, if there is one.
 func (cl *Claim) Entry() (Entry, bool) {
 	cl.WaitQueue.mu.Lock()
 	defer cl.WaitQueue.mu.Unlock()
@@ -129,18 +128,19 @@ func (cl *Claim) Entry() (Entry, bool) {
 	return Entry{}, false
 }
 
+// State returns the claim's create revision (0 if unknown), and whether it was granted or deleted.
 func (cl *Claim) State() (rev int64, granted, gone bool) {
 	cl.WaitQueue.mu.Lock()
 	defer cl.WaitQueue.mu.Unlock()
 	return cl.rev, cl.granted, cl.gone
 }
 
-// A Position says where a claim is in this process's copy of its wait queue.
+// A Position is a claim's place in the cached wait queue.
 type Position struct {
 	Order []Entry // valid only during the call
 	Limit Limit
-	At    int  // the claim's index in Order; -1 if the copy lacks it
-	Known bool // the copy contains everything up to the claim's put
+	At    int  // the claim's index in Order; -1 if the cache lacks it
+	Known bool // the cache contains everything up to the claim's put
 	Holds bool
 }
 
@@ -152,21 +152,20 @@ func (cl *Claim) Position(f func(Position)) {
 	f(Position{Order: q.order, Limit: q.limit, At: q.indexOf(cl), Known: cl.rev != 0 && q.rev >= cl.rev, Holds: cl.granted})
 }
 
-// confirm notes the server's answer that the claim has been in the wait queue since rev.
+// confirm records the server's response that the claim was created at rev.
 func (cl *Claim) confirm(rev int64, granted bool) {
 	q := cl.WaitQueue
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	cl.rev, q.observedRev = rev, max(q.observedRev, rev)
 	cl.granted = cl.granted || granted || q.wasEmptyLocked(rev)
-	if q.rev >= rev { // the copy is newer than the put
+	if q.rev >= rev { // the cache is newer than the put
 		cl.gone = cl.gone || q.indexOf(cl) < 0
 	}
 }
 
-// wasEmptyLocked reports whether the wait queue is known to have been empty right before revision rev. Then a claim
-// that was put at rev is the first, and need not wait until the copy shows it. Each change of the store has the next
-// revision, so nobody can have come in between.
+// wasEmptyLocked reports whether the wait queue is known to have been empty just before rev. A claim created at rev is
+// then first, and need not wait for the watch: revisions are consecutive, so no other claim came in between.
 func (q *WaitQueue) wasEmptyLocked(rev int64) bool {
 	complete := len(q.View.Prefix) <= len(q.Root) // see Engine.PartialWaitQueue
 	return complete && q.rev == rev-1 && len(q.order) == 0 && q.limitKey == ""
@@ -177,13 +176,12 @@ func Absent(key string) clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(key), "=", 0)
 }
 
-// Put sends the claim once. If an earlier try got through, Put finds that one and does not queue twice. With onlyFree
-// it puts the claim only into an empty wait queue, where it holds at once. The operations in along are carried out
-// together with the put.
+// Put makes one attempt to create the claim. If an earlier attempt succeeded, Put finds its key and does not queue
+// twice. With onlyFree it creates the claim only in an empty wait queue. extraOps are committed with the put.
 //
-// The transaction does not ask for the other claims; the local copy shows that when the put arrives in it. A range
-// inside the transaction would be slow: the store keeps deleted keys until it is compacted, so every member would walk
-// over all claims of the last half minute while it applies the put.
+// The transaction does not read the other claims; the cache provides them. A range inside the transaction would be
+// slow: the store keeps deleted keys until compaction, so every member would scan all claims of the last half minute
+// while it applies the put.
 func (cl *Claim) Put(ctx context.Context, value string, onlyFree bool, extraOps ...clientv3.Op) error {
 	cl.putsSent++
 	tctx, cancel := context.WithTimeout(ctx, attemptTimeout(cl.putsSent))
@@ -195,7 +193,7 @@ func (cl *Claim) Put(ctx context.Context, value string, onlyFree bool, extraOps 
 	txn := cl.WaitQueue.View.Engine.Etcd.Txn(reserveFor(tctx, value)).
 		If(free, Absent(cl.voidKey)).
 		Then(append(extraOps, clientv3.OpPut(cl.Key, value, clientv3.WithLease(cl.Session.ID)))...)
-	if cl.putsSent > 1 { // else there is nothing of ours to find
+	if cl.putsSent > 1 { // otherwise there is nothing of ours to find
 		txn = txn.Else(clientv3.OpGet(cl.Key))
 	}
 	r, err := txn.Commit()
@@ -222,8 +220,8 @@ func (cl *Claim) Put(ctx context.Context, value string, onlyFree bool, extraOps 
 // maxReserveClaimSize is the size in bytes up to which a claim's value may use the reserve of a full store.
 const maxReserveClaimSize = 4 << 10
 
-// reserveFor lets a small claim pass when the store is full. Workers and subscribers need a claim
-// before they can free space, and a claim ends with its lease.
+// reserveFor lets a small claim use the reserve of a full store. Consumers and subscribers need a claim before they can
+// free space, and a claim expires with its lease.
 func reserveFor(ctx context.Context, value string) context.Context {
 	if len(value) > maxReserveClaimSize {
 		return ctx
@@ -231,12 +229,12 @@ func reserveFor(ctx context.Context, value string) context.Context {
 	return space.Reserve(ctx)
 }
 
-// WasSent reports whether a put of the claim was sent and not refused.
+// WasSent reports whether a put of the claim was sent and not rejected.
 func (cl *Claim) WasSent() bool { return cl.putsSent > 0 }
 
-// UpdateValue replaces the value whose revision is mod. It returns the revision of the value that
-// stands there now, and whether that is the new value. A late request finds another revision
-// and changes nothing. So neither an old value nor a deleted claim comes back.
+// UpdateValue replaces the claim's value if its mod revision is mod. It returns the current mod revision, and whether
+// the stored value is the new one. A delayed request fails the comparison, so it can restore neither an old value nor a
+// deleted claim.
 func (cl *Claim) UpdateValue(ctx context.Context, value string, mod int64) (currentRev int64, done bool, err error) {
 	tctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
@@ -265,6 +263,7 @@ func (cl *Claim) markGone() {
 	cl.WaitQueue.mu.Unlock()
 }
 
+// RangeKVs returns the keys that operation i of a transaction read; nil if it is not a range.
 func RangeKVs(r *clientv3.TxnResponse, i int) []*mvccpb.KeyValue {
 	if i >= len(r.Responses) {
 		return nil

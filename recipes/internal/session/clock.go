@@ -5,41 +5,41 @@ import (
 	"time"
 )
 
-// An Instant is the time since the client's clock was made, including the time that the machine
-// slept. Deadlines are instants, never dates: setting the wall clock changes nothing.
+// An Instant is the time since the Clock was created, including system suspend. Deadlines are instants, so setting the
+// wall clock does not affect them.
 type Instant time.Duration
 
-// MaxDuration replaces every longer span, such as "for ever". Sums of it and the present still fit
-// into an Instant, and etcd grants no lease of three times that length.
+// MaxDuration caps longer durations. Adding it to the current time cannot overflow an Instant, and etcd grants no lease
+// of three times that length.
 const MaxDuration = 100 * 365 * 24 * time.Hour
 
-// Clock is the one source of time. Go's monotonic clock stands still while the machine sleeps,
-// but leases on the server go on. So the clock adds the time slept.
+// Clock is a monotonic clock that includes system suspend. Go's monotonic clock stops during a suspend, but leases on
+// the server keep running.
 type Clock struct {
 	base            time.Time
 	suspended       func() time.Duration // total sleep since boot
-	suspendedAtBase time.Duration        // suspended at base
+	suspendedAtBase time.Duration
 
 	wall       func(time.Time) int64       // the wall clock, in Unix ns; for tests
 	lastSample atomic.Pointer[sleepSample] // the latest reading of suspended
 }
 
-// A sleepSample is a cached reading of suspended, which takes several system calls.
+// A sleepSample caches a reading of suspended, which takes several system calls.
 type sleepSample struct {
 	elapsed    time.Duration // since base
-	wallOffset time.Duration // the wall clock less ran
+	wallOffset time.Duration // the wall clock minus elapsed
 	slept      time.Duration
 }
 
-// maxSampleError is the largest measuring error of Clock.suspended, which returns how long the machine has slept. That
-// function reads two clocks by two system calls, and the thread may be descheduled in between. The safety margin of a
-// lease (life.margin) covers this error.
+// maxSampleError bounds the error of Clock.suspended, whose thread may be descheduled between two system calls.
+// leaseState.margin covers it.
 const maxSampleError = 10 * time.Millisecond
 
-// sampleTTL is how long later readings may reuse a look. It is also the largest error of these
-// readings, and life.margin covers both.
+// sampleTTL is how long a sleepSample may be reused, and bounds the error of doing so. leaseState.margin covers that
+// too.
 const sampleTTL = 2 * time.Millisecond
 
+// NewClock returns a clock that starts now. suspended returns the total suspend time since boot.
 func NewClock(suspended func() time.Duration) *Clock {
 	return &Clock{base: time.Now(), suspended: suspended, suspendedAtBase: suspended(), wall: time.Time.UnixNano}
 }
@@ -51,15 +51,14 @@ func (c *Clock) Now() Instant {
 	return Instant(t.Sub(c.base) + c.slept(t))
 }
 
-// Time converts i for people and timers. The result moves back when the machine sleeps.
+// Time converts i to a time.Time. The result moves back when the machine sleeps.
 func (c *Clock) Time(i Instant) time.Time {
 	return c.base.Add(time.Duration(i) - c.slept(time.Now()))
 }
 
-// slept returns how long the machine has slept since base, at the reading t. The kernel moves the wall clock on by each
-// sleep, before any process runs again. So there was no new sleep while the two clocks differ by as much as in the
-// cached reading. That reading is trusted for a moment only, since somebody may set the wall clock back by as much as
-// the machine slept.
+// slept returns how long the machine has slept between base and t. The kernel advances the wall clock after each
+// suspend, before any process runs. So the cached sample is valid while the offset between the two clocks is unchanged.
+// It is trusted only briefly, since the wall clock may be set back by as much as the machine slept.
 func (c *Clock) slept(t time.Time) time.Duration {
 	elapsed := t.Sub(c.base)
 	wallOffset := time.Duration(c.wall(t)) - elapsed

@@ -15,44 +15,43 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// firstReadTimeout is how long the first reader of a copy waits for the cluster.
+// firstReadTimeout is how long the first reader of a cache waits for the cluster.
 const firstReadTimeout = time.Second
 
-// A Cache is a lasting replica whose readers see one state after another, and take no lock. It
-// handles a lost watch, a refused first read and a replaced cluster in the same way for all kinds
-// of contents.
+// A Cache is a StaleReadable replica that publishes immutable states, which readers load without a lock. It handles a
+// lost watch, a rejected first read and a replaced cluster in the same way for all kinds of contents.
 type Cache[T any] struct {
 	View     *View
 	Contents Contents[T]
-	name     string // names the copy in errors
+	name     string // for errors
 
-	state atomic.Pointer[State[T]] // nil until there is something to show
-	ready chan struct{}            // closed once there is something to show
+	state atomic.Pointer[State[T]] // nil until the first is published
+	ready chan struct{}            // closed when the first state is published
 
 	mu              sync.Mutex // held while a method of Contents runs
 	fresh           Freshness
-	clusterReplaced bool      // the next Reset has the data of another cluster
-	publishedAt     time.Time // when now was last set
-	publishPending  bool      // a timer will set now again
+	clusterReplaced bool // the next Reset has the data of another cluster
+	publishedAt     time.Time
+	publishPending  bool // a timer will publish the next state
 }
 
-// Contents are what a copy knows, in the form that its recipe needs.
+// Contents are the data of a Cache, in the form that its recipe needs.
 type Contents[T any] interface {
-	// Replace replaces the contents by these keys. anew says that the cluster has other data now.
+	// Replace replaces the contents with these keys. clusterReplaced means that the cluster was recreated or restored.
 	Replace(kvs []*mvccpb.KeyValue, anew bool)
-	// Apply applies new events. It returns the least time between two states that readers are shown.
+	// Apply applies new events. It returns the minimum interval between two published states.
 	Apply(events []*clientv3.Event) (pace time.Duration)
-	// Inherit takes over what an earlier copy has shown.
+	// Inherit adopts the state that an earlier cache published.
 	Inherit(T)
-	// Publish fills in what readers see. It never changes afterwards.
+	// Publish fills in a state for readers. The state must not change afterwards.
 	Publish(*State[T])
 }
 
-// State is a copy as its readers see it. It never changes.
+// A State is an immutable snapshot of a Cache.
 type State[T any] struct {
 	Data       T
 	Fresh      Freshness
-	superseded chan struct{} // closed when there is a newer one
+	superseded chan struct{} // closed when a newer state is published
 }
 
 // Freshness is recipes.Freshness, which is documented there.
@@ -64,25 +63,25 @@ type Freshness struct {
 
 var _ StaleReadable = (*Cache[int])(nil)
 
-// NewCache returns an empty copy. what names it in errors.
+// NewCache returns an empty cache. name identifies it in errors.
 func NewCache[T any](v *View, name string, contents Contents[T]) *Cache[T] {
 	return &Cache[T]{View: v, Contents: contents, name: name, ready: make(chan struct{}), fresh: Freshness{StaleSince: time.Now()}}
 }
 
-// Preload takes the keys from a member's disk, if they are newer than the known ones.
+// Preload adopts the result of a serializable read, if it is newer than the contents.
 func (c *Cache[T]) Preload(kvs []*mvccpb.KeyValue, rev int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if rev > c.fresh.Revision {
 		c.Contents.Replace(kvs, false)
-		if c.fresh.Revision = rev; c.state.Load() != nil { // readers have stopped waiting, and were shown nothing
+		if c.fresh.Revision = rev; c.state.Load() != nil { // readers have timed out, and got an empty state
 			c.publishLocked()
 		}
 	}
 }
 
-// MarkStale marks the copy as outdated. It keeps what it knows. While there is nothing to show yet, the
-// first reader keeps waiting after an error, unless the error is permanent.
+// MarkStale marks the cache as stale, and keeps its contents. Until the first state is published, readers keep waiting
+// unless the error is permanent.
 func (c *Cache[T]) MarkStale(why error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,7 +97,7 @@ func (c *Cache[T]) MarkStale(why error) {
 	}
 }
 
-// Reset replaces all that is known by the keys as of rev.
+// Reset replaces the contents with the keys as of rev.
 func (c *Cache[T]) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -107,14 +106,14 @@ func (c *Cache[T]) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	c.publishLocked()
 }
 
-// Invalidate changes nothing: readers keep what they see until the next Reset.
+// Invalidate records that the cluster was replaced. Readers keep their state until the next Reset.
 func (c *Cache[T]) Invalidate() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clusterReplaced = true
 }
 
-// Apply applies new events, and shows them at once, or as soon as the pace allows.
+// Apply applies new events, and publishes the result as soon as the minimum interval allows.
 func (c *Cache[T]) Apply(events []*clientv3.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -128,15 +127,14 @@ func (c *Cache[T]) Apply(events []*clientv3.Event) {
 		time.AfterFunc(wait, func() {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			if c.publishPending { // else it was shown meanwhile
+			if c.publishPending { // otherwise it was published meanwhile
 				c.publishLocked()
 			}
 		})
 	}
 }
 
-// Update runs f, which may change the contents, and shows them if it returns true. follows says
-// that the copy follows the cluster.
+// Update runs f, which may change the contents, and publishes them if it returns true.
 func (c *Cache[T]) Update(f func(synced bool) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -145,7 +143,7 @@ func (c *Cache[T]) Update(f func(synced bool) bool) {
 	}
 }
 
-// inherit takes over what an earlier copy has shown, if that is newer than an outdated disk.
+// inherit adopts the state of an earlier cache, if that is newer than the preloaded data.
 func (c *Cache[T]) inherit(old *Cache[T]) {
 	prev := old.state.Load()
 	if prev == nil {
@@ -166,8 +164,8 @@ func (c *Cache[T]) inherit(old *Cache[T]) {
 	}
 }
 
-// freshnessLocked returns the freshness that readers see. An open watch does not prove that the copy is
-// current: a watch that is cut off is just quiet.
+// freshnessLocked returns the freshness that readers see. An open watch does not prove that the cache is current: a
+// partitioned watch is merely quiet.
 func (c *Cache[T]) freshnessLocked() Freshness {
 	fresh := c.fresh
 	fact, _ := c.View.Engine.Majority()
@@ -183,7 +181,7 @@ func (c *Cache[T]) freshnessLocked() Freshness {
 	return fresh
 }
 
-// OnQuorumChange shows the copy again if a quorum check has made it stale or current.
+// OnQuorumChange publishes a new state if a quorum check has made the cache stale or current.
 func (c *Cache[T]) OnQuorumChange() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -203,8 +201,8 @@ func (c *Cache[T]) publishLocked() {
 	}
 }
 
-// await returns the current state, as soon as there is one; nil if ctx ends first. After firstReadTimeout, or when the
-// client is closed, it returns the known state, marked as outdated.
+// await returns the current state, as soon as there is one; nil if ctx is done first. After firstReadTimeout, or when
+// the client is closed, it returns the known state, marked as stale.
 func (c *Cache[T]) await(ctx context.Context) *State[T] {
 	select {
 	case <-c.ready:
@@ -236,18 +234,16 @@ func (c *Cache[T]) await(ctx context.Context) *State[T] {
 	return c.state.Load()
 }
 
-// A Reader is a handle on a copy. The first read opens the copy. If the copy was closed because
-// nobody read it, the next read opens it again.
+// A Reader is a handle on a Cache. It opens the cache on the first read, and again if the cache was closed as idle.
 type Reader[T any] struct {
 	Open  func() *Cache[T] // calls OpenView
-	Err   error            // why there is no copy to read, if that is so
+	Err   error            // if set, there is no cache to read
 	Empty T                // what readers get if Err is set
 
 	cache atomic.Pointer[Cache[T]]
 }
 
-// Attach makes r read c. c may have only outdated data from a disk. If r's previous copy showed newer
-// data, c inherits that data.
+// Attach makes r read c. If c has only preloaded data, it inherits any newer state of r's previous cache.
 func (r *Reader[T]) Attach(c *Cache[T]) *Cache[T] {
 	if old := r.cache.Swap(c); old != nil && old != c {
 		c.inherit(old)
@@ -258,7 +254,7 @@ func (r *Reader[T]) Attach(c *Cache[T]) *Cache[T] {
 // Load returns the current state. Only the first read waits for the cluster.
 func (r *Reader[T]) Load() *State[T] {
 	if c := r.cache.Load(); c != nil {
-		// The order matters: a copy is marked stale after it was closed.
+		// The order matters: a cache is marked stale after it was closed.
 		if state := c.state.Load(); state != nil && !c.View.closed.Load() {
 			c.View.markRead()
 			return state
@@ -273,8 +269,8 @@ func (r *Reader[T]) Load() *State[T] {
 	return c.await(context.Background())
 }
 
-// Watch yields the current state, now and after each change. If changes follow quickly it may skip
-// all but the last. It ends with ctx, or when the client is closed; the last state then says so.
+// Watch yields the current state, now and after each change. Rapid changes may be coalesced. It stops when ctx is done,
+// or when the client is closed; the last state then says so.
 func (r *Reader[T]) Watch(ctx context.Context) iter.Seq[*State[T]] {
 	return func(yield func(*State[T]) bool) {
 		if r.Err != nil {

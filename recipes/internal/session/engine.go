@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// An Engine is the shared base of all recipes of one client. It keeps leases alive, keeps copies of
-// keys up to date, and withdraws claims until the server has confirmed it.
+// An Engine is the shared base of all recipes of one client. It renews leases, keeps caches in sync, and retries the
+// withdrawal of claims.
 type Engine struct {
 	Hooks
 	Etcd  *clientv3.Client
@@ -25,13 +25,13 @@ type Engine struct {
 
 	sharedAdmission *admit.Limiter // admission control of all engines on Etcd; nil if there is none
 
-	Context context.Context // ends when all background work must end
+	Context context.Context // cancelled when all background work must stop
 	cancel  context.CancelFunc
 	bg      sync.WaitGroup // goroutines that Go started
 
-	Open        context.Context // ends when the client begins to close
+	Open        context.Context // cancelled when the client begins to close
 	BeginClose  context.CancelFunc
-	keepersCtx  context.Context // ends when keepers must stop renewing leases
+	keepersCtx  context.Context // cancelled when keepers must stop renewing leases
 	stopKeepers context.CancelFunc
 	keepersWG   sync.WaitGroup
 
@@ -39,19 +39,19 @@ type Engine struct {
 	closed  bool // no goroutine may start any more
 	keepers map[LeaseConfig]*Keeper
 	views   map[viewKey]*View
-	idle    linked.List // views without users, longest idle first; without lasting ones
+	idle    linked.List // views without users, longest idle first; excludes StaleReadable ones
 	pending map[*Withdrawal]struct{}
 	probing bool          // whether probeLoop runs
-	resumed chan struct{} // closes with Wake; nil unless the engine rests
+	resumed chan struct{} // closed by Resume; nil unless the engine is suspended
 
-	Epochs atomic.Uint64 // counts the states that copies of keys have shown
+	Epochs atomic.Uint64 // counts the states that caches have published
 
-	lastHeader atomic.Pointer[pb.ResponseHeader] // the newest answer that heard has seen
+	lastHeader atomic.Pointer[pb.ResponseHeader] // see observeHeader
 	quorum     quorumState
 
 	leasesMu      sync.Mutex
-	leases        map[clientv3.LeaseID]bool // leases that may be ours; true if the next start may end them early
-	leaseReleased wait.Notifier             // signals that a lease is gone
+	leases        map[clientv3.LeaseID]bool // leases that may be ours; true if the next start may revoke them
+	leaseReleased wait.Notifier
 
 	corruptAlarmAt atomic.Pointer[Instant] // see RecordCorruptAlarm
 }
@@ -59,17 +59,16 @@ type Engine struct {
 // Hooks connect an engine with its client.
 type Hooks struct {
 	Log           *slog.Logger
-	RecordLeases  func(leases []int64) error // stores the leases that the next start may revoke; nil if nobody does
+	RecordLeases  func(leases []int64) error // stores the leases that the next start may revoke; may be nil
 	Missing       func() string              // Options.Missing, or nil
-	OnSessionLost func(why error)            // called when a session is lost
-	OwnFault      func() string              // Options.OwnFault, or nil
-	Source        majority.Source            // Options.Majority, or nil
+	OnSessionLost func(why error)
+	OwnFault      func() string   // Options.OwnFault, or nil
+	Source        majority.Source // Options.Majority, or nil
 
 	ElectionTimeout time.Duration     // Options.ElectionTimeout
 	OnShortTTL      func(text string) // warns of a TTL that the cluster may not keep
 
-	// WaitCallbacks waits until nothing runs under that lease any more, and says whether it may then
-	// end early.
+	// WaitCallbacks waits until no callback runs under the lease, and reports whether it may be revoked early.
 	WaitCallbacks func(context.Context, clientv3.LeaseID) bool
 }
 
@@ -99,8 +98,8 @@ func New(c *clientv3.Client, h Hooks) *Engine {
 	return e
 }
 
-// Go runs f in a goroutine that Close waits for; f must end with e.Context. It returns false,
-// and starts nothing, after Close.
+// Go runs f in a goroutine that Close waits for; f must return when e.Context is done. After Close it starts nothing,
+// and returns false.
 func (e *Engine) Go(f func()) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -115,7 +114,7 @@ func (e *Engine) goLocked(f func()) bool {
 	return true
 }
 
-// Keeper returns the keeper of the session on those terms.
+// Keeper returns the keeper for cfg, and starts it if necessary.
 func (e *Engine) Keeper(cfg LeaseConfig) *Keeper {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -128,8 +127,7 @@ func (e *Engine) Keeper(cfg LeaseConfig) *Keeper {
 	return k
 }
 
-// Close ends all goroutines of the engine and revokes its leases, except those that are busy:
-// something still runs under them.
+// Close stops all goroutines of the engine and revokes its leases, except those that busy reports as in use.
 func (e *Engine) Close(busy func(clientv3.LeaseID) bool) {
 	e.stopKeepers() // or a keeper would replace the leases that are revoked now
 	e.keepersWG.Wait()

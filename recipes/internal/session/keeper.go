@@ -19,29 +19,27 @@ import (
 
 const (
 	QuorumCheckTimeout = time.Second     // usual timeout of each request of a lease renewal; see checkTimeout
-	RequestTimeout     = 5 * time.Second // timeout for one try of any other request
+	RequestTimeout     = 5 * time.Second // timeout for one attempt of any other request
 	clockCheckInterval = time.Second     // longest wait between clock readings, since timers stop during a suspend
 	idleLeaseTimeout   = 5 * time.Minute // how long a lease is kept while no lock or other recipe uses it
 )
 
-// LeaseConfig are the settings of a lease. The fields TTL and Delay are normally whole seconds, because etcd times leases in
-// whole seconds. A "marked" lease is timed more precisely. It has an extra key attached, the mark, which holds
-// TTL+Delay in milliseconds. The raft leader revokes a marked lease that has not been renewed for that long. etcd's own
-// expiry can come later: it uses the time rounded up to seconds, and adds an election timeout with each new leader.
+// LeaseConfig configures a lease. TTL and Delay are normally whole seconds, etcd's unit. A marked lease is timed more
+// precisely: an attached key, the mark, holds TTL+Delay in milliseconds, and the raft leader revokes the lease if it is
+// not renewed for that long. etcd's own expiry rounds up to seconds, and adds an election timeout with each new leader.
 type LeaseConfig struct {
 	TTL    time.Duration
 	Delay  time.Duration // how much longer than TTL the server keeps the lease; see recipes.LockOptions.Delay
 	Marked bool          // the lease gets a mark; package leasemark has the format
 }
 
-// seconds returns the lease duration to request from etcd: t.TTL plus t.Delay, rounded up to whole seconds.
+// seconds returns the TTL to request from etcd.
 func (c LeaseConfig) seconds() int64 { return int64((c.TTL + c.Delay + time.Second - 1) / time.Second) }
 
-// usableTTL returns how long the owner may rely on a lease that etcd has granted for the given number of seconds. The
-// result is the granted time minus t.Delay. It may exceed t.TTL, because etcd may grant more than was asked for.
+// usableTTL returns how long the owner may rely on a lease that etcd granted for that many seconds. It may exceed TTL,
+// because etcd may grant more than was requested.
 //
-// If t.Marked is set, the result is at most t.TTL. The raft leader revokes such a lease after t.TTL plus t.Delay, even
-// if etcd has granted more.
+// For a marked lease it is at most TTL, since the raft leader revokes that after TTL+Delay regardless.
 func (c LeaseConfig) usableTTL(seconds int64) time.Duration {
 	granted := time.Duration(seconds)*time.Second - c.Delay
 	if c.Marked {
@@ -50,33 +48,29 @@ func (c LeaseConfig) usableTTL(seconds int64) time.Duration {
 	return granted
 }
 
-// A Keeper keeps one lease with the given Terms alive. A Session is that lease as its owner sees it. The keeper renews
-// the lease by quorum checks. A quorum check is a linearizable read, followed by a keep-alive. If the lease is lost,
-// the keeper takes a new lease.
+// A Keeper keeps one lease alive by quorum checks, and acquires a new one if it is lost.
 //
-// A claim is a key that a lock or another recipe attaches to the lease. All claims with the same Terms share the lease.
-// After five minutes without claims the keeper revokes the lease, and takes a new one on demand. Otherwise a process
-// would keep a lease for every TTL that it has ever used.
+// All claims with the same LeaseConfig share the lease. After idleLeaseTimeout without claims the keeper revokes it,
+// and acquires a new one on demand. Otherwise a process would keep a lease for every TTL that it has ever used.
 type Keeper struct {
 	e *Engine
 	LeaseConfig
 
-	renewNow chan struct{} // asks for a quorum check now
+	renewNow chan struct{} // requests a quorum check
 	wanted   chan struct{} // signals that a caller waits for a session
-	// The field "slow" lengthens the timeout of a quorum check when the server takes long to answer; see checkTimeout.
-	// After a successful check, it is twice that check's duration. After a failed check, it is twice that check's
-	// timeout. Only the keeper's own goroutine (the method run) uses this field.
+	// adaptiveTimeout is twice the duration of the last quorum check, or twice its timeout if it failed; see
+	// checkTimeout. It is owned by run.
 	adaptiveTimeout time.Duration
 
 	latency   latencyStats
 	admission admit.Limiter
-	lastBusy  atomic.Pointer[Instant] // when the server last refused a lease or a claim as too busy; or nil
+	lastBusy  atomic.Pointer[Instant] // when the server last rejected a lease or a claim as too busy; or nil
 
 	mu        sync.Mutex
 	cur       *Session      // the current session; nil while there is none
-	err       error         // why the server refuses a lease or its quorum check
-	published int           // counts the calls of the method publish, which sets the two fields above
-	changes   wait.Notifier // signals a change of k.cur, k.trouble or the session's state
+	err       error         // why the server rejects a lease or its quorum check
+	published int           // counts the calls of publish
+	changes   wait.Notifier // signals a change of cur, err or the session's status
 }
 
 func newKeeper(e *Engine, cfg LeaseConfig) *Keeper {
@@ -98,20 +92,20 @@ func (k *Keeper) publish(s *Session, rejection error) {
 	k.notify()
 }
 
-// Current returns the current session, or nil if there is none. It also returns a channel that closes when the session or
-// its state may have changed.
+// Current returns the current session, or nil if there is none. It also returns a channel that closes when the session
+// or its state may have changed.
 func (k *Keeper) Current() (*Session, <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.cur, k.changes.Changed()
 }
 
-// Session waits for a live session, which is one whose lease was renewed recently. It returns an error if ctx ends, or
-// if the server refuses a lease for lack of space or permission.
+// Session waits for a live session, which is one whose lease was renewed recently. It returns an error if ctx is done,
+// or if the server rejects a lease for lack of space or permission.
 //
-// A refusal from before this call may be outdated, and is never returned. The keeper asks for a lease in the
-// background, and publishes the result of each attempt. The first result during this call may still belong to an
-// attempt that began before the call. So Session returns a refusal only from the second result on.
+// A rejection from before this call may be stale, and is never returned. The keeper asks for a lease in the background,
+// and publishes the result of each attempt. The first result during this call may still belong to an attempt that began
+// before the call. So Session returns a rejection only from the second result on.
 func (k *Keeper) Session(ctx context.Context) (*Session, error) { return k.session(ctx, false) }
 
 // SessionUnlessBusy is like Session, but also returns if the server is too busy for a lease.
@@ -120,7 +114,7 @@ func (k *Keeper) SessionUnlessBusy(ctx context.Context) (*Session, error) {
 }
 
 func (k *Keeper) session(ctx context.Context, unlessBusy bool) (live *Session, err error) {
-	minPublished := 0 // refusals are ignored as possibly outdated until k.published reaches this value; see Session
+	minPublished := 0 // rejections are ignored as possibly stale until k.published reaches this value; see Session
 	err = wait.Until(ctx, func() (bool, <-chan struct{}, error) {
 		k.mu.Lock()
 		s := k.cur
@@ -145,7 +139,7 @@ func (k *Keeper) session(ctx context.Context, unlessBusy bool) (live *Session, e
 	return live, err
 }
 
-// RenewNow asks for a renewal of the lease now. Call it when there is a sign that the lease may be gone.
+// RenewNow requests an immediate renewal. Call it on any sign that the lease may be gone.
 func (k *Keeper) RenewNow() { wait.Signal(k.renewNow) }
 
 // RecordBusy reports whether err says that the server is too busy. If so, it records the time for WasBusy.
@@ -158,9 +152,9 @@ func (k *Keeper) RecordBusy(err error) bool {
 	return true
 }
 
-// WasBusy reports whether the server was too busy to accept a lease or a claim after the time "since". A call that
-// times out uses WasBusy to distinguish overload from a lost quorum. Such a call may have waited for a request that the
-// keeper sent before the call began. So refusals up to RequestTimeout before "since" count too.
+// WasBusy reports whether the server rejected a lease or a claim as overloaded after since. A call that times out uses
+// it to distinguish overload from a lost quorum. The call may have waited for a request that was sent before it began,
+// so rejections up to RequestTimeout earlier count too.
 func (k *Keeper) WasBusy(since Instant) bool {
 	at := k.lastBusy.Load()
 	return at != nil && *at >= since-Instant(RequestTimeout)
@@ -193,7 +187,7 @@ func (k *Keeper) run(ctx context.Context) {
 		}
 		try, busy = 0, 0
 		k.publish(s, nil)
-		if k.e.suspension() != nil { // Engine.Suspend, which ends all sessions, was called during the grant
+		if k.e.suspension() != nil { // Engine.Suspend was called during the grant
 			s.End(ErrSuspended)
 		}
 		k.renewLoop(ctx, s)
@@ -211,7 +205,7 @@ func (k *Keeper) run(ctx context.Context) {
 		}
 		k.publish(nil, nil)
 		if errors.Is(s.cause, errUnused) {
-			k.e.Go(func() { k.e.revokeWithRetry(s.ID) }) // no key uses the lease, so there is no need to wait for Terms.Delay
+			k.e.Go(func() { k.e.revokeWithRetry(s.ID) }) // no key uses the lease, so Delay does not apply
 			select {
 			case <-k.wanted:
 			case <-ctx.Done():
@@ -228,9 +222,8 @@ func (k *Keeper) run(ctx context.Context) {
 	}
 }
 
-// attemptTimeout returns the timeout for the given try of an idempotent request, counting from 1. A request can be lost silently
-// when the raft leader or a connection fails. So the first timeouts are short, and the retry goes out soon after the
-// cluster is back.
+// attemptTimeout returns the timeout for an attempt of an idempotent request, counting from 1. A request can be lost
+// silently when the raft leader or a connection fails, so the first timeouts are short.
 func attemptTimeout(try int) time.Duration {
 	return min(QuorumCheckTimeout<<min(try-1, 3), RequestTimeout)
 }
@@ -248,7 +241,7 @@ func (k *Keeper) grant(ctx context.Context, timeout time.Duration) (*Session, er
 	if err != nil {
 		return nil, fmt.Errorf("grant a lease: %w", err)
 	}
-	k.e.beginProbe()(nil) // record that a majority has answered
+	k.e.beginProbe()(nil) // a quorum has responded
 	k.e.observeHeader(before, r.ResponseHeader)
 	k.recordLatency(sent)
 	k.e.trackLease(r.ID, k.Delay) // before any key can be put under it
@@ -263,7 +256,7 @@ func (k *Keeper) grant(ctx context.Context, timeout time.Duration) (*Session, er
 	return s, nil
 }
 
-// renewLoop renews the session until it is lost or ctx ends.
+// renewLoop renews the session until it is lost or ctx is done.
 func (k *Keeper) renewLoop(ctx context.Context, s *Session) {
 	for {
 		l := s.snapshot()
@@ -292,22 +285,21 @@ func (k *Keeper) renewLoop(ctx context.Context, s *Session) {
 		switch {
 		case IsDenied(err):
 			k.publish(s, err)
-		case k.err != nil: // safe without mu: only this goroutine writes k.trouble
+		case k.err != nil: // safe without mu: only this goroutine writes k.err
 			k.publish(s, nil)
 		}
 		if err != nil && ctx.Err() == nil {
 			k.e.Log.Debug("session not confirmed", "lease", fmt.Sprintf("%x", int64(s.ID)), "error", err)
-			wait.Sleep(ctx, rand.N(min(20*time.Millisecond, k.TTL/100))) // sessions should not try again all at once
+			wait.Sleep(ctx, rand.N(min(20*time.Millisecond, k.TTL/100))) // jitter
 		}
 	}
 }
 
-// checkTimeout returns the timeout of each request of a lease renewal (a read, then a keep-alive). The parameter "left"
-// is the time until the session's deadline.
+// checkTimeout returns the timeout of each request of a quorum check. left is the time until the session's deadline.
 //
 // The timeout is normally short, so that a lost request is retried soon: QuorumCheckTimeout, or half the TTL if that is
-// less. The timeout grows when answers are slow, because otherwise no renewal would ever succeed. But it grows to at
-// most a third of the remaining time, so that another try fits in before the deadline.
+// less. The timeout grows when responses are slow, because otherwise no renewal would ever succeed. But it grows to at
+// most a third of the remaining time, so that another attempt fits in before the deadline.
 func (k *Keeper) checkTimeout(left time.Duration) time.Duration {
 	return max(min(QuorumCheckTimeout, k.TTL/2), min(k.adaptiveTimeout, left/3, RequestTimeout))
 }

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// Who asks after the user has got the right is not refused for what was asked before.
+// A caller that asks after the user has got the right is not rejected for what was asked before.
 func TestStaleDenialIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newKeeper(nil, LeaseConfig{})
@@ -17,7 +17,7 @@ func TestStaleDenialIsIgnored(t *testing.T) {
 			_, err := k.Session(t.Context())
 			refused <- err
 		}()
-		for sent := range 2 { // the first may have been under way
+		for sent := range 2 { // the first may have been in flight
 			for range 3 { // the state of the session changes
 				synctest.Wait()
 				k.notify()

@@ -9,18 +9,18 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A Kind is one sort of wait queue: where its keys are, what people call its claims, and which of them hold.
+// A Kind is one sort of wait queue: its key prefix, its name in messages, and its grant rule.
 type Kind struct {
 	path        string // its part of the keys: /quorate/v1/<path>/<name>/
-	Noun        string // what people call the thing that a claim holds
-	command     string // the word after "peer" in commands about it
+	Noun        string // its name in messages
+	command     string // its subcommand of peer
 	Rule        Rule
 	HasLimitKey bool // the wait queue has a limit key, and each claim has a weight
 	Yields      bool // the first claim lets a preferred one go ahead
 	Gated       bool // of queues: a condition holds their items back
 }
 
-// All kinds that there are. ../../DESIGN.md has the keys of each.
+// The kinds. ../../DESIGN.md has the keys of each.
 var (
 	Lock      = &Kind{path: "lock", Noun: "lock", command: "lock", Rule: lockRule}
 	Election  = &Kind{path: "election", Noun: "leadership", command: "election", Rule: exclusiveRule, Yields: true}
@@ -37,7 +37,7 @@ func (k *Kind) RootPrefix() string { return Root + k.path + "/" }
 // another's keys.
 func (k *Kind) Prefix(name string) string { return k.RootPrefix() + url.PathEscape(name) + "/" }
 
-// LimitKey is the key of the limit. It is under the wait queue's prefix, so that one copy has claims and limit in
+// LimitKey is the key of the limit. It is under the wait queue's prefix, so that one cache has claims and limit in
 // order. It is empty for kinds without a limit.
 func (k *Kind) LimitKey(name string) string {
 	if !k.HasLimitKey {
@@ -46,23 +46,22 @@ func (k *Kind) LimitKey(name string) string {
 	return k.Prefix(name) + "limit"
 }
 
-// Command returns a peer command for a thing of this kind, ready to be pasted.
+// Command returns a peer command line for the named object, quoted for the shell.
 func (k *Kind) Command(verb, name string) string {
 	return "peer " + k.command + " " + verb + " " + problem.Name(name)
 }
 
-// A Rule returns how many claims at the front of a wait queue hold. A claim that holds must go on holding, whichever
-// claims join behind it or leave, since a process may decide by an old copy.
+// A Rule returns how many claims at the front of a wait queue are granted. A granted claim must stay granted, whichever
+// claims join behind it or leave, since a process may decide on a stale cache.
 type Rule func(order []Entry, lim Limit) int
 
-// exclusiveRule lets one claim hold: the one with the lowest create revision.
+// exclusiveRule grants the claim with the lowest create revision.
 func exclusiveRule(order []Entry, _ Limit) int { return min(len(order), 1) }
 
-// sharedRule lets all claims hold.
+// sharedRule grants all claims.
 func sharedRule(order []Entry, _ Limit) int { return len(order) }
 
-// lockRule is the rule of locks: the first claim holds. If it is shared, so do the shared claims
-// right behind it.
+// lockRule grants the first claim and, if that is shared, the shared claims directly behind it.
 func lockRule(order []Entry, lim Limit) int {
 	n := 0
 	for n < len(order) && order[n].Value.Shared {
@@ -71,8 +70,8 @@ func lockRule(order []Entry, lim Limit) int {
 	return max(n, exclusiveRule(order, lim))
 }
 
-// semaphoreRule is the rule of semaphores: claims hold in their order while their weights fit the
-// limit. A claim that does not fit holds back all behind it, so that no claim starves.
+// semaphoreRule grants claims in order while their weights fit the limit. A claim that does not fit blocks all behind
+// it, so that none starves.
 func semaphoreRule(order []Entry, lim Limit) int {
 	used, taken := 0, false
 	for i := range order {
@@ -115,8 +114,7 @@ func (l Limit) Encode() string {
 	return string(b)
 }
 
-// decodeLimit reads a limit. One that cannot be read is 0: holding too little is safer than too
-// much.
+// decodeLimit treats an unreadable limit as 0: granting too little is safer than too much.
 func decodeLimit(kv *mvccpb.KeyValue) Limit {
 	var v limitValue
 	if json.Unmarshal(kv.Value, &v) != nil {

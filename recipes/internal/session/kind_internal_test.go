@@ -57,8 +57,8 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// Who holds goes on holding, whoever comes and goes: grants are made by copies
-// that may be old. And what is held fits.
+// A caller that holds keeps holding, whoever comes and goes: grants are made by copies that may be old. And what is
+// held fits.
 func TestRulesNeverRevokeGrants(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {

@@ -13,12 +13,12 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// trackLease notes a lease that this client may own.
+// trackLease records a lease that this client may own.
 func (e *Engine) trackLease(id clientv3.LeaseID, delay time.Duration) {
 	e.leasesMu.Lock()
 	defer e.leasesMu.Unlock()
 	e.leases[id] = delay == 0
-	_ = e.recordLocked() // a lease that is missing in the list ends by its TTL
+	_ = e.recordLocked() // an unrecorded lease expires by itself
 }
 
 func (e *Engine) untrackLease(id clientv3.LeaseID) {
@@ -26,7 +26,7 @@ func (e *Engine) untrackLease(id clientv3.LeaseID) {
 	defer e.leasesMu.Unlock()
 	delete(e.leases, id)
 	e.leaseReleased.Broadcast()
-	_ = e.recordLocked() // to revoke a lease that is gone does no harm
+	_ = e.recordLocked() // revoking a missing lease is harmless
 }
 
 func (e *Engine) recordLocked() error {
@@ -43,12 +43,11 @@ func (e *Engine) recordLocked() error {
 	return e.RecordLeases(ids)
 }
 
-// PreventEarlyRevoke makes sure that the next start of this process does not revoke the session's
-// lease. It must return true before anybody is told the deadline: the caller may pass that time to
-// something that outlives the process, such as an address with a lifetime in the kernel.
+// PreventEarlyRevoke ensures that the next start of this process does not revoke the session's lease. It must return
+// true before the deadline is exposed: the caller may pass that time to something that outlives the process, such as an
+// address with a lifetime in the kernel.
 //
-// The disk may not answer. So it waits until the deadline at most, and then returns false: no
-// future time may be told.
+// If the disk fails, or hangs until the deadline, it returns false, and no future deadline may be exposed.
 func (e *Engine) PreventEarlyRevoke(s *Session) bool {
 	if s.survivesRestart.Load() {
 		return true
@@ -84,9 +83,9 @@ func (e *Engine) preventEarlyRevoke(id clientv3.LeaseID) error {
 	return err
 }
 
-// revokeAfterExpiry revokes the lease of a lost session, but not early. Holders have until the earliest natural end to notice the
-// loss. And registrations may need the lease longer, until they have moved to another one: after an election the new
-// leader gives every lease its whole TTL again. A lease with a delay is never revoked: the server ends it.
+// revokeAfterExpiry revokes the lease of a lost session, but not before its earliest expiry, so holders have time to
+// notice the loss. It also waits until registrations have moved to another lease: a new raft leader restarts every TTL,
+// which keeps them visible. A lease with a delay is left to expire.
 func (e *Engine) revokeAfterExpiry(s *Session) {
 	if s.snapshot().delay > 0 {
 		e.untrackLease(s.ID)
@@ -103,7 +102,7 @@ func (e *Engine) revokeAfterExpiry(s *Session) {
 	})
 }
 
-// revokeWithRetry revokes a lease. It repeats the request until the server answers.
+// revokeWithRetry revokes a lease, retrying until it succeeds or the engine closes.
 func (e *Engine) revokeWithRetry(id clientv3.LeaseID) {
 	for try := 1; ; try++ {
 		err := e.revoke(e.Context, id, attemptTimeout(try))

@@ -5,18 +5,16 @@ import (
 	"time"
 )
 
-// A leaseStatus is what the owner of a lease may assume about the lease. It decides whether locks and other recipes that use
-// the lease may be acquired or kept.
+// A leaseStatus is what the owner may assume about a lease.
 type leaseStatus uint8
 
 const (
 	live    leaseStatus = iota // renewed recently: locks may be acquired
 	suspect                    // a renewal has failed or is overdue: held locks stay held, but none may be acquired
-	lost                       // the server may have ended the lease; this is final
+	lost                       // the lease may have expired; this is final
 )
 
-// minMargin is the minimum safety margin: the owner stops relying on a lease at least this long before the server may
-// end the lease. For a TTL below 2 s, the margin is an eighth of the TTL instead.
+// minMargin is the minimum safety margin. For a TTL below 2 s, the margin is an eighth of the TTL instead.
 const minMargin = 250 * time.Millisecond
 
 // A quorumCheck is one renewal of a lease: a linearizable read followed by a keep-alive. The keep-alive alone is not
@@ -31,7 +29,7 @@ const minMargin = 250 * time.Millisecond
 type quorumCheck struct {
 	sent               Instant // the start of the check, just before the read was sent
 	ttl                time.Duration
-	readTerm, keepTerm uint64 // raft terms in the two answers
+	readTerm, keepTerm uint64 // raft terms in the two responses
 }
 
 // leaseState is the state of one lease, as its owner sees it. It is a pure value: it has no clock and
@@ -39,7 +37,7 @@ type quorumCheck struct {
 type leaseState struct {
 	ttl         time.Duration // for how long after a renewal the owner may count on the lease
 	delay       time.Duration // extra time that the server adds, so that a dead holder's lock is not taken at once
-	fastRenewal bool          // renew more often; see the method period
+	fastRenewal bool          // see renewInterval
 	sent        Instant       // when the newest valid quorum check was sent
 	failures    int           // failed quorum checks since then
 	failedAt    Instant       // when the last quorum check failed
@@ -50,11 +48,10 @@ type leaseState struct {
 // allows for timers that fire late, and for owner and server clocks whose speeds differ by less than 10%.
 func (l leaseState) margin() time.Duration { return max(l.ttl/10, min(minMargin, l.ttl/8)) }
 
-// deadline returns the deadline: the time at which the owner must treat everything held under the lease as lost.
+// deadline returns when the owner must treat everything held under the lease as lost.
 func (l leaseState) deadline() Instant { return l.sent + Instant(l.ttl-l.margin()) }
 
-// earliestExpiry returns the earliest time at which the server may end the lease. It counts from the sending of the last
-// successful renewal.
+// earliestExpiry returns the earliest time at which the server may expire the lease.
 func (l leaseState) earliestExpiry() Instant { return l.sent + Instant(l.ttl+l.delay) }
 
 func (l leaseState) status(now Instant) leaseStatus {
@@ -67,8 +64,8 @@ func (l leaseState) status(now Instant) leaseStatus {
 	return live
 }
 
-// The method "confirmed" records the lease renewal p, whose answer arrived at the time "now". It returns an error if p
-// does not extend the lease: either the deadline had passed, or an outdated raft leader answered the keep-alive.
+// recordRenewal records the quorum check p, whose response arrived at now. It returns an error if p does not extend the
+// lease: the deadline had passed, or a deposed raft leader handled the keep-alive.
 func (l *leaseState) recordRenewal(now Instant, p quorumCheck) error {
 	if l.status(now) == lost {
 		l.expired = true
@@ -86,7 +83,6 @@ func (l *leaseState) recordRenewal(now Instant, p quorumCheck) error {
 	return nil
 }
 
-// recordFailure notes that a quorum check failed.
 func (l *leaseState) recordFailure(now Instant) {
 	l.failures++
 	l.failedAt = now
@@ -95,17 +91,14 @@ func (l *leaseState) recordFailure(now Instant) {
 	}
 }
 
-// markExpired notes that the lease is gone on the server.
 func (l *leaseState) markExpired() { l.expired = true }
 
-// renewInterval returns the time between two renewals of the lease when all goes well.
+// renewInterval returns the time between two successful renewals.
 //
-// The period is shorter if l.brisk is set, which means that a lock is held under a marked lease (see Terms). The TTL of
-// a marked lease is not rounded up to whole seconds, and may be only slightly longer than a raft election. No renewal
-// succeeds during an election, so enough of the TTL must be left when an election begins.
+// fastRenewal is set while a lock is held under a marked lease, whose TTL may be only slightly longer than a raft
+// election. No renewal succeeds during an election, so enough of the TTL must be left when one begins.
 //
-// If only waiters use the lease, the period stays normal. Renewals are costly, and a waiter can lose only its place in
-// the wait queue.
+// A lease with only waiters uses the normal interval. Renewals are costly, and a waiter can lose only its place.
 func (l leaseState) renewInterval() time.Duration {
 	if l.fastRenewal {
 		return l.ttl / 5
@@ -113,8 +106,8 @@ func (l leaseState) renewInterval() time.Duration {
 	return l.ttl / 3
 }
 
-// nextRenewal returns when to send the next quorum check. Normally that is one period after the last check was sent. After the
-// first failure the check is repeated at once, and after further failures at growing intervals.
+// nextRenewal returns when to send the next quorum check. The first failure is retried immediately, and further ones
+// with backoff.
 func (l leaseState) nextRenewal() Instant {
 	if l.failures == 0 {
 		return l.sent + Instant(l.renewInterval())

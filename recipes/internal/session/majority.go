@@ -12,9 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// quorumState is what an engine knows of the majority. An engine inside a node uses the node's quorum checks. Any other
-// engine uses the probes that it sends anyway. Leases never depend on it: a lock's deadline comes from its own renewals
-// alone.
+// quorumState tracks whether a quorum is reachable. An engine inside a node uses the node's quorum checks; any other
+// uses the probes that it sends anyway. Leases never depend on it: a lock's deadline comes only from its own renewals.
 type quorumState struct {
 	own       majority.Record
 	probing   atomic.Bool // reprobe runs
@@ -30,10 +29,10 @@ func (q *quorumState) changed() {
 	q.changes.Broadcast()
 }
 
-// reprobeInterval is the pause between two probes while there is no answer.
+// reprobeInterval is the time between probes while the cluster is unreachable.
 const reprobeInterval = time.Second
 
-// Majority says whether this process is current. The channel is closed when that may have changed.
+// Majority returns whether this process reaches a quorum, and a channel that closes when that may have changed.
 func (e *Engine) Majority() (majority.Fact, <-chan struct{}) {
 	if e.Source != nil {
 		return e.Source.Majority()
@@ -53,7 +52,7 @@ func (e *Engine) Refresh() {
 	}
 }
 
-// beginProbe notes a probe. The caller passes the probe's error to the result.
+// beginProbe records the start of a probe. The caller passes the probe's error to finish.
 func (e *Engine) beginProbe() (finish func(error)) {
 	if e.Source != nil {
 		return func(error) {}
@@ -68,7 +67,7 @@ func (e *Engine) beginProbe() (finish func(error)) {
 	}
 }
 
-// reprobe probes after a pause, and again until any probe was answered.
+// reprobe probes after pause, and repeats that until any probe succeeds.
 func (e *Engine) reprobe(pause time.Duration) {
 	if !e.quorum.probing.CompareAndSwap(false, true) {
 		return
@@ -89,10 +88,10 @@ func (e *Engine) reprobe(pause time.Duration) {
 	})
 }
 
-// quorumObserver is a copy whose readers see whether a majority is confirmed.
+// A quorumObserver is a replica whose readers see whether a quorum is confirmed.
 type quorumObserver interface{ OnQuorumChange() }
 
-// notifyQuorumObservers tells these copies each time that the majority is lost or regained.
+// notifyQuorumObservers notifies them whenever quorum is lost or regained.
 func (e *Engine) notifyQuorumObservers() {
 	for {
 		_, changed := e.Majority()

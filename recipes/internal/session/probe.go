@@ -13,16 +13,16 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// The cluster behind a client can get other data while the process runs: somebody recreates it at
-// the same addresses, or restores a snapshot. Nobody reports that. etcd's client even reopens its
-// watches at their old revisions, which the new data have yet to reach.
+// The cluster behind a client can be replaced while the process runs: an operator recreates it at the same addresses,
+// or restores a snapshot. etcd does not report that. Its client even resumes watches at their old revisions, which the
+// new store has yet to reach.
 
-// probeInterval is how often a client without leases looks for other data.
+// probeInterval is how often a client without leases checks whether the cluster was replaced.
 const probeInterval = 10 * time.Second
 
 var errClusterReplaced = errors.New("the cluster was recreated or restored from a snapshot; fencing tokens may restart")
 
-// Probe sends an empty linearizable read, and checks whose data the answer comes from.
+// Probe sends an empty linearizable read, and checks whether the cluster was replaced.
 func (e *Engine) Probe(ctx context.Context) (*pb.ResponseHeader, error) {
 	before := e.lastHeader.Load()
 	finish := e.beginProbe()
@@ -35,8 +35,8 @@ func (e *Engine) Probe(ctx context.Context) (*pb.ResponseHeader, error) {
 	return r.Header, nil
 }
 
-// checkSameCluster sends a probe when a view has lost its watch, before the view reads its keys again. The watch may have
-// been lost because the cluster was recreated. The view's context has ended then.
+// checkSameCluster probes before a view that lost its watch reads its keys again. If the cluster was replaced, the
+// probe cancels the view's context.
 func (e *Engine) checkSameCluster(ctx context.Context) error {
 	tctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
@@ -46,8 +46,8 @@ func (e *Engine) checkSameCluster(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// observeHeader compares the answer to a linearizable request with before, the newest answer when that
-// request was sent. If the cluster has other data, all sessions have ended when heard returns.
+// observeHeader compares the header of a linearizable response with before, the latest header when the request was
+// sent. If the cluster was replaced, all sessions have ended when it returns.
 func (e *Engine) observeHeader(before, now *pb.ResponseHeader) {
 	if !e.lastHeader.CompareAndSwap(before, now) || before == nil || (now.ClusterId == before.ClusterId && now.Revision >= before.Revision) {
 		return
@@ -55,7 +55,7 @@ func (e *Engine) observeHeader(before, now *pb.ResponseHeader) {
 	e.onClusterReplaced()
 }
 
-// onClusterReplaced ends all sessions and renews all copies, because the cluster has other data.
+// onClusterReplaced ends all sessions and invalidates all views.
 func (e *Engine) onClusterReplaced() {
 	e.Log.Warn("all locks and leases are lost", "why", errClusterReplaced)
 	e.mu.Lock()

@@ -20,8 +20,7 @@ import (
 // pageSize is how many keys one request of a snapshot reads.
 const pageSize = 5000
 
-// Snapshot reads all keys under prefix at one revision. The read is linearizable unless how says
-// otherwise: it contains everything that was acknowledged before.
+// Snapshot reads all keys under prefix at one revision. The read is linearizable unless opts say otherwise.
 func (e *Engine) Snapshot(ctx context.Context, prefix string, opts ...clientv3.OpOption) (kvs []*mvccpb.KeyValue, rev int64, err error) {
 	end := clientv3.GetPrefixRangeEnd(prefix)
 	tctx, cancel := context.WithTimeout(ctx, RequestTimeout)
@@ -31,7 +30,7 @@ func (e *Engine) Snapshot(ctx context.Context, prefix string, opts ...clientv3.O
 		return nil, 0, fmt.Errorf("read %s: %w", prefix, err)
 	}
 	if len(opts) == 0 {
-		e.lastHeader.CompareAndSwap(nil, r.Header) // else the first probe has nothing to compare with
+		e.lastHeader.CompareAndSwap(nil, r.Header) // otherwise the first probe has nothing to compare with
 	}
 	kvs, rev = r.Kvs, r.Header.GetRevision()
 	if r.More && len(kvs) > 0 {
@@ -43,8 +42,7 @@ func (e *Engine) Snapshot(ctx context.Context, prefix string, opts ...clientv3.O
 	return kvs, rev, err
 }
 
-// Range reads the keys from key up to end, of which there must be few, and says as of which
-// revision.
+// Range reads the keys in [key, end) in one request, so there must be few.
 func (e *Engine) Range(ctx context.Context, key, end string) (kvs []*mvccpb.KeyValue, rev int64, err error) {
 	tctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
@@ -75,12 +73,12 @@ func (e *Engine) GetKeys(ctx context.Context, keys []string, rev int64) (kvs []*
 	return kvs, nil
 }
 
-// nextKey returns the first key behind all of these.
+// nextKey returns the smallest key after all of kvs.
 func nextKey(kvs []*mvccpb.KeyValue) string { return string(kvs[len(kvs)-1].Key) + "\x00" }
 
-// Stream reads the keys from key up to end in their order, as of one revision, and passes them
-// to each in parts, small ones first, until it returns false. Its cost depends only on the keys
-// that it reads. A Get with a limit costs more, since etcd counts all keys behind the limit too.
+// Stream reads the keys in [key, end) in order, at one revision, and passes them to each in growing chunks until it
+// returns false. Its cost depends only on the keys that it reads. A Get with a limit costs more, since etcd also counts
+// the keys beyond the limit.
 func (e *Engine) Stream(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) (more bool), opts ...clientv3.OpOption) error {
 	err := e.streamRange(ctx, key, end, each, opts)
 	if err != nil && etcderr.Code(err) == codes.Unimplemented { // by etcd before 3.7, and by its proxy
@@ -103,7 +101,7 @@ func (e *Engine) streamRange(ctx context.Context, key, end string, each func([]*
 	}
 	defer func() {
 		cancel(nil)
-		for range parts { // or the client's goroutine waits for a reader for ever
+		for range parts { // or the client's goroutine waits for a reader forever
 		}
 	}()
 	for p := range parts {
@@ -143,13 +141,12 @@ func (e *Engine) ReadWaitQueue(ctx context.Context, kind *Kind, name string) (or
 	return order, lim, rev, err
 }
 
-// MinNoQuorumWait is how long a request may go unanswered before the cause is called "no quorum".
+// MinNoQuorumWait is how long a call must have waited before its error may report a lost quorum.
 const MinNoQuorumWait = 100 * time.Millisecond
 
-// Retry repeats a read until the server answers or ctx ends. Every error of read, except a refusal,
-// counts as no answer and is retried. Errors begin with what, the purpose.
+// Retry calls read with backoff until it succeeds, fails permanently, or ctx is done. Errors are prefixed with what.
 func (e *Engine) Retry(ctx context.Context, what string, read func(context.Context) error) error {
-	ctx, cancel := wait.MergeCancel(ctx, e.Open) // closing the client ends it too
+	ctx, cancel := wait.MergeCancel(ctx, e.Open) // Close cancels it too
 	defer cancel()
 	began := e.Clock.Now()
 	for try := 1; ; try++ {
@@ -165,7 +162,7 @@ func (e *Engine) Retry(ctx context.Context, what string, read func(context.Conte
 			continue
 		case e.Open.Err() != nil:
 			return ClosedError()
-		case IsBusy(err): // the server has answered
+		case IsBusy(err): // the server has responded
 			return fmt.Errorf("%s: %w", what, WithAdvice(errors.Join(err, ctx.Err())))
 		case e.Clock.Now()-began < Instant(MinNoQuorumWait):
 			return fmt.Errorf("%s: %w", what, ctx.Err())
@@ -174,9 +171,8 @@ func (e *Engine) Retry(ctx context.Context, what string, read func(context.Conte
 	}
 }
 
-// WithAttemptTimeout gives each try of a request a time limit, since an answer can get lost with its
-// server. The limit doubles with each try, up to a minute, so that large answers arrive over
-// slow links too.
+// WithAttemptTimeout gives each attempt of a request a timeout, since a response can be lost with its server. The
+// timeout doubles up to a minute, so that large responses also arrive over slow links.
 func WithAttemptTimeout(request func(context.Context) error) func(context.Context) error {
 	timeout := RequestTimeout
 	return func(ctx context.Context) error {

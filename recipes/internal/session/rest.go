@@ -10,12 +10,11 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// ErrSuspended is the cause of claims that are lost because their process releases everything: see
-// Engine.Suspend.
+// ErrSuspended is the cause of claims that are lost to Engine.Suspend.
 var ErrSuspended = errors.New("this process releases everything that it holds")
 
-// Suspend ends all sessions, and has keepers take no lease until Wake. The lease of each ends once
-// nothing runs under it any more.
+// Suspend ends all sessions, and stops keepers from acquiring leases until Resume. Each lease is revoked once nothing
+// runs under it.
 func (e *Engine) Suspend() {
 	e.mu.Lock()
 	if e.resumed == nil {
@@ -30,7 +29,7 @@ func (e *Engine) Suspend() {
 	}
 }
 
-// Resume ends Rest.
+// Resume undoes Suspend.
 func (e *Engine) Resume() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -40,22 +39,22 @@ func (e *Engine) Resume() {
 	}
 }
 
-// suspension returns a channel that closes with Wake; nil if the engine does not rest.
+// suspension returns a channel that Resume closes; nil unless the engine is suspended.
 func (e *Engine) suspension() <-chan struct{} {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.resumed
 }
 
-// revokeAfterCallbacks revokes the lease of a session that Rest has ended: as soon as the callbacks under it
-// have returned, or at its natural end if somebody may rely on that.
+// revokeAfterCallbacks revokes the lease of a suspended session as soon as its callbacks have returned, or at its
+// earliest expiry if a holder may rely on the TTL.
 func (e *Engine) revokeAfterCallbacks(s *Session) {
 	if s.snapshot().delay > 0 {
-		e.untrackLease(s.ID) // the server ends it
+		e.untrackLease(s.ID) // it is left to expire
 		return
 	}
 	e.Go(func() {
-		<-s.Context.Done() // all holders have been told
+		<-s.Context.Done() // all holders have been notified
 		if !e.WaitCallbacks(e.Context, s.ID) && !wait.Sleep(e.Context, time.Duration(s.snapshot().earliestExpiry()-e.Clock.Now())) {
 			return
 		}
@@ -63,7 +62,7 @@ func (e *Engine) revokeAfterCallbacks(s *Session) {
 	})
 }
 
-// WaitReleased waits until no lease is left, or ctx ends.
+// WaitReleased waits until no lease is left, or ctx is done.
 func (e *Engine) WaitReleased(ctx context.Context) error {
 	return wait.Until(ctx, func() (bool, <-chan struct{}, error) {
 		e.leasesMu.Lock()

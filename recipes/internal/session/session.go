@@ -12,29 +12,29 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A Session is the life of one lease, as its owner sees it. It ends at its deadline by a timer
-// of its own, even while requests that would prolong it are under way.
+// A Session is one lease, as its owner sees it. Its own timer ends it at the deadline, even while renewals are in
+// flight.
 type Session struct {
 	clk      *Clock
 	ID       clientv3.LeaseID
-	notify   func() // the state may have changed
-	renewNow func() // asks for a quorum check now
+	notify   func() // called when the status may have changed
+	renewNow func() // requests a quorum check
 	claims   atomic.Uint64
 
-	deadline        atomic.Int64 // life.deadline, readable without the lock
-	survivesRestart atomic.Bool  // no restart ends the lease early: see Engine.PreventEarlyRevoke
+	deadline        atomic.Int64 // lease.deadline, readable without the lock
+	survivesRestart atomic.Bool  // see Engine.PreventEarlyRevoke
 
 	mu        sync.Mutex
 	lease     leaseState
 	cause     error // why it was lost; nil before
 	holders   map[Holder]struct{}
 	timer     *time.Timer
-	Context   context.Context // ends when the session is lost
+	Context   context.Context // cancelled when the session is lost
 	cancel    context.CancelFunc
 	users     int           // claims under the session
 	idleSince Instant       // since when users is 0
 	pins      int           // registrations that must move before the lease is revoked
-	unpinned  chan struct{} // signals that stays may have become 0
+	unpinned  chan struct{} // signals that pins may have become 0
 }
 
 func newSession(clk *Clock, id clientv3.LeaseID, l leaseState, notify, renewNow func()) *Session {
@@ -53,8 +53,7 @@ var (
 	errUnused    = errors.New("nothing uses the lease")
 )
 
-// status returns the present state. If the deadline has passed it ends the session, even if the
-// timer has not fired yet.
+// status returns the current status. If the deadline has passed it ends the session, even if the timer has not fired.
 func (s *Session) status() leaseStatus {
 	s.mu.Lock()
 	st := s.lease.status(s.clk.Now())
@@ -65,6 +64,7 @@ func (s *Session) status() leaseStatus {
 	return st
 }
 
+// IsLive reports whether the lease was renewed recently, so that claims may be granted.
 func (s *Session) IsLive() bool { return s.status() == live }
 
 // IsLost reports whether the lease does not protect anything any more.
@@ -78,8 +78,8 @@ func (s *Session) Expired() bool {
 	return s.cause != nil && !errors.Is(s.cause, ErrClosed)
 }
 
-// checkDeadline ends the session if its deadline has passed. Otherwise it sets the timer again: the
-// deadline may have moved, and timers stand still while the machine sleeps.
+// checkDeadline ends the session and returns false if its deadline has passed. Otherwise it resets the timer: the
+// deadline may have moved, and timers stop during a suspend.
 func (s *Session) checkDeadline() bool {
 	if s.IsLost() {
 		return false
@@ -121,14 +121,13 @@ func (s *Session) recordFailure() {
 	s.notify()
 }
 
-// End makes the session lost. When it returns every holder knows, and no claim under the
-// session is valid any more.
+// End marks the session as lost. When it returns, every holder has been notified and no claim of the session is valid.
 func (s *Session) End(cause error) {
 	s.mu.Lock()
 	if s.cause != nil {
 		s.mu.Unlock()
-		// After a pause, many goroutines find the deadline passed at once. The first may still be
-		// telling the holders, and a holder that does not know yet would report a release in time.
+		// After a pause, many goroutines find the deadline passed at once. The first may still be notifying holders,
+		// and one that has not been notified would report a timely release.
 		<-s.Context.Done()
 		return
 	}
@@ -167,16 +166,15 @@ func (s *Session) endLocked(cause error) {
 
 // A Holder holds something while its claim exists and its session lives.
 type Holder interface {
-	// Lose ends that. It returns true to the first caller only. That caller must call Report,
-	// after it has called Lose on every holder that loses something with this one. Lose must not
-	// ask for the session's state: that waits until every holder knows.
+	// Lose marks the holder as lost. It returns true only to the first caller, which must call Report after it has
+	// called Lose on all affected holders. Lose must not query the session's status, which blocks until every holder
+	// has been notified.
 	Lose(why error) bool
 	// Report writes the log and the event, which may block.
 	Report(why error)
 }
 
-// addHolder makes h lose what it holds when the session ends. It returns false if the session is not
-// live.
+// addHolder registers h to be notified when the session ends. It returns false if the session is not live.
 func (s *Session) addHolder(h Holder) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -193,6 +191,7 @@ func (s *Session) isHeld() bool {
 	return len(s.holders) > 0
 }
 
+// RemoveHolder unregisters h.
 func (s *Session) RemoveHolder(h Holder) {
 	s.mu.Lock()
 	delete(s.holders, h)
@@ -207,13 +206,13 @@ func (s *Session) addUsers(n int) {
 	s.idleSince = s.clk.Now()
 }
 
-// Bind returns a context that also ends when the session is lost.
+// Bind returns a context that is also cancelled when the session is lost.
 func (s *Session) Bind(ctx context.Context) (context.Context, context.CancelFunc) {
 	return wait.MergeCancel(ctx, s.Context)
 }
 
-// PinLease keeps a lost session's lease from being revoked until leave is called. A registration uses it to remain visible
-// until it has moved to another lease.
+// PinLease keeps a lost session's lease from being revoked until unpin is called. A registration uses it to remain
+// visible until it has moved to another lease.
 func (s *Session) PinLease() (unpin func()) {
 	s.mu.Lock()
 	s.pins++
@@ -226,7 +225,7 @@ func (s *Session) PinLease() (unpin func()) {
 	})
 }
 
-// waitUnpinned waits until every Stay has ended. It returns false if ctx ends first.
+// waitUnpinned waits until no pin is left. It returns false if ctx is done first.
 func (s *Session) waitUnpinned(ctx context.Context) bool {
 	for {
 		s.mu.Lock()

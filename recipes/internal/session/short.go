@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// putMark tells the raft leader the exact TTL of a session. The session does not wait for that: from the
-// grant on it relies on no more than the mark will say. Until the mark arrives, the lease only ends later.
+// putMark stores the session's exact TTL for the raft leader. The session does not wait for it: it relies on the short
+// TTL from the grant on, and a missing mark only makes the lease expire later.
 func (k *Keeper) putMark(s *Session) {
 	ctx, cancel := s.Bind(k.e.Context)
 	defer cancel()
@@ -37,15 +37,15 @@ func (k *Keeper) putMark(s *Session) {
 	}
 }
 
-// latencyStats is what a keeper knows about the speed of the cluster.
+// latencyStats tracks the latency of a keeper's requests.
 type latencyStats struct {
 	mu      sync.Mutex
-	last    time.Duration // of the last answer
-	advised time.Duration // the longest TTL that a warning has named for slow answers
+	last    time.Duration // of the last response
+	advised time.Duration // the longest TTL that a warning has recommended
 }
 
-// recordLatency notes that a request of a marked lease was answered, and warns if the TTL is too short for
-// such answers. One slow answer says nothing: it may have waited for an election.
+// recordLatency warns if a marked lease's TTL is too short for the observed latency. One slow response is ignored,
+// since it may have waited for an election.
 func (k *Keeper) recordLatency(sent Instant) {
 	if !k.Marked {
 		return
@@ -65,7 +65,7 @@ func (k *Keeper) recordLatency(sent Instant) {
 	}
 }
 
-// checkElectionTimeout warns if the TTL is too short to outlast an election of raft.
+// checkElectionTimeout warns if the TTL is too short to outlast a raft election.
 func (k *Keeper) checkElectionTimeout() {
 	if minTTL := minTTLForElection(k.e.ElectionTimeout); k.Marked && k.TTL < minTTL {
 		k.e.OnShortTTL(fmt.Sprintf("a TTL of %v may be lost when another machine fails: raft's election timeout is %v; use a TTL of %v or more, or set the election timeout of all nodes to %v or less",
@@ -73,12 +73,12 @@ func (k *Keeper) checkElectionTimeout() {
 	}
 }
 
-// minTTLForElection is the least TTL that outlasts an election. That takes up to two timeouts. The rest is for the margin,
-// and for the age of the last quorum check.
+// minTTLForElection returns the shortest TTL that outlasts an election, which takes up to two timeouts. The remainder
+// covers the margin and the age of the last quorum check.
 func minTTLForElection(timeout time.Duration) time.Duration { return timeout * 5 / 2 }
 
-// minTTLForLatency is the least TTL for answers that take so long, in steps of half a second. A deadline must cover two
-// quorum checks, and each may wait for several syncs of the disk.
+// minTTLForLatency returns the shortest TTL for that latency, in steps of half a second. A deadline must cover two
+// quorum checks, and each may wait for several fsyncs.
 func minTTLForLatency(took time.Duration) time.Duration {
 	return (8*took + leasemark.Least - 1).Truncate(leasemark.Least)
 }

@@ -8,33 +8,35 @@ import (
 	"unicode/utf8"
 )
 
+// Version is the format version of a Value.
 const Version = 1
 
 // Value is the JSON in a claim's key. A foreign claim (etcd's own Mutex, etcdctl lock) has
 // none: it is exclusive, and wants all of a semaphore.
 type Value struct {
-	StepDownBy string    `json:"asked,omitempty"`      // of a leader: who asked it to give way
-	AtOnce     int       `json:"at_once,omitempty"`    // of a consumer: its QueueOptions.AtOnce, for people
-	Cancels    bool      `json:"cancels,omitempty"`    // of a consumer: it carries out cancel requests
-	Successor  int64     `json:"heir,omitempty"`       // of a candidate: a leader named it its successor; the highest is the latest
-	Limit      int       `json:"limit,omitempty"`      // of a semaphore: how much there is, while no limit is set
+	StepDownBy string    `json:"asked,omitempty"`      // leader: who asked it to step down
+	AtOnce     int       `json:"at_once,omitempty"`    // consumer: its QueueOptions.AtOnce, for display
+	Cancels    bool      `json:"cancels,omitempty"`    // consumer: it supports cancel requests
+	Successor  int64     `json:"heir,omitempty"`       // candidate: the revision at which it was named successor
+	Limit      int       `json:"limit,omitempty"`      // semaphore: the capacity while no limit is stored
 	Node       string    `json:"node,omitempty"`       // ID of the node that its owner uses, if known
-	Obeys      bool      `json:"obeys,omitempty"`      // of a consumer: it obeys stored limits and breaks
-	Owner      string    `json:"owner"`                // for people
-	PerSecond  float64   `json:"per_second,omitempty"` // of a consumer: its QueueOptions.PerSecond, for people
-	Priority   int       `json:"priority,omitempty"`   // of a candidate: more is preferred
-	Shared     bool      `json:"shared,omitempty"`     // of a lock: held together with other shared claims
-	Since      time.Time `json:"since,omitzero"`       // when it was made, by its owner's clock, for people
+	Obeys      bool      `json:"obeys,omitempty"`      // consumer: it supports stored limits and breaks
+	Owner      string    `json:"owner"`                // for display
+	PerSecond  float64   `json:"per_second,omitempty"` // consumer: its QueueOptions.PerSecond, for display
+	Priority   int       `json:"priority,omitempty"`   // candidate: higher is preferred
+	Shared     bool      `json:"shared,omitempty"`     // lock: a read lock
+	Since      time.Time `json:"since,omitzero"`       // when it was made, by its owner's clock, for display
 	Version    int       `json:"v"`                    // of the format, 1; a newer one is still a claim
-	Value      Text      `json:"value,omitempty"`      // of a candidate: what it tells observers
-	Weight     int       `json:"weight,omitempty"`     // of a semaphore: how much of it; 0 is 1
+	Value      Text      `json:"value,omitempty"`      // candidate: the value that observers see
+	Weight     int       `json:"weight,omitempty"`     // semaphore: units requested; 0 means 1
 
 	raw []byte // the JSON it was read from, with fields of newer builds
 }
 
-// EffectiveWeight returns how much of a semaphore the claim wants.
+// EffectiveWeight returns how many units of a semaphore the claim requests.
 func (v Value) EffectiveWeight() int { return max(v.Weight, 1) }
 
+// Encode returns v as JSON. It preserves unknown fields of the value that v was decoded from.
 func (v Value) Encode() string {
 	if text, ok := v.plain(); ok {
 		return text

@@ -8,7 +8,7 @@ import (
 )
 
 // Nearly all claims on locks have a node, an owner and a time, and nothing else. Each is written once and read by every
-// copy of its wait queue, so these claims bypass package json. That saves a fiftieth of the time to take a free lock.
+// cache of its wait queue, so these claims bypass package json. That saves a fiftieth of the time to take a free lock.
 // The texts are the same.
 
 const (

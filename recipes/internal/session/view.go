@@ -25,9 +25,8 @@ const (
 	preloadTimeout  = 250 * time.Millisecond // for a read that needs no other member
 )
 
-// A View keeps this process's copy of the keys under one prefix up to date, by one long-lived
-// watch for all users. No operation opens a watch of its own: a watch that starts at the
-// store's revision or below waits up to 100 ms for etcd's resync loop.
+// A View keeps a Replica of the keys under one prefix in sync, with one long-lived watch for all users. No operation
+// opens its own watch: a watch that starts at or below the store's revision waits up to 100 ms for etcd's resync loop.
 type View struct {
 	Engine  *Engine
 	key     viewKey
@@ -39,50 +38,49 @@ type View struct {
 	idle     *time.Timer     // closes the view when it fires
 	idleElem *linked.Element // in Engine.idle, or nil
 
-	rev int64 // the copy holds everything up to here; owned by run
+	rev int64 // the cache holds everything up to here; owned by run
 
 	read   atomic.Bool // set by readers that do not count as users; cleared by expire
-	closed atomic.Bool // the copy is not updated any more
+	closed atomic.Bool // the cache is not updated any more
 
 	mu              sync.Mutex
-	synced          bool          // a watch keeps the copy up to date
-	err             error         // etcd has users, and this one may not read the keys
-	changes         wait.Notifier // signals a change of synced or trouble
-	clusterReplaced bool          // the cluster got other data after the watch was opened
-	cancelWatch     func()        // ends the watch; run then opens another
+	synced          bool          // a watch keeps the cache up to date
+	err             error         // the permission error, if this user may not read the keys
+	changes         wait.Notifier // signals a change of synced or err
+	clusterReplaced bool          // since the watch was opened
+	cancelWatch     func()        // run then opens another
 }
 
-// A Replica is the copy that a view keeps up to date. Only the view's goroutine calls these
-// methods, and it holds no lock then. Revisions never go back, except after Renew.
+// A Replica is the cache that a View keeps in sync. Only the view's goroutine calls these methods, without holding a
+// lock. Revisions never decrease, except after Invalidate.
 type Replica interface {
-	// Reset replaces the copy by all keys under the prefix, in their order, as of rev.
+	// Reset replaces the cache by all keys under the prefix, in their order, as of rev.
 	Reset(kvs []*mvccpb.KeyValue, rev int64)
 	// Apply applies new events, in their order. All events of one revision come in one call, which may hold several
 	// revisions.
 	Apply(events []*clientv3.Event)
-	// Invalidate says that the cluster has other data now. What follows is unrelated to the copy.
+	// Invalidate reports that the cluster was replaced. Later calls are unrelated to the current contents.
 	Invalidate()
 }
 
-// A StaleReadable replica is read also while its view cannot follow the store.
+// A StaleReadable replica is also read while its view is out of sync.
 type StaleReadable interface {
 	Replica
-	// Preload takes the keys from the disk of the member that was asked. They may be old. It is called before the first
-	// Reset, or never.
+	// Preload passes the result of a serializable read, which may be stale. It is called before the first Reset, or
+	// never.
 	Preload(kvs []*mvccpb.KeyValue, rev int64)
-	// MarkStale says that the copy may be outdated from now on, until the next Reset.
+	// MarkStale reports that the replica may be stale until the next Reset.
 	MarkStale(why error)
 }
 
-// A viewKey names a view by the type of its copy and the prefix of its keys.
+// A viewKey identifies a view.
 type viewKey struct {
 	replica reflect.Type
 	prefix  string
 }
 
-// OpenView returns this process's copy of the keys under prefix, and counts one more user of
-// its view: View.Release must follow. The first user starts the view, on the copy that fresh
-// makes.
+// OpenView returns the shared replica of the keys under prefix, and creates it with newReplica if necessary. The caller
+// must call View.Release.
 func OpenView[R Replica](e *Engine, prefix string, newReplica func(*View) R) R {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -105,7 +103,7 @@ func OpenView[R Replica](e *Engine, prefix string, newReplica func(*View) R) R {
 	return v.replica.(R)
 }
 
-// retain counts one more user of a view that has users already; Leave must follow.
+// retain adds a user to a view that already has one. The caller must call Release.
 func (v *View) retain() {
 	v.Engine.mu.Lock()
 	defer v.Engine.mu.Unlock()
@@ -120,7 +118,6 @@ func (v *View) retainLocked() {
 	v.Engine.removeIdleLocked(v)
 }
 
-// removeIdleLocked removes a view from the list of idle ones.
 func (e *Engine) removeIdleLocked(v *View) {
 	if v.idleElem != nil {
 		e.idle.Remove(v.idleElem)
@@ -128,10 +125,9 @@ func (e *Engine) removeIdleLocked(v *View) {
 	}
 }
 
-// Release removes one user. The last one to leave starts the view's idle time, a minute. If too
-// many views are idle, the one that was idle longest closes at once: a program that locks each
-// order by its number uses a new name every time. Lasting copies are not on that list, since
-// their readers do not count as users.
+// Release removes one user. The last one starts the idle timeout. If too many views are idle, the least recently used
+// closes immediately: a program that locks each order by its number uses a new name every time. StaleReadable replicas
+// are exempt, since their readers do not count as users.
 func (v *View) Release() {
 	e := v.Engine
 	e.mu.Lock()
@@ -156,7 +152,7 @@ func (v *View) Release() {
 	}
 }
 
-// Close is Leave without the idle time, for a view that is unlikely to be used again.
+// Close is Release without the idle timeout, for a view that is unlikely to be used again.
 func (v *View) Close() {
 	v.Engine.mu.Lock()
 	defer v.Engine.mu.Unlock()
@@ -188,7 +184,7 @@ func (v *View) closeLocked() {
 	v.cancel()
 }
 
-// run keeps the copy up to date until ctx ends. It opens a lost watch again.
+// run keeps the cache up to date until ctx is done. It opens a lost watch again.
 func (v *View) run(ctx context.Context) {
 	l, staleReadable := v.replica.(StaleReadable)
 	for try, loaded := 1, !staleReadable; ; try++ {
@@ -224,14 +220,14 @@ func (v *View) run(ctx context.Context) {
 		}
 		if !wait.Backoff(ctx, try) {
 			if staleReadable && !v.closed.Load() {
-				l.MarkStale(ClosedError()) // readers end with the client, also while the cluster is away
+				l.MarkStale(ClosedError()) // readers must see Close even while the cluster is unreachable
 			}
 			return
 		}
 	}
 }
 
-// invalidate empties the copy and follows the store anew.
+// invalidate makes run discard the replica's contents and resync.
 func (v *View) invalidate() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -306,7 +302,7 @@ func awaitCreated(ctx context.Context, ch clientv3.WatchChan) (int64, error) {
 	}
 }
 
-// watchError converts etcd's text for a refused watch into the error that other requests would get.
+// watchError converts etcd's text for a rejected watch into the error that other requests would get.
 func watchError(err error) error {
 	for _, e := range []error{rpctypes.ErrPermissionDenied, rpctypes.ErrUserEmpty} {
 		if strings.HasSuffix(err.Error(), e.Error()) {
@@ -316,9 +312,8 @@ func watchError(err error) error {
 	return err
 }
 
-// preload reads the keys from the disk of the member that is asked, without a quorum: a member that is cut off still
-// has its last state. It returns false if the member does not answer. Later tries wait longer, since the member may be
-// slow.
+// preload does a serializable read, which needs no quorum: a partitioned member still has its last state. It returns
+// false if the member is unreachable. Later attempts wait longer, since the member may be slow.
 func (v *View) preload(ctx context.Context, l StaleReadable, try int) bool {
 	ctx, cancel := context.WithTimeout(ctx, min(preloadTimeout*time.Duration(try), RequestTimeout))
 	defer cancel()
@@ -349,15 +344,15 @@ func (v *View) markRead() {
 	}
 }
 
-// IsSynced reports whether the copy is up to date, as far as this process knows.
+// IsSynced reports whether the cache is up to date, as far as this process knows.
 func (v *View) IsSynced() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.synced
 }
 
-// WaitSynced waits until the copy follows the store. It returns ctx's error, or the server's if this
-// user may not read the keys.
+// WaitSynced waits until the replica is in sync. It returns ctx's error, or the server's if this user may not read the
+// keys.
 func (v *View) WaitSynced(ctx context.Context) error {
 	return wait.Until(ctx, func() (bool, <-chan struct{}, error) {
 		v.mu.Lock()

@@ -13,18 +13,18 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A WaitQueue is this process's copy of all claims for one thing, in the order of their create revisions.
+// A WaitQueue caches all claims on one name, in the order of their create revisions.
 type WaitQueue struct {
 	View     *View
 	Root     string // prefix of all its claims; the view's may be longer
 	rule     Rule
-	limitKey string // the key of a semaphore's limit; else empty
+	limitKey string // the key of a semaphore's limit; otherwise empty
 
 	mu          sync.Mutex
-	rev         int64 // the copy contains everything up to here
+	rev         int64 // the cache contains everything up to here
 	observedRev int64 // the newest change that the server has reported to this process
 	order       []Entry
-	granted     int               // how many claims at the front of order hold; ours have been told
+	granted     int               // how many claims at the front are granted; ours have been notified
 	limit       Limit             // of a semaphore
 	claims      map[string]*Claim // ours, by key
 	changes     wait.Notifier
@@ -50,13 +50,13 @@ func ByRevision(a, b Entry) int {
 	return cmp.Or(cmp.Compare(a.Rev, b.Rev), cmp.Compare(a.Key, b.Key))
 }
 
-// WaitQueue returns the wait queue of that name, for one claim or reader. Claim.Forget or View.Release must follow.
+// WaitQueue returns the named wait queue, for one claim or reader. The caller must call Claim.Forget or View.Release.
 func (e *Engine) WaitQueue(kind *Kind, name string) *WaitQueue {
 	return e.PartialWaitQueue(kind, name, "")
 }
 
-// PartialWaitQueue returns a copy of a wait queue that contains only the claims whose IDs begin with part. It is for claims that
-// need no others.
+// PartialWaitQueue returns a wait queue that caches only the claims whose IDs begin with part. It is for claims that do
+// not depend on others.
 func (e *Engine) PartialWaitQueue(kind *Kind, name, part string) *WaitQueue {
 	return OpenView(e, kind.Prefix(name)+part, func(v *View) *WaitQueue {
 		return NewWaitQueue(v, kind.Prefix(name), kind.Rule, kind.LimitKey(name))
@@ -67,7 +67,7 @@ func NewWaitQueue(v *View, root string, rule Rule, limitKey string) *WaitQueue {
 	return &WaitQueue{View: v, Root: root, rule: rule, limitKey: limitKey, claims: map[string]*Claim{}}
 }
 
-// Reset replaces the copy by the wait queue as of rev.
+// Reset replaces the cache by the wait queue as of rev.
 func (q *WaitQueue) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	order, lim := Parse(q.limitKey, kvs)
 	q.mu.Lock()
@@ -102,13 +102,13 @@ func (q *WaitQueue) Invalidate() {
 
 // Apply applies new events.
 func (q *WaitQueue) Apply(events []*clientv3.Event) {
-	put := make([]Entry, len(events)) // read without the lock: the owner of a new claim wants the lock right now
+	put := make([]Entry, len(events)) // decoded outside the lock, which a new claim's owner is waiting for
 	for i, e := range events {
 		if e.Type == mvccpb.Event_PUT {
 			put[i] = EntryOf(e.Kv)
 		}
 	}
-	var gone []loss // they are told when l.mu is free
+	var gone []loss // notified after q.mu is released
 	q.mu.Lock()
 	for n, e := range events {
 		q.rev = max(q.rev, e.Kv.ModRevision)
@@ -141,7 +141,7 @@ func (q *WaitQueue) Apply(events []*clientv3.Event) {
 	notifyLosses(gone)
 }
 
-// applyLimitLocked takes a new limit. It wakes the claims that want more than the limit.
+// applyLimitLocked applies a new limit, and wakes our claims, whose weights may exceed it.
 func (q *WaitQueue) applyLimitLocked(e *clientv3.Event) {
 	q.limit = Limit{}
 	if e.Type != mvccpb.Event_DELETE {
@@ -192,7 +192,7 @@ func (q *WaitQueue) removeLocked(i int) {
 	}
 }
 
-// indexOf returns the index of one of our claims in l.order, or -1. A claim that is in l.order knows its revision.
+// indexOf returns the index of one of our claims in q.order, or -1. A claim in q.order knows its revision.
 func (q *WaitQueue) indexOf(cl *Claim) int {
 	if i, ok := slices.BinarySearchFunc(q.order, Entry{Key: cl.Key, Rev: cl.rev}, ByRevision); ok {
 		return i
@@ -200,16 +200,15 @@ func (q *WaitQueue) indexOf(cl *Claim) int {
 	return -1
 }
 
-// ObserveRevision notes that the server told this process of a change at rev.
+// ObserveRevision records that a response has reported a change of the wait queue at rev.
 func (q *WaitQueue) ObserveRevision(rev int64) {
 	q.mu.Lock()
 	q.observedRev = max(q.observedRev, rev)
 	q.mu.Unlock()
 }
 
-// Inspect calls f with the wait queue, which f must not keep, and returns a channel that closes with the next change.
-// whole is false if the copy lacks a change that the server has told this process of. So a leader never sees a state in
-// which nobody leads.
+// Inspect calls f with the wait queue, which f must not retain, and returns a channel that closes on the next change.
+// upToDate is false if the cache lacks an observed revision, so a leader never sees a state without a leader.
 func (q *WaitQueue) Inspect(f func(order []Entry, lim Limit)) (upToDate bool, changed <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -217,11 +216,11 @@ func (q *WaitQueue) Inspect(f func(order []Entry, lim Limit)) (upToDate bool, ch
 	return q.rev >= q.observedRev, q.changes.Changed()
 }
 
-// grantLocked tells our claims that hold now, and everybody who looks at the wait queue. It wakes nobody else.
+// grantLocked wakes our newly granted claims and the callers of Inspect, but no other waiter.
 func (q *WaitQueue) grantLocked() {
 	q.changes.Broadcast()
 	n := q.rule(q.order, q.limit)
-	for i := q.granted; i < n; i++ { // the earlier ones know it
+	for i := q.granted; i < n; i++ { // the earlier ones have been notified
 		if cl := q.claims[q.order[i].Key]; cl != nil && !cl.granted {
 			cl.granted = true
 			cl.wake()

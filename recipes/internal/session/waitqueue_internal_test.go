@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// testWaitQueue is a copy in which all claims are ours.
+// testWaitQueue is a cache in which all claims are ours.
 type testWaitQueue struct {
 	*WaitQueue
 	rev int64
@@ -80,8 +80,8 @@ func TestWaitQueueNotifiesHolders(t *testing.T) {
 	}
 }
 
-// BenchmarkLongWaitQueue is what a process does for each that leaves the front of a wait queue and stands at its end again:
-// it must not grow with the wait queue.
+// BenchmarkLongWaitQueue is what a process does for each that leaves the front of a wait queue and stands at its end
+// again: it must not grow with the wait queue.
 func BenchmarkLongWaitQueue(b *testing.B) {
 	for name, v := range map[string]Value{"writers": {}, "readers": {Shared: true}} {
 		for _, n := range []int{1, 5000} {

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A Withdrawal removes a claim from its wait queue for good. It runs in the background until the server has confirmed
-// it, the lease is gone, or the engine closes, which revokes the lease.
+// A Withdrawal removes a claim from its wait queue permanently. It runs in the background until the server has
+// confirmed it, the lease is gone, or the engine closes, which revokes the lease.
 type Withdrawal struct {
 	done chan struct{}
 	err  error // valid after done; nil if the key existed until we deleted it, as far as known
@@ -22,10 +22,9 @@ type Withdrawal struct {
 // Withdraw starts the withdrawal of the claim, or returns the one that was started before. It
 // deletes no key but the claim's own.
 //
-// A put of unknown outcome may still be on its way, say through a paused leader. It could
-// arrive after the delete and bring the claim back. So where a put may still be under way, the
-// same transaction writes the claim's void key. Every put of the claim demands that the void
-// key is absent. Both keys end with the lease.
+// A put of unknown outcome may still be in flight, for example through a paused leader, and could recreate the claim
+// after the delete. In that case the same transaction writes the claim's void key, which every put of the claim
+// requires to be absent. Both keys expire with the lease.
 func (cl *Claim) Withdraw() *Withdrawal {
 	w, first := cl.initWithdrawal()
 	if first {
@@ -34,9 +33,9 @@ func (cl *Claim) Withdraw() *Withdrawal {
 	return w
 }
 
-// BeginWithdrawal is Withdraw for a caller that waits for the answer anyway. The caller must call run, unless that is
-// nil. run works on the caller's goroutine until ctx ends, and leaves the rest to the background. That saves waking a
-// goroutine, which can take as long as the request itself.
+// BeginWithdrawal is Withdraw for a caller that waits for the response anyway. The caller must call run, unless that is
+// nil. run works on the caller's goroutine until ctx is done, and leaves the rest to the background. That saves waking
+// a goroutine, which can take as long as the request itself.
 func (cl *Claim) BeginWithdrawal() (w *Withdrawal, run func(ctx context.Context)) {
 	w, first := cl.initWithdrawal()
 	if !first {
@@ -82,7 +81,7 @@ func (cl *Claim) initWithdrawal() (w *Withdrawal, first bool) {
 	return cl.withdrawal, first
 }
 
-// run withdraws the claim, beginning with try number try.
+// run withdraws the claim, starting at attempt number try.
 func (w *Withdrawal) run(cl *Claim, try int) {
 	e := cl.WaitQueue.View.Engine
 	w.finish(cl, e.withdrawWithRetry(e.Context, cl, try))
@@ -112,8 +111,7 @@ func (w *Withdrawal) isDone() bool {
 	}
 }
 
-// IsWithdrawn reports whether the claim is out for good. Only the goroutine that withdraws it
-// may ask.
+// IsWithdrawn reports whether the withdrawal is complete. Only the goroutine that withdraws the claim may call it.
 func (cl *Claim) IsWithdrawn() bool { return cl.withdrawal != nil && cl.withdrawal.isDone() }
 
 var (
@@ -121,15 +119,14 @@ var (
 	errAborted = fmt.Errorf("%w before the server responded; the lease is revoked with all others", ErrClosed)
 )
 
-// withdrawWithRetry removes the claim, beginning with try number try. It returns errAborted if ctx ends
-// first.
+// withdrawWithRetry deletes the claim, starting at attempt number try. It returns errAborted if ctx is done first.
 func (e *Engine) withdrawWithRetry(ctx context.Context, cl *Claim, try int) error {
 	rev, _, _ := cl.State()
 	void := cl.putMayBeInFlight(rev)
 	for ; ; try++ {
 		deleted, err := e.withdrawOnce(ctx, cl, void, attemptTimeout(try))
 		switch {
-		case err == nil && (deleted || try > 1): // an earlier try may have deleted it
+		case err == nil && (deleted || try > 1): // an earlier attempt may have deleted it
 			return nil
 		case err == nil:
 			return ErrKeyGone
@@ -148,7 +145,7 @@ func (e *Engine) withdrawWithRetry(ctx context.Context, cl *Claim, try int) erro
 	}
 }
 
-// putMayBeInFlight reports whether a put of the claim may still be under way. rev is the claim's create revision.
+// putMayBeInFlight reports whether a put may still arrive. rev is the claim's create revision, or 0.
 func (cl *Claim) putMayBeInFlight(rev int64) bool { return rev == 0 || cl.putsSent > 1 }
 
 // ReplaceOps returns the operations that delete the claim together with the put of another one,
@@ -167,7 +164,7 @@ func (cl *Claim) removeOps(void bool) []clientv3.Op {
 	return ops
 }
 
-// markRemoved notes that another transaction has taken the claim out. No withdrawal is needed.
+// markRemoved records that another transaction has deleted the claim, so no withdrawal is needed.
 func (cl *Claim) markRemoved() {
 	cl.once.Do(func() {
 		cl.withdrawal = &Withdrawal{done: make(chan struct{})}
@@ -199,7 +196,7 @@ func (e *Engine) withdrawOnce(ctx context.Context, cl *Claim, void bool, timeout
 	return n > 0, nil
 }
 
-// Wait waits until the claim is out for good, or ctx ends.
+// Wait waits until the withdrawal is complete, or ctx is done.
 func (w *Withdrawal) Wait(ctx context.Context) error {
 	if w.isDone() {
 		return w.err

@@ -7,12 +7,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// ErrClaimLost says that a claim failed through no fault of its caller, who should make another.
+// ErrClaimLost means that a waiting claim was lost, and the caller should make a new one.
 var ErrClaimLost = errors.New("claim lost while waiting")
 
-// Yield moves this process to the end of the wait queue: one transaction deletes the claim and puts another one, if the
-// preferred claim to is still waiting. The claim must be at the head, and nobody may know yet that it holds. If to has
-// left, the claim keeps its position and Yield returns nil and no error.
+// Yield moves this process to the end of the wait queue: one transaction replaces the claim with a new one, if the
+// preferred claim to is still waiting. The claim must be at the head, and its grant must not have been exposed. If to
+// has left, the claim keeps its position and Yield returns nil, nil.
 //
 // After an error the outcome is unknown, and the caller must withdraw both claims. Keys of claims are never used again,
 // so a late request does no harm.
@@ -42,7 +42,7 @@ func (cl *Claim) Yield(ctx context.Context, value string, to Entry) (requeued *C
 	case IsLeaseNotFound(err):
 		cl.Session.End(ErrLeaseGone)
 		return nil, ErrClaimLost
-	case IsRejected(err), IsBusy(err): // for want of space, say: this claim holds then, rather than none
+	case IsRejected(err), IsBusy(err): // for example no space; this leader is better than none
 		return nil, nil
 	case err != nil:
 		return nil, ErrClaimLost

@@ -54,7 +54,7 @@ func TestClockJumps(t *testing.T) {
 	}
 }
 
-// A publisher's clock that is ahead keeps no message for ever, and one that is late drops none that was seen to come.
+// A publisher's clock that is ahead keeps no message forever, and one that is late drops none that was seen to come.
 func TestPublishersClock(t *testing.T) {
 	now := time.Now()
 	l := New([]*mvccpb.KeyValue{batchAt("m1", 1, now.AddDate(1, 0, 0))}, 0, now)

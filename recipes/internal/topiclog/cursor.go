@@ -15,8 +15,8 @@ type Message struct {
 	Number   int64
 	Missed   int64 // messages right before it that were dropped before this reader had them
 
-	// ExpiresAt is when it becomes older than Keep, on the log's clock. It is negative for a message that was
-	// dropped: that only tells a reader at the end of the log how far the topic has come.
+	// ExpiresAt is when it becomes older than Keep, on the log's clock. It is negative for a dropped message, which
+	// only advances a reader at the end of the log.
 	ExpiresAt int64
 
 	since int64 // from when its age counts
@@ -31,15 +31,15 @@ func (m Message) IsExpired(now time.Time) bool { return m.clock.at(now) >= m.Exp
 
 // A Start says where a reader without a stored position begins. The zero value is the oldest message.
 type Start struct {
-	After Position  // behind this message
-	Rev   int64     // behind all that was committed up to this revision
+	After Position  // after this message
+	Rev   int64     // after all messages committed up to this revision
 	Since time.Time // with the first batch that was sent at this time or later
 
-	// Counted begins behind the message with that Number. No message up to it may be deliverable.
+	// Counted starts after the message with that Number. No message up to it may be deliverable.
 	Counted bool
 	Number  int64
 
-	// Now is when the reader begins. What is too old by then is not its concern, unless it comes After.
+	// Now is when the reader starts. Messages that have expired by then do not count as missed, unless After is set.
 	Now time.Time
 }
 
@@ -62,10 +62,10 @@ type Cursor struct {
 	Position Position // of the last message that it has passed
 	Number   int64    // of that message
 
-	start Start // until the first message, since a copy can get batches from before the start later
+	start Start // until the first message, since a cache can get batches from before the start later
 
 	createRev, newest int64 // of the log, when the cursor last saw it
-	removed           int64 // messages that went with a removed topic, and that no message has reported yet
+	removed           int64 // messages lost with a removed topic, and not yet reported
 }
 
 // Seek returns a cursor at the start.
@@ -103,10 +103,10 @@ func (c *Cursor) skip(l Log) int {
 	return i
 }
 
-// Next appends the messages of the next batch to room, and passes them. It appends none at the end of
-// the log. If the next batch has a newer format, Next returns that version, and stays before it.
+// Next appends the messages of the next batch to buf, and advances past them. It appends none at the end of the log. If
+// the next batch has a newer format, Next returns that version and does not advance.
 func (c *Cursor) Next(l Log, buf []Message) (_ []Message, newer int) {
-	if c.createRev != 0 && c.createRev != l.CreateRev { // the topic was removed, so its numbers begin anew
+	if c.createRev != 0 && c.createRev != l.CreateRev { // the topic was removed, so its numbers restart
 		c.removed, c.Number = c.removed+max(c.newest-c.Number, 0), 0
 	}
 	c.createRev, c.newest = l.CreateRev, l.Newest()
@@ -143,7 +143,7 @@ func (c *Cursor) Next(l Log, buf []Message) (_ []Message, newer int) {
 	return buf, 0
 }
 
-// advance moves the cursor behind m, and returns m with the count of what lay between.
+// advance moves the cursor past m, and returns m with Missed set.
 func (c *Cursor) advance(m Message) Message {
 	// Numbers go back when an earlier version has dropped batches without a count.
 	m.Missed = max(m.Number-c.Number-1, 0) + c.removed
@@ -153,10 +153,10 @@ func (c *Cursor) advance(m Message) Message {
 	return m
 }
 
-// A Filter decides which messages a reader without a name gets.
+// A Filter selects the messages for an unnamed reader.
 type Filter struct {
 	Only   string
-	missed int64 // since the last message that was taken
+	missed int64 // since the last accepted message
 }
 
 // Accept reports whether the reader gets m. If so, m.Missed includes the counts of the skipped messages before it.

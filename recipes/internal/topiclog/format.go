@@ -24,7 +24,7 @@ const (
 	EpochKey = "turn"
 )
 
-// BatchPrefix is what the keys of batches begin with, below topic/<name>/log/.
+// BatchPrefix is the key prefix of batches, below topic/<name>/log/.
 const BatchPrefix = "m"
 
 var newline = []byte("\n")
@@ -153,7 +153,7 @@ func ParseID(id string) (p Position, ok bool) {
 // isBatch reports whether a key below log/ is a batch. Later versions may add other keys.
 func isBatch(key string) bool { return strings.HasPrefix(key, BatchPrefix) }
 
-// Limits say how much a topic keeps. Zero stands for "not given".
+// Limits are a topic's retention limits. Zero means unset.
 type Limits struct {
 	Keep  int64 `json:"keep,omitempty"` // seconds
 	Bound int   `json:"bound,omitempty"`
@@ -163,7 +163,7 @@ type Limits struct {
 // Defaults are the limits that apply where no process has given one.
 func Defaults() Limits { return Limits{Keep: 7 * 24 * 3600, Bound: 10_000, Bytes: 16 << 20} }
 
-// Or takes from o each limit that l does not give.
+// Or fills the unset limits of l from o.
 func (l Limits) Or(o Limits) Limits {
 	return Limits{cmp.Or(max(l.Keep, 0), o.Keep), cmp.Or(max(l.Bound, 0), o.Bound), cmp.Or(max(l.Bytes, 0), o.Bytes)}
 }
@@ -191,7 +191,7 @@ func (c Cut) Encode() string {
 	return string(b)
 }
 
-// A Checkpoint is the value of a key below at/: how far a named subscriber has come.
+// A Checkpoint is the stored position of a named subscriber, in a key below at/.
 type Checkpoint struct {
 	Position   Position // of the last message that is done
 	Number     int64    // of that message

@@ -28,7 +28,7 @@ type Batch struct {
 	traces []string // of its messages; nil if none has one
 	states []string // of these traces, likewise
 
-	// Sums over the batches before it. They begin anywhere: only differences count.
+	// Prefix sums over the earlier batches. Only differences are meaningful.
 	messagesBefore, bytesBefore int64
 }
 
@@ -42,9 +42,8 @@ func newBatch(key string, kv *mvccpb.KeyValue) Batch {
 // End is the position of its last message.
 func (b Batch) End() Position { return Position{b.Rev, b.Key, max(b.N-1, 0)} }
 
-// A Log is a topic at one revision. Batches are only added at its end and dropped at its beginning,
-// so the current keys give the same information as their events. A copy of a Log stays as it is
-// when the original changes.
+// A Log is a topic at one revision. Batches are only appended at its end and dropped from its start, so the current
+// keys give the same information as their events. A copied Log is unaffected by changes to the original.
 type Log struct {
 	Batches   []Batch // by create revision, then by key
 	Cut       Cut
@@ -57,8 +56,7 @@ type Log struct {
 	garbageBytes int // bytes of dropped batches that the array behind Batches still holds
 }
 
-// A clock reads the wall clock once, and runs on by the monotonic one. So a wall clock that jumps makes
-// no message older, and no subscriber loses its backlog to it.
+// A clock reads the wall clock once, and then advances monotonically. So a wall-clock jump expires no message.
 type clock struct{ base time.Time }
 
 // at returns the clock's time in Unix ms.
@@ -69,8 +67,7 @@ func (c clock) at(now time.Time) int64 {
 	return c.base.Add(now.Sub(c.base)).UnixMilli()
 }
 
-// New builds a log from these keys, as they are now. They are in their order, and skip is the length of the
-// prefix up to and including log/.
+// New builds a log from sorted keys. prefixLen is the length of their prefix, up to and including log/.
 func New(kvs []*mvccpb.KeyValue, prefixLen int, now time.Time) Log {
 	l := Log{clock: clock{now}}
 	kvs = slices.Clone(kvs)
@@ -81,8 +78,8 @@ func New(kvs []*mvccpb.KeyValue, prefixLen int, now time.Time) Log {
 	return l
 }
 
-// put takes one key. arrived is when this process saw it come, or 0 if it was there before. The age of a
-// batch that came does not depend on its publisher's clock, which may be late.
+// put applies one key. arrived is when this process saw its event, or 0 for a snapshot. The age of a batch that arrived
+// by event does not depend on its publisher's clock, which may be behind.
 func (l *Log) put(key string, kv *mvccpb.KeyValue, arrived int64) {
 	switch {
 	case key == CutKey:
@@ -105,9 +102,9 @@ func (l *Log) add(b Batch) {
 	l.Batches = append(l.Batches, b)
 }
 
-// Apply takes the events of whole revisions.
+// Apply applies the events of complete revisions.
 func (l *Log) Apply(events []*clientv3.Event, prefixLen int, now time.Time) {
-	// Within a transaction the keys decide, as in New. Else two processes would count differently.
+	// Within a transaction the keys decide, as in New. Otherwise two processes would count differently.
 	events = slices.Clone(events)
 	slices.SortStableFunc(events, func(a, b *clientv3.Event) int {
 		return cmp.Or(cmp.Compare(a.Kv.ModRevision, b.Kv.ModRevision), bytes.Compare(a.Kv.Key, b.Kv.Key))
@@ -134,7 +131,7 @@ func (l *Log) Apply(events []*clientv3.Event, prefixLen int, now time.Time) {
 	l.remove(deleted)
 }
 
-// remove takes these batches out, and empties gone.
+// remove removes these batches, and clears deleted.
 func (l *Log) remove(deleted map[string]bool) {
 	for len(l.Batches) > 0 && deleted[l.Batches[0].Key] {
 		delete(deleted, l.Batches[0].Key)
@@ -144,7 +141,7 @@ func (l *Log) remove(deleted map[string]bool) {
 	if len(deleted) == 0 && l.garbageBytes <= l.Bytes()/8 {
 		return
 	}
-	old := l.Batches // a new array, since copies of the log still read the old one
+	old := l.Batches // use a new array, since copied logs still read the old one
 	l.Batches, l.garbageBytes = make([]Batch, 0, len(old)+len(old)/4), 0
 	for _, b := range old {
 		if !deleted[b.Key] {
@@ -163,7 +160,7 @@ func (l Log) sizeFrom(i int) (messages, size int) {
 	return int(last.messagesBefore-b.messagesBefore) + last.N, int(last.bytesBefore-b.bytesBefore) + last.size
 }
 
-// Messages returns how many are kept.
+// Messages returns the number of retained messages.
 func (l Log) Messages() int {
 	n, _ := l.sizeFrom(0)
 	return n
@@ -180,7 +177,7 @@ func (l Log) search(p Position) int {
 	return sort.Search(len(l.Batches), func(i int) bool { return l.Batches[i].End().Compare(p) > 0 })
 }
 
-// CountAfter returns how many of the messages that are kept come after p.
+// CountAfter returns how many retained messages come after p.
 func (l Log) CountAfter(p Position) int {
 	i := l.search(p)
 	n, _ := l.sizeFrom(i)

@@ -20,7 +20,7 @@ func all(l Log, s Start) (ms []Message) {
 	return ms
 }
 
-// A log that has followed the events is the log that is read anew, and its earlier states stay as they were.
+// A log that has followed the events is the log that is read again, and its earlier states stay as they were.
 func TestEventsAndState(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 0))

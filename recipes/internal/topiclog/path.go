@@ -18,8 +18,8 @@ func CheckPath(path string) string {
 	return check(path, false)
 }
 
-// CheckPattern returns why the text is not a pattern, or "". It refuses the wildcards of other systems,
-// also within a part. If a path really has such a part, "+" matches it.
+// CheckPattern returns why the text is not a pattern, or "". It rejects the wildcards of other systems, also within a
+// part. If a path really has such a part, "+" matches it.
 func CheckPattern(pattern string) string {
 	if pattern == "" {
 		return ""

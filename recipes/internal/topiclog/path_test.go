@@ -25,8 +25,7 @@ func TestForeignPatterns(t *testing.T) {
 	}
 }
 
-// checkFilter demands that some path matches each accepted pattern, and compares Matches with a
-// regular expression.
+// checkFilter requires that some path matches each accepted pattern, and compares Matches with a regular expression.
 func checkFilter(t *testing.T, pattern, path string) {
 	got := Matches(pattern, path)
 	if pattern == "" || CheckPattern(pattern) != "" {
