@@ -38,9 +38,6 @@ func (v Value) EffectiveWeight() int { return max(v.Weight, 1) }
 
 // Encode returns v as JSON. It preserves unknown fields of the value that v was decoded from.
 func (v Value) Encode() string {
-	if text, ok := v.plain(); ok {
-		return text
-	}
 	b, err := json.Marshal(v)
 	if err != nil {
 		panic(fmt.Sprintf("encode claim: %v", err)) // plain values cannot fail
@@ -88,9 +85,6 @@ func jsonFields(b []byte) map[string]json.RawMessage {
 // decodeClaim reads a claim's value. It never fails: a claim counts by its key, and unreadable
 // fields are zero.
 func decodeClaim(b []byte) Value {
-	if v, ok := readPlain(b); ok {
-		return v
-	}
 	v := Value{}
 	json.Unmarshal(b, &v)
 	v.raw = b
