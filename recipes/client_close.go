@@ -96,10 +96,7 @@ func (c *Client) endCallback(h *Held) error {
 	h.inCallback = false
 	c.callbackDone.Broadcast()
 	c.mu.Unlock()
-	select {
-	case c.returned <- struct{}{}:
-	default:
-	}
+	wait.Signal(c.returned)
 	return err
 }
 
@@ -293,7 +290,9 @@ func (c *Client) Resume() { c.engine.Resume() }
 func (c *Client) waitLeaseCallbacks(ctx context.Context, id clientv3.LeaseID) bool {
 	for {
 		c.mu.Lock()
-		n, retained, changed := c.callbacks[id], c.retainedLeases[id], c.callbackDone.Changed()
+		n := c.callbacks[id]
+		retained := c.retainedLeases[id]
+		changed := c.callbackDone.Changed()
 		c.mu.Unlock()
 		if n == 0 {
 			return !retained
@@ -324,30 +323,41 @@ type role struct {
 
 func (h *Held) role() (r role, ok bool) {
 	r = role{h.req.kind, h.req.name}
-	return r, r.kind == session.Election || r.kind == session.Queue || r.kind == session.Condition || (r.kind == session.Lock && strings.HasPrefix(r.name, "topic/"))
+	switch r.kind {
+	case session.Election, session.Queue, session.Condition:
+		return r, true
+	case session.Lock:
+		return r, strings.HasPrefix(r.name, "topic/")
+	}
+	return r, false
 }
 
 // stepDownOnFullDisk steps down from the roles that this process cannot fill, until the client closes.
 func (c *Client) stepDownOnFullDisk() {
 	// If all disks are full, a role would move forever. So each is given up only once while the disk stays full.
 	steppedDown := map[role]bool{}
-	refusals := map[bool]int{} // in a row, by whether the write may use the reserve
+	var rejected, reserveRejected int // consecutive probes, without and with the reserve
 	for wait.Sleep(c.engine.Open, diskCheckInterval) {
 		wanted := c.contendedRoles()
 		if len(wanted)+len(steppedDown) == 0 || !c.isDiskFull(false) {
 			clear(steppedDown)
-			clear(refusals)
+			rejected, reserveRejected = 0, 0
 			continue
 		}
-		refusals[false]++
-		refusals[true]++
+		rejected++
+		reserveRejected++
 		if !c.isDiskFull(true) {
-			refusals[true] = 0
+			reserveRejected = 0
 		}
 		var ended []role
 		for _, h := range wanted {
 			// Subscribers and consumers can continue on the reserve. What a leader writes is unknown.
-			if r, _ := h.role(); !steppedDown[r] && refusals[r.kind != session.Election] >= stepDownThreshold {
+			r, _ := h.role()
+			failures := reserveRejected
+			if r.kind == session.Election {
+				failures = rejected
+			}
+			if !steppedDown[r] && failures >= stepDownThreshold {
 				c.engine.Log.Warn("this node cannot write, so another machine takes over", r.kind.Noun, r.name)
 				h.cancel(fmt.Errorf("%s fails over to another machine: %w: %w", h.req.describe(), ErrLost, ErrDiskFull))
 				ended = append(ended, r)

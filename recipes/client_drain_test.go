@@ -65,8 +65,11 @@ func TestDrain(t *testing.T) {
 				close(stopped)
 				if !c.closes {
 					cancel()
-				} else if why = recipes.ErrClosed; p.Close(w.ctx) != nil {
-					t.Error("Close has failed")
+				} else {
+					why = recipes.ErrClosed
+					if p.Close(w.ctx) != nil {
+						t.Error("Close has failed")
+					}
 				}
 				all.Wait()
 				for range 3 {

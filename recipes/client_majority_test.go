@@ -53,7 +53,8 @@ func TestWatchMajority(t *testing.T) {
 		var cut time.Time
 		turn := 0
 		for m := range c.WatchMajority(w.ctx) {
-			if turn++; (m.Err == nil) != (turn%2 == 0) { // at first there is no quorum check yet
+			turn++
+			if (m.Err == nil) != (turn%2 == 0) { // at first there is no quorum check yet
 				t.Fatalf("turn %d: %+v", turn, m)
 			}
 			switch turn {

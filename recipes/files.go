@@ -181,7 +181,10 @@ func (f *Files) Remove(ctx context.Context, opts ...PutOptions) error {
 			return nil
 		}
 		tombstone := filekeys.Record{V: filekeys.Format, Number: prev.Number + 1, Deleted: true, By: f.c.opt.Owner, At: time.Now().UTC().Truncate(time.Millisecond), Put: rand.Text(), Times: prev.Times}
-		wrote, err := f.c.Etcd().Txn(space.Reserve(ctx)).If(append(guard, clientv3.Compare(clientv3.ModRevision(key), "=", revision))...).Then(clientv3.OpPut(key, filekeys.Encode(tombstone))).Commit()
+		wrote, err := f.c.Etcd().Txn(space.Reserve(ctx)).
+			If(append(guard, clientv3.Compare(clientv3.ModRevision(key), "=", revision))...).
+			Then(clientv3.OpPut(key, filekeys.Encode(tombstone))).
+			Commit()
 		if space.Cause(err) != nil || session.IsBusy(err) {
 			return fmt.Errorf("remove the files %s: %w", f.name, session.WithAdvice(err))
 		} else if err != nil {
@@ -254,7 +257,7 @@ func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v File
 			f.c.opt.Logger.Warn("files were not applied, and will be retried", "name", f.name, "version", newest.Number, "error", err)
 			done = filekeys.Version{}
 			retry = time.After(min(time.Second<<min(fails, 5), 30*time.Second))
-			fails = fails + 1
+			fails++
 		}
 	}
 }
@@ -278,7 +281,8 @@ func (r *filesReader) apply(ctx context.Context, v filekeys.Version) (retryable 
 		}
 	}
 	if err != nil {
-		return !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist), problem.RefuseCause(ErrFiles, err, "files-unreadable", "this process cannot read "+v.Dir,
+		retryable = !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist)
+		return retryable, problem.RefuseCause(ErrFiles, err, "files-unreadable", "this process cannot read "+v.Dir,
 			"the node keeps the files there, but it runs as another user or sees other disks", "set files.dir to a directory that this user may read, and mount it at the same path into containers")
 	}
 	err = r.use(ctx, FilesVersion(v))
@@ -360,7 +364,9 @@ func (c *Client) readFiles(ctx context.Context, prefix string, deleted bool) ([]
 		if which == "next" {
 			in.Next = &v
 		} else {
-			in.FilesVersion, in.Deleted, checksums[name] = v, r.Deleted, r.Sum
+			in.FilesVersion = v
+			in.Deleted = r.Deleted
+			checksums[name] = r.Sum
 		}
 	}
 	all = slices.DeleteFunc(all, func(in FilesInfo) bool { return in.Deleted && in.Next == nil && !deleted })

@@ -46,7 +46,8 @@ func (c *Client) Keys(prefix string) *Keys {
 	k.cache.Empty.tree = newKeyTree()
 	k.cache.Open = func() *session.Cache[keysSnapshot] { return session.OpenView(c.engine, prefix, newKeysCache) }
 	last, _ := utf8.DecodeLastRuneInString(prefix)
-	if prefix == "" || ((unicode.IsLetter(last) || unicode.IsDigit(last)) && !strings.HasSuffix(strings.ToUpper(prefix), "%2F")) {
+	endsInName := (unicode.IsLetter(last) || unicode.IsDigit(last)) && !strings.HasSuffix(strings.ToUpper(prefix), "%2F")
+	if prefix == "" || endsInName {
 		k.cache.Err = optionError(fmt.Sprintf("the prefix %q", prefix), "it does not end in a separator, so it would include other names that begin with the same text", fmt.Sprintf("write %q", prefix+"/"))
 	}
 	return k

@@ -3,7 +3,6 @@ package recipes_test
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -38,8 +38,7 @@ func process(t testing.TB, etcd *clientv3.Client, owner string) *recipes.Client 
 // member is one in real time, and the path of its socket.
 func member(t testing.TB) (*embed.Member, string) {
 	t.Helper()
-	dir := must(os.MkdirTemp("", "q")) // a short path: a socket's is at most 107 bytes
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := testenv.ShortDir(t)
 	socket := filepath.Join(dir, "etcd.sock")
 	port, release, err := listen.ReservePorts(1)
 	if err != nil {

@@ -286,7 +286,8 @@ func checkPayloadType[T any](c *Client) {
 	}
 	if _, warned := c.undecodableTypes.LoadOrStore(t, true); !warned {
 		c.Warn(Event{Type: "type_undecodable", Name: t.String(),
-			Text: "the type is or contains an interface with methods, which JSON can decode only if it is nil; use a concrete type, or implement UnmarshalJSON"})
+			Text: "the type is or contains an interface with methods, which JSON can decode only if it is nil; " +
+				"use a concrete type, or implement UnmarshalJSON"})
 	}
 }
 

@@ -43,7 +43,8 @@ func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error
 	}
 	var it *backlog.Item
 	for _, one := range b.Items {
-		if one.Status == backlog.Taken && one.Mod == fence && (one.ID == id || one.Name() == id) {
+		takenAtFence := one.Status == backlog.Taken && one.Mod == fence
+		if takenAtFence && (one.ID == id || one.Name() == id) {
 			it = one
 		}
 	}
@@ -152,7 +153,9 @@ func (d *delivery) reclaim() {
 
 // markBroken returns the updated item; nil if this consumer no longer holds it.
 func (d *delivery) markBroken() (marked *mvccpb.KeyValue) {
-	c, s, key := d.consumer, d.state, d.consumer.queue.itemKey(d.id)
+	c := d.consumer
+	key := c.queue.itemKey(d.id)
+	s := d.state
 	s.Broken = true
 	if d.broken == errDeliveryCancelled {
 		s = s.Tombstone()

@@ -103,7 +103,8 @@ func (cm *committer) shouldSendLocked() bool {
 	if len(cm.pending) == 0 || cm.inFlight == 0 {
 		return len(cm.pending) > 0
 	}
-	return cm.inFlight < maxGroupsInFlight && cm.busy == 0 && (len(cm.pending) >= fullGroupSize || cm.bytes >= maxGroupBytes || cm.pending[0].alone)
+	groupComplete := len(cm.pending) >= fullGroupSize || cm.bytes >= maxGroupBytes || cm.pending[0].alone
+	return groupComplete && cm.inFlight < maxGroupsInFlight && cm.busy == 0
 }
 
 // drop cancels w. It returns false if w may have taken effect, or still may.
@@ -259,7 +260,8 @@ func (cm *committer) dropAbandoned(err error) {
 // nextGroupLocked takes as many writes as one transaction may hold. Its cost does not depend on how many
 // wait behind them.
 func (cm *committer) nextGroupLocked() (group []*write) {
-	n, width, size := 0, 1, 0 // a bundle adds one level
+	var n, size int
+	width := 1 // a bundle adds one level
 	var skipped []*write
 	group = make([]*write, 0, min(len(cm.pending), maxTxnOps))
 	for _, w := range cm.pending {
@@ -275,8 +277,8 @@ func (cm *committer) nextGroupLocked() (group []*write) {
 			break
 		}
 		group = append(group, w)
-		n = n + 1
-		size = size + w.size
+		n++
+		size += w.size
 	}
 	copy(cm.pending[len(group):n], skipped)
 	clear(cm.pending[:len(group)])
@@ -340,7 +342,8 @@ func (cm *committer) recordResult(err error, sent, now session.Instant) (only bo
 	cm.mu.Lock()
 	defer cm.mu.Unlock()
 	busy := session.IsBusy(err)
-	cm.unconfirmed, cm.pendingAtResponse = err != nil && !busy && !session.IsRejected(err), len(cm.pending)
+	cm.unconfirmed = err != nil && !busy && !session.IsRejected(err)
+	cm.pendingAtResponse = len(cm.pending)
 	if !cm.unconfirmed {
 		cm.lastResponse = now
 	}

@@ -256,7 +256,8 @@ func (c *consumer) settleAsync(d *delivery, v backlog.Verdict, ackOps []clientv3
 	try := 0
 	var done func(error)
 	done = func(err error) {
-		switch try++; {
+		try++
+		switch {
 		case err == nil, errors.Is(err, errBroken), errors.Is(err, errTimeLimit), errors.Is(err, ErrCancelled): // reclaim reports these
 		case errors.Is(err, ErrLost), errors.Is(err, ErrUnknownOutcome) && !session.IsRejected(err), errors.Is(err, ErrClosed):
 			c.warnUnsettled(d, v, err)

@@ -322,7 +322,9 @@ func (q *queue) retryWrite(ctx context.Context, what string, try func(context.Co
 	unconfirmed := false // whether an attempt got no response
 	err := q.c.engine.Retry(ctx, what, session.WithAttemptTimeout(func(ctx context.Context) error {
 		err := try(ctx)
-		unconfirmed = unconfirmed || (err != nil && !session.IsRejected(err) && !session.IsBusy(err))
+		if err != nil && !session.IsRejected(err) && !session.IsBusy(err) {
+			unconfirmed = true
+		}
 		return err
 	}))
 	switch {

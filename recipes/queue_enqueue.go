@@ -183,7 +183,9 @@ func (b *batch) sendOnce(ctx context.Context, s *slotCache) (rs []Receipt, err e
 // needsNewLease reports whether the batch needs another lease: it was not sent again because its IDs
 // would have been remembered for less than their window.
 func (b *batch) needsNewLease(ctx context.Context, err error) bool {
-	return b.o.ID != "" && errors.Is(err, ErrUnknownOutcome) && !session.IsRejected(err) && ctx.Err() == nil && b.q.c.engine.Open.Err() == nil
+	unknown := errors.Is(err, ErrUnknownOutcome) && !session.IsRejected(err)
+	cancelled := ctx.Err() != nil || b.q.c.engine.Open.Err() != nil
+	return b.o.ID != "" && unknown && !cancelled
 }
 
 type writeResult struct {
@@ -498,7 +500,8 @@ const (
 // errWriteQueueFull is preallocated, since an overload returns it many times.
 var errWriteQueueFull = &problem.Error{Problem: problem.Problem{
 	Code: "busy", What: "the cluster is overloaded, and the request had no effect",
-	Why: fmt.Sprintf("this process writes faster than the members can apply; a write may wait for a quarter of its caller's time and at most %v, behind at most %d writes and %d MiB",
+	Why: fmt.Sprintf("this process writes faster than the members can apply; "+
+		"a write may wait for a quarter of its caller's time and at most %v, behind at most %d writes and %d MiB",
 		maxWriteWait, maxWaiting, maxWaitingBytes>>20),
 	Do: session.OverloadAdvice,
 }, Err: ErrBusy}

@@ -30,7 +30,9 @@ func (g *gauge) consume(ctx context.Context, w *world, all *sync.WaitGroup, o re
 			}
 			g.mu.Lock()
 			g.now++
-			g.began, g.most, g.by[id] = append(g.began, time.Now()), max(g.most, g.now), true
+			g.began = append(g.began, time.Now())
+			g.most = max(g.most, g.now)
+			g.by[id] = true
 			g.mu.Unlock()
 			time.Sleep(takes)
 			g.mu.Lock()

@@ -58,7 +58,8 @@ func decodeOutcome(ref string, value []byte) JobInfo {
 	line, result, _ := bytes.Cut(value, []byte("\n"))
 	var h outcomeHeader
 	err := json.Unmarshal(line, &h)
-	if err != nil || h.Version != outcomeVersion || (h.State != JobDone && h.State != JobCancelled) {
+	final := h.State == JobDone || h.State == JobCancelled
+	if err != nil || h.Version != outcomeVersion || !final {
 		return JobInfo{Ref: ref}
 	}
 	j := JobInfo{Ref: ref, State: h.State, Attempt: h.Attempt}

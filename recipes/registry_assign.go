@@ -52,7 +52,9 @@ func (s serviceSnapshot) assignAll(keys []string) []string {
 	even := true
 	for _, r := range s.records {
 		if !r.NotServing {
-			ids, weights, even = append(ids, r.ID), append(weights, r.Weight), even && r.EvenShares
+			ids = append(ids, r.ID)
+			weights = append(weights, r.Weight)
+			even = even && r.EvenShares
 		}
 	}
 	if len(ids) == 0 {
@@ -193,7 +195,8 @@ func (a *assigner) workOn(ctx context.Context, key string) {
 	lock := a.r.c.Mutex(assignmentLockName(a.r.service, key), LockOptions{TTL: a.r.ttl})
 	for failed, stuck := 0, false; ; {
 		t := a.runOnce(ctx, lock, key)
-		if ctx.Err() != nil || (t.led && t.err == nil && t.cause == nil) {
+		completed := t.led && t.err == nil && t.cause == nil
+		if ctx.Err() != nil || completed {
 			return
 		}
 		var backoff time.Duration

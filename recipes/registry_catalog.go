@@ -126,8 +126,11 @@ func (c *catalog) put(kv *mvccpb.KeyValue) {
 		i, found := findID(c.order, r.ID)
 		if found {
 			r.use = c.order[i].use
-		} else if r.use = c.retained.take(r.ID); r.use == nil {
-			r.use = c.newUsage()
+		} else {
+			r.use = c.retained.take(r.ID)
+			if r.use == nil {
+				r.use = c.newUsage()
+			}
 		}
 	}
 	c.remove(string(kv.Key))
@@ -266,5 +269,6 @@ func (r *Registration) resolveIDConflict(cs *claimState) error {
 // conflictsWith reports whether an instance of another node was registered under our ID, which it may have
 // changed since. An instance with an unknown node may be a former process of this machine.
 func (r *Registration) conflictsWith(in Instance) bool {
-	return in.Node != "" && in.Node != r.c.Node() && (in.ID == r.base || in.ID == r.base+"-"+in.Node)
+	otherNode := in.Node != "" && in.Node != r.c.Node()
+	return otherNode && (in.ID == r.base || in.ID == r.base+"-"+in.Node)
 }

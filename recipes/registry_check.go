@@ -130,7 +130,8 @@ func (h *healthState) record(ok bool) bool {
 	if h.unhealthy {
 		need = h.SuccessThreshold
 	}
-	switch h.streak++; {
+	h.streak++
+	switch {
 	case !h.known:
 		h.known = true
 		h.unhealthy = !ok

@@ -274,7 +274,8 @@ func checkHost(host, port string) error {
 		if r > unicode.MaxASCII && unicode.IsLetter(r) {
 			return badAddress(fmt.Sprintf("host names have no %q on the network", r), "write the name as DNS has it, which begins with xn--, or an IP address")
 		}
-		if r > unicode.MaxASCII || (!unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.", r)) {
+		allowed := unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("-_.", r)
+		if r > unicode.MaxASCII || !allowed {
 			return badAddress(fmt.Sprintf("host names have no %q", r), "write host:port, such as 10.0.0.1:%s", port)
 		}
 	}
@@ -303,8 +304,12 @@ func checkPort(host, port string) error {
 func isLocal(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	switch host {
+	case "localhost", "ip6-localhost", "localhost.localdomain":
+		return true
+	}
 	ip, err := netip.ParseAddr(host)
-	return (err == nil && ip.Unmap().IsLoopback()) || host == "localhost" || strings.HasSuffix(host, ".localhost") || host == "ip6-localhost" || host == "localhost.localdomain"
+	return (err == nil && ip.Unmap().IsLoopback()) || strings.HasSuffix(host, ".localhost")
 }
 
 // checkReachable rejects an address that means another process on each machine of the cluster.

@@ -84,12 +84,17 @@ func groupOf(all []*record, zone string) pickGroup {
 			n++
 		}
 	}
-	g.records, g.uses, g.cumWeights, g.guide = make([]*record, 0, n), make([]*usage, 0, n), make([]int64, 0, n), make([]int32, n)
+	g.records = make([]*record, 0, n)
+	g.uses = make([]*usage, 0, n)
+	g.cumWeights = make([]int64, 0, n)
+	g.guide = make([]int32, n)
 	sum := int64(0)
 	for _, r := range all {
 		if in(r) {
 			sum += int64(r.Weight)
-			g.records, g.uses, g.cumWeights = append(g.records, r), append(g.uses, r.use), append(g.cumWeights, sum)
+			g.records = append(g.records, r)
+			g.uses = append(g.uses, r.use)
+			g.cumWeights = append(g.cumWeights, sum)
 		}
 	}
 	i := int32(0)

@@ -76,7 +76,8 @@ func (r *Registration) reconcile(cs *claimState) error {
 	declared, in := r.declared, r.effectiveLocked()
 	r.mu.Unlock()
 	next := cs.next(cs.claim != nil && cs.isLost(), declared)
-	if r.base != "" && next != stepNewClaim && next != stepPut && !cs.conflictChecked {
+	stored := next != stepNewClaim && next != stepPut
+	if r.base != "" && stored && !cs.conflictChecked {
 		return r.resolveIDConflict(cs)
 	}
 	switch next {

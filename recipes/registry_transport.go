@@ -110,7 +110,8 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 			r.use.ejectedUntil.Store(int64(t.s.c.engine.Clock.Now()) + int64(ejectionTimeout))
 		}
 		next, ok := body, false
-		if req.Context().Err() == nil && (!sent || (!repeated && replayable(req))) {
+		safeToRetry := !sent || (!repeated && replayable(req))
+		if req.Context().Err() == nil && safeToRetry {
 			next, ok = body.rewind(req)
 		}
 		if !ok {

@@ -64,7 +64,8 @@ type topic struct {
 
 const topicRoot = session.Root + "topic/"
 
-// The parts of a topic, below its prefix. Caches watch only log/.
+// The keys of a topic, below its prefix. Caches watch only log/.
+
 func (t *topic) logKey(key string) string         { return t.prefix + "log/" + key }
 func (t *topic) checkpointKey(name string) string { return t.prefix + "at/" + url.PathEscape(name) }
 func (t *topic) idKey(id string) string           { return t.prefix + "id/" + url.PathEscape(id) }

@@ -321,7 +321,8 @@ func (s topicSummary) unused() bool { return s.batches == 0 && s.bare.CutRev == 
 // changes. So a cache with the same two keys and as many batches is the same log.
 func (s topicSummary) reachedBy(state *session.State[topiclog.Log]) bool {
 	l := state.Data
-	return state.Fresh.Revision >= s.rev || (l.CutRev == s.bare.CutRev && l.Epoch == s.bare.Epoch && len(l.Batches) == s.batches)
+	sameLog := l.CutRev == s.bare.CutRev && l.Epoch == s.bare.Epoch && len(l.Batches) == s.batches
+	return state.Fresh.Revision >= s.rev || sameLog
 }
 
 // logAt returns the log as of the summary, or later. All readers of the process share it, so many cost no more memory

@@ -235,7 +235,8 @@ func (c *Client) eachTopic(ctx context.Context, each func(*topic) error, opts ..
 			return err
 		}
 		escaped, _, below := strings.Cut(string(kvs[0].Key[len(topicRoot):]), "/")
-		if from = topicRoot + escaped + "0"; !below { // right after all that begins with "<escaped>/"
+		from = topicRoot + escaped + "0" // the first key after the prefix "<escaped>/"
+		if !below {
 			from = string(kvs[0].Key) + "\x00"
 		}
 		name, ok := session.UnescapeName(escaped)
@@ -305,10 +306,7 @@ func (t *topic) handled(ctx context.Context, id string) error {
 	if t.c.engine.Open.Err() != nil {
 		return session.ClosedError()
 	}
-	names := strings.Join(lagging[:min(len(lagging), 10)], ", ")
-	if len(lagging) > 10 {
-		names += fmt.Sprintf(" and %d more", len(lagging)-10)
-	}
+	names := problem.JoinAbbreviated(lagging, 10)
 	return &problem.Error{Problem: problem.Problem{
 		Code: "not-handled", What: fmt.Sprintf("message %s of topic %q was not handled by all subscribers in time (%v)", id, t.name, ctx.Err()),
 		Why: "not done: " + names, Do: "wait longer, or check that they run: " + t.showCommand(),
@@ -348,7 +346,8 @@ func (t *topic) forget(ctx context.Context, subscriber string) error {
 		// With the revision, a request that arrives late cannot delete the position of a later
 		// process.
 		ifs := []clientv3.Cmp{session.Absent(lock).WithPrefix(), clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision)}
-		err = t.c.engine.Retry(ctx, fmt.Sprintf("forget subscriber %q of topic %q", subscriber, t.name), session.WithAttemptTimeout(func(ctx context.Context) (err error) {
+		what := fmt.Sprintf("forget subscriber %q of topic %q", subscriber, t.name)
+		err = t.c.engine.Retry(ctx, what, session.WithAttemptTimeout(func(ctx context.Context) (err error) {
 			r, err = t.c.engine.Etcd.Txn(ctx).If(ifs...).Then(clientv3.OpDelete(key)).Else(clientv3.OpGet(lock, clientv3.WithPrefix())).Commit()
 			return err
 		}))

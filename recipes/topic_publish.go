@@ -124,7 +124,9 @@ func (p *publisher) sendAlone(m *outgoing, o PublishOptions) (*topicBatch, error
 	q := p.t.c.queueState
 	for last := new(topicBatch); ; {
 		b := p.newBatch()
-		b.messages, b.bytes, b.id = []*outgoing{m}, m.Size(), o.ID
+		b.messages = []*outgoing{m}
+		b.bytes = m.Size()
+		b.id = o.ID
 		if o.Guard != nil {
 			b.guard = append(b.guard, o.Guard.Guard())
 		}
@@ -185,7 +187,8 @@ func (p *publisher) closeBatchLocked() *topicBatch {
 func (p *publisher) sendNext(callers int, took time.Duration) {
 	p.mu.Lock()
 	var due *topicBatch
-	switch p.inFlight--; {
+	p.inFlight--
+	switch {
 	case p.inFlight > 0:
 	case callers < 2 || took <= 0:
 		due = p.closeBatchLocked()
@@ -389,10 +392,13 @@ func (b *topicBatch) onResponse(r *pb.ResponseOp, rev int64, err error) {
 		b.finish(rev, err)
 		return
 	}
-	epoch, own, known := rangedKey(txn, 0).ModRevision, rangedKey(txn, 1), rangedKey(txn, 2)
+	epoch := rangedKey(txn, 0).ModRevision
+	own := rangedKey(txn, 1)
+	known := rangedKey(txn, 2)
 	b.p.epoch.Store(epoch)
 	// An earlier attempt can have arrived and been dropped only if the epoch has changed since it was sent.
-	b.unconfirmed = b.unconfirmed || (b.w.sent > 1 && epoch != b.epoch && (epoch > b.since || epoch == 0))
+	epochChanged := epoch != b.epoch && (epoch > b.since || epoch == 0)
+	b.unconfirmed = b.unconfirmed || (b.w.sent > 1 && epochChanged)
 	switch {
 	case own.CreateRevision != 0: // an earlier attempt has arrived
 		b.finish(own.CreateRevision, nil)

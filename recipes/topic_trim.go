@@ -47,7 +47,9 @@ func (p *publisher) setLimits(l topiclog.Limits) {
 	defer p.mu.Unlock()
 	l = l.Or(p.configured)
 	if l != p.configured {
-		p.configured, p.announced, p.limits = l, false, l.Or(p.limits)
+		p.configured = l
+		p.announced = false
+		p.limits = l.Or(p.limits)
 	}
 }
 
@@ -137,7 +139,8 @@ func (p *publisher) trimOnce(ctx context.Context) (again bool) {
 		p.limits, p.announced = limits, stored
 	}
 	p.messages, p.bytes = p.messages-messages, p.bytes-bytes
-	p.trimming = ctx.Err() == nil && p.messages > 0 && (p.untrimmedFractionLocked() >= p.due || p.configured != configured)
+	due := p.untrimmedFractionLocked() >= p.due || p.configured != configured
+	p.trimming = ctx.Err() == nil && p.messages > 0 && due
 	p.done.Broadcast()
 	return p.trimming
 }
@@ -205,7 +208,8 @@ func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored 
 			cut.Limits = log.Cut.Limits.Or(j.configured)
 		}
 		limits := cut.Limits.Or(topiclog.Defaults())
-		if j.announced && log.CutRev == 0 && log.CreateRev == 0 && len(log.Batches) == 0 {
+		removed := log.CutRev == 0 && log.CreateRev == 0 && len(log.Batches) == 0
+		if j.announced && removed {
 			return limits, false, nil // the topic was removed, and its limits must not bring it back
 		}
 		drop := log.Batches[:log.Excess(limits, time.Now())]

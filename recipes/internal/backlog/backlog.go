@@ -190,7 +190,10 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now session.Instant, since
 		it = b.add(&Item{ID: string(id), Rev: kv.CreateRevision, priority: l.Priority, orderKey: l.orderKey(), enqueuedAt: now - session.Instant(since(max(l.Since, s.At)))})
 	}
 	b.unindex(it)
-	it.Mod, it.Value, it.Owner, it.Due = kv.ModRevision, kv.Value, s.Owner, now+session.Instant(s.remainingDelay(since(s.At)))
+	it.Mod = kv.ModRevision
+	it.Value = kv.Value
+	it.Owner = s.Owner
+	it.Due = now + session.Instant(s.remainingDelay(since(s.At)))
 	it.readyAt, it.Broken = max(l.Since, s.At+s.Delay), s.Broken
 	it.deaths = uint8(min(max(s.Deaths, 0), SuspectDeaths))
 	it.retry = newRetry(it, s)

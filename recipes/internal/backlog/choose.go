@@ -130,7 +130,8 @@ func (b *Backlog) Dispatch(s *Share, n int, newDelivery func(*Item) Delivery) {
 // Oldest returns when the longest-waiting ready item became ready, in Unix ms, or 0. It ignores the items in blocked.
 func (b *Backlog) Oldest(blocked map[*Item]bool) (since int64) {
 	for _, it := range b.Items {
-		if (it.Status != Ready && it.Status != Behind && it.Status != Requested) || blocked[it] {
+		ready := it.Status == Ready || it.Status == Behind || it.Status == Requested
+		if !ready || blocked[it] {
 			continue
 		}
 		if it.readyAt > 0 && (since == 0 || it.readyAt < since) {

@@ -117,7 +117,8 @@ func (b *Backlog) First(n int, last string) (items []*Item, ok bool) {
 			return nil, false // it may wait for an item that was not read
 		}
 		p := it.priority
-		if it.Status == Delayed || it.Status == Held || p < end.Priority || (p == end.Priority && it.Rev > end.Since) {
+		afterEnd := p < end.Priority || (p == end.Priority && it.Rev > end.Since)
+		if it.Status == Delayed || it.Status == Held || afterEnd {
 			return nil, false // an item that was not read may come before it
 		}
 	}

@@ -170,7 +170,8 @@ func readState(line []byte) (s State, ok bool) {
 		}
 	}
 	s, ok = readJSON[State](line)
-	return s, ok && (s.Version == Version || (s.Version == DependentVersion && s.Owner == ""))
+	dependent := s.Version == DependentVersion && s.Owner == ""
+	return s, ok && (s.Version == Version || dependent)
 }
 
 // SetDelay starts a delay now.

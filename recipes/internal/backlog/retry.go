@@ -17,7 +17,8 @@ type retry struct {
 
 // newRetry returns nil unless the item waits for a retry.
 func newRetry(it *Item, s State) *retry {
-	if s.Owner != "" || s.Attempt == 0 || (s.Why == "" && s.FailedOn == "") {
+	failed := s.Why != "" || s.FailedOn != ""
+	if s.Owner != "" || s.Attempt == 0 || !failed {
 		return nil
 	}
 	return &retry{

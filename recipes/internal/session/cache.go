@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // firstReadTimeout is how long the first reader of a cache waits for the cluster.
@@ -74,7 +75,8 @@ func (c *Cache[T]) Preload(kvs []*mvccpb.KeyValue, rev int64) {
 	defer c.mu.Unlock()
 	if rev > c.fresh.Revision {
 		c.Contents.Replace(kvs, false)
-		if c.fresh.Revision = rev; c.state.Load() != nil { // readers have timed out, and got an empty state
+		c.fresh.Revision = rev
+		if c.state.Load() != nil { // readers have timed out, and got an empty state
 			c.publishLocked()
 		}
 	}
@@ -119,12 +121,12 @@ func (c *Cache[T]) Apply(events []*clientv3.Event) {
 	defer c.mu.Unlock()
 	minInterval := c.Contents.Apply(events)
 	c.fresh.Revision = events[len(events)-1].Kv.ModRevision
-	switch wait := minInterval - time.Since(c.publishedAt); {
-	case wait <= 0:
+	switch delay := minInterval - time.Since(c.publishedAt); {
+	case delay <= 0:
 		c.publishLocked()
 	case !c.publishPending:
 		c.publishPending = true
-		time.AfterFunc(wait, func() {
+		time.AfterFunc(delay, func() {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if c.publishPending { // otherwise it was published meanwhile
@@ -204,10 +206,8 @@ func (c *Cache[T]) publishLocked() {
 // await returns the current state, as soon as there is one; nil if ctx is done first. After firstReadTimeout, or when
 // the client is closed, it returns the known state, marked as stale.
 func (c *Cache[T]) await(ctx context.Context) *State[T] {
-	select {
-	case <-c.ready:
+	if wait.Closed(c.ready) {
 		return c.state.Load()
-	default:
 	}
 	t := time.NewTimer(firstReadTimeout)
 	defer t.Stop()

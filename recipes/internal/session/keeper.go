@@ -178,7 +178,8 @@ func (k *Keeper) run(ctx context.Context) {
 			if k.RecordBusy(err) {
 				busy++
 			}
-			if !IsNoSpace(err) && !etcderr.CodecFailed(err) && (!IsBusy(err) || busy < MaxBusyAttempts) {
+			overloaded := IsBusy(err) && busy >= MaxBusyAttempts
+			if !IsNoSpace(err) && !etcderr.CodecFailed(err) && !overloaded {
 				err = nil // do not fail the waiting callers: the error may pass soon, as when the member is still a learner
 			}
 			k.publish(nil, err)

@@ -77,7 +77,8 @@ func semaphoreRule(order []Entry, lim Limit) int {
 	for i := range order {
 		e := &order[i]
 		w, alone := e.Value.EffectiveWeight(), e.Value.Limit == 0 // a foreign claim assumes that it holds alone
-		if e.Rev > lim.Held && (taken || (alone && i > 0) || w > lim.Of(e.Value)-used) {
+		excluded := taken || (alone && i > 0)
+		if e.Rev > lim.Held && (excluded || w > lim.Of(e.Value)-used) {
 			return i
 		}
 		used, taken = used+w, taken || alone

@@ -49,10 +49,12 @@ func (e *Engine) checkSameCluster(ctx context.Context) error {
 // observeHeader compares the header of a linearizable response with before, the latest header when the request was
 // sent. If the cluster was replaced, all sessions have ended when it returns.
 func (e *Engine) observeHeader(before, now *pb.ResponseHeader) {
-	if !e.lastHeader.CompareAndSwap(before, now) || before == nil || (now.ClusterId == before.ClusterId && now.Revision >= before.Revision) {
+	if !e.lastHeader.CompareAndSwap(before, now) || before == nil {
 		return
 	}
-	e.onClusterReplaced()
+	if now.ClusterId != before.ClusterId || now.Revision < before.Revision {
+		e.onClusterReplaced()
+	}
 }
 
 // onClusterReplaced ends all sessions and invalidates all views.

@@ -60,7 +60,8 @@ func (k *Keeper) recordLatency(sent Instant) {
 	a.advised = max(a.advised, minTTL)
 	a.mu.Unlock()
 	if warn {
-		k.e.OnShortTTL(fmt.Sprintf("a TTL of %v may be lost while all machines are running: requests take %v, because the disks are slow or the machines are busy; use a TTL of %v or more",
+		k.e.OnShortTTL(fmt.Sprintf("a TTL of %v may be lost while all machines are running: requests take %v, "+
+			"because the disks are slow or the machines are busy; use a TTL of %v or more",
 			k.TTL, fasterOfTwo.Round(time.Millisecond), minTTL))
 	}
 }
@@ -68,7 +69,8 @@ func (k *Keeper) recordLatency(sent Instant) {
 // checkElectionTimeout warns if the TTL is too short to outlast a raft election.
 func (k *Keeper) checkElectionTimeout() {
 	if minTTL := minTTLForElection(k.e.ElectionTimeout); k.Marked && k.TTL < minTTL {
-		k.e.OnShortTTL(fmt.Sprintf("a TTL of %v may be lost when another machine fails: raft's election timeout is %v; use a TTL of %v or more, or set the election timeout of all nodes to %v or less",
+		k.e.OnShortTTL(fmt.Sprintf("a TTL of %v may be lost when another machine fails: raft's election timeout is %v; "+
+			"use a TTL of %v or more, or set the election timeout of all nodes to %v or less",
 			k.TTL, k.e.ElectionTimeout, minTTL, (k.TTL * 2 / 5).Truncate(time.Millisecond)))
 	}
 }

@@ -102,14 +102,7 @@ func (w *Withdrawal) complete(cl *Claim, err error) {
 	close(w.done)
 }
 
-func (w *Withdrawal) isDone() bool {
-	select {
-	case <-w.done:
-		return true
-	default:
-		return false
-	}
-}
+func (w *Withdrawal) isDone() bool { return wait.Closed(w.done) }
 
 // IsWithdrawn reports whether the withdrawal is complete. Only the goroutine that withdraws the claim may call it.
 func (cl *Claim) IsWithdrawn() bool { return cl.withdrawal != nil && cl.withdrawal.isDone() }

@@ -93,7 +93,8 @@ func (c *Cursor) skip(l Log) int {
 	for ; i < len(l.Batches); i++ {
 		b, s := l.Batches[i], c.start
 		old := s.After.Rev == 0 && !s.Now.IsZero() && l.clock.at(s.Now) >= l.expiry(b.since)
-		if b.N > 0 && !old && b.Rev > s.Rev && (s.Since.IsZero() || b.At >= s.Since.UnixMilli()) {
+		afterStart := b.Rev > s.Rev && (s.Since.IsZero() || b.At >= s.Since.UnixMilli())
+		if b.N > 0 && !old && afterStart {
 			break
 		}
 		rest, _ := l.sizeFrom(i + 1)
@@ -123,7 +124,9 @@ func (c *Cursor) Next(l Log, buf []Message) (_ []Message, newer int) {
 	}
 	c.start = Start{}
 	rest, _ := l.sizeFrom(i)
-	first, lines, expiresAt := l.Newest()-int64(rest)+1, b.lines, l.expiry(b.since)
+	first := l.Newest() - int64(rest) + 1
+	expiresAt := l.expiry(b.since)
+	lines := b.lines
 	for line := range b.N {
 		var text []byte
 		text, lines, _ = bytes.Cut(lines, newline)

@@ -144,7 +144,8 @@ func ParseID(id string) (p Position, ok bool) {
 	}
 	rev, _ := strconv.ParseUint(id[:first], 16, 63)
 	line, _ := strconv.ParseUint(id[last+1:], 10, 31)
-	if p = (Position{int64(rev), id[first+1 : last], int(line)}); p.ID() != id || !isBatch(p.Key) || strings.ContainsFunc(id, unicode.IsControl) { // an ID is written into event streams
+	p = Position{int64(rev), id[first+1 : last], int(line)}
+	if p.ID() != id || !isBatch(p.Key) || strings.ContainsFunc(id, unicode.IsControl) { // IDs go into event streams
 		return Position{}, false
 	}
 	return p, true
