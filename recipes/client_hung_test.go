@@ -37,7 +37,8 @@ func TestHungCallbacks(t *testing.T) {
 		set := setting.New(c, "s", 0)
 		must(limited.Enqueue(ctx, 1))
 		must(set.Set(ctx, 1))
-		must(c.Register(ctx, recipes.Instance{Service: "probed", Addr: "10.0.0.1:80"}, recipes.RegisterOptions{NoWait: true, Check: &recipes.Check{Probe: hang}}))
+		must(c.Register(ctx, recipes.Instance{Service: "probed", Addr: "10.0.0.1:80"},
+			recipes.RegisterOptions{NoWait: true, Check: &recipes.Check{Probe: hang}}))
 		var all sync.WaitGroup
 		for _, run := range []func() error{
 			func() error {
@@ -70,8 +71,10 @@ func TestHungCallbacks(t *testing.T) {
 		must(topic.Publish(ctx, 1))
 		after(10*time.Second, "while only time limits end contexts", "election checked", "queue limited", "service probed")
 		cancel()
-		after(ttl+time.Second, "while handlers may drain", "election checked", "election e", "lock l", "queue limited", "semaphore m", "service probed", "setting s")
-		after(drain, "after that", "election checked", "election e", "lock l", "queue limited", "schedule nightly", "semaphore m", "service probed", "setting s", "topic t")
+		after(ttl+time.Second, "while handlers may drain", "election checked", "election e",
+			"lock l", "queue limited", "semaphore m", "service probed", "setting s")
+		after(drain, "after that", "election checked", "election e", "lock l", "queue limited",
+			"schedule nightly", "semaphore m", "service probed", "setting s", "topic t")
 		close(free)
 		all.Wait()
 		after(time.Second, "once they have returned")

@@ -103,7 +103,8 @@ func TestFailuresAreReported(t *testing.T) {
 		saw.mu.Lock()
 		defer saw.mu.Unlock()
 		want := []string{
-			"item_broken hung", "item_dead bad private error", "item_dead never private reason", "item_failed bad private error", "item_failed received private result",
+			"item_broken hung", "item_dead bad private error", "item_dead never private reason",
+			"item_failed bad private error", "item_failed received private result",
 			"item_stuck hung", "item_timed_out slow", "message_failed news private error", "message_rejected news private reason", "message_stuck news",
 		}
 		slices.Sort(saw.events)

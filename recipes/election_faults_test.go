@@ -249,7 +249,8 @@ func TestElectionInterop(t *testing.T) {
 			go func() { again <- must(ours.Campaign(w.ctx, "again")) }()
 			time.Sleep(time.Second)
 			i, err := ours.Info(w.ctx)
-			if err != nil || i.Leader == nil || i.Leader.Value != `{"priority":7}` || i.Leader.Owner != "" || i.Leader.Key != theirs.Key() || len(i.Waiters) != 1 {
+			if err != nil || i.Leader == nil || i.Leader.Value != `{"priority":7}` ||
+				i.Leader.Owner != "" || i.Leader.Key != theirs.Key() || len(i.Waiters) != 1 {
 				t.Errorf("%+v, %v", i, err)
 			}
 			if err := ours.Transfer(w.ctx, ""); !errors.Is(err, recipes.ErrNoCandidate) {

@@ -40,7 +40,10 @@ func TestNoSpace(t *testing.T) {
 // What an error says to do next can be pasted, whatever the thing is called.
 func TestCommandsInErrors(t *testing.T) {
 	for kind, want := range map[*session.Kind]string{
-		session.Lock: "peer lock show 'a $b'", session.Election: "peer election show 'a $b'", session.Semaphore: "peer semaphore show 'a $b'", session.Queue: "peer queue show 'a $b'",
+		session.Lock:      "peer lock show 'a $b'",
+		session.Election:  "peer election show 'a $b'",
+		session.Semaphore: "peer semaphore show 'a $b'",
+		session.Queue:     "peer queue show 'a $b'",
 	} {
 		err := (&Client{}).waitError(t.Context(), request{kind: kind, name: "a $b"}, "", true, true)
 		if !strings.HasSuffix(err.Error(), want) {

@@ -89,7 +89,8 @@ func (f *Files) node(ctx context.Context) (filekeys.Node, context.Context, conte
 	case f.err != nil:
 		return nil, nil, nil, f.err
 	case f.c.opt.Files == nil:
-		return nil, nil, nil, problem.Refuse(ErrNoNode, "no-node", "the files "+f.name+" cannot be used", "this client has no node, and files travel between nodes",
+		return nil, nil, nil, problem.Refuse(ErrNoNode, "no-node", "the files "+f.name+" cannot be used",
+			"this client has no node, and files travel between nodes",
 			"use the client of node.Start or node.Dial")
 	case f.c.engine.Open.Err() != nil:
 		return nil, nil, nil, session.ClosedError()
@@ -134,7 +135,9 @@ func (f *Files) Back(ctx context.Context, opts ...PutOptions) (FilesVersion, err
 	})
 }
 
-func (f *Files) change(ctx context.Context, opts []PutOptions, do func(context.Context, filekeys.Node, filekeys.Terms) (filekeys.Version, error)) (FilesVersion, error) {
+func (f *Files) change(
+	ctx context.Context, opts []PutOptions, do func(context.Context, filekeys.Node, filekeys.Terms) (filekeys.Version, error),
+) (FilesVersion, error) {
 	observe.WarnExtraOptions(opts, f.c.Warn)
 	t, err := parsePutOptions(opts)
 	if err != nil {
@@ -180,7 +183,15 @@ func (f *Files) Remove(ctx context.Context, opts ...PutOptions) error {
 		if prev.Deleted {
 			return nil
 		}
-		tombstone := filekeys.Record{V: filekeys.Format, Number: prev.Number + 1, Deleted: true, By: f.c.opt.Owner, At: time.Now().UTC().Truncate(time.Millisecond), Put: rand.Text(), Times: prev.Times}
+		tombstone := filekeys.Record{
+			V:       filekeys.Format,
+			Number:  prev.Number + 1,
+			Deleted: true,
+			By:      f.c.opt.Owner,
+			At:      time.Now().UTC().Truncate(time.Millisecond),
+			Put:     rand.Text(),
+			Times:   prev.Times,
+		}
 		wrote, err := f.c.Etcd().Txn(space.Reserve(ctx)).
 			If(append(guard, clientv3.Compare(clientv3.ModRevision(key), "=", revision))...).
 			Then(clientv3.OpPut(key, filekeys.Encode(tombstone))).
@@ -283,7 +294,8 @@ func (r *filesReader) apply(ctx context.Context, v filekeys.Version) (retryable 
 	if err != nil {
 		retryable = !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist)
 		return retryable, problem.RefuseCause(ErrFiles, err, "files-unreadable", "this process cannot read "+v.Dir,
-			"the node keeps the files there, but it runs as another user or sees other disks", "set files.dir to a directory that this user may read, and mount it at the same path into containers")
+			"the node keeps the files there, but it runs as another user or sees other disks",
+			"set files.dir to a directory that this user may read, and mount it at the same path into containers")
 	}
 	err = r.use(ctx, FilesVersion(v))
 	r.releaseFailed()

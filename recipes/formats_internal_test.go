@@ -47,7 +47,12 @@ func TestKeysGolden(t *testing.T) {
 
 func TestClaimGolden(t *testing.T) {
 	golden(t, "claim.json", session.Value{Version: session.Version, Owner: "box1:4711", Since: time.Unix(1767225600, 1e6).UTC()}.Encode())
-	golden(t, "claim-node.json", session.Value{Version: session.Version, Node: "694d8a1b2c3d4e5f", Owner: "box1:4711", Since: time.Unix(1767225600, 1e6).UTC()}.Encode())
+	golden(t, "claim-node.json", session.Value{
+		Version: session.Version,
+		Node:    "694d8a1b2c3d4e5f",
+		Owner:   "box1:4711",
+		Since:   time.Unix(1767225600, 1e6).UTC(),
+	}.Encode())
 }
 
 func TestLimitGolden(t *testing.T) {
@@ -61,9 +66,23 @@ func TestCandidateGolden(t *testing.T) {
 }
 
 func TestInstanceGolden(t *testing.T) {
-	full := Instance{Service: "mail", ID: "box1", Addr: "10.0.0.1:25", Zone: "rack-7", Weight: 3, Metadata: map[string]string{"version": "2", "cores": "8"}, NotServing: true}
+	full := Instance{
+		Service:    "mail",
+		ID:         "box1",
+		Addr:       "10.0.0.1:25",
+		Zone:       "rack-7",
+		Weight:     3,
+		Metadata:   map[string]string{"version": "2", "cores": "8"},
+		NotServing: true,
+	}
 	least := Instance{Service: "mail", ID: "box2", Addr: "10.0.0.2:25", Weight: 1}
-	agent := Instance{Service: "mail", ID: "box3", Addr: NoAddr, Weight: 1, Applied: map[string]Applied{"limits": {Version: 17, Write: "W"}, "routes": {Version: 3, Write: "X", Error: "line 12"}}}
+	agent := Instance{
+		Service: "mail",
+		ID:      "box3",
+		Addr:    NoAddr,
+		Weight:  1,
+		Applied: map[string]Applied{"limits": {Version: 17, Write: "W"}, "routes": {Version: 3, Write: "X", Error: "line 12"}},
+	}
 	golden(t, "instance.json", full.encode()+"\n"+least.encode()+"\n"+agent.encode()+"\n")
 	even := Instance{Service: "mail", ID: "box4", Addr: "10.0.0.4:25", Weight: 1, EvenShares: true, Node: "694d8a1b2c3d4e5f", NotServing: true, Why: "no paper"}
 	golden(t, "instance-even.json", even.encode()+"\n")
@@ -78,7 +97,9 @@ func TestItemGolden(t *testing.T) {
 	s := backlog.State{Version: backlog.Version, Owner: "694d8a1b2c3d4e5f.12", Attempt: 2, Delay: 1500, At: 1767225600000, Slot: 3, Why: "no luck"}
 	l := backlog.Label{ID: "order-4711", Priority: -1, Key: "customer-7", Since: 1767225600000}
 	full := backlog.Encode(s, l, []byte(`{"to":"a@example.org"}`))
-	golden(t, "item.txt", full+"\n\n"+backlog.Encode(backlog.State{Version: backlog.Version}, backlog.Label{Strict: true}, []byte("7"))+"\n\n"+backlog.Encode(backlog.State{Version: backlog.Version}, backlog.Label{Large: true}, nil)+"\n")
+	golden(t, "item.txt", full+"\n\n"+
+		backlog.Encode(backlog.State{Version: backlog.Version}, backlog.Label{Strict: true}, []byte("7"))+"\n\n"+
+		backlog.Encode(backlog.State{Version: backlog.Version}, backlog.Label{Large: true}, nil)+"\n")
 	gs, gl, payload, ok := backlog.Decode([]byte(full))
 	if !ok || gs != s || gl != l || string(payload) != `{"to":"a@example.org"}` {
 		t.Errorf("read back: %+v, %+v, %s, %v", gs, gl, payload, ok)

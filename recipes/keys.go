@@ -48,7 +48,9 @@ func (c *Client) Keys(prefix string) *Keys {
 	last, _ := utf8.DecodeLastRuneInString(prefix)
 	endsInName := (unicode.IsLetter(last) || unicode.IsDigit(last)) && !strings.HasSuffix(strings.ToUpper(prefix), "%2F")
 	if prefix == "" || endsInName {
-		k.cache.Err = optionError(fmt.Sprintf("the prefix %q", prefix), "it does not end in a separator, so it would include other names that begin with the same text", fmt.Sprintf("write %q", prefix+"/"))
+		k.cache.Err = optionError(fmt.Sprintf("the prefix %q", prefix),
+			"it does not end in a separator, so it would include other names that begin with the same text",
+			fmt.Sprintf("write %q", prefix+"/"))
 	}
 	return k
 }

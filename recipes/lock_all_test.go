@@ -31,7 +31,8 @@ func TestLockAll(t *testing.T) {
 						rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 						a := must(c.LockAll(w.ctx, names))
 						inside++
-						if inside != 1 || !a.Valid() || a.Err() != nil || len(a.Guards()) != 3 || a.Held("a").Fence() >= a.Held("c").Fence() || a.Held("d") != nil {
+						if inside != 1 || !a.Valid() || a.Err() != nil || len(a.Guards()) != 3 ||
+							a.Held("a").Fence() >= a.Held("c").Fence() || a.Held("d") != nil {
 							t.Errorf("%d hold all; %v", inside, a.Err())
 						}
 						time.Sleep(time.Millisecond)

@@ -362,7 +362,10 @@ var (
 
 func fullError(queue string, bound int) error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "queue-full", What: fmt.Sprintf("queue %q is full", queue), Why: fmt.Sprintf("it is bounded to %d items", bound), Do: "enqueue again later; more consumers drain it faster",
+		Code: "queue-full",
+		What: fmt.Sprintf("queue %q is full", queue),
+		Why:  fmt.Sprintf("it is bounded to %d items", bound),
+		Do:   "enqueue again later; more consumers drain it faster",
 	}, Err: ErrFull}
 }
 
@@ -379,7 +382,10 @@ func inUseError(queue, why, do string) error {
 
 func noItemError(what string) error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "no-item", What: what + ": there is none", Why: "it was settled or removed, or there never was one", Do: "list the items with Peek or DeadLetters",
+		Code: "no-item",
+		What: what + ": there is none",
+		Why:  "it was settled or removed, or there never was one",
+		Do:   "list the items with Peek or DeadLetters",
 	}, Err: ErrNoItem}
 }
 

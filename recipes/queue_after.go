@@ -315,7 +315,8 @@ func NewConditionQueue[T any](src Source, name string, when Condition, opts ...Q
 		q.err = optionError(fmt.Sprintf("queue %q: a negative condition", name), "a size and a time are 0 or more", "leave it out if there is none")
 	}
 	if q.err == nil && slices.Contains(when.IDs, "") {
-		q.err = optionError(fmt.Sprintf("queue %q: an empty ID in its condition", q.name), "no item has an empty ID, so the queue would never open", "take it out of Condition.IDs")
+		q.err = optionError(fmt.Sprintf("queue %q: an empty ID in its condition", q.name),
+			"no item has an empty ID, so the queue would never open", "take it out of Condition.IDs")
 	}
 	return &ConditionQueue[T]{&Queue[T]{q: q}}
 }
@@ -330,7 +331,11 @@ func (q *ConditionQueue[T]) Open(ctx context.Context) error {
 		case err != nil:
 			return err
 		case b.Cut.Newer:
-			return &problem.Error{Problem: problem.Problem{What: fmt.Sprintf("queue %q is not opened", q.q.name), Why: "a newer version of this program has opened it before", Do: "update this one"}}
+			return &problem.Error{Problem: problem.Problem{
+				What: fmt.Sprintf("queue %q is not opened", q.q.name),
+				Why:  "a newer version of this program has opened it before",
+				Do:   "update this one",
+			}}
 		case first:
 			target = &backlog.Item{}
 			if last, ok := b.Cut.Waiting.Max(); ok {

@@ -338,7 +338,8 @@ func TestAfterNames(t *testing.T) {
 			}
 		}
 		strict := recipes.NewQueue[string](w.any, "a", recipes.QueueOptions{Strict: true})
-		if _, err := strict.Enqueue(w.ctx, "", recipes.ItemOptions{After: []string{old.Ref}}); !errors.Is(err, recipes.ErrOption) || must(q.Len(w.ctx)) != before {
+		if _, err := strict.Enqueue(w.ctx, "", recipes.ItemOptions{After: []string{old.Ref}}); !errors.Is(err, recipes.ErrOption) ||
+			must(q.Len(w.ctx)) != before {
 			t.Errorf("in a strict queue: %v", err)
 		}
 	})

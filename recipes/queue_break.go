@@ -57,7 +57,8 @@ func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error
 	}
 	holder := b.Consumers[it.Owner].Claim
 	if !holder.Value.Obeys {
-		return problem.Refuse(ErrTaken, "item-taken", what+": its consumer does not support that", holder.Value.Owner+" runs a version without Break", "stop that process; the item is redelivered after its TTL")
+		return problem.Refuse(ErrTaken, "item-taken", what+": its consumer does not support that",
+			holder.Value.Owner+" runs a version without Break", "stop that process; the item is redelivered after its TTL")
 	}
 	// The request is on the holder's lease, so it cannot stay forever.
 	key, itemKey := q.prefix+"q/"+backlog.BreakKey(it.ID, fence), q.itemKey(it.ID)
@@ -73,7 +74,8 @@ func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error
 		}
 		if !wait.Backoff(ctx, try) || q.c.engine.Open.Err() != nil {
 			return problem.RefuseCause(ErrUnknownOutcome, wait.Cause(ctx), "not-broken", what+": its consumer has not responded to the request yet",
-				holder.Value.Owner+" may be paused or unreachable, or may wait for space to settle the item", "wait for its TTL, or stop that process; then see "+q.kind.Command("show", q.name))
+				holder.Value.Owner+" may be paused or unreachable, or may wait for space to settle the item",
+				"wait for its TTL, or stop that process; then see "+q.kind.Command("show", q.name))
 		}
 	}
 }
@@ -148,7 +150,16 @@ func (d *delivery) reclaim() {
 		v.Delay = 0 // an operator is waiting for it
 	}
 	work := observe.Work{ID: d.id, Attempt: d.state.Attempt, Fence: d.mod}
-	c.settleAsync(&delivery{consumer: c, id: d.id, mod: marked.ModRevision, value: marked.Value, state: state, label: d.label, work: work, failureReported: true}, v, nil)
+	c.settleAsync(&delivery{
+		consumer:        c,
+		id:              d.id,
+		mod:             marked.ModRevision,
+		value:           marked.Value,
+		state:           state,
+		label:           d.label,
+		work:            work,
+		failureReported: true,
+	}, v, nil)
 }
 
 // markBroken returns the updated item; nil if this consumer no longer holds it.

@@ -37,7 +37,8 @@ func TestQueueBreak(t *testing.T) {
 				var again, free time.Time // when the item came again, and from when on it may
 				first := make(chan *recipes.Delivery[int], 1)
 				all.Go(func() {
-					recipes.NewQueue[int](holder, "a", recipes.QueueOptions{TimeLimit: c.limit}).Consume(ctx, 2, func(ctx context.Context, d *recipes.Delivery[int]) error {
+					limited := recipes.NewQueue[int](holder, "a", recipes.QueueOptions{TimeLimit: c.limit})
+					limited.Consume(ctx, 2, func(ctx context.Context, d *recipes.Delivery[int]) error {
 						if d.ID != "hung" || d.Attempt > 1 {
 							mu.Lock()
 							defer mu.Unlock()

@@ -48,7 +48,8 @@ func addsData(ctx context.Context, in *pb.TxnRequest) bool {
 
 func wantBusy(t *testing.T, what string, err error) {
 	t.Helper()
-	if !errors.Is(err, recipes.ErrBusy) || errors.Is(err, recipes.ErrNoQuorum) || errors.Is(err, recipes.ErrUnknownOutcome) || strings.Contains(err.Error(), "majority") {
+	if !errors.Is(err, recipes.ErrBusy) || errors.Is(err, recipes.ErrNoQuorum) ||
+		errors.Is(err, recipes.ErrUnknownOutcome) || strings.Contains(err.Error(), "majority") {
 		t.Errorf("%s: %v", what, err)
 	}
 }

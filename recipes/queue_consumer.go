@@ -95,7 +95,13 @@ func (q *queue) acquirePresence(ctx context.Context) (*Held, error) {
 	value := session.Value{Owner: q.opt.Owner, Obeys: true, Cancels: true, AtOnce: q.opt.AtOnce, PerSecond: min(q.opt.PerSecond, backlog.MaxPerSecond)}
 	var full error // the last rejection for lack of space
 	for try := 1; ; try++ {
-		h, err := q.c.acquire(ctx, request{kind: q.kind, name: q.name, ttl: q.opt.TTL, value: value, waitQueue: func() *session.WaitQueue { return q.c.openQueue(q.kind, q.name).waitQueue }})
+		h, err := q.c.acquire(ctx, request{
+			kind:      q.kind,
+			name:      q.name,
+			ttl:       q.opt.TTL,
+			value:     value,
+			waitQueue: func() *session.WaitQueue { return q.c.openQueue(q.kind, q.name).waitQueue },
+		})
 		if session.IsBusy(err) && wait.Backoff(ctx, try) {
 			continue
 		}
@@ -396,7 +402,12 @@ type queueCache struct {
 // openQueue returns the shared cache of a queue. The caller must call view.Release.
 func (c *Client) openQueue(kind *session.Kind, name string) *queueCache {
 	return session.OpenView(c.engine, kind.Prefix(name)+"q/", func(v *session.View) *queueCache {
-		return &queueCache{view: v, waitQueue: session.NewWaitQueue(v, v.Prefix+backlog.ConsumerPart, kind.Rule, ""), backlog: backlog.New(kind.Gated), consumers: map[string]*consumer{}}
+		return &queueCache{
+			view:      v,
+			waitQueue: session.NewWaitQueue(v, v.Prefix+backlog.ConsumerPart, kind.Rule, ""),
+			backlog:   backlog.New(kind.Gated),
+			consumers: map[string]*consumer{},
+		}
 	})
 }
 

@@ -73,7 +73,9 @@ func (s countingStream) Recv() (*pb.RangeStreamResponse, error) {
 // reader is a process whose reads are counted.
 func (w *world) reader(old bool) (*recipes.Client, *atomic.Int64) {
 	values := new(atomic.Int64)
-	c, err := recipes.New(w.m.NewClient(embed.Seam{KV: func(k pb.KVClient) pb.KVClient { return countingKV{k, values, old} }}), recipes.Options{CloseEtcd: true})
+	c, err := recipes.New(w.m.NewClient(embed.Seam{
+		KV: func(k pb.KVClient) pb.KVClient { return countingKV{k, values, old} },
+	}), recipes.Options{CloseEtcd: true})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -141,7 +143,10 @@ func TestQueueCosts(t *testing.T) {
 func TestInfoAgrees(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "jobs", recipes.QueueOptions{Backoff: time.Hour})
-		for i, o := range []recipes.ItemOptions{{Priority: 9}, {Priority: 8}, {Priority: 7}, {}, {}, {Key: "k"}, {Key: "k"}, {Key: "k", Delay: time.Hour}, {Delay: time.Hour}, {Delay: time.Millisecond}, {Priority: -1}} {
+		for i, o := range []recipes.ItemOptions{
+			{Priority: 9}, {Priority: 8}, {Priority: 7}, {}, {}, {Key: "k"}, {Key: "k"}, {Key: "k", Delay: time.Hour},
+			{Delay: time.Hour}, {Delay: time.Millisecond}, {Priority: -1},
+		} {
 			must(q.Enqueue(w.ctx, i, o))
 		}
 		must(w.m.Client().Put(w.ctx, "/quorate/v1/queue/jobs/q/i/694d8a1b2c3d4e5f-0000000007", "{\"v\":1}\n{}\n11"))

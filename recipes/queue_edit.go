@@ -82,7 +82,10 @@ func (q *Queue[T]) Requeue(ctx context.Context, id string) error {
 }
 
 func (q *queue) requeueOps(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
-	return []clientv3.Op{clientv3.OpDelete(string(kv.Key)), clientv3.OpPut(q.itemKey(it.ID), backlog.WithState(kv.Value, backlog.State{Version: backlog.Version, At: time.Now().UnixMilli()}))}
+	return []clientv3.Op{
+		clientv3.OpDelete(string(kv.Key)),
+		clientv3.OpPut(q.itemKey(it.ID), backlog.WithState(kv.Value, backlog.State{Version: backlog.Version, At: time.Now().UnixMilli()})),
+	}
 }
 
 // removal returns the edit that removes an item which nobody has.
@@ -266,7 +269,8 @@ func (q *queue) commit(ctx context.Context, what string, ifs []clientv3.Cmp, ops
 // requeued dead letter may have died again already.
 func (q *queue) edit(ctx context.Context, verb, id string, remove bool, find func(context.Context) ([]edit, error)) error {
 	if id == "" { // all items without an ItemOptions.ID have it
-		return optionError(fmt.Sprintf("queue %q: an empty ID of the item to %s", q.name, verb), "no item has an empty ID; an unset variable may be the cause", "give the ID of an item")
+		return optionError(fmt.Sprintf("queue %q: an empty ID of the item to %s", q.name, verb),
+			"no item has an empty ID; an unset variable may be the cause", "give the ID of an item")
 	}
 	what := fmt.Sprintf("%s item %q of queue %q", verb, id, q.name)
 	var done []edit
@@ -538,7 +542,8 @@ func (q *queue) delete(ctx context.Context) error {
 			return err
 		}
 		if !ok {
-			return inUseError(q.name, "a process is using it; the items that it had before are removed", "stop its producers and consumers, and remove it again")
+			return inUseError(q.name, "a process is using it; the items that it had before are removed",
+				"stop its producers and consumers, and remove it again")
 		}
 	}
 	return nil

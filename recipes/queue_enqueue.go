@@ -91,11 +91,14 @@ func (q *queue) checkItem(o ItemOptions) error {
 	case q.err != nil:
 		return q.err
 	case len(o.ID) > session.MaxName || len(o.Key) > session.MaxName:
-		return optionError(fmt.Sprintf("an item's ID or key of more than %d bytes", session.MaxName), "it is part of a key", "give a shorter one, or a hash of it")
+		return optionError(fmt.Sprintf("an item's ID or key of more than %d bytes", session.MaxName),
+			"it is part of a key", "give a shorter one, or a hash of it")
 	case o.Retain < 0:
 		return optionError("a negative retention time", "it is how long the outcome is stored", "leave it out")
 	case q.opt.Strict && (o.Priority != 0 || o.Key != ""):
-		return optionError(fmt.Sprintf("a priority or a key in the strict queue %q", q.name), "a strict queue delivers its items in the order in which they were enqueued", "leave them out, or take Strict off the queue")
+		return optionError(fmt.Sprintf("a priority or a key in the strict queue %q", q.name),
+			"a strict queue delivers its items in the order in which they were enqueued",
+			"leave them out, or take Strict off the queue")
 	}
 	return q.checkAfter(o)
 }
@@ -241,7 +244,16 @@ func (b *batch) unwrapGuard(a writeResult) writeResult {
 func (b *batch) put(it newItem, i int) clientv3.Op {
 	s := backlog.State{Version: backlog.Version}
 	s.SetDelay(b.o.Delay)
-	l := backlog.Label{ID: session.Text(it.id), Priority: b.o.Priority, Key: session.Text(b.o.Key), Strict: b.q.opt.Strict, Since: time.Now().UnixMilli(), Large: len(it.payload) > maxInlinePayload, Trace: b.o.Traceparent, TraceState: b.o.Tracestate}
+	l := backlog.Label{
+		ID:         session.Text(it.id),
+		Priority:   b.o.Priority,
+		Key:        session.Text(b.o.Key),
+		Strict:     b.q.opt.Strict,
+		Since:      time.Now().UnixMilli(),
+		Large:      len(it.payload) > maxInlinePayload,
+		Trace:      b.o.Traceparent,
+		TraceState: b.o.Tracestate,
+	}
 	l.Retain = retentionSeconds(b.o.Retain)
 	if len(b.o.After) > 0 {
 		s.Version, l.After = backlog.DependentVersion, strings.Join(b.o.After, " ")
@@ -446,7 +458,9 @@ type windowKey struct {
 
 // windowLease returns a lease for n more IDs, which lasts for at least d if they are put by usableUntil. expired is a
 // lease that must not be returned.
-func (q *queueState) windowLease(ctx context.Context, d time.Duration, n int, expired clientv3.LeaseID) (lease clientv3.LeaseID, usableUntil session.Instant, err error) {
+func (q *queueState) windowLease(
+	ctx context.Context, d time.Duration, n int, expired clientv3.LeaseID,
+) (lease clientv3.LeaseID, usableUntil session.Instant, err error) {
 	return q.sharedLease(ctx, windowKey{length: d}, n, expired, func(grant func(context.Context) error) error {
 		return q.c.engine.Retry(ctx, "grant a lease for deduplication IDs", session.WithAttemptTimeout(grant))
 	})

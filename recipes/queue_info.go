@@ -317,7 +317,14 @@ func infoOf(b *backlog.Backlog, dead []string) QueueInfo {
 	}
 	for _, p := range ps {
 		v := p.Claim.Value
-		i.Consumers = append(i.Consumers, QueueConsumer{Owner: v.Owner, Node: v.Node, Taken: p.Taken, Since: v.Since, Limits: QueueLimits(p.Limits()), IgnoresLimits: p.Ignores(b.Limits, lowest)})
+		i.Consumers = append(i.Consumers, QueueConsumer{
+			Owner:         v.Owner,
+			Node:          v.Node,
+			Taken:         p.Taken,
+			Since:         v.Since,
+			Limits:        QueueLimits(p.Limits()),
+			IgnoresLimits: p.Ignores(b.Limits, lowest),
+		})
 	}
 	return i
 }

@@ -78,7 +78,8 @@ func TestQueueDelay(t *testing.T) {
 		time.Sleep(4 * time.Minute)
 		for i := 1; i <= 2; i++ {
 			ds := must(recipes.NewQueue[int](late, "a").Receive(w.ctx, 2))
-			if d := time.Since(began); len(ds) != 1 || ds[0].Value != i || d < time.Duration(i)*5*time.Minute || d > time.Duration(i)*5*time.Minute+2*time.Millisecond {
+			if d := time.Since(began); len(ds) != 1 || ds[0].Value != i ||
+				d < time.Duration(i)*5*time.Minute || d > time.Duration(i)*5*time.Minute+2*time.Millisecond {
 				t.Errorf("%v after %v", valuesOf(ds), d)
 			}
 		}

@@ -20,7 +20,8 @@ func TestQueuePurgeAndDelete(t *testing.T) {
 		large := strings.Repeat("x", 2000)
 		dead := must(q.EnqueueAll(w.ctx, []string{large, "2", "taken"}, recipes.ItemOptions{ID: "first"}))
 		ds := must(q.Receive(w.ctx, 3))
-		if err := errors.Join(ds[0].Settle(recipes.Reject("")), ds[1].Settle(recipes.Reject("")), q.Pause(w.ctx), q.SetLimits(w.ctx, recipes.QueueLimits{AtOnce: 9})); err != nil {
+		if err := errors.Join(ds[0].Settle(recipes.Reject("")), ds[1].Settle(recipes.Reject("")),
+			q.Pause(w.ctx), q.SetLimits(w.ctx, recipes.QueueLimits{AtOnce: 9})); err != nil {
 			t.Fatal(err)
 		}
 		must(q.EnqueueAll(w.ctx, append(make([]string, 149), large), recipes.ItemOptions{ID: "more"}))
@@ -33,7 +34,8 @@ func TestQueuePurgeAndDelete(t *testing.T) {
 			t.Errorf("beside a consumer: %v", err)
 		}
 		n, err := admin.Purge(w.ctx)
-		if i := must(q.Info(w.ctx)); n != 151 || err != nil || i.Taken != 1 || i.Dead != 2 || !ds[2].Valid() || len(keysUnder(t, w.m.Client(), i.Path+"slot/")) != 1 {
+		if i := must(q.Info(w.ctx)); n != 151 || err != nil || i.Taken != 1 || i.Dead != 2 ||
+			!ds[2].Valid() || len(keysUnder(t, w.m.Client(), i.Path+"slot/")) != 1 {
 			t.Errorf("%d are purged, %v; the queue is %+v", n, err, i)
 		}
 		worker.Close(w.ctx)
@@ -113,7 +115,10 @@ func TestAfterKnownWrong(t *testing.T) {
 			t.Fatal(err)
 		}
 		foreign := must(recipes.NewQueue[string](w.any, "b").Enqueue(w.ctx, "")).Ref
-		for name, says := range map[string]string{foreign: "of another queue", "removed": `removed item "removed"`, removed.Ref: "removed item", "follower": "removed item", "dropped": "removed item"} {
+		for name, says := range map[string]string{
+			foreign: "of another queue", "removed": `removed item "removed"`, removed.Ref: "removed item",
+			"follower": "removed item", "dropped": "removed item",
+		} {
 			if _, err := enqueue("", done.Ref, name); !errors.Is(err, recipes.ErrOption) || !strings.Contains(err.Error(), says) {
 				t.Errorf("after %s: %v", name, err)
 			}

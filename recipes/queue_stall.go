@@ -32,7 +32,8 @@ func (s *stallDetector) checkLocked(c *consumer, now session.Instant) (wakeAt se
 		do += fmt.Sprintf("; to see the items: peer queue show %s", problem.Name(c.queue.name))
 	}
 	s.alert.Set(problem.Problem{Code: "queue-stands",
-		What: fmt.Sprintf("queue %q is stalled: items are waiting, and none has finished for more than %v", c.queue.displayName(), progress.StallTimeout().Round(time.Second)),
+		What: fmt.Sprintf("queue %q is stalled: items are waiting, and none has finished for more than %v",
+			c.queue.displayName(), progress.StallTimeout().Round(time.Second)),
 		Why: fmt.Sprintf("all handlers are busy; those of the process %s may hang, or it may be a long job; earlier items took a tenth of that time at most",
 			c.client.opt.Owner),
 		Do: do})

@@ -237,7 +237,8 @@ func TestQueueVerdicts(t *testing.T) {
 			t.Errorf("got  %q\nwant %q", story, want)
 		}
 		dead := must(q.DeadLetters(w.ctx, 10))
-		if len(dead) != 2 || dead[0].ID != "fails" || dead[0].Why != "no luck" || dead[0].Attempt != 3 || dead[1].ID != "rejected" || dead[1].Why != "wrapped: no good" {
+		if len(dead) != 2 || dead[0].ID != "fails" || dead[0].Why != "no luck" ||
+			dead[0].Attempt != 3 || dead[1].ID != "rejected" || dead[1].Why != "wrapped: no good" {
 			t.Errorf("dead letters: %+v", dead)
 		}
 	})

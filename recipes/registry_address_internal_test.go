@@ -61,7 +61,11 @@ func TestAddresses(t *testing.T) {
 // write.
 func TestAnyAddress(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	parts := []string{"http://", "https://", "tcp://", "10.0.0.1", "10.0.0.256", "web1", "localhost", "[::1]", "::1", "fe80::1%eth0", ":", ":80", ":http", ":0", "/", "/api", "?", "#", " ", "\n", "\u200b", "-", ".", "@", "%", "[", "]", "ö", "\xff", "\x00", "8080", "99999999999999999999"}
+	parts := []string{
+		"http://", "https://", "tcp://", "10.0.0.1", "10.0.0.256", "web1", "localhost", "[::1]", "::1",
+		"fe80::1%eth0", ":", ":80", ":http", ":0", "/", "/api", "?", "#", " ", "\n", "\u200b", "-", ".", "@", "%",
+		"[", "]", "ö", "\xff", "\x00", "8080", "99999999999999999999",
+	}
 	taken := 0
 	for range 100_000 {
 		text := ""
@@ -91,7 +95,8 @@ func TestAnyAddress(t *testing.T) {
 
 func TestLocalAddresses(t *testing.T) {
 	for addr, want := range map[string]bool{
-		"localhost:80": true, "LOCALHOST.:80": true, "web.localhost:80": true, "127.0.0.1:80": true, "127.8.8.8:80": true, "[::1]:80": true, "[::ffff:127.0.0.1]:80": true,
+		"localhost:80": true, "LOCALHOST.:80": true, "web.localhost:80": true, "127.0.0.1:80": true,
+		"127.8.8.8:80": true, "[::1]:80": true, "[::ffff:127.0.0.1]:80": true,
 		"10.0.0.1:80": false, "web1:80": false, "localhost.example:80": false, NoAddr: false,
 	} {
 		if isLocal(addr) != want {

@@ -210,7 +210,11 @@ func recordOf(service, prefix string, kv *mvccpb.KeyValue) *record {
 
 // Publish publishes the current instances. The state is stale while any are retained.
 func (c *catalog) Publish(s *session.State[serviceSnapshot]) {
-	s.Data = serviceSnapshot{records: c.retained.mergeWith(newestPerID(c.order)), zones: make(map[string]*pickGroup, len(c.zones)), epoch: c.cache.View.Engine.Epochs.Add(1)}
+	s.Data = serviceSnapshot{
+		records: c.retained.mergeWith(newestPerID(c.order)),
+		zones:   make(map[string]*pickGroup, len(c.zones)),
+		epoch:   c.cache.View.Engine.Epochs.Add(1),
+	}
 	if len(c.retained.records) > 0 && s.Fresh.Err == nil {
 		s.Fresh.StaleSince, s.Fresh.Err = c.retained.since, errAwaitingInstances
 	}

@@ -20,7 +20,8 @@ func TestDistinct(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		register := func(node, id string) *recipes.Registration {
 			c, _ := w.process(recipes.Options{Node: node})
-			return must(c.Register(w.ctx, recipes.Instance{Service: "agents", ID: id, Addr: recipes.NoAddr}, recipes.RegisterOptions{Distinct: true, NoWait: true}))
+			return must(c.Register(w.ctx, recipes.Instance{Service: "agents", ID: id, Addr: recipes.NoAddr},
+				recipes.RegisterOptions{Distinct: true, NoWait: true}))
 		}
 		ids := func() (ids []string) {
 			time.Sleep(time.Second)
@@ -72,7 +73,8 @@ func TestRegisterLocalhost(t *testing.T) {
 		for machines, want := range map[int]error{1: nil, 3: recipes.ErrInstance} {
 			c, _ := w.process(recipes.Options{Machines: func() int { return machines }})
 			r, err := c.Register(w.ctx, recipes.Instance{Service: "web", Addr: "localhost:8080"})
-			if !errors.Is(err, want) || (err != nil && !strings.Contains(err.Error(), "the cluster has 3 machines, and each of them would reach itself at this address; write")) {
+			if !errors.Is(err, want) ||
+				(err != nil && !strings.Contains(err.Error(), "the cluster has 3 machines, and each of them would reach itself at this address; write")) {
 				t.Errorf("on %d machines: %v", machines, err)
 			}
 			if err != nil {

@@ -96,7 +96,18 @@ type instanceValue struct {
 }
 
 func (in Instance) encode() string {
-	v := instanceValue{Addr: in.Addr, Applied: in.Applied, EvenShares: in.EvenShares, ID: in.ID, Node: in.Node, NotServing: in.NotServing, Version: instanceVersion, Weight: in.Weight, Why: in.Why, Zone: in.Zone}
+	v := instanceValue{
+		Addr:       in.Addr,
+		Applied:    in.Applied,
+		EvenShares: in.EvenShares,
+		ID:         in.ID,
+		Node:       in.Node,
+		NotServing: in.NotServing,
+		Version:    instanceVersion,
+		Weight:     in.Weight,
+		Why:        in.Why,
+		Zone:       in.Zone,
+	}
 	if len(in.Metadata) > 0 {
 		v.Metadata = in.Metadata
 	}
@@ -158,11 +169,14 @@ func (in Instance) normalize() (Instance, error) {
 	}
 	in.Addr = addr
 	if in.Weight < 1 || in.Weight > MaxWeight {
-		return in, instanceError(fmt.Sprintf("a weight of %d is invalid", in.Weight), fmt.Sprintf("weights go from 1 to %d", MaxWeight), "to keep an instance out of picks, set NotServing")
+		return in, instanceError(fmt.Sprintf("a weight of %d is invalid", in.Weight),
+			fmt.Sprintf("weights go from 1 to %d", MaxWeight), "to keep an instance out of picks, set NotServing")
 	}
 	value := in.encode()
 	if len(value) > maxInstance {
-		return in, instanceError(fmt.Sprintf("the instance takes %d bytes", len(value)), fmt.Sprintf("every reader caches it; the limit is %d", maxInstance), "keep large metadata elsewhere, and put its location here")
+		return in, instanceError(fmt.Sprintf("the instance takes %d bytes", len(value)),
+			fmt.Sprintf("every reader caches it; the limit is %d", maxInstance),
+			"keep large metadata elsewhere, and put its location here")
 	}
 	if read, ok := decodeInstance(in.Service, in.ID, []byte(value)); !ok || !read.equal(in) {
 		return in, instanceError("the instance is invalid", "its ID, zone or metadata is not text in UTF-8", "encode binary data, for example as base64")
@@ -208,7 +222,8 @@ func parseAddress(text string) (string, error) {
 		if at > 0 {
 			instead = "write " + addr[:at]
 		}
-		return "", badAddress(fmt.Sprintf("it has a path, %s, and an instance is a host and a port", addr[at:]), "%s; users of the service add the path, which its metadata may tell them", instead)
+		return "", badAddress(fmt.Sprintf("it has a path, %s, and an instance is a host and a port", addr[at:]),
+			"%s; users of the service add the path, which its metadata may tell them", instead)
 	}
 	host, port, err := splitAddress(addr, defaultPort)
 	if err == nil {
@@ -253,7 +268,9 @@ func splitAddress(addr, defaultPort string) (host, port string, err error) {
 // checkHost rejects hosts that no machine can have, and hosts that mean a different machine to each caller.
 func checkHost(host, port string) error {
 	if host == "" || host == "*" {
-		return badAddress("it has no host: it is an address to listen on", "write the name or address of this machine before it, such as 10.0.0.1:%s, or the port's number alone for the node's address", port)
+		return badAddress("it has no host: it is an address to listen on",
+			"write the name or address of this machine before it, such as 10.0.0.1:%s, or the port's number alone for the node's address",
+			port)
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		switch {
@@ -262,7 +279,8 @@ func checkHost(host, port string) error {
 		case ip.IsMulticast() || ip == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
 			return badAddress("it is a multicast or broadcast address", "write an address of this machine, such as 10.0.0.1:%s", port)
 		case ip.Zone() != "" || (ip.Is6() && ip.IsLinkLocalUnicast()):
-			return badAddress("it is a link-local address, and other machines have other names for their network interfaces", "write a routable address of this machine")
+			return badAddress("it is a link-local address, and other machines have other names for their network interfaces",
+				"write a routable address of this machine")
 		}
 		return nil
 	}

@@ -60,7 +60,12 @@ func shares(t *testing.T, s *Service, p Policy) map[string]float64 {
 }
 
 func TestPickShares(t *testing.T) {
-	trio := []Instance{{ID: "a", Addr: "a:1", Weight: 1}, {ID: "b", Addr: "b:1", Weight: 2}, {ID: "c", Addr: "c:1", Weight: 3}, {ID: "d", Addr: "d:1", Weight: 9, NotServing: true}}
+	trio := []Instance{
+		{ID: "a", Addr: "a:1", Weight: 1},
+		{ID: "b", Addr: "b:1", Weight: 2},
+		{ID: "c", Addr: "c:1", Weight: 3},
+		{ID: "d", Addr: "d:1", Weight: 9, NotServing: true},
+	}
 	third := map[string]float64{"a": 1. / 3, "b": 1. / 3, "c": 1. / 3}
 	for name, want := range map[string]map[string]float64{
 		"round-robin": third,
@@ -205,7 +210,12 @@ func TestBurstOfChanges(t *testing.T) {
 		for i := range changes {
 			prev := s.cache.Load()
 			all[i].NotServing = true
-			kv := &mvccpb.KeyValue{Key: fmt.Appendf(nil, "%s%x.1", s.prefix, i), Value: []byte(all[i].encode()), CreateRevision: int64(i + 1), ModRevision: int64(n + i + 1)}
+			kv := &mvccpb.KeyValue{
+				Key:            fmt.Appendf(nil, "%s%x.1", s.prefix, i),
+				Value:          []byte(all[i].encode()),
+				CreateRevision: int64(i + 1),
+				ModRevision:    int64(n + i + 1),
+			}
 			s.apply(kv)
 			time.Sleep(100 * time.Microsecond)
 			if s.cache.Load() != prev {

@@ -470,7 +470,8 @@ func TestUpdateAfterClose(t *testing.T) {
 		c, _ := w.process(recipes.Options{})
 		r := must(c.Register(w.ctx, recipes.Instance{Service: "mail", ID: "a", Addr: "10.0.0.1:25"}))
 		check(t, c.Close(w.ctx))
-		if err := r.Update(w.ctx, func(in *recipes.Instance) { in.Weight = 2 }); !errors.Is(err, recipes.ErrClosed) || !strings.Contains(err.Error(), "use a new client") {
+		if err := r.Update(w.ctx, func(in *recipes.Instance) { in.Weight = 2 }); !errors.Is(err, recipes.ErrClosed) ||
+			!strings.Contains(err.Error(), "use a new client") {
 			t.Error(err)
 		}
 	})

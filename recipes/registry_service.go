@@ -108,7 +108,8 @@ func (s *Service) open() *session.Cache[serviceSnapshot] {
 // targetPrefix returns where etcd's endpoints.Manager keeps a target.
 func targetPrefix(target string) (string, error) {
 	if strings.HasPrefix(target+"/", session.Root) {
-		return "", instanceError("the target "+target+" is invalid", "keys under "+session.Root+" belong to the recipes", "omit Endpoints to read a service that was registered here")
+		return "", instanceError("the target "+target+" is invalid", "keys under "+session.Root+" belong to the recipes",
+			"omit Endpoints to read a service that was registered here")
 	}
 	return target + "/", nil
 }

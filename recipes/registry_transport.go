@@ -64,7 +64,12 @@ func (s *Service) RoundTripper(opts ...TransportOptions) http.RoundTripper {
 	if t.base == nil {
 		d, ok := http.DefaultTransport.(*http.Transport)
 		if !ok { // a program may have replaced it, to trace its requests
-			d = &http.Transport{ForceAttemptHTTP2: true, IdleConnTimeout: 90 * time.Second, TLSHandshakeTimeout: 10 * time.Second, ExpectContinueTimeout: time.Second}
+			d = &http.Transport{
+				ForceAttemptHTTP2:     true,
+				IdleConnTimeout:       90 * time.Second,
+				TLSHandshakeTimeout:   10 * time.Second,
+				ExpectContinueTimeout: time.Second,
+			}
 		}
 		d = d.Clone()
 		d.Proxy, d.DialContext = nil, (&net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second}).DialContext

@@ -178,7 +178,8 @@ func (s *Semaphore) Remove(ctx context.Context) error {
 	err := s.c.engine.Retry(ctx, "remove "+s.req.describe(), session.WithAttemptTimeout(func(ctx context.Context) error {
 		order, prev, rev, err := s.c.engine.ReadWaitQueue(ctx, s.req.kind, s.req.name)
 		if len(order) > 0 {
-			used = problem.Refuse(ErrLocked, "locked", s.req.describe()+" is in use, and was not removed", fmt.Sprintf("%d holders and waiters, first %s", len(order), order[0].Describe()),
+			used = problem.Refuse(ErrLocked, "locked", s.req.describe()+" is in use, and was not removed",
+				fmt.Sprintf("%d holders and waiters, first %s", len(order), order[0].Describe()),
 				"stop them first: "+s.req.kind.Command("show", s.req.name))
 		}
 		if err != nil || used != nil || prev.Mod == 0 {

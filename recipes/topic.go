@@ -98,7 +98,8 @@ func newTopic(c *Client, name string, o TopicOptions) *topic {
 	switch {
 	case t.err != nil:
 	case o.Keep != 0 && o.Keep < minTopicKeep:
-		t.err = optionError(fmt.Sprintf("topic %q: a retention of %v", name, o.Keep), "a subscriber that starts again would miss some", "use a minute or more, or omit it for 7 days")
+		t.err = optionError(fmt.Sprintf("topic %q: a retention of %v", name, o.Keep),
+			"a subscriber that starts again would miss some", "use a minute or more, or omit it for 7 days")
 	case o.Bound < 0 || o.Bound > maxTopicBound:
 		t.err = optionError(fmt.Sprintf("topic %q: a limit of %d messages", name, o.Bound), why, "use 1 to 100000, or omit it for 10000")
 	case o.Bytes < 0 || o.Bytes > maxTopicBytes:
@@ -159,7 +160,8 @@ func (t *Topic[T]) Op(v T, opts ...PublishOptions) (clientv3.Op, error) {
 		return clientv3.Op{}, err
 	}
 	if o.ID != "" {
-		return clientv3.Op{}, optionError("an ID for a message in a transaction", "the transaction's own condition decides whether it is published", "leave the ID out")
+		return clientv3.Op{}, optionError("an ID for a message in a transaction",
+			"the transaction's own condition decides whether it is published", "leave the ID out")
 	}
 	q := t.t.c.queueState
 	value := topiclog.Encode(time.Now(), e)
@@ -180,7 +182,8 @@ func (t *topic) encodeEntry(ctx context.Context, v any, o PublishOptions) (topic
 		return topiclog.Entry{}, optionError(fmt.Sprintf("the path %.80q", o.Path), why, "write it as web/box1/errors")
 	}
 	if len(o.ID) > session.MaxName {
-		return topiclog.Entry{}, optionError(fmt.Sprintf("a message's ID of more than %d bytes", session.MaxName), "it is part of a key", "use a shorter one, or a hash of it")
+		return topiclog.Entry{}, optionError(fmt.Sprintf("a message's ID of more than %d bytes", session.MaxName),
+			"it is part of a key", "use a shorter one, or a hash of it")
 	}
 	value, err := encodeValue(v)
 	if err != nil {
@@ -210,7 +213,12 @@ func (t *topic) noTopicError() error {
 	if w := values.FindWildcard(t.name); w != "" {
 		why = fmt.Sprintf("%q is not a wildcard in the name of a topic", w)
 	}
-	return &problem.Error{Problem: problem.Problem{Code: "no-topic", What: fmt.Sprintf("there is no topic %q", t.name), Why: why, Do: "list the topics: peer topic ls"}, Err: ErrNoTopic}
+	return &problem.Error{Problem: problem.Problem{
+		Code: "no-topic",
+		What: fmt.Sprintf("there is no topic %q", t.name),
+		Why:  why,
+		Do:   "list the topics: peer topic ls",
+	}, Err: ErrNoTopic}
 }
 
 // checkNotPattern refuses to read an unused topic whose name looks like a pattern. The reader would wait forever.
@@ -234,20 +242,31 @@ func (t *topic) inUseError(who string) error {
 
 // busyError is the error of a Publish that was rejected because too many others wait.
 func (t *topic) busyError(why string) error {
-	return &problem.Error{Problem: problem.Problem{Code: "busy", What: fmt.Sprintf("nothing was published in topic %q", t.name), Why: why, Do: session.OverloadAdvice}, Err: ErrBusy}
+	return &problem.Error{Problem: problem.Problem{
+		Code: "busy",
+		What: fmt.Sprintf("nothing was published in topic %q", t.name),
+		Why:  why,
+		Do:   session.OverloadAdvice,
+	}, Err: ErrBusy}
 }
 
 func (t *topic) showCommand() string { return "peer topic show " + problem.Name(t.name) }
 
 func (t *topic) noSubscriberError(what string) error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "no-subscriber", What: what, Why: "a subscriber is known from its first start until it is forgotten", Do: "list the subscribers: " + t.showCommand(),
+		Code: "no-subscriber",
+		What: what,
+		Why:  "a subscriber is known from its first start until it is forgotten",
+		Do:   "list the subscribers: " + t.showCommand(),
 	}, Err: ErrNoSubscriber}
 }
 
 func (t *topic) takenError(subscriber, owner string) error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "subscriber-taken", What: fmt.Sprintf("subscriber %q of topic %q cannot be forgotten", subscriber, t.name), Why: owner + " is using that name", Do: "stop that process first",
+		Code: "subscriber-taken",
+		What: fmt.Sprintf("subscriber %q of topic %q cannot be forgotten", subscriber, t.name),
+		Why:  owner + " is using that name",
+		Do:   "stop that process first",
 	}, Err: ErrTaken}
 }
 

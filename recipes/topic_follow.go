@@ -74,7 +74,15 @@ type Message[T any] struct {
 
 // messageOf returns a message as users see it. The error says why its value is not a T.
 func messageOf[T any](m topiclog.Message) (*Message[T], error) {
-	out := &Message[T]{ID: m.Position.ID(), Number: m.Number, Path: m.Path, At: time.UnixMilli(m.At), Missed: m.Missed, Traceparent: m.Trace, Tracestate: m.TraceState}
+	out := &Message[T]{
+		ID:          m.Position.ID(),
+		Number:      m.Number,
+		Path:        m.Path,
+		At:          time.UnixMilli(m.At),
+		Missed:      m.Missed,
+		Traceparent: m.Trace,
+		Tracestate:  m.TraceState,
+	}
 	stored := values.FromLine(m.Value)
 	if shared, ok := any(&out.Value).(*values.Shared); ok {
 		if json.Valid(stored) { // otherwise it was written by hand
@@ -97,7 +105,8 @@ func (t *topic) parseStart(o SubscribeOptions) (topiclog.Start, error) {
 	case t.err != nil:
 		return topiclog.Start{}, t.err
 	case why != "":
-		return topiclog.Start{}, optionError(fmt.Sprintf("the pattern %.80q", o.Only), why, `write "+" for one part, and "/" at the end for all below: web/+/errors, or web/`)
+		return topiclog.Start{}, optionError(fmt.Sprintf("the pattern %.80q", o.Only), why,
+			`write "+" for one part, and "/" at the end for all below: web/+/errors, or web/`)
 	case !ok:
 		return topiclog.Start{}, t.idError(o.After, "no message has an ID of that form")
 	}

@@ -131,7 +131,13 @@ func (t *topic) infoOf(log topiclog.Log, checkpoints, locks []*mvccpb.KeyValue) 
 			continue
 		}
 		m, _ := topiclog.DecodeCheckpoint(kv.Value) // an unreadable checkpoint counts as the start
-		s := TopicSubscriber{Name: name, At: m.Position.ID(), Behind: log.CountAfter(m.Position), Missed: m.Missed + max(log.Cut.Count-m.Number, 0), Rejected: m.Rejected}
+		s := TopicSubscriber{
+			Name:     name,
+			At:       m.Position.ID(),
+			Behind:   log.CountAfter(m.Position),
+			Missed:   m.Missed + max(log.Cut.Count-m.Number, 0),
+			Rejected: m.Rejected,
+		}
 		if order := claims[t.lockName(name)]; len(order) > 0 {
 			s.Owner = order[0].Value.Owner
 			s.Node = order[0].Value.Node

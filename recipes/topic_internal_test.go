@@ -18,7 +18,8 @@ func TestTopicGolden(t *testing.T) {
 	golden(t, "topic.txt", strings.Join([]string{
 		tp.logKey(key), tp.logKey(topiclog.CutKey), tp.logKey(topiclog.EpochKey), tp.checkpointKey("push/7"), tp.idKey("order/4711"),
 		session.Lock.Prefix(tp.lockName("push/7")), session.Lock.Prefix(long.lockName("push/7")), place.ID(),
-		topiclog.Encode(time.UnixMilli(1766465696123), topiclog.Entry{Path: "web/box 1/ä", Value: []byte(`{"disk":"full"}`)}, topiclog.Entry{Value: []byte("7")}),
+		topiclog.Encode(time.UnixMilli(1766465696123),
+			topiclog.Entry{Path: "web/box 1/ä", Value: []byte(`{"disk":"full"}`)}, topiclog.Entry{Value: []byte("7")}),
 		topiclog.Cut{Count: 640, Rev: 4711, Limits: topiclog.Limits{Keep: 3600, Bound: 200, Bytes: 1 << 20}}.Encode(),
 		topiclog.Checkpoint{}.Encode(), mark.Encode(), "",
 	}, "\n"))

@@ -206,7 +206,8 @@ func TestTopicFlood(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		began := time.Now()
-		if _, err := tp.Publish(ctx, large); !errors.Is(err, recipes.ErrBusy) || errors.Is(err, recipes.ErrUnknownOutcome) || !strings.Contains(err.Error(), "64 MiB") || time.Since(began) > 0 {
+		if _, err := tp.Publish(ctx, large); !errors.Is(err, recipes.ErrBusy) ||
+			errors.Is(err, recipes.ErrUnknownOutcome) || !strings.Contains(err.Error(), "64 MiB") || time.Since(began) > 0 {
 			t.Errorf("past the bound: %v", err)
 		}
 		cancel()
@@ -250,7 +251,8 @@ func TestTopicOverload(t *testing.T) {
 		}
 		calls.Wait()
 		t.Logf("%d good, %d refused, %d late", good.Load(), refused.Load(), late.Load())
-		if got := must(tp.Info(w.ctx)).Published; refused.Load() < 4*late.Load() || refused.Load() == 0 || good.Load() < 100*seconds || got > good.Load()+late.Load() {
+		if got := must(tp.Info(w.ctx)).Published; refused.Load() < 4*late.Load() ||
+			refused.Load() == 0 || good.Load() < 100*seconds || got > good.Load()+late.Load() {
 			t.Errorf("%d were published", got)
 		}
 	})

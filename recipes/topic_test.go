@@ -110,7 +110,8 @@ func TestTopicNamed(t *testing.T) {
 			t.Errorf("with one that does not run: %v", err)
 		}
 		second.want(t, "f")
-		if all := must(v.Recipes().Topics(ctx)); len(all) != 1 || all[0].Subscribers[0] != (recipes.TopicSubscriber{Name: "o/1", At: all[0].Subscribers[0].At, Behind: 1}) {
+		if all := must(v.Recipes().Topics(ctx)); len(all) != 1 ||
+			all[0].Subscribers[0] != (recipes.TopicSubscriber{Name: "o/1", At: all[0].Subscribers[0].At, Behind: 1}) {
 			t.Errorf("topics: %+v", all)
 		}
 		if err := errors.Join(tp.Forget(ctx, "o/1"), tp.Handled(ctx, id)); err != nil {
@@ -211,7 +212,8 @@ func TestTopicHandlerFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = l.stop()
-		if got, want := strings.Join(calls, " "), "fails1@0s fails2@1s fails3@3s rejected1@3s later1@3s later2@8s refused1@8s refused2@9s fine1@9s"; got != want {
+		if got, want := strings.Join(calls, " "), "fails1@0s fails2@1s fails3@3s rejected1@3s later1@3s "+
+			"later2@8s refused1@8s refused2@9s fine1@9s"; got != want {
 			t.Errorf("calls %s\n want %s", got, want)
 		}
 		if got := fmt.Sprint(keysUnder(t, v.Server(), "/did/")); got != "[/did/fails3 /did/fine1 /did/later2 /did/refused2]" {

@@ -79,7 +79,9 @@ func requestOp(op clientv3.Op) *pb.RequestOp {
 	case op.IsPut():
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: op.KeyBytes()}}}
 	case op.IsDelete():
-		return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: op.KeyBytes(), RangeEnd: op.RangeBytes()}}}
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{
+			RequestDeleteRange: &pb.DeleteRangeRequest{Key: op.KeyBytes(), RangeEnd: op.RangeBytes()},
+		}}
 	case op.IsTxn():
 		_, then, els := op.Txn()
 		r := &pb.TxnRequest{}

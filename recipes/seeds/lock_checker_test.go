@@ -33,7 +33,17 @@ type lockChecker struct {
 }
 
 func newLockChecker(t *testing.T, v *nodetest.VirtualNode) *lockChecker {
-	return &lockChecker{t: t, v: v, fence: map[string]int64{}, written: map[string]int64{}, read: map[string]int64{}, readers: map[*recipes.Held]bool{}, held: map[string]*recipes.Held{}, force: map[string]bool{}, ended: map[string]time.Time{}}
+	return &lockChecker{
+		t:       t,
+		v:       v,
+		fence:   map[string]int64{},
+		written: map[string]int64{},
+		read:    map[string]int64{},
+		readers: map[*recipes.Held]bool{},
+		held:    map[string]*recipes.Held{},
+		force:   map[string]bool{},
+		ended:   map[string]time.Time{},
+	}
 }
 
 // acquired checks h against all earlier holders and the server. Readers hold a lock together, and learn of it in any
@@ -68,7 +78,8 @@ func (lc *lockChecker) acquired(name string, h *recipes.Held, reads bool) {
 	}
 	// The server's own word. No time passes. Not a serializable read: a store
 	// tells its watchers of a change an instant before it shows it to those.
-	r, err := lc.v.Server().Get(context.Background(), dir(h.Key()), clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
+	r, err := lc.v.Server().Get(context.Background(), dir(h.Key()), clientv3.WithPrefix(),
+		clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
 	if err != nil {
 		lc.t.Errorf("look at the line: %v", err)
 		return

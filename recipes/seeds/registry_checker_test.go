@@ -56,7 +56,15 @@ type observation struct {
 }
 
 func newRegistryChecker(w *world) *registryChecker {
-	c := &registryChecker{t: w.t, v: w.v, keys: map[string]storedInstance{}, closed: map[string]int64{}, open: map[string]bool{}, stood: map[string]string{}, history: []serviceState{{}}}
+	c := &registryChecker{
+		t:       w.t,
+		v:       w.v,
+		keys:    map[string]storedInstance{},
+		closed:  map[string]int64{},
+		open:    map[string]bool{},
+		stood:   map[string]string{},
+		history: []serviceState{{}},
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var done sync.WaitGroup
 	ch := c.v.Server().Watch(ctx, mailKeys, clientv3.WithPrefix())

@@ -187,7 +187,13 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now session.Instant, since
 		return
 	}
 	if it == nil {
-		it = b.add(&Item{ID: string(id), Rev: kv.CreateRevision, priority: l.Priority, orderKey: l.orderKey(), enqueuedAt: now - session.Instant(since(max(l.Since, s.At)))})
+		it = b.add(&Item{
+			ID:         string(id),
+			Rev:        kv.CreateRevision,
+			priority:   l.Priority,
+			orderKey:   l.orderKey(),
+			enqueuedAt: now - session.Instant(since(max(l.Since, s.At))),
+		})
 	}
 	b.unindex(it)
 	it.Mod = kv.ModRevision

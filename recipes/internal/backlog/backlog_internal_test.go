@@ -33,7 +33,12 @@ func TestItemOfOtherVersions(t *testing.T) {
 // A wrong clock never changes a delay by more than its own length.
 func TestRemainingDelay(t *testing.T) {
 	s := State{Delay: 1000}
-	for waited, want := range map[time.Duration]time.Duration{0: time.Second, 300 * time.Millisecond: 700 * time.Millisecond, time.Hour: 0, -time.Hour: time.Second} {
+	for waited, want := range map[time.Duration]time.Duration{
+		0:                      time.Second,
+		300 * time.Millisecond: 700 * time.Millisecond,
+		time.Hour:              0,
+		-time.Hour:             time.Second,
+	} {
 		if got := s.remainingDelay(waited); got != want {
 			t.Errorf("after %v: %v, want %v", waited, got, want)
 		}
@@ -236,7 +241,12 @@ func TestConsumersChooseDisjointItems(t *testing.T) {
 	b := New(false)
 	var es []*clientv3.Event
 	add := func(key, value string, rev int64) {
-		es = append(es, &clientv3.Event{Type: mvccpb.Event_PUT, Kv: &mvccpb.KeyValue{Key: []byte(key), Value: []byte(value), CreateRevision: rev, ModRevision: rev}})
+		es = append(es, &clientv3.Event{Type: mvccpb.Event_PUT, Kv: &mvccpb.KeyValue{
+			Key:            []byte(key),
+			Value:          []byte(value),
+			CreateRevision: rev,
+			ModRevision:    rev,
+		}})
 	}
 	shares := map[string]int{}
 	for i := range 5 {
@@ -278,8 +288,14 @@ func TestConsumersChooseDisjointItems(t *testing.T) {
 func TestItemStates(t *testing.T) {
 	for _, line := range []string{
 		`{"v":1,"owner":"1f.1","attempt":1}`, `{"v":1,"owner":"1f.1","attempt":12}`, `{"v":1,"owner":"1f.1","attempt":1,"slot":3}`,
-		`{"v":1,"owner":"a\"b","attempt":1}`, `{"v":1,"owner":"a\u0041","attempt":1}`, `{"v":1,"owner":"1f.1","attempt":1}}`, `{"v":1,"owner":"1f.1","attempt":x}`,
-		`{"v":1,"owner":"1f.1","attempt":1} `, `{"v":1,"owner":"1f.1"}`, `{"v":1}`, `{"v":2,"owner":"1f.1","attempt":1}`, `{"v":1,"owner":"","attempt":}`, `{"v":1,"owner":"x","attempt":1,"attempt":2}`,
+		`{"v":1,"owner":"a\"b","attempt":1}`, `{"v":1,"owner":"a\u0041","attempt":1}`,
+		`{"v":1,"owner":"1f.1","attempt":1}}`, `{"v":1,"owner":"1f.1","attempt":x}`,
+		`{"v":1,"owner":"1f.1","attempt":1} `,
+		`{"v":1,"owner":"1f.1"}`,
+		`{"v":1}`,
+		`{"v":2,"owner":"1f.1","attempt":1}`,
+		`{"v":1,"owner":"","attempt":}`,
+		`{"v":1,"owner":"x","attempt":1,"attempt":2}`,
 		`{"v":1,"owner":"1f.1","attempt":1,"taken":5,"patience":60}`, `{"v":1,"owner":"1f.1","attempt":1,"taken":5,"slot":3,"patience":60}`,
 		`{"v":1,"owner":"1f.1","attempt":1,"patience":60,"taken":5}`, `{"v":1,"owner":"1f.1","attempt":1,"patience":9999999999}`,
 	} {
@@ -293,8 +309,19 @@ func TestItemStates(t *testing.T) {
 
 // The short ways of writing and reading an item say the same as JSON.
 func TestItemFastPathsMatchJSON(t *testing.T) {
-	for _, s := range []State{{Version: 1}, {Version: 1, Owner: "1f.1", Attempt: 12}, {Version: 1, Owner: "1f.1"}, {Version: 1, Attempt: 2}, {Version: 1, Owner: `a"\`, Attempt: 1}, {Version: 1, Owner: "1f.1", Attempt: 2, Why: "w"}, {Version: 1, At: 5, Delay: 7, Slot: 3}} {
-		for _, l := range []Label{{}, {Since: 1766400000000}, {Since: -1}, {Since: 5, Priority: -1}, {Since: 5, ID: "i"}, {Since: 5, Key: "k"}, {Since: 5, Strict: true}, {Since: 5, Large: true}} {
+	for _, s := range []State{
+		{Version: 1},
+		{Version: 1, Owner: "1f.1", Attempt: 12},
+		{Version: 1, Owner: "1f.1"},
+		{Version: 1, Attempt: 2},
+		{Version: 1, Owner: `a"\`, Attempt: 1},
+		{Version: 1, Owner: "1f.1", Attempt: 2, Why: "w"},
+		{Version: 1, At: 5, Delay: 7, Slot: 3},
+	} {
+		for _, l := range []Label{
+			{}, {Since: 1766400000000}, {Since: -1}, {Since: 5, Priority: -1}, {Since: 5, ID: "i"},
+			{Since: 5, Key: "k"}, {Since: 5, Strict: true}, {Since: 5, Large: true},
+		} {
 			long := string(jsonLine(s)) + "\n" + string(jsonLine(l)) + "\n[1,\n2]"
 			if v := Encode(s, l, []byte("[1,\n2]")); v != long {
 				t.Errorf("%q, want %q", v, long)

@@ -39,7 +39,12 @@ func TestBlockedBackoffEnds(t *testing.T) {
 	b, rev := New(false), int64(0)
 	put := func(id string, s State, after string) {
 		rev++
-		b.Apply([]*clientv3.Event{{Kv: &mvccpb.KeyValue{Key: []byte(ItemPart + id), Value: []byte(Encode(s, Label{After: after}, nil)), CreateRevision: rev, ModRevision: rev}}}, 0, 1)
+		b.Apply([]*clientv3.Event{{Kv: &mvccpb.KeyValue{
+			Key:            []byte(ItemPart + id),
+			Value:          []byte(Encode(s, Label{After: after}, nil)),
+			CreateRevision: rev,
+			ModRevision:    rev,
+		}}}, 0, 1)
 	}
 	remove := func(id string) {
 		b.Apply([]*clientv3.Event{{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: []byte(ItemPart + id)}}}, 0, 1)

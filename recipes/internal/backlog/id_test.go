@@ -28,7 +28,10 @@ func TestIDOrder(t *testing.T) {
 	if !slices.IsSorted(ids) {
 		t.Errorf("not in order: %q", ids)
 	}
-	for _, id := range []string{"", "m", "h", "mail", "694d8a1b2c3d4e5f-0000000007", "m00000000000", "mxxxxxxxxxxxx-", "h000000000000000x000000000000-", "t0000000000000000"} {
+	for _, id := range []string{
+		"", "m", "h", "mail", "694d8a1b2c3d4e5f-0000000007", "m00000000000", "mxxxxxxxxxxxx-",
+		"h000000000000000x000000000000-", "t0000000000000000",
+	} {
 		if o, ok := OrderOf(id); ok {
 			t.Errorf("%q was read as %+v", id, o)
 		}
@@ -59,7 +62,12 @@ func TestFirst(t *testing.T) {
 				if seed%5 == 0 && r.IntN(9) == 0 {
 					id = fmt.Sprintf("%x-%d", r.IntN(16), rev) // of an older build
 				}
-				items = append(items, &mvccpb.KeyValue{Key: []byte("i/" + id), Value: []byte(Encode(s, Label{Priority: p}, nil)), CreateRevision: rev, ModRevision: rev})
+				items = append(items, &mvccpb.KeyValue{
+					Key:            []byte("i/" + id),
+					Value:          []byte(Encode(s, Label{Priority: p}, nil)),
+					CreateRevision: rev,
+					ModRevision:    rev,
+				})
 			}
 		}
 		slices.SortFunc(items, func(a, b *mvccpb.KeyValue) int { return slices.Compare(a.Key, b.Key) })

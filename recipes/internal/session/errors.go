@@ -29,7 +29,10 @@ var (
 // ClosedError returns the error for a call on a closed client.
 func ClosedError() error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "closed", What: "this client is closed", Why: "Close was called, or its node stopped unexpectedly", Do: "use a new client; Node.Err says why a node stopped",
+		Code: "closed",
+		What: "this client is closed",
+		Why:  "Close was called, or its node stopped unexpectedly",
+		Do:   "use a new client; Node.Err says why a node stopped",
 	}, Err: ErrClosed}
 }
 

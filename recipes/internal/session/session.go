@@ -39,7 +39,18 @@ type Session struct {
 
 func newSession(clk *Clock, id clientv3.LeaseID, l leaseState, notify, renewNow func()) *Session {
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Session{clk: clk, ID: id, lease: l, notify: notify, renewNow: renewNow, holders: map[Holder]struct{}{}, Context: ctx, cancel: cancel, unpinned: make(chan struct{}, 1), idleSince: clk.Now()}
+	s := &Session{
+		clk:       clk,
+		ID:        id,
+		lease:     l,
+		notify:    notify,
+		renewNow:  renewNow,
+		holders:   map[Holder]struct{}{},
+		Context:   ctx,
+		cancel:    cancel,
+		unpinned:  make(chan struct{}, 1),
+		idleSince: clk.Now(),
+	}
 	s.deadline.Store(int64(l.deadline()))
 	s.mu.Lock() // the timer may fire at once
 	defer s.mu.Unlock()

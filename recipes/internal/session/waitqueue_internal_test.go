@@ -17,7 +17,13 @@ type testWaitQueue struct {
 
 func newTestWaitQueue(kind *Kind) *testWaitQueue {
 	prefix := kind.Prefix("x")
-	return &testWaitQueue{WaitQueue: &WaitQueue{View: &View{Prefix: prefix}, Root: prefix, rule: kind.Rule, limitKey: kind.LimitKey("x"), claims: map[string]*Claim{}}}
+	return &testWaitQueue{WaitQueue: &WaitQueue{
+		View:     &View{Prefix: prefix},
+		Root:     prefix,
+		rule:     kind.Rule,
+		limitKey: kind.LimitKey("x"),
+		claims:   map[string]*Claim{},
+	}}
 }
 
 // put is the event of a new claim at the end.
@@ -25,7 +31,12 @@ func (q *testWaitQueue) put(v Value) *clientv3.Event {
 	q.rev++
 	cl := &Claim{WaitQueue: q.WaitQueue, Key: q.Root + ClaimID(0x694d9a0f5c3e1a07, uint64(q.rev)), Wake: make(chan struct{}, 1)}
 	q.claims[cl.Key] = cl
-	return &clientv3.Event{Type: mvccpb.Event_PUT, Kv: &mvccpb.KeyValue{Key: []byte(cl.Key), Value: []byte(v.Encode()), CreateRevision: q.rev, ModRevision: q.rev}}
+	return &clientv3.Event{Type: mvccpb.Event_PUT, Kv: &mvccpb.KeyValue{
+		Key:            []byte(cl.Key),
+		Value:          []byte(v.Encode()),
+		CreateRevision: q.rev,
+		ModRevision:    q.rev,
+	}}
 }
 
 func (q *testWaitQueue) remove(key string) *clientv3.Event {
@@ -72,7 +83,8 @@ func TestWaitQueueNotifiesHolders(t *testing.T) {
 				for i, e := range l.order {
 					cl := l.claims[e.Key]
 					if cl.granted != (i < n) || cl.gone || l.indexOf(cl) != i {
-						t.Fatalf("%s, seed %d: %d of %d, where %d hold: head %v, gone %v, found at %d", kind.Noun, seed, i, len(l.order), n, cl.granted, cl.gone, l.indexOf(cl))
+						t.Fatalf("%s, seed %d: %d of %d, where %d hold: head %v, gone %v, found at %d",
+							kind.Noun, seed, i, len(l.order), n, cl.granted, cl.gone, l.indexOf(cl))
 					}
 				}
 			}

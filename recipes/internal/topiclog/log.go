@@ -36,7 +36,17 @@ func newBatch(key string, kv *mvccpb.KeyValue) Batch {
 	first, lines, _ := bytes.Cut(kv.Value, newline)
 	var h batchHeader
 	_ = json.Unmarshal(first, &h) // without a time, the batch counts as old
-	return Batch{Rev: kv.CreateRevision, Key: key, At: h.At, Version: h.Version, N: bytes.Count(kv.Value, newline), size: len(kv.Value), lines: lines, traces: h.Traces, states: h.States}
+	return Batch{
+		Rev:     kv.CreateRevision,
+		Key:     key,
+		At:      h.At,
+		Version: h.Version,
+		N:       bytes.Count(kv.Value, newline),
+		size:    len(kv.Value),
+		lines:   lines,
+		traces:  h.Traces,
+		states:  h.States,
+	}
 }
 
 // End is the position of its last message.

@@ -74,9 +74,16 @@ func TestEventsAndState(t *testing.T) {
 func TestExcess(t *testing.T) {
 	var kvs []*mvccpb.KeyValue
 	for i := range int64(4) { // two messages and 25 bytes each, at 1, 2, 3 and 4 s
-		kvs = append(kvs, &mvccpb.KeyValue{Key: []byte(fmt.Sprint("m", i)), CreateRevision: i + 1, Value: []byte(Encode(time.Unix(i+1, 0), Entry{Value: []byte("123")}, Entry{Value: []byte("456")}))})
+		kvs = append(kvs, &mvccpb.KeyValue{
+			Key:            []byte(fmt.Sprint("m", i)),
+			CreateRevision: i + 1,
+			Value:          []byte(Encode(time.Unix(i+1, 0), Entry{Value: []byte("123")}, Entry{Value: []byte("456")})),
+		})
 	}
-	for limits, want := range map[Limits]int{{}: 0, {Bound: 8}: 0, {Bound: 7}: 0, {Bound: 6}: 1, {Bound: 1}: 3, {Bytes: 51}: 1, {Bytes: 50}: 2, {Keep: 8}: 2, {Keep: 6}: 4} {
+	for limits, want := range map[Limits]int{
+		{}: 0, {Bound: 8}: 0, {Bound: 7}: 0, {Bound: 6}: 1, {Bound: 1}: 3, {Bytes: 51}: 1, {Bytes: 50}: 2,
+		{Keep: 8}: 2, {Keep: 6}: 4,
+	} {
 		if got := New(kvs, 0, time.Unix(5, 0)).Excess(limits.Or(Defaults()), time.Unix(10, 0)); got != want {
 			t.Errorf("%+v: drops %d batches, want %d", limits, got, want)
 		}
@@ -85,7 +92,10 @@ func TestExcess(t *testing.T) {
 
 func TestMatches(t *testing.T) {
 	paths := []string{"", "web", "web/a", "web/a/errors", "web/a/errors/x", "webs/a"}
-	for pattern, want := range map[string]string{"": "111111", "web": "010000", "web/": "001110", "web/+/errors": "000100", "+": "010000", "+/a": "001001", "+/": "001111"} {
+	for pattern, want := range map[string]string{
+		"": "111111", "web": "010000", "web/": "001110", "web/+/errors": "000100", "+": "010000", "+/a": "001001",
+		"+/": "001111",
+	} {
 		if why := CheckPattern(pattern); why != "" {
 			t.Errorf("%q: %s", pattern, why)
 		}
@@ -103,7 +113,15 @@ func TestMatches(t *testing.T) {
 }
 
 func FuzzFormats(f *testing.F) {
-	for _, s := range []string{"", "0000000000a3f4.m0000000000a3f2-9c01b5e2d477-0000000007.017", "..", "a3f4.m.1", "with space/ä%2F\n/*", "\xff", `{"v":1,"id":"x"}`} {
+	for _, s := range []string{
+		"",
+		"0000000000a3f4.m0000000000a3f2-9c01b5e2d477-0000000007.017",
+		"..",
+		"a3f4.m.1",
+		"with space/ä%2F\n/*",
+		"\xff",
+		`{"v":1,"id":"x"}`,
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {

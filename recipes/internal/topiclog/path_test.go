@@ -7,7 +7,10 @@ import (
 	"testing"
 )
 
-var foreignPatterns = []string{"web.*", "web.*.errors", "web.>", "web.#", "web.+.errors", "web/box*", "web/**", "*.log", "web/box?", "web/box[1-3]", "{web,db}/", "web/.*", "#", ">"}
+var foreignPatterns = []string{
+	"web.*", "web.*.errors", "web.>", "web.#", "web.+.errors", "web/box*", "web/**", "*.log", "web/box?",
+	"web/box[1-3]", "{web,db}/", "web/.*", "#", ">",
+}
 
 func TestForeignPatterns(t *testing.T) {
 	for _, p := range foreignPatterns {
