@@ -1,0 +1,154 @@
+package recipes
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/hex"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/recipes/internal/backlog"
+	"github.com/quorate/quorate/recipes/internal/session"
+)
+
+// queueState is shared by all queues of a client.
+type queueState struct {
+	c *Client
+
+	// Writes that add data never share a transaction or a wait queue with writes that free space. So a settlement does
+	// not wait behind a flood, and no new data gets into the reserve of a full store.
+	writes  *committer
+	settles *committer // may use the reserve
+
+	process   string // random part of its items' IDs
+	recentRev recentRevision
+	items     atomic.Uint64 // counts its batches of messages
+	refs      atomic.Uint64 // counts its items, from a random number on
+
+	mu        sync.Mutex
+	windows   map[windowKey]*window
+	receivers map[receiverKey]*receiver
+}
+
+func newQueueState(c *Client) *queueState {
+	b := make([]byte, 6+8)
+	rand.Read(b) // never fails
+	q := &queueState{
+		c: c, writes: newCommitter(space.Named(c.engine.Context), c), settles: newCommitter(space.Reserve(c.engine.Context), c),
+		process: hex.EncodeToString(b[:6]), windows: map[windowKey]*window{}, receivers: map[receiverKey]*receiver{},
+	}
+	q.refs.Store(binary.BigEndian.Uint64(b[6:]) >> 28)
+	return q
+}
+
+// nextID returns an ID that no other item ever has. IDs with the same since and options are in
+// the order of the calls, which orders the items of one transaction.
+func (q *queueState) nextID(o ItemOptions, since int64) string {
+	return backlog.NewID(o.Priority, since, o.Delay > 0 || len(o.After) > 0, q.process, q.items.Add(1))
+}
+
+// nextRef is nextID for an item of this queue.
+func (q *queue) nextRef(o ItemOptions, since int64) string {
+	s := q.c.queueState
+	return backlog.NewRef(q.prefix, o.Priority, since, o.Delay > 0 || len(o.After) > 0, s.process, s.refs.Add(1))
+}
+
+// recentRevision is a revision that the store has reached. An old one is also correct, but makes readFirst read more.
+type recentRevision struct {
+	rev       atomic.Int64
+	updatedAt atomic.Int64 // a session.Instant
+}
+
+const (
+	recentRevisionTTL   = 10 * time.Second
+	revisionReadTimeout = 100 * time.Millisecond
+)
+
+// record stores the revision of a response. It may decrease if the cluster is replaced.
+func (r *recentRevision) record(rev int64, now session.Instant) {
+	r.rev.Store(rev)
+	r.updatedAt.Store(int64(now))
+}
+
+// refresh returns the recorded revision. If that is old, it first updates it by a serializable read.
+func (r *recentRevision) refresh(ctx context.Context, e *session.Engine, now session.Instant) int64 {
+	when := r.updatedAt.Load()
+	if (when != 0 && now-session.Instant(when) < session.Instant(recentRevisionTTL)) || !r.updatedAt.CompareAndSwap(when, max(int64(now), 1)) {
+		return r.rev.Load()
+	}
+	ctx, cancel := context.WithTimeout(ctx, revisionReadTimeout)
+	defer cancel()
+	if a, err := e.Etcd.Get(ctx, session.QuorumCheckKey, clientv3.WithKeysOnly(), clientv3.WithSerializable()); err == nil {
+		r.rev.Store(a.Header.GetRevision())
+	}
+	return r.rev.Load()
+}
+
+const maxIDsPerLease = 1000 // IDs on one lease; all their keys are deleted in one transaction
+
+// A window remembers IDs for some time, on leases that nobody keeps alive. It takes a new lease
+// for every quarter of that time. Close does not revoke them.
+type window struct {
+	lock  chan struct{} // a lock that can be waited for with a context
+	lease clientv3.LeaseID
+	since session.Instant // a moment before its grant
+	ids   int
+}
+
+// A windowKey names a window. Outcomes have their own, since a restore keeps only the leases that have nothing but IDs.
+type windowKey struct {
+	length   time.Duration
+	outcomes bool
+}
+
+// windowLease returns a lease for n more IDs, which lasts for at least d if they are put by usableUntil. expired is a
+// lease that must not be returned.
+func (q *queueState) windowLease(
+	ctx context.Context, d time.Duration, n int, expired clientv3.LeaseID,
+) (lease clientv3.LeaseID, usableUntil session.Instant, err error) {
+	return q.sharedLease(ctx, windowKey{length: d}, n, expired, func(grant func(context.Context) error) error {
+		return q.c.engine.Retry(ctx, "grant a lease for deduplication IDs", session.WithAttemptTimeout(grant))
+	})
+}
+
+// sharedLease is windowLease for any window. If a new lease is needed, send runs the request.
+func (q *queueState) sharedLease(
+	ctx context.Context, key windowKey, n int, expired clientv3.LeaseID, send func(grant func(context.Context) error) error,
+) (clientv3.LeaseID, session.Instant, error) {
+	d := key.length
+	q.mu.Lock()
+	w := q.windows[key]
+	if w == nil {
+		w = &window{lock: make(chan struct{}, 1)}
+		q.windows[key] = w
+	}
+	q.mu.Unlock()
+	select {
+	case w.lock <- struct{}{}:
+	case <-ctx.Done():
+		return 0, 0, ctx.Err()
+	}
+	defer func() { <-w.lock }()
+	if now := q.c.engine.Clock.Now(); w.lease == expired || now-w.since > session.Instant(d/4) || w.ids >= maxIDsPerLease {
+		ttl := (d + d/4 + 2*time.Second - 1) / time.Second
+		err := send(func(ctx context.Context) error {
+			now = q.c.engine.Clock.Now()
+			r, err := q.c.engine.Etcd.Grant(space.Named(ctx), int64(ttl)) // if the response is lost, the lease expires by itself
+			if err == nil {
+				w.lease = r.ID
+			}
+			return err
+		})
+		if err != nil {
+			return 0, 0, err
+		}
+		w.since, w.ids = now, 0
+	}
+	w.ids += n
+	return w.lease, w.since + session.Instant(d/4), nil
+}
