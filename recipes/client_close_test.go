@@ -143,7 +143,6 @@ func TestCloseKeepsLeaseOfHungCallback(t *testing.T) {
 	})
 }
 
-// Without a quorum Close ends all the same.
 func TestCloseWithoutQuorum(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
@@ -231,8 +230,8 @@ func TestCloseUntracksLeaseOfHungCallback(t *testing.T) {
 	})
 }
 
-// A caller that asked until when a lock lasts may have given that time to something that outlives the process. So
-// neither the next start nor Close ends the lease before.
+// A deadline may have been passed to something that outlives the process. So neither a restart nor Close revokes the
+// lease early.
 func TestDeadlineOutlastsTheProcess(t *testing.T) {
 	const ttl = time.Minute
 	for _, end := range []struct {
@@ -283,8 +282,7 @@ func TestDeadlineOutlastsTheProcess(t *testing.T) {
 	}
 }
 
-// A disk that rejects the list, or does not answer, makes nobody believe in a time that the next start would not
-// respect; and the lock itself continues.
+// If the lease list cannot be written, Deadline reports no time that a restart would violate. The lock stays held.
 func TestDeadlineWithoutDisk(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var mu sync.Mutex

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A cut leaves watches open and quiet. Caches are stale all the same, and current again afterwards.
+// A partition leaves watches open and quiet. Caches are still marked as stale, and are current again afterwards.
 func TestCachesAreStaleWithoutQuorum(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A eventRecorder keeps the log of a client, and its events about items and messages.
+// An eventRecorder keeps the log of a client, and its events about items and messages.
 type eventRecorder struct {
 	mu     sync.Mutex
 	log    string
@@ -41,7 +41,7 @@ func (rec *eventRecorder) options(t *testing.T) recipes.Options {
 	}}
 }
 
-// Each failure is told once, in the log and as an event whose Text has nothing of the user's.
+// Each failure is reported once, in the log and as an event whose Text has no user data.
 func TestFailuresAreReported(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var saw eventRecorder

@@ -47,7 +47,7 @@ func (n newCluster) process(ttl time.Duration) (c *recipes.Client, move func()) 
 	return c, func() { at.moved.Store(true); f.loseWatches() }
 }
 
-// clusterSwitch leads a client to another member, once it has moved.
+// A clusterSwitch redirects a client to another member.
 type clusterSwitch struct {
 	moved   atomic.Bool
 	kv      pb.KVClient

@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A caller that may not use the recipes' keys, in an etcd that has users, gets that error, and does not wait forever;
-// nor is anybody missing.
+// A user without permission gets that error. The call neither blocks nor reports a lost quorum.
 func TestDenied(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

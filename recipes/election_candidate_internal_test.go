@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// Whom a leader named counts more than any priority, and the latest request most.
+// A named successor outranks any priority, and the latest one wins.
 func TestPreference(t *testing.T) {
 	order := []session.Value{{Priority: -1}, {}, {Priority: 3}, {Successor: 5, Priority: -9}, {Successor: 5}, {Successor: 6}}
 	for i, a := range order {
@@ -34,8 +34,7 @@ func TestMatchesName(t *testing.T) {
 	}
 }
 
-// What an observer of an election does for each candidate that comes or goes does not
-// grow with their number.
+// An observer's cost per change does not grow with the number of candidates.
 func TestObserveManyCandidates(t *testing.T) {
 	order := make([]session.Entry, 5000)
 	for i := range order {

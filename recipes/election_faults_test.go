@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Faults of other elections, each against ours. The first: a candidate whose
-// session ended while it waited is told that it leads.
+// Each test in this file guards against a known bug of other libraries, which its comment describes. Here: a candidate
+// whose session expired while it waited becomes leader.
 func TestNoZombieLeads(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		first := must(w.any.Election("x").Campaign(w.ctx, ""))

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A process that is not fit stays out of the wait queue, leaves it, and steps down.
+// An unhealthy process does not join the wait queue, leaves it, and steps down.
 func TestHealth(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		sick := make([]atomic.Bool, 2)

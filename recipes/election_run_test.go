@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// What the callback returns says how Run continues, and others lead in between.
+// The callback's result decides how Run continues, and others lead in between.
 func TestRun(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var (
@@ -90,7 +90,7 @@ func TestRunBacksOff(t *testing.T) {
 	})
 }
 
-// So do those of one that resigns before it says that it failed.
+// The backoff also grows for a callback that resigns before it returns an error.
 func TestRunBacksOffAfterResign(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -108,8 +108,7 @@ func TestRunBacksOffAfterResign(t *testing.T) {
 	})
 }
 
-// What could not be proclaimed, since the term was over, is not what the next begins
-// with.
+// A value proclaimed after the term has ended is not used for the next term.
 func TestProclaimTooLate(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -15,8 +15,7 @@ func (w *world) candidates(name string) []string {
 	return keysUnder(w.t, w.m.Client(), "/quorate/v1/election/"+name+"/")
 }
 
-// One leads at a time, in the order in which they came, and observers see each of
-// them, each value and, between two, nobody.
+// Candidates lead one at a time, in order of arrival. Observers see each leader, each value, and the gaps.
 func TestElection(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a:1"})
@@ -76,8 +75,8 @@ func TestElection(t *testing.T) {
 	})
 }
 
-// What a process did it sees at once, also while its watch lags behind: a leader is never told that there is no leader,
-// nor of a value that it has replaced.
+// A process reads its own writes even while its watch lags: a leader never observes no leader, or a value that it has
+// replaced.
 func TestOwnWritesAreSeen(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{Owner: "c"})

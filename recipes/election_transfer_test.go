@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// startCandidates starts candidates in this order, each a process of its own, and tells
-// of each that leads.
+// startCandidates starts one process per candidate, in order, and reports each leadership.
 func (w *world) startCandidates(name string, owners []string, o func(i int) recipes.ElectionOptions) <-chan *recipes.Leadership {
 	w.t.Helper()
 	leads := make(chan *recipes.Leadership)
@@ -40,8 +39,8 @@ func leaderOwner(w *world, name string) string {
 	return i.Leader.Owner
 }
 
-// A leader names who follows it, by owner or by key; all who stand before that
-// one yield. Without a follower it leads on.
+// A leader names its successor by owner or by key, and all earlier candidates yield. Without that successor it keeps
+// leading.
 func TestTransfer(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		leads := w.startCandidates("x", []string{"a:1", "b:1", "c:1", "d:1", "d:2"}, func(i int) recipes.ElectionOptions {
@@ -83,7 +82,7 @@ func TestTransfer(t *testing.T) {
 	})
 }
 
-// Anybody may ask the leader to step down; the response comes when it has.
+// Any process may request a transfer. The call returns once the leader has stepped down.
 func TestAskForTransfer(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		x := w.any.Election("x")
@@ -117,8 +116,7 @@ func TestAskForTransfer(t *testing.T) {
 	})
 }
 
-// Of those who wait the preferred one leads next, the first of several; who leads
-// is never replaced.
+// The earliest waiter with the highest priority leads next. A current leader is never preempted.
 func TestPriority(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		prio := []int{0, 1, -1, 5, 2, 5}

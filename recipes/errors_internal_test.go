@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// A caller that waits for space must not wait for a message to become smaller.
+// An oversized request must not be mistaken for a lack of space, which callers wait out.
 func TestNoSpace(t *testing.T) {
 	for _, tc := range []struct {
 		err  error
@@ -37,7 +37,7 @@ func TestNoSpace(t *testing.T) {
 	}
 }
 
-// What an error says to do next can be pasted, whatever the thing is called.
+// Commands in errors are quoted for the shell.
 func TestCommandsInErrors(t *testing.T) {
 	for kind, want := range map[*session.Kind]string{
 		session.Lock:      "peer lock show 'a $b'",

@@ -8,8 +8,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// An item that somebody mends by hand, with etcdctl say, is delivered as it is then. It was longer before, and
-// everybody who consumes has a cache.
+// An item that an operator shortens with etcdctl is delivered with its new value, although consumers have cached it.
 func TestItemEditedByHand(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -30,8 +29,7 @@ func TestItemEditedByHand(t *testing.T) {
 	})
 }
 
-// Keys that somebody has put under a name that is not escaped as it should be belong to
-// nobody, and keep nobody from seeing the others.
+// Keys with wrongly escaped names are ignored, and do not hide other names.
 func TestNamesWrittenByHand(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -49,8 +47,7 @@ func TestNamesWrittenByHand(t *testing.T) {
 	})
 }
 
-// A registration that somebody writes over by hand is as it was declared again, and goes
-// with its process: etcdctl put takes a key off its lease.
+// An overwritten registration is restored, including its lease, which etcdctl put detaches.
 func TestRegistrationOverwrittenByHand(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 2 * time.Second})

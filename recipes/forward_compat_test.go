@@ -9,8 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// What a newer build may write while this one uses the same cluster: whoever is in a wait queue counts, and an item
-// that is not understood is left to those who do.
+// Claims of a newer build still count, and its items are left to builds that understand them.
 func TestKeysOfNewerBuilds(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -18,8 +18,7 @@ const (
 	margin = time.Second // a tenth of ttl
 )
 
-// The holder ends at its deadline, a margin before the earliest end of its
-// lease, whatever it is that does not get through.
+// Whichever requests are lost, the holder stops at its deadline, a margin before the lease's earliest expiry.
 func TestHolderEndsBeforeItsLease(t *testing.T) {
 	for name, fault := range map[string]func(f *faults){
 		"cut off":         func(f *faults) { f.cut = true },
@@ -94,8 +93,7 @@ func TestDeadlineCountsFromSendTime(t *testing.T) {
 	})
 }
 
-// Where every response takes longer than one is waited for at first, as over a bad link to the raft leader, a lease is
-// kept all the same.
+// A lease survives even if every response takes longer than the initial timeout.
 func TestSlowNetwork(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
@@ -168,8 +166,7 @@ func TestWaiterOutlivesItsSession(t *testing.T) {
 	})
 }
 
-// TestLostRequests: what got lost on its way to the raft leader is soon sent again, so
-// that a lock is not kept from others for longer than the cut.
+// A lost request is retried soon, so a lock is not blocked for longer than the partition.
 func TestLostRequests(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
@@ -240,8 +237,7 @@ func TestNothingGrantedWhileSuspect(t *testing.T) {
 	})
 }
 
-// A log that takes nothing for a while, as that of a machine whose disk stalls, which
-// may also be why the lease is lost, keeps nobody from knowing of the loss in time.
+// A blocked logger, as on a stalled disk, does not delay the notification of a loss.
 func TestLossWhileTheLogBlocks(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		log := blockedLog{slog.DiscardHandler, make(chan struct{})}
@@ -274,8 +270,7 @@ func (l blockedLog) Handle(context.Context, slog.Record) error     { <-l.free; r
 func (l blockedLog) WithAttrs([]slog.Attr) slog.Handler            { return l }
 func (l blockedLog) WithGroup(string) slog.Handler                 { return l }
 
-// A caller that asks for a context for each thing it does gets the one that it has: a new one would stay in memory
-// until the lock is released, in years perhaps.
+// Context returns the same context for the same parent. New ones would leak until the lock is released.
 func TestContextOfOneParent(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		h := must(w.any.Mutex("a").Lock(w.ctx))
@@ -301,7 +296,7 @@ func TestContextOfOneParent(t *testing.T) {
 	})
 }
 
-// So does each of several that work under one lock, in turns: a leader has them for years.
+// That also holds for several parents that alternate.
 func TestContextOfTwoParents(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		h := must(w.any.Mutex("a").Lock(w.ctx))

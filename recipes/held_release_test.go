@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A release is confirmed also where it is given the context that is cancelled with it, as the callback of Do has it.
+// Release is confirmed even if it gets the lock's own context, which it cancels.
 func TestReleaseByItsOwnContext(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -37,7 +37,7 @@ func TestReleaseByItsOwnContext(t *testing.T) {
 	})
 }
 
-// A caller that waits for a closed semaphore gets that error, and not that others are before it.
+// The timeout error of a closed semaphore names the limit, and not other waiters.
 func TestWaitForClosedSemaphore(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		s := w.any.Semaphore("x", 1)

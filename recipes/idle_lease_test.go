@@ -8,8 +8,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A lease that nothing stands on any more is released, so that a process which asks for many TTLs in the course of time
-// does not keep, and renew, one for each of them.
+// An idle lease is revoked, so a process does not renew one for every TTL that it has ever used.
 func TestUnusedLeases(t *testing.T) {
 	testenv.Long(t)
 	inVirtualTime(t, func(t *testing.T, w *world) {

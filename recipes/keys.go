@@ -137,7 +137,7 @@ type keysCache struct {
 	epochs *atomic.Uint64          // the counter of the whole client
 	tree   *btree.BTreeG[keyEntry] // shared with readers, so it is cloned before a change
 
-	mu     sync.Mutex            // guards what follows, which readers look up
+	mu     sync.Mutex            // guards the next three fields, which readers use
 	count  int64                 // how many changes there were
 	recent [maxRecentKeys]string // the keys of the last ones; number n is at n % maxRecentKeys
 	since  int64                 // changes up to here are not in recent

@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A keysReplica is what a reader of Keys.Watch was told, added up.
+// A keysReplica accumulates the changes that Keys.Watch yields.
 type keysReplica struct {
 	t     *testing.T
 	keys  map[string]string
@@ -45,7 +45,6 @@ func (s *keysReplica) add(cs []recipes.Change, fresh recipes.Freshness) {
 	}
 }
 
-// A keysAtRevision is what was there at a revision.
 type keysAtRevision struct {
 	revision int64
 	keys     map[string]string
@@ -64,8 +63,8 @@ func stored(t *testing.T, c *clientv3.Client, prefix string) map[string]string {
 	return all
 }
 
-// What a reader was told, added up, is the store at the revision it was told last, at every
-// turn; revisions do not go back, and an error changes no key.
+// After each iteration, the accumulated changes equal the store at the reported revision. Revisions never decrease, and
+// errors change no key.
 func TestKeysThroughFaults(t *testing.T) {
 	nodetest.Virtual(t, testenv.Cases(40), func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx, stop := context.WithCancel(context.Background())
@@ -120,7 +119,7 @@ func TestKeysThroughFaults(t *testing.T) {
 	})
 }
 
-// A reader that was busy is told the difference, in one turn: a few keys of many, or more than a cache remembers.
+// A slow reader gets the whole difference in one iteration, even for more changes than the cache remembers.
 func TestKeysSlowReader(t *testing.T) {
 	testenv.Long(t)
 	inVirtualTime(t, func(t *testing.T, w *world) {
@@ -158,7 +157,7 @@ func TestKeysSlowReader(t *testing.T) {
 	})
 }
 
-// Each reader of one cache is told every change, whatever the others do with theirs.
+// Each reader gets every change, even if another modifies its own slice.
 func TestKeysReadersAreIndependent(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -191,7 +190,7 @@ func TestKeysReadersAreIndependent(t *testing.T) {
 	})
 }
 
-// Readers ask nobody; they see what is there, also what they wrote a moment ago.
+// Reads send no request, and see recent writes.
 func TestKeysRead(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -239,7 +238,7 @@ func TestKeysOfService(t *testing.T) {
 	})
 }
 
-// Whoever watches ends with the client, also while the cluster is unreachable.
+// Watchers stop when the client closes, even while the cluster is unreachable.
 func TestWatchersStopDuringOutage(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -290,7 +289,7 @@ func TestKeysRefused(t *testing.T) {
 	})
 }
 
-// Readers of a cluster that was recreated are told the difference to what is there now, and end with their client.
+// Readers of a recreated cluster get the difference to its keys, and stop with their client.
 func TestKeysAfterRestore(t *testing.T) {
 	dir := t.TempDir()
 	inVirtualTime(t, func(t *testing.T, w *world) {

@@ -16,8 +16,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Many that want the same locks, each in an order of its own, never wait for each
-// other in a circle.
+// Callers that name the same locks in different orders do not deadlock.
 func TestLockAll(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var wg sync.WaitGroup
@@ -53,7 +52,7 @@ func TestLockAll(t *testing.T) {
 	})
 }
 
-// A name that is none is rejected immediately, and not after the locks before it were waited for.
+// An invalid name is rejected before any lock is awaited.
 func TestLockAllBadName(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		must(w.any.Mutex("a").Lock(w.ctx))
@@ -65,7 +64,7 @@ func TestLockAllBadName(t *testing.T) {
 	})
 }
 
-// A loss while others are awaited restarts; one later is told.
+// A loss during the acquisition restarts it; a later loss is reported.
 func TestLockAllLost(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})
@@ -112,7 +111,7 @@ func TestLockAllLost(t *testing.T) {
 	})
 }
 
-// What is kept for many locks grows with their number, and not with its square.
+// Memory grows linearly with the number of locks.
 func TestLockAllOfMany(t *testing.T) {
 	testenv.Long(t)
 	inVirtualTime(t, func(t *testing.T, w *world) {

@@ -65,8 +65,7 @@ func TestDelay(t *testing.T) {
 	})
 }
 
-// Nor does it open where the process closes at the very moment of the loss, as one does
-// that is paused for too long, and finds that it is to end when it wakes.
+// The delay also applies if the process closes at the moment of the loss, as after a long pause.
 func TestDelayClosedAtTheLoss(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		open := 0
@@ -86,7 +85,7 @@ func TestDelayClosedAtTheLoss(t *testing.T) {
 	})
 }
 
-// Nor where the lease is lost while Close waits for the callback.
+// The delay also applies if the lease is lost while Close waits for the callback.
 func TestDelayLostWhileClosing(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A caller that finds a lock free has it with the response to the put, without waiting for the watch, if nobody can
-// have come in between. Who cannot know that waits, and finds the other one.
+// A free lock is granted on the put's response, without the watch, if no other claim can have come in between.
+// Otherwise the caller waits for the watch.
 func TestFreeLockAtOnce(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})

@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// realTimeClients is two processes on a member in real time.
+// realTimeClients returns two clients of a member that runs in real time.
 func realTimeClients(t testing.TB) (a, b *recipes.Client) {
 	t.Helper()
 	m, _ := member(t)
@@ -35,7 +35,7 @@ func process(t testing.TB, etcd *clientv3.Client, owner string) *recipes.Client 
 	return c
 }
 
-// member is one in real time, and the path of its socket.
+// member starts a member in real time, and returns it with the path of its socket.
 func member(t testing.TB) (*embed.Member, string) {
 	t.Helper()
 	dir := testenv.ShortDir(t)

@@ -55,7 +55,7 @@ func (m *Mutex) Watch(ctx context.Context) iter.Seq2[LockInfo, error] {
 	return watchWaitQueue(ctx, m.c, m.req, m.err, lockInfo)
 }
 
-// Locks queries the server for all locks that somebody holds, sorted by name and all at one revision. See Mutex.Info.
+// Locks queries the server for all held locks, sorted by name and all at one revision. See Mutex.Info.
 func (c *Client) Locks(ctx context.Context) ([]LockInfo, error) {
 	return listWaitQueues(ctx, c, session.Lock, lockInfo)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// startAcquire starts an acquire that has to wait, and returns where its Held comes.
+// startAcquire starts an acquire that must block, and returns a channel for its result.
 func startAcquire(t *testing.T, take func(context.Context) (*recipes.Held, error)) <-chan *recipes.Held {
 	t.Helper()
 	got := make(chan *recipes.Held, 1)
@@ -130,7 +130,7 @@ func TestReadersAndForeignWriter(t *testing.T) {
 	})
 }
 
-// An attempt that is rejected by who came in between leaves nothing behind.
+// A TryLock that loses a race leaves no claim behind.
 func TestTryOvertaken(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{Owner: "a"})

@@ -106,8 +106,7 @@ func TestExclusion(t *testing.T) {
 	})
 }
 
-// Of many who try at the same time one gets it; the others are told at once and
-// leave nothing behind.
+// One of many concurrent TryLocks succeeds. The others fail immediately, and leave no claim.
 func TestTryLockRace(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var wg sync.WaitGroup

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A caller that says "forever" by the longest time there is gets that, and not a sum that is below zero.
+// The largest duration means forever, and does not overflow.
 func TestMaxDurationDoesNotOverflow(t *testing.T) {
 	const forever = math.MaxInt64
 	lasts := func(o recipes.LockOptions) func(*testing.T, *world, *recipes.Client) {

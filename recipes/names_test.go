@@ -14,8 +14,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Locks of different names never meet, however odd the names are, and whichever
-// of two is taken first.
+// Locks with different names never collide, whatever the names and their order.
 func TestNames(t *testing.T) {
 	names := []string{"a", "a/b", "a/", "/a", "a%2Fb", "ab", "..", ".", "-x", " ", "\x00", "\xff", "größe", strings.Repeat("x", 255)}
 	for range 2 {

@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A overloadedServer rejects claims or leases as an overloaded member does.
+// An overloadedServer rejects claims or leases as an overloaded member does.
 type overloadedServer struct {
 	pb.KVClient
 	pb.LeaseClient

@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// What is more than the server takes is rejected immediately, by an error that says so, and nothing is repeated
-// forever.
+// Oversized requests fail immediately with a clear error, and are not retried.
 func TestOversizedRequests(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A cluster that was restored from a snapshot may have its old ID: its revision tells. What
-// was held is lost, and can be had again.
+// A restored cluster may keep its ID, and is detected by its revision. Held locks are lost, and can be acquired again.
 func TestRestoredSnapshot(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: recipes.MinTTL})

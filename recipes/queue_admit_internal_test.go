@@ -27,7 +27,7 @@ func TestQueueLoadRefuses(t *testing.T) {
 	}
 }
 
-// Each write is cut once, and one that must be alone is.
+// Each write is in exactly one group, and a write marked alone has its own.
 func TestCommitterGroups(t *testing.T) {
 	g := &committer{}
 	for i, size := range []int{1, -2, 3, -4, maxGroupBytes, 6, 7} { // below 0 stands for alone

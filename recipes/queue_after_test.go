@@ -150,8 +150,7 @@ func TestAfterOrder(t *testing.T) {
 	})
 }
 
-// A dead letter is not done. What waits for it continues at once when it is, also in a process that has not seen that
-// happen.
+// A dead letter blocks its dependents. They start as soon as it is done, even in a process that missed that event.
 func TestAfterDead(t *testing.T) {
 	for _, cure := range []string{"requeue", "waive"} {
 		t.Run(cure, func(t *testing.T) {
@@ -219,8 +218,7 @@ func TestAfterStaleCache(t *testing.T) {
 	})
 }
 
-// Remove and Drop take all that waits with them. However few of their transactions get through,
-// nothing of it begins.
+// Remove and Drop also remove all dependents. None of them starts, however few of the transactions succeed.
 func TestRemoveDependents(t *testing.T) {
 	for _, verb := range []string{"remove", "drop"} {
 		t.Run(verb, func(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Close does not wait for who looks for room in a bounded queue while nobody answers.
+// Close does not wait for an enqueue that is reserving slots during an outage.
 func TestCloseWhileReservingSlots(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -34,8 +34,7 @@ func TestCloseWhileReservingSlots(t *testing.T) {
 	})
 }
 
-// Of many items those get into a bounded queue for which there is capacity: who enqueues the others later gets on, also
-// if the queue never has room for all.
+// A bounded queue accepts as many items of a batch as fit, so a producer makes progress even if the batch never fits.
 func TestQueuePartialCapacity(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -56,8 +55,7 @@ func TestQueuePartialCapacity(t *testing.T) {
 	})
 }
 
-// A caller that enqueues an item again, not knowing that it is in the queue, is not told that there is no capacity for
-// it.
+// A duplicate enqueue does not get ErrFull.
 func TestQueueFullOfDuplicates(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -70,7 +68,7 @@ func TestQueueFullOfDuplicates(t *testing.T) {
 	})
 }
 
-// A caller that retries since others were quicker continues with the lease that it has.
+// A retry after a slot conflict reuses its lease.
 func TestQueueOneLeaseForManyTries(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

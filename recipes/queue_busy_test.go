@@ -33,7 +33,7 @@ func (k guardedKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpt
 	return k.KVClient.Txn(ctx, in, o...)
 }
 
-// interceptedProcess is a process whose transactions must pass before.
+// interceptedProcess returns a client that calls before for each transaction.
 func (w *world) interceptedProcess(before func(ctx context.Context, in *pb.TxnRequest) error) *recipes.Client {
 	c := must(recipes.New(w.m.NewClient(embed.Seam{KV: func(k pb.KVClient) pb.KVClient { return guardedKV{k, before} }}), recipes.Options{CloseEtcd: true}))
 	w.close = append(w.close, func() { c.Close(context.Background()) })
@@ -54,8 +54,8 @@ func wantBusy(t *testing.T, what string, err error) {
 	}
 }
 
-// What exceeds the capacity is rejected immediately and has no effect. The rest gets in, and a consumer in the flooding
-// process does not wait behind it.
+// Writes beyond the capacity are rejected immediately, without effect. The others succeed, and a consumer in the same
+// process is not delayed.
 func TestQueueFlood(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c := w.interceptedProcess(func(ctx context.Context, in *pb.TxnRequest) error {
@@ -149,7 +149,7 @@ func TestQueueBusyServer(t *testing.T) {
 	})
 }
 
-// A full store rejects what adds, or lets it wait. All that drains a queue continues.
+// A full store rejects or delays writes that add data. Draining a queue still works.
 func TestQueueDrainedWhenFull(t *testing.T) {
 	for _, waits := range []bool{false, true} {
 		inVirtualTime(t, func(t *testing.T, w *world) {

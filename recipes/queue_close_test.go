@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// When Consume ends, what nobody had begun is there for others at once, and has no
-// attempt more; what was begun is settled.
+// When Consume returns, started items are settled, and prefetched ones are released without counting an attempt.
 func TestQueueStop(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
@@ -80,8 +79,8 @@ func TestQueueClose(t *testing.T) {
 	})
 }
 
-// What nobody has begun when the client is closed has no attempt more either: an item of which
-// one was allowed would go to the dead letters, and nobody have seen it.
+// Close counts no attempt for prefetched items. With MaxAttempts of 1 they would become dead letters without being
+// handled.
 func TestQueueCloseReleasesPrefetched(t *testing.T) {
 	testenv.Long(t)
 	inVirtualTime(t, func(t *testing.T, w *world) {
@@ -115,7 +114,7 @@ func TestQueueCloseReleasesPrefetched(t *testing.T) {
 	})
 }
 
-// Nor has what was taken for a Receive that Close ended, while it still read the payloads.
+// Close counts no attempt for the items of a Receive that was still reading their payloads.
 func TestQueueCloseWhileReceiving(t *testing.T) {
 	testenv.Long(t)
 	inVirtualTime(t, func(t *testing.T, w *world) {

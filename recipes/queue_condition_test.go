@@ -215,7 +215,7 @@ func TestConditionFailure(t *testing.T) {
 	})
 }
 
-// What a newer build wrote into a queue's cut is neither guessed at nor written over.
+// A cut in a newer format is neither interpreted nor overwritten.
 func TestConditionOfNewerBuild(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		qs := conditionQueues(w, recipes.Condition{Size: 1})
@@ -250,7 +250,7 @@ func TestConditionReceive(t *testing.T) {
 	})
 }
 
-// An item that is requeued waits like a new one, also for who comes later.
+// A requeued item waits like a new one, also for consumers that start later.
 func TestConditionRequeued(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		qs := conditionQueues(w, recipes.Condition{After: time.Minute})

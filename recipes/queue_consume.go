@@ -19,7 +19,7 @@ const (
 	prefetchWindow = 20 * time.Millisecond // prefetch what the handlers process in this time
 )
 
-// A handler works on one item. The operations in more are applied together with the item's ack.
+// A handler works on one item. The returned operations are applied together with the item's ack.
 type handler func(ctx context.Context, t *delivery) (more []clientv3.Op, err error)
 
 // consume handles up to n items at a time, until ctx is done or the client is closed. After losing its lease it

@@ -83,7 +83,7 @@ func (w *world) reader(old bool) (*recipes.Client, *atomic.Int64) {
 	return c, values
 }
 
-// What a look at a queue reads follows what it asks for, not how much is there.
+// The cost of a read depends on the request, not on the length of the queue.
 func TestQueueCosts(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, values := w.reader(false)
@@ -194,7 +194,7 @@ func itemValues(items []recipes.Item[int]) (vs []int) {
 	return vs
 }
 
-// A snapshot of many keys is whole on every etcd.
+// A large snapshot is complete on every version of etcd.
 func TestManyKeys(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		const n = 5100 // more than one page

@@ -88,7 +88,7 @@ func (q *queue) requeueOps(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op 
 	}
 }
 
-// removal returns the edit that removes an item which nobody has.
+// removal returns the edit that removes an item that is not taken.
 func (q *queue) removal(it *backlog.Item) edit {
 	s, l, _ := it.Read()
 	return edit{item: it, key: q.itemKey(it.ID), createRev: it.Rev, mod: it.Mod, ops: q.deleteOps(it.ID, s, l)}

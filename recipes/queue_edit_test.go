@@ -15,8 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A dead letter is put back once by each Requeue, also if it is dead again before that
-// has looked.
+// Each Requeue requeues a dead letter once, even if it dies again before the call returns.
 func TestQueueRequeuedOnce(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -45,8 +44,7 @@ func TestQueueRequeuedOnce(t *testing.T) {
 	})
 }
 
-// What works on an item by its Context is told when that is over, and a parent that
-// lives as long as the process does not collect the contexts of all items.
+// A delivery's context is cancelled when it is over, and does not leak into a long-lived parent.
 func TestDeliveryContextEnds(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

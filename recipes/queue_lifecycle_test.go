@@ -110,7 +110,6 @@ func TestQueuePause(t *testing.T) {
 	})
 }
 
-// An item becomes ready by itself, and who watches the queue sees that.
 func TestQueueWatchSeesDelayExpire(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -133,7 +132,7 @@ func TestQueueWatchSeesDelayExpire(t *testing.T) {
 	})
 }
 
-// Watch tells of all changes, and ends with its context alone.
+// Watch reports all changes, and stops only with its context.
 func TestQueueWatch(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// What a handler has settled by hand is settled so, whatever it returns.
+// An explicit Settle overrides the handler's result.
 func TestQueueSettledInHandler(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		const n = 16 // settled together, and so by one transaction
@@ -43,7 +43,7 @@ func TestQueueSettledInHandler(t *testing.T) {
 	})
 }
 
-// A caller that settles an item when its handler has given it back comes too late.
+// Settle fails after the handler has released the item.
 func TestQueueSettledAfterHandler(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		const n = 16
@@ -77,7 +77,7 @@ func TestQueueSettledAfterHandler(t *testing.T) {
 	})
 }
 
-// A caller that lost its lease settles nothing of another's.
+// A consumer that lost its lease cannot settle another consumer's item.
 func TestQueueLateSettle(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{TTL: 2 * time.Second})
@@ -112,8 +112,7 @@ func TestQueueLateSettle(t *testing.T) {
 	})
 }
 
-// Settlings that go together are looked at together, and still one by one where it
-// matters: some of these come too late, and some just in time.
+// Batched settlements get individual results: some are too late, and some in time.
 func TestQueueLateSettles(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{TTL: 2 * time.Second})
@@ -144,7 +143,7 @@ func TestQueueLateSettles(t *testing.T) {
 	})
 }
 
-// A settle of which the response is lost was done, once, and the caller gets that error.
+// A Settle whose response is lost takes effect once, and reports success.
 func TestQueueSettleUnanswered(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -170,8 +169,8 @@ func TestQueueSettleUnanswered(t *testing.T) {
 	})
 }
 
-// While a settling is in flight nobody else settles the item, by another result or by removing it. So nil is never said
-// of what was not applied.
+// While a Settle is in flight, the item cannot be settled differently or removed. So nil always means that this result
+// was applied.
 func TestQueueSettledByOne(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -195,8 +194,7 @@ func TestQueueSettledByOne(t *testing.T) {
 	})
 }
 
-// If the lease has gone too, nobody can say whose work it was, and nil would be a
-// guess.
+// If the lease is gone too, the outcome is unknown.
 func TestQueueSettleUnanswerable(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{TTL: 2 * time.Second})
@@ -220,7 +218,7 @@ func TestQueueSettleUnanswerable(t *testing.T) {
 	})
 }
 
-// What was settled without a response is not said to be another's when it is settled again.
+// After an unknown outcome, a second Settle reports an unknown outcome too.
 func TestQueueSettleStaysUnknown(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 2 * time.Second})

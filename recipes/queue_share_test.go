@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Of many idle consumers one asks for an item: etcd's own all do, for each.
+// Only one of many idle consumers requests an item. In etcd's own recipe all do.
 func TestQueueNoHerd(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var all []*faults
@@ -53,7 +53,7 @@ func TestQueueNoHerd(t *testing.T) {
 	})
 }
 
-// A consumer whose cache is behind asks for what another has, and does not get it.
+// A consumer with a stale cache cannot take an item that another holds.
 func TestQueueStaleCache(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		ctx, cancel := context.WithCancel(w.ctx)
@@ -97,8 +97,8 @@ func TestQueueStaleCache(t *testing.T) {
 	})
 }
 
-// What others take between a consumer's choice and its asking stays theirs. Here that
-// is long: it opens the queue for the next item first, and is not answered.
+// An item that another consumer takes between this one's choice and its request stays with the other. A hanging opening
+// of the queue widens that window.
 func TestQueueTakenAfterTheChoice(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{})
@@ -134,7 +134,6 @@ func TestQueueTakenAfterTheChoice(t *testing.T) {
 	})
 }
 
-// An item that suits a consumer which is busy goes to an idle one after a moment.
 func TestQueueStealsFromBusyConsumer(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		ctx, cancel := context.WithCancel(w.ctx)

@@ -62,7 +62,7 @@ func TestQueueOrder(t *testing.T) {
 	})
 }
 
-// What can never be in a queue is not to be tried again.
+// An oversized item is not retried.
 func TestQueueTooLarge(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -109,8 +109,7 @@ func TestQueuesInOrder(t *testing.T) {
 	})
 }
 
-// What a crashed consumer had taken, begun or not, is another's after the TTL.
-// etcd's own deletes an item as it is taken, and loses it.
+// The items of a crashed consumer, started or not, are redelivered after the TTL. etcd's own recipe loses them.
 func TestQueueCrash(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, f := w.process(recipes.Options{TTL: 2 * time.Second})
@@ -244,7 +243,7 @@ func TestQueueVerdicts(t *testing.T) {
 	})
 }
 
-// An item that its consumers die of ends as a dead letter too.
+// An item that crashes its consumers becomes a dead letter.
 func TestQueuePoison(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		o := recipes.QueueOptions{MaxAttempts: 3}
@@ -267,7 +266,7 @@ func TestQueuePoison(t *testing.T) {
 	})
 }
 
-// Dead letters go back into the queue, with all attempts before them, or permanently.
+// Dead letters can be requeued with fresh attempts, or dropped.
 func TestQueueDeadLetters(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -306,8 +305,7 @@ func TestQueueDeadLetters(t *testing.T) {
 	})
 }
 
-// What OnAck adds happens with the settling, once, or the item fails; other items
-// are not touched by that.
+// OnAck operations are applied once with the ack, or the item fails. Other items are unaffected.
 func TestQueueOnAck(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -21,8 +21,8 @@ func secondRefused(f *faults, do func() error) error {
 	return <-done
 }
 
-// An enqueue whose first sending took effect unheard, and whose second was rejected, is not said to have put nothing
-// into the queue.
+// If the first attempt succeeded without a response and the second was rejected, Enqueue does not claim that it had no
+// effect.
 func TestQueueEnqueueRefusedLater(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -37,7 +37,7 @@ func TestQueueEnqueueRefusedLater(t *testing.T) {
 	})
 }
 
-// Nor is a delivery said to stand then that is settled.
+// Likewise, Settle does not claim that a settled delivery is still open.
 func TestQueueSettleRefusedLater(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -51,7 +51,7 @@ func TestQueueSettleRefusedLater(t *testing.T) {
 	})
 }
 
-// An item that took the last room of a queue unheard is not kept out by itself.
+// A retry does not get ErrFull because its own first attempt took the last slot.
 func TestQueueRetryIntoLastSlot(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -64,7 +64,7 @@ func TestQueueRetryIntoLastSlot(t *testing.T) {
 	})
 }
 
-// Nobody is told that there was no capacity while an item may still come to be.
+// An enqueue does not report a plain ErrFull while an earlier attempt may still succeed.
 func TestQueueFullWhileInFlight(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -92,8 +92,7 @@ func TestQueueFullWhileInFlight(t *testing.T) {
 	})
 }
 
-// What a handler has done is settled although its first sending got lost and the second was rejected: it does not stay
-// with its consumer.
+// An item is settled even if the first attempt was lost and the second rejected.
 func TestQueueEventuallySettled(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -137,8 +136,7 @@ func TestQueueWindowAfterOutage(t *testing.T) {
 	})
 }
 
-// What is asked for a queue, and gets lost with the server that it was sent to, is soon
-// asked of another.
+// A request that is lost with its server is retried soon.
 func TestQueueLostRequests(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -180,8 +178,7 @@ func TestQueueLostRequests(t *testing.T) {
 	})
 }
 
-// A payload that is asked for in vain for minutes, and each attempt fails at once, is read when the cluster is there
-// again.
+// A payload is read after an outage of minutes, in which each attempt failed immediately.
 func TestQueuePayloadAfterOutage(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

@@ -59,7 +59,7 @@ func (q *queue) awaitJob(ctx context.Context, ref string) (j jobRecord, err erro
 	return j, fmt.Errorf("wait for %s: %w", q.jobName(ref), err)
 }
 
-// A jobWatch follows the key of one item.
+// A jobWatch watches the key of one item.
 type jobWatch struct {
 	view *session.View
 
@@ -75,7 +75,7 @@ type jobObservation struct {
 	deletedAt int64 // revision of its deletion; 0 if the watch may have missed its last state
 }
 
-// watchJob returns the watch of an item. view.Close must follow.
+// watchJob returns the watch of an item. The caller must call view.Close.
 func (q *queue) watchJob(ref string) *jobWatch {
 	return session.OpenView(q.c.engine, q.itemKey(ref), func(v *session.View) *jobWatch { return &jobWatch{view: v} })
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// What people write for an address, and what is registered; or a part of the message.
+// Each input maps to the registered address, or to a part of the error.
 func TestAddresses(t *testing.T) {
 	for text, want := range map[string]string{
 		"10.0.0.1:8080": "10.0.0.1:8080", "web1:http": "web1:http", "[2001:db8::1]:80": "[2001:db8::1]:80", "-": "-", "web_1.example.:1": "web_1.example.:1",

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A caller that has no address is listed, and nothing picks it.
+// An instance without an address is listed, but never picked.
 func TestNoAddr(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -49,8 +49,8 @@ func TestNoAddr(t *testing.T) {
 	})
 }
 
-// A loop that tells its progress costs a write a second. What it said last stands, also if
-// the lease was lost in between, and other changes take it along at once.
+// SetMetadata writes at most once a second. The last value wins, even across a lost lease, and other changes flush it
+// immediately.
 func TestSetMetadataIsPaced(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

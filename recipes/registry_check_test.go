@@ -13,9 +13,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Nobody picks an instance before its first probe has succeeded, nor while it
-// fails; one that does not come back in time has failed. SetServing has its own
-// word.
+// An instance is not picked before its first successful probe, or while probes fail or time out. SetServing is
+// independent of that.
 func TestCheck(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -64,8 +63,7 @@ func TestCheck(t *testing.T) {
 	})
 }
 
-// A probe that hangs whatever its context says, as one of a database may whose disk
-// stalls, has failed too.
+// A probe that ignores its context and hangs counts as failed.
 func TestCheckThatHangs(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -87,8 +87,7 @@ func TestRegisterLocalhost(t *testing.T) {
 	})
 }
 
-// Whoever looks at the instance learns why its check fails: others, the log, and the process
-// itself. A text that is another one each time is not written each time.
+// The reason for a failed check reaches readers, the log and the process itself. A changing text is throttled.
 func TestWhyCheckFails(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var events []recipes.Event

@@ -72,8 +72,7 @@ func TestEvenShares(t *testing.T) {
 	})
 }
 
-// While an instance of before is among them, all go by its rule: every key has one instance. When it
-// has gone, the shares are even.
+// While an older instance is present, all use its rule, so every key has one owner. Afterwards the shares are even.
 func TestEvenSharesMixedVersions(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		d := newAssignmentLog(t)

@@ -2,7 +2,7 @@ package recipes
 
 import "testing"
 
-// What others wrote, and what a newer build will: what is understood counts.
+// Known fields are read from foreign and newer formats.
 func TestInstanceValues(t *testing.T) {
 	for in, want := range map[string]Instance{
 		`{"addr":"a:1","id":"x","news":{"a":1},"v":99,"weight":5}`: {ID: "x", Addr: "a:1", Weight: 5},

@@ -11,9 +11,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// An election takes longer than a short lease. The next leader gives the lease its
-// whole time again, so what is registered under it stands, and must not go until
-// it stands under the next one.
+// An election outlasts a short lease, but the new leader restarts its TTL. The registration must stay until it has
+// moved to the next lease.
 func TestRegistrationOutlivesElection(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 3 * time.Second})

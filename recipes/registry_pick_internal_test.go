@@ -98,7 +98,7 @@ func TestPickInTurn(t *testing.T) {
 	}
 }
 
-// A caller that has work in flight gets less, in proportion to what it can bear.
+// An instance with requests in flight is picked less, in proportion to its weight.
 func TestPickLeastLoaded(t *testing.T) {
 	s := serviceOf("", Instance{ID: "a", Addr: "a:1", Weight: 1}, Instance{ID: "b", Addr: "b:1", Weight: 3})
 	n := map[string]int{}
@@ -145,7 +145,7 @@ func TestPickWithoutInstances(t *testing.T) {
 	}
 }
 
-// What is in flight is still known after an instance was updated, or came to stand at another key.
+// The load of an instance survives an update or a move to another key.
 func TestLoadOutlastsUpdate(t *testing.T) {
 	a := Instance{ID: "a", Addr: "a:1"}
 	s := serviceOf("", a)
@@ -199,8 +199,7 @@ func BenchmarkPick(b *testing.B) {
 	}
 }
 
-// While instances come and go by the thousand, as when all are started again, readers are shown the last state now and
-// then, and not each: that takes a look at all.
+// A burst of changes is published in batches, since each state scans all instances.
 func TestBurstOfChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, changes = 10_000, 500

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// A first read that is rejected is no response: it waits for the cluster like one that hangs.
+// A first read that is rejected waits for the cluster, like one that hangs.
 func TestFirstReadRefused(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
@@ -39,8 +39,8 @@ func TestFirstReadRefused(t *testing.T) {
 	})
 }
 
-// The cluster is recreated under running processes. They register again, each when it notices; nobody who follows the
-// service sees it without them meanwhile. Who does not come back is gone after a while.
+// When the cluster is recreated, running processes register again, and readers see no gap. Instances that do not return
+// expire.
 func TestServiceOfNewCluster(t *testing.T) {
 	dir := t.TempDir()
 	inVirtualTime(t, func(t *testing.T, w *world) {

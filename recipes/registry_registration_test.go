@@ -138,7 +138,7 @@ func TestRegisteredAfterOutage(t *testing.T) {
 	})
 }
 
-// Whoever registers with a context that has ended gets that error, and nothing of the cluster.
+// Register with a cancelled context returns that error, and does not blame the cluster.
 func TestRegisterCancelledBefore(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -204,8 +204,7 @@ func TestLateUpdate(t *testing.T) {
 	})
 }
 
-// Updates back to what stood before, while one is in flight that says otherwise: what was declared last stands in the
-// end.
+// An update back to the previous value wins over an earlier one that is still in flight.
 func TestUpdateBack(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -261,7 +260,7 @@ func TestCloseIsPermanent(t *testing.T) {
 	}
 }
 
-// A registration that the server rejected at first stands once there is space, and goes when it is closed.
+// A rejected registration succeeds once there is space, and is removed by Close.
 func TestClosedAfterRefusal(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -317,8 +316,7 @@ func TestOldPayloadStaysAway(t *testing.T) {
 	}
 }
 
-// The session is lost while its lease lives on: the instance comes to stand under a
-// new one, and nobody sees it gone in between.
+// After a lost session, the instance moves to a new lease without a gap.
 func TestMoveWithoutGap(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -464,7 +462,6 @@ func TestInstanceRefused(t *testing.T) {
 	})
 }
 
-// A caller that registered by a client that is closed cannot register again there.
 func TestUpdateAfterClose(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// assignmentLog is what happened to each key, as the processes themselves know it.
+// An assignmentLog records which process works on which key.
 type assignmentLog struct {
 	t     *testing.T
 	mu    sync.Mutex
@@ -61,7 +61,7 @@ func (d *assignmentLog) until(what string, ok func(now map[string]string) bool) 
 	d.t.Fatalf("%s: after a minute, %v", what, d.now)
 }
 
-// Members come and go, are partitioned and slow to end: no key ever has two of them, and each soon has one that lives.
+// As instances join, leave, are partitioned and stop slowly, no key ever has two owners, and each soon has a live one.
 func TestRunAssigned(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		d := newAssignmentLog(t)
@@ -124,8 +124,7 @@ func TestRunAssigned(t *testing.T) {
 	})
 }
 
-// What work returns, and how it ends, says whether it is called again, and when. A key that
-// leaves is ended.
+// The result of work decides whether and when it is called again. Work on a removed key is cancelled.
 func TestRunAssignedRestartsWork(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -306,8 +305,7 @@ func TestRunAssignedThroughFaults(t *testing.T) {
 	})
 }
 
-// The keys are asked for when an instance comes or goes, and once a second, but not whenever one
-// of them says how far it is: with a hundred that do, a process would do nothing else.
+// The keys are read once a second and on membership changes, but not on metadata updates, which may be very frequent.
 func TestRunAssignedThrottlesKeyPolls(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -96,7 +96,7 @@ func (s *Service) Watch(ctx context.Context) iter.Seq2[[]Instance, Freshness] {
 	}
 }
 
-// open returns the service's cache, for one more user.
+// open returns the service's cache. The caller must release its view.
 func (s *Service) open() *session.Cache[serviceSnapshot] {
 	cp := session.OpenView(s.c.engine, s.prefix, func(v *session.View) *session.Cache[serviceSnapshot] {
 		return newCatalog(v, s.name, max(s.c.opt.TTL, DefaultTTL)).cache

@@ -16,8 +16,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// No error empties a cache: partitioned it keeps what it knew, says since when it may be behind, and why; and a process
-// that comes back catches up.
+// A partitioned cache keeps its instances, reports since when and why it is stale, and catches up afterwards.
 func TestCacheSurvivesOutage(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
@@ -46,8 +45,7 @@ func TestCacheSurvivesOutage(t *testing.T) {
 	})
 }
 
-// A process that starts while no majority answers knows what the disk of its
-// member knows, marked stale.
+// A process that starts without a quorum gets its member's local data, marked as stale.
 func TestCacheFromDisk(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
@@ -70,7 +68,7 @@ func TestCacheFromDisk(t *testing.T) {
 	})
 }
 
-// What a cache knew is better than an older disk, also when it was closed in between because nobody read it.
+// A reopened cache prefers its previous state to older local data of the member.
 func TestCacheSurvivesIdleClose(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
@@ -313,7 +311,7 @@ func TestCacheAfterCompaction(t *testing.T) {
 	})
 }
 
-// A cache that cannot follow says so, also while its process has confirmed a majority.
+// A cache without a watch is stale, even while its process has a quorum.
 func TestCacheWithoutWatchIsStale(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

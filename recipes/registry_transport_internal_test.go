@@ -25,8 +25,7 @@ func (u unplugged) RoundTrip(req *http.Request) (*http.Response, error) {
 	return nil, errors.New("network is unreachable")
 }
 
-// Where nobody can be reached, a request looks at each instance a few times, and not
-// at all of them for each that it tries.
+// If no instance is reachable, a request's cost is linear in their number.
 func TestRoundTripperUnplugged(t *testing.T) {
 	const n = 1000
 	all := many(n)

@@ -140,7 +140,7 @@ func (s *Semaphore) Watch(ctx context.Context) iter.Seq2[SemaphoreInfo, error] {
 	return watchWaitQueue(ctx, s.c, s.req, s.err, s.info)
 }
 
-// Semaphores queries the server for all semaphores that somebody holds or that have a limit set, sorted by name and all
+// Semaphores queries the server for all semaphores that are held or have a limit set, sorted by name and all
 // at one revision.
 func (c *Client) Semaphores(ctx context.Context) ([]SemaphoreInfo, error) {
 	return listWaitQueues(ctx, c, session.Semaphore, semaphoreInfo)

@@ -71,8 +71,7 @@ func TestSemaphoreRefusals(t *testing.T) {
 	})
 }
 
-// The limit that is set counts for all; a lower one takes nothing away, and
-// nobody who comes after it gets more than it allows.
+// A stored limit applies to all processes. Lowering it revokes nothing, and binds later callers.
 func TestSetLimit(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A holder that is partitioned ends an eighth of its TTL before the next one begins, who waits for the TTL and no
-// longer. The cut comes at each moment between two renewals.
+// A partitioned holder stops an eighth of its TTL before the next one starts, which waits only for the TTL. The
+// partition begins at each point between two renewals.
 func TestShortLease(t *testing.T) {
 	for _, o := range []recipes.LockOptions{
 		{TTL: recipes.MinLockTTL}, {TTL: 1234 * time.Millisecond}, {TTL: recipes.MinTTL - time.Millisecond}, {TTL: recipes.MinLockTTL, Delay: time.Second},

@@ -12,8 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A process that has no lease yet, and gets none since the disk is nearly full, gets that error, and where it says what
-// to delete: nobody is missing.
+// A lease that is rejected for lack of space yields that error and its advice, and not ErrNoQuorum.
 func TestNoSpaceForALease(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -58,8 +57,8 @@ func TestRefusalSaysWhatIsFull(t *testing.T) {
 	})
 }
 
-// A caller that consumes, stands for election or is registered continues when there is space again, whether there was
-// none at its beginning or when it had lost its lease.
+// Consumers, candidates and registrations resume once there is space, whether it ran out before they started or after a
+// lost lease.
 func TestSpaceAgain(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 2 * time.Second})
@@ -111,8 +110,7 @@ func TestSpaceAgain(t *testing.T) {
 	})
 }
 
-// A handler that has done its work need not do it again since there was no space for
-// what goes with the ack.
+// A handler is not rerun because its OnAck operations had to wait for space.
 func TestAckWaitsForSpace(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

@@ -115,7 +115,7 @@ func TestLateFirstPut(t *testing.T) {
 	})
 }
 
-// A wait that ends while nobody answers says so, and who is missing.
+// A wait that times out without a quorum says so, and names the missing members.
 func TestNoQuorum(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{Missing: func() string { return "box2, box3" }})

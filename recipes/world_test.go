@@ -92,7 +92,7 @@ func keysUnder(t *testing.T, c *clientv3.Client, prefix string) (ks []string) {
 	return ks
 }
 
-// waitDeleted waits until key does, and returns when.
+// waitDeleted waits until key is deleted, and returns that time.
 func (w *world) waitDeleted(key string) time.Time {
 	w.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())

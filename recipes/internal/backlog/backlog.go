@@ -219,7 +219,7 @@ func (b *Backlog) add(it *Item) *Item {
 	b.recheckDependents(it.ID)
 	it.hash = rendezvous.Hash(it.ID)
 	if it.orderKey != "" {
-		it.hash = rendezvous.Hash(it.orderKey) // so that items of one key suit the same consumer
+		it.hash = rendezvous.Hash(it.orderKey) // so that items of one key prefer the same consumer
 		b.ordered.ReplaceOrInsert(it)
 	}
 	return it

@@ -16,8 +16,7 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// A caller that changes an item's state keeps what a newer build wrote beside it, and what has a newer state is left
-// alone.
+// A state change preserves the fields of a newer build, and an item with a newer state is ignored.
 func TestItemOfOtherVersions(t *testing.T) {
 	const rest = "{\"color\":\"red\",\"priority\":7}\nany\nthing\x00"
 	if got := WithState([]byte(`{"v":1}`+"\n"+rest), State{Version: 1, Owner: "x"}); got != `{"v":1,"owner":"x"}`+"\n"+rest {
@@ -182,8 +181,7 @@ func (s *storeModel) free(due map[string]session.Instant, now session.Instant) (
 	return ids
 }
 
-// The backlog agrees with a queue that is looked through item by item, whatever
-// happens, by events and by snapshots; and it never offers what somebody has.
+// The backlog agrees with a naive model, through events and snapshots, and never offers a taken item.
 func TestBacklogModel(t *testing.T) {
 	for seed := range uint64(20) {
 		s := &storeModel{r: rand.New(rand.NewPCG(seed, 0)), kvs: map[string]*mvccpb.KeyValue{}, gone: map[string]bool{}}
@@ -235,8 +233,7 @@ func TestBacklogModel(t *testing.T) {
 	}
 }
 
-// Consumers that look at one backlog at the same time want different items, as long
-// as each finds its share, and none is left for long.
+// Concurrent consumers choose different items while each finds its share, and no item is deferred for long.
 func TestConsumersChooseDisjointItems(t *testing.T) {
 	b := New(false)
 	var es []*clientv3.Event
@@ -284,7 +281,7 @@ func TestConsumersChooseDisjointItems(t *testing.T) {
 	}
 }
 
-// What is read without ceremony is read as JSON would be.
+// The fast path decodes as encoding/json does.
 func TestItemStates(t *testing.T) {
 	for _, line := range []string{
 		`{"v":1,"owner":"1f.1","attempt":1}`, `{"v":1,"owner":"1f.1","attempt":12}`, `{"v":1,"owner":"1f.1","attempt":1,"slot":3}`,
@@ -307,7 +304,6 @@ func TestItemStates(t *testing.T) {
 	}
 }
 
-// The short ways of writing and reading an item say the same as JSON.
 func TestItemFastPathsMatchJSON(t *testing.T) {
 	for _, s := range []State{
 		{Version: 1},

@@ -99,7 +99,7 @@ func (b *Backlog) setCut(kv *mvccpb.KeyValue) {
 	if c.Generation >= old.Generation {
 		return
 	}
-	for _, it := range b.Items { // somebody deleted the key, so all items wait again
+	for _, it := range b.Items { // the key was deleted, so all items wait again
 		if it.Status != Taken && it.Status != Requested {
 			b.unindex(it)
 			b.dirty = append(b.dirty, it)

@@ -34,7 +34,7 @@ func TestDependentItemFormat(t *testing.T) {
 	}
 }
 
-// A rest ends when the dead letter is back and done. The delay of an enqueue does not.
+// The backoff ends when the dead letter is requeued and done. The item's own delay does not.
 func TestBlockedBackoffEnds(t *testing.T) {
 	b, rev := New(false), int64(0)
 	put := func(id string, s State, after string) {

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// IDs stand in the order of priority and revision, and say both.
+// IDs sort by priority and revision, and encode both.
 func TestIDOrder(t *testing.T) {
 	var ids []string
 	for _, p := range []int{math.MaxInt, 16, 1, 0, -1, -16, math.MinInt} {
@@ -38,8 +38,7 @@ func TestIDOrder(t *testing.T) {
 	}
 }
 
-// However far a queue was read: the first items are said to be known only if the whole queue
-// has the same first items.
+// First reports a result for a partial read only if the complete queue has the same first items.
 func TestFirst(t *testing.T) {
 	testenv.Long(t)
 	known := 0

@@ -12,7 +12,7 @@ import (
 )
 
 // An item's value has three lines of JSON: its state, its label, and what the user enqueued. A change of the state
-// rewrites the first line and caches the others byte for byte. So fields of newer builds survive.
+// rewrites the first line and copies the others byte for byte. So fields of newer builds survive.
 
 const Version = 1
 
@@ -155,7 +155,7 @@ func cutLastField(fields []byte, prefix string, bits int) ([]byte, int64) {
 }
 
 // readState reads the first line of a value. Every consumer reads one for each item that
-// anybody takes, so the usual forms have a fast path.
+// is taken, so the usual forms have a fast path.
 func readState(line []byte) (s State, ok bool) {
 	if string(line) == unowned {
 		return State{Version: 1}, true

@@ -91,7 +91,7 @@ func New(c *clientv3.Client, h Hooks) *Engine {
 	e.quorum.own.OnChange(e.quorum.changed)
 	if e.Source != nil {
 		context.AfterFunc(e.Context, e.Source.OnOtherData(func() {
-			e.lastHeader.Store(nil) // so that the next answer does not end the next sessions
+			e.lastHeader.Store(nil) // so that the next response does not end the new sessions
 			e.onClusterReplaced()
 		}))
 	}

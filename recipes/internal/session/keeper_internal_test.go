@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// A caller that asks after the user has got the right is not rejected for what was asked before.
+// A caller does not get a permission error from before its permission was granted.
 func TestStaleDenialIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newKeeper(nil, LeaseConfig{})

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// claims reads a wait queue: w a writer, r a reader, a digit who wants so much of a semaphore.
+// claims parses a wait queue: w is a writer, r a reader, and a digit a semaphore weight.
 func claims(line string) (order []Entry) {
 	for i, c := range line {
 		e := Entry{Rev: int64(i + 1)}
@@ -57,8 +57,8 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// A caller that holds keeps holding, whoever comes and goes: grants are made by copies that may be old. And what is
-// held fits.
+// Grants are decided on caches that may be stale, so a holder must stay one as other claims come and go. The held
+// weights must fit the limit.
 func TestRulesNeverRevokeGrants(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {

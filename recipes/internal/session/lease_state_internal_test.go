@@ -94,8 +94,8 @@ func TestSuspend(t *testing.T) {
 	t.Run("wall clock set back", func(t *testing.T) { testSuspend(t, sampleTTL, 0) })
 }
 
-// testSuspend has the clock looked at so long after each sleep, by whose length, times so much,
-// the wall clock has moved on.
+// testSuspend reads the clock a given time after each suspend. The wall clock advances by a given multiple of the
+// suspend.
 func testSuspend(t *testing.T, later time.Duration, changed int64) {
 	synctest.Test(t, func(t *testing.T) {
 		var slept time.Duration

@@ -12,8 +12,8 @@ type slowHolder chan struct{}
 func (h slowHolder) Lose(error) bool { <-h; return true }
 func (slowHolder) Report(error)      {}
 
-// Release and Err ask the session and then look at their holder. So nobody may hear that the
-// session is lost while another goroutine is still telling its holders.
+// Release and Err query the session and then their holder. So the session must not appear lost while another goroutine
+// is still notifying its holders.
 func TestLostOnlyWhenHoldersKnow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ttl = 10 * time.Second

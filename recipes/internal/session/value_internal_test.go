@@ -30,8 +30,7 @@ func TestClaimValues(t *testing.T) {
 	}
 }
 
-// Values come back as they were, also what is no text; a newer build's fields
-// stay.
+// Values round-trip, including binary ones and the fields of a newer build.
 func TestCandidateValues(t *testing.T) {
 	for _, want := range []Text{"", "größe", "{}", `{"base64":"AA=="}`, "\xff\x00"} {
 		if got := decodeClaim([]byte(Value{Value: want}.Encode())); got.Value != want {

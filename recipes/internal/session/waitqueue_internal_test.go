@@ -45,8 +45,7 @@ func (q *testWaitQueue) remove(key string) *clientv3.Event {
 	return &clientv3.Event{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: []byte(key), ModRevision: q.rev}}
 }
 
-// Whoever holds by the wait queue's rule has been told so, and nobody else, whatever comes and goes; and every claim is
-// found where it stands.
+// Exactly the claims that the rule grants are notified, and indexOf finds every claim.
 func TestWaitQueueNotifiesHolders(t *testing.T) {
 	for _, kind := range []*Kind{Lock, Election, Semaphore, Service} {
 		for seed := range uint64(200) {
@@ -92,8 +91,8 @@ func TestWaitQueueNotifiesHolders(t *testing.T) {
 	}
 }
 
-// BenchmarkLongWaitQueue is what a process does for each that leaves the front of a wait queue and stands at its end
-// again: it must not grow with the wait queue.
+// BenchmarkLongWaitQueue measures one claim leaving the front and joining the end. The cost must not grow with the wait
+// queue.
 func BenchmarkLongWaitQueue(b *testing.B) {
 	for name, v := range map[string]Value{"writers": {}, "readers": {Shared: true}} {
 		for _, n := range []int{1, 5000} {

@@ -142,7 +142,7 @@ func (e *Engine) withdrawWithRetry(ctx context.Context, cl *Claim, try int) erro
 func (cl *Claim) putMayBeInFlight(rev int64) bool { return rev == 0 || cl.putsSent > 1 }
 
 // ReplaceOps returns the operations that delete the claim together with the put of another one,
-// and keep it void while the other one's lease lives. Withdraw must follow.
+// and keep it void while the other one's lease lives. The caller must still call Withdraw.
 func (cl *Claim) ReplaceOps(by *Claim) []clientv3.Op {
 	return []clientv3.Op{clientv3.OpDelete(cl.Key), clientv3.OpPut(cl.voidKey, "", clientv3.WithLease(by.Session.ID))}
 }

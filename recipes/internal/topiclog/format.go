@@ -216,7 +216,7 @@ func (c Checkpoint) Encode() string {
 	return string(b)
 }
 
-// DecodeCheckpoint is the reverse of Mark.Encode.
+// DecodeCheckpoint is the reverse of Checkpoint.Encode.
 func DecodeCheckpoint(value []byte) (Checkpoint, error) {
 	var s storedCheckpoint
 	err := json.Unmarshal(value, &s)
