@@ -139,7 +139,8 @@ func reasonOf(err error) string {
 	return err.Error()
 }
 
-// findDuplicates returns a problem for each other name under which one of the addresses is held. Only a holder searches.
+// findDuplicates returns a problem for each other name under which one of the addresses is held. Only a holder
+// searches.
 func (m *monitor) findDuplicates(ctx context.Context) []problem.Problem {
 	if !m.holds.Load() || time.Since(m.lastScan) < duplicateScanInterval {
 		return nil

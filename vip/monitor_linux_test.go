@@ -109,7 +109,8 @@ func TestTwoNames(t *testing.T) {
 	})
 }
 
-// extraMemberCluster adds a member at the address to the real list. A real member would be dialled, from outside the namespaces.
+// extraMemberCluster adds a member at the address to the real list. A real member would be dialled, from outside the
+// namespaces.
 type extraMemberCluster struct {
 	clientv3.Cluster
 	name atomic.Value

@@ -13,8 +13,8 @@ func message(request netlink.HeaderType, flags netlink.HeaderFlags, parts ...[]b
 	return netlink.Message{Header: netlink.Header{Type: request, Flags: netlink.Request | flags}, Data: slices.Concat(parts...)}
 }
 
-// requestSucceeds sends a request that has one response, and reports whether that is no error. The kernel has written the
-// answer before the send returns.
+// requestSucceeds sends a request that has one response, and reports whether that is no error. The kernel has written
+// the answer before the send returns.
 func requestSucceeds(socket *os.File, request netlink.Message) bool {
 	request.Header.Length = uint32(unix.SizeofNlMsghdr + len(request.Data))
 	b, err := request.MarshalBinary()

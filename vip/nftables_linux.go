@@ -60,8 +60,8 @@ func markKeys() []byte {
 	return slices.Concat(int32Attr(unix.NFTA_SET_KEY_TYPE, typeMark), int32Attr(unix.NFTA_SET_KEY_LEN, 4))
 }
 
-// dateKeys describes keys that are readings of the wall clock. Its user data means "typeof meta time, in the host's byte
-// order". Without that, nft could not load what it has listed.
+// dateKeys describes keys that are readings of the wall clock. Its user data means "typeof meta time, in the host's
+// byte order". Without that, nft could not load what it has listed.
 func dateKeys() []byte {
 	const typeDate = 43
 	const byteOrder, ofHost = 0, 1

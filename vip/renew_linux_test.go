@@ -20,7 +20,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// newGatedLAN returns a site whose two machines have the addresses permanently. Machine 0 has a gate for the shortest TTL.
+// newGatedLAN returns a site whose two machines have the addresses permanently. Machine 0 has a gate for the shortest
+// TTL.
 func newGatedLAN(t *testing.T) (*testLAN, *machine) {
 	s := newTestLAN(t, 2)
 	m := must(s.open(0, "web", both, "lan0"))

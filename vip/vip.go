@@ -46,10 +46,9 @@ var (
 
 // Options are options for Hold. Only Addresses is required.
 type Options struct {
-	// Addresses move together; IPv4 and IPv6, at most 64. The length of a prefix matters only if the device
-	// has no address of its own in that subnet: the holder then gets a route to it. Otherwise the address is
-	// never the source of connections to other machines. Once the device has such an address, the length is
-	// dropped permanently.
+	// Addresses move together; IPv4 and IPv6, at most 64. The length of a prefix matters only if the device has no
+	// address of its own in that subnet: the holder then gets a route to it. Otherwise the address is never the source
+	// of connections to other machines. Once the device has such an address, the length is dropped permanently.
 	Addresses []netip.Prefix
 
 	// Device is the name of the Ethernet device that gets the addresses. If empty, it is the one that has
@@ -98,10 +97,9 @@ type Term interface {
 // Hold reports two problems to its node: vip-no-holder when the election has had no leader for 20 s, and
 // vip-two-names when one of the addresses is also held under another name.
 //
-// Hold first removes what a killed call with that name has left on this machine. It returns as
-// recipes.Election.Run does: when ctx is done, or the client is closed. The addresses and the gate are gone by
-// then. At the start it may return ErrAddress, ErrDevice, ErrInUse, ErrUnsupported, recipes.ErrName or
-// recipes.ErrTTL.
+// Hold first removes what a killed call with that name has left on this machine. It returns as recipes.Election.Run
+// does: when ctx is done, or the client is closed. The addresses and the gate are gone by then. At the start it may
+// return ErrAddress, ErrDevice, ErrInUse, ErrUnsupported, recipes.ErrName or recipes.ErrTTL.
 func Hold(ctx context.Context, s recipes.Source, name string, o Options) error {
 	if err := checkAddresses(o.Addresses); err != nil {
 		return err

@@ -188,8 +188,8 @@ func (c *conn) await(ready func() bool) (ok bool) {
 	}
 }
 
-// writeLoop writes what is in the buffer, but only while the lease covers it. A client may read as slowly as it likes: a
-// write ends with the session, or when others need the memory.
+// writeLoop writes what is in the buffer, but only while the lease covers it. A client may read as slowly as it likes:
+// a write ends with the session, or when others need the memory.
 func (c *conn) writeLoop() {
 	defer close(c.flushed)
 	defer c.closeNow()

@@ -17,7 +17,7 @@ import (
 // the application look used. An idle port writes only once an hour.
 //
 // No report changes the tree. The roll call only decides the time that a server writes into its entries, and the
-// mode that it tells monitors.
+// mode that it reports to monitors.
 
 const (
 	rollCallTimeout     = time.Second      // a server that takes longer to answer a call is absent
@@ -231,9 +231,9 @@ func (s *server) clockReady(now time.Time) bool {
 	return e.ready
 }
 
-// medianClock returns the time of the ensemble: the median of its clocks, so a single wrong clock is outvoted. An even number
-// of clocks has two medians. The later one then gives znodes their times, and the earlier one ends their TTLs. So
-// neither clock can make a znode expire early.
+// medianClock returns the time of the ensemble: the median of its clocks, so a single wrong clock is outvoted. An even
+// number of clocks has two medians. The later one then gives znodes their times, and the earlier one ends their TTLs.
+// So neither clock can make a znode expire early.
 func (s *server) medianClock() (early, late int64) {
 	clocks := append(make([]int64, 0, 8), s.wallClock().UnixMilli())
 	for _, p := range s.ensemble.peers {
@@ -245,7 +245,8 @@ func (s *server) medianClock() (early, late int64) {
 	return clocks[(len(clocks)-1)/2], clocks[len(clocks)/2]
 }
 
-// maybeStartRollCall begins a roll call, unless the last one is younger than age. It reports whether no call was needed.
+// maybeStartRollCall begins a roll call, unless the last one is younger than age. It reports whether no call was
+// needed.
 func (e *ensemble) maybeStartRollCall(now time.Time, age time.Duration) (fresh bool) {
 	fresh = len(e.peers) == 0 || now.Sub(e.calledAt) < age
 	if !fresh {

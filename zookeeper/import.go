@@ -62,7 +62,7 @@ type Imported struct {
 	Oversized int `json:"oversized,omitempty"` // znodes that cannot be written again; see ImportOptions.Oversized
 
 	// Restricted counts the znodes whose ACLs do not give all rights to everybody, and FirstRestricted is the path of
-	// one. The port enforces these ACLs. A ZooKeeper with skipACL=yes has only stored them, and does not tell so.
+	// one. The port enforces these ACLs. A ZooKeeper with skipACL=yes has only stored them, and does not report that.
 	Restricted      int    `json:"restricted,omitempty"`
 	FirstRestricted string `json:"first_restricted,omitempty"`
 }

@@ -8,7 +8,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// maxIdleStreams is how many streams a server keeps between renewals. Opening a stream costs more than the renewal itself.
+// maxIdleStreams is how many streams a server keeps between renewals. Opening a stream costs more than the renewal
+// itself.
 const maxIdleStreams = 4
 
 // A leaseStream carries one keep-alive at a time. It is reused only after that keep-alive was answered, so no renewal

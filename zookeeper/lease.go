@@ -70,9 +70,9 @@ func (s *server) onLease(id int64, ended bool) {
 	s.bindLease(s.tree.Session(last))
 }
 
-// A spareLease is the lease of a session that its client has closed. Granting and revoking a lease takes four writes of the
-// store, and the session itself only two. So the next session takes the lease over, if it comes soon. A late renewal
-// for the former session does no harm, and a lease that is revoked is no spare any more.
+// A spareLease is the lease of a session that its client has closed. Granting and revoking a lease takes four writes of
+// the store, and the session itself only two. So the next session takes the lease over, if it comes soon. A late
+// renewal for the former session does no harm, and a lease that is revoked is no spare any more.
 type spareLease struct {
 	lease
 	since time.Time

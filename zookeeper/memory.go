@@ -94,8 +94,8 @@ func (s *server) freeOrphans() {
 	s.memory.orphans = kept
 }
 
-// mayRespond reports whether there is space for the response to a request. The last admitted response may exceed the bound,
-// so that a response of any size is sent eventually.
+// mayRespond reports whether there is space for the response to a request. The last admitted response may exceed the
+// bound, so that a response of any size is sent eventually.
 func (c *conn) mayRespond(r *request) bool {
 	m := &c.server.memory
 	switch {
@@ -112,8 +112,8 @@ func (c *conn) mayRespond(r *request) bool {
 	return false
 }
 
-// reserve sets memory aside for the response to a queued request, and reports whether it could. That response cannot wait
-// once a write behind it is in flight.
+// reserve sets memory aside for the response to a queued request, and reports whether it could. That response cannot
+// wait once a write behind it is in flight.
 func (c *conn) reserve(r *request) bool {
 	m := &c.server.memory
 	if (c.waitQueue.admitted > 0 && m.reserved >= maxReserved) || !c.mayRespond(r) {
@@ -125,8 +125,8 @@ func (c *conn) reserve(r *request) bool {
 	return true
 }
 
-// estimateResponse estimates the response to a request by the current tree, and by the writes queued before it. It is too low
-// for a long multi, or if another client makes a znode larger meanwhile; maxUnsent covers that.
+// estimateResponse estimates the response to a request by the current tree, and by the writes queued before it. It is
+// too low for a long multi, or if another client makes a znode larger meanwhile; maxUnsent covers that.
 func (c *conn) estimateResponse(r *request) int {
 	const statBytes = 96 // with the head of a response
 	switch r.Op {

@@ -36,8 +36,7 @@ type Options = struct {
 	// Log gets the reasons that the protocol cannot convey to a client. If nil, nothing is logged.
 	Log *slog.Logger
 
-	// Report is called with all current problems whenever they change. It must not block. If nil,
-	// problems are logged.
+	// Report is called with all current problems whenever they change. It must not block. If nil, problems are logged.
 	Report func([]Problem)
 }
 
@@ -51,9 +50,8 @@ const (
 // Serve answers ZooKeeper's clients on l, with a tree that is stored through client. It admits all who
 // connect, so l must do any checks. All servers on the same keys have the same tree and the same sessions.
 //
-// Serve outlasts every failure of the store. It returns nil when ctx is done, or else the error with which
-// l has failed. It has then closed l and all connections. Sessions stay, so their clients can move to
-// another server.
+// Serve outlasts every failure of the store. It returns nil when ctx is done, or else the error with which l has
+// failed. It has then closed l and all connections. Sessions stay, so their clients can move to another server.
 //
 // A program that wraps Serve must pass on the node's context, or one made from it. That context carries the
 // application's ZooKeeperMaxRequest and ZooKeeperMaxSession.

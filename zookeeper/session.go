@@ -162,8 +162,8 @@ func (c *conn) markActive() {
 	}
 }
 
-// awaitRenewalDue waits until the lease should be renewed. It returns false if no renewal will be due again. The last packet
-// of an ended connection counts too, since its client has a whole timeout to come back.
+// awaitRenewalDue waits until the lease should be renewed. It returns false if no renewal will be due again. The last
+// packet of an ended connection counts too, since its client has a whole timeout to come back.
 func (c *conn) awaitRenewalDue() (due bool) {
 	select { // only this goroutine changes the lease after the handshake
 	case <-time.After(time.Until(c.lease.confirmed.Add(c.timeout / 8))):
@@ -185,8 +185,8 @@ func (c *conn) awaitRenewalDue() (due bool) {
 	}
 }
 
-// eventNeedsRenewal reports whether the lease may be renewed for a packet that it does not cover. A live client pings within
-// two thirds of its timeout. After that nothing is renewed, so events cannot keep a dead client's session.
+// eventNeedsRenewal reports whether the lease may be renewed for a packet that it does not cover. A live client pings
+// within two thirds of its timeout. After that nothing is renewed, so events cannot keep a dead client's session.
 func (c *conn) eventNeedsRenewal(now time.Time) bool {
 	return !c.closing && c.sending > 0 && !c.lease.covers(now, c.timeout) && now.Sub(c.lastActive) < c.timeout*2/3
 }

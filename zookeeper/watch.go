@@ -205,7 +205,7 @@ func (c *conn) resumeWatches(r *wire.Reader, withPersistent bool) wire.Code {
 		resume(persistentWatch, nothing)
 		resume(recursiveWatch, nothing)
 	}
-	if !ok { // clients do not look at this answer, and would wait for events that never come
+	if !ok { // clients ignore this response, and would wait for events that never come
 		c.shutdown()
 	}
 	return wire.OK

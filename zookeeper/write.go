@@ -188,7 +188,7 @@ func attemptContext(ctx context.Context, try int) (context.Context, context.Canc
 }
 
 // dropFenced removes the queued requests that could only fail, because their session has ended or has another
-// connection. So the queues stay bounded while the log stands still and clients keep reconnecting.
+// connection. So the queues stay bounded while the log is stalled and clients keep reconnecting.
 func (s *server) dropFenced() {
 	fenced := func(r *request) bool {
 		session := s.tree.Session(r.Session)

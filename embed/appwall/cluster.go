@@ -85,8 +85,8 @@ func (s maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 	}, nil
 }
 
-// Alarm reports NOSPACE while the application has no space left for writes. That alarm ends
-// automatically, so clients cannot set or clear it.
+// Alarm reports NOSPACE while the application has no space left for writes. That alarm ends automatically, so clients
+// cannot set or clear it.
 func (s maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	if r.Action != pb.AlarmRequest_GET {
 		return nil, clusterCallError(pb.Maintenance_Alarm_FullMethodName)

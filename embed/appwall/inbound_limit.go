@@ -16,8 +16,8 @@ import (
 // gRPC buffers a request before any interceptor sees it, and its flow control bounds only each stream. So the frames
 // are counted on the connection.
 const (
-	// maxInboundBytes limits the bytes of partly received requests. Above the limit, each connection that adds to them is
-	// closed, unless it holds little itself.
+	// maxInboundBytes limits the bytes of partly received requests. Above the limit, each connection that adds to them
+	// is closed, unless it holds little itself.
 	maxInboundBytes = 256 << 20
 	smallShareBytes = 64 << 10
 	streamBytes     = 4 << 10 // the cost of a stream until its first request is complete

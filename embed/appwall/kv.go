@@ -145,8 +145,7 @@ func (s kvService) preparePut(ctx context.Context, r *pb.PutRequest) (cost int64
 	return keyCost(r.Key, value), nil
 }
 
-// charge charges a write to the quota. It refuses a write that exceeds the request size limit or the
-// quota.
+// charge charges a write to the quota. It refuses a write that exceeds the request size limit or the quota.
 func (s kvService) charge(ctx context.Context, r proto.Message, cost int64) error {
 	if cost > 0 && int64(proto.Size(r)) > s.cfg.MaxRequest {
 		return rpctypes.ErrGRPCRequestTooLarge

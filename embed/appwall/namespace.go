@@ -30,8 +30,7 @@ func newNamespace(name string, log *slog.Logger) namespace {
 	return namespace{prefix: prefix, end: prefixEnd(prefix), log: log}
 }
 
-// prefixEnd returns the first key after all keys that begin with prefix. The last byte of prefix must not
-// be 0xff.
+// prefixEnd returns the first key after all keys that begin with prefix. The last byte of prefix must not be 0xff.
 func prefixEnd(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
 	end[len(end)-1]++

@@ -88,8 +88,7 @@ func (p Part) Ports(ctx context.Context) ([]Port, error) {
 	return all, nil
 }
 
-// portTTL is how long other nodes still list the port of a node that is down. A restart takes less
-// time than that.
+// portTTL is how long other nodes still list the port of a node that is down. A restart takes less time than that.
 const portTTL = time.Minute
 
 // Announce publishes this node's port to the other nodes, and reads theirs, until the World is closed.

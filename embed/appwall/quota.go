@@ -38,9 +38,9 @@ const (
 	StoreFull           // three quarters of the database are in use; the rest is kept for the cluster itself
 )
 
-// quota bounds what an application stores, history included: writing one key repeatedly fills the
-// store as well. While clients write, quota counts the stored bytes every 30 s, or less often if they are
-// many. In between it adds up the writes of this node. A count reads all values, so it runs in the background.
+// quota bounds what an application stores, history included: writing one key repeatedly fills the store as well. While
+// clients write, quota counts the stored bytes every 30 s, or less often if they are many. In between it adds up the
+// writes of this node. A count reads all values, so it runs in the background.
 type quota struct {
 	limit      int64
 	maxRequest int64                                                // see Config.MaxRequest

@@ -23,8 +23,7 @@ type watchService struct {
 }
 
 func (s *watchService) Watch(out pb.Watch_WatchServer) error {
-	// A request for progress reaches all watches with the same metadata, so each stream gets unique
-	// metadata.
+	// A request for progress reaches all watches with the same metadata, so each stream gets unique metadata.
 	ctx := metadata.AppendToOutgoingContext(storeContext(out.Context()), "quorate-app-stream", s.cfg.Name+"/"+strconv.FormatInt(s.streams.Add(1), 10))
 	ctx, cancel := context.WithCancelCause(s.memory.events.In(ctx)) // strip changes no bytes
 	defer cancel(nil)

@@ -38,9 +38,8 @@ type Members interface {
 	// probes a connection to the preferred member, and closes it.
 	Return(ctx context.Context, serves func(net.Conn) bool)
 
-	// Lead connects to the member that leads raft, for writes. ask gets the leader's raft ID from the
-	// member that Dial connected to, so ask needs no new connection. The ID is 0 if there is no
-	// leader.
+	// Lead connects to the member that leads raft, for writes. ask gets the leader's raft ID from the member that Dial
+	// connected to, so ask needs no new connection. The ID is 0 if there is no leader.
 	Lead(ctx context.Context, ask func(context.Context) (uint64, error)) (net.Conn, error)
 	// Look rechecks the leader. It closes Lead's connection if another member leads, or if anew is true.
 	Look(ctx context.Context, anew bool)
@@ -89,9 +88,8 @@ const (
 	failbackInterval  = 5 * time.Minute  // average interval of attempts to return to the preferred member
 )
 
-// Window is gRPC's flow-control window: how many bytes may be in flight between a member and another
-// node. Without a fixed window, gRPC measures the link with a ping after nearly every message, which
-// doubles the number of packets.
+// Window is gRPC's flow-control window: how many bytes may be in flight between a member and another node. Without a
+// fixed window, gRPC measures the link with a ping after nearly every message, which doubles the number of packets.
 const Window = 4 << 20
 
 // NewUplink returns an Uplink to these members. The caller closes it.
@@ -226,8 +224,7 @@ func (u *Uplink) disconnectFollower(ctx context.Context) {
 	u.leaderConn.WaitForStateChange(ctx, connectivity.Ready)
 }
 
-// Leader returns the raft ID of the leader as the serving member knows it, or 0 if there is no
-// leader.
+// Leader returns the raft ID of the leader as the serving member knows it, or 0 if there is no leader.
 func (u *Uplink) Leader(ctx context.Context) (uint64, error) {
 	defer u.whileOverdue(u.maybeFailOver)() // the serving member may itself be a hung leader
 	s, err := pb.NewMaintenanceClient(u.client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
@@ -244,8 +241,7 @@ func (u *Uplink) onWriteOverdue(time.Time) {
 	u.members.Look(u.ctx, false)
 }
 
-// awaitLeader waits until there is a connection to the leader. If awaitLeader fails, nothing has been
-// sent.
+// awaitLeader waits until there is a connection to the leader. If awaitLeader fails, nothing has been sent.
 func (u *Uplink) awaitLeader(ctx context.Context) error {
 	if u.leaderConn.GetState() == connectivity.Ready {
 		return nil

@@ -31,9 +31,8 @@ func (u *Uplink) failbackLoop() {
 	}
 }
 
-// countingWatcher knows whether watches are open. clientv3 has one stream for watches that
-// require a leader and one for the rest. A progress request would open such a stream even if
-// the stream had no watches.
+// countingWatcher knows whether watches are open. clientv3 has one stream for watches that require a leader and one for
+// the rest. A progress request would open such a stream even if the stream had no watches.
 type countingWatcher struct {
 	clientv3.Watcher
 	plain, requireLeader atomic.Int64

@@ -9,12 +9,11 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// refusalTTL is how long a refusal counts. A process that stops writing never learns that refusals
-// have ended.
+// refusalTTL is how long a refusal counts. A process that stops writing never learns that refusals have ended.
 const refusalTTL = 10 * time.Second
 
-// minBusyDuration is how long refusals must continue before they count as overload. The writes that have piled up in an outage
-// arrive all at once, and some of them are refused too.
+// minBusyDuration is how long refusals must continue before they count as overload. The writes that have piled up in an
+// outage arrive all at once, and some of them are refused too.
 const minBusyDuration = 2 * time.Second
 
 // Refusals reports why the leader has refused writes of this process in the last ten seconds. Busy is set only once

@@ -123,8 +123,8 @@ func (r *renewalStream) Context() context.Context     { return r.ctx }
 func (r *renewalStream) Header() (metadata.MD, error) { return nil, nil }
 func (r *renewalStream) Trailer() metadata.MD         { return nil }
 
-// renew renews one lease. It uses the idle stream if there is one, and otherwise a new stream. It
-// is safe to retry a renewal.
+// renew renews one lease. It uses the idle stream if there is one, and otherwise a new stream. It is safe to retry a
+// renewal.
 func (l *remoteLease) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
 	if s := l.u.streams.get(); s != nil {
 		if r, err := l.renewOn(ctx, s, id); err == nil || ctx.Err() != nil || isNotLeading(err) {

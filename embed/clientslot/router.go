@@ -202,8 +202,7 @@ func (s *Slot) Clear() {
 	}
 }
 
-// Close ends the client; calls that wait return ErrStopped. The member, if there
-// is one, must have stopped.
+// Close ends the client; calls that wait return ErrStopped. The member, if there is one, must have stopped.
 func (s *Slot) Close() {
 	s.cancel(failure.ErrStopped)
 	s.watcher.Close()

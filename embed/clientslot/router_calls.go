@@ -40,9 +40,9 @@ func (k *routerKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.Cal
 	return retryRead(ctx, k.router, in, in.Serializable, read)
 }
 
-// retryRead makes a read, and retries it if the member is removed from its cluster meanwhile. After a removal, the process
-// keeps running and clears the router. The retry then waits for the next target, as a later read would. The same holds
-// for a target that was replaced, and then stopped.
+// retryRead makes a read, and retries it if the member is removed from its cluster meanwhile. After a removal, the
+// process keeps running and clears the router. The retry then waits for the next target, as a later read would. The
+// same holds for a target that was replaced, and then stopped.
 func retryRead[T response](ctx context.Context, s *Slot, req any, serializable bool, read func(context.Context, *target) (T, error)) (v T, err error) {
 	for {
 		initial := s.currentTarget()

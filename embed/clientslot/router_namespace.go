@@ -36,8 +36,8 @@ func (w *sharedWatcher) Close() error {
 	return nil
 }
 
-// closeWakeups is how many empty responses a watch gets after a Close. One is not enough: if a
-// consumer reads at that moment, the watch may deliver the response and miss the Close.
+// closeWakeups is how many empty responses a watch gets after a Close. One is not enough: if a consumer reads at that
+// moment, the watch may deliver the response and miss the Close.
 const closeWakeups = 40
 
 // forward forwards the responses of a namespace's watch, and adds the empty responses after a Close.

@@ -222,8 +222,8 @@ func (rw *resumableWatch) forward(ctx context.Context, up *upstream) bool {
 	}
 }
 
-// advance records the position of the watch, and reports whether the caller should get r.
-// After a reconnect, clientv3 may repeat events that were already delivered.
+// advance records the position of the watch, and reports whether the caller should get r. After a reconnect, clientv3
+// may repeat events that were already delivered.
 func (rw *resumableWatch) advance(r *clientv3.WatchResponse) bool {
 	if r.Err() != nil {
 		return true
@@ -258,8 +258,7 @@ func (w *routerWatcher) RequestProgress(ctx context.Context) error {
 	return t.calls.Watcher.RequestProgress(ctx)
 }
 
-// Close waits for the watches that are not on the local member. The member ends
-// its own watches, so it must stop first.
+// Close waits for the watches that are not on the local member. The member ends its own watches, so it must stop first.
 func (w *routerWatcher) Close() error {
 	w.mu.Lock()
 	if !w.isClosing() {

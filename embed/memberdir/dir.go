@@ -22,8 +22,8 @@ type Dir struct {
 	Log  string // a directory for the WAL; may be empty
 }
 
-// WAL returns the directory of the WAL. etcd replaces the directory that it is
-// given, which would break a mount point and our lock. So etcd gets a subdirectory.
+// WAL returns the directory of the WAL. etcd replaces the directory that it is given, which would break a mount point
+// and our lock. So etcd gets a subdirectory.
 func (d Dir) WAL() string {
 	if d.Log != "" {
 		return filepath.Join(d.Log, "wal")
@@ -37,8 +37,7 @@ func (d Dir) DB() string { return filepath.Join(d.Data, "member", "snap", "db") 
 // HasLog reports whether at least one WAL file exists.
 func (d Dir) HasLog() (bool, error) { return containsWAL(d.WAL()) }
 
-// Misplaced returns the path of the WAL or of the database if it is missing, and "" if both
-// exist.
+// Misplaced returns the path of the WAL or of the database if it is missing, and "" if both exist.
 func (d Dir) Misplaced() string {
 	if exists, err := d.HasLog(); err == nil && !exists {
 		return d.WAL()
@@ -49,8 +48,8 @@ func (d Dir) Misplaced() string {
 	return ""
 }
 
-// Clear removes the WAL and the database. It is for a member that died in its first start,
-// which [Inspect] reports as Unborn.
+// Clear removes the WAL and the database. It is for a member that died in its first start, which [Inspect] reports as
+// Unborn.
 func (d Dir) Clear() error {
 	for _, path := range []string{d.WAL(), filepath.Join(d.Data, "member")} {
 		if err := os.RemoveAll(path); err != nil {
@@ -89,8 +88,8 @@ func (d Dir) CheckID(id uint64) error {
 		fmt.Sprintf("it holds the data of raft ID %s, but this member has ID %x", log.member, id), "give this member its own directory")
 }
 
-// FreeBytes returns how much this user may still write on the disk of path. If path does
-// not exist, FreeBytes measures its parent directory.
+// FreeBytes returns how much this user may still write on the disk of path. If path does not exist, FreeBytes measures
+// its parent directory.
 func FreeBytes(path string) (int64, error) {
 	free, err := disk.Look(path)
 	if errors.Is(err, fs.ErrNotExist) {

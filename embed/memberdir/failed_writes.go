@@ -6,8 +6,7 @@ import (
 	"path/filepath"
 )
 
-// metaBytes covers the two meta pages of a database. The cache drops only whole units, which have up
-// to 2 MiB.
+// metaBytes covers the two meta pages of a database. The cache drops only whole units, which have up to 2 MiB.
 const metaBytes = 2 << 20
 
 // ForgetFailedWrites makes the next reader of the WAL and the database see what the disk has.

@@ -193,8 +193,7 @@ func copyDir(ctx context.Context, from, to string) error {
 	return nil
 }
 
-// copyFile copies size bytes in synced steps, so that a member on the same disk is not
-// blocked.
+// copyFile copies size bytes in synced steps, so that a member on the same disk is not blocked.
 func copyFile(ctx context.Context, from, to string, size int64) error {
 	in, err := os.Open(from)
 	if err != nil {

@@ -30,8 +30,8 @@ type Found struct {
 	Torn    bool   // the WAL ends with a partial write; see [Dir.RepairLog]
 }
 
-// Inspect reads the data without changing them, and refuses data on which owner must not
-// start. If a running member uses the data, the error wraps embed.ErrDirInUse.
+// Inspect reads the data without changing them, and refuses data on which owner must not start. If a running member
+// uses the data, the error wraps embed.ErrDirInUse.
 func Inspect(dir Dir, owner Owner) (found Found, err error) {
 	hasLog, hasDB, err := findFiles(dir)
 	switch {
@@ -81,12 +81,11 @@ func Inspect(dir Dir, owner Owner) (found Found, err error) {
 	return found, nil
 }
 
-// CheckVersion refuses data that the given version of etcd wrote, if that version is
-// newer than this program's etcd.
+// CheckVersion refuses data that the given version of etcd wrote, if that version is newer than this program's etcd.
 func CheckVersion(version string) error { return (&dbInfo{clusterVersion: version}).checkVersion() }
 
-// findFiles reports whether there is a WAL, and whether there is a database. An empty
-// database file does not count: a process was killed just after it created the file.
+// findFiles reports whether there is a WAL, and whether there is a database. An empty database file does not count: a
+// process was killed just after it created the file.
 func findFiles(dir Dir) (hasLog, hasDB bool, err error) {
 	if hasLog, err = containsWAL(dir.WAL()); err == nil && !hasLog {
 		err = checkWALLocation(dir)
@@ -138,8 +137,7 @@ func missingWALError(dir Dir) error {
 		"if the WAL has its own directory, set WALDir to it and check that its disk is mounted; "+failure.DataLossAdvice)
 }
 
-// readError returns the error for data that cannot be read. Only some causes mean that
-// the data are corrupt.
+// readError returns the error for data that cannot be read. Only some causes mean that the data are corrupt.
 func readError(what, path string, err error) error {
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout), errors.Is(err, fileutil.ErrLocked):
@@ -156,11 +154,10 @@ func readError(what, path string, err error) error {
 	return failure.Damaged(fmt.Sprintf("%s %s cannot be read: %v", what, path, err), err)
 }
 
-// isUninitialized reports whether a member was stopped or killed early in its first start:
-// after it created its WAL, and before it wrote the founders into the WAL. etcd
-// would start such a member without any voter, so it would never have a leader. The
-// member cannot have sent a message: it has no entry, no term and no vote, and it
-// has applied nothing.
+// isUninitialized reports whether a member was stopped or killed early in its first start: after it created its WAL,
+// and before it wrote the founders into the WAL. etcd would start such a member without any voter, so it would never
+// have a leader. The member cannot have sent a message: it has no entry, no term and no vote, and it has applied
+// nothing.
 func isUninitialized(db *dbInfo, log *walInfo) bool {
 	return log.isEmpty() && db.applied == 0 && len(db.names) == 0
 }
@@ -192,10 +189,9 @@ type Listed struct {
 	Learner bool
 }
 
-// Look reads a member's directories without changing them. No member may be running on
-// them. If the WAL or the database is corrupt, the error wraps ErrDamaged, and the
-// result has what Look found in the WAL. If the WAL is not in WALDir, the error wraps
-// ErrConfig. Other errors mean that the data cannot be read now.
+// Look reads a member's directories without changing them. No member may be running on them. If the WAL or the database
+// is corrupt, the error wraps ErrDamaged, and the result has what Look found in the WAL. If the WAL is not in WALDir,
+// the error wraps ErrConfig. Other errors mean that the data cannot be read now.
 func Look(dir Dir) (Directory, error) {
 	hasLog, hasDB, err := findFiles(dir)
 	if err != nil || (!hasLog && !hasDB) {

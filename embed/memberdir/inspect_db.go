@@ -48,9 +48,8 @@ func (d *dbInfo) checkVersion() error {
 	return nil
 }
 
-// checkWithoutWAL refuses a database without a WAL, for example when the WAL's disk is not
-// mounted. An empty database is accepted: a first start leaves such a database if it is
-// interrupted before it creates the WAL.
+// checkWithoutWAL refuses a database without a WAL, for example when the WAL's disk is not mounted. An empty database
+// is accepted: a first start leaves such a database if it is interrupted before it creates the WAL.
 func (d *dbInfo) checkWithoutWAL(dir Dir) error {
 	if d.applied == 0 {
 		return nil
@@ -58,8 +57,7 @@ func (d *dbInfo) checkWithoutWAL(dir Dir) error {
 	return missingWALError(dir)
 }
 
-// checkName compares the owner's name with the name that the directory's member
-// published when it first started.
+// checkName compares the owner's name with the name that the directory's member published when it first started.
 func (d *dbInfo) checkName(dir Dir, owner Owner, log *walInfo) error {
 	name := d.names[log.member.String()]
 	if name == "" || name == owner.Name {
@@ -70,11 +68,10 @@ func (d *dbInfo) checkName(dir Dir, owner Owner, log *walInfo) error {
 		"give this node its own directory; never copy one node's data to another")
 }
 
-// checkFounder refuses a WAL and a database of different members, for example if only one of
-// them was put back after a restore. etcd would trust the database's applied index, and skip
-// the WAL's entries. The check covers only a member that founded its cluster alone: such a
-// member is on its own member list from the first WAL entry. A member that joined later may
-// not be on its list yet.
+// checkFounder refuses a WAL and a database of different members, for example if only one of them was put back after a
+// restore. etcd would trust the database's applied index, and skip the WAL's entries. The check covers only a member
+// that founded its cluster alone: such a member is on its own member list from the first WAL entry. A member that
+// joined later may not be on its list yet.
 func (d *dbInfo) checkFounder(dir Dir, owner Owner, log *walInfo) error {
 	id := log.member.String()
 	if _, listed := d.names[id]; listed || d.removed[id] || len(d.names) == 0 || !owner.Alone {
@@ -86,10 +83,9 @@ func (d *dbInfo) checkFounder(dir Dir, owner Owner, log *walInfo) error {
 		"if only one of them was copied or moved, put back both as they were at the same point in time")
 }
 
-// checkIndex refuses a WAL that has lost entries which the database has. etcd
-// would mistake the loss for a torn write, cut the WAL there, and start. It
-// would then acknowledge as many new writes as were lost, but skip them as
-// "already applied".
+// checkIndex refuses a WAL that has lost entries which the database has. etcd would mistake the loss for a torn write,
+// cut the WAL there, and start. It would then acknowledge as many new writes as were lost, but skip them as "already
+// applied".
 func (d *dbInfo) checkIndex(log *walInfo) error {
 	if log.lastIndex >= d.applied {
 		return nil
@@ -101,8 +97,7 @@ func (d *dbInfo) checkIndex(log *walInfo) error {
 func readDB(path string) (*dbInfo, error) {
 	info := &dbInfo{names: map[string]string{}}
 	err := viewDB(path, func(tx *bolt.Tx) error {
-		// etcd walks over all pages when it opens the file, but on a goroutine where a
-		// panic cannot be recovered.
+		// etcd walks over all pages when it opens the file, but on a goroutine where a panic cannot be recovered.
 		if err := boltfile.Check(tx); err != nil {
 			return err
 		}
@@ -117,17 +112,16 @@ func readDB(path string) (*dbInfo, error) {
 // ViewDB calls view with a database that no member has open. It changes nothing, and corruption becomes an error.
 func ViewDB(path string, view func(*bolt.Tx) error) error { return viewDB(path, view) }
 
-// viewDB reads the file of a database without changing it. A missing page causes a memory
-// fault, and a corrupt page causes a panic. On this goroutine both become errors. viewDB
-// holds no lock afterwards, whatever happens.
+// viewDB reads the file of a database without changing it. A missing page causes a memory fault, and a corrupt page
+// causes a panic. On this goroutine both become errors. viewDB holds no lock afterwards, whatever happens.
 func viewDB(path string, view func(*bolt.Tx) error) (err error) {
 	var file *os.File
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("read database: %v", p)
 			if file != nil {
-				// Closing alone would not drop bolt's lock, since the mapping that
-				// is left behind holds the open file too.
+				// Closing alone would not drop bolt's lock, since the mapping that is left behind holds the open file
+				// too.
 				_ = unix.Flock(int(file.Fd()), unix.LOCK_UN)
 				file.Close()
 			}

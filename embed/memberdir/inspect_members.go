@@ -62,8 +62,8 @@ func entriesBefore(entries []*raftpb.Entry, index uint64) []*raftpb.Entry {
 	return entries[:n]
 }
 
-// applyConfChange returns the list after a membership change. A new learner counts even if the WAL does not mark its entry
-// as committed, because that mark reaches the disk only with a later entry. This is safe: a learner has no vote.
+// applyConfChange returns the list after a membership change. A new learner counts even if the WAL does not mark its
+// entry as committed, because that mark reaches the disk only with a later entry. This is safe: a learner has no vote.
 func applyConfChange(list []Listed, e *raftpb.Entry, committed bool) ([]Listed, error) {
 	var change raftpb.ConfChange
 	if err := proto.Unmarshal(e.GetData(), &change); err != nil {

@@ -24,8 +24,8 @@ type AtRest struct {
 // ReadAtRest reads the data of a stopped member: the database, and the newer WAL entries. After a kill, the writes of
 // the last ten seconds may be only in the WAL. selects picks the keys whose leases count for AtRest.Held.
 //
-// If a part cannot be read, ReadAtRest returns the facts from the rest, and an error. The
-// error wraps fs.ErrNotExist if there are no data.
+// If a part cannot be read, ReadAtRest returns the facts from the rest, and an error. The error wraps fs.ErrNotExist if
+// there are no data.
 func ReadAtRest(k Kept, selects func(key []byte, lease int64) bool) (AtRest, error) {
 	l := leaseState{selects: selects, ttl: map[int64]int64{}, keys: map[string][]int64{}}
 	applied := uint64(0)
@@ -48,8 +48,7 @@ func ReadAtRest(k Kept, selects func(key []byte, lease int64) bool) (AtRest, err
 	return AtRest{Revision: l.revision, Held: l.maxTTL()}, err
 }
 
-// RevisionAtRest is the highest revision in the database in dir. No member may be running on
-// dir.
+// RevisionAtRest is the highest revision in the database in dir. No member may be running on dir.
 func RevisionAtRest(dir string) (rev int64, err error) {
 	err = viewDB(Dir{Data: dir}.DB(), func(tx *bolt.Tx) error { rev = maxRevision(tx); return nil })
 	return rev, err
@@ -113,8 +112,7 @@ func leasedKeys(keys *bolt.Bucket, selects func(key []byte, lease int64) bool) (
 	return held, err
 }
 
-// keyAndLease reads the key and the lease ID from an encoded KeyValue, and skips its value,
-// which may be large.
+// keyAndLease reads the key and the lease ID from an encoded KeyValue, and skips its value, which may be large.
 func keyAndLease(b []byte) (key []byte, lease int64, err error) {
 	const keyField, leaseField = 1, 6
 	for len(b) > 0 {

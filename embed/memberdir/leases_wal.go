@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// replayWAL updates l with the WAL entries whose index is above applied. It cannot know which branch
-// of a transaction ran, so it counts the puts of all branches and ignores their deletions. So a
-// free key may count as held, but a held key never counts as free. Uncommitted entries count too.
+// replayWAL updates l with the WAL entries whose index is above applied. It cannot know which branch of a transaction
+// ran, so it counts the puts of all branches and ignores their deletions. So a free key may count as held, but a held
+// key never counts as free. Uncommitted entries count too.
 func (l *leaseState) replayWAL(dir string, applied uint64) error {
 	names, err := listSegments(dir)
 	if err != nil {

@@ -67,7 +67,8 @@ func (ms Marks) Brief() (brief Marks) {
 	return brief
 }
 
-// maxRecentMarks is how many marks of a stopped member stay in memory, beside those of Brief. A running one has as many.
+// maxRecentMarks is how many marks of a stopped member stay in memory, beside those of Brief. A running one has as
+// many.
 const maxRecentMarks = 5000
 
 // committed returns the marks of the entries up to that index.

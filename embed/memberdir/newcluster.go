@@ -36,10 +36,9 @@ var minPlausibleTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 // revisionsPerSecond is more revisions than any etcd writes in a second.
 const revisionsPerSecond = 1 << 20
 
-// NextRevision returns the revision at which a restored cluster continues. known is the highest
-// revision that any client has seen. The result follows the clock, so two separate restores of
-// the same data give different revisions. If the clock is wrong, the result is a revision far
-// above the parameter known.
+// NextRevision returns the revision at which a restored cluster continues. known is the highest revision that any
+// client has seen. The result follows the clock, so two separate restores of the same data give different revisions. If
+// the clock is wrong, the result is a revision far above the parameter known.
 func NextRevision(known int64, now time.Time) int64 {
 	if rev := now.Unix() * revisionsPerSecond; !now.Before(minPlausibleTime) && rev > known+revisionsPerSecond {
 		return rev
@@ -55,10 +54,11 @@ type Founder struct{ Name, PeerURL, Token string }
 // All leases and their keys are deleted, except those that hold the deduplication IDs of queues and topics. If rev is
 // 0, revisions and leases are unchanged.
 //
-// The WAL is created in the directory named by log. The caller must move it to the member's WAL directory before the start.
+// The WAL is created in the directory named by log. The caller must move it to the member's WAL directory before the
+// start.
 //
-// The cluster and the member get new IDs, whatever f says: with the old IDs, etcd would replay
-// an old WAL over the data.
+// The cluster and the member get new IDs, whatever f says: with the old IDs, etcd would replay an old WAL over the
+// data.
 func NewCluster(data string, f Founder, log string, rev int64) (clusterID, memberID uint64, err error) {
 	defer func() {
 		if p := recover(); p != nil { // etcd reports some errors by a panic of its logger
@@ -116,9 +116,8 @@ func strictLogger() *zap.Logger {
 
 const bootstrapIndex, bootstrapTerm = 1, 1 // index and term of the entry that adds the member
 
-// resetMembership makes self the only entry of the member list, and deletes the old cluster's state,
-// such as its alarms and removed members. The cluster's version is kept, because without it no
-// member could join.
+// resetMembership makes self the only entry of the member list, and deletes the old cluster's state, such as its alarms
+// and removed members. The cluster's version is kept, because without it no member could join.
 func resetMembership(tx *bolt.Tx, self *membership.Member) error {
 	for _, name := range [][]byte{schema.Members.Name(), schema.MembersRemoved.Name(), schema.Alarm.Name()} {
 		if err := tx.DeleteBucket(name); err != nil && tx.Bucket(name) != nil {
@@ -154,8 +153,8 @@ var dedupKey = regexp.MustCompile(`^/quorate/v1/(queue|cond|topic)/[^/]+/(id|rem
 // dropLeased deletes the leases, and their keys at revision rev. A key without its lease would stay forever. If the
 // leases were kept, an old process could renew one forever.
 //
-// A lease stays if all its keys are remembered IDs. Otherwise an enqueue that is repeated across a
-// take-over would add its item twice. Keeping such a lease is safe: it holds no lock, and nobody renews it.
+// A lease stays if all its keys are remembered IDs. Otherwise an enqueue that is repeated across a take-over would add
+// its item twice. Keeping such a lease is safe: it holds no lock, and nobody renews it.
 func dropLeased(tx *bolt.Tx, rev int64) error {
 	keys := tx.Bucket(schema.Key.Name())
 	held, err := leasedKeys(keys, func([]byte, int64) bool { return true })
@@ -215,9 +214,8 @@ func keepLeases(tx *bolt.Tx, wanted map[int64]bool) (kept map[int64]bool, err er
 	return kept, nil
 }
 
-// createBootstrapWAL writes a WAL that adds the member. The WAL begins with a snapshot record. Without
-// that record, a member that joins later would get the WAL from its first entry instead of
-// the database.
+// createBootstrapWAL writes a WAL that adds the member. The WAL begins with a snapshot record. Without that record, a
+// member that joins later would get the WAL from its first entry instead of the database.
 func createBootstrapWAL(dir string, self *membership.Member, cluster types.ID) error {
 	id := uint64(self.ID)
 	memberJSON, err := json.Marshal(self)

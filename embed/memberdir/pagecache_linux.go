@@ -12,10 +12,9 @@ func dropPageCache(f *os.File, n int64) error {
 	return unix.Fadvise(int(f.Fd()), 0, n, unix.FADV_DONTNEED)
 }
 
-// syncRange makes the kernel write n bytes of the file to the disk, and waits until they are
-// written. This is not an fsync: the file can still be lost. If the file system does not
-// support this, a later sync does the work. A disk error must be returned here, because the
-// kernel reports it only once.
+// syncRange makes the kernel write n bytes of the file to the disk, and waits until they are written. This is not an
+// fsync: the file can still be lost. If the file system does not support this, a later sync does the work. A disk error
+// must be returned here, because the kernel reports it only once.
 func syncRange(f *os.File, from, n int64) error {
 	err := unix.SyncFileRange(int(f.Fd()), from, n,
 		unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WRITE|unix.SYNC_FILE_RANGE_WAIT_AFTER)

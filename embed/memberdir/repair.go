@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// RepairLog truncates a torn write at the end of the WAL. Call it only if [Inspect] has accepted the data, which ensures
-// that all applied entries survive. If it fails, it may be called again.
+// RepairLog truncates a torn write at the end of the WAL. Call it only if [Inspect] has accepted the data, which
+// ensures that all applied entries survive. If it fails, it may be called again.
 //
 // etcd would make the same repair at its start, but with three drawbacks. First, if an fsync fails, etcd leaks its lock
 // on the WAL, and then waits for that lock. Second, etcd hides why a repair has failed, so a lack of file descriptors

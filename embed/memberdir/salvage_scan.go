@@ -58,8 +58,9 @@ func scanWAL(dir string, applied uint64) (t Tail, corruption walCorruption, err 
 	return t, corruption, nil
 }
 
-// classifyLastSegment locates the corruption of a segment whose last readable entry has that index. A sole voter records a
-// commit index only after the entry is synced. So a higher one proves that the corruption is not in the last write.
+// classifyLastSegment locates the corruption of a segment whose last readable entry has that index. A sole voter
+// records a commit index only after the entry is synced. So a higher one proves that the corruption is not in the last
+// write.
 func classifyLastSegment(path string, readable uint64) walCorruption {
 	f, err := os.Open(path)
 	if err != nil {

@@ -24,9 +24,8 @@ type Tx interface {
 	ForEach(func(name []byte, b *bolt.Bucket) error) error
 }
 
-// CopyDB writes what tx sees into the empty file path, without free pages. It does what
-// bolt.Compact does, but reads from the given transaction, and can stop half-way and check
-// the free space.
+// CopyDB writes what tx sees into the empty file path, without free pages. It does what bolt.Compact does, but reads
+// from the given transaction, and can stop half-way and check the free space.
 func CopyDB(tx Tx, path string, checkSpace func(written int64) error, t *throttle) (content Content, err error) {
 	if err := checkSpace(0); err != nil {
 		return content, err
@@ -136,8 +135,8 @@ func (c *copier) rollback() {
 	}
 }
 
-// sealSnapshot truncates the file of a closed database after its last page, and appends a
-// checksum. That is the format of etcd's snapshots.
+// sealSnapshot truncates the file of a closed database after its last page, and appends a checksum. That is the format
+// of etcd's snapshots.
 func sealSnapshot(path string, t *throttle) error {
 	var size int64
 	if err := viewDB(path, func(tx *bolt.Tx) error { size = tx.Size(); return nil }); err != nil {

@@ -27,8 +27,7 @@ import (
 
 // SnapshotFacts is the metadata of a snapshot.
 type SnapshotFacts struct {
-	// Revision is the highest revision in the data. It is the revision of the last
-	// write or of a compaction.
+	// Revision is the highest revision in the data. It is the revision of the last write or of a compaction.
 	Revision int64
 	Size     int64  // bytes, with the checksum
 	Version  string // the source cluster's version, such as "3.7.0"; empty if it had no version yet
@@ -45,16 +44,14 @@ const AppMark = "quorateApplication"
 // nodeName matches the names of our members, which are node IDs.
 var nodeName = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
-// Content is a checksum over all key-value pairs. It does not depend on the pages that
-// hold them.
+// Content is a checksum over all key-value pairs. It does not depend on the pages that hold them.
 type Content struct {
 	checksum uint32
 	keys     int64
 }
 
-// CheckSnapshot reads the whole file path and says what it holds. The error wraps
-// embed.ErrSnapshot if the file is not an etcd snapshot, is corrupt or is truncated. It
-// wraps embed.ErrVersion if a newer etcd wrote it.
+// CheckSnapshot reads the whole file path and says what it holds. The error wraps embed.ErrSnapshot if the file is not
+// an etcd snapshot, is corrupt or is truncated. It wraps embed.ErrVersion if a newer etcd wrote it.
 //
 // A snapshot of a corrupt database has a correct checksum, so its pages and records are checked too. Only a bit that
 // had flipped inside a record, and has left it readable, goes unnoticed.
@@ -168,9 +165,9 @@ func maxRevision(tx *bolt.Tx) int64 {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// readContent walks over all key-value pairs in order, and passes each to put unless
-// put is nil. Before the pairs of a bucket, it calls put once with the bucket's name
-// and a nil key. The error wraps ErrDamaged if a page or a record cannot be read.
+// readContent walks over all key-value pairs in order, and passes each to put unless put is nil. Before the pairs of a
+// bucket, it calls put once with the bucket's name and a nil key. The error wraps ErrDamaged if a page or a record
+// cannot be read.
 func readContent(tx interface {
 	ForEach(func(name []byte, b *bolt.Bucket) error) error
 }, put func(bucket, k, v []byte) error) (c Content, err error) {

@@ -15,10 +15,9 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// SnapshotKeys returns keys and their values from a snapshot. It returns the keys that have no
-// lease and for which wanted is true. The parameter at is the revision to read; 0 means the
-// latest. Errors wrap embed.ErrSnapshot, including the error for a revision that the file does
-// not have.
+// SnapshotKeys returns keys and their values from a snapshot. It returns the keys that have no lease and for which
+// wanted is true. The parameter at is the revision to read; 0 means the latest. Errors wrap embed.ErrSnapshot,
+// including the error for a revision that the file does not have.
 func SnapshotKeys(path string, at int64, wanted func(key string) bool) (map[string]string, error) {
 	keys := map[string]string{}
 	var oldest, newest int64

@@ -8,11 +8,10 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// throttle pauses background work while clients write. The work and the writes share the disk and
-// the processors. A sync of any file delays the sync of the WAL, and so delays the write that
-// waits for the WAL. After each burst of work, throttle pauses for sixteen times as long as the
-// burst took, so the work runs for one seventeenth of the time. Without writes there are no
-// pauses.
+// throttle pauses background work while clients write. The work and the writes share the disk and the processors. A
+// sync of any file delays the sync of the WAL, and so delays the write that waits for the WAL. After each burst of
+// work, throttle pauses for sixteen times as long as the burst took, so the work runs for one seventeenth of the time.
+// Without writes there are no pauses.
 type throttle struct {
 	ctx        context.Context
 	writes     func() uint64 // grows with each write
@@ -29,14 +28,14 @@ const (
 	idleTimeout = time.Second
 )
 
-// NewThrottle returns a throttle for work that ends with ctx. writes must return a counter that
-// grows with each write of a client.
+// NewThrottle returns a throttle for work that ends with ctx. writes must return a counter that grows with each write
+// of a client.
 func NewThrottle(ctx context.Context, writes func() uint64) *throttle {
 	return &throttle{ctx: ctx, writes: writes, seen: writes(), burstStart: time.Now()}
 }
 
-// yield pauses the work if clients are writing. The work must call it often, and must stop if
-// it returns an error. A nil throttle never pauses.
+// yield pauses the work if clients are writing. The work must call it often, and must stop if it returns an error. A
+// nil throttle never pauses.
 func (t *throttle) yield() error {
 	if t == nil {
 		return nil

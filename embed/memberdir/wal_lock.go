@@ -15,8 +15,8 @@ const (
 	maxLockPolls     = 500
 )
 
-// AwaitLog waits until no file of the WAL is locked, for five seconds at most. After that the
-// error wraps embed.ErrDirInUse.
+// AwaitLog waits until no file of the WAL is locked, for five seconds at most. After that the error wraps
+// embed.ErrDirInUse.
 //
 // A WAL that this process has closed can stay locked for a moment: a forked child holds all open descriptors until it
 // calls exec. etcd does not wait for such a lock. It dies, as if its data were corrupt.

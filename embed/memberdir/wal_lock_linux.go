@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isLocked reports whether etcd's lock is on the file. It only queries: a forked child could inherit a probing lock too.
+// isLocked reports whether etcd's lock is on the file. It only queries: a forked child could inherit a probing lock
+// too.
 func isLocked(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {

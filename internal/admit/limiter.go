@@ -18,8 +18,8 @@ type Limiter struct {
 	queue WaitQueue
 }
 
-// Acquire waits for a permit until ctx is done. The caller must call release once.
-// If maxWait is not 0, and the estimated wait exceeds half of it, Acquire returns ErrOverloaded at once.
+// Acquire waits for a permit until ctx is done. The caller must call release once. If maxWait is not 0, and the
+// estimated wait exceeds half of it, Acquire returns ErrOverloaded at once.
 func (l *Limiter) Enter(ctx context.Context, maxWait time.Duration) (release func(), err error) {
 	if maxWait != 0 && l.queue.WasOverloaded(maxWait) {
 		return nil, ErrHopeless

@@ -29,8 +29,8 @@ const (
 	typicalElements = 32 // a page with no more is checked without an allocation
 )
 
-// Check returns an error unless bbolt can read and write the database of tx. It must run below
-// memberdir.ViewDB, which turns a bad sector into an error.
+// Check returns an error unless bbolt can read and write the database of tx. It must run below memberdir.ViewDB, which
+// turns a bad sector into an error.
 func Check(tx *bolt.Tx) error {
 	f, err := os.Open(tx.DB().Path())
 	if err != nil {

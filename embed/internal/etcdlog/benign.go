@@ -47,9 +47,9 @@ var benignMessages = map[string]bool{
 	"failed to find remote peer in cluster": true,
 }
 
-// pendingConfChangeSuffix is the end of a raft warning whose beginning varies. raft logs it
-// when a starting member's first election is due before its first entries are
-// applied. If that state lasts, there is no quorum, and Status reports it.
+// pendingConfChangeSuffix is the end of a raft warning whose beginning varies. raft logs it when a starting member's
+// first election is due before its first entries are applied. If that state lasts, there is no quorum, and Status
+// reports it.
 const pendingConfChangeSuffix = " since there are still pending configuration changes to apply"
 
 // waitedForLeader reports whether a slow request only waited for a leader, as reads do during the first

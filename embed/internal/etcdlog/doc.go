@@ -1,3 +1,3 @@
-// Package etcdlog makes the logger that etcd gets. It writes to a slog.Logger, lowers warnings
-// about normal events to debug level, and never ends the process.
+// Package etcdlog makes the logger that etcd gets. It writes to a slog.Logger, lowers warnings about normal events to
+// debug level, and never ends the process.
 package etcdlog

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// New makes etcd's logger: it writes to l, and hands etcd's Fatal and Panic
-// entries to hook instead of ending the process. New changes no global state.
+// New makes etcd's logger: it writes to l, and hands etcd's Fatal and Panic entries to hook instead of ending the
+// process. New changes no global state.
 func New(l *slog.Logger, hook zapcore.CheckWriteHook, observers ...zapcore.Core) *zap.Logger {
 	return zap.New(zapcore.NewTee(append(observers, &slogCore{h: l.Handler(), limiter: &rateLimiter{}})...),
 		zap.AddCaller(),
@@ -20,9 +20,8 @@ func New(l *slog.Logger, hook zapcore.CheckWriteHook, observers ...zapcore.Core)
 	)
 }
 
-// slogCore is a zapcore.Core on a slog.Handler. zap's fields become attributes, and
-// its namespaces become groups. Levels above Error become Error: slog has no higher
-// level, and the hook handles such entries.
+// slogCore is a zapcore.Core on a slog.Handler. zap's fields become attributes, and its namespaces become groups.
+// Levels above Error become Error: slog has no higher level, and the hook handles such entries.
 type slogCore struct {
 	h       slog.Handler
 	limiter *rateLimiter // shared by all cores of one logger
@@ -66,8 +65,8 @@ func (c *slogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 
 func (c *slogCore) Sync() error { return nil }
 
-// slogLevel maps etcd's info level to debug. etcd logs about a hundred steps at
-// each start, which would bury the product's own log.
+// slogLevel maps etcd's info level to debug. etcd logs about a hundred steps at each start, which would bury the
+// product's own log.
 func slogLevel(l zapcore.Level) slog.Level {
 	switch {
 	case l <= zapcore.InfoLevel:
@@ -78,8 +77,7 @@ func slogLevel(l zapcore.Level) slog.Level {
 	return slog.LevelError
 }
 
-// toAttrs converts zap's fields to attributes. It uses zap's encoder, which knows all
-// field types.
+// toAttrs converts zap's fields to attributes. It uses zap's encoder, which knows all field types.
 func toAttrs(fields []zapcore.Field) []slog.Attr {
 	out := make([]slog.Attr, 0, len(fields))
 	for i, f := range fields {
@@ -104,8 +102,8 @@ func toAttrs(fields []zapcore.Field) []slog.Attr {
 	return out
 }
 
-// isRawRequest reports whether f holds a request with its values. Where etcd logs a request as a
-// string, it has already replaced the values by their sizes.
+// isRawRequest reports whether f holds a request with its values. Where etcd logs a request as a string, it has already
+// replaced the values by their sizes.
 func isRawRequest(f zapcore.Field) bool {
 	return f.Type == zapcore.StringerType && (f.Key == "raftReq" || f.Key == "raft-request" || f.Key == "request")
 }

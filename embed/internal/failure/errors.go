@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// The sentinel errors of package embed, for errors.Is. Each comes in a
-// *problem.Error that says what is wrong, why, and what to do next.
+// The sentinel errors of package embed, for errors.Is. Each comes in a *problem.Error that says what is wrong, why, and
+// what to do next.
 var (
 	ErrConfig         = errors.New("configuration is refused")
 	ErrStopped        = errors.New("member is stopped")

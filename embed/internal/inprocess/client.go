@@ -25,18 +25,16 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A Seam intercepts the calls from an in-process client to the server, for tests
-// that inject faults. Each function gets the service that it wraps; a nil
-// function leaves its service unchanged. The client retries a read after an error
-// from a KV seam, just as after an error from the server.
+// A Seam intercepts the calls from an in-process client to the server, for tests that inject faults. Each function gets
+// the service that it wraps; a nil function leaves its service unchanged. The client retries a read after an error from
+// a KV seam, just as after an error from the server.
 type Seam struct {
 	KV      func(pb.KVClient) pb.KVClient
 	Lease   func(pb.LeaseClient) pb.LeaseClient
 	Watcher func(clientv3.Watcher) clientv3.Watcher
 }
 
-// Gates are the checks that each call into a member must pass, whether the call is in-process or
-// arrives on a socket.
+// Gates are the checks that each call into a member must pass, whether the call is in-process or arrives on a socket.
 type Gates struct {
 	Store       storeGuard
 	Quota       quotaGate
@@ -153,9 +151,8 @@ type Calls struct {
 	RefusesPut func(ctx context.Context, key string) bool
 }
 
-// newCalls wraps the server's services for a client. The seam is innermost. Around
-// it, reads are retried across a leader change, writes are sent once, and
-// every call ends with the member.
+// newCalls wraps the server's services for a client. The seam is innermost. Around it, reads are retried across a
+// leader change, writes are sent once, and every call ends with the member.
 func (s *Server) newCalls(seam Seam) *Calls {
 	kv, lease := s.kv, s.lease
 	if seam.KV != nil {
@@ -221,9 +218,8 @@ func (cs *Calls) Client(log *zap.Logger) *clientv3.Client {
 	cs.Locks = v3lock.NewLockServer(c)
 	cs.Elections = v3election.NewElectionServer(c)
 
-	// The client's watches, keep-alives and connection must not outlive the
-	// member, even if nobody closes the client: a keep-alive would spin on a
-	// stopped server.
+	// The client's watches, keep-alives and connection must not outlive the member, even if nobody closes the client: a
+	// keep-alive would spin on a stopped server.
 	watcher := c.Watcher
 	lease := c.Lease
 	conn := c.ActiveConnection()
@@ -235,9 +231,8 @@ func (cs *Calls) Client(log *zap.Logger) *clientv3.Client {
 	return c
 }
 
-// NoAuth refuses to turn on etcd's users and roles. In-process calls carry no
-// token, so with authentication on, a member would refuse the program that embeds
-// it.
+// NoAuth refuses to turn on etcd's users and roles. In-process calls carry no token, so with authentication on, a
+// member would refuse the program that embeds it.
 type NoAuth struct{ pb.AuthClient }
 
 func (NoAuth) AuthEnable(context.Context, *pb.AuthEnableRequest, ...grpc.CallOption) (*pb.AuthEnableResponse, error) {

@@ -74,8 +74,7 @@ func cloneResponses(ops []*pb.ResponseOp) {
 	}
 }
 
-// cloneKeys copies the keys that have no value. That covers all keys that come from the store's
-// index.
+// cloneKeys copies the keys that have no value. That covers all keys that come from the store's index.
 func cloneKeys(kvs []*mvccpb.KeyValue) {
 	for _, kv := range kvs {
 		if kv.Value == nil {

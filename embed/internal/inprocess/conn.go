@@ -52,8 +52,7 @@ func NewForwardingClient(parent context.Context, log *zap.Logger, target grpc.Cl
 	return c
 }
 
-// Invoke implements grpc.ClientConnInterface, with the same services and rules as the
-// client.
+// Invoke implements grpc.ClientConnInterface, with the same services and rules as the client.
 func (cs *Calls) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
 	resp, err := cs.dispatch(ctx, in)
 	if err == errUnhandled {

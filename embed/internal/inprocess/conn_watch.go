@@ -13,9 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// watchStream is a gRPC watch stream on top of the client's own watcher.
-// clientv3.NewWatcher uses it for an in-process client. SendMsg never waits for
-// RecvMsg, because the client could then deadlock (etcd#18879).
+// watchStream is a gRPC watch stream on top of the client's own watcher. clientv3.NewWatcher uses it for an in-process
+// client. SendMsg never waits for RecvMsg, because the client could then deadlock (etcd#18879).
 type watchStream struct {
 	baseStream
 	watcher clientv3.Watcher
@@ -122,9 +121,8 @@ func (w *watchStream) create(r *pb.WatchCreateRequest) {
 	}()
 }
 
-// forward passes on a watch's responses. If the server cancels the watch for a reason
-// other than a compaction, the member has stopped or has no leader. The whole stream
-// then ends, as it would on a network connection.
+// forward passes on a watch's responses. If the server cancels the watch for a reason other than a compaction, the
+// member has stopped or has no leader. The whole stream then ends, as it would on a network connection.
 func (w *watchStream) forward(id int64, from clientv3.WatchChan) {
 	compacted := false
 	for e := range from {
@@ -140,8 +138,8 @@ func (w *watchStream) forward(id int64, from clientv3.WatchChan) {
 	}
 }
 
-// sendCreated sends a watch's created response, or its refusal. Clients match these responses to
-// their requests by order.
+// sendCreated sends a watch's created response, or its refusal. Clients match these responses to their requests by
+// order.
 func (w *watchStream) sendCreated(id int64, from clientv3.WatchChan) (started bool) {
 	first, ok := <-from
 	switch {

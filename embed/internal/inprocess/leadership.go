@@ -97,8 +97,8 @@ func (ls *leaderships) Follow(memberCtx context.Context, s *etcdserver.EtcdServe
 			continue // this is the first leader: earlier writes were waiting for it
 		}
 		old, dead := ls.advance(memberCtx), ls.takeSuspects()
-		// A new leader answers no read before it has committed the entries that it
-		// inherited. A read also waits until this member has applied those entries.
+		// A new leader answers no read before it has committed the entries that it inherited. A read also waits until
+		// this member has applied those entries.
 		for backoff := time.Millisecond; s.LinearizableReadNotify(memberCtx) != nil && wait.Sleep(memberCtx, backoff); {
 			backoff = min(2*backoff, MaxBackoff)
 		}

@@ -56,9 +56,8 @@ func (r *retryLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest,
 	})
 }
 
-// LeaseKeepAlive refuses once the member is gone, with an error that clientv3
-// treats as final. After etcd's own "server stopped" error, clientv3 would retry in
-// a busy loop.
+// LeaseKeepAlive refuses once the member is gone, with an error that clientv3 treats as final. After etcd's own "server
+// stopped" error, clientv3 would retry in a busy loop.
 func (r *retryLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
 	if r.Life.Err() != nil {
 		return nil, context.Cause(r.Life)
@@ -179,10 +178,9 @@ func (r *renewalStream) dequeue() (id int64, ok, closed bool) {
 	return id, true, r.closed
 }
 
-// renew fills the header before it renews, like etcd's lease server. If the header
-// were filled afterwards, a lease revoked at revision 3 could be reported alive at
-// revision 4. The header could also have the term of a later leader than the one
-// that renewed the lease.
+// renew fills the header before it renews, like etcd's lease server. If the header were filled afterwards, a lease
+// revoked at revision 3 could be reported alive at revision 4. The header could also have the term of a later leader
+// than the one that renewed the lease.
 func (r *renewalStream) renew(id int64) (*pb.LeaseKeepAliveResponse, error) {
 	resp := &pb.LeaseKeepAliveResponse{ID: id, Header: &pb.ResponseHeader{
 		ClusterId: uint64(r.s.Cluster().ID()),
@@ -205,8 +203,8 @@ func (r *renewalStream) Context() context.Context     { return r.ctx }
 func (r *renewalStream) Header() (metadata.MD, error) { return nil, nil }
 func (r *renewalStream) Trailer() metadata.MD         { return nil }
 
-// renewError gives etcd's errors the gRPC codes that they have on the wire.
-// clientv3 uses these codes to distinguish temporary errors from final ones.
+// renewError gives etcd's errors the gRPC codes that they have on the wire. clientv3 uses these codes to distinguish
+// temporary errors from final ones.
 func renewError(err error) error {
 	switch {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):

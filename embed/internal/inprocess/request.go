@@ -59,8 +59,7 @@ func Describe(ctx context.Context, req any) Request {
 	return r
 }
 
-// OnlyReads reports whether a transaction has no write in any branch, including nested
-// transactions.
+// OnlyReads reports whether a transaction has no write in any branch, including nested transactions.
 func OnlyReads(t *pb.TxnRequest) bool {
 	var w writeCounts
 	w.addTxn(t)

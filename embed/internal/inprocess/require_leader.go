@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// clientv3.WithRequireLeader makes a call fail with ErrNoLeader, rather than wait, while
-// its member knows no raft leader. etcd's server does that for calls on the socket. This
-// file applies the server's rules and clientv3's rules to in-process calls.
+// clientv3.WithRequireLeader makes a call fail with ErrNoLeader, rather than wait, while its member knows no raft
+// leader. etcd's server does that for calls on the socket. This file applies the server's rules and clientv3's rules to
+// in-process calls.
 
 // maxLeaderWait is how long clientv3 retries a refused call that is safe to retry.
 const maxLeaderWait = 2500 * time.Millisecond

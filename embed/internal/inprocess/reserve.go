@@ -8,9 +8,9 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// etcd's alarm stops every write with a put, and a worker needs a few of those before it can delete
-// an item. So writes that add are refused before the file reaches the quota. The last sixteenth of
-// the quota is a reserve for the writes that free space; see package space.
+// etcd's alarm stops every write with a put, and a worker needs a few of those before it can delete an item. So writes
+// that add are refused before the file reaches the quota. The last sixteenth of the quota is a reserve for the writes
+// that free space; see package space.
 
 // Sizes describe a database, in bytes.
 type Sizes struct{ File, InUse, Quota int64 }
@@ -35,8 +35,8 @@ const maxCommitLag = 1500 * time.Millisecond
 // ampleSpace is more than is written between two commits, in bytes.
 const ampleSpace = 192 << 20
 
-// ledger counts the writes that the database's sizes do not show yet. Without it, a fast writer
-// would fill the whole reserve between two commits.
+// ledger counts the writes that the database's sizes do not show yet. Without it, a fast writer would fill the whole
+// reserve between two commits.
 type ledger struct {
 	mu           sync.Mutex
 	inUse        int64     // the sizes have not changed since they showed this

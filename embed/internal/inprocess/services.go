@@ -81,8 +81,8 @@ func (m *maintenance) Status(ctx context.Context, in *pb.StatusRequest, o ...grp
 	})
 }
 
-// Defragment skips the report to gRPC's health service. In process, etcd's
-// maintenance server has no health service, so its own Defragment would panic.
+// Defragment skips the report to gRPC's health service. In process, etcd's maintenance server has no health service, so
+// its own Defragment would panic.
 func (m *maintenance) Defragment(ctx context.Context, _ *pb.DefragmentRequest, _ ...grpc.CallOption) (*pb.DefragmentResponse, error) {
 	return Once(ctx, m.Caller, func(ctx context.Context) (*pb.DefragmentResponse, error) {
 		end, err := m.defrag.Begin(ctx)

@@ -10,9 +10,8 @@ import (
 	"google.golang.org/grpc"
 )
 
-// storeGuard keeps etcd's database open for as long as it is read. A read of a closed database
-// panics or waits forever. etcd does not prevent such a read: it assumes that no calls
-// are left when it stops.
+// storeGuard keeps etcd's database open for as long as it is read. A read of a closed database panics or waits forever.
+// etcd does not prevent such a read: it assumes that no calls are left when it stops.
 type storeGuard struct {
 	mu      sync.RWMutex
 	closing bool

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc"
 )
 
-// newStream returns a client stream of the messages that serve sends. It ends with ctx,
-// with the member, and when serve returns; it keeps the store open meanwhile. A message
-// waits until it is received, so at most one message is in memory.
+// newStream returns a client stream of the messages that serve sends. It ends with ctx, with the member, and when serve
+// returns; it keeps the store open meanwhile. A message waits until it is received, so at most one message is in
+// memory.
 func newStream[T any](
 	ctx context.Context, memberCtx context.Context, store *storeGuard, serve func(grpc.ServerStreamingServer[T]) error,
 ) (grpc.ServerStreamingClient[T], error) {
@@ -96,8 +96,7 @@ func (s *sender[T]) Send(msg *T) error {
 	}
 }
 
-// lazyStream opens the stream at the first Recv. So errors come from Recv, as they do on a
-// network connection.
+// lazyStream opens the stream at the first Recv. So errors come from Recv, as they do on a network connection.
 type lazyStream[T any] struct {
 	grpc.ServerStreamingClient[T]
 	open func() (grpc.ServerStreamingClient[T], error)

@@ -41,8 +41,8 @@ func Deadly(s *etcdserver.EtcdServer, req any) error {
 	return nil
 }
 
-// validateEnum refuses unknown enum values. etcd scans its log when it changes the version of its
-// database, and panics at such a value.
+// validateEnum refuses unknown enum values. etcd scans its log when it changes the version of its database, and panics
+// at such a value.
 func validateEnum(e protoreflect.Enum) error {
 	if d := e.Descriptor(); d.Values().ByNumber(e.Number()) == nil {
 		return status.Errorf(codes.InvalidArgument, "%d is not a valid %s", e.Number(), d.Name())

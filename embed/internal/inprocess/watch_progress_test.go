@@ -71,8 +71,8 @@ func TestWatchRequestProgress(t *testing.T) {
 	}
 }
 
-// The store drops a request whose watch has a full buffer; the consumer gets its response all the same, after everything
-// before it.
+// The store drops a request whose watch has a full buffer; the consumer gets its response all the same, after
+// everything before it.
 func TestWatchRequestProgressOfSlow(t *testing.T) {
 	for name, events := range map[string]int{"slots full": 130, "behind": 400} {
 		t.Run(name, func(t *testing.T) {

@@ -18,15 +18,13 @@ import (
 
 var errWatcherClosed = errors.New("watcher is closed")
 
-// watcher is the in-process clientv3.Watcher: each Watch has its own watch stream
-// from the store and its own goroutine, so no watch can block another. DESIGN.md of
-// this package reports why it replaces clientv3's own.
+// watcher is the in-process clientv3.Watcher: each Watch has its own watch stream from the store and its own goroutine,
+// so no watch can block another. DESIGN.md of this package explains why it replaces clientv3's own.
 //
-// It differs from a remote client's watcher in four ways. A watch ends with
-// ErrStopped when the server stops; a remote watch waits for the server to return.
-// Revisions are never fragmented, so WithFragment has no effect. Events for a slow
-// consumer wait in the store, not in memory, so a consumer that falls behind a
-// compaction gets ErrCompacted. Watches also work on a learner.
+// It differs from a remote client's watcher in four ways. A watch ends with ErrStopped when the server stops; a remote
+// watch waits for the server to return. Revisions are never fragmented, so WithFragment has no effect. Events for a
+// slow consumer wait in the store, not in memory, so a consumer that falls behind a compaction gets ErrCompacted.
+// Watches also work on a learner.
 type watcher struct {
 	server          *etcdserver.EtcdServer
 	electionTimeout time.Duration
@@ -75,8 +73,8 @@ func startWatcher(s *etcdserver.EtcdServer, memberDone <-chan struct{}, election
 	if w.electionTimeout <= 0 {
 		w.electionTimeout = time.Second
 	}
-	// The server waits for attached goroutines before it closes its store, and
-	// supervise waits for every pump: no pump reads a closed store.
+	// The server waits for attached goroutines before it closes its store, and supervise waits for every pump: no pump
+	// reads a closed store.
 	supervise := sync.OnceFunc(w.supervise)
 	s.GoAttach(supervise)
 	select {
@@ -136,13 +134,11 @@ func (w *watcher) open(ctx context.Context, op clientv3.Op, resume resumeFunc) c
 	return out
 }
 
-// RequestProgress asks for a progress response in all open watches whose ctx has
-// the same outgoing metadata as ctx (clientv3 opens one stream for each distinct
-// metadata, and a progress request covers one stream). RequestProgress does not
-// block. Each watch answers when it has delivered all events up to the store's
-// revision at the time of the request. One response may answer several requests. A
-// watch that starts at a future revision answers only after the store has reached
-// that revision.
+// RequestProgress asks for a progress response in all open watches whose ctx has the same outgoing metadata as ctx
+// (clientv3 opens one stream for each distinct metadata, and a progress request covers one stream). RequestProgress
+// does not block. Each watch answers when it has delivered all events up to the store's revision at the time of the
+// request. One response may answer several requests. A watch that starts at a future revision answers only after the
+// store has reached that revision.
 func (w *watcher) RequestProgress(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -164,11 +160,11 @@ func (w *watcher) RequestProgress(ctx context.Context) error {
 	return nil
 }
 
-// Close ends all watches, closes their channels and returns when every
-// goroutine of the watcher has ended. Watches after Close get a closed channel.
+// Close ends all watches, closes their channels and returns when every goroutine of the watcher has ended. Watches
+// after Close get a closed channel.
 //
-// A server that died may hold its store's locks forever. Then Close gives up
-// after a second and returns an error, and some goroutines are leaked.
+// A server that died may hold its store's locks forever. Then Close gives up after a second and returns an error, and
+// some goroutines are leaked.
 func (w *watcher) Close() error {
 	w.mu.Lock()
 	if !w.closed {
@@ -242,15 +238,14 @@ func (w *watcher) header(rev int64) *pb.ResponseHeader {
 	}
 }
 
-// errorResponse returns the last response of a watch. If reason is the text of an
-// rpctypes error, Err returns that error.
+// errorResponse returns the last response of a watch. If reason is the text of an rpctypes error, Err returns that
+// error.
 func (w *watcher) errorResponse(reason string) *clientv3.WatchResponse {
 	return &clientv3.WatchResponse{Header: w.header(0), Canceled: true, CancelReason: reason}
 }
 
-// finalResponse returns the last response of a watch that ended with cause c. It returns
-// nil for a cancelled or closed watch, which gets no last response in clientv3
-// either.
+// finalResponse returns the last response of a watch that ended with cause c. It returns nil for a cancelled or closed
+// watch, which gets no last response in clientv3 either.
 func (w *watcher) finalResponse(c cause) *clientv3.WatchResponse {
 	switch c {
 	case causeStopped:
@@ -281,8 +276,8 @@ func closedWatchChan(final *clientv3.WatchResponse) clientv3.WatchChan {
 	return out
 }
 
-// scopeOf returns what distinguishes ctx's stream in clientv3 (its outgoing
-// metadata), and whether ctx comes from clientv3.WithRequireLeader.
+// scopeOf returns what distinguishes ctx's stream in clientv3 (its outgoing metadata), and whether ctx comes from
+// clientv3.WithRequireLeader.
 func scopeOf(ctx context.Context) (scope string, requiresLeader bool) {
 	md, ok := metadata.FromOutgoingContext(ctx)
 	if !ok {

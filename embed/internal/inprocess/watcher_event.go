@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/internal/bounds"
 )
 
-// cloneResponse returns the consumer's own copy of r. The store gives the same KeyValue
-// to all watchers, and the bytes of a key are those in its index. A consumer that
-// modified them would corrupt the index and the events of other watchers.
+// cloneResponse returns the consumer's own copy of r. The store gives the same KeyValue to all watchers, and the bytes
+// of a key are those in its index. A consumer that modified them would corrupt the index and the events of other
+// watchers.
 func (wt *watch) cloneResponse(r mvcc.WatchResponse) clientv3.WatchResponse {
 	out := clientv3.WatchResponse{Header: wt.w.header(r.Revision)}
 	if len(r.Events) == 0 {
@@ -68,8 +68,8 @@ func copyEvent(e *mvccpb.Event) *mvccpb.Event {
 	return &c.event
 }
 
-// watchRange returns op's range in the store's form. A nil end means a single key.
-// An empty end means key and all later keys.
+// watchRange returns op's range in the store's form. A nil end means a single key. An empty end means key and all later
+// keys.
 func watchRange(op clientv3.Op) (key, end []byte) {
 	key, end = op.KeyBytes(), op.RangeBytes()
 	if len(key) == 0 {

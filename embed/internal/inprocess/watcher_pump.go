@@ -10,8 +10,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// A cause is a reason for the end of a watch, other than its context or a
-// compaction.
+// A cause is a reason for the end of a watch, other than its context or a compaction.
 type cause uint32
 
 const (
@@ -21,18 +20,15 @@ const (
 	causeMoved // see Move
 )
 
-// The store drops a request for progress while it has events for the watch, or
-// while the stream's buffer of 128 responses is full. The request is then retried,
-// with pauses between these bounds.
+// The store drops a request for progress while it has events for the watch, or while the stream's buffer of 128
+// responses is full. The request is then retried, with pauses between these bounds.
 const (
 	minProgressBackoff = 5 * time.Millisecond
 	maxProgressBackoff = time.Second
 )
 
-// watch is one open watch: a stream of the store, and the goroutine (run) that
-// copies responses from that stream to the channel out. One response may wait
-// in out, and the goroutine holds at most one more; all others stay in the
-// store.
+// watch is one open watch: a stream of the store, and the goroutine (run) that copies responses from that stream to the
+// channel out. One response may wait in out, and the goroutine holds at most one more; all others stay in the store.
 type watch struct {
 	w              *watcher
 	ctx            context.Context
@@ -71,19 +67,17 @@ func newWatch(ctx context.Context, w *watcher, op clientv3.Op, scope string, req
 	}
 }
 
-// open registers the watch with the store. The store cannot close meanwhile, because
-// watcher.add has counted this watch.
+// open registers the watch with the store. The store cannot close meanwhile, because watcher.add has counted this
+// watch.
 func (wt *watch) open(op clientv3.Op) (err error) {
 	key, end := watchRange(op)
 	wt.stream = wt.w.getStream()
-	// Do not pass the user's context: on cancel, the store would end the user's
-	// trace span.
+	// Do not pass the user's context: on cancel, the store would end the user's trace span.
 	wt.id, err = wt.stream.Watch(context.Background(), clientv3.AutoWatchID, key, end, op.Rev(), filters(op)...)
 	if err != nil || (wt.resume == nil && !op.IsCreatedNotify()) {
 		return err
 	}
-	// The revision is read after the watch was registered, so the watch sees all
-	// later revisions.
+	// The revision is read after the watch was registered, so the watch sees all later revisions.
 	rev := wt.stream.Rev()
 	wt.nextRev = cmp.Or(op.Rev(), rev+1)
 	if op.IsCreatedNotify() {
@@ -119,9 +113,8 @@ func (wt *watch) wake() {
 	}
 }
 
-// run is the watch's goroutine. Normally it cleans up in the store before it
-// closes out. If the server stops or has died, it tells the consumer first: a
-// dead server's store may never release its lock.
+// run is the watch's goroutine. Normally it cleans up in the store before it closes out. If the server stops or has
+// died, it notifies the consumer first: a dead server's store may never release its lock.
 func (wt *watch) run() {
 	defer wt.w.goroutines.Done()
 	defer wt.w.pumps.Done()
@@ -141,8 +134,8 @@ func (wt *watch) run() {
 	}
 }
 
-// tryFinish sends the last response, if there is one, and closes h.out. It returns
-// false, and does neither, if the consumer has not yet read the previous response.
+// tryFinish sends the last response, if there is one, and closes wt.out. It returns false, and does neither, if the
+// consumer has not yet read the previous response.
 func (wt *watch) tryFinish(final *clientv3.WatchResponse) bool {
 	if final != nil {
 		select {
@@ -166,8 +159,7 @@ func (wt *watch) finishBlocking(final *clientv3.WatchResponse) {
 	}
 }
 
-// pump copies responses until the watch ends and returns the final response, or
-// nil if the consumer gets none.
+// pump copies responses until the watch ends and returns the final response, or nil if the consumer gets none.
 func (wt *watch) pump() *clientv3.WatchResponse {
 	var periodic <-chan time.Time
 	if wt.progressNotify {

@@ -2,10 +2,9 @@ package inprocess
 
 import clientv3 "go.etcd.io/etcd/client/v3"
 
-// bufferUnbounded passes on a watch's responses, and buffers unread ones in memory without bound. It
-// is only for virtual time. There, a watch that lags in the store can end the process: etcd
-// resets a ticker to the time that catching up took. In virtual time that duration is zero,
-// and a ticker panics if its interval is zero.
+// bufferUnbounded passes on a watch's responses, and buffers unread ones in memory without bound. It is only for
+// virtual time. There, a watch that lags in the store can end the process: etcd resets a ticker to the time that
+// catching up took. In virtual time that duration is zero, and a ticker panics if its interval is zero.
 func (wt *watch) bufferUnbounded(in clientv3.WatchChan) clientv3.WatchChan {
 	out := make(chan clientv3.WatchResponse, 1)
 	wt.w.goroutines.Go(func() {

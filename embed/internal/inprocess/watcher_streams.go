@@ -2,8 +2,7 @@ package inprocess
 
 import "go.etcd.io/etcd/server/v3/storage/mvcc"
 
-// maxIdleStreams is how many unused streams are kept for later watches. Together they take
-// half a megabyte.
+// maxIdleStreams is how many unused streams are kept for later watches. Together they take half a megabyte.
 const maxIdleStreams = 64
 
 // getStream returns a stream of the store without a watch on it.
@@ -16,9 +15,8 @@ func (w *watcher) getStream() mvcc.WatchStream {
 	}
 }
 
-// putStream drains a stream and keeps it for reuse. Its watch must be cancelled, so
-// that the store sends nothing more on it. A stream is worth reusing because it
-// takes 8 KB, nearly all of what a watch costs.
+// putStream drains a stream and keeps it for reuse. Its watch must be cancelled, so that the store sends nothing more
+// on it. A stream is worth reusing because it takes 8 KB, nearly all of what a watch costs.
 func (w *watcher) putStream(s mvcc.WatchStream) {
 	for len(s.Chan()) > 0 {
 		r := <-s.Chan()

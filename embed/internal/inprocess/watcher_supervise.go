@@ -2,14 +2,12 @@ package inprocess
 
 import "time"
 
-// leaderlessElections is a number of election timeouts. After that many in a row
-// without a leader, the watches that require a leader end. etcd's own server uses
-// the same number for the streams of remote clients.
+// leaderlessElections is a number of election timeouts. After that many in a row without a leader, the watches that
+// require a leader end. etcd's own server uses the same number for the streams of remote clients.
 const leaderlessElections = 3
 
-// supervise ends all watches when the watcher closes or the server stops. It ends
-// the watches that require a leader when there has been no leader for
-// leaderlessElections election timeouts. It counts election timeouts only while a
+// supervise ends all watches when the watcher closes or the server stops. It ends the watches that require a leader
+// when there has been no leader for leaderlessElections election timeouts. It counts election timeouts only while a
 // watch requires a leader.
 func (w *watcher) supervise() {
 	defer close(w.supervisorDone)
@@ -53,8 +51,8 @@ func (w *watcher) supervise() {
 	}
 }
 
-// closingCause returns why the watcher is closed. A stopped server takes priority,
-// because the server's stop also closes the client, and so the watcher.
+// closingCause returns why the watcher is closed. A stopped server takes priority, because the server's stop also
+// closes the client, and so the watcher.
 func (w *watcher) closingCause() cause {
 	select {
 	case <-w.server.StoppingNotify():

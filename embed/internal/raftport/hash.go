@@ -16,12 +16,10 @@ import (
 // FilterHashRequests allows peers' hash requests only for revisions at which equal data are sure to have equal hashes.
 // The leader compares the hashes each minute. If they differ, the cluster rejects all writes until an operator acts.
 //
-// etcd's hash leaves out what a compaction drops, using the set of revisions that the
-// compaction keeps. etcd treats an empty set as no compaction, and then hashes all
-// revisions that are still stored. Consider a compaction at the revision that deleted the
-// last key. A member that has compacted has the tombstone in the set. A member that is
-// about to compact has an empty set. Their hashes differ, so a revision without keys is not
-// compared.
+// etcd's hash leaves out what a compaction drops, using the set of revisions that the compaction keeps. etcd treats an
+// empty set as no compaction, and then hashes all revisions that are still stored. Consider a compaction at the
+// revision that deleted the last key. A member that has compacted has the tombstone in the set. A member that is about
+// to compact has an empty set. Their hashes differ, so a revision without keys is not compared.
 func Comparable(h http.Handler, kv func() mvcc.WatchableKV) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if req.URL.Path != etcdserver.PeerHashKVPath {

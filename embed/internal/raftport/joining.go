@@ -51,9 +51,8 @@ func (t *joinTracker) markStreamOpened(id string) {
 	}
 }
 
-// maxPublishDelay is the longest wait for the member's data. It is shorter than the timeout after which
-// etcd considers the proposal lost. The wait blocks one of the four connections that the member uses
-// before its streams are open.
+// maxPublishDelay is the longest wait for the member's data. It is shorter than the timeout after which etcd considers
+// the proposal lost. The wait blocks one of the four connections that the member uses before its streams are open.
 const maxPublishDelay = 5 * time.Second
 
 // DelayPublish wraps the handler of the raft port; see joinTracker.

@@ -17,11 +17,9 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// Port is where the other members reach this one. It replaces etcd's own
-// listener, whose TLS layer stops permanently at the first failed accept, for
-// example when the process is out of files. The member would then be unreachable
-// and keep one core busy, without any report. Port instead waits and then
-// accepts again.
+// Port is where the other members reach this one. It replaces etcd's own listener, whose TLS layer stops permanently at
+// the first failed accept, for example when the process is out of files. The member would then be unreachable and keep
+// one core busy, without any report. Port instead waits and then accepts again.
 type Port struct {
 	log       *slog.Logger
 	srv       *http.Server
@@ -73,8 +71,8 @@ const (
 	maxUnauthenticatedPerHost = 64
 )
 
-// Open listens on the peer URLs of ec, and removes them from ec. Incoming requests
-// wait until Serve is called; for the exception, see bootstrapHandler.
+// Open listens on the peer URLs of ec, and removes them from ec. Incoming requests wait until Serve is called; for the
+// exception, see bootstrapHandler.
 func Open(ec *etcdembed.Config, log *slog.Logger, electionTimeout time.Duration, bootstrapping bool) (*Port, error) {
 	p := &Port{log: log, Failed: make(chan error, len(ec.ListenPeerUrls))}
 	p.trust.info = ec.PeerTLSInfo
@@ -179,9 +177,8 @@ func (p *Port) Close() {
 	p.conns.Wait()
 }
 
-// raftListener limits the callers that have not authenticated yet, and logs when
-// accepting fails. It also bounds how long a write may wait for a member that
-// does not read.
+// raftListener limits the callers that have not authenticated yet, and logs when accepting fails. It also bounds how
+// long a write may wait for a member that does not read.
 type raftListener struct {
 	net.Listener
 	log         *slog.Logger
@@ -211,8 +208,7 @@ func (l *raftListener) Accept() (net.Conn, error) {
 	}
 }
 
-// temporaryError makes http.Server wait a moment and accept again when the kernel was out of
-// files or memory.
+// temporaryError makes http.Server wait a moment and accept again when the kernel was out of files or memory.
 type temporaryError struct{ error }
 
 func (temporaryError) Timeout() bool   { return false }

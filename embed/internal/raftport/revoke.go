@@ -33,8 +33,8 @@ func revokedLeases(message []byte) (leases []int64) {
 	return leases
 }
 
-// mayRevoke reports whether a raft message may contain a revocation. It searches the bytes for the
-// field of a revocation, and does not decode the message. Decoding would slow each forwarded write.
+// mayRevoke reports whether a raft message may contain a revocation. It searches the bytes for the field of a
+// revocation, and does not decode the message. Decoding would slow each forwarded write.
 func mayRevoke(message []byte) (found bool) {
 	const entries, data, leaseRevoke = 7, 4, 9
 	valid := eachField(message, entries, func(entry []byte) bool {
@@ -66,8 +66,8 @@ func eachField(b []byte, number protowire.Number, do func([]byte) bool) bool {
 	return true
 }
 
-// MessageType returns the type of an encoded raft message. It decodes only the first
-// field, for speed: there may be thousands of other messages for each proposal.
+// MessageType returns the type of an encoded raft message. It decodes only the first field, for speed: there may be
+// thousands of other messages for each proposal.
 func MessageType(message []byte) (raftpb.MessageType, bool) {
 	number, kind, n := protowire.ConsumeTag(message)
 	if number != 1 || kind != protowire.VarintType {

@@ -10,8 +10,7 @@ const (
 	// process is.
 	keepAliveInterval = time.Second
 
-	// inboundUserTimeout is how long an incoming connection may go unacknowledged before it
-	// is closed. In a healthy cluster, incoming connections carry all raft messages
-	// from this member.
+	// inboundUserTimeout is how long an incoming connection may go unacknowledged before it is closed. In a healthy
+	// cluster, incoming connections carry all raft messages from this member.
 	inboundUserTimeout = 3 * time.Second
 )

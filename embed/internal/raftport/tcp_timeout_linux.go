@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// userTimeoutControl makes the kernel end the connections of a listener when sent data
-// stay unacknowledged for d. Accepted connections inherit this socket option.
+// userTimeoutControl makes the kernel end the connections of a listener when sent data stay unacknowledged for d.
+// Accepted connections inherit this socket option.
 func userTimeoutControl(d time.Duration) func(network, address string, c syscall.RawConn) error {
 	return func(_, _ string, c syscall.RawConn) error {
 		var err error
@@ -43,14 +43,12 @@ func BoundCalls(ctx context.Context, peerURLs func() []string, timeout time.Dura
 		if peers := peerAddrs(peerURLs()); len(peers) > 0 {
 			setPeerTimeouts(peers, timeout)
 		}
-		// Limit this search to a hundredth of a core, even in a process with very
-		// many open files.
+		// Limit this search to a hundredth of a core, even in a process with very many open files.
 		t.Reset(max(keepAliveInterval, 100*time.Since(start)))
 	}
 }
 
-// peerAddrs returns the addresses of the other members. Host names are left out:
-// their addresses are not known here.
+// peerAddrs returns the addresses of the other members. Host names are left out: their addresses are not known here.
 func peerAddrs(peerURLs []string) map[netip.AddrPort]bool {
 	peers := map[netip.AddrPort]bool{}
 	for _, s := range peerURLs {
@@ -77,8 +75,7 @@ func setPeerTimeouts(peers map[netip.AddrPort]bool, d time.Duration) {
 	}
 }
 
-// setPeerTimeout works on a duplicate of fd, since that number may be reused for another
-// file at any time.
+// setPeerTimeout works on a duplicate of fd, since that number may be reused for another file at any time.
 func setPeerTimeout(fd int, peers map[netip.AddrPort]bool, d time.Duration) {
 	dup, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {

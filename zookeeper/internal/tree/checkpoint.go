@@ -9,8 +9,7 @@ import (
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
 
-// Encode returns the tree as a checkpoint stores it: its counters, its sessions, and its znodes with the
-// parents first.
+// Encode returns the tree as a checkpoint stores it: its counters, its sessions, and its znodes with the parents first.
 func (t *Tree) Encode() []byte {
 	w := make(wire.Writer, 0, t.size+int64(128*len(t.sessions))+64)
 	w = w.Int32(Format).Int64(t.zxid).Int64(t.offset).Int32(int32(t.checksum))
