@@ -33,14 +33,14 @@ func (p Ports) Check() error {
 // Unusable returns why other nodes cannot reach a machine at the address a, and what the operator should do. Both
 // results are empty if the address is usable.
 func Unusable(a netip.Addr) (why, do string) {
-	const look = "write the address at which the other machines reach this one (ip -brief address)"
+	const advice = "write the address at which the other machines reach this one (ip -brief address)"
 	switch {
 	case a.Zone() != "" || a.IsLinkLocalUnicast():
 		return "a link-local address is valid on one link only, and its zone has no meaning on another host", "give the machine a static, DHCP or unique local (fd00::/8) address and write that"
 	case a.IsUnspecified():
-		return "the unspecified address names no particular machine", look
+		return "the unspecified address names no particular machine", advice
 	case a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
-		return "it is a multicast or broadcast address", look
+		return "it is a multicast or broadcast address", advice
 	}
 	return "", ""
 }

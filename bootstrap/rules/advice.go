@@ -17,128 +17,128 @@ import (
 
 // A survivor is a machine whose data could start a new cluster, after the old cluster has lost its majority.
 type survivor struct {
-	id, name string
-	end      uint64
-	log      *History
-	accepts  bool // the machine would accept `peer take-over` now
-	sound    bool // no damage was found in the machine's data
+	id, name    string
+	end         uint64
+	log         *History
+	canTakeOver bool // the machine would accept `peer take-over` now
+	intact      bool // no damage was found in the machine's data
 }
 
 func survivorOf(a *Answer) survivor {
-	c := survivor{id: a.ID, name: cmp.Or(a.Name, a.ID), end: a.end(), log: a.History, sound: a.Damage == ""}
-	c.accepts = c.sound // a guess for an older build, which does not send TakesOver
+	c := survivor{id: a.ID, name: cmp.Or(a.Name, a.ID), end: a.lastIndex(), log: a.History, intact: a.Damage == ""}
+	c.canTakeOver = c.intact // a guess for an older build, which does not send TakesOver
 	if a.TakesOver != nil {
-		c.accepts = *a.TakesOver
+		c.canTakeOver = *a.TakesOver
 	}
 	return c
 }
 
-// better reports whether the operator should keep the data of c rather than the data of o. The order does not depend on
+// betterThan reports whether the operator should keep the data of c rather than the data of o. The order does not depend on
 // which machine computes it, so all machines recommend the same survivor.
-func (c survivor) better(o survivor) bool {
+func (s survivor) betterThan(o survivor) bool {
 	switch {
-	case c.end != o.end:
-		return c.end > o.end
-	case c.accepts != o.accepts:
-		return c.accepts
-	case c.sound != o.sound:
-		return c.sound
+	case s.end != o.end:
+		return s.end > o.end
+	case s.canTakeOver != o.canTakeOver:
+		return s.canTakeOver
+	case s.intact != o.intact:
+		return s.intact
 	}
-	return c.id < o.id
+	return s.id < o.id
 }
 
-// verdict returns whether this node would accept `peer take-over`. The result depends on the field State.Yields, which
+// takeOverVerdict returns whether this node would accept `peer take-over`. The result depends on the field State.Yields, which
 // is set if the local member has stopped in favour of another machine's data. The current call of Decide may just have
 // decided on such a stop, which is not saved yet. So this method takes the field's value from d.plan.
-func (d *decision) verdict() Verdict {
-	s := *d.s
+func (d *decision) takeOverVerdict() Verdict {
+	s := *d.state
 	s.Yields = d.plan.yields
-	return MayTakeOver(s, *d.v, d.v.Word)
+	return MayTakeOver(s, *d.view, d.view.Word)
 }
 
-// mostWrites returns the node whose data has the most writes. It considers this node and the nodes that answered in
+// bestSurvivor returns the node whose data has the most writes. It considers this node and the nodes that answered in
 // this round. ok is false if none of them has usable data.
 //
 // A node is skipped if its data differs from the data of the majority. As a last resort, the local node is returned
 // even with such data.
-func (d *decision) mostWrites() (best survivor, ok bool) {
-	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && d.offersData(a) {
-			if c := survivorOf(a); !ok || c.better(best) {
+func (d *decision) bestSurvivor() (best survivor, ok bool) {
+	for i := range d.view.Nodes {
+		if a := d.freshAnswer(i); a != nil && d.hasUsableData(a) {
+			if c := survivorOf(a); !ok || c.betterThan(best) {
 				best, ok = c, true
 			}
 		}
 	}
 	lastResort := d.plan.Damage == DamageDiffers
-	hasData := d.s.Member && usable(d.plan.Damage, d.v.Salvage)
+	hasData := d.state.Member && isUsable(d.plan.Damage, d.view.Salvage)
 	if !hasData || (ok && lastResort) {
 		return best, ok
 	}
-	own := survivor{id: d.s.ID, name: cmp.Or(d.v.Name, d.s.ID), end: d.v.End.Index, log: d.v.Log,
-		accepts: d.verdict().Accepted(), sound: d.plan.Damage == ""}
-	if !ok || own.better(best) {
+	own := survivor{id: d.state.ID, name: cmp.Or(d.view.Name, d.state.ID), end: d.view.End.Index, log: d.view.Log,
+		canTakeOver: d.takeOverVerdict().Accepted(), intact: d.plan.Damage == ""}
+	if !ok || own.betterThan(best) {
 		return own, true
 	}
 	return best, true
 }
 
-// goOnThere returns the advice to continue with the data of the survivor c, which is not this node. The advice names
+// takeOverAdvice returns the advice to continue with the data of the survivor c, which is not this node. The advice names
 // `peer take-over` only if c would accept that command now.
-func (c survivor) goOnThere() string {
-	if !c.accepts {
-		return "see how to continue with the newest data: peer status on " + c.name
+func (s survivor) takeOverAdvice() string {
+	if !s.canTakeOver {
+		return "see how to continue with the newest data: peer status on " + s.name
 	}
-	return "continue with the newest data: peer take-over on " + c.name
+	return "continue with the newest data: peer take-over on " + s.name
 }
 
-// cureLeaderless returns the advice of a node without data, for the case that most voters of its cluster are lost.
-func (d *decision) cureLeaderless() string {
-	if best, ok := d.mostWrites(); ok {
-		return best.goOnThere()
+// adviseLeaderless returns the advice of a node without data, for the case that most voters of its cluster are lost.
+func (d *decision) adviseLeaderless() string {
+	if best, ok := d.bestSurvivor(); ok {
+		return best.takeOverAdvice()
 	}
 	return "start a machine that still has the data, and see how to continue: peer status there"
 }
 
-// cureTakenOver returns advice for the case that a `peer take-over` has left two clusters, and this node has stopped
+// adviseTakenOver returns advice for the case that a `peer take-over` has left two clusters, and this node has stopped
 // its member in favour of the other cluster. The advice tells the operator how to use this node's data instead of the
 // other cluster's.
-func (d *decision) cureTakenOver() string {
-	refusal := d.verdict().Refusal
+func (d *decision) adviseTakenOver() string {
+	refusal := d.takeOverVerdict().Refusal
 	if refusal == nil {
 		return "peer take-over"
 	}
 	return refusal.cure("that is not possible now, as " + refusal.Problem().Why)
 }
 
-// missing returns the other members that have not answered in this round.
-func (d *decision) missing() (silent []NodeRef) {
-	g := governing{decision: *d}
-	for _, e := range d.v.Word.List {
-		if e.Node != d.s.ID && d.answerOf(e.Node) == nil {
-			silent = append(silent, g.known(e.Node))
+// unreachableMembers returns the other members that have not answered in this round.
+func (d *decision) unreachableMembers() (nodes []NodeRef) {
+	g := governor{decision: *d}
+	for _, e := range d.view.Word.List {
+		if e.Node != d.state.ID && d.answerOf(e.Node) == nil {
+			nodes = append(nodes, g.namedRef(e.Node))
 		}
 	}
-	return silent
+	return nodes
 }
 
 // losesWrites reports whether another member is known to have committed writes that c lacks.
 func (d *decision) losesWrites(c survivor) bool {
-	if y := d.plan.yields; y != nil && c.end < d.lostUpTo(y) {
+	if y := d.plan.yields; y != nil && c.end < d.lostIndex(y) {
 		return true
 	}
 	differs := func(h *History) bool { return h != nil && c.log != nil && h.contradicts(c.log) }
-	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && a.Member == d.s.Cluster() && differs(a.History) {
+	for i := range d.view.Nodes {
+		if a := d.freshAnswer(i); a != nil && a.Member == d.state.Cluster() && differs(a.History) {
 			return true
 		}
 	}
-	return differs(d.v.Log)
+	return differs(d.view.Log)
 }
 
-// losesNothing reports whether going on with only the data of c (`peer take-over`) is proven to lose no write. c must
+// isLossless reports whether going on with only the data of c (`peer take-over`) is proven to lose no write. c must
 // be undamaged, and the log of each other member must be a prefix of c's log.
-func (d *decision) losesNothing(c survivor, members []ListEntry) bool {
-	if !c.sound || c.log == nil {
+func (d *decision) isLossless(c survivor, members []ListEntry) bool {
+	if !c.intact || c.log == nil {
 		return false
 	}
 	listed := func(id RaftID) bool {
@@ -149,12 +149,12 @@ func (d *decision) losesNothing(c survivor, members []ListEntry) bool {
 	}
 	for _, e := range members {
 		var log *History
-		if e.Node == d.s.ID {
-			log = d.v.Log
+		if e.Node == d.state.ID {
+			log = d.view.Log
 		} else if a := d.logOf(e.ID); a != nil {
 			log = a.History
 		}
-		proven := log != nil && !log.torn() && log.prefixOf(c.log)
+		proven := log != nil && !log.isTruncated() && log.isPrefixOf(c.log)
 		if e.Node != c.id && !proven {
 			return false
 		}
@@ -162,14 +162,14 @@ func (d *decision) losesNothing(c survivor, members []ListEntry) bool {
 	return true
 }
 
-// cureWithoutMajority returns the advice for the case that the voters that work are not a majority.
-func (d *decision) cureWithoutMajority() string {
-	best, ok := d.mostWrites()
+// adviseNoQuorum returns the advice for the case that the voters that work are not a majority.
+func (d *decision) adviseNoQuorum() string {
+	best, ok := d.bestSurvivor()
 	if !ok {
 		return "see which machine has data: peer status there; if none has, restore a snapshot as \"All machines are lost\" in docs/operations.md says"
 	}
-	if !best.accepts {
-		if r := d.verdict().Refusal; best.id == d.s.ID && r != nil {
+	if !best.canTakeOver {
+		if r := d.takeOverVerdict().Refusal; best.id == d.state.ID && r != nil {
 			if r.Code == "take-over-needless" {
 				return "wait a minute, since enough machines are running to elect a leader, and check again: peer status"
 			}
@@ -184,82 +184,82 @@ func (d *decision) cureWithoutMajority() string {
 	cost := "which has the most surviving writes"
 	if d.losesWrites(best) {
 		cost = "so that the writes which it lacks will no longer be used"
-	} else if d.losesNothing(best, d.v.Word.List) {
+	} else if d.isLossless(best, d.view.Word.List) {
 		cost = "which loses nothing"
 	}
 	return "continue with the data of " + best.name + ", " + cost + ": peer take-over on " + best.name
 }
 
-// startMissing returns the advice to start the members that do not answer, or "" if all members answer. The text ends
+// adviseStartMembers returns the advice to start the members that do not answer, or "" if all members answer. The text ends
 // in the middle of a sentence: the caller appends what to do if those members cannot be started.
-func (d *decision) startMissing() string {
-	if silent := d.missing(); silent != nil {
-		return "start " + Reason{Nodes: silent}.names() + ", and check again; if that is not possible, "
+func (d *decision) adviseStartMembers() string {
+	if nodes := d.unreachableMembers(); nodes != nil {
+		return "start " + Reason{Nodes: nodes}.names() + ", and check again; if that is not possible, "
 	}
-	listUnreadable := len(d.v.Word.List) == 0
-	if listUnreadable && slices.ContainsFunc(d.v.Nodes, func(n Seen) bool { return !n.Fresh }) {
+	listUnreadable := len(d.view.Word.List) == 0
+	if listUnreadable && slices.ContainsFunc(d.view.Nodes, func(n Seen) bool { return !n.Fresh }) {
 		return "start the machines that are missing, and check again; if that is not possible, "
 	}
 	return ""
 }
 
-// cure returns the advice for a node that cannot replace its damaged data automatically. The parameter obstacle says
+// adviseManualRepair returns the advice for a node that cannot replace its damaged data automatically. The parameter obstacle says
 // what prevents the replacement. If the other voters are a working majority, the advice is to give up this node's data,
 // even if it has writes that they lack.
-func (d *decision) cure(obstacle string) string {
-	if d.majority() != nil {
+func (d *decision) adviseManualRepair(obstacle string) string {
+	if d.healthyQuorum() != nil {
 		return "check the disk: dmesg; self-healing is not possible now, as " + obstacle + "; to get a fresh replica anyway, so that any write that only this machine has will no longer be used: peer join --give-up-data"
 	}
-	return d.startMissing() + d.cureWithoutMajority()
+	return d.adviseStartMembers() + d.adviseNoQuorum()
 }
 
-// cureLost returns the advice for the case that a voter has stopped because its log lacks committed entries. That voter
+// adviseLostCommits returns the advice for the case that a voter has stopped because its log lacks committed entries. That voter
 // may be this node or another node.
-func (d *decision) cureLost() string {
-	underWay := d.plan.CatchUp != 0 || slices.ContainsFunc(d.logs(), anyClaim)
+func (d *decision) adviseLostCommits() string {
+	underWay := d.plan.CatchUp != 0 || slices.ContainsFunc(d.comparableLogs(), anyClaim)
 	switch {
-	case underWay && d.missing() == nil:
+	case underWay && d.unreachableMembers() == nil:
 		return "nothing: the machines catch up automatically, one after the other"
-	case d.majority() != nil:
+	case d.healthyQuorum() != nil:
 		return "if this persists, get a fresh replica, so that any write that only this machine has will no longer be used: peer join --give-up-data"
 	}
-	return d.startMissing() + d.cureWithoutMajority()
+	return d.adviseStartMembers() + d.adviseNoQuorum()
 }
 
-// cureDiffers returns the advice for the case that this member and another one have committed different entries at the
+// adviseLogConflict returns the advice for the case that this member and another one have committed different entries at the
 // same index. The operator must choose whose data to keep, so the advice names one command for each choice. Either
 // command leaves a working cluster with the chosen data.
-func (d *decision) cureDiffers(y *Yield, r Reason) string {
+func (d *decision) adviseLogConflict(y *Yield, r Reason) string {
 	theirs := "to use that of " + r.names() + ", so that the last " + writes(r.Have) + " of this machine will no longer be used: "
 	switch by := d.logOf(y.Member); {
-	case by != nil && d.worksWithoutUs(by.History):
+	case by != nil && d.otherSideHasQuorum(by.History):
 		theirs += "peer join --give-up-data"
-	case by != nil && survivorOf(by).accepts:
+	case by != nil && survivorOf(by).canTakeOver:
 		theirs += "peer take-over on " + survivorOf(by).name
 	case by != nil:
 		theirs = "to use that of " + r.names() + ", see what it needs: peer status there"
 	default:
 		theirs = "to use that of " + r.names() + ", start it and see what it needs: peer status there"
 	}
-	if !d.verdict().Accepted() {
+	if !d.takeOverVerdict().Accepted() {
 		return theirs
 	}
 	return "choose whose data to use; " + theirs + "; to use this machine's, so that the last " + writes(r.Want) + " of the other will no longer be used: peer take-over"
 }
 
-// worksWithoutUs reports whether the other side of a split cluster would have a majority after this node gives up its
+// otherSideHasQuorum reports whether the other side of a split cluster would have a majority after this node gives up its
 // data. A cluster is split if its members have committed different entries at the same index. The members whose logs
 // agree form one side. The parameter theirs is the log of a member on the other side.
-func (d *decision) worksWithoutUs(theirs *History) bool {
-	logs := d.logs()
+func (d *decision) otherSideHasQuorum(theirs *History) bool {
+	logs := d.comparableLogs()
 	onlyRival := !slices.ContainsFunc(logs, func(a *Answer) bool { return a.History.contradicts(theirs) })
 	voters := 0
 	for _, a := range logs {
 		h := a.History
 		onThatSide := theirs.hasVoter(h.Member) && !h.contradicts(theirs)
-		stoppedForUs := onlyRival && h.contradicts(d.v.Log)
-		sound := a.Damage == "" && !h.torn() && !d.provesRollback(a)
-		willRun := sound && (a.goesOn() || stoppedForUs)
+		stoppedForUs := onlyRival && h.contradicts(d.view.Log)
+		intact := a.Damage == "" && !h.isTruncated() && !d.provesRollback(a)
+		willRun := intact && (a.isActiveMember() || stoppedForUs)
 		if onThatSide && willRun {
 			voters++
 		}
@@ -270,12 +270,12 @@ func (d *decision) worksWithoutUs(theirs *History) bool {
 // provesRollback reports whether this node's record of the other node's start counter will block that node, which may
 // not have read the record yet. The record outlasts `peer join --give-up-data`.
 func (d *decision) provesRollback(a *Answer) bool {
-	at, known := Find(d.s.Peers, a.ID)
+	at, known := Find(d.state.Peers, a.ID)
 	if !known {
 		return false
 	}
-	record := d.s.Peers[at]
+	record := d.state.Peers[at]
 	other := State{ID: a.ID, Starts: a.Starts, Boot: a.Boot}
-	_, blocked := other.contradicts(&Counter{ID: record.ID, Starts: record.Starts, Boots: record.Boots})
+	_, blocked := other.checkStartCounter(&Counter{ID: record.ID, Starts: record.Starts, Boots: record.Boots})
 	return blocked
 }

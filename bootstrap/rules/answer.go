@@ -179,7 +179,7 @@ func Attest(s State, o Own) Answer {
 		Format: AnswerFormat, ID: s.ID, Boot: s.Boot, Starts: s.Starts, Name: Tidy(o.Name, maxName), Version: Tidy(o.Version, maxVersion),
 		Cluster: o.Cluster, Voters: o.Voters, Seeds: HashSeeds(o.Join), Join: o.Join, Advertise: o.Advertise, JoinOnly: o.JoinOnly, Is: o.Is,
 		Attempt: s.Attempt, Pledge: s.Pledge, Aborted: s.Aborted, Floor: s.Floor, Evidence: s.Evidence, Member: s.MemberOf(),
-		Home: s.Home, Applies: s.applies(), New: s.Born != "" && s.Born == o.Advertise.PeerURL, RaftID: s.RaftID, Leaving: s.Left,
+		Home: s.Home, Applies: s.wantsAdmission(), New: s.Born != "" && s.Born == o.Advertise.PeerURL, RaftID: s.RaftID, Leaving: s.Left,
 		TookOver: s.TookOver, Database: o.Database, Manual: o.Manual,
 	}
 	if s.Healed != nil {
@@ -220,9 +220,9 @@ func (a *Answer) Led() bool {
 }
 
 // entry returns the given node's entry on this answer's member list.
-func (a *Answer) entry(node string) (ListEntry, bool) { return onList(a.List, node) }
+func (a *Answer) entry(node string) (ListEntry, bool) { return findEntry(a.List, node) }
 
-func onList(l []ListEntry, node string) (ListEntry, bool) {
+func findEntry(l []ListEntry, node string) (ListEntry, bool) {
 	for _, e := range l {
 		if e.Node == node {
 			return e, true
@@ -240,13 +240,13 @@ func ParseAnswer(b []byte) (Answer, error) {
 	if err := json.Unmarshal(b, &a); err != nil {
 		return Answer{}, fmt.Errorf("%w: %w", ErrAnswer, err)
 	}
-	if err := a.check(); err != nil {
+	if err := a.validate(); err != nil {
 		return Answer{}, fmt.Errorf("%w: %w", ErrAnswer, err)
 	}
 	return a, nil
 }
 
-func (a Answer) check() error {
+func (a Answer) validate() error {
 	switch {
 	case a.Format < 1:
 		return errors.New("it has no format number")
@@ -268,13 +268,13 @@ func (a Answer) check() error {
 			return errors.New("it is pledged to a roster that does not list it")
 		}
 	}
-	return a.Advertise.check()
+	return a.Advertise.validate()
 }
 
-// renounces reports whether the answering node will never help to form a cluster from the roster r. h is the hash of r.
+// rejectsRoster reports whether the answering node will never help to form a cluster from the roster r. h is the hash of r.
 // The result is true if the node has aborted r, or is permanently bound to another roster or cluster. Both facts are
 // final, so a true result stays true.
-func (a *Answer) renounces(r *Roster, h Hash) bool {
+func (a *Answer) rejectsRoster(r *Roster, h Hash) bool {
 	if slices.Contains(a.Aborted, h) {
 		return true
 	}
@@ -284,13 +284,13 @@ func (a *Answer) renounces(r *Roster, h Hash) bool {
 	return a.Member != Hash{} || a.Evidence != nil || r.Attempt <= a.Floor
 }
 
-// holds reports whether the node has promised to form the cluster of the roster r, and has not aborted r since. h is
+// isPledgedTo reports whether the node has promised to form the cluster of the roster r, and has not aborted r since. h is
 // the hash of r.
-func (a *Answer) holds(r *Roster, h Hash) bool {
+func (a *Answer) isPledgedTo(r *Roster, h Hash) bool {
 	return a.Pledge != nil && a.Pledge.Equal(*r) && !slices.Contains(a.Aborted, h)
 }
 
-// aborted tells whether the node has aborted the roster to which it is pledged.
-func (a *Answer) aborted() bool {
+// abortedPledge tells whether the node has aborted the roster to which it is pledged.
+func (a *Answer) abortedPledge() bool {
 	return len(a.Aborted) > 0 && !a.Started && slices.Contains(a.Aborted, a.Pledge.Hash())
 }

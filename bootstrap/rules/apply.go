@@ -2,9 +2,9 @@ package rules
 
 import "slices"
 
-// keepAborted is the maximum length of State.Aborted. That list has the rosters (proposed lists of a cluster's first
+// maxStoredAborts is the maximum length of State.Aborted. That list has the rosters (proposed lists of a cluster's first
 // voters) that this node has promised not to start.
-const keepAborted = 128
+const maxStoredAborts = 128
 
 // Apply returns the state that must be on disk before the plan p is carried out, and before any other node hears of p.
 // Apply does not modify the slices or pointers of s. If the plan changes nothing, the result equals s.
@@ -20,7 +20,7 @@ const keepAborted = 128
 func Apply(s State, p Plan) State {
 	t := s.apply(p)
 	if p.Kind == Expel && p.Damage == DamageOld {
-		t = t.renew()
+		t = t.advanceCounters()
 	}
 	if t.Doubt > t.Starts {
 		return t
@@ -36,7 +36,7 @@ func (s State) apply(p Plan) State {
 	if s.Evidence == nil && !s.Member {
 		s.Evidence = p.Evidence
 	}
-	s.Doubt = max(s.Doubt, p.doubt)
+	s.Doubt = max(s.Doubt, p.maxSeenStarts)
 	if p.yields != nil || p.released || p.Kind == Expel {
 		s.Yields = p.yields
 	}
@@ -49,13 +49,13 @@ func (s State) apply(p Plan) State {
 	if p.Healed != nil {
 		s.Healed = p.Healed
 	}
-	if p.took != nil {
-		s.TookOver = p.took
+	if p.takeOvers != nil {
+		s.TookOver = p.takeOvers
 	}
 	switch p.Kind {
 	case Pledge:
 		s.Attempt = max(s.Attempt, p.Roster.Attempt)
-		s.bind(p.Roster)
+		s.setPledge(p.Roster)
 		s.Discard = false // Decide returns this plan only after the old member directory is gone
 	case Start:
 		s.Started = true
@@ -120,7 +120,7 @@ func (s State) abort(h Hash) State {
 		return s
 	}
 	s.Aborted = append(slices.Clip(slices.Clone(s.Aborted)), h)
-	if own := s.Pledged(); len(s.Aborted) > keepAborted {
+	if own := s.Pledged(); len(s.Aborted) > maxStoredAborts {
 		drop := 0
 		if s.Aborted[0] == own {
 			// The oldest entry is the roster to which this node is pledged (s.Pledge). s.Floor does not apply to that

@@ -13,14 +13,14 @@ const DefaultDatabase = 512 << 20
 // MostDatabase is the highest size limit that a node may set for its database, in bytes.
 const MostDatabase = 8 << 30
 
-func database(told int64) int64 { return cmp.Or(told, DefaultDatabase) }
+func quotaOrDefault(quota int64) int64 { return cmp.Or(quota, DefaultDatabase) }
 
 // Databases returns what the key /quorate/v1/members/database must hold: a line "NODE BYTES" for each member, with the
 // member's node ID and the size limit of its database. The members use the smallest of these limits to bound their
 // writes. A member that does not answer keeps its line, since all data must still fit into its database when it
 // returns. If no member's limit is above the default, the result is empty.
 func Databases(s State, v View, l Leading) string {
-	g, known := governing{decision: decision{s: &s, v: &v}}, map[string]int64{}
+	g, known := governor{decision: decision{state: &s, view: &v}}, map[string]int64{}
 	for line := range strings.Lines(l.Databases) {
 		var node string
 		var bytes int64
@@ -31,13 +31,13 @@ func Databases(s State, v View, l Leading) string {
 	raised := false
 	for _, e := range l.List {
 		size := known[e.Node]
-		if a := g.of(e.Node); a != nil {
+		if a := g.nodeAnswer(e.Node); a != nil {
 			size = a.Database
 		} else if e.Node == s.ID {
 			size = v.Database
 		}
 		raised = raised || size > DefaultDatabase
-		lines = append(lines, fmt.Sprintln(e.Node, database(size)))
+		lines = append(lines, fmt.Sprintln(e.Node, quotaOrDefault(size)))
 	}
 	if !raised {
 		return ""
@@ -46,20 +46,20 @@ func Databases(s State, v View, l Leading) string {
 	return strings.Join(lines, "")
 }
 
-// small reports whether the answering node's database size limit is too low to admit the node. A member that runs out
+// quotaTooSmall reports whether the answering node's database size limit is too low to admit the node. A member that runs out
 // of space stops the writes of the whole cluster. The node's limit is too low if both of these hold:
 //   - It is below the leader's limit.
 //   - The leader's database file would fill more than 7/8 of it.
-func (g *governing) small(a *Answer) bool {
-	size := database(a.Database)
-	return size < database(g.v.Database) && g.l.Used > size/8*7
+func (g *governor) quotaTooSmall(a *Answer) bool {
+	size := quotaOrDefault(a.Database)
+	return size < quotaOrDefault(g.view.Database) && g.leading.Used > size/8*7
 }
 
-// smaller returns a notice for the operator if the answering node is a member of this cluster, and has a smaller
+// checkQuota returns a notice for the operator if the answering node is a member of this cluster, and has a smaller
 // database size limit than this node. The smaller limit then applies to this node too.
-func (d *decision) smaller(a *Answer) []Reason {
-	if a.Member != d.s.MemberOf() || database(a.Database) >= database(d.v.Database) {
+func (d *decision) checkQuota(a *Answer) []Reason {
+	if a.Member != d.state.MemberOf() || quotaOrDefault(a.Database) >= quotaOrDefault(d.view.Database) {
 		return nil
 	}
-	return []Reason{{Code: "database-differs", Nodes: []NodeRef{d.ref(a.ID)}, Have: int(d.v.Database >> 20), Want: int(database(a.Database) >> 20)}}
+	return []Reason{{Code: "database-differs", Nodes: []NodeRef{d.ref(a.ID)}, Have: int(d.view.Database >> 20), Want: int(quotaOrDefault(a.Database) >> 20)}}
 }

@@ -14,7 +14,7 @@ func TestDatabases(t *testing.T) {
 	lines := func(a, b, c int64) string {
 		return fmt.Sprintf("%s %d\n%s %d\n%s %d\n", nodeID('a'), a, nodeID('b'), b, nodeID('c'), c)
 	}
-	c := newCouncil()
+	c := newGovernCase()
 	for i, step := range []struct {
 		do   func()
 		want string
@@ -35,8 +35,8 @@ func TestDatabases(t *testing.T) {
 }
 
 // A node whose database is too small for the data is not admitted, and keeps nobody else out.
-func TestSmallDatabaseStaysOut(t *testing.T) {
-	c := newCouncil()
+func TestSmallQuotaIsNotAdmitted(t *testing.T) {
+	c := newGovernCase()
 	c.v.Database = 2 << 30
 	c.l.Quota = 2 << 30
 	c.l.Used = 100 << 20
@@ -56,7 +56,7 @@ func TestSmallDatabaseStaysOut(t *testing.T) {
 
 // A node with a larger database names the members that lack it.
 func TestDatabaseDiffers(t *testing.T) {
-	c := newCouncil()
+	c := newGovernCase()
 	c.v.Data, c.v.Database, c.v.Nodes[0].Answer.Database = rules.DataWhole, 2<<30, 2<<30
 	notices := slices.DeleteFunc(rules.Decide(c.s, c.v).Notices, func(r rules.Reason) bool { return r.Code != "database-differs" })
 	if len(notices) != 1 || notices[0].Nodes[0].ID != nodeID('c') {
@@ -68,18 +68,18 @@ func TestDatabaseDiffers(t *testing.T) {
 func TestGathered(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
-		do         func(c *council)
+		do         func(c *governCase)
 		have, want int
 	}{
-		{"three members", func(*council) {}, 3, 3},
-		{"one is silent", func(c *council) { c.silent(1) }, 2, 3},
-		{"one is of another cluster", func(c *council) { c.v.Nodes[0].Answer.Member = rules.Hash{1} }, 2, 3},
-		{"a member is not listed", func(c *council) { c.member('f', 9) }, 3, 3},
-		{"one waits for its place", func(c *council) { c.applies('d') }, 3, 3},
-		{"one waits, and there are few places", func(c *council) { c.applies('d'); c.v.Voters = 1 }, 4, 3},
-		{"an open list", func(c *council) { c.v.Join = []string{rules.OpenList} }, 3, 2},
+		{"three members", func(*governCase) {}, 3, 3},
+		{"one is silent", func(c *governCase) { c.silent(1) }, 2, 3},
+		{"one is of another cluster", func(c *governCase) { c.v.Nodes[0].Answer.Member = rules.Hash{1} }, 2, 3},
+		{"a member is not listed", func(c *governCase) { c.member('f', 9) }, 3, 3},
+		{"one waits for its place", func(c *governCase) { c.applies('d') }, 3, 3},
+		{"one waits, and there are few places", func(c *governCase) { c.applies('d'); c.v.Voters = 1 }, 4, 3},
+		{"an open list", func(c *governCase) { c.v.Join = []string{rules.OpenList} }, 3, 2},
 	} {
-		c := newCouncil()
+		c := newGovernCase()
 		for _, n := range "abcde" {
 			c.v.Seeds = append(c.v.Seeds, rules.Seed{Addr: founder("", hostOf(byte(n))).Gossip, By: nodeID(byte(n))})
 		}

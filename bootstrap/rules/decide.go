@@ -18,117 +18,117 @@ import "slices"
 // last round, in which it has asked each other node once. Decide is pure: it uses no clock and no I/O, and keeps no
 // state. It is called after every round, even while the member runs. DESIGN.md says why the rules are safe.
 func Decide(s State, v View) Plan {
-	d := decision{s: &s, v: &v}
-	d.look()
-	kind, reasons := d.choose()
+	d := decision{state: &s, view: &v}
+	d.collectFacts()
+	kind, reasons := d.choosePlan()
 	d.plan.Kind = kind
 	d.plan.Waiting = append(reasons, d.plan.Waiting...)
-	d.plan.took = d.inherit()
-	d.plan.Keep = d.keep()
+	d.plan.takeOvers = d.inheritedTakeOvers()
+	d.plan.Keep = d.retention()
 	return d.plan
 }
 
 // decision holds the working state of one call of Decide.
 type decision struct {
-	s    *State
-	v    *View
-	h    Hash // hash of the roster to which this node is pledged; zero if there is none
-	join Hash // hash of this node's join list; see seeds
-	plan Plan
+	state      *State
+	view       *View
+	pledgeHash Hash // hash of the roster to which this node is pledged; zero if there is none
+	joinHash   Hash // hash of this node's join list; see seeds
+	plan       Plan
 
-	attempt int // the highest attempt number of any roster seen; a new roster gets a higher one
+	maxAttempt int // the highest attempt number of any roster seen; a new roster gets a higher one
 }
 
-// seeds returns the hash of this node's join list.
-func (d *decision) seeds() Hash {
-	if d.join == (Hash{}) {
-		d.join = HashSeeds(d.v.Join)
+// seedsHash returns the hash of this node's join list.
+func (d *decision) seedsHash() Hash {
+	if d.joinHash == (Hash{}) {
+		d.joinHash = HashSeeds(d.view.Join)
 	}
-	return d.join
+	return d.joinHash
 }
 
-// look collects the facts that every plan needs: warnings, any evidence that another cluster exists, and the highest
+// collectFacts collects the facts that every plan needs: warnings, any evidence that another cluster exists, and the highest
 // number of any attempt to form a cluster. Evidence and attempt numbers never become outdated, so this method also
 // takes them from answers that arrived before the current round of requests.
-func (d *decision) look() {
-	d.h = d.s.Pledged()
-	d.attempt = d.s.Attempt
-	evident := d.s.Evidence
-	for i := range d.v.Nodes {
-		a := d.answer(i)
+func (d *decision) collectFacts() {
+	d.pledgeHash = d.state.Pledged()
+	d.maxAttempt = d.state.Attempt
+	evidence := d.state.Evidence
+	for i := range d.view.Nodes {
+		a := d.lastAnswer(i)
 		if a == nil {
 			continue
 		}
-		d.attempt = max(d.attempt, a.Attempt)
+		d.maxAttempt = max(d.maxAttempt, a.Attempt)
 		if a.Pledge != nil {
-			d.attempt = max(d.attempt, a.Pledge.Attempt)
+			d.maxAttempt = max(d.maxAttempt, a.Pledge.Attempt)
 		}
-		if evident == nil && !d.s.Member {
-			evident = d.evidence(a)
+		if evidence == nil && !d.state.Member {
+			evidence = d.evidenceFrom(a)
 		}
 	}
-	d.plan.Evidence = evident
-	d.notice()
+	d.plan.Evidence = evidence
+	d.addWarnings()
 }
 
-// answer returns the last answer of d.v.Nodes[i], which may be from an earlier round. It returns nil if that node has
+// lastAnswer returns the last answer of d.v.Nodes[i], which may be from an earlier round. It returns nil if that node has
 // never answered, has this node's ID, or is configured with another cluster name.
-func (d *decision) answer(i int) *Answer {
-	n := &d.v.Nodes[i]
-	if n.Answer == nil || n.ID == d.s.ID || n.Answer.Cluster != d.v.Cluster {
+func (d *decision) lastAnswer(i int) *Answer {
+	n := &d.view.Nodes[i]
+	if n.Answer == nil || n.ID == d.state.ID || n.Answer.Cluster != d.view.Cluster {
 		return nil
 	}
 	return n.Answer
 }
 
-// fresh returns the answer that d.v.Nodes[i] gave in the current round of requests. It returns nil if there is no such
+// freshAnswer returns the answer that d.v.Nodes[i] gave in the current round of requests. It returns nil if there is no such
 // answer, or if d.answer(i) is nil.
-func (d *decision) fresh(i int) *Answer {
-	if !d.v.Nodes[i].Fresh {
+func (d *decision) freshAnswer(i int) *Answer {
+	if !d.view.Nodes[i].Fresh {
 		return nil
 	}
-	return d.answer(i)
+	return d.lastAnswer(i)
 }
 
-// evidence returns the proof, from the answer a, that a cluster exists. It returns nil if there is no proof. The
+// evidenceFrom returns the proof, from the answer a, that a cluster exists. It returns nil if there is no proof. The
 // cluster that this node has itself promised to form (d.h) is ignored. Answer.Started is no proof: it says that one
 // voter of a new cluster has started, but that cluster may never reach a quorum.
-func (d *decision) evidence(a *Answer) *Evidence {
-	if a.Member != (Hash{}) && a.Member != d.h {
+func (d *decision) evidenceFrom(a *Answer) *Evidence {
+	if a.Member != (Hash{}) && a.Member != d.pledgeHash {
 		return &Evidence{Roster: a.Member, By: a.ID}
 	}
-	if a.Evidence != nil && a.Evidence.Roster != d.h && !d.unlistedWithoutData(a) {
+	if a.Evidence != nil && a.Evidence.Roster != d.pledgeHash && !d.unlistedWithoutData(a) {
 		return a.Evidence
 	}
 	return nil
 }
 
-// choose tries the rules in order, and the first one that applies decides. The rules that can stop a member come before
+// choosePlan tries the rules in order, and the first one that applies decides. The rules that can stop a member come before
 // all that start one. A rule that does not apply returns an empty Kind.
-func (d *decision) choose() (Kind, []Reason) {
-	blocked := d.blocked()
-	damage, how := d.damage(blocked)
+func (d *decision) choosePlan() (Kind, []Reason) {
+	blocked := d.checkBlocked()
+	damage, cause := d.detectDamage(blocked)
 	d.plan.Damage = damage
-	if d.v.GiveUp != (Hash{}) {
-		d.plan.Home = d.v.GiveUp
+	if d.view.GiveUp != (Hash{}) {
+		d.plan.Home = d.view.GiveUp
 		return Expel, nil
 	}
 	if blocked != nil && damage == "" {
 		return Blocked, blocked
 	}
-	if kind, r := d.overtaken(); kind != "" {
+	if kind, r := d.decideOvertaken(); kind != "" {
 		return kind, r
 	}
-	if kind, r := d.history(); kind != "" {
+	if kind, r := d.decideHistory(); kind != "" {
 		return kind, r
 	}
 	if damage != "" {
-		return d.heal(damage, how)
+		return d.decideHealing(damage, cause)
 	}
-	if kind, r := d.changes(); kind != "" {
+	if kind, r := d.decideMembership(); kind != "" {
 		return kind, r
 	}
-	s, v := d.s, d.v
+	s, v := d.state, d.view
 	switch {
 	case s.Discard && v.Data != DataNone:
 		// The node's promise to form a cluster has ended, but the process died before it moved the member directory
@@ -141,31 +141,31 @@ func (d *decision) choose() (Kind, []Reason) {
 		d.plan.etcdMember = v.EtcdMember
 		return Settle, nil
 	case s.Pledge == nil:
-		return d.unbound()
+		return d.decideUnpledged()
 	}
 	d.plan.Roster = s.Pledge
-	if len(d.aborts()) >= AbortQuorum(s.Pledge.Voters) {
+	if len(d.abortedFounders()) >= AbortQuorum(s.Pledge.Voters) {
 		return Release, nil
 	}
 	if s.Started {
-		return d.started()
+		return d.decideStarted()
 	}
-	return d.pledged()
+	return d.decidePledged()
 }
 
-// aborts returns the IDs of the founders that will never help to form this node's proposed cluster. The founders are
+// abortedFounders returns the IDs of the founders that will never help to form this node's proposed cluster. The founders are
 // that cluster's first voters, as listed in d.s.Pledge.
-func (d *decision) aborts() []string {
+func (d *decision) abortedFounders() []string {
 	var ids []string
-	for _, f := range d.s.Pledge.Founders {
-		if f.ID == d.s.ID {
-			if !d.s.Started && d.s.HasAborted(d.h) {
+	for _, f := range d.state.Pledge.Founders {
+		if f.ID == d.state.ID {
+			if !d.state.Started && d.state.HasAborted(d.pledgeHash) {
 				ids = append(ids, f.ID)
 			}
 			continue
 		}
-		for i := range d.v.Nodes {
-			if a := d.answer(i); a != nil && a.ID == f.ID && a.renounces(d.s.Pledge, d.h) {
+		for i := range d.view.Nodes {
+			if a := d.lastAnswer(i); a != nil && a.ID == f.ID && a.rejectsRoster(d.state.Pledge, d.pledgeHash) {
 				ids = append(ids, f.ID)
 				break
 			}
@@ -174,51 +174,51 @@ func (d *decision) aborts() []string {
 	return ids
 }
 
-// started decides for a node that has started its member as one of a new cluster's first voters. That member has not
+// decideStarted decides for a node that has started its member as one of a new cluster's first voters. That member has not
 // been part of a quorum yet.
-func (d *decision) started() (Kind, []Reason) {
-	if r := d.refusal(); r != nil {
+func (d *decision) decideStarted() (Kind, []Reason) {
+	if r := d.rosterToReject(); r != nil {
 		return d.abort(r, nil)
 	}
 	switch {
-	case d.v.Data == DataWhole:
-		return Restart, d.quorumMissing()
+	case d.view.Data == DataWhole:
+		return Restart, d.explainMissingQuorum()
 	case d.plan.Evidence != nil:
-		return Wait, []Reason{d.foreign(d.plan.Evidence)}
+		return Wait, []Reason{d.explainForeignCluster(d.plan.Evidence)}
 	default: // the process died during etcd's first start, before the member sent anything
 		return Start, nil
 	}
 }
 
-// pledged returns the next step for a node that has promised to form a cluster (d.s.Pledge), and has not started its
+// decidePledged returns the next step for a node that has promised to form a cluster (d.s.Pledge), and has not started its
 // member yet.
-func (d *decision) pledged() (Kind, []Reason) {
-	if d.member() != "" {
+func (d *decision) decidePledged() (Kind, []Reason) {
+	if d.founderInQuorum() != "" {
 		// The cluster has formed, and lists this node as a voter. So the node starts its member, even if it had given
 		// up (aborted) this attempt to form a cluster.
 		return Start, nil
 	}
-	aborted := d.s.HasAborted(d.h)
+	aborted := d.state.HasAborted(d.pledgeHash)
 	if aborted {
-		if r := d.refusal(); r != nil {
+		if r := d.rosterToReject(); r != nil {
 			return d.abort(r, nil)
 		}
-		return Wait, d.abortsMissing()
+		return Wait, d.explainMissingAborts()
 	}
-	if d.begun() {
+	if d.anyFounderStarted() {
 		return Start, nil
 	}
-	holders := d.holders()
-	if r := d.hopeless(holders); r != nil {
-		return d.abort(d.s.Pledge, r)
+	pledged := d.pledgedFounders()
+	if r := d.checkRosterFailed(pledged); r != nil {
+		return d.abort(d.state.Pledge, r)
 	}
-	if len(holders) == d.s.Pledge.Voters {
+	if len(pledged) == d.state.Pledge.Voters {
 		return Start, nil
 	}
-	if r := d.refusal(); r != nil {
+	if r := d.rosterToReject(); r != nil {
 		return d.abort(r, nil)
 	}
-	return Wait, d.pledgesMissing(holders)
+	return Wait, d.explainMissingPledges(pledged)
 }
 
 func (d *decision) abort(r *Roster, why []Reason) (Kind, []Reason) {
@@ -226,15 +226,15 @@ func (d *decision) abort(r *Roster, why []Reason) (Kind, []Reason) {
 	return Abort, why
 }
 
-// member returns the ID of another founder (first voter) that has been part of a quorum in the cluster that this node
+// founderInQuorum returns the ID of another founder (first voter) that has been part of a quorum in the cluster that this node
 // has pledged to form. It returns "" if no such founder answers.
 //
 // Such a founder proves that all founders have pledged, and that a quorum of them has started. A pledge ends only if so
 // many founders abort that no quorum can start, which is now impossible. So this node can safely start too.
-func (d *decision) member() string {
-	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && a.Member == d.h {
-			if _, ok := d.s.Pledge.Founder(a.ID); ok {
+func (d *decision) founderInQuorum() string {
+	for i := range d.view.Nodes {
+		if a := d.freshAnswer(i); a != nil && a.Member == d.pledgeHash {
+			if _, ok := d.state.Pledge.Founder(a.ID); ok {
 				return a.ID
 			}
 		}
@@ -242,19 +242,19 @@ func (d *decision) member() string {
 	return ""
 }
 
-// holders returns the IDs of the nodes that currently have the same pledge as this node: a promise to form the cluster
+// pledgedFounders returns the IDs of the nodes that currently have the same pledge as this node: a promise to form the cluster
 // described by d.s.Pledge. Another node counts only if it still has the addresses listed there. This node is included.
-func (d *decision) holders() []string {
+func (d *decision) pledgedFounders() []string {
 	var ids []string
-	for _, f := range d.s.Pledge.Founders {
-		if f.ID == d.s.ID {
+	for _, f := range d.state.Pledge.Founders {
+		if f.ID == d.state.ID {
 			ids = append(ids, f.ID)
 			continue
 		}
-		for i := range d.v.Nodes {
-			a := d.fresh(i)
+		for i := range d.view.Nodes {
+			a := d.freshAnswer(i)
 			isFounder := a != nil && a.ID == f.ID
-			if isFounder && a.holds(d.s.Pledge, d.h) && a.Advertise == f {
+			if isFounder && a.isPledgedTo(d.state.Pledge, d.pledgeHash) && a.Advertise == f {
 				ids = append(ids, f.ID)
 				break
 			}
@@ -263,97 +263,97 @@ func (d *decision) holders() []string {
 	return ids
 }
 
-// refusal returns another node's roster that this node should abort (promise not to start), or nil. A roster proposes a
+// rosterToReject returns another node's roster that this node should abort (promise not to start), or nil. A roster proposes a
 // cluster's first voters, the founders. The returned roster lists this node, but cannot succeed: either this node is
 // pledged to a different roster, or it has no pledge and the other node has already aborted the roster.
 //
 // The other node stays pledged until enough founders have aborted. Without this node's abort, the other node could wait
 // for ever.
-func (d *decision) refusal() *Roster {
-	for i := range d.v.Nodes {
-		a := d.fresh(i)
+func (d *decision) rosterToReject() *Roster {
+	for i := range d.view.Nodes {
+		a := d.freshAnswer(i)
 		if a == nil || a.Pledge == nil {
 			continue
 		}
-		isOurRoster := d.s.Pledge != nil && a.Pledge.Equal(*d.s.Pledge)
-		mayBecomeOurs := d.s.Pledge == nil && !a.aborted()
+		isOurRoster := d.state.Pledge != nil && a.Pledge.Equal(*d.state.Pledge)
+		mayBecomeOurs := d.state.Pledge == nil && !a.abortedPledge()
 		if isOurRoster || mayBecomeOurs {
 			continue
 		}
-		if _, on := a.Pledge.Founder(d.s.ID); on && !d.renounced(a.Pledge) {
+		if _, on := a.Pledge.Founder(d.state.ID); on && !d.hasAborted(a.Pledge) {
 			return a.Pledge
 		}
 	}
 	return nil
 }
 
-// renounced reports whether this node has aborted the roster r, and so must not pledge itself to r. State.Aborted lists
+// hasAborted reports whether this node has aborted the roster r, and so must not pledge itself to r. State.Aborted lists
 // only the latest aborts. To cover the older ones, each roster with an attempt number up to State.Floor counts as
 // aborted too.
-func (d *decision) renounced(r *Roster) bool {
-	return r.Attempt <= d.s.Floor || (len(d.s.Aborted) > 0 && d.s.HasAborted(r.Hash()))
+func (d *decision) hasAborted(r *Roster) bool {
+	return r.Attempt <= d.state.Floor || (len(d.state.Aborted) > 0 && d.state.HasAborted(r.Hash()))
 }
 
-// begun reports whether another founder has started its member for our roster (the list of founders in d.s.Pledge). The
+// anyFounderStarted reports whether another founder has started its member for our roster (the list of founders in d.s.Pledge). The
 // result is false if the roster no longer matches this node's configuration and addresses.
 //
 // The first founder to start has seen the pledges of all founders, so this node may start without seeing them itself.
 // Waiting for them could last for ever: a founder that has since lost its disk has lost its pledge too.
-func (d *decision) begun() bool {
-	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && a.Started && a.holds(d.s.Pledge, d.h) {
-			return d.outdated() == nil
+func (d *decision) anyFounderStarted() bool {
+	for i := range d.view.Nodes {
+		if a := d.freshAnswer(i); a != nil && a.Started && a.isPledgedTo(d.state.Pledge, d.pledgeHash) {
+			return d.checkPledgeOutdated() == nil
 		}
 	}
 	return false
 }
 
-// outdated returns a reason if this node's configuration or address has changed since its pledge. The node must not
+// checkPledgeOutdated returns a reason if this node's configuration or address has changed since its pledge. The node must not
 // start its roster then.
-func (d *decision) outdated() []Reason {
-	r := d.s.Pledge
-	self, _ := r.Founder(d.s.ID)
-	configChanged := r.Cluster != d.v.Cluster || r.Voters != d.founders() || r.Seeds != d.seeds()
+func (d *decision) checkPledgeOutdated() []Reason {
+	r := d.state.Pledge
+	self, _ := r.Founder(d.state.ID)
+	configChanged := r.Cluster != d.view.Cluster || r.Voters != d.numFounders() || r.Seeds != d.seedsHash()
 	switch {
-	case configChanged || d.v.JoinOnly:
-		return []Reason{{Code: "pledge-outdated", Roster: d.h}}
-	case self != d.v.Advertise:
-		return []Reason{{Code: "pledge-moved", Roster: d.h, Ours: self.PeerURL, Theirs: d.v.Advertise.PeerURL}}
+	case configChanged || d.view.JoinOnly:
+		return []Reason{{Code: "pledge-outdated", Roster: d.pledgeHash}}
+	case self != d.view.Advertise:
+		return []Reason{{Code: "pledge-moved", Roster: d.pledgeHash, Ours: self.PeerURL, Theirs: d.view.Advertise.PeerURL}}
 	}
 	return nil
 }
 
-// hopeless returns why this node should abort its roster, or nil if the roster can still succeed. The parameter holders
+// checkRosterFailed returns why this node should abort its roster, or nil if the roster can still succeed. The parameter holders
 // lists the founders that are pledged to it now.
-func (d *decision) hopeless(holders []string) []Reason {
-	if r := d.outdated(); r != nil {
+func (d *decision) checkRosterFailed(pledged []string) []Reason {
+	if r := d.checkPledgeOutdated(); r != nil {
 		return r
 	}
-	for _, f := range d.s.Pledge.Founders {
-		if f.ID == d.s.ID || slices.Contains(holders, f.ID) {
+	for _, f := range d.state.Pledge.Founders {
+		if f.ID == d.state.ID || slices.Contains(pledged, f.ID) {
 			continue
 		}
-		if why, lost := d.lost(f); lost {
-			why.Roster = d.h
+		if why, lost := d.checkFounderLost(f); lost {
+			why.Roster = d.pledgeHash
 			return []Reason{why}
 		}
 	}
-	if d.misnamed() {
-		return []Reason{{Code: "founder-renamed", Roster: d.h}}
+	if d.rosterLostSeedMajority() {
+		return []Reason{{Code: "founder-renamed", Roster: d.pledgeHash}}
 	}
 	return nil
 }
 
-// lost returns why the node f can no longer help to form the cluster of our roster (the proposed first voters). The
+// checkFounderLost returns why the node f can no longer help to form the cluster of our roster (the proposed first voters). The
 // second result is false if no reason is known. The possible reasons are:
 //   - f has been replaced by another node, or has not answered for a long time.
 //   - f has aborted our roster, or is pledged to another roster.
 //   - f has changed its address or configuration.
-func (d *decision) lost(f Founder) (Reason, bool) {
-	for i := range d.v.Nodes {
-		n := &d.v.Nodes[i]
+func (d *decision) checkFounderLost(f Founder) (Reason, bool) {
+	for i := range d.view.Nodes {
+		n := &d.view.Nodes[i]
 		if n.ID != f.ID {
-			if a := d.fresh(i); a != nil && a.Advertise.Gossip == f.Gossip {
+			if a := d.freshAnswer(i); a != nil && a.Advertise.Gossip == f.Gossip {
 				return Reason{Code: "founder-replaced", Nodes: []NodeRef{d.ref(f.ID)}, Addr: f.Gossip, Theirs: a.ID}, true
 			}
 			continue
@@ -361,20 +361,20 @@ func (d *decision) lost(f Founder) (Reason, bool) {
 		if n.Silent {
 			return Reason{Code: "founder-silent", Nodes: []NodeRef{d.ref(f.ID)}, Addr: f.RPC, For: n.For}, true
 		}
-		a := d.answer(i)
+		a := d.lastAnswer(i)
 		if a == nil {
 			continue
 		}
-		if a.renounces(d.s.Pledge, d.h) {
+		if a.rejectsRoster(d.state.Pledge, d.pledgeHash) {
 			return Reason{Code: "founder-aborted", Nodes: []NodeRef{d.ref(f.ID)}}, true
 		}
 		if !n.Fresh {
 			continue
 		}
 		moved := a.Advertise != f
-		configDiffers := a.Voters != d.v.Voters || a.Seeds != d.seeds() || a.JoinOnly
+		configDiffers := a.Voters != d.view.Voters || a.Seeds != d.seedsHash() || a.JoinOnly
 		switch {
-		case a.Pledge != nil && !a.Pledge.Equal(*d.s.Pledge):
+		case a.Pledge != nil && !a.Pledge.Equal(*d.state.Pledge):
 			return Reason{Code: "founder-elsewhere", Nodes: []NodeRef{d.ref(f.ID)}}, true
 		case moved || configDiffers:
 			return Reason{Code: "founder-changed", Nodes: []NodeRef{d.ref(f.ID)}, Ours: f.PeerURL, Theirs: a.Advertise.PeerURL}, true

@@ -1,10 +1,10 @@
 package rules
 
-// blocked returns why this node must not act at all, or nil. The reasons are: the configured number of voters is out of
+// checkBlocked returns why this node must not act at all, or nil. The reasons are: the configured number of voters is out of
 // range, the data on disk does not match the state file, the disk is an old copy, or another process has the same node
 // ID.
-func (d *decision) blocked() []Reason {
-	s, v := d.s, d.v
+func (d *decision) checkBlocked() []Reason {
+	s, v := d.state, d.view
 	differ := func(a, b uint64) bool { return a != 0 && b != 0 && a != b }
 	switch {
 	case v.Voters < 1 || v.Voters > MaxVoters:
@@ -27,10 +27,10 @@ func (d *decision) blocked() []Reason {
 		}
 		for j := range n.Answer.Known {
 			k := &n.Answer.Known[j]
-			if why, bad := s.contradicts(k); bad {
+			if why, bad := s.checkStartCounter(k); bad {
 				why.Nodes, why.Ours = []NodeRef{d.ref(n.ID)}, v.LogEnd
 				if k.Starts > s.Starts {
-					d.plan.doubt = max(d.plan.doubt, k.Starts)
+					d.plan.maxSeenStarts = max(d.plan.maxSeenStarts, k.Starts)
 				}
 				r = append(r, why)
 			}
@@ -38,7 +38,7 @@ func (d *decision) blocked() []Reason {
 	}
 	if r == nil && s.Doubt > s.Starts {
 		// This disk is an old copy: another node has seen this node with a higher start counter (s.Doubt) than the disk
-		// has now. See the method State.contradicts. The node stays blocked even if that other node no longer answers.
+		// has now. See the method State.checkStartCounter. The node stays blocked even if that other node no longer answers.
 		r = []Reason{{Code: "disk-old", Have: int(s.Starts), Want: int(s.Doubt), Ours: v.LogEnd}}
 	}
 	for i := range r {
@@ -49,11 +49,11 @@ func (d *decision) blocked() []Reason {
 	return r
 }
 
-// contradicts reports whether k proves that our disk is an old copy, or that two copies of the disk are in use. k is
+// checkStartCounter reports whether k proves that our disk is an old copy, or that two copies of the disk are in use. k is
 // another node's record of our start counter. Each process raises that counter on disk before it does anything else,
 // and picks a random boot ID. So if k has a higher counter than ours, or the same counter with another boot ID, then a
 // process has started from another copy of this disk.
-func (s State) contradicts(k *Counter) (Reason, bool) {
+func (s State) checkStartCounter(k *Counter) (Reason, bool) {
 	if k.ID != s.ID || k.Starts < s.Starts {
 		return Reason{}, false
 	}

@@ -11,37 +11,37 @@ import (
 // The join list is the configured list of machines at which a node looks for its cluster.
 
 const (
-	// orphanedListed is how long a node without data waits before it moves from a leaderless cluster to another
+	// minOrphanDelay is how long a node without data waits before it moves from a leaderless cluster to another
 	// cluster. This short wait applies only if a majority of the join list's machines are members of the other cluster.
 	// Otherwise the node waits longer (SilentFor), since its own cluster may only be restarting.
-	orphanedListed = 10 * time.Second
+	minOrphanDelay = 10 * time.Second
 	// AppliesFor is how long a node waits to be admitted before it reports that the admission is overdue, and why.
 	AppliesFor = 30 * time.Second
 )
 
-// orphaned returns whether a node without data moves to another cluster, or keeps waiting. The rule applies while the
+// decideOrphaned returns whether a node without data moves to another cluster, or keeps waiting. The rule applies while the
 // node waits to join a cluster in which no member reports a leader. An empty Kind in the result means "no decision",
 // for example because no other cluster was found.
-func (d *decision) orphaned() (Kind, []Reason) {
-	if d.s.Started || d.v.Unled == 0 {
+func (d *decision) decideOrphaned() (Kind, []Reason) {
+	if d.state.Started || d.view.Unled == 0 {
 		return "", nil
 	}
 	var homes []Hash
 	var by []NodeRef
-	listed, led := 0, false
-	for i := range d.v.Nodes {
-		a := d.fresh(i)
-		if a == nil || !a.goesOn() || a.Member == d.s.Home {
+	listed, hasLeader := 0, false
+	for i := range d.view.Nodes {
+		a := d.freshAnswer(i)
+		if a == nil || !a.isActiveMember() || a.Member == d.state.Home {
 			continue
 		}
-		if related, _ := d.rival(a); related {
+		if related, _ := d.compareCluster(a); related {
 			return "", nil // the two clusters are related by a past take-over; d.overtaken handles that case
 		}
 		if !slices.Contains(homes, a.Member) {
 			homes, by = append(homes, a.Member), append(by, d.ref(a.ID))
 		}
-		led = led || a.Led()
-		if d.listedAs(a.Advertise, a.Is) {
+		hasLeader = hasLeader || a.Led()
+		if d.isOnJoinList(a.Advertise, a.Is) {
 			listed++
 		}
 	}
@@ -50,7 +50,7 @@ func (d *decision) orphaned() (Kind, []Reason) {
 		return "", nil
 	case len(homes) > 1:
 		return Join, []Reason{{Code: "two-clusters", Roster: homes[0], Nodes: by}}
-	case !led || d.v.Unled < orphanedListed || (d.v.Unled < SilentFor && listed <= len(d.v.Seeds)/2):
+	case !hasLeader || d.view.Unled < minOrphanDelay || (d.view.Unled < SilentFor && listed <= len(d.view.Seeds)/2):
 		return Join, []Reason{{Code: "cluster-replaced", Roster: homes[0], Nodes: by}}
 	}
 	d.plan.Home, d.plan.Overtaken = homes[0], true
@@ -67,15 +67,15 @@ func (d *decision) orphaned() (Kind, []Reason) {
 // share at least one machine of the list, and that machine's evidence does count. This argument fails if the join list
 // names no machines (see OpenList). In that case the result is always false, and all evidence counts.
 func (d *decision) unlistedWithoutData(a *Answer) bool {
-	listed := a.Is != "" || slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Addr == a.Advertise.Gossip })
-	return !d.v.Open() && !listed && a.Home != (Hash{}) && !a.Started
+	listed := a.Is != "" || slices.ContainsFunc(d.view.Seeds, func(s Seed) bool { return s.Addr == a.Advertise.Gossip })
+	return !d.view.Open() && !listed && a.Home != (Hash{}) && !a.Started
 }
 
-// overdue returns why the leader has not admitted this node yet, although the time AppliesFor has passed.
-func (d *decision) overdue(lead *Answer) Reason {
+// explainOverdue returns why the leader has not admitted this node yet, although the time AppliesFor has passed.
+func (d *decision) explainOverdue(lead *Answer) Reason {
 	for _, e := range lead.List {
-		if e.Learner && e.Node != d.s.ID && e.Silent > 0 {
-			return Reason{Code: "copy-silent", Roster: d.plan.Home, Nodes: []NodeRef{(&governing{decision: *d}).known(e.Node)}}
+		if e.Learner && e.Node != d.state.ID && e.Silent > 0 {
+			return Reason{Code: "copy-silent", Roster: d.plan.Home, Nodes: []NodeRef{(&governor{decision: *d}).namedRef(e.Node)}}
 		}
 	}
 	return Reason{Code: "applies-long", Roster: d.plan.Home, Nodes: []NodeRef{d.ref(lead.ID)}}

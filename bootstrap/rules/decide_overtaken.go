@@ -13,19 +13,19 @@ import (
 // disk. A node's "home" is the hash that identifies its cluster. In the methods, d.s is this node's saved state, and
 // d.v is what it sees in this round of requests, including the answers of the other nodes.
 
-// overtaken returns what this node does when it meets another cluster after a take-over. Normally the old cluster
+// decideOvertaken returns what this node does when it meets another cluster after a take-over. Normally the old cluster
 // stops. But if the old cluster has written far more since the take-over, the new cluster stops (see contest).
 //
 // A node of the losing cluster stops until an operator chooses whose data to keep. In two cases it joins the winning
 // cluster automatically instead: it has no data, or the operator has already accepted the loss of its extra writes (see
 // d.covered). The returned Kind is empty if the node continues as before.
-func (d *decision) overtaken() (Kind, []Reason) {
-	s := d.s
+func (d *decision) decideOvertaken() (Kind, []Reason) {
+	s := d.state
 	if !s.Started && s.Home == (Hash{}) { // a node without a cluster has nothing to give up
 		return "", nil
 	}
-	winner := d.winner()
-	switch by, out := d.shutOut(); {
+	winner := d.findWinner()
+	switch by, out := d.takenOverWithNewSecret(); {
 	case out && s.Yields == nil:
 		d.plan.Overtaken = true
 		return Blocked, []Reason{{Code: "taken-over-secret", Nodes: []NodeRef{by}}}
@@ -33,22 +33,22 @@ func (d *decision) overtaken() (Kind, []Reason) {
 		// This node has stopped in favour of another member of the same cluster, because this node lacks some of that
 		// member's writes. The method d.history handles that case.
 		return "", nil
-	case s.Yields != nil && winner == nil && d.released():
+	case s.Yields != nil && winner == nil && d.canEndYield():
 		d.plan.released = true
 		return "", nil
 	case s.Yields != nil && s.Yields.Member == 0: // this node has stopped in favour of another cluster, and stays so
 		return d.yield(s.Yields)
 	case winner == nil:
 		return "", nil
-	case !s.Member || d.covered(winner):
+	case !s.Member || d.canJoinUnattended(winner):
 		d.plan.Home, d.plan.Overtaken = winner.Member, true
-		d.plan.Unshared = d.unshared(winner)
+		d.plan.Unshared = d.unsharedEntries(winner)
 		return Expel, []Reason{{Code: "replaced", Nodes: []NodeRef{d.ref(winner.ID)}}}
 	}
 	return d.yield(&Yield{Home: winner.Member, By: winner.ID, Name: winner.Name})
 }
 
-// shutOut reports whether another node has replaced this node's cluster by `peer take-over`, and has then changed the
+// takenOverWithNewSecret reports whether another node has replaced this node's cluster by `peer take-over`, and has then changed the
 // shared secret. Normally the two clusters would compare their logs to decide which cluster stops. With different
 // secrets they cannot compare, so this node stops, however much it has written. A changed secret without a take-over
 // stops no node, because there is still only one cluster.
@@ -56,12 +56,12 @@ func (d *decision) overtaken() (Kind, []Reason) {
 // This node learns of the take-over from a notice. The other node has signed that notice with the old secret, before it
 // dropped that secret. A notice counts only if it was signed with this node's current secret. So a machine that knows
 // only an even older secret cannot stop this node.
-func (d *decision) shutOut() (by NodeRef, ok bool) {
-	for _, n := range d.v.Nodes {
-		if d.s.Member && slices.Contains(n.Clash.TookOver, d.s.Cluster().Short()) {
+func (d *decision) takenOverWithNewSecret() (by NodeRef, ok bool) {
+	for _, n := range d.view.Nodes {
+		if d.state.Member && slices.Contains(n.Clash.TookOver, d.state.Cluster().Short()) {
 			by = NodeRef{ID: n.ID, Addr: n.Addr}
-			if at, known := Find(d.s.Peers, n.ID); known {
-				by.Name = d.s.Peers[at].Name
+			if at, known := Find(d.state.Peers, n.ID); known {
+				by.Name = d.state.Peers[at].Name
 			}
 			return by, true
 		}
@@ -69,33 +69,33 @@ func (d *decision) shutOut() (by NodeRef, ok bool) {
 	return by, false
 }
 
-// unshared returns how many entries at the end of this node's log are missing in the cluster that a take-over has
+// unsharedEntries returns how many entries at the end of this node's log are missing in the cluster that a take-over has
 // created. The parameter a is an answer from that cluster. The result is 0 if this node's last term is older than the
 // last term of the node that took over, because this node's extra entries were then never committed.
-func (d *decision) unshared(a *Answer) uint64 {
-	t, ok := d.takeOverBy(a)
-	if !d.s.Member || !ok || d.v.End.Term < t.Term {
+func (d *decision) unsharedEntries(a *Answer) uint64 {
+	t, ok := d.takeOverRecord(a)
+	if !d.state.Member || !ok || d.view.End.Term < t.Term {
 		return 0
 	}
-	return d.v.End.Index - min(d.v.End.Index, t.Index)
+	return d.view.End.Index - min(d.view.End.Index, t.Index)
 }
 
-// takeOverBy returns the record of the take-over in which the answering node's cluster replaced this node's cluster.
+// takeOverRecord returns the record of the take-over in which the answering node's cluster replaced this node's cluster.
 //
 // If the members' logs had diverged, one take-over leaves two records for this node's cluster. The first record
 // describes the log that the operator has chosen. The second record has Overruled set: it says that the operator has
-// rejected the other logs. takeOverBy returns the first record if this node is on the chosen side (see onChosenSide),
+// rejected the other logs. takeOverRecord returns the first record if this node is on the chosen side (see onChosenSide),
 // and the second record otherwise.
-func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
-	x := d.side(a.Member)
-	at := x.record(d.home())
+func (d *decision) takeOverRecord(a *Answer) (TookOver, bool) {
+	x := d.sideOf(a.Member)
+	at := x.findTakeOver(d.home())
 	switch {
 	case at < 0:
 		return TookOver{}, false
-	case at > 0 && d.onChosenSide(x.took[at-1]):
-		return x.took[at-1], true
+	case at > 0 && d.onChosenSide(x.takeOvers[at-1]):
+		return x.takeOvers[at-1], true
 	}
-	return x.took[at], true
+	return x.takeOvers[at], true
 }
 
 // onChosenSide reports whether this node is on the side that an operator has chosen after the members' logs diverged.
@@ -107,84 +107,84 @@ func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
 //   - This node only lags behind M: it has no writes that M lacks.
 //   - This node's log ends in the same term as the chosen node's log, which is taken as proof that they agree.
 func (d *decision) onChosenSide(t TookOver) bool {
-	y := d.s.Yields
+	y := d.state.Yields
 	if y == nil || y.Member == 0 {
 		return false
 	}
 	sameStop := t.Home == y.Home && t.Against == y.Member
-	return sameStop && (y.Ours == 0 || d.v.End.Term == t.Term)
+	return sameStop && (y.Ours == 0 || d.view.End.Term == t.Term)
 }
 
 func (d *decision) yield(y *Yield) (Kind, []Reason) {
 	d.plan.yields, d.plan.Overtaken = y, true
 	// Drop the warning "foreign-cluster". Its advice would conflict with the advice of the Reason returned below.
 	d.plan.Notices = slices.DeleteFunc(d.plan.Notices, func(r Reason) bool { return r.Code == "foreign-cluster" })
-	return Blocked, []Reason{d.yielded(y)}
+	return Blocked, []Reason{d.explainYield(y)}
 }
 
-// goesOn reports whether the node is a member, and has not stopped in favour of another machine's data.
-func (a *Answer) goesOn() bool { return a.Member != (Hash{}) && a.Yields == (Hash{}) }
+// isActiveMember reports whether the node is a member, and has not stopped in favour of another machine's data.
+func (a *Answer) isActiveMember() bool { return a.Member != (Hash{}) && a.Yields == (Hash{}) }
 
-// end returns the index of the node's last log entry. An older build reports only its applied index.
-func (a *Answer) end() uint64 { return max(a.End, a.Applied) }
+// lastIndex returns the index of the node's last log entry. An older build reports only its applied index.
+func (a *Answer) lastIndex() uint64 { return max(a.End, a.Applied) }
 
-// side returns a description of the cluster with the hash home. The function contest compares two such descriptions to
+// sideOf returns a description of the cluster with the hash home. The function contest compares two such descriptions to
 // decide which cluster keeps running. All members should reach the same decision, even those that lag. So the
 // description uses the highest log index that any member of the cluster reports.
-func (d *decision) side(home Hash) side {
+func (d *decision) sideOf(home Hash) side {
 	x := side{home: home}
 	if home == d.home() {
-		x.took = d.s.TookOver
-		if d.s.Member {
-			x.add(d.v.End.Index, undamaged(d.plan.Damage, d.v.Salvage))
+		x.takeOvers = d.state.TookOver
+		if d.state.Member {
+			x.add(d.view.End.Index, isIntact(d.plan.Damage, d.view.Salvage))
 		}
 	}
-	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && a.Member == home {
-			x.add(a.end(), undamaged(a.Damage, a.Salvage))
+	for i := range d.view.Nodes {
+		if a := d.freshAnswer(i); a != nil && a.Member == home {
+			x.add(a.lastIndex(), isIntact(a.Damage, a.Salvage))
 			if len(a.TookOver) > 0 {
-				x.took = a.TookOver
+				x.takeOvers = a.TookOver
 			}
 		}
 	}
 	return x
 }
 
-// undamaged reports whether a member's data has no known damage. If a log has lost its last entries, the node reports
+// isIntact reports whether a member's data has no known damage. If a log has lost its last entries, the node reports
 // that at once in [Answer.Salvage]. It sets [Answer.Damage] only later, when the member's start has failed.
-func undamaged(damage string, salvage bool) bool { return damage == "" && !salvage }
+func isIntact(damage string, salvage bool) bool { return damage == "" && !salvage }
 
-// rival reports whether the answering node's cluster and this node's cluster are related: one took over from the other,
+// compareCluster reports whether the answering node's cluster and this node's cluster are related: one took over from the other,
 // or both took over from a third cluster. If they are related, weStay says whether this node's cluster keeps running.
-func (d *decision) rival(a *Answer) (related, weStay bool) {
-	if a.Member == (Hash{}) || a.Member == d.home() || (len(a.TookOver) == 0 && len(d.s.TookOver) == 0) {
+func (d *decision) compareCluster(a *Answer) (related, weWin bool) {
+	if a.Member == (Hash{}) || a.Member == d.home() || (len(a.TookOver) == 0 && len(d.state.TookOver) == 0) {
 		return false, false
 	}
-	weStay, related = contest(d.side(d.home()), d.side(a.Member))
-	return related, weStay
+	weWin, related = pickWinner(d.sideOf(d.home()), d.sideOf(a.Member))
+	return related, weWin
 }
 
-// winner returns an answer from a rival cluster in whose favour this node must stop, or nil. It ignores nodes that have
+// findWinner returns an answer from a rival cluster in whose favour this node must stop, or nil. It ignores nodes that have
 // themselves stopped in favour of other data. Otherwise each of two clusters could stop in favour of the other.
-func (d *decision) winner() *Answer {
+func (d *decision) findWinner() *Answer {
 	var best *Answer
-	for i := range d.v.Nodes {
-		a := d.fresh(i)
-		if a == nil || !a.goesOn() {
+	for i := range d.view.Nodes {
+		a := d.freshAnswer(i)
+		if a == nil || !a.isActiveMember() {
 			continue
 		}
-		related, weStay := d.rival(a)
-		if related && !d.s.Member {
-			weStay = !d.follows(a, weStay)
+		related, weWin := d.compareCluster(a)
+		if related && !d.state.Member {
+			weWin = !d.shouldSwitchTo(a, weWin)
 		}
-		if related && !weStay && (best == nil || a.end() > best.end()) {
+		if related && !weWin && (best == nil || a.lastIndex() > best.lastIndex()) {
 			best = a
 		}
 	}
 	return best
 }
 
-// follows reports whether this node switches from its current cluster to the answering node's cluster. The rule applies
+// shouldSwitchTo reports whether this node switches from its current cluster to the answering node's cluster. The rule applies
 // only to a node that has no full copy of the data. Without the rule, such a node could wait for ever to join a cluster
 // that is gone. A member has "yielded" if it has stopped in favour of another machine's data.
 //
@@ -194,69 +194,69 @@ func (d *decision) winner() *Answer {
 //   - Otherwise the node waits until a member of the current cluster has yielded, or until each unreachable node has
 //     been silent for 60 s. Without that wait, a mere restart of the current cluster could send the node to a cluster
 //     with old data.
-func (d *decision) follows(a *Answer, weStay bool) bool {
+func (d *decision) shouldSwitchTo(a *Answer, weWin bool) bool {
 	yielded, silent := false, true
-	for i := range d.v.Nodes {
-		switch o := d.fresh(i); {
+	for i := range d.view.Nodes {
+		switch o := d.freshAnswer(i); {
 		case o == nil:
-			silent = silent && d.v.Nodes[i].Silent
+			silent = silent && d.view.Nodes[i].Silent
 		case o.Member != d.home():
-		case o.goesOn():
-			return !weStay
+		case o.isActiveMember():
+			return !weWin
 		default:
 			yielded = true
 		}
 	}
-	return yielded || silent || d.side(a.Member).record(d.home()) >= 0
+	return yielded || silent || d.sideOf(a.Member).findTakeOver(d.home()) >= 0
 }
 
-// covered reports whether this node may give up its data and join the answering node's cluster without asking an
+// canJoinUnattended reports whether this node may give up its data and join the answering node's cluster without asking an
 // operator. All of these conditions must hold:
 //
 //   - The other cluster has taken over from this node's cluster.
-//   - The other cluster lacks at most 100 (lastMoments) committed entries of this node's log. The operator accepted
+//   - The other cluster lacks at most 100 (maxUnsharedEntries) committed entries of this node's log. The operator accepted
 //     that loss by ordering the take-over.
 //   - If this node has stopped because its log conflicts with another member's log, the operator must have chosen
 //     this node's side of the conflict (see onChosenSide).
 //   - This node's cluster has no leader. A cluster with a leader has kept running, so an operator must decide.
-func (d *decision) covered(a *Answer) bool {
-	t, ok := d.takeOverBy(a)
-	hasOtherWrites := d.s.Yields != nil && d.s.Yields.Ours > 0 && !d.onChosenSide(t)
+func (d *decision) canJoinUnattended(a *Answer) bool {
+	t, ok := d.takeOverRecord(a)
+	hasOtherWrites := d.state.Yields != nil && d.state.Yields.Ours > 0 && !d.onChosenSide(t)
 	if !ok || hasOtherWrites {
 		return false
 	}
-	return !d.hasLeader() && t.covers(d.s.EtcdCluster, d.v.End, d.v.Runs)
+	return !d.hasLeader() && t.covers(d.state.EtcdCluster, d.view.End, d.view.Runs)
 }
 
-// released reports whether this node may run again after it has stopped in favour of another node's data. It may in two
+// canEndYield reports whether this node may run again after it has stopped in favour of another node's data. It may in two
 // cases:
 //   - The other node has since switched to this node's cluster.
 //   - Both nodes stopped at the same moment, each in favour of the other, and this node's cluster wins (see contest).
-func (d *decision) released() bool {
-	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && a.ID == d.s.Yields.By {
-			_, weStay := d.rival(a)
-			return a.Home == d.home() || (a.Yields == d.home() && weStay)
+func (d *decision) canEndYield() bool {
+	for i := range d.view.Nodes {
+		if a := d.freshAnswer(i); a != nil && a.ID == d.state.Yields.By {
+			_, weWin := d.compareCluster(a)
+			return a.Home == d.home() || (a.Yields == d.home() && weWin)
 		}
 	}
 	return false
 }
 
-// inherit returns the list of past take-overs that led to this node's cluster, for the node to store. If d.plan moves
+// inheritedTakeOvers returns the list of past take-overs that led to this node's cluster, for the node to store. If d.plan moves
 // the node to another cluster, the list is that cluster's. The result is nil if no member has reported such a list.
 //
 // Every node stores the whole list. A machine that was off during two take-overs may meet any node of the cluster, and
 // needs the list to see that its own cluster was replaced.
-func (d *decision) inherit() []TookOver {
+func (d *decision) inheritedTakeOvers() []TookOver {
 	home := d.plan.Home
 	if home == (Hash{}) {
-		home = d.s.Home
+		home = d.state.Home
 	}
 	if home == (Hash{}) {
 		return nil
 	}
-	for i := range d.v.Nodes {
-		if a := d.answer(i); a != nil && a.Member == home && len(a.TookOver) > 0 {
+	for i := range d.view.Nodes {
+		if a := d.lastAnswer(i); a != nil && a.Member == home && len(a.TookOver) > 0 {
 			return a.TookOver
 		}
 	}
@@ -292,31 +292,31 @@ func AsksFirst(s State, o Own, list []ListEntry, end Position) bool {
 // Unheard returns nil as soon as this node hears from a related cluster, because the node then knows enough to decide.
 // Two clusters are related if one took over from the other, or if both took over from a third cluster.
 func Unheard(s State, v View, list []ListEntry) []NodeRef {
-	g := governing{decision: decision{s: &s, v: &v}}
-	if _, out := g.shutOut(); out {
+	g := governor{decision: decision{state: &s, view: &v}}
+	if _, out := g.takenOverWithNewSecret(); out {
 		return nil
 	}
 	for i := range v.Nodes {
-		if a := g.fresh(i); a != nil && a.goesOn() {
-			if related, _ := g.rival(a); related {
+		if a := g.freshAnswer(i); a != nil && a.isActiveMember() {
+			if related, _ := g.compareCluster(a); related {
 				return nil
 			}
 		}
 	}
 	var missing []NodeRef
 	for _, e := range list {
-		if e.Node != s.ID && g.of(e.Node) == nil {
-			missing = append(missing, g.known(e.Node))
+		if e.Node != s.ID && g.nodeAnswer(e.Node) == nil {
+			missing = append(missing, g.namedRef(e.Node))
 		}
 	}
 	return missing
 }
 
-// known returns a NodeRef with the node's name from its last answer, or else from the state file.
-func (g *governing) known(id string) NodeRef {
+// namedRef returns a NodeRef with the node's name from its last answer, or else from the state file.
+func (g *governor) namedRef(id string) NodeRef {
 	r := g.ref(id)
-	r.Name = cmp.Or(g.name(id), r.Name)
-	if y := g.s.Yields; y != nil && y.By == id {
+	r.Name = cmp.Or(g.nodeName(id), r.Name)
+	if y := g.state.Yields; y != nil && y.By == id {
 		r.Name = cmp.Or(r.Name, y.Name)
 	}
 	return r

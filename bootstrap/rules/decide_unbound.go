@@ -12,43 +12,43 @@ import (
 // The join list is the configured list of machines at which a node looks for its cluster; identifiers call its entries
 // "seeds". The founders must include a majority of that list. In a round, a node asks each other node once.
 
-// unbound returns the next step for a node that has not heard of a cluster, and is not pledged to a roster. If
+// decideUnpledged returns the next step for a node that has not heard of a cluster, and is not pledged to a roster. If
 // possible, the node pledges itself to another node's roster. Otherwise it tries to propose its own roster.
-func (d *decision) unbound() (Kind, []Reason) {
+func (d *decision) decideUnpledged() (Kind, []Reason) {
 	switch {
-	case d.refusal() != nil:
-		return d.abort(d.refusal(), nil)
-	case d.v.JoinOnly:
-		return Wait, append([]Reason{{Code: "no-cluster"}}, d.seedsMissing()...)
-	case d.founders() > MaxVoters:
-		return Wait, []Reason{{Code: "voters-few", Have: MaxVoters, Want: d.founders()}}
+	case d.rosterToReject() != nil:
+		return d.abort(d.rosterToReject(), nil)
+	case d.view.JoinOnly:
+		return Wait, append([]Reason{{Code: "no-cluster"}}, d.explainMissingSeeds()...)
+	case d.numFounders() > MaxVoters:
+		return Wait, []Reason{{Code: "voters-few", Have: MaxVoters, Want: d.numFounders()}}
 	}
-	if r := d.differences(); r != nil {
+	if r := d.configMismatches(); r != nil {
 		return Wait, r
 	}
-	if r := d.tooManyNodes(); r != nil {
+	if r := d.checkOpenList(); r != nil {
 		return Wait, r
 	}
 	c := d.candidates()
-	r := d.adopt(c)
+	r := d.adoptRoster(c)
 	if r == nil {
-		r = d.propose(c)
+		r = d.proposeRoster(c)
 	}
 	if r == nil {
-		return Wait, d.candidatesMissing(c)
+		return Wait, d.explainMissingCandidates(c)
 	}
 	d.plan.Roster = r
 	return Pledge, nil
 }
 
-// differences returns a reason for each answering node whose join list or number of voters differs from ours. While
+// configMismatches returns a reason for each answering node whose join list or number of voters differs from ours. While
 // such a node answers, no cluster forms. Majorities of two different join lists need not overlap, so each could form a
 // cluster.
-func (d *decision) differences() []Reason {
+func (d *decision) configMismatches() []Reason {
 	var r []Reason
-	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil {
-			r = append(r, d.differs(i, a)...)
+	for i := range d.view.Nodes {
+		if a := d.freshAnswer(i); a != nil {
+			r = append(r, d.compareConfig(i, a)...)
 		}
 	}
 	return r
@@ -65,13 +65,13 @@ type candidate struct {
 // sorted in the order in which founders are picked: machines of the join list first, then by node ID. Some may be
 // pledged to a roster already.
 func (d *decision) candidates() []candidate {
-	c := []candidate{{Founder: d.v.Advertise, seed: d.listedAs(d.v.Advertise, d.v.Is)}}
-	for i := range d.v.Nodes {
-		a := d.fresh(i)
-		if a == nil || !d.v.Nodes[i].Stable || a.Started || a.Member != (Hash{}) || a.Evidence != nil || a.JoinOnly {
+	c := []candidate{{Founder: d.view.Advertise, seed: d.isOnJoinList(d.view.Advertise, d.view.Is)}}
+	for i := range d.view.Nodes {
+		a := d.freshAnswer(i)
+		if a == nil || !d.view.Nodes[i].Stable || a.Started || a.Member != (Hash{}) || a.Evidence != nil || a.JoinOnly {
 			continue
 		}
-		c = append(c, candidate{a.Advertise, a, d.listedAs(a.Advertise, a.Is)})
+		c = append(c, candidate{a.Advertise, a, d.isOnJoinList(a.Advertise, a.Is)})
 	}
 	all := slices.Clone(c) // DeleteFunc overwrites c while it runs
 
@@ -98,43 +98,43 @@ func (d *decision) candidates() []candidate {
 // IP, a load balancer or a NAT does not match. The local node needs no answer: it matches if its address is on the
 // list, and no other node answers there.
 func (d *decision) isSeed(f Founder) bool {
-	for i := range d.v.Seeds {
-		if s := &d.v.Seeds[i]; s.Name == "" && s.Addr == f.Gossip {
-			return s.By == f.ID || (s.By == "" && f.ID == d.s.ID)
+	for i := range d.view.Seeds {
+		if s := &d.view.Seeds[i]; s.Name == "" && s.Addr == f.Gossip {
+			return s.By == f.ID || (s.By == "" && f.ID == d.state.ID)
 		}
 	}
 	return false
 }
 
-// founders returns how many nodes form the cluster: the configured number of voters, but at least
+// numFounders returns how many nodes form the cluster: the configured number of voters, but at least
 // a majority of the join list. If that gives too many voters, Govern removes the extra ones as
 // soon as the cluster runs.
-func (d *decision) founders() int { return max(d.v.Voters, len(d.v.Seeds)/2+1) }
+func (d *decision) numFounders() int { return max(d.view.Voters, len(d.view.Seeds)/2+1) }
 
-// enoughSeeds reports whether n machines are a majority of the join list, as is needed to form a cluster. Any two
+// isSeedMajority reports whether n machines are a majority of the join list, as is needed to form a cluster. Any two
 // majorities share a node, and a node promises to form only one cluster. So two clusters cannot form.
 //
 // A join list is "open" if it leaves it to DNS or to the application to find all machines. Such a list has no majority,
-// so the result is always true. The method tooManyNodes then guards against a second cluster: it lets no cluster form
+// so the result is always true. The method checkOpenList then guards against a second cluster: it lets no cluster form
 // if the known nodes could be split into two clusters.
-func (d *decision) enoughSeeds(n int) bool {
-	if d.v.Open() {
+func (d *decision) isSeedMajority(n int) bool {
+	if d.view.Open() {
 		return true
 	}
-	return n > len(d.v.Seeds)/2 || (len(d.v.Seeds) == 0 && d.v.Voters == 1)
+	return n > len(d.view.Seeds)/2 || (len(d.view.Seeds) == 0 && d.view.Voters == 1)
 }
 
-// adopt returns the best roster (proposed list of first voters) to which this node may pledge itself, or nil. It
+// adoptRoster returns the best roster (proposed list of first voters) to which this node may pledge itself, or nil. It
 // considers only rosters to which another node in c is already pledged. This node does not trust that node's choice,
 // and checks every voter on the roster again.
-func (d *decision) adopt(c []candidate) *Roster {
+func (d *decision) adoptRoster(c []candidate) *Roster {
 	var best *Roster
 	for _, x := range c {
 		if x.answer == nil || x.answer.Pledge == nil {
 			continue
 		}
 		r := x.answer.Pledge
-		if (best != nil && (best.Equal(*r) || !better(r, best))) || d.renounced(r) || !d.agrees(r, c) {
+		if (best != nil && (best.Equal(*r) || !preferRoster(r, best))) || d.hasAborted(r) || !d.acceptsRoster(r, c) {
 			continue
 		}
 		best = r
@@ -142,8 +142,8 @@ func (d *decision) adopt(c []candidate) *Roster {
 	return best
 }
 
-// better reports whether the roster a is preferred to b. All nodes use this order, so that they choose the same roster.
-func better(a, b *Roster) bool {
+// preferRoster reports whether the roster a is preferred to b. All nodes use this order, so that they choose the same roster.
+func preferRoster(a, b *Roster) bool {
 	if a.Attempt != b.Attempt {
 		return a.Attempt > b.Attempt
 	}
@@ -151,11 +151,11 @@ func better(a, b *Roster) bool {
 	return bytes.Compare(x[:], y[:]) < 0
 }
 
-func (d *decision) agrees(r *Roster, c []candidate) bool {
-	if r.Cluster != d.v.Cluster || r.Voters != d.founders() || r.Seeds != d.seeds() || r.Check() != nil {
+func (d *decision) acceptsRoster(r *Roster, c []candidate) bool {
+	if r.Cluster != d.view.Cluster || r.Voters != d.numFounders() || r.Seeds != d.seedsHash() || r.Check() != nil {
 		return false
 	}
-	if _, on := r.Founder(d.s.ID); !on {
+	if _, on := r.Founder(d.state.ID); !on {
 		return false
 	}
 	seeds := 0
@@ -175,21 +175,21 @@ func (d *decision) agrees(r *Roster, c []candidate) bool {
 			if h == (Hash{}) && len(a.Aborted) > 0 {
 				h = r.Hash()
 			}
-			if a.renounces(r, h) {
+			if a.rejectsRoster(r, h) {
 				return false
 			}
 		}
 	}
-	return d.enoughSeeds(seeds)
+	return d.isSeedMajority(seeds)
 }
 
-// propose makes a roster from the first candidates in c that have no pledge. It returns the
+// proposeRoster makes a roster from the first candidates in c that have no pledge. It returns the
 // roster only if this node is among those candidates.
-func (d *decision) propose(c []candidate) *Roster {
+func (d *decision) proposeRoster(c []candidate) *Roster {
 	var founders []Founder
 	seeds, self := 0, false
 	for _, x := range c {
-		if len(founders) == d.founders() || (x.answer != nil && x.answer.Pledge != nil) {
+		if len(founders) == d.numFounders() || (x.answer != nil && x.answer.Pledge != nil) {
 			continue
 		}
 		founders = append(founders, x.Founder)
@@ -198,10 +198,10 @@ func (d *decision) propose(c []candidate) *Roster {
 		}
 		self = self || x.answer == nil
 	}
-	if !self || len(founders) < d.founders() || !d.enoughSeeds(seeds) {
+	if !self || len(founders) < d.numFounders() || !d.isSeedMajority(seeds) {
 		return nil
 	}
-	r := NewRoster(d.v.Cluster, d.seeds(), d.attempt+1, founders...)
+	r := NewRoster(d.view.Cluster, d.seedsHash(), d.maxAttempt+1, founders...)
 	if r.Check() != nil {
 		return nil
 	}

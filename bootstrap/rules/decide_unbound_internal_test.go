@@ -22,10 +22,10 @@ func TestCandidatesWithOneAddress(t *testing.T) {
 				}
 			}
 			founders[second].PeerURL = founders[first].PeerURL
-			d := decision{s: &State{ID: founders[0].ID}, v: &View{}}
-			d.v.Advertise = founders[0]
+			d := decision{state: &State{ID: founders[0].ID}, view: &View{}}
+			d.view.Advertise = founders[0]
 			for _, f := range founders[1:] {
-				d.v.Nodes = append(d.v.Nodes, Seen{ID: f.ID, Fresh: true, Stable: true, Answer: &Answer{ID: f.ID, Advertise: f}})
+				d.view.Nodes = append(d.view.Nodes, Seen{ID: f.ID, Fresh: true, Stable: true, Answer: &Answer{ID: f.ID, Advertise: f}})
 			}
 			var got []string
 			for _, c := range d.candidates() {

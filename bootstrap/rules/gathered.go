@@ -9,7 +9,7 @@ package rules
 // members. For example, a single voter and its learner are no majority of five machines. In such a cluster, machines
 // that have asked to join count too.
 func Gathered(s State, v View) (have, want int) {
-	d, own := decision{s: &s, v: &v}, s.MemberOf()
+	d, own := decision{state: &s, view: &v}, s.MemberOf()
 	want = Quorum(len(v.Seeds))
 	if v.Open() || len(v.Seeds) == 0 {
 		want = Quorum(v.Voters)
@@ -17,12 +17,12 @@ func Gathered(s State, v View) (have, want int) {
 	if own == (Hash{}) {
 		return 0, want
 	}
-	listed := func(f Founder, is string) bool { return v.Open() || len(v.Seeds) == 0 || d.listedAs(f, is) }
+	listed := func(f Founder, is string) bool { return v.Open() || len(v.Seeds) == 0 || d.isOnJoinList(f, is) }
 	if listed(v.Advertise, v.Is) {
 		have++
 	}
 	for i := range v.Nodes {
-		if a := d.fresh(i); a != nil && listed(a.Advertise, a.Is) && (a.Member == own || (v.Voters < want && a.Applies && a.Home == own)) {
+		if a := d.freshAnswer(i); a != nil && listed(a.Advertise, a.Is) && (a.Member == own || (v.Voters < want && a.Applies && a.Home == own)) {
 			have++
 		}
 	}

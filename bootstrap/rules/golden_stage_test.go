@@ -187,7 +187,7 @@ func (s *stage) answer(v *rules.View, word, how string) {
 			}
 		}
 	}
-	a = s.heard(a)
+	a = s.roundTrip(a)
 	seen := rules.Seen{ID: o.state.ID, Addr: o.own.Advertise.RPC, Answer: &a, Fresh: true, Stable: how != "just"}
 	if how == "old" && o.last != nil {
 		seen.Answer = o.last
@@ -199,8 +199,8 @@ func (s *stage) answer(v *rules.View, word, how string) {
 	v.Nodes = append(v.Nodes, seen)
 }
 
-// heard is an answer as it comes over the wire.
-func (s *stage) heard(a rules.Answer) rules.Answer {
+// roundTrip is an answer as it comes over the wire.
+func (s *stage) roundTrip(a rules.Answer) rules.Answer {
 	b, err := json.Marshal(a)
 	if err != nil {
 		s.t.Fatal(err)

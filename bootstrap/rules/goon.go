@@ -10,7 +10,7 @@ package rules
 // 0 if none is stored. A cluster of one or two voters can never survive the loss of a voter. For such a cluster it is
 // enough that all voters are up.
 func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
-	voters, well := 0, 0
+	voters, healthy := 0, 0
 	on, learner := false, false
 	for _, e := range l {
 		if e.ID == id {
@@ -19,25 +19,25 @@ func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 		if !e.Learner {
 			voters++
 			if e.Near || e.ID == id {
-				well++
+				healthy++
 			}
 		}
 	}
 	if want > 0 && voters > want { // wait until the leader removes the extra voter, which still counts for the quorum
 		return false
 	}
-	if !on || (learner && grows(voters, want, false)) {
+	if !on || (learner && shouldPromote(voters, want, false)) {
 		return false
 	}
-	return well == voters || well > Quorum(voters)
+	return healthy == voters || healthy > Quorum(voters)
 }
 
-// grows reports whether a cluster should promote its learner. The parameter voters is the current number of voters. The
+// shouldPromote reports whether a cluster should promote its learner. The parameter voters is the current number of voters. The
 // parameter want is the configured number, beyond which the cluster does not grow. The parameter waiting says that
 // another node waits to join.
 //
 // An even number of voters survives no more failures than the odd number below it. So a promotion may make the number
 // of voters even in only two cases: the cluster then has its configured size, or another node waits to join.
-func grows(voters, want int, waiting bool) bool {
+func shouldPromote(voters, want int, waiting bool) bool {
 	return voters < want && ((voters+1)%2 == 1 || voters+1 == want || waiting)
 }

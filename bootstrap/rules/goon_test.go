@@ -12,19 +12,19 @@ import (
 // replacement is a cluster whose machines are exchanged one after the other. The next one goes as
 // soon as SafeToGoOn says so of the one before.
 type replacement struct {
-	realm
+	memberWorld
 	last int // the machine that was exchanged last; -1 if none was
 	left int // how many more are exchanged
 }
 
-// goOn is what the machine i is told: by the member list of now, or by any that it may still see.
-func (r *replacement) goOn(i int) bool {
+// canProceed is what the machine i is told: by the member list of now, or by any that it may still see.
+func (r *replacement) canProceed(i int) bool {
 	b := &r.box[i]
 	if b.data != 2 || !b.member {
 		return false // it has answered no read
 	}
 	for _, known := range r.lists[b.ver:] {
-		l := boxes.list(known)
+		l := allNodes.list(known)
 		for k, e := range known {
 			j := r.holder(e.id)
 			l[k].Near = j >= 0 && r.box[j].up && r.box[j].data == 2
@@ -36,10 +36,10 @@ func (r *replacement) goOn(i int) bool {
 	return false
 }
 
-// exchange puts a machine with an empty disk in the place of i, at its address or at a new one.
-func (r replacement) exchange(i int, moves bool) replacement {
+// replace puts a machine with an empty disk in the place of i, at its address or at a new one.
+func (r replacement) replace(i int, moves bool) replacement {
 	b := r.box[i]
-	r.box[i] = box{up: true, node: b.node + heirOf, addr: b.addr, home: true}
+	r.box[i] = machine{up: true, node: b.node + heirOf, addr: b.addr, home: true}
 	if moves {
 		r.box[i].addr += heirOf
 	}
@@ -101,40 +101,40 @@ func TestSafeToGoOn(t *testing.T) {
 				slices.Reverse(l)
 				t.Fatalf("%s:\n   %s\n%s", why, strings.Join(l, "\n   "), end)
 			}
-			limit := bound(t, 20000)
+			limit := maxStates(t, 20000)
 			for at := 0; at < len(all) && (limit == 0 || len(all) < limit); at++ {
 				r := all[at].replacement
-				if !r.lives() {
+				if !r.isRecoverable() {
 					fail(at, "the quorum is lost")
 				}
 				add := func(x replacement, what string) {
-					x.realm = x.norm()
+					x.memberWorld = x.normalize()
 					if k := fmt.Sprint(x.text(), x.last, x.left); !seen[k] {
 						seen[k] = true
 						all = append(all, state{x, at, what})
 					}
 				}
-				steps := boxes.nexts(&r.realm, &calm)
+				steps := allNodes.successors(&r.memberWorld, &calm)
 				for _, f := range steps {
 					add(replacement{f.w, r.last, r.left}, f.what)
 				}
 				if len(steps) == 0 {
 					for i := range r.n {
 						on := r.at(r.box[i].id) >= 0
-						if on && !r.goOn(i) {
+						if on && !r.canProceed(i) {
 							fail(at, fmt.Sprintf("%c waits for ever", 'a'+i))
 						}
 					}
 				}
-				if r.left == 0 || (r.last >= 0 && !r.goOn(r.last)) {
+				if r.left == 0 || (r.last >= 0 && !r.canProceed(r.last)) {
 					continue
 				}
 				for i := range r.n {
 					if r.box[i].node > 3*heirOf {
 						continue
 					}
-					add(r.exchange(i, false), fmt.Sprintf("%c is exchanged", 'a'+i))
-					add(r.exchange(i, true), fmt.Sprintf("%c is exchanged by one with another address", 'a'+i))
+					add(r.replace(i, false), fmt.Sprintf("%c is exchanged", 'a'+i))
+					add(r.replace(i, true), fmt.Sprintf("%c is exchanged by one with another address", 'a'+i))
 				}
 			}
 			t.Log(len(all), "states")

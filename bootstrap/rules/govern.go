@@ -20,15 +20,15 @@ import (
 const CountEvery = 5 * time.Second
 
 // These limits say for how many rounds of 5 s a member may be silent, or may lag, before it can be removed. See
-// [ListEntry.Silent] and [ListEntry.Late]. A learner that has lagged for fewer than briefLag rounds is expected to
+// [ListEntry.Silent] and [ListEntry.Late]. A learner that has lagged for fewer than briefLagRounds rounds is expected to
 // catch up without a snapshot.
 const (
-	goneVoter    = 120 // 10 minutes: longer than a successful upgrade takes
-	goneLearner  = 60
-	goneStranger = 24  // for a silent member, if a new node with a different name uses the member's address
-	briefLag     = 12  // for a learner that was up to date, if the database is too full to send it a snapshot
-	lateLearner  = 120 // for a learner that lags; one round is added per lateBytes bytes of database
-	lateBytes    = 5 << 20
+	deadVoterRounds   = 120 // 10 minutes: longer than a successful upgrade takes
+	deadLearnerRounds = 60
+	displacedRounds   = 24  // for a silent member, if a new node with a different name uses the member's address
+	briefLagRounds    = 12  // for a learner that was up to date, if the database is too full to send it a snapshot
+	maxLagRounds      = 120 // for a learner that lags; one round is added per bytesPerLagRound bytes of database
+	bytesPerLagRound  = 5 << 20
 )
 
 // Govern returns the next change of the member list, and the reasons why other changes must wait. The leader's node
@@ -39,7 +39,7 @@ const (
 // Apart from the voters, at most one node has a copy of the data: the learner. etcd allows only one learner. To replace
 // a voter, Govern normally first promotes the learner, and then removes the voter.
 func Govern(s State, v View, l Leading) (Step, []Reason) {
-	g := governing{decision: decision{s: &s, v: &v}, l: &l, home: s.MemberOf()}
+	g := governor{decision: decision{state: &s, view: &v}, leading: &l, home: s.MemberOf()}
 	for _, e := range l.List {
 		if e.Learner {
 			g.learners = append(g.learners, e)
@@ -48,50 +48,50 @@ func Govern(s State, v View, l Leading) (Step, []Reason) {
 		}
 	}
 	g.waiting = g.applicants()
-	step := g.choose()
-	return step, g.why
+	step := g.chooseStep()
+	return step, g.reasons
 }
 
-// governing holds the working state of one call of Govern.
-type governing struct {
+// governor holds the working state of one call of Govern.
+type governor struct {
 	decision
-	l                *Leading
+	leading          *Leading
 	home             Hash
 	voters, learners []ListEntry
 	waiting          []*Answer // the applicants, in the order of admission
-	want             int       // the wanted number of voters
-	why              []Reason
+	wantVoters       int       // the wanted number of voters
+	reasons          []Reason
 }
 
-func (g *governing) choose() Step {
-	for _, node := range g.l.Gone {
-		if e, on := onList(g.l.List, node); g.of(node) != nil && (!on || g.alive(e)) {
+func (g *governor) chooseStep() Step {
+	for _, node := range g.leading.Gone {
+		if e, on := findEntry(g.leading.List, node); g.nodeAnswer(node) != nil && (!on || g.isAlive(e)) {
 			return Step{Kind: StepReturned, Node: node, Why: "returned"}
 		}
 	}
-	count := g.count()
-	if step := cmp.Or(g.removeForHealing(), count); step.Kind != StepNone {
+	countStep := g.reconcileVoterCount()
+	if step := cmp.Or(g.removeForHealing(), countStep); step.Kind != StepNone {
 		return step
 	}
 	n := len(g.voters)
-	out, goes := g.out()
-	if goes && n > g.want {
-		return g.remove(out, "surplus")
+	out, mustRemove := g.voterToRemove()
+	if mustRemove && n > g.wantVoters {
+		return g.removeVoter(out, "surplus")
 	}
 	if len(g.learners) > 0 { // etcd allows at most one learner
 		e := g.learners[0]
-		if why := g.useless(e, len(g.waiting) > 0 || goes); why != "" {
+		if why := g.learnerRemovalReason(e, len(g.waiting) > 0 || mustRemove); why != "" {
 			return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: why}
 		}
-		if e.Near && g.alive(e) && (goes || grows(n, g.want, len(g.waiting) > 0)) { // safe: the leader has a quorum, and this adds a live voter
+		if e.Near && g.isAlive(e) && (mustRemove || shouldPromote(n, g.wantVoters, len(g.waiting) > 0)) { // safe: the leader has a quorum, and this adds a live voter
 			return Step{Kind: StepPromote, ID: e.ID, Node: e.Node, URL: e.URL, Why: "caught-up"}
 		}
 		return Step{}
 	}
 	for _, a := range g.waiting {
-		if !slices.ContainsFunc(g.l.List, func(e ListEntry) bool { return g.succeeds(a, e) }) {
-			if g.full() || g.l.Outgrown {
-				g.why = append(g.why, Reason{Code: "copy-too-big", Nodes: []NodeRef{g.ref(a.ID)}})
+		if !slices.ContainsFunc(g.leading.List, func(e ListEntry) bool { return g.replaces(a, e) }) {
+			if g.isNearQuota() || g.leading.Outgrown {
+				g.reasons = append(g.reasons, Reason{Code: "copy-too-big", Nodes: []NodeRef{g.ref(a.ID)}})
 				break
 			}
 			return Step{Kind: StepAdmit, ID: a.RaftID, Node: a.ID, URL: a.Advertise.PeerURL, Why: "applies"}
@@ -100,87 +100,87 @@ func (g *governing) choose() Step {
 	// A voter wants to leave, but no node waits to replace it, and the cluster is already short of voters. Remove the
 	// voter anyway if n, the number of voters, is even: n-1 voters then survive as many failures as n. For example, n
 	// can be even because a learner was just promoted.
-	if goes && g.leaves(out) && n%2 == 0 && n < g.want && len(g.waiting) == 0 {
-		return g.remove(out, "leaves")
+	if mustRemove && g.isLeaving(out) && n%2 == 0 && n < g.wantVoters && len(g.waiting) == 0 {
+		return g.removeVoter(out, "leaves")
 	}
 	// A dead voter must be removed before a node with the same address or node ID is admitted: etcd refuses two members
 	// with one address, and a node must not have two members. The same order applies if the joining node is the dead
 	// voter's machine with a new disk; see the method sameMachine.
 	for _, e := range g.voters {
-		if g.dead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return g.succeeds(a, e) }) {
-			return g.remove(e, "makes-room")
+		if g.isDead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return g.replaces(a, e) }) {
+			return g.removeVoter(e, "makes-room")
 		}
-		if g.dead(e) && g.waitsForRoom(e) {
+		if g.isDead(e) && g.waitsForSpace(e) {
 			// The dead voter's node asks to join again, but has no disk space for a new copy of the data. Remove the
 			// voter although its node cannot be admitted yet. If etcd has raised a corruption alarm about this voter,
 			// the alarm ends only with the removal.
-			return g.remove(e, "no-room")
+			return g.removeVoter(e, "no-room")
 		}
-		if g.atOnce(e) && len(g.waiting) == 0 {
-			return g.remove(e, "leaves")
+		if g.isForcedRemoval(e) && len(g.waiting) == 0 {
+			return g.removeVoter(e, "leaves")
 		}
 	}
 	return Step{}
 }
 
-// count sets g.want, the wanted number of voters. That is the number in the key /quorate/v1/members/voters. If the key
+// reconcileVoterCount sets g.want, the wanted number of voters. That is the number in the key /quorate/v1/members/voters. If the key
 // does not exist, it is the number of voters with which the cluster was formed.
 //
 // The result is a step that writes the key, or the zero Step. A new number is written once all live members are
 // configured with that number. The configuration of a member that is leaving is ignored.
-func (g *governing) count() Step {
-	g.want = g.l.Voters
-	if g.want == 0 && g.s.Pledge != nil && g.s.Pledged() == g.home {
-		g.want = g.s.Pledge.Voters
+func (g *governor) reconcileVoterCount() Step {
+	g.wantVoters = g.leading.Voters
+	if g.wantVoters == 0 && g.state.Pledge != nil && g.state.Pledged() == g.home {
+		g.wantVoters = g.state.Pledge.Voters
 	}
-	say, differ := 0, false
-	for _, e := range g.l.List {
-		n := g.v.Voters
-		if a := g.of(e.Node); a != nil {
+	configured, differ := 0, false
+	for _, e := range g.leading.List {
+		n := g.view.Voters
+		if a := g.nodeAnswer(e.Node); a != nil {
 			n = a.Voters
 		}
-		if g.leaves(e) || !g.alive(e) {
+		if g.isLeaving(e) || !g.isAlive(e) {
 			continue
 		}
-		differ = differ || (say != 0 && n != say)
-		say = n
+		differ = differ || (configured != 0 && n != configured)
+		configured = n
 	}
 	if differ {
-		say = 0
+		configured = 0
 	}
 	switch {
-	case say != 0 && say != g.want, g.l.Voters == 0 && g.want != 0 && len(g.waiting) > 0:
+	case configured != 0 && configured != g.wantVoters, g.leading.Voters == 0 && g.wantVoters != 0 && len(g.waiting) > 0:
 		// The second condition covers a missing key /quorate/v1/members/voters. Write the key before any node is
 		// admitted: that node may become the leader, and does not know the cluster's original number of voters.
-		return Step{Kind: StepVoters, Voters: cmp.Or(say, g.want), Why: "configured"}
-	case g.want == 0:
+		return Step{Kind: StepVoters, Voters: cmp.Or(configured, g.wantVoters), Why: "configured"}
+	case g.wantVoters == 0:
 		// The wanted number is unknown: etcd stores none, this node does not know the cluster's original number of
 		// voters, and the members' configurations differ. Keep the current number.
-		g.want = len(g.voters)
+		g.wantVoters = len(g.voters)
 	}
 	return Step{}
 }
 
-// remove returns the step that removes a voter, but only if a quorum of the remaining voters is alive and up to
+// removeVoter returns the step that removes a voter, but only if a quorum of the remaining voters is alive and up to
 // date. If the voter is the leader, remove returns a step that transfers leadership first.
-func (g *governing) remove(e ListEntry, why string) Step {
-	var well []ListEntry
+func (g *governor) removeVoter(e ListEntry, why string) Step {
+	var healthy []ListEntry
 	for _, o := range g.voters {
-		if o.ID != e.ID && (o.Node == g.s.ID || (o.Near && g.alive(o))) {
-			well = append(well, o)
+		if o.ID != e.ID && (o.Node == g.state.ID || (o.Near && g.isAlive(o))) {
+			healthy = append(healthy, o)
 		}
 	}
-	if rest := len(g.voters) - 1; rest == 0 || len(well) < Quorum(rest) {
-		g.why = append(g.why, Reason{Code: "removal-waits", Nodes: []NodeRef{g.ref(e.Node)}, Have: len(well), Want: Quorum(rest)})
+	if rest := len(g.voters) - 1; rest == 0 || len(healthy) < Quorum(rest) {
+		g.reasons = append(g.reasons, Reason{Code: "removal-waits", Nodes: []NodeRef{g.ref(e.Node)}, Have: len(healthy), Want: Quorum(rest)})
 		return Step{}
 	}
-	if e.Node == g.s.ID {
-		return Step{Kind: StepHandOn, ID: well[0].ID, Node: well[0].Node, URL: well[0].URL, Why: why}
+	if e.Node == g.state.ID {
+		return Step{Kind: StepHandOn, ID: healthy[0].ID, Node: healthy[0].Node, URL: healthy[0].URL, Why: why}
 	}
 	return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: why}
 }
 
-// out returns the voter that should be removed next. The second result is false if there is none. The order is:
+// voterToRemove returns the voter that should be removed next. The second result is false if there is none. The order is:
 //  1. A dead voter.
 //  2. A voter that wants to leave.
 //  3. If there are too many voters: a voter that is not on the join list (see the method unnamed). Such machines are
@@ -188,18 +188,18 @@ func (g *governing) remove(e ListEntry, why string) Step {
 //  4. If there are too many voters: any follower.
 //
 // Among equals, the voter with the highest node ID is chosen.
-func (g *governing) out() (out ListEntry, goes bool) {
+func (g *governor) voterToRemove() (out ListEntry, ok bool) {
 	rank := 0
 	for _, e := range g.voters {
 		k := 0
 		switch {
-		case g.dead(e):
+		case g.isDead(e):
 			k = 4
-		case g.leaves(e):
+		case g.isLeaving(e):
 			k = 3
-		case len(g.voters) > g.want && g.unnamed(e): // scaling down ends these machines
+		case len(g.voters) > g.wantVoters && g.isOffJoinList(e): // scaling down ends these machines
 			k = 2
-		case len(g.voters) > g.want && e.Node != g.s.ID:
+		case len(g.voters) > g.wantVoters && e.Node != g.state.ID:
 			k = 1
 		}
 		if k > rank || (k > 0 && k == rank && e.Node > out.Node) {
@@ -209,128 +209,128 @@ func (g *governing) out() (out ListEntry, goes bool) {
 	return out, rank > 0
 }
 
-// useless returns why the learner e must be removed, as a code, or "" if it may stay. The parameter "needed" says that
+// learnerRemovalReason returns why the learner e must be removed, as a code, or "" if it may stay. The parameter "needed" says that
 // etcd's only place for a learner is in demand: another node waits to join, or a voter is to be replaced.
 //
 // The code "id-spent" means that the learner's node will never use the raft ID e.ID again, for example because its data
 // was wiped. Such a node asks to be admitted anew (Answer.Applies). That request alone is no proof, because a node that
 // was just admitted keeps asking for a moment. But a just-admitted node has not used e.ID yet, so its Answer.RaftID is
 // lower than e.ID, and its learner stays.
-func (g *governing) useless(e ListEntry, needed bool) string {
-	a := g.of(e.Node)
+func (g *governor) learnerRemovalReason(e ListEntry, needed bool) string {
+	a := g.nodeAnswer(e.Node)
 	switch {
-	case slices.Contains(g.l.Corrupt, e.ID) && (a == nil || a.History == nil || a.Manual):
+	case slices.Contains(g.leading.Corrupt, e.ID) && (a == nil || a.History == nil || a.Manual):
 		// An etcd alarm names the learner as corrupt. The alarm is enough for removal only if the learner's node does
 		// not answer, or cannot replace damaged data automatically. Otherwise the members compare their checksums to
 		// find out whose data is damaged.
 		return "corrupt"
-	case g.leaves(e):
+	case g.isLeaving(e):
 		return "leaves"
 	case e.Near:
 		return ""
-	case g.waitsForRoom(e):
+	case g.waitsForSpace(e):
 		return "no-room"
-	case g.full() && (!e.WasNear || e.Late >= briefLag): // sending it a snapshot makes the leader's file grow, until nobody can write
+	case g.isNearQuota() && (!e.WasNear || e.Late >= briefLagRounds): // sending it a snapshot makes the leader's file grow, until nobody can write
 		return "copy-too-big"
-	case !g.alive(e) && a != nil && a.Applies && (a.RaftID >= e.ID || a.Advertise.PeerURL != e.URL): // the IDs tell a wiped node from one that was just admitted
+	case !g.isAlive(e) && a != nil && a.Applies && (a.RaftID >= e.ID || a.Advertise.PeerURL != e.URL): // the IDs tell a wiped node from one that was just admitted
 		return "id-spent"
-	case !g.alive(e) && ((needed && g.silent(e) >= goneLearner) || g.displaced(e)):
+	case !g.isAlive(e) && ((needed && g.unreachableRounds(e) >= deadLearnerRounds) || g.isDisplaced(e)):
 		return "silent"
-	case len(g.waiting) > 0 && !g.l.Paused && e.Late >= lateLearner+int(g.l.Used/lateBytes):
+	case len(g.waiting) > 0 && !g.leading.Paused && e.Late >= maxLagRounds+int(g.leading.Used/bytesPerLagRound):
 		return "late"
 	}
 	return ""
 }
 
-// dead reports whether this voter is permanently gone, as far as the leader can know.
-func (g *governing) dead(e ListEntry) bool {
-	if e.Node == g.s.ID || e.Near || g.alive(e) {
+// isDead reports whether this voter is permanently gone, as far as the leader can know.
+func (g *governor) isDead(e ListEntry) bool {
+	if e.Node == g.state.ID || e.Near || g.isAlive(e) {
 		return false
 	}
-	if a := g.of(e.Node); a != nil && a.Applies {
+	if a := g.nodeAnswer(e.Node); a != nil && a.Applies {
 		return true
 	}
-	return g.silent(e) >= goneVoter || slices.Contains(g.l.Gone, e.Node) || g.displaced(e)
+	return g.unreachableRounds(e) >= deadVoterRounds || slices.Contains(g.leading.Gone, e.Node) || g.isDisplaced(e)
 }
 
-// displaced reports whether the node of the member e does not answer, and a node that asks to join has taken its place.
+// isDisplaced reports whether the node of the member e does not answer, and a node that asks to join has taken its place.
 // There are three cases:
 //   - A new node has the member's address and name. It displaces the member at once.
-//   - A new node has the member's address, but another name. It displaces the member only after goneStranger rounds,
+//   - A new node has the member's address, but another name. It displaces the member only after displacedRounds rounds,
 //     because the member's machine may only be switched off, and its address reassigned.
 //   - A node at any address claims the member's host name on the join list. It displaces the member at once: it is the
 //     same machine, with another disk.
-func (g *governing) displaced(e ListEntry) bool {
-	if g.of(e.Node) != nil {
+func (g *governor) isDisplaced(e ListEntry) bool {
+	if g.nodeAnswer(e.Node) != nil {
 		return false
 	}
-	name := g.name(e.Node)
+	name := g.nodeName(e.Node)
 	return slices.ContainsFunc(g.waiting, func(a *Answer) bool {
-		return g.sameMachine(a, e) || (SameURL(a.Advertise.PeerURL, e.URL) && a.New && ((name != "" && a.Name == name) || g.silent(e) >= goneStranger))
+		return g.sameMachine(a, e) || (SameURL(a.Advertise.PeerURL, e.URL) && a.New && ((name != "" && a.Name == name) || g.unreachableRounds(e) >= displacedRounds))
 	})
 }
 
-func (g *governing) silent(e ListEntry) int {
-	if g.l.Paused {
+func (g *governor) unreachableRounds(e ListEntry) int {
+	if g.leading.Paused {
 		return 0
 	}
 	return e.Silent
 }
 
-func (g *governing) leaves(e ListEntry) bool {
-	a := g.of(e.Node)
-	return (e.Node == g.s.ID && g.s.Left) || (a != nil && a.Leaving) || (e.Learner && slices.Contains(g.l.Gone, e.Node) && !e.Near && !g.alive(e))
+func (g *governor) isLeaving(e ListEntry) bool {
+	a := g.nodeAnswer(e.Node)
+	return (e.Node == g.state.ID && g.state.Left) || (a != nil && a.Leaving) || (e.Learner && slices.Contains(g.leading.Gone, e.Node) && !e.Near && !g.isAlive(e))
 }
 
-// atOnce reports whether an operator wants this voter removed without waiting for a replacement.
-func (g *governing) atOnce(e ListEntry) bool {
-	a := g.of(e.Node)
-	return (a != nil && a.Leaving && a.AtOnce) || (e.Node == g.s.ID && g.s.Left && g.v.AtOnce) || (slices.Contains(g.l.Gone, e.Node) && g.dead(e))
+// isForcedRemoval reports whether an operator wants this voter removed without waiting for a replacement.
+func (g *governor) isForcedRemoval(e ListEntry) bool {
+	a := g.nodeAnswer(e.Node)
+	return (a != nil && a.Leaving && a.AtOnce) || (e.Node == g.state.ID && g.state.Left && g.view.AtOnce) || (slices.Contains(g.leading.Gone, e.Node) && g.isDead(e))
 }
 
-// alive reports whether the node of the member e says that this member runs. A node can be reachable while its member
+// isAlive reports whether the node of the member e says that this member runs. A node can be reachable while its member
 // is down, for example if the node has lost its disk. A node with an older build does not say which member runs. Its
 // member counts as alive if the node is in this cluster and does not report a missing leader.
-func (g *governing) alive(e ListEntry) bool {
-	a := g.of(e.Node)
+func (g *governor) isAlive(e ListEntry) bool {
+	a := g.nodeAnswer(e.Node)
 	if a == nil || a.Changes {
-		return e.Node == g.s.ID || (a != nil && a.Runs == e.ID)
+		return e.Node == g.state.ID || (a != nil && a.Runs == e.ID)
 	}
 	return a.Member == g.home && !a.Leaderless
 }
 
-// of returns the node's answer from this round, or nil.
-func (g *governing) of(node string) *Answer {
-	for i := range g.v.Nodes {
-		if g.v.Nodes[i].ID == node {
-			return g.fresh(i)
+// nodeAnswer returns the node's answer from this round, or nil.
+func (g *governor) nodeAnswer(node string) *Answer {
+	for i := range g.view.Nodes {
+		if g.view.Nodes[i].ID == node {
+			return g.freshAnswer(i)
 		}
 	}
 	return nil
 }
 
-// name returns the last known name of that node.
-func (g *governing) name(node string) string {
-	for i := range g.v.Nodes {
-		if a := g.answer(i); a != nil && a.ID == node {
+// nodeName returns the last known name of that node.
+func (g *governor) nodeName(node string) string {
+	for i := range g.view.Nodes {
+		if a := g.lastAnswer(i); a != nil && a.ID == node {
 			return a.Name
 		}
 	}
-	if at, known := Find(g.s.Peers, node); known {
-		return g.s.Peers[at].Name
+	if at, known := Find(g.state.Peers, node); known {
+		return g.state.Peers[at].Name
 	}
 	return ""
 }
 
-// full reports whether the leader's database is too close to its quota to be copied to a new member. The leader's file
+// isNearQuota reports whether the leader's database is too close to its quota to be copied to a new member. The leader's file
 // grows during the copy, because freed pages are not reused until the copy ends.
 //
 // The last sixteenth of the quota is a reserve. Once the file has grown into the reserve, writes that add data are
 // refused. The cluster must still be able to add members then, so copying is allowed in the first half of the reserve.
 // The second half is kept so that locks and deletes still work.
-func (g *governing) full() bool {
-	reserve := g.l.Quota / 16
-	return g.l.Quota > 0 && g.l.Used > g.l.Quota-reserve/2
+func (g *governor) isNearQuota() bool {
+	reserve := g.leading.Quota / 16
+	return g.leading.Quota > 0 && g.leading.Used > g.leading.Quota-reserve/2
 }
 
 // conflictsWith reports whether the member e has the answering node's ID or address.
@@ -338,8 +338,8 @@ func (a *Answer) conflictsWith(e ListEntry) bool {
 	return a.ID == e.Node || SameURL(a.Advertise.PeerURL, e.URL)
 }
 
-// succeeds reports whether the answering node can be admitted only after the member e is removed.
-func (g *governing) succeeds(a *Answer, e ListEntry) bool {
+// replaces reports whether the answering node can be admitted only after the member e is removed.
+func (g *governor) replaces(a *Answer, e ListEntry) bool {
 	return a.conflictsWith(e) || g.sameMachine(a, e)
 }
 
@@ -350,34 +350,34 @@ func (g *governing) succeeds(a *Answer, e ListEntry) bool {
 //   - Both nodes claim the same host name on the join list.
 //   - The answering node is new, and has the name and the last advertised address of e's node. The member list may
 //     still have an older address, if the machine moved just before it lost its disk.
-func (g *governing) sameMachine(a *Answer, e ListEntry) bool {
-	sameHost := a.Is != "" && a.Is == g.is(e.Node)
-	newNamesake := a.New && a.Name != "" && a.Name == g.name(e.Node)
-	sameAddress := newNamesake && a.Advertise.Gossip.IsValid() && addrText(a.Advertise.Gossip) == g.advertised(e.Node)
+func (g *governor) sameMachine(a *Answer, e ListEntry) bool {
+	sameHost := a.Is != "" && a.Is == g.claimedName(e.Node)
+	newNamesake := a.New && a.Name != "" && a.Name == g.nodeName(e.Node)
+	sameAddress := newNamesake && a.Advertise.Gossip.IsValid() && addrText(a.Advertise.Gossip) == g.gossipAddr(e.Node)
 	return a.ID != e.Node && (sameHost || sameAddress)
 }
 
-// unnamed reports whether the join list has host names, and the member e is not a machine of that list.
-func (g *governing) unnamed(e ListEntry) bool {
-	at := g.advertised(e.Node)
-	return g.named() && g.is(e.Node) == "" && !slices.ContainsFunc(g.v.Seeds, func(s Seed) bool { return s.Name == "" && addrText(s.Addr) == at })
+// isOffJoinList reports whether the join list has host names, and the member e is not a machine of that list.
+func (g *governor) isOffJoinList(e ListEntry) bool {
+	at := g.gossipAddr(e.Node)
+	return g.hasHostNames() && g.claimedName(e.Node) == "" && !slices.ContainsFunc(g.view.Seeds, func(s Seed) bool { return s.Name == "" && addrText(s.Addr) == at })
 }
 
 // applicants returns the nodes that want to join, in the order in which they are let in. Nodes that never had a
 // raft ID come first, so that a node that keeps failing does not block the others.
-func (g *governing) applicants() []*Answer {
+func (g *governor) applicants() []*Answer {
 	var l []*Answer
-	for i := range g.v.Nodes {
-		a := g.fresh(i)
-		if a == nil || !g.v.Nodes[i].Stable || !a.Applies || a.Home != g.home || slices.Contains(g.l.Resting, a.ID) ||
+	for i := range g.view.Nodes {
+		a := g.freshAnswer(i)
+		if a == nil || !g.view.Nodes[i].Stable || !a.Applies || a.Home != g.home || slices.Contains(g.leading.Resting, a.ID) ||
 			slices.ContainsFunc(g.learners, func(e ListEntry) bool { return e.Node == a.ID }) {
 			continue
 		}
 		if a.NoRoom { // add nothing to g.why: the applicant itself reports that its disk is too full
 			continue
 		}
-		if g.small(a) {
-			g.why = append(g.why, Reason{Code: "database-small", Nodes: []NodeRef{g.ref(a.ID)}, Have: int(database(a.Database) >> 20), Want: int(g.v.Database >> 20)})
+		if g.quotaTooSmall(a) {
+			g.reasons = append(g.reasons, Reason{Code: "database-small", Nodes: []NodeRef{g.ref(a.ID)}, Have: int(quotaOrDefault(a.Database) >> 20), Want: int(g.view.Database >> 20)})
 			continue
 		}
 		l = append(l, a)
@@ -388,15 +388,15 @@ func (g *governing) applicants() []*Answer {
 
 // GoneIn returns how much longer the member must stay silent until the leader may replace it for that reason alone.
 func (e ListEntry) GoneIn() time.Duration {
-	rounds := goneVoter
+	rounds := deadVoterRounds
 	if e.Learner {
-		rounds = goneLearner
+		rounds = deadLearnerRounds
 	}
 	return time.Duration(max(0, rounds-e.Silent)) * CountEvery
 }
 
 // Alive returns what the node of the member e answered in this round, or nil, and whether that member runs.
 func Alive(s State, v View, e ListEntry) (*Answer, bool) {
-	g := governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}
-	return g.of(e.Node), g.alive(e)
+	g := governor{decision: decision{state: &s, view: &v}, home: s.MemberOf()}
+	return g.nodeAnswer(e.Node), g.isAlive(e)
 }

@@ -8,7 +8,7 @@ import (
 
 // A copy that a person says is lost goes at once, and makes room for another; one that
 // runs does not.
-func TestGoneCopy(t *testing.T) {
+func TestLostLearnerIsRemoved(t *testing.T) {
 	const self, lost = "aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb"
 	for near, want := range map[bool]rules.StepKind{false: rules.StepRemove, true: rules.StepNone} {
 		s := rules.State{ID: self, Started: true, Member: true}

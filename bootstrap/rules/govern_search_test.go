@@ -11,11 +11,11 @@ import (
 
 // formed is a world of n machines, the first of which formed the cluster. The
 // others know of it, and want in.
-func formedOf(n, founders int, want uint8) realm {
-	w := realm{n: n, want: want}
+func formedOf(n, founders int, want uint8) memberWorld {
+	w := memberWorld{n: n, want: want}
 	var l []entry
 	for i := range n {
-		b := box{up: true, node: uint8(i + 1), addr: uint8(i + 1), home: true}
+		b := machine{up: true, node: uint8(i + 1), addr: uint8(i + 1), home: true}
 		if i < founders {
 			b.home = false
 			b.founder = true
@@ -28,15 +28,15 @@ func formedOf(n, founders int, want uint8) realm {
 		w.box[i] = b
 	}
 	w.lists = [][]entry{l}
-	boxes.form(founders)
+	allNodes.form(founders)
 	return w
 }
 
-// spent is a cluster of five in which e was let in twice: as 5, with which it voted
+// withSpentIDs is a cluster of five in which e was let in twice: as 5, with which it voted
 // for a while, and as 7. Both are spent. c and d come back after long, c from when 5
 // voted, d, which is still a voter, from when that was a learner. The lists between
 // these four are left out, for nobody has them any more.
-func spent() realm {
+func withSpentIDs() memberWorld {
 	w := formedOf(6, 4, 5)
 	w.key = 5
 	in := func(i int, id uint8) { w.box[i].data, w.box[i].id, w.box[i].high = 2, id, id }
@@ -56,7 +56,7 @@ func spent() realm {
 }
 
 // lateFounder is a cluster of three of which c never started: it holds the pledge.
-func lateFounder(n int) realm {
+func lateFounder(n int) memberWorld {
 	w := formedOf(n, 3, 3)
 	w.box[2].started = false
 	w.box[2].member = false
@@ -67,7 +67,7 @@ func lateFounder(n int) realm {
 
 // grown is a node that was alone, with data, and now has others beside it, which begin
 // with nothing.
-func grown(n int) realm {
+func grown(n int) memberWorld {
 	w := formedOf(n, 1, uint8(n))
 	w.box[0].founder, w.box[0].home = false, true
 	for i := range n {
@@ -81,7 +81,7 @@ func grown(n int) realm {
 
 // shrinking is a cluster of three of which two are to stay, with one voter; the file of the
 // third is as it was.
-func shrinking() realm {
+func shrinking() memberWorld {
 	w := formedOf(3, 3, 1)
 	w.box[2].want = 3
 	return w
@@ -89,34 +89,34 @@ func shrinking() realm {
 
 var changingWorlds = []struct {
 	name  string
-	begin func() realm
+	begin func() memberWorld
 	events
 }{
-	{"1 of 2 boxes", func() realm { return formedOf(2, 1, 3) }, events{wipes: 1, lists: 7, late: true, links: true}},
-	{"2 boxes formed it, 1 is to vote", func() realm { return formedOf(2, 2, 1) }, events{wipes: 1, lists: 7, late: true, links: true, torn: true}},
-	{"3 of 5 formed it, 1 is to vote", func() realm { return formedOf(5, 3, 1) }, events{lists: 5, late: true}},
-	{"1 grows to 3", func() realm { return formedOf(3, 1, 3) }, events{lists: 6, late: true, torn: true}},
-	{"3, one disk lost", func() realm { return formedOf(3, 3, 3) }, events{wipes: 1, lists: 6, links: true, torn: true}},
-	{"3, two disks lost, late steps", func() realm { return formedOf(3, 3, 3) }, events{wipes: 2, lists: 6, late: true}},
-	{"3 and a spare, one disk lost", func() realm { return formedOf(4, 3, 3) }, events{wipes: 1, lists: 6, late: true}},
-	{"3 and a spare, links", func() realm { return formedOf(4, 3, 3) }, events{lists: 5, links: true}},
-	{"3 and a spare, addresses change", func() realm { return formedOf(4, 3, 3) }, events{moves: 2, lists: 6}},
-	{"3 and a spare, one cannot run", func() realm { return formedOf(4, 3, 3) }, events{stuck: true, lists: 6}},
-	{"3, one leaves", func() realm { return formedOf(3, 3, 3) }, events{leave: true, lists: 6, late: true}},
-	{"3 and a spare, one leaves", func() realm { return formedOf(4, 3, 3) }, events{leave: true, lists: 5, late: true}},
-	{"voters 3, 1, 3", func() realm { return formedOf(3, 3, 3) }, events{turns: 2, wants: []uint8{1, 3}, lists: 8}},
-	{"3, one gives its data up", func() realm { return formedOf(3, 3, 3) }, events{gives: true, lists: 6, torn: true}},
-	{"3 and a spare, one gives its data up", func() realm { return formedOf(4, 3, 3) }, events{gives: true, lists: 5, links: true}},
-	{"old disks, two IDs spent", spent, events{lists: 6, torn: true}},
-	{"voters 3, 5, 3", func() realm { return formedOf(5, 3, 3) }, events{turns: 2, wants: []uint8{5, 3}, lists: 7}},
-	{"a single node grows to 3", func() realm { return grown(3) }, events{lists: 6, late: true, torn: true}},
+	{"1 of 2 boxes", func() memberWorld { return formedOf(2, 1, 3) }, events{wipes: 1, lists: 7, late: true, links: true}},
+	{"2 boxes formed it, 1 is to vote", func() memberWorld { return formedOf(2, 2, 1) }, events{wipes: 1, lists: 7, late: true, links: true, torn: true}},
+	{"3 of 5 formed it, 1 is to vote", func() memberWorld { return formedOf(5, 3, 1) }, events{lists: 5, late: true}},
+	{"1 grows to 3", func() memberWorld { return formedOf(3, 1, 3) }, events{lists: 6, late: true, torn: true}},
+	{"3, one disk lost", func() memberWorld { return formedOf(3, 3, 3) }, events{wipes: 1, lists: 6, links: true, torn: true}},
+	{"3, two disks lost, late steps", func() memberWorld { return formedOf(3, 3, 3) }, events{wipes: 2, lists: 6, late: true}},
+	{"3 and a spare, one disk lost", func() memberWorld { return formedOf(4, 3, 3) }, events{wipes: 1, lists: 6, late: true}},
+	{"3 and a spare, links", func() memberWorld { return formedOf(4, 3, 3) }, events{lists: 5, links: true}},
+	{"3 and a spare, addresses change", func() memberWorld { return formedOf(4, 3, 3) }, events{moves: 2, lists: 6}},
+	{"3 and a spare, one cannot run", func() memberWorld { return formedOf(4, 3, 3) }, events{stuck: true, lists: 6}},
+	{"3, one leaves", func() memberWorld { return formedOf(3, 3, 3) }, events{leave: true, lists: 6, late: true}},
+	{"3 and a spare, one leaves", func() memberWorld { return formedOf(4, 3, 3) }, events{leave: true, lists: 5, late: true}},
+	{"voters 3, 1, 3", func() memberWorld { return formedOf(3, 3, 3) }, events{turns: 2, wants: []uint8{1, 3}, lists: 8}},
+	{"3, one gives its data up", func() memberWorld { return formedOf(3, 3, 3) }, events{gives: true, lists: 6, torn: true}},
+	{"3 and a spare, one gives its data up", func() memberWorld { return formedOf(4, 3, 3) }, events{gives: true, lists: 5, links: true}},
+	{"old disks, two IDs spent", withSpentIDs, events{lists: 6, torn: true}},
+	{"voters 3, 5, 3", func() memberWorld { return formedOf(5, 3, 3) }, events{turns: 2, wants: []uint8{5, 3}, lists: 7}},
+	{"a single node grows to 3", func() memberWorld { return grown(3) }, events{lists: 6, late: true, torn: true}},
 	{"3 become 2", shrinking, events{leave: true, lists: 6, late: true}},
-	{"a founder comes late", func() realm { return lateFounder(3) }, events{lists: 6, torn: true, late: true}},
-	{"a founder comes late, and a spare", func() realm { return lateFounder(4) }, events{lists: 5, wipes: 1, torn: true}},
-	{"names, one disk lost", func() realm { return formedOf(3, 3, 3) }, events{names: true, wipes: 1, lists: 6, links: true, torn: true}},
-	{"names, two disks lost, late steps", func() realm { return formedOf(3, 3, 3) }, events{names: true, wipes: 2, lists: 6, late: true}},
-	{"names and a spare, one disk lost", func() realm { return formedOf(4, 3, 3) }, events{names: true, wipes: 1, lists: 6, late: true}},
-	{"names, voters 3, 5, 3", func() realm { return formedOf(5, 3, 3) }, events{names: true, turns: 2, wants: []uint8{5, 3}, lists: 7}},
+	{"a founder comes late", func() memberWorld { return lateFounder(3) }, events{lists: 6, torn: true, late: true}},
+	{"a founder comes late, and a spare", func() memberWorld { return lateFounder(4) }, events{lists: 5, wipes: 1, torn: true}},
+	{"names, one disk lost", func() memberWorld { return formedOf(3, 3, 3) }, events{names: true, wipes: 1, lists: 6, links: true, torn: true}},
+	{"names, two disks lost, late steps", func() memberWorld { return formedOf(3, 3, 3) }, events{names: true, wipes: 2, lists: 6, late: true}},
+	{"names and a spare, one disk lost", func() memberWorld { return formedOf(4, 3, 3) }, events{names: true, wipes: 1, lists: 6, late: true}},
+	{"names, voters 3, 5, 3", func() memberWorld { return formedOf(5, 3, 3) }, events{names: true, turns: 2, wants: []uint8{5, 3}, lists: 7}},
 }
 
 // TestSearchMembers tries, breadth first, what may happen to clusters whose members
@@ -127,13 +127,13 @@ var changingWorlds = []struct {
 func TestSearchMembers(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	limit := bound(t, 4000)
+	limit := maxStates(t, 4000)
 	for _, w := range changingWorlds {
 		t.Run(w.name, func(t *testing.T) {
-			w.limit, boxes.names = limit, w.names
+			w.limit, allNodes.names = limit, w.names
 			x := explore(w.begin(), &w.events)
-			t.Logf("%d states, %d calls, plans %v, steps %v", x.states, boxes.calls, boxes.kinds, boxes.steps)
-			boxes.calls = 0
+			t.Logf("%d states, %d calls, plans %v, steps %v", x.states, allNodes.calls, allNodes.kinds, allNodes.steps)
+			allNodes.calls = 0
 			for _, bad := range x.bad {
 				t.Error(bad)
 			}
@@ -146,13 +146,13 @@ type explored struct {
 	bad    map[string]string // by kind
 }
 
-func explore(start realm, r *events) explored {
+func explore(start memberWorld, r *events) explored {
 	type node struct {
-		w    realm
+		w    memberWorld
 		from int
 		what string
 	}
-	list := []node{{start.norm(), -1, "begins"}}
+	list := []node{{start.normalize(), -1, "begins"}}
 	seen := map[string]bool{list[0].w.text(): true}
 	x := explored{bad: map[string]string{}}
 	report := func(kind string, at int, what string) {
@@ -170,26 +170,26 @@ func explore(start realm, r *events) explored {
 	ended := map[string]bool{}
 	for at := 0; at < len(list) && (r.limit == 0 || len(list) < r.limit); at++ {
 		w := list[at].w
-		if w.rival() {
+		if w.hasSplitBrain() {
 			report("two leaders", at, "")
 		}
-		e := w.rest()
+		e := w.withoutFaults()
 		if k := e.text(); !ended[k] {
 			ended[k] = true
-			if why := e.end(); why != "" {
+			if why := e.checkConvergence(); why != "" {
 				report("no end", at, why)
 			}
 		}
-		for _, f := range boxes.nexts(&w, r) {
+		for _, f := range allNodes.successors(&w, r) {
 			switch {
-			case f.own && w.lives() && !f.w.lives():
+			case f.own && w.isRecoverable() && !f.w.isRecoverable():
 				report("own step loses the cluster", at, f.what)
-			case f.own && w.serves() && !f.w.serves():
+			case f.own && w.hasQuorum() && !f.w.hasQuorum():
 				report("own step stops the cluster", at, f.what)
-			case !f.own && strings.Contains(f.what, "takes effect") && w.lives() && !f.w.lives():
+			case !f.own && strings.Contains(f.what, "takes effect") && w.isRecoverable() && !f.w.isRecoverable():
 				report("late step loses the cluster", at, f.what)
 			}
-			n := f.w.norm()
+			n := f.w.normalize()
 			if k := n.text(); !seen[k] {
 				seen[k] = true
 				list = append(list, node{n, at, f.what})
@@ -200,9 +200,9 @@ func explore(start realm, r *events) explored {
 	return x
 }
 
-// rest is the world from now on, with everybody up, nobody leaving and nothing more
+// withoutFaults is the world from now on, with everybody up, nobody leaving and nothing more
 // that happens to them.
-func (w realm) rest() realm {
+func (w memberWorld) withoutFaults() memberWorld {
 	w.late = nil
 	w.wipes = 0
 	w.turns = 0
@@ -215,30 +215,30 @@ func (w realm) rest() realm {
 	return w
 }
 
-// end lets everybody act until nothing changes, and tells what is wrong with that.
-func (w realm) end() string {
-	if !w.lives() {
+// checkConvergence lets everybody act until nothing changes, and tells what is wrong with that.
+func (w memberWorld) checkConvergence() string {
+	if !w.isRecoverable() {
 		return ""
 	}
 	calm := events{lists: 1 << 20, calm: true}
 	var last []string
 	for range 200 {
-		l := boxes.nexts(&w, &calm)
+		l := allNodes.successors(&w, &calm)
 		if len(l) == 0 {
 			return w.finished()
 		}
-		w = l[0].w.norm()
+		w = l[0].w.normalize()
 		last = append(last, l[0].what)
 	}
 	return "never ends: " + strings.Join(last[len(last)-12:], "; ")
 }
 
-func (w *realm) finished() string {
+func (w *memberWorld) finished() string {
 	v := votersOf(w.list())
 	learners := len(w.list()) - v
 	want := min(int(w.want), w.n)
-	run := w.whole(true)
-	if slices.ContainsFunc(w.box[:], func(b box) bool { return b.stuck }) {
+	run := w.intactVoters(true)
+	if slices.ContainsFunc(w.box[:], func(b machine) bool { return b.stuck }) {
 		if run != min(int(w.want), w.n-1) {
 			return fmt.Sprintf("ends with %d voters that run\n%s", run, w)
 		}

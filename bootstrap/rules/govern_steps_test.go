@@ -23,9 +23,9 @@ type events struct {
 	limit               int // states
 }
 
-// follow is one state that may follow, and how.
-type follow struct {
-	w    realm
+// transition is one state that may follow, and how.
+type transition struct {
+	w    memberWorld
 	what string
 	own  bool // done by Govern on what was true then
 }
@@ -41,7 +41,7 @@ type nodeset struct {
 	hash    rules.Hash
 	bound   [32]rules.State // pledged
 	peers   []rules.KnownNode
-	said    map[said]*rules.Answer
+	said    map[answerKey]*rules.Answer
 	calls   int
 	names   bool // as in the events of the world at hand
 	kinds   map[rules.Kind]int
@@ -49,16 +49,16 @@ type nodeset struct {
 	decided map[string]rules.Plan
 }
 
-// said is what an answer depends on, beside what its member knows.
-type said struct {
-	box  box
+// answerKey is what an answer depends on, beside what its member knows.
+type answerKey struct {
+	box  machine
 	want uint8
 }
 
-var boxes = newNodeset()
+var allNodes = newNodeset()
 
-func nodeOf(id string) uint8  { return boxes.nodes[id] }
-func addrOf(url string) uint8 { return boxes.addrs[url] }
+func nodeOf(id string) uint8  { return allNodes.nodes[id] }
+func addrOf(url string) uint8 { return allNodes.addrs[url] }
 
 func newNodeset() *nodeset {
 	m := &nodeset{nodes: map[string]uint8{}, addrs: map[string]uint8{}}
@@ -93,10 +93,10 @@ func (m *nodeset) form(n int) {
 	for i := 1; i <= n; i++ {
 		m.bound[i] = rules.Apply(rules.State{ID: m.ids[i]}, rules.Plan{Kind: rules.Pledge, Roster: &m.roster})
 	}
-	m.said, m.kinds, m.steps, m.decided = map[said]*rules.Answer{}, map[rules.Kind]int{}, map[rules.StepKind]int{}, map[string]rules.Plan{}
+	m.said, m.kinds, m.steps, m.decided = map[answerKey]*rules.Answer{}, map[rules.Kind]int{}, map[rules.StepKind]int{}, map[string]rules.Plan{}
 }
 
-func (m *nodeset) state(b *box) rules.State {
+func (m *nodeset) state(b *machine) rules.State {
 	s := rules.State{ID: m.ids[b.node]}
 	if b.founder {
 		s = m.bound[b.node]
@@ -117,7 +117,7 @@ func (m *nodeset) state(b *box) rules.State {
 }
 
 // keep puts a state on the machine's disk.
-func (b *box) keep(s *rules.State) {
+func (b *machine) keep(s *rules.State) {
 	b.started = s.Started
 	b.member = s.Member
 	b.discard = s.Discard
@@ -126,7 +126,7 @@ func (b *box) keep(s *rules.State) {
 	b.home, b.aborted = s.Home != (rules.Hash{}), len(s.Aborted) > 0
 }
 
-func (m *nodeset) own(b *box, want uint8) rules.Own {
+func (m *nodeset) own(b *machine, want uint8) rules.Own {
 	if b.want != 0 {
 		want = b.want
 	}
@@ -138,9 +138,9 @@ func (m *nodeset) own(b *box, want uint8) rules.Own {
 }
 
 // answer is what a machine attests, with the list that its member knows.
-func (m *nodeset) answer(w *realm, j int, leader rules.RaftID) *rules.Answer {
+func (m *nodeset) answer(w *memberWorld, j int, leader rules.RaftID) *rules.Answer {
 	b := w.box[j]
-	k := said{b, w.want}
+	k := answerKey{b, w.want}
 	k.box.up = false
 	k.box.stuck = false
 	k.box.data = 0
@@ -172,7 +172,7 @@ func (m *nodeset) list(l []entry) []rules.ListEntry {
 }
 
 // view is what machine i sees: fresh answers of those in hear, old ones of others.
-func (m *nodeset) view(w *realm, i int, hear uint8) rules.View {
+func (m *nodeset) view(w *memberWorld, i int, hear uint8) rules.View {
 	b := &w.box[i]
 	v := rules.View{Own: m.own(b, w.want), AtOnce: b.left}
 	if b.data > 0 {
@@ -198,7 +198,7 @@ func (m *nodeset) view(w *realm, i int, hear uint8) rules.View {
 
 // act lets machine i decide with that view. It returns the worlds in which it may
 // be then: more than one if it may die on the way.
-func (m *nodeset) act(w *realm, i int, v rules.View, torn bool) (out []realm, kind rules.Kind) {
+func (m *nodeset) act(w *memberWorld, i int, v rules.View, torn bool) (out []memberWorld, kind rules.Kind) {
 	m.calls++
 	s := m.state(&w.box[i])
 	p := rules.Decide(s, v)
@@ -230,10 +230,12 @@ func (m *nodeset) act(w *realm, i int, v rules.View, torn bool) (out []realm, ki
 	return out, p.Kind
 }
 
-// nexts is every state that may follow.
-func (m *nodeset) nexts(w *realm, r *events) (out []follow) {
-	add := func(x realm, own bool, f string, a ...any) { out = append(out, follow{x, fmt.Sprintf(f, a...), own}) }
-	stuck := slices.ContainsFunc(w.box[:], func(b box) bool { return b.stuck })
+// successors is every state that may follow.
+func (m *nodeset) successors(w *memberWorld, r *events) (out []transition) {
+	add := func(x memberWorld, own bool, f string, a ...any) {
+		out = append(out, transition{x, fmt.Sprintf(f, a...), own})
+	}
+	stuck := slices.ContainsFunc(w.box[:], func(b machine) bool { return b.stuck })
 	for i := range w.n {
 		b := w.box[i]
 		if !r.calm {
@@ -249,7 +251,7 @@ func (m *nodeset) nexts(w *realm, r *events) (out []follow) {
 		if !b.up && int(w.wipes) < r.wipes && b.data > 0 {
 			x := *w
 			x.wipes++
-			x.box[i] = box{node: b.node + heirOf, addr: b.addr, home: !b.joins, joins: b.joins}
+			x.box[i] = machine{node: b.node + heirOf, addr: b.addr, home: !b.joins, joins: b.joins}
 			if r.names {
 				x.box[i].addr += heirOf
 			}
@@ -269,7 +271,7 @@ func (m *nodeset) nexts(w *realm, r *events) (out []follow) {
 			x.box[i].left = true
 			add(x, false, "%c wants to leave", 'a'+i)
 		}
-		if r.gives && w.wipes == 0 && b.up && b.member && b.data == 2 && w.without(i) {
+		if r.gives && w.wipes == 0 && b.up && b.member && b.data == 2 && w.hasQuorumWithout(i) {
 			x := *w
 			x.wipes++
 			v := m.view(&x, i, 0xff)
@@ -280,17 +282,17 @@ func (m *nodeset) nexts(w *realm, r *events) (out []follow) {
 			}
 		}
 		if b.up && !b.stuck {
-			out = append(out, m.live(w, i, r)...)
+			out = append(out, m.nodeTransitions(w, i, r)...)
 		}
 		if b.up && w.leads(i) && len(w.lists) < r.lists {
-			out = append(out, m.lead(w, i, r)...)
+			out = append(out, m.leaderTransitions(w, i, r)...)
 		}
 	}
 	if w.late != nil {
 		x := *w
 		x.late = nil
 		add(x, false, "what was late is lost")
-		if w.serves() && len(w.lists) < r.lists {
+		if w.hasQuorum() && len(w.lists) < r.lists {
 			for _, y := range x.commit(w.late.step, int(w.late.by)) {
 				add(y, false, "what was late takes effect: %v", w.late.step)
 			}
@@ -306,12 +308,12 @@ func (m *nodeset) nexts(w *realm, r *events) (out []follow) {
 	return out
 }
 
-// live is what a node that runs does next, and its member.
-func (m *nodeset) live(w *realm, i int, r *events) (out []follow) {
+// nodeTransitions is what a node that runs does next, and its member.
+func (m *nodeset) nodeTransitions(w *memberWorld, i int, r *events) (out []transition) {
 	b := &w.box[i]
-	add := func(l []realm, f string, a ...any) {
+	add := func(l []memberWorld, f string, a ...any) {
 		for _, x := range l {
-			out = append(out, follow{x, fmt.Sprintf(f, a...), false})
+			out = append(out, transition{x, fmt.Sprintf(f, a...), false})
 		}
 	}
 	last := uint8(len(w.lists) - 1)
@@ -327,20 +329,20 @@ func (m *nodeset) live(w *realm, i int, r *events) (out []follow) {
 		v.Removed = true
 		l, _ := m.act(w, i, v, r.torn)
 		add(l, "%c learns that it was removed", 'a'+i)
-	case b.data == 1 && at >= 0 && w.serves():
+	case b.data == 1 && at >= 0 && w.hasQuorum():
 		x := w.clone()
 		x.box[i].data, x.box[i].ver = 2, last
 		v := m.view(&x, i, 0xff)
 		v.Ready = true
 		l, _ := m.act(&x, i, v, r.torn)
 		add(l, "%c has caught up", 'a'+i)
-	case b.data == 2 && at >= 0 && b.ver < last && w.serves():
+	case b.data == 2 && at >= 0 && b.ver < last && w.hasQuorum():
 		x := w.clone()
 		x.box[i].ver = last
-		add([]realm{x}, "%c hears of the list", 'a'+i)
+		add([]memberWorld{x}, "%c hears of the list", 'a'+i)
 	}
 	if b.data < 2 || b.discard {
-		done := map[box]bool{}
+		done := map[machine]bool{}
 		for _, hear := range []uint8{0xff, 1, 2, 4, 8, 16, 32} { // everybody, or one alone, whose list may be an old one
 			l, kind := m.act(w, i, m.view(w, i, hear), r.torn)
 			if len(l) > 0 && !done[l[len(l)-1].box[i]] {
@@ -349,14 +351,14 @@ func (m *nodeset) live(w *realm, i int, r *events) (out []follow) {
 			}
 		}
 	}
-	if at >= 0 && b.data == 2 && w.serves() && w.list()[at].addr != b.addr && !slices.ContainsFunc(w.list(), func(e entry) bool { return e.addr == b.addr }) {
+	if at >= 0 && b.data == 2 && w.hasQuorum() && w.list()[at].addr != b.addr && !slices.ContainsFunc(w.list(), func(e entry) bool { return e.addr == b.addr }) {
 		add(w.commit(rules.Step{Kind: stepMoved, ID: rules.RaftID(b.id), URL: m.urls[b.addr]}, i), "%c tells its address", 'a'+i)
 	}
 	return out
 }
 
-// lead is every step to which Govern may come on machine i, over all that it may see.
-func (m *nodeset) lead(w *realm, i int, r *events) (out []follow) {
+// leaderTransitions is every step to which Govern may come on machine i, over all that it may see.
+func (m *nodeset) leaderTransitions(w *memberWorld, i int, r *events) (out []transition) {
 	var seen []rules.Step
 	for _, gone := range []bool{false, true} {
 		if gone && r.calm {
@@ -369,12 +371,12 @@ func (m *nodeset) lead(w *realm, i int, r *events) (out []follow) {
 			}
 			seen = append(seen, s)
 			for _, x := range w.commit(s, i) {
-				out = append(out, follow{x, fmt.Sprintf("%c leads: %v", 'a'+i, s), true})
+				out = append(out, transition{x, fmt.Sprintf("%c leads: %v", 'a'+i, s), true})
 			}
 			if r.late && w.late == nil {
 				x := *w
-				x.late = &late{s, uint8(i)}
-				out = append(out, follow{x, fmt.Sprintf("%c leads and sends, late: %v", 'a'+i, s), false})
+				x.late = &delayedStep{s, uint8(i)}
+				out = append(out, transition{x, fmt.Sprintf("%c leads and sends, late: %v", 'a'+i, s), false})
 			}
 		})
 	}
@@ -382,7 +384,7 @@ func (m *nodeset) lead(w *realm, i int, r *events) (out []follow) {
 }
 
 // links calls yield with whom the cluster RPC reaches, and whom raft does.
-func (m *nodeset) links(w *realm, i int, r *events, yield func(hear, reach uint8)) {
+func (m *nodeset) links(w *memberWorld, i int, r *events, yield func(hear, reach uint8)) {
 	yield(0xff, 0xff)
 	if !r.links {
 		return
@@ -403,7 +405,7 @@ func (m *nodeset) links(w *realm, i int, r *events, yield func(hear, reach uint8
 	}
 }
 
-func (m *nodeset) govern(w *realm, i int, hear, reach uint8, gone bool) rules.Step {
+func (m *nodeset) govern(w *memberWorld, i int, hear, reach uint8, gone bool) rules.Step {
 	m.calls++
 	l := rules.Leading{List: m.list(w.list()), Voters: int(w.key)}
 	for k, e := range w.list() {

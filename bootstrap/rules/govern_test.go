@@ -7,16 +7,16 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// council is three voters, a, b and c, of which a leads, and what a test makes of them.
-type council struct {
+// governCase is three voters, a, b and c, of which a leads, and what a test makes of them.
+type governCase struct {
 	s rules.State
 	v rules.View
 	l rules.Leading
 }
 
-func newCouncil() *council {
+func newGovernCase() *governCase {
 	roster := rules.NewRoster("acme", rules.HashSeeds(nil), 1, founder(nodeID('a'), hostOf('a')), founder(nodeID('b'), hostOf('b')), founder(nodeID('c'), hostOf('c')))
-	c := &council{s: rules.Apply(rules.State{ID: nodeID('a')}, rules.Plan{Kind: rules.Pledge, Roster: &roster})}
+	c := &governCase{s: rules.Apply(rules.State{ID: nodeID('a')}, rules.Plan{Kind: rules.Pledge, Roster: &roster})}
 	c.s.Started, c.s.Member = true, true
 	c.v.Own = rules.Own{Cluster: "acme", Voters: 3, Name: "a", Advertise: founder(nodeID('a'), hostOf('a'))}
 	c.l.Voters = 3
@@ -27,14 +27,14 @@ func newCouncil() *council {
 }
 
 // member is on the list, runs and is near.
-func (c *council) member(n byte, id rules.RaftID) (*rules.ListEntry, *rules.Answer) {
+func (c *governCase) member(n byte, id rules.RaftID) (*rules.ListEntry, *rules.Answer) {
 	c.l.List = append(c.l.List, rules.ListEntry{ID: id, Node: nodeID(n), URL: founder("", hostOf(n)).PeerURL, Near: true})
 	a := c.answer(n)
 	a.Member, a.Runs = c.s.MemberOf(), id
 	return &c.l.List[len(c.l.List)-1], a
 }
 
-func (c *council) answer(n byte) *rules.Answer {
+func (c *governCase) answer(n byte) *rules.Answer {
 	a := &rules.Answer{ID: nodeID(n), Cluster: "acme", Voters: 3, Name: "n" + string(n), Advertise: founder(nodeID(n), hostOf(n)), Changes: true}
 	if n != 'a' {
 		c.v.Nodes = append(c.v.Nodes, rules.Seen{ID: a.ID, Answer: a, Fresh: true, Stable: true})
@@ -43,21 +43,21 @@ func (c *council) answer(n byte) *rules.Answer {
 }
 
 // applies wants in.
-func (c *council) applies(n byte) *rules.Answer {
+func (c *governCase) applies(n byte) *rules.Answer {
 	a := c.answer(n)
 	a.Applies, a.New, a.Home = true, true, c.s.MemberOf()
 	return a
 }
 
 // silent: b has not answered for so many rounds, and did before.
-func (c *council) silent(rounds int) {
+func (c *governCase) silent(rounds int) {
 	c.v.Nodes[0].Fresh = false
 	c.l.List[1].Near = false
 	c.l.List[1].Silent = rounds
 	c.l.List[1].Late = rounds
 }
 
-func (c *council) learner(n byte, near bool) *rules.ListEntry {
+func (c *governCase) learner(n byte, near bool) *rules.ListEntry {
 	e, _ := c.member(n, 7)
 	e.Learner, e.Near = true, near
 	return e
@@ -68,89 +68,89 @@ func (c *council) learner(n byte, near bool) *rules.ListEntry {
 func TestGovern(t *testing.T) {
 	for _, tt := range []struct {
 		name string
-		do   func(c *council)
+		do   func(c *governCase)
 		want string // kind and node
 	}{
-		{"nothing to do", func(c *council) {}, ""},
-		{"one applies", func(c *council) { c.applies('d') }, "admit d"},
-		{"into another cluster", func(c *council) { c.applies('d').Home = rules.Hash{1} }, ""},
-		{"it has just begun", func(c *council) { c.applies('d'); c.v.Nodes[2].Stable = false }, ""},
-		{"two apply: who never was in comes first", func(c *council) { c.applies('d').RaftID = 5; c.applies('e') }, "admit e"},
-		{"it must rest", func(c *council) { c.applies('d'); c.l.Resting = []string{nodeID('d')} }, ""},
-		{"the database refuses writes that add", func(c *council) { c.applies('d'); c.l.Used, c.l.Quota = 481, 512 }, "admit d"},
-		{"its copy uses half of the reserve", func(c *council) { c.learner('d', false); c.l.Used, c.l.Quota = 496, 512 }, ""},
-		{"the file is nearly full", func(c *council) { c.applies('d'); c.l.Used, c.l.Quota = 497, 512 }, ""},
-		{"it was nearly full a moment ago", func(c *council) { c.applies('d'); c.l.Outgrown = true }, ""},
-		{"no number is in etcd yet", func(c *council) { c.applies('d'); c.l.Voters = 0 }, "voters 3"},
-		{"all say five", func(c *council) { c.v.Voters = 5; c.v.Nodes[0].Answer.Voters = 5; c.v.Nodes[1].Answer.Voters = 5 }, "voters 5"},
-		{"only the leader says three still", func(c *council) { c.v.Nodes[0].Answer.Voters = 5; c.v.Nodes[1].Answer.Voters = 5 }, ""},
-		{"one says three still", func(c *council) { c.v.Voters = 5; c.v.Nodes[0].Answer.Voters = 5 }, ""},
+		{"nothing to do", func(c *governCase) {}, ""},
+		{"one applies", func(c *governCase) { c.applies('d') }, "admit d"},
+		{"into another cluster", func(c *governCase) { c.applies('d').Home = rules.Hash{1} }, ""},
+		{"it has just begun", func(c *governCase) { c.applies('d'); c.v.Nodes[2].Stable = false }, ""},
+		{"two apply: who never was in comes first", func(c *governCase) { c.applies('d').RaftID = 5; c.applies('e') }, "admit e"},
+		{"it must rest", func(c *governCase) { c.applies('d'); c.l.Resting = []string{nodeID('d')} }, ""},
+		{"the database refuses writes that add", func(c *governCase) { c.applies('d'); c.l.Used, c.l.Quota = 481, 512 }, "admit d"},
+		{"its copy uses half of the reserve", func(c *governCase) { c.learner('d', false); c.l.Used, c.l.Quota = 496, 512 }, ""},
+		{"the file is nearly full", func(c *governCase) { c.applies('d'); c.l.Used, c.l.Quota = 497, 512 }, ""},
+		{"it was nearly full a moment ago", func(c *governCase) { c.applies('d'); c.l.Outgrown = true }, ""},
+		{"no number is in etcd yet", func(c *governCase) { c.applies('d'); c.l.Voters = 0 }, "voters 3"},
+		{"all say five", func(c *governCase) { c.v.Voters = 5; c.v.Nodes[0].Answer.Voters = 5; c.v.Nodes[1].Answer.Voters = 5 }, "voters 5"},
+		{"only the leader says three still", func(c *governCase) { c.v.Nodes[0].Answer.Voters = 5; c.v.Nodes[1].Answer.Voters = 5 }, ""},
+		{"one says three still", func(c *governCase) { c.v.Voters = 5; c.v.Nodes[0].Answer.Voters = 5 }, ""},
 
-		{"a copy, and a voter silent for 119 rounds", func(c *council) { c.silent(119); c.learner('d', true) }, ""},
-		{"for 120", func(c *council) { c.silent(120); c.learner('d', true) }, "promote d"},
-		{"for 120, while somebody works there", func(c *council) { c.silent(120); c.learner('d', true); c.l.Paused = true }, ""},
-		{"for 120, and it answers again", func(c *council) { c.silent(120); c.v.Nodes[0].Fresh = true; c.learner('d', true) }, ""},
-		{"it answers, and its member does not run", func(c *council) {
+		{"a copy, and a voter silent for 119 rounds", func(c *governCase) { c.silent(119); c.learner('d', true) }, ""},
+		{"for 120", func(c *governCase) { c.silent(120); c.learner('d', true) }, "promote d"},
+		{"for 120, while somebody works there", func(c *governCase) { c.silent(120); c.learner('d', true); c.l.Paused = true }, ""},
+		{"for 120, and it answers again", func(c *governCase) { c.silent(120); c.v.Nodes[0].Fresh = true; c.learner('d', true) }, ""},
+		{"it answers, and its member does not run", func(c *governCase) {
 			c.silent(120)
 			c.v.Nodes[0].Fresh = true
 			c.v.Nodes[0].Answer.Runs = 0
 			c.learner('d', true)
 		}, "promote d"},
-		{"a person says that it is gone", func(c *council) { c.silent(1); c.l.Gone = []string{nodeID('b')}; c.learner('d', true) }, "promote d"},
-		{"and it runs", func(c *council) { c.l.Gone = []string{nodeID('b')}; c.learner('d', true) }, "returned b"},
-		{"and after its removal it applies", func(c *council) { c.l.Gone = []string{nodeID('d')}; c.applies('d') }, "returned d"},
-		{"silent for ever, and nobody to take its place", func(c *council) { c.silent(10000) }, ""},
+		{"a person says that it is gone", func(c *governCase) { c.silent(1); c.l.Gone = []string{nodeID('b')}; c.learner('d', true) }, "promote d"},
+		{"and it runs", func(c *governCase) { c.l.Gone = []string{nodeID('b')}; c.learner('d', true) }, "returned b"},
+		{"and after its removal it applies", func(c *governCase) { c.l.Gone = []string{nodeID('d')}; c.applies('d') }, "returned d"},
+		{"silent for ever, and nobody to take its place", func(c *governCase) { c.silent(10000) }, ""},
 
-		{"a new node of the same name at its address", func(c *council) { c.silent(1); c.at('b', 'd').Name = "nb" }, "remove b"},
-		{"at its last address, which the list lacks", func(c *council) {
+		{"a new node of the same name at its address", func(c *governCase) { c.silent(1); c.at('b', 'd').Name = "nb" }, "remove b"},
+		{"at its last address, which the list lacks", func(c *governCase) {
 			c.silent(1)
 			c.at('b', 'd').Name = "nb"
 			c.l.List[1].URL = founder("", hostOf('e')).PeerURL
 		}, "remove b"},
-		{"of the same name, at another address", func(c *council) { c.silent(1); c.applies('d').Name = "nb" }, "admit d"},
-		{"of another name", func(c *council) { c.silent(23); c.at('b', 'd') }, ""},
-		{"of another name, for 24 rounds", func(c *council) { c.silent(24); c.at('b', 'd') }, "remove b"},
-		{"that had another address before", func(c *council) { c.silent(100); c.at('b', 'd').New = false }, ""},
-		{"while the third is not near", func(c *council) { c.silent(1); c.at('b', 'd').Name = "nb"; c.l.List[2].Near = false }, ""},
+		{"of the same name, at another address", func(c *governCase) { c.silent(1); c.applies('d').Name = "nb" }, "admit d"},
+		{"of another name", func(c *governCase) { c.silent(23); c.at('b', 'd') }, ""},
+		{"of another name, for 24 rounds", func(c *governCase) { c.silent(24); c.at('b', 'd') }, "remove b"},
+		{"that had another address before", func(c *governCase) { c.silent(100); c.at('b', 'd').New = false }, ""},
+		{"while the third is not near", func(c *governCase) { c.silent(1); c.at('b', 'd').Name = "nb"; c.l.List[2].Near = false }, ""},
 
-		{"a new node of the same host name, elsewhere", func(c *council) { c.names(); c.silent(0); c.applies('d').Is = "b:4780" }, "remove b"},
-		{"known only from the state file", func(c *council) {
+		{"a new node of the same host name, elsewhere", func(c *governCase) { c.names(); c.silent(0); c.applies('d').Is = "b:4780" }, "remove b"},
+		{"known only from the state file", func(c *governCase) {
 			c.names()
 			c.silent(0)
 			c.v.Nodes[0].Answer, c.s.Peers = nil, []rules.KnownNode{{ID: nodeID('b'), Is: "b:4780"}}
 			c.applies('d').Is = "b:4780"
 		}, "remove b"},
-		{"while the one of that name runs", func(c *council) { c.names(); c.applies('d').Is = "b:4780" }, ""},
-		{"of no host name on the list", func(c *council) { c.names(); c.silent(0); c.applies('d') }, "admit d"},
-		{"at an address that the list spells otherwise", func(c *council) {
+		{"while the one of that name runs", func(c *governCase) { c.names(); c.applies('d').Is = "b:4780" }, ""},
+		{"of no host name on the list", func(c *governCase) { c.names(); c.silent(0); c.applies('d') }, "admit d"},
+		{"at an address that the list spells otherwise", func(c *governCase) {
 			c.silent(1)
 			c.at('b', 'd').Name = "nb"
 			c.l.List[1].URL = rules.Respell(c.l.List[1].URL)
 		}, "remove b"},
-		{"the voter of a pair leaves, and its copy votes now", func(c *council) { c.l.List, c.s.Left = c.l.List[:2], true }, "hand-on b"},
-		{"and has handed the lead on", func(c *council) { c.l.List, c.v.Nodes[0].Answer.Leaving = c.l.List[:2], true }, "remove b"},
-		{"one of three leaves, and nobody takes its place", func(c *council) { c.v.Nodes[0].Answer.Leaving = true }, ""},
-		{"too many voters", func(c *council) { c.member('d', 'd') }, "remove d"},
-		{"too many, and one is not on the list", func(c *council) {
+		{"the voter of a pair leaves, and its copy votes now", func(c *governCase) { c.l.List, c.s.Left = c.l.List[:2], true }, "hand-on b"},
+		{"and has handed the lead on", func(c *governCase) { c.l.List, c.v.Nodes[0].Answer.Leaving = c.l.List[:2], true }, "remove b"},
+		{"one of three leaves, and nobody takes its place", func(c *governCase) { c.v.Nodes[0].Answer.Leaving = true }, ""},
+		{"too many voters", func(c *governCase) { c.member('d', 'd') }, "remove d"},
+		{"too many, and one is not on the list", func(c *governCase) {
 			c.names()
 			_, d := c.member('d', 'd')
 			d.Is, c.v.Nodes[0].Answer.Is = "b:4780", ""
 		}, "remove b"},
-		{"too many, and the leader is not on the list", func(c *council) {
+		{"too many, and the leader is not on the list", func(c *governCase) {
 			c.names()
 			_, d := c.member('d', 'd')
 			d.Is, c.v.Is = "a:4780", ""
 		}, "hand-on b"},
-		{"too many, and one is on the list by its address", func(c *council) {
+		{"too many, and one is on the list by its address", func(c *governCase) {
 			c.names()
 			_, d := c.member('d', 'd')
 			c.v.Nodes[0].Answer.Is, c.v.Seeds[1] = "", rules.Seed{Addr: d.Advertise.Gossip}
 		}, "remove b"},
 
-		{"a damaged learner", func(c *council) { c.learner('d', true); c.l.Corrupt = []rules.RaftID{7} }, "remove d"},
-		{"a damaged voter", func(c *council) { c.learner('d', true); c.l.Corrupt = []rules.RaftID{'b'} }, ""},
-		{"a copy that fills the leader's file", func(c *council) { c.learner('d', false); c.l.Used, c.l.Quota = 497, 512 }, "remove d"},
-		{"a copy that lags for a moment, and a full file", func(c *council) {
+		{"a damaged learner", func(c *governCase) { c.learner('d', true); c.l.Corrupt = []rules.RaftID{7} }, "remove d"},
+		{"a damaged voter", func(c *governCase) { c.learner('d', true); c.l.Corrupt = []rules.RaftID{'b'} }, ""},
+		{"a copy that fills the leader's file", func(c *governCase) { c.learner('d', false); c.l.Used, c.l.Quota = 497, 512 }, "remove d"},
+		{"a copy that lags for a moment, and a full file", func(c *governCase) {
 			c.learner('d', false)
 			e := &c.l.List[len(c.l.List)-1]
 			c.l.Used = 497
@@ -158,7 +158,7 @@ func TestGovern(t *testing.T) {
 			e.WasNear = true
 			e.Late = 1
 		}, ""},
-		{"a copy that lags for a minute, and a full file", func(c *council) {
+		{"a copy that lags for a minute, and a full file", func(c *governCase) {
 			c.learner('d', false)
 			e := &c.l.List[len(c.l.List)-1]
 			c.l.Used = 497
@@ -166,32 +166,32 @@ func TestGovern(t *testing.T) {
 			e.WasNear = true
 			e.Late = 12
 		}, "remove d"},
-		{"a copy that is there, and a full file", func(c *council) { c.learner('d', true); c.l.Used, c.l.Quota = 497, 512 }, ""},
-		{"a slow learner, and nobody waits", func(c *council) { c.learner('d', false).Late = 10000 }, ""},
-		{"a slow learner, and one waits", func(c *council) { c.learner('d', false).Late = 120; c.applies('e') }, "remove d"},
-		{"a slow learner of 500 MiB", func(c *council) { c.learner('d', false).Late = 219; c.l.Used = 500 << 20; c.applies('e') }, ""},
-		{"too slow for 500 MiB", func(c *council) { c.learner('d', false).Late = 220; c.l.Used = 500 << 20; c.applies('e') }, "remove d"},
-		{"a silent learner, and one waits", func(c *council) { c.learner('d', false).Silent = 60; c.v.Nodes[2].Fresh = false; c.applies('e') }, "remove d"},
-		{"its address changed before its start", func(c *council) {
+		{"a copy that is there, and a full file", func(c *governCase) { c.learner('d', true); c.l.Used, c.l.Quota = 497, 512 }, ""},
+		{"a slow learner, and nobody waits", func(c *governCase) { c.learner('d', false).Late = 10000 }, ""},
+		{"a slow learner, and one waits", func(c *governCase) { c.learner('d', false).Late = 120; c.applies('e') }, "remove d"},
+		{"a slow learner of 500 MiB", func(c *governCase) { c.learner('d', false).Late = 219; c.l.Used = 500 << 20; c.applies('e') }, ""},
+		{"too slow for 500 MiB", func(c *governCase) { c.learner('d', false).Late = 220; c.l.Used = 500 << 20; c.applies('e') }, "remove d"},
+		{"a silent learner, and one waits", func(c *governCase) { c.learner('d', false).Silent = 60; c.v.Nodes[2].Fresh = false; c.applies('e') }, "remove d"},
+		{"its address changed before its start", func(c *governCase) {
 			c.learner('d', false)
 			c.v.Nodes = c.v.Nodes[:2]
 			c.applies('d').Advertise.PeerURL = "https://10.0.0.9:4782"
 		}, "remove d"},
 
-		{"an older build that runs", func(c *council) {
+		{"an older build that runs", func(c *governCase) {
 			c.old(false)
 			c.l.List[1].Near = false
 			c.l.List[1].Silent = 200
 			c.learner('d', true)
 		}, ""},
-		{"an older build without a leader", func(c *council) {
+		{"an older build without a leader", func(c *governCase) {
 			c.old(true)
 			c.l.List[1].Near = false
 			c.l.List[1].Silent = 200
 			c.learner('d', true)
 		}, "promote d"},
 	} {
-		c := newCouncil()
+		c := newGovernCase()
 		tt.do(c)
 		s, _ := rules.Govern(c.s, c.v, c.l)
 		got := ""
@@ -209,14 +209,14 @@ func TestGovern(t *testing.T) {
 }
 
 // at is a new node at another one's address.
-func (c *council) at(where, n byte) *rules.Answer {
+func (c *governCase) at(where, n byte) *rules.Answer {
 	a := c.applies(n)
 	a.Advertise = founder(a.ID, hostOf(where))
 	return a
 }
 
 // old makes b a node of a build that lets nobody in.
-func (c *council) old(leaderless bool) {
+func (c *governCase) old(leaderless bool) {
 	a := c.v.Nodes[0].Answer
 	a.Changes = false
 	a.Runs = 0
@@ -224,7 +224,7 @@ func (c *council) old(leaderless bool) {
 }
 
 // names gives the three voters host names on the join list.
-func (c *council) names() {
+func (c *governCase) names() {
 	c.v.Seeds = []rules.Seed{{Name: "a:4780"}, {Name: "b:4780"}, {Name: "c:4780"}}
 	c.v.Is, c.v.Nodes[0].Answer.Is, c.v.Nodes[1].Answer.Is = "a:4780", "b:4780", "c:4780"
 }

@@ -18,8 +18,8 @@ const (
 	heirOf   = 8   // a wiped machine is another node
 )
 
-// box is one machine and what is on its disk.
-type box struct {
+// machine is one machine and what is on its disk.
+type machine struct {
 	up, stuck  bool // stuck: it answers, and its member cannot run
 	moved      bool // it had another address before
 	joins      bool // start_alone: without data it forms nothing
@@ -41,14 +41,14 @@ type entry struct {
 	learner        bool
 }
 
-type late struct {
+type delayedStep struct {
 	step rules.Step
 	by   uint8
 }
 
-// realm is a state of the world.
-type realm struct {
-	box   [maxBoxes]box
+// memberWorld is a state of the world.
+type memberWorld struct {
+	box   [maxBoxes]machine
 	n     int
 	lists [][]entry // of the cluster, oldest first; the last one holds
 	next  uint8     // the last raft ID that was given
@@ -56,13 +56,13 @@ type realm struct {
 	want  uint8     // voters, as configured everywhere
 	wipes uint8
 	moves uint8
-	turns uint8 // changes of want
-	late  *late // a step of a leader that may still take effect
+	turns uint8        // changes of want
+	late  *delayedStep // a step of a leader that may still take effect
 }
 
-func (w *realm) list() []entry { return w.lists[len(w.lists)-1] }
+func (w *memberWorld) list() []entry { return w.lists[len(w.lists)-1] }
 
-func (w realm) clone() realm {
+func (w memberWorld) clone() memberWorld {
 	w.lists = slices.Clone(w.lists)
 	return w
 }
@@ -78,7 +78,7 @@ func votersOf(l []entry) int {
 }
 
 // holder is the machine that has the member of that ID on its disk, or -1.
-func (w *realm) holder(id uint8) int {
+func (w *memberWorld) holder(id uint8) int {
 	for i := range w.n {
 		if w.box[i].id == id && w.box[i].data > 0 {
 			return i
@@ -87,12 +87,12 @@ func (w *realm) holder(id uint8) int {
 	return -1
 }
 
-func (w *realm) at(id uint8) int {
+func (w *memberWorld) at(id uint8) int {
 	return slices.IndexFunc(w.list(), func(e entry) bool { return e.id == id })
 }
 
-// whole is how many voters of the present list have their data, and run if up.
-func (w *realm) whole(up bool) int {
+// intactVoters is how many voters of the present list have their data, and run if up.
+func (w *memberWorld) intactVoters(up bool) int {
 	n := 0
 	for _, e := range w.list() {
 		if i := w.holder(e.id); !e.learner && i >= 0 && w.box[i].data == 2 && ((w.box[i].up && !w.box[i].stuck) || !up) {
@@ -102,19 +102,23 @@ func (w *realm) whole(up bool) int {
 	return n
 }
 
-// without tells whether a majority of all voters runs beside machine i.
-func (w *realm) without(i int) bool {
+// hasQuorumWithout tells whether a majority of all voters runs beside machine i.
+func (w *memberWorld) hasQuorumWithout(i int) bool {
 	x := *w
 	x.box[i].up = false
-	return x.serves()
+	return x.hasQuorum()
 }
 
-func (w *realm) serves() bool { return w.whole(true) >= rules.Quorum(votersOf(w.list())) }
-func (w *realm) lives() bool  { return w.whole(false) >= rules.Quorum(votersOf(w.list())) }
+func (w *memberWorld) hasQuorum() bool {
+	return w.intactVoters(true) >= rules.Quorum(votersOf(w.list()))
+}
+func (w *memberWorld) isRecoverable() bool {
+	return w.intactVoters(false) >= rules.Quorum(votersOf(w.list()))
+}
 
-// rival: members that do not know the present list could elect a leader by the one
+// hasSplitBrain: members that do not know the present list could elect a leader by the one
 // that they know, beside the true one.
-func (w *realm) rival() bool {
+func (w *memberWorld) hasSplitBrain() bool {
 	for v, l := range w.lists[:len(w.lists)-1] {
 		leads, votes := false, 0
 		for _, e := range l {
@@ -132,22 +136,22 @@ func (w *realm) rival() bool {
 	return false
 }
 
-func (w *realm) leads(i int) bool {
+func (w *memberWorld) leads(i int) bool {
 	b := &w.box[i]
 	at := w.at(b.id)
-	return b.up && !b.stuck && b.data == 2 && int(b.ver) == len(w.lists)-1 && at >= 0 && !w.list()[at].learner && w.serves()
+	return b.up && !b.stuck && b.data == 2 && int(b.ver) == len(w.lists)-1 && at >= 0 && !w.list()[at].learner && w.hasQuorum()
 }
 
 // commit is every way in which a step may take effect, as etcd validates it: a
 // quorum of the old voters has it in its log, the others perhaps not.
-func (w realm) commit(s rules.Step, by int) []realm {
+func (w memberWorld) commit(s rules.Step, by int) []memberWorld {
 	w = w.clone()
 	l := slices.Clone(w.list())
 	node, at := nodeOf(s.Node), w.at(uint8(s.ID))
 	switch s.Kind {
 	case rules.StepVoters:
 		w.key, w.late = uint8(s.Voters), nil
-		return []realm{w}
+		return []memberWorld{w}
 	case rules.StepAdmit:
 		w.next++
 		to := entry{w.next, node, addrOf(s.URL), true}
@@ -177,7 +181,7 @@ func (w realm) commit(s rules.Step, by int) []realm {
 			can = append(can, i)
 		}
 	}
-	var out []realm
+	var out []memberWorld
 	for set := range 1 << len(can) {
 		n, has := 0, false
 		for k, i := range can {
@@ -205,22 +209,22 @@ func (w realm) commit(s rules.Step, by int) []realm {
 // stepMoved is a member that tells its own new address.
 const stepMoved rules.StepKind = "moved"
 
-// norm forgets lists by which nobody can go any more, and renames the raft IDs that
+// normalize forgets lists by which nobody can go any more, and renames the raft IDs that
 // were given, by rank, since who comes later has a higher one.
-func (w realm) norm() realm {
+func (w memberWorld) normalize() memberWorld {
 	w = w.clone()
-	least := len(w.lists) - 1
+	minID := len(w.lists) - 1
 	for i := range w.n {
 		if w.box[i].data == 2 {
-			least = min(least, int(w.box[i].ver))
+			minID = min(minID, int(w.box[i].ver))
 		}
 	}
-	w.lists = w.lists[least:]
+	w.lists = w.lists[minID:]
 	var there [256]bool
 	for i := range w.n {
 		b := &w.box[i]
 		if b.data == 2 {
-			b.ver -= uint8(least)
+			b.ver -= uint8(minID)
 		} else {
 			b.ver = 0
 		}
@@ -268,7 +272,7 @@ func (w realm) norm() realm {
 }
 
 // text is the state in bytes: what differs is different.
-func (w *realm) text() string {
+func (w *memberWorld) text() string {
 	b := make([]byte, 0, 160)
 	bit := func(l ...bool) {
 		n := byte(0)
@@ -296,7 +300,7 @@ func (w *realm) text() string {
 	return string(b)
 }
 
-func (w *realm) String() string {
+func (w *memberWorld) String() string {
 	t := fmt.Sprintf("voters: %d, in etcd %d\n", w.want, w.key)
 	for i, m := range w.box[:w.n] {
 		t += fmt.Sprintf("      %c %+v\n", 'a'+i, m)

@@ -9,9 +9,9 @@ import (
 // An etcd member whose data cannot be trusted stops. If the other voters are a majority and have all committed writes,
 // the member then "heals": it is replaced automatically by a new member with a fresh copy of the data. The steps are:
 //
-//  1. The member's node detects the damage (decision.damage). It asks to heal if decision.mayHeal allows that.
+//  1. The member's node detects the damage (decision.detectDamage). It asks to heal if decision.checkCanHeal allows that.
 //  2. The leader removes the member. It removes only one such member at a time (governing.removeForHealing).
-//  3. The node moves its data aside (decision.heal), and joins again as a new member.
+//  3. The node moves its data aside (decision.decideHealing), and joins again as a new member.
 //
 // The methods of the type decision run on the damaged node. The methods of the type governing run on the leader's node.
 // In both types, the field s is the node's saved state. The field v is what the node sees in this round of requests,
@@ -44,16 +44,16 @@ func (h *Healing) Within(d time.Duration, now time.Time) bool {
 	return h != nil && now.Sub(time.Unix(h.At, 0)).Abs() < d
 }
 
-// oldDisk reports whether the node is blocked only because its disk seems to be rolled back or cloned. The parameter
+// isStaleDisk reports whether the node is blocked only because its disk seems to be rolled back or cloned. The parameter
 // "why" lists the reasons that block the node.
-func oldDisk(why []Reason) bool {
+func isStaleDisk(why []Reason) bool {
 	return why != nil && !slices.ContainsFunc(why, func(r Reason) bool { return r.Code != "disk-old" && r.Code != "disk-copied" })
 }
 
-// damage returns the kind of this node's damage, or "" if there is none, and a Reason that describes the damage. The
+// detectDamage returns the kind of this node's damage, or "" if there is none, and a Reason that describes the damage. The
 // parameter "why" lists the reasons that already block the node's member from running; it is nil if there are none.
-func (d *decision) damage(why []Reason) (string, Reason) {
-	s, v := d.s, d.v
+func (d *decision) detectDamage(why []Reason) (string, Reason) {
+	s, v := d.state, d.view
 	checkedInCluster := v.Checked && s.Cluster() != (Hash{})
 	directoryMissing := why != nil && (why[0].Code == "data-lost" || why[0].Code == "data-other")
 	blockedOtherwise := why != nil
@@ -62,7 +62,7 @@ func (d *decision) damage(why []Reason) (string, Reason) {
 	outvotedNow := v.Odd && !v.Manual // v.Manual turns healing off: the member keeps running, but writes are refused
 	switch {
 	case !checkedInCluster:
-	case oldDisk(why):
+	case isStaleDisk(why):
 		return DamageOld, why[0]
 	case directoryMissing:
 		return DamageMissing, why[0]
@@ -75,50 +75,50 @@ func (d *decision) damage(why []Reason) (string, Reason) {
 	return "", Reason{}
 }
 
-// heal returns the kind of plan, and its reasons, for a node whose data is damaged. The parameter damage is one of the
+// decideHealing returns the kind of plan, and its reasons, for a node whose data is damaged. The parameter damage is one of the
 // Damage constants, and r describes the damage. The result is Blocked until the node's member has stopped and the
 // leader has removed the member. Only then is the result Expel, the plan that moves the data aside. raft requires this
 // order: a member that is still on the member list must not forget entries that it has acknowledged.
-func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
+func (d *decision) decideHealing(damage string, r Reason) (Kind, []Reason) {
 	if damage == DamageMissing {
-		someoneAnswers := slices.ContainsFunc(d.v.Nodes, func(n Seen) bool { return n.Fresh })
-		if someoneAnswers && d.majority() == nil {
-			r.Cure = d.cureWithoutMajority()
+		someoneAnswers := slices.ContainsFunc(d.view.Nodes, func(n Seen) bool { return n.Fresh })
+		if someoneAnswers && d.healthyQuorum() == nil {
+			r.Cure = d.adviseNoQuorum()
 		}
 		return Blocked, []Reason{r}
 	}
-	lead, obstacle := d.mayHeal(damage)
+	lead, obstacle := d.checkCanHeal(damage)
 	if obstacle != "" {
-		r.Cure = d.cure(obstacle)
+		r.Cure = d.adviseManualRepair(obstacle)
 		return Blocked, []Reason{r}
 	}
 	healing := []Reason{{Code: "healing", Theirs: r.Problem().What + ": " + r.Problem().Why}}
-	_, awaitsRemoval := lead.entry(d.s.ID)
-	if awaitsRemoval || d.v.Runs { // the log of a running member may still grow
-		d.plan.Heals = !d.v.Runs
+	_, awaitsRemoval := lead.entry(d.state.ID)
+	if awaitsRemoval || d.view.Runs { // the log of a running member may still grow
+		d.plan.Heals = !d.view.Runs
 		return Blocked, healing
 	}
-	d.plan.Home = d.s.Cluster()
-	d.plan.Healed = &Healing{At: d.v.Now.Unix(), Damage: damage}
+	d.plan.Home = d.state.Cluster()
+	d.plan.Healed = &Healing{At: d.view.Now.Unix(), Damage: damage}
 	return Expel, healing
 }
 
-// mayHeal checks whether this node may replace its damaged data with a fresh copy. The first result is the answer of
+// checkCanHeal checks whether this node may replace its damaged data with a fresh copy. The first result is the answer of
 // the leader's node, or nil if no leader has answered. The second result says why the node may not heal, or is "" if it
 // may.
-func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
-	s, v := d.s, d.v
+func (d *decision) checkCanHeal(damage string) (lead *Answer, obstacle string) {
+	s, v := d.state, d.view
 	lead = d.leader()
-	others := d.majority()
+	others := d.healthyQuorum()
 	switch {
 	case v.Manual:
 		return lead, "self-healing is disabled"
 	case others == nil:
 		return lead, "the other healthy voters are not a quorum"
 	}
-	otherVersion := func(a *Answer) bool { return !a.compares() || a.Version != Tidy(v.Version, maxVersion) }
-	versionsDiffer := !lead.compares() || slices.ContainsFunc(others, otherVersion)
-	otherCluster := lead.compares() && s.EtcdCluster != 0 && uint64(lead.History.Cluster) != s.EtcdCluster
+	otherVersion := func(a *Answer) bool { return !a.supportsComparison() || a.Version != Tidy(v.Version, maxVersion) }
+	versionsDiffer := !lead.supportsComparison() || slices.ContainsFunc(others, otherVersion)
+	otherCluster := lead.supportsComparison() && s.EtcdCluster != 0 && uint64(lead.History.Cluster) != s.EtcdCluster
 	mayRunTwice := damage == DamageOld && !v.Alone // a second process with this node ID is not ruled out yet
 	switch {
 	case versionsDiffer:
@@ -129,7 +129,7 @@ func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 		return lead, "this machine has writes that the others lack"
 	case mayRunTwice:
 		return lead, "a clone of this disk may be running elsewhere"
-	case d.healedLately():
+	case d.healedRecently():
 		return lead, "this machine already healed itself within the last day, so its disk may be failing"
 	}
 	return lead, ""
@@ -137,7 +137,7 @@ func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 
 // hasWritesBeyond reports whether this member is known to have committed writes that the other log lacks.
 func (d *decision) hasWritesBeyond(other *History) bool {
-	own := d.v.Log
+	own := d.view.Log
 	if own == nil {
 		return false
 	}
@@ -146,47 +146,47 @@ func (d *decision) hasWritesBeyond(other *History) bool {
 	return longer || contradicts
 }
 
-// majority returns the answers of the other voters that run undamaged and follow the leader. It returns nil unless they
+// healthyQuorum returns the answers of the other voters that run undamaged and follow the leader. It returns nil unless they
 // are a majority of all voters.
-func (d *decision) majority() (well []*Answer) {
+func (d *decision) healthyQuorum() (healthy []*Answer) {
 	lead := d.leader()
 	if lead == nil {
 		return nil
 	}
-	g := governing{decision: *d}
+	g := governor{decision: *d}
 	voters := 0
 	for _, e := range lead.List {
 		if e.Learner {
 			continue
 		}
 		voters++
-		a := g.of(e.Node)
+		a := g.nodeAnswer(e.Node)
 		works := a != nil && a.Runs == e.ID && a.Damage == ""
 		if works && a.Leader == lead.Runs {
-			well = append(well, a)
+			healthy = append(healthy, a)
 		}
 	}
-	if len(well) < Quorum(voters) {
+	if len(healthy) < Quorum(voters) {
 		return nil
 	}
-	return well
+	return healthy
 }
 
-// healedLately reports whether this node has replaced its damaged data less than HealsEvery ago. It also checks what
+// healedRecently reports whether this node has replaced its damaged data less than HealsEvery ago. It also checks what
 // other nodes remember about this node, since this node's own record is lost when its disk is rolled back.
-func (d *decision) healedLately() bool {
+func (d *decision) healedRecently() bool {
 	recallsHealing := func(k Counter) bool {
-		return k.ID == d.s.ID && k.Healed != 0 && (&Healing{At: k.Healed}).Within(HealsEvery, d.v.Now)
+		return k.ID == d.state.ID && k.Healed != 0 && (&Healing{At: k.Healed}).Within(HealsEvery, d.view.Now)
 	}
-	for i := range d.v.Nodes {
-		if a := d.answer(i); a != nil && slices.ContainsFunc(a.Known, recallsHealing) {
+	for i := range d.view.Nodes {
+		if a := d.lastAnswer(i); a != nil && slices.ContainsFunc(a.Known, recallsHealing) {
 			return true
 		}
 	}
-	return d.s.Healed.Within(HealsEvery, d.v.Now)
+	return d.state.Healed.Within(HealsEvery, d.view.Now)
 }
 
-// renew returns the state with which a node joins again after its disk was rolled back. The rollback has lowered two
+// advanceCounters returns the state with which a node joins again after its disk was rolled back. The rollback has lowered two
 // numbers in the state, and renew raises both above any value that they can have had:
 //
 //   - Starts counts the node's starts. If it stayed too low, other nodes would still treat the disk as rolled back.
@@ -199,7 +199,7 @@ func (d *decision) healedLately() bool {
 // Each admission to the cluster raises RaftID by at most 2⁴⁴, and Starts by at least 1. So the increase that renew
 // gives Starts is an upper bound on the number of forgotten admissions. renew caps that bound at 1024, and adds 2⁴⁴ to
 // RaftID for each such admission.
-func (s State) renew() State {
+func (s State) advanceCounters() State {
 	const margin = 64
 	lost := max(s.Doubt, s.Starts) - s.Starts + margin
 	s.Starts += lost
@@ -214,54 +214,54 @@ func (s State) renew() State {
 // also waits while another node receives a copy of the data. The leader infers both cases from the member list and the
 // nodes' answers, so a new leader sees them too. An etcd key could not track a healing in progress, because etcd
 // refuses writes while its corruption alarm is raised.
-func (g *governing) removeForHealing() Step {
-	var asks []ListEntry
-	for i := range g.v.Nodes {
-		a := g.fresh(i)
+func (g *governor) removeForHealing() Step {
+	var requests []ListEntry
+	for i := range g.view.Nodes {
+		a := g.freshAnswer(i)
 		stoppedToHeal := a != nil && a.Heals && a.Runs == 0
 		ofThisCluster := a != nil && cmp.Or(a.Home, a.Member) == g.home
 		if stoppedToHeal && ofThisCluster {
-			e, listed := onList(g.l.List, a.ID)
+			e, listed := findEntry(g.leading.List, a.ID)
 			if !listed { // that node was removed a moment ago, so its healing is under way
 				return Step{}
 			}
-			asks = append(asks, e)
+			requests = append(requests, e)
 		}
 	}
-	if asks == nil {
+	if requests == nil {
 		return Step{}
 	}
-	e := asks[0]
+	e := requests[0]
 	// A damaged learner is removed first. etcd allows only one learner, and a healing voter must rejoin as a learner.
-	if at := slices.IndexFunc(asks, func(x ListEntry) bool { return x.Learner }); at >= 0 {
-		e = asks[at]
+	if at := slices.IndexFunc(requests, func(x ListEntry) bool { return x.Learner }); at >= 0 {
+		e = requests[at]
 	}
-	waitsItsTurn := !e.Learner && (g.someoneCopies() || g.lacksVoter())
-	if waitsItsTurn || !g.majorityWithout(e) {
+	waitsItsTurn := !e.Learner && (g.joinInProgress() || g.lacksVoter())
+	if waitsItsTurn || !g.hasQuorumWithout(e) {
 		return Step{}
 	}
 	return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: "heals"}
 }
 
-// majorityWithout reports whether the voters that are up to date are a majority without the member e.
-func (g *governing) majorityWithout(e ListEntry) bool {
-	well := 0
+// hasQuorumWithout reports whether the voters that are up to date are a majority without the member e.
+func (g *governor) hasQuorumWithout(e ListEntry) bool {
+	healthy := 0
 	for _, o := range g.voters {
-		leads := o.Node == g.s.ID
-		upToDate := o.Near && g.alive(o)
+		leads := o.Node == g.state.ID
+		upToDate := o.Near && g.isAlive(o)
 		follows := o.ID != e.ID && upToDate
 		if leads || follows {
-			well++
+			healthy++
 		}
 	}
-	return well >= Quorum(len(g.voters))
+	return healthy >= Quorum(len(g.voters))
 }
 
-// someoneCopies reports whether a learner is receiving its copy of the data, or a node waits to become the learner.
-func (g *governing) someoneCopies() bool {
+// joinInProgress reports whether a learner is receiving its copy of the data, or a node waits to become the learner.
+func (g *governor) joinInProgress() bool {
 	awaitsAdmission := len(g.learners) == 0 && len(g.waiting) > 0
 	catchesUp := func(l ListEntry) bool {
-		a := g.of(l.Node)
+		a := g.nodeAnswer(l.Node)
 		return !l.Near && a != nil && a.Damage == ""
 	}
 	return awaitsAdmission || slices.ContainsFunc(g.learners, catchesUp)
@@ -270,7 +270,7 @@ func (g *governing) someoneCopies() bool {
 // lacksVoter reports whether a voter was removed and is not replaced yet. The sign of such a removal is an even number
 // of voters, below the wanted number. A mere shortage of machines does not look like this, because the cluster then
 // keeps an odd number of voters.
-func (g *governing) lacksVoter() bool { return len(g.voters)%2 == 0 && len(g.voters) < g.want }
+func (g *governor) lacksVoter() bool { return len(g.voters)%2 == 0 && len(g.voters) < g.wantVoters }
 
-// unreadable reports whether this kind of damage means that the member's files are broken or missing.
-func unreadable(damage string) bool { return damage == DamageFiles || damage == DamageMissing }
+// isUnreadable reports whether this kind of damage means that the member's files are broken or missing.
+func isUnreadable(damage string) bool { return damage == DamageFiles || damage == DamageMissing }

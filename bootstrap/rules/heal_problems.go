@@ -14,11 +14,11 @@ var healTexts = map[string]func(Reason) problem.Problem{
 			Do: "nothing: the other machines serve its programs meanwhile, and its old data is retained"}
 	},
 	"data-damaged": func(r Reason) problem.Problem {
-		return problem.Problem{What: "this machine's data is corrupt", Why: r.Theirs, Do: r.cure(generalCure)}
+		return problem.Problem{What: "this machine's data is corrupt", Why: r.Theirs, Do: r.cure(corruptionAdvice)}
 	},
 	"data-differs": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine's data is corrupt", Why: "it differs from the data on which a majority of the machines agree",
-			Do: r.cure(generalCure)}
+			Do: r.cure(corruptionAdvice)}
 	},
 	"data-corrupt": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the data of " + r.names() + " differs from that of " + r.Theirs, Why: "a disk has corrupted it; writes are rejected until one side is discarded",
@@ -27,12 +27,12 @@ var healTexts = map[string]func(Reason) problem.Problem{
 	"history-lost": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because it lacks writes that " + r.names() + " has",
 			Why: "its disk was rolled back to an earlier state, or has lost the end of its WAL; it lacks " + writes(r.Want),
-			Do:  r.cure(lostCure)}
+			Do:  r.cure(lostCommitsAdvice)}
 	},
 	"history-lost-there": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.names() + " has stopped, because it lacks writes that this machine has",
 			Why: "its disk was rolled back to an earlier state, or has lost the end of its WAL; it lacks " + writes(r.Have),
-			Do:  r.cure(lostCure)}
+			Do:  r.cure(lostCommitsAdvice)}
 	},
 	"history-differs": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because its history has diverged from that of " + r.names(),
@@ -46,9 +46,9 @@ var healTexts = map[string]func(Reason) problem.Problem{
 	},
 }
 
-const lostCure = "nothing, if the machines catch up automatically; otherwise, on the machine with the most writes: peer take-over"
+const lostCommitsAdvice = "nothing, if the machines catch up automatically; otherwise, on the machine with the most writes: peer take-over"
 
-const generalCure = "if the other voters are a majority, it heals automatically, or with peer join --give-up-data; otherwise, on a machine with data: peer take-over"
+const corruptionAdvice = "if the other voters are a majority, it heals automatically, or with peer join --give-up-data; otherwise, on a machine with data: peer take-over"
 
 // The method cure returns the advice for the operator. That is r.Cure, the specific advice based on the other machines'
 // answers. If r.Cure is empty, the result is the parameter "general".

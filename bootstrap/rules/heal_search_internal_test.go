@@ -9,9 +9,9 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A box is one machine of the search. Its data is a set of faults: 0 is the right data, and each flipped bit
+// A machine is one machine of the search. Its data is a set of faults: 0 is the right data, and each flipped bit
 // adds one that a copy inherits.
-type box struct {
+type machine struct {
 	data            uint8
 	witness         bool
 	runs            bool
@@ -24,7 +24,7 @@ type box struct {
 
 type site struct {
 	n, want int
-	boxes   [6]box
+	boxes   [6]machine
 	leader  int
 	flips   int
 	copies  int
@@ -42,7 +42,7 @@ func (w site) list() (l []ListEntry) {
 	return l
 }
 
-func (w site) count(is func(box) bool) (n int) {
+func (w site) count(is func(machine) bool) (n int) {
 	for _, b := range w.boxes[:w.n] {
 		if is(b) {
 			n++
@@ -51,16 +51,16 @@ func (w site) count(is func(box) bool) (n int) {
 	return n
 }
 
-func votes(b box) bool { return b.listed && !b.learner }
+func votes(b machine) bool { return b.listed && !b.learner }
 
 // spareVoters returns how many more voters may fail.
 func (w site) spareVoters() int {
-	return w.count(func(b box) bool { return b.runs && votes(b) }) - Quorum(w.count(votes))
+	return w.count(func(b machine) bool { return b.runs && votes(b) }) - Quorum(w.count(votes))
 }
 
 func (w site) led() bool {
 	b := w.boxes[w.leader]
-	return b.runs && votes(b) && w.count(func(b box) bool { return b.runs && votes(b) }) >= Quorum(w.count(votes))
+	return b.runs && votes(b) && w.count(func(b machine) bool { return b.runs && votes(b) }) >= Quorum(w.count(votes))
 }
 
 func (w site) state(i int) State {
@@ -76,7 +76,7 @@ func (w site) state(i int) State {
 
 // view returns what the node i hears in a round, in which each member that runs has computed its sum.
 func (w site) view(i int) View {
-	check := func(b box) *Check { return &Check{ID: 1, Sum: 1 + uint64(b.data), Witness: b.witness} }
+	check := func(b machine) *Check { return &Check{ID: 1, Sum: 1 + uint64(b.data), Witness: b.witness} }
 	log := func(j int) *History { return &History{Cluster: 9, Member: RaftID(j + 1)} }
 	v := healView(i)
 	v.Voters, v.Now, v.Runs, v.Log, v.Check = w.want, searchNow, w.boxes[i].runs, log(i), check(w.boxes[i])
@@ -96,7 +96,7 @@ func (w site) view(i int) View {
 			a.Leader = RaftID(w.leader + 1)
 		}
 		if j != i {
-			v.Nodes = append(v.Nodes, heard(&a)...)
+			v.Nodes = append(v.Nodes, freshAnswers(&a)...)
 		}
 	}
 	return v
@@ -114,20 +114,20 @@ func (w site) viewBeforeFaults(i int) View {
 
 // next calls visit with each site that one event leads to. It returns a promise that is broken, or "".
 func (w site) next(visit func(site)) string {
-	with := func(i int, change func(*site, *box)) {
+	with := func(i int, change func(*site, *machine)) {
 		next := w
 		change(&next, &next.boxes[i])
 		visit(next)
 	}
 	for i, b := range w.boxes[:w.n] {
 		if b.member && w.flips < 2 {
-			with(i, func(w *site, b *box) { w.flips++; b.data |= uint8(w.flips) })
+			with(i, func(w *site, b *machine) { w.flips++; b.data |= uint8(w.flips) })
 		}
 		if b.runs && votes(b) {
-			with(i, func(w *site, _ *box) { w.leader = i })
+			with(i, func(w *site, _ *machine) { w.leader = i })
 		}
 		if b.listed && !b.full && !b.differs && w.led() && i != w.leader && (!b.member || w.copies < 2) {
-			with(i, func(w *site, b *box) {
+			with(i, func(w *site, b *machine) {
 				if b.member {
 					w.copies++
 				}
@@ -138,7 +138,7 @@ func (w site) next(visit func(site)) string {
 			})
 		}
 		if !b.member && (b.full || w.fills == 0) {
-			with(i, func(w *site, b *box) { w.fills = 1; b.full = !b.full })
+			with(i, func(w *site, b *machine) { w.fills = 1; b.full = !b.full })
 		}
 		if !b.member {
 			continue
@@ -146,7 +146,7 @@ func (w site) next(visit func(site)) string {
 		v := w.view(i)
 		if b.runs && w.led() {
 			found := Compare(w.state(i), v, w.list())
-			if found.Agree && w.count(func(o box) bool { return o.runs && o.data != b.data }) > 0 {
+			if found.Agree && w.count(func(o machine) bool { return o.runs && o.data != b.data }) > 0 {
 				return "members that differ are said to agree"
 			}
 			if found.Differ != nil && !found.Alarm && found.Odd == nil {
@@ -156,7 +156,7 @@ func (w site) next(visit func(site)) string {
 				return "a copy becomes a witness for values that were not compared"
 			}
 			if found.Confirms {
-				with(i, func(w *site, _ *box) {
+				with(i, func(w *site, _ *machine) {
 					for j := range w.boxes[:w.n] {
 						w.boxes[j].witness = w.boxes[j].runs
 					}
@@ -175,9 +175,9 @@ func (w site) next(visit func(site)) string {
 		case p.Kind == Expel && p.Keep != KeepHealed:
 			return "the data of a healing is not kept as such"
 		case p.Kind == Expel:
-			with(i, func(_ *site, b *box) { *b = box{healed: p.Healed != nil} })
+			with(i, func(_ *site, b *machine) { *b = machine{healed: p.Healed != nil} })
 		case p.Kind == Blocked:
-			with(i, func(w *site, b *box) { b.runs, b.asks, b.differs = false, p.Heals, Apply(w.state(i), p).Differs })
+			with(i, func(w *site, b *machine) { b.runs, b.asks, b.differs = false, p.Heals, Apply(w.state(i), p).Differs })
 		}
 	}
 	if !w.led() {
@@ -190,11 +190,11 @@ func (w site) next(visit func(site)) string {
 		if w.boxes[i].full {
 			return "a node without room is admitted"
 		}
-		with(i, func(_ *site, b *box) { b.listed, b.learner = true, true })
+		with(i, func(_ *site, b *machine) { b.listed, b.learner = true, true })
 	case StepPromote:
-		with(i, func(_ *site, b *box) { b.learner = false })
+		with(i, func(_ *site, b *machine) { b.learner = false })
 	case StepRemove:
-		if step.Why == "heals" && !w.boxes[i].learner && w.count(func(b box) bool { return (b.asks && !b.listed) || (!b.member && b.listed) })+w.want-w.count(votes) > 0 {
+		if step.Why == "heals" && !w.boxes[i].learner && w.count(func(b machine) bool { return (b.asks && !b.listed) || (!b.member && b.listed) })+w.want-w.count(votes) > 0 {
 			return "two voters heal at once"
 		}
 		if step.Why == "no-room" && w.boxes[i].member {
@@ -223,7 +223,7 @@ func TestSearchHealing(t *testing.T) {
 		t.Run(fmt.Sprintf("%d voters and %d copies", shape.voters, shape.copies), func(t *testing.T) {
 			first := site{n: shape.voters + shape.copies, want: shape.voters}
 			for i := range first.n {
-				first.boxes[i] = box{witness: true, runs: true, listed: true, learner: i >= shape.voters, member: true}
+				first.boxes[i] = machine{witness: true, runs: true, listed: true, learner: i >= shape.voters, member: true}
 			}
 			if first.n > 3 {
 				testenv.Long(t)
@@ -240,10 +240,10 @@ func TestSearchHealing(t *testing.T) {
 			for ; len(todo) > 0; todo = todo[1:] {
 				w := todo[0]
 				// All agree on a fault that each has copied, so nobody can know of it any more.
-				if w.count(func(b box) bool { return b.data != 0 && b.witness }) > w.flips {
+				if w.count(func(b machine) bool { return b.data != 0 && b.witness }) > w.flips {
 					continue
 				}
-				whole = whole || (w.count(func(b box) bool { return b.healed }) > 0 && w.count(votes) == w.want && w.count(func(b box) bool { return b.runs && b.data == 0 }) == w.n)
+				whole = whole || (w.count(func(b machine) bool { return b.healed }) > 0 && w.count(votes) == w.want && w.count(func(b machine) bool { return b.runs && b.data == 0 }) == w.n)
 				broken := w.next(func(next site) {
 					if !seen[next] {
 						seen[next], todo = true, append(todo, next)
@@ -262,7 +262,7 @@ func TestSearchHealing(t *testing.T) {
 }
 
 // Each condition keeps a member with damaged files from healing, and its problem then says so.
-func TestWhatKeepsFromHealing(t *testing.T) {
+func TestHealingObstacles(t *testing.T) {
 	lately := searchNow.Add(-23 * time.Hour).Unix()
 	for name, change := range map[string]func(*State, *View){
 		"":                  func(*State, *View) {},
@@ -278,12 +278,12 @@ func TestWhatKeepsFromHealing(t *testing.T) {
 		"the others recall": func(s *State, v *View) { v.Nodes[1].Answer.Known = []Counter{{ID: s.ID, Healed: lately}} },
 		"a copy may run":    func(s *State, _ *View) { s.Doubt = s.Starts + 1 },
 		"id-twice": func(s *State, v *View) {
-			v.Alone, v.Nodes = true, append(v.Nodes, heard(&Answer{ID: s.ID, Boot: "other"})...)
+			v.Alone, v.Nodes = true, append(v.Nodes, freshAnswers(&Answer{ID: s.ID, Boot: "other"})...)
 		},
 	} {
 		w := site{n: 3, want: 3}
 		for i := range 3 {
-			w.boxes[i] = box{runs: i < 2, listed: true, member: true}
+			w.boxes[i] = machine{runs: i < 2, listed: true, member: true}
 		}
 		s, v := w.state(2), w.view(2)
 		v.Damaged = "a page is unreadable"
@@ -297,7 +297,7 @@ func TestWhatKeepsFromHealing(t *testing.T) {
 // A disk that was set back has forgotten under which raft IDs it voted, and when it healed.
 func TestOldDiskHeals(t *testing.T) {
 	w := site{n: 3, want: 3}
-	w.boxes[0], w.boxes[1] = box{runs: true, listed: true, member: true}, box{runs: true, listed: true, member: true}
+	w.boxes[0], w.boxes[1] = machine{runs: true, listed: true, member: true}, machine{runs: true, listed: true, member: true}
 	w.boxes[2].member = true
 	s, v := w.state(2), w.view(2)
 	later := KnownNode{ID: s.ID, Starts: s.Starts + 3, Boots: []string{"later"}}
@@ -307,9 +307,9 @@ func TestOldDiskHeals(t *testing.T) {
 		t.Fatalf("%+v", healed)
 	}
 	answer := Attest(healed, v.Own)
-	other := Learn(State{ID: healID(0), Peers: []KnownNode{later}}, heard(&answer))
+	other := Learn(State{ID: healID(0), Peers: []KnownNode{later}}, freshAnswers(&answer))
 	old := Attest(s, v.Own)
-	if known := Attest(Learn(other, heard(&old)), v.Own).Known; known[0].Healed != searchNow.Unix() {
+	if known := Attest(Learn(other, freshAnswers(&old)), v.Own).Known; known[0].Healed != searchNow.Unix() {
 		t.Errorf("the others forget the healing: %+v", known)
 	}
 }

@@ -20,7 +20,7 @@ func healView(i int) View {
 		Data: DataWhole, Checked: true}
 }
 
-func heard(answers ...*Answer) (l []Seen) {
+func freshAnswers(answers ...*Answer) (l []Seen) {
 	for _, a := range answers {
 		l = append(l, Seen{ID: a.ID, Answer: a, Fresh: true, Stable: true})
 	}
@@ -62,7 +62,7 @@ func TestSearchLogsOfPair(t *testing.T) {
 	}
 	decide := func(i int, own, other []Mark) Plan {
 		v := healView(i)
-		v.Log, v.Nodes = history(i, own), heard(withLog(1-i, history(1-i, other)))
+		v.Log, v.Nodes = history(i, own), freshAnswers(withLog(1-i, history(1-i, other)))
 		return Decide(healState(i), v)
 	}
 	tells := func(p Plan) bool {
@@ -111,7 +111,7 @@ func TestSearchVotersBehind(t *testing.T) {
 				answers, lacking = append(answers, withLog(i, log(i))), lacking+lack>>i&1
 			}
 			v := healView(0)
-			v.Log, v.Nodes = log(0), heard(answers...)
+			v.Log, v.Nodes = log(0), freshAnswers(answers...)
 			if p := Decide(healState(0), v); (p.Kind == Blocked) != (n == 1) {
 				t.Errorf("%d voters, of which %b lack it, after one round: %+v", n, lack, p)
 			}
@@ -129,7 +129,7 @@ func TestVoterThatLostWrites(t *testing.T) {
 	copyLog := &History{Cluster: 9, Member: 2, End: 315, Committed: 315, Voters: []RaftID{1}}
 	v := healView(0)
 	v.Log, v.End = &History{Cluster: 9, Member: 1, End: 254, Committed: 254, Voters: []RaftID{1}}, Position{254, 2}
-	v.Nodes = heard(withLog(1, copyLog))
+	v.Nodes = freshAnswers(withLog(1, copyLog))
 	s := Apply(healState(0), Decide(healState(0), v))
 	text, err := s.Encode()
 	if err == nil {
@@ -142,7 +142,7 @@ func TestVoterThatLostWrites(t *testing.T) {
 	stopped := Attest(s, v.Own)
 	stopped.Changes, stopped.History = true, v.Log
 	onCopy := healView(1)
-	onCopy.Log, onCopy.End, onCopy.Nodes = copyLog, Position{315, 2}, heard(&stopped)
+	onCopy.Log, onCopy.End, onCopy.Nodes = copyLog, Position{315, 2}, freshAnswers(&stopped)
 	list := []ListEntry{{ID: 1, Node: healID(0)}, {ID: 2, Node: healID(1), Learner: true}}
 	if p := Decide(healState(1), onCopy); len(p.Notices) != 1 || p.Notices[0].Code != "history-lost-there" || p.Notices[0].Have != 61 {
 		t.Errorf("the copy: %+v", p)
@@ -154,11 +154,11 @@ func TestVoterThatLostWrites(t *testing.T) {
 	unreadable := withLog(1, copyLog)
 	unreadable.History = nil
 	gaveUp := Attest(Apply(healState(1), Plan{Kind: Expel}), onCopy.Own)
-	taker := Attest(TakenOver(healState(1), healID(8), onCopy.End, nil), onCopy.Own)
+	successor := Attest(TakenOver(healState(1), healID(8), onCopy.End, nil), onCopy.Own)
 	for name, tt := range map[string]struct {
 		nodes []Seen
 		want  Kind
-	}{"silent": {nil, Blocked}, "unreadable": {heard(unreadable), Blocked}, "given up": {heard(&gaveUp), Restart}, "taken over": {heard(&taker), Expel}} {
+	}{"silent": {nil, Blocked}, "unreadable": {freshAnswers(unreadable), Blocked}, "given up": {freshAnswers(&gaveUp), Restart}, "taken over": {freshAnswers(&successor), Expel}} {
 		v.Nodes = tt.nodes
 		if Decide(s, v).Kind != tt.want {
 			t.Errorf("%s: %+v", name, Decide(s, v))
@@ -172,7 +172,7 @@ func TestShorterMajorityStops(t *testing.T) {
 	third := withLog(2, &History{Cluster: 9, Member: 3, End: 315, Committed: 315, Voters: voters, Marks: []Mark{{315, 2, 1}}})
 	for end, want := range map[uint64]Kind{314: Blocked, 315: Restart} {
 		v := healView(0)
-		v.Log, v.Nodes = &History{Cluster: 9, Member: 1, End: end, Committed: end, Voters: voters, Marks: []Mark{{255, 3, 1}}}, heard(third)
+		v.Log, v.Nodes = &History{Cluster: 9, Member: 1, End: end, Committed: end, Voters: voters, Marks: []Mark{{255, 3, 1}}}, freshAnswers(third)
 		if p := Decide(healState(0), v); p.Kind != want || len(p.Problems()) != 1 {
 			t.Errorf("with %d entries: %+v", end, p)
 		}
@@ -181,7 +181,7 @@ func TestShorterMajorityStops(t *testing.T) {
 
 // Four of five voters have stopped for writes that only the fifth has. Two start again, and the others follow once these
 // have caught up.
-func TestTwoOfFourBehindGoOn(t *testing.T) {
+func TestLaggingVotersResumeInTurns(t *testing.T) {
 	last := Mark{5, 2, 7}
 	var states [4]State
 	var answers [5]*Answer
@@ -201,7 +201,7 @@ func TestTwoOfFourBehindGoOn(t *testing.T) {
 			i := turn % len(states)
 			a, v := answers[i], healView(i)
 			v.Earlier = slices.Delete(slices.Clone(answers[:]), i, i+1)
-			v.Log, v.Nodes, v.CatchUp = a.History, heard(v.Earlier...), a.CatchUp
+			v.Log, v.Nodes, v.CatchUp = a.History, freshAnswers(v.Earlier...), a.CatchUp
 			p := Decide(states[i], v)
 			states[i] = Apply(states[i], p)
 			a.Yields, a.CatchUp = Attest(states[i], v.Own).Yields, p.CatchUp
@@ -238,7 +238,7 @@ func TestTornVoterOfPair(t *testing.T) {
 			views[i].Log = a.History
 			views[i].End.Index = a.End
 			views[i].Word = word
-			views[1-i].Nodes = heard(a)
+			views[1-i].Nodes = freshAnswers(a)
 		}
 		for i, v := range views {
 			if got := MayTakeOver(healState(i), v, word); got.Accepted() != (v.Name == want) {
@@ -263,7 +263,7 @@ func TestTornLogStopsNoLeader(t *testing.T) {
 	v := healView(0)
 	v.Earlier = []*Answer{withLog(1, log(1)), withLog(2, log(2))}
 	v.Earlier[1].History.Applied.Index = 9 + 1<<40
-	v.Log, v.Nodes, v.Leads = log(0), heard(v.Earlier...), true
+	v.Log, v.Nodes, v.Leads = log(0), freshAnswers(v.Earlier...), true
 	if p := Decide(healState(0), v); p.Kind != Restart {
 		t.Errorf("%+v", p)
 	}
@@ -273,7 +273,7 @@ func TestTornLogStopsNoLeader(t *testing.T) {
 func TestTornDatabaseWithOtherWritesStays(t *testing.T) {
 	w := site{n: 3, want: 3}
 	for i := range 3 {
-		w.boxes[i] = box{runs: i < 2, listed: i < 2, member: true}
+		w.boxes[i] = machine{runs: i < 2, listed: i < 2, member: true}
 	}
 	for applied, want := range map[Mark]Keep{{6, 2, 0}: KeepHealed, {8, 2, 0}: KeepForPerson, {10, 3, 0}: KeepForPerson} {
 		v := w.view(2)
@@ -303,7 +303,7 @@ func TestStoppedVoterGotTheWrites(t *testing.T) {
 		by := withLog(1, &History{Cluster: 9, Member: 2, End: 9, Committed: 9, Voters: voters, Marks: []Mark{lost}})
 		by.Runs = 2
 		by.CatchUp = tt.claim
-		v.Nodes = heard(by)
+		v.Nodes = freshAnswers(by)
 		v.Log = &History{Cluster: 9, Member: 1, End: 10, Committed: 5, Voters: voters, Last: Mark{10, 3, 1}, Found: []Mark{tt.has}}
 		if got := Decide(s, v).Kind; got != tt.want {
 			t.Errorf("%s: %s", name, got)

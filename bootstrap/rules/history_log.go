@@ -69,14 +69,14 @@ func (h *History) hasVoter(id RaftID) bool { return slices.Contains(h.Voters, id
 
 func (h *History) quorum() int { return Quorum(len(h.Voters)) }
 
-// torn reports whether the log has lost entries that the member's database has already applied. No member ever starts
+// isTruncated reports whether the log has lost entries that the member's database has already applied. No member ever starts
 // on such a log.
-func (h *History) torn() bool { return h.Applied.Index > h.End }
+func (h *History) isTruncated() bool { return h.Applied.Index > h.End }
 
 // appliedBeyond reports whether a member's database has applied an entry that neither log contains. h is that member's
 // own log, and o is another member's log.
 func (h *History) appliedBeyond(o *History) bool {
-	return h.torn() && (h.Applied.Index > o.End || slices.ContainsFunc(o.Marks, h.Applied.Contradicts))
+	return h.isTruncated() && (h.Applied.Index > o.End || slices.ContainsFunc(o.Marks, h.Applied.Contradicts))
 }
 
 // lastCommitted returns the last mark up to Committed, or the zero Mark.
@@ -95,14 +95,14 @@ func (h *History) lacks(p Position) bool {
 	return h.End < p.Index || endsInEarlierTerm
 }
 
-// prefixOf reports whether h, the log of a stopped member, is proven to be a prefix of the other log ("long").
+// isPrefixOf reports whether h, the log of a stopped member, is proven to be a prefix of the other log ("long").
 // The proof is that the other log has the last entry of h. By raft's log matching property, two logs that share an
 // entry also share all earlier entries. Merely finding no contradiction is no proof, since the other log may have been
 // compacted.
 //
 // h may end with entries that were never committed, and that a later leader has replaced in the other log. In that case
 // it is enough that the other log has the last committed entry of h.
-func (h *History) prefixOf(long *History) bool {
+func (h *History) isPrefixOf(long *History) bool {
 	if h.Last == (Mark{}) || h.contradicts(long) {
 		return false
 	}
@@ -122,10 +122,10 @@ func (h *History) prefixOf(long *History) bool {
 //   - This node has itself stopped because it lacked entries. It looks up the index of each other member's last
 //     committed entry. The result shows whether this node has received the missing entries after all.
 func Sought(s State, v View) (indexes []uint64) {
-	d := decision{s: &s, v: &v}
+	d := decision{state: &s, view: &v}
 	for i := range v.Nodes {
-		a := d.answer(i)
-		if a == nil || !d.comparable(a) {
+		a := d.lastAnswer(i)
+		if a == nil || !d.isComparable(a) {
 			continue
 		}
 		if a.Yields == s.Cluster() && a.History.Last != (Mark{}) {

@@ -10,25 +10,25 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A setBackSearch tries each order of rounds, starts, elections and power cuts after three voters have booted.
-type setBackSearch struct {
+// A rollbackSearch tries each order of rounds, starts, elections and power cuts after three voters have booted.
+type rollbackSearch struct {
 	*testing.T
 	first trio
 	cuts  int // how many power cuts it tries. A cut before the first round is a machine that is late
 	rests map[trio]trio
 }
 
-// TestSearchSetBack sets all three disks back, to one history of several lengths or to two histories.
-func TestSearchSetBack(t *testing.T) {
+// TestSearchRollback sets all three disks back, to one history of several lengths or to two histories.
+func TestSearchRollback(t *testing.T) {
 	testenv.Long(t)
-	t.Run("one", func(t *testing.T) { searchSetBack(t, 1) })
+	t.Run("one", func(t *testing.T) { searchRollback(t, 1) })
 	if testenv.All() {
-		t.Run("two", func(t *testing.T) { searchSetBack(t, 2) })
+		t.Run("two", func(t *testing.T) { searchRollback(t, 2) })
 	}
 }
 
-// searchSetBack adds that many further faults: a power cut, a machine of a special vmKind, or three of the same kind.
-func searchSetBack(t *testing.T, faults int) {
+// searchRollback adds that many further faults: a power cut, a machine of a special vmKind, or three of the same kind.
+func searchRollback(t *testing.T, faults int) {
 	states, sites := 0, 0
 	for _, logs := range [][3]letters{
 		{"ab", "abc", "abcd"}, {"abcd", "abc", "ab"}, {"ab", "abcd", "ab"}, {"ab", "abc", "abc"}, {"abc", "abc", "abc"},
@@ -44,7 +44,7 @@ func searchSetBack(t *testing.T, faults int) {
 				special = min(special, 1)
 			}
 			if special <= faults {
-				s := setBackSearch{T: t, first: w, cuts: min(1, faults-special), rests: map[trio]trio{}}
+				s := rollbackSearch{T: t, first: w, cuts: min(1, faults-special), rests: map[trio]trio{}}
 				states += s.run()
 				sites++
 			}
@@ -53,7 +53,7 @@ func searchSetBack(t *testing.T, faults int) {
 	t.Log(states, "states of", sites, "sites")
 }
 
-func (s *setBackSearch) fail(w trio, format string, args ...any) {
+func (s *rollbackSearch) fail(w trio, format string, args ...any) {
 	show := func(w trio) (text string) {
 		for _, m := range w.vms {
 			text += fmt.Sprintf("\n\t%s, kind %d, phase %d, stopped for %q with %d own writes, claims %d", m.log, m.kind, m.phase, m.stop.Name, m.stop.Ours, m.catchUp)
@@ -63,13 +63,13 @@ func (s *setBackSearch) fail(w trio, format string, args ...any) {
 	s.Fatalf("%s\nfrom%s\nto, after %d power cuts%s", fmt.Sprintf(format, args...), show(s.first), w.cuts, show(w))
 }
 
-func (s *setBackSearch) run() int {
+func (s *rollbackSearch) run() int {
 	seen, todo := map[trio]bool{s.first: true}, []trio{s.first}
 	for len(todo) > 0 {
 		w := todo[len(todo)-1]
 		todo = todo[:len(todo)-1]
 		if w.slow < 0 {
-			s.rest(w, 0)
+			s.converge(w, 0)
 		}
 		s.next(w, func(next trio) {
 			s.checkStep(w, next)
@@ -82,7 +82,7 @@ func (s *setBackSearch) run() int {
 	return len(seen)
 }
 
-func (s *setBackSearch) next(w trio, visit func(trio)) {
+func (s *rollbackSearch) next(w trio, visit func(trio)) {
 	answers := w.answers()
 	for i, m := range w.vms {
 		for j := range 3 {
@@ -130,7 +130,7 @@ func (s *setBackSearch) next(w trio, visit func(trio)) {
 }
 
 // checkStep has the promises about a stop that ends.
-func (s *setBackSearch) checkStep(w, next trio) {
+func (s *rollbackSearch) checkStep(w, next trio) {
 	for i, m := range w.vms {
 		losesItsTurn := m.phase == vmRunning && m.catchUp != 0 && next.vms[i].stop.Index != 0
 		if losesItsTurn && w.cuts == 0 && s.first.count(func(o vm) bool { return o.kind == vmSound }) == 3 {
@@ -163,8 +163,8 @@ func (s *setBackSearch) checkStep(w, next trio) {
 	}
 }
 
-// rest returns the site in which nothing more happens without a person, and checks it.
-func (s *setBackSearch) rest(w trio, turns int) trio {
+// converge returns the site in which nothing more happens without a person, and checks it.
+func (s *rollbackSearch) converge(w trio, turns int) trio {
 	if end, ok := s.rests[w]; ok {
 		return end
 	}
@@ -178,14 +178,14 @@ func (s *setBackSearch) rest(w trio, turns int) trio {
 		s.checkAdvice(w)
 		s.checkEarlyAdvice(w)
 	} else {
-		end = s.rest(end, turns+1)
+		end = s.converge(end, turns+1)
 	}
 	s.rests[w] = end
 	return end
 }
 
 // checkStops demands that no voter stays stopped for writes that it has.
-func (s *setBackSearch) checkStops(w trio) {
+func (s *rollbackSearch) checkStops(w trio) {
 	for i, m := range w.vms {
 		proves := m.kind == vmSound || m.kind == vmUnsure
 		if !proves || m.phase != vmStopped || m.stop.Index == 0 {
@@ -199,7 +199,7 @@ func (s *setBackSearch) checkStops(w trio) {
 }
 
 // checkReturn demands that one history comes back whole and by itself, if the machines boot together.
-func (s *setBackSearch) checkReturn(w trio) {
+func (s *rollbackSearch) checkReturn(w trio) {
 	longest := letters("a")
 	for _, m := range s.first.vms {
 		if len(m.committed()) > len(longest) && m.kind != vmUnreadable {
@@ -225,7 +225,7 @@ func (s *setBackSearch) checkReturn(w trio) {
 var advisedCommand = regexp.MustCompile(`peer (take-over|join --give-up-data)(?: on n(\d))?`)
 
 // checkAdvice tries each command that a problem prints.
-func (s *setBackSearch) checkAdvice(w trio) {
+func (s *rollbackSearch) checkAdvice(w trio) {
 	if w.count(func(m vm) bool { return m.phase == vmEmpty }) > 0 {
 		return // a command has led here
 	}
@@ -267,7 +267,7 @@ func (s *setBackSearch) checkAdvice(w trio) {
 }
 
 // checkEarlyAdvice tries the advice that a node prints while it alone knows that another disk was rolled back.
-func (s *setBackSearch) checkEarlyAdvice(w trio) {
+func (s *rollbackSearch) checkEarlyAdvice(w trio) {
 	for i, m := range w.vms {
 		if m.phase != vmStopped || m.stop.Ours == 0 || m.kind != vmSound {
 			continue
@@ -289,16 +289,16 @@ func (s *setBackSearch) checkEarlyAdvice(w trio) {
 	}
 }
 
-func (s *setBackSearch) checkGiveUp(w trio, on int, do string) {
+func (s *rollbackSearch) checkGiveUp(w trio, on int, do string) {
 	next := w
 	next.vms[on] = vm{log: "a", phase: vmEmpty}
 	accepted := w.leader >= 0 || Disputed(w.vms[on].state(on), w.view(on, w.answers()))
-	if !accepted || s.rest(next, 0).count(func(m vm) bool { return m.phase == vmRunning }) < 2 {
+	if !accepted || s.converge(next, 0).count(func(m vm) bool { return m.phase == vmRunning }) < 2 {
 		s.fail(w, "the chosen side does not work after this, on n%d: %s", on+1, do)
 	}
 }
 
-func (s *setBackSearch) checkTakeOver(w trio, on int, verdict Verdict, do string) {
+func (s *rollbackSearch) checkTakeOver(w trio, on int, verdict Verdict, do string) {
 	if !verdict.Accepted() {
 		s.fail(w, "n%d refuses with %+v: %s", on+1, verdict.Refusal, do)
 	}
@@ -307,7 +307,7 @@ func (s *setBackSearch) checkTakeOver(w trio, on int, verdict Verdict, do string
 		s.fail(w, "the command on n%d does not repeat the promise: %s", on+1, do)
 	}
 	chosen, answers := w.vms[on], w.answers()
-	taker := Attest(TakenOver(chosen.state(on), healID(7), w.view(on, answers).End, verdict.Overruled), trioViews[on].Own)
+	successor := Attest(TakenOver(chosen.state(on), healID(7), w.view(on, answers).End, verdict.Overruled), trioViews[on].Own)
 	for i, m := range w.vms {
 		kept := chosen.log.has(m.committed())
 		if !kept && verdict.Lossless {
@@ -327,7 +327,7 @@ func (s *setBackSearch) checkTakeOver(w trio, on int, verdict Verdict, do string
 			s.fail(w, "the writes of n%d are given up without a word: %s", i+1, do)
 		}
 		v := w.view(i, answers)
-		v.Nodes = heard(&taker)
+		v.Nodes = freshAnswers(&successor)
 		joins := Decide(m.state(i), v).Kind == Expel
 		sameSide := !chosen.stopped() || (m.log == chosen.log && m.stop.Member == chosen.stop.Member)
 		if mustJoin := chosen.log.has(m.log) && sameSide && m.stop.Ours == chosen.stop.Ours; mustJoin && !joins {

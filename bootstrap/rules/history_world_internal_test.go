@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// The world of TestSearchSetBack. The nodes do what Decide, Apply, Sought and MayTakeOver say. Only raft, the disks and
+// The world of TestSearchRollback. The nodes do what Decide, Apply, Sought and MayTakeOver say. Only raft, the disks and
 // the power are models.
 
 // A log has a letter for each entry. The letters from x on are of a later term.
@@ -221,16 +221,16 @@ func (w trio) round(i int, answers [3]*Answer) trio {
 
 // decideAsOldBuild has the rules of the builds without proofs, for three voters.
 func decideAsOldBuild(s State, v View) Plan {
-	d := decision{s: &s, v: &v}
-	own, logs := v.Log, d.logs()
+	d := decision{state: &s, view: &v}
+	own, logs := v.Log, d.comparableLogs()
 	if y := s.Yields; y != nil {
 		lacks := func(a *Answer) bool { return a.History.Committed < own.End+y.Theirs }
 		recovered := len(logs) == 2 && !slices.ContainsFunc(logs, lacks) && !logs[0].History.contradicts(logs[1].History)
-		if !d.withdrawn(y) && (y.Ours > 0 || !recovered) {
+		if !d.rivalDiscardedData(y) && (y.Ours > 0 || !recovered) {
 			return Plan{Kind: Blocked, yields: y}
 		}
 	}
-	if y := d.contradicted(); y != nil {
+	if y := d.checkLogConflict(); y != nil {
 		return Plan{Kind: Blocked, yields: y}
 	}
 	for _, has := range v.Earlier {

@@ -23,8 +23,8 @@ func TestJoiningBlamesOldLeader(t *testing.T) {
 		"one of two old members leads":    {[]Seen{old("a"), old("b"), follows(2)}, "leader-old", []string{"b"}},
 		"the leader does not answer here": {[]Seen{old("a"), follows(2)}, "leader-silent", []string{"a", "c"}},
 	} {
-		d := decision{s: &State{ID: "new"}, v: &View{Nodes: tt.nodes}, plan: Plan{Home: home}}
-		r := d.joining()[0]
+		d := decision{state: &State{ID: "new"}, view: &View{Nodes: tt.nodes}, plan: Plan{Home: home}}
+		r := d.explainJoinWait()[0]
 		var who []string
 		for _, n := range r.Nodes {
 			who = append(who, n.ID)
@@ -44,7 +44,7 @@ func TestJoiningAdvisesAcceptedTakeOver(t *testing.T) {
 			v := healView(2)
 			v.Data = DataNone
 			v.Lonely = lonely
-			v.Nodes = heard(short, long)
+			v.Nodes = freshAnswers(short, long)
 			p := Decide(State{ID: healID(2), Home: healHome}, v).Problems()[0]
 			if !strings.Contains(p.Do, want) || strings.Contains(p.Do, "take-over") != accepts {
 				t.Errorf("accepts: %t: %s: %s", accepts, p.Code, p.Do)
@@ -60,7 +60,7 @@ func TestTakenOverAdvisesAcceptedTakeOver(t *testing.T) {
 	for end, want := range map[uint64]string{5: "peer take-over on n2", 9: "instead: peer take-over"} {
 		v := healView(0)
 		v.End.Index = end
-		v.Nodes = heard(withLog(1, &History{End: 9}))
+		v.Nodes = freshAnswers(withLog(1, &History{End: 9}))
 		if do := Decide(s, v).Problems()[0].Do; !strings.HasSuffix(do, want) {
 			t.Errorf("with %d entries: %s", end, do)
 		}

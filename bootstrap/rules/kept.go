@@ -23,17 +23,17 @@ const (
 	KeepEmpty     Keep = "empty"   // its member never received a write: expires at once
 )
 
-// The method keep returns how long to keep the member directory that d.plan moves aside. The result is empty unless the
+// The method retention returns how long to keep the member directory that d.plan moves aside. The result is empty unless the
 // plan discards the member (the kind Expel). The result is also empty if d.plan only completes a move that an earlier
 // plan has decided.
-func (d *decision) keep() Keep {
-	givenUp := d.v.GiveUp != (Hash{})
+func (d *decision) retention() Keep {
+	givenUp := d.view.GiveUp != (Hash{})
 	switch {
 	case d.plan.Kind != Expel:
 		return ""
 	case givenUp:
 		return KeepForPerson
-	case !d.s.Started:
+	case !d.state.Started:
 		return ""
 	case d.plan.Overtaken, d.hasOtherWrites():
 		return KeepForPerson
@@ -48,23 +48,23 @@ func (d *decision) keep() Keep {
 // hasOtherWrites reports whether this member is known to have writes that the leader lacks.
 func (d *decision) hasOtherWrites() bool {
 	lead := d.leader()
-	if lead == nil || !d.comparable(lead) {
+	if lead == nil || !d.isComparable(lead) {
 		return false
 	}
-	if d.v.Log.appliedBeyond(lead.History) {
+	if d.view.Log.appliedBeyond(lead.History) {
 		return true
 	}
-	if _, listed := lead.entry(d.s.ID); listed {
+	if _, listed := lead.entry(d.state.ID); listed {
 		// This member's log may be longer than lead.History just because the leader has sent more entries since that
 		// summary was made. So only a conflict between the logs counts.
-		return d.v.Log.divergesAt(lead.History) != 0
+		return d.view.Log.divergesAt(lead.History) != 0
 	}
 	return d.hasWritesBeyond(lead.History)
 }
 
 func (d *decision) receivedNothing() bool {
-	emptyLog := d.v.Data == DataEmpty || (d.v.Log != nil && d.v.Log.End == 0)
-	return emptyLog && !d.s.Member
+	emptyLog := d.view.Data == DataEmpty || (d.view.Log != nil && d.view.Log.End == 0)
+	return emptyLog && !d.state.Member
 }
 
 // Expired reports whether the node may delete one of its old member directories. The slice holds the Keep value of each

@@ -6,9 +6,9 @@ import (
 )
 
 // twoOfThree has two voters that run, and a third machine.
-func twoOfThree(third box) site {
-	voter := box{runs: true, listed: true, member: true}
-	return site{n: 3, want: 3, boxes: [6]box{voter, voter, third}}
+func twoOfThree(third machine) site {
+	voter := machine{runs: true, listed: true, member: true}
+	return site{n: 3, want: 3, boxes: [6]machine{voter, voter, third}}
 }
 
 // TestSearchKeep tries each mix of the causes for which a node sets its data aside.
@@ -17,7 +17,7 @@ func TestSearchKeep(t *testing.T) {
 	seen := map[Keep]bool{}
 	for causes := range 256 {
 		is := func(cause int) bool { return causes&cause != 0 }
-		w := twoOfThree(box{member: true})
+		w := twoOfThree(machine{member: true})
 		s, v := w.state(2), w.view(2)
 		s.Member, v.Removed = !is(newcomer), is(removed)
 		lead := v.Nodes[0].Answer.History
@@ -80,9 +80,9 @@ func TestSearchExpired(t *testing.T) {
 }
 
 // A node without room starts no member, even if it was admitted, and keeps no place on the list.
-func TestNoRoom(t *testing.T) {
+func TestNoSpaceForReplica(t *testing.T) {
 	for _, learner := range []bool{true, false} {
-		w := twoOfThree(box{listed: true, learner: learner, full: true})
+		w := twoOfThree(machine{listed: true, learner: learner, full: true})
 		s, v := w.state(2), w.view(2)
 		s.RaftID, v.Data = 0, DataNone
 		if p := Decide(s, v); (p.Kind == Enter) != learner {

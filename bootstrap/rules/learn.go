@@ -9,9 +9,9 @@ import (
 // is a number on a node's disk that grows with each process start. A boot ID is a random ID that each process picks
 // when it starts. In a round, a node asks each other node once for its Answer.
 
-// keepBoots is how many boot IDs this node remembers for each other node. If a node reports two boot IDs with the same
+// maxBootIDs is how many boot IDs this node remembers for each other node. If a node reports two boot IDs with the same
 // start counter, it runs as two processes, or its disk was rolled back.
-const keepBoots = 4
+const maxBootIDs = 4
 
 // Learn returns the state updated with a round's answers: the addresses and start counters of other nodes. The caller
 // saves the result if it differs from s. This node then reports the counters in its own answers.
@@ -30,28 +30,28 @@ func Learn(s State, nodes []Seen) State {
 		at, known := Find(s.Peers, n.ID)
 		if !known {
 			if len(s.Peers) >= MaxKnown {
-				if !s.forgetOne(n.Answer, nodes) {
+				if !s.evictPeer(n.Answer, nodes) {
 					continue
 				}
 				at, _ = Find(s.Peers, n.ID)
 			}
 			s.Peers = slices.Insert(s.Peers, at, KnownNode{ID: n.ID})
 		}
-		s.Peers[at] = s.Peers[at].learn(n.Answer, before)
+		s.Peers[at] = s.Peers[at].update(n.Answer, before)
 	}
 	return s
 }
 
-// forgetOne removes one node from Peers, to make room for the new node that sent the answer a. It reports whether it
+// evictPeer removes one node from Peers, to make room for the new node that sent the answer a. It reports whether it
 // found a node to remove. Once a node is forgotten, this node can no longer detect a copy of that node's disk. So
-// forgetOne never removes one of the cluster's founding voters, which s.Pledge lists. It may remove:
+// evictPeer never removes one of the cluster's founding voters, which s.Pledge lists. It may remove:
 //   - A node whose address the new node has now. The old node has lost its disk.
 //   - A node that has not answered for a long time. It may have lost its disk.
 //
-// If the new node runs or ever ran an etcd member, forgetOne may also remove:
+// If the new node runs or ever ran an etcd member, evictPeer may also remove:
 //   - A node that this node no longer asks in its rounds.
 //   - A node that never ran a member. An old copy of such a node's disk does no harm.
-func (s *State) forgetOne(a *Answer, nodes []Seen) bool {
+func (s *State) evictPeer(a *Answer, nodes []Seen) bool {
 	at := slices.IndexFunc(s.Peers, func(k KnownNode) bool {
 		if s.Pledge != nil {
 			if _, on := s.Pledge.Founder(k.ID); on {
@@ -82,7 +82,7 @@ func Find(l []KnownNode, id string) (int, bool) {
 	return slices.BinarySearchFunc(l, id, func(k KnownNode, id string) int { return cmp.Compare(k.ID, id) })
 }
 
-func (k KnownNode) learn(a *Answer, before []KnownNode) KnownNode {
+func (k KnownNode) update(a *Answer, before []KnownNode) KnownNode {
 	var old uint64 // the counter that we knew when the request was sent
 	if at, ok := Find(before, k.ID); ok {
 		old = before[at].Starts
@@ -92,7 +92,7 @@ func (k KnownNode) learn(a *Answer, before []KnownNode) KnownNode {
 		k.Starts, k.Boots = a.Starts, []string{a.Boot}
 	case a.Starts < k.Starts && a.Starts >= old: // this answer predates a restart of the node during this round
 		return k
-	case !slices.Contains(k.Boots, a.Boot) && len(k.Boots) < keepBoots:
+	case !slices.Contains(k.Boots, a.Boot) && len(k.Boots) < maxBootIDs:
 		// Another process has the same counter, or the counter has gone backwards.
 		k.Boots = append(slices.Clip(k.Boots), a.Boot)
 	}

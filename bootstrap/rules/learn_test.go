@@ -11,7 +11,7 @@ import (
 // A machine that loses its disk with each start is another node each time. It fills
 // nobody's memory: of the one that stays the start counter is known, and so an old
 // copy of its disk is found out.
-func TestLearnAfterManyLives(t *testing.T) {
+func TestLearnAfterManyWipes(t *testing.T) {
 	at := func(i byte) netip.AddrPort { return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, i}), 4781) }
 	s := rules.NewState()
 	meet := func(id string, addr netip.AddrPort) {
@@ -57,7 +57,7 @@ func TestLearnAfterManyAddresses(t *testing.T) {
 }
 
 // Sixty-four served nodes that answer keep no voter out of the memory: an old copy of its disk is found out.
-func TestLearnMemberAmongGuests(t *testing.T) {
+func TestLearnMemberAmongProxyNodes(t *testing.T) {
 	for _, asked := range []bool{true, false} {
 		s := rules.NewState()
 		var guests []rules.Seen

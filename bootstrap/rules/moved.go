@@ -36,7 +36,7 @@ func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []L
 	}
 	var moved []ListEntry
 	for _, e := range list {
-		url, before := attested(home, e, nodes), told[e.ID]
+		url, before := advertisedURL(home, e, nodes), told[e.ID]
 		if e.Node != s.ID && url != "" && (!SameURL(url, e.URL) || (before != "" && url != before)) {
 			e.URL = url
 			moved = append(moved, e)
@@ -45,14 +45,14 @@ func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []L
 	return moved
 }
 
-// attested returns the peer URL that the member e advertises. It returns "" if the member
+// advertisedURL returns the peer URL that the member e advertises. It returns "" if the member
 // does not answer, or if two processes answer for it with different URLs, as with a copied
 // disk.
-func attested(home Hash, e ListEntry, nodes []Seen) string {
+func advertisedURL(home Hash, e ListEntry, nodes []Seen) string {
 	url := ""
 	for _, n := range nodes {
 		a := n.Answer
-		if !n.Fresh || a == nil || a.ID != e.Node || a.Runs != e.ID || !a.within(home) {
+		if !n.Fresh || a == nil || a.ID != e.Node || a.Runs != e.ID || !a.belongsTo(home) {
 			continue
 		}
 		if url != "" && url != a.Advertise.PeerURL {
@@ -63,9 +63,9 @@ func attested(home Hash, e ListEntry, nodes []Seen) string {
 	return url
 }
 
-// within reports whether the answering node is a member of a given cluster, or has begun to form or join that cluster.
+// belongsTo reports whether the answering node is a member of a given cluster, or has begun to form or join that cluster.
 // The parameter home is the hash that identifies the cluster.
-func (a *Answer) within(home Hash) bool {
+func (a *Answer) belongsTo(home Hash) bool {
 	return a.Member == home || a.Home == home || (a.Member == Hash{} && a.Started && a.Pledge != nil && a.Pledge.Hash() == home)
 }
 
@@ -77,7 +77,7 @@ func (a *Answer) within(home Hash) bool {
 // address that this node had when it founded the cluster.
 func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 	own := v.Own.Advertise.Gossip
-	e, on := onList(list, s.ID)
+	e, on := findEntry(list, s.ID)
 	if !on || e.Learner || v.Is != "" || slices.ContainsFunc(v.Seeds, func(x Seed) bool { return x.Addr == own }) {
 		return problem.Problem{}, false
 	}

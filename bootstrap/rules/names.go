@@ -22,23 +22,23 @@ func (o *Own) Open() bool { return len(o.Join) == 1 && o.Join[0] == OpenList }
 
 // Holder returns the ID of the node that a host name of the join list stands for, or "" if there is none.
 func Holder(s State, v View, seed Seed) string {
-	d := decision{s: &s, v: &v}
-	return d.holder(&seed)
+	d := decision{state: &s, view: &v}
+	return d.nameOwner(&seed)
 }
 
-// holder returns the ID of the node that claims the host name of the join list entry s, or "". A claim that DNS
+// nameOwner returns the ID of the node that claims the host name of the join list entry s, or "". A claim that DNS
 // contradicts does not count. If two nodes claim the name, neither counts, because one entry must not count twice
 // towards a majority of the join list.
-func (d *decision) holder(s *Seed) string {
+func (d *decision) nameOwner(s *Seed) string {
 	if s.Pending {
 		return ""
 	}
 	id, n := "", 0
-	if d.v.Is == s.Name && s.allows(d.v.Advertise) {
-		id, n = d.s.ID, 1
+	if d.view.Is == s.Name && s.allows(d.view.Advertise) {
+		id, n = d.state.ID, 1
 	}
-	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && a.Is == s.Name && s.allows(a.Advertise) {
+	for i := range d.view.Nodes {
+		if a := d.freshAnswer(i); a != nil && a.Is == s.Name && s.allows(a.Advertise) {
 			id, n = a.ID, n+1
 		}
 	}
@@ -55,111 +55,111 @@ func (s *Seed) allows(f Founder) bool {
 	return len(s.At) == 0 || slices.Contains(s.At, f.Gossip) || slices.Contains(s.All, f.ID)
 }
 
-// listedAs reports whether the node counts as a machine of the join list, by its address or by the host name
+// isOnJoinList reports whether the node counts as a machine of the join list, by its address or by the host name
 // that it claims (the parameter "is").
-func (d *decision) listedAs(f Founder, is string) bool {
-	for i := range d.v.Seeds {
-		if s := &d.v.Seeds[i]; is != "" && s.Name == is && d.holder(s) == f.ID {
+func (d *decision) isOnJoinList(f Founder, host string) bool {
+	for i := range d.view.Seeds {
+		if s := &d.view.Seeds[i]; host != "" && s.Name == host && d.nameOwner(s) == f.ID {
 			return true
 		}
 	}
 	return d.isSeed(f)
 }
 
-// named tells whether the join list has a host name.
-func (d *decision) named() bool {
-	return slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Name != "" })
+// hasHostNames tells whether the join list has a host name.
+func (d *decision) hasHostNames() bool {
+	return slices.ContainsFunc(d.view.Seeds, func(s Seed) bool { return s.Name != "" })
 }
 
 // The method "is" returns the host name that the given node last claimed as its own entry on the join list, or "".
-func (d *decision) is(node string) string {
-	if node == d.s.ID {
-		return d.v.Is
+func (d *decision) claimedName(node string) string {
+	if node == d.state.ID {
+		return d.view.Is
 	}
-	for i := range d.v.Nodes {
-		if a := d.answer(i); a != nil && a.ID == node {
+	for i := range d.view.Nodes {
+		if a := d.lastAnswer(i); a != nil && a.ID == node {
 			return a.Is
 		}
 	}
-	if at, known := Find(d.s.Peers, node); known {
-		return d.s.Peers[at].Is
+	if at, known := Find(d.state.Peers, node); known {
+		return d.state.Peers[at].Is
 	}
 	return ""
 }
 
-// misnamed reports whether this node must give up its roster because of a changed host name. The roster is the proposed
+// rosterLostSeedMajority reports whether this node must give up its roster because of a changed host name. The roster is the proposed
 // list of first voters with which this node has promised to form a cluster.
 //
 // The result is true if all nodes on the roster answer, but are no longer a majority of the join list. This happens
 // after a host name was corrected. The nodes that have not agreed to the roster yet would then never agree.
-func (d *decision) misnamed() bool {
-	if !d.named() || slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Pending }) {
+func (d *decision) rosterLostSeedMajority() bool {
+	if !d.hasHostNames() || slices.ContainsFunc(d.view.Seeds, func(s Seed) bool { return s.Pending }) {
 		return false
 	}
 	seeds := 0
-	for _, f := range d.s.Pledge.Founders {
-		if f.ID != d.s.ID && !d.answers(f.ID) {
+	for _, f := range d.state.Pledge.Founders {
+		if f.ID != d.state.ID && !d.isReachable(f.ID) {
 			return false
 		}
-		if d.listedAs(f, d.is(f.ID)) {
+		if d.isOnJoinList(f, d.claimedName(f.ID)) {
 			seeds++
 		}
 	}
-	return !d.enoughSeeds(seeds)
+	return !d.isSeedMajority(seeds)
 }
 
-// The method answers reports whether the given node replied in the current round of requests.
-func (d *decision) answers(node string) bool {
-	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && a.ID == node {
+// The method isReachable reports whether the given node replied in the current round of requests.
+func (d *decision) isReachable(node string) bool {
+	for i := range d.view.Nodes {
+		if a := d.freshAnswer(i); a != nil && a.ID == node {
 			return true
 		}
 	}
 	return false
 }
 
-// tooManyNodes returns why no cluster may form now, or nil. The check applies only if the join list names no machines.
+// checkOpenList returns why no cluster may form now, or nil. The check applies only if the join list names no machines.
 // Nodes then find each other by DNS or a Discover function, and any n nodes can form a cluster, where n is the
 // configured number of voters. With 2n nodes, two separate groups could each form a cluster. So no cluster may form
 // once this node knows 2n nodes, including itself. A node that no longer answers counts too, since it may belong to the
 // other group.
-func (d *decision) tooManyNodes() []Reason {
-	if !d.v.Open() {
+func (d *decision) checkOpenList() []Reason {
+	if !d.view.Open() {
 		return nil
 	}
 	heard := 1
-	for i := range d.v.Nodes {
-		if d.answer(i) != nil {
+	for i := range d.view.Nodes {
+		if d.lastAnswer(i) != nil {
 			heard++
 		}
 	}
 	switch {
-	case heard >= 2*d.v.Voters:
-		return []Reason{{Code: "nodes-many", Have: heard, Want: d.v.Voters}}
+	case heard >= 2*d.view.Voters:
+		return []Reason{{Code: "nodes-many", Have: heard, Want: d.view.Voters}}
 	// Neither DNS nor Discover has answered yet, so a cluster may exist that this node cannot find. If only one voter
 	// is configured, this node would form a second cluster alone.
-	case heard == 1 && d.v.Blind:
+	case heard == 1 && d.view.Blind:
 		return []Reason{{Code: "nodes-unknown"}}
 	}
 	return nil
 }
 
-// nameMissing returns why no node has a valid claim to the host name of s.
-func (d *decision) nameMissing(s *Seed) Reason {
+// explainMissingName returns why no node has a valid claim to the host name of s.
+func (d *decision) explainMissingName(s *Seed) Reason {
 	r := Reason{Name: s.Name, Addr: s.Addr, Theirs: s.Text, For: s.For}
 	var claim, allowed []NodeRef // the nodes that claim the name, and those of them that DNS allows
-	note := func(f Founder) {
+	addClaim := func(f Founder) {
 		claim = append(claim, d.ref(f.ID))
 		if s.allows(f) {
 			allowed = append(allowed, d.ref(f.ID))
 		}
 	}
-	if d.v.Is == s.Name {
-		note(d.v.Advertise)
+	if d.view.Is == s.Name {
+		addClaim(d.view.Advertise)
 	}
-	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && a.Is == s.Name {
-			note(a.Advertise)
+	for i := range d.view.Nodes {
+		if a := d.freshAnswer(i); a != nil && a.Is == s.Name {
+			addClaim(a.Advertise)
 		}
 	}
 	switch {
@@ -176,9 +176,9 @@ func (d *decision) nameMissing(s *Seed) Reason {
 			r.Nodes = append(r.Nodes, d.ref(id))
 		}
 		switch {
-		case len(s.All) > 1 || d.advertised(s.By) != addrText(s.Addr):
+		case len(s.All) > 1 || d.gossipAddr(s.By) != addrText(s.Addr):
 			r.Code = "name-balancer"
-		case d.is(s.By) == "" && claim == nil:
+		case d.claimedName(s.By) == "" && claim == nil:
 			r.Code = "name-unclaimed"
 		default:
 			r.Code = "name-elsewhere"
@@ -191,30 +191,30 @@ func (d *decision) nameMissing(s *Seed) Reason {
 	return r
 }
 
-// namesUnclaimed returns a warning for each host name on the join list that no node has ever claimed. A majority of the
+// unclaimedNames returns a warning for each host name on the join list that no node has ever claimed. A majority of the
 // list is enough to form the cluster. So without this warning, a typo in one of the remaining names would go unnoticed.
 // A name that resolves to an address at which no node answers gets no warning here.
-func (d *decision) namesUnclaimed() []Reason {
+func (d *decision) unclaimedNames() []Reason {
 	var r []Reason
-	for i := range d.v.Seeds {
-		s := &d.v.Seeds[i]
-		if s.Name == "" || s.Pending || s.Name == d.v.Is || slices.ContainsFunc(d.s.Peers, func(k KnownNode) bool { return k.Is == s.Name }) {
+	for i := range d.view.Seeds {
+		s := &d.view.Seeds[i]
+		if s.Name == "" || s.Pending || s.Name == d.view.Is || slices.ContainsFunc(d.state.Peers, func(k KnownNode) bool { return k.Is == s.Name }) {
 			continue
 		}
-		if why := d.nameMissing(s); strings.HasPrefix(why.Code, "name-") && d.sameList(s.By) {
+		if why := d.explainMissingName(s); strings.HasPrefix(why.Code, "name-") && d.hasSameJoinList(s.By) {
 			r = append(r, why)
 		}
 	}
 	return r
 }
 
-// sameList reports whether the given node has the same join list as this node. It also returns true if the given node
-// has never answered. namesUnclaimed uses it to avoid false warnings about mistyped host names: a node claims only a
+// hasSameJoinList reports whether the given node has the same join list as this node. It also returns true if the given node
+// has never answered. unclaimedNames uses it to avoid false warnings about mistyped host names: a node claims only a
 // name on its own join list.
-func (d *decision) sameList(node string) bool {
-	for i := range d.v.Nodes {
-		if a := d.answer(i); a != nil && a.ID == node {
-			return a.Seeds == d.seeds()
+func (d *decision) hasSameJoinList(node string) bool {
+	for i := range d.view.Nodes {
+		if a := d.lastAnswer(i); a != nil && a.ID == node {
+			return a.Seeds == d.seedsHash()
 		}
 	}
 	return true

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// adriftView has a join list of three machines. The answers come from the first of them, then from others.
-func adriftView(listed int, answers ...Answer) View {
+// orphanView has a join list of three machines. The answers come from the first of them, then from others.
+func orphanView(listed int, answers ...Answer) View {
 	v := View{Own: Own{Voters: 3}}
 	for i := range 3 + len(answers) {
 		at := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}), 4780)
@@ -27,23 +27,23 @@ func adriftView(listed int, answers ...Answer) View {
 }
 
 // A node without data follows a cluster that was built anew, but not while its own may only be restarting.
-func TestAdrift(t *testing.T) {
+func TestOrphanJoinsRecreatedCluster(t *testing.T) {
 	old, anew := Hash{1}, Hash{2}
-	led, unled := Answer{Member: anew, Changes: true, Leader: 1}, Answer{Member: anew, Changes: true}
+	hasLeader, unled := Answer{Member: anew, Changes: true, Leader: 1}, Answer{Member: anew, Changes: true}
 	for name, tt := range map[string]struct {
 		view    View
 		unled   time.Duration
 		left    bool
 		follows bool
 	}{
-		"on the join list":          {adriftView(2, led, led), 10 * time.Second, false, true},
-		"its own has an election":   {adriftView(2, led, led), 3 * time.Second, false, false},
-		"its own has a leader":      {adriftView(2, led, led), 0, false, false},
-		"elsewhere, soon":           {adriftView(1, led, led), 30 * time.Second, false, false},
-		"elsewhere, later":          {adriftView(1, led, led), time.Minute, false, true},
-		"the new one has no leader": {adriftView(2, unled, unled), time.Hour, false, false},
-		"two new ones":              {adriftView(2, led, led, Answer{Member: Hash{3}}), time.Hour, false, false},
-		"it has left":               {adriftView(2, led, led), time.Hour, true, false},
+		"on the join list":          {orphanView(2, hasLeader, hasLeader), 10 * time.Second, false, true},
+		"its own has an election":   {orphanView(2, hasLeader, hasLeader), 3 * time.Second, false, false},
+		"its own has a leader":      {orphanView(2, hasLeader, hasLeader), 0, false, false},
+		"elsewhere, soon":           {orphanView(1, hasLeader, hasLeader), 30 * time.Second, false, false},
+		"elsewhere, later":          {orphanView(1, hasLeader, hasLeader), time.Minute, false, true},
+		"the new one has no leader": {orphanView(2, unled, unled), time.Hour, false, false},
+		"two new ones":              {orphanView(2, hasLeader, hasLeader, Answer{Member: Hash{3}}), time.Hour, false, false},
+		"it has left":               {orphanView(2, hasLeader, hasLeader), time.Hour, true, false},
 	} {
 		tt.view.Unled = tt.unled
 		s := State{ID: "served", Home: old, Left: tt.left}
@@ -55,19 +55,19 @@ func TestAdrift(t *testing.T) {
 }
 
 // What a served machine remembers does not keep the machines of the list from forming a cluster.
-func TestHearsay(t *testing.T) {
+func TestProxyNodeEvidenceIsIgnored(t *testing.T) {
 	remembers := Answer{Home: Hash{1}, Evidence: &Evidence{Roster: Hash{1}}}
 	copies := remembers
 	copies.Started = true
-	open := adriftView(0, remembers)
+	open := orphanView(0, remembers)
 	open.Join = []string{OpenList}
 	for name, tt := range map[string]struct {
 		view   View
 		counts bool
 	}{
-		"a served machine":      {adriftView(0, remembers), false},
-		"a machine of the list": {adriftView(1, remembers), true},
-		"a machine with data":   {adriftView(0, copies), true},
+		"a served machine":      {orphanView(0, remembers), false},
+		"a machine of the list": {orphanView(1, remembers), true},
+		"a machine with data":   {orphanView(0, copies), true},
 		"an open list":          {open, true},
 	} {
 		if p := Decide(State{ID: "new"}, tt.view); (p.Evidence != nil) != tt.counts {
@@ -86,7 +86,7 @@ func TestOverdue(t *testing.T) {
 		"applies-long": {nil, true},
 		"copy-silent":  {[]ListEntry{{Node: "d", Learner: true, Silent: 7}}, true},
 	} {
-		v := adriftView(1, Answer{Member: Hash{1}, Changes: true, Runs: 1, Leader: 1, List: tt.list})
+		v := orphanView(1, Answer{Member: Hash{1}, Changes: true, Runs: 1, Leader: 1, List: tt.list})
 		v.Overdue = tt.overdue
 		if p := Decide(State{ID: "served", Home: Hash{1}}, v); p.Waiting[0].Code != want {
 			t.Errorf("it waits for %v, want %s", p.Waiting, want)

@@ -8,7 +8,7 @@ import (
 )
 
 // What is to be done can be done, as things are there.
-func TestWhatToDo(t *testing.T) {
+func TestAdviceIsApplicable(t *testing.T) {
 	for _, tt := range []struct {
 		r        rules.Reason
 		do, dont string

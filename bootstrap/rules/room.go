@@ -12,25 +12,25 @@ package rules
 // size of the leader's database. If the leader has not reported its size, CopySize returns the largest size that any
 // member has reported, or 0 if there is none.
 func CopySize(s State, v View) (size int64) {
-	d := decision{s: &s, v: &v, h: s.Pledged()}
+	d := decision{state: &s, view: &v, pledgeHash: s.Pledged()}
 	if lead := d.leader(); lead != nil && lead.Size > 0 {
 		return lead.Size
 	}
 	for i := range v.Nodes {
-		if a := d.fresh(i); a != nil && a.Member == d.home() {
+		if a := d.freshAnswer(i); a != nil && a.Member == d.home() {
 			size = max(size, a.Size)
 		}
 	}
 	return size
 }
 
-// lacksRoom reports whether this node must wait for disk space before it gets a copy of the database. It is false once
+// lacksSpace reports whether this node must wait for disk space before it gets a copy of the database. It is false once
 // the node has started its member, since the copy itself then takes up some of the space.
-func (d *decision) lacksRoom() bool { return d.v.NoRoom != "" && !d.s.Started }
+func (d *decision) lacksSpace() bool { return d.view.NoRoom != "" && !d.state.Started }
 
-// waitsForRoom reports whether a node without data asks to join, but lacks the disk space for a copy of the database.
+// waitsForSpace reports whether a node without data asks to join, but lacks the disk space for a copy of the database.
 // The parameter e is that node's entry on the member list.
-func (g *governing) waitsForRoom(e ListEntry) bool {
-	a := g.of(e.Node)
+func (g *governor) waitsForSpace(e ListEntry) bool {
+	a := g.nodeAnswer(e.Node)
 	return a != nil && a.Applies && a.NoRoom
 }

@@ -150,7 +150,7 @@ func (r Roster) Check() error {
 		return fmt.Errorf("%w: attempt %d", ErrRoster, r.Attempt)
 	}
 	for i, f := range r.Founders {
-		if err := f.check(); err != nil {
+		if err := f.validate(); err != nil {
 			return err
 		}
 		if r.Voters > 1 && (!f.Gossip.IsValid() || !f.RPC.IsValid()) {
@@ -168,7 +168,7 @@ func (r Roster) Check() error {
 	return nil
 }
 
-func (f Founder) check() error {
+func (f Founder) validate() error {
 	switch {
 	case !idPattern.MatchString(f.ID):
 		return fmt.Errorf("%w: founder ID %.32q", ErrRoster, f.ID)

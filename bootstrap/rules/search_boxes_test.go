@@ -14,8 +14,8 @@ import (
 
 const siteSize = 4
 
-// A siteBox is one machine.
-type siteBox struct {
+// A siteMachine is one machine.
+type siteMachine struct {
 	disk      uint16 // its state file: an index into siteSearch.disks
 	on, runs  bool   // the machine, and its member
 	leads     bool
@@ -34,7 +34,7 @@ type listed struct {
 
 // A site is the state of all boxes.
 type site struct {
-	box                       [siteSize]siteBox
+	box                       [siteSize]siteMachine
 	cut                       uint8 // these boxes reach each other, and none of the rest
 	faults, takeOvers, writes uint8 // how many have happened
 }
@@ -47,7 +47,7 @@ type siteDisk struct {
 }
 
 type siteSearch struct {
-	w      boxWorld
+	w      siteWorld
 	disks  []*siteDisk
 	byText map[string]uint16
 	ids    [siteSize][]string
@@ -57,7 +57,7 @@ type siteSearch struct {
 	seen   map[string]int // what has happened, for the check that the search reaches it
 }
 
-func newSiteSearch(w boxWorld) *siteSearch {
+func newSiteSearch(w siteWorld) *siteSearch {
 	x := &siteSearch{w: w, byText: map[string]uint16{}, seen: map[string]int{}}
 	for i := range w.n {
 		for gen := range 16 {
@@ -102,12 +102,12 @@ func (x *siteSearch) first() site {
 	var s site
 	single := rules.Grow(rules.State{ID: x.ids[0][0], Started: true, Member: true})
 	single.EtcdCluster = etcdOf(single.Home)
-	s.box[0] = siteBox{disk: x.save(0, 0, single), on: true, runs: true, data: true, end: 500, list: [siteSize]listed{{on: true, votes: true}}}
+	s.box[0] = siteMachine{disk: x.save(0, 0, single), on: true, runs: true, data: true, end: 500, list: [siteSize]listed{{on: true, votes: true}}}
 	for i := 1; i < x.w.n; i++ {
-		s.box[i] = siteBox{disk: x.save(i, 0, rules.State{ID: x.ids[i][0]}), on: true}
+		s.box[i] = siteMachine{disk: x.save(i, 0, rules.State{ID: x.ids[i][0]}), on: true}
 	}
 	x.raft(&s)
-	x.rest(&s)
+	x.converge(&s)
 	return s
 }
 
@@ -115,8 +115,8 @@ func (s *site) reaches(i, j int) bool {
 	return s.box[i].on && s.box[j].on && s.cut>>i&1 == s.cut>>j&1
 }
 
-// with reports whether the member of j runs, is on the list of i, and can be reached from there.
-func (x *siteSearch) with(s *site, i, j int) bool {
+// isConnected reports whether the member of j runs, is on the list of i, and can be reached from there.
+func (x *siteSearch) isConnected(s *site, i, j int) bool {
 	e := s.box[i].list[j]
 	return s.reaches(i, j) && s.box[j].runs && e.on && e.gen == x.disks[s.box[j].disk].gen && x.state(s, j).Home == x.state(s, i).Home
 }
@@ -124,7 +124,7 @@ func (x *siteSearch) with(s *site, i, j int) bool {
 // leaderOf returns the box whose member leads that of i, or -1.
 func (x *siteSearch) leaderOf(s *site, i int) int {
 	for j := range x.w.n {
-		if s.box[j].leads && x.with(s, j, i) {
+		if s.box[j].leads && x.isConnected(s, j, i) {
 			return j
 		}
 	}
@@ -136,7 +136,7 @@ func (x *siteSearch) hasQuorum(s *site, i int) bool {
 	for j, e := range s.box[i].list {
 		if e.votes {
 			voters++
-			if o := s.box[j]; x.with(s, i, j) && (o.term < s.box[i].term || (o.term == s.box[i].term && o.end <= s.box[i].end)) {
+			if o := s.box[j]; x.isConnected(s, i, j) && (o.term < s.box[i].term || (o.term == s.box[i].term && o.end <= s.box[i].end)) {
 				here++
 			}
 		}
@@ -158,7 +158,7 @@ func (x *siteSearch) raft(s *site) {
 	}
 	for i := range x.w.n {
 		for j := range x.w.n {
-			if l, b := s.box[i], &s.box[j]; l.leads && x.with(s, i, j) {
+			if l, b := s.box[i], &s.box[j]; l.leads && x.isConnected(s, i, j) {
 				b.end = l.end
 				b.term = l.term
 				b.writes = l.writes
@@ -170,7 +170,7 @@ func (x *siteSearch) raft(s *site) {
 
 func raftID(i int) rules.RaftID { return rules.RaftID(i + 1) }
 
-func (x *siteSearch) list(b *siteBox) []rules.ListEntry {
+func (x *siteSearch) list(b *siteMachine) []rules.ListEntry {
 	l := make([]rules.ListEntry, 0, siteSize)
 	for j, e := range b.list {
 		if e.on {
@@ -223,7 +223,7 @@ func (x *siteSearch) act(s *site, i int, v rules.View) {
 	case rules.Restart:
 		if b.blocked {
 			x.seen["released"]++
-			x.demand(anyFresh(v), "a blocked box starts although nobody answers")
+			x.assert(anyFresh(v), "a blocked box starts although nobody answers")
 		}
 		b.runs, b.blocked = true, false
 	case rules.Blocked:
@@ -236,10 +236,10 @@ func (x *siteSearch) act(s *site, i int, v rules.View) {
 			x.seen["joined by itself"]++
 			for j := range x.w.n {
 				o := x.state(s, j)
-				x.demand(!o.Member || o.Home != next.Home || !s.reaches(i, j) || b.writes&^s.box[j].writes == 0, "a box gives up writes without a person")
+				x.assert(!o.Member || o.Home != next.Home || !s.reaches(i, j) || b.writes&^s.box[j].writes == 0, "a box gives up writes without a person")
 			}
 		}
-		*b = siteBox{disk: b.disk, on: true}
+		*b = siteMachine{disk: b.disk, on: true}
 	case rules.Enter: // the copy is made at once
 		next = rules.Apply(next, rules.Decide(next, rules.View{Own: v.Own, Data: rules.DataWhole, Ready: true, EtcdCluster: etcdOf(next.Home)}))
 		b.runs, b.data = true, true
@@ -258,7 +258,7 @@ func anyFresh(v rules.View) bool {
 	return false
 }
 
-func (x *siteSearch) demand(ok bool, wrong string) {
+func (x *siteSearch) assert(ok bool, wrong string) {
 	if !ok && x.wrong == "" {
 		x.wrong = wrong
 	}
@@ -299,7 +299,7 @@ func (x *siteSearch) promote(s *site, leader, members int) {
 		voters += int(b2u(e.votes))
 	}
 	for j, e := range list {
-		if members >= 3 && voters < x.w.voters && !e.votes && x.with(s, leader, j) {
+		if members >= 3 && voters < x.w.voters && !e.votes && x.isConnected(s, leader, j) {
 			list[j].votes = true
 			voters++
 		}
@@ -320,7 +320,7 @@ func (x *siteSearch) powerOn(s *site, i int) {
 		for j := range x.w.n {
 			o := x.state(s, j)
 			for _, t := range o.TookOver {
-				x.demand(t.Home != x.state(s, i).Home || !s.reaches(i, j) || !s.box[j].runs || s.box[l].writes&^s.box[j].writes != 0 || !x.asks(&before, i),
+				x.assert(t.Home != x.state(s, i).Home || !s.reaches(i, j) || !s.box[j].runs || s.box[l].writes&^s.box[j].writes != 0 || !x.asks(&before, i),
 					"a box that returns serves its old data")
 			}
 		}
@@ -336,8 +336,8 @@ func (x *siteSearch) asks(s *site, i int) bool {
 	return x.w.startAlone || others == 0
 }
 
-// may asks whether box i may take over, and then gives the word that the answer names.
-func (x *siteSearch) may(s *site, i int) rules.Verdict {
+// takeOverVerdict asks whether box i may take over, and then gives the word that the answer names.
+func (x *siteSearch) takeOverVerdict(s *site, i int) rules.Verdict {
 	w := rules.Word{After: rules.LostAfter, List: x.list(&s.box[i])}
 	if l := x.leaderOf(s, i); l >= 0 {
 		w.Leader = raftID(l)
@@ -351,8 +351,8 @@ func (x *siteSearch) may(s *site, i int) rules.Verdict {
 		w.Lost = append(w.Lost, n.Word)
 	}
 	verdict = rules.MayTakeOver(*x.state(s, i), v, w)
-	x.demand(verdict.Refusal == nil && w.Lost != nil, "the word that a box asks for is refused")
-	x.demand(s.box[i].data && x.leaderOf(s, i) < 0, "a box takes over without data, or although it has a leader")
+	x.assert(verdict.Refusal == nil && w.Lost != nil, "the word that a box asks for is refused")
+	x.assert(s.box[i].data && x.leaderOf(s, i) < 0, "a box takes over without data, or although it has a leader")
 	return verdict
 }
 
@@ -361,13 +361,13 @@ func (x *siteSearch) takeOver(s *site, i int, v rules.Verdict) {
 	gen := x.disks[b.disk].gen + 1
 	next := rules.TakenOver(*x.state(s, i), x.ids[i][gen], rules.Position{Index: uint64(b.end), Term: uint64(b.term)}, v.Overruled)
 	next.EtcdCluster = etcdOf(next.Home)
-	*b = siteBox{disk: x.save(i, gen, next), on: true, runs: true, data: true, end: 1, term: 1, writes: b.writes}
+	*b = siteMachine{disk: x.save(i, gen, next), on: true, runs: true, data: true, end: 1, term: 1, writes: b.writes}
 	b.list[i] = listed{gen: gen, on: true, votes: true}
 	x.raft(s)
 }
 
-// rest lets all boxes act in turn until nothing changes.
-func (x *siteSearch) rest(s *site) {
+// converge lets all boxes act in turn until nothing changes.
+func (x *siteSearch) converge(s *site) {
 	for range 20 {
 		before := *s
 		for i := range x.w.n {
@@ -377,7 +377,7 @@ func (x *siteSearch) rest(s *site) {
 			return
 		}
 	}
-	x.demand(false, "the boxes never come to rest")
+	x.assert(false, "the boxes never come to rest")
 }
 
 func (x *siteSearch) text(s *site) string {

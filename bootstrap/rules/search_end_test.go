@@ -7,27 +7,27 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// ends plays what follows a state once all is well: every node is up, reaches
+// checkConvergence plays what follows a state once all is well: every node is up, reaches
 // every other, and acts in turn. It returns what is wrong with the end.
 //
 // Whatever came before, one cluster must come of it, with all its founders, and
 // whoever is not one of them must know of it. After a wipe that may be
 // impossible without a person, but a node that has aborted a roster by itself
 // must still get out of it while the roster lives: that is the trap.
-func (x *search) ends(k key) string {
+func (x *search) checkConvergence(k key) string {
 	var now [maxSlots]uint16
 	for i, s := range x.slots {
 		now[i] = uint16(s.hists[k.hist(i)].local)
 	}
 	bad, ok := x.ended[now]
 	if !ok {
-		bad = x.end(now)
+		bad = x.converge(now)
 		x.ended[now] = bad
 	}
 	return bad
 }
 
-func (x *search) end(now [maxSlots]uint16) string {
+func (x *search) converge(now [maxSlots]uint16) string {
 	x.mended = x.w.leads != nil || x.w.twin != ""
 	defer func() { x.mended = false }()
 	var trapped []int // slots
@@ -55,7 +55,7 @@ func (x *search) end(now [maxSlots]uint16) string {
 			return fmt.Sprintf("the trap: %c can never leave its roster, which lives:\n%s", x.slots[i].letter, x.nowText(&start))
 		}
 	}
-	if x.w.moves == "" && x.afterMishap(&now) { // a move loses nothing
+	if x.w.moves == "" && x.afterDiskFault(&now) { // a move loses nothing
 		return ""
 	}
 	return x.unfinished(&start, &now)

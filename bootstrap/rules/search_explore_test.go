@@ -99,7 +99,7 @@ func (x *search) run() string {
 		}
 		k := x.seen.at(at)
 		if badEnd == "" { // two clusters are worse, so they are looked for first
-			if bad := x.ends(k); bad != "" {
+			if bad := x.checkConvergence(k); bad != "" {
 				badEnd = bad + "\n" + x.trace(at)
 			}
 		}
@@ -146,12 +146,12 @@ func (x *search) step(k key, yield func(n key, m *move) bool) {
 				}
 			}
 		}
-		if x.w.mishap != nil && !x.mishappened(k) && x.w.mishap(x, k, i) {
+		if x.w.mishap != nil && !x.hadDiskFault(k) && x.w.mishap(x, k, i) {
 			var n key
 			if s.heir >= 0 {
 				n = x.wipe(k, i)
 			} else {
-				n = x.setBack(k, i)
+				n = x.rollBack(k, i)
 			}
 			if !yield(n, nil) {
 				return

@@ -33,10 +33,10 @@ func (x *search) outdate(s *slot, h hist) []uint16 {
 	return l
 }
 
-// setBack restores a machine's disk to what it was when the node first began.
+// rollBack restores a machine's disk to what it was when the node first began.
 // The node comes back with that, and asks anew: what others said before is no
 // answer to its questions, since to restore a disk takes longer than a round.
-func (x *search) setBack(k key, i int) key {
+func (x *search) rollBack(k key, i int) key {
 	for j, s := range x.slots {
 		h := s.hists[k.hist(j)]
 		if j != i {
@@ -53,16 +53,16 @@ func (x *search) setBack(k key, i int) key {
 // bootTwo is the boot ID of the node that comes back on an old disk.
 const bootTwo = "b2"
 
-// mishappened tells whether a disk was lost or set back already.
-func (x *search) mishappened(k key) bool {
+// hadDiskFault tells whether a disk was lost or set back already.
+func (x *search) hadDiskFault(k key) bool {
 	var now [maxSlots]uint16
 	for i, s := range x.slots {
 		now[i] = uint16(s.hists[k.hist(i)].local)
 	}
-	return x.afterMishap(&now)
+	return x.afterDiskFault(&now)
 }
 
-func (x *search) afterMishap(now *[maxSlots]uint16) bool {
+func (x *search) afterDiskFault(now *[maxSlots]uint16) bool {
 	for i := range x.slots {
 		if now[i] == gone || x.at(now, i).state.Boot == bootTwo {
 			return true
@@ -97,8 +97,8 @@ func wipedAfter(x *search, k key, i int) bool {
 	return wiped(x, k, i)
 }
 
-// setBackAfter: a pledged node of whose pledge everybody knows, by its counter.
-func setBackAfter(x *search, k key, i int) bool {
+// rolledBackAfter: a pledged node of whose pledge everybody knows, by its counter.
+func rolledBackAfter(x *search, k key, i int) bool {
 	s := x.slots[i]
 	l := &s.locals[s.hists[k.hist(i)].local]
 	if s.letter != x.w.setBack || l.roster < 0 {

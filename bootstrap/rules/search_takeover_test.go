@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// A boxWorld is one setting of TestSearchTakeOver.
-type boxWorld struct {
+// A siteWorld is one setting of TestSearchTakeOver.
+type siteWorld struct {
 	name       string
 	n, voters  int
 	startAlone bool
@@ -23,7 +23,7 @@ type boxWorld struct {
 	reach []string // what must have happened in some state
 }
 
-var boxWorlds = []boxWorld{
+var siteWorlds = []siteWorld{
 	{name: "two with one vote", n: 2, voters: 1, faults: 3, takeOvers: 3, writes: 2, limit: 13_000, reach: []string{"joined by itself", "blocked", "overruled"}},
 	{name: "two paired", n: 2, voters: 3, startAlone: true, faults: 2, takeOvers: 2, writes: 2, limit: 2_000, reach: []string{"joined by itself", "blocked", "overruled"}},
 	{name: "three without start_alone", n: 3, voters: 3, faults: 2, takeOvers: 1, writes: 1, limit: 2_000},
@@ -37,11 +37,11 @@ var boxWorlds = []boxWorld{
 // met, if a box waits for ever, or if a person's choice does not end in one cluster with that data.
 func TestSearchTakeOver(t *testing.T) {
 	t.Parallel()
-	for _, w := range boxWorlds {
+	for _, w := range siteWorlds {
 		t.Run(w.name, func(t *testing.T) {
 			t.Parallel()
 			x := newSiteSearch(w)
-			states, all := x.search(t, bound(t, w.limit))
+			states, all := x.search(t, maxStates(t, w.limit))
 			t.Logf("%d states (all: %v), %d calls of Decide, %v", states, all, x.calls, x.seen)
 			for _, what := range w.reach {
 				if x.seen[what] == 0 && all {
@@ -66,7 +66,7 @@ func (x *siteSearch) search(t *testing.T, limit int) (states int, all bool) {
 		end.writes = 0
 		if !ended[end] {
 			ended[end] = true
-			x.ends(&end, ended)
+			x.checkConvergence(&end, ended)
 		}
 		if x.wrong == "" {
 			x.moves(sites[at], func(next site) {
@@ -124,7 +124,7 @@ func (x *siteSearch) moves(s site, yield func(site)) {
 			})
 		}
 		if s.takeOvers < x.w.takeOvers {
-			x.words(s, i, try)
+			x.tryTakeOvers(s, i, try)
 		}
 	}
 	if s.cut != 0 {
@@ -147,9 +147,9 @@ func (x *siteSearch) moves(s site, yield func(site)) {
 	}
 }
 
-// words tries a take-over on box i, alone and at the same moment as one on another box.
-func (x *siteSearch) words(s site, i int, try func(func(*site))) {
-	v := x.may(&s, i)
+// tryTakeOvers tries a take-over on box i, alone and at the same moment as one on another box.
+func (x *siteSearch) tryTakeOvers(s site, i int, try func(func(*site))) {
+	v := x.takeOverVerdict(&s, i)
 	if v.Refusal != nil {
 		return
 	}
@@ -158,23 +158,23 @@ func (x *siteSearch) words(s site, i int, try func(func(*site))) {
 		if !s.box[j].on || s.takeOvers+2 > x.w.takeOvers {
 			continue
 		}
-		if w := x.may(&s, j); w.Refusal == nil {
+		if w := x.takeOverVerdict(&s, j); w.Refusal == nil {
 			x.seen["two at a time"]++
 			try(func(s *site) { s.takeOvers += 2; x.takeOver(s, i, v); x.takeOver(s, j, w) })
 		}
 	}
 }
 
-// ends lets all boxes meet, and then plays each choice that a person has. s is left as it was when
+// checkConvergence lets all boxes meet, and then plays each choice that a person has. s is left as it was when
 // something was found wrong.
-func (x *siteSearch) ends(s *site, ended map[site]bool) {
+func (x *siteSearch) checkConvergence(s *site, ended map[site]bool) {
 	x.raft(s)
 	for i := range x.w.n {
 		if !s.box[i].on {
 			x.powerOn(s, i)
 		}
 	}
-	x.rest(s)
+	x.converge(s)
 	met := *s
 	met.faults = 255 // marks the state after the meeting
 	if ended[met] {
@@ -182,16 +182,16 @@ func (x *siteSearch) ends(s *site, ended map[site]bool) {
 	}
 	ended[met] = true
 	_, sides := x.running(s)
-	x.demand(sides <= 1, "two sides run after all have met")
+	x.assert(sides <= 1, "two sides run after all have met")
 	start := *s
 	for i := 0; i < x.w.n && x.wrong == ""; i++ {
 		*s = start
-		if v := x.may(s, i); s.box[i].blocked && v.Refusal == nil {
+		if v := x.takeOverVerdict(s, i); s.box[i].blocked && v.Refusal == nil {
 			x.seen["overruled"]++
 			x.takeOver(s, i, v)
 			chosen := x.state(s, i).Home
 			x.finish(s)
-			x.demand(x.state(s, i).Home == chosen, "the data that a person chose does not stay")
+			x.assert(x.state(s, i).Home == chosen, "the data that a person chose does not stay")
 		}
 	}
 	if x.wrong == "" {
@@ -214,15 +214,15 @@ func (x *siteSearch) running(s *site) (home rules.Hash, n int) {
 // finish plays a person who does what the problems say: take over where nothing leads, and give up
 // the data of each blocked box.
 func (x *siteSearch) finish(s *site) {
-	x.rest(s)
-	leads := func() bool { return slices.ContainsFunc(s.box[:], func(b siteBox) bool { return b.leads }) }
+	x.converge(s)
+	leads := func() bool { return slices.ContainsFunc(s.box[:], func(b siteMachine) bool { return b.leads }) }
 	for i := 0; i < x.w.n && !leads(); i++ {
-		if v := x.may(s, i); v.Refusal == nil {
+		if v := x.takeOverVerdict(s, i); v.Refusal == nil {
 			x.takeOver(s, i, v)
-			x.rest(s)
+			x.converge(s)
 		}
 	}
-	x.demand(leads(), "no box serves, and none may take over")
+	x.assert(leads(), "no box serves, and none may take over")
 	home, _ := x.running(s)
 	for i := range x.w.n {
 		if s.box[i].blocked {
@@ -231,8 +231,8 @@ func (x *siteSearch) finish(s *site) {
 			x.act(s, i, v)
 		}
 	}
-	x.rest(s)
+	x.converge(s)
 	for i := range x.w.n {
-		x.demand(x.state(s, i).Home == home && (x.leaderOf(s, i) >= 0 || !s.box[i].data), fmt.Sprintf("box %c waits for ever", 'a'+i))
+		x.assert(x.state(s, i).Home == home && (x.leaderOf(s, i) >= 0 || !s.box[i].data), fmt.Sprintf("box %c waits for ever", 'a'+i))
 	}
 }

@@ -39,7 +39,7 @@ var addressWorlds = []world{
 	{name: "three, one wiped", voters: 3, nodes: "abc", seeds: "abc", attempts: 2, wipe: "a", mishap: wiped},
 	{name: "three, one wiped, a spare", voters: 3, nodes: "abcd", seeds: "abc", attempts: 2, wipe: "a", rosters: []string{"abc", "Abd", "Acd"}, mishap: wiped},
 	{name: "three, one wiped, b spare", voters: 3, nodes: "abcd", seeds: "abc", attempts: 2, wipe: "a", rosters: []string{"abc", "Abc", "bcd"}, mishap: wiped},
-	{name: "two of three, set back", voters: 2, nodes: "abc", seeds: "abc", attempts: 1, rosters: []string{"ab", "ac"}, setBack: 'a', mishap: setBackAfter, calm: true, limit: 60_000},
+	{name: "two of three, set back", voters: 2, nodes: "abc", seeds: "abc", attempts: 1, rosters: []string{"ab", "ac"}, setBack: 'a', mishap: rolledBackAfter, calm: true, limit: 60_000},
 	{name: "two of three, wiped after everybody knew", voters: 2, nodes: "abc", seeds: "abc", attempts: 2, wipe: "a", rosters: []string{"ab#1", "Ac"}, mishap: wipedAfter},
 	{name: "three of five, wiped before the start", voters: 3, nodes: "abcde", seeds: "abc", attempts: 1, wipe: "a", rosters: []string{"abd", "Ace"}, mishap: wipedBefore, calm: true},
 	{name: "three of five, wiped after everybody knew", voters: 3, nodes: "abcde", seeds: "abc", attempts: 2, wipe: "a", rosters: []string{"abd#1", "Ace"}, mishap: wipedAfter, calm: true},
@@ -53,9 +53,9 @@ const searchVariable = "QUORATE_SEARCH"
 // normalStates is the bound of each world if nobody sets one.
 const normalStates = 10_000
 
-// bound is how many states of a world are looked at, 0 for all of them. The search is
+// maxStates is how many states of a world are looked at, 0 for all of them. The search is
 // breadth first, so what is left out is what needs more steps.
-func bound(t *testing.T, normal int) int {
+func maxStates(t *testing.T, normal int) int {
 	switch v := os.Getenv(searchVariable); v {
 	case "":
 		return testenv.Cases(normal)
@@ -80,7 +80,7 @@ func TestSearch(t *testing.T) {
 		t.Run(w.name, func(t *testing.T) {
 			t.Parallel()
 			x := newSearch(w)
-			x.limit = bound(t, cmp.Or(w.limit, normalStates))
+			x.limit = maxStates(t, cmp.Or(w.limit, normalStates))
 			if w.wrong != "" {
 				x.limit = 0 // it ends with what it finds
 			}

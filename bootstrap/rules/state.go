@@ -179,16 +179,16 @@ func Begin(s State, boot string, d Data) State {
 	if s.format == 1 && d == DataWhole {
 		s.Started, s.Member = true, true
 	}
-	s.format = s.writes()
+	s.format = s.minFormat()
 	return s
 }
 
-// The method applies reports whether the node asks to be admitted to a cluster. If so, the node will never again run a
+// The method wantsAdmission reports whether the node asks to be admitted to a cluster. If so, the node will never again run a
 // member under one of its earlier raft IDs: [Decide] lets the node enter the cluster only under a higher ID.
-func (s State) applies() bool { return s.Home != (Hash{}) && !s.Started && !s.Left }
+func (s State) wantsAdmission() bool { return s.Home != (Hash{}) && !s.Started && !s.Left }
 
-// writes returns the format in which the state is written.
-func (s State) writes() int {
+// minFormat returns the format in which the state is written.
+func (s State) minFormat() int {
 	switch {
 	case s.Yields != nil:
 		return StateFormat
@@ -243,8 +243,8 @@ func (s State) Pledged() Hash {
 	return s.Pledge.Hash()
 }
 
-// bind sets Pledge to r, and caches the hash of r.
-func (s *State) bind(r *Roster) {
+// setPledge sets Pledge to r, and caches the hash of r.
+func (s *State) setPledge(r *Roster) {
 	s.Pledge, s.pledged.of, s.pledged.hash = r, r, r.Hash()
 }
 

@@ -64,11 +64,11 @@ var stateKeys = []string{"format", "id", "starts", "boot", "doubt", "ports", "ra
 
 // Encode returns the content of the state file.
 func (s State) Encode() ([]byte, error) {
-	if err := s.check(); err != nil {
+	if err := s.validate(); err != nil {
 		return nil, fmt.Errorf("encode state: %w", err)
 	}
 	known, err := json.Marshal(stateJSON{
-		Format: s.writes(), ID: s.ID, Starts: s.Starts, Boot: s.Boot, Doubt: s.Doubt, Ports: s.Ports, Attempt: s.Attempt, Pledge: s.Pledge,
+		Format: s.minFormat(), ID: s.ID, Starts: s.Starts, Boot: s.Boot, Doubt: s.Doubt, Ports: s.Ports, Attempt: s.Attempt, Pledge: s.Pledge,
 		Started: s.Started, Member: s.Member, Aborted: s.Aborted, Floor: s.Floor, Evidence: s.Evidence, Discard: s.Discard,
 		EtcdCluster: hexID(s.EtcdCluster), EtcdMember: hexID(s.EtcdMember), WALDir: s.WALDir,
 		Home: s.Home, RaftID: s.RaftID, Left: s.Left, Returns: s.Returns, Born: s.Born, TookOver: s.TookOver, Yields: s.Yields,
@@ -118,12 +118,12 @@ func ParseState(b []byte) (State, error) {
 		Differs: j.Differs, Healed: j.Healed, Peers: j.Peers, Advertised: j.Advertised, format: head.Format,
 	}
 	if j.Pledge != nil {
-		s.bind(j.Pledge)
+		s.setPledge(j.Pledge)
 	}
 	if head.Format == 1 {
 		s.Ports.Raft = head.RaftPort
 	}
-	if err := s.check(); err != nil {
+	if err := s.validate(); err != nil {
 		return State{}, fmt.Errorf("%w: %w", ErrStateDamaged, err)
 	}
 	if err := json.Unmarshal(b, &s.unknown); err != nil {
@@ -135,10 +135,10 @@ func ParseState(b []byte) (State, error) {
 	return s, nil
 }
 
-// check returns why the state is invalid, or nil. No node writes a state whose fields contradict each other, so a file
+// validate returns why the state is invalid, or nil. No node writes a state whose fields contradict each other, so a file
 // with such a state is damaged. The file is refused, because it may have lost a promise that the node made to other
 // nodes.
-func (s State) check() error {
+func (s State) validate() error {
 	if !idPattern.MatchString(s.ID) {
 		return fmt.Errorf("its node ID %.32q is not 16 hexadecimal digits", s.ID)
 	}

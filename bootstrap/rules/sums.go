@@ -49,20 +49,20 @@ type Standing struct {
 
 func (s Standing) known() bool { return s.To != 0 }
 
-// outruns reports whether s.Revision is further ahead of o.Revision than replication lag can explain. If so, the two
+// isTooFarAhead reports whether s.Revision is further ahead of o.Revision than replication lag can explain. If so, the two
 // members have different data. A log entry raises the revision by at most one, and never lowers it. For example, a lead
 // of 3 log entries cannot explain a lead of 4 revisions.
-func (s Standing) outruns(o Standing) bool {
+func (s Standing) isTooFarAhead(o Standing) bool {
 	entriesAhead := s.To - min(s.To, o.From)
 	return s.Revision > o.Revision && uint64(s.Revision-o.Revision) > entriesAhead
 }
 
-// coversCopy reports whether the checksum covers the last database snapshot that the member has received. It does if
+// coversSnapshot reports whether the checksum covers the last database snapshot that the member has received. It does if
 // the checksum's revision is at least the snapshot's revision. A checksum at an earlier revision says nothing about the
 // later values in that snapshot.
-func (c Check) coversCopy() bool { return c.Revision >= c.Standing.Copied }
+func (c Check) coversSnapshot() bool { return c.Revision >= c.Standing.Copied }
 
-func (c Check) summed() bool { return c.Sum != 0 }
+func (c Check) hasChecksum() bool { return c.Sum != 0 }
 
 // A Comparison is the result of one comparison, as far as a node knows it.
 type Comparison struct {
@@ -105,23 +105,23 @@ type report struct {
 
 // A tally holds the reports of one comparison, and counts the members by their state.
 type tally struct {
-	reports     []report
-	voters      int
-	summed      int // reports with a checksum
-	pending     int // running members that have not reported yet
-	stopped     int // members that have stopped because they are damaged
-	learnersOff int
+	reports      []report
+	voters       int
+	checksums    int // reports with a checksum
+	pending      int // running members that have not reported yet
+	stopped      int // members that have stopped because they are damaged
+	learnersDown int
 }
 
-// tally collects the reports of the listed members, this node's included.
-func (g *governing) tally(list []ListEntry) (t tally) {
-	v := g.v
+// collectReports collects the reports of the listed members, this node's included.
+func (g *governor) collectReports(list []ListEntry) (t tally) {
+	v := g.view
 	for _, e := range list {
 		if !e.Learner {
 			t.voters++
 		}
-		a := g.of(e.Node)
-		if e.Node == g.s.ID {
+		a := g.nodeAnswer(e.Node)
+		if e.Node == g.state.ID {
 			a = &Answer{Runs: e.ID, Check: v.Check, History: v.Log, Version: Tidy(v.Version, maxVersion), Manual: v.Manual}
 		}
 		stoppedForDamage := a != nil && a.Damage != "" && a.Runs == 0
@@ -130,26 +130,26 @@ func (g *governing) tally(list []ListEntry) (t tally) {
 		case stoppedForDamage:
 			t.stopped++
 		case off && e.Learner:
-			t.learnersOff++
-		case off, !a.compares(): // no report will come, so Comparison.Agree stays false
+			t.learnersDown++
+		case off, !a.supportsComparison(): // no report will come, so Comparison.Agree stays false
 		case !a.hasReported(v.Check.ID):
 			t.pending++
 		default:
 			t.reports = append(t.reports, report{*a.Check, e, a.Version, a.Manual})
-			if a.Check.summed() {
-				t.summed++
+			if a.Check.hasChecksum() {
+				t.checksums++
 			}
 		}
 	}
 	return t
 }
 
-// compares reports whether the node takes part in comparisons of logs and data. Older builds do not.
-func (a *Answer) compares() bool { return a.History != nil }
+// supportsComparison reports whether the node takes part in comparisons of logs and data. Older builds do not.
+func (a *Answer) supportsComparison() bool { return a.History != nil }
 
 func (a *Answer) hasReported(comparison RaftID) bool {
 	takesPart := a.Check != nil && a.Check.ID == comparison
-	return takesPart && (a.Check.summed() || a.Check.Failed)
+	return takesPart && (a.Check.hasChecksum() || a.Check.Failed)
 }
 
 // Compare evaluates the members' reports for the comparison with the ID v.Check.ID. It is a pure function. The caller
@@ -158,83 +158,83 @@ func Compare(s State, v View, list []ListEntry) (c Comparison) {
 	if v.Check == nil {
 		return c
 	}
-	g := governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}
-	t := g.tally(list)
+	g := governor{decision: decision{state: &s, view: &v}, home: s.MemberOf()}
+	t := g.collectReports(list)
 	c.Done = t.pending == 0
 	failedAfterCatchingUp := v.Check.Failed && v.Check.Standing.known()
-	c.Unchecked = failedAfterCatchingUp && t.summed > 0
+	c.Unchecked = failedAfterCatchingUp && t.checksums > 0
 	if !anyDiffer(t.reports) {
 		excused := t.stopped
 		if t.voters >= 3 { // excuse a stopped learner: if it returns with different data, the voters can outvote it
-			excused += t.learnersOff
+			excused += t.learnersDown
 		}
-		_, listed := onList(list, s.ID)
-		c.Agree = t.summed > 0 && t.summed+excused == len(list)
+		_, listed := findEntry(list, s.ID)
+		c.Agree = t.checksums > 0 && t.checksums+excused == len(list)
 		c.All = c.Agree && excused == 0
-		c.Confirms = c.All && listed && v.Check.coversCopy()
-		c.Early = c.All && slices.ContainsFunc(t.reports, func(x report) bool { return !x.coversCopy() })
+		c.Confirms = c.All && listed && v.Check.coversSnapshot()
+		c.Early = c.All && slices.ContainsFunc(t.reports, func(x report) bool { return !x.coversSnapshot() })
 		return c
 	}
-	var goOn []report
-	oddStayRunning := false
+	var remaining []report
+	outvotedKeepRunning := false
 	for _, x := range t.reports {
-		if t.outvoted(x, bySum) || t.outvoted(x, byRevision) {
+		if t.isOutvoted(x, byChecksum) || t.isOutvoted(x, byRevision) {
 			c.Odd = append(c.Odd, x.member.ID)
-			oddStayRunning = oddStayRunning || x.manual
+			outvotedKeepRunning = outvotedKeepRunning || x.manual
 		} else {
-			goOn = append(goOn, x)
+			remaining = append(remaining, x)
 		}
 	}
-	c.Stops = !oddStayRunning && !anyDiffer(goOn)
-	c.Differ = g.differing(t)
+	c.Stops = !outvotedKeepRunning && !anyDiffer(remaining)
+	c.Differ = g.explainMismatch(t)
 	c.Alarm = c.Done && !c.Stops
 	return c
 }
 
-// A likeness says whether two members have the same data, judged by one method: bySum or byRevision.
-type likeness int
+// A dataMatch says whether two members have the same data, judged by one method: byChecksum or byRevision.
+type dataMatch int
 
 const (
-	noEvidence likeness = iota
-	alike
-	unlike
+	noEvidence dataMatch = iota
+	sameData
+	differentData
 )
 
-// bySum compares two members by their checksums.
-func bySum(a, b report) likeness {
+// byChecksum compares two members by their checksums.
+func byChecksum(a, b report) dataMatch {
 	switch {
-	case !a.summed() || !b.summed():
+	case !a.hasChecksum() || !b.hasChecksum():
 		return noEvidence
 	case a.Sum == b.Sum:
-		return alike
+		return sameData
 	}
-	return unlike
+	return differentData
 }
 
 // byRevision compares two members by their revisions at the same index of the log. That works even if a member has
 // failed to compute its checksum. Such a failure is itself no sign of damage, since the member may only be slow.
-func byRevision(a, b report) likeness {
+func byRevision(a, b report) dataMatch {
 	switch {
-	case bySum(a, b) == alike:
-		return alike
+	case byChecksum(a, b) == sameData:
+		return sameData
 	case !a.Standing.known() || !b.Standing.known():
 		return noEvidence
-	case a.Standing.outruns(b.Standing) || b.Standing.outruns(a.Standing):
-		return unlike
+	case a.Standing.isTooFarAhead(b.Standing) || b.Standing.isTooFarAhead(a.Standing):
+		return differentData
 	}
-	return alike
+	return sameData
 }
 
-func (x report) differsFrom(o report) bool {
-	return bySum(x, o) == unlike || byRevision(x, o) == unlike
+func (r report) differsFrom(o report) bool {
+	return byChecksum(r, o) == differentData || byRevision(r, o) == differentData
 }
 
 func anyDiffer(reports []report) bool {
 	return slices.ContainsFunc(reports, func(x report) bool { return slices.ContainsFunc(reports, x.differsFrom) })
 }
 
-// outvoted reports whether the other members prove that the data of member x is damaged. The parameter by compares two
-// members, and is bySum or byRevision. The proof is a group of members that agree with each other and differ from x.
+// isOutvoted reports whether the other members prove that the data of member x is damaged. The parameter by compares two
+// members, and is byChecksum or byRevision. The proof is a group of members that agree with each other and differ from x.
 // The group must contain:
 //   - a majority of the voters,
 //   - at least two witnesses, and
@@ -245,51 +245,51 @@ func anyDiffer(reports []report) bool {
 //
 // Only members that run the same program version as x count, since another version may store the same writes
 // differently.
-func (t tally) outvoted(x report, by func(a, b report) likeness) bool {
-	sameVersion := reportsWhere(t.reports, func(o report) bool { return o.version == x.version })
-	with := reportsWhere(sameVersion, func(o report) bool { return by(o, x) == alike })
-	against := reportsWhere(sameVersion, func(o report) bool { return by(o, x) == unlike })
+func (t tally) isOutvoted(x report, by func(a, b report) dataMatch) bool {
+	sameVersion := filterReports(t.reports, func(o report) bool { return o.version == x.version })
+	with := filterReports(sameVersion, func(o report) bool { return by(o, x) == sameData })
+	against := filterReports(sameVersion, func(o report) bool { return by(o, x) == differentData })
 	return slices.ContainsFunc(against, func(first report) bool {
-		side := reportsWhere(against, func(o report) bool { return by(o, first) == alike && !o.differsFrom(first) })
-		majorityAgrees := votesOf(side) >= Quorum(t.voters) && !anyDiffer(side)
-		twoWitnesses := witnessesOf(side) >= 2
-		moreWitnesses := witnessesOf(side) > witnessesOf(with)
+		side := filterReports(against, func(o report) bool { return by(o, first) == sameData && !o.differsFrom(first) })
+		majorityAgrees := countVoters(side) >= Quorum(t.voters) && !anyDiffer(side)
+		twoWitnesses := countWitnesses(side) >= 2
+		moreWitnesses := countWitnesses(side) > countWitnesses(with)
 		return majorityAgrees && twoWitnesses && moreWitnesses
 	})
 }
 
-func reportsWhere(all []report, is func(report) bool) []report {
-	return slices.DeleteFunc(slices.Clone(all), func(x report) bool { return !is(x) })
+func filterReports(all []report, keep func(report) bool) []report {
+	return slices.DeleteFunc(slices.Clone(all), func(x report) bool { return !keep(x) })
 }
 
-func votesOf(side []report) int {
-	return len(reportsWhere(side, func(x report) bool { return !x.member.Learner }))
+func countVoters(side []report) int {
+	return len(filterReports(side, func(x report) bool { return !x.member.Learner }))
 }
 
-func witnessesOf(side []report) int {
-	return len(reportsWhere(side, func(x report) bool { return x.Witness }))
+func countWitnesses(side []report) int {
+	return len(filterReports(side, func(x report) bool { return x.Witness }))
 }
 
-// differing returns the Reason that tells an operator which members have different data, and what to do. Reason.Nodes
+// explainMismatch returns the Reason that tells an operator which members have different data, and what to do. Reason.Nodes
 // names the most suspect machine, which is the machine that differs from the most members. A tie goes to the machine
 // that differs from the most voters. Only one machine is named, since only one machine at a time may discard its data.
-func (g *governing) differing(t tally) *Reason {
-	doubted := slices.MaxFunc(t.reports, func(a, b report) int {
-		againstA := reportsWhere(t.reports, a.differsFrom)
-		againstB := reportsWhere(t.reports, b.differsFrom)
-		return cmp.Or(len(againstA)-len(againstB), votesOf(againstA)-votesOf(againstB))
+func (g *governor) explainMismatch(t tally) *Reason {
+	suspect := slices.MaxFunc(t.reports, func(a, b report) int {
+		againstA := filterReports(t.reports, a.differsFrom)
+		againstB := filterReports(t.reports, b.differsFrom)
+		return cmp.Or(len(againstA)-len(againstB), countVoters(againstA)-countVoters(againstB))
 	})
-	against := reportsWhere(t.reports, doubted.differsFrom)
+	against := filterReports(t.reports, suspect.differsFrom)
 	var others Reason
 	for _, x := range against {
-		others.Nodes = append(others.Nodes, g.known(x.member.Node))
+		others.Nodes = append(others.Nodes, g.namedRef(x.member.Node))
 	}
-	r := &Reason{Code: "data-corrupt", Nodes: []NodeRef{g.known(doubted.member.Node)}, Theirs: others.names()}
-	r.Cure = "to keep the data of " + r.Theirs + ", on " + r.names() + ": " + giveUp(doubted.member, t.voters)
+	r := &Reason{Code: "data-corrupt", Nodes: []NodeRef{g.namedRef(suspect.member.Node)}, Theirs: others.names()}
+	r.Cure = "to keep the data of " + r.Theirs + ", on " + r.names() + ": " + discardCommand(suspect.member, t.voters)
 	oneAgainstOne := len(against) == 1
-	mayShareFault := witnessesOf(against) < 2
+	mayShareFault := countWitnesses(against) < 2
 	if oneAgainstOne {
-		r.Cure += "; to keep the data of " + r.names() + " instead, on " + r.Theirs + ": " + giveUp(against[0].member, t.voters)
+		r.Cure += "; to keep the data of " + r.names() + " instead, on " + r.Theirs + ": " + discardCommand(against[0].member, t.voters)
 	} else if mayShareFault {
 		r.Cure = "compare the values that you know first, since " + r.Theirs + " may have copied one fault from each other; " + r.Cure +
 			"; to keep the data of " + r.names() + ` instead, switch the others off and go on as "Most machines are lost for good" in docs/operations.md says`
@@ -297,10 +297,10 @@ func (g *governing) differing(t tally) *Reason {
 	return r
 }
 
-// giveUp returns the commands that an operator runs to replace the data of the running member e with the other members'
+// discardCommand returns the commands that an operator runs to replace the data of the running member e with the other members'
 // data. If the cluster needs e's vote for a quorum, the first command makes e leave the cluster. Without that step, the
 // cluster would lose its quorum when e discards its data.
-func giveUp(e ListEntry, voters int) string {
+func discardCommand(e ListEntry, voters int) string {
 	othersAreMajority := e.Learner || voters > 2
 	switch {
 	case othersAreMajority:

@@ -57,7 +57,7 @@ func compareParts(parts []part, voters int, shift [3]int64) Comparison {
 		case i == 0:
 			v.Check, v.Log = c, &History{}
 		case !p.off:
-			v.Nodes = append(v.Nodes, heard(&Answer{ID: healID(i), Cluster: v.Cluster, Version: v.Version, Runs: list[i].ID, History: &History{}, Check: c})...)
+			v.Nodes = append(v.Nodes, freshAnswers(&Answer{ID: healID(i), Cluster: v.Cluster, Version: v.Version, Runs: list[i].ID, History: &History{}, Check: c})...)
 		}
 	}
 	return Compare(s, v, list)
@@ -124,12 +124,12 @@ func TestSearchStandings(t *testing.T) {
 			}
 		}
 		for _, s := range all {
-			if at := slices.IndexFunc(all, s.outruns); at >= 0 {
+			if at := slices.IndexFunc(all, s.isTooFarAhead); at >= 0 {
 				t.Fatalf("%+v outruns %+v", s, all[at])
 			}
 		}
 	}
-	if !(Standing{Revision: 8, From: 9, To: 9}).outruns(Standing{Revision: 7, From: 9, To: 9}) {
+	if !(Standing{Revision: 8, From: 9, To: 9}).isTooFarAhead(Standing{Revision: 7, From: 9, To: 9}) {
 		t.Error("another revision at the same index is not noticed")
 	}
 }

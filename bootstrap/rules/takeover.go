@@ -55,16 +55,16 @@ type LostNode struct {
 // A take-over has a second use. If s.Yields is set, this node has stopped its member in favour of another machine's
 // data. The take-over then "overrules" that stop: this node's data is kept, and the other side must stop instead.
 func MayTakeOver(s State, v View, w Word) Verdict {
-	t := takeOverCheck{governing: governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}, w: &w}
+	t := takeOverCheck{governor: governor{decision: decision{state: &s, view: &v}, home: s.MemberOf()}, req: &w}
 	t.Salvage = v.Salvage
-	checks := []func() *Reason{t.hasCopy, t.majorityGone, t.namesKnown, t.allSilent, t.longestLog, t.returnIsSafe, t.leaderGone, t.allNamed}
+	checks := []func() *Reason{t.checkLocalData, t.checkQuorumLost, t.checkNames, t.checkUnreachable, t.checkLongestLog, t.checkSafeReturn, t.checkNoKnownLeader, t.checkAllNamed}
 	switch {
 	case s.Yields != nil && s.Yields.Member != 0:
 		// This node has stopped in favour of the log of another member of its own cluster. By taking over, the operator
 		// chooses this node's log instead. So the other member may have a longer log, and may still be running.
-		checks = []func() *Reason{t.hasCopy, t.overrule, t.namesKnown, t.allNamed, t.addOtherSide}
+		checks = []func() *Reason{t.checkLocalData, t.overrule, t.checkNames, t.checkAllNamed, t.addOtherSide}
 	case s.Yields != nil: // the node overrules a running cluster, so no node has to be silent
-		checks = []func() *Reason{t.hasCopy, t.noLeaderAnswers, t.overrule, t.namesKnown, t.longestLog, t.allNamed}
+		checks = []func() *Reason{t.checkLocalData, t.checkNoReachableLeader, t.overrule, t.checkNames, t.checkLongestLog, t.checkAllNamed}
 	}
 	for _, check := range checks {
 		t.Refusal = check()
@@ -73,74 +73,74 @@ func MayTakeOver(s State, v View, w Word) Verdict {
 		}
 	}
 	if t.Accepted() && s.Yields == nil {
-		t.Lossless = t.losesNothing(survivor{id: s.ID, log: v.Log, sound: t.damaged == ""}, w.List)
+		t.Lossless = t.isLossless(survivor{id: s.ID, log: v.Log, intact: t.damaged == ""}, w.List)
 	}
 	return t.Verdict
 }
 
 // takeOverCheck holds the working state of one call of MayTakeOver.
 type takeOverCheck struct {
-	governing
+	governor
 	Verdict
-	w       *Word
+	req     *Word
 	named   []string // the node IDs for the entries of w.Lost
 	damaged string   // the kind of this node's damage
 
-	stranded string // the ID of a node that counts as lost although its member runs; see betterCopyRuns
+	stranded string // the ID of a node that counts as lost although its member runs; see checkNoBetterReplica
 }
 
-func (t *takeOverCheck) about(code string, ids ...string) *Reason {
+func (t *takeOverCheck) reason(code string, ids ...string) *Reason {
 	r := &Reason{Code: code}
 	for _, id := range ids {
-		r.Nodes = append(r.Nodes, t.known(id))
+		r.Nodes = append(r.Nodes, t.namedRef(id))
 	}
 	return r
 }
 
 func (t *takeOverCheck) seen(id string) Seen {
-	if at := slices.IndexFunc(t.v.Nodes, func(n Seen) bool { return n.ID == id }); at >= 0 {
-		return t.v.Nodes[at]
+	if at := slices.IndexFunc(t.view.Nodes, func(n Seen) bool { return n.ID == id }); at >= 0 {
+		return t.view.Nodes[at]
 	}
-	return Seen{For: t.w.After} // the node has no known address, so it is never asked
+	return Seen{For: t.req.After} // the node has no known address, so it is never asked
 }
 
-func (t *takeOverCheck) lose(id string) {
+func (t *takeOverCheck) markLost(id string) {
 	if slices.ContainsFunc(t.Lost, func(n LostNode) bool { return n.ID == id }) {
 		return
 	}
-	n := LostNode{NodeRef: t.known(id), Word: id}
-	if t.of(id) == nil {
+	n := LostNode{NodeRef: t.namedRef(id), Word: id}
+	if t.nodeAnswer(id) == nil {
 		n.Silent = t.seen(id).For
 	}
-	if at, known := Find(t.s.Peers, id); known {
-		n.Old = t.s.Peers[at].Old
+	if at, known := Find(t.state.Peers, id); known {
+		n.Old = t.state.Peers[at].Old
 	}
 	isOneWord := n.Name != "" && !strings.ContainsAny(n.Name, ", ")
-	isUnique := n.Name != t.v.Name && len(t.called(n.Name)) == 1
+	isUnique := n.Name != t.view.Name && len(t.resolveName(n.Name)) == 1
 	if isOneWord && isUnique {
 		n.Word = n.Name
 	}
 	t.Lost = append(t.Lost, n)
 }
 
-// The method called looks up word as a node's name or ID, and returns the IDs of all matches except this node. It
+// The method resolveName looks up word as a node's name or ID, and returns the IDs of all matches except this node. It
 // searches the member list. If this node has stopped in favour of other nodes' data, it also searches those nodes (see
 // rivals).
-func (t *takeOverCheck) called(word string) []string {
+func (t *takeOverCheck) resolveName(name string) []string {
 	var ids, all []string
-	for _, e := range t.w.List {
+	for _, e := range t.req.List {
 		all = append(all, e.Node)
 	}
-	if t.s.Yields != nil {
+	if t.state.Yields != nil {
 		all = append(all, t.rivals()...)
 	}
 	for _, id := range all {
-		matches := word != "" && (id == word || t.known(id).Name == word)
-		if matches && id != t.s.ID && !slices.Contains(ids, id) {
+		matches := name != "" && (id == name || t.namedRef(id).Name == name)
+		if matches && id != t.state.ID && !slices.Contains(ids, id) {
 			ids = append(ids, id)
 		}
 	}
-	if t.s.Yields != nil { // a node that took over has a new ID but the same name, so prefer the new ID to the old one
+	if t.state.Yields != nil { // a node that took over has a new ID but the same name, so prefer the new ID to the old one
 		if own := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !slices.Contains(t.rivals(), id) }); len(own) > 0 {
 			return own
 		}
@@ -148,77 +148,77 @@ func (t *takeOverCheck) called(word string) []string {
 	return ids
 }
 
-// hasCopy checks that this node has a usable copy of the cluster's data. It refuses the take-over in three cases:
+// checkLocalData checks that this node has a usable copy of the cluster's data. It refuses the take-over in three cases:
 //   - This node never had all the data.
 //   - This node cannot read its data.
 //   - This node is blocked for a reason other than damage.
 //
-// hasCopy accepts data that was rolled back or that differs from the majority's data, because that may be the best data
+// checkLocalData accepts data that was rolled back or that differs from the majority's data, because that may be the best data
 // left. The other checks refuse if a node with better data answers.
-func (t *takeOverCheck) hasCopy() *Reason {
-	blocked := t.blocked()
-	t.damaged, _ = t.damage(blocked)
+func (t *takeOverCheck) checkLocalData() *Reason {
+	blocked := t.checkBlocked()
+	t.damaged, _ = t.detectDamage(blocked)
 	switch {
-	case !t.s.Member || t.v.Data != DataWhole || !usable(t.damaged, t.v.Salvage):
-		r := t.about("take-over-no-copy")
-		if a := t.longest(); a != nil {
-			r = t.about("take-over-no-copy", a.ID)
+	case !t.state.Member || t.view.Data != DataWhole || !isUsable(t.damaged, t.view.Salvage):
+		r := t.reason("take-over-no-copy")
+		if a := t.peerWithLongestLog(); a != nil {
+			r = t.reason("take-over-no-copy", a.ID)
 		}
 		return r
 	case blocked != nil && t.damaged == "":
-		return t.about("take-over-blocked")
+		return t.reason("take-over-blocked")
 	}
 	return nil
 }
 
-// usable reports whether a take-over can use data that has this kind of damage. The parameter salvage says that only
+// isUsable reports whether a take-over can use data that has this kind of damage. The parameter salvage says that only
 // the log is damaged, and the database is intact.
-func usable(damage string, salvage bool) bool {
-	return !unreadable(damage) || (damage == DamageFiles && salvage)
+func isUsable(damage string, salvage bool) bool {
+	return !isUnreadable(damage) || (damage == DamageFiles && salvage)
 }
 
-// offersData reports whether the answering node is a member of this cluster, and has data that a take-over could use.
-func (d *decision) offersData(a *Answer) bool {
-	isMember := a.Member != (Hash{}) && a.Member == d.s.Cluster()
-	return isMember && usable(a.Damage, a.Salvage) && a.Damage != DamageDiffers
+// hasUsableData reports whether the answering node is a member of this cluster, and has data that a take-over could use.
+func (d *decision) hasUsableData(a *Answer) bool {
+	isMember := a.Member != (Hash{}) && a.Member == d.state.Cluster()
+	return isMember && isUsable(a.Damage, a.Salvage) && a.Damage != DamageDiffers
 }
 
-// The method longest looks at the other members of this cluster that have usable data. It returns the Answer of the
+// The method peerWithLongestLog looks at the other members of this cluster that have usable data. It returns the Answer of the
 // member with the longest log, or nil if no such member has answered.
-func (t *takeOverCheck) longest() (best *Answer) {
-	for i := range t.v.Nodes {
-		a := t.fresh(i)
-		if a == nil || !t.offersData(a) {
+func (t *takeOverCheck) peerWithLongestLog() (best *Answer) {
+	for i := range t.view.Nodes {
+		a := t.freshAnswer(i)
+		if a == nil || !t.hasUsableData(a) {
 			continue
 		}
-		if best == nil || a.end() > best.end() {
+		if best == nil || a.lastIndex() > best.lastIndex() {
 			best = a
 		}
 	}
 	return best
 }
 
-func (t *takeOverCheck) noLeaderAnswers() *Reason {
+func (t *takeOverCheck) checkNoReachableLeader() *Reason {
 	if a := t.leader(); a != nil {
-		return t.about("take-over-needless", a.ID)
+		return t.reason("take-over-needless", a.ID)
 	}
 	return nil
 }
 
-// majorityGone refuses while the voters that run are a majority. Otherwise it records the voters that do
+// checkQuorumLost refuses while the voters that run are a majority. Otherwise it records the voters that do
 // not run as lost.
-func (t *takeOverCheck) majorityGone() *Reason {
-	var here []string
+func (t *takeOverCheck) checkQuorumLost() *Reason {
+	var running []string
 	voters := 0
-	for _, e := range t.w.List {
-		a := t.of(e.Node)
-		isSelf := e.Node == t.s.ID
+	for _, e := range t.req.List {
+		a := t.nodeAnswer(e.Node)
+		isSelf := e.Node == t.state.ID
 		runs := a != nil && a.Runs == e.ID
 		if e.Learner {
 			// If this node is damaged, a learner may have better data. So a learner that does not run is listed as
 			// lost, and the operator must confirm that its data is given up.
 			if t.damaged != "" && !isSelf && !runs {
-				t.lose(e.Node)
+				t.markLost(e.Node)
 			}
 			continue
 		}
@@ -228,35 +228,35 @@ func (t *takeOverCheck) majorityGone() *Reason {
 		switch {
 		case isSelf && t.damaged != "":
 		case isSelf || works:
-			here = append(here, e.Node)
+			running = append(running, e.Node)
 		default:
-			t.lose(e.Node)
+			t.markLost(e.Node)
 		}
 	}
-	if len(here) >= Quorum(voters) {
+	if len(running) >= Quorum(voters) {
 		t.Lost = nil
-		return t.about("take-over-needless", here...)
+		return t.reason("take-over-needless", running...)
 	}
-	return t.betterCopyRuns()
+	return t.checkNoBetterReplica()
 }
 
-// betterCopyRuns checks whether the operator should take over on another member instead. The candidate is the other
+// checkNoBetterReplica checks whether the operator should take over on another member instead. The candidate is the other
 // member with the longest usable log. The check applies only if this node is damaged and the candidate is running. It
 // refuses the take-over in two cases:
 //   - This node's data differs from a majority's.
 //   - No node is lost, and the candidate's log is at least as long as this node's.
 //
-// If neither case applies and no node is lost, the candidate has the shorter log. betterCopyRuns then counts the
+// If neither case applies and no node is lost, the candidate has the shorter log. checkNoBetterReplica then counts the
 // candidate as lost, and records it in t.Lost and t.stranded. The candidate may keep running during the take-over,
 // because it has no majority without this node.
-func (t *takeOverCheck) betterCopyRuns() *Reason {
-	a := t.longest()
+func (t *takeOverCheck) checkNoBetterReplica() *Reason {
+	a := t.peerWithLongestLog()
 	switch {
 	case t.damaged == "" || a == nil || a.Runs == 0:
-	case t.damaged == DamageDiffers, t.Lost == nil && a.end() >= t.v.End.Index:
-		return t.about("take-over-no-copy", a.ID)
+	case t.damaged == DamageDiffers, t.Lost == nil && a.lastIndex() >= t.view.End.Index:
+		return t.reason("take-over-no-copy", a.ID)
 	case t.Lost == nil: // the other member has fewer writes, and has no majority without this node
-		t.lose(a.ID)
+		t.markLost(a.ID)
 		t.stranded = a.ID
 	}
 	return nil
@@ -266,15 +266,15 @@ func (t *takeOverCheck) betterCopyRuns() *Reason {
 // if this node has stopped in favour of another machine's data (t.s.Yields is set).
 func (t *takeOverCheck) rivals() []string {
 	var ids []string
-	for i := range t.v.Nodes {
-		if a := t.fresh(i); a != nil && a.goesOn() {
-			if related, _ := t.rival(a); related {
+	for i := range t.view.Nodes {
+		if a := t.freshAnswer(i); a != nil && a.isActiveMember() {
+			if related, _ := t.compareCluster(a); related {
 				ids = append(ids, a.ID)
 			}
 		}
 	}
-	if ids == nil || t.s.Yields.Member != 0 {
-		return []string{t.s.Yields.By}
+	if ids == nil || t.state.Yields.Member != 0 {
+		return []string{t.state.Yields.By}
 	}
 	return ids
 }
@@ -283,11 +283,11 @@ func (t *takeOverCheck) rivals() []string {
 // data, so the nodes with the other data must stop instead. The method adds those nodes to t.Lost, and their clusters
 // to t.Overruled. It never refuses the take-over.
 func (t *takeOverCheck) overrule() *Reason {
-	t.Overruled = []Hash{t.s.Yields.Home}
+	t.Overruled = []Hash{t.state.Yields.Home}
 	for _, id := range t.rivals() {
-		t.lose(id)
-		a := t.of(id)
-		inOtherCluster := a != nil && a.goesOn() && a.Member != t.home
+		t.markLost(id)
+		a := t.nodeAnswer(id)
+		inOtherCluster := a != nil && a.isActiveMember() && a.Member != t.home
 		if inOtherCluster && !slices.Contains(t.Overruled, a.Member) {
 			t.Overruled = append(t.Overruled, a.Member)
 		}
@@ -296,35 +296,35 @@ func (t *takeOverCheck) overrule() *Reason {
 }
 
 // addOtherSide finds the members whose logs contradict this node's log, and adds them to t.Lost. The operator then sees
-// all machines whose writes are given up. The operator need not name the added members with --lost, because allNamed
+// all machines whose writes are given up. The operator need not name the added members with --lost, because checkAllNamed
 // has already checked that flag. addOtherSide never refuses the take-over.
 func (t *takeOverCheck) addOtherSide() *Reason {
-	for _, e := range t.w.List {
-		if a := t.logOf(e.ID); a != nil && a.History.contradicts(t.v.Log) {
-			t.lose(e.Node)
+	for _, e := range t.req.List {
+		if a := t.logOf(e.ID); a != nil && a.History.contradicts(t.view.Log) {
+			t.markLost(e.Node)
 		}
 	}
 	return nil
 }
 
-// namesKnown refuses the take-over if a name in --lost matches no other member, or matches several members.
-func (t *takeOverCheck) namesKnown() *Reason {
-	for _, word := range t.w.Lost {
-		ids := t.called(word)
+// checkNames refuses the take-over if a name in --lost matches no other member, or matches several members.
+func (t *takeOverCheck) checkNames() *Reason {
+	for _, name := range t.req.Lost {
+		ids := t.resolveName(name)
 		switch {
 		case len(ids) == 1:
 			t.named = append(t.named, ids[0])
-		case word == t.s.ID || (word == t.v.Name && ids == nil):
-			return &Reason{Code: "take-over-self", Ours: cmp.Or(t.v.Name, t.s.ID)}
+		case name == t.state.ID || (name == t.view.Name && ids == nil):
+			return &Reason{Code: "take-over-self", Ours: cmp.Or(t.view.Name, t.state.ID)}
 		default:
-			return &Reason{Code: "take-over-unknown", Theirs: word, Ours: t.words()}
+			return &Reason{Code: "take-over-unknown", Theirs: name, Ours: t.lostNames()}
 		}
 	}
 	return nil
 }
 
-// words returns the names of the lost nodes, as an operator must pass them to --lost.
-func (t *takeOverCheck) words() string {
+// lostNames returns the names of the lost nodes, as an operator must pass them to --lost.
+func (t *takeOverCheck) lostNames() string {
 	var l []string
 	for _, n := range t.Lost {
 		l = append(l, n.Word)
@@ -339,14 +339,14 @@ func (t *takeOverCheck) lostIDs() (ids []string) {
 	return ids
 }
 
-// resigned reports whether the given node has answered, but can no longer serve this cluster's data. Such a node need
+// cannotServe reports whether the given node has answered, but can no longer serve this cluster's data. Such a node need
 // not be silent for a take-over. There are three cases:
 //
 //   - The node's member has stopped, because of damage or in favour of other data.
 //   - The node has left this cluster.
 //   - The node's member runs, but has no majority without this node (t.stranded).
-func (t *takeOverCheck) resigned(id string) bool {
-	a := t.of(id)
+func (t *takeOverCheck) cannotServe(id string) bool {
+	a := t.nodeAnswer(id)
 	if a == nil {
 		return false
 	}
@@ -355,24 +355,24 @@ func (t *takeOverCheck) resigned(id string) bool {
 	return stopped || left || id == t.stranded
 }
 
-// allSilent checks the nodes in t.Lost, and the nodes that the operator has named with --lost. It refuses the take-over
+// checkUnreachable checks the nodes in t.Lost, and the nodes that the operator has named with --lost. It refuses the take-over
 // if one of them shows a sign of life, or has been silent for less than Word.After. Nodes that can no longer serve the
 // cluster's data are exempt (see resigned).
-func (t *takeOverCheck) allSilent() *Reason {
-	ids := slices.DeleteFunc(append(t.lostIDs(), t.named...), t.resigned)
+func (t *takeOverCheck) checkUnreachable() *Reason {
+	ids := slices.DeleteFunc(append(t.lostIDs(), t.named...), t.cannotServe)
 	for _, id := range ids {
-		if t.of(id) != nil || (slices.Contains(t.w.Open, id) && !t.succeeded(id)) {
-			return t.about("take-over-answers", id)
+		if t.nodeAnswer(id) != nil || (slices.Contains(t.req.Open, id) && !t.hasSuccessor(id)) {
+			return t.reason("take-over-answers", id)
 		}
 	}
 	for _, id := range ids {
 		switch silent := t.seen(id).For; {
-		case silent < t.w.After:
+		case silent < t.req.After:
 			t.Soon = true
-			return t.about("take-over-soon", id)
-		case slices.Contains(t.w.Gossip, id): // other nodes still reach it, or gossip has not noticed yet that it is gone
+			return t.reason("take-over-soon", id)
+		case slices.Contains(t.req.Gossip, id): // other nodes still reach it, or gossip has not noticed yet that it is gone
 			t.Soon = true
-			r := t.about("take-over-answers", id)
+			r := t.reason("take-over-answers", id)
 			r.For = silent
 			return r
 		}
@@ -380,61 +380,61 @@ func (t *takeOverCheck) allSilent() *Reason {
 	return nil
 }
 
-// The method succeeded reports whether the given node has a successor: a node with a different ID that answers at the
+// The method hasSuccessor reports whether the given node has a successor: a node with a different ID that answers at the
 // same address. That happens when the machine gets a new disk. An open port at that address then belongs to the
 // successor, and is no sign that the given node is alive.
-func (t *takeOverCheck) succeeded(id string) bool {
-	for i := range t.v.Nodes {
-		if a := t.fresh(i); a != nil && a.ID != id && a.Advertise.RPC == t.seen(id).Addr {
+func (t *takeOverCheck) hasSuccessor(id string) bool {
+	for i := range t.view.Nodes {
+		if a := t.freshAnswer(i); a != nil && a.ID != id && a.Advertise.RPC == t.seen(id).Addr {
 			return true
 		}
 	}
 	return false
 }
 
-func (t *takeOverCheck) longestLog() *Reason {
-	if a := t.longest(); a != nil && a.end() > t.v.End.Index {
-		r := t.about("take-over-behind", a.ID)
-		r.Cure = survivorOf(a).goOnThere()
+func (t *takeOverCheck) checkLongestLog() *Reason {
+	if a := t.peerWithLongestLog(); a != nil && a.lastIndex() > t.view.End.Index {
+		r := t.reason("take-over-behind", a.ID)
+		r.Cure = survivorOf(a).takeOverAdvice()
 		return r
 	}
 	return nil
 }
 
-// returnIsSafe guards against several lost voters that come back together, form a quorum, and serve their old data. The
+// checkSafeReturn guards against several lost voters that come back together, form a quorum, and serve their old data. The
 // setting start_alone (Own.JoinOnly) prevents that: it makes a node ask the others about take-overs before it starts
-// its member; see [AsksFirst]. Without the setting, returnIsSafe refuses the take-over if more than one node is lost.
+// its member; see [AsksFirst]. Without the setting, checkSafeReturn refuses the take-over if more than one node is lost.
 //
 // The count of lost nodes leaves out those that can no longer serve the cluster's data (see resigned).
-func (t *takeOverCheck) returnIsSafe() *Reason {
-	if n := len(slices.DeleteFunc(t.lostIDs(), t.resigned)); n > 1 && !t.v.JoinOnly {
+func (t *takeOverCheck) checkSafeReturn() *Reason {
+	if n := len(slices.DeleteFunc(t.lostIDs(), t.cannotServe)); n > 1 && !t.view.JoinOnly {
 		return &Reason{Code: "take-over-start-alone", Have: n}
 	}
 	return nil
 }
 
-// leaderGone refuses the take-over while any voter knows a leader. That leader may be alive, even if this node cannot
+// checkNoKnownLeader refuses the take-over while any voter knows a leader. That leader may be alive, even if this node cannot
 // reach it. Learners are ignored, because a learner keeps reporting its last leader after that leader has died.
-func (t *takeOverCheck) leaderGone() *Reason {
-	for _, e := range t.w.List {
-		a := t.of(e.Node)
-		selfKnowsLeader := e.Node == t.s.ID && t.w.Leader != 0
+func (t *takeOverCheck) checkNoKnownLeader() *Reason {
+	for _, e := range t.req.List {
+		a := t.nodeAnswer(e.Node)
+		selfKnowsLeader := e.Node == t.state.ID && t.req.Leader != 0
 		otherKnowsLeader := a != nil && a.Member == t.home && a.Led()
 		if !e.Learner && (selfKnowsLeader || otherKnowsLeader) {
 			t.Soon = true
-			return t.about("take-over-needless", e.Node)
+			return t.reason("take-over-needless", e.Node)
 		}
 	}
 	return nil
 }
 
-// allNamed refuses unless the operator has named every lost node. A request that names no node passes, because it is
+// checkAllNamed refuses unless the operator has named every lost node. A request that names no node passes, because it is
 // only a dry run.
-func (t *takeOverCheck) allNamed() *Reason {
+func (t *takeOverCheck) checkAllNamed() *Reason {
 	for _, n := range t.Lost {
-		if len(t.w.Lost) > 0 && !slices.Contains(t.named, n.ID) {
-			r := t.about("take-over-unnamed", n.ID)
-			r.Ours = t.words()
+		if len(t.req.Lost) > 0 && !slices.Contains(t.named, n.ID) {
+			r := t.reason("take-over-unnamed", n.ID)
+			r.Ours = t.lostNames()
 			return r
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// scene is the input of MayTakeOver on box b, which has a copy. The voter a is silent.
-type scene struct {
+// takeOverCase is the input of MayTakeOver on box b, which has a copy. The voter a is silent.
+type takeOverCase struct {
 	s rules.State
 	v rules.View
 	w rules.Word
@@ -18,8 +18,8 @@ type scene struct {
 
 var oldHome = rules.Hash{1}
 
-func newScene() *scene {
-	c := &scene{s: rules.State{ID: nodeID('b'), Home: oldHome, Started: true, Member: true, EtcdCluster: 7}}
+func newTakeOverCase() *takeOverCase {
+	c := &takeOverCase{s: rules.State{ID: nodeID('b'), Home: oldHome, Started: true, Member: true, EtcdCluster: 7}}
 	c.v = rules.View{Own: rules.Own{Cluster: "acme", Voters: 1, Name: "b"}, Data: rules.DataWhole, End: rules.Position{Index: 500, Term: 3}}
 	c.w = rules.Word{Lost: []string{"a"}, After: rules.LostAfter}
 	c.add('a', false)
@@ -28,7 +28,7 @@ func newScene() *scene {
 }
 
 // add adds a silent member.
-func (c *scene) add(letter byte, learner bool) {
+func (c *takeOverCase) add(letter byte, learner bool) {
 	f := founder(nodeID(letter), hostOf(letter))
 	c.s.Peers = append(c.s.Peers, rules.KnownNode{ID: f.ID, Name: string(letter)})
 	c.v.Nodes = append(c.v.Nodes, rules.Seen{ID: f.ID, Addr: f.RPC, For: time.Minute})
@@ -36,7 +36,7 @@ func (c *scene) add(letter byte, learner bool) {
 }
 
 // answers lets a member answer that it runs.
-func (c *scene) answers(letter byte) *rules.Answer {
+func (c *takeOverCase) answers(letter byte) *rules.Answer {
 	n := &c.v.Nodes[slices.IndexFunc(c.v.Nodes, func(n rules.Seen) bool { return n.ID == nodeID(letter) })]
 	n.Fresh, n.For = true, 0
 	n.Answer = &rules.Answer{ID: n.ID, Name: string(letter), Cluster: "acme", Voters: 1, Member: oldHome, Changes: true, Runs: rules.RaftID(letter), End: 500}
@@ -44,41 +44,41 @@ func (c *scene) answers(letter byte) *rules.Answer {
 }
 
 func TestMayTakeOver(t *testing.T) {
-	threeVote := func(c *scene) { c.w.List[1].Learner, c.v.JoinOnly = false, true; c.add('c', false) }
+	threeVote := func(c *takeOverCase) { c.w.List[1].Learner, c.v.JoinOnly = false, true; c.add('c', false) }
 	for _, tt := range []struct {
 		name, code string
-		change     func(c *scene)
+		change     func(c *takeOverCase)
 	}{
-		{"the voter is lost", "", func(*scene) {}},
-		{"by its ID", "", func(c *scene) { c.w.Lost = []string{nodeID('a')} }},
-		{"only asked", "", func(c *scene) { c.w.Lost = nil }},
-		{"a learner still believes in the leader", "", func(c *scene) { c.w.Leader = 'a' }},
-		{"the voter runs", "take-over-needless", func(c *scene) { c.answers('a') }},
-		{"it answers without a member", "take-over-answers", func(c *scene) { c.answers('a').Runs = 0 }},
-		{"gossip shows it", "take-over-answers", func(c *scene) { c.w.Gossip = []string{nodeID('a')} }},
-		{"its port is open", "take-over-answers", func(c *scene) { c.w.Open = []string{nodeID('a')} }},
-		{"its port is open, with a new disk", "", func(c *scene) {
+		{"the voter is lost", "", func(*takeOverCase) {}},
+		{"by its ID", "", func(c *takeOverCase) { c.w.Lost = []string{nodeID('a')} }},
+		{"only asked", "", func(c *takeOverCase) { c.w.Lost = nil }},
+		{"a learner still believes in the leader", "", func(c *takeOverCase) { c.w.Leader = 'a' }},
+		{"the voter runs", "take-over-needless", func(c *takeOverCase) { c.answers('a') }},
+		{"it answers without a member", "take-over-answers", func(c *takeOverCase) { c.answers('a').Runs = 0 }},
+		{"gossip shows it", "take-over-answers", func(c *takeOverCase) { c.w.Gossip = []string{nodeID('a')} }},
+		{"its port is open", "take-over-answers", func(c *takeOverCase) { c.w.Open = []string{nodeID('a')} }},
+		{"its port is open, with a new disk", "", func(c *takeOverCase) {
 			c.w.Open = []string{nodeID('a')}
 			a := &rules.Answer{ID: nodeID('A'), Cluster: "acme", Advertise: founder(nodeID('A'), hostOf('a'))}
 			c.v.Nodes = append(c.v.Nodes, rules.Seen{ID: a.ID, Answer: a, Fresh: true})
 		}},
-		{"it answered 9 s ago", "take-over-soon", func(c *scene) { c.v.Nodes[0].For = 9 * time.Second }},
-		{"typed on the wrong box", "take-over-self", func(c *scene) { c.w.Lost = []string{"b"} }},
-		{"mistyped", "take-over-unknown", func(c *scene) { c.w.Lost = []string{"a", "x"} }},
-		{"an empty name", "take-over-unknown", func(c *scene) { c.w.Lost, c.s.Peers = []string{""}, nil }},
-		{"two of one name", "take-over-unknown", func(c *scene) { c.add('c', true); c.s.Peers[1].Name = "a" }},
-		{"a partial copy", "take-over-no-copy", func(c *scene) { c.s.Member = false }},
-		{"an old disk", "take-over-blocked", func(c *scene) { c.s.Doubt = 9 }},
-		{"another box has more", "take-over-behind", func(c *scene) { c.add('c', true); c.answers('c').End = 501 }},
-		{"another box has as much", "", func(c *scene) { c.add('c', true); c.answers('c') }},
-		{"a learner that answers is named", "take-over-answers", func(c *scene) { c.add('c', true); c.answers('c'); c.w.Lost = []string{"a", "c"} }},
-		{"two of three run", "take-over-needless", func(c *scene) { threeVote(c); c.answers('c') }},
+		{"it answered 9 s ago", "take-over-soon", func(c *takeOverCase) { c.v.Nodes[0].For = 9 * time.Second }},
+		{"typed on the wrong box", "take-over-self", func(c *takeOverCase) { c.w.Lost = []string{"b"} }},
+		{"mistyped", "take-over-unknown", func(c *takeOverCase) { c.w.Lost = []string{"a", "x"} }},
+		{"an empty name", "take-over-unknown", func(c *takeOverCase) { c.w.Lost, c.s.Peers = []string{""}, nil }},
+		{"two of one name", "take-over-unknown", func(c *takeOverCase) { c.add('c', true); c.s.Peers[1].Name = "a" }},
+		{"a partial copy", "take-over-no-copy", func(c *takeOverCase) { c.s.Member = false }},
+		{"an old disk", "take-over-blocked", func(c *takeOverCase) { c.s.Doubt = 9 }},
+		{"another box has more", "take-over-behind", func(c *takeOverCase) { c.add('c', true); c.answers('c').End = 501 }},
+		{"another box has as much", "", func(c *takeOverCase) { c.add('c', true); c.answers('c') }},
+		{"a learner that answers is named", "take-over-answers", func(c *takeOverCase) { c.add('c', true); c.answers('c'); c.w.Lost = []string{"a", "c"} }},
+		{"two of three run", "take-over-needless", func(c *takeOverCase) { threeVote(c); c.answers('c') }},
 		{"one of two lost voters is named", "take-over-unnamed", threeVote},
-		{"both are", "", func(c *scene) { threeVote(c); c.w.Lost = []string{"c", "a"} }},
-		{"both are, without start_alone", "take-over-start-alone", func(c *scene) { threeVote(c); c.w.Lost, c.v.JoinOnly = []string{"c", "a"}, false }},
-		{"a voter knows a leader", "take-over-needless", func(c *scene) { threeVote(c); c.w.Lost, c.w.Leader = []string{"c", "a"}, 'a' }},
+		{"both are", "", func(c *takeOverCase) { threeVote(c); c.w.Lost = []string{"c", "a"} }},
+		{"both are, without start_alone", "take-over-start-alone", func(c *takeOverCase) { threeVote(c); c.w.Lost, c.v.JoinOnly = []string{"c", "a"}, false }},
+		{"a voter knows a leader", "take-over-needless", func(c *takeOverCase) { threeVote(c); c.w.Lost, c.w.Leader = []string{"c", "a"}, 'a' }},
 	} {
-		c := newScene()
+		c := newTakeOverCase()
 		tt.change(c)
 		v := rules.MayTakeOver(c.s, c.v, c.w)
 		switch {
@@ -102,7 +102,7 @@ func TestMayTakeOver(t *testing.T) {
 // Gossip takes long to notice a death. Until then the refusal must not claim that the dead machine answers.
 func TestTakeOverWhileGossipLags(t *testing.T) {
 	const answers = "reachable on the network"
-	c := newScene()
+	c := newTakeOverCase()
 	c.w.Gossip = []string{nodeID('a')}
 	if p := rules.MayTakeOver(c.s, c.v, c.w).Refusal.Problem(); strings.Contains(p.What, answers) || !strings.HasPrefix(p.Do, "wait") {
 		t.Errorf("while only gossip shows the machine: %v", p)
@@ -114,10 +114,10 @@ func TestTakeOverWhileGossipLags(t *testing.T) {
 }
 
 // What the lost box does when it meets the one that took over at entry 500 of term 3.
-func TestLostBoxReturns(t *testing.T) {
-	taker := rules.TakenOver(newScene().s, nodeID('B'), rules.Position{Index: 500, Term: 3}, nil)
-	if taker.ID == nodeID('b') || taker.MemberOf() == oldHome {
-		t.Fatalf("the node that took over is %s of %s", taker.ID, taker.MemberOf().Short())
+func TestLostMachineReturns(t *testing.T) {
+	successor := rules.TakenOver(newTakeOverCase().s, nodeID('B'), rules.Position{Index: 500, Term: 3}, nil)
+	if successor.ID == nodeID('b') || successor.MemberOf() == oldHome {
+		t.Fatalf("the node that took over is %s of %s", successor.ID, successor.MemberOf().Short())
 	}
 	for _, tt := range []struct {
 		name   string
@@ -147,8 +147,8 @@ func TestLostBoxReturns(t *testing.T) {
 			return rules.Decide(s, v)
 		}
 		lost := rules.State{ID: nodeID('a'), Home: oldHome, Started: true, Member: true, EtcdCluster: tt.etcd}
-		p := meets(lost, rules.View{End: tt.end, Runs: tt.leads, Leads: tt.leads}, taker, tt.theirs)
-		q := meets(taker, rules.View{End: rules.Position{Index: tt.theirs}, Runs: true, Leads: true}, lost, tt.end.Index)
+		p := meets(lost, rules.View{End: tt.end, Runs: tt.leads, Leads: tt.leads}, successor, tt.theirs)
+		q := meets(successor, rules.View{End: rules.Position{Index: tt.theirs}, Runs: true, Leads: true}, lost, tt.end.Index)
 		if p.Kind != tt.want || (p.Kind == rules.Restart) == (q.Kind == rules.Restart) {
 			t.Errorf("%s: the lost box does %s, want %s; the other one does %s", tt.name, p.Kind, tt.want, q.Kind)
 		}
@@ -156,7 +156,7 @@ func TestLostBoxReturns(t *testing.T) {
 			t.Errorf("%s: it sets %d entries aside that the other box lacks, and says %d", tt.name, want, p.Unshared)
 		}
 		after := rules.Apply(lost, p)
-		if p.Kind == rules.Expel && (after.Home != taker.Home || !slices.Equal(after.TookOver, taker.TookOver)) {
+		if p.Kind == rules.Expel && (after.Home != successor.Home || !slices.Equal(after.TookOver, successor.TookOver)) {
 			t.Errorf("%s: it joins %s with the list %v", tt.name, after.Home.Short(), after.TookOver)
 		}
 		if text, _ := after.Encode(); strings.Contains(string(text), `"format": 4`) != (p.Kind == rules.Blocked) {
@@ -166,9 +166,9 @@ func TestLostBoxReturns(t *testing.T) {
 }
 
 // Whatever the two logs' lengths, exactly one side gives way. That is the lost box if its data is damaged.
-func TestDamagedBoxReturns(t *testing.T) {
+func TestCorruptMachineReturns(t *testing.T) {
 	own := rules.Own{Cluster: "acme", Voters: 1}
-	taker := rules.TakenOver(newScene().s, nodeID('B'), rules.Position{Index: 500, Term: 3}, nil)
+	successor := rules.TakenOver(newTakeOverCase().s, nodeID('B'), rules.Position{Index: 500, Term: 3}, nil)
 	for _, tt := range []struct {
 		name    string
 		sees    rules.View
@@ -189,14 +189,14 @@ func TestDamagedBoxReturns(t *testing.T) {
 				v.Nodes = []rules.Seen{{ID: other.ID, Answer: &other, Fresh: true}}
 				return rules.Decide(s, v)
 			}
-			ofTaker, ofLost := rules.Attest(taker, own), rules.Attest(lost, own)
+			ofTaker, ofLost := rules.Attest(successor, own), rules.Attest(lost, own)
 			ofTaker.End = 10
 			tt.sees.End = rules.Position{Index: end, Term: 3}
 			p := meets(lost, tt.sees, ofTaker)
 			ofLost.End = end
 			ofLost.Damage = p.Damage
 			ofLost.Salvage = tt.sees.Salvage
-			q := meets(taker, rules.View{Data: rules.DataWhole, End: rules.Position{Index: 10}, Runs: true, Leads: true}, ofLost)
+			q := meets(successor, rules.View{Data: rules.DataWhole, End: rules.Position{Index: 10}, Runs: true, Leads: true}, ofLost)
 			if want := tt.damaged || end <= 620; p.Overtaken != want || q.Overtaken == want {
 				t.Fatalf("%s, %d entries: the lost box gives way: %t, want %t; the other one: %t", tt.name, end, p.Overtaken, want, q.Overtaken)
 			}
@@ -211,7 +211,7 @@ func TestOffForTwoTakeOvers(t *testing.T) {
 		a := rules.Attest(other, own)
 		return rules.Apply(s, rules.Decide(s, rules.View{Own: own, Data: data, End: end, Nodes: []rules.Seen{{ID: a.ID, Answer: &a, Fresh: true}}}))
 	}
-	b := rules.TakenOver(newScene().s, nodeID('B'), end, nil)
+	b := rules.TakenOver(newTakeOverCase().s, nodeID('B'), end, nil)
 	c := meets(rules.State{ID: nodeID('c')}, rules.DataNone, b)
 	c = rules.TakenOver(c, nodeID('C'), rules.Position{Index: 20, Term: 2}, nil)
 	a := rules.State{ID: nodeID('a'), Home: oldHome, Started: true, Member: true, EtcdCluster: 7}
@@ -222,7 +222,7 @@ func TestOffForTwoTakeOvers(t *testing.T) {
 }
 
 // A voter stops only for a machine that has proven both a newer secret and a take-over from its cluster.
-func TestShutOut(t *testing.T) {
+func TestTakenOverWithNewSecret(t *testing.T) {
 	for name, tt := range map[string]struct {
 		clash rules.Clash
 		want  rules.Kind
@@ -233,7 +233,7 @@ func TestShutOut(t *testing.T) {
 		"after an earlier take-over": {rules.Clash{Newer: true, TookOver: []string{rules.Hash{2}.Short()}}, rules.Restart},
 		"after a take-over from it":  {rules.Clash{Newer: true, TookOver: []string{oldHome.Short()}}, rules.Blocked},
 	} {
-		c := newScene()
+		c := newTakeOverCase()
 		c.v.Nodes[0].Fault, c.v.Nodes[0].Clash = rules.FaultSecret, tt.clash
 		p, stops := rules.Decide(c.s, c.v), tt.want == rules.Blocked
 		if waits := rules.Unheard(c.s, c.v, c.w.List) != nil; p.Kind != tt.want || p.Overtaken != stops || waits == stops {

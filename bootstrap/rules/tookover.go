@@ -6,12 +6,12 @@ import (
 )
 
 const (
-	// lastMoments limits how many log entries a node discards without asking an operator. After a take-over, a voter
+	// maxUnsharedEntries limits how many log entries a node discards without asking an operator. After a take-over, a voter
 	// that was declared lost may return with entries that the new cluster lacks. If there are at most this many, the
-	// voter may give up its data and join the new cluster automatically; see decision.covered.
-	lastMoments = 100
-	// maxTookOver bounds the list of take-overs. The oldest are forgotten.
-	maxTookOver = 32
+	// voter may give up its data and join the new cluster automatically; see decision.canJoinUnattended.
+	maxUnsharedEntries = 100
+	// maxTakeOvers bounds the list of take-overs. The oldest are forgotten.
+	maxTakeOvers = 32
 )
 
 // A Position names an entry of a raft log.
@@ -52,7 +52,7 @@ type Yield struct {
 	Index  uint64 `json:"index,omitempty"`  // if Ours is 0: the index of a committed entry that this node lacks
 }
 
-// The method covers reports whether the take-over t has preserved enough of another member's log. Up to lastMoments
+// The method covers reports whether the take-over t has preserved enough of another member's log. Up to maxUnsharedEntries
 // entries at the end of that log may be missing. If the log ends in a term before t.Term, any number may be missing,
 // since those entries were never committed. The parameters describe the other member: its etcd cluster ID, its last
 // entry, and whether it runs.
@@ -63,15 +63,15 @@ func (t TookOver) covers(etcd uint64, end Position, runs bool) bool {
 	case runs && end.Index <= t.Index: // ignore end.Term: it is raft's current term, which a failed election raises
 		return true
 	}
-	return end.Term < t.Term || (end.Term == t.Term && end.Index <= t.Index+lastMoments)
+	return end.Term < t.Term || (end.Term == t.Term && end.Index <= t.Index+maxUnsharedEntries)
 }
 
 // A side describes one of two rival clusters, as far as this node currently knows it. The function contest compares
 // two sides.
 type side struct {
-	home Hash
-	took []TookOver
-	end  uint64 // index of the last entry in the longest log among its members
+	home      Hash
+	takeOvers []TookOver
+	end       uint64 // index of the last entry in the longest log among its members
 
 	intactEnd uint64 // like end, but only among the members without damage
 }
@@ -84,10 +84,10 @@ func (s *side) add(end uint64, intact bool) {
 	}
 }
 
-// The method record returns the index in s.took of the last take-over of the cluster home, or -1. There can be two
+// The method findTakeOver returns the index in s.took of the last take-over of the cluster home, or -1. There can be two
 // matches: one for the take-over itself, and one with TookOver.Overruled set.
-func (s side) record(home Hash) int {
-	for at, t := range slices.Backward(s.took) {
+func (s side) findTakeOver(home Hash) int {
+	for at, t := range slices.Backward(s.takeOvers) {
 		if t.Home == home {
 			return at
 		}
@@ -95,11 +95,11 @@ func (s side) record(home Hash) int {
 	return -1
 }
 
-// The method since counts the log entries that this side has written after the take-over s.took[at]. Each take-over
+// The method entriesSince counts the log entries that this side has written after the take-over s.took[at]. Each take-over
 // starts a new raft log, so the entries may be spread over several logs. The result is the sum of their lengths.
-func (s side) since(at int) uint64 {
+func (s side) entriesSince(at int) uint64 {
 	n := s.end
-	for _, t := range s.took[at+1:] {
+	for _, t := range s.takeOvers[at+1:] {
 		n += t.Index
 	}
 	return n
@@ -109,31 +109,31 @@ func (s side) since(at int) uint64 {
 // the numbers of log entries that the two clusters have written since the take-over. The old cluster keeps running only
 // if it has written far more. Without this margin, a lost machine that came back and ran for a minute would stop the
 // healthy machines.
-func outweighs(old, taker uint64) bool { return old > 2*taker+lastMoments }
+func outweighs(old, successor uint64) bool { return old > 2*successor+maxUnsharedEntries }
 
-// contest decides which of two clusters keeps running, if one took over from the other, or both took
+// pickWinner decides which of two clusters keeps running, if one took over from the other, or both took
 // over from a third. Both clusters compute the same result from the same numbers. For any other pair
 // of clusters, related is false.
-func contest(a, b side) (aStays, related bool) {
-	// oldStays expects the old cluster first, which is the cluster that was taken over. If both sides took over from a
+func pickWinner(a, b side) (aWins, related bool) {
+	// oldClusterWins expects the old cluster first, which is the cluster that was taken over. If both sides took over from a
 	// third cluster, the side with the lower hash counts as the old cluster.
-	if b.record(a.home) < 0 && (a.record(b.home) >= 0 || bytes.Compare(a.home[:], b.home[:]) > 0) {
-		bStays, related := oldStays(b, a)
-		return !bStays, related
+	if b.findTakeOver(a.home) < 0 && (a.findTakeOver(b.home) >= 0 || bytes.Compare(a.home[:], b.home[:]) > 0) {
+		bWins, related := oldClusterWins(b, a)
+		return !bWins, related
 	}
-	return oldStays(a, b)
+	return oldClusterWins(a, b)
 }
 
-func oldStays(old, taker side) (stays, related bool) {
-	if at := taker.record(old.home); at >= 0 {
-		t := taker.took[at]
+func oldClusterWins(old, successor side) (wins, related bool) {
+	if at := successor.findTakeOver(old.home); at >= 0 {
+		t := successor.takeOvers[at]
 		// A damaged member does not run, however long its log is. If it won, neither cluster would work.
 		written := old.intactEnd - min(old.intactEnd, t.Index)
-		return !t.Overruled && outweighs(written, taker.since(at)), true
+		return !t.Overruled && outweighs(written, successor.entriesSince(at)), true
 	}
-	for i, t := range slices.Backward(old.took) {
-		if at := taker.record(t.Home); at >= 0 {
-			return outweighs(old.since(i), taker.since(at)), true
+	for i, t := range slices.Backward(old.takeOvers) {
+		if at := successor.findTakeOver(t.Home); at >= 0 {
+			return outweighs(old.entriesSince(i), successor.entriesSince(at)), true
 		}
 	}
 	return false, false
@@ -155,6 +155,6 @@ func TakenOver(s State, id string, end Position, overruled []Hash) State {
 	}
 	return Grow(State{
 		ID: id, Ports: s.Ports, Born: s.Born, Peers: s.Peers, WALDir: s.WALDir, Started: true, Member: true, EtcdCluster: s.EtcdCluster,
-		TookOver: took[max(0, len(took)-maxTookOver):], unknown: s.unknown,
+		TookOver: took[max(0, len(took)-maxTakeOvers):], unknown: s.unknown,
 	})
 }

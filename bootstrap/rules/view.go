@@ -251,12 +251,12 @@ type Plan struct {
 	// Soon says that the next round should not be delayed, because its decision may stop or start the member.
 	Soon bool
 
-	took     []TookOver // the cluster's past take-overs, to save in State.TookOver; nil if no node has reported any
-	yields   *Yield     // if Kind is Blocked: whose data is preferred to this node's; to save in State.Yields
-	released bool       // the member no longer has to stay stopped for another machine's data: clear State.Yields
+	takeOvers []TookOver // the cluster's past take-overs, to save in State.TookOver; nil if no node has reported any
+	yields    *Yield     // if Kind is Blocked: whose data is preferred to this node's; to save in State.Yields
+	released  bool       // the member no longer has to stay stopped for another machine's data: clear State.Yields
 
 	etcdCluster, etcdMember uint64 // Settle: etcd's IDs, to be saved in the state
-	doubt                   uint64 // this node's highest start counter that others saw, if above State.Starts
+	maxSeenStarts           uint64 // this node's highest start counter that others saw, if above State.Starts
 }
 
 // A Reason explains a plan, as data. [Reason.Problem] turns it into text.
