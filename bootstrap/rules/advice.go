@@ -5,22 +5,16 @@ import (
 	"slices"
 )
 
-// This file writes the advice that `peer status` shows to the operator of a cluster that cannot work. In function
-// names, "cure" means this advice.
-//
-// The advice is often to run `peer take-over`, which lets one node go on alone with its data, as a new cluster. The
-// advice must name that command only for a node that would accept it. The function MayTakeOver decides whether a node
-// accepts. This file calls MayTakeOver for the local node. Each other node calls MayTakeOver for itself, and reports
-// the result in Answer.TakesOver.
-//
-// In a round, this node asks each other node once for its Answer. A node that does not answer is called silent.
+// This file builds the advice that `peer status` shows for a cluster that is unavailable. It must recommend
+// `peer take-over` only on a node that would accept it. So each node calls MayTakeOver for itself, and reports the
+// result in Answer.TakesOver.
 
 // A survivor is a machine whose data could start a new cluster, after the old cluster has lost its majority.
 type survivor struct {
 	id, name    string
 	end         uint64
 	log         *History
-	canTakeOver bool // the machine would accept `peer take-over` now
+	canTakeOver bool
 	intact      bool // no damage was found in the machine's data
 }
 
@@ -47,20 +41,16 @@ func (s survivor) betterThan(o survivor) bool {
 	return s.id < o.id
 }
 
-// takeOverVerdict returns whether this node would accept `peer take-over`. The result depends on the field State.Yields, which
-// is set if the local member has stopped in favour of another machine's data. The current call of Decide may just have
-// decided on such a stop, which is not saved yet. So this method takes the field's value from d.plan.
+// takeOverVerdict returns whether this node would accept `peer take-over`. It takes State.Yields from the plan,
+// since the current decision may have changed it.
 func (d *decision) takeOverVerdict() Verdict {
 	s := *d.state
 	s.Yields = d.plan.yields
 	return MayTakeOver(s, *d.view, d.view.Word)
 }
 
-// bestSurvivor returns the node whose data has the most writes. It considers this node and the nodes that answered in
-// this round. ok is false if none of them has usable data.
-//
-// A node is skipped if its data differs from the data of the majority. As a last resort, the local node is returned
-// even with such data.
+// bestSurvivor returns the reachable node, including this one, whose usable data has the most writes. Data that
+// differs from the majority's is skipped, except for the local data as a last resort.
 func (d *decision) bestSurvivor() (best survivor, ok bool) {
 	for i := range d.view.Nodes {
 		if a := d.freshAnswer(i); a != nil && d.hasUsableData(a) {
@@ -82,8 +72,7 @@ func (d *decision) bestSurvivor() (best survivor, ok bool) {
 	return best, true
 }
 
-// takeOverAdvice returns the advice to continue with the data of the survivor c, which is not this node. The advice names
-// `peer take-over` only if c would accept that command now.
+// takeOverAdvice recommends continuing with the data of s, another node.
 func (s survivor) takeOverAdvice() string {
 	if !s.canTakeOver {
 		return "see how to continue with the newest data: peer status on " + s.name
@@ -99,9 +88,7 @@ func (d *decision) adviseLeaderless() string {
 	return "start a machine that still has the data, and see how to continue: peer status there"
 }
 
-// adviseTakenOver returns advice for the case that a `peer take-over` has left two clusters, and this node has stopped
-// its member in favour of the other cluster. The advice tells the operator how to use this node's data instead of the
-// other cluster's.
+// adviseTakenOver says how to keep this node's data although it has yielded to another cluster.
 func (d *decision) adviseTakenOver() string {
 	refusal := d.takeOverVerdict().Refusal
 	if refusal == nil {
@@ -110,7 +97,6 @@ func (d *decision) adviseTakenOver() string {
 	return refusal.cure("that is not possible now, as " + refusal.Problem().Why)
 }
 
-// unreachableMembers returns the other members that have not answered in this round.
 func (d *decision) unreachableMembers() (nodes []NodeRef) {
 	g := governor{decision: *d}
 	for _, e := range d.view.Word.List {
@@ -135,8 +121,8 @@ func (d *decision) losesWrites(c survivor) bool {
 	return differs(d.view.Log)
 }
 
-// isLossless reports whether going on with only the data of c (`peer take-over`) is proven to lose no write. c must
-// be undamaged, and the log of each other member must be a prefix of c's log.
+// isLossless reports whether a take-over on c provably loses no write: c is intact, and every other member's log
+// is a prefix of its log.
 func (d *decision) isLossless(c survivor, members []ListEntry) bool {
 	if !c.intact || c.log == nil {
 		return false
@@ -162,7 +148,6 @@ func (d *decision) isLossless(c survivor, members []ListEntry) bool {
 	return true
 }
 
-// adviseNoQuorum returns the advice for the case that the voters that work are not a majority.
 func (d *decision) adviseNoQuorum() string {
 	best, ok := d.bestSurvivor()
 	if !ok {
@@ -190,8 +175,8 @@ func (d *decision) adviseNoQuorum() string {
 	return "continue with the data of " + best.name + ", " + cost + ": peer take-over on " + best.name
 }
 
-// adviseStartMembers returns the advice to start the members that do not answer, or "" if all members answer. The text ends
-// in the middle of a sentence: the caller appends what to do if those members cannot be started.
+// adviseStartMembers recommends starting the unreachable members, or returns "" if there are none. The text ends
+// in mid-sentence: the caller appends the alternative.
 func (d *decision) adviseStartMembers() string {
 	if nodes := d.unreachableMembers(); nodes != nil {
 		return "start " + Reason{Nodes: nodes}.names() + ", and check again; if that is not possible, "
@@ -203,9 +188,8 @@ func (d *decision) adviseStartMembers() string {
 	return ""
 }
 
-// adviseManualRepair returns the advice for a node that cannot replace its damaged data automatically. The parameter obstacle says
-// what prevents the replacement. If the other voters are a working majority, the advice is to give up this node's data,
-// even if it has writes that they lack.
+// adviseManualRepair returns the advice for a node that obstacle keeps from healing. If the other voters have a
+// quorum, it is to discard the local data, even if that has writes which they lack.
 func (d *decision) adviseManualRepair(obstacle string) string {
 	if d.healthyQuorum() != nil {
 		return "check the disk: dmesg; self-healing is not possible now, as " + obstacle + "; to get a fresh replica anyway, so that any write that only this machine has will no longer be used: peer join --give-up-data"
@@ -213,8 +197,7 @@ func (d *decision) adviseManualRepair(obstacle string) string {
 	return d.adviseStartMembers() + d.adviseNoQuorum()
 }
 
-// adviseLostCommits returns the advice for the case that a voter has stopped because its log lacks committed entries. That voter
-// may be this node or another node.
+// adviseLostCommits returns the advice after any voter has stopped for lack of committed entries.
 func (d *decision) adviseLostCommits() string {
 	underWay := d.plan.CatchUp != 0 || slices.ContainsFunc(d.comparableLogs(), anyClaim)
 	switch {
@@ -226,9 +209,8 @@ func (d *decision) adviseLostCommits() string {
 	return d.adviseStartMembers() + d.adviseNoQuorum()
 }
 
-// adviseLogConflict returns the advice for the case that this member and another one have committed different entries at the
-// same index. The operator must choose whose data to keep, so the advice names one command for each choice. Either
-// command leaves a working cluster with the chosen data.
+// adviseLogConflict returns the advice for diverged logs. The operator must choose a side, so it names a command
+// for each. Either leaves a working cluster.
 func (d *decision) adviseLogConflict(y *Yield, r Reason) string {
 	theirs := "to use that of " + r.names() + ", so that the last " + writes(r.Have) + " of this machine will no longer be used: "
 	switch by := d.logOf(y.Member); {
@@ -247,9 +229,8 @@ func (d *decision) adviseLogConflict(y *Yield, r Reason) string {
 	return "choose whose data to use; " + theirs + "; to use this machine's, so that the last " + writes(r.Want) + " of the other will no longer be used: peer take-over"
 }
 
-// otherSideHasQuorum reports whether the other side of a split cluster would have a majority after this node gives up its
-// data. A cluster is split if its members have committed different entries at the same index. The members whose logs
-// agree form one side. The parameter theirs is the log of a member on the other side.
+// otherSideHasQuorum reports whether the members whose logs agree with theirs would have a quorum once this node
+// discards its data.
 func (d *decision) otherSideHasQuorum(theirs *History) bool {
 	logs := d.comparableLogs()
 	onlyRival := !slices.ContainsFunc(logs, func(a *Answer) bool { return a.History.contradicts(theirs) })

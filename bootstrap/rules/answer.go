@@ -8,15 +8,6 @@ import (
 	"time"
 )
 
-// This file defines what nodes tell each other. It uses these words:
-//   - A roster is a proposed list of a new cluster's first voters, the founders. Each roster has an attempt number,
-//     higher than any that its proposer had seen. The hash of the roster that formed a cluster identifies that cluster.
-//   - A node pledges itself to a roster when it promises to form no other cluster. It aborts a roster when it promises
-//     not to start a member for that roster.
-//   - The join list is the configured list of machines at which a node looks for its cluster.
-//   - A node heals when it replaces its damaged data with a fresh copy from the cluster, without an operator.
-//   - In a take-over, an operator lets one node go on alone with its data, as a new cluster.
-
 // AnswerFormat is the format version of an [Answer]. Every build of the program reads all versions, even newer ones,
 // and ignores fields that it does not know. So the meaning of a field must never change, or an older build would
 // misread the field. To change a meaning, define a new format that leaves out the old fields.
@@ -28,8 +19,7 @@ const MaxAnswer = 64 << 10
 // MaxKnown bounds the lists of other nodes in answers and in the state file.
 const MaxKnown = 64
 
-// maxAborted bounds the number of aborted rosters in a received answer. A correct node
-// sends far fewer.
+// maxAborted bounds the aborted rosters in a received answer. A correct node sends far fewer.
 const maxAborted = 512
 
 // The maximum lengths of texts in a received answer, in bytes. A node truncates its
@@ -63,10 +53,8 @@ type Counter struct {
 	Healed int64    `json:"healed,omitempty"` // when that node last replaced its damaged data, by its own report
 }
 
-// An Answer is what a node attests (reports about itself) when another node asks it over the cluster RPC. The values
-// that come from the node's [State] are saved to disk before the node answers. Live values are not saved: for example,
-// the fields Leaderless and AtOnce, and the member's raft state. In the comments of the fields, "it" is the answering
-// node.
+// An Answer is a node's status response in the cluster RPC. Values from the node's [State] are on disk before they
+// are sent; live values, such as Leaderless, AtOnce and the raft state, are not saved. Below, "it" is the responding node.
 type Answer struct {
 	Format    int      `json:"format"`
 	ID        string   `json:"id"`
@@ -80,18 +68,15 @@ type Answer struct {
 	Join      []string `json:"join,omitempty"` // the join list itself, for display
 	Advertise Founder  `json:"advertise"`      // its own addresses
 	JoinOnly  bool     `json:"join_only,omitempty"`
-	// The field Is says which entry of the join list is the answering machine, as a host name and port. The field is
-	// empty if the list has no host name for that machine.
+	// Is is its entry on the join list, as host name and port; empty if the list has no host name for it.
 	Is string `json:"is,omitempty"`
-	// A roster proposes a new cluster's first voters, and proposals are numbered. Attempt is the highest number of any
-	// roster that the node has pledged itself to (promised to form) or aborted (given up).
+	// Attempt is the highest Roster.Attempt that it has pledged to or aborted.
 	Attempt int     `json:"attempt"`
 	Pledge  *Roster `json:"pledge,omitempty"`  // the one roster that it is pledged to; saved on disk
 	Started bool    `json:"started,omitempty"` // it has started a member for Pledge, but may have no quorum yet
 	Member  Hash    `json:"member,omitzero"`   // its cluster; zero until its member has been part of a quorum
 	Aborted []Hash  `json:"aborted,omitempty"` // rosters it has given up; it may still join a cluster formed from one
-	// Floor is an attempt number. Every roster with a number up to Floor counts as aborted too, except the roster in
-	// the field Pledge.
+	// Floor covers older aborts: every roster with an attempt up to Floor counts as aborted, except Pledge.
 	Floor    int       `json:"floor,omitempty"`
 	Evidence *Evidence `json:"evidence,omitempty"`
 	Known    []Counter `json:"known,omitempty"` // its records of other nodes' start counters
@@ -107,8 +92,7 @@ type Answer struct {
 
 	// For take-overs; older builds leave these out.
 	TookOver []TookOver `json:"took_over,omitempty"` // the take-overs that led to its cluster, oldest first
-	// Yields is set if the node has stopped its member because another machine's data is preferred to its own. The
-	// value is the hash of that machine's cluster.
+	// Yields is the cluster that it has yielded to; see [Yield].
 	Yields Hash   `json:"yields,omitzero"`
 	End    uint64 `json:"end,omitempty"` // index of its last log entry; set even while no member runs
 
@@ -125,18 +109,16 @@ type Answer struct {
 	// voter restarts next, or has restarted. The value is the log index that the voter must reach.
 	CatchUp uint64 `json:"catch_up,omitempty"`
 	Salvage bool   `json:"salvage,omitempty"` // its raft log is damaged, but its database is intact
-	// TakesOver says whether the command `peer take-over` would be accepted on the answering node now. The field is
-	// used only to advise the operator where to run that command.
+	// TakesOver says whether it would accept `peer take-over` now. It is used only for advice.
 	TakesOver *bool `json:"takes_over,omitempty"`
 
 	// Database is the size limit of its database in bytes, if that is above [DefaultDatabase].
 	Database int64 `json:"database,omitempty"`
 
 	Size   int64 `json:"size,omitempty"`    // size of its running member's database file, in bytes
-	NoRoom bool  `json:"no_room,omitempty"` // it wants to join, but a copy of the data does not fit on its disk
+	NoRoom bool  `json:"no_room,omitempty"` // it wants to join, but lacks the disk space for a replica
 
-	// These fields are the current raft state of the node's member; see [Raft]. The field Runs holds that member's raft
-	// ID, or 0 if no member runs.
+	// The raft state of its member; see [Raft]. Runs is the member's raft ID, or 0 if it is not running.
 	Runs    RaftID      `json:"runs,omitempty"`
 	Leader  RaftID      `json:"leader,omitempty"`
 	Term    uint64      `json:"term,omitempty"`
@@ -153,8 +135,8 @@ type Answer struct {
 	Problems string `json:"problems,omitempty"`
 	Relays   string `json:"relays,omitempty"`
 
-	// ClockAhead says how far the answering node's clock is ahead of the asking node's clock; a negative value means
-	// behind. The true gap may be larger. The field is not sent: the asking node measures it, only for display.
+	// ClockAhead is a lower bound of its clock offset, negative if it is behind. It is not sent: the requester
+	// measures it, only for display.
 	ClockAhead time.Duration `json:"-"`
 }
 
@@ -172,8 +154,7 @@ type Own struct {
 	Advertise Founder  // its current addresses, and its node ID
 }
 
-// Attest returns the answer that the node gives about itself. s must be the state that
-// is on disk.
+// Attest returns the node's status response. s must be the state that is on disk.
 func Attest(s State, o Own) Answer {
 	a := Answer{
 		Format: AnswerFormat, ID: s.ID, Boot: s.Boot, Starts: s.Starts, Name: Tidy(o.Name, maxName), Version: Tidy(o.Version, maxVersion),
@@ -188,9 +169,8 @@ func Attest(s State, o Own) Answer {
 	if s.Yields != nil {
 		a.Yields = s.Yields.Home
 	}
-	// When a new cluster forms, its first voters take a.Started as the signal to start their own members. A node that
-	// was admitted to a running cluster (s.RaftID != 0) must not give that signal by mistake. So such a node sets
-	// a.Started only once its member has been part of a quorum (s.Member).
+	// Founders take Started as the signal to start their own members. A node that was admitted later must not give
+	// that signal, so it sets Started only once it has been part of a quorum.
 	a.Started = s.Started && (s.RaftID == 0 || s.Member)
 	if a.Evidence == nil && s.Home != (Hash{}) && !s.Member {
 		// Older builds do not read Home, so they must learn from Evidence that the cluster exists.
@@ -252,15 +232,17 @@ func (a Answer) validate() error {
 		return errors.New("it has no format number")
 	case !idPattern.MatchString(a.ID):
 		return fmt.Errorf("its node ID is %.32q", a.ID)
-	case a.Boot == "" || len(a.Boot) > 64 || len(a.Name) > maxName || len(a.Version) > maxVersion || len(a.Is) > maxEntry || len(a.Cluster) > 63:
+	case a.Boot == "" || len(a.Boot) > 64,
+		len(a.Name) > maxName, len(a.Version) > maxVersion, len(a.Is) > maxEntry, len(a.Cluster) > 63:
 		return errors.New("a text in it is empty or too long")
 	case a.Advertise.ID != a.ID:
 		return fmt.Errorf("it comes from %s and advertises %.32q", a.ID, a.Advertise.ID)
-	case len(a.Aborted) > maxAborted || len(a.Known) > MaxKnown || len(a.Join) > MaxKnown || len(a.List) > MaxKnown || len(a.TookOver) > MaxKnown,
+	case len(a.Aborted) > maxAborted,
+		max(len(a.Known), len(a.Join), len(a.List), len(a.TookOver)) > MaxKnown,
 		a.History != nil && (max(len(a.History.Marks), len(a.History.Found)) > maxMarks || len(a.History.Voters) > MaxKnown):
 		return errors.New("a list in it is too long")
 	case a.Started && a.Pledge == nil && a.Member == (Hash{}):
-		// An answer with a.Member set needs no roster (a.Pledge): a cluster that began as a single node may have none.
+		// A member needs no roster: a cluster that began as a single node may have none.
 		return errors.New("it is marked as started but has no roster")
 	}
 	if a.Pledge != nil {
@@ -271,9 +253,8 @@ func (a Answer) validate() error {
 	return a.Advertise.validate()
 }
 
-// rejectsRoster reports whether the answering node will never help to form a cluster from the roster r. h is the hash of r.
-// The result is true if the node has aborted r, or is permanently bound to another roster or cluster. Both facts are
-// final, so a true result stays true.
+// rejectsRoster reports whether the node has aborted r, whose hash is h, or is permanently bound to another roster
+// or cluster. Both facts are final, so a true result stays true.
 func (a *Answer) rejectsRoster(r *Roster, h Hash) bool {
 	if slices.Contains(a.Aborted, h) {
 		return true
@@ -284,13 +265,11 @@ func (a *Answer) rejectsRoster(r *Roster, h Hash) bool {
 	return a.Member != Hash{} || a.Evidence != nil || r.Attempt <= a.Floor
 }
 
-// isPledgedTo reports whether the node has promised to form the cluster of the roster r, and has not aborted r since. h is
-// the hash of r.
+// isPledgedTo reports whether the node is pledged to r, whose hash is h, and has not aborted it.
 func (a *Answer) isPledgedTo(r *Roster, h Hash) bool {
 	return a.Pledge != nil && a.Pledge.Equal(*r) && !slices.Contains(a.Aborted, h)
 }
 
-// abortedPledge tells whether the node has aborted the roster to which it is pledged.
 func (a *Answer) abortedPledge() bool {
 	return len(a.Aborted) > 0 && !a.Started && slices.Contains(a.Aborted, a.Pledge.Hash())
 }

@@ -9,8 +9,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// The answer of a member that leads, as it goes over the wire: other builds read it,
-// so nothing in it may get another name or meaning.
+// Other builds read the wire format, so no field may change its name or meaning.
 func TestAnswerGolden(t *testing.T) {
 	r := goldenRoster()
 	s := rules.Apply(rules.State{ID: "00c0ffee12345678"}, rules.Plan{Kind: rules.Pledge, Roster: &r})
@@ -44,9 +43,8 @@ func TestAnswerGolden(t *testing.T) {
 	}
 }
 
-// What a node says that was let in, or is to be, as older builds must read it: they
-// refuse a start without a roster, start on another's word that it started theirs,
-// and found a second cluster unless they are told that there is one.
+// Older builds must understand a joining node's answer. They reject Started without a roster, start when another
+// founder has, and form a second cluster unless they get evidence of the first.
 func TestAnswerToOlderBuilds(t *testing.T) {
 	r := goldenRoster()
 	founding := rules.Apply(rules.State{ID: "00c0ffee12345678"}, rules.Plan{Kind: rules.Pledge, Roster: &r})

@@ -46,17 +46,14 @@ func Databases(s State, v View, l Leading) string {
 	return strings.Join(lines, "")
 }
 
-// quotaTooSmall reports whether the answering node's database size limit is too low to admit the node. A member that runs out
-// of space stops the writes of the whole cluster. The node's limit is too low if both of these hold:
-//   - It is below the leader's limit.
-//   - The leader's database file would fill more than 7/8 of it.
+// quotaTooSmall reports whether an applicant's quota is below the leader's, and the leader's database would fill
+// more than 7/8 of it. A member that runs out of space stops the writes of the whole cluster.
 func (g *governor) quotaTooSmall(a *Answer) bool {
 	size := quotaOrDefault(a.Database)
 	return size < quotaOrDefault(g.view.Database) && g.leading.Used > size/8*7
 }
 
-// checkQuota returns a notice for the operator if the answering node is a member of this cluster, and has a smaller
-// database size limit than this node. The smaller limit then applies to this node too.
+// checkQuota warns if another member has a smaller quota, which then applies to this node too.
 func (d *decision) checkQuota(a *Answer) []Reason {
 	if a.Member != d.state.MemberOf() || quotaOrDefault(a.Database) >= quotaOrDefault(d.view.Database) {
 		return nil

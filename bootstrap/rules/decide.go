@@ -4,19 +4,13 @@ import "slices"
 
 // This file has the order in which Decide tries its rules, and the rules by which a new cluster forms.
 //
-// A roster is a proposed list of a cluster's first voters, the founders. Each roster has an attempt number, higher than
-// any that its proposer had seen. A node pledges itself to one roster at a time: it promises to form only that cluster.
-// It saves the pledge before it tells any other node. A founder starts its etcd member once all founders are pledged.
-//
-// If a roster cannot succeed, its founders abort it: they promise not to start a member for it. A node is released from
-// its pledge only after so many founders have aborted that the others are too few for a quorum. So no node helps to
-// form two clusters.
-//
-// The join list is the configured list of machines at which a node looks for its cluster.
+// A node is pledged to one roster at a time, and saves the pledge before it publishes it. A founder starts its member
+// once all founders are pledged. If a roster cannot succeed, its founders abort it. A pledge is released only after so
+// many have aborted that the rest are no quorum. So no node helps to form two clusters.
 
-// Decide returns what a node does next. s is the state on its disk. v is what it sees now, including the answers of the
-// last round, in which it has asked each other node once. Decide is pure: it uses no clock and no I/O, and keeps no
-// state. It is called after every round, even while the member runs. DESIGN.md says why the rules are safe.
+// Decide returns what a node does next, given the state on its disk and its view of the last round. It is pure: it
+// uses no clock and no I/O. It is called after every round, even while the member runs. DESIGN.md says why the rules
+// are safe.
 func Decide(s State, v View) Plan {
 	d := decision{state: &s, view: &v}
 	d.collectFacts()
@@ -32,11 +26,11 @@ func Decide(s State, v View) Plan {
 type decision struct {
 	state      *State
 	view       *View
-	pledgeHash Hash // hash of the roster to which this node is pledged; zero if there is none
-	joinHash   Hash // hash of this node's join list; see seeds
+	pledgeHash Hash // zero if there is no pledge
+	joinHash   Hash // cached by seedsHash
 	plan       Plan
 
-	maxAttempt int // the highest attempt number of any roster seen; a new roster gets a higher one
+	maxAttempt int // of all rosters seen; a new roster gets a higher one
 }
 
 // seedsHash returns the hash of this node's join list.
@@ -47,9 +41,8 @@ func (d *decision) seedsHash() Hash {
 	return d.joinHash
 }
 
-// collectFacts collects the facts that every plan needs: warnings, any evidence that another cluster exists, and the highest
-// number of any attempt to form a cluster. Evidence and attempt numbers never become outdated, so this method also
-// takes them from answers that arrived before the current round of requests.
+// collectFacts gathers what every plan needs: warnings, evidence of another cluster, and the highest attempt.
+// Evidence and attempts never become stale, so answers from earlier rounds count too.
 func (d *decision) collectFacts() {
 	d.pledgeHash = d.state.Pledged()
 	d.maxAttempt = d.state.Attempt
@@ -71,8 +64,8 @@ func (d *decision) collectFacts() {
 	d.addWarnings()
 }
 
-// lastAnswer returns the last answer of d.v.Nodes[i], which may be from an earlier round. It returns nil if that node has
-// never answered, has this node's ID, or is configured with another cluster name.
+// lastAnswer returns the latest answer of node i, possibly from an earlier round. It returns nil if there is none,
+// or if that node has our ID or another cluster name.
 func (d *decision) lastAnswer(i int) *Answer {
 	n := &d.view.Nodes[i]
 	if n.Answer == nil || n.ID == d.state.ID || n.Answer.Cluster != d.view.Cluster {
@@ -81,8 +74,7 @@ func (d *decision) lastAnswer(i int) *Answer {
 	return n.Answer
 }
 
-// freshAnswer returns the answer that d.v.Nodes[i] gave in the current round of requests. It returns nil if there is no such
-// answer, or if d.answer(i) is nil.
+// freshAnswer is like lastAnswer, but only for the current round.
 func (d *decision) freshAnswer(i int) *Answer {
 	if !d.view.Nodes[i].Fresh {
 		return nil
@@ -90,9 +82,8 @@ func (d *decision) freshAnswer(i int) *Answer {
 	return d.lastAnswer(i)
 }
 
-// evidenceFrom returns the proof, from the answer a, that a cluster exists. It returns nil if there is no proof. The
-// cluster that this node has itself promised to form (d.h) is ignored. Answer.Started is no proof: it says that one
-// voter of a new cluster has started, but that cluster may never reach a quorum.
+// evidenceFrom returns proof that a cluster other than the pledged one exists, or nil. Answer.Started is no proof,
+// since that cluster may never reach a quorum.
 func (d *decision) evidenceFrom(a *Answer) *Evidence {
 	if a.Member != (Hash{}) && a.Member != d.pledgeHash {
 		return &Evidence{Roster: a.Member, By: a.ID}
@@ -131,8 +122,7 @@ func (d *decision) choosePlan() (Kind, []Reason) {
 	s, v := d.state, d.view
 	switch {
 	case s.Discard && v.Data != DataNone:
-		// The node's promise to form a cluster has ended, but the process died before it moved the member directory
-		// aside. Finish that step now.
+		// The process died after releasing its pledge, before it moved the member directory aside.
 		return Release, nil
 	case s.Member:
 		return Restart, nil
@@ -153,8 +143,7 @@ func (d *decision) choosePlan() (Kind, []Reason) {
 	return d.decidePledged()
 }
 
-// abortedFounders returns the IDs of the founders that will never help to form this node's proposed cluster. The founders are
-// that cluster's first voters, as listed in d.s.Pledge.
+// abortedFounders returns the IDs of the founders that will never start the pledged roster.
 func (d *decision) abortedFounders() []string {
 	var ids []string
 	for _, f := range d.state.Pledge.Founders {
@@ -174,8 +163,7 @@ func (d *decision) abortedFounders() []string {
 	return ids
 }
 
-// decideStarted decides for a node that has started its member as one of a new cluster's first voters. That member has not
-// been part of a quorum yet.
+// decideStarted handles a founder whose member has started, but has not been part of a quorum yet.
 func (d *decision) decideStarted() (Kind, []Reason) {
 	if r := d.rosterToReject(); r != nil {
 		return d.abort(r, nil)
@@ -190,12 +178,10 @@ func (d *decision) decideStarted() (Kind, []Reason) {
 	}
 }
 
-// decidePledged returns the next step for a node that has promised to form a cluster (d.s.Pledge), and has not started its
-// member yet.
+// decidePledged handles a founder that has not started its member yet.
 func (d *decision) decidePledged() (Kind, []Reason) {
 	if d.founderInQuorum() != "" {
-		// The cluster has formed, and lists this node as a voter. So the node starts its member, even if it had given
-		// up (aborted) this attempt to form a cluster.
+		// The cluster has formed with this node as a voter, so start even after an abort.
 		return Start, nil
 	}
 	aborted := d.state.HasAborted(d.pledgeHash)
@@ -226,8 +212,7 @@ func (d *decision) abort(r *Roster, why []Reason) (Kind, []Reason) {
 	return Abort, why
 }
 
-// founderInQuorum returns the ID of another founder (first voter) that has been part of a quorum in the cluster that this node
-// has pledged to form. It returns "" if no such founder answers.
+// founderInQuorum returns the ID of a reachable founder that has been part of a quorum of the pledged roster, or "".
 //
 // Such a founder proves that all founders have pledged, and that a quorum of them has started. A pledge ends only if so
 // many founders abort that no quorum can start, which is now impossible. So this node can safely start too.
@@ -242,8 +227,7 @@ func (d *decision) founderInQuorum() string {
 	return ""
 }
 
-// pledgedFounders returns the IDs of the nodes that currently have the same pledge as this node: a promise to form the cluster
-// described by d.s.Pledge. Another node counts only if it still has the addresses listed there. This node is included.
+// pledgedFounders returns the IDs of this node and of the founders that share its pledge, at unchanged addresses.
 func (d *decision) pledgedFounders() []string {
 	var ids []string
 	for _, f := range d.state.Pledge.Founders {
@@ -263,12 +247,9 @@ func (d *decision) pledgedFounders() []string {
 	return ids
 }
 
-// rosterToReject returns another node's roster that this node should abort (promise not to start), or nil. A roster proposes a
-// cluster's first voters, the founders. The returned roster lists this node, but cannot succeed: either this node is
-// pledged to a different roster, or it has no pledge and the other node has already aborted the roster.
-//
-// The other node stays pledged until enough founders have aborted. Without this node's abort, the other node could wait
-// for ever.
+// rosterToReject returns another node's roster that lists this node but cannot succeed, or nil. Either this node is
+// pledged elsewhere, or it has no pledge and the other node has aborted. Without our abort, the other node might never
+// be released.
 func (d *decision) rosterToReject() *Roster {
 	for i := range d.view.Nodes {
 		a := d.freshAnswer(i)
@@ -287,15 +268,13 @@ func (d *decision) rosterToReject() *Roster {
 	return nil
 }
 
-// hasAborted reports whether this node has aborted the roster r, and so must not pledge itself to r. State.Aborted lists
-// only the latest aborts. To cover the older ones, each roster with an attempt number up to State.Floor counts as
-// aborted too.
+// hasAborted reports whether this node has aborted r, by State.Aborted or State.Floor.
 func (d *decision) hasAborted(r *Roster) bool {
 	return r.Attempt <= d.state.Floor || (len(d.state.Aborted) > 0 && d.state.HasAborted(r.Hash()))
 }
 
-// anyFounderStarted reports whether another founder has started its member for our roster (the list of founders in d.s.Pledge). The
-// result is false if the roster no longer matches this node's configuration and addresses.
+// anyFounderStarted reports whether another founder has started the pledged roster, and that roster still matches
+// this node's configuration and addresses.
 //
 // The first founder to start has seen the pledges of all founders, so this node may start without seeing them itself.
 // Waiting for them could last for ever: a founder that has since lost its disk has lost its pledge too.
@@ -323,8 +302,7 @@ func (d *decision) checkPledgeOutdated() []Reason {
 	return nil
 }
 
-// checkRosterFailed returns why this node should abort its roster, or nil if the roster can still succeed. The parameter holders
-// lists the founders that are pledged to it now.
+// checkRosterFailed returns why this node should abort its roster, or nil if that can still succeed.
 func (d *decision) checkRosterFailed(pledged []string) []Reason {
 	if r := d.checkPledgeOutdated(); r != nil {
 		return r
@@ -344,11 +322,7 @@ func (d *decision) checkRosterFailed(pledged []string) []Reason {
 	return nil
 }
 
-// checkFounderLost returns why the node f can no longer help to form the cluster of our roster (the proposed first voters). The
-// second result is false if no reason is known. The possible reasons are:
-//   - f has been replaced by another node, or has not answered for a long time.
-//   - f has aborted our roster, or is pledged to another roster.
-//   - f has changed its address or configuration.
+// checkFounderLost reports whether, and why, f can no longer help to start the pledged roster.
 func (d *decision) checkFounderLost(f Founder) (Reason, bool) {
 	for i := range d.view.Nodes {
 		n := &d.view.Nodes[i]

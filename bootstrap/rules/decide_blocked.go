@@ -1,8 +1,6 @@
 package rules
 
-// checkBlocked returns why this node must not act at all, or nil. The reasons are: the configured number of voters is out of
-// range, the data on disk does not match the state file, the disk is an old copy, or another process has the same node
-// ID.
+// checkBlocked returns why this node must not act at all, or nil.
 func (d *decision) checkBlocked() []Reason {
 	s, v := d.state, d.view
 	differ := func(a, b uint64) bool { return a != 0 && b != 0 && a != b }
@@ -37,8 +35,7 @@ func (d *decision) checkBlocked() []Reason {
 		}
 	}
 	if r == nil && s.Doubt > s.Starts {
-		// This disk is an old copy: another node has seen this node with a higher start counter (s.Doubt) than the disk
-		// has now. See the method State.checkStartCounter. The node stays blocked even if that other node no longer answers.
+		// A rolled-back disk stays blocked even if the node that reported the higher counter is unreachable.
 		r = []Reason{{Code: "disk-old", Have: int(s.Starts), Want: int(s.Doubt), Ours: v.LogEnd}}
 	}
 	for i := range r {
@@ -49,10 +46,9 @@ func (d *decision) checkBlocked() []Reason {
 	return r
 }
 
-// checkStartCounter reports whether k proves that our disk is an old copy, or that two copies of the disk are in use. k is
-// another node's record of our start counter. Each process raises that counter on disk before it does anything else,
-// and picks a random boot ID. So if k has a higher counter than ours, or the same counter with another boot ID, then a
-// process has started from another copy of this disk.
+// checkStartCounter reports whether k, another node's record of our start counter, proves a rolled-back or cloned
+// disk. Each process first increments the counter on disk and picks a random boot ID. So a higher counter, or the same
+// one with another boot ID, comes from another copy of this disk.
 func (s State) checkStartCounter(k *Counter) (Reason, bool) {
 	if k.ID != s.ID || k.Starts < s.Starts {
 		return Reason{}, false

@@ -7,8 +7,6 @@ import (
 
 // A node without data has nothing to lose. If its cluster is gone, and a new cluster with the same name and secret has
 // replaced it, the node joins the new cluster.
-//
-// The join list is the configured list of machines at which a node looks for its cluster.
 
 const (
 	// minOrphanDelay is how long a node without data waits before it moves from a leaderless cluster to another
@@ -19,9 +17,8 @@ const (
 	AppliesFor = 30 * time.Second
 )
 
-// decideOrphaned returns whether a node without data moves to another cluster, or keeps waiting. The rule applies while the
-// node waits to join a cluster in which no member reports a leader. An empty Kind in the result means "no decision",
-// for example because no other cluster was found.
+// decideOrphaned lets a node without data move from a leaderless cluster to another one. It returns an empty Kind
+// if the rule does not apply.
 func (d *decision) decideOrphaned() (Kind, []Reason) {
 	if d.state.Started || d.view.Unled == 0 {
 		return "", nil
@@ -35,7 +32,7 @@ func (d *decision) decideOrphaned() (Kind, []Reason) {
 			continue
 		}
 		if related, _ := d.compareCluster(a); related {
-			return "", nil // the two clusters are related by a past take-over; d.overtaken handles that case
+			return "", nil // related by a take-over: see decideOvertaken
 		}
 		if !slices.Contains(homes, a.Member) {
 			homes, by = append(homes, a.Member), append(by, d.ref(a.ID))
@@ -71,7 +68,7 @@ func (d *decision) unlistedWithoutData(a *Answer) bool {
 	return !d.view.Open() && !listed && a.Home != (Hash{}) && !a.Started
 }
 
-// explainOverdue returns why the leader has not admitted this node yet, although the time AppliesFor has passed.
+// explainOverdue returns why this node is still not admitted after AppliesFor.
 func (d *decision) explainOverdue(lead *Answer) Reason {
 	for _, e := range lead.List {
 		if e.Learner && e.Node != d.state.ID && e.Silent > 0 {

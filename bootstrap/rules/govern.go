@@ -7,21 +7,13 @@ import (
 	"time"
 )
 
-// This file has the rules by which the leader's node changes etcd's member list. It uses these words:
-//   - In a round, a node asks each other node once for its Answer.
-//   - A member is alive if its node answers that the member runs. Otherwise the member is silent. A member is "near" if
-//     it is up to date with the leader.
-//   - An applicant is a node that asks to be admitted to the cluster.
-//   - The join list is the configured list of machines, by address or host name, at which a node looks for its cluster.
+// This file has the rules by which the leader's node changes etcd's member list.
 
-// CountEvery is the minimum time between two increments of [ListEntry.Silent] and [ListEntry.Late]. These fields count
-// the rounds in which a member has been silent, or has lagged. A round is not counted if less than CountEvery has
-// passed since the last counted round.
+// CountEvery is the minimum interval between two increments of [ListEntry.Silent] and [ListEntry.Late].
 const CountEvery = 5 * time.Second
 
-// These limits say for how many rounds of 5 s a member may be silent, or may lag, before it can be removed. See
-// [ListEntry.Silent] and [ListEntry.Late]. A learner that has lagged for fewer than briefLagRounds rounds is expected to
-// catch up without a snapshot.
+// For how many rounds of CountEvery a member may be unreachable, or lag, before it can be removed. A learner that has
+// lagged for fewer than briefLagRounds is expected to catch up without a snapshot.
 const (
 	deadVoterRounds   = 120 // 10 minutes: longer than a successful upgrade takes
 	deadLearnerRounds = 60
@@ -36,8 +28,8 @@ const (
 // plus the counters that bootstrap.Driver keeps for each member. Govern remembers nothing between calls, so a new
 // leader simply continues from the member list.
 //
-// Apart from the voters, at most one node has a copy of the data: the learner. etcd allows only one learner. To replace
-// a voter, Govern normally first promotes the learner, and then removes the voter.
+// etcd allows only one learner. To replace a voter, Govern normally promotes the learner first, and then removes the
+// voter.
 func Govern(s State, v View, l Leading) (Step, []Reason) {
 	g := governor{decision: decision{state: &s, view: &v}, leading: &l, home: s.MemberOf()}
 	for _, e := range l.List {
@@ -59,7 +51,7 @@ type governor struct {
 	home             Hash
 	voters, learners []ListEntry
 	waiting          []*Answer // the applicants, in the order of admission
-	wantVoters       int       // the wanted number of voters
+	wantVoters       int
 	reasons          []Reason
 }
 
@@ -97,9 +89,8 @@ func (g *governor) chooseStep() Step {
 			return Step{Kind: StepAdmit, ID: a.RaftID, Node: a.ID, URL: a.Advertise.PeerURL, Why: "applies"}
 		}
 	}
-	// A voter wants to leave, but no node waits to replace it, and the cluster is already short of voters. Remove the
-	// voter anyway if n, the number of voters, is even: n-1 voters then survive as many failures as n. For example, n
-	// can be even because a learner was just promoted.
+	// A voter wants to leave a cluster that is short of voters, and has no replacement. Remove it anyway if n is even,
+	// as after a promotion: n-1 voters then tolerate as many failures as n.
 	if mustRemove && g.isLeaving(out) && n%2 == 0 && n < g.wantVoters && len(g.waiting) == 0 {
 		return g.removeVoter(out, "leaves")
 	}
@@ -111,9 +102,8 @@ func (g *governor) chooseStep() Step {
 			return g.removeVoter(e, "makes-room")
 		}
 		if g.isDead(e) && g.waitsForSpace(e) {
-			// The dead voter's node asks to join again, but has no disk space for a new copy of the data. Remove the
-			// voter although its node cannot be admitted yet. If etcd has raised a corruption alarm about this voter,
-			// the alarm ends only with the removal.
+			// The node cannot be readmitted yet. Remove its voter anyway, since only that clears a corruption alarm
+			// about it.
 			return g.removeVoter(e, "no-room")
 		}
 		if g.isForcedRemoval(e) && len(g.waiting) == 0 {
@@ -123,11 +113,8 @@ func (g *governor) chooseStep() Step {
 	return Step{}
 }
 
-// reconcileVoterCount sets g.want, the wanted number of voters. That is the number in the key /quorate/v1/members/voters. If the key
-// does not exist, it is the number of voters with which the cluster was formed.
-//
-// The result is a step that writes the key, or the zero Step. A new number is written once all live members are
-// configured with that number. The configuration of a member that is leaving is ignored.
+// reconcileVoterCount sets g.wantVoters from /quorate/v1/members/voters, or else from the roster. It returns a step
+// that writes the key once all live members, except leaving ones, are configured with the same new number.
 func (g *governor) reconcileVoterCount() Step {
 	g.wantVoters = g.leading.Voters
 	if g.wantVoters == 0 && g.state.Pledge != nil && g.state.Pledged() == g.home {
@@ -180,11 +167,10 @@ func (g *governor) removeVoter(e ListEntry, why string) Step {
 	return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: why}
 }
 
-// voterToRemove returns the voter that should be removed next. The second result is false if there is none. The order is:
+// voterToRemove returns the voter to remove next, if any. The order is:
 //  1. A dead voter.
 //  2. A voter that wants to leave.
-//  3. If there are too many voters: a voter that is not on the join list (see the method unnamed). Such machines are
-//     the ones that are switched off when a cluster is scaled down.
+//  3. If there are too many voters: one that is not on the join list, since scaling down switches those off.
 //  4. If there are too many voters: any follower.
 //
 // Among equals, the voter with the highest node ID is chosen.
@@ -197,7 +183,7 @@ func (g *governor) voterToRemove() (out ListEntry, ok bool) {
 			k = 4
 		case g.isLeaving(e):
 			k = 3
-		case len(g.voters) > g.wantVoters && g.isOffJoinList(e): // scaling down ends these machines
+		case len(g.voters) > g.wantVoters && g.isOffJoinList(e):
 			k = 2
 		case len(g.voters) > g.wantVoters && e.Node != g.state.ID:
 			k = 1
@@ -209,13 +195,11 @@ func (g *governor) voterToRemove() (out ListEntry, ok bool) {
 	return out, rank > 0
 }
 
-// learnerRemovalReason returns why the learner e must be removed, as a code, or "" if it may stay. The parameter "needed" says that
-// etcd's only place for a learner is in demand: another node waits to join, or a voter is to be replaced.
+// learnerRemovalReason returns a code for why e must be removed, or "". needed says that etcd's only learner slot is
+// in demand.
 //
-// The code "id-spent" means that the learner's node will never use the raft ID e.ID again, for example because its data
-// was wiped. Such a node asks to be admitted anew (Answer.Applies). That request alone is no proof, because a node that
-// was just admitted keeps asking for a moment. But a just-admitted node has not used e.ID yet, so its Answer.RaftID is
-// lower than e.ID, and its learner stays.
+// "id-spent" means that the node will never use e.ID again, as after a wipe. Answer.Applies alone is no proof, since a
+// node keeps applying for a moment after its admission. But its Answer.RaftID is then still below e.ID.
 func (g *governor) learnerRemovalReason(e ListEntry, needed bool) string {
 	a := g.nodeAnswer(e.Node)
 	switch {
@@ -232,7 +216,7 @@ func (g *governor) learnerRemovalReason(e ListEntry, needed bool) string {
 		return "no-room"
 	case g.isNearQuota() && (!e.WasNear || e.Late >= briefLagRounds): // sending it a snapshot makes the leader's file grow, until nobody can write
 		return "copy-too-big"
-	case !g.isAlive(e) && a != nil && a.Applies && (a.RaftID >= e.ID || a.Advertise.PeerURL != e.URL): // the IDs tell a wiped node from one that was just admitted
+	case !g.isAlive(e) && a != nil && a.Applies && (a.RaftID >= e.ID || a.Advertise.PeerURL != e.URL):
 		return "id-spent"
 	case !g.isAlive(e) && ((needed && g.unreachableRounds(e) >= deadLearnerRounds) || g.isDisplaced(e)):
 		return "silent"
@@ -266,7 +250,9 @@ func (g *governor) isDisplaced(e ListEntry) bool {
 	}
 	name := g.nodeName(e.Node)
 	return slices.ContainsFunc(g.waiting, func(a *Answer) bool {
-		return g.sameMachine(a, e) || (SameURL(a.Advertise.PeerURL, e.URL) && a.New && ((name != "" && a.Name == name) || g.unreachableRounds(e) >= displacedRounds))
+		sameName := name != "" && a.Name == name
+		tookAddress := SameURL(a.Advertise.PeerURL, e.URL) && a.New
+		return g.sameMachine(a, e) || (tookAddress && (sameName || g.unreachableRounds(e) >= displacedRounds))
 	})
 }
 
@@ -279,18 +265,21 @@ func (g *governor) unreachableRounds(e ListEntry) int {
 
 func (g *governor) isLeaving(e ListEntry) bool {
 	a := g.nodeAnswer(e.Node)
-	return (e.Node == g.state.ID && g.state.Left) || (a != nil && a.Leaving) || (e.Learner && slices.Contains(g.leading.Gone, e.Node) && !e.Near && !g.isAlive(e))
+	requested := (e.Node == g.state.ID && g.state.Left) || (a != nil && a.Leaving)
+	lostLearner := e.Learner && slices.Contains(g.leading.Gone, e.Node)
+	return requested || (lostLearner && !e.Near && !g.isAlive(e))
 }
 
 // isForcedRemoval reports whether an operator wants this voter removed without waiting for a replacement.
 func (g *governor) isForcedRemoval(e ListEntry) bool {
 	a := g.nodeAnswer(e.Node)
-	return (a != nil && a.Leaving && a.AtOnce) || (e.Node == g.state.ID && g.state.Left && g.view.AtOnce) || (slices.Contains(g.leading.Gone, e.Node) && g.isDead(e))
+	remote := a != nil && a.Leaving && a.AtOnce
+	local := e.Node == g.state.ID && g.state.Left && g.view.AtOnce
+	return remote || local || (slices.Contains(g.leading.Gone, e.Node) && g.isDead(e))
 }
 
-// isAlive reports whether the node of the member e says that this member runs. A node can be reachable while its member
-// is down, for example if the node has lost its disk. A node with an older build does not say which member runs. Its
-// member counts as alive if the node is in this cluster and does not report a missing leader.
+// isAlive reports whether e's node reports that this member is running. A node can be reachable without it, as after
+// losing its disk. An older build does not report that, and counts as alive if it is in this cluster and has a leader.
 func (g *governor) isAlive(e ListEntry) bool {
 	a := g.nodeAnswer(e.Node)
 	if a == nil || a.Changes {
@@ -322,12 +311,11 @@ func (g *governor) nodeName(node string) string {
 	return ""
 }
 
-// isNearQuota reports whether the leader's database is too close to its quota to be copied to a new member. The leader's file
-// grows during the copy, because freed pages are not reused until the copy ends.
+// isNearQuota reports whether the leader's database is too full to send a snapshot. The file grows during the
+// transfer, because freed pages are not reused until it ends.
 //
-// The last sixteenth of the quota is a reserve. Once the file has grown into the reserve, writes that add data are
-// refused. The cluster must still be able to add members then, so copying is allowed in the first half of the reserve.
-// The second half is kept so that locks and deletes still work.
+// The last sixteenth of the quota is a reserve, in which writes that add data are rejected. Its first half still allows
+// adding members. The second half keeps locks and deletes working.
 func (g *governor) isNearQuota() bool {
 	reserve := g.leading.Quota / 16
 	return g.leading.Quota > 0 && g.leading.Used > g.leading.Quota-reserve/2
@@ -343,10 +331,8 @@ func (g *governor) replaces(a *Answer, e ListEntry) bool {
 	return a.conflictsWith(e) || g.sameMachine(a, e)
 }
 
-// sameMachine reports whether the answering node and the member e are different nodes on one machine: e is the machine
-// before it lost its disk, and the answering node is the machine with a new disk. A machine must have only one vote, so
-// e must be removed. If e stayed on the member list, the loss of this one machine would leave the cluster with two dead
-// voters. There are two signs:
+// sameMachine reports whether a is e's machine with a new disk. e must then be removed, or the loss of that one
+// machine would cost two votes. There are two signs:
 //   - Both nodes claim the same host name on the join list.
 //   - The answering node is new, and has the name and the last advertised address of e's node. The member list may
 //     still have an older address, if the machine moved just before it lost its disk.
@@ -373,7 +359,7 @@ func (g *governor) applicants() []*Answer {
 			slices.ContainsFunc(g.learners, func(e ListEntry) bool { return e.Node == a.ID }) {
 			continue
 		}
-		if a.NoRoom { // add nothing to g.why: the applicant itself reports that its disk is too full
+		if a.NoRoom { // the applicant reports that itself
 			continue
 		}
 		if g.quotaTooSmall(a) {

@@ -6,8 +6,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// A copy that a person says is lost goes at once, and makes room for another; one that
-// runs does not.
+// A learner that an operator declares lost is removed immediately, unless it is running.
 func TestLostLearnerIsRemoved(t *testing.T) {
 	const self, lost = "aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb"
 	for near, want := range map[bool]rules.StepKind{false: rules.StepRemove, true: rules.StepNone} {

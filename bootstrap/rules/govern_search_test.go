@@ -9,8 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// formed is a world of n machines, the first of which formed the cluster. The
-// others know of it, and want in.
+// formedOf returns a world of n machines. The first are the founders, and the others want to join.
 func formedOf(n, founders int, want uint8) memberWorld {
 	w := memberWorld{n: n, want: want}
 	var l []entry
@@ -119,11 +118,9 @@ var changingWorlds = []struct {
 	{"names, voters 3, 5, 3", func() memberWorld { return formedOf(5, 3, 3) }, events{names: true, turns: 2, wants: []uint8{5, 3}, lists: 7}},
 }
 
-// TestSearchMembers tries, breadth first, what may happen to clusters whose members
-// change, on the real Decide, Apply and Govern. Wrong is: two lists that can both
-// lead; a step that stops or loses the cluster; an end, with everybody up, at which
-// not exactly the wanted voters vote. QUORATE_SEARCH bounds the states of each world;
-// "all" has no bound.
+// TestSearchMembers explores membership changes breadth first, with the real Decide, Apply and Govern. It fails on
+// split brain, on a step that costs the quorum, and if the cluster does not converge to the wanted voters.
+// QUORATE_SEARCH bounds the states of each world; "all" has no bound.
 func TestSearchMembers(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -200,8 +197,7 @@ func explore(start memberWorld, r *events) explored {
 	return x
 }
 
-// withoutFaults is the world from now on, with everybody up, nobody leaving and nothing more
-// that happens to them.
+// withoutFaults returns the world with all machines up, none leaving, and no further faults.
 func (w memberWorld) withoutFaults() memberWorld {
 	w.late = nil
 	w.wipes = 0
@@ -215,7 +211,7 @@ func (w memberWorld) withoutFaults() memberWorld {
 	return w
 }
 
-// checkConvergence lets everybody act until nothing changes, and tells what is wrong with that.
+// checkConvergence runs all nodes to a fixed point, and returns any violation.
 func (w memberWorld) checkConvergence() string {
 	if !w.isRecoverable() {
 		return ""

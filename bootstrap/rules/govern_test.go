@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// governCase is three voters, a, b and c, of which a leads, and what a test makes of them.
+// governCase is a cluster of the voters a, b and c, led by a.
 type governCase struct {
 	s rules.State
 	v rules.View
@@ -26,7 +26,7 @@ func newGovernCase() *governCase {
 	return c
 }
 
-// member is on the list, runs and is near.
+// member adds a running, up-to-date member.
 func (c *governCase) member(n byte, id rules.RaftID) (*rules.ListEntry, *rules.Answer) {
 	c.l.List = append(c.l.List, rules.ListEntry{ID: id, Node: nodeID(n), URL: founder("", hostOf(n)).PeerURL, Near: true})
 	a := c.answer(n)
@@ -42,14 +42,14 @@ func (c *governCase) answer(n byte) *rules.Answer {
 	return a
 }
 
-// applies wants in.
+// applies adds an applicant.
 func (c *governCase) applies(n byte) *rules.Answer {
 	a := c.answer(n)
 	a.Applies, a.New, a.Home = true, true, c.s.MemberOf()
 	return a
 }
 
-// silent: b has not answered for so many rounds, and did before.
+// silent makes b unreachable for that many rounds.
 func (c *governCase) silent(rounds int) {
 	c.v.Nodes[0].Fresh = false
 	c.l.List[1].Near = false
@@ -63,8 +63,7 @@ func (c *governCase) learner(n byte, near bool) *rules.ListEntry {
 	return e
 }
 
-// What counts as gone, and who may hold up the cluster for how long: all that the
-// search has as yes or no.
+// TestGovern checks the timeouts and thresholds, which the search models only as booleans.
 func TestGovern(t *testing.T) {
 	for _, tt := range []struct {
 		name string

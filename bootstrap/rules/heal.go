@@ -6,16 +6,11 @@ import (
 	"time"
 )
 
-// An etcd member whose data cannot be trusted stops. If the other voters are a majority and have all committed writes,
-// the member then "heals": it is replaced automatically by a new member with a fresh copy of the data. The steps are:
+// A member whose data cannot be trusted stops. If the other voters have a quorum and all committed writes, it heals:
 //
-//  1. The member's node detects the damage (decision.detectDamage). It asks to heal if decision.checkCanHeal allows that.
-//  2. The leader removes the member. It removes only one such member at a time (governing.removeForHealing).
-//  3. The node moves its data aside (decision.decideHealing), and joins again as a new member.
-//
-// The methods of the type decision run on the damaged node. The methods of the type governing run on the leader's node.
-// In both types, the field s is the node's saved state. The field v is what the node sees in this round of requests,
-// including the answers of the other nodes.
+//  1. Its node detects the damage (detectDamage), and requests removal if checkCanHeal allows it.
+//  2. The leader removes the member, one at a time (removeForHealing).
+//  3. The node moves its data aside (decideHealing), and rejoins as a new member.
 //
 // The table under "Healing" in docs/disks.md lists the cases in which a member does not heal.
 
@@ -27,31 +22,27 @@ const (
 	DamageMissing = "missing" // the member's directory is gone or is another's; never heals, as a mount may be missing
 )
 
-// HealsEvery is the least time between two automatic replacements of one machine's damaged data. A disk that is damaged
-// again sooner may be dying.
+// HealsEvery is the minimum interval between two healings of one machine. A disk that fails sooner may be dying.
 const HealsEvery = 24 * time.Hour
 
-// A Healing records that a node has set its damaged data aside to get a fresh copy, without an operator.
+// A Healing records that a node has automatically replaced its data with a fresh replica.
 type Healing struct {
 	At     int64  `json:"at"` // in seconds since 1970, by that node's clock
 	Damage string `json:"damage"`
 }
 
-// Within reports whether h.At is less than d before or after the time "now". A time in the near future counts as
-// recent, because the clock may have been set back a little since the healing. A time in the far future does not count.
-// Otherwise a clock that was once far ahead would forbid healing for years.
+// Within reports whether h.At is less than d before or after now. The near future counts, because the clock may have
+// been stepped back. The far future does not, or a clock that was once wrong would forbid healing for years.
 func (h *Healing) Within(d time.Duration, now time.Time) bool {
 	return h != nil && now.Sub(time.Unix(h.At, 0)).Abs() < d
 }
 
-// isStaleDisk reports whether the node is blocked only because its disk seems to be rolled back or cloned. The parameter
-// "why" lists the reasons that block the node.
+// isStaleDisk reports whether all reasons that block the node indicate a rolled-back or cloned disk.
 func isStaleDisk(why []Reason) bool {
 	return why != nil && !slices.ContainsFunc(why, func(r Reason) bool { return r.Code != "disk-old" && r.Code != "disk-copied" })
 }
 
-// detectDamage returns the kind of this node's damage, or "" if there is none, and a Reason that describes the damage. The
-// parameter "why" lists the reasons that already block the node's member from running; it is nil if there are none.
+// detectDamage returns a Damage constant or "", and its description. why is the result of checkBlocked.
 func (d *decision) detectDamage(why []Reason) (string, Reason) {
 	s, v := d.state, d.view
 	checkedInCluster := v.Checked && s.Cluster() != (Hash{})
@@ -75,10 +66,8 @@ func (d *decision) detectDamage(why []Reason) (string, Reason) {
 	return "", Reason{}
 }
 
-// decideHealing returns the kind of plan, and its reasons, for a node whose data is damaged. The parameter damage is one of the
-// Damage constants, and r describes the damage. The result is Blocked until the node's member has stopped and the
-// leader has removed the member. Only then is the result Expel, the plan that moves the data aside. raft requires this
-// order: a member that is still on the member list must not forget entries that it has acknowledged.
+// decideHealing returns Blocked until the member has stopped and the leader has removed it, and only then Expel.
+// raft requires this order: a listed member must not forget entries that it has acknowledged.
 func (d *decision) decideHealing(damage string, r Reason) (Kind, []Reason) {
 	if damage == DamageMissing {
 		someoneAnswers := slices.ContainsFunc(d.view.Nodes, func(n Seen) bool { return n.Fresh })
@@ -103,9 +92,7 @@ func (d *decision) decideHealing(damage string, r Reason) (Kind, []Reason) {
 	return Expel, healing
 }
 
-// checkCanHeal checks whether this node may replace its damaged data with a fresh copy. The first result is the answer of
-// the leader's node, or nil if no leader has answered. The second result says why the node may not heal, or is "" if it
-// may.
+// checkCanHeal returns the leader's answer, if any, and why this node may not heal, or "".
 func (d *decision) checkCanHeal(damage string) (lead *Answer, obstacle string) {
 	s, v := d.state, d.view
 	lead = d.leader()
@@ -186,19 +173,11 @@ func (d *decision) healedRecently() bool {
 	return d.state.Healed.Within(HealsEvery, d.view.Now)
 }
 
-// advanceCounters returns the state with which a node joins again after its disk was rolled back. The rollback has lowered two
-// numbers in the state, and renew raises both above any value that they can have had:
+// advanceCounters prepares a rolled-back state for rejoining. It raises two counters above any value that they can
+// have had: Starts, or other nodes would still see a rollback, and RaftID, or the node could reuse an ID that has voted.
 //
-//   - Starts counts the node's starts. If it stayed too low, other nodes would still treat the disk as rolled back.
-//   - RaftID is the highest raft ID that the node has used. If it stayed too low, the node could reuse a raft ID under
-//     which it has already voted.
-//
-// s.Doubt is the highest value of Starts that another node has reported for this node. renew adds a margin to that
-// value, to allow for later starts that only unreachable nodes have seen.
-//
-// Each admission to the cluster raises RaftID by at most 2⁴⁴, and Starts by at least 1. So the increase that renew
-// gives Starts is an upper bound on the number of forgotten admissions. renew caps that bound at 1024, and adds 2⁴⁴ to
-// RaftID for each such admission.
+// The margin above s.Doubt allows for starts that only unreachable nodes have seen. Each admission raises Starts by at
+// least 1 and RaftID by at most 2⁴⁴, so the increase of Starts, capped at 1024, bounds the forgotten admissions.
 func (s State) advanceCounters() State {
 	const margin = 64
 	lost := max(s.Doubt, s.Starts) - s.Starts + margin
@@ -257,7 +236,7 @@ func (g *governor) hasQuorumWithout(e ListEntry) bool {
 	return healthy >= Quorum(len(g.voters))
 }
 
-// joinInProgress reports whether a learner is receiving its copy of the data, or a node waits to become the learner.
+// joinInProgress reports whether a learner is catching up, or a node waits to become the learner.
 func (g *governor) joinInProgress() bool {
 	awaitsAdmission := len(g.learners) == 0 && len(g.waiting) > 0
 	catchesUp := func(l ListEntry) bool {

@@ -6,8 +6,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// healTexts maps each Reason.Code about damaged or rolled-back data to the function that builds its message for the
-// operator.
+// healTexts has the messages about corrupt or rolled-back data, by Reason.Code.
 var healTexts = map[string]func(Reason) problem.Problem{
 	"healing": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine is healing itself with a fresh replica", Why: r.Theirs,
@@ -50,8 +49,7 @@ const lostCommitsAdvice = "nothing, if the machines catch up automatically; othe
 
 const corruptionAdvice = "if the other voters are a majority, it heals automatically, or with peer join --give-up-data; otherwise, on a machine with data: peer take-over"
 
-// The method cure returns the advice for the operator. That is r.Cure, the specific advice based on the other machines'
-// answers. If r.Cure is empty, the result is the parameter "general".
+// cure returns r.Cure, or the general advice if that is empty.
 func (r Reason) cure(general string) string {
 	if r.Cure != "" {
 		return r.Cure
@@ -59,7 +57,6 @@ func (r Reason) cure(general string) string {
 	return general
 }
 
-// The function writes returns the text "n or more writes". n is the number of raft entries that one log has and another
-// log lacks. The count includes entries for leases and for the nodes' internal keys, not only the application's data.
-// The text says "or more" because the logs may have diverged earlier than the nodes can detect.
+// writes formats a number of raft entries, which includes those for leases and internal keys. It says "or more"
+// because the logs may have diverged earlier than the nodes can detect.
 func writes(n int) string { return fmt.Sprintf("%d or more writes", n) }

@@ -5,21 +5,14 @@ import (
 	"slices"
 )
 
-// raft assumes that a disk keeps what it has synced. A disk that is rolled back to an earlier state breaks that
-// assumption, and raft cannot notice it. The committed entries that such a disk no longer has are the "lost writes". To
-// detect lost writes, the nodes compare their logs in every round. In a round, a node asks every other node for an
-// Answer. The rule numbers in this file refer to "A disk that is set back" in docs/disks.md.
+// raft assumes that a disk keeps what it has synced, and cannot notice a rollback. So the nodes compare their logs in
+// every round. The rule numbers refer to "Rolled-back disks" in DESIGN.md.
 //
-// If the comparison stops a member, the node saves a Yield. That record keeps the member stopped after a restart.
-// Yield.Ours counts the committed entries that only the stopped member has. If Ours is 0, the member only lacks writes,
-// and may start again automatically. Otherwise an operator must choose whose data to keep.
-//
-// In the methods, d.s is this node's saved state, and d.v is what it sees in this round; d.v.Log describes its own log.
-// A log is "torn" if it has lost entries that the member's database has already applied. No member starts on a torn
-// log.
+// If the comparison stops a member, a saved Yield keeps it stopped across restarts. If Yield.Ours is 0, the member only
+// lacks writes, and may resume automatically. Otherwise an operator must choose whose data to keep.
 
-// The method decideHistory decides whether this member must stop because its log has lost committed entries, or contradicts
-// another member's log. The returned Kind is empty if the member may keep running.
+// decideHistory stops a member whose log has lost committed entries, or conflicts with another member's. The Kind is
+// empty if the member may run.
 func (d *decision) decideHistory() (Kind, []Reason) {
 	stop := d.state.Yields
 	if d.plan.released || (stop != nil && d.rivalDiscardedData(stop)) {
@@ -37,9 +30,7 @@ func (d *decision) decideHistory() (Kind, []Reason) {
 	return "", nil
 }
 
-// compareLogs returns a Yield, the record of why this member must stop or stay stopped. It returns nil if the member
-// may run. The parameter stop is the saved Yield if the member has already stopped because it lacks writes, and
-// otherwise nil.
+// compareLogs returns why this member must stop or stay stopped, or nil. stop is the saved Yield, if any.
 func (d *decision) compareLogs(stop *Yield) *Yield {
 	if y := d.checkLogConflict(); y != nil {
 		return y
@@ -91,12 +82,10 @@ func (d *decision) isComparable(a *Answer) bool {
 
 func (d *decision) hasLeader() bool { return d.view.Leads || d.leader() != nil }
 
-// The method commitPosition returns the last entry that a member knows to be committed. The parameter h describes that
-// member's log. The returned term may be lower than the entry's real term.
+// commitPosition returns the last entry that h's member knows to be committed. The term may be too low.
 //
-// A log is "torn" if the member's database has applied an entry beyond the end of the log. For a torn log, the result
-// is that applied entry, but only while the cluster has no leader. The reason for this limit is that the database
-// stores its applied index without a checksum. A flipped bit in that index must not stop a working cluster.
+// For a truncated log that is the applied entry, but only while there is no leader: the database stores its applied
+// index without a checksum, and a flipped bit there must not stop a working cluster.
 func (d *decision) commitPosition(h *History) Position {
 	if h.isTruncated() && !d.hasLeader() {
 		return Position{Index: h.Applied.Index, Term: h.Applied.Term}
@@ -111,15 +100,11 @@ func (d *decision) lagsWithoutLeader() bool {
 	return !d.hasLeader() && slices.ContainsFunc(d.comparableLogs(), hasMore)
 }
 
-// The method checkLostCommits returns the record of why this member must stop, or nil if it may run. It implements rule 1 in
-// docs/disks.md: voters stop if a majority of them lack an entry that another member knows to be committed. A majority
-// once stored that entry, and any two majorities overlap. So at least one of these voters has lost the entry from its
-// disk. If they kept running, they could elect a leader and continue without the entry.
+// checkLostCommits implements rule 1: voters stop if a quorum of them lacks a committed entry. Quorums overlap, so at
+// least one has lost it from its disk. If they kept running, they could elect a leader without the entry.
 //
-// A log that lacks the entry proves a loss only if the log was read after the entry was committed. Otherwise the log
-// may just lag. This node reads its own log after the round, so it checks its own log against the commits in this
-// round's answers. The other voters read their logs during the round. So this node checks their logs only against the
-// commits in the previous round's answers (d.v.Earlier).
+// A log proves a loss, rather than lag, only if it was read after the commit. The local log is read after the round, so
+// it is checked against this round's commits. Other logs are checked only against those of the previous round.
 func (d *decision) checkLostCommits() *Yield {
 	logs := d.comparableLogs()
 	for _, a := range logs {
@@ -139,9 +124,8 @@ func (d *decision) checkLostCommits() *Yield {
 	return nil
 }
 
-// quorumLacks reports whether a quorum of voters lacks the last committed entry of another member. That member's log is
-// the parameter "has". The quorum must include this member. Another voter counts only if its answer is in the slice
-// "others".
+// quorumLacks reports whether this voter, together with voters among others, forms a quorum that lacks the last
+// committed entry of reference.
 func (d *decision) quorumLacks(reference *History, others []*Answer) bool {
 	entry := d.commitPosition(reference)
 	votesWithout := func(h *History) bool { return reference.hasVoter(h.Member) && !h.isTruncated() && h.lacks(entry) }
@@ -161,8 +145,7 @@ func (d *decision) yieldForLostCommits(a *Answer) *Yield {
 	return y
 }
 
-// The method canResume reports whether this voter may start again, after it has stopped because it lacks committed
-// entries. It implements rule 2 in docs/disks.md. Normally there are three conditions:
+// canResume implements rule 2. A voter that has stopped for lack of committed entries normally resumes if:
 //
 //   - A running voter has the missing entries.
 //   - This voter's log is proven to be a prefix of the running voter's log.
@@ -176,7 +159,7 @@ func (d *decision) canResume(y *Yield) bool {
 	own, need := d.view.Log, d.catchUpIndex(y)
 	source := d.findSource(d.logOf(y.Member), need)
 	switch {
-	case own.isTruncated(): // the stop can end, since no member starts on a torn log anyway
+	case own.isTruncated(): // no member starts on a truncated log anyway
 		return true
 	case source == nil:
 		return false
@@ -195,16 +178,9 @@ func (d *decision) canResume(y *Yield) bool {
 	return claimedBefore && d.laggingVotersBelowQuorum(source, need, anyClaim)
 }
 
-// hasRecoveredCommits reports whether this stopped member now has the "lost writes", the committed entries that it was found
-// to lack. If so, the member may start again at once. The case arises because a member keeps running until its node has
-// saved the decision to stop. In that time the member receives entries, and may even be elected.
-//
-// The parameter source is the answer of a running voter. The result is true if the source's last committed entry meets
-// three conditions:
-//
-//   - This member's log contains the entry.
-//   - The entry's index is at least "need", the index of the last lost write that this member knows of.
-//   - The entry's index is at least every other voter's catch-up target (Answer.CatchUp).
+// hasRecoveredCommits reports whether this stopped member has the missing entries after all. A member runs until the
+// decision to stop is saved; meanwhile it receives entries, and may even be elected. Its log must contain the source's
+// last committed entry, and that must reach need and every other voter's Answer.CatchUp.
 func (d *decision) hasRecoveredCommits(source *Answer, need uint64) bool {
 	for _, a := range d.comparableLogs() {
 		need = max(need, a.CatchUp)
@@ -217,14 +193,12 @@ func anyClaim(a *Answer) bool { return a.CatchUp != 0 }
 
 func noClaim(*Answer) bool { return false }
 
-// isCatchingUp reports whether this member has been allowed to restart, but is still catching up. It applies to a member
-// that had stopped because it lacked committed entries.
+// isCatchingUp reports whether this member has resumed, but has not reached its catch-up index yet.
 func (d *decision) isCatchingUp() bool {
 	return d.plan.Damage == "" && d.view.Log.Committed < d.view.CatchUp
 }
 
-// The method catchUpIndex returns the highest log index that this stopped member knows to be committed in the cluster. The
-// next leader must have all entries up to that index.
+// catchUpIndex returns the highest index that this stopped member knows to be committed. The next leader must have it.
 func (d *decision) catchUpIndex(y *Yield) uint64 {
 	need := d.lostIndex(y)
 	for _, a := range d.view.Earlier {
@@ -239,12 +213,8 @@ func (d *decision) catchUpIndex(y *Yield) uint64 {
 // save that index, only the number of missing entries.
 func (d *decision) lostIndex(y *Yield) uint64 { return cmp.Or(y.Index, d.view.End.Index+y.Theirs) }
 
-// The method findSource looks for a running voter that can supply the committed entries which this member has lost. It
-// returns that voter's answer, or nil. The parameter "need" is the index of the last lost entry. The parameter "by" is
-// the answer of the member whose log revealed the loss. If that member has not answered, "by" and the result are nil.
-//
-// The voter must have committed that index, and its log must not contradict the log that revealed the loss. If several
-// voters qualify, the method prefers a voter whose log is proven to have this node's log as a prefix.
+// findSource returns a running voter that has committed the index need, or nil. Its log must agree with that of by,
+// the member that revealed the loss. A voter whose log provably extends ours is preferred.
 func (d *decision) findSource(by *Answer, need uint64) (found *Answer) {
 	if by == nil {
 		return nil
@@ -264,14 +234,11 @@ func (d *decision) findSource(by *Answer, need uint64) (found *Answer) {
 	return found
 }
 
-// laggingVotersBelowQuorum implements rule 3 in docs/disks.md: voters that have lost committed writes restart in turns. It counts the
-// voters that lack those writes and may be running, always including this member. It reports whether the count is below
-// a majority. If so, every quorum includes a voter that has the writes, and that voter never votes for a candidate
-// without them. The parameter need is the index of the last lost write. The parameter source is the answer of a voter
-// that has that write.
+// laggingVotersBelowQuorum implements rule 3. It reports whether the voters that lack the index need and may be
+// running, including this one, are fewer than a quorum. Every quorum then includes a voter with the lost writes, which
+// never votes for a candidate without them.
 //
-// A voter that does not answer counts as running. A stopped voter counts as running too if it may be about to start.
-// The callback "claims" decides that from the voter's answer.
+// An unreachable voter counts as running. So does a stopped one for which claims is true, since it may be about to start.
 func (d *decision) laggingVotersBelowQuorum(source *Answer, need uint64, claims func(*Answer) bool) bool {
 	if source == nil {
 		return false
@@ -294,8 +261,7 @@ func (d *decision) laggingVotersBelowQuorum(source *Answer, need uint64, claims 
 	return mayRun < long.quorum()
 }
 
-// reportsNoLog reports whether the given member has no usable log, according to its node's answer. Either the node
-// asks to join as a new member, or its files are broken or missing. In both cases the member cannot be running.
+// reportsNoLog reports whether the member cannot be running, since its node applies again or cannot read its files.
 func (d *decision) reportsNoLog(list []ListEntry, member RaftID) bool {
 	return slices.ContainsFunc(list, func(e ListEntry) bool {
 		a := d.answerOf(e.Node)
@@ -316,8 +282,7 @@ func (d *decision) answerOf(id string) *Answer {
 	return nil
 }
 
-// The method checkLogConflict returns the record of why this member must stop, or nil if it may run. It implements rule 4
-// in docs/disks.md: a member stops if its committed entries conflict with those of another member.
+// checkLogConflict implements rule 4: a member stops if its committed entries conflict with another member's.
 //
 // As an exception, this member keeps running if both of these conditions hold:
 //
@@ -354,15 +319,11 @@ func (d *decision) checkLogConflict() *Yield {
 	return longest
 }
 
-// The function committedSince counts the committed entries of the log h from the index "at" onwards. The result is at least 1.
+// committedSince counts the committed entries from index at onwards. The result is at least 1.
 func committedSince(h *History, at uint64) uint64 { return max(h.Committed, at) - at + 1 }
 
-// The method rivalDiscardedData reports whether the machine y.By has given up its data. This member has stopped because of that
-// machine's log, and may run again if the result is true. This is rule 5 in docs/disks.md.
-//
-// The machine has given up its data if it asks to join the cluster anew, or already has a member with another raft ID.
-// A machine that does not answer proves nothing. Neither does an answer without a log, since the log may only be
-// unreadable.
+// rivalDiscardedData implements rule 5: a member resumes once the node that it yielded to has discarded its data. An
+// unreachable node proves nothing. Neither does an answer without a log, since that may only be unreadable.
 func (d *decision) rivalDiscardedData(y *Yield) bool {
 	a := d.answerOf(y.By)
 	if a == nil {
@@ -394,7 +355,6 @@ func (d *decision) yieldTo(a *Answer, ours, theirs uint64) *Yield {
 	return &Yield{Home: d.home(), By: a.ID, Name: a.Name, Member: a.History.Member, Ours: ours, Theirs: theirs}
 }
 
-// explainYield returns the reason for which the node has stopped.
 func (d *decision) explainYield(y *Yield) Reason {
 	by := d.ref(y.By)
 	by.Name = cmp.Or(by.Name, y.Name)
@@ -412,9 +372,8 @@ func (d *decision) explainYield(y *Yield) Reason {
 	return r
 }
 
-// Disputed reports whether two conditions hold: this node has stopped because of another member's log, and that
-// member's node has sent a summary of its log in this round. An operator may then discard this node's data, even though
-// the cluster has no leader.
+// Disputed reports whether this node has yielded to a member that has reported its log in this round. An operator
+// may then discard this node's data although the cluster has no leader.
 func Disputed(s State, v View) bool {
 	d := decision{state: &s, view: &v}
 	return s.Yields != nil && s.Yields.Member != 0 && d.logOf(s.Yields.Member) != nil

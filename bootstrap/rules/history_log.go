@@ -2,8 +2,7 @@ package rules
 
 import "slices"
 
-// maxMarks is the most elements that History.Marks or History.Found may have in an answer from another node. A correct
-// node sends far fewer.
+// maxMarks bounds History.Marks and History.Found in a received answer. A correct node sends far fewer.
 const maxMarks = 128
 
 // A Mark identifies an entry of a raft log.
@@ -73,8 +72,7 @@ func (h *History) quorum() int { return Quorum(len(h.Voters)) }
 // on such a log.
 func (h *History) isTruncated() bool { return h.Applied.Index > h.End }
 
-// appliedBeyond reports whether a member's database has applied an entry that neither log contains. h is that member's
-// own log, and o is another member's log.
+// appliedBeyond reports whether h's database has applied an entry that neither h nor o contains.
 func (h *History) appliedBeyond(o *History) bool {
 	return h.isTruncated() && (h.Applied.Index > o.End || slices.ContainsFunc(o.Marks, h.Applied.Contradicts))
 }
@@ -95,10 +93,8 @@ func (h *History) lacks(p Position) bool {
 	return h.End < p.Index || endsInEarlierTerm
 }
 
-// isPrefixOf reports whether h, the log of a stopped member, is proven to be a prefix of the other log ("long").
-// The proof is that the other log has the last entry of h. By raft's log matching property, two logs that share an
-// entry also share all earlier entries. Merely finding no contradiction is no proof, since the other log may have been
-// compacted.
+// isPrefixOf reports whether h, the log of a stopped member, is provably a prefix of long. By raft's log matching
+// property it is if long has the last entry of h. The absence of a conflict is no proof, since long may be compacted.
 //
 // h may end with entries that were never committed, and that a later leader has replaced in the other log. In that case
 // it is enough that the other log has the last committed entry of h.

@@ -20,17 +20,15 @@ type ListEntry struct {
 	URL     string `json:"url"`  // its raft peer URL
 	Learner bool   `json:"learner,omitempty"`
 
-	// The fields Near, Silent, Late and WasNear are set only on the leader's node, which computes them in rounds. In a
-	// round, a node asks each other node once for its state. Even on the leader's node, the fields are zero in a list
-	// that comes directly from the etcd member (bootstrap.Member).
+	// Near, Silent, Late and WasNear are computed in each round, only on the leader's node. They are zero in a list
+	// that comes directly from bootstrap.Member.
 	//
 	// Near says that the member is up to date. That means: in each of the last two rounds
 	// the member ran, followed this leader, and had applied everything that was committed
 	// by the previous round.
 	Near bool `json:"near,omitempty"`
-	// The field Silent counts the rounds since the last sign that the member runs. The field Late counts the rounds
-	// since the member was last up to date (see Near). Any round can reset these counters to 0, but a round increments
-	// them only if all of these hold:
+	// Silent counts the rounds since the last sign that the member is running. Any round can reset Silent and Late,
+	// but increments them only if:
 	//   - A majority of the voters answers.
 	//   - [Leading.Paused] is false.
 	//   - The last counted round was at least 5 s ago.

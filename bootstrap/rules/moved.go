@@ -63,14 +63,13 @@ func advertisedURL(home Hash, e ListEntry, nodes []Seen) string {
 	return url
 }
 
-// belongsTo reports whether the answering node is a member of a given cluster, or has begun to form or join that cluster.
-// The parameter home is the hash that identifies the cluster.
+// belongsTo reports whether the node is a member of the cluster home, or has begun to form or join it.
 func (a *Answer) belongsTo(home Hash) bool {
-	return a.Member == home || a.Home == home || (a.Member == Hash{} && a.Started && a.Pledge != nil && a.Pledge.Hash() == home)
+	founding := a.Member == Hash{} && a.Started && a.Pledge != nil
+	return a.Member == home || a.Home == home || (founding && a.Pledge.Hash() == home)
 }
 
-// OffList returns a problem if this node is a voter, and its entry on the join list seems to be out of date. The join
-// list is the configured list of machines at which nodes look for their cluster.
+// OffList returns a problem if this node is a voter, and its entry on the join list seems to be out of date.
 //
 // The entry seems out of date if two conditions hold. First, the join list has neither this node's current address nor
 // its host name. Second, no node has answered at one of the listed addresses for a minute. That wait is skipped for the

@@ -5,9 +5,6 @@ import (
 	"strings"
 )
 
-// The join list is the configured list of machines at which a node looks for its cluster; a Seed is one entry. The
-// first voters of a new cluster must include a majority of that list, so that two clusters cannot form.
-//
 // A host name on the join list stands for one machine. The node on that machine claims the name: it reports the name to
 // other nodes in the field Answer.Is. DNS only helps to find the machine. But if DNS resolves the name to another
 // machine, the claim does not count. So a cluster can form without DNS, and wrong DNS records cannot create two
@@ -48,15 +45,12 @@ func (d *decision) nameOwner(s *Seed) string {
 	return id
 }
 
-// The method allows reports whether DNS lets the node f claim the host name s.Name as its own. If DNS has no address
-// for the name, any node may claim it. Otherwise the node must advertise one of the name's addresses, or answer at one
-// of them.
+// allows reports whether DNS lets f claim s.Name: the name has no address, or f advertises or responds at one of them.
 func (s *Seed) allows(f Founder) bool {
 	return len(s.At) == 0 || slices.Contains(s.At, f.Gossip) || slices.Contains(s.All, f.ID)
 }
 
-// isOnJoinList reports whether the node counts as a machine of the join list, by its address or by the host name
-// that it claims (the parameter "is").
+// isOnJoinList reports whether f counts as a machine of the join list, by its address or its claimed host name.
 func (d *decision) isOnJoinList(f Founder, host string) bool {
 	for i := range d.view.Seeds {
 		if s := &d.view.Seeds[i]; host != "" && s.Name == host && d.nameOwner(s) == f.ID {
@@ -66,12 +60,11 @@ func (d *decision) isOnJoinList(f Founder, host string) bool {
 	return d.isSeed(f)
 }
 
-// hasHostNames tells whether the join list has a host name.
 func (d *decision) hasHostNames() bool {
 	return slices.ContainsFunc(d.view.Seeds, func(s Seed) bool { return s.Name != "" })
 }
 
-// The method "is" returns the host name that the given node last claimed as its own entry on the join list, or "".
+// claimedName returns the join list entry that the node last claimed, or "".
 func (d *decision) claimedName(node string) string {
 	if node == d.state.ID {
 		return d.view.Is
@@ -87,11 +80,8 @@ func (d *decision) claimedName(node string) string {
 	return ""
 }
 
-// rosterLostSeedMajority reports whether this node must give up its roster because of a changed host name. The roster is the proposed
-// list of first voters with which this node has promised to form a cluster.
-//
-// The result is true if all nodes on the roster answer, but are no longer a majority of the join list. This happens
-// after a host name was corrected. The nodes that have not agreed to the roster yet would then never agree.
+// rosterLostSeedMajority reports whether all founders are reachable, but are no longer a majority of the join list,
+// as after a host name was corrected. The founders that have not pledged yet would then never do so.
 func (d *decision) rosterLostSeedMajority() bool {
 	if !d.hasHostNames() || slices.ContainsFunc(d.view.Seeds, func(s Seed) bool { return s.Pending }) {
 		return false
@@ -108,7 +98,6 @@ func (d *decision) rosterLostSeedMajority() bool {
 	return !d.isSeedMajority(seeds)
 }
 
-// The method isReachable reports whether the given node replied in the current round of requests.
 func (d *decision) isReachable(node string) bool {
 	for i := range d.view.Nodes {
 		if a := d.freshAnswer(i); a != nil && a.ID == node {
@@ -118,11 +107,8 @@ func (d *decision) isReachable(node string) bool {
 	return false
 }
 
-// checkOpenList returns why no cluster may form now, or nil. The check applies only if the join list names no machines.
-// Nodes then find each other by DNS or a Discover function, and any n nodes can form a cluster, where n is the
-// configured number of voters. With 2n nodes, two separate groups could each form a cluster. So no cluster may form
-// once this node knows 2n nodes, including itself. A node that no longer answers counts too, since it may belong to the
-// other group.
+// checkOpenList returns why no cluster may form from an open join list, or nil. Any n discovered nodes can form a
+// cluster of n voters, so 2n nodes could form two. Unreachable nodes count too, since they may be the other group.
 func (d *decision) checkOpenList() []Reason {
 	if !d.view.Open() {
 		return nil
@@ -208,9 +194,8 @@ func (d *decision) unclaimedNames() []Reason {
 	return r
 }
 
-// hasSameJoinList reports whether the given node has the same join list as this node. It also returns true if the given node
-// has never answered. unclaimedNames uses it to avoid false warnings about mistyped host names: a node claims only a
-// name on its own join list.
+// hasSameJoinList is also true for a node that has never responded. It prevents false warnings about typos: a node
+// claims only a name on its own join list.
 func (d *decision) hasSameJoinList(node string) bool {
 	for i := range d.view.Nodes {
 		if a := d.lastAnswer(i); a != nil && a.ID == node {

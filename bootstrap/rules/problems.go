@@ -67,8 +67,7 @@ func (r Reason) host() string {
 	return host
 }
 
-// The method "where" formats the entry of the configured join list that r is about. The text has the entry's address,
-// and its host name if there is one.
+// where formats the join list entry that r is about: its address, and its host name if it has one.
 func (r Reason) where() string {
 	if r.Name == "" {
 		return r.Addr.String()
@@ -279,8 +278,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	"name-twice": func(r Reason) problem.Problem {
 		return problem.Problem{What: "two nodes have the name " + r.Ours, Why: "the other one is " + r.nodeList(), Do: "give one of them another name: set name in its configuration"}
 	},
-	// Problems with a machine on the join list. That is the configured list of machines at which a node looks for its
-	// cluster.
+	// Machines on the join list.
 	"seed-silent": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.where() + " unreachable" + r.since(), Why: "the machine is off, its node is not running, or a firewall blocks the connection" + r.because(),
 			Do: fmt.Sprintf("start it, or open its gossip, cluster RPC and raft ports (%d to %d, if the ports are consecutive)", r.Addr.Port(), r.Addr.Port()+2)}
@@ -347,7 +345,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: fmt.Sprintf("%d nodes were discovered, too many to form a cluster of %d", r.Have, r.Want), Why: "join names no machine, so two groups of them could each form a cluster",
 			Do: fmt.Sprintf("stop all nodes, start %d of them, and start the others once the cluster has formed; or write the names of %d machines into join", r.Want, r.Want)}
 	},
-	// Why a roster cannot become a cluster. A roster is a proposed list of a new cluster's first voters.
+	// Why a roster cannot become a cluster.
 	"founder-renamed": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the nodes of roster " + r.Roster.Short() + " are no longer a majority of the join list", Why: "a name was corrected, or its DNS record has changed", Do: "nothing: the nodes agree on a new roster"}
 	},

@@ -7,7 +7,6 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// What is to be done can be done, as things are there.
 func TestAdviceIsApplicable(t *testing.T) {
 	for _, tt := range []struct {
 		r        rules.Reason

@@ -5,13 +5,7 @@ import (
 	"strings"
 )
 
-// This file builds the reasons that tell an operator what a node waits for. It uses these words:
-//   - A roster is a proposed list of a new cluster's first voters, the founders.
-//   - A pledge is a node's promise to form a cluster only from one roster. "Our roster" is the roster in this node's
-//     pledge.
-//   - A founder aborts a roster when it promises not to start a member for that roster.
-//   - The join list is the configured list of machines at which a node looks for its cluster. The founders must include
-//     a majority of that list.
+// This file builds the reasons that explain to an operator what a node waits for.
 
 // ref returns a NodeRef for a node, with the name from its last answer.
 func (d *decision) ref(id string) NodeRef {
@@ -35,7 +29,6 @@ func (d *decision) ref(id string) NodeRef {
 	return r
 }
 
-// The method "without" returns the proposed first voters in d.s.Pledge, except those whose node ID is in ids.
 func (d *decision) foundersExcept(ids []string) []NodeRef {
 	var r []NodeRef
 	for _, f := range d.state.Pledge.Founders {
@@ -50,9 +43,8 @@ func (d *decision) explainMissingPledges(pledged []string) []Reason {
 	return []Reason{{Code: "pledges-missing", Roster: d.pledgeHash, Have: len(pledged), Want: d.state.Pledge.Voters, Nodes: d.foundersExcept(pledged)}}
 }
 
-// explainMissingAborts returns why this node still waits after it has aborted its roster, the proposed list of a cluster's
-// founders. The node must wait while the remaining founders could still reach a quorum. Only afterwards can it agree to
-// another roster. The wait also ends if a founder reports that the roster's cluster has formed after all.
+// explainMissingAborts explains the wait after an abort. It lasts until the remaining founders are no quorum, or one
+// reports that the cluster has formed after all.
 func (d *decision) explainMissingAborts() []Reason {
 	aborts := d.abortedFounders()
 	r := []Reason{{Code: "aborts-missing", Roster: d.pledgeHash, Have: len(aborts), Want: AbortQuorum(d.state.Pledge.Voters), Nodes: d.foundersExcept(aborts)}}
@@ -65,8 +57,7 @@ func (d *decision) explainMissingAborts() []Reason {
 	return r
 }
 
-// explainMissingQuorum returns what this node waits for after it has started its etcd member as one of a new cluster's first
-// voters. The wait ends once that member has been part of a quorum.
+// explainMissingQuorum explains the wait of a founder whose member has started.
 func (d *decision) explainMissingQuorum() []Reason {
 	have := []string{d.state.ID}
 	for i := range d.view.Nodes {
@@ -181,8 +172,7 @@ func (d *decision) gossipAddr(id string) string {
 	return ""
 }
 
-// The method compareConfig compares two settings of this node with those of another node: the number of voters, and the join
-// list. It returns one reason for each mismatch. The other node is d.v.Nodes[i], and the parameter a is its answer.
+// compareConfig returns a reason each if node i, which sent a, has another number of voters or another join list.
 func (d *decision) compareConfig(i int, a *Answer) []Reason {
 	var r []Reason
 	who := []NodeRef{{a.ID, a.Name, d.view.Nodes[i].Addr}}
@@ -199,7 +189,7 @@ func (d *decision) explainForeignCluster(e *Evidence) Reason {
 	return Reason{Code: "foreign-cluster", Roster: e.Roster, Ours: d.pledgeHash.Short(), Nodes: []NodeRef{d.ref(e.By)}}
 }
 
-// The method addWarnings adds warnings for the operator to d.plan. The warnings do not change what the node does.
+// addWarnings adds the notices, which do not change what the node does.
 func (d *decision) addWarnings() {
 	add := func(r Reason) { d.plan.Notices = append(d.plan.Notices, r) }
 	if d.view.Voters%2 == 0 {

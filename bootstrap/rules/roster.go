@@ -70,7 +70,7 @@ type Founder struct {
 type Roster struct {
 	Cluster string // the cluster's name
 	Voters  int    // how many founders there are, 1 to MaxVoters
-	// Seeds is the hash of the join list, the configured machines at which a node looks for its cluster; see HashSeeds.
+	// Seeds is the hash of the join list; see HashSeeds.
 	Seeds Hash
 	// Attempt numbers the proposals, from 1. A node that proposes a roster picks a higher number than any it has seen.
 	Attempt  int
@@ -87,10 +87,8 @@ func NewRoster(cluster string, seeds Hash, attempt int, founders ...Founder) Ros
 // Quorum returns the size of the smallest majority of n voters.
 func Quorum(n int) int { return n/2 + 1 }
 
-// AbortQuorum returns how many of a roster's n founders must abort the roster before it counts as failed. To abort is
-// to promise not to start a member for the roster. After that many aborts, the remaining founders are too few for a
-// quorum, so the roster can never become a cluster. Only then may a node that has agreed to this roster agree to
-// another roster.
+// AbortQuorum returns how many of a roster's n founders must abort it before a pledge is released. The rest are then
+// too few for a quorum, so the roster can never become a cluster.
 func AbortQuorum(n int) int { return n - Quorum(n) + 1 }
 
 // Hash returns the roster's identity: a SHA-256 over all of its fields, with a length prefix for each text. Hashes are
@@ -178,9 +176,8 @@ func (f Founder) validate() error {
 	return nil
 }
 
-// HashSeeds returns the hash of a join list, the configured list of machines at which a node looks for its cluster. The
-// order of the entries does not matter. Nodes form a cluster together only if their hashes are equal. The parameter
-// seeds holds the entries in canonical form, as in [Own].Join.
+// HashSeeds returns the hash of a join list, given in canonical form as in [Own].Join and in any order. Nodes form a
+// cluster together only if their hashes are equal.
 func HashSeeds(seeds []string) Hash {
 	l := slices.Compact(slices.Sorted(slices.Values(seeds)))
 	return sha256.Sum256(make(encoder, 0, 256).text("quorate seeds v1").text(strings.Join(l, "\n")))

@@ -7,13 +7,10 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// checkConvergence plays what follows a state once all is well: every node is up, reaches
-// every other, and acts in turn. It returns what is wrong with the end.
+// checkConvergence runs all nodes in turn from state k without faults, and returns any violation.
 //
-// Whatever came before, one cluster must come of it, with all its founders, and
-// whoever is not one of them must know of it. After a wipe that may be
-// impossible without a person, but a node that has aborted a roster by itself
-// must still get out of it while the roster lives: that is the trap.
+// Exactly one cluster must result, with all its founders and known to all other nodes. After a wipe that may need an
+// operator, but a node that aborted a live roster alone must still not be stuck.
 func (x *search) checkConvergence(k key) string {
 	var now [maxSlots]uint16
 	for i, s := range x.slots {

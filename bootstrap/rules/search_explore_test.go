@@ -87,8 +87,7 @@ func (x *search) initial() key {
 	return k
 }
 
-// run explores until there is nothing new, the limit is reached, or something is
-// wrong; then it returns what, and how it came to it.
+// run explores until the states or the limit are exhausted. It returns the first violation, with its trace.
 func (x *search) run() string {
 	start := x.initial()
 	x.seen.add(start, 0)
@@ -260,8 +259,7 @@ func (x *search) consider(s *slot, now int, m move) {
 	}
 }
 
-// outcome is what becomes of a node in that local state with that view. Decide
-// is asked if nobody did before with these two.
+// outcome returns the memoized result of Decide for that local state and view.
 func (x *search) outcome(s *slot, now int, m *move) int {
 	if now >= 1<<12 || len(s.answers) >= 1<<x.bits {
 		panic("search: too many local states")
@@ -295,9 +293,7 @@ func (x *search) decide(l *local, m move) rules.Plan {
 	return p
 }
 
-// verify asks Decide once more, for the transition that is taken, and holds the
-// answer against the remembered one: what is not a function of state and view is
-// noticed here.
+// verify calls Decide again and compares with the memoized plan, to detect impurity.
 func (x *search) verify(s *slot, l *local, m move) {
 	p := x.decide(l, m)
 	o := &s.outcomes[m.out]

@@ -11,14 +11,6 @@ import (
 	"slices"
 )
 
-// This file defines what a node keeps on disk. It uses these words:
-//   - A roster is a proposed list of a new cluster's first voters, the founders. Each roster has an attempt number,
-//     higher than any that its proposer had seen. The hash of the roster that formed a cluster identifies that cluster.
-//   - A node pledges itself to a roster when it promises to form a cluster only from that roster.
-//   - A node aborts a roster when it promises not to start a member for that roster.
-//   - In a take-over, an operator lets one node go on alone with its data, as a new cluster.
-//   - A boot ID is a random ID that each process picks when it starts.
-
 // StateFormat is the newest version of the state file. A build reads every version from 1 to StateFormat. It writes the
 // oldest version that can hold the state, so that a downgrade to an older build stays possible. For example, a cluster
 // whose members never changed needs only version 2.
@@ -56,8 +48,7 @@ type Ports struct {
 type KnownNode struct {
 	ID   string `json:"id"`
 	Name string `json:"name,omitempty"` // its name, for display
-	// The field Is holds the host name on the join list that the other node has claimed as its own. The join list is
-	// the configured list of machines at which a node looks for its cluster.
+	// Is is the host name on the join list that it has claimed.
 	Is     string         `json:"is,omitempty"`
 	Gossip netip.AddrPort `json:"gossip"`
 	RPC    netip.AddrPort `json:"rpc"`
@@ -84,16 +75,15 @@ type State struct {
 	// if this disk is rolled back.
 	Starts uint64
 	Boot   string // boot ID of the last process that started on this directory
-	// The field Doubt detects a disk that was set back. Other nodes report how many starts of this node they know of,
-	// and Doubt stores the highest count. If that count is above the field Starts, the disk is an old copy. The node
-	// must then not run its member on this data.
+	// Doubt is the highest start counter that other nodes have reported for this one. If it exceeds Starts, the disk
+	// was rolled back, and the member must not run on it.
 	Doubt uint64
 
 	// Ports are the ports that the node chose itself because none were configured.
 	Ports Ports
 
 	Attempt int     // the highest Roster.Attempt among the rosters that this node has agreed to or aborted
-	Pledge  *Roster // this node has promised to form a cluster only with this list of first voters
+	Pledge  *Roster // the only roster that it may start
 	Started bool    // this node was allowed to start its etcd member, and may have done so
 	Member  bool    // this node's etcd member has taken part in a quorum, so the cluster exists
 	Aborted []Hash  // rosters for which this node has promised not to start a member; an abort is never undone
@@ -129,8 +119,7 @@ type State struct {
 	Born    string // this node's raft peer URL at its first start; empty if the URL has changed since, or is unknown
 
 	TookOver []TookOver // the runs of `peer take-over` that led to this node's cluster, oldest first
-	// The field Yields is set while this node keeps its member stopped, because another machine's data is preferred to
-	// this node's data. If the field is set, the state file needs format 4.
+	// Yields is set while the member stays stopped in favour of another machine's data. It needs format 4.
 	Yields *Yield
 
 	Differs bool     // this node's data differs from that of a majority, so its member stays stopped
@@ -169,7 +158,7 @@ var idPattern = regexp.MustCompile(`^[0-9a-f]{16}$`)
 // A state file of format 1 does not record membership. Every node with such a file is the only voter of its cluster. So
 // Begin marks such a node as a member if it has data.
 func Begin(s State, boot string, d Data) State {
-	if s.Doubt <= s.Starts { // an old disk does not become a new one by starting often
+	if s.Doubt <= s.Starts { // restarts must not make a stale disk look current
 		s.Starts++
 	}
 	s.Boot = boot
@@ -183,11 +172,10 @@ func Begin(s State, boot string, d Data) State {
 	return s
 }
 
-// The method wantsAdmission reports whether the node asks to be admitted to a cluster. If so, the node will never again run a
-// member under one of its earlier raft IDs: [Decide] lets the node enter the cluster only under a higher ID.
+// wantsAdmission implies that the node will never reuse a raft ID: [Decide] lets it enter only under a higher one.
 func (s State) wantsAdmission() bool { return s.Home != (Hash{}) && !s.Started && !s.Left }
 
-// minFormat returns the format in which the state is written.
+// minFormat returns the oldest format that can hold the state.
 func (s State) minFormat() int {
 	switch {
 	case s.Yields != nil:

@@ -10,9 +10,8 @@ import (
 // LostAfter is how long a node must be silent before an operator can declare it lost.
 const LostAfter = 10 * time.Second
 
-// A Word is an operator's request for a take-over (`peer take-over`). In a take-over, the operator declares other nodes
-// lost, and this node continues alone with its data, as a new cluster. The operator gives their word that those nodes
-// are off, hence the name. [MayTakeOver] decides from the facts in a Word and in a [View].
+// A Word is an operator's request for a take-over (`peer take-over`), which asserts that the lost nodes are off.
+// [MayTakeOver] decides from a Word and a [View].
 type Word struct {
 	Lost  []string      // names or IDs of the lost nodes (--lost); if empty, the request is a dry run
 	After time.Duration // how long the lost nodes must have been silent; normally [LostAfter]
@@ -57,7 +56,10 @@ type LostNode struct {
 func MayTakeOver(s State, v View, w Word) Verdict {
 	t := takeOverCheck{governor: governor{decision: decision{state: &s, view: &v}, home: s.MemberOf()}, req: &w}
 	t.Salvage = v.Salvage
-	checks := []func() *Reason{t.checkLocalData, t.checkQuorumLost, t.checkNames, t.checkUnreachable, t.checkLongestLog, t.checkSafeReturn, t.checkNoKnownLeader, t.checkAllNamed}
+	checks := []func() *Reason{
+		t.checkLocalData, t.checkQuorumLost, t.checkNames, t.checkUnreachable,
+		t.checkLongestLog, t.checkSafeReturn, t.checkNoKnownLeader, t.checkAllNamed,
+	}
 	switch {
 	case s.Yields != nil && s.Yields.Member != 0:
 		// This node has stopped in favour of the log of another member of its own cluster. By taking over, the operator
@@ -83,7 +85,7 @@ type takeOverCheck struct {
 	governor
 	Verdict
 	req     *Word
-	named   []string // the node IDs for the entries of w.Lost
+	named   []string // the node IDs for req.Lost
 	damaged string   // the kind of this node's damage
 
 	stranded string // the ID of a node that counts as lost although its member runs; see checkNoBetterReplica
@@ -123,9 +125,7 @@ func (t *takeOverCheck) markLost(id string) {
 	t.Lost = append(t.Lost, n)
 }
 
-// The method resolveName looks up word as a node's name or ID, and returns the IDs of all matches except this node. It
-// searches the member list. If this node has stopped in favour of other nodes' data, it also searches those nodes (see
-// rivals).
+// resolveName returns the IDs of the other members with this name or ID. After a yield it also searches the rivals.
 func (t *takeOverCheck) resolveName(name string) []string {
 	var ids, all []string
 	for _, e := range t.req.List {
@@ -148,13 +148,8 @@ func (t *takeOverCheck) resolveName(name string) []string {
 	return ids
 }
 
-// checkLocalData checks that this node has a usable copy of the cluster's data. It refuses the take-over in three cases:
-//   - This node never had all the data.
-//   - This node cannot read its data.
-//   - This node is blocked for a reason other than damage.
-//
-// checkLocalData accepts data that was rolled back or that differs from the majority's data, because that may be the best data
-// left. The other checks refuse if a node with better data answers.
+// checkLocalData refuses if this node never had all data, cannot read it, or is blocked by something else than damage.
+// Rolled-back or outvoted data passes, since it may be the best that is left. Later checks look for better data.
 func (t *takeOverCheck) checkLocalData() *Reason {
 	blocked := t.checkBlocked()
 	t.damaged, _ = t.detectDamage(blocked)
@@ -183,8 +178,7 @@ func (d *decision) hasUsableData(a *Answer) bool {
 	return isMember && isUsable(a.Damage, a.Salvage) && a.Damage != DamageDiffers
 }
 
-// The method peerWithLongestLog looks at the other members of this cluster that have usable data. It returns the Answer of the
-// member with the longest log, or nil if no such member has answered.
+// peerWithLongestLog considers the reachable members with usable data. It returns nil if there is none.
 func (t *takeOverCheck) peerWithLongestLog() (best *Answer) {
 	for i := range t.view.Nodes {
 		a := t.freshAnswer(i)
@@ -262,8 +256,7 @@ func (t *takeOverCheck) checkNoBetterReplica() *Reason {
 	return nil
 }
 
-// The method rivals returns the IDs of the nodes that must stop if the operator chooses this node's data. Call it only
-// if this node has stopped in favour of another machine's data (t.s.Yields is set).
+// rivals returns the IDs of the nodes that must stop if the operator chooses our data. State.Yields must be set.
 func (t *takeOverCheck) rivals() []string {
 	var ids []string
 	for i := range t.view.Nodes {
@@ -279,9 +272,7 @@ func (t *takeOverCheck) rivals() []string {
 	return ids
 }
 
-// overrule handles a take-over on a node that has stopped in favour of other data. The operator chooses this node's
-// data, so the nodes with the other data must stop instead. The method adds those nodes to t.Lost, and their clusters
-// to t.Overruled. It never refuses the take-over.
+// overrule marks the rivals of a node that has yielded as lost, and their clusters as overruled. It never refuses.
 func (t *takeOverCheck) overrule() *Reason {
 	t.Overruled = []Hash{t.state.Yields.Home}
 	for _, id := range t.rivals() {
@@ -295,9 +286,8 @@ func (t *takeOverCheck) overrule() *Reason {
 	return nil
 }
 
-// addOtherSide finds the members whose logs contradict this node's log, and adds them to t.Lost. The operator then sees
-// all machines whose writes are given up. The operator need not name the added members with --lost, because checkAllNamed
-// has already checked that flag. addOtherSide never refuses the take-over.
+// addOtherSide marks the members with conflicting logs as lost, so that the operator sees whose writes are discarded.
+// It runs after checkAllNamed, so --lost need not name them. It never refuses.
 func (t *takeOverCheck) addOtherSide() *Reason {
 	for _, e := range t.req.List {
 		if a := t.logOf(e.ID); a != nil && a.History.contradicts(t.view.Log) {
@@ -355,9 +345,8 @@ func (t *takeOverCheck) cannotServe(id string) bool {
 	return stopped || left || id == t.stranded
 }
 
-// checkUnreachable checks the nodes in t.Lost, and the nodes that the operator has named with --lost. It refuses the take-over
-// if one of them shows a sign of life, or has been silent for less than Word.After. Nodes that can no longer serve the
-// cluster's data are exempt (see resigned).
+// checkUnreachable refuses if a lost or named node that could still serve shows a sign of life, or has been
+// unreachable for less than Word.After.
 func (t *takeOverCheck) checkUnreachable() *Reason {
 	ids := slices.DeleteFunc(append(t.lostIDs(), t.named...), t.cannotServe)
 	for _, id := range ids {
@@ -380,9 +369,8 @@ func (t *takeOverCheck) checkUnreachable() *Reason {
 	return nil
 }
 
-// The method hasSuccessor reports whether the given node has a successor: a node with a different ID that answers at the
-// same address. That happens when the machine gets a new disk. An open port at that address then belongs to the
-// successor, and is no sign that the given node is alive.
+// hasSuccessor reports whether another node responds at the node's address, as after a disk replacement. An open
+// port there is then no sign of life.
 func (t *takeOverCheck) hasSuccessor(id string) bool {
 	for i := range t.view.Nodes {
 		if a := t.freshAnswer(i); a != nil && a.ID != id && a.Advertise.RPC == t.seen(id).Addr {
@@ -404,8 +392,6 @@ func (t *takeOverCheck) checkLongestLog() *Reason {
 // checkSafeReturn guards against several lost voters that come back together, form a quorum, and serve their old data. The
 // setting start_alone (Own.JoinOnly) prevents that: it makes a node ask the others about take-overs before it starts
 // its member; see [AsksFirst]. Without the setting, checkSafeReturn refuses the take-over if more than one node is lost.
-//
-// The count of lost nodes leaves out those that can no longer serve the cluster's data (see resigned).
 func (t *takeOverCheck) checkSafeReturn() *Reason {
 	if n := len(slices.DeleteFunc(t.lostIDs(), t.cannotServe)); n > 1 && !t.view.JoinOnly {
 		return &Reason{Code: "take-over-start-alone", Have: n}

@@ -23,9 +23,8 @@ func (r Reason) names() string {
 	return strings.Join(l, " and ")
 }
 
-// takeOverTexts maps each Reason.Code about a take-over to the function that builds its message. In a take-over, an
-// operator makes one node continue alone with its data. The readers of these messages may be customers who have never
-// heard of voters and quorums, so the messages speak of machines and data.
+// takeOverTexts has the messages about take-overs, by Reason.Code. Their readers may never have heard of voters and
+// quorums, so they speak of machines and data.
 var takeOverTexts = map[string]func(Reason) problem.Problem{
 	// Messages about a machine's state after a take-over, or while it asks whether another machine has taken over.
 	"taken-over": func(r Reason) problem.Problem {

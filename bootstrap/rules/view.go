@@ -5,15 +5,6 @@ import (
 	"time"
 )
 
-// This file has the input and the result of Decide. It uses these words:
-//   - In a round, a node asks each other node once for its Answer.
-//   - The join list is the configured list of machines at which a node looks for its cluster.
-//   - A roster is a proposed list of a new cluster's first voters, the founders.
-//   - A node pledges itself to a roster when it promises to form a cluster only from that roster.
-//   - A node aborts a roster when it promises not to start a member for that roster.
-//   - A node heals when it replaces its damaged data with a fresh copy from the cluster, without an operator.
-//   - In a take-over, an operator lets one node go on alone with its data, as a new cluster.
-
 // Data is what the member directory holds.
 type Data int
 
@@ -76,14 +67,13 @@ type View struct {
 	Damaged string    // what is wrong with the member's files; empty if nothing is
 	// Clone is where a second process with this node's ID last responded, if one ever has. It is only for display.
 	Clone netip.AddrPort
-	// The field Alone says that no other process seems to run with this node's ID, as a clone of its disk would. When
-	// the node finds its data damaged or old, it watches for such a process for 3 s before it sets the field. Without
-	// this wait, the node and its clone could both heal (replace their data from the cluster).
+	// Alone says that no clone with this node's ID was seen within 3 s of detecting damage. Without that wait, the
+	// node and its clone could both heal.
 	Alone bool
 	Now   time.Time // the wall clock; used only to keep two healings at least [HealsEvery] apart
 
-	// NoRoom says why a copy of the cluster's database (see [CopySize]) does not fit on this node's disk. MakeRoom says
-	// what the operator can do about it. Both are empty if the copy fits.
+	// NoRoom says why a replica (see [CopySize]) does not fit on this node's disk, and MakeRoom how to free space.
+	// Both are empty if it fits.
 	NoRoom, MakeRoom string
 
 	// CatchUp repeats [Plan.CatchUp] of the previous plan: the log index that this voter must reach after its restart,

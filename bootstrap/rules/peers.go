@@ -5,10 +5,6 @@ import (
 	"slices"
 )
 
-// Nodes remember each other's start counters, in order to detect a disk that was copied or rolled back. A start counter
-// is a number on a node's disk that grows with each process start. A boot ID is a random ID that each process picks
-// when it starts. In a round, a node asks each other node once for its Answer.
-
 // maxBootIDs is how many boot IDs this node remembers for each other node. If a node reports two boot IDs with the same
 // start counter, it runs as two processes, or its disk was rolled back.
 const maxBootIDs = 4
@@ -16,9 +12,8 @@ const maxBootIDs = 4
 // Learn returns the state updated with a round's answers: the addresses and start counters of other nodes. The caller
 // saves the result if it differs from s. This node then reports the counters in its own answers.
 //
-// The parameter s is the result of the previous call of Learn. The caller must send this round's requests only after
-// that call has returned. Otherwise a node that has merely restarted could seem to run twice. For example, s could
-// already hold the node's new counter 6 when a delayed answer with the old counter 5 arrives.
+// s is the result of the previous call, which must have returned before this round's requests were sent. Otherwise a
+// node that has merely restarted could seem to run twice: a delayed answer with counter 5 might follow one with 6.
 func Learn(s State, nodes []Seen) State {
 	before := s.Peers
 	s.Peers = slices.Clone(s.Peers)
@@ -42,9 +37,8 @@ func Learn(s State, nodes []Seen) State {
 	return s
 }
 
-// evictPeer removes one node from Peers, to make room for the new node that sent the answer a. It reports whether it
-// found a node to remove. Once a node is forgotten, this node can no longer detect a copy of that node's disk. So
-// evictPeer never removes one of the cluster's founding voters, which s.Pledge lists. It may remove:
+// evictPeer removes an entry of Peers in favour of a's node, and reports whether it found one. A clone of an evicted
+// node's disk goes undetected, so founders are never evicted. It may remove:
 //   - A node whose address the new node has now. The old node has lost its disk.
 //   - A node that has not answered for a long time. It may have lost its disk.
 //
@@ -97,8 +91,7 @@ func (k KnownNode) update(a *Answer, before []KnownNode) KnownNode {
 		k.Boots = append(slices.Clip(k.Boots), a.Boot)
 	}
 	if a.Healed != 0 && a.Starts == k.Starts {
-		// a.Healed is the time at which the node last replaced its damaged data. An answer with a start counter below
-		// k.Starts comes from an old copy of the disk. Its time may be outdated, and is ignored.
+		// An answer with a lower counter comes from a rolled-back disk, whose healing time may be stale.
 		k.Healed = a.Healed
 	}
 	if a.Applied > 0 {

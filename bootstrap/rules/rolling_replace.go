@@ -1,7 +1,7 @@
 package rules
 
-// SafeToGoOn reports whether it is safe to replace the next machine, while a cluster's machines are replaced one after
-// the other. The parameter id is the member on the machine that was just replaced. The conditions are:
+// SafeToGoOn reports whether a rolling replacement may proceed to the next machine. id is the member on the machine
+// that was just replaced. The conditions are:
 //   - That member is on the member list. If it is meant to become a voter, it is already a voter.
 //   - The cluster has no more voters than configured.
 //   - The cluster can survive the loss of any other machine with its disk.
@@ -32,12 +32,8 @@ func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 	return healthy == voters || healthy > Quorum(voters)
 }
 
-// shouldPromote reports whether a cluster should promote its learner. The parameter voters is the current number of voters. The
-// parameter want is the configured number, beyond which the cluster does not grow. The parameter waiting says that
-// another node waits to join.
-//
-// An even number of voters survives no more failures than the odd number below it. So a promotion may make the number
-// of voters even in only two cases: the cluster then has its configured size, or another node waits to join.
+// shouldPromote reports whether the learner should become a voter. An even number of voters tolerates no more
+// failures than the odd number below it. So it is accepted only as the wanted size, or if another node is waiting.
 func shouldPromote(voters, want int, waiting bool) bool {
 	return voters < want && ((voters+1)%2 == 1 || voters+1 == want || waiting)
 }

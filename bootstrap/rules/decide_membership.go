@@ -2,16 +2,11 @@ package rules
 
 import "slices"
 
-// This file has the rules by which a node joins or leaves a cluster that exists. It uses these words:
-//   - The founders are a cluster's first voters. Each has pledged (promised) to form only that cluster. Any other node
-//     must be admitted by the leader, as a learner.
-//   - A hash identifies a cluster. State.Home is the cluster that this node has joined, or wants to join.
-//   - State.Started says that this node may have started its etcd member. State.Member says that the member has been
-//     part of a quorum.
+// This file has the rules by which a node joins or leaves an existing cluster. Any node but a founder must be
+// admitted by the leader, as a learner.
 
-// decideMembership decides for a node whose cluster exists: the node was admitted, wants to be admitted,
-// or was removed from the member list. For any other node it returns an empty Kind, and the
-// rules for forming a cluster apply.
+// decideMembership handles a node that was admitted, wants admission, or was removed. For any other node it returns
+// an empty Kind, and the rules for forming a cluster apply.
 func (d *decision) decideMembership() (Kind, []Reason) {
 	s, v := d.state, d.view
 	switch {
@@ -43,7 +38,7 @@ func (d *decision) decideJoin() (Kind, []Reason) {
 	s, v := d.state, d.view
 	d.plan.Home, d.plan.Evidence = s.Home, s.Evidence
 	switch {
-	case s.Member: // no need to check the data: d.blocked has already caught a member without data
+	case s.Member: // checkBlocked has already caught a member without data
 		return Restart, nil
 	case s.Started && v.Data == DataWhole && v.Ready:
 		d.plan.etcdCluster, d.plan.etcdMember = v.EtcdCluster, v.EtcdMember
@@ -73,12 +68,10 @@ func (d *decision) decideJoin() (Kind, []Reason) {
 	return Join, d.explainJoinWait()
 }
 
-// findAdmission returns an answer whose member list shows that this node was admitted, or nil. The node joins with that list.
-// The list must have this node as a learner, with its current peer URL and a raft ID >= least. A lower ID is unsafe,
-// because the node may have voted under that ID.
+// findAdmission returns an answer whose member list has this node as a learner, with its current peer URL and a raft
+// ID of at least minID, or nil. The node may have voted under a lower ID.
 //
-// Any list that meets these conditions is safe. To join faster, the method prefers the answer of a member that knows a
-// leader, and then of the member that has applied the most entries.
+// Any such list is safe. To join faster, prefer a member that knows a leader, then the highest applied index.
 func (d *decision) findAdmission(minID RaftID) *Answer {
 	var best *Answer
 	for i := range d.view.Nodes {
@@ -90,36 +83,44 @@ func (d *decision) findAdmission(minID RaftID) *Answer {
 		if !on || !e.Learner || e.ID < minID || e.URL != d.view.Advertise.PeerURL {
 			continue
 		}
-		if best == nil || (best.Leader == 0 && a.Leader != 0) || ((best.Leader == 0) == (a.Leader == 0) && a.Applied > best.Applied) {
+		if best == nil || isMoreCurrent(a, best) {
 			best = a
 		}
 	}
 	return best
 }
+
+func isMoreCurrent(a, b *Answer) bool {
+	if (a.Leader == 0) != (b.Leader == 0) {
+		return a.Leader != 0
+	}
+	return a.Applied > b.Applied
+}
+
+func (a *Answer) isLeader() bool { return a.Runs != 0 && a.Leader == a.Runs }
 
 // leader returns the answer of the node whose member is the cluster's raft leader, or nil.
 func (d *decision) leader() *Answer {
 	var best *Answer
 	for i := range d.view.Nodes {
 		a := d.freshAnswer(i)
-		if a != nil && a.Member == d.home() && a.Runs != 0 && a.Leader == a.Runs && (best == nil || a.Term > best.Term) {
+		leadsHome := a != nil && a.Member == d.home() && a.isLeader()
+		if leadsHome && (best == nil || a.Term > best.Term) {
 			best = a
 		}
 	}
 	return best
 }
 
-// removedBeforeQuorum reports whether this node is a founder (one of its cluster's first voters) and was removed before it was
-// ever part of a quorum. Every founder is on the member list from the start, so even a lagging member lists it. One
-// member list without this node therefore proves the removal.
+// removedBeforeQuorum reports whether this founder was removed before it was ever part of a quorum. Even a lagging
+// member lists all founders, so one member list without this node is proof.
 func (d *decision) removedBeforeQuorum() bool {
 	return !d.state.Member && d.state.RaftID == 0 && d.state.Home == (Hash{}) && d.state.Pledge != nil && d.founderRemoved()
 }
 
-// removedWhileJoining reports whether the cluster admitted this node, and removed it again before the node had received the data.
-// raft never reports such a removal: the local log is still empty, so the local member knows no other member, and the
-// leader no longer contacts it. So this method looks for the node on the member list in the leader's answer. That list
-// can be outdated, so the node counts as removed only if no other member lists it either.
+// removedWhileJoining reports whether this node was admitted, and removed before it received the data. raft cannot
+// report that: the empty local log names no peer, and the leader no longer connects. The leader's member list may be
+// stale, so no other member may list the node either.
 func (d *decision) removedWhileJoining() bool {
 	if d.state.RaftID == 0 || d.state.Member || d.view.Ready || d.view.Data == DataNone {
 		return false
@@ -137,8 +138,7 @@ func (d *decision) removedWhileJoining() bool {
 	return lead != nil && len(lead.List) > 0
 }
 
-// founderRemoved reports whether any member of this node's cluster no longer lists this node. It is called only if this node
-// is one of the cluster's first voters.
+// founderRemoved reports whether any member no longer lists this node, which must be a founder.
 func (d *decision) founderRemoved() bool {
 	for i := range d.view.Nodes {
 		if a := d.freshAnswer(i); a != nil && a.Member == d.pledgeHash && len(a.List) > 0 {
@@ -150,10 +150,8 @@ func (d *decision) founderRemoved() bool {
 	return false
 }
 
-// decideLateStart returns the next step for a node that never started a member and hears of an existing cluster. There are two
-// cases:
-//   - The node pledged (promised) to form this cluster, but the other voters formed it without the node.
-//   - The node is pledged to a different cluster, or to none.
+// decideLateStart handles a node that never started a member and discovers an existing cluster: either its pledged
+// one, formed without it, or another.
 func (d *decision) decideLateStart() (Kind, []Reason) {
 	switch {
 	case d.plan.Evidence != nil:
@@ -177,9 +175,8 @@ func (d *decision) decideLateStart() (Kind, []Reason) {
 	return Join, d.explainJoinWait()
 }
 
-// otherClusters returns one answering node for each cluster that was seen in this round (by), and the hash of the first such
-// cluster (home). It ignores the cluster that this node has pledged to form. It also ignores a node that has stopped
-// its member in favour of another machine's data.
+// otherClusters returns the hash of the first cluster seen in this round, and one node of each. It ignores the
+// pledged cluster, and nodes that have yielded.
 func (d *decision) otherClusters() (home Hash, by []NodeRef) {
 	var seen []Hash
 	for i := range d.view.Nodes {
@@ -193,8 +190,7 @@ func (d *decision) otherClusters() (home Hash, by []NodeRef) {
 	return home, by
 }
 
-// listedAsVoter reports whether any member of this node's cluster still lists this node as a voter. It is called only if this
-// node is one of the cluster's first voters, and has never started its own member.
+// listedAsVoter reports whether any member still lists this founder, which has never started, as a voter.
 func (d *decision) listedAsVoter() bool {
 	for i := range d.view.Nodes {
 		if a := d.freshAnswer(i); a != nil && a.Member == d.pledgeHash {
@@ -206,7 +202,6 @@ func (d *decision) listedAsVoter() bool {
 	return false
 }
 
-// explainJoinWait returns what a node that wants to join is waiting for, as reasons to show to the operator.
 func (d *decision) explainJoinWait() []Reason {
 	home := d.plan.Home
 	var members, old []NodeRef
@@ -223,7 +218,7 @@ func (d *decision) explainJoinWait() []Reason {
 			old = append(old, d.ref(a.ID))
 		}
 		hasLeader = hasLeader || a.Led()
-		if a.Runs != 0 && a.Leader == a.Runs && (lead == nil || a.Term > lead.Term) {
+		if a.isLeader() && (lead == nil || a.Term > lead.Term) {
 			lead = a
 		}
 		if at := slices.IndexFunc(a.List, func(e ListEntry) bool { return e.ID == a.Leader }); at >= 0 {
@@ -278,9 +273,8 @@ func (d *decision) explainNotAdmitted(lead *Answer) Reason {
 	return r
 }
 
-// explainClusterLost returns the Reason to report when a cluster has had no leader for a long time. The parameter home identifies the
-// cluster. The Reason names the nodes that still remember the cluster, because no new cluster can form while one of
-// them answers.
+// explainClusterLost reports a cluster that has long had no leader. It names the nodes that remember the cluster,
+// because no new one can form while one of them is reachable.
 func (d *decision) explainClusterLost(home Hash) Reason {
 	r := Reason{Code: "cluster-lost", Roster: home, Cure: d.adviseLeaderless()}
 	for i := range d.view.Nodes {

@@ -6,9 +6,8 @@ import (
 )
 
 const (
-	// maxUnsharedEntries limits how many log entries a node discards without asking an operator. After a take-over, a voter
-	// that was declared lost may return with entries that the new cluster lacks. If there are at most this many, the
-	// voter may give up its data and join the new cluster automatically; see decision.canJoinUnattended.
+	// maxUnsharedEntries is how many log entries a lost voter may discard without an operator when it returns after a
+	// take-over; see canJoinUnattended.
 	maxUnsharedEntries = 100
 	// maxTakeOvers bounds the list of take-overs. The oldest are forgotten.
 	maxTakeOvers = 32
@@ -38,7 +37,7 @@ type TookOver struct {
 }
 
 // Yield records why a node keeps its etcd member stopped in favour of another machine's data. There are two causes.
-// Either the node met another cluster after a take-over, and that cluster won (see contest). Or the node met a member
+// Either the node met another cluster after a take-over, and that cluster won. Or the node met a member
 // of its own cluster that has writes which the node lacks.
 type Yield struct {
 	Home Hash   `json:"home"`           // the cluster in whose favour the node has stopped
@@ -66,8 +65,7 @@ func (t TookOver) covers(etcd uint64, end Position, runs bool) bool {
 	return end.Term < t.Term || (end.Term == t.Term && end.Index <= t.Index+maxUnsharedEntries)
 }
 
-// A side describes one of two rival clusters, as far as this node currently knows it. The function contest compares
-// two sides.
+// A side is what this node knows of one of two rival clusters.
 type side struct {
 	home      Hash
 	takeOvers []TookOver
@@ -84,8 +82,7 @@ func (s *side) add(end uint64, intact bool) {
 	}
 }
 
-// The method findTakeOver returns the index in s.took of the last take-over of the cluster home, or -1. There can be two
-// matches: one for the take-over itself, and one with TookOver.Overruled set.
+// findTakeOver returns the index of the last record for the cluster home, or -1. An overruled cluster can have two.
 func (s side) findTakeOver(home Hash) int {
 	for at, t := range slices.Backward(s.takeOvers) {
 		if t.Home == home {
@@ -95,8 +92,7 @@ func (s side) findTakeOver(home Hash) int {
 	return -1
 }
 
-// The method entriesSince counts the log entries that this side has written after the take-over s.took[at]. Each take-over
-// starts a new raft log, so the entries may be spread over several logs. The result is the sum of their lengths.
+// entriesSince counts the entries written after s.takeOvers[at]. Each later take-over has started a new raft log.
 func (s side) entriesSince(at int) uint64 {
 	n := s.end
 	for _, t := range s.takeOvers[at+1:] {

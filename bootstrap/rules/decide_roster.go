@@ -6,14 +6,10 @@ import (
 	"slices"
 )
 
-// This file chooses the founders of a new cluster: its first voters. A roster is a proposed list of founders. A node
-// pledges itself to one roster: it promises to form only that cluster.
-//
-// The join list is the configured list of machines at which a node looks for its cluster; identifiers call its entries
-// "seeds". The founders must include a majority of that list. In a round, a node asks each other node once.
+// This file chooses the founders of a new cluster. They must include a majority of the join list.
 
-// decideUnpledged returns the next step for a node that has not heard of a cluster, and is not pledged to a roster. If
-// possible, the node pledges itself to another node's roster. Otherwise it tries to propose its own roster.
+// decideUnpledged handles a node that knows no cluster and has no pledge. It adopts another node's roster if
+// possible, and otherwise proposes one.
 func (d *decision) decideUnpledged() (Kind, []Reason) {
 	switch {
 	case d.rosterToReject() != nil:
@@ -93,10 +89,8 @@ func (d *decision) candidates() []candidate {
 	return c
 }
 
-// isSeed reports whether the node f matches an IP address on the configured join list. f must have answered at that
-// address in this round, and must advertise the same address as its own. So a node that is reached through a virtual
-// IP, a load balancer or a NAT does not match. The local node needs no answer: it matches if its address is on the
-// list, and no other node answers there.
+// isSeed reports whether f matches an IP address on the join list. It must respond there and advertise that address,
+// which excludes virtual IPs, load balancers and NAT. The local node matches unless another node responds there.
 func (d *decision) isSeed(f Founder) bool {
 	for i := range d.view.Seeds {
 		if s := &d.view.Seeds[i]; s.Name == "" && s.Addr == f.Gossip {
@@ -111,12 +105,8 @@ func (d *decision) isSeed(f Founder) bool {
 // soon as the cluster runs.
 func (d *decision) numFounders() int { return max(d.view.Voters, len(d.view.Seeds)/2+1) }
 
-// isSeedMajority reports whether n machines are a majority of the join list, as is needed to form a cluster. Any two
-// majorities share a node, and a node promises to form only one cluster. So two clusters cannot form.
-//
-// A join list is "open" if it leaves it to DNS or to the application to find all machines. Such a list has no majority,
-// so the result is always true. The method checkOpenList then guards against a second cluster: it lets no cluster form
-// if the known nodes could be split into two clusters.
+// isSeedMajority reports whether n machines are a majority of the join list. Any two majorities share a node, which
+// has only one pledge, so two clusters cannot form. An open list has no majority; checkOpenList guards it instead.
 func (d *decision) isSeedMajority(n int) bool {
 	if d.view.Open() {
 		return true
@@ -124,9 +114,8 @@ func (d *decision) isSeedMajority(n int) bool {
 	return n > len(d.view.Seeds)/2 || (len(d.view.Seeds) == 0 && d.view.Voters == 1)
 }
 
-// adoptRoster returns the best roster (proposed list of first voters) to which this node may pledge itself, or nil. It
-// considers only rosters to which another node in c is already pledged. This node does not trust that node's choice,
-// and checks every voter on the roster again.
+// adoptRoster returns the best acceptable roster to which another candidate is pledged, or nil. It does not trust
+// that node's choice, and checks every founder again.
 func (d *decision) adoptRoster(c []candidate) *Roster {
 	var best *Roster
 	for _, x := range c {

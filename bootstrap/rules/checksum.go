@@ -15,8 +15,7 @@ import (
 //   - Members differ, and nobody can know which side is right. The alarm is raised, and etcd refuses all writes until
 //     an operator chooses whose data to keep.
 //
-// In this file, a member's "copy" is the last database snapshot that it has received from another member. "A flipped
-// bit" in docs/disks.md describes the same rules for users.
+// See "Checksums" in DESIGN.md.
 
 // A Check is what one member reports in one comparison of the members' data.
 type Check struct {
@@ -25,9 +24,8 @@ type Check struct {
 	Sum      uint64 `json:"sum,omitempty"`    // the checksum at Revision; 0 while it is not known
 	Failed   bool   `json:"failed,omitempty"` // the member could not compute Sum for this comparison
 
-	// Witness says that the member's data is independent evidence: the member has received no copy of another member's
-	// database since all members last agreed. A copy inherits any corruption of its source. So it proves nothing if a
-	// copy agrees with its source.
+	// Witness says that the member's data is independent evidence: it has received no raft snapshot since all members
+	// last agreed. A snapshot inherits the corruption of its source, so agreement with that source proves nothing.
 	Witness bool `json:"witness,omitempty"`
 
 	// Standing is zero until the member has caught up with the leader.
@@ -57,9 +55,7 @@ func (s Standing) isTooFarAhead(o Standing) bool {
 	return s.Revision > o.Revision && uint64(s.Revision-o.Revision) > entriesAhead
 }
 
-// coversSnapshot reports whether the checksum covers the last database snapshot that the member has received. It does if
-// the checksum's revision is at least the snapshot's revision. A checksum at an earlier revision says nothing about the
-// later values in that snapshot.
+// coversSnapshot reports whether the checksum includes all values of the last raft snapshot that the member received.
 func (c Check) coversSnapshot() bool { return c.Revision >= c.Standing.Copied }
 
 func (c Check) hasChecksum() bool { return c.Sum != 0 }
@@ -73,11 +69,8 @@ type Comparison struct {
 	Agree bool
 	All   bool // Agree is true, and no member was excused from reporting
 
-	// The field Confirms says that this member's data counts as independent evidence again (see Check.Witness). It is
-	// set if all three conditions hold:
-	//   - The field All is true.
-	//   - This member is on etcd's member list.
-	//   - This member has received no database snapshot that is newer than the compared revision.
+	// Confirms says that this member is a witness again (see Check.Witness): All is true, and the member is listed
+	// and has received no snapshot newer than the compared revision.
 	Confirms bool
 	// Early is set if the field All is true, but some member has received a snapshot that is newer than the compared
 	// revision. The checksums cover only part of that snapshot, so another comparison is due.
@@ -233,15 +226,12 @@ func anyDiffer(reports []report) bool {
 	return slices.ContainsFunc(reports, func(x report) bool { return slices.ContainsFunc(reports, x.differsFrom) })
 }
 
-// isOutvoted reports whether the other members prove that the data of member x is damaged. The parameter by compares two
-// members, and is byChecksum or byRevision. The proof is a group of members that agree with each other and differ from x.
-// The group must contain:
+// isOutvoted reports whether a group of members that agree with each other proves x corrupt. The group must contain:
 //   - a majority of the voters,
 //   - at least two witnesses, and
 //   - more witnesses than x's own group, which is x and the members that agree with x.
 //
-// A witness is a member that has not copied another member's database since all members last agreed. Witnesses matter
-// because two disks do not develop the same fault independently, but a copy inherits the fault of its source.
+// Two disks do not develop the same fault independently, but a snapshot inherits it; see Check.Witness.
 //
 // Only members that run the same program version as x count, since another version may store the same writes
 // differently.
@@ -270,9 +260,8 @@ func countWitnesses(side []report) int {
 	return len(filterReports(side, func(x report) bool { return x.Witness }))
 }
 
-// explainMismatch returns the Reason that tells an operator which members have different data, and what to do. Reason.Nodes
-// names the most suspect machine, which is the machine that differs from the most members. A tie goes to the machine
-// that differs from the most voters. Only one machine is named, since only one machine at a time may discard its data.
+// explainMismatch names the most suspect member: the one that differs from the most members, and then from the most
+// voters. It names only one, since only one machine at a time may discard its data.
 func (g *governor) explainMismatch(t tally) *Reason {
 	suspect := slices.MaxFunc(t.reports, func(a, b report) int {
 		againstA := filterReports(t.reports, a.differsFrom)
@@ -297,9 +286,8 @@ func (g *governor) explainMismatch(t tally) *Reason {
 	return r
 }
 
-// discardCommand returns the commands that an operator runs to replace the data of the running member e with the other members'
-// data. If the cluster needs e's vote for a quorum, the first command makes e leave the cluster. Without that step, the
-// cluster would lose its quorum when e discards its data.
+// discardCommand returns the commands that replace the data of the running member e. If the quorum needs its vote, it
+// must leave the cluster first.
 func discardCommand(e ListEntry, voters int) string {
 	othersAreMajority := e.Learner || voters > 2
 	switch {

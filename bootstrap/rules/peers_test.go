@@ -8,9 +8,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// A machine that loses its disk with each start is another node each time. It fills
-// nobody's memory: of the one that stays the start counter is known, and so an old
-// copy of its disk is found out.
+// A machine that is wiped at each start must not evict stable peers, whose rollback would then go undetected.
 func TestLearnAfterManyWipes(t *testing.T) {
 	at := func(i byte) netip.AddrPort { return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, i}), 4781) }
 	s := rules.NewState()
@@ -39,7 +37,7 @@ func TestLearnAfterManyWipes(t *testing.T) {
 	}
 }
 
-// Likewise where it comes under another address each time: who is silent makes room.
+// The same holds if its address changes each time: unreachable peers are evicted.
 func TestLearnAfterManyAddresses(t *testing.T) {
 	s := rules.NewState()
 	var gone []rules.Seen
@@ -56,7 +54,7 @@ func TestLearnAfterManyAddresses(t *testing.T) {
 	}
 }
 
-// Sixty-four served nodes that answer keep no voter out of the memory: an old copy of its disk is found out.
+// 64 reachable proxy nodes do not keep a voter from being recorded.
 func TestLearnMemberAmongProxyNodes(t *testing.T) {
 	for _, asked := range []bool{true, false} {
 		s := rules.NewState()

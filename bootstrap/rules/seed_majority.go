@@ -1,9 +1,8 @@
 package rules
 
-// Gathered returns how many machines of the join list are in this node's cluster (have), and how many make a majority
-// of that list (want). Two clusters cannot both have such a majority. The join list is the configured list of machines
-// at which a node looks for its cluster. If the list names no machine, every machine of the cluster counts, and want is
-// a majority of the configured number of voters.
+// Gathered returns how many machines of the join list are in this node's cluster, and how many are a majority of that
+// list. Two clusters cannot both have one. If the list names no machine, every machine counts, and want is a majority
+// of the configured voters.
 //
 // Normally only members count. But a cluster that is configured with fewer than want voters may never have enough
 // members. For example, a single voter and its learner are no majority of five machines. In such a cluster, machines

@@ -2,19 +2,19 @@ package rules
 
 import "slices"
 
-// When a node gives up its member's data, it moves the member directory aside instead of deleting it. This file decides
-// how long such a directory is kept. If the directory is known to hold writes that the cluster lacks, only an operator
-// may delete it. See "Kept data" in docs/disks.md.
+// A node never deletes the data that it gives up, but moves the member directory aside. This file decides how long that
+// is retained. Only an operator may delete writes that the cluster is known to lack.
 
-// Keep says how long a member directory is kept after it was moved aside.
+// Keep is the retention policy of a member directory that was moved aside.
 type Keep string
 
-// Whatever its Keep value, a directory is kept at least until the node again has a full copy of the same cluster's
-// data. The limits below apply after that.
+// Every directory is retained at least until the node has a full replica of the same cluster again.
 //
 //   - KeepForPerson applies in three cases. An operator gave up the data. Or another machine's data was preferred, as
 //     after `peer take-over`. Or the directory is known to hold writes that the cluster lacks.
-//   - KeepHealed applies after a "healing", the automatic replacement of damaged data with a fresh copy.
+//
+//   - KeepHealed applies after a [Healing].
+//
 //   - KeepRemoved is a precaution. The cluster may lack some of a removed member's writes, even if no loss is known.
 const (
 	KeepForPerson Keep = "person"  // kept until an operator deletes it
@@ -23,9 +23,8 @@ const (
 	KeepEmpty     Keep = "empty"   // its member never received a write: expires at once
 )
 
-// The method retention returns how long to keep the member directory that d.plan moves aside. The result is empty unless the
-// plan discards the member (the kind Expel). The result is also empty if d.plan only completes a move that an earlier
-// plan has decided.
+// retention returns the policy for the directory that the plan moves aside. It is empty if there is none, or if the
+// plan only completes an earlier move.
 func (d *decision) retention() Keep {
 	givenUp := d.view.GiveUp != (Hash{})
 	switch {
@@ -67,9 +66,8 @@ func (d *decision) receivedNothing() bool {
 	return emptyLog && !d.state.Member
 }
 
-// Expired reports whether the node may delete one of its old member directories. The slice holds the Keep value of each
-// old directory of one cluster, the oldest first, and i selects the directory. The result is valid only if the node has
-// a full copy of that cluster's data again.
+// Expired reports whether the retained directory i may be deleted. kept has the policies of one cluster's
+// directories, oldest first. The node must have a full replica of that cluster again.
 func Expired(kept []Keep, i int) bool {
 	switch kept[i] {
 	case KeepEmpty:
