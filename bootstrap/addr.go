@@ -185,12 +185,17 @@ func splitAddr(text string) (netip.Addr, int, error) {
 	}
 	a, err := netip.ParseAddr(host)
 	if err != nil {
-		if strings.ContainsFunc(host, func(r rune) bool { return (r >= 'g' && r <= 'z') || (r >= 'G' && r <= 'Z') || r == '-' || r == '_' }) && !strings.Contains(host, ":") {
+		if strings.ContainsFunc(host, isNameOnlyRune) && !strings.Contains(host, ":") {
 			return netip.Addr{}, 0, errors.New("the other nodes need a fixed address, and a name may resolve to another machine later")
 		}
 		return netip.Addr{}, 0, errors.New("it is not an IP address")
 	}
 	return a.Unmap(), port, nil
+}
+
+// isNameOnlyRune reports whether r can occur in a host name, but not in an IP address.
+func isNameOnlyRune(r rune) bool {
+	return (r >= 'g' && r <= 'z') || (r >= 'G' && r <= 'Z') || r == '-' || r == '_'
 }
 
 func parsePort(text string) (int, error) {

@@ -20,7 +20,6 @@ func (n Name) String() string { return n.Host + ":" + strconv.Itoa(int(n.Port)) 
 
 func (n Name) compare(o Name) int { return strings.Compare(n.String(), o.String()) }
 
-// question returns the name to look up in DNS.
 func (n Name) question() string {
 	if n.rooted {
 		return n.Host + "."
@@ -69,7 +68,8 @@ func meansName(text string) bool {
 	}
 	host, _, _ := strings.Cut(text, ":")
 	labels := strings.Split(strings.TrimSuffix(host, "."), ".")
-	return !digits(labels[len(labels)-1]) && !(len(labels) == 4 && digits(labels[0]) && digits(labels[1]) && digits(labels[2]))
+	likeIPv4 := len(labels) == 4 && digits(labels[0]) && digits(labels[1]) && digits(labels[2])
+	return !digits(labels[len(labels)-1]) && !likeIPv4
 }
 
 // parseName reads a host name with or without a port.

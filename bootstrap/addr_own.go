@@ -33,14 +33,15 @@ type hostNet struct {
 	route func(to netip.AddrPort) (netip.Addr, error) // the source address of packets to that destination
 }
 
-// Find returns the address to advertise and the seed (join list address) that is this node itself. self
-// is the zero AddrPort if there is no such seed. Find tries the explicit address first, then the listen
-// address. Next comes the seed that is an address of this machine, because a seed counts only if its
-// node advertises it. Next comes the source address of packets to the first seed; this reads the routing
-// table and sends nothing. With Unlisted it also tries the source address of packets to Near, the source
-// address of the default route, and the machine's only address. Errors wrap [ErrAdvertise] and say what
-// to set. The network may not be up yet, so the caller may try again, unless the error also wraps
-// [ErrJoin].
+// Find returns the address to advertise, and the seed that is this node itself, if any. It tries, in order:
+//
+//  1. The explicit address, then the listen address.
+//  2. A seed that is an address of this machine, because a seed counts only if its node advertises it.
+//  3. The source address of the route to the first seed. No packet is sent.
+//  4. With Unlisted: that of the route to Near, that of the default route, and the machine's only address.
+//
+// Errors wrap [ErrAdvertise] and say what to set. The network may not be up yet, so the caller may retry, unless the
+// error also wraps [ErrJoin].
 func (o OwnAddr) Find() (own netip.Addr, self netip.AddrPort, err error) {
 	if o.host.addrs == nil {
 		o.host = hostNet{hostaddr.Own, hostaddr.Source}
@@ -171,8 +172,7 @@ func (o OwnAddr) guess() netip.Addr {
 	return o.only()
 }
 
-// only returns the machine's address if exactly one of its addresses is reachable for other nodes.
-// Otherwise it returns the zero Addr.
+// soleAddr returns the machine's global unicast address if it has exactly one, or else the zero Addr.
 func (o OwnAddr) only() netip.Addr {
 	addrs, _ := o.host.addrs() // after an error the list is empty
 	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	clientInterval   = 10 * time.Second       // between two requests to the leader's node
-	clientFirstPause = 50 * time.Millisecond  // the first pause between rounds while no leader is known
-	clientMaxPause   = 2 * time.Second        // the longest pause between such rounds
-	clientWait       = 2 * time.Second        // timeout of a request
+	clientInterval   = 10 * time.Second      // between two requests to the leader's node
+	clientFirstPause = 50 * time.Millisecond // the first pause between rounds while no leader is known
+	clientMaxPause   = 2 * time.Second       // the longest pause between such rounds
+	clientWait       = 2 * time.Second
 	clientGrace      = 100 * time.Millisecond // extra wait for other answers after the leader has answered
 )
 
@@ -41,7 +41,7 @@ type ClientConfig struct {
 	Logger *slog.Logger
 }
 
-// A Client replaces the [Driver] on a node that never has a member. It only asks who the members are. It does not
+// A Client replaces the [Driver] on a node that never has a member. It only polls the member list. It does not
 // announce itself, so no node can put it on a roster, admit it, or wait for it.
 type Client struct {
 	cfg    ClientConfig
@@ -59,7 +59,6 @@ type Client struct {
 	answers map[netip.AddrPort]heard // the last result from each address
 }
 
-// heard is the result of a request.
 type heard struct {
 	answer *Answer   // the last answer; nil if there was never one
 	when   time.Time // of that answer
@@ -165,8 +164,8 @@ func (c *Client) askAll(ctx context.Context, seeds []netip.AddrPort) {
 	c.ask(ctx, slices.DeleteFunc(c.members(), func(a netip.AddrPort) bool { return slices.Contains(addrs, a) }))
 }
 
-// ask sends a request to all these addresses at the same time. Once a leader has answered, ask waits
-// only briefly for the rest, so a machine that is switched off does not delay it.
+// probe queries these addresses concurrently. Once a leader has responded, it waits only briefly for the rest, so a
+// machine that is down does not delay it.
 func (c *Client) ask(ctx context.Context, addrs []netip.AddrPort) {
 	ctx, cancel := context.WithTimeout(ctx, clientWait)
 	defer cancel()

@@ -24,7 +24,6 @@ func guessed(a *Answer) (addrs []netip.AddrPort) {
 	return addrs
 }
 
-// show publishes what the round has found.
 func (c *Client) show(asked time.Time, seeds []netip.AddrPort) {
 	at, led := c.leader()
 	s := &DriverStatus{Phase: "waiting", Plan: Join, Asked: asked, Guest: led, List: slices.Clone(c.list)}
@@ -54,7 +53,8 @@ func (c *Client) nodeStatus(e ListEntry, led bool, asked time.Time) NodeStatus {
 	var newest heard // an older answer may be from an address that the node has left
 	for _, h := range c.answers {
 		if h.answer != nil && h.answer.ID == e.Node {
-			if n.RPC = n.RPC || h.err == nil; h.when.After(newest.when) {
+			n.RPC = n.RPC || h.err == nil
+			if h.when.After(newest.when) {
 				newest = h
 			}
 		}

@@ -39,8 +39,7 @@ func TestWipedMachineComesBack(t *testing.T) {
 	})
 }
 
-// The fourth machine keeps a copy and takes the place of a voter that is dead. The
-// fifth is told what to do.
+// The fourth machine is the learner, and replaces a dead voter. The fifth gets advice.
 func TestSpareReplacesDeadVoter(t *testing.T) {
 	testenv.Long(t)
 	virtual(t, func(t *testing.T, w *fleet) {
@@ -67,7 +66,7 @@ func TestSpareReplacesDeadVoter(t *testing.T) {
 	})
 }
 
-// While work is planned no silence counts, however long.
+// During planned maintenance, no unreachable voter is removed.
 func TestPauseKeepsSilentVoter(t *testing.T) {
 	testenv.Long(t)
 	virtual(t, func(t *testing.T, w *fleet) {
@@ -116,7 +115,7 @@ func TestLeaveWithSuccessor(t *testing.T) {
 	})
 }
 
-// A person's word that a machine is gone serves at once.
+// An operator's declaration that a machine is lost takes effect immediately.
 func TestGoneByWord(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := three(w)
@@ -206,7 +205,7 @@ func TestClusterIsLost(t *testing.T) {
 	})
 }
 
-// A leader that cannot ask most voters, while raft reaches them, holds nobody for gone.
+// A leader that reaches most voters only by raft, and not by RPC, declares none dead.
 func TestDeafLeader(t *testing.T) {
 	testenv.Long(t)
 	virtual(t, func(t *testing.T, w *fleet) {
@@ -249,7 +248,7 @@ func TestChangeWithoutAnswer(t *testing.T) {
 	})
 }
 
-// Who is near, and so who may be switched off, is known soon after another one leads.
+// A new leader soon knows which members are up to date, and so safe to stop.
 func TestNewLeaderKnowsWhoIsNear(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := three(w)
@@ -295,8 +294,7 @@ func TestRemovedWhileCopying(t *testing.T) {
 	})
 }
 
-// The leader's node tells whom it has let in as soon as it has, and not only after its next round:
-// the newcomer would take itself for removed.
+// The leader publishes an admission before its next round, or the new node would conclude that it was removed.
 func TestNewcomerIsListed(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := three(w)

@@ -136,7 +136,7 @@ func (d *Driver) leadComparison(found rules.Comparison, alarmed bool) {
 	d.announce()
 }
 
-// running lists the other members that serve, each with the boot ID of its process.
+// servingMembers lists the other members that serve, each with the boot ID of its process.
 func (c *checks) running() (members []string) {
 	for _, a := range c.earlier {
 		serves := a.Runs != 0 && a.Leader != 0 && a.Member != (Hash{})

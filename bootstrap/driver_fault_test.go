@@ -115,8 +115,7 @@ func TestDriverTriesAgain(t *testing.T) {
 	})
 }
 
-// TestDriverDiskIsWell has a disk that was full just when another node came back,
-// which then went for good: nothing is left to be saved, nor to be told of.
+// A save fails just as a peer returns, and that peer then leaves permanently. The problem must still clear.
 func TestDriverDiskIsWell(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		w.addAll(3)

@@ -31,8 +31,7 @@ type leadership struct {
 	busy      bool           // a node is joining, or is about to
 }
 
-// memberCounters counts, for one member and one term, the consecutive rounds in which the member was up to date (near),
-// showed no sign of running (silent), or was not up to date (late).
+// memberCounters counts, for one member and term, the consecutive rounds in each state.
 type memberCounters struct {
 	near, silent, late int
 	wasNear            bool // in any round
@@ -47,8 +46,7 @@ func (d *Driver) leads() (Raft, bool) {
 	return r, r.ID != 0 && r.Leader == r.ID
 }
 
-// govern carries out one step of [rules.Govern] if the local member is the raft leader.
-// heard holds the answers of the last round.
+// govern executes one step of [rules.Govern] if the local member is the raft leader.
 func (d *Driver) govern(heard []rules.Seen) {
 	r, leads := d.leads()
 	if !leads {
@@ -79,7 +77,8 @@ func (d *Driver) govern(heard []rules.Seen) {
 	}
 	step, why := rules.Govern(d.state, v, l)
 	d.leadership.why = why
-	d.leadership.busy = step.Kind != rules.StepNone || d.leadership.settling() || slices.ContainsFunc(l.List, func(e ListEntry) bool { return e.Learner && !e.Near && e.Silent == 0 })
+	catchesUp := func(e ListEntry) bool { return e.Learner && !e.Near && e.Silent == 0 }
+	d.leadership.busy = step.Kind != rules.StepNone || d.leadership.settling() || slices.ContainsFunc(l.List, catchesUp)
 	list := slices.Clone(l.List)
 	for i := range list {
 		list[i].RPC = d.rpcOf(list[i].Node)
@@ -244,9 +243,8 @@ func (d *Driver) restingNodes() []string {
 	return l
 }
 
-// A copyPause is the time in which the leader admits nobody, after it has removed a learner because its database was
-// nearly full. The first pause is short, since other writes may have filled the database. Each further one is twice as
-// long, since the copy itself may fill it each time.
+// An admissionBackoff suspends admissions after a learner was removed because the database was nearly full. It starts
+// short, since other writes may have filled the database. It doubles, since each raft snapshot may fill it again.
 type copyPause struct {
 	length time.Duration
 	until  time.Time

@@ -32,7 +32,7 @@ type CheckedMember interface {
 	// [rules.Comparison.Confirms].
 	Agreed()
 
-	// Alarmed reports whether writes are refused because members differ.
+	// Alarmed reports whether etcd's CORRUPT alarm is raised.
 	Alarmed() bool
 
 	// Alarm raises that alarm and names the members in odd, which may be empty. If raise is false, it clears all such
@@ -72,7 +72,7 @@ type checks struct {
 	damaged time.Time // since when the plan has had a Damage
 	cancel  func()    // cancels the computation of the checksum in own
 	began   time.Time // when the current comparison began
-	covered []string  // the result of running at that time
+	covered []string  // servingMembers at that time
 	pause   time.Duration
 	alarmed bool // the present comparison began during an alarm
 	odd     bool
@@ -126,7 +126,12 @@ func (d *Driver) observeData() {
 	for _, m := range theirs {
 		at = append(at, m.Index)
 	}
-	v.Checked, v.Log, v.Earlier, v.Odd, v.Damaged, v.Now = true, c.member.History(at), c.earlier, c.odd && d.running, c.member.Damage(), time.Now()
+	v.Checked = true
+	v.Log = c.member.History(at)
+	v.Earlier = c.earlier
+	v.Odd = c.odd && d.running
+	v.Damaged = c.member.Damage()
+	v.Now = time.Now()
 	v.Alone = d.plan.Damage != "" && time.Since(c.damaged) >= aloneAfter && !d.duplicateSeen()
 	var differ []rules.Mark
 	if v.Log != nil {
@@ -159,7 +164,7 @@ func (d *Driver) noteDamage(p rules.Plan) {
 	}
 }
 
-// showDamage publishes the plan's damage in this node's answers. If that is news, it makes the other nodes ask again.
+// publishDamage adds the plan's damage to this node's answers, and announces any change.
 func (d *Driver) showDamage(p rules.Plan) {
 	if p.Kind == rules.Expel {
 		p.Damage = ""
@@ -185,12 +190,15 @@ func (d *Driver) announce() {
 	d.wake()
 }
 
-// servedWhileDamaged reports whether other members should serve this node while its own member is damaged. A copied
-// disk is not served, because the programs on both machines would act as the same node.
+// shouldProxy reports whether this node should use other members while its own is damaged. A cloned disk must not,
+// because the programs on both machines would act as the same node.
 func (d *Driver) servedWhileDamaged() bool {
 	if d.plan.Kind == Join {
 		return d.noRoom.Load() || d.state.Healed.Within(time.Minute, time.Now())
 	}
 	_, leader := d.members()
-	return d.plan.Damage != "" && d.plan.Damage != rules.DamageMissing && leader != 0 && !d.cfg.Own.Manual && d.state.Yields == nil && !d.plan.Overtaken && (d.plan.Damage != rules.DamageOld || d.view.Alone)
+	canHeal := d.plan.Damage != "" && d.plan.Damage != rules.DamageMissing && !d.cfg.Own.Manual
+	yielded := d.state.Yields != nil || d.plan.Overtaken
+	maybeCloned := d.plan.Damage == rules.DamageOld && !d.view.Alone
+	return canHeal && leader != 0 && !yielded && !maybeCloned
 }

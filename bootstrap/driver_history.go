@@ -17,8 +17,8 @@ const (
 // headStart is how much longer a voter waits for the longest log to be elected; see [Driver.givesHeadStart].
 const headStart = 2 * time.Second
 
-// A ProvingMember is a [CheckedMember] that can search the files of its log. Only beside such a member do voters whose
-// disks were set back start again by themselves.
+// A ProvingMember is a [CheckedMember] that can search its WAL. Rolled-back voters resume automatically only with the
+// help of such a member.
 type ProvingMember interface {
 	// Find returns the entries at these ascending indexes, committed or not, as far as the log still has them. The
 	// member may be running. All calls come from the Driver's goroutine.

@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// A KeepingMember is a [CheckedMember] that also knows where its data came from, whether a copy fits on its disk, and
-// which old data must stay. Size may be called from any goroutine, and Check runs on a separate one.
+// A KeepingMember is a [CheckedMember] that also knows where its data came from, whether a replica fits on its disk,
+// and which old data to retain. Size may be called from any goroutine, and Check runs on a separate one.
 type KeepingMember interface {
 	// Check is called in place of Sum. It returns c with Sum, Witness and Standing. If only the checksum fails, it
 	// returns the other two along with the error.
@@ -21,7 +21,7 @@ type KeepingMember interface {
 	// Room says why a new member with a database of that size does not fit, and what to do. Both are empty if it fits.
 	Room(size int64) (why, do string)
 
-	// Keep records for how long the data stays after Expel. It is called before that plan is saved.
+	// Keep records the retention policy for Expel. It is called before that plan is saved.
 	Keep(rules.Keep)
 
 	// Disputed records whether the data differs from another member's, so that a person must choose between them.
@@ -29,8 +29,8 @@ type KeepingMember interface {
 	Disputed(bool)
 }
 
-// observeRoom adds to the view whether a copy of the data would fit. A member that has stopped counts too, so that its
-// node knows the result before it applies.
+// observeSpace adds to the view whether a replica would fit. A stopped member counts too, so that its node knows the
+// result before it asks to rejoin.
 func (d *Driver) observeRoom() {
 	v := &d.view
 	if d.keeping == nil {
@@ -48,7 +48,6 @@ func (d *Driver) observeRoom() {
 	}
 }
 
-// attestRoom adds the size of the data, or the lack of room for it, to an answer.
 func (d *Driver) attestRoom(a *Answer) {
 	if d.keeping != nil {
 		a.Size = d.keeping.Size()
@@ -63,8 +62,8 @@ func (d *Driver) noteKeep(p rules.Plan) {
 	}
 }
 
-// noteDispute protects both sides of a comparison that a person must decide. That person may give up a side by any
-// command that removes its member. The agreement of those that are left says nothing about a removed member.
+// recordDispute protects both sides of a mismatch that an operator must decide, by any command that removes a member.
+// The agreement of the remaining members says nothing about a removed one.
 func (d *Driver) noteDispute(found rules.Comparison, r Raft) {
 	listed := slices.ContainsFunc(r.List, func(e ListEntry) bool { return e.ID == r.ID })
 	switch {

@@ -101,6 +101,6 @@ type MemberData struct {
 	End  rules.Position // the position of that entry
 	List []ListEntry    // the member list in its database
 
-	// Salvage says that the log is damaged and the database is whole. End is then the last entry that is left.
+	// Salvage says that the WAL is corrupt and the database intact. End is then the last readable entry.
 	Salvage bool
 }

@@ -90,7 +90,8 @@ func (d *Driver) noteMissing(now time.Time) {
 	claimed := map[string]bool{d.cfg.Own.Is: true}
 	for _, n := range d.view.Nodes {
 		if n.Fresh {
-			heard, claimed[n.Answer.Is] = true, true
+			heard = true
+			claimed[n.Answer.Is] = true
 			if n.Answer.Member != (Hash{}) {
 				members++
 			}
@@ -103,7 +104,8 @@ func (d *Driver) noteMissing(now time.Time) {
 		case s.Name == "":
 			some = some || (s.By == "" && s.Addr != d.cfg.Own.Advertise.Gossip)
 		case !claimed[s.Name] || (d.forming() && rules.Holder(d.state, d.view, s) == ""):
-			missing[s.Name], some = true, true
+			missing[s.Name] = true
+			some = true
 		}
 	}
 	for _, s := range d.sources {

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/gossip"
 )
 
-// news is gossip that meets another node whenever it is told so.
+// fakeGossip discovers a node on demand.
 type news struct {
 	changed chan struct{}
 	met     []Peer
@@ -26,7 +26,7 @@ func (n *news) tell() {
 	n.changed = make(chan struct{})
 }
 
-// Who is met by gossip while a round is under way is asked at once after it.
+// A node that gossip discovers during a round is probed right after it.
 func TestNewsAmidARound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &news{changed: make(chan struct{})}

@@ -27,8 +27,7 @@ func TestManyDeadAddresses(t *testing.T) {
 	}
 }
 
-// Who asked from an address that swallows packets now is forgotten too, though the
-// end of each question there comes after its round.
+// A caller's address that has become a black hole is forgotten, although each probe outlasts its round.
 func TestSwallowingAddressIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := bareDriver(t, func() (Answer, error) {

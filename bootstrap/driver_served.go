@@ -10,16 +10,14 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// A served node has no member, because its cluster needs no more members. It uses the members of other nodes. If all
-// nodes asked each other, a thousand served nodes would send a million requests in each round. So members and machines
-// of the join list ask only each other and a few served nodes. One of those can then become a member when the cluster
-// needs one. A served node asks only the leader's node.
+// A proxy node has no member, and uses those of other nodes. If all nodes probed each other, a thousand proxy nodes
+// would send a million requests in each round. So members and machines of the join list probe only each other and a few
+// proxy nodes, which can become members when needed. A proxy node probes only the leader's node.
 
-// servedAsked is how many served nodes a node asks in each round. That is enough to replace any lost member soon.
+// maxProbedSpares is how many proxy nodes are probed in each round: enough to replace any lost member soon.
 const servedAsked = 6
 
-// splitPeers splits the peers in gossip into those that this node asks, and the IDs of the served nodes that it does
-// not ask.
+// splitPeers returns the gossip peers that this node probes, and the IDs of the proxy nodes that it does not.
 func (d *Driver) splitPeers() (asked []Peer, others map[string]bool) {
 	var spare []Peer
 	others = map[string]bool{}
@@ -46,9 +44,8 @@ func (d *Driver) splitPeers() (asked []Peer, others map[string]bool) {
 	return append(asked, spare[:few]...), others
 }
 
-// unaskedCount returns the number of unasked nodes if this node is one of them, and 0 otherwise. An unasked node is
-// neither a member nor on the join list, and is not among the few served nodes that are asked. No decision of the
-// cluster waits for such a node.
+// unprobedCount returns the number of proxy nodes that nobody probes if this node is one of them, and 0 otherwise. No
+// decision of the cluster waits for such a node.
 func (d *Driver) unaskedCount() int {
 	if d.bound() || d.state.Pledge != nil {
 		return 0
@@ -92,7 +89,6 @@ func (d *Driver) listedByName(id string) bool {
 	return n != nil && n.answer != nil && n.answer.Is != ""
 }
 
-// bound tells whether this node is a member, or a machine of the join list.
 func (d *Driver) bound() bool {
 	return d.state.Member || d.state.Started || d.cfg.Own.Is != "" || slices.Contains(d.cfg.Seeds, d.cfg.Own.Advertise.Gossip)
 }
@@ -143,9 +139,9 @@ func (d *Driver) nextLeaderAddr() (netip.AddrPort, bool) {
 	return d.cfg.NextLeader(d.ctx, was)
 }
 
-// from returns how this node identifies itself in requests. A served node stays anonymous if gossip shows that the
-// leader's node is alive. An unasked node (see unaskedCount) also stays anonymous while it looks for the leader.
-// Otherwise each of a thousand served nodes would wake the members and make them send a request back.
+// caller returns how this node identifies itself in requests. A proxy node stays anonymous if gossip shows the leader's
+// node alive, and an unprobed one also while it looks for the leader. Otherwise each of a thousand would wake the
+// members and cause a request back.
 func (d *Driver) from() Caller {
 	if a, ok := d.leaderAddr(); ok && slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.Alive && p.RPC == a }) {
 		return Caller{}
@@ -156,9 +152,8 @@ func (d *Driver) from() Caller {
 	return Caller{ID: d.state.ID, Boot: d.state.Boot, RPC: d.cfg.Own.Advertise.RPC, News: d.news.Load()}
 }
 
-// gossipSummary returns a summary of what gossip says about the nodes that are asked. News from gossip starts a round
-// only if this summary changes. On a served node the summary is empty, so that news does not make a thousand served
-// nodes send requests at the same moment.
+// gossipSummary summarizes what gossip says about the probed nodes. Gossip starts a round only if that changes. It is
+// empty on a proxy node, so that a thousand of them do not send requests at the same moment.
 func (d *Driver) gossipSummary() string {
 	if _, ok := d.leaderAddr(); ok {
 		return ""
@@ -171,8 +166,7 @@ func (d *Driver) gossipSummary() string {
 	return b.String()
 }
 
-// Served is the phase of a node that has no member because the cluster needs no more members. The members
-// of other nodes serve such a node.
+// Served is the phase of a proxy node, which has no member because the cluster needs no more.
 const Served = "served"
 
 // phaseOf returns the name of a node's phase, for gossip and for operators.

@@ -28,7 +28,7 @@ type DriverStatus struct {
 	Phase    string // "waiting", "pledged", "started", "member", "joining", [Served], "left", "blocked"
 	Plan     rules.Kind
 	Running  bool              // the member was started
-	Guest    bool              // the cluster needs no member here, or its data is damaged: other nodes' members may serve this node
+	Guest    bool              // it may act as a proxy node: the cluster needs no member here, or its data is damaged
 	Problems []problem.Problem // what the node waits for, then what should be fixed
 	Nodes    []NodeStatus      // the other nodes, sorted by ID
 	Seeds    []rules.Seed      // the machines of the join list that have an address
@@ -259,7 +259,6 @@ func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (proble
 	return problem.Problem{}, false
 }
 
-// refusals returns the problems of local operations.
 func (d *Driver) refusals() []problem.Problem {
 	var ps []problem.Problem
 	if err := d.failed.save; err != nil {

@@ -34,9 +34,8 @@ type OvertakenMember interface {
 	Unshared(entries uint64)
 }
 
-// askFirst checks whether another node took over while this node was down. If a take-over is possible,
-// askFirst requests the other members' state before the local member starts. The first decision then sees
-// their answers. askFirst returns false if the Driver was closed meanwhile.
+// probeBeforeStart queries the other members before the local one starts, if one of them may have taken over while this
+// node was down. The first decision then sees their answers. It returns false if the Driver was closed meanwhile.
 func (d *Driver) askFirst() bool {
 	if !rules.AsksFirst(d.state, d.cfg.Own, d.data.List, d.data.End) {
 		return true
@@ -108,8 +107,7 @@ func (d *Driver) observeLog() {
 	d.view.Leads = r.ID != 0 && r.Leader == r.ID
 }
 
-// endHolds calls [YieldingMember.EndHolds] when the wanted value changes. With true the process loses its
-// locks and other holds; with false it may acquire them again.
+// endHolds calls [YieldingMember.EndHolds] when the value changes.
 func (d *Driver) endHolds(end bool) {
 	end = end || (d.holdsEnd && d.state.Left) // a node that has left holds nothing until it joins again
 	if m, ok := d.cfg.Member.(YieldingMember); ok && end != d.holdsEnd {
@@ -143,7 +141,7 @@ func (d *Driver) lastRound() lastRound {
 	return r
 }
 
-// word returns the request of a person who only asks what a take-over would do.
+// dryRunTakeOver returns a take-over request that names no lost node.
 func (d *Driver) word() rules.Word {
 	r := d.lastRound()
 	w := rules.Word{After: rules.LostAfter, List: r.list, Leader: r.leader}

@@ -144,8 +144,7 @@ func TestDriverCrashes(t *testing.T) {
 	}
 }
 
-// TestDriverCrashLeavesTheStart loses the process inside etcd's first start: the
-// directory is empty or has a log that says nothing.
+// TestDriverCrashInStart crashes during etcd's first start, which leaves no WAL or an empty one.
 func TestDriverCrashInStart(t *testing.T) {
 	for _, left := range []rules.Data{rules.DataNone, bootstrap.DataEmpty} {
 		t.Run(fmt.Sprint(left), func(t *testing.T) {

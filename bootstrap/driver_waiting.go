@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// waiting is what a node without data remembers of its wait for its cluster.
+// joinWait times the wait of a node without data for its cluster.
 type waiting struct {
 	unled   time.Time // since when no member of that cluster has known a leader
 	applies time.Time // since when the node has waited to be admitted

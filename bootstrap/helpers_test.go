@@ -13,5 +13,4 @@ func founder(id, host string) bootstrap.Founder {
 	return bootstrap.Founder{ID: id, Gossip: addr(host + ":4780"), RPC: addr(host + ":4781"), PeerURL: "https://" + host + ":4782"}
 }
 
-// a node for dead first.
 const patience = 2 * time.Minute

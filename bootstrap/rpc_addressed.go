@@ -19,7 +19,7 @@ func (r *RPC) addressed(serve func(w http.ResponseWriter, q *http.Request, ask [
 	return func(w http.ResponseWriter, q *http.Request) {
 		var s addressedRequest
 		switch err := json.NewDecoder(http.MaxBytesReader(w, q.Body, rpcBody)).Decode(&s); {
-		case err != nil || s.Format < 1 || s.Since < 1 || s.Since > s.Format:
+		case err != nil || !validVersions(s.Format, s.Since):
 			w.WriteHeader(http.StatusBadRequest)
 		case s.Since > RPCFormat:
 			w.WriteHeader(http.StatusUpgradeRequired)

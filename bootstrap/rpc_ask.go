@@ -50,8 +50,7 @@ type AskConfig struct {
 	Compare func(chain []*x509.Certificate) rules.Clash
 }
 
-// Asker asks other nodes over the cluster RPC. Its methods may be called from
-// any goroutine.
+// Asker is the cluster RPC client. It is safe for concurrent use.
 type Asker struct {
 	cfg AskConfig
 	t   *http.Transport
@@ -106,8 +105,8 @@ func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answ
 	return ans, nil
 }
 
-// post sends v as JSON, and returns the answer's status and up to most bytes of its body. If only
-// the body is lost, the status comes with the error.
+// post sends v as JSON, and returns the status and up to maxBytes of the response body. If only the body is lost, the
+// status comes with the error.
 func (a *Asker) post(ctx context.Context, addr netip.AddrPort, path string, v any, most int64) (int, []byte, error) {
 	resp, b, err := a.exchange(ctx, addr, path, v, most)
 	if resp == nil {
@@ -145,7 +144,7 @@ func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 		return Answer{}, fmt.Errorf("%w: its response has more than %d bytes", ErrStranger, rpcBody)
 	}
 	var r response
-	if err := json.Unmarshal(b, &r); err != nil || r.Format < 1 || r.Since < 1 || r.Since > r.Format {
+	if err := json.Unmarshal(b, &r); err != nil || !validVersions(r.Format, r.Since) {
 		return Answer{}, fmt.Errorf("%w: it responds with status %d and an unknown format", ErrStranger, status)
 	}
 	switch {

@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// clockAhead returns by how much the clock of a server is surely ahead of ours; negative if it is behind. date is the
-// header Date of its answer, which has whole seconds. The server read its clock between sent and got, so neither a slow
-// network nor a pause of either process counts as a difference.
+// clockAhead returns a lower bound of a server's clock offset, negative if it is behind. date is its Date header, in
+// whole seconds. The server read its clock between sent and got, so neither latency nor a process pause counts.
 func clockAhead(date string, sent, got time.Time) time.Duration {
 	theirs, err := http.ParseTime(date)
 	switch {

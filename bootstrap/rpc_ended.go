@@ -13,12 +13,11 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// endedPath is where a node is told that another node's process has ended. Older
-// versions answer 404; the dead node's leases then end by their TTL.
+// endedPath receives the notice that another node's process has exited. Older versions return 404; the dead node's
+// leases then expire by their TTL.
 const endedPath = "/v1/ended"
 
-// Ended says that a node's process has ended, and so have all processes that it
-// started.
+// Ended reports that a node's process has exited, and so have all processes that it started.
 type Ended struct {
 	Node   string  `json:"node"`   // its ID
 	Leases []int64 `json:"leases"` // its leases. If empty, the caller only opens a connection
@@ -55,7 +54,7 @@ func (r *RPC) ended(w http.ResponseWriter, q *http.Request) {
 func readEnded(body []byte, cluster string) (Ended, int) {
 	var q endedRequest
 	switch err := json.Unmarshal(body, &q); {
-	case err != nil || q.Format < 1 || q.Since < 1 || q.Since > q.Format || !rules.ValidID(q.Node):
+	case err != nil || !validVersions(q.Format, q.Since) || !rules.ValidID(q.Node):
 		return Ended{}, http.StatusBadRequest
 	case q.Since > RPCFormat:
 		return Ended{}, http.StatusUpgradeRequired

@@ -18,7 +18,7 @@ import (
 // cannot wait tries another member meanwhile.
 const etcdWait = 5 * time.Second
 
-// ErrFull says that a member already serves its maximum number of guests.
+// ErrFull says that a member already serves its maximum number of proxy nodes.
 var ErrFull = errors.New("bootstrap: the member accepts no more proxy nodes")
 
 // An EtcdConn is a connection to the member of another node, for etcd's protocol.

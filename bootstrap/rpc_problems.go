@@ -11,7 +11,6 @@ import (
 // digest of problems, so older versions are never asked.
 const problemsPath = "/v1/problems"
 
-// problemsMost is the most bytes in an answer.
 const problemsMost = 2 << 20
 
 func (r *RPC) routeProblems(mux *http.ServeMux) {

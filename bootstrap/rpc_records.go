@@ -12,7 +12,7 @@ import (
 const recordsPath = "/v1/records"
 
 const (
-	recordsMost = 16 << 20 // the most bytes in an answer
+	recordsMost = 16 << 20
 	recordsWait = time.Minute
 )
 

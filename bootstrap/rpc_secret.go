@@ -46,7 +46,7 @@ func (r *RPC) routeSecret(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+secretPath, func(w http.ResponseWriter, q *http.Request) {
 		var s secretRequest
 		switch err := json.NewDecoder(http.MaxBytesReader(w, q.Body, rpcBody)).Decode(&s); {
-		case err != nil || s.Format < 1 || s.Since < 1 || s.Since > s.Format:
+		case err != nil || !validVersions(s.Format, s.Since):
 			w.WriteHeader(http.StatusBadRequest)
 		case s.Since > RPCFormat:
 			w.WriteHeader(http.StatusUpgradeRequired)

@@ -12,17 +12,14 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// If a member has data and sees no majority of the join list, all nodes may have been given
-// new addresses. So whenever the member's node retries the other nodes, it also broadcasts
-// its address on its local network. This broadcast packet is a "call". It is encrypted and
-// authenticated with the gossip key. A receiver tries to join that address by gossip, as it
-// does with a seed. Replaying a call only causes another such attempt.
+// If a member sees no majority of the join list, all nodes may have new addresses. So with each retry its node also
+// broadcasts a beacon with its address on the local network; the wire format names it a "call". The beacon is encrypted
+// and authenticated with the gossip key. A receiver tries to join that address, so a replay only causes another attempt.
 
-// callMagic is the prefix of each call. No memberlist packet has this prefix: memberlist's
-// packets begin with the byte 244 when a label is set.
+// beaconMagic is no prefix of a memberlist packet: those begin with the byte 244 when a label is set.
 var callMagic = []byte("quorate call 1\n")
 
-// sealCall returns a call: the encrypted packet that announces this node's address.
+// sealBeacon returns the encrypted packet that announces the address at.
 func sealCall(key []byte, cluster string, at netip.AddrPort) []byte {
 	nonce := make([]byte, 12)
 	rand.Read(nonce)
@@ -30,7 +27,7 @@ func sealCall(key []byte, cluster string, at netip.AddrPort) []byte {
 	return callCipher(key).Seal(packet, nonce, []byte(at.String()), append(bytes.Clone(callMagic), cluster...))
 }
 
-// openCall decrypts a call that a node of this cluster sent.
+// openBeacon decrypts a beacon from a node of this cluster.
 func openCall(key []byte, cluster string, packet []byte) (netip.AddrPort, bool) {
 	b, ok := bytes.CutPrefix(packet, callMagic)
 	if !ok || len(b) < 12 {
@@ -56,10 +53,10 @@ func callCipher(key []byte) cipher.AEAD {
 	return aead
 }
 
-// IsCall reports whether a packet has the form of a call.
+// IsCall reports whether a packet has the form of a discovery beacon, which a node broadcasts when it has lost its peers.
 func IsCall(packet []byte) bool { return bytes.HasPrefix(packet, callMagic) }
 
-// called reports whether the packet is a call, and if so handles it.
+// handleBeacon reports whether the packet is a beacon.
 func (g *Gossip) called(packet []byte) bool {
 	if !IsCall(packet) {
 		return false

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Who hears a call of the own cluster finds the one that called; others are not heard.
+// A beacon of the same cluster leads to its sender; others are ignored.
 func TestCall(t *testing.T) {
 	t.Parallel()
 	a, b := startTuned(t, nil), startTuned(t, nil)
@@ -36,7 +36,7 @@ func TestCall(t *testing.T) {
 	}
 }
 
-// Only a member that sees no majority of the join list calls.
+// Only a member that sees no majority of the join list sends beacons.
 func TestAstray(t *testing.T) {
 	alive := map[string]Peer{"b": {Alive: true}}
 	for _, tt := range []struct {

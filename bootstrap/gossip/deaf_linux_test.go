@@ -8,8 +8,7 @@ import (
 	"time"
 )
 
-// deaf is an address that swallows packets, as that of a machine without power does:
-// the one connection for which it has room is taken. Linux does so; others refuse.
+// blackHole returns an address that drops connection attempts, because its backlog is full. Only Linux does that.
 func deaf(t *testing.T) netip.AddrPort {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

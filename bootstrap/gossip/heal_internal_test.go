@@ -76,8 +76,7 @@ func closes(t *testing.T, n *tuned) {
 	}
 }
 
-// TestGossipClose closes with nobody there, and with addresses that refuse, or
-// accept and say nothing under way. What they are given is not waited for.
+// TestGossipClose checks that Close does not wait for addresses that are absent, refuse or hang.
 func TestGossipClose(t *testing.T) {
 	t.Parallel()
 	mute, err := net.Listen("tcp", "127.0.0.1:0")
@@ -102,8 +101,7 @@ func TestGossipClose(t *testing.T) {
 	}
 }
 
-// TestGossipHeals cuts one of three off until both sides have forgotten each
-// other, which memberlist never mends, and lets it back.
+// TestGossipHeals partitions a node until both sides have forgotten each other, which memberlist never repairs.
 func TestGossipHeals(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

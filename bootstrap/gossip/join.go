@@ -63,8 +63,7 @@ func (g *Gossip) AddTargets(addrs ...netip.AddrPort) {
 	}
 }
 
-// wakeup returns the channel j.more, and creates it on first use. The caller must hold
-// the lock.
+// wakeup returns j.added, which it creates on first use. The caller holds mu.
 func (j *joiner) wakeup() chan struct{} {
 	if j.more == nil {
 		j.more = make(chan struct{}, 1)
@@ -85,9 +84,7 @@ func (g *Gossip) Tries() []JoinTry {
 	return tries
 }
 
-// join is the re-join loop. Without it, nodes would not reconnect after a partition
-// heals: memberlist probes and exchanges lists only with live nodes, and forgets dead
-// ones.
+// joinLoop reconnects nodes after a partition. memberlist does not: it contacts only live nodes, and forgets dead ones.
 func (g *Gossip) join() {
 	j := &g.joiner
 	j.mu.Lock()

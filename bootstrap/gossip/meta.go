@@ -40,7 +40,7 @@ type Peer struct {
 
 	Alive   bool      // gossip reaches it, by UDP or TCP
 	Foreign bool      // a member of another cluster with our name and secret; gossip keeps it out
-	Goodbye bool      // it has no data, and has said that it stops
+	Goodbye bool      // it has no data, and has announced a graceful shutdown
 	Since   time.Time // when Alive last changed
 	UDP     time.Time // its last direct answer by UDP; zero if none. If a live peer sends none for 15 s, UDP is blocked
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 )
 
-// note stores news about a peer.
 func (g *Gossip) note(p Peer, alive bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -6,11 +6,11 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// A node without data also broadcasts a call if it sees no member, since it may be the only node that got a new
-// address. There may be a thousand such nodes. So only members act on these calls, and among the nodes that see each
-// other only one sends a call. Gossip then tells the others.
+// A node without data also sends beacons if it sees no member, since it may be the only one with a new address. There
+// may be a thousand such nodes. So only members act on these beacons, and among nodes that see each other only one sends
+// them. Gossip informs the others.
 
-// servedCall is sealed into such a call after the cluster's name, so that older builds ignore the call.
+// proxyBeaconSuffix is sealed into such a beacon after the cluster's name, so that older builds ignore it.
 const servedCall = "\x00served"
 
 // lostMembers reports whether this node has a cluster but no data, and sees no member. The node must also have the

@@ -31,7 +31,7 @@ type transport struct {
 	udp       *net.UDPConn
 	advertise netip.AddrPort
 	gate      *Gate
-	called    func(packet []byte, from netip.AddrPort) bool // reports whether it handled the packet; see call.go
+	called    func(packet []byte, from netip.AddrPort) bool // reports whether it handled the packet
 
 	packets chan *memberlist.Packet
 	streams chan net.Conn
