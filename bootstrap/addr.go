@@ -81,7 +81,7 @@ func ParseJoin(list []string, port int) (JoinList, error) {
 	slices.SortFunc(l.Names, Name.compare)
 	slices.SortFunc(l.Pools, Name.compare)
 	l.Pools = slices.Compact(l.Pools)
-	if err := l.check(); err != nil {
+	if err := l.validate(); err != nil {
 		return JoinList{}, err
 	}
 	return l, nil
@@ -92,7 +92,7 @@ func ParseJoin(list []string, port int) (JoinList, error) {
 func CutKind(entry, kind string) (rest string, ok bool) {
 	before, rest, ok := strings.Cut(entry, ":")
 	rest = strings.TrimSpace(rest)
-	return rest, ok && strings.EqualFold(before, kind) && !digits(rest)
+	return rest, ok && strings.EqualFold(before, kind) && !isDigits(rest)
 }
 
 // add parses an entry that names one machine, and adds it to the list.
@@ -100,7 +100,7 @@ func (l *JoinList) add(text string, port int) error {
 	if host, rest, _ := strings.Cut(text, ":"); strings.EqualFold(strings.TrimSuffix(host, "."), "localhost") {
 		text = strings.TrimSuffix("127.0.0.1:"+rest, ":")
 	}
-	if meansName(text) {
+	if looksLikeName(text) {
 		n, err := parseName(text, port)
 		if err == nil {
 			l.Names = append(l.Names, n)
@@ -114,8 +114,8 @@ func (l *JoinList) add(text string, port int) error {
 	return err
 }
 
-// check refuses entries that conflict with each other.
-func (l JoinList) check() error {
+// validate refuses entries that conflict with each other.
+func (l JoinList) validate() error {
 	texts := l.Texts() // the addresses come first
 	for i, s := range texts {
 		if i > 0 && s == texts[i-1] {
@@ -133,12 +133,12 @@ func (l JoinList) check() error {
 	return nil
 }
 
-const writeEntry = "write an IP address or a host name, with or without a port, such as n1.acme.lan, 10.0.0.1:4780 or [fd00::1]:4780"
+const entryAdvice = "write an IP address or a host name, with or without a port, such as n1.acme.lan, 10.0.0.1:4780 or [fd00::1]:4780"
 
 func parseSeed(text string, port int) (netip.AddrPort, error) {
 	a, p, err := splitAddr(text)
 	if err != nil {
-		return netip.AddrPort{}, joinError(fmt.Sprintf("the join address %q cannot be used", text), err.Error(), writeEntry)
+		return netip.AddrPort{}, joinError(fmt.Sprintf("the join address %q cannot be used", text), err.Error(), entryAdvice)
 	}
 	if p < 0 {
 		p = port

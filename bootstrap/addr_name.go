@@ -20,7 +20,7 @@ func (n Name) String() string { return n.Host + ":" + strconv.Itoa(int(n.Port)) 
 
 func (n Name) compare(o Name) int { return strings.Compare(n.String(), o.String()) }
 
-func (n Name) question() string {
+func (n Name) queryName() string {
 	if n.rooted {
 		return n.Host + "."
 	}
@@ -33,18 +33,18 @@ func (n Name) question() string {
 func (l JoinList) Is(port int, called ...string) string {
 	for _, c := range called {
 		c = strings.TrimSuffix(strings.ToLower(strings.TrimSpace(c)), ".")
-		var alike []Name
+		var partial []Name
 		for _, n := range l.Names {
 			switch {
 			case int(n.Port) != port:
 			case n.Host == c:
 				return n.String()
 			case firstLabel(n.Host) == firstLabel(c):
-				alike = append(alike, n)
+				partial = append(partial, n)
 			}
 		}
-		if len(alike) == 1 {
-			return alike[0].String()
+		if len(partial) == 1 {
+			return partial[0].String()
 		}
 	}
 	return ""
@@ -55,11 +55,11 @@ func firstLabel(host string) string {
 	return label
 }
 
-func digits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
+func isDigits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
 
-// meansName reports whether text is a host name rather than an address. A mistyped address, such as
+// looksLikeName reports whether text is a host name rather than an address. A mistyped address, such as
 // 10.0.0 or 10.0.0.1O, does not count as a name: otherwise the node would look it up for ever.
-func meansName(text string) bool {
+func looksLikeName(text string) bool {
 	if strings.Contains(text, "://") {
 		return true
 	}
@@ -68,17 +68,17 @@ func meansName(text string) bool {
 	}
 	host, _, _ := strings.Cut(text, ":")
 	labels := strings.Split(strings.TrimSuffix(host, "."), ".")
-	likeIPv4 := len(labels) == 4 && digits(labels[0]) && digits(labels[1]) && digits(labels[2])
-	return !digits(labels[len(labels)-1]) && !likeIPv4
+	likeIPv4 := len(labels) == 4 && isDigits(labels[0]) && isDigits(labels[1]) && isDigits(labels[2])
+	return !isDigits(labels[len(labels)-1]) && !likeIPv4
 }
 
 // parseName reads a host name with or without a port.
 func parseName(text string, port int) (Name, error) {
 	if len(text) > 50 && strings.HasPrefix(strings.ToLower(text), "quorate1-") { // never send a secret to DNS
-		return Name{}, joinError("the join list holds a secret", "the list is only for the names or addresses of machines", writeEntry)
+		return Name{}, joinError("the join list holds a secret", "the list is only for the names or addresses of machines", entryAdvice)
 	}
 	refuse := func(why error) (Name, error) {
-		return Name{}, joinError(fmt.Sprintf("the join address %q cannot be used", text), why.Error(), writeEntry)
+		return Name{}, joinError(fmt.Sprintf("the join address %q cannot be used", text), why.Error(), entryAdvice)
 	}
 	if strings.Contains(text, "://") {
 		return refuse(errors.New("it is a URL"))
@@ -125,7 +125,7 @@ func checkHost(host string) error {
 
 // parsePool reads what follows "dns:".
 func parsePool(text string, port int) (Name, error) {
-	if _, err := netip.ParseAddr(text); err == nil || !meansName(text) || strings.HasPrefix(text, "//") {
+	if _, err := netip.ParseAddr(text); err == nil || !looksLikeName(text) || strings.HasPrefix(text, "//") {
 		return Name{}, joinError(fmt.Sprintf("the join entry %q cannot be used", "dns:"+text), "a host name must follow dns:", "write it as in dns:app.acme.lan or dns:app.acme.lan:4780")
 	}
 	return parseName(text, port)

@@ -46,13 +46,13 @@ func (o OwnAddr) Find() (own netip.Addr, self netip.AddrPort, err error) {
 	if o.host.addrs == nil {
 		o.host = hostNet{hostaddr.Own, hostaddr.Source}
 	}
-	mine, err := o.mine()
+	mine, err := o.localSeeds()
 	if err != nil {
 		return netip.Addr{}, netip.AddrPort{}, err
 	}
 	own, err = o.choose(mine)
 	if err == nil {
-		err = o.fits(own)
+		err = o.checkLoopback(own)
 	}
 	if err != nil {
 		return netip.Addr{}, netip.AddrPort{}, err
@@ -66,15 +66,15 @@ func (o OwnAddr) Find() (own netip.Addr, self netip.AddrPort, err error) {
 // Check returns an error if other nodes cannot reach the configured address. Find would return that
 // error on every machine.
 func (o OwnAddr) Check() error {
-	own, err := o.given()
+	own, err := o.configuredAddr()
 	if err != nil || !own.IsValid() {
 		return err
 	}
-	return o.fits(own)
+	return o.checkLoopback(own)
 }
 
-// fits refuses a loopback address if the join list has other machines.
-func (o OwnAddr) fits(own netip.Addr) error {
+// checkLoopback refuses a loopback address if the join list has other machines.
+func (o OwnAddr) checkLoopback(own netip.Addr) error {
 	for _, s := range o.Seeds {
 		if own.IsLoopback() && !s.Addr().IsLoopback() {
 			return advertiseError(fmt.Sprintf("the advertise address %s cannot be used", own), fmt.Sprintf("the join list has %s, and another machine cannot reach this one's loopback address", s), "set advertise to the address at which the other machines reach this one (ip -brief address)")
@@ -83,9 +83,9 @@ func (o OwnAddr) fits(own netip.Addr) error {
 	return nil
 }
 
-// mine returns the seeds that have an address of this machine and this node's port. Two such seeds are
+// localSeeds returns the seeds that have an address of this machine and this node's port. Two such seeds are
 // an error: one node cannot be two voters, so the cluster would wait for ever.
-func (o OwnAddr) mine() ([]netip.AddrPort, error) {
+func (o OwnAddr) localSeeds() ([]netip.AddrPort, error) {
 	addrs, err := o.host.addrs()
 	if err != nil {
 		return nil, advertiseError("the addresses of this machine cannot be read", err.Error(), "set advertise to the address at which the other machines reach this one")
@@ -103,8 +103,8 @@ func (o OwnAddr) mine() ([]netip.AddrPort, error) {
 	return mine, nil
 }
 
-// given returns the configured address, or the zero Addr if no address is configured.
-func (o OwnAddr) given() (netip.Addr, error) {
+// configuredAddr returns the configured address, or the zero Addr if no address is configured.
+func (o OwnAddr) configuredAddr() (netip.Addr, error) {
 	if o.Explicit != "" {
 		a, port, err := splitAddr(o.Explicit)
 		if err == nil && port >= 0 {
@@ -129,7 +129,7 @@ func (o OwnAddr) given() (netip.Addr, error) {
 }
 
 func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
-	if a, err := o.given(); err != nil || a.IsValid() {
+	if a, err := o.configuredAddr(); err != nil || a.IsValid() {
 		return a, err
 	}
 	if len(mine) == 1 {
@@ -154,26 +154,26 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 		return a, nil
 	}
 	if o.Unlisted {
-		if a := o.guess(); a.IsValid() {
+		if a := o.defaultAddr(); a.IsValid() {
 			return a, nil
 		}
 	}
 	return netip.Addr{}, advertiseError("this machine's own address cannot be found", why, "check that the network is up (ip -brief address), or set advertise to the address at which the other machines reach this one")
 }
 
-// guess returns the source address of the default route. Without such a route it returns the machine's
+// defaultAddr returns the source address of the default route. Without such a route it returns the machine's
 // only address, or else the zero Addr.
-func (o OwnAddr) guess() netip.Addr {
+func (o OwnAddr) defaultAddr() netip.Addr {
 	for _, to := range hostaddr.DefaultRouteProbes() {
 		if a, err := o.host.route(to); err == nil && a.IsGlobalUnicast() {
 			return a
 		}
 	}
-	return o.only()
+	return o.soleAddr()
 }
 
 // soleAddr returns the machine's global unicast address if it has exactly one, or else the zero Addr.
-func (o OwnAddr) only() netip.Addr {
+func (o OwnAddr) soleAddr() netip.Addr {
 	addrs, _ := o.host.addrs() // after an error the list is empty
 	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
 	if len(addrs) != 1 {
@@ -191,7 +191,7 @@ func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownN
 		o.host = hostNet{hostaddr.Own, hostaddr.Source}
 	}
 	o.Unlisted = len(s.Names)+len(s.Pools) > 0 || s.Discover != nil
-	if given, err := o.given(); !o.Unlisted || err != nil || given.IsValid() || len(o.Seeds) > 0 || o.only().IsValid() {
+	if configured, err := o.configuredAddr(); !o.Unlisted || err != nil || configured.IsValid() || len(o.Seeds) > 0 || o.soleAddr().IsValid() {
 		return o
 	}
 	for _, k := range known {

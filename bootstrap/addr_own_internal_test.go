@@ -112,9 +112,9 @@ func TestOwnAddrByNames(t *testing.T) {
 		{name: "one address", ifs: []netip.Addr{ad("127.0.0.1"), lan, ad("fe80::1")}, want: lan},
 		{name: "DNS leads to another machine", ifs: []netip.Addr{uplink, lan}, gateway: true, dns: map[string]string{"n1": "10.0.0.1"}, want: lan},
 		{name: "only to the last one", ifs: []netip.Addr{uplink, lan}, gateway: true, dns: map[string]string{"n1": "127.0.1.1", "n3": "10.0.0.3"}, want: lan, took: 1500 * time.Millisecond},
-		{name: "DNS is silent", ifs: []netip.Addr{uplink, lan}, gateway: true, want: uplink, took: dnsWait},
+		{name: "DNS is silent", ifs: []netip.Addr{uplink, lan}, gateway: true, want: uplink, took: dnsTimeout},
 		{name: "a node with data does not wait", ifs: []netip.Addr{uplink, lan}, gateway: true, known: "10.0.0.1:4781", want: lan},
-		{name: "nothing to go by", ifs: []netip.Addr{uplink, lan}, took: dnsWait},
+		{name: "nothing to go by", ifs: []netip.Addr{uplink, lan}, took: dnsTimeout},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -17,9 +17,9 @@ import (
 // outgoing connections (32768 on Linux), so that no outgoing connection takes a
 // node's port while the node is down.
 const (
-	freeFirst = 20000
-	freeCount = 12000
-	freeTries = 64
+	minFreePort     = 20000
+	numFreePorts    = 12000
+	maxPortAttempts = 64
 )
 
 // PortsFrom returns four consecutive ports, starting at base: for gossip, the cluster
@@ -118,8 +118,8 @@ func choosePort(what string, port int, open func(port int) error) (int, error) {
 		return port, nil
 	}
 	var last error
-	for range freeTries {
-		p := freeFirst + rand.N(freeCount)
+	for range maxPortAttempts {
+		p := minFreePort + rand.N(numFreePorts)
 		last = open(p)
 		if last == nil {
 			return p, nil

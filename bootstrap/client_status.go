@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// guessed returns the cluster RPC addresses of the members on a node's list. It assumes that the
+// guessRPCAddrs returns the cluster RPC addresses of the members on a node's list. It assumes that the
 // RPC port is one below the raft port.
-func guessed(a *Answer) (addrs []netip.AddrPort) {
+func guessRPCAddrs(a *Answer) (addrs []netip.AddrPort) {
 	for _, e := range a.List {
 		raft, err := netip.ParseAddrPort(strings.TrimPrefix(e.URL, "https://"))
 		if err == nil && e.Node != a.ID {
@@ -24,23 +24,23 @@ func guessed(a *Answer) (addrs []netip.AddrPort) {
 	return addrs
 }
 
-func (c *Client) show(asked time.Time, seeds []netip.AddrPort) {
-	at, led := c.leader()
-	s := &DriverStatus{Phase: "waiting", Plan: Join, Asked: asked, Guest: led, List: slices.Clone(c.list)}
-	if led {
+func (c *Client) publishStatus(start time.Time, seeds []netip.AddrPort) {
+	at, hasLeader := c.leader()
+	s := &DriverStatus{Phase: "waiting", Plan: Join, Asked: start, Guest: hasLeader, List: slices.Clone(c.list)}
+	if hasLeader {
 		s.Phase, s.Leader = Served, c.answers[at].answer.Leader
 	}
 	for i := range s.List {
-		s.List[i].Near = s.List[i].Near && led
-		s.Nodes = append(s.Nodes, c.nodeStatus(s.List[i], led, asked))
+		s.List[i].Near = s.List[i].Near && hasLeader
+		s.Nodes = append(s.Nodes, c.nodeStatus(s.List[i], hasLeader, start))
 	}
 	slices.SortFunc(s.Nodes, func(a, b NodeStatus) int { return strings.Compare(a.ID, b.ID) })
 	s.Problems = c.problems(seeds)
-	if led {
-		c.remember(s.Nodes)
+	if hasLeader {
+		c.savePeers(s.Nodes)
 	}
 	s.State = c.cfg.State
-	c.shown.Store(s)
+	c.status.Store(s)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.changed.Broadcast()
@@ -48,9 +48,9 @@ func (c *Client) show(asked time.Time, seeds []netip.AddrPort) {
 
 // nodeStatus describes a member. While a leader is known, the status comes from the leader's list,
 // because the client then asks no other node.
-func (c *Client) nodeStatus(e ListEntry, led bool, asked time.Time) NodeStatus {
+func (c *Client) nodeStatus(e ListEntry, hasLeader bool, start time.Time) NodeStatus {
 	n := NodeStatus{ID: e.Node, RPCAddr: e.RPC, Founder: Founder{ID: e.Node, RPC: e.RPC, PeerURL: e.URL}}
-	var newest heard // an older answer may be from an address that the node has left
+	var newest clientProbe // an older answer may be from an address that the node has left
 	for _, h := range c.answers {
 		if h.answer != nil && h.answer.ID == e.Node {
 			n.RPC = n.RPC || h.err == nil
@@ -65,11 +65,11 @@ func (c *Client) nodeStatus(e ListEntry, led bool, asked time.Time) NodeStatus {
 		n.Founder = a.Advertise
 		n.Member = a.Member
 		n.Voters = a.Voters
-		if !newest.when.Before(asked) {
+		if !newest.when.Before(start) {
 			n.Answer = a
 		}
 	}
-	if led {
+	if hasLeader {
 		n.RPC = e.Silent == 0 && (n.RPC || e.Near)
 	}
 	if !n.RPC {
@@ -78,8 +78,8 @@ func (c *Client) nodeStatus(e ListEntry, led bool, asked time.Time) NodeStatus {
 	return n
 }
 
-// remember saves the members' addresses if they have changed.
-func (c *Client) remember(members []NodeStatus) {
+// savePeers saves the members' addresses if they have changed.
+func (c *Client) savePeers(members []NodeStatus) {
 	var peers []KnownNode
 	for _, n := range members {
 		if n.Founder.RPC.IsValid() && n.Founder.Gossip.IsValid() {
@@ -98,17 +98,17 @@ func (c *Client) remember(members []NodeStatus) {
 // problems reports why no member serves this node, and whether this machine is
 // wrongly on the join list.
 func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
-	if at, ok := c.listed(seeds); ok {
+	if at, ok := c.localSeed(seeds); ok {
 		ps = append(ps, problem.Problem{Code: "client-listed", What: "this machine is on the join list, but only a client runs here, and a client cannot vote",
 			Why: "no node is reachable at " + at.String(), Do: "start the node of this machine; or remove Client from this configuration; or remove this machine from Join on all nodes"})
 	}
-	if _, led := c.leader(); led {
+	if _, hasLeader := c.leader(); hasLeader {
 		return ps
 	}
-	var members, waiting, whys []string
+	var members, waiting, causes []string
 	for _, at := range slices.SortedFunc(maps.Keys(c.answers), netip.AddrPort.Compare) {
 		switch h := c.answers[at]; {
-		case h.member(c.home):
+		case h.isMemberOf(c.home):
 			members = append(members, h.answer.Name)
 		case h.err == nil:
 			waiting = append(waiting, h.answer.Name)
@@ -117,10 +117,10 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 				Do: "compare the secret files (sha256sum) and cluster in the configuration of both nodes, or tls.ca_file if you use your own certificates"})
 		default:
 			cause := h.err.Error()
-			whys = append(whys, at.String()+": "+cause[strings.LastIndex(cause, ": ")+2:])
+			causes = append(causes, at.String()+": "+cause[strings.LastIndex(cause, ": ")+2:])
 		}
 	}
-	why := strings.Join(whys, "; ")
+	why := strings.Join(causes, "; ")
 	switch {
 	case len(members) > 0:
 		return append(ps, problem.Problem{Code: "no-quorum", What: "no quorum: the machines that this client reaches cannot serve it",
@@ -128,17 +128,17 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 	case len(waiting) > 0:
 		return append(ps, problem.Problem{Code: "client-early", What: "cluster " + c.cfg.Cluster + " has not formed yet",
 			Why: fmt.Sprintf("none of the reachable nodes is a member: %s", strings.Join(waiting, ", ")), Do: "see on " + waiting[0] + " what it waits for: peer status"})
-	case len(whys) == 0:
+	case len(causes) == 0:
 		why = "no name in the list resolves to an address"
 	}
 	return append(ps, problem.Problem{Code: "client-alone", What: "no machine in the join list is reachable", Why: why,
 		Do: "start them, or open their cluster RPC port (4781 by default) for this machine"})
 }
 
-// listed returns a join list entry that has an address of this machine, but only if no node answers
+// localSeed returns a join list entry that has an address of this machine, but only if no node answers
 // on this machine. It skips loopback entries, because in a loopback list every entry is this
 // machine.
-func (c *Client) listed(seeds []netip.AddrPort) (at netip.AddrPort, ok bool) {
+func (c *Client) localSeed(seeds []netip.AddrPort) (at netip.AddrPort, ok bool) {
 	for _, s := range seeds {
 		if s.Addr().IsLoopback() || !c.cfg.Local(s.Addr()) {
 			continue

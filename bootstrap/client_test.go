@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// askedWorld answers a client's questions. Machine i is at 10.0.0.i.
-type askedWorld struct {
+// fakeNetwork answers a client's questions. Machine i is at 10.0.0.i.
+type fakeNetwork struct {
 	mu      sync.Mutex
 	answers map[netip.AddrPort]Answer
 	errs    map[netip.AddrPort]error
@@ -26,40 +26,40 @@ func machineAt(i int) netip.AddrPort {
 }
 
 // cluster puts a cluster of these machines into the world. The first one leads, if led is set.
-func (w *askedWorld) cluster(id byte, led bool, machines ...int) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (net *fakeNetwork) cluster(id byte, hasLeader bool, machines ...int) {
+	net.mu.Lock()
+	defer net.mu.Unlock()
 	for _, i := range machines {
 		a := Answer{ID: fmt.Sprint("id", i), Name: fmt.Sprint("n", i), Member: Hash{id}, Runs: RaftID(i), Term: 2}
 		a.Advertise = Founder{ID: a.ID, RPC: machineAt(i), Gossip: netip.AddrPortFrom(machineAt(i).Addr(), 4780)}
 		for _, j := range machines {
 			e := ListEntry{ID: RaftID(j), Node: fmt.Sprint("id", j), URL: fmt.Sprintf("https://10.0.0.%d:4782", j)}
-			if led && i == machines[0] {
+			if hasLeader && i == machines[0] {
 				e.RPC, e.Near = machineAt(j), true
 			}
 			a.List = append(a.List, e)
 		}
-		if led {
+		if hasLeader {
 			a.Leader = RaftID(machines[0])
 		}
-		w.answers[machineAt(i)] = a
+		net.answers[machineAt(i)] = a
 	}
 }
 
-func (w *askedWorld) off(machines ...int) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (net *fakeNetwork) off(machines ...int) {
+	net.mu.Lock()
+	defer net.mu.Unlock()
 	for _, i := range machines {
-		delete(w.answers, machineAt(i))
+		delete(net.answers, machineAt(i))
 	}
 }
 
-func (w *askedWorld) ask(ctx context.Context, at netip.AddrPort, from Caller) (Answer, error) {
-	w.mu.Lock()
-	w.asked++
-	a, on := w.answers[at]
-	err := w.errs[at]
-	w.mu.Unlock()
+func (net *fakeNetwork) ask(ctx context.Context, at netip.AddrPort, from Caller) (Answer, error) {
+	net.mu.Lock()
+	net.asked++
+	a, on := net.answers[at]
+	err := net.errs[at]
+	net.mu.Unlock()
 	switch {
 	case from != (Caller{}):
 		return Answer{}, fmt.Errorf("%w: a client has named itself", ErrStranger)
@@ -73,22 +73,22 @@ func (w *askedWorld) ask(ctx context.Context, at netip.AddrPort, from Caller) (A
 }
 
 // client starts a client on machine 9 with that join list.
-func (w *askedWorld) client(t *testing.T, join ...int) *Client {
+func (net *fakeNetwork) client(t *testing.T, join ...int) *Client {
 	var seeds []netip.AddrPort
 	for _, i := range join {
 		seeds = append(seeds, machineAt(i))
 	}
-	c := StartClient(ClientConfig{State: w.saved, Cluster: "acme", Ask: w.ask, Logger: slog.New(slog.DiscardHandler),
+	c := StartClient(ClientConfig{State: net.saved, Cluster: "acme", Ask: net.ask, Logger: slog.New(slog.DiscardHandler),
 		Seeds: func(context.Context) []netip.AddrPort { return seeds },
 		Local: func(a netip.Addr) bool { return a == machineAt(9).Addr() },
-		Save:  func(s State) error { w.saved = s; return nil },
+		Save:  func(s State) error { net.saved = s; return nil },
 	})
 	t.Cleanup(c.Close)
 	return c
 }
 
-func newAskedWorld() *askedWorld {
-	return &askedWorld{answers: map[netip.AddrPort]Answer{}, errs: map[netip.AddrPort]error{}}
+func newFakeNetwork() *fakeNetwork {
+	return &fakeNetwork{answers: map[netip.AddrPort]Answer{}, errs: map[netip.AddrPort]error{}}
 }
 
 func problemCodes(s DriverStatus) (codes []string) {
@@ -99,9 +99,9 @@ func problemCodes(s DriverStatus) (codes []string) {
 }
 
 // A client finds a leader that is not on its list, and then asks that one alone.
-func TestClientAsksLittle(t *testing.T) {
+func TestClientPollsOnlyLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newAskedWorld()
+		w := newFakeNetwork()
 		w.cluster(1, true, 5, 2, 4)
 		c := w.client(t, 1, 2, 3)
 		time.Sleep(5 * time.Second)
@@ -130,7 +130,7 @@ func TestClientAsksLittle(t *testing.T) {
 // Where two clusters have one name, a client stays with its own while any member of that answers.
 func TestClientStaysWithItsCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newAskedWorld()
+		w := newFakeNetwork()
 		w.cluster(2, true, 1, 2)
 		c := w.client(t, 1, 2, 3, 4, 5)
 		time.Sleep(time.Minute)
@@ -150,15 +150,15 @@ func TestClientStaysWithItsCluster(t *testing.T) {
 }
 
 func TestClientProblems(t *testing.T) {
-	for want, prepare := range map[string]func(*askedWorld) []int{
-		"client-alone":   func(w *askedWorld) []int { return []int{1, 2} },
-		"client-early":   func(w *askedWorld) []int { w.cluster(0, false, 1); return []int{1, 2} },
-		"client-refused": func(w *askedWorld) []int { w.errs[machineAt(2)] = ErrOtherSecret; return []int{1, 2} },
-		"client-listed":  func(w *askedWorld) []int { w.cluster(1, true, 1, 2); return []int{1, 2, 9} },
-		"":               func(w *askedWorld) []int { w.cluster(1, true, 1, 2, 9); return []int{1, 2, 9} }, // a job beside a voter
+	for want, prepare := range map[string]func(*fakeNetwork) []int{
+		"client-alone":   func(w *fakeNetwork) []int { return []int{1, 2} },
+		"client-early":   func(w *fakeNetwork) []int { w.cluster(0, false, 1); return []int{1, 2} },
+		"client-refused": func(w *fakeNetwork) []int { w.errs[machineAt(2)] = ErrOtherSecret; return []int{1, 2} },
+		"client-listed":  func(w *fakeNetwork) []int { w.cluster(1, true, 1, 2); return []int{1, 2, 9} },
+		"":               func(w *fakeNetwork) []int { w.cluster(1, true, 1, 2, 9); return []int{1, 2, 9} }, // a job beside a voter
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newAskedWorld()
+			w := newFakeNetwork()
 			c := w.client(t, prepare(w)...)
 			time.Sleep(time.Minute)
 			if got := problemCodes(c.Status()); !slices.Equal(got, slices.DeleteFunc([]string{want}, func(s string) bool { return s == "" })) {
@@ -171,7 +171,7 @@ func TestClientProblems(t *testing.T) {
 // The next leader has the address of the former one, and is of a version whose list has no addresses.
 func TestClientFollowsAnExchangeOfAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newAskedWorld()
+		w := newFakeNetwork()
 		w.cluster(1, true, 1, 2)
 		c := w.client(t, 1, 2)
 		time.Sleep(time.Second)
@@ -192,8 +192,8 @@ func TestClientFollowsAnExchangeOfAddresses(t *testing.T) {
 }
 
 // A client asks only the leader, so it learns the members' addresses from that list alone.
-func TestLeaderTellsAddresses(t *testing.T) {
-	list := marked([]ListEntry{{ID: 1}, {ID: 2}}, []ListEntry{{ID: 1, RPC: machineAt(1)}})
+func TestLeaderPublishesAddresses(t *testing.T) {
+	list := withCounters([]ListEntry{{ID: 1}, {ID: 2}}, []ListEntry{{ID: 1, RPC: machineAt(1)}})
 	if len(list) != 2 || list[0].RPC != machineAt(1) {
 		t.Errorf("%+v", list)
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// three begins a cluster of three machines that can change.
-func three(w *fleet) *raftCluster {
+// startThree begins a cluster of three machines that can change.
+func startThree(w *fleet) *raftCluster {
 	w.t.Helper()
 	w.addAll(3)
 	c := w.changing()
@@ -22,19 +22,19 @@ func three(w *fleet) *raftCluster {
 	return c
 }
 
-func (w *fleet) late(c *raftCluster, i int) *vnode {
+func (w *fleet) addLateNode(c *raftCluster, i int) *vnode {
 	return c.add(w.add(i, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")).start()
 }
 
 // A machine whose disk was lost takes its own place again, at the same address.
 func TestWipedMachineComesBack(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
+		c := startThree(w)
 		time.Sleep(time.Minute)
 		for _, n := range w.all { // each in turn, also who leads
 			c.wiped(n).start()
 			took := w.until(n.own.Name+" votes again", 10*time.Second, c.votes(w.all...))
-			t.Logf("%s: %v, %v", n.own.Name, took, c.did())
+			t.Logf("%s: %v, %v", n.own.Name, took, c.stepLog())
 		}
 	})
 }
@@ -43,24 +43,24 @@ func TestWipedMachineComesBack(t *testing.T) {
 func TestSpareReplacesDeadVoter(t *testing.T) {
 	testenv.Long(t)
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
-		n4 := w.late(c, 4)
-		took := w.until("the fourth has a copy", 8*time.Second, c.copy(n4))
-		n5 := w.late(c, 5)
-		w.until("the fifth is told", 15*time.Second, func() bool { return n5.has("copy-taken", "forwards requests") })
-		t.Logf("a copy in %v: %v", took, c.did())
+		c := startThree(w)
+		n4 := w.addLateNode(c, 4)
+		took := w.until("the fourth has a copy", 8*time.Second, c.isLearner(n4))
+		n5 := w.addLateNode(c, 5)
+		w.until("the fifth is told", 15*time.Second, func() bool { return n5.hasProblem("copy-taken", "forwards requests") })
+		t.Logf("a copy in %v: %v", took, c.stepLog())
 		w.all[0].stop()
 		for range 9 * 60 { // a person who looks each second makes no silence longer
 			w.all[1].driver.Hurry()
 			w.all[2].driver.Hurry()
 			time.Sleep(time.Second)
 		}
-		if !slices.Equal(c.did(), []string{"voters 3", "admit n4"}) {
-			t.Fatalf("after 9 minutes: %v", c.did())
+		if !slices.Equal(c.stepLog(), []string{"voters 3", "admit n4"}) {
+			t.Fatalf("after 9 minutes: %v", c.stepLog())
 		}
 		took = w.until("the copy votes", 5*time.Minute, c.votes(w.all[1], w.all[2], n4))
-		t.Logf("after 9 minutes and %v: %v", took, c.did())
-		w.until("the fifth has the copy", 10*time.Second, c.copy(n5))
+		t.Logf("after 9 minutes and %v: %v", took, c.stepLog())
+		w.until("the fifth has the copy", 10*time.Second, c.isLearner(n5))
 		w.all[0].start() // with its old data
 		w.until("it knows that it was removed", 10*time.Second, func() bool { return w.all[0].raft.kept.Load() == 1 && w.all[0].driver.Status().Phase == "joining" })
 	})
@@ -70,13 +70,13 @@ func TestSpareReplacesDeadVoter(t *testing.T) {
 func TestPauseKeepsSilentVoter(t *testing.T) {
 	testenv.Long(t)
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
-		n4 := w.late(c, 4)
-		w.until("the fourth has a copy", 8*time.Second, c.copy(n4))
-		c.with(func() { c.paused = true })
+		c := startThree(w)
+		n4 := w.addLateNode(c, 4)
+		w.until("the fourth has a copy", 8*time.Second, c.isLearner(n4))
+		c.withLock(func() { c.paused = true })
 		w.all[0].stop()
 		time.Sleep(2 * time.Hour)
-		if got := c.did(); len(got) != 2 {
+		if got := c.stepLog(); len(got) != 2 {
 			t.Errorf("steps = %v", got)
 		}
 		w.all[0].start()
@@ -87,9 +87,9 @@ func TestPauseKeepsSilentVoter(t *testing.T) {
 // A node that leaves stays until another one has its vote, and then out.
 func TestLeaveWithSuccessor(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
-		n4 := w.late(c, 4)
-		w.until("the fourth has a copy", 8*time.Second, c.copy(n4))
+		c := startThree(w)
+		n4 := w.addLateNode(c, 4)
+		w.until("the fourth has a copy", 8*time.Second, c.isLearner(n4))
 		for _, n := range w.all[:3] {
 			if c.leads(n) { // the hardest case: who leads
 				if err := n.driver.Leave(t.Context(), false); err != nil {
@@ -97,7 +97,7 @@ func TestLeaveWithSuccessor(t *testing.T) {
 				}
 				rest := slices.DeleteFunc(slices.Clone(w.all), func(x *vnode) bool { return x == n })
 				w.until("the others vote", 20*time.Second, c.votes(rest...))
-				t.Log(c.did())
+				t.Log(c.stepLog())
 				w.until("it is out", 10*time.Second, func() bool { return n.driver.Status().Phase == "left" })
 				n.stop()
 				n.start()
@@ -108,7 +108,7 @@ func TestLeaveWithSuccessor(t *testing.T) {
 				if err := n.driver.Rejoin(t.Context()); err != nil {
 					t.Fatal(err)
 				}
-				w.until("it has a copy", 10*time.Second, c.copy(n))
+				w.until("it has a copy", 10*time.Second, c.isLearner(n))
 				return
 			}
 		}
@@ -116,9 +116,9 @@ func TestLeaveWithSuccessor(t *testing.T) {
 }
 
 // An operator's declaration that a machine is lost takes effect immediately.
-func TestGoneByWord(t *testing.T) {
+func TestMemberDeclaredLost(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
+		c := startThree(w)
 		w.all[2].stop()
 		time.Sleep(time.Minute)
 		c.mu.Lock()
@@ -130,7 +130,7 @@ func TestGoneByWord(t *testing.T) {
 		w.all[2].stop() // while the word would still hold
 		time.Sleep(time.Minute)
 		if c.size() != 3 {
-			t.Errorf("it lost its place by a restart: %v", c.did())
+			t.Errorf("it lost its place by a restart: %v", c.stepLog())
 		}
 	})
 }
@@ -142,7 +142,7 @@ func TestCrashWhileEntering(t *testing.T) {
 		for _, how := range []crash{before, after} {
 			t.Run(fmt.Sprintf("save=%d,after=%v", save, how == after), func(t *testing.T) {
 				virtual(t, func(t *testing.T, w *fleet) {
-					c := three(w)
+					c := startThree(w)
 					n4 := c.add(w.add(4, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3"))
 					n4.crash = func(n int, _ bootstrap.State) crash {
 						if n == save {
@@ -156,7 +156,7 @@ func TestCrashWhileEntering(t *testing.T) {
 						n4.stop()
 						n4.start()
 					}
-					w.until("it has a copy", 10*time.Second, c.copy(n4))
+					w.until("it has a copy", 10*time.Second, c.isLearner(n4))
 					w.until("it knows", 10*time.Second, func() bool { return n4.driver.State().Member })
 				})
 			})
@@ -168,7 +168,7 @@ func TestCrashWhileEntering(t *testing.T) {
 // raft ID; one that nobody lists costs the ID.
 func TestEnteringFails(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
+		c := startThree(w)
 		n4 := c.add(w.add(4, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3"))
 		n4.raft.refuses.Store(true)
 		n4.start()
@@ -176,7 +176,7 @@ func TestEnteringFails(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		id := n4.driver.State().RaftID
 		n4.raft.refuses.Store(false)
-		w.until("it has a copy", 30*time.Second, c.copy(n4))
+		w.until("it has a copy", 30*time.Second, c.isLearner(n4))
 		if now := n4.driver.State().RaftID; now != id {
 			t.Errorf("raft ID %x became %x", id, now)
 		}
@@ -186,9 +186,9 @@ func TestEnteringFails(t *testing.T) {
 // Three reinstalled voters hear of their old cluster from a fourth machine.
 func TestClusterIsLost(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
-		n4 := w.late(c, 4)
-		w.until("the fourth has a copy", 8*time.Second, c.copy(n4))
+		c := startThree(w)
+		n4 := w.addLateNode(c, 4)
+		w.until("the fourth has a copy", 8*time.Second, c.isLearner(n4))
 		n4.stop()
 		for _, n := range w.all[:3] {
 			n.stop()
@@ -201,22 +201,22 @@ func TestClusterIsLost(t *testing.T) {
 		for _, n := range w.all[:3] {
 			n.start()
 		}
-		w.until("it is told", 15*time.Minute, func() bool { return w.all[0].has("cluster-lost", "n4") })
+		w.until("it is told", 15*time.Minute, func() bool { return w.all[0].hasProblem("cluster-lost", "n4") })
 	})
 }
 
 // A leader that reaches most voters only by raft, and not by RPC, declares none dead.
-func TestDeafLeader(t *testing.T) {
+func TestLeaderWithoutRPCRemovesNobody(t *testing.T) {
 	testenv.Long(t)
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
-		n4 := w.late(c, 4)
-		w.until("the fourth has a copy", 8*time.Second, c.copy(n4))
+		c := startThree(w)
+		n4 := w.addLateNode(c, 4)
+		w.until("the fourth has a copy", 8*time.Second, c.isLearner(n4))
 		c.mu.Lock()
 		leader := c.running[c.leader].vnode
 		c.mu.Unlock()
 		w.mu.Lock()
-		w.cut = func(from, to *vnode) cutting {
+		w.cut = func(from, to *vnode) linkFault {
 			if from == leader && to != n4 {
 				return refused
 			}
@@ -224,7 +224,7 @@ func TestDeafLeader(t *testing.T) {
 		}
 		w.mu.Unlock()
 		time.Sleep(time.Hour)
-		if got := c.did(); len(got) != 2 {
+		if got := c.stepLog(); len(got) != 2 {
 			t.Errorf("steps = %v", got)
 		}
 	})
@@ -234,10 +234,10 @@ func TestDeafLeader(t *testing.T) {
 // as it is.
 func TestChangeWithoutAnswer(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
+		c := startThree(w)
 		time.Sleep(time.Minute)
 		n := 0
-		c.with(func() {
+		c.withLock(func() {
 			c.fail = func(bootstrap.Step) (bool, error) {
 				n++
 				return n%3 == 0, errNoQuorum
@@ -249,16 +249,16 @@ func TestChangeWithoutAnswer(t *testing.T) {
 }
 
 // A new leader soon knows which members are up to date, and so safe to stop.
-func TestNewLeaderKnowsWhoIsNear(t *testing.T) {
+func TestNewLeaderLearnsMemberProgress(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
+		c := startThree(w)
 		time.Sleep(time.Minute)
 		leader := func() *vnode { return w.all[slices.IndexFunc(w.all, c.leads)] }
 		leader().stop()
 		w.until("the next one knows", 2*time.Second, func() bool {
 			s := leader().driver.Status()
 			var id bootstrap.RaftID
-			c.with(func() { id = c.leader })
+			c.withLock(func() { id = c.leader })
 			near := 0
 			for _, e := range s.List {
 				if e.Near {
@@ -274,7 +274,7 @@ func TestNewLeaderKnowsWhoIsNear(t *testing.T) {
 // back at once. Nobody sends it the rest, so it must ask to be let in again.
 func TestRemovedWhileCopying(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
+		c := startThree(w)
 		c.copies = time.Minute
 		n := c.wiped(w.all[2]).start()
 		w.until("it is let in", 10*time.Second, func() bool { return n.driver.Status().Phase == "joining" && n.driver.Status().Running })
@@ -287,7 +287,7 @@ func TestRemovedWhileCopying(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.until("it votes again", 10*time.Second, c.votes(w.all...))
-		t.Log(c.did())
+		t.Log(c.stepLog())
 		if kept := n.raft.kept.Load(); kept != 1 {
 			t.Errorf("it was let in %d times more", kept)
 		}
@@ -297,8 +297,8 @@ func TestRemovedWhileCopying(t *testing.T) {
 // The leader publishes an admission before its next round, or the new node would conclude that it was removed.
 func TestNewcomerIsListed(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
-		w.late(c, 4)
+		c := startThree(w)
+		w.addLateNode(c, 4)
 		w.until("it is let in", 8*time.Second, func() bool { return c.size() == 4 })
 		for _, n := range w.all[:3] {
 			if a := n.driver.Answer(); a.Leader == a.Runs && len(a.List) != 4 {

@@ -11,42 +11,42 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// uncheckedAfter is how many comparisons in a row must fail on a member before that is a problem.
-const uncheckedAfter = 3
+// maxChecksumFailures is how many comparisons in a row must fail on a member before that is a problem.
+const maxChecksumFailures = 3
 
-// compare takes part in the comparison that the leader's node has started, and acts on the result.
-func (d *Driver) compare(heard []rules.Seen) {
+// compareData takes part in the comparison that the leader's node has started, and acts on the result.
+func (d *Driver) compareData(nodes []rules.Seen) {
 	c := &d.checks
 	if c.member == nil {
 		return
 	}
-	if c.earlier == nil && d.state.Member { // voters need two rounds to learn that they are behind, and must not elect a leader before that
+	if c.prevAnswers == nil && d.state.Member { // voters need two rounds to learn that they are behind, and must not elect a leader before that
 		d.wake()
 	}
-	c.earlier = []*Answer{}
-	for _, n := range heard {
+	c.prevAnswers = []*Answer{}
+	for _, n := range nodes {
 		if n.Fresh && n.Answer != nil && n.ID != d.state.ID {
-			c.earlier = append(c.earlier, n.Answer)
+			c.prevAnswers = append(c.prevAnswers, n.Answer)
 		}
 	}
 	if !d.running || !d.state.Member {
 		d.beginCheck(nil)
-		c.differ = nil
+		c.mismatch = nil
 		c.failures = 0
 		return
 	}
-	r, leads := d.leads()
+	r, leads := d.leaderState()
 	v := d.view
-	v.Nodes, v.Check = heard, c.own.Load()
-	found, alarmed := rules.Compare(d.state, v, r.List), c.member.Alarmed()
-	d.conclude(found, r.ID, alarmed)
-	d.noteDispute(found, r)
-	c.countFailure(found, v.Check)
+	v.Nodes, v.Check = nodes, c.own.Load()
+	result, alarmed := rules.Compare(d.state, v, r.List), c.member.Alarmed()
+	d.applyComparison(result, r.ID, alarmed)
+	d.recordDispute(result, r)
+	c.countFailure(result, v.Check)
 	if leads {
-		d.leadComparison(found, alarmed)
+		d.leadComparison(result, alarmed)
 		return
 	}
-	for _, a := range c.earlier {
+	for _, a := range c.prevAnswers {
 		isLeader := a.Member == d.state.MemberOf() && a.Runs != 0 && a.Runs == r.Leader
 		hasNewCheck := a.Check != nil && (v.Check == nil || v.Check.ID != a.Check.ID)
 		if isLeader && hasNewCheck {
@@ -56,34 +56,34 @@ func (d *Driver) compare(heard []rules.Seen) {
 	}
 }
 
-func (d *Driver) conclude(found rules.Comparison, self RaftID, alarmed bool) {
+func (d *Driver) applyComparison(result rules.Comparison, self RaftID, alarmed bool) {
 	c := &d.checks
-	c.odd = slices.Contains(found.Odd, self)
-	if c.odd && !d.cfg.Own.Manual {
+	c.outvoted = slices.Contains(result.Odd, self)
+	if c.outvoted && !d.cfg.Own.Manual {
 		d.wake()
 	}
-	if found.Confirms {
+	if result.Confirms {
 		c.member.Agreed()
 	}
-	was := c.differ
+	prev := c.mismatch
 	switch {
-	case found.Alarm:
-		c.differ = found.Differ
-	case found.Agree, found.Done && !alarmed:
-		c.differ = nil
+	case result.Alarm:
+		c.mismatch = result.Differ
+	case result.Agree, result.Done && !alarmed:
+		c.mismatch = nil
 	}
-	if (was == nil) != (c.differ == nil) {
-		d.show()
+	if (prev == nil) != (c.mismatch == nil) {
+		d.publishStatus()
 	}
 }
 
 // countFailure counts the comparisons in a row that have failed on this member. found is the result for own.
-func (c *checks) countFailure(found rules.Comparison, own *rules.Check) {
+func (c *checks) countFailure(result rules.Comparison, own *rules.Check) {
 	switch {
 	case own == nil:
 	case own.Sum != 0:
 		c.failures = 0
-	case found.Unchecked && own.ID != c.failedIn:
+	case result.Unchecked && own.ID != c.failedIn:
 		c.failures++
 		c.failedIn = own.ID
 	}
@@ -92,9 +92,9 @@ func (c *checks) countFailure(found rules.Comparison, own *rules.Check) {
 // reasons returns what the comparisons have found wrong with the data of a running member.
 func (c *checks) reasons() []rules.Reason {
 	switch {
-	case c.differ != nil:
-		return []rules.Reason{*c.differ}
-	case c.failures >= uncheckedAfter:
+	case c.mismatch != nil:
+		return []rules.Reason{*c.mismatch}
+	case c.failures >= maxChecksumFailures:
 		return []rules.Reason{{Code: "data-unchecked"}}
 	}
 	return nil
@@ -102,33 +102,33 @@ func (c *checks) reasons() []rules.Reason {
 
 // leadComparison runs on the leader's node. It raises or clears etcd's alarm to match the result, and starts the next
 // comparison when one is due.
-func (d *Driver) leadComparison(found rules.Comparison, alarmed bool) {
+func (d *Driver) leadComparison(result rules.Comparison, alarmed bool) {
 	c := &d.checks
 	// Only a comparison that began during the alarm may lift it: the damage may be newer than an earlier one.
-	lift := found.Agree && alarmed && c.alarmed
-	raise := found.Alarm && !alarmed
-	if raise || lift {
-		ctx, cancel := context.WithTimeout(d.ctx, changeWait)
+	disarm := result.Agree && alarmed && c.alarmed
+	raise := result.Alarm && !alarmed
+	if raise || disarm {
+		ctx, cancel := context.WithTimeout(d.ctx, changeTimeout)
 		defer cancel()
-		if err := c.member.Alarm(ctx, raise, found.Odd); err != nil && d.ctx.Err() == nil {
+		if err := c.member.Alarm(ctx, raise, result.Odd); err != nil && d.ctx.Err() == nil {
 			d.log.Warn("update the CORRUPT alarm", "raise", raise, "err", err)
 		}
 		c.alarmed = false
 		return
 	}
-	own, age := c.own.Load(), time.Since(c.began)
+	own, age := c.own.Load(), time.Since(c.startedAt)
 	failedThere := func(a *Answer) bool { return a.Check != nil && a.Check.ID == own.ID && a.Check.Failed }
-	failed := own != nil && (own.Failed || slices.ContainsFunc(c.earlier, failedThere))
-	unsettled := failed || alarmed || found.Early
-	started := slices.ContainsFunc(c.running(), func(m string) bool { return !slices.Contains(c.covered, m) })
+	failed := own != nil && (own.Failed || slices.ContainsFunc(c.prevAnswers, failedThere))
+	unsettled := failed || alarmed || result.Early
+	started := slices.ContainsFunc(c.servingMembers(), func(m string) bool { return !slices.Contains(c.covered, m) })
 	due := own == nil || age >= compareEvery
 	alarmIsNew := alarmed && !c.alarmed
-	missedAMember := started && found.Done
+	missedAMember := started && result.Done
 	switch {
 	case due, alarmIsNew, missedAMember:
-		c.pause = compareAgain
-	case unsettled && found.Done && age >= c.pause:
-		c.pause = min(max(2*c.pause, compareAgain), compareEvery)
+		c.backoff = minCompareBackoff
+	case unsettled && result.Done && age >= c.backoff:
+		c.backoff = min(max(2*c.backoff, minCompareBackoff), compareEvery)
 	default:
 		return
 	}
@@ -137,8 +137,8 @@ func (d *Driver) leadComparison(found rules.Comparison, alarmed bool) {
 }
 
 // servingMembers lists the other members that serve, each with the boot ID of its process.
-func (c *checks) running() (members []string) {
-	for _, a := range c.earlier {
+func (c *checks) servingMembers() (members []string) {
+	for _, a := range c.prevAnswers {
 		serves := a.Runs != 0 && a.Leader != 0 && a.Member != (Hash{})
 		if serves && a.History != nil {
 			members = append(members, fmt.Sprint(a.Boot, a.Runs))
@@ -153,19 +153,19 @@ func (d *Driver) beginCheck(next *rules.Check) {
 	if c.cancel != nil {
 		c.cancel()
 	}
-	c.cancel, c.odd = nil, false
+	c.cancel, c.outvoted = nil, false
 	c.own.Store(next)
 	if next == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(d.ctx, sumWait)
-	c.cancel, c.began, c.alarmed, c.covered = cancel, time.Now(), c.member.Alarmed(), c.running()
+	ctx, cancel := context.WithTimeout(d.ctx, checksumTimeout)
+	c.cancel, c.startedAt, c.alarmed, c.covered = cancel, time.Now(), c.member.Alarmed(), c.servingMembers()
 	level := slog.LevelDebug
-	if c.failures >= uncheckedAfter-1 {
+	if c.failures >= maxChecksumFailures-1 {
 		level = slog.LevelWarn
 	}
 	d.wg.Go(func() {
-		done, err := d.check(ctx, *next)
+		done, err := d.computeChecksum(ctx, *next)
 		if err != nil {
 			d.log.Log(ctx, level, "compute the checksum of the data", "revision", next.Revision, "err", err)
 			done.Sum = 0
@@ -177,8 +177,8 @@ func (d *Driver) beginCheck(next *rules.Check) {
 	})
 }
 
-// check fills in this member's part in a comparison. After an error, the result has what is known without a checksum.
-func (d *Driver) check(ctx context.Context, c rules.Check) (_ rules.Check, err error) {
+// computeChecksum fills in this member's part in a comparison. After an error, the result has what is known without a checksum.
+func (d *Driver) computeChecksum(ctx context.Context, c rules.Check) (_ rules.Check, err error) {
 	if d.keeping != nil {
 		return d.keeping.Check(ctx, c)
 	}

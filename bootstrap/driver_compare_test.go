@@ -12,13 +12,13 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// summingMember is a raftMember that takes part in comparisons. All such members have the same data.
-type summingMember struct {
+// checksumMember is a raftMember that takes part in comparisons. All such members have the same data.
+type checksumMember struct {
 	*raftMember
 	slow atomic.Bool // its checksums do not end in time
 }
 
-func (m *summingMember) Check(ctx context.Context, c rules.Check) (rules.Check, error) {
+func (m *checksumMember) Check(ctx context.Context, c rules.Check) (rules.Check, error) {
 	c.Witness = true
 	c.Standing = rules.Standing{Revision: 1, From: 1, To: 1}
 	if m.slow.Load() {
@@ -29,31 +29,31 @@ func (m *summingMember) Check(ctx context.Context, c rules.Check) (rules.Check, 
 	return c, nil
 }
 
-func (m *summingMember) History([]uint64) *rules.History {
+func (m *checksumMember) History([]uint64) *rules.History {
 	return &rules.History{Cluster: 1, Member: m.Raft().ID}
 }
 
-func (m *summingMember) Alarm(context.Context, bool, []bootstrap.RaftID) error {
+func (m *checksumMember) Alarm(context.Context, bool, []bootstrap.RaftID) error {
 	m.w.t.Error("writes are stopped")
 	return nil
 }
 
-func (m *summingMember) Unsound(damage string, _ bool) { m.w.t.Error("a member stops:", damage) }
+func (m *checksumMember) Unsound(damage string, _ bool) { m.w.t.Error("a member stops:", damage) }
 
-func (*summingMember) Sum(context.Context, int64) (uint64, bool, error) { panic("Check replaces Sum") }
-func (*summingMember) Damage() string                                   { return "" }
-func (*summingMember) Revision() int64                                  { return 1 }
-func (*summingMember) Agreed()                                          {}
-func (*summingMember) Alarmed() bool                                    { return false }
-func (*summingMember) Size() int64                                      { return 0 }
-func (*summingMember) Room(int64) (why, do string)                      { return "", "" }
-func (*summingMember) Keep(rules.Keep)                                  {}
-func (*summingMember) Disputed(bool)                                    {}
+func (*checksumMember) Sum(context.Context, int64) (uint64, bool, error) { panic("Check replaces Sum") }
+func (*checksumMember) Damage() string                                   { return "" }
+func (*checksumMember) Revision() int64                                  { return 1 }
+func (*checksumMember) Agreed()                                          {}
+func (*checksumMember) Alarmed() bool                                    { return false }
+func (*checksumMember) Size() int64                                      { return 0 }
+func (*checksumMember) Room(int64) (why, do string)                      { return "", "" }
+func (*checksumMember) Keep(rules.Keep)                                  {}
+func (*checksumMember) Disputed(bool)                                    {}
 
-// restartSumming restarts the node with a summingMember.
-func restartSumming(t *testing.T, n *vnode) *summingMember {
+// restartWithChecksums restarts the node with a checksumMember.
+func restartWithChecksums(t *testing.T, n *vnode) *checksumMember {
 	n.stop()
-	m := &summingMember{raftMember: n.raft}
+	m := &checksumMember{raftMember: n.raft}
 	d, err := bootstrap.StartDriver(bootstrap.DriverConfig{State: n.state, Boot: n.boot, Save: n.save, Own: n.own, Seeds: n.seeds,
 		Member: m, Ask: n.ask, Gossip: n.gossip})
 	if err != nil {
@@ -68,10 +68,10 @@ func restartSumming(t *testing.T, n *vnode) *summingMember {
 // A member that is too slow for its checksums goes on. Only its node shows the problem, until a checksum succeeds.
 func TestSlowChecksumShowsInStatus(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		three(w)
-		var last *summingMember
+		startThree(w)
+		var last *checksumMember
 		for _, n := range w.all {
-			last = restartSumming(t, n)
+			last = restartWithChecksums(t, n)
 		}
 		last.slow.Store(true)
 		shows := func(n *vnode) bool {

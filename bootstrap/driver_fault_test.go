@@ -21,16 +21,16 @@ func TestDriverClustersMeet(t *testing.T) {
 		b := w.add(2, 1, "10.0.0.2").start()
 		w.until("each is a cluster", time.Second, func() bool { return len(members(w)) == 2 })
 		b.driver.Asked(bootstrap.Caller{ID: a.own.Advertise.ID, Boot: "b", RPC: a.own.Advertise.RPC})
-		w.until("both tell", 10*time.Second, func() bool { return a.has("foreign-cluster", "n2") && b.has("foreign-cluster", "n1") })
+		w.until("both tell", 10*time.Second, func() bool { return a.hasProblem("foreign-cluster", "n2") && b.hasProblem("foreign-cluster", "n1") })
 		if !a.runs() || !b.runs() {
 			t.Error("a cluster was stopped")
 		}
 	})
 }
 
-// TestDriverCopy runs a node and a copy of its disk on another machine: both stop
+// TestDriverClonedDisk runs a node and a copy of its disk on another machine: both stop
 // their member. A disk that was rolled back stops its own.
-func TestDriverCopy(t *testing.T) {
+func TestDriverClonedDisk(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		for _, n := range w.addAll(3) {
 			n.start()
@@ -72,14 +72,14 @@ func TestDriverCopy(t *testing.T) {
 		old.Starts = 0
 		real.state = old
 		real.start()
-		w.until("the old disk is blocked", 10*time.Second, func() bool { return real.has("disk-old", "") && !real.runs() })
-		w.one()
+		w.until("the old disk is blocked", 10*time.Second, func() bool { return real.hasProblem("disk-old", "") && !real.runs() })
+		w.assertOneCluster()
 	})
 }
 
-// TestDriverTriesAgain has a machine that refuses to start the member, and one
+// TestDriverRetries has a machine that refuses to start the member, and one
 // that cannot save.
-func TestDriverTriesAgain(t *testing.T) {
+func TestDriverRetries(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		w.addAll(3)
 		a, b := w.all[0], w.all[1]
@@ -100,23 +100,23 @@ func TestDriverTriesAgain(t *testing.T) {
 		if s := b.driver.State(); s.Pledge != nil {
 			t.Errorf("tells what is not on its disk: %+v", s)
 		}
-		w.until("the disk is told", 5*time.Second, func() bool { return b.has("state-write", "") })
+		w.until("the disk is told", 5*time.Second, func() bool { return b.hasProblem("state-write", "") })
 		b.mu.Lock()
 		full, b.crashed = false, false
 		b.mu.Unlock()
-		w.until("the refusal is told", 40*time.Second, func() bool { return a.has("member-start", "port in use") })
+		w.until("the refusal is told", 40*time.Second, func() bool { return a.hasProblem("member-start", "port in use") })
 		a.mu.Lock()
 		a.refuse = nil
 		a.mu.Unlock()
 		w.until("all are members", 20*time.Second, formed(w.all...))
-		if a.has("member-start", "") || b.has("state-write", "") {
+		if a.hasProblem("member-start", "") || b.hasProblem("state-write", "") {
 			t.Errorf("the problems stay:\n%s", w)
 		}
 	})
 }
 
 // A save fails just as a peer returns, and that peer then leaves permanently. The problem must still clear.
-func TestDriverDiskIsWell(t *testing.T) {
+func TestSaveProblemClears(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		w.addAll(3)
 		b, c := w.all[1], w.all[2]
@@ -129,13 +129,13 @@ func TestDriverDiskIsWell(t *testing.T) {
 		b.crash = func(int, bootstrap.State) crash { return before }
 		b.mu.Unlock()
 		c.start()
-		w.until("the disk is told", 20*time.Second, func() bool { return b.has("state-write", "") })
+		w.until("the disk is told", 20*time.Second, func() bool { return b.hasProblem("state-write", "") })
 		c.stop()
 		time.Sleep(10 * time.Second)
 		b.mu.Lock()
 		b.crash, b.crashed = nil, false
 		b.mu.Unlock()
-		w.until("the disk is well", time.Minute, func() bool { return !b.has("state-write", "") })
+		w.until("the disk is well", time.Minute, func() bool { return !b.hasProblem("state-write", "") })
 	})
 }
 
@@ -147,13 +147,13 @@ func TestDriverUnderFaults(t *testing.T) {
 			virtual(t, func(t *testing.T, w *fleet) {
 				r := rand.New(rand.NewPCG(uint64(seed), 1))
 				w.addAll(3 + 2*(seed%2))
-				links := map[[2]*vnode]cutting{}
-				w.cut = func(from, to *vnode) cutting { return links[[2]*vnode{from, to}] }
+				links := map[[2]*vnode]linkFault{}
+				w.cut = func(from, to *vnode) linkFault { return links[[2]*vnode{from, to}] }
 				for range 60 {
 					w.mu.Lock()
 					a, b := w.all[r.IntN(len(w.all))], w.all[r.IntN(len(w.all))]
 					if a != b {
-						links[[2]*vnode{a, b}] = cutting(r.IntN(3))
+						links[[2]*vnode{a, b}] = linkFault(r.IntN(3))
 					}
 					w.mu.Unlock()
 					n := w.all[r.IntN(len(w.all))]
@@ -189,7 +189,7 @@ func TestDriverUnderFaults(t *testing.T) {
 					}
 				}
 				w.until("all are members in the end", 3*time.Minute, formed(w.all...))
-				w.one()
+				w.assertOneCluster()
 			})
 		})
 	}
@@ -224,7 +224,7 @@ func TestOriginalNamesItsClone(t *testing.T) {
 		time.Sleep(25 * time.Second)
 		clone.stop()
 		time.Sleep(time.Minute)
-		if original.runs() || !original.has("disk-old", "has run at 10.0.0.9") {
+		if original.runs() || !original.hasProblem("disk-old", "has run at 10.0.0.9") {
 			t.Errorf("%v\n%s", original.driver.Status().Problems, w)
 		}
 	})

@@ -24,16 +24,16 @@ type fleet struct {
 	nodes map[netip.AddrPort]*vnode // by address of the RPC
 	all   []*vnode
 	dns   zone
-	cut   func(from, to *vnode) cutting      // nil = none
+	cut   func(from, to *vnode) linkFault    // nil = none
 	live  map[bootstrap.Hash]map[string]bool // who ever started, by roster
 }
 
-type cutting int
+type linkFault int
 
 const (
-	connected cutting = iota
-	refused           // a closed port
-	swallowed         // a dead address
+	connected linkFault = iota
+	refused             // a closed port
+	swallowed           // a dead address
 )
 
 // vnode is one machine: its disk and, while it runs, its driver.
@@ -269,8 +269,8 @@ func formed(nodes ...*vnode) func() bool {
 	}
 }
 
-// one checks the promise of formation: at most one roster ever had a quorum.
-func (w *fleet) one() {
+// assertOneCluster checks the promise of formation: at most one roster ever had a quorum.
+func (w *fleet) assertOneCluster() {
 	w.t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -301,7 +301,7 @@ func (w *fleet) String() string {
 	return b.String()
 }
 
-func (n *vnode) has(code, text string) bool {
+func (n *vnode) hasProblem(code, text string) bool {
 	for _, p := range n.driver.Status().Problems {
 		if p.Code == code && strings.Contains(p.String(), text) {
 			return true

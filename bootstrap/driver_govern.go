@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	changeWait      = 5 * time.Second  // timeout of one step of Govern, including the read of the member list
-	learnerCooldown = time.Hour        // how long a node must wait to rejoin after its learner obstructed the cluster
-	firstCopyPause  = 15 * time.Second // see copyPause
-	lonelyAfter     = 120              // rounds without a known leader, after which View.Lonely is set
-	idBits          = 44               // size of the random step between a node's raft IDs: room for 2²⁰ IDs
+	changeTimeout       = 5 * time.Second  // timeout of one step of Govern, including the read of the member list
+	learnerCooldown     = time.Hour        // how long a node must wait to rejoin after its learner obstructed the cluster
+	minAdmissionBackoff = 15 * time.Second // see copyPause
+	maxLeaderlessRounds = 120              // rounds without a known leader, after which View.Lonely is set
+	idBits              = 44               // size of the random step between a node's raft IDs: room for 2²⁰ IDs
 )
 
 // leadership is what the Driver knows of each member during one term as raft leader. A
@@ -25,20 +25,20 @@ const (
 type leadership struct {
 	term      uint64
 	committed uint64 // the commit index in the previous round
-	counted   time.Time
+	countedAt time.Time
 	members   map[RaftID]*memberCounters
-	why       []rules.Reason // why Govern cannot do more
+	reasons   []rules.Reason // why Govern cannot do more
 	busy      bool           // a node is joining, or is about to
 }
 
 // memberCounters counts, for one member and term, the consecutive rounds in each state.
 type memberCounters struct {
-	near, silent, late int
-	wasNear            bool // in any round
+	upToDate, unreachable, lagging int
+	wasUpToDate                    bool // in any round
 }
 
-// leads returns the member's raft state, and whether the member leads now.
-func (d *Driver) leads() (Raft, bool) {
+// leaderState returns the member's raft state, and whether the member leads now.
+func (d *Driver) leaderState() (Raft, bool) {
 	if d.changing == nil || !d.running || !d.state.Member {
 		return Raft{}, false
 	}
@@ -47,8 +47,8 @@ func (d *Driver) leads() (Raft, bool) {
 }
 
 // govern executes one step of [rules.Govern] if the local member is the raft leader.
-func (d *Driver) govern(heard []rules.Seen) {
-	r, leads := d.leads()
+func (d *Driver) govern(nodes []rules.Seen) {
+	r, leads := d.leaderState()
 	if !leads {
 		if d.leadership != nil {
 			d.leadership = nil
@@ -59,7 +59,7 @@ func (d *Driver) govern(heard []rules.Seen) {
 	if d.leadership == nil || d.leadership.term != r.Term {
 		d.leadership = &leadership{term: r.Term, members: map[RaftID]*memberCounters{}}
 	}
-	ctx, cancel := context.WithTimeout(d.ctx, changeWait)
+	ctx, cancel := context.WithTimeout(d.ctx, changeTimeout)
 	defer cancel()
 	l, err := d.changing.Lead(ctx)
 	if err != nil { // the member is no longer the leader, or has no quorum
@@ -67,27 +67,27 @@ func (d *Driver) govern(heard []rules.Seen) {
 		return
 	}
 	v := d.view
-	v.Nodes = heard
-	d.leadership.count(d.state, v, r, &l)
-	l.Resting, l.Outgrown = d.restingNodes(), time.Now().Before(d.copyPause.until)
+	v.Nodes = nodes
+	d.leadership.updateCounters(d.state, v, r, &l)
+	l.Resting, l.Outgrown = d.nodesInCooldown(), time.Now().Before(d.admissionBackoff.until)
 	if all := rules.Databases(d.state, v, l); all != l.Databases { // a failure must not delay membership changes, which may fix it
 		if err := d.changing.Change(ctx, Step{Kind: StepDatabases, Databases: all}); err != nil && d.ctx.Err() == nil {
 			d.log.Warn("publish the sizes of the members' databases", "err", err)
 		}
 	}
 	step, why := rules.Govern(d.state, v, l)
-	d.leadership.why = why
+	d.leadership.reasons = why
 	catchesUp := func(e ListEntry) bool { return e.Learner && !e.Near && e.Silent == 0 }
-	d.leadership.busy = step.Kind != rules.StepNone || d.leadership.settling() || slices.ContainsFunc(l.List, catchesUp)
+	d.leadership.busy = step.Kind != rules.StepNone || d.leadership.isSettling() || slices.ContainsFunc(l.List, catchesUp)
 	list := slices.Clone(l.List)
 	for i := range list {
 		list[i].RPC = d.rpcOf(list[i].Node)
 	}
 	d.governedList.Store(&list)
 	if step.Kind != rules.StepNone {
-		d.change(ctx, step)
+		d.changeMembership(ctx, step)
 	}
-	d.show()
+	d.publishStatus()
 }
 
 // rpcOf returns the cluster RPC address that a node last advertised.
@@ -101,26 +101,26 @@ func (d *Driver) rpcOf(node string) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// count updates each member's counters with one round, and copies them into the
+// updateCounters updates each member's counters with one round, and copies them into the
 // list.
-func (r *leadership) count(s State, v rules.View, raft Raft, l *Leading) {
+func (ls *leadership) updateCounters(s State, v rules.View, raft Raft, l *Leading) {
 	voters, answered := 0, 0
 	for _, e := range l.List {
-		m := r.members[e.ID]
+		m := ls.members[e.ID]
 		if m == nil {
 			m = &memberCounters{}
-			r.members[e.ID] = m
+			ls.members[e.ID] = m
 		}
 		a, alive := rules.Alive(s, v, e)
 		switch {
 		case e.ID == raft.ID:
-			m.near = 2
+			m.upToDate = 2
 		case a == nil || !alive:
-			m.near = 0
-		case a.Changes && (a.Leader != raft.ID || a.Term != raft.Term || a.Applied < r.committed):
-			m.near = 0
+			m.upToDate = 0
+		case a.Changes && (a.Leader != raft.ID || a.Term != raft.Term || a.Applied < ls.committed):
+			m.upToDate = 0
 		default:
-			m.near++
+			m.upToDate++
 		}
 		if !e.Learner {
 			voters++
@@ -129,49 +129,49 @@ func (r *leadership) count(s State, v rules.View, raft Raft, l *Leading) {
 			}
 		}
 	}
-	r.committed = raft.Committed
-	counts := !l.Paused && answered >= rules.Quorum(voters) && time.Since(r.counted) >= rules.CountEvery
+	ls.committed = raft.Committed
+	counts := !l.Paused && answered >= rules.Quorum(voters) && time.Since(ls.countedAt) >= rules.CountEvery
 	if counts {
-		r.counted = time.Now()
+		ls.countedAt = time.Now()
 	}
 	for i := range l.List {
 		e := &l.List[i]
-		m := r.members[e.ID]
-		e.Near = m.near >= 2
+		m := ls.members[e.ID]
+		e.Near = m.upToDate >= 2
 		_, alive := rules.Alive(s, v, *e)
 		switch {
 		case e.Near:
-			m.late = 0
-			m.silent = 0
-			m.wasNear = true
+			m.lagging = 0
+			m.unreachable = 0
+			m.wasUpToDate = true
 		case alive:
-			m.silent = 0
+			m.unreachable = 0
 		case counts:
-			m.silent++
+			m.unreachable++
 		}
 		if !e.Near && counts {
-			m.late++
+			m.lagging++
 		}
-		e.Silent = m.silent
-		e.Late = m.late
-		e.WasNear = m.wasNear
+		e.Silent = m.unreachable
+		e.Late = m.lagging
+		e.WasNear = m.wasUpToDate
 	}
 }
 
-// settling reports whether some member has been up to date for exactly one round. It
+// isSettling reports whether some member has been up to date for exactly one round. It
 // takes two such rounds before the list can show which members are safe to switch off.
-func (r *leadership) settling() bool {
-	for _, m := range r.members {
-		if m.near == 1 {
+func (ls *leadership) isSettling() bool {
+	for _, m := range ls.members {
+		if m.upToDate == 1 {
 			return true
 		}
 	}
 	return false
 }
 
-// change carries out one membership change. Whether or not it succeeds, the next round
+// changeMembership carries out one membership change. Whether or not it succeeds, the next round
 // reads the member list again.
-func (d *Driver) change(ctx context.Context, s Step) {
+func (d *Driver) changeMembership(ctx context.Context, s Step) {
 	who := rules.NodeRef{ID: s.Node, Name: d.nameOf(s.Node)}.String()
 	if s.Kind == StepAdmit {
 		s.ID += 1 + RaftID(rand.Uint64N(1<<idBits))
@@ -185,16 +185,16 @@ func (d *Driver) change(ctx context.Context, s Step) {
 	switch {
 	case s.Kind != StepRemove:
 	case s.Why == "copy-too-big":
-		d.copyPause.begin(time.Now())
+		d.admissionBackoff.begin(time.Now())
 	case s.Why == "corrupt", s.Why == "late":
-		d.resting[s.Node] = time.Now().Add(learnerCooldown)
+		d.cooldowns[s.Node] = time.Now().Add(learnerCooldown)
 	}
 	d.log.Info("membership changed", "step", s.Kind, "node", s.Node, "why", s.Why)
 	if s.Kind != StepReturned {
 		d.cfg.Notify(stepEvent(s, who))
 	}
-	d.news.Add(1) // so that the affected node asks this node again at once
-	d.noteNews()
+	d.generation.Add(1) // so that the affected node asks this node again at once
+	d.markActivity()
 	d.wake()
 }
 
@@ -208,8 +208,8 @@ func (d *Driver) nameOf(node string) string {
 	return ""
 }
 
-// stepWhy has the text for operators about each reason to remove a member.
-var stepWhy = map[string]string{
+// removalReasons has the text for operators about each reason to remove a member.
+var removalReasons = map[string]string{
 	"surplus": "the cluster has more voters than it should have", "makes-room": "it is unreachable, and another node replaces it", "leaves": "an operator is removing it",
 	"no-room": "its disk has no space for a replica",
 	"corrupt": "its replica is corrupt", "copy-too-big": "sending it a raft snapshot would stop all writes", "late": "it does not catch up, and other nodes are waiting to join",
@@ -223,19 +223,19 @@ func stepEvent(s Step, who string) DriverEvent {
 	case StepPromote:
 		return DriverEvent{Type: "member_promoted", Text: who + " was promoted to voter"}
 	case StepRemove:
-		return DriverEvent{Type: "member_removed", Text: who + " was removed: " + stepWhy[s.Why]}
+		return DriverEvent{Type: "member_removed", Text: who + " was removed: " + removalReasons[s.Why]}
 	case StepHandOn:
 		return DriverEvent{Type: "leader_moved", Text: "leadership transferred to " + who + ", because this node is being removed"}
 	}
 	return DriverEvent{Type: "voters_changed", Text: fmt.Sprintf("the target number of voters is now %d", s.Voters)}
 }
 
-// restingNodes returns the nodes that must wait before they may join again.
-func (d *Driver) restingNodes() []string {
+// nodesInCooldown returns the nodes that must wait before they may join again.
+func (d *Driver) nodesInCooldown() []string {
 	var l []string
-	for id, until := range d.resting {
+	for id, until := range d.cooldowns {
 		if time.Now().After(until) {
-			delete(d.resting, id)
+			delete(d.cooldowns, id)
 		} else {
 			l = append(l, id)
 		}
@@ -245,17 +245,17 @@ func (d *Driver) restingNodes() []string {
 
 // An admissionBackoff suspends admissions after a learner was removed because the database was nearly full. It starts
 // short, since other writes may have filled the database. It doubles, since each raft snapshot may fill it again.
-type copyPause struct {
+type admissionBackoff struct {
 	length time.Duration
 	until  time.Time
 }
 
-func (p *copyPause) begin(now time.Time) {
-	if now.Sub(p.until) > learnerCooldown {
-		p.length = 0
+func (b *admissionBackoff) begin(now time.Time) {
+	if now.Sub(b.until) > learnerCooldown {
+		b.length = 0
 	}
-	p.length = min(max(2*p.length, firstCopyPause), learnerCooldown)
-	p.until = now.Add(p.length)
+	b.length = min(max(2*b.length, minAdmissionBackoff), learnerCooldown)
+	b.until = now.Add(b.length)
 }
 
 // enter starts a new member under the plan's raft ID, or restarts a member that was
@@ -269,11 +269,11 @@ func (d *Driver) enter(p rules.Plan) error {
 		list = nil
 	}
 	if err := d.changing.Enter(d.ctx, list, id); err != nil {
-		d.refused = list != nil
+		d.enterFailed = list != nil
 		d.unlisted = errors.Is(err, ErrNotListed)
 		return fmt.Errorf("start the admitted member: %w", err)
 	}
-	d.running, d.ready, d.refused = true, d.changing.Ready(), false
+	d.running, d.ready, d.enterFailed = true, d.changing.Ready(), false
 	return nil
 }
 
@@ -282,17 +282,17 @@ func (d *Driver) expel() error {
 	if err := d.changing.Expel(d.ctx); err != nil {
 		return fmt.Errorf("retain the directory of the removed member: %w", err)
 	}
-	d.unlisted, d.refused = false, false
-	return d.stopped()
+	d.unlisted, d.enterFailed = false, false
+	return d.onMemberStopped()
 }
 
 // countLeaderless counts the rounds in which no member of a cluster with a leader answered.
 func (d *Driver) countLeaderless() {
 	if slices.ContainsFunc(d.view.Nodes, func(n rules.Seen) bool { return n.Fresh && n.Answer != nil && n.Answer.Led() }) {
 		d.leaderlessRounds = 0
-	} else if time.Since(d.alone) >= rules.CountEvery {
+	} else if time.Since(d.leaderlessAt) >= rules.CountEvery {
 		d.leaderlessRounds++
-		d.alone = time.Now()
+		d.leaderlessAt = time.Now()
 	}
-	d.view.Lonely = d.leaderlessRounds >= lonelyAfter
+	d.view.Lonely = d.leaderlessRounds >= maxLeaderlessRounds
 }

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-func TestCopyPause(t *testing.T) {
-	var p copyPause
+func TestAdmissionBackoff(t *testing.T) {
+	var p admissionBackoff
 	now := time.Now()
 	for _, seconds := range []time.Duration{15, 30, 60, 120, 240, 480, 960, 1920, 3600, 3600} {
 		p.begin(now)

@@ -48,10 +48,10 @@ type CheckedMember interface {
 var compareEvery = 30 * time.Minute
 
 const (
-	compareAgain = 5 * time.Second // the first pause after a comparison without agreement; it doubles
-	sumWait      = 5 * time.Minute
-	aloneAfter   = 3 * time.Second // a second process with this node's ID is noticed within this time
-	toldMost     = 16
+	minCompareBackoff   = 5 * time.Second // the first pause after a comparison without agreement; it doubles
+	checksumTimeout     = 5 * time.Minute
+	cloneDetectionDelay = 3 * time.Second // a second process with this node's ID is noticed within this time
+	maxConflictMarks    = 16
 )
 
 // checks holds the Driver's state for healing and for data comparisons.
@@ -63,27 +63,27 @@ type checks struct {
 	plan  atomic.Pointer[rules.Plan]
 	marks atomic.Pointer[[]rules.Mark] // this log's marks at the indexes where another log differs
 
-	proofs    proofs
-	salvage   atomic.Bool // see [rules.View]
-	takesOver atomic.Bool // see [rules.Answer]
+	proofs      proofs
+	salvage     atomic.Bool // see [rules.View]
+	canTakeOver atomic.Bool // see [rules.Answer]
 
 	// Owned by the Driver's goroutine.
-	earlier []*Answer
-	damaged time.Time // since when the plan has had a Damage
-	cancel  func()    // cancels the computation of the checksum in own
-	began   time.Time // when the current comparison began
-	covered []string  // servingMembers at that time
-	pause   time.Duration
-	alarmed bool // the present comparison began during an alarm
-	odd     bool
-	differ  *rules.Reason
+	prevAnswers  []*Answer
+	damagedSince time.Time // since when the plan has had a Damage
+	cancel       func()    // cancels the computation of the checksum in own
+	startedAt    time.Time // when the current comparison began
+	covered      []string  // servingMembers at that time
+	backoff      time.Duration
+	alarmed      bool // the present comparison began during an alarm
+	outvoted     bool
+	mismatch     *rules.Reason
 
 	failures int    // comparisons in a row that were [rules.Comparison.Unchecked]
 	failedIn RaftID // the last of them
 }
 
-// attest adds the facts about the node's data to an answer.
-func (c *checks) attest(a *Answer) {
+// fillAnswer adds the facts about the node's data to an answer.
+func (c *checks) fillAnswer(a *Answer) {
 	if c.member == nil {
 		return
 	}
@@ -95,7 +95,7 @@ func (c *checks) attest(a *Answer) {
 		a.History.Found = c.proofs.marks()
 	}
 	a.Salvage = c.salvage.Load()
-	a.TakesOver = new(c.takesOver.Load())
+	a.TakesOver = new(c.canTakeOver.Load())
 	if a.Runs != 0 {
 		a.Check = c.own.Load()
 	}
@@ -128,15 +128,15 @@ func (d *Driver) observeData() {
 	}
 	v.Checked = true
 	v.Log = c.member.History(at)
-	v.Earlier = c.earlier
-	v.Odd = c.odd && d.running
+	v.Earlier = c.prevAnswers
+	v.Odd = c.outvoted && d.running
 	v.Damaged = c.member.Damage()
 	v.Now = time.Now()
-	v.Alone = d.plan.Damage != "" && time.Since(c.damaged) >= aloneAfter && !d.duplicateSeen()
+	v.Alone = d.plan.Damage != "" && time.Since(c.damagedSince) >= cloneDetectionDelay && !d.duplicateSeen()
 	var differ []rules.Mark
 	if v.Log != nil {
 		for _, m := range v.Log.Marks {
-			if len(differ) < toldMost && slices.ContainsFunc(theirs, m.Contradicts) {
+			if len(differ) < maxConflictMarks && slices.ContainsFunc(theirs, m.Contradicts) {
 				differ = append(differ, m)
 			}
 		}
@@ -145,58 +145,58 @@ func (d *Driver) observeData() {
 	v.CatchUp = d.plan.CatchUp
 	v.Salvage = d.data.Salvage && !d.running
 	c.salvage.Store(v.Salvage)
-	v.Word = d.word()
+	v.Word = d.dryRunTakeOver()
 	d.observeProofs()
 }
 
 // duplicateSeen reports whether gossip has lately seen this node's ID at two addresses.
 func (d *Driver) duplicateSeen() bool {
 	return d.cfg.Gossip != nil && slices.ContainsFunc(d.cfg.Gossip.Conflicts(), func(c gossip.Conflict) bool {
-		return c.ID == d.state.ID && time.Since(c.Seen) < conflictFor
+		return c.ID == d.state.ID && time.Since(c.Seen) < conflictTTL
 	})
 }
 
-// noteDamage must run before the plan is saved. After a crash, the data is set aside without a plan that names the
+// recordDamage must run before the plan is saved. After a crash, the data is set aside without a plan that names the
 // damage.
-func (d *Driver) noteDamage(p rules.Plan) {
+func (d *Driver) recordDamage(p rules.Plan) {
 	if p.Damage != "" {
 		d.checks.member.Unsound(p.Damage, p.Healed != nil)
 	}
 }
 
 // publishDamage adds the plan's damage to this node's answers, and announces any change.
-func (d *Driver) showDamage(p rules.Plan) {
+func (d *Driver) publishDamage(p rules.Plan) {
 	if p.Kind == rules.Expel {
 		p.Damage = ""
 	}
-	was := d.checks.plan.Swap(&p)
-	if was == nil {
-		was = &rules.Plan{}
+	prev := d.checks.plan.Swap(&p)
+	if prev == nil {
+		prev = &rules.Plan{}
 	}
-	if was.Damage == "" && p.Damage != "" {
-		d.checks.damaged = time.Now()
+	if prev.Damage == "" && p.Damage != "" {
+		d.checks.damagedSince = time.Now()
 	}
-	if p.Soon && !was.Soon {
+	if p.Soon && !prev.Soon {
 		d.wake()
 	}
-	if was.Damage != p.Damage || was.Heals != p.Heals {
+	if prev.Damage != p.Damage || prev.Heals != p.Heals {
 		d.announce()
 	}
 }
 
 // announce makes the other nodes ask this one at once.
 func (d *Driver) announce() {
-	d.news.Add(1)
+	d.generation.Add(1)
 	d.wake()
 }
 
 // shouldProxy reports whether this node should use other members while its own is damaged. A cloned disk must not,
 // because the programs on both machines would act as the same node.
-func (d *Driver) servedWhileDamaged() bool {
+func (d *Driver) shouldProxy() bool {
 	if d.plan.Kind == Join {
-		return d.noRoom.Load() || d.state.Healed.Within(time.Minute, time.Now())
+		return d.noSpace.Load() || d.state.Healed.Within(time.Minute, time.Now())
 	}
-	_, leader := d.members()
+	_, leader := d.memberList()
 	canHeal := d.plan.Damage != "" && d.plan.Damage != rules.DamageMissing && !d.cfg.Own.Manual
 	yielded := d.state.Yields != nil || d.plan.Overtaken
 	maybeCloned := d.plan.Damage == rules.DamageOld && !d.view.Alone

@@ -9,22 +9,22 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// summed is a member that only counts how often its data is read, and its alarm is lifted.
-type summed struct {
+// countingMember is a member that only counts how often its data is read, and its alarm is lifted.
+type countingMember struct {
 	CheckedMember
 	sums, lifts int
 	alarmed     bool
 }
 
-func (m *summed) Revision() int64 { return 7 }
-func (m *summed) Alarmed() bool   { return m.alarmed }
+func (m *countingMember) Revision() int64 { return 7 }
+func (m *countingMember) Alarmed() bool   { return m.alarmed }
 
-func (m *summed) Sum(context.Context, int64) (uint64, bool, error) {
+func (m *countingMember) Sum(context.Context, int64) (uint64, bool, error) {
 	m.sums++
 	return 1, true, nil
 }
 
-func (m *summed) Alarm(_ context.Context, raise bool, _ []RaftID) error {
+func (m *countingMember) Alarm(_ context.Context, raise bool, _ []RaftID) error {
 	m.alarmed = raise
 	if !raise {
 		m.lifts++
@@ -36,14 +36,14 @@ func (m *summed) Alarm(_ context.Context, raise bool, _ []RaftID) error {
 // began during that alarm.
 func TestComparisonsAreDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &summed{}
+		m := &countingMember{}
 		d := &Driver{ctx: t.Context()}
 		d.checks.member = m
 		round := func() {
 			d.leadComparison(rules.Comparison{Done: true, Agree: true, All: true}, m.alarmed)
 			d.wg.Wait()
 		}
-		for began := time.Now(); time.Since(began) <= time.Hour; time.Sleep(roundRun) {
+		for began := time.Now(); time.Since(began) <= time.Hour; time.Sleep(memberInterval) {
 			round()
 		}
 		if m.sums != 3 {

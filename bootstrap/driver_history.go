@@ -8,10 +8,10 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// How long one of several voters waits for a silent member before it starts; see [Driver.meetMembers].
+// How long one of several voters waits for a silent member before it starts; see [Driver.exchangeLogs].
 const (
-	meetBootedFor = 2 * time.Second
-	meetFor       = time.Second // a container that was set back cannot tell that from the uptime
+	logExchangeBootTimeout = 2 * time.Second
+	logExchangeTimeout     = time.Second // a container that was set back cannot tell that from the uptime
 )
 
 // headStart is how much longer a voter waits for the longest log to be elected; see [Driver.givesHeadStart].
@@ -70,16 +70,16 @@ func (d *Driver) observeProofs() {
 	log.Found = p.marks()
 }
 
-// meetMembers lets one of several voters compare the logs before its member starts. If the whole site was set back,
+// exchangeLogs lets one of several voters compare the logs before its member starts. If the whole site was set back,
 // the shorter logs could otherwise elect a leader before they hear of the longest one. A cluster on loopback has no
 // other machines to wait for.
-func (d *Driver) meetMembers() {
+func (d *Driver) exchangeLogs() {
 	if !d.oneOfSeveralVoters() || d.cfg.Own.Advertise.RPC.Addr().IsLoopback() {
 		return
 	}
-	most, booted := meetFor, d.justBooted()
+	timeout, booted := logExchangeTimeout, d.justBooted()
 	if booted {
-		most = meetBootedFor
+		timeout = logExchangeBootTimeout
 	}
 	tookOver := func(a *Answer) bool {
 		return a.Member != (Hash{}) && a.Member != d.state.MemberOf() && len(a.TookOver) > 0
@@ -88,24 +88,24 @@ func (d *Driver) meetMembers() {
 		if slices.ContainsFunc(d.freshAnswers(d.view.Nodes), tookOver) {
 			return // the first decision must see that answer, which a further round could miss
 		}
-		d.checks.earlier = d.freshAnswers(d.view.Nodes)
+		d.checks.prevAnswers = d.freshAnswers(d.view.Nodes)
 		heardAllBefore := rules.Unheard(d.state, d.view, d.data.List) == nil
-		d.askWaiting(roundGrace)
-		d.heardLast = slices.Clone(d.view.Nodes)
+		d.probeAllWithin(roundGrace)
+		d.lastAnswers = slices.Clone(d.view.Nodes)
 		heardAll := rules.Unheard(d.state, d.view, d.data.List) == nil
 		switch {
-		case d.siteRuns(booted):
+		case d.clusterIsRunning(booted):
 			return
-		case d.givesHeadStart() && time.Since(d.began) < most+headStart:
+		case d.givesHeadStart() && time.Since(d.startedAt) < timeout+headStart:
 		case heardAllBefore && heardAll:
 			return
 		case heardAll: // it takes two rounds to tell loss from lag
 			continue
-		case time.Since(d.began) >= most:
+		case time.Since(d.startedAt) >= timeout:
 			return
 		}
-		d.sleep(roundGap)
-		d.recordLate()
+		d.sleep(minInterval)
+		d.drainLateResults()
 	}
 }
 
@@ -144,9 +144,9 @@ func (d *Driver) oneOfSeveralVoters() bool {
 	return starts && votes && len(voters) > 1
 }
 
-// siteRuns reports whether the last round shows that not the whole site is starting. After a boot only a leader shows
+// clusterIsRunning reports whether the last round shows that not the whole site is starting. After a boot only a leader shows
 // that, since an older build starts its member at once.
-func (d *Driver) siteRuns(booted bool) bool {
+func (d *Driver) clusterIsRunning(booted bool) bool {
 	return slices.ContainsFunc(d.freshAnswers(d.view.Nodes), func(a *Answer) bool {
 		runs := a.Member == d.state.MemberOf() && a.Runs != 0
 		votes := a.History == nil || slices.Contains(a.History.Voters, a.Runs)

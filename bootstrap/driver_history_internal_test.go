@@ -26,7 +26,7 @@ func (shortVoter) Alarmed() bool                   { return false }
 func (shortVoter) Agreed()                         {}
 
 // The second voter answers at once, and has the same log. Only the third has later writes.
-func TestVoterMeetsTheOthers(t *testing.T) {
+func TestVoterExchangesLogsBeforeStart(t *testing.T) {
 	ids := []string{"aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb", "cccccccccccccccc"}
 	second, third := netip.MustParseAddrPort("10.0.0.2:4781"), netip.MustParseAddrPort("10.0.0.3:4781")
 	const never = time.Minute
@@ -41,11 +41,11 @@ func TestVoterMeetsTheOthers(t *testing.T) {
 		{"all boot at once", true, 0, 0, 0, never},
 		{"the third boots later", true, 0, 0, 1500 * time.Millisecond, never},
 		{"the second has not waited", true, 2, 0, time.Second, never},
-		{"the third stays off", true, 0, 0, never, meetBootedFor},
-		{"two processes start", false, 0, 0, never, meetFor},
+		{"the third stays off", true, 0, 0, never, logExchangeBootTimeout},
+		{"two processes start", false, 0, 0, never, logExchangeTimeout},
 		{"only this process starts", false, 2, 0, never, 0},
-		{unsure, true, 0, 0, 0, meetBootedFor + headStart},
-		{needed, true, 0, 0, never, meetBootedFor},
+		{unsure, true, 0, 0, 0, logExchangeBootTimeout + headStart},
+		{needed, true, 0, 0, never, logExchangeBootTimeout},
 		{"there is a leader", true, 2, 2, never, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -110,7 +110,7 @@ func TestFirstAnswerNamesDamage(t *testing.T) {
 		}
 		defer d.Close()
 		var a Answer
-		d.checks.attest(&a)
+		d.checks.fillAnswer(&a)
 		if a.Damage != rules.DamageFiles {
 			t.Errorf("it reports the damage %q", a.Damage)
 		}

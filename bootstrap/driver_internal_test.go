@@ -39,7 +39,7 @@ func TestAnswersServeOneDecision(t *testing.T) {
 	a := rules.Attest(other, Own{Cluster: "acme", Voters: 2, Join: []string{"10.0.0.1:4780", "10.0.0.2:4780"}, Advertise: Founder{ID: other.ID, Gossip: at, RPC: netip.MustParseAddrPort("10.0.0.2:4781"), PeerURL: "https://10.0.0.2:4782"}})
 	d := bareDriver(t, func() (Answer, error) { return a, nil })
 	for end := time.Now().Add(time.Minute); (len(d.view.Nodes) == 0 || !d.view.Nodes[0].Fresh) && time.Now().Before(end); {
-		d.ask() // which does not wait long for who never answered, and a busy machine may take longer
+		d.probeAll() // which does not wait long for who never answered, and a busy machine may take longer
 	}
 	if len(d.view.Nodes) != 1 || !d.view.Nodes[0].Fresh {
 		t.Fatalf("nodes = %+v", d.view.Nodes)
@@ -50,17 +50,17 @@ func TestAnswersServeOneDecision(t *testing.T) {
 	}
 
 	addr := netip.MustParseAddrPort("10.0.0.2:4781")
-	d.addrs[addr].busy, d.addrs[addr].got = true, nil // one of an earlier round is under way
-	if !d.late(result{round: d.round, addr: addr, answer: &a}) {
+	d.addrs[addr].inFlight, d.addrs[addr].result = true, nil // one of an earlier round is under way
+	if !d.recordLateResult(probeResult{round: d.round, addr: addr, answer: &a}) {
 		t.Error("a late answer is no reason for another round")
 	}
-	d.remember(d.targets())
+	d.updateView(d.targets())
 	if n := d.view.Nodes[0]; n.Fresh || n.Answer == nil {
 		t.Errorf("a late answer makes %+v", n)
 	}
 }
 
-func TestStableNeedsTwoLooks(t *testing.T) {
+func TestStableNeedsTwoProbes(t *testing.T) {
 	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
 	other := Answer{ID: "1111111111111111", Boot: "b"}
 	now := time.Now()
@@ -72,19 +72,19 @@ func TestStableNeedsTwoLooks(t *testing.T) {
 		d.addKnownNodes(now)
 		a := other
 		a.Boot = tt.boot
-		d.storeAnswer(&result{addr: netip.MustParseAddrPort("10.0.0.2:4781"), answer: &a}, now.Add(tt.after))
+		d.storeAnswer(&probeResult{addr: netip.MustParseAddrPort("10.0.0.2:4781"), answer: &a}, now.Add(tt.after))
 		if got := d.nodes[other.ID].stable; got != tt.stable {
 			t.Errorf("after %v with boot %s: stable = %v", tt.after, tt.boot, got)
 		}
 	}
 }
 
-// TestTwins has two processes with one ID, and one with ours: none is lost.
-func TestTwins(t *testing.T) {
+// TestDuplicateNodeIDs has two processes with one ID, and one with ours: none is lost.
+func TestDuplicateNodeIDs(t *testing.T) {
 	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
 	at := netip.MustParseAddrPort("10.0.0.2:4781")
 	hear := func(id, boot string) []rules.Seen {
-		return d.storeAnswer(&result{addr: at, answer: &Answer{ID: id, Boot: boot, Advertise: Founder{ID: id, RPC: at}}}, time.Now())
+		return d.storeAnswer(&probeResult{addr: at, answer: &Answer{ID: id, Boot: boot, Advertise: Founder{ID: id, RPC: at}}}, time.Now())
 	}
 	if s := hear("1111111111111111", "a"); s != nil {
 		t.Errorf("the first: %+v", s)
@@ -103,13 +103,13 @@ func TestTwins(t *testing.T) {
 // TestNodesAreBounded hears more nodes than are remembered.
 func TestNodesAreBounded(t *testing.T) {
 	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
-	for range 3 * nodesMax {
+	for range 3 * maxNodes {
 		d.addKnownNodes(time.Now())
 		id := NewState().ID
-		d.storeAnswer(&result{answer: &Answer{ID: id, Boot: "b"}}, time.Now())
+		d.storeAnswer(&probeResult{answer: &Answer{ID: id, Boot: "b"}}, time.Now())
 		d.hints.add(Caller{ID: id, RPC: netip.MustParseAddrPort("10.0.0.2:4781")})
 	}
-	if len(d.nodes) > nodesMax || len(d.hints.addrs(nil)) > nodesMax || len(d.targets()) > nodesMax {
+	if len(d.nodes) > maxNodes || len(d.hints.addrs(nil)) > maxNodes || len(d.targets()) > maxNodes {
 		t.Errorf("%d nodes, %d hints, %d targets", len(d.nodes), len(d.hints.addrs(nil)), len(d.targets()))
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // What a person says of this node is on disk before the call returns, and stays there.
-func TestLeaveIsKept(t *testing.T) {
+func TestLeaveIsDurable(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		n := w.add(1, 1).start()
 		w.until("it is a member", time.Second, formed(n))

@@ -10,7 +10,7 @@ import (
 // the other voters that the leader reaches are a quorum. l is the leader's member list, from
 // [DriverStatus].
 func SafeToStop(l []ListEntry, id RaftID) bool {
-	voters, well := 0, 0
+	voters, healthy := 0, 0
 	for _, e := range l {
 		switch {
 		case e.Learner && e.ID == id:
@@ -18,17 +18,17 @@ func SafeToStop(l []ListEntry, id RaftID) bool {
 		case e.Learner:
 			continue
 		case e.Near && e.ID != id:
-			well++
+			healthy++
 		}
 		voters++
 	}
-	return voters > 0 && well >= rules.Quorum(voters)
+	return voters > 0 && healthy >= rules.Quorum(voters)
 }
 
-// marked returns a copy of list with the leader's counters and addresses from the last round. The copy
+// withCounters returns a copy of list with the leader's counters and addresses from the last round. The copy
 // includes members that were admitted after that round. Otherwise their nodes would conclude that they
 // were removed.
-func marked(list, round []ListEntry) []ListEntry {
+func withCounters(list, round []ListEntry) []ListEntry {
 	list = slices.Clone(list)
 	for i := range list {
 		e := &list[i]
@@ -42,10 +42,10 @@ func marked(list, round []ListEntry) []ListEntry {
 	return list
 }
 
-// members returns the leader's member list and the leader's raft ID. If no
+// memberList returns the leader's member list and the leader's raft ID. If no
 // leader answers, it returns what the local member knows.
-func (d *Driver) members() ([]ListEntry, RaftID) {
-	if r, leads := d.leads(); leads {
+func (d *Driver) memberList() ([]ListEntry, RaftID) {
+	if r, leads := d.leaderState(); leads {
 		if l := d.governedList.Load(); l != nil {
 			return *l, r.ID
 		}
@@ -68,19 +68,19 @@ func (d *Driver) members() ([]ListEntry, RaftID) {
 	return nil, 0
 }
 
-// redirect gives the local member the new addresses of members that have moved.
-func (d *Driver) redirect(heard []rules.Seen) {
+// redirectMoved gives the local member the new addresses of members that have moved.
+func (d *Driver) redirectMoved(nodes []rules.Seen) {
 	if d.changing == nil || !d.running {
 		return
 	}
-	for _, e := range rules.Astray(d.state, d.changing.Raft().List, heard, d.told) {
+	for _, e := range rules.Astray(d.state, d.changing.Raft().List, nodes, d.redirects) {
 		if err := d.changing.Redirect(e.ID, e.URL); err != nil {
 			d.log.Warn("look for a member at its new address", "node", e.Node, "url", e.URL, "err", err)
 			continue
 		}
-		if d.told == nil {
-			d.told = map[RaftID]string{}
+		if d.redirects == nil {
+			d.redirects = map[RaftID]string{}
 		}
-		d.told[e.ID] = e.URL
+		d.redirects[e.ID] = e.URL
 	}
 }

@@ -296,8 +296,8 @@ func (c *raftCluster) votes(nodes ...*vnode) func() bool {
 	}
 }
 
-// copy tells whether that machine is the learner.
-func (c *raftCluster) copy(n *vnode) func() bool {
+// isLearner tells whether that machine is the learner.
+func (c *raftCluster) isLearner(n *vnode) func() bool {
 	return func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -305,8 +305,8 @@ func (c *raftCluster) copy(n *vnode) func() bool {
 	}
 }
 
-// with changes or reads what the members use at the same time.
-func (c *raftCluster) with(f func()) {
+// withLock changes or reads what the members use at the same time.
+func (c *raftCluster) withLock(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f()
@@ -314,17 +314,17 @@ func (c *raftCluster) with(f func()) {
 
 // size is how many are on the list.
 func (c *raftCluster) size() (n int) {
-	c.with(func() { n = len(c.list) })
+	c.withLock(func() { n = len(c.list) })
 	return n
 }
 
 // leads tells whether that machine's member leads.
 func (c *raftCluster) leads(n *vnode) (yes bool) {
-	c.with(func() { yes = c.running[c.leader] == n.raft })
+	c.withLock(func() { yes = c.running[c.leader] == n.raft })
 	return yes
 }
 
-func (c *raftCluster) did() []string {
+func (c *raftCluster) stepLog() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Clone(c.steps)

@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// real is a node on real sockets: gossip, cluster RPC and certificates are what
+// realNode is a node on real sockets: gossip, cluster RPC and certificates are what
 // a product runs, the member is the fleet's.
-type real struct {
+type realNode struct {
 	*vnode
 	id     identity
 	cut    *bootstrap.Gate
@@ -46,7 +46,7 @@ func joinOf(sockets []*bootstrap.Sockets) []string {
 }
 
 // startReal starts node i of a join list.
-func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster string, secret pki.Secret) *real {
+func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster string, secret pki.Secret) *realNode {
 	t := w.t
 	t.Helper()
 	list, err := bootstrap.ParseJoin(join, bootstrap.BasePort)
@@ -57,7 +57,7 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &real{vnode: &vnode{w: w, seeds: list.Addrs}, id: newIdentity(t, secret, cluster, 0, time.Now()), cut: &bootstrap.Gate{}}
+	n := &realNode{vnode: &vnode{w: w, seeds: list.Addrs}, id: newIdentity(t, secret, cluster, 0, time.Now()), cut: &bootstrap.Gate{}}
 	n.own = bootstrap.Own{Cluster: cluster, Voters: 3, Join: list.Texts(), Name: fmt.Sprint("n", i), Version: "0.0.1"}
 	n.wipe()
 	n.boot = bootstrap.NewBoot()
@@ -83,13 +83,13 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 	return n
 }
 
-// soon waits in real time.
-func (w *fleet) soon(what string, ok func() bool) time.Duration {
+// waitRealTime waits in real time.
+func (w *fleet) waitRealTime(what string, ok func() bool) time.Duration {
 	w.t.Helper()
 	start := time.Now()
 	for !ok() {
-		if time.Since(start) > patience {
-			w.t.Fatalf("%s: not within %v\n%s", what, patience, w)
+		if time.Since(start) > testTimeout {
+			w.t.Fatalf("%s: not within %v\n%s", what, testTimeout, w)
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
@@ -109,9 +109,9 @@ func TestThreeForm(t *testing.T) {
 	for i, s := range sockets {
 		nodes = append(nodes, w.startReal(i+1, s, join, "acme", secret).vnode)
 	}
-	took := w.soon("three form", formed(nodes...))
+	took := w.waitRealTime("three form", formed(nodes...))
 	t.Logf("formed in %v", took)
-	w.one()
+	w.assertOneCluster()
 	roster := nodes[0].driver.State().Pledge
 	for _, n := range nodes {
 		s := n.driver.State()
@@ -122,7 +122,7 @@ func TestThreeForm(t *testing.T) {
 			t.Errorf("the roster has %+v for %+v", f, n.own.Advertise)
 		}
 	}
-	w.soon("each shows the others by both ways", func() bool {
+	w.waitRealTime("each shows the others by both ways", func() bool {
 		for _, n := range nodes {
 			s := n.driver.Status()
 			if len(s.Nodes) != 2 || len(s.Problems) != 0 || slices.ContainsFunc(s.Nodes, func(o bootstrap.NodeStatus) bool {
@@ -147,15 +147,15 @@ func TestStrangersStayOut(t *testing.T) {
 	b := w.startReal(2, sockets[1], join, "acme", secret)
 	c := w.startReal(3, sockets[2], join, "acme", pki.NewSecret())
 	d := w.startReal(4, sockets[3], join, "emca", secret)
-	w.soon("all tell", func() bool {
-		return a.has("seed-other-secret", join[2]) && c.has("seed-other-secret", join[0]) && d.has("seed-other-secret", join[1]) && b.has("voters-missing", "waiting for 1 of 3")
+	w.waitRealTime("all tell", func() bool {
+		return a.hasProblem("seed-other-secret", join[2]) && c.hasProblem("seed-other-secret", join[0]) && d.hasProblem("seed-other-secret", join[1]) && b.hasProblem("voters-missing", "waiting for 1 of 3")
 	})
-	for _, n := range []*real{a, b, c, d} {
+	for _, n := range []*realNode{a, b, c, d} {
 		if s := n.driver.State(); s.Pledge != nil {
 			t.Errorf("%s pledged itself to %v", n.own.Name, s.Pledge)
 		}
 	}
-	for _, n := range []*real{c, d} {
+	for _, n := range []*realNode{c, d} {
 		if p := n.gossip.Peers(); len(p) != 0 {
 			t.Errorf("%s sees %+v by gossip", n.own.Name, p)
 		}
@@ -172,8 +172,8 @@ func TestCutOffWhileForming(t *testing.T) {
 	b := w.startReal(2, sockets[1], join, "acme", secret)
 	a.cut.Shut()
 	c := w.startReal(3, sockets[2], join, "acme", secret)
-	w.soon("the two name the third", func() bool { return b.has("seed-silent", join[0]) && c.has("seed-silent", join[0]) })
+	w.waitRealTime("the two name the third", func() bool { return b.hasProblem("seed-silent", join[0]) && c.hasProblem("seed-silent", join[0]) })
 	a.cut.Open()
-	w.soon("three form", formed(a.vnode, b.vnode, c.vnode))
-	w.one()
+	w.waitRealTime("three form", formed(a.vnode, b.vnode, c.vnode))
+	w.assertOneCluster()
 }

@@ -19,7 +19,7 @@ func TestManyDeadAddresses(t *testing.T) {
 	for i := range rules.MaxKnown {
 		d.state.Peers = append(d.state.Peers, KnownNode{ID: fmt.Sprintf("%016x", i), Gossip: at(1, i), RPC: at(1, i)})
 	}
-	for i := range nodesMax - 1 {
+	for i := range maxNodes - 1 {
 		d.Asked(Caller{ID: fmt.Sprintf("%016x", 1<<20+i), Boot: "b", RPC: at(2, i)})
 	}
 	if seed := netip.MustParseAddrPort("10.0.0.2:4781"); !slices.Contains(d.targets(), seed) {
@@ -28,21 +28,21 @@ func TestManyDeadAddresses(t *testing.T) {
 }
 
 // A caller's address that has become a black hole is forgotten, although each probe outlasts its round.
-func TestSwallowingAddressIsForgotten(t *testing.T) {
+func TestBlackHoleAddressIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := bareDriver(t, func() (Answer, error) {
-			time.Sleep(askWait)
+			time.Sleep(probeTimeout)
 			return Answer{}, ErrUnreachable
 		})
 		gone := netip.MustParseAddrPort("10.0.0.9:4781")
 		d.Asked(Caller{ID: "1111111111111111", Boot: "b", RPC: gone})
-		for range 4 * hintBad {
-			d.ask()
+		for range 4 * maxHintFailures {
+			d.probeAll()
 			d.step()
 			d.awaitRound()
 		}
 		if slices.Contains(d.targets(), gone) {
-			t.Errorf("still asked after %d failures", d.addrs[gone].bad)
+			t.Errorf("still asked after %d failures", d.addrs[gone].failures)
 		}
 		d.cancel()
 		d.wg.Wait()

@@ -14,12 +14,12 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// udpSilence is how long a live peer of a small cluster may fail to answer by UDP
+// udpTimeout is how long a live peer of a small cluster may fail to answer by UDP
 // before a problem is reported. Peers are probed in turn, one a second.
-const udpSilence = 15 * time.Second
+const udpTimeout = 15 * time.Second
 
-// conflictFor is how long a conflict in gossip is shown after it was seen.
-const conflictFor = 30 * time.Second
+// conflictTTL is how long a conflict in gossip is shown after it was seen.
+const conflictTTL = 30 * time.Second
 
 // DriverStatus describes this node for operators. It is a snapshot: the Driver never
 // changes it, and readers must not change it either.
@@ -80,7 +80,7 @@ type NodeStatus struct {
 }
 
 // Status returns the newest status. It does not block.
-func (d *Driver) Status() DriverStatus { return *d.shown.Load() }
+func (d *Driver) Status() DriverStatus { return *d.status.Load() }
 
 // Changed returns a channel that is closed at the next change of Status. Status changes
 // after each round.
@@ -90,8 +90,8 @@ func (d *Driver) Changed() <-chan struct{} {
 	return d.changed.Changed()
 }
 
-// show publishes the status for Status, and the phase by gossip.
-func (d *Driver) show() {
+// publishStatus publishes the status for Status, and the phase by gossip.
+func (d *Driver) publishStatus() {
 	if d.cfg.Gossip != nil {
 		member := ""
 		if d.state.Member {
@@ -100,7 +100,7 @@ func (d *Driver) show() {
 		d.cfg.Gossip.SetPhase(d.phase(), member)
 	}
 	now := time.Now()
-	s := &DriverStatus{State: d.state, Phase: d.phase(), Plan: d.plan.Kind, Running: d.running, Guest: d.isServed() || d.servedWhileDamaged(), Asked: d.judged}
+	s := &DriverStatus{State: d.state, Phase: d.phase(), Plan: d.plan.Kind, Running: d.running, Guest: d.isProxy() || d.shouldProxy(), Asked: d.planRoundStart}
 	s.Seeds = slices.DeleteFunc(slices.Clone(d.view.Seeds), func(x rules.Seed) bool { return !x.Addr.IsValid() })
 	peers := map[string]Peer{}
 	for _, p := range d.peers() {
@@ -116,32 +116,32 @@ func (d *Driver) show() {
 	for id, p := range peers {
 		s.Nodes = append(s.Nodes, d.nodeStatus(rules.Seen{ID: id, Addr: p.RPC}, p))
 	}
-	s.List, s.Leader = d.members()
+	s.List, s.Leader = d.memberList()
 	s.Gathered, s.Majority = d.gathered, d.majority
 	s.round = d.lastRound()
 	s.Damage, s.Disputed = d.plan.Damage, rules.Disputed(d.state, s.round.view)
 	slices.SortStableFunc(s.Nodes, func(a, b NodeStatus) int { return strings.Compare(a.ID, b.ID) })
-	s.Problems = append(d.refusals(), d.plan.Problems()...)
+	s.Problems = append(d.localProblems(), d.plan.Problems()...)
 	s.Problems = append(s.Problems, d.searchProblems()...)
 	if p, ok := rules.OffList(d.state, d.view, s.List); ok {
 		s.Problems = append(s.Problems, p)
 	}
 	if d.leadership != nil {
-		for _, r := range d.leadership.why {
+		for _, r := range d.leadership.reasons {
 			s.Problems = append(s.Problems, r.Problem())
 		}
 	}
-	silence := max(udpSilence, time.Duration(4*len(s.Nodes))*time.Second)
+	silence := max(udpTimeout, time.Duration(4*len(s.Nodes))*time.Second)
 	for _, n := range s.Nodes {
 		// A member without a roster still asks machines that have left. Those may be in other clusters by now.
 		bound := d.state.Pledge != nil || (d.state.Home != (Hash{}) && (!d.state.Member || n.RPCFault == rules.FaultLarge))
 		if p, ok := n.faultProblem(bound); ok && !slices.Contains(s.Problems, p) {
 			s.Problems = append(s.Problems, p)
 		}
-		if !n.Gossip && n.GossipSince.IsZero() && len(s.Nodes) < nodesMax { // with more nodes, gossip may have had no room for it
+		if !n.Gossip && n.GossipSince.IsZero() && len(s.Nodes) < maxNodes { // with more nodes, gossip may have had no room for it
 			n.GossipSince = d.expectedInGossip(n)
 		}
-		if m := d.addrs[n.RPCAddr]; m != nil && now.Sub(m.back) < udpSilence {
+		if m := d.addrs[n.RPCAddr]; m != nil && now.Sub(m.recoveredAt) < udpTimeout {
 			continue // all traffic was cut until just now, and gossip is slower to notice the end
 		}
 		if p, ok := n.gossipProblem(now, silence); ok {
@@ -156,7 +156,7 @@ func (d *Driver) show() {
 	for i := range s.Problems {
 		s.Problems[i].Do = strings.ReplaceAll(s.Problems[i].Do, rules.Reset, cmp.Or(d.cfg.Reset, rules.Reset))
 	}
-	d.shown.Store(s)
+	d.status.Store(s)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.changed.Broadcast()
@@ -233,7 +233,7 @@ func (n *NodeStatus) faultProblem(bound bool) (problem.Problem, bool) {
 // the port was closed before this node started, gossip never sees that member, and never declares it dead.
 func (d *Driver) expectedInGossip(n NodeStatus) time.Time {
 	if m := d.nodes[n.ID]; m != nil && d.cfg.Gossip != nil && d.state.Member && n.Member == d.state.MemberOf() {
-		return m.first
+		return m.upSince
 	}
 	return time.Time{}
 }
@@ -259,34 +259,34 @@ func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (proble
 	return problem.Problem{}, false
 }
 
-func (d *Driver) refusals() []problem.Problem {
+func (d *Driver) localProblems() []problem.Problem {
 	var ps []problem.Problem
 	if err := d.failed.save; err != nil {
 		ps = append(ps, problem.Problem{Code: "state-write", What: "the state file cannot be written", Why: err.Error(), Do: "free space, or make the data directory writable for this user; the node retries automatically"})
 	}
-	if err := d.failed.look; err != nil {
+	if err := d.failed.inspect; err != nil {
 		ps = append(ps, problem.Problem{Code: "member-dir", What: "the member directory cannot be read", Why: err.Error(), Do: "make it readable for this user; the node retries automatically"})
 	}
-	if err := d.failed.act; err != nil {
+	if err := d.failed.execute; err != nil {
 		p := problem.Problem{Code: "member-start", What: "the member cannot be started or stopped", Why: err.Error(), Do: "fix the cause; the node retries automatically"}
 		if e := (*problem.Error)(nil); errors.As(err, &e) {
 			p = e.Problem // the error carries a more specific problem
 		}
 		ps = append(ps, p)
 	}
-	return append(ps, d.conflicts()...)
+	return append(ps, d.conflictProblems()...)
 }
 
-// conflicts reports node IDs that gossip recently saw alive at two addresses. If such a
+// conflictProblems reports node IDs that gossip recently saw alive at two addresses. If such a
 // conflict lasts, a disk was copied. A node that moved causes a conflict too, until
 // this node sees that its old address is dead.
-func (d *Driver) conflicts() []problem.Problem {
+func (d *Driver) conflictProblems() []problem.Problem {
 	if d.cfg.Gossip == nil {
 		return nil
 	}
 	var ps []problem.Problem
 	for _, c := range d.cfg.Gossip.Conflicts() {
-		if time.Since(c.Seen) < conflictFor && !d.resolved(c) {
+		if time.Since(c.Seen) < conflictTTL && !d.isResolved(c) {
 			ps = append(ps, problem.Problem{Code: "gossip-conflict", What: fmt.Sprintf("node %s is at two addresses, %s and %s", c.ID, c.Have, c.Other), Why: "its data directory was copied, or its address has just changed",
 				Do: "if this persists for a minute, run peer status on both machines: it shows which data directory to keep"})
 		}
@@ -294,14 +294,14 @@ func (d *Driver) conflicts() []problem.Problem {
 	return ps
 }
 
-// resolved reports whether the node of a conflict is known to have left one of the two addresses. Gossip
+// isResolved reports whether the node of a conflict is known to have left one of the two addresses. Gossip
 // repeats an old address for a while, and says nothing when it stops.
-func (d *Driver) resolved(c gossip.Conflict) bool {
+func (d *Driver) isResolved(c gossip.Conflict) bool {
 	if c.ID != d.state.ID { // a node that moved back leaves no trace, and two running copies report the conflict themselves
-		return time.Since(c.Seen) > conflictFor/3 || !slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.ID == c.ID && p.Alive && p.Gossip == c.Have })
+		return time.Since(c.Seen) > conflictTTL/3 || !slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.ID == c.ID && p.Alive && p.Gossip == c.Have })
 	}
 	m := d.addrs[netip.AddrPortFrom(c.Other.Addr(), c.Other.Port()+1)] // see duplicateAddrs
-	return m != nil && (m.bad > 0 || (m.got != nil && m.got.answer != nil && m.got.answer.ID != c.ID))
+	return m != nil && (m.failures > 0 || (m.result != nil && m.result.answer != nil && m.result.answer.ID != c.ID))
 }
 
 func reasonsText(p rules.Plan) string {

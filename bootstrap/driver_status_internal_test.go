@@ -24,14 +24,14 @@ func TestGossipProblem(t *testing.T) {
 		{"not yet probed", NodeStatus{RPC: true, Gossip: true, GossipSince: ago(5 * time.Second)}, ""},
 		{"gossip is blocked", NodeStatus{RPC: true, GossipSince: ago(time.Minute), UDP: ago(2 * time.Minute)}, "gossip-dead"},
 		{"it has just died in gossip", NodeStatus{RPC: true, GossipSince: ago(time.Second)}, ""},
-		{"after a long silence", NodeStatus{RPC: true, GossipSince: ago(time.Second), UDP: ago(udpSilence)}, "gossip-dead"},
+		{"after a long silence", NodeStatus{RPC: true, GossipSince: ago(time.Second), UDP: ago(udpTimeout)}, "gossip-dead"},
 		{"it is off", NodeStatus{GossipSince: ago(time.Hour)}, ""},
 		{"RPC is blocked", NodeStatus{Gossip: true, GossipSince: ago(time.Hour)}, ""},
 		{"gossip never saw it", NodeStatus{RPC: true}, ""},
 		{"foreign", NodeStatus{RPC: true, Foreign: true, GossipSince: ago(time.Hour)}, ""},
 	} {
 		tt.n.Founder.Gossip = netip.MustParseAddrPort("10.0.0.2:4780")
-		p, ok := tt.n.gossipProblem(now, udpSilence)
+		p, ok := tt.n.gossipProblem(now, udpTimeout)
 		if p.Code != tt.want || ok != (tt.want != "") {
 			t.Errorf("%s: %v", tt.name, p)
 		}
@@ -45,7 +45,7 @@ func TestConflictsAreShown(t *testing.T) {
 	own, other := d.cfg.Own.Advertise.Gossip, netip.MustParseAddrPort("10.0.0.9:4780")
 	g.all = append(g.all, gossip.Conflict{ID: d.state.ID, Have: own, Other: other, Seen: time.Now()})
 	g.all = append(g.all, gossip.Conflict{ID: "1111111111111111", Have: own, Other: other, Seen: time.Now().Add(-time.Hour)})
-	if p := d.conflicts(); len(p) != 1 || p[0].Code != "gossip-conflict" {
+	if p := d.conflictProblems(); len(p) != 1 || p[0].Code != "gossip-conflict" {
 		t.Errorf("problems = %v", p)
 	}
 	if twins := d.duplicateAddrs(); len(twins) != 1 || twins[0] != netip.MustParseAddrPort("10.0.0.9:4781") {
@@ -56,25 +56,25 @@ func TestConflictsAreShown(t *testing.T) {
 // A node that has moved causes a conflict only until its old address is known to be dead.
 func TestConflictEndsWithTheMove(t *testing.T) {
 	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
-	own, was, is := d.cfg.Own.Advertise.Gossip, netip.MustParseAddrPort("10.0.0.8:4780"), netip.MustParseAddrPort("10.0.0.9:4780")
-	ours, theirs := gossip.Conflict{ID: d.state.ID, Have: own, Other: was}, gossip.Conflict{ID: "b", Have: was, Other: is}
-	answers := func(id string) *addrMemory { return &addrMemory{got: &result{answer: &Answer{ID: id}}} }
+	own, prev, is := d.cfg.Own.Advertise.Gossip, netip.MustParseAddrPort("10.0.0.8:4780"), netip.MustParseAddrPort("10.0.0.9:4780")
+	ours, theirs := gossip.Conflict{ID: d.state.ID, Have: own, Other: prev}, gossip.Conflict{ID: "b", Have: prev, Other: is}
+	answers := func(id string) *addrState { return &addrState{result: &probeResult{answer: &Answer{ID: id}}} }
 	for name, tt := range map[string]struct {
 		c     gossip.Conflict
 		peer  Peer
-		asked *addrMemory // at the old address
+		asked *addrState // at the old address
 		shown bool
 	}{
-		"it is still alive at the first address": {c: theirs, peer: Peer{ID: "b", Alive: true, Gossip: was}, shown: true},
-		"it is dead there":                       {c: theirs, peer: Peer{ID: "b", Gossip: was}},
+		"it is still alive at the first address": {c: theirs, peer: Peer{ID: "b", Alive: true, Gossip: prev}, shown: true},
+		"it is dead there":                       {c: theirs, peer: Peer{ID: "b", Gossip: prev}},
 		"gossip has followed it":                 {c: theirs, peer: Peer{ID: "b", Alive: true, Gossip: is}},
 		"our twin answers":                       {c: ours, asked: answers(d.state.ID), shown: true},
-		"nobody answers at our old address":      {c: ours, asked: &addrMemory{bad: 1}},
+		"nobody answers at our old address":      {c: ours, asked: &addrState{failures: 1}},
 		"another node has our old address":       {c: ours, asked: answers("b")},
 	} {
 		tt.c.Seen = time.Now()
-		d.cfg.Gossip, d.addrs[netip.AddrPortFrom(was.Addr(), 4781)] = &conflicting{all: []gossip.Conflict{tt.c}, peers: []Peer{tt.peer}}, tt.asked
-		if got := d.conflicts(); (len(got) > 0) != tt.shown {
+		d.cfg.Gossip, d.addrs[netip.AddrPortFrom(prev.Addr(), 4781)] = &conflicting{all: []gossip.Conflict{tt.c}, peers: []Peer{tt.peer}}, tt.asked
+		if got := d.conflictProblems(); (len(got) > 0) != tt.shown {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

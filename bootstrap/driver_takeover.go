@@ -9,9 +9,9 @@ import (
 
 // How long a node waits for the other members if [rules.AsksFirst] is true.
 const (
-	askFirstFor  = 500 * time.Millisecond
-	askAliveFor  = 5 * time.Second  // while gossip shows a live member that has not answered yet
-	askBootedFor = 30 * time.Second // after a boot: the other machines and the network switch may still be booting too
+	preStartTimeout      = 500 * time.Millisecond
+	preStartAliveTimeout = 5 * time.Second  // while gossip shows a live member that has not answered yet
+	preStartBootTimeout  = 30 * time.Second // after a boot: the other machines and the network switch may still be booting too
 )
 
 // A YieldingMember is a [Member] that supports take-overs, in which another node continues without this
@@ -36,33 +36,33 @@ type OvertakenMember interface {
 
 // probeBeforeStart queries the other members before the local one starts, if one of them may have taken over while this
 // node was down. The first decision then sees their answers. It returns false if the Driver was closed meanwhile.
-func (d *Driver) askFirst() bool {
+func (d *Driver) probeBeforeStart() bool {
 	if !rules.AsksFirst(d.state, d.cfg.Own, d.data.List, d.data.End) {
 		return true
 	}
-	most := askFirstFor
+	timeout := preStartTimeout
 	if d.justBooted() {
-		most = askBootedFor
+		timeout = preStartBootTimeout
 	}
 	for began := time.Now(); ; {
-		d.ask()
-		d.heardLast = slices.Clone(d.view.Nodes)
+		d.probeAll()
+		d.lastAnswers = slices.Clone(d.view.Nodes)
 		missing := rules.Unheard(d.state, d.view, d.data.List)
 		waited := time.Since(began)
-		if d.slowPeer() {
-			most = max(most, askAliveFor)
+		if d.hasSlowPeer() {
+			timeout = max(timeout, preStartAliveTimeout)
 		}
-		if missing == nil || waited >= most || d.ctx.Err() != nil {
+		if missing == nil || waited >= timeout || d.ctx.Err() != nil {
 			return d.ctx.Err() == nil
 		}
-		pause := roundGap
-		if waited >= askFirstFor { // publish the reason for the wait; this also lets the node's Start return
+		pause := minInterval
+		if waited >= preStartTimeout { // publish the reason for the wait; this also lets the node's Start return
 			d.plan = rules.Plan{Kind: rules.Wait, Waiting: []rules.Reason{{Code: "asking-first", Nodes: missing}}}
-			d.show()
-			pause = roundFast
+			d.publishStatus()
+			pause = fastInterval
 		}
-		d.sleep(min(pause, most-waited))
-		d.recordLate()
+		d.sleep(min(pause, timeout-waited))
+		d.drainLateResults()
 	}
 }
 
@@ -71,10 +71,10 @@ func (d *Driver) justBooted() bool {
 	return ok && m.JustBooted()
 }
 
-// slowPeer reports whether a member is alive in gossip but has not answered in this round. That member may
+// hasSlowPeer reports whether a member is alive in gossip but has not answered in this round. That member may
 // be the node that took over, on a busy machine. A node with another secret does not count as slow: it will
 // never answer.
-func (d *Driver) slowPeer() bool {
+func (d *Driver) hasSlowPeer() bool {
 	return slices.ContainsFunc(d.peers(), func(p Peer) bool {
 		n := d.nodes[p.ID]
 		refuses := slices.ContainsFunc(d.view.Nodes, func(s rules.Seen) bool { return s.ID == p.ID && s.Fault == rules.FaultSecret })
@@ -82,12 +82,12 @@ func (d *Driver) slowPeer() bool {
 	})
 }
 
-// recordLate records the late results of earlier rounds, so that the next round asks those addresses again.
-func (d *Driver) recordLate() {
+// drainLateResults records the late results of earlier rounds, so that the next round asks those addresses again.
+func (d *Driver) drainLateResults() {
 	for {
 		select {
 		case r := <-d.results:
-			d.late(r)
+			d.recordLateResult(r)
 		default:
 			return
 		}
@@ -109,16 +109,16 @@ func (d *Driver) observeLog() {
 
 // endHolds calls [YieldingMember.EndHolds] when the value changes.
 func (d *Driver) endHolds(end bool) {
-	end = end || (d.holdsEnd && d.state.Left) // a node that has left holds nothing until it joins again
-	if m, ok := d.cfg.Member.(YieldingMember); ok && end != d.holdsEnd {
-		d.holdsEnd = end
+	end = end || (d.holdsEnded && d.state.Left) // a node that has left holds nothing until it joins again
+	if m, ok := d.cfg.Member.(YieldingMember); ok && end != d.holdsEnded {
+		d.holdsEnded = end
 		m.EndHolds(end)
 	}
 }
 
-// noteUnshared must run before the plan is saved. After a crash, the data is set aside without a plan that has the
+// recordUnshared must run before the plan is saved. After a crash, the data is set aside without a plan that has the
 // count.
-func (d *Driver) noteUnshared(p rules.Plan) {
+func (d *Driver) recordUnshared(p rules.Plan) {
 	if m, ok := d.cfg.Member.(OvertakenMember); ok && p.Unshared > 0 {
 		m.Unshared(p.Unshared)
 	}
@@ -133,7 +133,7 @@ type lastRound struct {
 
 func (d *Driver) lastRound() lastRound {
 	r := lastRound{view: d.view, list: d.data.List}
-	r.view.Nodes, r.view.Seeds = d.heardLast, nil
+	r.view.Nodes, r.view.Seeds = d.lastAnswers, nil
 	if d.running && d.changing != nil {
 		raft := d.changing.Raft()
 		r.list, r.leader = raft.List, raft.Leader
@@ -142,7 +142,7 @@ func (d *Driver) lastRound() lastRound {
 }
 
 // dryRunTakeOver returns a take-over request that names no lost node.
-func (d *Driver) word() rules.Word {
+func (d *Driver) dryRunTakeOver() rules.Word {
 	r := d.lastRound()
 	w := rules.Word{After: rules.LostAfter, List: r.list, Leader: r.leader}
 	for _, p := range d.peers() {
@@ -153,13 +153,13 @@ func (d *Driver) word() rules.Word {
 	return w
 }
 
-// showVerdict publishes in this node's answers whether it would accept a take-over.
-func (d *Driver) showVerdict() {
+// publishVerdict publishes in this node's answers whether it would accept a take-over.
+func (d *Driver) publishVerdict() {
 	if d.checks.member == nil {
 		return
 	}
 	accepts := rules.MayTakeOver(d.state, d.lastRound().view, d.view.Word).Accepted()
-	if was := d.checks.takesOver.Swap(accepts); was != accepts {
+	if prev := d.checks.canTakeOver.Swap(accepts); prev != accepts {
 		d.announce()
 	}
 }

@@ -27,7 +27,7 @@ func (m *soleVoter) IDs() (cluster, member uint64)              { return 0, 0 }
 func (m *soleVoter) JustBooted() bool                           { return m.booted }
 func (m *soleVoter) EndHolds(bool)                              {}
 
-func TestAsksBeforeItStarts(t *testing.T) {
+func TestProbesBeforeStart(t *testing.T) {
 	const self, other = "aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb"
 	const never = time.Hour
 	for _, tt := range []struct {
@@ -36,8 +36,8 @@ func TestAsksBeforeItStarts(t *testing.T) {
 		otherUp, started time.Duration
 	}{
 		{"the copy answers", true, false, 0, 0},
-		{"it is off", false, false, never, askFirstFor},
-		{"it is off after a boot", true, false, never, askBootedFor},
+		{"it is off", false, false, never, preStartTimeout},
+		{"it is off after a boot", true, false, never, preStartBootTimeout},
 		{"it boots too", true, false, 12 * time.Second, 12 * time.Second},
 		{"it votes too", true, true, never, 0},
 	} {
@@ -58,7 +58,7 @@ func TestAsksBeforeItStarts(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer d.Close()
-			if took := (<-m.started).Sub(began); took < tt.started || took > tt.started+roundFast {
+			if took := (<-m.started).Sub(began); took < tt.started || took > tt.started+fastInterval {
 				t.Errorf("%s: the member started after %v, want %v", tt.name, took, tt.started)
 			}
 		})

@@ -26,7 +26,7 @@ func TestDriverForms(t *testing.T) {
 				}
 				took := w.until("all are members", 1500*time.Millisecond, formed(w.all...))
 				t.Logf("formed in %v", took)
-				w.one()
+				w.assertOneCluster()
 				for _, n := range w.all {
 					if want := []string{"pledged", "started", "member"}; !slices.Equal(n.events, want) {
 						t.Errorf("events = %v, want %v", n.events, want)
@@ -57,7 +57,7 @@ func TestDriverWaits(t *testing.T) {
 				w.all[0].start()
 				w.all[1].start()
 				w.until("the missing one is named", 3*time.Second, func() bool {
-					return w.all[0].has("voters-missing", "waiting for 1 of 3 nodes") && w.all[0].has("seed-silent", "10.0.0.3:4780")
+					return w.all[0].hasProblem("voters-missing", "waiting for 1 of 3 nodes") && w.all[0].hasProblem("seed-silent", "10.0.0.3:4780")
 				})
 				time.Sleep(10 * time.Minute)
 				for _, n := range w.all[:2] {
@@ -67,7 +67,7 @@ func TestDriverWaits(t *testing.T) {
 				}
 				off.start()
 				t.Logf("joined in %v", w.until("all are members", 4*time.Second, formed(w.all...)))
-				w.one()
+				w.assertOneCluster()
 			})
 		})
 	}
@@ -82,14 +82,14 @@ func TestMissingAreNamedSoon(t *testing.T) {
 		w.all[1].swallow, w.all[2].swallow = true, true
 		n := w.all[0].start()
 		w.until("both are named", 900*time.Millisecond, func() bool {
-			return n.has("voters-missing", "waiting for 2 of 3 nodes") && n.has("seed-silent", "10.0.0.2:4780") && n.has("seed-silent", "10.0.0.3:4780")
+			return n.hasProblem("voters-missing", "waiting for 2 of 3 nodes") && n.hasProblem("seed-silent", "10.0.0.2:4780") && n.hasProblem("seed-silent", "10.0.0.3:4780")
 		})
 	})
 }
 
-// TestDeadAddressesHoldNobodyUp forms a cluster of three of a join list of five,
+// TestDeadAddressesDoNotDelayBootstrap forms a cluster of three of a join list of five,
 // of which two are boxes without power: their addresses swallow packets.
-func TestDeadAddressesHoldNobodyUp(t *testing.T) {
+func TestDeadAddressesDoNotDelayBootstrap(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		join := []string{"10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5"}
 		for i := 1; i <= 5; i++ {
@@ -131,7 +131,7 @@ func TestDriverCrashes(t *testing.T) {
 							victim.start()
 						}
 						w.until("all are members", 20*time.Second, formed(w.all...))
-						w.one()
+						w.assertOneCluster()
 						for _, n := range w.all {
 							for _, p := range n.driver.Status().Problems {
 								t.Errorf("%s still says %s: %s", n.own.Name, p.Code, p)
@@ -160,7 +160,7 @@ func TestDriverCrashInStart(t *testing.T) {
 				victim.refuse, victim.dir = nil, left
 				victim.start()
 				w.until("all are members", 3*time.Second, formed(w.all...))
-				w.one()
+				w.assertOneCluster()
 			})
 		})
 	}
@@ -205,7 +205,7 @@ func TestDriverLateAndWiped(t *testing.T) {
 			t.Fatalf("%d members", len(in))
 		}
 		for _, n := range w.all {
-			if !slices.Contains(in, n) && (!n.has("leader-old", "") || n.driver.Status().Phase != "joining") {
+			if !slices.Contains(in, n) && (!n.hasProblem("leader-old", "") || n.driver.Status().Phase != "joining") {
 				t.Errorf("the spare says %+v", n.driver.Status().Problems)
 			}
 		}
@@ -213,12 +213,12 @@ func TestDriverLateAndWiped(t *testing.T) {
 		lost.stop()
 		lost.wipe()
 		lost.start()
-		w.until("the wiped one finds the cluster", 5*time.Second, func() bool { return lost.has("leader-old", "") })
+		w.until("the wiped one finds the cluster", 5*time.Second, func() bool { return lost.hasProblem("leader-old", "") })
 		time.Sleep(time.Minute)
 		if s := lost.driver.State(); s.Pledge != nil || s.Evidence == nil {
 			t.Errorf("state = %+v", s)
 		}
-		w.one()
+		w.assertOneCluster()
 	})
 }
 

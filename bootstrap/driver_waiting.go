@@ -8,24 +8,24 @@ import (
 )
 
 // joinWait times the wait of a node without data for its cluster.
-type waiting struct {
-	unled   time.Time // since when no member of that cluster has known a leader
-	applies time.Time // since when the node has waited to be admitted
+type joinWait struct {
+	leaderlessSince time.Time // since when no member of that cluster has known a leader
+	appliedAt       time.Time // since when the node has waited to be admitted
 }
 
 // observeWaiting puts the durations of that wait into the view.
 func (d *Driver) observeWaiting(now time.Time) {
-	led := slices.ContainsFunc(d.view.Nodes, func(n rules.Seen) bool { return n.Fresh && n.Answer.Member == d.state.Home && n.Answer.Led() })
+	hasLeader := slices.ContainsFunc(d.view.Nodes, func(n rules.Seen) bool { return n.Fresh && n.Answer.Member == d.state.Home && n.Answer.Led() })
 	applies := slices.ContainsFunc(d.plan.Waiting, func(r rules.Reason) bool {
 		return r.Code == "applies" || r.Code == "applies-long" || r.Code == "copy-silent"
 	})
-	d.view.Unled = lasted(&d.waiting.unled, !led && d.state.Home != (Hash{}), now)
-	d.view.Overdue = lasted(&d.waiting.applies, applies, now) >= rules.AppliesFor
+	d.view.Unled = trackDuration(&d.joinWait.leaderlessSince, !hasLeader && d.state.Home != (Hash{}), now)
+	d.view.Overdue = trackDuration(&d.joinWait.appliedAt, applies, now) >= rules.AppliesFor
 }
 
-// lasted returns for how long a condition has held, which is never 0 while it holds. It keeps the start
+// trackDuration returns for how long a condition has held, which is never 0 while it holds. It keeps the start
 // in since.
-func lasted(since *time.Time, holds bool, now time.Time) time.Duration {
+func trackDuration(since *time.Time, holds bool, now time.Time) time.Duration {
 	if !holds {
 		*since = time.Time{}
 		return 0

@@ -13,4 +13,4 @@ func founder(id, host string) bootstrap.Founder {
 	return bootstrap.Founder{ID: id, Gossip: addr(host + ":4780"), RPC: addr(host + ":4781"), PeerURL: "https://" + host + ":4782"}
 }
 
-const patience = 2 * time.Minute
+const testTimeout = 2 * time.Minute

@@ -12,14 +12,14 @@ import (
 func TestMovedAndBack(t *testing.T) {
 	const listed, between = "https://10.0.0.2:4782", "https://10.0.0.9:4782"
 	cluster, other := Hash{1}, NewState().ID
-	m := &told{list: []ListEntry{{ID: 2, Node: other, URL: listed}}}
+	m := &redirectRecorder{list: []ListEntry{{ID: 2, Node: other, URL: listed}}}
 	d := &Driver{state: State{ID: NewState().ID, Home: cluster}, running: true, changing: m}
 	round := func(url string, want ...string) {
 		t.Helper()
 		m.urls = nil
 		a := &Answer{ID: other, Runs: 2, Home: cluster}
 		a.Advertise.PeerURL = url
-		d.redirect([]rules.Seen{{ID: other, Answer: a, Fresh: true}})
+		d.redirectMoved([]rules.Seen{{ID: other, Answer: a, Fresh: true}})
 		if !slices.Equal(m.urls, want) {
 			t.Errorf("it is at %s: raft was told %q, want %q", url, m.urls, want)
 		}
@@ -34,16 +34,16 @@ func TestMovedAndBack(t *testing.T) {
 	round(between)
 }
 
-// told is a member that keeps where it was told to look for others.
-type told struct {
+// redirectRecorder is a member that keeps where it was told to look for others.
+type redirectRecorder struct {
 	ChangingMember
 	list []ListEntry
 	urls []string
 }
 
-func (m *told) Raft() Raft { return Raft{List: m.list} }
+func (m *redirectRecorder) Raft() Raft { return Raft{List: m.list} }
 
-func (m *told) Redirect(_ RaftID, url string) error {
+func (m *redirectRecorder) Redirect(_ RaftID, url string) error {
 	m.urls = append(m.urls, url)
 	return nil
 }

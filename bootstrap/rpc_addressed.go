@@ -11,14 +11,14 @@ type addressedRequest struct {
 	Since   int             `json:"since"`
 	Cluster string          `json:"cluster"`
 	Node    string          `json:"node"` // the ID of the node that is meant; another one may have its address
-	Ask     json.RawMessage `json:"ask,omitempty"`
+	Payload json.RawMessage `json:"ask,omitempty"`
 }
 
-// addressed returns a handler that calls serve only for requests that are meant for this node.
-func (r *RPC) addressed(serve func(w http.ResponseWriter, q *http.Request, ask []byte)) http.HandlerFunc {
+// requireNodeID returns a handler that calls serve only for requests that are meant for this node.
+func (r *RPC) requireNodeID(serve func(w http.ResponseWriter, q *http.Request, ask []byte)) http.HandlerFunc {
 	return func(w http.ResponseWriter, q *http.Request) {
 		var s addressedRequest
-		switch err := json.NewDecoder(http.MaxBytesReader(w, q.Body, rpcBody)).Decode(&s); {
+		switch err := json.NewDecoder(http.MaxBytesReader(w, q.Body, maxBodyBytes)).Decode(&s); {
 		case err != nil || !validVersions(s.Format, s.Since):
 			w.WriteHeader(http.StatusBadRequest)
 		case s.Since > RPCFormat:
@@ -26,7 +26,7 @@ func (r *RPC) addressed(serve func(w http.ResponseWriter, q *http.Request, ask [
 		case s.Cluster != r.cfg.Cluster || s.Node != r.cfg.Answer().ID:
 			w.WriteHeader(http.StatusForbidden)
 		default:
-			serve(w, q, s.Ask)
+			serve(w, q, s.Payload)
 		}
 	}
 }

@@ -82,7 +82,7 @@ func TestServeBounds(t *testing.T) {
 	}
 	closed := 0
 	for _, c := range idle {
-		c.SetReadDeadline(time.Now().Add(patience))
+		c.SetReadDeadline(time.Now().Add(testTimeout))
 		if n, err := c.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatal("neither answered nor closed")
 		} else if n == 0 {
@@ -94,7 +94,7 @@ func TestServeBounds(t *testing.T) {
 		t.Errorf("%d of 40 idle connections were closed at once, want 8", closed)
 	}
 	for _, c := range idle { // the handshake's time ends them, and a place is free before its connection is closed
-		c.SetReadDeadline(time.Now().Add(patience))
+		c.SetReadDeadline(time.Now().Add(testTimeout))
 		if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatal("strangers keep their places")
 		}

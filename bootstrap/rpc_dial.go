@@ -21,7 +21,7 @@ import (
 
 // This file has the Asker's connections, and what their handshakes reveal about a peer that gives no answer.
 
-// errLargePackets is wrapped together with ErrUnreachable; see onlySmallPasses.
+// errLargePackets is wrapped together with ErrUnreachable; see dropsLargePackets.
 var errLargePackets = errors.New("its port responds to small packets, but not to large ones")
 
 // A clashError is ErrOtherSecret, with what the peer's certificates say about the two secrets.
@@ -55,9 +55,9 @@ func (a *Asker) Retrust(c *tls.Config, cut bool) {
 	}
 }
 
-// config returns the TLS configuration for a connection that dial has returned. dial has already recorded that
+// tlsConfig returns the TLS configuration for a connection that dial has returned. dial has already recorded that
 // connection. So the connection either gets the configuration of the last Retrust, or that Retrust closes it.
-func (a *Asker) config(proto string) *tls.Config {
+func (a *Asker) tlsConfig(proto string) *tls.Config {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := a.tls.Clone()
@@ -69,11 +69,11 @@ func (a *Asker) config(proto string) *tls.Config {
 func (a *Asker) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
 	raw, err := a.dial(ctx, network, addr)
 	if err != nil {
-		a.noteBlackHole(addr, false)
+		a.setBlackHole(addr, false)
 		return nil, err
 	}
-	raw.SetDeadline(time.Now().Add(rpcWait))
-	config := a.config("http/1.1")
+	raw.SetDeadline(time.Now().Add(rpcTimeout))
+	config := a.tlsConfig("http/1.1")
 	host, _, _ := net.SplitHostPort(addr)
 	config.ServerName = cmp.Or(config.ServerName, host)
 	c := tls.Client(raw, config)
@@ -82,13 +82,13 @@ func (a *Asker) dialTLS(ctx context.Context, network, addr string) (net.Conn, er
 	if refused := (*tls.CertificateVerificationError)(nil); errors.As(err, &refused) {
 		chain = refused.UnverifiedCertificates
 	}
-	if clash := a.compare(chain); clash.Newer || clash.Older {
+	if clash := a.compareSecrets(chain); clash.Newer || clash.Older {
 		err = clashError{clash}
 	}
 	if err != nil {
 		raw.Close()
 	}
-	a.noteBlackHole(addr, errors.Is(err, os.ErrDeadlineExceeded) && a.onlySmallPasses(ctx, addr))
+	a.setBlackHole(addr, errors.Is(err, os.ErrDeadlineExceeded) && a.dropsLargePackets(ctx, addr))
 	if err != nil {
 		return nil, err
 	}
@@ -96,18 +96,18 @@ func (a *Asker) dialTLS(ctx context.Context, network, addr string) (net.Conn, er
 	return c, nil
 }
 
-func (a *Asker) compare(chain []*x509.Certificate) rules.Clash {
+func (a *Asker) compareSecrets(chain []*x509.Certificate) rules.Clash {
 	if a.cfg.Compare == nil || len(chain) == 0 {
 		return rules.Clash{}
 	}
 	return a.cfg.Compare(chain)
 }
 
-// onlySmallPasses reports whether the process at addr answers a small request, but not a large request that was sent
+// dropsLargePackets reports whether the process at addr answers a small request, but not a large request that was sent
 // first. That tells a path that drops large packets from a frozen or starved process, at which a handshake hangs too.
 // Go's HTTPS server cheaply refuses a plain-text request after its first bytes, so a slow process treats both requests
 // alike.
-func (a *Asker) onlySmallPasses(ctx context.Context, addr string) bool {
+func (a *Asker) dropsLargePackets(ctx context.Context, addr string) bool {
 	var conns []net.Conn
 	for _, padding := range []int{3000, 0} {
 		c, err := a.dial(ctx, "tcp", addr)
@@ -115,7 +115,7 @@ func (a *Asker) onlySmallPasses(ctx context.Context, addr string) bool {
 			return false
 		}
 		defer c.Close()
-		c.SetWriteDeadline(time.Now().Add(probeWait))
+		c.SetWriteDeadline(time.Now().Add(mtuProbeTimeout))
 		if _, err := io.WriteString(c, "GET /"+strings.Repeat("x", padding)+" HTTP/1.0\r\n\r\n"); err != nil {
 			return false
 		}
@@ -123,7 +123,7 @@ func (a *Asker) onlySmallPasses(ctx context.Context, addr string) bool {
 	}
 	large, small := conns[0], conns[1]
 	read := func(c net.Conn) error {
-		c.SetReadDeadline(time.Now().Add(probeWait))
+		c.SetReadDeadline(time.Now().Add(mtuProbeTimeout))
 		_, err := c.Read(make([]byte, 1))
 		return err
 	}
@@ -138,22 +138,22 @@ func (a *Asker) onlySmallPasses(ctx context.Context, addr string) bool {
 	return true
 }
 
-const probeWait = time.Second
+const mtuProbeTimeout = time.Second
 
-// noteBlackHole records whether the path to addr drops large packets.
-func (a *Asker) noteBlackHole(addr string, is bool) {
+// setBlackHole records whether the path to addr drops large packets.
+func (a *Asker) setBlackHole(addr string, drops bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !is {
+	if !drops {
 		delete(a.blackHoles, addr)
-	} else if len(a.blackHoles) < nodesMax {
+	} else if len(a.blackHoles) < maxNodes {
 		a.blackHoles[addr] = true
 	}
 }
 
-// failure classifies the error of a request to addr. A request times out before its handshake does, so failure also
+// classifyFailure classifies the error of a request to addr. A request times out before its handshake does, so failure also
 // uses what an earlier handshake has found.
-func (a *Asker) failure(addr string, err error) error {
+func (a *Asker) classifyFailure(addr string, err error) error {
 	err = classify(err)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -167,14 +167,14 @@ func (a *Asker) dial(ctx context.Context, network, addr string) (net.Conn, error
 	if a.cfg.Gate.IsShut() {
 		return nil, gossip.ErrCut
 	}
-	d := net.Dialer{Timeout: rpcWait, KeepAlive: 15 * time.Second}
+	d := net.Dialer{Timeout: rpcTimeout, KeepAlive: 15 * time.Second}
 	c, err := d.DialContext(ctx, network, addr)
 	if err != nil {
 		return nil, err
 	}
-	ac := &askConn{Conn: c, a: a}
+	ac := &clientConn{Conn: c, a: a}
 	a.mu.Lock()
-	ok := !a.done
+	ok := !a.closed
 	if ok {
 		a.conns[ac] = struct{}{}
 	}
@@ -186,12 +186,12 @@ func (a *Asker) dial(ctx context.Context, network, addr string) (net.Conn, error
 	return ac, nil
 }
 
-type askConn struct {
+type clientConn struct {
 	net.Conn
 	a *Asker
 }
 
-func (c *askConn) Close() error {
+func (c *clientConn) Close() error {
 	c.a.cfg.Gate.Forget(c.Conn)
 	c.a.mu.Lock()
 	delete(c.a.conns, c)

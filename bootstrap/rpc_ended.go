@@ -30,8 +30,8 @@ type endedRequest struct {
 	Ended
 }
 
-func (r *RPC) ended(w http.ResponseWriter, q *http.Request) {
-	body, err := io.ReadAll(http.MaxBytesReader(w, q.Body, rpcBody))
+func (r *RPC) handleEnded(w http.ResponseWriter, q *http.Request) {
+	body, err := io.ReadAll(http.MaxBytesReader(w, q.Body, maxBodyBytes))
 	if err != nil {
 		http.Error(w, "the request cannot be read", http.StatusBadRequest)
 		return
@@ -44,7 +44,7 @@ func (r *RPC) ended(w http.ResponseWriter, q *http.Request) {
 	if len(e.Leases) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(q.Context(), rpcWait*4/5) // leave time to send the answer
+	ctx, cancel := context.WithTimeout(q.Context(), rpcTimeout*4/5) // leave time to send the answer
 	defer cancel()
 	if err := r.cfg.Ended(ctx, e); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -14,9 +14,9 @@ import (
 	"time"
 )
 
-// etcdWait is how long a member may take to send its first bytes on a new connection. A caller that
+// greetingTimeout is how long a member may take to send its first bytes on a new connection. A caller that
 // cannot wait tries another member meanwhile.
-const etcdWait = 5 * time.Second
+const greetingTimeout = 5 * time.Second
 
 // ErrFull says that a member already serves its maximum number of proxy nodes.
 var ErrFull = errors.New("bootstrap: the member accepts no more proxy nodes")
@@ -85,7 +85,7 @@ func readGreeting(r *bufio.Reader) (cluster uint64, err error) {
 // [ErrFull]. If accepted is not nil, Etcd calls it as soon as the TCP connection is established. The handshake begins
 // when that call returns.
 func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*EtcdConn, error) {
-	ctx, cancel := context.WithTimeout(ctx, etcdWait)
+	ctx, cancel := context.WithTimeout(ctx, greetingTimeout)
 	defer cancel()
 	raw, err := a.dial(ctx, "tcp", addr.String())
 	if err != nil {
@@ -99,7 +99,7 @@ func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) 
 		return nil, fmt.Errorf("connect to the member at %s: %w", addr, classify(context.Cause(ctx)))
 	}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
-	t := tls.Client(raw, a.config(EtcdProto))
+	t := tls.Client(raw, a.tlsConfig(EtcdProto))
 	s := &etcdStream{Conn: t, r: bufio.NewReaderSize(t, 2*greetingSize), raw: raw} // larger reads bypass the buffer
 	c := &EtcdConn{Conn: s, To: addr}
 	if c.Cluster, err = readGreeting(s.r); err == nil && !stop() {
@@ -115,6 +115,6 @@ func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) 
 		}
 		return nil, fmt.Errorf("connect to the member at %s: %w", addr, classify(err))
 	}
-	boundSilence(raw)
+	setUserTimeout(raw)
 	return c, nil
 }

@@ -8,12 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// etcdSilence is how long data sent to a member may stay unacknowledged before the
+// tcpUserTimeout is how long data sent to a member may stay unacknowledged before the
 // connection ends. TCP alone would wait for many minutes.
-const etcdSilence = 2 * time.Second
+const tcpUserTimeout = 2 * time.Second
 
-func boundSilence(c net.Conn) {
-	if a, ok := c.(*askConn); ok {
+func setUserTimeout(c net.Conn) {
+	if a, ok := c.(*clientConn); ok {
 		c = a.Conn
 	}
 	s, ok := c.(syscall.Conn)
@@ -22,7 +22,7 @@ func boundSilence(c net.Conn) {
 	}
 	if raw, err := s.SyscallConn(); err == nil {
 		raw.Control(func(fd uintptr) {
-			unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(etcdSilence.Milliseconds()))
+			unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(tcpUserTimeout.Milliseconds()))
 		})
 	}
 }

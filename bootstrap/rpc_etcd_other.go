@@ -4,4 +4,4 @@ package bootstrap
 
 import "net"
 
-func boundSilence(net.Conn) {}
+func setUserTimeout(net.Conn) {}

@@ -16,7 +16,7 @@ import (
 const FilesProto = "quorate-files/1"
 
 // offerFiles hands connections for FilesProto to RPCConfig.Files. These connections no longer count against
-// the limits of capListener, so they cannot block cluster RPC requests.
+// the limits of handshakeLimiter, so they cannot block cluster RPC requests.
 func (r *RPC) offerFiles(c *tls.Config) {
 	if r.cfg.Files == nil {
 		return
@@ -26,20 +26,20 @@ func (r *RPC) offerFiles(c *tls.Config) {
 	}
 	c.NextProtos = append(c.NextProtos, FilesProto)
 	r.srv.TLSNextProto[FilesProto] = func(_ *http.Server, c *tls.Conn, _ http.Handler) {
-		authenticated(c)
+		markAuthenticated(c)
 		r.cfg.Files(filesConn{c, c.NetConn()})
 	}
 }
 
 // Files connects to the cluster RPC at addr, for FilesProto.
 func (a *Asker) Files(ctx context.Context, addr string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*rpcWait)
+	ctx, cancel := context.WithTimeout(ctx, 2*rpcTimeout)
 	defer cancel()
 	raw, err := a.dial(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
 	}
-	t := tls.Client(readAhead{raw, bufio.NewReaderSize(raw, filesBuffer)}, a.config(FilesProto))
+	t := tls.Client(readAhead{raw, bufio.NewReaderSize(raw, filesBuffer)}, a.tlsConfig(FilesProto))
 	if err := t.HandshakeContext(ctx); err != nil {
 		raw.Close()
 		return nil, fmt.Errorf("connect to %s for files: %w", addr, err)
@@ -56,11 +56,11 @@ type filesConn struct {
 func (c filesConn) Close() error { return c.raw.Close() }
 
 func (c filesConn) Write(p []byte) (n int, err error) {
-	served, ok := c.raw.(*capConn)
+	served, ok := c.raw.(*limitedConn)
 	if !ok || len(p) <= tlsRecord {
 		return c.Conn.Write(p)
 	}
-	served.records.gather(served.Conn)
+	served.records.begin(served.Conn)
 	n, err = c.Conn.Write(p)
 	return n, cmp.Or(err, served.records.flush())
 }
@@ -74,14 +74,14 @@ const (
 
 var recordBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, filesBuffer) }}
 
-// records buffers what TLS writes between the calls of gather and flush. It needs a lock, because TLS also
+// recordBatch buffers what TLS writes between the calls of gather and flush. It needs a lock, because TLS also
 // writes during a Read.
-type records struct {
+type recordBatch struct {
 	mu  sync.Mutex
 	buf *bufio.Writer
 }
 
-func (r *records) write(to net.Conn, p []byte) (int, error) {
+func (r *recordBatch) write(to net.Conn, p []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.buf != nil {
@@ -90,7 +90,7 @@ func (r *records) write(to net.Conn, p []byte) (int, error) {
 	return to.Write(p)
 }
 
-func (r *records) gather(to net.Conn) {
+func (r *recordBatch) begin(to net.Conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.buf == nil {
@@ -99,7 +99,7 @@ func (r *records) gather(to net.Conn) {
 	}
 }
 
-func (r *records) flush() error {
+func (r *recordBatch) flush() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.buf == nil {

@@ -49,14 +49,14 @@ func (c *pairConn) Read(p []byte) (int, error) {
 	if p[0] != pairByte {
 		return n, err
 	}
-	pair(&begunConn{Conn: c.Conn, r: io.MultiReader(bytes.NewReader(p[:n]), c.Conn)})
+	pair(&replayConn{Conn: c.Conn, r: io.MultiReader(bytes.NewReader(p[:n]), c.Conn)})
 	return 0, errPaired
 }
 
-// A begunConn first replays the bytes that were already read from the connection.
-type begunConn struct {
+// A replayConn first replays the bytes that were already read from the connection.
+type replayConn struct {
 	net.Conn
 	r io.Reader
 }
 
-func (c *begunConn) Read(p []byte) (int, error) { return c.r.Read(p) }
+func (c *replayConn) Read(p []byte) (int, error) { return c.r.Read(p) }

@@ -11,13 +11,13 @@ import (
 // digest of problems, so older versions are never asked.
 const problemsPath = "/v1/problems"
 
-const problemsMost = 2 << 20
+const maxProblemsBytes = 2 << 20
 
 func (r *RPC) routeProblems(mux *http.ServeMux) {
 	if r.cfg.Problems == nil {
 		return
 	}
-	mux.HandleFunc("POST "+problemsPath, r.addressed(func(w http.ResponseWriter, _ *http.Request, _ []byte) {
+	mux.HandleFunc("POST "+problemsPath, r.requireNodeID(func(w http.ResponseWriter, _ *http.Request, _ []byte) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Write(r.cfg.Problems())
 	}))
@@ -26,12 +26,12 @@ func (r *RPC) routeProblems(mux *http.ServeMux) {
 // Problems returns what [RPCConfig].Problems answers on the node with that ID at addr. The errors are those
 // of [Asker.Ask].
 func (a *Asker) Problems(ctx context.Context, addr netip.AddrPort, node string) ([]byte, error) {
-	status, b, err := a.post(ctx, addr, problemsPath, addressedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node}, problemsMost+1)
+	status, b, err := a.post(ctx, addr, problemsPath, addressedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node}, maxProblemsBytes+1)
 	switch {
 	case err != nil:
 	case status == http.StatusNotFound || status == http.StatusUpgradeRequired:
 		err = fmt.Errorf("%w: it does not report its problems", ErrVersion)
-	case status != http.StatusOK || len(b) > problemsMost:
+	case status != http.StatusOK || len(b) > maxProblemsBytes:
 		err = fmt.Errorf("%w: it responds with status %d and %d bytes", ErrStranger, status, len(b))
 	default:
 		return b, nil

@@ -12,19 +12,19 @@ import (
 const recordsPath = "/v1/records"
 
 const (
-	recordsMost = 16 << 20
-	recordsWait = time.Minute
+	maxRecordsBytes = 16 << 20
+	recordsTimeout  = time.Minute
 )
 
 func (r *RPC) routeRecords(mux *http.ServeMux) {
 	if r.cfg.Records == nil {
 		return
 	}
-	mux.HandleFunc("POST "+recordsPath, r.addressed(func(w http.ResponseWriter, q *http.Request, ask []byte) {
+	mux.HandleFunc("POST "+recordsPath, r.requireNodeID(func(w http.ResponseWriter, q *http.Request, ask []byte) {
 		// The answer may take longer than the usual time-outs of both sides allow.
 		c := http.NewResponseController(w)
 		c.SetReadDeadline(time.Time{})
-		c.SetWriteDeadline(time.Now().Add(recordsWait))
+		c.SetWriteDeadline(time.Now().Add(recordsTimeout))
 		c.Flush()
 		w.Write(r.cfg.Records(q.Context(), ask))
 	}))
@@ -34,13 +34,13 @@ func (r *RPC) routeRecords(mux *http.ServeMux) {
 // there. The errors are those of [Asker.Ask].
 func (a *Asker) Records(ctx context.Context, addr netip.AddrPort, node string, ask []byte) ([]byte, error) {
 	fail := func(err error) ([]byte, error) { return nil, fmt.Errorf("query %s: %w", addr, err) }
-	status, b, err := a.post(ctx, addr, recordsPath, addressedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node, Ask: ask}, recordsMost+1)
+	status, b, err := a.post(ctx, addr, recordsPath, addressedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node, Payload: ask}, maxRecordsBytes+1)
 	switch {
 	case err != nil:
 		return fail(err)
 	case status == http.StatusNotFound || status == http.StatusUpgradeRequired:
 		return fail(fmt.Errorf("%w: it keeps no journal", ErrVersion))
-	case status != http.StatusOK || len(b) > recordsMost:
+	case status != http.StatusOK || len(b) > maxRecordsBytes:
 		return fail(fmt.Errorf("%w: it responds with status %d and %d bytes", ErrStranger, status, len(b)))
 	}
 	return b, nil

@@ -45,7 +45,7 @@ func (r *RPC) routeSecret(mux *http.ServeMux) {
 	}
 	mux.HandleFunc("POST "+secretPath, func(w http.ResponseWriter, q *http.Request) {
 		var s secretRequest
-		switch err := json.NewDecoder(http.MaxBytesReader(w, q.Body, rpcBody)).Decode(&s); {
+		switch err := json.NewDecoder(http.MaxBytesReader(w, q.Body, maxBodyBytes)).Decode(&s); {
 		case err != nil || !validVersions(s.Format, s.Since):
 			w.WriteHeader(http.StatusBadRequest)
 		case s.Since > RPCFormat:
@@ -63,7 +63,7 @@ func (r *RPC) routeSecret(mux *http.ServeMux) {
 // its answer is lost. The errors are those of [Asker.Ask].
 func (a *Asker) Secret(ctx context.Context, addr netip.AddrPort, s SecretRequest) (SecretAnswer, error) {
 	fail := func(err error) (SecretAnswer, error) { return SecretAnswer{}, fmt.Errorf("query %s: %w", addr, err) }
-	status, b, err := a.post(ctx, addr, secretPath, secretRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, SecretRequest: s}, rpcBody)
+	status, b, err := a.post(ctx, addr, secretPath, secretRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, SecretRequest: s}, maxBodyBytes)
 	var ans SecretAnswer
 	switch {
 	case err != nil:

@@ -71,19 +71,19 @@ func attest() bootstrap.Answer {
 
 var caller = bootstrap.Caller{ID: "00c0ffee12345678", Boot: "b", RPC: netip.AddrPortFrom(loopback, 9)}
 
-type served struct {
+type testServer struct {
 	addr  netip.AddrPort
 	asked atomic.Int64
 	rpc   *bootstrap.RPC
 }
 
-func serve(t testing.TB, cluster string, config *tls.Config, a bootstrap.Answer, gate *bootstrap.Gate) *served {
+func serve(t testing.TB, cluster string, config *tls.Config, a bootstrap.Answer, gate *bootstrap.Gate) *testServer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &served{addr: l.Addr().(*net.TCPAddr).AddrPort()}
+	s := &testServer{addr: l.Addr().(*net.TCPAddr).AddrPort()}
 	s.rpc, err = bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: config, Cluster: cluster, Gate: gate,
 		Answer: func() bootstrap.Answer { return a }, Asked: func(bootstrap.Caller) { s.asked.Add(1) }})
 	if err != nil {

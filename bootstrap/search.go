@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	dnsWait      = 2 * time.Second // the longest that a start or a decision waits for DNS
-	discoverWait = 30 * time.Second
-	foundMax     = 64 // the most addresses kept from one name, or from one call of Discover
+	dnsTimeout      = 2 * time.Second // the longest that a start or a decision waits for DNS
+	discoverTimeout = 30 * time.Second
+	maxLookupAddrs  = 64 // the most addresses kept from one name, or from one call of Discover
 
-	// resolveWait bounds only a resolver that hangs; the system's has its own timeouts. It tries the search
+	// resolveTimeout bounds only a resolver that hangs; the system's has its own timeouts. It tries the search
 	// domains one after the other, and each costs 5 s for each server that is down. A shorter limit would
 	// end every lookup before it reaches the right domain.
-	resolveWait = 90 * time.Second
+	resolveTimeout = 90 * time.Second
 )
 
 // A Search holds the entries of a join list that are not addresses, and resolves them. The zero
@@ -38,9 +38,9 @@ type Search struct {
 	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
-// found is the result of one lookup.
-type found struct {
-	at       []netip.AddrPort // gossip addresses, IPv4 first
+// resolved is the result of one lookup.
+type resolved struct {
+	addrs    []netip.AddrPort // gossip addresses, IPv4 first
 	loopback netip.Addr       // a loopback address that was dropped
 	err      error
 }
@@ -48,22 +48,22 @@ type found struct {
 // add keeps the addresses that may belong to other machines. Debian resolves a machine's own name to
 // 127.0.1.1. So add keeps loopback addresses only if local is set, which means that this node itself is
 // on loopback.
-func (f *found) add(local bool, addrs ...netip.AddrPort) {
+func (r *resolved) add(local bool, addrs ...netip.AddrPort) {
 	for _, a := range addrs {
 		switch {
 		case a.Addr().IsLoopback() && !local:
-			f.loopback = a.Addr()
+			r.loopback = a.Addr()
 		case rules.Reachable(a):
-			f.at = append(f.at, a)
+			r.addrs = append(r.addrs, a)
 		}
 	}
-	slices.SortFunc(f.at, netip.AddrPort.Compare)
-	f.at = slices.Compact(f.at)
-	f.at = f.at[:min(len(f.at), foundMax)]
+	slices.SortFunc(r.addrs, netip.AddrPort.Compare)
+	r.addrs = slices.Compact(r.addrs)
+	r.addrs = r.addrs[:min(len(r.addrs), maxLookupAddrs)]
 }
 
 // lookup asks DNS for the name, or calls Discover for the zero Name.
-func (s Search) lookup(ctx context.Context, n Name, port int, local bool) found {
+func (s Search) lookup(ctx context.Context, n Name, port int, local bool) resolved {
 	if n == (Name{}) {
 		return s.discover(ctx, port, local)
 	}
@@ -74,21 +74,21 @@ func (s Search) lookup(ctx context.Context, n Name, port int, local bool) found 
 // Debian's 127.0.1.1. An error comes from the resolver.
 func (s Search) Lookup(ctx context.Context, n Name) ([]netip.AddrPort, error) {
 	f := s.resolve(ctx, n, false)
-	return f.at, f.err
+	return f.addrs, f.err
 }
 
 // resolve asks DNS for one name.
-func (s Search) resolve(ctx context.Context, n Name, local bool) found {
-	ctx, cancel := context.WithTimeout(ctx, resolveWait)
+func (s Search) resolve(ctx context.Context, n Name, local bool) resolved {
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	ask := s.Resolve
-	if ask == nil {
-		ask = func(ctx context.Context, host string) ([]netip.Addr, error) {
+	resolver := s.Resolve
+	if resolver == nil {
+		resolver = func(ctx context.Context, host string) ([]netip.Addr, error) {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		}
 	}
-	addrs, err := ask(ctx, n.question())
-	f := found{err: err}
+	addrs, err := resolver(ctx, n.queryName())
+	f := resolved{err: err}
 	for _, a := range addrs {
 		f.add(local, netip.AddrPortFrom(a.Unmap(), n.Port))
 	}
@@ -97,26 +97,26 @@ func (s Search) resolve(ctx context.Context, n Name, local bool) found {
 
 // discover calls Discover, and asks DNS for the names that it returns. port is the default for entries
 // without a port.
-func (s Search) discover(ctx context.Context, port int, local bool) found {
-	call, cancel := context.WithTimeout(ctx, discoverWait)
+func (s Search) discover(ctx context.Context, port int, local bool) resolved {
+	call, cancel := context.WithTimeout(ctx, discoverTimeout)
 	entries, err := s.Discover(call)
 	cancel()
-	f := found{err: err}
+	f := resolved{err: err}
 	var l JoinList
-	for _, e := range entries[:min(len(entries), foundMax)] {
+	for _, e := range entries[:min(len(entries), maxLookupAddrs)] {
 		if err := l.add(strings.TrimSpace(e), port); err != nil && f.err == nil {
 			f.err = err
 		}
 	}
 	f.add(local, l.Addrs...)
-	each := make([]found, len(l.Names))
+	each := make([]resolved, len(l.Names))
 	var wg sync.WaitGroup
 	for i, n := range l.Names {
 		wg.Go(func() { each[i] = s.resolve(ctx, n, local) })
 	}
 	wg.Wait()
 	for i, e := range each {
-		f.add(local, e.at...)
+		f.add(local, e.addrs...)
 		if e.loopback.IsValid() {
 			f.loopback = e.loopback
 		}
@@ -127,16 +127,16 @@ func (s Search) discover(ctx context.Context, port int, local bool) found {
 	return f
 }
 
-// firstFound returns the addresses of the first other machine that is found within dnsWait. It looks up the last host
-// name only if the other lookups find nothing soon: see askLate.
-func (s Search) firstFound(ctx context.Context, is string, port int) []netip.AddrPort {
-	ctx, cancel := context.WithTimeout(ctx, dnsWait)
+// firstFound returns the addresses of the first other machine that is found within dnsTimeout. It looks up the last host
+// name only if the other lookups find nothing soon: see ownLookupDelay.
+func (s Search) firstFound(ctx context.Context, ownName string, port int) []netip.AddrPort {
+	ctx, cancel := context.WithTimeout(ctx, dnsTimeout)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	results := make(chan found, len(s.Names)+len(s.Pools)+1)
+	results := make(chan resolved, len(s.Names)+len(s.Pools)+1)
 	open := 0
-	lookup := func(after time.Duration, f func() found) {
+	lookup := func(after time.Duration, f func() resolved) {
 		open++
 		wg.Go(func() {
 			select {
@@ -149,20 +149,20 @@ func (s Search) firstFound(ctx context.Context, is string, port int) []netip.Add
 	for i, n := range slices.Concat(s.Names, s.Pools) {
 		after := time.Duration(0)
 		if i == len(s.Names)-1 {
-			after = dnsWait * 3 / 4
+			after = dnsTimeout * 3 / 4
 		}
-		if n.String() != is {
-			lookup(after, func() found { return s.resolve(ctx, n, false) })
+		if n.String() != ownName {
+			lookup(after, func() resolved { return s.resolve(ctx, n, false) })
 		}
 	}
 	if s.Discover != nil {
-		lookup(0, func() found { return s.discover(ctx, port, false) })
+		lookup(0, func() resolved { return s.discover(ctx, port, false) })
 	}
 	for range open {
 		select {
 		case f := <-results:
-			if len(f.at) > 0 {
-				return f.at
+			if len(f.addrs) > 0 {
+				return f.addrs
 			}
 		case <-ctx.Done():
 			return nil

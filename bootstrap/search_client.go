@@ -42,11 +42,11 @@ func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip
 func (c *SearchingClient) startLookups(ctx context.Context) (at []netip.AddrPort) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now, led := time.Now(), c.Client.Status().Guest
+	now, hasLeader := time.Now(), c.Client.Status().Guest
 	for _, s := range c.sources {
-		at = append(at, s.at...)
-		if led || s.missing.IsZero() { // the leader was lost just now
-			s.missing, s.next = now, now
+		at = append(at, s.addrs...)
+		if hasLeader || s.missingSince.IsZero() { // the leader was lost just now
+			s.missingSince, s.next = now, now
 		}
 		if s.busy || s.next.After(now) {
 			continue

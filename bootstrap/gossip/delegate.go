@@ -70,7 +70,7 @@ func checkExchange(cluster string, b []byte) error {
 		return errMeta
 	}
 	if e.Cluster != clusterHash(cluster) {
-		return errStranger
+		return errOtherCluster
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func checkExchange(cluster string, b []byte) error {
 // clusters must never merge. Such a member is recorded, so that it can be asked and
 // reported.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
-	p, err := d.read(n)
+	p, err := d.decodePeer(n)
 	if err != nil {
 		d.g.strangers.Add(1)
 		return err
@@ -88,13 +88,13 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	if p.ID == d.g.cfg.Self.ID {
 		return nil
 	}
-	if ours := d.g.member(); ours != "" && p.Member != "" && p.Member != ours {
+	if ours := d.g.memberHash(); ours != "" && p.Member != "" && p.Member != ours {
 		p.Foreign = true
-		d.g.note(p, false)
-		return fmt.Errorf("%w: member of roster %s, this node of %s", errStranger, p.Member, ours)
+		d.g.updatePeer(p, false)
+		return fmt.Errorf("%w: member of roster %s, this node of %s", errOtherCluster, p.Member, ours)
 	}
 	if d.g.wronglyDead(p.ID) {
-		d.g.note(p, true)
+		d.g.updatePeer(p, true)
 	}
 	return nil
 }
@@ -107,7 +107,7 @@ func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 		if n.State != memberlist.StateAlive {
 			continue // memberlist does not add dead nodes from the list
 		}
-		if _, err := d.read(n); err != nil {
+		if _, err := d.decodePeer(n); err != nil {
 			d.g.strangers.Add(1)
 			return fmt.Errorf("node %q on the list: %w", rules.Tidy(n.Name, NameMax), err)
 		}
@@ -115,22 +115,22 @@ func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	return nil
 }
 
-func (d delegate) NotifyJoin(n *memberlist.Node)   { d.heard(n, true) }
-func (d delegate) NotifyUpdate(n *memberlist.Node) { d.heard(n, true) }
-func (d delegate) NotifyLeave(n *memberlist.Node)  { d.heard(n, false) }
+func (d delegate) NotifyJoin(n *memberlist.Node)   { d.handleEvent(n, true) }
+func (d delegate) NotifyUpdate(n *memberlist.Node) { d.handleEvent(n, true) }
+func (d delegate) NotifyLeave(n *memberlist.Node)  { d.handleEvent(n, false) }
 
-func (d delegate) heard(n *memberlist.Node, alive bool) {
-	p, err := d.read(n)
+func (d delegate) handleEvent(n *memberlist.Node, alive bool) {
+	p, err := d.decodePeer(n)
 	if err != nil || p.ID == d.g.cfg.Self.ID {
 		return
 	}
-	d.g.enlist(p.ID, alive)
-	d.g.note(p, alive)
+	d.g.setListed(p.ID, alive)
+	d.g.updatePeer(p, alive)
 }
 
 // NotifyConflict is called when one node ID is alive at two addresses.
 func (d delegate) NotifyConflict(have, other *memberlist.Node) {
-	d.g.conflict(Conflict{ID: rules.Tidy(have.Name, NameMax), Have: nodeAddr(have), Other: nodeAddr(other), Seen: time.Now()})
+	d.g.recordConflict(Conflict{ID: rules.Tidy(have.Name, NameMax), Have: nodeAddr(have), Other: nodeAddr(other), Seen: time.Now()})
 }
 
 func (delegate) AckPayload() []byte { return nil }
@@ -138,10 +138,10 @@ func (delegate) AckPayload() []byte { return nil }
 // NotifyPingComplete is called only for answers by UDP. If it is never called for a
 // live node, UDP is blocked.
 func (d delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byte) {
-	d.g.ping(n.Name)
+	d.g.recordPing(n.Name)
 }
 
-func (d delegate) read(n *memberlist.Node) (Peer, error) {
+func (d delegate) decodePeer(n *memberlist.Node) (Peer, error) {
 	return decodeMeta(d.g.cfg.Cluster, n.Name, nodeAddr(n), n.Meta)
 }
 

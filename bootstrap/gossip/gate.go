@@ -41,8 +41,8 @@ func (g *Gate) Open() {
 	g.shut, g.noUDP = false, false
 }
 
-// drops says whether packets vanish.
-func (g *Gate) drops() bool {
+// dropsPackets says whether packets vanish.
+func (g *Gate) dropsPackets() bool {
 	if g == nil {
 		return false
 	}

@@ -113,8 +113,8 @@ func TestGossipLines(t *testing.T) {
 	}
 }
 
-// TestGossipLogIsCalm shows that what strangers provoke is shown once.
-func TestGossipLogIsCalm(t *testing.T) {
+// TestGossipLogIsRateLimited shows that what strangers provoke is shown once.
+func TestGossipLogIsRateLimited(t *testing.T) {
 	var out bytes.Buffer
 	l := newGossipLog(slog.New(slog.NewTextHandler(&out, nil)))
 	for range 100 {
@@ -194,22 +194,22 @@ func TestExchangeIsChecked(t *testing.T) {
 // TestPeersAreBounded fills the table with the dead.
 func TestPeersAreBounded(t *testing.T) {
 	g := bareGossip("")
-	for range 2 * peersMax {
+	for range 2 * maxPeers {
 		p := metaPeer
 		p.ID = rules.NewState().ID
-		g.note(p, false)
+		g.updatePeer(p, false)
 	}
 	p := metaPeer
 	p.ID = "2222222222222222"
-	g.note(p, true)
+	g.updatePeer(p, true)
 	peers := g.Peers()
-	if len(peers) != peersMax {
+	if len(peers) != maxPeers {
 		t.Errorf("%d peers", len(peers))
 	}
-	for i := range 2 * conflictsMax {
-		g.conflict(Conflict{ID: p.ID, Other: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), uint16(i))})
+	for i := range 2 * maxConflicts {
+		g.recordConflict(Conflict{ID: p.ID, Other: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), uint16(i))})
 	}
-	if n := len(g.Conflicts()); n != conflictsMax {
+	if n := len(g.Conflicts()); n != maxConflicts {
 		t.Errorf("%d conflicts", n)
 	}
 }
@@ -252,12 +252,12 @@ func FuzzGossip(f *testing.F) {
 // its last start.
 func TestNoUDPFaultOfARestart(t *testing.T) {
 	g := &Gossip{peers: map[string]Peer{}}
-	g.note(Peer{ID: "b", Boot: "1"}, true)
-	g.ping("b")
+	g.updatePeer(Peer{ID: "b", Boot: "1"}, true)
+	g.recordPing("b")
 	old := g.peers["b"]
 	old.Since = time.Now().Add(-time.Hour)
 	g.peers["b"] = old
-	g.note(Peer{ID: "b", Boot: "2"}, true)
+	g.updatePeer(Peer{ID: "b", Boot: "2"}, true)
 	if p := g.peers["b"]; time.Since(p.Since) > time.Minute {
 		t.Errorf("it was just started again, and counts as there since %v", p.Since)
 	}

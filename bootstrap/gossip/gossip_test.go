@@ -80,14 +80,14 @@ func gossipKey() []byte {
 	return b
 }
 
-// patience is for what takes milliseconds, and seconds where memberlist must hold
+// testTimeout is for what takes milliseconds, and seconds where memberlist must hold
 // a node for dead first.
-const patience = 2 * time.Minute
+const testTimeout = 2 * time.Minute
 
 // until waits for a condition on what gossip shows.
 func (g *gossiper) until(t *testing.T, what string, ok func([]gossip.Peer) bool) []gossip.Peer {
 	t.Helper()
-	deadline := time.NewTimer(patience)
+	deadline := time.NewTimer(testTimeout)
 	defer deadline.Stop()
 	for {
 		changed := g.Changed()
@@ -98,7 +98,7 @@ func (g *gossiper) until(t *testing.T, what string, ok func([]gossip.Peer) bool)
 		select {
 		case <-changed:
 		case <-deadline.C:
-			t.Fatalf("%s: not within %v: %+v, tries %+v", what, patience, peers, g.Tries())
+			t.Fatalf("%s: not within %v: %+v, tries %+v", what, testTimeout, peers, g.Tries())
 		}
 	}
 }
@@ -216,7 +216,7 @@ func TestGossipStrangers(t *testing.T) {
 
 func (g *gossiper) untilTried(t *testing.T, addr netip.AddrPort) gossip.JoinTry {
 	t.Helper()
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
 		for _, try := range g.Tries() {
 			if try.Addr == addr {
 				return try
@@ -254,7 +254,7 @@ func TestGossipUDP(t *testing.T) {
 	a := startGossip(t, gossipOptions{key: key, quick: true})
 	b := startGossip(t, gossipOptions{key: key, quick: true, seeds: []netip.AddrPort{a.addr}})
 	peer := a.until(t, "b is there", alive(1))[0]
-	for deadline := time.Now().Add(patience); peer.UDP.IsZero(); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); peer.UDP.IsZero(); time.Sleep(20 * time.Millisecond) {
 		peer = a.Peers()[0]
 		if time.Now().After(deadline) {
 			t.Fatal("no answer by UDP was noted")
@@ -264,7 +264,7 @@ func TestGossipUDP(t *testing.T) {
 	// A busy machine may miss a probe, and then a peer is dead until it is joined
 	// anew, also where TCP works. Where it did not, none would live for four seconds.
 	const long = 4 * time.Second
-	for deadline := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); ; time.Sleep(100 * time.Millisecond) {
 		peer = a.Peers()[0]
 		if peer.Alive && time.Since(peer.Since) > long && time.Since(peer.UDP) > long {
 			return

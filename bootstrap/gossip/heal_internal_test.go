@@ -29,7 +29,7 @@ func quick(c *memberlist.Config) {
 // Quick lets the gossip of this configuration live several times as fast, and forget
 // nobody. An answer by TCP has the time that it needs on a busy machine.
 func (c *Config) Quick() {
-	c.period = 300 * time.Millisecond
+	c.rejoinInterval = 300 * time.Millisecond
 	c.tune = func(m *memberlist.Config) {
 		quick(m)
 		m.ProbeInterval, m.ProbeTimeout = 300*time.Millisecond, 100*time.Millisecond
@@ -50,7 +50,7 @@ func startTuned(t *testing.T, tune func(*memberlist.Config), seeds ...netip.Addr
 	var err error
 	at := func(port int) netip.AddrPort { return netip.AddrPortFrom(lo, uint16(port)) }
 	n := &tuned{}
-	n.Gossip, err = Start(Config{Cluster: "acme", Key: bytes.Repeat([]byte{7}, 32), TCP: tcp, UDP: udp, Seeds: seeds, Gate: &n.gate, tune: tune, period: 300 * time.Millisecond,
+	n.Gossip, err = Start(Config{Cluster: "acme", Key: bytes.Repeat([]byte{7}, 32), TCP: tcp, UDP: udp, Seeds: seeds, Gate: &n.gate, tune: tune, rejoinInterval: 300 * time.Millisecond,
 		Self: Peer{ID: rules.NewState().ID, Boot: rules.NewBoot(), Gossip: at(ports.Gossip), RPC: at(ports.RPC), Raft: at(ports.Raft)}})
 	if err != nil {
 		t.Fatal(err)
@@ -59,8 +59,8 @@ func startTuned(t *testing.T, tune func(*memberlist.Config), seeds ...netip.Addr
 	return n
 }
 
-// patient lets memberlist wait for an address for longer than a test does.
-func patient(c *memberlist.Config) { c.TCPTimeout = time.Hour }
+// longTCPTimeout lets memberlist wait for an address for longer than a test does.
+func longTCPTimeout(c *memberlist.Config) { c.TCPTimeout = time.Hour }
 
 func closes(t *testing.T, n *tuned) {
 	t.Helper()
@@ -88,7 +88,7 @@ func TestGossipClose(t *testing.T) {
 	silent := mute.Addr().(*net.TCPAddr).AddrPort()
 	for _, seeds := range [][]netip.AddrPort{nil, {refuses}, {silent}} {
 		t.Run(fmt.Sprint(seeds), func(t *testing.T) {
-			n := startTuned(t, patient, seeds...)
+			n := startTuned(t, longTCPTimeout, seeds...)
 			if slices.Contains(seeds, silent) {
 				c, err := mute.Accept() // it is under way
 				if err != nil {

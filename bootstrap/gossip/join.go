@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	joinFirst  = 100 * time.Millisecond // between the first tries, while a cluster comes up
-	joinSlow   = 2 * time.Second        // the pause grows to this
-	joinEarly  = time.Minute            // the short pauses apply for this long after the start, or after new targets
-	joinPeriod = 15 * time.Second       // later pauses last from joinPeriod to twice that; memberlist itself never retries dead nodes
-	targetsMax = 64
+	minJoinBackoff = 100 * time.Millisecond // between the first tries, while a cluster comes up
+	maxJoinBackoff = 2 * time.Second        // the pause grows to this
+	fastJoinPeriod = time.Minute            // the short pauses apply for this long after the start, or after new targets
+	rejoinInterval = 15 * time.Second       // later pauses last from rejoinInterval to twice that; memberlist itself never retries dead nodes
+	maxTargets     = 64
 )
 
 // A JoinTry is the result of the tries to reach one address by gossip.
@@ -31,7 +31,7 @@ type joiner struct {
 	extra   []netip.AddrPort
 	busy    map[netip.AddrPort]bool
 	tries   map[netip.AddrPort]JoinTry
-	more    chan struct{}
+	added   chan struct{}
 	stopped bool
 	wg      sync.WaitGroup
 }
@@ -49,7 +49,7 @@ func (g *Gossip) AddTargets(addrs ...netip.AddrPort) {
 		if !rules.Reachable(a) || slices.Contains(j.extra, a) {
 			continue
 		}
-		if len(j.extra) == targetsMax {
+		if len(j.extra) == maxTargets {
 			j.extra = slices.Delete(j.extra, 0, 1)
 		}
 		j.extra = append(j.extra, a)
@@ -65,10 +65,10 @@ func (g *Gossip) AddTargets(addrs ...netip.AddrPort) {
 
 // wakeup returns j.added, which it creates on first use. The caller holds mu.
 func (j *joiner) wakeup() chan struct{} {
-	if j.more == nil {
-		j.more = make(chan struct{}, 1)
+	if j.added == nil {
+		j.added = make(chan struct{}, 1)
 	}
-	return j.more
+	return j.added
 }
 
 // Tries returns the result for each address that gossip tried to join, sorted.
@@ -85,27 +85,27 @@ func (g *Gossip) Tries() []JoinTry {
 }
 
 // joinLoop reconnects nodes after a partition. memberlist does not: it contacts only live nodes, and forgets dead ones.
-func (g *Gossip) join() {
+func (g *Gossip) joinLoop() {
 	j := &g.joiner
 	j.mu.Lock()
 	more := j.wakeup()
 	j.mu.Unlock()
-	start, wait := time.Now(), joinFirst
+	start, wait := time.Now(), minJoinBackoff
 	for {
-		missing := g.missing()
+		missing := g.missingTargets()
 		for _, a := range missing {
-			g.try(a)
+			g.tryJoin(a)
 		}
-		if g.lostNodes() {
-			g.call(g.cfg.Cluster)
+		if g.lostMajority() {
+			g.sendBeacon(g.cfg.Cluster)
 		} else if g.lostMembers() {
-			g.call(g.cfg.Cluster + servedCall)
+			g.sendBeacon(g.cfg.Cluster + proxyBeaconSuffix)
 		}
 		pause := wait + rand.N(wait)
-		if (len(missing) == 0 && !g.lostMembers()) || time.Since(start) > joinEarly {
-			pause = g.cfg.period + rand.N(g.cfg.period)
+		if (len(missing) == 0 && !g.lostMembers()) || time.Since(start) > fastJoinPeriod {
+			pause = g.cfg.rejoinInterval + rand.N(g.cfg.rejoinInterval)
 		}
-		wait = min(2*wait, joinSlow)
+		wait = min(2*wait, maxJoinBackoff)
 		changed := g.Changed()
 		if len(missing) > 0 {
 			changed = nil // the loop is retrying already
@@ -114,16 +114,16 @@ func (g *Gossip) join() {
 		case <-g.ctx.Done():
 			return
 		case <-more:
-			start, wait = time.Now(), joinFirst
+			start, wait = time.Now(), minJoinBackoff
 		case <-changed:
 		case <-time.After(pause):
 		}
 	}
 }
 
-// missing returns the targets without a live peer. Targets are the seeds, the
+// missingTargets returns the targets without a live peer. Targets are the seeds, the
 // added addresses, and the addresses of dead peers.
-func (g *Gossip) missing() []netip.AddrPort {
+func (g *Gossip) missingTargets() []netip.AddrPort {
 	g.joiner.mu.Lock()
 	targets := slices.Concat(g.cfg.Seeds, g.joiner.extra)
 	g.joiner.mu.Unlock()
@@ -139,13 +139,13 @@ func (g *Gossip) missing() []netip.AddrPort {
 	return slices.DeleteFunc(slices.Compact(targets), func(a netip.AddrPort) bool { return alive[a] })
 }
 
-// try joins one address on its own goroutine, unless a try is already running.
+// tryJoin joins one address on its own goroutine, unless a try is already running.
 // An address that drops packets must not hold up the others.
-func (g *Gossip) try(a netip.AddrPort) {
+func (g *Gossip) tryJoin(a netip.AddrPort) {
 	j := &g.joiner
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.stopped || j.busy[a] || len(j.busy) >= targetsMax {
+	if j.stopped || j.busy[a] || len(j.busy) >= maxTargets {
 		return
 	}
 	if j.busy == nil {
@@ -157,7 +157,7 @@ func (g *Gossip) try(a netip.AddrPort) {
 		j.mu.Lock()
 		defer j.mu.Unlock()
 		delete(j.busy, a)
-		if len(j.tries) >= peersMax {
+		if len(j.tries) >= maxPeers {
 			clear(j.tries) // addresses that are still targets will be tried again
 		}
 		if old, ok := j.tries[a]; !ok || (old.Err == nil) != (err == nil) {

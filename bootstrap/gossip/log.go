@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	repeatAfter = time.Minute // the minimum time between two warnings of the same kind
-	kindsMax    = 64
+	warnInterval = time.Minute // the minimum time between two warnings of the same kind
+	maxLogKinds  = 64
 )
 
 // gossipLog turns memberlist's lines into records: "[WARN] memberlist: text". Strangers
@@ -21,38 +21,38 @@ const (
 type gossipLog struct {
 	log *slog.Logger
 
-	mu    sync.Mutex
-	shown map[string]time.Time
+	mu         sync.Mutex
+	lastWarned map[string]time.Time
 }
 
 // newGossipLog returns the logger to hand to memberlist.
 func newGossipLog(l *slog.Logger) *log.Logger {
-	return log.New(&gossipLog{log: l.With("logger", "memberlist"), shown: map[string]time.Time{}}, "", 0)
+	return log.New(&gossipLog{log: l.With("logger", "memberlist"), lastWarned: map[string]time.Time{}}, "", 0)
 }
 
 func (g *gossipLog) Write(b []byte) (int, error) {
 	level, text := parseGossipLine(string(b))
-	if level >= slog.LevelWarn && !g.first(text) {
+	if level >= slog.LevelWarn && !g.shouldWarn(text) {
 		level = slog.LevelDebug
 	}
 	g.log.Log(context.Background(), level, text)
 	return len(b), nil
 }
 
-// first reports whether no line of this kind was shown recently. The kind is
+// shouldWarn reports whether no line of this kind was shown recently. The kind is
 // the start of the line, before names and addresses.
-func (g *gossipLog) first(text string) bool {
+func (g *gossipLog) shouldWarn(text string) bool {
 	kind := text[:min(len(text), 20)]
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if at, ok := g.shown[kind]; ok && now.Sub(at) < repeatAfter {
+	if at, ok := g.lastWarned[kind]; ok && now.Sub(at) < warnInterval {
 		return false
 	}
-	if len(g.shown) >= kindsMax {
-		clear(g.shown)
+	if len(g.lastWarned) >= maxLogKinds {
+		clear(g.lastWarned)
 	}
-	g.shown[kind] = now
+	g.lastWarned[kind] = now
 	return true
 }
 
@@ -73,15 +73,15 @@ func parseGossipLine(line string) (slog.Level, string) {
 		}
 	}
 	line = strings.TrimPrefix(line, "memberlist: ")
-	if everyday(line) {
+	if isBenign(line) {
 		level = slog.LevelDebug
 	}
 	return level, line
 }
 
-// everyday reports whether the line is one that every clean restart causes. Either
+// isBenign reports whether the line is one that every clean restart causes. Either
 // other nodes still gossip that this node has left, or a packet was in flight when the
 // port was closed.
-func everyday(text string) bool {
+func isBenign(text string) bool {
 	return strings.HasPrefix(text, "Refuting a dead message") || strings.HasSuffix(text, net.ErrClosed.Error())
 }

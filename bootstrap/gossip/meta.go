@@ -46,33 +46,33 @@ type Peer struct {
 }
 
 var (
-	errMeta     = errors.New("invalid gossip metadata")
-	errStranger = errors.New("of another cluster")
+	errMeta         = errors.New("invalid gossip metadata")
+	errOtherCluster = errors.New("of another cluster")
 )
 
 // meta is the JSON of a node's gossip meta. The names are short, since memberlist
 // panics if a meta exceeds 512 bytes. A build ignores unknown fields and accepts a
 // higher format, so later builds can add fields.
 type meta struct {
-	Format  int            `json:"f"`
-	Cluster string         `json:"c"`
-	Name    string         `json:"n,omitempty"`
-	Boot    string         `json:"b"`
-	Phase   string         `json:"p,omitempty"`
-	Member  string         `json:"m,omitempty"`
-	Version string         `json:"v,omitempty"`
-	RPC     netip.AddrPort `json:"r"`
-	Raft    netip.AddrPort `json:"t"`
-	Shows   string         `json:"s,omitempty"`
-	Also    string         `json:"a,omitempty"`
-	Ails    string         `json:"q,omitempty"`
+	Format   int            `json:"f"`
+	Cluster  string         `json:"c"`
+	Name     string         `json:"n,omitempty"`
+	Boot     string         `json:"b"`
+	Phase    string         `json:"p,omitempty"`
+	Member   string         `json:"m,omitempty"`
+	Version  string         `json:"v,omitempty"`
+	RPC      netip.AddrPort `json:"r"`
+	Raft     netip.AddrPort `json:"t"`
+	Shows    string         `json:"s,omitempty"`
+	Also     string         `json:"a,omitempty"`
+	Problems string         `json:"q,omitempty"`
 }
 
 // The longest texts in a meta, in bytes.
 const (
-	NameMax  = 64
-	shortMax = 32 // phase, version, boot
-	HashLen  = 16 // hexadecimal digits of a shortened hash
+	NameMax     = 64
+	maxShortLen = 32 // phase, version, boot
+	HashLen     = 16 // hexadecimal digits of a shortened hash
 )
 
 // clusterHash identifies a cluster in gossip without revealing its name.
@@ -85,9 +85,9 @@ func clusterHash(cluster string) string {
 // or left out.
 func encodeMeta(cluster string, p Peer) []byte {
 	m := meta{
-		Format: MetaFormat, Cluster: clusterHash(cluster), Name: rules.Tidy(p.Name, NameMax), Boot: rules.Tidy(p.Boot, shortMax), Phase: rules.Tidy(p.Phase, shortMax),
-		Member: rules.Tidy(p.Member, HashLen), Version: rules.Tidy(p.Version, shortMax), RPC: p.RPC, Raft: p.Raft,
-		Shows: fingerprint(p.Shows), Also: fingerprint(p.AlsoTrusts), Ails: rules.Tidy(p.Problems, HashLen),
+		Format: MetaFormat, Cluster: clusterHash(cluster), Name: rules.Tidy(p.Name, NameMax), Boot: rules.Tidy(p.Boot, maxShortLen), Phase: rules.Tidy(p.Phase, maxShortLen),
+		Member: rules.Tidy(p.Member, HashLen), Version: rules.Tidy(p.Version, maxShortLen), RPC: p.RPC, Raft: p.Raft,
+		Shows: fingerprint(p.Shows), Also: fingerprint(p.AlsoTrusts), Problems: rules.Tidy(p.Problems, HashLen),
 	}
 	for _, drop := range []func(){func() { m.Name = "" }, func() { m.Version, m.Phase = "", "" }, func() { m.Boot, m.Member = "", "" }} {
 		if b, err := json.Marshal(m); err == nil && len(b) <= memberlist.MetaMaxSize {
@@ -103,7 +103,7 @@ func encodeMeta(cluster string, p Peer) []byte {
 }
 
 // decodeMeta reads the meta of a node of that cluster. The error wraps errMeta
-// or errStranger. The result is safe to show: lengths are bounded and nothing
+// or errOtherCluster. The result is safe to show: lengths are bounded and nothing
 // is unprintable.
 func decodeMeta(cluster, id string, gossip netip.AddrPort, b []byte) (Peer, error) {
 	if len(b) > memberlist.MetaMaxSize {
@@ -117,7 +117,7 @@ func decodeMeta(cluster, id string, gossip netip.AddrPort, b []byte) (Peer, erro
 	case m.Format < 1:
 		return Peer{}, fmt.Errorf("%w: it has no format number", errMeta)
 	case m.Cluster != clusterHash(cluster):
-		return Peer{}, errStranger
+		return Peer{}, errOtherCluster
 	case !rules.ValidID(id):
 		return Peer{}, fmt.Errorf("%w: %q is not a node ID", errMeta, id)
 	case !rules.Reachable(gossip) || !rules.Reachable(m.RPC) || !rules.Reachable(m.Raft):
@@ -126,18 +126,18 @@ func decodeMeta(cluster, id string, gossip netip.AddrPort, b []byte) (Peer, erro
 		return Peer{}, fmt.Errorf("%w: its roster is %q", errMeta, m.Member)
 	}
 	return Peer{
-		ID: id, Name: rules.Tidy(m.Name, NameMax), Boot: rules.Tidy(m.Boot, shortMax), Phase: rules.Tidy(m.Phase, shortMax), Member: m.Member, Version: rules.Tidy(m.Version, shortMax),
-		Gossip: unmap(gossip), RPC: unmap(m.RPC), Raft: unmap(m.Raft), Shows: fingerprint(m.Shows), AlsoTrusts: fingerprint(m.Also), Problems: rules.Tidy(m.Ails, HashLen),
+		ID: id, Name: rules.Tidy(m.Name, NameMax), Boot: rules.Tidy(m.Boot, maxShortLen), Phase: rules.Tidy(m.Phase, maxShortLen), Member: m.Member, Version: rules.Tidy(m.Version, maxShortLen),
+		Gossip: unmap(gossip), RPC: unmap(m.RPC), Raft: unmap(m.Raft), Shows: fingerprint(m.Shows), AlsoTrusts: fingerprint(m.Also), Problems: rules.Tidy(m.Problems, HashLen),
 	}, nil
 }
 
 var shortHash = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
-var secretPrint = regexp.MustCompile(`^[0-9a-f]{8}$`)
+var fingerprintPattern = regexp.MustCompile(`^[0-9a-f]{8}$`)
 
 // fingerprint returns text if it is the fingerprint of a secret, else "".
 func fingerprint(text string) string {
-	if secretPrint.MatchString(text) {
+	if fingerprintPattern.MatchString(text) {
 		return text
 	}
 	return ""

@@ -54,7 +54,7 @@ func TestGossipAddresses(t *testing.T) {
 			if p := b.until(t, "a is there", alive(1))[0]; p.Gossip != a.addr {
 				t.Errorf("a is at %v, want %v", p.Gossip, a.addr)
 			}
-			for deadline := time.Now().Add(patience); a.Peers()[0].UDP.IsZero(); time.Sleep(20 * time.Millisecond) {
+			for deadline := time.Now().Add(testTimeout); a.Peers()[0].UDP.IsZero(); time.Sleep(20 * time.Millisecond) {
 				if time.Now().After(deadline) {
 					t.Fatal("UDP does not get through")
 				}

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func (g *Gossip) note(p Peer, alive bool) {
+func (g *Gossip) updatePeer(p Peer, alive bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
@@ -25,15 +25,15 @@ func (g *Gossip) note(p Peer, alive bool) {
 		if p == old {
 			return
 		}
-	} else if len(g.peers) >= peersMax && !g.dropOldest() {
+	} else if len(g.peers) >= maxPeers && !g.dropOldest() {
 		return
 	}
 	g.peers[p.ID] = p
 	g.changed.Broadcast()
 }
 
-// enlist records whether memberlist has the node as alive.
-func (g *Gossip) enlist(id string, alive bool) {
+// setListed records whether memberlist has the node as alive.
+func (g *Gossip) setListed(id string, alive bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.listed, id)
@@ -62,9 +62,9 @@ func (g *Gossip) dropOldest() bool {
 	return oldest != ""
 }
 
-// ping records an answer by UDP. It does not signal Changed, because such answers
+// recordPing records an answer by UDP. It does not signal Changed, because such answers
 // arrive every second.
-func (g *Gossip) ping(id string) {
+func (g *Gossip) recordPing(id string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if p, ok := g.peers[id]; ok {
@@ -73,14 +73,14 @@ func (g *Gossip) ping(id string) {
 	}
 }
 
-func (g *Gossip) conflict(c Conflict) {
+func (g *Gossip) recordConflict(c Conflict) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if i := slices.IndexFunc(g.conflicts, func(o Conflict) bool { return o.ID == c.ID && o.Other == c.Other }); i >= 0 {
 		g.conflicts[i].Seen = c.Seen
 		return
 	}
-	if len(g.conflicts) >= conflictsMax {
+	if len(g.conflicts) >= maxConflicts {
 		g.conflicts = slices.Delete(g.conflicts, 0, 1)
 	}
 	g.conflicts = append(g.conflicts, c)

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	streamsMax = 64      // the most incoming gossip streams at a time; a stranger can hold each one until it times out
-	streamSize = 4 << 20 // the most bytes read from one stream: memberlist reads up to 20 MiB before it checks the key
-	packetSize = 64 << 10
+	maxStreams     = 64      // the most incoming gossip streams at a time; a stranger can hold each one until it times out
+	maxStreamBytes = 4 << 20 // the most bytes read from one stream: memberlist reads up to 20 MiB before it checks the key
+	packetSize     = 64 << 10
 )
 
 // ErrCut is the error of a connection through a [Gate] that is shut.
@@ -31,7 +31,7 @@ type transport struct {
 	udp       *net.UDPConn
 	advertise netip.AddrPort
 	gate      *Gate
-	called    func(packet []byte, from netip.AddrPort) bool // reports whether it handled the packet
+	intercept func(packet []byte, from netip.AddrPort) bool // reports whether it handled the packet
 
 	packets chan *memberlist.Packet
 	streams chan net.Conn
@@ -47,8 +47,8 @@ type transport struct {
 
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
-func newTransport(tcp net.Listener, udp *net.UDPConn, advertise netip.AddrPort, gate *Gate, called func([]byte, netip.AddrPort) bool) *transport {
-	t := &transport{tcp: tcp, udp: udp, advertise: advertise, gate: gate, called: called, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), conns: map[*stream]struct{}{}}
+func newTransport(tcp net.Listener, udp *net.UDPConn, advertise netip.AddrPort, gate *Gate, intercept func([]byte, netip.AddrPort) bool) *transport {
+	t := &transport{tcp: tcp, udp: udp, advertise: advertise, gate: gate, intercept: intercept, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), conns: map[*stream]struct{}{}}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.wg.Go(t.accept)
 	t.wg.Go(t.receive)
@@ -84,7 +84,7 @@ func (t *transport) receive() {
 			}
 			continue // for example an ICMP error for an earlier packet
 		}
-		if n == 0 || t.gate.drops() || t.called(buf[:n], from) {
+		if n == 0 || t.gate.dropsPackets() || t.intercept(buf[:n], from) {
 			continue
 		}
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: net.UDPAddrFromAddrPort(unmap(from)), Timestamp: at}
@@ -119,7 +119,7 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 }
 
 func (t *transport) send(b []byte, to netip.AddrPort) error {
-	if t.gate.drops() {
+	if t.gate.dropsPackets() {
 		return nil
 	}
 	_, err := t.udp.WriteToUDPAddrPort(b, unmap(to))
@@ -161,9 +161,9 @@ func (t *transport) Shutdown() error {
 }
 
 func (t *transport) track(c net.Conn, incoming bool) (*stream, error) {
-	s := &stream{Conn: c, t: t, incoming: incoming, left: streamSize}
+	s := &stream{Conn: c, t: t, incoming: incoming, remaining: maxStreamBytes}
 	t.mu.Lock()
-	ok := !t.closed && (!incoming || t.incoming < streamsMax)
+	ok := !t.closed && (!incoming || t.incoming < maxStreams)
 	if ok {
 		t.conns[s] = struct{}{}
 		if incoming {
@@ -185,18 +185,18 @@ func (t *transport) track(c net.Conn, incoming bool) (*stream, error) {
 // stream is one tracked connection.
 type stream struct {
 	net.Conn
-	t        *transport
-	incoming bool
-	left     int // bytes that may still be read
-	once     sync.Once
+	t         *transport
+	incoming  bool
+	remaining int // bytes that may still be read
+	once      sync.Once
 }
 
 func (s *stream) Read(b []byte) (int, error) {
-	if s.left <= 0 {
-		return 0, fmt.Errorf("read gossip stream: more than %d bytes: %w", streamSize, io.ErrShortBuffer)
+	if s.remaining <= 0 {
+		return 0, fmt.Errorf("read gossip stream: more than %d bytes: %w", maxStreamBytes, io.ErrShortBuffer)
 	}
-	n, err := s.Conn.Read(b[:min(len(b), s.left)])
-	s.left -= n
+	n, err := s.Conn.Read(b[:min(len(b), s.remaining)])
+	s.remaining -= n
 	return n, err
 }
 

@@ -52,23 +52,23 @@ type AskConfig struct {
 
 // Asker is the cluster RPC client. It is safe for concurrent use.
 type Asker struct {
-	cfg AskConfig
-	t   *http.Transport
+	cfg       AskConfig
+	transport *http.Transport
 
 	mu         sync.Mutex
 	tls        *tls.Config // see Retrust
-	conns      map[*askConn]struct{}
+	conns      map[*clientConn]struct{}
 	blackHoles map[string]bool // the addresses to which only small packets pass
-	done       bool
+	closed     bool
 }
 
 // NewAsker makes an Asker. It ignores proxy settings and connects to peers directly.
 func NewAsker(cfg AskConfig) *Asker {
-	a := &Asker{cfg: cfg, tls: cfg.TLS, conns: map[*askConn]struct{}{}, blackHoles: map[string]bool{}}
-	a.t = &http.Transport{
+	a := &Asker{cfg: cfg, tls: cfg.TLS, conns: map[*clientConn]struct{}{}, blackHoles: map[string]bool{}}
+	a.transport = &http.Transport{
 		Proxy: nil, DialTLSContext: a.dialTLS, TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
-		ResponseHeaderTimeout: rpcWait, MaxResponseHeaderBytes: rpcHeader,
-		MaxIdleConnsPerHost: 2, MaxConnsPerHost: 4, IdleConnTimeout: rpcIdle / 2, // shorter than the server's idle timeout
+		ResponseHeaderTimeout: rpcTimeout, MaxResponseHeaderBytes: maxHeaderBytes,
+		MaxIdleConnsPerHost: 2, MaxConnsPerHost: 4, IdleConnTimeout: rpcIdleTimeout / 2, // shorter than the server's idle timeout
 	}
 	return a
 }
@@ -76,14 +76,14 @@ func NewAsker(cfg AskConfig) *Asker {
 // Close closes every connection, which ends every request in progress.
 func (a *Asker) Close() {
 	a.mu.Lock()
-	a.done = true
+	a.closed = true
 	conns := a.conns
 	a.conns = nil
 	a.mu.Unlock()
 	for c := range conns {
 		c.Conn.Close()
 	}
-	a.t.CloseIdleConnections()
+	a.transport.CloseIdleConnections()
 }
 
 // Ask requests the [Answer] of the node at addr, and identifies the caller as from. The
@@ -93,7 +93,7 @@ func (a *Asker) Close() {
 func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answer, error) {
 	nonce := rand.Text()
 	sent := time.Now()
-	resp, b, err := a.exchange(ctx, addr, rpcPath, request{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Nonce: nonce, From: from}, rpcBody+1)
+	resp, b, err := a.roundTrip(ctx, addr, rpcPath, request{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Nonce: nonce, From: from}, maxBodyBytes+1)
 	if err != nil {
 		return Answer{}, fmt.Errorf("query %s: %w", addr, err)
 	}
@@ -107,16 +107,16 @@ func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answ
 
 // post sends v as JSON, and returns the status and up to maxBytes of the response body. If only the body is lost, the
 // status comes with the error.
-func (a *Asker) post(ctx context.Context, addr netip.AddrPort, path string, v any, most int64) (int, []byte, error) {
-	resp, b, err := a.exchange(ctx, addr, path, v, most)
+func (a *Asker) post(ctx context.Context, addr netip.AddrPort, path string, v any, maxBytes int64) (int, []byte, error) {
+	resp, b, err := a.roundTrip(ctx, addr, path, v, maxBytes)
 	if resp == nil {
 		return 0, nil, err
 	}
 	return resp.StatusCode, b, err
 }
 
-// exchange is post for a caller that needs the headers. The body of the response is closed.
-func (a *Asker) exchange(ctx context.Context, addr netip.AddrPort, path string, v any, most int64) (*http.Response, []byte, error) {
+// roundTrip is post for a caller that needs the headers. The body of the response is closed.
+func (a *Asker) roundTrip(ctx context.Context, addr netip.AddrPort, path string, v any, maxBytes int64) (*http.Response, []byte, error) {
 	body, err := json.Marshal(v)
 	if err != nil {
 		return nil, nil, err
@@ -126,12 +126,12 @@ func (a *Asker) exchange(ctx context.Context, addr netip.AddrPort, path string, 
 		return nil, nil, err
 	}
 	q.Header.Set("Content-Type", "application/json")
-	resp, err := a.t.RoundTrip(q)
+	resp, err := a.transport.RoundTrip(q)
 	if err != nil {
-		return nil, nil, a.failure(addr.String(), err)
+		return nil, nil, a.classifyFailure(addr.String(), err)
 	}
 	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, most))
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxBytes))
 	if err != nil {
 		err = classify(err)
 	}
@@ -140,8 +140,8 @@ func (a *Asker) exchange(ctx context.Context, addr netip.AddrPort, path string, 
 
 // readResponse parses the response to Ask. It does not use the network.
 func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
-	if len(b) > rpcBody {
-		return Answer{}, fmt.Errorf("%w: its response has more than %d bytes", ErrStranger, rpcBody)
+	if len(b) > maxBodyBytes {
+		return Answer{}, fmt.Errorf("%w: its response has more than %d bytes", ErrStranger, maxBodyBytes)
 	}
 	var r response
 	if err := json.Unmarshal(b, &r); err != nil || !validVersions(r.Format, r.Since) {

@@ -3,7 +3,7 @@ package gossip
 import "testing"
 
 // Of the nodes without data that see each other and no member, one calls.
-func TestServedCalls(t *testing.T) {
+func TestOneProxyNodeSendsBeacons(t *testing.T) {
 	for name, tt := range map[string]struct {
 		phase string
 		other Peer
@@ -24,9 +24,9 @@ func TestServedCalls(t *testing.T) {
 }
 
 // A goodbye holds for one run of a node.
-func TestGoodbyeOfServed(t *testing.T) {
+func TestProxyNodeGoodbye(t *testing.T) {
 	g, p := &Gossip{peers: map[string]Peer{}}, Peer{ID: "e", Boot: "1"}
-	g.note(p, true)
+	g.updatePeer(p, true)
 	for _, message := range []string{"", goodbye, goodbye + "e", goodbye + "e 0", goodbye + "f 1", "e 1"} {
 		(delegate{g}).NotifyMsg([]byte(message))
 		if g.peers["e"].Goodbye || len(g.peers) != 1 {
@@ -34,11 +34,11 @@ func TestGoodbyeOfServed(t *testing.T) {
 		}
 	}
 	delegate{g}.NotifyMsg([]byte(goodbye + "e 1"))
-	g.note(p, false)
+	g.updatePeer(p, false)
 	if !g.peers["e"].Goodbye {
 		t.Error("the goodbye is forgotten when the node ends")
 	}
-	g.note(p, true)
+	g.updatePeer(p, true)
 	if g.peers["e"].Goodbye {
 		t.Error("the goodbye outlasts the node's return")
 	}

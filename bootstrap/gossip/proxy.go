@@ -11,7 +11,7 @@ import (
 // them. Gossip informs the others.
 
 // proxyBeaconSuffix is sealed into such a beacon after the cluster's name, so that older builds ignore it.
-const servedCall = "\x00served"
+const proxyBeaconSuffix = "\x00served"
 
 // lostMembers reports whether this node has a cluster but no data, and sees no member. The node must also have the
 // lowest ID among the nodes without data that it sees.
@@ -32,8 +32,8 @@ func hasNoData(p Peer) bool { return p.Phase == "served" || p.Phase == "joining"
 // node's ID and boot ID follow. The message is needed because memberlist does not say whether a node has left or died.
 const goodbye = "goodbye 1 "
 
-// sayGoodbye sends that message. If it is lost, the members report this node as missing for a while.
-func (g *Gossip) sayGoodbye() {
+// sendGoodbye sends that message. If it is lost, the members report this node as missing for a while.
+func (g *Gossip) sendGoodbye() {
 	g.mu.Lock()
 	self := g.self
 	g.mu.Unlock()

@@ -11,52 +11,52 @@ import (
 )
 
 const (
-	// askLate is how long a node waits before it looks up its own name, and the names that follow it in
+	// ownLookupDelay is how long a node waits before it looks up its own name, and the names that follow it in
 	// the sorted join list. DNS may cache "no such name" for a long time. When all machines start at
 	// once, the delay gives the last name on the list time to appear in DNS before any node looks it up.
 	// So all nodes find that machine.
-	askLate = 3 * time.Second
+	ownLookupDelay = 3 * time.Second
 
-	lookupSoon     = time.Second      // between lookups while a machine is missing
-	lookupEagerFor = 30 * time.Second // how long lookupSoon applies
-	lookupSlow     = 5 * time.Second  // between later lookups in DNS
-	lookupDiscover = 30 * time.Second // between later calls of Discover, which may cost money
-	lookupRare     = 5 * time.Minute  // between "dns:" or Discover lookups while no machine is missing; finds other clusters
+	fastLookupInterval = time.Second      // between lookups while a machine is missing
+	fastLookupPeriod   = 30 * time.Second // how long fastLookupInterval applies
+	slowLookupInterval = 5 * time.Second  // between later lookups in DNS
+	discoverInterval   = 30 * time.Second // between later calls of Discover, which may cost money
+	idleLookupInterval = 5 * time.Minute  // between "dns:" or Discover lookups while no machine is missing; finds other clusters
 )
 
 // A source is one way to find machines: a host name, a "dns:" entry, or Discover. Only the Driver's
 // goroutine may touch the Driver's sources.
 type source struct {
-	name    Name // the zero Name for Discover
-	machine bool // name stands for one machine of the join list
+	name      Name // the zero Name for Discover
+	isMachine bool // name stands for one machine of the join list
 
-	found              // the result of the last lookup
-	lookedUp bool      // a lookup has ended
-	worked   bool      // a lookup has found an address, or ended without an error
-	busy     bool      // a lookup is in progress
-	first    time.Time // when the first lookup began
-	next     time.Time // when the next lookup may begin
-	missing  time.Time // when a machine that this source may find went missing; zero if none is missing
+	resolved               // the result of the last lookup
+	lookedUp     bool      // a lookup has ended
+	worked       bool      // a lookup has found an address, or ended without an error
+	busy         bool      // a lookup is in progress
+	first        time.Time // when the first lookup began
+	next         time.Time // when the next lookup may begin
+	missingSince time.Time // when a machine that this source may find went missing; zero if none is missing
 
-	as    string    // its last state, for Seed.For
+	state string    // its last state, for Seed.For
 	since time.Time // when that state began
 }
 
 // lookup is the result of one lookup.
 type lookup struct {
-	of *source
-	found
+	source *source
+	resolved
 }
 
 // pending reports whether a decision should still wait for DNS to answer for the name.
 func (s *source) pending() bool {
-	return !s.lookedUp && (s.first.IsZero() || time.Since(s.first) < dnsWait)
+	return !s.lookedUp && (s.first.IsZero() || time.Since(s.first) < dnsTimeout)
 }
 
 // sources returns one source for each part of the search, the machines first.
 func (s Search) sources() (l []*source) {
 	for _, n := range s.Names {
-		l = append(l, &source{name: n, machine: true})
+		l = append(l, &source{name: n, isMachine: true})
 	}
 	for _, n := range s.Pools {
 		l = append(l, &source{name: n})
@@ -67,73 +67,73 @@ func (s Search) sources() (l []*source) {
 	return l
 }
 
-// newSources creates the sources when the Driver starts.
-func (d *Driver) newSources() {
+// initSources creates the sources when the Driver starts.
+func (d *Driver) initSources() {
 	d.sources = d.cfg.Search.sources()
-	names, is := d.cfg.Search.Names, d.cfg.Own.Is
+	names, ownName := d.cfg.Search.Names, d.cfg.Own.Is
 	for i, s := range d.sources[:len(names)] {
-		if (is != "" && s.name.String() >= is) || i == len(names)-1 {
-			s.next = d.began.Add(askLate)
+		if (ownName != "" && s.name.String() >= ownName) || i == len(names)-1 {
+			s.next = d.startedAt.Add(ownLookupDelay)
 		}
 	}
 	d.lookups = make(chan lookup, len(d.sources)) // each source has one lookup at a time, so no send blocks
 }
 
-// forming tells whether this node may still become a founder.
-func (d *Driver) forming() bool { return !d.state.Started && d.state.Home == (Hash{}) }
+// isForming tells whether this node may still become a founder.
+func (d *Driver) isForming() bool { return !d.state.Started && d.state.Home == (Hash{}) }
 
-// noteMissing records, after a round, which sources may find a machine that is missing. On a served node no machine
+// updateMissing records, after a round, which sources may find a machine that is missing. On a served node no machine
 // counts as missing, because a served node asks only one node.
-func (d *Driver) noteMissing(now time.Time) {
+func (d *Driver) updateMissing(now time.Time) {
 	_, asksLeader := d.leaderAddr()
-	heard, members := false, 0
+	anyReachable, members := false, 0
 	claimed := map[string]bool{d.cfg.Own.Is: true}
 	for _, n := range d.view.Nodes {
 		if n.Fresh {
-			heard = true
+			anyReachable = true
 			claimed[n.Answer.Is] = true
 			if n.Answer.Member != (Hash{}) {
 				members++
 			}
 		}
 	}
-	some := d.cfg.Own.Open() && (!d.state.Member || members+1 < d.cfg.Own.Voters)
+	anyMissing := d.cfg.Own.Open() && (!d.state.Member || members+1 < d.cfg.Own.Voters)
 	missing := map[string]bool{}
 	for _, s := range d.view.Seeds {
 		switch {
 		case s.Name == "":
-			some = some || (s.By == "" && s.Addr != d.cfg.Own.Advertise.Gossip)
-		case !claimed[s.Name] || (d.forming() && rules.Holder(d.state, d.view, s) == ""):
+			anyMissing = anyMissing || (s.By == "" && s.Addr != d.cfg.Own.Advertise.Gossip)
+		case !claimed[s.Name] || (d.isForming() && rules.Holder(d.state, d.view, s) == ""):
 			missing[s.Name] = true
-			some = true
+			anyMissing = true
 		}
 	}
 	for _, s := range d.sources {
 		switch {
-		case asksLeader || (s.machine && !missing[s.name.String()]) || (!s.machine && !some):
-			s.missing = time.Time{}
-		case s.missing.IsZero():
-			s.missing = now
+		case asksLeader || (s.isMachine && !missing[s.name.String()]) || (!s.isMachine && !anyMissing):
+			s.missingSince = time.Time{}
+		case s.missingSince.IsZero():
+			s.missingSince = now
 			if s.lookedUp {
 				s.next = now
 			}
 		}
-		if s.machine && s.first.IsZero() && heard && claimed[s.name.String()] {
+		if s.isMachine && s.first.IsZero() && anyReachable && claimed[s.name.String()] {
 			s.next = now // its machine is found; only the check against DNS is left
 		}
 	}
 }
 
-// due returns when the source's next lookup is due, and whether a lookup is needed at all.
-func (d *Driver) due(s *source) (time.Time, bool) {
+// nextLookup returns when the source's next lookup is due, and whether a lookup is needed at all.
+func (d *Driver) nextLookup(s *source) (time.Time, bool) {
 	_, asksLeader := d.leaderAddr()
 	switch {
 	case s.busy:
 		return time.Time{}, false
-	case !s.missing.IsZero():
+	case !s.missingSince.IsZero():
 		return s.next, true
 	}
-	return cmp.Or(s.next, d.began).Add(lookupRare), !s.machine && !asksLeader
+	return cmp.Or(s.next, d.startedAt).Add(idleLookupInterval), !s.isMachine && !asksLeader
 }
 
 // startLookups starts the lookups that are due. It returns a channel that fires when the next one is due, or nil.
@@ -141,7 +141,7 @@ func (d *Driver) startLookups() <-chan time.Time {
 	now := time.Now()
 	var soonest time.Time
 	for _, s := range d.sources {
-		at, wanted := d.due(s)
+		at, wanted := d.nextLookup(s)
 		switch {
 		case !wanted:
 		case at.After(now):
@@ -161,11 +161,11 @@ func (d *Driver) startLookups() <-chan time.Time {
 
 // runLookup does one lookup, on a separate goroutine. It passes the addresses to gossip directly, because the Driver's
 // goroutine may be busy starting the member.
-func (d *Driver) runLookup(n Name) found {
+func (d *Driver) runLookup(n Name) resolved {
 	own := d.cfg.Own.Advertise.Gossip
 	f := d.cfg.Search.lookup(d.ctx, n, int(own.Port()), own.Addr().IsLoopback())
 	if d.cfg.Gossip != nil {
-		d.cfg.Gossip.AddTargets(f.at...)
+		d.cfg.Gossip.AddTargets(f.addrs...)
 	}
 	return f
 }
@@ -173,22 +173,22 @@ func (d *Driver) runLookup(n Name) found {
 // store stores the result of a lookup, and reports whether it changed. A failure also clears the last addresses.
 // Otherwise a node that has moved could not claim its host name while DNS is down, because the stale addresses would
 // contradict the claim.
-func (s *source) store(l found) (news bool) {
+func (s *source) store(l resolved) (changed bool) {
 	now := time.Now()
-	news = !s.lookedUp || !slices.Equal(s.at, l.at) || (s.err == nil) != (l.err == nil)
-	s.found = l
+	changed = !s.lookedUp || !slices.Equal(s.addrs, l.addrs) || (s.err == nil) != (l.err == nil)
+	s.resolved = l
 	s.lookedUp = true
 	s.busy = false
-	s.worked = s.worked || l.err == nil || len(l.at) > 0
+	s.worked = s.worked || l.err == nil || len(l.addrs) > 0
 	switch {
-	case now.Sub(s.missing) < lookupEagerFor:
-		s.next = now.Add(lookupSoon)
+	case now.Sub(s.missingSince) < fastLookupPeriod:
+		s.next = now.Add(fastLookupInterval)
 	case s.name == (Name{}):
-		s.next = now.Add(lookupDiscover)
+		s.next = now.Add(discoverInterval)
 	default:
-		s.next = now.Add(lookupSlow)
+		s.next = now.Add(slowLookupInterval)
 	}
-	return news
+	return changed
 }
 
 // storeLookups stores the results of finished lookups. It runs only between rounds, so that the decision after a round
@@ -196,7 +196,7 @@ func (s *source) store(l found) (news bool) {
 func (d *Driver) storeLookups() {
 	for len(d.lookups) > 0 {
 		l := <-d.lookups
-		l.of.store(l.found)
+		l.source.store(l.resolved)
 	}
 }
 
@@ -205,8 +205,8 @@ func (d *Driver) storeLookups() {
 func (d *Driver) foundAddrs() []netip.AddrPort {
 	var l []netip.AddrPort
 	for _, s := range d.sources {
-		if d.forming() || !s.missing.IsZero() {
-			l = append(l, s.at...)
+		if d.isForming() || !s.missingSince.IsZero() {
+			l = append(l, s.addrs...)
 		}
 	}
 	return l
@@ -216,26 +216,26 @@ func (d *Driver) foundAddrs() []netip.AddrPort {
 func (d *Driver) observeSources(now time.Time) {
 	d.view.Blind = !slices.ContainsFunc(d.sources, func(s *source) bool { return s.worked })
 	for _, s := range d.sources {
-		if s.machine {
-			d.view.Seeds = append(d.view.Seeds, d.named(s, now))
+		if s.isMachine {
+			d.view.Seeds = append(d.view.Seeds, d.seedForName(s, now))
 		}
 	}
-	d.noteMissing(now)
+	d.updateMissing(now)
 }
 
-// named converts a host name of the join list into a Seed for the view.
-func (d *Driver) named(src *source, now time.Time) rules.Seed {
-	s := rules.Seed{Name: src.name.String(), Pending: src.pending(), At: src.at, Loopback: src.loopback, Fault: FaultSilent}
+// seedForName converts a host name of the join list into a Seed for the view.
+func (d *Driver) seedForName(src *source, now time.Time) rules.Seed {
+	s := rules.Seed{Name: src.name.String(), Pending: src.pending(), At: src.addrs, Loopback: src.loopback, Fault: FaultSilent}
 	switch {
-	case len(src.at) > 0:
-		s.Addr = src.at[0]
+	case len(src.addrs) > 0:
+		s.Addr = src.addrs[0]
 	case src.err != nil:
 		s.Text = causeOfLookup(src.err)
 	case !src.lookedUp:
 		s.Text = "it does not respond"
 	}
-	for _, at := range src.at {
-		x := d.whoIsAt(at)
+	for _, at := range src.addrs {
+		x := d.responderAt(at)
 		if at == d.cfg.Own.Advertise.Gossip {
 			x.By = d.state.ID
 		}
@@ -249,8 +249,8 @@ func (d *Driver) named(src *source, now time.Time) rules.Seed {
 			s.Text = x.Text
 		}
 	}
-	if as := s.By + string(s.Fault); as != src.as {
-		src.as, src.since = as, now
+	if state := s.By + string(s.Fault); state != src.state {
+		src.state, src.since = state, now
 	}
 	s.For = now.Sub(src.since)
 	return s
@@ -260,7 +260,7 @@ func (d *Driver) named(src *source, now time.Time) rules.Seed {
 // plan reports the problems of host names.
 func (d *Driver) searchProblems() (ps []problem.Problem) {
 	for _, s := range d.sources {
-		if p, ok := s.problem(); ok && !s.machine {
+		if p, ok := s.problem(); ok && !s.isMachine {
 			ps = append(ps, p)
 		}
 	}
@@ -269,7 +269,7 @@ func (d *Driver) searchProblems() (ps []problem.Problem) {
 
 // problem returns why the source fails. It reports a failure only while a machine is missing.
 func (s *source) problem() (problem.Problem, bool) {
-	if !s.lookedUp || s.missing.IsZero() || (s.err == nil && len(s.at) > 0) {
+	if !s.lookedUp || s.missingSince.IsZero() || (s.err == nil && len(s.addrs) > 0) {
 		return problem.Problem{}, false
 	}
 	why := "it found no machine"
@@ -280,7 +280,7 @@ func (s *source) problem() (problem.Problem, bool) {
 		why = "it resolves only to " + s.loopback.String() + ", a loopback address"
 	}
 	switch {
-	case s.machine:
+	case s.isMachine:
 		return rules.Reason{Code: "name-unknown", Name: s.name.String(), Theirs: why}.Problem(), true
 	case s.name == Name{}:
 		return problem.Problem{Code: "discover", What: "discovery failed", Why: why,

@@ -15,51 +15,51 @@ import (
 // proxy nodes, which can become members when needed. A proxy node probes only the leader's node.
 
 // maxProbedSpares is how many proxy nodes are probed in each round: enough to replace any lost member soon.
-const servedAsked = 6
+const maxProbedSpares = 6
 
 // splitPeers returns the gossip peers that this node probes, and the IDs of the proxy nodes that it does not.
-func (d *Driver) splitPeers() (asked []Peer, others map[string]bool) {
+func (d *Driver) splitPeers() (probed []Peer, others map[string]bool) {
 	var spare []Peer
 	others = map[string]bool{}
 	for _, p := range d.peers() {
 		switch {
 		case !p.Alive && !p.Foreign:
-		case d.spare(p):
+		case d.isSpare(p):
 			spare = append(spare, p)
 		default:
-			asked = append(asked, p)
+			probed = append(probed, p)
 		}
 	}
 	// Sort, so that all nodes choose the same served nodes.
 	slices.SortFunc(spare, func(a, b Peer) int {
 		return cmp.Or(cmp.Compare(d.candidateRank(a), d.candidateRank(b)), strings.Compare(a.ID, b.ID))
 	})
-	few := min(len(spare), servedAsked)
-	if !d.bound() && few == servedAsked && spare[few-1].ID < d.state.ID {
-		few = 0 // this node is not one of the chosen served nodes
+	n := min(len(spare), maxProbedSpares)
+	if !d.isMemberOrSeed() && n == maxProbedSpares && spare[n-1].ID < d.state.ID {
+		n = 0 // this node is not one of the chosen served nodes
 	}
-	for _, p := range spare[few:] {
+	for _, p := range spare[n:] {
 		others[p.ID] = true
 	}
-	return append(asked, spare[:few]...), others
+	return append(probed, spare[:n]...), others
 }
 
 // unprobedCount returns the number of proxy nodes that nobody probes if this node is one of them, and 0 otherwise. No
 // decision of the cluster waits for such a node.
-func (d *Driver) unaskedCount() int {
-	if d.bound() || d.state.Pledge != nil {
+func (d *Driver) unprobedCount() int {
+	if d.isMemberOrSeed() || d.state.Pledge != nil {
 		return 0
 	}
-	asked, others := d.splitPeers()
-	if slices.ContainsFunc(asked, d.spare) || len(others) == 0 {
+	probed, others := d.splitPeers()
+	if slices.ContainsFunc(probed, d.isSpare) || len(others) == 0 {
 		return 0
 	}
 	return len(others) + 1
 }
 
-// spare reports whether the node is not a member, not a founder, and not on the join list.
-func (d *Driver) spare(p Peer) bool {
-	return !p.Foreign && p.Member == "" && !slices.Contains(d.cfg.Seeds, p.Gossip) && !d.founder(p.ID) && !d.listedByName(p.ID)
+// isSpare reports whether the node is not a member, not a founder, and not on the join list.
+func (d *Driver) isSpare(p Peer) bool {
+	return !p.Foreign && p.Member == "" && !slices.Contains(d.cfg.Seeds, p.Gossip) && !d.isFounder(p.ID) && !d.listedByName(p.ID)
 }
 
 // candidateRank ranks served nodes as candidates for membership; lower is better. A served node that was admitted
@@ -75,7 +75,7 @@ func (d *Driver) candidateRank(p Peer) int {
 	return 0
 }
 
-func (d *Driver) founder(id string) bool {
+func (d *Driver) isFounder(id string) bool {
 	if d.state.Pledge == nil {
 		return false
 	}
@@ -89,17 +89,17 @@ func (d *Driver) listedByName(id string) bool {
 	return n != nil && n.answer != nil && n.answer.Is != ""
 }
 
-func (d *Driver) bound() bool {
+func (d *Driver) isMemberOrSeed() bool {
 	return d.state.Member || d.state.Started || d.cfg.Own.Is != "" || slices.Contains(d.cfg.Seeds, d.cfg.Own.Advertise.Gossip)
 }
 
-// isServed reports whether the cluster needs no member on this node, according to the last answer of the leader's node.
-func (d *Driver) isServed() bool {
+// isProxy reports whether the cluster needs no member on this node, according to the last answer of the leader's node.
+func (d *Driver) isProxy() bool {
 	return d.plan.Kind == Join && !d.state.Started && len(d.plan.Waiting) > 0 && d.plan.Waiting[0].Code == "copy-taken"
 }
 
 func (d *Driver) phase() string {
-	if d.isServed() {
+	if d.isProxy() {
 		return Served
 	}
 	return phaseOf(d.state, d.plan.Kind)
@@ -108,10 +108,10 @@ func (d *Driver) phase() string {
 // leaderAddr returns the address of the leader's node, which is the only node that a served node asks. If the leader's
 // node does not answer or no longer leads, the served node asks like any other node.
 func (d *Driver) leaderAddr() (netip.AddrPort, bool) {
-	if !d.isServed() {
+	if !d.isProxy() {
 		return netip.AddrPort{}, false
 	}
-	var best *nodeMemory
+	var best *nodeState
 	for _, n := range d.nodes {
 		if a := n.answer; a != nil && a.Runs != 0 && a.Leader == a.Runs && (best == nil || a.Term > best.answer.Term) {
 			best = n
@@ -121,35 +121,35 @@ func (d *Driver) leaderAddr() (netip.AddrPort, bool) {
 		return netip.AddrPort{}, false
 	}
 	m := d.addrs[best.addr]
-	return best.addr, m != nil && m.bad == 0
+	return best.addr, m != nil && m.failures == 0
 }
 
 // nextLeaderAddr is leaderAddr at the start of a round. If the last leader has failed, it returns the next leader's
 // node once, so that a thousand served nodes need not ask all members.
 func (d *Driver) nextLeaderAddr() (netip.AddrPort, bool) {
-	was := d.lastLeaderAddr
+	prev := d.lastLeaderAddr
 	d.lastLeaderAddr = netip.AddrPort{}
 	if at, ok := d.leaderAddr(); ok {
 		d.lastLeaderAddr = at
 		return at, true
 	}
-	if !was.IsValid() || d.cfg.NextLeader == nil {
+	if !prev.IsValid() || d.cfg.NextLeader == nil {
 		return netip.AddrPort{}, false
 	}
-	return d.cfg.NextLeader(d.ctx, was)
+	return d.cfg.NextLeader(d.ctx, prev)
 }
 
 // caller returns how this node identifies itself in requests. A proxy node stays anonymous if gossip shows the leader's
 // node alive, and an unprobed one also while it looks for the leader. Otherwise each of a thousand would wake the
 // members and cause a request back.
-func (d *Driver) from() Caller {
+func (d *Driver) caller() Caller {
 	if a, ok := d.leaderAddr(); ok && slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.Alive && p.RPC == a }) {
 		return Caller{}
 	}
-	if d.unaskedCount() > 0 && slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.Alive && p.Member != "" }) {
+	if d.unprobedCount() > 0 && slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.Alive && p.Member != "" }) {
 		return Caller{}
 	}
-	return Caller{ID: d.state.ID, Boot: d.state.Boot, RPC: d.cfg.Own.Advertise.RPC, News: d.news.Load()}
+	return Caller{ID: d.state.ID, Boot: d.state.Boot, RPC: d.cfg.Own.Advertise.RPC, News: d.generation.Load()}
 }
 
 // gossipSummary summarizes what gossip says about the probed nodes. Gossip starts a round only if that changes. It is
@@ -158,9 +158,9 @@ func (d *Driver) gossipSummary() string {
 	if _, ok := d.leaderAddr(); ok {
 		return ""
 	}
-	asked, _ := d.splitPeers()
+	probed, _ := d.splitPeers()
 	var b strings.Builder
-	for _, p := range asked {
+	for _, p := range probed {
 		fmt.Fprintln(&b, p.ID, p.Boot, p.RPC, p.Alive, p.Phase, p.Member)
 	}
 	return b.String()

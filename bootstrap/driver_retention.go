@@ -31,32 +31,32 @@ type KeepingMember interface {
 
 // observeSpace adds to the view whether a replica would fit. A stopped member counts too, so that its node knows the
 // result before it asks to rejoin.
-func (d *Driver) observeRoom() {
+func (d *Driver) observeSpace() {
 	v := &d.view
 	if d.keeping == nil {
 		return
 	}
-	d.copySize = cmp.Or(rules.CopySize(d.state, *v), d.copySize)
+	d.replicaSize = cmp.Or(rules.CopySize(d.state, *v), d.replicaSize)
 	v.NoRoom, v.MakeRoom = "", ""
-	if !d.running && d.copySize > 0 {
-		v.NoRoom, v.MakeRoom = d.keeping.Room(d.copySize)
+	if !d.running && d.replicaSize > 0 {
+		v.NoRoom, v.MakeRoom = d.keeping.Room(d.replicaSize)
 	}
 	lacks := v.NoRoom != ""
-	lacked := d.noRoom.Swap(lacks)
+	lacked := d.noSpace.Swap(lacks)
 	if lacked != lacks {
 		d.announce()
 	}
 }
 
-func (d *Driver) attestRoom(a *Answer) {
+func (d *Driver) reportSpace(a *Answer) {
 	if d.keeping != nil {
 		a.Size = d.keeping.Size()
-		a.NoRoom = a.Applies && d.noRoom.Load()
+		a.NoRoom = a.Applies && d.noSpace.Load()
 	}
 }
 
-// noteKeep must run before the plan is saved. After a crash, the data is set aside by a plan that no longer knows why.
-func (d *Driver) noteKeep(p rules.Plan) {
+// recordRetention must run before the plan is saved. After a crash, the data is set aside by a plan that no longer knows why.
+func (d *Driver) recordRetention(p rules.Plan) {
 	if d.keeping != nil && p.Keep != "" {
 		d.keeping.Keep(p.Keep)
 	}
@@ -64,13 +64,13 @@ func (d *Driver) noteKeep(p rules.Plan) {
 
 // recordDispute protects both sides of a mismatch that an operator must decide, by any command that removes a member.
 // The agreement of the remaining members says nothing about a removed one.
-func (d *Driver) noteDispute(found rules.Comparison, r Raft) {
+func (d *Driver) recordDispute(result rules.Comparison, r Raft) {
 	listed := slices.ContainsFunc(r.List, func(e ListEntry) bool { return e.ID == r.ID })
 	switch {
 	case d.keeping == nil:
-	case found.Alarm:
+	case result.Alarm:
 		d.keeping.Disputed(true)
-	case found.Agree && listed:
+	case result.Agree && listed:
 		d.keeping.Disputed(false)
 	}
 }

@@ -19,9 +19,9 @@ func (pipes) Accept() (net.Conn, error) {
 }
 
 // A connection waits a second for a place, and gets the first that is free.
-func TestNewcomersWait(t *testing.T) {
+func TestConnectionWaitsForPermit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newCapListener(pipes{}, nil)
+		l := newHandshakeLimiter(pipes{}, nil)
 		var all []net.Conn
 		accept := func() net.Conn {
 			c, err := l.Accept()
@@ -36,16 +36,16 @@ func TestNewcomersWait(t *testing.T) {
 			_, err := c.Read(make([]byte, 1))
 			return time.Since(began), err
 		}
-		for range rpcPerHost {
+		for range maxConnsPerHost {
 			if took, err := read(accept()); took != 0 || err != nil {
 				t.Fatalf("with a free place: %v after %v", err, took)
 			}
 		}
-		time.AfterFunc(permitWait/2, all[0].(*capConn).leave) // its caller has shown a certificate
-		if took, err := read(accept()); took != permitWait/2 || err != nil {
-			t.Errorf("a place is free after %v: %v after %v", permitWait/2, err, took)
+		time.AfterFunc(permitTimeout/2, all[0].(*limitedConn).release) // its caller has shown a certificate
+		if took, err := read(accept()); took != permitTimeout/2 || err != nil {
+			t.Errorf("a place is free after %v: %v after %v", permitTimeout/2, err, took)
 		}
-		if took, err := read(accept()); took != permitWait || !errors.Is(err, errNoPermit) {
+		if took, err := read(accept()); took != permitTimeout || !errors.Is(err, errNoPermit) {
 			t.Errorf("no place is free: %v after %v", err, took)
 		}
 		closed := accept()
@@ -63,17 +63,17 @@ func TestNewcomersWait(t *testing.T) {
 }
 
 // One address takes no more than its share, all together no more than all permits.
-func TestPlacesOfAddresses(t *testing.T) {
+func TestPermitsPerHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newCapListener(pipes{}, nil)
-		for host := range byte(rpcConns/rpcPerHost + 1) {
+		l := newHandshakeLimiter(pipes{}, nil)
+		for host := range byte(maxConns/maxConnsPerHost + 1) {
 			got := 0
-			for range rpcPerHost + 1 {
+			for range maxConnsPerHost + 1 {
 				if _, ok := l.acquire(netip.AddrFrom4([4]byte{10, 0, 0, host}), nil); ok {
 					got++
 				}
 			}
-			if want := min(rpcPerHost, rpcConns-int(host)*rpcPerHost); got != want {
+			if want := min(maxConnsPerHost, maxConns-int(host)*maxConnsPerHost); got != want {
 				t.Errorf("address %d has %d places, want %d", host, got, want)
 			}
 		}

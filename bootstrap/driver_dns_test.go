@@ -44,7 +44,7 @@ func (z *zone) silence() {
 	z.silent = true
 }
 
-func (z *zone) questions() int {
+func (z *zone) queries() int {
 	z.mu.Lock()
 	defer z.mu.Unlock()
 	return z.asked
@@ -102,8 +102,8 @@ func (n *vnode) move(to string) *vnode {
 	return n
 }
 
-// hears tells whether all nodes had an answer of all others in their last round.
-func (w *fleet) hears() bool {
+// allReachable tells whether all nodes had an answer of all others in their last round.
+func (w *fleet) allReachable() bool {
 	return !slices.ContainsFunc(w.all, func(n *vnode) bool {
 		silent := slices.DeleteFunc(slices.Clone(n.driver.Status().Nodes), func(s bootstrap.NodeStatus) bool { return s.RPC })
 		return len(silent) > 0 || len(n.driver.Status().Nodes) < len(w.all)-1
@@ -124,14 +124,14 @@ func TestNamesForm(t *testing.T) {
 			virtual(t, func(t *testing.T, w *fleet) {
 				w.named(tt.records...)
 				for _, n := range w.all {
-					n.gossip = &hearsay{w: w, self: n}
+					n.gossip = &fleetGossip{w: w, self: n}
 				}
 				w.startAll()
 				w.until("all are members", tt.within, formed(w.all...))
 				time.Sleep(10 * time.Second)
-				before := w.dns.questions()
+				before := w.dns.queries()
 				time.Sleep(time.Minute)
-				if n := w.dns.questions() - before; n > 0 || len(w.all[0].driver.Status().Problems) > 0 {
+				if n := w.dns.queries() - before; n > 0 || len(w.all[0].driver.Status().Problems) > 0 {
 					t.Errorf("%d questions to DNS while nobody is missing\n%s", n, w)
 				}
 			})
@@ -139,36 +139,36 @@ func TestNamesForm(t *testing.T) {
 	}
 }
 
-// hearsay is gossip that shows all nodes that run, once this one has reached another or was reached.
-type hearsay struct {
+// fleetGossip is gossip that shows all nodes that run, once this one has reached another or was reached.
+type fleetGossip struct {
 	w      *fleet
 	self   *vnode
 	linked atomic.Bool
 }
 
-func (h *hearsay) AddTargets(l ...netip.AddrPort) {
-	h.w.mu.Lock()
-	defer h.w.mu.Unlock()
-	for _, n := range h.w.all {
-		if n != h.self && slices.Contains(l, n.own.Advertise.Gossip) {
-			h.linked.Store(true)
-			n.gossip.(*hearsay).linked.Store(true)
+func (g *fleetGossip) AddTargets(l ...netip.AddrPort) {
+	g.w.mu.Lock()
+	defer g.w.mu.Unlock()
+	for _, n := range g.w.all {
+		if n != g.self && slices.Contains(l, n.own.Advertise.Gossip) {
+			g.linked.Store(true)
+			n.gossip.(*fleetGossip).linked.Store(true)
 		}
 	}
 }
 
-func (h *hearsay) Peers() (l []bootstrap.Peer) {
-	for _, n := range h.w.all {
-		if at := n.own.Advertise; n != h.self && h.linked.Load() && n.gossip.(*hearsay).linked.Load() {
+func (g *fleetGossip) Peers() (l []bootstrap.Peer) {
+	for _, n := range g.w.all {
+		if at := n.own.Advertise; n != g.self && g.linked.Load() && n.gossip.(*fleetGossip).linked.Load() {
 			l = append(l, bootstrap.Peer{ID: at.ID, Gossip: at.Gossip, RPC: at.RPC, Alive: true})
 		}
 	}
 	return l
 }
 
-func (*hearsay) Changed() <-chan struct{}     { return nil }
-func (*hearsay) SetPhase(string, string)      {}
-func (*hearsay) Conflicts() []gossip.Conflict { return nil }
+func (*fleetGossip) Changed() <-chan struct{}     { return nil }
+func (*fleetGossip) SetPhase(string, string)      {}
+func (*fleetGossip) Conflicts() []gossip.Conflict { return nil }
 
 // All pods start at once, their names come a second later, and DNS keeps "no such name" for 30 s.
 func TestNamesComeLate(t *testing.T) {
@@ -176,7 +176,7 @@ func TestNamesComeLate(t *testing.T) {
 		w.dns.keep, w.dns.unknown = 30*time.Second, map[string]time.Time{}
 		w.named()
 		for _, n := range w.all {
-			n.gossip = &hearsay{w: w, self: n}
+			n.gossip = &fleetGossip{w: w, self: n}
 		}
 		w.startAll()
 		time.Sleep(time.Second)
@@ -197,7 +197,7 @@ func TestNamesMove(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		w.dns.set("n1=10.0.7.1", "n2=10.0.7.2", "n3=10.0.7.3")
-		w.until("all hear each other", 3*time.Second, w.hears)
+		w.until("all hear each other", 3*time.Second, w.allReachable)
 	})
 }
 
@@ -211,7 +211,7 @@ func TestNamesWithoutDNS(t *testing.T) {
 		w.dns.silence()
 		w.startAll()
 		w.until("all run", 10*time.Millisecond, formed(w.all...))
-		w.until("all hear each other", time.Second, w.hears)
+		w.until("all hear each other", time.Second, w.allReachable)
 	})
 }
 
@@ -230,7 +230,7 @@ func TestNamedMachineLosesItsDisk(t *testing.T) {
 			c.wiped(n).move(to)
 			w.dns.set(records...)
 			n.start()
-			t.Log(w.until(n.own.Name+" votes again", 10*time.Second, c.votes(w.all...)), c.did())
+			t.Log(w.until(n.own.Name+" votes again", 10*time.Second, c.votes(w.all...)), c.stepLog())
 		}
 	})
 }
@@ -263,7 +263,7 @@ func TestNameProblems(t *testing.T) {
 				w.startAll()
 				time.Sleep(time.Minute)
 				for _, n := range w.all {
-					if !n.has(tt.code, tt.text) {
+					if !n.hasProblem(tt.code, tt.text) {
 						t.Errorf("%s has no %s with %q\n%s", n.own.Name, tt.code, tt.text, w)
 					}
 				}
@@ -285,12 +285,12 @@ func TestCloneWaitsForDNS(t *testing.T) {
 				}
 				return w.dns.resolve(ctx, host)
 			}
-			n.gossip = &hearsay{w: w, self: n}
-			n.gossip.(*hearsay).linked.Store(true)
+			n.gossip = &fleetGossip{w: w, self: n}
+			n.gossip.(*fleetGossip).linked.Store(true)
 		}
 		w.startAll()
 		time.Sleep(time.Minute)
-		if clone.driver.State().Attempt+n2.driver.State().Attempt > 0 || !n2.has("name-outdated", "n1 (10.0.0.9)") {
+		if clone.driver.State().Attempt+n2.driver.State().Attempt > 0 || !n2.hasProblem("name-outdated", "n1 (10.0.0.9)") {
 			t.Error(w)
 		}
 	})
@@ -315,7 +315,7 @@ func TestOpenList(t *testing.T) {
 				home := w.all[0].driver.State().Cluster()
 				return home != bootstrap.Hash{} && !slices.ContainsFunc(w.all, func(n *vnode) bool { return n.driver.State().Cluster() != home })
 			})
-			w.one()
+			w.assertOneCluster()
 		})
 	})
 	t.Run("six form nothing", func(t *testing.T) {
@@ -324,7 +324,7 @@ func TestOpenList(t *testing.T) {
 			w.startAll()
 			time.Sleep(time.Minute)
 			for _, n := range w.all {
-				if n.driver.State().Attempt > 0 || !n.has("nodes-many", "start 3 of them") {
+				if n.driver.State().Attempt > 0 || !n.hasProblem("nodes-many", "start 3 of them") {
 					t.Fatal(w)
 				}
 			}
@@ -344,7 +344,7 @@ func TestOpenList(t *testing.T) {
 			}
 			n.start()
 			time.Sleep(5 * time.Minute)
-			if n.driver.State().Attempt > 0 || !n.has("discover", "no credentials") || calls.Load() > 60 {
+			if n.driver.State().Attempt > 0 || !n.hasProblem("discover", "no credentials") || calls.Load() > 60 {
 				t.Fatalf("after %d calls:\n%s", calls.Load(), w)
 			}
 			mended.Store(true)
@@ -356,7 +356,7 @@ func TestOpenList(t *testing.T) {
 // A node that left because its process ended comes back by itself; one that a person took out does not.
 func TestPartEndsWithTheProcess(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		c := three(w)
+		c := startThree(w)
 		n := w.all[1]
 		part := func() {
 			if err := n.driver.Part(t.Context()); err != nil {

@@ -9,7 +9,7 @@ import (
 )
 
 // blackHole returns an address that drops connection attempts, because its backlog is full. Only Linux does that.
-func deaf(t *testing.T) netip.AddrPort {
+func blackHole(t *testing.T) netip.AddrPort {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -36,11 +36,11 @@ func deaf(t *testing.T) netip.AddrPort {
 	return l.Addr().(*net.TCPAddr).AddrPort()
 }
 
-// TestGossipCloseEndsCalls closes while an address is called that does not answer.
-func TestGossipCloseEndsCalls(t *testing.T) {
+// TestGossipCloseCancelsDials closes while an address is called that does not answer.
+func TestGossipCloseCancelsDials(t *testing.T) {
 	t.Parallel()
-	a := deaf(t)
-	n := startTuned(t, patient, a)
+	a := blackHole(t)
+	n := startTuned(t, longTCPTimeout, a)
 	for called := false; !called; time.Sleep(time.Millisecond) {
 		n.joiner.mu.Lock()
 		called = n.joiner.busy[a]

@@ -17,23 +17,23 @@ import (
 // and authenticated with the gossip key. A receiver tries to join that address, so a replay only causes another attempt.
 
 // beaconMagic is no prefix of a memberlist packet: those begin with the byte 244 when a label is set.
-var callMagic = []byte("quorate call 1\n")
+var beaconMagic = []byte("quorate call 1\n")
 
 // sealBeacon returns the encrypted packet that announces the address at.
-func sealCall(key []byte, cluster string, at netip.AddrPort) []byte {
+func sealBeacon(key []byte, cluster string, at netip.AddrPort) []byte {
 	nonce := make([]byte, 12)
 	rand.Read(nonce)
-	packet := append(bytes.Clone(callMagic), nonce...)
-	return callCipher(key).Seal(packet, nonce, []byte(at.String()), append(bytes.Clone(callMagic), cluster...))
+	packet := append(bytes.Clone(beaconMagic), nonce...)
+	return beaconCipher(key).Seal(packet, nonce, []byte(at.String()), append(bytes.Clone(beaconMagic), cluster...))
 }
 
 // openBeacon decrypts a beacon from a node of this cluster.
-func openCall(key []byte, cluster string, packet []byte) (netip.AddrPort, bool) {
-	b, ok := bytes.CutPrefix(packet, callMagic)
+func openBeacon(key []byte, cluster string, packet []byte) (netip.AddrPort, bool) {
+	b, ok := bytes.CutPrefix(packet, beaconMagic)
 	if !ok || len(b) < 12 {
 		return netip.AddrPort{}, false
 	}
-	text, err := callCipher(key).Open(nil, b[:12], b[12:], append(bytes.Clone(callMagic), cluster...))
+	text, err := beaconCipher(key).Open(nil, b[:12], b[12:], append(bytes.Clone(beaconMagic), cluster...))
 	if err != nil {
 		return netip.AddrPort{}, false
 	}
@@ -41,7 +41,7 @@ func openCall(key []byte, cluster string, packet []byte) (netip.AddrPort, bool) 
 	return at, err == nil && rules.Reachable(at)
 }
 
-func callCipher(key []byte) cipher.AEAD {
+func beaconCipher(key []byte) cipher.AEAD {
 	block, err := aes.NewCipher(key)
 	if err != nil {
 		panic(err) // Config.check has checked the key's length
@@ -54,51 +54,51 @@ func callCipher(key []byte) cipher.AEAD {
 }
 
 // IsCall reports whether a packet has the form of a discovery beacon, which a node broadcasts when it has lost its peers.
-func IsCall(packet []byte) bool { return bytes.HasPrefix(packet, callMagic) }
+func IsCall(packet []byte) bool { return bytes.HasPrefix(packet, beaconMagic) }
 
 // handleBeacon reports whether the packet is a beacon.
-func (g *Gossip) called(packet []byte) bool {
+func (g *Gossip) handleBeacon(packet []byte) bool {
 	if !IsCall(packet) {
 		return false
 	}
 	for _, key := range g.keyring.GetKeys() {
-		if at, ok := openCall(key, g.cfg.Cluster, packet); ok && at != g.cfg.Self.Gossip {
+		if at, ok := openBeacon(key, g.cfg.Cluster, packet); ok && at != g.cfg.Self.Gossip {
 			g.AddTargets(at)
 		}
-		if at, ok := openCall(key, g.cfg.Cluster+servedCall, packet); ok && g.member() != "" {
+		if at, ok := openBeacon(key, g.cfg.Cluster+proxyBeaconSuffix, packet); ok && g.memberHash() != "" {
 			g.AddTargets(at)
 		}
 	}
 	return true
 }
 
-// lostNodes tells whether this node has data and sees no majority of the join list.
-func (g *Gossip) lostNodes() bool {
+// lostMajority tells whether this node has data and sees no majority of the join list.
+func (g *Gossip) lostMajority() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	there := 1
+	alive := 1
 	for _, p := range g.peers {
 		if p.Alive {
-			there++
+			alive++
 		}
 	}
-	return (g.self.Phase == "member" || g.self.Phase == "started") && there < rules.Quorum(len(g.cfg.Seeds)+len(g.cfg.Named))
+	return (g.self.Phase == "member" || g.self.Phase == "started") && alive < rules.Quorum(len(g.cfg.Seeds)+len(g.cfg.Named))
 }
 
-// call broadcasts this node's address on its own network, to the ports of the join list.
-func (g *Gossip) call(cluster string) {
+// sendBeacon broadcasts this node's address on its own network, to the ports of the join list.
+func (g *Gossip) sendBeacon(cluster string) {
 	own := g.cfg.Self.Gossip
 	if own.Addr().IsLoopback() {
 		return
 	}
-	packet := sealCall(g.keyring.GetPrimaryKey(), cluster, own)
+	packet := sealBeacon(g.keyring.GetPrimaryKey(), cluster, own)
 	ports := slices.Compact(slices.Sorted(slices.Values(g.cfg.Named)))
 	for _, s := range g.cfg.Seeds {
 		if !slices.Contains(ports, s.Port()) {
 			ports = append(ports, s.Port())
 		}
 	}
-	for _, all := range neighbours(own.Addr()) {
+	for _, all := range broadcastAddrs(own.Addr()) {
 		for _, port := range ports {
 			if err := g.transport.send(packet, netip.AddrPortFrom(all, port)); err != nil {
 				g.log.Debug("broadcast to the other nodes", "to", all, "err", err)
@@ -107,8 +107,8 @@ func (g *Gossip) call(cluster string) {
 	}
 }
 
-// neighbours returns the broadcast addresses of the networks that own is on.
-func neighbours(own netip.Addr) []netip.Addr {
+// broadcastAddrs returns the broadcast addresses of the networks that own is on.
+func broadcastAddrs(own netip.Addr) []netip.Addr {
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return nil

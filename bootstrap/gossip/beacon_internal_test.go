@@ -9,17 +9,17 @@ import (
 )
 
 // A beacon of the same cluster leads to its sender; others are ignored.
-func TestCall(t *testing.T) {
+func TestBeacon(t *testing.T) {
 	t.Parallel()
 	a, b := startTuned(t, nil), startTuned(t, nil)
 	key := bytes.Repeat([]byte{7}, 32)
 	for name, packet := range map[string][]byte{
-		"another secret":  sealCall(bytes.Repeat([]byte{8}, 32), "acme", a.cfg.Self.Gossip),
-		"another cluster": sealCall(key, "other", a.cfg.Self.Gossip),
-		"cut off":         sealCall(key, "acme", a.cfg.Self.Gossip)[:20],
-		"no address":      sealCall(key, "acme", netip.AddrPort{}),
+		"another secret":  sealBeacon(bytes.Repeat([]byte{8}, 32), "acme", a.cfg.Self.Gossip),
+		"another cluster": sealBeacon(key, "other", a.cfg.Self.Gossip),
+		"cut off":         sealBeacon(key, "acme", a.cfg.Self.Gossip)[:20],
+		"no address":      sealBeacon(key, "acme", netip.AddrPort{}),
 	} {
-		if at, ok := openCall(key, "acme", packet); ok {
+		if at, ok := openBeacon(key, "acme", packet); ok {
 			t.Errorf("%s: %v was heard", name, at)
 		}
 	}
@@ -30,14 +30,14 @@ func TestCall(t *testing.T) {
 		if time.Now().After(end) {
 			t.Fatal("who called was not found")
 		}
-		if err := a.transport.send(sealCall(key, "acme", a.cfg.Self.Gossip), b.cfg.Self.Gossip); err != nil {
+		if err := a.transport.send(sealBeacon(key, "acme", a.cfg.Self.Gossip), b.cfg.Self.Gossip); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
 // Only a member that sees no majority of the join list sends beacons.
-func TestAstray(t *testing.T) {
+func TestLostMajority(t *testing.T) {
 	alive := map[string]Peer{"b": {Alive: true}}
 	for _, tt := range []struct {
 		phase string
@@ -47,13 +47,13 @@ func TestAstray(t *testing.T) {
 		{"member", nil, true}, {"started", nil, true}, {"waiting", nil, false}, {"member", alive, false}, {"member", map[string]Peer{"b": {}}, true},
 	} {
 		g := &Gossip{cfg: Config{Seeds: make([]netip.AddrPort, 3)}, self: Peer{Phase: tt.phase}, peers: tt.peers}
-		if got := g.lostNodes(); got != tt.want {
+		if got := g.lostMajority(); got != tt.want {
 			t.Errorf("%s that sees %v: %v", tt.phase, tt.peers, got)
 		}
 	}
 }
 
-func TestEverybody(t *testing.T) {
+func TestBroadcastAddress(t *testing.T) {
 	for network, want := range map[string]string{"10.50.0.7/24": "10.50.0.255", "172.16.5.1/12": "172.31.255.255", "10.0.0.1/32": "invalid IP", "10.0.0.1/31": "invalid IP", "fd00::1/64": "ff02::1%eth0"} {
 		ip, n, err := net.ParseCIDR(network)
 		if err != nil {

@@ -1,0 +1,50 @@
+package bootstrap
+
+import (
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/gossip"
+)
+
+// fakeGossip discovers a node on demand.
+type fakeGossip struct {
+	changed chan struct{}
+	met     []Peer
+}
+
+func (g *fakeGossip) Peers() []Peer                { return g.met }
+func (g *fakeGossip) Changed() <-chan struct{}     { return g.changed }
+func (g *fakeGossip) SetPhase(string, string)      {}
+func (g *fakeGossip) AddTargets(...netip.AddrPort) {}
+func (g *fakeGossip) Conflicts() []gossip.Conflict { return nil }
+func (g *fakeGossip) discoverNode() {
+	g.met = append(g.met, Peer{ID: NewState().ID, Alive: true})
+	close(g.changed)
+	g.changed = make(chan struct{})
+}
+
+// A node that gossip discovers during a round is probed right after it.
+func TestGossipChangeDuringRound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &fakeGossip{changed: make(chan struct{})}
+		asked := false
+		d := bareDriver(t, func() (Answer, error) {
+			if asked {
+				g.discoverNode()
+			}
+			return Answer{}, ErrUnreachable
+		})
+		d.cfg.Gossip, asked = g, true
+		d.lastActivity, d.interval = time.Now().Add(-time.Hour), slowInterval
+		d.probeAll()
+		d.step()
+		start := time.Now()
+		d.awaitRound()
+		if time.Since(start) > minInterval {
+			t.Errorf("the next round began after %v", time.Since(start))
+		}
+	})
+}
