@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A Budget is a number of permits or bytes. Its zero value has none taken.
+// A Budget is a weighted semaphore of permits or bytes. The zero value is ready to use.
 type Budget struct {
 	mu    sync.Mutex
 	used  int64
@@ -18,7 +18,7 @@ type Budget struct {
 	head  chan struct{} // held by the first waiter, so the others wait in order
 }
 
-// Try takes n, unless more than most would then be taken.
+// TryAcquire acquires n, unless that would exceed limit.
 func (b *Budget) Try(n, most int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -29,7 +29,7 @@ func (b *Budget) Try(n, most int64) bool {
 	return true
 }
 
-// Take waits until it has taken n, which must not be above most.
+// Acquire blocks until it has acquired n, which must not exceed limit.
 func (b *Budget) Take(ctx context.Context, n, most int64) error {
 	b.mu.Lock()
 	if b.head == nil {
@@ -53,7 +53,7 @@ func (b *Budget) Take(ctx context.Context, n, most int64) error {
 	})
 }
 
-// Give returns n that were taken.
+// Release returns n to the budget.
 func (b *Budget) Give(n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

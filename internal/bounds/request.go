@@ -1,7 +1,7 @@
 package bounds
 
-// The limits of one request to etcd's API. The usual ones are etcd's defaults, and an application may raise them
-// to the most. Only the member that receives a request checks them; all members replicate and apply any size.
+// The limits of one request to etcd's API. The defaults are etcd's, and an application may raise them to the maximum.
+// Only the member that receives a request checks them; all members replicate and apply any size.
 const (
 	UsualRequest, MostRequest = 1536 << 10, 10 << 20 // bytes; etcd advises against more
 	UsualTxnOps, MostTxnOps   = 128, 16_384          // in one part of a transaction

@@ -26,7 +26,7 @@ const largeValue = 4 << 10
 
 type sharedKey struct{}
 
-// In returns a context whose watches share.
+// NewContext returns a context whose watches use s.
 func (s *Shared) In(ctx context.Context) context.Context {
 	return context.WithValue(ctx, sharedKey{}, s)
 }
@@ -37,7 +37,7 @@ func SharedIn(ctx context.Context) *Shared {
 	return s
 }
 
-// Event returns the consumer's e. If it wants the former value too, previous reads that.
+// Event returns the consumer's copy of e. If withPrev is set, previous reads the previous value.
 func (s *Shared) Event(e *mvccpb.Event, former bool, previous func(*mvccpb.KeyValue) *mvccpb.KeyValue) *mvccpb.Event {
 	c := &mvccpb.Event{Type: e.Type, Kv: shallow(e.Kv)}
 	if !former {
@@ -53,7 +53,8 @@ func (s *Shared) Event(e *mvccpb.Event, former bool, previous func(*mvccpb.KeyVa
 	}
 	c.PrevKv = previous(e.Kv)
 	if len(c.PrevKv.GetValue()) >= largeValue {
-		s.former[s.next], s.next = formerValue{shallow(c.PrevKv), e.Kv.ModRevision}, (s.next+1)%len(s.former)
+		s.former[s.next] = formerValue{shallow(c.PrevKv), e.Kv.ModRevision}
+		s.next = (s.next + 1) % len(s.former)
 	}
 	return c
 }

@@ -18,12 +18,12 @@ const (
 
 const (
 	watchKey   = 8 << 10 // bytes of a watch's range that count as one more watch
-	mostAsking = 256     // requests for watches that one stream has not answered yet
+	mostAsking = 256     // unanswered create requests on one stream
 )
 
 // Streams bounds the open streams and watches of one endpoint.
 type Streams struct {
-	Who                      string // for people, such as "application shop"
+	Who                      string // for messages, such as "application shop"
 	MostStreams, MostWatches int64
 
 	streams, watches Budget
@@ -47,7 +47,7 @@ func (b *Streams) Intercept(srv any, s grpc.ServerStream, info *grpc.StreamServe
 	return next(srv, w)
 }
 
-// A watchStream counts the watches of one stream. A watch past the limit is refused alone, and the others go on.
+// A watchStream counts the watches of one stream. Rejecting a watch over the limit does not affect the others.
 type watchStream struct {
 	grpc.ServerStream
 	of     *Streams
@@ -111,7 +111,7 @@ func (w *watchStream) take(weight int64) bool {
 	return true
 }
 
-// note counts a watch that has begun, or frees the permit of one that was refused or has ended.
+// track records a created watch, or releases the permits of a rejected or cancelled one.
 func (w *watchStream) note(a *pb.WatchResponse, weight int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

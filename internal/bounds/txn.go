@@ -153,8 +153,8 @@ func Limit(r *pb.RangeRequest) int64 {
 	return max(r.Limit, 0)
 }
 
-// measure returns the bytes that a read loads. It stops above most, and holds one part at a time. If the
-// read fails, the transaction will tell why.
+// measure returns the bytes that a read loads. It stops above limit, and holds one chunk at a time. It ignores errors,
+// which the transaction itself will report.
 func measure(ctx context.Context, kv pb.KVClient, r *pb.RangeRequest, most int64) (size int64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

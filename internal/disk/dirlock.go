@@ -13,9 +13,8 @@ import (
 
 // This file lets one process use a directory at a time.
 //
-// The lock is flock(2) on the file "lock" in the directory. The kernel drops it
-// when the process ends, however it ends, so a lock is never stale; the file's content only tells
-// people which process holds it.
+// The lock is flock(2) on the file "lock" in the directory. The kernel releases it however the process exits, so it is
+// never stale. The file's content only identifies the holder in error messages.
 
 var (
 	// ErrInUse says that another holder has the directory.
@@ -50,8 +49,7 @@ func LockDir(dir string) (*DirLock, error) {
 		}
 		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
-	// The note is for people. Failing to write it (a full disk) does not weaken
-	// the lock, so it is no reason to refuse.
+	// The content is informational, so a failure to write it, as on a full disk, is ignored.
 	if f.Truncate(0) == nil {
 		_, _ = f.WriteAt([]byte(ownNote().String()), 0)
 	}
@@ -64,8 +62,8 @@ func LockDir(dir string) (*DirLock, error) {
 	return &DirLock{f: f, dir: d}, nil
 }
 
-// share locks the directory d. The function DirLocked may have that lock for a moment, and a cleaner for
-// longer. The directory can still be used then, so share returns no error.
+// lockShared takes a shared lock on d. DirLocked may hold the lock for a moment, and a cleaner for longer. The directory
+// is still usable then, so there is no error.
 func share(d *os.File) {
 	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if unix.Flock(int(d.Fd()), unix.LOCK_SH|unix.LOCK_NB) != unix.EWOULDBLOCK {
@@ -85,15 +83,14 @@ func DirLocked(dir string) bool {
 	return errors.Is(unix.Flock(int(d.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
 
-// Keep makes sure that other processes still find the lock. Somebody may have removed the lock file
-// because it looked stale. Keep then locks a new file, before another process does. It returns
-// ErrGone if the directory was removed, moved or covered by another, and ErrInUse if another
-// process has it by now. It must not be called at the same time as Unlock.
+// Refresh locks a new lock file if somebody has removed the old one as stale. It returns ErrGone if the directory was
+// removed, moved or mounted over, and ErrInUse if another process holds it by now. It must not be called concurrently
+// with Unlock.
 func (l *DirLock) Keep() error {
 	path := l.f.Name()
 	now, err := os.Stat(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil // it cannot be seen: that says nothing
+		return nil // inconclusive
 	}
 	held, herr := l.f.Stat()
 	if herr != nil || (err == nil && os.SameFile(now, held)) {
@@ -128,7 +125,7 @@ func (l *DirLock) Unlock() error {
 	}
 	f := l.f
 	l.f = nil
-	_ = l.dir.Close() // an *os.File that is nil has an error for that
+	_ = l.dir.Close() // safe on nil
 	_ = f.Truncate(0)
 	// Closing alone is not enough: between fork and exec, a child still has a copy of the open
 	// file.

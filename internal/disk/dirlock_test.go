@@ -195,8 +195,7 @@ func TestCleanersGoPast(t *testing.T) {
 	}
 }
 
-// Who looks whether a directory is held has it for a moment. A process that begins there then
-// must be seen by the next look.
+// DirLocked holds the lock for a moment. A process that starts just then must be visible to the next call.
 func TestHeldAtTheSameTime(t *testing.T) {
 	dir := t.TempDir()
 	looks, err := os.Open(dir)

@@ -1,4 +1,4 @@
-// Package disk reports the free space of a disk, and gives advice on freeing some.
+// Package disk provides atomic file writes, directory locks and free-space checks.
 package disk
 
 import (
@@ -42,8 +42,7 @@ func Look(dir string) (Free, error) {
 	return f, nil
 }
 
-// FewFiles reports whether inodes are nearly used up. was is the previous result. If it is true,
-// twice as many inodes must be free to end the condition.
+// LowOnInodes reports whether inodes are nearly used up. For hysteresis, the threshold doubles if wasLow is set.
 func (f Free) FewFiles(was bool) bool {
 	few := min(fewFiles, f.Inodes/8)
 	if was {

@@ -8,13 +8,8 @@ import (
 	"path/filepath"
 )
 
-// This file replaces small files so that a crash leaves the old or the
-// new content, never a mixture and never nothing.
-
-// WriteFile replaces path by data with the given mode. When it returns nil the
-// data is on disk: the bytes are fsynced under a temporary name in the same
-// directory, renamed over path, and the directory is fsynced, since a power cut could otherwise
-// undo the rename.
+// WriteFile atomically and durably replaces the file at path. It fsyncs a temporary file, renames it, and fsyncs the
+// directory, since a power cut could otherwise undo the rename.
 func WriteFile(path string, data []byte, mode fs.FileMode) error {
 	return write(path, data, mode, func(*os.File) error { return nil })
 }

@@ -12,14 +12,12 @@ import (
 	"github.com/quorate/quorate/internal/process"
 )
 
-// A note in the lock file tells people who holds it. The first line has the pid; earlier versions
-// write and read only that. The second line says in which namespace and on which host the pid is
-// valid.
+// lockHolder is the content of the lock file, one field a line. Earlier versions write and read only the pid.
 type note struct {
 	pid     int
-	process string // no other process has it
+	process string // random, unique to the process
 	space   string // its pid namespace, of which each container has one; empty where there are none
-	host    string // as it calls its machine, or its container
+	host    string // the host name of its machine or container
 }
 
 var ownNote = process.Local(func() note {
@@ -45,8 +43,8 @@ func readNote(path string) note {
 	return n
 }
 
-// DirHolder returns the pid in the note of dir's lock, or 0 if no process of this pid namespace has
-// left one. It is only a hint: a process that was killed leaves its note behind.
+// DirHolder returns the pid in dir's lock file, or 0 if there is none from this pid namespace. It is only a hint, since
+// a killed process leaves it behind.
 func DirHolder(dir string) int {
 	if n, self := readNote(filepath.Join(dir, "lock")), ownNote(); n.space == self.space && n.host == self.host {
 		return n.pid

@@ -12,8 +12,8 @@ import (
 // Root may repair a service's data, and must leave no file that the service's user cannot read. So
 // files that root creates in another user's directory are given to that user.
 
-// Give gives f, which this process has just made, to the owner of the directory that it is in. It
-// does nothing if this process is not root, or if root owns the directory.
+// InheritOwner gives the new file f the owner of its directory. It does nothing if this process is not root, or if root
+// owns the directory.
 func Give(f *os.File) error {
 	owner, group, other := ownerOf(filepath.Dir(f.Name()))
 	if !other {
@@ -25,8 +25,8 @@ func Give(f *os.File) error {
 	return nil
 }
 
-// GiveAll does so with the file or directory name in dir, and with all that is in it. It follows no
-// link out of dir: that user may have put one there.
+// InheritOwnerAll is InheritOwner for the tree name in dir. It follows no symlink out of dir, since that user may have
+// planted one.
 func GiveAll(dir, name string) error {
 	owner, group, other := ownerOf(dir)
 	if !other {

@@ -1,8 +1,7 @@
-// Package etcderr says what an error of etcd means: whether the write may have happened, and whether a
-// retry is useful. table.go decides that for the whole module.
+// Package etcderr classifies etcd errors for the whole module: whether the write may have been applied, and whether a
+// retry is useful.
 //
-// It also explains the writes that the cluster refuses because it is overloaded or damaged, or because something
-// is full. HTTP and the commands use the same words.
+// It also has the messages that HTTP and the commands share for overload, corruption and lack of space.
 package etcderr
 
 import (

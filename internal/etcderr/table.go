@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// A meaning is a set of flags that classifies the error of a request. It describes only the try that failed with this
-// error. An earlier try of the same request may still have taken effect.
+// A class is a set of flags for the error of one attempt. An earlier attempt may still have taken effect.
 type meaning uint8
 
 const (
@@ -56,7 +55,7 @@ var table = map[string]meaning{
 	rpctypes.ErrorDesc(rpctypes.ErrLeaseTTLTooLarge): refused,
 }
 
-// meaningOf returns the meaning of err. An error that is not recognized means that the outcome is unknown.
+// classify returns unknown for an error that it does not recognize.
 func meaningOf(err error) meaning {
 	if err == nil {
 		return unknown

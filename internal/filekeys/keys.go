@@ -1,10 +1,10 @@
-// Package filekeys is what packages recipes and node both know of files: their keys in the store,
-// and the calls by which a client reaches its node.
+// Package filekeys has what packages recipes and node share about distributed files: their etcd keys, and the interface
+// by which a client reaches its node.
 //
-//	/quorate/v1/files/NAME/now    a Record: the version that counts
-//	/quorate/v1/files/NAME/next   a Record: the version that travels, on the lease of its source
+//	/quorate/v1/files/NAME/now    a Record: the current version
+//	/quorate/v1/files/NAME/next   a Record: the version being distributed, on the lease of its source
 //	/quorate/v1/has/NODE          a Machine, on that node's lease
-//	/quorate/v1/has/NODE/NAME     a Has, on the same lease
+//	/quorate/v1/has/NODE/NAME     an Inventory, on the same lease
 //
 // These are stored formats. Fields may be added; a reader ignores a value with another "v".
 package filekeys
@@ -24,16 +24,16 @@ const (
 	MaxNames = 1000
 )
 
-// Now is the key of the version that counts.
+// CurrentKey returns the key of the current version.
 func Now(name string) string { return FilesPrefix + name + "/now" }
 
-// Next is the key of the version that travels.
+// PendingKey returns the key of the version that is being distributed.
 func Next(name string) string { return FilesPrefix + name + "/next" }
 
-// MachineKey is the key by which a node says that it takes files.
+// MachineKey returns the key by which a node registers to receive files.
 func MachineKey(node string) string { return HasPrefix + node }
 
-// HasKey is the key by which a node says what it has of a name.
+// InventoryKey returns the key of a node's Inventory for a name.
 func HasKey(node, name string) string { return HasPrefix + node + "/" + name }
 
 // ValidName reports whether name may be a name of files. It becomes a directory on every machine, so
@@ -49,15 +49,15 @@ func ValidSum(sum string) bool { return len(sum) == 64 && strings.Trim(sum, "012
 type Record struct {
 	V       int       `json:"v"`
 	Number  int64     `json:"number"`
-	Sum     string    `json:"sum,omitempty"` // of its list
+	Sum     string    `json:"sum,omitempty"` // the checksum of its manifest
 	Size    int64     `json:"size"`
 	Files   int       `json:"files"`
 	By      string    `json:"by"`
 	At      time.Time `json:"at"`
-	Deleted bool      `json:"deleted,omitempty"` // it says that the name was removed, and has no Sum
+	Deleted bool      `json:"deleted,omitempty"` // a tombstone, which has no Sum
 	Node    string    `json:"node,omitempty"`    // the ID of the node that put it
 	Put     string    `json:"put,omitempty"`     // random; tells a writer whether its write took effect
-	Former  *Record   `json:"former,omitempty"`  // the version that counted before
+	Former  *Record   `json:"former,omitempty"`  // the previous version
 	Times
 }
 
@@ -88,7 +88,7 @@ func Newer(value []byte) bool {
 	return json.Unmarshal(value, &head) == nil && head.V > Format
 }
 
-// A Machine is a node that takes files.
+// A Machine is a node that receives files.
 type Machine struct {
 	V    int    `json:"v"`
 	Name string `json:"name"`
@@ -101,16 +101,16 @@ func ReadMachine(value []byte) (m Machine, ok bool) {
 	return m, ok
 }
 
-// Has is what one machine has of one name. The machine takes a sum out before it removes that version.
+// An Inventory lists one machine's versions of one name. A version is unlisted before it is removed from disk.
 type Has struct {
 	V       int              `json:"v"`
-	Sums    []string         `json:"sums,omitempty"`    // whole versions that it serves
-	Current string           `json:"current,omitempty"` // the sum that its link names
+	Sums    []string         `json:"sums,omitempty"`    // checksums of the complete versions that it serves
+	Current string           `json:"current,omitempty"` // the checksum of its symlink's target
 	Number  int64            `json:"number,omitempty"`  // of that version
-	Wrong   map[string]Wrong `json:"wrong,omitempty"`   // by sum
+	Wrong   map[string]Wrong `json:"wrong,omitempty"`   // by checksum
 }
 
-// Wrong is why a machine could not get a version.
+// A FetchError is why a machine could not fetch a version.
 type Wrong struct {
 	Why string `json:"why"`
 	Put string `json:"put,omitempty"` // Record.Put of the version as it was tried
@@ -127,7 +127,7 @@ func ReadHas(value []byte) (h Has, ok bool) {
 // Whole reports whether the machine serves all of that version.
 func (h Has) Whole(sum string) bool { return slices.Contains(h.Sums, sum) }
 
-// Encode returns a Record, a Machine or a Has as a value.
+// Encode returns the stored form of v.
 func Encode[T Record | Machine | Has](v T) string {
 	b, _ := json.Marshal(v) // these types always encode
 	return string(b)

@@ -35,7 +35,7 @@ func (r Record) Version(dir string) Version {
 	return Version{Number: r.Number, Dir: dir, Size: r.Size, Files: r.Files, By: r.By, At: r.At}
 }
 
-// Terms say when a version may count.
+// Terms are the conditions under which a version becomes current.
 type Terms struct {
 	Guard  *clientv3.Cmp // nil for none
 	Copies int
@@ -43,20 +43,20 @@ type Terms struct {
 
 // A Node keeps the files of this machine. Its callers have checked the name.
 type Node interface {
-	// Put makes a version of dir, and returns once it counts.
+	// Put creates a version from dir, and returns once it is current.
 	Put(ctx context.Context, name, dir string, t Terms) (Version, error)
-	// Back makes the former version count again.
+	// Back rolls back to the previous version.
 	Back(ctx context.Context, name string, t Terms) (Version, error)
 	// Current returns the version that this machine's link names; Number 0 if there is none.
 	Current(ctx context.Context, name string) (Version, error)
-	// Watch calls tell with the current version, now and after each change. It returns when ctx ends,
-	// or with an error that waiting cannot mend.
+	// Watch calls tell with the current version, now and after each change. It returns when ctx is done, or on a
+	// permanent error.
 	Watch(ctx context.Context, name string, tell func(Version)) error
 	// Hold keeps the directory of a version on the disk until release. It may return ErrGone.
 	Hold(dir string) (release func(), err error)
 }
 
-// Bytes is a size for people.
+// FormatSize formats a number of bytes for display.
 func Bytes(n int64) string {
 	switch {
 	case n >= 1<<30:

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Namespace is that of one thread, and ends with it. So a test that crashes leaves nothing behind.
+// A Namespace is a network namespace that lives as long as one thread, so a crashed test leaves nothing behind.
 type Namespace struct {
 	thread int
 	do     chan func()
@@ -83,7 +83,7 @@ func (l *LAN) addNamespace() error {
 	n, made := &Namespace{do: make(chan func())}, make(chan error)
 	l.all = append(l.all, n)
 	go func() {
-		runtime.LockOSThread() // for good: no other goroutine ever runs in the namespace
+		runtime.LockOSThread() // never unlocked, so no other goroutine runs in the namespace
 		n.thread = unix.Gettid()
 		made <- unix.Unshare(unix.CLONE_NEWNET)
 		for f := range n.do {
@@ -109,17 +109,25 @@ func port(machine, card int) string { return fmt.Sprintf("port%d-%d", machine, c
 
 // Cut takes a machine off the switch, or puts it back. Its link stays up, and a Watch still hears it.
 func (l *LAN) Cut(machine int, cut bool) error {
-	_, err := l.hub.IP("link set " + port(machine, 0) + map[bool]string{true: " master island", false: " master switch"}[cut])
+	bridge := "switch"
+	if cut {
+		bridge = "island"
+	}
+	_, err := l.hub.IP("link set " + port(machine, 0) + " master " + bridge)
 	return err
 }
 
-// Link gives a machine's lan0 its link, or takes it away.
+// Link sets the link of a machine's lan0 up or down.
 func (l *LAN) Link(machine int, up bool) error {
-	_, err := l.hub.IP("link set " + port(machine, 0) + map[bool]string{true: " up", false: " down"}[up])
+	state := "down"
+	if up {
+		state = "up"
+	}
+	_, err := l.hub.IP("link set " + port(machine, 0) + " " + state)
 	return err
 }
 
-// Close ends the namespaces, once their processes and sockets have ended too.
+// Close releases the namespaces. They vanish once their processes have exited and their sockets are closed.
 func (l *LAN) Close() {
 	for _, n := range l.all {
 		close(n.do)

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Kind says what a machine has answered.
+// A Kind is the type of request that a machine has replied to.
 type Kind byte
 
 const (
@@ -22,7 +22,7 @@ const (
 	Resolve                 // ARP, or a neighbour solicitation
 )
 
-// An Answer is a packet in which a machine speaks for an address.
+// A Reply is a packet in which a machine claims an address.
 type Answer struct {
 	At      time.Time
 	Machine int
@@ -31,7 +31,7 @@ type Answer struct {
 	round   uint32 // of a ping or a probe
 }
 
-// A Watch asks for some addresses again and again, in all three kinds.
+// A Watch periodically sends all three kinds of request to some addresses.
 type Watch struct {
 	packets *os.File
 	pings   [2]net.PacketConn // IPv4 and IPv6
@@ -43,7 +43,7 @@ type Watch struct {
 	answers []Answer
 }
 
-// Watch starts to ask, with that pause between two rounds. The caller closes the result.
+// Watch starts probing the addresses, with that pause between rounds. The caller closes the result.
 func (l *LAN) Watch(pause time.Duration, addresses ...netip.Addr) (w *Watch, err error) {
 	w = &Watch{stop: make(chan struct{})}
 	l.client.Do(func() { err = w.open() })
@@ -89,7 +89,7 @@ func (w *Watch) open() error {
 	return unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1)
 }
 
-// Close ends the asking.
+// Close stops probing.
 func (w *Watch) Close() {
 	close(w.stop)
 	w.packets.Close()
@@ -167,15 +167,17 @@ func (w *Watch) ask(raw syscall.RawConn, a netip.Addr, round uint32) {
 	send := func(body []byte) {
 		ends := slices.Concat(netip.MustParseAddr(clientIPv6).AsSlice(), a.AsSlice())
 		size := []byte{0, byte(len(body))}
-		broadcast(unix.ETH_P_IPV6, slices.Concat([]byte{0x60, 0, 0, 0}, size, []byte{unix.IPPROTO_ICMPV6, 255}, ends, summed(body, 2, slices.Concat(ends, size, []byte{0, unix.IPPROTO_ICMPV6}))))
+		pseudoHeader := slices.Concat(ends, size, []byte{0, unix.IPPROTO_ICMPV6})
+		header := slices.Concat([]byte{0x60, 0, 0, 0}, size, []byte{unix.IPPROTO_ICMPV6, 255}, ends)
+		broadcast(unix.ETH_P_IPV6, slices.Concat(header, summed(body, 2, pseudoHeader)))
 	}
 	send(echo(128, Probe))
 	send(append([]byte{135, 0, 0, 0, 0, 0, 0, 0}, a.AsSlice()...))
 	ping(w.pings[1], echo(128, Ping))
 }
 
-// strangerMAC asks by ARP, so that the client's cache learns of a move only by an announcement. Nobody has
-// that address, so the switch floods the answers.
+// unusedMAC sends the ARP requests, so that the client's cache learns of a move only by an announcement. No port has that
+// address, so the switch floods the replies.
 var strangerMAC = []byte{2, 0, 0, 0, 0, 0xc9}
 
 func (w *Watch) listen(raw syscall.RawConn, addresses []netip.Addr) {
@@ -216,7 +218,7 @@ func parse(protocol uint16, p []byte) (a Answer) {
 	return a
 }
 
-// summed writes the internet's checksum of before and b into b.
+// withChecksum writes the Internet checksum of pseudoHeader and b into b.
 func summed(b []byte, at int, before []byte) []byte {
 	var sum uint32
 	for word := range slices.Chunk(slices.Concat(before, b), 2) {

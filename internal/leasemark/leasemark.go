@@ -1,15 +1,15 @@
-// Package leasemark has the format of a mark: a key that lets the raft leader end a lease sooner than
-// etcd would. etcd counts whole seconds, and adds an election timeout with each new leader.
+// Package leasemark has the format of a mark: a key that lets the raft leader expire a lease sooner than etcd would.
+// etcd counts whole seconds, and adds an election timeout at each leader change.
 //
 // A mark is attached to the lease that it names, and its value is a TTL in milliseconds. By it the owner
 // promises two things. It relies on the lease only for that long after it has sent a renewal. And once
 // that time has passed, it accepts no later renewal. Clients that trust a keep-alive alone promise
 // neither, so their leases must never get a mark.
 //
-// A fixed mark, whose value ends in " fixed", is for a lease that is never renewed. Its TTL counts from the
-// put of the mark, and does not begin anew with a new leader.
+// A fixed mark, whose value ends in " fixed", is for a lease that is never renewed. Its TTL counts from the put of the
+// mark, and does not restart at a leader change.
 //
-// A leader that does not know marks, or cannot read one, ends the lease later.
+// A leader that does not know marks, or cannot read one, expires the lease later.
 package leasemark
 
 import (

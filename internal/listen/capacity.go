@@ -9,15 +9,14 @@ import (
 // Capacity limits how many connections unauthenticated callers have open at one port, in all and from one address.
 type Capacity struct {
 	Total   int // connections at a time
-	PerHost int // of them from one address, so that one stranger cannot take all
+	PerHost int // so that one host cannot take them all
 
 	mu    sync.Mutex
 	taken int
 	hosts map[netip.Addr]int
 }
 
-// Take gives c a permit until leave is called, which may be called again. If c gets no permit, the caller closes it at
-// once.
+// Take gives conn a permit until release, which is idempotent. If there is none, the caller must close conn.
 func (p *Capacity) Take(c net.Conn) (leave func(), ok bool) {
 	host := hostOf(c)
 	p.mu.Lock()

@@ -33,7 +33,7 @@ func TestHold(t *testing.T) {
 	}
 }
 
-// Who needs its ports to its end keeps no release.
+// A reservation survives the garbage collection of its release function.
 func TestHoldOutlivesItsRelease(t *testing.T) {
 	if _, ok := hold(outside+20, 1); !ok {
 		t.Fatal("nobody asked for it")

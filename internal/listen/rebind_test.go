@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// A port that somebody is about to leave can be had, one that somebody keeps cannot.
+// Retry gets a port that is about to be closed, but not one that stays in use.
 func TestOpen(t *testing.T) {
 	first, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

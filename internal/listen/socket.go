@@ -57,9 +57,8 @@ func Clear(path string) error {
 	return err
 }
 
-// A Socket is a Unix listener that can recover from the removal of its socket file. Its owner calls [Socket.Found] to
-// detect the removal. The owner then listens on the path again, and passes the new listener to [Socket.Exchange]. A
-// pending Accept call continues on the new listener.
+// A Socket is a Unix listener that can recover from the removal of its file. Its owner detects that by [Socket.Linked],
+// listens on the path again, and calls [Socket.Replace]. A pending Accept continues on the new listener.
 type Socket struct {
 	mu   sync.Mutex
 	now  net.Listener
@@ -80,7 +79,7 @@ func (s *Socket) current() net.Listener {
 	return s.now
 }
 
-// Accept implements net.Listener. If Exchange replaces the listener meanwhile, Accept continues on the new one.
+// Accept implements net.Listener.
 func (s *Socket) Accept() (net.Conn, error) {
 	for {
 		l := s.current()

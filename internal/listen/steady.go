@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// A Steady listener accepts until it is closed. It retries after every other failure: the process may be out of files,
-// or the kernel out of memory, for a moment. A node that gave up then would stay unreachable.
+// Retrying is a listener that retries Accept until it is closed. The process may be out of descriptors, or the kernel out
+// of memory, for a moment. A node that gave up then would stay unreachable.
 type Steady struct {
 	net.Listener
 	Log  *slog.Logger
-	Says string // for people: the consequence if no connection is accepted
+	Says string // logged while Accept fails
 }
 
-// Again is the interval at which the failure to accept is logged again, since it may last for days.
+// WarnInterval limits how often a failing Accept is logged, since that may last for days.
 const Again = time.Minute
 
-// Accept is net.Listener's. Its only error is net.ErrClosed.
+// Accept implements net.Listener. Its only error is net.ErrClosed.
 func (l Steady) Accept() (net.Conn, error) {
 	var said time.Time
 	for wait := 50 * time.Millisecond; ; wait = min(2*wait, time.Second) {

@@ -5,8 +5,8 @@ import (
 	"net"
 )
 
-// Until returns a listener whose connections are closed when ctx ends. Each gRPC server needs one:
-// its Stop does not close a connection that is silent in the handshake, but waits two minutes for it.
+// WithContext returns a listener whose connections are closed when ctx is done. Each gRPC server needs one: its Stop waits
+// two minutes for a connection that stalls in the handshake.
 func Until(ctx context.Context, l net.Listener) net.Listener { return untilListener{l, ctx} }
 
 type untilListener struct {

@@ -1,7 +1,5 @@
-// Package majority records when a process last confirmed that it reaches a majority (a quorum) of the raft voters.
-// The confirmations are kept in a [Record]. Each etcd member has a Record. So does each connection to the members of
-// other nodes, and each client of package recipes. A [Fact] summarizes a Record. Other code reads the Fact to learn
-// whether the node has a quorum.
+// Package majority records when a process last confirmed that it reaches a quorum. Each etcd member has a [Record], as
+// does each connection to remote members and each client of package recipes. Other code reads its summary, a [Fact].
 //
 // An old confirmation does not mean that the quorum is lost, since an idle process seldom checks. The quorum counts as
 // lost only when a request has stayed unanswered for the duration [Timeout].
@@ -64,10 +62,8 @@ func SourceOf(ctx context.Context) Source {
 	return s
 }
 
-// A Record tracks requests that need a majority, and their answers. Call the method Asked when such a request is sent,
-// and the method Proved when it is answered. After calling Asked, the caller must retry the request until it is
-// answered. Otherwise Proved might never be called, and the quorum would count as lost for ever. The zero value is
-// ready to use.
+// A Record tracks requests that need a quorum. Call Asked when one is sent, and Proved when it succeeds. After Asked the
+// caller must retry until then, or the quorum would stay lost. The zero value is ready to use.
 type Record struct {
 	sure atomic.Bool // the quorum was confirmed, and no request waits
 

@@ -15,8 +15,8 @@ const (
 	longestText = 800 // bytes of each text of a problem
 )
 
-// An Alert has the present problems of one running recipe, which its node shows in the status. They travel in
-// the same row as the hangs of the process. An Alert without problems needs no timer and sends nothing.
+// An Alert has the current problems of one running recipe, for its node's status. They are sent in the same row as the
+// hung callbacks. An Alert without problems needs no timer and sends nothing.
 type Alert struct {
 	meter *Meter
 

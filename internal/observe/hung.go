@@ -16,10 +16,9 @@ import (
 )
 
 const (
-	// hangRow is the sort of the row by which a process tells its node of its hangs and alerts.
+	// healthRow is the kind of row that carries a process's hung callbacks and alerts.
 	hangRow = "hung"
-	// A process repeats that row while it has any. A process that was killed cannot say that
-	// they are over, so the node forgets a row that is not repeated.
+	// A process repeats that row while it has any. A killed process cannot clear them, so the row expires.
 	hangRepeat = 5 * time.Second
 	hangKept   = 3 * hangRepeat
 
@@ -46,7 +45,7 @@ func (h Hang) Tidy() Hang {
 	return h
 }
 
-// printable returns the first most bytes of a text, without control characters.
+// printable truncates text to maxBytes, and replaces control characters.
 func printable(text string, most int) string {
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
@@ -73,7 +72,7 @@ type callback struct {
 	of  Hang
 	ttl time.Duration
 
-	mu         sync.Mutex // held while the timer's function works, so nothing is told after end
+	mu         sync.Mutex // held while the timer's function runs, so nothing is reported after finish
 	since      time.Time  // when its context ended; set once, before a Meter knows it
 	timer      *time.Timer
 	told, over bool
@@ -144,7 +143,7 @@ func (m *Meter) noteHang(c *callback, hangs bool) {
 	})
 }
 
-// note changes the troubles of this process, and makes their row due.
+// updateHealth applies change, and marks the row for sending.
 func (m *Meter) note(change func(*troubles)) {
 	t := &m.troubles
 	t.mu.Lock()
@@ -210,7 +209,7 @@ func (h *troubles) take() []Row {
 	return []Row{{What: hangRow, Name: h.id, Hung: new(append([]Hang{}, h.listLocked()...)), Alerts: new(h.alertsLocked())}}
 }
 
-// add takes such a row of another process.
+// add stores the row of another process.
 func (h *troubles) add(r Row) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -24,13 +24,13 @@ type Result int
 
 const (
 	Done   Result = iota
-	Failed        // it comes again
+	Failed        // it is redelivered
 	Dead          // a dead letter, or a message that is skipped
-	Later         // it comes again, and the attempt does not count
+	Later         // it is redelivered, and the attempt does not count
 	results
 )
 
-// Bounds are the upper ends of the buckets of times. They are part of what processes report to their node.
+// Bounds are the upper bounds of the histogram buckets. They are part of what processes report to their node.
 var Bounds = [...]time.Duration{
 	time.Millisecond, 4 * time.Millisecond, 16 * time.Millisecond, 64 * time.Millisecond, 250 * time.Millisecond,
 	time.Second, 4 * time.Second, 15 * time.Second, time.Minute, 4 * time.Minute, 15 * time.Minute, time.Hour,
@@ -40,7 +40,7 @@ var Bounds = [...]time.Duration{
 // empty name.
 const MostNames = 200
 
-// A Meter has counts and times. The zero value is ready to use, and a nil Meter measures nothing.
+// A Meter holds counters and histograms. The zero value is ready to use, and a nil Meter measures nothing.
 type Meter struct {
 	// Moved, if set, is called at the first change after Take. It must not block.
 	Moved func()
@@ -48,11 +48,11 @@ type Meter struct {
 	moved    atomic.Bool
 	mu       sync.RWMutex
 	series   map[about]*Series
-	names    map[string]int // how many series each sort has
+	names    map[string]int // the number of series of each kind
 	troubles troubles
 }
 
-// A Series has the figures of one name. A nil Series measures nothing.
+// A Series holds the metrics of one name. A nil Series measures nothing.
 type Series struct {
 	m       *Meter
 	results [results]atomic.Uint64
@@ -60,15 +60,15 @@ type Series struct {
 	micros  atomic.Uint64
 }
 
-// A Row is a series at one moment.
+// A Row is a snapshot of a series.
 type Row struct {
 	What    string                  `json:"what"`
 	Name    string                  `json:"name"`
 	Results [results]uint64         `json:"results"`
-	Buckets [len(Bounds) + 1]uint64 `json:"buckets"` // each time is in one bucket
-	Micros  uint64                  `json:"micros"`  // the sum of the times
+	Buckets [len(Bounds) + 1]uint64 `json:"buckets"` // not cumulative
+	Micros  uint64                  `json:"micros"`  // the sum of the durations
 
-	Hung   *[]Hang            `json:"hung,omitempty"`   // only in a row about hangs, which has no figures
+	Hung   *[]Hang            `json:"hung,omitempty"`   // only in a health row, which has no metrics
 	Alerts *[]problem.Problem `json:"alerts,omitempty"` // likewise
 }
 
@@ -80,7 +80,7 @@ func Label(name string) string {
 	return name
 }
 
-// Series returns the series of that name, and begins it if it is new.
+// Series returns the series of that name, creating it if necessary.
 func (m *Meter) Series(what, name string) *Series {
 	if m == nil {
 		return nil
@@ -115,7 +115,7 @@ func (s *Series) Count(r Result) {
 	}
 }
 
-// Time adds a time.
+// Time records a duration.
 func (s *Series) Time(d time.Duration) {
 	if s == nil {
 		return
@@ -135,7 +135,7 @@ func (m *Meter) move() {
 // Rows returns all series.
 func (m *Meter) Rows() []Row { return m.rows((*atomic.Uint64).Load) }
 
-// Take returns the series that have moved, and sets them to zero.
+// Take returns the series that have changed, and resets them.
 func (m *Meter) Take() []Row {
 	m.moved.Store(false) // first, so that no change is left without a call of Moved
 	all := m.rows(func(n *atomic.Uint64) uint64 { return n.Swap(0) })
@@ -158,7 +158,7 @@ func (m *Meter) rows(read func(*atomic.Uint64) uint64) (all []Row) {
 	return all
 }
 
-// Add adds what another process has measured. It ignores a sort of series that it does not know.
+// Add merges a row from another process. It ignores unknown kinds.
 func (m *Meter) Add(r Row) {
 	if r.What == hangRow {
 		m.troubles.add(r)

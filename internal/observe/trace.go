@@ -23,8 +23,8 @@ const (
 	longestState = 512 // bytes of a tracestate that the standard asks to pass on
 	longestEntry = 128 // bytes of its entries; it asks to drop longer ones first
 
-	// longHold is the age from which a hold is no request any more, but a role. What begins under it
-	// then begins a trace of its own: a trace is complete only when all its spans have ended.
+	// longHold is the age after which work under a held lock starts its own trace, because a trace is complete only
+	// when all its spans have ended.
 	longHold = time.Minute
 )
 
@@ -81,7 +81,7 @@ type Span struct {
 	span  trace.Span
 	under trace.SpanID // the span that the context had before
 	began time.Time
-	term  bool // it is about a leadership, which is a role from its start
+	term  bool // a leadership counts as a long hold from its start
 }
 
 // Start begins a span about a lock or the like, under the span of ctx.

@@ -13,8 +13,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// A handler is stuck once it has run for stuckTTLs, and for stuckFactor times as long as the other
-// handlers of its consumer take. That is said again each time its age has grown by stuckFactor.
+// A handler is stuck once it has run for stuckTTLs, and stuckFactor times as long as its consumer's average. It is
+// reported again whenever its age has grown by stuckFactor.
 const (
 	stuckTTLs   = 3
 	stuckFactor = 4
@@ -32,7 +32,7 @@ type Handlers struct {
 
 	mu      sync.Mutex
 	running Work          // the head of a ring
-	usual   time.Duration // the mean time of a handler; recent ones count more
+	usual   time.Duration // moving average of the handlers' durations
 	timer   *time.Timer   // nil while it does not run
 	looking sync.WaitGroup
 }
@@ -47,7 +47,7 @@ type Work struct {
 	begun      bool
 	span       *Span
 	began      time.Duration // since Handlers.base
-	told       time.Duration // its age when it was last called stuck
+	told       time.Duration // its age when it was last reported as stuck
 	prev, next *Work         // nil unless it runs
 }
 
@@ -65,13 +65,17 @@ func (o *Observer) Handlers(what, name string, ttl time.Duration) *Handlers {
 	return h
 }
 
-// Begin notes that a handler begins. Its span continues the trace that came with the work, or else
-// begins a new one: the span of a consumer that runs for days would be no use as a parent.
+// Begin records the start of a handler. Its span continues the trace that came with the work, or starts a new one: the
+// span of a consumer that runs for days would be useless as a parent.
 func (h *Handlers) Begin(w *Work, traceparent, tracestate string) {
 	if h.o.Tracer != nil {
-		w.span = h.o.start(Continue(context.Background(), traceparent, tracestate), "process "+Label(h.name), trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(
-			attribute.String("messaging.system", "quorate"), attribute.String("messaging.destination.name", Label(h.name)),
-			attribute.String("messaging.message.id", Label(w.id())), attribute.Int("quorate.attempt", w.Attempt)))
+		ctx := Continue(context.Background(), traceparent, tracestate)
+		w.span = h.o.start(ctx, "process "+Label(h.name), trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(
+			attribute.String("messaging.system", "quorate"),
+			attribute.String("messaging.destination.name", Label(h.name)),
+			attribute.String("messaging.message.id", Label(w.id())),
+			attribute.Int("quorate.attempt", w.Attempt),
+		))
 	}
 	now := time.Since(h.base)
 	h.mu.Lock()
@@ -98,7 +102,7 @@ func (w *Work) Context(ctx context.Context) context.Context {
 	return trace.ContextWithSpan(ctx, w.span.span)
 }
 
-// End notes that the work is over, with an error if it has failed. It does nothing unless the work runs.
+// End records the outcome of the work. It does nothing unless the work is running.
 func (h *Handlers) End(w *Work, failure error) {
 	now := time.Since(h.base)
 	h.mu.Lock()
@@ -136,7 +140,6 @@ func (h *Handlers) lookLaterLocked() {
 	h.timer = time.AfterFunc(h.ttl/2, h.look)
 }
 
-// look tells of the handlers that are stuck.
 func (h *Handlers) look() {
 	defer h.looking.Done()
 	var stuck []Event

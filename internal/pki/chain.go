@@ -39,7 +39,7 @@ func findChain(certs, roots []*x509.Certificate, u x509.ExtKeyUsage, now time.Ti
 	return nil
 }
 
-// end is when the first certificate of the chain ends.
+// notAfter returns the earliest expiry in the chain.
 func (c chain) end() time.Time {
 	end := c[0].NotAfter
 	for _, cert := range c[1:] {
@@ -54,7 +54,7 @@ func (c chain) end() time.Time {
 // tenth of the lifetime.
 const soon = 30 * 24 * time.Hour
 
-// dates tells what is wrong at now with the chain of the certificate in file.
+// checkDates returns a problem if the chain of the certificate in file is invalid at now, or expires soon.
 func (c chain) dates(file string, now time.Time) (problem.Problem, bool) {
 	for i, cert := range c {
 		which, where := file, "replace the file; it is read at the next connection"

@@ -132,8 +132,7 @@ func (k *Keys) LogValue() slog.Value { return slog.StringValue(k.String()) }
 // MarshalText returns the same text as String, so that encoders write no key. The text cannot be unmarshalled.
 func (k *Keys) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
-// The function broken wraps an unexpected error from Go's crypto packages. Such an error is never caused by bad input,
-// like an invalid secret or cluster name.
+// internalError wraps an unexpected error from Go's crypto packages, which bad input never causes.
 func broken(doing string, err error) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "pki-internal",

@@ -1,12 +1,8 @@
-// Package pki makes everything that a cluster derives from its one secret: the
-// gossip key, the certificate authority and the leaf
-// certificates with which members speak TLS to each other. It also checks certificates from a
-// user's own CA.
+// Package pki derives a cluster's gossip key and certificate authority from its secret, and issues the members' TLS
+// certificates. It also validates certificates from a user's own CA.
 //
-// The same secret and cluster name give the same keys and the same bytes of the
-// CA certificate on every machine and under every build, so machines that never
-// spoke trust each other and show one fingerprint. Leaf keys are random and
-// never leave their machine.
+// The same secret and cluster name give the same keys and CA certificate on every machine and in every build, so machines
+// trust each other without prior contact. Leaf keys are random and never leave their machine.
 //
 // Nothing here reads a clock: the time is handed in. Nothing here logs. Every
 // error is a [github.com/quorate/quorate/internal/problem.Error] that says

@@ -13,22 +13,19 @@ import (
 	"time"
 )
 
-// Files names what a member needs to speak TLS with its peers: files, because
-// etcd reads its certificates from paths, again at each handshake.
+// Files is a member's TLS configuration. It holds paths, because etcd rereads its certificates at each handshake.
 type Files struct {
 	CAFile                        string
 	CertFile, KeyFile             string    // for listening
 	ClientCertFile, ClientKeyFile string    // for dialling
-	ServerName                    string    // to ask for when dialling, whatever the address
+	ServerName                    string    // to verify when dialling, whatever the address
 	AllowedCNs                    []string  // common names that may speak raft; empty: all that the CA signed
-	NotAfter                      time.Time // when the first of the certificates ends
+	NotAfter                      time.Time // the earliest expiry
 }
 
-// WriteFiles mints a voter's leaves (see [Keys.Mint]) and writes them with the
-// CA certificate into dir, which it makes if need be: files 0600 in a directory
-// 0700, each replaced at once. A directory or key that is open to others is
-// refused ([ErrMode]). Damaged or missing files are created again, so losing the directory does no
-// harm.
+// WriteFiles mints a voter's leaves (see [Keys.Mint]) and writes them with the CA certificate into dir. It creates dir with
+// mode 0700 if necessary, and atomically replaces each file with mode 0600. A directory or key that others can access is
+// rejected ([ErrMode]). Corrupt or missing files are recreated, so losing the directory does no harm.
 //
 // It may be called again while members use the files: an existing key for the same authority is
 // kept. So a renewal replaces only the certificate, and a handshake never finds a certificate and a

@@ -16,13 +16,12 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A Role says what the holder of a leaf may do; it is the leaf's common name,
-// by which the raft listener tells voters from others.
+// A Role says what the holder of a leaf may do. It is the leaf's common name, which the raft listener checks.
 type Role string
 
 const (
 	RoleVoter  Role = "voter"  // speaks raft: has a server and a client leaf
-	RoleClient Role = "client" // only asks: has a client leaf
+	RoleClient Role = "client" // has only a client leaf
 )
 
 // ErrLifetime is wrapped by the error about a lifetime outside the range.
@@ -41,7 +40,7 @@ type Leaf struct {
 // KeyPEM is the private key in PEM (PKCS #8). It is secret.
 func (l Leaf) KeyPEM() ([]byte, error) { return keyPEM(l.key) }
 
-// TLS is the leaf as crypto/tls wants it.
+// TLS converts the leaf for crypto/tls.
 func (l Leaf) TLS() tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{l.der}, PrivateKey: l.key}
 }
@@ -51,10 +50,9 @@ func (l Leaf) TLS() tls.Certificate {
 // only and carries no name, because etcd compares the names in a client's certificate with the
 // client's address. The zero server leaf comes with [RoleClient].
 //
-// Leaves are valid from 1970. With lifetime 0 they end in 9999: voters hold the
-// CA's key, so an end would protect nothing. Otherwise they end lifetime after
-// now, at least a minute ([ErrLifetime]); there is still no beginning, which
-// would only lock out a box whose clock is behind.
+// Leaves are valid from 1970, since a later start would only lock out a machine whose clock is behind. With lifetime 0
+// they expire in 9999: voters hold the CA's key, so expiry would protect nothing. Any other lifetime must be at least a
+// minute ([ErrLifetime]).
 func (k *Keys) Mint(role Role, lifetime time.Duration, now time.Time) (server, client Leaf, err error) {
 	switch role {
 	case RoleVoter:
@@ -76,7 +74,7 @@ func (k *Keys) Mint(role Role, lifetime time.Duration, now time.Time) (server, c
 	return server, client, nil
 }
 
-// A use is the one end of a connection that a leaf is for.
+// A usage says whether a leaf is for a server or a client.
 type use struct {
 	file  string // the stem of its files' names
 	key   x509.ExtKeyUsage

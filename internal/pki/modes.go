@@ -24,7 +24,7 @@ const maxFile = 1 << 20
 // between.
 func readPrivate(path string) ([]byte, error) { return readFile(path, true) }
 
-// readPublic is readPrivate for what everybody may see.
+// readPublic is readPrivate without the check of permissions.
 func readPublic(path string) ([]byte, error) { return readFile(path, false) }
 
 func readFile(path string, private bool) ([]byte, error) {
@@ -81,7 +81,7 @@ func checkMode(path string, info fs.FileInfo) error {
 	}, Err: ErrMode}
 }
 
-// closing returns advice on closing path to other users.
+// chmodAdvice says how to make path private.
 func closing(path string, isDir bool, owner, self int, readOnly bool) string {
 	want := "0600"
 	if isDir {

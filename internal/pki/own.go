@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// ErrOwn is wrapped by every error of [CheckOwn] about what the files hold.
+// ErrCustomCert is wrapped by every error of [CheckCustom] about the content of the files.
 var ErrOwn = errors.New("unusable certificate")
 
 // Own names the files of a user's own CA and certificates, all in PEM. It does not hold the CA's
@@ -38,12 +38,9 @@ type Own struct {
 	AllowedCNs []string
 }
 
-// CheckOwn checks that members with such files will accept each other, before
-// etcd finds out, handshake by handshake. The error is the first fault found: a
-// file that cannot be read, or a key open to others ([ErrMode]), or what
-// [ErrOwn] covers: no certificate or key in it, a key with a passphrase, a pair
-// that does not match, a certificate that the CA did not sign or that is not
-// for this use, a ServerName or common name that is missing.
+// CheckCustom verifies in advance that members with such files will accept each other. It returns the first fault: an
+// unreadable file, a key that others can read ([ErrMode]), or [ErrCustomCert]. That covers a missing certificate or key,
+// an encrypted key, a mismatched pair, a wrong issuer or usage, and a missing ServerName or common name.
 //
 // A certificate that is not valid at now, or soon will not be, is returned as
 // problems and never as an error: the clock may be what is wrong. Call it again

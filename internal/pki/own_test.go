@@ -279,7 +279,7 @@ func TestCheckOwn(t *testing.T) {
 	}
 }
 
-// TestOwnOfOurs: the files made from a secret pass for brought ones.
+// The files derived from a secret also pass as custom certificates.
 func TestOwnOfOurs(t *testing.T) {
 	f := write(t, derive(t, counting, "acme"), 0)
 	got, problems, err := pki.CheckOwn(pki.Own{CAFile: f.CAFile, CertFile: f.CertFile, KeyFile: f.KeyFile, ClientCertFile: f.ClientCertFile,

@@ -9,9 +9,8 @@ import (
 	"slices"
 )
 
-// A notice is a certificate by which a machine says: "I had the secret of this CA, and have given it
-// up". The CA of that secret signs it, so only a holder of the secret can make one. A machine makes the
-// notice while it still has the secret, and shows it beside its own certificate once it no longer trusts
+// A notice is a certificate that declares a secret retired. That secret's CA signs it, so only a holder can create one.
+// A machine creates it while it still has the secret, and presents it with its own certificate once it no longer trusts
 // that secret. A notice certifies the CA's own public key and no role, so nobody can authenticate with it.
 
 const (
@@ -54,8 +53,8 @@ func sameKey(a, b *x509.Certificate) bool {
 	return bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo)
 }
 
-// Notice makes the notice about the secret that k shows. tookOver names the clusters from which this
-// machine's cluster has taken over, oldest first. Equal arguments give equal bytes.
+// Notice creates the notice for k's primary secret. tookOver names the clusters that this one has taken over, oldest
+// first. The result is deterministic.
 func (k *Keys) Notice(tookOver []string) (*x509.Certificate, error) {
 	t := &x509.Certificate{
 		SignatureAlgorithm: x509.PureEd25519, SerialNumber: big.NewInt(1), NotBefore: validFrom, NotAfter: validUntil,
@@ -76,8 +75,7 @@ func (k *Keys) Retired(all Notices) Notices {
 	})
 }
 
-// RetiredBy reports whether one of the certificates is a genuine notice about the secret that k shows.
-// It also returns the clusters that the notice names.
+// RetiredBy reports whether certs has a genuine notice for k's primary secret, and returns the clusters that it names.
 func (k *Keys) RetiredBy(certs []*x509.Certificate) (tookOver []string, ok bool) {
 	for _, c := range certs {
 		if c.Subject.CommonName == noticeName && c.CheckSignatureFrom(k.ca) == nil {
@@ -94,7 +92,7 @@ func (all Notices) Signed(leaf *x509.Certificate) bool {
 	})
 }
 
-// Covers reports whether k trusts every secret that the parameter was trusts.
+// Covers reports whether k trusts every secret that prev trusts.
 func (k *Keys) Covers(was *Keys) bool {
 	trusts := func(o *Keys) bool { return o == nil || o.ca.Equal(k.ca) || (k.also != nil && o.ca.Equal(k.also.ca)) }
 	return trusts(was) && trusts(was.also)

@@ -46,11 +46,9 @@ func NewSecret() Secret {
 	return Secret{hide(b[:])}
 }
 
-// ParseSecret reads the text of a secret. Quotes and white space around it, line
-// breaks in it, the encoding (UTF-8 or UTF-16) and the case of its letters do not
-// matter. Its errors wrap [ErrSecret] and never quote the text; their codes tell a
-// secret with a slip in it ("secret-mistyped") from a password ("secret-password"),
-// nothing at all ("secret-empty") and a later format ("secret-version").
+// ParseSecret reads the text of a secret. It ignores surrounding quotes and white space, line breaks, letter case and the
+// encoding (UTF-8 or UTF-16). Its errors wrap [ErrSecret] and never quote the text. Their codes are "secret-mistyped",
+// "secret-password", "secret-empty" and "secret-version".
 func ParseSecret(text string) (Secret, error) {
 	t := typed(text)
 	s, err := parseSecret(t)
@@ -69,7 +67,7 @@ func ParseSecret(text string) (Secret, error) {
 	return Secret{}, err
 }
 
-// parseSecret reads the one form that every secret has.
+// parseSecret reads the canonical form.
 func parseSecret(t string) (Secret, error) {
 	switch version, ok := secretVersion(t); {
 	case t == "":
@@ -173,12 +171,11 @@ func secretVersion(t string) (version string, ok bool) {
 	return version, ok && dash && version != "" && strings.Trim(version, "0123456789") == ""
 }
 
-// resembles reports whether a text without the prefix is rather a secret with
-// a slip than a password: it begins with the prefix's word, or is about as long
-// as a secret and either made of its characters or ends like it.
+// resemblesSecret reports whether a text without the prefix is more likely a mistyped secret than a password.
 func resembles(t string) bool {
-	return strings.HasPrefix(t, secretWord) || (len(t) >= bodyLen-4 &&
-		(strings.Trim(t, alphabet+"01-") == "" || strings.LastIndexByte(t, '-') == len(t)-sumLen-1))
+	onlyAlphabet := strings.Trim(t, alphabet+"01-") == ""
+	hasChecksum := strings.LastIndexByte(t, '-') == len(t)-sumLen-1
+	return strings.HasPrefix(t, secretWord) || (len(t) >= bodyLen-4 && (onlyAlphabet || hasChecksum))
 }
 
 const doNew = "run `peer secret new` once and give every machine the line that it prints"

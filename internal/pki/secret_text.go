@@ -17,7 +17,7 @@ func typed(text string) string {
 		case unicode.Is(unicode.Pd, r) || r == '\u2212':
 			return '-' // a dash or a minus where the hyphen was
 		case unicode.Is(unicode.Cf, r):
-			return -1 // a byte order mark, a soft hyphen, a blank of no width
+			return -1 // a byte order mark, a soft hyphen, a zero-width space
 		}
 		return r
 	}, fromUTF16(text))
@@ -26,8 +26,7 @@ func typed(text string) string {
 	})
 }
 
-// fromUTF16 decodes what Windows writes with > into a file, with or without its
-// mark; other text stays as it is.
+// fromUTF16 decodes UTF-16 with or without a BOM, as Windows redirection writes it. Other text is returned unchanged.
 func fromUTF16(text string) string {
 	if len(text) < 2 || len(text)%2 != 0 {
 		return text
@@ -47,10 +46,10 @@ func fromUTF16(text string) string {
 	return string(utf16.Decode(units))
 }
 
-// unwrapped is t without the white space that a line break or a column put into it.
+// stripSpace undoes line wrapping.
 func unwrapped(t string) string { return strings.Join(strings.Fields(t), "") }
 
-// around says what stands beside a secret in t, or "".
+// describeExtraText explains the error if t has a valid secret amid other text, and returns "" otherwise.
 func around(t string) string {
 	i := strings.Index(t, secretPrefix)
 	if i < 0 || len(t)-i < textLen {

@@ -27,7 +27,7 @@ func ReadSecretFile(path string) (Secret, error) {
 			do = fmt.Sprintf("on the first machine run `(umask 077; peer secret new > %s)`; on the others put the same line there", problem.Word(path))
 		case errors.Is(err, syscall.EISDIR):
 			do = "put the file there; a container engine makes a directory where the file that it should mount is missing: remove that one first"
-		case errors.Is(err, fs.ErrPermission): // the number, for no name of a container's user is known outside
+		case errors.Is(err, fs.ErrPermission): // by uid, since a container's user names are unknown outside it
 			do = fmt.Sprintf("if the node is to run as this user, run `chown %d %s` as root; else run this as the node's user", os.Geteuid(), problem.Word(path))
 		}
 		return Secret{}, fileError("secret-file", "cannot read the secret file "+path, do, err)
@@ -40,9 +40,8 @@ func ReadSecretFile(path string) (Secret, error) {
 	return s, err
 }
 
-// WriteSecretFile writes a secret to a new file of mode 0600 and makes it
-// durable, whole or not at all. It never overwrites: where there is a file, the
-// error wraps fs.ErrExist. The directory must be there.
+// WriteSecretFile atomically and durably creates a secret file with mode 0600, in an existing directory. If the file
+// exists, the error wraps fs.ErrExist.
 func WriteSecretFile(path string, s Secret) error {
 	if s.IsZero() {
 		return secretError("secret-empty", "there is no secret to write", "none was given", doNew)
@@ -58,8 +57,7 @@ func WriteSecretFile(path string, s Secret) error {
 	return fileError("secret-file", "cannot write the secret file "+path, do, err)
 }
 
-// fileError is the problem of a file that the system refuses. The cause's path
-// is left out: What names it.
+// fileError wraps an I/O error. It omits the cause's path, which what already names.
 func fileError(code, what, do string, err error) error {
 	why := err.Error()
 	var p *fs.PathError

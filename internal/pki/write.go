@@ -8,16 +8,13 @@ import (
 	"sync"
 )
 
-// A content is the new content of a file.
 type content struct {
 	path string
 	b    []byte
 }
 
-// replaceFiles gives files new contents, mode 0600, in this order. After a
-// crash each has either the old or the new ones, whole; which of the two is not
-// promised. The caller is their only writer. All are synced at once, which
-// takes little longer than one.
+// replaceFiles atomically replaces each file, in order and with mode 0600. The renames are not durable. The caller must
+// be the only writer. The files are synced concurrently, which takes little longer than one.
 func replaceFiles(contents []content) error {
 	errs := make([]error, len(contents))
 	var wg sync.WaitGroup
@@ -48,9 +45,8 @@ func writeTemp(temp string, b []byte) error {
 	return fill(f, b)
 }
 
-// createFile makes path with these contents, mode 0600, whole or not at all
-// also after a crash, and refuses with fs.ErrExist if there is something at
-// path. A link does that; O_EXCL alone could leave half a file behind.
+// createFile atomically creates path with mode 0600, or fails with fs.ErrExist. It uses a hard link, since O_EXCL alone
+// could leave half a file after a crash.
 func createFile(path string, b []byte) error {
 	f, err := os.CreateTemp(filepath.Dir(path), ".new-*") // mode 0600
 	if err != nil {
@@ -66,7 +62,6 @@ func createFile(path string, b []byte) error {
 	return syncDir(filepath.Dir(path))
 }
 
-// fill writes, syncs and closes.
 func fill(f *os.File, b []byte) error {
 	_, err := f.Write(b)
 	if err == nil {
@@ -75,7 +70,7 @@ func fill(f *os.File, b []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// syncDir makes the names in a directory durable.
+// syncDir is like disk.SyncDir, whose package would add a dependency outside the standard library.
 func syncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

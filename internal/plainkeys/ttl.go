@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/internal/leasemark"
 )
 
-// A key with a TTL has a lease of its own, which the next write of that key ends. But the key's lease may
-// also be the session of an etcd client, with locks on it. So a mark, an empty key on the same lease,
-// says which lease was made here. Only the lease of a mark is ever ended.
+// A key with a TTL has its own lease, which the next write of that key revokes. But a key's lease may also be the session
+// of an etcd client, with locks on it. So a mark, an empty key on the same lease, identifies the leases that were granted
+// here. Only those are ever revoked.
 
 // mark returns the operation that moves the mark of key to lease, or deletes it if lease is 0.
 func mark(key string, lease clientv3.LeaseID) clientv3.Op {
@@ -25,7 +25,7 @@ func mark(key string, lease clientv3.LeaseID) clientv3.Op {
 	return clientv3.OpPut(at, "", clientv3.WithLease(lease), clientv3.WithPrevKV())
 }
 
-// fix returns the operation that keeps a new raft leader from beginning the time of a lease anew.
+// fixedTTLOp returns the operation that keeps a leader change from extending the lease.
 func fix(lease clientv3.LeaseID, ttl time.Duration) clientv3.Op {
 	m := leasemark.Mark{Lease: int64(lease), TTL: ttl, Fixed: true}
 	return clientv3.OpPut(m.Key(), m.Value(), clientv3.WithLease(lease))

@@ -1,5 +1,4 @@
-// Package problem holds the one shape in which Quorate tells people what is
-// wrong: what, why, and what to do next.
+// Package problem defines Quorate's user-facing errors: what is wrong, why, and what to do next.
 package problem
 
 import "strings"

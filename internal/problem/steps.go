@@ -2,9 +2,8 @@ package problem
 
 import "strings"
 
-// A Step is one clause of an advice. Advice has this form so that a program can carry it out: semicolons
-// separate its steps, and the first that applies and changes something is the cure. A step is for the machine
-// that shows the problem, unless it says "on NAME".
+// A Step is one clause of advice, in a form that a program can execute. Semicolons separate the steps, and the first that
+// applies and changes something is the fix. A step is for the machine that shows the problem, unless it says "on NAME".
 type Step struct {
 	Text     string   // the whole clause
 	Commands []string // in it, as they are to be typed
@@ -16,7 +15,8 @@ func Steps(do string) []Step {
 	for _, p := range Pieces(do) {
 		last := &steps[len(steps)-1]
 		if p.Command {
-			last.Text, last.Commands = last.Text+p.Text, append(last.Commands, p.Text)
+			last.Text += p.Text
+			last.Commands = append(last.Commands, p.Text)
 			continue
 		}
 		clauses := strings.Split(p.Text, "; ")

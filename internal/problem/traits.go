@@ -9,8 +9,8 @@ import (
 type Trait uint16
 
 const (
-	// OwnWhy means that Why has only our own words, or the system's. A report for the vendor leaves out
-	// any other Why, since it may quote a command's output or an error of the program.
+	// SafeWhy means that Why has only text from Quorate or the system. A support report omits any other Why, since it
+	// may quote a command's output or an error of the program.
 	OwnWhy Trait = 1 << iota
 	// OfOthers means that the machines which the problem names have the fault, and not the one that shows it.
 	OfOthers
@@ -19,14 +19,14 @@ const (
 	CountsVoters
 	// Follows means that the outage of another machine usually causes the problem.
 	Follows
-	// MayFollow is like Follows, but the fault is just as often on the machine that shows the problem.
+	// MaybeSecondary is like Secondary, but the fault is just as often on the machine that shows the problem.
 	MayFollow
-	// Lasting means that the problem may stand for weeks while the machine works. It is an incident of its
-	// own, so that it does not swallow the outages of that time.
+	// Chronic means that the problem may persist for weeks while the machine works. It is a separate incident, so
+	// that it does not absorb the outages of that time.
 	Lasting
 	// Local means that the node can see the end of the problem without a majority.
 	Local
-	// Damage means that data cannot be trusted. That is an event even if it is mended within a second.
+	// Corruption means that data cannot be trusted. That is an event even if it is repaired within a second.
 	Damage
 	// BlamesDisk means that the text names disks as a cause. It is replaced if the process is starved.
 	BlamesDisk
@@ -43,7 +43,7 @@ const (
 // A Row has all that is known of a code, apart from its texts.
 type Row struct {
 	Is     Trait
-	Family string // Lasting problems of one family have one cause, and are one incident
+	Family string // Chronic problems of one family have one cause, and are one incident
 	Worse  string // the code that replaces this one in the status while the cause of this one stays
 	Unfit  string // why the cluster must not count on a member that has the problem; empty if it may
 }

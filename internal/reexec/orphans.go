@@ -8,13 +8,11 @@ import (
 	"time"
 )
 
-// orphanGlance is how often the first process looks for orphans. The process reaps its own children
-// much sooner than that.
+// reapInterval is how often PID 1 scans for orphans. It reaps its own children much sooner.
 const orphanGlance = time.Second
 
-// ReapOrphans reaps the processes that this one inherits as the first process of a container. They
-// would stay as zombies otherwise. The returned function ends that. In any other process nothing
-// happens.
+// ReapOrphans reaps the zombies that PID 1 of a container inherits, until stop is called. In any other process it does
+// nothing.
 func ReapOrphans() (stop func()) {
 	if os.Getpid() != 1 {
 		return func() {}

@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// reapOrphans frees the dead children that were there before, and returns the others. A child that
-// this process started itself is waited for at once, so it is not seen twice.
+// reapOrphans reaps the zombies that the previous scan has seen too, and returns the others. This process waits for its
+// own children immediately, so they are never seen twice.
 func reapOrphans(before map[int]bool) (dead map[int]bool) {
 	dead = map[int]bool{}
 	look := new(scan)

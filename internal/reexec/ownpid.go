@@ -11,13 +11,11 @@ import (
 	"syscall"
 )
 
-// addressed lists the variables in which systemd names the process that it means. Every library
-// compares them with its own process ID.
+// pidVariables name the process that systemd's watchdog and sockets are for. Libraries compare them with their own pid.
 var addressed = []string{"WATCHDOG_PID", "LISTEN_PID"}
 
-// TakeOver passes this process's systemd watchdog and sockets on to a command. The ID of a process
-// is known only when it runs. So this program is started in the command's place, corrects the
-// variables, and becomes the command.
+// InheritSystemd passes this process's systemd watchdog and sockets on to a command. Its pid is not known in advance, so
+// this program starts in its place, corrects the variables, and execs the command.
 func TakeOver(path string, args, env []string) (newPath string, newArgs []string) {
 	me := strconv.Itoa(os.Getpid())
 	if !slices.ContainsFunc(addressed, func(name string) bool { return slices.Contains(env, name+"="+me) }) {

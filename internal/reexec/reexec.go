@@ -11,8 +11,7 @@ import (
 	"runtime"
 )
 
-// The names of the processes, as a list of processes shows them. The name tells a process which job
-// it has.
+// The values of argv[0] that select a helper process.
 const (
 	watchdogName = "quorate-watchdog"
 	ownPIDName   = "quorate-start"

@@ -11,16 +11,16 @@ import (
 	"time"
 )
 
-// markVariable holds the marks of all runs of which a process is part, the innermost last. Processes
-// inherit it, so on Linux they are found wherever they went.
+// markVariable holds the marks of all runs that a process belongs to, innermost last. It is inherited, so on Linux it
+// identifies descendants that have left the process group.
 const markVariable = "QUORATE_RUN"
 
 // anySession selects the processes of all sessions.
 const anySession = -1
 
-// A Run is a command and what it starts.
+// A Run is a command and its descendants.
 type Run struct {
-	Group   int    // its process group; 0 if it has not begun, or is known to have ended
+	Group   int    // its process group; 0 before the start, and once it is known to have exited
 	Session int    // the command's. It is 0 if the session began outside the PID namespace, as in some containers
 	Mark    string // in the environment of its processes
 }
@@ -37,7 +37,7 @@ func NewRun(env []string) (Run, []string) {
 	return r, append(slices.Clip(env), markVariable+"="+marks)
 }
 
-// A scan is one search among the processes of the machine.
+// A scan is one pass over the process table.
 type scan struct {
 	incomplete bool // it has lacked descriptors or memory, so it may have missed a process
 }
@@ -73,7 +73,7 @@ func (r *Run) SignalGroup(s syscall.Signal) {
 // It returns false while this process lacks the descriptors to find out.
 func (r *Run) Over() bool { return r.groupOver() && r.none(anySession) }
 
-// SessionOver is like Over, but ignores processes with their own session, such as daemons.
+// SessionExited is like Exited, but ignores processes with their own session, such as daemons.
 func (r *Run) SessionOver() bool { return r.groupOver() && r.none(r.Session) }
 
 // none reports whether there is no stray. If it finds none, nothing is left to kill, so it has time to wait

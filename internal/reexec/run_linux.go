@@ -82,7 +82,7 @@ func (look *scan) lacksEnvironment(pid int) bool {
 	return len(f) <= envEnd || string(f[memory]) == "0" || (string(f[code]) != "0" && bytes.Equal(f[envStart], f[envEnd]))
 }
 
-// readAtOnce reads a file of /proc with one call. An exec between two calls would cut the text short.
+// readAtomic reads a file in /proc with one system call. An exec between two calls would truncate the text.
 func readAtOnce(path string) ([]byte, error) {
 	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
 	if err != nil {
@@ -134,7 +134,7 @@ func (look *scan) processes() (pids []int) {
 	return pids
 }
 
-// note takes the error of a read in /proc. Most errors mean that a process has ended, or is another user's.
+// recordError ignores most errors, which mean that a process has exited or belongs to another user.
 func (look *scan) note(err error) {
 	if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM) {
 		look.incomplete = true

@@ -13,20 +13,19 @@ import (
 	"time"
 )
 
-// A Watchdog is a process that ends a [Run] when this process cannot: because it was killed, or is
-// paused beyond the deadline. Its methods are for one goroutine.
+// A Watchdog is a process that terminates a [Run] if this process is killed, or paused beyond the deadline. It is not safe
+// for concurrent use.
 type Watchdog struct {
 	run     Run
 	cmd     *exec.Cmd // nil if there is none
 	orders  *os.File
 	started time.Time
-	again   int   // how often it may still be replaced
-	absent  error // why there is none
-	acted   bool  // one of them has sent signals
+	again   int
+	absent  error // why no watchdog is running
+	acted   bool  // a watchdog has sent signals
 }
 
-// endMost is how long a watchdog may take to end. One that somebody has stopped never ends, and the lock
-// waits for it.
+// exitTimeout bounds the wait for a watchdog to exit. A suspended one never does, and would keep the lock held.
 const endMost = 5 * time.Second
 
 // Watch starts the watchdog of a run. That may happen before the run has any process.
@@ -59,10 +58,10 @@ func (w *Watchdog) start() error {
 	return w.send(order{run: w.run}.String()) // the mark, in case this process dies before it knows the group
 }
 
-// Tell says what the watchdog must do if no further order comes: TERM at the time term, and KILL at
-// the time kill. The zero time stands for never. If this process ends, the run is killed at once.
+// SetDeadlines tells the watchdog when to send SIGTERM and SIGKILL; the zero time means never. If this process exits, the
+// run is killed immediately.
 //
-// A watchdog that takes no orders is replaced, at most once a second. An error says that no watchdog has the order.
+// An unresponsive watchdog is replaced, at most once a second. After an error, no watchdog has the deadlines.
 func (w *Watchdog) Tell(group int, term, kill time.Time) error {
 	w.run.Group = group
 	line := order{w.run, instant(term), instant(kill)}.String()
@@ -98,7 +97,7 @@ func (w *Watchdog) send(line string) error {
 	return nil
 }
 
-// Stop ends the watchdog when the run is over, and tells whether it had sent signals.
+// Stop stops the watchdog after the run has exited, and reports whether it had sent signals.
 func (w *Watchdog) Stop() (acted bool) {
 	if w.cmd != nil && w.send(over) == nil {
 		w.end()

@@ -13,14 +13,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An order is what the process of a [Watchdog] is told, in a line of text.
+// An instruction is one line of input to a [Watchdog] process.
 type order struct {
 	run        Run
-	term, kill time.Duration // instants; 0 is never
+	term, kill time.Duration // on the shared clock; 0 is never
 }
 
 const (
-	over      = "over\n" // instead of an order: nothing is left to watch
+	over      = "over\n" // instead of an instruction: nothing is left to watch
 	codeActed = 3        // exit code of a watchdog that has sent signals
 	glance    = 500 * time.Millisecond
 	killAgain = 20 * time.Millisecond
@@ -73,7 +73,7 @@ func killPause(since time.Duration) time.Duration {
 
 // runWatchdog is the main function of a [Watchdog] process. It returns the exit code.
 func runWatchdog(in io.Reader) int {
-	// systemd ends all processes of a unit together. This one ends with the run.
+	// systemd signals all processes of a unit together, but this one must outlive the run.
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
 	orders := make(chan order)
 	done := make(chan bool, 1)
@@ -95,7 +95,7 @@ func runWatchdog(in io.Reader) int {
 	for {
 		s, pause := decide(o, now(), termed)
 		switch {
-		case s != 0 && o.run.Over(): // and the process that stands still has not seen it
+		case s != 0 && o.run.Over(): // and the paused parent has not noticed
 			pause = glance
 		case s != 0:
 			o.run.Signal(s)

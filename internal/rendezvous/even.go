@@ -7,15 +7,14 @@ import (
 	"slices"
 )
 
-// Even gives each key the candidate that suits it best, unless that one is full of keys that suit it
-// better: a stable matching. So the result does not depend on the order of keys and candidates. room
-// is how many keys each candidate takes. It returns the index of each key's candidate; -1 if there
-// was no room.
+// Assign is rendezvous hashing with bounded loads. Each key gets its highest-weight candidate, unless that one is filled to
+// capacity with keys of higher weight. This is a stable matching, so the order of the inputs does not matter. It returns
+// the index of each key's candidate, or -1 if all are full.
 //
-// Processes of different versions share work by it, so its results never change.
+// Processes of different versions share work by it, so its results must never change.
 func Even(keys, candidates []uint64, room []int) []int {
 	to := make([]int, len(keys))
-	refused := make([]uint64, len(keys)) // for each key, the weight of the last candidate that it has asked
+	refused := make([]uint64, len(keys)) // for each key, the weight of the last candidate that it has tried
 	has := make([][]int, len(candidates))
 	for i := range keys {
 		to[i], refused[i] = -1, math.MaxUint64
@@ -28,7 +27,9 @@ func Even(keys, candidates []uint64, room []int) []int {
 			}
 			refused[key] = suits
 			if len(has[at]) < room[at] {
-				has[at], to[key], key = append(has[at], key), at, -1
+				has[at] = append(has[at], key)
+				to[key] = at
+				key = -1
 				continue
 			}
 			if room[at] == 0 {
@@ -36,15 +37,17 @@ func Even(keys, candidates []uint64, room []int) []int {
 			}
 			least := weakest(keys, has[at], candidates[at])
 			if out := has[at][least]; Weight(keys[out], candidates[at]) < suits {
-				has[at][least], to[key], to[out], key = key, at, -1, out
+				has[at][least] = key
+				to[key] = at
+				to[out] = -1
+				key = out
 			}
 		}
 	}
 	return to
 }
 
-// next returns the candidate that suits a key best among those that suit it less than below; -1 if
-// there is none.
+// nextCandidate returns the candidate with the highest weight less than below, or -1.
 func next(key uint64, candidates []uint64, below uint64) (at int, suits uint64) {
 	at = -1
 	for i, c := range candidates {
@@ -55,7 +58,7 @@ func next(key uint64, candidates []uint64, below uint64) (at int, suits uint64) 
 	return at, suits
 }
 
-// weakest returns the index of the key that suits a candidate least.
+// weakest returns the index of the assigned key with the lowest weight.
 func weakest(keys []uint64, has []int, candidate uint64) (at int) {
 	least := uint64(math.MaxUint64)
 	for i, key := range has {
@@ -81,7 +84,9 @@ func Room(n int, candidates []uint64, weights []int) []int {
 	for i, w := range weights {
 		high, low := bits.Mul64(uint64(n), uint64(w))
 		part, rest := bits.Div64(high, low, sum)
-		room[i], cut[i], order[i] = int(part), rest, i
+		room[i] = int(part)
+		cut[i] = rest
+		order[i] = i
 		left -= int(part)
 	}
 	slices.SortFunc(order, func(a, b int) int {

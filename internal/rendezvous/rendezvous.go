@@ -1,6 +1,5 @@
-// Package rendezvous decides which of several candidates a key suits best. All processes that know
-// the same candidates get the same answer. If a candidate comes or goes, only the keys that suit it
-// move.
+// Package rendezvous implements rendezvous (highest random weight) hashing. All processes that know the same candidates
+// choose the same one for a key. If a candidate is added or removed, only its keys move.
 package rendezvous
 
 import "hash/fnv"
@@ -13,8 +12,8 @@ func Hash(s string) uint64 {
 	return h.Sum64()
 }
 
-// Weight says how well a candidate suits a key, by their hashes; the highest one wins. Each
-// bit of either changes half of the bits of the result. It must be the same in all builds.
+// Weight mixes the hashes of a key and a candidate with full avalanche. The highest weight wins. It must be the same in
+// all builds.
 func Weight(a, b uint64) uint64 {
 	x := a ^ b
 	x = (x ^ x>>33) * 0xff51afd7ed558ccd

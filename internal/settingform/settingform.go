@@ -17,7 +17,7 @@ const (
 	NowRoot = "/quorate/v1/set/" // <name>/now is the present version
 	WasRoot = "/quorate/v1/was/" // <name>/<version> is a former one
 
-	// Refusers is the service in which a process is registered while it refuses a version.
+	// RejectersService is the service in which a process registers while it rejects a version.
 	Refusers = "refused-settings"
 
 	// Marked is the value of a key that marks a setting as secret. Only the key's existence counts.
@@ -26,10 +26,10 @@ const (
 	Withheld = "the reason is not shown, since it may quote a secret value"
 
 	Format = 1
-	Kept   = 20 // former versions
+	Kept   = 20 // previous versions
 )
 
-// A Head is the first line of a version's key. The rest is the value, as JSON.
+// A Header is the first line of a stored version. The rest is the value, as JSON.
 type Head struct {
 	As      int64     `json:"as,omitempty"`
 	At      time.Time `json:"at,omitzero"`
@@ -37,7 +37,7 @@ type Head struct {
 	Deleted bool      `json:"deleted,omitempty"`
 	Format  int       `json:"v"`
 	Version int64     `json:"version"`
-	Write   string    `json:"write,omitempty"` // tells a write from all others
+	Write   string    `json:"write,omitempty"` // unique to each write
 }
 
 // ErrNewer says that a version has a later format.
@@ -85,8 +85,8 @@ func Former(key string, version int64) string {
 	return fmt.Sprintf("%s%s%016x", WasRoot, strings.TrimSuffix(strings.TrimPrefix(key, NowRoot), "now"), version)
 }
 
-// Replace returns the writes that put next at key. now is what is there, with the number version;
-// nil if nothing is.
+// Replace returns the operations that put next at key, and move current to the history under the number version. current
+// is nil if the key does not exist.
 func Replace(key string, now []byte, version int64, next string) []clientv3.Op {
 	ops := []clientv3.Op{clientv3.OpPut(key, next)}
 	if now == nil {

@@ -5,14 +5,13 @@ type Voter uint8
 
 // The states of a voter.
 const (
-	Roomy  Voter = iota
-	Short        // it has said that it has no room for more
-	Absent       // it is out of reach
+	Roomy Voter = iota
+	Short       // it has reported that it is low on space
+	Absent
 )
 
-// MajorityShort reports whether writes that add must be refused for the sake of the voters. Each voter stores
-// every write, and ends when it has no room. So the voters that have room must be a majority by themselves.
-// Without a short voter, room is not the trouble, and the write is left to raft.
+// QuorumLacksSpace reports whether writes that add data must be rejected. Each voter stores every write, and exits when
+// its disk is full. So the voters with space must be a quorum by themselves. If none is low, the write is left to raft.
 func MajorityShort(voters []Voter) bool {
 	var count [Absent + 1]int
 	for _, v := range voters {

@@ -4,9 +4,9 @@ import "context"
 
 type namedKey struct{}
 
-// Named asks that a write's refusal for lack of space names its cause. Such an error only wraps etcd's own.
-// Programs compare that by ==, so their own calls on a dialled client must get it as it is.
+// WithCause makes a write that is rejected for lack of space return an error that names the cause and wraps etcd's. That is
+// opt-in, because programs compare etcd's error by ==.
 func Named(ctx context.Context) context.Context { return context.WithValue(ctx, namedKey{}, true) }
 
-// WantsName reports whether a write has the mark of [Named], or that of [Reserve].
+// WantsCause reports whether ctx comes from [WithCause] or [Reserve].
 func WantsName(ctx context.Context) bool { return ctx.Value(namedKey{}) != nil || MayUseReserve(ctx) }

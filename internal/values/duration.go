@@ -9,8 +9,8 @@ import (
 	"unicode"
 )
 
-// This file reads lengths of time as people write them. Flags, files, the environment, HTTP
-// parameters and schedules all go through it, so that each text means the same everywhere.
+// Flags, files, the environment, HTTP parameters and schedules all use ParseDuration, so that a text means the same
+// everywhere.
 
 var (
 	part   = regexp.MustCompile(`^([0-9]+\.?[0-9]*|\.[0-9]+)([a-zµμ]*)`)

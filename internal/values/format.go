@@ -9,8 +9,8 @@ import (
 
 // Line returns v as one line of JSON in UTF-8, without a line break. It does not escape HTML.
 //
-// If v is a list, one odd element does not spoil it. An element that cannot be encoded is replaced
-// by {"unreadable":"why"}, and a field that is too deep is changed as by Fold.
+// In a list, an element that cannot be encoded is replaced by {"unreadable":"why"}, and fields that are too deep are
+// replaced as by Fold.
 func Line(v any) ([]byte, error) {
 	text, err := encode(v)
 	if all := reflect.ValueOf(v); err != nil && all.Kind() == reflect.Slice && all.Type().Elem().Kind() != reflect.Uint8 {
@@ -42,8 +42,8 @@ func encode(v any) ([]byte, error) {
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err
 }
 
-// Fold takes a result of Line: an object, or a list of objects. It replaces each of their fields that
-// is deeper than MaxDepth by a string with the field's JSON, and adds "too_deep":true behind it.
+// Fold takes a result of MarshalLine: an object, or a list of objects. It replaces each of their fields that is deeper
+// than MaxDepth by a string with the field's JSON, followed by "too_deep":true.
 func Fold(line []byte) []byte {
 	if Depth(line) <= MaxDepth {
 		return line
@@ -97,7 +97,7 @@ func Indent(text []byte) []byte {
 	return indent(text, 2, growth*len(text)+slack)
 }
 
-// indent indents that many levels. It returns nil if the result has more than room bytes.
+// indent indents that many levels. It returns nil if the result exceeds maxBytes.
 func indent(text []byte, levels, room int) []byte {
 	out, depth := make([]byte, 0, 2*len(text)), 0
 	newLine := func(at int) {
@@ -119,20 +119,23 @@ func indent(text []byte, levels, room int) []byte {
 				newLine(depth - 1)
 			}
 			out = append(out, c)
-			depth = depth - 1
+			depth--
 			opened = false
 			continue
 		}
 		if opened {
 			newLine(depth)
 		}
-		out, opened = append(out, c), false
+		out = append(out, c)
+		opened = false
 		switch c {
 		case '"':
 			end := closingQuote(text, i)
-			out, i = append(out, text[i+1:end+1]...), end
+			out = append(out, text[i+1:end+1]...)
+			i = end
 		case '[', '{':
-			depth, opened = depth+1, true
+			depth++
+			opened = true
 		case ',':
 			newLine(depth)
 		case ':':

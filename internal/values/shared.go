@@ -1,5 +1,5 @@
 package values
 
-// Shared is JSON that belongs to a process's copy of a topic. A reader that decodes into it gets the
-// stored bytes themselves, so many readers cost no more memory than one. It must not be changed.
+// Shared is JSON in a process's cache of a topic. Decoding into it does not copy, so many readers cost no more memory
+// than one. It must not be modified.
 type Shared []byte

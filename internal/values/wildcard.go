@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// This file recognises the wildcards of NATS, MQTT and shells. People bring these habits along,
-// and a name or filter that is read literally then matches nothing, without a word.
+// This file recognises the wildcards of NATS, MQTT and shells. Read literally, a name or filter with one would silently
+// match nothing.
 
 // foreign finds what is nearly never meant literally. So "c++", "C#", "sshd[12]", "[::1]" and
 // "search?q=1" are left alone.

@@ -1,4 +1,4 @@
-// Package wait has the ways in which goroutines wait for each other.
+// Package wait provides context-aware synchronization helpers.
 package wait
 
 import (
@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Notifier tells all waiting goroutines that something has changed. The lock that guards the thing
-// guards its news too. The zero value is ready to use.
+// A Notifier broadcasts changes to waiting goroutines. It must be guarded by the same lock as the state that it reports on.
+// The zero value is ready to use.
 type Notifier struct{ c chan struct{} }
 
 // Changed returns a channel that closes with the next change.
@@ -28,7 +28,7 @@ func (n *Notifier) Broadcast() {
 	}
 }
 
-// Signal wakes the goroutine that reads c: now, or when it reads next. c has room for one value.
+// Signal wakes the reader of c without blocking. c must have capacity 1.
 func Signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -36,9 +36,8 @@ func Signal(c chan<- struct{}) {
 	}
 }
 
-// Until waits until look says ready, or ctx ends. It also returns an error that look reports, but
-// only if look reports it again after the wait began. An older error may be over, and the first
-// report may still concern an older request.
+// Until waits until poll reports ready, or ctx is done. It returns an error from poll only from the second change onwards:
+// an older error may be obsolete, and the first change may still concern an older request.
 func Until(ctx context.Context, poll func() (ready bool, changed <-chan struct{}, err error)) error {
 	for changes := 0; ; changes++ {
 		ready, changed, err := poll()
@@ -56,7 +55,7 @@ func Until(ctx context.Context, poll func() (ready bool, changed <-chan struct{}
 	}
 }
 
-// MergeCancel returns a context that ends with ctx or with other.
+// MergeCancel returns a child of ctx that is also cancelled when other is done.
 func MergeCancel(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(other, cancel)
@@ -75,8 +74,8 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Backoff waits after failed try number try: 25 ms at first, doubling up to 1 s, with jitter. It
-// returns false if ctx ends first.
+// Backoff sleeps after a failed attempt: 25 ms at first, doubling up to 1 s, with jitter. It returns false if ctx is done
+// first.
 func Backoff(ctx context.Context, attempt int) bool {
 	d := min(25*time.Millisecond<<min(max(attempt-1, 0), 6), time.Second)
 	return Sleep(ctx, d/2+rand.N(d/2))
@@ -92,17 +91,17 @@ func Closed(c <-chan struct{}) bool {
 	}
 }
 
-// CanceledContext returns a context that has ended, for a call that must wait for nothing.
+// CanceledContext returns a cancelled context, for a call that must not block.
 func CanceledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }
 
-// A Mutex is a lock whose wait a context can end.
+// A Mutex is a lock whose acquisition can be cancelled.
 type Mutex chan struct{}
 
-// NewMutex returns a Mutex that is free.
+// NewMutex returns an unlocked Mutex.
 func NewMutex() Mutex { return make(Mutex, 1) }
 
 // Lock waits for the mutex. other names its other users, for the error.

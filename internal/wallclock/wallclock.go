@@ -1,12 +1,9 @@
 // Package wallclock sets the wall clock of one running Go process, and leaves its
 // monotonic clock and all other processes alone.
 //
-// Go reads both clocks by one function that the kernel maps into each process (the
-// vDSO), whose address it keeps in a variable. Clock.Set writes a few instructions into
-// the unused end of that mapping, which call the function and then add an offset to
-// what it says of the wall clock, and makes the variable point to them. So no
-// program is built differently for it, and one that reads the clock often is not
-// slower.
+// Go reads both clocks through the vDSO's clock_gettime, whose address it keeps in a variable. Clock.Set writes a detour
+// into the unused end of the vDSO, which calls that function and adds an offset to the wall clock. It then points the
+// variable at the detour. So the program needs no special build, and is no slower.
 package wallclock
 
 import (
@@ -36,16 +33,15 @@ const Always = -1
 // Swinging makes readings wrong for an eighth of a second, and right for the next.
 const Swinging = 1 << 27 // of the nanoseconds in a second
 
-// A Clock is that of one process.
+// A Clock is the wall clock of one process.
 type Clock struct {
 	mem      *os.File
-	real     uint64 // where the kernel's function is,
-	detour   uint64 // where ours goes,
-	variable uint64 // and where the runtime keeps which of them it calls
+	real     uint64 // address of the vDSO's clock_gettime
+	detour   uint64 // address of its replacement
+	variable uint64 // address of the runtime's function pointer
 }
 
-// Of finds the clock of the process pid, whose runtime must have begun. It does not
-// disturb the process.
+// Open locates the clock of the process pid without disturbing it. Its runtime must be initialized.
 func Of(pid int) (c *Clock, err error) {
 	if err := Supported(); err != nil {
 		return nil, err
@@ -84,8 +80,8 @@ func (c *Clock) find(pid int) error {
 // Close leaves the clock as it is.
 func (c *Clock) Close() error { return c.mem.Close() }
 
-// Set makes the clock wrong by that many seconds in those readings whose nanoseconds
-// have a bit of when. The process must be stopped meanwhile, but for the first time.
+// Set offsets the clock, in whole seconds, for readings whose nanoseconds have a bit of the mask when. Except for the
+// first call, the process must be stopped meanwhile.
 func (c *Clock) Set(by time.Duration, when int32) error {
 	seconds := int64(by / time.Second)
 	if seconds != int64(int32(seconds)) {
@@ -125,8 +121,7 @@ func (s span) read(mem *os.File) ([]byte, error) {
 	return b, err
 }
 
-// layout finds the vDSO, and the variables of the program: what may be written of its
-// file's mappings, and what follows them without a gap.
+// layout finds the vDSO and the program's globals: the writable mappings of its file, and adjacent anonymous ones.
 func layout(pid int) (vdso span, variables []span, err error) {
 	self, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
 	if err != nil {

@@ -1,5 +1,4 @@
-// Package web is what all HTTP answers of Quorate have in common: which requests may
-// come from a browser, and how JSON is written.
+// Package web has what Quorate's HTTP handlers share: cross-origin protection, and JSON responses.
 package web
 
 import (

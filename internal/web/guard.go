@@ -52,12 +52,12 @@ func ReadOnly(next http.Handler) http.Handler {
 	})
 }
 
-// ownHost reports whether the request names the address at which it arrived, or
-// localhost, with the port. Neither can be made to lead from elsewhere to here.
+// isOwnHost reports whether the request's host is the local address or localhost, with the local port. DNS rebinding can
+// forge neither.
 func ownHost(r *http.Request) bool {
 	local, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	if !ok {
-		return false // no server on TCP: only hosts tell
+		return false // not TCP, so only the allowed hosts apply
 	}
 	host, port, err := net.SplitHostPort(r.Host)
 	if err != nil {
@@ -73,7 +73,7 @@ func ownHost(r *http.Request) bool {
 	return strings.EqualFold(host, "localhost") || (err == nil && addr.Unmap() == local.AddrPort().Addr().Unmap().WithZone(""))
 }
 
-// named reports whether host, with its port or without it, is one of them.
+// isAllowedHost matches host with and without its port.
 func named(host string, allowed []string) bool {
 	host = strings.ToLower(host)
 	bare, _, err := net.SplitHostPort(host)
