@@ -19,10 +19,10 @@ type Budget struct {
 }
 
 // TryAcquire acquires n, unless that would exceed limit.
-func (b *Budget) Try(n, most int64) bool {
+func (b *Budget) Try(n, limit int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.used+n > most {
+	if b.used+n > limit {
 		return false
 	}
 	b.used += n
@@ -30,7 +30,7 @@ func (b *Budget) Try(n, most int64) bool {
 }
 
 // Acquire blocks until it has acquired n, which must not exceed limit.
-func (b *Budget) Take(ctx context.Context, n, most int64) error {
+func (b *Budget) Take(ctx context.Context, n, limit int64) error {
 	b.mu.Lock()
 	if b.head == nil {
 		b.head = make(chan struct{}, 1)
@@ -45,7 +45,7 @@ func (b *Budget) Take(ctx context.Context, n, most int64) error {
 	return wait.Until(ctx, func() (bool, <-chan struct{}, error) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if b.used+n > most {
+		if b.used+n > limit {
 			return false, b.freed.Changed(), nil
 		}
 		b.used += n

@@ -12,14 +12,14 @@ import (
 // and with each other. Else a thousand watches of one large key would make a thousand copies. The consumer
 // may change the fields of an event, but not those bytes. The zero value is ready to use.
 type Shared struct {
-	mu     sync.Mutex
-	former [8]formerValue // the last large ones that were read
-	next   int
+	mu        sync.Mutex
+	prevCache [8]prevValue // the last large ones that were read
+	next      int
 }
 
-type formerValue struct {
-	kv     *mvccpb.KeyValue
-	before int64 // the revision that has replaced it
+type prevValue struct {
+	kv         *mvccpb.KeyValue
+	replacedAt int64 // the revision that has replaced it
 }
 
 const largeValue = 4 << 10
@@ -38,27 +38,27 @@ func SharedIn(ctx context.Context) *Shared {
 }
 
 // Event returns the consumer's copy of e. If withPrev is set, previous reads the previous value.
-func (s *Shared) Event(e *mvccpb.Event, former bool, previous func(*mvccpb.KeyValue) *mvccpb.KeyValue) *mvccpb.Event {
-	c := &mvccpb.Event{Type: e.Type, Kv: shallow(e.Kv)}
-	if !former {
+func (s *Shared) Event(e *mvccpb.Event, withPrev bool, previous func(*mvccpb.KeyValue) *mvccpb.KeyValue) *mvccpb.Event {
+	c := &mvccpb.Event{Type: e.Type, Kv: shallowCopy(e.Kv)}
+	if !withPrev {
 		return c
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, f := range s.former {
-		if f.before == e.Kv.ModRevision && bytes.Equal(f.kv.Key, e.Kv.Key) {
-			c.PrevKv = shallow(f.kv)
+	for _, f := range s.prevCache {
+		if f.replacedAt == e.Kv.ModRevision && bytes.Equal(f.kv.Key, e.Kv.Key) {
+			c.PrevKv = shallowCopy(f.kv)
 			return c
 		}
 	}
 	c.PrevKv = previous(e.Kv)
 	if len(c.PrevKv.GetValue()) >= largeValue {
-		s.former[s.next] = formerValue{shallow(c.PrevKv), e.Kv.ModRevision}
-		s.next = (s.next + 1) % len(s.former)
+		s.prevCache[s.next] = prevValue{shallowCopy(c.PrevKv), e.Kv.ModRevision}
+		s.next = (s.next + 1) % len(s.prevCache)
 	}
 	return c
 }
 
-func shallow(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
+func shallowCopy(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
 	return &mvccpb.KeyValue{Key: kv.Key, Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
 }

@@ -17,8 +17,8 @@ const (
 )
 
 const (
-	watchKey   = 8 << 10 // bytes of a watch's range that count as one more watch
-	mostAsking = 256     // unanswered create requests on one stream
+	bytesPerWatch     = 8 << 10 // bytes of a watch's range that count as one more watch
+	maxPendingWatches = 256     // unanswered create requests on one stream
 )
 
 // Streams bounds the open streams and watches of one endpoint.
@@ -30,33 +30,33 @@ type Streams struct {
 }
 
 // Intercept is a grpc.StreamServerInterceptor.
-func (b *Streams) Intercept(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	most := b.MostStreams
+func (s *Streams) Intercept(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	limit := s.MostStreams
 	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName { // so other streams cannot make a lease end
-		most += most / 4
+		limit += limit / 4
 	}
-	if !b.streams.Try(1, most) {
-		return status.Errorf(codes.ResourceExhausted, "%s has %d open streams on this node, which is the limit: close some, or let watches share a stream", b.Who, b.MostStreams)
+	if !s.streams.Try(1, limit) {
+		return status.Errorf(codes.ResourceExhausted, "%s has %d open streams on this node, which is the limit: close some, or let watches share a stream", s.Who, s.MostStreams)
 	}
-	defer b.streams.Give(1)
+	defer s.streams.Give(1)
 	if info.FullMethod != pb.Watch_Watch_FullMethodName {
-		return next(srv, s)
+		return next(srv, stream)
 	}
-	w := &watchStream{ServerStream: s, of: b, asking: make(chan int64, mostAsking), open: map[int64]int64{}}
-	defer w.end()
+	w := &watchStream{ServerStream: stream, limits: s, pending: make(chan int64, maxPendingWatches), open: map[int64]int64{}}
+	defer w.close()
 	return next(srv, w)
 }
 
 // A watchStream counts the watches of one stream. Rejecting a watch over the limit does not affect the others.
 type watchStream struct {
 	grpc.ServerStream
-	of     *Streams
-	asking chan int64 // the weight of each watch that is not answered yet, in order; 0 if it is refused
+	limits  *Streams
+	pending chan int64 // the weight of each watch that is not answered yet, in order; 0 if it is refused
 
-	mu    sync.Mutex
-	open  map[int64]int64 // weights, by the IDs of the watches
-	taken int64
-	ended bool
+	mu     sync.Mutex
+	open   map[int64]int64 // weights, by the IDs of the watches
+	taken  int64
+	closed bool
 }
 
 func (w *watchStream) RecvMsg(m any) error {
@@ -67,8 +67,8 @@ func (w *watchStream) RecvMsg(m any) error {
 	if r == nil {
 		return nil
 	}
-	weight := 1 + int64(len(r.Key)+len(r.RangeEnd))/watchKey
-	if !w.take(weight) {
+	weight := 1 + int64(len(r.Key)+len(r.RangeEnd))/bytesPerWatch
+	if !w.acquire(weight) {
 		// Clients match answers to requests by their order. So the server must refuse this one, in that order.
 		r.Reset()
 		r.Key = []byte("b")
@@ -76,7 +76,7 @@ func (w *watchStream) RecvMsg(m any) error {
 		weight = 0
 	}
 	select {
-	case w.asking <- weight:
+	case w.pending <- weight:
 		return nil
 	case <-w.Context().Done():
 		return status.FromContextError(w.Context().Err()).Err()
@@ -88,23 +88,23 @@ func (w *watchStream) SendMsg(m any) error {
 	case a.Created:
 		var weight int64
 		select {
-		case weight = <-w.asking:
+		case weight = <-w.pending:
 			if weight == 0 {
-				a.CancelReason = fmt.Sprintf("%s has %d watches on this node, which is the limit: cancel some, or watch a prefix instead of each key", w.of.Who, w.of.MostWatches)
+				a.CancelReason = fmt.Sprintf("%s has %d watches on this node, which is the limit: cancel some, or watch a prefix instead of each key", w.limits.Who, w.limits.MostWatches)
 			}
 		default:
 		}
-		w.note(a, weight)
+		w.track(a, weight)
 	case a.Canceled:
-		w.note(a, 0)
+		w.track(a, 0)
 	}
 	return w.ServerStream.SendMsg(m)
 }
 
-func (w *watchStream) take(weight int64) bool {
+func (w *watchStream) acquire(weight int64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.ended || !w.of.watches.Try(weight, w.of.MostWatches) {
+	if w.closed || !w.limits.watches.Try(weight, w.limits.MostWatches) {
 		return false
 	}
 	w.taken += weight
@@ -112,11 +112,11 @@ func (w *watchStream) take(weight int64) bool {
 }
 
 // track records a created watch, or releases the permits of a rejected or cancelled one.
-func (w *watchStream) note(a *pb.WatchResponse, weight int64) {
+func (w *watchStream) track(a *pb.WatchResponse, weight int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
-	case w.ended:
+	case w.closed:
 		return
 	case !a.Canceled:
 		w.open[a.WatchId] += weight
@@ -126,12 +126,12 @@ func (w *watchStream) note(a *pb.WatchResponse, weight int64) {
 		delete(w.open, a.WatchId)
 	}
 	w.taken -= weight
-	w.of.watches.Give(weight)
+	w.limits.watches.Give(weight)
 }
 
-func (w *watchStream) end() {
+func (w *watchStream) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.ended = true
-	w.of.watches.Give(w.taken)
+	w.closed = true
+	w.limits.watches.Give(w.taken)
 }

@@ -11,17 +11,17 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// MostRepeated is how many bytes a transaction may read by reads that cover the same keys.
-const MostRepeated = 64 << 20
+// MaxRepeatedBytes is how many bytes a transaction may read by reads that cover the same keys.
+const MaxRepeatedBytes = 64 << 20
 
 const (
-	freeRanges = 2                          // overlapping ranges that are not measured, as in etcd's own lock
-	freeKeys   = MostRepeated / MostRequest // likewise reads of the same single keys
-	keyMemory  = 150                        // bytes that a key takes in an answer, beside its own
+	freeRanges  = 2                              // overlapping ranges that are not measured, as in etcd's own lock
+	freeKeys    = MaxRepeatedBytes / MostRequest // likewise reads of the same single keys
+	keyOverhead = 150                            // bytes that a key takes in an answer, beside its own
 )
 
 var errRepeated = status.Errorf(codes.InvalidArgument,
-	"the transaction reads the same keys many times, and its response would have more than %d MiB, which is the limit: read each key once", MostRepeated>>20)
+	"the transaction reads the same keys many times, and its response would have more than %d MiB, which is the limit: read each key once", MaxRepeatedBytes>>20)
 
 // Txn refuses a transaction whose reads repeat too much data. Reads that do not overlap cost the stored
 // data once, as one range does, and are not measured. kv reads the store, with the keys as r names them.
@@ -29,7 +29,7 @@ func Txn(ctx context.Context, kv pb.KVClient, r *pb.TxnRequest) error {
 	for _, ops := range [][]*pb.RequestOp{r.Success, r.Failure} {
 		var b branch
 		b.add(r.Compare, ops)
-		left := int64(MostRepeated)
+		left := int64(MaxRepeatedBytes)
 		for _, read := range b.repeated() {
 			size := b.written(read.RangeRequest)
 			left -= read.times * (size + measure(ctx, kv, read.RangeRequest, left/read.times-size))
@@ -46,13 +46,13 @@ func Txn(ctx context.Context, kv pb.KVClient, r *pb.TxnRequest) error {
 func Reads(r *pb.TxnRequest) []*pb.RangeRequest {
 	var b branch
 	b.add(r.Compare, r.Success, r.Failure)
-	return slices.Concat(b.ranges, b.keys, b.former)
+	return slices.Concat(b.ranges, b.keys, b.prevKVs)
 }
 
 // A branch is what a transaction may read and put.
 type branch struct {
 	ranges, keys []*pb.RangeRequest
-	former       []*pb.RangeRequest // a transaction changes each key once, so these repeat nothing
+	prevKVs      []*pb.RangeRequest // a transaction changes each key once, so these repeat nothing
 	puts         []*pb.PutRequest
 }
 
@@ -74,11 +74,11 @@ func (b *branch) add(ifs []*pb.Compare, branches ...[]*pb.RequestOp) {
 			case *pb.RequestOp_RequestPut:
 				b.puts = append(b.puts, op.RequestPut)
 				if op.RequestPut.PrevKv {
-					b.former = append(b.former, &pb.RangeRequest{Key: op.RequestPut.Key})
+					b.prevKVs = append(b.prevKVs, &pb.RangeRequest{Key: op.RequestPut.Key})
 				}
 			case *pb.RequestOp_RequestDeleteRange:
 				if r := op.RequestDeleteRange; r.PrevKv {
-					b.former = append(b.former, &pb.RangeRequest{Key: r.Key, RangeEnd: r.RangeEnd})
+					b.prevKVs = append(b.prevKVs, &pb.RangeRequest{Key: r.Key, RangeEnd: r.RangeEnd})
 				}
 			case *pb.RequestOp_RequestTxn:
 				b.add(op.RequestTxn.Compare, op.RequestTxn.Success, op.RequestTxn.Failure)
@@ -138,7 +138,7 @@ func covers(r *pb.RangeRequest, key []byte) bool {
 func (b *branch) written(r *pb.RangeRequest) (size int64) {
 	for _, p := range b.puts {
 		if covers(r, p.Key) {
-			size += int64(len(p.Key) + len(p.Value) + keyMemory)
+			size += int64(len(p.Key) + len(p.Value) + keyOverhead)
 		}
 	}
 	return size
@@ -155,17 +155,17 @@ func Limit(r *pb.RangeRequest) int64 {
 
 // measure returns the bytes that a read loads. It stops above limit, and holds one chunk at a time. It ignores errors,
 // which the transaction itself will report.
-func measure(ctx context.Context, kv pb.KVClient, r *pb.RangeRequest, most int64) (size int64) {
+func measure(ctx context.Context, kv pb.KVClient, r *pb.RangeRequest, limit int64) (size int64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	in, err := kv.RangeStream(ctx, &pb.RangeRequest{
 		Key: r.Key, RangeEnd: r.RangeEnd, Revision: r.Revision, Limit: Limit(r), Serializable: true, KeysOnly: r.KeysOnly && r.SortTarget != pb.RangeRequest_VALUE,
 	})
-	for err == nil && size <= most {
+	for err == nil && size <= limit {
 		var a *pb.RangeStreamResponse
 		a, err = in.Recv()
 		for _, kv := range a.GetRangeResponse().GetKvs() {
-			size += int64(len(kv.Key) + len(kv.Value) + keyMemory)
+			size += int64(len(kv.Key) + len(kv.Value) + keyOverhead)
 		}
 	}
 	return size

@@ -45,26 +45,26 @@ func LockDir(dir string) (*DirLock, error) {
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		defer f.Close()
 		if errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, inUse(dir, readNote(path))
+			return nil, inUseError(dir, readHolder(path))
 		}
 		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
 	// The content is informational, so a failure to write it, as on a full disk, is ignored.
 	if f.Truncate(0) == nil {
-		_, _ = f.WriteAt([]byte(ownNote().String()), 0)
+		_, _ = f.WriteAt([]byte(selfHolder().String()), 0)
 	}
 	// Cleaners of old files, such as systemd-tmpfiles in /tmp, skip a directory that is itself
 	// locked. Without that lock they could remove files that the holder needs.
 	d, err := os.Open(dir)
 	if err == nil {
-		share(d)
+		lockShared(d)
 	}
 	return &DirLock{f: f, dir: d}, nil
 }
 
 // lockShared takes a shared lock on d. DirLocked may hold the lock for a moment, and a cleaner for longer. The directory
 // is still usable then, so there is no error.
-func share(d *os.File) {
+func lockShared(d *os.File) {
 	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if unix.Flock(int(d.Fd()), unix.LOCK_SH|unix.LOCK_NB) != unix.EWOULDBLOCK {
 			return
@@ -107,13 +107,13 @@ func (l *DirLock) Keep() error {
 	if err != nil || !os.SameFile(dir, own) {
 		return fmt.Errorf("%s: %w", filepath.Dir(path), ErrGone)
 	}
-	again, err := LockDir(filepath.Dir(path))
+	relocked, err := LockDir(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
-	again.dir.Close()
+	relocked.dir.Close()
 	l.f.Close() // its file has no name, so nobody finds it
-	l.f = again.f
+	l.f = relocked.f
 	return nil
 }
 

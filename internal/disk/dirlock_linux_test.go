@@ -12,7 +12,7 @@ import (
 )
 
 // A program that is being started has copies of all open files until it is loaded.
-func TestUnlockBesideCopies(t *testing.T) {
+func TestUnlockWithInheritedDescriptors(t *testing.T) {
 	dir := t.TempDir()
 	l, err := disk.LockDir(dir)
 	if err != nil {

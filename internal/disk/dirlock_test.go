@@ -122,7 +122,7 @@ func TestOtherContainer(t *testing.T) {
 }
 
 // People remove lock files that they take for stale, and tidy up directories.
-func TestKeep(t *testing.T) {
+func TestRefresh(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	os.Mkdir(dir, 0o700)
 	l, err := disk.LockDir(dir)
@@ -173,7 +173,7 @@ func TestNoDirectory(t *testing.T) {
 
 // systemd-tmpfiles takes old files out of /tmp, but not from under a directory on which there
 // is a lock: see tmpfiles.d(5).
-func TestCleanersGoPast(t *testing.T) {
+func TestTmpCleanersSkipLockedDir(t *testing.T) {
 	dir := t.TempDir()
 	l, err := disk.LockDir(dir)
 	if err != nil {

@@ -24,9 +24,9 @@ type Free struct {
 // Unlimited is more files than any disk has.
 const Unlimited = 1 << 62
 
-// A disk with fewer than fewFiles free inodes is nearly full. On a disk with very few inodes, the
+// A disk with fewer than minFreeInodes free inodes is nearly full. On a disk with very few inodes, the
 // limit is an eighth of them. A member creates a few files an hour, and dies if it cannot.
-const fewFiles = 64
+const minFreeInodes = 64
 
 // Look reads the free space on the disk of dir.
 func Look(dir string) (Free, error) {
@@ -43,12 +43,12 @@ func Look(dir string) (Free, error) {
 }
 
 // LowOnInodes reports whether inodes are nearly used up. For hysteresis, the threshold doubles if wasLow is set.
-func (f Free) FewFiles(was bool) bool {
-	few := min(fewFiles, f.Inodes/8)
-	if was {
-		few *= 2
+func (f Free) FewFiles(wasLow bool) bool {
+	threshold := min(minFreeInodes, f.Inodes/8)
+	if wasLow {
+		threshold *= 2
 	}
-	return f.Files < few
+	return f.Files < threshold
 }
 
 // IsFull reports whether err was caused by a full disk.

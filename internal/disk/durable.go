@@ -11,23 +11,23 @@ import (
 // WriteFile atomically and durably replaces the file at path. It fsyncs a temporary file, renames it, and fsyncs the
 // directory, since a power cut could otherwise undo the rename.
 func WriteFile(path string, data []byte, mode fs.FileMode) error {
-	return write(path, data, mode, func(*os.File) error { return nil })
+	return writeAtomic(path, data, mode, func(*os.File) error { return nil })
 }
 
 // WriteOwned is like WriteFile, but the file belongs to the owner of its directory, also if root
 // writes it.
 func WriteOwned(path string, data []byte, mode fs.FileMode) error {
-	return write(path, data, mode, Give)
+	return writeAtomic(path, data, mode, Give)
 }
 
-func write(path string, data []byte, mode fs.FileMode, give func(*os.File) error) error {
+func writeAtomic(path string, data []byte, mode fs.FileMode, chown func(*os.File) error) error {
 	dir := filepath.Dir(path)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+".*")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(f.Name()) // a no-op after the rename
-	if err := errors.Join(give(f), fill(f, data, mode)); err != nil {
+	if err := errors.Join(chown(f), writeAndSync(f, data, mode)); err != nil {
 		f.Close()
 		return fmt.Errorf("write %s: %w", path, err)
 	}
@@ -40,7 +40,7 @@ func write(path string, data []byte, mode fs.FileMode, give func(*os.File) error
 	return SyncDir(dir)
 }
 
-func fill(f *os.File, data []byte, mode fs.FileMode) error {
+func writeAndSync(f *os.File, data []byte, mode fs.FileMode) error {
 	if err := f.Chmod(mode); err != nil { // before the content, which may be a secret
 		return err
 	}

@@ -13,30 +13,30 @@ import (
 )
 
 // lockHolder is the content of the lock file, one field a line. Earlier versions write and read only the pid.
-type note struct {
-	pid     int
-	process string // random, unique to the process
-	space   string // its pid namespace, of which each container has one; empty where there are none
-	host    string // the host name of its machine or container
+type lockHolder struct {
+	pid       int
+	process   string // random, unique to the process
+	namespace string // its pid namespace, of which each container has one; empty where there are none
+	host      string // the host name of its machine or container
 }
 
-var ownNote = process.Local(func() note {
+var selfHolder = process.Local(func() lockHolder {
 	space, _ := os.Readlink("/proc/self/ns/pid")
 	host, _ := os.Hostname()
-	return note{pid: os.Getpid(), process: rand.Text(), space: space, host: host}
+	return lockHolder{pid: os.Getpid(), process: rand.Text(), namespace: space, host: host}
 })
 
-func (n note) String() string {
-	return fmt.Sprintf("%d\n%s\n%s\n%s\n", n.pid, n.process, n.space, n.host)
+func (h lockHolder) String() string {
+	return fmt.Sprintf("%d\n%s\n%s\n%s\n", h.pid, h.process, h.namespace, h.host)
 }
 
-func readNote(path string) note {
+func readHolder(path string) lockHolder {
 	b, err := os.ReadFile(path)
 	if err != nil {
-		return note{}
+		return lockHolder{}
 	}
 	lines := append(strings.Split(string(b), "\n"), "", "", "")
-	n := note{process: lines[1], space: lines[2], host: lines[3]}
+	n := lockHolder{process: lines[1], namespace: lines[2], host: lines[3]}
 	if pid, err := strconv.Atoi(strings.TrimSpace(lines[0])); err == nil && pid > 0 {
 		n.pid = pid
 	}
@@ -46,25 +46,25 @@ func readNote(path string) note {
 // DirHolder returns the pid in dir's lock file, or 0 if there is none from this pid namespace. It is only a hint, since
 // a killed process leaves it behind.
 func DirHolder(dir string) int {
-	if n, self := readNote(filepath.Join(dir, "lock")), ownNote(); n.space == self.space && n.host == self.host {
+	if n, self := readHolder(filepath.Join(dir, "lock")), selfHolder(); n.namespace == self.namespace && n.host == self.host {
 		return n.pid
 	}
 	return 0
 }
 
-func inUse(dir string, by note) error {
+func inUseError(dir string, by lockHolder) error {
 	p := problem.Problem{
 		Code: "dir-in-use",
 		What: fmt.Sprintf("the directory %s is in use", dir),
 		Why:  "another process holds its lock",
 		Do:   fmt.Sprintf("stop the other process (find it with: fuser %s), or give this one its own directory", problem.Word(filepath.Join(dir, "lock"))),
 	}
-	switch self := ownNote(); {
+	switch self := selfHolder(); {
 	case by.process == self.process:
 		p.Why = "this process already uses it"
 		p.Do = "first close the node that uses it, or give this one its own directory"
 	case by.process == "" && (by.pid == self.pid || by.pid <= 1): // of an earlier version, in another container
-	case by.process == "" || (by.space == self.space && by.host == self.host):
+	case by.process == "" || (by.namespace == self.namespace && by.host == self.host):
 		if by.pid > 0 {
 			p.Why = fmt.Sprintf("process %d holds its lock", by.pid)
 			p.Do = fmt.Sprintf("stop that process (see: ps -fp %d), or give this one its own directory", by.pid)

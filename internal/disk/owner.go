@@ -19,7 +19,7 @@ func Give(f *os.File) error {
 	if !other {
 		return nil
 	}
-	if err := unlessFixed(f.Chown(owner, group)); err != nil {
+	if err := ignoreUnsupported(f.Chown(owner, group)); err != nil {
 		return fmt.Errorf("chown to the owner of its directory: %w", err)
 	}
 	return nil
@@ -39,7 +39,7 @@ func GiveAll(dir, name string) error {
 	defer root.Close()
 	return fs.WalkDir(root.FS(), name, func(path string, _ fs.DirEntry, err error) error {
 		if err == nil {
-			err = unlessFixed(root.Lchown(path, owner, group))
+			err = ignoreUnsupported(root.Lchown(path, owner, group))
 		}
 		if err != nil {
 			return fmt.Errorf("chown to the owner of %s: %w", dir, err)
@@ -48,9 +48,9 @@ func GiveAll(dir, name string) error {
 	})
 }
 
-// unlessFixed ignores the error if owners cannot be changed. That happens on some file systems, and
+// ignoreUnsupported ignores the error if owners cannot be changed. That happens on some file systems, and
 // in containers where root lacks that right. Programs that run as root still work there.
-func unlessFixed(err error) error {
+func ignoreUnsupported(err error) error {
 	if errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENOTSUP) {
 		return nil
 	}

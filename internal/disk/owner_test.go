@@ -17,7 +17,7 @@ func uid(t *testing.T, path string) uint32 {
 }
 
 // What root makes belongs to the owner of the directory, and no link leads it elsewhere.
-func TestGive(t *testing.T) {
+func TestInheritOwner(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("it takes root to be two users")
 	}

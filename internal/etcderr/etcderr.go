@@ -53,8 +53,8 @@ func Full(err error) (string, problem.Problem) {
 	}
 	// A socket carries the member's problem as one text. Its advice names the right disk, which in a pair
 	// may be that of the other machine.
-	_, said, _ := strings.Cut(p.Why, "desc = "+space.DiskRefusal+": ")
-	if cause, advice, ok := strings.Cut(said, "; "); ok {
+	_, detail, _ := strings.Cut(p.Why, "desc = "+space.DiskRefusal+": ")
+	if cause, advice, ok := strings.Cut(detail, "; "); ok {
 		if cause == space.VoterDisk || cause == space.VotersDisks {
 			why = "a disk is nearly full"
 		}

@@ -12,21 +12,21 @@ import (
 )
 
 // A class is a set of flags for the error of one attempt. An earlier attempt may still have taken effect.
-type meaning uint8
+type class uint8
 
 const (
-	noEffect  meaning = 1 << iota // the write has not happened, and never will
-	final                         // a retry is useless until the request, the permissions or the free space change
-	transient                     // the cause goes away by itself, so the same member may soon answer
+	noEffect  class = 1 << iota // the write has not happened, and never will
+	final                       // a retry is useless until the request, the permissions or the free space change
+	transient                   // the cause goes away by itself, so the same member may soon answer
 
-	unknown meaning = 0 // the write may have happened, or may still happen
-	refused         = noEffect | final
+	unknown class = 0 // the write may have happened, or may still happen
+	refused       = noEffect | final
 )
 
 // table has the meanings of those etcd errors that cannot be classified by their gRPC code. The map's key is the
 // error's text alone, without the code, since etcd sends "too many requests" with a wrong code. The comments below name
 // the function or type in etcd's server that returns each error, such as checkTxn.
-var table = map[string]meaning{
+var table = map[string]class{
 	// processInternalRaftRequestOnce returns this error before it proposes the write. Quorate's own admission control
 	// returns the same error, also before the write is proposed.
 	rpctypes.ErrorDesc(rpctypes.ErrTooManyRequests): noEffect | transient,
@@ -56,11 +56,11 @@ var table = map[string]meaning{
 }
 
 // classify returns unknown for an error that it does not recognize.
-func meaningOf(err error) meaning {
+func classify(err error) class {
 	if err == nil {
 		return unknown
 	}
-	code, text := answerOf(err)
+	code, text := statusOf(err)
 	if m, ok := table[text]; ok {
 		return m
 	}
@@ -73,7 +73,7 @@ func meaningOf(err error) meaning {
 		return refused
 	case CodecFailed(err):
 		return unknown | final // a server has the same text for a response that it cannot encode
-	case strings.HasPrefix(text, answerTooLarge):
+	case strings.HasPrefix(text, responseTooLarge):
 		return unknown | final
 	}
 	switch code {
@@ -84,13 +84,13 @@ func meaningOf(err error) meaning {
 	return unknown
 }
 
-// answerTooLarge is the prefix of a gRPC error message. It means that the server has executed the request, but the
+// responseTooLarge is the prefix of a gRPC error message. It means that the server has executed the request, but the
 // answer is too large to send.
-const answerTooLarge = "grpc: trying to send message larger than max"
+const responseTooLarge = "grpc: trying to send message larger than max"
 
-// answerOf returns the gRPC code and the text of the server's error that err wraps. That error has one of two types:
+// statusOf returns the gRPC code and the text of the server's error that err wraps. That error has one of two types:
 // etcd's client converts the errors that it knows to rpctypes.EtcdError, and all others stay gRPC status errors.
-func answerOf(err error) (codes.Code, string) {
+func statusOf(err error) (codes.Code, string) {
 	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return e.Code(), e.Error()
 	}
@@ -107,33 +107,33 @@ type statusError interface {
 
 // NoEffect reports whether a write that ended with err has not happened, and never will. After any other
 // error, only a write that is safe to repeat may be sent again.
-func NoEffect(err error) bool { return meaningOf(err)&noEffect != 0 }
+func NoEffect(err error) bool { return classify(err)&noEffect != 0 }
 
 // Final reports whether a retry after err is useless. A write may have taken effect even so. For writes, use [Refused],
 // which also checks that the write had no effect.
-func Final(err error) bool { return meaningOf(err)&final != 0 }
+func Final(err error) bool { return classify(err)&final != 0 }
 
 // Refused reports whether a write has had no effect, and a retry is useless.
-func Refused(err error) bool { return meaningOf(err)&refused == refused }
+func Refused(err error) bool { return classify(err)&refused == refused }
 
 // Transient reports whether the cause of err goes away by itself, so that a read may be repeated on the same member.
-func Transient(err error) bool { return meaningOf(err)&transient != 0 }
+func Transient(err error) bool { return classify(err)&transient != 0 }
 
 // Code returns the gRPC code of the answer that err wraps, or codes.Unknown.
 func Code(err error) codes.Code {
-	code, _ := answerOf(err)
+	code, _ := statusOf(err)
 	return code
 }
 
 // Busy reports whether err wraps the refusal of an overloaded cluster.
 func Busy(err error) bool {
-	_, text := answerOf(err)
+	_, text := statusOf(err)
 	return text == rpctypes.ErrTooManyRequests.Error() || errors.Is(err, rpctypes.ErrTooManyRequests)
 }
 
 // Corrupt reports whether err wraps a refusal by etcd's alarm for damaged data.
 func Corrupt(err error) bool {
-	_, text := answerOf(err)
+	_, text := statusOf(err)
 	return text == rpctypes.ErrCorrupt.Error()
 }
 
@@ -145,15 +145,15 @@ func TooLarge(err error) bool {
 	if err == nil {
 		return false
 	}
-	_, text := answerOf(err)
+	_, text := statusOf(err)
 	refusedByEtcd := text == rpctypes.ErrRequestTooLarge.Error() || text == rpctypes.ErrTooManyOps.Error()
-	refusedByGRPC := strings.Contains(err.Error(), "larger than max") && !strings.Contains(err.Error(), answerTooLarge)
+	refusedByGRPC := strings.Contains(err.Error(), "larger than max") && !strings.Contains(err.Error(), responseTooLarge)
 	return refusedByEtcd || refusedByGRPC
 }
 
 // CodecFailed reports whether gRPC could not encode or decode a message. The usual cause is a codec that the program
 // has registered under the name "proto".
 func CodecFailed(err error) bool {
-	code, text := answerOf(err)
+	code, text := statusOf(err)
 	return code == codes.Internal && (strings.HasPrefix(text, "grpc: error while marshaling") || strings.HasPrefix(text, "grpc: failed to unmarshal"))
 }

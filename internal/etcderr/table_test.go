@@ -15,7 +15,7 @@ import (
 
 // An error means the same as gRPC sends it, as etcd's client converts it, and inside another error.
 // TestErrorTable in package embed holds the real server to these meanings.
-func TestMeanings(t *testing.T) {
+func TestClassify(t *testing.T) {
 	type answers struct{ noEffect, final, transient, busy, tooLarge bool }
 	for want, all := range map[answers][]error{
 		{}: {

@@ -125,7 +125,7 @@ func ReadHas(value []byte) (h Has, ok bool) {
 }
 
 // Whole reports whether the machine serves all of that version.
-func (h Has) Whole(sum string) bool { return slices.Contains(h.Sums, sum) }
+func (inv Has) Whole(sum string) bool { return slices.Contains(inv.Sums, sum) }
 
 // Encode returns the stored form of v.
 func Encode[T Record | Machine | Has](v T) string {

@@ -67,7 +67,7 @@ func New(n int) (_ *LAN, err error) {
 		}
 	}
 	ip(l.hub, "link add switch up type bridge", "link add island up type bridge")
-	ip(l.hub, cable("client", "switch", l.client, "lan0", clientMAC), cable("witness", "island", l.client, "lan1", clientMAC))
+	ip(l.hub, vethCommand("client", "switch", l.client, "lan0", clientMAC), vethCommand("witness", "island", l.client, "lan1", clientMAC))
 	ip(l.client, "link set lan0 up", "link set lan1 up", "address add "+clientIPv4+"/24 dev lan0", "address add "+clientIPv6+"/64 dev lan0 nodad")
 	for i, m := range l.Machines {
 		if err == nil {
@@ -93,14 +93,14 @@ func (l *LAN) addNamespace() error {
 	return <-made
 }
 
-func cable(port, bridge string, to *Namespace, device, mac string) string {
+func vethCommand(port, bridge string, to *Namespace, device, mac string) string {
 	return fmt.Sprintf("link add %s up master %s type veth peer name %s address %s netns %d", port, bridge, device, mac, to.thread)
 }
 
 // Plug gives a machine the device lan<card> on the switch. The last byte of its MAC address is the machine's number.
 func (l *LAN) Plug(machine, card int) error {
 	device := fmt.Sprint("lan", card)
-	_, err := l.hub.IP(cable(port(machine, card), "switch", l.Machines[machine], device, fmt.Sprintf("02:00:00:01:%02x:%02x", card, machine)))
+	_, err := l.hub.IP(vethCommand(port(machine, card), "switch", l.Machines[machine], device, fmt.Sprintf("02:00:00:01:%02x:%02x", card, machine)))
 	_, up := l.Machines[machine].IP("link set " + device + " up")
 	return errors.Join(err, up)
 }

@@ -33,14 +33,14 @@ type Answer struct {
 
 // A Watch periodically sends all three kinds of request to some addresses.
 type Watch struct {
-	packets *os.File
-	pings   [2]net.PacketConn // IPv4 and IPv6
-	cards   []int
-	stop    chan struct{}
-	running sync.WaitGroup
+	packets   *os.File
+	pings     [2]net.PacketConn // IPv4 and IPv6
+	ifindexes []int
+	stop      chan struct{}
+	running   sync.WaitGroup
 
 	mu      sync.Mutex
-	answers []Answer
+	replies []Answer
 }
 
 // Watch starts probing the addresses, with that pause between rounds. The caller closes the result.
@@ -58,7 +58,7 @@ func (l *LAN) Watch(pause time.Duration, addresses ...netip.Addr) (w *Watch, err
 	w.running.Go(func() {
 		for round := uint32(0); ; round++ {
 			for _, a := range addresses {
-				w.ask(raw, a, round)
+				w.probe(raw, a, round)
 			}
 			select {
 			case <-time.After(pause):
@@ -71,7 +71,7 @@ func (l *LAN) Watch(pause time.Duration, addresses ...netip.Addr) (w *Watch, err
 }
 
 func (w *Watch) open() error {
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, int(swapped(unix.ETH_P_ALL)))
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, int(htons(unix.ETH_P_ALL)))
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (w *Watch) open() error {
 		if err != nil {
 			return err
 		}
-		w.cards = append(w.cards, card.Index)
+		w.ifindexes = append(w.ifindexes, card.Index)
 	}
 	return unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1)
 }
@@ -102,14 +102,14 @@ func (w *Watch) Close() {
 func (w *Watch) Since(t time.Time) []Answer {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	i, _ := slices.BinarySearchFunc(w.answers, t, func(a Answer, t time.Time) int { return a.At.Compare(t) })
-	return slices.Clone(w.answers[i:])
+	i, _ := slices.BinarySearchFunc(w.replies, t, func(a Answer, t time.Time) int { return a.At.Compare(t) })
+	return slices.Clone(w.replies[i:])
 }
 
 // Twice counts the probes that two machines have answered.
-func Twice(answers []Answer) (n int) {
+func Twice(replies []Answer) (n int) {
 	first := map[Answer]int{}
-	for _, a := range answers {
+	for _, a := range replies {
 		probe := Answer{Address: a.Address, round: a.round}
 		if m, ok := first[probe]; a.Kind == Probe && !ok {
 			first[probe] = a.Machine
@@ -122,9 +122,9 @@ func Twice(answers []Answer) (n int) {
 
 // Lost counts the pings that nobody has answered, between the first and the last one that somebody has. The answers
 // must be for one address.
-func Lost(answers []Answer) (lost, sent int) {
+func Lost(replies []Answer) (lost, sent int) {
 	var rounds []uint32
-	for _, a := range answers {
+	for _, a := range replies {
 		if a.Kind == Ping {
 			rounds = append(rounds, a.round)
 		}
@@ -137,13 +137,13 @@ func Lost(answers []Answer) (lost, sent int) {
 	return sent - len(slices.Compact(rounds)), sent
 }
 
-func (w *Watch) ask(raw syscall.RawConn, a netip.Addr, round uint32) {
+func (w *Watch) probe(raw syscall.RawConn, a netip.Addr, round uint32) {
 	echo := func(request byte, kind Kind) []byte {
 		return binary.BigEndian.AppendUint32([]byte{request, 0, 0, 0, 0, byte(kind), 0, 0}, round)
 	}
 	broadcast := func(protocol uint16, packet []byte) {
-		for _, card := range w.cards {
-			to := &unix.SockaddrLinklayer{Protocol: swapped(protocol), Ifindex: card, Halen: 6, Addr: [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}}
+		for _, card := range w.ifindexes {
+			to := &unix.SockaddrLinklayer{Protocol: htons(protocol), Ifindex: card, Halen: 6, Addr: [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}}
 			raw.Control(func(fd uintptr) { _ = unix.Sendto(int(fd), packet, 0, to) })
 		}
 	}
@@ -159,9 +159,9 @@ func (w *Watch) ask(raw syscall.RawConn, a netip.Addr, round uint32) {
 	if a.Is4() {
 		from := netip.MustParseAddr(clientIPv4).AsSlice()
 		head := slices.Concat([]byte{0x45, 0, 0, 32, 0, 0, 0, 0, 64, unix.IPPROTO_ICMP, 0, 0}, from, a.AsSlice())
-		broadcast(unix.ETH_P_IP, append(summed(head, 10, nil), summed(echo(8, Probe), 2, nil)...))
-		broadcast(unix.ETH_P_ARP, slices.Concat([]byte{0, 1, 8, 0, 6, 4, 0, 1}, strangerMAC, make([]byte, 4), make([]byte, 6), a.AsSlice()))
-		ping(w.pings[0], summed(echo(8, Ping), 2, nil))
+		broadcast(unix.ETH_P_IP, append(withChecksum(head, 10, nil), withChecksum(echo(8, Probe), 2, nil)...))
+		broadcast(unix.ETH_P_ARP, slices.Concat([]byte{0, 1, 8, 0, 6, 4, 0, 1}, unusedMAC, make([]byte, 4), make([]byte, 6), a.AsSlice()))
+		ping(w.pings[0], withChecksum(echo(8, Ping), 2, nil))
 		return
 	}
 	send := func(body []byte) {
@@ -169,7 +169,7 @@ func (w *Watch) ask(raw syscall.RawConn, a netip.Addr, round uint32) {
 		size := []byte{0, byte(len(body))}
 		pseudoHeader := slices.Concat(ends, size, []byte{0, unix.IPPROTO_ICMPV6})
 		header := slices.Concat([]byte{0x60, 0, 0, 0}, size, []byte{unix.IPPROTO_ICMPV6, 255}, ends)
-		broadcast(unix.ETH_P_IPV6, slices.Concat(header, summed(body, 2, pseudoHeader)))
+		broadcast(unix.ETH_P_IPV6, slices.Concat(header, withChecksum(body, 2, pseudoHeader)))
 	}
 	send(echo(128, Probe))
 	send(append([]byte{135, 0, 0, 0, 0, 0, 0, 0}, a.AsSlice()...))
@@ -178,7 +178,7 @@ func (w *Watch) ask(raw syscall.RawConn, a netip.Addr, round uint32) {
 
 // unusedMAC sends the ARP requests, so that the client's cache learns of a move only by an announcement. No port has that
 // address, so the switch floods the replies.
-var strangerMAC = []byte{2, 0, 0, 0, 0, 0xc9}
+var unusedMAC = []byte{2, 0, 0, 0, 0, 0xc9}
 
 func (w *Watch) listen(raw syscall.RawConn, addresses []netip.Addr) {
 	packet := make([]byte, 128)
@@ -189,10 +189,10 @@ func (w *Watch) listen(raw syscall.RawConn, addresses []netip.Addr) {
 				return false
 			}
 			link := from.(*unix.SockaddrLinklayer)
-			if a := parse(swapped(link.Protocol), packet); a.Kind != 0 && slices.Contains(addresses, a.Address) {
+			if a := parse(htons(link.Protocol), packet); a.Kind != 0 && slices.Contains(addresses, a.Address) {
 				w.mu.Lock()
 				a.At, a.Machine = time.Now(), int(link.Addr[5])
-				w.answers = append(w.answers, a)
+				w.replies = append(w.replies, a)
 				w.mu.Unlock()
 			}
 		}
@@ -219,9 +219,9 @@ func parse(protocol uint16, p []byte) (a Answer) {
 }
 
 // withChecksum writes the Internet checksum of pseudoHeader and b into b.
-func summed(b []byte, at int, before []byte) []byte {
+func withChecksum(b []byte, at int, pseudoHeader []byte) []byte {
 	var sum uint32
-	for word := range slices.Chunk(slices.Concat(before, b), 2) {
+	for word := range slices.Chunk(slices.Concat(pseudoHeader, b), 2) {
 		sum += uint32(binary.BigEndian.Uint16(word))
 	}
 	sum = sum>>16 + sum&0xffff
@@ -229,7 +229,7 @@ func summed(b []byte, at int, before []byte) []byte {
 	return b
 }
 
-// swapped converts between the byte orders of the network and of this machine.
-func swapped(n uint16) uint16 {
+// htons converts between the byte orders of the network and of this machine.
+func htons(n uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, n))
 }

@@ -23,7 +23,7 @@ const (
 	Root  = "/quorate/v1/sys/ttl/" // + <lease-hex>
 	Least = 500 * time.Millisecond
 
-	fixed = " fixed"
+	fixedSuffix = " fixed"
 )
 
 // A Mark gives a lease its TTL.
@@ -40,14 +40,14 @@ func (m Mark) Key() string { return Root + strconv.FormatInt(m.Lease, 16) }
 func (m Mark) Value() string {
 	ms := strconv.FormatInt((m.TTL + time.Millisecond - 1).Milliseconds(), 10)
 	if m.Fixed {
-		return ms + fixed
+		return ms + fixedSuffix
 	}
 	return ms
 }
 
 // Parse reads a key that is attached to that lease. It accepts only what Key and Value return.
 func Parse(key, value []byte, lease int64) (Mark, bool) {
-	number, isFixed := strings.CutSuffix(string(value), fixed)
+	number, isFixed := strings.CutSuffix(string(value), fixedSuffix)
 	ms, err := strconv.ParseInt(number, 10, 64)
 	if err != nil || lease == 0 || ms < Least.Milliseconds() || ms >= math.MaxInt64/int64(time.Millisecond) {
 		return Mark{}, false

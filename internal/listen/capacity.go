@@ -17,28 +17,28 @@ type Capacity struct {
 }
 
 // Take gives conn a permit until release, which is idempotent. If there is none, the caller must close conn.
-func (p *Capacity) Take(c net.Conn) (leave func(), ok bool) {
-	host := hostOf(c)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.taken >= p.Total || p.hosts[host] >= p.PerHost {
+func (c *Capacity) Take(conn net.Conn) (release func(), ok bool) {
+	host := hostOf(conn)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.taken >= c.Total || c.hosts[host] >= c.PerHost {
 		return nil, false
 	}
-	if p.hosts == nil {
-		p.hosts = map[netip.Addr]int{}
+	if c.hosts == nil {
+		c.hosts = map[netip.Addr]int{}
 	}
-	p.taken++
-	p.hosts[host]++
-	return sync.OnceFunc(func() { p.leave(host) }), true
+	c.taken++
+	c.hosts[host]++
+	return sync.OnceFunc(func() { c.release(host) }), true
 }
 
-func (p *Capacity) leave(host netip.Addr) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.taken--
-	p.hosts[host]--
-	if p.hosts[host] == 0 {
-		delete(p.hosts, host)
+func (c *Capacity) release(host netip.Addr) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.taken--
+	c.hosts[host]--
+	if c.hosts[host] == 0 {
+		delete(c.hosts, host)
 	}
 }
 

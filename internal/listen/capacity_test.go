@@ -15,7 +15,7 @@ type caller struct {
 
 func (c caller) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, c.host)} }
 
-func TestPlaces(t *testing.T) {
+func TestCapacity(t *testing.T) {
 	p := listen.Capacity{Total: 3, PerHost: 2}
 	take := func(host byte, want bool) (leave func()) {
 		t.Helper()

@@ -17,18 +17,18 @@ import (
 // The ports are below two ranges: the one from which nodes choose their ports, and the kernel's
 // range for outgoing connections. So a restarted node finds its ports still free.
 const (
-	first = 10000
-	count = 10000
-	tries = 1000
+	firstPort   = 10000
+	numPorts    = 10000
+	maxAttempts = 1000
 )
 
 // ReservePorts returns the first of size consecutive ports on which nobody listens, and a function that
 // releases them. Call it once nothing will listen there any more.
 func ReservePorts(size int) (port int, release func(), err error) {
-	for range tries {
-		port = first + rand.N(count-size+1)
-		if release, ok := hold(port, size); ok {
-			if free(port, size) {
+	for range maxAttempts {
+		port = firstPort + rand.N(numPorts-size+1)
+		if release, ok := claimRange(port, size); ok {
+			if canListen(port, size) {
 				return port, release, nil
 			}
 			release()
@@ -37,8 +37,8 @@ func ReservePorts(size int) (port int, release func(), err error) {
 	return 0, nil, errors.New("find free ports: none between 10000 and 20000")
 }
 
-// hold reserves ports against all other users of this package.
-func hold(port, size int) (release func(), ok bool) {
+// claimRange reserves ports against all other users of this package.
+func claimRange(port, size int) (release func(), ok bool) {
 	var held []func()
 	release = func() {
 		for _, f := range held {
@@ -79,9 +79,9 @@ func claim(port int) (release func(), ok bool) {
 	}, true
 }
 
-// free checks that the ports can be opened. No child process may start meanwhile, since it would
+// canListen checks that the ports can be opened. No child process may start meanwhile, since it would
 // keep the sockets open a little longer. (Elsewhere opening a socket takes this lock itself.)
-func free(port, size int) bool {
+func canListen(port, size int) bool {
 	if runtime.GOOS == "linux" {
 		syscall.ForkLock.RLock()
 		defer syscall.ForkLock.RUnlock() // once they are closed

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	rebindTimeout = time.Second
-	step          = 10 * time.Millisecond
+	rebindTimeout  = time.Second
+	rebindInterval = 10 * time.Millisecond
 )
 
 // Retry calls listen until the port is not in use, for a second at most, and returns its last error.
@@ -16,7 +16,7 @@ const (
 // A process that starts another program has its open files copied until that program is loaded. So
 // a port that it has just closed can be in use for a moment.
 func Retry(listen func() error) error {
-	for end := time.Now().Add(rebindTimeout); ; time.Sleep(step) {
+	for end := time.Now().Add(rebindTimeout); ; time.Sleep(rebindInterval) {
 		err := listen()
 		if !errors.Is(err, syscall.EADDRINUSE) || time.Now().After(end) {
 			return err

@@ -10,7 +10,7 @@ import (
 )
 
 // Retry gets a port that is about to be closed, but not one that stays in use.
-func TestOpen(t *testing.T) {
+func TestRetry(t *testing.T) {
 	first, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

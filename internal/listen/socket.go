@@ -60,15 +60,15 @@ func Clear(path string) error {
 // A Socket is a Unix listener that can recover from the removal of its file. Its owner detects that by [Socket.Linked],
 // listens on the path again, and calls [Socket.Replace]. A pending Accept continues on the new listener.
 type Socket struct {
-	mu   sync.Mutex
-	now  net.Listener
-	file fs.FileInfo
+	mu       sync.Mutex
+	listener net.Listener
+	file     fs.FileInfo
 }
 
 // NewSocket wraps the listener l, and records the identity of the file at the listener's path. Call NewSocket right
 // after opening the listener, before another process can replace that file.
 func NewSocket(l net.Listener) *Socket {
-	s := &Socket{now: l}
+	s := &Socket{listener: l}
 	s.file, _ = os.Lstat(l.Addr().String())
 	return s
 }
@@ -76,7 +76,7 @@ func NewSocket(l net.Listener) *Socket {
 func (s *Socket) current() net.Listener {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.now
+	return s.listener
 }
 
 // Accept implements net.Listener.
@@ -98,10 +98,10 @@ func (s *Socket) Addr() net.Addr { return s.current().Addr() }
 func (s *Socket) Close() error {
 	s.mu.Lock() // several servers may share the Socket, and each of them calls Close
 	defer s.mu.Unlock()
-	if u, ok := s.now.(*net.UnixListener); ok && !s.found() {
+	if u, ok := s.listener.(*net.UnixListener); ok && !s.linkedLocked() {
 		u.SetUnlinkOnClose(false)
 	}
-	return s.now.Close()
+	return s.listener.Close()
 }
 
 // Found reports whether the file at the socket's path is still this socket. It also returns true if the path cannot be
@@ -109,11 +109,11 @@ func (s *Socket) Close() error {
 func (s *Socket) Found() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.found()
+	return s.linkedLocked()
 }
 
-func (s *Socket) found() bool {
-	now, err := os.Lstat(s.now.Addr().String())
+func (s *Socket) linkedLocked() bool {
+	now, err := os.Lstat(s.listener.Addr().String())
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)
 	}
@@ -124,12 +124,12 @@ func (s *Socket) found() bool {
 func (s *Socket) Exchange(l net.Listener) {
 	next := NewSocket(l)
 	s.mu.Lock()
-	was := s.now
-	s.now = next.now
+	old := s.listener
+	s.listener = next.listener
 	s.file = next.file
 	s.mu.Unlock()
-	if u, ok := was.(*net.UnixListener); ok {
+	if u, ok := old.(*net.UnixListener); ok {
 		u.SetUnlinkOnClose(false) // the file at the path now belongs to l
 	}
-	was.Close()
+	old.Close()
 }

@@ -65,12 +65,12 @@ func SourceOf(ctx context.Context) Source {
 // A Record tracks requests that need a quorum. Call Asked when one is sent, and Proved when it succeeds. After Asked the
 // caller must retry until then, or the quorum would stay lost. The zero value is ready to use.
 type Record struct {
-	sure atomic.Bool // the quorum was confirmed, and no request waits
+	confirmed atomic.Bool // the quorum was confirmed, and no request waits
 
-	mu      sync.Mutex
-	state   State
-	timer   *time.Timer
-	changed func()
+	mu       sync.Mutex
+	state    State
+	timer    *time.Timer
+	onChange func()
 }
 
 // State is the content of a Record.
@@ -102,7 +102,7 @@ func (s State) Fact() Fact {
 func (r *Record) OnChange(f func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.changed = f
+	r.onChange = f
 }
 
 // Look returns the present state.
@@ -113,7 +113,7 @@ func (r *Record) Look() State {
 }
 
 // Sure reports whether the quorum was confirmed, and no request is waiting for an answer. It takes no lock.
-func (r *Record) Sure() bool { return r.sure.Load() }
+func (r *Record) Sure() bool { return r.confirmed.Load() }
 
 // The method Asked records that a request is waiting for the answer of a majority. It starts a timer, unless an earlier
 // request is still waiting. If [Record.Proved] is not called within Timeout, the timer marks the quorum as lost.
@@ -124,7 +124,7 @@ func (r *Record) Asked() {
 		return
 	}
 	r.state.Asked = time.Now()
-	r.sure.Store(false)
+	r.confirmed.Store(false)
 	if r.timer == nil {
 		r.timer = time.AfterFunc(Timeout, r.expire)
 	} else {
@@ -134,16 +134,16 @@ func (r *Record) Asked() {
 
 func (r *Record) expire() {
 	r.update(func(s *State) bool {
-		was := s.Lost
+		wasLost := s.Lost
 		s.Lost = s.Waiting() >= Timeout // an answer may have come since the timer fired
-		return s.Lost != was
+		return s.Lost != wasLost
 	})
 }
 
 // Proved records that a majority has answered, which confirms the quorum.
 func (r *Record) Proved() {
-	r.update(func(s *State) (news bool) {
-		news = s.Lost || s.Proven.IsZero()
+	r.update(func(s *State) (changed bool) {
+		changed = s.Lost || s.Proven.IsZero()
 		s.Proven = time.Now()
 		if s.Lost {
 			s.Regained = s.Proven
@@ -153,8 +153,8 @@ func (r *Record) Proved() {
 		}
 		s.Asked = time.Time{}
 		s.Lost = false
-		r.sure.Store(true)
-		return news
+		r.confirmed.Store(true)
+		return changed
 	})
 }
 
@@ -185,12 +185,12 @@ func (r *Record) Wrote() {
 	}
 }
 
-func (r *Record) update(f func(*State) (news bool)) {
+func (r *Record) update(f func(*State) (changed bool)) {
 	r.mu.Lock()
-	news := f(&r.state)
-	changed := r.changed
+	changed := f(&r.state)
+	onChange := r.onChange
 	r.mu.Unlock()
-	if news && changed != nil {
-		changed()
+	if changed && onChange != nil {
+		onChange()
 	}
 }

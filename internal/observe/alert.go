@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	mostAlerts  = 32  // problems in one list
-	longestText = 800 // bytes of each text of a problem
+	maxAlerts    = 32  // problems in one list
+	maxTextBytes = 800 // bytes of each text of a problem
 )
 
 // An Alert has the current problems of one running recipe, for its node's status. They are sent in the same row as the
@@ -20,9 +20,9 @@ const (
 type Alert struct {
 	meter *Meter
 
-	mu     sync.Mutex
-	shown  []problem.Problem
-	repeat *time.Timer // runs while a node in another process must be reminded
+	mu       sync.Mutex
+	problems []problem.Problem
+	repeat   *time.Timer // runs while a node in another process must be reminded
 }
 
 // Alert returns an alert without problems. Its owner must clear it before the recipe ends.
@@ -33,43 +33,43 @@ func (o *Observer) Alert() *Alert { return &Alert{meter: o.Meter} }
 func (a *Alert) Set(ps ...problem.Problem) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.meter != nil && !slices.Equal(ps, a.shown) {
-		a.shown = slices.Clone(ps)
-		a.tellLocked()
+	if a.meter != nil && !slices.Equal(ps, a.problems) {
+		a.problems = slices.Clone(ps)
+		a.reportLocked()
 	}
 }
 
 func (a *Alert) remind() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(a.shown) > 0 {
-		a.tellLocked()
+	if len(a.problems) > 0 {
+		a.reportLocked()
 	}
 }
 
-func (a *Alert) tellLocked() {
-	a.meter.note(func(t *troubles) {
+func (a *Alert) reportLocked() {
+	a.meter.updateHealth(func(t *health) {
 		delete(t.alerts, a)
-		if len(a.shown) > 0 {
-			t.alerts[a] = accepted(a.shown)
+		if len(a.problems) > 0 {
+			t.alerts[a] = sanitizeAlerts(a.problems)
 		}
 	})
 	if a.repeat != nil {
 		a.repeat.Stop()
 	}
-	if len(a.shown) > 0 && a.meter.Moved != nil {
-		a.repeat = time.AfterFunc(hangRepeat, a.remind)
+	if len(a.problems) > 0 && a.meter.Moved != nil {
+		a.repeat = time.AfterFunc(healthInterval, a.remind)
 	}
 }
 
-// accepted returns the problems that a recipe may report, with texts that are bounded and safe to print.
-func accepted(ps []problem.Problem) (kept []problem.Problem) {
+// sanitizeAlerts returns the problems that a recipe may report, with texts that are bounded and safe to print.
+func sanitizeAlerts(ps []problem.Problem) (kept []problem.Problem) {
 	for _, p := range ps {
-		if !problem.Is(p.Code, problem.FromRecipe) || len(kept) == mostAlerts {
+		if !problem.Is(p.Code, problem.FromRecipe) || len(kept) == maxAlerts {
 			continue
 		}
 		for _, text := range []*string{&p.What, &p.Why, &p.Do} {
-			*text = printable(strings.ReplaceAll(*text, "\n", "; "), longestText) // errors.Join makes lines
+			*text = printable(strings.ReplaceAll(*text, "\n", "; "), maxTextBytes) // errors.Join makes lines
 		}
 		kept = append(kept, p)
 	}
@@ -81,22 +81,22 @@ func (m *Meter) Alerts() []problem.Problem {
 	if m == nil {
 		return nil
 	}
-	m.troubles.mu.Lock()
-	defer m.troubles.mu.Unlock()
-	return m.troubles.alertsLocked()
+	m.health.mu.Lock()
+	defer m.health.mu.Unlock()
+	return m.health.alertsLocked()
 }
 
-func (h *troubles) alertsLocked() (all []problem.Problem) {
-	h.forgetLocked()
+func (h *health) alertsLocked() (all []problem.Problem) {
+	h.expireLocked()
 	for _, ps := range h.alerts {
 		all = append(all, ps...)
 	}
-	for _, heard := range h.others {
-		all = append(all, heard.alerts...)
+	for _, row := range h.others {
+		all = append(all, row.alerts...)
 	}
 	slices.SortFunc(all, func(a, b problem.Problem) int {
 		return cmp.Or(cmp.Compare(a.Code, b.Code), cmp.Compare(a.String(), b.String()))
 	})
 	all = slices.Compact(all)
-	return all[:min(len(all), mostAlerts)]
+	return all[:min(len(all), maxAlerts)]
 }

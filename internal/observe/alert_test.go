@@ -16,7 +16,7 @@ func TestAlertsOfOtherProcesses(t *testing.T) {
 		var node Meter
 		var killed atomic.Bool
 		var reports atomic.Int32
-		o, _ := listening()
+		o, _ := newRecordingObserver()
 		o.Meter.Moved = func() {
 			reports.Add(1)
 			sent, _ := json.Marshal(o.Meter.Take())
@@ -38,19 +38,19 @@ func TestAlertsOfOtherProcesses(t *testing.T) {
 		defer a.Set()
 		p := problem.Problem{Code: "setting-refused", What: "a\x1b", Why: "b\nc"}
 		a.Set(p, problem.Problem{Code: "no-quorum"})
-		pass(time.Hour)
+		advanceTime(time.Hour)
 		shows("after an hour", problem.Problem{Code: p.Code, What: "a\uFFFD", Why: "b; c"})
 		a.Set()
 		shows("after the end")
 		reports.Store(0)
 		a.Set()
-		pass(time.Hour)
+		advanceTime(time.Hour)
 		if n := reports.Load(); n > 0 {
 			t.Errorf("%d reports without a problem", n)
 		}
 		a.Set(p)
 		killed.Store(true)
-		pass(hangKept + 1)
+		advanceTime(healthTTL + 1)
 		shows("after a kill")
 	})
 }

@@ -17,14 +17,14 @@ import (
 
 const (
 	// healthRow is the kind of row that carries a process's hung callbacks and alerts.
-	hangRow = "hung"
+	healthRow = "hung"
 	// A process repeats that row while it has any. A killed process cannot clear them, so the row expires.
-	hangRepeat = 5 * time.Second
-	hangKept   = 3 * hangRepeat
+	healthInterval = 5 * time.Second
+	healthTTL      = 3 * healthInterval
 
-	MostHangs     = 32  // in one list
-	mostProcesses = 64  // whose hangs a node keeps
-	longestName   = 300 // bytes
+	MaxHangs     = 32  // in one list
+	maxProcesses = 64  // whose hangs a node keeps
+	maxNameBytes = 300 // bytes
 )
 
 // A Hang stands for the callbacks of one recipe in one process that have outlived their contexts.
@@ -39,103 +39,103 @@ type Hang struct {
 // Tidy returns the hang with texts that are bounded and safe to print.
 func (h Hang) Tidy() Hang {
 	for _, text := range []*string{&h.Kind, &h.Name, &h.Owner} {
-		*text = printable(*text, longestName)
+		*text = printable(*text, maxNameBytes)
 	}
 	h.Count, h.Age = max(h.Count, 1), max(h.Age, 0)
 	return h
 }
 
 // printable truncates text to maxBytes, and replaces control characters.
-func printable(text string, most int) string {
+func printable(text string, maxBytes int) string {
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
 			return unicode.ReplacementChar
 		}
 		return r
-	}, strings.ToValidUTF8(text[:min(len(text), most)], ""))
+	}, strings.ToValidUTF8(text[:min(len(text), maxBytes)], ""))
 }
 
 // Watch observes a callback that is about to get ctx. It hangs if it still runs more than ttl after ctx has
 // ended. The caller must call returned after the callback. While ctx lasts, no timer and no goroutine runs.
-func (o *Observer) Watch(ctx context.Context, of Hang, ttl time.Duration) (returned func()) {
-	c := &callback{o: o, of: of, ttl: ttl}
-	stop := context.AfterFunc(ctx, c.outlive)
+func (o *Observer) Watch(ctx context.Context, info Hang, ttl time.Duration) (returned func()) {
+	c := &callback{o: o, info: info, ttl: ttl}
+	stop := context.AfterFunc(ctx, c.onCancel)
 	return func() {
 		if !stop() {
-			c.end()
+			c.finish()
 		}
 	}
 }
 
 type callback struct {
-	o   *Observer
-	of  Hang
-	ttl time.Duration
+	o    *Observer
+	info Hang
+	ttl  time.Duration
 
-	mu         sync.Mutex // held while the timer's function runs, so nothing is reported after finish
-	since      time.Time  // when its context ended; set once, before a Meter knows it
-	timer      *time.Timer
-	told, over bool
+	mu                 sync.Mutex // held while the timer's function runs, so nothing is reported after finish
+	since              time.Time  // when its context ended; set once, before a Meter knows it
+	timer              *time.Timer
+	reported, finished bool
 }
 
-func (c *callback) outlive() {
+func (c *callback) onCancel() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.over {
-		c.since, c.timer = time.Now(), time.AfterFunc(c.ttl, c.hang)
+	if !c.finished {
+		c.since, c.timer = time.Now(), time.AfterFunc(c.ttl, c.reportHang)
 	}
 }
 
-func (c *callback) hang() {
+func (c *callback) reportHang() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.over {
+	if c.finished {
 		return
 	}
 	m := c.o.Meter
-	m.noteHang(c, true)
+	m.setHung(c, true)
 	if m != nil && m.Moved != nil {
-		c.timer.Reset(hangRepeat)
+		c.timer.Reset(healthInterval)
 	}
-	if !c.told {
-		c.told = true
-		c.o.Warn(Event{Type: "callback_hung", Name: c.of.Name, Text: fmt.Sprintf("a callback of this %s is still running %v after its context was cancelled", c.of.Kind, c.ttl)})
+	if !c.reported {
+		c.reported = true
+		c.o.Warn(Event{Type: "callback_hung", Name: c.info.Name, Text: fmt.Sprintf("a callback of this %s is still running %v after its context was cancelled", c.info.Kind, c.ttl)})
 	}
 }
 
-func (c *callback) end() {
+func (c *callback) finish() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.over = true
+	c.finished = true
 	if c.timer != nil {
 		c.timer.Stop()
 	}
-	if c.told {
-		c.o.Meter.noteHang(c, false)
+	if c.reported {
+		c.o.Meter.setHung(c, false)
 	}
 }
 
-// troubles is the part of a Meter that knows which callbacks hang, and which alerts are set.
-type troubles struct {
+// health is the part of a Meter that knows which callbacks hang, and which alerts are set.
+type health struct {
 	mu     sync.Mutex
 	own    map[*callback]bool
 	alerts map[*Alert][]problem.Problem
-	untold bool                // the next Take has a row
-	id     string              // names that row, since two clients may have one owner
-	others map[string]heardRow // by the name of the row
+	dirty  bool                 // the next Take has a row
+	id     string               // names that row, since two clients may have one owner
+	others map[string]remoteRow // by the name of the row
 }
 
-type heardRow struct {
+type remoteRow struct {
 	list   []Hang
 	alerts []problem.Problem
 	at     time.Time
 }
 
-func (m *Meter) noteHang(c *callback, hangs bool) {
+func (m *Meter) setHung(c *callback, hangs bool) {
 	if m == nil {
 		return
 	}
-	m.note(func(t *troubles) {
+	m.updateHealth(func(t *health) {
 		delete(t.own, c)
 		if hangs {
 			t.own[c] = true
@@ -144,8 +144,8 @@ func (m *Meter) noteHang(c *callback, hangs bool) {
 }
 
 // updateHealth applies change, and marks the row for sending.
-func (m *Meter) note(change func(*troubles)) {
-	t := &m.troubles
+func (m *Meter) updateHealth(change func(*health)) {
+	t := &m.health
 	t.mu.Lock()
 	if t.own == nil {
 		t.id = rand.Text()
@@ -153,9 +153,9 @@ func (m *Meter) note(change func(*troubles)) {
 		t.alerts = map[*Alert][]problem.Problem{}
 	}
 	change(t)
-	t.untold = true
+	t.dirty = true
 	t.mu.Unlock()
-	m.move()
+	m.markDirty()
 }
 
 // Hangs returns what hangs now, in this process and in those that report to it. The oldest comes first.
@@ -163,13 +163,13 @@ func (m *Meter) Hangs() []Hang {
 	if m == nil {
 		return nil
 	}
-	m.troubles.mu.Lock()
-	defer m.troubles.mu.Unlock()
-	return m.troubles.listLocked()
+	m.health.mu.Lock()
+	defer m.health.mu.Unlock()
+	return m.health.listLocked()
 }
 
-func (h *troubles) listLocked() []Hang {
-	h.forgetLocked()
+func (h *health) listLocked() []Hang {
+	h.expireLocked()
 	if len(h.own)+len(h.others) == 0 {
 		return nil
 	}
@@ -181,54 +181,54 @@ func (h *troubles) listLocked() []Hang {
 		sums[key] = one
 	}
 	for c := range h.own {
-		add(c.of, time.Since(c.since))
+		add(c.info, time.Since(c.since))
 	}
-	for _, heard := range h.others {
-		for _, one := range heard.list {
-			add(one, time.Since(heard.at))
+	for _, row := range h.others {
+		for _, one := range row.list {
+			add(one, time.Since(row.at))
 		}
 	}
 	all := slices.SortedFunc(maps.Values(sums), func(a, b Hang) int {
 		return cmp.Or(cmp.Compare(b.Age, a.Age), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Owner, b.Owner))
 	})
-	return all[:min(len(all), MostHangs)]
+	return all[:min(len(all), MaxHangs)]
 }
 
-func (h *troubles) forgetLocked() {
-	maps.DeleteFunc(h.others, func(_ string, heard heardRow) bool { return time.Since(heard.at) > hangKept })
+func (h *health) expireLocked() {
+	maps.DeleteFunc(h.others, func(_ string, row remoteRow) bool { return time.Since(row.at) > healthTTL })
 }
 
 // take returns the row for the node, if one is due. The row has the whole list, so a lost one does no harm.
-func (h *troubles) take() []Row {
+func (h *health) take() []Row {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.untold {
+	if !h.dirty {
 		return nil
 	}
-	h.untold = false
-	return []Row{{What: hangRow, Name: h.id, Hung: new(append([]Hang{}, h.listLocked()...)), Alerts: new(h.alertsLocked())}}
+	h.dirty = false
+	return []Row{{What: healthRow, Name: h.id, Hung: new(append([]Hang{}, h.listLocked()...)), Alerts: new(h.alertsLocked())}}
 }
 
 // add stores the row of another process.
-func (h *troubles) add(r Row) {
+func (h *health) add(r Row) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.forgetLocked()
+	h.expireLocked()
 	delete(h.others, r.Name)
-	heard := heardRow{at: time.Now()}
+	row := remoteRow{at: time.Now()}
 	if r.Hung != nil {
-		for _, one := range (*r.Hung)[:min(len(*r.Hung), MostHangs)] {
-			heard.list = append(heard.list, one.Tidy())
+		for _, one := range (*r.Hung)[:min(len(*r.Hung), MaxHangs)] {
+			row.list = append(row.list, one.Tidy())
 		}
 	}
 	if r.Alerts != nil {
-		heard.alerts = accepted(*r.Alerts)
+		row.alerts = sanitizeAlerts(*r.Alerts)
 	}
-	if len(heard.list)+len(heard.alerts) == 0 || len(h.others) >= mostProcesses {
+	if len(row.list)+len(row.alerts) == 0 || len(h.others) >= maxProcesses {
 		return
 	}
 	if h.others == nil {
-		h.others = map[string]heardRow{}
+		h.others = map[string]remoteRow{}
 	}
-	h.others[r.Name] = heard
+	h.others[r.Name] = row
 }

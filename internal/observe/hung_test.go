@@ -9,28 +9,28 @@ import (
 	"time"
 )
 
-// pass lets time pass, and waits for the timers that fall due.
-func pass(d time.Duration) {
+// advanceTime lets time pass, and waits for the timers that fall due.
+func advanceTime(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
 func TestHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, told := listening()
+		o, told := newRecordingObserver()
 		ctx, cancel := context.WithCancel(t.Context())
 		of := Hang{Kind: "queue", Name: "jobs", Owner: "a:1"}
 		prompt := o.Watch(ctx, of, time.Minute)
 		first := o.Watch(ctx, of, time.Minute)
 		second := o.Watch(ctx, of, time.Minute)
-		pass(time.Hour)
+		advanceTime(time.Hour)
 		cancel()
-		pass(time.Minute - 1)
+		advanceTime(time.Minute - 1)
 		prompt()
 		if o.Meter.Hangs() != nil {
 			t.Errorf("within the TTL: %v", o.Meter.Hangs())
 		}
-		pass(time.Hour + 1)
+		advanceTime(time.Hour + 1)
 		of.Count, of.Age = 2, time.Hour+time.Minute
 		if got := o.Meter.Hangs(); !slices.Equal(got, []Hang{of}) || len(*told) != 2 || (*told)[0].Type != "callback_hung" {
 			t.Errorf("after the TTL: %v, and the events %v", got, *told)
@@ -47,7 +47,7 @@ func TestHangs(t *testing.T) {
 func TestHangsOfOtherProcesses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var node Meter
-		o, _ := listening()
+		o, _ := newRecordingObserver()
 		killed := make(chan struct{})
 		o.Meter.Moved = func() {
 			sent, _ := json.Marshal(o.Meter.Take())
@@ -65,7 +65,7 @@ func TestHangsOfOtherProcesses(t *testing.T) {
 		cancel()
 		of := Hang{Kind: "lock", Name: "x\x1b", Owner: "a:1"}
 		returned := o.Watch(ctx, of, time.Second)
-		pass(time.Hour)
+		advanceTime(time.Hour)
 		if got := node.Hangs(); len(got) != 1 || got[0].Age != time.Hour || got[0].Name != "x\uFFFD" || node.Rows() != nil {
 			t.Errorf("the node knows %v, and counts %v", got, node.Rows())
 		}
@@ -74,9 +74,9 @@ func TestHangsOfOtherProcesses(t *testing.T) {
 			t.Errorf("after it has returned: %v", node.Hangs())
 		}
 		defer o.Watch(ctx, of, time.Second)()
-		pass(time.Minute)
+		advanceTime(time.Minute)
 		close(killed)
-		pass(hangKept + 1)
+		advanceTime(healthTTL + 1)
 		if node.Hangs() != nil {
 			t.Errorf("after its process was killed: %v", node.Hangs())
 		}

@@ -27,7 +27,7 @@ const (
 	Failed        // it is redelivered
 	Dead          // a dead letter, or a message that is skipped
 	Later         // it is redelivered, and the attempt does not count
-	results
+	numResults
 )
 
 // Bounds are the upper bounds of the histogram buckets. They are part of what processes report to their node.
@@ -36,26 +36,26 @@ var Bounds = [...]time.Duration{
 	time.Second, 4 * time.Second, 15 * time.Second, time.Minute, 4 * time.Minute, 15 * time.Minute, time.Hour,
 }
 
-// MostNames is how many queues have series of their own, and how many topics. The others share the
+// MaxNames is how many queues have series of their own, and how many topics. The others share the
 // empty name.
-const MostNames = 200
+const MaxNames = 200
 
 // A Meter holds counters and histograms. The zero value is ready to use, and a nil Meter measures nothing.
 type Meter struct {
 	// Moved, if set, is called at the first change after Take. It must not block.
 	Moved func()
 
-	moved    atomic.Bool
-	mu       sync.RWMutex
-	series   map[about]*Series
-	names    map[string]int // the number of series of each kind
-	troubles troubles
+	dirty  atomic.Bool
+	mu     sync.RWMutex
+	series map[subject]*Series
+	names  map[string]int // the number of series of each kind
+	health health
 }
 
 // A Series holds the metrics of one name. A nil Series measures nothing.
 type Series struct {
 	m       *Meter
-	results [results]atomic.Uint64
+	results [numResults]atomic.Uint64
 	buckets [len(Bounds) + 1]atomic.Uint64
 	micros  atomic.Uint64
 }
@@ -64,7 +64,7 @@ type Series struct {
 type Row struct {
 	What    string                  `json:"what"`
 	Name    string                  `json:"name"`
-	Results [results]uint64         `json:"results"`
+	Results [numResults]uint64      `json:"results"`
 	Buckets [len(Bounds) + 1]uint64 `json:"buckets"` // not cumulative
 	Micros  uint64                  `json:"micros"`  // the sum of the durations
 
@@ -85,7 +85,7 @@ func (m *Meter) Series(what, name string) *Series {
 	if m == nil {
 		return nil
 	}
-	key := about{what, Label(name)}
+	key := subject{what, Label(name)}
 	m.mu.RLock()
 	s := m.series[key]
 	m.mu.RUnlock()
@@ -95,9 +95,9 @@ func (m *Meter) Series(what, name string) *Series {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.series == nil {
-		m.series, m.names = map[about]*Series{}, map[string]int{}
+		m.series, m.names = map[subject]*Series{}, map[string]int{}
 	}
-	if m.series[key] == nil && m.names[what] >= MostNames {
+	if m.series[key] == nil && m.names[what] >= MaxNames {
 		key.name = ""
 	}
 	if m.series[key] == nil {
@@ -111,7 +111,7 @@ func (m *Meter) Series(what, name string) *Series {
 func (s *Series) Count(r Result) {
 	if s != nil {
 		s.results[r].Add(1)
-		s.m.move()
+		s.m.markDirty()
 	}
 }
 
@@ -123,11 +123,11 @@ func (s *Series) Time(d time.Duration) {
 	i, _ := slices.BinarySearch(Bounds[:], d)
 	s.buckets[i].Add(1)
 	s.micros.Add(uint64(max(d, 0).Microseconds()))
-	s.m.move()
+	s.m.markDirty()
 }
 
-func (m *Meter) move() {
-	if m.Moved != nil && !m.moved.Load() && !m.moved.Swap(true) {
+func (m *Meter) markDirty() {
+	if m.Moved != nil && !m.dirty.Load() && !m.dirty.Swap(true) {
 		m.Moved()
 	}
 }
@@ -137,9 +137,9 @@ func (m *Meter) Rows() []Row { return m.rows((*atomic.Uint64).Load) }
 
 // Take returns the series that have changed, and resets them.
 func (m *Meter) Take() []Row {
-	m.moved.Store(false) // first, so that no change is left without a call of Moved
+	m.dirty.Store(false) // first, so that no change is left without a call of Moved
 	all := m.rows(func(n *atomic.Uint64) uint64 { return n.Swap(0) })
-	return slices.DeleteFunc(append(all, m.troubles.take()...), func(r Row) bool { return r == Row{What: r.What, Name: r.Name} })
+	return slices.DeleteFunc(append(all, m.health.take()...), func(r Row) bool { return r == Row{What: r.What, Name: r.Name} })
 }
 
 func (m *Meter) rows(read func(*atomic.Uint64) uint64) (all []Row) {
@@ -160,8 +160,8 @@ func (m *Meter) rows(read func(*atomic.Uint64) uint64) (all []Row) {
 
 // Add merges a row from another process. It ignores unknown kinds.
 func (m *Meter) Add(r Row) {
-	if r.What == hangRow {
-		m.troubles.add(r)
+	if r.What == healthRow {
+		m.health.add(r)
 	}
 	if !slices.Contains([]string{Items, Messages, Waits, Holds}, r.What) {
 		return

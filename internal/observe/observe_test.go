@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-func listening() (*Observer, *[]Event) {
+func newRecordingObserver() (*Observer, *[]Event) {
 	var mu sync.Mutex // two timers may fire at the same instant
 	var told []Event
 	notify := func(e Event) {
@@ -25,18 +25,18 @@ func listening() (*Observer, *[]Event) {
 
 func TestRepeatsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, told := listening()
+		o, told := newRecordingObserver()
 		for range 100 {
 			o.Warn(Event{Type: "item_failed", Name: "a", Error: strings.Repeat("€", 1000)})
 		}
-		if len(*told) != mostRepeats || (*told)[0].Error != strings.Repeat("€", longestError/3) {
+		if len(*told) != maxPerName || (*told)[0].Error != strings.Repeat("€", maxErrorBytes/3) {
 			t.Fatalf("of one name: %+v", *told)
 		}
 		for i := range 500 {
 			o.Warn(Event{Type: "item_failed", Name: fmt.Sprint(i)})
 		}
 		o.Warn(Event{Type: "item_dead", Name: "a"})
-		if len(*told) != mostOfType+1 {
+		if len(*told) != maxPerType+1 {
 			t.Fatalf("%d events of many names, and one of another type", len(*told))
 		}
 		time.Sleep(repeatWindow)
@@ -52,7 +52,7 @@ func TestRepeatsAreBounded(t *testing.T) {
 // A handler is stuck after three TTLs, unless handlers usually take that long.
 func TestStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, told := listening()
+		o, told := newRecordingObserver()
 		h := o.Handlers(Items, "a", 10*time.Second)
 		defer h.Close()
 		for i, step := range []struct {
@@ -85,7 +85,7 @@ func TestStuck(t *testing.T) {
 func TestMeter(t *testing.T) {
 	moves := 0
 	m, sum := &Meter{Moved: func() { moves++ }}, &Meter{}
-	for i := range 3 * MostNames {
+	for i := range 3 * MaxNames {
 		m.Series(Items, fmt.Sprint("\xff", i)).Count(Done)
 	}
 	m.Series(Waits, "lock").Time(time.Second)
@@ -99,14 +99,14 @@ func TestMeter(t *testing.T) {
 			t.Errorf("a second is counted as %+v", r)
 		}
 	}
-	if n := len(sum.Rows()); n > MostNames+2 || done != 3*MostNames || moves != 1 || len(m.Take()) != 0 {
+	if n := len(sum.Rows()); n > MaxNames+2 || done != 3*MaxNames || moves != 1 || len(m.Take()) != 0 {
 		t.Errorf("%d series have %d items; %d moves", n, done, moves)
 	}
 }
 
-func TestCarried(t *testing.T) {
+func TestTraceContext(t *testing.T) {
 	const good = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
-	o, _ := listening()
+	o, _ := newRecordingObserver()
 	for given, want := range map[string]string{good: good, "": "", "\"\n": "", strings.ToUpper(good): "", "00-00000000000000000000000000000000-b7ad6b7169203331-01": ""} {
 		if got, _ := o.Carried(t.Context(), given, ""); got != want {
 			t.Errorf("%q is carried as %q", given, got)
@@ -116,7 +116,7 @@ func TestCarried(t *testing.T) {
 
 // Without a provider, all that is done for a lock, an item and a message allocates nothing.
 func TestNoCostWithoutProvider(t *testing.T) {
-	o, _ := listening()
+	o, _ := newRecordingObserver()
 	h := o.Handlers(Items, "a", time.Hour)
 	defer h.Close()
 	ctx, w := context.Background(), &Work{}
@@ -136,7 +136,7 @@ func TestNoCostWithoutProvider(t *testing.T) {
 }
 
 func BenchmarkHandler(b *testing.B) {
-	o, _ := listening()
+	o, _ := newRecordingObserver()
 	h, w := o.Handlers(Items, "a", time.Hour), &Work{}
 	defer h.Close()
 	for b.Loop() {

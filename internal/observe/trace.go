@@ -20,8 +20,8 @@ const (
 )
 
 const (
-	longestState = 512 // bytes of a tracestate that the standard asks to pass on
-	longestEntry = 128 // bytes of its entries; it asks to drop longer ones first
+	maxStateBytes = 512 // bytes of a tracestate that the standard asks to pass on
+	maxEntryBytes = 128 // bytes of its entries; it asks to drop longer ones first
 
 	// longHold is the age after which work under a held lock starts its own trace, because a trace is complete only
 	// when all its spans have ended.
@@ -61,16 +61,16 @@ func (o *Observer) Carried(ctx context.Context, givenParent, givenState string) 
 	}
 	c := propagation.MapCarrier{}
 	propagation.TraceContext{}.Inject(Continue(withoutLongHold(ctx), givenParent, givenState), c)
-	return c[parentHeader], shortened(c[stateHeader])
+	return c[parentHeader], truncateState(c[stateHeader])
 }
 
-// shortened drops whole entries of a tracestate until it fits: the long ones first, then the oldest.
-func shortened(state string) string {
-	if len(state) <= longestState {
+// truncateState drops whole entries of a tracestate until it fits: the long ones first, then the oldest.
+func truncateState(state string) string {
+	if len(state) <= maxStateBytes {
 		return state
 	}
-	entries := slices.DeleteFunc(strings.Split(state, ","), func(e string) bool { return len(e) > longestEntry })
-	for len(strings.Join(entries, ",")) > longestState {
+	entries := slices.DeleteFunc(strings.Split(state, ","), func(e string) bool { return len(e) > maxEntryBytes })
+	for len(strings.Join(entries, ",")) > maxStateBytes {
 		entries = entries[:len(entries)-1]
 	}
 	return strings.Join(entries, ",")
@@ -78,10 +78,10 @@ func shortened(state string) string {
 
 // A Span is a span of OpenTelemetry. Without a provider it is nil, and its methods do nothing.
 type Span struct {
-	span  trace.Span
-	under trace.SpanID // the span that the context had before
-	began time.Time
-	term  bool // a leadership counts as a long hold from its start
+	span         trace.Span
+	parent       trace.SpanID // the span that the context had before
+	began        time.Time
+	isLeadership bool // a leadership counts as a long hold from its start
 }
 
 // Start begins a span about a lock or the like, under the span of ctx.
@@ -90,13 +90,13 @@ func (o *Observer) Start(ctx context.Context, verb, noun, name string) *Span {
 		return nil
 	}
 	s := o.start(ctx, verb+" "+noun, trace.WithAttributes(attribute.String("quorate.name", Label(name))))
-	s.term = noun == "leadership"
+	s.isLeadership = noun == "leadership"
 	return s
 }
 
 func (o *Observer) start(ctx context.Context, name string, opts ...trace.SpanStartOption) *Span {
 	_, span := o.Tracer.Start(withoutLongHold(ctx), name, opts...)
-	return &Span{span: span, under: trace.SpanContextFromContext(ctx).SpanID(), began: time.Now()}
+	return &Span{span: span, parent: trace.SpanContextFromContext(ctx).SpanID(), began: time.Now()}
 }
 
 type holdKey struct{}
@@ -105,9 +105,9 @@ type holdKey struct{}
 // another span in ctx meanwhile. A leader's context has no span, since a term may last for months.
 func (s *Span) Within(ctx context.Context) context.Context {
 	switch {
-	case s == nil || trace.SpanContextFromContext(ctx).SpanID() != s.under:
+	case s == nil || trace.SpanContextFromContext(ctx).SpanID() != s.parent:
 		return ctx
-	case s.term:
+	case s.isLeadership:
 		return withoutSpan(ctx)
 	}
 	return context.WithValue(trace.ContextWithSpan(ctx, s.span), holdKey{}, s)

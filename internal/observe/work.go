@@ -30,11 +30,11 @@ type Handlers struct {
 	ttl        time.Duration
 	base       time.Time
 
-	mu      sync.Mutex
-	running Work          // the head of a ring
-	usual   time.Duration // moving average of the handlers' durations
-	timer   *time.Timer   // nil while it does not run
-	looking sync.WaitGroup
+	mu       sync.Mutex
+	running  Work          // the head of a ring
+	average  time.Duration // moving average of the handlers' durations
+	timer    *time.Timer   // nil while it does not run
+	checking sync.WaitGroup
 }
 
 // Work is one call of a handler. Its owner sets the exported fields before Begin.
@@ -44,11 +44,11 @@ type Work struct {
 	Attempt int
 	Fence   int64
 
-	begun      bool
-	span       *Span
-	began      time.Duration // since Handlers.base
-	told       time.Duration // its age when it was last reported as stuck
-	prev, next *Work         // nil unless it runs
+	begun       bool
+	span        *Span
+	began       time.Duration // since Handlers.base
+	reportedAge time.Duration // its age when it was last reported as stuck
+	prev, next  *Work         // nil unless it runs
 }
 
 func (w *Work) id() string {
@@ -82,12 +82,12 @@ func (h *Handlers) Begin(w *Work, traceparent, tracestate string) {
 	defer h.mu.Unlock()
 	w.begun = true
 	w.began = now
-	w.told = 0
+	w.reportedAge = 0
 	w.prev = h.running.prev
 	w.next = &h.running
 	w.prev.next, w.next.prev = w, w
 	if h.timer == nil {
-		h.lookLaterLocked()
+		h.scheduleCheckLocked()
 	}
 }
 
@@ -114,8 +114,8 @@ func (h *Handlers) End(w *Work, failure error) {
 	w.prev, w.next = nil, nil
 	took := now - w.began
 	if failure == nil {
-		h.usual = cmp.Or(h.usual, took)
-		h.usual += (took - h.usual) / 4
+		h.average = cmp.Or(h.average, took)
+		h.average += (took - h.average) / 4
 	}
 	h.mu.Unlock()
 	h.Time(took)
@@ -135,25 +135,25 @@ func (h *Handlers) Event(w *Work, ending, text, why string) Event {
 		Text: fmt.Sprintf("%s %s %s, in attempt %d", h.what, w.id(), text, w.Attempt)}
 }
 
-func (h *Handlers) lookLaterLocked() {
-	h.looking.Add(1)
-	h.timer = time.AfterFunc(h.ttl/2, h.look)
+func (h *Handlers) scheduleCheckLocked() {
+	h.checking.Add(1)
+	h.timer = time.AfterFunc(h.ttl/2, h.reportStuck)
 }
 
-func (h *Handlers) look() {
-	defer h.looking.Done()
+func (h *Handlers) reportStuck() {
+	defer h.checking.Done()
 	var stuck []Event
 	now := time.Since(h.base)
 	h.mu.Lock()
 	for w := h.running.next; w != &h.running; w = w.next {
-		if age := now - w.began; age/stuckTTLs >= h.ttl && age/stuckFactor >= max(h.usual, w.told) {
-			w.told = age
+		if age := now - w.began; age/stuckTTLs >= h.ttl && age/stuckFactor >= max(h.average, w.reportedAge) {
+			w.reportedAge = age
 			stuck = append(stuck, h.Event(w, "stuck", fmt.Sprintf("has been with its handler for %v", age.Round(time.Second)), ""))
 		}
 	}
 	h.timer = nil
 	if h.running.next != &h.running {
-		h.lookLaterLocked()
+		h.scheduleCheckLocked()
 	}
 	h.mu.Unlock()
 	for _, e := range stuck {
@@ -161,7 +161,7 @@ func (h *Handlers) look() {
 	}
 }
 
-var errLeft = errors.New("its consumer stopped before it was settled")
+var errConsumerStopped = errors.New("its consumer stopped before it was settled")
 
 // Close ends the work that still runs, and the timer. No Begin may follow.
 func (h *Handlers) Close() {
@@ -169,13 +169,13 @@ func (h *Handlers) Close() {
 	for h.running.next != &h.running {
 		w := h.running.next
 		h.mu.Unlock()
-		h.End(w, errLeft)
+		h.End(w, errConsumerStopped)
 		h.mu.Lock()
 	}
 	if h.timer != nil && h.timer.Stop() {
 		h.timer = nil
-		h.looking.Done()
+		h.checking.Done()
 	}
 	h.mu.Unlock()
-	h.looking.Wait()
+	h.checking.Wait()
 }

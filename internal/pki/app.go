@@ -14,7 +14,7 @@ func AppRole(name string, revocations int64) Role {
 
 // TokenKeys returns the key that signs the tokens of applications. If a second secret is trusted, its key follows.
 func (k *Keys) TokenKeys() (keys [][]byte) {
-	for ; k != nil; k = k.also {
+	for ; k != nil; k = k.secondary {
 		key := k.token.reveal()
 		keys = append(keys, key[:])
 	}
@@ -32,7 +32,7 @@ func (k *Keys) MintApp(name string, revocations int64, lifetime time.Duration, n
 // MintAppPort makes a server leaf for the port of an application, valid for these host names and IP
 // addresses. Clients of etcd check the host that they have dialled, not a name of the cluster.
 func (k *Keys) MintAppPort(hosts []string, lifetime time.Duration, now time.Time) (Leaf, error) {
-	u := use{file: serverUse.file, key: serverUse.key}
+	u := usage{file: serverUse.file, key: serverUse.key}
 	return k.mint(rolePort, u, nil, lifetime, now, hosts...)
 }
 

@@ -58,8 +58,8 @@ func caKey(seed hidden) ed25519.PrivateKey {
 // CAPEM is the certificate of each CA that is trusted, in PEM: the own one, then that of
 // [Keys.Also]. It is public.
 func (k *Keys) CAPEM() []byte {
-	if k.also != nil {
-		return append(certPEM(k.ca.Raw), certPEM(k.also.ca.Raw)...)
+	if k.secondary != nil {
+		return append(certPEM(k.ca.Raw), certPEM(k.secondary.ca.Raw)...)
 	}
 	return certPEM(k.ca.Raw)
 }

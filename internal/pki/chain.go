@@ -40,7 +40,7 @@ func findChain(certs, roots []*x509.Certificate, u x509.ExtKeyUsage, now time.Ti
 }
 
 // notAfter returns the earliest expiry in the chain.
-func (c chain) end() time.Time {
+func (c chain) notAfter() time.Time {
 	end := c[0].NotAfter
 	for _, cert := range c[1:] {
 		if cert.NotAfter.Before(end) {
@@ -50,19 +50,19 @@ func (c chain) end() time.Time {
 	return end
 }
 
-// soon is how long before a chain's expiry a problem is shown. For a short-lived chain it is a
+// expiryWarning is how long before a chain's expiry a problem is shown. For a short-lived chain it is a
 // tenth of the lifetime.
-const soon = 30 * 24 * time.Hour
+const expiryWarning = 30 * 24 * time.Hour
 
 // checkDates returns a problem if the chain of the certificate in file is invalid at now, or expires soon.
-func (c chain) dates(file string, now time.Time) (problem.Problem, bool) {
+func (c chain) checkDates(file string, now time.Time) (problem.Problem, bool) {
 	for i, cert := range c {
 		which, where := file, "replace the file; it is read at the next connection"
 		if i > 0 {
 			which = fmt.Sprintf("%q, which signed %s,", cert.Subject, file)
 			where = "replace the CA's certificate on all members and restart them one by one"
 		}
-		life := cert.NotAfter.Sub(cert.NotBefore)
+		lifetime := cert.NotAfter.Sub(cert.NotBefore)
 		clock := fmt.Sprintf("the clock of this machine shows %s", now.UTC().Format(time.DateTime))
 		switch {
 		case now.Before(cert.NotBefore):
@@ -75,7 +75,7 @@ func (c chain) dates(file string, now time.Time) (problem.Problem, bool) {
 				What: fmt.Sprintf("%s expired on %s", which, cert.NotAfter.UTC().Format(time.DateTime)),
 				Why:  clock,
 				Do:   "if the clock is wrong set it (`timedatectl`), otherwise " + where}, true
-		case now.Add(min(soon, life/10)).After(cert.NotAfter):
+		case now.Add(min(expiryWarning, lifetime/10)).After(cert.NotAfter):
 			return problem.Problem{Code: "cert-expires-soon",
 				What: fmt.Sprintf("%s expires on %s", which, cert.NotAfter.UTC().Format(time.DateTime)),
 				Why:  clock,

@@ -29,13 +29,13 @@ const (
 // Keys has the cryptographic keys that are derived from the cluster's shared secret and the cluster's name. Printing or
 // logging a Keys value never shows the keys.
 type Keys struct {
-	cluster string
-	gossip  hidden
-	token   hidden
-	seed    hidden // the seed of the CA's Ed25519 key
-	ca      *x509.Certificate
-	secret  string // the fingerprint of the secret
-	also    *Keys  // the keys of a second trusted secret (see AlsoTrusting), or nil
+	cluster   string
+	gossip    hidden
+	token     hidden
+	seed      hidden // the seed of the CA's Ed25519 key
+	ca        *x509.Certificate
+	secret    string // the fingerprint of the secret
+	secondary *Keys  // the keys of a second trusted secret (see AlsoTrusting), or nil
 }
 
 // CheckCluster returns an error that wraps [ErrCluster] if name is not a valid cluster name. A valid name has 1 to 63
@@ -73,13 +73,13 @@ func Derive(s Secret, cluster string) (*Keys, error) {
 		return nil, err
 	}
 	if s.IsZero() {
-		return nil, secretError("secret-empty", "there is no secret", "none was given", doNew)
+		return nil, secretError("secret-empty", "there is no secret", "none was given", newSecretAdvice)
 	}
 	k := &Keys{cluster: cluster, secret: s.Fingerprint()}
 	secret := s.hidden.reveal()
 	prk, err := hkdf.Extract(sha256.New, secret[:], []byte(format+"/"+cluster))
 	if err != nil {
-		return nil, broken("extract from the secret", err)
+		return nil, internalError("extract from the secret", err)
 	}
 	for _, d := range []struct {
 		label string
@@ -87,17 +87,17 @@ func Derive(s Secret, cluster string) (*Keys, error) {
 	}{{labelGossip, &k.gossip}, {labelSeed, &k.seed}, {labelToken, &k.token}} {
 		b, err := hkdf.Expand(sha256.New, prk, d.label, 32)
 		if err != nil {
-			return nil, broken("derive the key "+d.label, err)
+			return nil, internalError("derive the key "+d.label, err)
 		}
 		*d.to = hide(b)
 	}
 	serial, err := hkdf.Expand(sha256.New, prk, labelSerial, 16)
 	if err != nil {
-		return nil, broken("derive the serial number of the CA", err)
+		return nil, internalError("derive the serial number of the CA", err)
 	}
 	k.ca, err = makeCA(cluster, k.seed, serial)
 	if err != nil {
-		return nil, broken("create the CA certificate", err)
+		return nil, internalError("create the CA certificate", err)
 	}
 	return k, nil
 }
@@ -133,7 +133,7 @@ func (k *Keys) LogValue() slog.Value { return slog.StringValue(k.String()) }
 func (k *Keys) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
 // internalError wraps an unexpected error from Go's crypto packages, which bad input never causes.
-func broken(doing string, err error) error {
+func internalError(doing string, err error) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "pki-internal",
 		What: "cannot " + doing,

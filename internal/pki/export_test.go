@@ -3,8 +3,8 @@ package pki
 // Seed is the seed of the CA's key, for the known answers.
 func Seed(k *Keys) [32]byte { return k.seed.reveal() }
 
-// Private is the rule of file modes, for owners that a test cannot become.
-var Private = private
+// IsPrivate is the rule of file modes, for owners that a test cannot become.
+var IsPrivate = isPrivate
 
-// Closing is what a person does about a mode, on file systems that a test cannot mount.
-var Closing = closing
+// ChmodAdvice is what a person does about a mode, on file systems that a test cannot mount.
+var ChmodAdvice = chmodAdvice

@@ -32,7 +32,7 @@ type Files struct {
 // key that do not match. Under another secret or cluster name the keys are new ones; nobody may use
 // the files then. One caller at a time.
 func (k *Keys) WriteFiles(dir string, lifetime time.Duration, now time.Time) (Files, error) {
-	if err := privateDir(dir); err != nil {
+	if err := ensurePrivateDir(dir); err != nil {
 		return Files{}, err
 	}
 	files := Files{
@@ -40,30 +40,30 @@ func (k *Keys) WriteFiles(dir string, lifetime time.Duration, now time.Time) (Fi
 		ServerName: k.ServerName(),
 		AllowedCNs: []string{string(RoleVoter)},
 	}
-	var contents []content
+	var contents []fileContent
 	if old, err := readPrivate(files.CAFile); err != nil || !bytes.Equal(old, k.CAPEM()) {
-		contents = append(contents, content{files.CAFile, k.CAPEM()})
+		contents = append(contents, fileContent{files.CAFile, k.CAPEM()})
 	}
-	for _, u := range []use{serverUse, clientUse} {
+	for _, u := range []usage{serverUse, clientUse} {
 		cert, key := filepath.Join(dir, u.file+".pem"), filepath.Join(dir, u.file+"-key.pem")
-		kept, err := k.keptKey(cert, key)
+		existing, err := k.reusableKey(cert, key)
 		if err != nil {
 			return Files{}, err
 		}
-		leaf, err := k.mint(RoleVoter, u, kept, lifetime, now)
+		leaf, err := k.mint(RoleVoter, u, existing, lifetime, now)
 		if err != nil {
 			return Files{}, err
 		}
-		if kept == nil {
+		if existing == nil {
 			b, err := leaf.KeyPEM()
 			if err != nil {
 				return Files{}, err
 			}
-			contents = append(contents, content{key, b})
+			contents = append(contents, fileContent{key, b})
 		}
-		contents = append(contents, content{cert, leaf.CertPEM})
+		contents = append(contents, fileContent{cert, leaf.CertPEM})
 		files.NotAfter = leaf.NotAfter
-		if u.named {
+		if u.hasServerName {
 			files.CertFile, files.KeyFile = cert, key
 		} else {
 			files.ClientCertFile, files.ClientKeyFile = cert, key
@@ -75,13 +75,13 @@ func (k *Keys) WriteFiles(dir string, lifetime time.Duration, now time.Time) (Fi
 	return files, nil
 }
 
-// keptKey returns the key in keyFile if the certificate beside it is of this
+// reusableKey returns the key in keyFile if the certificate beside it is of this
 // authority and for this key, nil if a new one must be made: at the first
 // start, under another secret, and after a crash between the two files.
-func (k *Keys) keptKey(certFile, keyFile string) (*ecdsa.PrivateKey, error) {
+func (k *Keys) reusableKey(certFile, keyFile string) (*ecdsa.PrivateKey, error) {
 	b, err := readPrivate(keyFile)
 	if err != nil {
-		return nil, unlessMissing(keyFile, err)
+		return nil, ignoreMissing(keyFile, err)
 	}
 	block, _ := pem.Decode(b)
 	if block == nil {
@@ -94,7 +94,7 @@ func (k *Keys) keptKey(certFile, keyFile string) (*ecdsa.PrivateKey, error) {
 	}
 	b, err = readPublic(certFile)
 	if err != nil {
-		return nil, unlessMissing(certFile, err)
+		return nil, ignoreMissing(certFile, err)
 	}
 	block, _ = pem.Decode(b)
 	if block == nil {
@@ -107,10 +107,10 @@ func (k *Keys) keptKey(certFile, keyFile string) (*ecdsa.PrivateKey, error) {
 	return key, nil
 }
 
-// unlessMissing returns nil only if the error says that the file is missing. Other errors, such as
+// ignoreMissing returns nil only if the error says that the file is missing. Other errors, such as
 // too many open files, may be temporary. Replacing the key because of them would break the
 // handshakes of a running member.
-func unlessMissing(path string, err error) error {
+func ignoreMissing(path string, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
@@ -120,8 +120,8 @@ func unlessMissing(path string, err error) error {
 	return fileError("cert-file", "cannot read "+path, "check the owner and the mode of the file, or remove it: it will be recreated", err)
 }
 
-// privateDir makes dir, or checks that it is a directory closed to others.
-func privateDir(dir string) error {
+// ensurePrivateDir makes dir, or checks that it is a directory closed to others.
+func ensurePrivateDir(dir string) error {
 	err := os.MkdirAll(filepath.Dir(dir), 0o700)
 	if err == nil {
 		err = os.Mkdir(dir, 0o700)

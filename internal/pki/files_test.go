@@ -172,8 +172,8 @@ func TestRenewalDuringHandshakes(t *testing.T) {
 	t.Logf("pairs read during 25 renewals: %v", made)
 }
 
-// TestWriteFilesMends starts from what crashes and accidents leave behind.
-func TestWriteFilesMends(t *testing.T) {
+// TestWriteFilesRepairs starts from what crashes and accidents leave behind.
+func TestWriteFilesRepairs(t *testing.T) {
 	k := derive(t, counting, "acme")
 	other := write(t, derive(t, counting, "acme"), 0)
 	for name, harm := range map[string]func(f pki.Files) error{

@@ -75,26 +75,26 @@ func (k *Keys) Mint(role Role, lifetime time.Duration, now time.Time) (server, c
 }
 
 // A usage says whether a leaf is for a server or a client.
-type use struct {
-	file  string // the stem of its files' names
-	key   x509.ExtKeyUsage
-	named bool // carries the server's name
+type usage struct {
+	file          string // the stem of its files' names
+	key           x509.ExtKeyUsage
+	hasServerName bool // carries the server's name
 }
 
 var (
-	serverUse = use{"server", x509.ExtKeyUsageServerAuth, true}
-	clientUse = use{"client", x509.ExtKeyUsageClientAuth, false}
+	serverUse = usage{"server", x509.ExtKeyUsageServerAuth, true}
+	clientUse = usage{"client", x509.ExtKeyUsageClientAuth, false}
 )
 
 // mint signs a leaf for key, or for a new key if it is nil. hosts are for the ports of applications.
-func (k *Keys) mint(role Role, u use, key *ecdsa.PrivateKey, lifetime time.Duration, now time.Time, hosts ...string) (Leaf, error) {
-	until, err := leafEnd(lifetime, now)
+func (k *Keys) mint(role Role, u usage, key *ecdsa.PrivateKey, lifetime time.Duration, now time.Time, hosts ...string) (Leaf, error) {
+	until, err := leafExpiry(lifetime, now)
 	if err != nil {
 		return Leaf{}, err
 	}
 	if key == nil {
 		if key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
-			return Leaf{}, broken("generate a key", err)
+			return Leaf{}, internalError("generate a key", err)
 		}
 	}
 	serial := make([]byte, 16)
@@ -111,17 +111,17 @@ func (k *Keys) mint(role Role, u use, key *ecdsa.PrivateKey, lifetime time.Durat
 		BasicConstraintsValid: true,
 	}
 	t.DNSNames, t.IPAddresses = splitHosts(hosts)
-	if u.named {
+	if u.hasServerName {
 		t.DNSNames = []string{k.ServerName()}
 	}
 	der, err := x509.CreateCertificate(nil, t, k.ca, key.Public(), caKey(k.seed))
 	if err != nil {
-		return Leaf{}, broken("sign a certificate", err)
+		return Leaf{}, internalError("sign a certificate", err)
 	}
 	return Leaf{CertPEM: certPEM(der), NotAfter: until, key: key, der: der}, nil
 }
 
-func leafEnd(lifetime time.Duration, now time.Time) (time.Time, error) {
+func leafExpiry(lifetime time.Duration, now time.Time) (time.Time, error) {
 	if lifetime == 0 {
 		return validUntil, nil
 	}
@@ -145,11 +145,11 @@ func leafEnd(lifetime time.Duration, now time.Time) (time.Time, error) {
 
 func keyPEM(key *ecdsa.PrivateKey) ([]byte, error) {
 	if key == nil {
-		return nil, broken("encode a key", errors.New("there is none"))
+		return nil, internalError("encode a key", errors.New("there is none"))
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return nil, broken("encode a key", err)
+		return nil, internalError("encode a key", err)
 	}
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), nil
 }

@@ -45,11 +45,11 @@ func wantProblem(t testing.TB, err error, code string, is error) *problem.Error 
 	if is != nil && !errors.Is(err, is) {
 		t.Errorf("error %v does not wrap %v", err, is)
 	}
-	wantWhole(t, p.Problem)
+	wantComplete(t, p.Problem)
 	return p
 }
 
-func wantWhole(t testing.TB, p problem.Problem) {
+func wantComplete(t testing.TB, p problem.Problem) {
 	t.Helper()
 	if p.Code == "" || p.What == "" || p.Why == "" || p.Do == "" {
 		t.Errorf("problem %+v leaves something unsaid", p)

@@ -15,9 +15,9 @@ import (
 // read, or a directory of keys that others can enter.
 var ErrMode = errors.New("open to others")
 
-// maxFile bounds what is read of any one file, in bytes: a bundle of some
+// maxFileBytes bounds what is read of any one file, in bytes: a bundle of some
 // hundred certificates, and nothing like a disk image named by mistake.
-const maxFile = 1 << 20
+const maxFileBytes = 1 << 20
 
 // readPrivate reads a file that nobody else may read. Symbolic links are
 // followed. It looks at the file it opened, not at the path again, so nobody can swap the file in
@@ -49,9 +49,9 @@ func readFile(path string, private bool) ([]byte, error) {
 			return nil, err
 		}
 	}
-	b, err := io.ReadAll(io.LimitReader(f, maxFile+1))
-	if err == nil && len(b) > maxFile {
-		err = &fs.PathError{Op: "read", Path: path, Err: fmt.Errorf("larger than %d bytes", maxFile)}
+	b, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
+	if err == nil && len(b) > maxFileBytes {
+		err = &fs.PathError{Op: "read", Path: path, Err: fmt.Errorf("larger than %d bytes", maxFileBytes)}
 	}
 	return b, err
 }
@@ -65,11 +65,11 @@ func checkMode(path string, info fs.FileInfo) error {
 	if s, ok := info.Sys().(*syscall.Stat_t); ok {
 		owner = int(s.Uid)
 	}
-	if private(info.Mode(), owner, os.Geteuid()) {
+	if isPrivate(info.Mode(), owner, os.Geteuid()) {
 		return nil
 	}
 	const toWrite = 2 // W_OK
-	do := closing(path, info.IsDir(), owner, os.Geteuid(), errors.Is(syscall.Access(path, toWrite), syscall.EROFS))
+	do := chmodAdvice(path, info.IsDir(), owner, os.Geteuid(), errors.Is(syscall.Access(path, toWrite), syscall.EROFS))
 	if info.Mode().Perm() == 0o777 { // typical of a Windows drive in WSL
 		do += "; if the file system ignores modes, move it to another one"
 	}
@@ -82,7 +82,7 @@ func checkMode(path string, info fs.FileInfo) error {
 }
 
 // chmodAdvice says how to make path private.
-func closing(path string, isDir bool, owner, self int, readOnly bool) string {
+func chmodAdvice(path string, isDir bool, owner, self int, readOnly bool) string {
 	want := "0600"
 	if isDir {
 		want = "0700"
@@ -96,7 +96,7 @@ func closing(path string, isDir bool, owner, self int, readOnly bool) string {
 	return fmt.Sprintf("run `chmod %s %s`", want, problem.Word(path))
 }
 
-func private(mode fs.FileMode, owner, self int) bool {
+func isPrivate(mode fs.FileMode, owner, self int) bool {
 	open := mode.Perm() & 0o077
 	return open == 0 || (open == 0o040 && mode.IsRegular() && owner == 0 && self != 0)
 }

@@ -17,8 +17,8 @@ const (
 	noticeName = "retired secret" // the space keeps it apart from the roles of voters and clients
 
 	// The limits keep all notices within one message of the pairing protocol.
-	noticesMost  = 6
-	tookOverMost = 8
+	maxNotices   = 6
+	maxTakeOvers = 8
 )
 
 // Notices are the notices of one machine, oldest first.
@@ -36,17 +36,17 @@ func ParseNotices(text []byte) (all Notices) {
 }
 
 // PEM returns the notices as text.
-func (all Notices) PEM() (text []byte) {
-	for _, c := range all {
+func (ns Notices) PEM() (text []byte) {
+	for _, c := range ns {
 		text = append(text, certPEM(c.Raw)...)
 	}
 	return text
 }
 
 // With returns the notices with c as the newest. c replaces an earlier notice about the same secret.
-func (all Notices) With(c *x509.Certificate) Notices {
-	all = append(slices.DeleteFunc(slices.Clone(all), func(o *x509.Certificate) bool { return sameKey(o, c) }), c)
-	return all[max(0, len(all)-noticesMost):]
+func (ns Notices) With(c *x509.Certificate) Notices {
+	ns = append(slices.DeleteFunc(slices.Clone(ns), func(o *x509.Certificate) bool { return sameKey(o, c) }), c)
+	return ns[max(0, len(ns)-maxNotices):]
 }
 
 func sameKey(a, b *x509.Certificate) bool {
@@ -58,12 +58,12 @@ func sameKey(a, b *x509.Certificate) bool {
 func (k *Keys) Notice(tookOver []string) (*x509.Certificate, error) {
 	t := &x509.Certificate{
 		SignatureAlgorithm: x509.PureEd25519, SerialNumber: big.NewInt(1), NotBefore: validFrom, NotAfter: validUntil,
-		Subject:               pkix.Name{CommonName: noticeName, OrganizationalUnit: tookOver[max(0, len(tookOver)-tookOverMost):]},
+		Subject:               pkix.Name{CommonName: noticeName, OrganizationalUnit: tookOver[max(0, len(tookOver)-maxTakeOvers):]},
 		BasicConstraintsValid: true,
 	}
 	der, err := x509.CreateCertificate(nil, t, k.ca, k.ca.PublicKey, caKey(k.seed))
 	if err != nil {
-		return nil, broken("make the notice about a secret", err)
+		return nil, internalError("make the notice about a secret", err)
 	}
 	return x509.ParseCertificate(der)
 }
@@ -71,7 +71,7 @@ func (k *Keys) Notice(tookOver []string) (*x509.Certificate, error) {
 // Retired returns the notices about the secrets that k does not trust. Only these may be shown to others.
 func (k *Keys) Retired(all Notices) Notices {
 	return slices.DeleteFunc(slices.Clone(all), func(c *x509.Certificate) bool {
-		return sameKey(c, k.ca) || (k.also != nil && sameKey(c, k.also.ca))
+		return sameKey(c, k.ca) || (k.secondary != nil && sameKey(c, k.secondary.ca))
 	})
 }
 
@@ -86,14 +86,16 @@ func (k *Keys) RetiredBy(certs []*x509.Certificate) (tookOver []string, ok bool)
 }
 
 // Signed reports whether leaf comes from a secret that one of the notices is about.
-func (all Notices) Signed(leaf *x509.Certificate) bool {
-	return slices.ContainsFunc(all, func(c *x509.Certificate) bool {
+func (ns Notices) Signed(leaf *x509.Certificate) bool {
+	return slices.ContainsFunc(ns, func(c *x509.Certificate) bool {
 		return c.CheckSignature(leaf.SignatureAlgorithm, leaf.RawTBSCertificate, leaf.Signature) == nil
 	})
 }
 
 // Covers reports whether k trusts every secret that prev trusts.
-func (k *Keys) Covers(was *Keys) bool {
-	trusts := func(o *Keys) bool { return o == nil || o.ca.Equal(k.ca) || (k.also != nil && o.ca.Equal(k.also.ca)) }
-	return trusts(was) && trusts(was.also)
+func (k *Keys) Covers(prev *Keys) bool {
+	trusts := func(o *Keys) bool {
+		return o == nil || o.ca.Equal(k.ca) || (k.secondary != nil && o.ca.Equal(k.secondary.ca))
+	}
+	return trusts(prev) && trusts(prev.secondary)
 }

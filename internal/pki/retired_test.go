@@ -51,10 +51,10 @@ func TestNotices(t *testing.T) {
 		t.Error("Covers must be false exactly if a secret is no longer trusted")
 	}
 
-	for range 2 * noticesMost {
+	for range 2 * maxNotices {
 		all = all.With(notice(derive(NewSecret()), slices.Repeat([]string{"0a0b0c0d"}, 40)...))
 	}
-	if size := len(all.PEM()); len(all) != noticesMost || size > 6<<10 {
+	if size := len(all.PEM()); len(all) != maxNotices || size > 6<<10 {
 		t.Errorf("%d notices of %d bytes do not fit into a grant", len(all), size)
 	}
 }

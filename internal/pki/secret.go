@@ -26,9 +26,9 @@ const (
 	secretWord   = "quorate"
 	secretPrefix = secretWord + "1-"
 	bodyLen      = 52
-	sumLen       = 8
+	checksumLen  = 8
 	dashAt       = len(secretPrefix) + bodyLen
-	textLen      = dashAt + 1 + sumLen
+	textLen      = dashAt + 1 + checksumLen
 	alphabet     = "abcdefghijklmnopqrstuvwxyz234567"
 )
 
@@ -50,19 +50,19 @@ func NewSecret() Secret {
 // encoding (UTF-8 or UTF-16). Its errors wrap [ErrSecret] and never quote the text. Their codes are "secret-mistyped",
 // "secret-password", "secret-empty" and "secret-version".
 func ParseSecret(text string) (Secret, error) {
-	t := typed(text)
+	t := normalize(text)
 	s, err := parseSecret(t)
 	if err == nil {
 		return s, nil
 	}
-	if s, err := parseSecret(unwrapped(t)); err == nil {
+	if s, err := parseSecret(stripSpace(t)); err == nil {
 		return s, nil
 	}
 	if b, err := base64.StdEncoding.DecodeString(strings.TrimSpace(text)); err == nil && strings.HasPrefix(string(b), secretPrefix) {
-		return Secret{}, mistyped("it is encoded in base64: decode it once")
+		return Secret{}, mistypedError("it is encoded in base64: decode it once")
 	}
-	if why := around(t); why != "" {
-		return Secret{}, mistyped(why)
+	if why := describeExtraText(t); why != "" {
+		return Secret{}, mistypedError(why)
 	}
 	return Secret{}, err
 }
@@ -72,31 +72,31 @@ func parseSecret(t string) (Secret, error) {
 	switch version, ok := secretVersion(t); {
 	case t == "":
 		return Secret{}, secretError("secret-empty", "the secret is empty",
-			"nothing but whitespace was given", doNew)
+			"nothing but whitespace was given", newSecretAdvice)
 	case ok && version != "1":
 		return Secret{}, secretError("secret-version", "the secret has a format that this build does not support",
 			"it is of version "+version+", this build knows version 1", "install the build that made it, or a later one")
-	case !ok && !resembles(t):
+	case !ok && !resemblesSecret(t):
 		return Secret{}, secretError("secret-password", "the secret was not made by `peer secret new`",
-			"one captured packet is enough to guess a typed password offline; a secret is 256 generated bits", doNew)
+			"one captured packet is enough to guess a typed password offline; a secret is 256 generated bits", newSecretAdvice)
 	case !ok:
-		return Secret{}, mistyped("it does not begin with " + secretPrefix)
+		return Secret{}, mistypedError("it does not begin with " + secretPrefix)
 	case len(t) < textLen:
-		return Secret{}, mistyped(fmt.Sprintf("it has %d characters instead of %d: a part is missing", len(t), textLen))
+		return Secret{}, mistypedError(fmt.Sprintf("it has %d characters instead of %d: a part is missing", len(t), textLen))
 	case len(t) > textLen:
-		return Secret{}, mistyped(fmt.Sprintf("it has %d characters instead of %d: something was added", len(t), textLen))
+		return Secret{}, mistypedError(fmt.Sprintf("it has %d characters instead of %d: something was added", len(t), textLen))
 	}
 	for i := range textLen - len(secretPrefix) {
 		i += len(secretPrefix)
 		if (i == dashAt && t[i] != '-') || (i != dashAt && strings.IndexByte(alphabet, t[i]) < 0) {
-			return Secret{}, mistyped(fmt.Sprintf("character %d is invalid (secrets use a-z and 2-7)", i+1))
+			return Secret{}, mistypedError(fmt.Sprintf("character %d is invalid (secrets use a-z and 2-7)", i+1))
 		}
 	}
 	b, err := secretEncoding.DecodeString(t[len(secretPrefix):dashAt])
 	// The comparison also refuses a second spelling of the same bits: 52
 	// characters hold four bits more than a secret has.
 	if err != nil || len(b) != 32 || secretText(b) != t {
-		return Secret{}, mistyped("its checksum does not match: one or more characters are wrong")
+		return Secret{}, mistypedError("its checksum does not match: one or more characters are wrong")
 	}
 	return Secret{hide(b)}, nil
 }
@@ -161,7 +161,7 @@ func (s Secret) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 func secretText(b []byte) string {
 	t := secretPrefix + secretEncoding.EncodeToString(b)
 	sum := sha256.Sum256([]byte(t))
-	return t + "-" + secretEncoding.EncodeToString(sum[:])[:sumLen]
+	return t + "-" + secretEncoding.EncodeToString(sum[:])[:checksumLen]
 }
 
 // secretVersion returns the digits in "quorate<digits>-…".
@@ -172,15 +172,15 @@ func secretVersion(t string) (version string, ok bool) {
 }
 
 // resemblesSecret reports whether a text without the prefix is more likely a mistyped secret than a password.
-func resembles(t string) bool {
+func resemblesSecret(t string) bool {
 	onlyAlphabet := strings.Trim(t, alphabet+"01-") == ""
-	hasChecksum := strings.LastIndexByte(t, '-') == len(t)-sumLen-1
+	hasChecksum := strings.LastIndexByte(t, '-') == len(t)-checksumLen-1
 	return strings.HasPrefix(t, secretWord) || (len(t) >= bodyLen-4 && (onlyAlphabet || hasChecksum))
 }
 
-const doNew = "run `peer secret new` once and give every machine the line that it prints"
+const newSecretAdvice = "run `peer secret new` once and give every machine the line that it prints"
 
-func mistyped(why string) error {
+func mistypedError(why string) error {
 	return secretError("secret-mistyped", "the secret is mistyped", why,
 		"copy the whole line again as `peer secret new` printed it")
 }

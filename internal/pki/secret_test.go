@@ -100,10 +100,10 @@ func utf16LE(text string) string {
 	return string(b)
 }
 
-// TestSlips makes every single substitution, omission and exchange of
+// TestTypos makes every single substitution, omission and exchange of
 // neighbours in the text of a secret: none is accepted as another secret, and
 // none is taken for a password.
-func TestSlips(t *testing.T) {
+func TestTypos(t *testing.T) {
 	n := 0
 	refused := func(text string) {
 		n++
@@ -246,7 +246,7 @@ func FuzzParseSecret(f *testing.F) {
 			if !errors.As(err, &p) || !errors.Is(err, pki.ErrSecret) || !s.IsZero() {
 				t.Fatalf("%q: untyped refusal %v", text, err)
 			}
-			wantWhole(t, p.Problem)
+			wantComplete(t, p.Problem)
 			return
 		}
 		letters := func(s string) string {

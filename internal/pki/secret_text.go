@@ -6,10 +6,10 @@ import (
 	"unicode/utf16"
 )
 
-// typed returns the text of a secret without the characters that editors, chats and shells add or
+// normalize returns the text of a secret without the characters that editors, chats and shells add or
 // replace. That cleaning cannot turn it into another valid secret, since the checksum covers every
 // character.
-func typed(text string) string {
+func normalize(text string) string {
 	t := strings.Map(func(r rune) rune {
 		switch {
 		case 'A' <= r && r <= 'Z': // strings.ToLower would make a k of the Kelvin sign too
@@ -47,10 +47,10 @@ func fromUTF16(text string) string {
 }
 
 // stripSpace undoes line wrapping.
-func unwrapped(t string) string { return strings.Join(strings.Fields(t), "") }
+func stripSpace(t string) string { return strings.Join(strings.Fields(t), "") }
 
 // describeExtraText explains the error if t has a valid secret amid other text, and returns "" otherwise.
-func around(t string) string {
+func describeExtraText(t string) string {
 	i := strings.Index(t, secretPrefix)
 	if i < 0 || len(t)-i < textLen {
 		return ""

@@ -44,7 +44,7 @@ func ReadSecretFile(path string) (Secret, error) {
 // exists, the error wraps fs.ErrExist.
 func WriteSecretFile(path string, s Secret) error {
 	if s.IsZero() {
-		return secretError("secret-empty", "there is no secret to write", "none was given", doNew)
+		return secretError("secret-empty", "there is no secret to write", "none was given", newSecretAdvice)
 	}
 	err := createFile(path, []byte(s.Text()+"\n"))
 	if err == nil {

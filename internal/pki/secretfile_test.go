@@ -131,14 +131,14 @@ func TestPrivate(t *testing.T) {
 		{fs.ModeDir | 0o700, peer, peer, true, "directory"},
 		{fs.ModeDir | 0o740, root, peer, false, "directory open to the group"},
 	} {
-		if got := pki.Private(tt.mode, tt.owner, tt.self); got != tt.want {
+		if got := pki.IsPrivate(tt.mode, tt.owner, tt.self); got != tt.want {
 			t.Errorf("%v of %d for %d (%s): %t", tt.mode, tt.owner, tt.self, tt.why, got)
 		}
 	}
 }
 
-// TestClosing is what a person is told to do about an open file, which must be possible there.
-func TestClosing(t *testing.T) {
+// TestChmodAdvice is what a person is told to do about an open file, which must be possible there.
+func TestChmodAdvice(t *testing.T) {
 	for _, tt := range []struct {
 		owner    int
 		readOnly bool
@@ -148,7 +148,7 @@ func TestClosing(t *testing.T) {
 		{0, false, "`chown 990 /s/cluster.secret && chmod 0600 /s/cluster.secret`"},
 		{0, true, "defaultMode: 0400"},
 	} {
-		if got := pki.Closing("/s/cluster.secret", false, tt.owner, 990, tt.readOnly); !strings.Contains(got, tt.want) {
+		if got := pki.ChmodAdvice("/s/cluster.secret", false, tt.owner, 990, tt.readOnly); !strings.Contains(got, tt.want) {
 			t.Errorf("%+v: %s", tt, got)
 		}
 	}

@@ -5,7 +5,7 @@ package pki
 // the result trusts no second one.
 func (k *Keys) AlsoTrusting(s Secret) (*Keys, error) {
 	both := *k
-	both.also = nil
+	both.secondary = nil
 	if s.IsZero() {
 		return &both, nil
 	}
@@ -14,13 +14,13 @@ func (k *Keys) AlsoTrusting(s Secret) (*Keys, error) {
 		return nil, err
 	}
 	if !also.ca.Equal(k.ca) {
-		both.also = also
+		both.secondary = also
 	}
 	return &both, nil
 }
 
 // Also returns the keys of the second secret, or nil; see [Keys.AlsoTrusting].
-func (k *Keys) Also() *Keys { return k.also }
+func (k *Keys) Also() *Keys { return k.secondary }
 
 // SecretFingerprint is the [Secret.Fingerprint] of the secret behind the keys. It is empty for nil.
 func (k *Keys) SecretFingerprint() string {

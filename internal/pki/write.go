@@ -8,14 +8,14 @@ import (
 	"sync"
 )
 
-type content struct {
+type fileContent struct {
 	path string
 	b    []byte
 }
 
 // replaceFiles atomically replaces each file, in order and with mode 0600. The renames are not durable. The caller must
 // be the only writer. The files are synced concurrently, which takes little longer than one.
-func replaceFiles(contents []content) error {
+func replaceFiles(contents []fileContent) error {
 	errs := make([]error, len(contents))
 	var wg sync.WaitGroup
 	for i, c := range contents {
@@ -42,7 +42,7 @@ func writeTemp(temp string, b []byte) error {
 	if err != nil {
 		return err
 	}
-	return fill(f, b)
+	return writeAndClose(f, b)
 }
 
 // createFile atomically creates path with mode 0600, or fails with fs.ErrExist. It uses a hard link, since O_EXCL alone
@@ -53,7 +53,7 @@ func createFile(path string, b []byte) error {
 		return err
 	}
 	defer os.Remove(f.Name())
-	if err := fill(f, b); err != nil {
+	if err := writeAndClose(f, b); err != nil {
 		return err
 	}
 	if err := os.Link(f.Name(), path); err != nil {
@@ -62,7 +62,7 @@ func createFile(path string, b []byte) error {
 	return syncDir(filepath.Dir(path))
 }
 
-func fill(f *os.File, b []byte) error {
+func writeAndClose(f *os.File, b []byte) error {
 	_, err := f.Write(b)
 	if err == nil {
 		err = f.Sync()

@@ -15,8 +15,8 @@ import (
 // of an etcd client, with locks on it. So a mark, an empty key on the same lease, identifies the leases that were granted
 // here. Only those are ever revoked.
 
-// mark returns the operation that moves the mark of key to lease, or deletes it if lease is 0.
-func mark(key string, lease clientv3.LeaseID) clientv3.Op {
+// markOp returns the operation that moves the mark of key to lease, or deletes it if lease is 0.
+func markOp(key string, lease clientv3.LeaseID) clientv3.Op {
 	sum := sha256.Sum256([]byte(key))
 	at := Reserved + "v1/ttl/" + hex.EncodeToString(sum[:16])
 	if lease == 0 {
@@ -26,15 +26,15 @@ func mark(key string, lease clientv3.LeaseID) clientv3.Op {
 }
 
 // fixedTTLOp returns the operation that keeps a leader change from extending the lease.
-func fix(lease clientv3.LeaseID, ttl time.Duration) clientv3.Op {
+func fixedTTLOp(lease clientv3.LeaseID, ttl time.Duration) clientv3.Op {
 	m := leasemark.Mark{Lease: int64(lease), TTL: ttl, Fixed: true}
 	return clientv3.OpPut(m.Key(), m.Value(), clientv3.WithLease(lease))
 }
 
-// formerLease returns the lease that the mark had before its operation, or 0.
-func formerLease(r *etcdserverpb.ResponseOp) clientv3.LeaseID {
-	if was := r.GetResponseDeleteRange().GetPrevKvs(); len(was) > 0 {
-		return clientv3.LeaseID(was[0].Lease)
+// prevLease returns the lease that the mark had before its operation, or 0.
+func prevLease(r *etcdserverpb.ResponseOp) clientv3.LeaseID {
+	if prev := r.GetResponseDeleteRange().GetPrevKvs(); len(prev) > 0 {
+		return clientv3.LeaseID(prev[0].Lease)
 	}
 	return clientv3.LeaseID(r.GetResponsePut().GetPrevKv().GetLease())
 }

@@ -58,7 +58,7 @@ func (w Write) Apply(ctx context.Context, etcd *clientv3.Client) (Result, error)
 	if w.IfRevision != 0 {
 		conditions = append(conditions, clientv3.Compare(clientv3.ModRevision(w.Key), "=", max(w.IfRevision, 0)))
 	}
-	resp, err := etcd.Txn(ctx).If(conditions...).Then(append(ops, mark(w.Key, lease))...).Commit()
+	resp, err := etcd.Txn(ctx).If(conditions...).Then(append(ops, markOp(w.Key, lease))...).Commit()
 	if err != nil && !etcderr.NoEffect(err) {
 		return Result{Unknown: true}, err // the key may have the new lease
 	}
@@ -66,7 +66,7 @@ func (w Write) Apply(ctx context.Context, etcd *clientv3.Client) (Result, error)
 	unused := lease
 	if err == nil && resp.Succeeded {
 		result = Result{Applied: true, Revision: resp.Header.Revision, Deleted: resp.Responses[0].GetResponseDeleteRange().GetDeleted()}
-		unused = formerLease(resp.Responses[len(resp.Responses)-1])
+		unused = prevLease(resp.Responses[len(resp.Responses)-1])
 	}
 	if unused != 0 {
 		ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
@@ -88,5 +88,5 @@ func (w Write) prepare(ctx context.Context, etcd *clientv3.Client) ([]clientv3.O
 	if err != nil {
 		return nil, 0, err
 	}
-	return []clientv3.Op{clientv3.OpPut(w.Key, w.Value, clientv3.WithLease(lease.ID)), fix(lease.ID, w.TTL)}, lease.ID, nil
+	return []clientv3.Op{clientv3.OpPut(w.Key, w.Value, clientv3.WithLease(lease.ID)), fixedTTLOp(lease.ID, w.TTL)}, lease.ID, nil
 }

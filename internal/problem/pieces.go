@@ -12,14 +12,14 @@ type Piece struct {
 }
 
 var (
-	// begins matches the start of a command in advice: at the beginning, after punctuation, or
+	// commandStart matches the start of a command in advice: at the beginning, after punctuation, or
 	// after a word such as "see".
-	begins = regexp.MustCompile("(?:^|[:;,(] ?|\\b(?:see|with|run|under|or|on|then|until) )(`|(?:peer|etcdctl|systemctl|journalctl|df|dmesg|ss|ip|date|chmod|chown|mkdir|ls|rm|sudo)(?:[ ;,)]|$))")
+	commandStart = regexp.MustCompile("(?:^|[:;,(] ?|\\b(?:see|with|run|under|or|on|then|until) )(`|(?:peer|etcdctl|systemctl|journalctl|df|dmesg|ss|ip|date|chmod|chown|mkdir|ls|rm|sudo)(?:[ ;,)]|$))")
 	// punctuation lists the marks that end a command in advice. A comma counts only if a space follows it, because an
 	// argument may contain commas, as in --lost n2,n3.
 	punctuation = []string{";", ")", ", ", ": ", ". ", " ("}
-	// prose lists the words that end a command and continue the sentence.
-	prose = strings.Fields("again and both first for here if in it lists needs on once or says shows then there to until when where which who with " +
+	// proseWords lists the words that end a command and continue the sentence.
+	proseWords = strings.Fields("again and both first for here if in it lists needs on once or says shows then there to until when where which who with " +
 		"brings deletes does has keeps makes names prints reads say starts without")
 )
 
@@ -33,14 +33,14 @@ func Pieces(do string) []Piece {
 		}
 	}
 	for {
-		at := begins.FindStringSubmatchIndex(do)
+		at := commandStart.FindStringSubmatchIndex(do)
 		if at == nil {
 			add(do, false)
 			return out
 		}
 		from, rest := at[2], do[at[2]:]
 		if marked, ok := strings.CutPrefix(rest, "`"); ok {
-			if n := end(marked, func(s string) bool { return s[0] == '`' }); n < len(marked) {
+			if n := indexUnquoted(marked, func(s string) bool { return s[0] == '`' }); n < len(marked) {
 				add(do[:from], false)
 				add(marked[:n], true)
 				do = marked[n+1:]
@@ -49,15 +49,15 @@ func Pieces(do string) []Piece {
 			add(do, false)
 			return out
 		}
-		n := end(rest, ends)
+		n := indexUnquoted(rest, atCommandEnd)
 		add(do[:from], false)
 		add(rest[:n], true)
 		do = rest[n:]
 	}
 }
 
-// ends reports whether a command has ended before s.
-func ends(s string) bool {
+// atCommandEnd reports whether a command has ended before s.
+func atCommandEnd(s string) bool {
 	for _, p := range punctuation {
 		if strings.HasPrefix(s, p) {
 			return true
@@ -69,7 +69,7 @@ func ends(s string) bool {
 	}
 	word := rest[:len(rest)-len(strings.TrimLeft(rest, "abcdefghijklmnopqrstuvwxyz"))]
 	after := rest[len(word):]
-	for _, p := range prose {
+	for _, p := range proseWords {
 		if word == p && (after == "" || strings.ContainsRune(" ;,:)", rune(after[0])) || strings.HasPrefix(after+" ", ". ")) {
 			return true
 		}
@@ -77,9 +77,9 @@ func ends(s string) bool {
 	return false
 }
 
-// end returns the index in s at which a command ends. That is the first place outside shell quotes
+// indexUnquoted returns the index in s at which a command ends. That is the first place outside shell quotes
 // for which stop is true.
-func end(s string, stop func(string) bool) int {
+func indexUnquoted(s string, stop func(string) bool) int {
 	quoted, escapes := false, false // within '…', and within $'…'
 	for i := 0; i < len(s); i++ {
 		switch {

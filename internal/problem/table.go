@@ -192,15 +192,15 @@ var table = map[string]Row{
 	"wal-dir":           {Is: OwnWhy},
 
 	// The recipes of a running program report these.
-	"client-prefixed":  {Is: ofProgram},
-	"leader-flaps":     {Is: ofProgram},
-	"queue-stands":     {Is: ofProgram | OwnWhy},
-	"schedule-failing": {Is: ofProgram},
-	"schedule-overrun": {Is: ofProgram},
-	"subscriber-stuck": {Is: ofProgram},
-	"setting-refused":  {Is: ofProgram},
-	"vip-no-holder":    {Is: ofProgram},
-	"vip-two-names":    {Is: ofProgram | OwnWhy},
+	"client-prefixed":  {Is: recipeTraits},
+	"leader-flaps":     {Is: recipeTraits},
+	"queue-stands":     {Is: recipeTraits | OwnWhy},
+	"schedule-failing": {Is: recipeTraits},
+	"schedule-overrun": {Is: recipeTraits},
+	"subscriber-stuck": {Is: recipeTraits},
+	"setting-refused":  {Is: recipeTraits},
+	"vip-no-holder":    {Is: recipeTraits},
+	"vip-two-names":    {Is: recipeTraits | OwnWhy},
 
 	// These are errors of calls and commands.
 	"app-cert":              {Is: Refusal},

@@ -37,7 +37,7 @@ const (
 	// Refusal means that the code is the error of a call, and is never in a status.
 	Refusal
 
-	ofProgram = FromRecipe | Advisory | Lasting | Local
+	recipeTraits = FromRecipe | Advisory | Lasting | Local
 )
 
 // A Row has all that is known of a code, apart from its texts.

@@ -9,7 +9,7 @@ import (
 )
 
 // reapInterval is how often PID 1 scans for orphans. It reaps its own children much sooner.
-const orphanGlance = time.Second
+const reapInterval = time.Second
 
 // ReapOrphans reaps the zombies that PID 1 of a container inherits, until stop is called. In any other process it does
 // nothing.
@@ -20,7 +20,7 @@ func ReapOrphans() (stop func()) {
 	done := make(chan struct{})
 	var reaper sync.WaitGroup
 	reaper.Go(func() {
-		t := time.NewTicker(orphanGlance)
+		t := time.NewTicker(reapInterval)
 		defer t.Stop()
 		for before := (map[int]bool{}); ; {
 			select {

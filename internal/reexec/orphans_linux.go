@@ -10,9 +10,9 @@ import (
 // own children immediately, so they are never seen twice.
 func reapOrphans(before map[int]bool) (dead map[int]bool) {
 	dead = map[int]bool{}
-	look := new(scan)
-	for _, pid := range look.processes() {
-		f := look.stat(pid)
+	sc := new(scan)
+	for _, pid := range sc.processes() {
+		f := sc.stat(pid)
 		if len(f) < 2 || f[0][0] != 'Z' || string(f[1]) != strconv.Itoa(os.Getpid()) {
 			continue
 		}

@@ -25,7 +25,7 @@ func TestReapOrphans(t *testing.T) {
 	}
 }
 
-func first() int {
+func runAsPID1() int {
 	defer ReapOrphans()()
 	out, err := exec.Command("sh", "-c", "sleep 0.1 >/dev/null & echo $!").Output()
 	if err != nil {
@@ -47,7 +47,7 @@ func first() int {
 }
 
 // A command gets what systemd meant for the process that starts it: its watchdog, and its sockets.
-func TestTakeOver(t *testing.T) {
+func TestInheritSystemd(t *testing.T) {
 	me := strconv.Itoa(os.Getpid())
 	for env, want := range map[string]string{
 		"WATCHDOG_PID=" + me + " LISTEN_PID=" + me: "own own",

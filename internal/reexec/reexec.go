@@ -38,7 +38,7 @@ func program() (string, error) {
 	return os.Executable()
 }
 
-func again(args ...string) (*exec.Cmd, error) {
+func selfCommand(args ...string) (*exec.Cmd, error) {
 	path, err := program()
 	if err != nil {
 		return nil, err

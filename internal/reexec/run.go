@@ -54,8 +54,8 @@ func (r *Run) SignalStrays(s syscall.Signal) { r.signal(s, r.Session) }
 // signal sends only KILL to the processes of a run within this one. The inner run's wrapper
 // forwards other signals itself, and many programs exit at once on a second TERM.
 func (r *Run) signal(s syscall.Signal, session int) {
-	look := new(scan)
-	all, _ := r.strays(look, look.processes(), session, s != syscall.SIGKILL) // callers repeat KILL until the run is over
+	sc := new(scan)
+	all, _ := r.strays(sc, sc.processes(), session, s != syscall.SIGKILL) // callers repeat KILL until the run is over
 	for _, p := range all {
 		p.Signal(s)
 		p.Release()
@@ -71,29 +71,29 @@ func (r *Run) SignalGroup(s syscall.Signal) {
 
 // Over reports whether no living process is left, neither in the group nor, on Linux, outside it.
 // It returns false while this process lacks the descriptors to find out.
-func (r *Run) Over() bool { return r.groupOver() && r.none(anySession) }
+func (r *Run) Over() bool { return r.groupExited() && r.noStrays(anySession) }
 
 // SessionExited is like Exited, but ignores processes with their own session, such as daemons.
-func (r *Run) SessionOver() bool { return r.groupOver() && r.none(r.Session) }
+func (r *Run) SessionOver() bool { return r.groupExited() && r.noStrays(r.Session) }
 
-// none reports whether there is no stray. If it finds none, nothing is left to kill, so it has time to wait
+// noStrays reports whether there is no stray. If it finds none, nothing is left to kill, so it has time to wait
 // for the processes that are in the middle of exec. It waits for about a second at most.
-func (r *Run) none(session int) bool {
-	look := new(scan)
-	all, unsure := r.strays(look, look.processes(), session, false)
+func (r *Run) noStrays(session int) bool {
+	sc := new(scan)
+	all, unsure := r.strays(sc, sc.processes(), session, false)
 	for try := 0; len(all) == 0 && len(unsure) > 0 && try < 1000; try++ {
 		time.Sleep(time.Millisecond)
-		all, unsure = r.strays(look, unsure, session, false)
+		all, unsure = r.strays(sc, unsure, session, false)
 	}
 	for _, p := range all {
 		p.Release()
 	}
-	return len(all) == 0 && !look.incomplete
+	return len(all) == 0 && !sc.incomplete
 }
 
-// groupOver reports whether no living process is left in the group. One that may not be signalled,
+// groupExited reports whether no living process is left in the group. One that may not be signalled,
 // because it changed its user, is still there.
-func (r *Run) groupOver() bool {
+func (r *Run) groupExited() bool {
 	if r.Group == 0 {
 		return true
 	}

@@ -18,15 +18,15 @@ import (
 //
 // unsure are the processes, of any run or of none, that are in the middle of exec and show no
 // environment. strays does not wait for them, since a KILL may be due.
-func (r *Run) strays(look *scan, among []int, session int, own bool) (all []*os.Process, unsure []int) {
+func (r *Run) strays(sc *scan, among []int, session int, own bool) (all []*os.Process, unsure []int) {
 	if r.Mark == "" {
 		return nil, nil
 	}
 	for _, pid := range among {
-		if pid == os.Getpid() || (session != anySession && !look.inSession(pid, session)) {
+		if pid == os.Getpid() || (session != anySession && !sc.inSession(pid, session)) {
 			continue
 		}
-		marked, known := r.marked(look, pid, own)
+		marked, known := r.hasMark(sc, pid, own)
 		if !known {
 			unsure = append(unsure, pid)
 		}
@@ -37,8 +37,8 @@ func (r *Run) strays(look *scan, among []int, session int, own bool) (all []*os.
 		if err != nil {
 			continue
 		}
-		f := look.stat(pid)
-		marked, known = r.marked(look, pid, own)
+		f := sc.stat(pid)
+		marked, known = r.hasMark(sc, pid, own)
 		if marked && len(f) > 2 && string(f[2]) != strconv.Itoa(r.Group) {
 			all = append(all, p)
 			continue
@@ -51,19 +51,19 @@ func (r *Run) strays(look *scan, among []int, session int, own bool) (all []*os.
 	return all, unsure
 }
 
-func (look *scan) inSession(pid, session int) bool {
-	f := look.stat(pid)
+func (sc *scan) inSession(pid, session int) bool {
+	f := sc.stat(pid)
 	return len(f) > 3 && string(f[3]) == strconv.Itoa(session)
 }
 
-func (r *Run) marked(look *scan, pid int, own bool) (marked, known bool) {
-	env, err := readAtOnce("/proc/" + strconv.Itoa(pid) + "/environ")
+func (r *Run) hasMark(sc *scan, pid int, own bool) (marked, known bool) {
+	env, err := readAtomic("/proc/" + strconv.Itoa(pid) + "/environ")
 	if err != nil {
-		look.note(err)
+		sc.recordError(err)
 		return false, true
 	}
 	if len(env) == 0 {
-		return false, look.lacksEnvironment(pid)
+		return false, sc.lacksEnvironment(pid)
 	}
 	for v := range bytes.SplitSeq(env, []byte{0}) {
 		if marks, ok := strings.CutPrefix(string(v), markVariable+"="); ok {
@@ -76,14 +76,14 @@ func (r *Run) marked(look *scan, pid int, own bool) (marked, known bool) {
 
 // lacksEnvironment reports whether a process that has shown no environment really has none. Zombies and
 // the kernel's threads have no memory. exec enters the address of the code last.
-func (look *scan) lacksEnvironment(pid int) bool {
+func (sc *scan) lacksEnvironment(pid int) bool {
 	const memory, code, envStart, envEnd = 20, 23, 47, 48
-	f := look.stat(pid)
+	f := sc.stat(pid)
 	return len(f) <= envEnd || string(f[memory]) == "0" || (string(f[code]) != "0" && bytes.Equal(f[envStart], f[envEnd]))
 }
 
 // readAtomic reads a file in /proc with one system call. An exec between two calls would truncate the text.
-func readAtOnce(path string) ([]byte, error) {
+func readAtomic(path string) ([]byte, error) {
 	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -101,9 +101,9 @@ func readAtOnce(path string) ([]byte, error) {
 // parent to reap them. In a container without an init they may wait for ever.
 func onlyZombies(group int) bool {
 	seen := false
-	look := new(scan)
-	for _, pid := range look.processes() {
-		f := look.stat(pid)
+	sc := new(scan)
+	for _, pid := range sc.processes() {
+		f := sc.stat(pid)
 		if len(f) < 18 || string(f[2]) != strconv.Itoa(group) {
 			continue
 		}
@@ -113,19 +113,19 @@ func onlyZombies(group int) bool {
 		}
 		seen = true
 	}
-	return seen && !look.incomplete
+	return seen && !sc.incomplete
 }
 
 // processes returns the IDs of all processes.
-func (look *scan) processes() (pids []int) {
+func (sc *scan) processes() (pids []int) {
 	dir, err := os.Open("/proc")
 	if err != nil {
-		look.note(err)
+		sc.recordError(err)
 		return nil
 	}
 	defer dir.Close()
 	names, err := dir.Readdirnames(-1)
-	look.note(err)
+	sc.recordError(err)
 	for _, name := range names {
 		if pid, err := strconv.Atoi(name); err == nil {
 			pids = append(pids, pid)
@@ -135,17 +135,17 @@ func (look *scan) processes() (pids []int) {
 }
 
 // recordError ignores most errors, which mean that a process has exited or belongs to another user.
-func (look *scan) note(err error) {
+func (sc *scan) recordError(err error) {
 	if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM) {
-		look.incomplete = true
+		sc.incomplete = true
 	}
 }
 
 // stat returns the fields of /proc/PID/stat after the name: state, parent, group, session, …
-func (look *scan) stat(pid int) [][]byte {
+func (sc *scan) stat(pid int) [][]byte {
 	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
-		look.note(err)
+		sc.recordError(err)
 		return nil
 	}
 	return bytes.Fields(text[bytes.LastIndexByte(text, ')')+1:]) // the name may hold anything, parentheses too

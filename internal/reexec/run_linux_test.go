@@ -24,7 +24,7 @@ func TestSignalsOfTheOuterRun(t *testing.T) {
 	}
 	wrapper, command := start(env), start(both)
 	for _, cmd := range []*exec.Cmd{wrapper, command} { // in the middle of exec it would miss the signal
-		for _, known := outer.marked(new(scan), cmd.Process.Pid, false); !known; _, known = outer.marked(new(scan), cmd.Process.Pid, false) {
+		for _, known := outer.hasMark(new(scan), cmd.Process.Pid, false); !known; _, known = outer.hasMark(new(scan), cmd.Process.Pid, false) {
 			time.Sleep(time.Millisecond)
 		}
 	}

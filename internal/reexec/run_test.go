@@ -9,7 +9,7 @@ import (
 )
 
 // The number of a group that has ended may be another's soon, while something that left the group lives.
-func TestEndedGroup(t *testing.T) {
+func TestExitedGroup(t *testing.T) {
 	cmd := exec.Command("true")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Run(); err != nil {

@@ -16,28 +16,28 @@ import (
 // A Watchdog is a process that terminates a [Run] if this process is killed, or paused beyond the deadline. It is not safe
 // for concurrent use.
 type Watchdog struct {
-	run     Run
-	cmd     *exec.Cmd // nil if there is none
-	orders  *os.File
-	started time.Time
-	again   int
-	absent  error // why no watchdog is running
-	acted   bool  // a watchdog has sent signals
+	run          Run
+	cmd          *exec.Cmd // nil if there is none
+	pipe         *os.File
+	started      time.Time
+	restartsLeft int
+	err          error // why no watchdog is running
+	signalled    bool  // a watchdog has sent signals
 }
 
 // exitTimeout bounds the wait for a watchdog to exit. A suspended one never does, and would keep the lock held.
-const endMost = 5 * time.Second
+const exitTimeout = 5 * time.Second
 
 // Watch starts the watchdog of a run. That may happen before the run has any process.
 func Watch(r Run) (*Watchdog, error) {
-	w := &Watchdog{run: r, again: 10}
-	w.absent = w.start()
-	return w, w.absent
+	w := &Watchdog{run: r, restartsLeft: 10}
+	w.err = w.start()
+	return w, w.err
 }
 
 func (w *Watchdog) start() error {
 	w.started = time.Now()
-	cmd, err := again(watchdogName)
+	cmd, err := selfCommand(watchdogName)
 	if err != nil {
 		return err
 	}
@@ -54,8 +54,8 @@ func (w *Watchdog) start() error {
 		out.Close()
 		return err
 	}
-	w.cmd, w.orders = cmd, out
-	return w.send(order{run: w.run}.String()) // the mark, in case this process dies before it knows the group
+	w.cmd, w.pipe = cmd, out
+	return w.send(instruction{run: w.run}.String()) // the mark, in case this process dies before it knows the group
 }
 
 // SetDeadlines tells the watchdog when to send SIGTERM and SIGKILL; the zero time means never. If this process exits, the
@@ -64,19 +64,19 @@ func (w *Watchdog) start() error {
 // An unresponsive watchdog is replaced, at most once a second. After an error, no watchdog has the deadlines.
 func (w *Watchdog) Tell(group int, term, kill time.Time) error {
 	w.run.Group = group
-	line := order{w.run, instant(term), instant(kill)}.String()
+	line := instruction{w.run, toSharedClock(term), toSharedClock(kill)}.String()
 	if w.cmd != nil {
-		w.absent = w.send(line)
+		w.err = w.send(line)
 	}
-	mayReplace := w.again > 0 && time.Since(w.started) > time.Second
+	mayReplace := w.restartsLeft > 0 && time.Since(w.started) > time.Second
 	if w.cmd == nil && mayReplace {
-		w.again--
-		w.absent = w.start()
-		if w.absent == nil {
-			w.absent = w.send(line)
+		w.restartsLeft--
+		w.err = w.start()
+		if w.err == nil {
+			w.err = w.send(line)
 		}
 	}
-	return w.absent
+	return w.err
 }
 
 // send gives the watchdog a line. If that fails, somebody has killed or stopped the watchdog, and send ends it.
@@ -84,33 +84,33 @@ func (w *Watchdog) Tell(group int, term, kill time.Time) error {
 // The write has no time limit, which a pause of this process could use up. It needs none: the pipe does not block,
 // and takes a short line whole or not at all.
 func (w *Watchdog) send(line string) error {
-	var refused error
-	pipe, err := w.orders.SyscallConn()
+	var writeErr error
+	pipe, err := w.pipe.SyscallConn()
 	if err == nil {
-		err = pipe.Control(func(fd uintptr) { _, refused = syscall.Write(int(fd), []byte(line)) })
+		err = pipe.Control(func(fd uintptr) { _, writeErr = syscall.Write(int(fd), []byte(line)) })
 	}
-	if err := cmp.Or(err, refused); err != nil {
+	if err := cmp.Or(err, writeErr); err != nil {
 		w.cmd.Process.Kill() // first, since a watchdog whose pipe is closed kills the run
-		w.end()
+		w.wait()
 		return fmt.Errorf("the watchdog was killed or stopped, and accepts no commands: %w", err)
 	}
 	return nil
 }
 
 // Stop stops the watchdog after the run has exited, and reports whether it had sent signals.
-func (w *Watchdog) Stop() (acted bool) {
-	if w.cmd != nil && w.send(over) == nil {
-		w.end()
+func (w *Watchdog) Stop() (signalled bool) {
+	if w.cmd != nil && w.send(stopLine) == nil {
+		w.wait()
 	}
-	return w.acted
+	return w.signalled
 }
 
-func (w *Watchdog) end() {
-	w.orders.Close()
+func (w *Watchdog) wait() {
+	w.pipe.Close()
 	p := w.cmd.Process
-	stuck := time.AfterFunc(endMost, func() { p.Kill() })
+	stuck := time.AfterFunc(exitTimeout, func() { p.Kill() })
 	w.cmd.Wait()
 	stuck.Stop()
-	w.acted = w.acted || w.cmd.ProcessState.ExitCode() == codeActed
+	w.signalled = w.signalled || w.cmd.ProcessState.ExitCode() == exitSignalled
 	w.cmd = nil
 }

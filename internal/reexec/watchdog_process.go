@@ -14,24 +14,24 @@ import (
 )
 
 // An instruction is one line of input to a [Watchdog] process.
-type order struct {
+type instruction struct {
 	run        Run
 	term, kill time.Duration // on the shared clock; 0 is never
 }
 
 const (
-	over      = "over\n" // instead of an instruction: nothing is left to watch
-	codeActed = 3        // exit code of a watchdog that has sent signals
-	glance    = 500 * time.Millisecond
-	killAgain = 20 * time.Millisecond
+	stopLine      = "over\n" // instead of an instruction: nothing is left to watch
+	exitSignalled = 3        // exit code of a watchdog that has sent signals
+	pollInterval  = 500 * time.Millisecond
+	killInterval  = 20 * time.Millisecond
 )
 
-func (o order) String() string {
+func (o instruction) String() string {
 	return fmt.Sprintf("%d %d %d %s\n", o.run.Group, o.term, o.kill, o.run.Mark)
 }
 
-// instant converts a time to the clock that all processes share.
-func instant(t time.Time) time.Duration {
+// toSharedClock converts a time to the clock that all processes share.
+func toSharedClock(t time.Time) time.Duration {
 	if t.IsZero() {
 		return 0
 	}
@@ -44,9 +44,9 @@ func now() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// decide returns the signal that is due, or 0, and the time until the next one is due.
-func decide(o order, now time.Duration, termed bool) (syscall.Signal, time.Duration) {
-	next := now + glance
+// nextSignal returns the signal that is due, or 0, and the time until the next one is due.
+func nextSignal(o instruction, now time.Duration, termed bool) (syscall.Signal, time.Duration) {
+	next := now + pollInterval
 	if o.kill != 0 {
 		next = min(next, o.kill)
 	}
@@ -66,43 +66,43 @@ func decide(o order, now time.Duration, termed bool) (syscall.Signal, time.Durat
 // hours, and each scan of all processes costs time.
 func killPause(since time.Duration) time.Duration {
 	if since > time.Second {
-		return glance
+		return pollInterval
 	}
-	return killAgain
+	return killInterval
 }
 
 // runWatchdog is the main function of a [Watchdog] process. It returns the exit code.
 func runWatchdog(in io.Reader) int {
 	// systemd signals all processes of a unit together, but this one must outlive the run.
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
-	orders := make(chan order)
+	instructions := make(chan instruction)
 	done := make(chan bool, 1)
 	go func() {
-		defer close(orders)
+		defer close(instructions)
 		for r := bufio.NewReader(in); ; {
-			var o order
+			var o instruction
 			line, err := r.ReadString('\n')
-			if line == over || err != nil {
-				done <- line == over
+			if line == stopLine || err != nil {
+				done <- line == stopLine
 				return
 			}
 			fmt.Sscan(line, &o.run.Group, &o.term, &o.kill, &o.run.Mark)
-			orders <- o
+			instructions <- o
 		}
 	}()
 	code, termed := 0, false
-	var o order
+	var o instruction
 	for {
-		s, pause := decide(o, now(), termed)
+		s, pause := nextSignal(o, now(), termed)
 		switch {
 		case s != 0 && o.run.Over(): // and the paused parent has not noticed
-			pause = glance
+			pause = pollInterval
 		case s != 0:
 			o.run.Signal(s)
-			termed, code = true, codeActed
+			termed, code = true, exitSignalled
 		}
 		select {
-		case next, ok := <-orders:
+		case next, ok := <-instructions:
 			if ok {
 				o = next
 				continue
@@ -113,7 +113,7 @@ func runWatchdog(in io.Reader) int {
 			for began := now(); !o.run.Over(); time.Sleep(killPause(now() - began)) {
 				o.run.Signal(syscall.SIGKILL)
 			}
-			return codeActed
+			return exitSignalled
 		case <-time.After(pause):
 		}
 	}

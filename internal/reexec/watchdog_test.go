@@ -18,12 +18,12 @@ import (
 )
 
 // Whatever is ordered: KILL comes by its time, TERM once and not before its own, and nothing else.
-func TestDecide(t *testing.T) {
+func TestNextSignal(t *testing.T) {
 	for _, term := range []time.Duration{0, 3, 7, 8} {
 		for _, kill := range []time.Duration{0, 1, 7, 12} {
 			termed, killed := false, false
 			for now := time.Duration(1); now < 20; now++ {
-				s, pause := decide(order{term: term, kill: kill}, now, termed)
+				s, pause := nextSignal(instruction{term: term, kill: kill}, now, termed)
 				due := kill != 0 && now >= kill
 				if (s == syscall.SIGKILL) != due {
 					t.Fatalf("term %d, kill %d: signal %v at %d", term, kill, s, now)
@@ -39,7 +39,7 @@ func TestDecide(t *testing.T) {
 				}
 				termed, killed = termed || s != 0, killed || due
 			}
-			if _, pause := decide(order{term: term, kill: kill}, time.Minute, true); pause < glance {
+			if _, pause := nextSignal(instruction{term: term, kill: kill}, time.Minute, true); pause < pollInterval {
 				t.Errorf("term %d, kill %d: after a minute it still looks at all processes every %v", term, kill, pause)
 			}
 			if !termed && (term != 0 || kill != 0) {
@@ -49,9 +49,9 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// wrapped is a process that starts a run under a watchdog, and then says nothing more: it is killed
+// runWrapper is a process that starts a run under a watchdog, and then says nothing more: it is killed
 // by its own hand, or stands still.
-func wrapped(how string) int {
+func runWrapper(how string) int {
 	run, env := NewRun(os.Environ())
 	w, err := Watch(run)
 	if err != nil {
@@ -85,11 +85,11 @@ func TestMain(m *testing.M) {
 	switch how := os.Getenv("WRAPPED"); how {
 	case "":
 	case "orders":
-		os.Exit(giveOrders())
+		os.Exit(sendInstructions())
 	case "first":
-		os.Exit(first())
+		os.Exit(runAsPID1())
 	default:
-		os.Exit(wrapped(how))
+		os.Exit(runWrapper(how))
 	}
 	os.Exit(m.Run())
 }
@@ -129,7 +129,7 @@ func TestWatchdog(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					for end := time.Now().Add(time.Minute); lives(pid); time.Sleep(10 * time.Millisecond) {
+					for end := time.Now().Add(time.Minute); isAlive(pid); time.Sleep(10 * time.Millisecond) {
 						if time.Now().After(end) {
 							syscall.Kill(pid, syscall.SIGKILL)
 							t.Errorf("process %d goes on", pid)
@@ -187,8 +187,8 @@ func TestWatchdogThatWasStopped(t *testing.T) {
 	ended := make(chan bool)
 	go func() { ended <- w.Stop() }()
 	select {
-	case acted := <-ended:
-		if acted {
+	case signalled := <-ended:
+		if signalled {
 			t.Error("it has sent signals")
 		}
 	case <-time.After(time.Minute):
@@ -207,8 +207,8 @@ func TestNestedMarks(t *testing.T) {
 	}
 }
 
-// giveOrders is a process that gives orders and reads them back, until its input ends or an order is missing.
-func giveOrders() int {
+// sendInstructions is a process that gives orders and reads them back, until its input ends or an order is missing.
+func sendInstructions() int {
 	in, out, err := os.Pipe()
 	if err != nil {
 		panic(err)
@@ -218,7 +218,7 @@ func giveOrders() int {
 		os.Exit(0)
 	}()
 	fmt.Println()
-	w := &Watchdog{cmd: new(exec.Cmd), orders: out}
+	w := &Watchdog{cmd: new(exec.Cmd), pipe: out}
 	for line := make([]byte, 100); ; {
 		w.Tell(1, time.Time{}, time.Time{})
 		syscall.Write(descriptor(out), []byte{0}) // so that the read never waits
@@ -236,7 +236,7 @@ func descriptor(f *os.File) (n int) {
 }
 
 // No order is lost, wherever the process that gives it is paused.
-func TestOrdersOfAPausedProcess(t *testing.T) {
+func TestPausedProcessLosesNoInstruction(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := exec.Command(os.Args[0])
@@ -260,14 +260,14 @@ func TestOrdersOfAPausedProcess(t *testing.T) {
 }
 
 // A watchdog that reads nothing does not block the caller, who hears that the run is unwatched.
-func TestOrderThatIsNotTaken(t *testing.T) {
+func TestUnresponsiveWatchdog(t *testing.T) {
 	run, _ := NewRun(nil)
 	w, err := Watch(run)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer w.Stop()
-	w.again = 0
+	w.restartsLeft = 0
 	w.cmd.Process.Signal(syscall.SIGSTOP)
 	for range 1 << 20 {
 		if w.Tell(0, time.Time{}, time.Time{}) != nil {

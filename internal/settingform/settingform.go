@@ -25,8 +25,8 @@ const (
 	// Withheld stands in place of an error's text that may quote a secret value.
 	Withheld = "the reason is not shown, since it may quote a secret value"
 
-	Format = 1
-	Kept   = 20 // previous versions
+	Format     = 1
+	MaxHistory = 20 // previous versions
 )
 
 // A Header is the first line of a stored version. The rest is the value, as JSON.
@@ -87,16 +87,16 @@ func Former(key string, version int64) string {
 
 // Replace returns the operations that put next at key, and move current to the history under the number version. current
 // is nil if the key does not exist.
-func Replace(key string, now []byte, version int64, next string) []clientv3.Op {
+func Replace(key string, current []byte, version int64, next string) []clientv3.Op {
 	ops := []clientv3.Op{clientv3.OpPut(key, next)}
-	if now == nil {
+	if current == nil {
 		return ops
 	}
-	ops = append(ops, clientv3.OpPut(Former(key, version), string(now)))
-	if version > Kept {
+	ops = append(ops, clientv3.OpPut(Former(key, version), string(current)))
+	if version > MaxHistory {
 		// Each write deletes one old version. A range delete from the first version would walk over
 		// all deleted keys until etcd compacts.
-		ops = append(ops, clientv3.OpDelete(Former(key, version-Kept)))
+		ops = append(ops, clientv3.OpDelete(Former(key, version-MaxHistory)))
 	}
 	return ops
 }

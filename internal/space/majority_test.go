@@ -8,7 +8,7 @@ import (
 
 // For all states of up to seven voters: a write passes beside a short voter only if some quorum has no short
 // and no absent voter. Nothing else is refused.
-func TestMajorityShort(t *testing.T) {
+func TestQuorumLacksSpace(t *testing.T) {
 	var search func(voters []Voter)
 	search = func(voters []Voter) {
 		outlasts := false

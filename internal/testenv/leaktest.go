@@ -24,19 +24,19 @@ func FindLeaks(known ...goleak.Option) error {
 // Main is the body of a TestMain: it runs the tests, and fails if they pass and
 // leave a goroutine behind.
 func Main(m goleak.TestingM, known ...goleak.Option) {
-	inWorld(func() { goleak.VerifyTestMain(tidied{m, known}, withForeign(known)...) })
+	inWorld(func() { goleak.VerifyTestMain(drainingM{m, known}, withForeign(known)...) })
 }
 
-// tidied makes Run wait for goroutines that are about to end.
-type tidied struct {
+// drainingM makes Run wait for goroutines that are about to end.
+type drainingM struct {
 	goleak.TestingM
 	known []goleak.Option
 }
 
-func (t tidied) Run() int {
-	code := t.TestingM.Run()
+func (m drainingM) Run() int {
+	code := m.TestingM.Run()
 	if code == 0 {
-		FindLeaks(t.known...) // the caller checks again, and reports the error
+		FindLeaks(m.known...) // the caller checks again, and reports the error
 	}
 	return code
 }

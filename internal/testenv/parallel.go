@@ -11,7 +11,7 @@ type Parallel struct {
 }
 
 // Run runs the tests and returns their exit code.
-func (t Parallel) Run() int {
+func (p Parallel) Run() int {
 	flag.Set("test.parallel", "8") // M reads the command line after this
-	return t.M.Run()
+	return p.M.Run()
 }

@@ -13,10 +13,10 @@ import (
 	"testing"
 )
 
-const variable = "QUORATE_TESTS"
+const extentEnv = "QUORATE_TESTS"
 
 // All tells whether the tests are to run all of their cases.
-func All() bool { return os.Getenv(variable) == "all" }
+func All() bool { return os.Getenv(extentEnv) == "all" }
 
 // Cases returns how many of n cases to run: all, or a tenth.
 func Cases(n int) int {
@@ -29,7 +29,7 @@ func Cases(n int) int {
 // Quick tells whether long tests are skipped. Any value of the variable runs them, so that a
 // misspelt value cannot hide a failure.
 func Quick() bool {
-	return os.Getenv(variable) == "" && flag.Lookup("test.run").Value.String() == ""
+	return os.Getenv(extentEnv) == "" && flag.Lookup("test.run").Value.String() == ""
 }
 
 // Long skips the test in a quick run. It is for tests that compute for more than half a second, or
@@ -37,9 +37,9 @@ func Quick() bool {
 func Long(t testing.TB) {
 	t.Helper()
 	if Quick() {
-		t.Skip("a long test: " + variable + "=each runs it, and so does -run")
+		t.Skip("a long test: " + extentEnv + "=each runs it, and so does -run")
 	}
-	if os.Getenv(variable) == "unsimulated" && Simulated(".", t.Name()) {
+	if os.Getenv(extentEnv) == "unsimulated" && Simulated(".", t.Name()) {
 		t.Skip("a long test that `ctrun tests` runs in simulated time")
 	}
 }

@@ -21,10 +21,10 @@ func TestExtents(t *testing.T) {
 		{"eahc", "", false, 4},
 		{"all", "", false, 40},
 	} {
-		t.Setenv(variable, c.value)
+		t.Setenv(extentEnv, c.value)
 		flag.Set("test.run", c.run)
 		if Quick() != c.quick || Cases(40) != c.cases {
-			t.Errorf("%s=%q, -run %q: quick is %t, with %d of 40 cases; want %t and %d", variable, c.value, c.run, Quick(), Cases(40), c.quick, c.cases)
+			t.Errorf("%s=%q, -run %q: quick is %t, with %d of 40 cases; want %t and %d", extentEnv, c.value, c.run, Quick(), Cases(40), c.quick, c.cases)
 		}
 	}
 }
@@ -35,9 +35,9 @@ func TestCISkipsNoTest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	settings := regexp.MustCompile(`export .*`+variable+`=(\w*)`).FindAllSubmatch(script, -1)
+	settings := regexp.MustCompile(`export .*`+extentEnv+`=(\w*)`).FindAllSubmatch(script, -1)
 	if len(settings) == 0 {
-		t.Errorf(".ci/run does not export %s", variable)
+		t.Errorf(".ci/run does not export %s", extentEnv)
 	}
 	for _, s := range settings {
 		if len(s[1]) == 0 {

@@ -13,9 +13,9 @@ import (
 // everywhere.
 
 var (
-	part   = regexp.MustCompile(`^([0-9]+\.?[0-9]*|\.[0-9]+)([a-zµμ]*)`)
-	digits = regexp.MustCompile(`^[+-]?[0-9.]+$`)
-	apart  = regexp.MustCompile(`[0-9.][\s\p{Z}]+[0-9.]`)
+	durationPart = regexp.MustCompile(`^([0-9]+\.?[0-9]*|\.[0-9]+)([a-zµμ]*)`)
+	bareNumber   = regexp.MustCompile(`^[+-]?[0-9.]+$`)
+	missingUnit  = regexp.MustCompile(`[0-9.][\s\p{Z}]+[0-9.]`)
 )
 
 // units are those of package time, and what people write for them. A day has 24 hours.
@@ -30,7 +30,7 @@ var units = map[string]time.Duration{
 
 const day = 24 * time.Hour
 
-var errLong = errors.New("it is longer than 106751d, the maximum duration")
+var errTooLong = errors.New("it is longer than 106751d, the maximum duration")
 
 // ParseDuration reads all that [time.ParseDuration] does, and also days and weeks, capital letters, whole
 // words, and blanks around numbers and units: "1d 12 h", "10S", "5 minutes". Its errors say what to write.
@@ -38,7 +38,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	if d, err := time.ParseDuration(text); err == nil {
 		return d, nil
 	}
-	if apart.MatchString(text) {
+	if missingUnit.MatchString(text) {
 		return 0, errors.New("a unit is missing between two numbers; write it as in 1m 30s")
 	}
 	rest := strings.ToLower(strings.Map(func(r rune) rune {
@@ -54,14 +54,14 @@ func ParseDuration(text string) (time.Duration, error) {
 	}
 	var sum time.Duration
 	for rest != "" {
-		found := part.FindStringSubmatch(rest)
+		found := durationPart.FindStringSubmatch(rest)
 		if found == nil {
 			return 0, fmt.Errorf("%q does not begin with a number; write it as in 90s, 1h30m or 2d", rest)
 		}
 		number, unit := found[1], found[2]
 		size, known := units[unit]
 		switch {
-		case unit == "" && digits.MatchString(rest):
+		case unit == "" && bareNumber.MatchString(rest):
 			return 0, fmt.Errorf("it has no unit; write %ss, or %sm for minutes", number, number)
 		case unit == "":
 			return 0, fmt.Errorf("%q is not a unit; write it as in 90s, 1h30m or 2d", strings.TrimPrefix(rest, number))
@@ -72,9 +72,9 @@ func ParseDuration(text string) (time.Duration, error) {
 		if size >= day {
 			one, times = time.Hour, int64(size/time.Hour)
 		}
-		d, err := time.ParseDuration(number + names[one])
-		if err != nil || d > longest/time.Duration(times) || sum > longest-d*time.Duration(times) {
-			return 0, errLong
+		d, err := time.ParseDuration(number + unitNames[one])
+		if err != nil || d > maxDuration/time.Duration(times) || sum > maxDuration-d*time.Duration(times) {
+			return 0, errTooLong
 		}
 		sum += d * time.Duration(times)
 		rest = rest[len(found[0]):]
@@ -85,6 +85,6 @@ func ParseDuration(text string) (time.Duration, error) {
 	return sum, nil
 }
 
-const longest = time.Duration(1<<63 - 1)
+const maxDuration = time.Duration(1<<63 - 1)
 
-var names = map[time.Duration]string{time.Nanosecond: "ns", time.Microsecond: "us", time.Millisecond: "ms", time.Second: "s", time.Minute: "m", time.Hour: "h"}
+var unitNames = map[time.Duration]string{time.Nanosecond: "ns", time.Microsecond: "us", time.Millisecond: "ms", time.Second: "s", time.Minute: "m", time.Hour: "h"}

@@ -54,7 +54,7 @@ func Fold(line []byte) []byte {
 	}
 	var out []byte
 	depth := 0
-	most := 0
+	maxDepth := 0
 	begin := 0
 	copied := 0
 	for i := 0; i < len(line); i++ {
@@ -63,13 +63,13 @@ func Fold(line []byte) []byte {
 			i = closingQuote(line, i)
 		case '[', '{':
 			if depth == outer {
-				begin, most = i, 0
+				begin, maxDepth = i, 0
 			}
 			depth++
-			most = max(most, depth-outer)
+			maxDepth = max(maxDepth, depth-outer)
 		case ']', '}':
 			depth--
-			if depth == outer && most > MaxDepth {
+			if depth == outer && maxDepth > MaxDepth {
 				text, _ := encode(string(line[begin : i+1])) // a string cannot fail
 				out = append(append(out, line[copied:begin]...), text...)
 				if line[begin-1] == ':' {
@@ -84,21 +84,21 @@ func Fold(line []byte) []byte {
 
 // Indentation may make a text this many times as large, plus slack bytes.
 const (
-	growth = 8
-	slack  = 4 << 10
+	maxIndentGrowth = 8
+	slack           = 4 << 10
 )
 
 // Indent indents valid JSON as json.Indent does with two spaces. Indenting costs the size times the
 // depth. So if the text would grow too much, only its two outer levels are indented.
 func Indent(text []byte) []byte {
-	if out := indent(text, len(text), growth*len(text)+slack); out != nil {
+	if out := indent(text, len(text), maxIndentGrowth*len(text)+slack); out != nil {
 		return out
 	}
-	return indent(text, 2, growth*len(text)+slack)
+	return indent(text, 2, maxIndentGrowth*len(text)+slack)
 }
 
 // indent indents that many levels. It returns nil if the result exceeds maxBytes.
-func indent(text []byte, levels, room int) []byte {
+func indent(text []byte, levels, maxBytes int) []byte {
 	out, depth := make([]byte, 0, 2*len(text)), 0
 	newLine := func(at int) {
 		if depth <= levels {
@@ -109,7 +109,7 @@ func indent(text []byte, levels, room int) []byte {
 		}
 	}
 	opened := false // the last byte began a list or an object
-	for i := 0; i < len(text) && len(out) <= room; i++ {
+	for i := 0; i < len(text) && len(out) <= maxBytes; i++ {
 		c := text[i]
 		switch c {
 		case ' ', '\t', '\r', '\n':
@@ -144,7 +144,7 @@ func indent(text []byte, levels, room int) []byte {
 			}
 		}
 	}
-	if len(out) > room {
+	if len(out) > maxBytes {
 		return nil
 	}
 	return out

@@ -25,19 +25,19 @@ func Check(text []byte, sentinel error) error {
 }
 
 // Depth returns how many lists and objects of text are nested. text need not be valid JSON.
-func Depth(text []byte) (most int) {
+func Depth(text []byte) (maxDepth int) {
 	for i, depth := 0, 0; i < len(text); i++ {
 		switch text[i] {
 		case '"':
 			i = closingQuote(text, i)
 		case '[', '{':
 			depth++
-			most = max(most, depth)
+			maxDepth = max(maxDepth, depth)
 		case ']', '}':
 			depth--
 		}
 	}
-	return most
+	return maxDepth
 }
 
 // closingQuote returns the index of the last byte of the string that begins at i.

@@ -34,7 +34,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-func TestOddValuesSpoilNoList(t *testing.T) {
+func TestBadElementDoesNotFailList(t *testing.T) {
 	deep := nested(10_000, 1) // the most that an earlier version stored
 	line, err := values.Line([]element{{Value: []byte(deep)}, {At: time.UnixMilli(1 << 60)}, {Value: []byte("\"\xff\"")}, {Value: []byte(`{"a":1}`)}})
 	var got []element
@@ -49,14 +49,14 @@ func TestOddValuesSpoilNoList(t *testing.T) {
 	}
 }
 
-// invent returns a random value.
-func invent(r *rand.Rand, depth int) string {
+// randomValue returns a random value.
+func randomValue(r *rand.Rand, depth int) string {
 	if depth == 0 {
 		return []string{`0`, `-1.5e300`, `null`, `""`, `"[{"`, `"\\"`, `"\"],:"`, `"<é> \u0000"`, `[]`, `{ }`}[r.IntN(10)]
 	}
-	parts := []string{invent(r, depth-1)}
+	parts := []string{randomValue(r, depth-1)}
 	for range r.IntN(3) {
-		parts = append(parts, invent(r, r.IntN(min(depth, 2))))
+		parts = append(parts, randomValue(r, r.IntN(min(depth, 2))))
 	}
 	r.Shuffle(len(parts), func(i, j int) { parts[i], parts[j] = parts[j], parts[i] })
 	if r.IntN(2) == 0 {
@@ -66,13 +66,13 @@ func invent(r *rand.Rand, depth int) string {
 }
 
 // depthOf is Depth by the tokens of package json.
-func depthOf(text []byte) (most int) {
+func depthOf(text []byte) (maxDepth int) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
-	for depth := 0; ; most = max(most, depth) {
+	for depth := 0; ; maxDepth = max(maxDepth, depth) {
 		switch token, err := d.Token(); {
 		case err != nil:
-			return most
+			return maxDepth
 		case token == json.Delim('['), token == json.Delim('{'):
 			depth++
 		case token == json.Delim(']'), token == json.Delim('}'):
@@ -84,7 +84,7 @@ func depthOf(text []byte) (most int) {
 func FuzzValues(f *testing.F) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for i := range 150 {
-		v := invent(r, i)
+		v := randomValue(r, i)
 		f.Add([]byte(v))
 		f.Add([]byte(v[:r.IntN(len(v))]))
 	}

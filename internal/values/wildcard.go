@@ -8,9 +8,9 @@ import (
 // This file recognises the wildcards of NATS, MQTT and shells. Read literally, a name or filter with one would silently
 // match nothing.
 
-// foreign finds what is nearly never meant literally. So "c++", "C#", "sshd[12]", "[::1]" and
+// wildcardPattern finds what is nearly never meant literally. So "c++", "C#", "sshd[12]", "[::1]" and
 // "search?q=1" are left alone.
-var foreign = regexp.MustCompile(strings.Join([]string{
+var wildcardPattern = regexp.MustCompile(strings.Join([]string{
 	`(\*+)`,                       // NATS, AMQP and shells
 	`(?:^|[./])([>#+])(?:$|[./])`, // a whole token, as in NATS, AMQP and MQTT
 	`(\?+)(?:$|[./])`,
@@ -23,7 +23,7 @@ func FindWildcard(text string) string {
 	if !strings.ContainsAny(text, "*>#+?[{") {
 		return ""
 	}
-	m := foreign.FindStringSubmatch(text)
+	m := wildcardPattern.FindStringSubmatch(text)
 	if m == nil {
 		return ""
 	}

@@ -30,8 +30,8 @@ func Supported() error {
 // Always makes every reading of the clock wrong, except one in a billion.
 const Always = -1
 
-// Swinging makes readings wrong for an eighth of a second, and right for the next.
-const Swinging = 1 << 27 // of the nanoseconds in a second
+// Alternating makes readings wrong for an eighth of a second, and right for the next.
+const Alternating = 1 << 27 // of the nanoseconds in a second
 
 // A Clock is the wall clock of one process.
 type Clock struct {
@@ -69,11 +69,11 @@ func (c *Clock) find(pid int) error {
 	if err != nil {
 		return err
 	}
-	c.real, c.detour = vdso.from+offset, vdso.to-room
-	if tail := image[len(image)-room:]; !bytes.HasPrefix(tail, detour(c.real, 0, 0)[:16]) && len(bytes.Trim(tail, "\x00")) > 0 {
+	c.real, c.detour = vdso.from+offset, vdso.to-detourSize
+	if tail := image[len(image)-detourSize:]; !bytes.HasPrefix(tail, detour(c.real, 0, 0)[:16]) && len(bytes.Trim(tail, "\x00")) > 0 {
 		return errors.New("the vDSO has no room at its end")
 	}
-	c.variable, err = only(c.mem, variables, c.real, c.detour)
+	c.variable, err = findPointer(c.mem, variables, c.real, c.detour)
 	return err
 }
 
@@ -95,7 +95,7 @@ func (c *Clock) Set(by time.Duration, when int32) error {
 	return err
 }
 
-const room = 64
+const detourSize = 64
 
 // detour calls clock_gettime(id, ts) at the address real and adds seconds to ts if id
 // is that of the wall clock. Its length is always the same, so that a thread that was
@@ -171,8 +171,8 @@ func clockGettime(image []byte) (uint64, error) {
 	return 0, errors.New("the vDSO has no clock_gettime")
 }
 
-// only returns the one place where the program keeps one of these addresses.
-func only(mem *os.File, variables []span, addresses ...uint64) (at uint64, err error) {
+// findPointer returns the one place where the program keeps one of these addresses.
+func findPointer(mem *os.File, variables []span, addresses ...uint64) (at uint64, err error) {
 	found := 0
 	for _, s := range variables {
 		b, err := s.read(mem)

@@ -98,7 +98,7 @@ func TestSet(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer clock.Close()
-	set(-time.Hour, Swinging)
+	set(-time.Hour, Alternating)
 	right, wrong := 0, 0
 	for right == 0 || wrong == 0 { // an eighth of a second each
 		switch {

@@ -28,7 +28,7 @@ func Guard(hosts []string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		site, origin := r.Header.Get("Sec-Fetch-Site"), r.Header.Get("Origin")
 		switch {
-		case !ownHost(r) && !named(r.Host, allowed):
+		case !isOwnHost(r) && !isAllowedHost(r.Host, allowed):
 			Answer(w, http.StatusMisdirectedRequest, problem.Problem{Code: "host", What: fmt.Sprintf("%q is not a host name of this program", r.Host),
 				Why: "a web page whose host name resolves to this machine could read everything", Do: "use the address of the server, or localhost, with its port; other names are allowed by HandlerOptions.Hosts, or by peer election stand NAME --host HOST"})
 		case site != "" && site != "same-origin" && site != "none", origin != "" && !sameHost(origin, r.Host):
@@ -54,7 +54,7 @@ func ReadOnly(next http.Handler) http.Handler {
 
 // isOwnHost reports whether the request's host is the local address or localhost, with the local port. DNS rebinding can
 // forge neither.
-func ownHost(r *http.Request) bool {
+func isOwnHost(r *http.Request) bool {
 	local, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	if !ok {
 		return false // not TCP, so only the allowed hosts apply
@@ -74,7 +74,7 @@ func ownHost(r *http.Request) bool {
 }
 
 // isAllowedHost matches host with and without its port.
-func named(host string, allowed []string) bool {
+func isAllowedHost(host string, allowed []string) bool {
 	host = strings.ToLower(host)
 	bare, _, err := net.SplitHostPort(host)
 	return slices.Contains(allowed, host) || (err == nil && slices.Contains(allowed, bare))

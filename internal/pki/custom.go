@@ -16,7 +16,7 @@ import (
 )
 
 // ErrCustomCert is wrapped by every error of [CheckCustom] about the content of the files.
-var ErrOwn = errors.New("unusable certificate")
+var ErrCustomCert = errors.New("unusable certificate")
 
 // Own names the files of a user's own CA and certificates, all in PEM. It does not hold the CA's
 // key.
@@ -47,7 +47,7 @@ type Own struct {
 // from time to time; etcd reads new certificates by itself, except the CA's.
 func CheckOwn(o Own, now time.Time) (Files, []problem.Problem, error) {
 	if (o.ClientCertFile == "") != (o.ClientKeyFile == "") {
-		return Files{}, nil, ownError("cert-config", "only one of the client's certificate and key is set",
+		return Files{}, nil, customCertError("cert-config", "only one of the client's certificate and key is set",
 			"both are required", "set both, or neither to use the server's for dialling too")
 	}
 	roots, err := readCerts(o.CAFile)
@@ -55,15 +55,15 @@ func CheckOwn(o Own, now time.Time) (Files, []problem.Problem, error) {
 		return Files{}, nil, err
 	}
 	if i := slices.IndexFunc(roots, func(c *x509.Certificate) bool { return !c.IsCA }); i >= 0 {
-		return Files{}, nil, ownError("cert-ca", o.CAFile+" does not hold a CA certificate",
+		return Files{}, nil, customCertError("cert-ca", o.CAFile+" does not hold a CA certificate",
 			fmt.Sprintf("%q in it may not sign certificates", roots[i].Subject), "put the certificate there that signed the members' certificates")
 	}
-	server := ownLeaf{certFile: o.CertFile, keyFile: o.KeyFile, uses: []use{serverUse}}
-	leaves := []*ownLeaf{&server}
+	server := customLeaf{certFile: o.CertFile, keyFile: o.KeyFile, uses: []usage{serverUse}}
+	leaves := []*customLeaf{&server}
 	if o.ClientCertFile == "" {
-		server.uses = []use{serverUse, clientUse}
+		server.uses = []usage{serverUse, clientUse}
 	} else {
-		leaves = append(leaves, &ownLeaf{certFile: o.ClientCertFile, keyFile: o.ClientKeyFile, uses: []use{clientUse}})
+		leaves = append(leaves, &customLeaf{certFile: o.ClientCertFile, keyFile: o.ClientKeyFile, uses: []usage{clientUse}})
 	}
 	files := Files{CAFile: o.CAFile, CertFile: o.CertFile, KeyFile: o.KeyFile, ClientCertFile: o.ClientCertFile,
 		ClientKeyFile: o.ClientKeyFile, ServerName: o.ServerName, AllowedCNs: o.AllowedCNs}
@@ -75,24 +75,24 @@ func CheckOwn(o Own, now time.Time) (Files, []problem.Problem, error) {
 		if err := l.check(o, roots, now); err != nil {
 			return Files{}, nil, err
 		}
-		if files.NotAfter.IsZero() || l.chain.end().Before(files.NotAfter) {
-			files.NotAfter = l.chain.end()
+		if files.NotAfter.IsZero() || l.chain.notAfter().Before(files.NotAfter) {
+			files.NotAfter = l.chain.notAfter()
 		}
-		if p, ok := l.chain.dates(l.certFile, now); ok {
+		if p, ok := l.chain.checkDates(l.certFile, now); ok {
 			problems = append(problems, p)
 		}
 	}
 	return files, problems, nil
 }
 
-// An ownLeaf is one pair of files and the uses it must be good for.
-type ownLeaf struct {
+// An customLeaf is one pair of files and the uses it must be good for.
+type customLeaf struct {
 	certFile, keyFile string
-	uses              []use
+	uses              []usage
 	chain             chain // filled by check
 }
 
-func (l *ownLeaf) check(o Own, roots []*x509.Certificate, now time.Time) error {
+func (l *customLeaf) check(o Own, roots []*x509.Certificate, now time.Time) error {
 	certs, err := readCerts(l.certFile)
 	if err != nil {
 		return err
@@ -103,30 +103,30 @@ func (l *ownLeaf) check(o Own, roots []*x509.Certificate, now time.Time) error {
 	leaf := certs[0]
 	l.chain = findChain(certs, roots, x509.ExtKeyUsageAny, now)
 	if l.chain == nil {
-		return ownError("cert-chain", l.certFile+" is not signed by the CA in "+o.CAFile,
+		return customCertError("cert-chain", l.certFile+" is not signed by the CA in "+o.CAFile,
 			fmt.Sprintf("it was issued by %q", leaf.Issuer), "use a certificate of that CA, and append its intermediate certificates if it has any")
 	}
 	for _, u := range l.uses {
 		if findChain(certs, roots, u.key, now) == nil {
-			return ownError("cert-usage", l.certFile+" may not be used by a "+u.file,
+			return customCertError("cert-usage", l.certFile+" may not be used by a "+u.file,
 				fmt.Sprintf("its extended key usage lacks %sAuth, or a CA's above it does", u.file),
 				"have it issued with extendedKeyUsage = serverAuth, clientAuth, or set separate files for dialling")
 		}
-		if u.named {
+		if u.hasServerName {
 			if err := checkName(l.certFile, leaf, o.ServerName); err != nil {
 				return err
 			}
 		}
 	}
 	if cn := leaf.Subject.CommonName; len(o.AllowedCNs) > 0 && !slices.Contains(o.AllowedCNs, cn) {
-		return ownError("cert-cn", "the others would reject "+l.certFile,
+		return customCertError("cert-cn", "the others would reject "+l.certFile,
 			fmt.Sprintf("its common name %q is not among the allowed %q, which both sides of a connection must have", cn, o.AllowedCNs),
 			"allow the name on every machine, or have the certificate issued with an allowed one")
 	}
 	return nil
 }
 
-func (l *ownLeaf) checkPair() error {
+func (l *customLeaf) checkPair() error {
 	key, err := readPrivate(l.keyFile)
 	if errors.Is(err, ErrMode) {
 		return err
@@ -134,8 +134,8 @@ func (l *ownLeaf) checkPair() error {
 	if err != nil {
 		return certFileError(l.keyFile, err)
 	}
-	if passphrase(key) {
-		return ownError("cert-passphrase", "the key in "+l.keyFile+" is protected by a passphrase",
+	if isEncrypted(key) {
+		return customCertError("cert-passphrase", "the key in "+l.keyFile+" is protected by a passphrase",
 			"an unattended service cannot prompt for it",
 			"remove the passphrase: `openssl pkey -in "+l.keyFile+" -out NEW`, mode 0600")
 	}
@@ -145,17 +145,17 @@ func (l *ownLeaf) checkPair() error {
 	}
 	if _, err := tls.X509KeyPair(cert, key); err != nil {
 		for path, text := range map[string][]byte{l.certFile: cert, l.keyFile: key} {
-			if foreign(text) {
-				return foreignError(path)
+			if hasBadEncoding(text) {
+				return encodingError(path)
 			}
 		}
-		return ownError("cert-pair", l.certFile+" and "+l.keyFile+" are not a pair", err.Error(),
+		return customCertError("cert-pair", l.certFile+" and "+l.keyFile+" are not a pair", err.Error(),
 			"use the key for which the certificate was issued, both in PEM")
 	}
 	return nil
 }
 
-func passphrase(b []byte) bool {
+func isEncrypted(b []byte) bool {
 	block, _ := pem.Decode(b)
 	return block != nil && (block.Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(block.Headers["Proc-Type"], "ENCRYPTED"))
 }
@@ -168,11 +168,11 @@ func checkName(file string, leaf *x509.Certificate, name string) error {
 		do = "set server_name to a DNS name that every member's certificate has"
 	}
 	if name == "" {
-		return ownError("cert-name", "there is no server name to verify",
+		return customCertError("cert-name", "there is no server name to verify",
 			"members dial addresses that change, so the name in "+file+" must be set; "+names, do)
 	}
 	if err := leaf.VerifyHostname(name); err != nil {
-		return ownError("cert-name", fmt.Sprintf("%s is not valid for the server name %q", file, name), names, do)
+		return customCertError("cert-name", fmt.Sprintf("%s is not valid for the server name %q", file, name), names, do)
 	}
 	return nil
 }
@@ -196,34 +196,34 @@ func readCerts(path string) ([]*x509.Certificate, error) {
 		}
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			return nil, ownError("cert-format", "there is a corrupt certificate in "+path, err.Error(), "replace the file")
+			return nil, customCertError("cert-format", "there is a corrupt certificate in "+path, err.Error(), "replace the file")
 		}
 		certs = append(certs, c)
 	}
-	if len(certs) == 0 && foreign(all) {
-		return nil, foreignError(path)
+	if len(certs) == 0 && hasBadEncoding(all) {
+		return nil, encodingError(path)
 	}
 	if len(certs) == 0 {
-		return nil, ownError("cert-format", "there is no certificate in "+path, "it has no PEM CERTIFICATE block",
+		return nil, customCertError("cert-format", "there is no certificate in "+path, "it has no PEM CERTIFICATE block",
 			"if it is in DER, convert it: `openssl x509 -inform der -in "+path+" -out NEW`")
 	}
 	return certs, nil
 }
 
-// foreign tells whether an editor has put a byte order mark before the PEM, or saved it
+// hasBadEncoding tells whether an editor has put a byte order mark before the PEM, or saved it
 // as UTF-16. etcd reads the file itself, so the file must be fixed.
-func foreign(text []byte) bool {
+func hasBadEncoding(text []byte) bool {
 	return bytes.HasPrefix(text, []byte("\xef\xbb\xbf")) || fromUTF16(string(text)) != string(text)
 }
 
-func foreignError(path string) error {
-	return ownError("cert-format", path+" cannot be read as PEM", "it begins with a byte order mark or is in UTF-16, as some editors save text",
+func encodingError(path string) error {
+	return customCertError("cert-format", path+" cannot be read as PEM", "it begins with a byte order mark or is in UTF-16, as some editors save text",
 		"save it as UTF-8 without a mark")
 }
 
 func certFileError(path string, err error) error {
 	if path == "" {
-		return ownError("cert-config", "the TLS configuration is incomplete",
+		return customCertError("cert-config", "the TLS configuration is incomplete",
 			"a CA, a certificate and its key are needed", "set ca_file, cert_file and key_file, or none of them to use the cluster's secret")
 	}
 	do := "check the owner and the mode of the file"
@@ -233,6 +233,6 @@ func certFileError(path string, err error) error {
 	return fileError("cert-file", "cannot read "+path, do, err)
 }
 
-func ownError(code, what, why, do string) error {
-	return &problem.Error{Problem: problem.Problem{Code: code, What: what, Why: why, Do: do}, Err: ErrOwn}
+func customCertError(code, what, why, do string) error {
+	return &problem.Error{Problem: problem.Problem{Code: code, What: what, Why: why, Do: do}, Err: ErrCustomCert}
 }

@@ -12,21 +12,21 @@ import (
 // names are all that is needed here.
 var outside = 100_000 + 100*os.Getpid()
 
-func TestHold(t *testing.T) {
-	release, ok := hold(outside, 10)
+func TestClaimRange(t *testing.T) {
+	release, ok := claimRange(outside, 10)
 	if !ok {
 		t.Fatal("nobody asked for them")
 	}
-	if _, ok := hold(outside+9, 3); ok {
+	if _, ok := claimRange(outside+9, 3); ok {
 		t.Error("a port was given out twice")
 	}
-	if again, ok := hold(outside+10, 2); !ok {
+	if again, ok := claimRange(outside+10, 2); !ok {
 		t.Error("a hold that failed kept ports")
 	} else {
 		again()
 	}
 	release()
-	if again, ok := hold(outside, 10); !ok {
+	if again, ok := claimRange(outside, 10); !ok {
 		t.Error("what was given back is still held")
 	} else {
 		again()
@@ -35,7 +35,7 @@ func TestHold(t *testing.T) {
 
 // A reservation survives the garbage collection of its release function.
 func TestHoldOutlivesItsRelease(t *testing.T) {
-	if _, ok := hold(outside+20, 1); !ok {
+	if _, ok := claimRange(outside+20, 1); !ok {
 		t.Fatal("nobody asked for it")
 	}
 	t.Cleanup(func() {
@@ -48,7 +48,7 @@ func TestHoldOutlivesItsRelease(t *testing.T) {
 		runtime.GC() // finalizers run after it, on a goroutine of their own
 	}
 	time.Sleep(100 * time.Millisecond)
-	if _, ok := hold(outside+20, 1); ok {
+	if _, ok := claimRange(outside+20, 1); ok {
 		t.Error("a port was given out twice")
 	}
 }

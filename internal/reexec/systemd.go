@@ -12,16 +12,16 @@ import (
 )
 
 // pidVariables name the process that systemd's watchdog and sockets are for. Libraries compare them with their own pid.
-var addressed = []string{"WATCHDOG_PID", "LISTEN_PID"}
+var pidVariables = []string{"WATCHDOG_PID", "LISTEN_PID"}
 
 // InheritSystemd passes this process's systemd watchdog and sockets on to a command. Its pid is not known in advance, so
 // this program starts in its place, corrects the variables, and execs the command.
 func TakeOver(path string, args, env []string) (newPath string, newArgs []string) {
 	me := strconv.Itoa(os.Getpid())
-	if !slices.ContainsFunc(addressed, func(name string) bool { return slices.Contains(env, name+"="+me) }) {
+	if !slices.ContainsFunc(pidVariables, func(name string) bool { return slices.Contains(env, name+"="+me) }) {
 		return path, args
 	}
-	cmd, err := again(append([]string{ownPIDName, me, path}, args...)...)
+	cmd, err := selfCommand(append([]string{ownPIDName, me, path}, args...)...)
 	if err != nil {
 		return path, args
 	}
@@ -38,7 +38,7 @@ func execWithOwnPID(args []string) int {
 	args = args[2:]
 	env := os.Environ()
 	for i, v := range env {
-		if name, value, _ := strings.Cut(v, "="); value == before && slices.Contains(addressed, name) {
+		if name, value, _ := strings.Cut(v, "="); value == before && slices.Contains(pidVariables, name) {
 			env[i] = name + "=" + strconv.Itoa(os.Getpid())
 		}
 	}

@@ -105,7 +105,7 @@ func (b site) pair(name string, of ...*issuer) (cert, key string) {
 	return b.certs(name+".pem", of...), b.put(name+".key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 }
 
-func TestCheckOwn(t *testing.T) {
+func TestCheckCustom(t *testing.T) {
 	only := func(u x509.ExtKeyUsage) func(*x509.Certificate) {
 		return func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{u} }
 	}
@@ -137,9 +137,9 @@ func TestCheckOwn(t *testing.T) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.DNSNames = []string{"*.corp"} }))
 		}},
 
-		{name: "CA is not set", code: "cert-config", is: pki.ErrOwn, harm: func(_ site, o *pki.Own) { o.CAFile = "" }},
-		{name: "key is not set", code: "cert-config", is: pki.ErrOwn, harm: func(_ site, o *pki.Own) { o.KeyFile = "" }},
-		{name: "client key is not set", code: "cert-config", is: pki.ErrOwn, says: "both are required", harm: func(_ site, o *pki.Own) { o.ClientCertFile = o.CertFile }},
+		{name: "CA is not set", code: "cert-config", is: pki.ErrCustomCert, harm: func(_ site, o *pki.Own) { o.CAFile = "" }},
+		{name: "key is not set", code: "cert-config", is: pki.ErrCustomCert, harm: func(_ site, o *pki.Own) { o.KeyFile = "" }},
+		{name: "client key is not set", code: "cert-config", is: pki.ErrCustomCert, says: "both are required", harm: func(_ site, o *pki.Own) { o.ClientCertFile = o.CertFile }},
 		{name: "CA is not there", code: "cert-file", is: fs.ErrNotExist, says: "nowhere", harm: func(_ site, o *pki.Own) { o.CAFile = "/nowhere/ca" }},
 		{name: "certificate is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.Own) { o.CertFile += ".x" }},
 		{name: "key is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.Own) { o.KeyFile += ".x" }},
@@ -152,63 +152,63 @@ func TestCheckOwn(t *testing.T) {
 				b.Fatal(err)
 			}
 		}},
-		{name: "CA in DER", code: "cert-format", is: pki.ErrOwn, says: "openssl x509", harm: func(b site, o *pki.Own) { o.CAFile = b.put("ca.der", b.ca.cert.Raw) }},
-		{name: "CA with a byte order mark", code: "cert-format", is: pki.ErrOwn, says: "byte order mark", harm: func(b site, o *pki.Own) {
+		{name: "CA in DER", code: "cert-format", is: pki.ErrCustomCert, says: "openssl x509", harm: func(b site, o *pki.Own) { o.CAFile = b.put("ca.der", b.ca.cert.Raw) }},
+		{name: "CA with a byte order mark", code: "cert-format", is: pki.ErrCustomCert, says: "byte order mark", harm: func(b site, o *pki.Own) {
 			o.CAFile = b.put("ca", append([]byte("\ufeff"), read(b, o.CAFile)...))
 		}},
-		{name: "key in UTF-16", code: "cert-format", is: pki.ErrOwn, says: "UTF-16", harm: func(b site, o *pki.Own) {
+		{name: "key in UTF-16", code: "cert-format", is: pki.ErrCustomCert, says: "UTF-16", harm: func(b site, o *pki.Own) {
 			o.KeyFile = b.put("x.key", []byte(utf16LE("\ufeff"+string(read(b, o.KeyFile)))))
 		}},
-		{name: "certificate damaged", code: "cert-format", is: pki.ErrOwn, says: "corrupt", harm: func(b site, o *pki.Own) {
+		{name: "certificate damaged", code: "cert-format", is: pki.ErrCustomCert, says: "corrupt", harm: func(b site, o *pki.Own) {
 			o.CertFile = b.put("x", []byte("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"))
 		}},
-		{name: "key file as certificate", code: "cert-format", is: pki.ErrOwn, harm: func(_ site, o *pki.Own) { o.CertFile = o.KeyFile }},
-		{name: "certificate file as key", code: "cert-pair", is: pki.ErrOwn, harm: func(_ site, o *pki.Own) { o.KeyFile = o.CertFile }},
-		{name: "key of another", code: "cert-pair", is: pki.ErrOwn, says: "not a pair", harm: func(b site, o *pki.Own) {
+		{name: "key file as certificate", code: "cert-format", is: pki.ErrCustomCert, harm: func(_ site, o *pki.Own) { o.CertFile = o.KeyFile }},
+		{name: "certificate file as key", code: "cert-pair", is: pki.ErrCustomCert, harm: func(_ site, o *pki.Own) { o.KeyFile = o.CertFile }},
+		{name: "key of another", code: "cert-pair", is: pki.ErrCustomCert, says: "not a pair", harm: func(b site, o *pki.Own) {
 			_, o.KeyFile = b.pair("x", issue(b, b.ca, nil))
 		}},
-		{name: "key with a passphrase", code: "cert-passphrase", is: pki.ErrOwn, says: "openssl pkey", harm: func(b site, o *pki.Own) {
+		{name: "key with a passphrase", code: "cert-passphrase", is: pki.ErrCustomCert, says: "openssl pkey", harm: func(b site, o *pki.Own) {
 			o.KeyFile = b.put("x.key", pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte{1}}))
 		}},
-		{name: "key with an old passphrase", code: "cert-passphrase", is: pki.ErrOwn, harm: func(b site, o *pki.Own) {
+		{name: "key with an old passphrase", code: "cert-passphrase", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
 			o.KeyFile = b.put("x.key", pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Headers: map[string]string{"Proc-Type": "4,ENCRYPTED"}, Bytes: []byte{1}}))
 		}},
-		{name: "CA is no CA", code: "cert-ca", is: pki.ErrOwn, says: "box1", harm: func(_ site, o *pki.Own) { o.CAFile = o.CertFile }},
-		{name: "signed by another CA", code: "cert-chain", is: pki.ErrOwn, says: "other CA", harm: func(b site, o *pki.Own) {
+		{name: "CA is no CA", code: "cert-ca", is: pki.ErrCustomCert, says: "box1", harm: func(_ site, o *pki.Own) { o.CAFile = o.CertFile }},
+		{name: "signed by another CA", code: "cert-chain", is: pki.ErrCustomCert, says: "other CA", harm: func(b site, o *pki.Own) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, issue(b, nil, authority("other CA")), nil))
 		}},
-		{name: "signed by another CA of the same name", code: "cert-chain", is: pki.ErrOwn, harm: func(b site, o *pki.Own) {
+		{name: "signed by another CA of the same name", code: "cert-chain", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, issue(b, nil, authority("corp CA")), nil))
 		}},
-		{name: "intermediate is missing", code: "cert-chain", is: pki.ErrOwn, says: "intermediate", harm: func(b site, o *pki.Own) {
+		{name: "intermediate is missing", code: "cert-chain", is: pki.ErrCustomCert, says: "intermediate", harm: func(b site, o *pki.Own) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, issue(b, b.ca, authority("corp issuing CA")), nil))
 		}},
-		{name: "client's signed by another CA", code: "cert-chain", is: pki.ErrOwn, harm: func(b site, o *pki.Own) {
+		{name: "client's signed by another CA", code: "cert-chain", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("x", issue(b, issue(b, nil, authority("other CA")), nil))
 		}},
-		{name: "one pair, not for clients", code: "cert-usage", is: pki.ErrOwn, says: "clientAuth", harm: func(b site, o *pki.Own) {
+		{name: "one pair, not for clients", code: "cert-usage", is: pki.ErrCustomCert, says: "clientAuth", harm: func(b site, o *pki.Own) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, only(x509.ExtKeyUsageServerAuth)))
 		}},
-		{name: "one pair, not for servers", code: "cert-usage", is: pki.ErrOwn, says: "serverAuth", harm: func(b site, o *pki.Own) {
+		{name: "one pair, not for servers", code: "cert-usage", is: pki.ErrCustomCert, says: "serverAuth", harm: func(b site, o *pki.Own) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, only(x509.ExtKeyUsageClientAuth)))
 		}},
-		{name: "client's pair not for clients", code: "cert-usage", is: pki.ErrOwn, harm: func(b site, o *pki.Own) {
+		{name: "client's pair not for clients", code: "cert-usage", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("x", issue(b, b.ca, only(x509.ExtKeyUsageServerAuth)))
 		}},
-		{name: "the CA may not sign for servers", code: "cert-usage", is: pki.ErrOwn, harm: func(b site, o *pki.Own) {
+		{name: "the CA may not sign for servers", code: "cert-usage", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
 			mid := issue(b, b.ca, func(c *x509.Certificate) {
 				authority("client CA")(c)
 				only(x509.ExtKeyUsageClientAuth)(c)
 			})
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, mid, nil), mid)
 		}},
-		{name: "no server name set", code: "cert-name", is: pki.ErrOwn, says: "peer.corp, box1.corp", harm: func(_ site, o *pki.Own) { o.ServerName = "" }},
-		{name: "another server name", code: "cert-name", is: pki.ErrOwn, says: "peer.corp, box1.corp", harm: func(_ site, o *pki.Own) { o.ServerName = "peer.acme" }},
-		{name: "no name in the certificate", code: "cert-name", is: pki.ErrOwn, says: "no DNS name", harm: func(b site, o *pki.Own) {
+		{name: "no server name set", code: "cert-name", is: pki.ErrCustomCert, says: "peer.corp, box1.corp", harm: func(_ site, o *pki.Own) { o.ServerName = "" }},
+		{name: "another server name", code: "cert-name", is: pki.ErrCustomCert, says: "peer.corp, box1.corp", harm: func(_ site, o *pki.Own) { o.ServerName = "peer.acme" }},
+		{name: "no name in the certificate", code: "cert-name", is: pki.ErrCustomCert, says: "no DNS name", harm: func(b site, o *pki.Own) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.DNSNames = nil }))
 		}},
-		{name: "common name not allowed", code: "cert-cn", is: pki.ErrOwn, says: `"box1"`, harm: func(_ site, o *pki.Own) { o.AllowedCNs = []string{"voter"} }},
-		{name: "client's common name not allowed", code: "cert-cn", is: pki.ErrOwn, says: `"c"`, harm: func(b site, o *pki.Own) {
+		{name: "common name not allowed", code: "cert-cn", is: pki.ErrCustomCert, says: `"box1"`, harm: func(_ site, o *pki.Own) { o.AllowedCNs = []string{"voter"} }},
+		{name: "client's common name not allowed", code: "cert-cn", is: pki.ErrCustomCert, says: `"c"`, harm: func(b site, o *pki.Own) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("c", issue(b, b.ca, func(c *x509.Certificate) { c.Subject.CommonName = "c" }))
 			o.AllowedCNs = []string{"box1"}
 		}},
@@ -233,7 +233,7 @@ func TestCheckOwn(t *testing.T) {
 			o.CAFile = b.certs("oldca", old)
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, old, nil))
 		}},
-		{name: "ended before its CA began", code: "cert-chain", is: pki.ErrOwn, harm: func(b site, o *pki.Own) {
+		{name: "ended before its CA began", code: "cert-chain", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.NotBefore, c.NotAfter = now.Add(-200*day), now.Add(-150*day) }))
 		}},
 	}
@@ -262,7 +262,7 @@ func TestCheckOwn(t *testing.T) {
 				if len(problems) != 1 || problems[0].Code != tt.prob || !strings.Contains(problems[0].String(), tt.says) {
 					t.Fatalf("problems %+v, want one %s that says %q", problems, tt.prob, tt.says)
 				}
-				wantWhole(t, problems[0])
+				wantComplete(t, problems[0])
 				if tt.prob == "cert-expired" && !f.NotAfter.Equal(now.Add(-day).Truncate(time.Second)) {
 					t.Errorf("ended at %s", f.NotAfter)
 				}
@@ -280,7 +280,7 @@ func TestCheckOwn(t *testing.T) {
 }
 
 // The files derived from a secret also pass as custom certificates.
-func TestOwnOfOurs(t *testing.T) {
+func TestDerivedFilesPassAsCustom(t *testing.T) {
 	f := write(t, derive(t, counting, "acme"), 0)
 	got, problems, err := pki.CheckOwn(pki.Own{CAFile: f.CAFile, CertFile: f.CertFile, KeyFile: f.KeyFile, ClientCertFile: f.ClientCertFile,
 		ClientKeyFile: f.ClientKeyFile, ServerName: f.ServerName, AllowedCNs: f.AllowedCNs}, time.Unix(0, 0))

@@ -7,27 +7,27 @@ import (
 
 // WithContext returns a listener whose connections are closed when ctx is done. Each gRPC server needs one: its Stop waits
 // two minutes for a connection that stalls in the handshake.
-func Until(ctx context.Context, l net.Listener) net.Listener { return untilListener{l, ctx} }
+func Until(ctx context.Context, l net.Listener) net.Listener { return contextListener{l, ctx} }
 
-type untilListener struct {
+type contextListener struct {
 	net.Listener
 	ctx context.Context
 }
 
-func (l untilListener) Accept() (net.Conn, error) {
+func (l contextListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return &untilConn{c, context.AfterFunc(l.ctx, func() { c.Close() })}, nil
+	return &contextConn{c, context.AfterFunc(l.ctx, func() { c.Close() })}, nil
 }
 
-type untilConn struct {
+type contextConn struct {
 	net.Conn
-	forget func() bool
+	stop func() bool
 }
 
-func (c *untilConn) Close() error {
-	c.forget()
+func (c *contextConn) Close() error {
+	c.stop()
 	return c.Conn.Close()
 }

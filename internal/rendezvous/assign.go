@@ -12,58 +12,58 @@ import (
 // the index of each key's candidate, or -1 if all are full.
 //
 // Processes of different versions share work by it, so its results must never change.
-func Even(keys, candidates []uint64, room []int) []int {
-	to := make([]int, len(keys))
-	refused := make([]uint64, len(keys)) // for each key, the weight of the last candidate that it has tried
-	has := make([][]int, len(candidates))
+func Even(keys, candidates []uint64, capacity []int) []int {
+	owner := make([]int, len(keys))
+	lastWeight := make([]uint64, len(keys)) // for each key, the weight of the last candidate that it has tried
+	assigned := make([][]int, len(candidates))
 	for i := range keys {
-		to[i], refused[i] = -1, math.MaxUint64
+		owner[i], lastWeight[i] = -1, math.MaxUint64
 	}
 	for i := range keys {
 		for key := i; key >= 0; {
-			at, suits := next(keys[key], candidates, refused[key])
+			at, weight := nextCandidate(keys[key], candidates, lastWeight[key])
 			if at < 0 {
 				break
 			}
-			refused[key] = suits
-			if len(has[at]) < room[at] {
-				has[at] = append(has[at], key)
-				to[key] = at
+			lastWeight[key] = weight
+			if len(assigned[at]) < capacity[at] {
+				assigned[at] = append(assigned[at], key)
+				owner[key] = at
 				key = -1
 				continue
 			}
-			if room[at] == 0 {
+			if capacity[at] == 0 {
 				continue
 			}
-			least := weakest(keys, has[at], candidates[at])
-			if out := has[at][least]; Weight(keys[out], candidates[at]) < suits {
-				has[at][least] = key
-				to[key] = at
-				to[out] = -1
-				key = out
+			victim := weakest(keys, assigned[at], candidates[at])
+			if evicted := assigned[at][victim]; Weight(keys[evicted], candidates[at]) < weight {
+				assigned[at][victim] = key
+				owner[key] = at
+				owner[evicted] = -1
+				key = evicted
 			}
 		}
 	}
-	return to
+	return owner
 }
 
 // nextCandidate returns the candidate with the highest weight less than below, or -1.
-func next(key uint64, candidates []uint64, below uint64) (at int, suits uint64) {
+func nextCandidate(key uint64, candidates []uint64, below uint64) (at int, weight uint64) {
 	at = -1
 	for i, c := range candidates {
-		if w := Weight(key, c); w < below && (at < 0 || w > suits) {
-			at, suits = i, w
+		if w := Weight(key, c); w < below && (at < 0 || w > weight) {
+			at, weight = i, w
 		}
 	}
-	return at, suits
+	return at, weight
 }
 
 // weakest returns the index of the assigned key with the lowest weight.
-func weakest(keys []uint64, has []int, candidate uint64) (at int) {
-	least := uint64(math.MaxUint64)
-	for i, key := range has {
-		if w := Weight(keys[key], candidate); w < least {
-			at, least = i, w
+func weakest(keys []uint64, assigned []int, candidate uint64) (at int) {
+	lowest := uint64(math.MaxUint64)
+	for i, key := range assigned {
+		if w := Weight(keys[key], candidate); w < lowest {
+			at, lowest = i, w
 		}
 	}
 	return at
@@ -77,23 +77,23 @@ func Room(n int, candidates []uint64, weights []int) []int {
 	for _, w := range weights {
 		sum += uint64(w)
 	}
-	room := make([]int, len(candidates))
-	cut := make([]uint64, len(candidates))
+	capacity := make([]int, len(candidates))
+	remainders := make([]uint64, len(candidates))
 	order := make([]int, len(candidates))
 	left := n
 	for i, w := range weights {
 		high, low := bits.Mul64(uint64(n), uint64(w))
 		part, rest := bits.Div64(high, low, sum)
-		room[i] = int(part)
-		cut[i] = rest
+		capacity[i] = int(part)
+		remainders[i] = rest
 		order[i] = i
 		left -= int(part)
 	}
 	slices.SortFunc(order, func(a, b int) int {
-		return cmp.Or(cmp.Compare(cut[b], cut[a]), cmp.Compare(candidates[b], candidates[a]))
+		return cmp.Or(cmp.Compare(remainders[b], remainders[a]), cmp.Compare(candidates[b], candidates[a]))
 	})
 	for _, i := range order[:left] {
-		room[i]++
+		capacity[i]++
 	}
-	return room
+	return capacity
 }

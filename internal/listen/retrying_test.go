@@ -13,26 +13,26 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// full is a listener of a process that may open no more files until that time.
-type full struct {
+// exhaustedListener is a listener of a process that may open no more files until that time.
+type exhaustedListener struct {
 	net.Listener
 	until time.Time
 }
 
-func (f full) Accept() (net.Conn, error) {
+func (f exhaustedListener) Accept() (net.Conn, error) {
 	if time.Now().Before(f.until) {
 		return nil, errors.New("too many open files")
 	}
 	return nil, net.ErrClosed
 }
 
-func (full) Addr() net.Addr { return &net.TCPAddr{} }
+func (exhaustedListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // A process that may open no more files all day says so now and then, not each second.
-func TestFullForADay(t *testing.T) {
+func TestAcceptWarningIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
-		l := listen.Steady{Listener: full{until: time.Now().Add(24 * time.Hour)}, Log: slog.New(slog.NewTextHandler(&b, nil)), Says: "nobody gets in"}
+		l := listen.Steady{Listener: exhaustedListener{until: time.Now().Add(24 * time.Hour)}, Log: slog.New(slog.NewTextHandler(&b, nil)), Says: "nobody gets in"}
 		if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) {
 			t.Error(err)
 		}

@@ -9,7 +9,7 @@ import (
 
 // Whoever sees the same keys and candidates, in any order, decides the same. With equal weights
 // nobody has two keys more than another; else everybody has its part, or one more.
-func TestEven(t *testing.T) {
+func TestAssign(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 7))
 	for try := range 2000 {
 		n, m := r.IntN(60), 1+r.IntN(9)
@@ -54,7 +54,7 @@ func TestEven(t *testing.T) {
 }
 
 // Other builds share work by the same rule.
-func TestEvenGolden(t *testing.T) {
+func TestAssignGolden(t *testing.T) {
 	var keys, who []uint64
 	for i := range 12 {
 		keys = append(keys, Hash(fmt.Sprint("key", i)))
@@ -71,7 +71,7 @@ func TestEvenGolden(t *testing.T) {
 	}
 }
 
-func BenchmarkEven(b *testing.B) {
+func BenchmarkAssign(b *testing.B) {
 	for _, size := range [][2]int{{1000, 10}, {3000, 30}, {10000, 100}} {
 		b.Run(fmt.Sprint(size), func(b *testing.B) {
 			keys := make([]uint64, size[0])

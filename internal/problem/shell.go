@@ -30,7 +30,7 @@ func Word(s string) string {
 // the word looks like part of the sentence around the command. Examples are "first", and a word that ends in a comma.
 func endsCommand(word string) bool {
 	spaced := " " + word + " "
-	return end(spaced, ends) < len(spaced)
+	return indexUnquoted(spaced, atCommandEnd) < len(spaced)
 }
 
 // Name returns s as an argument of peer. It puts -- before a name that begins with -.

@@ -11,17 +11,17 @@ import (
 
 // This file gives a test disks of its own: small, without inodes, read-only.
 
-const ownMounts = "QUORATE_TEST_MOUNTS"
+const mountsEnv = "QUORATE_TEST_MOUNTS"
 
 // InOwnMounts reports whether the test may mount disks. If not, InOwnMounts has already run the test again as
 // root of a namespace, and the caller must return.
 func InOwnMounts(t *testing.T) bool {
 	t.Helper()
-	if os.Getenv(ownMounts) != "" {
+	if os.Getenv(mountsEnv) != "" {
 		return true
 	}
 	c := exec.Command("unshare", "--user", "--map-root-user", "--mount", os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v")
-	c.Env = append(os.Environ(), ownMounts+"=1")
+	c.Env = append(os.Environ(), mountsEnv+"=1")
 	out, err := c.CombinedOutput()
 	if strings.Contains(string(out), "unshare") || errors.Is(err, exec.ErrNotFound) || strings.Contains(string(out), "--- SKIP") {
 		t.Skipf("no mount of its own here: %v\n%s", err, out)

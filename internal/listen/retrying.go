@@ -20,15 +20,15 @@ const Again = time.Minute
 
 // Accept implements net.Listener. Its only error is net.ErrClosed.
 func (l Steady) Accept() (net.Conn, error) {
-	var said time.Time
+	var warnedAt time.Time
 	for wait := 50 * time.Millisecond; ; wait = min(2*wait, time.Second) {
 		c, err := l.Listener.Accept()
 		if err == nil || errors.Is(err, net.ErrClosed) {
 			return c, err
 		}
-		if time.Since(said) >= Again {
+		if time.Since(warnedAt) >= Again {
 			l.Log.Warn(l.Says, "address", l.Addr().String(), "error", err)
-			said = time.Now()
+			warnedAt = time.Now()
 		}
 		time.Sleep(wait)
 	}

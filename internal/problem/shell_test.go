@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestWord(t *testing.T) {
+func TestShellQuote(t *testing.T) {
 	for in, want := range map[string]string{
 		"/tmp/q1/peer.sock": "/tmp/q1/peer.sock", "a b": "'a b'", "it's": `'it'\''s'`, "": "''", "$x": "'$x'", "ü": "'ü'",
 		"it's\na\tb\x7f1": `$'it\'s\na\tb\x7f1'`, "\xff\\\"": `$'\xff\\\"'`, "-x": "-x",
