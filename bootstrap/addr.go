@@ -12,20 +12,17 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// BasePort is the default gossip port. The next three ports are for the cluster RPC, raft and, if
-// enabled, clients.
+// BasePort is the default gossip port. The next three ports are for the cluster RPC, raft and, if enabled, clients.
 const BasePort = 4780
 
 var (
 	// ErrJoin is wrapped by the errors about a join list that cannot be used.
 	ErrJoin = errors.New("bootstrap: unusable join list")
-	// ErrAdvertise is wrapped by the errors about this node's own address: it
-	// cannot be used, or none can be found.
+	// ErrAdvertise is wrapped by the errors about this node's own address: it cannot be used, or none can be found.
 	ErrAdvertise = errors.New("bootstrap: unusable own address")
 )
 
-// A JoinList is a parsed join list; see [ParseJoin]. Each part is sorted, so that equivalent lists
-// are equal.
+// A JoinList is a parsed join list; see [ParseJoin]. Each part is sorted, so that equivalent lists are equal.
 type JoinList struct {
 	Addrs []netip.AddrPort // machines, by their gossip addresses
 	Names []Name           // machines, by their host names
@@ -51,14 +48,13 @@ func (l JoinList) Texts() []string {
 	return texts
 }
 
-// ParseJoin reads a join list. An entry is a machine that may form the cluster, as "n1.acme.lan",
-// "10.0.0.1" or "fd00::1", or it is "dns:NAME". A gossip port may follow, as in "[fd00::1]:4780".
-// The parameter port is used for entries without a port. "localhost" is 127.0.0.1.
+// ParseJoin reads a join list. An entry is a machine that may form the cluster, as "n1.acme.lan", "10.0.0.1" or
+// "fd00::1", or it is "dns:NAME". A gossip port may follow, as in "[fd00::1]:4780". port is used for entries without a
+// port. "localhost" is 127.0.0.1.
 //
-// Each entry must be one machine, or two clusters could form. ParseJoin refuses unspecified,
-// multicast and link-local addresses, zones, and a machine named twice. It also refuses a list that
-// mixes loopback addresses with other machines, since each machine has its own loopback. The error
-// wraps [ErrJoin] and names the remedy.
+// Each entry must be one machine, or two clusters could form. ParseJoin refuses unspecified, multicast and link-local
+// addresses, zones, and a machine named twice. It also refuses a list that mixes loopback addresses with other
+// machines, since each machine has its own loopback. The error wraps [ErrJoin] and names the remedy.
 func ParseJoin(list []string, port int) (JoinList, error) {
 	var l JoinList
 	for _, text := range list {

@@ -27,9 +27,8 @@ func (n Name) queryName() string {
 	return n.Host
 }
 
-// Is returns the list's host name that matches a node with this gossip port, in canonical form, or
-// "". The parameter called holds the node's names, the most important first. A match of the first
-// DNS label is enough if only one entry has that label.
+// Is returns the list's host name that matches a node with this gossip port, in canonical form, or "". called holds the
+// node's names, the most important first. A match of the first DNS label is enough if only one entry has that label.
 func (l JoinList) Is(port int, called ...string) string {
 	for _, c := range called {
 		c = strings.TrimSuffix(strings.ToLower(strings.TrimSpace(c)), ".")
@@ -57,8 +56,8 @@ func firstLabel(host string) string {
 
 func isDigits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
 
-// looksLikeName reports whether text is a host name rather than an address. A mistyped address, such as
-// 10.0.0 or 10.0.0.1O, does not count as a name: otherwise the node would look it up for ever.
+// looksLikeName reports whether text is a host name rather than an address. A mistyped address, such as 10.0.0 or
+// 10.0.0.1O, does not count as a name: otherwise the node would look it up forever.
 func looksLikeName(text string) bool {
 	if strings.Contains(text, "://") {
 		return true

@@ -83,8 +83,8 @@ func (o OwnAddr) checkLoopback(own netip.Addr) error {
 	return nil
 }
 
-// localSeeds returns the seeds that have an address of this machine and this node's port. Two such seeds are
-// an error: one node cannot be two voters, so the cluster would wait for ever.
+// localSeeds returns the seeds that have an address of this machine and this node's port. Two such seeds are an error:
+// one node cannot be two voters, so the cluster would wait forever.
 func (o OwnAddr) localSeeds() ([]netip.AddrPort, error) {
 	addrs, err := o.host.addrs()
 	if err != nil {
@@ -182,10 +182,9 @@ func (o OwnAddr) soleAddr() netip.Addr {
 	return addrs[0]
 }
 
-// Locate returns o with other machines in Near, so that [OwnAddr.Find] chooses the network that leads to
-// them. If the node already knows other machines, Locate uses them and does not wait. Otherwise it waits
-// up to two seconds for DNS, unless this node's address is already clear without DNS. The parameter "is"
-// holds this node's host name on the join list.
+// Locate returns o with other machines in Near, so that [OwnAddr.Find] chooses the network that leads to them. If the
+// node already knows other machines, Locate uses them and does not wait. Otherwise it waits up to two seconds for DNS,
+// unless this node's address is already clear without DNS. is holds this node's host name on the join list.
 func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownNode) OwnAddr {
 	if o.host.addrs == nil {
 		o.host = hostNet{hostaddr.Own, hostaddr.Source}

@@ -13,23 +13,20 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Free ports are chosen below the range from which the kernel takes the ports of
-// outgoing connections (32768 on Linux), so that no outgoing connection takes a
-// node's port while the node is down.
+// Free ports are chosen below the range from which the kernel takes the ports of outgoing connections (32768 on Linux),
+// so that no outgoing connection takes a node's port while the node is down.
 const (
 	minFreePort     = 20000
 	numFreePorts    = 12000
 	maxPortAttempts = 64
 )
 
-// PortsFrom returns four consecutive ports, starting at base: for gossip, the cluster
-// RPC, raft and clients.
+// PortsFrom returns four consecutive ports, starting at base: for gossip, the cluster RPC, raft and clients.
 func PortsFrom(base int) Ports {
 	return Ports{Gossip: base, RPC: base + 1, Raft: base + 2, Client: base + 3}
 }
 
-// Sockets holds the sockets on which a node listens before any member exists. No other
-// socket can share their ports.
+// Sockets holds the sockets on which a node listens before any member exists. No other socket can share their ports.
 type Sockets struct {
 	Ports Ports // the actual ports; Raft is only checked to be free, Client is copied from the request
 	TCP   net.Listener
@@ -37,18 +34,16 @@ type Sockets struct {
 	RPC   net.Listener
 }
 
-// Close closes all sockets. A [Gossip] or an [RPC] closes the sockets that it
-// was given; closing twice does no harm.
+// Close closes all sockets. A [Gossip] or an [RPC] closes the sockets that it was given; closing twice does no harm.
 func (s *Sockets) Close() {
 	for _, c := range []interface{ Close() error }{s.TCP, s.UDP, s.RPC} {
 		c.Close()
 	}
 }
 
-// Bind opens the ports of a node. For a port that is 0 in want, Bind uses the port in
-// kept, or a free port if that is 0 too. The caller stores kept in the state file.
-// listen is the address of one interface, or 0.0.0.0 or :: for all interfaces. Each
-// error is a [problem.Error] that wraps [ErrPort] and names the port and its purpose.
+// Bind opens the ports of a node. For a port that is 0 in want, Bind uses the port in kept, or a free port if that is 0
+// too. The caller stores kept in the state file. listen is the address of one interface, or 0.0.0.0 or :: for all
+// interfaces. Each error is a [problem.Error] that wraps [ErrPort] and names the port and its purpose.
 func Bind(listen netip.Addr, want, kept Ports) (_ *Sockets, err error) {
 	for _, p := range []struct{ want, kept *int }{{&want.Gossip, &kept.Gossip}, {&want.RPC, &kept.RPC}, {&want.Raft, &kept.Raft}} {
 		if *p.want == 0 {

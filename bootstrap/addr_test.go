@@ -40,7 +40,7 @@ func TestParseJoin(t *testing.T) {
 	}
 }
 
-// TestParseJoinRefuses asks of each refusal what a person needs.
+// TestParseJoinRefuses asks of each refusal what an operator needs.
 func TestParseJoinRefuses(t *testing.T) {
 	for _, tt := range []struct {
 		name string

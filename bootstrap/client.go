@@ -236,9 +236,8 @@ func (c *Client) leader() (at netip.AddrPort, ok bool) {
 	return at, ok
 }
 
-// memberAddrs returns the cluster RPC addresses of the members. Only the leader's list has these
-// addresses. A follower's list has only raft addresses, so the RPC ports are then guessed from the
-// default port layout.
+// memberAddrs returns the cluster RPC addresses of the members. Only the leader's list has these addresses. A
+// follower's list has only raft addresses, so the RPC ports are then guessed from the default port layout.
 func (c *Client) memberAddrs() (addrs []netip.AddrPort) {
 	for _, e := range c.list {
 		if e.RPC.IsValid() {

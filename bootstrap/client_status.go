@@ -95,8 +95,7 @@ func (c *Client) savePeers(members []NodeStatus) {
 	}
 }
 
-// problems reports why no member serves this node, and whether this machine is
-// wrongly on the join list.
+// problems reports why no member serves this node, and whether this machine is wrongly on the join list.
 func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 	if at, ok := c.localSeed(seeds); ok {
 		ps = append(ps, problem.Problem{Code: "client-listed", What: "this machine is on the join list, but only a client runs here, and a client cannot vote",
@@ -135,9 +134,8 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 		Do: "start them, or open their cluster RPC port (4781 by default) for this machine"})
 }
 
-// localSeed returns a join list entry that has an address of this machine, but only if no node answers
-// on this machine. It skips loopback entries, because in a loopback list every entry is this
-// machine.
+// localSeed returns a join list entry that has an address of this machine, but only if no node answers on this machine.
+// It skips loopback entries, because in a loopback list every entry is this machine.
 func (c *Client) localSeed(seeds []netip.AddrPort) (at netip.AddrPort, ok bool) {
 	for _, s := range seeds {
 		if s.Addr().IsLoopback() || !c.cfg.Local(s.Addr()) {

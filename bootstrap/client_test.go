@@ -168,7 +168,7 @@ func TestClientProblems(t *testing.T) {
 	}
 }
 
-// The next leader has the address of the former one, and is of a version whose list has no addresses.
+// The next leader has the address of the previous one, and is of a version whose list has no addresses.
 func TestClientFollowsAnExchangeOfAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeNetwork()

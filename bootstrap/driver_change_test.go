@@ -50,7 +50,7 @@ func TestSpareReplacesDeadVoter(t *testing.T) {
 		w.until("the fifth is told", 15*time.Second, func() bool { return n5.hasProblem("copy-taken", "forwards requests") })
 		t.Logf("a copy in %v: %v", took, c.stepLog())
 		w.all[0].stop()
-		for range 9 * 60 { // a person who looks each second makes no silence longer
+		for range 9 * 60 { // an operator who looks each second makes no silence longer
 			w.all[1].driver.Hurry()
 			w.all[2].driver.Hurry()
 			time.Sleep(time.Second)
@@ -270,8 +270,8 @@ func TestNewLeaderLearnsMemberProgress(t *testing.T) {
 	})
 }
 
-// A node is taken off the list while its data is still on the way: because it leaves, say, and comes
-// back at once. Nobody sends it the rest, so it must ask to be let in again.
+// A node is taken off the list while its data is still on the way: because it leaves, say, and comes back at once.
+// Nobody sends it the rest, so it must ask to be admitted again.
 func TestRemovedWhileCopying(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)

@@ -177,7 +177,8 @@ func (d *Driver) beginCheck(next *rules.Check) {
 	})
 }
 
-// computeChecksum fills in this member's part in a comparison. After an error, the result has what is known without a checksum.
+// computeChecksum fills in this member's part in a comparison. After an error, the result has what is known without a
+// checksum.
 func (d *Driver) computeChecksum(ctx context.Context, c rules.Check) (_ rules.Check, err error) {
 	if d.keeping != nil {
 		return d.keeping.Check(ctx, c)

@@ -65,7 +65,7 @@ func restartWithChecksums(t *testing.T, n *vnode) *checksumMember {
 	return m
 }
 
-// A member that is too slow for its checksums goes on. Only its node shows the problem, until a checksum succeeds.
+// A member that is too slow for its checksums continues. Only its node shows the problem, until a checksum succeeds.
 func TestSlowChecksumShowsInStatus(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		startThree(w)

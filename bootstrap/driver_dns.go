@@ -11,10 +11,9 @@ import (
 )
 
 const (
-	// ownLookupDelay is how long a node waits before it looks up its own name, and the names that follow it in
-	// the sorted join list. DNS may cache "no such name" for a long time. When all machines start at
-	// once, the delay gives the last name on the list time to appear in DNS before any node looks it up.
-	// So all nodes find that machine.
+	// ownLookupDelay is how long a node waits before it looks up its own name, and the names that follow it in the
+	// sorted join list. DNS may cache "no such name" for a long time. When all machines start at once, the delay gives
+	// the last name on the list time to appear in DNS before any node looks it up. So all nodes find that machine.
 	ownLookupDelay = 3 * time.Second
 
 	fastLookupInterval = time.Second      // between lookups while a machine is missing
@@ -79,11 +78,11 @@ func (d *Driver) initSources() {
 	d.lookups = make(chan lookup, len(d.sources)) // each source has one lookup at a time, so no send blocks
 }
 
-// isForming tells whether this node may still become a founder.
+// isForming reports whether this node may still become a founder.
 func (d *Driver) isForming() bool { return !d.state.Started && d.state.Home == (Hash{}) }
 
-// updateMissing records, after a round, which sources may find a machine that is missing. On a served node no machine
-// counts as missing, because a served node asks only one node.
+// updateMissing records, after a round, which sources may find a machine that is missing. On a proxy node no machine
+// counts as missing, because a proxy node asks only one node.
 func (d *Driver) updateMissing(now time.Time) {
 	_, asksLeader := d.leaderAddr()
 	anyReachable, members := false, 0

@@ -102,7 +102,7 @@ func (n *vnode) move(to string) *vnode {
 	return n
 }
 
-// allReachable tells whether all nodes had an answer of all others in their last round.
+// allReachable reports whether all nodes had an answer of all others in their last round.
 func (w *fleet) allReachable() bool {
 	return !slices.ContainsFunc(w.all, func(n *vnode) bool {
 		silent := slices.DeleteFunc(slices.Clone(n.driver.Status().Nodes), func(s bootstrap.NodeStatus) bool { return s.RPC })
@@ -353,7 +353,7 @@ func TestOpenList(t *testing.T) {
 	})
 }
 
-// A node that left because its process ended comes back by itself; one that a person took out does not.
+// A node that left because its process ended comes back by itself; one that an operator took out does not.
 func TestPartEndsWithTheProcess(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)

@@ -257,7 +257,7 @@ func (w *fleet) until(what string, d time.Duration, ok func() bool) time.Duratio
 	return time.Since(start)
 }
 
-// formed tells whether these are members of one cluster.
+// formed reports whether these are members of one cluster.
 func formed(nodes ...*vnode) func() bool {
 	return func() bool {
 		for _, n := range nodes {

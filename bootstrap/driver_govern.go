@@ -101,8 +101,7 @@ func (d *Driver) rpcOf(node string) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// updateCounters updates each member's counters with one round, and copies them into the
-// list.
+// updateCounters updates each member's counters with one round, and copies them into the list.
 func (ls *leadership) updateCounters(s State, v rules.View, raft Raft, l *Leading) {
 	voters, answered := 0, 0
 	for _, e := range l.List {
@@ -258,8 +257,7 @@ func (b *admissionBackoff) begin(now time.Time) {
 	b.until = now.Add(b.length)
 }
 
-// enter starts a new member under the plan's raft ID, or restarts a member that was
-// admitted before.
+// enter starts a new member under the plan's raft ID, or restarts a member that was admitted before.
 func (d *Driver) enter(p rules.Plan) error {
 	if d.running {
 		return nil

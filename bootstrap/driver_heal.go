@@ -22,7 +22,7 @@ type CheckedMember interface {
 	// DataWhole without an error. Expel clears the damage.
 	Damage() string
 
-	// Revision returns the present revision of the running member's data.
+	// Revision returns the current revision of the running member's data.
 	Revision() int64
 
 	// Sum returns a checksum of the data at that revision, which is never 0, and [rules.Check.Witness].
@@ -74,7 +74,7 @@ type checks struct {
 	startedAt    time.Time // when the current comparison began
 	covered      []string  // servingMembers at that time
 	backoff      time.Duration
-	alarmed      bool // the present comparison began during an alarm
+	alarmed      bool // the current comparison began during an alarm
 	outvoted     bool
 	mismatch     *rules.Reason
 
@@ -156,7 +156,7 @@ func (d *Driver) duplicateSeen() bool {
 	})
 }
 
-// recordDamage must run before the plan is saved. After a crash, the data is set aside without a plan that names the
+// recordDamage must run before the plan is saved. After a crash, the data is moved aside without a plan that names the
 // damage.
 func (d *Driver) recordDamage(p rules.Plan) {
 	if p.Damage != "" {

@@ -8,10 +8,10 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// How long one of several voters waits for a silent member before it starts; see [Driver.exchangeLogs].
+// How long one of several voters waits for an unreachable member before it starts; see [Driver.exchangeLogs].
 const (
 	logExchangeBootTimeout = 2 * time.Second
-	logExchangeTimeout     = time.Second // a container that was set back cannot tell that from the uptime
+	logExchangeTimeout     = time.Second // a container that was rolled back cannot tell that from the uptime
 )
 
 // headStart is how much longer a voter waits for the longest log to be elected; see [Driver.givesHeadStart].
@@ -70,7 +70,7 @@ func (d *Driver) observeProofs() {
 	log.Found = p.marks()
 }
 
-// exchangeLogs lets one of several voters compare the logs before its member starts. If the whole site was set back,
+// exchangeLogs lets one of several voters compare the logs before its member starts. If the whole site was rolled back,
 // the shorter logs could otherwise elect a leader before they hear of the longest one. A cluster on loopback has no
 // other machines to wait for.
 func (d *Driver) exchangeLogs() {
@@ -144,8 +144,8 @@ func (d *Driver) oneOfSeveralVoters() bool {
 	return starts && votes && len(voters) > 1
 }
 
-// clusterIsRunning reports whether the last round shows that not the whole site is starting. After a boot only a leader shows
-// that, since an older build starts its member at once.
+// clusterIsRunning reports whether the last round shows that not the whole site is starting. After a boot only a leader
+// shows that, since an older build starts its member at once.
 func (d *Driver) clusterIsRunning(booted bool) bool {
 	return slices.ContainsFunc(d.freshAnswers(d.view.Nodes), func(a *Answer) bool {
 		runs := a.Member == d.state.MemberOf() && a.Runs != 0

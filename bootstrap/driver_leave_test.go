@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// What a person says of this node is on disk before the call returns, and stays there.
+// What an operator says of this node is on disk before the call returns, and stays there.
 func TestLeaveIsDurable(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		n := w.add(1, 1).start()

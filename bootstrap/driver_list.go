@@ -6,9 +6,8 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// SafeToStop reports whether the cluster keeps working without the member id. That is the case if
-// the other voters that the leader reaches are a quorum. l is the leader's member list, from
-// [DriverStatus].
+// SafeToStop reports whether the cluster keeps working without the member id. That is the case if the other voters that
+// the leader reaches are a quorum. l is the leader's member list, from [DriverStatus].
 func SafeToStop(l []ListEntry, id RaftID) bool {
 	voters, healthy := 0, 0
 	for _, e := range l {
@@ -25,9 +24,8 @@ func SafeToStop(l []ListEntry, id RaftID) bool {
 	return voters > 0 && healthy >= rules.Quorum(voters)
 }
 
-// withCounters returns a copy of list with the leader's counters and addresses from the last round. The copy
-// includes members that were admitted after that round. Otherwise their nodes would conclude that they
-// were removed.
+// withCounters returns a copy of list with the leader's counters and addresses from the last round. The copy includes
+// members that were admitted after that round. Otherwise their nodes would conclude that they were removed.
 func withCounters(list, round []ListEntry) []ListEntry {
 	list = slices.Clone(list)
 	for i := range list {

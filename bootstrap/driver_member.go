@@ -7,18 +7,16 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// A ChangingMember is a [Member] that can join a running cluster and change the
-// member list. With a plain Member, the [Driver] forms clusters but never changes
-// them.
+// A ChangingMember is a [Member] that can join a running cluster and change the member list. With a plain Member, the
+// [Driver] forms clusters but never changes them.
 //
 // All calls but Raft come from the Driver's goroutine, one at a time.
 type ChangingMember interface {
 	Member
 
-	// Enter runs the member of a node that was admitted under the raft ID id. If list
-	// is given, the member starts with an empty directory and joins the listed members
-	// as a learner. The old content of the directory was never part of a cluster and is
-	// moved aside first.
+	// Enter runs the member of a node that was admitted under the raft ID id. If list is given, the member starts with
+	// an empty directory and joins the listed members as a learner. The old content of the directory was never part of
+	// a cluster and is moved aside first.
 	//
 	// Enter must use no other ID: a member that starts empty under an ID that has voted
 	// can split the cluster. If the cluster lists this node under another ID, or not at
@@ -29,29 +27,26 @@ type ChangingMember interface {
 	//
 	// Ready is closed once the member has completed a linearizable read. The member then has all writes that were
 	// acknowledged before. In a running cluster, etcd's ready signal comes seconds later and guarantees less. After
-	// Ready, [rules.Expired] says which of the directories that Expel set aside may be deleted.
+	// Ready, [rules.Expired] says which of the directories that Expel moved aside may be deleted.
 	Enter(ctx context.Context, list []ListEntry, id RaftID) error
 
-	// Expel stops the member if it runs, and renames its directory and log to
-	// kept-<etcd's cluster ID>-<UTC time>. Expel is for a member that was removed from
-	// its cluster, or that may have been part of one. Nothing is deleted. If the
-	// process crashes during Expel, Expel is called again. So the files that
-	// [Member.Look] checks must be moved last.
+	// Expel stops the member if it runs, and renames its directory and log to kept-<etcd's cluster ID>-<UTC time>.
+	// Expel is for a member that was removed from its cluster, or that may have been part of one. Nothing is deleted.
+	// If the process crashes during Expel, Expel is called again. So the files that [Member.Look] checks must be moved
+	// last.
 	Expel(ctx context.Context) error
 
-	// Raft returns the member's current raft state. It is cheap, does not block, and
-	// may be called from any goroutine. The result is part of every answer to other
-	// nodes.
+	// Raft returns the member's current raft state. It is cheap, does not block, and may be called from any goroutine.
+	// The result is part of every answer to other nodes.
 	Raft() Raft
 
 	// Lead reads the input of [rules.Govern] with a quorum read. Lead is called only while Raft
 	// says that this member is the leader. ctx limits how long the call may take.
 	Lead(ctx context.Context) (Leading, error)
 
-	// Change carries out one step of [rules.Govern]. It returns nil once the step is
-	// committed. After an error the step may or may not take effect; the Driver then
-	// continues from what Lead reads next. Only etcd's basic validation guards the
-	// step: etcd's strict check is off.
+	// Change carries out one step of [rules.Govern]. It returns nil once the step is committed. After an error the step
+	// may or may not take effect; the Driver then continues from what Lead reads next. Only etcd's basic validation
+	// guards the step: etcd's strict check is off.
 	Change(ctx context.Context, s Step) error
 
 	// Redirect makes the running member reach member id at url, whatever the list
@@ -59,8 +54,7 @@ type ChangingMember interface {
 	Redirect(id RaftID, url string) error
 }
 
-// ErrNotListed is returned by Enter if the cluster does not list this node under the
-// raft ID that was passed to Enter.
+// ErrNotListed is returned by Enter if the cluster does not list this node under the raft ID that was passed to Enter.
 var ErrNotListed = errors.New("bootstrap: not on the member list under that ID")
 
 // A Member is the etcd member of this node, as the caller runs it. The Driver
@@ -70,11 +64,10 @@ type Member interface {
 	// It is not called while the member runs.
 	Look() (MemberData, error)
 
-	// Start runs the member and does not wait for other members. If fresh is set, the member
-	// starts with the roster r and an empty directory. Any old content was never part of a
-	// quorum and is moved aside first. Otherwise the member runs from its directory. r is then
-	// the roster with which its cluster was formed, or nil for a single voter that an old
-	// version created. After an error the Driver calls Look and retries.
+	// Start runs the member and does not wait for other members. If fresh is set, the member starts with the roster r
+	// and an empty directory. Any old content was never part of a quorum and is moved aside first. Otherwise the member
+	// runs from its directory. r is then the roster with which its cluster was formed, or nil for a single voter that
+	// an old version created. After an error the Driver calls Look and retries.
 	Start(ctx context.Context, r *Roster, fresh bool) error
 
 	// Ready is closed once the started member has published its name through raft, which proves

@@ -30,13 +30,13 @@ func (d *Driver) splitPeers() (probed []Peer, others map[string]bool) {
 			probed = append(probed, p)
 		}
 	}
-	// Sort, so that all nodes choose the same served nodes.
+	// Sort, so that all nodes choose the same proxy nodes.
 	slices.SortFunc(spare, func(a, b Peer) int {
 		return cmp.Or(cmp.Compare(d.candidateRank(a), d.candidateRank(b)), strings.Compare(a.ID, b.ID))
 	})
 	n := min(len(spare), maxProbedSpares)
 	if !d.isMemberOrSeed() && n == maxProbedSpares && spare[n-1].ID < d.state.ID {
-		n = 0 // this node is not one of the chosen served nodes
+		n = 0 // this node is not one of the chosen proxy nodes
 	}
 	for _, p := range spare[n:] {
 		others[p.ID] = true
@@ -62,8 +62,8 @@ func (d *Driver) isSpare(p Peer) bool {
 	return !p.Foreign && p.Member == "" && !slices.Contains(d.cfg.Seeds, p.Gossip) && !d.isFounder(p.ID) && !d.listedByName(p.ID)
 }
 
-// candidateRank ranks served nodes as candidates for membership; lower is better. A served node that was admitted
-// before and lost its member may fail again. A served node that has left or is blocked cannot join.
+// candidateRank ranks proxy nodes as candidates for membership; lower is better. A proxy node that was admitted before
+// and lost its member may fail again. A proxy node that has left or is blocked cannot join.
 func (d *Driver) candidateRank(p Peer) int {
 	n := d.nodes[p.ID]
 	switch {
@@ -105,8 +105,8 @@ func (d *Driver) phase() string {
 	return phaseOf(d.state, d.plan.Kind)
 }
 
-// leaderAddr returns the address of the leader's node, which is the only node that a served node asks. If the leader's
-// node does not answer or no longer leads, the served node asks like any other node.
+// leaderAddr returns the address of the leader's node, which is the only node that a proxy node asks. If the leader's
+// node is unreachable or no longer leads, the proxy node asks like any other node.
 func (d *Driver) leaderAddr() (netip.AddrPort, bool) {
 	if !d.isProxy() {
 		return netip.AddrPort{}, false
@@ -125,7 +125,7 @@ func (d *Driver) leaderAddr() (netip.AddrPort, bool) {
 }
 
 // nextLeaderAddr is leaderAddr at the start of a round. If the last leader has failed, it returns the next leader's
-// node once, so that a thousand served nodes need not ask all members.
+// node once, so that a thousand proxy nodes need not ask all members.
 func (d *Driver) nextLeaderAddr() (netip.AddrPort, bool) {
 	prev := d.lastLeaderAddr
 	d.lastLeaderAddr = netip.AddrPort{}

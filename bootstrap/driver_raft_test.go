@@ -275,7 +275,7 @@ func (c *raftCluster) name(w *fleet, node string) string {
 	return "gone"
 }
 
-// votes tells whether exactly these machines vote, all of them members that run.
+// votes reports whether exactly these machines vote, all of them members that run.
 func (c *raftCluster) votes(nodes ...*vnode) func() bool {
 	return func() bool {
 		c.mu.Lock()
@@ -296,7 +296,7 @@ func (c *raftCluster) votes(nodes ...*vnode) func() bool {
 	}
 }
 
-// isLearner tells whether that machine is the learner.
+// isLearner reports whether that machine is the learner.
 func (c *raftCluster) isLearner(n *vnode) func() bool {
 	return func() bool {
 		c.mu.Lock()
@@ -318,7 +318,7 @@ func (c *raftCluster) size() (n int) {
 	return n
 }
 
-// leads tells whether that machine's member leads.
+// leads reports whether that machine's member leads.
 func (c *raftCluster) leads(n *vnode) (yes bool) {
 	c.withLock(func() { yes = c.running[c.leader] == n.raft })
 	return yes

@@ -24,8 +24,8 @@ type KeepingMember interface {
 	// Keep records the retention policy for Expel. It is called before that plan is saved.
 	Keep(rules.Keep)
 
-	// Disputed records whether the data differs from another member's, so that a person must choose between them.
-	// Disputed data stays until a person deletes it, whatever Keep says.
+	// Disputed records whether the data differs from another member's, so that an operator must choose between them.
+	// Disputed data stays until an operator deletes it, whatever Keep says.
 	Disputed(bool)
 }
 
@@ -55,7 +55,8 @@ func (d *Driver) reportSpace(a *Answer) {
 	}
 }
 
-// recordRetention must run before the plan is saved. After a crash, the data is set aside by a plan that no longer knows why.
+// recordRetention must run before the plan is saved. After a crash, the data is moved aside by a plan that no longer
+// knows why.
 func (d *Driver) recordRetention(p rules.Plan) {
 	if d.keeping != nil && p.Keep != "" {
 		d.keeping.Keep(p.Keep)

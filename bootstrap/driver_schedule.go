@@ -16,18 +16,18 @@ const (
 	fastInterval      = 250 * time.Millisecond // between rounds, while the cluster changes
 	slowInterval      = 3 * time.Second        // the interval grows to this without changes
 	memberInterval    = 5 * time.Second        // between rounds while the member serves
-	proxyInterval     = 10 * time.Second       // between rounds while this node is a served node
+	proxyInterval     = 10 * time.Second       // between rounds while this node is a proxy node
 	minInterval       = 50 * time.Millisecond  // the shortest pause between rounds
 	fastPeriod        = 10 * time.Second       // after the last change
 	stableDelay       = 500 * time.Millisecond
-	minSilentFailures = 3 // failed requests before a node counts as silent; time alone is not enough, as this process may stall
+	minSilentFailures = 3 // failed requests before a node counts as unreachable; time alone is not enough, as this process may stall
 	maxNodes          = 128
 	throttlePerNode   = 100 * time.Millisecond // pause between rounds, per unasked node; see Driver.unprobedCount
 	unthrottledRounds = 8                      // the number of initial rounds that throttle does not delay
 )
 
-// throttle delays the next round if this node is one of many served nodes (see unprobedCount). When the members are
-// slow, all served nodes lose contact with the leader's node at once. At the usual pace their requests and handshakes
+// throttle delays the next round if this node is one of many proxy nodes (see unprobedCount). When the members are
+// slow, all proxy nodes lose contact with the leader's node at once. At the usual pace their requests and handshakes
 // would keep the members slow.
 func (d *Driver) throttle() {
 	if d.round < unthrottledRounds {
@@ -38,7 +38,7 @@ func (d *Driver) throttle() {
 	}
 }
 
-// requestTimeout returns the timeout of one request. The timeout is longer if this node is one of many served nodes (see
+// requestTimeout returns the timeout of one request. The timeout is longer if this node is one of many proxy nodes (see
 // unprobedCount). A request that times out closes its connection, so the next request costs a busy member a handshake.
 func (d *Driver) requestTimeout() time.Duration {
 	if d.unprobedCount() > 0 {
@@ -152,7 +152,7 @@ func (h *hints) add(c Caller) (changed bool) {
 	return true
 }
 
-// drop forgets the callers at an address that does not answer.
+// drop forgets the callers at an address that is unreachable.
 func (h *hints) drop(addr netip.AddrPort) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -28,7 +28,7 @@ type DriverStatus struct {
 	Phase    string // "waiting", "pledged", "started", "member", "joining", [Served], "left", "blocked"
 	Plan     rules.Kind
 	Running  bool              // the member was started
-	Guest    bool              // it may act as a proxy node: the cluster needs no member here, or its data is damaged
+	Guest    bool              // it may act as a proxy node: the cluster needs no member here, or its data is corrupt
 	Problems []problem.Problem // what the node waits for, then what should be fixed
 	Nodes    []NodeStatus      // the other nodes, sorted by ID
 	Seeds    []rules.Seed      // the machines of the join list that have an address
@@ -82,8 +82,7 @@ type NodeStatus struct {
 // Status returns the newest status. It does not block.
 func (d *Driver) Status() DriverStatus { return *d.status.Load() }
 
-// Changed returns a channel that is closed at the next change of Status. Status changes
-// after each round.
+// Changed returns a channel that is closed at the next change of Status. Status changes after each round.
 func (d *Driver) Changed() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -138,7 +137,7 @@ func (d *Driver) publishStatus() {
 		if p, ok := n.faultProblem(bound); ok && !slices.Contains(s.Problems, p) {
 			s.Problems = append(s.Problems, p)
 		}
-		if !n.Gossip && n.GossipSince.IsZero() && len(s.Nodes) < maxNodes { // with more nodes, gossip may have had no room for it
+		if !n.Gossip && n.GossipSince.IsZero() && len(s.Nodes) < maxNodes { // with more nodes, gossip may have had no space for it
 			n.GossipSince = d.expectedInGossip(n)
 		}
 		if m := d.addrs[n.RPCAddr]; m != nil && now.Sub(m.recoveredAt) < udpTimeout {
@@ -277,9 +276,8 @@ func (d *Driver) localProblems() []problem.Problem {
 	return append(ps, d.conflictProblems()...)
 }
 
-// conflictProblems reports node IDs that gossip recently saw alive at two addresses. If such a
-// conflict lasts, a disk was copied. A node that moved causes a conflict too, until
-// this node sees that its old address is dead.
+// conflictProblems reports node IDs that gossip recently saw alive at two addresses. If such a conflict lasts, a disk
+// was copied. A node that moved causes a conflict too, until this node sees that its old address is dead.
 func (d *Driver) conflictProblems() []problem.Problem {
 	if d.cfg.Gossip == nil {
 		return nil

@@ -8,8 +8,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/gossip"
 )
 
-// TestGossipProblem holds when gossip and the cluster RPC disagree so much that
-// a person must hear of it.
+// TestGossipProblem holds when gossip and the cluster RPC disagree so much that an operator must hear of it.
 func TestGossipProblem(t *testing.T) {
 	now := time.Now()
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }

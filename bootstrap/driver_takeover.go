@@ -30,7 +30,7 @@ type YieldingMember interface {
 // An OvertakenMember is a [Member] that wants to know how many of its log entries a take-over has lost.
 type OvertakenMember interface {
 	// Unshared records, beside the member's data, that the new cluster lacks this many of the member's last log
-	// entries. The Driver calls it before that data is set aside.
+	// entries. The Driver calls it before that data is moved aside.
 	Unshared(entries uint64)
 }
 
@@ -71,9 +71,8 @@ func (d *Driver) justBooted() bool {
 	return ok && m.JustBooted()
 }
 
-// hasSlowPeer reports whether a member is alive in gossip but has not answered in this round. That member may
-// be the node that took over, on a busy machine. A node with another secret does not count as slow: it will
-// never answer.
+// hasSlowPeer reports whether a member is alive in gossip but has not answered in this round. That member may be the
+// node that took over, on a busy machine. A node with another secret does not count as slow: it will never answer.
 func (d *Driver) hasSlowPeer() bool {
 	return slices.ContainsFunc(d.peers(), func(p Peer) bool {
 		n := d.nodes[p.ID]
@@ -116,7 +115,7 @@ func (d *Driver) endHolds(end bool) {
 	}
 }
 
-// recordUnshared must run before the plan is saved. After a crash, the data is set aside without a plan that has the
+// recordUnshared must run before the plan is saved. After a crash, the data is moved aside without a plan that has the
 // count.
 func (d *Driver) recordUnshared(p rules.Plan) {
 	if m, ok := d.cfg.Member.(OvertakenMember); ok && p.Unshared > 0 {

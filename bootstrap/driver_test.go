@@ -73,9 +73,8 @@ func TestDriverWaits(t *testing.T) {
 	}
 }
 
-// TestMissingAreNamedSoon starts one of three; the others are boxes without
-// power, whose addresses swallow packets. A person who looks a second later must
-// read who is missing.
+// TestMissingAreNamedSoon starts one of three; the others are machines without power, whose addresses swallow packets.
+// An operator who looks a second later must read who is missing.
 func TestMissingAreNamedSoon(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		w.addAll(3)
@@ -87,8 +86,8 @@ func TestMissingAreNamedSoon(t *testing.T) {
 	})
 }
 
-// TestDeadAddressesDoNotDelayBootstrap forms a cluster of three of a join list of five,
-// of which two are boxes without power: their addresses swallow packets.
+// TestDeadAddressesDoNotDelayBootstrap forms a cluster of three of a join list of five, of which two are machines
+// without power: their addresses swallow packets.
 func TestDeadAddressesDoNotDelayBootstrap(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		join := []string{"10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5"}

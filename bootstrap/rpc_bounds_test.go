@@ -59,8 +59,8 @@ func clientHello(t *testing.T, config *tls.Config) []byte {
 	return b[:n]
 }
 
-// TestServeBounds holds what a stranger can take: 32 connections from one
-// address, each for the handshake's time, a header of 8 KiB, a body of 64 KiB.
+// TestServeBounds holds what an unauthenticated host can take: 32 connections from one address, each for the
+// handshake's time, a header of 8 KiB, a body of 64 KiB.
 func TestServeBounds(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -22,20 +22,17 @@ import (
 )
 
 var (
-	// ErrUnreachable says that a request got no answer. It never proves that no node runs at
-	// that address.
+	// ErrUnreachable says that a request got no answer. It never proves that no node runs at that address.
 	ErrUnreachable = errors.New("bootstrap: not reachable")
-	// ErrOtherSecret says that the peer has a certificate of another authority, or
-	// does not accept ours. The cause is another secret or another cluster name:
-	// the authority is derived from both.
+	// ErrOtherSecret says that the peer has a certificate of another authority, or does not accept ours. The cause is
+	// another secret or another cluster name: the authority is derived from both.
 	ErrOtherSecret = errors.New("bootstrap: other secret or cluster name")
 	// ErrCertDates says that a certificate is expired or not yet valid, according to the
 	// clock of this node or of the peer.
 	ErrCertDates = errors.New("bootstrap: certificate outside its dates")
 	// ErrStranger says that the peer belongs to another cluster, or is not a Quorate node.
 	ErrStranger = errors.New("bootstrap: not a node of this cluster")
-	// ErrVersion says that this node or the peer does not understand the other's version of
-	// the cluster RPC.
+	// ErrVersion says that this node or the peer does not understand the other's version of the cluster RPC.
 	ErrVersion = errors.New("bootstrap: incompatible version")
 )
 
@@ -86,10 +83,9 @@ func (a *Asker) Close() {
 	a.transport.CloseIdleConnections()
 }
 
-// Ask requests the [Answer] of the node at addr, and identifies the caller as from. The
-// response carries the request's nonce, which proves that it was made after the request was
-// sent. ctx limits how long the call may take. The errors are [ErrUnreachable],
-// [ErrOtherSecret], [ErrCertDates], [ErrStranger] and [ErrVersion], wrapped with details.
+// Ask requests the [Answer] of the node at addr, and identifies the caller as from. The response carries the request's
+// nonce, which proves that it was made after the request was sent. ctx limits how long the call may take. The errors
+// are [ErrUnreachable], [ErrOtherSecret], [ErrCertDates], [ErrStranger] and [ErrVersion], wrapped with details.
 func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answer, error) {
 	nonce := rand.Text()
 	sent := time.Now()
@@ -166,9 +162,8 @@ func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 	return ans, nil
 }
 
-// classify distinguishes a peer that does not trust us from an unreachable peer. crypto/tls
-// has no error type for an alert received over TCP, so classify checks the error's
-// operation and text.
+// classify distinguishes a peer that does not trust us from an unreachable peer. crypto/tls has no error type for an
+// alert received over TCP, so classify checks the error's operation and text.
 func classify(err error) error {
 	var (
 		verify  *tls.CertificateVerificationError
@@ -181,8 +176,7 @@ func classify(err error) error {
 		return err
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fmt.Errorf("%w: its certificate: %w", ErrCertDates, err)
-	// Leave out the text of x509's error: it misleadingly reports a bad signature, because
-	// both CAs have the same name.
+	// Leave out the text of x509's error: it misleadingly reports a bad signature, because both CAs have the same name.
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return fmt.Errorf("%w: its certificate is not one of ours: it comes from another secret or CA", ErrOtherSecret)
 	case errors.As(err, &verify):

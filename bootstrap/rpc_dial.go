@@ -151,8 +151,8 @@ func (a *Asker) setBlackHole(addr string, drops bool) {
 	}
 }
 
-// classifyFailure classifies the error of a request to addr. A request times out before its handshake does, so failure also
-// uses what an earlier handshake has found.
+// classifyFailure classifies the error of a request to addr. A request times out before its handshake does, so failure
+// also uses what an earlier handshake has found.
 func (a *Asker) classifyFailure(addr string, err error) error {
 	err = classify(err)
 	a.mu.Lock()

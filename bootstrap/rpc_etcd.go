@@ -47,9 +47,8 @@ const (
 	greetingSize = 27
 )
 
-// Greet sends a member's first message on a connection of [RPCConfig.Etcd]. It names the member's
-// cluster by etcd's ID. If full is set, the message refuses the other node, and the caller of Greet
-// must close the connection.
+// Greet sends a member's first message on a connection of [RPCConfig.Etcd]. It names the member's cluster by etcd's ID.
+// If full is set, the message refuses the other node, and the caller of Greet must close the connection.
 func Greet(c net.Conn, cluster uint64, full bool) error {
 	b := binary.BigEndian.AppendUint32([]byte(greetingHead), uint32(cluster>>32))
 	b = binary.BigEndian.AppendUint32(append(b, 0xf0, 0xc2), uint32(cluster))
@@ -61,8 +60,7 @@ func Greet(c net.Conn, cluster uint64, full bool) error {
 	return err
 }
 
-// readGreeting waits for the member's first bytes. If they are a greeting, it consumes the greeting
-// from r.
+// readGreeting waits for the member's first bytes. If they are a greeting, it consumes the greeting from r.
 func readGreeting(r *bufio.Reader) (cluster uint64, err error) {
 	for n := 1; n <= len(greetingHead); n++ { // stop at the first mismatch: more bytes may never come
 		if b, err := r.Peek(n); err != nil || b[n-1] != greetingHead[n-1] {
@@ -81,7 +79,7 @@ func readGreeting(r *bufio.Reader) (cluster uint64, err error) {
 
 // Etcd connects to the member of the node whose cluster RPC is at addr. The member sends the first bytes, and does so
 // only while it knows a leader. So a successful connection proves that the member serves. Etcd fails for a member that
-// is starting, cut off, stopped or of an older version. The error for a member with too many served nodes wraps
+// is starting, cut off, stopped or of an older version. The error for a member with too many proxy nodes wraps
 // [ErrFull]. If accepted is not nil, Etcd calls it as soon as the TCP connection is established. The handshake begins
 // when that call returns.
 func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*EtcdConn, error) {

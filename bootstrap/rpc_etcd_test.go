@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 )
 
-// A served node learns the member's cluster, or that it is full, and then reads what etcd says.
+// A proxy node learns the member's cluster, or that it is full, and then reads what etcd says.
 func TestGreeting(t *testing.T) {
 	const cluster, settings = 0x0102030405060708, "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 	id := acme(t)

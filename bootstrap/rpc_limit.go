@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// permitTimeout is how long a new connection waits for a permit (see handshakeLimiter). When a member dies, hundreds of its
-	// served nodes connect to other members at once, and behind NAT they all come from one address. A refused served
-	// node would retry with ever longer pauses.
+	// permitTimeout is how long a new connection waits for a permit (see handshakeLimiter). When a member dies,
+	// hundreds of its proxy nodes connect to other members at once, and behind NAT they all come from one address. A
+	// refused proxy node would retry with ever longer pauses.
 	permitTimeout = time.Second
 	// maxBacklog is the maximum number of waiting connections. One address may use half of that.
 	maxBacklog = 2048
@@ -22,9 +22,9 @@ const (
 
 var errNoPermit = errors.New("too many pending TLS handshakes")
 
-// handshakeLimiter limits the connections whose callers have not shown a certificate yet, in total and for each address.
-// Each such connection needs a permit. Further connections wait in order of arrival, and cost no processor time
-// meanwhile. If too many wait, a new one is closed at once.
+// handshakeLimiter limits the connections whose callers have not shown a certificate yet, in total and for each
+// address. Each such connection needs a permit. Further connections wait in order of arrival, and cost no processor
+// time meanwhile. If too many wait, a new one is closed at once.
 type handshakeLimiter struct {
 	net.Listener
 	gate    *Gate

@@ -7,9 +7,8 @@ import (
 	"net"
 )
 
-// pairByte is the first byte of a connection for pairing. TLS begins with byte 22, so a pairing
-// connection never reaches the cluster's TLS server. Pairing therefore needs no weaker TLS settings
-// there.
+// pairByte is the first byte of a connection for pairing. TLS begins with byte 22, so a pairing connection never
+// reaches the cluster's TLS server. Pairing therefore needs no weaker TLS settings there.
 const pairByte = 'q'
 
 var errPaired = errors.New("the connection was for pairing")
@@ -28,9 +27,8 @@ func (l pairListener) Accept() (net.Conn, error) {
 	return &pairConn{Conn: c, pair: l.pair}, nil
 }
 
-// A pairConn checks the first byte during the first Read. That Read runs on the server's goroutine for
-// this connection. So pairing has the same limits as any unauthenticated caller, and RPC.Close waits
-// for it.
+// A pairConn checks the first byte during the first Read. That Read runs on the server's goroutine for this connection.
+// So pairing has the same limits as any unauthenticated caller, and RPC.Close waits for it.
 type pairConn struct {
 	net.Conn
 	pair func(net.Conn) // nil once the first byte was read

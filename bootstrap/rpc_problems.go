@@ -7,7 +7,7 @@ import (
 	"net/netip"
 )
 
-// problemsPath is where a node is asked for its present problems. A node is asked only if its [Answer] or gossip has a
+// problemsPath is where a node is asked for its current problems. A node is asked only if its [Answer] or gossip has a
 // digest of problems, so older versions are never asked.
 const problemsPath = "/v1/problems"
 

@@ -20,8 +20,7 @@ type SecretRequest struct {
 	Secret string `json:"secret,omitempty"` // the new secret, for "trust"
 }
 
-// A SecretAnswer reports a node's progress in changing the secret. It names secrets only by their
-// fingerprints.
+// A SecretAnswer reports a node's progress in changing the secret. It names secrets only by their fingerprints.
 type SecretAnswer struct {
 	ID     string `json:"id"`
 	Paired bool   `json:"paired"` // its secrets are in paired.json, so it can change them

@@ -17,7 +17,7 @@ import (
 const (
 	dnsTimeout      = 2 * time.Second // the longest that a start or a decision waits for DNS
 	discoverTimeout = 30 * time.Second
-	maxLookupAddrs  = 64 // the most addresses kept from one name, or from one call of Discover
+	maxLookupAddrs  = 64 // maximum number of addresses kept from one name, or from one call of Discover
 
 	// resolveTimeout bounds only a resolver that hangs; the system's has its own timeouts. It tries the search
 	// domains one after the other, and each costs 5 s for each server that is down. A shorter limit would
@@ -25,8 +25,7 @@ const (
 	resolveTimeout = 90 * time.Second
 )
 
-// A Search holds the entries of a join list that are not addresses, and resolves them. The zero
-// value is empty.
+// A Search holds the entries of a join list that are not addresses, and resolves them. The zero value is empty.
 type Search struct {
 	Names, Pools []Name // from [ParseJoin]
 
@@ -45,9 +44,8 @@ type resolved struct {
 	err      error
 }
 
-// add keeps the addresses that may belong to other machines. Debian resolves a machine's own name to
-// 127.0.1.1. So add keeps loopback addresses only if local is set, which means that this node itself is
-// on loopback.
+// add keeps the addresses that may belong to other machines. Debian resolves a machine's own name to 127.0.1.1. So add
+// keeps loopback addresses only if local is set, which means that this node itself is on loopback.
 func (r *resolved) add(local bool, addrs ...netip.AddrPort) {
 	for _, a := range addrs {
 		switch {
@@ -95,8 +93,7 @@ func (s Search) resolve(ctx context.Context, n Name, local bool) resolved {
 	return f
 }
 
-// discover calls Discover, and asks DNS for the names that it returns. port is the default for entries
-// without a port.
+// discover calls Discover, and asks DNS for the names that it returns. port is the default for entries without a port.
 func (s Search) discover(ctx context.Context, port int, local bool) resolved {
 	call, cancel := context.WithTimeout(ctx, discoverTimeout)
 	entries, err := s.Discover(call)
@@ -127,8 +124,8 @@ func (s Search) discover(ctx context.Context, port int, local bool) resolved {
 	return f
 }
 
-// firstFound returns the addresses of the first other machine that is found within dnsTimeout. It looks up the last host
-// name only if the other lookups find nothing soon: see ownLookupDelay.
+// firstFound returns the addresses of the first other machine that is found within dnsTimeout. It looks up the last
+// host name only if the other lookups find nothing soon: see ownLookupDelay.
 func (s Search) firstFound(ctx context.Context, ownName string, port int) []netip.AddrPort {
 	ctx, cancel := context.WithTimeout(ctx, dnsTimeout)
 	var wg sync.WaitGroup

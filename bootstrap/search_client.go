@@ -10,9 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A SearchingClient is a [Client] that also tries the machines which a [Search] finds. It does
-// lookups only while it knows no leader. It never waits for DNS, because the members that it already
-// knows may still be running.
+// A SearchingClient is a [Client] that also tries the machines which a [Search] finds. It does lookups only while it
+// knows no leader. It never waits for DNS, because the members that it already knows may still be running.
 type SearchingClient struct {
 	*Client
 	search Search
@@ -23,9 +22,8 @@ type SearchingClient struct {
 	sources []*source
 }
 
-// StartSearchingClient is like [StartClient], but also tries the machines that s finds, in addition
-// to cfg.Seeds. port is the gossip port for entries without one. rpc maps gossip addresses to
-// cluster RPC addresses.
+// StartSearchingClient is like [StartClient], but also tries the machines that s finds, in addition to cfg.Seeds. port
+// is the gossip port for entries without one. rpc maps gossip addresses to cluster RPC addresses.
 func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip.AddrPort) []netip.AddrPort) *SearchingClient {
 	c := &SearchingClient{search: s, port: port, sources: s.sources()}
 	listed := cfg.Seeds
@@ -64,8 +62,7 @@ func (c *SearchingClient) startLookups(ctx context.Context) (at []netip.AddrPort
 	return at
 }
 
-// Status returns the newest status. While no member serves this node, it adds a problem for each
-// lookup that fails.
+// Status returns the newest status. While no member serves this node, it adds a problem for each lookup that fails.
 func (c *SearchingClient) Status() DriverStatus {
 	status := c.Client.Status()
 	if status.Guest {

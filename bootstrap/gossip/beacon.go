@@ -14,7 +14,8 @@ import (
 
 // If a member sees no majority of the join list, all nodes may have new addresses. So with each retry its node also
 // broadcasts a beacon with its address on the local network; the wire format names it a "call". The beacon is encrypted
-// and authenticated with the gossip key. A receiver tries to join that address, so a replay only causes another attempt.
+// and authenticated with the gossip key. A receiver tries to join that address, so a replay only causes another
+// attempt.
 
 // beaconMagic is no prefix of a memberlist packet: those begin with the byte 244 when a label is set.
 var beaconMagic = []byte("quorate call 1\n")
@@ -53,7 +54,8 @@ func beaconCipher(key []byte) cipher.AEAD {
 	return aead
 }
 
-// IsCall reports whether a packet has the form of a discovery beacon, which a node broadcasts when it has lost its peers.
+// IsCall reports whether a packet has the form of a discovery beacon, which a node broadcasts when it has lost its
+// peers.
 func IsCall(packet []byte) bool { return bytes.HasPrefix(packet, beaconMagic) }
 
 // handleBeacon reports whether the packet is a beacon.
@@ -72,7 +74,7 @@ func (g *Gossip) handleBeacon(packet []byte) bool {
 	return true
 }
 
-// lostMajority tells whether this node has data and sees no majority of the join list.
+// lostMajority reports whether this node has data and sees no majority of the join list.
 func (g *Gossip) lostMajority() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

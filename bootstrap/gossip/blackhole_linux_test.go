@@ -36,7 +36,7 @@ func blackHole(t *testing.T) netip.AddrPort {
 	return l.Addr().(*net.TCPAddr).AddrPort()
 }
 
-// TestGossipCloseCancelsDials closes while an address is called that does not answer.
+// TestGossipCloseCancelsDials closes while an address is called that is unreachable.
 func TestGossipCloseCancelsDials(t *testing.T) {
 	t.Parallel()
 	a := blackHole(t)

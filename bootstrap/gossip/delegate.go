@@ -35,8 +35,7 @@ func (d delegate) NodeMeta(limit int) []byte {
 
 func (delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-// exchange is sent with the member list in a full exchange. It identifies the
-// sender.
+// exchange is sent with the member list in a full exchange. It identifies the sender.
 type exchange struct {
 	Format  int    `json:"f"`
 	Cluster string `json:"c"`
@@ -75,10 +74,9 @@ func checkExchange(cluster string, b []byte) error {
 	return nil
 }
 
-// NotifyAlive returns an error to refuse a node that does not belong to this cluster.
-// It also refuses a member of another cluster with our name and secret: the two
-// clusters must never merge. Such a member is recorded, so that it can be asked and
-// reported.
+// NotifyAlive returns an error to refuse a node that does not belong to this cluster. It also refuses a member of
+// another cluster with our name and secret: the two clusters must never merge. Such a member is recorded, so that it
+// can be asked and reported.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	p, err := d.decodePeer(n)
 	if err != nil {
@@ -99,9 +97,8 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	return nil
 }
 
-// NotifyMerge refuses the whole member list at a join if a stranger is on it. It leaves
-// members of another cluster with our name and secret to NotifyAlive, because a new
-// node may legitimately know both clusters.
+// NotifyMerge refuses the whole member list at a join if a stranger is on it. It leaves members of another cluster with
+// our name and secret to NotifyAlive, because a new node may legitimately know both clusters.
 func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	for _, n := range nodes {
 		if n.State != memberlist.StateAlive {
@@ -135,8 +132,7 @@ func (d delegate) NotifyConflict(have, other *memberlist.Node) {
 
 func (delegate) AckPayload() []byte { return nil }
 
-// NotifyPingComplete is called only for answers by UDP. If it is never called for a
-// live node, UDP is blocked.
+// NotifyPingComplete is called only for answers by UDP. If it is never called for a live node, UDP is blocked.
 func (d delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byte) {
 	d.g.recordPing(n.Name)
 }

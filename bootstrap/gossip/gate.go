@@ -5,10 +5,9 @@ import (
 	"sync"
 )
 
-// A Gate lets tests cut a node off from the network and reconnect it, like a pulled
-// cable. While it is shut, packets vanish in both directions, connections made through
-// it are closed, and new ones fail. The zero Gate is open, and a nil *Gate is always
-// open.
+// A Gate lets tests cut a node off from the network and reconnect it, like a pulled cable. While it is shut, packets
+// vanish in both directions, connections made through it are closed, and new ones fail. The zero Gate is open, and a
+// nil *Gate is always open.
 type Gate struct {
 	mu    sync.Mutex
 	shut  bool
@@ -26,8 +25,7 @@ func (g *Gate) Shut() {
 	}
 }
 
-// ShutUDP drops packets and keeps connections, like a firewall that allows only
-// TCP.
+// ShutUDP drops packets and keeps connections, like a firewall that allows only TCP.
 func (g *Gate) ShutUDP() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -145,7 +145,7 @@ func TestDelegateRefuses(t *testing.T) {
 		name         string
 		member       string // ours
 		n            *memberlist.Node
-		alive, merge bool // let in
+		alive, merge bool // admitted
 		foreign      bool
 	}{
 		{"a newcomer", ours, node("acme", ""), true, true, false},
@@ -248,8 +248,7 @@ func FuzzGossip(f *testing.F) {
 	})
 }
 
-// A node that is started again before anybody misses it has not been silent by UDP since
-// its last start.
+// A node that is started again before anybody misses it has not been unreachable by UDP since its last start.
 func TestNoUDPFaultOfARestart(t *testing.T) {
 	g := &Gossip{peers: map[string]Peer{}}
 	g.updatePeer(Peer{ID: "b", Boot: "1"}, true)

@@ -190,8 +190,7 @@ func TestGossipMoves(t *testing.T) {
 	a.until(t, "b is at its new address", func(p []gossip.Peer) bool { return p[0].Alive && p[0].Gossip == moved.addr })
 }
 
-// TestGossipStrangers shows who is not let in: another key, another cluster
-// name under the same key.
+// TestGossipStrangers shows who is not admitted: another key, another cluster name under the same key.
 func TestGossipStrangers(t *testing.T) {
 	t.Parallel()
 	key := gossipKey()
@@ -261,8 +260,8 @@ func TestGossipUDP(t *testing.T) {
 		}
 	}
 	b.gate.ShutUDP()
-	// A busy machine may miss a probe, and then a peer is dead until it is joined
-	// anew, also where TCP works. Where it did not, none would live for four seconds.
+	// A busy machine may miss a probe, and then a peer is dead until it is joined again, also where TCP works. Where it
+	// did not, none would live for four seconds.
 	const long = 4 * time.Second
 	for deadline := time.Now().Add(testTimeout); ; time.Sleep(100 * time.Millisecond) {
 		peer = a.Peers()[0]

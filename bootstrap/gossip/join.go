@@ -36,9 +36,8 @@ type joiner struct {
 	wg      sync.WaitGroup
 }
 
-// AddTargets adds gossip addresses of known peers: the cached ones, and those of etcd's
-// members. They are tried like seeds while no live peer has that address. If there are
-// too many, the newest are kept.
+// AddTargets adds gossip addresses of known peers: the cached ones, and those of etcd's members. They are tried like
+// seeds while no live peer has that address. If there are too many, the newest are kept.
 func (g *Gossip) AddTargets(addrs ...netip.AddrPort) {
 	j := &g.joiner
 	j.mu.Lock()

@@ -15,9 +15,9 @@ const (
 	maxLogKinds  = 64
 )
 
-// gossipLog turns memberlist's lines into records: "[WARN] memberlist: text". Strangers
-// can cause warnings at will, for example by a port scan. So each kind of line is
-// logged as a warning at most once a minute, and otherwise at debug level.
+// gossipLog turns memberlist's lines into records: "[WARN] memberlist: text". Unauthenticated hosts can cause warnings
+// at will, for example by a port scan. So each kind of line is logged as a warning at most once a minute, and otherwise
+// at debug level.
 type gossipLog struct {
 	log *slog.Logger
 
@@ -79,9 +79,8 @@ func parseGossipLine(line string) (slog.Level, string) {
 	return level, line
 }
 
-// isBenign reports whether the line is one that every clean restart causes. Either
-// other nodes still gossip that this node has left, or a packet was in flight when the
-// port was closed.
+// isBenign reports whether the line is one that every clean restart causes. Either other nodes still gossip that this
+// node has left, or a packet was in flight when the port was closed.
 func isBenign(text string) bool {
 	return strings.HasPrefix(text, "Refuting a dead message") || strings.HasSuffix(text, net.ErrClosed.Error())
 }

@@ -15,13 +15,11 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// MetaFormat is the format version of the meta: the metadata that a node publishes
-// about itself by gossip.
+// MetaFormat is the format version of the meta: the metadata that a node publishes about itself by gossip.
 const MetaFormat = 1
 
-// A Peer is a node as gossip shows it. Gossip is a hint: it supplies addresses to ask,
-// and no decision relies on it. Any holder of the gossip key can claim anything, and a
-// restarted node's old data stays for a while.
+// A Peer is a node as gossip shows it. Gossip is a hint: it supplies addresses to ask, and no decision relies on it.
+// Any holder of the gossip key can claim anything, and a restarted node's old data stays for a while.
 type Peer struct {
 	ID      string // node ID
 	Name    string // for display; cut to 64 bytes
@@ -36,7 +34,7 @@ type Peer struct {
 	// The fingerprints of its secrets; see [Secrets]. An older build sends none.
 	Shows, AlsoTrusts string
 
-	Problems string // a digest of its present problems. An older build sends none
+	Problems string // a digest of its current problems. An older build sends none
 
 	Alive   bool      // gossip reaches it, by UDP or TCP
 	Foreign bool      // a member of another cluster with our name and secret; gossip keeps it out
@@ -50,9 +48,8 @@ var (
 	errOtherCluster = errors.New("of another cluster")
 )
 
-// meta is the JSON of a node's gossip meta. The names are short, since memberlist
-// panics if a meta exceeds 512 bytes. A build ignores unknown fields and accepts a
-// higher format, so later builds can add fields.
+// meta is the JSON of a node's gossip meta. The names are short, since memberlist panics if a meta exceeds 512 bytes. A
+// build ignores unknown fields and accepts a higher format, so later builds can add fields.
 type meta struct {
 	Format   int            `json:"f"`
 	Cluster  string         `json:"c"`
@@ -81,8 +78,7 @@ func clusterHash(cluster string) string {
 	return hex.EncodeToString(h[:8])
 }
 
-// encodeMeta never exceeds memberlist's limit. Fields that are only for display are cut
-// or left out.
+// encodeMeta never exceeds memberlist's limit. Fields that are only for display are cut or left out.
 func encodeMeta(cluster string, p Peer) []byte {
 	m := meta{
 		Format: MetaFormat, Cluster: clusterHash(cluster), Name: rules.Tidy(p.Name, NameMax), Boot: rules.Tidy(p.Boot, maxShortLen), Phase: rules.Tidy(p.Phase, maxShortLen),
@@ -102,9 +98,8 @@ func encodeMeta(cluster string, p Peer) []byte {
 	return b
 }
 
-// decodeMeta reads the meta of a node of that cluster. The error wraps errMeta
-// or errOtherCluster. The result is safe to show: lengths are bounded and nothing
-// is unprintable.
+// decodeMeta reads the meta of a node of that cluster. The error wraps errMeta or errOtherCluster. The result is safe
+// to show: lengths are bounded and nothing is unprintable.
 func decodeMeta(cluster, id string, gossip netip.AddrPort, b []byte) (Peer, error) {
 	if len(b) > memberlist.MetaMaxSize {
 		return Peer{}, fmt.Errorf("%w: it has %d bytes", errMeta, len(b))

@@ -62,8 +62,7 @@ func (g *Gossip) dropOldest() bool {
 	return oldest != ""
 }
 
-// recordPing records an answer by UDP. It does not signal Changed, because such answers
-// arrive every second.
+// recordPing records an answer by UDP. It does not signal Changed, because such answers arrive every second.
 func (g *Gossip) recordPing(id string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 )
 
 // A node without data also sends beacons if it sees no member, since it may be the only one with a new address. There
-// may be a thousand such nodes. So only members act on these beacons, and among nodes that see each other only one sends
-// them. Gossip informs the others.
+// may be a thousand such nodes. So only members act on these beacons, and among nodes that see each other only one
+// sends them. Gossip informs the others.
 
 // proxyBeaconSuffix is sealed into such a beacon after the cluster's name, so that older builds ignore it.
 const proxyBeaconSuffix = "\x00served"

@@ -14,17 +14,16 @@ import (
 )
 
 const (
-	maxStreams     = 64      // the most incoming gossip streams at a time; a stranger can hold each one until it times out
-	maxStreamBytes = 4 << 20 // the most bytes read from one stream: memberlist reads up to 20 MiB before it checks the key
+	maxStreams     = 64      // maximum number of incoming gossip streams at a time; an unauthenticated host can hold each one until it times out
+	maxStreamBytes = 4 << 20 // maximum number of bytes read from one stream: memberlist reads up to 20 MiB before it checks the key
 	packetSize     = 64 << 10
 )
 
 // ErrCut is the error of a connection through a [Gate] that is shut.
 var ErrCut = errors.New("this node is partitioned")
 
-// transport carries memberlist's packets and streams. It differs from
-// memberlist's own transport in three ways. Shutdown ends all its work.
-// Strangers can use only bounded resources. Its sockets are already bound, so a
+// transport carries memberlist's packets and streams. It differs from memberlist's own transport in three ways.
+// Shutdown ends all its work. Unauthenticated hosts can use only bounded resources. Its sockets are already bound, so a
 // port in use is found before anything starts.
 type transport struct {
 	tcp       net.Listener
@@ -96,8 +95,7 @@ func (t *transport) receive() {
 	}
 }
 
-// FinalAdvertiseAddr returns our own address. memberlist calls it each time it
-// announces that address.
+// FinalAdvertiseAddr returns our own address. memberlist calls it each time it announces that address.
 func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return t.advertise.Addr().AsSlice(), int(t.advertise.Port()), nil
 }

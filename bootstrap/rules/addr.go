@@ -45,7 +45,7 @@ func Unusable(a netip.Addr) (why, do string) {
 	return "", ""
 }
 
-// Reachable reports whether a node may advertise the address a to other nodes; see the function Unusable.
+// Reachable reports whether a node may advertise the address a to other nodes; see Unusable.
 func Reachable(a netip.AddrPort) bool {
 	why, _ := Unusable(a.Addr().Unmap())
 	return a.IsValid() && a.Port() != 0 && why == ""

@@ -27,8 +27,8 @@ func survivorOf(a *Answer) survivor {
 	return c
 }
 
-// betterThan reports whether the operator should keep the data of c rather than the data of o. The order does not depend on
-// which machine computes it, so all machines recommend the same survivor.
+// betterThan reports whether the operator should keep the data of c rather than the data of o. The order does not
+// depend on which machine computes it, so all machines recommend the same survivor.
 func (s survivor) betterThan(o survivor) bool {
 	switch {
 	case s.end != o.end:

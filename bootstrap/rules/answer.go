@@ -50,11 +50,11 @@ type Counter struct {
 	ID     string   `json:"id"`
 	Starts uint64   `json:"starts"`
 	Boots  []string `json:"boots"`
-	Healed int64    `json:"healed,omitempty"` // when that node last replaced its damaged data, by its own report
+	Healed int64    `json:"healed,omitempty"` // when that node last replaced its corrupt data, by its own report
 }
 
-// An Answer is a node's status response in the cluster RPC. Values from the node's [State] are on disk before they
-// are sent; live values, such as Leaderless, AtOnce and the raft state, are not saved. Below, "it" is the responding node.
+// An Answer is a node's status response in the cluster RPC. Values from the node's [State] are on disk before they are
+// sent; live values, such as Leaderless, AtOnce and the raft state, are not saved. Below, "it" is the responding node.
 type Answer struct {
 	Format    int      `json:"format"`
 	ID        string   `json:"id"`
@@ -101,14 +101,14 @@ type Answer struct {
 	Check   *Check   `json:"check,omitempty"`
 	Damage  string   `json:"damage,omitempty"` // the kind of damage that keeps its member stopped; see [Plan]
 	Heals   bool     `json:"heals,omitempty"`  // it asks the leader to remove its member, so it can get fresh data
-	Healed  int64    `json:"healed,omitempty"` // when it last replaced its damaged data, in seconds since 1970
-	Manual  bool     `json:"manual,omitempty"` // it is configured never to replace damaged data automatically
+	Healed  int64    `json:"healed,omitempty"` // when it last replaced its corrupt data, in seconds since 1970
+	Manual  bool     `json:"manual,omitempty"` // it is configured never to replace corrupt data automatically
 
 	// CatchUp is for a voter that has stopped because its log lacks committed entries. Such voters restart one at a
 	// time, since together they could elect a leader that lacks those entries. A value other than 0 announces that this
 	// voter restarts next, or has restarted. The value is the log index that the voter must reach.
 	CatchUp uint64 `json:"catch_up,omitempty"`
-	Salvage bool   `json:"salvage,omitempty"` // its raft log is damaged, but its database is intact
+	Salvage bool   `json:"salvage,omitempty"` // its raft WAL is corrupt, but its database is intact
 	// TakesOver says whether it would accept `peer take-over` now. It is used only for advice.
 	TakesOver *bool `json:"takes_over,omitempty"`
 
@@ -125,9 +125,8 @@ type Answer struct {
 	Applied uint64      `json:"applied,omitempty"`
 	List    []ListEntry `json:"list,omitempty"`
 
-	// Leaderless says that its member has known no raft leader for longer than an
-	// election takes. It is meant for display. Decisions use it only for older builds,
-	// which do not send Leader.
+	// Leaderless says that its member has known no raft leader for longer than an election takes. It is meant for
+	// display. Decisions use it only for older builds, which do not send Leader.
 	Leaderless bool `json:"leaderless,omitempty"`
 
 	// Problems is a digest of the node's current problems. Relays is a digest of the problems that it passes on for
@@ -194,7 +193,7 @@ func (a *Answer) Tell(r Raft) {
 	a.List = r.List
 }
 
-// Led tells whether the node is a member and knows a leader.
+// Led reports whether the node is a member and knows a leader.
 func (a *Answer) Led() bool {
 	return a.Member != (Hash{}) && (a.Leader != 0 || (!a.Changes && !a.Leaderless))
 }

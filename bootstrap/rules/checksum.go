@@ -11,7 +11,7 @@ import (
 //
 //   - The members agree. That clears etcd's corruption alarm, if it was raised before the comparison began.
 //   - One member differs from a majority that agrees. That member is "outvoted". It stops and heals: its data is
-//     replaced with a fresh copy. The cluster keeps accepting writes.
+//     replaced with a fresh replica. The cluster keeps accepting writes.
 //   - Members differ, and nobody can know which side is right. The alarm is raised, and etcd refuses all writes until
 //     an operator chooses whose data to keep.
 //
@@ -47,9 +47,9 @@ type Standing struct {
 
 func (s Standing) known() bool { return s.To != 0 }
 
-// isTooFarAhead reports whether s.Revision is further ahead of o.Revision than replication lag can explain. If so, the two
-// members have different data. A log entry raises the revision by at most one, and never lowers it. For example, a lead
-// of 3 log entries cannot explain a lead of 4 revisions.
+// isTooFarAhead reports whether s.Revision is further ahead of o.Revision than replication lag can explain. If so, the
+// two members have different data. A log entry raises the revision by at most one, and never lowers it. For example, a
+// lead of 3 log entries cannot explain a lead of 4 revisions.
 func (s Standing) isTooFarAhead(o Standing) bool {
 	entriesAhead := s.To - min(s.To, o.From)
 	return s.Revision > o.Revision && uint64(s.Revision-o.Revision) > entriesAhead
@@ -72,8 +72,8 @@ type Comparison struct {
 	// Confirms says that this member is a witness again (see Check.Witness): All is true, and the member is listed
 	// and has received no snapshot newer than the compared revision.
 	Confirms bool
-	// Early is set if the field All is true, but some member has received a snapshot that is newer than the compared
-	// revision. The checksums cover only part of that snapshot, so another comparison is due.
+	// Early is set if All is true, but some member has received a snapshot that is newer than the compared revision.
+	// The checksums cover only part of that snapshot, so another comparison is due.
 	Early bool
 	// Unchecked says that this member has failed to compute its checksum, although it has caught up with the leader. It
 	// is set only if another member has computed a checksum.

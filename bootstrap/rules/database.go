@@ -17,8 +17,8 @@ func quotaOrDefault(quota int64) int64 { return cmp.Or(quota, DefaultDatabase) }
 
 // Databases returns what the key /quorate/v1/members/database must hold: a line "NODE BYTES" for each member, with the
 // member's node ID and the size limit of its database. The members use the smallest of these limits to bound their
-// writes. A member that does not answer keeps its line, since all data must still fit into its database when it
-// returns. If no member's limit is above the default, the result is empty.
+// writes. A member that is unreachable keeps its line, since all data must still fit into its database when it returns.
+// If no member's limit is above the default, the result is empty.
 func Databases(s State, v View, l Leading) string {
 	g, known := governor{decision: decision{state: &s, view: &v}}, map[string]int64{}
 	for line := range strings.Lines(l.Databases) {

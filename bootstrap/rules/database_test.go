@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// The leader publishes each member's size, and remembers that of a silent one.
+// The leader publishes each member's size, and remembers that of an unreachable one.
 func TestDatabases(t *testing.T) {
 	const large, usual = 2 << 30, rules.DefaultDatabase
 	lines := func(a, b, c int64) string {

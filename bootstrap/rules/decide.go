@@ -94,8 +94,8 @@ func (d *decision) evidenceFrom(a *Answer) *Evidence {
 	return nil
 }
 
-// choosePlan tries the rules in order, and the first one that applies decides. The rules that can stop a member come before
-// all that start one. A rule that does not apply returns an empty Kind.
+// choosePlan tries the rules in order, and the first one that applies decides. The rules that can stop a member come
+// before all that start one. A rule that does not apply returns an empty Kind.
 func (d *decision) choosePlan() (Kind, []Reason) {
 	blocked := d.checkBlocked()
 	damage, cause := d.detectDamage(blocked)
@@ -277,7 +277,7 @@ func (d *decision) hasAborted(r *Roster) bool {
 // this node's configuration and addresses.
 //
 // The first founder to start has seen the pledges of all founders, so this node may start without seeing them itself.
-// Waiting for them could last for ever: a founder that has since lost its disk has lost its pledge too.
+// Waiting for them could last forever: a founder that has since lost its disk has lost its pledge too.
 func (d *decision) anyFounderStarted() bool {
 	for i := range d.view.Nodes {
 		if a := d.freshAnswer(i); a != nil && a.Started && a.isPledgedTo(d.state.Pledge, d.pledgeHash) {
@@ -287,8 +287,8 @@ func (d *decision) anyFounderStarted() bool {
 	return false
 }
 
-// checkPledgeOutdated returns a reason if this node's configuration or address has changed since its pledge. The node must not
-// start its roster then.
+// checkPledgeOutdated returns a reason if this node's configuration or address has changed since its pledge. The node
+// must not start its roster then.
 func (d *decision) checkPledgeOutdated() []Reason {
 	r := d.state.Pledge
 	self, _ := r.Founder(d.state.ID)

@@ -237,7 +237,7 @@ func (d *decision) explainJoinWait() []Reason {
 		return []Reason{{Code: "leader-missing", Roster: home, Nodes: members, Cure: d.adviseLeaderless()}}
 	case lead == nil && len(old) > 0:
 		return []Reason{{Code: "leader-old", Roster: home, Nodes: old}}
-	case lead == nil: // the leader is briefly silent, or this node cannot reach it
+	case lead == nil: // the leader is briefly unreachable, or this node cannot reach it
 		return []Reason{{Code: "leader-silent", Roster: home, Nodes: members}}
 	}
 	r := d.explainNotAdmitted(lead)

@@ -56,7 +56,7 @@ func (d *decision) decideOrphaned() (Kind, []Reason) {
 
 // unlistedWithoutData reports whether the answer comes from a machine that has no data and is not on the join list.
 //
-// Such a machine remembers its cluster for ever, and reports it as evidence that a cluster exists. A node that accepts
+// Such a machine remembers its cluster forever, and reports it as evidence that a cluster exists. A node that accepts
 // evidence never forms a new cluster. After all data was lost, this one machine could therefore keep the listed
 // machines from forming a new cluster. To prevent that, the caller ignores the machine's evidence.
 //

@@ -210,8 +210,9 @@ func (d *decision) canEndYield() bool {
 	return false
 }
 
-// inheritedTakeOvers returns the list of past take-overs that led to this node's cluster, for the node to store. If d.plan moves
-// the node to another cluster, the list is that cluster's. The result is nil if no member has reported such a list.
+// inheritedTakeOvers returns the list of past take-overs that led to this node's cluster, for the node to store. If
+// d.plan moves the node to another cluster, the list is that cluster's. The result is nil if no member has reported
+// such a list.
 //
 // Every node stores the whole list. A machine that was off during two take-overs may meet any node of the cluster, and
 // needs the list to see that its own cluster was replaced.

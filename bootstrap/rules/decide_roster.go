@@ -37,9 +37,9 @@ func (d *decision) decideUnpledged() (Kind, []Reason) {
 	return Pledge, nil
 }
 
-// configMismatches returns a reason for each answering node whose join list or number of voters differs from ours. While
-// such a node answers, no cluster forms. Majorities of two different join lists need not overlap, so each could form a
-// cluster.
+// configMismatches returns a reason for each answering node whose join list or number of voters differs from ours.
+// While such a node answers, no cluster forms. Majorities of two different join lists need not overlap, so each could
+// form a cluster.
 func (d *decision) configMismatches() []Reason {
 	var r []Reason
 	for i := range d.view.Nodes {
@@ -100,9 +100,8 @@ func (d *decision) isSeed(f Founder) bool {
 	return false
 }
 
-// numFounders returns how many nodes form the cluster: the configured number of voters, but at least
-// a majority of the join list. If that gives too many voters, Govern removes the extra ones as
-// soon as the cluster runs.
+// numFounders returns how many nodes form the cluster: the configured number of voters, but at least a majority of the
+// join list. If that gives too many voters, Govern removes the extra ones as soon as the cluster runs.
 func (d *decision) numFounders() int { return max(d.view.Voters, len(d.view.Seeds)/2+1) }
 
 // isSeedMajority reports whether n machines are a majority of the join list. Any two majorities share a node, which
@@ -131,7 +130,8 @@ func (d *decision) adoptRoster(c []candidate) *Roster {
 	return best
 }
 
-// preferRoster reports whether the roster a is preferred to b. All nodes use this order, so that they choose the same roster.
+// preferRoster reports whether the roster a is preferred to b. All nodes use this order, so that they choose the same
+// roster.
 func preferRoster(a, b *Roster) bool {
 	if a.Attempt != b.Attempt {
 		return a.Attempt > b.Attempt

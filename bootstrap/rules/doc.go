@@ -1,9 +1,8 @@
 // Package rules decides how a node gets into a cluster, and who is a member.
 //
-// [Decide], [Apply] and [Govern] are pure functions of a node's [State] and of what other nodes
-// report about themselves. The package touches no disk and no network, so the tests can try every
-// order of events. Package bootstrap carries the decisions out; DESIGN.md here says why they are
-// safe.
+// [Decide], [Apply] and [Govern] are pure functions of a node's [State] and of what other nodes report about
+// themselves. The package touches no disk and no network, so the tests can try every order of events. Package bootstrap
+// carries the decisions out; DESIGN.md here says why they are safe.
 //
 // The package uses these words:
 //   - A node is one process. Its member is the etcd server in that process: a voter or a learner.

@@ -23,7 +23,7 @@ type disk struct {
 type actor struct {
 	disk
 	own  rules.Own
-	last *rules.Answer // before its present one
+	last *rules.Answer // before its current one
 }
 
 type stage struct {
@@ -171,8 +171,8 @@ func (s *stage) round(n *actor, w []string) []string {
 	return s.decide(n, v, dies)
 }
 
-// answer puts a node's answer into a view: its present one, or the one before it
-// last change if how is "old"; "late" is the present one, to an earlier question.
+// answer puts a node's answer into a view: its current one, or the one before it last change if how is "old"; "late" is
+// the current one, to an earlier question.
 func (s *stage) answer(v *rules.View, word, how string) {
 	o := s.node(word)
 	a := rules.Attest(o.state, o.own)

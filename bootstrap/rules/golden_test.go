@@ -10,9 +10,8 @@ import (
 
 var update = flag.Bool("update", false, "write the golden traces anew; read the difference before you commit it")
 
-// TestGoldenTraces plays each script of testdata/f*.txt: lines with ">" are
-// events, and the lines below them are what the real Decide and Apply make of
-// them. They are written for people: this is what a node does in each of the
+// TestGoldenTraces plays each script of testdata/f*.txt: lines with ">" are events, and the lines below them are what
+// the real Decide and Apply make of them. They are written for human readers: this is what a node does in each of the
 // failures that the design is about.
 //
 //	> nodes a b c voters=3 join=a,b,c     begins nodes, one on each machine

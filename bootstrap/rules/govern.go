@@ -17,7 +17,7 @@ const CountEvery = 5 * time.Second
 const (
 	deadVoterRounds   = 120 // 10 minutes: longer than a successful upgrade takes
 	deadLearnerRounds = 60
-	displacedRounds   = 24  // for a silent member, if a new node with a different name uses the member's address
+	displacedRounds   = 24  // for an unreachable member, if a new node with a different name uses the member's address
 	briefLagRounds    = 12  // for a learner that was up to date, if the database is too full to send it a snapshot
 	maxLagRounds      = 120 // for a learner that lags; one round is added per bytesPerLagRound bytes of database
 	bytesPerLagRound  = 5 << 20
@@ -96,7 +96,7 @@ func (g *governor) chooseStep() Step {
 	}
 	// A dead voter must be removed before a node with the same address or node ID is admitted: etcd refuses two members
 	// with one address, and a node must not have two members. The same order applies if the joining node is the dead
-	// voter's machine with a new disk; see the method sameMachine.
+	// voter's machine with a new disk; see sameMachine.
 	for _, e := range g.voters {
 		if g.isDead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return g.replaces(a, e) }) {
 			return g.removeVoter(e, "makes-room")
@@ -204,9 +204,9 @@ func (g *governor) learnerRemovalReason(e ListEntry, needed bool) string {
 	a := g.nodeAnswer(e.Node)
 	switch {
 	case slices.Contains(g.leading.Corrupt, e.ID) && (a == nil || a.History == nil || a.Manual):
-		// An etcd alarm names the learner as corrupt. The alarm is enough for removal only if the learner's node does
-		// not answer, or cannot replace damaged data automatically. Otherwise the members compare their checksums to
-		// find out whose data is damaged.
+		// An etcd alarm names the learner as corrupt. The alarm is enough for removal only if the learner's node is
+		// unreachable, or cannot replace corrupt data automatically. Otherwise the members compare their checksums to
+		// find out whose data is corrupt.
 		return "corrupt"
 	case g.isLeaving(e):
 		return "leaves"
@@ -237,8 +237,8 @@ func (g *governor) isDead(e ListEntry) bool {
 	return g.unreachableRounds(e) >= deadVoterRounds || slices.Contains(g.leading.Gone, e.Node) || g.isDisplaced(e)
 }
 
-// isDisplaced reports whether the node of the member e does not answer, and a node that asks to join has taken its place.
-// There are three cases:
+// isDisplaced reports whether the node of the member e is unreachable, and a node that asks to join has taken its
+// place. There are three cases:
 //   - A new node has the member's address and name. It displaces the member at once.
 //   - A new node has the member's address, but another name. It displaces the member only after displacedRounds rounds,
 //     because the member's machine may only be switched off, and its address reassigned.
@@ -321,12 +321,12 @@ func (g *governor) isNearQuota() bool {
 	return g.leading.Quota > 0 && g.leading.Used > g.leading.Quota-reserve/2
 }
 
-// conflictsWith reports whether the member e has the answering node's ID or address.
+// conflictsWith reports whether the member e has the responding node's ID or address.
 func (a *Answer) conflictsWith(e ListEntry) bool {
 	return a.ID == e.Node || SameURL(a.Advertise.PeerURL, e.URL)
 }
 
-// replaces reports whether the answering node can be admitted only after the member e is removed.
+// replaces reports whether the responding node can be admitted only after the member e is removed.
 func (g *governor) replaces(a *Answer, e ListEntry) bool {
 	return a.conflictsWith(e) || g.sameMachine(a, e)
 }
@@ -349,8 +349,8 @@ func (g *governor) isOffJoinList(e ListEntry) bool {
 	return g.hasHostNames() && g.claimedName(e.Node) == "" && !slices.ContainsFunc(g.view.Seeds, func(s Seed) bool { return s.Name == "" && addrText(s.Addr) == at })
 }
 
-// applicants returns the nodes that want to join, in the order in which they are let in. Nodes that never had a
-// raft ID come first, so that a node that keeps failing does not block the others.
+// applicants returns the nodes that want to join, in the order in which they are admitted. Nodes that never had a raft
+// ID come first, so that a node that keeps failing does not block the others.
 func (g *governor) applicants() []*Answer {
 	var l []*Answer
 	for i := range g.view.Nodes {
@@ -372,7 +372,8 @@ func (g *governor) applicants() []*Answer {
 	return l
 }
 
-// GoneIn returns how much longer the member must stay silent until the leader may replace it for that reason alone.
+// GoneIn returns how much longer the member must stay unreachable until the leader may replace it for that reason
+// alone.
 func (e ListEntry) GoneIn() time.Duration {
 	rounds := deadVoterRounds
 	if e.Learner {

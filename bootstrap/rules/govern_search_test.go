@@ -31,10 +31,9 @@ func formedOf(n, founders int, want uint8) memberWorld {
 	return w
 }
 
-// withSpentIDs is a cluster of five in which e was let in twice: as 5, with which it voted
-// for a while, and as 7. Both are spent. c and d come back after long, c from when 5
-// voted, d, which is still a voter, from when that was a learner. The lists between
-// these four are left out, for nobody has them any more.
+// withSpentIDs is a cluster of five in which e was admitted twice: as 5, with which it voted for a while, and as 7.
+// Both are spent. c and d come back after long, c from when 5 voted, d, which is still a voter, from when that was a
+// learner. The lists between these four are left out, for nobody has them any more.
 func withSpentIDs() memberWorld {
 	w := formedOf(6, 4, 5)
 	w.key = 5
@@ -244,7 +243,7 @@ func (w *memberWorld) finished() string {
 	case run < v:
 		return "ends with a voter that is none\n" + w.String()
 	case v == want && learners == int(b2u(w.n > v)): // one more has a copy
-	case want%2 == 0 && int(w.want) > w.n && ((v == want-1 && learners == 1) || v == want): // two boxes: a voter and a copy, or two that once were of three
+	case want%2 == 0 && int(w.want) > w.n && ((v == want-1 && learners == 1) || v == want): // two machines: a voter and a copy, or two that once were of three
 	default:
 		return fmt.Sprintf("ends with %d voters and %d learners\n%s", v, learners, w)
 	}

@@ -318,7 +318,7 @@ func (m *nodeset) nodeTransitions(w *memberWorld, i int, r *events) (out []trans
 	}
 	last := uint8(len(w.lists) - 1)
 	at := w.at(b.id)
-	heard := false // of the present list, from who has it
+	heard := false // of the current list, from who has it
 	for j := range w.n {
 		o := &w.box[j]
 		heard = heard || (j != i && o.up && o.data == 2 && o.ver == last)

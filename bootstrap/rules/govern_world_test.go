@@ -91,7 +91,7 @@ func (w *memberWorld) at(id uint8) int {
 	return slices.IndexFunc(w.list(), func(e entry) bool { return e.id == id })
 }
 
-// intactVoters is how many voters of the present list have their data, and run if up.
+// intactVoters is how many voters of the current list have their data, and run if up.
 func (w *memberWorld) intactVoters(up bool) int {
 	n := 0
 	for _, e := range w.list() {
@@ -102,7 +102,7 @@ func (w *memberWorld) intactVoters(up bool) int {
 	return n
 }
 
-// hasQuorumWithout tells whether a majority of all voters runs beside machine i.
+// hasQuorumWithout reports whether a majority of all voters runs beside machine i.
 func (w *memberWorld) hasQuorumWithout(i int) bool {
 	x := *w
 	x.box[i].up = false
@@ -116,8 +116,8 @@ func (w *memberWorld) isRecoverable() bool {
 	return w.intactVoters(false) >= rules.Quorum(votersOf(w.list()))
 }
 
-// hasSplitBrain: members that do not know the present list could elect a leader by the one
-// that they know, beside the true one.
+// hasSplitBrain: members that do not know the current list could elect a leader by the one that they know, beside the
+// true one.
 func (w *memberWorld) hasSplitBrain() bool {
 	for v, l := range w.lists[:len(w.lists)-1] {
 		leads, votes := false, 0

@@ -133,8 +133,8 @@ func (d *decision) hasWritesBeyond(other *History) bool {
 	return longer || contradicts
 }
 
-// healthyQuorum returns the answers of the other voters that run undamaged and follow the leader. It returns nil unless they
-// are a majority of all voters.
+// healthyQuorum returns the answers of the other voters that run undamaged and follow the leader. It returns nil unless
+// they are a majority of all voters.
 func (d *decision) healthyQuorum() (healthy []*Answer) {
 	lead := d.leader()
 	if lead == nil {
@@ -159,7 +159,7 @@ func (d *decision) healthyQuorum() (healthy []*Answer) {
 	return healthy
 }
 
-// healedRecently reports whether this node has replaced its damaged data less than HealsEvery ago. It also checks what
+// healedRecently reports whether this node has replaced its corrupt data less than HealsEvery ago. It also checks what
 // other nodes remember about this node, since this node's own record is lost when its disk is rolled back.
 func (d *decision) healedRecently() bool {
 	recallsHealing := func(k Counter) bool {
@@ -173,8 +173,8 @@ func (d *decision) healedRecently() bool {
 	return d.state.Healed.Within(HealsEvery, d.view.Now)
 }
 
-// advanceCounters prepares a rolled-back state for rejoining. It raises two counters above any value that they can
-// have had: Starts, or other nodes would still see a rollback, and RaftID, or the node could reuse an ID that has voted.
+// advanceCounters prepares a rolled-back state for rejoining. It raises two counters above any value that they can have
+// had: Starts, or other nodes would still see a rollback, and RaftID, or the node could reuse an ID that has voted.
 //
 // The margin above s.Doubt allows for starts that only unreachable nodes have seen. Each admission raises Starts by at
 // least 1 and RaftID by at most 2⁴⁴, so the increase of Starts, capped at 1024, bounds the forgotten admissions.

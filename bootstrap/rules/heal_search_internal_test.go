@@ -213,8 +213,8 @@ func (w site) next(visit func(site)) string {
 	return ""
 }
 
-// TestSearchHealing tries each order of flipped bits, copies from the leader, changes of the leader, comparisons
-// and steps of a healing. Nodes and leaders do what Compare, Decide, Apply and Govern say.
+// TestSearchHealing tries each order of flipped bits, copies from the leader, leader changes, comparisons and steps of
+// a healing. Nodes and leaders do what Compare, Decide, Apply and Govern say.
 func TestSearchHealing(t *testing.T) {
 	for _, shape := range []struct {
 		voters, copies int
@@ -294,7 +294,7 @@ func TestHealingObstacles(t *testing.T) {
 	}
 }
 
-// A disk that was set back has forgotten under which raft IDs it voted, and when it healed.
+// A disk that was rolled back has forgotten under which raft IDs it voted, and when it healed.
 func TestOldDiskHeals(t *testing.T) {
 	w := site{n: 3, want: 3}
 	w.boxes[0], w.boxes[1] = machine{runs: true, listed: true, member: true}, machine{runs: true, listed: true, member: true}

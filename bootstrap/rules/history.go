@@ -63,7 +63,7 @@ func (d *decision) comparableLogs() (all []*Answer) {
 	return all
 }
 
-// logOf returns this round's answer of that member, or nil if the member is silent or its log cannot be compared.
+// logOf returns this round's answer of that member, or nil if the member is unreachable or its log cannot be compared.
 func (d *decision) logOf(member RaftID) *Answer {
 	for _, a := range d.comparableLogs() {
 		if a.History.Member == member {
@@ -149,8 +149,8 @@ func (d *decision) yieldForLostCommits(a *Answer) *Yield {
 //
 //   - A running voter has the missing entries.
 //   - This voter's log is proven to be a prefix of the running voter's log.
-//   - It is this voter's turn (see laggingVotersBelowQuorum). If the stopped voters all started at once, they could form a majority, and
-//     elect a leader that lacks the entries.
+//   - It is this voter's turn (see laggingVotersBelowQuorum). If the stopped voters all started at once, they could
+//     form a majority, and elect a leader that lacks the entries.
 //
 // Two stopped voters could each see that the other is stopped, and both start. To prevent that, a voter first claims
 // its turn by setting CatchUp in its answers, and starts only after a later round. If two voters claim at once, at
@@ -238,7 +238,8 @@ func (d *decision) findSource(by *Answer, need uint64) (found *Answer) {
 // running, including this one, are fewer than a quorum. Every quorum then includes a voter with the lost writes, which
 // never votes for a candidate without them.
 //
-// An unreachable voter counts as running. So does a stopped one for which claims is true, since it may be about to start.
+// An unreachable voter counts as running. So does a stopped one for which claims is true, since it may be about to
+// start.
 func (d *decision) laggingVotersBelowQuorum(source *Answer, need uint64, claims func(*Answer) bool) bool {
 	if source == nil {
 		return false
@@ -334,8 +335,8 @@ func (d *decision) rivalDiscardedData(y *Yield) bool {
 	return gaveUpItsData || hasNewMember
 }
 
-// warnOfStoppedMember warns the operator if another member has stopped and lacks some of this member's committed writes.
-// The warning is added to the plan only while the cluster has no leader.
+// warnOfStoppedMember warns the operator if another member has stopped and lacks some of this member's committed
+// writes. The warning is added to the plan only while the cluster has no leader.
 func (d *decision) warnOfStoppedMember() {
 	own := d.view.Log
 	if d.hasLeader() || d.plan.Damage != "" {

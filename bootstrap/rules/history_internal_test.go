@@ -123,8 +123,8 @@ func TestSearchVotersBehind(t *testing.T) {
 	}
 }
 
-// A voter that has lost writes stays stopped when the copy falls silent, and until the copy has taken over or has
-// given its data up.
+// A voter that has lost writes stays stopped when the copy becomes unreachable, and until the copy has taken over or
+// has given its data up.
 func TestVoterThatLostWrites(t *testing.T) {
 	copyLog := &History{Cluster: 9, Member: 2, End: 315, Committed: 315, Voters: []RaftID{1}}
 	v := healView(0)
@@ -166,7 +166,7 @@ func TestVoterThatLostWrites(t *testing.T) {
 	}
 }
 
-// Two of three went on without writes that the third has. They stop as long as their log is the shorter one.
+// Two of three continued without writes that the third has. They stop as long as their log is the shorter one.
 func TestShorterMajorityStops(t *testing.T) {
 	voters := []RaftID{1, 2, 3}
 	third := withLog(2, &History{Cluster: 9, Member: 3, End: 315, Committed: 315, Voters: voters, Marks: []Mark{{315, 2, 1}}})
@@ -179,8 +179,8 @@ func TestShorterMajorityStops(t *testing.T) {
 	}
 }
 
-// Four of five voters have stopped for writes that only the fifth has. Two start again, and the others follow once these
-// have caught up.
+// Four of five voters have stopped for writes that only the fifth has. Two start again, and the others follow once
+// these have caught up.
 func TestLaggingVotersResumeInTurns(t *testing.T) {
 	last := Mark{5, 2, 7}
 	var states [4]State
@@ -269,7 +269,8 @@ func TestTornLogStopsNoLeader(t *testing.T) {
 	}
 }
 
-// A machine with a torn log comes late, and heals. Its database stays for a person if it has writes that the others lack.
+// A machine with a torn log comes late, and heals. Its database stays for an operator if it has writes that the others
+// lack.
 func TestTornDatabaseWithOtherWritesStays(t *testing.T) {
 	w := site{n: 3, want: 3}
 	for i := range 3 {

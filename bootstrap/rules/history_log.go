@@ -33,8 +33,8 @@ type History struct {
 	Last    Mark `json:"last,omitzero"`
 	Applied Mark `json:"applied,omitzero"`
 
-	// The field Found holds the entries that this node has looked up in its log; [Sought] chooses their indexes. If
-	// another, stopped member finds its own last entry here, that member's log is a prefix of this log.
+	// Found holds the entries that this node has looked up in its log; [Sought] chooses their indexes. If another,
+	// stopped member finds its own last entry here, that member's log is a prefix of this log.
 	Found []Mark `json:"found,omitempty"`
 }
 
@@ -68,8 +68,8 @@ func (h *History) hasVoter(id RaftID) bool { return slices.Contains(h.Voters, id
 
 func (h *History) quorum() int { return Quorum(len(h.Voters)) }
 
-// isTruncated reports whether the log has lost entries that the member's database has already applied. No member ever starts
-// on such a log.
+// isTruncated reports whether the log has lost entries that the member's database has already applied. No member ever
+// starts on such a log.
 func (h *History) isTruncated() bool { return h.Applied.Index > h.End }
 
 // appliedBeyond reports whether h's database has applied an entry that neither h nor o contains.

@@ -163,7 +163,7 @@ func (s *rollbackSearch) checkStep(w, next trio) {
 	}
 }
 
-// converge returns the site in which nothing more happens without a person, and checks it.
+// converge returns the site in which nothing more happens without an operator, and checks it.
 func (s *rollbackSearch) converge(w trio, turns int) trio {
 	if end, ok := s.rests[w]; ok {
 		return end

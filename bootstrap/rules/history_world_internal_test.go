@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// The world of TestSearchRollback. The nodes do what Decide, Apply, Sought and MayTakeOver say. Only raft, the disks and
-// the power are models.
+// The world of TestSearchRollback. The nodes do what Decide, Apply, Sought and MayTakeOver say. Only raft, the disks
+// and the power are models.
 
 // A log has a letter for each entry. The letters from x on are of a later term.
 type letters string

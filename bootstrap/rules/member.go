@@ -23,9 +23,8 @@ type ListEntry struct {
 	// Near, Silent, Late and WasNear are computed in each round, only on the leader's node. They are zero in a list
 	// that comes directly from bootstrap.Member.
 	//
-	// Near says that the member is up to date. That means: in each of the last two rounds
-	// the member ran, followed this leader, and had applied everything that was committed
-	// by the previous round.
+	// Near says that the member is up to date. That means: in each of the last two rounds the member ran, followed this
+	// leader, and had applied everything that was committed by the previous round.
 	Near bool `json:"near,omitempty"`
 	// Silent counts the rounds since the last sign that the member is running. Any round can reset Silent and Late,
 	// but increments them only if:
@@ -41,8 +40,7 @@ type ListEntry struct {
 	RPC netip.AddrPort `json:"rpc,omitzero"`
 }
 
-// Raft is what a running member knows of its cluster from its own log. It may lag
-// behind.
+// Raft is what a running member knows of its cluster from its own log. It may lag behind.
 type Raft struct {
 	ID        RaftID      // this member's raft ID; 0 if no member runs
 	Leader    RaftID      // 0 if the member knows no leader
@@ -51,8 +49,8 @@ type Raft struct {
 	Committed uint64      // index of the last entry that it knows to be committed
 	List      []ListEntry // by ascending ID; never modified afterwards
 
-	// The field Removed is true if this process's most recent member stopped because the cluster removed it. The
-	// process itself keeps running. It calls bootstrap.Driver.Hurry, so that the driver soon decides what to do next.
+	// Removed is true if this process's most recent member stopped because the cluster removed it. The process itself
+	// keeps running. It calls bootstrap.Driver.Hurry, so that the driver soon decides what to do next.
 	Removed bool
 }
 
@@ -71,9 +69,9 @@ type Leading struct {
 
 	Databases string // the value of /quorate/v1/members/database; see [Databases]
 
-	// The field Outgrown says that the admission of nodes is paused. bootstrap.Driver begins a pause when a learner is
-	// removed because the leader's database is nearly full. The first pause lasts 15 s. Each further pause is twice as
-	// long, up to an hour.
+	// Outgrown says that the admission of nodes is paused. bootstrap.Driver begins a pause when a learner is removed
+	// because the leader's database is nearly full. The first pause lasts 15 s. Each further pause is twice as long, up
+	// to an hour.
 	Outgrown bool
 }
 
@@ -89,8 +87,7 @@ const (
 	StepPromote StepKind = "promote"
 	// StepRemove takes a member off the list, and clears any etcd alarm that names that member.
 	StepRemove StepKind = "remove"
-	// StepHandOn transfers raft leadership to the step's voter, because the current
-	// leader is to be removed.
+	// StepHandOn transfers raft leadership to the step's voter, because the current leader is to be removed.
 	StepHandOn StepKind = "hand-on"
 	// StepVoters writes Step.Voters, the wanted number of voters, to /quorate/v1/members/voters in decimal digits.
 	StepVoters StepKind = "voters"

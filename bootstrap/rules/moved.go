@@ -45,9 +45,8 @@ func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []L
 	return moved
 }
 
-// advertisedURL returns the peer URL that the member e advertises. It returns "" if the member
-// does not answer, or if two processes answer for it with different URLs, as with a copied
-// disk.
+// advertisedURL returns the peer URL that the member e advertises. It returns "" if the member is unreachable, or if
+// two processes answer for it with different URLs, as with a cloned disk.
 func advertisedURL(home Hash, e ListEntry, nodes []Seen) string {
 	url := ""
 	for _, n := range nodes {

@@ -26,7 +26,7 @@ func orphanView(listed int, answers ...Answer) View {
 	return v
 }
 
-// A node without data follows a cluster that was built anew, but not while its own may only be restarting.
+// A node without data follows a cluster that was recreated, but not while its own may only be restarting.
 func TestOrphanJoinsRecreatedCluster(t *testing.T) {
 	old, anew := Hash{1}, Hash{2}
 	hasLeader, unled := Answer{Member: anew, Changes: true, Leader: 1}, Answer{Member: anew, Changes: true}

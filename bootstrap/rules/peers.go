@@ -66,12 +66,11 @@ func (s *State) evictPeer(a *Answer, nodes []Seen) bool {
 	return true
 }
 
-// hadMember tells whether the node runs or ever ran an etcd member. Its disk may then hold a raft vote or a copy of the
-// data.
+// hadMember reports whether the node runs or ever ran an etcd member. Its disk may then hold a raft vote or a copy of
+// the data.
 func (a *Answer) hadMember() bool { return a.Member != (Hash{}) || a.Started || a.RaftID != 0 }
 
-// Find returns the index of the node id in l, which is sorted by ID, and whether l contains
-// that node.
+// Find returns the index of the node id in l, which is sorted by ID, and whether l contains that node.
 func Find(l []KnownNode, id string) (int, bool) {
 	return slices.BinarySearchFunc(l, id, func(k KnownNode, id string) int { return cmp.Compare(k.ID, id) })
 }

@@ -37,8 +37,7 @@ func (r Reason) Problem() problem.Problem {
 	return problem.Problem{Code: r.Code, What: r.Code, Do: "peer status"}
 }
 
-// String returns the node's name and address, for display. If no name is known, it uses the
-// node's ID.
+// String returns the node's name and address, for display. If no name is known, it uses the node's ID.
 func (n NodeRef) String() string {
 	s := n.Name
 	if s == "" {
@@ -107,7 +106,7 @@ func (r Reason) logEnd() string {
 // the advice is shown, bootstrap.Driver replaces the placeholder with the command for the real data directory.
 const Reset = "peer reset --data-dir DIR"
 
-// StartThem is the advice for machines that do not answer, if no better cause is known.
+// StartThem is the advice for machines that are unreachable, if no better cause is known.
 const StartThem = startThem
 
 const startThem = "start the missing ones, or see why they cannot be reached: peer status there"

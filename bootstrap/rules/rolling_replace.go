@@ -6,9 +6,9 @@ package rules
 //   - The cluster has no more voters than configured.
 //   - The cluster can survive the loss of any other machine with its disk.
 //
-// l is the leader's member list, from bootstrap.DriverStatus. The parameter want is the configured number of voters, or
-// 0 if none is stored. A cluster of one or two voters can never survive the loss of a voter. For such a cluster it is
-// enough that all voters are up.
+// l is the leader's member list, from bootstrap.DriverStatus. want is the configured number of voters, or 0 if none is
+// stored. A cluster of one or two voters can never survive the loss of a voter. For such a cluster it is enough that
+// all voters are up.
 func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 	voters, healthy := 0, 0
 	on, learner := false, false

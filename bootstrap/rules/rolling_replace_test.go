@@ -72,10 +72,9 @@ func TestSurplusVoterIsNotSettled(t *testing.T) {
 	}
 }
 
-// TestSafeToGoOn exchanges the machines of clusters of every size, in each order, while nodes and
-// leaders act in each order too. The quorum must never be lost for good, and in the end every member
-// must say that the next machine may go. Clusters with one or two voters only have to come to that
-// end: they lose their quorum with any voter's disk.
+// TestSafeToGoOn exchanges the machines of clusters of every size, in each order, while nodes and leaders act in each
+// order too. The quorum must never be lost permanently, and in the end every member must say that the next machine may
+// go. Clusters with one or two voters only have to come to that end: they lose their quorum with any voter's disk.
 func TestSafeToGoOn(t *testing.T) {
 	calm := events{lists: 1 << 20, calm: true}
 	for _, size := range []struct{ machines, founders, voters, exchanged int }{

@@ -65,8 +65,7 @@ type Founder struct {
 	PeerURL string         `json:"peer_url"` // the raft peer URL of its future member
 }
 
-// A Roster is a proposed list of the first voters of a cluster. A roster is never
-// modified after it was hashed.
+// A Roster is a proposed list of the first voters of a cluster. A roster is never modified after it was hashed.
 type Roster struct {
 	Cluster string // the cluster's name
 	Voters  int    // how many founders there are, 1 to MaxVoters
@@ -128,8 +127,7 @@ func (r Roster) Founder(id string) (Founder, bool) {
 	return Founder{}, false
 }
 
-// Equal reports whether two rosters are the same. It is faster than comparing
-// their hashes.
+// Equal reports whether two rosters are the same. It is faster than comparing their hashes.
 func (r Roster) Equal(o Roster) bool {
 	return r.Cluster == o.Cluster && r.Voters == o.Voters && r.Seeds == o.Seeds && r.Attempt == o.Attempt && slices.Equal(r.Founders, o.Founders)
 }
@@ -191,8 +189,7 @@ func addrText(a netip.AddrPort) string {
 	return a.String()
 }
 
-// encoder writes fields one after the other, so that no two different lists of fields
-// give the same bytes.
+// encoder writes fields one after the other, so that no two different lists of fields give the same bytes.
 type encoder []byte
 
 func (e encoder) number(n uint64) encoder { return binary.BigEndian.AppendUint64(e, n) }

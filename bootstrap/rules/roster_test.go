@@ -23,8 +23,7 @@ func goldenRoster() rules.Roster {
 		founder("bbbbbbbbbbbbbbbb", "10.0.0.2"), founder("00c0ffee12345678", "10.0.0.1"), founder("cccccccccccccccc", "[fd00::3]"))
 }
 
-// The hash names a cluster for ever: a change of encoding would make two of one
-// roster.
+// The hash names a cluster forever: a change of encoding would make two of one roster.
 func TestRosterHashGolden(t *testing.T) {
 	r := goldenRoster()
 	if got, want := r.Hash().String(), "3b04f434abead0cb1c911fd4b6f573c0de3eff378f2434b1d5f811b239f68e7a"; got != want {

@@ -71,7 +71,7 @@ func (x *search) started(now *[maxSlots]uint16, roster int) int {
 	return n
 }
 
-// turn lets one node act, with everybody's present answer.
+// turn lets one node act, with everybody's current answer.
 func (x *search) turn(now *[maxSlots]uint16, i int) {
 	if now[i] < firstLocal {
 		return

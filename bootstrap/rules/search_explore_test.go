@@ -239,7 +239,7 @@ func (x *search) plans(k key, i int) []move {
 	return x.moves
 }
 
-// running tells whether a quorum of that roster's members can run now.
+// running reports whether a quorum of that roster's members can run now.
 func (x *search) running(k key, roster int) bool {
 	n := 0
 	for i, s := range x.slots {

@@ -33,9 +33,8 @@ func (x *search) outdate(s *slot, h hist) []uint16 {
 	return l
 }
 
-// rollBack restores a machine's disk to what it was when the node first began.
-// The node comes back with that, and asks anew: what others said before is no
-// answer to its questions, since to restore a disk takes longer than a round.
+// rollBack restores a machine's disk to what it was when the node first began. The node comes back with that, and asks
+// again: what others said before is no answer to its questions, since to restore a disk takes longer than a round.
 func (x *search) rollBack(k key, i int) key {
 	for j, s := range x.slots {
 		h := s.hists[k.hist(j)]
@@ -53,7 +52,7 @@ func (x *search) rollBack(k key, i int) key {
 // bootTwo is the boot ID of the node that comes back on an old disk.
 const bootTwo = "b2"
 
-// hadDiskFault tells whether a disk was lost or set back already.
+// hadDiskFault reports whether a disk was lost or rolled back already.
 func (x *search) hadDiskFault(k key) bool {
 	var now [maxSlots]uint16
 	for i, s := range x.slots {

@@ -65,8 +65,8 @@ func (w *world) giveNames(slots []*slot) {
 	}
 }
 
-// resolve adds to the view of node i what DNS says. Once all is mended, DNS is right and the twin has
-// a name of its own.
+// resolve adds to the view of node i what DNS says. Once all is repaired, DNS is right and the twin has a name of its
+// own.
 func (x *search) resolve(i int, v *rules.View) {
 	if leads := x.w.leads; leads != nil {
 		if x.mended {

@@ -8,9 +8,8 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// The world of TestSearchTakeOver: two to four boxes with a running cluster. What a node does is what
-// Decide, Apply, AsksFirst, MayTakeOver and TakenOver say. Only raft, the power and the network are
-// played here.
+// The world of TestSearchTakeOver: two to four machines with a running cluster. What a node does is what Decide, Apply,
+// AsksFirst, MayTakeOver and TakenOver say. Only raft, the power and the network are played here.
 
 const siteSize = 4
 
@@ -28,14 +27,14 @@ type siteMachine struct {
 
 // listed is one place of a member list.
 type listed struct {
-	gen       uint8 // how often that machine had taken over when it was let in
+	gen       uint8 // how often that machine had taken over when it was admitted
 	on, votes bool
 }
 
-// A site is the state of all boxes.
+// A site is the state of all machines.
 type site struct {
 	box                       [siteSize]siteMachine
-	cut                       uint8 // these boxes reach each other, and none of the rest
+	cut                       uint8 // these machines reach each other, and none of the rest
 	faults, takeOvers, writes uint8 // how many have happened
 }
 
@@ -97,7 +96,7 @@ func (x *siteSearch) state(s *site, i int) *rules.State { return &x.disks[s.box[
 // etcdOf is etcd's ID of a cluster.
 func etcdOf(home rules.Hash) uint64 { return 1 + uint64(home[0])<<8 + uint64(home[1]) }
 
-// first returns the site once the first box has let the others in.
+// first returns the site once the first machine has let the others in.
 func (x *siteSearch) first() site {
 	var s site
 	single := rules.Grow(rules.State{ID: x.ids[0][0], Started: true, Member: true})
@@ -121,7 +120,7 @@ func (x *siteSearch) isConnected(s *site, i, j int) bool {
 	return s.reaches(i, j) && s.box[j].runs && e.on && e.gen == x.disks[s.box[j].disk].gen && x.state(s, j).Home == x.state(s, i).Home
 }
 
-// leaderOf returns the box whose member leads that of i, or -1.
+// leaderOf returns the machine whose member leads that of i, or -1.
 func (x *siteSearch) leaderOf(s *site, i int) int {
 	for j := range x.w.n {
 		if s.box[j].leads && x.isConnected(s, j, i) {
@@ -180,7 +179,7 @@ func (x *siteSearch) list(b *siteMachine) []rules.ListEntry {
 	return l
 }
 
-// view is what box i sees after a round; with asked false, before the first one.
+// view is what machine i sees after a round; with asked false, before the first one.
 func (x *siteSearch) view(s *site, i int, asked bool) rules.View {
 	b := &s.box[i]
 	v := rules.View{Own: x.own[i], Runs: b.runs, Leads: b.leads, End: rules.Position{Index: uint64(b.end), Term: uint64(b.term)}, Nodes: make([]rules.Seen, 0, siteSize)}
@@ -212,7 +211,7 @@ func (x *siteSearch) view(s *site, i int, asked bool) rules.View {
 	return v
 }
 
-// act lets box i decide by v, and carries that out.
+// act lets machine i decide by v, and carries that out.
 func (x *siteSearch) act(s *site, i int, v rules.View) {
 	b := &s.box[i]
 	was := x.disks[b.disk]
@@ -264,7 +263,7 @@ func (x *siteSearch) assert(ok bool, wrong string) {
 	}
 }
 
-// turn is one round of box i. If it wants in and a leader has a place, it is let in.
+// turn is one round of machine i. If it wants in and a leader has a place, it is admitted.
 func (x *siteSearch) turn(s *site, i int) {
 	x.act(s, i, x.view(s, i, true))
 	for l := range x.w.n {
@@ -306,7 +305,7 @@ func (x *siteSearch) promote(s *site, leader, members int) {
 	}
 }
 
-// powerOn starts box i. It must not bring old data back into use if it could have known better.
+// powerOn starts machine i. It must not bring old data back into use if it could have known better.
 func (x *siteSearch) powerOn(s *site, i int) {
 	b := &s.box[i]
 	b.on = true
@@ -327,7 +326,7 @@ func (x *siteSearch) powerOn(s *site, i int) {
 	}
 }
 
-// asks reports whether the design lets box i ask before it starts.
+// asks reports whether the design lets machine i ask before it starts.
 func (x *siteSearch) asks(s *site, i int) bool {
 	others := 0
 	for j, e := range s.box[i].list {
@@ -336,7 +335,7 @@ func (x *siteSearch) asks(s *site, i int) bool {
 	return x.w.startAlone || others == 0
 }
 
-// takeOverVerdict asks whether box i may take over, and then gives the word that the answer names.
+// takeOverVerdict asks whether machine i may take over, and then gives the word that the answer names.
 func (x *siteSearch) takeOverVerdict(s *site, i int) rules.Verdict {
 	w := rules.Word{After: rules.LostAfter, List: x.list(&s.box[i])}
 	if l := x.leaderOf(s, i); l >= 0 {
@@ -366,7 +365,7 @@ func (x *siteSearch) takeOver(s *site, i int, v rules.Verdict) {
 	x.raft(s)
 }
 
-// converge lets all boxes act in turn until nothing changes.
+// converge lets all machines act in turn until nothing changes.
 func (x *siteSearch) converge(s *site) {
 	for range 20 {
 		before := *s

@@ -15,8 +15,8 @@ type siteWorld struct {
 	n, voters  int
 	startAlone bool
 
-	// How many of these may happen. A fault switches off or cuts off any set of boxes. Boxes come
-	// back, and cables are mended, at any time.
+	// How many of these may happen. A fault switches off or cuts off any set of machines. Boxes come back, and cables
+	// are repaired, at any time.
 	faults, takeOvers, writes uint8
 
 	limit int      // states, if no variable sets another bound
@@ -32,9 +32,9 @@ var siteWorlds = []siteWorld{
 	{name: "four paired", n: 4, voters: 3, startAlone: true, faults: 1, takeOvers: 2, writes: 1, limit: 9_000, reach: []string{"joined by itself", "blocked", "two at a time"}},
 }
 
-// TestSearchTakeOver tries every order of losses, take-overs, writes and returns. From each state it
-// then switches all boxes on and mends the network. It fails if two sides still serve after all have
-// met, if a box waits for ever, or if a person's choice does not end in one cluster with that data.
+// TestSearchTakeOver tries every order of losses, take-overs, writes and returns. From each state it then switches all
+// machines on and repairs the network. It fails if two sides still serve after all have met, if a machine waits
+// forever, or if an operator's choice does not end in one cluster with that data.
 func TestSearchTakeOver(t *testing.T) {
 	t.Parallel()
 	for _, w := range siteWorlds {
@@ -147,7 +147,7 @@ func (x *siteSearch) moves(s site, yield func(site)) {
 	}
 }
 
-// tryTakeOvers tries a take-over on box i, alone and at the same moment as one on another box.
+// tryTakeOvers tries a take-over on machine i, alone and at the same moment as one on another machine.
 func (x *siteSearch) tryTakeOvers(s site, i int, try func(func(*site))) {
 	v := x.takeOverVerdict(&s, i)
 	if v.Refusal != nil {
@@ -165,7 +165,7 @@ func (x *siteSearch) tryTakeOvers(s site, i int, try func(func(*site))) {
 	}
 }
 
-// checkConvergence lets all boxes meet, and then plays each choice that a person has. s is left as it was when
+// checkConvergence lets all machines meet, and then plays each choice that an operator has. s is left as it was when
 // something was found wrong.
 func (x *siteSearch) checkConvergence(s *site, ended map[site]bool) {
 	x.raft(s)
@@ -211,8 +211,8 @@ func (x *siteSearch) running(s *site) (home rules.Hash, n int) {
 	return home, len(homes)
 }
 
-// finish plays a person who does what the problems say: take over where nothing leads, and give up
-// the data of each blocked box.
+// finish plays an operator who does what the problems say: take over where nothing leads, and give up the data of each
+// blocked machine.
 func (x *siteSearch) finish(s *site) {
 	x.converge(s)
 	leads := func() bool { return slices.ContainsFunc(s.box[:], func(b siteMachine) bool { return b.leads }) }

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// trace tells a person how the search came to a state: one line a step.
+// trace tells an operator how the search came to a state: one line a step.
 func (x *search) trace(at int) string {
 	path := []key{x.seen.at(at)}
 	for at != 0 {

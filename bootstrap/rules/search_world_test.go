@@ -36,16 +36,16 @@ type world struct {
 	limit    int                                   // states in the normal run, if not normalStates
 	attempts int                                   // rosters of later attempts are not pledged to
 	wipe     string                                // machines of which one may lose its disk, once; it comes back as the capital letter
-	setBack  byte                                  // a machine whose disk may be set back to what it was at first, once; start counters count here
+	setBack  byte                                  // a machine whose disk may be rolled back to what it was at first, once; start counters count here
 	mishap   func(x *search, k key, slot int) bool // whether it may happen to that node now
-	calm     bool                                  // nobody is silent for so long that others give up
+	calm     bool                                  // nobody is unreachable for so long that others give up
 	torn     bool                                  // a node may die after it saved its state and before, or while, it acts
 
 	// Join lists without addresses; see search_names_test.go.
 	names bool                        // the list has host names, which the machines claim
 	open  bool                        // it names no machine
 	moves string                      // machines of which one may come back with another address, once
-	leads func(node, seed int) string // the machines to which DNS leads that node for that name; nil: DNS is silent
+	leads func(node, seed int) string // the machines to which DNS leads that node for that name; nil: DNS is unreachable
 	twin  string                      // "da": machine d has the host name of a
 	wrong string                      // what the search must find, since the world breaks an assumption
 }
@@ -254,7 +254,7 @@ func rosterText(r *rules.Roster) string {
 	return b.String()
 }
 
-// allowed tells whether the world lets a node pledge itself to that roster.
+// allowed reports whether the world lets a node pledge itself to that roster.
 func (w *world) allowed(r *rules.Roster) bool {
 	if r.Attempt > w.attempts {
 		return false
@@ -263,8 +263,8 @@ func (w *world) allowed(r *rules.Roster) bool {
 	return len(w.rosters) == 0 || slices.ContainsFunc(w.rosters, func(a string) bool { return a == t || a == t[:len(t)-2] })
 }
 
-// view is what the node in slot i sees: of every other slot the answer with that
-// index, or none. Who does not answer is silent for long if silent is set.
+// view is what the node in slot i sees: of every other slot the answer with that index, or none. Who is unreachable is
+// unreachable for long if silent is set.
 func (x *search) view(i int, data rules.Data, seen *[maxSlots]uint16, silent, ready bool) rules.View {
 	s := x.slots[i]
 	x.nodes, x.seeds = x.nodes[:0], append(x.seeds[:0], x.noSeeds...)

@@ -15,8 +15,8 @@ import (
 // oldest version that can hold the state, so that a downgrade to an older build stays possible. For example, a cluster
 // whose members never changed needs only version 2.
 //
-// Version 4 is written only if the field State.Yields is set. That field needs its own version: an older build would
-// ignore the field, and start a member that must stay stopped.
+// Version 4 is written only if State.Yields is set. That field needs its own version: an older build would ignore the
+// field, and start a member that must stay stopped.
 const StateFormat = 4
 
 // joinedFormat is the version of the state file for nodes that joined a running cluster, or left a cluster.
@@ -26,11 +26,9 @@ const joinedFormat = 3
 const formedFormat = 2
 
 var (
-	// ErrStateDamaged is returned when the state file exists but cannot be
-	// understood.
+	// ErrStateDamaged is returned when the state file exists but cannot be understood.
 	ErrStateDamaged = errors.New("bootstrap: state file corrupt")
-	// ErrStateNewer is returned when the state file was written by a newer
-	// build than this one.
+	// ErrStateNewer is returned when the state file was written by a newer build than this one.
 	ErrStateNewer = errors.New("bootstrap: state file written by a newer version")
 )
 
@@ -55,7 +53,7 @@ type KnownNode struct {
 	Starts uint64         `json:"starts,omitempty"`
 	Boots  []string       `json:"boots,omitempty"`
 	Old    bool           `json:"old,omitempty"`    // its build does not support take-overs
-	Healed int64          `json:"healed,omitempty"` // when it last replaced its damaged data, in seconds since 1970
+	Healed int64          `json:"healed,omitempty"` // when it last replaced its corrupt data, in seconds since 1970
 }
 
 // State is what a node must remember across restarts, kept in one small file in its data directory. [Decide] reads it,
@@ -123,7 +121,7 @@ type State struct {
 	Yields *Yield
 
 	Differs bool     // this node's data differs from that of a majority, so its member stays stopped
-	Healed  *Healing // when and why it last replaced its damaged data with a fresh copy
+	Healed  *Healing // when and why it last replaced its corrupt data with a fresh replica
 
 	Peers []KnownNode // other nodes, sorted by ID; at most 64
 
@@ -150,7 +148,7 @@ func randomID() string {
 var idPattern = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
 // Begin returns the state for a new process: it raises the start counter and sets the boot ID. The result must be saved
-// before the node starts a member or answers a request. The parameter d says what the member directory holds.
+// before the node starts a member or answers a request. d says what the member directory holds.
 //
 // The counter is not raised on a disk that is known to be an old copy. Otherwise enough restarts would bring the
 // counter up to State.Doubt, and the disk would look current again.
@@ -204,7 +202,7 @@ func (s State) MemberOf() Hash {
 
 // Grow prepares a one-node cluster so that other nodes can join it. It applies only to a cluster without a roster (a
 // list of first voters), whose hash MemberOf derives from the node ID. Grow makes that hash permanent by storing it in
-// the field Home. The state of any other node is returned unchanged.
+// Home. The state of any other node is returned unchanged.
 func Grow(s State) State {
 	if s.Member && s.Pledge == nil && s.Home == (Hash{}) {
 		s.Home = s.MemberOf()
@@ -236,5 +234,5 @@ func (s *State) setPledge(r *Roster) {
 	s.Pledge, s.pledged.of, s.pledged.hash = r, r, r.Hash()
 }
 
-// HasAborted tells whether the node has aborted that roster.
+// HasAborted reports whether the node has aborted that roster.
 func (s State) HasAborted(h Hash) bool { return slices.Contains(s.Aborted, h) }

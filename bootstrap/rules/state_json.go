@@ -41,8 +41,7 @@ type stateJSON struct {
 	Advertised netip.AddrPort `json:"advertised,omitzero"`
 }
 
-// hexID is an etcd ID, encoded in hexadecimal as in etcd's own tools. A JSON number could lose
-// digits.
+// hexID is an etcd ID, encoded in hexadecimal as in etcd's own tools. A JSON number could lose digits.
 type hexID uint64
 
 func (h hexID) MarshalText() ([]byte, error) { return strconv.AppendUint(nil, uint64(h), 16), nil }
@@ -56,8 +55,7 @@ func (h *hexID) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// stateKeys are the fields of all formats up to the current one. Any other field in the file is
-// preserved unchanged.
+// stateKeys are the fields of all formats up to the current one. Any other field in the file is preserved unchanged.
 var stateKeys = []string{"format", "id", "starts", "boot", "doubt", "ports", "raft_port", "attempt", "pledge", "started", "member", "aborted", "floor",
 	"evidence", "discard", "etcd_cluster", "etcd_member", "wal_dir", "home", "raft_id", "left", "returns", "born", "took_over", "yields", "differs", "healed", "peers",
 	"advertised"}
@@ -135,9 +133,9 @@ func ParseState(b []byte) (State, error) {
 	return s, nil
 }
 
-// validate returns why the state is invalid, or nil. No node writes a state whose fields contradict each other, so a file
-// with such a state is damaged. The file is refused, because it may have lost a promise that the node made to other
-// nodes.
+// validate returns why the state is invalid, or nil. No node writes a state whose fields contradict each other, so a
+// file with such a state is damaged. The file is refused, because it may have lost a promise that the node made to
+// other nodes.
 func (s State) validate() error {
 	if !idPattern.MatchString(s.ID) {
 		return fmt.Errorf("its node ID %.32q is not 16 hexadecimal digits", s.ID)

@@ -15,9 +15,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// The golden files are what nodes of each format left behind; they must be
-// readable for ever, and this build writes the last of them. Regenerating them
-// is not a fix.
+// The golden files are what nodes of each format left behind; they must be readable forever, and this build writes the
+// last of them. Regenerating them is not a fix.
 func TestStateGolden(t *testing.T) {
 	roster := goldenRoster()
 	v2 := rules.State{

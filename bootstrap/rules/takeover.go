@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// LostAfter is how long a node must be silent before an operator can declare it lost.
+// LostAfter is how long a node must be unreachable before an operator can declare it lost.
 const LostAfter = 10 * time.Second
 
 // A Word is an operator's request for a take-over (`peer take-over`), which asserts that the lost nodes are off.
 // [MayTakeOver] decides from a Word and a [View].
 type Word struct {
 	Lost  []string      // names or IDs of the lost nodes (--lost); if empty, the request is a dry run
-	After time.Duration // how long the lost nodes must have been silent; normally [LostAfter]
+	After time.Duration // how long the lost nodes must have been unreachable; normally [LostAfter]
 
 	List   []ListEntry // the member list from the local member, or from its data directory
 	Leader RaftID      // the leader that this node's member knows; 0 if none
@@ -29,27 +29,27 @@ type Verdict struct {
 
 	Lost      []LostNode // the nodes that the take-over gives up; the operator confirms by naming them in Word.Lost
 	Overruled []Hash     // clusters that must stop because the operator rejects their data; input for [TakenOver]
-	Salvage   bool       // this node's log is damaged, so the take-over uses its database and what can be read of the log
+	Salvage   bool       // this node's WAL is corrupt, so the take-over uses its database and what can be read of the log
 	Lossless  bool       // the log of each other member is proven to be a prefix of this node's
 }
 
 // Accepted reports whether the take-over is allowed, provided that the operator names the nodes in v.Lost.
 func (v Verdict) Accepted() bool { return v.Refusal == nil && len(v.Lost) > 0 }
 
-// A LostNode is a node that a take-over leaves behind. It is usually silent, but it may still answer requests. For
-// example, its etcd member may have stopped for good, or the operator may have rejected its data.
+// A LostNode is a node that a take-over leaves behind. It is usually unreachable, but it may still answer requests. For
+// example, its etcd member may have stopped permanently, or the operator may have rejected its data.
 type LostNode struct {
 	NodeRef
 	Word   string        // the value for --lost: the node's name, or its ID if the name is missing or ambiguous
-	Silent time.Duration // a lower bound for how long the node has been silent; 0 if the node still answers
+	Silent time.Duration // a lower bound for how long the node has been unreachable; 0 if the node still answers
 	Old    bool          // it ran an older build, which starts on its old data without checking for a take-over
 }
 
 // MayTakeOver says whether this node may continue alone with its data. It is a pure function. s is the node's saved
 // state. v must hold answers that the other nodes gave to requests sent after the operator's request.
 //
-// No check can prove that a silent node is switched off: only the operator can know that. So the checks refuse whenever
-// there is a sign that the operator is wrong, or that there is a better way.
+// No check can prove that an unreachable node is switched off: only the operator can know that. So the checks refuse
+// whenever there is a sign that the operator is wrong, or that there is a better way.
 //
 // A take-over has a second use. If s.Yields is set, this node has stopped its member in favour of another machine's
 // data. The take-over then "overrules" that stop: this node's data is kept, and the other side must stop instead.
@@ -62,10 +62,10 @@ func MayTakeOver(s State, v View, w Word) Verdict {
 	}
 	switch {
 	case s.Yields != nil && s.Yields.Member != 0:
-		// This node has stopped in favour of the log of another member of its own cluster. By taking over, the operator
-		// chooses this node's log instead. So the other member may have a longer log, and may still be running.
+		// This node has yielded to the log of another member of its own cluster. By taking over, the operator chooses
+		// this node's log instead. So the other member may have a longer log, and may still be running.
 		checks = []func() *Reason{t.checkLocalData, t.overrule, t.checkNames, t.checkAllNamed, t.addOtherSide}
-	case s.Yields != nil: // the node overrules a running cluster, so no node has to be silent
+	case s.Yields != nil: // the node overrules a running cluster, so no node has to be unreachable
 		checks = []func() *Reason{t.checkLocalData, t.checkNoReachableLeader, t.overrule, t.checkNames, t.checkLongestLog, t.checkAllNamed}
 	}
 	for _, check := range checks {
@@ -166,13 +166,14 @@ func (t *takeOverCheck) checkLocalData() *Reason {
 	return nil
 }
 
-// isUsable reports whether a take-over can use data that has this kind of damage. The parameter salvage says that only
-// the log is damaged, and the database is intact.
+// isUsable reports whether a take-over can use data that has this kind of damage. salvage says that only the WAL is
+// corrupt, and the database is intact.
 func isUsable(damage string, salvage bool) bool {
 	return !isUnreadable(damage) || (damage == DamageFiles && salvage)
 }
 
-// hasUsableData reports whether the answering node is a member of this cluster, and has data that a take-over could use.
+// hasUsableData reports whether the responding node is a member of this cluster, and has data that a take-over could
+// use.
 func (d *decision) hasUsableData(a *Answer) bool {
 	isMember := a.Member != (Hash{}) && a.Member == d.state.Cluster()
 	return isMember && isUsable(a.Damage, a.Salvage) && a.Damage != DamageDiffers
@@ -234,9 +235,9 @@ func (t *takeOverCheck) checkQuorumLost() *Reason {
 	return t.checkNoBetterReplica()
 }
 
-// checkNoBetterReplica checks whether the operator should take over on another member instead. The candidate is the other
-// member with the longest usable log. The check applies only if this node is damaged and the candidate is running. It
-// refuses the take-over in two cases:
+// checkNoBetterReplica checks whether the operator should take over on another member instead. The candidate is the
+// other member with the longest usable log. The check applies only if this node is damaged and the candidate is
+// running. It refuses the take-over in two cases:
 //   - This node's data differs from a majority's.
 //   - No node is lost, and the candidate's log is at least as long as this node's.
 //
@@ -329,8 +330,8 @@ func (t *takeOverCheck) lostIDs() (ids []string) {
 	return ids
 }
 
-// cannotServe reports whether the given node has answered, but can no longer serve this cluster's data. Such a node need
-// not be silent for a take-over. There are three cases:
+// cannotServe reports whether the given node has answered, but can no longer serve this cluster's data. Such a node
+// need not be unreachable for a take-over. There are three cases:
 //
 //   - The node's member has stopped, because of damage or in favour of other data.
 //   - The node has left this cluster.
@@ -389,9 +390,10 @@ func (t *takeOverCheck) checkLongestLog() *Reason {
 	return nil
 }
 
-// checkSafeReturn guards against several lost voters that come back together, form a quorum, and serve their old data. The
-// setting start_alone (Own.JoinOnly) prevents that: it makes a node ask the others about take-overs before it starts
-// its member; see [AsksFirst]. Without the setting, checkSafeReturn refuses the take-over if more than one node is lost.
+// checkSafeReturn guards against several lost voters that come back together, form a quorum, and serve their old data.
+// The setting start_alone (Own.JoinOnly) prevents that: it makes a node ask the others about take-overs before it
+// starts its member; see [AsksFirst]. Without the setting, checkSafeReturn refuses the take-over if more than one node
+// is lost.
 func (t *takeOverCheck) checkSafeReturn() *Reason {
 	if n := len(slices.DeleteFunc(t.lostIDs(), t.cannotServe)); n > 1 && !t.view.JoinOnly {
 		return &Reason{Code: "take-over-start-alone", Have: n}
@@ -399,8 +401,8 @@ func (t *takeOverCheck) checkSafeReturn() *Reason {
 	return nil
 }
 
-// checkNoKnownLeader refuses the take-over while any voter knows a leader. That leader may be alive, even if this node cannot
-// reach it. Learners are ignored, because a learner keeps reporting its last leader after that leader has died.
+// checkNoKnownLeader refuses the take-over while any voter knows a leader. That leader may be alive, even if this node
+// cannot reach it. Learners are ignored, because a learner keeps reporting its last leader after that leader has died.
 func (t *takeOverCheck) checkNoKnownLeader() *Reason {
 	for _, e := range t.req.List {
 		a := t.nodeAnswer(e.Node)
@@ -414,8 +416,8 @@ func (t *takeOverCheck) checkNoKnownLeader() *Reason {
 	return nil
 }
 
-// checkAllNamed refuses unless the operator has named every lost node. A request that names no node passes, because it is
-// only a dry run.
+// checkAllNamed refuses unless the operator has named every lost node. A request that names no node passes, because it
+// is only a dry run.
 func (t *takeOverCheck) checkAllNamed() *Reason {
 	for _, n := range t.Lost {
 		if len(t.req.Lost) > 0 && !slices.Contains(t.named, n.ID) {

@@ -55,7 +55,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 			Do: "nothing, if everything works; otherwise switch on the missing machines and check their network cables: peer status"}
 	},
 	"take-over-answers": func(r Reason) problem.Problem {
-		if r.For > 0 { // the node has been silent for the duration r.For, and only gossip still shows it as alive
+		if r.For > 0 { // the node has been unreachable for the duration r.For, and only gossip still shows it as alive
 			return problem.Problem{What: r.names() + " may still be switched on", Why: "it is unreachable from this machine, but it was seen on the network a short time ago",
 				Do: "wait a minute and try again; if this persists, find out what is wrong on " + r.names() + ": peer status there"}
 		}

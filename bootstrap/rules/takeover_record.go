@@ -25,14 +25,14 @@ type TookOver struct {
 	Index uint64 `json:"index,omitempty"` // index of the last log entry of the node that took over
 	Term  uint64 `json:"term,omitempty"`  // term of that entry
 
-	// Overruled says that an operator has rejected the data of the cluster in the field Home. This happens when a node
-	// stops in favour of that cluster, and the operator then takes over on the stopped node. An overruled cluster
-	// always stops, however much it has written.
+	// Overruled says that an operator has rejected the data of the cluster in Home. This happens when a node stops in
+	// favour of that cluster, and the operator then takes over on the stopped node. An overruled cluster always stops,
+	// however much it has written.
 	Overruled bool `json:"overruled,omitempty"`
 
-	// The field Against is set if the take-over settled a conflict between two logs in the cluster Home. For example,
-	// node A stops because its log conflicts with member B's log, and the operator then takes over on A. The field
-	// holds B's raft ID. It tells other nodes that have stopped because of B that the operator has rejected B's log.
+	// Against is set if the take-over settled a conflict between two logs in the cluster Home. For example, node A
+	// stops because its log conflicts with member B's log, and the operator then takes over on A. The field holds B's
+	// raft ID. It tells other nodes that have stopped because of B that the operator has rejected B's log.
 	Against RaftID `json:"against,omitempty"`
 }
 
@@ -44,17 +44,17 @@ type Yield struct {
 	By   string `json:"by"`             // ID of the node that caused the stop
 	Name string `json:"name,omitempty"` // the name of that node, for display
 
-	// These fields are set only if the node has stopped in favour of another member of its own cluster.
+	// These fields are set only if the node has yielded to another member of its own cluster.
 	Member RaftID `json:"member,omitempty"` // that member's raft ID
 	Ours   uint64 `json:"ours,omitempty"`   // this node has at least this many committed entries that Member lacks
 	Theirs uint64 `json:"theirs,omitempty"` // Member has at least this many committed entries that this node lacks
 	Index  uint64 `json:"index,omitempty"`  // if Ours is 0: the index of a committed entry that this node lacks
 }
 
-// The method covers reports whether the take-over t has preserved enough of another member's log. Up to maxUnsharedEntries
-// entries at the end of that log may be missing. If the log ends in a term before t.Term, any number may be missing,
-// since those entries were never committed. The parameters describe the other member: its etcd cluster ID, its last
-// entry, and whether it runs.
+// covers reports whether the take-over t has preserved enough of another member's log. Up to maxUnsharedEntries entries
+// at the end of that log may be missing. If the log ends in a term before t.Term, any number may be missing, since
+// those entries were never committed. The parameters describe the other member: its etcd cluster ID, its last entry,
+// and whether it runs.
 func (t TookOver) covers(etcd uint64, end Position, runs bool) bool {
 	switch {
 	case t.Overruled || uint64(t.Etcd) != etcd:
@@ -107,12 +107,11 @@ func (s side) entriesSince(at int) uint64 {
 // healthy machines.
 func outweighs(old, successor uint64) bool { return old > 2*successor+maxUnsharedEntries }
 
-// pickWinner decides which of two clusters keeps running, if one took over from the other, or both took
-// over from a third. Both clusters compute the same result from the same numbers. For any other pair
-// of clusters, related is false.
+// pickWinner decides which of two clusters keeps running, if one took over from the other, or both took over from a
+// third. Both clusters compute the same result from the same numbers. For any other pair of clusters, related is false.
 func pickWinner(a, b side) (aWins, related bool) {
-	// oldClusterWins expects the old cluster first, which is the cluster that was taken over. If both sides took over from a
-	// third cluster, the side with the lower hash counts as the old cluster.
+	// oldClusterWins expects the old cluster first, which is the cluster that was taken over. If both sides took over
+	// from a third cluster, the side with the lower hash counts as the old cluster.
 	if b.findTakeOver(a.home) < 0 && (a.findTakeOver(b.home) >= 0 || bytes.Compare(a.home[:], b.home[:]) > 0) {
 		bWins, related := oldClusterWins(b, a)
 		return !bWins, related
@@ -135,12 +134,12 @@ func oldClusterWins(old, successor side) (wins, related bool) {
 	return false, false
 }
 
-// TakenOver returns the new state of a node that takes over, and so continues alone with its data. The parameter end is
-// the last entry of the node's log, and the parameter overruled is [Verdict.Overruled].
+// TakenOver returns the new state of a node that takes over, and so continues alone with its data. end is the last
+// entry of the node's log, and the parameter overruled is [Verdict.Overruled].
 //
-// The parameter id becomes the node's new ID. The hash that identifies the new cluster is derived from that ID. If the
-// node kept its old ID, two take-overs by one node would create two clusters with the same hash. Also, a lost voter
-// that returned would mistake the node for a member of the old cluster.
+// id becomes the node's new ID. The hash that identifies the new cluster is derived from that ID. If the node kept its
+// old ID, two take-overs by one node would create two clusters with the same hash. Also, a lost voter that returned
+// would mistake the node for a member of the old cluster.
 func TakenOver(s State, id string, end Position, overruled []Hash) State {
 	took := append(slices.Clone(s.TookOver), TookOver{Home: s.Cluster(), Etcd: RaftID(s.EtcdCluster), Index: end.Index, Term: end.Term})
 	if s.Yields != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// takeOverCase is the input of MayTakeOver on box b, which has a copy. The voter a is silent.
+// takeOverCase is the input of MayTakeOver on machine b, which has a copy. The voter a is unreachable.
 type takeOverCase struct {
 	s rules.State
 	v rules.View
@@ -27,7 +27,7 @@ func newTakeOverCase() *takeOverCase {
 	return c
 }
 
-// add adds a silent member.
+// add adds an unreachable member.
 func (c *takeOverCase) add(letter byte, learner bool) {
 	f := founder(nodeID(letter), hostOf(letter))
 	c.s.Peers = append(c.s.Peers, rules.KnownNode{ID: f.ID, Name: string(letter)})
@@ -113,7 +113,7 @@ func TestTakeOverWhileGossipLags(t *testing.T) {
 	}
 }
 
-// What the lost box does when it meets the one that took over at entry 500 of term 3.
+// What the lost machine does when it meets the one that took over at entry 500 of term 3.
 func TestLostMachineReturns(t *testing.T) {
 	successor := rules.TakenOver(newTakeOverCase().s, nodeID('B'), rules.Position{Index: 500, Term: 3}, nil)
 	if successor.ID == nodeID('b') || successor.MemberOf() == oldHome {
@@ -165,7 +165,7 @@ func TestLostMachineReturns(t *testing.T) {
 	}
 }
 
-// Whatever the two logs' lengths, exactly one side gives way. That is the lost box if its data is damaged.
+// Whatever the two logs' lengths, exactly one side gives way. That is the lost machine if its data is corrupt.
 func TestCorruptMachineReturns(t *testing.T) {
 	own := rules.Own{Cluster: "acme", Voters: 1}
 	successor := rules.TakenOver(newTakeOverCase().s, nodeID('B'), rules.Position{Index: 500, Term: 3}, nil)
@@ -204,7 +204,7 @@ func TestCorruptMachineReturns(t *testing.T) {
 	}
 }
 
-// Box a is off while b takes over, c joins b, and c takes over from b.
+// Machine a is off while b takes over, c joins b, and c takes over from b.
 func TestOffForTwoTakeOvers(t *testing.T) {
 	own, end := rules.Own{Cluster: "acme", Voters: 1}, rules.Position{Index: 500, Term: 3}
 	meets := func(s rules.State, data rules.Data, other rules.State) rules.State {

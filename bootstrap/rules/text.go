@@ -24,5 +24,5 @@ func Tidy(s string, n int) string {
 	return s
 }
 
-// ValidID tells whether id has the form of a node ID.
+// ValidID reports whether id has the form of a node ID.
 func ValidID(id string) bool { return idPattern.MatchString(id) }

@@ -79,22 +79,21 @@ type View struct {
 	// CatchUp repeats [Plan.CatchUp] of the previous plan: the log index that this voter must reach after its restart,
 	// or 0. This node has announced that value in its answers to other nodes during the whole round.
 	CatchUp uint64
-	// Salvage says that the member's log is damaged, but its database is intact. End is then the last entry that a
+	// Salvage says that the member's WAL is corrupt, but its database is intact. End is then the last entry that a
 	// take-over can recover.
 	Salvage bool
-	// The field Word holds the facts that [MayTakeOver] needs besides the View. [Decide] uses them to check that a
-	// take-over would be accepted, before it recommends the take-over to the operator.
+	// Word holds the facts that [MayTakeOver] needs besides the View. [Decide] uses them to check that a take-over
+	// would be accepted, before it recommends the take-over to the operator.
 	Word Word
 
 	Seeds []Seed // the machines of the join list, each once
 	Nodes []Seen // the other nodes; also any other process that answers with this node's ID
 }
 
-// A Seed is one machine of the join list, an address or a host name, with the node that
-// answered there.
+// A Seed is one machine of the join list, an address or a host name, with the node that answered there.
 type Seed struct {
 	// Addr is the machine's gossip address. If the join list gives a host name, Addr is one of that name's addresses
-	// (the field At). The fields By and Fault describe the request to Addr.
+	// (At). The fields By and Fault describe the request to Addr.
 	Addr  netip.AddrPort
 	By    string        // ID of the node that answered a direct request there in this round, "" if none
 	Fault Fault         // why no node answered
@@ -132,7 +131,7 @@ type Clash struct {
 	TookOver []string
 }
 
-// SilentFor is how long a node must fail to answer before it counts as silent.
+// SilentFor is how long a node must fail to answer before it counts as unreachable.
 const SilentFor = 60 * time.Second
 
 // Seen is what is known of a node: its last answer, and how recent that answer is.
@@ -152,7 +151,7 @@ type Seen struct {
 	Fault Fault         // why there is no fresh answer
 	Text  string        // the error of the request, for display
 	For   time.Duration // how long the node has not answered; for display and for MayTakeOver
-	Clash Clash         // from the last handshake at Addr; kept while the node is silent
+	Clash Clash         // from the last handshake at Addr; kept while the node is unreachable
 }
 
 // Kind is what a [Plan] says to do.
@@ -175,11 +174,9 @@ const (
 	// Release: withdraw the promise to form a cluster only from Plan.Roster. Stop the member if there is one, and move
 	// its directory aside. This is safe, because there is proof that the member has never been part of a quorum.
 	Release Kind = "release"
-	// Join: ask to be admitted to an existing cluster. From then on this node never forms another
-	// cluster.
+	// Join: ask to be admitted to an existing cluster. From then on this node never forms another cluster.
 	Join Kind = "join"
-	// Enter: the cluster has admitted this node. Start a member under Plan.ID with an empty
-	// directory.
+	// Enter: the cluster has admitted this node. Start a member under Plan.ID with an empty directory.
 	Enter Kind = "enter"
 	// Expel: stop the member if it runs, and keep its directory under another name. The node may then ask to be
 	// admitted again. The cause is one of these:
@@ -218,15 +215,15 @@ type Plan struct {
 	// Overtaken says that this node stops its member in favour of another machine's data. Kind is then [Expel] or
 	// [Blocked]. There are three causes:
 	//   - Another node has taken over.
-	//   - The cluster was built anew.
+	//   - The cluster was recreated.
 	//   - This member's log lacks committed entries that are in another member's log.
 	//
 	// The lock holders in this process must be told at once, because the other machine may already have granted their
 	// locks to other processes.
 	Overtaken bool
 
-	// Unshared counts the entries at the end of this node's log that the new cluster (the field Home) lacks after a
-	// take-over. It is set only if Kind is [Expel].
+	// Unshared counts the entries at the end of this node's log that the new cluster (Home) lacks after a take-over. It
+	// is set only if Kind is [Expel].
 	Unshared uint64
 
 	Damage string   // why the member must not run on its data: DamageFiles or another Damage constant

@@ -41,8 +41,8 @@ func Txn(ctx context.Context, kv pb.KVClient, r *pb.TxnRequest) error {
 	return nil
 }
 
-// Reads returns what a transaction reads, in all branches. That includes the ranges which it compares, and the
-// former values which it asks for.
+// Reads returns what a transaction reads, in all branches. That includes the ranges which it compares, and the previous
+// values which it asks for.
 func Reads(r *pb.TxnRequest) []*pb.RangeRequest {
 	var b branch
 	b.add(r.Compare, r.Success, r.Failure)

@@ -62,8 +62,8 @@ func LockDir(dir string) (*DirLock, error) {
 	return &DirLock{f: f, dir: d}, nil
 }
 
-// lockShared takes a shared lock on d. DirLocked may hold the lock for a moment, and a cleaner for longer. The directory
-// is still usable then, so there is no error.
+// lockShared takes a shared lock on d. DirLocked may hold the lock for a moment, and a cleaner for longer. The
+// directory is still usable then, so there is no error.
 func lockShared(d *os.File) {
 	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if unix.Flock(int(d.Fd()), unix.LOCK_SH|unix.LOCK_NB) != unix.EWOULDBLOCK {
@@ -72,8 +72,7 @@ func lockShared(d *os.File) {
 	}
 }
 
-// DirLocked tells whether a process has the directory. It takes no lock that would keep another process
-// out.
+// DirLocked reports whether a process has the directory. It takes no lock that would keep another process out.
 func DirLocked(dir string) bool {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -127,7 +126,6 @@ func (l *DirLock) Unlock() error {
 	l.f = nil
 	_ = l.dir.Close() // safe on nil
 	_ = f.Truncate(0)
-	// Closing alone is not enough: between fork and exec, a child still has a copy of the open
-	// file.
+	// Closing alone is not enough: between fork and exec, a child still has a copy of the open file.
 	return errors.Join(unix.Flock(int(f.Fd()), unix.LOCK_UN), f.Close())
 }

@@ -14,8 +14,7 @@ func WriteFile(path string, data []byte, mode fs.FileMode) error {
 	return writeAtomic(path, data, mode, func(*os.File) error { return nil })
 }
 
-// WriteOwned is like WriteFile, but the file belongs to the owner of its directory, also if root
-// writes it.
+// WriteOwned is like WriteFile, but the file belongs to the owner of its directory, also if root writes it.
 func WriteOwned(path string, data []byte, mode fs.FileMode) error {
 	return writeAtomic(path, data, mode, Give)
 }

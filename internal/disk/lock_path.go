@@ -9,10 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// LockPath lets one process at a time check path and create its socket there. Otherwise two processes
-// could find the same stale socket, and the second would remove the first one's new socket. The
-// lock is a file beside path, which is removed on unlock. If another process has the lock, the
-// error wraps ErrInUse.
+// LockPath lets one process at a time check path and create its socket there. Otherwise two processes could find the
+// same stale socket, and the second would remove the first one's new socket. The lock is a file beside path, which is
+// removed on unlock. If another process has the lock, the error wraps ErrInUse.
 func LockPath(path string) (unlock func(), err error) {
 	name := path + ".lock"
 	for {

@@ -131,7 +131,7 @@ func Busy(err error) bool {
 	return text == rpctypes.ErrTooManyRequests.Error() || errors.Is(err, rpctypes.ErrTooManyRequests)
 }
 
-// Corrupt reports whether err wraps a refusal by etcd's alarm for damaged data.
+// Corrupt reports whether err wraps a refusal by etcd's alarm for corrupt data.
 func Corrupt(err error) bool {
 	_, text := statusOf(err)
 	return text == rpctypes.ErrCorrupt.Error()

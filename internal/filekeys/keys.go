@@ -61,9 +61,8 @@ type Record struct {
 	Times
 }
 
-// Times sum up the modification times in all versions of a name so far, in seconds since 1970. A new content
-// of a path must be later than all its earlier contents, also if the path was missing for a while. Older
-// releases write no Times.
+// Times sum up the modification times in all versions of a name so far, in seconds since 1970. A new content of a path
+// must be later than all its earlier contents, also if the path was missing for a while. Older releases write no Times.
 type Times struct {
 	AfterAll     int64 `json:"after_all,omitempty"`     // later than each file of each version
 	AfterDropped int64 `json:"after_dropped,omitempty"` // later than each file whose path a later version has dropped

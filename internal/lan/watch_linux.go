@@ -176,8 +176,8 @@ func (w *Watch) probe(raw syscall.RawConn, a netip.Addr, round uint32) {
 	ping(w.pings[1], echo(128, Ping))
 }
 
-// unusedMAC sends the ARP requests, so that the client's cache learns of a move only by an announcement. No port has that
-// address, so the switch floods the replies.
+// unusedMAC sends the ARP requests, so that the client's cache learns of a move only by an announcement. No port has
+// that address, so the switch floods the replies.
 var unusedMAC = []byte{2, 0, 0, 0, 0, 0xc9}
 
 func (w *Watch) listen(raw syscall.RawConn, addresses []netip.Addr) {

@@ -10,9 +10,8 @@ import (
 	"syscall"
 )
 
-// This file reserves ports for tests and for the nodes of peer dev, which must know a port
-// before they listen on it. No other user of this package gets a reserved port, in this process or
-// another.
+// This file reserves ports for tests and for the nodes of peer dev, which must know a port before they listen on it. No
+// other user of this package gets a reserved port, in this process or another.
 
 // The ports are below two ranges: the one from which nodes choose their ports, and the kernel's
 // range for outgoing connections. So a restarted node finds its ports still free.
@@ -60,9 +59,8 @@ func claimRange(port, size int) (release func(), ok bool) {
 // the garbage collector from closing that socket.
 var claimed sync.Map
 
-// claim reserves a port by an abstract socket, which only Linux has. Its name belongs to one
-// process at a time, and is freed however that process ends. Like ports, such names are separate in
-// each network namespace.
+// claim reserves a port by an abstract socket, which only Linux has. Its name belongs to one process at a time, and is
+// freed however that process ends. Like ports, such names are separate in each network namespace.
 func claim(port int) (release func(), ok bool) {
 	if runtime.GOOS != "linux" {
 		_, taken := claimed.LoadOrStore(port, true)

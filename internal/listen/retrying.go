@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Retrying is a listener that retries Accept until it is closed. The process may be out of descriptors, or the kernel out
-// of memory, for a moment. A node that gave up then would stay unreachable.
+// Retrying is a listener that retries Accept until it is closed. The process may be out of descriptors, or the kernel
+// out of memory, for a moment. A node that gave up then would stay unreachable.
 type Steady struct {
 	net.Listener
 	Log  *slog.Logger

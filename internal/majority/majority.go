@@ -14,7 +14,7 @@ import (
 )
 
 // Timeout is how long a request may stay unanswered before the quorum counts as lost. It is longer than a raft
-// election, so an ordinary change of the leader does not count as a loss.
+// election, so an ordinary leader change does not count as a loss.
 const Timeout = 3 * time.Second
 
 // The causes of a lost quorum.
@@ -43,7 +43,7 @@ type Source interface {
 	// Refresh starts a quorum check in the background, if the last confirmation is older than Timeout.
 	Refresh()
 	// OnOtherData registers f to be called before the process switches to a cluster with different data, such as a
-	// cluster that was created anew or rolled back. Leases and revisions of the old data are invalid after the switch.
+	// cluster that was created again or rolled back. Leases and revisions of the old data are invalid after the switch.
 	// The returned function unregisters f.
 	OnOtherData(f func()) (stop func())
 }
@@ -62,8 +62,8 @@ func SourceOf(ctx context.Context) Source {
 	return s
 }
 
-// A Record tracks requests that need a quorum. Call Asked when one is sent, and Proved when it succeeds. After Asked the
-// caller must retry until then, or the quorum would stay lost. The zero value is ready to use.
+// A Record tracks requests that need a quorum. Call Asked when one is sent, and Proved when it succeeds. After Asked
+// the caller must retry until then, or the quorum would stay lost. The zero value is ready to use.
 type Record struct {
 	confirmed atomic.Bool // the quorum was confirmed, and no request waits
 
@@ -105,7 +105,7 @@ func (r *Record) OnChange(f func()) {
 	r.onChange = f
 }
 
-// Look returns the present state.
+// Look returns the current state.
 func (r *Record) Look() State {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -115,8 +115,8 @@ func (r *Record) Look() State {
 // Sure reports whether the quorum was confirmed, and no request is waiting for an answer. It takes no lock.
 func (r *Record) Sure() bool { return r.confirmed.Load() }
 
-// The method Asked records that a request is waiting for the answer of a majority. It starts a timer, unless an earlier
-// request is still waiting. If [Record.Proved] is not called within Timeout, the timer marks the quorum as lost.
+// Asked records that a request is waiting for the answer of a majority. It starts a timer, unless an earlier request is
+// still waiting. If [Record.Proved] is not called within Timeout, the timer marks the quorum as lost.
 func (r *Record) Asked() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -158,8 +158,8 @@ func (r *Record) Proved() {
 	})
 }
 
-// The method Overheard records indirect evidence that there was a majority at the given time. For example, a raft
-// leader soon steps down without a majority, so a member that still leads must have had a majority recently.
+// Overheard records indirect evidence that there was a majority at the given time. For example, a raft leader soon
+// steps down without a majority, so a member that still leads must have had a majority recently.
 //
 // Such evidence only moves State.Proven forward. It cannot replace the answer to a request. So it is ignored while a
 // request is waiting, and before the quorum is first confirmed.
@@ -171,9 +171,9 @@ func (r *Record) Overheard(at time.Time) {
 	}
 }
 
-// The method Wrote records that a write has succeeded. Unless the quorum is lost, it sets State.Proven to the present
-// time. This helps when one call times out while other writes succeed: that call sees that the quorum was confirmed
-// recently, and so does not report a lost quorum.
+// Wrote records that a write has succeeded. Unless the quorum is lost, it sets State.Proven to the current time. This
+// helps when one call times out while other writes succeed: that call sees that the quorum was confirmed recently, and
+// so does not report a lost quorum.
 //
 // Unlike [Record.Proved], Wrote does not stop the timer that [Record.Asked] has started. It also does not make a lost
 // quorum count as regained.

@@ -76,7 +76,7 @@ func sanitizeAlerts(ps []problem.Problem) (kept []problem.Problem) {
 	return kept
 }
 
-// Alerts returns the present problems of the recipes, in this process and in those that report to it.
+// Alerts returns the current problems of the recipes, in this process and in those that report to it.
 func (m *Meter) Alerts() []problem.Problem {
 	if m == nil {
 		return nil

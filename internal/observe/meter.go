@@ -36,8 +36,7 @@ var Bounds = [...]time.Duration{
 	time.Second, 4 * time.Second, 15 * time.Second, time.Minute, 4 * time.Minute, 15 * time.Minute, time.Hour,
 }
 
-// MaxNames is how many queues have series of their own, and how many topics. The others share the
-// empty name.
+// MaxNames is how many queues have series of their own, and how many topics. The others share the empty name.
 const MaxNames = 200
 
 // A Meter holds counters and histograms. The zero value is ready to use, and a nil Meter measures nothing.

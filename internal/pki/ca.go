@@ -11,18 +11,16 @@ import (
 	"time"
 )
 
-// Certificates without a configured lifetime are valid for this span. So a machine whose clock
-// shows 1970, or that lay in a warehouse for years, can still talk to its peers. 9999 is how RFC
-// 5280 §4.1.2.5 writes "no end".
+// Certificates without a configured lifetime are valid for this span. So a machine whose clock shows 1970, or that lay
+// in a warehouse for years, can still talk to its peers. 9999 is how RFC 5280 §4.1.2.5 writes "no end".
 var (
 	validFrom  = time.Unix(0, 0).UTC()
 	validUntil = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 )
 
-// makeCA builds the CA certificate, the same bytes on every machine and under
-// every build: all that Go would choose is set here (it computes a missing
-// SubjectKeyId in a way that GODEBUG and the release decide), and an Ed25519
-// signature has no randomness.
+// makeCA builds the CA certificate, the same bytes on every machine and under every build: all that Go would choose is
+// set here (it computes a missing SubjectKeyId in a way that GODEBUG and the release decide), and an Ed25519 signature
+// has no randomness.
 func makeCA(cluster string, seed hidden, serial []byte) (*x509.Certificate, error) {
 	key := caKey(seed)
 	pub := key.Public().(ed25519.PublicKey)
@@ -55,8 +53,7 @@ func caKey(seed hidden) ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(b[:])
 }
 
-// CAPEM is the certificate of each CA that is trusted, in PEM: the own one, then that of
-// [Keys.Also]. It is public.
+// CAPEM is the certificate of each CA that is trusted, in PEM: the own one, then that of [Keys.Also]. It is public.
 func (k *Keys) CAPEM() []byte {
 	if k.secondary != nil {
 		return append(certPEM(k.ca.Raw), certPEM(k.secondary.ca.Raw)...)

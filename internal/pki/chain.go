@@ -11,10 +11,9 @@ import (
 // A chain runs from a leaf to the root that it was verified against.
 type chain []*x509.Certificate
 
-// findChain looks for a chain that allows the use; nil if there is none. It
-// prefers one valid at now but accepts one that is valid at any time, because a wrong signature and
-// a wrong clock are separate faults. If a whole chain is ever valid, it is valid at the start time
-// of one of its certificates. So findChain tries those times.
+// findChain looks for a chain that allows the use; nil if there is none. It prefers one valid at now but accepts one
+// that is valid at any time, because a wrong signature and a wrong clock are separate faults. If a whole chain is ever
+// valid, it is valid at the start time of one of its certificates. So findChain tries those times.
 func findChain(certs, roots []*x509.Certificate, u x509.ExtKeyUsage, now time.Time) chain {
 	opts := x509.VerifyOptions{
 		Roots:         x509.NewCertPool(),

@@ -18,15 +18,13 @@ import (
 // ErrCustomCert is wrapped by every error of [CheckCustom] about the content of the files.
 var ErrCustomCert = errors.New("unusable certificate")
 
-// Own names the files of a user's own CA and certificates, all in PEM. It does not hold the CA's
-// key.
+// Own names the files of a user's own CA and certificates, all in PEM. It does not hold the CA's key.
 type Own struct {
 	CAFile string // one or more CA certificates; certificates that they signed are trusted
 
 	CertFile, KeyFile string // for listening; intermediates follow the certificate
 
-	// For dialling. If both are empty, CertFile and KeyFile serve for it too,
-	// and the certificate must allow both uses.
+	// For dialling. If both are empty, CertFile and KeyFile serve for it too, and the certificate must allow both uses.
 	ClientCertFile, ClientKeyFile string
 
 	// ServerName is asked for when dialling, whatever the address: a DNS name
@@ -39,12 +37,11 @@ type Own struct {
 }
 
 // CheckCustom verifies in advance that members with such files will accept each other. It returns the first fault: an
-// unreadable file, a key that others can read ([ErrMode]), or [ErrCustomCert]. That covers a missing certificate or key,
-// an encrypted key, a mismatched pair, a wrong issuer or usage, and a missing ServerName or common name.
+// unreadable file, a key that others can read ([ErrMode]), or [ErrCustomCert]. That covers a missing certificate or
+// key, an encrypted key, a mismatched pair, a wrong issuer or usage, and a missing ServerName or common name.
 //
-// A certificate that is not valid at now, or soon will not be, is returned as
-// problems and never as an error: the clock may be what is wrong. Call it again
-// from time to time; etcd reads new certificates by itself, except the CA's.
+// A certificate that is not valid at now, or soon will not be, is returned as problems and never as an error: the clock
+// may be what is wrong. Call it again from time to time; etcd reads new certificates by itself, except the CA's.
 func CheckOwn(o Own, now time.Time) (Files, []problem.Problem, error) {
 	if (o.ClientCertFile == "") != (o.ClientKeyFile == "") {
 		return Files{}, nil, customCertError("cert-config", "only one of the client's certificate and key is set",
@@ -210,8 +207,8 @@ func readCerts(path string) ([]*x509.Certificate, error) {
 	return certs, nil
 }
 
-// hasBadEncoding tells whether an editor has put a byte order mark before the PEM, or saved it
-// as UTF-16. etcd reads the file itself, so the file must be fixed.
+// hasBadEncoding reports whether an editor has put a byte order mark before the PEM, or saved it as UTF-16. etcd reads
+// the file itself, so the file must be fixed.
 func hasBadEncoding(text []byte) bool {
 	return bytes.HasPrefix(text, []byte("\xef\xbb\xbf")) || fromUTF16(string(text)) != string(text)
 }

@@ -23,14 +23,13 @@ type Files struct {
 	NotAfter                      time.Time // the earliest expiry
 }
 
-// WriteFiles mints a voter's leaves (see [Keys.Mint]) and writes them with the CA certificate into dir. It creates dir with
-// mode 0700 if necessary, and atomically replaces each file with mode 0600. A directory or key that others can access is
-// rejected ([ErrMode]). Corrupt or missing files are recreated, so losing the directory does no harm.
+// WriteFiles mints a voter's leaves (see [Keys.Mint]) and writes them with the CA certificate into dir. It creates dir
+// with mode 0700 if necessary, and atomically replaces each file with mode 0600. A directory or key that others can
+// access is rejected ([ErrMode]). Corrupt or missing files are recreated, so losing the directory does no harm.
 //
-// It may be called again while members use the files: an existing key for the same authority is
-// kept. So a renewal replaces only the certificate, and a handshake never finds a certificate and a
-// key that do not match. Under another secret or cluster name the keys are new ones; nobody may use
-// the files then. One caller at a time.
+// It may be called again while members use the files: an existing key for the same authority is kept. So a renewal
+// replaces only the certificate, and a handshake never finds a certificate and a key that do not match. Under another
+// secret or cluster name the keys are new ones; nobody may use the files then. One caller at a time.
 func (k *Keys) WriteFiles(dir string, lifetime time.Duration, now time.Time) (Files, error) {
 	if err := ensurePrivateDir(dir); err != nil {
 		return Files{}, err
@@ -75,9 +74,8 @@ func (k *Keys) WriteFiles(dir string, lifetime time.Duration, now time.Time) (Fi
 	return files, nil
 }
 
-// reusableKey returns the key in keyFile if the certificate beside it is of this
-// authority and for this key, nil if a new one must be made: at the first
-// start, under another secret, and after a crash between the two files.
+// reusableKey returns the key in keyFile if the certificate beside it is of this authority and for this key, nil if a
+// new one must be made: at the first start, under another secret, and after a crash between the two files.
 func (k *Keys) reusableKey(certFile, keyFile string) (*ecdsa.PrivateKey, error) {
 	b, err := readPrivate(keyFile)
 	if err != nil {
@@ -107,9 +105,8 @@ func (k *Keys) reusableKey(certFile, keyFile string) (*ecdsa.PrivateKey, error) 
 	return key, nil
 }
 
-// ignoreMissing returns nil only if the error says that the file is missing. Other errors, such as
-// too many open files, may be temporary. Replacing the key because of them would break the
-// handshakes of a running member.
+// ignoreMissing returns nil only if the error says that the file is missing. Other errors, such as too many open files,
+// may be temporary. Replacing the key because of them would break the handshakes of a running member.
 func ignoreMissing(path string, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

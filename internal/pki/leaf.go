@@ -45,10 +45,9 @@ func (l Leaf) TLS() tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{l.der}, PrivateKey: l.key}
 }
 
-// Mint makes leaves with new random keys. A voter's server leaf is for servers
-// only and carries the name [Keys.ServerName]; a client leaf is for clients
-// only and carries no name, because etcd compares the names in a client's certificate with the
-// client's address. The zero server leaf comes with [RoleClient].
+// Mint makes leaves with new random keys. A voter's server leaf is for servers only and carries the name
+// [Keys.ServerName]; a client leaf is for clients only and carries no name, because etcd compares the names in a
+// client's certificate with the client's address. The zero server leaf comes with [RoleClient].
 //
 // Leaves are valid from 1970, since a later start would only lock out a machine whose clock is behind. With lifetime 0
 // they expire in 9999: voters hold the CA's key, so expiry would protect nothing. Any other lifetime must be at least a

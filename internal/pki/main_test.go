@@ -31,8 +31,7 @@ func derive(t testing.TB, text, cluster string) *pki.Keys {
 	return k
 }
 
-// wantProblem demands an error that a person can act on, with this code and
-// this sentinel or cause.
+// wantProblem demands an error that an operator can act on, with this code and this sentinel or cause.
 func wantProblem(t testing.TB, err error, code string, is error) *problem.Error {
 	t.Helper()
 	var p *problem.Error

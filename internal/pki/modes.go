@@ -19,16 +19,15 @@ var ErrMode = errors.New("open to others")
 // hundred certificates, and nothing like a disk image named by mistake.
 const maxFileBytes = 1 << 20
 
-// readPrivate reads a file that nobody else may read. Symbolic links are
-// followed. It looks at the file it opened, not at the path again, so nobody can swap the file in
-// between.
+// readPrivate reads a file that nobody else may read. Symbolic links are followed. It looks at the file it opened, not
+// at the path again, so nobody can swap the file in between.
 func readPrivate(path string) ([]byte, error) { return readFile(path, true) }
 
 // readPublic is readPrivate without the check of permissions.
 func readPublic(path string) ([]byte, error) { return readFile(path, false) }
 
 func readFile(path string, private bool) ([]byte, error) {
-	// Not blocking: the open of a pipe would wait for a writer for ever.
+	// Not blocking: the open of a pipe would wait for a writer forever.
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
@@ -56,10 +55,9 @@ func readFile(path string, private bool) ([]byte, error) {
 	return b, err
 }
 
-// checkMode refuses a file that anybody but its owner can access. A file that belongs to root may
-// be readable by its group, if this process is not root. That is how root hands keys to a service
-// (0640 root:ssl-cert). systemd's LoadCredential looks the same, since its access control list
-// shows as group bits.
+// checkMode refuses a file that anybody but its owner can access. A file that belongs to root may be readable by its
+// group, if this process is not root. That is how root hands keys to a service (0640 root:ssl-cert). systemd's
+// LoadCredential looks the same, since its access control list shows as group bits.
 func checkMode(path string, info fs.FileInfo) error {
 	owner := os.Geteuid()
 	if s, ok := info.Sys().(*syscall.Stat_t); ok {

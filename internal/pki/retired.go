@@ -24,8 +24,7 @@ const (
 // Notices are the notices of one machine, oldest first.
 type Notices []*x509.Certificate
 
-// ParseNotices reads the result of [Notices.PEM]. It skips what it cannot read: a lost notice costs only
-// a warning.
+// ParseNotices reads the result of [Notices.PEM]. It skips what it cannot read: a lost notice costs only a warning.
 func ParseNotices(text []byte) (all Notices) {
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil && c.Subject.CommonName == noticeName {

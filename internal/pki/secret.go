@@ -34,9 +34,8 @@ const (
 
 var secretEncoding = base32.NewEncoding(alphabet).WithPadding(base32.NoPadding)
 
-// A Secret is the 256 generated bits from which a cluster's keys come. It does
-// not print: every verb of fmt, log/slog and the encoders show a fingerprint
-// (see [Secret.String]). The zero value is no secret; [Derive] refuses it.
+// A Secret is the 256 generated bits from which a cluster's keys come. It does not print: every verb of fmt, log/slog
+// and the encoders show a fingerprint (see [Secret.String]). The zero value is no secret; [Derive] refuses it.
 type Secret struct{ hidden hidden }
 
 // NewSecret generates a secret from the system's source of randomness.
@@ -46,9 +45,9 @@ func NewSecret() Secret {
 	return Secret{hide(b[:])}
 }
 
-// ParseSecret reads the text of a secret. It ignores surrounding quotes and white space, line breaks, letter case and the
-// encoding (UTF-8 or UTF-16). Its errors wrap [ErrSecret] and never quote the text. Their codes are "secret-mistyped",
-// "secret-password", "secret-empty" and "secret-version".
+// ParseSecret reads the text of a secret. It ignores surrounding quotes and white space, line breaks, letter case and
+// the encoding (UTF-8 or UTF-16). Its errors wrap [ErrSecret] and never quote the text. Their codes are
+// "secret-mistyped", "secret-password", "secret-empty" and "secret-version".
 func ParseSecret(text string) (Secret, error) {
 	t := normalize(text)
 	s, err := parseSecret(t)
@@ -101,9 +100,8 @@ func parseSecret(t string) (Secret, error) {
 	return Secret{hide(b)}, nil
 }
 
-// Text is the secret as one line without a line end: what [ParseSecret] reads
-// and what belongs in a file of mode 0600. It is empty for the zero value. It
-// is the only way to see a secret.
+// Text is the secret as one line without a line end: what [ParseSecret] reads and what belongs in a file of mode 0600.
+// It is empty for the zero value. It is the only way to see a secret.
 func (s Secret) Text() string {
 	if s.IsZero() {
 		return ""

@@ -6,9 +6,8 @@ import (
 	"unicode/utf16"
 )
 
-// normalize returns the text of a secret without the characters that editors, chats and shells add or
-// replace. That cleaning cannot turn it into another valid secret, since the checksum covers every
-// character.
+// normalize returns the text of a secret without the characters that editors, chats and shells add or replace. That
+// cleaning cannot turn it into another valid secret, since the checksum covers every character.
 func normalize(text string) string {
 	t := strings.Map(func(r rune) rune {
 		switch {

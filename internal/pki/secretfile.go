@@ -10,11 +10,10 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// ReadSecretFile reads a secret from a file that holds its one line. The file
-// must be regular (or a link to one) and closed to others: no bits for group
-// and others, except that root's file may be readable by the group of a process
-// that is not root, as systemd's LoadCredential makes it. Errors wrap
-// [ErrMode], [ErrSecret] or the cause, fs.ErrNotExist for instance.
+// ReadSecretFile reads a secret from a file that holds its one line. The file must be regular (or a link to one) and
+// closed to others: no bits for group and others, except that root's file may be readable by the group of a process
+// that is not root, as systemd's LoadCredential makes it. Errors wrap [ErrMode], [ErrSecret] or the cause,
+// fs.ErrNotExist for instance.
 func ReadSecretFile(path string) (Secret, error) {
 	b, err := readPrivate(path)
 	if errors.Is(err, ErrMode) {

@@ -137,7 +137,7 @@ func TestPrivate(t *testing.T) {
 	}
 }
 
-// TestChmodAdvice is what a person is told to do about an open file, which must be possible there.
+// TestChmodAdvice is what an operator is told to do about an open file, which must be possible there.
 func TestChmodAdvice(t *testing.T) {
 	for _, tt := range []struct {
 		owner    int

@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/internal/leasemark"
 )
 
-// A key with a TTL has its own lease, which the next write of that key revokes. But a key's lease may also be the session
-// of an etcd client, with locks on it. So a mark, an empty key on the same lease, identifies the leases that were granted
-// here. Only those are ever revoked.
+// A key with a TTL has its own lease, which the next write of that key revokes. But a key's lease may also be the
+// session of an etcd client, with locks on it. So a mark, an empty key on the same lease, identifies the leases that
+// were granted here. Only those are ever revoked.
 
 // markOp returns the operation that moves the mark of key to lease, or deletes it if lease is 0.
 func markOp(key string, lease clientv3.LeaseID) clientv3.Op {

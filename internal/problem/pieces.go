@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// A Piece of an advice is a command to be typed, or the text around it.
+// A Piece of advice is a command to be typed, or the text around it.
 type Piece struct {
 	Text    string
 	Command bool

@@ -3,8 +3,8 @@ package problem
 
 import "strings"
 
-// A Problem is something a person may have to fix. It is a value to show, log or encode; see Error
-// for the error that carries one.
+// A Problem is something an operator may have to fix. It is a value to show, log or encode; see Error for the error
+// that carries one.
 type Problem struct {
 	Code string `json:"code"` // stable, kebab-case: "space-low"
 	What string `json:"what"` // what is wrong, one clause without a period

@@ -2,8 +2,9 @@ package problem
 
 import "strings"
 
-// A Step is one clause of advice, in a form that a program can execute. Semicolons separate the steps, and the first that
-// applies and changes something is the fix. A step is for the machine that shows the problem, unless it says "on NAME".
+// A Step is one clause of advice, in a form that a program can execute. Semicolons separate the steps, and the first
+// that applies and changes something is the fix. A step is for the machine that shows the problem, unless it says "on
+// NAME".
 type Step struct {
 	Text     string   // the whole clause
 	Commands []string // in it, as they are to be typed

@@ -6,9 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Uptime returns the time since the machine started, including the time that it slept. Nobody
-// can set that clock, and every program can read it in /proc/uptime, or as CLOCK_BOOTTIME. It returns
-// false where there is no such clock.
+// Uptime returns the time since the machine started, including the time that it slept. Nobody can set that clock, and
+// every program can read it in /proc/uptime, or as CLOCK_BOOTTIME. It returns false where there is no such clock.
 func Uptime() (time.Duration, bool) {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {

@@ -29,8 +29,7 @@ func init() {
 	}
 }
 
-// program returns the path of this program. On Linux the path works even after the program's file
-// was replaced.
+// program returns the path of this program. On Linux the path works even after the program's file was replaced.
 func program() (string, error) {
 	if runtime.GOOS == "linux" {
 		return "/proc/self/exe", nil

@@ -10,11 +10,10 @@ import (
 	"syscall"
 )
 
-// strays returns the living processes that have the mark and left the group. Unless session is
-// anySession, it returns only those of that session. If own is set, it leaves out the processes of
-// runs nested in this one. Each is held by a descriptor, so that a signal reaches no other process
-// which gets its number. Processes of other users do not show their environment to a user without
-// privileges.
+// strays returns the living processes that have the mark and left the group. Unless session is anySession, it returns
+// only those of that session. If own is set, it leaves out the processes of runs nested in this one. Each is held by a
+// descriptor, so that a signal reaches no other process which gets its number. Processes of other users do not show
+// their environment to a user without privileges.
 //
 // unsure are the processes, of any run or of none, that are in the middle of exec and show no
 // environment. strays does not wait for them, since a KILL may be due.
@@ -97,8 +96,8 @@ func readAtomic(path string) ([]byte, error) {
 	}
 }
 
-// onlyZombies reports whether all processes left in the group are dead and only wait for their
-// parent to reap them. In a container without an init they may wait for ever.
+// onlyZombies reports whether all processes left in the group are dead and only wait for their parent to reap them. In
+// a container without an init they may wait forever.
 func onlyZombies(group int) bool {
 	seen := false
 	sc := new(scan)

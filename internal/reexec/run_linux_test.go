@@ -58,7 +58,7 @@ func TestStrayThatChangesItsProgram(t *testing.T) {
 		if run.Over() {
 			t.Fatal("a run is over while its process lives")
 		}
-		time.Sleep(50 * time.Microsecond) // on one processor, the shell goes on only now
+		time.Sleep(50 * time.Microsecond) // on one processor, the shell continues only now
 	}
 }
 

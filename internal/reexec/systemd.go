@@ -14,8 +14,8 @@ import (
 // pidVariables name the process that systemd's watchdog and sockets are for. Libraries compare them with their own pid.
 var pidVariables = []string{"WATCHDOG_PID", "LISTEN_PID"}
 
-// InheritSystemd passes this process's systemd watchdog and sockets on to a command. Its pid is not known in advance, so
-// this program starts in its place, corrects the variables, and execs the command.
+// InheritSystemd passes this process's systemd watchdog and sockets on to a command. Its pid is not known in advance,
+// so this program starts in its place, corrects the variables, and execs the command.
 func TakeOver(path string, args, env []string) (newPath string, newArgs []string) {
 	me := strconv.Itoa(os.Getpid())
 	if !slices.ContainsFunc(pidVariables, func(name string) bool { return slices.Contains(env, name+"="+me) }) {

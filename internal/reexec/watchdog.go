@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// A Watchdog is a process that terminates a [Run] if this process is killed, or paused beyond the deadline. It is not safe
-// for concurrent use.
+// A Watchdog is a process that terminates a [Run] if this process is killed, or paused beyond the deadline. It is not
+// safe for concurrent use.
 type Watchdog struct {
 	run          Run
 	cmd          *exec.Cmd // nil if there is none
@@ -58,8 +58,8 @@ func (w *Watchdog) start() error {
 	return w.send(instruction{run: w.run}.String()) // the mark, in case this process dies before it knows the group
 }
 
-// SetDeadlines tells the watchdog when to send SIGTERM and SIGKILL; the zero time means never. If this process exits, the
-// run is killed immediately.
+// SetDeadlines tells the watchdog when to send SIGTERM and SIGKILL; the zero time means never. If this process exits,
+// the run is killed immediately.
 //
 // An unresponsive watchdog is replaced, at most once a second. After an error, no watchdog has the deadlines.
 func (w *Watchdog) Tell(group int, term, kill time.Time) error {

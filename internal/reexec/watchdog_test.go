@@ -171,7 +171,7 @@ func TestWatchdogIsReplaced(t *testing.T) {
 	}
 }
 
-// A watchdog that was stopped, as by a signal to all processes of a user, keeps no lock for ever.
+// A watchdog that was stopped, as by a signal to all processes of a user, keeps no lock forever.
 func TestWatchdogThatWasStopped(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Assign is rendezvous hashing with bounded loads. Each key gets its highest-weight candidate, unless that one is filled to
-// capacity with keys of higher weight. This is a stable matching, so the order of the inputs does not matter. It returns
-// the index of each key's candidate, or -1 if all are full.
+// Assign is rendezvous hashing with bounded loads. Each key gets its highest-weight candidate, unless that one is
+// filled to capacity with keys of higher weight. This is a stable matching, so the order of the inputs does not matter.
+// It returns the index of each key's candidate, or -1 if all are full.
 //
 // Processes of different versions share work by it, so its results must never change.
 func Even(keys, candidates []uint64, capacity []int) []int {
@@ -69,9 +69,8 @@ func weakest(keys []uint64, assigned []int, candidate uint64) (at int) {
 	return at
 }
 
-// Room returns how many of n keys each candidate takes: its part by weight, rounded down. The
-// remaining keys go to the candidates with the largest remainders, one key each. Ties are broken in
-// the same way as long as the candidates stay.
+// Room returns how many of n keys each candidate takes: its part by weight, rounded down. The remaining keys go to the
+// candidates with the largest remainders, one key each. Ties are broken in the same way as long as the candidates stay.
 func Room(n int, candidates []uint64, weights []int) []int {
 	sum := uint64(0)
 	for _, w := range weights {

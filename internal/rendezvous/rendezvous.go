@@ -4,8 +4,7 @@ package rendezvous
 
 import "hash/fnv"
 
-// Hash is the hash of a key or a candidate. Processes of different versions share work by it,
-// so it never changes.
+// Hash is the hash of a key or a candidate. Processes of different versions share work by it, so it never changes.
 func Hash(s string) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(s))

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	NowRoot = "/quorate/v1/set/" // <name>/now is the present version
-	WasRoot = "/quorate/v1/was/" // <name>/<version> is a former one
+	NowRoot = "/quorate/v1/set/" // <name>/now is the current version
+	WasRoot = "/quorate/v1/was/" // <name>/<version> is a previous one
 
 	// RejectersService is the service in which a process registers while it rejects a version.
 	Refusers = "refused-settings"
@@ -67,11 +67,11 @@ func Decode(b []byte) (h Head, body []byte, err error) {
 	return h, body, nil
 }
 
-// IsNow reports whether key holds the present version of a setting.
+// IsNow reports whether key holds the current version of a setting.
 func IsNow(key string) bool { return strings.HasPrefix(key, NowRoot) && strings.HasSuffix(key, "/now") }
 
-// Mark is the key that marks as secret the setting whose present version is at key. It is beside that key,
-// so one watch has both. Writers that do not know it leave it alone.
+// Mark is the key that marks as secret the setting whose current version is at key. It is beside that key, so one watch
+// has both. Writers that do not know it leave it alone.
 func Mark(key string) string { return strings.TrimSuffix(key, "now") + "secret" }
 
 // IsMark reports whether key is such a mark.
@@ -80,13 +80,13 @@ func IsMark(key string) bool {
 	return ok && strings.HasSuffix(name, "/secret")
 }
 
-// Former is the key of a former version of the setting whose present version is at key.
+// Former is the key of a previous version of the setting whose current version is at key.
 func Former(key string, version int64) string {
 	return fmt.Sprintf("%s%s%016x", WasRoot, strings.TrimSuffix(strings.TrimPrefix(key, NowRoot), "now"), version)
 }
 
-// Replace returns the operations that put next at key, and move current to the history under the number version. current
-// is nil if the key does not exist.
+// Replace returns the operations that put next at key, and move current to the history under the number version.
+// current is nil if the key does not exist.
 func Replace(key string, current []byte, version int64, next string) []clientv3.Op {
 	ops := []clientv3.Op{clientv3.OpPut(key, next)}
 	if current == nil {

@@ -21,8 +21,7 @@ func FindLeaks(known ...goleak.Option) error {
 	}
 }
 
-// Main is the body of a TestMain: it runs the tests, and fails if they pass and
-// leave a goroutine behind.
+// Main is the body of a TestMain: it runs the tests, and fails if they pass and leave a goroutine behind.
 func Main(m goleak.TestingM, known ...goleak.Option) {
 	inWorld(func() { goleak.VerifyTestMain(drainingM{m, known}, withForeign(known)...) })
 }

@@ -15,7 +15,7 @@ import (
 
 const extentEnv = "QUORATE_TESTS"
 
-// All tells whether the tests are to run all of their cases.
+// All reports whether the tests are to run all of their cases.
 func All() bool { return os.Getenv(extentEnv) == "all" }
 
 // Cases returns how many of n cases to run: all, or a tenth.
@@ -26,8 +26,8 @@ func Cases(n int) int {
 	return max(n/10, 1)
 }
 
-// Quick tells whether long tests are skipped. Any value of the variable runs them, so that a
-// misspelt value cannot hide a failure.
+// Quick reports whether long tests are skipped. Any value of the variable runs them, so that a misspelt value cannot
+// hide a failure.
 func Quick() bool {
 	return os.Getenv(extentEnv) == "" && flag.Lookup("test.run").Value.String() == ""
 }

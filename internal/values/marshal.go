@@ -10,9 +10,11 @@ import (
 
 // Package json skips a marshaler with a pointer receiver if the value is not addressable, yet it always calls the
 // unmarshaler. Encoding a pointer to the whole value is no remedy: it misses the values of maps, and it would turn on
-// marshalers that have no counterpart, such as those that redact. So only the parts that would be lost are encoded again.
+// marshalers that have no counterpart, such as those that redact. So only the parts that would be lost are encoded
+// again.
 
-// Marshal is like json.Marshal, but also calls marshalers with pointer receivers where a value needs them to round-trip.
+// Marshal is like json.Marshal, but also calls marshalers with pointer receivers where a value needs them to
+// round-trip.
 func Marshal(v any) ([]byte, error) { return encoder(json.Marshal).encode(v) }
 
 // An encoder is json.Marshal, or a variant of it.

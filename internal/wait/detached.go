@@ -2,9 +2,9 @@ package wait
 
 import "context"
 
-// RunDetached returns the result of f, or the cause of ctx if that is done first; f then continues in the background. It is
-// for work that cannot be cancelled, such as a read from a hung disk. mutex, of capacity 1, lets one f run at a time, so
-// that such goroutines do not pile up.
+// RunDetached returns the result of f, or the cause of ctx if that is done first; f then continues in the background.
+// It is for work that cannot be cancelled, such as a read from a hung disk. mutex, of capacity 1, lets one f run at a
+// time, so that such goroutines do not pile up.
 func RunDetached[T any](ctx context.Context, mutex chan struct{}, f func() (T, error)) (T, error) {
 	type result struct {
 		v   T

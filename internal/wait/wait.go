@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A Notifier broadcasts changes to waiting goroutines. It must be guarded by the same lock as the state that it reports on.
-// The zero value is ready to use.
+// A Notifier broadcasts changes to waiting goroutines. It must be guarded by the same lock as the state that it reports
+// on. The zero value is ready to use.
 type Notifier struct{ c chan struct{} }
 
 // Changed returns a channel that closes with the next change.
@@ -36,8 +36,8 @@ func Signal(c chan<- struct{}) {
 	}
 }
 
-// Until waits until poll reports ready, or ctx is done. It returns an error from poll only from the second change onwards:
-// an older error may be obsolete, and the first change may still concern an older request.
+// Until waits until poll reports ready, or ctx is done. It returns an error from poll only from the second change
+// onwards: an older error may be obsolete, and the first change may still concern an older request.
 func Until(ctx context.Context, poll func() (ready bool, changed <-chan struct{}, err error)) error {
 	for changes := 0; ; changes++ {
 		ready, changed, err := poll()
@@ -62,7 +62,7 @@ func MergeCancel(ctx, other context.Context) (context.Context, context.CancelFun
 	return ctx, func() { stop(); cancel() }
 }
 
-// Sleep waits for d. It returns false if ctx ends first.
+// Sleep waits for d. It returns false if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -74,8 +74,8 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Backoff sleeps after a failed attempt: 25 ms at first, doubling up to 1 s, with jitter. It returns false if ctx is done
-// first.
+// Backoff sleeps after a failed attempt: 25 ms at first, doubling up to 1 s, with jitter. It returns false if ctx is
+// done first.
 func Backoff(ctx context.Context, attempt int) bool {
 	d := min(25*time.Millisecond<<min(max(attempt-1, 0), 6), time.Second)
 	return Sleep(ctx, d/2+rand.N(d/2))

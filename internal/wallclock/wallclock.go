@@ -1,9 +1,9 @@
 // Package wallclock sets the wall clock of one running Go process, and leaves its
 // monotonic clock and all other processes alone.
 //
-// Go reads both clocks through the vDSO's clock_gettime, whose address it keeps in a variable. Clock.Set writes a detour
-// into the unused end of the vDSO, which calls that function and adds an offset to the wall clock. It then points the
-// variable at the detour. So the program needs no special build, and is no slower.
+// Go reads both clocks through the vDSO's clock_gettime, whose address it keeps in a variable. Clock.Set writes a
+// detour into the unused end of the vDSO, which calls that function and adds an offset to the wall clock. It then
+// points the variable at the detour. So the program needs no special build, and is no slower.
 package wallclock
 
 import (
@@ -97,9 +97,8 @@ func (c *Clock) Set(by time.Duration, when int32) error {
 
 const detourSize = 64
 
-// detour calls clock_gettime(id, ts) at the address real and adds seconds to ts if id
-// is that of the wall clock. Its length is always the same, so that a thread that was
-// stopped inside may go on in the next one.
+// detour calls clock_gettime(id, ts) at the address real and adds seconds to ts if id is that of the wall clock. Its
+// length is always the same, so that a thread that was stopped inside may continue in the next one.
 func detour(real uint64, seconds, when int32) []byte {
 	order := binary.LittleEndian
 	code := []byte{0x57, 0x56, 0x48, 0x83, 0xec, 8, 0x48, 0xb8} // push rdi; push rsi; sub rsp, 8 (aligned for a call); mov rax,

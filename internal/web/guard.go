@@ -52,8 +52,8 @@ func ReadOnly(next http.Handler) http.Handler {
 	})
 }
 
-// isOwnHost reports whether the request's host is the local address or localhost, with the local port. DNS rebinding can
-// forge neither.
+// isOwnHost reports whether the request's host is the local address or localhost, with the local port. DNS rebinding
+// can forge neither.
 func isOwnHost(r *http.Request) bool {
 	local, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	if !ok {
