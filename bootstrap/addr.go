@@ -65,7 +65,8 @@ func ParseJoin(list []string, port int) (JoinList, error) {
 			pool, err = parsePool(rest, port)
 			l.Pools = append(l.Pools, pool)
 		} else if _, ok := CutKind(text, "exec"); ok {
-			err = joinError("the join list has an exec: entry", "only peer run starts commands, since a program may take this list from untrusted input", "set Discover to a function that finds the machines")
+			err = joinError("the join list has an exec: entry",
+				"only peer run starts commands, since a program may take this list from untrusted input", "set Discover to a function that finds the machines")
 		} else {
 			err = l.add(text, port)
 		}
@@ -115,7 +116,9 @@ func (l JoinList) validate() error {
 	texts := l.Texts() // the addresses come first
 	for i, s := range texts {
 		if i > 0 && s == texts[i-1] {
-			return joinError(fmt.Sprintf("the join list names %s twice", s), "each entry must be a different machine, or the voters would be counted wrong", "remove one of the two, or change it to the machine that you meant")
+			return joinError(fmt.Sprintf("the join list names %s twice", s),
+				"each entry must be a different machine, or the voters would be counted wrong",
+				"remove one of the two, or change it to the machine that you meant")
 		}
 	}
 	local := slices.IndexFunc(l.Addrs, func(s netip.AddrPort) bool { return s.Addr().IsLoopback() })
@@ -124,7 +127,9 @@ func (l JoinList) validate() error {
 		remote = len(l.Addrs)
 	}
 	if local >= 0 && remote >= 0 {
-		return joinError(fmt.Sprintf("the join list has the loopback address %s together with %s", texts[local], texts[remote]), "a loopback address means a different machine on each node", "write the host name of that machine, or the address at which the others reach it (ip -brief address)")
+		return joinError(fmt.Sprintf("the join list has the loopback address %s together with %s", texts[local], texts[remote]),
+			"a loopback address means a different machine on each node",
+			"write the host name of that machine, or the address at which the others reach it (ip -brief address)")
 	}
 	return nil
 }
@@ -207,5 +212,6 @@ func joinError(what, why, do string) error {
 }
 
 func portError(text string) error {
-	return joinError(fmt.Sprintf("the join address %q has no usable port", text), "a port must be from 1 to 65535", "write the gossip port of that machine, by default "+strconv.Itoa(BasePort))
+	return joinError(fmt.Sprintf("the join address %q has no usable port", text), "a port must be from 1 to 65535",
+		"write the gossip port of that machine, by default "+strconv.Itoa(BasePort))
 }

@@ -125,7 +125,8 @@ func checkHost(host string) error {
 // parsePool reads what follows "dns:".
 func parsePool(text string, port int) (Name, error) {
 	if _, err := netip.ParseAddr(text); err == nil || !looksLikeName(text) || strings.HasPrefix(text, "//") {
-		return Name{}, joinError(fmt.Sprintf("the join entry %q cannot be used", "dns:"+text), "a host name must follow dns:", "write it as in dns:app.acme.lan or dns:app.acme.lan:4780")
+		return Name{}, joinError(fmt.Sprintf("the join entry %q cannot be used", "dns:"+text), "a host name must follow dns:",
+			"write it as in dns:app.acme.lan or dns:app.acme.lan:4780")
 	}
 	return parseName(text, port)
 }

@@ -77,7 +77,9 @@ func (o OwnAddr) Check() error {
 func (o OwnAddr) checkLoopback(own netip.Addr) error {
 	for _, s := range o.Seeds {
 		if own.IsLoopback() && !s.Addr().IsLoopback() {
-			return advertiseError(fmt.Sprintf("the advertise address %s cannot be used", own), fmt.Sprintf("the join list has %s, and another machine cannot reach this one's loopback address", s), "set advertise to the address at which the other machines reach this one (ip -brief address)")
+			return advertiseError(fmt.Sprintf("the advertise address %s cannot be used", own),
+				fmt.Sprintf("the join list has %s, and another machine cannot reach this one's loopback address", s),
+				"set advertise to the address at which the other machines reach this one (ip -brief address)")
 		}
 	}
 	return nil
@@ -88,7 +90,8 @@ func (o OwnAddr) checkLoopback(own netip.Addr) error {
 func (o OwnAddr) localSeeds() ([]netip.AddrPort, error) {
 	addrs, err := o.host.addrs()
 	if err != nil {
-		return nil, advertiseError("the addresses of this machine cannot be read", err.Error(), "set advertise to the address at which the other machines reach this one")
+		return nil, advertiseError("the addresses of this machine cannot be read", err.Error(),
+			"set advertise to the address at which the other machines reach this one")
 	}
 	var mine []netip.AddrPort
 	for _, s := range o.Seeds {
@@ -97,7 +100,12 @@ func (o OwnAddr) localSeeds() ([]netip.AddrPort, error) {
 		}
 	}
 	if len(mine) > 1 {
-		twice := problem.Problem{Code: "advertise", What: fmt.Sprintf("the join addresses %s and %s are both this machine", mine[0], mine[1]), Why: "each entry must be a different machine", Do: "remove one of the two on all machines"}
+		twice := problem.Problem{
+			Code: "advertise",
+			What: fmt.Sprintf("the join addresses %s and %s are both this machine", mine[0], mine[1]),
+			Why:  "each entry must be a different machine",
+			Do:   "remove one of the two on all machines",
+		}
 		return nil, &problem.Error{Problem: twice, Err: errors.Join(ErrAdvertise, ErrJoin)} // trying again does not help
 	}
 	return mine, nil
@@ -111,7 +119,8 @@ func (o OwnAddr) configuredAddr() (netip.Addr, error) {
 			err = fmt.Errorf("it has a port, but base_port and ports set the port numbers")
 		}
 		if err != nil {
-			return netip.Addr{}, advertiseError(fmt.Sprintf("the advertise address %q cannot be used", o.Explicit), err.Error(), "set advertise to an IP address of this machine, an interface name or a CIDR subnet (ip -brief address)")
+			return netip.Addr{}, advertiseError(fmt.Sprintf("the advertise address %q cannot be used", o.Explicit), err.Error(),
+				"set advertise to an IP address of this machine, an interface name or a CIDR subnet (ip -brief address)")
 		}
 		if why, do := rules.Unusable(a); why != "" {
 			return netip.Addr{}, advertiseError(fmt.Sprintf("the advertise address %q cannot be used", o.Explicit), why, do)
@@ -158,7 +167,8 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 			return a, nil
 		}
 	}
-	return netip.Addr{}, advertiseError("this machine's own address cannot be found", why, "check that the network is up (ip -brief address), or set advertise to the address at which the other machines reach this one")
+	return netip.Addr{}, advertiseError("this machine's own address cannot be found", why,
+		"check that the network is up (ip -brief address), or set advertise to the address at which the other machines reach this one")
 }
 
 // defaultAddr returns the source address of the default route. Without such a route it returns the machine's
@@ -184,13 +194,17 @@ func (o OwnAddr) soleAddr() netip.Addr {
 
 // Locate returns o with other machines in Near, so that [OwnAddr.Find] chooses the network that leads to them. If the
 // node already knows other machines, Locate uses them and does not wait. Otherwise it waits up to two seconds for DNS,
-// unless this node's address is already clear without DNS. is holds this node's host name on the join list.
+// unless this node's address is already clear without DNS. "is" holds this node's host name on the join list.
 func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownNode) OwnAddr {
 	if o.host.addrs == nil {
 		o.host = hostNet{hostaddr.Own, hostaddr.Source}
 	}
 	o.Unlisted = len(s.Names)+len(s.Pools) > 0 || s.Discover != nil
-	if configured, err := o.configuredAddr(); !o.Unlisted || err != nil || configured.IsValid() || len(o.Seeds) > 0 || o.soleAddr().IsValid() {
+	configured, err := o.configuredAddr()
+	if !o.Unlisted || err != nil || configured.IsValid() {
+		return o
+	}
+	if len(o.Seeds) > 0 || o.soleAddr().IsValid() {
 		return o
 	}
 	for _, k := range known {

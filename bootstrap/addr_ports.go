@@ -127,7 +127,12 @@ func choosePort(what string, port int, open func(port int) error) (int, error) {
 }
 
 func portProblem(what string, port int, err error) error {
-	p := problem.Problem{Code: "port", What: fmt.Sprintf("the %s port %d cannot be opened", what, port), Why: err.Error(), Do: "find out why this user may not open it, or change base_port or ports"}
+	p := problem.Problem{
+		Code: "port",
+		What: fmt.Sprintf("the %s port %d cannot be opened", what, port),
+		Why:  err.Error(),
+		Do:   "find out why this user may not open it, or change base_port or ports",
+	}
 	if port == 0 {
 		p.What = fmt.Sprintf("no free port can be opened for %s", what)
 	}
@@ -135,7 +140,8 @@ func portProblem(what string, port int, err error) error {
 	case errors.Is(err, syscall.EADDRINUSE):
 		p.Code = "port-in-use"
 		p.What = fmt.Sprintf("the %s port %d is in use", what, port)
-		p.Do = "find the process that uses it (ss -lntup 'sport = :" + strconv.Itoa(port) + "') and stop it, or change base_port or ports; each node on a machine needs three ports of its own"
+		p.Do = "find the process that uses it (ss -lntup 'sport = :" + strconv.Itoa(port) + "') and stop it, " +
+			"or change base_port or ports; each node on a machine needs three ports of its own"
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		p.Code = "listen"
 		p.Do = "set listen to an address of this machine (ip -brief address), or leave it empty for all addresses"

@@ -17,7 +17,8 @@ func TestParseJoin(t *testing.T) {
 		want []string
 	}{
 		{"none", nil, []string{"*"}},
-		{"names", []string{"N2.Acme.lan.", " n1.acme.lan:4790", "10.0.0.3", "cafe", "3f2a", "db_1"}, []string{"10.0.0.3:4780", "3f2a:4780", "cafe:4780", "db_1:4780", "n1.acme.lan:4790", "n2.acme.lan:4780"}},
+		{"names", []string{"N2.Acme.lan.", " n1.acme.lan:4790", "10.0.0.3", "cafe", "3f2a", "db_1"},
+			[]string{"10.0.0.3:4780", "3f2a:4780", "cafe:4780", "db_1:4780", "n1.acme.lan:4790", "n2.acme.lan:4780"}},
 		{"localhost", []string{"localhost:2", "LocalHost"}, []string{"127.0.0.1:2", "127.0.0.1:4780"}},
 		{"what only helps to find is not hashed", []string{"n1", "dns:app", "n2"}, []string{"n1:4780", "n2:4780"}},
 		{"no machine", []string{"DNS: app:4790", "dns:other"}, []string{"*"}},
@@ -102,7 +103,10 @@ func wantProblem(t *testing.T, err, sentinel error, code, why, do string) {
 }
 
 func FuzzParseJoin(f *testing.F) {
-	for _, s := range []string{"10.0.0.1", "[fd00::1]:4780", "fd00::1:4780", "fe80::1%eth0", "a:b", "[", "]:", "::", ":1", "1.2.3.4:5:6", "N1.lan.:7", "dns:app", "dns::", "localhost:", "exec:1"} {
+	for _, s := range []string{
+		"10.0.0.1", "[fd00::1]:4780", "fd00::1:4780", "fe80::1%eth0", "a:b", "[", "]:", "::", ":1", "1.2.3.4:5:6",
+		"N1.lan.:7", "dns:app", "dns::", "localhost:", "exec:1",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {

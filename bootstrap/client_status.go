@@ -98,8 +98,12 @@ func (c *Client) savePeers(members []NodeStatus) {
 // problems reports why no member serves this node, and whether this machine is wrongly on the join list.
 func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 	if at, ok := c.localSeed(seeds); ok {
-		ps = append(ps, problem.Problem{Code: "client-listed", What: "this machine is on the join list, but only a client runs here, and a client cannot vote",
-			Why: "no node is reachable at " + at.String(), Do: "start the node of this machine; or remove Client from this configuration; or remove this machine from Join on all nodes"})
+		ps = append(ps, problem.Problem{
+			Code: "client-listed",
+			What: "this machine is on the join list, but only a client runs here, and a client cannot vote",
+			Why:  "no node is reachable at " + at.String(),
+			Do:   "start the node of this machine; or remove Client from this configuration; or remove this machine from Join on all nodes",
+		})
 	}
 	if _, hasLeader := c.leader(); hasLeader {
 		return ps
@@ -112,8 +116,12 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 		case h.err == nil:
 			waiting = append(waiting, h.answer.Name)
 		case errors.Is(h.err, ErrOtherSecret):
-			return append(ps, problem.Problem{Code: "client-refused", What: at.String() + " has a different cluster secret or cluster name", Why: h.err.Error(),
-				Do: "compare the secret files (sha256sum) and cluster in the configuration of both nodes, or tls.ca_file if you use your own certificates"})
+			return append(ps, problem.Problem{
+				Code: "client-refused",
+				What: at.String() + " has a different cluster secret or cluster name",
+				Why:  h.err.Error(),
+				Do:   "compare the secret files (sha256sum) and cluster in the configuration of both nodes, or tls.ca_file if you use your own certificates",
+			})
 		default:
 			cause := h.err.Error()
 			causes = append(causes, at.String()+": "+cause[strings.LastIndex(cause, ": ")+2:])
@@ -122,11 +130,19 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 	why := strings.Join(causes, "; ")
 	switch {
 	case len(members) > 0:
-		return append(ps, problem.Problem{Code: "no-quorum", What: "no quorum: the machines that this client reaches cannot serve it",
-			Why: strings.TrimSuffix("it reaches "+strings.Join(members, ", ")+"; "+why, "; "), Do: "see on " + members[0] + " which members are missing: peer status"})
+		return append(ps, problem.Problem{
+			Code: "no-quorum",
+			What: "no quorum: the machines that this client reaches cannot serve it",
+			Why:  strings.TrimSuffix("it reaches "+strings.Join(members, ", ")+"; "+why, "; "),
+			Do:   "see on " + members[0] + " which members are missing: peer status",
+		})
 	case len(waiting) > 0:
-		return append(ps, problem.Problem{Code: "client-early", What: "cluster " + c.cfg.Cluster + " has not formed yet",
-			Why: fmt.Sprintf("none of the reachable nodes is a member: %s", strings.Join(waiting, ", ")), Do: "see on " + waiting[0] + " what it waits for: peer status"})
+		return append(ps, problem.Problem{
+			Code: "client-early",
+			What: "cluster " + c.cfg.Cluster + " has not formed yet",
+			Why:  fmt.Sprintf("none of the reachable nodes is a member: %s", strings.Join(waiting, ", ")),
+			Do:   "see on " + waiting[0] + " what it waits for: peer status",
+		})
 	case len(causes) == 0:
 		why = "no name in the list resolves to an address"
 	}

@@ -62,7 +62,8 @@ func TestSpareReplacesDeadVoter(t *testing.T) {
 		t.Logf("after 9 minutes and %v: %v", took, c.stepLog())
 		w.until("the fifth has the copy", 10*time.Second, c.isLearner(n5))
 		w.all[0].start() // with its old data
-		w.until("it knows that it was removed", 10*time.Second, func() bool { return w.all[0].raft.kept.Load() == 1 && w.all[0].driver.Status().Phase == "joining" })
+		w.until("it knows that it was removed", 10*time.Second,
+			func() bool { return w.all[0].raft.kept.Load() == 1 && w.all[0].driver.Status().Phase == "joining" })
 	})
 }
 

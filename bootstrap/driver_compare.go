@@ -159,7 +159,10 @@ func (d *Driver) beginCheck(next *rules.Check) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(d.ctx, checksumTimeout)
-	c.cancel, c.startedAt, c.alarmed, c.covered = cancel, time.Now(), c.member.Alarmed(), c.servingMembers()
+	c.cancel = cancel
+	c.startedAt = time.Now()
+	c.alarmed = c.member.Alarmed()
+	c.covered = c.servingMembers()
 	level := slog.LevelDebug
 	if c.failures >= maxChecksumFailures-1 {
 		level = slog.LevelWarn

@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// TestDriverClustersMeet forms two clusters that cannot know of each other, and
-// lets them.
+// TestDriverClustersMeet forms two isolated clusters, and then connects them.
 func TestDriverClustersMeet(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		a := w.add(1, 1, "10.0.0.1").start()
@@ -139,8 +138,7 @@ func TestSaveProblemClears(t *testing.T) {
 	})
 }
 
-// TestDriverUnderFaults cuts and heals links and kills nodes at random, and then
-// lets all be well: one cluster comes of it, never two.
+// TestDriverUnderFaults injects random partitions and crashes. Afterwards exactly one cluster must form.
 func TestDriverUnderFaults(t *testing.T) {
 	for seed := range testenv.Cases(24) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

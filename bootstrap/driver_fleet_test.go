@@ -16,8 +16,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// fleet is nodes with drivers on a network and disks of the test's, in virtual
-// time. A member is a flag; a quorum is enough flags of one roster.
+// fleet runs drivers on a fake network and fake disks, in virtual time. A member is only a flag.
 type fleet struct {
 	t     *testing.T
 	mu    sync.Mutex
@@ -98,7 +97,12 @@ func (w *fleet) add(i int, voters int, join ...string) *vnode {
 	n.search = bootstrap.Search{Names: list.Names, Pools: list.Pools, Resolve: w.dns.resolve}
 	n.wipe()
 	at := netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})
-	n.own.Advertise = bootstrap.Founder{ID: n.state.ID, Gossip: netip.AddrPortFrom(at, 4780), RPC: netip.AddrPortFrom(at, 4781), PeerURL: fmt.Sprintf("https://%v:4782", at)}
+	n.own.Advertise = bootstrap.Founder{
+		ID:      n.state.ID,
+		Gossip:  netip.AddrPortFrom(at, 4780),
+		RPC:     netip.AddrPortFrom(at, 4781),
+		PeerURL: fmt.Sprintf("https://%v:4782", at),
+	}
 	w.enter(n)
 	return n
 }
@@ -136,12 +140,22 @@ func (n *vnode) wipe() {
 func (n *vnode) start() *vnode {
 	n.w.t.Helper()
 	n.crashed = false
-	d, err := bootstrap.StartDriver(bootstrap.DriverConfig{State: n.state, Boot: n.boot, Save: n.save, Own: n.own, Seeds: n.seeds, Search: n.search, Member: n.host(), Ask: n.ask, Gossip: n.gossip,
+	d, err := bootstrap.StartDriver(bootstrap.DriverConfig{
+		State:  n.state,
+		Boot:   n.boot,
+		Save:   n.save,
+		Own:    n.own,
+		Seeds:  n.seeds,
+		Search: n.search,
+		Member: n.host(),
+		Ask:    n.ask,
+		Gossip: n.gossip,
 		Notify: func(e bootstrap.DriverEvent) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			n.events = append(n.events, e.Type)
-		}})
+		},
+	})
 	if err != nil {
 		if !errors.Is(err, errCrashed) {
 			n.w.t.Fatal(err)
@@ -293,7 +307,8 @@ func (w *fleet) String() string {
 			continue
 		}
 		s := n.driver.Status()
-		fmt.Fprintf(&b, "%s %s %s %s plan %s pledge %s aborted %d events %v\n", n.own.Name, n.own.Advertise.ID, s.Phase, n.own.Advertise.RPC, s.Plan, s.State.Pledged().Short(), len(s.State.Aborted), n.events)
+		fmt.Fprintf(&b, "%s %s %s %s plan %s pledge %s aborted %d events %v\n", n.own.Name, n.own.Advertise.ID, s.Phase,
+			n.own.Advertise.RPC, s.Plan, s.State.Pledged().Short(), len(s.State.Aborted), n.events)
 		for _, p := range s.Problems {
 			fmt.Fprintf(&b, "   %s: %s\n", p.Code, p)
 		}

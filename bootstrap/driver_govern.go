@@ -15,7 +15,7 @@ import (
 const (
 	changeTimeout       = 5 * time.Second  // timeout of one step of Govern, including the read of the member list
 	learnerCooldown     = time.Hour        // how long a node must wait to rejoin after its learner obstructed the cluster
-	minAdmissionBackoff = 15 * time.Second // see copyPause
+	minAdmissionBackoff = 15 * time.Second // see admissionBackoff
 	maxLeaderlessRounds = 120              // rounds without a known leader, after which View.Lonely is set
 	idBits              = 44               // size of the random step between a node's raft IDs: room for 2²⁰ IDs
 )
@@ -209,10 +209,16 @@ func (d *Driver) nameOf(node string) string {
 
 // removalReasons has the text for operators about each reason to remove a member.
 var removalReasons = map[string]string{
-	"surplus": "the cluster has more voters than it should have", "makes-room": "it is unreachable, and another node replaces it", "leaves": "an operator is removing it",
-	"no-room": "its disk has no space for a replica",
-	"corrupt": "its replica is corrupt", "copy-too-big": "sending it a raft snapshot would stop all writes", "late": "it does not catch up, and other nodes are waiting to join",
-	"heals": "its data is corrupt or stale, and it gets a fresh replica", "silent": "it is unreachable", "id-spent": "its first start was interrupted; it will be admitted again",
+	"surplus":      "the cluster has more voters than it should have",
+	"makes-room":   "it is unreachable, and another node replaces it",
+	"leaves":       "an operator is removing it",
+	"no-room":      "its disk has no space for a replica",
+	"corrupt":      "its replica is corrupt",
+	"copy-too-big": "sending it a raft snapshot would stop all writes",
+	"late":         "it does not catch up, and other nodes are waiting to join",
+	"heals":        "its data is corrupt or stale, and it gets a fresh replica",
+	"silent":       "it is unreachable",
+	"id-spent":     "its first start was interrupted; it will be admitted again",
 }
 
 func stepEvent(s Step, who string) DriverEvent {
@@ -271,7 +277,9 @@ func (d *Driver) enter(p rules.Plan) error {
 		d.unlisted = errors.Is(err, ErrNotListed)
 		return fmt.Errorf("start the admitted member: %w", err)
 	}
-	d.running, d.ready, d.enterFailed = true, d.changing.Ready(), false
+	d.running = true
+	d.ready = d.changing.Ready()
+	d.enterFailed = false
 	return nil
 }
 

@@ -20,7 +20,12 @@ func bareDriver(t *testing.T, ask func() (Answer, error)) *Driver {
 	at := netip.MustParseAddrPort("10.0.0.1:4780")
 	seed := netip.MustParseAddrPort("10.0.0.2:4780")
 	d, err := StartDriver(DriverConfig{State: s, Save: func(State) error { return nil }, Member: noMember{}, Seeds: []netip.AddrPort{seed},
-		Own: Own{Cluster: "acme", Voters: 2, Join: []string{"10.0.0.1:4780", "10.0.0.2:4780"}, Advertise: Founder{ID: s.ID, Gossip: at, RPC: at, PeerURL: "https://10.0.0.1:4782"}},
+		Own: Own{
+			Cluster:   "acme",
+			Voters:    2,
+			Join:      []string{"10.0.0.1:4780", "10.0.0.2:4780"},
+			Advertise: Founder{ID: s.ID, Gossip: at, RPC: at, PeerURL: "https://10.0.0.1:4782"},
+		},
 		Ask: func(ctx context.Context, addr netip.AddrPort, from Caller) (Answer, error) { return ask() }})
 	if err != nil {
 		t.Fatal(err)
@@ -36,7 +41,12 @@ func bareDriver(t *testing.T, ask func() (Answer, error)) *Driver {
 func TestAnswersServeOneDecision(t *testing.T) {
 	other := Begin(NewState(), NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("10.0.0.2:4780")
-	a := rules.Attest(other, Own{Cluster: "acme", Voters: 2, Join: []string{"10.0.0.1:4780", "10.0.0.2:4780"}, Advertise: Founder{ID: other.ID, Gossip: at, RPC: netip.MustParseAddrPort("10.0.0.2:4781"), PeerURL: "https://10.0.0.2:4782"}})
+	a := rules.Attest(other, Own{
+		Cluster:   "acme",
+		Voters:    2,
+		Join:      []string{"10.0.0.1:4780", "10.0.0.2:4780"},
+		Advertise: Founder{ID: other.ID, Gossip: at, RPC: netip.MustParseAddrPort("10.0.0.2:4781"), PeerURL: "https://10.0.0.2:4782"},
+	})
 	d := bareDriver(t, func() (Answer, error) { return a, nil })
 	for end := time.Now().Add(time.Minute); (len(d.view.Nodes) == 0 || !d.view.Nodes[0].Fresh) && time.Now().Before(end); {
 		d.probeAll() // which does not wait long for who never answered, and a busy machine may take longer
@@ -68,7 +78,8 @@ func TestStableNeedsTwoProbes(t *testing.T) {
 		after  time.Duration
 		boot   string
 		stable bool
-	}{{0, "b", false}, {499 * time.Millisecond, "b", false}, {500 * time.Millisecond, "b", true}, {time.Second, "c", false}, {1500 * time.Millisecond, "c", true}} {
+	}{{0, "b", false}, {499 * time.Millisecond, "b", false}, {500 * time.Millisecond, "b", true}, {time.Second, "c", false},
+		{1500 * time.Millisecond, "c", true}} {
 		d.addKnownNodes(now)
 		a := other
 		a.Boot = tt.boot

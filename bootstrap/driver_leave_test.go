@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// What an operator says of this node is on disk before the call returns, and stays there.
+// A request to leave is durable before the call returns.
 func TestLeaveIsDurable(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		n := w.add(1, 1).start()

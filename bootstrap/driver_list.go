@@ -40,6 +40,8 @@ func withCounters(list, round []ListEntry) []ListEntry {
 	return list
 }
 
+func isLeader(a *Answer) bool { return a != nil && a.Runs != 0 && a.Leader == a.Runs }
+
 // memberList returns the leader's member list and the leader's raft ID. If no
 // leader answers, it returns what the local member knows.
 func (d *Driver) memberList() ([]ListEntry, RaftID) {
@@ -52,7 +54,9 @@ func (d *Driver) memberList() ([]ListEntry, RaftID) {
 	var best *Answer
 	home := d.state.Cluster()
 	for _, n := range d.nodes {
-		if a := n.answer; n.fresh && a.Member == home && a.Runs != 0 && a.Leader == a.Runs && (best == nil || a.Term > best.Term) {
+		a := n.answer
+		leadsHome := n.fresh && a.Member == home && isLeader(a)
+		if leadsHome && (best == nil || a.Term > best.Term) {
 			best = a
 		}
 	}

@@ -113,7 +113,7 @@ func (d *Driver) leaderAddr() (netip.AddrPort, bool) {
 	}
 	var best *nodeState
 	for _, n := range d.nodes {
-		if a := n.answer; a != nil && a.Runs != 0 && a.Leader == a.Runs && (best == nil || a.Term > best.answer.Term) {
+		if a := n.answer; isLeader(a) && (best == nil || a.Term > best.answer.Term) {
 			best = n
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// raftCluster stands for raft and etcd in virtual time: one member list, and a leader
-// while a quorum of its voters runs. What the real ones do to it, node's tests tell.
+// raftCluster fakes raft and etcd in virtual time: one member list, and a leader while a quorum runs. Package node
+// tests the real ones.
 type raftCluster struct {
 	mu      sync.Mutex
 	list    []bootstrap.ListEntry

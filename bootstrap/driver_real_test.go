@@ -10,6 +10,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // realNode is a node on real sockets: gossip, cluster RPC and certificates are what
@@ -65,7 +66,15 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 	n.own.Advertise = bootstrap.Founder{ID: n.state.ID, Gossip: at(s.Ports.Gossip), RPC: at(s.Ports.RPC), PeerURL: fmt.Sprintf("https://%v", at(s.Ports.Raft))}
 	key := n.id.keys.GossipKey()
 	n.gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{Cluster: cluster, Key: key[:], TCP: s.TCP, UDP: s.UDP, Seeds: list.Addrs, Gate: n.cut,
-		Self: bootstrap.Peer{ID: n.state.ID, Name: n.own.Name, Boot: n.boot, Version: n.own.Version, Gossip: at(s.Ports.Gossip), RPC: at(s.Ports.RPC), Raft: at(s.Ports.Raft)}})
+		Self: bootstrap.Peer{
+			ID:      n.state.ID,
+			Name:    n.own.Name,
+			Boot:    n.boot,
+			Version: n.own.Version,
+			Gossip:  at(s.Ports.Gossip),
+			RPC:     at(s.Ports.RPC),
+			Raft:    at(s.Ports.Raft),
+		}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +84,14 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 	n.vnode.asker, n.vnode.gossip = asker.Ask, n.gossip
 	w.enter(n.vnode)
 	n.start()
-	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: s.RPC, TLS: n.id.server, Cluster: cluster, Answer: n.driver.Answer, Asked: n.driver.Asked, Gate: n.cut})
+	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{
+		Listener: s.RPC,
+		TLS:      n.id.server,
+		Cluster:  cluster,
+		Answer:   n.driver.Answer,
+		Asked:    n.driver.Asked,
+		Gate:     n.cut,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,11 +103,8 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 func (w *fleet) waitRealTime(what string, ok func() bool) time.Duration {
 	w.t.Helper()
 	start := time.Now()
-	for !ok() {
-		if time.Since(start) > testTimeout {
-			w.t.Fatalf("%s: not within %v\n%s", what, testTimeout, w)
-		}
-		time.Sleep(5 * time.Millisecond)
+	if !testenv.Poll(testTimeout, ok) {
+		w.t.Fatalf("%s: not within %v\n%s", what, testTimeout, w)
 	}
 	return time.Since(start)
 }
@@ -135,9 +148,8 @@ func TestThreeForm(t *testing.T) {
 	})
 }
 
-// TestStrangersStayOut lets nodes with another secret and another cluster name at
-// two that wait for a third: each says what is wrong, and nothing is formed with
-// them.
+// TestStrangersStayOut offers nodes with another secret or cluster name to two that wait for a third. Each reports the
+// problem, and no cluster forms.
 func TestStrangersStayOut(t *testing.T) {
 	w := newFleet(t)
 	secret := pki.NewSecret()
@@ -148,7 +160,8 @@ func TestStrangersStayOut(t *testing.T) {
 	c := w.startReal(3, sockets[2], join, "acme", pki.NewSecret())
 	d := w.startReal(4, sockets[3], join, "emca", secret)
 	w.waitRealTime("all tell", func() bool {
-		return a.hasProblem("seed-other-secret", join[2]) && c.hasProblem("seed-other-secret", join[0]) && d.hasProblem("seed-other-secret", join[1]) && b.hasProblem("voters-missing", "waiting for 1 of 3")
+		return a.hasProblem("seed-other-secret", join[2]) && c.hasProblem("seed-other-secret", join[0]) &&
+			d.hasProblem("seed-other-secret", join[1]) && b.hasProblem("voters-missing", "waiting for 1 of 3")
 	})
 	for _, n := range []*realNode{a, b, c, d} {
 		if s := n.driver.State(); s.Pledge != nil {

@@ -162,8 +162,23 @@ func (d *Driver) publishStatus() {
 }
 
 func (d *Driver) nodeStatus(v rules.Seen, p Peer) NodeStatus {
-	n := NodeStatus{ID: v.ID, Name: p.Name, Version: p.Version, Boot: p.Boot, Phase: p.Phase, Gossip: p.Alive, GossipSince: p.Since, UDP: p.UDP, Foreign: p.Foreign,
-		RPCAddr: v.Addr, RPCFault: v.Fault, RPCText: v.Text, Clash: v.Clash, RPCFor: v.For, Stable: v.Stable}
+	n := NodeStatus{
+		ID:          v.ID,
+		Name:        p.Name,
+		Version:     p.Version,
+		Boot:        p.Boot,
+		Phase:       p.Phase,
+		Gossip:      p.Alive,
+		GossipSince: p.Since,
+		UDP:         p.UDP,
+		Foreign:     p.Foreign,
+		RPCAddr:     v.Addr,
+		RPCFault:    v.Fault,
+		RPCText:     v.Text,
+		Clash:       v.Clash,
+		RPCFor:      v.For,
+		Stable:      v.Stable,
+	}
 	n.Founder = Founder{ID: v.ID, Gossip: p.Gossip, RPC: p.RPC}
 	if at, known := rules.Find(d.state.Peers, v.ID); known && p.ID == "" {
 		n.Name = d.state.Peers[at].Name
@@ -249,8 +264,12 @@ func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (proble
 	case n.Foreign || since.IsZero() || now.Sub(since) < silence || !n.RPC:
 		return problem.Problem{}, false
 	case !n.Gossip:
-		return problem.Problem{Code: "gossip-dead", What: who + " is dead in gossip but answers the cluster RPC", Why: "gossip traffic does not arrive, although TCP to another port works",
-			Do: fmt.Sprintf("open port %d for UDP and TCP between the two nodes", n.Founder.Gossip.Port())}, true
+		return problem.Problem{
+			Code: "gossip-dead",
+			What: who + " is dead in gossip but answers the cluster RPC",
+			Why:  "gossip traffic does not arrive, although TCP to another port works",
+			Do:   fmt.Sprintf("open port %d for UDP and TCP between the two nodes", n.Founder.Gossip.Port()),
+		}, true
 	case now.Sub(n.UDP) > silence:
 		return problem.Problem{Code: "gossip-udp", What: who + " is reachable by gossip over TCP only", Why: "UDP is blocked in one or both directions",
 			Do: fmt.Sprintf("open port %d for UDP between the two nodes", n.Founder.Gossip.Port())}, true
@@ -261,13 +280,28 @@ func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (proble
 func (d *Driver) localProblems() []problem.Problem {
 	var ps []problem.Problem
 	if err := d.failed.save; err != nil {
-		ps = append(ps, problem.Problem{Code: "state-write", What: "the state file cannot be written", Why: err.Error(), Do: "free space, or make the data directory writable for this user; the node retries automatically"})
+		ps = append(ps, problem.Problem{
+			Code: "state-write",
+			What: "the state file cannot be written",
+			Why:  err.Error(),
+			Do:   "free space, or make the data directory writable for this user; the node retries automatically",
+		})
 	}
 	if err := d.failed.inspect; err != nil {
-		ps = append(ps, problem.Problem{Code: "member-dir", What: "the member directory cannot be read", Why: err.Error(), Do: "make it readable for this user; the node retries automatically"})
+		ps = append(ps, problem.Problem{
+			Code: "member-dir",
+			What: "the member directory cannot be read",
+			Why:  err.Error(),
+			Do:   "make it readable for this user; the node retries automatically",
+		})
 	}
 	if err := d.failed.execute; err != nil {
-		p := problem.Problem{Code: "member-start", What: "the member cannot be started or stopped", Why: err.Error(), Do: "fix the cause; the node retries automatically"}
+		p := problem.Problem{
+			Code: "member-start",
+			What: "the member cannot be started or stopped",
+			Why:  err.Error(),
+			Do:   "fix the cause; the node retries automatically",
+		}
 		if e := (*problem.Error)(nil); errors.As(err, &e) {
 			p = e.Problem // the error carries a more specific problem
 		}
@@ -285,8 +319,12 @@ func (d *Driver) conflictProblems() []problem.Problem {
 	var ps []problem.Problem
 	for _, c := range d.cfg.Gossip.Conflicts() {
 		if time.Since(c.Seen) < conflictTTL && !d.isResolved(c) {
-			ps = append(ps, problem.Problem{Code: "gossip-conflict", What: fmt.Sprintf("node %s is at two addresses, %s and %s", c.ID, c.Have, c.Other), Why: "its data directory was copied, or its address has just changed",
-				Do: "if this persists for a minute, run peer status on both machines: it shows which data directory to keep"})
+			ps = append(ps, problem.Problem{
+				Code: "gossip-conflict",
+				What: fmt.Sprintf("node %s is at two addresses, %s and %s", c.ID, c.Have, c.Other),
+				Why:  "its data directory was copied, or its address has just changed",
+				Do:   "if this persists for a minute, run peer status on both machines: it shows which data directory to keep",
+			})
 		}
 	}
 	return ps
@@ -296,10 +334,15 @@ func (d *Driver) conflictProblems() []problem.Problem {
 // repeats an old address for a while, and says nothing when it stops.
 func (d *Driver) isResolved(c gossip.Conflict) bool {
 	if c.ID != d.state.ID { // a node that moved back leaves no trace, and two running copies report the conflict themselves
-		return time.Since(c.Seen) > conflictTTL/3 || !slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.ID == c.ID && p.Alive && p.Gossip == c.Have })
+		atOldAddr := func(p Peer) bool { return p.ID == c.ID && p.Alive && p.Gossip == c.Have }
+		return time.Since(c.Seen) > conflictTTL/3 || !slices.ContainsFunc(d.peers(), atOldAddr)
 	}
 	m := d.addrs[netip.AddrPortFrom(c.Other.Addr(), c.Other.Port()+1)] // see duplicateAddrs
-	return m != nil && (m.failures > 0 || (m.result != nil && m.result.answer != nil && m.result.answer.ID != c.ID))
+	if m == nil {
+		return false
+	}
+	reassigned := m.result != nil && m.result.answer != nil && m.result.answer.ID != c.ID
+	return m.failures > 0 || reassigned
 }
 
 func reasonsText(p rules.Plan) string {

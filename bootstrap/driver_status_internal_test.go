@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/gossip"
 )
 
-// TestGossipProblem holds when gossip and the cluster RPC disagree so much that an operator must hear of it.
+// TestGossipProblem checks when a disagreement between gossip and the cluster RPC is reported.
 func TestGossipProblem(t *testing.T) {
 	now := time.Now()
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
@@ -55,7 +55,9 @@ func TestConflictsAreShown(t *testing.T) {
 // A node that has moved causes a conflict only until its old address is known to be dead.
 func TestConflictEndsWithTheMove(t *testing.T) {
 	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
-	own, prev, is := d.cfg.Own.Advertise.Gossip, netip.MustParseAddrPort("10.0.0.8:4780"), netip.MustParseAddrPort("10.0.0.9:4780")
+	own := d.cfg.Own.Advertise.Gossip
+	prev := netip.MustParseAddrPort("10.0.0.8:4780")
+	is := netip.MustParseAddrPort("10.0.0.9:4780")
 	ours, theirs := gossip.Conflict{ID: d.state.ID, Have: own, Other: prev}, gossip.Conflict{ID: "b", Have: prev, Other: is}
 	answers := func(id string) *addrState { return &addrState{result: &probeResult{answer: &Answer{ID: id}}} }
 	for name, tt := range map[string]struct {

@@ -43,7 +43,11 @@ func TestProbesBeforeStart(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began, at := time.Now(), netip.MustParseAddrPort("10.0.0.2:4781")
-			m := &soleVoter{booted: tt.booted, started: make(chan time.Time, 1), list: []ListEntry{{ID: 1, Node: self}, {ID: 2, Node: other, Learner: !tt.votes}}}
+			m := &soleVoter{
+				booted:  tt.booted,
+				started: make(chan time.Time, 1),
+				list:    []ListEntry{{ID: 1, Node: self}, {ID: 2, Node: other, Learner: !tt.votes}},
+			}
 			s := rules.Grow(State{ID: self, Started: true, Member: true, Peers: []KnownNode{{ID: other, RPC: at}}})
 			d, err := StartDriver(DriverConfig{
 				State: s, Save: func(State) error { return nil }, Member: m, Own: Own{Cluster: "acme", Voters: 1, Advertise: Founder{ID: self}},

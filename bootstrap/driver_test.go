@@ -73,15 +73,16 @@ func TestDriverWaits(t *testing.T) {
 	}
 }
 
-// TestMissingAreNamedSoon starts one of three; the others are machines without power, whose addresses swallow packets.
-// An operator who looks a second later must read who is missing.
+// TestMissingAreNamedSoon starts one of three nodes; the other addresses drop packets. The status must name them within
+// a second.
 func TestMissingAreNamedSoon(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		w.addAll(3)
 		w.all[1].swallow, w.all[2].swallow = true, true
 		n := w.all[0].start()
 		w.until("both are named", 900*time.Millisecond, func() bool {
-			return n.hasProblem("voters-missing", "waiting for 2 of 3 nodes") && n.hasProblem("seed-silent", "10.0.0.2:4780") && n.hasProblem("seed-silent", "10.0.0.3:4780")
+			return n.hasProblem("voters-missing", "waiting for 2 of 3 "+
+				"nodes") && n.hasProblem("seed-silent", "10.0.0.2:4780") && n.hasProblem("seed-silent", "10.0.0.3:4780")
 		})
 	})
 }
@@ -186,9 +187,8 @@ func TestDriverRestartsAlone(t *testing.T) {
 	})
 }
 
-// TestDriverLateAndWiped has a fourth machine, and one whose disk is lost: both
-// find the cluster, say so, and never form another. That one is of a build that lets
-// nobody in.
+// TestDriverLateAndWiped adds a fourth machine, and wipes another. The cluster's build admits nobody, so both must
+// report it and never form a second one.
 func TestDriverLateAndWiped(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		join := []string{"10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"}

@@ -89,7 +89,8 @@ func (a *Asker) Close() {
 func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answer, error) {
 	nonce := rand.Text()
 	sent := time.Now()
-	resp, b, err := a.roundTrip(ctx, addr, rpcPath, request{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Nonce: nonce, From: from}, maxBodyBytes+1)
+	resp, b, err := a.roundTrip(ctx, addr, rpcPath,
+		request{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Nonce: nonce, From: from}, maxBodyBytes+1)
 	if err != nil {
 		return Answer{}, fmt.Errorf("query %s: %w", addr, err)
 	}
@@ -145,7 +146,8 @@ func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 	}
 	switch {
 	case r.Since > RPCFormat:
-		return Answer{}, fmt.Errorf("%w: it speaks version %d, which needs version %d or later; this program has version %d", ErrVersion, r.Format, r.Since, RPCFormat)
+		return Answer{}, fmt.Errorf("%w: it speaks version %d, which needs version %d or later; this program has version %d",
+			ErrVersion, r.Format, r.Since, RPCFormat)
 	case status == http.StatusUpgradeRequired:
 		return Answer{}, fmt.Errorf("%w: it speaks version %d and does not understand version %d", ErrVersion, r.Format, RPCFormat)
 	case r.Cluster != cluster:

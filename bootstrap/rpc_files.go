@@ -74,7 +74,7 @@ const (
 
 var recordBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, filesBuffer) }}
 
-// recordBatch buffers what TLS writes between the calls of gather and flush. It needs a lock, because TLS also
+// recordBatch buffers what TLS writes between the calls of begin and flush. It needs a lock, because TLS also
 // writes during a Read.
 type recordBatch struct {
 	mu  sync.Mutex

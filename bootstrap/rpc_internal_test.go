@@ -14,7 +14,12 @@ import (
 func FuzzRPC(f *testing.F) {
 	own := Begin(NewState(), NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("127.0.0.1:1")
-	answer := rules.Attest(own, Own{Cluster: "acme", Voters: 3, Join: []string{"127.0.0.1:1"}, Advertise: Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"}})
+	answer := rules.Attest(own, Own{
+		Cluster:   "acme",
+		Voters:    3,
+		Join:      []string{"127.0.0.1:1"},
+		Advertise: Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"},
+	})
 	text, err := json.Marshal(answer)
 	if err != nil {
 		f.Fatal(err)
@@ -27,7 +32,11 @@ func FuzzRPC(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	for _, s := range []string{string(question), string(good), "", "{}", "null", `{"format":1e400}`, `{"format":1,"since":1,"cluster":"acme","nonce":"n","answer":null}`, `{"format":1,"since":1,"cluster":"acme","nonce":"n","from":{"id":"00c0ffee12345678","rpc":"[fe80::1%x]:1"}}`} {
+	for _, s := range []string{
+		string(question), string(good), "", "{}", "null", `{"format":1e400}`,
+		`{"format":1,"since":1,"cluster":"acme","nonce":"n","answer":null}`,
+		`{"format":1,"since":1,"cluster":"acme","nonce":"n","from":{"id":"00c0ffee12345678","rpc":"[fe80::1%x]:1"}}`,
+	} {
 		f.Add(200, []byte(s))
 	}
 	f.Fuzz(func(t *testing.T, status int, b []byte) {

@@ -18,7 +18,7 @@ func (pipes) Accept() (net.Conn, error) {
 	return ours, nil
 }
 
-// A connection waits a second for a place, and gets the first that is free.
+// A connection waits a second for a permit, and gets the first that is released.
 func TestConnectionWaitsForPermit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newHandshakeLimiter(pipes{}, nil)

@@ -26,7 +26,8 @@ func (r *RPC) routeProblems(mux *http.ServeMux) {
 // Problems returns what [RPCConfig].Problems answers on the node with that ID at addr. The errors are those
 // of [Asker.Ask].
 func (a *Asker) Problems(ctx context.Context, addr netip.AddrPort, node string) ([]byte, error) {
-	status, b, err := a.post(ctx, addr, problemsPath, addressedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node}, maxProblemsBytes+1)
+	status, b, err := a.post(ctx, addr, problemsPath,
+		addressedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node}, maxProblemsBytes+1)
 	switch {
 	case err != nil:
 	case status == http.StatusNotFound || status == http.StatusUpgradeRequired:

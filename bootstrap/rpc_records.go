@@ -34,7 +34,8 @@ func (r *RPC) routeRecords(mux *http.ServeMux) {
 // there. The errors are those of [Asker.Ask].
 func (a *Asker) Records(ctx context.Context, addr netip.AddrPort, node string, ask []byte) ([]byte, error) {
 	fail := func(err error) ([]byte, error) { return nil, fmt.Errorf("query %s: %w", addr, err) }
-	status, b, err := a.post(ctx, addr, recordsPath, addressedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node, Payload: ask}, maxRecordsBytes+1)
+	status, b, err := a.post(ctx, addr, recordsPath,
+		addressedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node, Payload: ask}, maxRecordsBytes+1)
 	switch {
 	case err != nil:
 		return fail(err)

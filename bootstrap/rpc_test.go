@@ -43,8 +43,13 @@ func newIdentity(t testing.TB, secret pki.Secret, cluster string, lifetime time.
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(keys.CAPEM())
 	return identity{
-		keys:   keys,
-		server: &tls.Config{Certificates: []tls.Certificate{server.TLS()}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: pool, VerifyConnection: onlyVoters},
+		keys: keys,
+		server: &tls.Config{
+			Certificates:     []tls.Certificate{server.TLS()},
+			ClientAuth:       tls.RequireAndVerifyClientCert,
+			ClientCAs:        pool,
+			VerifyConnection: onlyVoters,
+		},
 		client: &tls.Config{Certificates: []tls.Certificate{client.TLS()}, RootCAs: pool, ServerName: keys.ServerName()},
 	}
 }
@@ -61,7 +66,7 @@ func acme(t testing.TB) identity {
 	return newIdentity(t, pki.NewSecret(), "acme", 0, time.Now())
 }
 
-// attest is the least that a node can attest.
+// attest returns a minimal valid answer.
 func attest() bootstrap.Answer {
 	s := bootstrap.Begin(bootstrap.NewState(), bootstrap.NewBoot(), rules.DataNone)
 	at := func(port uint16) netip.AddrPort { return netip.AddrPortFrom(loopback, port) }
@@ -122,7 +127,7 @@ func TestAsk(t *testing.T) {
 	}
 }
 
-// TestAskErrors holds what each kind of wrong peer is called.
+// TestAskErrors checks the classification of each kind of bad peer.
 func TestAskErrors(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -157,21 +162,27 @@ func TestAskErrors(t *testing.T) {
 		want   error
 		text   string
 	}{
-		{"other secret", serve(t, "acme", foreign.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrOtherSecret, "its certificate is not one of ours"},
-		{"other cluster name", serve(t, "emca", renamed.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrOtherSecret, "its certificate is not one of ours"},
+		{"other secret", serve(t, "acme", foreign.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrOtherSecret,
+			"its certificate is not one of ours"},
+		{"other cluster name", serve(t, "emca", renamed.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrOtherSecret,
+			"its certificate is not one of ours"},
 		{"it refuses our authority", serve(t, "acme", ours.server, attest(), nil).addr, blind, nil, bootstrap.ErrOtherSecret, "it rejects our certificate"},
 		{"it refuses our role", serve(t, "acme", ours.server, attest(), nil).addr, clientLeaf, nil, bootstrap.ErrOtherSecret, "it rejects our certificate"},
 		{"we have none", serve(t, "acme", ours.server, attest(), nil).addr, naked, nil, bootstrap.ErrOtherSecret, "it rejects our certificate"},
-		{"other cluster, same authority", serve(t, "other", ours.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrStranger, `it belongs to cluster "other"`},
+		{"other cluster, same authority", serve(t, "other", ours.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrStranger,
+			`it belongs to cluster "other"`},
 		{"its certificate is expired", serve(t, "acme", expired.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrCertDates, "its certificate"},
 		{"ours is", serve(t, "acme", ours.server, attest(), nil).addr, expired.client, nil, bootstrap.ErrCertDates, "it rejects our certificate"},
 		{"nobody", netip.AddrPortFrom(loopback, 1), ours.client, nil, bootstrap.ErrUnreachable, "refused"},
 		{"we are cut off", serve(t, "acme", ours.server, attest(), nil).addr, ours.client, shut, bootstrap.ErrUnreachable, "partitioned"},
 		{"it is cut off", serve(t, "acme", ours.server, attest(), shut).addr, ours.client, nil, bootstrap.ErrUnreachable, ""},
 		{"it hangs up", raw(func(net.Conn) {}), ours.client, nil, bootstrap.ErrUnreachable, ""},
-		{"it speaks no TLS", raw(func(c net.Conn) { io.WriteString(c, "220 mail.example.com ESMTP\r\n") }), ours.client, nil, bootstrap.ErrStranger, "does not speak TLS"},
-		{"it answers nonsense", web(t, ours.server, func(w http.ResponseWriter) { io.WriteString(w, "<html>") }), ours.client, nil, bootstrap.ErrStranger, "an unknown format"},
-		{"it answers without end", web(t, ours.server, func(w http.ResponseWriter) { w.Write(bytes.Repeat([]byte(" "), 200<<10)) }), ours.client, nil, bootstrap.ErrStranger, "more than"},
+		{"it speaks no TLS", raw(func(c net.Conn) { io.WriteString(c, "220 mail.example.com ESMTP\r\n") }), ours.client, nil,
+			bootstrap.ErrStranger, "does not speak TLS"},
+		{"it answers nonsense", web(t, ours.server, func(w http.ResponseWriter) { io.WriteString(w, "<html>") }), ours.client, nil,
+			bootstrap.ErrStranger, "an unknown format"},
+		{"it answers without end", web(t, ours.server, func(w http.ResponseWriter) { w.Write(bytes.Repeat([]byte(" "), 200<<10)) }),
+			ours.client, nil, bootstrap.ErrStranger, "more than"},
 		{"it answers another question", web(t, ours.server, func(w http.ResponseWriter) {
 			io.WriteString(w, `{"format":1,"since":1,"cluster":"acme","nonce":"old","answer":{}}`)
 		}), ours.client, nil, bootstrap.ErrStranger, "belongs to another request"},
@@ -188,7 +199,10 @@ func TestAskErrors(t *testing.T) {
 			if !errors.Is(err, tt.want) || !strings.Contains(err.Error(), tt.text) {
 				t.Errorf("err = %v, want %v with %q", err, tt.want, tt.text)
 			}
-			for _, other := range []error{bootstrap.ErrUnreachable, bootstrap.ErrOtherSecret, bootstrap.ErrStranger, bootstrap.ErrVersion, bootstrap.ErrCertDates} {
+			for _, other := range []error{
+				bootstrap.ErrUnreachable, bootstrap.ErrOtherSecret, bootstrap.ErrStranger, bootstrap.ErrVersion,
+				bootstrap.ErrCertDates,
+			} {
 				if other != tt.want && errors.Is(err, other) {
 					t.Errorf("err = %v is also %v", err, other)
 				}
@@ -222,7 +236,13 @@ func TestAskAfterFailedAccept(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := acme(t)
-	r, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: &failsOnce{Listener: l}, TLS: id.server, Cluster: "acme", Answer: attest, Asked: func(bootstrap.Caller) {}})
+	r, err := bootstrap.ServeRPC(bootstrap.RPCConfig{
+		Listener: &failsOnce{Listener: l},
+		TLS:      id.server,
+		Cluster:  "acme",
+		Answer:   attest,
+		Asked:    func(bootstrap.Caller) {},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,7 +54,13 @@ func TestLostMajority(t *testing.T) {
 }
 
 func TestBroadcastAddress(t *testing.T) {
-	for network, want := range map[string]string{"10.50.0.7/24": "10.50.0.255", "172.16.5.1/12": "172.31.255.255", "10.0.0.1/32": "invalid IP", "10.0.0.1/31": "invalid IP", "fd00::1/64": "ff02::1%eth0"} {
+	for network, want := range map[string]string{
+		"10.50.0.7/24":  "10.50.0.255",
+		"172.16.5.1/12": "172.31.255.255",
+		"10.0.0.1/32":   "invalid IP",
+		"10.0.0.1/31":   "invalid IP",
+		"fd00::1/64":    "ff02::1%eth0",
+	} {
 		ip, n, err := net.ParseCIDR(network)
 		if err != nil {
 			t.Fatal(err)

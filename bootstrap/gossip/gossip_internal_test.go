@@ -56,14 +56,18 @@ func TestMetaFuture(t *testing.T) {
 }
 
 func TestMetaNeverTooLong(t *testing.T) {
-	for _, name := range []string{strings.Repeat("n", 10_000), strings.Repeat("<", 500), strings.Repeat("\x00", 500), strings.Repeat("ä", 63), strings.Repeat("\xff", 99), strings.Repeat(`"`, 64)} {
+	for _, name := range []string{
+		strings.Repeat("n", 10_000), strings.Repeat("<", 500), strings.Repeat("\x00", 500), strings.Repeat("ä", 63),
+		strings.Repeat("\xff", 99), strings.Repeat(`"`, 64),
+	} {
 		p := metaPeer
 		p.Name = name
 		p.Version = name
 		p.Phase = name
 		p.Boot = name
 		p.Member = name
-		p.Gossip, p.RPC = netip.MustParseAddrPort("[2001:db8:1111:2222:3333:4444:5555:6666]:65535"), netip.MustParseAddrPort("[2001:db8:1111:2222:3333:4444:5555:6666]:65534")
+		p.Gossip = netip.MustParseAddrPort("[2001:db8:1111:2222:3333:4444:5555:6666]:65535")
+		p.RPC = netip.MustParseAddrPort("[2001:db8:1111:2222:3333:4444:5555:6666]:65534")
 		p.Raft = p.RPC
 		b := encodeMeta("acme", p)
 		if len(b) == 0 || len(b) > memberlist.MetaMaxSize {
@@ -113,7 +117,7 @@ func TestGossipLines(t *testing.T) {
 	}
 }
 
-// TestGossipLogIsRateLimited shows that what strangers provoke is shown once.
+// A warning that any host can provoke is logged only once.
 func TestGossipLogIsRateLimited(t *testing.T) {
 	var out bytes.Buffer
 	l := newGossipLog(slog.New(slog.NewTextHandler(&out, nil)))

@@ -57,7 +57,17 @@ func startGossip(t *testing.T, o gossipOptions) *gossiper {
 	g := &gossiper{addr: at(p.Gossip), id: o.id, gate: &gossip.Gate{}}
 	c := gossip.Config{
 		Cluster: o.cluster, Key: o.key, Secrets: o.secrets, Seeds: o.seeds, TCP: o.sockets.TCP, UDP: o.sockets.UDP, Gate: g.gate, Logger: o.log,
-		Self: gossip.Peer{ID: o.id, Name: "n-" + o.id[:2], Boot: bootstrap.NewBoot(), Phase: "waiting", Member: o.member, Version: "0.0.1", Gossip: at(p.Gossip), RPC: at(p.RPC), Raft: at(p.Raft)},
+		Self: gossip.Peer{
+			ID:      o.id,
+			Name:    "n-" + o.id[:2],
+			Boot:    bootstrap.NewBoot(),
+			Phase:   "waiting",
+			Member:  o.member,
+			Version: "0.0.1",
+			Gossip:  at(p.Gossip),
+			RPC:     at(p.RPC),
+			Raft:    at(p.Raft),
+		},
 	}
 	if o.quick {
 		c.Quick()
@@ -126,7 +136,8 @@ func TestGossipFinds(t *testing.T) {
 	c := startGossip(t, gossipOptions{key: key, seeds: seeds})
 	for _, g := range []*gossiper{a, b, c} {
 		for _, p := range g.until(t, "all find all", alive(2)) {
-			if p.Name != "n-"+p.ID[:2] || p.Phase != "waiting" || p.Version != "0.0.1" || p.Boot == "" || !p.RPC.IsValid() || !p.Raft.IsValid() || p.Since.IsZero() || p.Foreign {
+			if p.Name != "n-"+p.ID[:2] || p.Phase != "waiting" || p.Version != "0.0.1" || p.Boot == "" || !p.RPC.IsValid() ||
+				!p.Raft.IsValid() || p.Since.IsZero() || p.Foreign {
 				t.Errorf("peer = %+v", p)
 			}
 		}
@@ -144,8 +155,7 @@ func TestGossipFinds(t *testing.T) {
 	}
 }
 
-// TestGossipManyTargets hands in an address after so many at which nobody is any
-// more that not all are kept.
+// TestGossipManyTargets adds a live address after more dead ones than are retained.
 func TestGossipManyTargets(t *testing.T) {
 	t.Parallel()
 	key := gossipKey()

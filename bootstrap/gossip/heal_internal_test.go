@@ -50,8 +50,17 @@ func startTuned(t *testing.T, tune func(*memberlist.Config), seeds ...netip.Addr
 	var err error
 	at := func(port int) netip.AddrPort { return netip.AddrPortFrom(lo, uint16(port)) }
 	n := &tuned{}
-	n.Gossip, err = Start(Config{Cluster: "acme", Key: bytes.Repeat([]byte{7}, 32), TCP: tcp, UDP: udp, Seeds: seeds, Gate: &n.gate, tune: tune, rejoinInterval: 300 * time.Millisecond,
-		Self: Peer{ID: rules.NewState().ID, Boot: rules.NewBoot(), Gossip: at(ports.Gossip), RPC: at(ports.RPC), Raft: at(ports.Raft)}})
+	n.Gossip, err = Start(Config{
+		Cluster:        "acme",
+		Key:            bytes.Repeat([]byte{7}, 32),
+		TCP:            tcp,
+		UDP:            udp,
+		Seeds:          seeds,
+		Gate:           &n.gate,
+		tune:           tune,
+		rejoinInterval: 300 * time.Millisecond,
+		Self:           Peer{ID: rules.NewState().ID, Boot: rules.NewBoot(), Gossip: at(ports.Gossip), RPC: at(ports.RPC), Raft: at(ports.Raft)},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

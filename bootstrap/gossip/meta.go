@@ -81,9 +81,18 @@ func clusterHash(cluster string) string {
 // encodeMeta never exceeds memberlist's limit. Fields that are only for display are cut or left out.
 func encodeMeta(cluster string, p Peer) []byte {
 	m := meta{
-		Format: MetaFormat, Cluster: clusterHash(cluster), Name: rules.Tidy(p.Name, NameMax), Boot: rules.Tidy(p.Boot, maxShortLen), Phase: rules.Tidy(p.Phase, maxShortLen),
-		Member: rules.Tidy(p.Member, HashLen), Version: rules.Tidy(p.Version, maxShortLen), RPC: p.RPC, Raft: p.Raft,
-		Shows: fingerprint(p.Shows), Also: fingerprint(p.AlsoTrusts), Problems: rules.Tidy(p.Problems, HashLen),
+		Format:   MetaFormat,
+		Cluster:  clusterHash(cluster),
+		Name:     rules.Tidy(p.Name, NameMax),
+		Boot:     rules.Tidy(p.Boot, maxShortLen),
+		Phase:    rules.Tidy(p.Phase, maxShortLen),
+		Member:   rules.Tidy(p.Member, HashLen),
+		Version:  rules.Tidy(p.Version, maxShortLen),
+		RPC:      p.RPC,
+		Raft:     p.Raft,
+		Shows:    fingerprint(p.Shows),
+		Also:     fingerprint(p.AlsoTrusts),
+		Problems: rules.Tidy(p.Problems, HashLen),
 	}
 	for _, drop := range []func(){func() { m.Name = "" }, func() { m.Version, m.Phase = "", "" }, func() { m.Boot, m.Member = "", "" }} {
 		if b, err := json.Marshal(m); err == nil && len(b) <= memberlist.MetaMaxSize {
@@ -121,8 +130,18 @@ func decodeMeta(cluster, id string, gossip netip.AddrPort, b []byte) (Peer, erro
 		return Peer{}, fmt.Errorf("%w: its roster is %q", errMeta, m.Member)
 	}
 	return Peer{
-		ID: id, Name: rules.Tidy(m.Name, NameMax), Boot: rules.Tidy(m.Boot, maxShortLen), Phase: rules.Tidy(m.Phase, maxShortLen), Member: m.Member, Version: rules.Tidy(m.Version, maxShortLen),
-		Gossip: unmap(gossip), RPC: unmap(m.RPC), Raft: unmap(m.Raft), Shows: fingerprint(m.Shows), AlsoTrusts: fingerprint(m.Also), Problems: rules.Tidy(m.Problems, HashLen),
+		ID:         id,
+		Name:       rules.Tidy(m.Name, NameMax),
+		Boot:       rules.Tidy(m.Boot, maxShortLen),
+		Phase:      rules.Tidy(m.Phase, maxShortLen),
+		Member:     m.Member,
+		Version:    rules.Tidy(m.Version, maxShortLen),
+		Gossip:     unmap(gossip),
+		RPC:        unmap(m.RPC),
+		Raft:       unmap(m.Raft),
+		Shows:      fingerprint(m.Shows),
+		AlsoTrusts: fingerprint(m.Also),
+		Problems:   rules.Tidy(m.Problems, HashLen),
 	}, nil
 }
 

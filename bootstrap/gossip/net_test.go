@@ -22,7 +22,9 @@ import (
 // the unspecified address.
 func TestGossipAddresses(t *testing.T) {
 	t.Parallel()
-	v4, v6, all := loopback, netip.MustParseAddr("::1"), netip.Addr{}
+	v4 := loopback
+	v6 := netip.MustParseAddr("::1")
+	all := netip.Addr{}
 	for _, tt := range []struct {
 		name           string
 		listen         netip.Addr
@@ -63,8 +65,7 @@ func TestGossipAddresses(t *testing.T) {
 	}
 }
 
-// TestGossipPlaintext sends what a node without a key sends that knows all else:
-// nothing of it is heard.
+// TestGossipPlaintext checks that otherwise valid unencrypted gossip is ignored.
 func TestGossipPlaintext(t *testing.T) {
 	t.Parallel()
 	key := gossipKey()

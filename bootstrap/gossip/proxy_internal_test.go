@@ -2,7 +2,7 @@ package gossip
 
 import "testing"
 
-// Of the nodes without data that see each other and no member, one calls.
+// Among nodes without data that see each other and no member, only one sends beacons.
 func TestOneProxyNodeSendsBeacons(t *testing.T) {
 	for name, tt := range map[string]struct {
 		phase string

@@ -12,7 +12,8 @@ func TestGossipTwoKeys(t *testing.T) {
 	t.Parallel()
 	old, fresh := gossipKey(), gossipKey()
 	a := startGossip(t, gossipOptions{key: old, secrets: gossip.Secrets{Shows: "0000000a", AlsoTrusts: "0000000b", AlsoKey: fresh}})
-	b := startGossip(t, gossipOptions{key: fresh, secrets: gossip.Secrets{Shows: "0000000b", AlsoTrusts: "0000000a", AlsoKey: old}, seeds: []netip.AddrPort{a.addr}})
+	b := startGossip(t,
+		gossipOptions{key: fresh, secrets: gossip.Secrets{Shows: "0000000b", AlsoTrusts: "0000000a", AlsoKey: old}, seeds: []netip.AddrPort{a.addr}})
 	if try := b.untilTried(t, a.addr); try.Err != nil {
 		t.Fatalf("the nodes do not understand each other: %v", try.Err)
 	}

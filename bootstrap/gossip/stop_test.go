@@ -10,7 +10,13 @@ import (
 
 func TestGossipRefusesToStart(t *testing.T) {
 	t.Parallel()
-	good := gossip.Peer{ID: bootstrap.NewState().ID, Boot: "b", Gossip: netip.MustParseAddrPort("127.0.0.1:1"), RPC: netip.MustParseAddrPort("127.0.0.1:2"), Raft: netip.MustParseAddrPort("127.0.0.1:3")}
+	good := gossip.Peer{
+		ID:     bootstrap.NewState().ID,
+		Boot:   "b",
+		Gossip: netip.MustParseAddrPort("127.0.0.1:1"),
+		RPC:    netip.MustParseAddrPort("127.0.0.1:2"),
+		Raft:   netip.MustParseAddrPort("127.0.0.1:3"),
+	}
 	wide := good
 	wide.Gossip = netip.MustParseAddrPort("0.0.0.0:1")
 	for _, tt := range []struct {

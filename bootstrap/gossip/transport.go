@@ -47,7 +47,16 @@ type transport struct {
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
 func newTransport(tcp net.Listener, udp *net.UDPConn, advertise netip.AddrPort, gate *Gate, intercept func([]byte, netip.AddrPort) bool) *transport {
-	t := &transport{tcp: tcp, udp: udp, advertise: advertise, gate: gate, intercept: intercept, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), conns: map[*stream]struct{}{}}
+	t := &transport{
+		tcp:       tcp,
+		udp:       udp,
+		advertise: advertise,
+		gate:      gate,
+		intercept: intercept,
+		packets:   make(chan *memberlist.Packet),
+		streams:   make(chan net.Conn),
+		conns:     map[*stream]struct{}{},
+	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.wg.Go(t.accept)
 	t.wg.Go(t.receive)

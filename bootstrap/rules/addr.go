@@ -20,10 +20,26 @@ func (p Ports) Check() error {
 		port int
 	}{{"gossip", p.Gossip}, {"cluster RPC", p.RPC}, {"raft", p.Raft}, {"client", p.Client}} {
 		if e.port < 0 || e.port > 65535 {
-			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port cannot be %d", e.what, e.port), Why: "a port must be from 1 to 65535, or 0 to let the node choose a free port and keep it", Do: "correct base_port or ports"}, Err: ErrPort}
+			return &problem.Error{
+				Problem: problem.Problem{
+					Code: "port",
+					What: fmt.Sprintf("the %s port cannot be %d", e.what, e.port),
+					Why:  "a port must be from 1 to 65535, or 0 to let the node choose a free port and keep it",
+					Do:   "correct base_port or ports",
+				},
+				Err: ErrPort,
+			}
 		}
 		if other, ok := seen[e.port]; ok && e.port != 0 {
-			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port and the %s port are both %d", other, e.what, e.port), Why: "each needs its own port", Do: "correct base_port or ports"}, Err: ErrPort}
+			return &problem.Error{
+				Problem: problem.Problem{
+					Code: "port",
+					What: fmt.Sprintf("the %s port and the %s port are both %d", other, e.what, e.port),
+					Why:  "each needs its own port",
+					Do:   "correct base_port or ports",
+				},
+				Err: ErrPort,
+			}
 		}
 		seen[e.port] = e.what
 	}
@@ -36,7 +52,8 @@ func Unusable(a netip.Addr) (why, do string) {
 	const advice = "write the address at which the other machines reach this one (ip -brief address)"
 	switch {
 	case a.Zone() != "" || a.IsLinkLocalUnicast():
-		return "a link-local address is valid on one link only, and its zone has no meaning on another host", "give the machine a static, DHCP or unique local (fd00::/8) address and write that"
+		return "a link-local address is valid on one link only, and its zone has no meaning on another host",
+			"give the machine a static, DHCP or unique local (fd00::/8) address and write that"
 	case a.IsUnspecified():
 		return "the unspecified address names no particular machine", advice
 	case a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):

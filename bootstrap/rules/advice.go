@@ -192,7 +192,8 @@ func (d *decision) adviseStartMembers() string {
 // quorum, it is to discard the local data, even if that has writes which they lack.
 func (d *decision) adviseManualRepair(obstacle string) string {
 	if d.healthyQuorum() != nil {
-		return "check the disk: dmesg; self-healing is not possible now, as " + obstacle + "; to get a fresh replica anyway, so that any write that only this machine has will no longer be used: peer join --give-up-data"
+		return "check the disk: dmesg; self-healing is not possible now, as " + obstacle + "; to get a fresh replica anyway, " +
+			"so that any write that only this machine has will no longer be used: peer join --give-up-data"
 	}
 	return d.adviseStartMembers() + d.adviseNoQuorum()
 }
@@ -226,7 +227,8 @@ func (d *decision) adviseLogConflict(y *Yield, r Reason) string {
 	if !d.takeOverVerdict().Accepted() {
 		return theirs
 	}
-	return "choose whose data to use; " + theirs + "; to use this machine's, so that the last " + writes(r.Want) + " of the other will no longer be used: peer take-over"
+	return "choose whose data to use; " + theirs + "; to use this machine's, " +
+		"so that the last " + writes(r.Want) + " of the other will no longer be used: peer take-over"
 }
 
 // otherSideHasQuorum reports whether the members whose logs agree with theirs would have a quorum once this node

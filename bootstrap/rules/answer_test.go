@@ -13,14 +13,21 @@ import (
 func TestAnswerGolden(t *testing.T) {
 	r := goldenRoster()
 	s := rules.Apply(rules.State{ID: "00c0ffee12345678"}, rules.Plan{Kind: rules.Pledge, Roster: &r})
-	s.Starts, s.Boot, s.Started, s.Member, s.Home, s.RaftID, s.Born = 7, "b7", true, true, r.Hash(), 0x10000030390, "https://10.0.0.1:4782"
+	s.Starts = 7
+	s.Boot = "b7"
+	s.Started = true
+	s.Member = true
+	s.Home = r.Hash()
+	s.RaftID = 0x10000030390
+	s.Born = "https://10.0.0.1:4782"
 	a := rules.Attest(s, rules.Own{Cluster: "acme", Voters: 3, Name: "n1", Version: "1", Advertise: founder(s.ID, "10.0.0.1")})
 	a.Changes = true
 	a.Runs = s.RaftID
 	a.Leader = s.RaftID
 	a.Term = 7
 	a.Applied = 48213
-	a.List = []rules.ListEntry{{ID: s.RaftID, Node: s.ID, URL: "https://10.0.0.1:4782", Near: true}, {ID: 0x8e9e05c52164694d, Node: "bbbbbbbbbbbbbbbb", URL: "https://10.0.0.2:4782", Learner: true, Silent: 3, Late: 4}}
+	a.List = []rules.ListEntry{{ID: s.RaftID, Node: s.ID, URL: "https://10.0.0.1:4782", Near: true},
+		{ID: 0x8e9e05c52164694d, Node: "bbbbbbbbbbbbbbbb", URL: "https://10.0.0.2:4782", Learner: true, Silent: 3, Late: 4}}
 	b, err := json.MarshalIndent(a, "", "  ")
 	if err != nil {
 		t.Fatal(err)

@@ -97,7 +97,11 @@ func (s State) apply(p Plan) State {
 		}
 		// Keep the pledge, and do not abort it. A founder that starts late would conclude from the abort that the
 		// cluster never formed.
-		s.Started, s.Member, s.Discard, s.EtcdCluster, s.EtcdMember = false, false, true, 0, 0
+		s.Started = false
+		s.Member = false
+		s.Discard = true
+		s.EtcdCluster = 0
+		s.EtcdMember = 0
 	}
 	return s
 }

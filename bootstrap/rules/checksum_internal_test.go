@@ -57,7 +57,8 @@ func compareParts(parts []part, voters int, shift [3]int64) Comparison {
 		case i == 0:
 			v.Check, v.Log = c, &History{}
 		case !p.off:
-			v.Nodes = append(v.Nodes, freshAnswers(&Answer{ID: healID(i), Cluster: v.Cluster, Version: v.Version, Runs: list[i].ID, History: &History{}, Check: c})...)
+			v.Nodes = append(v.Nodes,
+				freshAnswers(&Answer{ID: healID(i), Cluster: v.Cluster, Version: v.Version, Runs: list[i].ID, History: &History{}, Check: c})...)
 		}
 	}
 	return Compare(s, v, list)

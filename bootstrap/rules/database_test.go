@@ -57,7 +57,9 @@ func TestSmallQuotaIsNotAdmitted(t *testing.T) {
 // A node with a larger database names the members that lack it.
 func TestDatabaseDiffers(t *testing.T) {
 	c := newGovernCase()
-	c.v.Data, c.v.Database, c.v.Nodes[0].Answer.Database = rules.DataWhole, 2<<30, 2<<30
+	c.v.Data = rules.DataWhole
+	c.v.Database = 2 << 30
+	c.v.Nodes[0].Answer.Database = 2 << 30
 	notices := slices.DeleteFunc(rules.Decide(c.s, c.v).Notices, func(r rules.Reason) bool { return r.Code != "database-differs" })
 	if len(notices) != 1 || notices[0].Nodes[0].ID != nodeID('c') {
 		t.Errorf("notices: %+v", notices)

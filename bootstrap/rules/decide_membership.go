@@ -115,7 +115,8 @@ func (d *decision) leader() *Answer {
 // removedBeforeQuorum reports whether this founder was removed before it was ever part of a quorum. Even a lagging
 // member lists all founders, so one member list without this node is proof.
 func (d *decision) removedBeforeQuorum() bool {
-	return !d.state.Member && d.state.RaftID == 0 && d.state.Home == (Hash{}) && d.state.Pledge != nil && d.founderRemoved()
+	isFounder := d.state.RaftID == 0 && d.state.Home == (Hash{}) && d.state.Pledge != nil
+	return !d.state.Member && isFounder && d.founderRemoved()
 }
 
 // removedWhileJoining reports whether this node was admitted, and removed before it received the data. raft cannot

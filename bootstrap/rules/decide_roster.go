@@ -64,7 +64,11 @@ func (d *decision) candidates() []candidate {
 	c := []candidate{{Founder: d.view.Advertise, seed: d.isOnJoinList(d.view.Advertise, d.view.Is)}}
 	for i := range d.view.Nodes {
 		a := d.freshAnswer(i)
-		if a == nil || !d.view.Nodes[i].Stable || a.Started || a.Member != (Hash{}) || a.Evidence != nil || a.JoinOnly {
+		if a == nil || !d.view.Nodes[i].Stable {
+			continue
+		}
+		hasCluster := a.Started || a.Member != (Hash{}) || a.Evidence != nil
+		if hasCluster || a.JoinOnly {
 			continue
 		}
 		c = append(c, candidate{a.Advertise, a, d.isOnJoinList(a.Advertise, a.Is)})
@@ -122,7 +126,8 @@ func (d *decision) adoptRoster(c []candidate) *Roster {
 			continue
 		}
 		r := x.answer.Pledge
-		if (best != nil && (best.Equal(*r) || !preferRoster(r, best))) || d.hasAborted(r) || !d.acceptsRoster(r, c) {
+		noBetter := best != nil && (best.Equal(*r) || !preferRoster(r, best))
+		if noBetter || d.hasAborted(r) || !d.acceptsRoster(r, c) {
 			continue
 		}
 		best = r

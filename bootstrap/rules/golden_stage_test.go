@@ -171,8 +171,8 @@ func (s *stage) round(n *actor, w []string) []string {
 	return s.decide(n, v, dies)
 }
 
-// answer puts a node's answer into a view: its current one, or the one before it last change if how is "old"; "late" is
-// the current one, to an earlier question.
+// answer adds a node's answer to a view. "old" selects the one before its last change, and "late" the current one from
+// an earlier round.
 func (s *stage) answer(v *rules.View, word, how string) {
 	o := s.node(word)
 	a := rules.Attest(o.state, o.own)
@@ -284,8 +284,7 @@ func stateText(s rules.State) string {
 	return answerText(&a)
 }
 
-// readable puts letters for what is long: node IDs, addresses and hashes stay as
-// they are for the machine.
+// readable abbreviates node IDs to their letters.
 func readable(text string) string {
 	for _, l := range slices.Sorted(maps.Keys(letters())) {
 		text = strings.ReplaceAll(text, nodeID(l), string(l))

@@ -75,7 +75,8 @@ func (g *governor) chooseStep() Step {
 		if why := g.learnerRemovalReason(e, len(g.waiting) > 0 || mustRemove); why != "" {
 			return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: why}
 		}
-		if e.Near && g.isAlive(e) && (mustRemove || shouldPromote(n, g.wantVoters, len(g.waiting) > 0)) { // safe: the leader has a quorum, and this adds a live voter
+		if e.Near && g.isAlive(e) && (mustRemove || shouldPromote(n, g.wantVoters, len(g.waiting) > 0)) {
+			// safe: the leader has a quorum, and this adds a live voter
 			return Step{Kind: StepPromote, ID: e.ID, Node: e.Node, URL: e.URL, Why: "caught-up"}
 		}
 		return Step{}
@@ -346,7 +347,8 @@ func (g *governor) sameMachine(a *Answer, e ListEntry) bool {
 // isOffJoinList reports whether the join list has host names, and the member e is not a machine of that list.
 func (g *governor) isOffJoinList(e ListEntry) bool {
 	at := g.gossipAddr(e.Node)
-	return g.hasHostNames() && g.claimedName(e.Node) == "" && !slices.ContainsFunc(g.view.Seeds, func(s Seed) bool { return s.Name == "" && addrText(s.Addr) == at })
+	matches := func(s Seed) bool { return s.Name == "" && addrText(s.Addr) == at }
+	return g.hasHostNames() && g.claimedName(e.Node) == "" && !slices.ContainsFunc(g.view.Seeds, matches)
 }
 
 // applicants returns the nodes that want to join, in the order in which they are admitted. Nodes that never had a raft
@@ -363,7 +365,12 @@ func (g *governor) applicants() []*Answer {
 			continue
 		}
 		if g.quotaTooSmall(a) {
-			g.reasons = append(g.reasons, Reason{Code: "database-small", Nodes: []NodeRef{g.ref(a.ID)}, Have: int(quotaOrDefault(a.Database) >> 20), Want: int(g.view.Database >> 20)})
+			g.reasons = append(g.reasons, Reason{
+				Code:  "database-small",
+				Nodes: []NodeRef{g.ref(a.ID)},
+				Have:  int(quotaOrDefault(a.Database) >> 20),
+				Want:  int(g.view.Database >> 20),
+			})
 			continue
 		}
 		l = append(l, a)

@@ -31,13 +31,16 @@ func formedOf(n, founders int, want uint8) memberWorld {
 	return w
 }
 
-// withSpentIDs is a cluster of five in which e was admitted twice: as 5, with which it voted for a while, and as 7.
-// Both are spent. c and d come back after long, c from when 5 voted, d, which is still a voter, from when that was a
-// learner. The lists between these four are left out, for nobody has them any more.
+// withSpentIDs returns a cluster of five in which e has spent two raft IDs: 5, which voted, and 7. c returns with a
+// stale list in which 5 votes, and the voter d with one in which 5 is a learner. Lists that no member has are omitted.
 func withSpentIDs() memberWorld {
 	w := formedOf(6, 4, 5)
 	w.key = 5
-	in := func(i int, id uint8) { w.box[i].data, w.box[i].id, w.box[i].high = 2, id, id }
+	in := func(i int, id uint8) {
+		w.box[i].data = 2
+		w.box[i].id = id
+		w.box[i].high = id
+	}
 	for i := range 6 {
 		w.box[i].ver = 3
 	}
@@ -48,7 +51,8 @@ func withSpentIDs() memberWorld {
 	const a, b, c, d, e, f = 1, 2, 3, 4, 5, 6
 	old := []entry{{founding + a, a, a, false}, {founding + b, b, b, false}, {founding + c, c, c, false}, {founding + d, d, d, false}}
 	now := []entry{old[0], old[1], {6, f, f, false}, old[3]}
-	w.lists = [][]entry{append(slices.Clip(old), entry{5, e, e, true}), append(slices.Clip(old), entry{5, e, e, false}), now, append(slices.Clip(now), entry{7, e, e, true})}
+	w.lists = [][]entry{append(slices.Clip(old), entry{5, e, e, true}), append(slices.Clip(old), entry{5, e, e, false}), now,
+		append(slices.Clip(now), entry{7, e, e, true})}
 	w.next = 7
 	return w
 }

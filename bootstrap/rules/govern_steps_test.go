@@ -30,8 +30,7 @@ type transition struct {
 	own  bool // done by Govern on what was true then
 }
 
-// nodeset is the nodes of all worlds: their identities, and what was made of them
-// before, since Decide is asked millions of times.
+// nodeset holds the node identities of all worlds. It memoizes results, since Decide is called millions of times.
 type nodeset struct {
 	ids     [32]string
 	urls    [32]string
@@ -93,7 +92,10 @@ func (m *nodeset) form(n int) {
 	for i := 1; i <= n; i++ {
 		m.bound[i] = rules.Apply(rules.State{ID: m.ids[i]}, rules.Plan{Kind: rules.Pledge, Roster: &m.roster})
 	}
-	m.said, m.kinds, m.steps, m.decided = map[answerKey]*rules.Answer{}, map[rules.Kind]int{}, map[rules.StepKind]int{}, map[string]rules.Plan{}
+	m.said = map[answerKey]*rules.Answer{}
+	m.kinds = map[rules.Kind]int{}
+	m.steps = map[rules.StepKind]int{}
+	m.decided = map[string]rules.Plan{}
 }
 
 func (m *nodeset) state(b *machine) rules.State {
@@ -102,7 +104,11 @@ func (m *nodeset) state(b *machine) rules.State {
 		s = m.bound[b.node]
 	}
 	s.Starts, s.Boot = 1, "b"
-	s.Started, s.Member, s.Discard, s.Left, s.RaftID = b.started, b.member, b.discard, b.left, rules.RaftID(b.high)
+	s.Started = b.started
+	s.Member = b.member
+	s.Discard = b.discard
+	s.Left = b.left
+	s.RaftID = rules.RaftID(b.high)
 	if b.home {
 		s.Home = m.hash
 	}
@@ -130,7 +136,14 @@ func (m *nodeset) own(b *machine, want uint8) rules.Own {
 	if b.want != 0 {
 		want = b.want
 	}
-	o := rules.Own{JoinOnly: b.joins, Cluster: "acme", Voters: int(want), Name: machineName(b.node), Version: "1", Advertise: founder(m.ids[b.node], fmt.Sprint("10.0.0.", b.addr))}
+	o := rules.Own{
+		JoinOnly:  b.joins,
+		Cluster:   "acme",
+		Voters:    int(want),
+		Name:      machineName(b.node),
+		Version:   "1",
+		Advertise: founder(m.ids[b.node], fmt.Sprint("10.0.0.", b.addr)),
+	}
 	if m.names {
 		o.Is = entryOf(b.node)
 	}
@@ -351,7 +364,8 @@ func (m *nodeset) nodeTransitions(w *memberWorld, i int, r *events) (out []trans
 			}
 		}
 	}
-	if at >= 0 && b.data == 2 && w.hasQuorum() && w.list()[at].addr != b.addr && !slices.ContainsFunc(w.list(), func(e entry) bool { return e.addr == b.addr }) {
+	if at >= 0 && b.data == 2 && w.hasQuorum() && w.list()[at].addr != b.addr &&
+		!slices.ContainsFunc(w.list(), func(e entry) bool { return e.addr == b.addr }) {
 		add(w.commit(rules.Step{Kind: stepMoved, ID: rules.RaftID(b.id), URL: m.urls[b.addr]}, i), "%c tells its address", 'a'+i)
 	}
 	return out
@@ -383,7 +397,7 @@ func (m *nodeset) leaderTransitions(w *memberWorld, i int, r *events) (out []tra
 	return out
 }
 
-// links calls yield with whom the cluster RPC reaches, and whom raft does.
+// links calls yield with each combination of peers that the cluster RPC and raft can reach.
 func (m *nodeset) links(w *memberWorld, i int, r *events, yield func(hear, reach uint8)) {
 	yield(0xff, 0xff)
 	if !r.links {

@@ -15,7 +15,8 @@ type governCase struct {
 }
 
 func newGovernCase() *governCase {
-	roster := rules.NewRoster("acme", rules.HashSeeds(nil), 1, founder(nodeID('a'), hostOf('a')), founder(nodeID('b'), hostOf('b')), founder(nodeID('c'), hostOf('c')))
+	roster := rules.NewRoster("acme", rules.HashSeeds(nil), 1, founder(nodeID('a'), hostOf('a')), founder(nodeID('b'), hostOf('b')),
+		founder(nodeID('c'), hostOf('c')))
 	c := &governCase{s: rules.Apply(rules.State{ID: nodeID('a')}, rules.Plan{Kind: rules.Pledge, Roster: &roster})}
 	c.s.Started, c.s.Member = true, true
 	c.v.Own = rules.Own{Cluster: "acme", Voters: 3, Name: "a", Advertise: founder(nodeID('a'), hostOf('a'))}
@@ -45,7 +46,9 @@ func (c *governCase) answer(n byte) *rules.Answer {
 // applies adds an applicant.
 func (c *governCase) applies(n byte) *rules.Answer {
 	a := c.answer(n)
-	a.Applies, a.New, a.Home = true, true, c.s.MemberOf()
+	a.Applies = true
+	a.New = true
+	a.Home = c.s.MemberOf()
 	return a
 }
 
@@ -225,5 +228,7 @@ func (c *governCase) old(leaderless bool) {
 // names gives the three voters host names on the join list.
 func (c *governCase) names() {
 	c.v.Seeds = []rules.Seed{{Name: "a:4780"}, {Name: "b:4780"}, {Name: "c:4780"}}
-	c.v.Is, c.v.Nodes[0].Answer.Is, c.v.Nodes[1].Answer.Is = "a:4780", "b:4780", "c:4780"
+	c.v.Is = "a:4780"
+	c.v.Nodes[0].Answer.Is = "b:4780"
+	c.v.Nodes[1].Answer.Is = "c:4780"
 }

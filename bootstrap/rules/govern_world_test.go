@@ -7,10 +7,9 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// The search of members plays a cluster that changes: machines crash, come back,
-// lose their disks, move, and cannot see each other; leaders act late. What a node
-// does is what the real Decide and Apply say, and what a leader does is the real
-// Govern. raft and etcd's member list are played by the world, as they promise.
+// The membership search models machines that crash, restart, lose their disks, move and are partitioned, and leaders
+// whose steps are delayed. Nodes and leaders run the real Decide, Apply and Govern. Only raft and etcd's member list
+// are modelled.
 
 const (
 	maxBoxes = 6
@@ -116,8 +115,7 @@ func (w *memberWorld) isRecoverable() bool {
 	return w.intactVoters(false) >= rules.Quorum(votersOf(w.list()))
 }
 
-// hasSplitBrain: members that do not know the current list could elect a leader by the one that they know, beside the
-// true one.
+// hasSplitBrain reports whether members with a stale member list could elect a second leader.
 func (w *memberWorld) hasSplitBrain() bool {
 	for v, l := range w.lists[:len(w.lists)-1] {
 		leads, votes := false, 0
@@ -209,8 +207,7 @@ func (w memberWorld) commit(s rules.Step, by int) []memberWorld {
 // stepMoved is a member that tells its own new address.
 const stepMoved rules.StepKind = "moved"
 
-// normalize forgets lists by which nobody can go any more, and renames the raft IDs that
-// were given, by rank, since who comes later has a higher one.
+// normalize drops the member lists that no member uses, and renumbers the raft IDs by rank.
 func (w memberWorld) normalize() memberWorld {
 	w = w.clone()
 	minID := len(w.lists) - 1
@@ -271,7 +268,7 @@ func (w memberWorld) normalize() memberWorld {
 	return w
 }
 
-// text is the state in bytes: what differs is different.
+// text returns a unique encoding of the state.
 func (w *memberWorld) text() string {
 	b := make([]byte, 0, 160)
 	bit := func(l ...bool) {

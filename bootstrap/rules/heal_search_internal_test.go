@@ -79,18 +79,26 @@ func (w site) view(i int) View {
 	check := func(b machine) *Check { return &Check{ID: 1, Sum: 1 + uint64(b.data), Witness: b.witness} }
 	log := func(j int) *History { return &History{Cluster: 9, Member: RaftID(j + 1)} }
 	v := healView(i)
-	v.Voters, v.Now, v.Runs, v.Log, v.Check = w.want, searchNow, w.boxes[i].runs, log(i), check(w.boxes[i])
+	v.Voters = w.want
+	v.Now = searchNow
+	v.Runs = w.boxes[i].runs
+	v.Log = log(i)
+	v.Check = check(w.boxes[i])
 	for j, b := range w.boxes[:w.n] {
 		own := healView(j).Own
 		own.Voters = w.want
 		a := Attest(w.state(j), own)
-		a.Changes, a.History, a.Heals = true, log(j), b.asks
+		a.Changes = true
+		a.History = log(j)
+		a.Heals = b.asks
 		a.NoRoom = b.full
 		if b.differs {
 			a.Damage = DamageDiffers
 		}
 		if b.runs {
-			a.Runs, a.List, a.Check = RaftID(j+1), w.list(), check(b)
+			a.Runs = RaftID(j + 1)
+			a.List = w.list()
+			a.Check = check(b)
 		}
 		if b.runs && w.led() {
 			a.Leader = RaftID(w.leader + 1)
@@ -177,7 +185,11 @@ func (w site) next(visit func(site)) string {
 		case p.Kind == Expel:
 			with(i, func(_ *site, b *machine) { *b = machine{healed: p.Healed != nil} })
 		case p.Kind == Blocked:
-			with(i, func(w *site, b *machine) { b.runs, b.asks, b.differs = false, p.Heals, Apply(w.state(i), p).Differs })
+			with(i, func(w *site, b *machine) {
+				b.runs = false
+				b.asks = p.Heals
+				b.differs = Apply(w.state(i), p).Differs
+			})
 		}
 	}
 	if !w.led() {
@@ -194,7 +206,8 @@ func (w site) next(visit func(site)) string {
 	case StepPromote:
 		with(i, func(_ *site, b *machine) { b.learner = false })
 	case StepRemove:
-		if step.Why == "heals" && !w.boxes[i].learner && w.count(func(b machine) bool { return (b.asks && !b.listed) || (!b.member && b.listed) })+w.want-w.count(votes) > 0 {
+		if step.Why == "heals" && !w.boxes[i].learner &&
+			w.count(func(b machine) bool { return (b.asks && !b.listed) || (!b.member && b.listed) })+w.want-w.count(votes) > 0 {
 			return "two voters heal at once"
 		}
 		if step.Why == "no-room" && w.boxes[i].member {
@@ -243,7 +256,8 @@ func TestSearchHealing(t *testing.T) {
 				if w.count(func(b machine) bool { return b.data != 0 && b.witness }) > w.flips {
 					continue
 				}
-				whole = whole || (w.count(func(b machine) bool { return b.healed }) > 0 && w.count(votes) == w.want && w.count(func(b machine) bool { return b.runs && b.data == 0 }) == w.n)
+				whole = whole || (w.count(func(b machine) bool { return b.healed }) > 0 && w.count(votes) == w.want &&
+					w.count(func(b machine) bool { return b.runs && b.data == 0 }) == w.n)
 				broken := w.next(func(next site) {
 					if !seen[next] {
 						seen[next], todo = true, append(todo, next)

@@ -12,11 +12,27 @@ var healHome = Hash{7}
 func healID(i int) string { return fmt.Sprintf("%016x", i+1) }
 
 func healState(i int) State {
-	return State{ID: healID(i), Starts: 5, Boot: "b", Started: true, Member: true, Home: healHome, RaftID: RaftID(i + 1), EtcdCluster: 9, EtcdMember: uint64(i + 1)}
+	return State{
+		ID:          healID(i),
+		Starts:      5,
+		Boot:        "b",
+		Started:     true,
+		Member:      true,
+		Home:        healHome,
+		RaftID:      RaftID(i + 1),
+		EtcdCluster: 9,
+		EtcdMember:  uint64(i + 1),
+	}
 }
 
 func healView(i int) View {
-	return View{Own: Own{Cluster: "c", Voters: 3, Name: fmt.Sprint("n", i+1), Version: "1", Advertise: Founder{ID: healID(i), PeerURL: fmt.Sprint("https://10.0.0.", i+1, ":4782")}},
+	return View{Own: Own{
+		Cluster:   "c",
+		Voters:    3,
+		Name:      fmt.Sprint("n", i+1),
+		Version:   "1",
+		Advertise: Founder{ID: healID(i), PeerURL: fmt.Sprint("https://10.0.0.", i+1, ":4782")},
+	},
 		Data: DataWhole, Checked: true}
 }
 
@@ -53,8 +69,8 @@ func allLogs() (all [][]Mark) {
 	return all
 }
 
-// Of a pair, with each two committed logs: the voter serves only if it has all that the copy has, or more entries of
-// another history; the copy stops only for another history; and a contradiction is always reported on both.
+// For each two committed logs of a pair: the voter serves only if it has all entries of the learner, or more of a
+// diverged log. The learner stops only for a diverged log. Both always report a conflict.
 func TestSearchLogsOfPair(t *testing.T) {
 	logs := allLogs()
 	history := func(member int, log []Mark) *History {
@@ -142,7 +158,9 @@ func TestVoterThatLostWrites(t *testing.T) {
 	stopped := Attest(s, v.Own)
 	stopped.Changes, stopped.History = true, v.Log
 	onCopy := healView(1)
-	onCopy.Log, onCopy.End, onCopy.Nodes = copyLog, Position{315, 2}, freshAnswers(&stopped)
+	onCopy.Log = copyLog
+	onCopy.End = Position{315, 2}
+	onCopy.Nodes = freshAnswers(&stopped)
 	list := []ListEntry{{ID: 1, Node: healID(0)}, {ID: 2, Node: healID(1), Learner: true}}
 	if p := Decide(healState(1), onCopy); len(p.Notices) != 1 || p.Notices[0].Code != "history-lost-there" || p.Notices[0].Have != 61 {
 		t.Errorf("the copy: %+v", p)
@@ -158,7 +176,12 @@ func TestVoterThatLostWrites(t *testing.T) {
 	for name, tt := range map[string]struct {
 		nodes []Seen
 		want  Kind
-	}{"silent": {nil, Blocked}, "unreadable": {freshAnswers(unreadable), Blocked}, "given up": {freshAnswers(&gaveUp), Restart}, "taken over": {freshAnswers(&successor), Expel}} {
+	}{
+		"silent":     {nil, Blocked},
+		"unreadable": {freshAnswers(unreadable), Blocked},
+		"given up":   {freshAnswers(&gaveUp), Restart},
+		"taken over": {freshAnswers(&successor), Expel},
+	} {
 		v.Nodes = tt.nodes
 		if Decide(s, v).Kind != tt.want {
 			t.Errorf("%s: %+v", name, Decide(s, v))
@@ -201,7 +224,9 @@ func TestLaggingVotersResumeInTurns(t *testing.T) {
 			i := turn % len(states)
 			a, v := answers[i], healView(i)
 			v.Earlier = slices.Delete(slices.Clone(answers[:]), i, i+1)
-			v.Log, v.Nodes, v.CatchUp = a.History, freshAnswers(v.Earlier...), a.CatchUp
+			v.Log = a.History
+			v.Nodes = freshAnswers(v.Earlier...)
+			v.CatchUp = a.CatchUp
 			p := Decide(states[i], v)
 			states[i] = Apply(states[i], p)
 			a.Yields, a.CatchUp = Attest(states[i], v.Own).Yields, p.CatchUp
@@ -263,7 +288,9 @@ func TestTornLogStopsNoLeader(t *testing.T) {
 	v := healView(0)
 	v.Earlier = []*Answer{withLog(1, log(1)), withLog(2, log(2))}
 	v.Earlier[1].History.Applied.Index = 9 + 1<<40
-	v.Log, v.Nodes, v.Leads = log(0), freshAnswers(v.Earlier...), true
+	v.Log = log(0)
+	v.Nodes = freshAnswers(v.Earlier...)
+	v.Leads = true
 	if p := Decide(healState(0), v); p.Kind != Restart {
 		t.Errorf("%+v", p)
 	}

@@ -56,7 +56,8 @@ func searchRollback(t *testing.T, faults int) {
 func (s *rollbackSearch) fail(w trio, format string, args ...any) {
 	show := func(w trio) (text string) {
 		for _, m := range w.vms {
-			text += fmt.Sprintf("\n\t%s, kind %d, phase %d, stopped for %q with %d own writes, claims %d", m.log, m.kind, m.phase, m.stop.Name, m.stop.Ours, m.catchUp)
+			text += fmt.Sprintf("\n\t%s, kind %d, phase %d, stopped for %q with %d own writes, claims %d", m.log, m.kind, m.phase,
+				m.stop.Name, m.stop.Ours, m.catchUp)
 		}
 		return text
 	}

@@ -11,7 +11,7 @@ import (
 // The world of TestSearchRollback. The nodes do what Decide, Apply, Sought and MayTakeOver say. Only raft, the disks
 // and the power are models.
 
-// A log has a letter for each entry. The letters from x on are of a later term.
+// letters is a log with one letter for each entry. The letters from x on are of a later term.
 type letters string
 
 func (l letters) mark(index int) Mark {
@@ -145,12 +145,17 @@ func (w trio) answers() (all [3]*Answer) {
 			continue
 		}
 		a := Attest(m.state(i), trioViews[i].Own)
-		a.Changes, a.History, a.End, a.CatchUp = true, m.history(i), uint64(len(m.log)), m.catchUp
+		a.Changes = true
+		a.History = m.history(i)
+		a.End = uint64(len(m.log))
+		a.CatchUp = m.catchUp
 		if m.phase == vmStopped {
 			a.Damage, a.Salvage = m.damage(), m.kind == vmTorn
 		}
 		if m.phase == vmRunning {
-			a.Runs, a.List, a.Leader = RaftID(i+1), trioList, RaftID(w.leader+1)
+			a.Runs = RaftID(i + 1)
+			a.List = trioList
+			a.Leader = RaftID(w.leader + 1)
 		}
 		all[i] = &a
 	}

@@ -37,7 +37,8 @@ func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []L
 	var moved []ListEntry
 	for _, e := range list {
 		url, before := advertisedURL(home, e, nodes), told[e.ID]
-		if e.Node != s.ID && url != "" && (!SameURL(url, e.URL) || (before != "" && url != before)) {
+		outdated := !SameURL(url, e.URL) || (before != "" && url != before)
+		if e.Node != s.ID && url != "" && outdated {
 			e.URL = url
 			moved = append(moved, e)
 		}

@@ -18,7 +18,10 @@ func TestMoved(t *testing.T) {
 		"has another address":         {func(*governCase, *rules.Answer) {}, true},
 		"was let in, is no voter yet": {func(c *governCase, a *rules.Answer) { a.Member, a.Home = rules.Hash{}, c.s.MemberOf() }, true},
 		"never saw a quorum, nor did this node": {func(c *governCase, a *rules.Answer) {
-			a.Member, a.Started, a.Pledge, c.s.Member = rules.Hash{}, true, c.s.Pledge, false
+			a.Member = rules.Hash{}
+			a.Started = true
+			a.Pledge = c.s.Pledge
+			c.s.Member = false
 		}, true},
 		"is where the list says":           {func(c *governCase, a *rules.Answer) { a.Advertise.PeerURL = c.l.List[1].URL }, false},
 		"answered in an earlier round":     {func(c *governCase, _ *rules.Answer) { c.v.Nodes[0].Fresh = false }, false},

@@ -16,7 +16,9 @@ func orphanView(listed int, answers ...Answer) View {
 		}
 		if len(answers) > 0 && (i < listed || i >= 3) {
 			a := answers[0]
-			a.ID, a.Advertise, answers = at.String(), Founder{ID: at.String(), Gossip: at}, answers[1:]
+			a.ID = at.String()
+			a.Advertise = Founder{ID: at.String(), Gossip: at}
+			answers = answers[1:]
 			v.Nodes = append(v.Nodes, Seen{ID: a.ID, Fresh: true, Answer: &a})
 			if i < 3 {
 				v.Seeds[i].By = a.ID
@@ -54,7 +56,7 @@ func TestOrphanJoinsRecreatedCluster(t *testing.T) {
 	}
 }
 
-// What a served machine remembers does not keep the machines of the list from forming a cluster.
+// A proxy node's evidence does not keep the machines of the join list from forming a cluster.
 func TestProxyNodeEvidenceIsIgnored(t *testing.T) {
 	remembers := Answer{Home: Hash{1}, Evidence: &Evidence{Roster: Hash{1}}}
 	copies := remembers
@@ -76,7 +78,7 @@ func TestProxyNodeEvidenceIsIgnored(t *testing.T) {
 	}
 }
 
-// "It takes seconds" does not stand for minutes.
+// An overdue admission gets another message than "it takes seconds".
 func TestOverdue(t *testing.T) {
 	for want, tt := range map[string]struct {
 		list    []ListEntry

@@ -57,7 +57,8 @@ func (s *State) evictPeer(a *Answer, nodes []Seen) bool {
 			return k.RPC == a.Advertise.RPC || a.hadMember()
 		}
 		n := &nodes[i]
-		return k.RPC == a.Advertise.RPC || n.Silent || (a.hadMember() && n.Answer != nil && !n.Answer.hadMember())
+		lessImportant := a.hadMember() && n.Answer != nil && !n.Answer.hadMember()
+		return k.RPC == a.Advertise.RPC || n.Silent || lessImportant
 	})
 	if at < 0 {
 		return false

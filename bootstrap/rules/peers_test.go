@@ -54,21 +54,32 @@ func TestLearnAfterManyAddresses(t *testing.T) {
 	}
 }
 
-// 64 reachable proxy nodes do not keep a voter from being recorded.
+// A voter is recorded even beside 64 reachable proxy nodes.
 func TestLearnMemberAmongProxyNodes(t *testing.T) {
 	for _, asked := range []bool{true, false} {
 		s := rules.NewState()
 		var guests []rules.Seen
 		for i := range 64 {
 			id := fmt.Sprintf("%016x", i<<8)
-			a := rules.Answer{ID: id, Boot: "b", Starts: 7, Advertise: rules.Founder{ID: id, RPC: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), 4781)}}
+			a := rules.Answer{
+				ID:        id,
+				Boot:      "b",
+				Starts:    7,
+				Advertise: rules.Founder{ID: id, RPC: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), 4781)},
+			}
 			guests = append(guests, rules.Seen{ID: id, Answer: &a, Fresh: true})
 		}
 		s = rules.Learn(s, guests)
 		if !asked {
 			guests = nil
 		}
-		voter := rules.Answer{ID: "00000000000000aa", Boot: "b", Starts: 9, Member: rules.HashSeeds([]string{"a"}), Advertise: rules.Founder{ID: "00000000000000aa", RPC: netip.MustParseAddrPort("10.0.0.1:4781")}}
+		voter := rules.Answer{
+			ID:        "00000000000000aa",
+			Boot:      "b",
+			Starts:    9,
+			Member:    rules.HashSeeds([]string{"a"}),
+			Advertise: rules.Founder{ID: "00000000000000aa", RPC: netip.MustParseAddrPort("10.0.0.1:4781")},
+		}
 		s = rules.Learn(s, append(guests, rules.Seen{ID: voter.ID, Answer: &voter, Fresh: true}))
 		known := false
 		for _, p := range s.Peers {

@@ -79,7 +79,7 @@ func TestSearchExpired(t *testing.T) {
 	grow(nil)
 }
 
-// A node without room starts no member, even if it was admitted, and keeps no place on the list.
+// A node without disk space starts no member, even if it was admitted, and is removed from the list.
 func TestNoSpaceForReplica(t *testing.T) {
 	for _, learner := range []bool{true, false} {
 		w := twoOfThree(machine{listed: true, learner: learner, full: true})

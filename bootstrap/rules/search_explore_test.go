@@ -63,7 +63,14 @@ type move struct {
 }
 
 func newSearch(w world) *search {
-	x := &search{w: w, slots: newSlots(w), rosterOf: map[rules.Hash]int{}, kinds: map[rules.Kind]int{}, seen: newVisited(), ended: map[[maxSlots]uint16]string{}}
+	x := &search{
+		w:        w,
+		slots:    newSlots(w),
+		rosterOf: map[rules.Hash]int{},
+		kinds:    map[rules.Kind]int{},
+		seen:     newVisited(),
+		ended:    map[[maxSlots]uint16]string{},
+	}
 	x.bits = 49 / max(4, len(x.slots)-1)
 	for _, a := range x.slots[0].own.Join {
 		switch {

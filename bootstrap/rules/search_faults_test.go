@@ -7,9 +7,8 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// wipe takes a machine's disk: the node is gone, and another one is there with
-// its address. What the old one said stays said, but no question that is asked
-// from now on is answered by it: putting in a new disk takes longer than a round.
+// wipe replaces a node by a new one at its address. The old node's answers become stale, since replacing a disk takes
+// longer than a round.
 func (x *search) wipe(k key, i int) key {
 	s := x.slots[i]
 	was := s.locals[s.hists[k.hist(i)].local]
@@ -33,8 +32,8 @@ func (x *search) outdate(s *slot, h hist) []uint16 {
 	return l
 }
 
-// rollBack restores a machine's disk to what it was when the node first began. The node comes back with that, and asks
-// again: what others said before is no answer to its questions, since to restore a disk takes longer than a round.
+// rollBack restores a machine's disk to the node's first start. Earlier answers become stale, since a restore takes
+// longer than a round.
 func (x *search) rollBack(k key, i int) key {
 	for j, s := range x.slots {
 		h := s.hists[k.hist(j)]
@@ -70,7 +69,7 @@ func (x *search) afterDiskFault(now *[maxSlots]uint16) bool {
 	return false
 }
 
-// What may happen to whom, and when.
+// These predicates say when a node may suffer a disk fault.
 
 // wiped: that node, at any time.
 func wiped(x *search, k key, i int) bool { return x.slots[i].heir >= 0 }

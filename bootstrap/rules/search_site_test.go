@@ -62,7 +62,13 @@ func newSiteSearch(w siteWorld) *siteSearch {
 		for gen := range 16 {
 			x.ids[i] = append(x.ids[i], fmt.Sprintf("%015x%x", gen, 10+i))
 		}
-		x.own[i] = rules.Own{Cluster: "acme", Voters: w.voters, JoinOnly: w.startAlone, Name: string(rune('a' + i)), Advertise: founder(x.ids[i][0], hostOf(byte('a'+i)))}
+		x.own[i] = rules.Own{
+			Cluster:   "acme",
+			Voters:    w.voters,
+			JoinOnly:  w.startAlone,
+			Name:      string(rune('a' + i)),
+			Advertise: founder(x.ids[i][0], hostOf(byte('a'+i))),
+		}
 	}
 	return x
 }
@@ -182,7 +188,13 @@ func (x *siteSearch) list(b *siteMachine) []rules.ListEntry {
 // view is what machine i sees after a round; with asked false, before the first one.
 func (x *siteSearch) view(s *site, i int, asked bool) rules.View {
 	b := &s.box[i]
-	v := rules.View{Own: x.own[i], Runs: b.runs, Leads: b.leads, End: rules.Position{Index: uint64(b.end), Term: uint64(b.term)}, Nodes: make([]rules.Seen, 0, siteSize)}
+	v := rules.View{
+		Own:   x.own[i],
+		Runs:  b.runs,
+		Leads: b.leads,
+		End:   rules.Position{Index: uint64(b.end), Term: uint64(b.term)},
+		Nodes: make([]rules.Seen, 0, siteSize),
+	}
 	if b.data {
 		v.Data = rules.DataWhole
 	}
@@ -196,7 +208,9 @@ func (x *siteSearch) view(s *site, i int, asked bool) rules.View {
 			a := x.disks[o.disk].answer
 			a.Changes, a.End = true, uint64(o.end)
 			if o.runs {
-				a.Runs, a.Term, a.List = raftID(j), uint64(o.term), x.list(o)
+				a.Runs = raftID(j)
+				a.Term = uint64(o.term)
+				a.List = x.list(o)
 				if l := x.leaderOf(s, j); l >= 0 {
 					a.Leader = raftID(l)
 				}
@@ -243,7 +257,8 @@ func (x *siteSearch) act(s *site, i int, v rules.View) {
 		next = rules.Apply(next, rules.Decide(next, rules.View{Own: v.Own, Data: rules.DataWhole, Ready: true, EtcdCluster: etcdOf(next.Home)}))
 		b.runs, b.data = true, true
 	}
-	if p.Kind == rules.Expel || p.Kind == rules.Enter || next.Home != was.state.Home || next.Yields != was.state.Yields || len(next.TookOver) != len(was.state.TookOver) {
+	if p.Kind == rules.Expel || p.Kind == rules.Enter || next.Home != was.state.Home ||
+		next.Yields != was.state.Yields || len(next.TookOver) != len(was.state.TookOver) {
 		b.disk = x.save(i, was.gen, next)
 	}
 }
@@ -387,7 +402,8 @@ func (x *siteSearch) text(s *site) string {
 		for _, f := range []struct {
 			so   bool
 			text string
-		}{{b.data, fmt.Sprintf(" at %d/%d", b.end, b.term)}, {b.list[i].votes, " votes"}, {b.leads, " leads"}, {st.Yields != nil, " yields"}, {!b.on, " off"}, {s.cut>>i&1 == 1, " cut"}} {
+		}{{b.data, fmt.Sprintf(" at %d/%d", b.end, b.term)}, {b.list[i].votes, " votes"}, {b.leads, " leads"},
+			{st.Yields != nil, " yields"}, {!b.on, " off"}, {s.cut>>i&1 == 1, " cut"}} {
 			if f.so {
 				t += f.text
 			}

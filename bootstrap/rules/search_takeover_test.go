@@ -24,12 +24,51 @@ type siteWorld struct {
 }
 
 var siteWorlds = []siteWorld{
-	{name: "two with one vote", n: 2, voters: 1, faults: 3, takeOvers: 3, writes: 2, limit: 13_000, reach: []string{"joined by itself", "blocked", "overruled"}},
-	{name: "two paired", n: 2, voters: 3, startAlone: true, faults: 2, takeOvers: 2, writes: 2, limit: 2_000, reach: []string{"joined by itself", "blocked", "overruled"}},
+	{
+		name:      "two with one vote",
+		n:         2,
+		voters:    1,
+		faults:    3,
+		takeOvers: 3,
+		writes:    2,
+		limit:     13_000,
+		reach:     []string{"joined by itself", "blocked", "overruled"},
+	},
+	{
+		name:       "two paired",
+		n:          2,
+		voters:     3,
+		startAlone: true,
+		faults:     2,
+		takeOvers:  2,
+		writes:     2,
+		limit:      2_000,
+		reach:      []string{"joined by itself", "blocked", "overruled"},
+	},
 	{name: "three without start_alone", n: 3, voters: 3, faults: 2, takeOvers: 1, writes: 1, limit: 2_000},
 	{name: "three with one vote", n: 3, voters: 1, faults: 2, takeOvers: 2, writes: 1, limit: 4_000, reach: []string{"joined by itself", "blocked"}},
-	{name: "three paired", n: 3, voters: 3, startAlone: true, faults: 2, takeOvers: 2, writes: 1, limit: 16_000, reach: []string{"joined by itself", "blocked", "two at a time"}},
-	{name: "four paired", n: 4, voters: 3, startAlone: true, faults: 1, takeOvers: 2, writes: 1, limit: 9_000, reach: []string{"joined by itself", "blocked", "two at a time"}},
+	{
+		name:       "three paired",
+		n:          3,
+		voters:     3,
+		startAlone: true,
+		faults:     2,
+		takeOvers:  2,
+		writes:     1,
+		limit:      16_000,
+		reach:      []string{"joined by itself", "blocked", "two at a time"},
+	},
+	{
+		name:       "four paired",
+		n:          4,
+		voters:     3,
+		startAlone: true,
+		faults:     1,
+		takeOvers:  2,
+		writes:     1,
+		limit:      9_000,
+		reach:      []string{"joined by itself", "blocked", "two at a time"},
+	},
 }
 
 // TestSearchTakeOver tries every order of losses, take-overs, writes and returns. From each state it then switches all

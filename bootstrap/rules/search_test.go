@@ -39,10 +39,50 @@ var addressWorlds = []world{
 	{name: "three, one wiped", voters: 3, nodes: "abc", seeds: "abc", attempts: 2, wipe: "a", mishap: wiped},
 	{name: "three, one wiped, a spare", voters: 3, nodes: "abcd", seeds: "abc", attempts: 2, wipe: "a", rosters: []string{"abc", "Abd", "Acd"}, mishap: wiped},
 	{name: "three, one wiped, b spare", voters: 3, nodes: "abcd", seeds: "abc", attempts: 2, wipe: "a", rosters: []string{"abc", "Abc", "bcd"}, mishap: wiped},
-	{name: "two of three, set back", voters: 2, nodes: "abc", seeds: "abc", attempts: 1, rosters: []string{"ab", "ac"}, setBack: 'a', mishap: rolledBackAfter, calm: true, limit: 60_000},
-	{name: "two of three, wiped after everybody knew", voters: 2, nodes: "abc", seeds: "abc", attempts: 2, wipe: "a", rosters: []string{"ab#1", "Ac"}, mishap: wipedAfter},
-	{name: "three of five, wiped before the start", voters: 3, nodes: "abcde", seeds: "abc", attempts: 1, wipe: "a", rosters: []string{"abd", "Ace"}, mishap: wipedBefore, calm: true},
-	{name: "three of five, wiped after everybody knew", voters: 3, nodes: "abcde", seeds: "abc", attempts: 2, wipe: "a", rosters: []string{"abd#1", "Ace"}, mishap: wipedAfter, calm: true},
+	{
+		name:     "two of three, set back",
+		voters:   2,
+		nodes:    "abc",
+		seeds:    "abc",
+		attempts: 1,
+		rosters:  []string{"ab", "ac"},
+		setBack:  'a',
+		mishap:   rolledBackAfter,
+		calm:     true,
+		limit:    60_000,
+	},
+	{
+		name:     "two of three, wiped after everybody knew",
+		voters:   2,
+		nodes:    "abc",
+		seeds:    "abc",
+		attempts: 2,
+		wipe:     "a",
+		rosters:  []string{"ab#1", "Ac"},
+		mishap:   wipedAfter,
+	},
+	{
+		name:     "three of five, wiped before the start",
+		voters:   3,
+		nodes:    "abcde",
+		seeds:    "abc",
+		attempts: 1,
+		wipe:     "a",
+		rosters:  []string{"abd", "Ace"},
+		mishap:   wipedBefore,
+		calm:     true,
+	},
+	{
+		name:     "three of five, wiped after everybody knew",
+		voters:   3,
+		nodes:    "abcde",
+		seeds:    "abc",
+		attempts: 2,
+		wipe:     "a",
+		rosters:  []string{"abd#1", "Ace"},
+		mishap:   wipedAfter,
+		calm:     true,
+	},
 }
 
 // searchVariable bounds the states of each world: a number (2500000 comes to more
@@ -53,8 +93,8 @@ const searchVariable = "QUORATE_SEARCH"
 // normalStates is the bound of each world if nobody sets one.
 const normalStates = 10_000
 
-// maxStates is how many states of a world are looked at, 0 for all of them. The search is
-// breadth first, so what is left out is what needs more steps.
+// maxStates returns the limit for one world, or 0 for none. The search is breadth first, so the limit omits the deepest
+// states.
 func maxStates(t *testing.T, normal int) int {
 	switch v := os.Getenv(searchVariable); v {
 	case "":
@@ -70,8 +110,8 @@ func maxStates(t *testing.T, normal int) int {
 	}
 }
 
-// TestSearch tries every order of events in named worlds, with the real Decide
-// and Apply: no two clusters, and no state from which a node cannot get on.
+// TestSearch explores every order of events with the real Decide and Apply. There must be no second cluster, and no
+// stuck node.
 func TestSearch(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

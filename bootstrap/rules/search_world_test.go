@@ -168,7 +168,9 @@ func (x *search) local(s *slot, state rules.State, data rules.Data) int {
 	slices.Sort(aborted)
 	if state.Pledge != nil {
 		l.roster = x.roster(state.Pledge)
-		l.started, l.member, l.aborted = state.Started, state.Member, state.HasAborted(state.Pledged())
+		l.started = state.Started
+		l.member = state.Member
+		l.aborted = state.HasAborted(state.Pledged())
 	}
 	evidence := "-"
 	if state.Evidence != nil {
@@ -263,8 +265,8 @@ func (w *world) allowed(r *rules.Roster) bool {
 	return len(w.rosters) == 0 || slices.ContainsFunc(w.rosters, func(a string) bool { return a == t || a == t[:len(t)-2] })
 }
 
-// view is what the node in slot i sees: of every other slot the answer with that index, or none. Who is unreachable is
-// unreachable for long if silent is set.
+// view is what the node in slot i sees: of every other slot the answer with that index, or none. A missing node has
+// timed out if silent is set.
 func (x *search) view(i int, data rules.Data, seen *[maxSlots]uint16, silent, ready bool) rules.View {
 	s := x.slots[i]
 	x.nodes, x.seeds = x.nodes[:0], append(x.seeds[:0], x.noSeeds...)

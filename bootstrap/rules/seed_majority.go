@@ -21,7 +21,12 @@ func Gathered(s State, v View) (have, want int) {
 		have++
 	}
 	for i := range v.Nodes {
-		if a := d.freshAnswer(i); a != nil && listed(a.Advertise, a.Is) && (a.Member == own || (v.Voters < want && a.Applies && a.Home == own)) {
+		a := d.freshAnswer(i)
+		if a == nil || !listed(a.Advertise, a.Is) {
+			continue
+		}
+		countsAsApplicant := v.Voters < want && a.Applies && a.Home == own
+		if a.Member == own || countsAsApplicant {
 			have++
 		}
 	}

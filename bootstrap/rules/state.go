@@ -231,7 +231,9 @@ func (s State) Pledged() Hash {
 
 // setPledge sets Pledge to r, and caches the hash of r.
 func (s *State) setPledge(r *Roster) {
-	s.Pledge, s.pledged.of, s.pledged.hash = r, r, r.Hash()
+	s.Pledge = r
+	s.pledged.of = r
+	s.pledged.hash = r.Hash()
 }
 
 // HasAborted reports whether the node has aborted that roster.

@@ -22,9 +22,11 @@ func FuzzState(f *testing.F) {
 		f.Add(b)
 		f.Add(b[:len(b)/2])
 	}
-	for _, s := range []string{"", "{}", "null", "[]", `{"format":2}`, `{"format":4,"id":"00c0ffee12345678"}`, `{"format":3,"id":"00c0ffee12345678","left":true}`,
+	for _, s := range []string{"", "{}", "null", "[]", `{"format":2}`, `{"format":4,"id":"00c0ffee12345678"}`,
+		`{"format":3,"id":"00c0ffee12345678","left":true}`,
 		`{"format":2,"id":"00c0ffee12345678","raft_id":"zz","home":"1"}`, `{"format":2,"id":"00c0ffee12345678","starts":-1}`,
-		`{"format":2,"id":"00c0ffee12345678","new":{"a":[1,2]},"doubt":9}`, `{"format":2,"id":"00c0ffee12345678","pledge":{}}`, `{"format":1,"id":"00c0ffee12345678","raft_port":70000}`} {
+		`{"format":2,"id":"00c0ffee12345678","new":{"a":[1,2]},"doubt":9}`, `{"format":2,"id":"00c0ffee12345678","pledge":{}}`,
+		`{"format":1,"id":"00c0ffee12345678","raft_port":70000}`} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -57,7 +57,8 @@ func (h *hexID) UnmarshalText(b []byte) error {
 
 // stateKeys are the fields of all formats up to the current one. Any other field in the file is preserved unchanged.
 var stateKeys = []string{"format", "id", "starts", "boot", "doubt", "ports", "raft_port", "attempt", "pledge", "started", "member", "aborted", "floor",
-	"evidence", "discard", "etcd_cluster", "etcd_member", "wal_dir", "home", "raft_id", "left", "returns", "born", "took_over", "yields", "differs", "healed", "peers",
+	"evidence", "discard", "etcd_cluster", "etcd_member", "wal_dir", "home", "raft_id", "left", "returns", "born", "took_over",
+	"yields", "differs", "healed", "peers",
 	"advertised"}
 
 // Encode returns the content of the state file.

@@ -26,7 +26,13 @@ func TestStateGolden(t *testing.T) {
 		Aborted: []rules.Hash{rules.HashSeeds([]string{"old"})}, Floor: 1,
 		Evidence: &rules.Evidence{Roster: rules.HashSeeds([]string{"other"}), By: "dddddddddddddddd"}, Discard: true,
 		EtcdCluster: 0xcdf818194e3a8c32, EtcdMember: 0x8e9e05c52164694d,
-		Peers: []rules.KnownNode{{ID: "bbbbbbbbbbbbbbbb", Gossip: addr("10.0.0.2:4780"), RPC: addr("10.0.0.2:4781"), Starts: 9, Boots: []string{"b00900000000000b"}}},
+		Peers: []rules.KnownNode{{
+			ID:     "bbbbbbbbbbbbbbbb",
+			Gossip: addr("10.0.0.2:4780"),
+			RPC:    addr("10.0.0.2:4781"),
+			Starts: 9,
+			Boots:  []string{"b00900000000000b"},
+		}},
 	}
 	v3 := rules.State{
 		ID: "00c0ffee12345678", Starts: 9, Boot: "b00900000000000b", Started: true, Member: true, Home: roster.Hash(), RaftID: 0x10000030390, Left: true,

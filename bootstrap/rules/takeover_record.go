@@ -135,7 +135,7 @@ func oldClusterWins(old, successor side) (wins, related bool) {
 }
 
 // TakenOver returns the new state of a node that takes over, and so continues alone with its data. end is the last
-// entry of the node's log, and the parameter overruled is [Verdict.Overruled].
+// entry of the node's log, and overruled is [Verdict.Overruled].
 //
 // id becomes the node's new ID. The hash that identifies the new cluster is derived from that ID. If the node kept its
 // old ID, two take-overs by one node would create two clusters with the same hash. Also, a lost voter that returned

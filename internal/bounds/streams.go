@@ -36,7 +36,8 @@ func (s *Streams) Intercept(srv any, stream grpc.ServerStream, info *grpc.Stream
 		limit += limit / 4
 	}
 	if !s.streams.Try(1, limit) {
-		return status.Errorf(codes.ResourceExhausted, "%s has %d open streams on this node, which is the limit: close some, or let watches share a stream", s.Who, s.MostStreams)
+		return status.Errorf(codes.ResourceExhausted,
+			"%s has %d open streams on this node, which is the limit: close some, or let watches share a stream", s.Who, s.MostStreams)
 	}
 	defer s.streams.Give(1)
 	if info.FullMethod != pb.Watch_Watch_FullMethodName {
@@ -90,7 +91,8 @@ func (w *watchStream) SendMsg(m any) error {
 		select {
 		case weight = <-w.pending:
 			if weight == 0 {
-				a.CancelReason = fmt.Sprintf("%s has %d watches on this node, which is the limit: cancel some, or watch a prefix instead of each key", w.limits.Who, w.limits.MostWatches)
+				a.CancelReason = fmt.Sprintf("%s has %d watches on this node, which is the limit: cancel some, or watch a prefix instead of each key",
+					w.limits.Who, w.limits.MostWatches)
 			}
 		default:
 		}

@@ -21,7 +21,8 @@ const (
 )
 
 var errRepeated = status.Errorf(codes.InvalidArgument,
-	"the transaction reads the same keys many times, and its response would have more than %d MiB, which is the limit: read each key once", MaxRepeatedBytes>>20)
+	"the transaction reads the same keys many times, and its response would have more than %d MiB, which is the limit: read each key once",
+	MaxRepeatedBytes>>20)
 
 // Txn refuses a transaction whose reads repeat too much data. Reads that do not overlap cost the stored
 // data once, as one range does, and are not measured. kv reads the store, with the keys as r names them.
@@ -159,7 +160,12 @@ func measure(ctx context.Context, kv pb.KVClient, r *pb.RangeRequest, limit int6
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	in, err := kv.RangeStream(ctx, &pb.RangeRequest{
-		Key: r.Key, RangeEnd: r.RangeEnd, Revision: r.Revision, Limit: Limit(r), Serializable: true, KeysOnly: r.KeysOnly && r.SortTarget != pb.RangeRequest_VALUE,
+		Key:          r.Key,
+		RangeEnd:     r.RangeEnd,
+		Revision:     r.Revision,
+		Limit:        Limit(r),
+		Serializable: true,
+		KeysOnly:     r.KeysOnly && r.SortTarget != pb.RangeRequest_VALUE,
 	})
 	for err == nil && size <= limit {
 		var a *pb.RangeStreamResponse

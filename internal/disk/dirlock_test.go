@@ -114,7 +114,8 @@ func TestOtherContainer(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err = disk.LockDir(dir)
-			if !errors.Is(err, disk.ErrInUse) || !strings.Contains(err.Error(), tt.why) || strings.Contains(err.Error(), tt.not) || strings.Contains(err.Error(), "ps -fp") {
+			if !errors.Is(err, disk.ErrInUse) || !strings.Contains(err.Error(), tt.why) ||
+				strings.Contains(err.Error(), tt.not) || strings.Contains(err.Error(), "ps -fp") {
 				t.Errorf("got %v, want %q and not %q", err, tt.why, tt.not)
 			}
 		})

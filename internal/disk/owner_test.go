@@ -23,7 +23,8 @@ func TestInheritOwner(t *testing.T) {
 	}
 	dir, outside := t.TempDir(), filepath.Join(t.TempDir(), "outside")
 	for _, err := range []error{os.Chown(dir, 65534, 65534), os.WriteFile(outside, nil, 0o600), WriteOwned(filepath.Join(dir, "own"), nil, 0o600),
-		WriteFile(filepath.Join(dir, "plain"), nil, 0o600), os.MkdirAll(filepath.Join(dir, "tree", "in"), 0o700), os.Symlink(outside, filepath.Join(dir, "tree", "link"))} {
+		WriteFile(filepath.Join(dir, "plain"), nil, 0o600), os.MkdirAll(filepath.Join(dir, "tree", "in"), 0o700),
+		os.Symlink(outside, filepath.Join(dir, "tree", "link"))} {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -32,7 +33,8 @@ func TestInheritOwner(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]uint32{
-		filepath.Join(dir, "own"): 65534, filepath.Join(dir, "plain"): 0, filepath.Join(dir, "tree", "in"): 65534, filepath.Join(dir, "tree", "link"): 65534, outside: 0,
+		filepath.Join(dir, "own"): 65534, filepath.Join(dir, "plain"): 0, filepath.Join(dir, "tree", "in"): 65534,
+		filepath.Join(dir, "tree", "link"): 65534, outside: 0,
 	} {
 		if got := uid(t, path); got != want {
 			t.Errorf("%s belongs to %d, want %d", path, got, want)

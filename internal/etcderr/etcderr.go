@@ -14,8 +14,12 @@ import (
 
 // Overloaded is the problem for an error of which Busy is true.
 func Overloaded() problem.Problem {
-	return problem.Problem{Code: "busy", What: "the cluster is overloaded, and the request had no effect", Why: "more writes arrive than its members can apply",
-		Do: "try again after a pause, or write less; peer status says what is slow"}
+	return problem.Problem{
+		Code: "busy",
+		What: "the cluster is overloaded, and the request had no effect",
+		Why:  "more writes arrive than its members can apply",
+		Do:   "try again after a pause, or write less; peer status says what is slow",
+	}
 }
 
 // Damaged is the problem for an error of which Corrupt is true.

@@ -34,7 +34,8 @@ func TestClassify(t *testing.T) {
 			rpctypes.ErrGRPCRequestTooManyRequests, status.Error(codes.Unknown, rpctypes.ErrTooManyRequests.Error()),
 		},
 		{noEffect: true, final: true}: {
-			rpctypes.ErrGRPCEmptyKey, rpctypes.ErrGRPCDuplicateKey, rpctypes.ErrGRPCLeaseNotFound, rpctypes.ErrGRPCLeaseExist, rpctypes.ErrGRPCLeaseTTLTooLarge,
+			rpctypes.ErrGRPCEmptyKey, rpctypes.ErrGRPCDuplicateKey, rpctypes.ErrGRPCLeaseNotFound, rpctypes.ErrGRPCLeaseExist,
+			rpctypes.ErrGRPCLeaseTTLTooLarge,
 			rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCUserEmpty, rpctypes.ErrGRPCInvalidAuthToken,
 			rpctypes.ErrGRPCNoSpace, space.ErrQuotaFull, status.Error(codes.ResourceExhausted, space.DiskRefusal),
 		},

@@ -70,7 +70,10 @@ type Times struct {
 
 // ReadRecord decodes the value of now or next.
 func ReadRecord(value []byte) (r Record, ok bool) {
-	if json.Unmarshal(value, &r) != nil || r.V != Format || r.Deleted != (r.Sum == "") || (!r.Deleted && !ValidSum(r.Sum)) {
+	if json.Unmarshal(value, &r) != nil || r.V != Format {
+		return Record{}, false
+	}
+	if r.Deleted != (r.Sum == "") || (!r.Deleted && !ValidSum(r.Sum)) {
 		return Record{}, false
 	}
 	if r.Former != nil && !ValidSum(r.Former.Sum) {

@@ -23,7 +23,8 @@ func TestFormats(t *testing.T) {
 		}
 	}
 	for value, want := range map[string]bool{
-		Encode(r): true, `{"v":1,"number":3,"deleted":true,"later":1}`: true, `{"v":2,"sum":"` + sum + `"}`: false, `{"v":1}`: false, `{"v":1,"sum":"../x"}`: false, ``: false,
+		Encode(r): true, `{"v":1,"number":3,"deleted":true,"later":1}`: true, `{"v":2,"sum":"` + sum + `"}`: false, `{"v":1}`: false,
+		`{"v":1,"sum":"../x"}`: false, ``: false,
 	} {
 		if _, ok := ReadRecord([]byte(value)); ok != want {
 			t.Errorf("%s is read: %t", value, ok)

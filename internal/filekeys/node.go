@@ -74,5 +74,6 @@ func CheckName(name string, sentinel error) error {
 	if ValidName(name) {
 		return nil
 	}
-	return problem.Refuse(sentinel, "name", fmt.Sprintf("%.80q is not a valid name for files", name), "it becomes a directory on every machine, so it has 1 to 63 of a-z, 0-9, - and _", "use such a name")
+	return problem.Refuse(sentinel, "name", fmt.Sprintf("%.80q is not a valid name for files", name),
+		"it becomes a directory on every machine, so it has 1 to 63 of a-z, 0-9, - and _", "use such a name")
 }

@@ -60,7 +60,9 @@ func New(n int) (_ *LAN, err error) {
 			return nil, fmt.Errorf("network namespaces need root: %w", err)
 		}
 	}
-	l.Machines, l.hub, l.client = l.all[:n], l.all[n], l.all[n+1]
+	l.Machines = l.all[:n]
+	l.hub = l.all[n]
+	l.client = l.all[n+1]
 	ip := func(in *Namespace, commands ...string) {
 		if err == nil {
 			_, err = in.IP(commands...)

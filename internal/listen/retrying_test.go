@@ -32,7 +32,11 @@ func (exhaustedListener) Addr() net.Addr { return &net.TCPAddr{} }
 func TestAcceptWarningIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
-		l := listen.Steady{Listener: exhaustedListener{until: time.Now().Add(24 * time.Hour)}, Log: slog.New(slog.NewTextHandler(&b, nil)), Says: "nobody gets in"}
+		l := listen.Steady{
+			Listener: exhaustedListener{until: time.Now().Add(24 * time.Hour)},
+			Log:      slog.New(slog.NewTextHandler(&b, nil)),
+			Says:     "nobody gets in",
+		}
 		if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) {
 			t.Error(err)
 		}

@@ -99,7 +99,11 @@ func (c *callback) reportHang() {
 	}
 	if !c.reported {
 		c.reported = true
-		c.o.Warn(Event{Type: "callback_hung", Name: c.info.Name, Text: fmt.Sprintf("a callback of this %s is still running %v after its context was cancelled", c.info.Kind, c.ttl)})
+		c.o.Warn(Event{
+			Type: "callback_hung",
+			Name: c.info.Name,
+			Text: fmt.Sprintf("a callback of this %s is still running %v after its context was cancelled", c.info.Kind, c.ttl),
+		})
 	}
 }
 

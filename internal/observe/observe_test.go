@@ -107,7 +107,10 @@ func TestMeter(t *testing.T) {
 func TestTraceContext(t *testing.T) {
 	const good = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	o, _ := newRecordingObserver()
-	for given, want := range map[string]string{good: good, "": "", "\"\n": "", strings.ToUpper(good): "", "00-00000000000000000000000000000000-b7ad6b7169203331-01": ""} {
+	for given, want := range map[string]string{
+		good: good, "": "", "\"\n": "", strings.ToUpper(good): "",
+		"00-00000000000000000000000000000000-b7ad6b7169203331-01": "",
+	} {
 		if got, _ := o.Carried(t.Context(), given, ""); got != want {
 			t.Errorf("%q is carried as %q", given, got)
 		}

@@ -63,7 +63,9 @@ func authority(name string) func(*x509.Certificate) {
 		c.Subject.CommonName = name
 		c.DNSNames = nil
 		c.ExtKeyUsage = nil
-		c.IsCA, c.KeyUsage, c.NotAfter = true, x509.KeyUsageCertSign, now.Add(3650*day)
+		c.IsCA = true
+		c.KeyUsage = x509.KeyUsageCertSign
+		c.NotAfter = now.Add(3650 * day)
 	}
 }
 
@@ -139,7 +141,13 @@ func TestCheckCustom(t *testing.T) {
 
 		{name: "CA is not set", code: "cert-config", is: pki.ErrCustomCert, harm: func(_ site, o *pki.Own) { o.CAFile = "" }},
 		{name: "key is not set", code: "cert-config", is: pki.ErrCustomCert, harm: func(_ site, o *pki.Own) { o.KeyFile = "" }},
-		{name: "client key is not set", code: "cert-config", is: pki.ErrCustomCert, says: "both are required", harm: func(_ site, o *pki.Own) { o.ClientCertFile = o.CertFile }},
+		{
+			name: "client key is not set",
+			code: "cert-config",
+			is:   pki.ErrCustomCert,
+			says: "both are required",
+			harm: func(_ site, o *pki.Own) { o.ClientCertFile = o.CertFile },
+		},
 		{name: "CA is not there", code: "cert-file", is: fs.ErrNotExist, says: "nowhere", harm: func(_ site, o *pki.Own) { o.CAFile = "/nowhere/ca" }},
 		{name: "certificate is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.Own) { o.CertFile += ".x" }},
 		{name: "key is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.Own) { o.KeyFile += ".x" }},
@@ -152,7 +160,13 @@ func TestCheckCustom(t *testing.T) {
 				b.Fatal(err)
 			}
 		}},
-		{name: "CA in DER", code: "cert-format", is: pki.ErrCustomCert, says: "openssl x509", harm: func(b site, o *pki.Own) { o.CAFile = b.put("ca.der", b.ca.cert.Raw) }},
+		{
+			name: "CA in DER",
+			code: "cert-format",
+			is:   pki.ErrCustomCert,
+			says: "openssl x509",
+			harm: func(b site, o *pki.Own) { o.CAFile = b.put("ca.der", b.ca.cert.Raw) },
+		},
 		{name: "CA with a byte order mark", code: "cert-format", is: pki.ErrCustomCert, says: "byte order mark", harm: func(b site, o *pki.Own) {
 			o.CAFile = b.put("ca", append([]byte("\ufeff"), read(b, o.CAFile)...))
 		}},
@@ -171,7 +185,8 @@ func TestCheckCustom(t *testing.T) {
 			o.KeyFile = b.put("x.key", pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte{1}}))
 		}},
 		{name: "key with an old passphrase", code: "cert-passphrase", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
-			o.KeyFile = b.put("x.key", pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Headers: map[string]string{"Proc-Type": "4,ENCRYPTED"}, Bytes: []byte{1}}))
+			o.KeyFile = b.put("x.key",
+				pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Headers: map[string]string{"Proc-Type": "4,ENCRYPTED"}, Bytes: []byte{1}}))
 		}},
 		{name: "CA is no CA", code: "cert-ca", is: pki.ErrCustomCert, says: "box1", harm: func(_ site, o *pki.Own) { o.CAFile = o.CertFile }},
 		{name: "signed by another CA", code: "cert-chain", is: pki.ErrCustomCert, says: "other CA", harm: func(b site, o *pki.Own) {
@@ -202,12 +217,30 @@ func TestCheckCustom(t *testing.T) {
 			})
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, mid, nil), mid)
 		}},
-		{name: "no server name set", code: "cert-name", is: pki.ErrCustomCert, says: "peer.corp, box1.corp", harm: func(_ site, o *pki.Own) { o.ServerName = "" }},
-		{name: "another server name", code: "cert-name", is: pki.ErrCustomCert, says: "peer.corp, box1.corp", harm: func(_ site, o *pki.Own) { o.ServerName = "peer.acme" }},
+		{
+			name: "no server name set",
+			code: "cert-name",
+			is:   pki.ErrCustomCert,
+			says: "peer.corp, box1.corp",
+			harm: func(_ site, o *pki.Own) { o.ServerName = "" },
+		},
+		{
+			name: "another server name",
+			code: "cert-name",
+			is:   pki.ErrCustomCert,
+			says: "peer.corp, box1.corp",
+			harm: func(_ site, o *pki.Own) { o.ServerName = "peer.acme" },
+		},
 		{name: "no name in the certificate", code: "cert-name", is: pki.ErrCustomCert, says: "no DNS name", harm: func(b site, o *pki.Own) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.DNSNames = nil }))
 		}},
-		{name: "common name not allowed", code: "cert-cn", is: pki.ErrCustomCert, says: `"box1"`, harm: func(_ site, o *pki.Own) { o.AllowedCNs = []string{"voter"} }},
+		{
+			name: "common name not allowed",
+			code: "cert-cn",
+			is:   pki.ErrCustomCert,
+			says: `"box1"`,
+			harm: func(_ site, o *pki.Own) { o.AllowedCNs = []string{"voter"} },
+		},
 		{name: "client's common name not allowed", code: "cert-cn", is: pki.ErrCustomCert, says: `"c"`, harm: func(b site, o *pki.Own) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("c", issue(b, b.ca, func(c *x509.Certificate) { c.Subject.CommonName = "c" }))
 			o.AllowedCNs = []string{"box1"}
@@ -223,7 +256,8 @@ func TestCheckCustom(t *testing.T) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.NotBefore, c.NotAfter = now.Add(-700*day), now.Add(29*day) }))
 		}},
 		{name: "short life by design", harm: func(b site, o *pki.Own) {
-			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.NotBefore, c.NotAfter = now.Add(-12*time.Hour), now.Add(12*time.Hour) }))
+			o.CertFile, o.KeyFile = b.pair("x",
+				issue(b, b.ca, func(c *x509.Certificate) { c.NotBefore, c.NotAfter = now.Add(-12*time.Hour), now.Add(12*time.Hour) }))
 		}},
 		{name: "client's ended", prob: "cert-expired", harm: func(b site, o *pki.Own) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("x", issue(b, b.ca, ended))

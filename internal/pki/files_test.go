@@ -228,7 +228,8 @@ func TestWriteFilesRefuses(t *testing.T) {
 		{"directory open to all", "file-mode", pki.ErrMode, "chmod 0700 ", func(dir string, _ pki.Files) error { return os.Chmod(dir, 0o755) }},
 		{"directory open to the group", "file-mode", pki.ErrMode, "chmod 0700 ", func(dir string, _ pki.Files) error { return os.Chmod(dir, 0o710) }},
 		{"key open to all", "file-mode", pki.ErrMode, "chmod 0600 ", func(_ string, f pki.Files) error { return os.Chmod(f.KeyFile, 0o644) }},
-		{"client's key open to the group", "file-mode", pki.ErrMode, "chmod 0600 ", func(_ string, f pki.Files) error { return os.Chmod(f.ClientKeyFile, 0o640) }},
+		{"client's key open to the group", "file-mode", pki.ErrMode, "chmod 0600 ",
+			func(_ string, f pki.Files) error { return os.Chmod(f.ClientKeyFile, 0o640) }},
 		{"a file where the directory should be", "cert-write", nil, "", func(dir string, _ pki.Files) error {
 			if err := os.RemoveAll(dir); err != nil {
 				return err

@@ -126,7 +126,10 @@ func TestKnownAnswersUnderGodebug(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%v\n%s", err, out)
 			}
-			for _, passed := range []string{"--- PASS: TestKnownAnswers/ca-acme.pem", "--- PASS: TestKnownAnswers/ca-long.pem", "--- PASS: TestGodebugReachesGo"} {
+			for _, passed := range []string{
+				"--- PASS: TestKnownAnswers/ca-acme.pem", "--- PASS: TestKnownAnswers/ca-long.pem",
+				"--- PASS: TestGodebugReachesGo",
+			} {
 				if !bytes.Contains(out, []byte(passed)) {
 					t.Errorf("no line %q in\n%s", passed, out)
 				}

@@ -236,7 +236,8 @@ func secretBytes(t *testing.T, s pki.Secret) []byte {
 
 func FuzzParseSecret(f *testing.F) {
 	for _, s := range []string{"", counting, strings.ToUpper(counting), counting[:40], "quorate1-", "quorate2-x", "hunter2",
-		counting + "\n", counting[:60] + "r" + counting[61:], utf16LE(counting), "\u201c" + counting + "\u201d", "quorate1-\u212a", "\xff\xfe", "quorate-", "quorate999999999999999999999-"} {
+		counting + "\n", counting[:60] + "r" + counting[61:], utf16LE(counting), "\u201c" + counting + "\u201d", "quorate1-\u212a",
+		"\xff\xfe", "quorate-", "quorate999999999999999999999-"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

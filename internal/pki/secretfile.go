@@ -27,7 +27,8 @@ func ReadSecretFile(path string) (Secret, error) {
 		case errors.Is(err, syscall.EISDIR):
 			do = "put the file there; a container engine makes a directory where the file that it should mount is missing: remove that one first"
 		case errors.Is(err, fs.ErrPermission): // by uid, since a container's user names are unknown outside it
-			do = fmt.Sprintf("if the node is to run as this user, run `chown %d %s` as root; else run this as the node's user", os.Geteuid(), problem.Word(path))
+			do = fmt.Sprintf("if the node is to run as this user, run `chown %d %s` as root; else run this as the node's user",
+				os.Geteuid(), problem.Word(path))
 		}
 		return Secret{}, fileError("secret-file", "cannot read the secret file "+path, do, err)
 	}

@@ -152,9 +152,11 @@ func TestHandshakes(t *testing.T) {
 		{"a voter's server leaf dials", one, change(two, func(f *pki.Files) { f.ClientCertFile, f.ClientKeyFile = f.CertFile, f.KeyFile }), now, false},
 		{"no client certificate", one, change(two, func(f *pki.Files) { f.ClientCertFile, f.ClientKeyFile = "", "" }), now, false},
 		{"same secret, other cluster", one, write(t, derive(t, counting, "acme2"), 0), now, false},
-		{"same secret, other cluster, name asked for", one, change(write(t, derive(t, counting, "acme2"), 0), func(f *pki.Files) { f.ServerName = "peer.acme" }), now, false},
+		{"same secret, other cluster, name asked for", one,
+			change(write(t, derive(t, counting, "acme2"), 0), func(f *pki.Files) { f.ServerName = "peer.acme" }), now, false},
 		{"other secret, same cluster", one, write(t, derive(t, pki.NewSecret().Text(), "acme"), 0), now, false},
-		{"other secret, the right CA trusted", one, change(write(t, derive(t, pki.NewSecret().Text(), "acme"), 0), func(f *pki.Files) { f.CAFile = one.CAFile }), now, false},
+		{"other secret, the right CA trusted", one,
+			change(write(t, derive(t, pki.NewSecret().Text(), "acme"), 0), func(f *pki.Files) { f.CAFile = one.CAFile }), now, false},
 		{"another name asked for", one, change(two, func(f *pki.Files) { f.ServerName = "peer.acme2" }), now, false},
 		{"an address asked for", one, change(two, func(f *pki.Files) { f.ServerName = "127.0.0.1" }), now, false},
 	}

@@ -16,7 +16,8 @@ func TestAlsoTrusting(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, second := k.SecretFingerprint(), state[1] != '-' && state[1] != state[0]; got != secrets[state[0]].Fingerprint() || (k.Also() != nil) != second {
+		got, second := k.SecretFingerprint(), state[1] != '-' && state[1] != state[0]
+		if got != secrets[state[0]].Fingerprint() || (k.Also() != nil) != second {
 			t.Errorf("%s shows %s and also trusts %v", state, got, k.Also())
 		}
 		files[state] = write(t, k, 0)
@@ -25,7 +26,11 @@ func TestAlsoTrusting(t *testing.T) {
 	for x, s := range files {
 		for y, c := range files {
 			serr, cerr := handshake(t,
-				&tls.Config{Certificates: []tls.Certificate{pair(t, s.CertFile, s.KeyFile)}, ClientCAs: pool(t, s), ClientAuth: tls.RequireAndVerifyClientCert},
+				&tls.Config{
+					Certificates: []tls.Certificate{pair(t, s.CertFile, s.KeyFile)},
+					ClientCAs:    pool(t, s),
+					ClientAuth:   tls.RequireAndVerifyClientCert,
+				},
 				&tls.Config{Certificates: []tls.Certificate{pair(t, c.ClientCertFile, c.ClientKeyFile)}, RootCAs: pool(t, c), ServerName: c.ServerName})
 			if got := serr == nil && cerr == nil; got != (trusts(x, y) && trusts(y, x)) {
 				t.Errorf("%s calls %s: %v; %v", y, x, cerr, serr)

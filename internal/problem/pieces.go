@@ -14,7 +14,8 @@ type Piece struct {
 var (
 	// commandStart matches the start of a command in advice: at the beginning, after punctuation, or
 	// after a word such as "see".
-	commandStart = regexp.MustCompile("(?:^|[:;,(] ?|\\b(?:see|with|run|under|or|on|then|until) )(`|(?:peer|etcdctl|systemctl|journalctl|df|dmesg|ss|ip|date|chmod|chown|mkdir|ls|rm|sudo)(?:[ ;,)]|$))")
+	commandStart = regexp.MustCompile("(?:^|[:;,(] ?|\\b(?:see|with|run|under|or|on|then|until) " +
+		")(`|(?:peer|etcdctl|systemctl|journalctl|df|dmesg|ss|ip|date|chmod|chown|mkdir|ls|rm|sudo)(?:[ ;,)]|$))")
 	// punctuation lists the marks that end a command in advice. A comma counts only if a space follows it, because an
 	// argument may contain commas, as in --lost n2,n3.
 	punctuation = []string{";", ")", ", ", ": ", ". ", " ("}

@@ -11,13 +11,17 @@ func TestPieces(t *testing.T) {
 		"":            "",
 		"start it":    "start it",
 		"peer status": "<peer status>",
-		"start them, or see why they cannot be reached: peer status there":                  "start them, or see why they cannot be reached: <peer status> there",
-		"see that the disk works and has room: df -h, dmesg; it is tried":                   "see that the disk works and has room: <df -h>, <dmesg>; it is tried",
-		"run `peer secret new` once and give every machine the line":                        "run <peer secret new> once and give every machine the line",
-		"make it writable: chown -R 0 '/a; b' && chmod 0700 '/a; b'":                        "make it writable: <chown -R 0 '/a; b' && chmod 0700 '/a; b'>",
-		"start one with peer dev or peer run (systemctl start peer, where systemd runs it)": "start one with <peer dev> or <peer run> (<systemctl start peer>, where systemd runs it)",
-		"take others': peer join --give-up-data; see docs/operations.md":                    "take others': <peer join --give-up-data>; see docs/operations.md",
-		"open the raft port for TCP between the peers":                                      "open the raft port for TCP between the peers",
+		"start them, or see why they cannot be reached: " +
+			"peer status there": "start them, or see why they cannot be reached: <peer status> there",
+		"see that the disk works and has room: df -h, dmesg; it is tried": "see that the disk works and has room: " +
+			"<df -h>, <dmesg>; it is tried",
+		"run `peer secret new` once and give every machine the line": "run <peer secret new> once and give every machine the line",
+		"make it writable: chown -R 0 '/a; b' && chmod 0700 '/a; b'": "make it writable: <chown -R 0 '/a; b' && chmod 0700 '/a; b'>",
+		"start one with peer dev or peer run (systemctl start peer, " +
+			"where systemd runs it)": "start one with <peer dev> or <peer run> (<systemctl start peer>, where systemd runs it)",
+		"take others': peer join --give-up-data; see docs/operations.md": "take others': " +
+			"<peer join --give-up-data>; see docs/operations.md",
+		"open the raft port for TCP between the peers": "open the raft port for TCP between the peers",
 		"run `this": "run `this",
 		"on n2, then peer accept CODE here. Otherwise wait": "on n2, then <peer accept CODE> here. Otherwise wait",
 		"name all: peer take-over --lost n3,n2, and wait":   "name all: <peer take-over --lost n3,n2>, and wait",
@@ -65,7 +69,8 @@ func FuzzPieces(f *testing.F) {
 
 func TestSteps(t *testing.T) {
 	got := fmt.Sprintf("%q", Steps("check the disk; if it is lost, on n2: peer reset --data-dir '/a; b' and start it; then wait"))
-	if want := `[{"check the disk" []} {"if it is lost, on n2: peer reset --data-dir '/a; b' and start it" ["peer reset --data-dir '/a; b'"]} {"then wait" []}]`; got != want {
+	want := `[{"check the disk" []} {"if it is lost, on n2: peer reset --data-dir '/a; b' and start it" ["peer reset --data-dir '/a; b'"]} {"then wait" []}]`
+	if got != want {
 		t.Errorf("%s, want\n%s", got, want)
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// Whatever is ordered: KILL comes by its time, TERM once and not before its own, and nothing else.
+// For any instruction, SIGKILL is sent by its deadline, SIGTERM once and not early, and no other signal.
 func TestNextSignal(t *testing.T) {
 	for _, term := range []time.Duration{0, 3, 7, 8} {
 		for _, kill := range []time.Duration{0, 1, 7, 12} {
@@ -49,8 +49,7 @@ func TestNextSignal(t *testing.T) {
 	}
 }
 
-// runWrapper is a process that starts a run under a watchdog, and then says nothing more: it is killed
-// by its own hand, or stands still.
+// runWrapper starts a run under a watchdog, and then kills or suspends itself.
 func runWrapper(how string) int {
 	run, env := NewRun(os.Environ())
 	w, err := Watch(run)
@@ -99,8 +98,9 @@ func TestMain(m *testing.M) {
 func TestWatchdog(t *testing.T) {
 	const (
 		inGroup = `trap "" TERM; sh -c 'trap "" TERM; echo $$ >>$PIDS; while :; do sleep 0.1; done' & `
-		strays  = `timeout 600 sh -c 'echo $$ >>$PIDS; while :; do sleep 0.1; done' & setsid sh -c 'trap "" TERM; echo $$ >>$PIDS; while :; do sleep 0.1; done' & wait`
-		plain   = inGroup + inGroup + `echo $$ >>$PIDS; wait`
+		strays  = `timeout 600 sh -c 'echo $$ >>$PIDS; while :; do sleep 0.1; done' & ` +
+			`setsid sh -c 'trap "" TERM; echo $$ >>$PIDS; while :; do sleep 0.1; done' & wait`
+		plain = inGroup + inGroup + `echo $$ >>$PIDS; wait`
 	)
 	for _, how := range []string{"killed", "still", "untold"} {
 		for name, script := range map[string]string{"group": plain, "strays": inGroup + strays} {
@@ -142,7 +142,7 @@ func TestWatchdog(t *testing.T) {
 	}
 }
 
-// One that was killed by mistake is replaced, and one that is over has done nothing.
+// A killed watchdog is replaced, and one that is stopped normally has sent no signal.
 func TestWatchdogIsReplaced(t *testing.T) {
 	run, env := NewRun(os.Environ())
 	w, err := Watch(run)

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// Whoever sees the same keys and candidates, in any order, decides the same. With equal weights
-// nobody has two keys more than another; else everybody has its part, or one more.
+// The assignment does not depend on the order of the inputs. Each candidate gets its weighted share, or one key more.
 func TestAssign(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 7))
 	for try := range 2000 {

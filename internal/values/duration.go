@@ -87,4 +87,5 @@ func ParseDuration(text string) (time.Duration, error) {
 
 const maxDuration = time.Duration(1<<63 - 1)
 
-var unitNames = map[time.Duration]string{time.Nanosecond: "ns", time.Microsecond: "us", time.Millisecond: "ms", time.Second: "s", time.Minute: "m", time.Hour: "h"}
+var unitNames = map[time.Duration]string{time.Nanosecond: "ns", time.Microsecond: "us", time.Millisecond: "ms", time.Second: "s",
+	time.Minute: "m", time.Hour: "h"}

@@ -18,9 +18,23 @@ func TestParse(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"": "write a number and a unit", " ": "it is empty", "30": "it has no unit; write 30s", "-5": "it has no unit; write 5s", "1h30": "it has no unit; write 30s",
-		"1,5h": `",5h" is not a unit`, "5x": `"x" is not a unit; the units are`, "2 months": `"months" is not a unit`, "PT5S": `does not begin with a number`, "abc": "write it as in 90s",
-		"106752d": "the maximum duration", "99999999999999999999s": "the maximum duration", "106751d106751d": "the maximum duration", "--1s": "does not begin with a number", "1..5s": "is not a unit", "1 30s": "a unit is missing", "1\u00a030s": "a unit is missing",
+		"":                      "write a number and a unit",
+		" ":                     "it is empty",
+		"30":                    "it has no unit; write 30s",
+		"-5":                    "it has no unit; write 5s",
+		"1h30":                  "it has no unit; write 30s",
+		"1,5h":                  `",5h" is not a unit`,
+		"5x":                    `"x" is not a unit; the units are`,
+		"2 months":              `"months" is not a unit`,
+		"PT5S":                  `does not begin with a number`,
+		"abc":                   "write it as in 90s",
+		"106752d":               "the maximum duration",
+		"99999999999999999999s": "the maximum duration",
+		"106751d106751d":        "the maximum duration",
+		"--1s":                  "does not begin with a number",
+		"1..5s":                 "is not a unit",
+		"1 30s":                 "a unit is missing",
+		"1\u00a030s":            "a unit is missing",
 	} {
 		if got, err := ParseDuration(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, %v, want %q", text, got, err, want)

@@ -66,7 +66,8 @@ func TestMountedHandler(t *testing.T) {
 			{"localhost:8080", "", "none", "DELETE", 405},
 			{"acme.example", "https://acme.example", "same-origin", "PUT", 405},
 		}},
-		{"With `Write`, the program's own pages and its other clients may change settings, enqueue items and begin runs. Pages of other sites still get 403.", write, []request{
+		{"With `Write`, the program's own pages and its other clients may change settings, enqueue items and begin runs. " +
+			"Pages of other sites still get 403.", write, []request{
 			{"acme.example", "https://acme.example", "same-origin", "PUT", 200},
 			{"localhost:8080", "", "", "POST", 200},
 			{"acme.example", "https://evil.example", "cross-site", "POST", 403},
@@ -74,14 +75,17 @@ func TestMountedHandler(t *testing.T) {
 			{"localhost:8080", "http://localhost:3000", "same-site", "PUT", 403},
 			{"evil.example:8080", "http://evil.example:8080", "same-origin", "PUT", 421},
 		}},
-		{"With `Hold`, they may hold locks, lead, take items and runs, and list instances of any service. Only the caller gets the ID of its hold, which has 128 random bits. Pages of other sites still get 403.", write, []request{
+		{"With `Hold`, they may hold locks, lead, take items and runs, and list instances of any service. " +
+			"Only the caller gets the ID of its hold, which has 128 random bits. Pages of other sites still get 403.", write, []request{
 			{"acme.example", "https://acme.example", "same-origin", "POST", 200},
 			{"localhost:8080", "", "", "PATCH", 200},
 			{"acme.example", "https://evil.example", "cross-site", "POST", 403},
 			{"acme.example", "null", "", "DELETE", 403},
 		}},
-		{"With `Operate`, they may take locks and items from their holders, read earlier values of settings, and remove data.", write, nil}, // see TestHandlerOperates in node
-		{"Topics are served only with `Topics`. Then `Write` lets callers publish, and `Hold` lets them be subscribers.", write, nil},       // see TestHandlerTopics in node
+		// see TestHandlerOperates in node
+		{"With `Operate`, they may take locks and items from their holders, read earlier values of settings, and remove data.", write, nil},
+		{"Topics are served only with `Topics`. Then `Write` lets callers publish, and `Hold` lets them be subscribers.", write,
+			nil}, // see TestHandlerTopics in node
 	}
 	page, err := os.ReadFile("../../SECURITY.md")
 	if err != nil {
