@@ -18,7 +18,7 @@ import (
 // Watch implements clientv3.Watcher.
 func (w *sharedWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
 	from := w.Watcher.Watch(ctx, key, opts...)
-	if !etcdpatch.OfNamespace("Watch") {
+	if !etcdpatch.CalledByNamespace("Watch") {
 		return from
 	}
 	out := make(chan clientv3.WatchResponse)
@@ -28,7 +28,7 @@ func (w *sharedWatcher) Watch(ctx context.Context, key string, opts ...clientv3.
 
 // Close leaves the watches of other users open. It lets a closed namespace end its own watches.
 func (w *sharedWatcher) Close() error {
-	if etcdpatch.OfNamespace("Close") {
+	if etcdpatch.CalledByNamespace("Close") {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.namespaceClosed.Broadcast()

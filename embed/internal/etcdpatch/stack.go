@@ -38,7 +38,7 @@ func onStack(prefixes ...string) bool {
 const namespaceWatcher = "go.etcd.io/etcd/client/v3/namespace.(*watcherPrefix)."
 
 // CalledByNamespace reports whether its caller was called by the named method of a clientv3/namespace watcher.
-func OfNamespace(method string) bool {
+func CalledByNamespace(method string) bool {
 	var at [4]uintptr
 	frames := runtime.CallersFrames(at[:runtime.Callers(3, at[:])])
 	for {
