@@ -24,9 +24,9 @@ func classifyFatal(msg string, cause error, dir string) error {
 	case disk.IsFull(cause):
 		return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member died because the disk is full", why,
 			disk.Room(dir, cause)+", then restart the process")
-	case failure.IsNoFiles(cause): // must come before the WAL cases: the data is intact
+	case failure.IsOutOfFiles(cause): // must come before the WAL cases: the data is intact
 		return problem.RefuseCause(ErrFatal, cause, "too-many-files", "the member died because its process has too many open files", why,
-			failure.MoreFiles+", then restart the process")
+			failure.FileLimitAdvice+", then restart the process")
 	case errors.Is(cause, syscall.ENOMEM):
 		return problem.RefuseCause(ErrFatal, cause, "no-memory", "the member died because its process is out of memory", why,
 			"raise the memory limit (MemoryMax= of the unit, the container's limit, or ulimit -v), then restart the process")
@@ -38,7 +38,7 @@ func classifyFatal(msg string, cause error, dir string) error {
 		strings.Contains(msg, "failed to find revision pair"),
 		strings.Contains(msg, "unexpected smaller revision"),
 		strings.Contains(msg, "out of range"): // raft: tocommit(n) is out of range: the log lost entries
-		return failure.Damaged(why, cause)
+		return failure.Corrupt(why, cause)
 	case strings.Contains(msg, "invalid downgrade"):
 		return failure.NewerVersion(why, cause)
 	case errors.Is(cause, syscall.EIO):
@@ -57,22 +57,22 @@ func classifyStart(err error, c Config) error {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return problem.RefuseCause(ErrPortInUse, err, "port-in-use", fmt.Sprintf("the address of %s is in use", c.PeerURL), msg,
 			"stop the program that listens there (see: ss -lptn), or choose another port")
-	case errors.As(err, &listen) && listen.Op == "listen" && !failure.IsNoFiles(err):
+	case errors.As(err, &listen) && listen.Op == "listen" && !failure.IsOutOfFiles(err):
 		return problem.RefuseCause(ErrConfig, err, "listen-refused", fmt.Sprintf("the member cannot listen on the address of %s", c.PeerURL), msg,
 			"use an address of this machine (see: ip addr) and a port above 1023")
 	case disk.IsFull(err):
 		return problem.RefuseCause(ErrNoSpace, err, "disk-full", "the member cannot start because the disk is full", msg,
 			disk.Room(c.Dir, err)+", then start again")
-	case failure.IsScarce(err):
-		return failure.Scarce(err)
+	case failure.IsResourceExhausted(err):
+		return failure.ResourceExhausted(err)
 	case errors.Is(err, syscall.EACCES) || errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EROFS):
 		return failure.NotWritable(c.Dir, err)
 	case strings.Contains(msg, "version") && strings.Contains(msg, "is not supported"):
 		return failure.NewerVersion(msg, err)
 	case strings.Contains(msg, "database file"), strings.Contains(msg, "wal: "), strings.Contains(msg, "walpb: "), strings.Contains(msg, "snap: "):
-		return failure.Damaged(msg, err)
+		return failure.Corrupt(msg, err)
 	case errors.Is(err, proto.Error): // a record in an older WAL segment cannot be decoded
-		return failure.Damaged(msg, err)
+		return failure.Corrupt(msg, err)
 	}
 	return problem.RefuseCause(ErrConfig, err, "start-refused", "etcd refused to start the member", msg, "correct the configuration and start again")
 }

@@ -106,10 +106,10 @@ func checkInitialSpace(c Config) error {
 	case err != nil:
 		return nil
 	case free.Files < initialFiles:
-		return failure.FullFor(dir,
+		return failure.DiskFull(dir,
 			fmt.Sprintf("only %d more files can be created there, but a new member creates %d as soon as it starts", free.Files, initialFiles), nil)
 	case free.Bytes < initialBytes:
-		return failure.FullFor(dir, fmt.Sprintf("%d MiB are free, but a new member writes %d MiB as soon as it starts", free.Bytes>>20, initialBytes>>20), nil)
+		return failure.DiskFull(dir, fmt.Sprintf("%d MiB are free, but a new member writes %d MiB as soon as it starts", free.Bytes>>20, initialBytes>>20), nil)
 	}
 	return nil
 }

@@ -136,7 +136,7 @@ func (m *Member) CheckCorruption() error {
 	select {
 	case err := <-result:
 		if err != nil {
-			return failure.Damaged("a comparison with the other members failed: "+err.Error(), err)
+			return failure.Corrupt("a comparison with the other members failed: "+err.Error(), err)
 		}
 		return nil
 	case <-m.ctx.Done():

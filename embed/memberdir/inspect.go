@@ -126,7 +126,7 @@ func checkWALLocation(dir Dir) error {
 func missingDBError(dir Dir) error {
 	why := fmt.Sprintf("there is a WAL in %s, but no database at %s", dir.WAL(), dir.DB())
 	if dir.Log == "" {
-		return failure.Damaged(why, nil)
+		return failure.Corrupt(why, nil)
 	}
 	return failure.CorruptWithAdvice(why, nil,
 		"check that the disk of the data directory is mounted; "+failure.DataLossAdvice)
@@ -146,12 +146,12 @@ func readError(what, path string, err error) error {
 		}
 		return problem.RefuseCause(failure.ErrDirInUse, err, "dir-in-use", fmt.Sprintf("%s %s is in use", what, path), "another program has it open",
 			"stop that program (find it with: fuser "+problem.Word(path)+"), then start again")
-	case failure.IsScarce(err):
-		return failure.Scarce(err)
+	case failure.IsResourceExhausted(err):
+		return failure.ResourceExhausted(err)
 	case errors.Is(err, fs.ErrPermission):
 		return failure.NotWritable(filepath.Dir(path), err)
 	}
-	return failure.Damaged(fmt.Sprintf("%s %s cannot be read: %v", what, path, err), err)
+	return failure.Corrupt(fmt.Sprintf("%s %s cannot be read: %v", what, path, err), err)
 }
 
 // isUninitialized reports whether a member was stopped or killed early in its first start: after it created its WAL,

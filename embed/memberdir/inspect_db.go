@@ -90,7 +90,7 @@ func (d *dbInfo) checkIndex(log *walInfo) error {
 	if log.lastIndex >= d.applied {
 		return nil
 	}
-	return failure.Damaged(fmt.Sprintf("the WAL ends at entry %d, but the database has entry %d: entries are lost", log.lastIndex, d.applied), nil)
+	return failure.Corrupt(fmt.Sprintf("the WAL ends at entry %d, but the database has entry %d: entries are lost", log.lastIndex, d.applied), nil)
 }
 
 // readDB reads through a database in the same way as etcd will at its start.

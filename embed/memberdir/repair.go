@@ -28,9 +28,9 @@ func (d Dir) RepairLog() error {
 	case err == nil:
 		return nil
 	case disk.IsFull(err):
-		return failure.FullFor(d.WAL(), "the incomplete last write of its WAL cannot be removed: "+err.Error(), err)
-	case failure.IsScarce(err):
-		return failure.Scarce(err)
+		return failure.DiskFull(d.WAL(), "the incomplete last write of its WAL cannot be removed: "+err.Error(), err)
+	case failure.IsResourceExhausted(err):
+		return failure.ResourceExhausted(err)
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return failure.NotWritable(d.WAL(), err)
 	default:

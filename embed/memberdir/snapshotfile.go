@@ -90,7 +90,7 @@ func checkSnapshot(path string, t *throttle) (SnapshotFacts, error) {
 		}
 		return db.read(tx)
 	})
-	if failure.IsScarce(err) {
+	if failure.IsResourceExhausted(err) {
 		return facts, unreadableSnapshotError(path, err)
 	}
 	if damage, ok := errors.AsType[*problem.Error](err); ok && errors.Is(err, failure.ErrDamaged) {
@@ -173,7 +173,7 @@ func readContent(tx interface {
 }, put func(bucket, k, v []byte) error) (c Content, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = failure.Damaged(fmt.Sprint("the database cannot be read: ", p), nil)
+			err = failure.Corrupt(fmt.Sprint("the database cannot be read: ", p), nil)
 		}
 	}()
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
@@ -195,10 +195,10 @@ func readContent(tx interface {
 		var last []byte
 		return b.ForEach(func(k, v []byte) error {
 			if v == nil {
-				return failure.Damaged(fmt.Sprintf("bucket %s has a nested bucket, which etcd never creates", name), nil)
+				return failure.Corrupt(fmt.Sprintf("bucket %s has a nested bucket, which etcd never creates", name), nil)
 			}
 			if bytes.Compare(k, last) <= 0 {
-				return failure.Damaged(fmt.Sprintf("the keys in bucket %s are out of order", name), nil)
+				return failure.Corrupt(fmt.Sprintf("the keys in bucket %s are out of order", name), nil)
 			}
 			last = k
 			if bytes.Equal(name, schema.Key.Name()) {
@@ -216,7 +216,7 @@ func readContent(tx interface {
 func checkRecord(revision, record []byte) error {
 	at := mvcc.BytesToRev(revision)
 	if err := proto.Unmarshal(record, new(mvccpb.KeyValue)); err != nil {
-		return failure.Damaged(fmt.Sprintf("the record of revision %d cannot be read", at.Main), err)
+		return failure.Corrupt(fmt.Sprintf("the record of revision %d cannot be read", at.Main), err)
 	}
 	return nil
 }
@@ -233,7 +233,7 @@ func unreadableSnapshotError(path string, err error) error {
 		code = "snapshot-missing"
 		do = "peer snapshot ls lists a node's snapshots"
 	}
-	if p, ok := failure.Scarce(err).(*problem.Error); ok && failure.IsScarce(err) {
+	if p, ok := failure.ResourceExhausted(err).(*problem.Error); ok && failure.IsResourceExhausted(err) {
 		do = p.Do
 	}
 	return problem.RefuseCause(failure.ErrSnapshot, err, code, "the snapshot "+path+" cannot be read", err.Error(), do)

@@ -48,7 +48,7 @@ func SnapshotKeys(path string, at int64, wanted func(key string) bool) (map[stri
 		return nil
 	})
 	switch {
-	case failure.IsScarce(err):
+	case failure.IsResourceExhausted(err):
 		return nil, unreadableSnapshotError(path, err)
 	case err != nil:
 		return nil, corruptSnapshotError(path, err.Error(), err)

@@ -70,7 +70,7 @@ func (w *logWatcher) Sync() error { return nil }
 func IsSurvivable(msg string, cause error) bool {
 	switch msg {
 	case "failed to save snapshot", "failed to release wal", "failed to release Raft wal":
-		return failure.IsNoFiles(cause)
+		return failure.IsOutOfFiles(cause)
 	}
 	return false
 }

@@ -13,26 +13,26 @@ import (
 )
 
 // FileLimitAdvice is the advice for errors that match IsOutOfFiles.
-const MoreFiles = "raise the open file limit (LimitNOFILE= of the unit, or ulimit -n)"
+const FileLimitAdvice = "raise the open file limit (LimitNOFILE= of the unit, or ulimit -n)"
 
-func IsNoFiles(err error) bool {
+func IsOutOfFiles(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
 // IsResourceExhausted reports whether the process ran out of files or memory, which implies nothing about the data.
-func IsScarce(err error) bool { return IsNoFiles(err) || errors.Is(err, syscall.ENOMEM) }
+func IsResourceExhausted(err error) bool { return IsOutOfFiles(err) || errors.Is(err, syscall.ENOMEM) }
 
 // ResourceExhausted returns the problem for errors that match IsResourceExhausted.
-func Scarce(err error) error {
+func ResourceExhausted(err error) error {
 	if errors.Is(err, syscall.ENOMEM) {
 		return problem.RefuseCause(ErrConfig, err, "no-memory", "the member cannot start because its process is out of memory", err.Error(),
 			"raise the memory limit (MemoryMax= of the unit, the container's limit, or ulimit -v), then start again")
 	}
 	return problem.RefuseCause(ErrConfig, err, "too-many-files", "the member cannot start because its process has too many open files", err.Error(),
-		MoreFiles+", then start again")
+		FileLimitAdvice+", then start again")
 }
 
-func Damaged(why string, cause error) error {
+func Corrupt(why string, cause error) error {
 	return CorruptWithAdvice(why, cause, "check the disk (dmesg, smartctl -a); "+DataLossAdvice)
 }
 
@@ -64,8 +64,8 @@ func environmentError(why string, cause error) error {
 		if cause != nil {
 			err.causes = append(err.causes, cause)
 		}
-		if IsScarce(errno) {
-			return Scarce(err)
+		if IsResourceExhausted(errno) {
+			return ResourceExhausted(err)
 		}
 		if file, ok := errors.AsType[*fs.PathError](cause); ok {
 			return DirError(filepath.Dir(file.Path), err)
@@ -102,14 +102,14 @@ func NotWritable(dir string, err error) error {
 func DirError(dir string, err error) error {
 	switch {
 	case disk.IsFull(err):
-		return FullFor(dir, err.Error(), err)
-	case IsNoFiles(err):
-		return Scarce(err)
+		return DiskFull(dir, err.Error(), err)
+	case IsOutOfFiles(err):
+		return ResourceExhausted(err)
 	}
 	return NotWritable(dir, err)
 }
 
-func FullFor(dir, why string, cause error) error {
+func DiskFull(dir, why string, cause error) error {
 	return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member cannot start because the disk is full", why,
 		disk.Room(dir, cause)+", then start again")
 }

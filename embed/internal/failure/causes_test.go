@@ -13,7 +13,7 @@ func TestEnvironmentErrorIsNotCorruption(t *testing.T) {
 		syscall.EACCES: ErrDir, syscall.EPERM: ErrDir, syscall.EROFS: ErrDir, syscall.EIO: ErrDamaged,
 	} {
 		cause := &fs.PathError{Op: "write", Path: "/data/wal/0.tmp", Err: errno}
-		for _, err := range []error{Damaged("the log cannot be read", cause), Damaged("etcd panicked: "+cause.Error(), nil)} {
+		for _, err := range []error{Corrupt("the log cannot be read", cause), Corrupt("etcd panicked: "+cause.Error(), nil)} {
 			if !errors.Is(err, want) || errors.Is(err, ErrDamaged) != (want == ErrDamaged) {
 				t.Errorf("%v: %v", errno, err)
 			}

@@ -29,14 +29,14 @@ func (m *Maintainer) RunPreallocator(ctx context.Context) {
 	failed := make(chan error) // the WAL receives from it only when it needs the segment
 	defer close(failed)
 	err := s.TakeOver(failed)
-	if failure.IsNoFiles(err) || disk.IsFull(err) {
+	if failure.IsOutOfFiles(err) || disk.IsFull(err) {
 		m.log.Warn("the next WAL segment cannot be allocated yet; retrying", "member", m.name, "error", err)
 	}
 	for err != nil {
 		report := failed
 		var retry <-chan time.Time
 		switch {
-		case failure.IsNoFiles(err):
+		case failure.IsOutOfFiles(err):
 			report = nil // descriptors return soon, so the WAL waits
 			retry = time.After(openRetryInterval)
 		case disk.IsFull(err): // a disk may stay full, so a WAL that needs the segment fails instead of hanging
