@@ -65,7 +65,7 @@ func (m *Member) runBackpressure() {
 		} else {
 			delay = 0
 		}
-		m.gates.Quota.Admission.Brake(delay)
+		m.gates.Quota.Admission.SetWriteDelay(delay)
 	}
 }
 

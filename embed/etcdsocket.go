@@ -69,8 +69,8 @@ func (s *etcdSocket) stopServer() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.server != nil {
-		defer s.closeConns()                                // gRPC does not know the connections that have sent nothing
-		t := time.AfterFunc(inprocess.DeadTimeout, func() { // a client sends nothing, or never reads its response
+		defer s.closeConns()                                      // gRPC does not know the connections that have sent nothing
+		t := time.AfterFunc(inprocess.DeadMemberTimeout, func() { // a client sends nothing, or never reads its response
 			s.closeConns()
 			s.server.Stop()
 		})

@@ -25,7 +25,7 @@ func (g governedCluster) MemberRemove(ctx context.Context, in *pb.MemberRemoveRe
 
 // requestRemoval passes the removal to Config.Governed, and responds as etcd would.
 func (m *Member) requestRemoval(ctx context.Context, in *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	return inprocess.Once(ctx, m.caller(), func(ctx context.Context) (*pb.MemberRemoveResponse, error) {
+	return inprocess.CallOnce(ctx, m.caller(), func(ctx context.Context) (*pb.MemberRemoveResponse, error) {
 		if err := m.cfg.Governed(ctx, in.GetID()); err != nil {
 			return nil, err
 		}

@@ -34,7 +34,7 @@ func (m *Member) learnerUnary(ctx context.Context, req any, info *grpc.UnaryServ
 					return nil, rpctypes.ErrGRPCNoLeader
 				}
 				return m.admitUnary(ctx, req, info, func(ctx context.Context, req any) (any, error) {
-					return method.Handler(info.Server, ctx, func(to any) error { return inprocess.Hand(to, req) }, nil)
+					return method.Handler(info.Server, ctx, func(to any) error { return inprocess.CopyMessage(to, req) }, nil)
 				})
 			}
 		}
@@ -74,7 +74,7 @@ func (m *Member) enforceRequireLeader(ss grpc.ServerStream) grpc.ServerStream {
 		return ss
 	}
 	md, _ := metadata.FromIncomingContext(ss.Context())
-	return &contextStream{ServerStream: ss, ctx: requireLeaderContext{m.gates.Absences.Bound(metadata.NewOutgoingContext(ss.Context(), md))}}
+	return &contextStream{ServerStream: ss, ctx: requireLeaderContext{m.gates.LeaderLoss.WrapContext(metadata.NewOutgoingContext(ss.Context(), md))}}
 }
 
 // requireLeaderContext returns ErrNoLeader from Err if it was cancelled for lack of a leader, as etcd's stream

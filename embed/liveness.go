@@ -40,14 +40,14 @@ func (p *readProber) startOrJoin(read func() error) *readProbe {
 // Answers is a liveness check: it returns nil if the member serves a local read before ctx is done. It also returns
 // nil during defragmentation, which can take a minute on a slow disk. It contacts no peer.
 func (m *Member) Answers(ctx context.Context) error {
-	defragCount := m.gates.Rewrites.Count()
+	defragCount := m.gates.Defrag.Count()
 	probe := m.prober.startOrJoin(m.readLocally)
 	select {
 	case <-probe.done:
 		return probe.err
 	case <-ctx.Done():
 	}
-	if m.gates.Rewrites.Excuse(defragCount) {
+	if m.gates.Defrag.MayHaveDelayed(defragCount) {
 		return nil
 	}
 	return fmt.Errorf("no response: %w", context.Cause(ctx))

@@ -17,11 +17,11 @@ func TestAnswersDuringDefrag(t *testing.T) {
 	if err := m.Answers(t.Context()); err != nil {
 		t.Errorf("a member that is well: %v", err)
 	}
-	began := m.gates.Rewrites.Count()
+	began := m.gates.Defrag.Count()
 	if _, err := m.client.Defragment(t.Context(), ""); err != nil {
 		t.Fatal(err)
 	}
-	if !m.gates.Rewrites.Excuse(began) {
+	if !m.gates.Defrag.MayHaveDelayed(began) {
 		t.Error("a rewriting excuses nothing")
 	}
 
@@ -36,7 +36,7 @@ func TestAnswersDuringDefrag(t *testing.T) {
 	if look() == nil {
 		t.Error("a member that does not answer is well")
 	}
-	end, err := m.gates.Rewrites.Begin(t.Context())
+	end, err := m.gates.Defrag.Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,13 +25,13 @@ import (
 // List returns the cluster's member list, sorted by ID. It makes a linearizable read.
 func (m *Member) List(ctx context.Context) ([]MemberInfo, error) {
 	for {
-		l, err := inprocess.Once(ctx, m.caller(), func(ctx context.Context) ([]*membership.Member, error) {
+		l, err := inprocess.CallOnce(ctx, m.caller(), func(ctx context.Context) ([]*membership.Member, error) {
 			return m.srv.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 		})
 		if err == nil {
 			return toMemberInfos(l), nil
 		}
-		if ctx.Err() != nil || !wait.Sleep(m.ctx, inprocess.FirstPause) { // retry: a new leader may come at any moment
+		if ctx.Err() != nil || !wait.Sleep(m.ctx, inprocess.MinBackoff) { // retry: a new leader may come at any moment
 			return nil, fmt.Errorf("read the member list: %w", err)
 		}
 	}
@@ -71,7 +71,7 @@ func (m *Member) Remove(ctx context.Context, id uint64) error {
 func (m *Member) HandOn(ctx context.Context, to uint64) error {
 	self := uint64(m.srv.MemberID())
 	for {
-		timedOut, err := inprocess.Once(ctx, m.caller(), func(ctx context.Context) (bool, error) {
+		timedOut, err := inprocess.CallOnce(ctx, m.caller(), func(ctx context.Context) (bool, error) {
 			try, cancel := context.WithTimeout(ctx, m.cfg.Election)
 			defer cancel()
 			err := m.srv.MoveLeader(try, self, to)

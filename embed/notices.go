@@ -139,7 +139,7 @@ func (m *Member) applyNotices() {
 		low = &lowVoters{ids, len(m.voterIDs()) == 1}
 	}
 	m.guard.lowVoters.Store(low)
-	m.gates.Quota.Admission.Shut(m.votersBlockingQuorum(condBacklog) != nil)
+	m.gates.Quota.Admission.SetRejectData(m.votersBlockingQuorum(condBacklog) != nil)
 }
 
 // noticePath is the raft port's endpoint for notices. Its parameters are the sender's ID, and true or false for some

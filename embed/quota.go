@@ -37,7 +37,7 @@ func commonQuota(own int64, members int, quotas string) int64 {
 }
 
 // quota returns the effective quota, which is negative if there is none.
-func (m *Member) quota() int64 { return m.gates.Quota.Bound(m.cfg.QuotaBytes) }
+func (m *Member) quota() int64 { return m.gates.Quota.EffectiveQuota(m.cfg.QuotaBytes) }
 
 // pollQuotas keeps the common quota up to date.
 func (m *Member) pollQuotas() {
@@ -51,7 +51,7 @@ func (m *Member) pollQuotas() {
 			for _, kv := range r.KVs {
 				quotas = string(kv.Value)
 			}
-			m.gates.Quota.Common.Store(commonQuota(m.cfg.QuotaBytes, len(m.Members()), quotas))
+			m.gates.Quota.ClusterQuota.Store(commonQuota(m.cfg.QuotaBytes, len(m.Members()), quotas))
 			return nil
 		})
 	}

@@ -102,7 +102,7 @@ func (m *Member) SendSnapshot(ctx context.Context, w io.Writer) error {
 	}
 	return m.withSnapshotTx(ctx, interrupt, func(tx snapshotTx) error {
 		sum := sha256.New()
-		if _, err := tx.WriteTo(io.MultiWriter(contextWriter{ctx, w, tx.GoesOn}, sum)); err != nil {
+		if _, err := tx.WriteTo(io.MultiWriter(contextWriter{ctx, w, tx.RecordProgress}, sum)); err != nil {
 			return fmt.Errorf("send snapshot: %w", err)
 		}
 		if _, err := w.Write(sum.Sum(nil)); err != nil {
@@ -140,22 +140,22 @@ func (m *Member) withLifetime(ctx context.Context) (_ context.Context, cancel fu
 // snapshotTx is a read transaction that holds off defragmentation.
 type snapshotTx struct {
 	memberdir.Tx
-	*inprocess.FileCopy
+	*inprocess.ActiveSnapshot
 	db backend.Backend
 }
 
 // withSnapshotTx calls do with a read transaction that blocks no other call. do must return when ctx is done, and ctx
 // must be cancelled when the member stops. interrupt, if not nil, aborts a stalled reader that blocks defragmentation.
 func (m *Member) withSnapshotTx(ctx context.Context, interrupt func(), do func(snapshotTx) error) error {
-	c, err := m.gates.Rewrites.Copying(ctx, interrupt)
+	c, err := m.gates.Defrag.BeginSnapshot(ctx, interrupt)
 	if err != nil {
 		return err
 	}
 	defer c.End()
-	if !m.gates.Store.Enter() {
+	if !m.gates.Store.Acquire() {
 		return ErrStopped
 	}
-	defer m.gates.Store.Leave()
+	defer m.gates.Store.Release()
 	var db backend.Backend
 	var snap backend.Snapshot
 	etcdpatch.WithDatabase(m.srv, func(be backend.Backend) {

@@ -20,7 +20,7 @@ func TestSnapshotAndDefragExcludeEachOther(t *testing.T) {
 		}
 		<-m.Ready()
 		ctx := t.Context()
-		c, err := m.gates.Rewrites.Copying(ctx, nil)
+		c, err := m.gates.Defrag.BeginSnapshot(ctx, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -42,7 +42,7 @@ func TestSnapshotAndDefragExcludeEachOther(t *testing.T) {
 		if err := <-rewritten; err != nil {
 			t.Error(err)
 		}
-		end, err := m.gates.Rewrites.Begin(ctx)
+		end, err := m.gates.Defrag.Begin(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}

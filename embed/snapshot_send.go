@@ -25,12 +25,12 @@ func (m *Member) trackClientSnapshot(next grpc.StreamHandler) grpc.StreamHandler
 	return func(srv any, ss grpc.ServerStream) error {
 		ctx, cancel := context.WithCancelCause(ss.Context())
 		defer cancel(nil)
-		c, err := m.gates.Rewrites.Copying(ctx, func() { cancel(inprocess.ErrCutOff) })
+		c, err := m.gates.Defrag.BeginSnapshot(ctx, func() { cancel(inprocess.ErrSnapshotAborted) })
 		if err != nil {
 			return status.FromContextError(err).Err()
 		}
 		defer c.End()
-		return inprocess.CutOff(ctx, next(srv, &snapshotStream{&contextStream{ServerStream: ss, ctx: ctx}, c}))
+		return inprocess.SnapshotError(ctx, next(srv, &snapshotStream{&contextStream{ServerStream: ss, ctx: ctx}, c}))
 	}
 }
 
@@ -38,7 +38,7 @@ func (m *Member) trackClientSnapshot(next grpc.StreamHandler) grpc.StreamHandler
 // gRPC's own SendMsg would keep blocking.
 type snapshotStream struct {
 	*contextStream
-	reader *inprocess.FileCopy
+	reader *inprocess.ActiveSnapshot
 }
 
 func (s *snapshotStream) SendMsg(m any) error {
@@ -46,7 +46,7 @@ func (s *snapshotStream) SendMsg(m any) error {
 	go func() { sent <- s.contextStream.SendMsg(m) }() // returns at the latest when the stream closes
 	select {
 	case err := <-sent:
-		s.reader.GoesOn()
+		s.reader.RecordProgress()
 		return err
 	case <-s.ctx.Done():
 		return s.ctx.Err()
@@ -55,7 +55,7 @@ func (s *snapshotStream) SendMsg(m any) error {
 
 // snapshotTransport intercepts the raft snapshots that etcd sends to its peers.
 type snapshotTransport struct {
-	defrags *inprocess.Rewrites
+	defrags *inprocess.DefragGate
 	next    http.RoundTripper
 
 	// database returns nil while etcd defragments or replaces the database. It does not block, because etcd may itself
@@ -67,7 +67,7 @@ type snapshotTransport struct {
 // field, a defragmentation does not see raft snapshots, and blocks all calls until they are sent.
 func (m *Member) trackRaftSnapshots() {
 	if t := m.private.Pipeline; t != nil {
-		c := &snapshotTransport{&m.gates.Rewrites, t, m.srv.Backend}
+		c := &snapshotTransport{&m.gates.Defrag, t, m.srv.Backend}
 		if d := etcdpatch.DatabaseOf(m.srv); d != nil {
 			c.database = d.Try
 		}
@@ -93,7 +93,7 @@ func (t *snapshotTransport) RoundTrip(req *http.Request) (*http.Response, error)
 		return nil, errDefragmenting
 	}
 	ctx, cancel := context.WithCancelCause(context.WithValue(req.Context(), trackedKey{}, true))
-	reader, ok := t.defrags.CopiedAlready(func() { cancel(inprocess.ErrCutOff) })
+	reader, ok := t.defrags.TryBeginSnapshot(func() { cancel(inprocess.ErrSnapshotAborted) })
 	if !ok {
 		cancel(nil)
 		req.Body.Close()
@@ -116,11 +116,11 @@ var errDefragmenting = errors.New("the database is being defragmented: the raft 
 
 type progressBody struct {
 	io.ReadCloser
-	reader *inprocess.FileCopy
+	reader *inprocess.ActiveSnapshot
 }
 
 func (b progressBody) Read(p []byte) (int, error) {
-	b.reader.GoesOn()
+	b.reader.RecordProgress()
 	return b.ReadCloser.Read(p)
 }
 

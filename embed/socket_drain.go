@@ -112,10 +112,10 @@ func (w *drainingWatchStream) RecvMsg(to any) error {
 		if r.err != nil {
 			return r.err
 		}
-		return inprocess.Hand(to, r.WatchRequest)
+		return inprocess.CopyMessage(to, r.WatchRequest)
 	case <-drain:
 		w.requested = true
-		return inprocess.Hand(to, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
+		return inprocess.CopyMessage(to, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
 	case <-w.Context().Done():
 		return status.FromContextError(w.Context().Err()).Err()
 	}

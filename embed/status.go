@@ -115,7 +115,7 @@ func (m *Member) Load() Load {
 
 // HeldUp reports whether calls are stuck inside this member beyond their deadlines, as on a disk that hangs. It never
 // blocks.
-func (m *Member) HeldUp() bool { return m.gates.Workers.HeldUp() }
+func (m *Member) HeldUp() bool { return m.gates.Workers.HasStuckCalls() }
 
 // LeaderChanged is closed when this member next learns of a new leader.
 func (m *Member) LeaderChanged() <-chan struct{} { return m.srv.LeaderChangedNotify() }
@@ -151,7 +151,7 @@ func (m *Member) SetPeerURL(ctx context.Context, url string) error {
 	if err != nil {
 		return fmt.Errorf("parse peer URL: %w", err)
 	}
-	_, err = inprocess.Once(ctx, m.caller(), func(ctx context.Context) ([]*membership.Member, error) {
+	_, err = inprocess.CallOnce(ctx, m.caller(), func(ctx context.Context) ([]*membership.Member, error) {
 		return m.srv.UpdateMember(ctx, membership.Member{
 			ID:             m.srv.MemberID(),
 			RaftAttributes: membership.RaftAttributes{PeerURLs: urls.StringSlice()},

@@ -185,7 +185,7 @@ func (m *Member) Stop(ctx context.Context) error {
 			return m.Err()
 		case <-fatal:
 			fatal = nil
-			t := time.NewTimer(inprocess.DeadTimeout)
+			t := time.NewTimer(inprocess.DeadMemberTimeout)
 			defer t.Stop()
 			timeout = t.C
 		case <-timeout:

@@ -41,7 +41,7 @@ func (m *Member) runAttached(f func() error) error {
 // catchStorePanic runs f. If f panics inside the store, the member dies with ErrDamaged. A commit that panics keeps the
 // database's write lock, so nothing more is committed.
 func (m *Member) catchStorePanic(f func() error) (err error) {
-	defer m.caller().Survive(&err)
+	defer m.caller().RecoverPanic(&err)
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	return f()
 }

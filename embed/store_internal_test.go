@@ -15,7 +15,7 @@ func TestReaderHoldsStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-m.Ready()
-		if !m.gates.Store.Enter() {
+		if !m.gates.Store.Acquire() {
 			t.Fatal("it is closed")
 		}
 		stopped := make(chan error, 1)
@@ -26,10 +26,10 @@ func TestReaderHoldsStore(t *testing.T) {
 			t.Error("the server stopped under a reader")
 		default:
 		}
-		if m.gates.Store.Enter() {
+		if m.gates.Store.Acquire() {
 			t.Error("a new reader is let in")
 		}
-		m.gates.Store.Leave()
+		m.gates.Store.Release()
 		if err := <-stopped; err != nil {
 			t.Error(err)
 		}

@@ -49,7 +49,7 @@ func (m *Member) orderProgress(ss grpc.ServerStream) grpc.ServerStream {
 	return &orderedProgress{ServerStream: ss, revision: func() (int64, error) {
 		select {
 		case <-m.running:
-			return inprocess.Reading(&m.gates.Store, func() (int64, error) { return m.srv.KV().Rev(), nil })
+			return inprocess.WithStore(&m.gates.Store, func() (int64, error) { return m.srv.KV().Rev(), nil })
 		case <-ss.Context().Done():
 			return 0, ss.Context().Err()
 		}

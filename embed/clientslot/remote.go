@@ -170,7 +170,7 @@ func (s *Slot) PutUplink(u *Uplink) {
 func retryRemoteRead[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
 	defer u.whileOverdue(u.onReadOverdue)()
 	for delay := time.Millisecond; ; delay = min(2*delay, inprocess.MaxBackoff) {
-		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.ctx}, f)
+		v, err := inprocess.Call(ctx, inprocess.Caller{MemberCtx: u.ctx}, f)
 		if err == nil {
 			return v, nil
 		}
@@ -197,7 +197,7 @@ func callLeader[T any](ctx context.Context, u *Uplink, f func(context.Context) (
 			return zero, err
 		}
 		dialed := u.leaderDials.Load()
-		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.ctx}, f)
+		v, err := inprocess.Call(ctx, inprocess.Caller{MemberCtx: u.ctx}, f)
 		if err == nil {
 			u.writes.Proved()
 		} else {

@@ -62,7 +62,7 @@ func retryRead[T response](ctx context.Context, s *Slot, req any, serializable b
 		if (!errors.Is(err, failure.ErrRemoved) && !replaced) || s.ctx.Err() != nil {
 			return v, err
 		}
-		if !wait.Sleep(ctx, inprocess.FirstPause) {
+		if !wait.Sleep(ctx, inprocess.MinBackoff) {
 			return v, ctx.Err()
 		}
 	}
@@ -149,7 +149,7 @@ func (c routerConn) Invoke(ctx context.Context, method string, in, out any, o ..
 	if err != nil {
 		return err
 	}
-	return inprocess.Hand(out, r)
+	return inprocess.CopyMessage(out, r)
 }
 
 // NewStream opens a stream. Its watches survive a change of member, like the client's own.

@@ -70,7 +70,7 @@ type orphan struct {
 }
 
 // Enable starts admission control for writes.
-func (a *admission) Open(l RaftLog) {
+func (a *admission) Enable(l RaftLog) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.limit.Scale = l.ElectionTimeout
@@ -81,7 +81,7 @@ func (a *admission) Open(l RaftLog) {
 // SetWriteDelay applies backpressure, so that lagging members can catch up. It pins every class to the minimum of
 // permits, and delays each admitted write before it is proposed. Classes that are never rejected are not delayed.
 // A delay of 0 turns backpressure off.
-func (a *admission) Brake(delay time.Duration) {
+func (a *admission) SetWriteDelay(delay time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.limit.PinToMin(delay > 0)
@@ -91,7 +91,7 @@ func (a *admission) Brake(delay time.Duration) {
 // SetRejectData sets whether to reject all writes of classData and all large writes, which could fill the memory of
 // lagging members. Small writes that take a lease or a lock, or that drain a queue, still pass. So do the classes that
 // are never rejected.
-func (a *admission) Shut(reject bool) { a.rejectData.Store(reject) }
+func (a *admission) SetRejectData(reject bool) { a.rejectData.Store(reject) }
 
 // withPermits runs the write next while holding permits of the given class. A write that gets no permits fails with
 // etcd's "too many requests".
@@ -255,7 +255,7 @@ func (a *admission) reject(c *class) error {
 
 // Run frees the permits of orphans and of lost writes until ctx is done. An orphan may still be in the raft log, so Run
 // first waits for a barrier. A member's proposals keep their order, so by then each orphan is either applied or lost.
-func (a *admission) Follow(ctx context.Context) {
+func (a *admission) Run(ctx context.Context) {
 	for {
 		var poll <-chan time.Time
 		if a.waiters.Load() > 0 {
@@ -317,7 +317,7 @@ func (a *admission) awaitBarrier(leaderCtx context.Context) bool {
 		ctx, cancel := context.WithTimeout(leaderCtx, timeout)
 		err := log.Barrier(ctx)
 		cancel()
-		if err == nil || !wait.Sleep(leaderCtx, FirstPause) {
+		if err == nil || !wait.Sleep(leaderCtx, MinBackoff) {
 			return err == nil
 		}
 	}
@@ -331,8 +331,8 @@ func (a *admission) Flush(ctx context.Context, past *leadership) {
 	}
 	// A no-op entry would overtake writes that are not proposed yet.
 	for past.unproposed.Load() > 0 {
-		a.reclaimLost(ctx, FirstPause) // lost writes may hold all permits
-		if !wait.Sleep(ctx, FirstPause) {
+		a.reclaimLost(ctx, MinBackoff) // lost writes may hold all permits
+		if !wait.Sleep(ctx, MinBackoff) {
 			return
 		}
 	}

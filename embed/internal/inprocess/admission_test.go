@@ -40,9 +40,9 @@ func withAdmission(t *testing.T, each, fixed time.Duration, f func(t *testing.T,
 		defer end()
 		l := &slowLog{t: t, gates: NewGates(life), each: each, fixed: fixed}
 		d := &l.gates.Quota.Admission
-		d.Open(RaftLog{ElectionTimeout: time.Second, RequestTimeout: 7 * time.Second, HasLeader: func() bool { return !l.leaderless.Load() },
+		d.Enable(RaftLog{ElectionTimeout: time.Second, RequestTimeout: 7 * time.Second, HasLeader: func() bool { return !l.leaderless.Load() },
 			Barrier: func(ctx context.Context) error { return l.propose(ctx, 0) }})
-		go d.Follow(life)
+		go d.Run(life)
 		f(t, l)
 	})
 }
@@ -77,7 +77,7 @@ func (l *slowLog) write(req any, within time.Duration) error {
 	if err := l.gates.Quota.Admission.RejectEarly(ctx, req); err != nil {
 		return err
 	}
-	_, err := Spend(ctx, &l.gates.Quota, Describe(ctx, req), func(ctx context.Context) (any, error) { return nil, l.propose(ctx, 1) })
+	_, err := AdmitWrite(ctx, &l.gates.Quota, Describe(ctx, req), func(ctx context.Context) (any, error) { return nil, l.propose(ctx, 1) })
 	return err
 }
 
@@ -265,7 +265,7 @@ func TestClassify(t *testing.T) {
 func TestWriteDelay(t *testing.T) {
 	withAdmission(t, 0, time.Millisecond, func(t *testing.T, l *slowLog) {
 		d := &l.gates.Quota.Admission
-		d.Brake(99 * time.Millisecond)
+		d.SetWriteDelay(99 * time.Millisecond)
 		o := l.flood(1000, 10*time.Second, 2*time.Second)
 		if good, most := o.good.Load(), int64(admit.MinPermits*10*11); good < most*3/4 || good > most || o.late.Load() > 0 {
 			t.Errorf("%d good writes, of at most %d; %d late ones", good, most, o.late.Load())
@@ -277,7 +277,7 @@ func TestWriteDelay(t *testing.T) {
 		if err := l.write(&pb.DeleteRangeRequest{Key: []byte("k")}, time.Second); err != nil || time.Since(began) > time.Millisecond {
 			t.Errorf("a release: %v after %v", err, time.Since(began))
 		}
-		d.Brake(0)
+		d.SetWriteDelay(0)
 		if o := l.flood(1000, time.Second, 2*time.Second); o.good.Load() != 1000 {
 			t.Errorf("%d good writes without the brake", o.good.Load())
 		}
@@ -323,7 +323,7 @@ func TestLostWritesDoNotBlockOthers(t *testing.T) {
 		var lost sync.WaitGroup
 		for range admit.MinPermits {
 			lost.Go(func() {
-				Spend(ctx, &l.gates.Quota, Describe(ctx, put), func(ctx context.Context) (any, error) { <-ctx.Done(); return nil, ctx.Err() })
+				AdmitWrite(ctx, &l.gates.Quota, Describe(ctx, put), func(ctx context.Context) (any, error) { <-ctx.Done(); return nil, ctx.Err() })
 			})
 		}
 		synctest.Wait()

@@ -38,9 +38,9 @@ type Seam struct {
 type Gates struct {
 	Store       storeGuard
 	Quota       quotaGate
-	Rewrites    Rewrites
+	Defrag      DefragGate
 	Revocations revocations
-	Absences    leaderLoss
+	LeaderLoss  leaderLoss
 	Leaderships *leaderships
 	Workers     *workers
 }
@@ -48,7 +48,7 @@ type Gates struct {
 // NewGates returns the gates of a member. memberCtx is cancelled when the member stops or dies.
 func NewGates(memberCtx context.Context) *Gates {
 	g := &Gates{Leaderships: newLeaderships(memberCtx), Workers: &workers{memberCtx: memberCtx, calls: make(chan func())}}
-	g.Absences.advance(memberCtx)
+	g.LeaderLoss.advance(memberCtx)
 	g.Quota.Admission.leaderships = g.Leaderships
 	g.Quota.Admission.wake = make(chan struct{}, 1)
 	return g
@@ -56,16 +56,16 @@ func NewGates(memberCtx context.Context) *Gates {
 
 // ServerConfig is what the clients of a member need to know about the member.
 type ServerConfig struct {
-	Etcd     *etcdserver.EtcdServer
-	Gates    *Gates
-	Life     context.Context // cancelled when the member stops or dies
-	Log      *slog.Logger
-	Election time.Duration
-	Socket   string // the socket's path, which clients report as their endpoint; may be empty
-	Virtual  bool   // the member runs in virtual time
+	Etcd            *etcdserver.EtcdServer
+	Gates           *Gates
+	MemberCtx       context.Context // cancelled when the member stops or dies
+	Log             *slog.Logger
+	ElectionTimeout time.Duration
+	Socket          string // the socket's path, which clients report as their endpoint; may be empty
+	Virtual         bool   // the member runs in virtual time
 
 	// CheckDiskSpace returns an error if the disk is too full for the request.
-	Space func(Request) error
+	CheckDiskSpace func(Request) error
 	// Cluster, if not nil, wraps etcd's cluster service.
 	Cluster func(pb.ClusterClient) pb.ClusterClient
 }
@@ -94,23 +94,23 @@ func NewServer(c ServerConfig) *Server {
 	}
 	s := &Server{
 		etcd:            c.Etcd,
-		Caller:          Caller{Life: c.Life, Leaderships: g.Leaderships, Log: c.Log, server: c.Etcd, workers: workers},
+		Caller:          Caller{MemberCtx: c.MemberCtx, Leaderships: g.Leaderships, Log: c.Log, server: c.Etcd, workers: workers},
 		Gates:           g,
-		electionTimeout: c.Election,
+		electionTimeout: c.ElectionTimeout,
 		endpoint:        defaultEndpoint,
 		virtual:         c.Virtual,
 		wrapCluster:     c.Cluster,
 		health:          health.NewServer(),
 		kv: &guardKV{
-			KVClient:       cloningKV{adapter.KvServerToKvClient(kv), kv, c.Life, &g.Store},
-			checkDiskSpace: c.Space,
+			KVClient:       cloningKV{adapter.KvServerToKvClient(kv), kv, c.MemberCtx, &g.Store},
+			checkDiskSpace: c.CheckDiskSpace,
 			quota:          &g.Quota,
 			store:          &g.Store,
 		},
 		lease: &directLease{
 			LeaseClient:    adapter.LeaseServerToLeaseClient(v3rpc.NewLeaseServer(c.Etcd)),
 			s:              c.Etcd,
-			checkDiskSpace: c.Space,
+			checkDiskSpace: c.CheckDiskSpace,
 			quota:          &g.Quota,
 			revocations:    &g.Revocations,
 			workers:        workers,
@@ -128,7 +128,7 @@ func (s *Server) ReportHealth() {
 	select {
 	case <-s.etcd.ReadyNotify():
 		s.health.SetServingStatus("", healthpb.HealthCheckResponse_SERVING)
-	case <-s.Life.Done():
+	case <-s.MemberCtx.Done():
 	}
 }
 
@@ -167,24 +167,24 @@ func (s *Server) newCalls(seam Seam) *Calls {
 		cluster = s.wrapCluster(cluster)
 	}
 	calls := &Calls{
-		Life:     s.Life,
+		Life:     s.MemberCtx,
 		Health:   s.health,
 		Endpoint: s.endpoint,
 		KV:       &retryKV{KVClient: kv, Caller: s.Caller, admission: &s.Quota.Admission},
-		Lease:    &retryLease{LeaseClient: lease, Caller: s.Caller, leaderLoss: &s.Absences},
+		Lease:    &retryLease{LeaseClient: lease, Caller: s.Caller, leaderLoss: &s.LeaderLoss},
 		Cluster:  cluster,
 		Maintenance: &maintenance{
 			MaintenanceClient: pb.NewMaintenanceClient(service{s.Caller, &s.Store, s.etcd, &pb.Maintenance_ServiceDesc, m}),
-			Caller:            s.Caller, store: &s.Store, etcd: s.etcd, defrag: &s.Rewrites, quota: &s.Quota, server: m,
+			Caller:            s.Caller, store: &s.Store, etcd: s.etcd, defrag: &s.Defrag, quota: &s.Quota, server: m,
 		},
 		Auth:       service{s.Caller, &s.Store, s.etcd, &pb.Auth_ServiceDesc, v3rpc.NewAuthServer(s.etcd)},
 		RefusesPut: s.Quota.Admission.rejectsPut,
 	}
-	w := newWatcher(s.etcd, s.Life.Done(), s.electionTimeout)
+	w := newWatcher(s.etcd, s.MemberCtx.Done(), s.electionTimeout)
 	w.virtual = s.virtual
 	w.workers = s.workers
 	w.died = func() bool {
-		cause := context.Cause(s.Life)
+		cause := context.Cause(s.MemberCtx)
 		return cause != nil && cause != failure.ErrStopped && !errors.Is(cause, failure.ErrRemoved)
 	}
 	calls.Watcher = w
@@ -236,10 +236,10 @@ func (cs *Calls) Client(log *zap.Logger) *clientv3.Client {
 type NoAuth struct{ pb.AuthClient }
 
 func (NoAuth) AuthEnable(context.Context, *pb.AuthEnableRequest, ...grpc.CallOption) (*pb.AuthEnableResponse, error) {
-	return nil, AuthRefused()
+	return nil, AuthRefusedError()
 }
 
-func AuthRefused() error {
+func AuthRefusedError() error {
 	return problem.Refuse(failure.ErrAuthRefused, "auth-refused", "etcd's users and roles cannot be enabled",
 		"the program calls the member in process, and such calls carry no user name",
 		"protect the socket with the permissions of its file and its directory, and protect the peer port with certificates")

@@ -61,7 +61,7 @@ func (cs *Calls) Invoke(ctx context.Context, method string, in, out any, o ...gr
 	if err != nil {
 		return err
 	}
-	return Hand(out, resp)
+	return CopyMessage(out, resp)
 }
 
 // errUnhandled is returned by dispatch for a request of any other service.
@@ -116,7 +116,7 @@ func (cs *Calls) dispatch(ctx context.Context, in any) (any, error) {
 	case *healthpb.HealthListRequest:
 		return cs.Health.List(ctx, in)
 	case *pb.AuthEnableRequest:
-		return nil, AuthRefused()
+		return nil, AuthRefusedError()
 	}
 	return cs.Recipe(ctx, in)
 }
@@ -201,7 +201,7 @@ func (s keepAliveAdapter) RecvMsg(m any) error {
 	if err != nil {
 		return err
 	}
-	return Hand(m, r)
+	return CopyMessage(m, r)
 }
 
 // serverStreamAdapter adapts a server-streaming call to grpc.ClientStream.
@@ -224,5 +224,5 @@ func (s *serverStreamAdapter[In, Out]) RecvMsg(m any) error {
 	if err != nil {
 		return err
 	}
-	return Hand(m, r)
+	return CopyMessage(m, r)
 }

@@ -74,7 +74,7 @@ func (w *watchStream) RecvMsg(m any) error {
 		resp, events := m.(*pb.WatchResponse), r.resp.Events
 		w.header = cmp.Or(r.resp.Header, w.header, &pb.ResponseHeader{})
 		r.resp.Header, r.resp.Events = w.header, nil
-		err := Hand(resp, r.resp)
+		err := CopyMessage(resp, r.resp)
 		resp.Events = events
 		return err
 	case <-w.ctx.Done():

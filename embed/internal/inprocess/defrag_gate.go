@@ -25,9 +25,9 @@ const (
 // DefragGate keeps defragmentation from overlapping with snapshots. bbolt cannot close a file that is being read, and
 // etcd takes all its locks before it tries. All reads and writes would then wait for the snapshot's reader, which may
 // be a paused process. So a defragmentation waits here, before etcd takes any lock.
-type Rewrites struct {
+type DefragGate struct {
 	mu        sync.Mutex
-	snapshots map[*FileCopy]struct{}
+	snapshots map[*ActiveSnapshot]struct{}
 	running   bool
 	waiting   int           // defragmentations, which take priority over new snapshots
 	changed   chan struct{} // closed when a field above changes; nil if nobody waits
@@ -37,8 +37,8 @@ type Rewrites struct {
 }
 
 // An ActiveSnapshot is a snapshot that is reading the database file.
-type FileCopy struct {
-	gate         *Rewrites
+type ActiveSnapshot struct {
+	gate         *DefragGate
 	lastProgress atomic.Int64 // in Unix nanoseconds
 	abort        func()       // nil if the snapshot has no reader that could stall
 }
@@ -46,12 +46,12 @@ type FileCopy struct {
 var (
 	errSnapshotActive = errors.New("the database cannot be defragmented while a snapshot is being saved or sent to a member; " +
 		"try again when that has finished")
-	ErrCutOff = fmt.Errorf("the snapshot was aborted: its reader stalled for %v while a defragmentation was waiting", snapshotStallTimeout)
+	ErrSnapshotAborted = fmt.Errorf("the snapshot was aborted: its reader stalled for %v while a defragmentation was waiting", snapshotStallTimeout)
 )
 
 // Begin waits until no snapshot is active, and blocks new ones until end is called. It gives up before the deadline of
 // ctx, so that the caller learns the reason.
-func (g *Rewrites) Begin(ctx context.Context) (end func(), err error) {
+func (g *DefragGate) Begin(ctx context.Context) (end func(), err error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, time.Until(deadline)*3/4, errSnapshotActive)
@@ -85,7 +85,7 @@ func (g *Rewrites) Begin(ctx context.Context) (end func(), err error) {
 
 // BeginSnapshot waits until no defragmentation is running or waiting, and blocks new ones until the snapshot ends.
 // abort is called if the snapshot stalls while a defragmentation waits.
-func (g *Rewrites) Copying(ctx context.Context, abort func()) (*FileCopy, error) {
+func (g *DefragGate) BeginSnapshot(ctx context.Context, abort func()) (*ActiveSnapshot, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for g.running || g.waiting > 0 {
@@ -98,7 +98,7 @@ func (g *Rewrites) Copying(ctx context.Context, abort func()) (*FileCopy, error)
 
 // TryBeginSnapshot is like BeginSnapshot, for a snapshot that already reads the file. It fails during a
 // defragmentation, which would wait for the snapshot.
-func (g *Rewrites) CopiedAlready(abort func()) (s *FileCopy, ok bool) {
+func (g *DefragGate) TryBeginSnapshot(abort func()) (s *ActiveSnapshot, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.running {
@@ -107,20 +107,20 @@ func (g *Rewrites) CopiedAlready(abort func()) (s *FileCopy, ok bool) {
 	return g.add(abort), true
 }
 
-func (g *Rewrites) add(abort func()) *FileCopy {
-	s := &FileCopy{gate: g, abort: abort}
-	s.GoesOn()
+func (g *DefragGate) add(abort func()) *ActiveSnapshot {
+	s := &ActiveSnapshot{gate: g, abort: abort}
+	s.RecordProgress()
 	if g.snapshots == nil {
-		g.snapshots = map[*FileCopy]struct{}{}
+		g.snapshots = map[*ActiveSnapshot]struct{}{}
 	}
 	g.snapshots[s] = struct{}{}
 	return s
 }
 
 // RecordProgress must be called whenever the reader has consumed a chunk.
-func (s *FileCopy) GoesOn() { s.lastProgress.Store(time.Now().UnixNano()) }
+func (s *ActiveSnapshot) RecordProgress() { s.lastProgress.Store(time.Now().UnixNano()) }
 
-func (s *FileCopy) End() {
+func (s *ActiveSnapshot) End() {
 	s.gate.mu.Lock()
 	defer s.gate.mu.Unlock()
 	delete(s.gate.snapshots, s)
@@ -128,7 +128,7 @@ func (s *FileCopy) End() {
 }
 
 // wait releases the lock until something changes, for a second at most.
-func (g *Rewrites) wait(ctx context.Context) error {
+func (g *DefragGate) wait(ctx context.Context) error {
 	if g.changed == nil {
 		g.changed = make(chan struct{})
 	}
@@ -146,14 +146,14 @@ func (g *Rewrites) wait(ctx context.Context) error {
 	return nil
 }
 
-func (g *Rewrites) broadcast() {
+func (g *DefragGate) broadcast() {
 	if g.changed != nil {
 		close(g.changed)
 		g.changed = nil
 	}
 }
 
-func (g *Rewrites) abortStalled() {
+func (g *DefragGate) abortStalled() {
 	for s := range g.snapshots {
 		if s.abort != nil && time.Since(time.Unix(0, s.lastProgress.Load())) >= snapshotStallTimeout {
 			s.abort()
@@ -163,15 +163,15 @@ func (g *Rewrites) abortStalled() {
 
 // MayHaveDelayed reports whether a defragmentation may have delayed a read. finished is the result of Count when the
 // read started.
-func (g *Rewrites) Excuse(finished int64) bool {
+func (g *DefragGate) MayHaveDelayed(finished int64) bool {
 	since := g.lastStart.Load()
 	return g.started.Load() > finished && since != nil && time.Since(*since) < maxDefragDuration
 }
 
 // SnapshotError returns err, or ErrSnapshotAborted as a gRPC status if the snapshot that uses ctx was aborted.
-func CutOff(ctx context.Context, err error) error {
-	if err != nil && context.Cause(ctx) == ErrCutOff {
-		return status.Error(codes.Aborted, ErrCutOff.Error())
+func SnapshotError(ctx context.Context, err error) error {
+	if err != nil && context.Cause(ctx) == ErrSnapshotAborted {
+		return status.Error(codes.Aborted, ErrSnapshotAborted.Error())
 	}
 	return err
 }
@@ -179,16 +179,16 @@ func CutOff(ctx context.Context, err error) error {
 // progressStream is an in-process snapshot stream that records each sent chunk as progress.
 type progressStream struct {
 	grpc.ServerStreamingServer[pb.SnapshotResponse]
-	snapshot *FileCopy
+	snapshot *ActiveSnapshot
 }
 
 func (s progressStream) Send(r *pb.SnapshotResponse) error {
-	defer s.snapshot.GoesOn()
+	defer s.snapshot.RecordProgress()
 	return s.ServerStreamingServer.Send(r)
 }
 
 // Running reports whether a defragmentation is in progress.
-func (g *Rewrites) Running() bool { return g.finished.Load() < g.started.Load() }
+func (g *DefragGate) Running() bool { return g.finished.Load() < g.started.Load() }
 
 // Count returns how many defragmentations have finished.
-func (g *Rewrites) Count() int64 { return g.finished.Load() }
+func (g *DefragGate) Count() int64 { return g.finished.Load() }

@@ -12,7 +12,7 @@ import (
 
 func TestFatalErrorIsNotRejection(t *testing.T) {
 	life, end := context.WithCancelCause(t.Context())
-	c := Caller{Life: life, Leaderships: newLeaderships(life)}
+	c := Caller{MemberCtx: life, Leaderships: newLeaderships(life)}
 	dies := func(ctx context.Context) (int, error) {
 		end(failure.ErrNoSpace)
 		<-ctx.Done()

@@ -54,7 +54,7 @@ func (ls *leaderships) advance(memberCtx context.Context) *leadership {
 }
 
 // SuspectLeader records that the process of the current leader seems to have exited.
-func (ls *leaderships) Doom(leader uint64) {
+func (ls *leaderships) SuspectLeader(leader uint64) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	ls.suspects = append(ls.suspects, suspectLeadership{ls.current.Load(), leader})
@@ -62,7 +62,7 @@ func (ls *leaderships) Doom(leader uint64) {
 
 // OnLeaderForgotten starts a new leadership after raft has forgotten the dead leader. It does nothing if one has
 // started since SuspectLeader.
-func (ls *leaderships) Orphan(memberCtx context.Context) {
+func (ls *leaderships) OnLeaderForgotten(memberCtx context.Context) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	if len(ls.suspects) == 0 {
@@ -83,7 +83,7 @@ func (ls *leaderships) takeSuspects() []suspectLeadership {
 }
 
 // Run cancels past leaderships until memberCtx is done. flush is admission.Flush.
-func (ls *leaderships) Follow(memberCtx context.Context, s *etcdserver.EtcdServer, grace time.Duration, flush func(context.Context, *leadership)) {
+func (ls *leaderships) Run(memberCtx context.Context, s *etcdserver.EtcdServer, grace time.Duration, flush func(context.Context, *leadership)) {
 	changed := s.LeaderChangedNotify()
 	for hadLeader := s.Leader() != 0; ; hadLeader = true {
 		select {

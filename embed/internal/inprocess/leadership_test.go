@@ -19,14 +19,14 @@ type deposedKV struct {
 }
 
 func (d deposedKV) Put(ctx context.Context, _ *pb.PutRequest, _ ...grpc.CallOption) (*pb.PutResponse, error) {
-	d.Leaderships.advance(d.Life).cancel(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
+	d.Leaderships.advance(d.MemberCtx).cancel(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
 // A write whose leader is deposed ends with its leadership.
 func TestWriteCanceledWithLeadership(t *testing.T) {
-	c := Caller{Life: t.Context(), Leaderships: newLeaderships(t.Context())}
+	c := Caller{MemberCtx: t.Context(), Leaderships: newLeaderships(t.Context())}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	kv := &retryKV{KVClient: deposedKV{Caller: c}, Caller: c, admission: &admission{}}
@@ -51,9 +51,9 @@ func TestDeadLeaderWritesFailSooner(t *testing.T) {
 		}{{2, grace / 250}, {1, grace}} {
 			r := newLeaderships(t.Context())
 			had := r.current.Load().ctx
-			r.Doom(1)
-			r.Orphan(t.Context())
-			r.Orphan(t.Context()) // begins no other
+			r.SuspectLeader(1)
+			r.OnLeaderForgotten(t.Context())
+			r.OnLeaderForgotten(t.Context()) // begins no other
 			since := r.current.Load().ctx
 			took := ends(r, c.next)
 			if d := took(had); d != c.had {
@@ -73,12 +73,12 @@ func TestDeadLeaderWritesFailSooner(t *testing.T) {
 func TestDeadLeaderWritesFailAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newLeaderships(t.Context())
-		r.Doom(1)
+		r.SuspectLeader(1)
 		began := time.Now()
 		old := r.advance(t.Context())
 		dead := r.takeSuspects()
 		now := r.current.Load()
-		r.Orphan(t.Context())
+		r.OnLeaderForgotten(t.Context())
 		if r.current.Load() != now {
 			t.Error("the reign of the next leader was replaced")
 		}
@@ -107,7 +107,7 @@ func TestDroppedWriteFailsEarly(t *testing.T) {
 	} {
 		withAdmission(t, time.Millisecond, 5*time.Millisecond, func(t *testing.T, l *slowLog) {
 			d := &l.gates.Quota.Admission
-			d.Brake(tt.brake)
+			d.SetWriteDelay(tt.brake)
 			d.log.Load().Barrier = func(ctx context.Context) error { return l.propose(ctx, 1) } // so that it ends after earlier entries
 			old := l.gates.Leaderships.current.Load()
 			dropped := 1

@@ -59,15 +59,15 @@ func (r *retryLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest,
 // LeaseKeepAlive refuses once the member is gone, with an error that clientv3 treats as final. After etcd's own "server
 // stopped" error, clientv3 would retry in a busy loop.
 func (r *retryLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
-	if r.Life.Err() != nil {
-		return nil, context.Cause(r.Life)
+	if r.MemberCtx.Err() != nil {
+		return nil, context.Cause(r.MemberCtx)
 	}
-	ctx = r.leaderLoss.Bound(ctx)
+	ctx = r.leaderLoss.WrapContext(ctx)
 	s, err := r.LeaseClient.LeaseKeepAlive(ctx, o...)
 	if err != nil {
 		return nil, err
 	}
-	return &KeepAliveStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, MemberCtx: r.Life}, nil
+	return &KeepAliveStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, MemberCtx: r.MemberCtx}, nil
 }
 
 // KeepAliveStream is a keep-alive stream that fails with the member's error once the member has exited.
@@ -104,7 +104,7 @@ func (l *directLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, 
 	if err := l.checkDiskSpace(r); err != nil {
 		return nil, err
 	}
-	return Spend(ctx, l.quota, r, func(ctx context.Context) (*pb.LeaseGrantResponse, error) {
+	return AdmitWrite(ctx, l.quota, r, func(ctx context.Context) (*pb.LeaseGrantResponse, error) {
 		return l.LeaseClient.LeaseGrant(ctx, in, o...)
 	})
 }

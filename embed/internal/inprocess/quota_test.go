@@ -12,7 +12,7 @@ import (
 // etcd says "no space" also for a write that it has applied. The caller must not take that for a refusal.
 func TestNoSpaceAfterTheProposal(t *testing.T) {
 	withAdmission(t, 0, 0, func(t *testing.T, l *slowLog) {
-		_, err := Spend(t.Context(), &l.gates.Quota, Describe(t.Context(), &pb.PutRequest{Key: []byte("k")}), func(context.Context) (any, error) {
+		_, err := AdmitWrite(t.Context(), &l.gates.Quota, Describe(t.Context(), &pb.PutRequest{Key: []byte("k")}), func(context.Context) (any, error) {
 			return nil, rpctypes.ErrGRPCNoSpace
 		})
 		if !errors.Is(err, errQuotaReached) {

@@ -14,7 +14,7 @@ type storePanicKey struct{}
 
 // WithStorePanicHandler returns the parent for a member's context. RecoverPanic passes a panic inside that member's
 // store to onPanic, which must cancel the member's context soon.
-func OnDamage(ctx context.Context, onPanic func(p any)) context.Context {
+func WithStorePanicHandler(ctx context.Context, onPanic func(p any)) context.Context {
 	return context.WithValue(ctx, storePanicKey{}, onPanic)
 }
 
@@ -22,19 +22,19 @@ func OnDamage(ctx context.Context, onPanic func(p any)) context.Context {
 //
 // Recovering is safe: the calling goroutine only proposes changes, which another goroutine applies. But a panic inside
 // the store stops the member, because locks may still be held, and the data is most likely corrupt.
-func (c Caller) Survive(err *error) {
+func (c Caller) RecoverPanic(err *error) {
 	p := recover()
 	if p == nil {
 		return
 	}
 	if etcdpatch.InStore() {
-		onPanic, ok := c.Life.Value(storePanicKey{}).(func(any))
+		onPanic, ok := c.MemberCtx.Value(storePanicKey{}).(func(any))
 		if !ok {
 			panic(p)
 		}
 		onPanic(p)
-		<-c.Life.Done()
-		*err = context.Cause(c.Life)
+		<-c.MemberCtx.Done()
+		*err = context.Cause(c.MemberCtx)
 		return
 	}
 	if c.Log != nil {

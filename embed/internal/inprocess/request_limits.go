@@ -12,12 +12,12 @@ import (
 )
 
 // RaisedMaxRequestBytes is etcd's limit on a member that accepts the large requests of applications.
-const RaisedRequest = bounds.MostRequest + bounds.RequestHeader
+const RaisedMaxRequestBytes = bounds.MostRequest + bounds.RequestHeader
 
 // checkDefaultLimits enforces the default limits outside application keys, on a member whose limits are raised.
 // A recipe could otherwise store a value here that a worker on another machine cannot write again.
 func checkDefaultLimits(s *etcdserver.EtcdServer, r Request) error {
-	if s == nil || s.Cfg.MaxRequestBytes != RaisedRequest {
+	if s == nil || s.Cfg.MaxRequestBytes != RaisedMaxRequestBytes {
 		return nil
 	}
 	txn, _ := r.Message.(*pb.TxnRequest)

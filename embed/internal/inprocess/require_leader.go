@@ -43,7 +43,7 @@ func (c Caller) awaitLeader(ctx context.Context) error {
 		if err == nil || time.Now().After(deadline) {
 			return err
 		}
-		if !wait.Sleep(ctx, FirstPause) {
+		if !wait.Sleep(ctx, MinBackoff) {
 			return ctx.Err()
 		}
 	}
@@ -53,7 +53,7 @@ func (c Caller) awaitLeader(ctx context.Context) error {
 type leaderLoss struct{ leaderships }
 
 // Run checks for a leader once per election timeout, as etcd does for the streams on the socket.
-func (l *leaderLoss) Follow(memberCtx context.Context, s *etcdserver.EtcdServer, electionTimeout time.Duration) {
+func (l *leaderLoss) Run(memberCtx context.Context, s *etcdserver.EtcdServer, electionTimeout time.Duration) {
 	for leaderless := 0; wait.Sleep(memberCtx, electionTimeout); {
 		if s.Leader() != 0 {
 			leaderless = 0
@@ -68,7 +68,7 @@ func (l *leaderLoss) Follow(memberCtx context.Context, s *etcdserver.EtcdServer,
 
 // WrapContext returns ctx unless it requires a leader. Otherwise the result is also cancelled, with ErrNoLeader as its
 // cause, after several election timeouts without a leader.
-func (l *leaderLoss) Bound(ctx context.Context) context.Context {
+func (l *leaderLoss) WrapContext(ctx context.Context) context.Context {
 	if l == nil || !RequiresLeader(ctx) {
 		return ctx
 	}

@@ -20,7 +20,7 @@ type Sizes struct{ File, InUse, Quota int64 }
 // It counts the bytes in use, because later writes reuse the pages of deleted keys. But etcd's alarm depends on the
 // file size, and a write may not fit into scattered pages. So a file near the quota must also have many free pages. The
 // last quarter of the reserve is for the tombstones of deletes, which are never rejected.
-func (s Sizes) Room(reserve bool) int64 {
+func (s Sizes) Available(reserve bool) int64 {
 	reserved, free := s.Quota/16, s.File-s.InUse
 	if reserve {
 		return min(s.Quota-reserved/4-s.InUse, max(s.Quota-reserved/4-s.File, free-reserved/2))
@@ -50,13 +50,13 @@ type ledger struct {
 func (l *ledger) admit(ctx context.Context, reserve bool, cost int64, sizes func() Sizes) (bool, error) {
 	for {
 		s := sizes()
-		if s.Room(false) > ampleSpace {
+		if s.Available(false) > ampleSpace {
 			return true, nil
 		}
 		if fits, known := l.tryAdmit(cost, s, reserve); known {
 			return fits, nil
 		}
-		if !wait.Sleep(ctx, 2*FirstPause) {
+		if !wait.Sleep(ctx, 2*MinBackoff) {
 			return false, ctx.Err()
 		}
 	}
@@ -70,7 +70,7 @@ func (l *ledger) tryAdmit(cost int64, s Sizes, reserve bool) (fits, known bool) 
 		l.since = now
 		l.uncommitted = 0
 	}
-	available := s.Room(reserve)
+	available := s.Available(reserve)
 	if cost < available && l.uncommitted+cost >= available {
 		return false, false
 	}
@@ -88,5 +88,5 @@ func (l *ledger) tryAdmit(cost int64, s Sizes, reserve bool) (fits, known bool) 
 func (g *quotaGate) Full(s Sizes) bool {
 	g.ledger.mu.Lock()
 	defer g.ledger.mu.Unlock()
-	return s.Quota > 0 && s.InUse > s.Quota/4*3 && s.Room(false) <= max(s.Quota/256, g.ledger.lastRejected)
+	return s.Quota > 0 && s.InUse > s.Quota/4*3 && s.Available(false) <= max(s.Quota/256, g.ledger.lastRejected)
 }

@@ -20,7 +20,7 @@ type revocations struct {
 }
 
 // Track records a client's call to revoke a lease, until done is called.
-func (r *revocations) Ask(lease int64) (done func()) {
+func (r *revocations) Track(lease int64) (done func()) {
 	r.add(lease, 1)
 	return func() { r.add(lease, -1) }
 }
@@ -37,15 +37,15 @@ func (r *revocations) add(lease int64, n int) {
 	}
 }
 
-func (r *revocations) IsAsked(lease int64) bool {
+func (r *revocations) IsRequested(lease int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.inFlight[lease] > 0
 }
 
 func (l *directLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, o ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
-	defer l.revocations.Ask(in.ID)()
-	return Spend(ctx, l.quota, Describe(ctx, in), func(ctx context.Context) (*pb.LeaseRevokeResponse, error) {
+	defer l.revocations.Track(in.ID)()
+	return AdmitWrite(ctx, l.quota, Describe(ctx, in), func(ctx context.Context) (*pb.LeaseRevokeResponse, error) {
 		return l.LeaseClient.LeaseRevoke(ctx, in, o...)
 	})
 }

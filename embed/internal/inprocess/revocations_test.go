@@ -5,14 +5,14 @@ import "testing"
 // A revocation counts as requested while any call for it is in flight.
 func TestRevocations(t *testing.T) {
 	var r revocations
-	r.Ask(1)()
-	first, second := r.Ask(2), r.Ask(2)
+	r.Track(1)()
+	first, second := r.Track(2), r.Track(2)
 	first()
-	if r.IsAsked(1) || !r.IsAsked(2) {
-		t.Errorf("asked for: lease 1 %t, lease 2 %t", r.IsAsked(1), r.IsAsked(2))
+	if r.IsRequested(1) || !r.IsRequested(2) {
+		t.Errorf("asked for: lease 1 %t, lease 2 %t", r.IsRequested(1), r.IsRequested(2))
 	}
 	second()
-	if r.IsAsked(2) {
+	if r.IsRequested(2) {
 		t.Error("a lease is asked for after its last call")
 	}
 }

@@ -29,18 +29,18 @@ func (s service) Invoke(ctx context.Context, method string, in, out any, _ ...gr
 		if !strings.HasSuffix(method, "/"+m.MethodName) {
 			continue
 		}
-		if err := Deadly(s.etcd, in); err != nil {
+		if err := ValidateRequest(s.etcd, in); err != nil {
 			return err
 		}
-		r, err := Once(ctx, s.Caller, func(ctx context.Context) (any, error) {
-			return Reading(s.store, func() (any, error) {
-				return m.Handler(s.server, ctx, func(req any) error { return Hand(req, in) }, nil)
+		r, err := CallOnce(ctx, s.Caller, func(ctx context.Context) (any, error) {
+			return WithStore(s.store, func() (any, error) {
+				return m.Handler(s.server, ctx, func(req any) error { return CopyMessage(req, in) }, nil)
 			})
 		})
 		if err != nil {
 			return err
 		}
-		return Hand(out, r)
+		return CopyMessage(out, r)
 	}
 	return status.Error(codes.Unimplemented, method)
 }
@@ -51,7 +51,7 @@ func (service) NewStream(_ context.Context, _ *grpc.StreamDesc, method string, _
 }
 
 // CopyMessage copies a protobuf message, as a network connection would.
-func Hand(to, from any) error {
+func CopyMessage(to, from any) error {
 	proto.Merge(to.(proto.Message), from.(proto.Message))
 	return nil
 }
@@ -62,7 +62,7 @@ type maintenance struct {
 	Caller
 	store  *storeGuard
 	etcd   *etcdserver.EtcdServer
-	defrag *Rewrites
+	defrag *DefragGate
 	quota  *quotaGate
 	server pb.MaintenanceServer
 }
@@ -75,7 +75,7 @@ func (m *maintenance) Status(ctx context.Context, in *pb.StatusRequest, o ...grp
 		}
 		s, err := m.MaintenanceClient.Status(ctx, in, o...)
 		if err == nil {
-			s.DbSizeQuota = m.quota.Bound(s.DbSizeQuota)
+			s.DbSizeQuota = m.quota.EffectiveQuota(s.DbSizeQuota)
 		}
 		return s, err
 	})
@@ -84,27 +84,27 @@ func (m *maintenance) Status(ctx context.Context, in *pb.StatusRequest, o ...grp
 // Defragment skips the report to gRPC's health service. In process, etcd's maintenance server has no health service, so
 // its own Defragment would panic.
 func (m *maintenance) Defragment(ctx context.Context, _ *pb.DefragmentRequest, _ ...grpc.CallOption) (*pb.DefragmentResponse, error) {
-	return Once(ctx, m.Caller, func(ctx context.Context) (*pb.DefragmentResponse, error) {
+	return CallOnce(ctx, m.Caller, func(ctx context.Context) (*pb.DefragmentResponse, error) {
 		end, err := m.defrag.Begin(ctx)
 		if err != nil {
 			return nil, err
 		}
 		defer end()
-		return Reading(m.store, func() (*pb.DefragmentResponse, error) { return &pb.DefragmentResponse{}, m.etcd.Defragment() })
+		return WithStore(m.store, func() (*pb.DefragmentResponse, error) { return &pb.DefragmentResponse{}, m.etcd.Defragment() })
 	})
 }
 
 // Snapshot is cancelled when the member stops, because a database that is being read cannot be closed.
 func (m *maintenance) Snapshot(ctx context.Context, in *pb.SnapshotRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[pb.SnapshotResponse], error) {
 	ctx, abort := context.WithCancelCause(ctx)
-	f, err := newStream(ctx, m.Life, m.store, func(out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
+	f, err := newStream(ctx, m.MemberCtx, m.store, func(out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
 		defer abort(nil)
-		c, err := m.defrag.Copying(out.Context(), func() { abort(ErrCutOff) })
+		c, err := m.defrag.BeginSnapshot(out.Context(), func() { abort(ErrSnapshotAborted) })
 		if err != nil {
 			return err
 		}
 		defer c.End()
-		return CutOff(ctx, m.server.Snapshot(in, progressStream{out, c}))
+		return SnapshotError(ctx, m.server.Snapshot(in, progressStream{out, c}))
 	})
 	if err != nil {
 		abort(nil)

@@ -22,7 +22,7 @@ type storeGuard struct {
 
 // Acquire must be called before a read that may overlap the server's stop, and Release after it. If ok is false, the
 // store is closing. A nil guard allows every read.
-func (s *storeGuard) Enter() (ok bool) {
+func (s *storeGuard) Acquire() (ok bool) {
 	if s == nil {
 		return true
 	}
@@ -34,31 +34,31 @@ func (s *storeGuard) Enter() (ok bool) {
 	return !s.closing
 }
 
-func (s *storeGuard) Leave() {
+func (s *storeGuard) Release() {
 	if s != nil {
 		s.readers.Done()
 	}
 }
 
 // WithStore keeps the store open while f runs. If the store is closing, it returns ErrGRPCStopped instead.
-func Reading[T any](s *storeGuard, f func() (T, error)) (T, error) {
-	if !s.Enter() {
+func WithStore[T any](s *storeGuard, f func() (T, error)) (T, error) {
+	if !s.Acquire() {
 		var zero T
 		return zero, rpctypes.ErrGRPCStopped
 	}
-	defer s.Leave()
+	defer s.Release()
 	return f()
 }
 
 // Attach makes the server wait for the readers before it closes its store. The wait is short, since readers are
 // cancelled with the member. One that is sending to a stalled client is disconnected after DeadMemberTimeout.
-func (s *storeGuard) Keep(e *etcdserver.EtcdServer) {
+func (s *storeGuard) Attach(e *etcdserver.EtcdServer) {
 	wait := sync.OnceFunc(func() {
 		<-e.StoppingNotify()
 		s.mu.Lock()
 		s.closing = true
 		s.mu.Unlock()
-		t := time.AfterFunc(DeadTimeout, s.stopServers)
+		t := time.AfterFunc(DeadMemberTimeout, s.stopServers)
 		defer t.Stop()
 		s.readers.Wait()
 	})
@@ -70,7 +70,7 @@ func (s *storeGuard) Keep(e *etcdserver.EtcdServer) {
 	}
 }
 
-func (s *storeGuard) Serve(g *grpc.Server) {
+func (s *storeGuard) RegisterServer(g *grpc.Server) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.servers = append(s.servers, g)
@@ -86,14 +86,14 @@ func (s *storeGuard) stopServers() {
 
 // WrapPeerHandler rejects peer requests that read the store once it is closing. Raft messages do not read it, so they
 // pass until the server has stopped.
-func (s *storeGuard) WhileOpen(h http.Handler) http.Handler {
+func (s *storeGuard) WrapPeerHandler(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/version" || r.URL.Path == etcdserver.PeerHashKVPath {
-			if !s.Enter() {
+			if !s.Acquire() {
 				http.Error(w, "this member is stopping", http.StatusServiceUnavailable)
 				return
 			}
-			defer s.Leave()
+			defer s.Release()
 		}
 		h.ServeHTTP(w, r)
 	})
@@ -101,4 +101,4 @@ func (s *storeGuard) WhileOpen(h http.Handler) http.Handler {
 
 // DeadMemberTimeout is how long Stop waits for a member that died. A goroutine that has not exited by then most likely
 // never will.
-const DeadTimeout = time.Second
+const DeadMemberTimeout = time.Second

@@ -25,9 +25,9 @@ func newStream[T any](
 	go func() {
 		defer cancel()
 		defer stop()
-		_, err := Reading(store, func() (_ any, err error) {
+		_, err := WithStore(store, func() (_ any, err error) {
 			debug.SetPanicOnFault(true) // see Call
-			defer Caller{Life: memberCtx}.Survive(&err)
+			defer Caller{MemberCtx: memberCtx}.RecoverPanic(&err)
 			return nil, serve(&sender[T]{ctx: ctx, messages: r.messages})
 		})
 		switch {
@@ -75,7 +75,7 @@ func (r *receiver[T]) RecvMsg(m any) error {
 	if err != nil {
 		return err
 	}
-	return Hand(m, msg)
+	return CopyMessage(m, msg)
 }
 
 // sender is the service's end of the stream.

@@ -15,7 +15,7 @@ import (
 
 // ValidateRequest rejects requests that etcd accepts and then crashes on. Once in the log, such a request crashes all
 // members, and again at each restart. TestEveryRPC searches for more of them.
-func Deadly(s *etcdserver.EtcdServer, req any) error {
+func ValidateRequest(s *etcdserver.EtcdServer, req any) error {
 	switch r := req.(type) {
 	case *pb.StatusRequest:
 		if !s.IsMemberExist(s.MemberID()) { // the member has not read its log yet

@@ -61,7 +61,7 @@ func TestWatchOfDeadMember(t *testing.T) {
 		wantEnd(t, ch, rpctypes.ErrStopped)
 		wantEnd(t, m.w.Watch(context.Background(), "k"), rpctypes.ErrStopped)
 		began := time.Now()
-		if err := m.w.Close(); err == nil || time.Since(began) > DeadTimeout {
+		if err := m.w.Close(); err == nil || time.Since(began) > DeadMemberTimeout {
 			t.Errorf("Close returned %v after %v", err, time.Since(began))
 		}
 		close(release)

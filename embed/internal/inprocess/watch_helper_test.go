@@ -112,8 +112,8 @@ func startWatchMembers(t *testing.T, n int) []*watchMember {
 
 		// The others continue asking a member that a test has stopped.
 		var open storeGuard
-		open.Keep(m.EtcdServer)
-		srv := &http.Server{Handler: open.WhileOpen(etcdhttp.NewPeerHandler(zap.NewNop(), m))}
+		open.Attach(m.EtcdServer)
+		srv := &http.Server{Handler: open.WrapPeerHandler(etcdhttp.NewPeerHandler(zap.NewNop(), m))}
 		go srv.Serve(l)
 		t.Cleanup(func() { srv.Close() })
 		ms = append(ms, m)

@@ -184,7 +184,7 @@ func (w *watcher) Close() error {
 		return nil
 	case <-w.memberDone:
 	}
-	timeout := time.NewTimer(DeadTimeout)
+	timeout := time.NewTimer(DeadMemberTimeout)
 	defer timeout.Stop()
 	select {
 	case <-joined:

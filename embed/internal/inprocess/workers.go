@@ -29,7 +29,7 @@ type workers struct {
 }
 
 // HasStuckCalls reports whether a call is still inside etcd, although its caller has given up.
-func (w *workers) HeldUp() bool { return w.stuck.Load() > 0 }
+func (w *workers) HasStuckCalls() bool { return w.stuck.Load() > 0 }
 
 func (w *workers) start(call func()) {
 	select {

@@ -234,7 +234,7 @@ func (f *Failover) ReplaceLeader(ctx context.Context, dead uint64) {
 	self := uint64(f.srv.MemberID())
 	schedule := campaignSchedule{dead: dead, rank: rankOf(self, dead, f.member.Voters()), election: f.election}
 	var delivered, raftApplied uint64 // see MaybeCampaign
-	markDead := sync.OnceFunc(func() { f.gates.Leaderships.Doom(dead) })
+	markDead := sync.OnceFunc(func() { f.gates.Leaderships.SuspectLeader(dead) })
 	select {
 	case <-f.preVoteRejected: // drop an old signal
 	default:
@@ -254,7 +254,7 @@ func (f *Failover) ReplaceLeader(ctx context.Context, dead uint64) {
 		markDead() // before raft forgets the leader: the next leader may be known at once
 		err := f.srv.Process(ctx, ForgetLeaderMsg(self, term))
 		if err == nil {
-			f.gates.Leaderships.Orphan(ctx)
+			f.gates.Leaderships.OnLeaderForgotten(ctx)
 		}
 		if err == nil && step.campaign {
 			var started bool
@@ -308,7 +308,7 @@ func (f *Failover) MaybeCampaign(ctx context.Context, term, raftApplied uint64) 
 	if node == nil {
 		return false, nil // this etcd lacks the private field: raft's election timeout applies
 	}
-	return inprocess.Reading(&f.gates.Store, func() (bool, error) {
+	return inprocess.WithStore(&f.gates.Store, func() (bool, error) {
 		tx := f.srv.Backend().BatchTx()
 		tx.LockOutsideApply()
 		defer tx.Unlock()

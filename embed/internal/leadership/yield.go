@@ -209,7 +209,7 @@ func (y *Yielder) FitnessHandler(next http.Handler) http.Handler {
 		status := http.StatusServiceUnavailable
 		if y.member.SpaceLow() {
 			w.Header().Set(spaceHeader, "1")
-		} else if !y.inCooldown() && !y.member.IsStopping() && !y.gates.Rewrites.Running() {
+		} else if !y.inCooldown() && !y.member.IsStopping() && !y.gates.Defrag.Running() {
 			select {
 			case <-y.srv.ApplyWaitCommit():
 				status = http.StatusNoContent

@@ -145,7 +145,7 @@ func (m *Maintainer) appliedSince(seen uint64) (w appliedWork, last uint64) {
 func (m *Maintainer) nearQuota() bool {
 	be := m.srv.Backend()
 	sizes := inprocess.Sizes{File: be.Size(), InUse: be.SizeInUse(), Quota: m.quota()}
-	return sizes.Quota > 0 && sizes.Room(false) < commitQuotaMargin
+	return sizes.Quota > 0 && sizes.Available(false) < commitQuotaMargin
 }
 
 // changesClusterMetadata reports whether e changes the members, their names, their version or their own keys. Startup

@@ -110,7 +110,7 @@ func (m *Maintainer) defragment(ctx context.Context) error {
 		return err
 	}
 	m.dir.ReadAhead(ctx, nil)
-	end, err := m.gates.Rewrites.Begin(ctx)
+	end, err := m.gates.Defrag.Begin(ctx)
 	if err != nil {
 		return err
 	}

@@ -104,4 +104,4 @@ func New(c Config) *Maintainer {
 }
 
 // quota returns the effective quota, which other members may lower. It is negative if there is none.
-func (m *Maintainer) quota() int64 { return m.gates.Quota.Bound(m.ownQuota) }
+func (m *Maintainer) quota() int64 { return m.gates.Quota.EffectiveQuota(m.ownQuota) }
