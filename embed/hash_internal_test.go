@@ -93,7 +93,7 @@ func queryHash(t *testing.T, m *Member, rev int64) *pb.HashKVResponse {
 	t.Helper()
 	w := httptest.NewRecorder()
 	req := httptest.NewRequest(http.MethodGet, etcdserver.PeerHashKVPath, strings.NewReader(fmt.Sprintf(`{"revision":%d}`, rev)))
-	raftport.Comparable(m.srv.HashKVHandler(), m.srv.KV).ServeHTTP(w, req)
+	raftport.FilterHashRequests(m.srv.HashKVHandler(), m.srv.KV).ServeHTTP(w, req)
 	if w.Code == http.StatusBadRequest {
 		return nil
 	}

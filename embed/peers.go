@@ -13,14 +13,14 @@ import (
 // peerHandler returns the handler for requests of other members: etcd's handler,
 // wrapped in ours.
 func (m *Member) peerHandler() http.Handler {
-	h := m.gates.Store.WrapPeerHandler(raftport.Comparable(etcdhttp.NewPeerHandler(m.etcd.GetLogger(), m.srv), m.srv.KV))
+	h := m.gates.Store.WrapPeerHandler(raftport.FilterHashRequests(etcdhttp.NewPeerHandler(m.etcd.GetLogger(), m.srv), m.srv.KV))
 	h = m.noticeHandler(m.appliedHandler(m.yielder.FitnessHandler(m.snapshotHandler(h))))
 	sent := func(message []byte) {
 		m.failover.ObserveSent(message)
 		m.quorumChecker.observeSent(message)
 	}
-	h = raftport.KeepLeases(h, m.gates.Revocations.IsRequested, sent, m.log)
-	return raftport.OmitRepeats(raftport.AfterData(m.failover.TrackStreams(h)), m.cfg.Election)
+	h = raftport.FilterRevocations(h, m.gates.Revocations.IsRequested, sent, m.log)
+	return raftport.DedupProbes(raftport.DelayPublish(m.failover.TrackStreams(h)), m.cfg.Election)
 }
 
 // queryPeer sends a GET to a peer's raft port. It returns the response with its body closed, or nil on failure. Each

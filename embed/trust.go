@@ -14,7 +14,7 @@ func (m *Member) Retrust(cut bool) error {
 	if _, ok := m.streamBodies(); !ok || m.port == nil {
 		return errFixedTrust
 	}
-	return m.port.Retrust(cut, func() []io.Closer {
+	return m.port.ReloadCA(cut, func() []io.Closer {
 		bodies, _ := m.streamBodies()
 		return bodies
 	})

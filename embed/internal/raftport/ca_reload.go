@@ -79,7 +79,7 @@ func (p *Port) Route(etcd *http.Transport, first http.RoundTripper) {
 
 // ReloadCA rereads the CA file, for all later connections in both directions. With disconnect, it closes all earlier
 // connections. streams returns the bodies from which etcd reads raft messages.
-func (p *Port) Retrust(disconnect bool, streams func() []io.Closer) error {
+func (p *Port) ReloadCA(disconnect bool, streams func() []io.Closer) error {
 	t := &p.trust
 	t.mu.Lock()
 	routed := len(t.routes)

@@ -20,7 +20,7 @@ import (
 // empty set as no compaction, and then hashes all revisions that are still stored. Consider a compaction at the
 // revision that deleted the last key. A member that has compacted has the tombstone in the set. A member that is about
 // to compact has an empty set. Their hashes differ, so a revision without keys is not compared.
-func Comparable(h http.Handler, kv func() mvcc.WatchableKV) http.Handler {
+func FilterHashRequests(h http.Handler, kv func() mvcc.WatchableKV) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if req.URL.Path != etcdserver.PeerHashKVPath {
 			h.ServeHTTP(w, req)

@@ -56,7 +56,7 @@ func (t *joinTracker) markStreamOpened(id string) {
 const maxPublishDelay = 5 * time.Second
 
 // DelayPublish wraps the handler of the raft port; see joinTracker.
-func AfterData(h http.Handler) http.Handler {
+func DelayPublish(h http.Handler) http.Handler {
 	joins := &joinTracker{}
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		from := req.Header.Get("X-Server-From")

@@ -45,7 +45,7 @@ func TestPublishWaitsForSnapshot(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began, took := time.Now(), time.Duration(-1)
-				h := AfterData(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
+				h := DelayPublish(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
 					if req.URL.Path == rafthttp.RaftPrefix {
 						var got bytes.Buffer
 						got.ReadFrom(req.Body)

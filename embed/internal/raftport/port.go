@@ -159,7 +159,7 @@ func (p *Port) connState(c net.Conn, s http.ConnState) {
 }
 
 // Disconnect closes all connections and accepts no new ones.
-func (p *Port) Cut() {
+func (p *Port) Disconnect() {
 	for _, l := range p.listeners {
 		l.Close() // first, so that no connection is accepted after srv.Close
 	}
@@ -172,7 +172,7 @@ func (p *Port) Cut() {
 
 // Close calls Disconnect, and waits until all handlers have returned.
 func (p *Port) Close() {
-	p.Cut()
+	p.Disconnect()
 	p.trust.close()
 	p.conns.Wait()
 }

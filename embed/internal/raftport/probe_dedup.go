@@ -21,7 +21,7 @@ import (
 // message to be lost, and repeats the probe until it has a response.
 
 // DedupProbes wraps the handler of the raft port, so that an entry stream repeats a large probe only after interval.
-func OmitRepeats(h http.Handler, interval time.Duration) http.Handler {
+func DedupProbes(h http.Handler, interval time.Duration) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if f, ok := w.(http.Flusher); ok && strings.HasPrefix(req.URL.Path, rafthttp.RaftStreamPrefix+"/msgapp/") {
 			w = &entryStream{ResponseWriter: w, Flusher: f, probes: probeFilter{out: w, interval: interval}}

@@ -57,7 +57,7 @@ func connectTransports(t *testing.T, pause time.Duration) func(...*raftpb.Messag
 		if err := end.Start(); err != nil {
 			t.Fatal(err)
 		}
-		port := OmitRepeats(end.Handler(), pause)
+		port := DedupProbes(end.Handler(), pause)
 		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			if id == 0 && strings.Contains(req.URL.Path, "/msgapp/") {
 				w = recordingWriter{w, &used}

@@ -83,7 +83,7 @@ func MessageType(message []byte) (raftpb.MessageType, bool) {
 // requested, so it drops every revocation. That is safe: raft tolerates lost messages, and the lease still expires.
 //
 // onSend, if not nil, is called with each message that this member sends on such a stream.
-func KeepLeases(h http.Handler, isRequested func(lease int64) bool, onSend func(message []byte), log *slog.Logger) http.Handler {
+func FilterRevocations(h http.Handler, isRequested func(lease int64) bool, onSend func(message []byte), log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		switch {
 		case strings.HasPrefix(req.URL.Path, rafthttp.RaftStreamPrefix+"/message/"):

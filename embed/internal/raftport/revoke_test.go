@@ -118,7 +118,7 @@ func TestFilteringWriter(t *testing.T) {
 			}
 		}
 		w := httptest.NewRecorder()
-		KeepLeases(http.HandlerFunc(answer), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w,
+		FilterRevocations(http.HandlerFunc(answer), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w,
 			httptest.NewRequest("GET", rafthttp.RaftStreamPrefix+"/message/1f", nil))
 		if !bytes.Equal(w.Body.Bytes(), want) {
 			t.Errorf("written %d bytes at a time: %d bytes go out, want %d", size, w.Body.Len(), len(want))
@@ -127,7 +127,7 @@ func TestFilteringWriter(t *testing.T) {
 
 	refuse := func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "removed member", http.StatusGone) }
 	w := httptest.NewRecorder()
-	KeepLeases(http.HandlerFunc(refuse), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w,
+	FilterRevocations(http.HandlerFunc(refuse), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w,
 		httptest.NewRequest("GET", rafthttp.RaftStreamPrefix+"/message/1f", nil))
 	if w.Code != http.StatusGone || w.Body.String() != "removed member\n" {
 		t.Errorf("a refusal comes as %d %q", w.Code, w.Body)
@@ -141,7 +141,7 @@ func TestFilteringWriter(t *testing.T) {
 		}
 		body := message(raftpb.MsgProp, in)[8:]
 		w := httptest.NewRecorder()
-		KeepLeases(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		FilterRevocations(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			var got bytes.Buffer
 			got.ReadFrom(req.Body)
 			if !bytes.Equal(got.Bytes(), body) {

@@ -30,7 +30,7 @@ func setUserTimeout(fd int, d time.Duration) error {
 
 // EnforceOutboundTimeouts sets the TCP user timeout on this member's connections to its peers, once a second. etcd has
 // no hook for these connections, so it scans the file descriptors of the process.
-func BoundCalls(ctx context.Context, peerURLs func() []string, timeout time.Duration) {
+func EnforceOutboundTimeouts(ctx context.Context, peerURLs func() []string, timeout time.Duration) {
 	t := time.NewTimer(keepAliveInterval)
 	defer t.Stop()
 	for {

@@ -14,5 +14,5 @@ func userTimeoutControl(time.Duration) func(network, address string, c syscall.R
 	return nil
 }
 
-// BoundCalls does nothing: on this system it cannot find the connections.
-func BoundCalls(context.Context, func() []string, time.Duration) {}
+// EnforceOutboundTimeouts does nothing: on this system it cannot find the connections.
+func EnforceOutboundTimeouts(context.Context, func() []string, time.Duration) {}
