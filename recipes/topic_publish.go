@@ -472,7 +472,7 @@ type publishLoad struct {
 	waiting int // bytes
 
 	// The throughput since waiting exceeded minThrottledBytes. Below that it would only measure the offered load.
-	pace admit.Pace // in bytes; zero while few wait
+	pace admit.Throughput // in bytes; zero while few wait
 }
 
 // rejectReason returns why one more message must not wait, or "". It may wait for maxWait.
@@ -480,7 +480,7 @@ func (l *publishLoad) rejectReason(cost int, maxWait time.Duration) string {
 	switch {
 	case l.waiting > 0 && l.waiting+cost > maxPublishing:
 		return fmt.Sprintf("this process has %d MiB of messages that wait to be published, which is the limit", maxPublishing>>20)
-	case l.pace.Wait(l.waiting) > maxWait:
+	case l.pace.EstimateWait(l.waiting) > maxWait:
 		return "this process publishes faster than the members can store, so the message would wait too long"
 	}
 	return ""
@@ -490,7 +490,7 @@ func (l *publishLoad) rejectReason(cost int, maxWait time.Duration) string {
 func (l *publishLoad) rejectEarly(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.pace == (admit.Pace{}) || l.rejectReason(publishOverhead, maxWaitOf(ctx)) == "" {
+	if l.pace == (admit.Throughput{}) || l.rejectReason(publishOverhead, maxWaitOf(ctx)) == "" {
 		return nil
 	}
 	return errWriteQueueFull
@@ -504,8 +504,8 @@ func (l *publishLoad) acquire(ctx context.Context, cost int) (refusal string) {
 		l.waiting += cost
 		return ""
 	}
-	if l.pace == (admit.Pace{}) {
-		l.pace = admit.NewPace()
+	if l.pace == (admit.Throughput{}) {
+		l.pace = admit.NewThroughput()
 	}
 	refusal = l.rejectReason(cost, maxWaitOf(ctx))
 	if refusal == "" {
@@ -517,11 +517,11 @@ func (l *publishLoad) acquire(ctx context.Context, cost int) (refusal string) {
 func (l *publishLoad) release(cost int, published bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if published && l.pace != (admit.Pace{}) {
-		l.pace.Note(cost)
+	if published && l.pace != (admit.Throughput{}) {
+		l.pace.Record(cost)
 	}
 	l.waiting -= cost
 	if l.waiting <= minThrottledBytes {
-		l.pace = admit.Pace{}
+		l.pace = admit.Throughput{}
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // ErrOverloaded means that a Limiter rejected a call without queueing it.
-var ErrHopeless = errors.New("too many calls are waiting")
+var ErrOverloaded = errors.New("too many calls are waiting")
 
 // A Limiter is an AdaptiveLimit with one WaitQueue and a Scale of one second. It is safe for concurrent use, and the
 // zero value is ready to use.
@@ -20,9 +20,9 @@ type Limiter struct {
 
 // Acquire waits for a permit until ctx is done. The caller must call release once. If maxWait is not 0, and the
 // estimated wait exceeds half of it, Acquire returns ErrOverloaded at once.
-func (l *Limiter) Enter(ctx context.Context, maxWait time.Duration) (release func(), err error) {
+func (l *Limiter) Acquire(ctx context.Context, maxWait time.Duration) (release func(), err error) {
 	if maxWait != 0 && l.queue.WasOverloaded(maxWait) {
-		return nil, ErrHopeless
+		return nil, ErrOverloaded
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -30,7 +30,7 @@ func (l *Limiter) Enter(ctx context.Context, maxWait time.Duration) (release fun
 	g, ok := l.queue.TryAcquire(&l.limit, 1)
 	if !ok {
 		if maxWait != 0 && l.queue.Overloaded(&l.limit, maxWait) {
-			return nil, ErrHopeless
+			return nil, ErrOverloaded
 		}
 		t := l.queue.Enqueue(1)
 		l.mu.Unlock()
@@ -51,7 +51,7 @@ func (l *Limiter) Enter(ctx context.Context, maxWait time.Duration) (release fun
 }
 
 // IsProgressing reports whether the limiter is idle, or a call has finished in the last second.
-func (l *Limiter) Moves() bool {
+func (l *Limiter) IsProgressing() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.queue.StalledFor() < time.Second
@@ -65,7 +65,7 @@ func WithLimiter(ctx context.Context) context.Context {
 }
 
 // LimiterFromContext returns the Limiter that WithLimiter added, or nil.
-func LimiterOf(ctx context.Context) *Limiter {
+func LimiterFromContext(ctx context.Context) *Limiter {
 	l, _ := ctx.Value(limiterKey{}).(*Limiter)
 	return l
 }

@@ -15,7 +15,7 @@ type WaitQueue struct {
 	latency       time.Duration // a moving average
 	latencyAt     time.Time     // of the last sample
 	lastProgress  time.Time     // when a call last left the queue, or entered the empty queue
-	throughput    Pace
+	throughput    Throughput
 	epoch         int          // how often Reclaim was called
 	estimatedWait atomic.Int64 // a time.Duration
 }
@@ -83,7 +83,7 @@ func (q *WaitQueue) updateEstimate(limit *AdaptiveLimit) {
 		wait = limit.estimateWait(q.queuedPermits, max(q.latency, q.StalledFor()))
 	}
 	if q.queuedPermits > longQueue {
-		wait = max(wait, q.throughput.Wait(q.queuedPermits))
+		wait = max(wait, q.throughput.EstimateWait(q.queuedPermits))
 	}
 	q.estimatedWait.Store(int64(wait))
 }
@@ -92,7 +92,7 @@ func (q *WaitQueue) updateEstimate(limit *AdaptiveLimit) {
 func (q *WaitQueue) Enqueue(permits int) *Ticket {
 	t := &Ticket{Granted: make(chan struct{}), grant: Grant{permits: permits}}
 	if q.queuedPermits == 0 {
-		q.throughput = NewPace()
+		q.throughput = NewThroughput()
 	}
 	t.elem = q.waiting.PushBack(t)
 	q.queuedPermits += permits
@@ -124,7 +124,7 @@ func (q *WaitQueue) admitWaiters(limit *AdaptiveLimit) {
 		}
 		q.dequeue(t)
 		t.grant = q.acquire(limit, t.grant.permits)
-		q.throughput.Note(t.grant.permits)
+		q.throughput.Record(t.grant.permits)
 		close(t.Granted)
 	}
 }

@@ -8,16 +8,16 @@ const (
 )
 
 // Throughput measures how fast a wait queue drains, in any unit of work. The zero value estimates no wait.
-type Pace struct {
+type Throughput struct {
 	since time.Time
 	done  int
 }
 
 // NewThroughput starts a measurement.
-func NewPace() Pace { return Pace{since: time.Now()} }
+func NewThroughput() Throughput { return Throughput{since: time.Now()} }
 
 // Record counts work that has left the wait queue.
-func (t *Pace) Note(work int) {
+func (t *Throughput) Record(work int) {
 	if elapsed := time.Since(t.since); elapsed > throughputWindow {
 		t.since, t.done = t.since.Add(elapsed/2), t.done/2
 	}
@@ -26,7 +26,7 @@ func (t *Pace) Note(work int) {
 
 // EstimateWait returns how long a call waits behind the given work, or 0 if that is unknown: a queue that has not moved
 // yet may be waiting for an election, after which it drains quickly.
-func (t *Pace) Wait(ahead int) time.Duration {
+func (t *Throughput) EstimateWait(ahead int) time.Duration {
 	if elapsed := time.Since(t.since); elapsed >= minSampleTime && t.done > 0 {
 		return time.Duration(float64(elapsed) * float64(ahead) / float64(t.done))
 	}

@@ -19,12 +19,12 @@ import (
 // Without try, Admit waits until ctx is done. With try it returns ErrBusy immediately if the wait would use up much of
 // the caller's deadline, unless quorum is lost.
 func (k *Keeper) Admit(ctx context.Context, try bool) (release func(), err error) {
-	release, err = k.admission.Enter(ctx, k.e.maxWait(ctx, try))
-	if err == admit.ErrHopeless {
+	release, err = k.admission.Acquire(ctx, k.e.maxWait(ctx, try))
+	if err == admit.ErrOverloaded {
 		k.RecordBusy(ErrBusy)
 		return nil, ErrBusy
 	}
-	if err != nil && k.admission.Moves() { // other claims are making progress
+	if err != nil && k.admission.IsProgressing() { // other claims are making progress
 		k.RecordBusy(ErrBusy)
 	}
 	return release, err
@@ -51,11 +51,11 @@ func (e *Engine) AdmitFirst(ctx context.Context, try bool) (leave func(), err er
 	if f, _ := e.Majority(); e.Source != nil && f.Lost != nil {
 		return func() {}, nil // not an overload; the keeper reports the lost quorum
 	}
-	release, err := e.sharedAdmission.Enter(ctx, e.maxWait(ctx, try))
+	release, err := e.sharedAdmission.Acquire(ctx, e.maxWait(ctx, try))
 	switch {
-	case err == admit.ErrHopeless:
+	case err == admit.ErrOverloaded:
 		return nil, ErrBusy
-	case err != nil && e.sharedAdmission.Moves() && e.Open.Err() == nil && !e.LostQuorum():
+	case err != nil && e.sharedAdmission.IsProgressing() && e.Open.Err() == nil && !e.LostQuorum():
 		return nil, errors.Join(ErrBusy, err)
 	case err != nil:
 		return nil, err

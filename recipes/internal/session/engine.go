@@ -80,7 +80,7 @@ func New(c *clientv3.Client, h Hooks) *Engine {
 	}
 	if c != nil && c.Ctx() != nil { // a client that was made by hand has no context
 		ctx := c.Ctx()
-		e.sharedAdmission = admit.LimiterOf(ctx)
+		e.sharedAdmission = admit.LimiterFromContext(ctx)
 		if e.Source == nil {
 			e.Source = majority.SourceOf(ctx)
 		}
