@@ -45,7 +45,7 @@ type permit struct {
 
 func (p *permit) free() {
 	if p.budget != nil {
-		p.budget.Give(p.bytes)
+		p.budget.Release(p.bytes)
 		p.budget = nil
 	}
 }
@@ -62,7 +62,7 @@ func (c *conn) acquireShared(size int) (_ permit, ok bool) {
 		s.memory.waiters--
 	})
 	p := permit{&s.memory.shared, int64(size + requestOverhead)}
-	if p.budget.Take(c.ctx, p.bytes, sharedRequestBytes) != nil {
+	if p.budget.Acquire(c.ctx, p.bytes, sharedRequestBytes) != nil {
 		return permit{}, false
 	}
 	return p, true
@@ -72,7 +72,7 @@ func (c *conn) acquireShared(size int) (_ permit, ok bool) {
 func (c *conn) tryAcquirePrivate(r *request) bool {
 	own := &c.server.memory.private
 	bytes := int64(len(r.Body) + requestOverhead)
-	if r.permit.budget == nil && c.waitQueue.bytes+bytes <= privateRequestBytes && own.Try(bytes, totalPrivateRequestBytes) {
+	if r.permit.budget == nil && c.waitQueue.bytes+bytes <= privateRequestBytes && own.TryAcquire(bytes, totalPrivateRequestBytes) {
 		r.permit = permit{own, bytes}
 	}
 	return r.permit.budget != nil

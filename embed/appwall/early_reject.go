@@ -33,7 +33,7 @@ func (c *countingConn) reserve(r *partialRequest) {
 		return
 	}
 	size := (int64(r.head[sizeByte]) + 1) << 16
-	if c.reserved.Try(size, maxReservedBytes) {
+	if c.reserved.TryAcquire(size, maxReservedBytes) {
 		r.reserved = size
 	} else {
 		r.overwrite = stub[sizeByte:]
@@ -44,7 +44,7 @@ func (c *countingConn) reserve(r *partialRequest) {
 func (c *countingConn) release(r *partialRequest) {
 	c.count(r, -r.bytes)
 	if r.reserved > 0 {
-		c.reserved.Give(r.reserved)
+		c.reserved.Release(r.reserved)
 		r.reserved = 0
 	}
 }

@@ -24,7 +24,7 @@ import (
 // The stub replaces a request however frames and reads split it, and a closed connection frees its reservation.
 func TestStub(t *testing.T) {
 	var m memoryBudgets
-	m.reserved.Try(maxReservedBytes-3<<16, maxReservedBytes)
+	m.reserved.TryAcquire(maxReservedBytes-3<<16, maxReservedBytes)
 	first := slices.Concat(make([]byte, 24), frame(frameHeaders, 0, 1), frame(frameData, 0, 1, 0, 0, 1, 2, 3, 4), frame(frameHeaders, 0, 3))
 	sent := slices.Concat(first, frame(frameData, 0, 3, 0, 0, 1, 2), frame(frameData, 0, 3, 3, 4, 5))
 	want := slices.Concat(first, frame(frameData, 0, 3, 0, 0, 0, 0), frame(frameData, 0, 3, 1, 0, 5))
@@ -72,7 +72,7 @@ func TestLargeRequestRejectedEarly(t *testing.T) {
 		_, err := pb.NewKVClient(conn).Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op}})
 		return err
 	}
-	w.memory.reserved.Try(maxReservedBytes-512<<10, maxReservedBytes)
+	w.memory.reserved.TryAcquire(maxReservedBytes-512<<10, maxReservedBytes)
 	if err := put(1 << 20); !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
 		t.Errorf("a request without room: %v", err)
 	}

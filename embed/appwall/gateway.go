@@ -38,7 +38,7 @@ func (w *World) RouteJSON(mux *http.ServeMux) error {
 			return fmt.Errorf("route etcd's JSON API: %w", err)
 		}
 	}
-	bounded := http.MaxBytesHandler(w.memory.limitHTTP(gateway), maxJSONBytes*w.cfg.MaxRequest/bounds.UsualRequest)
+	bounded := http.MaxBytesHandler(w.memory.limitHTTP(gateway), maxJSONBytes*w.cfg.MaxRequest/bounds.DefaultRequestBytes)
 	serve := func(out http.ResponseWriter, r *http.Request) {
 		if rest, old := strings.CutPrefix(r.URL.Path, "/v3beta/"); old { // etcd serves that path too
 			r = r.Clone(r.Context())

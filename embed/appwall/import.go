@@ -42,7 +42,7 @@ func Measure(ctx context.Context, name string, from *etcdfile.Data) (s Survey, e
 			delete(costs, string(c.KV.Key))
 		}
 		delete(s.Large, string(c.KV.Key))
-		if cost+bounds.RequestHeader > bounds.UsualRequest { // the cost covers the fields of a put
+		if cost+bounds.RequestHeader > bounds.DefaultRequestBytes { // the cost covers the fields of a put
 			s.Large[string(c.KV.Key)] = cost + bounds.RequestHeader
 		}
 		return nil

@@ -103,7 +103,7 @@ func (s kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	if err != nil {
 		return nil, err
 	}
-	if err := bounds.Txn(ctx, s.kv, r); err != nil {
+	if err := bounds.CheckTxn(ctx, s.kv, r); err != nil {
 		return nil, err
 	}
 	costs := make(map[*pb.PutRequest]int64, len(puts))

@@ -50,10 +50,10 @@ func reserveResponse(ctx context.Context, b *bounds.Budget, size int64) (free fu
 		return func() {}, nil
 	}
 	size = min(size, maxResponseBytes/4)
-	if err := b.Take(ctx, size, maxResponseBytes); err != nil {
+	if err := b.Acquire(ctx, size, maxResponseBytes); err != nil {
 		return nil, err
 	}
-	return sync.OnceFunc(func() { b.Give(size) }), nil
+	return sync.OnceFunc(func() { b.Release(size) }), nil
 }
 
 // serveLimited serves a call within maxCalls and maxResponseBytes.
@@ -79,10 +79,10 @@ func (w *World) serveLimited(ctx context.Context, req any, next grpc.UnaryHandle
 	case *pb.LeaseLeasesRequest, *pb.LeaseTimeToLiveRequest:
 		reads = append(reads, allKeys())
 	}
-	if !w.memory.calls.Try(weight, limit) {
+	if !w.memory.calls.TryAcquire(weight, limit) {
 		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	defer w.memory.calls.Give(weight)
+	defer w.memory.calls.Release(weight)
 	free, err := reserveResponse(ctx, reading, w.estimateReadBytes(reads...))
 	if err != nil {
 		return nil, err

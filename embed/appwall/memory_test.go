@@ -69,7 +69,7 @@ func TestUnsentResponses(t *testing.T) {
 	var sent mem.BufferSlice
 	sent, _ = strictCodec{}.Marshal(stuck[0])
 	sent.Free()
-	if !w.memory.unsent.Try(maxResponseBytes/4, maxResponseBytes) || len(stuck[1].(*unsentResponse).resp.(*pb.RangeResponse).Kvs) == 0 {
+	if !w.memory.unsent.TryAcquire(maxResponseBytes/4, maxResponseBytes) || len(stuck[1].(*unsentResponse).resp.(*pb.RangeResponse).Kvs) == 0 {
 		t.Error("an answer that was sent still counts")
 	}
 }

@@ -122,7 +122,7 @@ func (q *quota) charge(ctx context.Context, cost int64) error {
 		q.written += cost
 		q.available -= cost
 		q.lastWrite = q.now()
-		q.largest = max(q.largest, min(cost, max(q.maxRequest, bounds.UsualRequest)))
+		q.largest = max(q.largest, min(cost, max(q.maxRequest, bounds.DefaultRequestBytes)))
 		return nil
 	}
 	q.shortage = shortage
@@ -170,7 +170,7 @@ func (q *quota) sizes() (all, largest int64, stale bool) {
 		q.countRequestedAt = now
 	}
 	if now.Sub(q.countedAt) >= q.countInterval()+historyRetention {
-		return max(q.limit, q.size), max(q.largest, q.maxRequest, bounds.UsualRequest), stale
+		return max(q.limit, q.size), max(q.largest, q.maxRequest, bounds.DefaultRequestBytes), stale
 	}
 	return q.size + q.written, q.largest, stale
 }

@@ -123,8 +123,8 @@ type World struct {
 
 // New returns a World that serves nobody yet. The caller closes it.
 func New(cfg Config) (*World, error) {
-	cfg.MaxRequest = cmp.Or(cfg.MaxRequest, bounds.UsualRequest)
-	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, bounds.UsualTxnOps)
+	cfg.MaxRequest = cmp.Or(cfg.MaxRequest, bounds.DefaultRequestBytes)
+	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, bounds.DefaultTxnOps)
 	if one := cfg.PortURL; one != nil && cfg.PortURLs == nil {
 		cfg.PortURLs = func() []string { return []string{one()} }
 	}
@@ -150,7 +150,7 @@ func New(cfg Config) (*World, error) {
 	}
 	w.logins.queues = map[netip.Prefix]*loginQueue{}
 	w.exporting = make(chan struct{}, 1)
-	w.memory.streams = bounds.Streams{Who: "application " + cfg.Name, MostStreams: maxOpenStreams, MostWatches: maxWatches}
+	w.memory.streams = bounds.Streams{Name: "application " + cfg.Name, MaxStreams: maxOpenStreams, MaxWatches: maxWatches}
 	w.metrics = newCallMetrics()
 	dial := []grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),

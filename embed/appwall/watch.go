@@ -25,7 +25,7 @@ type watchService struct {
 func (s *watchService) Watch(out pb.Watch_WatchServer) error {
 	// A request for progress reaches all watches with the same metadata, so each stream gets unique metadata.
 	ctx := metadata.AppendToOutgoingContext(storeContext(out.Context()), "quorate-app-stream", s.cfg.Name+"/"+strconv.FormatInt(s.streams.Add(1), 10))
-	ctx, cancel := context.WithCancelCause(s.memory.events.In(ctx)) // strip changes no bytes
+	ctx, cancel := context.WithCancelCause(s.memory.events.NewContext(ctx)) // strip changes no bytes
 	defer cancel(nil)
 	in, err := s.watch.Watch(ctx)
 	if err != nil {
@@ -72,7 +72,7 @@ func (s *watchService) Watch(out pb.Watch_WatchServer) error {
 func fragmentLen(events []*mvccpb.Event) (n int) {
 	for size := 0; n < len(events); n++ {
 		size += proto.Size(events[n])
-		if size > bounds.UsualRequest && n > 0 {
+		if size > bounds.DefaultRequestBytes && n > 0 {
 			break
 		}
 	}

@@ -19,7 +19,7 @@ type Budget struct {
 }
 
 // TryAcquire acquires n, unless that would exceed limit.
-func (b *Budget) Try(n, limit int64) bool {
+func (b *Budget) TryAcquire(n, limit int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.used+n > limit {
@@ -30,7 +30,7 @@ func (b *Budget) Try(n, limit int64) bool {
 }
 
 // Acquire blocks until it has acquired n, which must not exceed limit.
-func (b *Budget) Take(ctx context.Context, n, limit int64) error {
+func (b *Budget) Acquire(ctx context.Context, n, limit int64) error {
 	b.mu.Lock()
 	if b.head == nil {
 		b.head = make(chan struct{}, 1)
@@ -54,7 +54,7 @@ func (b *Budget) Take(ctx context.Context, n, limit int64) error {
 }
 
 // Release returns n to the budget.
-func (b *Budget) Give(n int64) {
+func (b *Budget) Release(n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.used -= n

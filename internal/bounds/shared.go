@@ -27,12 +27,12 @@ const largeValue = 4 << 10
 type sharedKey struct{}
 
 // NewContext returns a context whose watches use s.
-func (s *Shared) In(ctx context.Context) context.Context {
+func (s *Shared) NewContext(ctx context.Context) context.Context {
 	return context.WithValue(ctx, sharedKey{}, s)
 }
 
-// SharedIn returns the Shared of a watch's context, or nil.
-func SharedIn(ctx context.Context) *Shared {
+// SharedFromContext returns the Shared of a watch's context, or nil.
+func SharedFromContext(ctx context.Context) *Shared {
 	s, _ := ctx.Value(sharedKey{}).(*Shared)
 	return s
 }

@@ -12,8 +12,8 @@ import (
 
 // The bounds of a member's socket, and those of all its remote clients together.
 const (
-	MemberStreams = 65_536
-	MemberWatches = 500_000
+	MaxMemberStreams = 65_536
+	MaxMemberWatches = 500_000
 )
 
 const (
@@ -23,23 +23,23 @@ const (
 
 // Streams bounds the open streams and watches of one endpoint.
 type Streams struct {
-	Who                      string // for messages, such as "application shop"
-	MostStreams, MostWatches int64
+	Name                   string // for messages, such as "application shop"
+	MaxStreams, MaxWatches int64
 
 	streams, watches Budget
 }
 
 // Intercept is a grpc.StreamServerInterceptor.
 func (s *Streams) Intercept(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	limit := s.MostStreams
+	limit := s.MaxStreams
 	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName { // so other streams cannot make a lease end
 		limit += limit / 4
 	}
-	if !s.streams.Try(1, limit) {
+	if !s.streams.TryAcquire(1, limit) {
 		return status.Errorf(codes.ResourceExhausted,
-			"%s has %d open streams on this node, which is the limit: close some, or let watches share a stream", s.Who, s.MostStreams)
+			"%s has %d open streams on this node, which is the limit: close some, or let watches share a stream", s.Name, s.MaxStreams)
 	}
-	defer s.streams.Give(1)
+	defer s.streams.Release(1)
 	if info.FullMethod != pb.Watch_Watch_FullMethodName {
 		return next(srv, stream)
 	}
@@ -92,7 +92,7 @@ func (w *watchStream) SendMsg(m any) error {
 		case weight = <-w.pending:
 			if weight == 0 {
 				a.CancelReason = fmt.Sprintf("%s has %d watches on this node, which is the limit: cancel some, or watch a prefix instead of each key",
-					w.limits.Who, w.limits.MostWatches)
+					w.limits.Name, w.limits.MaxWatches)
 			}
 		default:
 		}
@@ -106,7 +106,7 @@ func (w *watchStream) SendMsg(m any) error {
 func (w *watchStream) acquire(weight int64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.closed || !w.limits.watches.Try(weight, w.limits.MostWatches) {
+	if w.closed || !w.limits.watches.TryAcquire(weight, w.limits.MaxWatches) {
 		return false
 	}
 	w.taken += weight
@@ -128,12 +128,12 @@ func (w *watchStream) track(a *pb.WatchResponse, weight int64) {
 		delete(w.open, a.WatchId)
 	}
 	w.taken -= weight
-	w.limits.watches.Give(weight)
+	w.limits.watches.Release(weight)
 }
 
 func (w *watchStream) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.closed = true
-	w.limits.watches.Give(w.taken)
+	w.limits.watches.Release(w.taken)
 }

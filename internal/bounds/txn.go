@@ -15,18 +15,18 @@ import (
 const MaxRepeatedBytes = 64 << 20
 
 const (
-	freeRanges  = 2                              // overlapping ranges that are not measured, as in etcd's own lock
-	freeKeys    = MaxRepeatedBytes / MostRequest // likewise reads of the same single keys
-	keyOverhead = 150                            // bytes that a key takes in an answer, beside its own
+	freeRanges  = 2                                  // overlapping ranges that are not measured, as in etcd's own lock
+	freeKeys    = MaxRepeatedBytes / MaxRequestBytes // likewise reads of the same single keys
+	keyOverhead = 150                                // bytes that a key takes in an answer, beside its own
 )
 
 var errRepeated = status.Errorf(codes.InvalidArgument,
 	"the transaction reads the same keys many times, and its response would have more than %d MiB, which is the limit: read each key once",
 	MaxRepeatedBytes>>20)
 
-// Txn refuses a transaction whose reads repeat too much data. Reads that do not overlap cost the stored
+// CheckTxn refuses a transaction whose reads repeat too much data. Reads that do not overlap cost the stored
 // data once, as one range does, and are not measured. kv reads the store, with the keys as r names them.
-func Txn(ctx context.Context, kv pb.KVClient, r *pb.TxnRequest) error {
+func CheckTxn(ctx context.Context, kv pb.KVClient, r *pb.TxnRequest) error {
 	for _, ops := range [][]*pb.RequestOp{r.Success, r.Failure} {
 		var b branch
 		b.add(r.Compare, ops)

@@ -12,7 +12,7 @@ import (
 )
 
 // RaisedMaxRequestBytes is etcd's limit on a member that accepts the large requests of applications.
-const RaisedMaxRequestBytes = bounds.MostRequest + bounds.RequestHeader
+const RaisedMaxRequestBytes = bounds.MaxRequestBytes + bounds.RequestHeader
 
 // checkDefaultLimits enforces the default limits outside application keys, on a member whose limits are raised.
 // A recipe could otherwise store a value here that a worker on another machine cannot write again.
@@ -24,9 +24,9 @@ func checkDefaultLimits(s *etcdserver.EtcdServer, r Request) error {
 	switch {
 	case bytes.HasPrefix(r.firstKey, []byte("/quorate/app/")): // the application's own limits have been checked
 		return nil
-	case max(len(txn.GetCompare()), len(txn.GetSuccess()), len(txn.GetFailure())) > bounds.UsualTxnOps:
+	case max(len(txn.GetCompare()), len(txn.GetSuccess()), len(txn.GetFailure())) > bounds.DefaultTxnOps:
 		return rpctypes.ErrGRPCTooManyOps
-	case r.TakesSpace && proto.Size(r.Message.(proto.Message))+bounds.RequestHeader > bounds.UsualRequest:
+	case r.TakesSpace && proto.Size(r.Message.(proto.Message))+bounds.RequestHeader > bounds.DefaultRequestBytes:
 		return rpctypes.ErrGRPCRequestTooLarge
 	}
 	return nil

@@ -20,7 +20,7 @@ func (wt *watch) cloneResponse(r mvcc.WatchResponse) clientv3.WatchResponse {
 		return out
 	}
 	out.Events = make([]*clientv3.Event, len(r.Events))
-	shared := bounds.SharedIn(wt.ctx)
+	shared := bounds.SharedFromContext(wt.ctx)
 	for i, e := range r.Events {
 		if shared != nil {
 			out.Events[i] = shared.Event(e, wt.prevKV && !v3rpc.IsCreateEvent(e), wt.previousKV)

@@ -60,7 +60,9 @@ func (cfg Config) quota() int64 { return cmp.Or(cfg.Quota, defaultQuota) }
 
 // RaiseLimits reports whether an application takes larger requests than an etcd does by default.
 func RaiseLimits(all []Config) bool {
-	return slices.ContainsFunc(all, func(a Config) bool { return a.MaxRequest > bounds.UsualRequest || a.MaxTxnOps > bounds.UsualTxnOps })
+	return slices.ContainsFunc(all, func(a Config) bool {
+		return a.MaxRequest > bounds.DefaultRequestBytes || a.MaxTxnOps > bounds.DefaultTxnOps
+	})
 }
 
 // ports returns the numbers of the application's ports.
@@ -123,10 +125,10 @@ func (cfg Config) check(c *env.Config) error {
 	case cfg.Quota != 0 && cfg.Quota < minQuota:
 		return env.RefuseConfig(fmt.Sprintf("%sa quota of %d bytes", prefix, cfg.Quota), "the minimum is 64 KiB",
 			"set a larger quota, or leave it unset for 64 MiB")
-	case cfg.MaxRequest != 0 && (cfg.MaxRequest < bounds.UsualRequest || cfg.MaxRequest > bounds.MostRequest):
+	case cfg.MaxRequest != 0 && (cfg.MaxRequest < bounds.DefaultRequestBytes || cfg.MaxRequest > bounds.MaxRequestBytes):
 		return env.RefuseConfig(fmt.Sprintf("%srequests of %d bytes", prefix, cfg.MaxRequest),
 			"the recipes need 1536 KiB, and a request above 10 MiB stalls the whole cluster", "set max_request between 1536KiB and 10MiB")
-	case cfg.MaxTxnOps != 0 && (cfg.MaxTxnOps < bounds.UsualTxnOps || cfg.MaxTxnOps > bounds.MostTxnOps):
+	case cfg.MaxTxnOps != 0 && (cfg.MaxTxnOps < bounds.DefaultTxnOps || cfg.MaxTxnOps > bounds.MaxTxnOps):
 		return env.RefuseConfig(fmt.Sprintf("%stransactions of %d operations", prefix, cfg.MaxTxnOps),
 			"the recipes need 128, and more than 16384 stall the whole cluster", "set max_txn_ops between 128 and 16384")
 	case cfg.Group != "" && (c.Socket == "" || filepath.Dir(c.Socket) == c.DataDir):
@@ -185,7 +187,7 @@ func LimitsOf(all []Config, name string) (quota, request int64, err error) {
 	names := "it has none"
 	for i, a := range all {
 		if a.Name == name {
-			return a.quota(), cmp.Or(a.MaxRequest, bounds.UsualRequest), nil
+			return a.quota(), cmp.Or(a.MaxRequest, bounds.DefaultRequestBytes), nil
 		}
 		names += ", " + a.Name
 		if i == 0 {

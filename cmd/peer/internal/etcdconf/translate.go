@@ -323,17 +323,17 @@ func (t *translation) writeDatabase() int64 {
 // writeLimits writes the request limits that etcd had raised.
 func (t *translation) writeLimits() {
 	size, ops := t.intValue("max-request-bytes"), t.intValue("max-txn-ops")
-	if size > bounds.MostRequest {
+	if size > bounds.MaxRequestBytes {
 		t.warn("max-request-bytes allows more than 10 MiB, which is the maximum here")
 	}
-	if size > bounds.UsualRequest { // a request here has the application's prefix too
-		t.add("    max_request: %dKiB", min(min(size, bounds.MostRequest)>>10+2, bounds.MostRequest>>10))
+	if size > bounds.DefaultRequestBytes { // a request here has the application's prefix too
+		t.add("    max_request: %dKiB", min(min(size, bounds.MaxRequestBytes)>>10+2, bounds.MaxRequestBytes>>10))
 	}
-	if ops > bounds.MostTxnOps {
-		t.warn("max-txn-ops allows more than %d operations, which is the maximum here", bounds.MostTxnOps)
+	if ops > bounds.MaxTxnOps {
+		t.warn("max-txn-ops allows more than %d operations, which is the maximum here", bounds.MaxTxnOps)
 	}
-	if ops > bounds.UsualTxnOps {
-		t.add("    max_txn_ops: %d", min(ops, bounds.MostTxnOps))
+	if ops > bounds.DefaultTxnOps {
+		t.add("    max_txn_ops: %d", min(ops, bounds.MaxTxnOps))
 	}
 }
 
