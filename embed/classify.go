@@ -23,7 +23,7 @@ func classifyFatal(msg string, cause error, dir string) error {
 	switch {
 	case disk.IsFull(cause):
 		return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member died because the disk is full", why,
-			disk.Room(dir, cause)+", then restart the process")
+			disk.SpaceAdvice(dir, cause)+", then restart the process")
 	case failure.IsOutOfFiles(cause): // must come before the WAL cases: the data is intact
 		return problem.RefuseCause(ErrFatal, cause, "too-many-files", "the member died because its process has too many open files", why,
 			failure.FileLimitAdvice+", then restart the process")
@@ -62,7 +62,7 @@ func classifyStart(err error, c Config) error {
 			"use an address of this machine (see: ip addr) and a port above 1023")
 	case disk.IsFull(err):
 		return problem.RefuseCause(ErrNoSpace, err, "disk-full", "the member cannot start because the disk is full", msg,
-			disk.Room(c.Dir, err)+", then start again")
+			disk.SpaceAdvice(c.Dir, err)+", then start again")
 	case failure.IsResourceExhausted(err):
 		return failure.ResourceExhausted(err)
 	case errors.Is(err, syscall.EACCES) || errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EROFS):

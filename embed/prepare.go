@@ -101,7 +101,7 @@ func checkInitialSpace(c Config) error {
 	if c.WALDir != "" {
 		dir = c.WALDir
 	}
-	free, err := disk.Look(dir)
+	free, err := disk.FreeSpace(dir)
 	switch {
 	case err != nil:
 		return nil

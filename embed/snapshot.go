@@ -183,7 +183,7 @@ func (m *Member) snapshotSpaceCheck(path string, size int64) func(written int64)
 		if need := max(0, size-written) + 2*m.guard.minFree; err == nil && free < need {
 			return problem.Refuse(ErrNoSpace, "snapshot-space", "there is not enough space for a snapshot",
 				fmt.Sprintf("%d MiB are free; the snapshot and the reserve for writes need %d MiB", free>>20, need>>20),
-				disk.Room(m.cfg.Dir, nil))
+				disk.SpaceAdvice(m.cfg.Dir, nil))
 		}
 		return nil
 	}

@@ -30,7 +30,7 @@ type rejectedSnapshot struct {
 // maybeRejectSnapshot responds with an error if the snapshot does not fit, and reports whether it did.
 func (m *Member) maybeRejectSnapshot(w http.ResponseWriter, req *http.Request) bool {
 	size, _ := strconv.ParseInt(req.Header.Get(snapshotSizeHeader), 10, 64) // older versions do not send it
-	free, err := disk.Look(m.cfg.Dir)
+	free, err := disk.FreeSpace(m.cfg.Dir)
 	known := size > 0 && err == nil
 	if !known || free.Bytes-snapshotSpaceMargin >= size {
 		m.rejectedSnapshot.Store(nil)

@@ -56,7 +56,7 @@ func (g *spaceGuard) measure() {
 	files := int64(disk.Unlimited)
 	inodesLow := false
 	for _, d := range g.dirs {
-		free, err := disk.Look(d)
+		free, err := disk.FreeSpace(d)
 		if err != nil {
 			return
 		}
@@ -64,7 +64,7 @@ func (g *spaceGuard) measure() {
 			lowest = free.Bytes
 		}
 		files = min(files, free.Files)
-		inodesLow = inodesLow || free.FewFiles(g.inodesLow.Load())
+		inodesLow = inodesLow || free.LowOnInodes(g.inodesLow.Load())
 	}
 	if lowest < 0 {
 		return
@@ -162,5 +162,5 @@ func (g *spaceGuard) lowSpaceError() error {
 		why = fmt.Sprintf("only %d more files can be created on the disk: its inodes are nearly exhausted", g.freeInodes.Load())
 	}
 	return problem.Refuse(ErrNoSpace, "space-low", space.DiskRefusal, why,
-		disk.Room(dir, nil)+"; deletes are still accepted, and writes resume automatically")
+		disk.SpaceAdvice(dir, nil)+"; deletes are still accepted, and writes resume automatically")
 }

@@ -91,9 +91,9 @@ func (d Dir) CheckID(id uint64) error {
 // FreeBytes returns how much this user may still write on the disk of path. If path does not exist, FreeBytes measures
 // its parent directory.
 func FreeBytes(path string) (int64, error) {
-	free, err := disk.Look(path)
+	free, err := disk.FreeSpace(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		free, err = disk.Look(filepath.Dir(path))
+		free, err = disk.FreeSpace(filepath.Dir(path))
 	}
 	return free.Bytes, err
 }

@@ -36,7 +36,7 @@ func LockDir(dir string) (*DirLock, error) {
 	_, missing := os.Lstat(path)
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0o600) // root writes into it too
 	if err == nil && missing != nil {
-		err = Give(f)
+		err = InheritOwner(f)
 	}
 	if err != nil {
 		f.Close()
@@ -85,7 +85,7 @@ func DirLocked(dir string) bool {
 // Refresh locks a new lock file if somebody has removed the old one as stale. It returns ErrGone if the directory was
 // removed, moved or mounted over, and ErrInUse if another process holds it by now. It must not be called concurrently
 // with Unlock.
-func (l *DirLock) Keep() error {
+func (l *DirLock) Refresh() error {
 	path := l.f.Name()
 	now, err := os.Stat(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -131,11 +131,11 @@ func TestRefresh(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Unlock()
-	if err := l.Keep(); err != nil {
+	if err := l.Refresh(); err != nil {
 		t.Fatal(err)
 	}
 	os.Remove(filepath.Join(dir, "lock"))
-	if err := l.Keep(); err != nil {
+	if err := l.Refresh(); err != nil {
 		t.Fatal("without its file:", err)
 	}
 	if _, err := disk.LockDir(dir); !errors.Is(err, disk.ErrInUse) {
@@ -146,22 +146,22 @@ func TestRefresh(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := l.Keep(); !errors.Is(err, disk.ErrInUse) {
+	if err := l.Refresh(); !errors.Is(err, disk.ErrInUse) {
 		t.Errorf("another was faster: %v", err)
 	}
 	other.Unlock()
 	away := dir + ".old"
 	os.Rename(dir, away)
-	if err := l.Keep(); !errors.Is(err, disk.ErrGone) {
+	if err := l.Refresh(); !errors.Is(err, disk.ErrGone) {
 		t.Errorf("the directory was moved: %v", err)
 	}
 	os.Mkdir(dir, 0o700)
-	if err := l.Keep(); !errors.Is(err, disk.ErrGone) {
+	if err := l.Refresh(); !errors.Is(err, disk.ErrGone) {
 		t.Errorf("another is in its place: %v", err)
 	}
 	os.Remove(dir)
 	os.Rename(away, dir)
-	if err := l.Keep(); err != nil {
+	if err := l.Refresh(); err != nil {
 		t.Error("it is back:", err)
 	}
 }

@@ -28,8 +28,8 @@ const Unlimited = 1 << 62
 // limit is an eighth of them. A member creates a few files an hour, and dies if it cannot.
 const minFreeInodes = 64
 
-// Look reads the free space on the disk of dir.
-func Look(dir string) (Free, error) {
+// FreeSpace reads the free space on the disk of dir.
+func FreeSpace(dir string) (Free, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
 		return Free{}, fmt.Errorf("read free space of %s: %w", dir, err)
@@ -43,7 +43,7 @@ func Look(dir string) (Free, error) {
 }
 
 // LowOnInodes reports whether inodes are nearly used up. For hysteresis, the threshold doubles if wasLow is set.
-func (f Free) FewFiles(wasLow bool) bool {
+func (f Free) LowOnInodes(wasLow bool) bool {
 	threshold := min(minFreeInodes, f.Inodes/8)
 	if wasLow {
 		threshold *= 2
@@ -56,15 +56,15 @@ func IsFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EFBIG)
 }
 
-// Room returns advice on freeing space on the disk of dir. err is the error of the full disk, if
+// SpaceAdvice returns advice on freeing space on the disk of dir. err is the error of the full disk, if
 // known. The advice is a clause, so more text can follow it.
-func Room(dir string, err error) string {
-	switch f, lerr := Look(dir); {
+func SpaceAdvice(dir string, err error) string {
+	switch f, lerr := FreeSpace(dir); {
 	case errors.Is(err, syscall.EDQUOT):
 		return "remove files of this user, or raise its quota (see: quota -s)"
 	case errors.Is(err, syscall.EFBIG):
 		return "raise the file size limit (LimitFSIZE= of the unit, or ulimit -f)"
-	case lerr == nil && f.FewFiles(true):
+	case lerr == nil && f.LowOnInodes(true):
 		return "remove files on that disk, however small: it has space, but no inodes for new files (see: df -i " + problem.Word(dir) + ")"
 	}
 	return "free space on that disk (see: df -h " + problem.Word(dir) + ")"

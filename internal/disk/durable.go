@@ -16,7 +16,7 @@ func WriteFile(path string, data []byte, mode fs.FileMode) error {
 
 // WriteOwned is like WriteFile, but the file belongs to the owner of its directory, also if root writes it.
 func WriteOwned(path string, data []byte, mode fs.FileMode) error {
-	return writeAtomic(path, data, mode, Give)
+	return writeAtomic(path, data, mode, InheritOwner)
 }
 
 func writeAtomic(path string, data []byte, mode fs.FileMode, chown func(*os.File) error) error {

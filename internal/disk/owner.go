@@ -14,7 +14,7 @@ import (
 
 // InheritOwner gives the new file f the owner of its directory. It does nothing if this process is not root, or if root
 // owns the directory.
-func Give(f *os.File) error {
+func InheritOwner(f *os.File) error {
 	owner, group, other := ownerOf(filepath.Dir(f.Name()))
 	if !other {
 		return nil
@@ -27,7 +27,7 @@ func Give(f *os.File) error {
 
 // InheritOwnerAll is InheritOwner for the tree name in dir. It follows no symlink out of dir, since that user may have
 // planted one.
-func GiveAll(dir, name string) error {
+func InheritOwnerAll(dir, name string) error {
 	owner, group, other := ownerOf(dir)
 	if !other {
 		return nil

@@ -29,7 +29,7 @@ func TestInheritOwner(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := GiveAll(dir, "tree"); err != nil {
+	if err := InheritOwnerAll(dir, "tree"); err != nil {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]uint32{

@@ -93,7 +93,7 @@ func TestReportAfterIncidents(t *testing.T) {
 	until("the refusal", func() bool { _, err := limit.Now(); return errors.Is(err, settings.ErrRefused) })
 	happens(2, "setting_refused", "rate", "")
 
-	free, err := disk.Look(m.Config(1).DataDir)
+	free, err := disk.FreeSpace(m.Config(1).DataDir)
 	must(err)
 	filler, err := os.Create(filepath.Join(m.Config(1).DataDir, "filler"))
 	must(err)

@@ -162,7 +162,7 @@ func spoolSnapshot(path string, r io.Reader, limit int64) error {
 		case err != nil:
 			return err
 		}
-		if free, err := disk.Look(filepath.Dir(path)); err == nil && free.Bytes < minTempFree {
+		if free, err := disk.FreeSpace(filepath.Dir(path)); err == nil && free.Bytes < minTempFree {
 			return errors.New("not enough free space in " + os.TempDir())
 		}
 	}

@@ -45,7 +45,7 @@ func (p *FilePipeline) RemovePartial() { os.Remove(p.nextPath()) }
 
 // Fits reports whether the disk may have space for a segment. An allocation that fails would briefly fill the disk.
 func (p *FilePipeline) Fits() bool {
-	free, err := disk.Look(p.dir)
+	free, err := disk.FreeSpace(p.dir)
 	return err != nil || free.Bytes > p.size
 }
 

@@ -111,5 +111,5 @@ func DirError(dir string, err error) error {
 
 func DiskFull(dir, why string, cause error) error {
 	return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member cannot start because the disk is full", why,
-		disk.Room(dir, cause)+", then start again")
+		disk.SpaceAdvice(dir, cause)+", then start again")
 }

@@ -72,7 +72,7 @@ func (d *Directory) Copy(ctx context.Context, s replace.Snapshot) error {
 }
 
 func (d *Directory) copy(job Job, s replace.Snapshot) error {
-	if free, err := disk.Look(d.path); err == nil && onSameDisk(d.path, job.DataDir) && free.Bytes-s.Size < 2*diagnosis.MinFreeBytes {
+	if free, err := disk.FreeSpace(d.path); err == nil && onSameDisk(d.path, job.DataDir) && free.Bytes-s.Size < 2*diagnosis.MinFreeBytes {
 		return fmt.Errorf("%s is on the data disk, and a copy would take the space that the data needs", d.path)
 	}
 	// Each node reuses one temporary name, so crashes leak no files.

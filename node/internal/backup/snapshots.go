@@ -360,12 +360,12 @@ func (b *Backup) Receive(body io.Reader) (path string, err error) {
 	}
 	defer f.Close()
 	for {
-		if free, err := disk.Look(b.Dir.Snapshots()); err == nil && free.Bytes < 2*diagnosis.MinFreeBytes {
+		if free, err := disk.FreeSpace(b.Dir.Snapshots()); err == nil && free.Bytes < 2*diagnosis.MinFreeBytes {
 			return f.Name(), &problem.Error{Problem: problem.Problem{
 				Code: "restore-space",
 				What: "there is not enough space for the snapshot",
 				Why:  "writes would be rejected soon",
-				Do:   disk.Room(b.Dir.Snapshots(), nil),
+				Do:   disk.SpaceAdvice(b.Dir.Snapshots(), nil),
 			}, Err: embed.ErrSnapshot}
 		}
 		_, err := io.CopyN(f, body, 1<<20)

@@ -87,7 +87,7 @@ func (w *fileWatcher) reopenSockets() *problem.Problem {
 // checkData returns a problem if the next start would not find this node's data. Removed
 // files exist only while the member has them open.
 func (w *fileWatcher) checkData() *problem.Problem {
-	err := w.lock.Keep()
+	err := w.lock.Refresh()
 	if errors.Is(err, disk.ErrInUse) {
 		return &problem.Problem{
 			Code: "data-shared",

@@ -160,7 +160,7 @@ func (d Dir) Locked() bool { return disk.DirLocked(d.Path) }
 // Advice returns the text that tells the operator what to do about err, an error from writing a file in the directory.
 func (d Dir) Advice(err error) string {
 	if disk.IsFull(err) {
-		return disk.Room(d.Path, err)
+		return disk.SpaceAdvice(d.Path, err)
 	}
 	return problem.Writable(d.Path, err)
 }

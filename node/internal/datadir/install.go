@@ -182,9 +182,9 @@ func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time
 
 // chownNext makes the node's user the owner of the new data, if root has written it.
 func (d Dir) chownNext() error {
-	err := disk.GiveAll(d.Path, nextDir)
+	err := disk.InheritOwnerAll(d.Path, nextDir)
 	if err == nil && d.WAL != "" {
-		err = disk.GiveAll(d.WAL, nextWAL)
+		err = disk.InheritOwnerAll(d.WAL, nextWAL)
 	}
 	return err
 }

@@ -135,7 +135,7 @@ func (d Dir) RestoreOwnership(log *slog.Logger) {
 		if dir == "" {
 			continue
 		}
-		if err := disk.GiveAll(dir, "."); err != nil {
+		if err := disk.InheritOwnerAll(dir, "."); err != nil {
 			log.Warn("files in the data directory belong to root", "dir", dir, "err", err)
 		}
 	}

@@ -34,7 +34,7 @@ func (d Dir) retainEntries(files []string, now time.Time) (retained string, err 
 	if err := os.MkdirAll(retained, 0o700); err != nil {
 		return "", Refuse("the old data cannot be retained in "+d.Path, err.Error(), "make it writable for this user", err)
 	}
-	if err := disk.GiveAll(d.Path, name); err != nil { // to the node's user, if root does this
+	if err := disk.InheritOwnerAll(d.Path, name); err != nil { // to the node's user, if root does this
 		return "", err
 	}
 	if hasWAL {

@@ -29,11 +29,11 @@ func (d Dir) Lacks(n Need) (why, do string) {
 
 // shortage is CheckSpace, and also returns how many bytes are missing.
 func (d Dir) shortage(n Need) (bytes int64, why, do string) {
-	data, err := disk.Look(d.Path)
+	data, err := disk.FreeSpace(d.Path)
 	if err != nil {
 		return 0, "", ""
 	}
-	wal, err := disk.Look(d.WAL)
+	wal, err := disk.FreeSpace(d.WAL)
 	if err != nil { // there is no such directory, so the WAL is beside the data
 		wal = data
 	}
@@ -80,7 +80,7 @@ func describeShortage(dir string, free disk.Free, bytes int64) (why, do string) 
 	default:
 		return "", ""
 	}
-	return why, disk.Room(dir, nil)
+	return why, disk.SpaceAdvice(dir, nil)
 }
 
 // ReclaimSpace removes snapshots until need bytes are free, or until no removable snapshot is left.

@@ -34,7 +34,7 @@ func TestReclaimSpaceKeepsTwoSnapshots(t *testing.T) {
 // On one disk, scratch files are gone before the WAL is made. Each figure counts.
 func TestCheckSpace(t *testing.T) {
 	d := Dir{Path: t.TempDir()}
-	free, err := disk.Look(d.Path)
+	free, err := disk.FreeSpace(d.Path)
 	if err != nil {
 		t.Fatal(err)
 	}

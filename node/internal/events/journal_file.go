@@ -144,7 +144,7 @@ func (r *ringFile) open(keepFree int64) (err error) {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if free, err := disk.Look(filepath.Dir(r.path)); err == nil && (free.Bytes < keepFree+r.size || free.FewFiles(true)) {
+	if free, err := disk.FreeSpace(filepath.Dir(r.path)); err == nil && (free.Bytes < keepFree+r.size || free.LowOnInodes(true)) {
 		return errNoSpace
 	}
 	if r.f, err = os.OpenFile(r.path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
@@ -153,7 +153,7 @@ func (r *ringFile) open(keepFree int64) (err error) {
 	r.next = 0
 	r.created = true
 	fileutil.Preallocate(r.f, r.size, false) // without it the file still grows to its size and no further
-	return disk.Give(r.f)
+	return disk.InheritOwner(r.f)
 }
 
 func (r *ringFile) write(text []byte, keepFree int64) error {

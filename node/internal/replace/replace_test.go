@@ -19,7 +19,7 @@ func TestCheckCountsWAL(t *testing.T) {
 	r := &Replacement{Dir: dir, Retained: memberdir.Kept{Dir: dir.Member()}}
 	log := memberdir.Dir{Data: dir.Member()}.WAL()
 	segment := filepath.Join(log, "0.wal")
-	free, err := disk.Look(dir.Path)
+	free, err := disk.FreeSpace(dir.Path)
 	if err = errors.Join(err, os.MkdirAll(log, 0o700), os.WriteFile(segment, nil, 0o600), r.Check(0)); err != nil {
 		t.Fatal(err)
 	}

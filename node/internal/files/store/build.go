@@ -326,7 +326,7 @@ func (s *Store) wrapDiskError(err error) error {
 	case errors.As(err, &p):
 		return err
 	case disk.IsFull(err) && !(errors.As(err, &op) && op.Op == "sync"): // if a sync fails, the underlying device is full, not the file system
-		return errNoSpace(escapeUnprintable(err.Error()), disk.Room(s.cfg.Dir, err))
+		return errNoSpace(escapeUnprintable(err.Error()), disk.SpaceAdvice(s.cfg.Dir, err))
 	case errors.Is(err, fs.ErrExist):
 		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room",
 			"the file system cannot tell two file names apart", "they differ only in case: "+escapeUnprintable(err.Error()),

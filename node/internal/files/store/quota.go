@@ -158,8 +158,8 @@ func minFree(f disk.Free, hasWAL bool) (bytes, inodes int64) {
 func (s *Store) sharesDiskWithWAL() bool {
 	own, err1 := os.Stat(s.cfg.Dir)
 	log, err2 := os.Stat(s.cfg.WALDir)
-	a, err3 := disk.Look(s.cfg.Dir)
-	b, err4 := disk.Look(s.cfg.WALDir)
+	a, err3 := disk.FreeSpace(s.cfg.Dir)
+	b, err4 := disk.FreeSpace(s.cfg.WALDir)
 	if errors.Join(err1, err2, err3, err4) != nil {
 		return true
 	}

@@ -105,7 +105,7 @@ func (res *reservation) checkFree(bytes, inodes int64) error {
 	if bytes > free.Bytes-res.s.reservations.bytes-keepBytes {
 		return errNoSpace(fmt.Sprintf("%s are needed, %s are free, and %s must stay free",
 			filekeys.Bytes(max(bytes, bytes+res.s.reservations.bytes)), filekeys.Bytes(free.Bytes), filekeys.Bytes(keepBytes)),
-			disk.Room(dir, nil))
+			disk.SpaceAdvice(dir, nil))
 	}
 	inodes += res.s.reservations.links
 	if free.Files-inodes < keepInodes {

@@ -46,7 +46,7 @@ type Config struct {
 	Busy func() bool
 	// OnCorrupt is called when a complete version turns out to be corrupt. It must not block, and may be nil.
 	OnCorrupt func()
-	// StatDisk reads the free space of the disk. If it is nil, disk.Look is used.
+	// StatDisk reads the free space of the disk. If it is nil, disk.FreeSpace is used.
 	StatDisk func(dir string) (disk.Free, error)
 	Log      *slog.Logger
 	// Sibling is another store on the same disk, or nil. The two share the free space and the rate limit.
@@ -101,7 +101,7 @@ type position struct{ entry, part int32 }
 // New returns the store in cfg.Dir.
 func New(cfg Config) *Store {
 	if cfg.StatDisk == nil {
-		cfg.StatDisk = disk.Look
+		cfg.StatDisk = disk.FreeSpace
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
