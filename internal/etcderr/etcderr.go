@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// Overloaded is the problem for an error of which Busy is true.
-func Overloaded() problem.Problem {
+// BusyProblem is the problem for an error of which Busy is true.
+func BusyProblem() problem.Problem {
 	return problem.Problem{
 		Code: "busy",
 		What: "the cluster is overloaded, and the request had no effect",
@@ -22,8 +22,8 @@ func Overloaded() problem.Problem {
 	}
 }
 
-// Damaged is the problem for an error of which Corrupt is true.
-func Damaged() problem.Problem {
+// CorruptProblem is the problem for an error of which Corrupt is true.
+func CorruptProblem() problem.Problem {
 	return problem.Problem{Code: "data-corrupt", What: "the cluster rejects all writes", Why: "the data of a member is corrupt",
 		Do: "see what to do about it: peer status"}
 }

@@ -51,7 +51,7 @@ func explainTimeout(ctx context.Context, src recipes.Source, began time.Time, la
 	case ctx.Err() == nil:
 		return last
 	case etcderr.Corrupt(last):
-		return fmt.Errorf("%s: %w: %w", etcderr.Damaged().Why, ctx.Err(), last)
+		return fmt.Errorf("%s: %w: %w", etcderr.CorruptProblem().Why, ctx.Err(), last)
 	case etcderr.Busy(last): // the cluster did respond
 		return fmt.Errorf("%w: %w", ctx.Err(), last)
 	}

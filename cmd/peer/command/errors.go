@@ -154,9 +154,9 @@ func explainRejection(err error) error {
 	full, p := etcderr.Full(err)
 	switch {
 	case etcderr.Corrupt(err):
-		p = etcderr.Damaged()
+		p = etcderr.CorruptProblem()
 	case full == "":
-		p = etcderr.Overloaded()
+		p = etcderr.BusyProblem()
 	}
 	return &problem.Error{Problem: p, Err: err}
 }

@@ -212,7 +212,7 @@ func (p waitPolicy) acquire(ctx context.Context, fn func(context.Context) (*reci
 	case err == nil:
 		return h, nil
 	case etcderr.Corrupt(err):
-		return nil, &problem.Error{Problem: etcderr.Damaged(), Err: err}
+		return nil, &problem.Error{Problem: etcderr.CorruptProblem(), Err: err}
 	case etcderr.Busy(err): // the lock may be free; a claim that may still arrive is withdrawn
 		return nil, recipes.ErrBusy
 	case timedOut && errors.Is(err, recipes.ErrNoQuorum):

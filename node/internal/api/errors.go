@@ -129,9 +129,9 @@ func problemOf(err error) problem.Problem {
 	var p *problem.Error
 	switch {
 	case etcderr.Corrupt(err) && !errors.Is(err, recipes.ErrUnknownOutcome):
-		return etcderr.Damaged()
+		return etcderr.CorruptProblem()
 	case isOverloaded(err):
-		return etcderr.Overloaded()
+		return etcderr.BusyProblem()
 	case etcderr.TooLarge(err):
 		return problem.Problem{
 			Code: "too-large",

@@ -57,7 +57,7 @@ func ExplainCorruption(p *problem.Problem, err error) error {
 }
 
 func corruptionCause() (why, do string) {
-	p := etcderr.Damaged()
+	p := etcderr.CorruptProblem()
 	return p.What + ", because " + p.Why, p.Do
 }
 
