@@ -23,7 +23,7 @@ var Files = Of[recipes.FilesInfo]{
 				return
 			}
 			var last recipes.FilesInfo // other names change the keys of the machines too
-			for now, err := range Reread(ctx, c, filekeys.FilesPrefix+name+"/", c.Files(name).Info, filekeys.HasPrefix) {
+			for now, err := range Reread(ctx, c, filekeys.FilesPrefix+name+"/", c.Files(name).Info, filekeys.InventoryPrefix) {
 				if (err != nil || !reflect.DeepEqual(now, last)) && !yield(now, err) {
 					return
 				}

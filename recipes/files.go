@@ -161,7 +161,7 @@ func (f *Files) Remove(ctx context.Context, opts ...PutOptions) error {
 	if err := errors.Join(f.err, err); err != nil {
 		return err
 	}
-	key := filekeys.Now(f.name)
+	key := filekeys.CurrentKey(f.name)
 	var guard []clientv3.Cmp
 	if t.Guard != nil {
 		guard = append(guard, *t.Guard)
@@ -357,7 +357,7 @@ func (c *Client) readFiles(ctx context.Context, prefix string, deleted bool) ([]
 	kvs, _, err := c.engine.Snapshot(ctx, filekeys.FilesPrefix+prefix)
 	var has []*mvccpb.KeyValue
 	if err == nil && len(kvs) > 0 {
-		has, _, err = c.engine.Snapshot(ctx, filekeys.HasPrefix)
+		has, _, err = c.engine.Snapshot(ctx, filekeys.InventoryPrefix)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the versions of files: %w", err)
@@ -386,7 +386,7 @@ func (c *Client) readFiles(ctx context.Context, prefix string, deleted bool) ([]
 	values, machines := map[string][]byte{}, []FilesMachine(nil)
 	for _, kv := range has {
 		values[string(kv.Key)] = kv.Value
-		if node, name, ok := filekeys.SplitHas(string(kv.Key)); ok && name == "" {
+		if node, name, ok := filekeys.SplitInventoryKey(string(kv.Key)); ok && name == "" {
 			if m, ok := filekeys.ReadMachine(kv.Value); ok {
 				machines = append(machines, FilesMachine{Name: m.Name, ID: node})
 			}
@@ -401,9 +401,9 @@ func (c *Client) readFiles(ctx context.Context, prefix string, deleted bool) ([]
 			continue
 		}
 		for _, m := range machines {
-			h, _ := filekeys.ReadHas(values[filekeys.HasKey(m.ID, in.Name)])
-			m.Number, m.Why = h.Number, h.Wrong[sum].Why
-			m.Current = h.Current == sum && h.Number == in.Number && h.Whole(sum)
+			h, _ := filekeys.ReadInventory(values[filekeys.InventoryKey(m.ID, in.Name)])
+			m.Number, m.Why = h.Number, h.Errors[sum].Why
+			m.Current = h.Current == sum && h.Number == in.Number && h.HasVersion(sum)
 			in.Machines = append(in.Machines, m)
 		}
 		if c.opt.Files == nil {

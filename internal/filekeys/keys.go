@@ -17,24 +17,24 @@ import (
 )
 
 const (
-	Format      = 1
-	FilesPrefix = "/quorate/v1/files/"
-	HasPrefix   = "/quorate/v1/has/"
+	Format          = 1
+	FilesPrefix     = "/quorate/v1/files/"
+	InventoryPrefix = "/quorate/v1/has/"
 
 	MaxNames = 1000
 )
 
 // CurrentKey returns the key of the current version.
-func Now(name string) string { return FilesPrefix + name + "/now" }
+func CurrentKey(name string) string { return FilesPrefix + name + "/now" }
 
 // PendingKey returns the key of the version that is being distributed.
-func Next(name string) string { return FilesPrefix + name + "/next" }
+func PendingKey(name string) string { return FilesPrefix + name + "/next" }
 
 // MachineKey returns the key by which a node registers to receive files.
-func MachineKey(node string) string { return HasPrefix + node }
+func MachineKey(node string) string { return InventoryPrefix + node }
 
 // InventoryKey returns the key of a node's Inventory for a name.
-func HasKey(node, name string) string { return HasPrefix + node + "/" + name }
+func InventoryKey(node, name string) string { return InventoryPrefix + node + "/" + name }
 
 // ValidName reports whether name may be a name of files. It becomes a directory on every machine, so
 // names in keys are checked too.
@@ -42,22 +42,24 @@ func ValidName(name string) bool {
 	return len(name) >= 1 && len(name) <= 63 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_") == ""
 }
 
-// ValidSum reports whether sum is a SHA-256 in lower-case hex. It becomes a directory too.
-func ValidSum(sum string) bool { return len(sum) == 64 && strings.Trim(sum, "0123456789abcdef") == "" }
+// ValidChecksum reports whether sum is a SHA-256 in lower-case hex. It becomes a directory too.
+func ValidChecksum(sum string) bool {
+	return len(sum) == 64 && strings.Trim(sum, "0123456789abcdef") == ""
+}
 
 // A Record describes one version.
 type Record struct {
-	V       int       `json:"v"`
-	Number  int64     `json:"number"`
-	Sum     string    `json:"sum,omitempty"` // the checksum of its manifest
-	Size    int64     `json:"size"`
-	Files   int       `json:"files"`
-	By      string    `json:"by"`
-	At      time.Time `json:"at"`
-	Deleted bool      `json:"deleted,omitempty"` // a tombstone, which has no Sum
-	Node    string    `json:"node,omitempty"`    // the ID of the node that put it
-	Put     string    `json:"put,omitempty"`     // random; tells a writer whether its write took effect
-	Former  *Record   `json:"former,omitempty"`  // the previous version
+	V        int       `json:"v"`
+	Number   int64     `json:"number"`
+	Sum      string    `json:"sum,omitempty"` // the checksum of its manifest
+	Size     int64     `json:"size"`
+	Files    int       `json:"files"`
+	By       string    `json:"by"`
+	At       time.Time `json:"at"`
+	Deleted  bool      `json:"deleted,omitempty"` // a tombstone, which has no Sum
+	Node     string    `json:"node,omitempty"`    // the ID of the node that put it
+	Put      string    `json:"put,omitempty"`     // random; tells a writer whether its write took effect
+	Previous *Record   `json:"former,omitempty"`  // the previous version
 	Times
 }
 
@@ -73,17 +75,17 @@ func ReadRecord(value []byte) (r Record, ok bool) {
 	if json.Unmarshal(value, &r) != nil || r.V != Format {
 		return Record{}, false
 	}
-	if r.Deleted != (r.Sum == "") || (!r.Deleted && !ValidSum(r.Sum)) {
+	if r.Deleted != (r.Sum == "") || (!r.Deleted && !ValidChecksum(r.Sum)) {
 		return Record{}, false
 	}
-	if r.Former != nil && !ValidSum(r.Former.Sum) {
-		r.Former = nil
+	if r.Previous != nil && !ValidChecksum(r.Previous.Sum) {
+		r.Previous = nil
 	}
 	return r, true
 }
 
-// Newer reports whether a later release has written the value. Any other value that cannot be read is damaged.
-func Newer(value []byte) bool {
+// IsNewerFormat reports whether a later release has written the value. Any other value that cannot be read is damaged.
+func IsNewerFormat(value []byte) bool {
 	var head struct {
 		V int `json:"v"`
 	}
@@ -104,33 +106,33 @@ func ReadMachine(value []byte) (m Machine, ok bool) {
 }
 
 // An Inventory lists one machine's versions of one name. A version is unlisted before it is removed from disk.
-type Has struct {
-	V       int              `json:"v"`
-	Sums    []string         `json:"sums,omitempty"`    // checksums of the complete versions that it serves
-	Current string           `json:"current,omitempty"` // the checksum of its symlink's target
-	Number  int64            `json:"number,omitempty"`  // of that version
-	Wrong   map[string]Wrong `json:"wrong,omitempty"`   // by checksum
+type Inventory struct {
+	V       int                   `json:"v"`
+	Sums    []string              `json:"sums,omitempty"`    // checksums of the complete versions that it serves
+	Current string                `json:"current,omitempty"` // the checksum of its symlink's target
+	Number  int64                 `json:"number,omitempty"`  // of that version
+	Errors  map[string]FetchError `json:"wrong,omitempty"`   // by checksum
 }
 
 // A FetchError is why a machine could not fetch a version.
-type Wrong struct {
+type FetchError struct {
 	Why string `json:"why"`
 	Put string `json:"put,omitempty"` // Record.Put of the version as it was tried
 }
 
-// ReadHas decodes the value of a HasKey.
-func ReadHas(value []byte) (h Has, ok bool) {
+// ReadInventory decodes the value of a InventoryKey.
+func ReadInventory(value []byte) (h Inventory, ok bool) {
 	if json.Unmarshal(value, &h) != nil || h.V != Format {
-		return Has{}, false
+		return Inventory{}, false
 	}
 	return h, true
 }
 
-// Whole reports whether the machine serves all of that version.
-func (inv Has) Whole(sum string) bool { return slices.Contains(inv.Sums, sum) }
+// HasVersion reports whether the machine serves all of that version.
+func (inv Inventory) HasVersion(sum string) bool { return slices.Contains(inv.Sums, sum) }
 
 // Encode returns the stored form of v.
-func Encode[T Record | Machine | Has](v T) string {
+func Encode[T Record | Machine | Inventory](v T) string {
 	b, _ := json.Marshal(v) // these types always encode
 	return string(b)
 }
@@ -141,8 +143,8 @@ func SplitFiles(key string) (name, which string, ok bool) {
 	return name, which, ValidName(name) && (which == "now" || which == "next")
 }
 
-// SplitHas returns the node in a key below HasPrefix, and the name; "" for a MachineKey.
-func SplitHas(key string) (node, name string, ok bool) {
-	node, name, named := strings.Cut(strings.TrimPrefix(key, HasPrefix), "/")
+// SplitInventoryKey returns the node in a key below InventoryPrefix, and the name; "" for a MachineKey.
+func SplitInventoryKey(key string) (node, name string, ok bool) {
+	node, name, named := strings.Cut(strings.TrimPrefix(key, InventoryPrefix), "/")
 	return node, name, node != "" && (!named || ValidName(name))
 }

@@ -57,7 +57,7 @@ type Node interface {
 }
 
 // FormatSize formats a number of bytes for display.
-func Bytes(n int64) string {
+func FormatSize(n int64) string {
 	switch {
 	case n >= 1<<30:
 		return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))

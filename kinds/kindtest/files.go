@@ -17,7 +17,7 @@ func useFiles(ctx context.Context, c *recipes.Client, name string, _ func(func()
 	}
 	r := filekeys.Record{V: filekeys.Format, Number: 1, Sum: strings.Repeat("0", 64), Size: 5, Files: 1, By: "box1", At: time.Now().UTC()}
 	for try := 1; ; try++ {
-		if _, err := c.Etcd().Put(ctx, filekeys.Now(name), filekeys.Encode(r)); err == nil || !wait.Backoff(ctx, try) {
+		if _, err := c.Etcd().Put(ctx, filekeys.CurrentKey(name), filekeys.Encode(r)); err == nil || !wait.Backoff(ctx, try) {
 			return err
 		}
 	}

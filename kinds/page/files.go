@@ -37,7 +37,7 @@ func fillFiles(ctx context.Context, c *recipes.Client, s Section, now time.Time)
 		return []Cell{
 			Text(f.Name),
 			numberCell(int(f.Number)),
-			Text(filekeys.Bytes(f.Size)),
+			Text(filekeys.FormatSize(f.Size)),
 			put,
 			Text(fmt.Sprintf("%d of %d", on, len(f.Machines)), behind...).BadIf(stuck),
 		}

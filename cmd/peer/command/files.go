@@ -234,7 +234,7 @@ var filesResource = resource[recipes.FilesInfo]{
 				missing = append(missing, printable(m.Name)+": "+printable(missingReason(m)))
 			}
 		}
-		return []string{f.Name, strconv.FormatInt(f.Number, 10), filekeys.Bytes(f.Size), orDash(joinFirst(on, 8, " ")), orDash(joinFirst(missing, 3, "; "))}
+		return []string{f.Name, strconv.FormatInt(f.Number, 10), filekeys.FormatSize(f.Size), orDash(joinFirst(on, 8, " ")), orDash(joinFirst(missing, 3, "; "))}
 	},
 	text:  filesText,
 	list:  kinds.Files.List,
@@ -259,7 +259,7 @@ func versionText(name string, v recipes.FilesVersion) string {
 	if v.Files == 1 {
 		files = "1 file"
 	}
-	return fmt.Sprintf("%s is at version %d: %s, %s", name, v.Number, files, filekeys.Bytes(v.Size))
+	return fmt.Sprintf("%s is at version %d: %s, %s", name, v.Number, files, filekeys.FormatSize(v.Size))
 }
 
 func filesText(f recipes.FilesInfo, now time.Time) string {
@@ -289,7 +289,7 @@ func filesText(f recipes.FilesInfo, now time.Time) string {
 		b.WriteString("\n" + strings.TrimSuffix(rows.String(), "\n"))
 	}
 	if f.Next != nil {
-		fmt.Fprintf(&b, "\n\na version of %s is being uploaded from %s", filekeys.Bytes(f.Next.Size), orDash(printable(f.Next.By)))
+		fmt.Fprintf(&b, "\n\na version of %s is being uploaded from %s", filekeys.FormatSize(f.Next.Size), orDash(printable(f.Next.By)))
 	}
 	return b.String()
 }

@@ -251,7 +251,7 @@ func matchVersions(path string) (bool, matcher) {
 	name := filepath.Base(path)
 	if name == "current" {
 		sum, _ := os.Readlink(path)
-		return filekeys.ValidSum(sum), nil
+		return filekeys.ValidChecksum(sum), nil
 	}
 	return versionPattern.MatchString(name), nil
 }

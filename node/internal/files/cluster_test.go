@@ -142,14 +142,14 @@ func TestFilesOfApplications(t *testing.T) {
 	if _, err := as(n1, "none").Files("x").Put(ctx, dirWithText(t, "a")); !errors.Is(err, recipes.ErrNoRoom) {
 		t.Errorf("an application without files: %v", err)
 	}
-	keys, err := shop.Etcd().Get(ctx, filekeys.HasPrefix, clientv3.WithPrefix())
+	keys, err := shop.Etcd().Get(ctx, filekeys.InventoryPrefix, clientv3.WithPrefix())
 	must(t, err)
 	if len(keys.Kvs) == 0 || strings.Contains(fmt.Sprint(keys.Kvs), "127.0.0.1") {
 		t.Errorf("an application learns the addresses of nodes: %v", keys.Kvs)
 	}
 
 	// It can write its own now, and gets nothing of others by that.
-	_, err = shop.Etcd().Put(ctx, filekeys.Now("x"), filekeys.Encode(filekeys.Record{V: 1, Number: 9, Sum: filepath.Base(own.Dir)}))
+	_, err = shop.Etcd().Put(ctx, filekeys.CurrentKey("x"), filekeys.Encode(filekeys.Record{V: 1, Number: 9, Sum: filepath.Base(own.Dir)}))
 	must(t, err)
 	if v := put(t, shop, "again"); v.Number != 10 || readText(filepath.Join(filepath.Dir(v.Dir), filepath.Base(own.Dir))) != "" {
 		t.Errorf("it has the files of the node, or has put %+v", v)

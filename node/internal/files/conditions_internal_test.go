@@ -50,14 +50,14 @@ func (s pausedReplicator) set(key, value string) int64 {
 func TestCommitConditions(t *testing.T) {
 	t.Parallel()
 	s := newPausedReplicator(t)
-	for _, changed := range []string{filekeys.Next("x"), filekeys.Now("x"), filekeys.HasKey("other", "x"), "guard", "nothing"} {
+	for _, changed := range []string{filekeys.PendingKey("x"), filekeys.CurrentKey("x"), filekeys.InventoryKey("other", "x"), "guard", "nothing"} {
 		guard := clientv3.Compare(clientv3.ModRevision("guard"), "=", s.set("guard", ""))
 		p := &put{Keeper: s.Keeper, name: "x", terms: filekeys.Terms{Guard: &guard}, record: filekeys.Record{V: 1, Sum: strings.Repeat("a", 64), Put: "mine"}}
-		now, next := record{revision: s.set(filekeys.Now("x"), "")}, record{revision: s.set(filekeys.Next("x"), "")}
+		now, next := record{revision: s.set(filekeys.CurrentKey("x"), "")}, record{revision: s.set(filekeys.PendingKey("x"), "")}
 		s.view.has["x"] = map[string]hasRecord{}
 		for _, node := range []string{"self", "other"} {
 			s.view.machines[node] = filekeys.Machine{}
-			s.view.has["x"][node] = hasRecord{filekeys.Has{Sums: []string{p.record.Sum}}, s.set(filekeys.HasKey(node, "x"), "")}
+			s.view.has["x"][node] = hasRecord{filekeys.Inventory{Sums: []string{p.record.Sum}}, s.set(filekeys.InventoryKey(node, "x"), "")}
 		}
 		_, copies, _ := p.countReplicas(nil, nil)
 		s.set(changed, "")
@@ -74,7 +74,7 @@ func TestPutAwaitsDiscoveredNodes(t *testing.T) {
 		name:      "x",
 		discovery: discovery{first: time.Now().Add(time.Hour), awaited: []string{"slow", "dead"}},
 	}
-	p.view.machines["self"], p.view.has["x"] = filekeys.Machine{}, map[string]hasRecord{"self": {Has: filekeys.Has{Sums: []string{""}}}}
+	p.view.machines["self"], p.view.has["x"] = filekeys.Machine{}, map[string]hasRecord{"self": {Inventory: filekeys.Inventory{Sums: []string{""}}}}
 	if got, _, _ := p.countReplicas(map[string]string{"slow": "address"}, nil); got != (replicaCount{complete: 1, pending: 1}) {
 		t.Errorf("%+v", got)
 	}
@@ -98,13 +98,13 @@ func TestWithdrawalConditions(t *testing.T) {
 	lease, err := s.etcd.Grant(t.Context(), 3600)
 	s.must(err)
 	r := reconciler{Keeper: s.Keeper, roundEpoch: s.epoch, lease: lease.ID, written: map[string]lastWrite{}}
-	seen := keys{now: record{filekeys.Record{V: 1, Number: 1, Sum: sums[1]}, s.set(filekeys.Now("x"), "")}}
+	seen := keys{now: record{filekeys.Record{V: 1, Number: 1, Sum: sums[1]}, s.set(filekeys.CurrentKey("x"), "")}}
 	r.updateLink("x", seen.now)
 	r.updateLink("x", record{Record: filekeys.Record{V: 1, Number: 2, Sum: strings.Repeat("a", 64)}})
 	if s.store.Current("x").Number != 1 {
 		t.Fatal("the link names a version that is not here")
 	}
-	revision := s.set(filekeys.Now("x"), "")
+	revision := s.set(filekeys.CurrentKey("x"), "")
 	r.advertiseAndPrune("x", seen)
 	if !s.store.IsComplete("x", sums[0]) {
 		t.Fatal("it has removed a version by an outdated view")
@@ -129,7 +129,7 @@ func TestRemovalNeedsNoLease(t *testing.T) {
 	taken, err := s.store.ImportDir(t.Context(), "x", src, store.Base{})
 	s.must(err)
 	taken.Release()
-	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 2, Deleted: true}, s.set(filekeys.Now("x"), "")}}
+	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 2, Deleted: true}, s.set(filekeys.CurrentKey("x"), "")}}
 	s.view.filesRev, s.view.hasRev = 1, 1
 	r := reconciler{Keeper: s.Keeper}
 	r.reconcile()

@@ -129,13 +129,13 @@ func follow(t *testing.T, c recipes.Source) (next func(verdict error) recipes.Fi
 }
 
 // fakeMachine writes the keys of a machine that nobody can reach.
-func fakeMachine(t *testing.T, n *node.Node, h *filekeys.Has) {
+func fakeMachine(t *testing.T, n *node.Node, h *filekeys.Inventory) {
 	t.Helper()
 	_, err := n.Etcd().Put(testContext(t), filekeys.MachineKey("other"), filekeys.Encode(filekeys.Machine{V: 1, Name: "other"}))
 	must(t, err)
 	if h != nil {
 		h.V = 1
-		_, err = n.Etcd().Put(testContext(t), filekeys.HasKey("other", "x"), filekeys.Encode(*h))
+		_, err = n.Etcd().Put(testContext(t), filekeys.InventoryKey("other", "x"), filekeys.Encode(*h))
 		must(t, err)
 	}
 }
@@ -163,8 +163,8 @@ func startPut(t *testing.T, c recipes.Source, n *node.Node, text string, opts ..
 			t.Fatalf("the put has ended without a second copy: %v", err)
 		default:
 		}
-		got, err := n.Etcd().Get(ctx, filekeys.HasKey(n.Status().ID, "x"))
-		next = record(t, n, filekeys.Next("x"))
+		got, err := n.Etcd().Get(ctx, filekeys.InventoryKey(n.Status().ID, "x"))
+		next = record(t, n, filekeys.PendingKey("x"))
 		return err == nil && next.Sum != "" && len(got.Kvs) > 0 && strings.Contains(string(got.Kvs[0].Value), next.Sum)
 	})
 	return next, done
@@ -177,7 +177,7 @@ func TestFilesUnused(t *testing.T) {
 	if all, err := dial(t, n).AllFiles(ctx); err != nil || len(all) > 0 || info(t, n).Number != 0 {
 		t.Fatal(all, err)
 	}
-	keys, err := n.Etcd().Get(ctx, filekeys.HasPrefix, clientv3.WithPrefix())
+	keys, err := n.Etcd().Get(ctx, filekeys.InventoryPrefix, clientv3.WithPrefix())
 	must(t, err)
 	leases, err := n.Etcd().Leases(ctx)
 	must(t, err)
@@ -265,12 +265,12 @@ func TestFilesNames(t *testing.T) {
 	must(t, os.Symlink("somewhere", bait))
 	for key, r := range map[string]filekeys.Record{"..": {Sum: filepath.Base(v.Dir)}, "%2E%2E": {Deleted: true}, "y": {Sum: "../x/" + filepath.Base(v.Dir)}} {
 		r.V, r.Number = 1, 1
-		_, err := n.Etcd().Put(ctx, filekeys.Now(key), filekeys.Encode(r))
+		_, err := n.Etcd().Put(ctx, filekeys.CurrentKey(key), filekeys.Encode(r))
 		must(t, err)
 	}
 	put(t, n, "two")
 	put(t, n, "three")
-	keys, err := n.Etcd().Get(ctx, filekeys.HasPrefix, clientv3.WithPrefix())
+	keys, err := n.Etcd().Get(ctx, filekeys.InventoryPrefix, clientv3.WithPrefix())
 	must(t, err)
 	if all, _ := n.Recipes().AllFiles(ctx); len(all) != 1 || len(keys.Kvs) != 2 {
 		t.Errorf("it lists %v, and tells of %v", all, keys.Kvs)
@@ -289,7 +289,7 @@ func TestFilesKeyMissing(t *testing.T) {
 	_, err := n.Etcd().Delete(ctx, filekeys.FilesPrefix, clientv3.WithPrefix())
 	must(t, err)
 	eventually(t, "the node has noticed", func() bool {
-		got, err := n.Etcd().Get(ctx, filekeys.HasKey(n.Status().ID, "x"))
+		got, err := n.Etcd().Get(ctx, filekeys.InventoryKey(n.Status().ID, "x"))
 		return err == nil && len(got.Kvs) == 0
 	})
 	must(t, n.Close())
@@ -306,7 +306,7 @@ func TestFilesGone(t *testing.T) {
 	testenv.Long(t)
 	n := nodetest.New(t)
 	put(t, n, "one")
-	_, err := n.Etcd().Put(testContext(t), filekeys.Now("x"), filekeys.Encode(filekeys.Record{V: 1, Number: 7, Sum: strings.Repeat("ab", 32)}))
+	_, err := n.Etcd().Put(testContext(t), filekeys.CurrentKey("x"), filekeys.Encode(filekeys.Record{V: 1, Number: 7, Sum: strings.Repeat("ab", 32)}))
 	must(t, err)
 	t.Parallel() // only now: the node looks for a source for ten seconds, while the other tests run
 	var gone node.Problem
@@ -336,12 +336,12 @@ func TestPutReplacesCorruptRecord(t *testing.T) {
 	ctx := testContext(t)
 	put(t, n, "one")
 	before := put(t, n, "two")
-	_, err := n.Etcd().Put(ctx, filekeys.Now("x"), `{"v":1,"number":2;`)
+	_, err := n.Etcd().Put(ctx, filekeys.CurrentKey("x"), `{"v":1,"number":2;`)
 	must(t, err)
 	if v := put(t, n, "three"); v.Number <= before.Number || readText(current(n)) != "three" {
 		t.Errorf("after version %d the put made %+v, and current says %q", before.Number, v, readText(current(n)))
 	}
-	_, err = n.Etcd().Put(ctx, filekeys.Now("x"), `{"v":2,"number":"five"}`)
+	_, err = n.Etcd().Put(ctx, filekeys.CurrentKey("x"), `{"v":2,"number":"five"}`)
 	must(t, err)
 	if _, err := n.Files("x").Put(ctx, current(n)); !errors.Is(err, filekeys.ErrRefused) {
 		t.Errorf("a put over the record of a later release: %v", err)
@@ -364,15 +364,15 @@ func TestFilesGuard(t *testing.T) {
 		// In one step the lock goes and the copy comes, so only the last transaction can notice.
 		guard := held.Guard()
 		_, err = n.Etcd().Txn(ctx).Then(clientv3.OpDelete(string(guard.KeyBytes())),
-			clientv3.OpPut(filekeys.HasKey("other", "x"), filekeys.Encode(filekeys.Has{V: 1, Sums: []string{next.Sum}}))).Commit()
+			clientv3.OpPut(filekeys.InventoryKey("other", "x"), filekeys.Encode(filekeys.Inventory{V: 1, Sums: []string{next.Sum}}))).Commit()
 		must(t, err)
-		if err := <-result; !errors.Is(err, recipes.ErrLost) || readText(current(n)) != text || record(t, n, filekeys.Now("x")).Sum == next.Sum {
+		if err := <-result; !errors.Is(err, recipes.ErrLost) || readText(current(n)) != text || record(t, n, filekeys.CurrentKey("x")).Sum == next.Sum {
 			t.Fatalf("%v; current says %q", err, readText(current(n)))
 		}
 		if err := c.Files("x").Remove(ctx, guarded); !errors.Is(err, recipes.ErrLost) {
 			t.Errorf("Remove under a lost guard: %v", err)
 		}
-		eventually(t, "next goes", func() bool { return record(t, n, filekeys.Next("x")).Sum == "" })
+		eventually(t, "next goes", func() bool { return record(t, n, filekeys.PendingKey("x")).Sum == "" })
 	}
 }
 
@@ -384,29 +384,29 @@ func TestFilesCopies(t *testing.T) {
 	put(t, n, "one")
 	fakeMachine(t, n, nil)
 	next, result := startPut(t, n, n, "two")
-	fakeMachine(t, n, &filekeys.Has{Wrong: map[string]filekeys.Wrong{next.Sum: {Why: "no room", Put: next.Put}}})
+	fakeMachine(t, n, &filekeys.Inventory{Errors: map[string]filekeys.FetchError{next.Sum: {Why: "no room", Put: next.Put}}})
 	if err := <-result; !errors.Is(err, recipes.ErrNoRoom) || !strings.Contains(err.Error(), "other: no room") || readText(current(n)) != "one" {
 		t.Fatalf("%v; current says %q", err, readText(current(n)))
 	}
 	if !hasProblem(n, "files-copies") {
 		t.Error("the put has failed, and the node does not say why")
 	}
-	eventually(t, "next goes", func() bool { return record(t, n, filekeys.Next("x")).Sum == "" })
+	eventually(t, "next goes", func() bool { return record(t, n, filekeys.PendingKey("x")).Sum == "" })
 
 	// The failure of an earlier put does not count. And if another machine is putting, this one waits.
 	next, result = startPut(t, n, n, "two")
 	theirs := next
 	theirs.Node, theirs.Put = "other", "theirs"
-	_, err := n.Etcd().Txn(ctx).Then(clientv3.OpPut(filekeys.Next("x"), filekeys.Encode(theirs)),
-		clientv3.OpPut(filekeys.HasKey("other", "x"), filekeys.Encode(filekeys.Has{V: 1, Sums: []string{next.Sum}}))).Commit()
+	_, err := n.Etcd().Txn(ctx).Then(clientv3.OpPut(filekeys.PendingKey("x"), filekeys.Encode(theirs)),
+		clientv3.OpPut(filekeys.InventoryKey("other", "x"), filekeys.Encode(filekeys.Inventory{V: 1, Sums: []string{next.Sum}}))).Commit()
 	must(t, err)
 	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
 	if _, err := n.Files("x").Put(short, dirWithText(t, "two")); !errors.Is(err, context.DeadlineExceeded) ||
-		record(t, n, filekeys.Now("x")).Number != 1 || record(t, n, filekeys.Next("x")).Put != "theirs" {
+		record(t, n, filekeys.CurrentKey("x")).Number != 1 || record(t, n, filekeys.PendingKey("x")).Put != "theirs" {
 		t.Fatalf("a put out of turn: %v", err)
 	}
-	_, err = n.Etcd().Delete(ctx, filekeys.Next("x"))
+	_, err = n.Etcd().Delete(ctx, filekeys.PendingKey("x"))
 	must(t, err)
 	must(t, <-result)
 	awaitText(t, "two", n)

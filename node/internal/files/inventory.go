@@ -77,7 +77,7 @@ func (rep *Keeper) describeGap(ver version, g gap, running map[string]string) st
 	rep.mu.Lock()
 	defer rep.mu.Unlock()
 	for node, h := range rep.view.has[ver.name] {
-		if h.Whole(ver.sum) && running[node] != "" { // the keys of a replaced machine stay for a TTL
+		if h.HasVersion(ver.sum) && running[node] != "" { // the keys of a replaced machine stay for a TTL
 			g.holders++
 		}
 	}
@@ -207,7 +207,7 @@ func (rep *Keeper) soleHolder(ver version, isRunning func(id string) bool) (sole
 		sole = rep.cfg.ID()
 	}
 	for node, h := range rep.view.has[ver.name] {
-		if ver.sum == "" || node == sole || !h.Whole(ver.sum) || !isRunning(node) {
+		if ver.sum == "" || node == sole || !h.HasVersion(ver.sum) || !isRunning(node) {
 			continue
 		}
 		if sole != "" {
@@ -221,7 +221,7 @@ func (rep *Keeper) soleHolder(ver version, isRunning func(id string) bool) (sole
 // isReplicating reports whether a running machine other than holder is fetching the version. The caller holds mu.
 func (rep *Keeper) isReplicating(ver version, holder string, isRunning func(id string) bool) bool {
 	for node := range rep.view.machines {
-		if _, failed := rep.view.has[ver.name][node].Wrong[ver.sum]; node != holder && !failed && isRunning(node) {
+		if _, failed := rep.view.has[ver.name][node].Errors[ver.sum]; node != holder && !failed && isRunning(node) {
 			return true
 		}
 	}

@@ -135,7 +135,7 @@ func TestFilesMtimesIncrease(t *testing.T) {
 	later(f.Put(ctx, built("4")))
 
 	// Two puts begin from one version, and wait for their turn.
-	_, err := n.Etcd().Put(ctx, filekeys.Next("x"), "another put")
+	_, err := n.Etcd().Put(ctx, filekeys.PendingKey("x"), "another put")
 	must(t, err)
 	lists := func() int {
 		all, _ := filepath.Glob(filepath.Join(n.DataDir(), "files/x/*.list"))
@@ -147,7 +147,7 @@ func TestFilesMtimesIncrease(t *testing.T) {
 		go func() { _, err := f.Put(ctx, dir); done <- err }()
 	}
 	eventually(t, "both are copied", func() bool { return lists() == 3 })
-	_, err = n.Etcd().Delete(ctx, filekeys.Next("x"))
+	_, err = n.Etcd().Delete(ctx, filekeys.PendingKey("x"))
 	must(t, errors.Join(err, <-done, <-done))
 	last = last.Add(time.Second)
 	later(info(t, n).FilesVersion, nil)

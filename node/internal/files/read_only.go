@@ -46,7 +46,7 @@ func (p *put) probeReadOnly(ctx context.Context) {
 	p.readOnly, p.lastProbe = map[string]bool{}, time.Now()
 	for node := range p.view.machines {
 		h := p.view.has[p.name][node]
-		if addrs[node] == "" || h.Whole(p.record.Sum) || h.Wrong[p.record.Sum].Put == p.record.Put {
+		if addrs[node] == "" || h.HasVersion(p.record.Sum) || h.Errors[p.record.Sum].Put == p.record.Put {
 			continue
 		}
 		wg.Go(func() {

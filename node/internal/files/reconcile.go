@@ -293,11 +293,11 @@ func (r *reconciler) advertiseAndPrune(name string, ks keys) bool {
 		var unchanged []clientv3.Cmp
 		if len(drop) > 0 || value == "" { // otherwise a put could rely on a version that is being removed here
 			unchanged = []clientv3.Cmp{
-				clientv3.Compare(clientv3.ModRevision(filekeys.Now(name)), "=", ks.now.revision),
-				clientv3.Compare(clientv3.ModRevision(filekeys.Next(name)), "=", ks.next.revision),
+				clientv3.Compare(clientv3.ModRevision(filekeys.CurrentKey(name)), "=", ks.now.revision),
+				clientv3.Compare(clientv3.ModRevision(filekeys.PendingKey(name)), "=", ks.next.revision),
 			}
 		}
-		if !r.writeKey(filekeys.HasKey(r.cfg.ID(), name), value, unchanged...) {
+		if !r.writeKey(filekeys.InventoryKey(r.cfg.ID(), name), value, unchanged...) {
 			return false
 		}
 	}
@@ -309,19 +309,19 @@ func (r *reconciler) advertiseAndPrune(name string, ks keys) bool {
 	return true
 }
 
-func (r *reconciler) buildHas(name string, complete []string, ks keys) filekeys.Has {
+func (r *reconciler) buildHas(name string, complete []string, ks keys) filekeys.Inventory {
 	current := r.store.Current(name)
-	h := filekeys.Has{V: filekeys.Format, Sums: complete, Current: current.Sum, Number: current.Number, Wrong: map[string]filekeys.Wrong{}}
+	h := filekeys.Inventory{V: filekeys.Format, Sums: complete, Current: current.Sum, Number: current.Number, Errors: map[string]filekeys.FetchError{}}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, sum := range []string{ks.now.Sum, ks.next.Sum} {
 		// One refused connection is not reported as a failure.
 		if a := r.fetches[version{name, sum}]; a != nil && a.failed() && !slices.Contains(complete, sum) {
-			h.Wrong[sum] = filekeys.Wrong{Why: a.reason, Put: a.put}
+			h.Errors[sum] = filekeys.FetchError{Why: a.reason, Put: a.put}
 		}
 	}
 	if err := r.linkErrs[name]; err != nil && ks.now.Sum != "" {
-		h.Wrong[ks.now.Sum] = filekeys.Wrong{Why: reasonOf(err)}
+		h.Errors[ks.now.Sum] = filekeys.FetchError{Why: reasonOf(err)}
 	}
 	return h
 }
@@ -381,7 +381,7 @@ func (r *reconciler) dropOrphan(name string, next record) {
 	}
 	ctx, cancel := context.WithTimeout(r.roundEpoch.ctx, requestTimeout)
 	defer cancel()
-	key := filekeys.Next(name)
+	key := filekeys.PendingKey(name)
 	if _, err := r.etcd.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", next.revision)).Then(clientv3.OpDelete(key)).Commit(); err != nil {
 		r.retry = true
 	}
@@ -390,7 +390,7 @@ func (r *reconciler) dropOrphan(name string, next record) {
 // dropUnused deletes this node's keys for names that have neither keys nor files.
 func (r *reconciler) dropUnused(names map[string]keys) {
 	for key := range r.written {
-		if _, name, _ := filekeys.SplitHas(key); name != "" {
+		if _, name, _ := filekeys.SplitInventoryKey(key); name != "" {
 			if _, used := names[name]; !used && r.advertiseAndPrune(name, keys{}) {
 				delete(r.written, key)
 			}

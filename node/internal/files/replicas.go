@@ -69,11 +69,11 @@ type discovery struct {
 func (p *put) countReplicas(running, others map[string]string) (t replicaCount, copies []clientv3.Cmp, lacking []string) {
 	for node, m := range p.view.machines {
 		h := p.view.has[p.name][node]
-		switch wrong, failed := h.Wrong[p.record.Sum]; {
-		case h.Whole(p.record.Sum):
+		switch wrong, failed := h.Errors[p.record.Sum]; {
+		case h.HasVersion(p.record.Sum):
 			t.complete++
 			if len(copies) < 2 {
-				copies = append(copies, clientv3.Compare(clientv3.ModRevision(filekeys.HasKey(node, p.name)), "=", h.revision))
+				copies = append(copies, clientv3.Compare(clientv3.ModRevision(filekeys.InventoryKey(node, p.name)), "=", h.revision))
 			}
 		case failed && wrong.Put == p.record.Put:
 			t.failed++

@@ -260,7 +260,7 @@ func (rep *Keeper) run() {
 		return
 	}
 	rep.work.Go(func() { rep.watchPrefix(filekeys.FilesPrefix, &rep.view.filesRev, rep.view.applyFiles) })
-	rep.work.Go(func() { rep.watchPrefix(filekeys.HasPrefix, &rep.view.hasRev, rep.view.applyHas) })
+	rep.work.Go(func() { rep.watchPrefix(filekeys.InventoryPrefix, &rep.view.hasRev, rep.view.applyHas) })
 	if rep.servesFiles() {
 		rep.work.Go(rep.keepAliveLoop)
 	}

@@ -24,18 +24,18 @@ func (rep *Keeper) rollBack(ctx context.Context, name, by string, t filekeys.Ter
 		})
 	}
 	return rep.runPut(ctx, name, by, t, func(ctx context.Context, p *put, now record) error {
-		if now.Former == nil {
+		if now.Previous == nil {
 			return problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+name+" have no previous version",
 				"they were never put, were put only once, or were removed",
 				"put the directory that you want: peer files put "+name+" DIR")
 		}
 		p.undoRev = now.revision
-		if former := (version{name, now.Former.Sum}); !p.store.IsComplete(name, former.sum) { // the others may just have started
+		if former := (version{name, now.Previous.Sum}); !p.store.IsComplete(name, former.sum) { // the others may just have started
 			soon, cancel := context.WithTimeout(ctx, reachTimeout)
 			defer cancel()
 			p.await(soon, func() bool { return p.view.hasSource(p.cfg.ID(), former) })
 		}
-		return p.retime(ctx, now, now.Former.Sum)
+		return p.retime(ctx, now, now.Previous.Sum)
 	})
 }
 

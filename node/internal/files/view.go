@@ -29,7 +29,7 @@ type record struct {
 }
 
 type hasRecord struct {
-	filekeys.Has
+	filekeys.Inventory
 	revision int64
 }
 
@@ -49,7 +49,7 @@ func (rep *Keeper) watchPrefix(prefix string, rev *int64, apply func(self string
 		rep.mu.Lock()
 		for _, c := range changes {
 			apply(rep.cfg.ID(), c)
-			if node, _, ok := filekeys.SplitHas(c.Key); ok && !c.Gone {
+			if node, _, ok := filekeys.SplitInventoryKey(c.Key); ok && !c.Gone {
 				delete(rep.nonStoring, node)
 			}
 		}
@@ -83,7 +83,7 @@ func (v *view) applyFiles(_ string, c recipes.Change) {
 }
 
 func (v *view) applyHas(self string, c recipes.Change) {
-	node, name, ok := filekeys.SplitHas(c.Key)
+	node, name, ok := filekeys.SplitInventoryKey(c.Key)
 	if !ok {
 		return
 	}
@@ -99,7 +99,7 @@ func (v *view) applyHas(self string, c recipes.Change) {
 		}
 		return
 	}
-	if h, ok := filekeys.ReadHas(c.Value); ok {
+	if h, ok := filekeys.ReadInventory(c.Value); ok {
 		if v.has[name] == nil {
 			v.has[name] = map[string]hasRecord{}
 		}
@@ -115,7 +115,7 @@ func (v *view) applyHas(self string, c recipes.Change) {
 // hasSource reports whether another machine has the complete version, and serves it.
 func (v *view) hasSource(self string, ver version) bool {
 	for node, h := range v.has[ver.name] {
-		if node != self && h.Whole(ver.sum) && v.machines[node].RPC != "" {
+		if node != self && h.HasVersion(ver.sum) && v.machines[node].RPC != "" {
 			return true
 		}
 	}
@@ -139,8 +139,8 @@ func (rep *Keeper) sources(ver version, try int) store.Sources {
 			}
 			// Leave out a machine whose fetch failed, since it would not fetch its share. But keep it if
 			// no machine has the complete version: it may be the last to have some parts.
-			if _, failed := h.Wrong[ver.sum]; node != rep.cfg.ID() && m.RPC != "" && !(failed && source) {
-				peers = append(peers, store.Peer{ID: node, Addr: m.RPC, Complete: h.Whole(ver.sum)})
+			if _, failed := h.Errors[ver.sum]; node != rep.cfg.ID() && m.RPC != "" && !(failed && source) {
+				peers = append(peers, store.Peer{ID: node, Addr: m.RPC, Complete: h.HasVersion(ver.sum)})
 			}
 		}
 		return peers

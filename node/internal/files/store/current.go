@@ -35,7 +35,7 @@ type currentMeta struct {
 
 func (s *Store) loadCurrent(name string) (n currentMeta, since time.Time) {
 	sum, err := os.Readlink(s.path(name, currentName))
-	if err != nil || !filekeys.ValidSum(sum) {
+	if err != nil || !filekeys.ValidChecksum(sum) {
 		return currentMeta{}, since
 	}
 	if fi, err := os.Lstat(s.path(name, currentName)); err == nil {
@@ -60,7 +60,7 @@ func (s *Store) Switch(name string, r filekeys.Record) error {
 	vs := s.lock(name, true)
 	prev := vs.current
 	s.mu.Unlock()
-	r.Former = nil
+	r.Previous = nil
 	n := currentMeta{V: filekeys.Format, Version: r, Former: prev.Version.Sum}
 	if prev.Version.Sum == r.Sum {
 		n.Former = prev.Former

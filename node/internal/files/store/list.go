@@ -214,7 +214,7 @@ func errLink(e *entry) error {
 
 func errListTooLong() error {
 	return refuse("the list of these files is too long",
-		"their names and hashes take more than "+filekeys.Bytes(maxList), "divide the files among several names")
+		"their names and hashes take more than "+filekeys.FormatSize(maxList), "divide the files among several names")
 }
 
 // escapeUnprintable makes text safe for a terminal or a log. Disk errors quote file names, which may contain any

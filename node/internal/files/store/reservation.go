@@ -67,7 +67,7 @@ func (res *reservation) add(bytes, present, inodes int64) error {
 			}
 		}
 		if bytes > 0 && bytes > limit-used {
-			return errOverLimit(fmt.Sprintf("at least %s are needed, %s are in use", filekeys.Bytes(res.total+bytes), filekeys.Bytes(used-res.total)), limit)
+			return errOverLimit(fmt.Sprintf("at least %s are needed, %s are in use", filekeys.FormatSize(res.total+bytes), filekeys.FormatSize(used-res.total)), limit)
 		}
 	}
 	if err := res.checkFree(bytes-present, inodes); err != nil {
@@ -104,7 +104,7 @@ func (res *reservation) checkFree(bytes, inodes int64) error {
 	keepBytes, keepInodes := minFree(free, res.hasWAL)
 	if bytes > free.Bytes-res.s.reservations.bytes-keepBytes {
 		return errNoSpace(fmt.Sprintf("%s are needed, %s are free, and %s must stay free",
-			filekeys.Bytes(max(bytes, bytes+res.s.reservations.bytes)), filekeys.Bytes(free.Bytes), filekeys.Bytes(keepBytes)),
+			filekeys.FormatSize(max(bytes, bytes+res.s.reservations.bytes)), filekeys.FormatSize(free.Bytes), filekeys.FormatSize(keepBytes)),
 			disk.SpaceAdvice(dir, nil))
 	}
 	inodes += res.s.reservations.links

@@ -174,7 +174,7 @@ func (s *Store) loadVersionSet(name string) *versionSet {
 		switch {
 		case strings.HasPrefix(d.Name(), putPrefix), strings.HasPrefix(d.Name(), trashPrefix):
 			os.RemoveAll(at)
-		case !filekeys.ValidSum(base):
+		case !filekeys.ValidChecksum(base):
 		case suffix != "":
 			if _, err := os.Lstat(strings.TrimSuffix(at, "."+suffix)); errors.Is(err, fs.ErrNotExist) {
 				os.Remove(at)
