@@ -93,9 +93,9 @@ func (s *testLAN) holder(not int, kinds ...lan.Kind) (machine int) {
 	s.t.Helper()
 	since := time.Now()
 	s.until("a machine answers", func() bool {
-		ways := map[int][]lan.Answer{}
+		ways := map[int][]lan.Reply{}
 		for _, a := range s.watch.Since(since) {
-			way := lan.Answer{Address: a.Address, Kind: a.Kind}
+			way := lan.Reply{Address: a.Address, Kind: a.Kind}
 			machine = a.Machine
 			if machine != not && slices.Contains(kinds, a.Kind) && !slices.Contains(ways[machine], way) {
 				ways[machine] = append(ways[machine], way)

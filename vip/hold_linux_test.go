@@ -47,7 +47,7 @@ func TestNeverTwoHolders(t *testing.T) {
 		s.holder(was, lan.Ping, lan.Probe)
 		s.until(f.name+": the address is gone", func() bool { return !s.has(was) })
 		f.mend(was)
-		if n := lan.Twice(s.watch.Since(time.Time{})); n > 0 {
+		if n := lan.CountDuplicates(s.watch.Since(time.Time{})); n > 0 {
 			t.Fatalf("%s: both machines have answered %d pings", f.name, n)
 		}
 	}

@@ -48,7 +48,7 @@ func (s *testLAN) openGate(g *gate) (deadline time.Time) {
 			}
 		}
 	})()
-	s.until("the gate opens", func() bool { return lan.Twice(s.watch.Since(since)) > 0 })
+	s.until("the gate opens", func() bool { return lan.CountDuplicates(s.watch.Since(since)) > 0 })
 	for _, a := range g.addresses {
 		s.until("the machine's programs reach the address", func() bool { return s.reachesItself(0, a) })
 	}

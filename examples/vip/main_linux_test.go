@@ -70,7 +70,7 @@ func TestThreeMachines(t *testing.T) {
 	first := next(-1)
 	check(l.Cut(first, true))
 	next(first)
-	if n := lan.Twice(watch.Since(time.Time{})); n > 0 {
+	if n := lan.CountDuplicates(watch.Since(time.Time{})); n > 0 {
 		t.Errorf("two machines have answered %d pings", n)
 	}
 }

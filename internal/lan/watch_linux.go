@@ -23,7 +23,7 @@ const (
 )
 
 // A Reply is a packet in which a machine claims an address.
-type Answer struct {
+type Reply struct {
 	At      time.Time
 	Machine int
 	Address netip.Addr
@@ -40,7 +40,7 @@ type Watch struct {
 	running   sync.WaitGroup
 
 	mu      sync.Mutex
-	replies []Answer
+	replies []Reply
 }
 
 // Watch starts probing the addresses, with that pause between rounds. The caller closes the result.
@@ -99,18 +99,18 @@ func (w *Watch) Close() {
 }
 
 // Since returns the answers after that time, in order.
-func (w *Watch) Since(t time.Time) []Answer {
+func (w *Watch) Since(t time.Time) []Reply {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	i, _ := slices.BinarySearchFunc(w.replies, t, func(a Answer, t time.Time) int { return a.At.Compare(t) })
+	i, _ := slices.BinarySearchFunc(w.replies, t, func(a Reply, t time.Time) int { return a.At.Compare(t) })
 	return slices.Clone(w.replies[i:])
 }
 
-// Twice counts the probes that two machines have answered.
-func Twice(replies []Answer) (n int) {
-	first := map[Answer]int{}
+// CountDuplicates counts the probes that two machines have answered.
+func CountDuplicates(replies []Reply) (n int) {
+	first := map[Reply]int{}
 	for _, a := range replies {
-		probe := Answer{Address: a.Address, round: a.round}
+		probe := Reply{Address: a.Address, round: a.round}
 		if m, ok := first[probe]; a.Kind == Probe && !ok {
 			first[probe] = a.Machine
 		} else if a.Kind == Probe && m != a.Machine {
@@ -120,9 +120,9 @@ func Twice(replies []Answer) (n int) {
 	return n
 }
 
-// Lost counts the pings that nobody has answered, between the first and the last one that somebody has. The answers
+// CountLost counts the pings that nobody has answered, between the first and the last one that somebody has. The answers
 // must be for one address.
-func Lost(replies []Answer) (lost, sent int) {
+func CountLost(replies []Reply) (lost, sent int) {
 	var rounds []uint32
 	for _, a := range replies {
 		if a.Kind == Ping {
@@ -199,7 +199,7 @@ func (w *Watch) listen(raw syscall.RawConn, addresses []netip.Addr) {
 	})
 }
 
-func parse(protocol uint16, p []byte) (a Answer) {
+func parse(protocol uint16, p []byte) (a Reply) {
 	var source, icmp []byte
 	switch {
 	case protocol == unix.ETH_P_ARP:

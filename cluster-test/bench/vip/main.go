@@ -74,7 +74,7 @@ func (s *site) moves(what string, limit float64, holder func() int, harm, mend f
 		mend(was)
 	}
 	log.Println(what, took)
-	p95, twice := figure.Milliseconds(figure.Quantile(took, 0.95)), float64(lan.Twice(s.watch.Since(first)))
+	p95, twice := figure.Milliseconds(figure.Quantile(took, 0.95)), float64(lan.CountDuplicates(s.watch.Since(first)))
 	rows := []figure.Row{figure.Print(what+", p50", figure.Milliseconds(figure.Quantile(took, 0.5)), "ms"),
 		figure.AtMost(what+", p95", p95, "ms", limit, ""), figure.AtMost(what+", pings that two machines answer", twice, "", 0, "")}
 	if limit == 0 {
@@ -176,7 +176,7 @@ func (s *site) busy() []figure.Row {
 			idleCommits += steady[n-2] - steady[n-3]
 		}
 	}
-	lost, sent := lan.Lost(s.watch.Since(began))
+	lost, sent := lan.CountLost(s.watch.Since(began))
 	return []figure.Row{
 		figure.AtMost(fmt.Sprintf("needless moves in %v beside busy processors", *busy), moved, "", 0, ""),
 		figure.Print(fmt.Sprintf("pings lost meanwhile, of %d", sent), float64(lost), ""),

@@ -140,7 +140,7 @@ func (s *site) arrange(toLeader bool) (leader int) {
 func (s *site) cut(cut bool) func(int) { return func(i int) { check(s.Cut(i, cut)) } }
 
 // answer returns the first answer to the client's own pings since then, of a machine other than not.
-func (s *site) answer(since time.Time, not int) (first lan.Answer) {
+func (s *site) answer(since time.Time, not int) (first lan.Reply) {
 	until(func() bool {
 		for _, first = range s.watch.Since(since) {
 			if first.Kind == lan.Ping && first.Machine != not {
