@@ -129,7 +129,7 @@ func TestMarksWithCheckpoints(t *testing.T) {
 		}
 	}
 	c := startReady(t, cfg).Client()
-	m := grantMarked(t, c, leasemark.Mark{TTL: leasemark.Least})
+	m := grantMarked(t, c, leasemark.Mark{TTL: leasemark.MinTTL})
 	longer, err := c.Grant(t.Context(), 1)
 	if err != nil {
 		t.Fatal(err)

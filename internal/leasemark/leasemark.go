@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	Root  = "/quorate/v1/sys/ttl/" // + <lease-hex>
-	Least = 500 * time.Millisecond
+	Root   = "/quorate/v1/sys/ttl/" // + <lease-hex>
+	MinTTL = 500 * time.Millisecond
 
 	fixedSuffix = " fixed"
 )
@@ -49,7 +49,7 @@ func (m Mark) Value() string {
 func Parse(key, value []byte, lease int64) (Mark, bool) {
 	number, isFixed := strings.CutSuffix(string(value), fixedSuffix)
 	ms, err := strconv.ParseInt(number, 10, 64)
-	if err != nil || lease == 0 || ms < Least.Milliseconds() || ms >= math.MaxInt64/int64(time.Millisecond) {
+	if err != nil || lease == 0 || ms < MinTTL.Milliseconds() || ms >= math.MaxInt64/int64(time.Millisecond) {
 		return Mark{}, false
 	}
 	m := Mark{Lease: lease, TTL: time.Duration(ms) * time.Millisecond, Fixed: isFixed}

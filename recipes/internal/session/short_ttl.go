@@ -82,5 +82,5 @@ func minTTLForElection(timeout time.Duration) time.Duration { return timeout * 5
 // minTTLForLatency returns the shortest TTL for that latency, in steps of half a second. A deadline must cover two
 // quorum checks, and each may wait for several fsyncs.
 func minTTLForLatency(took time.Duration) time.Duration {
-	return (8*took + leasemark.Least - 1).Truncate(leasemark.Least)
+	return (8*took + leasemark.MinTTL - 1).Truncate(leasemark.MinTTL)
 }
