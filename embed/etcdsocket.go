@@ -88,7 +88,7 @@ func (m *Member) KeepSocket() (again bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	serving := !s.closed && s.listener != nil && m.ctx.Err() == nil
-	if !serving || s.listener.Found() {
+	if !serving || s.listener.Linked() {
 		return false, nil
 	}
 	unlock, err := prepareSocket(m.cfg.Socket)
@@ -121,7 +121,7 @@ func (m *Member) serveSocket() {
 
 // serveListener serves l as etcd serves its own socket: gRPC, and health, version and metrics by HTTP.
 func (m *Member) serveListener(l net.Listener) {
-	in := net.Listener(listen.Steady{Listener: l, Log: m.log, Says: "etcd's socket is temporarily not accepting connections"})
+	in := net.Listener(listen.Retrying{Listener: l, Log: m.log, Warning: "etcd's socket is temporarily not accepting connections"})
 	if files, err := etcdruntime.FDLimit(); err == nil && files > reservedFiles {
 		in = transport.LimitListener(in, int(files-reservedFiles))
 	}
@@ -130,7 +130,7 @@ func (m *Member) serveListener(l net.Listener) {
 	etcdhttp.HandleMetrics(mux)
 	etcdhttp.HandleHealth(m.etcd.GetLogger(), mux, m.srv)
 	httpServer := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}
-	split := cmux.New(listen.Until(m.socket.connCtx, in))
+	split := cmux.New(listen.WithContext(m.socket.connCtx, in))
 	http1, http2 := split.Match(cmux.HTTP1()), split.Match(cmux.HTTP2())
 	grpcServer := m.socket.server
 	m.tasks.Go(func() { httpServer.Serve(http1) })

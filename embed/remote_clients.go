@@ -107,7 +107,7 @@ func (m *Member) serveRemoteClients() {
 	v3electionpb.RegisterElectionServer(s, m.calls.Elections)
 	r.stalls.epoch = time.Now().Add(-time.Minute) // so stalled returns true until run has begun
 	r.stalls.threshold = min(maxStallThreshold, m.cfg.Election/3)
-	m.tasks.Go(func() { s.Serve(listen.Until(m.ctx, l)) })
+	m.tasks.Go(func() { s.Serve(listen.WithContext(m.ctx, l)) })
 	r.stalls.run(m.ctx)
 }
 

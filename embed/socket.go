@@ -39,7 +39,7 @@ func prepareSocket(path string) (unlock func(), err error) {
 }
 
 func clearSocket(path string) error {
-	switch err := listen.Clear(path); {
+	switch err := listen.RemoveStale(path); {
 	case errors.Is(err, listen.ErrNotSocket):
 		return problem.Refuse(ErrSocket, "socket-path-taken", fmt.Sprintf("the socket %s cannot be created", path),
 			"there is a file of that name which is not a socket", "remove it (rm "+problem.Word(path)+"), or choose another path")

@@ -200,7 +200,7 @@ func New(cfg Config) (*World, error) {
 // Serve answers gRPC on l, until l or the World is closed.
 func (w *World) Serve(l net.Listener) {
 	w.wg.Go(func() {
-		w.server.Serve(countingListener{listen.Until(w.ctx, l), &w.memory.inbound, &w.memory.reserved})
+		w.server.Serve(countingListener{listen.WithContext(w.ctx, l), &w.memory.inbound, &w.memory.reserved})
 	})
 }
 

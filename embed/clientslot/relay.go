@@ -31,7 +31,7 @@ func (s *Slot) Serve(l net.Listener) (stop func()) {
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		srv.Serve(listen.Until(ctx, l))
+		srv.Serve(listen.WithContext(ctx, l))
 	}()
 	return func() {
 		cancel()

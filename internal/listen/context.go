@@ -7,7 +7,7 @@ import (
 
 // WithContext returns a listener whose connections are closed when ctx is done. Each gRPC server needs one: its Stop
 // waits two minutes for a connection that stalls in the handshake.
-func Until(ctx context.Context, l net.Listener) net.Listener { return contextListener{l, ctx} }
+func WithContext(ctx context.Context, l net.Listener) net.Listener { return contextListener{l, ctx} }
 
 type contextListener struct {
 	net.Listener

@@ -32,10 +32,10 @@ func (exhaustedListener) Addr() net.Addr { return &net.TCPAddr{} }
 func TestAcceptWarningIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
-		l := listen.Steady{
+		l := listen.Retrying{
 			Listener: exhaustedListener{until: time.Now().Add(24 * time.Hour)},
 			Log:      slog.New(slog.NewTextHandler(&b, nil)),
-			Says:     "nobody gets in",
+			Warning:  "nobody gets in",
 		}
 		if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) {
 			t.Error(err)

@@ -45,8 +45,8 @@ func Stale(path string) (bool, error) {
 	return false, err
 }
 
-// Clear removes the socket at path if it is [Stale].
-func Clear(path string) error {
+// RemoveStale removes the socket at path if it is [Stale].
+func RemoveStale(path string) error {
 	stale, err := Stale(path)
 	if stale {
 		err = os.Remove(path)
@@ -104,9 +104,9 @@ func (s *Socket) Close() error {
 	return s.listener.Close()
 }
 
-// Found reports whether the file at the socket's path is still this socket. It also returns true if the path cannot be
+// Linked reports whether the file at the socket's path is still this socket. It also returns true if the path cannot be
 // examined.
-func (s *Socket) Found() bool {
+func (s *Socket) Linked() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.linkedLocked()
@@ -120,8 +120,8 @@ func (s *Socket) linkedLocked() bool {
 	return s.file == nil || os.SameFile(now, s.file)
 }
 
-// Exchange replaces the listener by l, which must listen on the same path, and closes the old listener.
-func (s *Socket) Exchange(l net.Listener) {
+// Replace replaces the listener by l, which must listen on the same path, and closes the old listener.
+func (s *Socket) Replace(l net.Listener) {
 	next := NewSocket(l)
 	s.mu.Lock()
 	old := s.listener

@@ -98,7 +98,7 @@ func (s *daemonConfig) serveMetrics(socket func() string) (stop func(), err erro
 	}
 	server.SetKeepAlivesEnabled(false) // idle connections would use up the limit
 	done := make(chan struct{})
-	limited := listen.Limit(listen.Steady{Listener: l, Log: s.Logger, Says: "the metrics port accepts no connections"}, maxMetricsConns, done)
+	limited := listen.Limit(listen.Retrying{Listener: l, Log: s.Logger, Warning: "the metrics port accepts no connections"}, maxMetricsConns, done)
 	var serving sync.WaitGroup
 	serving.Go(func() { server.Serve(limited) })
 	return func() {

@@ -191,7 +191,7 @@ func (l *raftListener) Accept() (net.Conn, error) {
 		c, err := l.Listener.Accept()
 		if err != nil {
 			if !errors.Is(err, net.ErrClosed) {
-				if time.Since(l.lastWarning) >= listen.Again {
+				if time.Since(l.lastWarning) >= listen.WarnInterval {
 					l.log.Warn("the raft port is temporarily not accepting connections", "error", err)
 					l.lastWarning = time.Now()
 				}

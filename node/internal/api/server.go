@@ -43,7 +43,7 @@ func NewServer(log *slog.Logger, idle time.Duration) *Server {
 // LimitListener returns a listener that limits the number of connections, and retries a failed Accept after logging
 // logMsg.
 func (s *Server) Limited(l net.Listener, logMsg string) net.Listener {
-	return listen.Limit(listen.Steady{Listener: l, Log: s.log, Says: logMsg}, maxControlConns, s.ctx.Done())
+	return listen.Limit(listen.Retrying{Listener: l, Log: s.log, Warning: logMsg}, maxControlConns, s.ctx.Done())
 }
 
 // Serve starts serving h on l. It must not be called concurrently with Stop.

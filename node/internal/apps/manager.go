@@ -312,7 +312,7 @@ func (a *app) reconcile() (problems []problem.Problem) {
 		return nil
 	}
 	for _, l := range []*listen.Socket{a.etcd, a.control} {
-		if l.Found() {
+		if l.Linked() {
 			continue
 		}
 		path := l.Addr().String()
@@ -321,7 +321,7 @@ func (a *app) reconcile() (problems []problem.Problem) {
 			problems = append(problems, *sockets.Gone(path, err))
 			break
 		}
-		l.Exchange(reopened)
+		l.Replace(reopened)
 		a.mgr.NoteReopened(path)
 	}
 	blocked := cmp.Or(a.importProblem(), a.gateProblem())

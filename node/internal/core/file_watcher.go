@@ -57,7 +57,7 @@ func (w *fileWatcher) watch(ctx context.Context) {
 // reopenSockets opens removed sockets again, and returns the first failure.
 func (w *fileWatcher) reopenSockets() *problem.Problem {
 	l := w.socket
-	if !l.Found() {
+	if !l.Linked() {
 		if filepath.Dir(w.Sockets.Control) == w.Dir.Path && !exists(w.Dir.Path) {
 			// A new directory would be in the way when an operator restores the old one.
 			return sockets.Gone(w.Sockets.Control, errors.New("it was in the data directory, which is gone"))
@@ -66,7 +66,7 @@ func (w *fileWatcher) reopenSockets() *problem.Problem {
 		if err != nil {
 			return sockets.Gone(w.Sockets.Control, err)
 		}
-		l.Exchange(reopened)
+		l.Replace(reopened)
 		w.NoteReopened(w.Sockets.Control)
 	}
 	m := w.member()

@@ -91,7 +91,7 @@ func (p Pair) Open(path string) (net.Listener, error) {
 		return nil, openError(path, err)
 	}
 	defer unlock()
-	if err := listen.Clear(path); err != nil {
+	if err := listen.RemoveStale(path); err != nil {
 		return nil, occupiedError(path, err)
 	}
 	l, err := net.Listen("unix", path)

@@ -69,7 +69,7 @@ func Start(n Node, cfg Config) (*Server, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.zone = newZone(s.ctx, n, dialAddr(s.addr).Addr(), cmp.Or(cfg.Resolver, net.DefaultResolver), &s.running)
 	bounded := &listener{
-		Listener: listen.Steady{Listener: tcp, Log: s.log, Says: "DNS over TCP is unavailable"},
+		Listener: listen.Retrying{Listener: tcp, Log: s.log, Warning: "DNS over TCP is unavailable"},
 		permits:  listen.Capacity{Total: maxConnections, PerHost: maxConnections / 2},
 	}
 	for _, d := range []*dns.Server{{PacketConn: udp, UDPSize: maxQuerySize}, {Listener: bounded}} {
