@@ -54,9 +54,9 @@ func mergeStates(reads, writes majority.State, connected bool, now time.Time) ma
 		f.Lost = majority.ErrNoMember
 	case f.Lost != nil || !writes.Lost:
 	case now.Sub(reads.Regained) < majority.Timeout: // the majority is just back, and the write path may be open
-		f.Lost = majority.ErrSilent
+		f.Lost = majority.ErrUnreachable
 	default:
-		f.Lost = majority.ErrNoWay
+		f.Lost = majority.ErrLeaderUnreachable
 	}
 	return f
 }
@@ -120,7 +120,7 @@ func (u *Uplink) Read(ctx context.Context) error {
 }
 
 // ProveWay checks the write path. It returns nil if the leader responds, or has just done so. Its error wraps
-// majority.ErrNoWay.
+// majority.ErrLeaderUnreachable.
 func (u *Uplink) ProveWay(ctx context.Context) (err error) {
 	if s := u.writes.Look(); s.Asked.IsZero() && time.Since(s.Proven) < checkDelay {
 		return nil
@@ -138,7 +138,7 @@ func (u *Uplink) ProveWay(ctx context.Context) (err error) {
 	}
 	if err != nil {
 		u.DoubtWay()
-		return fmt.Errorf("%w: %w", majority.ErrNoWay, err)
+		return fmt.Errorf("%w: %w", majority.ErrLeaderUnreachable, err)
 	}
 	return nil
 }

@@ -83,13 +83,13 @@ func TestQuorumCheckCoversWritePath(t *testing.T) {
 		time.Sleep(majority.Timeout)
 		for range 30 {
 			time.Sleep(time.Second)
-			if c.lost() != majority.ErrNoWay {
+			if c.lost() != majority.ErrLeaderUnreachable {
 				t.Fatalf("the leader is out of reach: %v", c.lost())
 			}
 		}
 		short, cancel = context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := c.router.Prove(short); !errors.Is(err, majority.ErrNoWay) {
+		if err := c.router.Prove(short); !errors.Is(err, majority.ErrLeaderUnreachable) {
 			t.Errorf("Prove: %v", err)
 		}
 		c.members[1].slow.Store(0)

@@ -19,15 +19,15 @@ const Timeout = 3 * time.Second
 
 // The causes of a lost quorum.
 var (
-	ErrSilent   = errors.New("a majority of the members is unreachable")
-	ErrNoMember = errors.New("this process is not connected to any member")
-	ErrNoWay    = errors.New("this node cannot reach the leader, which handles all writes")
+	ErrUnreachable       = errors.New("a majority of the members is unreachable")
+	ErrNoMember          = errors.New("this process is not connected to any member")
+	ErrLeaderUnreachable = errors.New("this node cannot reach the leader, which handles all writes")
 )
 
 // A Fact says whether a process reaches a majority of the voters, and when that was last confirmed.
 type Fact struct {
 	Proven time.Time // when the quorum was last confirmed; zero if it never was
-	Lost   error     // ErrSilent, ErrNoMember or ErrNoWay; nil while the quorum is confirmed
+	Lost   error     // ErrUnreachable, ErrNoMember or ErrLeaderUnreachable; nil while the quorum is confirmed
 	Wrote  time.Time // when a write last succeeded; set only if writes use another connection than reads
 }
 
@@ -92,7 +92,7 @@ func (s State) Waiting() time.Duration {
 // Fact converts the state to a Fact. A quorum that was never confirmed counts as lost.
 func (s State) Fact() Fact {
 	if s.Lost || s.Proven.IsZero() {
-		return Fact{Proven: s.Proven, Lost: ErrSilent}
+		return Fact{Proven: s.Proven, Lost: ErrUnreachable}
 	}
 	return Fact{Proven: s.Proven}
 }

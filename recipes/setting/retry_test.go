@@ -38,9 +38,9 @@ func TestWritesProveQuorum(t *testing.T) {
 	began := time.Now()
 	before, after := began.Add(-time.Second), began.Add(time.Hour)
 	for fact, blames := range map[fixedNode]bool{
-		{Proven: before, Wrote: before}:                          true,
-		{Proven: before, Wrote: after}:                           false,
-		{Proven: before, Wrote: after, Lost: majority.ErrSilent}: true,
+		{Proven: before, Wrote: before}:                               true,
+		{Proven: before, Wrote: after}:                                false,
+		{Proven: before, Wrote: after, Lost: majority.ErrUnreachable}: true,
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
 		etcd := clientv3.NewCtxClient(majority.WithSource(t.Context(), fact))

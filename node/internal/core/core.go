@@ -149,7 +149,7 @@ func (c *Core) Ready(ctx context.Context) error {
 			return nil
 		}
 		delay := 20 * time.Millisecond
-		if errors.Is(err, majority.ErrNoWay) {
+		if errors.Is(err, majority.ErrLeaderUnreachable) {
 			noRoute = true
 			delay = env.ProxyCheckInterval // retry less often: each try may cost the leader a TLS handshake
 		}
@@ -167,7 +167,7 @@ func (c *Core) Ready(ctx context.Context) error {
 					fmt.Sprintf("wait for quorum: %v", context.Cause(ctx)), fault, "see the cause on this machine: peer status")
 			}
 			if noRoute {
-				return fmt.Errorf("wait for quorum: %w: %w: %w", recipes.ErrNoQuorum, majority.ErrNoWay, context.Cause(ctx))
+				return fmt.Errorf("wait for quorum: %w: %w: %w", recipes.ErrNoQuorum, majority.ErrLeaderUnreachable, context.Cause(ctx))
 			}
 			return fmt.Errorf("wait for quorum: %w: %s: %w", recipes.ErrNoQuorum, c.describeMissing(), context.Cause(ctx))
 		case <-time.After(delay):

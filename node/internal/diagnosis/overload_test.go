@@ -22,7 +22,7 @@ func TestOutageIsNoOverload(t *testing.T) {
 			f.Refusals.Busy = letter != '.'
 			f.Load.Overloaded = letter != '.'
 			if letter == 'L' {
-				f.Majority.Lost = majority.ErrSilent
+				f.Majority.Lost = majority.ErrUnreachable
 			}
 			if letter == 'D' {
 				f.Member.ID, f.LeaderKnownFor = 1, time.Hour

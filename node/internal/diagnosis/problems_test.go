@@ -220,7 +220,7 @@ func TestQuorumReturns(t *testing.T) {
 	} {
 		f := Facts{Running: true, Phase: Running, Now: now, LeaderKnownFor: led, Member: embed.Status{ID: 1, Leader: 1}}
 		f.List, f.Driver = voters(0, 0)
-		f.Majority = majority.Fact{Proven: now.Add(-time.Minute), Lost: majority.ErrSilent}
+		f.Majority = majority.Fact{Proven: now.Add(-time.Minute), Lost: majority.ErrUnreachable}
 		f.Load.Overloaded = true
 		var codes []string
 		for _, p := range diagnose(f) {

@@ -66,7 +66,7 @@ func (f Facts) proxyNodeProblems() []problem.Problem {
 			Why:  fmt.Sprintf("the leader, at %s, runs a version that does not support proxy nodes", g.RefusingLeader),
 			Do:   "update the machine of that member; until then locks and all writes wait",
 		}}
-	case errors.Is(f.Majority.Lost, majority.ErrNoWay):
+	case errors.Is(f.Majority.Lost, majority.ErrLeaderUnreachable):
 		return []problem.Problem{{Code: "leader-unreachable", What: "this node cannot reach the leader, so it cannot write and its locks are lost",
 			Why: fmt.Sprintf("the member of %s serves its reads, and %s is unreachable", f.nameAt(g.Upstream), f.leaderName()),
 			Do:  "open the cluster RPC port (4781 by default) of all members for this machine, and check the network between it and the leader"}}

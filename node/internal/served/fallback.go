@@ -77,7 +77,7 @@ func remoteIsBetter(ctx context.Context, up *clientslot.Uplink, m *embed.Member,
 func (s *fallbackState) shouldSwitchBack(ctx context.Context, m *embed.Member, symptoms fallback.Symptoms, up *clientslot.Uplink) bool {
 	others := fallback.RemoteHealthy
 	switch lost := up.Fact().Lost; {
-	case errors.Is(lost, majority.ErrNoWay):
+	case errors.Is(lost, majority.ErrLeaderUnreachable):
 		others = fallback.RemoteReadOnly
 	case lost != nil || s.route.isDisconnected():
 		others = fallback.RemoteDown
