@@ -141,7 +141,7 @@ func (h *Held) Context(parent context.Context) context.Context {
 	v, _ := h.contexts.Load(key)
 	t, known := v.(*heldContext)
 	if !known {
-		ctx, cancel := context.WithCancelCause(context.WithValue(h.span.Within(parent), h, parent)) // for releaseContext
+		ctx, cancel := context.WithCancelCause(context.WithValue(h.span.Context(parent), h, parent)) // for releaseContext
 		t = &heldContext{ctx, cancel}
 		h.contexts.Store(key, t)
 		stop := context.AfterFunc(h.ctx, func() { cancel(context.Cause(h.ctx)) })

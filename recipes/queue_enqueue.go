@@ -49,7 +49,7 @@ func (q *queue) enqueue(ctx context.Context, payloads [][]byte, o ItemOptions, m
 			return nil, err
 		}
 	}
-	o.Traceparent, o.Tracestate = q.c.observer.Carried(ctx, o.Traceparent, o.Tracestate)
+	o.Traceparent, o.Tracestate = q.c.observer.TraceContext(ctx, o.Traceparent, o.Tracestate)
 	after := afterSize(o)
 	for len(payloads) > 0 {
 		b := batch{q: q, o: o, began: q.c.engine.Clock.Now(), continuation: len(rs) > 0}

@@ -189,7 +189,7 @@ func (t *topic) encodeEntry(ctx context.Context, v any, o PublishOptions) (topic
 	if err != nil {
 		return topiclog.Entry{}, fmt.Errorf("encode a message for topic %q: %w", t.name, err)
 	}
-	parent, state := t.c.observer.Carried(ctx, o.Traceparent, o.Tracestate)
+	parent, state := t.c.observer.TraceContext(ctx, o.Traceparent, o.Tracestate)
 	return topiclog.Entry{Path: o.Path, Value: values.OneLine(value), Trace: parent, TraceState: state}, nil
 }
 

@@ -111,7 +111,7 @@ func TestTraceContext(t *testing.T) {
 		good: good, "": "", "\"\n": "", strings.ToUpper(good): "",
 		"00-00000000000000000000000000000000-b7ad6b7169203331-01": "",
 	} {
-		if got, _ := o.Carried(t.Context(), given, ""); got != want {
+		if got, _ := o.TraceContext(t.Context(), given, ""); got != want {
 			t.Errorf("%q is carried as %q", given, got)
 		}
 	}
@@ -125,10 +125,10 @@ func TestNoCostWithoutProvider(t *testing.T) {
 	ctx, w := context.Background(), &Work{}
 	if n := testing.AllocsPerRun(100, func() {
 		span := o.Start(ctx, "hold", "lock", "a")
-		span.Within(ctx)
+		span.Context(ctx)
 		span.End(nil)
 		o.Meter.Series(Holds, "lock").Time(time.Second)
-		parent, state := o.Carried(ctx, "", "")
+		parent, state := o.TraceContext(ctx, "", "")
 		h.Begin(w, parent, state)
 		w.Context(ctx)
 		h.End(w, nil)

@@ -28,8 +28,8 @@ const (
 	longHold = time.Minute
 )
 
-// OfHeader returns the trace of a request.
-func OfHeader(h http.Header) (parent, state string) {
+// FromHeader returns the trace of a request.
+func FromHeader(h http.Header) (parent, state string) {
 	return h.Get(parentHeader), strings.Join(h.Values(stateHeader), ",")
 }
 
@@ -50,9 +50,9 @@ func Continue(ctx context.Context, parent, state string) context.Context {
 	return propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier{parentHeader: parent, stateHeader: state})
 }
 
-// Carried returns the trace to store with an item or a message: the given one, or else that of the span
+// TraceContext returns the trace to store with an item or a message: the given one, or else that of the span
 // in ctx. The parent is empty, or 55 bytes of hexadecimal digits and dashes. The state has at most 512 bytes.
-func (o *Observer) Carried(ctx context.Context, givenParent, givenState string) (parent, state string) {
+func (o *Observer) TraceContext(ctx context.Context, givenParent, givenState string) (parent, state string) {
 	if o.Tracer == nil {
 		if givenParent == "" {
 			return "", ""
@@ -101,9 +101,9 @@ func (o *Observer) start(ctx context.Context, name string, opts ...trace.SpanSta
 
 type holdKey struct{}
 
-// Within returns the context for a holder: ctx with the span of the hold, unless the program has begun
+// Context returns the context for a holder: ctx with the span of the hold, unless the program has begun
 // another span in ctx meanwhile. A leader's context has no span, since a term may last for months.
-func (s *Span) Within(ctx context.Context) context.Context {
+func (s *Span) Context(ctx context.Context) context.Context {
 	switch {
 	case s == nil || trace.SpanContextFromContext(ctx).SpanID() != s.parent:
 		return ctx

@@ -22,12 +22,12 @@ func TestLongHoldsStartNewTraces(t *testing.T) {
 		check := func(when string, ctx context.Context, want string) {
 			t.Helper()
 			nested := o.Start(ctx, "hold", "lock", "b").span.SpanContext()
-			if parent, state := o.Carried(ctx, "", ""); parent+state != want || nested.IsValid() != (want != "") {
+			if parent, state := o.TraceContext(ctx, "", ""); parent+state != want || nested.IsValid() != (want != "") {
 				t.Errorf("%s: an item gets %q %q, and a lock %v", when, parent, state, nested.TraceID())
 			}
 		}
-		check("a leader", o.Start(request, "hold", "leadership", "a").Within(request), "")
-		held := o.Start(request, "hold", "lock", "a").Within(request)
+		check("a leader", o.Start(request, "hold", "leadership", "a").Context(request), "")
+		held := o.Start(request, "hold", "lock", "a").Context(request)
 		check("a holder", held, someParent+"acme=1")
 		time.Sleep(longHold)
 		check("a holder, much later", held, "")
@@ -47,7 +47,7 @@ func TestTracestate(t *testing.T) {
 		{"not valid", "a=1", ""},
 		{someParent, "long=" + strings.Repeat("v", 200) + "," + strings.Join(many, ","), strings.Join(many[:10], ",")},
 	} {
-		if parent, state := new(Observer).Carried(context.Background(), c.parent, c.state); state != c.want || (parent != "") != (c.parent == someParent) {
+		if parent, state := new(Observer).TraceContext(context.Background(), c.parent, c.state); state != c.want || (parent != "") != (c.parent == someParent) {
 			t.Errorf("%+v: %q, %q", c, parent, state)
 		}
 	}

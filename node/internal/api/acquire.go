@@ -68,7 +68,7 @@ func (hs *Holds) acquireAndHold(w http.ResponseWriter, r *http.Request, first ti
 	hs.stream(w, r, first, func(c *recipes.Client, l *lineWriter, stopHeartbeat func()) error {
 		// A closed connection cancels only the wait for the hold. Once the hold is acquired,
 		// hold.serve decides when it ends.
-		parent, state := observe.OfHeader(r.Header)
+		parent, state := observe.FromHeader(r.Header)
 		ctx, cancel := context.WithCancel(observe.Continue(context.WithoutCancel(r.Context()), parent, state))
 		defer cancel()
 		detach := context.AfterFunc(r.Context(), cancel)

@@ -223,7 +223,7 @@ func checkFollow(ctx context.Context, t *recipes.Topic[values.Shared], o recipes
 
 func (a API) servePublish(w http.ResponseWriter, r *http.Request) {
 	var o recipes.PublishOptions
-	o.Traceparent, o.Tracestate = observe.OfHeader(r.Header)
+	o.Traceparent, o.Tracestate = observe.FromHeader(r.Header)
 	err := parseQuery(r, "?path=web/box1/errors", map[string]func(string) error{"path": func(v string) error { o.Path = v; return requireNonEmpty(v) }})
 	if err == nil {
 		o.ID, err = idempotencyKey(r)

@@ -147,7 +147,7 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 	if o.ID, err = idempotencyKey(r); err != nil {
 		return o, err
 	}
-	o.Traceparent, o.Tracestate = observe.OfHeader(r.Header)
+	o.Traceparent, o.Tracestate = observe.FromHeader(r.Header)
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return o, requestError("the query string is invalid", err.Error(), "write each special character as %XX")
