@@ -53,7 +53,7 @@ func caKey(seed hidden) ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(b[:])
 }
 
-// CAPEM is the certificate of each CA that is trusted, in PEM: the own one, then that of [Keys.Also]. It is public.
+// CAPEM is the certificate of each CA that is trusted, in PEM: the own one, then that of [Keys.Secondary]. It is public.
 func (k *Keys) CAPEM() []byte {
 	if k.secondary != nil {
 		return append(certPEM(k.ca.Raw), certPEM(k.secondary.ca.Raw)...)

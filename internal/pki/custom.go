@@ -18,8 +18,8 @@ import (
 // ErrCustomCert is wrapped by every error of [CheckCustom] about the content of the files.
 var ErrCustomCert = errors.New("unusable certificate")
 
-// Own names the files of a user's own CA and certificates, all in PEM. It does not hold the CA's key.
-type Own struct {
+// CustomCerts names the files of a user's own CA and certificates, all in PEM. It does not hold the CA's key.
+type CustomCerts struct {
 	CAFile string // one or more CA certificates; certificates that they signed are trusted
 
 	CertFile, KeyFile string // for listening; intermediates follow the certificate
@@ -42,7 +42,7 @@ type Own struct {
 //
 // A certificate that is not valid at now, or soon will not be, is returned as problems and never as an error: the clock
 // may be what is wrong. Call it again from time to time; etcd reads new certificates by itself, except the CA's.
-func CheckOwn(o Own, now time.Time) (Files, []problem.Problem, error) {
+func CheckCustom(o CustomCerts, now time.Time) (Files, []problem.Problem, error) {
 	if (o.ClientCertFile == "") != (o.ClientKeyFile == "") {
 		return Files{}, nil, customCertError("cert-config", "only one of the client's certificate and key is set",
 			"both are required", "set both, or neither to use the server's for dialling too")
@@ -89,7 +89,7 @@ type customLeaf struct {
 	chain             chain // filled by check
 }
 
-func (l *customLeaf) check(o Own, roots []*x509.Certificate, now time.Time) error {
+func (l *customLeaf) check(o CustomCerts, roots []*x509.Certificate, now time.Time) error {
 	certs, err := readCerts(l.certFile)
 	if err != nil {
 		return err

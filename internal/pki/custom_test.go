@@ -76,9 +76,9 @@ type site struct {
 	ca  *issuer
 }
 
-func newSite(t testing.TB) (site, pki.Own) {
+func newSite(t testing.TB) (site, pki.CustomCerts) {
 	b := site{t, t.TempDir(), issue(t, nil, authority("corp CA"))}
-	o := pki.Own{CAFile: b.certs("ca", b.ca), ServerName: "peer.corp"}
+	o := pki.CustomCerts{CAFile: b.certs("ca", b.ca), ServerName: "peer.corp"}
 	o.CertFile, o.KeyFile = b.pair("box", issue(t, b.ca, nil))
 	return b, o
 }
@@ -114,48 +114,48 @@ func TestCheckCustom(t *testing.T) {
 	ended := func(c *x509.Certificate) { c.NotAfter = now.Add(-day) }
 	tests := []struct {
 		name string
-		harm func(b site, o *pki.Own)
+		harm func(b site, o *pki.CustomCerts)
 		code string // of the error; "" = accepted
 		is   error
 		says string // a part of the error or problem
 		prob string // code of the problem that comes with acceptance
 	}{
-		{name: "good, one pair", harm: func(site, *pki.Own) {}},
-		{name: "good, two pairs, client without names", harm: func(b site, o *pki.Own) {
+		{name: "good, one pair", harm: func(site, *pki.CustomCerts) {}},
+		{name: "good, two pairs, client without names", harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("s", issue(b, b.ca, only(x509.ExtKeyUsageServerAuth)))
 			o.ClientCertFile, o.ClientKeyFile = b.pair("c", issue(b, b.ca, func(c *x509.Certificate) {
 				c.DNSNames, c.ExtKeyUsage = nil, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 			}))
 		}},
-		{name: "good, through an intermediate", harm: func(b site, o *pki.Own) {
+		{name: "good, through an intermediate", harm: func(b site, o *pki.CustomCerts) {
 			mid := issue(b, b.ca, authority("corp issuing CA"))
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, mid, nil), mid)
 		}},
-		{name: "good, two CAs in the file", harm: func(b site, o *pki.Own) {
+		{name: "good, two CAs in the file", harm: func(b site, o *pki.CustomCerts) {
 			o.CAFile = b.certs("cas", issue(b, nil, authority("old CA")), b.ca)
 		}},
-		{name: "good, common name allowed", harm: func(_ site, o *pki.Own) { o.AllowedCNs = []string{"box0", "box1"} }},
-		{name: "good, wildcard", harm: func(b site, o *pki.Own) {
+		{name: "good, common name allowed", harm: func(_ site, o *pki.CustomCerts) { o.AllowedCNs = []string{"box0", "box1"} }},
+		{name: "good, wildcard", harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.DNSNames = []string{"*.corp"} }))
 		}},
 
-		{name: "CA is not set", code: "cert-config", is: pki.ErrCustomCert, harm: func(_ site, o *pki.Own) { o.CAFile = "" }},
-		{name: "key is not set", code: "cert-config", is: pki.ErrCustomCert, harm: func(_ site, o *pki.Own) { o.KeyFile = "" }},
+		{name: "CA is not set", code: "cert-config", is: pki.ErrCustomCert, harm: func(_ site, o *pki.CustomCerts) { o.CAFile = "" }},
+		{name: "key is not set", code: "cert-config", is: pki.ErrCustomCert, harm: func(_ site, o *pki.CustomCerts) { o.KeyFile = "" }},
 		{
 			name: "client key is not set",
 			code: "cert-config",
 			is:   pki.ErrCustomCert,
 			says: "both are required",
-			harm: func(_ site, o *pki.Own) { o.ClientCertFile = o.CertFile },
+			harm: func(_ site, o *pki.CustomCerts) { o.ClientCertFile = o.CertFile },
 		},
-		{name: "CA is not there", code: "cert-file", is: fs.ErrNotExist, says: "nowhere", harm: func(_ site, o *pki.Own) { o.CAFile = "/nowhere/ca" }},
-		{name: "certificate is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.Own) { o.CertFile += ".x" }},
-		{name: "key is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.Own) { o.KeyFile += ".x" }},
-		{name: "client key is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.Own) {
+		{name: "CA is not there", code: "cert-file", is: fs.ErrNotExist, says: "nowhere", harm: func(_ site, o *pki.CustomCerts) { o.CAFile = "/nowhere/ca" }},
+		{name: "certificate is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.CustomCerts) { o.CertFile += ".x" }},
+		{name: "key is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.CustomCerts) { o.KeyFile += ".x" }},
+		{name: "client key is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.CustomCerts) {
 			o.ClientCertFile, o.ClientKeyFile = o.CertFile, "/nowhere/key"
 		}},
-		{name: "certificate is a directory", code: "cert-file", says: "is a directory", harm: func(b site, o *pki.Own) { o.CertFile = b.dir }},
-		{name: "key is open to others", code: "file-mode", is: pki.ErrMode, says: "chmod 0600", harm: func(b site, o *pki.Own) {
+		{name: "certificate is a directory", code: "cert-file", says: "is a directory", harm: func(b site, o *pki.CustomCerts) { o.CertFile = b.dir }},
+		{name: "key is open to others", code: "file-mode", is: pki.ErrMode, says: "chmod 0600", harm: func(b site, o *pki.CustomCerts) {
 			if err := os.Chmod(o.KeyFile, 0o644); err != nil {
 				b.Fatal(err)
 			}
@@ -165,52 +165,52 @@ func TestCheckCustom(t *testing.T) {
 			code: "cert-format",
 			is:   pki.ErrCustomCert,
 			says: "openssl x509",
-			harm: func(b site, o *pki.Own) { o.CAFile = b.put("ca.der", b.ca.cert.Raw) },
+			harm: func(b site, o *pki.CustomCerts) { o.CAFile = b.put("ca.der", b.ca.cert.Raw) },
 		},
-		{name: "CA with a byte order mark", code: "cert-format", is: pki.ErrCustomCert, says: "byte order mark", harm: func(b site, o *pki.Own) {
+		{name: "CA with a byte order mark", code: "cert-format", is: pki.ErrCustomCert, says: "byte order mark", harm: func(b site, o *pki.CustomCerts) {
 			o.CAFile = b.put("ca", append([]byte("\ufeff"), read(b, o.CAFile)...))
 		}},
-		{name: "key in UTF-16", code: "cert-format", is: pki.ErrCustomCert, says: "UTF-16", harm: func(b site, o *pki.Own) {
+		{name: "key in UTF-16", code: "cert-format", is: pki.ErrCustomCert, says: "UTF-16", harm: func(b site, o *pki.CustomCerts) {
 			o.KeyFile = b.put("x.key", []byte(utf16LE("\ufeff"+string(read(b, o.KeyFile)))))
 		}},
-		{name: "certificate damaged", code: "cert-format", is: pki.ErrCustomCert, says: "corrupt", harm: func(b site, o *pki.Own) {
+		{name: "certificate damaged", code: "cert-format", is: pki.ErrCustomCert, says: "corrupt", harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile = b.put("x", []byte("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"))
 		}},
-		{name: "key file as certificate", code: "cert-format", is: pki.ErrCustomCert, harm: func(_ site, o *pki.Own) { o.CertFile = o.KeyFile }},
-		{name: "certificate file as key", code: "cert-pair", is: pki.ErrCustomCert, harm: func(_ site, o *pki.Own) { o.KeyFile = o.CertFile }},
-		{name: "key of another", code: "cert-pair", is: pki.ErrCustomCert, says: "not a pair", harm: func(b site, o *pki.Own) {
+		{name: "key file as certificate", code: "cert-format", is: pki.ErrCustomCert, harm: func(_ site, o *pki.CustomCerts) { o.CertFile = o.KeyFile }},
+		{name: "certificate file as key", code: "cert-pair", is: pki.ErrCustomCert, harm: func(_ site, o *pki.CustomCerts) { o.KeyFile = o.CertFile }},
+		{name: "key of another", code: "cert-pair", is: pki.ErrCustomCert, says: "not a pair", harm: func(b site, o *pki.CustomCerts) {
 			_, o.KeyFile = b.pair("x", issue(b, b.ca, nil))
 		}},
-		{name: "key with a passphrase", code: "cert-passphrase", is: pki.ErrCustomCert, says: "openssl pkey", harm: func(b site, o *pki.Own) {
+		{name: "key with a passphrase", code: "cert-passphrase", is: pki.ErrCustomCert, says: "openssl pkey", harm: func(b site, o *pki.CustomCerts) {
 			o.KeyFile = b.put("x.key", pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte{1}}))
 		}},
-		{name: "key with an old passphrase", code: "cert-passphrase", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
+		{name: "key with an old passphrase", code: "cert-passphrase", is: pki.ErrCustomCert, harm: func(b site, o *pki.CustomCerts) {
 			o.KeyFile = b.put("x.key",
 				pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Headers: map[string]string{"Proc-Type": "4,ENCRYPTED"}, Bytes: []byte{1}}))
 		}},
-		{name: "CA is no CA", code: "cert-ca", is: pki.ErrCustomCert, says: "box1", harm: func(_ site, o *pki.Own) { o.CAFile = o.CertFile }},
-		{name: "signed by another CA", code: "cert-chain", is: pki.ErrCustomCert, says: "other CA", harm: func(b site, o *pki.Own) {
+		{name: "CA is no CA", code: "cert-ca", is: pki.ErrCustomCert, says: "box1", harm: func(_ site, o *pki.CustomCerts) { o.CAFile = o.CertFile }},
+		{name: "signed by another CA", code: "cert-chain", is: pki.ErrCustomCert, says: "other CA", harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, issue(b, nil, authority("other CA")), nil))
 		}},
-		{name: "signed by another CA of the same name", code: "cert-chain", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
+		{name: "signed by another CA of the same name", code: "cert-chain", is: pki.ErrCustomCert, harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, issue(b, nil, authority("corp CA")), nil))
 		}},
-		{name: "intermediate is missing", code: "cert-chain", is: pki.ErrCustomCert, says: "intermediate", harm: func(b site, o *pki.Own) {
+		{name: "intermediate is missing", code: "cert-chain", is: pki.ErrCustomCert, says: "intermediate", harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, issue(b, b.ca, authority("corp issuing CA")), nil))
 		}},
-		{name: "client's signed by another CA", code: "cert-chain", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
+		{name: "client's signed by another CA", code: "cert-chain", is: pki.ErrCustomCert, harm: func(b site, o *pki.CustomCerts) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("x", issue(b, issue(b, nil, authority("other CA")), nil))
 		}},
-		{name: "one pair, not for clients", code: "cert-usage", is: pki.ErrCustomCert, says: "clientAuth", harm: func(b site, o *pki.Own) {
+		{name: "one pair, not for clients", code: "cert-usage", is: pki.ErrCustomCert, says: "clientAuth", harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, only(x509.ExtKeyUsageServerAuth)))
 		}},
-		{name: "one pair, not for servers", code: "cert-usage", is: pki.ErrCustomCert, says: "serverAuth", harm: func(b site, o *pki.Own) {
+		{name: "one pair, not for servers", code: "cert-usage", is: pki.ErrCustomCert, says: "serverAuth", harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, only(x509.ExtKeyUsageClientAuth)))
 		}},
-		{name: "client's pair not for clients", code: "cert-usage", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
+		{name: "client's pair not for clients", code: "cert-usage", is: pki.ErrCustomCert, harm: func(b site, o *pki.CustomCerts) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("x", issue(b, b.ca, only(x509.ExtKeyUsageServerAuth)))
 		}},
-		{name: "the CA may not sign for servers", code: "cert-usage", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
+		{name: "the CA may not sign for servers", code: "cert-usage", is: pki.ErrCustomCert, harm: func(b site, o *pki.CustomCerts) {
 			mid := issue(b, b.ca, func(c *x509.Certificate) {
 				authority("client CA")(c)
 				only(x509.ExtKeyUsageClientAuth)(c)
@@ -222,16 +222,16 @@ func TestCheckCustom(t *testing.T) {
 			code: "cert-name",
 			is:   pki.ErrCustomCert,
 			says: "peer.corp, box1.corp",
-			harm: func(_ site, o *pki.Own) { o.ServerName = "" },
+			harm: func(_ site, o *pki.CustomCerts) { o.ServerName = "" },
 		},
 		{
 			name: "another server name",
 			code: "cert-name",
 			is:   pki.ErrCustomCert,
 			says: "peer.corp, box1.corp",
-			harm: func(_ site, o *pki.Own) { o.ServerName = "peer.acme" },
+			harm: func(_ site, o *pki.CustomCerts) { o.ServerName = "peer.acme" },
 		},
-		{name: "no name in the certificate", code: "cert-name", is: pki.ErrCustomCert, says: "no DNS name", harm: func(b site, o *pki.Own) {
+		{name: "no name in the certificate", code: "cert-name", is: pki.ErrCustomCert, says: "no DNS name", harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.DNSNames = nil }))
 		}},
 		{
@@ -239,35 +239,35 @@ func TestCheckCustom(t *testing.T) {
 			code: "cert-cn",
 			is:   pki.ErrCustomCert,
 			says: `"box1"`,
-			harm: func(_ site, o *pki.Own) { o.AllowedCNs = []string{"voter"} },
+			harm: func(_ site, o *pki.CustomCerts) { o.AllowedCNs = []string{"voter"} },
 		},
-		{name: "client's common name not allowed", code: "cert-cn", is: pki.ErrCustomCert, says: `"c"`, harm: func(b site, o *pki.Own) {
+		{name: "client's common name not allowed", code: "cert-cn", is: pki.ErrCustomCert, says: `"c"`, harm: func(b site, o *pki.CustomCerts) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("c", issue(b, b.ca, func(c *x509.Certificate) { c.Subject.CommonName = "c" }))
 			o.AllowedCNs = []string{"box1"}
 		}},
 
-		{name: "ended", prob: "cert-expired", says: "timedatectl", harm: func(b site, o *pki.Own) {
+		{name: "ended", prob: "cert-expired", says: "timedatectl", harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, ended))
 		}},
-		{name: "not yet valid", prob: "cert-not-yet-valid", says: "timedatectl", harm: func(b site, o *pki.Own) {
+		{name: "not yet valid", prob: "cert-not-yet-valid", says: "timedatectl", harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.NotBefore = now.Add(day) }))
 		}},
-		{name: "ends soon", prob: "cert-expires-soon", harm: func(b site, o *pki.Own) {
+		{name: "ends soon", prob: "cert-expires-soon", harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.NotBefore, c.NotAfter = now.Add(-700*day), now.Add(29*day) }))
 		}},
-		{name: "short life by design", harm: func(b site, o *pki.Own) {
+		{name: "short life by design", harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x",
 				issue(b, b.ca, func(c *x509.Certificate) { c.NotBefore, c.NotAfter = now.Add(-12*time.Hour), now.Add(12*time.Hour) }))
 		}},
-		{name: "client's ended", prob: "cert-expired", harm: func(b site, o *pki.Own) {
+		{name: "client's ended", prob: "cert-expired", harm: func(b site, o *pki.CustomCerts) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("x", issue(b, b.ca, ended))
 		}},
-		{name: "the CA ended", prob: "cert-expired", says: "old CA", harm: func(b site, o *pki.Own) {
+		{name: "the CA ended", prob: "cert-expired", says: "old CA", harm: func(b site, o *pki.CustomCerts) {
 			old := issue(b, nil, func(c *x509.Certificate) { authority("old CA")(c); c.NotAfter = now.Add(-day) })
 			o.CAFile = b.certs("oldca", old)
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, old, nil))
 		}},
-		{name: "ended before its CA began", code: "cert-chain", is: pki.ErrCustomCert, harm: func(b site, o *pki.Own) {
+		{name: "ended before its CA began", code: "cert-chain", is: pki.ErrCustomCert, harm: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.NotBefore, c.NotAfter = now.Add(-200*day), now.Add(-150*day) }))
 		}},
 	}
@@ -275,7 +275,7 @@ func TestCheckCustom(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			b, o := newSite(t)
 			tt.harm(b, &o)
-			f, problems, err := pki.CheckOwn(o, now)
+			f, problems, err := pki.CheckCustom(o, now)
 			if tt.code != "" {
 				p := wantProblem(t, err, tt.code, tt.is)
 				if !strings.Contains(p.String(), tt.says) {
@@ -316,7 +316,7 @@ func TestCheckCustom(t *testing.T) {
 // The files derived from a secret also pass as custom certificates.
 func TestDerivedFilesPassAsCustom(t *testing.T) {
 	f := write(t, derive(t, counting, "acme"), 0)
-	got, problems, err := pki.CheckOwn(pki.Own{CAFile: f.CAFile, CertFile: f.CertFile, KeyFile: f.KeyFile, ClientCertFile: f.ClientCertFile,
+	got, problems, err := pki.CheckCustom(pki.CustomCerts{CAFile: f.CAFile, CertFile: f.CertFile, KeyFile: f.KeyFile, ClientCertFile: f.ClientCertFile,
 		ClientKeyFile: f.ClientKeyFile, ServerName: f.ServerName, AllowedCNs: f.AllowedCNs}, time.Unix(0, 0))
 	if err := errors.Join(err); err != nil || len(problems) > 0 {
 		t.Fatal(err, problems)

@@ -19,8 +19,8 @@ func (k *Keys) AlsoTrusting(s Secret) (*Keys, error) {
 	return &both, nil
 }
 
-// Also returns the keys of the second secret, or nil; see [Keys.AlsoTrusting].
-func (k *Keys) Also() *Keys { return k.secondary }
+// Secondary returns the keys of the second secret, or nil; see [Keys.AlsoTrusting].
+func (k *Keys) Secondary() *Keys { return k.secondary }
 
 // SecretFingerprint is the [Secret.Fingerprint] of the secret behind the keys. It is empty for nil.
 func (k *Keys) SecretFingerprint() string {

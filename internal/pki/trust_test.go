@@ -17,8 +17,8 @@ func TestAlsoTrusting(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, second := k.SecretFingerprint(), state[1] != '-' && state[1] != state[0]
-		if got != secrets[state[0]].Fingerprint() || (k.Also() != nil) != second {
-			t.Errorf("%s shows %s and also trusts %v", state, got, k.Also())
+		if got != secrets[state[0]].Fingerprint() || (k.Secondary() != nil) != second {
+			t.Errorf("%s shows %s and also trusts %v", state, got, k.Secondary())
 		}
 		files[state] = write(t, k, 0)
 	}

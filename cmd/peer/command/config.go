@@ -154,7 +154,7 @@ func (s *daemonConfig) checkSecrets() error {
 		}
 	}
 	if t := s.TLS; t.CAFile+t.CertFile+t.KeyFile+t.ClientCertFile+t.ClientKeyFile+t.ServerName != "" || len(t.AllowedCNs) > 0 {
-		_, problems, err := pki.CheckOwn(pki.Own{CAFile: t.CAFile, CertFile: t.CertFile, KeyFile: t.KeyFile, ClientCertFile: t.ClientCertFile,
+		_, problems, err := pki.CheckCustom(pki.CustomCerts{CAFile: t.CAFile, CertFile: t.CertFile, KeyFile: t.KeyFile, ClientCertFile: t.ClientCertFile,
 			ClientKeyFile: t.ClientKeyFile, ServerName: t.ServerName, AllowedCNs: t.AllowedCNs}, time.Now())
 		if err != nil {
 			return s.translateError(err)

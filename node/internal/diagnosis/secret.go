@@ -17,7 +17,7 @@ func (f Facts) fillSecrets(all []Member) {
 	for i := range all {
 		m := &all[i]
 		if m.Self && f.Driver != nil && f.Keys != nil {
-			m.Shows, m.AlsoTrusts = f.Keys.SecretFingerprint(), f.Keys.Also().SecretFingerprint()
+			m.Shows, m.AlsoTrusts = f.Keys.SecretFingerprint(), f.Keys.Secondary().SecretFingerprint()
 		} else if at := slices.IndexFunc(f.Peers, func(p gossip.Peer) bool { return p.ID == m.ID }); at >= 0 {
 			m.Shows, m.AlsoTrusts = f.Peers[at].Shows, f.Peers[at].AlsoTrusts
 		}

@@ -39,7 +39,7 @@ type Config struct {
 	LargeRequests       bool  // an application has raised its limits
 	Socket, SocketGroup string
 	Files               FilesConfig
-	OwnTLS              *pki.Own // nil if the certificates are derived
+	OwnTLS              *pki.CustomCerts // nil if the certificates are derived
 
 	Timing                                 Timing
 	TTL, CertLifetime, CloseTimeout, Drain time.Duration

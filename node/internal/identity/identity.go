@@ -34,11 +34,11 @@ func (s Source) Read() (pki.Secret, error) {
 // An Identity holds the node's certificates. They are derived from the secret, or supplied by the
 // user. Set the exported fields before the first call of Load.
 type Identity struct {
-	Own         *pki.Own      // the user's own certificates; nil if they are derived
-	Lifetime    time.Duration // of derived certificates; 0 if they practically never expire
-	Dir         string        // where derived certificates are written
-	SecretFile  string        // where a single node keeps its secret
-	RetiredFile string        // where the notices about former secrets are kept
+	Own         *pki.CustomCerts // the user's own certificates; nil if they are derived
+	Lifetime    time.Duration    // of derived certificates; 0 if they practically never expire
+	Dir         string           // where derived certificates are written
+	SecretFile  string           // where a single node keeps its secret
+	RetiredFile string           // where the notices about former secrets are kept
 	Log         *slog.Logger
 
 	current atomic.Pointer[Certificates]
@@ -116,7 +116,7 @@ func (i *Identity) singleSecret() (pki.Secret, error) {
 // expire or their files may be replaced.
 func (i *Identity) checkUserCerts() error {
 	now := time.Now()
-	files, problems, err := pki.CheckOwn(*i.Own, now)
+	files, problems, err := pki.CheckCustom(*i.Own, now)
 	if err != nil {
 		return err
 	}
@@ -313,7 +313,7 @@ func (i *Identity) deriveKeys(c Cluster) (*pki.Keys, error) {
 func (i *Identity) GossipSecrets() gossip.Secrets {
 	keys := i.secrets.Load()
 	s := gossip.Secrets{Shows: keys.SecretFingerprint()}
-	if also := keys.Also(); also != nil {
+	if also := keys.Secondary(); also != nil {
 		key := also.GossipKey()
 		s.AlsoTrusts, s.AlsoKey = also.SecretFingerprint(), key[:]
 	}

@@ -26,7 +26,7 @@ func TestOwnCertificatesAmidRenewal(t *testing.T) {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		i := &Identity{Own: &pki.Own{
+		i := &Identity{Own: &pki.CustomCerts{
 			CAFile:         f.CAFile,
 			CertFile:       f.CertFile,
 			KeyFile:        f.KeyFile,

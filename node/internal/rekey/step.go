@@ -50,7 +50,7 @@ func (ch *Changer) Inspect(ctx context.Context) bootstrap.SecretAnswer {
 	s := &ch.steps
 	s.mu.Lock()
 	keys := ch.Identity.Secrets()
-	s.ticket, s.seen = "", rotate.Secrets{Primary: keys.SecretFingerprint(), Secondary: keys.Also().SecretFingerprint()}
+	s.ticket, s.seen = "", rotate.Secrets{Primary: keys.SecretFingerprint(), Secondary: keys.Secondary().SecretFingerprint()}
 	if !s.busy && !ch.Restarting() {
 		s.ticket = rand.Text()
 	}
