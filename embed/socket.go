@@ -42,7 +42,7 @@ func clearSocket(path string) error {
 	switch err := listen.RemoveStale(path); {
 	case errors.Is(err, listen.ErrNotSocket):
 		return problem.Refuse(ErrSocket, "socket-path-taken", fmt.Sprintf("the socket %s cannot be created", path),
-			"there is a file of that name which is not a socket", "remove it (rm "+problem.Word(path)+"), or choose another path")
+			"there is a file of that name which is not a socket", "remove it (rm "+problem.ShellQuote(path)+"), or choose another path")
 	case errors.Is(err, listen.ErrInUse):
 		return socketInUse(path, "a process listens on it")
 	case err != nil:
@@ -55,7 +55,7 @@ func checkSocketDir(path string) error {
 	dir := filepath.Dir(path)
 	if _, err := os.Stat(dir); err != nil {
 		return problem.RefuseCause(ErrSocket, err, "socket-dir", fmt.Sprintf("the socket %s cannot be created", path), err.Error(),
-			"create its directory: mkdir -m 0700 "+problem.Word(dir))
+			"create its directory: mkdir -m 0700 "+problem.ShellQuote(dir))
 	}
 	return nil
 }

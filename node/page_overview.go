@@ -94,7 +94,7 @@ func countOwnProblems(s Status) map[string]int {
 var waitingCodes = []string{"no-quorum", "voters-missing", "quorum-missing", "leader-missing", "founder-silent"}
 
 func reportsOthers(p Problem) bool {
-	return problem.Is(p.Code, problem.OfOthers) || problem.Is(p.Code, problem.Follows) || slices.Contains(waitingCodes, p.Code)
+	return problem.Is(p.Code, problem.BlamesOthers) || problem.Is(p.Code, problem.Secondary) || slices.Contains(waitingCodes, p.Code)
 }
 
 func formatProblemCount(n int) string {
@@ -110,7 +110,7 @@ func mergeReports(all []SiteProblem) (merged []SiteProblem) {
 		at := slices.IndexFunc(merged, func(m SiteProblem) bool {
 			return m.Problem.Code == p.Problem.Code && m.Problem.What == p.Problem.What
 		})
-		if at >= 0 && !p.Here && problem.Is(p.Problem.Code, problem.OfOthers) {
+		if at >= 0 && !p.Here && problem.Is(p.Problem.Code, problem.BlamesOthers) {
 			merged[at].Others = append(merged[at].Others, p.Others...)
 		} else {
 			merged = append(merged, p)

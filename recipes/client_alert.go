@@ -36,7 +36,7 @@ func (c *Client) alertRejection(name string, refused Applied) (stop func()) {
 			if _, secret := keys.Get(settingform.Mark(prefix + "now")); secret != 0 {
 				why = settingform.Withheld
 			} else {
-				do += fmt.Sprintf("; to see the previous values: peer setting history %s", problem.Name(name))
+				do += fmt.Sprintf("; to see the previous values: peer setting history %s", problem.QuoteArg(name))
 			}
 			alert.Set(problem.Problem{Code: "setting-refused",
 				What: fmt.Sprintf("a program rejected version %d of the setting %q, so the old value is still in effect", refused.Version, name),

@@ -29,7 +29,7 @@ func (s *stallDetector) checkLocked(c *consumer, now session.Instant) (wakeAt se
 	progress := c.cache.backlog.Progress
 	do := "wait, if it is a long job; otherwise fix what the handlers wait for, or restart that process"
 	if !c.queue.kind.Gated { // no command shows a condition queue
-		do += fmt.Sprintf("; to see the items: peer queue show %s", problem.Name(c.queue.name))
+		do += fmt.Sprintf("; to see the items: peer queue show %s", problem.QuoteArg(c.queue.name))
 	}
 	s.alert.Set(problem.Problem{Code: "queue-stands",
 		What: fmt.Sprintf("queue %q is stalled: items are waiting, and none has finished for more than %v",

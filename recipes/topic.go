@@ -236,7 +236,7 @@ func (t *topic) checkNotPattern(o topicSummary) error {
 func (t *topic) inUseError(who string) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "topic-in-use", What: fmt.Sprintf("topic %q was not removed", t.name), Why: who,
-		Do: "stop that process first, or drop only the messages: peer topic purge " + problem.Name(t.name),
+		Do: "stop that process first, or drop only the messages: peer topic purge " + problem.QuoteArg(t.name),
 	}, Err: ErrTaken}
 }
 
@@ -250,7 +250,7 @@ func (t *topic) busyError(why string) error {
 	}, Err: ErrBusy}
 }
 
-func (t *topic) showCommand() string { return "peer topic show " + problem.Name(t.name) }
+func (t *topic) showCommand() string { return "peer topic show " + problem.QuoteArg(t.name) }
 
 func (t *topic) noSubscriberError(what string) error {
 	return &problem.Error{Problem: problem.Problem{

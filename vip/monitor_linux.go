@@ -105,7 +105,7 @@ func (m *monitor) poll(ctx context.Context) ([]problem.Problem, time.Duration) {
 	}
 	return []problem.Problem{{
 		Code: "vip-no-holder",
-		What: fmt.Sprintf("no machine has the virtual IP %v (%s)", m.addresses[0], problem.Name(m.name)),
+		What: fmt.Sprintf("no machine has the virtual IP %v (%s)", m.addresses[0], problem.QuoteArg(m.name)),
 		Why:  "this machine cannot acquire it: " + m.explainVacancy(ctx),
 		Do:   "correct the address if it is mistyped, or else fix the cause on one machine, which then takes the address automatically",
 	}}, vacantPollInterval
@@ -162,7 +162,7 @@ func (m *monitor) findDuplicates(ctx context.Context) []problem.Problem {
 		m.duplicates = append(m.duplicates, problem.Problem{
 			Code: "vip-two-names",
 			What: fmt.Sprintf("the virtual IP %v is held twice, under the names %s and %s",
-				m.addresses[i], problem.Name(min(m.name, e.Name)), problem.Name(max(m.name, e.Name))),
+				m.addresses[i], problem.QuoteArg(min(m.name, e.Name)), problem.QuoteArg(max(m.name, e.Name))),
 			Why: "each name has a holder of its own, so two machines answer for the address",
 			Do:  "use one name for the address on all machines, or give one of the names another address",
 		})

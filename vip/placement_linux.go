@@ -128,7 +128,7 @@ func (m *machine) choosePrefixes(device string, own []deviceAddr) (chosen []neti
 		}
 		if p.Addr().Is6() && !dev.ipv6 {
 			return nil, problem.Refuse(errNoIPv6, "vip-unsupported", fmt.Sprintf("%s cannot have %v", device, p.Addr()), "IPv6 is disabled there",
-				"turn it on: sysctl "+problem.Word("net/ipv6/conf/"+device+"/disable_ipv6=0"))
+				"turn it on: sysctl "+problem.ShellQuote("net/ipv6/conf/"+device+"/disable_ipv6=0"))
 		}
 		chosen = append(chosen, p)
 	}

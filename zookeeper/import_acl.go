@@ -102,7 +102,7 @@ func unmappedError(unmapped map[string]string) error {
 		named = append(named, fmt.Sprint(len(names)-maxNamed, " more"))
 	}
 	return refuse(ErrSource, "some ACLs cannot be imported", "the port offers only world, digest and ip, and they name "+strings.Join(named, ", "),
-		"add --replace-acl "+problem.Word(names[0]+"=digest:USER:PASSWORD")+
+		"add --replace-acl "+problem.ShellQuote(names[0]+"=digest:USER:PASSWORD")+
 			" for each, and let the clients log in as that user; a scheme alone before the = stands for all its names, "+
 			"and ip:NETWORK or world:anyone after it need no login")
 }

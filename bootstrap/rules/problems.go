@@ -642,7 +642,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			Why: fmt.Sprintf("%s saw this node's start counter at %d, but the disk has %d: "+
 				"a snapshot or backup was restored, or a copy runs elsewhere", r.nodeList(), r.Want, r.Have),
 			Do: r.cure("if a copy of this disk ran elsewhere, " + r.cloneAdvice() + "; otherwise stop this node, " +
-				"run " + Reset + " and start it again: " + problem.AsNew),
+				"run " + Reset + " and start it again: " + problem.RejoinAdvice),
 		}
 	},
 	"data-lost": func(r Reason) problem.Problem {
@@ -657,7 +657,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{
 			What: "the member's directory is not this node's",
 			Why:  "there is data, but state.json knows of no member",
-			Do:   "stop this node, run " + Reset + " and start it again: " + problem.AsNew,
+			Do:   "stop this node, run " + Reset + " and start it again: " + problem.RejoinAdvice,
 		}
 	},
 	"data-other": func(r Reason) problem.Problem {

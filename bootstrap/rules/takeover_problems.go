@@ -101,14 +101,14 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{
 			What: r.names() + " has not been declared lost",
 			Why:  "this machine would take over without it, so you must check it as well",
-			Do:   "check it, and name all lost machines: peer take-over --lost " + problem.Word(r.Ours),
+			Do:   "check it, and name all lost machines: peer take-over --lost " + problem.ShellQuote(r.Ours),
 		}
 	},
 	"take-over-unknown": func(r Reason) problem.Problem {
 		return problem.Problem{
 			What: fmt.Sprintf("the machine name %.64q is unknown or ambiguous", r.Theirs),
 			Why:  "no machine that works with this one has that name, or several have it",
-			Do:   "check the name; this machine would take over without these: peer take-over --lost " + problem.Word(r.Ours),
+			Do:   "check the name; this machine would take over without these: peer take-over --lost " + problem.ShellQuote(r.Ours),
 		}
 	},
 	"take-over-self": func(r Reason) problem.Problem {

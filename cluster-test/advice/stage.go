@@ -87,7 +87,7 @@ func (s *stage) build(machines int) (histories string, err error) {
 		return "", err
 	}
 	histories = filepath.Join(s.dir, "histories")
-	script := fmt.Sprintf("#!/bin/sh\nexec %s %s \"$@\"\n", problem.Word(self), app.PeerArg)
+	script := fmt.Sprintf("#!/bin/sh\nexec %s %s \"$@\"\n", problem.ShellQuote(self), app.PeerArg)
 	if err := errors.Join(os.Mkdir(histories, 0o700), os.WriteFile(filepath.Join(s.dir, "peer"), []byte(script), 0o700)); err != nil {
 		return "", err
 	}
@@ -236,7 +236,7 @@ func (s *stage) shows(d *rig.Daemon, code string) *shown {
 
 // awaitAdvice waits until the advice in the status of a machine names the command.
 func (s *stage) awaitAdvice(d *rig.Daemon, command string) {
-	s.sh(d, "until peer status 2>&1 | grep -qF "+problem.Word(command)+"; do sleep 0.2; done")
+	s.sh(d, "until peer status 2>&1 | grep -qF "+problem.ShellQuote(command)+"; do sleep 0.2; done")
 }
 
 // refuses waits until a call is refused with the problem. The problem is gone once the call succeeds.

@@ -193,7 +193,7 @@ func findDataDir(path string) (dir string, err error) {
 	for _, e := range entries {
 		if dir := filepath.Join(path, e.Name()); exists(memberdir.Dir{Data: dir}.DB()) {
 			return "", refuse("import-source", path+" is not an etcd data directory",
-				"it contains one", "name that one if it is meant: "+problem.Word(dir))
+				"it contains one", "name that one if it is meant: "+problem.ShellQuote(dir))
 		}
 	}
 	return "", refuse("import-source", path+" is not an etcd data directory", "it has no file member/snap/db", advice)

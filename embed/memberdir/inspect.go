@@ -145,7 +145,7 @@ func readError(what, path string, err error) error {
 			path = file.Path // fuser does not look into a directory
 		}
 		return problem.RefuseCause(failure.ErrDirInUse, err, "dir-in-use", fmt.Sprintf("%s %s is in use", what, path), "another program has it open",
-			"stop that program (find it with: fuser "+problem.Word(path)+"), then start again")
+			"stop that program (find it with: fuser "+problem.ShellQuote(path)+"), then start again")
 	case failure.IsResourceExhausted(err):
 		return failure.ResourceExhausted(err)
 	case errors.Is(err, fs.ErrPermission):

@@ -228,7 +228,7 @@ func corruptSnapshotError(path, why string, cause error) error {
 
 func unreadableSnapshotError(path string, err error) error {
 	code := "snapshot-unreadable"
-	do := "check that this user may read it: ls -l " + problem.Word(path)
+	do := "check that this user may read it: ls -l " + problem.ShellQuote(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		code = "snapshot-missing"
 		do = "peer snapshot ls lists a node's snapshots"

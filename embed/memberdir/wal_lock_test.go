@@ -27,7 +27,7 @@ func TestAwaitLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = at.AwaitLog()
-		if !errors.Is(err, failure.ErrDirInUse) || errors.Is(err, failure.ErrDamaged) || !strings.Contains(err.Error(), "fuser "+problem.Word(f.Name())) {
+		if !errors.Is(err, failure.ErrDirInUse) || errors.Is(err, failure.ErrDamaged) || !strings.Contains(err.Error(), "fuser "+problem.ShellQuote(f.Name())) {
 			t.Errorf("a log that stays locked: %v", err)
 		}
 		time.AfterFunc(time.Second, func() { f.Close() })

@@ -65,7 +65,7 @@ func SpaceAdvice(dir string, err error) string {
 	case errors.Is(err, syscall.EFBIG):
 		return "raise the file size limit (LimitFSIZE= of the unit, or ulimit -f)"
 	case lerr == nil && f.LowOnInodes(true):
-		return "remove files on that disk, however small: it has space, but no inodes for new files (see: df -i " + problem.Word(dir) + ")"
+		return "remove files on that disk, however small: it has space, but no inodes for new files (see: df -i " + problem.ShellQuote(dir) + ")"
 	}
-	return "free space on that disk (see: df -h " + problem.Word(dir) + ")"
+	return "free space on that disk (see: df -h " + problem.ShellQuote(dir) + ")"
 }

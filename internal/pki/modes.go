@@ -89,9 +89,9 @@ func chmodAdvice(path string, isDir bool, owner, self int, readOnly bool) string
 	case readOnly: // as Kubernetes mounts a Secret
 		return "set its mode where that read-only volume is described, as by defaultMode: 0400 in Kubernetes"
 	case owner != self:
-		return fmt.Sprintf("run `chown %d %s && chmod %s %[2]s`", self, problem.Word(path), want)
+		return fmt.Sprintf("run `chown %d %s && chmod %s %[2]s`", self, problem.ShellQuote(path), want)
 	}
-	return fmt.Sprintf("run `chmod %s %s`", want, problem.Word(path))
+	return fmt.Sprintf("run `chmod %s %s`", want, problem.ShellQuote(path))
 }
 
 func isPrivate(mode fs.FileMode, owner, self int) bool {

@@ -23,12 +23,12 @@ func ReadSecretFile(path string) (Secret, error) {
 		do := "check the path, the owner and the mode of the file"
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			do = fmt.Sprintf("on the first machine run `(umask 077; peer secret new > %s)`; on the others put the same line there", problem.Word(path))
+			do = fmt.Sprintf("on the first machine run `(umask 077; peer secret new > %s)`; on the others put the same line there", problem.ShellQuote(path))
 		case errors.Is(err, syscall.EISDIR):
 			do = "put the file there; a container engine makes a directory where the file that it should mount is missing: remove that one first"
 		case errors.Is(err, fs.ErrPermission): // by uid, since a container's user names are unknown outside it
 			do = fmt.Sprintf("if the node is to run as this user, run `chown %d %s` as root; else run this as the node's user",
-				os.Geteuid(), problem.Word(path))
+				os.Geteuid(), problem.ShellQuote(path))
 		}
 		return Secret{}, fileError("secret-file", "cannot read the secret file "+path, do, err)
 	}

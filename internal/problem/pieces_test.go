@@ -51,7 +51,7 @@ func FuzzPieces(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
-		command := "peer snapshot restore " + Word(name) + " --yes"
+		command := "peer snapshot restore " + ShellQuote(name) + " --yes"
 		for _, text := range []string{"look: " + command + "; and so on", "look: `" + command + "`; and so on"} {
 			if ps := Pieces(text); len(ps) != 3 || ps[1] != (Piece{command, true}) {
 				t.Errorf("%q: %v", name, ps)

@@ -12,9 +12,9 @@ import (
 	"unicode/utf8"
 )
 
-// Word returns s as one shell word, quoted if necessary. So the commands in advice can be pasted,
+// ShellQuote returns s as one shell word, quoted if necessary. So the commands in advice can be pasted,
 // whatever a lock or a directory is called.
-func Word(s string) string {
+func ShellQuote(s string) string {
 	plain := s != "" && strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-+:@,") == ""
 	if plain && !endsCommand(s) {
 		return s
@@ -33,40 +33,40 @@ func endsCommand(word string) bool {
 	return indexUnquoted(spaced, atCommandEnd) < len(spaced)
 }
 
-// Name returns s as an argument of peer. It puts -- before a name that begins with -.
-func Name(s string) string {
+// QuoteArg returns s as an argument of peer. It puts -- before a name that begins with -.
+func QuoteArg(s string) string {
 	if strings.HasPrefix(s, "-") {
-		return "-- " + Word(s)
+		return "-- " + ShellQuote(s)
 	}
-	return Word(s)
+	return ShellQuote(s)
 }
 
-// AsNew says what happens to a node that was reset. Resetting a second node before
+// RejoinAdvice says what happens to a node that was reset. Resetting a second node before
 // the first is back may destroy the cluster.
-const AsNew = "the node rejoins as a new member and gets a fresh replica; do so on one node at a time"
+const RejoinAdvice = "the node rejoins as a new member and gets a fresh replica; do so on one node at a time"
 
-// Writable returns advice on making dir writable for this process; err is the error of the failed
+// WritableAdvice returns advice on making dir writable for this process; err is the error of the failed
 // write. The advice names the user by number, since root will most likely run the command.
-func Writable(dir string, err error) string {
+func WritableAdvice(dir string, err error) string {
 	if errors.Is(err, syscall.EROFS) {
-		return "mount that disk read-write, or name " + Word(dir) + " in ReadWritePaths= of the unit"
+		return "mount that disk read-write, or name " + ShellQuote(dir) + " in ReadWritePaths= of the unit"
 	}
 	if errors.Is(err, syscall.EMFILE) {
 		return "raise the open file limit (LimitNOFILE= of the unit, or ulimit -n), then start again"
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok && !errors.Is(errno, fs.ErrPermission) {
-		return "check that path and its disk, since permissions are not the cause: ls -la " + Word(dir)
+		return "check that path and its disk, since permissions are not the cause: ls -la " + ShellQuote(dir)
 	}
 	if denied, ok := errors.AsType[*fs.PathError](err); ok && filepath.Clean(denied.Path) != filepath.Clean(dir) && deniesOwner(denied.Path) {
-		return fmt.Sprintf("make it writable for this user: chown -R %d %s && chmod -R u+rwX %[2]s", os.Geteuid(), Word(dir))
+		return fmt.Sprintf("make it writable for this user: chown -R %d %s && chmod -R u+rwX %[2]s", os.Geteuid(), ShellQuote(dir))
 	}
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrPermission) {
-		return "let this user enter each directory above " + Word(dir)
+		return "let this user enter each directory above " + ShellQuote(dir)
 	}
 	if _, err := os.Readlink(dir); err == nil {
 		dir += "/" // chown -R would change only the link
 	}
-	return fmt.Sprintf("make it writable for this user: chown -R %d %s && chmod 0700 %[2]s", os.Geteuid(), Word(dir))
+	return fmt.Sprintf("make it writable for this user: chown -R %d %s && chmod 0700 %[2]s", os.Geteuid(), ShellQuote(dir))
 }
 
 // deniesOwner reports whether the mode of the file at path denies its owner reading or writing.

@@ -14,7 +14,7 @@ func TestShellQuote(t *testing.T) {
 		"/tmp/q1/peer.sock": "/tmp/q1/peer.sock", "a b": "'a b'", "it's": `'it'\''s'`, "": "''", "$x": "'$x'", "ü": "'ü'",
 		"it's\na\tb\x7f1": `$'it\'s\na\tb\x7f1'`, "\xff\\\"": `$'\xff\\\"'`, "-x": "-x",
 	} {
-		got := Word(in)
+		got := ShellQuote(in)
 		if got != want {
 			t.Errorf("%q became %s, want %s", in, got, want)
 		}
@@ -24,14 +24,14 @@ func TestShellQuote(t *testing.T) {
 			}
 		}
 	}
-	if got := Name("-x"); got != "-- -x" {
+	if got := QuoteArg("-x"); got != "-- -x" {
 		t.Errorf("-x became %s", got)
 	}
 }
 
 func TestWritable(t *testing.T) {
 	for cause, want := range map[error]string{syscall.EACCES: "chown", syscall.EROFS: "mount", syscall.EMFILE: "LimitNOFILE", syscall.EIO: "not the cause"} {
-		if got := Writable("/data", &fs.PathError{Err: cause}); !strings.Contains(got, want) {
+		if got := WritableAdvice("/data", &fs.PathError{Err: cause}); !strings.Contains(got, want) {
 			t.Errorf("%v: the advice is %q, want %s", cause, got, want)
 		}
 	}
@@ -42,13 +42,13 @@ func TestWritableHasEffect(t *testing.T) {
 	if err := os.WriteFile(dir+"/lock", nil, 0o400); err != nil {
 		t.Fatal(err)
 	}
-	if got := Writable(dir, &fs.PathError{Path: dir + "/lock", Err: syscall.EACCES}); !strings.Contains(got, "chmod -R u+rwX") {
+	if got := WritableAdvice(dir, &fs.PathError{Path: dir + "/lock", Err: syscall.EACCES}); !strings.Contains(got, "chmod -R u+rwX") {
 		t.Errorf("for a read-only file: %s", got)
 	}
 	if err := os.Symlink(dir, dir+"/link"); err != nil {
 		t.Fatal(err)
 	}
-	if got := Writable(dir+"/link", nil); !strings.Contains(got, "/link/") {
+	if got := WritableAdvice(dir+"/link", nil); !strings.Contains(got, "/link/") {
 		t.Errorf("for a symbolic link: %s", got)
 	}
 }

@@ -11,23 +11,23 @@ type Trait uint16
 const (
 	// SafeWhy means that Why has only text from Quorate or the system. A support report omits any other Why, since it
 	// may quote a command's output or an error of the program.
-	OwnWhy Trait = 1 << iota
-	// OfOthers means that the machines which the problem names have the fault, and not the one that shows it.
-	OfOthers
+	SafeWhy Trait = 1 << iota
+	// BlamesOthers means that the machines which the problem names have the fault, and not the one that shows it.
+	BlamesOthers
 	// CountsVoters means that What counts failed voters. Each new count is an event, since the cluster may
 	// now survive no further failure.
 	CountsVoters
-	// Follows means that the outage of another machine usually causes the problem.
-	Follows
+	// Secondary means that the outage of another machine usually causes the problem.
+	Secondary
 	// MaybeSecondary is like Secondary, but the fault is just as often on the machine that shows the problem.
-	MayFollow
+	MaybeSecondary
 	// Chronic means that the problem may persist for weeks while the machine works. It is a separate incident, so
 	// that it does not absorb the outages of that time.
-	Lasting
+	Chronic
 	// Local means that the node can see the end of the problem without a majority.
 	Local
 	// Corruption means that data cannot be trusted. That is an event even if it is repaired within a second.
-	Damage
+	Corruption
 	// BlamesDisk means that the text names disks as a cause. It is replaced if the process is starved.
 	BlamesDisk
 	// Advisory means that the problem describes the program or the site. The node works, so Health.Well stays true.
@@ -37,7 +37,7 @@ const (
 	// Refusal means that the code is the error of a call, and is never in a status.
 	Refusal
 
-	recipeTraits = FromRecipe | Advisory | Lasting | Local
+	recipeTraits = FromRecipe | Advisory | Chronic | Local
 )
 
 // A Row has all that is known of a code, apart from its texts.

@@ -4,7 +4,7 @@ import "testing"
 
 func TestRows(t *testing.T) {
 	for code, row := range table {
-		if row.Family != "" && !Is(code, Lasting) {
+		if row.Family != "" && !Is(code, Chronic) {
 			t.Errorf("%s has a family, and is not Lasting", code)
 		}
 		if Is(code, FromRecipe) && (!Is(code, Advisory) || row.Unfit != "") {

@@ -229,7 +229,7 @@ func (s *simulation) explain(r plan.Result) (err error) {
 	for _, v := range r.Violations {
 		text += "BROKEN at " + v.String() + "\n"
 	}
-	for line := range strings.Lines(text + "to repeat it: go run ./cmd/ctrun sim --shrink 0 " + problem.Word(file+".plan")) {
+	for line := range strings.Lines(text + "to repeat it: go run ./cmd/ctrun sim --shrink 0 " + problem.ShellQuote(file+".plan")) {
 		fmt.Printf("    %.1500s\n", strings.TrimSuffix(line, "\n"))
 	}
 	return nil

@@ -71,7 +71,7 @@ func (c *call) runAsClient(run func() error) error {
 		return err
 	}
 	rewritten := p.Problem // the advice must not name the socket, which disappears with this command
-	rewritten.Do = strings.ReplaceAll(rewritten.Do, "--socket "+problem.Word(n.Socket()), "--config "+problem.Word(s.configFile))
+	rewritten.Do = strings.ReplaceAll(rewritten.Do, "--socket "+problem.ShellQuote(n.Socket()), "--config "+problem.ShellQuote(s.configFile))
 	return &codedError{codeOf(err), &problem.Error{Problem: rewritten, Err: err}}
 }
 
@@ -155,7 +155,7 @@ func (c *call) awaitCluster(n *node.Node) error {
 		case late:
 			return failure(codeNoQuorum, "the cluster did not respond within "+maxWait.String(),
 				err.Error(),
-				"see "+c.commandText("status")+" --socket "+problem.Word(n.Socket()))
+				"see "+c.commandText("status")+" --socket "+problem.ShellQuote(n.Socket()))
 		}
 	}
 }

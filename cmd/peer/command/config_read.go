@@ -321,7 +321,7 @@ func checkCommandFor(file string) string {
 	if file == defaultConfig {
 		return "peer config check"
 	}
-	return "peer config check --config " + problem.Word(file)
+	return "peer config check --config " + problem.ShellQuote(file)
 }
 
 type fileReader struct {

@@ -149,7 +149,7 @@ func (c *call) welcome(n *node.Node, took time.Duration) string {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "ready in %v\nsocket: %s\n\n", took.Round(time.Millisecond), n.Socket())
-	fmt.Fprintf(&b, "try, in another terminal:\n\n   export PEER_SOCKET=%s%s\n", problem.Word(n.Socket()), pathAssignment(c.app.Name))
+	fmt.Fprintf(&b, "try, in another terminal:\n\n   export PEER_SOCKET=%s%s\n", problem.ShellQuote(n.Socket()), pathAssignment(c.app.Name))
 	for _, words := range []string{"lock demo -- sleep 30", "kv put greeting hello", "status"} {
 		fmt.Fprintf(&b, "   %s\n", c.commandText(words))
 	}
@@ -172,7 +172,7 @@ func pathAssignment(program string) string {
 			return ""
 		}
 	}
-	return " PATH=" + problem.Word(filepath.Dir(exe)) + `:"$PATH"`
+	return " PATH=" + problem.ShellQuote(filepath.Dir(exe)) + `:"$PATH"`
 }
 
 // A childConfig is the configuration that dev --nodes sends to the process of one node. It is sent

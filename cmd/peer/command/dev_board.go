@@ -181,12 +181,12 @@ func (f *fleet) welcome() string {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "ready in %v\n\ntry, in another terminal:\n\n", time.Since(f.startedAt).Round(time.Millisecond))
-	fmt.Fprintf(&b, "   export PEER_SOCKET=%s%s\n", problem.Word(f.nodes[0].socket()), pathAssignment(f.c.app.Name))
+	fmt.Fprintf(&b, "   export PEER_SOCKET=%s%s\n", problem.ShellQuote(f.nodes[0].socket()), pathAssignment(f.c.app.Name))
 	for _, words := range []string{"status", "lock demo -- sleep 30"} {
 		fmt.Fprintf(&b, "   %s\n", f.c.commandText(words))
 	}
-	fmt.Fprintf(&b, "   %s\n", f.c.commandText("dev kill n2 --dir "+problem.Word(f.dir)))
-	fmt.Fprintf(&b, "   %s\n", f.c.commandText("dev restart n2 --dir "+problem.Word(f.dir)))
+	fmt.Fprintf(&b, "   %s\n", f.c.commandText("dev kill n2 --dir "+problem.ShellQuote(f.dir)))
+	fmt.Fprintf(&b, "   %s\n", f.c.commandText("dev restart n2 --dir "+problem.ShellQuote(f.dir)))
 	fmt.Fprintf(&b, "\n%s\n", stopHint)
 	return b.String()
 }

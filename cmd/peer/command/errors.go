@@ -279,7 +279,7 @@ func (l commandLine) withAdvice(err error) error {
 	flags := ""
 	for i := len(l.Argv) - 1; i > 0 && cmdline.IsFlag(l.Argv[i]); i-- { // flags before the last command word belong to the product, not to our command
 		if socket, ok := strings.CutPrefix(l.Argv[i], "--socket="); ok && socket != "" {
-			flags = "--socket " + problem.Word(socket)
+			flags = "--socket " + problem.ShellQuote(socket)
 		}
 	}
 	rewritten := p.Problem

@@ -68,7 +68,7 @@ func runGuard(c *call) error {
 // notFreedError explains why the leases of a dead program cannot be determined.
 func (c *call) notFreedError(err error) error {
 	const what, wait = "nothing is freed early", "the program's locks expire after their TTL"
-	dir := problem.Word(c.path("data-dir"))
+	dir := problem.ShellQuote(c.path("data-dir"))
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
 		return failure(1, what, "the program has started no node on "+dir, "if the program did run a node, name its data directory with --data-dir")

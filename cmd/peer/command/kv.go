@@ -186,7 +186,7 @@ func (c *call) writeKey(verb string, w plainkeys.Write) error {
 		w.IfRevision = cmp.Or(revision, -1)
 	}
 	what := verb + " " + quote(w.Key)
-	do := "read it again: " + c.commandText("kv get -o json "+problem.Name(w.Key))
+	do := "read it again: " + c.commandText("kv get -o json "+problem.QuoteArg(w.Key))
 	var result plainkeys.Result
 	err := c.withClient(what, func(ctx context.Context, client *recipes.Client) (err error) {
 		result, err = w.Apply(ctx, client.Etcd())

@@ -153,7 +153,7 @@ func breakCommand[T any](
 			}
 			if !slices.ContainsFunc(all(info), func(c recipes.Contender) bool { return c.Fence == fence }) {
 				return failure(codeFalse, fmt.Sprintf("nobody has fence %d of the %s %s", fence, r.name, quote(name)),
-					"perhaps it was released or lost meanwhile", c.commandText(r.name+" show "+problem.Name(name))+" shows who holds it now")
+					"perhaps it was released or lost meanwhile", c.commandText(r.name+" show "+problem.QuoteArg(name))+" shows who holds it now")
 			}
 			return do(ctx, client, name, fence)
 		})

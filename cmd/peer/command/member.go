@@ -211,7 +211,7 @@ func runTakeOver(c *call) error {
 		}
 		if !result.Done {
 			fmt.Fprintf(w, "\n%s\n  %s --lost %s\n", wrapWords(`Nothing has changed yet. Type the next line only if you can say: "`+result.Confirm+`"`),
-				c.commandText("take-over"), problem.Word(strings.Join(result.Lost, ",")))
+				c.commandText("take-over"), problem.ShellQuote(strings.Join(result.Lost, ",")))
 		}
 	})
 }

@@ -71,7 +71,7 @@ func runInvite(c *call) error {
 	}
 	if c.format() == "table" {
 		c.logf("on the other machine, within ten minutes: %s %s", c.commandText("accept"), i.Code)
-		c.logf("if that machine is on another network: %s %s", c.commandText("accept"), problem.Word(i.Link))
+		c.logf("if that machine is on another network: %s %s", c.commandText("accept"), problem.ShellQuote(i.Link))
 		if isLoopbackLink(i.Link) {
 			c.logf("no other machine can reach that loopback address: check this machine's network first")
 		}

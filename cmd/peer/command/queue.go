@@ -160,7 +160,7 @@ func (c *call) withQueue(verb string, do func(context.Context, *rawQueue) error)
 		case p.Code == "cancel-unconfirmed" && !errors.Is(err, recipes.ErrNoQuorum):
 			return failure(codeJobUnknown, p.What, p.Why, p.Do)
 		case errors.Is(err, recipes.ErrNoItem):
-			return failure(codeFalse, p.What, p.Why, c.commandText("queue show "+problem.Name(name))+" shows the queue's state")
+			return failure(codeFalse, p.What, p.Why, c.commandText("queue show "+problem.QuoteArg(name))+" shows the queue's state")
 		case errors.Is(err, recipes.ErrUnknownOutcome): // repeating the command could enqueue the item twice
 			rewritten := p.Problem
 			rewritten.Do = strings.Replace(rewritten.Do, "an ItemOptions.ID", "--id", 1)
@@ -193,7 +193,7 @@ func (c *call) printCount(n int, err error) error {
 func runQueueBreak(c *call) error {
 	fence, err := strconv.ParseInt(strings.TrimSpace(c.arg(2)), 10, 64)
 	if err != nil || fence <= 0 {
-		return c.usage("FENCE is "+quote(c.arg(2)), "it is the number that "+c.commandText("queue show "+problem.Name(c.arg(0)))+" prints beside the item")
+		return c.usage("FENCE is "+quote(c.arg(2)), "it is the number that "+c.commandText("queue show "+problem.QuoteArg(c.arg(0)))+" prints beside the item")
 	}
 	return c.withQueue("break an item of", func(ctx context.Context, q *rawQueue) error { return q.Break(ctx, parseID(c.arg(1)), fence) })
 }
@@ -334,7 +334,7 @@ func runQueueLimit(c *call) error {
 		}
 		for _, k := range i.Consumers {
 			if k.IgnoresLimits {
-				c.logf("warning: the consumer %s ignores a limit; see %s", printable(k.Owner), c.commandText("queue show "+problem.Name(i.Name)))
+				c.logf("warning: the consumer %s ignores a limit; see %s", printable(k.Owner), c.commandText("queue show "+problem.QuoteArg(i.Name)))
 			}
 		}
 		return c.printf("%s\n", queueLimitsText(i.Limits, "no limit"))

@@ -119,7 +119,7 @@ func (c *call) printOutcome(ctx context.Context, q *rawQueue, ref string) error 
 			why = "the cluster has no quorum"
 		}
 		return failure(code, "item "+printable(ref)+" did not finish within "+c.flags.Duration("timeout").String(), why,
-			"it is not cancelled; to keep waiting: "+c.commandText("queue wait "+problem.Name(c.arg(0))+" "+problem.Word(ref)))
+			"it is not cancelled; to keep waiting: "+c.commandText("queue wait "+problem.QuoteArg(c.arg(0))+" "+problem.ShellQuote(ref)))
 	case err != nil || len(job.Result) == 0:
 		return err
 	}

@@ -110,9 +110,9 @@ func (c *call) nextItem(q *rawQueue, name string) (*recipes.Delivery[json.RawMes
 	infoCtx, cancelInfo := context.WithTimeout(c.ctx, 3*time.Second)
 	defer cancelInfo()
 	if i, err := q.Info(infoCtx); err == nil && i.Paused {
-		return nil, failure(codeFalse, none, "the queue is paused", c.commandText("queue resume "+problem.Name(name)))
+		return nil, failure(codeFalse, none, "the queue is paused", c.commandText("queue resume "+problem.QuoteArg(name)))
 	}
-	return nil, failure(codeFalse, none, "", "wait longer, or see "+c.commandText("queue show "+problem.Name(name)))
+	return nil, failure(codeFalse, none, "", "wait longer, or see "+c.commandText("queue show "+problem.QuoteArg(name)))
 }
 
 // handleItem runs CMD on one item, and marks the item as done or failed according to CMD's exit code. A

@@ -78,7 +78,7 @@ func (c *call) erase(cfg node.Config) error {
 	for _, flag := range []string{"data-dir", "wal-dir", "files-dir"} {
 		switch path := c.path(flag); {
 		case path != "":
-			confirmCmd += " --" + flag + "=" + problem.Word(path)
+			confirmCmd += " --" + flag + "=" + problem.ShellQuote(path)
 		case c.flags.IsSet(flag):
 			return c.usage("--"+flag+" is empty", "an unset variable may be the cause")
 		}

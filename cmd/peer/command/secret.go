@@ -56,7 +56,7 @@ func runSecretChange(c *call) error {
 			return
 		}
 		c.logf("round %d of 3: on %s, within ten minutes: %s %s", s.Round, printable(strings.Join(s.Waiting, " or ")), c.commandText("accept"), s.Code)
-		c.logf("if that machine is on another network: %s %s", c.commandText("accept"), problem.Word(s.Link))
+		c.logf("if that machine is on another network: %s %s", c.commandText("accept"), problem.ShellQuote(s.Link))
 	}}
 	for _, names := range c.flags.StringSlice("without") {
 		for name := range strings.SplitSeq(names, ",") {
@@ -83,7 +83,7 @@ func runSecretChange(c *call) error {
 		fmt.Fprintf(w, "the secret is now %s, on %s\n", done.Fingerprint, printable(strings.Join(done.Machines, ", ")))
 		for _, name := range done.Without {
 			fmt.Fprintf(w, "%s is excluded; to readmit it: %s here, and %s there; if it is lost: %s %s\n",
-				printable(name), c.commandText("invite"), c.commandText("accept CODE"), c.commandText("member remove"), printable(problem.Word(name)))
+				printable(name), c.commandText("invite"), c.commandText("accept CODE"), c.commandText("member remove"), printable(problem.ShellQuote(name)))
 		}
 		for _, app := range done.Apps {
 			fmt.Fprintf(w, "application %s needs a new certificate: see %s\n", app, c.commandText("app cert --help"))

@@ -117,7 +117,7 @@ func (c *call) changeSetting(verb string, do func(context.Context, *recipes.Clie
 		}
 		n, err := do(ctx, client, setting.New[json.RawMessage](client, name, nil), o)
 		if errors.Is(err, setting.ErrChanged) {
-			return failure(codeFalse, "setting "+quote(name)+" was not changed", err.Error(), "see "+c.commandText("setting history "+problem.Name(name)))
+			return failure(codeFalse, "setting "+quote(name)+" was not changed", err.Error(), "see "+c.commandText("setting history "+problem.QuoteArg(name)))
 		}
 		if n == 0 {
 			return err
@@ -197,7 +197,7 @@ func runSettingHistory(c *call) error {
 func runSettingRollback(c *call) error {
 	version, err := strconv.ParseInt(c.arg(1), 10, 64)
 	if err != nil || version < 1 {
-		return c.usage("VERSION is "+quote(c.arg(1)), "it must be a number that "+c.commandText("setting history "+problem.Name(c.arg(0)))+" prints")
+		return c.usage("VERSION is "+quote(c.arg(1)), "it must be a number that "+c.commandText("setting history "+problem.QuoteArg(c.arg(0)))+" prints")
 	}
 	return c.changeSetting("roll back", func(ctx context.Context, _ *recipes.Client, s *rawSetting, o setting.SetOptions) (int64, error) {
 		return s.Rollback(ctx, version, o)

@@ -104,7 +104,7 @@ func (c *call) dial(ctx context.Context, opts ...recipes.Options) (*recipes.Clie
 // requestError turns the error of a failed request into a message for the user. After a timeout, here or in the node,
 // it fetches the node's status. If the cluster has no quorum, the message and the exit code say so.
 func (c *call) requestError(ctx context.Context, what string, err error) error {
-	do := c.commandText("status") + " --socket " + problem.Word(c.socket())
+	do := c.commandText("status") + " --socket " + problem.ShellQuote(c.socket())
 	switch {
 	case c.ctx.Err() != nil, isRejectedWrite(err):
 		return err

@@ -77,11 +77,11 @@ func (c *call) topicError(name string, err error) error {
 	case errors.Is(err, recipes.ErrName), errors.Is(err, recipes.ErrOption):
 		return c.usage(p.What, p.Why+"; "+p.Do)
 	case errors.Is(err, recipes.ErrNoSubscriber):
-		return failure(codeFalse, p.What, p.Why, "list the subscribers: "+c.commandText("topic show "+problem.Name(name)))
+		return failure(codeFalse, p.What, p.Why, "list the subscribers: "+c.commandText("topic show "+problem.QuoteArg(name)))
 	case errors.Is(err, recipes.ErrNoTopic):
 		return failure(codeFalse, p.What, p.Why, "list the topics: "+c.commandText("topic ls"))
 	case p.Code == "topic-in-use":
-		return failure(codeFalse, p.What, p.Why, "stop that process first, or drop only the messages: "+c.commandText("topic purge "+problem.Name(name)))
+		return failure(codeFalse, p.What, p.Why, "stop that process first, or drop only the messages: "+c.commandText("topic purge "+problem.QuoteArg(name)))
 	case errors.Is(err, recipes.ErrTaken):
 		return failure(codeFalse, p.What, p.Why, p.Do)
 	case errors.Is(err, recipes.ErrFull):
@@ -317,7 +317,7 @@ func (c *call) awaitHandled(t *rawTopic, id string) error {
 	var p *problem.Error
 	if errors.As(err, &p) && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, recipes.ErrNoQuorum) {
 		return failure(codeFalse, "the message is published, but was not handled by all subscribers within "+c.flags.Duration("timeout").String(), p.Why,
-			"check that the subscribers run: "+c.commandText("topic show "+problem.Name(c.arg(0))))
+			"check that the subscribers run: "+c.commandText("topic show "+problem.QuoteArg(c.arg(0))))
 	}
 	return c.topicError(c.arg(0), err)
 }

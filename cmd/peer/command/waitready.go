@@ -73,7 +73,7 @@ func runWaitReady(c *call) error {
 	defer cancel()
 	s, serr := c.remote().Status(statusCtx)
 	limit := c.flags.Duration("timeout")
-	do := c.commandText("status") + " --socket " + problem.Word(c.socket()) + " shows its problems"
+	do := c.commandText("status") + " --socket " + problem.ShellQuote(c.socket()) + " shows its problems"
 	switch {
 	case noQuorum && serr != nil:
 		return &codedError{codeNoQuorum, err}

@@ -96,7 +96,7 @@ func NewerVersion(why string, cause error) error {
 
 func NotWritable(dir string, err error) error {
 	return problem.RefuseCause(ErrDir, err,
-		"dir-not-writable", fmt.Sprintf("the directory %s cannot be used", dir), err.Error(), problem.Writable(dir, err))
+		"dir-not-writable", fmt.Sprintf("the directory %s cannot be used", dir), err.Error(), problem.WritableAdvice(dir, err))
 }
 
 func DirError(dir string, err error) error {

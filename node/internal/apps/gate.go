@@ -30,7 +30,7 @@ func (m *Apps) BeginRestored() error {
 	}
 	if name != "" && !slices.ContainsFunc(m.all, func(a *app) bool { return a.Name == name }) {
 		return env.RefuseConfig("the data was imported as application "+name+", and Apps does not have it", "clients would see an empty store",
-			"add it to Apps; or, to import again under another name: peer reset --data-dir "+problem.Word(m.Dir.Path))
+			"add it to Apps; or, to import again under another name: peer reset --data-dir "+problem.ShellQuote(m.Dir.Path))
 	}
 	key := ""
 	if m.hasJoinList() {

@@ -72,6 +72,6 @@ func (b *Backup) updateUnsharedProblem() {
 		Why: fmt.Sprintf("another machine took over with a replica that lacked up to %d of this machine's last writes; they are in %s",
 			entries, filepath.Join(b.Dir.Path, kept)),
 		Do: `read them as "Most machines are lost for good" in docs/operations.md says; then, or if they are not needed: peer snapshot rm ` +
-			problem.Word(kept),
+			problem.ShellQuote(kept),
 	})
 }

@@ -34,7 +34,7 @@ func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from
 		}, Err: datadir.ErrInUse}
 	}
 	if err != nil {
-		return res, datadir.Refuse("the data directory "+dir.Path+" cannot be written", err.Error(), problem.Writable(dir.Path, err), err)
+		return res, datadir.Refuse("the data directory "+dir.Path+" cannot be written", err.Error(), problem.WritableAdvice(dir.Path, err), err)
 	}
 	defer lock.Unlock()
 	state, corrupt, err := stateForRestore(dir)

@@ -278,7 +278,7 @@ func (b *Backup) errUnknownSnapshot(name string, err error) error {
 	}
 	return &problem.Error{Problem: problem.Problem{
 		Code: "snapshot-missing",
-		What: "no snapshot " + problem.Word(name),
+		What: "no snapshot " + problem.ShellQuote(name),
 		Why:  why,
 		Do:   "see peer snapshot ls",
 	}, Err: errors.Join(embed.ErrSnapshot, err)}

@@ -93,7 +93,7 @@ func (w *fileWatcher) checkData() *problem.Problem {
 			Code: "data-shared",
 			What: "another process uses the data directory " + w.Dir.Path,
 			Why:  "its lock file was removed while this node ran: " + err.Error(),
-			Do:   "stop that process, and leave the file " + problem.Word(w.Dir.LockFile()) + " alone: it is never stale",
+			Do:   "stop that process, and leave the file " + problem.ShellQuote(w.Dir.LockFile()) + " alone: it is never stale",
 		}
 	}
 	gone := w.Dir.Path
@@ -111,11 +111,11 @@ func (w *fileWatcher) checkData() *problem.Problem {
 		Why: "it was removed, moved or unmounted while the node ran; the node still uses the files that it has open, and they are lost when it exits"}
 	back := "do not restart the node; if the data was moved or unmounted, put it back"
 	if len(w.Config().Join) > 0 {
-		p.Do = back + "; if it was removed, the other nodes have it: once this one is restarted, " + problem.AsNew
+		p.Do = back + "; if it was removed, the other nodes have it: once this one is restarted, " + problem.RejoinAdvice
 		return p
 	}
 	p.Do = back + fmt.Sprintf("; if it was removed, save it now: etcdctl --endpoints %s snapshot save FILE",
-		problem.Word((&url.URL{Scheme: "unix", Path: w.Sockets.Etcd}).String()))
+		problem.ShellQuote((&url.URL{Scheme: "unix", Path: w.Sockets.Etcd}).String()))
 	return p
 }
 

@@ -172,7 +172,7 @@ func filesProblems(lags []files.Lag, dir, app string) (all []problem.Problem) {
 				What: fmt.Sprintf("no machine has version %d of the files %s", l.Number, what),
 				Why:  "the machines that had it are down or have lost it, or the store was restored; each machine keeps what it has",
 				Do: "start a machine that has it; or, on a machine that has another version, publish that one: peer files put " +
-					l.Name + " " + problem.Word(filepath.Join(dir, l.Name, "current")) + flag,
+					l.Name + " " + problem.ShellQuote(filepath.Join(dir, l.Name, "current")) + flag,
 			})
 			continue
 		}

@@ -124,9 +124,9 @@ func (d Dir) Create() error {
 	if err == nil {
 		return nil
 	}
-	do := fmt.Sprintf("create it for this user: install -d -o %d -m 0700 %s", os.Geteuid(), problem.Word(d.Path))
+	do := fmt.Sprintf("create it for this user: install -d -o %d -m 0700 %s", os.Geteuid(), problem.ShellQuote(d.Path))
 	if errors.Is(err, syscall.EROFS) {
-		do += ", and " + problem.Writable(d.Path, err)
+		do += ", and " + problem.WritableAdvice(d.Path, err)
 	}
 	return Refuse("the data directory "+d.Path+" cannot be created", err.Error(), do+", or set DataDir elsewhere", err)
 }
@@ -149,7 +149,7 @@ func (d Dir) Lock() (*disk.DirLock, error) {
 		return nil, &problem.Error{Problem: p, Err: ErrInUse}
 	}
 	if err != nil {
-		return nil, Refuse("the data directory "+d.Path+" cannot be written", err.Error(), problem.Writable(d.Path, err)+", or set DataDir elsewhere", err)
+		return nil, Refuse("the data directory "+d.Path+" cannot be written", err.Error(), problem.WritableAdvice(d.Path, err)+", or set DataDir elsewhere", err)
 	}
 	return lock, nil
 }
@@ -162,7 +162,7 @@ func (d Dir) Advice(err error) string {
 	if disk.IsFull(err) {
 		return disk.SpaceAdvice(d.Path, err)
 	}
-	return problem.Writable(d.Path, err)
+	return problem.WritableAdvice(d.Path, err)
 }
 
 // Refuse returns an error that tells the operator what is wrong, why, and what to do. The error wraps ErrRefused and

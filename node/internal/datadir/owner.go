@@ -85,7 +85,7 @@ func (d Dir) checkOwnerMarker(dir string) error {
 	if d.contains(dir) { // the marker may have been copied along
 		return nil
 	}
-	unmark := "rm " + problem.Word(filepath.Join(dir, ownerName))
+	unmark := "rm " + problem.ShellQuote(filepath.Join(dir, ownerName))
 	owner, err := ownerOf(dir)
 	if err != nil {
 		return Refuse("the owner of "+dir+" is unknown, so nothing was changed", "its owner marker cannot be read: "+err.Error(),
@@ -118,7 +118,7 @@ func (d Dir) checkNotParentOfNode() error {
 	for _, name := range namesWithPrefix(d.Path, "") {
 		if below := (Dir{Path: d.join(name)}); below.belongsToNode() {
 			return Refuse(d.Path+" is not a node's data directory, so nothing was erased", "a node's directory lies below it: "+below.Path,
-				"name that one: peer reset --erase --data-dir "+problem.Word(below.Path), nil)
+				"name that one: peer reset --erase --data-dir "+problem.ShellQuote(below.Path), nil)
 		}
 	}
 	return nil

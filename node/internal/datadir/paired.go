@@ -43,7 +43,7 @@ func (d Dir) ReadPaired() (*Paired, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, Refuse(d.Paired()+" cannot be read", err.Error(), problem.Writable(d.Path, err), err)
+		return nil, Refuse(d.Paired()+" cannot be read", err.Error(), problem.WritableAdvice(d.Path, err), err)
 	}
 	p, err := parsePaired(b)
 	if err != nil {

@@ -39,7 +39,7 @@ func (d Dir) MakePrivate(log *slog.Logger) error {
 	hasState := d.HasState()
 	exposed, err := d.exposedFiles()
 	if err != nil {
-		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), problem.Writable(d.Path, err), err)
+		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), problem.WritableAdvice(d.Path, err), err)
 	}
 	if hasState && mode&0o007 == 0 {
 		err := restrictModes(append(exposed, d.Path))
@@ -50,16 +50,16 @@ func (d Dir) MakePrivate(log *slog.Logger) error {
 			return nil
 		}
 		return Refuse("the data directory "+d.Path+" is accessible to its group, and its permissions cannot be changed",
-			err.Error(), problem.Writable(d.Path, err), err)
+			err.Error(), problem.WritableAdvice(d.Path, err), err)
 	}
-	do := "chmod 0700 " + problem.Word(d.Path)
+	do := "chmod 0700 " + problem.ShellQuote(d.Path)
 	switch {
 	case fi.Mode()&fs.ModeSticky != 0, owner != os.Geteuid() && !hasState: // /tmp, or perhaps a mount point, whose mode this user cannot change
-		do = "set DataDir to a directory in it, such as " + problem.Word(filepath.Join(d.Path, "peer")) + ": the node creates that directory"
+		do = "set DataDir to a directory in it, such as " + problem.ShellQuote(filepath.Join(d.Path, "peer")) + ": the node creates that directory"
 	case owner != os.Geteuid():
-		do = problem.Writable(d.Path, nil)
+		do = problem.WritableAdvice(d.Path, nil)
 	case len(exposed) > 0:
-		do = "chmod -R go= " + problem.Word(d.Path)
+		do = "chmod -R go= " + problem.ShellQuote(d.Path)
 	}
 	if mode == 0o777 { // typical of a Windows drive in WSL, and of folders that a host shares
 		do += "; if the file system ignores modes, set DataDir on another one"
@@ -148,7 +148,7 @@ func (d Dir) CheckOwner() error {
 	if errors.Is(err, fs.ErrNotExist) { // only the operator knows which user the node will run as
 		return Refuse("there is no data directory "+d.Path, "no node has run there yet",
 			"check the name; on a new machine, create it for the user of the node, which is peer in the packages: "+
-				"install -d -m 0700 -o peer "+problem.Word(d.Path), err)
+				"install -d -m 0700 -o peer "+problem.ShellQuote(d.Path), err)
 	}
 	if err != nil {
 		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), "name the directory of a node", err)

@@ -133,7 +133,7 @@ func (d debouncer) filter(ps []problem.Problem, transient func(code string) bool
 // isTransient reports whether the problem concerns other nodes, and this node is not blocked. Corruption is never
 // transient, even if it is healed within a second.
 func (f Facts) isTransient(code string) bool {
-	if problem.Is(code, problem.Damage) {
+	if problem.Is(code, problem.Corruption) {
 		return false
 	}
 	return f.Driver != nil && f.Phase != Blocked && slices.ContainsFunc(f.Driver.Problems, func(p problem.Problem) bool { return p.Code == code })

@@ -54,7 +54,7 @@ func (r *Reporter) reportNew(f Facts, status Status) {
 			continue
 		}
 		about := status.machinesNamedIn(shown)
-		otherMachines := problem.Is(o.code, problem.OfOthers) && !slices.Equal(about, o.about)
+		otherMachines := problem.Is(o.code, problem.BlamesOthers) && !slices.Equal(about, o.about)
 		otherCount := problem.Is(o.code, problem.CountsVoters) && o.shown != nil && first.What != o.shown[0].What
 		if otherMachines || otherCount {
 			o.fingerprints = nil
@@ -161,13 +161,13 @@ func (o *openProblem) isMasked(status Status, later []*openProblem) bool {
 	if slices.ContainsFunc(status.Problems, func(p problem.Problem) bool { return problem.Hides(p.Code, o.code) }) {
 		return true
 	}
-	if !problem.Is(o.code, problem.OfOthers) {
+	if !problem.Is(o.code, problem.BlamesOthers) {
 		return false
 	}
 	// A flaky machine has not recovered if it is now unreachable, or has another such problem.
 	named := func(name string) bool { return slices.Contains(o.about, name) }
 	return slices.ContainsFunc(status.Members, func(m Member) bool { return m.Silent && m.Role != "" && named(Called(m)) }) ||
 		slices.ContainsFunc(later, func(l *openProblem) bool {
-			return problem.Is(l.code, problem.OfOthers) && slices.ContainsFunc(l.about, named) && slices.ContainsFunc(status.Problems, withCode(l.code))
+			return problem.Is(l.code, problem.BlamesOthers) && slices.ContainsFunc(l.about, named) && slices.ContainsFunc(status.Problems, withCode(l.code))
 		})
 }

@@ -57,7 +57,7 @@ func adviseOnCorruption(cfg Config, dir datadir.Dir) string {
 
 // SalvageCommand returns the command that restores a stopped node from its own database.
 func SalvageCommand(dir datadir.Dir) string {
-	return "peer snapshot restore " + problem.Word(dir.Member()) + " --data-dir " + problem.Word(dir.Path)
+	return "peer snapshot restore " + problem.ShellQuote(dir.Member()) + " --data-dir " + problem.ShellQuote(dir.Path)
 }
 
 // recoveryAdvice returns the command that recovers this node's data.
@@ -77,7 +77,7 @@ func resetAdvice(cfg Config, dir datadir.Dir) string {
 		return singleNodeAdvice(dir)
 	}
 	return "run " + ResetCommand(dir) + "; restore its data under the name that this prints: " +
-		withWALFlag("peer snapshot restore kept-… --data-dir "+problem.Word(dir.Path), dir)
+		withWALFlag("peer snapshot restore kept-… --data-dir "+problem.ShellQuote(dir.Path), dir)
 }
 
 // hasReplicas reports whether other nodes may have this node's data.
@@ -90,17 +90,17 @@ func hasReplicas(cfg Config, dir datadir.Dir) bool {
 
 // AdviceInCluster returns the advice for a node of a cluster, where other nodes have the data.
 func AdviceInCluster(dir datadir.Dir) string {
-	return ResetCommand(dir) + " and start it again: " + problem.AsNew
+	return ResetCommand(dir) + " and start it again: " + problem.RejoinAdvice
 }
 
 // ResetCommand returns the command that makes the node of dir a new one.
 func ResetCommand(dir datadir.Dir) string {
-	return withWALFlag("peer reset --data-dir "+problem.Word(dir.Path), dir)
+	return withWALFlag("peer reset --data-dir "+problem.ShellQuote(dir.Path), dir)
 }
 
 func withWALFlag(command string, dir datadir.Dir) string {
 	if dir.WAL != "" {
-		command += " --wal-dir " + problem.Word(dir.WAL)
+		command += " --wal-dir " + problem.ShellQuote(dir.WAL)
 	}
 	return command
 }
@@ -110,9 +110,9 @@ func singleNodeAdvice(dir datadir.Dir) string {
 	files, _ := dir.ListSnapshots()
 	for _, f := range files {
 		if _, err := memberdir.CheckSnapshot(dir.Snapshot(f.Name())); err == nil {
-			return fmt.Sprintf("restore the newest snapshot: peer snapshot restore %s --data-dir %s", f.Name(), problem.Word(dir.Path))
+			return fmt.Sprintf("restore the newest snapshot: peer snapshot restore %s --data-dir %s", f.Name(), problem.ShellQuote(dir.Path))
 		}
 	}
 	return fmt.Sprintf("there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir %s; "+
-		"to start with no data: %s", problem.Word(dir.Path), ResetCommand(dir))
+		"to start with no data: %s", problem.ShellQuote(dir.Path), ResetCommand(dir))
 }

@@ -19,7 +19,7 @@ func ReadState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 	case err == nil:
 		return s, true, nil
 	case errors.Is(err, fs.ErrPermission): // another user, perhaps root, has run this node
-		return s, false, datadir.Refuse("the state file cannot be read", err.Error(), problem.Writable(dir.Path, err), err)
+		return s, false, datadir.Refuse("the state file cannot be read", err.Error(), problem.WritableAdvice(dir.Path, err), err)
 	case !errors.Is(err, fs.ErrNotExist):
 		return s, false, WithAdvice(cfg, dir, err)
 	}

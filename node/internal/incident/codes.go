@@ -13,7 +13,7 @@ import (
 
 // familyOf returns "" for the problems of an outage, which are one incident if they coincide on a machine.
 func familyOf(code string) string {
-	if !problem.Is(code, problem.Lasting) {
+	if !problem.Is(code, problem.Chronic) {
 		return ""
 	}
 	return cmp.Or(problem.RowOf(code).Family, code)

@@ -132,9 +132,11 @@ func (g *group) isEffectOf(outage *group) bool {
 		return false
 	}
 	waited := func(p period) bool {
-		return p.reporter == g.periods[0].subject && !problem.Is(p.code, problem.OfOthers)
+		return p.reporter == g.periods[0].subject && !problem.Is(p.code, problem.BlamesOthers)
 	}
-	return !slices.ContainsFunc(g.periods, func(p period) bool { return problem.Is(p.code, problem.MayFollow) && p.to.Sub(p.from) > electionWindow }) ||
+	return !slices.ContainsFunc(g.periods, func(p period) bool {
+		return problem.Is(p.code, problem.MaybeSecondary) && p.to.Sub(p.from) > electionWindow
+	}) ||
 		slices.ContainsFunc(outage.periods, waited)
 }
 
@@ -153,7 +155,7 @@ func mergeEffects(all []*group) (left []*group) {
 }
 
 func (p *period) mayBeEffect() bool {
-	return problem.Is(p.code, problem.Follows|problem.MayFollow)
+	return problem.Is(p.code, problem.Secondary|problem.MaybeSecondary)
 }
 
 // groupIncidents makes one incident of the adjacent periods of one machine and family.
@@ -209,9 +211,9 @@ func causesOf(periods []period) []Cause {
 		switch {
 		case c.SeenBy != periods[0].subject:
 			return 1
-		case problem.Is(c.Code, problem.OfOthers): // the machine with the fault has blamed others
+		case problem.Is(c.Code, problem.BlamesOthers): // the machine with the fault has blamed others
 			return 0
-		case problem.Is(c.Code, problem.Damage): // even if it is fixed in a second, the disk is bad
+		case problem.Is(c.Code, problem.Corruption): // even if it is fixed in a second, the disk is bad
 			return 3
 		}
 		return 2

@@ -103,7 +103,7 @@ func (r *reader) onProblem(e events.Event) {
 		c.Text = strings.TrimSuffix(prob.What+": "+prob.Why, ": ")
 	}
 	machines := []string{r.machine}
-	if problem.Is(e.Name, problem.OfOthers) && len(e.About) > 0 {
+	if problem.Is(e.Name, problem.BlamesOthers) && len(e.About) > 0 {
 		machines = e.About
 	}
 	open := slices.DeleteFunc(r.open[e.Name], func(p *period) bool {

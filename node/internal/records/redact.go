@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// An archive leaves the site. safeTextEvents and problem.OwnWhy are allowlists, so a new text is redacted until it has
+// An archive leaves the site. safeTextEvents and problem.SafeWhy are allowlists, so a new text is redacted until it has
 // been reviewed. Names are allowed: those of machines, users, processes, applications, locks, queues and the like, as
 // well as paths and addresses.
 
@@ -69,7 +69,7 @@ func Problems(all []problem.Problem) []problem.Problem {
 	allowed := []problem.Problem{}
 	for _, p := range all {
 		a := problem.Problem{Code: p.Code, What: p.What, Why: redact(p.Why)}
-		if problem.Is(p.Code, problem.OwnWhy) {
+		if problem.Is(p.Code, problem.SafeWhy) {
 			a.Why = p.Why
 		}
 		allowed = append(allowed, a)

@@ -214,7 +214,7 @@ func (r *rotation) errNotReady() error {
 		}
 		names, whys = append(names, m.name), append(whys, m.name+": "+why)
 		if !m.self {
-			flags = append(flags, problem.Word(word))
+			flags = append(flags, problem.ShellQuote(word))
 		}
 	}
 	p := problem.Problem{

@@ -157,7 +157,7 @@ func (p Pair) checkDir() error {
 	if fi.Mode().Perm()&0o002 != 0 {
 		return Refuse("the socket directory "+dir+" is world-writable",
 			fmt.Sprintf("its mode is %#o, and another user could put a socket in the place of this one", fi.Mode().Perm()),
-			"use a dedicated directory: mkdir -m 0700 "+problem.Word(filepath.Join(dir, "peer"))+" and a Socket in it", ErrUnusable)
+			"use a dedicated directory: mkdir -m 0700 "+problem.ShellQuote(filepath.Join(dir, "peer"))+" and a Socket in it", ErrUnusable)
 	}
 	return nil
 }
@@ -201,7 +201,7 @@ func groupID(name string) (int, error) {
 
 func inUseError(path, why string) error {
 	return Refuse("the socket "+path+" is in use", why,
-		"see that node with peer status --socket "+problem.Word(path)+", or set Socket (--socket) elsewhere", datadir.ErrInUse)
+		"see that node with peer status --socket "+problem.ShellQuote(path)+", or set Socket (--socket) elsewhere", datadir.ErrInUse)
 }
 
 func openError(path string, err error) error {
@@ -257,13 +257,13 @@ func CheckCreatable(dir string) error {
 		case err != nil:
 			return err
 		case !fi.IsDir():
-			return fmt.Errorf("%s: %w", problem.Word(at), syscall.ENOTDIR)
+			return fmt.Errorf("%s: %w", problem.ShellQuote(at), syscall.ENOTDIR)
 		case at == dir:
 			return nil
 		}
 		const writeAndSearch = 3 // W_OK and X_OK
 		if err := syscall.Access(at, writeAndSearch); err != nil {
-			return fmt.Errorf("%s: %w", problem.Word(at), err)
+			return fmt.Errorf("%s: %w", problem.ShellQuote(at), err)
 		}
 		return nil
 	}

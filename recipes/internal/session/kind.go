@@ -48,7 +48,7 @@ func (k *Kind) LimitKey(name string) string {
 
 // Command returns a peer command line for the named object, quoted for the shell.
 func (k *Kind) Command(verb, name string) string {
-	return "peer " + k.command + " " + verb + " " + problem.Name(name)
+	return "peer " + k.command + " " + verb + " " + problem.QuoteArg(name)
 }
 
 // A Rule returns how many claims at the front of a wait queue are granted. A granted claim must stay granted, whichever

@@ -128,7 +128,7 @@ func withProgramName(path []Level, text string) string {
 // etcdctlCommand returns the command that runs etcdctl on the default node.
 func etcdctlCommand(root Level) string {
 	socket := cmp.Or(os.Getenv("PEER_SOCKET"), defaultSocket(root))
-	return "etcdctl --endpoints " + problem.Word("unix://"+filepath.Join(filepath.Dir(socket), "etcd.sock"))
+	return "etcdctl --endpoints " + problem.ShellQuote("unix://"+filepath.Join(filepath.Dir(socket), "etcd.sock"))
 }
 
 func defaultSocket(l Level) string {

@@ -83,9 +83,9 @@ func (s *Settings) Translate(app string) (text string, warnings []string, err er
 	t.writeLimits()
 	t.add("    moving: true  # no client is served until the cluster has the import")
 
-	command := "peer app import " + app + " " + problem.Word(s.path(t.value("data-dir")))
+	command := "peer app import " + app + " " + problem.ShellQuote(s.path(t.value("data-dir")))
 	if wal := t.value("wal-dir"); wal != "" {
-		command += " --wal-dir " + problem.Word(s.path(wal))
+		command += " --wal-dir " + problem.ShellQuote(s.path(wal))
 	}
 	if s.uncertain {
 		t.add("\n# It is not certain where etcd's data is on this host, so there is no command for the import.")

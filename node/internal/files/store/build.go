@@ -333,7 +333,7 @@ func (s *Store) wrapDiskError(err error) error {
 			"rename one of them, or set files.dir to another disk")
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "files cannot be written",
-			escapeUnprintable(err.Error()), problem.Writable(s.cfg.Dir, err))
+			escapeUnprintable(err.Error()), problem.WritableAdvice(s.cfg.Dir, err))
 	case errors.As(err, &op), errors.As(err, new(*os.LinkError)), errors.Is(err, syscall.EIO):
 		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the disk reports an error",
 			escapeUnprintable(err.Error()), "check for disk errors with dmesg, or set files.dir to another disk")

@@ -110,7 +110,7 @@ func (res *reservation) checkFree(bytes, inodes int64) error {
 	inodes += res.s.reservations.links
 	if free.Files-inodes < keepInodes {
 		return errNoSpace(fmt.Sprintf("%d files are needed, the disk has inodes for %d, and %d must stay free", inodes, free.Files, keepInodes),
-			"remove files on that disk, however small (see: df -i "+problem.Word(dir)+")")
+			"remove files on that disk, however small (see: df -i "+problem.ShellQuote(dir)+")")
 	}
 	return nil
 }
