@@ -19,8 +19,8 @@ func Local[T any](create func() T) func() T {
 	}
 }
 
-// Text returns a file below /proc, or "" on a system that lacks it.
-func Text(name string) string {
+// ReadProc returns a file below /proc, or "" on a system that lacks it.
+func ReadProc(name string) string {
 	text, _ := os.ReadFile("/proc/" + name)
 	return strings.TrimSpace(string(text))
 }

@@ -77,10 +77,10 @@ func (p peerProcess) String() string {
 		return who
 	}
 	const unsetUID = "4294967295"
-	if login := process.Text(fmt.Sprint(p.pid, "/loginuid")); login != "" && login != unsetUID && login != p.uid {
+	if login := process.ReadProc(fmt.Sprint(p.pid, "/loginuid")); login != "" && login != unsetUID && login != p.uid {
 		who = name(login) + " as " + who
 	}
-	return fmt.Sprintf("%s (%s)", who, strings.TrimSpace(fmt.Sprint("process ", p.pid, " ", process.Text(fmt.Sprint(p.pid, "/comm")))))
+	return fmt.Sprintf("%s (%s)", who, strings.TrimSpace(fmt.Sprint("process ", p.pid, " ", process.ReadProc(fmt.Sprint(p.pid, "/comm")))))
 }
 
 // CallerOf names the process that sent the request of ctx. Without a request, that is this process.
