@@ -55,7 +55,7 @@ func TestInheritSystemd(t *testing.T) {
 		"WATCHDOG_PID=1 LISTEN_PID=2":              "1 2",
 	} {
 		all := append(os.Environ(), strings.Fields(env)...)
-		path, args := TakeOver("/bin/sh", []string{"sh", "-c", "echo $WATCHDOG_PID $LISTEN_PID | sed s/$$/own/g; exit 7"}, all)
+		path, args := InheritSystemd("/bin/sh", []string{"sh", "-c", "echo $WATCHDOG_PID $LISTEN_PID | sed s/$$/own/g; exit 7"}, all)
 		c := &exec.Cmd{Path: path, Args: args, Env: all}
 		out, err := c.Output()
 		if got := strings.TrimSpace(string(out)); got != want || c.ProcessState.ExitCode() != 7 {

@@ -69,12 +69,12 @@ func (r *Run) SignalGroup(s syscall.Signal) {
 	}
 }
 
-// Over reports whether no living process is left, neither in the group nor, on Linux, outside it.
+// Exited reports whether no living process is left, neither in the group nor, on Linux, outside it.
 // It returns false while this process lacks the descriptors to find out.
-func (r *Run) Over() bool { return r.groupExited() && r.noStrays(anySession) }
+func (r *Run) Exited() bool { return r.groupExited() && r.noStrays(anySession) }
 
 // SessionExited is like Exited, but ignores processes with their own session, such as daemons.
-func (r *Run) SessionOver() bool { return r.groupExited() && r.noStrays(r.Session) }
+func (r *Run) SessionExited() bool { return r.groupExited() && r.noStrays(r.Session) }
 
 // noStrays reports whether there is no stray. If it finds none, nothing is left to kill, so it has time to wait
 // for the processes that are in the middle of exec. It waits for about a second at most.

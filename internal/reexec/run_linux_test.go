@@ -33,7 +33,7 @@ func TestSignalsOfTheOuterRun(t *testing.T) {
 	if s := wrapper.ProcessState.Sys().(syscall.WaitStatus); s.Signal() != syscall.SIGTERM {
 		t.Errorf("the inner wrapper ended by %v", s.Signal())
 	}
-	if inner.Over() || outer.Over() {
+	if inner.Exited() || outer.Exited() {
 		t.Error("a run is over while its command lives")
 	}
 	outer.Signal(syscall.SIGKILL)
@@ -55,7 +55,7 @@ func TestStrayThatChangesItsProgram(t *testing.T) {
 	defer cmd.Wait()
 	defer cmd.Process.Kill()
 	for range 100 {
-		if run.Over() {
+		if run.Exited() {
 			t.Fatal("a run is over while its process lives")
 		}
 		time.Sleep(50 * time.Microsecond) // on one processor, the shell continues only now
@@ -80,7 +80,7 @@ func TestStrayWithoutDescriptors(t *testing.T) {
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: limit.Max}); err != nil {
 		t.Fatal(err)
 	}
-	if run.Over() {
+	if run.Exited() {
 		t.Error("a run is over while its process lives")
 	}
 }

@@ -16,7 +16,7 @@ func TestExitedGroup(t *testing.T) {
 		t.Fatal(err)
 	}
 	run := Run{Group: cmd.Process.Pid}
-	if !run.Over() || run.Group != 0 {
+	if !run.Exited() || run.Group != 0 {
 		t.Errorf("signals would go to group %d", run.Group)
 	}
 }

@@ -16,7 +16,7 @@ var pidVariables = []string{"WATCHDOG_PID", "LISTEN_PID"}
 
 // InheritSystemd passes this process's systemd watchdog and sockets on to a command. Its pid is not known in advance,
 // so this program starts in its place, corrects the variables, and execs the command.
-func TakeOver(path string, args, env []string) (newPath string, newArgs []string) {
+func InheritSystemd(path string, args, env []string) (newPath string, newArgs []string) {
 	me := strconv.Itoa(os.Getpid())
 	if !slices.ContainsFunc(pidVariables, func(name string) bool { return slices.Contains(env, name+"="+me) }) {
 		return path, args

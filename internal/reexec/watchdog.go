@@ -62,7 +62,7 @@ func (w *Watchdog) start() error {
 // the run is killed immediately.
 //
 // An unresponsive watchdog is replaced, at most once a second. After an error, no watchdog has the deadlines.
-func (w *Watchdog) Tell(group int, term, kill time.Time) error {
+func (w *Watchdog) SetDeadlines(group int, term, kill time.Time) error {
 	w.run.Group = group
 	line := instruction{w.run, toSharedClock(term), toSharedClock(kill)}.String()
 	if w.cmd != nil {

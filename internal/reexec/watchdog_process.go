@@ -95,7 +95,7 @@ func runWatchdog(in io.Reader) int {
 	for {
 		s, pause := nextSignal(o, now(), termed)
 		switch {
-		case s != 0 && o.run.Over(): // and the paused parent has not noticed
+		case s != 0 && o.run.Exited(): // and the paused parent has not noticed
 			pause = pollInterval
 		case s != 0:
 			o.run.Signal(s)
@@ -110,7 +110,7 @@ func runWatchdog(in io.Reader) int {
 			if <-done {
 				return code
 			}
-			for began := now(); !o.run.Over(); time.Sleep(killPause(now() - began)) {
+			for began := now(); !o.run.Exited(); time.Sleep(killPause(now() - began)) {
 				o.run.Signal(syscall.SIGKILL)
 			}
 			return exitSignalled

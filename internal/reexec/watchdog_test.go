@@ -69,10 +69,10 @@ func runWrapper(how string) int {
 	}
 	switch how {
 	case "killed":
-		w.Tell(cmd.Process.Pid, time.Time{}, time.Time{})
+		w.SetDeadlines(cmd.Process.Pid, time.Time{}, time.Time{})
 		syscall.Kill(os.Getpid(), syscall.SIGKILL)
 	case "still":
-		w.Tell(cmd.Process.Pid, time.Now().Add(100*time.Millisecond), time.Now().Add(600*time.Millisecond))
+		w.SetDeadlines(cmd.Process.Pid, time.Now().Add(100*time.Millisecond), time.Now().Add(600*time.Millisecond))
 		syscall.Kill(os.Getpid(), syscall.SIGSTOP)
 	case "untold":
 		syscall.Kill(os.Getpid(), syscall.SIGKILL)
@@ -158,7 +158,7 @@ func TestWatchdogIsReplaced(t *testing.T) {
 	first := w.cmd.Process.Pid
 	w.cmd.Process.Kill()
 	for end := time.Now().Add(time.Minute); w.cmd == nil || w.cmd.Process.Pid == first; time.Sleep(10 * time.Millisecond) {
-		w.Tell(cmd.Process.Pid, time.Time{}, time.Now().Add(time.Hour))
+		w.SetDeadlines(cmd.Process.Pid, time.Time{}, time.Now().Add(time.Hour))
 		if time.Now().After(end) {
 			t.Fatal("there is no other watchdog")
 		}
@@ -220,7 +220,7 @@ func sendInstructions() int {
 	fmt.Println()
 	w := &Watchdog{cmd: new(exec.Cmd), pipe: out}
 	for line := make([]byte, 100); ; {
-		w.Tell(1, time.Time{}, time.Time{})
+		w.SetDeadlines(1, time.Time{}, time.Time{})
 		syscall.Write(descriptor(out), []byte{0}) // so that the read never waits
 		if n, _ := in.Read(line); n < 2 {
 			return 1
@@ -270,7 +270,7 @@ func TestUnresponsiveWatchdog(t *testing.T) {
 	w.restartsLeft = 0
 	w.cmd.Process.Signal(syscall.SIGSTOP)
 	for range 1 << 20 {
-		if w.Tell(0, time.Time{}, time.Time{}) != nil {
+		if w.SetDeadlines(0, time.Time{}, time.Time{}) != nil {
 			return
 		}
 	}

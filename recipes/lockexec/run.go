@@ -297,7 +297,7 @@ func (g *group) updateWatchdog(s runState) {
 	if s.termSent.IsZero() {
 		term = s.deadline.Add(-g.grace / 2)
 	}
-	if err := g.watchdog.Tell(g.Group, term, s.deadline); err != nil {
+	if err := g.watchdog.SetDeadlines(g.Group, term, s.deadline); err != nil {
 		g.reportUnwatched(err)
 	}
 }
@@ -325,9 +325,9 @@ func (g *group) forwardSignal(s syscall.Signal) {
 // session, may keep running unless the termination was forced.
 func (g *group) isFinished(forced bool) bool {
 	if forced {
-		return g.Over()
+		return g.Exited()
 	}
-	return g.background || g.SessionOver()
+	return g.background || g.SessionExited()
 }
 
 func exitCode(st *os.ProcessState) int {

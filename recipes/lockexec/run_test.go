@@ -107,7 +107,7 @@ func (f *fakeLock) Release(context.Context) error {
 	f.released = time.Now()
 	if f.pid != nil {
 		run := reexec.Run{Group: f.pid()}
-		f.alive = !run.Over()
+		f.alive = !run.Exited()
 	}
 	return f.Err()
 }

@@ -36,7 +36,7 @@ func (c *call) guard(g *node.Guard) error {
 		return failure(1, "CMD cannot be guarded", err.Error(), "run it without peer guard")
 	}
 	g.Begin()
-	path, args := reexec.TakeOver(path, c.line.Cmd, os.Environ())
+	path, args := reexec.InheritSystemd(path, c.line.Cmd, os.Environ())
 	cmd, err := syscall.ForkExec(path, args, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
 	if err != nil {
 		return execError(c.line.Cmd[0], err)
