@@ -74,7 +74,7 @@ func (s serviceSnapshot) assignAll(keys []string) []string {
 		return all
 	}
 	who := hashes(ids)
-	for i, at := range rendezvous.Even(hashes(keys), who, rendezvous.Room(len(keys), who, weights)) {
+	for i, at := range rendezvous.Assign(hashes(keys), who, rendezvous.Capacities(len(keys), who, weights)) {
 		if at < 0 { // hash collision
 			to[i] = s.assign(keys[i]).ID
 			continue

@@ -12,7 +12,7 @@ import (
 // It returns the index of each key's candidate, or -1 if all are full.
 //
 // Processes of different versions share work by it, so its results must never change.
-func Even(keys, candidates []uint64, capacity []int) []int {
+func Assign(keys, candidates []uint64, capacity []int) []int {
 	owner := make([]int, len(keys))
 	lastWeight := make([]uint64, len(keys)) // for each key, the weight of the last candidate that it has tried
 	assigned := make([][]int, len(candidates))
@@ -69,9 +69,9 @@ func weakest(keys []uint64, assigned []int, candidate uint64) (at int) {
 	return at
 }
 
-// Room returns how many of n keys each candidate takes: its part by weight, rounded down. The remaining keys go to the
+// Capacities returns how many of n keys each candidate takes: its part by weight, rounded down. The remaining keys go to the
 // candidates with the largest remainders, one key each. Ties are broken in the same way as long as the candidates stay.
-func Room(n int, candidates []uint64, weights []int) []int {
+func Capacities(n int, candidates []uint64, weights []int) []int {
 	sum := uint64(0)
 	for _, w := range weights {
 		sum += uint64(w)

@@ -26,7 +26,7 @@ func TestAssign(t *testing.T) {
 			}
 			sum += weights[i]
 		}
-		first := Even(keys, who, Room(n, who, weights))
+		first := Assign(keys, who, Capacities(n, who, weights))
 		kp, wp := r.Perm(n), r.Perm(m)
 		keys2 := make([]uint64, n)
 		who2 := make([]uint64, m)
@@ -37,7 +37,7 @@ func TestAssign(t *testing.T) {
 		for i, j := range wp {
 			who2[i], weights2[i] = who[j], weights[j]
 		}
-		second, count := Even(keys2, who2, Room(n, who2, weights2)), make([]int, m)
+		second, count := Assign(keys2, who2, Capacities(n, who2, weights2)), make([]int, m)
 		for i, j := range kp {
 			if first[j] < 0 || who[first[j]] != who2[second[i]] {
 				t.Fatalf("%d keys, %d candidates: they disagree, or a key has nobody", n, m)
@@ -62,10 +62,10 @@ func TestAssignGolden(t *testing.T) {
 		who = append(who, Hash(fmt.Sprint("box", i)))
 	}
 	weights := []int{1, 1, 1, 1, 3}
-	if got, want := fmt.Sprint(Room(12, who, weights), Even(keys, who, Room(12, who, weights))), "[2 2 1 2 5] [4 4 2 4 4 1 4 3 0 0 3 1]"; got != want {
+	if got, want := fmt.Sprint(Capacities(12, who, weights), Assign(keys, who, Capacities(12, who, weights))), "[2 2 1 2 5] [4 4 2 4 4 1 4 3 0 0 3 1]"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
-	if got := Even(keys, who, []int{0, 2, 0, 0, 0}); slices.Max(got) != 1 || len(slices.DeleteFunc(got, func(at int) bool { return at < 0 })) != 2 {
+	if got := Assign(keys, who, []int{0, 2, 0, 0, 0}); slices.Max(got) != 1 || len(slices.DeleteFunc(got, func(at int) bool { return at < 0 })) != 2 {
 		t.Errorf("with too little room: %v", got)
 	}
 }
@@ -83,7 +83,7 @@ func BenchmarkAssign(b *testing.B) {
 				who[i], weights[i] = Hash(fmt.Sprint("w", i)), 1
 			}
 			for b.Loop() {
-				Even(keys, who, Room(len(keys), who, weights))
+				Assign(keys, who, Capacities(len(keys), who, weights))
 			}
 		})
 	}
