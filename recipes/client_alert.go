@@ -21,7 +21,7 @@ func (c *Client) alertRejection(name string, refused Applied) (stop func()) {
 	c.engine.Go(func() {
 		alert := c.Alert()
 		defer alert.Set()
-		prefix := settingform.NowRoot + url.PathEscape(name) + "/"
+		prefix := settingform.CurrentRoot + url.PathEscape(name) + "/"
 		keys := c.Keys(prefix)
 		for range keys.Watch(ctx) {
 			value, _ := keys.Get(prefix + "now")
@@ -33,8 +33,8 @@ func (c *Client) alertRejection(name string, refused Applied) (stop func()) {
 			}
 			why := refused.Error
 			do := "set a value that the program can use, with --text if digits are meant as text"
-			if _, secret := keys.Get(settingform.Mark(prefix + "now")); secret != 0 {
-				why = settingform.Withheld
+			if _, secret := keys.Get(settingform.SecretMarkKey(prefix + "now")); secret != 0 {
+				why = settingform.Redacted
 			} else {
 				do += fmt.Sprintf("; to see the previous values: peer setting history %s", problem.QuoteArg(name))
 			}

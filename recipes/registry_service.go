@@ -156,7 +156,7 @@ func (c *Client) Services(ctx context.Context) ([]ServiceInfo, error) {
 	err := c.engine.Retry(ctx, "list the services", func(ctx context.Context) error {
 		kvs, _, err := c.engine.Snapshot(ctx, prefix)
 		for name, own := range groupByName(prefix, kvs) {
-			if name != settingform.Refusers {
+			if name != settingform.RejectersService {
 				all = append(all, serviceInfo(name, session.Service.Prefix(name), own))
 			}
 		}

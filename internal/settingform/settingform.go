@@ -14,23 +14,23 @@ import (
 )
 
 const (
-	NowRoot = "/quorate/v1/set/" // <name>/now is the current version
-	WasRoot = "/quorate/v1/was/" // <name>/<version> is a previous one
+	CurrentRoot = "/quorate/v1/set/" // <name>/now is the current version
+	HistoryRoot = "/quorate/v1/was/" // <name>/<version> is a previous one
 
 	// RejectersService is the service in which a process registers while it rejects a version.
-	Refusers = "refused-settings"
+	RejectersService = "refused-settings"
 
-	// Marked is the value of a key that marks a setting as secret. Only the key's existence counts.
-	Marked = `{"v":1}`
-	// Withheld stands in place of an error's text that may quote a secret value.
-	Withheld = "the reason is not shown, since it may quote a secret value"
+	// SecretMarkValue is the value of a key that marks a setting as secret. Only the key's existence counts.
+	SecretMarkValue = `{"v":1}`
+	// Redacted stands in place of an error's text that may quote a secret value.
+	Redacted = "the reason is not shown, since it may quote a secret value"
 
 	Format     = 1
 	MaxHistory = 20 // previous versions
 )
 
 // A Header is the first line of a stored version. The rest is the value, as JSON.
-type Head struct {
+type Header struct {
 	As      int64     `json:"as,omitempty"`
 	At      time.Time `json:"at,omitzero"`
 	By      string    `json:"by,omitempty"`
@@ -44,7 +44,7 @@ type Head struct {
 var ErrNewer = errors.New("a newer version of this program wrote it; update this one")
 
 // Encode returns the version with that value.
-func (h Head) Encode(body []byte) string {
+func (h Header) Encode(body []byte) string {
 	b, err := json.Marshal(h)
 	if err != nil {
 		panic(fmt.Sprintf("encode a setting's head: %v", err)) // strings, numbers and the time now cannot fail
@@ -53,7 +53,7 @@ func (h Head) Encode(body []byte) string {
 }
 
 // Decode reads a version.
-func Decode(b []byte) (h Head, body []byte, err error) {
+func Decode(b []byte) (h Header, body []byte, err error) {
 	first, body, _ := bytes.Cut(b, []byte("\n"))
 	if err := json.Unmarshal(first, &h); err != nil {
 		return h, nil, fmt.Errorf("its first line is not the header of a version: %w", err)
@@ -67,22 +67,24 @@ func Decode(b []byte) (h Head, body []byte, err error) {
 	return h, body, nil
 }
 
-// IsNow reports whether key holds the current version of a setting.
-func IsNow(key string) bool { return strings.HasPrefix(key, NowRoot) && strings.HasSuffix(key, "/now") }
+// IsCurrentKey reports whether key holds the current version of a setting.
+func IsCurrentKey(key string) bool {
+	return strings.HasPrefix(key, CurrentRoot) && strings.HasSuffix(key, "/now")
+}
 
-// Mark is the key that marks as secret the setting whose current version is at key. It is beside that key, so one watch
+// SecretMarkKey is the key that marks as secret the setting whose current version is at key. It is beside that key, so one watch
 // has both. Writers that do not know it leave it alone.
-func Mark(key string) string { return strings.TrimSuffix(key, "now") + "secret" }
+func SecretMarkKey(key string) string { return strings.TrimSuffix(key, "now") + "secret" }
 
-// IsMark reports whether key is such a mark.
-func IsMark(key string) bool {
-	name, ok := strings.CutPrefix(key, NowRoot)
+// IsSecretMarkKey reports whether key is such a mark.
+func IsSecretMarkKey(key string) bool {
+	name, ok := strings.CutPrefix(key, CurrentRoot)
 	return ok && strings.HasSuffix(name, "/secret")
 }
 
-// Former is the key of a previous version of the setting whose current version is at key.
-func Former(key string, version int64) string {
-	return fmt.Sprintf("%s%s%016x", WasRoot, strings.TrimSuffix(strings.TrimPrefix(key, NowRoot), "now"), version)
+// HistoryKey is the key of a previous version of the setting whose current version is at key.
+func HistoryKey(key string, version int64) string {
+	return fmt.Sprintf("%s%s%016x", HistoryRoot, strings.TrimSuffix(strings.TrimPrefix(key, CurrentRoot), "now"), version)
 }
 
 // Replace returns the operations that put next at key, and move current to the history under the number version.
@@ -92,11 +94,11 @@ func Replace(key string, current []byte, version int64, next string) []clientv3.
 	if current == nil {
 		return ops
 	}
-	ops = append(ops, clientv3.OpPut(Former(key, version), string(current)))
+	ops = append(ops, clientv3.OpPut(HistoryKey(key, version), string(current)))
 	if version > MaxHistory {
 		// Each write deletes one old version. A range delete from the first version would walk over
 		// all deleted keys until etcd compacts.
-		ops = append(ops, clientv3.OpDelete(Former(key, version-MaxHistory)))
+		ops = append(ops, clientv3.OpDelete(HistoryKey(key, version-MaxHistory)))
 	}
 	return ops
 }

@@ -220,7 +220,7 @@ func fillSettings(ctx context.Context, c *recipes.Client, s Section, now time.Ti
 		return s, err
 	}
 	agents, err := kinds.Services.List(ctx, c)
-	refusers, rerr := c.Service(settingform.Refusers).Info(ctx) // lists leave it out
+	refusers, rerr := c.Service(settingform.RejectersService).Info(ctx) // lists leave it out
 	for i, in := range refusers.All {
 		refusers.All[i].ID = cmp.Or(in.Metadata["owner"], in.ID)
 	}

@@ -16,7 +16,7 @@ import (
 
 const maxValueSize = 700 << 10 // bytes; the old and the new value share a transaction
 
-type header = settingform.Head
+type header = settingform.Header
 
 // decodeVersion decodes a stored version. The error wraps ErrRefused if it is invalid.
 func (s *Setting[T]) decodeVersion(b []byte) (Version[T], error) {

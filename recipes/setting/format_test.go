@@ -21,8 +21,8 @@ func TestFormat(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	full := settingform.Head{As: 4, At: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), By: "box1:77", Format: settingform.Format, Version: 17, Write: "ABC"}
-	gone := settingform.Head{Deleted: true, Format: settingform.Format, Version: 18}
+	full := settingform.Header{As: 4, At: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), By: "box1:77", Format: settingform.Format, Version: 17, Write: "ABC"}
+	gone := settingform.Header{Deleted: true, Format: settingform.Format, Version: 18}
 	if got := full.Encode([]byte(`{"RPS":5}`)) + "\n" + gone.Encode(nil); got != strings.TrimSuffix(string(b), "\n") {
 		t.Errorf("it is written\n%s\nand stands there as\n%s", got, b)
 	}
@@ -40,7 +40,7 @@ func TestFormat(t *testing.T) {
 func TestVersionOfNewerBuild(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		c := v.Process("old").Recipes()
-		must(c.Etcd().Put(ctx, settingform.NowRoot+"limits/now", `{"v":2,"version":7}`+"\n1"))
+		must(c.Etcd().Put(ctx, settingform.CurrentRoot+"limits/now", `{"v":2,"version":7}`+"\n1"))
 		_, err := setting.Get(ctx, c, "limits")
 		var p *problem.Error
 		if !errors.As(err, &p) || p.Do != "update this program" {

@@ -42,7 +42,7 @@ type Refusal struct {
 
 // fetchRefusals returns the processes that refuse the write v.
 func (s *Setting[T]) fetchRefusals(ctx context.Context, v versionID) (all []Refusal, err error) {
-	refusers, err := s.c.Service(settingform.Refusers).Info(ctx)
+	refusers, err := s.c.Service(settingform.RejectersService).Info(ctx)
 	for _, in := range refusers.All {
 		if a := in.Applied[s.label()]; a.Refused && v == (versionID{a.Version, a.Write}) {
 			all = append(all, Refusal{Owner: in.Metadata["owner"], Node: in.Node, Why: a.Error})
@@ -100,13 +100,13 @@ func List(ctx context.Context, src recipes.Source, prefix string) ([]Info, error
 				return err
 			}
 			kvs := r.Kvs
-			if n := len(kvs); r.More && n > 1 && settingform.IsNow(string(kvs[n-1].Key)) {
+			if n := len(kvs); r.More && n > 1 && settingform.IsCurrentKey(string(kvs[n-1].Key)) {
 				kvs = kvs[:n-1] // its mark may be the next key, and both must be read at one revision
 			}
 			for i, kv := range kvs {
 				key = string(kv.Key) + "\x00"
 				if info, ok := infoOf(string(kv.Key), kv.Value); ok {
-					info.Secret = i+1 < len(kvs) && string(kvs[i+1].Key) == settingform.Mark(string(kv.Key))
+					info.Secret = i+1 < len(kvs) && string(kvs[i+1].Key) == settingform.SecretMarkKey(string(kv.Key))
 					all = append(all, info)
 				}
 			}

@@ -39,10 +39,10 @@ func (s *Setting[T]) MarkSecret(ctx context.Context, secret bool) error {
 	return s.awaitRevision(ctx, rev)
 }
 
-func (s *Setting[T]) secretKey() string { return settingform.Mark(s.key) }
+func (s *Setting[T]) secretKey() string { return settingform.SecretMarkKey(s.key) }
 
 func (s *Setting[T]) markSecretOp() clientv3.Op {
-	return clientv3.OpPut(s.secretKey(), settingform.Marked)
+	return clientv3.OpPut(s.secretKey(), settingform.SecretMarkValue)
 }
 
 // isSecret reads the cache. Call it after reading the value, so that the mark is at least as new as the value.
@@ -69,7 +69,7 @@ func redact(cause error) error {
 // redactedError is an error whose text may quote a secret value.
 type redactedError struct{ cause error }
 
-func (redactedError) Error() string   { return settingform.Withheld }
+func (redactedError) Error() string   { return settingform.Redacted }
 func (e redactedError) Unwrap() error { return e.cause }
 
 // safeError is an error of this package that quotes no value.

@@ -39,8 +39,8 @@ var (
 )
 
 const (
-	currentRoot = settingform.NowRoot
-	historyRoot = settingform.WasRoot
+	currentRoot = settingform.CurrentRoot
+	historyRoot = settingform.HistoryRoot
 )
 
 // A Setting is one value of type T, stored as JSON. If T has a method Validate() error, a value that it rejects is

@@ -81,7 +81,7 @@ func FollowAll(ctx context.Context, src recipes.Source) iter.Seq2[[]Info, error]
 		all := []Info{}
 		for key, b := range keys.All() {
 			if info, ok := infoOf(key, b); ok {
-				_, marked := keys.Get(settingform.Mark(key))
+				_, marked := keys.Get(settingform.SecretMarkKey(key))
 				info.Stale, info.Secret = stale, marked != 0
 				all = append(all, info)
 			}

@@ -255,7 +255,7 @@ func (s *Setting[T]) put(ctx context.Context, o SetOptions, cur *mvccpb.KeyValue
 func (s *Setting[T]) fetchVersions(ctx context.Context, version int64) (cur, former *mvccpb.KeyValue, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	r, err := s.c.Etcd().Txn(ctx).Then(clientv3.OpGet(s.key), clientv3.OpGet(settingform.Former(s.key, version))).Commit()
+	r, err := s.c.Etcd().Txn(ctx).Then(clientv3.OpGet(s.key), clientv3.OpGet(settingform.HistoryKey(s.key, version))).Commit()
 	if err != nil {
 		return nil, nil, err
 	}

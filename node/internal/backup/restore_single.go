@@ -31,7 +31,7 @@ const (
 // skippedPrefixes are the prefixes that the comparison with the snapshot skips. The transaction restores their
 // keys, or the keys only describe who holds what.
 var skippedPrefixes = append(kinds.OfHolds(func(k kinds.About) []string { return []string{kinds.Root + k.Keys + "/"} }),
-	settingform.NowRoot, settingform.WasRoot, env.MembersKeys, kinds.Root+"sys/")
+	settingform.CurrentRoot, settingform.HistoryRoot, env.MembersKeys, kinds.Root+"sys/")
 
 // needsReplacement reports whether that key can be restored only by replacing the data.
 func needsReplacement(key string) bool {

@@ -11,11 +11,11 @@ import (
 
 // A secret setting that was purged comes back with its mark.
 func TestSecretComesBackSecret(t *testing.T) {
-	key := settingform.NowRoot + "password/now"
-	mark := settingform.Mark(key)
-	want := map[string]string{key: settingform.Head{Format: 1, Version: 1}.Encode([]byte("1")), mark: settingform.Marked}
+	key := settingform.CurrentRoot + "password/now"
+	mark := settingform.SecretMarkKey(key)
+	want := map[string]string{key: settingform.Header{Format: 1, Version: 1}.Encode([]byte("1")), mark: settingform.SecretMarkValue}
 	var p plan
-	err := p.addSettings(want, view{}, settingform.Head{})
+	err := p.addSettings(want, view{}, settingform.Header{})
 	if err != nil || !IsRestorable(mark) || !slices.ContainsFunc(p.ops, func(op *pb.RequestOp) bool { return string(op.GetRequestPut().GetKey()) == mark }) {
 		t.Errorf("%v, %v", p.ops, err)
 	}

@@ -27,14 +27,14 @@ const reservedPrefix = "/quorate/"
 
 var (
 	plainRanges  = []keyRange{{"\x00", reservedPrefix}, {clientv3.GetPrefixRangeEnd(reservedPrefix), "\x00"}}
-	settingRange = keyRange{settingform.NowRoot, clientv3.GetPrefixRangeEnd(settingform.NowRoot)}
+	settingRange = keyRange{settingform.CurrentRoot, clientv3.GetPrefixRangeEnd(settingform.CurrentRoot)}
 )
 
 func (r keyRange) contains(key string) bool { return key >= r.from && (r.end == "\x00" || key < r.end) }
 
 // IsRestorable reports whether a restore rolls this key back.
 func IsRestorable(key string) bool {
-	return isPlain(key) || settingform.IsNow(key) || settingform.IsMark(key)
+	return isPlain(key) || settingform.IsCurrentKey(key) || settingform.IsSecretMarkKey(key)
 }
 
 func isPlain(key string) bool { return !strings.HasPrefix(key, reservedPrefix) }
@@ -129,10 +129,10 @@ func planAll(want map[string]string, current view) plan {
 }
 
 // addSettings adds a new version for each setting whose value differs. head says who writes, and when.
-func (p *plan) addSettings(want map[string]string, current view, head settingform.Head) error {
+func (p *plan) addSettings(want map[string]string, current view, head settingform.Header) error {
 	names := map[string]bool{}
 	for _, key := range slices.Concat(slices.Collect(maps.Keys(want)), slices.Collect(maps.Keys(current.keys))) {
-		if settingform.IsNow(key) {
+		if settingform.IsCurrentKey(key) {
 			names[key] = true
 		}
 	}
@@ -155,7 +155,7 @@ func (p *plan) addSettings(want map[string]string, current view, head settingfor
 		next.As = live.As
 		next.Deleted = old.Deleted
 		p.settings++
-		if mark := settingform.Mark(key); want[mark] != "" && current.keys[mark] == nil { // a secret value comes back as secret
+		if mark := settingform.SecretMarkKey(key); want[mark] != "" && current.keys[mark] == nil { // a secret value comes back as secret
 			p.ops = append(p.ops, putOp(mark, want[mark]))
 		}
 		p.conds = append(p.conds, cmpModRevision(key, kv.GetModRevision()))
@@ -171,9 +171,9 @@ func (p *plan) addSettings(want map[string]string, current view, head settingfor
 }
 
 // decodeSetting reads a version of a setting. A setting that was never set counts as deleted.
-func decodeSetting(b []byte) (settingform.Head, []byte, error) {
+func decodeSetting(b []byte) (settingform.Header, []byte, error) {
 	if len(b) == 0 {
-		return settingform.Head{Deleted: true}, nil, nil
+		return settingform.Header{Deleted: true}, nil, nil
 	}
 	return settingform.Decode(b)
 }

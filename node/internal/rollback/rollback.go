@@ -112,7 +112,7 @@ func (s Store) Run(ctx context.Context, want map[string]string) (res Result, err
 
 func (s Store) plan(want map[string]string, current view, planner func(map[string]string, view) plan) (plan, error) {
 	p := planner(want, current)
-	if err := p.addSettings(want, current, settingform.Head{At: time.Now().UTC().Truncate(time.Second), By: s.By, Write: rand.Text()}); err != nil {
+	if err := p.addSettings(want, current, settingform.Header{At: time.Now().UTC().Truncate(time.Second), By: s.By, Write: rand.Text()}); err != nil {
 		return p, err
 	}
 	switch size := proto.Size(&pb.TxnRequest{Compare: p.conds, Success: p.ops}); {
