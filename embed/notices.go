@@ -81,15 +81,15 @@ func (m *Member) votersBlockingQuorum(cond condition) (affected []uint64) {
 	for _, id := range m.voterIDs() {
 		switch {
 		case m.notices.has(uint64(id), cond):
-			voters = append(voters, space.Short)
+			voters = append(voters, space.LowSpace)
 			affected = append(affected, uint64(id))
 		case id != m.srv.MemberID() && !m.isConnected(id) && !m.notices.has(uint64(id), condReachable):
-			voters = append(voters, space.Absent)
+			voters = append(voters, space.Unreachable)
 		default:
-			voters = append(voters, space.Roomy)
+			voters = append(voters, space.HasSpace)
 		}
 	}
-	if !space.MajorityShort(voters) {
+	if !space.QuorumLacksSpace(voters) {
 		return nil
 	}
 	return affected

@@ -39,7 +39,7 @@ func newQueueState(c *Client) *queueState {
 	b := make([]byte, 6+8)
 	rand.Read(b) // never fails
 	q := &queueState{
-		c: c, writes: newCommitter(space.Named(c.engine.Context), c), settles: newCommitter(space.Reserve(c.engine.Context), c),
+		c: c, writes: newCommitter(space.WithCause(c.engine.Context), c), settles: newCommitter(space.Reserve(c.engine.Context), c),
 		process: hex.EncodeToString(b[:6]), windows: map[windowKey]*window{}, receivers: map[receiverKey]*receiver{},
 	}
 	q.refs.Store(binary.BigEndian.Uint64(b[6:]) >> 28)
@@ -138,7 +138,7 @@ func (q *queueState) sharedLease(
 		ttl := (d + d/4 + 2*time.Second - 1) / time.Second
 		err := send(func(ctx context.Context) error {
 			now = q.c.engine.Clock.Now()
-			r, err := q.c.engine.Etcd.Grant(space.Named(ctx), int64(ttl)) // if the response is lost, the lease expires by itself
+			r, err := q.c.engine.Etcd.Grant(space.WithCause(ctx), int64(ttl)) // if the response is lost, the lease expires by itself
 			if err == nil {
 				w.lease = r.ID
 			}

@@ -29,7 +29,7 @@ func setNoSpaceTrailer(ctx context.Context, err error) {
 
 // NameRefusals makes the recipes' errors for lack of space say whether a quota or a disk is full. They
 // wrap etcd's own error. A program's own calls on that client get etcd's error itself.
-func NameRefusals() grpc.DialOption { return nameRefusals(space.WantsName) }
+func NameRefusals() grpc.DialOption { return nameRefusals(space.WantsCause) }
 
 func nameRefusals(wanted func(context.Context) bool) grpc.DialOption {
 	return grpc.WithChainUnaryInterceptor(func(

@@ -5,17 +5,17 @@ type Voter uint8
 
 // The states of a voter.
 const (
-	Roomy Voter = iota
-	Short       // it has reported that it is low on space
-	Absent
+	HasSpace Voter = iota
+	LowSpace       // it has reported that it is low on space
+	Unreachable
 )
 
 // QuorumLacksSpace reports whether writes that add data must be rejected. Each voter stores every write, and exits when
 // its disk is full. So the voters with space must be a quorum by themselves. If none is low, the write is left to raft.
-func MajorityShort(voters []Voter) bool {
-	var count [Absent + 1]int
+func QuorumLacksSpace(voters []Voter) bool {
+	var count [Unreachable + 1]int
 	for _, v := range voters {
 		count[v]++
 	}
-	return count[Short] > 0 && count[Roomy] <= len(voters)/2
+	return count[LowSpace] > 0 && count[HasSpace] <= len(voters)/2
 }

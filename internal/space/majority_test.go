@@ -15,14 +15,14 @@ func TestQuorumLacksSpace(t *testing.T) {
 		for quorum := range uint(1) << len(voters) {
 			whole := 2*bits.OnesCount(quorum) > len(voters)
 			for i, v := range voters {
-				whole = whole && (quorum>>i&1 == 0 || v == Roomy)
+				whole = whole && (quorum>>i&1 == 0 || v == HasSpace)
 			}
 			outlasts = outlasts || whole
 		}
-		if got, want := MajorityShort(voters), slices.Contains(voters, Short) && !outlasts; got != want {
+		if got, want := QuorumLacksSpace(voters), slices.Contains(voters, LowSpace) && !outlasts; got != want {
 			t.Errorf("%v: refused is %t", voters, got)
 		}
-		for v := Roomy; v <= Absent && len(voters) < 7; v++ {
+		for v := HasSpace; v <= Unreachable && len(voters) < 7; v++ {
 			search(append(slices.Clip(voters), v))
 		}
 	}

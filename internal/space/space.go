@@ -34,7 +34,7 @@ const DiskRefusal = "writes are refused because the disk is nearly full"
 const VoterDisk = "it is the disk of the only voter, which stores every write too"
 
 // VotersDisks is the text that follows DiskRefusal if no majority of the voters has enough disk space; see
-// [MajorityShort].
+// [QuorumLacksSpace].
 const VotersDisks = "the voters that have room are no majority, and each voter stores every write"
 
 // Cause classifies err as ErrDiskFull, ErrQuotaFull or ErrDatabaseFull. It returns nil for any other error.
