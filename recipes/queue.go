@@ -297,7 +297,7 @@ func encodeValue(v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return b, values.Check(b, ErrValue)
+	return b, values.CheckDepth(b, ErrValue)
 }
 
 // These functions are on the path of every item. Their clientv3 equivalents allocate each operation, duplicate its key

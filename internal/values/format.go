@@ -7,11 +7,11 @@ import (
 	"unicode/utf8"
 )
 
-// Line returns v as one line of JSON in UTF-8, without a line break. It does not escape HTML.
+// MarshalLine returns v as one line of JSON in UTF-8, without a line break. It does not escape HTML.
 //
 // In a list, an element that cannot be encoded is replaced by {"unreadable":"why"}, and fields that are too deep are
 // replaced as by Fold.
-func Line(v any) ([]byte, error) {
+func MarshalLine(v any) ([]byte, error) {
 	text, err := encode(v)
 	if all := reflect.ValueOf(v); err != nil && all.Kind() == reflect.Slice && all.Type().Elem().Kind() != reflect.Uint8 {
 		each := make([][]byte, all.Len())

@@ -12,8 +12,8 @@ import (
 // languages still read a list of such values.
 const MaxDepth = 100
 
-// Check refuses a value that is nested deeper than MaxDepth. The error wraps sentinel.
-func Check(text []byte, sentinel error) error {
+// CheckDepth refuses a value that is nested deeper than MaxDepth. The error wraps sentinel.
+func CheckDepth(text []byte, sentinel error) error {
 	if len(text) <= MaxDepth {
 		return nil
 	}

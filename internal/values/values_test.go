@@ -26,17 +26,17 @@ type element struct {
 
 func TestCheck(t *testing.T) {
 	refused := errors.New("refused")
-	if err := values.Check([]byte(nested(values.MaxDepth, 1)), refused); err != nil {
+	if err := values.CheckDepth([]byte(nested(values.MaxDepth, 1)), refused); err != nil {
 		t.Errorf("at the limit: %v", err)
 	}
-	if err := values.Check([]byte(nested(values.MaxDepth+1, 1)), refused); !errors.Is(err, refused) || !strings.Contains(err.Error(), "the limit is 100") {
+	if err := values.CheckDepth([]byte(nested(values.MaxDepth+1, 1)), refused); !errors.Is(err, refused) || !strings.Contains(err.Error(), "the limit is 100") {
 		t.Errorf("past the limit: %v", err)
 	}
 }
 
 func TestBadElementDoesNotFailList(t *testing.T) {
 	deep := nested(10_000, 1) // the most that an earlier version stored
-	line, err := values.Line([]element{{Value: []byte(deep)}, {At: time.UnixMilli(1 << 60)}, {Value: []byte("\"\xff\"")}, {Value: []byte(`{"a":1}`)}})
+	line, err := values.MarshalLine([]element{{Value: []byte(deep)}, {At: time.UnixMilli(1 << 60)}, {Value: []byte("\"\xff\"")}, {Value: []byte(`{"a":1}`)}})
 	var got []element
 	if err := errors.Join(err, json.Unmarshal(values.Indent(line), &got)); err != nil || len(got) != 4 || !utf8.Valid(line) {
 		t.Fatalf("%d elements, %v", len(got), err)
@@ -44,7 +44,7 @@ func TestBadElementDoesNotFailList(t *testing.T) {
 	if !got[0].TooDeep || string(got[0].Value) != `"`+deep+`"` || got[1].Unreadable == "" || got[3].TooDeep {
 		t.Errorf("%.200s … %s", line, line[len(line)-200:])
 	}
-	if one, _ := values.Line(element{Value: []byte(deep)}); string(one) != `{"value":`+deep+`}` {
+	if one, _ := values.MarshalLine(element{Value: []byte(deep)}); string(one) != `{"value":`+deep+`}` {
 		t.Errorf("a single value was changed: %.50s", one)
 	}
 }
@@ -111,7 +111,7 @@ func FuzzValues(f *testing.F) {
 		if len(text) < 1000 && json.Indent(&back, flat.Bytes(), "", "  ") == nil && back.Len() < 4096 && !bytes.Equal(back.Bytes(), wide) {
 			t.Fatalf("indented as\n%s\nwant\n%s", wide, &back)
 		}
-		line, err := values.Line([]element{{Value: text}, {Value: []byte("7")}})
+		line, err := values.MarshalLine([]element{{Value: text}, {Value: []byte("7")}})
 		var got []element
 		if err := errors.Join(err, json.Unmarshal(line, &got)); err != nil || len(got) != 2 || got[0].TooDeep != (depth > values.MaxDepth) {
 			t.Fatalf("the list is spoiled: %v", err)

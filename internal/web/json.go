@@ -15,7 +15,7 @@ func Answer(w http.ResponseWriter, code int, v any) { write(w, code, v, true) }
 func AnswerLine(w http.ResponseWriter, code int, v any) { write(w, code, v, false) }
 
 func write(w http.ResponseWriter, code int, v any, indent bool) {
-	text, err := values.Line(v)
+	text, err := values.MarshalLine(v)
 	if err != nil {
 		write(w, http.StatusInternalServerError, problem.Problem{Code: "unreadable", What: "the response cannot be written as JSON", Why: err.Error(),
 			Do: "delete the requested value, or set it again"}, indent)

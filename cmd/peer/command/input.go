@@ -135,7 +135,7 @@ func (p *valueParser) parse(word string) (json.RawMessage, error) {
 	}
 	bare := []byte(strings.TrimPrefix(word, "\ufeff"))
 	if begin := bytes.TrimSpace(bare); len(begin) > 0 && (begin[0] == '[' || begin[0] == '{') {
-		if err := values.Check(bare, recipes.ErrValue); err != nil { // package json would mistake very deeply nested JSON for text
+		if err := values.CheckDepth(bare, recipes.ErrValue); err != nil { // package json would mistake very deeply nested JSON for text
 			return nil, err
 		}
 	}

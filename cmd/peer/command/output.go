@@ -97,7 +97,7 @@ func (c *call) json(v any) error { return writeJSON(c.app.Writer, v, "  ") }
 func (c *call) jsonLine(v any) error { return writeJSON(c.app.Writer, v, "") }
 
 func writeJSON(w io.Writer, v any, indent string) error {
-	text, err := jsonvalues.Line(v)
+	text, err := jsonvalues.MarshalLine(v)
 	if err != nil {
 		return stdoutError(err)
 	}
@@ -120,7 +120,7 @@ func (c *call) yaml(v any) error {
 }
 
 func toYAML(v any) ([]byte, error) {
-	text, err := jsonvalues.Line(v)
+	text, err := jsonvalues.MarshalLine(v)
 	if err != nil {
 		return nil, err
 	}

@@ -62,7 +62,7 @@ func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 	case !utf8.Valid(b):
 		return nil, failure(codeError, "the value is not UTF-8", "settings are JSON, which allows only UTF-8", "convert it with iconv, or set it as base64")
 	case !text && (bare[0] == '{' || bare[0] == '[') && jsonvalues.Depth(bare) > jsonvalues.MaxDepth:
-		return nil, jsonvalues.Check(bare, recipes.ErrValue)
+		return nil, jsonvalues.CheckDepth(bare, recipes.ErrValue)
 	case err == nil && !text:
 		return bare, nil
 	case !text && (bare[0] == '{' || bare[0] == '['):

@@ -54,7 +54,7 @@ func (l *lineWriter) send(v any) error {
 
 // sendLocked is like send. The caller holds l.mutex.
 func (l *lineWriter) sendLocked(v any) error {
-	text, err := values.Line(v)
+	text, err := values.MarshalLine(v)
 	if err != nil {
 		return err
 	}

@@ -87,7 +87,7 @@ func (s *Stream) run(f func(context.Context)) { s.running.Go(func() { f(s.ctx) }
 // Event writes an event with v as JSON. id is the ID after which a client can resume, and kind is
 // the event's type. Each is left out if it is empty.
 func (s *Stream) Event(id, kind string, v any) error {
-	data, err := values.Line(v)
+	data, err := values.MarshalLine(v)
 	if err != nil {
 		return err
 	}

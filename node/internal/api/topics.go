@@ -116,7 +116,7 @@ func writeMessages(w http.ResponseWriter, all []*recipes.Message[values.Shared])
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	before := "[\n  "
 	for _, m := range all {
-		text, _ := values.Line(toRawMessage(m)) // its value is valid JSON
+		text, _ := values.MarshalLine(toRawMessage(m)) // its value is valid JSON
 		if _, err := fmt.Fprintf(w, "%s%s", before, bytes.ReplaceAll(values.Indent(text), []byte("\n"), []byte("\n  "))); err != nil {
 			return
 		}

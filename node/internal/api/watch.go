@@ -84,7 +84,7 @@ func (ss *stateStream) setQuorumLost(lost bool) {
 }
 
 func (ss *stateStream) setState(v any) error {
-	now, err := values.Line(v)
+	now, err := values.MarshalLine(v)
 	if err != nil {
 		return nil // a later state may be readable
 	}

@@ -281,7 +281,7 @@ func readValue(w http.ResponseWriter, r *http.Request) (json.RawMessage, error) 
 	case !utf8.Valid(b):
 		return nil, requestError("the body is not UTF-8", "a value is JSON, which allows only UTF-8", "convert it with iconv")
 	}
-	if err := values.Check(b, errRequest); err != nil {
+	if err := values.CheckDepth(b, errRequest); err != nil {
 		return nil, err
 	}
 	var raw json.RawMessage
