@@ -9,18 +9,18 @@ import (
 
 // Entries that arrive while a member installs a raft snapshot count as backlog too.
 func TestBacklogDuringRaftSnapshot(t *testing.T) {
-	const applied, copied, size = 5, 100, 1000
+	const applied, snapIndex, size = 5, 100, 1000
 	log := raft.NewMemoryStorage()
-	if err := log.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(copied)), Term: new(uint64(1))}}); err != nil {
+	if err := log.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(snapIndex)), Term: new(uint64(1))}}); err != nil {
 		t.Fatal(err)
 	}
-	for i := uint64(copied + 1); i <= copied+10; i++ {
+	for i := uint64(snapIndex + 1); i <= snapIndex+10; i++ {
 		if err := log.Append([]*raftpb.Entry{{Index: &i, Term: new(uint64(1)), Data: make([]byte, size)}}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for n := range 11 {
-		if got := committedBytes(log, applied, uint64(copied+n), maxBacklogBytes); got/size != n {
+		if got := committedBytes(log, applied, uint64(snapIndex+n), maxBacklogBytes); got/size != n {
 			t.Errorf("%d committed entries count as %d bytes", n, got)
 		}
 	}

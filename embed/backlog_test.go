@@ -16,7 +16,7 @@ import (
 func TestOnlyOneFollowerPauses(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	const most = 64 << 10
+	const limit = 64 << 10
 	ms := startCluster(t, 3)
 	for _, m := range ms {
 		awaitStart(t, m)
@@ -28,7 +28,7 @@ func TestOnlyOneFollowerPauses(t *testing.T) {
 	put := func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		_, err := lead.Client().Put(ctx, "k", strings.Repeat("x", most/2))
+		_, err := lead.Client().Put(ctx, "k", strings.Repeat("x", limit/2))
 		return err
 	}
 	t.Cleanup(func() {
@@ -36,13 +36,13 @@ func TestOnlyOneFollowerPauses(t *testing.T) {
 			t.Logf("the leader: %+v\nthe followers: %+v\n%+v", lead.Status(), a.Status(), b.Status())
 		}
 	})
-	eventually(t, "one follower stops listening", func() bool { _ = put(); return a.LimitBacklog(false, most) })
+	eventually(t, "one follower pauses", func() bool { _ = put(); return a.LimitBacklog(false, limit) })
 	eventually(t, "writes are refused", func() bool {
-		// Each member also looks at its backlog once a second, with the real limit, and then gives its permission back.
-		// If that falls between the two calls, the other follower rightly gets the permission. So both ask again.
-		for round := 1; a.LimitBacklog(true, most) && b.LimitBacklog(false, most); round++ {
+		// Each member also checks its backlog once a second, with the real limit, and then releases its permit. If that
+		// falls between the two calls, the other follower rightly gets the permit, so both retry.
+		for round := 1; a.LimitBacklog(true, limit) && b.LimitBacklog(false, limit); round++ {
 			if round == 3 {
-				t.Fatal("both followers have stopped listening")
+				t.Fatal("both followers are paused")
 			}
 		}
 		return errors.Is(put(), rpctypes.ErrTooManyRequests)
@@ -51,5 +51,5 @@ func TestOnlyOneFollowerPauses(t *testing.T) {
 	if err := lead.Abandon(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the follower that is needed listens again", func() bool { return !a.LimitBacklog(true, most) })
+	eventually(t, "the follower needed for a quorum resumes", func() bool { return !a.LimitBacklog(true, limit) })
 }

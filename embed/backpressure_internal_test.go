@@ -7,14 +7,14 @@ import (
 
 // With up to five voters in all states, the delay rises exactly if one lags and no majority keeps up.
 func TestWriteDelayFollowsMajority(t *testing.T) {
-	const brake = 16 * time.Millisecond
+	const delay = 16 * time.Millisecond
 	var search func(others []applyState, lag, keep int)
 	search = func(others []applyState, lag, keep int) {
-		want := brake / 2
+		want := delay / 2
 		if lag > 0 && 2*keep <= len(others)+1 {
-			want = 4 * brake
+			want = 4 * delay
 		}
-		if got := nextWriteDelay(brake, time.Second, others); got != want {
+		if got := nextWriteDelay(delay, time.Second, others); got != want {
 			t.Errorf("%v: %v, want %v", others, got, want)
 		}
 		if len(others) < 4 {
@@ -32,12 +32,12 @@ func TestWriteDelayIsBounded(t *testing.T) {
 		delay = nextWriteDelay(delay, time.Second, []applyState{voterLagging, voterLagging})
 	}
 	if delay != time.Second/4 {
-		t.Errorf("the strongest brake is %v", delay)
+		t.Errorf("the maximum delay is %v", delay)
 	}
 	for range 7 {
 		delay = nextWriteDelay(delay, time.Second, []applyState{voterLagging, voterCaughtUp})
 	}
 	if delay != 0 {
-		t.Errorf("a brake of %v stays", delay)
+		t.Errorf("the delay is still %v, want 0", delay)
 	}
 }

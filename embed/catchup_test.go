@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A member returns over a slow link while others read. Each read makes raft repeat the entries that it
-// has sent first. The member must not have to read all these copies.
+// A member returns over a slow link while clients read. Each read makes raft resend its first batch of entries. The
+// member must not have to receive all these duplicates.
 func TestCatchUpOverSlowLink(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -28,11 +28,11 @@ func TestCatchUpOverSlowLink(t *testing.T) {
 		slowLink(t, c.PeerURL, c.ListenURL, &carried)
 		configs = append(configs, *c)
 	})
-	away := without(ms, leader(t, ms))[0]
-	awaitStart(t, away)
-	config := configs[slices.Index(ms, away)]
-	stop(t, away)
-	rest := without(ms, away)
+	offline := without(ms, leader(t, ms))[0]
+	awaitStart(t, offline)
+	config := configs[slices.Index(ms, offline)]
+	stop(t, offline)
+	rest := without(ms, offline)
 	write := func() {
 		for range missed / 2 / value {
 			eventually(t, "a write", func() bool {
@@ -63,14 +63,14 @@ func TestCatchUpOverSlowLink(t *testing.T) {
 	})
 	carried.Store(0)
 	back := start(t, config)
-	const most = 4 * missed
-	eventually(t, "it has caught up", func() bool { return back.Server().AppliedIndex() >= end || carried.Load() > most })
-	if n := carried.Load(); n > most {
+	const maxBytes = 4 * missed
+	eventually(t, "it has caught up", func() bool { return back.Server().AppliedIndex() >= end || carried.Load() > maxBytes })
+	if n := carried.Load(); n > maxBytes {
 		t.Errorf("the links have carried %d MiB, and the member has missed only %d MiB", n>>20, missed>>20)
 	}
 }
 
-// slowLink forwards connections from one URL to the other. Each carries answers at some 100 Mbit/s.
+// slowLink forwards connections from one URL to the other, and limits responses to about 100 Mbit/s on each.
 func slowLink(t *testing.T, from, to string, carried *atomic.Int64) {
 	t.Helper()
 	l, err := net.Listen("tcp", strings.TrimPrefix(from, "http://"))

@@ -35,10 +35,10 @@ func TestCheckCorruptionWhileStopping(t *testing.T) {
 		waitFor(t, "checks run", running)
 		stop(t, m)
 		if err := <-ended; !errors.Is(err, embed.ErrStopped) {
-			t.Fatalf("the check ended with %v, want ErrStopped", err)
+			t.Fatalf("the check returned %v, want ErrStopped", err)
 		}
 		if err := m.CheckCorruption(); !errors.Is(err, embed.ErrStopped) {
-			t.Fatalf("a check after the stop ended with %v, want ErrStopped", err)
+			t.Fatalf("a check after Stop returned %v, want ErrStopped", err)
 		}
 	}
 }
@@ -48,24 +48,24 @@ func TestStopDuringPeerRequests(t *testing.T) {
 	checkLeaks(t)
 	for range 10 {
 		m := startReady(t, fastConfig(t))
-		var asking sync.WaitGroup
-		asked := make(chan struct{}, 2)
-		for _, ask := range []func() bool{
+		var wg sync.WaitGroup
+		responded := make(chan struct{}, 2)
+		for _, request := range []func() bool{
 			func() bool { return m.ServePeerRequest("/version") == http.StatusOK },
 			func() bool { _, err := m.Client().Status(t.Context(), ""); return err == nil },
 		} {
-			asking.Go(func() {
-				for ask() {
+			wg.Go(func() {
+				for request() {
 					select {
-					case asked <- struct{}{}:
+					case responded <- struct{}{}:
 					default:
 					}
 				}
 			})
 		}
-		waitFor(t, "answers", asked)
+		waitFor(t, "a response", responded)
 		stop(t, m)
-		asking.Wait()
+		wg.Wait()
 		if got := m.ServePeerRequest("/version"); got != http.StatusServiceUnavailable {
 			t.Fatalf("after the stop: %d", got)
 		}

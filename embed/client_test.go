@@ -24,7 +24,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// failingKV answers the first n calls of each kind with err, after making them.
+// failingKV fails the first n calls with err. A failed write still takes effect.
 type failingKV struct {
 	pb.KVClient
 	n     int64
@@ -99,9 +99,9 @@ func TestReadsAreRepeatedWritesAreNot(t *testing.T) {
 			return err
 		}, false},
 	} {
-		for _, passing := range []error{rpctypes.ErrGRPCLeaderChanged, rpctypes.ErrGRPCNoLeader,
+		for _, transient := range []error{rpctypes.ErrGRPCLeaderChanged, rpctypes.ErrGRPCNoLeader,
 			rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCTimeoutDueToLeaderFail} {
-			f := &failingKV{n: 3, err: passing}
+			f := &failingKV{n: 3, err: transient}
 			c := m.NewClient(embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { f.KVClient = kv; return f }})
 			err := tt.do(t.Context(), c)
 			c.Close()
@@ -127,9 +127,9 @@ func TestReadEndsWithItsContext(t *testing.T) {
 		t.Errorf("got %v, want DeadlineExceeded", err)
 	}
 	if f.calls.Load() < 2 {
-		t.Error("not repeated")
+		t.Error("the read was not retried")
 	}
-	f.err = rpctypes.ErrGRPCCompacted // says nothing that would pass
+	f.err = rpctypes.ErrGRPCCompacted // a permanent error
 	f.calls.Store(0)
 	if _, err := c.Get(t.Context(), "k"); !errors.Is(err, rpctypes.ErrCompacted) || f.calls.Load() != 1 {
 		t.Errorf("got %v after %d calls, want ErrCompacted at once", err, f.calls.Load())
@@ -156,7 +156,7 @@ func TestKeepAlive(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := <-ch; r == nil || r.TTL != 60 {
-		t.Errorf("keep-alive said %+v", r)
+		t.Errorf("keep-alive response: %+v", r)
 	}
 	if _, err := c.Revoke(ctx, l.ID); err != nil {
 		t.Fatal(err)
@@ -209,7 +209,7 @@ func TestSocket(t *testing.T) {
 			t.Error(err)
 		}
 		if r := <-w; len(r.Events) != 1 {
-			t.Errorf("watch said %+v", r)
+			t.Errorf("watch response: %+v", r)
 		}
 		began := time.Now()
 		stop(t, m) // with a client and its watch open
@@ -244,7 +244,7 @@ func TestOneTakesSocket(t *testing.T) {
 				started++
 				stop(t, m)
 			} else if !errors.Is(errs[i], embed.ErrSocket) {
-				t.Errorf("got %v, want that the socket is in use", errs[i])
+				t.Errorf("got %v, want ErrSocket", errs[i])
 			}
 		}
 		if started != 1 {
@@ -269,7 +269,7 @@ func dial(t *testing.T, socket string) *clientv3.Client {
 	return c
 }
 
-// Close with a hundred watches open and further clients that nobody closes.
+// Stop returns promptly with a hundred open watches and an unclosed client.
 func TestStopWithEverythingOpen(t *testing.T) {
 	checkLeaks(t)
 	m := startReady(t, fastConfig(t))
@@ -303,7 +303,7 @@ func TestStopWithEverythingOpen(t *testing.T) {
 		t.Errorf("stop took %v", d)
 	}
 	for range 100 {
-		waitFor(t, "a watch to end", ended)
+		waitFor(t, "a watch to close", ended)
 	}
 	for range alive {
 	}

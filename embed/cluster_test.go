@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// startCluster starts n members that know each other, with a configuration that may be changed.
+// startCluster starts n members, applying change to each configuration, and waits until they are ready.
 func startCluster(t *testing.T, n int, change ...func(*embed.Config)) []*embed.Member {
 	t.Helper()
 	ms := startFounders(t, n, change...)
@@ -22,7 +22,7 @@ func startCluster(t *testing.T, n int, change ...func(*embed.Config)) []*embed.M
 	return ms
 }
 
-// startFounders does not wait for a leader.
+// startFounders is like startCluster, but does not wait for a leader.
 func startFounders(t *testing.T, n int, change ...func(*embed.Config)) []*embed.Member {
 	t.Helper()
 	founders := map[string]string{}
@@ -33,7 +33,7 @@ func startFounders(t *testing.T, n int, change ...func(*embed.Config)) []*embed.
 	for i := range n {
 		c := fastConfig(t)
 		c.Name = fmt.Sprint("m", i)
-		c.Tick, c.Election = 50*time.Millisecond, time.Second // or a busy machine never ends an election
+		c.Tick, c.Election = 50*time.Millisecond, time.Second // otherwise elections never finish on a busy machine
 		c.PeerURL, c.InitialCluster = founders[c.Name], founders
 		for _, f := range change {
 			f(&c)
@@ -48,7 +48,7 @@ func startFounders(t *testing.T, n int, change ...func(*embed.Config)) []*embed.
 	return ms
 }
 
-// leader is the member that leads.
+// leader waits for a leader among ms and returns it.
 func leader(t *testing.T, ms []*embed.Member) *embed.Member {
 	t.Helper()
 	var l *embed.Member
@@ -83,22 +83,22 @@ func TestStopTransfersLeadership(t *testing.T) {
 		close(reads)
 	}()
 	stop(t, old)
-	waitFor(t, "the change of leader", changed)
+	waitFor(t, "the leader change", changed)
 	leader(t, rest)
 	if _, err := rest[1].Client().Get(ctx, "k"); err != nil {
 		t.Error(err)
 	}
 	cancel()
 	for err := range reads {
-		t.Error("a read ended with", err)
+		t.Error("a read failed:", err)
 	}
 	if got := len(rest[0].Members()); got != 3 {
 		t.Errorf("stopping changed the membership: %d members", got)
 	}
 }
 
-// All members that stop at once are soon gone: the one that leads does not wait
-// for a successor that stops too. On a busy machine that may need another try.
+// Members that stop together exit quickly: the leader does not wait for a successor that is stopping too. The test
+// retries, since the machine may be busy.
 func TestStopAllAtOnce(t *testing.T) {
 	t.Parallel()
 	for try := 1; ; try++ {
@@ -127,15 +127,15 @@ func TestStopAllAtOnce(t *testing.T) {
 func TestRemovedMember(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3, func(c *embed.Config) {
-		c.EtcdConfig = func(e *embed.EtcdConfig) { e.StrictReconfigCheck = false } // it wants to have seen all members for five seconds
+		c.EtcdConfig = func(e *embed.EtcdConfig) { e.StrictReconfigCheck = false } // the check requires five seconds of connectivity
 	})
 	gone := without(ms, leader(t, ms))[0]
 	rest := without(ms, gone)
-	eventually(t, "it can be removed", func() bool {
+	eventually(t, "the member is removed", func() bool {
 		_, err := rest[0].Client().MemberRemove(t.Context(), gone.Status().ID)
 		return err == nil
 	})
-	waitFor(t, "it learns of it", gone.Done())
+	waitFor(t, "the removed member to exit", gone.Done())
 	if err := gone.Err(); !errors.Is(err, embed.ErrRemoved) {
 		t.Errorf("Err is %v, want ErrRemoved", err)
 	}
@@ -144,10 +144,10 @@ func TestRemovedMember(t *testing.T) {
 	if err := gone.Stop(ctx); !errors.Is(err, embed.ErrRemoved) {
 		t.Errorf("Stop returned %v, want ErrRemoved", err)
 	}
-	eventually(t, "the others know", func() bool { return len(rest[0].Members()) == 2 })
+	eventually(t, "the others apply the removal", func() bool { return len(rest[0].Members()) == 2 })
 }
 
-// Without a quorum, calls end with their context, and Status says who leads: 0.
+// Without a quorum, calls fail when their context expires, and Status reports no leader.
 func TestNoQuorum(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 2)
@@ -160,10 +160,10 @@ func TestNoQuorum(t *testing.T) {
 		t.Errorf("read: %v, want DeadlineExceeded", err)
 	}
 	if _, err := m.Client().Put(ctx, "k", "v"); err == nil {
-		t.Error("a write went through")
+		t.Error("a write succeeded")
 	}
 	if _, err := m.Client().KeepAliveOnce(ctx, 1); err == nil {
-		t.Error("a renewal went through")
+		t.Error("a renewal succeeded")
 	}
 }
 
@@ -176,24 +176,24 @@ func TestLostWrites(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var writers sync.WaitGroup
-	var enough atomic.Bool
+	var stopping atomic.Bool
 	for i := range 100 {
 		writers.Go(func() {
-			for !enough.Load() {
+			for !stopping.Load() {
 				rest[i%2].Client().Put(ctx, fmt.Sprint("k", i), "")
 			}
 		})
 	}
 	changed := rest[0].LeaderChanged()
 	stop(t, old)
-	waitFor(t, "the change of leader", changed)
-	enough.Store(true)
-	answered := make(chan struct{})
-	go func() { writers.Wait(); close(answered) }()
+	waitFor(t, "the leader change", changed)
+	stopping.Store(true)
+	returned := make(chan struct{})
+	go func() { writers.Wait(); close(returned) }()
 	select {
-	case <-answered:
+	case <-returned:
 	case <-time.After(5 * time.Second): // etcd waits for seven
-		t.Error("a write is still waited for")
+		t.Error("a lost write is still pending")
 	}
 	cancel()
 	writers.Wait()

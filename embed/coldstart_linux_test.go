@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// A walk over the data of a stopped member does not wait for the disk at each page that is not cached.
+// A scan of a stopped member's database reads ahead instead of faulting on each uncached page.
 func TestColdWalkReadsLargePieces(t *testing.T) {
 	t.Parallel()
 	const pages = 500
@@ -40,8 +40,8 @@ func TestColdWalkReadsLargePieces(t *testing.T) {
 	}
 	switch waits := after.Majflt - before.Majflt; {
 	case after.Inblock == before.Inblock:
-		t.Skip("the temporary directory is on no disk")
+		t.Skip("the temporary directory is not backed by a disk")
 	case waits > pages/4:
-		t.Errorf("the walk waited %d times for %d pages", waits, pages)
+		t.Errorf("%d major faults for %d pages", waits, pages)
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// startWithoutTimer starts a member whose database etcd's timer does not commit. It returns when the entries of the
-// start are committed.
+// startWithoutTimer starts a member without etcd's periodic backend commit. It returns once the startup entries are
+// committed.
 func startWithoutTimer(t *testing.T, c embed.Config) *embed.Member {
 	c.EtcdConfig = func(e *embed.EtcdConfig) { e.BackendBatchInterval = time.Hour }
 	m := startReady(t, c)
@@ -39,7 +39,7 @@ func databaseHas(c embed.Config, text string) bool {
 	return bytes.Contains(file, []byte(text))
 }
 
-// A small write reaches only the log. A member that starts on these files shows it at once, without a leader.
+// A small write reaches only the WAL. A member that starts on these files serves it immediately, without a leader.
 func TestSmallWriteWaitsInLog(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -56,7 +56,7 @@ func TestSmallWriteWaitsInLog(t *testing.T) {
 		}
 		value = fmt.Sprint("small write ", try)
 		putValue(t, m, "k", value)
-		eventually(t, "the files say that all entries are committed", func() bool {
+		eventually(t, "the WAL marks all entries as committed", func() bool {
 			time.Sleep(500 * time.Millisecond) // a copy is costly
 			if os.RemoveAll(crashed.Dir) != nil || os.CopyFS(crashed.Dir, os.DirFS(c.Dir)) != nil {
 				return false
@@ -98,7 +98,7 @@ func TestWorkIsCommitted(t *testing.T) {
 	}
 }
 
-// A start does not load the large writes of the past into memory.
+// A restart does not load old large writes into memory.
 func TestRestartLoadsLittleLog(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -20,11 +20,11 @@ import (
 // Services that clientv3 derives from an in-process client behave like the client's own.
 func TestMadeOfClient(t *testing.T) {
 	t.Parallel()
-	seat := clientslot.New()
-	t.Cleanup(seat.Close)
+	router := clientslot.New()
+	t.Cleanup(router.Close)
 	m := startReady(t, fastConfig(t))
-	seat.Put(m)
-	for who, c := range map[string]*clientv3.Client{"the member's client": m.Client(), "the seat's client": seat.Client()} {
+	router.Put(m)
+	for who, c := range map[string]*clientv3.Client{"the member's client": m.Client(), "the seat's client": router.Client()} {
 		t.Run(who, func(t *testing.T) {
 			ctx := t.Context()
 			kv := clientv3.NewKV(c)
@@ -51,7 +51,7 @@ func TestMadeOfClient(t *testing.T) {
 				seen = append(seen, r.Events...)
 			}
 			if e := seen[1]; string(e.Kv.Value) != "2" || string(e.PrevKv.GetValue()) != "1" {
-				t.Errorf("the watch said %v", e)
+				t.Errorf("watch event: %v", e)
 			}
 			if r, err := kv.Get(ctx, "made/a"); err != nil || string(r.Kvs[0].Value) != "2" || r.Kvs[0].Lease != int64(l.ID) {
 				t.Errorf("get: %v, %v", r, err)
@@ -72,7 +72,7 @@ func TestMadeOfClient(t *testing.T) {
 				t.Errorf("auth can be turned on: %v", err)
 			}
 			if _, err := kv.Get(ctx, ""); !errors.Is(err, rpctypes.ErrEmptyKey) {
-				t.Errorf("get of nothing: %v", err)
+				t.Errorf("get with an empty key: %v", err)
 			}
 			if _, err := leases.Revoke(ctx, l.ID); err != nil {
 				t.Error(err)
@@ -81,8 +81,8 @@ func TestMadeOfClient(t *testing.T) {
 	}
 }
 
-// A watch that clientv3 makes of a client in process ends as the client's own: by its
-// context, by a compaction, and with the member.
+// A watch derived from an in-process client closes like the client's own: on cancellation, on compaction, and when the
+// member stops.
 func TestMadeWatchEnds(t *testing.T) {
 	t.Parallel()
 	m := startReady(t, fastConfig(t))
@@ -98,11 +98,11 @@ func TestMadeWatchEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := <-w.Watch(ctx, "k", clientv3.WithRev(1)); r.CompactRevision != 3 || !errors.Is(r.Err(), rpctypes.ErrCompacted) {
-		t.Errorf("of the past: %+v", r)
+		t.Errorf("watch of a compacted revision: %+v", r)
 	}
-	mine, end := context.WithCancel(ctx)
+	mine, cancel := context.WithCancel(ctx)
 	ended := w.Watch(mine, "k")
-	end()
+	cancel()
 	for r := range ended {
 		if r.Err() != nil {
 			t.Errorf("a cancelled watch ended with %v", r.Err())
@@ -120,7 +120,7 @@ func TestGetStream(t *testing.T) {
 	t.Parallel()
 	m := startReady(t, fastConfig(t))
 	c, ctx := m.Client(), t.Context()
-	for i := range 30 { // etcd begins with parts of ten
+	for i := range 30 { // etcd's first chunk has ten keys
 		if _, err := c.Put(ctx, fmt.Sprintf("s/%02d", i), "v"); err != nil {
 			t.Fatal(err)
 		}
@@ -135,9 +135,9 @@ func TestGetStream(t *testing.T) {
 			t.Errorf("%s: %v, %v", name, r, err)
 		}
 		if parts, err = kv.GetStream(ctx, ""); err != nil {
-			t.Errorf("%s: an error comes with the parts, but here was %v", name, err)
+			t.Errorf("%s: GetStream returned %v, want the error in the stream", name, err)
 		} else if _, err := clientv3.GetStreamToGetResponse(parts); !errors.Is(err, rpctypes.ErrEmptyKey) {
-			t.Errorf("%s: of nothing: %v", name, err)
+			t.Errorf("%s: empty key: %v", name, err)
 		}
 	}
 }
@@ -145,16 +145,16 @@ func TestGetStream(t *testing.T) {
 // Closing the process's shared client does not affect its other users.
 func TestSharedClientIsClosed(t *testing.T) {
 	t.Parallel()
-	seat := clientslot.New()
-	t.Cleanup(seat.Close)
-	seat.Put(startReady(t, fastConfig(t)))
-	mine, ctx := seat.Client(), t.Context()
+	router := clientslot.New()
+	t.Cleanup(router.Close)
+	router.Put(startReady(t, fastConfig(t)))
+	mine, ctx := router.Client(), t.Context()
 	l, err := mine.Grant(ctx, 60)
 	if err != nil {
 		t.Fatal(err)
 	}
 	before := mine.Watch(ctx, "k")
-	if err := seat.Client().Close(); err != nil {
+	if err := router.Client().Close(); err != nil {
 		t.Errorf("close: %v", err)
 	}
 	after := mine.Watch(ctx, "k")
@@ -163,21 +163,20 @@ func TestSharedClientIsClosed(t *testing.T) {
 	}
 	for _, w := range []clientv3.WatchChan{before, after} {
 		if r := <-w; len(r.Events) != 1 {
-			t.Errorf("a watch said %+v", r)
+			t.Errorf("watch response: %+v", r)
 		}
 	}
 	if alive, err := mine.KeepAlive(ctx, l.ID); err != nil || <-alive == nil {
 		t.Errorf("keep-alive: %v", err)
 	}
-	s, err := concurrency.NewSession(seat.Client()) // which refuses a closed client
+	s, err := concurrency.NewSession(router.Client()) // which refuses a closed client
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.Close()
 }
 
-// etcd's own lock and election services, on the socket and in process, leave nothing
-// behind, though somebody still waits.
+// etcd's lock and election services leak nothing, on the socket or in process, even if a caller is still waiting.
 func TestRecipesOfEtcd(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)
@@ -187,7 +186,7 @@ func TestRecipesOfEtcd(t *testing.T) {
 		ctx := t.Context()
 		conn := c.ActiveConnection()
 		name := []byte(fmt.Sprint("lock", i))
-		post := []byte(fmt.Sprint("post", i))
+		election := []byte(fmt.Sprint("post", i))
 		locks, elections := v3lockpb.NewLockClient(conn), v3electionpb.NewElectionClient(conn)
 		held, err := locks.Lock(ctx, &v3lockpb.LockRequest{Name: name})
 		if err != nil {
@@ -205,11 +204,11 @@ func TestRecipesOfEtcd(t *testing.T) {
 			t.Fatal(err)
 		}
 		go locks.Lock(context.Background(), &v3lockpb.LockRequest{Name: name}) // until the member stops
-		won, err := elections.Campaign(ctx, &v3electionpb.CampaignRequest{Name: post, Value: []byte("me")})
+		won, err := elections.Campaign(ctx, &v3electionpb.CampaignRequest{Name: election, Value: []byte("me")})
 		if err != nil {
 			t.Fatal(err)
 		}
-		observed, err := elections.Observe(ctx, &v3electionpb.LeaderRequest{Name: post})
+		observed, err := elections.Observe(ctx, &v3electionpb.LeaderRequest{Name: election})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -219,7 +218,7 @@ func TestRecipesOfEtcd(t *testing.T) {
 		if _, err := elections.Proclaim(ctx, &v3electionpb.ProclaimRequest{Leader: won.Leader, Value: []byte("still me")}); err != nil {
 			t.Error(err)
 		}
-		if r, err := elections.Leader(ctx, &v3electionpb.LeaderRequest{Name: post}); err != nil || string(r.Kv.Value) != "still me" {
+		if r, err := elections.Leader(ctx, &v3electionpb.LeaderRequest{Name: election}); err != nil || string(r.Kv.Value) != "still me" {
 			t.Errorf("the leader is %v, %v", r, err)
 		}
 	}

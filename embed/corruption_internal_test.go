@@ -72,18 +72,18 @@ func TestSnapshotOfCorruptDatabase(t *testing.T) {
 	if err := startWithPages(t).SendSnapshot(t.Context(), &sent); err != nil {
 		t.Fatal(err)
 	}
-	whole := sent.Bytes()[:sent.Len()-sha256.Size]
-	overlong := bytes.Clone(whole)
+	intact := sent.Bytes()[:sent.Len()-sha256.Size]
+	overlong := bytes.Clone(intact)
 	for page := range slices.Chunk(overlong, os.Getpagesize()) {
 		if bytes.Contains(page, []byte("key-20")) {
-			page[13] ^= 4 // how many pages continue this one; a mere read ignores that
+			page[13] ^= 4 // the overflow count, which a plain read ignores
 		}
 	}
 	for name, db := range map[string][]byte{
-		"nothing":    whole,
+		"nothing":    intact,
 		"a page":     overlong,
-		"a record":   bytes.ReplaceAll(whole, []byte("\x0a\x06key-20"), []byte("\x0e\x06key-20")),
-		"a revision": bytes.ReplaceAll(whole, []byte("\x00\x16_\x00"), []byte("\x00\x16^\x00")),
+		"a record":   bytes.ReplaceAll(intact, []byte("\x0a\x06key-20"), []byte("\x0e\x06key-20")),
+		"a revision": bytes.ReplaceAll(intact, []byte("\x00\x16_\x00"), []byte("\x00\x16^\x00")),
 	} {
 		path := t.TempDir() + "/s.db"
 		sum := sha256.Sum256(db)
@@ -91,7 +91,7 @@ func TestSnapshotOfCorruptDatabase(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := memberdir.CheckSnapshot(path); errors.Is(err, ErrSnapshot) == (name == "nothing") {
-			t.Errorf("%s is damaged: %v", name, err)
+			t.Errorf("%s is corrupt: %v", name, err)
 		}
 	}
 }
@@ -117,7 +117,7 @@ func TestReadHitsCorruptPage(t *testing.T) {
 			}
 			<-m.Done()
 			if err := m.Err(); !errors.Is(err, ErrDamaged) || errors.Is(err, ErrRestartProcess) {
-				t.Errorf("the member cannot heal after %v", err)
+				t.Errorf("the member cannot recover from %v", err)
 			}
 		})
 	}
@@ -139,8 +139,7 @@ func TestRaftSnapshotClearsWitness(t *testing.T) {
 func TestRaftSnapshotMustFit(t *testing.T) {
 	t.Parallel()
 	m := startWithPages(t)
-	// A member that applies an entry needs no copy. So the last put and etcd's own first entries must be applied
-	// before.
+	// A member that is applying entries needs no raft snapshot, so wait for the last put and etcd's initial entries.
 	for m.srv.ClusterVersion() == nil || m.srv.AppliedIndex() < m.srv.CommittedIndex() {
 		time.Sleep(time.Millisecond)
 	}

@@ -24,26 +24,26 @@ func TestDeadConnectionsAreClosed(t *testing.T) {
 	}
 	var cut []socket
 	eventually(t, "there are two streams from each member to the other", func() bool {
-		cut = sockets(t, ports)
+		cut = dupSockets(t, ports)
 		conns := 0
 		for _, s := range cut {
 			if s.remote != 0 {
 				conns++
 			}
 		}
-		if conns < 8 { // with both their ends
-			release(cut)
+		if conns < 8 { // both ends of each are counted
+			closeSockets(cut)
 			return false
 		}
 		return true
 	})
-	defer release(cut)
+	defer closeSockets(cut)
 	for _, s := range cut {
-		s.swallow(t)
+		s.dropPackets(t)
 	}
 	for _, s := range cut {
 		if s.remote != 0 {
-			eventually(t, "a connection that is silent has ended", func() bool { return s.state(t) == tcpClose })
+			eventually(t, "the dead connection is closed", func() bool { return s.state(t) == tcpClose })
 		}
 	}
 	for _, s := range cut {
@@ -51,7 +51,7 @@ func TestDeadConnectionsAreClosed(t *testing.T) {
 			s.heal(t)
 		}
 	}
-	eventually(t, "a write goes through", func() bool {
+	eventually(t, "a write succeeds", func() bool {
 		_, err := ms[0].Client().Put(t.Context(), "k", "v")
 		return err == nil // there may be no leader yet
 	})
@@ -70,7 +70,7 @@ func portOf(t *testing.T, s string) int {
 	return p
 }
 
-// socket is a copy of a TCP socket of this process.
+// socket is a duplicate descriptor of one of this process's TCP sockets.
 type socket struct {
 	fd            int
 	local, remote int // ports; remote is 0 for a listener
@@ -78,9 +78,8 @@ type socket struct {
 
 const tcpClose = 7 // TCP_CLOSE
 
-// sockets are copies of those of this process with one of these ports at either
-// end.
-func sockets(t *testing.T, ports map[int]bool) (found []socket) {
+// dupSockets duplicates this process's sockets that have one of the ports at either end.
+func dupSockets(t *testing.T, ports map[int]bool) (found []socket) {
 	t.Helper()
 	all, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
@@ -95,8 +94,8 @@ func sockets(t *testing.T, ports map[int]bool) (found []socket) {
 		fds = append(fds, n)
 	}
 	for _, n := range fds {
-		// Copied before it is looked at, for others may close it and its number be
-		// another's; and to a number behind all these.
+		// Duplicate before inspecting, since the descriptor may be closed and reused meanwhile. The duplicate's number
+		// is above all listed ones.
 		fd, err := unix.FcntlInt(uintptr(n), unix.F_DUPFD_CLOEXEC, slices.Max(fds)+1)
 		if err != nil {
 			continue
@@ -111,7 +110,7 @@ func sockets(t *testing.T, ports map[int]bool) (found []socket) {
 	return found
 }
 
-func release(copies []socket) {
+func closeSockets(copies []socket) {
 	for _, s := range copies {
 		unix.Close(s.fd)
 	}
@@ -124,8 +123,8 @@ func port(sa unix.Sockaddr, err error) int {
 	return 0
 }
 
-// swallow drops whatever comes for the socket before TCP sees it.
-func (s socket) swallow(t *testing.T) {
+// dropPackets drops the socket's incoming packets before TCP sees them.
+func (s socket) dropPackets(t *testing.T) {
 	t.Helper()
 	drop := []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: 0}}
 	if err := unix.SetsockoptSockFprog(s.fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &drop[0]}); err != nil {

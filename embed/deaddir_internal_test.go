@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A new directory in the place of one whose member died is a new one.
+// A directory that is recreated at a dead member's path is usable.
 func TestNewDirectoryAfterADeath(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "d")
 	if err := os.Mkdir(dir, 0o700); err != nil {

@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Each call ends with its context while a commit hangs.
+// Every call honours its deadline while a commit hangs.
 func TestDeadlinesWhileTheDiskHangs(t *testing.T) {
 	m := startReady(t, fastConfig(t))
 	c := m.Client()
@@ -23,7 +23,7 @@ func TestDeadlinesWhileTheDiskHangs(t *testing.T) {
 	}
 	resume := m.HangInCommit()
 	defer resume()
-	ends := func(name string, call func(context.Context) (any, error)) (err error) {
+	checkTimeout := func(name string, call func(context.Context) (any, error)) (err error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		returned := make(chan struct{})
@@ -37,21 +37,21 @@ func TestDeadlinesWhileTheDiskHangs(t *testing.T) {
 		}
 		return err
 	}
-	err = ends("a local read", func(ctx context.Context) (any, error) { return c.Get(ctx, "k", clientv3.WithSerializable()) })
+	err = checkTimeout("a local read", func(ctx context.Context) (any, error) { return c.Get(ctx, "k", clientv3.WithSerializable()) })
 	if !strings.Contains(err.Error(), "in this process") || !m.HeldUp() {
 		t.Errorf("the cause is not named: %v", err)
 	}
-	ends("Get", func(ctx context.Context) (any, error) { return c.Get(ctx, "k") })
-	ends("Txn", func(ctx context.Context) (any, error) { return c.Txn(ctx).Then(clientv3.OpGet("k")).Commit() })
-	ends("KeepAliveOnce", func(ctx context.Context) (any, error) { return c.KeepAliveOnce(ctx, lease.ID) })
-	ends("Status", func(ctx context.Context) (any, error) { return c.Status(ctx, "") })
-	ends("Watch", func(ctx context.Context) (any, error) {
+	checkTimeout("Get", func(ctx context.Context) (any, error) { return c.Get(ctx, "k") })
+	checkTimeout("Txn", func(ctx context.Context) (any, error) { return c.Txn(ctx).Then(clientv3.OpGet("k")).Commit() })
+	checkTimeout("KeepAliveOnce", func(ctx context.Context) (any, error) { return c.KeepAliveOnce(ctx, lease.ID) })
+	checkTimeout("Status", func(ctx context.Context) (any, error) { return c.Status(ctx, "") })
+	checkTimeout("Watch", func(ctx context.Context) (any, error) {
 		return c.Watch(ctx, "k", clientv3.WithCreatedNotify()), ctx.Err()
 	})
-	ends("Put", func(ctx context.Context) (any, error) { return c.Put(ctx, "k", "v") })
-	ends("Grant", func(ctx context.Context) (any, error) { return c.Grant(ctx, 600) })
+	checkTimeout("Put", func(ctx context.Context) (any, error) { return c.Put(ctx, "k", "v") })
+	checkTimeout("Grant", func(ctx context.Context) (any, error) { return c.Grant(ctx, 600) })
 	resume()
-	eventually(t, "the stuck calls end", func() bool { return !m.HeldUp() })
+	eventually(t, "the stuck calls return", func() bool { return !m.HeldUp() })
 }
 
 // A write that times out during a defragmentation is not sent later.
@@ -59,12 +59,12 @@ func TestDeadlinesDuringDefrag(t *testing.T) {
 	cfg := fastConfig(t)
 	m := startReady(t, cfg)
 	c := m.Client()
-	resume := sync.OnceValue(m.Server().Backend().Snapshot().Close) // a rewrite waits for this reader
+	resume := sync.OnceValue(m.Server().Backend().Snapshot().Close) // defragmentation waits for this reader
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	defer resume()
 	calls.Go(func() { m.Server().Defragment() })
-	eventually(t, "the file is rewritten", func() bool {
+	eventually(t, "defragmentation starts", func() bool {
 		temp, _ := filepath.Glob(filepath.Join(cfg.Dir, "member", "snap", "db.tmp.*"))
 		return len(temp) > 0
 	})
@@ -85,13 +85,13 @@ func TestDeadlinesDuringDefrag(t *testing.T) {
 		waitFor(t, name, returned)
 	}
 	resume()
-	eventually(t, "writes go on", func() bool { _, err := c.Put(t.Context(), "later", ""); return err == nil })
+	eventually(t, "writes resume", func() bool { _, err := c.Put(t.Context(), "later", ""); return err == nil })
 	if r, err := c.Get(t.Context(), "k"); err != nil || r.Count != 0 {
-		t.Errorf("after the rewrite: %v, %v", r, err)
+		t.Errorf("after defragmentation: %v, %v", r, err)
 	}
 }
 
-// An empty end of a range means one key, as it does on the network.
+// An empty range end selects a single key, as it does over gRPC.
 func TestEmptyRangeEnd(t *testing.T) {
 	c := startReady(t, fastConfig(t)).Client()
 	if _, err := c.Put(t.Context(), "b", ""); err != nil {

@@ -31,9 +31,9 @@ func TestVirtualQuota(t *testing.T) {
 		ctx := t.Context()
 		value := strings.Repeat("x", 256<<10)
 		n := 0
-		for ; !errors.Is(err, rpctypes.ErrNoSpace) && n < 100; n++ { // of the one before nobody may know
+		for ; !errors.Is(err, rpctypes.ErrNoSpace) && n < 100; n++ { // the previous write's outcome may be unknown
 			_, err = c.Put(ctx, fmt.Sprint("k", n), value)
-			time.Sleep(100 * time.Millisecond) // the size is looked at that often
+			time.Sleep(100 * time.Millisecond) // the size is sampled at this interval
 		}
 		if !errors.Is(err, rpctypes.ErrNoSpace) {
 			t.Fatalf("after %d values: %v", n, err)
@@ -51,7 +51,7 @@ func TestVirtualQuota(t *testing.T) {
 			t.Error(err)
 		}
 		if r, err := c.Get(ctx, fmt.Sprint("k", n-3)); err != nil || len(r.Kvs) != 1 {
-			t.Errorf("what was not deleted: %v, %v", r, err)
+			t.Errorf("get of a remaining key: %v, %v", r, err)
 		}
 		if err := m.Stop(ctx); err != nil {
 			t.Error(err)
@@ -59,7 +59,7 @@ func TestVirtualQuota(t *testing.T) {
 	})
 }
 
-// A compaction copies the pages in which large values lie beside old revisions, and the file outgrows the quota.
+// A compaction copies pages that hold both large values and old revisions, so the file outgrows the quota.
 func TestReserveOutlastsCompaction(t *testing.T) {
 	const quota = 16 << 20
 	dir := t.TempDir()
@@ -118,27 +118,27 @@ func TestDefragExcludesRaftSnapshots(t *testing.T) {
 	if _, err := c.Compact(ctx, gone.Header.Revision, clientv3.WithCompactPhysical()); err != nil && !errors.Is(err, rpctypes.ErrCompacted) {
 		t.Fatal(err)
 	}
-	eventually(t, "its content is small", func() bool {
+	eventually(t, "the size in use drops", func() bool {
 		s.KV().Commit()
 		return s.Backend().SizeInUse() < cfg.QuotaBytes/2
 	})
 
-	reader := s.Backend().Snapshot() // a file that is read is not replaced yet
+	reader := s.Backend().Snapshot() // an open reader delays the file's replacement
 	if _, err := s.Alarm(ctx, &pb.AlarmRequest{MemberID: m.Status().ID, Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the file is rewritten", func() bool {
+	eventually(t, "defragmentation starts", func() bool {
 		temp, _ := filepath.Glob(filepath.Join(cfg.Dir, "member", "snap", "db.tmp.*"))
 		return len(temp) > 0
 	})
-	asked := make(chan struct{})
-	go func() { s.Backend(); close(asked) }()
+	returned := make(chan struct{})
+	go func() { s.Backend(); close(returned) }()
 	select {
-	case <-asked:
-		t.Error("the database is given out while it is rewritten")
+	case <-returned:
+		t.Error("Backend returned during defragmentation")
 	case <-time.After(time.Second):
 	}
 	reader.Close()
-	waitFor(t, "the database", asked)
-	eventually(t, "writes go on", func() bool { _, err := c.Put(ctx, "k", "v"); return err == nil })
+	waitFor(t, "the database", returned)
+	eventually(t, "writes resume", func() bool { _, err := c.Put(ctx, "k", "v"); return err == nil })
 }

@@ -16,8 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// The real server keeps to the table of package refusal: an error means "no effect" exactly if the
-// write has not happened.
+// The real server agrees with package etcderr: an error means "no effect" if and only if the write did not happen.
 func TestErrorTable(t *testing.T) {
 	t.Parallel()
 	t.Run("no effect", errorsWithoutEffect)
@@ -45,7 +44,7 @@ func errorsWithoutEffect(t *testing.T) {
 		}
 	}
 	for way, client := range map[string]*clientv3.Client{"in process": m.Client(), "on the socket": dial(t, c.Socket)} {
-		// A good put comes first, so a transaction that is executed in part would show.
+		// A valid put comes first, so that a partially applied transaction is detected.
 		write := func(want error, ops ...clientv3.Op) {
 			before := revision()
 			_, err := client.Txn(ctx).Then(append([]clientv3.Op{clientv3.OpPut("k", "v")}, ops...)...).Commit()
@@ -67,7 +66,7 @@ func errorsWithoutEffect(t *testing.T) {
 
 		_, err := client.Grant(ctx, math.MaxInt64)
 		if left, _ := client.Leases(ctx); !errors.Is(err, rpctypes.ErrLeaseTTLTooLarge) || !etcderr.Refused(err) || len(left.Leases) > 0 {
-			t.Errorf("%s: a lease for ever ends with %v, and leaves %v", way, err, left)
+			t.Errorf("%s: a grant with an excessive TTL returned %v, and left %v", way, err, left)
 		}
 	}
 }
@@ -104,7 +103,7 @@ func errorsAfterTheProposal(t *testing.T) {
 	}
 }
 
-// manualContext is a context that ends with err when the test closes done.
+// manualContext is a context that is cancelled with err when the test closes done.
 type manualContext struct {
 	context.Context
 	done chan struct{}

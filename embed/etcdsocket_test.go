@@ -43,7 +43,7 @@ func TestSocketIsServedAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the socket can be kept", func() bool { put(); again, err := m.KeepSocket(); return !again && err == nil })
+	eventually(t, "KeepSocket finds the socket intact", func() bool { put(); again, err := m.KeepSocket(); return !again && err == nil })
 	for range 2 {
 		if err := os.RemoveAll(dir); err != nil {
 			t.Fatal(err)
@@ -55,22 +55,22 @@ func TestSocketIsServedAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		if again, err := m.KeepSocket(); !again || err != nil {
-			t.Fatalf("served again: %v, %v", again, err)
+			t.Fatalf("KeepSocket after the removal: %v, %v", again, err)
 		}
 		if again, err := m.KeepSocket(); again || err != nil {
-			t.Fatalf("served twice: %v, %v", again, err)
+			t.Fatalf("second KeepSocket: %v, %v", again, err)
 		}
 		if fi, err := os.Stat(c.Socket); err != nil || fi.Mode().Perm() != 0o600 {
 			t.Errorf("the socket is %v, %v", fi, err)
 		}
 		client.ActiveConnection().ResetConnectBackoff()
 		put()
-		page := get(t, c.Socket, "/version")
+		page := httpGet(t, c.Socket, "/version")
 		if !strings.Contains(page, "etcdserver") {
-			t.Errorf("/version says %q", page)
+			t.Errorf("/version returned %q", page)
 		}
 	}
-	// Another's socket is left alone.
+	// Another listener's socket is left alone.
 	os.Remove(c.Socket)
 	other, err := net.Listen("unix", c.Socket)
 	if err != nil {
@@ -78,11 +78,11 @@ func TestSocketIsServedAgain(t *testing.T) {
 	}
 	defer other.Close()
 	if _, err := m.KeepSocket(); !errors.Is(err, embed.ErrSocket) || !strings.Contains(err.Error(), "in use") {
-		t.Errorf("where another listens: %v", err)
+		t.Errorf("with another listener: %v", err)
 	}
 }
 
-// With a client port of etcd's own, by EtcdConfig, the socket is still served as it was.
+// The socket still works if EtcdConfig adds a client port.
 func TestSocketBesidePort(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)
@@ -117,13 +117,13 @@ func TestSocketBesidePort(t *testing.T) {
 		t.Fatal(err)
 	}
 	if again, err := m.KeepSocket(); !again || err != nil {
-		t.Fatalf("served again: %v, %v", again, err)
+		t.Fatalf("KeepSocket after the removal: %v, %v", again, err)
 	}
-	put("the socket that is served again", dial(t, c.Socket))
+	put("the recreated socket", dial(t, c.Socket))
 	put("the port after that", overTLS)
 }
 
-func get(t *testing.T, socket, path string) string {
+func httpGet(t *testing.T, socket, path string) string {
 	t.Helper()
 	tr := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)

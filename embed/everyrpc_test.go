@@ -43,12 +43,12 @@ func everyRPC(ctx context.Context, conn grpc.ClientConnInterface, seed uint64, r
 		}
 	}
 	var calls sync.WaitGroup
-	places := make(chan struct{}, 16)
+	sem := make(chan struct{}, 16)
 	for i, method := range all {
 		for round := range rounds {
-			places <- struct{}{}
+			sem <- struct{}{}
 			calls.Go(func() {
-				defer func() { <-places }()
+				defer func() { <-sem }()
 				once, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 				defer cancel()
 				send(once, conn, method, rand.New(rand.NewPCG(seed, uint64(i*rounds+round))), round == 0)
@@ -65,7 +65,7 @@ func send(ctx context.Context, conn grpc.ClientConnInterface, method protoreflec
 	request := func() proto.Message {
 		m := newMessage(method.Input())
 		if !empty {
-			fillOddly(r, m.ProtoReflect(), 3)
+			fillRandom(r, m.ProtoReflect(), 3)
 		}
 		return m
 	}
@@ -100,7 +100,7 @@ func newMessage(d protoreflect.MessageDescriptor) proto.Message {
 	return t.New().Interface()
 }
 
-func fillOddly(r *rand.Rand, m protoreflect.Message, depth int) {
+func fillRandom(r *rand.Rand, m protoreflect.Message, depth int) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
@@ -110,22 +110,22 @@ func fillOddly(r *rand.Rand, m protoreflect.Message, depth int) {
 			l := m.Mutable(f).List()
 			for range r.IntN(4) {
 				if f.Message() == nil {
-					l.Append(odd(r, f))
+					l.Append(randomValue(r, f))
 				} else if e := l.AppendMutable(); depth > 0 {
-					fillOddly(r, e.Message(), depth-1)
+					fillRandom(r, e.Message(), depth-1)
 				}
 			}
 		case f.Message() != nil:
 			if e := m.Mutable(f).Message(); depth > 0 {
-				fillOddly(r, e, depth-1)
+				fillRandom(r, e, depth-1)
 			}
 		default:
-			m.Set(f, odd(r, f))
+			m.Set(f, randomValue(r, f))
 		}
 	}
 }
 
-func odd(r *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Value {
+func randomValue(r *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Value {
 	numbers := []int64{0, 0, 1, 1, 2, 3, 7, -1, 1 << 40, math.MaxInt64, math.MinInt64}
 	texts := []string{"", "a", "a", "b", "\x00", "3.6", "3.6.0", "9.9", "3", "http://127.0.0.1:1", "x/y", strings.Repeat("x", 64<<10)}
 	n, s := numbers[r.IntN(len(numbers))], texts[r.IntN(len(texts))]
@@ -150,11 +150,11 @@ func odd(r *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Value {
 	case protoreflect.BytesKind:
 		return protoreflect.ValueOfBytes([]byte(s))
 	}
-	panic("a kind of field that no request of etcd's had: " + f.Kind().String())
+	panic("unsupported field kind: " + f.Kind().String())
 }
 
-// quickHash lets etcd hash the password of a new user in a millisecond. Under the race detector the
-// usual cost would keep all processors from the other tests for half a minute.
+// quickHash lowers the bcrypt cost to about a millisecond. Under the race detector the default cost would starve the
+// other tests for half a minute.
 func quickHash(c *embed.EtcdConfig) { c.BcryptCost = 4 }
 
 // No request of a stock client kills the process or the member, or leaves a log entry that crashes a restart.
@@ -173,7 +173,7 @@ func TestEveryRPC(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	serves := func(m *embed.Member) {
+	checkServes := func(m *embed.Member) {
 		t.Helper()
 		if m.Err() != nil {
 			t.Fatal("the member has died:", m.Err())
@@ -198,19 +198,19 @@ func TestEveryRPC(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	// etcd reads its whole log when the version of its database changes, and panics at what it does not know.
-	c.Downgrade(t.Context(), clientv3.DowngradeEnable, "3.6") // unless one of the requests was just that
-	eventually(t, "the database has the version of before", func() bool {
+	// etcd reads its entire WAL when the storage version changes, and panics on unknown entries.
+	c.Downgrade(t.Context(), clientv3.DowngradeEnable, "3.6") // fails if a random request has already enabled it
+	eventually(t, "the storage version is downgraded", func() bool {
 		s, err := c.Status(t.Context(), c.Endpoints()[0])
 		return err == nil && strings.HasPrefix(s.StorageVersion, "3.6")
 	})
-	serves(m)
+	checkServes(m)
 	stop(t, m)
-	serves(startReady(t, cfg))
+	checkServes(startReady(t, cfg))
 }
 
-// Neither does any request in an early or odd state: before the cluster has a version, without a
-// leader, on a member without a vote, and while the member stops.
+// No request kills a member in an unusual state: before the cluster has a version, without a leader, as a learner, or
+// while it stops.
 func TestEveryRPCInEachState(t *testing.T) {
 	t.Parallel()
 	storm := func(t *testing.T, m *embed.Member, c embed.Config) <-chan struct{} {
@@ -224,9 +224,9 @@ func TestEveryRPCInEachState(t *testing.T) {
 		}()
 		return done
 	}
-	lives := func(t *testing.T, m *embed.Member, done <-chan struct{}) {
+	checkAlive := func(t *testing.T, m *embed.Member, done <-chan struct{}) {
 		t.Helper()
-		waitFor(t, "all answers", done)
+		waitFor(t, "all responses", done)
 		if err := m.Err(); err != nil {
 			t.Error("the member has died:", err)
 		}
@@ -242,14 +242,14 @@ func TestEveryRPCInEachState(t *testing.T) {
 		t.Parallel()
 		c := single(t)
 		m := start(t, c)
-		lives(t, m, storm(t, m, c))
+		checkAlive(t, m, storm(t, m, c))
 	})
 	t.Run("without a leader", func(t *testing.T) {
 		t.Parallel()
 		c := single(t)
 		c.InitialCluster = map[string]string{c.Name: c.PeerURL, "b": freeURL(t), "c": freeURL(t)}
 		m := start(t, c)
-		lives(t, m, storm(t, m, c))
+		checkAlive(t, m, storm(t, m, c))
 	})
 	t.Run("stopping", func(t *testing.T) {
 		t.Parallel()
@@ -259,7 +259,7 @@ func TestEveryRPCInEachState(t *testing.T) {
 			done := storm(t, m, c)
 			time.Sleep(50 * time.Millisecond)
 			stop(t, m)
-			lives(t, m, done)
+			checkAlive(t, m, done)
 		}
 	})
 	t.Run("without a vote", func(t *testing.T) {
@@ -272,10 +272,10 @@ func TestEveryRPCInEachState(t *testing.T) {
 			t.Fatal(err)
 		}
 		m := startReady(t, c)
-		lives(t, m, storm(t, m, c))
+		checkAlive(t, m, storm(t, m, c))
 		if !m.Status().Learner {
-			t.Error("it has a vote")
+			t.Error("the learner was promoted")
 		}
-		lives(t, first, storm(t, m, c))
+		checkAlive(t, first, storm(t, m, c))
 	})
 }

@@ -22,8 +22,8 @@ func grantMarked(t *testing.T, c *clientv3.Client, m leasemark.Mark) leasemark.M
 	return m
 }
 
-// livesAfter reports whether the lease of a mark is still there after d.
-func livesAfter(t *testing.T, c *clientv3.Client, m leasemark.Mark, d time.Duration) bool {
+// existsAfter reports whether the mark's lease still exists after d.
+func existsAfter(t *testing.T, c *clientv3.Client, m leasemark.Mark, d time.Duration) bool {
 	t.Helper()
 	time.Sleep(d)
 	r, err := c.Get(t.Context(), m.Key())
@@ -34,11 +34,11 @@ func livesAfter(t *testing.T, c *clientv3.Client, m leasemark.Mark, d time.Durat
 }
 
 func TestMarkedLease(t *testing.T) {
-	const ttl, moment = 500 * time.Millisecond, 5 * time.Millisecond
+	const ttl, margin = 500 * time.Millisecond, 5 * time.Millisecond
 	withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 		c := m.Client()
 		short, plain := grantMarked(t, c, leasemark.Mark{TTL: ttl}), leasemark.Mark{Lease: int64(grant(t, c)), TTL: ttl}
-		// The key of a mark counts only on the lease that it names.
+		// A mark is valid only if its key is attached to the lease that it names.
 		if _, err := c.Put(t.Context(), plain.Key(), plain.Value(), clientv3.WithLease(grant(t, c))); err != nil {
 			t.Fatal(err)
 		}
@@ -46,11 +46,11 @@ func TestMarkedLease(t *testing.T) {
 			if _, err := c.KeepAliveOnce(t.Context(), clientv3.LeaseID(short.Lease)); err != nil {
 				t.Fatal(err)
 			}
-			if !livesAfter(t, c, short, ttl-moment) {
-				t.Fatal("the lease has ended before its TTL")
+			if !existsAfter(t, c, short, ttl-margin) {
+				t.Fatal("the lease expired before its TTL")
 			}
 		}
-		if livesAfter(t, c, short, 2*moment) {
+		if existsAfter(t, c, short, 2*margin) {
 			t.Error("the lease outlasts its TTL")
 		}
 		if r, err := c.Leases(t.Context()); err != nil || len(r.Leases) != 2 {
@@ -59,7 +59,7 @@ func TestMarkedLease(t *testing.T) {
 	})
 }
 
-// Elections are hurried only while a lease exists that needs it.
+// Early elections are enabled only while a short lease exists.
 func TestShortLeasesAreCounted(t *testing.T) {
 	withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 		c := m.Client()
@@ -70,16 +70,16 @@ func TestShortLeasesAreCounted(t *testing.T) {
 		time.Sleep(time.Second / 2)
 		for second, want := range []int64{2, 1, 1, 0} {
 			if n := m.ShortLeases(); n != want {
-				t.Errorf("%d urgent leases in second %d, want %d", n, second, want)
+				t.Errorf("%d short leases in second %d, want %d", n, second, want)
 			}
 			time.Sleep(time.Second)
 		}
 	})
 }
 
-// terms runs f with a function that starts a virtual member on the same data each time, and stops the
-// one before. So each call begins a raft term.
-func terms(t *testing.T, f func(t *testing.T, next func() *clientv3.Client)) {
+// withRestarts runs f with a function that starts or restarts a virtual member on the same data. Each call begins a new
+// raft term.
+func withRestarts(t *testing.T, f func(t *testing.T, next func() *clientv3.Client)) {
 	cfg := embed.Config{Name: "v", Dir: t.TempDir()}
 	synctest.Test(t, func(t *testing.T) {
 		var m *embed.Member
@@ -105,15 +105,15 @@ func terms(t *testing.T, f func(t *testing.T, next func() *clientv3.Client)) {
 
 // A new leader cannot know when the lease was renewed last, so it waits for the whole TTL, and no longer.
 func TestMarkedLeaseUnderNewLeader(t *testing.T) {
-	const ttl, moment = 500 * time.Millisecond, 20 * time.Millisecond
-	terms(t, func(t *testing.T, next func() *clientv3.Client) {
+	const ttl, margin = 500 * time.Millisecond, 20 * time.Millisecond
+	withRestarts(t, func(t *testing.T, next func() *clientv3.Client) {
 		m := grantMarked(t, next(), leasemark.Mark{TTL: ttl})
 		time.Sleep(ttl / 2)
 		c := next()
-		if !livesAfter(t, c, m, ttl-moment) {
+		if !existsAfter(t, c, m, ttl-margin) {
 			t.Error("the new leader has not waited for the TTL")
 		}
-		if livesAfter(t, c, m, 2*moment) {
+		if existsAfter(t, c, m, 2*margin) {
 			t.Error("the new leader waits longer than the TTL")
 		}
 	})
@@ -134,12 +134,12 @@ func TestMarksWithCheckpoints(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a longer lease ends", func() bool {
+	eventually(t, "a longer lease expires", func() bool {
 		r, err := c.TimeToLive(t.Context(), longer.ID)
 		return err == nil && r.TTL < 0
 	})
-	if !livesAfter(t, c, m, 0) {
-		t.Error("a mark counts although etcd takes checkpoints of leases")
+	if !existsAfter(t, c, m, 0) {
+		t.Error("a mark took effect although lease checkpoints are enabled")
 	}
 }
 
@@ -148,7 +148,7 @@ func TestMarksWithCheckpoints(t *testing.T) {
 func TestFixedLease(t *testing.T) {
 	const ttl = 30 * time.Second
 	for _, term := range []time.Duration{ttl / 8, ttl / 3, ttl - time.Second} {
-		terms(t, func(t *testing.T, next func() *clientv3.Client) {
+		withRestarts(t, func(t *testing.T, next func() *clientv3.Client) {
 			c := next()
 			plain, err := c.Grant(t.Context(), int64(ttl/time.Second))
 			if err != nil {
@@ -165,15 +165,15 @@ func TestFixedLease(t *testing.T) {
 					living, put[m] = append(living, m), time.Now()
 				}
 				living = slices.DeleteFunc(living, func(m leasemark.Mark) bool {
-					lives, age := livesAfter(t, c, m, 0), time.Since(put[m])
-					if (!lives && age < ttl) || (lives && age > 2*ttl) {
-						t.Fatalf("terms of %v: after %v the lease lives: %v", term, age, lives)
+					exists, age := existsAfter(t, c, m, 0), time.Since(put[m])
+					if (!exists && age < ttl) || (exists && age > 2*ttl) {
+						t.Fatalf("terms of %v: after %v the lease exists: %v", term, age, exists)
 					}
-					return !lives
+					return !exists
 				})
 			}
 			if r, err := c.TimeToLive(t.Context(), plain.ID); err != nil || r.TTL <= 0 {
-				t.Errorf("terms of %v: a lease without a mark has ended: %v", term, err)
+				t.Errorf("terms of %v: an unmarked lease expired: %v", term, err)
 			}
 		})
 	}

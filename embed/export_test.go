@@ -26,8 +26,7 @@ func (m *Member) RevokeOnServer(ctx context.Context, lease int64) error {
 	return err
 }
 
-// ListAsExpired does what the lessor does with leases that it finds overdue. It returns when the member
-// has dealt with them.
+// ListAsExpired reports leases as expired, as the lessor does. It returns once the member has processed them.
 func (m *Member) ListAsExpired(ids ...int64) {
 	var listed []*lease.Lease
 	for _, id := range ids {
@@ -54,7 +53,7 @@ func (m *Member) RevokeInTerm(term uint64, id int64) error {
 	return m.expirer.RevokeInTerm(m.ctx, term, []lease.LeaseID{lease.LeaseID(id)})
 }
 
-// ServePeerRequest answers a request of another member, also when the raft port is closed.
+// ServePeerRequest handles a peer request, even if the raft port is closed.
 func (m *Member) ServePeerRequest(path string) (status int) {
 	w := httptest.NewRecorder()
 	m.peerHandler().ServeHTTP(w, httptest.NewRequest("GET", path, nil))
@@ -64,7 +63,7 @@ func (m *Member) ServePeerRequest(path string) (status int) {
 // ReplaceLeader acts as if the process of leader id had exited.
 func (m *Member) ReplaceLeader(id uint64) { m.failover.ReplaceLeader(m.ctx, id) }
 
-// ForceCampaign makes the member a candidate of the term after that one, without pre-votes.
+// ForceCampaign makes the member a candidate in term after+1, without pre-votes.
 func (m *Member) ForceCampaign(after uint64) error {
 	self, local := uint64(m.srv.MemberID()), uint64(raft.LocalAppendThread)
 	return m.private.Raft.Step(m.ctx, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), To: &self, From: &local, Term: &after})
@@ -81,10 +80,10 @@ func (m *Member) StreamClient() http.RoundTripper { return m.private.Streams }
 // HasExited reports whether the member would consider the process of peer id to have exited.
 func (m *Member) HasExited(id uint64) bool { return m.failover.HasExited(m.ctx, id) }
 
-// LimitLog has the member keep that much of raft's log in memory, not 32 MiB.
+// LimitLog limits the in-memory raft log to limit bytes instead of 32 MiB.
 func (m *Member) LimitLog(limit int) { m.tasks.Go(func() { m.limitLog(limit) }) }
 
-// LogSize is how many bytes of raft's log are in memory.
+// LogSize returns the size of the in-memory raft log in bytes.
 func (m *Member) LogSize() (size int) {
 	log := m.private.Log
 	first, _ := log.FirstIndex()
@@ -96,7 +95,7 @@ func (m *Member) LogSize() (size int) {
 	return size
 }
 
-// BreakPort makes the kernel refuse to accept any more at the raft port, as ss -K does.
+// BreakPort shuts down the raft port's listening socket, as ss -K does.
 func (m *Member) BreakPort() error {
 	c, err := m.port.TCP().SyscallConn()
 	if err != nil {
@@ -115,7 +114,7 @@ func (m *Member) HadRemoteClients() bool { return !m.remoteClients.stalls.epoch.
 // LimitRemoteClients limits the member's connections of remote clients.
 func (m *Member) LimitRemoteClients(limit int64) { m.remoteClients.limit.Store(limit) }
 
-// SimulatePause has the member believe from now on that its process was paused a moment ago.
+// SimulatePause makes the member permanently suspect that its process was just paused.
 func (m *Member) SimulatePause() { m.remoteClients.stalls.suspectUntil.Store(math.MaxInt64) }
 
 // LimitBacklog checks the backlog once, with that limit instead of 64 MiB.
@@ -142,13 +141,13 @@ func (m *Member) HangInCommit() (resume func()) {
 	return sync.OnceFunc(tx.Unlock)
 }
 
-// HasSnapshot reports whether raft's log in memory has a snapshot.
+// HasSnapshot reports whether the in-memory raft log has a snapshot.
 func (m *Member) HasSnapshot() bool {
 	s, err := m.private.Log.Snapshot()
 	return err == nil && s.GetMetadata().GetIndex() > 0
 }
 
-// HasInLog reports whether an entry of raft's log in memory has that text.
+// HasInLog reports whether an entry of the in-memory raft log contains text.
 func (m *Member) HasInLog(text string) bool {
 	log := m.private.Log
 	first, _ := log.FirstIndex()
@@ -157,10 +156,10 @@ func (m *Member) HasInLog(text string) bool {
 	return slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return bytes.Contains(e.GetData(), []byte(text)) })
 }
 
-// ShortLeases returns the number of leases for which the member hurries an election.
+// ShortLeases returns the number of leases that enable early elections.
 func (m *Member) ShortLeases() int64 { return m.expirer.ShortLeases() }
 
-// LogCompactionPaused reports whether etcd's own bound on the log in memory is paused.
+// LogCompactionPaused reports whether etcd's compaction of the in-memory raft log is paused.
 func (m *Member) LogCompactionPaused() bool { return m.private.InflightSnapshots.Load() > 0 }
 
 // HasCorruptAlarm reports whether the member refuses writes before they reach the log.
@@ -172,7 +171,7 @@ func (m *Member) Name() string { return m.cfg.Name }
 // Purge removes old files once.
 func (m *Member) Purge() error { return m.maintainer.Purge() }
 
-// TakeNextSegment takes the prepared segment away, so that etcd prepares another. The file stays open.
+// TakeNextSegment removes the preallocated WAL segment, so that etcd allocates another. The file stays open.
 func (m *Member) TakeNextSegment() *os.File {
 	f := <-m.private.Segments.Files
 	os.Remove(f.Name())

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// etcd takes the database's lock while it holds the one of the member list. MaybeCampaign holds the
-// database's, and so must not wait for the other: both would wait for ever.
+// etcd takes the backend lock while it holds the membership lock. MaybeCampaign holds the backend lock, so waiting for
+// the membership lock would deadlock.
 func TestCampaignWhileMemberListIsLocked(t *testing.T) {
 	m, err := StartVirtual(t.Context(), Config{Name: "a", Dir: t.TempDir()})
 	if err != nil {
@@ -19,19 +19,19 @@ func TestCampaignWhileMemberListIsLocked(t *testing.T) {
 	defer m.Stop(context.Background())
 	<-m.Ready()
 	list := m.srv.Cluster().(sync.Locker)
-	list.Lock() // as while an entry about a member takes effect
-	asked := make(chan error, 1)
+	list.Lock() // as while a membership change is applied
+	result := make(chan error, 1)
 	go func() {
 		ok, err := m.failover.MaybeCampaign(m.ctx, m.srv.Term(), m.srv.AppliedIndex()+1)
 		if err == nil && !ok {
-			err = errors.New("it has not asked")
+			err = errors.New("the member did not campaign")
 		}
-		asked <- err
+		result <- err
 	}()
 	select {
-	case err = <-asked:
+	case err = <-result:
 	case <-time.After(20 * time.Second):
-		err = errors.New("it holds the database's lock, and waits for the member list's")
+		err = errors.New("MaybeCampaign waits for the membership lock while it holds the backend lock")
 	}
 	list.Unlock()
 	if err != nil {

@@ -24,9 +24,9 @@ import (
 // alive.
 func TestNextLeaderAtOnce(t *testing.T) {
 	testenv.Long(t)                       // a lost write waits for ten seconds
-	const slowElection = 20 * time.Second // which nobody waits for
+	const slowElection = 20 * time.Second // must not elapse
 	ms := startCluster(t, 3, func(c *embed.Config) {
-		if c.Name != "m0" { // which therefore leads
+		if c.Name != "m0" { // so that m0 wins the election
 			c.Tick, c.Election = slowElection/100, slowElection
 		}
 	})
@@ -40,12 +40,12 @@ func TestNextLeaderAtOnce(t *testing.T) {
 	}
 	rest := without(ms, old)
 	calls := make(chan error)
-	for i := range 20 { // some are under way when it ends
+	for i := range 20 { // some are in flight when the leader exits
 		go func() {
 			time.Sleep(time.Duration(i) * time.Millisecond)
 			_, err := rest[i%2].Client().Put(ctx, fmt.Sprint("k", i), "v")
 			if errors.Is(err, rpctypes.ErrTimeoutDueToLeaderFail) {
-				err = nil // perhaps it was written
+				err = nil // the outcome is unknown
 			}
 			calls <- err
 		}()
@@ -58,15 +58,15 @@ func TestNextLeaderAtOnce(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	// A write that was begun while the leader was being forgotten may get lost. It ends half an
-	// election after there is another leader.
+	// A write that starts while the leader is being forgotten may be lost. It fails half an election timeout after the
+	// leader change.
 	if took := time.Since(began); took > slowElection*3/4 {
 		t.Errorf("a write took %v", took)
 	}
 	if err := old.Abandon(ctx); err != nil {
 		t.Error(err)
 	}
-	for _, m := range rest { // Stop would hand on, and could wait for an election
+	for _, m := range rest { // Stop would transfer leadership, and could wait for an election
 		if err := m.Abandon(ctx); err != nil {
 			t.Error(err)
 		}
@@ -89,14 +89,14 @@ func TestFalseSuspicionKeepsLeader(t *testing.T) {
 	}
 }
 
-// After a split vote there is a leader before raft's own timer could bring one.
+// After a split vote a leader is elected before raft's election timeout.
 func TestSplitVote(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
 	const election = 30 * time.Second
 	ms := startFounders(t, 2, func(c *embed.Config) { c.Tick, c.Election = election/100, election })
 	for _, m := range ms {
-		defer m.Abandon(t.Context()) // Stop would hand on, and could wait for an election
+		defer m.Abandon(t.Context()) // Stop would transfer leadership, and could wait for an election
 	}
 	term := uint64(0)
 	for ; ms[0].Status().Leader == 0 && term < 10_000; time.Sleep(100 * time.Millisecond) { // the first election
@@ -107,7 +107,7 @@ func TestSplitVote(t *testing.T) {
 		waitFor(t, "ready", m.Ready())
 		eventually(t, "the streams are open", func() bool { return m.HasStreams(ms[1-i].Status().ID) })
 	}
-	for range 20 { // until both stand before either has the other's request
+	for range 20 { // until both campaign before either receives the other's request
 		term += 10
 		if err := errors.Join(ms[0].ForceCampaign(term), ms[1].ForceCampaign(term)); err != nil {
 			t.Fatal(err)
@@ -137,18 +137,18 @@ func TestPausedIsNotExited(t *testing.T) {
 		t.Fatal(err)
 	}
 	if m.HasExited(m.Status().ID) {
-		t.Error("it is taken for dead")
+		t.Error("HasExited is true although the port is open")
 	}
 	l.Close()
 	if !m.HasExited(m.Status().ID) {
-		t.Error("it is not taken for dead, although nobody listens")
+		t.Error("HasExited is false although the port is closed")
 	}
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	if err := m.SetPeerURL(t.Context(), "http://localhost:"+port); err != nil {
 		t.Fatal(err)
 	}
 	if m.HasExited(m.Status().ID) {
-		t.Error("it is taken for dead, although its name may be another machine's meanwhile")
+		t.Error("HasExited is true although the host name may now resolve to another machine")
 	}
 }
 
@@ -159,7 +159,7 @@ func TestCampaignDuringReplay(t *testing.T) {
 	times, _ := strconv.Atoi(cmp.Or(os.Getenv("QUORATE_HEIR"), "1"))
 	configs := map[string]embed.Config{}
 	ms := startCluster(t, 3, func(c *embed.Config) {
-		if !raceDetector { // which finds etcd's own, between a copy of the leader's data and the alarms
+		if !raceDetector { // etcd itself races on the alarm list when it installs a raft snapshot
 			c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCatchUpEntries = 5 }
 		}
 		configs[c.Name] = *c
@@ -208,7 +208,7 @@ func TestCampaignDuringReplay(t *testing.T) {
 		restart(fresh)
 		time.Sleep(time.Duration(i*7%100) * time.Millisecond)
 		restart(lead)
-		eventually(t, "writes go on", func() bool {
+		eventually(t, "writes resume", func() bool {
 			_, err := members[fresh].Client().Put(ctx, "on", "v")
 			return err == nil
 		})

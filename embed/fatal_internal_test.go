@@ -42,7 +42,7 @@ func TestFatalHookParks(t *testing.T) {
 			<-held
 			<-w.fired
 			if !errors.Is(w.err, ErrNoSpace) || !errors.Is(w.err, syscall.ENOSPC) {
-				t.Errorf("said %v", w.err)
+				t.Errorf("got %v, want ErrNoSpace wrapping ENOSPC", w.err)
 			}
 			select {
 			case what := <-ran:
@@ -56,8 +56,8 @@ func TestFatalHookParks(t *testing.T) {
 // A Go panic that etcd recovered and logged is raised again: the deferred calls have run, so the member must not live.
 func TestFatalHookRepanics(t *testing.T) {
 	w := newFatalHook()
-	told := make(chan error, 1)
-	w.onCrash = func(err error) { told <- err }
+	reported := make(chan error, 1)
+	w.onCrash = func(err error) { reported <- err }
 	lg := etcdlog.New(slog.New(slog.DiscardHandler), w)
 	func() {
 		defer func() {
@@ -74,8 +74,8 @@ func TestFatalHookRepanics(t *testing.T) {
 			panic("page 4: broken")
 		}()
 	}()
-	if err := <-told; err != w.err || !strings.Contains(err.Error(), "page 4: broken") {
-		t.Errorf("last word %v", err)
+	if err := <-reported; err != w.err || !strings.Contains(err.Error(), "page 4: broken") {
+		t.Errorf("onCrash received %v", err)
 	}
 }
 
@@ -146,7 +146,7 @@ func TestClassifyStart(t *testing.T) {
 		{listen(syscall.EADDRINUSE), ErrPortInUse, "ss -lptn"},
 		{listen(syscall.EADDRNOTAVAIL), ErrConfig, "ip addr"},
 		{listen(syscall.EACCES), ErrConfig, "1023"},
-		{&wrapped{syscall.EACCES}, ErrDir, fmt.Sprintf("chown -R %d /d ", os.Geteuid())}, // root pastes it, for whom $(id -un) is another
+		{&wrapped{syscall.EACCES}, ErrDir, fmt.Sprintf("chown -R %d /d ", os.Geteuid())}, // not $(id -un), since root runs the command
 		{&wrapped{syscall.EROFS}, ErrDir, "ReadWritePaths="},
 		{&wrapped{syscall.ENOSPC}, ErrNoSpace, "free space"},
 		{listen(syscall.EMFILE), ErrConfig, "LimitNOFILE="},
@@ -185,7 +185,7 @@ func TestResourceExhaustionIsNotCorruption(t *testing.T) {
 func TestUndecodableWALIsCorrupt(t *testing.T) {
 	cause := proto.Unmarshal([]byte{0}, new(walpb.Record))
 	if err := classifyStart(cause, Config{}); !errors.Is(err, ErrDamaged) {
-		t.Errorf("%v, want damage", err)
+		t.Errorf("got %v, want ErrDamaged", err)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/embed/internal/etcdpatch"
 )
 
-// A forced commit, a write and a request for a watch's progress may meet in any order. A deadlock hangs this test.
+// A forced commit, a write and a watch progress request may interleave in any order. A deadlock hangs this test.
 func TestForcedCommitBesideProgress(t *testing.T) {
 	m, err := StartVirtual(t.Context(), Config{Name: "a", Dir: t.TempDir()})
 	if err != nil {

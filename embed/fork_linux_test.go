@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A member can be started again at once after it has stopped, also while the process starts
-// another program, which has copies of all open files until it is loaded.
+// A member can restart immediately even while the process forks. The child holds duplicates of all descriptors until it
+// calls exec.
 func TestStartAgainWhileForking(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)
@@ -30,13 +30,13 @@ func TestStartAgainWhileForking(t *testing.T) {
 			}
 		}
 	}
-	time.AfterFunc(time.Second, func() { // it is loaded
+	time.AfterFunc(time.Second, func() { // simulates the exec
 		for _, fd := range copies {
 			unix.Close(fd)
 		}
 	})
 	if len(copies) < 3 {
-		t.Errorf("only %d files are open: no lock, log and database", len(copies))
+		t.Errorf("only %d files are open, want the lock, the WAL and the database", len(copies))
 	}
 	stop(t, m)
 	startReady(t, c)

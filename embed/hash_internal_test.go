@@ -70,25 +70,25 @@ func TestHashesOfEqualData(t *testing.T) {
 				} else if r.CompactRevision == leader.CompactRevision {
 					compared++
 					if r.Hash != leader.Hash {
-						t.Fatalf("round %d, revision %d: the member that is behind says %x, the other one %x", round, rev, r.Hash, leader.Hash)
+						t.Fatalf("round %d, revision %d: the lagging member reports %x, the other one has %x", round, rev, r.Hash, leader.Hash)
 					}
 				}
-				own, _, err := behind.srv.KV().HashStorage().HashByRev(0) // what a member compares when it has started
+				own, _, err := behind.srv.KV().HashStorage().HashByRev(0) // as in the initial corruption check
 				if err != nil {
 					t.Fatal(err)
 				}
 				if r := queryHash(t, ahead, rev); r != nil && r.CompactRevision == own.CompactRevision && r.Hash != own.Hash {
-					t.Fatalf("round %d, revision %d: the member that is behind has %x, the other one says %x", round, rev, own.Hash, r.Hash)
+					t.Fatalf("round %d, revision %d: the lagging member has %x, the other one reports %x", round, rev, own.Hash, r.Hash)
 				}
 			}
 		}
 		if compared < 50 || refused < 20 {
-			t.Errorf("%d compared and %d refused: the histories show little", compared, refused)
+			t.Errorf("too little coverage: %d compared and %d refused", compared, refused)
 		}
 	})
 }
 
-// queryHash asks as another member does; nil means that there is nothing to compare.
+// queryHash requests a hash as a peer does. It returns nil if there is nothing to compare.
 func queryHash(t *testing.T, m *Member, rev int64) *pb.HashKVResponse {
 	t.Helper()
 	w := httptest.NewRecorder()

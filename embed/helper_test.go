@@ -13,7 +13,7 @@ import (
 
 const testTimeout = time.Minute
 
-// freeURL is a peer URL on a port that nobody else gets.
+// freeURL returns a peer URL on a reserved port.
 func freeURL(t testing.TB) string {
 	t.Helper()
 	port, release, err := listen.ReservePorts(1)
@@ -24,7 +24,7 @@ func freeURL(t testing.TB) string {
 	return fmt.Sprint("http://127.0.0.1:", port)
 }
 
-// fastConfig is a single member with fast ticks and no fsync.
+// fastConfig configures a single member with fast ticks and no fsync.
 func fastConfig(t testing.TB) embed.Config {
 	return embed.Config{
 		Name: "a", Dir: t.TempDir(), PeerURL: freeURL(t),
@@ -33,7 +33,7 @@ func fastConfig(t testing.TB) embed.Config {
 	}
 }
 
-// start starts a member and stops it with the test.
+// start starts a member and stops it during the test's cleanup.
 func start(t testing.TB, c embed.Config) *embed.Member {
 	t.Helper()
 	m, err := embed.Start(t.Context(), c)
@@ -76,10 +76,9 @@ func eventually(t testing.TB, what string, ok func() bool) {
 	testenv.Eventually(t, testTimeout, what, ok)
 }
 
-// checkLeaks fails the test if a goroutine is left when it ends. Such a test runs with no other,
-// because it keeps the processors busy or measures real time; what the others leave shows at
-// the end of the package. etcd keeps idle HTTP connections between members, without a hook
-// to close them: they are waited for.
+// checkLeaks fails the test if it leaks a goroutine. It is for tests that are not parallel, because they are CPU-bound
+// or measure real time; TestMain finds the leaks of the others. It waits for etcd's idle peer connections, since there
+// is no hook to close them.
 func checkLeaks(t testing.TB) {
 	t.Helper()
 	t.Cleanup(func() {

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// A member has the same marks while it runs as its files have, with the first entry of each term.
+// A running member reports the same marks as its files, including the first entry of each term.
 func TestHistory(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)
@@ -49,13 +49,13 @@ func TestYoungLogHasSnapshot(t *testing.T) {
 	eventually(t, "raft has a snapshot to send", m.HasSnapshot)
 }
 
-// A sum covers each key at its revision, whatever has happened since.
+// The checksum covers every key at the given revision, regardless of later changes.
 func TestSum(t *testing.T) {
 	t.Parallel()
 	sumOf := func(last string, compact bool) uint64 {
 		m, ctx := startReady(t, fastConfig(t)), t.Context()
 		c := m.Client()
-		for batch := range 11 { // more keys and bytes than one stint reads
+		for batch := range 11 { // more keys and bytes than one batch reads
 			var puts []clientv3.Op
 			for i := range 100 {
 				puts = append(puts, clientv3.OpPut(fmt.Sprint("k", batch, "/", i), strings.Repeat("v", 5000)))

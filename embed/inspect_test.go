@@ -19,7 +19,7 @@ func TestLookAtWhatCannotBeRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d, err := embed.Look(cfg); err == nil {
-		t.Errorf("it is taken for %+v", d)
+		t.Errorf("Look returned %+v, want an error", d)
 	}
 }
 
@@ -30,7 +30,7 @@ func TestLookWithoutLog(t *testing.T) {
 	stop(t, startReady(t, cfg))
 	cfg.WALDir = t.TempDir()
 	if d, err := embed.Look(cfg); !errors.Is(err, embed.ErrDamaged) {
-		t.Errorf("it is taken for %+v, %v", d, err)
+		t.Errorf("Look returned %+v, %v, want ErrDamaged", d, err)
 	}
 }
 

@@ -25,6 +25,6 @@ func TestSocketWriteFailsOnLeaderChange(t *testing.T) {
 		return nil, ctx.Err()
 	})
 	if !errors.Is(err, rpctypes.ErrGRPCTimeoutDueToLeaderFail) {
-		t.Errorf("it ended with %v", err)
+		t.Errorf("got %v, want ErrGRPCTimeoutDueToLeaderFail", err)
 	}
 }

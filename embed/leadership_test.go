@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// slowKV takes its time for a write, unless that is ended.
+// slowKV delays each put by a minute, unless it is cancelled.
 type slowKV struct{ pb.KVClient }
 
 func (s slowKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
@@ -24,7 +24,7 @@ func (s slowKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption
 	return s.KVClient.Put(ctx, in, o...)
 }
 
-// A write that began before there was a leader is not lost with one.
+// The first election does not fail a write that started before it.
 func TestWriteBeforeTheFirstLeader(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

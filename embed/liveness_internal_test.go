@@ -15,33 +15,33 @@ func TestAnswersDuringDefrag(t *testing.T) {
 	defer m.Stop(context.Background())
 	<-m.Ready()
 	if err := m.Answers(t.Context()); err != nil {
-		t.Errorf("a member that is well: %v", err)
+		t.Errorf("a healthy member: %v", err)
 	}
 	began := m.gates.Defrag.Count()
 	if _, err := m.client.Defragment(t.Context(), ""); err != nil {
 		t.Fatal(err)
 	}
 	if !m.gates.Defrag.MayHaveDelayed(began) {
-		t.Error("a rewriting excuses nothing")
+		t.Error("a defragmentation does not excuse a slow probe")
 	}
 
 	held := make(chan struct{})
-	m.prober.startOrJoin(func() error { <-held; return nil }) // a read that the disk holds
+	m.prober.startOrJoin(func() error { <-held; return nil }) // a read blocked on the disk
 	defer close(held)
-	look := func() error {
+	probe := func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		return m.Answers(ctx)
 	}
-	if look() == nil {
-		t.Error("a member that does not answer is well")
+	if probe() == nil {
+		t.Error("an unresponsive member is reported healthy")
 	}
 	end, err := m.gates.Defrag.Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer end()
-	if err := look(); err != nil {
-		t.Errorf("while it rewrites: %v", err)
+	if err := probe(); err != nil {
+		t.Errorf("during defragmentation: %v", err)
 	}
 }

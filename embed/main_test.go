@@ -7,11 +7,10 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// TestMain doubles as the processes that the table and the manners test need:
-// see TestTable.
+// TestMain also runs the child processes of tests such as TestTable and TestNoSideEffectsOnHost.
 func TestMain(m *testing.M) {
 	if name := os.Getenv(childEnv); name != "" {
-		os.Exit(child(name))
+		os.Exit(runChild(name))
 	}
 	testenv.Main(testenv.Parallel{M: m})
 }

@@ -24,7 +24,7 @@ func TestPutGetWatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := <-w; len(r.Events) != 1 || string(r.Events[0].Kv.Value) != "v" {
-		t.Fatalf("watch said %+v", r)
+		t.Fatalf("watch response: %+v", r)
 	}
 	r, err := c.Get(ctx, "k")
 	if err != nil || len(r.Kvs) != 1 {
@@ -71,7 +71,7 @@ func TestStopBeforeReady(t *testing.T) {
 		t.Fatal("ready without a quorum")
 	default:
 	}
-	stop(t, m) // etcd's own Close would wait for ever
+	stop(t, m) // etcd's Close would block forever
 }
 
 func TestCallsEndWithTheMember(t *testing.T) {
@@ -82,7 +82,7 @@ func TestCallsEndWithTheMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	other := m.NewClient(embed.Seam{}) // and nobody closes it
+	other := m.NewClient(embed.Seam{}) // never closed
 	errs := make(chan error, 6)
 	go func() { _, err := other.MemberList(context.Background()); errs <- err }()
 	go func() { _, err := m.Client().AlarmList(context.Background()); errs <- err }()
@@ -118,7 +118,7 @@ func TestAbandonedStart(t *testing.T) {
 		t.Fatalf("got %v, want Canceled", err)
 	}
 	if _, err := embed.Start(ctx, c); !errors.Is(err, context.Canceled) {
-		t.Errorf("given up again: %v, want Canceled", err)
+		t.Errorf("second cancelled start: %v, want Canceled", err)
 	}
 	startReady(t, c)
 }
@@ -129,12 +129,12 @@ func TestLogDirectory(t *testing.T) {
 	c.WALDir = t.TempDir()
 	m := startReady(t, c)
 	if log, err := filepath.Glob(filepath.Join(c.WALDir, "*", "*.wal")); err != nil || len(log) == 0 {
-		t.Errorf("no log in WALDir: %v", err)
+		t.Errorf("no WAL in WALDir: %v", err)
 	}
 	other := fastConfig(t)
 	other.WALDir = c.WALDir
 	if _, err := embed.Start(t.Context(), other); !errors.Is(err, embed.ErrDirInUse) {
-		t.Errorf("a second member on the log: %v, want ErrDirInUse", err)
+		t.Errorf("a second member on the WAL: %v, want ErrDirInUse", err)
 	}
 	if _, err := m.Client().Put(t.Context(), "k", "v"); err != nil {
 		t.Fatal(err)
@@ -147,7 +147,7 @@ func TestLogDirectory(t *testing.T) {
 }
 
 func TestConfigIsRefused(t *testing.T) {
-	for name, spoil := range map[string]func(*embed.Config){
+	for name, invalidate := range map[string]func(*embed.Config){
 		"name":      func(c *embed.Config) { c.Name = "" },
 		"directory": func(c *embed.Config) { c.Dir = "" },
 		"peer URL":  func(c *embed.Config) { c.PeerURL = "127.0.0.1:1" },
@@ -158,7 +158,7 @@ func TestConfigIsRefused(t *testing.T) {
 		"founders":  func(c *embed.Config) { c.InitialCluster = map[string]string{"b": c.PeerURL} },
 	} {
 		c := fastConfig(t)
-		spoil(&c)
+		invalidate(&c)
 		var p *problem.Error
 		if _, err := embed.Start(t.Context(), c); !errors.Is(err, embed.ErrConfig) || !errors.As(err, &p) || p.What == "" || p.Why == "" || p.Do == "" {
 			t.Errorf("%s: %v", name, err)

@@ -47,8 +47,7 @@ func urls(t *testing.T, m *embed.Member) map[string]string {
 	return out
 }
 
-// A machine that lost its disk becomes a member again, at the same address, though its old member is dead; and the data
-// comes with it.
+// A machine that lost its disk rejoins at its dead member's address, and receives the data.
 func TestJoin(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -79,7 +78,7 @@ func TestJoin(t *testing.T) {
 	if err := l.Admit(ctx, embed.MemberInfo{ID: id, Name: "again", PeerURLs: []string{url}}); err != nil {
 		t.Fatal(err)
 	}
-	was["silent"] = silentURL(t) // holds nobody up
+	was["silent"] = unresponsiveURL(t) // must not delay the join
 	c := fastConfig(t)
 	c.Name = "again"
 	c.PeerURL = url
@@ -89,33 +88,33 @@ func TestJoin(t *testing.T) {
 	c.Socket = testenv.ShortDir(t) + "/s"
 	c.Tick = 50 * time.Millisecond
 	c.Election = time.Second
-	var copied atomic.Bool
-	c.Logger = slog.New(slog.NewTextHandler(listener(func(line string) {
+	var gotSnapshot atomic.Bool
+	c.Logger = slog.New(slog.NewTextHandler(lineWriter(func(line string) {
 		if strings.Contains(line, "received and saved database snapshot") {
-			copied.Store(true)
+			gotSnapshot.Store(true)
 		}
 	}), &slog.HandlerOptions{Level: slog.LevelDebug}))
 	m := start(t, c)
 	if got := m.Status().ID; got != id {
-		t.Fatalf("it runs as %x, want %x", got, id)
+		t.Fatalf("the ID is %x, want %x", got, id)
 	}
 	if g, err := m.Client().Get(ctx, "k"); err != nil || len(g.Kvs) != 1 {
 		t.Fatalf("read on the learner: %v, %v", g, err)
 	}
-	if !copied.Load() {
-		t.Error("the data came some other way than by a copy")
+	if !gotSnapshot.Load() {
+		t.Error("the learner received no raft snapshot")
 	}
 	checkSocketServes(t, m)
-	eventually(t, "it has its vote", func() bool { return l.Promote(ctx, id) == nil })
+	eventually(t, "the learner is promoted", func() bool { return l.Promote(ctx, id) == nil })
 	if err := l.HandOn(ctx, id); err != nil {
 		t.Fatal(err)
 	}
 	list, err := m.List(ctx)
 	if err != nil || len(list) != 3 || m.Status().Leader != id {
-		t.Errorf("it leads %v, %v", list, err)
+		t.Errorf("after the leadership transfer the members are %v, %v", list, err)
 	}
 
-	// It is restarted as what it is, and never as another.
+	// It restarts only under its own ID.
 	stop(t, m)
 	c.RaftID, c.InitialCluster = id+1, nil
 	if _, err := embed.Start(t.Context(), c); !errors.Is(err, embed.ErrOtherMember) {
@@ -124,14 +123,14 @@ func TestJoin(t *testing.T) {
 	c.RaftID = id
 	m = start(t, c)
 	if m.Status().ID != id {
-		t.Errorf("restarted it runs as %x, want %x", m.Status().ID, id)
+		t.Errorf("after the restart the ID is %x, want %x", m.Status().ID, id)
 	}
 }
 
 // checkSocketServes checks that a learner's socket serves what any member's does.
 func checkSocketServes(t *testing.T, m *embed.Member) {
 	t.Helper()
-	eventually(t, "it says that it is a learner", func() bool { return m.Status().Learner })
+	eventually(t, "the member reports that it is a learner", func() bool { return m.Status().Learner })
 	c := dial(t, strings.TrimPrefix(m.Client().Endpoints()[0], "unix://"))
 	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(t.Context()), testTimeout)
 	defer cancel()
@@ -155,12 +154,12 @@ func checkSocketServes(t *testing.T, m *embed.Member) {
 	}
 }
 
-type listener func(line string)
+type lineWriter func(line string)
 
-func (l listener) Write(b []byte) (int, error) { l(string(b)); return len(b), nil }
+func (l lineWriter) Write(b []byte) (int, error) { l(string(b)); return len(b), nil }
 
-// silentURL is where somebody accepts and never answers.
-func silentURL(t *testing.T) string {
+// unresponsiveURL returns the URL of a server that accepts requests and never responds.
+func unresponsiveURL(t *testing.T) string {
 	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
 	t.Cleanup(s.Close)
 	return s.URL
@@ -178,12 +177,12 @@ func TestJoinUnreachableCluster(t *testing.T) {
 		}
 		for name, url := range c.InitialCluster {
 			if !strings.Contains(err.Error(), url) {
-				t.Errorf("the error does not say why %s did not answer: %v", name, err)
+				t.Errorf("the error does not explain why %s is unreachable: %v", name, err)
 			}
 		}
 	}
 	if d, err := embed.Look(c); err != nil || d.Log {
-		t.Errorf("it left %+v, %v", d, err)
+		t.Errorf("Look returned %+v, %v", d, err)
 	}
 }
 
@@ -196,11 +195,11 @@ func TestJoinAgain(t *testing.T) {
 	for c.RaftID = 7; c.RaftID < 9; c.RaftID++ {
 		m := start(t, c)
 		if got := m.Status().ID; got != c.RaftID {
-			t.Errorf("it runs as %x, want %x", got, c.RaftID)
+			t.Errorf("the ID is %x, want %x", got, c.RaftID)
 		}
 		stop(t, m)
 		if d, err := embed.Look(c); err != nil || !d.Unborn {
-			t.Errorf("it left %+v, %v", d, err)
+			t.Errorf("Look returned %+v, %v", d, err)
 		}
 	}
 }
@@ -208,11 +207,11 @@ func TestJoinAgain(t *testing.T) {
 // etcd clients can read the member list, but change it only through Config.Governed.
 func TestGoverned(t *testing.T) {
 	t.Parallel()
-	asked := make(chan uint64, 2)
+	removals := make(chan uint64, 2)
 	c := fastConfig(t)
 	c.Socket = filepath.Join(testenv.ShortDir(t), "s")
 	c.Governed = func(_ context.Context, id uint64) error {
-		asked <- id
+		removals <- id
 		if id == 1 {
 			return errors.New("it runs")
 		}
@@ -224,10 +223,10 @@ func TestGoverned(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer outside.Close()
-	seat := clientslot.New()
-	defer seat.Close()
-	seat.Put(m)
-	for name, cl := range map[string]*clientv3.Client{"in process": m.Client(), "on the socket": outside, "in the seat": seat.Client()} {
+	router := clientslot.New()
+	defer router.Close()
+	router.Put(m)
+	for name, cl := range map[string]*clientv3.Client{"in process": m.Client(), "on the socket": outside, "in the seat": router.Client()} {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
@@ -247,12 +246,12 @@ func TestGoverned(t *testing.T) {
 			if _, err := cl.MemberRemove(ctx, 1); err == nil || !strings.Contains(err.Error(), "it runs") {
 				t.Errorf("a removal that the program refuses: %v", err)
 			}
-			<-asked
+			<-removals
 			r, err := cl.MemberRemove(ctx, 2)
 			if err != nil || len(r.Members) != 1 || r.Header.ClusterId != m.Status().ClusterID {
 				t.Errorf("a removal: %v, %v", r, err)
 			}
-			if got := <-asked; got != 2 {
+			if got := <-removals; got != 2 {
 				t.Errorf("the program was asked to remove %x", got)
 			}
 		})
@@ -277,11 +276,11 @@ func TestMembershipChangeWithoutResponse(t *testing.T) {
 	if err := m.Admit(ctx, x); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.Admit(ctx, x); err != nil { // etcd says that it exists, and that is what was asked for
-		t.Error("let in again:", err)
+	if err := m.Admit(ctx, x); err != nil { // etcd reports that the member exists, which counts as success
+		t.Error("repeated Admit:", err)
 	}
 	if err := m.Admit(ctx, embed.MemberInfo{ID: 78, Name: "newer", PeerURLs: []string{freeURL(t)}}); err == nil {
-		t.Error("a second learner was let in")
+		t.Error("a second learner was admitted")
 	}
 	for range 2 {
 		if err := m.Remove(ctx, x.ID); err != nil {
@@ -289,7 +288,7 @@ func TestMembershipChangeWithoutResponse(t *testing.T) {
 		}
 	}
 	if err := m.Admit(ctx, x); err == nil {
-		t.Error("a raft ID was given twice")
+		t.Error("a raft ID was reused")
 	}
 	if l, err := m.List(ctx); err != nil || len(l) != 3 {
 		t.Error(fmt.Sprint(l), err)

@@ -20,8 +20,8 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// refound makes a member directory of a snapshot, as a restore does.
-func refound(t *testing.T, c embed.Config, file string, at int64) embed.Config {
+// restoreSnapshot creates a member directory from a snapshot.
+func restoreSnapshot(t *testing.T, c embed.Config, file string, at int64) embed.Config {
 	t.Helper()
 	c.Dir = filepath.Join(t.TempDir(), "next")
 	if err := memberdir.ImportSnapshot(t.Context(), c.Dir, file); err != nil {
@@ -32,12 +32,12 @@ func refound(t *testing.T, c embed.Config, file string, at int64) embed.Config {
 		t.Fatal(err)
 	}
 	if d, err := embed.Look(c); err != nil || d.ClusterID != cluster || d.MemberID != member {
-		t.Errorf("it says %x and %x, and has %+v, %v", cluster, member, d, err)
+		t.Errorf("Refound returned %x and %x, but Look returned %+v, %v", cluster, member, d, err)
 	}
 	return c
 }
 
-// The IDs that make an enqueue or a publish safe to repeat outlast a take-over, unless their lease has other keys too.
+// The idempotency keys of queues and topics survive a take-over, unless their lease has other keys too.
 func TestRefoundKeepsIDs(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)
@@ -56,7 +56,7 @@ func TestRefoundKeepsIDs(t *testing.T) {
 	at := memberdir.NextRevision(m.Revision(), time.Now())
 	stop(t, m)
 
-	client := startReady(t, refound(t, c, file, at)).Client()
+	client := startReady(t, restoreSnapshot(t, c, file, at)).Client()
 	stored := func() (keys []string) {
 		all, err := client.Get(t.Context(), "", clientv3.WithPrefix())
 		if err != nil {
@@ -102,7 +102,7 @@ func TestRefound(t *testing.T) {
 	for i := range 20 {
 		put(m, fmt.Sprint("held", i), clientv3.WithLease(lease.ID))
 	}
-	put(m, "held3") // its lease no longer
+	put(m, "held3") // detaches the key from its lease
 	if _, err := m.Client().Delete(ctx, "held4"); err != nil {
 		t.Fatal(err)
 	}
@@ -115,26 +115,26 @@ func TestRefound(t *testing.T) {
 	stop(t, m)
 
 	at := memberdir.NextRevision(last, time.Now())
-	c = refound(t, c, file, at)
-	for _, begun := range []string{"at once", "after a restart"} {
+	c = restoreSnapshot(t, c, file, at)
+	for _, phase := range []string{"at once", "after a restart"} {
 		m = startReady(t, c)
 		if now := m.Status(); now.ClusterID == was.ClusterID || now.ID == was.ID {
-			t.Errorf("%s: it has the old IDs, %x and %x", begun, now.ClusterID, now.ID)
+			t.Errorf("%s: it has the old IDs, %x and %x", phase, now.ClusterID, now.ID)
 		}
 		r, err := m.Client().Get(ctx, "", clientv3.WithPrefix())
 		if err != nil {
 			t.Fatal(err)
 		}
 		if r.Count != 101 || r.Header.Revision < at {
-			t.Errorf("%s: %d keys at revision %d, want 100 and held3 from %d on", begun, r.Count, r.Header.Revision, at)
+			t.Errorf("%s: %d keys at revision %d, want 100 and held3 from %d on", phase, r.Count, r.Header.Revision, at)
 		}
 		if _, err := m.Client().KeepAliveOnce(ctx, lease.ID); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
-			t.Errorf("%s: the old lease: %v", begun, err)
+			t.Errorf("%s: the old lease: %v", phase, err)
 		}
 		if w := <-m.Client().Watch(ctx, "k", clientv3.WithRev(last+1)); !errors.Is(w.Err(), rpctypes.ErrCompacted) {
-			t.Errorf("%s: an old watch was told %+v", begun, w)
+			t.Errorf("%s: a watch of an old revision received %+v", phase, w)
 		}
-		if begun == "at once" {
+		if phase == "at once" {
 			stop(t, m)
 		}
 	}
@@ -145,7 +145,7 @@ func TestRefound(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// Who joins gets the database.
+	// A joining member receives the database.
 	j := fastConfig(t)
 	j.Name, j.InitialCluster = "copy", map[string]string{c.Name: c.PeerURL, "copy": j.PeerURL}
 	j.EtcdConfig = func(e *embed.EtcdConfig) { e.ClusterState = "existing" }
@@ -153,7 +153,7 @@ func TestRefound(t *testing.T) {
 		t.Fatal(err)
 	}
 	joined := start(t, j)
-	eventually(t, "the copy has all", func() bool {
+	eventually(t, "the learner has all keys", func() bool {
 		r, err := joined.Client().Get(ctx, "", clientv3.WithPrefix(), clientv3.WithSerializable(), clientv3.WithCountOnly())
 		return err == nil && r.Count == 101
 	})
@@ -191,7 +191,7 @@ func TestTakeKept(t *testing.T) {
 				}
 			}
 			stop(t, m)
-			// After a kill the database is an older one than the log.
+			// After a kill the database lags behind the WAL.
 			db := filepath.Join(c.Dir, "member", "snap", "db")
 			if err := os.WriteFile(db, early.Bytes()[:early.Len()-32], 0o600); err != nil {
 				t.Fatal(err)
@@ -206,14 +206,14 @@ func TestTakeKept(t *testing.T) {
 				t.Fatal(err)
 			}
 			if b, err := os.ReadFile(db); err != nil || !bytes.Equal(b, early.Bytes()[:early.Len()-32]) {
-				t.Error("what was kept is changed", err)
+				t.Error("the retained database was modified:", err)
 			}
 			at := memberdir.NextRevision(400, time.Now())
 			if _, _, err := embed.Refound(next, filepath.Join(next.Dir, "member", "wal"), at); err != nil {
 				t.Fatal(err)
 			}
 			if rest, err := memberdir.RevisionAtRest(next.Dir); err != nil || rest != at {
-				t.Errorf("it goes on at %d, and knows %d, %v", at, rest, err)
+				t.Errorf("want revision %d, got %d, %v", at, rest, err)
 			}
 			m = startReady(t, next)
 			r, err := m.Client().Get(ctx, "", clientv3.WithPrefix(), clientv3.WithCountOnly())
@@ -224,8 +224,8 @@ func TestTakeKept(t *testing.T) {
 	}
 }
 
-// A log may end exactly at a raft snapshot. Here every second entry makes one. The data is of one of two voters: a
-// single one would elect itself, and apply further entries.
+// A WAL may end exactly at a raft snapshot. Here every second entry triggers one. The cluster has two voters, since a
+// sole voter would elect itself and apply further entries.
 func TestTakeKeptAtSnapshot(t *testing.T) {
 	t.Parallel()
 	for puts := range 2 {
@@ -248,7 +248,7 @@ func TestTakeKeptAtSnapshot(t *testing.T) {
 		for range puts {
 			put()
 		}
-		for _, m := range slices.Backward(ms) { // Stop would hand on, which adds an entry
+		for _, m := range slices.Backward(ms) { // Stop would transfer leadership, which adds an entry
 			if err := m.Abandon(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -259,15 +259,15 @@ func TestTakeKeptAtSnapshot(t *testing.T) {
 	}
 }
 
-// Boards have 512 GiB of address space for a process, and systemd can give less. Kept data come back
-// in 8 GiB, which is more than the program and a small database need.
+// Single-board computers give a process 512 GiB of address space, and systemd may allow less. Importing retained data
+// must work in 8 GiB, which is more than the program and a small database need.
 func TestTakeKeptInLittleSpace(t *testing.T) {
 	t.Parallel()
 	if raceDetector {
 		t.Skip("the race detector reserves terabytes")
 	}
 	if runtime.GOOS != "linux" {
-		t.Skip("ulimit -v is Linux's")
+		t.Skip("ulimit -v requires Linux")
 	}
 	out, err := exec.CommandContext(t.Context(), "sh", "-c", `ulimit -v 8388608 && exec "$0" -test.run '^TestTakeKept$'`, os.Args[0]).CombinedOutput()
 	if err != nil {
@@ -284,12 +284,12 @@ func TestNextRevision(t *testing.T) {
 		"with a clock set back":    memberdir.NextRevision(first+5, now.Add(-24*time.Hour)),
 		"without a clock":          memberdir.NextRevision(first+5, time.Unix(0, 0)),
 	} {
-		if next <= first+5 || next > 1<<53 { // which JSON still has as numbers
+		if next <= first+5 || next > 1<<53 { // the limit of exact integers in JSON
 			t.Errorf("%s: %d after %d", what, next, first+5)
 		}
 	}
 	if other := memberdir.NextRevision(1001, now.Add(time.Second)); other <= first+1000 {
-		t.Errorf("another copy goes on at %d, close to %d", other, first)
+		t.Errorf("another replica resumes at %d, too close to %d", other, first)
 	}
 }
 
@@ -319,7 +319,7 @@ func TestReadAtRest(t *testing.T) {
 		}
 	}
 	txn := func(ops ...clientv3.Op) clientv3.Op { return clientv3.OpTxn(nil, ops, nil) }
-	// The longest leases come last, so each step must say its own.
+	// The longest leases come last, so each step must report its own TTL.
 	before := lease(600)
 	do(put("before", before), put("not asked about", lease(900)))
 	var early bytes.Buffer
@@ -327,11 +327,11 @@ func TestReadAtRest(t *testing.T) {
 		t.Fatal(err)
 	}
 	db := filepath.Join(c.Dir, "member", "snap", "db")
-	asked := func(key []byte, _ int64) bool { return !bytes.HasPrefix(key, []byte("not")) }
-	at := func(what string, want time.Duration, whole bool) {
+	filter := func(key []byte, _ int64) bool { return !bytes.HasPrefix(key, []byte("not")) }
+	at := func(what string, want time.Duration, intact bool) {
 		t.Helper()
-		got, err := memberdir.ReadAtRest(memberdir.Kept{Dir: c.Dir}, asked)
-		if got.Held != want || (err == nil) != whole {
+		got, err := memberdir.ReadAtRest(memberdir.Kept{Dir: c.Dir}, filter)
+		if got.Held != want || (err == nil) != intact {
 			t.Errorf("%s: held for %v, want %v; %v", what, got.Held, want, err)
 		}
 	}
@@ -355,7 +355,7 @@ func TestReadAtRest(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		whole, err := os.ReadFile(db)
+		intact, err := os.ReadFile(db)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -364,10 +364,10 @@ func TestReadAtRest(t *testing.T) {
 			t.Fatal(err)
 		}
 		at(step.what+", after a kill", step.want*time.Second, true)
-		if rest, _ := memberdir.ReadAtRest(memberdir.Kept{Dir: c.Dir}, asked); rest.Revision < end {
-			t.Errorf("%s: clients were told of revision %d, and it knows %d", step.what, end, rest.Revision)
+		if rest, _ := memberdir.ReadAtRest(memberdir.Kept{Dir: c.Dir}, filter); rest.Revision < end {
+			t.Errorf("%s: clients saw revision %d, but ReadAtRest reports %d", step.what, end, rest.Revision)
 		}
-		if err := os.WriteFile(db, whole, 0o600); err != nil {
+		if err := os.WriteFile(db, intact, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		m = startReady(t, c)
@@ -381,15 +381,15 @@ func TestReadAtRest(t *testing.T) {
 	if err := os.WriteFile(db, []byte("damaged"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	at("the log of a database that is damaged", 400*time.Second, false)
+	at("the WAL of a corrupt database", 400*time.Second, false)
 	if err := os.Remove(db); err != nil {
 		t.Fatal(err)
 	}
-	at("the log of a database that is gone", 400*time.Second, false)
+	at("the WAL of a missing database", 400*time.Second, false)
 	if err := os.RemoveAll(c.Dir); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := memberdir.ReadAtRest(memberdir.Kept{Dir: c.Dir}, asked); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := memberdir.ReadAtRest(memberdir.Kept{Dir: c.Dir}, filter); !errors.Is(err, fs.ErrNotExist) {
 		t.Error("without any data:", err)
 	}
 }

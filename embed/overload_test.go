@@ -23,8 +23,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// revokeMany ends 200 leases through c, and checks that they share the commits of m. The commits
-// that time alone causes are allowed for, so a busy machine changes nothing.
+// revokeMany revokes 200 leases through c, and checks that m batches their commits. It allows for periodic commits, so
+// a busy machine does not fail the test.
 func revokeMany(t *testing.T, c *clientv3.Client, m *embed.Member) {
 	t.Helper()
 	const n = 200
@@ -62,7 +62,7 @@ func revokeMany(t *testing.T, c *clientv3.Client, m *embed.Member) {
 	tx.LockOutsideApply()
 	defer tx.Unlock()
 	if left := schema.MustUnsafeGetAllLeases(tx); len(left) > 0 {
-		t.Errorf("a snapshot has %d leases that had ended", len(left))
+		t.Errorf("the snapshot has %d revoked leases", len(left))
 	}
 }
 
@@ -106,10 +106,10 @@ func TestCompactionMakesFewCommits(t *testing.T) {
 func TestBacklogAndRaftSnapshot(t *testing.T) {
 	testenv.Long(t)
 	if raceDetector {
-		t.Skip("etcd exchanges its list of alarms without a lock when it gets a copy, and reads it as we do")
+		t.Skip("etcd replaces its alarm list without a lock when it installs a raft snapshot")
 	}
 	t.Parallel()
-	const most = 1 << 20
+	const limit = 1 << 20
 	ms := startCluster(t, 3, func(c *embed.Config) {
 		c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.SnapshotCatchUpEntries = 300, 10 }
 	})
@@ -126,18 +126,18 @@ func TestBacklogAndRaftSnapshot(t *testing.T) {
 	old := slow.Server().Backend()
 	resume := slow.Stall()
 	defer resume()
-	if slow.LimitBacklog(false, most) {
-		t.Error("a member without a backlog stops listening")
+	if slow.LimitBacklog(false, limit) {
+		t.Error("a member without a backlog pauses")
 	}
-	write(6, most/4) // fewer entries than the leader keeps, or a member that hears them late gets the copy now
-	eventually(t, "it stops listening", func() bool { return slow.LimitBacklog(false, most) })
+	write(6, limit/4) // fewer entries than the leader retains, or a late member would get the raft snapshot now
+	eventually(t, "the member pauses", func() bool { return slow.LimitBacklog(false, limit) })
 	write(600, 16<<10)
-	if size := slow.LogSize(); size > 3*most {
+	if size := slow.LogSize(); size > 3*limit {
 		t.Errorf("%d bytes of the log are in its memory", size)
 	}
 	resume()
-	eventually(t, "it listens again", func() bool { return !slow.LimitBacklog(true, most) })
-	eventually(t, "it has a copy of the data", func() bool { return slow.Server().Backend() != old })
+	eventually(t, "the member resumes", func() bool { return !slow.LimitBacklog(true, limit) })
+	eventually(t, "the member has installed a raft snapshot", func() bool { return slow.Server().Backend() != old })
 	revokeMany(t, lead.Client(), slow)
 }
 
@@ -166,16 +166,16 @@ func TestLeaderThrottlesForMajority(t *testing.T) {
 	defer followers[0].Stall()()
 	resume := followers[1].Stall()
 	defer resume()
-	eventually(t, "the leader brakes", func() bool { return lead.Load().Brake > 0 })
+	eventually(t, "the leader throttles writes", func() bool { return lead.Load().Brake > 0 })
 	resume()
-	eventually(t, "the leader brakes no more", func() bool { return lead.Load().Brake == 0 })
+	eventually(t, "the leader stops throttling", func() bool { return lead.Load().Brake == 0 })
 }
 
-// awaitStart waits until m has applied the names and the version of its cluster. etcd applies them under
-// a lock that each arriving message needs, so a member that was stalled there would hear nothing.
+// awaitStart waits until m has applied the member names and the cluster version. etcd applies them under a lock that
+// every incoming message needs, so a member stalled there would receive nothing.
 func awaitStart(t *testing.T, m *embed.Member) {
 	t.Helper()
-	eventually(t, "it has applied the cluster's start", func() bool {
+	eventually(t, "the member has applied the initial entries", func() bool {
 		v := m.Server().ClusterVersion()
 		return v != nil && v.String() == version.Cluster(version.Version)+".0" &&
 			!slices.ContainsFunc(m.Members(), func(m embed.MemberInfo) bool { return m.Name == "" })
@@ -191,7 +191,7 @@ func TestRejectedWriteHasNoEffect(t *testing.T) {
 	router := clientslot.New()
 	defer router.Close()
 	router.Put(m)
-	time.Sleep(3 * cfg.Election) // refusals right after an election are no overload
+	time.Sleep(3 * cfg.Election) // rejections right after an election do not count as overload
 	for name, c := range map[string]*clientv3.Client{"in process": m.Client(), "slot": router.Client(), "socket": dial(t, cfg.Socket)} {
 		if _, err := c.Put(t.Context(), "k", ""); err != nil {
 			t.Fatal(err)
@@ -215,7 +215,7 @@ func TestRejectedWriteHasNoEffect(t *testing.T) {
 		if len(refused) == 0 || !m.Load().Overloaded {
 			t.Errorf("%s: a stalled member refused %d writes: %+v", name, len(refused), m.Load())
 		}
-		eventually(t, "all places are free", func() bool { return m.Load().Lanes[0].Taken == 0 })
+		eventually(t, "all permits are released", func() bool { return m.Load().Lanes[0].Taken == 0 })
 		for key := range refused {
 			if r, err := m.Client().Get(t.Context(), key); err != nil || r.Count > 0 {
 				t.Fatalf("%s was refused: %v, %v", key, r, err)
@@ -233,7 +233,7 @@ func TestYield(t *testing.T) {
 	var yielded []*embed.Member
 	for range 2 {
 		l := leader(t, ms)
-		eventually(t, "the leader has handed on", func() bool {
+		eventually(t, "leadership is transferred", func() bool {
 			l.Yield("a test asks for it")
 			return l.ServePeerRequest("/quorate/fit") == 503 && !leads(l)
 		})
@@ -241,24 +241,24 @@ func TestYield(t *testing.T) {
 	}
 	last := leader(t, ms)
 	if yielded[0] == yielded[1] || last == yielded[0] || last == yielded[1] {
-		t.Error("the leadership went back to a member that had handed on")
+		t.Error("leadership returned to a member that had yielded")
 	}
 
-	// Members rewrite their files one at a time.
-	end, err := last.TryLockDefrag()
-	if end == nil {
+	// Members defragment one at a time.
+	unlock, err := last.TryLockDefrag()
+	if unlock == nil {
 		t.Fatal(err)
 	}
 	if other, err := yielded[0].TryLockDefrag(); other != nil || err != nil {
-		t.Errorf("two members have the turn: %v", err)
+		t.Errorf("two members hold the defragmentation lock: %v", err)
 	}
-	end()
+	unlock()
 	if other, err := yielded[0].TryLockDefrag(); other == nil {
-		t.Errorf("the turn is not free again: %v", err)
+		t.Errorf("the defragmentation lock was not released: %v", err)
 	}
 }
 
-// A full database refuses writes that add, and still takes those that free space.
+// A full database rejects writes that add data, and still accepts those that free space.
 func TestReserve(t *testing.T) {
 	const quota = 8 << 20
 	dir := t.TempDir()
@@ -290,7 +290,7 @@ func TestReserve(t *testing.T) {
 		}
 		fill(ctx, "added/")
 		if alarms := m.Status().Alarms; len(alarms) != 1 || len(m.Server().Alarms()) > 0 {
-			t.Fatalf("a full database says %q, and etcd %v", alarms, m.Server().Alarms())
+			t.Fatalf("the status reports the alarms %q, and etcd %v", alarms, m.Server().Alarms())
 		}
 		if _, err := c.Put(ctx, "/quorate/v1/members/voters", "3"); err != nil {
 			t.Errorf("the cluster's own key: %v", err)
@@ -308,7 +308,7 @@ func TestReserve(t *testing.T) {
 	})
 }
 
-// A file that is mostly empty shrinks by itself.
+// A mostly empty file is defragmented automatically.
 func TestFileShrinks(t *testing.T) {
 	testenv.Long(t)
 	withVirtualMember(t, func(t *testing.T, m *embed.Member) {

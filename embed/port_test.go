@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// Only voters of the cluster are let in at the raft port.
+// The raft port accepts only voters of the cluster.
 func TestRaftPort(t *testing.T) {
 	t.Parallel()
 	keys := newKeys(t, "acme")
@@ -31,7 +31,7 @@ func TestRaftPort(t *testing.T) {
 	for _, tt := range []struct {
 		who  string
 		keys *pki.Keys
-		role pki.Role // "" shows no certificate
+		role pki.Role // "" presents no certificate
 		ok   bool
 	}{
 		{"a voter", keys, pki.RoleVoter, true},
@@ -45,7 +45,7 @@ func TestRaftPort(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// Shown whatever the server asks for, as a stranger would.
+			// Present the certificate even if the server does not list its CA.
 			config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 				cert := leaf.TLS()
 				return &cert, nil
@@ -57,9 +57,9 @@ func TestRaftPort(t *testing.T) {
 			resp.Body.Close()
 		}
 		if got := err == nil; got != tt.ok {
-			t.Errorf("%s is let in: %v (%v)", tt.who, got, err)
+			t.Errorf("%s is accepted: %v (%v)", tt.who, got, err)
 		}
-		for range 70 { // an authenticated caller takes none of the 64 permits for strangers
+		for range 70 { // an authenticated connection holds none of the 64 permits for unauthenticated ones
 			if !tt.ok {
 				break
 			}
@@ -69,7 +69,7 @@ func TestRaftPort(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			io.Copy(io.Discard, resp.Body) // so that the connection stays
+			io.Copy(io.Discard, resp.Body) // keeps the connection open
 			resp.Body.Close()
 		}
 	}
@@ -86,9 +86,9 @@ func TestRaftPortBroken(t *testing.T) {
 	if err := m.BreakPort(); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "its end", m.Done())
+	waitFor(t, "the member to exit", m.Done())
 	if err := m.Err(); !errors.Is(err, embed.ErrFatal) || !strings.Contains(err.Error(), "the other members can no longer connect to this one") {
-		t.Errorf("it ended: %v", err)
+		t.Errorf("the member exited with %v", err)
 	}
 	m.Stop(t.Context())
 }

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestLogIsReadFromTheDisk: the cache may hold a write that the disk has refused. The canary
-// builds-on-the-cache shows what a member loses that believes the cache.
+// The page cache may hold a write that the disk rejected. The canary builds-on-the-cache shows what a member loses if
+// it trusts the cache.
 func TestLogIsReadFromTheDisk(t *testing.T) {
 	c := Config{Dir: t.TempDir(), MinFreeBytes: -1}.withDefaults()
 	if err := os.Mkdir(filepath.Dir(c.dir().WAL()), 0o700); err != nil {
@@ -37,7 +37,7 @@ func TestLogIsReadFromTheDisk(t *testing.T) {
 		held.unlock()
 	})
 	if read == 0 {
-		t.Error("the start read its log from the cache")
+		t.Error("prepare read the WAL from the page cache")
 	}
 }
 

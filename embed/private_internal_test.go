@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/embed/internal/etcdpatch"
 )
 
-// After an update of etcd this test names each private field that has another name or type now.
+// After an etcd upgrade this test lists the private fields whose name or type has changed.
 func TestPrivateFields(t *testing.T) {
 	m, err := StartVirtual(t.Context(), Config{Name: "a", Dir: t.TempDir()})
 	if err != nil {
@@ -24,13 +24,13 @@ func TestPrivateFields(t *testing.T) {
 	}
 	defer m.Stop(context.Background())
 	if u := m.Status().Untested; u != nil {
-		t.Errorf("the status says %+v", u)
+		t.Errorf("Untested is %+v, want nil", u)
 	}
 	_, missing := etcdpatch.Read(m.srv)
 	for _, name := range missing {
 		t.Errorf("etcd %s has no %s; see internal/etcdpatch/private.go for what needs it", version.Version, name)
 	}
-	// The counter is no pointer; PendingDeletes and applyHook are no fields.
+	// The counter is not a pointer; PendingDeletes and applyHook are not fields.
 	if p, missing := etcdpatch.Read(&etcdserver.EtcdServer{}); len(missing) != reflect.TypeOf(p).NumField()+1 {
 		t.Errorf("a server whose fields are empty lacks only %q", missing)
 	}
@@ -44,7 +44,7 @@ func TestPrivateFieldsAreInOneFile(t *testing.T) {
 		}
 		src, err := os.ReadFile(path)
 		if bytes.Contains(src, []byte(`"unsafe"`)) || bytes.Contains(src, []byte(`"reflect"`)) {
-			t.Errorf("%s imports unsafe or reflect: that belongs into internal/etcdpatch/private.go", path)
+			t.Errorf("%s imports unsafe or reflect, which only internal/etcdpatch/private.go may", path)
 		}
 		return err
 	})

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// One hiccup is no slow period, and one quick answer does not end such a period.
+// One slow read does not start a slow period, and one fast read does not end it.
 func TestSlowPeriod(t *testing.T) {
 	var l *slowPeriod
 	now := time.Now()
@@ -27,7 +27,7 @@ func TestSlowPeriod(t *testing.T) {
 	}
 }
 
-// Elections that fail begin and prolong a slow period. Elections that succeed do neither, however many there are.
+// Failed elections start and extend a slow period. Successful ones do neither, however many there are.
 func TestFailedElectionsCountAsSlow(t *testing.T) {
 	for _, succeed := range []bool{false, true} {
 		var l *slowPeriod

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// In a flood, calls run out of time beside writes that succeed. They ask the quorum record whether there was a majority
-// since they began. Heartbeats confirm only that there was one some time ago.
+// Under overload some calls time out while other writes succeed. They check the quorum record for a majority since they
+// started; heartbeats confirm only an earlier one.
 func TestWriteConfirmsQuorum(t *testing.T) {
 	t.Parallel()
 	m := startReady(t, fastConfig(t))
@@ -17,7 +17,7 @@ func TestWriteConfirmsQuorum(t *testing.T) {
 			t.Fatal(err)
 		}
 		if at := m.Proof().Look().Proven; at.Before(began) {
-			t.Fatalf("the proof is %v older than the write", began.Sub(at))
+			t.Fatalf("the confirmation is %v older than the write", began.Sub(at))
 		}
 	}
 }

@@ -9,15 +9,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// The writes that were refused while the leader was silent are no sign of load when it is back.
+// Writes that were rejected while the leader was unreachable do not count as overload once it is back.
 func TestRecoveryPeriodAfterOutage(t *testing.T) {
 	const election = time.Hour // so only the outage counts
-	answer, err := proto.Marshal(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(2)), To: new(uint64(1))})
+	response, err := proto.Marshal(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(2)), To: new(uint64(1))})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var p quorumChecker
-	p.observeSent(answer)
+	p.observeSent(response)
 	if p.inOutage(election) {
 		t.Error("the first heartbeat counts as the end of an outage")
 	}
@@ -27,13 +27,13 @@ func TestRecoveryPeriodAfterOutage(t *testing.T) {
 	if p.resumedAt.Load() != nil {
 		t.Error("a heartbeat of the stream counts as the leader's")
 	}
-	p.observeSent(answer)
+	p.observeSent(response)
 	if !p.inOutage(election) {
 		t.Error("the outage is forgotten with the next heartbeat")
 	}
 	p.resumedAt.Store(new(time.Now().Add(-recoveryPeriod)))
 	if p.inOutage(election) {
-		t.Error("the outage hides overload for good")
+		t.Error("the outage hides overload permanently")
 	}
 }
 
@@ -53,7 +53,7 @@ func TestOutageOfOneDirection(t *testing.T) {
 		time.Sleep(election)
 		p.record.Proved()
 		if !p.isRecovering() {
-			t.Error("the outage is forgotten with the first answer")
+			t.Error("the outage is forgotten with the first response")
 		}
 	})
 }

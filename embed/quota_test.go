@@ -40,7 +40,7 @@ func TestQuotaRefuses(t *testing.T) {
 		})
 	})
 	t.Run("over the socket", func(t *testing.T) {
-		for range testenv.Cases(5) { // on a busy machine the file may grow while no write is under way
+		for range testenv.Cases(5) { // on a busy machine the file may grow while no write is in flight
 			c := fastConfig(t)
 			c.Socket, c.QuotaBytes = testenv.ShortDir(t)+"/s", smallQuota/4
 			startReady(t, c)
@@ -53,7 +53,7 @@ func TestQuotaRefuses(t *testing.T) {
 func TestQuotaAfterRaftSnapshot(t *testing.T) {
 	testenv.Long(t)
 	if raceDetector {
-		t.Skip("etcd exchanges its list of alarms without a lock when it gets a copy, and reads it as we do")
+		t.Skip("etcd replaces its alarm list without a lock when it installs a raft snapshot")
 	}
 	t.Parallel()
 	const quota = 1 << 20
@@ -64,33 +64,33 @@ func TestQuotaAfterRaftSnapshot(t *testing.T) {
 	})
 	lead := leader(t, ms)
 	at := slices.IndexFunc(ms, func(m *embed.Member) bool { return m != lead })
-	away, ctx := ms[at], t.Context()
+	isolated, ctx := ms[at], t.Context()
 	eventually(t, "its file is full", func() bool {
 		for range 50 {
 			// Past the reserve, as a member of an older version writes.
-			away.Server().Put(ctx, &pb.PutRequest{Key: fmt.Append([]byte("k"), time.Now().UnixNano()), Value: make([]byte, 1<<10)})
+			isolated.Server().Put(ctx, &pb.PutRequest{Key: fmt.Append([]byte("k"), time.Now().UnixNano()), Value: make([]byte, 1<<10)})
 		}
-		if away.Server().Backend().Size() >= quota {
+		if isolated.Server().Backend().Size() >= quota {
 			return true
 		}
-		lead.Client().AlarmDisarm(ctx, &clientv3.AlarmMember{}) // another's was first
+		lead.Client().AlarmDisarm(ctx, &clientv3.AlarmMember{}) // another member raised the alarm first
 		return false
 	})
 	link := func(change func(s *etcdserver.EtcdServer, other types.ID)) {
-		for _, m := range without(ms, away) {
-			change(m.Server(), away.Server().MemberID())
-			change(away.Server(), m.Server().MemberID())
+		for _, m := range without(ms, isolated) {
+			change(m.Server(), isolated.Server().MemberID())
+			change(isolated.Server(), m.Server().MemberID())
 		}
 	}
 	link((*etcdserver.EtcdServer).CutPeer)
-	// Without this ballast the member may rewrite its file to less than the quota, before the copy comes.
-	former := away.Server().Backend()
+	// Without this ballast the member may defragment to below the quota before the raft snapshot arrives.
+	former := isolated.Server().Backend()
 	tx := former.BatchTx()
 	tx.LockOutsideApply()
 	tx.UnsafePut(schema.Meta, []byte("ballast"), make([]byte, quota))
 	tx.Unlock()
 	former.ForceCommit()
-	rest := leader(t, without(ms, away)).Client()
+	rest := leader(t, without(ms, isolated)).Client()
 	r, err := rest.Delete(ctx, "k", clientv3.WithPrefix())
 	if err != nil {
 		t.Fatal(err)
@@ -98,24 +98,24 @@ func TestQuotaAfterRaftSnapshot(t *testing.T) {
 	if _, err := rest.Compact(ctx, r.Header.Revision); err != nil { // or writes wait until the history is old enough
 		t.Fatal(err)
 	}
-	for i := range 100 { // more than it will be told one by one
-		eventually(t, "writes go on", func() bool { _, err := rest.Put(ctx, "n", fmt.Sprint(i)); return err == nil })
+	for i := range 100 { // more entries than the leader retains
+		eventually(t, "writes resume", func() bool { _, err := rest.Put(ctx, "n", fmt.Sprint(i)); return err == nil })
 	}
 	link((*etcdserver.EtcdServer).MendPeer)
-	eventually(t, "it has the copy", func() bool {
-		// Linearizable, or the copy may still be coming in, and etcd loses what is written meanwhile.
-		r, err := away.Client().Get(ctx, "n")
-		return err == nil && len(r.Kvs) == 1 && string(r.Kvs[0].Value) == "99" && away.Server().Backend().Size() < quota
+	eventually(t, "the member has installed the raft snapshot", func() bool {
+		// Linearizable, or the raft snapshot may still be arriving, and etcd loses what is written meanwhile.
+		r, err := isolated.Client().Get(ctx, "n")
+		return err == nil && len(r.Kvs) == 1 && string(r.Kvs[0].Value) == "99" && isolated.Server().Backend().Size() < quota
 	})
 	if size := former.Size(); size < quota {
 		t.Fatalf("the former file had only %d bytes, so its size would refuse no write", size)
 	}
-	for who, c := range map[string]*clientv3.Client{"in process": away.Client(), "over the socket": dial(t, socket+fmt.Sprint("m", at))} {
+	for who, c := range map[string]*clientv3.Client{"in process": isolated.Client(), "over the socket": dial(t, socket+fmt.Sprint("m", at))} {
 		for what, do := range map[string]func() error{
 			"a lease": func() error { _, err := c.Grant(ctx, 60); return err },
 			"a key":   func() error { _, err := c.Put(ctx, "n", ""); return err },
 		} {
-			// The alarm of before is lifted by itself, unless a member raises it anew each time.
+			// The earlier alarm is disarmed automatically, unless a member keeps raising it.
 			eventually(t, who+" it gets "+what, func() bool { return do() == nil })
 		}
 	}
@@ -145,15 +145,15 @@ func writeUntilFull(t *testing.T, c *clientv3.Client) {
 		})
 	}
 	writers.Wait()
-	there := 0
+	stored := 0
 	for _, key := range refused {
 		r, err := c.Get(ctx, key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		there += len(r.Kvs)
+		stored += len(r.Kvs)
 	}
-	if there > 0 {
-		t.Errorf("%d of %d writes that were refused are there", there, len(refused))
+	if stored > 0 {
+		t.Errorf("%d of %d rejected writes were stored", stored, len(refused))
 	}
 }

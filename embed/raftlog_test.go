@@ -16,42 +16,42 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// Large values do not pile up in memory, and a member that was away still gets them all.
+// Large values do not accumulate in memory, and a member that was offline still gets them all.
 func TestLogInMemory(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	const most, size, writes = 1 << 20, 64 << 10, 400
+	const limit, size, writes = 1 << 20, 64 << 10, 400
 	configs := map[string]embed.Config{}
 	ms := startCluster(t, 3, func(c *embed.Config) { configs[c.Name] = *c })
 	l := leader(t, ms)
-	away, other := without(ms, l)[0], without(ms, l)[1]
+	offline, other := without(ms, l)[0], without(ms, l)[1]
 	var name string
 	for _, x := range l.Members() {
-		if x.ID == away.Status().ID {
+		if x.ID == offline.Status().ID {
 			name = x.Name
 		}
 	}
-	stop(t, away)
-	l.LimitLog(most)
-	other.LimitLog(most)
+	stop(t, offline)
+	l.LimitLog(limit)
+	other.LimitLog(limit)
 	for i := range writes {
 		if _, err := l.Client().Put(t.Context(), fmt.Sprint("k", i%40), strings.Repeat("x", size)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if l.LogSize() < most {
-		t.Errorf("%d bytes stay, want at least %d", l.LogSize(), most)
+	if l.LogSize() < limit {
+		t.Errorf("%d bytes are retained, want at least %d", l.LogSize(), limit)
 	}
-	eventually(t, "what is old is gone from memory", func() bool { return l.LogSize() < most+101*size }) // etcd's snapshots are 100 entries apart
+	eventually(t, "old entries are dropped from memory", func() bool { return l.LogSize() < limit+101*size }) // etcd's snapshots are 100 entries apart
 
-	away = start(t, configs[name])
-	waitFor(t, "ready", away.Ready())
-	got, err := away.Client().Get(t.Context(), "k39")
+	offline = start(t, configs[name])
+	waitFor(t, "ready", offline.Ready())
+	got, err := offline.Client().Get(t.Context(), "k39")
 	if err != nil || len(got.Kvs) != 1 || got.Kvs[0].Version != writes/40 {
-		t.Errorf("who was away has %+v, %v", got, err)
+		t.Errorf("the restarted member has %+v, %v", got, err)
 	}
 	stop(t, l) // and one of the others can lead
-	leader(t, []*embed.Member{away, other})
+	leader(t, []*embed.Member{offline, other})
 }
 
 // putLikeOlderBuild appends a write of that size to the log, even during the alarm.
@@ -79,7 +79,7 @@ func TestAlarmStopsLog(t *testing.T) {
 	refused := func(_ any, err error) {
 		t.Helper()
 		if !errors.Is(err, rpctypes.ErrCorrupt) {
-			t.Errorf("a write during the alarm gives %v", err)
+			t.Errorf("a write during the alarm returned %v", err)
 		}
 	}
 	alarm(pb.AlarmRequest_ACTIVATE)
@@ -98,18 +98,18 @@ func TestAlarmStopsLog(t *testing.T) {
 		t.Error("a refused write is in the log")
 	}
 
-	// A member that has not yet applied the end of the alarm does not refuse.
+	// A member that has not yet applied the alarm's deactivation does not reject writes.
 	behind := without(ms, l)[0]
 	resume := behind.Stall()
 	defer resume()
-	if _, err := l.Client().RoleAdd(ctx, "r"); err != nil { // it passes the alarm, and the member stalls at it
+	if _, err := l.Client().RoleAdd(ctx, "r"); err != nil { // allowed during the alarm; the member stalls on this entry
 		t.Fatal(err)
 	}
 	hung := without(ms, l)[1]
 	if _, err := hung.Client().Get(ctx, key); err != nil {
 		t.Fatal(err)
 	}
-	defer hung.Stall()() // it stalls while it lifts the alarm
+	defer hung.Stall()() // it stalls while it disarms the alarm
 	alarm(pb.AlarmRequest_DEACTIVATE)
 	time.AfterFunc(100*time.Millisecond, resume)
 	if _, err := behind.Client().Put(ctx, key, "v"); err != nil {
@@ -138,7 +138,7 @@ func TestAlarmKeepsLog(t *testing.T) {
 		eventually(t, "the member has noticed", func() bool { return m.LogCompactionPaused() == alarmed })
 		for range writes {
 			if err := putLikeOlderBuild(t, m, size); (err != nil) != alarmed {
-				t.Fatalf("after %v a put gives %v", action, err)
+				t.Fatalf("after %v a put returned %v", action, err)
 			}
 		}
 		if whole := m.LogSize() >= (writes-1)*size; whole != alarmed {
@@ -158,7 +158,7 @@ func TestAlarmDoublesLogLimit(t *testing.T) {
 	refused := func(writes, size int) {
 		for range writes {
 			if err := putLikeOlderBuild(t, m, size); err == nil {
-				t.Fatal("a write passed the alarm")
+				t.Fatal("a write succeeded during the alarm")
 			}
 		}
 	}
@@ -166,6 +166,6 @@ func TestAlarmDoublesLogLimit(t *testing.T) {
 	refused(101, 1) // the newest 100 entries do not count
 	eventually(t, "old entries are dropped", func() bool { return m.LogSize() < 66<<20 })
 	if got := m.LogSize() >> 20; got < 62 {
-		t.Errorf("%d MiB stay, want about 64", got)
+		t.Errorf("%d MiB are retained, want about 64", got)
 	}
 }

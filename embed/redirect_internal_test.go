@@ -47,6 +47,6 @@ func TestStopCancelsPeerRequests(t *testing.T) {
 	select {
 	case <-ended:
 	case <-time.After(time.Minute):
-		t.Error("the question outlasts the member")
+		t.Error("the request is still pending after Stop")
 	}
 }

@@ -10,8 +10,7 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// Machines that all have moved keep their leases, though the member list still names the
-// addresses of before, where nobody answers.
+// Leases work after all members have changed address, although the member list still has the old, unreachable ones.
 func TestLeaseAfterMove(t *testing.T) {
 	t.Parallel()
 	var configs []embed.Config
@@ -47,7 +46,7 @@ func TestLeaseAfterMove(t *testing.T) {
 		t.Errorf("renew a lease: %v", err)
 	}
 	if x, err := follower.Client().TimeToLive(soon, l.ID); err != nil || x.TTL < 50 {
-		t.Errorf("look at a lease: %+v, %v", x, err)
+		t.Errorf("TimeToLive: %+v, %v", x, err)
 	}
 }
 
@@ -84,7 +83,7 @@ func TestLeaseAfterReturn(t *testing.T) {
 	}
 }
 
-// listenWithoutResponding has connections accepted there, and nothing answered.
+// listenWithoutResponding listens at url and never responds.
 func listenWithoutResponding(t *testing.T, url string) {
 	t.Helper()
 	l, err := net.Listen("tcp", strings.TrimPrefix(url, "http://"))

@@ -12,49 +12,49 @@ func TestStallDetector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := stallDetector{epoch: time.Now().Add(-time.Minute), threshold: maxStallThreshold}
 		if !s.stalled() {
-			t.Error("nothing is known, and it claims that the process went on")
+			t.Error("no stall is suspected before the first tick")
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		go s.run(ctx)
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		if s.stalled() {
-			t.Error("the process went on, and it claims that it stood still")
+			t.Error("a stall is reported although the process kept running")
 		}
 		s.lastTick.Add(-int64(time.Second)) // as after a pause of a second
 		if !s.stalled() {
-			t.Error("it misses the pause at the first instruction")
+			t.Error("the pause is not detected immediately")
 		}
 		time.Sleep(maxStallThreshold/stallTicks + stallSuspectPeriod/2)
 		synctest.Wait()
 		if !s.stalled() {
-			t.Error("it forgets the pause at the first step")
+			t.Error("the pause is forgotten at the next tick")
 		}
 		time.Sleep(stallSuspectPeriod)
 		synctest.Wait()
 		if s.stalled() {
-			t.Error("the doubt never ends")
+			t.Error("the suspicion never expires")
 		}
 		cancel()
 		synctest.Wait()
 	})
 }
 
-// However often a full member refuses connections, it takes others once there is room.
+// However often a full member rejects connections, it accepts new ones once it has capacity.
 func TestRemoteClientLimit(t *testing.T) {
 	var g remoteClients
 	if few, many := remoteClientLimit(1024), remoteClientLimit(1<<20); few != 512 || many != maxRemoteClients {
-		t.Errorf("with 1,024 files it takes %d guests, with a million %d", few, many)
+		t.Errorf("the limit is %d with 1,024 descriptors, and %d with a million", few, many)
 	}
 	g.limit.Store(maxRemoteClients)
 	g.count.Store(maxRemoteClients)
 	for range 3 {
 		if g.tryAcquire() {
-			t.Fatal("it takes more than it can")
+			t.Fatal("tryAcquire exceeded the limit")
 		}
 	}
-	g.count.Add(-1) // one of them ends
+	g.count.Add(-1) // one client disconnects
 	if !g.tryAcquire() {
-		t.Error("a place is free, and nobody gets it")
+		t.Error("tryAcquire failed below the limit")
 	}
 }

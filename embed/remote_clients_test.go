@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
-// remoteClientOf is a plain gRPC connection to a member's server for remote clients.
+// remoteClientOf returns a plain gRPC connection to a member's server for remote clients.
 func remoteClientOf(t *testing.T, m *embed.Member) *grpc.ClientConn {
 	t.Helper()
 	dial := remoteSocketOf(t, m)
@@ -28,17 +28,17 @@ func remoteClientOf(t *testing.T, m *embed.Member) *grpc.ClientConn {
 	return c
 }
 
-// greeting is what a member says on a new connection: "serves", "full" or "nothing".
+// greeting returns how a member greets a new connection: "serves", "full" or "nothing".
 func greeting(m *embed.Member) string {
-	said := "nothing"
+	got := "nothing"
 	m.ServeGuest(nil, func(full bool) error {
-		said = map[bool]string{false: "serves", true: "full"}[full]
+		got = map[bool]string{false: "serves", true: "full"}[full]
 		return errors.New("that is enough")
 	})
-	return said
+	return got
 }
 
-// A full member says so, and takes remote clients again when one has gone.
+// A member at its limit reports that it is full, and accepts remote clients again once one disconnects.
 func TestFullMember(t *testing.T) {
 	m := startReady(t, fastConfig(t))
 	m.LimitRemoteClients(1)
@@ -46,11 +46,11 @@ func TestFullMember(t *testing.T) {
 	if _, err := pb.NewKVClient(c).Range(t.Context(), &pb.RangeRequest{Key: []byte("k")}); err != nil {
 		t.Fatal(err)
 	}
-	if said := greeting(m); said != "full" {
-		t.Errorf("a full member says %s", said)
+	if got := greeting(m); got != "full" {
+		t.Errorf("the greeting of a full member is %s", got)
 	}
 	c.Close()
-	eventually(t, "it takes a guest again", func() bool { return greeting(m) == "serves" })
+	eventually(t, "the member accepts remote clients again", func() bool { return greeting(m) == "serves" })
 }
 
 // A remote client that is greeted while the member stops starts no server, since Stop would not wait for it.
@@ -72,8 +72,8 @@ func TestFirstRemoteClientDuringStop(t *testing.T) {
 	}
 }
 
-// A leader that was paused may have been replaced without knowing it. It takes no write of a remote client before a
-// majority has confirmed it. Once it knows that it has no majority, it speaks to no new remote client.
+// A paused leader may have been deposed without knowing it. It accepts no write from a remote client until a majority
+// has confirmed it. Once it knows that it has no majority, it greets no new remote client.
 func TestRemoteClientOfDeposedLeader(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3)
@@ -92,18 +92,18 @@ func TestRemoteClientOfDeposedLeader(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)}); err == nil {
-		t.Error("it writes without a majority")
+		t.Error("a write succeeded without a majority")
 	}
 	if m.LogSize() >= size {
 		t.Error("the write is in its log, and may take effect after later ones")
 	}
 	eventually(t, "it knows no leader", func() bool { return m.Status().Leader == 0 })
-	if said := greeting(m); said != "nothing" {
-		t.Errorf("a member without a leader says %s", said)
+	if got := greeting(m); got != "nothing" {
+		t.Errorf("the greeting of a member without a leader is %s", got)
 	}
 }
 
-// Only the leader renews the leases of remote clients. The others send them there.
+// Only the leader renews the leases of remote clients. Followers redirect them.
 func TestRemoteClientRenewals(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3)

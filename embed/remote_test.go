@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// remoteSocketOf serves a member's remote clients at a socket, and returns how to connect to it.
+// remoteSocketOf serves a member's remote clients on a Unix socket, and returns its dialer.
 func remoteSocketOf(t *testing.T, m *embed.Member) func(context.Context) (net.Conn, error) {
 	t.Helper()
 	path := filepath.Join(testenv.ShortDir(t), "g")
@@ -50,65 +50,65 @@ type leaderQuery = func(context.Context) (uint64, error)
 
 // singleRoute leads to one member. Its connection can be cut repeatedly.
 type singleRoute struct {
-	dial func(context.Context) (net.Conn, error)
-	mu   sync.Mutex
-	now  []net.Conn
+	dial  func(context.Context) (net.Conn, error)
+	mu    sync.Mutex
+	conns []net.Conn
 }
 
-func (o *singleRoute) Dial(ctx context.Context) (net.Conn, error) {
-	c, err := o.dial(ctx)
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (r *singleRoute) Dial(ctx context.Context) (net.Conn, error) {
+	c, err := r.dial(ctx)
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if err == nil {
-		o.now = append(o.now, c)
+		r.conns = append(r.conns, c)
 	}
 	return c, err
 }
 
-func (o *singleRoute) cut() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, c := range o.now {
+func (r *singleRoute) cut() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, c := range r.conns {
 		c.Close()
 	}
-	o.now = nil
+	r.conns = nil
 }
 
-func (o *singleRoute) Other(context.Context) (net.Conn, error) {
+func (r *singleRoute) Other(context.Context) (net.Conn, error) {
 	return nil, errors.New("there is no other")
 }
-func (o *singleRoute) Leave()                                                    {}
-func (o *singleRoute) Return(context.Context, func(net.Conn) bool)               {}
-func (o *singleRoute) Lead(ctx context.Context, _ leaderQuery) (net.Conn, error) { return o.dial(ctx) }
-func (o *singleRoute) Look(context.Context, bool)                                {}
+func (r *singleRoute) Leave()                                                    {}
+func (r *singleRoute) Return(context.Context, func(net.Conn) bool)               {}
+func (r *singleRoute) Lead(ctx context.Context, _ leaderQuery) (net.Conn, error) { return r.dial(ctx) }
+func (r *singleRoute) Look(context.Context, bool)                                {}
 
 // hangingConn delivers nothing once the member hangs.
 type hangingConn struct {
 	net.Conn
-	hangs *atomic.Bool
-	ended chan struct{}
-	once  sync.Once
+	hangs  *atomic.Bool
+	closed chan struct{}
+	once   sync.Once
 }
 
 func (c *hangingConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if c.hangs.Load() {
-		<-c.ended
+		<-c.closed
 		return 0, net.ErrClosed
 	}
 	return n, err
 }
 
 func (c *hangingConn) Close() error {
-	c.once.Do(func() { close(c.ended) })
+	c.once.Do(func() { close(c.closed) })
 	return c.Conn.Close()
 }
 
 // hangingRoute leads to a member that may hang, and records leader queries.
 type hangingRoute struct {
 	singleRoute
-	hangs  atomic.Bool
-	looked chan struct{}
+	hangs   atomic.Bool
+	queried chan struct{}
 }
 
 func (h *hangingRoute) Lead(ctx context.Context, _ leaderQuery) (net.Conn, error) {
@@ -116,12 +116,12 @@ func (h *hangingRoute) Lead(ctx context.Context, _ leaderQuery) (net.Conn, error
 	if err != nil {
 		return nil, err
 	}
-	return &hangingConn{Conn: c, hangs: &h.hangs, ended: make(chan struct{})}, nil
+	return &hangingConn{Conn: c, hangs: &h.hangs, closed: make(chan struct{})}, nil
 }
 
 func (h *hangingRoute) Look(context.Context, bool) {
 	select {
-	case h.looked <- struct{}{}:
+	case h.queried <- struct{}{}:
 	default:
 	}
 }
@@ -134,58 +134,58 @@ func TestUplinkRenewal(t *testing.T) {
 
 func renewalNoticesHang(ctx context.Context, t *testing.T) {
 	m := startReady(t, fastConfig(t))
-	way := &hangingRoute{singleRoute: singleRoute{dial: remoteSocketOf(t, m)}, looked: make(chan struct{}, 1)}
-	u, err := clientslot.NewUplink(way)
+	route := &hangingRoute{singleRoute: singleRoute{dial: remoteSocketOf(t, m)}, queried: make(chan struct{}, 1)}
+	u, err := clientslot.NewUplink(route)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer u.Close()
-	seat := clientslot.New()
-	defer seat.Close()
-	seat.PutUplink(u)
+	router := clientslot.New()
+	defer router.Close()
+	router.PutUplink(u)
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	l, err := seat.Client().Grant(ctx, 60)
+	l, err := router.Client().Grant(ctx, 60)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := seat.Client().KeepAliveOnce(ctx, l.ID); err != nil {
+	if _, err := router.Client().KeepAliveOnce(ctx, l.ID); err != nil {
 		t.Fatal(err)
 	}
 	select {
-	case <-way.looked: // the calls above were late, on a busy machine
+	case <-route.queried: // the calls above were slow, on a busy machine
 	default:
 	}
-	way.hangs.Store(true)
-	go seat.Client().KeepAliveOnce(ctx, l.ID)
+	route.hangs.Store(true)
+	go router.Client().KeepAliveOnce(ctx, l.ID)
 	select {
-	case <-way.looked:
+	case <-route.queried:
 	case <-ctx.Done():
-		t.Error("nobody asks whether that member still leads")
+		t.Error("the client never checked whether the member still leads")
 	}
 }
 
 // A watch delivers each event once and in order, across broken connections and the switch to a local member.
 func TestUplinkWatch(t *testing.T) {
 	m := startReady(t, fastConfig(t))
-	way := &singleRoute{dial: remoteSocketOf(t, m)}
-	u, err := clientslot.NewUplink(way)
+	route := &singleRoute{dial: remoteSocketOf(t, m)}
+	u, err := clientslot.NewUplink(route)
 	if err != nil {
 		t.Fatal(err)
 	}
-	seat := clientslot.New()
-	defer seat.Close()
-	seat.PutUplink(u)
+	router := clientslot.New()
+	defer router.Close()
+	router.PutUplink(u)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if _, err := seat.Client().Put(ctx, "k", "0"); err != nil {
+	if _, err := router.Client().Put(ctx, "k", "0"); err != nil {
 		t.Fatal(err)
 	}
-	watched := seat.Client().Watch(ctx, "k", clientv3.WithCreatedNotify())
+	watched := router.Client().Watch(ctx, "k", clientv3.WithCreatedNotify())
 	if r := <-watched; !r.Created {
-		t.Fatalf("it begins with %+v", r)
+		t.Fatalf("the first response is %+v", r)
 	}
-	way.cut() // before any event: clientv3 then begins again with the one before the watch
+	route.cut() // before any event, so clientv3 resumes from the revision before the watch
 	const events = 300
 	written := make(chan error, 1)
 	go func() {
@@ -196,13 +196,13 @@ func TestUplinkWatch(t *testing.T) {
 			}
 			switch {
 			case i == events/2:
-				seat.Put(m)
+				router.Put(m)
 				if err := u.Close(); err != nil {
 					written <- err
 					return
 				}
 			case i%10 == 0:
-				way.cut()
+				route.cut()
 			}
 			time.Sleep(time.Millisecond)
 		}
@@ -212,7 +212,7 @@ func TestUplinkWatch(t *testing.T) {
 	for next <= events {
 		r, open := <-watched
 		if !open || r.Err() != nil {
-			t.Fatalf("the watch ended before event %d: %v", next, r.Err())
+			t.Fatalf("the watch closed before event %d: %v", next, r.Err())
 		}
 		for _, e := range r.Events {
 			if string(e.Kv.Value) != strconv.Itoa(next) {
@@ -252,44 +252,44 @@ func TestRemoteClientWrites(t *testing.T) {
 type followerFirstRoute struct {
 	singleRoute
 	follower, leader func(context.Context) (net.Conn, error)
-	lead             net.Conn // nil until there was one
+	lead             net.Conn // nil before the first connection
 }
 
-func (w *followerFirstRoute) Lead(ctx context.Context, _ leaderQuery) (c net.Conn, err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.lead == nil {
-		c, err = w.follower(ctx)
+func (r *followerFirstRoute) Lead(ctx context.Context, _ leaderQuery) (c net.Conn, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.lead == nil {
+		c, err = r.follower(ctx)
 	} else {
-		c, err = w.leader(ctx)
+		c, err = r.leader(ctx)
 	}
 	if err == nil {
-		w.lead = c
+		r.lead = c
 	}
 	return c, err
 }
 
-func (w *followerFirstRoute) Look(_ context.Context, anew bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if anew {
-		w.lead.Close()
+func (r *followerFirstRoute) Look(_ context.Context, reconnect bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if reconnect {
+		r.lead.Close()
 	}
 }
 
-// A write that a follower has refused is made on the leader. Its caller hears nothing of that.
+// A write that a follower rejects is transparently retried on the leader.
 func TestUplinkRefusal(t *testing.T) {
 	ms := startCluster(t, 3)
 	leader(t, ms)
-	var doors []func(context.Context) (net.Conn, error)
+	var dialers []func(context.Context) (net.Conn, error)
 	for _, m := range ms {
-		doors = append(doors, remoteSocketOf(t, m))
+		dialers = append(dialers, remoteSocketOf(t, m))
 	}
 	to := func(leads bool) func(context.Context) (net.Conn, error) {
 		return func(ctx context.Context) (net.Conn, error) {
 			for i, m := range ms {
 				if s := m.Status(); (s.Leader == s.ID) == leads {
-					return doors[i](ctx)
+					return dialers[i](ctx)
 				}
 			}
 			return nil, errors.New("there is none")
@@ -302,19 +302,19 @@ func TestUplinkRefusal(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		seat := clientslot.New()
-		seat.PutUplink(u)
-		if _, err := seat.Client().Put(ctx, "k", strconv.Itoa(i)); err != nil {
+		router := clientslot.New()
+		router.PutUplink(u)
+		if _, err := router.Client().Put(ctx, "k", strconv.Itoa(i)); err != nil {
 			t.Errorf("write %d: %v", i, err)
 		}
-		seat.Close()
+		router.Close()
 		if err := u.Close(); err != nil {
 			t.Error(err)
 		}
 	}
 }
 
-// A process that asks nothing is connected all the same, so that its status says who serves it.
+// An idle process connects anyway, so that its status shows which member serves it.
 func TestUplinkConnects(t *testing.T) {
 	dialed := make(chan struct{}, 1)
 	u, err := clientslot.NewUplink(&singleRoute{dial: func(context.Context) (net.Conn, error) {
@@ -330,8 +330,8 @@ func TestUplinkConnects(t *testing.T) {
 	defer u.Close()
 	select {
 	case <-dialed:
-	case <-time.After(8 * time.Second): // its first question comes after ten
-		t.Error("it does not connect")
+	case <-time.After(8 * time.Second): // the first probe is sent after ten
+		t.Error("the client did not connect")
 	}
 }
 
@@ -339,22 +339,22 @@ func TestUplinkConnects(t *testing.T) {
 // behind that may die meanwhile.
 func TestWatchReturnsToOwnMember(t *testing.T) {
 	t.Parallel()
-	other, own := startReady(t, fastConfig(t)), startReady(t, fastConfig(t)) // two clusters, so the remote connection never hears of the write
+	other, own := startReady(t, fastConfig(t)), startReady(t, fastConfig(t)) // two clusters, so the remote connection never sees the write
 	u, err := clientslot.NewUplink(&singleRoute{dial: remoteSocketOf(t, other)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	seat := clientslot.New()
-	defer func() { seat.Close(); u.Close() }()
-	seat.PutUplink(u)
+	router := clientslot.New()
+	defer func() { router.Close(); u.Close() }()
+	router.PutUplink(u)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	watched := seat.Client().Watch(ctx, "k")
-	seat.Put(own)
+	watched := router.Client().Watch(ctx, "k")
+	router.Put(own)
 	if _, err := own.Client().Put(ctx, "k", "v"); err != nil {
 		t.Fatal(err)
 	}
 	if r := <-watched; len(r.Events) != 1 {
-		t.Errorf("the watch tells %+v", r)
+		t.Errorf("watch response: %+v", r)
 	}
 }

@@ -15,8 +15,8 @@ import (
 
 // The repair of a torn write keeps all intact records. It leaves no backup, and removes those of earlier versions.
 func TestTornWriteIsTruncatedFirst(t *testing.T) {
-	c, segment, whole := stoppedMember(t)
-	torn := slices.Concat(whole, binary.LittleEndian.AppendUint64(nil, 1024), []byte("less than 1,024 bytes"))
+	c, segment, intact := stoppedMember(t)
+	torn := slices.Concat(intact, binary.LittleEndian.AppendUint64(nil, 1024), []byte("less than 1,024 bytes"))
 	if err := errors.Join(os.WriteFile(segment, torn, 0o600), os.WriteFile(segment+".broken", torn, 0o600)); err != nil {
 		t.Fatal(err)
 	}
@@ -24,22 +24,22 @@ func TestTornWriteIsTruncatedFirst(t *testing.T) {
 		t.Errorf("import the torn WAL: %v", err)
 	}
 	stop(t, startReady(t, c))
-	if !bytes.HasPrefix(readSegment(t, segment), whole) {
-		t.Error("the repair has changed whole records")
+	if !bytes.HasPrefix(readSegment(t, segment), intact) {
+		t.Error("the repair changed intact records")
 	}
 	if _, err := os.Stat(segment + ".broken"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a backup of the segment is left: %v", err)
 	}
 }
 
-// An unreadable record that is no torn write is corruption, even if the database does not have its entry yet.
+// An unreadable record other than a torn write is corruption, even if the database does not have its entry yet.
 func TestUnreadableRecordIsCorrupt(t *testing.T) {
-	c, segment, whole := stoppedMember(t)
+	c, segment, intact := stoppedMember(t)
 	for name, record := range map[string]string{
 		"cannot be decoded":    "\x08\x02\x00\x00\x00\x00\x00\x00",
 		"has a wrong checksum": "\x08\x02\x10\x01\x1a\x02ab",
 	} {
-		log := slices.Concat(whole, binary.LittleEndian.AppendUint64(nil, uint64(len(record))), []byte(record))
+		log := slices.Concat(intact, binary.LittleEndian.AppendUint64(nil, uint64(len(record))), []byte(record))
 		if err := os.WriteFile(segment, log, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -54,7 +54,7 @@ func TestUnreadableRecordIsCorrupt(t *testing.T) {
 	}
 }
 
-// stoppedMember starts and stops a member. It returns the path of the log's only segment, and the records in it.
+// stoppedMember starts and stops a member. It returns the path of the only WAL segment, and the records in it.
 func stoppedMember(t *testing.T) (c embed.Config, segment string, records []byte) {
 	t.Helper()
 	c = fastConfig(t)

@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// What a call returned belongs to the caller: a program that writes into all of it, as
-// some do into a key to ask for the next page, changes nothing for anybody else.
+// A response belongs to the caller. Modifying it, as some programs modify a key to request the next page, affects
+// nobody else.
 func TestResponsesDoNotAliasStore(t *testing.T) {
 	testenv.Long(t)
 	ms := startCluster(t, 3)
@@ -36,29 +36,29 @@ func TestResponsesDoNotAliasStore(t *testing.T) {
 
 	for name, call := range sampleCalls(c, lease) {
 		put("own/c")
-		before, members := content(t, ms), ms[1].Members()
+		before, members := dumpKeys(t, ms), ms[1].Members()
 		watched := c.Watch(ctx, "own/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 		<-watched
 		for range 3 {
-			put("own/b") // which the watch has in hand: the next event waits in the store
+			put("own/b") // fills the watch's buffers, so the next event waits in the store
 		}
 		r, err := call(ctx)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		if scribble(reflect.ValueOf(r)) == 0 {
-			t.Errorf("%s: nothing to write into in %+v", name, r)
+			t.Errorf("%s: nothing to modify in %+v", name, r)
 		}
 		put("own/c")
 		for seen := false; !seen; {
 			for _, e := range (<-watched).Events {
 				if k, v := string(e.Kv.Key), string(e.Kv.Value); e.Type == clientv3.EventTypePut && v != "of "+k {
-					t.Errorf("%s: a watch said %q=%q", name, k, v)
+					t.Errorf("%s: a watch delivered %q=%q", name, k, v)
 				}
 				seen = seen || (e.Type == clientv3.EventTypePut && string(e.Kv.Key) == "own/c")
 			}
 		}
-		if after := content(t, ms); after != before {
+		if after := dumpKeys(t, ms); after != before {
 			t.Fatalf("%s: the members had\n%sand have\n%s", name, before, after)
 		}
 		if after := ms[0].Members(); !reflect.DeepEqual(after, members) {
@@ -67,7 +67,7 @@ func TestResponsesDoNotAliasStore(t *testing.T) {
 	}
 }
 
-// sampleCalls are calls that have every kind of answer.
+// sampleCalls returns calls that cover every response type.
 func sampleCalls(c *clientv3.Client, lease *clientv3.LeaseGrantResponse) map[string]func(context.Context) (any, error) {
 	all := clientv3.WithPrefix()
 	keys := clientv3.WithKeysOnly()
@@ -110,9 +110,9 @@ func sampleCalls(c *clientv3.Client, lease *clientv3.LeaseGrantResponse) map[str
 	}
 }
 
-// content is what the members store, which is the same on all: what is found by a key's
-// name, and what the index lists.
-func content(t *testing.T, ms []*embed.Member) string {
+// dumpKeys returns the stored keys, both as listed by the index and as looked up by name. It fails the test if the
+// members differ.
+func dumpKeys(t *testing.T, ms []*embed.Member) string {
 	t.Helper()
 	var first string
 	for i, m := range ms {
@@ -139,7 +139,7 @@ func content(t *testing.T, ms []*embed.Member) string {
 	return first
 }
 
-// scribble changes every byte and number that v leads to, and says how many.
+// scribble changes every byte, number and string reachable from v, and returns their count.
 func scribble(v reflect.Value) (n int) {
 	switch v.Kind() {
 	case reflect.Pointer, reflect.Interface:

@@ -19,17 +19,17 @@ func TestOverdueLeaseOfFormerLeader(t *testing.T) {
 		l := leader(t, ms)
 		term, former := l.Status().Term, without(ms, l)[0]
 		c := former.Client()
-		living, given := grant(t, c), grant(t, c)
+		living, revoked := grant(t, c), grant(t, c)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- former.RevokeOnServer(ctx, int64(living)) }()
-		for range 20 { // what it sent before these is at the leader before them
+		for range 20 { // anything sent earlier reaches the leader before these reads
 			if _, err := c.Get(t.Context(), "k"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		eventually(t, "a lease ends that its owner gives up", func() bool {
-			_, err := c.Revoke(t.Context(), given)
+		eventually(t, "a client revokes its lease", func() bool {
+			_, err := c.Revoke(t.Context(), revoked)
 			return err == nil || errors.Is(err, rpctypes.ErrLeaseNotFound)
 		})
 		cancel()
@@ -42,7 +42,7 @@ func TestOverdueLeaseOfFormerLeader(t *testing.T) {
 			continue // it may have led meanwhile
 		}
 		if err == nil || r.TTL <= 0 {
-			t.Errorf("it ended a lease that is kept alive: %v", err)
+			t.Errorf("the former leader revoked a live lease: %v", err)
 		}
 		return
 	}
@@ -65,7 +65,7 @@ func TestExpiryOfEarlierTerm(t *testing.T) {
 			return now == m || now.HandOn(t.Context(), m.Status().ID) == nil
 		})
 	}
-	lives := func(id clientv3.LeaseID) bool {
+	exists := func(id clientv3.LeaseID) bool {
 		r, err := c.TimeToLive(t.Context(), id)
 		return err != nil || r.TTL > 0
 	}
@@ -76,14 +76,14 @@ func TestExpiryOfEarlierTerm(t *testing.T) {
 	if err := l.RevokeInTerm(before, int64(proposed)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a lease ends that is overdue in this term", func() bool {
+	eventually(t, "a lease that expired in this term is revoked", func() bool {
 		now := leader(t, ms)
-		return now.RevokeInTerm(now.LeaderTerm(), int64(overdue)) == nil && !lives(overdue)
+		return now.RevokeInTerm(now.LeaderTerm(), int64(overdue)) == nil && !exists(overdue)
 	})
-	if !lives(listed) {
-		t.Error("a lease has ended that etcd listed as expired in an earlier term")
+	if !exists(listed) {
+		t.Error("a lease listed as expired in an earlier term was revoked")
 	}
-	if !lives(proposed) {
+	if !exists(proposed) {
 		t.Error("a revocation of an earlier term has taken effect")
 	}
 }

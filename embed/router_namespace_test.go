@@ -13,10 +13,10 @@ import (
 // Closing a namespace's watcher closes its own watches, read or not, and no others.
 func TestNamespaceWatcherCloses(t *testing.T) {
 	t.Parallel()
-	seat := clientslot.New()
-	t.Cleanup(seat.Close)
-	seat.Put(startReady(t, fastConfig(t)))
-	c, ctx := seat.Client(), t.Context()
+	router := clientslot.New()
+	t.Cleanup(router.Close)
+	router.Put(startReady(t, fastConfig(t)))
+	c, ctx := router.Client(), t.Context()
 	mine, other := namespace.NewWatcher(c.Watcher, "mine/"), namespace.NewWatcher(c.Watcher, "other/")
 	var open []clientv3.WatchChan
 	for range 20 {
@@ -46,16 +46,16 @@ func TestNamespaceWatcherCloses(t *testing.T) {
 		for {
 			r, ok := <-w
 			if !ok || r.Err() != nil {
-				t.Fatalf("%s has ended: %v", what, r.Err())
+				t.Fatalf("%s was closed: %v", what, r.Err())
 			}
 			if len(r.Events) == 1 {
 				break
 			}
 		}
 	}
-	ended, end := context.WithCancel(ctx)
-	w := other.Watch(ended, "b")
-	end()
+	cancelled, cancel := context.WithCancel(ctx)
+	w := other.Watch(cancelled, "b")
+	cancel()
 	for range w {
 	}
 }

@@ -14,8 +14,8 @@ import (
 func TestSlotWaitsForMember(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		seat := clientslot.New()
-		c, ctx := seat.Client(), t.Context()
+		router := clientslot.New()
+		c, ctx := router.Client(), t.Context()
 
 		short, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
@@ -36,17 +36,17 @@ func TestSlotWaitsForMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-m.Ready()
-		seat.Put(m)
+		router.Put(m)
 		if err := <-put; err != nil {
 			t.Fatal(err)
 		}
-		// The watch and the put were both late, and the watch may have come second.
-		synctest.Wait() // now it is there
+		// The watch and the put both waited for the member, and the put may have run first.
+		synctest.Wait() // the watch is now established
 		if _, err := c.Put(ctx, "k", "w"); err != nil {
 			t.Fatal(err)
 		}
 		if r := <-events; r.Err() != nil || len(r.Events) == 0 {
-			t.Errorf("the watch said %+v", r)
+			t.Errorf("watch response: %+v", r)
 		}
 		l, err := c.Grant(ctx, 5)
 		if err != nil {
@@ -61,7 +61,7 @@ func TestSlotWaitsForMember(t *testing.T) {
 		stop()
 		for range events {
 		}
-		seat.Clear()
+		router.Clear()
 		late := make(chan error, 1)
 		go func() {
 			_, err := c.Get(ctx, "k")
@@ -71,12 +71,12 @@ func TestSlotWaitsForMember(t *testing.T) {
 		if err := m.Stop(ctx); err != nil {
 			t.Error(err)
 		}
-		seat.Close()
+		router.Close()
 		if err := <-late; !errors.Is(err, embed.ErrStopped) {
-			t.Errorf("a read on a closed seat: %v", err)
+			t.Errorf("a read on a closed router: %v", err)
 		}
 		for range c.Watch(ctx, "k") {
-			t.Error("a watch on a closed seat said something")
+			t.Error("a watch on a closed router delivered a response")
 		}
 	})
 }

@@ -39,12 +39,12 @@ func TestSalvage(t *testing.T) {
 	dir := memberdir.Dir{Data: c.Dir}
 	must(os.WriteFile(dir.DB(), early.Bytes()[:early.Len()-32], 0o600))
 	if left, err := (memberdir.Kept{Dir: c.Dir}).Salvage(); left != nil || err != nil {
-		t.Fatalf("a whole log is salvaged: %+v, %v", left, err)
+		t.Fatalf("an intact WAL was salvaged: %+v, %v", left, err)
 	}
 	d, err := memberdir.Look(dir)
 	must(err)
 	if found, err := memberdir.FindMarks(dir.WAL(), []uint64{0, d.LastIndex, d.LastIndex + 1}); !slices.Equal(found, memberdir.Marks{d.Last}) {
-		t.Errorf("the log ends with %v; found are %v, %v", d.Last, found, err)
+		t.Errorf("the WAL ends with %v; FindMarks returned %v, %v", d.Last, found, err)
 	}
 
 	segments, _ := filepath.Glob(filepath.Join(dir.WAL(), "*.wal"))

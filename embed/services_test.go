@@ -18,8 +18,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// The services of etcd's that write by themselves are held to the guard for free
-// space like all others on the socket.
+// The free space guard also covers etcd's lock and election services, which write internally.
 func TestGuardOfServices(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)
@@ -37,14 +36,14 @@ func TestGuardOfServices(t *testing.T) {
 	}
 }
 
-// What etcd serves beside keys and watches is there in process too.
+// etcd's services other than KV and Watch are available in process too.
 func TestServicesInProcess(t *testing.T) {
 	t.Parallel()
-	seat := clientslot.New()
-	t.Cleanup(seat.Close)
+	router := clientslot.New()
+	t.Cleanup(router.Close)
 	m := startReady(t, fastConfig(t))
-	seat.Put(m)
-	for who, c := range map[string]*clientv3.Client{"the member's client": m.Client(), "the seat's client": seat.Client()} {
+	router.Put(m)
+	for who, c := range map[string]*clientv3.Client{"the member's client": m.Client(), "the seat's client": router.Client()} {
 		for call, do := range map[string]func(context.Context) error{
 			"members":    func(ctx context.Context) error { _, err := c.MemberList(ctx); return err },
 			"alarms":     func(ctx context.Context) error { _, err := c.AlarmList(ctx); return err },
@@ -74,35 +73,39 @@ func TestServicesInProcess(t *testing.T) {
 	}
 }
 
-// gRPC's health service answers in process as on the socket.
+// gRPC's health service behaves the same in process and on the socket.
 func TestHealthService(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)
 	cfg.Socket = filepath.Join(testenv.ShortDir(t), "s")
-	seat := clientslot.New()
-	t.Cleanup(seat.Close)
+	router := clientslot.New()
+	t.Cleanup(router.Close)
 	m := startReady(t, cfg)
-	seat.Put(m)
-	for who, c := range map[string]*clientv3.Client{"the member's client": m.Client(), "the seat's client": seat.Client(), "the socket": dial(t, cfg.Socket)} {
+	router.Put(m)
+	for who, c := range map[string]*clientv3.Client{
+		"the member's client": m.Client(),
+		"the seat's client":   router.Client(),
+		"the socket":          dial(t, cfg.Socket),
+	} {
 		health := healthpb.NewHealthClient(c.ActiveConnection())
 		eventually(t, who+": it serves", func() bool {
 			h, err := health.Check(t.Context(), &healthpb.HealthCheckRequest{})
 			return err == nil && h.Status == healthpb.HealthCheckResponse_SERVING
 		})
 		if _, err := health.Check(t.Context(), &healthpb.HealthCheckRequest{Service: "other"}); status.Code(err) != codes.NotFound {
-			t.Errorf("%s: of another service: %v", who, err)
+			t.Errorf("%s: unknown service: %v", who, err)
 		}
 		w, err := health.Watch(t.Context(), &healthpb.HealthCheckRequest{})
 		if err != nil {
 			t.Fatalf("%s: watch: %v", who, err)
 		}
 		if h, err := w.Recv(); err != nil || h.Status != healthpb.HealthCheckResponse_SERVING {
-			t.Errorf("%s: the watch says %v, %v", who, h, err)
+			t.Errorf("%s: watch response: %v, %v", who, h, err)
 		}
 	}
 }
 
-// A snapshot that nobody reads on does not keep the member from ending.
+// An unread snapshot does not block Stop.
 func TestStopWhileSnapshotIsRead(t *testing.T) {
 	t.Parallel()
 	m := startReady(t, fastConfig(t))
@@ -112,6 +115,6 @@ func TestStopWhileSnapshotIsRead(t *testing.T) {
 	}
 	stop(t, m)
 	if _, err := io.Copy(io.Discard, r.Snapshot); err == nil {
-		t.Error("the snapshot is whole")
+		t.Error("the snapshot was read completely after Stop")
 	}
 }

@@ -21,9 +21,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A process that starts a member keeps its own signals, loggers, handlers and
-// metrics. The child looks at them before, while a member runs, and after, and
-// then kills itself by a signal that nobody may catch for it.
+// Starting a member does not change the process's signals, loggers, HTTP handlers or metrics. The child inspects them
+// before, during and after a member's run, and then sends itself a SIGTERM, which must not be caught.
 func TestNoSideEffectsOnHost(t *testing.T) {
 	t.Parallel()
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
@@ -36,15 +35,15 @@ func TestNoSideEffectsOnHost(t *testing.T) {
 		t.Fatalf("%v\n%s", err, tail(errs.String()))
 	}
 	if ws, ok := exit.Sys().(syscall.WaitStatus); !ok || !ws.Signaled() || ws.Signal() != syscall.SIGTERM {
-		t.Errorf("ended by %v, want SIGTERM: somebody caught it", exit)
+		t.Errorf("exited with %v, want an uncaught SIGTERM", exit)
 	}
 	if got := out.String(); got != "polite\n" {
 		t.Errorf("%s%s", got, tail(errs.String()))
 	}
 }
 
-// ignored is which signals the process does not take.
-func ignored() [3]bool {
+// ignoredSignals reports whether SIGTERM, SIGINT and SIGHUP are ignored.
+func ignoredSignals() [3]bool {
 	return [3]bool{signal.Ignored(syscall.SIGTERM), signal.Ignored(syscall.SIGINT), signal.Ignored(syscall.SIGHUP)}
 }
 
@@ -53,28 +52,28 @@ func checkHostSideEffects(dir string) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(&logged, nil))) // which sets log's output too
 	log.SetOutput(&logged)
 	stdLog, defaultSlog := log.Default(), slog.Default()
-	before, deaf := hostState(), ignored() // the host may run under nohup
+	before, ignoredBefore := hostState(), ignoredSignals() // the host may run under nohup
 
 	c := config(dir)
 	c.Socket = dir + "/s"
-	m := begin(c).write(10)
+	m := launchReady(c).write(10)
 	during := hostState()
 	must(m.stop())
 
-	var rude []string
+	var effects []string
 	for _, s := range []string{during, hostState()} {
 		if s != before {
-			rude = append(rude, "host changed:\n"+before+s)
+			effects = append(effects, "host changed:\n"+before+s)
 		}
 	}
 	if logged.Len() > 0 || log.Default() != stdLog || slog.Default() != defaultSlog || log.Writer() != &logged {
-		rude = append(rude, "the default loggers were used or replaced: "+logged.String())
+		effects = append(effects, "the default loggers were used or replaced: "+logged.String())
 	}
-	if ignored() != deaf {
-		rude = append(rude, "a signal is ignored")
+	if ignoredSignals() != ignoredBefore {
+		effects = append(effects, "a signal is ignored")
 	}
-	if len(rude) > 0 {
-		fmt.Println(strings.Join(rude, "\n"))
+	if len(effects) > 0 {
+		fmt.Println(strings.Join(effects, "\n"))
 	} else {
 		fmt.Println("polite")
 	}
@@ -82,7 +81,7 @@ func checkHostSideEffects(dir string) {
 	select {}
 }
 
-// hostState is what of the host's a member could have changed.
+// hostState describes the global state that a member could change.
 func hostState() string {
 	var b strings.Builder
 	for _, path := range []string{"/", "/metrics", "/health", "/livez", "/readyz", "/version",

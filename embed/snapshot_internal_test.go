@@ -24,22 +24,22 @@ func TestSnapshotAndDefragExcludeEachOther(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		rewritten := make(chan error, 1)
+		defragDone := make(chan error, 1)
 		go func() {
 			_, err := m.client.Defragment(ctx, "")
-			rewritten <- err
+			defragDone <- err
 		}()
 		time.Sleep(time.Minute)
 		select {
-		case err := <-rewritten:
-			t.Error("rewritten beside a copy:", err)
+		case err := <-defragDone:
+			t.Error("defragmented during a snapshot:", err)
 		default:
 		}
 		if _, err := m.client.Put(ctx, "k", "v"); err != nil {
-			t.Error("a write beside a copy for which a rewrite waits:", err)
+			t.Error("a write while a defragmentation waits for a snapshot:", err)
 		}
 		c.End()
-		if err := <-rewritten; err != nil {
+		if err := <-defragDone; err != nil {
 			t.Error(err)
 		}
 		end, err := m.gates.Defrag.Begin(ctx)
@@ -49,7 +49,7 @@ func TestSnapshotAndDefragExcludeEachOther(t *testing.T) {
 		short, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		if _, err := m.SaveSnapshot(short, filepath.Join(dir, "s")); !errors.Is(err, context.DeadlineExceeded) {
-			t.Error("a copy beside a rewrite:", err)
+			t.Error("a snapshot during defragmentation:", err)
 		}
 		end()
 		if _, err := m.SaveSnapshot(ctx, filepath.Join(dir, "s")); err != nil {

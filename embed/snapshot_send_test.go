@@ -19,7 +19,7 @@ import (
 )
 
 // checkProgressDuring fails the test if reads and writes stall while a defragmentation waits for a snapshot.
-func checkProgressDuring(t *testing.T, m *embed.Member, rewritten <-chan error) {
+func checkProgressDuring(t *testing.T, m *embed.Member, defragDone <-chan error) {
 	t.Helper()
 	answered := make(chan error, 1)
 	go func() {
@@ -32,10 +32,10 @@ func checkProgressDuring(t *testing.T, m *embed.Member, rewritten <-chan error) 
 		if err != nil {
 			t.Error(err)
 		}
-	case err := <-rewritten:
-		t.Error("the file is rewritten beside a copy:", err)
+	case err := <-defragDone:
+		t.Error("defragmented during a snapshot:", err)
 	case <-time.After(20 * time.Second):
-		t.Error("nothing is read or written while somebody reads a copy")
+		t.Error("reads and writes stall while a snapshot is read")
 	}
 }
 
@@ -63,26 +63,26 @@ func TestDefragDuringClientSnapshot(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.Read(make([]byte, 100)); err != nil { // and then its process is paused
+		if _, err := r.Read(make([]byte, 100)); err != nil { // the reader then stalls
 			t.Fatal(err)
 		}
 		soon, cancel := context.WithTimeout(t.Context(), 8*time.Second)
 		if _, err := c.Defragment(soon, c.Endpoints()[0]); err == nil || !strings.Contains(err.Error(), "while a snapshot is being saved") {
-			t.Errorf("%s: a caller with little time hears %v", who, err)
+			t.Errorf("%s: Defragment with a short deadline returned %v", who, err)
 		}
 		cancel()
-		rewritten := startDefrag(t.Context(), m)
-		checkProgressDuring(t, m, rewritten)
+		defragDone := startDefrag(t.Context(), m)
+		checkProgressDuring(t, m, defragDone)
 		select {
-		case err := <-rewritten:
+		case err := <-defragDone:
 			if err != nil {
 				t.Errorf("%s: %v", who, err)
 			}
 		case <-time.After(testTimeout):
-			t.Fatalf("%s: a reader that takes nothing holds the file for ever", who)
+			t.Fatalf("%s: a stalled reader blocks defragmentation indefinitely", who)
 		}
 		if _, err := io.Copy(io.Discard, r); err == nil || !strings.Contains(err.Error(), "its reader stalled") {
-			t.Errorf("%s: the reader that was cut off hears %v", who, err)
+			t.Errorf("%s: the disconnected reader got %v", who, err)
 		}
 		r.Close()
 	}
@@ -111,17 +111,17 @@ func TestDefragDuringRaftSnapshot(t *testing.T) {
 	}
 	slow.hold.Store(true)
 	back := start(t, late)
-	waitFor(t, "a copy on its way", slow.copying)
-	rewritten := startDefrag(t.Context(), l)
-	checkProgressDuring(t, l, rewritten)
+	waitFor(t, "a raft snapshot in flight", slow.throttling)
+	defragDone := startDefrag(t.Context(), l)
+	checkProgressDuring(t, l, defragDone)
 	slow.hold.Store(false)
 	select {
-	case err := <-rewritten:
+	case err := <-defragDone:
 		if err != nil {
 			t.Error(err)
 		}
 	case <-time.After(testTimeout):
-		t.Fatal("the file is not rewritten after the copy")
+		t.Fatal("no defragmentation after the raft snapshot")
 	}
 	eventually(t, "the late member has the data", func() bool {
 		r, err := back.Client().Get(t.Context(), "k", clientv3.WithSerializable())
@@ -131,16 +131,16 @@ func TestDefragDuringRaftSnapshot(t *testing.T) {
 
 // slowProxy forwards connections to a raft port. While hold is set, it throttles those that carry a snapshot.
 type slowProxy struct {
-	to      string
-	hold    atomic.Bool
-	copying chan struct{} // closed once it has seen a copy while it holds
-	once    sync.Once
+	to         string
+	hold       atomic.Bool
+	throttling chan struct{} // closed when a snapshot is first throttled
+	once       sync.Once
 }
 
-// newSlowProxy listens at address, where nobody listens yet.
+// newSlowProxy listens at address, which must be free.
 func newSlowProxy(t *testing.T, address string) *slowProxy {
 	t.Helper()
-	s := &slowProxy{to: strings.TrimPrefix(freeURL(t), "http://"), copying: make(chan struct{})}
+	s := &slowProxy{to: strings.TrimPrefix(freeURL(t), "http://"), throttling: make(chan struct{})}
 	l, err := net.Listen("tcp", address)
 	if err != nil {
 		t.Fatal(err)
@@ -152,13 +152,13 @@ func newSlowProxy(t *testing.T, address string) *slowProxy {
 			if err != nil {
 				return
 			}
-			go s.pass(from)
+			go s.forward(from)
 		}
 	}()
 	return s
 }
 
-func (s *slowProxy) pass(from net.Conn) {
+func (s *slowProxy) forward(from net.Conn) {
 	defer from.Close()
 	to, err := net.Dial("tcp", s.to)
 	if err != nil {
@@ -167,15 +167,15 @@ func (s *slowProxy) pass(from net.Conn) {
 	defer to.Close()
 	go func() { io.Copy(from, to); from.Close() }()
 	b := make([]byte, 4<<10)
-	isCopy := false
+	isSnapshot := false
 	for {
 		n, err := from.Read(b)
 		if err != nil {
 			return
 		}
-		isCopy = isCopy || strings.HasPrefix(string(b[:n]), "POST /raft/snapshot")
-		if isCopy && s.hold.Load() {
-			s.once.Do(func() { close(s.copying) })
+		isSnapshot = isSnapshot || strings.HasPrefix(string(b[:n]), "POST /raft/snapshot")
+		if isSnapshot && s.hold.Load() {
+			s.once.Do(func() { close(s.throttling) })
 			time.Sleep(50 * time.Millisecond)
 		}
 		if _, err := to.Write(b[:n]); err != nil {

@@ -21,7 +21,7 @@ func TestSnapshot(t *testing.T) {
 	m := startReady(t, fastConfig(t))
 	ctx, c := t.Context(), m.Client()
 	big := strings.Repeat("x", 1<<20)
-	for i := range 8 { // what is deleted leaves free pages
+	for i := range 8 { // deleting these leaves free pages
 		if _, err := c.Put(ctx, "big", big[i:]); err != nil {
 			t.Fatal(err)
 		}
@@ -33,7 +33,7 @@ func TestSnapshot(t *testing.T) {
 	if _, err := c.Compact(ctx, r.Header.Revision); err != nil {
 		t.Fatal(err)
 	}
-	for i := range 300 { // more than one step of the copy
+	for i := range 300 { // more than one batch of the snapshot
 		if _, err := c.Put(ctx, fmt.Sprint("k", i), big[:10000]); err != nil {
 			t.Fatal(err)
 		}
@@ -55,10 +55,10 @@ func TestSnapshot(t *testing.T) {
 		t.Errorf("%v, %v", fi, err)
 	}
 	if _, err := m.SaveSnapshot(ctx, path); err == nil {
-		t.Error("a file was written over")
+		t.Error("an existing file was overwritten")
 	}
 	if _, err := os.Stat(path); err != nil {
-		t.Error("and is gone:", err)
+		t.Error("the existing file was removed:", err)
 	}
 
 	var b bytes.Buffer
@@ -73,22 +73,22 @@ func TestSnapshot(t *testing.T) {
 		t.Errorf("sent: %+v, %v", got, err)
 	}
 
-	ended, end := context.WithCancel(ctx)
-	end()
+	cancelled, cancel := context.WithCancel(ctx)
+	cancel()
 	gone := filepath.Join(t.TempDir(), "gone.db")
-	if _, err := m.SaveSnapshot(ended, gone); !errors.Is(err, context.Canceled) {
-		t.Error("with a context that has ended:", err)
+	if _, err := m.SaveSnapshot(cancelled, gone); !errors.Is(err, context.Canceled) {
+		t.Error("with a cancelled context:", err)
 	}
 	stop(t, m)
 	if _, err := m.SaveSnapshot(ctx, gone); !errors.Is(err, embed.ErrStopped) {
-		t.Error("of a stopped member:", err)
+		t.Error("on a stopped member:", err)
 	}
 	if _, err := os.Stat(gone); err == nil {
-		t.Error("half a snapshot is left")
+		t.Error("a partial snapshot was left behind")
 	}
 }
 
-// No damage to a snapshot goes unseen, wherever it is.
+// Corruption is detected anywhere in a snapshot.
 func TestCheckSnapshotDamaged(t *testing.T) {
 	m := startReady(t, fastConfig(t))
 	if _, err := m.Client().Put(t.Context(), "k", "v"); err != nil {
@@ -98,7 +98,7 @@ func TestCheckSnapshotDamaged(t *testing.T) {
 	if _, err := m.SaveSnapshot(t.Context(), path); err != nil {
 		t.Fatal(err)
 	}
-	whole, err := os.ReadFile(path)
+	intact, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,13 +111,13 @@ func TestCheckSnapshotDamaged(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	for at := 0; at < len(whole); at += 509 {
-		b := bytes.Clone(whole)
+	for at := 0; at < len(intact); at += 509 {
+		b := bytes.Clone(intact)
 		b[at] ^= 0x40
 		try(fmt.Sprint("byte ", at), b)
 	}
-	for _, n := range []int{0, 1, 32, 4096, len(whole) / 2, len(whole) - 32, len(whole) - 1} {
-		try(fmt.Sprint("cut at ", n), whole[:n])
+	for _, n := range []int{0, 1, 32, 4096, len(intact) / 2, len(intact) - 32, len(intact) - 1} {
+		try(fmt.Sprint("cut at ", n), intact[:n])
 	}
 	try("text", []byte(strings.Repeat("hello\n", 1000)))
 	for what, path := range map[string]string{"a directory": t.TempDir(), "nothing": filepath.Join(t.TempDir(), "x")} {
@@ -127,7 +127,7 @@ func TestCheckSnapshotDamaged(t *testing.T) {
 	}
 }
 
-// A snapshot leaves room for writes, also one that grows past what it asked for.
+// A snapshot leaves free space for writes, even if it outgrows its estimate.
 func TestSnapshotLeavesFreeSpace(t *testing.T) {
 	c := fastConfig(t)
 	free, err := memberdir.FreeBytes(c.Dir)
@@ -141,7 +141,7 @@ func TestSnapshotLeavesFreeSpace(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := os.Stat(path); err == nil {
-		t.Error("it was begun")
+		t.Error("the snapshot file was created")
 	}
 	var b bytes.Buffer
 	if err := m.SendSnapshot(t.Context(), &b); err != nil || b.Len() == 0 {

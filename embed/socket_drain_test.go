@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A read on the socket that waits for the member is answered by others as soon as they serve the machine.
+// A socket read that is waiting for the local member moves to remote members as soon as they serve the node.
 func TestSocketReadsMove(t *testing.T) {
 	t.Parallel()
 	u, err := clientslot.NewUplink(&singleRoute{dial: remoteSocketOf(t, startReady(t, fastConfig(t)))})
@@ -23,7 +23,7 @@ func TestSocketReadsMove(t *testing.T) {
 	t.Cleanup(func() { router.Close(); u.Close() })
 	own := fastConfig(t)
 	own.Socket, own.Meanwhile = filepath.Join(testenv.ShortDir(t), "s"), router
-	own.InitialCluster = map[string]string{own.Name: own.PeerURL, "b": freeURL(t)} // that one never comes
+	own.InitialCluster = map[string]string{own.Name: own.PeerURL, "b": freeURL(t)} // b never starts
 	m := start(t, own)
 	c := dial(t, own.Socket)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -20,13 +20,13 @@ func TestSocketProxy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	seat := clientslot.New()
-	t.Cleanup(func() { seat.Close(); u.Close() })
-	seat.PutUplink(u)
+	router := clientslot.New()
+	t.Cleanup(func() { router.Close(); u.Close() })
+	router.PutUplink(u)
 	own := fastConfig(t)
 	own.Socket = filepath.Join(testenv.ShortDir(t), "s")
-	own.InitialCluster = map[string]string{own.Name: own.PeerURL, "b": freeURL(t), "c": freeURL(t)} // these two never come
-	own.Meanwhile = seat
+	own.InitialCluster = map[string]string{own.Name: own.PeerURL, "b": freeURL(t), "c": freeURL(t)} // b and c never start
+	own.Meanwhile = router
 	start(t, own)
 	c := dial(t, own.Socket)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -40,12 +40,12 @@ func TestSocketProxy(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := <-watch; r.Err() != nil || len(r.Events) != 1 {
-		t.Errorf("the watch tells %v, %v", r.Events, r.Err())
+		t.Errorf("watch response: %v, %v", r.Events, r.Err())
 	}
 	if _, err := c.KeepAliveOnce(ctx, l.ID); err != nil {
 		t.Error(err)
 	}
 	if r, err := c.Get(ctx, "k", clientv3.WithSerializable()); err != nil || len(r.Kvs) != 1 {
-		t.Errorf("it reads %v, %v", r, err)
+		t.Errorf("Get returned %v, %v", r, err)
 	}
 }

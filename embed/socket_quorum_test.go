@@ -46,7 +46,7 @@ func TestSocketWithoutQuorum(t *testing.T) {
 		"a read of its own copy": func(ctx context.Context) error {
 			r, err := c.Get(ctx, "k", clientv3.WithSerializable())
 			if err == nil && (len(r.Kvs) != 1 || string(r.Kvs[0].Value) != "v") {
-				t.Errorf("its own copy has %v", r.Kvs)
+				t.Errorf("the local replica has %v", r.Kvs)
 			}
 			return err
 		},
@@ -82,7 +82,7 @@ func TestSocketWithoutQuorum(t *testing.T) {
 		"an alarm": func(ctx context.Context) error { _, err := c.AlarmList(ctx); return err },
 	} {
 		refused.Go(func() {
-			ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second) // the answer comes when a quarter is left
+			ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second) // the error is returned when a quarter is left
 			defer cancel()
 			if err := call(ctx); err == nil || !strings.Contains(err.Error(), "no quorum since it started") {
 				t.Errorf("%s without a quorum: %v", what, err)

@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// Files are removed by a put. It must pass on a disk that has less than the reserve left.
+// Files are removed by a put, which must be admitted even if free space is below the reserve.
 func TestRemovalPassesBelowTheReserve(t *testing.T) {
 	t.Parallel()
 	g := newSpaceGuard(128 << 20)
@@ -28,7 +28,7 @@ func TestRemovalPassesBelowTheReserve(t *testing.T) {
 		t.Errorf("a removal: %v", err)
 	}
 	if admit(marked, replace(0, 1)) == nil || admit(marked, replace(5, 1<<10+1)) == nil || admit(t.Context(), replace(5, 1)) == nil {
-		t.Error("a new key, a long value or a write without the mark passes")
+		t.Error("a new key, a long value or an unmarked write was admitted")
 	}
 }
 
@@ -40,14 +40,14 @@ func TestSpaceLow(t *testing.T) {
 	}{
 		{false, 128, 128, false},
 		{false, 127, 128, true},
-		{true, 128, 128, true}, // not again until an eighth more is free
+		{true, 128, 128, true}, // stays low until an eighth more is free
 		{true, 143, 128, true},
 		{true, 144, 128, false},
 		{false, 0, -1, false}, // no guard
 		{true, 0, -1, false},
 	} {
 		if got := isSpaceLow(tt.was, tt.free, tt.min); got != tt.want {
-			t.Errorf("spaceLow(%v, %d, %d) = %v", tt.was, tt.free, tt.min, got)
+			t.Errorf("isSpaceLow(%v, %d, %d) = %v", tt.was, tt.free, tt.min, got)
 		}
 	}
 }

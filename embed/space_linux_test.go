@@ -12,8 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A disk can have space and no inodes. To see that the test runs itself again, where it may
-// mount such a disk.
+// A disk can have free space but no inodes. The test re-executes itself in a mount namespace to create one.
 func TestGuardCountsInodes(t *testing.T) {
 	if !testenv.InOwnMounts(t) {
 		return
@@ -23,7 +22,7 @@ func TestGuardCountsInodes(t *testing.T) {
 	g := newSpaceGuard(defaultMinFree, dir)
 	g.measure()
 	if g.checkWrite() != nil {
-		t.Fatalf("with room: %v", g.checkWrite())
+		t.Fatalf("with free inodes: %v", g.checkWrite())
 	}
 	var files []string
 	for i := 0; ; i++ {
@@ -41,20 +40,20 @@ func TestGuardCountsInodes(t *testing.T) {
 		t.Errorf("a new member: %v", err)
 	}
 	if err := classifyFatal("failed to save snapshot", syscall.ENOSPC, dir); !strings.Contains(err.Error(), "df -i") {
-		t.Errorf("a member that dies of it: %v", err)
+		t.Errorf("the fatal error: %v", err)
 	}
 	for _, f := range files[:100] {
 		os.Remove(f)
 	}
 	g.measure()
 	if g.checkWrite() == nil {
-		t.Error("writes go on with 100 free: they would stop again at once")
+		t.Error("writes resume with only 100 free inodes, and would stop again immediately")
 	}
 	for _, f := range files[100:200] {
 		os.Remove(f)
 	}
 	g.measure()
 	if g.checkWrite() != nil {
-		t.Errorf("with room again: %v", g.checkWrite())
+		t.Errorf("after freeing inodes: %v", g.checkWrite())
 	}
 }

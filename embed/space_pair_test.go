@@ -27,38 +27,38 @@ func TestLearnerRespectsVoterDiskSpace(t *testing.T) {
 	if _, err := voter.Client().MemberAddAsLearner(ctx, []string{j.PeerURL}); err != nil {
 		t.Fatal(err)
 	}
-	spare := start(t, j)
-	put := func() error { _, err := spare.Client().Put(ctx, "k", "v"); return err }
-	eventually(t, "the copy refuses a put", func() bool { return errors.Is(space.Cause(put()), space.ErrDiskFull) })
-	if s := spare.Status(); !s.VoterSpaceLow || s.SpaceLow {
-		t.Errorf("the status does not say whose disk it is: %+v", s)
+	learner := start(t, j)
+	put := func() error { _, err := learner.Client().Put(ctx, "k", "v"); return err }
+	eventually(t, "the learner rejects a put", func() bool { return errors.Is(space.Cause(put()), space.ErrDiskFull) })
+	if s := learner.Status(); !s.VoterSpaceLow || s.SpaceLow {
+		t.Errorf("the status does not report whose disk is full: %+v", s)
 	}
-	eventually(t, "the reserve takes a lease", func() bool { _, err := spare.Client().Grant(space.Reserve(ctx), 60); return err == nil })
+	eventually(t, "a lease is granted from the reserve", func() bool { _, err := learner.Client().Grant(space.Reserve(ctx), 60); return err == nil })
 	stop(t, voter)
 	c.MinFreeBytes = -1
 	start(t, c)
-	eventually(t, "writes resume", func() bool { return put() == nil && !spare.Status().VoterSpaceLow })
+	eventually(t, "writes resume", func() bool { return put() == nil && !learner.Status().VoterSpaceLow })
 }
 
-// Of three voters one may be nearly full. With two, or with one beside a stopped one, writes that add are refused.
+// One of three voters may be nearly full. If a second is full or stopped, writes that add data are rejected.
 func TestWritesNeedMajorityWithSpace(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
 	configs := map[string]embed.Config{}
 	ctx, ms := t.Context(), startCluster(t, 3, func(c *embed.Config) { configs[c.Name] = *c })
-	roomy := leader(t, ms)
-	a, b := without(ms, roomy)[0], without(ms, roomy)[1]
-	restart := func(m *embed.Member, least int64) *embed.Member {
+	lead := leader(t, ms)
+	a, b := without(ms, lead)[0], without(ms, lead)[1]
+	restart := func(m *embed.Member, minFree int64) *embed.Member {
 		awaitStart(t, m)
 		c := configs[m.Name()]
-		c.MinFreeBytes = least
+		c.MinFreeBytes = minFree
 		stop(t, m)
 		return start(t, c)
 	}
 	put := func() error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		_, err := roomy.Client().Put(ctx, "k", "v")
+		_, err := lead.Client().Put(ctx, "k", "v")
 		return err
 	}
 	refused := func() bool { return errors.Is(space.Cause(put()), space.ErrDiskFull) }
@@ -67,15 +67,15 @@ func TestWritesNeedMajorityWithSpace(t *testing.T) {
 	stop(t, b)
 	eventually(t, "the full voter is needed", refused)
 	b = start(t, configs[b.Name()])
-	eventually(t, "writes resume beside one full voter", func() bool { return put() == nil })
+	eventually(t, "writes resume with one full voter", func() bool { return put() == nil })
 	restart(b, 1<<60)
-	eventually(t, "a put is refused, and the status says for whom", func() bool {
-		s := roomy.Status()
+	eventually(t, "a put is rejected, and the status lists the full voters", func() bool {
+		s := lead.Status()
 		return s.VoterSpaceLow && !s.SpaceLow && len(s.LowVoters) == 2 && slices.Contains(s.LowVoters, a.Status().ID) && refused()
 	})
-	eventually(t, "a lease and a delete pass", func() bool {
-		_, errGrant := roomy.Client().Grant(space.Reserve(ctx), 60)
-		_, errDelete := roomy.Client().Delete(ctx, "k")
+	eventually(t, "a grant and a delete succeed", func() bool {
+		_, errGrant := lead.Client().Grant(space.Reserve(ctx), 60)
+		_, errDelete := lead.Client().Delete(ctx, "k")
 		return errGrant == nil && errDelete == nil
 	})
 }

@@ -50,14 +50,14 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-// A database past its quota refuses writes, and shows that until it has room again.
+// A database over its quota rejects writes, and reports the alarm until it has free space again.
 func TestQuota(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)
 	cfg.QuotaBytes = 1 << 20
 	m := startReady(t, cfg)
 	c, ctx := m.Client(), t.Context()
-	// Each write has its own key, so no compaction makes room. A first refusal may only expect a full database.
+	// Each write has its own key, so compaction frees nothing. The first rejection may only predict a full database.
 	written := 0
 	eventually(t, "a write is refused, and the alarm shows", func() bool {
 		written++
@@ -79,7 +79,7 @@ func TestQuota(t *testing.T) {
 	eventually(t, "the alarm shows", func() bool { return slices.Equal(m.Status().Alarms, []string{"CORRUPT"}) })
 }
 
-// The quota may be changed by etcd's own configuration, where 0 is etcd's own.
+// EtcdConfig can override the quota; 0 selects etcd's default.
 func TestQuotaOfEtcdConfig(t *testing.T) {
 	t.Parallel()
 	for set, want := range map[int64]int64{0: 2 << 30, -1: 0, 1 << 30: 1 << 30} {
@@ -95,10 +95,9 @@ func TestQuotaOfEtcdConfig(t *testing.T) {
 	}
 }
 
-// A process that has done nothing but import this package.
+// Importing this package registers a known number of metric families.
 func TestFamiliesOfAnImport(t *testing.T) {
-	// 74 with etcd 3.7.3. A release that changes this by much wants a look at
-	// what a host's registry now holds.
+	// 74 with etcd 3.7.3. If a release changes this much, review what it adds to the host's registry.
 	const about, within = 74, 15
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
 	cmd.Env = append(os.Environ(), childEnv+"=families")
@@ -107,18 +106,18 @@ func TestFamiliesOfAnImport(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n, err := strconv.Atoi(strings.TrimSpace(string(out))); err != nil || n < about-within || n > about+within {
-		t.Errorf("%q families of etcd's, want about %d", out, about)
+		t.Errorf("%q etcd metric families, want about %d", out, about)
 	}
 }
 
-func families(string) {
+func printFamilyCount(string) {
 	all, err := embed.Gatherer().Gather()
 	must(err)
 	fmt.Println(len(all))
 }
 
 func TestGatherer(t *testing.T) {
-	before := names(t)
+	before := metricNames(t)
 	etcd, err := embed.Gatherer().Gather()
 	if err != nil {
 		t.Fatal(err)
@@ -128,20 +127,20 @@ func TestGatherer(t *testing.T) {
 			t.Errorf("%s is not etcd's", n)
 		}
 	}
-	// etcd's start, with its /metrics handler, brings promhttp's two.
+	// etcd's /metrics handler registers promhttp's two families.
 	for _, n := range before {
 		if !slices.ContainsFunc([]string{"etcd_", "grpc_server_", "os_fd_", "go_", "process_", "promhttp_metric_handler_"},
 			func(p string) bool { return strings.HasPrefix(n, p) }) {
 			t.Errorf("%s is neither etcd's nor the registry's own", n)
 		}
 	}
-	if after := names(t); !slices.Equal(after, before) {
+	if after := metricNames(t); !slices.Equal(after, before) {
 		t.Errorf("the default registry has changed from %v to %v", before, after)
 	}
 }
 
-// names are the families of the default registry.
-func names(t *testing.T) (out []string) {
+// metricNames returns the names of the default registry's families.
+func metricNames(t *testing.T) (out []string) {
 	t.Helper()
 	all, err := prometheus.DefaultGatherer.Gather()
 	if err != nil {

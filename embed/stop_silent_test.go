@@ -32,9 +32,9 @@ func connectUnix(t *testing.T, path string) net.Conn {
 	return c
 }
 
-// stopsDespite leaves c in the middle of gRPC's handshake, like a client that is paused or cut off.
-// Then stop must return. gRPC itself would wait two minutes for c.
-func stopsDespite(t *testing.T, c net.Conn, stop func()) {
+// checkStopDuringHandshake leaves c in the middle of gRPC's handshake, like a paused or partitioned client, and checks
+// that stop returns. gRPC itself would wait two minutes for c.
+func checkStopDuringHandshake(t *testing.T, c net.Conn, stop func()) {
 	t.Helper()
 	defer c.Close()
 	c.SetDeadline(time.Now().Add(time.Minute))
@@ -50,7 +50,7 @@ func stopsDespite(t *testing.T, c net.Conn, stop func()) {
 	select {
 	case <-stopped:
 	case <-time.After(30 * time.Second):
-		t.Error("the stop waits for a silent client")
+		t.Error("stop waits for an unresponsive client")
 	}
 }
 
@@ -61,7 +61,7 @@ func TestStopWithSilentRemoteClient(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stopsDespite(t, c, func() { m.Stop(t.Context()) })
+	checkStopDuringHandshake(t, c, func() { m.Stop(t.Context()) })
 }
 
 func TestStopWithSilentSocket(t *testing.T) {
@@ -69,15 +69,15 @@ func TestStopWithSilentSocket(t *testing.T) {
 	cfg := fastConfig(t)
 	cfg.Socket = filepath.Join(testenv.ShortDir(t), "s")
 	m := startReady(t, cfg)
-	connectUnix(t, cfg.Socket) // this client does not even show which protocol it speaks
-	stopsDespite(t, connectUnix(t, cfg.Socket), func() { m.Stop(t.Context()) })
+	connectUnix(t, cfg.Socket) // this client sends nothing at all
+	checkStopDuringHandshake(t, connectUnix(t, cfg.Socket), func() { m.Stop(t.Context()) })
 }
 
 func TestStopWithSilentRelay(t *testing.T) {
 	t.Parallel()
 	router, l := clientslot.New(), listenUnix(t)
 	defer router.Close()
-	stopsDespite(t, connectUnix(t, l.Addr().String()), router.Serve(l))
+	checkStopDuringHandshake(t, connectUnix(t, l.Addr().String()), router.Serve(l))
 }
 
 func TestStopWithSilentApplication(t *testing.T) {
@@ -88,5 +88,5 @@ func TestStopWithSilentApplication(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.Serve(l)
-	stopsDespite(t, connectUnix(t, l.Addr().String()), w.Close)
+	checkStopDuringHandshake(t, connectUnix(t, l.Addr().String()), w.Close)
 }

@@ -16,7 +16,7 @@ func TestReaderHoldsStore(t *testing.T) {
 		}
 		<-m.Ready()
 		if !m.gates.Store.Acquire() {
-			t.Fatal("it is closed")
+			t.Fatal("the store is closed")
 		}
 		stopped := make(chan error, 1)
 		go func() { stopped <- m.Stop(t.Context()) }()
@@ -27,7 +27,7 @@ func TestReaderHoldsStore(t *testing.T) {
 		default:
 		}
 		if m.gates.Store.Acquire() {
-			t.Error("a new reader is let in")
+			t.Error("a new reader was admitted during Stop")
 		}
 		m.gates.Store.Release()
 		if err := <-stopped; err != nil {

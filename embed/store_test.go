@@ -37,9 +37,9 @@ func TestReadsWhileServerEnds(t *testing.T) {
 	}
 	m.Server().HardStop()
 	readers.Wait()
-	waitFor(t, "its end", m.Done())
+	waitFor(t, "the member to exit", m.Done())
 	if err := m.Stop(t.Context()); !errors.Is(err, embed.ErrFatal) {
-		t.Errorf("it ended with %v, want ErrFatal", err)
+		t.Errorf("Stop returned %v, want ErrFatal", err)
 	}
 }
 
@@ -49,7 +49,7 @@ func TestStopWhileSnapshotIsSent(t *testing.T) {
 	cfg := fastConfig(t)
 	cfg.Socket = testenv.ShortDir(t) + "/s"
 	m := startReady(t, cfg)
-	for i := range 32 { // more than is on its way unasked
+	for i := range 32 { // more than flow control buffers
 		if _, err := m.Client().Put(t.Context(), fmt.Sprint(i), strings.Repeat("x", 1<<20)); err != nil {
 			t.Fatal(err)
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// A request at which etcd panics ends neither the process nor what else the member does.
+// A request that makes etcd panic affects neither the process nor the member's other calls.
 func TestCallSurvivesPanic(t *testing.T) {
 	m, err := StartVirtual(t.Context(), Config{Name: "a", Dir: t.TempDir()})
 	if err != nil {
@@ -18,7 +18,7 @@ func TestCallSurvivesPanic(t *testing.T) {
 	<-m.Ready()
 	_, err = inprocess.Call(t.Context(), m.caller(), func(context.Context) (int, error) { panic("at this request") })
 	if err == nil || !strings.Contains(err.Error(), "at this request") {
-		t.Errorf("the caller hears %v", err)
+		t.Errorf("got %v, want the panic as an error", err)
 	}
 	if _, err := m.client.Put(t.Context(), "k", "v"); err != nil {
 		t.Error(err)

@@ -31,27 +31,27 @@ func acceptWithoutDescriptors(dir string) error {
 	c := config(dir)
 	c.PeerURL = strings.Replace(c.PeerURL, "http:", "https:", 1)
 	c.PeerTLS = peerTLS(f)
-	told := logRecorder{"the raft port is temporarily not accepting", make(chan struct{}, 1)}
-	c.Logger = slog.New(told)
-	m := begin(c)
+	recorder := logRecorder{"the raft port is temporarily not accepting", make(chan struct{}, 1)}
+	c.Logger = slog.New(recorder)
+	m := launchReady(c)
 
-	var callers [16]int // more than files that the process may close meanwhile
+	var callers [16]int // more than the descriptors that the process may close meanwhile
 	for i := range callers {
 		callers[i], err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM, 0)
 		must(err)
 	}
-	more := noMoreFiles()
+	restore := exhaustDescriptors()
 	u, err := url.Parse(c.PeerURL)
 	must(err)
 	for _, c := range callers {
 		must(unix.Connect(c, sockaddr(u.Host)))
 	}
 	select {
-	case <-told.heard:
+	case <-recorder.matched:
 	case <-m.ctx.Done():
-		return errors.New("nobody was told")
+		return errors.New("the accept failure was not logged")
 	}
-	more()
+	restore()
 
 	cert, err := tls.LoadX509KeyPair(f.ClientCertFile, f.ClientKeyFile)
 	must(err)
@@ -66,15 +66,15 @@ func acceptWithoutDescriptors(dir string) error {
 	return m.stop()
 }
 
-// outOfFiles: the process may open no more files while etcd saves snapshots, prepares a segment and purges. The
-// member writes on, catches up with that work later, and starts again with all its data.
-func outOfFiles(dir string) error {
+// runWithoutDescriptors exhausts the file descriptors while etcd saves snapshots, preallocates a segment and purges.
+// The member keeps writing, catches up on that work later, and restarts with all its data.
+func runWithoutDescriptors(dir string) error {
 	embed.SmallSegments()
 	c := config(dir)
 	c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.MaxWalFiles = 20, 1 }
-	told := logRecorder{"the next WAL segment", make(chan struct{}, 1)}
-	c.Logger = slog.New(told)
-	m := begin(c)
+	recorder := logRecorder{"the next WAL segment", make(chan struct{}, 1)}
+	c.Logger = slog.New(recorder)
+	m := launchReady(c)
 	large := func(n int) {
 		for range n {
 			_, err := m.Client().Put(m.ctx, "large", strings.Repeat("x", 100<<10))
@@ -103,11 +103,11 @@ func outOfFiles(dir string) error {
 		return errors.New("a directory was read without a file descriptor")
 	}
 	select {
-	case <-told.heard:
+	case <-recorder.matched:
 	case <-m.Done():
 		return m.Err()
 	case <-m.ctx.Done():
-		return errors.New("nobody prepares the next segment")
+		return errors.New("the failed preallocation was not logged")
 	}
 	must(unix.Setrlimit(unix.RLIMIT_NOFILE, &was))
 	must(taken.Close())
@@ -115,20 +115,20 @@ func outOfFiles(dir string) error {
 	large(6)
 	must(m.stop())
 
-	m = begin(c)
+	m = launchReady(c)
 	if got, err := m.Client().Get(m.ctx, "large"); err != nil || got.Count != 1 || got.Kvs[0].Version != 16 {
 		return fmt.Errorf("writes are lost: %v", err)
 	}
 	if err := m.write(100).Purge(); (err != nil && !errors.Is(err, fs.ErrNotExist)) || strings.Contains(walFile(dir), "/0000000000000000-") {
-		return fmt.Errorf("old segments stay: %v", err)
+		return fmt.Errorf("old segments were not purged: %v", err)
 	}
 	return m.stop()
 }
 
-// logRecorder watches a log for a text.
+// logRecorder signals when a log message contains text.
 type logRecorder struct {
-	text  string
-	heard chan struct{}
+	text    string
+	matched chan struct{}
 }
 
 func (h logRecorder) Enabled(context.Context, slog.Level) bool { return true }
@@ -136,7 +136,7 @@ func (h logRecorder) WithAttrs([]slog.Attr) slog.Handler       { return h }
 func (h logRecorder) WithGroup(string) slog.Handler            { return h }
 func (h logRecorder) Handle(_ context.Context, r slog.Record) error {
 	if strings.Contains(r.Message, h.text) {
-		wait.Signal(h.heard)
+		wait.Signal(h.matched)
 	}
 	return nil
 }

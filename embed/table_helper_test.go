@@ -32,13 +32,13 @@ type member struct {
 	ctx   context.Context
 	fatal chan error
 
-	cancel context.CancelFunc // never called: a child's context ends with it
+	cancel context.CancelFunc // never called: the context lasts until the child exits
 }
 
-// must ends a child whose scene could not be set.
+// must panics if a child's setup fails.
 func must(err error) {
 	if err != nil {
-		panic("set the scene: " + err.Error())
+		panic("setup: " + err.Error())
 	}
 }
 
@@ -63,7 +63,7 @@ func launch(c embed.Config) *member {
 	return m
 }
 
-func begin(c embed.Config) *member {
+func launchReady(c embed.Config) *member {
 	m := launch(c)
 	select {
 	case <-m.Ready():
@@ -73,7 +73,7 @@ func begin(c embed.Config) *member {
 	return m
 }
 
-// write puts until an error.
+// write makes n puts, and stops at the first error.
 func (m *member) write(n int) *member {
 	for i := range n {
 		if _, err := m.Client().Put(m.ctx, fmt.Sprint("k", i%500), strings.Repeat("v", 100)); err != nil {
@@ -85,24 +85,23 @@ func (m *member) write(n int) *member {
 
 func (m *member) stop() error { return m.Stop(m.ctx) }
 
-// stopped leaves the data of a member that ran and stopped in good order.
-func stopped(dir string) { must(begin(config(dir)).write(1000).stop()) }
+// populateDir creates the data of a member that ran and shut down gracefully.
+func populateDir(dir string) { must(launchReady(config(dir)).write(1000).stop()) }
 
-// refused starts a member that must not start.
-func refused(c embed.Config) error {
+// startError returns the error of a start that must fail.
+func startError(c embed.Config) error {
 	ctx, cancel := context.WithTimeout(context.Background(), rowTimeout-time.Second)
 	defer cancel()
 	_, err := embed.Start(ctx, c)
 	if err == nil {
-		return errors.New("it started")
+		return errors.New("the member started")
 	}
 	return err
 }
 
-// unborn leaves what a member leaves that is killed after it made its log, and
-// before it wrote anything to it.
-func unborn(dir string) {
-	m := begin(config(dir))
+// createEmptyWAL creates the files of a member that was killed between creating its WAL and first writing to it.
+func createEmptyWAL(dir string) {
+	m := launchReady(config(dir))
 	id, cluster := m.Status().ID, m.Status().ClusterID
 	must(m.stop())
 	must(os.RemoveAll(filepath.Join(dir, "d/member/wal")))
@@ -125,7 +124,7 @@ func walFile(dir string) string {
 	return all[0]
 }
 
-// overwrite spoils a file from an offset on, up to 16 MiB of it.
+// overwrite corrupts up to 16 MiB of a file, starting at offset from.
 func overwrite(path string, from int64) {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	must(err)
@@ -152,11 +151,11 @@ func flip(path string, at int64) {
 
 func ignoreSIGXFSZ() { signal.Ignore(syscall.SIGXFSZ) }
 
-// process is a helper in a process of its own.
+// process is a helper process.
 type process struct{ cmd *exec.Cmd }
 
-// helper starts a helper and waits until it says that it is in place.
-func helper(name, dir string) *process {
+// startHelper starts a helper process and waits until it reports that it is ready.
+func startHelper(name, dir string) *process {
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), childEnv+"="+name, dirEnv+"="+dir)
 	out, err := cmd.StdoutPipe()
@@ -174,16 +173,16 @@ func (p *process) kill() {
 	p.cmd.Wait()
 }
 
-// underGuard: what needs space is refused, in process and on the socket, and
-// what makes space is not.
-func underGuard(dir string) error {
+// writeWithLowSpace checks that writes that need space are rejected, in process and on the socket, and that deletes and
+// reads are not.
+func writeWithLowSpace(dir string) error {
 	c := config(dir)
 	c.Socket = filepath.Join(dir, "s")
 	c.MinFreeBytes = 1 << 60
-	m := begin(c)
+	m := launchReady(c)
 	defer m.stop()
 	if !m.Status().SpaceLow {
-		return errors.New("Status does not show it")
+		return errors.New("Status does not report low space")
 	}
 	out, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + c.Socket}, DialTimeout: time.Second})
 	must(err)
@@ -195,14 +194,14 @@ func underGuard(dir string) error {
 		_, errGrant := x.Grant(m.ctx, 10)
 		for _, err := range []error{errPut, errTxn, errGrant} {
 			if !errors.Is(err, embed.ErrNoSpace) && status.Code(err) != codes.ResourceExhausted {
-				return fmt.Errorf("let in, or refused by another name: %w", err)
+				return fmt.Errorf("admitted, or rejected with the wrong error: %w", err)
 			}
 		}
 		_, errDel := x.Delete(m.ctx, "k")
 		_, errDelTxn := x.Txn(m.ctx).Then(clientv3.OpDelete("k")).Commit()
 		_, errGet := x.Get(m.ctx, "k")
 		if err := errors.Join(errDel, errDelTxn, errGet); err != nil {
-			return fmt.Errorf("kept from making space: %w", err)
+			return fmt.Errorf("a delete or read failed: %w", err)
 		}
 	}
 	_, err = m.Client().Put(m.ctx, "k", "v")

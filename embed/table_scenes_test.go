@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// setVersion makes the database claim a version of the future.
+// setVersion stores a future version in the database.
 func setVersion(dir, bucket, key string) {
 	db, err := bolt.Open(dbFile(dir), 0o600, nil)
 	must(err)
@@ -23,46 +23,46 @@ func setVersion(dir, bucket, key string) {
 	must(db.Close())
 }
 
-// limitFiles is a full disk without one: writes past size fail with EFBIG.
-func limitFiles(size uint64) {
+// limitFileSize simulates a full disk: writes past size fail with EFBIG.
+func limitFileSize(size uint64) {
 	ignoreSIGXFSZ()
 	must(unix.Setrlimit(unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: size, Max: unix.RLIM_INFINITY}))
 }
 
-// noMoreFiles lets the process open no more files until more is called.
-func noMoreFiles() (more func()) {
+// exhaustDescriptors keeps the process from opening files until restore is called.
+func exhaustDescriptors() (restore func()) {
 	var was unix.Rlimit
 	must(unix.Getrlimit(unix.RLIMIT_NOFILE, &was))
-	next, err := unix.Dup(0) // the lowest that is free
+	next, err := unix.Dup(0) // the lowest free descriptor
 	must(err)
 	must(unix.Close(next))
 	must(unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: uint64(next), Max: was.Max}))
 	return func() { must(unix.Setrlimit(unix.RLIMIT_NOFILE, &was)) }
 }
 
-// withoutFiles looks at good data, and starts on it, when no file can be opened.
-func withoutFiles(dir string) error {
-	stopped(dir)
+// startWithoutDescriptors inspects intact data and starts on it while no file can be opened.
+func startWithoutDescriptors(dir string) error {
+	populateDir(dir)
 	c := config(dir)
-	defer noMoreFiles()()
+	defer exhaustDescriptors()()
 	if d, err := embed.Look(c); !errors.Is(err, embed.ErrConfig) {
-		return fmt.Errorf("it looks like %+v, %v", d, err)
+		return fmt.Errorf("Look returned %+v, %v", d, err)
 	}
-	return refused(c)
+	return startError(c)
 }
 
-// read has the database open in another program.
-func read(dir string) error {
-	stopped(dir)
+// startWithLockedDB starts while the database is locked, as by another program.
+func startWithLockedDB(dir string) error {
+	populateDir(dir)
 	f, err := os.Open(dbFile(dir))
 	must(err)
 	defer f.Close()
 	must(unix.Flock(int(f.Fd()), unix.LOCK_EX))
-	return refused(config(dir))
+	return startError(config(dir))
 }
 
-// busySocket has a living process listen on the socket's path. That process has not yet answered its callers.
-func busySocket(dir string) error {
+// startWithBusySocket starts while a listener with a full backlog holds the socket's path.
+func startWithBusySocket(dir string) error {
 	c := config(dir)
 	c.Socket = filepath.Join(dir, "s")
 	l, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM, 0)
@@ -74,13 +74,13 @@ func busySocket(dir string) error {
 		must(errors.Join(e, unix.SetNonblock(caller, true)))
 		err = unix.Connect(caller, &unix.SockaddrUnix{Name: c.Socket})
 	}
-	return refused(c)
+	return startError(c)
 }
 
-// fill writes until the member dies, and checks how it does.
-func fill(m *member) error {
+// fillDisk writes until the member dies, and checks how that is reported.
+func fillDisk(m *member) error {
 	m.write(1)
-	limitFiles(1 << 20)
+	limitFileSize(1 << 20)
 	for i := 0; ; i++ {
 		if _, err := m.Client().Put(m.ctx, "k"+strconv.Itoa(i), strings.Repeat("x", 32<<10)); err != nil {
 			break
@@ -91,21 +91,21 @@ func fill(m *member) error {
 	case <-m.ctx.Done():
 		return errors.New("Done is not closed")
 	}
-	var told error
+	var reported error
 	select {
-	case told = <-m.fatal:
+	case reported = <-m.fatal:
 	case <-m.ctx.Done():
 		return errors.New("OnFatal is not called")
 	}
-	if !errors.Is(told, m.Err()) {
-		return errors.New("OnFatal was told something else")
+	if !errors.Is(reported, m.Err()) {
+		return errors.New("OnFatal received a different error")
 	}
 	if _, err := m.Client().Get(m.ctx, "k"); !errors.Is(err, embed.ErrNoSpace) {
-		return errors.New("a read of a dead member does not say why")
+		return errors.New("a read on a dead member does not return the cause")
 	}
 	began := time.Now()
 	if err := m.stop(); !errors.Is(err, m.Err()) || time.Since(began) > rowLimit/2 {
-		return errors.New("Stop of a dead member")
+		return errors.New("Stop on a dead member is slow or returns a different error")
 	}
 	return m.Err()
 }

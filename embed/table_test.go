@@ -19,16 +19,15 @@ import (
 )
 
 const (
-	childEnv = "QUORATE_EMBED_ROW" // which row this process is to play
-	dirEnv   = "QUORATE_EMBED_DIR" // an empty directory of the row's own
+	childEnv = "QUORATE_EMBED_ROW" // the row that the child runs
+	dirEnv   = "QUORATE_EMBED_DIR" // an empty directory for the row
 
-	rowLimit   = 10 * time.Second // what a person waits for an answer
-	rowTimeout = 40 * time.Second // what a busy machine gets
+	rowLimit   = 10 * time.Second // how long an operator would wait
+	rowTimeout = 40 * time.Second // allows for a busy machine
 )
 
-// required are the rows there must be. A row that is lost from the table fails
-// the test.
-var required = []string{
+// requiredRows guards against rows being dropped from the table by accident.
+var requiredRows = []string{
 	"start, stop, start",
 	"stop before ready",
 	"stop twice",
@@ -66,10 +65,9 @@ var required = []string{
 	"start again after a refusal",
 }
 
-// A row is one thing that can happen to a member, played by a process of its
-// own. That process says what it saw; if the row says so, it dies instead.
+// A row is a scenario that runs in a child process. The child reports its error, unless the row expects a crash.
 type row struct {
-	play func(dir string) error
+	run  func(dir string) error
 	is   error    // what errors.Is must find; nil: no error
 	what []string // in the error's What; without an error, in the standard error
 	why  []string
@@ -77,7 +75,7 @@ type row struct {
 	exit int
 }
 
-// report is what a child says.
+// report is a child's result.
 type report struct {
 	Is            []string // the sentinels that errors.Is finds
 	Code          string
@@ -87,7 +85,7 @@ type report struct {
 
 func TestTable(t *testing.T) {
 	testenv.Long(t)
-	for _, name := range required {
+	for _, name := range requiredRows {
 		if _, ok := rows[name]; !ok {
 			t.Errorf("no row %q", name)
 		}
@@ -95,7 +93,7 @@ func TestTable(t *testing.T) {
 	for name, r := range rows {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if !slices.Contains(required, name) {
+			if !slices.Contains(requiredRows, name) {
 				t.Errorf("row %q is not among the required ones", name)
 			}
 			for try := 1; ; try++ {
@@ -127,17 +125,17 @@ func checkRow(t *testing.T, name string, r row) {
 	if code := cmd.ProcessState.ExitCode(); code != r.exit {
 		t.Errorf("exit code %d (%v), want %d\n%s", code, err, r.exit, tail(stderr.String()))
 	}
-	if r.exit > 1 { // it died: only its last words are left
+	if r.exit > 1 { // it crashed, so there is only stderr
 		for _, s := range r.what {
 			if !strings.Contains(stderr.String(), s) {
-				t.Errorf("last words do not contain %q:\n%s", s, tail(stderr.String()))
+				t.Errorf("stderr does not contain %q:\n%s", s, tail(stderr.String()))
 			}
 		}
 		return
 	}
 	var got report
 	if err := json.Unmarshal(stdout.Bytes(), &got); err != nil {
-		t.Fatalf("the process did not live to report: %v\n%s%s", err, stdout.String(), tail(stderr.String()))
+		t.Fatalf("the child exited without a report: %v\n%s%s", err, stdout.String(), tail(stderr.String()))
 	}
 	if r.is == nil {
 		if got.Text != "" {
@@ -169,20 +167,20 @@ func contains(t *testing.T, part, text string, want []string) {
 }
 
 func tail(s string) string {
-	const most = 3000
-	if len(s) > most {
-		return "…" + s[len(s)-most:]
+	const maxLen = 3000
+	if len(s) > maxLen {
+		return "…" + s[len(s)-maxLen:]
 	}
 	return s
 }
 
-// child plays a row, reports, and returns the exit code.
-func child(name string) int {
+// runChild runs a row, prints the report, and returns the exit code.
+func runChild(name string) int {
 	if f, ok := helpers[name]; ok {
 		f(os.Getenv(dirEnv))
 		return 0
 	}
-	err := rows[name].play(os.Getenv(dirEnv))
+	err := rows[name].run(os.Getenv(dirEnv))
 	var rep report
 	code := 0
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// Start refuses an etcd that lacks a field on which locks depend. Any other lack shows in the status.
+// Start rejects an etcd that lacks a field on which locks depend. Other missing fields are reported in the status.
 func TestUntestedEtcd(t *testing.T) {
 	t.Parallel()
 	if version.Version != etcdpatch.TestedVersion {
@@ -63,7 +63,7 @@ func TestUntestedEtcd(t *testing.T) {
 			t.Fatalf("without %s: %v", c.field, err)
 		}
 		if u := m.Status().Untested; u == nil || u.Missing[0] != c.field || u.LocksAtRisk != c.risky {
-			t.Errorf("without %s, the status says %+v", c.field, u)
+			t.Errorf("without %s, Untested is %+v", c.field, u)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		select {

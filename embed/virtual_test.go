@@ -31,8 +31,8 @@ func withVirtualMember(t *testing.T, f func(t *testing.T, m *embed.Member)) {
 	})
 }
 
-// A key vanishes with its lease, TTL after the last renewal and at most half a
-// second later, on a hundred fresh servers.
+// A key expires with its lease, one TTL after the last renewal and at most half a second late, on a hundred fresh
+// servers.
 func TestVirtualLeases(t *testing.T) {
 	testenv.Long(t)
 	began := time.Now()
@@ -59,10 +59,10 @@ func TestVirtualLeases(t *testing.T) {
 			}
 			renewed := time.Now()
 			if r := <-w; len(r.Events) != 1 {
-				t.Fatalf("watch said %+v", r)
+				t.Fatalf("watch response: %+v", r)
 			}
 			if d := time.Since(renewed); d < ttl || d > ttl+time.Second {
-				t.Fatalf("vanished %v after the last renewal", d)
+				t.Fatalf("expired %v after the last renewal", d)
 			}
 			virtual += time.Since(start)
 		})
@@ -112,8 +112,7 @@ func TestVirtualChurnStaysUnderQuota(t *testing.T) {
 	})
 }
 
-// Thirty seconds of history are there, forty-five are not, and what is quiet is
-// left alone.
+// Thirty seconds of history are retained, forty-five are not, and an idle store is not compacted again.
 func TestVirtualHistory(t *testing.T) {
 	withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 		c, ctx := m.Client(), t.Context()
@@ -137,7 +136,7 @@ func TestVirtualHistory(t *testing.T) {
 		quiet := m.Status().Applied
 		time.Sleep(10 * time.Minute)
 		if n := m.Status().Applied; n > quiet+1 {
-			t.Errorf("%d log entries in ten quiet minutes", n-quiet)
+			t.Errorf("%d log entries in ten idle minutes", n-quiet)
 		}
 	})
 }

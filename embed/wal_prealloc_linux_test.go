@@ -42,7 +42,7 @@ func TestSegmentIsAllocatedOnceSpaceIsFree(t *testing.T) {
 	}
 	taken := m.TakeNextSegment()
 	defer taken.Close() // it occupies its space until then
-	waitFor(t, "the failed allocation", warning.heard)
+	waitFor(t, "the failed allocation", warning.matched)
 
 	if err := os.Remove(ballast); err != nil {
 		t.Fatal(err)

@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A watch that starts in the past hears of no progress before its events. Afterwards one request for
-// progress is enough, also in a store that does not change.
+// A watch from a past revision gets no progress notification before its events. Afterwards one progress request is
+// enough, even if the store does not change.
 func TestProgressAfterEvents(t *testing.T) {
 	t.Parallel()
 	check := func(err error) {
@@ -63,7 +63,7 @@ func TestProgressAfterEvents(t *testing.T) {
 		r, err := s.Recv()
 		check(err)
 		if r.WatchId != clientv3.InvalidWatchID || r.Header.Revision < put.Header.Revision {
-			t.Fatalf("the answer to a request for progress is %v", r)
+			t.Fatalf("the progress response is %v", r)
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// In virtual time a watch whose consumer is slow misses nothing, and stays behind in no
-// store: etcd would end the process once it has caught up with the others.
+// In virtual time a watch with a slow consumer misses nothing, and never lags in the store: etcd would crash the
+// process once it has caught up with the others.
 func TestVirtualSlowWatch(t *testing.T) {
 	withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 		c, ctx := m.Client(), t.Context()

@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// clientv3.WithRequireLeader ends calls and streams for want of a leader, in process as on
-// the socket. What does not ask for that goes on.
+// With clientv3.WithRequireLeader, calls and streams fail when there is no leader, in process as on the socket. Others
+// continue.
 func TestRequireLeader(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -23,7 +23,7 @@ func TestRequireLeader(t *testing.T) {
 	m := without(ms, leader(t, ms))[0]
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	led := clientv3.WithRequireLeader(ctx)
+	leaderCtx := clientv3.WithRequireLeader(ctx)
 	clients := map[string]*clientv3.Client{"in process": m.Client(), "on the socket": dial(t, m.Client().Endpoints()[0][len("unix://"):])}
 	type open struct {
 		watch       clientv3.WatchChan
@@ -35,9 +35,9 @@ func TestRequireLeader(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := open{watch: c.Watch(led, "k", clientv3.WithCreatedNotify())}
+		o := open{watch: c.Watch(leaderCtx, "k", clientv3.WithCreatedNotify())}
 		<-o.watch
-		o.alive, _ = c.KeepAlive(led, l.ID)
+		o.alive, _ = c.KeepAlive(leaderCtx, l.ID)
 		o.free, _ = c.KeepAlive(ctx, l.ID)
 		<-o.alive
 		<-o.free
@@ -49,20 +49,20 @@ func TestRequireLeader(t *testing.T) {
 	defer all.Wait()
 	all.Go(func() {
 		if _, err := m.Client().Put(ctx, "k", "v"); !errors.Is(err, rpctypes.ErrTimeout) {
-			t.Errorf("in process: a put that requires no leader ended with %v", err)
+			t.Errorf("in process: a put that requires no leader returned %v", err)
 		}
 	})
 	for name, c := range clients {
 		all.Go(func() {
 			if r := <-streams[name].watch; !errors.Is(r.Err(), rpctypes.ErrNoLeader) {
-				t.Errorf("%s: the watch ended with %v", name, r.Err())
+				t.Errorf("%s: the watch closed with %v", name, r.Err())
 			}
-			for range streams[name].alive { // ends
+			for range streams[name].alive { // until it is closed
 			}
 			select {
 			case _, ok := <-streams[name].free:
 				if !ok {
-					t.Errorf("%s: a keep-alive that requires no leader ended", name)
+					t.Errorf("%s: a keep-alive that requires no leader was closed", name)
 				}
 			default:
 			}
@@ -70,17 +70,17 @@ func TestRequireLeader(t *testing.T) {
 				t.Errorf("%s: a read that needs no leader: %v", name, err)
 			}
 			for call, do := range map[string]func() error{
-				"put":                  func() error { _, err := c.Put(led, "k", "v"); return err },
-				"serializable read":    func() error { _, err := c.Get(led, "k", clientv3.WithSerializable()); return err },
-				"read":                 func() error { _, err := c.Get(led, "k"); return err },
-				"grant":                func() error { _, err := c.Grant(led, 5); return err },
-				"members":              func() error { _, err := c.MemberList(led); return err },
-				"put by a made client": func() error { _, err := clientv3.NewKV(c).Put(led, "k", "v"); return err },
+				"put":                  func() error { _, err := c.Put(leaderCtx, "k", "v"); return err },
+				"serializable read":    func() error { _, err := c.Get(leaderCtx, "k", clientv3.WithSerializable()); return err },
+				"read":                 func() error { _, err := c.Get(leaderCtx, "k"); return err },
+				"grant":                func() error { _, err := c.Grant(leaderCtx, 5); return err },
+				"members":              func() error { _, err := c.MemberList(leaderCtx); return err },
+				"put by a made client": func() error { _, err := clientv3.NewKV(c).Put(leaderCtx, "k", "v"); return err },
 			} {
 				all.Go(func() {
 					began := time.Now()
 					if err := do(); !errors.Is(err, rpctypes.ErrNoLeader) {
-						t.Errorf("%s: %s ended with %v after %v", name, call, err, time.Since(began))
+						t.Errorf("%s: %s returned %v after %v", name, call, err, time.Since(began))
 					}
 				})
 			}

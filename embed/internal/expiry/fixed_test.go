@@ -9,7 +9,7 @@ import (
 
 // For each sequence of five records, minAge returns exactly what they imply.
 func TestAgesOfAllOrders(t *testing.T) {
-	const revisions, times, notes = 3, 3, 5
+	const revisions, times, records = 3, 3, 5
 	now := time.Now()
 	var search func(a revisionAges, want [revisions + 1]time.Duration, depth int)
 	search = func(a revisionAges, want [revisions + 1]time.Duration, depth int) {
@@ -18,7 +18,7 @@ func TestAgesOfAllOrders(t *testing.T) {
 				t.Fatalf("%v: revision %d is %v old, want %v", a, r, got, age)
 			}
 		}
-		for i := 0; depth < notes && i < revisions*times; i++ {
+		for i := 0; depth < records && i < revisions*times; i++ {
 			revision, age := i/times, time.Duration(i%times)*time.Second
 			next, wanted := append(revisionAges(nil), a...), want
 			next.record(int64(revision), now.Add(-age))

@@ -20,16 +20,18 @@ import (
 )
 
 // playSchedule runs a campaignSchedule. leader returns the known leader at each time.
-func playSchedule(rank int, election time.Duration, jitter float64, leader func(at time.Duration) uint64) (asks, looks []time.Duration, end time.Duration) {
+func playSchedule(
+	rank int, election time.Duration, jitter float64, leader func(at time.Duration) uint64,
+) (campaigns, polls []time.Duration, end time.Duration) {
 	s := campaignSchedule{dead: 1, rank: rank, election: election}
 	for at := time.Duration(0); ; {
 		do := s.next(at, leader(at), jitter)
 		if do.done {
-			return asks, looks, at
+			return campaigns, polls, at
 		}
-		looks = append(looks, at)
+		polls = append(polls, at)
 		if do.campaign {
-			asks = append(asks, at)
+			campaigns = append(campaigns, at)
 		}
 		at += do.wait
 	}
@@ -41,32 +43,32 @@ func TestCampaignSchedule(t *testing.T) {
 	const election = time.Second
 	for _, jitter := range []float64{0, 0.5, 0.999} {
 		for rank := -1; rank < 8; rank++ {
-			asks, looks, end := playSchedule(rank, election, jitter, noLeader)
+			campaigns, polls, end := playSchedule(rank, election, jitter, noLeader)
 			if end < election || end > election+election/10 {
-				t.Errorf("turn %d ends after %v, not when raft's own clock takes over", rank, end)
+				t.Errorf("rank %d stops after %v, want about the election timeout", rank, end)
 			}
-			if len(looks) > 1000 {
-				t.Errorf("turn %d looks %d times", rank, len(looks))
+			if len(polls) > 1000 {
+				t.Errorf("rank %d polls %d times", rank, len(polls))
 			}
 			if rank < 0 {
-				if len(asks) > 0 {
-					t.Errorf("a learner stands after %v", asks[0])
+				if len(campaigns) > 0 {
+					t.Errorf("a learner campaigns after %v", campaigns[0])
 				}
 				continue
 			}
-			// Each one has an eighth of the time for itself.
+			// Each rank has an eighth of the timeout to itself.
 			first := election/400 + time.Duration(rank)*election/8
-			if first < election && (len(asks) == 0 || asks[0] < first || asks[0] > first+election/100) {
-				t.Errorf("turn %d asks after %v, not %v", rank, asks, first)
+			if first < election && (len(campaigns) == 0 || campaigns[0] < first || campaigns[0] > first+election/100) {
+				t.Errorf("rank %d campaigns after %v, want %v", rank, campaigns, first)
 			}
-			// All times follow the election timeout.
+			// All delays scale with the election timeout.
 			slow, _, _ := playSchedule(rank, 10*election, jitter, noLeader)
-			if len(slow) != len(asks) {
-				t.Fatalf("with ten times the timeout turn %d asks %d times, not %d", rank, len(slow), len(asks))
+			if len(slow) != len(campaigns) {
+				t.Fatalf("with ten times the timeout rank %d campaigns %d times, want %d", rank, len(slow), len(campaigns))
 			}
 			for i := range slow {
-				if d := slow[i] - 10*asks[i]; d.Abs() > time.Microsecond {
-					t.Errorf("with ten times the timeout turn %d asks after %v, not 10 × %v", rank, slow[i], asks[i])
+				if d := slow[i] - 10*campaigns[i]; d.Abs() > time.Microsecond {
+					t.Errorf("with ten times the timeout rank %d campaigns after %v, want 10 × %v", rank, slow[i], campaigns[i])
 				}
 			}
 		}
@@ -102,7 +104,7 @@ func TestCampaignScheduleStops(t *testing.T) {
 	} {
 		_, _, end := playSchedule(0, election, 0.5, c.leader)
 		if end > c.end || (c.end > election && end < election) {
-			t.Errorf("%s: it ends after %v", c.name, end)
+			t.Errorf("%s: the schedule stops after %v", c.name, end)
 		}
 	}
 }
@@ -112,23 +114,23 @@ func TestClassifyDials(t *testing.T) {
 	dial := func(err error) error { return &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", err)} }
 	refused, reset := dial(syscall.ECONNREFUSED), dial(syscall.ECONNRESET)
 	for _, c := range []struct {
-		answers      []error
+		errs         []error
 		gone, unsure bool
 	}{
 		{[]error{refused}, true, false},
 		{[]error{refused, refused}, true, false},
-		{[]error{nil}, false, true}, // it lives, is paused, or its files are being closed
+		{[]error{nil}, false, true}, // it is running, paused, or still closing its files
 		{[]error{reset}, false, true},
 		{[]error{refused, nil}, false, true},
 		{[]error{refused, dial(syscall.ETIMEDOUT)}, false, false},
 		{[]error{&net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}}, false, false},
 		{[]error{dial(syscall.EHOSTUNREACH)}, false, false},
 		{[]error{dial(syscall.ENETUNREACH), refused}, false, false},
-		{[]error{dial(syscall.EMFILE)}, false, false}, // of our own
+		{[]error{dial(syscall.EMFILE)}, false, false}, // a local failure
 		{[]error{errHostName}, false, false},
 	} {
-		if gone, unsure := classifyDials(c.answers); gone != c.gone || unsure != c.unsure {
-			t.Errorf("%v: gone %t, unsure %t", c.answers, gone, unsure)
+		if gone, unsure := classifyDials(c.errs); gone != c.gone || unsure != c.unsure {
+			t.Errorf("%v: gone %t, unsure %t", c.errs, gone, unsure)
 		}
 	}
 }
@@ -157,23 +159,23 @@ func TestTrackStreams(t *testing.T) {
 	}
 	one, two := stream(), stream()
 	if h.isDisconnected(7) || h.isDisconnected(8) {
-		t.Error("a member is lost that has streams, or that never had any")
+		t.Error("a peer that has streams, or never had any, counts as disconnected")
 	}
 	one()
 	select {
 	case <-h.streamsClosed:
-		t.Error("one of two streams has ended")
+		t.Error("signalled although one stream is still open")
 	case <-time.After(20 * time.Millisecond):
 	}
 	two()
 	<-h.streamsClosed
 	if !h.isDisconnected(7) {
-		t.Error("its streams have ended, and it is not lost")
+		t.Error("a peer whose streams have closed counts as connected")
 	}
 	three := stream()
 	defer three()
 	if h.isDisconnected(7) {
-		t.Error("it is back, and lost")
+		t.Error("a reconnected peer counts as disconnected")
 	}
 }
 
@@ -186,7 +188,7 @@ func TestCampaignBackoffResets(t *testing.T) {
 	}
 	s.resetBackoff()
 	if s.next(at, 0, 0).wait != s.election/200 {
-		t.Error("it rests as if it had asked")
+		t.Error("the backoff was not reset")
 	}
 }
 
@@ -203,19 +205,19 @@ func TestBetterLogCampaignsAtOnce(t *testing.T) {
 	h.ObserveSent(message(raftpb.MsgPreVoteResp, false))
 	h.ObserveSent(message(raftpb.MsgAppResp, true))
 	if len(h.preVoteRejected) > 0 {
-		t.Error("it has refused no vote")
+		t.Error("signalled although no pre-vote was rejected")
 	}
 	h.ObserveSent(message(raftpb.MsgPreVoteResp, true))
 	h.ObserveSent(message(raftpb.MsgPreVoteResp, true))
 	if len(h.preVoteRejected) != 1 {
-		t.Error("it has refused a vote, and does not know")
+		t.Error("a rejected pre-vote was not signalled")
 	}
-	for rank, asks := range map[int]bool{3: true, 0: true, -1: false} {
+	for rank, campaigns := range map[int]bool{3: true, 0: true, -1: false} {
 		s := campaignSchedule{dead: 1, rank: rank, election: time.Second}
 		s.next(0, 1, 0)
 		s.moveToFront()
-		if do := s.next(10*time.Millisecond, 0, 0); do.campaign != asks {
-			t.Errorf("turn %d asks: %t", rank, do.campaign)
+		if do := s.next(10*time.Millisecond, 0, 0); do.campaign != campaigns {
+			t.Errorf("rank %d campaigns: %t", rank, do.campaign)
 		}
 	}
 }
@@ -228,7 +230,7 @@ func TestFailoverRequiresPreVote(t *testing.T) {
 		h := NewFailover(Config{}, nil)
 		h.Configure(c)
 		if h.disabled == preVote {
-			t.Errorf("with pre-votes %t they are off: %t", preVote, h.disabled)
+			t.Errorf("with PreVote %t, disabled is %t", preVote, h.disabled)
 		}
 	}
 }
@@ -240,45 +242,45 @@ func TestRankOf(t *testing.T) {
 		got = append(got, rankOf(self, 7, voters))
 	}
 	if want := []int{0, -1, -1, 1}; !slices.Equal(got, want) {
-		t.Errorf("the turns are %v, not %v", got, want)
+		t.Errorf("the ranks are %v, want %v", got, want)
 	}
 }
 
 // raft panics if it campaigns after entries that it does not know to be applied were dropped from memory. canCampaign
 // excludes every such case, even if one more entry is applied meanwhile, and few others.
 func TestCanCampaign(t *testing.T) {
-	const kept = 3
+	const retained = 3
 	allowed := 0
 	for end := uint64(1); end <= 8; end++ {
-		for known := uint64(0); known <= end; known++ { // by raft, to have taken effect
+		for known := uint64(0); known <= end; known++ { // the applied index as raft knows it
 			for applied := known; applied <= end; applied++ {
 				for settled := uint64(0); settled <= known; settled++ {
-					if !canCampaign(settled, applied, kept) {
+					if !canCampaign(settled, applied, retained) {
 						continue
 					}
 					allowed++
-					gone := uint64(1) // as etcd drops them
-					if next := min(applied+1, end); next > kept {
-						gone = next - kept
+					compacted := uint64(1) // as etcd drops them
+					if next := min(applied+1, end); next > retained {
+						compacted = next - retained
 					}
-					if p := campaignPanic(t, known, end, gone); p != nil {
-						t.Errorf("raft knows of %d, %d of %d took effect, %d are gone: %v", known, applied, end, gone, p)
+					if p := campaignPanic(t, known, end, compacted); p != nil {
+						t.Errorf("raft knows of %d, %d of %d are applied, %d are compacted: %v", known, applied, end, compacted, p)
 					}
 				}
 			}
 		}
 	}
-	if allowed < 100 || !canCampaign(8, 8, kept) {
-		t.Errorf("it may stand in %d cases", allowed)
+	if allowed < 100 || !canCampaign(8, 8, retained) {
+		t.Errorf("canCampaign allows %d cases", allowed)
 	}
 	if campaignPanic(t, 1, 8, 4) == nil {
-		t.Error("raft does not panic any more: mayStand and the lock around it may go")
+		t.Error("raft no longer panics: canCampaign and the lock around it can be removed")
 	}
 }
 
-// campaignPanic campaigns with a log that is committed up to end, applied up to known, and compacted up to gone. It
+// campaignPanic campaigns with a log that is committed up to end, applied up to known, and starts after compacted. It
 // returns the panic, if any.
-func campaignPanic(t *testing.T, known, end, gone uint64) (panicked any) {
+func campaignPanic(t *testing.T, known, end, compacted uint64) (panicked any) {
 	t.Helper()
 	s := raft.NewMemoryStorage()
 	var entries []*raftpb.Entry
@@ -290,8 +292,8 @@ func campaignPanic(t *testing.T, known, end, gone uint64) (panicked any) {
 		t.Fatal(err)
 	}
 	n := newRaft(t, s, known)
-	if gone > 0 {
-		if err := s.Compact(gone); err != nil {
+	if compacted > 0 {
+		if err := s.Compact(compacted); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -335,10 +337,10 @@ func TestRaftAcceptsFailoverMessages(t *testing.T) {
 	}
 	step("a heartbeat", heartbeat, 1, raft.StateFollower)
 	step("to forget the leader of an earlier term", ForgetLeaderMsg(2, 4), 1, raft.StateFollower)
-	step("to stand in an earlier term", hupMsg(2, 4), 1, raft.StateFollower)
+	step("to campaign in an earlier term", hupMsg(2, 4), 1, raft.StateFollower)
 	step("to forget the leader", ForgetLeaderMsg(2, 5), 0, raft.StateFollower)
-	step("to stand", hupMsg(2, 5), 0, raft.StatePreCandidate)
-	step("a heartbeat of who was forgotten", heartbeat, 1, raft.StateFollower)
+	step("to campaign", hupMsg(2, 5), 0, raft.StatePreCandidate)
+	step("a heartbeat from the forgotten leader", heartbeat, 1, raft.StateFollower)
 }
 
 type quietLogger struct{ *raft.DefaultLogger }

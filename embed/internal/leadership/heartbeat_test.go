@@ -14,10 +14,10 @@ import (
 func TestUnreachableLeader(t *testing.T) {
 	const ms = time.Millisecond
 	for name, tt := range map[string]struct {
-		rank    int
-		leases  int64
-		answers []time.Duration
-		want    []time.Duration
+		rank      int
+		leases    int64
+		responses []time.Duration
+		want      []time.Duration
 	}{
 		"the first in rank":      {0, 1, []time.Duration{100 * ms}, []time.Duration{1150 * ms}},
 		"the second":             {1, 1, []time.Duration{100 * ms}, []time.Duration{1350 * ms}},
@@ -31,15 +31,15 @@ func TestUnreachableLeader(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := &heartbeatMonitor{epoch: time.Now()}
 			s.shortLeases = func() int64 { return tt.leases }
-			for _, at := range tt.answers {
+			for _, at := range tt.responses {
 				time.AfterFunc(at, s.recordResponse)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			var asks []time.Duration
-			s.run(ctx, time.Second, func() int { return tt.rank }, func() { asks = append(asks, time.Since(s.epoch)) })
-			if !slices.Equal(asks, tt.want) {
-				t.Errorf("%s: it asks at %v, want %v", name, asks, tt.want)
+			var campaigns []time.Duration
+			s.run(ctx, time.Second, func() int { return tt.rank }, func() { campaigns = append(campaigns, time.Since(s.epoch)) })
+			if !slices.Equal(campaigns, tt.want) {
+				t.Errorf("%s: campaigns at %v, want %v", name, campaigns, tt.want)
 			}
 		})
 	}
@@ -56,7 +56,7 @@ func TestResponsesResetHeartbeatMonitor(t *testing.T) {
 		}
 		h.ObserveSent(message)
 		if h.heartbeats.lastResponse.Load() > 0 != want {
-			t.Errorf("%v counts as an answer: %t", kind, !want)
+			t.Errorf("%v counts as a response: %t", kind, !want)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// statusWithMatch is the status of leader 1 whose voters have stored the log that far.
+// statusWithMatch returns the status of leader 1, whose voters have these match indexes.
 func statusWithMatch(match ...uint64) raft.Status {
 	st := raft.Status{Progress: map[uint64]tracker.Progress{}}
 	st.ID, st.Config.Voters[0] = 1, quorum.MajorityConfig{}
@@ -23,7 +23,7 @@ func statusWithMatch(match ...uint64) raft.Status {
 
 func TestSlowDiskDetector(t *testing.T) {
 	for name, c := range map[string]struct {
-		at   func(look uint64) raft.Status
+		at   func(sample uint64) raft.Status
 		slow bool
 	}{
 		"the leader's sync takes five looks": {func(i uint64) raft.Status { return statusWithMatch(1+i/5, 2+i/5, 2+i/5) }, true},
@@ -54,6 +54,6 @@ func TestCooldownDoubles(t *testing.T) {
 	}
 	got = append(got, p.next(now.Add(time.Hour), time.Second).length/time.Second)
 	if want := []time.Duration{30, 60, 120, 240, 480, 960, 960, 30}; !slices.Equal(got, want) {
-		t.Errorf("pauses of %d s, want %d", got, want)
+		t.Errorf("cooldowns of %d s, want %d", got, want)
 	}
 }

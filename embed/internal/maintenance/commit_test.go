@@ -26,7 +26,7 @@ func TestCommitterInAllSequences(t *testing.T) {
 			unflushed += commitPollInterval
 		}
 		if needless := f.wal && unflushed < 2*time.Second; needless || unflushed >= 3*time.Second {
-			t.Fatalf("%v: syncs the log: %t, %v after a write", path, f.wal, unflushed)
+			t.Fatalf("%v: syncs the WAL: %t, %v after a write", path, f.wal, unflushed)
 		}
 		if f.database {
 			waiting = appliedWork{}

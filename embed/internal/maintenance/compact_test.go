@@ -12,14 +12,14 @@ func at(d time.Duration) time.Time { return epoch.Add(d) }
 
 func TestCompactorDecides(t *testing.T) {
 	const quota = 1000
-	// grow feeds one look a second for n seconds; revision = 10 per second.
-	grow := func(c *compactPolicy, n int, inUse int64, leader bool) (asked []int64) {
+	// grow feeds one sample a second for n seconds; the revision grows by 10 a second.
+	grow := func(c *compactPolicy, n int, inUse int64, leader bool) (compactions []int64) {
 		for s := range n {
 			if r := c.decide(storeSample{at: at(time.Duration(s) * time.Second), rev: int64(10 * s), inUse: inUse, quota: quota, leader: leader}); r != 0 {
-				asked = append(asked, r)
+				compactions = append(compactions, r)
 			}
 		}
-		return asked
+		return compactions
 	}
 	for _, tt := range []struct {
 		name   string
@@ -59,20 +59,20 @@ func TestCompactorUnderPressure(t *testing.T) {
 	} {
 		const quota = 512
 		var c compactPolicy
-		asked, history := 0, int64(0)
+		compactions, history := 0, int64(0)
 		for s := range 300 {
 			l := storeSample{at: at(time.Duration(s) * time.Second), rev: int64(10 * s), inUse: (tt.live + history) << 20, quota: quota << 20, leader: true}
 			history += tt.grows
 			if c.decide(l) != 0 {
-				asked++
+				compactions++
 				history = min(history, tt.grows*int64(pressureRetention/time.Second))
 			}
 			if tt.live+history >= quota {
 				t.Fatalf("%+v: full after %d s", tt, s)
 			}
 		}
-		if asked < tt.want[0] || asked > tt.want[1] {
-			t.Errorf("%+v: compacted %d times in 300 s", tt, asked)
+		if compactions < tt.want[0] || compactions > tt.want[1] {
+			t.Errorf("%+v: compacted %d times in 300 s", tt, compactions)
 		}
 	}
 }
@@ -108,7 +108,7 @@ func TestCompactorRetries(t *testing.T) {
 	for n := range 3 {
 		l.at = l.at.Add(time.Minute)
 		if r := c.decide(l); r != 5 {
-			t.Fatalf("after %d refusals it compacts at %d, want 5", n, r)
+			t.Fatalf("after %d failures it compacts at %d, want 5", n, r)
 		}
 		c.recordFailure()
 	}
@@ -124,8 +124,7 @@ func TestCompactorNewLeaderKnowsThePast(t *testing.T) {
 	}
 }
 
-// Whatever happens, what was written within the promised history is kept, the
-// target only grows, and the memory is bounded.
+// For any input, the promised history is retained, the target only grows, and memory is bounded.
 func TestCompactorKeepsHistory(t *testing.T) {
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -143,7 +142,7 @@ func TestCompactorKeepsHistory(t *testing.T) {
 			l := storeSample{at: now, rev: rev, quota: 1000, inUse: int64(r.IntN(500)), leader: r.IntN(10) > 0}
 			target := c.decide(l)
 			if len(c.seen) > 64 && now.Sub(c.seen[1].at) > historyRetention {
-				t.Fatal("remembers what it no longer needs")
+				t.Fatal("obsolete samples are retained")
 			}
 			if target == 0 {
 				continue
@@ -213,7 +212,7 @@ func TestCompactorKeepsHistoryForApplications(t *testing.T) {
 	}
 }
 
-// A little history waits for minutes, unless there is a reason to hurry.
+// Compacting a small history is deferred for minutes, unless something makes it urgent.
 func TestCompactorDefersSmallHistory(t *testing.T) {
 	const soon, late = 30 * time.Second, 9 * time.Minute
 	for _, tt := range []struct {

@@ -8,9 +8,9 @@ import (
 func TestIdleDefragPolicy(t *testing.T) {
 	const mib = 1 << 20
 	for name, c := range map[string]struct {
-		look  fileSample
-		step  defragAction
-		after time.Duration
+		sample fileSample
+		step   defragAction
+		after  time.Duration
 	}{
 		"a follower":         {fileSample{size: 200 * mib, inUse: 100 * mib, voters: 3, connected: true}, defragWithLock, followerDefragDelay},
 		"the copy of a pair": {fileSample{size: 200 * mib, inUse: 100 * mib, voters: 1, connected: true}, defragWithLock, followerDefragDelay},
@@ -27,8 +27,8 @@ func TestIdleDefragPolicy(t *testing.T) {
 		began := time.Unix(1e9, 0)
 		step, after := skipDefrag, time.Duration(0)
 		for d := time.Duration(0); d < time.Hour && step == skipDefrag; d += time.Second {
-			c.look.at = began.Add(d)
-			step = s.decide(c.look)
+			c.sample.at = began.Add(d)
+			step = s.decide(c.sample)
 			if step != skipDefrag {
 				after = d
 			}
@@ -36,8 +36,8 @@ func TestIdleDefragPolicy(t *testing.T) {
 		if step != c.step || after != c.after {
 			t.Errorf("%s: step %d after %v, want %d after %v", name, step, after, c.step, c.after)
 		}
-		s.lastDefrag, c.look.at = c.look.at, c.look.at.Add(minDefragInterval-time.Second)
-		if s.decide(c.look) != skipDefrag {
+		s.lastDefrag, c.sample.at = c.sample.at, c.sample.at.Add(minDefragInterval-time.Second)
+		if s.decide(c.sample) != skipDefrag {
 			t.Errorf("%s: twice a day", name)
 		}
 	}

@@ -13,12 +13,12 @@ func TestFragmentedFilesTakeTurns(t *testing.T) {
 			l.at = l.at.Add(time.Second)
 		}
 		if l.at.Unix() != want {
-			t.Errorf("member %d rewrites after %d s, want %d", rank, l.at.Unix(), want)
+			t.Errorf("member %d defragments after %d s, want %d", rank, l.at.Unix(), want)
 		}
 		l.size = l.inUse
 		l.alarmed = true
 		if r.decide(l) != skipDefrag {
-			t.Errorf("member %d rewrites again", rank)
+			t.Errorf("member %d defragments again", rank)
 		}
 	}
 }
@@ -39,15 +39,15 @@ func TestMembersDefragmentInTurnAfterLargeDelete(t *testing.T) {
 func TestRecurringAlarmBacksOff(t *testing.T) {
 	var r quotaPolicy
 	l := quotaSample{size: 480 << 20, inUse: 480 << 20, quota: 512 << 20, leader: true, alarmed: true}
-	lifts := 0
+	disarms := 0
 	for second := range int64(3600) {
 		l.at = time.Unix(second, 0)
 		if r.shouldDisarm(l) {
-			lifts++
+			disarms++
 		}
 	}
-	if lifts < 60 || lifts > 100 {
-		t.Errorf("the alarm is lifted %d times in an hour", lifts)
+	if disarms < 60 || disarms > 100 {
+		t.Errorf("the alarm is disarmed %d times in an hour", disarms)
 	}
 	l.size = 300 << 20
 	if !r.shouldDisarm(l) {

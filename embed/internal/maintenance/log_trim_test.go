@@ -7,8 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// What was lately written stays in memory up to the bound, and so does all that raft may
-// still ask for.
+// Recent entries stay in memory up to the limit, as do all that raft may still need.
 func TestTrimIndex(t *testing.T) {
 	const entries, size = 50, 1000
 	for snapshot := uint64(0); snapshot <= entries; snapshot++ {
