@@ -39,7 +39,7 @@ func (tn *testNode) startAt(c *exec.Cmd) {
 	pipe, err := os.OpenFile(config, os.O_WRONLY, 0) // waits until it is read
 	tn.s.ok(err)
 	defer pipe.Close()
-	clock, err := wallclock.Of(c.Process.Pid)
+	clock, err := wallclock.Open(c.Process.Pid)
 	tn.s.ok(err)
 	defer clock.Close()
 	tn.s.ok(clock.Set(tn.clock, wallclock.Always))

@@ -42,7 +42,7 @@ type Clock struct {
 }
 
 // Open locates the clock of the process pid without disturbing it. Its runtime must be initialized.
-func Of(pid int) (c *Clock, err error) {
+func Open(pid int) (c *Clock, err error) {
 	if err := Supported(); err != nil {
 		return nil, err
 	}

@@ -70,7 +70,7 @@ func TestSet(t *testing.T) {
 	if !check(0) { // which it says once its runtime has begun
 		t.Fatal("its clock is wrong already")
 	}
-	clock, err := Of(cmd.Process.Pid)
+	clock, err := Open(cmd.Process.Pid)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestSet(t *testing.T) {
 	if err := clock.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if clock, err = Of(cmd.Process.Pid); err != nil { // once more, as another fault does
+	if clock, err = Open(cmd.Process.Pid); err != nil { // once more, as another fault does
 		t.Fatal(err)
 	}
 	defer clock.Close()

@@ -30,7 +30,7 @@ func TestClockJumps(t *testing.T) {
 	if err := wallclock.Supported(); err != nil {
 		t.Skip(err)
 	}
-	wall, err := wallclock.Of(os.Getpid())
+	wall, err := wallclock.Open(os.Getpid())
 	if err != nil {
 		t.Skip(err)
 	}
