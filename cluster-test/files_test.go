@@ -178,7 +178,7 @@ func TestFiles(t *testing.T) {
 	f.start(n4)
 	f.have(2, n4)
 	// If the newcomer has not asked n2, this does: a machine notices rot when it sends.
-	if r, err := (&http.Client{Transport: web.Unix(n2.Socket())}).Get("http://localhost/v1/files/x/tar"); err == nil {
+	if r, err := (&http.Client{Transport: web.UnixTransport(n2.Socket())}).Get("http://localhost/v1/files/x/tar"); err == nil {
 		io.Copy(io.Discard, r.Body)
 		r.Body.Close()
 	}

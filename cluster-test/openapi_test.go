@@ -36,7 +36,7 @@ func TestOpenAPI(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	client := &http.Client{Transport: web.Unix(n.Socket())}
+	client := &http.Client{Transport: web.UnixTransport(n.Socket())}
 	r, err := client.Get("http://localhost/v1/openapi.json")
 	if err != nil {
 		t.Fatal(err)

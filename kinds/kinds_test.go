@@ -83,7 +83,7 @@ func TestEveryPlace(t *testing.T) {
 	if err != nil {
 		t.Error(err) // the other places are still checked, so that one run names them all
 	}
-	client := &http.Client{Transport: web.Unix(n.Socket())}
+	client := &http.Client{Transport: web.UnixTransport(n.Socket())}
 	defer client.CloseIdleConnections()
 	get := func(path string) string {
 		r, err := client.Get("http://localhost" + path)

@@ -80,7 +80,7 @@ func TestAppsAreIsolated(t *testing.T) {
 	byHTTP.conn.Close()
 	must(other.Mutex("nightly").Lock(ctx))
 
-	socket := web.Unix(n.AppSocket("shop"))
+	socket := web.UnixTransport(n.AppSocket("shop"))
 	for _, route := range []string{"GET /v1/events", "GET /v1/members", "POST /v1/members/leave", "GET /v1/snapshot", "POST /v1/snapshots", "POST /v1/restore",
 		"GET /metrics", "GET /v1/apps", "POST /v1/apps/certificate", "POST /v1/pairing/invite", "POST /v1/secret"} {
 		method, path, _ := strings.Cut(route, " ")

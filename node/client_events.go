@@ -87,11 +87,11 @@ func (c control) serveReport(w http.ResponseWriter, r *http.Request) {
 		row.Name = truncateText(row.Name)
 		c.core.Config().Meter.Add(row)
 	}
-	web.Answer(w, http.StatusOK, struct{}{})
+	web.WriteJSON(w, http.StatusOK, struct{}{})
 }
 
 func refuseReport(w http.ResponseWriter, what, why string) {
-	web.Answer(w, http.StatusBadRequest, Problem{Code: "request", What: what, Why: why,
+	web.WriteJSON(w, http.StatusBadRequest, Problem{Code: "request", What: what, Why: why,
 		Do: "hold locks by node.Dial, which reports them, or by POST /v1/locks/NAME"})
 }
 

@@ -51,7 +51,7 @@ func TestEventsOfTheSocket(t *testing.T) {
 		`{"events": [` + strings.Repeat(`{"type": "lock_lost"}, `, 256) + `{"type": "lock_lost"}]}`:                    400,
 		`{"owner": "` + long + `", "events": [{"type": "lock_lost", "name": "` + long + `", "text": "` + long + `"}]}`: 200} {
 		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://node/v1/events", strings.NewReader(body))
-		answer, err := web.Unix(n.Socket()).RoundTrip(r)
+		answer, err := web.UnixTransport(n.Socket()).RoundTrip(r)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -72,7 +72,7 @@ func (c control) routeRecipes(mux api.Mux) {
 
 func (c control) serveStatus(w http.ResponseWriter, r *http.Request) {
 	c.core.Refresh(r.Context())
-	web.Answer(w, http.StatusOK, c.Status())
+	web.WriteJSON(w, http.StatusOK, c.Status())
 }
 
 func (c control) serveEvents(w http.ResponseWriter, r *http.Request) {
@@ -122,7 +122,7 @@ func (c control) serveReady(w http.ResponseWriter, r *http.Request) {
 // respond writes v, or err as a Problem.
 func respond(w http.ResponseWriter, v any, err error) {
 	if err == nil {
-		web.Answer(w, http.StatusOK, v)
+		web.WriteJSON(w, http.StatusOK, v)
 		return
 	}
 	p := Problem{Code: "failed", What: err.Error()}
@@ -130,7 +130,7 @@ func respond(w http.ResponseWriter, v any, err error) {
 	if errors.As(err, &e) {
 		p = e.Problem
 	}
-	web.Answer(w, http.StatusConflict, p)
+	web.WriteJSON(w, http.StatusConflict, p)
 }
 
 const maxBody = 64 << 10

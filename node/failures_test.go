@@ -54,7 +54,7 @@ func TestFailuresReachTheNode(t *testing.T) {
 					for text := []byte(nil); !strings.Contains(string(text), "\n"+line+"\n"); wait.Backoff(ctx, 1) {
 						r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://node/metrics", nil)
 						r.Close = true
-						answer, err := web.Unix(n.Socket()).RoundTrip(r)
+						answer, err := web.UnixTransport(n.Socket()).RoundTrip(r)
 						if err != nil {
 							t.Fatalf("%v; %s is not in\n%s", err, line, text)
 						}

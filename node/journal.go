@@ -116,7 +116,7 @@ func (c control) routeJournal(mux api.Mux) {
 			if ago, err := values.ParseDuration(since); err == nil && ago >= 0 {
 				o.Since = time.Now().Add(-ago)
 			} else if o.Since, err = time.Parse(time.RFC3339, since); err != nil {
-				web.Answer(w, http.StatusBadRequest, Problem{Code: "request", What: "since is " + problem.ShellQuote(truncateText(since)),
+				web.WriteJSON(w, http.StatusBadRequest, Problem{Code: "request", What: "since is " + problem.ShellQuote(truncateText(since)),
 					Why: "that is neither a duration nor a time", Do: "write since=12h, or since=2026-01-31T08:00:00Z"})
 				return
 			}

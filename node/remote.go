@@ -255,7 +255,7 @@ func (r Remote) call(ctx context.Context, method, path, lastID string, body io.R
 	if lastID != "" {
 		req.Header.Set("Last-Event-ID", lastID)
 	}
-	resp, err := web.Unix(r.Socket).RoundTrip(req)
+	resp, err := web.UnixTransport(r.Socket).RoundTrip(req)
 	var op *net.OpError
 	if errors.As(err, &op) && op.Op == "dial" && ctx.Err() == nil {
 		return nil, r.dialError(op)

@@ -21,7 +21,9 @@ type caller struct {
 	client *http.Client
 }
 
-func newCaller(a *app) caller { return caller{a, &http.Client{Transport: web.Unix(a.node.Socket())}} }
+func newCaller(a *app) caller {
+	return caller{a, &http.Client{Transport: web.UnixTransport(a.node.Socket())}}
+}
 
 // A line is one line of a long-lived answer.
 type line struct {

@@ -83,7 +83,7 @@ func TestTraceparentOverHTTP(t *testing.T) {
 		r.Header.Set("traceparent", header)
 		r.Header["Tracestate"] = []string{"acme=1", "other=2"}
 		r.Close = true
-		answer, err := web.Unix(n.Socket()).RoundTrip(r)
+		answer, err := web.UnixTransport(n.Socket()).RoundTrip(r)
 		must(answer, err)
 		return answer
 	}

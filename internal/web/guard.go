@@ -29,7 +29,7 @@ func Guard(hosts []string, next http.Handler) http.Handler {
 		site, origin := r.Header.Get("Sec-Fetch-Site"), r.Header.Get("Origin")
 		switch {
 		case !isOwnHost(r) && !isAllowedHost(r.Host, allowed):
-			Answer(w, http.StatusMisdirectedRequest, problem.Problem{
+			WriteJSON(w, http.StatusMisdirectedRequest, problem.Problem{
 				Code: "host",
 				What: fmt.Sprintf("%q is not a host name of this program", r.Host),
 				Why:  "a web page whose host name resolves to this machine could read everything",
@@ -37,7 +37,7 @@ func Guard(hosts []string, next http.Handler) http.Handler {
 					"other names are allowed by HandlerOptions.Hosts, or by peer election stand NAME --host HOST",
 			})
 		case site != "" && site != "same-origin" && site != "none", origin != "" && !sameHost(origin, r.Host):
-			Answer(w, http.StatusForbidden, problem.Problem{Code: "cross-site", What: "cross-origin request rejected",
+			WriteJSON(w, http.StatusForbidden, problem.Problem{Code: "cross-site", What: "cross-origin request rejected",
 				Why: "it could read everything", Do: "open the address itself, or ask from a page of the same host and port"})
 		default:
 			next.ServeHTTP(w, r)
@@ -50,7 +50,7 @@ func ReadOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodOptions}, r.Method) {
 			w.Header().Set("Allow", "GET, HEAD")
-			Answer(w, http.StatusMethodNotAllowed,
+			WriteJSON(w, http.StatusMethodNotAllowed,
 				problem.Problem{Code: "read-only", What: "method " + r.Method + " is not allowed", Why: "this handler is read-only", Do: "use GET"})
 			return
 		}

@@ -8,11 +8,11 @@ import (
 	"github.com/quorate/quorate/internal/values"
 )
 
-// Answer writes v as JSON, as the commands of peer print it.
-func Answer(w http.ResponseWriter, code int, v any) { write(w, code, v, true) }
+// WriteJSON writes v as JSON, as the commands of peer print it.
+func WriteJSON(w http.ResponseWriter, code int, v any) { write(w, code, v, true) }
 
-// AnswerLine writes v as JSON in one line.
-func AnswerLine(w http.ResponseWriter, code int, v any) { write(w, code, v, false) }
+// WriteJSONLine writes v as JSON in one line.
+func WriteJSONLine(w http.ResponseWriter, code int, v any) { write(w, code, v, false) }
 
 func write(w http.ResponseWriter, code int, v any, indent bool) {
 	text, err := values.MarshalLine(v)

@@ -447,7 +447,7 @@ func sendFleetRequest(c *call, verb string) error {
 	if err != nil {
 		return fmt.Errorf("ask the nodes: %w", err)
 	}
-	resp, err := web.Unix(socket).RoundTrip(req)
+	resp, err := web.UnixTransport(socket).RoundTrip(req)
 	var op *net.OpError
 	switch {
 	case errors.As(err, &op) && op.Op == "dial" && ctx.Err() == nil:

@@ -256,7 +256,7 @@ func (c *call) leaderHandler(election, addr string) http.Handler {
 	if err != nil {
 		panic(err) // cannot happen: the name was escaped
 	}
-	socket := web.Unix(c.socket())
+	socket := web.UnixTransport(c.socket())
 	socket.MaxConnsPerHost = 8 // leave connections for the node's other callers
 	leader := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
@@ -267,7 +267,7 @@ func (c *call) leaderHandler(election, addr string) http.Handler {
 		},
 		Transport: socket,
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) {
-			web.AnswerLine(w, http.StatusServiceUnavailable, map[string]string{"name": ""})
+			web.WriteJSONLine(w, http.StatusServiceUnavailable, map[string]string{"name": ""})
 		},
 		ErrorLog: log.New(io.Discard, "", 0),
 	}
@@ -279,7 +279,7 @@ func (c *call) leaderHandler(election, addr string) http.Handler {
 	}
 	return web.Guard(hosts, web.ReadOnly(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/" {
-			web.Answer(w, http.StatusNotFound, problem.Problem{
+			web.WriteJSON(w, http.StatusNotFound, problem.Problem{
 				Code: "no-route",
 				What: "no route for " + r.URL.Path,
 				Why:  "this port only reports the leader",

@@ -80,7 +80,7 @@ func (w *world) send(ctx context.Context, request, body string) (*http.Response,
 	if method == "FOLLOW" {
 		r.Header.Set("Accept", "text/event-stream")
 	}
-	return web.Unix(w.n.Socket()).RoundTrip(r)
+	return web.UnixTransport(w.n.Socket()).RoundTrip(r)
 }
 
 // wantRejected sends the requests, which must all get that status. It returns the last answer.

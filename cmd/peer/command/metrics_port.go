@@ -114,7 +114,7 @@ func metricsHandler(socket func() string, log *slog.Logger) http.Handler {
 	return web.ReadOnly(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path, ok := metricsRoutes[r.URL.Path]
 		if !ok {
-			web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for " + r.Method + " " + r.URL.Path,
+			web.WriteJSON(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for " + r.Method + " " + r.URL.Path,
 				Why: "this port serves only metrics and probes", Do: "use /metrics, /livez, /healthz, /readyz or /readyz/safe-to-stop"})
 			return
 		}
@@ -136,7 +136,7 @@ func metricsHandler(socket func() string, log *slog.Logger) http.Handler {
 				p.Out.Body = nil
 				p.Out.ContentLength = 0
 			},
-			Transport: web.Unix(socket()),
+			Transport: web.UnixTransport(socket()),
 			ErrorLog:  slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 			ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) {
 				http.Error(w, "the node is not responding", http.StatusServiceUnavailable)

@@ -87,7 +87,7 @@ func (c *call) pageHandler(path string) http.Handler {
 			r.Out.Host = "node"
 			r.Out.Header = http.Header{}
 		},
-		Transport: web.Unix(c.socket()),
+		Transport: web.UnixTransport(c.socket()),
 		ModifyResponse: func(r *http.Response) error {
 			if r.StatusCode == http.StatusNotFound {
 				return failure(codeError, "the node has no page",

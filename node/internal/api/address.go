@@ -22,6 +22,6 @@ func Address[T any](find func(context.Context) (T, error)) http.HandlerFunc {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
-		web.Answer(w, http.StatusOK, addr)
+		web.WriteJSON(w, http.StatusOK, addr)
 	}
 }

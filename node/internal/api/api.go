@@ -71,7 +71,7 @@ func (a API) Route(mux Mux) {
 			writeError(w, err)
 			return
 		}
-		web.Answer(w, http.StatusOK, doc)
+		web.WriteJSON(w, http.StatusOK, doc)
 	})
 	for _, k := range a.servedKinds() {
 		resource{k, featuresByKind[k.Plural]}.route(a, mux)

@@ -333,7 +333,7 @@ func serveItem(w http.ResponseWriter, it *item) {
 		writeError(w, errNotHeld)
 		return
 	}
-	web.AnswerLine(w, http.StatusOK, struct {
+	web.WriteJSONLine(w, http.StatusOK, struct {
 		Fence int64 `json:"fence"`
 	}{it.fence})
 }

@@ -80,7 +80,7 @@ func writeErrorStatus(w http.ResponseWriter, code int, err error) {
 		w.Header().Set("Retry-After", "1")
 	}
 	full, _ := etcderr.Full(err)
-	web.Answer(w, code, struct {
+	web.WriteJSON(w, code, struct {
 		problem.Problem
 		Full string `json:"full,omitempty"`
 	}{problemOf(err), full})

@@ -80,7 +80,7 @@ func serveNoName(w http.ResponseWriter, r *http.Request) {
 		writeError(w, requestError("the name is empty", "an unset variable may be the cause", "specify a name"))
 		return
 	}
-	web.Answer(w, http.StatusNotFound, problem.Problem{
+	web.WriteJSON(w, http.StatusNotFound, problem.Problem{
 		Code: "no-route",
 		What: "no route for POST " + r.URL.Path,
 		Why:  "a name is one path segment",
@@ -321,7 +321,7 @@ func (hs *Holds) serveHold(w http.ResponseWriter, r *http.Request) {
 				"keep the connection open: the node lists it again when it reaches a quorum"))
 			return
 		}
-		web.AnswerLine(w, http.StatusOK, struct{}{})
+		web.WriteJSONLine(w, http.StatusOK, struct{}{})
 		return
 	}
 	h, ok := entry.(*hold)
@@ -334,7 +334,7 @@ func (hs *Holds) serveHold(w http.ResponseWriter, r *http.Request) {
 		writeError(w, errNotHeld)
 		return
 	}
-	web.AnswerLine(w, http.StatusOK, struct {
+	web.WriteJSONLine(w, http.StatusOK, struct {
 		Fence   int64   `json:"fence"`
 		Seconds float64 `json:"seconds"`
 	}{h.held.Fence(), hundredths(left)})
@@ -369,7 +369,7 @@ func (hs *Holds) serveRelease(w http.ResponseWriter, r *http.Request) {
 
 // serveNoHold refuses a request below /v1/holds that matches no route.
 func serveNoHold(w http.ResponseWriter, r *http.Request) {
-	web.Answer(w, http.StatusNotFound, problem.Problem{
+	web.WriteJSON(w, http.StatusNotFound, problem.Problem{
 		Code: "no-route",
 		What: "no route for " + r.Method + " " + r.URL.Path,
 		Why:  "the ID of a hold is one path segment",

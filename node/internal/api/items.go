@@ -68,5 +68,5 @@ func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
 	for i, it := range items {
 		shown[i] = rawItem{it, string(it.Value)}
 	}
-	web.Answer(w, http.StatusOK, shown)
+	web.WriteJSON(w, http.StatusOK, shown)
 }

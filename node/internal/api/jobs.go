@@ -52,7 +52,7 @@ func (a API) serveJob(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	web.Answer(w, http.StatusOK, job)
+	web.WriteJSON(w, http.StatusOK, job)
 }
 
 // attachResult makes the body of the verdict "done", if there is one, the result of a queue's item.

@@ -58,7 +58,7 @@ func (a API) listKeys(w http.ResponseWriter, r *http.Request, prefix string) err
 			return watchPrefix(ctx, c, prefix)
 		}, func(keys []keyState) any { return keys })
 	default:
-		web.Answer(w, http.StatusOK, keys)
+		web.WriteJSON(w, http.StatusOK, keys)
 	}
 	return nil
 }
@@ -123,7 +123,7 @@ func (a API) deleteKeys(w http.ResponseWriter, r *http.Request, prefix string) e
 		if err != nil {
 			return err
 		}
-		web.Answer(w, http.StatusOK, map[string]int64{"deleted": resp.Deleted})
+		web.WriteJSON(w, http.StatusOK, map[string]int64{"deleted": resp.Deleted})
 		return nil
 	})
 }

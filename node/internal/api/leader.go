@@ -17,7 +17,7 @@ const leaderTimeout = 2 * time.Second
 
 // writeName responds in one line, in the format of the leader-elector sidecar container.
 func writeName(w http.ResponseWriter, code int, name string) {
-	web.AnswerLine(w, code, struct {
+	web.WriteJSONLine(w, code, struct {
 		Name string `json:"name"`
 	}{name})
 }

@@ -17,7 +17,7 @@ const memberPollInterval = time.Second
 // serveMembers works without a quorum, since that is when operators need to know which members are missing.
 func (a API) serveMembers(w http.ResponseWriter, r *http.Request) {
 	if !wantsStream(r) {
-		web.Answer(w, http.StatusOK, a.Members(r.Context(), true))
+		web.WriteJSON(w, http.StatusOK, a.Members(r.Context(), true))
 		return
 	}
 	serveStream(a, w, r, func(ctx context.Context, _ *recipes.Client) iter.Seq2[any, error] {

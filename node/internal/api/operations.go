@@ -59,7 +59,7 @@ func (a API) serveOperation(
 	case resp == nil:
 		w.WriteHeader(http.StatusNoContent)
 	default:
-		web.Answer(w, http.StatusOK, resp)
+		web.WriteJSON(w, http.StatusOK, resp)
 	}
 }
 
@@ -126,5 +126,5 @@ func (a API) serveHistory(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	web.Answer(w, http.StatusOK, all)
+	web.WriteJSON(w, http.StatusOK, all)
 }

@@ -116,7 +116,7 @@ func (res resource) serveList(a API, w http.ResponseWriter, r *http.Request) {
 		res.writeReadError(w, r, err)
 		return
 	}
-	web.Answer(w, http.StatusOK, all)
+	web.WriteJSON(w, http.StatusOK, all)
 }
 
 func (res resource) serveOne(a API, w http.ResponseWriter, r *http.Request) {
@@ -161,7 +161,7 @@ func (res resource) serveOne(a API, w http.ResponseWriter, r *http.Request) {
 	if res.etag != nil {
 		w.Header().Set("ETag", res.etag(one))
 	}
-	web.Answer(w, http.StatusOK, format(one))
+	web.WriteJSON(w, http.StatusOK, format(one))
 }
 
 // serveNoRoute refuses a request below the resource that matches no route.
@@ -171,7 +171,7 @@ func (res resource) serveNoRoute(w http.ResponseWriter, r *http.Request) {
 	case named && strings.Trim(rest, "/") == "":
 		writeError(w, requestError("the name is empty", "an unset variable may be the cause", "specify a name, or ask for /v1/"+res.Plural))
 	case r.Method == http.MethodGet || r.Method == http.MethodHead:
-		web.Answer(w, http.StatusNotFound, problem.Problem{
+		web.WriteJSON(w, http.StatusNotFound, problem.Problem{
 			Code: "no-route",
 			What: "no route for /v1/" + res.Plural + "/" + rest,
 			Why:  "a name is one path segment",
@@ -179,7 +179,7 @@ func (res resource) serveNoRoute(w http.ResponseWriter, r *http.Request) {
 		})
 	case res.changes != "":
 		w.Header().Set("Allow", "GET, HEAD")
-		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{
+		web.WriteJSON(w, http.StatusMethodNotAllowed, problem.Problem{
 			Code: "method",
 			What: "method " + r.Method + " is not allowed for " + r.URL.Path,
 			Why:  res.Plural + " are changed by " + res.changes,
@@ -192,7 +192,7 @@ func (res resource) serveNoRoute(w http.ResponseWriter, r *http.Request) {
 				"or to a handler with HandlerOptions.Hold"
 		}
 		w.Header().Set("Allow", "GET, HEAD")
-		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{
+		web.WriteJSON(w, http.StatusMethodNotAllowed, problem.Problem{
 			Code: "read-only",
 			What: "method " + r.Method + " is not allowed",
 			Why:  "/v1/" + res.Plural + " is read-only",

@@ -108,7 +108,7 @@ func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 // writeMessages writes a JSON array, encoding one message at a time.
 func writeMessages(w http.ResponseWriter, all []*recipes.Message[values.Shared]) {
 	if len(all) == 0 {
-		web.Answer(w, http.StatusOK, all)
+		web.WriteJSON(w, http.StatusOK, all)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -241,7 +241,7 @@ func (a API) servePublish(w http.ResponseWriter, r *http.Request) {
 	}
 	switch {
 	case err == nil:
-		web.Answer(w, http.StatusCreated, got)
+		web.WriteJSON(w, http.StatusCreated, got)
 	case o.ID == "":
 		writeError(w, markNotRetryable(err, "check /v1/topics/NAME/messages before you publish it again; with an Idempotency-Key it is safe to repeat"))
 	default:

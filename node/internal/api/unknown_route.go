@@ -37,7 +37,7 @@ func WithRouteHints(mux *http.ServeMux) http.Handler {
 		}
 		if allowed := allowedMethods(mux, r); allowed != "" {
 			w.Header().Set("Allow", allowed)
-			web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{
+			web.WriteJSON(w, http.StatusMethodNotAllowed, problem.Problem{
 				Code: "method",
 				What: r.Method + " is not allowed at " + r.URL.Path,
 				Why:  "the route has other methods",
@@ -45,7 +45,7 @@ func WithRouteHints(mux *http.ServeMux) http.Handler {
 			})
 			return
 		}
-		web.Answer(w, http.StatusNotFound, problem.Problem{
+		web.WriteJSON(w, http.StatusNotFound, problem.Problem{
 			Code: "no-route",
 			What: "no route for " + r.Method + " " + r.URL.Path,
 			Why:  "the path is unknown, or not enabled on this handler",

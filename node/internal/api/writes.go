@@ -74,7 +74,7 @@ func (a API) writeSetting(w http.ResponseWriter, r *http.Request, write func(con
 	switch {
 	case done.Version > 0 && !errors.Is(err, setting.ErrChanged): // the write succeeded; err only says that this node lags
 		w.Header().Set("ETag", etag(done.Version))
-		web.Answer(w, http.StatusOK, done)
+		web.WriteJSON(w, http.StatusOK, done)
 	case errors.Is(err, setting.ErrChanged) && o.IfVersion != 0:
 		writeErrorStatus(w, http.StatusPreconditionFailed, err)
 	default:
@@ -138,7 +138,7 @@ func (a API) serveEnqueue(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	web.Answer(w, http.StatusCreated, receipt{Ref: got.Ref, ID: got.ID, Duplicate: got.Duplicate})
+	web.WriteJSON(w, http.StatusCreated, receipt{Ref: got.Ref, ID: got.ID, Duplicate: got.Duplicate})
 }
 
 // itemOptions reads the options of an item. They have the names of the flags of peer queue enqueue;
@@ -216,7 +216,7 @@ func (a API) serveTrigger(w http.ResponseWriter, r *http.Request) {
 		writeError(w, markNotRetryable(err, "check /v1/schedules/NAME before you ask for another run"))
 		return
 	}
-	web.Answer(w, http.StatusCreated, struct {
+	web.WriteJSON(w, http.StatusCreated, struct {
 		Name string `json:"name"`
 	}{name})
 }
@@ -227,7 +227,7 @@ func (a API) serveRemoveSchedule(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	web.Answer(w, http.StatusOK, struct {
+	web.WriteJSON(w, http.StatusOK, struct {
 		Name string `json:"name"`
 	}{name})
 }

@@ -91,8 +91,8 @@ func serveRefusal(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Grpc-Status", strconv.Itoa(int(codes.PermissionDenied)))
 		w.Header().Set("Grpc-Message", url.PathEscape(text))
 	case strings.HasPrefix(r.URL.Path, "/v3/"): // in the error format of etcd's HTTP gateway
-		web.AnswerLine(w, http.StatusForbidden, map[string]any{"code": int(codes.PermissionDenied), "message": text})
+		web.WriteJSONLine(w, http.StatusForbidden, map[string]any{"code": int(codes.PermissionDenied), "message": text})
 	default:
-		web.Answer(w, http.StatusForbidden, p)
+		web.WriteJSON(w, http.StatusForbidden, p)
 	}
 }

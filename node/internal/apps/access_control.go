@@ -159,7 +159,7 @@ func (a *app) guardBrowsers(next http.Handler) http.Handler {
 			return
 		case loopback, a.Plain != "" && a.PasswordFile == "" && notAddress != nil && strings.Contains(host, "."):
 			a.portByNumber[a.Port].RecordRefusal(r.RemoteAddr, fmt.Errorf("it asked for the host %.100q, which is not in advertise", host))
-			web.Answer(w, http.StatusMisdirectedRequest, problem.Problem{
+			web.WriteJSON(w, http.StatusMisdirectedRequest, problem.Problem{
 				Code: "host",
 				What: fmt.Sprintf("%q is not a host name of this port", r.Host),
 				Why:  "a web page whose host name resolves to this machine could read everything",

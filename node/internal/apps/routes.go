@@ -43,7 +43,7 @@ func (a *app) routes(remote bool) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", api.WithRouteHints(recipes))
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
-		web.Answer(w, http.StatusOK, m.status(a.sockets.Etcd, a.ownProblems()))
+		web.WriteJSON(w, http.StatusOK, m.status(a.sockets.Etcd, a.ownProblems()))
 	})
 	mux.Handle("GET "+api.AddressPath, api.Address(m.Address))
 	mux.HandleFunc("GET /livez", probeHandler(m.Healthy, "the node is unhealthy"))
@@ -72,7 +72,7 @@ func (a *app) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, p.What+": "+p.Do, http.StatusForbidden) // peer events prints this text
 		return
 	}
-	web.Answer(w, http.StatusForbidden, p)
+	web.WriteJSON(w, http.StatusForbidden, p)
 }
 
 // probeHandler reports whether check passes. It hides the error, which may name other machines.
@@ -97,8 +97,8 @@ func (a *app) serveHealth(w http.ResponseWriter, r *http.Request) {
 		check = a.mgr.Healthy
 	}
 	if check(ctx) != nil {
-		web.AnswerLine(w, http.StatusServiceUnavailable, map[string]string{"health": "false", "reason": "RAFT NO LEADER"})
+		web.WriteJSONLine(w, http.StatusServiceUnavailable, map[string]string{"health": "false", "reason": "RAFT NO LEADER"})
 		return
 	}
-	web.AnswerLine(w, http.StatusOK, map[string]string{"health": "true", "reason": ""})
+	web.WriteJSONLine(w, http.StatusOK, map[string]string{"health": "true", "reason": ""})
 }

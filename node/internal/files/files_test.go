@@ -415,7 +415,7 @@ func TestFilesCopies(t *testing.T) {
 func TestFilesHTTP(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
-	client := &http.Client{Transport: web.Unix(n.Socket())}
+	client := &http.Client{Transport: web.UnixTransport(n.Socket())}
 	ask := func(method, path string, body io.Reader, want int) *http.Response {
 		t.Helper()
 		req, err := http.NewRequestWithContext(testContext(t), method, "http://localhost/v1/"+path, body)

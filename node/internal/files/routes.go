@@ -104,7 +104,7 @@ func (rs Routes) changeHandler(do func(r *http.Request, name, by string, t filek
 		}
 		v, err := do(r, name, by, t)
 		if err == nil {
-			web.Answer(w, http.StatusOK, v)
+			web.WriteJSON(w, http.StatusOK, v)
 		}
 		return err
 	}
@@ -181,7 +181,7 @@ func (rs Routes) serveRemove(w http.ResponseWriter, r *http.Request, name string
 func (rs Routes) serveCurrent(w http.ResponseWriter, r *http.Request, name string) error {
 	if !strings.Contains(strings.Join(r.Header.Values("Accept"), ","), "text/event-stream") {
 		v, _ := rs.Keeper.Current(r.Context(), name)
-		web.Answer(w, http.StatusOK, v)
+		web.WriteJSON(w, http.StatusOK, v)
 		return nil
 	}
 	if !rs.Keeper.storesFiles() {
@@ -260,5 +260,5 @@ func writeError(w http.ResponseWriter, err error) {
 	if e := (*problem.Error)(nil); errors.As(err, &e) {
 		p = e.Problem
 	}
-	web.Answer(w, status, p)
+	web.WriteJSON(w, status, p)
 }
