@@ -57,17 +57,17 @@ func (c control) routes() http.Handler {
 	c.routeSecret(mux)
 	c.routeJournal(mux)
 	mux.Handle("POST "+journalPath, jsonHandler(c.recordChange))
-	return c.core.Audit.Recorded("", api.Exact(api.WithRouteHints(mux)))
+	return c.core.Audit.Middleware("", api.Normalize(api.WithRouteHints(mux)))
 }
 
 // routeRecipes adds the routes through which callers use the recipes. Of these routes, [Node.Handler] offers
 // only those for holds.
 func (c control) routeRecipes(mux api.Mux) {
-	c.core.API(api.AtMost(api.MaxStreams)).RouteKeys(mux)
+	c.core.API(api.NewCapacity(api.MaxStreams)).RouteKeys(mux)
 	c.core.API(nil).RouteOperations(mux)
 	holds := c.core.Holds()
 	holds.Route(mux)
-	files.Routes{Keeper: c.core.Files.Keeper, Holds: holds, Streams: api.AtMost(api.MaxStreams)}.Route(mux)
+	files.Routes{Keeper: c.core.Files.Keeper, Holds: holds, Streams: api.NewCapacity(api.MaxStreams)}.Route(mux)
 }
 
 func (c control) serveStatus(w http.ResponseWriter, r *http.Request) {

@@ -37,7 +37,7 @@ func TestControlAfterFailedAccept(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := api.NewServer(slog.New(slog.DiscardHandler), time.Minute)
-	c.Serve(c.Limited(&failsOnce{Listener: l}, "a test"), unstarted(t, Config{}).routes())
+	c.Serve(c.LimitListener(&failsOnce{Listener: l}, "a test"), unstarted(t, Config{}).routes())
 	defer c.Stop()
 	client := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,

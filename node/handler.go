@@ -94,12 +94,12 @@ func (c control) newHandler(o HandlerOptions) http.Handler {
 		before.Handle("/", h)
 		h = before
 	}
-	return page.Linked("/", web.Guard(o.Hosts, c.core.Audit.Recorded("", api.Exact(h))))
+	return page.Linked("/", web.Guard(o.Hosts, c.core.Audit.Middleware("", api.Normalize(h))))
 }
 
 // routeReads adds the routes that change nothing and show no secret.
 func (c control) routeReads(mux api.Mux, shown []kinds.Kind) {
-	streams := api.AtMost(api.MaxStreams)
+	streams := api.NewCapacity(api.MaxStreams)
 	mux.HandleFunc("GET /v1/status", c.serveStatus)
 	mux.HandleFunc("GET /v1/events", func(w http.ResponseWriter, r *http.Request) {
 		if err := streams.Serve(func() { c.serveEvents(w, r) }); err != nil {

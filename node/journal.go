@@ -136,7 +136,7 @@ func (c control) recordChange(ctx context.Context, record changeRecord) (any, er
 			Do:   "leave values out of it",
 		}}
 	}
-	c.reports.Record(ctx, api.Changed(api.Who(ctx), record.Command, truncateText(record.Name), nil))
+	c.reports.Record(ctx, api.ChangeEvent(api.CallerOf(ctx), record.Command, truncateText(record.Name), nil))
 	return struct{}{}, nil
 }
 

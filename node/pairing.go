@@ -93,7 +93,7 @@ func (n *Node) Invite(ctx context.Context, opts ...InviteOptions) (Invitation, e
 		allow = func(ctx context.Context, who pairing.Caller) bool { return approve(ctx, applicantOf(who)) }
 	}
 	i, err := n.pairer.Invite(ctx, allow)
-	return n.invitationOf(i), n.core.Audit.Changing(ctx, "invite", "")(err)
+	return n.invitationOf(i), n.core.Audit.BeginChange(ctx, "invite", "")(err)
 }
 
 // AcceptOptions specifies what Accept may do. The zero value is the safe default.
@@ -124,7 +124,7 @@ type AcceptOptions struct {
 // has other members must call [Node.Leave] first.
 func (n *Node) Accept(ctx context.Context, code string, opts ...AcceptOptions) error {
 	observe.WarnExtraOptions(opts, n.warn)
-	return n.core.Audit.Changing(ctx, "accept", "")(n.pairer.Accept(ctx, code, first(opts).GiveUpData))
+	return n.core.Audit.BeginChange(ctx, "accept", "")(n.pairer.Accept(ctx, code, first(opts).GiveUpData))
 }
 
 // Unpair makes a paired node a single node again, and closes its ports. A node that has accepted a
@@ -138,5 +138,5 @@ func (n *Node) Accept(ctx context.Context, code string, opts ...AcceptOptions) e
 //
 // The cluster's secret stays as it is. Change it if this machine is no longer trusted.
 func (n *Node) Unpair(ctx context.Context) error {
-	return n.core.Audit.Changing(ctx, "unpair", "")(n.pairer.Unpair(ctx))
+	return n.core.Audit.BeginChange(ctx, "unpair", "")(n.pairer.Unpair(ctx))
 }

@@ -108,7 +108,7 @@ type SecretChanged struct {
 func (n *Node) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (SecretChanged, error) {
 	observe.WarnExtraOptions(opts, n.warn)
 	o := first(opts)
-	record := n.core.Audit.Changing(ctx, "secret change", "")
+	record := n.core.Audit.BeginChange(ctx, "secret change", "")
 	done, err := n.rekey.Run(ctx, rekey.Options{Without: o.Without, ByCode: o.ByCode, Progress: func(s rekey.Step) {
 		if o.Progress != nil {
 			o.Progress(SecretStep(s))

@@ -57,7 +57,7 @@ func (n *Node) Snapshots() ([]SnapshotInfo, error) {
 
 // RemoveSnapshot removes the snapshot of that name.
 func (n *Node) RemoveSnapshot(ctx context.Context, name string) error {
-	return n.core.Audit.Changing(ctx, "snapshot rm", name)(n.backup.Remove(ctx, name))
+	return n.core.Audit.BeginChange(ctx, "snapshot rm", name)(n.backup.Remove(ctx, name))
 }
 
 // CheckSnapshot reads the whole file at path, a snapshot of this or any other etcd, and reports what

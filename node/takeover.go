@@ -56,7 +56,7 @@ type TakeOverReport struct {
 // member has stopped, ctx no longer cancels the call. A refusal wraps [ErrMembers], and nothing has changed.
 func (n *Node) TakeOver(ctx context.Context, opts ...TakeOverOptions) (TakeOverReport, error) {
 	observe.WarnExtraOptions(opts, n.warn)
-	record := n.core.Audit.Changing(ctx, "take-over", strings.Join(first(opts).Lost, ","))
+	record := n.core.Audit.BeginChange(ctx, "take-over", strings.Join(first(opts).Lost, ","))
 	result, err := takeover.Run(ctx, n.core.Env, n.core, rules.Word{Lost: first(opts).Lost, After: rules.LostAfter})
 	if len(first(opts).Lost) > 0 { // otherwise it was a preview
 		record(err)

@@ -29,7 +29,7 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 		writeError(w, err)
 		return
 	}
-	err := hs.Room.Serve(func() {
+	err := hs.Capacity.Serve(func() {
 		l := newLineWriter(w)
 		l.client = c
 		defer l.close()
@@ -57,7 +57,7 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 	})
 	if err != nil {
 		writeError(w, problem.Refuse(errHoldLimit, "holds", "too many holds",
-			fmt.Sprintf("%d holds are open already, waiting ones included, which is the limit", cap(hs.Room)),
+			fmt.Sprintf("%d holds are open already, waiting ones included, which is the limit", cap(hs.Capacity)),
 			"release some of them, or use the node of another machine"))
 	}
 }

@@ -39,7 +39,7 @@ type API struct {
 	// nodes for their state.
 	Members func(ctx context.Context, fresh bool) any
 	// Done is closed when the node has shut down.
-	Ended <-chan struct{}
+	Done <-chan struct{}
 	// Streams limits how many streams are served at a time. Other handlers may share this limit.
 	Streams Capacity
 	// Kinds lists the kinds of recipes, such as locks and queues, that get routes. If it is nil, all kinds do.
@@ -116,7 +116,7 @@ func (a API) withClient(w http.ResponseWriter, r *http.Request, timeout time.Dur
 //     an If-Match or If-None-Match header that the route would ignore.
 //   - It keeps a request running if the caller has half-closed the connection and still waits for the response.
 //   - It turns a 503 for a browser's EventSource into a 200. An EventSource reconnects only after a 200.
-func Exact(next http.Handler) http.Handler {
+func Normalize(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// Restore a missing leading slash. The slash is missing if a program mounts this handler with http.StripPrefix
 		// and a prefix that ends in a slash, such as "/cluster/".

@@ -84,7 +84,7 @@ func (p peerProcess) String() string {
 }
 
 // CallerOf names the process that sent the request of ctx. Without a request, that is this process.
-func Who(ctx context.Context) string {
+func CallerOf(ctx context.Context) string {
 	if p, ok := ctx.Value(callerKey{}).(peerProcess); ok {
 		return p.String()
 	}
@@ -93,7 +93,7 @@ func Who(ctx context.Context) string {
 
 // ChangeEvent returns the event for a change by an operator. command is the equivalent peer command, and name is its
 // object, if any. Only the code of err is recorded, since an error may quote input.
-func Changed(by, command, name string, err error) events.Event {
+func ChangeEvent(by, command, name string, err error) events.Event {
 	e := events.Event{Type: "changed", Name: name, Text: command, By: by}
 	if err != nil {
 		e.Type, e.Text = "change_failed", command+": refused, or not finished"
@@ -106,16 +106,16 @@ func Changed(by, command, name string, err error) events.Event {
 
 // BeginChange is called before such a change, while the caller's process is certainly alive. The returned function
 // records the change with its result, and returns that result.
-func (a Audit) Changing(ctx context.Context, command, name string) func(error) error {
-	by := Who(ctx)
+func (a Audit) BeginChange(ctx context.Context, command, name string) func(error) error {
+	by := CallerOf(ctx)
 	return func(err error) error {
-		a.Events.Add(Changed(by, command, name, err))
+		a.Events.Add(ChangeEvent(by, command, name, err))
 		return wait.WithContextErr(ctx, err)
 	}
 }
 
 // Middleware records who changes a recipe over HTTP. app is the application that the routes belong to, if any.
-func (a Audit) Recorded(app string, next http.Handler) http.Handler {
+func (a Audit) Middleware(app string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := "/" + strings.TrimPrefix(r.URL.EscapedPath(), "/")
 		if !isChange(r.Method, path) {
@@ -129,7 +129,7 @@ func (a Audit) Recorded(app string, next http.Handler) http.Handler {
 		sw := &statusWriter{w, http.StatusOK}
 		next.ServeHTTP(sw, r)
 		if sw.status < http.StatusMultipleChoices {
-			a.Events.Add(Changed(by, r.Method+" "+itemID.ReplaceAllString(path, "$1/ID"), app, nil))
+			a.Events.Add(ChangeEvent(by, r.Method+" "+itemID.ReplaceAllString(path, "$1/ID"), app, nil))
 		}
 	})
 }

@@ -34,7 +34,7 @@ type Holds struct {
 	// Caller names the process that sent a request.
 	Caller func(*http.Request) string
 	// Capacity limits the number of holders and waiters.
-	Room Capacity
+	Capacity Capacity
 	// API writes the settings, lists the served kinds, and signals the node's shutdown.
 	API API
 	// Uptime reads the clock that the callers use. If it is nil, that clock is the time since the

@@ -41,21 +41,21 @@ func (h *host) uptime() (time.Duration, bool) { return time.Since(h.began), true
 func serve(t *testing.T, client func() *recipes.Client, capacity int, options ...func(*api.Holds)) *host {
 	h := &host{t: t, began: time.Now().Add(-time.Hour), conns: make(chan net.Conn)}
 	mux := http.NewServeMux()
-	a := api.API{Name: "box1", Client: client, Streams: api.AtMost(10)}
+	a := api.API{Name: "box1", Client: client, Streams: api.NewCapacity(10)}
 	a.Route(mux)
 	a.RouteOperations(mux)
 	holds := &api.Holds{
-		Client: client,
-		API:    api.API{Client: client},
-		Caller: func(*http.Request) string { return "box1:4711" },
-		Room:   api.AtMost(capacity),
-		Uptime: h.uptime,
+		Client:   client,
+		API:      api.API{Client: client},
+		Caller:   func(*http.Request) string { return "box1:4711" },
+		Capacity: api.NewCapacity(capacity),
+		Uptime:   h.uptime,
 	}
 	for _, set := range options {
 		set(holds)
 	}
 	holds.Route(mux)
-	h.server = &http.Server{Handler: api.Exact(mux), ReadTimeout: 5 * time.Second}
+	h.server = &http.Server{Handler: api.Normalize(mux), ReadTimeout: 5 * time.Second}
 	h.served.Go(func() { h.server.Serve(h) })
 	return h
 }

@@ -17,13 +17,13 @@ import (
 // itemRoutes returns a function that sends a request, and demands a status.
 func itemRoutes(t *testing.T, v *nodetest.VirtualNode) func(method, path, body string, want int) string {
 	mux := http.NewServeMux()
-	a := api.API{Name: "box1", Client: v.Recipes, Streams: api.AtMost(1)}
+	a := api.API{Name: "box1", Client: v.Recipes, Streams: api.NewCapacity(1)}
 	a.Route(mux)
 	a.RouteWrites(mux)
 	a.RouteOperations(mux)
 	return func(method, path, body string, want int) string {
 		t.Helper()
-		w := send(api.Exact(mux), method, path, body)
+		w := send(api.Normalize(mux), method, path, body)
 		if w.Code != want {
 			t.Errorf("%s %.80s: %d %.300s", method, path, w.Code, w.Body)
 		}

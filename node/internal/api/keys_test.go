@@ -17,10 +17,10 @@ func TestKeys(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		mux := http.NewServeMux()
-		a := api.API{Client: v.Recipes, Streams: api.AtMost(1)}
+		a := api.API{Client: v.Recipes, Streams: api.NewCapacity(1)}
 		a.Route(mux)
 		a.RouteKeys(mux)
-		h := api.Exact(mux)
+		h := api.Normalize(mux)
 		const lamp = "/v1/keys/room/lamp"
 		stream, streamed := follow(t.Context(), h, lamp)
 		v.Elapse(time.Second)
@@ -118,7 +118,7 @@ func TestKeyTTLIsFixed(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		mux := http.NewServeMux()
-		api.API{Client: v.Recipes, Streams: api.AtMost(1)}.RouteKeys(mux)
+		api.API{Client: v.Recipes, Streams: api.NewCapacity(1)}.RouteKeys(mux)
 		send(mux, "PUT", "/v1/keys/ban?ttl=30s", "yes")
 		v.Elapse(30*time.Second - time.Millisecond)
 		if _, err := v.Server().KeepAliveOnce(t.Context(), v.LeaseOf("ban")); err != nil {
@@ -135,7 +135,7 @@ func TestListKeys(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		mux := http.NewServeMux()
-		api.API{Client: v.Recipes, Streams: api.AtMost(1)}.RouteKeys(mux)
+		api.API{Client: v.Recipes, Streams: api.NewCapacity(1)}.RouteKeys(mux)
 		for i := range 130 { // more than a page before, in and after the reserved range
 			put := func(prefix string) clientv3.Op { return clientv3.OpPut(fmt.Sprint(prefix, i), "v") }
 			if _, err := v.Server().Txn(t.Context()).Then(put("/a"), put("/quorate/x"), put("z")).Commit(); err != nil {

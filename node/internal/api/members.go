@@ -29,7 +29,7 @@ func (a API) serveMembers(w http.ResponseWriter, r *http.Request) {
 				case <-t.C:
 				case <-ctx.Done():
 					return
-				case <-a.Ended:
+				case <-a.Done:
 					return
 				}
 			}

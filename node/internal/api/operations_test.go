@@ -54,7 +54,7 @@ func TestOperations(t *testing.T) {
 			{"GET /v1/settings/limits/versions", "", 200, `"value": "old"`},
 		} {
 			method, path, _ := strings.Cut(c.request, " ")
-			if w := send(api.Exact(mux), method, path, c.body); w.Code != c.want || !strings.Contains(w.Body.String(), c.has) {
+			if w := send(api.Normalize(mux), method, path, c.body); w.Code != c.want || !strings.Contains(w.Body.String(), c.has) {
 				t.Errorf("%s: %d %s, want %d with %s", c.request, w.Code, w.Body, c.want, c.has)
 			}
 		}

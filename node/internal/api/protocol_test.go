@@ -24,12 +24,12 @@ import (
 // allRoutes returns all routes but those of holds.
 func allRoutes(client func() *recipes.Client) http.Handler {
 	mux := http.NewServeMux()
-	a := api.API{Name: "box1", Client: client, Streams: api.AtMost(10)}
+	a := api.API{Name: "box1", Client: client, Streams: api.NewCapacity(10)}
 	a.Route(mux)
 	a.RouteWrites(mux)
 	a.RouteKeys(mux)
 	a.RouteOperations(mux)
-	return api.Exact(mux)
+	return api.Normalize(mux)
 }
 
 type exchange struct {
@@ -314,7 +314,7 @@ func TestHalfClose(t *testing.T) {
 			t.Fatal(err)
 		}
 		ended := make(chan struct{})
-		inner := api.Exact(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		inner := api.Normalize(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/wait" {
 				<-r.Context().Done()
 				close(ended)

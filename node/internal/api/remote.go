@@ -77,7 +77,7 @@ func (hs *Holds) longLived(serve http.HandlerFunc) http.HandlerFunc {
 			select {
 			case <-p.timer.C:
 				cancel(errIdleTimeout)
-			case <-hs.API.Ended:
+			case <-hs.API.Done:
 				cancel(errClosing)
 			case <-ctx.Done():
 			}

@@ -42,7 +42,7 @@ func NewServer(log *slog.Logger, idle time.Duration) *Server {
 
 // LimitListener returns a listener that limits the number of connections, and retries a failed Accept after logging
 // logMsg.
-func (s *Server) Limited(l net.Listener, logMsg string) net.Listener {
+func (s *Server) LimitListener(l net.Listener, logMsg string) net.Listener {
 	return listen.Limit(listen.Retrying{Listener: l, Log: s.log, Warning: logMsg}, maxControlConns, s.ctx.Done())
 }
 

@@ -19,7 +19,7 @@ const keepAliveInterval = 15 * time.Second
 type Capacity chan struct{}
 
 // NewCapacity returns a Capacity of n streams.
-func AtMost(n int) Capacity { return make(Capacity, n) }
+func NewCapacity(n int) Capacity { return make(Capacity, n) }
 
 // Serve calls serve if a permit is free. Otherwise it returns the error with which to refuse the request.
 func (s Capacity) Serve(serve func()) error {

@@ -34,7 +34,7 @@ func publish(t *testing.T, v *nodetest.VirtualNode, path string, value int) stri
 func TestMessages(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		mux, a := http.NewServeMux(), api.API{Client: v.Recipes, Streams: api.AtMost(1)}
+		mux, a := http.NewServeMux(), api.API{Client: v.Recipes, Streams: api.NewCapacity(1)}
 		a.Route(mux)
 		a.RouteWrites(mux)
 		ask := func(method, query, body string, header ...string) (int, string) {
@@ -290,7 +290,7 @@ func TestMessagesResumeFromExpiredID(t *testing.T) {
 			r := httptest.NewRequestWithContext(ctx, "GET", path, nil)
 			mux := http.NewServeMux()
 			r.Header = http.Header{"Accept": {"text/event-stream"}, "Last-Event-Id": {id}}
-			api.API{Client: v.Recipes, Streams: api.AtMost(1)}.Route(mux)
+			api.API{Client: v.Recipes, Streams: api.NewCapacity(1)}.Route(mux)
 			mux.ServeHTTP(w, r)
 			cancel()
 			var m struct{ Value, Missed int }

@@ -64,7 +64,7 @@ func TestStreamsFollow(t *testing.T) {
 		for _, k := range kinds.All() {
 			paths = append(paths, "/v1/"+k.Plural, "/v1/"+k.Plural+"/x")
 		}
-		api.API{Name: "box1", Client: v.Recipes, Streams: api.AtMost(len(paths))}.Route(mux)
+		api.API{Name: "box1", Client: v.Recipes, Streams: api.NewCapacity(len(paths))}.Route(mux)
 		readers := map[string]*reader{}
 		for _, p := range paths {
 			r, done := follow(ctx, mux, p)
@@ -113,7 +113,7 @@ func TestStreamsAreBounded(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		mux := http.NewServeMux()
-		api.API{Client: v.Recipes, Streams: api.AtMost(2)}.Route(mux)
+		api.API{Client: v.Recipes, Streams: api.NewCapacity(2)}.Route(mux)
 		_, one := follow(t.Context(), mux, "/v1/locks")
 		_, two := follow(t.Context(), mux, "/v1/locks/x")
 		v.Elapse(time.Second)

@@ -30,7 +30,7 @@ func writable(v *nodetest.VirtualNode) http.Handler {
 	a := api.API{Name: "box1", Client: v.Recipes}
 	a.Route(mux)
 	a.RouteWrites(mux)
-	return api.Exact(mux)
+	return api.Normalize(mux)
 }
 
 func TestWrites(t *testing.T) {
@@ -144,7 +144,7 @@ func TestPrefix(t *testing.T) {
 	mux := http.NewServeMux()
 	api.API{Client: func() *recipes.Client { return nil }}.Route(mux)
 	for _, prefix := range []string{"/cluster", "/cluster/"} {
-		if code, body := get(http.StripPrefix(prefix, api.Exact(mux)), "/cluster/v1/locks/a%2Fb"); code != 503 || !strings.Contains(body, "starting") {
+		if code, body := get(http.StripPrefix(prefix, api.Normalize(mux)), "/cluster/v1/locks/a%2Fb"); code != 503 || !strings.Contains(body, "starting") {
 			t.Errorf("%s: %d %s", prefix, code, body)
 		}
 	}
@@ -159,7 +159,7 @@ func TestNobodyIsRedirected(t *testing.T) {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.URL.Path = path
 		w := httptest.NewRecorder()
-		api.Exact(mux).ServeHTTP(w, r)
+		api.Normalize(mux).ServeHTTP(w, r)
 		if w.Code != 400 {
 			t.Errorf("%s: %d %s", path, w.Code, w.Body)
 		}

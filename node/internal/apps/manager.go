@@ -222,7 +222,7 @@ func (a *app) memberID() uint64 {
 }
 
 func (a *app) limitListener(l net.Listener) net.Listener {
-	return a.http.Limited(l, "a socket of an application is temporarily not accepting connections")
+	return a.http.LimitListener(l, "a socket of an application is temporarily not accepting connections")
 }
 
 // listen opens a socket in the application's directory. The group may enter that directory but not write

@@ -47,7 +47,7 @@ func (a *app) startPort(local http.Handler) error {
 	port := appport.New(cfg)
 	a.portByNumber[a.Port] = port
 	a.namespace.Serve(port.GRPC)
-	a.http.Serve(port.HTTP, a.guardBrowsers(a.namespace.AdmitHTTP(api.Exact(mux))))
+	a.http.Serve(port.HTTP, a.guardBrowsers(a.namespace.AdmitHTTP(api.Normalize(mux))))
 	return nil
 }
 

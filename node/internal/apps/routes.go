@@ -23,7 +23,7 @@ var nodeOnlyPaths = []string{
 func (a *app) routes(remote bool) http.Handler {
 	m := a.mgr
 	client := func() *recipes.Client { return a.callers }
-	readAPI := m.API(api.AtMost(api.MaxStreams))
+	readAPI := m.API(api.NewCapacity(api.MaxStreams))
 	readAPI.Client, readAPI.Members = client, nil
 	holds := m.Holds()
 	holds.Client = client
@@ -38,7 +38,7 @@ func (a *app) routes(remote bool) http.Handler {
 	readAPI.RouteKeys(recipes)
 	readAPI.RouteOperations(recipes)
 	holds.Route(recipes)
-	files.Routes{Keeper: a.files, Holds: holds, Streams: api.AtMost(api.MaxStreams)}.Route(recipes)
+	files.Routes{Keeper: a.files, Holds: holds, Streams: api.NewCapacity(api.MaxStreams)}.Route(recipes)
 
 	mux := http.NewServeMux()
 	mux.Handle("/", api.WithRouteHints(recipes))
@@ -58,7 +58,7 @@ func (a *app) routes(remote bool) http.Handler {
 		mux.HandleFunc(path, a.refuseNodeOnly)
 		mux.HandleFunc(path+"/", a.refuseNodeOnly)
 	}
-	return m.Audit.Recorded(a.Name, api.Exact(mux))
+	return m.Audit.Middleware(a.Name, api.Normalize(mux))
 }
 
 func (a *app) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {

@@ -26,7 +26,7 @@ func (c *Core) API(streams api.Capacity) api.API {
 		Name:    c.cfg.Name,
 		Others:  c.peerNames,
 		Streams: streams,
-		Ended:   c.Done(),
+		Done:    c.Done(),
 		Client:  c.Started,
 		Members: func(ctx context.Context, refresh bool) any {
 			if refresh {
@@ -58,7 +58,7 @@ func (c *Core) peerNames() map[string]string {
 
 // Holds returns the handlers through which HTTP callers hold locks and other recipes.
 func (c *Core) Holds() *api.Holds {
-	return &api.Holds{Room: api.AtMost(maxHolds), Caller: c.Audit.Caller, API: c.API(nil), Client: func() *recipes.Client {
+	return &api.Holds{Capacity: api.NewCapacity(maxHolds), Caller: c.Audit.Caller, API: c.API(nil), Client: func() *recipes.Client {
 		if c.Starting() { // Start sets Clients.callers before it changes the phase
 			return nil
 		}

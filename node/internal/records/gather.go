@@ -79,7 +79,7 @@ func (r *Reports) Serve(ctx context.Context, request []byte) []byte {
 	case a.Part:
 		return r.buildPart(ctx, sources)
 	case a.Change != nil:
-		r.Events.Add(api.Changed(a.Change.By, a.Change.Text, a.Change.Name, nil))
+		r.Events.Add(api.ChangeEvent(a.Change.By, a.Change.Text, a.Change.Name, nil))
 	case a.Journal != nil:
 		var j journalResponse
 		if j.Events, err = r.Own().Read(ctx, *a.Journal); err != nil {

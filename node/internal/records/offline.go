@@ -113,5 +113,5 @@ func ChangedStopped(dir datadir.Dir, command, name string) {
 	log := events.NewLog()
 	cfg := events.JournalConfig{Files: dir.Journal(), KeepFree: diagnosis.MinFreeBytes, Logger: slog.New(slog.DiscardHandler)}
 	defer events.OpenJournal(log, cfg).Close()
-	log.Add(api.Changed(api.Who(context.Background()), command, name, nil))
+	log.Add(api.ChangeEvent(api.CallerOf(context.Background()), command, name, nil))
 }
