@@ -112,7 +112,7 @@ func (cfg Config) readPassword() (string, error) {
 
 // tokenKeys returns the source of the token signing keys. A single node with user-supplied certificates has no secret.
 // It generates a key at each start, and clients then request a new token.
-func (m *Apps) tokenKeys() func() [][]byte {
+func (m *Manager) tokenKeys() func() [][]byte {
 	own := [][]byte{[]byte(rand.Text())}
 	return func() [][]byte {
 		if keys := m.Identity.Secrets(); keys != nil {

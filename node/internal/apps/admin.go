@@ -42,13 +42,13 @@ type Certificate struct {
 	Key  string
 }
 
-func (m *Apps) partition(name string) appwall.Part {
+func (m *Manager) partition(name string) appwall.Part {
 	return appwall.PartOf(m.Etcd().ActiveConnection(), name)
 }
 
 // names returns the names of this node's applications and of all others that have data in the
 // store.
-func (m *Apps) names(ctx context.Context) ([]string, error) {
+func (m *Manager) names(ctx context.Context) ([]string, error) {
 	names, err := appwall.Names(ctx, m.Etcd().ActiveConnection())
 	if err != nil {
 		return nil, fmt.Errorf("list applications: %w", err)
@@ -61,7 +61,7 @@ func (m *Apps) names(ctx context.Context) ([]string, error) {
 }
 
 // checkExists rejects an unknown name. Otherwise revoking a misspelt name would seem to work.
-func (m *Apps) checkExists(ctx context.Context, name string) error {
+func (m *Manager) checkExists(ctx context.Context, name string) error {
 	names, err := m.names(ctx)
 	if err != nil || slices.Contains(names, name) {
 		return err
@@ -79,7 +79,7 @@ func (m *Apps) checkExists(ctx context.Context, name string) error {
 }
 
 // List returns this node's applications, and all others that have data in the store.
-func (m *Apps) List(ctx context.Context) ([]Info, error) {
+func (m *Manager) List(ctx context.Context) ([]Info, error) {
 	names, err := m.names(ctx)
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func (m *Apps) List(ctx context.Context) ([]Info, error) {
 }
 
 // Remove deletes all that an application has stored. With force it also revokes its leases.
-func (m *Apps) Remove(ctx context.Context, name string, force bool) error {
+func (m *Manager) Remove(ctx context.Context, name string, force bool) error {
 	if err := m.checkExists(ctx, name); err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (m *Apps) Remove(ctx context.Context, name string, force bool) error {
 }
 
 // Certificate makes a new certificate for an application. A lifetime of 0 means no limit.
-func (m *Apps) Certificate(ctx context.Context, name string, lifetime time.Duration) (Certificate, error) {
+func (m *Manager) Certificate(ctx context.Context, name string, lifetime time.Duration) (Certificate, error) {
 	if lifetime != 0 && lifetime < time.Minute {
 		return Certificate{}, &problem.Error{Problem: problem.Problem{
 			Code: "app-cert",
@@ -182,7 +182,7 @@ func (m *Apps) Certificate(ctx context.Context, name string, lifetime time.Durat
 }
 
 // nodesByGuard maps each kind of access control on the application's ports to a node that uses it.
-func (m *Apps) nodesByGuard(ctx context.Context, name string) (map[appwall.Guard]string, error) {
+func (m *Manager) nodesByGuard(ctx context.Context, name string) (map[appwall.Guard]string, error) {
 	ports, err := m.partition(name).Ports(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("read the ports of application %s: %w", name, err)
@@ -203,7 +203,7 @@ func (m *Apps) nodesByGuard(ctx context.Context, name string) (map[appwall.Guard
 
 // Revoke revokes all certificates that were made for an application so far. It fails if a port admits callers
 // without them, since the revocation would have no effect there.
-func (m *Apps) Revoke(ctx context.Context, name string) error {
+func (m *Manager) Revoke(ctx context.Context, name string) error {
 	if err := m.checkExists(ctx, name); err != nil {
 		return err
 	}
@@ -231,7 +231,7 @@ func (m *Apps) Revoke(ctx context.Context, name string) error {
 }
 
 // NeedCertificates returns the names of the applications whose certificates are derived from the secret.
-func (m *Apps) NeedCertificates() []string {
+func (m *Manager) NeedCertificates() []string {
 	names := []string{}
 	for _, a := range m.all {
 		if a.guard() == appwall.GuardCluster && m.Config().OwnTLS == nil {

@@ -19,10 +19,10 @@ import (
 const portCloseDelay = 4 * time.Second
 
 // hasJoinList reports whether a join list is configured. Paired machines get their data from one inviter instead.
-func (m *Apps) hasJoinList() bool { return len(m.Config().Join) > 0 && !m.Setup().Paired }
+func (m *Manager) hasJoinList() bool { return len(m.Config().Join) > 0 && !m.Setup().Paired }
 
 // BeginRestored prepares the first start on data that was restored or imported. No member may be running.
-func (m *Apps) BeginRestored() error {
+func (m *Manager) BeginRestored() error {
 	dir := memberdir.Dir{Data: m.Dir.Member(), Log: m.Dir.WAL}
 	name, restored := dir.Restored()
 	if !restored {
@@ -44,7 +44,7 @@ func (m *Apps) BeginRestored() error {
 
 // startGate starts the gate of a node whose cluster may have begun with restored data. A node without
 // applications takes part too if it may be the one with that data, since it may be the only one that sees the majority.
-func (m *Apps) startGate() {
+func (m *Manager) startGate() {
 	if !m.hasJoinList() || (len(m.all) == 0 && !m.Config().StartAlone) {
 		return
 	}
@@ -62,7 +62,7 @@ func (m *Apps) startGate() {
 }
 
 // joinProgress returns how many machines of the join list have joined, and how many are a majority.
-func (m *Apps) joinProgress() (have, want int) {
+func (m *Manager) joinProgress() (have, want int) {
 	if c := m.Cluster(); c != nil && c.Driver != nil {
 		s := c.Driver.Status()
 		return s.Gathered, s.Majority

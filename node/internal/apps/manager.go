@@ -55,7 +55,7 @@ type Files interface {
 }
 
 // A Manager runs the applications of one node.
-type Apps struct {
+type Manager struct {
 	*env.Env
 	Node
 	Files     Files
@@ -75,7 +75,7 @@ type Apps struct {
 // An app is one application with its sockets and port.
 type app struct {
 	Config
-	mgr          *Apps
+	mgr          *Manager
 	sockets      sockets.Pair
 	namespace    *appwall.World
 	callers      *recipes.Client // holds locks for HTTP callers
@@ -96,8 +96,8 @@ type app struct {
 
 // New returns the Manager of a node that has not started. status returns the response to GET /v1/status for an
 // application with that etcd socket and these problems.
-func New(e *env.Env, n Node, all []Config, status func(etcdSocket string, problems []problem.Problem) any) *Apps {
-	m := &Apps{Env: e, Node: n, status: status}
+func New(e *env.Env, n Node, all []Config, status func(etcdSocket string, problems []problem.Problem) any) *Manager {
+	m := &Manager{Env: e, Node: n, status: status}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	for _, c := range all {
 		m.all = append(m.all, &app{Config: c, mgr: m, portByNumber: map[int]*appport.Port{}})
@@ -106,10 +106,10 @@ func New(e *env.Env, n Node, all []Config, status func(etcdSocket string, proble
 }
 
 // Socket returns the path of an application's control socket.
-func (m *Apps) Socket(name string) string { return socketOf(m.Sockets.Control, name) }
+func (m *Manager) Socket(name string) string { return socketOf(m.Sockets.Control, name) }
 
 // Open opens the sockets and ports of all applications. If it fails, it leaves none of them open.
-func (m *Apps) Open() error {
+func (m *Manager) Open() error {
 	m.startGate()
 	if len(m.all) > 0 { // otherwise a directory of that name may be the program's own
 		m.removeStaleDirs()
@@ -268,7 +268,7 @@ func allowTraversal(dir string) error {
 }
 
 // ReconcileLoop calls reconcile each second, until ctx is done.
-func (m *Apps) Keep(ctx context.Context) {
+func (m *Manager) ReconcileLoop(ctx context.Context) {
 	for opened := m.gate.Opened(); len(m.all) > 0; m.reconcile() {
 		select {
 		case <-ctx.Done():
@@ -281,14 +281,14 @@ func (m *Apps) Keep(ctx context.Context) {
 }
 
 // reconcile retries the ports that could not be opened, and reopens the sockets that were removed.
-func (m *Apps) reconcile() {
+func (m *Manager) reconcile() {
 	for _, a := range m.all {
 		a.problems.Store(new(a.reconcile()))
 	}
 }
 
 // Problems returns the problems of the last reconciliation, and those of the certificates.
-func (m *Apps) Problems() (all []problem.Problem) {
+func (m *Manager) Problems() (all []problem.Problem) {
 	for _, a := range m.all {
 		all = append(all, a.ownProblems()...)
 		if certs := a.certProblems.Load(); certs != nil { // they name paths, so the application's own socket lacks them
@@ -368,7 +368,7 @@ func (a *app) reconcile() (problems []problem.Problem) {
 
 // removeStaleDirs removes the empty directories of applications that are no longer configured. The commands take such
 // a directory for a sign that the node serves the application.
-func (m *Apps) removeStaleDirs() {
+func (m *Manager) removeStaleDirs() {
 	root := filepath.Join(filepath.Dir(m.Sockets.Control), Dir)
 	found, _ := os.ReadDir(root)
 	for _, d := range found {
@@ -381,7 +381,7 @@ func (m *Apps) removeStaleDirs() {
 
 // Stop closes the sockets and ports of all applications. Leases that applications took themselves stay:
 // their programs keep running, and renew the leases at another node or after a restart.
-func (m *Apps) Stop() {
+func (m *Manager) Stop() {
 	m.cancel()
 	m.work.Wait()
 	var stopped sync.WaitGroup

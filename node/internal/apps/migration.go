@@ -10,7 +10,7 @@ import (
 )
 
 // Begin makes all nodes serve a migrating application without waiting for its import.
-func (m *Apps) Begin(ctx context.Context, name string) error {
+func (m *Manager) Begin(ctx context.Context, name string) error {
 	if err := m.checkExists(ctx, name); err != nil {
 		return err
 	}
