@@ -225,7 +225,7 @@ func TestPairingNodeWithPriorData(t *testing.T) {
 		t.Errorf("after Unpair a lists %+v", listed(a))
 	}
 	b.put(t, "k", "spoilt")
-	b.await(t, "solitude", b.backup.Alone)
+	b.await(t, "solitude", b.backup.IsSolePairedMember)
 	did, err := b.Restore(ctx, shared.Name)
 	if err != nil || !datadir.IsKept(did.Kept) || b.get(t, "k") != "shared" {
 		t.Fatalf("alone it restores %+v, %v", did, err)

@@ -89,7 +89,7 @@ func decideAction(self, holder string, healthy, stalled bool, members []diagnosi
 
 // CopyLoop copies new snapshots with b.Copy, until ctx is done. Without b.Copy it only resigns the copier role, which
 // the node may have from an earlier configuration.
-func (b *Backup) CopyOut(ctx context.Context) {
+func (b *Backup) CopyLoop(ctx context.Context) {
 	if b.Copy == nil && b.Cluster() == nil {
 		return
 	}
@@ -114,7 +114,7 @@ func (b *Backup) CopyOut(ctx context.Context) {
 			continue
 		}
 		status := m.Status()
-		c.snapshotInterval = datadir.SnapshotEach(max(b.Every, 0), status.DBInUse)
+		c.snapshotInterval = datadir.SnapshotEach(max(b.Interval, 0), status.DBInUse)
 		role := actionKeep
 		if b.Cluster() != nil {
 			failed := b.problems.Load()
@@ -134,7 +134,7 @@ func (b *Backup) CopyOut(ctx context.Context) {
 		if b.Cluster() != nil && status.Leader != 0 && c.revision > c.watermark.coveredRevision() {
 			b.putWatermark(ctx, c.watermark, c.revision)
 		}
-		if status.Leader == 0 || b.Every < 0 || b.Temporary { // it would not hear of a copy, or none is due
+		if status.Leader == 0 || b.Interval < 0 || b.Temporary { // it would not hear of a copy, or none is due
 			c.backlog = nil
 		} else {
 			c.backlog = c.backlog.observe(m.LastChange(), max(c.revision, c.watermark.coveredRevision()), time.Now(), c.snapshotInterval)

@@ -42,7 +42,7 @@ func (b *Backup) Restore(ctx context.Context, from string, o Options) (Restored,
 	if o.App != "" {
 		return Restored{}, RefuseImport()
 	}
-	if len(b.Config().Join) > 0 && !b.Alone() {
+	if len(b.Config().Join) > 0 && !b.IsSolePairedMember() {
 		return b.restoreByTxn(ctx, from, o)
 	}
 	if res, done, err := b.restoreKeepingLocks(ctx, from, o); done {
@@ -69,7 +69,7 @@ func (b *Backup) replaceData(ctx context.Context, from string, o Options) (res R
 	c.Check = func() error {
 		m := b.Member()
 		switch {
-		case isPaired != (len(b.Config().Join) > 0) || (isPaired && (m == nil || !b.Alone())):
+		case isPaired != (len(b.Config().Join) > 0) || (isPaired && (m == nil || !b.IsSolePairedMember())):
 			return errNotAlone()
 		case m == nil:
 			return recipes.ErrClosed
@@ -157,8 +157,8 @@ func (b *Backup) awaitLeasesAndCommit(r *replace.Replacement, res *Restored, sta
 	return err
 }
 
-// Waiting returns the problem of a node that serves nothing, because a restore waits for old leases.
-func (b *Backup) Waiting() []problem.Problem {
+// WaitProblems returns the problem of a node that serves nothing, because a restore waits for old leases.
+func (b *Backup) WaitProblems() []problem.Problem {
 	if p := b.recovering.Load(); p != nil {
 		return []problem.Problem{*p}
 	}
@@ -179,7 +179,7 @@ func (b *Backup) Waiting() []problem.Problem {
 //
 // Such a node restores as a single node does, by replacing its data. It records that as a take-over of its own
 // cluster, so a former member that returns with old data gives that data up, and joins.
-func (b *Backup) Alone() bool {
+func (b *Backup) IsSolePairedMember() bool {
 	s := b.Setup()
 	m := b.Member()
 	if !s.Paired || s.Cluster == nil || m == nil {

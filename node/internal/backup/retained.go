@@ -44,7 +44,7 @@ func (c *retainedCache) exists() bool {
 }
 
 // Retained lists the retained data. It does not block.
-func (b *Backup) Kept() []datadir.KeptData {
+func (b *Backup) Retained() []datadir.KeptData {
 	if all := b.retained.list.Load(); all != nil {
 		return *all
 	}
@@ -63,7 +63,7 @@ func (b *Backup) updateSpaceProblem(m *embed.Member) {
 }
 
 // SpaceProblems returns the result of updateSpaceProblem.
-func (b *Backup) NoRoom() []problem.Problem {
+func (b *Backup) SpaceProblems() []problem.Problem {
 	if p := b.spaceProblem.Load(); p != nil {
 		return []problem.Problem{*p}
 	}

@@ -21,12 +21,12 @@ const (
 )
 
 func (b *Backup) pollInterval() time.Duration {
-	return min(maxPollInterval, max(datadir.SnapshotEach(max(b.Every, 0), 0), 50*time.Millisecond))
+	return min(maxPollInterval, max(datadir.SnapshotEach(max(b.Interval, 0), 0), 50*time.Millisecond))
 }
 
 // SnapshotLoop takes snapshots as they become due, until ctx is done.
-func (b *Backup) Keep(ctx context.Context) {
-	if b.Temporary || b.Every < 0 {
+func (b *Backup) SnapshotLoop(ctx context.Context) {
+	if b.Temporary || b.Interval < 0 {
 		return
 	}
 	t := time.NewTicker(b.pollInterval())
@@ -50,7 +50,7 @@ func (b *Backup) Keep(ctx context.Context) {
 		if len(files) > 0 && files[0].Revision > m.Revision() && b.moveForeignSnapshots(ctx, m) { // an operator has copied it here
 			continue
 		}
-		interval := datadir.SnapshotEach(b.Every, status.DBInUse)
+		interval := datadir.SnapshotEach(b.Interval, status.DBInUse)
 		changed, age := datadir.SnapshotAge(files, m.LastChange(), time.Now(), interval)
 		if err == nil && (!changed || age < 1) {
 			b.recordFailure(nil, 0)

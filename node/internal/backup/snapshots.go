@@ -57,10 +57,10 @@ type Runner interface {
 type Backup struct {
 	*env.Env
 	Node
-	Runner Runner
-	Seen   func() int64                                  // the highest revision that this process has seen from remote members
-	Every  time.Duration                                 // see node.Snapshots
-	Copy   func(context.Context, replace.Snapshot) error // see node.Config.CopySnapshot; may be nil
+	Runner       Runner
+	SeenRevision func() int64                                  // the highest revision that this process has seen from remote members
+	Interval     time.Duration                                 // see node.Snapshots
+	Copy         func(context.Context, replace.Snapshot) error // see node.Config.CopySnapshot; may be nil
 
 	copier         atomic.Pointer[copier]
 	saves          atomic.Int64 // counts the calls of Save
@@ -314,7 +314,7 @@ const (
 // running.
 func (b *Backup) catchUp(ctx context.Context) error {
 	m := b.Member()
-	seen := b.Seen()
+	seen := b.SeenRevision()
 	if m == nil || m.Revision() >= seen || hasQuorum(ctx, m.Client(), catchUpTimeout) || m.Revision() >= seen {
 		return nil
 	}
