@@ -73,7 +73,7 @@ func (c control) serveReport(w http.ResponseWriter, r *http.Request) {
 		})
 	}
 	for _, e := range sent.Failures {
-		if client := c.core.Started(); client != nil && observe.Failures[e.Type] != "" { // a newer program may know more types
+		if client := c.core.Recipes(); client != nil && observe.Failures[e.Type] != "" { // a newer program may know more types
 			client.Warn(recipes.Event{
 				Type:  e.Type,
 				Name:  truncateText(e.Name),

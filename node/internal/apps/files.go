@@ -19,7 +19,7 @@ func (a *app) openFiles() (*files.Keeper, error) {
 	root := a.mgr.Files.Root()
 	dir := filepath.Join(root, "@"+a.Name)
 	if a.Files > 0 && a.mgr.Config().Files.Space >= 0 {
-		if a.Group != "" && !a.mgr.Files.Apart() {
+		if a.Group != "" && !a.mgr.Files.HasOwnDir() {
 			return nil, env.RefuseConfig("Apps has "+a.Name+" with files and a group, and the files are in DataDir",
 				"other users cannot enter that directory", "set Files.Dir to a dedicated directory, such as /var/lib/peer-files")
 		}

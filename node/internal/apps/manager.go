@@ -50,7 +50,7 @@ type Node interface {
 // Files is the node's file replication, whose directory also holds the files of applications.
 type Files interface {
 	Root() string
-	Apart() bool
+	HasOwnDir() bool
 	App(name, dir string, space int64) *files.Keeper
 }
 

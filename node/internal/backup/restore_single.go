@@ -64,7 +64,7 @@ func (b *Backup) transactionSuffices(ctx context.Context, from string) bool {
 	if held, err := replace.MaxHolderTTL(ctx, b.Etcd()); err != nil || held == 0 {
 		return false
 	}
-	release, err := b.UseData(ctx) // so that the file is not deleted meanwhile
+	release, err := b.LockData(ctx) // so that the file is not deleted meanwhile
 	if err != nil {
 		return false
 	}

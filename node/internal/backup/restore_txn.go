@@ -43,7 +43,7 @@ func (b *Backup) restoreByTxn(ctx context.Context, from string, o Options) (res 
 	if err != nil {
 		return res, err
 	}
-	store := rollback.Store{Client: m.Client(), Propose: m.Propose, FreeBytes: writableBytes(m.Status()), By: b.Started().Owner()}
+	store := rollback.Store{Client: m.Client(), Propose: m.Propose, FreeBytes: writableBytes(m.Status()), By: b.Recipes().Owner()}
 	diff, err := store.DryRun(ctx, want)
 	res.Keys = diff.Keys
 	res.Settings = diff.Settings
@@ -104,7 +104,7 @@ const raisedRevision = 1 << 40
 
 // readSnapshotKeys reads the keys to restore. from may end in @ and a revision.
 func (b *Backup) readSnapshotKeys(ctx context.Context, from string, res *Restored) (map[string]string, error) {
-	release, err := b.UseData(ctx) // hold the snapshot lock, so that this snapshot is not deleted meanwhile
+	release, err := b.LockData(ctx) // hold the snapshot lock, so that this snapshot is not deleted meanwhile
 	if err != nil {
 		return nil, err
 	}

@@ -93,7 +93,7 @@ func (b *Backup) moveForeignSnapshots(ctx context.Context, m *embed.Member) bool
 	if files, _ := b.listFiles(); len(files) == 0 || files[0].Revision <= m.Revision() {
 		return false
 	}
-	release, err := b.UseData(ctx)
+	release, err := b.LockData(ctx)
 	if err != nil {
 		return false
 	}

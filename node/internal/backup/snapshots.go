@@ -37,10 +37,10 @@ import (
 type Node interface {
 	Status() diagnosis.Status
 	Etcd() *clientv3.Client
-	Started() *recipes.Client
+	Recipes() *recipes.Client
 	Member() *embed.Member
 	CaughtUp(*embed.Member) bool
-	UseData(context.Context) (end func(), err error)
+	LockData(context.Context) (end func(), err error)
 	Change(context.Context, env.Change) error
 	State() bootstrap.State
 	AwaitService()
@@ -98,7 +98,7 @@ func (b *Backup) takeUnthrottled(ctx context.Context) (replace.Snapshot, error) 
 type saveFunc func(m *embed.Member, ctx context.Context, path string) (memberdir.SnapshotFacts, error)
 
 func (b *Backup) takeWith(ctx context.Context, saved bool, save saveFunc) (in replace.Snapshot, err error) {
-	release, err := b.UseData(ctx)
+	release, err := b.LockData(ctx)
 	if err != nil {
 		return in, err
 	}
@@ -162,7 +162,7 @@ func (b *Backup) Send(ctx context.Context, w io.Writer) error {
 }
 
 func (b *Backup) openUnlinked(ctx context.Context) (*os.File, error) {
-	release, err := b.UseData(ctx)
+	release, err := b.LockData(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -248,7 +248,7 @@ func (b *Backup) Remove(ctx context.Context, name string) error {
 			Do:   "remove it afterwards",
 		}, Err: embed.ErrSnapshot}
 	}
-	release, err := b.UseData(ctx)
+	release, err := b.LockData(ctx)
 	if err != nil {
 		return err
 	}

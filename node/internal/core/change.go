@@ -135,7 +135,7 @@ func (c *Core) restartMember(change env.Change) error {
 //
 // Only the state loop and the cluster RPC handlers may call it. Close stops them first, so no goroutine starts while it
 // waits.
-func (c *Core) ChangeLater(change env.Change, done func(error)) {
+func (c *Core) ChangeAsync(change env.Change, done func(error)) {
 	c.tasks.Go(func() {
 		err := c.Change(c.Life, change)
 		if err != nil && err != errRestarted && c.Life.Err() == nil {
@@ -148,7 +148,7 @@ func (c *Core) ChangeLater(change env.Change, done func(error)) {
 }
 
 // LockData locks the snapshots and the retained data. A Change holds this lock too.
-func (c *Core) UseData(ctx context.Context) (unlock func(), err error) {
+func (c *Core) LockData(ctx context.Context) (unlock func(), err error) {
 	return c.dataMu.Lock(ctx, "another snapshot")
 }
 
@@ -160,7 +160,7 @@ func (c *Core) lockAll(ctx context.Context) (unlock func(), err error) {
 	if err != nil {
 		return nil, cmp.Or(context.Cause(c.Life), err)
 	}
-	unlockData, err := c.UseData(ctx)
+	unlockData, err := c.LockData(ctx)
 	if err != nil {
 		unlockChange()
 		return nil, cmp.Or(context.Cause(c.Life), err)

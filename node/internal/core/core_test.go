@@ -41,7 +41,7 @@ func TestStartExplainsAFullDisk(t *testing.T) {
 // A Change waits for a snapshot. It keeps nothing locked if it gives up, or if its check refuses.
 func TestChangeWaitsForDataLock(t *testing.T) {
 	n := newUnstartedCore(t)
-	end, err := n.UseData(t.Context())
+	end, err := n.LockData(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

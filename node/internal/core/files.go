@@ -37,7 +37,7 @@ type Files struct {
 func (f *Files) Root() string { return f.dir }
 
 // HasOwnDir reports whether the files are outside the data directory, where other users may access them.
-func (f *Files) Apart() bool { return f.unlock != nil }
+func (f *Files) HasOwnDir() bool { return f.unlock != nil }
 
 func (c *Core) openFiles() (err error) {
 	cfg := c.cfg.Files

@@ -27,7 +27,7 @@ func (c *Core) API(streams api.Capacity) api.API {
 		Others:  c.peerNames,
 		Streams: streams,
 		Done:    c.Done(),
-		Client:  c.Started,
+		Client:  c.Recipes,
 		Members: func(ctx context.Context, refresh bool) any {
 			if refresh {
 				c.Refresh(ctx)
@@ -38,7 +38,7 @@ func (c *Core) API(streams api.Capacity) api.API {
 }
 
 // Recipes returns the node's recipe client, or nil while the node is starting.
-func (c *Core) Started() *recipes.Client {
+func (c *Core) Recipes() *recipes.Client {
 	if c.Starting() { // Start sets Clients.Own before it changes the phase
 		return nil
 	}

@@ -213,7 +213,7 @@ func (c *Core) restartOnAddressChange() {
 		return
 	}
 	old := c.Cluster()
-	c.ChangeLater(env.Change{Why: "this machine's address is " + c.address.Next().String() + " now", Check: func() error {
+	c.ChangeAsync(env.Change{Why: "this machine's address is " + c.address.Next().String() + " now", Check: func() error {
 		if c.Cluster() != old {
 			return errRestarted
 		}

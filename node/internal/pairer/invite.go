@@ -129,7 +129,7 @@ func (pr *Pairer) maybeReadvertise(who pairing.Caller) {
 	if who.Local == s.Cluster.Own.Gossip.Addr() || !rules.Reachable(other) || len(s.Cluster.Member.State().Peers) > 0 || !pr.membership().standalone {
 		return
 	}
-	pr.ChangeLater(env.Change{Why: "the other machine reaches it at " + who.Local.String(), Apply: func(context.Context) error {
+	pr.ChangeAsync(env.Change{Why: "the other machine reaches it at " + who.Local.String(), Apply: func(context.Context) error {
 		p, err := pr.Dir.ReadPaired()
 		if p == nil {
 			return err

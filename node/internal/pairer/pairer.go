@@ -29,7 +29,7 @@ type Node interface {
 	Status() diagnosis.Status
 	Member() *embed.Member
 	Change(context.Context, env.Change) error
-	ChangeLater(env.Change, func(error))
+	ChangeAsync(env.Change, func(error))
 }
 
 // A Pairer is a node's part of pairing. It survives in-process restarts. Package node documents the calls.

@@ -24,7 +24,7 @@ type fakeNode struct {
 
 func (f *fakeNode) Status() diagnosis.Status            { return f.status }
 func (f *fakeNode) Member() *embed.Member               { return nil }
-func (f *fakeNode) ChangeLater(env.Change, func(error)) {}
+func (f *fakeNode) ChangeAsync(env.Change, func(error)) {}
 
 func (f *fakeNode) Change(ctx context.Context, c env.Change) error {
 	if c.Check != nil {

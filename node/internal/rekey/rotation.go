@@ -32,7 +32,7 @@ type Node interface {
 	Facts() diagnosis.Facts
 	Ready(context.Context) error
 	Change(context.Context, env.Change) error
-	ChangeLater(env.Change, func(error))
+	ChangeAsync(env.Change, func(error))
 }
 
 // Held is a lock that this node holds.

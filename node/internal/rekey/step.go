@@ -41,7 +41,7 @@ func (ch *Changer) Serve(ctx context.Context, req bootstrap.SecretRequest) boots
 	if err != nil {
 		return bootstrap.SecretAnswer{ID: ch.ID(), Failed: err.Error()}
 	}
-	ch.ChangeLater(change, ch.endStep)
+	ch.ChangeAsync(change, ch.endStep)
 	return bootstrap.SecretAnswer{ID: ch.ID()}
 }
 
