@@ -103,7 +103,7 @@ func (tn *testNode) await(t *testing.T, what string, cond func() bool) {
 func (tn *testNode) pairByFile(t *testing.T, p datadir.Paired) {
 	t.Helper()
 	if err := tn.core.Change(longContext(t),
-		env.Change{Why: "a test", EndHolds: p.Anew, Apply: func(context.Context) error { return p.Write(tn.core.Dir) }}); err != nil {
+		env.Change{Why: "a test", EndHolds: p.ResetPending, Apply: func(context.Context) error { return p.Write(tn.core.Dir) }}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -141,12 +141,12 @@ func TestInProcessRestart(t *testing.T) {
 
 	p := datadir.Paired{Cluster: "boxes", Secret: NewSecret()}
 	a.pairByFile(t, p)
-	p.Anew = true
+	p.ResetPending = true
 	b.pairByFile(t, p) // b cannot reach a yet, so only the renewal can end its lock
 	if lost.Err() == nil {
 		t.Error("b still holds its lock")
 	}
-	p.Join, p.Anew = []string{a.gossipAddr()}, false
+	p.Join, p.ResetPending = []string{a.gossipAddr()}, false
 	b.pairByFile(t, p)
 
 	if r, err := client.Get(ctx, "k"); err != nil || string(r.Kvs[0].Value) != "of a" {

@@ -37,8 +37,8 @@ func Erase(cfg Config, o EraseOptions) (Erased, error) {
 	if cfg.DataDir == "" {
 		return Erased{}, configError("DataDir is empty", "a node without a data directory stores nothing", "name the directory")
 	}
-	dir := datadir.Dir{Path: cfg.DataDir, WAL: cfg.WALDir, FilesAt: cfg.Files.Dir}
-	for _, path := range []*string{&dir.Path, &dir.WAL, &dir.FilesAt} {
+	dir := datadir.Dir{Path: cfg.DataDir, WAL: cfg.WALDir, FilesDir: cfg.Files.Dir}
+	for _, path := range []*string{&dir.Path, &dir.WAL, &dir.FilesDir} {
 		if *path == "" {
 			continue
 		}
@@ -66,8 +66,8 @@ func Erase(cfg Config, o EraseOptions) (Erased, error) {
 		return Erased{}, err
 	}
 	defer lock.Unlock()
-	if dir.FilesAt != "" && dir.FilesAt != dir.Path {
-		unlock, err := datadir.LockFiles(dir.FilesAt)
+	if dir.FilesDir != "" && dir.FilesDir != dir.Path {
+		unlock, err := datadir.LockFiles(dir.FilesDir)
 		if err != nil {
 			return Erased{}, err
 		}

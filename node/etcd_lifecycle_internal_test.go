@@ -51,7 +51,7 @@ func TestEtcdClientLifecycle(t *testing.T) {
 	}{
 		{name: "cluster forms", unformed: true,
 			setup: func(t *testing.T, a, b *testNode) {
-				a.pairByFile(t, datadir.Paired{Cluster: "boxes", Secret: secret, Join: []string{b.gossipAddr()}, Anew: true})
+				a.pairByFile(t, datadir.Paired{Cluster: "boxes", Secret: secret, Join: []string{b.gossipAddr()}, ResetPending: true})
 			},
 			step: func(t *testing.T, _, b *testNode) { b.pairByFile(t, datadir.Paired{Cluster: "boxes", Secret: secret}) }},
 		{name: "Invite", step: func(t *testing.T, a, b *testNode) { accept(t, b, a) }},

@@ -72,7 +72,7 @@ func (in *Inspection) inspect(given Config) error {
 	}
 	in.ID = state.ID
 	in.Running = dir.Locked() // a node without a member also locks the directory
-	pairingPending := pairing != nil && (pairing.Anew || pairing.Unpair != "")
+	pairingPending := pairing != nil && (pairing.ResetPending || pairing.Unpair != "")
 	if dir.NextReady() || pairingPending {
 		return nil // a restore or a pairing is pending, and the next start finishes it
 	}

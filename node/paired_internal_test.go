@@ -38,7 +38,7 @@ func TestAcceptInterrupted(t *testing.T) {
 	}
 	away, back := []string{"etcd", "tls", "cluster.secret", "state.copy", "state.json"}, []string{"etcd", "cluster.secret", "state.copy", "state.json"}
 	for done := range len(away) + 1 {
-		must(datadir.Paired{Cluster: "boxes", Secret: NewSecret(), Anew: true, Own: true}.Write(dir))
+		must(datadir.Paired{Cluster: "boxes", Secret: NewSecret(), ResetPending: true, WasStandalone: true}.Write(dir))
 		if done > 0 {
 			move("", kept, append(away[:done:done], "leases.json"))
 		}
@@ -53,17 +53,17 @@ func TestAcceptInterrupted(t *testing.T) {
 		}
 		b.start(t)
 		p := b.core.Setup().File
-		if b.core.ID() == id || p.Anew || dir.HasMember() || !(datadir.Dir{Path: filepath.Join(dir.Path, p.Back)}).HasState() || p.Back == "" {
-			t.Fatalf("after %d renames it is %s, and has kept %q", done, b.core.ID(), p.Back)
+		if b.core.ID() == id || p.ResetPending || dir.HasMember() || !(datadir.Dir{Path: filepath.Join(dir.Path, p.RestoreFrom)}).HasState() || p.RestoreFrom == "" {
+			t.Fatalf("after %d renames it is %s, and has kept %q", done, b.core.ID(), p.RestoreFrom)
 		}
 		b.Close()
 
-		p.Unpair = datadir.UnpairAside
+		p.Unpair = datadir.UnpairRetain
 		if done > 0 {
 			_, err := dir.Reset(time.Now())
 			must(err)
-			p.Unpair = datadir.UnpairBack
-			move(p.Back, "", back[:done-1])
+			p.Unpair = datadir.UnpairRestore
+			move(p.RestoreFrom, "", back[:done-1])
 		}
 		must(p.Write(dir))
 		b.start(t)

@@ -63,7 +63,7 @@ func (tn *testNode) checkSalvaged(t *testing.T, old int64) {
 	if err != nil || got.Count != 1 || got.Header.Revision < old+1<<20 {
 		t.Fatalf("after revision %d: %v, %v", old, got, err)
 	}
-	if kept := tn.core.Dir.KeptNames(); len(kept) != 1 {
+	if kept := tn.core.Dir.RetainedNames(); len(kept) != 1 {
 		t.Errorf("retained data: %v", kept)
 	}
 }
@@ -165,15 +165,15 @@ func TestPairWithCorruptWAL(t *testing.T) {
 	b.accept(t, a.invite(t).Code)
 	b.awaitRoles(t, 1, 1)
 	b.await(t, "its membership", func() bool { return b.core.Cluster().Member.State().Member })
-	before := len(b.core.Dir.KeptNames())
+	before := len(b.core.Dir.RetainedNames())
 	if err := b.Leave(longContext(t), LeaveOptions{Force: true}); err != nil {
 		t.Fatal(err)
 	}
-	b.await(t, "its retained data", func() bool { return len(b.core.Dir.KeptNames()) == before+1 })
+	b.await(t, "its retained data", func() bool { return len(b.core.Dir.RetainedNames()) == before+1 })
 	if err := b.Join(longContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	b.await(t, "the deletion of that data", func() bool { return len(b.core.Dir.KeptNames()) == before })
+	b.await(t, "the deletion of that data", func() bool { return len(b.core.Dir.RetainedNames()) == before })
 
 	a.corruptWAL(t, wholeTail)
 	_, err := Restore(longContext(t), a.cfg, a.core.Dir.Member(), RestoreOptions{NoWait: true})

@@ -43,7 +43,7 @@ func Reset(cfg Config) (kept string, err error) {
 	if s, err := dir.LoadState(); err == nil && dir.WAL == "" {
 		dir.WAL = s.WALDir
 	}
-	if err := dir.CheckLog(); err != nil {
+	if err := dir.CheckWALOwner(); err != nil {
 		return "", err
 	}
 	return dir.Reset(time.Now())

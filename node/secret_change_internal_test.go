@@ -39,7 +39,7 @@ func pairedNodes(t *testing.T, n int, configure func(i int, c *Config)) []*testN
 		}
 		b.pairByFile(t, p)
 		all = append(all, b)
-		p.Join, p.Anew = []string{all[0].gossipAddr()}, true
+		p.Join, p.ResetPending = []string{all[0].gossipAddr()}, true
 	}
 	for _, b := range all {
 		b.await(t, "its place", func() bool {

@@ -84,7 +84,10 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 	wantRefusal(t, b.pairer.UseGrant(ctx, old, a.core.Cluster().Own.RPC, false), "code-outdated")
 
 	a.accept(t, b.invite(t).Link)
-	a.await(t, "a decision", func() bool { kept, _ := a.core.Dir.Unshared(); return kept != "" || a.Status().Phase == Blocked })
+	a.await(t, "a decision", func() bool {
+		kept, _ := a.core.Dir.FindUnreplicated()
+		return kept != "" || a.Status().Phase == Blocked
+	})
 	if a.Status().Phase == Blocked { // on a busy machine its member may have started first, and an operator must choose
 		a.problem(t, "taken-over")
 		return
@@ -227,7 +230,7 @@ func TestPairingNodeWithPriorData(t *testing.T) {
 	b.put(t, "k", "spoilt")
 	b.await(t, "solitude", b.backup.IsSolePairedMember)
 	did, err := b.Restore(ctx, shared.Name)
-	if err != nil || !datadir.IsKept(did.Kept) || b.get(t, "k") != "shared" {
+	if err != nil || !datadir.IsRetainedName(did.Kept) || b.get(t, "k") != "shared" {
 		t.Fatalf("alone it restores %+v, %v", did, err)
 	}
 	names, _ := os.ReadDir(b.DataDir())

@@ -114,7 +114,7 @@ func (b *Backup) CopyLoop(ctx context.Context) {
 			continue
 		}
 		status := m.Status()
-		c.snapshotInterval = datadir.SnapshotEach(max(b.Interval, 0), status.DBInUse)
+		c.snapshotInterval = datadir.SnapshotInterval(max(b.Interval, 0), status.DBInUse)
 		role := actionKeep
 		if b.Cluster() != nil {
 			failed := b.problems.Load()

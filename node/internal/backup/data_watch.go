@@ -42,11 +42,11 @@ func (b *Backup) WatchData(ctx context.Context) {
 		case m != checked:
 			checked = m
 			recorded, _ = b.Dir.LastWrite()
-			b.Dir.ForgetUnshared()
+			b.Dir.UnmarkUnreplicated()
 			b.moveForeignSnapshots(ctx, m)
 		case b.Cluster() != nil && m.Revision() != recorded:
 			recorded = m.Revision()
-			_ = b.Dir.NoteWrite(recorded, time.Now()) // without it, a take-over names an earlier time
+			_ = b.Dir.RecordLastWrite(recorded, time.Now()) // without it, a take-over names an earlier time
 		}
 		select {
 		case <-ctx.Done():
@@ -61,7 +61,7 @@ func (b *Backup) WatchData(ctx context.Context) {
 // updateUnsharedProblem records a problem while the node retains data that it gave up automatically, and that has
 // changes which no other machine has.
 func (b *Backup) updateUnsharedProblem() {
-	kept, entries := b.Dir.Unshared()
+	kept, entries := b.Dir.FindUnreplicated()
 	if kept == "" {
 		b.unshared.Store(nil)
 		return

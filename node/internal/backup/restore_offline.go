@@ -42,7 +42,7 @@ func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from
 		return res, err
 	}
 	dir.WAL = cmp.Or(dir.WAL, state.WALDir, dir.WALBeforeReset())
-	if err := dir.CheckLog(); err != nil {
+	if err := dir.CheckWALOwner(); err != nil {
 		return res, err
 	}
 	state.WALDir = dir.WAL
@@ -77,7 +77,7 @@ func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from
 		return res, errors.Join(context.Cause(ctx), r.Dir.DiscardNext())
 	}
 	if corrupt {
-		if err := dir.SetStateAside(); err != nil {
+		if err := dir.QuarantineState(); err != nil {
 			return res, errors.Join(err, r.Dir.DiscardNext())
 		}
 	}

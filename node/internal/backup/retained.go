@@ -14,7 +14,7 @@ import (
 
 // A retainedCache lists the retained data directories (kept-…) for the status, which does no I/O.
 type retainedCache struct {
-	list atomic.Pointer[[]datadir.KeptData]
+	list atomic.Pointer[[]datadir.RetainedData]
 
 	mu      sync.Mutex
 	names   []string
@@ -27,12 +27,12 @@ const remeasurePeriod = 3 * time.Second
 func (c *retainedCache) refresh(dir datadir.Dir) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if names := dir.KeptNames(); !slices.Equal(names, c.names) {
+	if names := dir.RetainedNames(); !slices.Equal(names, c.names) {
 		c.names = names
 		c.changed = time.Now()
 	}
 	if time.Since(c.changed) < remeasurePeriod {
-		c.list.Store(new(dir.ListKept()))
+		c.list.Store(new(dir.ListRetained()))
 	}
 }
 
@@ -44,7 +44,7 @@ func (c *retainedCache) exists() bool {
 }
 
 // Retained lists the retained data. It does not block.
-func (b *Backup) Retained() []datadir.KeptData {
+func (b *Backup) Retained() []datadir.RetainedData {
 	if all := b.retained.list.Load(); all != nil {
 		return *all
 	}
@@ -55,7 +55,7 @@ func (b *Backup) Retained() []datadir.KeptData {
 func (b *Backup) updateSpaceProblem(m *embed.Member) {
 	var found *problem.Problem
 	if m != nil && m.NeedsRoom() > 0 {
-		if why, do := b.Dir.LacksForCopy(datadir.Need{Data: m.NeedsRoom()}); why != "" {
+		if why, do := b.Dir.CheckSpaceForReplica(datadir.SpaceNeeded{Data: m.NeedsRoom()}); why != "" {
 			found = new(rules.Reason{Code: "copy-no-room", Theirs: why, Cure: do}.Problem())
 		}
 	}

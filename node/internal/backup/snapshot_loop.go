@@ -21,7 +21,7 @@ const (
 )
 
 func (b *Backup) pollInterval() time.Duration {
-	return min(maxPollInterval, max(datadir.SnapshotEach(max(b.Interval, 0), 0), 50*time.Millisecond))
+	return min(maxPollInterval, max(datadir.SnapshotInterval(max(b.Interval, 0), 0), 50*time.Millisecond))
 }
 
 // SnapshotLoop takes snapshots as they become due, until ctx is done.
@@ -44,13 +44,13 @@ func (b *Backup) SnapshotLoop(ctx context.Context) {
 		}
 		status := m.Status()
 		if status.FreeBytes >= 0 && status.FreeBytes < 2*diagnosis.MinFreeBytes {
-			b.Dir.MakeRoom(2*diagnosis.MinFreeBytes, b.Log)
+			b.Dir.ReclaimSpace(2*diagnosis.MinFreeBytes, b.Log)
 		}
 		files, err := b.listFiles()
 		if len(files) > 0 && files[0].Revision > m.Revision() && b.moveForeignSnapshots(ctx, m) { // an operator has copied it here
 			continue
 		}
-		interval := datadir.SnapshotEach(b.Interval, status.DBInUse)
+		interval := datadir.SnapshotInterval(b.Interval, status.DBInUse)
 		changed, age := datadir.SnapshotAge(files, m.LastChange(), time.Now(), interval)
 		if err == nil && (!changed || age < 1) {
 			b.recordFailure(nil, 0)
@@ -102,8 +102,8 @@ func (b *Backup) moveForeignSnapshots(ctx context.Context, m *embed.Member) bool
 	if !b.CaughtUp(m) { // until then its revision is meaningless
 		return false
 	}
-	foreign := datadir.Foreign(files, m.Revision())
-	if err := b.Dir.SetSnapshotsAside(foreign); err != nil {
+	foreign := datadir.ForeignSnapshots(files, m.Revision())
+	if err := b.Dir.ArchiveSnapshots(foreign); err != nil {
 		b.recordFailure(replace.SnapshotDirError(b.Dir, err), 0)
 	} else if len(foreign) > 0 {
 		b.Log.Info("snapshots of the previous data were retained separately", "count", len(foreign), "dir", b.Dir.FormerSnapshot(""))

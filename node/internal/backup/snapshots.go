@@ -118,7 +118,7 @@ func (b *Backup) takeWith(ctx context.Context, saved bool, save saveFunc) (in re
 	b.recordFailure(nil, 0)
 	b.Events.Add(events.Event{Type: "snapshot_taken", Name: in.Path, Text: fmt.Sprintf("a snapshot was taken: %s, %d bytes", in.Path, in.Size)})
 	if files, err := b.listFiles(); err == nil {
-		b.Dir.DropSnapshots(datadir.Surplus(files), b.Log)
+		b.Dir.DropSnapshots(datadir.ExpiredSnapshots(files), b.Log)
 	}
 	return in, nil
 }
@@ -132,7 +132,7 @@ func (b *Backup) writeTemp(ctx context.Context, save saveFunc) (tmp string, foun
 	if err := os.MkdirAll(b.Dir.Snapshots(), 0o700); err != nil {
 		return "", found, replace.SnapshotDirError(b.Dir, err)
 	}
-	b.Dir.MakeRoom(m.Status().DBInUse+2*diagnosis.MinFreeBytes, b.Log)
+	b.Dir.ReclaimSpace(m.Status().DBInUse+2*diagnosis.MinFreeBytes, b.Log)
 	tmp = b.Dir.NewSnapshot()
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", found, replace.SnapshotDirError(b.Dir, err)
@@ -253,8 +253,8 @@ func (b *Backup) Remove(ctx context.Context, name string) error {
 		return err
 	}
 	defer release()
-	if datadir.IsKept(name) {
-		err = b.Dir.RemoveKept(name)
+	if datadir.IsRetainedName(name) {
+		err = b.Dir.RemoveRetained(name)
 		b.updateUnsharedProblem()
 		b.retained.refresh(b.Dir)
 	} else if _, ok := datadir.ParseSnapshot(name); ok {

@@ -104,7 +104,7 @@ func (r *Runner) Find(indexes []uint64) (found []rules.Mark, err error) {
 
 // salvage fills in data from the database, if only the WAL is corrupt.
 func (r *Runner) salvage(data *bootstrap.MemberData) {
-	remains, err := memberdir.Kept{Dir: r.core.Dir.Member(), Log: r.core.Dir.Log()}.Salvage()
+	remains, err := memberdir.Kept{Dir: r.core.Dir.Member(), Log: r.core.Dir.ExternalWAL()}.Salvage()
 	if remains == nil {
 		r.core.Log.Debug("the corruption is not limited to the WAL", "err", err)
 		return

@@ -35,7 +35,7 @@ func (r *Runner) Size() int64 {
 // Room implements [bootstrap.KeepingMember].
 func (r *Runner) Room(size int64) (why, do string) {
 	const growth = 16 << 20 // bbolt extends its file by so many bytes at a time
-	return r.core.Dir.LacksForCopy(datadir.Need{Data: size + growth, Log: memberdir.NewLogRoom()})
+	return r.core.Dir.CheckSpaceForReplica(datadir.SpaceNeeded{Data: size + growth, Log: memberdir.NewLogRoom()})
 }
 
 // Keep implements [bootstrap.KeepingMember].

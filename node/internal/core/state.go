@@ -50,7 +50,7 @@ func (c *Core) saveState() error {
 // loadPairing finishes a pending Accept or Unpair, and publishes the effective configuration.
 func (c *Core) loadPairing() error {
 	cfg, p, err := env.WithPairing(c.cfg)
-	if err == nil && p != nil && p.Anew {
+	if err == nil && p != nil && p.ResetPending {
 		err = c.Files.Exchange(func() error { return p.FinishAccept(c.Dir) })
 	}
 	if err == nil && p != nil && p.Unpair != "" {

@@ -65,7 +65,7 @@ type Dir struct {
 	WAL  string // the directory for the member's write-ahead log; empty if that WAL is in Path
 
 	// FilesDir is the configured directory of the Files recipe. It is empty if the files are in Path.
-	FilesAt string
+	FilesDir string
 }
 
 func (d Dir) join(names ...string) string {
@@ -76,7 +76,7 @@ func (d Dir) join(names ...string) string {
 func (d Dir) Member() string { return d.join(memberName) }
 
 // ExternalWAL returns the directory of the WAL, or "" if the WAL is inside the member's directory.
-func (d Dir) Log() string {
+func (d Dir) ExternalWAL() string {
 	if d.WAL == "" {
 		return ""
 	}

@@ -76,14 +76,14 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 		case retainedPattern.MatchString(name):
 			e.addRetainedWAL(name)
 			e.addMemberData(path, false)
-		case IsKnownName(name) && !IsKept(name):
+		case IsKnownName(name) && !IsRetainedName(name):
 			e.addMemberData(path, false)
 		default:
 			e.Left = append(e.Left, path)
 		}
 	}
-	if d.FilesAt != "" && !sameDir(d.FilesAt, d.Files()) {
-		e.addExternalFiles(d.FilesAt)
+	if d.FilesDir != "" && !sameDir(d.FilesDir, d.Files()) {
+		e.addExternalFiles(d.FilesDir)
 	}
 	// A member without its state file keeps the node from starting, so it goes after all else. The files
 	// that prove whose directory this is go last, so that an interrupted erasure can be repeated.
@@ -330,7 +330,7 @@ func (e *Erasure) Execute() error {
 func (e *Erasure) remove() error {
 	d := e.dir
 	// From here on, no node can start on the partial data.
-	if err := d.SetStateAside(); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := d.QuarantineState(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if err := disk.SyncDir(d.Path); err != nil {

@@ -79,10 +79,10 @@ func testErase(t *testing.T, mark func(Dir) error) {
 	slices.Sort(others)
 	for stop, more := 0, true; more; stop++ {
 		root := t.TempDir()
-		d := Dir{Path: root + "/d", FilesAt: root + "/f"}
+		d := Dir{Path: root + "/d", FilesDir: root + "/f"}
 		writeState(t, d, root+"/w")
 		createTree(t, root, slices.Concat(own, others)...)
-		if err := mark(Dir{Path: d.Path, WAL: root + "/w", FilesAt: d.FilesAt}); err != nil {
+		if err := mark(Dir{Path: d.Path, WAL: root + "/w", FilesDir: d.FilesDir}); err != nil {
 			t.Fatal(err)
 		}
 		before := listTree(root)
@@ -91,7 +91,7 @@ func testErase(t *testing.T, mark func(Dir) error) {
 			t.Fatalf("the plan is %+v, %v", e, err)
 		}
 		more = stop < len(e.Paths)
-		d.SetStateAside()
+		d.QuarantineState()
 		for _, path := range e.Paths[:stop] {
 			os.RemoveAll(path)
 		}
@@ -129,8 +129,8 @@ func TestEraseOfACopy(t *testing.T) {
 	} {
 		root := t.TempDir()
 		at := map[string]string{"out": root + "/out"}
-		original := Dir{Path: root + "/d", WAL: at[tt.wal], FilesAt: at[tt.files]}
-		copied := Dir{Path: root + "/copy", FilesAt: original.FilesAt}
+		original := Dir{Path: root + "/d", WAL: at[tt.wal], FilesDir: at[tt.files]}
+		copied := Dir{Path: root + "/copy", FilesDir: original.FilesDir}
 		createTree(t, root, "d/"+tt.inside, "copy/"+tt.inside, tt.shared)
 		writeState(t, original, original.WAL)
 		writeState(t, copied, original.WAL)
@@ -150,7 +150,7 @@ func TestEraseOfACopy(t *testing.T) {
 
 func TestEraseOfWrongDirectories(t *testing.T) {
 	root := t.TempDir()
-	d := Dir{Path: root + "/d", FilesAt: root + "/blobs"}
+	d := Dir{Path: root + "/d", FilesDir: root + "/blobs"}
 	createTree(t, root, "blobs/sha256/SUM")
 	writeState(t, d, "")
 	writeState(t, Dir{Path: d.join("backup")}, "")
@@ -160,7 +160,7 @@ func TestEraseOfWrongDirectories(t *testing.T) {
 	lock, _ := d.Lock()
 	lock.Unlock()
 	for range 2 {
-		if e, err := d.PlanErasure(); err != nil || e.Execute() != nil || listTree(d.FilesAt) == nil {
+		if e, err := d.PlanErasure(); err != nil || e.Execute() != nil || listTree(d.FilesDir) == nil {
 			t.Fatalf("%+v, %v", e, err)
 		}
 	}

@@ -47,7 +47,7 @@ func LockFiles(dir string) (unlock func(), err error) {
 // retainedFilesPaths returns the files directory, and where in it the files of that retained data go. They stay inside
 // it, because it may be a separate disk.
 func (d Dir) retainedFilesPaths(retained string) (current, aside string) {
-	current = cmp.Or(d.FilesAt, d.Files())
+	current = cmp.Or(d.FilesDir, d.Files())
 	return current, filepath.Join(current, "."+retained)
 }
 

@@ -80,7 +80,7 @@ func (d Dir) path(p location, retained string) string {
 	case dataRetained:
 		return filepath.Join(d.Path, retained)
 	case walLive:
-		return d.Log()
+		return d.ExternalWAL()
 	case walNext:
 		return filepath.Join(d.WAL, nextWAL)
 	}
@@ -142,7 +142,7 @@ func (d Dir) DiscardNext() error {
 func (d Dir) Next() string { return d.path(dataNext, "") }
 
 // NextWAL is where a restore writes the WAL of the new data.
-func (d Dir) NextLog() string {
+func (d Dir) NextWAL() string {
 	if d.WAL != "" {
 		return d.path(walNext, "")
 	}
@@ -154,7 +154,7 @@ func (d Dir) NextReady() bool { return exists(filepath.Join(d.Next(), manifestNa
 
 // CommitRestore makes the new data, with these etcd IDs, the node's own. From then on the old data must not be used,
 // and Install does the rest. It returns the name under which the old data will be retained, or "" if there is none.
-func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time) (retained string, err error) {
+func (d Dir) CommitRestore(state *bootstrap.State, cluster, member uint64, now time.Time) (retained string, err error) {
 	retained = d.newRetainedName(state.EtcdCluster, now)
 	manifest, err := json.Marshal(restoreManifest{Format: manifestFormat, Cluster: strconv.FormatUint(cluster, 16), Kept: retained})
 	if err != nil {

@@ -65,5 +65,5 @@ func namesOf(wanted ...category) (names []string) {
 
 // IsKnownName reports whether name is in layout, or is retained data or a socket.
 func IsKnownName(name string) bool {
-	return IsKept(name) || strings.HasSuffix(name, ".sock") || slices.Contains(namesOf(essential, regenerated, dataCopy, machineLocal), name)
+	return IsRetainedName(name) || strings.HasSuffix(name, ".sock") || slices.Contains(namesOf(essential, regenerated, dataCopy, machineLocal), name)
 }

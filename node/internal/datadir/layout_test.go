@@ -23,7 +23,7 @@ func writeFiles(t *testing.T, text string, paths ...string) {
 // Snapshots and files go with the data that a node gives up, and come back with it. A reset leaves them.
 func TestCopiesFollowTheData(t *testing.T) {
 	for _, filesAt := range []string{"", t.TempDir()} {
-		d, now := Dir{Path: t.TempDir(), FilesAt: filesAt}, time.Now()
+		d, now := Dir{Path: t.TempDir(), FilesDir: filesAt}, time.Now()
 		files, _ := d.retainedFilesPaths("")
 		name := Snapshot{Revision: 5, At: now}.Name()
 		data := []string{d.join(memberName, "db"), d.join(stateName)}
@@ -53,7 +53,7 @@ func TestCopiesFollowTheData(t *testing.T) {
 			t.Fatal(err)
 		}
 		want("after unpair", "own", all)
-		if err := d.RemoveKept(shared); err != nil || namesWithPrefix(files, ".") != nil || namesWithPrefix(d.Path, retainedPrefix) != nil {
+		if err := d.RemoveRetained(shared); err != nil || namesWithPrefix(files, ".") != nil || namesWithPrefix(d.Path, retainedPrefix) != nil {
 			t.Errorf("after the removal of kept data %v and %v are left: %v", namesWithPrefix(files, "."), namesWithPrefix(d.Path, retainedPrefix), err)
 		}
 		if _, err := d.Reset(now); err != nil {
@@ -70,7 +70,7 @@ func TestForeignSnapshots(t *testing.T) {
 	}
 	files := []Snapshot{at(500, 2), at(7, 3), at(3, 1)}
 	for revision, want := range map[int64][]Snapshot{500: {}, 9: {files[0], files[2]}, 1: files} {
-		if got := Foreign(files, revision); !slices.Equal(got, want) {
+		if got := ForeignSnapshots(files, revision); !slices.Equal(got, want) {
 			t.Errorf("at revision %d: %v, want %v", revision, got, want)
 		}
 	}
@@ -85,7 +85,7 @@ func FuzzNotes(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		d := Dir{Path: t.TempDir()}
 		writeFiles(t, text, d.join(memberName, lastWriteName), d.join("kept-1", unreplicatedName))
-		d.Unshared()
+		d.FindUnreplicated()
 		revision, at := d.LastWrite()
 		if (text == one && (revision != 302 || at.Unix() != 1798300000)) || (!at.IsZero() && (at.Year() < 1970 || at.Year() > 9999)) {
 			t.Errorf("revision %d at %v", revision, at)

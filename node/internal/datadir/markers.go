@@ -19,7 +19,7 @@ const (
 
 // RecordLastWrite records the member's revision at that time. It is cheap: it overwrites a fixed-length line without
 // fsync. After a power cut the record may be older than the data.
-func (d Dir) NoteWrite(revision int64, at time.Time) error {
+func (d Dir) RecordLastWrite(revision int64, at time.Time) error {
 	f, err := os.OpenFile(filepath.Join(d.Member(), lastWriteName), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
@@ -44,14 +44,14 @@ func (d Dir) MarkUnreplicated(entries uint64) error {
 }
 
 // UnmarkUnreplicated removes that marker from data that is in use again.
-func (d Dir) ForgetUnshared() {
+func (d Dir) UnmarkUnreplicated() {
 	if path := filepath.Join(d.Member(), unreplicatedName); exists(path) {
 		os.Remove(path)
 	}
 }
 
 // FindUnreplicated returns the newest retained data with that marker, or "".
-func (d Dir) Unshared() (retained string, entries uint64) {
+func (d Dir) FindUnreplicated() (retained string, entries uint64) {
 	var newest time.Time
 	for _, name := range namesWithPrefix(d.Path, retainedPrefix) {
 		var n uint64

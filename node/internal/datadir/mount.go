@@ -11,7 +11,7 @@ import (
 // MountPoint returns the member's directory or its WAL if a disk is mounted there, else "". A
 // restore cannot rename such a directory.
 func (d Dir) MountPoint() string {
-	for _, path := range []string{d.Member(), d.Log()} {
+	for _, path := range []string{d.Member(), d.ExternalWAL()} {
 		if path != "" && isMount(path) {
 			return path
 		}

@@ -28,7 +28,7 @@ func (d Dir) MarkExternalDirs() error {
 	if err != nil {
 		return err
 	}
-	dirs := []string{d.WAL, d.FilesAt}
+	dirs := []string{d.WAL, d.FilesDir}
 	member := memberdir.Dir{Data: d.Member()}
 	for _, path := range []string{d.Member(), d.join(memberName, "member"), member.WAL(), filepath.Dir(member.DB()), d.Snapshots(), d.Files(), d.TLS()} {
 		if _, err := os.Readlink(path); err == nil {
@@ -64,7 +64,7 @@ func isAbsent(err error) bool {
 }
 
 // CheckWALOwner refuses to move or replace the WAL of a stopped node, if that WAL is another node's.
-func (d Dir) CheckLog() error {
+func (d Dir) CheckWALOwner() error {
 	switch {
 	case d.WAL == "":
 		return nil

@@ -22,18 +22,18 @@ const pairedFormat = 1
 // Paired is the content of paired.json. The file replaces Cluster, Secret and Join on a
 // node whose configuration has no Join. On a running node, the file must be changed in an env.Change.
 type Paired struct {
-	Format  int      `json:"format"`
-	Cluster string   `json:"cluster"`
-	Secret  string   `json:"secret"`
-	Trust   string   `json:"trust,omitempty"` // a second secret that is accepted while the secret changes
-	Join    []string `json:"join"`            // the last known gossip addresses of the other machines
-	Anew    bool     `json:"anew,omitempty"`  // the directory still has the data from before the pairing
+	Format       int      `json:"format"`
+	Cluster      string   `json:"cluster"`
+	Secret       string   `json:"secret"`
+	Trust        string   `json:"trust,omitempty"` // a second secret that is accepted while the secret changes
+	Join         []string `json:"join"`            // the last known gossip addresses of the other machines
+	ResetPending bool     `json:"anew,omitempty"`  // the directory still has the data from before the pairing
 
-	Own    bool   `json:"own,omitempty"`    // only with ResetPending: a single node can run on that data
-	With   string `json:"with,omitempty"`   // the name of the last inviter, for display
-	Kept   string `json:"kept,omitempty"`   // where the last Accept has put the node's data
-	Back   string `json:"back,omitempty"`   // the retained data that Unpair brings back
-	Unpair string `json:"unpair,omitempty"` // the next step of Unpair; see UnpairRetain
+	WasStandalone bool   `json:"own,omitempty"`    // only with ResetPending: a single node can run on that data
+	With          string `json:"with,omitempty"`   // the name of the last inviter, for display
+	Kept          string `json:"kept,omitempty"`   // where the last Accept has put the node's data
+	RestoreFrom   string `json:"back,omitempty"`   // the retained data that Unpair brings back
+	Unpair        string `json:"unpair,omitempty"` // the next step of Unpair; see UnpairRetain
 }
 
 // ReadPaired reads paired.json. It returns nil if there is none.
@@ -70,7 +70,7 @@ func parsePaired(b []byte) (p Paired, err error) {
 
 // Check refuses a content that no start could use. Its errors never quote a secret.
 func (p Paired) Check() error {
-	if p.Unpair != "" && p.Unpair != UnpairAside && p.Unpair != UnpairBack {
+	if p.Unpair != "" && p.Unpair != UnpairRetain && p.Unpair != UnpairRestore {
 		return errors.New("it is corrupt")
 	}
 	if pki.CheckCluster(p.Cluster) != nil {
@@ -112,32 +112,32 @@ func (p *Paired) FinishAccept(dir Dir) error {
 	if retained != "" {
 		p.Kept = filepath.Base(retained)
 	}
-	if p.Own {
-		p.Back = p.Kept
+	if p.WasStandalone {
+		p.RestoreFrom = p.Kept
 	}
-	p.Anew, p.Own = false, false
+	p.ResetPending, p.WasStandalone = false, false
 	return p.Write(dir)
 }
 
 // The steps of Unpair, in paired.json. Each may be repeated after a crash.
 const (
-	UnpairAside = "aside" // next: move the cluster's data aside
-	UnpairBack  = "back"  // next: bring back the data from before the pairing, and remove paired.json
+	UnpairRetain  = "aside" // next: move the cluster's data aside
+	UnpairRestore = "back"  // next: bring back the data from before the pairing, and remove paired.json
 )
 
 // FinishUnpair carries out the pending steps of p.Unpair. It removes paired.json last.
 func (p *Paired) FinishUnpair(dir Dir) error {
-	if p.Unpair == UnpairAside {
+	if p.Unpair == UnpairRetain {
 		if _, err := dir.ResetAll(time.Now()); err != nil {
 			return err
 		}
-		p.Unpair = UnpairBack
+		p.Unpair = UnpairRestore
 		if err := p.Write(dir); err != nil {
 			return err
 		}
 	}
-	if err := dir.UndoReset(p.Back); err != nil {
-		return Refuse("the data in "+p.Back+" cannot be restored", err.Error(), dir.Advice(err), err)
+	if err := dir.UndoReset(p.RestoreFrom); err != nil {
+		return Refuse("the data in "+p.RestoreFrom+" cannot be restored", err.Error(), dir.Advice(err), err)
 	}
 	s, err := dir.LoadState()
 	if err == nil { // the first invitation set Home, which a single node must not have

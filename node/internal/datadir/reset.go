@@ -22,7 +22,7 @@ func (d Dir) ResetAll(now time.Time) (retained string, err error) {
 }
 
 func (d Dir) retainEntries(files []string, now time.Time) (retained string, err error) {
-	hasWAL := d.WAL != "" && exists(d.Log())
+	hasWAL := d.WAL != "" && exists(d.ExternalWAL())
 	if !hasWAL && !slices.ContainsFunc(namesOf(essential, regenerated), func(f string) bool { return exists(d.join(f)) }) {
 		return "", nil
 	}
@@ -38,7 +38,7 @@ func (d Dir) retainEntries(files []string, now time.Time) (retained string, err 
 		return "", err
 	}
 	if hasWAL {
-		if err := renameAndSync(d.Log(), d.path(walRetained, name)); err != nil {
+		if err := renameAndSync(d.ExternalWAL(), d.path(walRetained, name)); err != nil {
 			return "", err
 		}
 	}
@@ -125,11 +125,11 @@ func (d Dir) WALBeforeReset() string {
 // and may be repeated after a crash. The list of leases and the certificates do not come back: the node
 // creates them again.
 func (d Dir) UndoReset(retained string) error {
-	if !IsKept(retained) || isMissing(d.path(dataRetained, retained)) {
+	if !IsRetainedName(retained) || isMissing(d.path(dataRetained, retained)) {
 		return nil
 	}
 	if d.WAL != "" {
-		if err := renameAndSync(d.path(walRetained, retained), d.Log()); err != nil {
+		if err := renameAndSync(d.path(walRetained, retained), d.ExternalWAL()); err != nil {
 			return err
 		}
 	}
@@ -138,5 +138,5 @@ func (d Dir) UndoReset(retained string) error {
 			return err
 		}
 	}
-	return d.RemoveKept(retained)
+	return d.RemoveRetained(retained)
 }

@@ -50,7 +50,7 @@ func namesWithPrefix(dir, prefix string) (names []string) {
 }
 
 // IsRetainedName reports whether name is a valid name for a directory of retained data.
-func IsKept(name string) bool {
+func IsRetainedName(name string) bool {
 	return strings.HasPrefix(name, retainedPrefix) && filepath.Base(name) == name
 }
 
@@ -67,7 +67,7 @@ func (d Dir) Retain(cluster uint64, now time.Time) error {
 	if err := renameAndSync(d.Member(), d.path(dataRetained, name)); err != nil || d.WAL == "" {
 		return err
 	}
-	return renameAndSync(d.Log(), d.path(walRetained, name))
+	return renameAndSync(d.ExternalWAL(), d.path(walRetained, name))
 }
 
 // interruptedRetainName returns the name that an interrupted Retain gave the member's directory, or else name.
@@ -89,7 +89,7 @@ func renameAndSync(from, to string) error {
 
 // RemoveRetained removes retained data, with its files, and its WAL if that is elsewhere. The error is
 // fs.ErrNotExist if no retained data has that name.
-func (d Dir) RemoveKept(name string) error {
+func (d Dir) RemoveRetained(name string) error {
 	if _, err := os.Lstat(d.path(dataRetained, name)); errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -112,7 +112,7 @@ func (d Dir) RemoveKept(name string) error {
 func (d Dir) Discard() error {
 	dirs := []string{d.Member()}
 	if d.WAL != "" {
-		dirs = append(dirs, d.Log()) // not WAL itself, which may be a mount point
+		dirs = append(dirs, d.ExternalWAL()) // not WAL itself, which may be a mount point
 	}
 	for _, dir := range dirs {
 		aside := dir + discardedSuffix
@@ -127,10 +127,10 @@ func (d Dir) Discard() error {
 }
 
 // LiveData returns the paths of the current member's data and WAL.
-func (d Dir) LiveData() memberdir.Kept { return memberdir.Kept{Dir: d.Member(), Log: d.Log()} }
+func (d Dir) LiveData() memberdir.Kept { return memberdir.Kept{Dir: d.Member(), Log: d.ExternalWAL()} }
 
 // RetainedAt returns the paths of the member's data and WAL for dir, which is a directory of retained data (kept-…).
-func (d Dir) KeptAt(dir string) memberdir.Kept {
+func (d Dir) RetainedAt(dir string) memberdir.Kept {
 	retained := memberdir.Kept{Dir: dir}
 	if whole := (Dir{Path: dir}); whole.HasMember() { // Reset retained a whole data directory
 		retained.Dir = whole.Member()

@@ -83,7 +83,7 @@ func TestRetainWithoutMember(t *testing.T) {
 func TestPruneRetained(t *testing.T) {
 	d, now := Dir{Path: t.TempDir()}, time.Date(2026, 12, 22, 9, 0, 0, 0, time.UTC)
 	writeFiles(t, "1\n", d.join("kept-ab-20300101T000000Z", "healed")) // of an older version
-	var want []KeptData
+	var want []RetainedData
 	for _, step := range []struct {
 		keep            rules.Keep
 		disputed, stays bool
@@ -100,12 +100,12 @@ func TestPruneRetained(t *testing.T) {
 		name := retainedName(0xab, now)
 		os.Chtimes(d.join(name, string(step.keep)), now, now)
 		if step.stays {
-			want = slices.Insert(want, 0, KeptData{name, 1000})
+			want = slices.Insert(want, 0, RetainedData{name, 1000})
 		}
 	}
 	err := d.PruneRetained(0xab)
-	same := func(a, b KeptData) bool { return a.Name == b.Name && a.Bytes/100 == b.Bytes/100 }
-	if got := d.ListKept(); err != nil || !slices.EqualFunc(got, want, same) {
+	same := func(a, b RetainedData) bool { return a.Name == b.Name && a.Bytes/100 == b.Bytes/100 }
+	if got := d.ListRetained(); err != nil || !slices.EqualFunc(got, want, same) {
 		t.Errorf("%v\ngot  %v\nwant %v", err, got, want)
 	}
 }

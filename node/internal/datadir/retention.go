@@ -37,7 +37,7 @@ func (d Dir) SetRetention(k rules.Keep) error {
 		return nil
 	}
 	var last uint64
-	for _, name := range d.KeptNames() {
+	for _, name := range d.RetainedNames() {
 		last = max(last, d.readRetention(name).seq)
 	}
 	return disk.WriteOwned(d.join(memberName, string(k)), fmt.Appendf(nil, "1 %d\n", last+1), 0o600)
@@ -108,24 +108,24 @@ func (d Dir) PruneRetained(cluster uint64) error {
 	var errs []error
 	for i, r := range all {
 		if rules.Expired(policies, i) {
-			errs = append(errs, d.RemoveKept(r.name))
+			errs = append(errs, d.RemoveRetained(r.name))
 		}
 	}
 	return errors.Join(errs...)
 }
 
 // RetainedData describes a directory kept-….
-type KeptData struct {
+type RetainedData struct {
 	Name  string
 	Bytes int64 // with its WAL and its files, also if these are elsewhere
 }
 
 // RetainedNames returns the names of all retained data, sorted.
-func (d Dir) KeptNames() []string { return namesWithPrefix(d.Path, retainedPrefix) }
+func (d Dir) RetainedNames() []string { return namesWithPrefix(d.Path, retainedPrefix) }
 
 // ListRetained returns all retained data, sorted by name.
-func (d Dir) ListKept() (all []KeptData) {
-	for _, name := range d.KeptNames() {
+func (d Dir) ListRetained() (all []RetainedData) {
+	for _, name := range d.RetainedNames() {
 		if !retainedPattern.MatchString(name) {
 			continue
 		}
@@ -134,7 +134,7 @@ func (d Dir) ListKept() (all []KeptData) {
 		if d.WAL != "" {
 			bytes += dirSize(d.path(walRetained, name))
 		}
-		all = append(all, KeptData{name, bytes})
+		all = append(all, RetainedData{name, bytes})
 	}
 	return all
 }

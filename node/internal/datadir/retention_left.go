@@ -33,7 +33,7 @@ func (d Dir) PruneLeft(cluster uint64, inHistory func(rules.Mark) bool) error {
 			continue
 		}
 		if inHistory(last) {
-			errs = append(errs, d.RemoveKept(name))
+			errs = append(errs, d.RemoveRetained(name))
 		} else {
 			errs = append(errs, disk.WriteOwned(d.join(name, disputedName), nil, 0o600))
 		}

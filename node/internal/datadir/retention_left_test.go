@@ -31,7 +31,7 @@ func TestPruneLeft(t *testing.T) {
 			d.PruneLeft(0xab, func(m rules.Mark) bool { return m == last && !tt.rolledBack }),
 			d.PruneLeft(0xab, func(rules.Mark) bool { return true }), // the evidence of a rollback does not last
 		)
-		if retained := d.KeptNames(); err != nil || (len(retained) == 1) != tt.stays {
+		if retained := d.RetainedNames(); err != nil || (len(retained) == 1) != tt.stays {
 			t.Errorf("%s: retained %v; %v", name, retained, err)
 		}
 	}

@@ -16,9 +16,9 @@ const salvagedName = "salvaged"
 // Otherwise nightly power cuts would fill the disk.
 func (d Dir) RotateSalvaged(retained string) error {
 	var errs []error
-	for _, name := range d.KeptNames() {
+	for _, name := range d.RetainedNames() {
 		if name != retained && exists(d.join(name, salvagedName)) {
-			errs = append(errs, d.RemoveKept(name))
+			errs = append(errs, d.RemoveRetained(name))
 		}
 	}
 	errs = append(errs, disk.WriteOwned(d.join(retained, salvagedName), nil, 0o600))

@@ -68,7 +68,7 @@ const (
 )
 
 // ExpiredSnapshots returns the snapshots to delete. files are all snapshots, newest first.
-func Surplus(files []Snapshot) (expired []Snapshot) {
+func ExpiredSnapshots(files []Snapshot) (expired []Snapshot) {
 	dates := map[string]bool{}
 	weeks := map[string]bool{}
 	seen := 0
@@ -120,7 +120,7 @@ const (
 )
 
 // SnapshotInterval returns the time between two snapshots that have size bytes each.
-func SnapshotEach(configured time.Duration, size int64) time.Duration {
+func SnapshotInterval(configured time.Duration, size int64) time.Duration {
 	return max(cmp.Or(configured, defaultSnapshotInterval), time.Duration(float64(size)/maxSnapshotBytesPerDay*float64(24*time.Hour)))
 }
 
@@ -145,7 +145,7 @@ func (d Dir) Snapshots() string { return d.join(snapshotsName) }
 func (d Dir) Snapshot(name string) string { return d.join(snapshotsName, name) }
 
 // ResolveName returns the path of the snapshot or retained data with that name.
-func (d Dir) Named(name string) string {
+func (d Dir) ResolveName(name string) string {
 	if _, ok := ParseSnapshot(name); ok {
 		return d.FindSnapshot(name)
 	}

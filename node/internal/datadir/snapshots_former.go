@@ -18,7 +18,7 @@ const formerName = "former"
 
 // ForeignSnapshots returns the snapshots that cannot belong to data at this revision: those with a higher revision, and
 // those taken before them.
-func Foreign(files []Snapshot, revision int64) []Snapshot {
+func ForeignSnapshots(files []Snapshot, revision int64) []Snapshot {
 	var last time.Time
 	for _, f := range files {
 		if f.Revision > revision && f.At.After(last) {
@@ -29,7 +29,7 @@ func Foreign(files []Snapshot, revision int64) []Snapshot {
 }
 
 // ArchiveSnapshots moves files to the former snapshots.
-func (d Dir) SetSnapshotsAside(files []Snapshot) error {
+func (d Dir) ArchiveSnapshots(files []Snapshot) error {
 	var names []string
 	for _, f := range files {
 		names = append(names, f.Name())

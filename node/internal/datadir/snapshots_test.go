@@ -15,7 +15,7 @@ func takeHourly(hours int, moved func(int) bool, clock func(time.Time) time.Time
 		if now := begin.Add(time.Duration(h) * time.Hour); moved(h) {
 			files = append(files, Snapshot{Revision: int64(h + 2), At: clock(now)})
 			sortNewestFirst(files)
-			gone := Surplus(files)
+			gone := ExpiredSnapshots(files)
 			files = slices.DeleteFunc(files, func(f Snapshot) bool { return slices.Contains(gone, f) })
 			check(now, slices.Clone(files))
 		}
@@ -74,7 +74,7 @@ func TestSnapshotsByHistory(t *testing.T) {
 			if len(before) > 0 && (left[1] != before[0] || left[0].Revision <= before[0].Revision) {
 				t.Fatalf("seed %d: the newest was %v, and left are %v", seed, before[0], left)
 			}
-			if again := Surplus(left); len(again) > 0 {
+			if again := ExpiredSnapshots(left); len(again) > 0 {
 				t.Fatalf("seed %d: of what is left %v would go", seed, again)
 			}
 			before = left
@@ -91,7 +91,7 @@ func TestSavedSnapshotsStay(t *testing.T) {
 	}
 	sortNewestFirst(files)
 	own := slices.DeleteFunc(slices.Clone(files), func(f Snapshot) bool { return f.Saved })
-	if got, want := Surplus(files), Surplus(own); !slices.Equal(got, want) || len(want) < 24*15-8 {
+	if got, want := ExpiredSnapshots(files), ExpiredSnapshots(own); !slices.Equal(got, want) || len(want) < 24*15-8 {
 		t.Errorf("%d go, without those that were saved %d", len(got), len(want))
 	}
 	if got, want := EvictableSnapshots(files), EvictableSnapshots(own); !slices.Equal(got, want) || len(want) != 24*15-2 {
@@ -136,7 +136,7 @@ func TestSnapshotDue(t *testing.T) {
 		{"large data, half a day old", one(8, 12*time.Hour), 512 << 20, true},
 		{"of a clock that was ahead", one(8, -time.Hour), 0, true},
 	} {
-		moved, age := SnapshotAge(tt.files, 9, now, SnapshotEach(0, tt.size))
+		moved, age := SnapshotAge(tt.files, 9, now, SnapshotInterval(0, tt.size))
 		if got := moved && age >= 1; got != tt.want {
 			t.Errorf("%s: due is %v", tt.what, got)
 		}
@@ -144,7 +144,7 @@ func TestSnapshotDue(t *testing.T) {
 	if moved, _ := SnapshotAge(nil, 1, now, time.Hour); moved {
 		t.Error("a snapshot of nothing")
 	}
-	if got := SnapshotEach(time.Minute, 1<<10); got != time.Minute {
+	if got := SnapshotInterval(time.Minute, 1<<10); got != time.Minute {
 		t.Error("Every is", got)
 	}
 }

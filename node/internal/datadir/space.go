@@ -12,7 +12,7 @@ import (
 )
 
 // SpaceNeeded is the free space that an operation requires, in bytes.
-type Need struct {
+type SpaceNeeded struct {
 	Data    int64 // on the data disk, permanently
 	Scratch int64 // on the data disk, freed before the WAL is created
 	Log     int64 // on the WAL's disk
@@ -22,13 +22,13 @@ type Need struct {
 const minFreeInodes = 32
 
 // CheckSpace returns why n does not fit, and advice. Both are empty if it fits, or if that is unknown.
-func (d Dir) Lacks(n Need) (why, do string) {
+func (d Dir) CheckSpace(n SpaceNeeded) (why, do string) {
 	_, why, do = d.shortage(n)
 	return why, do
 }
 
 // shortage is CheckSpace, and also returns how many bytes are missing.
-func (d Dir) shortage(n Need) (bytes int64, why, do string) {
+func (d Dir) shortage(n SpaceNeeded) (bytes int64, why, do string) {
 	data, err := disk.FreeSpace(d.Path)
 	if err != nil {
 		return 0, "", ""
@@ -50,7 +50,7 @@ func (d Dir) shortage(n Need) (bytes int64, why, do string) {
 }
 
 // CheckSpaceForReplica is CheckSpace for receiving a raft snapshot. Its advice names what an operator could delete.
-func (d Dir) LacksForCopy(n Need) (why, do string) {
+func (d Dir) CheckSpaceForReplica(n SpaceNeeded) (why, do string) {
 	lacking, why, do := d.shortage(n)
 	if why == "" {
 		return "", ""
@@ -59,8 +59,8 @@ func (d Dir) LacksForCopy(n Need) (why, do string) {
 		why = fmt.Sprintf("it lacks %d MiB: %s", ceilMiB(lacking), why)
 	}
 	do += ", and replication begins automatically"
-	if retained := d.ListKept(); retained != nil {
-		largest := slices.MaxFunc(retained, func(a, b KeptData) int { return cmp.Compare(a.Bytes, b.Bytes) })
+	if retained := d.ListRetained(); retained != nil {
+		largest := slices.MaxFunc(retained, func(a, b RetainedData) int { return cmp.Compare(a.Bytes, b.Bytes) })
 		do += fmt.Sprintf("; old data takes %d MiB, and can be deleted if it is not needed: peer snapshot rm %s", ceilMiB(largest.Bytes), largest.Name)
 	}
 	if bytes := dirSize(d.Snapshots()); bytes > 0 {
@@ -84,7 +84,7 @@ func describeShortage(dir string, free disk.Free, bytes int64) (why, do string) 
 }
 
 // ReclaimSpace removes snapshots until need bytes are free, or until no removable snapshot is left.
-func (d Dir) MakeRoom(need int64, log *slog.Logger) {
+func (d Dir) ReclaimSpace(need int64, log *slog.Logger) {
 	files, err := d.ListSnapshots()
 	if err != nil {
 		return

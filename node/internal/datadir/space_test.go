@@ -21,11 +21,11 @@ func TestReclaimSpaceKeepsTwoSnapshots(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	d.MakeRoom(-1<<60, log)
+	d.ReclaimSpace(-1<<60, log)
 	if files, err := d.ListSnapshots(); err != nil || len(files) != 5 {
 		t.Errorf("with room for all %v are left, %v", files, err)
 	}
-	d.MakeRoom(1<<60, log)
+	d.ReclaimSpace(1<<60, log)
 	if files, err := d.ListSnapshots(); err != nil || len(files) != 2 || files[0].Revision != 4 || files[1].Revision != 3 {
 		t.Errorf("without room %v are left, %v", files, err)
 	}
@@ -39,12 +39,12 @@ func TestCheckSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	most := free.Bytes / 4 * 3 // other tests use the disk too
-	for need, fits := range map[Need]bool{
+	for need, fits := range map[SpaceNeeded]bool{
 		{}: true, {Scratch: most, Log: most}: true,
 		{Data: 2 * most}: false, {Data: most, Scratch: most}: false, {Data: most, Log: most}: false,
 	} {
 		for _, d.WAL = range []string{"", d.Path} {
-			if why, do := d.Lacks(need); (why == "") != fits || (do == "") != fits {
+			if why, do := d.CheckSpace(need); (why == "") != fits || (do == "") != fits {
 				t.Errorf("%+v of %d: %q, %q", need, free.Bytes, why, do)
 			}
 		}

@@ -54,6 +54,6 @@ func (d Dir) StateCopyMatches() bool {
 }
 
 // QuarantineState renames a corrupt state file. The file stays for diagnosis.
-func (d Dir) SetStateAside() error {
+func (d Dir) QuarantineState() error {
 	return os.Rename(d.join(stateName), d.join(stateName+corruptSuffix))
 }

@@ -213,10 +213,10 @@ func (pr *Pairer) UseGrant(ctx context.Context, g pairing.Grant, at netip.AddrPo
 	if !same {
 		r.EndHolds = true
 		r.Check = func() error { // the inviter's Allow may have taken minutes
-			p.Anew, p.Own = true, pr.membership().standalone
+			p.ResetPending, p.WasStandalone = true, pr.membership().standalone
 			return pr.checkCanMove(ctx, giveUpData)
 		}
-		r.Undo = func() error { return pr.scheduleUnpair(datadir.UnpairAside) }
+		r.Undo = func() error { return pr.scheduleUnpair(datadir.UnpairRetain) }
 	}
 	if err := pr.Change(ctx, r); err != nil {
 		return err

@@ -58,7 +58,7 @@ func (pr *Pairer) becomePaired(ctx context.Context) error {
 		},
 		Apply: func(context.Context) error { return p.Write(pr.Dir) },
 		Undo: func() error {
-			p.Unpair = datadir.UnpairBack
+			p.Unpair = datadir.UnpairRestore
 			return p.Write(pr.Dir)
 		},
 	})

@@ -69,7 +69,7 @@ func TestUnpair(t *testing.T) {
 		n, f := paired(t, tt.role, tt.quorum, tt.others...)
 		err := n.Unpair(t.Context())
 		p, _ := n.Dir.ReadPaired()
-		if ordered := p.Unpair == datadir.UnpairAside && f.changes[0].EndHolds; envtest.Code(err) != tt.refused || ordered != (err == nil) {
+		if ordered := p.Unpair == datadir.UnpairRetain && f.changes[0].EndHolds; envtest.Code(err) != tt.refused || ordered != (err == nil) {
 			t.Errorf("%s: %v, and the order is %q; want %q", name, err, p.Unpair, tt.refused)
 		}
 	}
@@ -94,8 +94,8 @@ func TestUseGrant(t *testing.T) {
 		n, f := paired(t, tt.role, true, tt.others...)
 		err := n.UseGrant(t.Context(), tt.grant, at, false)
 		p, _ := n.Dir.ReadPaired()
-		if envtest.Code(err) != tt.refused || (p.Secret == secret) != (err == nil) || p.Anew != tt.anew || (err == nil && f.changes[0].EndHolds != tt.anew) {
-			t.Errorf("%s: %v, and the data is replaced: %t; want %q", name, err, p.Anew, tt.refused)
+		if envtest.Code(err) != tt.refused || (p.Secret == secret) != (err == nil) || p.ResetPending != tt.anew || (err == nil && f.changes[0].EndHolds != tt.anew) {
+			t.Errorf("%s: %v, and the data is replaced: %t; want %q", name, err, p.ResetPending, tt.refused)
 		}
 	}
 }

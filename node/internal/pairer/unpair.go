@@ -21,9 +21,9 @@ func (pr *Pairer) Unpair(ctx context.Context) error {
 	if !pr.Setup().Paired {
 		return nil
 	}
-	standalone, step := pr.membership().standalone, datadir.UnpairAside
+	standalone, step := pr.membership().standalone, datadir.UnpairRetain
 	if standalone {
-		step = datadir.UnpairBack
+		step = datadir.UnpairRestore
 	}
 	return pr.Change(ctx, env.Change{Why: "it is unpaired", EndHolds: !standalone,
 		Check: func() error {
@@ -61,8 +61,8 @@ func (pr *Pairer) scheduleUnpair(step string) error {
 		return err
 	}
 	p.Unpair = step
-	if step == datadir.UnpairBack { // the node keeps the data that it has
-		p.Back = ""
+	if step == datadir.UnpairRestore { // the node keeps the data that it has
+		p.RestoreFrom = ""
 	}
 	return p.Write(pr.Dir)
 }

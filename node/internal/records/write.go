@@ -151,7 +151,7 @@ func (*bodyRecorder) WriteHeader(int)     {}
 
 func diskUsage(d datadir.Dir) ([]byte, error) {
 	disks := map[string]any{}
-	for name, dir := range map[string]string{"data_dir": d.Path, "wal_dir": d.WAL, "files_dir": d.FilesAt} {
+	for name, dir := range map[string]string{"data_dir": d.Path, "wal_dir": d.WAL, "files_dir": d.FilesDir} {
 		if f, err := disk.FreeSpace(dir); err == nil {
 			disks[name] = map[string]int64{"bytes": f.Size, "free_bytes": f.Bytes, "inodes": f.Inodes, "free_inodes": min(f.Files, f.Inodes)}
 		}

@@ -41,13 +41,13 @@ func leaseFromKey(key []byte) int64 {
 // LeaseWait reads from the stopped member's data how long a process may still hold something, and the highest
 // revision. After peer reset, it reads the retained data. hadData means that the node had data at some earlier time.
 func (r *Replacement) LeaseWait(hadData bool) (time.Duration, int64) {
-	old, err := memberdir.ReadAtRest(memberdir.Kept{Dir: r.Dir.Member(), Log: r.Dir.Log()}, isHoldKey)
+	old, err := memberdir.ReadAtRest(memberdir.Kept{Dir: r.Dir.Member(), Log: r.Dir.ExternalWAL()}, isHoldKey)
 	if errors.Is(err, fs.ErrNotExist) && !hadData {
 		kept := r.Dir.LastReset()
 		if kept == "" {
 			return 0, 0
 		}
-		old, err = memberdir.ReadAtRest(r.Dir.KeptAt(kept), isHoldKey)
+		old, err = memberdir.ReadAtRest(r.Dir.RetainedAt(kept), isHoldKey)
 	}
 	if r.NoWait {
 		return 0, old.Revision
