@@ -26,7 +26,7 @@ func (f Facts) refineAdvice(ps []problem.Problem) []problem.Problem {
 // advisePaired replaces the advice that names a configuration or a secret file. A paired machine has neither.
 func (f Facts) advisePaired(ps []problem.Problem) {
 	var code string
-	switch newer, older := Clashing(f.Driver.Nodes); {
+	switch newer, older := SecretMismatches(f.Driver.Nodes); {
 	case newer != nil:
 		code = "this machine's secret was replaced: run peer invite on " + newer[0] + ", then peer accept CODE on this machine"
 	case older != nil:

@@ -33,7 +33,7 @@ func (f Facts) fillMemberStates(s Status) {
 	name := func(node string) string {
 		for _, m := range all {
 			if m.ID == node {
-				return Called(m)
+				return DisplayName(m)
 			}
 		}
 		return node

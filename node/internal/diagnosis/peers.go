@@ -132,7 +132,7 @@ func (f Facts) otherMachines(members []Member) (all []Machine) {
 			summary.Digest = HealthyDigest
 		}
 		summary.ID = n.ID
-		all = append(all, Machine{Name: rules.Tidy(Called(n.Member), maxWhatLen), Member: n.Role != "", Summary: summary.asOf(f.Now)})
+		all = append(all, Machine{Name: rules.Tidy(DisplayName(n.Member), maxWhatLen), Member: n.Role != "", Summary: summary.asOf(f.Now)})
 	}
 	return all
 }

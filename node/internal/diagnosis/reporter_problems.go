@@ -114,8 +114,8 @@ func (s *Status) machinesNamedIn(ps []problem.Problem) (names []string) {
 			had := len(names)
 			text = countPattern.ReplaceAllString(text, "")
 			for _, m := range s.Members {
-				if !m.Self && (incident.Names(text, Called(m)) || incident.Names(text, m.Address)) {
-					names = append(names, Called(m))
+				if !m.Self && (incident.Names(text, DisplayName(m)) || incident.Names(text, m.Address)) {
+					names = append(names, DisplayName(m))
 				}
 			}
 			if p.Code == "served-missing" {
@@ -166,7 +166,7 @@ func (o *openProblem) isMasked(status Status, later []*openProblem) bool {
 	}
 	// A flaky machine has not recovered if it is now unreachable, or has another such problem.
 	named := func(name string) bool { return slices.Contains(o.about, name) }
-	return slices.ContainsFunc(status.Members, func(m Member) bool { return m.Silent && m.Role != "" && named(Called(m)) }) ||
+	return slices.ContainsFunc(status.Members, func(m Member) bool { return m.Silent && m.Role != "" && named(DisplayName(m)) }) ||
 		slices.ContainsFunc(later, func(l *openProblem) bool {
 			return problem.Is(l.code, problem.BlamesOthers) && slices.ContainsFunc(l.about, named) && slices.ContainsFunc(status.Problems, withCode(l.code))
 		})

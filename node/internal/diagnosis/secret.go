@@ -94,7 +94,7 @@ func hasSecretMismatch(n bootstrap.NodeStatus) bool { return !n.RPC && n.RPCFaul
 
 // SecretMismatches returns the names of the running nodes whose secret is newer than this node's, and of those
 // whose secret is older.
-func Clashing(nodes []bootstrap.NodeStatus) (newer, older []string) {
+func SecretMismatches(nodes []bootstrap.NodeStatus) (newer, older []string) {
 	for _, x := range nodes {
 		switch {
 		case !hasSecretMismatch(x):
@@ -108,7 +108,7 @@ func Clashing(nodes []bootstrap.NodeStatus) (newer, older []string) {
 }
 
 func nodeName(x bootstrap.NodeStatus) string {
-	return Called(Member{ID: x.ID, Name: x.Name})
+	return DisplayName(Member{ID: x.ID, Name: x.Name})
 }
 
 func sortedUnique(names []string) []string {

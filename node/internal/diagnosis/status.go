@@ -68,7 +68,7 @@ func (s *Status) HasSuspectMember() bool {
 func (s *Status) nameOf(id string) string {
 	for _, m := range s.Members {
 		if m.ID == id {
-			return Called(m)
+			return DisplayName(m)
 		}
 	}
 	return id
@@ -106,7 +106,7 @@ func (f Facts) Status() Status {
 }
 
 // DisplayName returns the member's name, or else its ID.
-func Called(m Member) string {
+func DisplayName(m Member) string {
 	if m.Name != "" {
 		return m.Name
 	}

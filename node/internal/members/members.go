@@ -76,12 +76,12 @@ func (m *Members) Remove(ctx context.Context, name string) error {
 	// Retry, since the lost node may have been the raft leader.
 	for err = m.RequestRemoval(ctx, member.ID); err != nil; err = m.RequestRemoval(ctx, member.ID) {
 		if !m.Sleep(ctx, 100*time.Millisecond) {
-			return m.incompleteError("remove "+diagnosis.Called(member), fmt.Errorf("%w: %w", recipes.ErrNoQuorum, context.Cause(ctx)))
+			return m.incompleteError("remove "+diagnosis.DisplayName(member), fmt.Errorf("%w: %w", recipes.ErrNoQuorum, context.Cause(ctx)))
 		}
 	}
 	for listed, err := m.isMember(ctx, member.ID); listed || err != nil; listed, err = m.isMember(ctx, member.ID) {
 		if !m.Sleep(ctx, 100*time.Millisecond) {
-			return m.incompleteError("remove "+diagnosis.Called(member), context.Cause(ctx))
+			return m.incompleteError("remove "+diagnosis.DisplayName(member), context.Cause(ctx))
 		}
 	}
 	return nil
@@ -165,7 +165,7 @@ func findMember(all []diagnosis.Member, name string) (diagnosis.Member, error) {
 		if m.Name == name {
 			found = append(found, m)
 		}
-		names = append(names, diagnosis.Called(m))
+		names = append(names, diagnosis.DisplayName(m))
 	}
 	switch len(found) {
 	case 1:
@@ -188,10 +188,10 @@ func checkRemove(m diagnosis.Member) error {
 	reachable := m.RPC == "ok" || (m.RPC == "" && m.Gossip == "alive")
 	switch {
 	case m.Self:
-		return membershipError("member-runs", "cannot remove "+diagnosis.Called(m)+": it is this node, and is still running",
+		return membershipError("member-runs", "cannot remove "+diagnosis.DisplayName(m)+": it is this node, and is still running",
 			"a running node must leave instead", "peer leave")
 	case reachable && m.Phase != string(diagnosis.Blocked):
-		return membershipError("member-runs", "cannot remove "+diagnosis.Called(m)+": it is still running",
+		return membershipError("member-runs", "cannot remove "+diagnosis.DisplayName(m)+": it is still running",
 			"a running node must leave instead, and keeps its vote until another node has replaced it", "on that machine: peer leave")
 	}
 	return nil

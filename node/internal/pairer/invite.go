@@ -145,7 +145,7 @@ func (pr *Pairer) checkCanInvite() error {
 	if c == nil {
 		return nil
 	}
-	if newer, _ := diagnosis.Clashing(c.Driver.Status().Nodes); newer != nil {
+	if newer, _ := diagnosis.SecretMismatches(c.Driver.Status().Nodes); newer != nil {
 		return problem.Refuse(ErrPairing, "pair-outdated", "this machine cannot invite others", "its secret was replaced on "+strings.Join(newer, ", "),
 			"give it the new secret: peer invite on "+newer[0]+", then peer accept CODE here")
 	}

@@ -148,7 +148,7 @@ func (pr *Pairer) membership() membership {
 		case x.Self:
 			s.voter = x.Role != "learner"
 		case x.Role != "" || m == nil: // without a member, the list is not known
-			s.others = append(s.others, diagnosis.Called(x))
+			s.others = append(s.others, diagnosis.DisplayName(x))
 		}
 	}
 	soleMember := m != nil && len(s.others) == 0 && state.Member

@@ -120,7 +120,7 @@ func (r *Reports) machines() []*machine {
 	}
 	for _, m := range f.Members() {
 		if m.ID != "" {
-			add(m.ID, diagnosis.Called(m))
+			add(m.ID, diagnosis.DisplayName(m))
 		}
 	}
 	for _, o := range f.Driver.Nodes {
