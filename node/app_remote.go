@@ -46,7 +46,7 @@ func (c control) routeApps(mux *http.ServeMux) {
 func (c control) serveApps(do func(context.Context, appRequest) (any, error)) http.HandlerFunc {
 	return jsonHandler(func(ctx context.Context, q appRequest) (any, error) {
 		if c.core.Starting() {
-			return nil, env.StillStarting(ErrApp)
+			return nil, env.StartingError(ErrApp)
 		}
 		return do(ctx, q)
 	})

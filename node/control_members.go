@@ -35,7 +35,7 @@ func (c control) routeMembers(mux *http.ServeMux) {
 	post := func(name string, do func(context.Context, memberRequest) error) {
 		mux.Handle("POST "+membersPath+name, jsonHandler(func(ctx context.Context, q memberRequest) (any, error) {
 			if c.core.Starting() {
-				return nil, env.StillStarting(ErrMembers)
+				return nil, env.StartingError(ErrMembers)
 			}
 			err := do(ctx, q)
 			if p := (*Error)(nil); err != nil && !errors.As(err, &p) {

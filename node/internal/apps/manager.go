@@ -322,7 +322,7 @@ func (a *app) reconcile() (problems []problem.Problem) {
 			break
 		}
 		l.Replace(reopened)
-		a.mgr.NoteReopened(path)
+		a.mgr.ReportSocketReopened(path)
 	}
 	blocked := cmp.Or(a.importProblem(), a.gateProblem())
 	for _, p := range []*problem.Problem{blocked, a.portMismatchProblem(), a.refusalProblem()} {

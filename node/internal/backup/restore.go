@@ -53,10 +53,10 @@ func (b *Backup) Restore(ctx context.Context, from string, o Options) (Restored,
 
 // replaceData restores a single node, or a paired one that is alone.
 func (b *Backup) replaceData(ctx context.Context, from string, o Options) (res Restored, err error) {
-	if b.Life.Err() != nil {
+	if b.Ctx.Err() != nil {
 		return res, recipes.ErrClosed
 	}
-	ctx, cancel := b.WhileAlive(ctx) // Close waits for a Change
+	ctx, cancel := b.WithLifetime(ctx) // Close waits for a Change
 	defer cancel()
 	r, isPaired := &replace.Replacement{Dir: b.Dir, Log: b.Log, NoWait: o.NoWait}, len(b.Config().Join) > 0
 	var name, id string // of the snapshot; of a paired node after the restore
@@ -64,7 +64,7 @@ func (b *Backup) replaceData(ctx context.Context, from string, o Options) (res R
 	stopped := false
 	c := env.Change{Why: "its data is restored", Scope: env.OnlyMember, DryRun: o.DryRun}
 	if isPaired {
-		c.Scope, c.EndHolds = env.Whole, true
+		c.Scope, c.EndHolds = env.WholeNode, true
 	}
 	c.Check = func() error {
 		m := b.Member()
@@ -91,7 +91,7 @@ func (b *Backup) replaceData(ctx context.Context, from string, o Options) (res R
 		stopped = true
 		state := b.State()
 		if isPaired {
-			data, err := env.LookAt(b.Dir)
+			data, err := env.InspectMemberDir(b.Dir)
 			if err != nil {
 				return err
 			}
@@ -107,7 +107,7 @@ func (b *Backup) replaceData(ctx context.Context, from string, o Options) (res R
 	if b.ID() == id && b.Err() == nil { // a new ID in the state file means success, even after an error
 		err = nil
 	}
-	if stopped && b.Life.Err() == nil {
+	if stopped && b.Ctx.Err() == nil {
 		b.AwaitService()
 	}
 	if stopped && err == nil {
@@ -149,7 +149,7 @@ func (b *Backup) awaitLeasesAndCommit(r *replace.Replacement, res *Restored, sta
 	}
 	select {
 	case <-time.After(time.Until(stopped.Add(held))):
-	case <-b.Life.Done():
+	case <-b.Ctx.Done():
 		return recipes.ErrClosed
 	}
 	kept, err := r.Commit(state, known, time.Now())

@@ -127,6 +127,6 @@ func isSolePairedMemberOffline(dir datadir.Dir, s bootstrap.State) (release boot
 		return release, true
 	}
 	dir.WAL = s.WALDir
-	data, err := env.LookAt(dir)
+	data, err := env.InspectMemberDir(dir)
 	return data.End, err == nil && len(data.List) == 1
 }

@@ -31,13 +31,13 @@ const notRestored = "locks, elections, queues, topics, schedules, services, file
 // restoreByTxn is Restore by one transaction. A node of a cluster always restores this way.
 func (b *Backup) restoreByTxn(ctx context.Context, from string, o Options) (res Restored, err error) {
 	if b.Starting() {
-		return res, env.StillStarting(embed.ErrSnapshot)
+		return res, env.StartingError(embed.ErrSnapshot)
 	}
 	m := b.Member()
 	if m == nil {
 		return res, b.errNoData("restore", "peer snapshot restore NAME")
 	}
-	ctx, cancel := b.WhileAlive(ctx)
+	ctx, cancel := b.WithLifetime(ctx)
 	defer cancel()
 	want, err := b.readSnapshotKeys(ctx, from, &res)
 	if err != nil {
@@ -180,8 +180,8 @@ func (b *Backup) wrapRollbackError(err error) error {
 			Why:  "there was no response; a restore is atomic",
 			Do:   "run the same command again; the newest saved snapshot has the data from before: peer snapshot ls",
 		}}
-	case b.Life.Err() != nil:
-		return context.Cause(b.Life)
+	case b.Ctx.Err() != nil:
+		return context.Cause(b.Ctx)
 	case errors.Is(err, rollback.ErrTooLarge):
 		p = problem.Problem{Code: "restore-large", What: "a running cluster cannot restore this snapshot", Why: err.Error(), Do: offlineRestoreHint}
 	case errors.Is(err, rollback.ErrBusy):

@@ -41,7 +41,7 @@ func (c *Core) Change(ctx context.Context, change env.Change) error {
 	case change.Scope == env.OnlyMember:
 		return c.restartMember(change)
 	case change.Scope == env.OnlySecrets:
-		if err := change.Apply(c.Life); err != nil {
+		if err := change.Apply(c.Ctx); err != nil {
 			return err
 		}
 		if err = c.rekey(); err == nil {
@@ -78,7 +78,7 @@ func (c *Core) restart(ctx context.Context, change env.Change) error {
 	}
 	var applyErr error
 	if change.Apply != nil {
-		applyErr = change.Apply(c.Life)
+		applyErr = change.Apply(c.Ctx)
 	}
 	err := c.resume()
 	if err != nil && applyErr == nil && change.Undo != nil {
@@ -98,7 +98,7 @@ func (c *Core) restart(ctx context.Context, change env.Change) error {
 // restartMember restores a single node. change.Apply commits the restore by writing the new etcd cluster ID to the
 // state file. Without that commit, the member restarts on the old data.
 func (c *Core) restartMember(change env.Change) error {
-	ctx := context.WithoutCancel(c.Life)
+	ctx := context.WithoutCancel(c.Ctx)
 	err := c.Router.ReplaceHistory(func() error {
 		_, err := c.Runner.stop(ctx)
 		return err
@@ -106,7 +106,7 @@ func (c *Core) restartMember(change env.Change) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("restore: %w", err), c.Dir.DiscardNext())
 	}
-	applyErr := change.Apply(c.Life)
+	applyErr := change.Apply(c.Ctx)
 	disk, err := c.Dir.LoadState()
 	if err == nil {
 		if disk.EtcdCluster != c.state.EtcdCluster { // the restore is committed, so ignore an error of Apply
@@ -118,7 +118,7 @@ func (c *Core) restartMember(change env.Change) error {
 		}
 		err = c.Dir.Install(c.state)
 	}
-	if c.Life.Err() != nil {
+	if c.Ctx.Err() != nil {
 		return errors.Join(recipes.ErrClosed, err)
 	}
 	if err == nil {
@@ -137,8 +137,8 @@ func (c *Core) restartMember(change env.Change) error {
 // waits.
 func (c *Core) ChangeAsync(change env.Change, done func(error)) {
 	c.tasks.Go(func() {
-		err := c.Change(c.Life, change)
-		if err != nil && err != errRestarted && c.Life.Err() == nil {
+		err := c.Change(c.Ctx, change)
+		if err != nil && err != errRestarted && c.Ctx.Err() == nil {
 			c.Log.Warn("restart the node in-process", "why", change.Why, "err", err)
 		}
 		if done != nil {
@@ -154,21 +154,21 @@ func (c *Core) LockData(ctx context.Context) (unlock func(), err error) {
 
 // lockAll acquires changeMu and then dataMu.
 func (c *Core) lockAll(ctx context.Context) (unlock func(), err error) {
-	ctx, cancel := c.WhileAlive(ctx)
+	ctx, cancel := c.WithLifetime(ctx)
 	defer cancel()
 	unlockChange, err := c.changeMu.Lock(ctx, "another change of this node")
 	if err != nil {
-		return nil, cmp.Or(context.Cause(c.Life), err)
+		return nil, cmp.Or(context.Cause(c.Ctx), err)
 	}
 	unlockData, err := c.LockData(ctx)
 	if err != nil {
 		unlockChange()
-		return nil, cmp.Or(context.Cause(c.Life), err)
+		return nil, cmp.Or(context.Cause(c.Ctx), err)
 	}
 	unlock = func() { unlockData(); unlockChange() }
-	if c.Life.Err() != nil {
+	if c.Ctx.Err() != nil {
 		unlock()
-		return nil, context.Cause(c.Life)
+		return nil, context.Cause(c.Ctx)
 	}
 	return unlock, nil
 }

@@ -22,8 +22,8 @@ const closeOverhead = env.StopTimeout + 5*time.Second
 // closeWithTimeout bounds close, because an in-process read waits for the disk regardless of its context. After a
 // timeout, close continues in the background.
 func (c *Core) closeWithTimeout() error {
-	c.Clients.Own.Drain(c.Life) // this process's handlers finish, while their results can still be stored
-	c.parts.Closing()           // it has its own time limit
+	c.Clients.Own.Drain(c.Ctx) // this process's handlers finish, while their results can still be stored
+	c.parts.Closing()          // it has its own time limit
 	closed := make(chan error, 1)
 	go func() { closed <- c.close() }()
 	// The sum overflows if CloseTimeout is the longest duration (no limit); max guards against that.

@@ -140,7 +140,7 @@ func (c *Core) Ready(ctx context.Context) error {
 	if c.Starting() {
 		return fmt.Errorf("wait for quorum: the node is still starting: %w", recipes.ErrNoQuorum)
 	}
-	ctx, cancel := c.WhileAlive(ctx)
+	ctx, cancel := c.WithLifetime(ctx)
 	defer cancel()
 	alreadyCancelled := errors.Is(ctx.Err(), context.Canceled)
 	for noRoute := false; ; {
@@ -155,8 +155,8 @@ func (c *Core) Ready(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done(): // ctx is also cancelled when the node stops
-			if c.Life.Err() != nil {
-				return context.Cause(c.Life)
+			if c.Ctx.Err() != nil {
+				return context.Cause(c.Ctx)
 			}
 			if alreadyCancelled { // no member had time to respond, so none is to blame
 				return problem.Refuse(errors.Join(recipes.ErrNoQuorum, context.Cause(ctx)), "no-answer",
@@ -191,7 +191,7 @@ func (c *Core) Probe(ctx context.Context) error {
 // finds the node ready. A single member elects itself in milliseconds. A timeout is only logged, because the status
 // already reports a hung disk.
 func (c *Core) AwaitService() {
-	ctx, cancel := context.WithTimeout(c.Life, env.StopTimeout)
+	ctx, cancel := context.WithTimeout(c.Ctx, env.StopTimeout)
 	defer cancel()
 	if err := c.Ready(ctx); err != nil {
 		c.Log.Warn("the restored data is in place, and not served yet", "err", err)

@@ -67,7 +67,7 @@ func (w *fileWatcher) reopenSockets() *problem.Problem {
 			return sockets.Gone(w.Sockets.Control, err)
 		}
 		l.Replace(reopened)
-		w.NoteReopened(w.Sockets.Control)
+		w.ReportSocketReopened(w.Sockets.Control)
 	}
 	m := w.member()
 	if m == nil {
@@ -76,7 +76,7 @@ func (w *fileWatcher) reopenSockets() *problem.Problem {
 	reopened, err := m.KeepSocket()
 	if reopened {
 		err = w.Sockets.Protect(w.Sockets.Etcd)
-		w.NoteReopened(w.Sockets.Etcd)
+		w.ReportSocketReopened(w.Sockets.Etcd)
 	}
 	if err != nil {
 		return sockets.Gone(w.Sockets.Etcd, err)

@@ -48,7 +48,7 @@ func (c *Core) openFiles() (err error) {
 			return err
 		}
 	}
-	c.Files.Keeper = files.New(c.Life, files.Config{
+	c.Files.Keeper = files.New(c.Ctx, files.Config{
 		ID: c.ID, Name: c.cfg.Name, Dir: c.Files.dir, LogDir: c.Dir.Path, Space: cfg.Space, Rate: max(cmp.Or(cfg.Rate, defaultFilesRate), 0),
 		Client: c.cfg.Client, TTL: c.cfg.TTL, Log: c.Log,
 		Event: func(name, text string) { c.Events.Add(events.Event{Type: "files_changed", Name: name, Text: text}) },

@@ -153,7 +153,7 @@ func (r *Runner) recordFatalStart(err error) {
 	if errors.Is(err, embed.ErrDamaged) || errors.Is(err, embed.ErrRemoved) {
 		return
 	}
-	if _, inspectErr := env.LookAt(r.core.Dir); errors.Is(inspectErr, embed.ErrRestartProcess) {
+	if _, inspectErr := env.InspectMemberDir(r.core.Dir); errors.Is(inspectErr, embed.ErrRestartProcess) {
 		r.fatalErr.Store(&err)
 	}
 }

@@ -281,6 +281,6 @@ func (r *Runner) Unsound(damage string, _ bool) {
 // has writes that the leader lacks.
 func (c *Core) beforeRaftSnapshot(ctx context.Context) {
 	if c.Cluster() != nil {
-		c.AskOthers(ctx, time.Now(), refreshTimeout)
+		c.PollPeers(ctx, time.Now(), refreshTimeout)
 	}
 }

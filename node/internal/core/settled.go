@@ -29,7 +29,7 @@ func (c *Core) Settled(ctx context.Context) error {
 			return c.Files.awaitSettled(ctx)
 		}
 		if m == nil { // back off: many nodes may be waiting, and all ask the same node
-			c.AskOthers(ctx, time.Now(), refreshTimeout)
+			c.PollPeers(ctx, time.Now(), refreshTimeout)
 			backoff = min(2*backoff, maxSettledBackoff)
 		} else {
 			backoff = minSettledBackoff
@@ -37,8 +37,8 @@ func (c *Core) Settled(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("wait for this node's final role in the cluster: %s: %w", c.Facts().UnsettledReason(), context.Cause(ctx))
-		case <-c.Life.Done():
-			return context.Cause(c.Life)
+		case <-c.Ctx.Done():
+			return context.Cause(c.Ctx)
 		case <-memberChanged:
 		case <-time.After(backoff):
 		}
@@ -87,7 +87,7 @@ func (c *Core) isSettled(ctx context.Context, m *embed.Member) bool {
 	if len(r.Kvs) > 0 {
 		want, _ = strconv.Atoi(string(r.Kvs[0].Value)) // a value that is not a number counts as unset
 	}
-	c.AskOthers(ctx, time.Now(), refreshTimeout)
+	c.PollPeers(ctx, time.Now(), refreshTimeout)
 	f := c.Facts()
 	if f.Driver == nil {
 		return false // a restart has begun

@@ -124,7 +124,7 @@ func (c *Core) Refresh(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	c.AskOthers(ctx, time.Now().Add(-maxResponseAge), refreshTimeout)
+	c.PollPeers(ctx, time.Now().Add(-maxResponseAge), refreshTimeout)
 	c.awaitReports(ctx)
 }
 

@@ -7,7 +7,7 @@ type Scope int
 
 const (
 	// WholeNode stops the state loop, the driver, the member, gossip and the cluster RPC.
-	Whole Scope = iota
+	WholeNode Scope = iota
 	// OnlySecrets stops nothing if it can, and is otherwise like WholeNode. Apply must write only the secrets in
 	// paired.json, and may run twice.
 	OnlySecrets

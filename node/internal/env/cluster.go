@@ -90,7 +90,7 @@ func (c *Cluster) Close() error {
 }
 
 // PollPeers waits, for up to timeout, until the driver has polled all other nodes later than since.
-func (e *Env) AskOthers(ctx context.Context, since time.Time, timeout time.Duration) {
+func (e *Env) PollPeers(ctx context.Context, since time.Time, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	e.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool {
@@ -121,8 +121,8 @@ func (e *Env) AwaitDriver(ctx context.Context, done func(bootstrap.DriverStatus)
 		case <-s.replaced:
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-e.Life.Done():
-			return context.Cause(e.Life)
+		case <-e.Ctx.Done():
+			return context.Cause(e.Ctx)
 		}
 	}
 }

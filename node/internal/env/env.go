@@ -54,7 +54,7 @@ type Env struct {
 	Audit     api.Audit
 	Identity  identity.Identity
 	Hook      *testhook.Hook  // never nil
-	Life      context.Context // is cancelled, with a cause, when Close begins or the node fails
+	Ctx       context.Context // is cancelled, with a cause, when Close begins or the node fails
 
 	setup      atomic.Pointer[Setup]
 	phase      atomic.Value // a diagnosis.Phase
@@ -72,7 +72,7 @@ func New(ctx context.Context, cfg Config) (*Env, Owner) {
 	e := &Env{Log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), Dir: cfg.Dir(), Temporary: cfg.DataDir == "", Events: events.NewLog(),
 		Hook: testhook.From(ctx), done: make(chan struct{})}
 	e.Audit = api.Audit{Events: e.Events, Machine: cfg.Name}
-	e.Life, e.cancel = context.WithCancelCause(context.Background())
+	e.Ctx, e.cancel = context.WithCancelCause(context.Background())
 	e.setup.Store(&Setup{Config: cfg, replaced: make(chan struct{})})
 	e.phase.Store(diagnosis.Starting)
 	return e, Owner{e}
@@ -99,21 +99,21 @@ func (e *Env) Err() error {
 }
 
 // WithLifetime returns a child of ctx that is also cancelled with Ctx, and with its cause.
-func (e *Env) WhileAlive(ctx context.Context) (context.Context, context.CancelFunc) {
+func (e *Env) WithLifetime(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(e.Life, func() { cancel(context.Cause(e.Life)) })
+	stop := context.AfterFunc(e.Ctx, func() { cancel(context.Cause(e.Ctx)) })
 	return ctx, func() { stop(); cancel(nil) }
 }
 
 // Sleep waits for d. It returns false if ctx or Ctx is done first.
 func (e *Env) Sleep(ctx context.Context, d time.Duration) bool {
-	ctx, cancel := e.WhileAlive(ctx)
+	ctx, cancel := e.WithLifetime(ctx)
 	defer cancel()
 	return wait.Sleep(ctx, d)
 }
 
 // ReportSocketReopened logs a warning and adds an event about a socket that was removed and recreated.
-func (e *Env) NoteReopened(path string) {
+func (e *Env) ReportSocketReopened(path string) {
 	e.Log.Warn("the socket was removed while this node was running, and was recreated", "socket", path)
 	e.Events.Add(events.Event{Type: "socket_reopened", Name: path, Text: "the socket " + path + " was removed while this node was running, and was recreated"})
 }
@@ -180,7 +180,7 @@ func (o Owner) MarkStopped(err error) {
 }
 
 // StartingError returns the error for a call that arrived while the node was starting. The error wraps sentinel.
-func StillStarting(sentinel error) error {
+func StartingError(sentinel error) error {
 	return problem.Refuse(sentinel, "starting", "the node is still starting", "it is loading its data", "wait for it: peer wait-ready")
 }
 
@@ -190,7 +190,7 @@ func StandaloneError(why string) error {
 }
 
 // ClientNodeError rejects a change on a client node.
-func IsClient(why string) error {
+func ClientNodeError(why string) error {
 	return problem.Refuse(ErrMembers, "node-client", "this node is a client", why,
 		"run the command on the machine that you mean, or remove Client from the configuration of this one")
 }

@@ -61,7 +61,7 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 				"mount that directory if it has a disk of its own; if the data is lost, "+recoveryAdvice(cfg, dir), nil)
 		}
 	case s.Pledge == nil && !admitted && len(cfg.Join) > 0:
-		data, err := LookAt(dir)
+		data, err := InspectMemberDir(dir)
 		if err != nil {
 			return false, WithAdvice(cfg, dir, err)
 		}
@@ -96,7 +96,7 @@ func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
 }
 
 // InspectMemberDir reports what the member directory holds.
-func LookAt(dir datadir.Dir) (bootstrap.MemberData, error) {
+func InspectMemberDir(dir datadir.Dir) (bootstrap.MemberData, error) {
 	d, err := embed.Look(embed.Config{Dir: dir.Member(), WALDir: dir.WAL})
 	return MemberData(d), err
 }

@@ -13,10 +13,10 @@ const leaveTimeout = 15 * time.Second
 
 // Closing implements Config.LeaveOnClose. A node that cannot leave closes anyway, and stays a member.
 func (m *Members) Closing() {
-	if !m.LeaveOnClose || m.Life.Err() != nil || m.Cluster().Member == nil || !m.Cluster().Member.State().Started {
+	if !m.LeaveOnClose || m.Ctx.Err() != nil || m.Cluster().Member == nil || !m.Cluster().Member.State().Started {
 		return
 	}
-	ctx, cancel := context.WithTimeout(m.Life, leaveTimeout)
+	ctx, cancel := context.WithTimeout(m.Ctx, leaveTimeout)
 	defer cancel()
 	if err := m.leaveUntilRestart(ctx); err != nil {
 		m.Log.Warn("this node is shutting down without having left its cluster", "err", err)

@@ -18,7 +18,7 @@ func (m *Members) GiveUpData(ctx context.Context) error {
 		return env.StandaloneError("no other node has its data")
 	}
 	if m.Config().Client {
-		return env.IsClient("it has no data")
+		return env.ClientNodeError("it has no data")
 	}
 	var before bootstrap.DriverStatus
 	var home bootstrap.Hash

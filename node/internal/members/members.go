@@ -101,7 +101,7 @@ func (m *Members) RequestRemoval(ctx context.Context, node string) error {
 
 // refreshPeers polls the other nodes, because the driver's last round may be seconds old.
 func (m *Members) refreshPeers(ctx context.Context) {
-	m.AskOthers(ctx, time.Now(), env.WriteTimeout)
+	m.PollPeers(ctx, time.Now(), env.WriteTimeout)
 }
 
 // RemoveID is Remove for an etcd client, which knows a member by its raft ID.
@@ -134,8 +134,8 @@ func (m *Members) isMember(ctx context.Context, node string) (bool, error) {
 
 // incompleteError returns the error for an operation that did not finish, with the node's current problems.
 func (m *Members) incompleteError(what string, err error) error {
-	if m.Life.Err() != nil {
-		return context.Cause(m.Life)
+	if m.Ctx.Err() != nil {
+		return context.Cause(m.Ctx)
 	}
 	return fmt.Errorf("%s: %w%s", what, err, m.problemSummary())
 }
@@ -204,7 +204,7 @@ func (m *Members) Leave(ctx context.Context, force bool) error {
 		return env.StandaloneError("there is no cluster to leave")
 	}
 	if m.Config().Client {
-		return env.IsClient("it is not a member, so it cannot leave")
+		return env.ClientNodeError("it is not a member, so it cannot leave")
 	}
 	m.Files.Refresh(ctx)
 	err := m.awaitPrecondition(ctx, func() error {
@@ -230,7 +230,7 @@ func (m *Members) Leave(ctx context.Context, force bool) error {
 func (m *Members) awaitPrecondition(ctx context.Context, check func() error) error {
 	checkCtx, cancel := context.WithTimeout(ctx, preconditionTimeout)
 	defer cancel()
-	return retry(checkCtx, m.Life, func() error {
+	return retry(checkCtx, m.Ctx, func() error {
 		m.refreshPeers(checkCtx)
 		return check()
 	})
@@ -304,7 +304,7 @@ func (m *Members) Join(ctx context.Context) error {
 		return env.StandaloneError("there is no cluster to join")
 	}
 	if m.Config().Client {
-		return env.IsClient("it never gets a member")
+		return env.ClientNodeError("it never gets a member")
 	}
 	if err := c.Member.Rejoin(ctx); err != nil {
 		return fmt.Errorf("join the cluster: %w", err)

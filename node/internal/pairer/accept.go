@@ -32,7 +32,7 @@ func (pr *Pairer) Accept(ctx context.Context, code string, giveUpData bool) erro
 		return err
 	}
 	defer unlock()
-	ctx, cancel := pr.WhileAlive(ctx)
+	ctx, cancel := pr.WithLifetime(ctx)
 	defer cancel()
 	own := pr.invitation.Load()
 	if own != nil && own.Code == c {
@@ -51,8 +51,8 @@ func (pr *Pairer) Accept(ctx context.Context, code string, giveUpData bool) erro
 	own.Withdraw() // otherwise two machines could accept each other's code, and both give up their data
 	g, at, err := pr.fetchGrant(ctx, c, link, req)
 	switch {
-	case pr.Life.Err() != nil:
-		return context.Cause(pr.Life)
+	case pr.Ctx.Err() != nil:
+		return context.Cause(pr.Ctx)
 	case errors.Is(err, pairing.ErrOtherCluster) && moveErr != nil:
 		return moveErr
 	case err != nil:

@@ -71,14 +71,14 @@ func (pr *Pairer) beginPairing(ctx context.Context) (unlock func(), err error) {
 		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code",
 			"its data directory is temporary, so it would forget the others", "set DataDir")
 	case pr.Starting():
-		return nil, env.StillStarting(ErrPairing)
-	case pr.Life.Err() != nil:
-		return nil, context.Cause(pr.Life)
+		return nil, env.StartingError(ErrPairing)
+	case pr.Ctx.Err() != nil:
+		return nil, context.Cause(pr.Ctx)
 	}
-	ctx, cancel := pr.WhileAlive(ctx)
+	ctx, cancel := pr.WithLifetime(ctx)
 	defer cancel()
 	if unlock, err = pr.calls.Lock(ctx, "another pairing of this node"); err != nil {
-		return nil, cmp.Or(context.Cause(pr.Life), err)
+		return nil, cmp.Or(context.Cause(pr.Ctx), err)
 	}
 	return unlock, nil
 }

@@ -91,13 +91,13 @@ const (
 
 // Run gives all paired machines a new secret.
 func (ch *Changer) Run(ctx context.Context, opts Options) (Changed, error) {
-	ctx, cancel := ch.WhileAlive(ctx)
+	ctx, cancel := ch.WithLifetime(ctx)
 	defer cancel()
 	switch {
-	case ch.Life.Err() != nil:
-		return Changed{}, fmt.Errorf("%w: %w", ErrSecretChange, context.Cause(ch.Life))
+	case ch.Ctx.Err() != nil:
+		return Changed{}, fmt.Errorf("%w: %w", ErrSecretChange, context.Cause(ch.Ctx))
 	case ch.Starting():
-		return Changed{}, env.StillStarting(ErrSecretChange)
+		return Changed{}, env.StartingError(ErrSecretChange)
 	case len(ch.Config().Join) == 0:
 		return Changed{}, newError("node-alone", "this node is not in a cluster",
 			"it is not paired, so no other machine knows its secret", "leave the secret as it is; to pair this machine: peer invite")
@@ -109,7 +109,7 @@ func (ch *Changer) Run(ctx context.Context, opts Options) (Changed, error) {
 		return Changed{}, err
 	}
 	defer func() {
-		ctx, cancel := context.WithTimeout(ch.Life, initialTimeout)
+		ctx, cancel := context.WithTimeout(ch.Ctx, initialTimeout)
 		defer cancel()
 		_ = held.Release(ctx) // after an error the release continues in the background
 	}()

@@ -65,7 +65,7 @@ func (n *fakeNode) write(p datadir.Paired) {
 
 func (n *fakeNode) Ready(context.Context) error { return nil }
 
-func (n *fakeNode) ChangeAsync(c env.Change, done func(error)) { done(n.Change(n.Life, c)) }
+func (n *fakeNode) ChangeAsync(c env.Change, done func(error)) { done(n.Change(n.Ctx, c)) }
 
 func (n *fakeNode) Change(ctx context.Context, c env.Change) error {
 	if err := c.Check(); err != nil {

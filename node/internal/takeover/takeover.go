@@ -77,7 +77,7 @@ func Run(ctx context.Context, e *env.Env, core Node, w rules.Word) (Report, erro
 			return Report{}, err
 		}
 		if !n.Sleep(ctx, 250*time.Millisecond) {
-			return Report{}, cmp.Or(context.Cause(n.Life), errors.Join(err, context.Cause(ctx)))
+			return Report{}, cmp.Or(context.Cause(n.Ctx), errors.Join(err, context.Cause(ctx)))
 		}
 	}
 	report := t.report()
@@ -109,7 +109,7 @@ func (t *takeOver) check(ctx context.Context) error {
 	case c == nil:
 		return newError("take-over-needless", "there is no need to take over", "this machine is already standalone", "nothing")
 	case n.Config().Client:
-		return env.IsClient("it has no data to continue with")
+		return env.ClientNodeError("it has no data to continue with")
 	}
 	m := n.Member()
 	t.caughtUp = n.CaughtUp(m)
@@ -118,7 +118,7 @@ func (t *takeOver) check(ctx context.Context) error {
 	ports := unreachablePorts(c.Driver.Status())
 	open := make(chan []string, 1)
 	go func() { open <- listeningNodes(ctx, n, ports) }()
-	n.AskOthers(ctx, asked, env.StopTimeout)
+	n.PollPeers(ctx, asked, env.StopTimeout)
 	t.consent.Open = <-open
 	d := c.Driver.Status()
 	if ctx.Err() != nil {
@@ -201,7 +201,7 @@ func (t *takeOver) lastEntry() (rules.Position, error) {
 			return rules.Position{Index: left.Index, Term: left.Term}, nil
 		}
 	}
-	data, err := env.LookAt(t.n.Dir)
+	data, err := env.InspectMemberDir(t.n.Dir)
 	return data.End, err
 }
 
