@@ -43,7 +43,7 @@ func TestRefusals(t *testing.T) {
 			envtest.Join(o, bootstrap.DriverStatus{})
 			o.Publish(func(s *env.Setup) { s.Config.Client = true })
 		},
-		"take-over-unchecked": func(o env.Owner) { envtest.Join(o, bootstrap.DriverStatus{Asked: time.Now()}).Deaf = true },
+		"take-over-unchecked": func(o env.Owner) { envtest.Join(o, bootstrap.DriverStatus{Asked: time.Now()}).Stalled = true },
 		"take-over-no-copy":   func(o env.Owner) { envtest.Join(o, bootstrap.DriverStatus{}) },
 	} {
 		synctest.Test(t, func(t *testing.T) {

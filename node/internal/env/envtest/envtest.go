@@ -29,7 +29,7 @@ type Driver struct {
 	// Calls gets the name of each request of a feature: leave, part, rejoin or give up.
 	Calls chan string
 	// Stalled keeps it from completing any round.
-	Deaf bool
+	Stalled bool
 
 	mu      sync.Mutex
 	status  bootstrap.DriverStatus
@@ -66,7 +66,7 @@ func (d *Driver) Changed() <-chan struct{} {
 }
 
 func (d *Driver) Hurry() {
-	if !d.Deaf {
+	if !d.Stalled {
 		d.Set(func(s *bootstrap.DriverStatus) { s.Asked = time.Now() })
 	}
 }
