@@ -41,7 +41,7 @@ type report struct {
 }
 
 // reportableEvents are the events that another process may add.
-var reportableEvents = append(events.OfHolds("_acquired", "_released", "_lost"), "session_lost", "leadership_acquired",
+var reportableEvents = append(events.HoldEventTypes("_acquired", "_released", "_lost"), "session_lost", "leadership_acquired",
 	"leadership_released", "leadership_lost")
 
 func (c control) serveReport(w http.ResponseWriter, r *http.Request) {

@@ -129,7 +129,7 @@ func (s *Status) machinesNamedIn(ps []problem.Problem) (names []string) {
 		}
 	}
 	names = sortedUnique(names)
-	return names[:min(len(names), events.AboutMost)]
+	return names[:min(len(names), events.MaxAbout)]
 }
 
 // reportResolved adds an event for each open problem whose cause has gone. Absence from the status is not enough: a

@@ -37,7 +37,7 @@ type Event struct {
 }
 
 // MaxAbout limits the length of Event.About.
-const AboutMost = 8
+const MaxAbout = 8
 
 // Options has the fields of node.EventOptions, which documents them.
 type Options struct {

@@ -53,7 +53,7 @@ func (l *Log) ringOf(e Event) *ring {
 }
 
 // HoldEventTypes returns the event types with these suffixes, for locks and similar recipes.
-func OfHolds(suffixes ...string) []string {
+func HoldEventTypes(suffixes ...string) []string {
 	return kinds.OfHolds(func(k kinds.About) (types []string) {
 		if k.Name == kinds.Elections.Name { // the events of elections are named leadership_*
 			return nil

@@ -126,7 +126,7 @@ func (r *reader) onProblem(e events.Event) {
 			p.vague = !specific
 		}
 		for _, name := range e.About {
-			if len(p.mentioned) < events.AboutMost && !slices.Contains(p.mentioned, name) {
+			if len(p.mentioned) < events.MaxAbout && !slices.Contains(p.mentioned, name) {
 				p.mentioned = append(p.mentioned, name)
 			}
 		}

@@ -212,7 +212,7 @@ func parseEvent(line []byte) (e events.Event, size int) {
 	if json.Unmarshal(line, &e) != nil || e.Type == "" || e.Time.IsZero() {
 		return e, 0
 	}
-	e.Problem, e.About = nil, slices.Clone(e.About[:min(len(e.About), events.AboutMost)])
+	e.Problem, e.About = nil, slices.Clone(e.About[:min(len(e.About), events.MaxAbout)])
 	for i := range e.About {
 		e.About[i] = truncate(e.About[i], maxNameBytes)
 		size += len(e.About[i])
