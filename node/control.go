@@ -67,7 +67,7 @@ func (c control) routeRecipes(mux api.Mux) {
 	c.core.API(nil).RouteOperations(mux)
 	holds := c.core.Holds()
 	holds.Route(mux)
-	files.Routes{Keeper: c.core.Files.Keeper, Holds: holds, Streams: api.NewCapacity(api.MaxStreams)}.Route(mux)
+	files.Routes{Replicator: c.core.Files.Replicator, Holds: holds, Streams: api.NewCapacity(api.MaxStreams)}.Route(mux)
 }
 
 func (c control) serveStatus(w http.ResponseWriter, r *http.Request) {

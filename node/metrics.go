@@ -30,7 +30,7 @@ func (n *Node) Collector() prometheus.Collector { return n.collector(kinds.All()
 
 // collector leaves out the names of hung callbacks whose kind is not shown.
 func (n *Node) collector(shown []kinds.Kind) prometheus.Collector {
-	return &meter.Collector{Client: n.core.Recipes, Files: n.core.Files.Keeper, Now: func() meter.State {
+	return &meter.Collector{Client: n.core.Recipes, Files: n.core.Files.Replicator, Now: func() meter.State {
 		n.core.Router.Refresh()
 		s := n.Status()
 		m := meter.State{

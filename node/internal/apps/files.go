@@ -15,7 +15,7 @@ import (
 // openFiles returns the Replicator of the application's files. They are in the subdirectory @NAME of the
 // node's directory for files. The application's group may read that subdirectory, and has only search
 // permission on its parent.
-func (a *app) openFiles() (*files.Keeper, error) {
+func (a *app) openFiles() (*files.Replicator, error) {
 	root := a.mgr.Files.Root()
 	dir := filepath.Join(root, "@"+a.Name)
 	if a.Files > 0 && a.mgr.Config().Files.Space >= 0 {

@@ -51,7 +51,7 @@ type Node interface {
 type Files interface {
 	Root() string
 	HasOwnDir() bool
-	App(name, dir string, space int64) *files.Keeper
+	App(name, dir string, space int64) *files.Replicator
 }
 
 // A Manager runs the applications of one node.
@@ -60,8 +60,8 @@ type Manager struct {
 	Node
 	Files     Files
 	Majority  majority.Source
-	Add       func(*recipes.Client, *files.Keeper) // hands the client and the files of an application to the core
-	ZooKeeper ServeZooKeeper                       // nil if the program has no such server
+	Add       func(*recipes.Client, *files.Replicator) // hands the client and the files of an application to the core
+	ZooKeeper ServeZooKeeper                           // nil if the program has no such server
 
 	gate   *appwall.Gate   // nil if no gate is needed
 	ctx    context.Context // cancelled by Stop
@@ -79,7 +79,7 @@ type app struct {
 	sockets      sockets.Pair
 	namespace    *appwall.World
 	callers      *recipes.Client // holds locks for HTTP callers
-	files        *files.Keeper
+	files        *files.Replicator
 	portByNumber map[int]*appport.Port
 	http         *api.Server // nil before start
 	started      time.Time

@@ -38,7 +38,7 @@ func (a *app) routes(remote bool) http.Handler {
 	readAPI.RouteKeys(recipes)
 	readAPI.RouteOperations(recipes)
 	holds.Route(recipes)
-	files.Routes{Keeper: a.files, Holds: holds, Streams: api.NewCapacity(api.MaxStreams)}.Route(recipes)
+	files.Routes{Replicator: a.files, Holds: holds, Streams: api.NewCapacity(api.MaxStreams)}.Route(recipes)
 
 	mux := http.NewServeMux()
 	mux.Handle("/", api.WithRouteHints(recipes))

@@ -62,12 +62,12 @@ func (c *Clients) ReleaseHolds(ctx context.Context) {
 // An app is what the core knows of an application.
 type app struct {
 	callers *recipes.Client // holds locks for its HTTP callers
-	files   *files.Keeper
+	files   *files.Replicator
 }
 
 // AddApp makes the core treat the client and the files of an application as it treats its own: it starts
 // the files, and it releases, resumes and closes the client. Only Parts.Open may call it.
-func (c *Clients) AddApp(callers *recipes.Client, files *files.Keeper) {
+func (c *Clients) AddApp(callers *recipes.Client, files *files.Replicator) {
 	c.apps = append(c.apps, app{callers, files})
 }
 

@@ -26,7 +26,7 @@ const defaultFilesRate = 40 << 20
 
 // Files is the node's part of the Files recipe.
 type Files struct {
-	*files.Keeper
+	*files.Replicator
 	dir    string
 	unlock func() // nil if the directory is in the data directory, which is locked already
 
@@ -48,8 +48,8 @@ func (c *Core) openFiles() (err error) {
 			return err
 		}
 	}
-	c.Files.Keeper = files.New(c.Ctx, files.Config{
-		ID: c.ID, Name: c.cfg.Name, Dir: c.Files.dir, LogDir: c.Dir.Path, Space: cfg.Space, Rate: max(cmp.Or(cfg.Rate, defaultFilesRate), 0),
+	c.Files.Replicator = files.New(c.Ctx, files.Config{
+		ID: c.ID, Name: c.cfg.Name, Dir: c.Files.dir, WALDir: c.Dir.Path, Space: cfg.Space, Rate: max(cmp.Or(cfg.Rate, defaultFilesRate), 0),
 		Client: c.cfg.Client, TTL: c.cfg.TTL, Log: c.Log,
 		Event: func(name, text string) { c.Events.Add(events.Event{Type: "files_changed", Name: name, Text: text}) },
 		Revision: func() (int64, bool) {
@@ -151,11 +151,11 @@ func (f *Files) release() {
 
 // Problems reports the files that this machine cannot fetch, or cannot hand to another one.
 func (f *Files) Problems() []problem.Problem {
-	all := append(filesProblems(f.Lags(), f.dir, ""), f.Uncopied()...)
+	all := append(filesProblems(f.Lags(), f.dir, ""), f.ReplicationProblems()...)
 	apps := f.Apps()
 	for _, name := range slices.Sorted(maps.Keys(apps)) {
 		all = append(all, filesProblems(apps[name].Lags(), filepath.Join(f.dir, "@"+name), name)...)
-		all = append(all, apps[name].Uncopied()...)
+		all = append(all, apps[name].ReplicationProblems()...)
 	}
 	return all
 }
@@ -190,16 +190,16 @@ func filesProblems(lags []files.Lag, dir, app string) (all []problem.Problem) {
 func (f *Files) awaitSettled(ctx context.Context) error {
 	err := f.Settled(ctx)
 	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("wait for this node's files: %s: %w", cmp.Or(f.Lacks(), "it does not know yet which files the cluster has"), context.Cause(ctx))
+		return fmt.Errorf("wait for this node's files: %s: %w", cmp.Or(f.Missing(), "it does not know yet which files the cluster has"), context.Cause(ctx))
 	}
 	return err
 }
 
 // soleHolders returns the machines that have the only replica of some files. A machine's keys outlive it by a TTL, so
 // only reachable machines count.
-func (f *Files) soleHolders(all []diagnosis.Member) map[string]files.Sole {
+func (f *Files) soleHolders(all []diagnosis.Member) map[string]files.SoleReplica {
 	var running map[string]bool
-	return f.Soles(func(id string) bool {
+	return f.SoleReplicas(func(id string) bool {
 		if running == nil {
 			running = map[string]bool{}
 			replaced := f.replaced()
@@ -222,7 +222,7 @@ func (f *Files) annotateMembers(all []diagnosis.Member) {
 			m.SafeToStop, m.Needed = false, "it has the only copy of "+sole.Files
 		}
 		if m.Self {
-			m.Lacks = f.Lacks()
+			m.Lacks = f.Missing()
 		}
 	}
 }
@@ -238,7 +238,7 @@ func (f *Files) Refresh(ctx context.Context) {
 // solve that.
 func (f *Files) MayLeave(s diagnosis.Status, force bool) error {
 	switch sole, ok := f.soleHolders(s.Members)[s.ID]; {
-	case ok && sole.Coming:
+	case ok && sole.Replicating:
 		return problem.Refuse(env.ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "another machine is still fetching them",
 			"on that machine: peer wait-ready --quorum --timeout 0; then leave again")
 	case ok && !force:

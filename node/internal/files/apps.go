@@ -15,12 +15,12 @@ const redactedAddr = "-"
 
 type appReplicators struct {
 	mu  sync.Mutex
-	all map[string]*Keeper
+	all map[string]*Replicator
 }
 
 // App returns a Replicator for an application, which shares rep's port and disk space accounting. space is in bytes;
 // if it is not positive, the application stores no files here.
-func (rep *Keeper) App(name, dir string, space int64) *Keeper {
+func (rep *Replicator) App(name, dir string, space int64) *Replicator {
 	cfg := rep.cfg
 	cfg.Dir = dir
 	cfg.Space = space
@@ -34,14 +34,14 @@ func (rep *Keeper) App(name, dir string, space int64) *Keeper {
 	rep.apps.mu.Lock()
 	defer rep.apps.mu.Unlock()
 	if rep.apps.all == nil {
-		rep.apps.all = map[string]*Keeper{}
+		rep.apps.all = map[string]*Replicator{}
 	}
 	rep.apps.all[name] = app
 	return app
 }
 
 // Apps returns the Replicators of the applications, by name. It may be called on a nil Replicator.
-func (rep *Keeper) Apps() map[string]*Keeper {
+func (rep *Replicator) Apps() map[string]*Replicator {
 	if rep == nil {
 		return nil
 	}

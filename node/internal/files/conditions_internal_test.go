@@ -22,7 +22,7 @@ var NewEtcd func(*testing.T) *clientv3.Client
 
 // A pausedReplicator runs no background work, like a suspended process.
 type pausedReplicator struct {
-	*Keeper
+	*Replicator
 	t *testing.T
 }
 
@@ -52,7 +52,7 @@ func TestCommitConditions(t *testing.T) {
 	s := newPausedReplicator(t)
 	for _, changed := range []string{filekeys.PendingKey("x"), filekeys.CurrentKey("x"), filekeys.InventoryKey("other", "x"), "guard", "nothing"} {
 		guard := clientv3.Compare(clientv3.ModRevision("guard"), "=", s.set("guard", ""))
-		p := &put{Keeper: s.Keeper, name: "x", terms: filekeys.Terms{Guard: &guard}, record: filekeys.Record{V: 1, Sum: strings.Repeat("a", 64), Put: "mine"}}
+		p := &put{Replicator: s.Replicator, name: "x", terms: filekeys.Terms{Guard: &guard}, record: filekeys.Record{V: 1, Sum: strings.Repeat("a", 64), Put: "mine"}}
 		now, next := record{revision: s.set(filekeys.CurrentKey("x"), "")}, record{revision: s.set(filekeys.PendingKey("x"), "")}
 		s.view.has["x"] = map[string]hasRecord{}
 		for _, node := range []string{"self", "other"} {
@@ -70,9 +70,9 @@ func TestCommitConditions(t *testing.T) {
 func TestPutAwaitsDiscoveredNodes(t *testing.T) {
 	t.Parallel()
 	p := &put{
-		Keeper:    New(t.Context(), Config{ID: func() string { return "self" }}),
-		name:      "x",
-		discovery: discovery{first: time.Now().Add(time.Hour), awaited: []string{"slow", "dead"}},
+		Replicator: New(t.Context(), Config{ID: func() string { return "self" }}),
+		name:       "x",
+		discovery:  discovery{first: time.Now().Add(time.Hour), awaited: []string{"slow", "dead"}},
 	}
 	p.view.machines["self"], p.view.has["x"] = filekeys.Machine{}, map[string]hasRecord{"self": {Inventory: filekeys.Inventory{Sums: []string{""}}}}
 	if got, _, _ := p.countReplicas(map[string]string{"slow": "address"}, nil); got != (replicaCount{complete: 1, pending: 1}) {
@@ -97,7 +97,7 @@ func TestWithdrawalConditions(t *testing.T) {
 	}
 	lease, err := s.etcd.Grant(t.Context(), 3600)
 	s.must(err)
-	r := reconciler{Keeper: s.Keeper, roundEpoch: s.epoch, lease: lease.ID, written: map[string]lastWrite{}}
+	r := reconciler{Replicator: s.Replicator, roundEpoch: s.epoch, lease: lease.ID, written: map[string]lastWrite{}}
 	seen := keys{now: record{filekeys.Record{V: 1, Number: 1, Sum: sums[1]}, s.set(filekeys.CurrentKey("x"), "")}}
 	r.updateLink("x", seen.now)
 	r.updateLink("x", record{Record: filekeys.Record{V: 1, Number: 2, Sum: strings.Repeat("a", 64)}})
@@ -131,7 +131,7 @@ func TestRemovalNeedsNoLease(t *testing.T) {
 	taken.Release()
 	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 2, Deleted: true}, s.set(filekeys.CurrentKey("x"), "")}}
 	s.view.filesRev, s.view.hasRev = 1, 1
-	r := reconciler{Keeper: s.Keeper}
+	r := reconciler{Replicator: s.Replicator}
 	r.reconcile()
 	s.work.Wait()
 	if len(s.store.Names()) > 0 {
@@ -161,7 +161,7 @@ func TestLinkPrecedesInventory(t *testing.T) {
 		copyInto(s.store)
 		return ""
 	}
-	r := reconciler{Keeper: s.Keeper}
+	r := reconciler{Replicator: s.Replicator}
 	r.reconcile()
 	if !s.inventory.complete[version{"x", sum}] {
 		t.Fatalf("the version has not arrived during the round: %+v", s.inventory)
@@ -192,7 +192,7 @@ func TestExchange(t *testing.T) {
 	}
 	s.view.names["x"] = keys{now: record{Record: filekeys.Record{V: 1, Number: 2, Deleted: true, Put: "of the former cluster"}}}
 	s.view.filesRev, s.view.hasRev = 1, 1
-	r := reconciler{Keeper: s.Keeper}
+	r := reconciler{Replicator: s.Replicator}
 	r.reconcile()
 	if !s.store.IsComplete("x", taken.Sum) {
 		t.Error("the files are unknown, or were removed")
@@ -201,7 +201,7 @@ func TestExchange(t *testing.T) {
 
 func TestImportConcurrencyLimit(t *testing.T) {
 	t.Parallel()
-	p := &put{Keeper: New(t.Context(), Config{})}
+	p := &put{Replicator: New(t.Context(), Config{})}
 	for range maxConcurrentImports {
 		p.importSem <- struct{}{}
 	}

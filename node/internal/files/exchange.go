@@ -26,7 +26,7 @@ func newEpoch(ctx context.Context) *epoch {
 }
 
 // enterEpoch admits work that changes the disk. The caller must call work.Done of the result.
-func (rep *Keeper) enterEpoch() (*epoch, error) {
+func (rep *Replicator) enterEpoch() (*epoch, error) {
 	rep.mu.Lock()
 	defer rep.mu.Unlock()
 	if rep.epoch.ctx.Err() != nil {
@@ -43,7 +43,7 @@ func errExchanged() error {
 
 // Exchange cancels all fetches and puts, including those of applications, calls move, and reloads the disk. move may
 // rename the per-name directories; entries that begin with a dot are ignored. rep may be nil. Calls must not overlap.
-func (rep *Keeper) Exchange(move func() error) error {
+func (rep *Replicator) Exchange(move func() error) error {
 	all := rep.withApps()
 	for _, rep := range all {
 		rep.mu.Lock()

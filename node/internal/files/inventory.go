@@ -73,7 +73,7 @@ func (r *reconciler) updateInventory(names map[string]keys, at int64) {
 }
 
 // describeGap returns "" if the gap is tolerable.
-func (rep *Keeper) describeGap(ver version, g gap, running map[string]string) string {
+func (rep *Replicator) describeGap(ver version, g gap, running map[string]string) string {
 	rep.mu.Lock()
 	defer rep.mu.Unlock()
 	for node, h := range rep.view.has[ver.name] {
@@ -96,7 +96,7 @@ func (rep *Keeper) describeGap(ver version, g gap, running map[string]string) st
 	return "this machine is still fetching " + rep.displayName(ver.name)
 }
 
-func (rep *Keeper) displayName(name string) string {
+func (rep *Replicator) displayName(name string) string {
 	if rep.app != "" {
 		return "the files " + name + " of application " + rep.app
 	}
@@ -104,11 +104,11 @@ func (rep *Keeper) displayName(name string) string {
 }
 
 // withApps returns rep and the applications' Replicators, in a fixed order.
-func (rep *Keeper) withApps() []*Keeper {
+func (rep *Replicator) withApps() []*Replicator {
 	if rep == nil {
 		return nil
 	}
-	all, apps := []*Keeper{rep}, rep.Apps()
+	all, apps := []*Replicator{rep}, rep.Apps()
 	for _, name := range slices.Sorted(maps.Keys(apps)) {
 		all = append(all, apps[name])
 	}
@@ -116,7 +116,7 @@ func (rep *Keeper) withApps() []*Keeper {
 }
 
 // Missing describes the files that this machine needs before another may stop, or returns "". It does no I/O.
-func (rep *Keeper) Lacks() (missing string) {
+func (rep *Replicator) Missing() (missing string) {
 	for _, rep := range rep.withApps() {
 		rep.mu.Lock()
 		if missing == "" && !rep.settled.Load() {
@@ -129,7 +129,7 @@ func (rep *Keeper) Lacks() (missing string) {
 
 // Settled waits until no files are missing, including those of applications. From then on it returns at once, so that
 // a later put does not make the machine unready.
-func (rep *Keeper) Settled(ctx context.Context) error {
+func (rep *Replicator) Settled(ctx context.Context) error {
 	for _, rep := range rep.withApps() {
 		if rep.settled.Load() {
 			continue
@@ -143,7 +143,7 @@ func (rep *Keeper) Settled(ctx context.Context) error {
 }
 
 // CatchUp waits until SoleReplicas reflects all puts that preceded the call.
-func (rep *Keeper) CatchUp(ctx context.Context) error {
+func (rep *Replicator) CatchUp(ctx context.Context) error {
 	for _, rep := range rep.withApps() {
 		if err := rep.awaitInventory(ctx, func(inventory) bool { return true }); err != nil {
 			return err
@@ -153,7 +153,7 @@ func (rep *Keeper) CatchUp(ctx context.Context) error {
 }
 
 // awaitInventory waits for an inventory that is newer than the call and satisfies ok.
-func (rep *Keeper) awaitInventory(ctx context.Context, ok func(inventory) bool) error {
+func (rep *Replicator) awaitInventory(ctx context.Context, ok func(inventory) bool) error {
 	if !rep.servesFiles() {
 		return nil
 	}
@@ -176,24 +176,24 @@ func (rep *Keeper) awaitInventory(ctx context.Context, ok func(inventory) bool) 
 }
 
 // A SoleReplica is the only replica of a current version.
-type Sole struct {
-	Files  string // such as "the files index"
-	Coming bool   // another machine is fetching that version
+type SoleReplica struct {
+	Files       string // such as "the files index"
+	Replicating bool   // another machine is fetching that version
 }
 
 // SoleReplicas returns, by node ID, the running machines that have the only replica of some files. It covers the
 // applications that store files on this machine. It does no I/O.
-func (rep *Keeper) Soles(isRunning func(id string) bool) map[string]Sole {
-	soles := map[string]Sole{}
+func (rep *Replicator) SoleReplicas(isRunning func(id string) bool) map[string]SoleReplica {
+	soles := map[string]SoleReplica{}
 	for _, rep := range rep.withApps() {
 		rep.mu.Lock()
 		for _, name := range slices.Sorted(maps.Keys(rep.view.names)) {
 			ver := version{name, rep.view.names[name].now.Sum}
 			node := rep.soleHolder(ver, isRunning)
-			if was, found := soles[node]; node == "" || (found && was.Coming) {
+			if was, found := soles[node]; node == "" || (found && was.Replicating) {
 				continue
 			} else if replicating := rep.isReplicating(ver, node, isRunning); replicating || !found {
-				soles[node] = Sole{rep.displayName(name), replicating}
+				soles[node] = SoleReplica{rep.displayName(name), replicating}
 			}
 		}
 		rep.mu.Unlock()
@@ -202,7 +202,7 @@ func (rep *Keeper) Soles(isRunning func(id string) bool) map[string]Sole {
 }
 
 // soleHolder returns the only running machine that has the version, or "". The caller holds mu.
-func (rep *Keeper) soleHolder(ver version, isRunning func(id string) bool) (sole string) {
+func (rep *Replicator) soleHolder(ver version, isRunning func(id string) bool) (sole string) {
 	if rep.inventory.complete[ver] { // its key may not be written yet
 		sole = rep.cfg.ID()
 	}
@@ -219,7 +219,7 @@ func (rep *Keeper) soleHolder(ver version, isRunning func(id string) bool) (sole
 }
 
 // isReplicating reports whether a running machine other than holder is fetching the version. The caller holds mu.
-func (rep *Keeper) isReplicating(ver version, holder string, isRunning func(id string) bool) bool {
+func (rep *Replicator) isReplicating(ver version, holder string, isRunning func(id string) bool) bool {
 	for node := range rep.view.machines {
 		if _, failed := rep.view.has[ver.name][node].Errors[ver.sum]; node != holder && !failed && isRunning(node) {
 			return true

@@ -37,7 +37,7 @@ func TestAbsentNodeCounts(t *testing.T) {
 		none   bool
 		want   verdict
 	}{{-time.Hour, 0, false, verdictWait}, {joinTimeout, 2, false, verdictFail}, {joinTimeout, 2, true, verdictCommit}, {-time.Hour, 1, false, verdictCommit}} {
-		p := &put{Keeper: New(t.Context(), Config{ID: func() string { return "self" }}), name: "x", discovery: discovery{first: time.Now().Add(-tc.waited)}}
+		p := &put{Replicator: New(t.Context(), Config{ID: func() string { return "self" }}), name: "x", discovery: discovery{first: time.Now().Add(-tc.waited)}}
 		p.terms.Copies, p.nonStoring["down"] = tc.copies, tc.none
 		p.view.machines["self"], p.view.has["x"] = filekeys.Machine{}, map[string]hasRecord{"self": {Inventory: filekeys.Inventory{Sums: []string{""}}}}
 		if got, _, _ := p.countReplicas(nil, map[string]string{"down": "n2"}); got.decide(tc.copies) != tc.want {
@@ -54,7 +54,7 @@ func TestReadOnlyMachineFails(t *testing.T) {
 	*full.refusedSince.Load() = time.Now().Add(-2 * readOnlyDelay)
 	server := httptest.NewServer(full.peerRoutes())
 	defer server.Close()
-	p := &put{Keeper: New(t.Context(), Config{ID: func() string { return "self" }}), name: "x", record: filekeys.Record{Put: "mine"}}
+	p := &put{Replicator: New(t.Context(), Config{ID: func() string { return "self" }}), name: "x", record: filekeys.Record{Put: "mine"}}
 	p.transport.Transport = server.Client().Transport.(*http.Transport)
 	p.Nodes = func() map[string]string { return map[string]string{"full": server.Listener.Addr().String()} }
 	p.view.machines["self"], p.view.machines["full"] = filekeys.Machine{}, filekeys.Machine{}

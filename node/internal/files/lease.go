@@ -15,7 +15,7 @@ import (
 
 // keepAliveLoop renews the lease of this node's keys, and replaces it if it expires. Safety does not depend on when it
 // expires: each transaction checks the keys that it relies on.
-func (rep *Keeper) keepAliveLoop() {
+func (rep *Replicator) keepAliveLoop() {
 	for try := 0; rep.ctx.Err() == nil; {
 		if err := rep.renewLease(); err != nil {
 			try++
@@ -31,7 +31,7 @@ func (rep *Keeper) keepAliveLoop() {
 	}
 }
 
-func (rep *Keeper) renewLease() error {
+func (rep *Replicator) renewLease() error {
 	ctx, cancel := context.WithTimeout(rep.ctx, requestTimeout)
 	defer cancel()
 	if lease := rep.lease.Load(); lease != 0 {

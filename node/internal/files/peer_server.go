@@ -21,7 +21,7 @@ const peerIdleTimeout = time.Minute
 //	POST /v1/files/NAME/back  likewise
 //
 // The same routes exist below /app/APP, for the files of the application APP.
-func (rep *Keeper) Serve(c net.Conn) {
+func (rep *Replicator) Serve(c net.Conn) {
 	select {
 	case <-rep.started: // the port opens a moment earlier
 	case <-rep.ctx.Done():
@@ -51,12 +51,12 @@ func (rep *Keeper) Serve(c net.Conn) {
 	}).Serve(l)
 }
 
-func (rep *Keeper) peerRoutes() *http.ServeMux {
+func (rep *Replicator) peerRoutes() *http.ServeMux {
 	mux := http.NewServeMux()
 	if rep.servesFiles() {
 		mux.HandleFunc("GET /hello", rep.serveHello)
 		rep.store.Route(mux)
-		Routes{Keeper: rep, forwarded: true}.routeChanges(mux)
+		Routes{Replicator: rep, forwarded: true}.routeChanges(mux)
 	}
 	return mux
 }

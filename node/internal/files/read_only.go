@@ -19,7 +19,7 @@ const (
 )
 
 // recordWrite records the outcome of a write of this node's keys.
-func (rep *Keeper) recordWrite(err error) {
+func (rep *Replicator) recordWrite(err error) {
 	if space.Cause(err) == space.ErrDiskFull {
 		rep.refusedSince.CompareAndSwap(nil, new(time.Now()))
 	} else if err == nil {
@@ -27,7 +27,7 @@ func (rep *Keeper) recordWrite(err error) {
 	}
 }
 
-func (rep *Keeper) serveHello(w http.ResponseWriter, _ *http.Request) {
+func (rep *Replicator) serveHello(w http.ResponseWriter, _ *http.Request) {
 	if since := rep.refusedSince.Load(); since != nil && time.Since(*since) > readOnlyDelay {
 		w.Header().Set(readOnlyHeader, "disk")
 	}

@@ -39,7 +39,7 @@ type fetchState struct {
 
 // A reconciler makes the disk match the keys. Only reconcileLoop uses it, so symlinks and keys change one at a time.
 type reconciler struct {
-	*Keeper
+	*Replicator
 	lease       clientv3.LeaseID
 	roundEpoch  *epoch
 	written     map[string]lastWrite // the last write of each key under this lease
@@ -54,8 +54,8 @@ type lastWrite struct {
 	revision int64  // 0 if it is not known whether it took effect
 }
 
-func (rep *Keeper) reconcileLoop() {
-	r := reconciler{Keeper: rep, written: map[string]lastWrite{}}
+func (rep *Replicator) reconcileLoop() {
+	r := reconciler{Replicator: rep, written: map[string]lastWrite{}}
 	tick := time.NewTicker(verifyInterval)
 	defer tick.Stop()
 	for {
@@ -96,7 +96,7 @@ func (r *reconciler) reconcile() {
 		return
 	}
 	defer r.updateInventory(names, at)
-	if lease := clientv3.LeaseID(r.Keeper.lease.Load()); lease != r.lease {
+	if lease := clientv3.LeaseID(r.Replicator.lease.Load()); lease != r.lease {
 		r.lease, r.written = lease, map[string]lastWrite{}
 	}
 	for _, name := range onDisk {
@@ -211,7 +211,7 @@ func (r *reconciler) maybeFetch(ver version, put string, isCurrent bool) bool {
 		var ctx context.Context
 		ctx, a.cancel = context.WithCancel(r.roundEpoch.ctx)
 		a.hadSource = source
-		rep := r.Keeper
+		rep := r.Replicator
 		try := a.tries
 		t := r.roundEpoch
 		t.work.Add(1)
@@ -226,7 +226,7 @@ func (r *reconciler) maybeFetch(ver version, put string, isCurrent bool) bool {
 	return true
 }
 
-func (rep *Keeper) fetch(ctx context.Context, ver version, a *fetchState, try int) {
+func (rep *Replicator) fetch(ctx context.Context, ver version, a *fetchState, try int) {
 	err := rep.store.Fetch(ctx, ver.name, ver.sum, rep.sources(ver, try))
 	canceled := ctx.Err() != nil
 	rep.mu.Lock()

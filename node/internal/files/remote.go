@@ -25,8 +25,8 @@ import (
 
 // A Remote is a Replicator in another process. It implements filekeys.Node.
 type Remote struct {
-	Web  http.RoundTripper
-	Host string
+	Transport http.RoundTripper
+	Host      string
 }
 
 // Put implements filekeys.Node. It sends the files, since the node may not be allowed to read them.
@@ -132,7 +132,7 @@ func (r Remote) do(ctx context.Context, method, path string, body io.ReadCloser,
 	if accept != "" {
 		req.Header.Set("Accept", accept)
 	}
-	resp, err := r.Web.RoundTrip(req)
+	resp, err := r.Transport.RoundTrip(req)
 	if op := (*net.OpError)(nil); errors.As(err, &op) && op.Op == "dial" {
 		return problem.RefuseCause(errConnClosed, err, "socket", "the node does not respond", err.Error(), "wait for it with peer wait-ready, and try again")
 	} else if err != nil {

@@ -209,13 +209,13 @@ func (p *put) discoverNodes(ctx context.Context) {
 var errNoFiles = errors.New("it does not store files")
 
 // probe returns nil if the node at addr stores files.
-func (rep *Keeper) probe(ctx context.Context, addr string) error {
+func (rep *Replicator) probe(ctx context.Context, addr string) error {
 	_, err := rep.probeStatus(ctx, addr)
 	return err
 }
 
 // probeStatus is like probe, and also reports whether that node is read-only.
-func (rep *Keeper) probeStatus(ctx context.Context, addr string) (readOnly bool, err error) {
+func (rep *Replicator) probeStatus(ctx context.Context, addr string) (readOnly bool, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/hello", nil)
 	if err != nil {
 		return false, err
@@ -235,7 +235,7 @@ func (rep *Keeper) probeStatus(ctx context.Context, addr string) (readOnly bool,
 }
 
 // forward asks another node to make a change, since no machine could fetch the files from this one.
-func (rep *Keeper) forward(ctx context.Context, change func(context.Context, Remote) (filekeys.Version, error)) (filekeys.Version, error) {
+func (rep *Replicator) forward(ctx context.Context, change func(context.Context, Remote) (filekeys.Version, error)) (filekeys.Version, error) {
 	ctx, leave, err := rep.enter(ctx)
 	if err != nil {
 		return filekeys.Version{}, err
@@ -258,7 +258,7 @@ func (rep *Keeper) forward(ctx context.Context, change func(context.Context, Rem
 			why = append(why, addr+": "+err.Error())
 			continue
 		}
-		v, err := change(ctx, Remote{Web: rep.transport, Host: addr})
+		v, err := change(ctx, Remote{Transport: rep.transport, Host: addr})
 		v.Dir = "" // the directory is on the other machine
 		return v, err
 	}

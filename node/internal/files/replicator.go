@@ -51,7 +51,7 @@ type Config struct {
 	ID     func() string // returns the node ID, which changes when the node moves to another cluster
 	Name   string
 	Dir    string
-	LogDir string // any directory on the disk of the WAL
+	WALDir string // any directory on the disk of the WAL
 	Space  int64  // quota in bytes; 0 for no limit, negative if this machine stores no files
 	Rate   int64  // disk write limit in bytes per second while etcd is busy; 0 for no limit
 	Client bool   // the node runs no etcd member and listens on no port, so nobody can fetch files from it
@@ -81,7 +81,7 @@ type Cluster struct {
 }
 
 // A Replicator replicates the files of one node or application. It implements filekeys.Node.
-type Keeper struct {
+type Replicator struct {
 	cfg    Config
 	app    string // the application that owns the files; empty if the node does
 	apps   appReplicators
@@ -119,11 +119,11 @@ type Keeper struct {
 }
 
 // New returns a Replicator that stops when ctx is done. It does nothing before Start.
-func New(ctx context.Context, cfg Config) *Keeper { return newReplicator(ctx, cfg, nil) }
+func New(ctx context.Context, cfg Config) *Replicator { return newReplicator(ctx, cfg, nil) }
 
 // newReplicator makes the node's Replicator if parent is nil, and otherwise one that shares parent's disk.
-func newReplicator(ctx context.Context, cfg Config, parent *Keeper) *Keeper {
-	rep := &Keeper{
+func newReplicator(ctx context.Context, cfg Config, parent *Replicator) *Replicator {
+	rep := &Replicator{
 		cfg:        cfg,
 		started:    make(chan struct{}),
 		needed:     make(chan struct{}, 1),
@@ -148,7 +148,7 @@ func newReplicator(ctx context.Context, cfg Config, parent *Keeper) *Keeper {
 	rep.store = store.New(store.Config{
 		Sibling:   sibling,
 		Dir:       cfg.Dir,
-		WALDir:    cfg.LogDir,
+		WALDir:    cfg.WALDir,
 		Space:     cfg.Space,
 		Rate:      cfg.Rate,
 		Busy:      rep.load.isBusy,
@@ -159,11 +159,11 @@ func newReplicator(ctx context.Context, cfg Config, parent *Keeper) *Keeper {
 	return rep
 }
 
-func (rep *Keeper) wake() { wait.Signal(rep.wakeup) }
+func (rep *Replicator) wake() { wait.Signal(rep.wakeup) }
 
 // Moved tells the Replicator, and the Replicators of the node's applications, that the node may have a new ID or
 // address.
-func (rep *Keeper) Moved() {
+func (rep *Replicator) Moved() {
 	rep.settled.Store(false)
 	rep.mu.Lock()
 	rep.inventory.revision = 0 // forget the last etcd revision seen: the node may now be in a cluster with unrelated revisions
@@ -175,13 +175,13 @@ func (rep *Keeper) Moved() {
 	}
 }
 
-func (rep *Keeper) storesFiles() bool { return rep.cfg.Space >= 0 }
+func (rep *Replicator) storesFiles() bool { return rep.cfg.Space >= 0 }
 
 // servesFiles reports whether other machines can fetch files from this one.
-func (rep *Keeper) servesFiles() bool { return rep.storesFiles() && !rep.cfg.Client }
+func (rep *Replicator) servesFiles() bool { return rep.storesFiles() && !rep.cfg.Client }
 
 // Start starts the background work.
-func (rep *Keeper) Start(c Cluster) {
+func (rep *Replicator) Start(c Cluster) {
 	rep.Cluster = c
 	rep.etcd = c.Recipes.Etcd()
 	rep.RPC = func() string {
@@ -210,7 +210,7 @@ func (rep *Keeper) Start(c Cluster) {
 
 // Close cancels all transfers and waits for them. Unless ctx is done, it then revokes the lease, so that the other
 // machines see at once that this one is gone. Close is idempotent, and rep may be nil.
-func (rep *Keeper) Close(ctx context.Context) {
+func (rep *Replicator) Close(ctx context.Context) {
 	if rep == nil {
 		return
 	}
@@ -235,7 +235,7 @@ func (rep *Keeper) Close(ctx context.Context) {
 
 // enter registers a call in progress, or fails if the Replicator is not running. The returned context is cancelled
 // when it stops. Close waits until leave is called.
-func (rep *Keeper) enter(ctx context.Context) (_ context.Context, leave func(), err error) {
+func (rep *Replicator) enter(ctx context.Context) (_ context.Context, leave func(), err error) {
 	if !wait.Closed(rep.started) {
 		return nil, nil, problem.Refuse(recipes.ErrNoQuorum, "starting", "the node is still starting", "it is loading its data", "wait for it: peer wait-ready")
 	}
@@ -255,7 +255,7 @@ func errClosed() error {
 		"wait for it with peer wait-ready, and try again")
 }
 
-func (rep *Keeper) run() {
+func (rep *Replicator) run() {
 	if !rep.awaitUse() {
 		return
 	}
@@ -271,7 +271,7 @@ func (rep *Keeper) run() {
 
 // awaitUse waits until etcd has a key for files, or somebody uses files on this node. A client node
 // waits only for local use. awaitUse returns false if the Replicator has stopped.
-func (rep *Keeper) awaitUse() bool {
+func (rep *Replicator) awaitUse() bool {
 	ctx, cancel := context.WithCancel(rep.ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -303,7 +303,7 @@ func (rep *Keeper) awaitUse() bool {
 
 // hasKeys reports whether etcd has any key under filekeys.FilesPrefix. If there is none, hasKeys waits up to
 // rewatchInterval for such a key to appear. It returns false after an error.
-func (rep *Keeper) hasKeys(ctx context.Context) bool {
+func (rep *Replicator) hasKeys(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, rewatchInterval)
 	defer cancel()
 	events := sharedetcd.Watcher(rep.etcd).Watch(ctx, filekeys.FilesPrefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
@@ -324,7 +324,7 @@ func (rep *Keeper) hasKeys(ctx context.Context) bool {
 
 // Current implements filekeys.Node. It returns the local version of the named directory, or the zero Version while
 // that is known to be corrupt.
-func (rep *Keeper) Current(_ context.Context, name string) (filekeys.Version, error) {
+func (rep *Replicator) Current(_ context.Context, name string) (filekeys.Version, error) {
 	r := rep.store.Current(name)
 	if r.Number == 0 || !rep.storesFiles() || !rep.store.IsComplete(name, r.Sum) {
 		return filekeys.Version{}, nil
@@ -334,7 +334,7 @@ func (rep *Keeper) Current(_ context.Context, name string) (filekeys.Version, er
 
 // Watch implements filekeys.Node. It calls notify with the result of Current, at once and after each change. A client
 // node fetches a named directory only while it is watched.
-func (rep *Keeper) Watch(ctx context.Context, name string, notify func(filekeys.Version)) error {
+func (rep *Replicator) Watch(ctx context.Context, name string, notify func(filekeys.Version)) error {
 	if !rep.storesFiles() {
 		return errStorageDisabled()
 	}
@@ -367,7 +367,7 @@ func errStorageDisabled() error {
 		"its files.space is none, or its setting apps gives this application no space for files", "change that and restart the node, or use another machine")
 }
 
-func (rep *Keeper) addWatchers(name string, delta int) {
+func (rep *Replicator) addWatchers(name string, delta int) {
 	rep.mu.Lock()
 	defer rep.mu.Unlock()
 	rep.watchers[name] += delta
@@ -378,11 +378,11 @@ func (rep *Keeper) addWatchers(name string, delta int) {
 }
 
 // changed returns a channel that is closed at the next change of the Replicator's state.
-func (rep *Keeper) changed() <-chan struct{} {
+func (rep *Replicator) changed() <-chan struct{} {
 	rep.mu.Lock()
 	defer rep.mu.Unlock()
 	return rep.notifier.Changed()
 }
 
 // Hold implements filekeys.Node. It protects a version's directory from deletion until the result is called.
-func (rep *Keeper) Hold(dir string) (func(), error) { return store.Hold(dir) }
+func (rep *Replicator) Hold(dir string) (func(), error) { return store.Hold(dir) }

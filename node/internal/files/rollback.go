@@ -11,13 +11,13 @@ import (
 )
 
 // Back implements filekeys.Node.
-func (rep *Keeper) Back(ctx context.Context, name string, t filekeys.Terms) (filekeys.Version, error) {
+func (rep *Replicator) Back(ctx context.Context, name string, t filekeys.Terms) (filekeys.Version, error) {
 	return rep.rollBack(ctx, name, rep.cfg.Name, t)
 }
 
 // rollBack puts the contents of the previous version again. The files that change get later mtimes, or HTTP caches
 // would keep the version that is being undone.
-func (rep *Keeper) rollBack(ctx context.Context, name, by string, t filekeys.Terms) (filekeys.Version, error) {
+func (rep *Replicator) rollBack(ctx context.Context, name, by string, t filekeys.Terms) (filekeys.Version, error) {
 	if !rep.servesFiles() {
 		return rep.forward(ctx, func(ctx context.Context, to Remote) (filekeys.Version, error) {
 			return to.sendChange(ctx, "POST", name+"/back", t, by, nil)

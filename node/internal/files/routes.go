@@ -25,9 +25,9 @@ import (
 // Routes are the control socket's routes for files, in addition to the GET routes that every kind has.
 // No mounted handler has them.
 type Routes struct {
-	Keeper  *Keeper
-	Holds   *api.Holds
-	Streams api.Capacity
+	Replicator *Replicator
+	Holds      *api.Holds
+	Streams    api.Capacity
 
 	forwarded bool // the caller is another node, which names the origin of the put in ?by=
 }
@@ -42,10 +42,10 @@ func (rs Routes) Route(mux api.Mux) {
 
 func (rs Routes) routeChanges(mux api.Mux) {
 	mux.HandleFunc("PUT /v1/files/{name}", rs.handle(rs.changeHandler(func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error) {
-		return rs.Keeper.putTar(r.Context(), name, by, r.Body, t)
+		return rs.Replicator.putTar(r.Context(), name, by, r.Body, t)
 	})))
 	mux.HandleFunc("POST /v1/files/{name}/back", rs.handle(rs.changeHandler(func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error) {
-		return rs.Keeper.rollBack(r.Context(), name, by, t)
+		return rs.Replicator.rollBack(r.Context(), name, by, t)
 	})))
 }
 
@@ -59,7 +59,7 @@ func (rs Routes) handle(serve handler) http.HandlerFunc {
 			writeError(w, err)
 			return
 		}
-		ctx, leave, err := rs.Keeper.enter(r.Context())
+		ctx, leave, err := rs.Replicator.enter(r.Context())
 		if err != nil {
 			writeError(w, err)
 			return
@@ -70,11 +70,11 @@ func (rs Routes) handle(serve handler) http.HandlerFunc {
 		rc.SetReadDeadline(time.Time{})
 		rc.SetWriteDeadline(time.Time{})
 		aborted := make(chan struct{})
-		until := rs.Keeper.ctx
+		until := rs.Replicator.ctx
 		if r.Method == http.MethodPut { // nor from changing to another cluster
-			rs.Keeper.mu.Lock()
-			until = rs.Keeper.epoch.ctx
-			rs.Keeper.mu.Unlock()
+			rs.Replicator.mu.Lock()
+			until = rs.Replicator.epoch.ctx
+			rs.Replicator.mu.Unlock()
 		}
 		stop := context.AfterFunc(until, func() {
 			defer close(aborted)
@@ -98,7 +98,7 @@ func (rs Routes) changeHandler(do func(r *http.Request, name, by string, t filek
 		if err != nil {
 			return err
 		}
-		by := rs.Keeper.cfg.Name
+		by := rs.Replicator.cfg.Name
 		if rs.forwarded {
 			by = r.URL.Query().Get("by")
 		}
@@ -170,7 +170,7 @@ func (rs Routes) serveRemove(w http.ResponseWriter, r *http.Request, name string
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), 10*time.Second)
 	defer cancel()
-	if err := rs.Keeper.Recipes.Files(name).Remove(ctx, o); err != nil {
+	if err := rs.Replicator.Recipes.Files(name).Remove(ctx, o); err != nil {
 		return err
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -180,25 +180,25 @@ func (rs Routes) serveRemove(w http.ResponseWriter, r *http.Request, name string
 // serveCurrent responds with the local version. It needs no quorum.
 func (rs Routes) serveCurrent(w http.ResponseWriter, r *http.Request, name string) error {
 	if !strings.Contains(strings.Join(r.Header.Values("Accept"), ","), "text/event-stream") {
-		v, _ := rs.Keeper.Current(r.Context(), name)
+		v, _ := rs.Replicator.Current(r.Context(), name)
 		web.WriteJSON(w, http.StatusOK, v)
 		return nil
 	}
-	if !rs.Keeper.storesFiles() {
+	if !rs.Replicator.storesFiles() {
 		return errStorageDisabled()
 	}
 	return rs.Streams.Serve(func() {
 		if s, err := api.NewStream(w, r); err == nil {
 			defer s.Close()
-			s.ReportStaleness(rs.Keeper.Recipes)
-			rs.Keeper.Watch(r.Context(), name, func(v filekeys.Version) { s.Event("", "", v) })
+			s.ReportStaleness(rs.Replicator.Recipes)
+			rs.Replicator.Watch(r.Context(), name, func(v filekeys.Version) { s.Event("", "", v) })
 		}
 	})
 }
 
 // serveTar sends the version that this machine has, for programs that cannot read the machine's disk.
 func (rs Routes) serveTar(w http.ResponseWriter, r *http.Request, name string) error {
-	rep := rs.Keeper
+	rep := rs.Replicator
 	for try := 1; ; try++ {
 		current := rep.store.Current(name)
 		if current.Number == 0 || !rep.storesFiles() || !rep.store.IsComplete(name, current.Sum) {

@@ -21,7 +21,7 @@ type Lag struct {
 
 // Lags returns the names that may need an operator's attention. It does no I/O, and may be called on a
 // nil Replicator.
-func (rep *Keeper) Lags() (all []Lag) {
+func (rep *Replicator) Lags() (all []Lag) {
 	if rep == nil {
 		return nil
 	}
@@ -60,7 +60,7 @@ type refusedPut struct {
 // refusalTTL is how long a refusedPut is reported. Only another put can show whether the cause persists.
 const refusalTTL = 20 * time.Second
 
-func (rep *Keeper) recordPut(err error) {
+func (rep *Replicator) recordPut(err error) {
 	if p, ok := errors.AsType[*problem.Error](err); ok && p.Code == "files-copies" {
 		rep.lastRefusal.Store(&refusedPut{p.Problem, time.Now()})
 	} else if err == nil {
@@ -70,7 +70,7 @@ func (rep *Keeper) recordPut(err error) {
 
 // ReplicationProblems returns the error of the last put, if it recently found no second machine. The cause is on other
 // machines, so nothing else on this one would show it. rep may be nil.
-func (rep *Keeper) Uncopied() []problem.Problem {
+func (rep *Replicator) ReplicationProblems() []problem.Problem {
 	if rep == nil {
 		return nil
 	}
@@ -88,7 +88,7 @@ type State struct {
 }
 
 // States returns the names that are in use, and how many bytes were sent and received.
-func (rep *Keeper) States() (all []State, counts store.Counts) {
+func (rep *Replicator) States() (all []State, counts store.Counts) {
 	rep.mu.Lock()
 	for name, ks := range rep.view.names {
 		if ks.now.Sum != "" && rep.storesFiles() && (!rep.cfg.Client || rep.watchers[name] > 0) {

@@ -43,7 +43,7 @@ func newView() view {
 func (v *view) isFresh() bool { return v.filesRev > 0 && v.hasRev > 0 }
 
 // watchPrefix keeps one prefix of the view up to date.
-func (rep *Keeper) watchPrefix(prefix string, rev *int64, apply func(self string, c recipes.Change)) {
+func (rep *Replicator) watchPrefix(prefix string, rev *int64, apply func(self string, c recipes.Change)) {
 	for changes, fresh := range rep.Recipes.Keys(prefix).Watch(rep.ctx) {
 		rep.load.own.Add(int64(len(changes)))
 		rep.mu.Lock()
@@ -123,7 +123,7 @@ func (v *view) hasSource(self string, ver version) bool {
 }
 
 // sources returns the machines from which a version can be fetched.
-func (rep *Keeper) sources(ver version, try int) store.Sources {
+func (rep *Replicator) sources(ver version, try int) store.Sources {
 	return store.Sources{Self: rep.cfg.ID(), Attempt: uint64(try), Transport: rep.transport, Peers: func() (peers []store.Peer) {
 		var addrs map[string]string
 		if rep.app != "" {

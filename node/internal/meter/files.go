@@ -21,7 +21,7 @@ func describeFiles(ch chan<- *prometheus.Desc) {
 }
 
 // collectFiles reports nothing if files are not in use.
-func collectFiles(ch chan<- prometheus.Metric, rep *files.Keeper) {
+func collectFiles(ch chan<- prometheus.Metric, rep *files.Replicator) {
 	if rep == nil {
 		return
 	}

@@ -38,7 +38,7 @@ type Collector struct {
 	// Client is nil while the node is still starting.
 	Client func() *recipes.Client
 	// Files may be nil.
-	Files *files.Keeper
+	Files *files.Replicator
 
 	cluster clusterCache
 }
