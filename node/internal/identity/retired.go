@@ -63,7 +63,7 @@ func (i *Identity) CompareSecrets(chain []*x509.Certificate) (c rules.Clash) {
 }
 
 // ImportNotices stores the notices that an inviter has sent. keep means that this node's own notices still apply.
-func (i *Identity) TakeNotices(pem string, keep bool) {
+func (i *Identity) ImportNotices(pem string, keep bool) {
 	var all pki.Notices
 	if keep {
 		all = i.readNotices()

@@ -204,7 +204,7 @@ func (pr *Pairer) UseGrant(ctx context.Context, g pairing.Grant, at netip.AddrPo
 		return err
 	}
 	r := env.Change{Why: "it has accepted the code of " + g.Name, Apply: func(context.Context) error {
-		pr.Identity.TakeNotices(g.Retired, same)
+		pr.Identity.ImportNotices(g.Retired, same)
 		return p.Write(pr.Dir)
 	}}
 	if roundOne {
