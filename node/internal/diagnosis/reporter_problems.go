@@ -93,7 +93,7 @@ func withCode(code string) func(problem.Problem) bool {
 
 // admitCause reports whether p's cause is new and within the rate limit, and if so records it.
 func (o *openProblem) admitCause(p problem.Problem) bool {
-	fingerprint := incident.Gist(p.What + ": " + p.Why)
+	fingerprint := incident.Fingerprint(p.What + ": " + p.Why)
 	if slices.Contains(o.fingerprints, fingerprint) || (len(o.fingerprints) == causeBurst && time.Since(o.reportedAt) < causeInterval) {
 		return false
 	}
@@ -114,7 +114,7 @@ func (s *Status) machinesNamedIn(ps []problem.Problem) (names []string) {
 			had := len(names)
 			text = countPattern.ReplaceAllString(text, "")
 			for _, m := range s.Members {
-				if !m.Self && (incident.Names(text, DisplayName(m)) || incident.Names(text, m.Address)) {
+				if !m.Self && (incident.Mentions(text, DisplayName(m)) || incident.Mentions(text, m.Address)) {
 					names = append(names, DisplayName(m))
 				}
 			}

@@ -24,14 +24,14 @@ var numberPattern = regexp.MustCompile(`\b(\d+\.\d+\.\d+\.\d+)\b|\b\d[\w.]*`)
 
 // Fingerprint returns the words of the text without counts, ages and ports. They are sorted, since a text may list
 // machines in any order. Texts with the same fingerprint describe the same cause.
-func Gist(text string) string {
+func Fingerprint(text string) string {
 	words := strings.FieldsFunc(numberPattern.ReplaceAllString(text, "$1"), func(r rune) bool { return strings.ContainsRune(" ,:;()", r) })
 	slices.Sort(words)
 	return strings.Join(slices.Compact(words), " ")
 }
 
 // Mentions reports whether the text has that name or address as a whole word.
-func Names(text, name string) bool {
+func Mentions(text, name string) bool {
 	inWord := func(r rune, _ int) bool {
 		return unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("-_.", r)
 	}

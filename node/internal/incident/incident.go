@@ -225,7 +225,7 @@ func causesOf(periods []period) []Cause {
 	var causes []Cause
 	seen := map[[2]string]bool{}
 	for _, c := range slices.Insert(all, 0, main) {
-		if key := [2]string{c.Code, Gist(c.Text)}; !seen[key] {
+		if key := [2]string{c.Code, Fingerprint(c.Text)}; !seen[key] {
 			seen[key], causes = true, append(causes, c.Cause)
 		}
 		if len(causes) == maxCauses {

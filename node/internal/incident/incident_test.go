@@ -147,11 +147,11 @@ func TestFingerprint(t *testing.T) {
 		{"box1 (a), box2: b", "box2 (a), box1: b", true},
 		{"box1 is silent", "box2 is silent", false},
 	} {
-		if (Gist(tt.a) == Gist(tt.b)) != tt.same {
-			t.Errorf("%q and %q", Gist(tt.a), Gist(tt.b))
+		if (Fingerprint(tt.a) == Fingerprint(tt.b)) != tt.same {
+			t.Errorf("%q and %q", Fingerprint(tt.a), Fingerprint(tt.b))
 		}
 	}
-	if Names("box10, a-box1", "box1") || !Names("box10, box1 (x)", "box1") || Names("a", "") {
+	if Mentions("box10, a-box1", "box1") || !Mentions("box10, box1 (x)", "box1") || Mentions("a", "") {
 		t.Error("Names does not look for whole words")
 	}
 }

@@ -117,7 +117,7 @@ func (r *reader) onProblem(e events.Event) {
 		if at < 0 {
 			at, open = len(open), append(open, r.begin(subject, e.Name, e.Time))
 		}
-		p, specific := open[at], subject == r.machine || Names(c.Text, subject) // several problems may have one code
+		p, specific := open[at], subject == r.machine || Mentions(c.Text, subject) // several problems may have one code
 		if specific && p.vague {
 			p.causes = nil
 		}
