@@ -112,7 +112,7 @@ func (pr *Pairer) openPorts() (_ *bootstrap.Sockets, release func(), err error) 
 func (pr *Pairer) Serve(c net.Conn) { pr.invitation.Load().Serve(c) }
 
 // HandlePacket reports whether a packet at the gossip port is for pairing, and handles it if so.
-func (pr *Pairer) Packet(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool {
+func (pr *Pairer) HandlePacket(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool {
 	if !pairing.IsPacket(packet) {
 		return false
 	}
