@@ -51,7 +51,7 @@ func (n *Node) invitationOf(i *pairing.Invitation) Invitation {
 		return Invitation{}
 	}
 	state, by, wrong := i.State()
-	shown := Invitation{Ends: i.Ends.Round(0), State: state}
+	shown := Invitation{Ends: i.Expires.Round(0), State: state}
 	if by.Addr.IsValid() {
 		shown.By = applicantOf(by)
 	}

@@ -50,8 +50,8 @@ type Config struct {
 
 // An Invitation admits one machine. It is safe for concurrent use.
 type Invitation struct {
-	Code Code
-	Ends time.Time // compared by its monotonic clock reading
+	Code    Code
+	Expires time.Time // compared by its monotonic clock reading
 
 	cfg       Config
 	salt      []byte
@@ -70,7 +70,7 @@ func Invite(cfg Config) (_ *Invitation, err error) {
 	i := &Invitation{Code: NewCode(), cfg: cfg, salt: make([]byte, saltLen), state: Open, withdrawn: make(chan struct{})}
 	rand.Read(i.salt)
 	i.tls, _, err = tlsConfigs(i.Code, i.salt)
-	i.Ends = time.Now().Add(TTL)
+	i.Expires = time.Now().Add(TTL)
 	return i, err
 }
 
@@ -83,7 +83,7 @@ func (i *Invitation) State() (state string, by Caller, wrong []Caller) {
 
 // stateLocked returns the state, after checking for expiry.
 func (i *Invitation) stateLocked() string {
-	if (i.state == Open || i.state == Asking) && !time.Now().Before(i.Ends) {
+	if (i.state == Open || i.state == Asking) && !time.Now().Before(i.Expires) {
 		i.state = Expired
 	}
 	return i.state
@@ -206,7 +206,7 @@ func (i *Invitation) decide(c net.Conn, who Caller, req Request) (_ reply, state
 
 // awaitApproval calls Allow, with a context that is cancelled when the caller disconnects or the invitation closes.
 func (i *Invitation) awaitApproval(c net.Conn, who Caller) bool {
-	ctx, cancel := context.WithDeadline(context.Background(), i.Ends)
+	ctx, cancel := context.WithDeadline(context.Background(), i.Expires)
 	c.SetDeadline(time.Time{})
 	var watching sync.WaitGroup
 	watching.Go(func() {

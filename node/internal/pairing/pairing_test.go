@@ -148,7 +148,7 @@ func TestExpiryAndWithdrawal(t *testing.T) {
 	for want, end := range map[string]func(*Invitation){Withdrawn: (*Invitation).Withdraw, Expired: func(i *Invitation) {
 		i.mu.Lock()
 		defer i.mu.Unlock()
-		i.Ends = i.Ends.Add(-TTL)
+		i.Expires = i.Expires.Add(-TTL)
 	}} {
 		i, at := serve(t, Config{})
 		c, o := greet(t, at, i.Code) // an exchange that has begun gets nothing either
