@@ -32,7 +32,7 @@ func Reset(cfg Config) (kept string, err error) {
 	dir := cfg.toEnv().Dir()
 	defer func() { // after the lock is free
 		if kept != "" {
-			records.ChangedStopped(dir, "reset", "")
+			records.RecordOfflineChange(dir, "reset", "")
 		}
 	}()
 	lock, err := dir.Lock()

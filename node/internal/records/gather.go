@@ -42,10 +42,10 @@ type Node interface {
 type Reports struct {
 	*env.Env
 	Node
-	Own      func() *events.Journal
-	Status   func() any          // the node's status, with its problems passed through [RedactProblems]
-	Settings any                 // the redacted configuration
-	Metrics  func() http.Handler // serves GET /metrics
+	LocalJournal func() *events.Journal
+	Status       func() any          // the node's status, with its problems passed through [RedactProblems]
+	Settings     any                 // the redacted configuration
+	Metrics      func() http.Handler // serves GET /metrics
 
 	mutexes sync.Map // for wait.RunDetached, by file name
 }
@@ -82,7 +82,7 @@ func (r *Reports) Serve(ctx context.Context, request []byte) []byte {
 		r.Events.Add(api.ChangeEvent(a.Change.By, a.Change.Text, a.Change.Name, nil))
 	case a.Journal != nil:
 		var j journalResponse
-		if j.Events, err = r.Own().Read(ctx, *a.Journal); err != nil {
+		if j.Events, err = r.LocalJournal().Read(ctx, *a.Journal); err != nil {
 			j.Trouble = "only its newest events are known, since its disk fails: " + err.Error()
 		}
 		resp, _ := json.Marshal(j)

@@ -48,7 +48,7 @@ func (s Stopped) Write(ctx context.Context, w io.Writer) error {
 	self.name = cmp.Or(self.name, "this machine")
 	files := []source{
 		{statusName, func(*Reports, context.Context) ([]byte, error) {
-			return marshalIndent(map[string]any{"name": self.name, "id": self.id, "phase": diagnosis.Stopped, "problems": Problems(s.problems(data))})
+			return marshalIndent(map[string]any{"name": self.name, "id": self.id, "phase": diagnosis.Stopped, "problems": RedactProblems(s.problems(data))})
 		}},
 		{journalName, func(*Reports, context.Context) ([]byte, error) { return journalText(data.journal), data.journalErr }},
 		{versionsName, func(*Reports, context.Context) ([]byte, error) { return marshalIndent(localVersions()) }},
@@ -100,8 +100,8 @@ func (s Stopped) problems(data offlineData) []problem.Problem {
 	return all
 }
 
-// ChangedStopped records a change that this process has made to the directory of a stopped node.
-func ChangedStopped(dir datadir.Dir, command, name string) {
+// RecordOfflineChange records a change that this process has made to the directory of a stopped node.
+func RecordOfflineChange(dir datadir.Dir, command, name string) {
 	if !dir.HasJournal() {
 		return
 	}

@@ -65,7 +65,7 @@ func redact(text string) string {
 }
 
 // RedactProblems returns the problems as an archive may contain them. It omits the advice: docs/problems.md has it.
-func Problems(all []problem.Problem) []problem.Problem {
+func RedactProblems(all []problem.Problem) []problem.Problem {
 	allowed := []problem.Problem{}
 	for _, p := range all {
 		a := problem.Problem{Code: p.Code, What: p.What, Why: redact(p.Why)}
@@ -81,7 +81,7 @@ func redactEvent(e events.Event) events.Event {
 	a := events.Event{ID: e.ID, Time: e.Time, Type: e.Type, Name: e.Name, Fence: e.Fence, By: e.By, About: e.About, Error: redact(e.Error)}
 	switch {
 	case e.Problem != nil:
-		a.Text = Problems([]problem.Problem{*e.Problem})[0].String()
+		a.Text = RedactProblems([]problem.Problem{*e.Problem})[0].String()
 	case slices.Contains(safeTextEvents, e.Type):
 		a.Text = e.Text
 	}

@@ -101,7 +101,7 @@ func profile(name string, form int) ([]byte, error) {
 func (r *Reports) journal(ctx context.Context) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, localTimeout*2/3) // if the disk hangs, the events in memory still go in
 	defer cancel()
-	all, err := r.Own().Read(ctx, time.Time{})
+	all, err := r.LocalJournal().Read(ctx, time.Time{})
 	return journalText(all), err
 }
 
