@@ -149,7 +149,7 @@ func (r *rotation) send(ctx context.Context, m *machine, req bootstrap.SecretReq
 	if !m.rpc.IsValid() {
 		return bootstrap.SecretAnswer{}, errNoAddress
 	}
-	a, err := r.node.Ask(ctx, m.rpc, req)
+	a, err := r.node.Send(ctx, m.rpc, req)
 	if err == nil && a.ID != m.id {
 		return bootstrap.SecretAnswer{}, fmt.Errorf("another node responds at %s", m.rpc)
 	}

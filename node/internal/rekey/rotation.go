@@ -48,7 +48,7 @@ type Changer struct {
 	// TryLock takes the lock of that name in the cluster, or returns recipes.ErrLocked.
 	TryLock func(ctx context.Context, name string) (Held, error)
 	// Send sends a request to the Serve of another node.
-	Ask func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretAnswer, error)
+	Send func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretAnswer, error)
 	// Invite opens an invitation for a change by codes.
 	Invite func(ctx context.Context, allow func(context.Context, pairing.Caller) bool) (*pairing.Invitation, error)
 

@@ -44,7 +44,7 @@ func newFakeCluster(t *testing.T, names ...string) *fakeCluster {
 		e.Identity = identity.Identity{Dir: e.Dir.TLS(), RetiredFile: e.Dir.Retired(), Log: e.Log}
 		b := &fakeNode{t: t, owner: owner, site: s}
 		b.Changer = &Changer{Env: e, Node: b, TryLock: func(context.Context, string) (Held, error) { return s, nil },
-			Ask: func(ctx context.Context, at netip.AddrPort, req bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
+			Send: func(ctx context.Context, at netip.AddrPort, req bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
 				if to := s.boxes[at.Port()-1]; !to.off {
 					return to.Serve(ctx, req), nil
 				}
