@@ -126,7 +126,7 @@ func (b *Backup) plan(ctx context.Context, r *replace.Replacement, m *embed.Memb
 		return err
 	}
 	res.From, res.Warning = r.From, r.Warning
-	res.Lost = replace.LostSince(r.From.Revision, m.Revision())
+	res.Lost = replace.LostRevisions(r.From.Revision, m.Revision())
 	if err := r.Check(m.Status().Quota); err != nil {
 		return err
 	}

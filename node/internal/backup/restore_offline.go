@@ -59,7 +59,7 @@ func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from
 	}
 	r.NoWait = o.NoWait
 	held, known := r.LeaseWait(state.Started || state.Member || corrupt)
-	res.Lost = replace.LostSince(res.From.Revision, known)
+	res.Lost = replace.LostRevisions(res.From.Revision, known)
 	res.Wait = held
 	if o.DryRun {
 		return res, nil
