@@ -318,7 +318,7 @@ func (a *app) reconcile() (problems []problem.Problem) {
 		path := l.Addr().String()
 		reopened, err := a.listen(path)
 		if err != nil {
-			problems = append(problems, *sockets.Gone(path, err))
+			problems = append(problems, *sockets.RemovedProblem(path, err))
 			break
 		}
 		l.Replace(reopened)

@@ -60,11 +60,11 @@ func (w *fileWatcher) reopenSockets() *problem.Problem {
 	if !l.Linked() {
 		if filepath.Dir(w.Sockets.Control) == w.Dir.Path && !exists(w.Dir.Path) {
 			// A new directory would be in the way when an operator restores the old one.
-			return sockets.Gone(w.Sockets.Control, errors.New("it was in the data directory, which is gone"))
+			return sockets.RemovedProblem(w.Sockets.Control, errors.New("it was in the data directory, which is gone"))
 		}
 		reopened, err := w.Sockets.Listen()
 		if err != nil {
-			return sockets.Gone(w.Sockets.Control, err)
+			return sockets.RemovedProblem(w.Sockets.Control, err)
 		}
 		l.Replace(reopened)
 		w.ReportSocketReopened(w.Sockets.Control)
@@ -79,7 +79,7 @@ func (w *fileWatcher) reopenSockets() *problem.Problem {
 		w.ReportSocketReopened(w.Sockets.Etcd)
 	}
 	if err != nil {
-		return sockets.Gone(w.Sockets.Etcd, err)
+		return sockets.RemovedProblem(w.Sockets.Etcd, err)
 	}
 	return nil
 }

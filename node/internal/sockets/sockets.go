@@ -270,7 +270,7 @@ func CheckCreatable(dir string) error {
 }
 
 // RemovedProblem describes a socket that was removed, and cannot be reopened because of err.
-func Gone(path string, err error) *problem.Problem {
+func RemovedProblem(path string, err error) *problem.Problem {
 	why := err.Error()
 	var p *problem.Error
 	if errors.As(err, &p) {
