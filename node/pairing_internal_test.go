@@ -23,7 +23,7 @@ func newTestNodes(t *testing.T, names ...string) (all []*testNode) {
 	var addrs []netip.AddrPort
 	for _, name := range names {
 		b := newTestNode(t, name)
-		b.hook.PairedCall = func() []netip.AddrPort { return addrs }
+		b.hook.InviterAddrs = func() []netip.AddrPort { return addrs }
 		all, addrs = append(all, b), append(addrs, netip.MustParseAddrPort(b.gossipAddr()))
 	}
 	return all

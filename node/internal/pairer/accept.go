@@ -140,8 +140,8 @@ func (pr *Pairer) fetchGrant(ctx context.Context, c pairing.Code, link netip.Add
 // neighbours returns the addresses at which Accept looks for an inviter.
 func (pr *Pairer) neighbours() []netip.AddrPort {
 	switch _, ports := pr.pairedPorts(); {
-	case pr.Hook.PairedCall != nil:
-		return pr.Hook.PairedCall()
+	case pr.Hook.InviterAddrs != nil:
+		return pr.Hook.InviterAddrs()
 	case pr.Hook.PairedListen != "":
 		return nil
 	default:

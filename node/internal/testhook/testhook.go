@@ -30,7 +30,7 @@ type Hook struct {
 	// broadcast to find an inviter. It contacts only the addresses that InviterAddrs returns.
 	PairedListen string
 	PairedPort   int
-	PairedCall   func() []netip.AddrPort
+	InviterAddrs func() []netip.AddrPort
 
 	// CloseOverhead, if set, replaces the usual time that Close may take beyond CloseTimeout.
 	CloseOverhead time.Duration
