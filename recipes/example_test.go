@@ -65,8 +65,8 @@ func ExampleElection_Run() {
 	ctx := context.Background()
 	err := client.Election("vip").Run(ctx, "10.0.0.1", func(ctx context.Context, l *recipes.Leadership) error {
 		fmt.Println("this machine leads, with fence", l.Fence())
-		<-ctx.Done() // lost, in doubt, or wanted elsewhere
-		fmt.Println("it gives way:", context.Cause(ctx))
+		<-ctx.Done() // lost, unconfirmed, or being transferred
+		fmt.Println("stepping down:", context.Cause(ctx))
 		return nil // only now can another lead
 	})
 	log.Print(err)

@@ -24,7 +24,7 @@ func ExampleKeys_Watch() {
 }
 
 func ExampleKeys_Get() {
-	levels := client.Keys("/config/level/") // keep it: later reads ask nobody
+	levels := client.Keys("/config/level/") // reuse it: later reads are local
 	if v, revision := levels.Get("/config/level/mail"); revision != 0 {
 		fmt.Println("log level", string(v))
 	}

@@ -16,7 +16,7 @@ func ExampleNewTopic() {
 
 	alerts := recipes.NewTopic[Alert](n, "alerts")
 	go alerts.Subscribe(ctx, "push-7", func(ctx context.Context, m *recipes.Message[Alert]) error {
-		return push(m.Value) // after an error it is called again, and what follows waits
+		return push(m.Value) // an error retries this message, and blocks later ones
 	}, recipes.SubscribeOptions{RecoverPanics: true, RetryUndecodable: true})
 	id, err := alerts.Publish(ctx, Alert{"the house is on fire"}, recipes.PublishOptions{Path: "home/kitchen"})
 	if err == nil {

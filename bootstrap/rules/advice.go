@@ -151,7 +151,7 @@ func (d *decision) isLossless(c survivor, members []ListEntry) bool {
 func (d *decision) adviseNoQuorum() string {
 	best, ok := d.bestSurvivor()
 	if !ok {
-		return "see which machine has data: peer status there; if none has, restore a snapshot as \"All machines are lost\" in docs/operations.md says"
+		return "see which machine has data: peer status there; if none has, restore a snapshot as \"All machines are lost\" in docs/recovery.md says"
 	}
 	if !best.canTakeOver {
 		if r := d.takeOverVerdict().Refusal; best.id == d.state.ID && r != nil {

@@ -281,7 +281,7 @@ func (g *governor) explainMismatch(t tally) *Reason {
 		r.Cure += "; to keep the data of " + r.names() + " instead, on " + r.Theirs + ": " + discardCommand(against[0].member, t.voters)
 	} else if mayShareFault {
 		r.Cure = "compare the values that you know first, since " + r.Theirs + " may have copied one fault from each other; " + r.Cure +
-			"; to keep the data of " + r.names() + ` instead, switch the others off and go on as "Most machines are lost for good" in docs/operations.md says`
+			"; to keep the data of " + r.names() + ` instead, switch the others off and go on as "Permanent quorum loss" in docs/recovery.md says`
 	}
 	return r
 }

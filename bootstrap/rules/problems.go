@@ -280,7 +280,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	"cluster-lost": func(r Reason) problem.Problem {
 		do := "start its voters; if most of their disks are permanently lost, " +
-			r.cure(quorumLostAdvice) + "; if no machine has the data, see \"All machines are lost\" in docs/operations.md, " +
+			r.cure(quorumLostAdvice) + "; if no machine has the data, see \"All machines are lost\" in docs/recovery.md, " +
 			"or start over with no data: stop the node and run peer reset --data-dir DIR, "
 		if r.Nodes != nil {
 			do += "on " + r.nodeList() + ", then "

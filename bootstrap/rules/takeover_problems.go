@@ -129,7 +129,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{
 			What: "this machine cannot take over",
 			Why:  "it has no full copy of the data",
-			Do:   "switch on a machine that has the data; if all are lost, see \"All machines are lost\" in docs/operations.md",
+			Do:   "switch on a machine that has the data; if all are lost, see \"All machines are lost\" in docs/recovery.md",
 		}
 	},
 	"take-over-blocked": func(r Reason) problem.Problem {

@@ -19,11 +19,11 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// TestRepairs types the blocks of docs/operations.md that repair the data of stopped nodes, as root
+// TestRepairs types the blocks of docs/recovery.md that repair the data of stopped nodes, as root
 // does: the nodes belong to systemd, and run as a user of their own. Without root all is one user.
 func TestRepairs(t *testing.T) {
 	testenv.Long(t)
-	page, err := os.ReadFile("../../docs/operations.md")
+	page, err := os.ReadFile("../../docs/recovery.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,8 +42,8 @@ func TestRepairs(t *testing.T) {
 		title  string
 		before func()
 	}{
-		{"Set a whole cluster back to a snapshot", func() {}},
-		{"Begin anew with damaged data", func() {}},
+		{"Restore a stopped cluster", func() {}},
+		{"Rebuild a corrupt member", func() {}},
 	} {
 		_, section, found := strings.Cut(string(page), "## "+step.title+"\n")
 		if !found {

@@ -57,7 +57,7 @@ func (s *Slot) Refresh() {
 }
 
 // Prove returns nil once a majority has answered, and the write path is open. If only the write path is closed, the
-// error wraps majority.ErrNoWay.
+// error wraps majority.ErrLeaderUnreachable.
 func (s *Slot) Prove(ctx context.Context) error {
 	if _, err := (&routerKV{s}).Range(ctx, &pb.RangeRequest{Key: quorumCheckKey, CountOnly: true}); err != nil {
 		return err

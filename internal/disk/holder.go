@@ -57,7 +57,8 @@ func inUseError(dir string, by lockHolder) error {
 		Code: "dir-in-use",
 		What: fmt.Sprintf("the directory %s is in use", dir),
 		Why:  "another process holds its lock",
-		Do:   fmt.Sprintf("stop the other process (find it with: fuser %s), or give this one its own directory", problem.ShellQuote(filepath.Join(dir, "lock"))),
+		Do: fmt.Sprintf("stop the other process (find it with: fuser %s), or give this one its own directory",
+			problem.ShellQuote(filepath.Join(dir, "lock"))),
 	}
 	switch self := selfHolder(); {
 	case by.process == self.process:

@@ -62,7 +62,8 @@ func TestAssignGolden(t *testing.T) {
 		who = append(who, Hash(fmt.Sprint("box", i)))
 	}
 	weights := []int{1, 1, 1, 1, 3}
-	if got, want := fmt.Sprint(Capacities(12, who, weights), Assign(keys, who, Capacities(12, who, weights))), "[2 2 1 2 5] [4 4 2 4 4 1 4 3 0 0 3 1]"; got != want {
+	got := fmt.Sprint(Capacities(12, who, weights), Assign(keys, who, Capacities(12, who, weights)))
+	if want := "[2 2 1 2 5] [4 4 2 4 4 1 4 3 0 0 3 1]"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 	if got := Assign(keys, who, []int{0, 2, 0, 0, 0}); slices.Max(got) != 1 || len(slices.DeleteFunc(got, func(at int) bool { return at < 0 })) != 2 {

@@ -234,7 +234,8 @@ var filesResource = resource[recipes.FilesInfo]{
 				missing = append(missing, printable(m.Name)+": "+printable(missingReason(m)))
 			}
 		}
-		return []string{f.Name, strconv.FormatInt(f.Number, 10), filekeys.FormatSize(f.Size), orDash(joinFirst(on, 8, " ")), orDash(joinFirst(missing, 3, "; "))}
+		return []string{f.Name, strconv.FormatInt(f.Number, 10), filekeys.FormatSize(f.Size),
+			orDash(joinFirst(on, 8, " ")), orDash(joinFirst(missing, 3, "; "))}
 	},
 	text:  filesText,
 	list:  kinds.Files.List,

@@ -30,7 +30,7 @@ func lockCommand(o Options) *cli.Command {
 			"If this process may have lost the lock, CMD and all processes that it started get TERM\n" +
 			"and then KILL, before another process can hold the lock. The exit code is then 5. If\n" +
 			"this process is killed or suspended, those processes also end before another can hold\n" +
-			"the lock. docs/recipes.md lists the exceptions.\n\n" +
+			"the lock. docs/known-limitations.md lists the exceptions.\n\n" +
 			"The exit code is 3 if the lock was not free in time, 127 if CMD is not found, 126 if\n" +
 			"it cannot be run, 128+n if signal n terminated it. Signals sent to this process are passed\n" +
 			"on to CMD.\n\n" +

@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// TestOperations runs the commands of docs/upgrading.md and docs/operations.md, from top to bottom. What
+// TestOperations runs the commands of upgrading.md, operations.md and recovery.md, from top to bottom. What
 // systemd does is done by nodetest. The sections about a machine that was alone have a cluster of their own.
 func TestOperations(t *testing.T) {
 	testenv.Long(t)
@@ -34,10 +34,14 @@ func TestOperations(t *testing.T) {
 	find := func(title string) int {
 		return slices.IndexFunc(sections, func(s string) bool { return strings.HasPrefix(s, title) })
 	}
+	// The take-over and the restores follow the two-node section. Rebuilding a member needs the larger cluster.
+	recovery := sectionsOf("recovery.md")
+	pause, rebuild := find("Pause voter replacement"), len(recovery)-1
+	sections = slices.Concat(sections[:pause], recovery[:rebuild], sections[pause:pause+1], recovery[rebuild:], sections[pause+1:])
 	// The restore in a running cluster comes last, where it has three voters.
-	running := find("Set keys and settings")
+	running := find("Restore a running cluster")
 	sections = slices.Concat(sections[:running], sections[running+1:], sections[running:running+1])
-	from, to := find("Make a cluster of one machine"), find("Work on machines")
+	from, to := find("Grow a single node"), find("Pause voter replacement")
 	if from < 0 || to < from {
 		t.Fatalf("the sections from %d to %d are about a machine that was alone", from, to)
 	}
@@ -56,33 +60,33 @@ func TestOperations(t *testing.T) {
 func (h *hosts) runSections(sections []string) {
 	// What has happened before a section's commands are of use, and what they must do.
 	before := map[string]func(){
-		"Replace a machine, or its disk": func() { h.c.Wipe(1) },
-		"A machine is lost":              func() { h.c.Kill(2) },
-		"Move the site":                  func() { h.c.Readdress(0, 1, 2, 3) },
-		"Two machines": func() {
+		"Replace a machine":      func() { h.c.Wipe(1) },
+		"Remove a failed member": func() { h.c.Kill(2) },
+		"Change IP addresses":    func() { h.c.Readdress(0, 1, 2, 3) },
+		"Two-node clusters": func() {
 			for i := range 2 {
 				h.c.Configure(i, func(c *node.Config) { c.Voters = 1 })
 			}
 		},
-		"Most machines are lost": h.loseTheVoter,
-		"All machines are lost":  h.loseAll,
-		"Set a whole cluster":    func() { h.snapshotThenWrite(0) },
-		"Set keys and settings":  func() { h.snapshotThenWrite(1) },
+		"Permanent quorum loss":     h.loseTheVoter,
+		"All machines are lost":     h.loseAll,
+		"Restore a stopped cluster": func() { h.snapshotThenWrite(0) },
+		"Restore a running cluster": func() { h.snapshotThenWrite(1) },
 	}
 	after := map[string]string{
-		"See who":               "n1 voter, n2 voter, n3 voter",
-		"Upgrade":               "n1 voter, n2 voter, n3 voter",
-		"Replace a machine, or": "n1 voter, n2 voter, n3 voter",
-		"Add a machine":         "n1 voter, n2 voter, n3 voter, n4 learner",
-		"A machine is lost":     "n1 voter, n2 voter, n3 learner, n4 voter",
-		"Exchange a machine":    "n2 voter, n3 voter, n4 voter",
-		"Make a cluster of one": "n1 voter, n2 voter, n3 voter",
-		"Two machines":          "n1 voter, n2 learner|n1 learner, n2 voter",
-		"Most machines are":     "n1 learner, n2 voter",
-		"All machines are":      "n1 voter, n2 learner",
-		"Set a whole cluster":   "n1 voter, n2 learner",
-		"Begin anew":            "n2 voter, n3 voter, n4 voter",
-		"Move the site":         "n2 voter, n3 voter, n4 voter",
+		"List members":              "n1 voter, n2 voter, n3 voter",
+		"Upgrade":                   "n1 voter, n2 voter, n3 voter",
+		"Replace a machine":         "n1 voter, n2 voter, n3 voter",
+		"Add a machine":             "n1 voter, n2 voter, n3 voter, n4 learner",
+		"Remove a failed member":    "n1 voter, n2 voter, n3 learner, n4 voter",
+		"Decommission":              "n2 voter, n3 voter, n4 voter",
+		"Grow a single node":        "n1 voter, n2 voter, n3 voter",
+		"Two-node clusters":         "n1 voter, n2 learner|n1 learner, n2 voter",
+		"Permanent quorum loss":     "n1 learner, n2 voter",
+		"All machines are":          "n1 voter, n2 learner",
+		"Restore a stopped cluster": "n1 voter, n2 learner",
+		"Rebuild a corrupt":         "n2 voter, n3 voter, n4 voter",
+		"Change IP addresses":       "n2 voter, n3 voter, n4 voter",
 	}
 	for _, s := range sections {
 		title, _, _ := strings.Cut(s, "\n")
@@ -93,18 +97,18 @@ func (h *hosts) runSections(sections []string) {
 		}
 		blocks := shBlock.FindAllStringSubmatch(s, -1)
 		// These sections have no commands for hosts.
-		exempt := []string{"Restore", "Use the cluster from"}
+		exempt := []string{"Restore a snapshot", "Restore a single node", "After a take-over", "Use the cluster from"}
 		if len(blocks) == 0 && !slices.ContainsFunc(exempt, func(p string) bool { return strings.HasPrefix(title, p) }) {
 			h.Errorf("%q has no commands", title)
 		}
 		for _, b := range blocks {
 			h.run(b[1])
 		}
-		if title == "A machine is lost, and one with another address takes its place" {
+		if title == "Remove a failed member" {
 			h.c.Restart(2) // it is found again, and is the new machine of the next section
 			h.run("# on n3\npeer wait-ready --quorum")
 		}
-		if title == "Most machines are lost for good" {
+		if title == "Permanent quorum loss" {
 			h.bringBack(0)
 		}
 		for begins, want := range after {

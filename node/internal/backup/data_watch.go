@@ -71,7 +71,7 @@ func (b *Backup) updateUnsharedProblem() {
 		What: "this machine had changes that the cluster lacks, and has retained them",
 		Why: fmt.Sprintf("another machine took over with a replica that lacked up to %d of this machine's last writes; they are in %s",
 			entries, filepath.Join(b.Dir.Path, kept)),
-		Do: `read them as "Most machines are lost for good" in docs/operations.md says; then, or if they are not needed: peer snapshot rm ` +
+		Do: `read them as "After a take-over" in docs/recovery.md says; then, or if they are not needed: peer snapshot rm ` +
 			problem.ShellQuote(kept),
 	})
 }

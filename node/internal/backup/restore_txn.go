@@ -23,7 +23,7 @@ import (
 )
 
 // offlineRestoreHint is the advice for a restore that one transaction cannot do.
-const offlineRestoreHint = `restore the cluster with all nodes stopped, as "Set a whole cluster back to a snapshot" in docs/operations.md says`
+const offlineRestoreHint = `restore the cluster with all nodes stopped, as "Restore a stopped cluster" in docs/recovery.md says`
 
 // notRestored is what a restore in a running cluster leaves as it is.
 const notRestored = "locks, elections, queues, topics, schedules, services, files, applications, keys on leases"

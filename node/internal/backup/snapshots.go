@@ -53,7 +53,7 @@ type Runner interface {
 }
 
 // Backup takes, lists, deletes and restores the snapshots of one node. Code that changes snapshots calls
-// UseData first.
+// LockData first.
 type Backup struct {
 	*env.Env
 	Node

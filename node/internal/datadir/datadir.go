@@ -149,7 +149,8 @@ func (d Dir) Lock() (*disk.DirLock, error) {
 		return nil, &problem.Error{Problem: p, Err: ErrInUse}
 	}
 	if err != nil {
-		return nil, Refuse("the data directory "+d.Path+" cannot be written", err.Error(), problem.WritableAdvice(d.Path, err)+", or set DataDir elsewhere", err)
+		return nil, Refuse("the data directory "+d.Path+" cannot be written", err.Error(),
+			problem.WritableAdvice(d.Path, err)+", or set DataDir elsewhere", err)
 	}
 	return lock, nil
 }

@@ -37,7 +37,7 @@ func (f Facts) advisePaired(ps []problem.Problem) {
 	for i := range ps {
 		switch p := &ps[i]; {
 		case p.Code == "no-cluster":
-			p.Do = `switch on a paired machine that has the data; if none has it any more, see "All machines are lost" in docs/operations.md; ` +
+			p.Do = `switch on a paired machine that has the data; if none has it any more, see "All machines are lost" in docs/recovery.md; ` +
 				"to run standalone without that data: peer unpair"
 		case code == "":
 		case p.Code == "other-secret":

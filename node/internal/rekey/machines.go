@@ -232,7 +232,7 @@ func (r *rotation) errNotReady() error {
 
 func errStaticSecret(who string) error {
 	return newError("secret-in-files", who+" is not paired", "its secret comes from its configuration, which only you can change",
-		"change the secret in three rounds with also_trust: see \"Change the secret\" in docs/operations.md")
+		"change the secret in three rounds with also_trust: see \"Rotate the secret\" in docs/operations.md")
 }
 
 func newError(code, what, why, do string) error {

@@ -140,7 +140,12 @@ func (t *takeOver) check(ctx context.Context) error {
 
 func (t *takeOver) checkSpace() (err error) {
 	dir := t.n.Dir
-	t.data = &replace.Replacement{Dir: dir, Log: t.n.Log, PeerURL: t.n.Cluster().Own.PeerURL, Retained: memberdir.Kept{Dir: dir.Member(), Log: dir.ExternalWAL()}}
+	t.data = &replace.Replacement{
+		Dir:      dir,
+		Log:      t.n.Log,
+		PeerURL:  t.n.Cluster().Own.PeerURL,
+		Retained: memberdir.Kept{Dir: dir.Member(), Log: dir.ExternalWAL()},
+	}
 	if t.data.From.Size, err = t.data.Retained.Size(); err != nil {
 		return fmt.Errorf("inspect this node's data: %w", err)
 	}

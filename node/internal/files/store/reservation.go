@@ -67,7 +67,8 @@ func (res *reservation) add(bytes, present, inodes int64) error {
 			}
 		}
 		if bytes > 0 && bytes > limit-used {
-			return errOverLimit(fmt.Sprintf("at least %s are needed, %s are in use", filekeys.FormatSize(res.total+bytes), filekeys.FormatSize(used-res.total)), limit)
+			return errOverLimit(fmt.Sprintf("at least %s are needed, %s are in use",
+				filekeys.FormatSize(res.total+bytes), filekeys.FormatSize(used-res.total)), limit)
 		}
 	}
 	if err := res.checkFree(bytes-present, inodes); err != nil {
