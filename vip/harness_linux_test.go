@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	socketVar = "VIP_TEST_SOCKET" // makes the test's program that of a machine
+	socketVar = "VIP_TEST_SOCKET" // makes the test binary run Hold
 	patience  = time.Minute
 )
 
@@ -54,7 +54,7 @@ func check(err error) {
 	}
 }
 
-// A testLAN is machines on a switch, and a client that asks for both addresses all the time.
+// A testLAN is a set of machines on a switch, with a client that continuously probes both addresses.
 type testLAN struct {
 	*lan.LAN
 	t     *testing.T
@@ -88,7 +88,7 @@ func eventually(t *testing.T, what string, cond func() bool) {
 	testenv.Eventually(t, patience, what, cond)
 }
 
-// holder waits until a machine other than not answers in all these ways for both addresses.
+// holder waits until a machine other than except sends all these kinds of reply for both addresses.
 func (s *testLAN) holder(not int, kinds ...lan.Kind) (machine int) {
 	s.t.Helper()
 	since := time.Now()

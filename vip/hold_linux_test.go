@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Whatever befalls the holder, the client reaches the other machine, and the two never answer the same ping.
+// After any fault of the holder, the client reaches the other machine, and the two never answer the same ping.
 func TestNeverTwoHolders(t *testing.T) {
 	testenv.Long(t)
 	s, n := newTestLAN(t, 2), nodetest.New(t)
@@ -41,7 +41,7 @@ func TestNeverTwoHolders(t *testing.T) {
 		{"transferred", transfer, func(int) {}},
 		{"without a link", link(false), link(true)},
 	} {
-		s.until("both machines stand", func() bool { return len(must(n.Election("web").Info(t.Context())).Waiters) > 0 })
+		s.until("both machines are candidates", func() bool { return len(must(n.Election("web").Info(t.Context())).Waiters) > 0 })
 		was := s.holder(-1, lan.Ping)
 		f.harm(was)
 		s.holder(was, lan.Ping, lan.Probe)
@@ -69,7 +69,7 @@ func (s *testLAN) hold(ctx context.Context, source recipes.Source, o Options) (e
 	return err
 }
 
-// While runs with the addresses, and keeps them after its context has ended. They go before the claim does.
+// While keeps the addresses even after its context is cancelled. They are released before the claim is.
 func TestWhile(t *testing.T) {
 	s := newTestLAN(t, 1)
 	look := must(s.open(0, "look", []netip.Prefix{netip.MustParsePrefix("10.98.0.99/24")}, ""))

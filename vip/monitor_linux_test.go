@@ -25,7 +25,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// background runs f until the result is called.
+// background runs f until stop is called.
 func background(f func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -36,8 +36,7 @@ func background(f func(context.Context)) (stop func()) {
 	return func() { cancel(); <-done }
 }
 
-// startMonitor returns a lookout for the name web. shows lets virtual time pass, and then demands a problem with all
-// these texts, or none.
+// startMonitor returns a monitor for the name web. expectAfter advances virtual time, and then expects one problem that contains all the texts, or no problem if there are none.
 func startMonitor(t *testing.T, v *nodetest.VirtualNode) (l *monitor, shows func(time.Duration, ...string)) {
 	meter := &observe.Meter{}
 	l = &monitor{client: v.Process("box", recipes.Options{Meter: meter}).Recipes(), name: "web", addresses: []netip.Addr{ipv4, ipv6}}
@@ -67,7 +66,7 @@ func TestNoHolder(t *testing.T) {
 
 		holder := must(v.Recipes().Election("web").Campaign(t.Context(), ""))
 		shows(3 * time.Second)
-		shows(30 * time.Second) // an unfit standby beside a holder
+		shows(30 * time.Second) // an unhealthy standby while there is a holder
 
 		check(holder.Resign(t.Context()))
 		v.LoseLeader(40 * time.Second)
@@ -75,7 +74,7 @@ func TestNoHolder(t *testing.T) {
 		shows(15 * time.Second)
 		shows(15*time.Second, "vip-no-holder")
 
-		// Leaders that fail at once are no holders.
+		// Leaders that fail immediately do not count as holders.
 		l.setHealthErr(nil)
 		l.setTermErr(errors.New("the disk refuses writes"))
 		for range 10 {
@@ -144,7 +143,7 @@ func TestAddressOfAMember(t *testing.T) {
 		s.hold(ctx, c, Options{Addresses: both, Logger: slog.New(slog.NewTextHandler(log, nil))})
 	})()
 	taken := func() bool { return log.has("acquired the virtual IP") }
-	s.until("Hold says why", func() bool { return log.has("fd98::100 is the address of the member box2") || taken() })
+	s.until("Hold logs why", func() bool { return log.has("fd98::100 is the address of the member box2") || taken() })
 	if taken() {
 		t.Fatal("the member's address was taken")
 	}
@@ -152,7 +151,7 @@ func TestAddressOfAMember(t *testing.T) {
 	s.holder(-1, lan.Ping)
 }
 
-// The address of a node without a member is refused on other machines and on its own, also in another process.
+// A proxy node's address is refused on other machines and on its own, also in another process.
 func TestAdvertisedAddress(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -165,7 +164,7 @@ func TestAdvertisedAddress(t *testing.T) {
 	served := m.Node(m.Add(node.Config{Name: "third", Listen: address, Advertise: address}))
 	dialled := must(node.Dial(t.Context(), m.Node(1).Socket()))
 	defer dialled.Close(t.Context())
-	eventually(t, "the third node is served", func() bool { return served.Status().ServedBy != "" })
+	eventually(t, "the third node is a proxy node", func() bool { return served.Status().ServedBy != "" })
 	for _, c := range []*recipes.Client{served.Recipes(), m.Node(0).Recipes(), dialled} {
 		try := func(address string) error {
 			l := &monitor{client: c, addresses: []netip.Addr{ipv6, netip.MustParseAddr(address)}}
@@ -176,7 +175,7 @@ func TestAdvertisedAddress(t *testing.T) {
 	}
 }
 
-// A list that is late may have the address. A list that is refused, as by an application's socket, never comes.
+// A node list that times out may contain the address. One that is refused, as by an application's socket, will never be available.
 func TestListOfNodesIsLate(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		late := true

@@ -50,7 +50,7 @@ func TestWaitForDevice(t *testing.T) {
 	go func() {
 		ended <- s.hold(ctx, n, Options{Addresses: both, WaitForDevice: true, Logger: slog.New(slog.NewTextHandler(log, nil))})
 	}()
-	s.until("Hold says that it waits", func() bool { return log.has("waits for a device") || len(ended) > 0 })
+	s.until("Hold logs that it waits", func() bool { return log.has("waits for a device") || len(ended) > 0 })
 	if len(ended) > 0 {
 		t.Fatal("Hold has returned")
 	}
@@ -121,12 +121,11 @@ func (s *testLAN) hasOwnAddresses() {
 	routes, err := s.Machines[0].IP("route get 10.98.0.200", "route get 10.95.0.1", "route get fd98::200", "route get fibmatch fd98::200")
 	own := strings.Count(routes, "src 10.98.0.1 ") == 2 && strings.Contains(routes, "src fd98::1 ")
 	if !own || strings.Contains(routes, "expires") {
-		s.t.Errorf("the machine's own addresses or routes are harmed (%v):\n%s", err, routes)
+		s.t.Errorf("the machine's own addresses or routes have changed (%v):\n%s", err, routes)
 	}
 }
 
-// A slowSocket is a real netlink socket. Its process is stopped once, when the kernel has made the first part of
-// an answer.
+// A slowSocket is a real netlink socket that simulates one process pause, after the kernel has built the first part of a response.
 type slowSocket struct {
 	netlink.Socket
 	fd        int
@@ -169,7 +168,7 @@ func TestInterruptedList(t *testing.T) {
 	defer unix.Close(slow.fd)
 	web.route = netlink.NewConn(slow, 0)
 	if err := web.release(); err != nil || s.has(0) {
-		t.Errorf("the end returns %v, and leaves:\n%s", err, s.ip(0, "address show lan0"))
+		t.Errorf("release returns %v, and leaves:\n%s", err, s.ip(0, "address show lan0"))
 	}
 }
 

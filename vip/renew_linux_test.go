@@ -20,8 +20,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// newGatedLAN returns a site whose two machines have the addresses permanently. Machine 0 has a gate for the shortest
-// TTL.
+// newGatedLAN returns a LAN whose two machines have the addresses permanently. Machine 0 has a gate for the shortest TTL.
 func newGatedLAN(t *testing.T) (*testLAN, *machine) {
 	s := newTestLAN(t, 2)
 	m := must(s.open(0, "web", both, "lan0"))
@@ -41,7 +40,7 @@ func (s *testLAN) openGate(g *gate) (deadline time.Time) {
 		for {
 			deadline = time.Now().Add(200 * time.Millisecond)
 			if errors.Is(g.renew(fixedLease(deadline).Deadline), errDeadline) {
-				continue // the last renewal must have been in time, or it has mended nothing
+				continue // the last renewal must be in time, or it repairs nothing
 			}
 			if !wait.Sleep(ctx, 20*time.Millisecond) {
 				return
@@ -64,7 +63,7 @@ func setClockBack(g gate) {
 	}
 }
 
-// wakeFromSleep gives the element a whole timeout, as if it had stood still.
+// wakeFromSleep gives the element a full timeout, as if its timer had been suspended.
 func wakeFromSleep(g gate) {
 	g.ticket = uint32(time.Now().UnixMicro())<<4 | 1<<31
 	for _, family := range families {
@@ -105,7 +104,7 @@ func TestStopAtEachStep(t *testing.T) {
 			s, m := newGatedLAN(t)
 			check(s.Plug(0, 1))
 			g, plain := m.gate, *m.gate
-			const steps = 1 + 3*5 // a look at the clock; for each family another, and before and after two frames
+			const steps = 1 + 3*5 // one clock read; for each family another, and before and after two frames
 			for stop := 1; stop <= steps; stop++ {
 				check(g.install(true))
 				g.installed = false // so the first stop is just before a commit
@@ -204,7 +203,7 @@ func TestNoCommits(t *testing.T) {
 	s.holder(-1, lan.Ping)
 }
 
-// A holder whose gate cannot be renewed gives way.
+// A holder whose gate cannot be renewed steps down.
 func TestLostFrames(t *testing.T) {
 	testenv.Long(t)
 	_, m := newGatedLAN(t)
@@ -279,7 +278,7 @@ func TestFirewallChanges(t *testing.T) {
 		<-time.After(time.Until(s.openGate(m.gate)))
 		s.expectUnreachable(m, fmt.Sprintf("the deadline has passed after %.60q", change))
 		if commits(m.gate) != mended {
-			t.Errorf("the commits go on after %.60q", change)
+			t.Errorf("the commits continue after %.60q", change)
 		}
 	}
 	s.nft("flush ruleset\n" + saved)

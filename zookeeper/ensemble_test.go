@@ -20,14 +20,14 @@ func createTTL(path string) testRequest {
 	return testRequest{wire.CreateTTL, create(path, "", 5).body.Int64(ttl.Milliseconds())}
 }
 
-// skewed starts a port whose clock is wrong by so much.
+// skewed starts a port with the given clock skew.
 func (s *testCluster) skewed(name string, by time.Duration) *testPort {
 	s.skew = by
 	defer func() { s.skew = 0 }()
 	return s.port(name)
 }
 
-// clockError creates a TTL node through a port, and returns how wrong its time is.
+// clockError creates a TTL znode through the port and returns the error of its ctime.
 func (p *testPort) clockError(path string) time.Duration {
 	c := p.connect()
 	defer c.do(bye)
@@ -123,7 +123,7 @@ func TestMonitorsSeeOneLeader(t *testing.T) {
 				state := p.mntrValue("zk_server_state")
 				got = append(got, state+p.mntrValue("zk_synced_followers"))
 				if !strings.Contains(p.command("srvr"), "Mode: "+state+"\n") {
-					s.Errorf("srvr does not say %s", state)
+					s.Errorf("srvr does not report %s", state)
 				}
 			}
 			if strings.Join(got, " ") != want {

@@ -53,7 +53,7 @@ func withCluster(t *testing.T, seeds int, f func(s *testCluster)) {
 	})
 }
 
-// eventually waits for a condition, for at most that long in virtual time.
+// eventually polls cond until it is true. The timeout is in virtual time.
 func (s *testCluster) eventually(timeout time.Duration, what string, holds func() bool) {
 	s.Helper()
 	for end := time.Now().Add(timeout); !holds(); time.Sleep(100 * time.Millisecond) {
@@ -73,7 +73,7 @@ func (s *testCluster) keys(prefix string) int64 {
 	return resp.Count
 }
 
-// A testPort is Serve in a process of its own. A test can come between it and the store.
+// A testPort runs Serve in a simulated process. A test can intercept its calls to the store.
 type testPort struct {
 	*nodetest.Process
 	site     *testCluster
@@ -83,9 +83,9 @@ type testPort struct {
 	stop     func()
 	problems atomic.Pointer[[]Problem]
 	loads    atomic.Int64
-	skew     atomic.Int64 // how wrong its wall clock is
+	skew     atomic.Int64 // of its wall clock
 	streams  atomic.Int64 // for keep-alives
-	checks   atomic.Int64 // linearizable reads that prove a majority
+	checks   atomic.Int64 // linearizable reads that confirm the quorum
 
 	onTxn     atomic.Pointer[func(ctx context.Context, key string, commit commit) (*clientv3.TxnResponse, error)]
 	failsGet  atomic.Pointer[string] // the key whose next read fails
@@ -162,7 +162,7 @@ func (p *testPort) mntrValue(name string) string {
 	return value
 }
 
-// tap lets f decide about each transaction. key is that of its first operation.
+// tap makes f intercept each transaction. key is that of its first operation.
 func (p *testPort) tap(f func(ctx context.Context, key string, commit commit) (*clientv3.TxnResponse, error)) {
 	p.onTxn.Store(&f)
 }
@@ -178,7 +178,7 @@ func (p *testPort) refuse(f func(ctx context.Context, key string) bool) (end fun
 	return func() { p.onTxn.Store(nil) }
 }
 
-// holdWatch keeps the responses of the watch from the port, until the returned function is called.
+// holdWatch withholds watch responses from the port until release is called.
 func (p *testPort) holdWatch() (release func()) {
 	released := make(chan struct{})
 	hold := func(ctx context.Context, _ *clientv3.WatchResponse) {
@@ -268,7 +268,7 @@ func (l tappedLease) KeepAliveOnce(ctx context.Context, id clientv3.LeaseID) (*c
 	return resp, err
 }
 
-// tappedStreams sends the keep-alives of a stream one by one, so that they meet the faults of the process.
+// tappedStreams sends a stream's keep-alives as single calls, so that injected faults apply to them.
 type tappedStreams struct {
 	pb.LeaseClient
 	port  *testPort
@@ -299,7 +299,7 @@ func (t *tappedStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 	return &pb.LeaseKeepAliveResponse{Header: resp.ResponseHeader, ID: t.asked, TTL: resp.TTL}, nil
 }
 
-// A client is a ZooKeeper client without any cleverness. It pings each second.
+// A client is a minimal ZooKeeper client. It pings every second.
 type client struct {
 	*testing.T
 	work    *sync.WaitGroup
@@ -308,7 +308,7 @@ type client struct {
 	packets chan packet // is closed when the connection ends
 	heardAt atomic.Pointer[time.Time]
 	silent  atomic.Bool
-	events  []string // those that next has passed over
+	events  []string // collected by next
 }
 
 type packet struct {
@@ -382,7 +382,7 @@ func (c *client) handshake(sock net.Conn) error {
 	return nil
 }
 
-// An testRequest is a request without its number.
+// A testRequest is a request without its xid.
 type testRequest struct {
 	op   wire.Op
 	body wire.Writer
@@ -432,7 +432,7 @@ func (c *client) next() (p packet, ok bool) {
 		select {
 		case p, ok = <-c.packets:
 		case <-time.After(10 * time.Minute):
-			c.Error("no answer in ten minutes")
+			c.Error("no response in ten minutes")
 		}
 		if !ok {
 			return p, false
@@ -453,7 +453,7 @@ func (c *client) expect(code wire.Code) packet {
 	c.Helper()
 	p, ok := c.next()
 	if !ok || p.code != code {
-		c.Fatalf("answer %d has the code %d, want %d; connected: %v", p.xid, p.code, code, ok)
+		c.Fatalf("response %d has the code %d, want %d; connected: %v", p.xid, p.code, code, ok)
 	}
 	return p
 }
@@ -496,7 +496,7 @@ func (c *client) expectEvents(want ...string) {
 	c.events = nil
 }
 
-// isClosed reports whether the server has closed the connection. It passes over answers.
+// isClosed reports whether the server has closed the connection. It discards pending responses.
 func (c *client) isClosed() bool {
 	for {
 		select {

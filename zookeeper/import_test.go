@@ -104,15 +104,15 @@ func TestImport(t *testing.T) {
 		t.Fatalf("%+v, %v", done, err)
 	}
 	if done.Restricted != 1 || done.FirstRestricted != "/secret" {
-		t.Errorf("the ACL that the port now enforces is not told: %+v", done)
+		t.Errorf("the ACL that the port now enforces is not reported: %+v", done)
 	}
 	c = to.connect("/secret")
 	if got := c.describe(paths); !slices.Equal(got, want) {
-		t.Errorf("the copy differs:\n%.300s\n%.300s", got, want)
+		t.Errorf("the imported tree differs:\n%.300s\n%.300s", got, want)
 	}
 	c.fails(get("/secret/mine"), wire.NoNode)
 	if next := c.do(create("/q/n", "", sequential)); next.zxid <= done.Zxid || next.Text() != fmt.Sprintf("/q/n%010d", importBatchSize+2) {
-		t.Errorf("numbers or zxids do not go on: %+v after %+v", next, done)
+		t.Errorf("numbers or zxids do not continue: %+v after %+v", next, done)
 	}
 	c.do(bye)
 	refused(from.address, bob, ErrInUse, "260 znodes")
@@ -135,7 +135,7 @@ func TestImportRefusesASourceThatChanges(t *testing.T) {
 	}
 }
 
-// A interferingConn does something before the third write: the first is a sync, and the second asks for the root.
+// An interferingConn calls interfere before the third write. The first is a sync, and the second reads the root.
 type interferingConn struct {
 	net.Conn
 	writes int

@@ -45,7 +45,7 @@ func TestRetriedEntryIsAppliedOnce(t *testing.T) {
 		release()
 		c.expect(wire.OK)
 		if got := versionOf(c.do(catchUp, get("/n"))); got != 1 {
-			s.Errorf("the write has counted %d times", got)
+			s.Errorf("the write was applied %d times", got)
 		}
 	})
 }
@@ -66,7 +66,7 @@ func TestLateAttemptAfterCheckpointIsIgnored(t *testing.T) {
 		c.fill(80)
 		s.eventually(5*time.Second, "a checkpoint", func() bool { return s.keys(logKeys) == 0 })
 		if resp, err := (<-late)(context.Background()); err != nil || resp.Succeeded {
-			s.Errorf("the late try was put again (%v)", err)
+			s.Errorf("the late attempt was committed (%v)", err)
 		}
 	})
 }
@@ -204,10 +204,10 @@ func TestDivergedNodeReloads(t *testing.T) {
 			s.Fatal("the entry was not garbled")
 		}
 		c.fill(80)
-		s.eventually(5*time.Second, "the node hangs up", misled.isClosed)
+		s.eventually(5*time.Second, "the node disconnects", misled.isClosed)
 		misled.moveTo(b)
 		if !misled.has("/right") {
-			s.Error("the wrong tree lives on")
+			s.Error("the diverged tree was not reloaded")
 		}
 	})
 }
@@ -235,7 +235,7 @@ func TestRemovedDataLeavesAnEmptyTree(t *testing.T) {
 		c := a.connect()
 		c.do(create("/n", "", persistent))
 		s.Server().Delete(context.Background(), "", clientv3.WithPrefix())
-		s.eventually(time.Second, "the node hangs up", c.isClosed)
+		s.eventually(time.Second, "the node disconnects", c.isClosed)
 		if err := c.handshake(a.dial()); !errors.Is(err, errExpired) || a.connect().has("/n") {
 			s.Errorf("the tree or the session is still there: %v", err)
 		}
@@ -255,10 +255,10 @@ func TestDataThatCannotBeUsedClosesThePort(t *testing.T) {
 			s.Server().Put(context.Background(), key, string(value))
 			s.Elapse(time.Minute)
 			if !c.isClosed() || !a.hasProblem("zookeeper-closed", advice) || a.command("ruok") != "" {
-				s.Errorf("the port goes on, with the problems %v", a.problems.Load())
+				s.Errorf("the port still serves, with the problems %v", a.problems.Load())
 			}
 			s.Server().Delete(context.Background(), key)
-			s.eventually(2*reloadDelay, "the problem ends", func() bool { return !a.hasProblem("zookeeper-closed", "") })
+			s.eventually(2*reloadDelay, "the problem clears", func() bool { return !a.hasProblem("zookeeper-closed", "") })
 			a.connect()
 		})
 	}
@@ -287,7 +287,7 @@ func TestAPanicClosesOnlyThePort(t *testing.T) {
 		c.send(create("/n", "", persistent))
 		s.eventually(time.Second, "a problem", func() bool { return a.hasProblem("zookeeper-closed", "bug") })
 		if !c.isClosed() {
-			s.Error("the connection stays")
+			s.Error("the connection is still open")
 		}
 	})
 }
@@ -296,12 +296,12 @@ func TestEachNodeRecordsItsFormat(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		s.port("a").connect()
 		if noted, _ := s.Server().Get(context.Background(), "zookeeper/port/a"); len(noted.Kvs) != 1 || string(noted.Kvs[0].Value) != "2" {
-			s.Errorf("the note: %v", noted.Kvs)
+			s.Errorf("the format key: %v", noted.Kvs)
 		}
 	})
 }
 
-// A full store takes only the writes that have the mark for its reserve.
+// A full store accepts only the writes that may use its reserve.
 func TestLocksAreReleasedWhileTheStoreIsFull(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		s.quota = smallQuota
@@ -375,7 +375,7 @@ func TestAFloodIsSlowedDownAndNotStopped(t *testing.T) {
 		if sum := each[0] + each[1] + each[2]; sum > 9*budget/2 || sum < 3*budget || slices.Min(each) < budget/3 {
 			s.Errorf("in three minutes the nodes have written %v bytes, with a budget of %d", each, budget)
 		}
-		s.eventually(3*time.Minute, "the problem ends", func() bool { return !ports[0].hasProblem("zookeeper-paced", "") })
+		s.eventually(3*time.Minute, "the problem clears", func() bool { return !ports[0].hasProblem("zookeeper-paced", "") })
 	})
 }
 
@@ -484,7 +484,7 @@ func TestNothingIsLostOrDoubledUnderFaults(t *testing.T) {
 		want := s.port("judge").mntrValue("zk_quorate_tree_sum")
 		for i := range ports {
 			if got := ports[i].Load().mntrValue("zk_quorate_tree_sum"); got != want || s.keys(treeKeys) == 0 {
-				s.Errorf("port %d has the sum %q, not %q; the checkpoint has %d parts", i, got, want, s.keys(treeKeys))
+				s.Errorf("port %d has the checksum %q, not %q; the checkpoint has %d parts", i, got, want, s.keys(treeKeys))
 			}
 		}
 	})

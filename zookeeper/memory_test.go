@@ -49,7 +49,7 @@ func (p *testPort) slowReader() slowReader {
 	return slowReader{&client{sock: sock}}
 }
 
-// read takes that many responses, with a pause after each 32 KiB. It reports whether they came, in their order.
+// read consumes that many responses, pausing after each 32 KiB. It reports whether all arrived in order.
 func (c slowReader) read(answers int, delay time.Duration) bool {
 	for want := int32(1); want <= int32(answers); {
 		var head [8]byte
@@ -141,7 +141,7 @@ func TestSlowReadersWait(t *testing.T) {
 			start := time.Now()
 			c.do(get("/"), catchUp)
 			if time.Since(start) > 0 {
-				s.Error("a small answer has waited")
+				s.Error("a small response has waited")
 			}
 			readers.Wait()
 		})
@@ -179,7 +179,7 @@ func TestStalledReadersAreEvicted(t *testing.T) {
 		start := time.Now()
 		c.do(get("/n"))
 		if time.Since(start) == 0 || time.Since(start) > testTimeout {
-			s.Errorf("a large answer has waited for %v", time.Since(start))
+			s.Errorf("a large response has waited for %v", time.Since(start))
 		}
 	})
 }

@@ -34,11 +34,11 @@ func TestTheNodeShowsAFullTree(t *testing.T) {
 	testenv.Long(t)
 	n, p := inNode(t, node.App{Quota: smallQuota})
 	p.connect("/").fails(create("/large", strings.Repeat("x", smallQuota/treeShare), persistent), wire.SystemError)
-	for end := time.Now().Add(time.Minute); !slices.ContainsFunc(n.Status().Problems,
-		func(p Problem) bool { return p.Code == "app-quota" }); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("problems: %v", n.Status().Problems)
-		}
+	hasQuotaProblem := func() bool {
+		return slices.ContainsFunc(n.Status().Problems, func(p Problem) bool { return p.Code == "app-quota" })
+	}
+	if !testenv.Poll(time.Minute, hasQuotaProblem) {
+		t.Fatalf("problems: %v", n.Status().Problems)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A server that starts has an empty bucket. So the others find a debt for as long as it writes all that it may.
+// A new server starts with an empty bucket, so the others see a deficit for as long as it writes at its full rate.
 func TestAServerThatStartsInAFloodStarvesNoOther(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		s.quota = smallQuota

@@ -56,7 +56,7 @@ func TestASessionExpiresWhileNoPortRuns(t *testing.T) {
 			a.Crash()
 			s.Elapse(2 * testTimeout)
 			if s.port("a").connect().has("/mine") {
-				s.Error("the ephemeral stays")
+				s.Error("the ephemeral znode still exists")
 			}
 		})
 	}
@@ -89,7 +89,7 @@ func TestFailedRenewalDisconnectsInTime(t *testing.T) {
 			c.do(create("/mine", "", ephemeral))
 			befall(a)
 			b.connect()
-			s.eventually(testTimeout/2+time.Second, name+": the node hangs up", c.isClosed)
+			s.eventually(testTimeout/2+time.Second, name+": the node disconnects", c.isClosed)
 			c.moveTo(b)
 			if !c.has("/mine") {
 				s.Errorf("%s: the session has not survived", name)
@@ -163,7 +163,7 @@ func TestRequestsKeepTheirOrder(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		c := s.port("a").connect()
 		asks := []testRequest{create("/n", "", persistent)}
-		for i := range 1500 { // more than an entry or the line takes
+		for i := range 1500 { // more than fit into an entry or the queue
 			asks = append(asks, set("/n", fmt.Sprint(i)), get("/n"))
 		}
 		c.send(asks...)
@@ -182,7 +182,7 @@ func TestAnEventComesBeforeItsData(t *testing.T) {
 		c.do(create("/n", "", persistent), watch(wire.GetData, "/n"))
 		c.do(set("/n", "x"))
 		if fmt.Sprint(c.events) != "[changed /n]" {
-			s.Errorf("events before the answer: %v", c.events)
+			s.Errorf("events before the response: %v", c.events)
 		}
 	})
 }
@@ -348,7 +348,7 @@ func TestFourLetterCommands(t *testing.T) {
 		}
 		a.LoseLeader(time.Minute)
 		if a.command("srvr") != notServing {
-			s.Error("a node without a majority says that it serves")
+			s.Error("a node without a majority reports that it is serving")
 		}
 	})
 }
@@ -375,7 +375,7 @@ func TestChildrenAreListedInOneOrder(t *testing.T) {
 			if exists[name] {
 				change = remove("/p/" + name)
 			}
-			if random.IntN(3) == 0 { // a multi that is taken back
+			if random.IntN(3) == 0 { // a multi that is rolled back
 				change = testRequest{
 					wire.Multi,
 					append(append(wire.Writer{}.Part(change.op), change.body...).Part(wire.Delete), remove("/none").body...).NoMoreParts(),
@@ -466,7 +466,7 @@ func TestNoQuorumRejectsNewSessions(t *testing.T) {
 		}
 		for range 5 {
 			if took := closedAfter(a, wire.Handshake{Timeout: 30000}) + closedAfter(a, known.hello) + closedAfter(late, known.hello); took > 0 {
-				s.Errorf("newcomers have waited for %v", took)
+				s.Errorf("new clients have waited for %v", took)
 			}
 			s.Elapse(10 * time.Second)
 		}
@@ -516,7 +516,7 @@ func TestStreamIsReusedOnlyAfterResponse(t *testing.T) {
 		s.Elapse(2*time.Second + 10*time.Millisecond) // the next renewal is due at once
 		c.do(get("/"))
 		if a.streams.Load() != 2 {
-			s.Errorf("after a late answer there were %d streams", a.streams.Load())
+			s.Errorf("after a late response there were %d streams", a.streams.Load())
 		}
 	})
 }

@@ -60,7 +60,7 @@ func TestKeysOfEachFormatOpen(t *testing.T) {
 		session := s.tree.Session(rec.Session)
 		if fmt.Sprint(s.tree.Checksum()) != rec.Sum || session == nil ||
 			fmt.Sprint(session.Ephemerals()) != "[/first /second /third]" || len(s.urgent.queue) > 0 {
-			t.Errorf("format %d: the sum is %d, not %s; the session is %+v; %d sessions would expire",
+			t.Errorf("format %d: the checksum is %d, not %s; the session is %+v; %d sessions would expire",
 				format, s.tree.Checksum(), rec.Sum, session, len(s.urgent.queue))
 		}
 	}

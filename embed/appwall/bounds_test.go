@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A producer fills the quota. Then a worker and a subscriber come, and what frees space works.
+// After a producer has filled the quota, workers, subscribers and calls that free space still work.
 func TestFullQuotaIsDrained(t *testing.T) {
 	t.Parallel()
 	ctx, n := testContext(t), start(t, node.App{Name: "shop", Quota: 64 << 10})
@@ -65,7 +65,7 @@ func create(r *pb.WatchCreateRequest) *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}
 }
 
-// Past a bound the refusal names it, and the application continues.
+// A request that exceeds a limit gets an error that names the limit, and the application keeps working.
 func TestBounds(t *testing.T) {
 	t.Parallel()
 	ctx, n := testContext(t), start(t, node.App{Name: "shop"})
@@ -136,7 +136,7 @@ func TestManyStreams(t *testing.T) {
 			conn = connect(t, n, "shop")
 		}
 		stream := must(pb.NewWatchClient(conn).Watch(ctx))
-		_ = stream.Send(create(&pb.WatchCreateRequest{Key: []byte("k")})) // Recv tells why
+		_ = stream.Send(create(&pb.WatchCreateRequest{Key: []byte("k")})) // Recv returns the error
 		if _, err := stream.Recv(); err != nil {
 			if i < 8000 || !strings.Contains(err.Error(), "8192 open streams") {
 				t.Fatalf("stream %d: %v", i, err)

@@ -74,7 +74,7 @@ func TestLargeRequestRejectedEarly(t *testing.T) {
 	}
 	w.memory.reserved.TryAcquire(maxReservedBytes-512<<10, maxReservedBytes)
 	if err := put(1 << 20); !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
-		t.Errorf("a request without room: %v", err)
+		t.Errorf("a request that does not fit: %v", err)
 	}
 	check(put(400 << 10))
 	check(put(400 << 10))

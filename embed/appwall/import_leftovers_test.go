@@ -44,7 +44,7 @@ func TestImportNamesLargeKeys(t *testing.T) {
 	}
 }
 
-// Keys of the v2 API are found in the snapshot of that store, and in the log after it.
+// Keys of the v2 API are found in the v2 store's snapshot and in the later WAL entries.
 func TestImportNamesV2Keys(t *testing.T) {
 	t.Parallel()
 	for file, want := range map[string]string{"v2-keys": `served: "/late/leader" "/old/config" "/queue";`, "etcd-3.4": ""} {
@@ -96,7 +96,7 @@ func TestImportCorrupt(t *testing.T) {
 			}
 		}
 		if refused == 0 {
-			t.Errorf("etcd %s: no damage was found", version)
+			t.Errorf("etcd %s: no corruption was detected", version)
 		}
 	}
 }

@@ -70,8 +70,7 @@ func wantRefusal(t *testing.T, code string, _ node.Restored, err error) {
 	}
 }
 
-// After random calls, a stock etcd's data is imported. The application answers alike at every revision. The
-// database is an old copy, so half of the calls are only in the log. Then the same goes back through a snapshot.
+// A stock etcd's data is imported after random calls, and the application returns the same keys at every revision. The database file is stale, so half of the calls are only in the WAL. A snapshot then exports the data again.
 func TestImportAndBack(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -180,7 +179,7 @@ func unpack(t *testing.T, file string) string {
 	}
 }
 
-// Older versions are read, as they were left by a kill. A write that was forbidden stays so.
+// The data of older etcd versions is readable after a kill. A write that was denied is not replayed.
 func TestReadOlderEtcds(t *testing.T) {
 	t.Parallel()
 	files := must(filepath.Glob("testdata/etcd-*.tar.gz"))
@@ -214,7 +213,7 @@ func TestReadOlderEtcds(t *testing.T) {
 	}
 }
 
-// What could lose writes, leave two stores or let strangers in is refused, and leaves no data behind.
+// An import that could lose writes, leave two live stores or drop access control fails and leaves no data.
 func TestImportRefused(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -271,7 +270,7 @@ func TestImportRefused(t *testing.T) {
 	try("import-corrupt", importConfig(t), old, node.RestoreOptions{App: "patroni"})
 }
 
-// An import that was cut off before its commit leaves no data, and one after it all.
+// An import that is interrupted before its commit leaves no data. After the commit, it leaves all of it.
 func TestImportInterrupted(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

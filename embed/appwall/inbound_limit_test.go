@@ -39,7 +39,7 @@ func frame(kind, flags byte, stream uint32, payload ...byte) []byte {
 	return append(binary.BigEndian.AppendUint32(head, stream), payload...)
 }
 
-// Only requests that have arrived in part count, and past the bound only a connection that holds much is closed.
+// Only partly received requests count. Above the limit, only connections that buffer much are closed.
 func TestInboundLimit(t *testing.T) {
 	opened, half := frame(frameHeaders, 0, 1, 9, 9), frame(frameData, 0, 1, 0, 0, 0, 0, 4, 'a', 'b')
 	for name, c := range map[string]struct {
@@ -62,7 +62,7 @@ func TestInboundLimit(t *testing.T) {
 			}
 			conn.Close()
 			if total.Load() != 0 {
-				t.Errorf("%s: %d bytes stay", name, total.Load())
+				t.Errorf("%s: %d bytes are still counted", name, total.Load())
 			}
 		}
 	}
@@ -114,7 +114,7 @@ func TestUnreadJSON(t *testing.T) {
 			})).ServeHTTP(out, httptest.NewRequest("POST", "/", bytes.NewReader(make([]byte, c.size))))
 		}()
 		if (out.Body.Len() == c.size) != c.passes || m.inbound.Load() != c.arriving || m.unread.Load() != c.unread {
-			t.Errorf("%+v: %d bytes answered; %d and %d are counted", c, out.Body.Len(), m.inbound.Load(), m.unread.Load())
+			t.Errorf("%+v: %d response bytes; %d and %d are counted", c, out.Body.Len(), m.inbound.Load(), m.unread.Load())
 		}
 	}
 }

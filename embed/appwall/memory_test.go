@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// Writes that free space pass a quota that is used up, but the mark buys no more than twice the reserve.
+// Writes that free space are admitted when the quota is exhausted, but only up to twice the reserve.
 func TestReserveIsBounded(t *testing.T) {
 	for _, stays := range []bool{false, true} {
 		const before = 5 << 20 // the quota was lowered
@@ -61,16 +61,16 @@ func TestUnsentResponses(t *testing.T) {
 	short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	if _, err := w.trackUnsent(short, answer); err == nil {
-		t.Error("a fifth answer does not wait")
+		t.Error("a fifth response does not wait")
 	}
 	if _, err := w.trackUnsent(short, &pb.PutResponse{}); err != nil {
-		t.Errorf("a small answer: %v", err)
+		t.Errorf("a small response: %v", err)
 	}
 	var sent mem.BufferSlice
 	sent, _ = strictCodec{}.Marshal(stuck[0])
 	sent.Free()
 	if !w.memory.unsent.TryAcquire(maxResponseBytes/4, maxResponseBytes) || len(stuck[1].(*unsentResponse).resp.(*pb.RangeResponse).Kvs) == 0 {
-		t.Error("an answer that was sent still counts")
+		t.Error("a response that was sent still counts")
 	}
 }
 
@@ -98,7 +98,7 @@ func TestMaxCalls(t *testing.T) {
 	})
 }
 
-// leaseCountKV is a store that has that many marks of leases.
+// leaseCountKV is a store that has n lease marks.
 type leaseCountKV struct {
 	pb.KVClient
 	n int64

@@ -31,7 +31,7 @@ func waitsForImport(n *node.Node) bool {
 	return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "app-moving" })
 }
 
-// An application that is moving takes no write before its cluster has the record, which then stays.
+// A migrating application accepts no write until its cluster has the "begun" record, which is permanent.
 func TestMigration(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -45,7 +45,7 @@ func TestMigration(t *testing.T) {
 	}
 	for !waitsForImport(n) {
 		if !wait.Sleep(ctx, 10*time.Millisecond) {
-			t.Fatal("the status does not say that the application waits")
+			t.Fatal("the status does not report that the application waits")
 		}
 	}
 	before := must(n.SaveSnapshot(ctx))

@@ -24,7 +24,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// With a password, each way through the port needs a token, except the probes and the list of members.
+// With a password, every endpoint of the port needs a token, except the probes and the member list.
 func TestPassword(t *testing.T) {
 	t.Parallel()
 	port, release, err := listen.ReservePorts(2)
@@ -84,7 +84,7 @@ func TestPassword(t *testing.T) {
 	}
 }
 
-// renewals passes calls on to a store, and tells of each lease that is renewed.
+// renewalRecorder forwards calls to a store and reports each lease that is renewed.
 type renewals struct {
 	grpc.ClientConnInterface
 	grpc.ClientStream
@@ -104,7 +104,7 @@ func (r renewals) SendMsg(m any) error {
 	return r.ClientStream.SendMsg(m)
 }
 
-// While the gate is shut no call passes, and the leader renews the leases. A majority opens it permanently.
+// While the gate is closed, calls block and the leader renews the leases. A quorum opens it permanently.
 func TestGate(t *testing.T) {
 	t.Parallel()
 	ctx, n := testContext(t), start(t, node.App{Name: "shop"})

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// What was written counts for as long as it may be history, and what other nodes wrote is found.
+// Written bytes count for as long as they may be in the history. Writes through other nodes count too.
 func TestQuotaInTime(t *testing.T) {
 	now := time.Unix(1, 0)
 	stored := int64(0)
@@ -93,7 +93,7 @@ func inBackground(do func(context.Context)) { go do(context.Background()) }
 func TestCountInBackground(t *testing.T) {
 	const stored = 1 << 30
 	now := time.Unix(1, 0)
-	var counts []func(context.Context) // they run when the test says so
+	var counts []func(context.Context) // the test runs them explicitly
 	q := quota{limit: stored + 1000, now: func() time.Time { return now }, spawn: func(do func(context.Context)) { counts = append(counts, do) },
 		count:  func(context.Context) (int64, error) { return stored, nil },
 		dbSize: func(context.Context) (int64, int64, error) { return stored, 4 * stored, nil }}
@@ -147,7 +147,7 @@ func TestLoginThrottle(t *testing.T) {
 		}
 		all.Wait()
 		if len(line.queues) > 0 {
-			t.Errorf("%d lines are left", len(line.queues))
+			t.Errorf("%d queues are left", len(line.queues))
 		}
 	})
 }

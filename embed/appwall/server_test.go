@@ -29,7 +29,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// must and check end the test by a panic, whose trace names the call.
+// must and check panic on an error, so that the stack trace names the call.
 func must[T any](v T, err error) T {
 	check(err)
 	return v
@@ -76,7 +76,7 @@ func connect(t *testing.T, n *node.Node, app string) *grpc.ClientConn {
 	return dial(t, "unix://"+filepath.Join(filepath.Dir(n.AppSocket(app)), "etcd.sock"))
 }
 
-// The keys in the store are a format that stays.
+// The layout of the stored keys must not change.
 func TestStoredKeys(t *testing.T) {
 	t.Parallel()
 	ctx, n := testContext(t), start(t, node.App{Name: "shop"})
@@ -143,7 +143,7 @@ func TestOtherCalls(t *testing.T) {
 	}
 }
 
-// flood writes large values over one key until that is refused, and returns how many went in.
+// flood overwrites one key until the quota is exhausted, and returns the number of successful writes.
 func flood(t *testing.T, ctx context.Context, kv pb.KVClient, r *pb.PutRequest, after func()) (written int) {
 	for ; written < 200; written++ {
 		if _, err := kv.Put(ctx, r); errors.Is(err, rpctypes.ErrGRPCNoSpace) {
@@ -219,7 +219,7 @@ func TestSnapshotWithoutDiskSpace(t *testing.T) {
 	defer w.Close()
 	in := must(pb.NewMaintenanceClient(w.Client().ActiveConnection()).Snapshot(testContext(t), &pb.SnapshotRequest{}))
 	if _, err := in.Recv(); err == nil || !strings.Contains(err.Error(), "not enough space for a snapshot") {
-		t.Errorf("the snapshot ends with %v", err)
+		t.Errorf("the snapshot returned %v", err)
 	}
 	if left := must(os.ReadDir(dir)); len(left) > 0 {
 		t.Errorf("files are left: %v", left)

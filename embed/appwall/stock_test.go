@@ -22,12 +22,11 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// neighbours stand around the keys of the application "patroni".
+// neighbours sort before and after the keys of the application "patroni".
 var neighbours = []string{"\x00", "a", "z", "\xff", "/quorate/app", "/quorate/app/", "/quorate/app/a/x", "/quorate/app/zz/x", "/quorate/app0",
 	"/quorate/app/patroni", "/quorate/app/patroni0", "/quorate/app/patroni-2/a"}
 
-// The same random calls go to an application and to a stock etcd. All responses, refusals and events must
-// be alike, but for revisions and the IDs of leases. No neighbour may be seen or changed.
+// The same random calls go to an application and to a stock etcd. All responses, errors and events must match, except for revisions and lease IDs. No neighbouring key may be visible or modified.
 func TestMatchesStockEtcd(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -36,7 +35,7 @@ func TestMatchesStockEtcd(t *testing.T) {
 	for _, key := range neighbours {
 		must(n.Etcd().Put(ctx, key, "neighbour", clientv3.WithLease(foreign)))
 	}
-	// The calls name leases by small numbers. 1 and 2 are the caller's; 3 is a stranger's, or none at all.
+	// The calls name leases by small numbers. 1 and 2 are the caller's; 3 is foreign or does not exist.
 	app := &side{conn: connect(t, n, "patroni"), leases: map[int64]int64{3: int64(foreign)}}
 	stock := &side{conn: startStock(t), leases: map[int64]int64{3: 333}}
 	for _, s := range []*side{app, stock} {
@@ -68,7 +67,7 @@ func TestMatchesStockEtcd(t *testing.T) {
 		}
 	}
 
-	must(n.Etcd().Put(ctx, "z", "neighbour", clientv3.WithLease(foreign))) // an event that must not be told
+	must(n.Etcd().Put(ctx, "z", "neighbour", clientv3.WithLease(foreign))) // an event that must not be delivered
 	a, b := app.events(ctx), stock.events(ctx)
 	if !slices.Equal(a, b) {
 		t.Errorf("the watches differ: %d events of the application, %d of the stock etcd", len(a), len(b))
@@ -79,7 +78,7 @@ func TestMatchesStockEtcd(t *testing.T) {
 		}
 	}
 	if answers < 500 || refusals < 100 || len(a) < 300 {
-		t.Errorf("too little was compared: %d answers, %d refusals, %d events", answers, refusals, len(a))
+		t.Errorf("too little was compared: %d responses, %d errors, %d events", answers, refusals, len(a))
 	}
 }
 
@@ -112,7 +111,7 @@ func startStockIn(t *testing.T, dir string, configure func(*etcd.Config)) (_ *gr
 	return dial(t, e.Clients[0].Addr().String()), stop
 }
 
-// A requestGenerator makes up requests, on few keys, so that they meet.
+// A requestGenerator generates random requests on few keys, so that they collide.
 type requestGenerator struct{ *rand.Rand }
 
 var (
@@ -197,7 +196,7 @@ func (g requestGenerator) op(depth int) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: g.key(), RangeEnd: g.end()}}}
 }
 
-// A side is one of the two that are compared.
+// A side is one of the two stores under comparison.
 type side struct {
 	conn    *grpc.ClientConn
 	leases  map[int64]int64 // IDs by the numbers in the calls
@@ -217,7 +216,7 @@ func (s *side) watch(ctx context.Context, key, end string) {
 	s.watches = append(s.watches, w)
 }
 
-// events writes a last one for each watch, and returns all up to that.
+// events writes a sentinel for each watch and returns all events up to it.
 func (s *side) events(ctx context.Context) (all []string) {
 	for i, key := range []string{"\x01", "a", "/"} {
 		must(s.call(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte("last")}))
@@ -231,7 +230,7 @@ func (s *side) events(ctx context.Context) (all []string) {
 	return all
 }
 
-// call returns the response without what two stores need not have in common.
+// call returns the response without the fields that may differ between two stores.
 func (s *side) call(ctx context.Context, r proto.Message) (a proto.Message, err error) {
 	r = proto.Clone(r)
 	translate(r.ProtoReflect(), s.leases)

@@ -19,8 +19,7 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A fakeMember answers etcd's protocol in virtual time. It can be behind the others, or hang, for as
-// long as a test wants; a real member cannot. The tests of package embed have real ones.
+// A fakeMember serves etcd's protocol in virtual time. Unlike a real member, it can lag or hang for as long as a test needs. The tests of package embed use real members.
 type fakeMember struct {
 	pb.UnimplementedClusterServer
 	pb.UnimplementedKVServer
@@ -29,15 +28,15 @@ type fakeMember struct {
 	l *bufconn.Listener
 
 	majority *atomic.Int64 // the cluster's revision
-	own      atomic.Int64  // that of its copy
+	own      atomic.Int64  // the revision of its replica
 	hangs    atomic.Bool
-	cutOff   atomic.Bool  // it answers only from its own copy
+	cutOff   atomic.Bool  // it serves only serializable reads
 	full     atomic.Bool  // only its reserve is left
 	follows  atomic.Bool  // it refuses renewals
-	slow     atomic.Int64 // nanoseconds until it answers
-	scan     atomic.Int64 // more nanoseconds for a range of keys
+	slow     atomic.Int64 // response delay in nanoseconds
+	scan     atomic.Int64 // additional delay for a key range
 
-	reads, streams, renewals atomic.Int64 // reads on a majority; of renewals
+	reads, streams, renewals atomic.Int64 // linearizable reads, keep-alive streams and keep-alives
 }
 
 func (m *fakeMember) answers(ctx context.Context) error {
@@ -96,7 +95,7 @@ func (m *fakeMember) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*
 	return &pb.MemberListResponse{}, m.answers(ctx)
 }
 
-// LeaseKeepAlive answers with the number of the renewal as the TTL.
+// LeaseKeepAlive returns the renewal's sequence number as the TTL.
 func (m *fakeMember) LeaseKeepAlive(s pb.Lease_LeaseKeepAliveServer) error {
 	m.streams.Add(1)
 	for {
@@ -119,8 +118,8 @@ func (m *fakeMember) LeaseKeepAlive(s pb.Lease_LeaseKeepAliveServer) error {
 type fakeCluster struct {
 	members        [2]*fakeMember
 	revision       atomic.Int64
-	serving, leads atomic.Int64 // which of the members
-	returns        atomic.Int64 // how often the first choice was found to serve
+	serving, leads atomic.Int64 // indexes into members
+	returns        atomic.Int64 // successful probes of the preferred member
 	opinions       atomic.Int64
 	router         *Slot
 

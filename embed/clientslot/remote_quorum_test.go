@@ -40,7 +40,7 @@ func watchError(w clientv3.WatchChan) error {
 	}
 }
 
-// An idle process notices that nobody answers, and so does a watch that requires a leader.
+// An idle process detects that all members are unreachable, and so does a watch that requires a leader.
 func TestIdleUplinkDetectsQuorumLoss(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		c.router.currentTarget().calls.Watcher = quietWatcher{}
@@ -54,7 +54,7 @@ func TestIdleUplinkDetectsQuorumLoss(t *testing.T) {
 		}
 		time.Sleep(idleCheckInterval + majority.Timeout)
 		if c.lost() == nil {
-			t.Error("it is current, and nobody answers")
+			t.Error("no quorum loss is reported although all members hang")
 		}
 		if err := watchError(led); !errors.Is(err, rpctypes.ErrNoLeader) || watchError(plain) != nil {
 			t.Errorf("the watch that requires a leader: %v; the other one: %v", err, watchError(plain))
@@ -64,7 +64,7 @@ func TestIdleUplinkDetectsQuorumLoss(t *testing.T) {
 		}
 		time.Sleep(dialTimeout + 2*checkDelay)
 		if c.lost() != nil {
-			t.Errorf("all answer again: %v", c.lost())
+			t.Errorf("all members have recovered: %v", c.lost())
 		}
 	})
 }
@@ -84,7 +84,7 @@ func TestQuorumCheckCoversWritePath(t *testing.T) {
 		for range 30 {
 			time.Sleep(time.Second)
 			if c.lost() != majority.ErrLeaderUnreachable {
-				t.Fatalf("the leader is out of reach: %v", c.lost())
+				t.Fatalf("the leader is unreachable: %v", c.lost())
 			}
 		}
 		short, cancel = context.WithTimeout(t.Context(), time.Second)
@@ -95,13 +95,12 @@ func TestQuorumCheckCoversWritePath(t *testing.T) {
 		c.members[1].slow.Store(0)
 		time.Sleep(dialTimeout + 2*checkDelay)
 		if c.lost() != nil {
-			t.Errorf("the leader answers again, and nobody writes: %v", c.lost())
+			t.Errorf("the leader has recovered, and nobody writes: %v", c.lost())
 		}
 	})
 }
 
-// In a flood, calls run out of time beside writes that succeed, and must not blame the majority. A renewal
-// needs no majority, so it shows none.
+// Under overload some calls time out while writes succeed, which must not be reported as quorum loss. A renewal needs no quorum, so it does not confirm one.
 func TestWriteShowsMajority(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		answered := func() bool { f, _ := c.router.Majority(); return f.AnsweredWithin(time.Second) }
@@ -110,10 +109,10 @@ func TestWriteShowsMajority(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		if _, err := etcd.KeepAliveOnce(t.Context(), 7); err != nil || answered() {
-			t.Errorf("a renewal passes for an answer of a majority: %v", err)
+			t.Errorf("a renewal counts as a quorum confirmation: %v", err)
 		}
 		if _, err := etcd.Put(t.Context(), "k", ""); err != nil || !answered() {
-			t.Errorf("a write does not show the majority: %v", err)
+			t.Errorf("a write does not confirm the quorum: %v", err)
 		}
 		if f, _ := c.router.Majority(); time.Since(f.Proven) < 2*time.Second {
 			t.Error("a write has renewed the proof of the member that serves reads")
@@ -131,7 +130,7 @@ func TestRollbackCancelsWatches(t *testing.T) {
 		for _, step := range []struct{ revision, told int64 }{{100, 0}, {100, 0}, {5, 1}, {6, 1}} {
 			c.revision.Store(step.revision)
 			if _, err := etcd.Get(t.Context(), "k"); err != nil || told.Load() != step.told {
-				t.Fatalf("at revision %d it was told %d times: %v", step.revision, told.Load(), err)
+				t.Fatalf("at revision %d the callback has run %d times: %v", step.revision, told.Load(), err)
 			}
 		}
 		if err := watchError(old); !errors.Is(err, rpctypes.ErrCompacted) {

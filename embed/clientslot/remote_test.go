@@ -49,7 +49,7 @@ func TestReadsAreMonotonic(t *testing.T) {
 					}
 				}
 				if n := c.members[0].reads.Load(); n != 1 {
-					t.Errorf("it asked a majority %d times; only the first read was behind", n)
+					t.Errorf("got %d linearizable reads; only the first read was behind", n)
 				}
 			})
 		})
@@ -70,12 +70,12 @@ func TestReadsOfNewCluster(t *testing.T) {
 			}
 		}
 		if n := c.members[0].reads.Load(); n != 1 {
-			t.Errorf("it asked a majority %d times", n)
+			t.Errorf("got %d linearizable reads", n)
 		}
 	})
 }
 
-// Each kind of read leaves a member that hangs within half a second.
+// Every kind of read fails over from a hung member within half a second.
 func TestFailoverFromHungMember(t *testing.T) {
 	for name, read := range map[string]func(context.Context, *clientv3.Client) (any, error){
 		"key":      func(ctx context.Context, c *clientv3.Client) (any, error) { return c.Get(ctx, "k") },
@@ -126,7 +126,7 @@ func TestFailoverFromPartitionedMember(t *testing.T) {
 	})
 }
 
-// A read that takes long on every member is not cut short by a move to another one.
+// A read that is slow on every member is not interrupted by a failover.
 func TestLongReadKeepsItsMember(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		for _, m := range c.members {
@@ -135,7 +135,7 @@ func TestLongReadKeepsItsMember(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if _, err := etcd.Get(ctx, "k", clientv3.WithPrefix()); err != nil || c.opinions.Load() != 0 {
-			t.Errorf("the read ends with %v, after %d second opinions", err, c.opinions.Load())
+			t.Errorf("the read returned %v after %d probes of other members", err, c.opinions.Load())
 		}
 	})
 }
@@ -152,7 +152,7 @@ func TestBusyMembers(t *testing.T) {
 			}
 		}
 		if n := c.opinions.Load(); n > 16 {
-			t.Errorf("it asked for %d second opinions in a minute", n)
+			t.Errorf("got %d probes of other members in a minute", n)
 		}
 		c.members[c.serving.Load()].hangs.Store(true)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*falseAlarmPenalty)
@@ -169,16 +169,16 @@ func TestIdleUplink(t *testing.T) {
 		c.members[0].hangs.Store(true)
 		time.Sleep(idleCheckInterval + time.Second)
 		if c.serving.Load() != 1 {
-			t.Error("it stays with a member that hangs")
+			t.Error("no failover from a hung member")
 		}
 		time.Sleep(2 * failbackInterval)
 		if c.returns.Load() != 0 {
-			t.Error("it goes back to a member that hangs")
+			t.Error("failed back to a hung member")
 		}
 		c.members[0].hangs.Store(false)
 		time.Sleep(2 * failbackInterval)
 		if c.returns.Load() == 0 {
-			t.Error("it never goes back")
+			t.Error("no failback after the member recovered")
 		}
 	})
 }
@@ -210,7 +210,7 @@ func TestRenewalsShareStream(t *testing.T) {
 		short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if _, err := etcd.KeepAliveOnce(short, 7); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a renewal that was given up: %v", err)
+			t.Errorf("an abandoned renewal: %v", err)
 		}
 		synctest.Wait()
 		renew("after one that was given up", first, 1)
@@ -263,7 +263,7 @@ func TestWatchDropsOlderEvents(t *testing.T) {
 		}
 	}
 	if want := []int64{5, 6, 7}; !slices.Equal(told, want) {
-		t.Errorf("it tells %v, want %v", told, want)
+		t.Errorf("delivered %v, want %v", told, want)
 	}
 }
 

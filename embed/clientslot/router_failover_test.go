@@ -56,7 +56,7 @@ func TestReadsLeaveFrozenMember(t *testing.T) {
 	}
 }
 
-// A stream that requires a leader waits for the first one. Without one, its client is told to try again.
+// A stream that requires a leader waits for the first one. Without one, it fails with a retryable error.
 func TestStreamsAwaitFirstLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, m := New(), frozenMember{ready: make(chan struct{})}

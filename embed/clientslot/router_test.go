@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// stubMember is a member that ends each transaction and each read with err.
+// stubMember is a member that returns err for every transaction and read.
 type stubMember struct {
 	pb.KVClient
 	err error
@@ -43,13 +43,13 @@ func TestReadsOutliveRemovedMember(t *testing.T) {
 		time.AfterFunc(time.Second, s.Clear)
 		time.AfterFunc(time.Minute, func() { s.Put(stubMember{}) })
 		if _, err := c.Txn(ctx).Then(clientv3.OpPut("k", "v")).Commit(); !errors.Is(err, failure.ErrRemoved) {
-			t.Errorf("the write ended with %v", err)
+			t.Errorf("the write returned %v", err)
 		}
 		read := make(chan error, 2)
 		go func() { _, err := c.Get(ctx, "k"); read <- err }()
 		go func() { _, err := c.Txn(ctx).Then(clientv3.OpGet("k")).Commit(); read <- err }()
 		if err := errors.Join(<-read, <-read); err != nil {
-			t.Errorf("the reads ended with %v", err)
+			t.Errorf("the reads returned %v", err)
 		}
 	})
 }

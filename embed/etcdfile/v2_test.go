@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Any entry of a WAL is read, and a path comes only with a method, and from the entry.
+// No WAL entry causes a panic. A decoded path occurs in the entry and always has a method.
 func FuzzV2Request(f *testing.F) {
 	f.Add([]byte("\x08\x01\x12\x03PUT\x1a\x04/1/a\x28\x00"))
 	f.Add([]byte("\x1a\x04/1/a"))

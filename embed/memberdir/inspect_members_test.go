@@ -93,7 +93,7 @@ func TestCurrentMembers(t *testing.T) {
 			}
 			check(w.Close())
 			if names, _ := listSegments(dir); len(names) != tt.segments {
-				t.Fatalf("the log has the segments %v, want %d", names, tt.segments)
+				t.Fatalf("the WAL has the segments %v, want %d", names, tt.segments)
 			}
 			log, err := readWAL(dir)
 			check(err)

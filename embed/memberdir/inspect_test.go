@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A WAL and a database belong together if the one's member is, or was, on the other's list.
+// A WAL matches a database if its member is, or was, in the database's member list.
 func TestWALOfAnotherDatabase(t *testing.T) {
 	log := &walInfo{member: 0xa}
 	for _, tt := range []struct {

@@ -28,10 +28,10 @@ func TestThrottle(t *testing.T) {
 	}
 	const work = stints * stint
 	if took := working(t, 0, nil); took != work {
-		t.Errorf("beside no write it took %v, want %v", took, work)
+		t.Errorf("without writes it took %v, want %v", took, work)
 	}
 	if took := working(t, 1, nil); took < 15*work || took > 20*work {
-		t.Errorf("beside writes it took %v, want some 17 times %v", took, work)
+		t.Errorf("with concurrent writes it took %v, want about 17 times %v", took, work)
 	}
 	if took := working(t, 1, func() bool { return true }); took != work {
 		t.Errorf("in a hurry it took %v, want %v", took, work)

@@ -28,11 +28,11 @@ func TestAwaitLog(t *testing.T) {
 		}
 		err = at.AwaitLog()
 		if !errors.Is(err, failure.ErrDirInUse) || errors.Is(err, failure.ErrDamaged) || !strings.Contains(err.Error(), "fuser "+problem.ShellQuote(f.Name())) {
-			t.Errorf("a log that stays locked: %v", err)
+			t.Errorf("a WAL that stays locked: %v", err)
 		}
 		time.AfterFunc(time.Second, func() { f.Close() })
 		if err := at.AwaitLog(); err != nil {
-			t.Errorf("a log that is locked for a second: %v", err)
+			t.Errorf("a WAL that is locked for a second: %v", err)
 		}
 	})
 }

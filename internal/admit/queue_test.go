@@ -26,7 +26,7 @@ func TestLongQueueIsJudgedByThroughput(t *testing.T) {
 				waiting = append(waiting, l.Enqueue(1))
 			}
 			if l.Overloaded(b, maxWait) {
-				t.Errorf("%s is hopeless before it has moved", c.name)
+				t.Errorf("%s is overloaded before it has moved", c.name)
 			}
 			for began := time.Now(); time.Since(began) <= minSampleTime; in, waiting = in[1:], waiting[1:] {
 				time.Sleep(c.each)
@@ -35,7 +35,7 @@ func TestLongQueueIsJudgedByThroughput(t *testing.T) {
 				in = append(in, p)
 			}
 			if got := l.Overloaded(b, maxWait); got != c.hopeless {
-				t.Errorf("%s is hopeless: %v", c.name, got)
+				t.Errorf("%s is overloaded: %v", c.name, got)
 			}
 		})
 	}
@@ -62,7 +62,7 @@ func TestOldLatencyIsForgotten(t *testing.T) {
 			}
 			l.Enqueue(4)
 			if got := l.Overloaded(b, time.Second); got != hopeless {
-				t.Errorf("after calls have failed for %v, a burst is hopeless: %v", failing, got)
+				t.Errorf("after calls have failed for %v, a burst is overloaded: %v", failing, got)
 			}
 		})
 	}

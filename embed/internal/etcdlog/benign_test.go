@@ -39,6 +39,6 @@ func TestWaitedForLeader(t *testing.T) {
 		}
 	}
 	if waitedForLeader(slow, []zapcore.Field{zap.Duration("took", 1)}) {
-		t.Error("a slow request that was answered is no warning")
+		t.Error("a slow request that succeeded is not logged as a warning")
 	}
 }

@@ -32,7 +32,7 @@ func TestRecurringWarnings(t *testing.T) {
 			l.Error("prober detected unhealthy status")
 		}
 		if got := strings.Count(b.String(), "\n"); got != 6 {
-			t.Errorf("of 6 other lines %d are there", got)
+			t.Errorf("got %d other lines, want 6", got)
 		}
 	})
 }

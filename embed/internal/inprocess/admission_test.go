@@ -18,12 +18,12 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// A slowLog applies one entry after the other, each in a set time, in virtual time.
+// A slowLog is a fake raft log that applies entries sequentially, in virtual time.
 type slowLog struct {
 	t          *testing.T
 	gates      *Gates
-	each       time.Duration // for each entry
-	fixed      time.Duration // for a write, however many are beside it: a sync
+	each       time.Duration // apply time
+	fixed      time.Duration // added to each write, regardless of concurrency
 	leaderless atomic.Bool
 
 	mu       sync.Mutex
@@ -83,7 +83,7 @@ func (l *slowLog) write(req any, within time.Duration) error {
 
 type outcomes struct{ good, refused, late atomic.Int64 }
 
-// flood offers that many writes a second, and waits for all of them.
+// flood offers rate writes per second and waits for all of them.
 func (l *slowLog) flood(rate int, lasts, within time.Duration) *outcomes {
 	var o outcomes
 	var writers sync.WaitGroup
@@ -148,7 +148,7 @@ func TestAdmissionCountsAbandonedWrites(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		if taken := l.gates.Quota.Admission.Load().Lanes[classData].Taken; taken != 0 {
-			t.Errorf("%d places are never freed", taken)
+			t.Errorf("%d permits are never freed", taken)
 		}
 	})
 }
@@ -204,7 +204,7 @@ func TestAdmissionRaisesLimitForSlowDisk(t *testing.T) {
 	withAdmission(t, 50*time.Microsecond, 300*time.Millisecond, func(t *testing.T, l *slowLog) {
 		l.flood(500, 5*time.Second, 7*time.Second)
 		if o := l.flood(500, 2*time.Second, 7*time.Second); o.good.Load() != 1000 {
-			t.Errorf("%d of 1000 writes passed a member that has room for all", o.good.Load())
+			t.Errorf("%d of 1000 writes passed a member that has capacity for all", o.good.Load())
 		}
 	})
 }
@@ -219,7 +219,7 @@ func TestNoOverloadWithoutLeader(t *testing.T) {
 		l.gates.Leaderships.advance(t.Context()).cancel(errors.New("a new leader has taken over"))
 		synctest.Wait()
 		if taken := l.gates.Quota.Admission.Load().Lanes[classData].Taken; taken > 0 {
-			t.Errorf("the writes that were lost with the old leader keep %d places", taken)
+			t.Errorf("the writes that were lost with the old leader keep %d permits", taken)
 		}
 	})
 }
@@ -234,7 +234,7 @@ func TestClassify(t *testing.T) {
 	txn := func(ops ...*pb.RequestOp) *pb.TxnRequest { return &pb.TxnRequest{Success: ops} }
 	nested := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Failure: []*pb.RequestOp{put("k", "v", 0)}}}}
 	if class := Describe(space.Reserve(t.Context()), txn(put("k", "v", 0))).class; class != classDraining {
-		t.Errorf("a take is in the lane %v", class)
+		t.Errorf("a take is in class %v", class)
 	}
 	for name, c := range map[string]struct {
 		req     any
@@ -256,7 +256,7 @@ func TestClassify(t *testing.T) {
 		"an application's own keys": {txn(put("/quorate/app/a//quorate/v1/sys/x", "", 0)), classData, 1},
 	} {
 		if r := Describe(t.Context(), c.req); r.class != c.class || r.permits != c.permits {
-			t.Errorf("%s: %d places in the lane %v, want %d in %v", name, r.permits, r.class, c.permits, c.class)
+			t.Errorf("%s: %d permits in class %v, want %d in %v", name, r.permits, r.class, c.permits, c.class)
 		}
 	}
 }
@@ -271,7 +271,7 @@ func TestWriteDelay(t *testing.T) {
 			t.Errorf("%d good writes, of at most %d; %d late ones", good, most, o.late.Load())
 		}
 		if err := l.write(&pb.PutRequest{Key: []byte("k")}, 50*time.Millisecond); err != nil {
-			t.Errorf("a write with less time than the brake takes: %v", err)
+			t.Errorf("a write whose timeout is shorter than the write delay: %v", err)
 		}
 		began := time.Now()
 		if err := l.write(&pb.DeleteRangeRequest{Key: []byte("k")}, time.Second); err != nil || time.Since(began) > time.Millisecond {
@@ -279,13 +279,12 @@ func TestWriteDelay(t *testing.T) {
 		}
 		d.SetWriteDelay(0)
 		if o := l.flood(1000, time.Second, 2*time.Second); o.good.Load() != 1000 {
-			t.Errorf("%d good writes without the brake", o.good.Load())
+			t.Errorf("%d good writes without backpressure", o.good.Load())
 		}
 	})
 }
 
-// The refusals of a flood do not wait for the lock of admission control, spare the other classes, and end with the
-// flood.
+// Early rejections do not take the admission lock, do not affect other classes, and stop with the flood.
 func TestRejectEarlyTakesNoLock(t *testing.T) {
 	withAdmission(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		d := &l.gates.Quota.Admission
@@ -296,10 +295,10 @@ func TestRejectEarlyTakesNoLock(t *testing.T) {
 		defer cancel()
 		d.mu.Lock()
 		if !d.rejectsPut(ctx, "k") || d.RejectEarly(ctx, &pb.PutRequest{Key: []byte("k")}) == nil {
-			t.Error("a put with little time may join the flood's line")
+			t.Error("a put with little time may join the flood's wait queue")
 		}
 		if d.rejectsPut(ctx, internalPrefix+"members/voters") || d.rejectsPut(space.Reserve(ctx), "k") {
-			t.Error("a put of another lane is refused")
+			t.Error("a put of another class is refused")
 		}
 		if probe := (&pb.PutRequest{}); d.rejectsPut(ctx, "") || d.RejectEarly(ctx, probe) != nil || Describe(ctx, probe).permits != 0 {
 			t.Error("a probe of the disk counts as load")
@@ -310,12 +309,12 @@ func TestRejectEarlyTakesNoLock(t *testing.T) {
 		d.mu.Unlock()
 		flood.Wait()
 		if d.classes[classData].WasOverloaded(0) {
-			t.Error("the empty line is still hopeless")
+			t.Error("the empty queue is still overloaded")
 		}
 	})
 }
 
-// Writes that were lost on their way keep their callers waiting, but not the writes after them.
+// Writes that were lost in transit block their callers, but not later writes.
 func TestLostWritesDoNotBlockOthers(t *testing.T) {
 	withAdmission(t, time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		put := &pb.PutRequest{Key: []byte("k")}

@@ -16,11 +16,11 @@ func TestDefragExplainsDelayForLimitedTime(t *testing.T) {
 		}
 		defer end()
 		if !r.MayHaveDelayed(r.Count()) {
-			t.Error("a rewrite excuses nothing")
+			t.Error("a running defragmentation does not explain a delay")
 		}
 		time.Sleep(maxDefragDuration)
 		if r.MayHaveDelayed(r.Count()) {
-			t.Error("a rewrite that does not end excuses all")
+			t.Error("a hung defragmentation still explains a delay")
 		}
 	})
 }

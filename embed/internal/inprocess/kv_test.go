@@ -19,7 +19,7 @@ func TestFatalErrorIsNotRejection(t *testing.T) {
 		return 0, ctx.Err()
 	}
 	if _, err := Write(t.Context(), c, dies); errors.Is(err, rpctypes.ErrNoSpace) || !errors.Is(err, failure.ErrFatal) {
-		t.Error("a write that was under way:", err)
+		t.Error("an in-flight write:", err)
 	}
 	if _, err := Write(t.Context(), c, dies); !errors.Is(err, rpctypes.ErrNoSpace) {
 		t.Error("a later write:", err)

@@ -24,14 +24,14 @@ func (d deposedKV) Put(ctx context.Context, _ *pb.PutRequest, _ ...grpc.CallOpti
 	return nil, ctx.Err()
 }
 
-// A write whose leader is deposed ends with its leadership.
+// A write is cancelled when its leader is deposed.
 func TestWriteCanceledWithLeadership(t *testing.T) {
 	c := Caller{MemberCtx: t.Context(), Leaderships: newLeaderships(t.Context())}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	kv := &retryKV{KVClient: deposedKV{Caller: c}, Caller: c, admission: &admission{}}
 	if _, err := kv.Put(ctx, &pb.PutRequest{}); !errors.Is(err, rpctypes.ErrGRPCTimeoutDueToLeaderFail) {
-		t.Errorf("it ended with %v", err)
+		t.Errorf("the write returned %v", err)
 	}
 }
 
@@ -53,17 +53,17 @@ func TestDeadLeaderWritesFailSooner(t *testing.T) {
 			had := r.current.Load().ctx
 			r.SuspectLeader(1)
 			r.OnLeaderForgotten(t.Context())
-			r.OnLeaderForgotten(t.Context()) // begins no other
+			r.OnLeaderForgotten(t.Context()) // is idempotent
 			since := r.current.Load().ctx
 			took := ends(r, c.next)
 			if d := took(had); d != c.had {
-				t.Errorf("%d leads after 1: what 1 had ends after %v, not %v", c.next, d, c.had)
+				t.Errorf("%d leads after 1: writes sent to 1 fail after %v, not %v", c.next, d, c.had)
 			}
 			if !errors.Is(context.Cause(had), rpctypes.ErrGRPCTimeoutDueToLeaderFail) {
-				t.Errorf("it ends with %v", context.Cause(had))
+				t.Errorf("the cause is %v", context.Cause(had))
 			}
 			if d := took(since); d != grace {
-				t.Errorf("%d leads after 1: what was begun since ends after %v, not %v", c.next, d, grace)
+				t.Errorf("%d leads after 1: later writes fail after %v, not %v", c.next, d, grace)
 			}
 		}
 	})
@@ -80,12 +80,12 @@ func TestDeadLeaderWritesFailAtOnce(t *testing.T) {
 		now := r.current.Load()
 		r.OnLeaderForgotten(t.Context())
 		if r.current.Load() != now {
-			t.Error("the reign of the next leader was replaced")
+			t.Error("the leadership of the next leader was replaced")
 		}
 		go cancelLeaderships(t.Context(), time.Second, 2, old, dead, neverFlushed)
 		<-old.ctx.Done()
 		if time.Since(began) != time.Second/250 {
-			t.Errorf("it ends after %v", time.Since(began))
+			t.Errorf("cancelled after %v", time.Since(began))
 		}
 	})
 }

@@ -9,14 +9,14 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// etcd says "no space" also for a write that it has applied. The caller must not take that for a refusal.
+// etcd can return "no space" for a write that it has applied. The caller must not mistake that for a rejection.
 func TestNoSpaceAfterTheProposal(t *testing.T) {
 	withAdmission(t, 0, 0, func(t *testing.T, l *slowLog) {
 		_, err := AdmitWrite(t.Context(), &l.gates.Quota, Describe(t.Context(), &pb.PutRequest{Key: []byte("k")}), func(context.Context) (any, error) {
 			return nil, rpctypes.ErrGRPCNoSpace
 		})
 		if !errors.Is(err, errQuotaReached) {
-			t.Errorf("the write ends with %v", err)
+			t.Errorf("the write returned %v", err)
 		}
 	})
 }

@@ -9,10 +9,10 @@ func TestRevocations(t *testing.T) {
 	first, second := r.Track(2), r.Track(2)
 	first()
 	if r.IsRequested(1) || !r.IsRequested(2) {
-		t.Errorf("asked for: lease 1 %t, lease 2 %t", r.IsRequested(1), r.IsRequested(2))
+		t.Errorf("requested: lease 1 %t, lease 2 %t", r.IsRequested(1), r.IsRequested(2))
 	}
 	second()
 	if r.IsRequested(2) {
-		t.Error("a lease is asked for after its last call")
+		t.Error("a revocation is still requested after its last call")
 	}
 }

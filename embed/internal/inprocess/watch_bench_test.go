@@ -51,8 +51,7 @@ func storm(t testing.TB, cycles int64, open func(ctx context.Context, key string
 	wg.Wait()
 }
 
-// From the call of Put to the event at the watcher, beside the same read by hand
-// from the store's stream.
+// Measures the latency from Put to the event, through the watcher and directly from the store's stream.
 func BenchmarkWatchPutToEvent(b *testing.B) {
 	ctx := context.Background()
 	m := startWatchMember(b)

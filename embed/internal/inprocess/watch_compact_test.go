@@ -14,7 +14,7 @@ func wantCompacted(t testing.TB, ch clientv3.WatchChan, rev int64) (events int) 
 	for {
 		r, ok := next(t, ch)
 		if !ok {
-			t.Fatal("the watch ended without a word")
+			t.Fatal("the watch closed without an error")
 		}
 		if len(r.Events) > 0 {
 			events += len(r.Events)
@@ -40,16 +40,14 @@ func TestWatchCompactedStart(t *testing.T) {
 	m.put(t, "k", "3")
 	m.compact(t, second)
 	wantCompacted(t, m.w.Watch(ctx, "k", clientv3.WithRev(first)), second)
-	// From the compacted revision on there is everything, but of its events no
-	// previous value.
+	// All events from the compaction revision on are available, but those at that revision have no previous value.
 	r, _ := next(t, m.w.Watch(ctx, "k", clientv3.WithRev(second), clientv3.WithPrevKV()))
 	if len(r.Events) != 2 || r.Events[0].PrevKv != nil || string(r.Events[1].PrevKv.GetValue()) != "2" {
 		t.Errorf("got %v", r.Events)
 	}
 }
 
-// A consumer that is too slow gets what its stream holds, in order, and then
-// learns that it missed something. It never sees a gap.
+// A slow consumer receives its buffered events in order, and then a compaction error. It never sees a gap.
 func TestWatchCompactedWhileSlow(t *testing.T) {
 	checkNoLeaks(t)
 	m := startWatchMember(t)
@@ -79,12 +77,12 @@ func TestWatchCompactedWhileSlow(t *testing.T) {
 	if r.CompactRevision != rev || expect > first+200 || expect < first+100 {
 		t.Errorf("compaction to %d came after revision %d, want %d after some 130", r.CompactRevision, expect, rev)
 	}
-	// It can continue where the response says.
+	// It can resume at the compaction revision.
 	r, _ = next(t, m.w.Watch(ctx, "k", clientv3.WithRev(r.CompactRevision)))
 	if len(r.Events) != 1 || r.Events[0].Kv.ModRevision != rev {
 		t.Errorf("resumed with %v", r.Events)
 	}
-	// A consumer that is gone needs no more than the end of its context.
+	// Cancelling the context is enough to clean up after a consumer that never reads.
 	cancel()
 	m.awaitNoWatches(t, watchers)
 	_ = never

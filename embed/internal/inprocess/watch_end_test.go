@@ -25,7 +25,7 @@ func (s *blockedStream) Cancel(id mvcc.WatchID) error {
 	return s.WatchStream.Cancel(id)
 }
 
-// The server does not close its store while a watch is in it.
+// The server does not close its store while a watch is using it.
 func TestWatchHoldsStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startWatchMember(t)
@@ -46,8 +46,7 @@ func TestWatchHoldsStore(t *testing.T) {
 	})
 }
 
-// The consumers of a member that died are told so even if its store is stuck,
-// and Close does not wait for what will not come.
+// The consumers of a dead member are notified even if its store is stuck, and Close does not block forever.
 func TestWatchOfDeadMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startWatchMember(t)
@@ -66,7 +65,7 @@ func TestWatchOfDeadMember(t *testing.T) {
 		}
 		close(release)
 		if err := m.w.Close(); err != nil {
-			t.Errorf("Close of what has ended at last: %v", err)
+			t.Errorf("Close after the store was unblocked: %v", err)
 		}
 	})
 }
@@ -120,8 +119,7 @@ func TestWatchCreatedRevision(t *testing.T) {
 	<-stopped
 }
 
-// The store's count of pending events is that of etcd's own server: every event
-// it sent was received, also by a watch that ended before.
+// The pending events gauge behaves as in etcd's own server: every sent event is reported as received, even if its watch was cancelled first.
 func TestWatchCountsEvents(t *testing.T) {
 	checkNoLeaks(t)
 	m := startWatchMember(t)
@@ -137,6 +135,6 @@ func TestWatchCountsEvents(t *testing.T) {
 	lastError(t, read)
 	lastError(t, unread)
 	if n := gauge(t, pendingGauge); n != pending {
-		t.Errorf("%v events are pending for nobody", n-pending)
+		t.Errorf("%v events are pending without a watch", n-pending)
 	}
 }

@@ -32,8 +32,7 @@ const (
 	watchTimeout  = time.Minute // a test that waits longer has failed
 )
 
-// watchMember is a bare etcd server: no listeners unless it has peers, nothing
-// of this package but the watcher.
+// watchMember is a bare etcd server with only this package's watcher. It has no listeners unless it has peers.
 type watchMember struct {
 	*etcdserver.EtcdServer
 	kv      *clientv3.Client // for everything but watches
@@ -108,9 +107,9 @@ func startWatchMembers(t *testing.T, n int) []*watchMember {
 	}
 	var ms []*watchMember
 	for i, l := range ls {
-		m := newWatchMember(t, fmt.Sprintf("m%d", i), strings.Join(names, ","), 10*watchTick) // or a busy machine never ends an election
+		m := newWatchMember(t, fmt.Sprintf("m%d", i), strings.Join(names, ","), 10*watchTick) // otherwise a busy machine never completes an election
 
-		// The others continue asking a member that a test has stopped.
+		// Peers keep sending requests to a member that a test has stopped.
 		var open storeGuard
 		open.Attach(m.EtcdServer)
 		srv := &http.Server{Handler: open.WrapPeerHandler(etcdhttp.NewPeerHandler(zap.NewNop(), m))}
@@ -133,7 +132,7 @@ func waitClosed(t testing.TB, what string, c <-chan struct{}) {
 	}
 }
 
-// until polls, for what nobody announces.
+// eventually polls ok every millisecond until it is true.
 func until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(watchTimeout); !ok(); {
@@ -156,7 +155,7 @@ func nextWithin(t testing.TB, ch clientv3.WatchChan, d time.Duration) (r clientv
 	case r, ok = <-ch:
 		return r, ok
 	case <-time.After(d):
-		t.Errorf("no response in %v", d) // not Fatal: others than t's goroutine call this
+		t.Errorf("no response in %v", d) // not Fatal: other goroutines call this too
 		return r, false
 	}
 }
@@ -173,7 +172,7 @@ func lastError(t testing.TB, ch clientv3.WatchChan) (err error) {
 	}
 }
 
-// wantEnd demands that ch ends with want as its last response's error.
+// wantEnd checks that the last response on ch has the error want.
 func wantEnd(t testing.TB, ch clientv3.WatchChan, want error) {
 	t.Helper()
 	if err := lastError(t, ch); !errors.Is(err, want) {
@@ -233,8 +232,7 @@ const (
 	pendingGauge  = "etcd_debugging_mvcc_pending_events_total" // wrong where there are filters
 )
 
-// checkNoLeaks checks, when t ends (after the cleanups registered later), that
-// the process has the goroutines and the store the watchers of now.
+// checkNoLeaks fails t if it leaks goroutines or store watchers. It runs after the cleanups registered later.
 func checkNoLeaks(t testing.TB) {
 	t.Helper()
 	gauges := map[string]float64{}

@@ -17,9 +17,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// What etcd promises of a watch (ordered, unique, reliable, atomic, resumable,
-// bookmarkable), held against the history of random commands: many watches with
-// random ranges, options, first revisions and pauses, cancelled and resumed.
+// Checks etcd's watch guarantees (ordered, unique, reliable, atomic, resumable, bookmarkable) against a history of random commands. Many watches with random ranges, options, start revisions and pauses are cancelled and resumed.
 func TestWatchAgainstHistory(t *testing.T) {
 	testenv.Long(t)
 	checkNoLeaks(t)
@@ -56,7 +54,7 @@ func TestWatchAgainstHistory(t *testing.T) {
 			}
 			t.Logf("%+v", sum)
 			if sum.events == 0 || sum.opened <= len(counts) || sum.progress < len(counts) || sum.paused == 0 || (compacting && sum.compacted == 0) {
-				t.Errorf("the test did not try enough: %+v", sum)
+				t.Errorf("the test did not cover enough cases: %+v", sum)
 			}
 		})
 	}
@@ -64,7 +62,7 @@ func TestWatchAgainstHistory(t *testing.T) {
 
 type watchCounts struct{ events, opened, progress, compacted, paused int }
 
-// watchPlan is what one watch asks for, and which events that means.
+// watchPlan holds a watch's options and a predicate for the events that it must receive.
 type watchPlan struct {
 	name   string
 	key    string
@@ -129,7 +127,7 @@ func randomPlan(rnd *rand.Rand) (p watchPlan) {
 	return p
 }
 
-// follow follows the history by one plan until it is over, through many watches.
+// follow watches the entire history with one random plan, resuming as often as needed.
 func follow(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand) (n watchCounts) {
 	p := randomPlan(rnd)
 	fail := func(format string, args ...any) {
@@ -147,7 +145,7 @@ func follow(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand) (n wa
 	case 1:
 		start = rev + 1 + rnd.Int64N(300)
 	}
-	for { // a watch each
+	for { // one watch per iteration
 		asked, _ := h.now()
 		sctx := metadata.AppendToOutgoingContext(ctx, "scope", p.name, "n", fmt.Sprint(rnd.Int64()))
 		wctx, stop := context.WithCancel(sctx)
@@ -159,10 +157,10 @@ func follow(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand) (n wa
 			stop()
 			return n
 		}
-		// seen: everything up to it has been delivered, or was not asked for.
+		// All events up to seen were delivered or precede the start revision.
 		seen, floor := start-1, int64(0)
 		if start == 0 {
-			// Registered somewhere between asked and the created revision.
+			// The watch was registered between requestRev and the created revision.
 			seen, floor = asked, created.Header.Revision
 		}
 		end, again := drain(t, m, h, rnd, sctx, ch, p, &n, seen, floor, fail)
@@ -176,8 +174,7 @@ func follow(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand) (n wa
 	}
 }
 
-// drain reads ch until it is compacted, the history is over, or a whim; it
-// returns the last revision that was delivered whole.
+// drain reads ch until a compaction, the end of the history or a random point. It returns the last revision that was delivered completely.
 func drain(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand, ctx context.Context, ch clientv3.WatchChan,
 	p watchPlan, n *watchCounts, seen, floor int64, fail func(string, ...any),
 ) (end int64, again bool) {
@@ -199,7 +196,7 @@ func drain(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand, ctx co
 			}
 		}
 		if !over && !requested && len(ch) == 0 {
-			// Nothing may come until the history moves.
+			// There may be no response until the history advances.
 			h.wait(last + 1)
 			if len(ch) == 0 && rnd.IntN(10) == 0 {
 				requested = true
@@ -213,7 +210,7 @@ func drain(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand, ctx co
 		_, compacted := h.now()
 		switch {
 		case !ok:
-			fail("ended without a word")
+			fail("closed without an error")
 			return seen, false
 		case r.CompactRevision != 0:
 			if !errors.Is(r.Err(), rpctypes.ErrCompacted) || !r.Canceled || r.CompactRevision > compacted || r.CompactRevision <= seen+1 {
@@ -239,7 +236,7 @@ func drain(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand, ctx co
 		}
 		want := h.between(seen+1, upTo, p.match)
 		if first && floor > 0 && len(r.Events) > 0 {
-			// The first revisions up to floor may be missing, whole.
+			// Entire revisions up to floor may be missing.
 			for len(want) > len(r.Events) && want[0].Kv.ModRevision <= floor && want[0].Kv.ModRevision < r.Events[0].Kv.ModRevision {
 				want = want[1:]
 			}
@@ -263,7 +260,7 @@ func drain(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand, ctx co
 		if over && seen >= last && len(r.Events) == 0 {
 			return seen, false
 		}
-		// A watch of a revision past the end of the history has nothing to tell.
+		// A watch that starts after the end of the history gets no events.
 		if over && seen > last {
 			return seen, false
 		}

@@ -14,13 +14,12 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// In virtual time, with a leader that comes and goes at will.
+// The test runs in virtual time and controls whether there is a leader.
 func TestWatchRequireLeader(t *testing.T) {
-	// how long the leader is away, in tenths of an election timeout, and what
-	// becomes of the watch that requires it
+	// Outages are in tenths of an election timeout.
 	for name, c := range map[string]struct {
 		away  int
-		again int // a second absence right after, after a look at the leader
+		again int // a second outage, after the watcher has polled the leader once
 		ends  bool
 	}{
 		"a moment":              {5, 0, false},
@@ -60,7 +59,7 @@ func TestWatchRequireLeader(t *testing.T) {
 						t.Errorf("got %+v, want ErrNoLeader", r)
 					}
 					wantEnd(t, careful, nil)
-					careful = m.w.Watch(clientv3.WithRequireLeader(ctx), "k") // and it can be had again
+					careful = m.w.Watch(clientv3.WithRequireLeader(ctx), "k") // it can be reopened
 					m.put(t, "k", "v")
 					r, _ = next(t, careful)
 				}
@@ -72,7 +71,7 @@ func TestWatchRequireLeader(t *testing.T) {
 	}
 }
 
-// How long it takes: not before two, not after three timeouts and one tick.
+// The watch is cancelled after two to three election timeouts without a leader.
 func TestWatchRequireLeaderTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startWatchMember(t)
@@ -100,7 +99,7 @@ func TestWatchRequireLeaderTime(t *testing.T) {
 	})
 }
 
-// A real loss: two of three members stop.
+// Two of three real members stop, so quorum is lost.
 func TestWatchRequireLeaderReal(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -113,7 +112,7 @@ func TestWatchRequireLeaderReal(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// A busy machine may elect anew at any time: until both have seen a write of their own key.
+	// A busy machine may hold an election at any time, so retry until both watches have seen a write.
 	var careless, careful clientv3.WatchChan
 	tries := 0
 	until(t, "a write that both watches see", func() bool {
@@ -133,7 +132,7 @@ func TestWatchRequireLeaderReal(t *testing.T) {
 	})
 	for _, m := range ms {
 		if m != survivor {
-			m.HardStop() // without handing leadership over
+			m.HardStop() // without a leadership transfer
 		}
 	}
 	wantEnd(t, careful, rpctypes.ErrNoLeader)

@@ -14,8 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// watchHistory is what a member did, computed from the commands alone: its only
-// writer knows which revision each command gets and which events it makes.
+// watchHistory models a member's history from the commands alone. There is only one writer, so each command's revision and events are known.
 type watchHistory struct {
 	rnd  *rand.Rand
 	live map[string]*mvccpb.KeyValue
@@ -98,7 +97,7 @@ func (h *watchHistory) write(t *testing.T, m *watchMember) {
 	h.moved.Broadcast()
 }
 
-// command makes up a transaction for rev, which it does to live.
+// command generates a random transaction for rev and applies it to h.live.
 func (h *watchHistory) command(rev int64) (ops []clientv3.Op, events []*clientv3.Event) {
 	if h.rnd.IntN(40) == 0 { // a whole range, alone, since it may overlap
 		p := h.key()
@@ -158,7 +157,7 @@ func (h *watchHistory) sorted() (keys []string) {
 	return keys
 }
 
-// compactSome compacts to somewhere in the last revisions.
+// compactSome compacts to a random recent revision.
 func (h *watchHistory) compactSome(t *testing.T, m *watchMember) {
 	t.Helper()
 	rev := h.rev - int64(h.rnd.IntN(50))
@@ -166,7 +165,7 @@ func (h *watchHistory) compactSome(t *testing.T, m *watchMember) {
 		return
 	}
 	h.mu.Lock()
-	h.compacted = rev // before it is: what watchers see may be compacted from now on
+	h.compacted = rev // set first, since watchers may see the compaction at once
 	h.mu.Unlock()
 	m.compact(t, rev)
 }
@@ -202,7 +201,7 @@ func sameEvent(got, want *clientv3.Event, prevKV bool, compacted int64) bool {
 	return proto.Equal(normalizeKV(got.PrevKv), normalizeKV(want.PrevKv))
 }
 
-// normalizeKV has no difference between no value and an empty one.
+// normalizeKV returns a copy of kv in which an empty value is nil.
 func normalizeKV(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
 	if kv == nil {
 		return nil

@@ -95,7 +95,7 @@ func TestWatchRequestProgressOfSlow(t *testing.T) {
 	}
 }
 
-// As etcd's own server does it: every interval, but not after events.
+// As in etcd's own server, progress is sent every interval, unless that interval had events.
 func TestWatchProgressNotify(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const interval = 3 * time.Second
@@ -117,7 +117,7 @@ func TestWatchProgressNotify(t *testing.T) {
 		want(2 * interval)
 		time.Sleep(interval / 2)
 		m.put(t, "k", "v")
-		want(4 * interval) // not 3: the event told as much
+		want(4 * interval) // not 3: that interval had an event
 		if r, _ := next(t, mute); len(r.Events) != 1 {
 			t.Errorf("%+v", r)
 		}
@@ -142,8 +142,7 @@ func TestWatchProgressNotifyDefault(t *testing.T) {
 	})
 }
 
-// staleStream is at revision 10 but answers requests for progress, if at all,
-// with what it is told to.
+// staleStream is at revision 10, but delivers only the progress responses that the test supplies.
 type staleStream struct {
 	mvcc.WatchStream
 	answers chan mvcc.WatchResponse
@@ -154,7 +153,7 @@ func (s *staleStream) Chan() <-chan mvcc.WatchResponse { return s.answers }
 func (s *staleStream) RequestProgress(mvcc.WatchID)    { s.asked.Add(1) }
 func (s *staleStream) Rev() int64                      { return 10 }
 
-// A progress response from before the request is no response to it.
+// A progress response from before the request does not satisfy it.
 func TestWatchRequestProgressStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startWatchMember(t)
@@ -178,7 +177,7 @@ func TestWatchRequestProgressStale(t *testing.T) {
 			asked := s.asked.Load()
 			time.Sleep(time.Minute)
 			if again := s.asked.Load() > asked; again != c.repeat {
-				t.Errorf("after progress at %d of 10 it is asked for again: %v", c.rev, again)
+				t.Errorf("after progress at %d of 10 it is requested again: %v", c.rev, again)
 			}
 		}
 	})

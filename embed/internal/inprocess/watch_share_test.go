@@ -11,7 +11,7 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 )
 
-// What a consumer does to its events reaches neither another watch nor the store.
+// A consumer that modifies its events affects neither another watch nor the store.
 func TestWatchEventsAreCloned(t *testing.T) {
 	checkNoLeaks(t)
 	m := startWatchMember(t)
@@ -51,7 +51,7 @@ func TestWatchEventsAreCloned(t *testing.T) {
 	if err != nil || len(g.Kvs) != 1 || string(g.Kvs[0].Value) != "new" {
 		t.Errorf("the store has %v, %v", g, err)
 	}
-	// The past too, which other watches are told from the same objects.
+	// The same holds for past events, which are served from the same objects.
 	r, _ := next(t, m.w.Watch(ctx, "key", clientv3.WithRev(rev)))
 	if string(r.Events[0].Kv.Key) != "key" || string(r.Events[0].Kv.Value) != "new" {
 		t.Errorf("a later watch sees %v", r.Events[0])
@@ -65,7 +65,7 @@ type userSpan struct {
 
 func (s *userSpan) End(...trace.SpanEndOption) { s.ended = true }
 
-// The store ends the span in the context of a watch; the user's is not its own.
+// The store ends the span in a watch's context, so it must not be given the caller's span.
 func TestWatchLeavesSpanAlone(t *testing.T) {
 	checkNoLeaks(t)
 	m := startWatchMember(t)
@@ -80,7 +80,7 @@ func TestWatchLeavesSpanAlone(t *testing.T) {
 	}
 }
 
-// A context that ends just now must not make an event without its previous value.
+// A concurrent cancellation must not produce an event without its previous value.
 func TestWatchPrevKVOutlivesContext(t *testing.T) {
 	checkNoLeaks(t)
 	m := startWatchMember(t)

@@ -13,9 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// 64 goroutines open and cancel watches while others put: what hangs clientv3's
-// own watcher in process (etcd#18879) within a hundred cycles. All ways to end a
-// watch are among them, and keys that are just being written.
+// 64 goroutines open and cancel watches while others put. This hangs clientv3's in-process watcher within a hundred cycles (etcd#18879). The test covers every way to close a watch, and keys that are being written.
 func TestWatchStorm(t *testing.T) {
 	checkNoLeaks(t)
 	m := startWatchMember(t)
@@ -47,7 +45,7 @@ func TestWatchStorm(t *testing.T) {
 				ctx, cancel := context.WithCancel(context.Background())
 				opts := []clientv3.OpOption{clientv3.WithCreatedNotify()}
 				switch i % 8 {
-				case 0: // of the past: the store has to catch up
+				case 0: // a past revision: the store has to catch up
 					opts = append(opts, clientv3.WithRev(1))
 				case 1:
 					opts = append(opts, clientv3.WithPrevKV(), clientv3.WithPrefix())
@@ -59,7 +57,7 @@ func TestWatchStorm(t *testing.T) {
 					t.Errorf("cycle %d: %+v", i, r)
 				}
 				switch i % 64 {
-				case 3: // stays for an event
+				case 3: // wait for an event
 					for r, ok := next(t, ch); ok; r, ok = next(t, ch) {
 						if len(r.Events) > 0 { // and not progress, requested below
 							events.Add(1)
@@ -70,7 +68,7 @@ func TestWatchStorm(t *testing.T) {
 					m.w.RequestProgress(ctx)
 				}
 				cancel()
-				if i%16 == 5 { // sees the end of it
+				if i%16 == 5 { // wait until the channel is closed
 					if err := lastError(t, ch); err != nil {
 						t.Errorf("cycle %d: %v", i, err)
 					}
@@ -113,7 +111,7 @@ func TestWatchStopWhileBusy(t *testing.T) {
 					m.w.RequestProgress(context.Background())
 					if i%2 == 0 {
 						if lastError(t, ch) == nil {
-							t.Errorf("round %d: a watch ended without saying that the server stopped", round)
+							t.Errorf("round %d: a watch ended without reporting that the server stopped", round)
 						}
 						return
 					}

@@ -15,7 +15,7 @@ func (b *body) Close() error {
 	return nil
 }
 
-// A stream that etcd's own client has opened was checked against the old CA. One of the port's was not.
+// Only streams that etcd's own client opened are closed, since only they were verified against the old CA.
 func TestOnlyEarlierStreamsEnd(t *testing.T) {
 	var earlier, later body
 	closeUntracked([]io.Closer{&earlier, trackedBody{&later}})

@@ -34,7 +34,7 @@ func TestPublishWaitsForSnapshot(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		message []byte
-		asks    time.Duration // for messages; 0: never
+		asks    time.Duration // when the member opens its message stream; 0: never
 		want    time.Duration
 	}{
 		{"makes itself known", known, 100 * time.Millisecond, 100 * time.Millisecond},
@@ -51,7 +51,7 @@ func TestPublishWaitsForSnapshot(t *testing.T) {
 						got.ReadFrom(req.Body)
 						took = time.Since(began)
 						if !bytes.Equal(got.Bytes(), tt.message) {
-							t.Errorf("the message came as %q", got.Bytes())
+							t.Errorf("the message arrived as %q", got.Bytes())
 						}
 					}
 				}))
@@ -66,7 +66,7 @@ func TestPublishWaitsForSnapshot(t *testing.T) {
 				}
 				call("9", "POST", rafthttp.RaftPrefix, tt.message)
 				if took != tt.want {
-					t.Errorf("the message came after %v, want %v", took, tt.want)
+					t.Errorf("the message arrived after %v, want %v", took, tt.want)
 				}
 			})
 		})

@@ -56,7 +56,7 @@ func TestRaftPortSurvivesAcceptError(t *testing.T) {
 	}()
 	select {
 	case err := <-p.Failed:
-		t.Error("the port has ended:", err)
+		t.Error("the port failed:", err)
 	case err := <-answered:
 		if err != nil {
 			t.Error(err)
@@ -96,7 +96,7 @@ func TestFoundersDoNotWait(t *testing.T) {
 		io.WriteString(w, " for the member")
 	}))
 	if got := <-said; got != "a vote for the member" {
-		t.Errorf("the member was told %q", got)
+		t.Errorf("got response %q", got)
 	}
 }
 
@@ -113,7 +113,7 @@ func TestFounderThatNeverStarts(t *testing.T) {
 	select {
 	case <-answered:
 	case <-time.After(time.Minute):
-		t.Error("it waits on")
+		t.Error("the request is still blocked")
 	}
 }
 
@@ -157,7 +157,7 @@ func TestRaftListener(t *testing.T) {
 	}
 	first := []net.Conn{call(), call()}
 	in := []net.Conn{<-let, <-let}
-	if _, err := io.ReadAll(call()); err != nil { // it ends, since it is closed
+	if _, err := io.ReadAll(call()); err != nil { // the listener closes it
 		t.Error(err)
 	}
 	in[0].(*raftConn).release()
@@ -185,7 +185,7 @@ func TestRaftPortWarnsOnce(t *testing.T) {
 		l.Accept()
 	}
 	if n := strings.Count(b.String(), "\n"); n != 1 {
-		t.Errorf("it said so %d times", n)
+		t.Errorf("got %d warnings, want 1", n)
 	}
 }
 

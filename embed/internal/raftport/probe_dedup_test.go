@@ -21,7 +21,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// An inbox takes the place of a member's raft.
+// An inbox is a fake raft node that collects messages.
 type inbox chan *raftpb.Message
 
 func (i inbox) Process(_ context.Context, m *raftpb.Message) error { i <- m; return nil }
@@ -29,7 +29,7 @@ func (inbox) IsIDRemoved(uint64) bool                              { return fals
 func (inbox) ReportUnreachable(uint64)                             {}
 func (inbox) ReportSnapshot(uint64, raft.SnapshotStatus)           {}
 
-// recordingWriter notes that a stream has carried something.
+// recordingWriter records whether a stream was written to.
 type recordingWriter struct {
 	http.ResponseWriter
 	used *atomic.Bool
@@ -83,13 +83,13 @@ func connectTransports(t *testing.T, pause time.Duration) func(...*raftpb.Messag
 		}
 		return got
 	}
-	for !used.Load() { // etcd takes other ways until the stream is open
+	for !used.Load() { // etcd uses other transports until the stream is open
 		through()
 	}
 	return through
 }
 
-// appendAt returns a message with n entries of that size behind the index.
+// appendAt returns a MsgApp with n entries of the given size after index.
 func appendAt(index uint64, n, size int) *raftpb.Message {
 	one := new(uint64(1))
 	m := &raftpb.Message{Type: raftpb.MsgApp.Enum(), From: one, To: new(uint64(2)), Term: one, LogTerm: one, Index: &index, Commit: one}
@@ -127,7 +127,7 @@ func TestOmissionChangesNoMessage(t *testing.T) {
 	var sent []*raftpb.Message
 	for i := range uint64(2000) {
 		m := appendAt(random.Uint64N(3), random.IntN(3), minDedupSize)
-		m.Commit = new(i) // it names the message
+		m.Commit = new(i) // identifies the message
 		sent = append(sent, m)
 	}
 	got := through(sent...)

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A revocation is found wherever it is in a message, and nothing else is taken for one.
+// A revocation is found anywhere in a message, without false positives.
 func TestRevokedLeases(t *testing.T) {
 	requests := map[string]*pb.InternalRaftRequest{
 		"put":    {Header: &pb.RequestHeader{ID: 9}, Put: &pb.PutRequest{Key: []byte("J\x02\x08\x07"), Value: []byte("v"), Lease: 7}},
@@ -97,7 +97,7 @@ func TestFilteringWriter(t *testing.T) {
 	}{
 		{message(raftpb.MsgHeartbeat, &pb.InternalRaftRequest{}), true},
 		{message(raftpb.MsgProp, revoke(1)), false},
-		{message(raftpb.MsgProp, revoke(2)), true}, // asked for
+		{message(raftpb.MsgProp, revoke(2)), true}, // requested by a client
 		{message(raftpb.MsgProp, revoke(3)), false},
 		{message(raftpb.MsgProp, &pb.InternalRaftRequest{Put: &pb.PutRequest{Key: make([]byte, 3000)}}), true},
 		{message(raftpb.MsgApp, revoke(1)), true}, // a leader's
@@ -133,7 +133,7 @@ func TestFilteringWriter(t *testing.T) {
 		t.Errorf("a refusal comes as %d %q", w.Code, w.Body)
 	}
 
-	// While the long requests are not open a message is posted, and its receiver judges.
+	// While the streams are not open, messages are posted and the receiver filters them.
 	for lease, want := range map[int64]int{0: http.StatusTeapot, 2: http.StatusNoContent} {
 		in := &pb.InternalRaftRequest{}
 		if lease != 0 {
@@ -150,7 +150,7 @@ func TestFilteringWriter(t *testing.T) {
 			w.WriteHeader(http.StatusTeapot)
 		}), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest("POST", rafthttp.RaftPrefix, bytes.NewReader(body)))
 		if w.Code != want {
-			t.Errorf("a post that ends lease %d: %d, want %d", lease, w.Code, want)
+			t.Errorf("a post that revokes lease %d: %d, want %d", lease, w.Code, want)
 		}
 	}
 }

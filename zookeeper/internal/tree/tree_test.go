@@ -260,7 +260,7 @@ func TestZxidsContinueAboveImport(t *testing.T) {
 	}
 }
 
-// FuzzApply holds that no entry panics, and that a tree which went through a checkpoint continues alike.
+// FuzzApply checks that no entry panics, and that a tree restored from a checkpoint behaves like the original.
 func FuzzApply(f *testing.F) {
 	for _, e := range randomLog(1, 20) {
 		f.Add(e.Encode())
@@ -283,7 +283,7 @@ func FuzzApply(f *testing.F) {
 	})
 }
 
-// FuzzCheckpoint holds that no entry panics on a tree that Decode has accepted.
+// FuzzCheckpoint checks that no entry panics on a tree that Decode has accepted.
 func FuzzCheckpoint(f *testing.F) {
 	b, log := newBench(), randomLog(2, 6)
 	for _, e := range log[:3] {
