@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	socketVar = "VIP_TEST_SOCKET" // makes the test binary run Hold
-	patience  = time.Minute
+	socketVar   = "VIP_TEST_SOCKET" // makes the test binary run Hold
+	testTimeout = time.Minute
 )
 
 var (
@@ -70,7 +70,7 @@ func newTestLAN(t *testing.T, machines int) *testLAN {
 	t.Cleanup(l.Close)
 	s := &testLAN{l, t, must(l.Watch(5*time.Millisecond, ipv4, ipv6))}
 	t.Cleanup(s.watch.Close)
-	s.until("the device has its link", func() bool { return strings.Contains(s.ip(machines-1, "link show lan0"), "state UP") })
+	s.eventually("the device has its link", func() bool { return strings.Contains(s.ip(machines-1, "link show lan0"), "state UP") })
 	return s
 }
 
@@ -78,28 +78,28 @@ func (s *testLAN) ip(machine int, commands ...string) string {
 	return must(s.Machines[machine].IP(commands...))
 }
 
-func (s *testLAN) until(what string, is func() bool) {
+func (s *testLAN) eventually(what string, cond func() bool) {
 	s.t.Helper()
-	eventually(s.t, what, is)
+	eventually(s.t, what, cond)
 }
 
 func eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	testenv.Eventually(t, patience, what, cond)
+	testenv.Eventually(t, testTimeout, what, cond)
 }
 
 // holder waits until a machine other than except sends all these kinds of reply for both addresses.
-func (s *testLAN) holder(not int, kinds ...lan.Kind) (machine int) {
+func (s *testLAN) holder(except int, kinds ...lan.Kind) (machine int) {
 	s.t.Helper()
 	since := time.Now()
-	s.until("a machine answers", func() bool {
-		ways := map[int][]lan.Reply{}
+	s.eventually("a machine answers", func() bool {
+		replies := map[int][]lan.Reply{}
 		for _, a := range s.watch.Since(since) {
-			way := lan.Reply{Address: a.Address, Kind: a.Kind}
+			reply := lan.Reply{Address: a.Address, Kind: a.Kind}
 			machine = a.Machine
-			if machine != not && slices.Contains(kinds, a.Kind) && !slices.Contains(ways[machine], way) {
-				ways[machine] = append(ways[machine], way)
-				if len(ways[machine]) == 2*len(kinds) {
+			if machine != except && slices.Contains(kinds, a.Kind) && !slices.Contains(replies[machine], reply) {
+				replies[machine] = append(replies[machine], reply)
+				if len(replies[machine]) == 2*len(kinds) {
 					return true
 				}
 			}

@@ -32,8 +32,8 @@ func TestNeverTwoHolders(t *testing.T) {
 	link := func(up bool) func(int) { return func(i int) { check(s.Link(i, up)) } }
 	transfer := func(int) { check(n.Election("web").Transfer(t.Context(), "")) }
 	for _, f := range []struct {
-		name       string
-		harm, mend func(machine int)
+		name           string
+		inject, repair func(machine int)
 	}{
 		{"stopped", signal(syscall.SIGSTOP), signal(syscall.SIGCONT)},
 		{"killed", signal(syscall.SIGKILL), restart},
@@ -41,12 +41,12 @@ func TestNeverTwoHolders(t *testing.T) {
 		{"transferred", transfer, func(int) {}},
 		{"without a link", link(false), link(true)},
 	} {
-		s.until("both machines are candidates", func() bool { return len(must(n.Election("web").Info(t.Context())).Waiters) > 0 })
+		s.eventually("both machines are candidates", func() bool { return len(must(n.Election("web").Info(t.Context())).Waiters) > 0 })
 		was := s.holder(-1, lan.Ping)
-		f.harm(was)
+		f.inject(was)
 		s.holder(was, lan.Ping, lan.Probe)
-		s.until(f.name+": the address is gone", func() bool { return !s.has(was) })
-		f.mend(was)
+		s.eventually(f.name+": the address is gone", func() bool { return !s.has(was) })
+		f.repair(was)
 		if n := lan.CountDuplicates(s.watch.Since(time.Time{})); n > 0 {
 			t.Fatalf("%s: both machines have answered %d pings", f.name, n)
 		}
@@ -72,9 +72,9 @@ func (s *testLAN) hold(ctx context.Context, source recipes.Source, o Options) (e
 // While keeps the addresses even after its context is cancelled. They are released before the claim is.
 func TestWhile(t *testing.T) {
 	s := newTestLAN(t, 1)
-	look := must(s.open(0, "look", []netip.Prefix{netip.MustParsePrefix("10.98.0.99/24")}, ""))
+	observer := must(s.open(0, "look", []netip.Prefix{netip.MustParsePrefix("10.98.0.99/24")}, ""))
 	has := func() bool {
-		return slices.ContainsFunc(must(look.stableAddresses()), func(a deviceAddr) bool { return a.Addr() == ipv4 || a.Addr() == ipv6 })
+		return slices.ContainsFunc(must(observer.stableAddresses()), func(a deviceAddr) bool { return a.Addr() == ipv4 || a.Addr() == ipv6 })
 	}
 	n := nodetest.New(t)
 	released := false
@@ -91,17 +91,17 @@ func TestWhile(t *testing.T) {
 		if l := must(n.Election("web").Info(ctx)).Leader; !has() || l.Fence != term.Fence() || l.Value != "10.98.0.100 fd98::100" {
 			t.Errorf("the leader is %+v, and has the address: %v", l, has())
 		}
-		asking, cancel := context.WithCancel(ctx)
+		transferCtx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		n.Election("web").Transfer(asking, "")
+		n.Election("web").Transfer(transferCtx, "")
 		<-ctx.Done()
 		if !has() {
 			t.Error("the address has gone before While has returned")
 		}
 		return recipes.ErrStandDown
 	}})
-	look.gate.table = tableName("web")
-	if left := must(look.gate.guardedAddresses()); err != nil || !released || len(left) > 0 {
+	observer.gate.table = tableName("web")
+	if left := must(observer.gate.guardedAddresses()); err != nil || !released || len(left) > 0 {
 		t.Errorf("Hold returns %v; it has resigned: %v; its gate has %v", err, released, left)
 	}
 }
@@ -114,7 +114,7 @@ func TestRefusals(t *testing.T) {
 	for _, tc := range []struct {
 		addresses, device string
 		want              error
-		says              string
+		wantText          string
 	}{
 		{"", "", ErrAddress, "0 addresses"},
 		{"10.98.0.100", "", ErrAddress, "no valid prefix"},
@@ -138,7 +138,7 @@ func TestRefusals(t *testing.T) {
 			o.Addresses = append(o.Addresses, p)
 		}
 		var p *problem.Error
-		if err := s.hold(t.Context(), n, o); !errors.Is(err, tc.want) || !errors.As(err, &p) || p.Do == "" || !strings.Contains(err.Error(), tc.says) {
+		if err := s.hold(t.Context(), n, o); !errors.Is(err, tc.want) || !errors.As(err, &p) || p.Do == "" || !strings.Contains(err.Error(), tc.wantText) {
 			t.Errorf("%+v: %v", tc, err)
 		}
 	}

@@ -36,8 +36,9 @@ func background(f func(context.Context)) (stop func()) {
 	return func() { cancel(); <-done }
 }
 
-// startMonitor returns a monitor for the name web. expectAfter advances virtual time, and then expects one problem that contains all the texts, or no problem if there are none.
-func startMonitor(t *testing.T, v *nodetest.VirtualNode) (l *monitor, shows func(time.Duration, ...string)) {
+// startMonitor returns a monitor for the name web. expectAfter advances virtual time, and then expects one problem that
+// contains all the texts, or no problem if there are none.
+func startMonitor(t *testing.T, v *nodetest.VirtualNode) (l *monitor, expectAfter func(time.Duration, ...string)) {
 	meter := &observe.Meter{}
 	l = &monitor{client: v.Process("box", recipes.Options{Meter: meter}).Recipes(), name: "web", addresses: []netip.Addr{ipv4, ipv6}}
 	return l, func(after time.Duration, texts ...string) {
@@ -57,34 +58,34 @@ func startMonitor(t *testing.T, v *nodetest.VirtualNode) (l *monitor, shows func
 
 func TestNoHolder(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		l, shows := startMonitor(t, v)
+		l, expectAfter := startMonitor(t, v)
 		l.setHealthErr(deviceError("no device is known", "DHCP is late"))
 		stop := background(l.run)
 		defer stop()
-		shows(19 * time.Second)
-		shows(2*time.Second, "vip-no-holder", "10.98.0.100", "web", "no device is known: DHCP is late")
+		expectAfter(19 * time.Second)
+		expectAfter(2*time.Second, "vip-no-holder", "10.98.0.100", "web", "no device is known: DHCP is late")
 
 		holder := must(v.Recipes().Election("web").Campaign(t.Context(), ""))
-		shows(3 * time.Second)
-		shows(30 * time.Second) // an unhealthy standby while there is a holder
+		expectAfter(3 * time.Second)
+		expectAfter(30 * time.Second) // an unhealthy standby while there is a holder
 
 		check(holder.Resign(t.Context()))
 		v.LoseLeader(40 * time.Second)
-		shows(39 * time.Second) // the holder is unknown
-		shows(15 * time.Second)
-		shows(15*time.Second, "vip-no-holder")
+		expectAfter(39 * time.Second) // the holder is unknown
+		expectAfter(15 * time.Second)
+		expectAfter(15*time.Second, "vip-no-holder")
 
 		// Leaders that fail immediately do not count as holders.
 		l.setHealthErr(nil)
 		l.setTermErr(errors.New("the disk refuses writes"))
 		for range 10 {
 			brief := must(v.Recipes().Election("web").Campaign(t.Context(), ""))
-			shows(900*time.Millisecond, "vip-no-holder")
+			expectAfter(900*time.Millisecond, "vip-no-holder")
 			check(brief.Resign(t.Context()))
 		}
-		shows(time.Second, "the disk refuses writes")
+		expectAfter(time.Second, "the disk refuses writes")
 		stop()
-		shows(0)
+		expectAfter(0)
 	})
 }
 
@@ -93,18 +94,18 @@ func TestTwoNames(t *testing.T) {
 		lead := func(name, value string, virtual bool) *recipes.Leadership {
 			return must(v.Recipes().Election(name, recipes.ElectionOptions{ExactTTL: virtual}).Campaign(t.Context(), value))
 		}
-		l, shows := startMonitor(t, v)
+		l, expectAfter := startMonitor(t, v)
 		lead("web", "10.98.0.100 fd98::100", true)
 		lead("db", "10.98.0.10 fd98::1000", true)
 		lead("ordinary", "10.98.0.100", false)
 		l.holds.Store(true)
 		defer background(l.run)()
-		shows(10 * time.Second)
+		expectAfter(10 * time.Second)
 		second := lead("www", "10.98.0.7 fd98::100", true)
-		shows(duplicateScanInterval, "vip-two-names", "fd98::100", "web and www")
-		shows(pollInterval, "vip-two-names")
+		expectAfter(duplicateScanInterval, "vip-two-names", "fd98::100", "web and www")
+		expectAfter(pollInterval, "vip-two-names")
 		check(second.Resign(t.Context()))
-		shows(pollInterval)
+		expectAfter(pollInterval)
 	})
 }
 
@@ -143,7 +144,7 @@ func TestAddressOfAMember(t *testing.T) {
 		s.hold(ctx, c, Options{Addresses: both, Logger: slog.New(slog.NewTextHandler(log, nil))})
 	})()
 	taken := func() bool { return log.has("acquired the virtual IP") }
-	s.until("Hold logs why", func() bool { return log.has("fd98::100 is the address of the member box2") || taken() })
+	s.eventually("Hold logs why", func() bool { return log.has("fd98::100 is the address of the member box2") || taken() })
 	if taken() {
 		t.Fatal("the member's address was taken")
 	}
@@ -161,11 +162,11 @@ func TestAdvertisedAddress(t *testing.T) {
 		list, err := m.Node(0).Etcd().MemberList(t.Context())
 		return err == nil && len(list.Members) == 2 && (list.Members[0].IsLearner || list.Members[1].IsLearner)
 	})
-	served := m.Node(m.Add(node.Config{Name: "third", Listen: address, Advertise: address}))
+	proxy := m.Node(m.Add(node.Config{Name: "third", Listen: address, Advertise: address}))
 	dialled := must(node.Dial(t.Context(), m.Node(1).Socket()))
 	defer dialled.Close(t.Context())
-	eventually(t, "the third node is a proxy node", func() bool { return served.Status().ServedBy != "" })
-	for _, c := range []*recipes.Client{served.Recipes(), m.Node(0).Recipes(), dialled} {
+	eventually(t, "the third node is a proxy node", func() bool { return proxy.Status().ServedBy != "" })
+	for _, c := range []*recipes.Client{proxy.Recipes(), m.Node(0).Recipes(), dialled} {
 		try := func(address string) error {
 			l := &monitor{client: c, addresses: []netip.Addr{ipv6, netip.MustParseAddr(address)}}
 			return l.checkNodes(t.Context())
@@ -175,7 +176,8 @@ func TestAdvertisedAddress(t *testing.T) {
 	}
 }
 
-// A node list that times out may contain the address. One that is refused, as by an application's socket, will never be available.
+// A node list that times out may contain the address. One that is refused, as by an application's socket, will never be
+// available.
 func TestListOfNodesIsLate(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		late := true

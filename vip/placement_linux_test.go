@@ -50,7 +50,7 @@ func TestWaitForDevice(t *testing.T) {
 	go func() {
 		ended <- s.hold(ctx, n, Options{Addresses: both, WaitForDevice: true, Logger: slog.New(slog.NewTextHandler(log, nil))})
 	}()
-	s.until("Hold logs that it waits", func() bool { return log.has("waits for a device") || len(ended) > 0 })
+	s.eventually("Hold logs that it waits", func() bool { return log.has("waits for a device") || len(ended) > 0 })
 	if len(ended) > 0 {
 		t.Fatal("Hold has returned")
 	}
@@ -59,7 +59,7 @@ func TestWaitForDevice(t *testing.T) {
 
 	configure(unix.RTM_DELADDR, "lan0")
 	configure(unix.RTM_NEWADDR, "lan1")
-	s.until("the address is on the other device alone", func() bool {
+	s.eventually("the address is on the other device alone", func() bool {
 		devices := ""
 		for _, a := range must(dhcp.stableAddresses()) {
 			if a.Addr() == ipv4 {
@@ -89,10 +89,10 @@ func TestOwnAddressComesLater(t *testing.T) {
 					s.t.Errorf("after %q the device has:\n%s", change, all)
 				}
 				if change == "" {
-					s.hasOwnAddresses()
+					s.expectOwnAddresses()
 				}
 			}
-			s.giveOwnAddresses()
+			s.addOwnAddresses()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -105,18 +105,18 @@ func TestOwnAddressComesLater(t *testing.T) {
 			})
 			term := &term{machine: must(s.open(0, "web", both, "lan0"))}
 			check(term.renew(longLease()))
-			s.giveOwnAddresses()
+			s.addOwnAddresses()
 			then(s, term)
-			s.hasOwnAddresses()
+			s.expectOwnAddresses()
 		})
 	}
 }
 
-func (s *testLAN) giveOwnAddresses() {
+func (s *testLAN) addOwnAddresses() {
 	s.ip(0, "address add 10.98.0.1/24 dev lan0", "address add fd98::1/64 dev lan0 nodad", "route replace 10.95.0.0/24 via 10.98.0.200 src 10.98.0.1")
 }
 
-func (s *testLAN) hasOwnAddresses() {
+func (s *testLAN) expectOwnAddresses() {
 	s.t.Helper()
 	routes, err := s.Machines[0].IP("route get 10.98.0.200", "route get 10.95.0.1", "route get fd98::200", "route get fibmatch fd98::200")
 	own := strings.Count(routes, "src 10.98.0.1 ") == 2 && strings.Contains(routes, "src fd98::1 ")
@@ -125,17 +125,18 @@ func (s *testLAN) hasOwnAddresses() {
 	}
 }
 
-// A slowSocket is a real netlink socket that simulates one process pause, after the kernel has built the first part of a response.
+// A slowSocket is a real netlink socket that simulates one process pause, after the kernel has built the first part of
+// a response.
 type slowSocket struct {
 	netlink.Socket
 	fd        int
-	meanwhile func()
+	afterSend func()
 }
 
 func (s *slowSocket) Send(m netlink.Message) error {
 	err := unix.Send(s.fd, must(m.MarshalBinary()), 0)
-	s.meanwhile()
-	s.meanwhile = func() {}
+	s.afterSend()
+	s.afterSend = func() {}
 	return err
 }
 
@@ -161,7 +162,7 @@ func TestInterruptedList(t *testing.T) {
 	sites, web := &term{machine: must(s.open(0, "sites", many, ""))}, &term{machine: must(s.open(0, "web", both, ""))}
 	check(sites.renew(longLease()))
 	check(web.renew(longLease()))
-	slow := &slowSocket{meanwhile: func() { check(sites.release()) }}
+	slow := &slowSocket{afterSend: func() { check(sites.release()) }}
 	s.Machines[0].Do(func() {
 		slow.fd = must(unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_ROUTE))
 	})

@@ -20,7 +20,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// newGatedLAN returns a LAN whose two machines have the addresses permanently. Machine 0 has a gate for the shortest TTL.
+// newGatedLAN returns a LAN whose two machines have the addresses permanently. Machine 0 has a gate for the shortest
+// TTL.
 func newGatedLAN(t *testing.T) (*testLAN, *machine) {
 	s := newTestLAN(t, 2)
 	m := must(s.open(0, "web", both, "lan0"))
@@ -47,9 +48,9 @@ func (s *testLAN) openGate(g *gate) (deadline time.Time) {
 			}
 		}
 	})()
-	s.until("the gate opens", func() bool { return lan.CountDuplicates(s.watch.Since(since)) > 0 })
+	s.eventually("the gate opens", func() bool { return lan.CountDuplicates(s.watch.Since(since)) > 0 })
 	for _, a := range g.addresses {
-		s.until("the machine's programs reach the address", func() bool { return s.reachesItself(0, a) })
+		s.eventually("the machine's programs reach the address", func() bool { return s.reachesItself(0, a) })
 	}
 	return // the deadline is final when the renewals have stopped
 }
@@ -274,10 +275,10 @@ func TestFirewallChanges(t *testing.T) {
 	} {
 		s.nft(change)
 		s.openGate(m.gate)
-		mended := commits(m.gate)
+		afterRepair := commits(m.gate)
 		<-time.After(time.Until(s.openGate(m.gate)))
 		s.expectUnreachable(m, fmt.Sprintf("the deadline has passed after %.60q", change))
-		if commits(m.gate) != mended {
+		if commits(m.gate) != afterRepair {
 			t.Errorf("the commits continue after %.60q", change)
 		}
 	}

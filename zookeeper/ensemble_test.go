@@ -30,7 +30,7 @@ func (s *testCluster) skewed(name string, by time.Duration) *testPort {
 // clockError creates a TTL znode through the port and returns the error of its ctime.
 func (p *testPort) clockError(path string) time.Duration {
 	c := p.connect()
-	defer c.do(bye)
+	defer c.do(closeSession)
 	created := c.do(createTTL(path))
 	created.Text()
 	return time.Until(time.UnixMilli(created.Stat().Ctime)).Round(time.Second)
@@ -115,7 +115,7 @@ func TestAClockThatIsSetOrAWatchThatLagsChangesNoTime(t *testing.T) {
 
 func TestMonitorsSeeOneLeader(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
-		see := func(want string, ports ...*testPort) {
+		expectStates := func(want string, ports ...*testPort) {
 			s.Helper()
 			s.Elapse(rollCallTTL + time.Second)
 			var got []string
@@ -131,12 +131,12 @@ func TestMonitorsSeeOneLeader(t *testing.T) {
 			}
 		}
 		a := s.port("a")
-		see("standalone", a)
+		expectStates("standalone", a)
 		b, c := s.port("b"), s.port("c")
-		see("leader2 follower follower", a, b, c)
+		expectStates("leader2 follower follower", a, b, c)
 		a.Crash()
-		see("follower leader1", c, b)
-		see("leader2 follower follower", s.port("a"), b, c)
+		expectStates("follower leader1", c, b)
+		expectStates("leader2 follower follower", s.port("a"), b, c)
 
 		revision := func() int64 {
 			resp, _ := s.Server().Get(context.Background(), cutKey)
@@ -154,7 +154,7 @@ func TestToolsCanReadEachLine(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		a, _ := s.port("a"), s.port("b")
 		c := a.connect()
-		c.silent.Store(true)
+		c.noPings.Store(true)
 		c.do(set("/", ""))
 		time.AfterFunc(300*time.Millisecond, a.holdWatch())
 		c.do(set("/", ""))

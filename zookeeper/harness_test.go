@@ -32,11 +32,11 @@ func TestMain(m *testing.M) { testenv.Main(testenv.Parallel{M: m}) }
 type testCluster struct {
 	*testing.T
 	*nodetest.VirtualNode
-	quota  int64
-	limits bounds.ZooKeeper // of the next port
-	skew   time.Duration    // of the clock of the next port
-	work   sync.WaitGroup
-	ends   []func()
+	quota    int64
+	limits   bounds.ZooKeeper // of the next port
+	skew     time.Duration    // of the clock of the next port
+	work     sync.WaitGroup
+	cleanups []func()
 }
 
 func withCluster(t *testing.T, seeds int, f func(s *testCluster)) {
@@ -45,8 +45,8 @@ func withCluster(t *testing.T, seeds int, f func(s *testCluster)) {
 		defer s.work.Wait()
 		defer func() {
 			v.Heal()
-			for _, end := range s.ends {
-				end()
+			for _, cleanup := range s.cleanups {
+				cleanup()
 			}
 		}()
 		f(s)
@@ -54,9 +54,9 @@ func withCluster(t *testing.T, seeds int, f func(s *testCluster)) {
 }
 
 // eventually polls cond until it is true. The timeout is in virtual time.
-func (s *testCluster) eventually(timeout time.Duration, what string, holds func() bool) {
+func (s *testCluster) eventually(timeout time.Duration, what string, cond func() bool) {
 	s.Helper()
-	for end := time.Now().Add(timeout); !holds(); time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(timeout); !cond(); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(end) {
 			s.Fatalf("not within %v: %s", timeout, what)
 		}
@@ -76,8 +76,8 @@ func (s *testCluster) keys(prefix string) int64 {
 // A testPort runs Serve in a simulated process. A test can intercept its calls to the store.
 type testPort struct {
 	*nodetest.Process
-	site     *testCluster
-	arrivals chan net.Conn
+	cluster  *testCluster
+	incoming chan net.Conn
 	closed   chan struct{}
 	closing  sync.Once
 	stop     func()
@@ -87,16 +87,16 @@ type testPort struct {
 	streams  atomic.Int64 // for keep-alives
 	checks   atomic.Int64 // linearizable reads that confirm the quorum
 
-	onTxn     atomic.Pointer[func(ctx context.Context, key string, commit commit) (*clientv3.TxnResponse, error)]
-	failsGet  atomic.Pointer[string] // the key whose next read fails
-	onAnswer  atomic.Pointer[func(ctx context.Context, answer *clientv3.WatchResponse)]
-	onRenewal atomic.Pointer[func(answer *clientv3.LeaseKeepAliveResponse)]
+	onTxn           atomic.Pointer[func(ctx context.Context, key string, commit commit) (*clientv3.TxnResponse, error)]
+	failsGet        atomic.Pointer[string] // the key whose next read fails
+	onWatchResponse atomic.Pointer[func(ctx context.Context, resp *clientv3.WatchResponse)]
+	onRenewal       atomic.Pointer[func(resp *clientv3.LeaseKeepAliveResponse)]
 }
 
 type commit func(context.Context) (*clientv3.TxnResponse, error)
 
 func (s *testCluster) port(name string) *testPort {
-	p := &testPort{Process: s.Process(name), site: s, arrivals: make(chan net.Conn), closed: make(chan struct{})}
+	p := &testPort{Process: s.Process(name), cluster: s, incoming: make(chan net.Conn), closed: make(chan struct{})}
 	ctx, cancel := context.WithCancel(p.Context())
 	client := clientv3.NewCtxClient(ctx)
 	client.KV = tappedKV{p.Etcd().KV, p}
@@ -115,13 +115,13 @@ func (s *testCluster) port(name string) *testPort {
 		}
 	}()
 	p.stop = func() { cancel(); <-served }
-	s.ends = append(s.ends, p.stop)
+	s.cleanups = append(s.cleanups, p.stop)
 	return p
 }
 
 func (p *testPort) Accept() (net.Conn, error) {
 	select {
-	case sock := <-p.arrivals:
+	case sock := <-p.incoming:
 		return sock, nil
 	case <-p.closed:
 		return nil, net.ErrClosed
@@ -134,7 +134,7 @@ func (p *testPort) Addr() net.Addr { return &net.TCPAddr{} }
 func (p *testPort) dial() net.Conn {
 	ours, theirs := net.Pipe()
 	select {
-	case p.arrivals <- theirs:
+	case p.incoming <- theirs:
 	case <-p.closed:
 		theirs.Close()
 	}
@@ -187,7 +187,7 @@ func (p *testPort) holdWatch() (release func()) {
 		case <-ctx.Done():
 		}
 	}
-	p.onAnswer.Store(&hold)
+	p.onWatchResponse.Store(&hold)
 	return func() { close(released) }
 }
 
@@ -239,10 +239,10 @@ type tappedWatcher struct {
 
 func (w tappedWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
 	from, to := w.Watcher.Watch(ctx, key, opts...), make(chan clientv3.WatchResponse)
-	w.port.site.work.Go(func() {
+	w.port.cluster.work.Go(func() {
 		defer close(to)
 		for resp := range from {
-			if tap := w.port.onAnswer.Load(); tap != nil {
+			if tap := w.port.onWatchResponse.Load(); tap != nil {
 				(*tap)(ctx, &resp)
 			}
 			select {
@@ -282,33 +282,33 @@ func (t tappedStreams) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption)
 
 type tappedStream struct {
 	grpc.ClientStream
-	ctx   context.Context
-	lease clientv3.Lease
-	asked int64
+	ctx     context.Context
+	lease   clientv3.Lease
+	leaseID int64
 }
 
-func (t *tappedStream) Send(r *pb.LeaseKeepAliveRequest) error { t.asked = r.ID; return nil }
+func (t *tappedStream) Send(r *pb.LeaseKeepAliveRequest) error { t.leaseID = r.ID; return nil }
 
 func (t *tappedStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
-	resp, err := t.lease.KeepAliveOnce(t.ctx, clientv3.LeaseID(t.asked))
+	resp, err := t.lease.KeepAliveOnce(t.ctx, clientv3.LeaseID(t.leaseID))
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		return &pb.LeaseKeepAliveResponse{ID: t.asked}, nil
+		return &pb.LeaseKeepAliveResponse{ID: t.leaseID}, nil
 	} else if err != nil {
 		return nil, err
 	}
-	return &pb.LeaseKeepAliveResponse{Header: resp.ResponseHeader, ID: t.asked, TTL: resp.TTL}, nil
+	return &pb.LeaseKeepAliveResponse{Header: resp.ResponseHeader, ID: t.leaseID, TTL: resp.TTL}, nil
 }
 
 // A client is a minimal ZooKeeper client. It pings every second.
 type client struct {
 	*testing.T
-	work    *sync.WaitGroup
-	hello   wire.Handshake
-	sock    net.Conn
-	packets chan packet // is closed when the connection ends
-	heardAt atomic.Pointer[time.Time]
-	silent  atomic.Bool
-	events  []string // collected by next
+	work     *sync.WaitGroup
+	hello    wire.Handshake
+	sock     net.Conn
+	packets  chan packet // is closed when the connection ends
+	lastRecv atomic.Pointer[time.Time]
+	noPings  atomic.Bool
+	events   []string // collected by next
 }
 
 type packet struct {
@@ -324,8 +324,8 @@ var errExpired = errors.New("the session has expired")
 
 // connect opens a session.
 func (p *testPort) connect() *client {
-	p.site.Helper()
-	c := &client{T: p.site.T, work: &p.site.work, hello: wire.Handshake{Timeout: int32(testTimeout.Milliseconds()), HasReadOnly: true}}
+	p.cluster.Helper()
+	c := &client{T: p.cluster.T, work: &p.cluster.work, hello: wire.Handshake{Timeout: int32(testTimeout.Milliseconds()), HasReadOnly: true}}
 	c.moveTo(p)
 	return c
 }
@@ -361,7 +361,7 @@ func (c *client) handshake(sock net.Conn) error {
 				return
 			}
 			r := wire.NewReader(b)
-			c.heardAt.Store(new(time.Now()))
+			c.lastRecv.Store(new(time.Now()))
 			if p := (packet{r.Int32(), r.Int64(), wire.Code(r.Int32()), r}); p.xid != -2 {
 				packets <- p
 			}
@@ -373,7 +373,7 @@ func (c *client) handshake(sock net.Conn) error {
 			case <-ended:
 				return
 			case <-time.After(time.Second):
-				if !c.silent.Load() {
+				if !c.noPings.Load() {
 					sock.Write(wire.Writer{}.Request(-2, wire.Ping, nil))
 				}
 			}
@@ -415,12 +415,12 @@ func login(scheme, text string) testRequest {
 	return testRequest{wire.Auth, wire.Writer{}.Int32(0).Text(scheme).Text(text)}
 }
 
-var catchUp, bye = testRequest{wire.Sync, wire.Writer{}.Text("/")}, testRequest{op: wire.Close}
+var syncRequest, closeSession = testRequest{wire.Sync, wire.Writer{}.Text("/")}, testRequest{op: wire.Close}
 
 // send writes requests without waiting for their responses.
-func (c *client) send(asks ...testRequest) {
+func (c *client) send(reqs ...testRequest) {
 	var w wire.Writer
-	for i, a := range asks {
+	for i, a := range reqs {
 		w = w.Request(int32(i+1), a.op, a.body)
 	}
 	c.sock.Write(w)
@@ -459,16 +459,16 @@ func (c *client) expect(code wire.Code) packet {
 }
 
 // do sends requests that must succeed, and returns the last response.
-func (c *client) do(asks ...testRequest) (last packet) {
+func (c *client) do(reqs ...testRequest) (last packet) {
 	c.Helper()
-	c.send(asks...)
-	for range asks {
+	c.send(reqs...)
+	for range reqs {
 		last = c.expect(wire.OK)
 	}
 	return last
 }
 
-func (c *client) fails(a testRequest, code wire.Code) {
+func (c *client) expectError(a testRequest, code wire.Code) {
 	c.Helper()
 	c.send(a)
 	c.expect(code)
@@ -477,7 +477,7 @@ func (c *client) fails(a testRequest, code wire.Code) {
 // has reports whether a znode exists, after a sync.
 func (c *client) has(path string) bool {
 	c.Helper()
-	c.do(catchUp)
+	c.do(syncRequest)
 	c.send(get(path))
 	p, ok := c.next()
 	if !ok {
@@ -489,7 +489,7 @@ func (c *client) has(path string) bool {
 // expectEvents checks the events since its last call, after a sync.
 func (c *client) expectEvents(want ...string) {
 	c.Helper()
-	c.do(catchUp)
+	c.do(syncRequest)
 	if !slices.Equal(c.events, want) {
 		c.Errorf("events %q, want %q", c.events, want)
 	}

@@ -97,7 +97,7 @@ func TestImport(t *testing.T) {
 	refused(" ", bob, ErrSource, "empty")
 	early := to.connect("/")
 	refused(from.address, bob, ErrInUse, "1 sessions")
-	early.do(bye)
+	early.do(closeSession)
 
 	done, err := Import(ctx, to.client, from.address+", "+from.address+"/", bob)
 	if err != nil || done.Znodes != importBatchSize+6 || done.Ephemerals != 1 {
@@ -110,11 +110,11 @@ func TestImport(t *testing.T) {
 	if got := c.describe(paths); !slices.Equal(got, want) {
 		t.Errorf("the imported tree differs:\n%.300s\n%.300s", got, want)
 	}
-	c.fails(get("/secret/mine"), wire.NoNode)
+	c.expectError(get("/secret/mine"), wire.NoNode)
 	if next := c.do(create("/q/n", "", sequential)); next.zxid <= done.Zxid || next.Text() != fmt.Sprintf("/q/n%010d", importBatchSize+2) {
 		t.Errorf("numbers or zxids do not continue: %+v after %+v", next, done)
 	}
-	c.do(bye)
+	c.do(closeSession)
 	refused(from.address, bob, ErrInUse, "260 znodes")
 }
 
@@ -129,7 +129,7 @@ func TestImportRefusesASourceThatChanges(t *testing.T) {
 	if err := (&copier{tree: tree.New(), limit: 1 << 20}).walk(z); err != nil {
 		t.Fatal(err)
 	}
-	z.sock = &interferingConn{Conn: z.sock, meddle: func() { c.do(set("/", "x")) }}
+	z.sock = &interferingConn{Conn: z.sock, interfere: func() { c.do(set("/", "x")) }}
 	if err := (&copier{tree: tree.New(), limit: 1 << 20}).walk(z); !errors.Is(err, ErrInUse) {
 		t.Errorf("a change during the walk: %v", err)
 	}
@@ -138,16 +138,16 @@ func TestImportRefusesASourceThatChanges(t *testing.T) {
 // An interferingConn calls interfere before the third write. The first is a sync, and the second reads the root.
 type interferingConn struct {
 	net.Conn
-	writes int
-	meddle func()
+	writes    int
+	interfere func()
 }
 
-func (m *interferingConn) Write(b []byte) (int, error) {
-	m.writes++
-	if m.writes == 3 {
-		m.meddle()
+func (c *interferingConn) Write(b []byte) (int, error) {
+	c.writes++
+	if c.writes == 3 {
+		c.interfere()
 	}
-	return m.Conn.Write(b)
+	return c.Conn.Write(b)
 }
 
 func TestImportDoesNotReplaceWhatAClientWritesMeanwhile(t *testing.T) {
@@ -179,7 +179,7 @@ func TestImportNamesZnodesThatCannotBeWrittenAgain(t *testing.T) {
 	store := nodetest.New(t).Etcd()
 	from, to := serveTCP(t, store, "from/"), serveTCP(t, store, "to/")
 	fits := set("/fits", strings.Repeat("x", 5000))
-	from.connect("/").do(create("/fits", "", persistent), fits, create("/over", strings.Repeat("x", 5001), persistent), bye)
+	from.connect("/").do(create("/fits", "", persistent), fits, create("/over", strings.Repeat("x", 5001), persistent), closeSession)
 	var named []string
 	limit := int64(len(wire.Writer{}.Request(1, fits.op, fits.body)) - 4)
 	done, err := Import(t.Context(), to.client, from.address, ImportOptions{MaxRequest: limit, Oversized: func(path string, request int64) {
@@ -204,11 +204,11 @@ func TestImportReplacesACLs(t *testing.T) {
 		grant(wire.MayAdmin, "x509", "CN=a,O=b"),
 		read,
 	}, wire.Stat{})
-	planting := newServer(t.Context(), newPort(from.client, Options{}, bounds.ZooKeeper{}))
-	if err := errors.Join(planting.load(), planting.install(old, 1)); err != nil {
+	seeder := newServer(t.Context(), newPort(from.client, Options{}, bounds.ZooKeeper{}))
+	if err := errors.Join(seeder.load(), seeder.install(old, 1)); err != nil {
 		t.Fatal(err)
 	}
-	from.connect("/brokers").do(bye)
+	from.connect("/brokers").do(closeSession)
 
 	_, err := Import(t.Context(), to.client, from.address, ImportOptions{ReplaceACLs: []string{"sasl:a=world:anyone"}})
 	if want := `"sasl:b" at "/other", "sasl:kafka" at "/brokers", "x509:CN=a,O=b" at "/other"`; !errors.Is(err, ErrSource) ||
@@ -221,7 +221,7 @@ func TestImportReplacesACLs(t *testing.T) {
 	}
 	c := to.connect("/brokers")
 	c.do(set("/brokers", "bob may"))
-	c.fails(set("/other", "bob may not"), wire.NoAuth)
+	c.expectError(set("/other", "bob may not"), wire.NoAuth)
 	want := []wire.Grant{grant(wire.MayWrite, "ip", "10.0.0.0/8"), grant(wire.MayAdmin, "digest", digest("bob:password")), read}
 	if got := c.do(testRequest{wire.GetACL, wire.Writer{}.Text("/other")}).Grants(); !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)

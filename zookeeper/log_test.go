@@ -44,7 +44,7 @@ func TestRetriedEntryIsAppliedOnce(t *testing.T) {
 		s.eventually(time.Second, "three tries", func() bool { return tries.Load() >= 3 })
 		release()
 		c.expect(wire.OK)
-		if got := versionOf(c.do(catchUp, get("/n"))); got != 1 {
+		if got := versionOf(c.do(syncRequest, get("/n"))); got != 1 {
 			s.Errorf("the write was applied %d times", got)
 		}
 	})
@@ -84,7 +84,7 @@ func TestALateWriteDoesNotOvertakeTheNextConnection(t *testing.T) {
 		c.do(set("/n", "new"))
 		end()
 		s.Elapse(3 * time.Second)
-		if got := c.do(catchUp, get("/n")).Text(); got != "new" || !former.isClosed() {
+		if got := c.do(syncRequest, get("/n")).Text(); got != "new" || !former.isClosed() {
 			s.Errorf("the znode has %q; the former connection is closed: %v", got, former.isClosed())
 		}
 	})
@@ -189,7 +189,7 @@ func TestDivergedNodeReloads(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		s.quota = smallQuota
 		a, b := s.port("a"), s.port("b")
-		c, misled := a.connect(), b.connect()
+		c, diverged := a.connect(), b.connect()
 		b.refuse(func(_ context.Context, key string) bool { return key == cutKey })
 		garble := func(_ context.Context, resp *clientv3.WatchResponse) {
 			resp.Events = slices.Clone(resp.Events)
@@ -198,15 +198,15 @@ func TestDivergedNodeReloads(t *testing.T) {
 				resp.Events[i] = &clientv3.Event{Type: e.Type, Kv: &mvccpb.KeyValue{Key: e.Kv.Key, ModRevision: e.Kv.ModRevision, Value: garbled}}
 			}
 		}
-		b.onAnswer.Store(&garble)
+		b.onWatchResponse.Store(&garble)
 		c.do(create("/right", "", persistent))
-		if !misled.has("/wrong") {
+		if !diverged.has("/wrong") {
 			s.Fatal("the entry was not garbled")
 		}
 		c.fill(80)
-		s.eventually(5*time.Second, "the node disconnects", misled.isClosed)
-		misled.moveTo(b)
-		if !misled.has("/right") {
+		s.eventually(5*time.Second, "the node disconnects", diverged.isClosed)
+		diverged.moveTo(b)
+		if !diverged.has("/right") {
 			s.Error("the diverged tree was not reloaded")
 		}
 	})
@@ -217,10 +217,10 @@ func TestAWatchThatEndsIsResumed(t *testing.T) {
 		a, b := s.port("a"), s.port("b")
 		c, writer := a.connect(), b.connect()
 		end := func(_ context.Context, resp *clientv3.WatchResponse) {
-			a.onAnswer.Store(nil)
+			a.onWatchResponse.Store(nil)
 			*resp = clientv3.WatchResponse{Canceled: true}
 		}
-		a.onAnswer.Store(&end)
+		a.onWatchResponse.Store(&end)
 		loads := a.loads.Load()
 		writer.do(create("/n", "", persistent))
 		if !c.has("/n") || a.loads.Load() != loads {
@@ -283,7 +283,7 @@ func TestAPanicClosesOnlyThePort(t *testing.T) {
 		a := s.port("a")
 		c := a.connect()
 		poison := func(_ context.Context, resp *clientv3.WatchResponse) { resp.Events = []*clientv3.Event{nil} }
-		a.onAnswer.Store(&poison)
+		a.onWatchResponse.Store(&poison)
 		c.send(create("/n", "", persistent))
 		s.eventually(time.Second, "a problem", func() bool { return a.hasProblem("zookeeper-closed", "bug") })
 		if !c.isClosed() {
@@ -295,8 +295,8 @@ func TestAPanicClosesOnlyThePort(t *testing.T) {
 func TestEachNodeRecordsItsFormat(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		s.port("a").connect()
-		if noted, _ := s.Server().Get(context.Background(), "zookeeper/port/a"); len(noted.Kvs) != 1 || string(noted.Kvs[0].Value) != "2" {
-			s.Errorf("the format key: %v", noted.Kvs)
+		if resp, _ := s.Server().Get(context.Background(), "zookeeper/port/a"); len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != "2" {
+			s.Errorf("the format key: %v", resp.Kvs)
 		}
 	})
 }
@@ -320,7 +320,7 @@ func TestLocksAreReleasedWhileTheStoreIsFull(t *testing.T) {
 		stuck.send(create("/later", "", persistent), remove("/later"))
 		s.Elapse(time.Second)
 		releases.do(remove("/released"))
-		closes.do(bye)
+		closes.do(closeSession)
 		dies.sock.Close()
 		s.Elapse(time.Minute)
 		c := a.connect()
@@ -364,10 +364,10 @@ func TestAFloodIsSlowedDownAndNotStopped(t *testing.T) {
 			})
 		}
 		s.Elapse(time.Minute)
-		asked := time.Now()
+		sentAt := time.Now()
 		ports[0].connect()
-		if time.Since(asked) > 0 || !ports[0].hasProblem("zookeeper-paced", "slowed down") {
-			s.Errorf("a session took %v; problems: %v", time.Since(asked), ports[0].problems.Load())
+		if time.Since(sentAt) > 0 || !ports[0].hasProblem("zookeeper-paced", "slowed down") {
+			s.Errorf("a session took %v; problems: %v", time.Since(sentAt), ports[0].problems.Load())
 		}
 		floods.Wait()
 		each := []int64{written[0].Load(), written[1].Load(), written[2].Load()}
@@ -404,13 +404,13 @@ func TestAFullTreeAndUnequalQuotasAreShown(t *testing.T) {
 		s.quota = smallQuota
 		small := s.port("small")
 		c := small.connect()
-		c.fails(create("/a", strings.Repeat("x", smallQuota-100), persistent), wire.SystemError)
+		c.expectError(create("/a", strings.Repeat("x", smallQuota-100), persistent), wire.SystemError)
 		if got := small.mntrValue("zk_quorate_log_bytes"); len(got) > 3 {
 			s.Errorf("a write that can never fit has made the log %s bytes long", got)
 		}
 		s.eventually(time.Second, "a problem", func() bool { return small.hasProblem("app-quota", "128KiB") })
 		c.do(create("/a", strings.Repeat("x", 100<<10), persistent))
-		c.fails(create("/b", strings.Repeat("x", 100<<10), persistent), wire.SystemError)
+		c.expectError(create("/b", strings.Repeat("x", 100<<10), persistent), wire.SystemError)
 		s.eventually(time.Second, "problems on the other node", func() bool {
 			return large.hasProblem("app-quota", "full") && large.hasProblem("zookeeper-quotas", "64MiB, and on another node 1MiB")
 		})
@@ -427,7 +427,7 @@ func TestNothingIsLostOrDoubledUnderFaults(t *testing.T) {
 		for i := range ports {
 			ports[i].Store(s.port(fmt.Sprint("p", i)))
 		}
-		ports[0].Load().connect().do(create("/q", "", persistent), create("/pad", "", persistent), bye)
+		ports[0].Load().connect().do(create("/q", "", persistent), create("/pad", "", persistent), closeSession)
 		s.Faults()
 		acknowledged := make([][]string, 3)
 		var writers sync.WaitGroup
@@ -439,12 +439,12 @@ func TestNothingIsLostOrDoubledUnderFaults(t *testing.T) {
 					if err := c.handshake(ports[random.IntN(3)].Load().dial()); errors.Is(err, errExpired) {
 						c.hello = wire.Handshake{Timeout: 40000}
 					} else if err == nil {
-						var asks []testRequest
+						var reqs []testRequest
 						for i := range 6 {
-							asks = append(asks, create("/q/", fmt.Sprintf("%d-%03d", w, n+i), sequential), set("/pad", strings.Repeat("x", 500)))
+							reqs = append(reqs, create("/q/", fmt.Sprintf("%d-%03d", w, n+i), sequential), set("/pad", strings.Repeat("x", 500)))
 						}
-						c.send(asks...)
-						for i := range random.IntN(len(asks) + 1) { // the rest is in flight while the session moves
+						c.send(reqs...)
+						for i := range random.IntN(len(reqs) + 1) { // the rest is in flight while the session moves
 							if p, ok := c.next(); ok && p.code == wire.OK && i%2 == 0 {
 								acknowledged[w] = append(acknowledged[w], fmt.Sprintf("%d-%03d", w, n+i/2))
 							}
@@ -500,10 +500,10 @@ func TestReadErrorIsNotCorruption(t *testing.T) {
 
 		a.failsGet.Store(new(string(last.Key)))
 		compacted := func(_ context.Context, resp *clientv3.WatchResponse) {
-			a.onAnswer.Store(nil)
+			a.onWatchResponse.Store(nil)
 			*resp = clientv3.WatchResponse{CompactRevision: 1}
 		}
-		a.onAnswer.Store(&compacted)
+		a.onWatchResponse.Store(&compacted)
 		s.port("b")
 		s.Elapse(time.Second)
 		if a.failsGet.Load() != nil || a.hasProblem("zookeeper-closed", "") || !a.connect().has("/x") {

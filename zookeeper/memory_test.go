@@ -36,7 +36,7 @@ func (p sharedPipe) Write(b []byte) (int, error) {
 }
 
 func (p *testPort) slowReader() slowReader {
-	s, sock := p.site, sharedPipe{p.dial(), make(chan struct{}, 1)}
+	s, sock := p.cluster, sharedPipe{p.dial(), make(chan struct{}, 1)}
 	sock.Write(wire.Writer{}.ConnectRequest(wire.Handshake{Timeout: int32(testTimeout.Milliseconds())}))
 	if _, err := wire.ReadPacket(sock, maxHandshakeBytes); err != nil {
 		s.Fatal(err)
@@ -50,8 +50,8 @@ func (p *testPort) slowReader() slowReader {
 }
 
 // read consumes that many responses, pausing after each 32 KiB. It reports whether all arrived in order.
-func (c slowReader) read(answers int, delay time.Duration) bool {
-	for want := int32(1); want <= int32(answers); {
+func (c slowReader) read(responses int, delay time.Duration) bool {
+	for want := int32(1); want <= int32(responses); {
 		var head [8]byte
 		if _, err := io.ReadFull(c.sock, head[:]); err != nil {
 			return false
@@ -88,7 +88,7 @@ func TestWaitingWritesTakeBoundedMemory(t *testing.T) {
 		flood := func() {
 			for range 80 {
 				c := a.connect()
-				c.silent.Store(true)
+				c.noPings.Store(true)
 				s.work.Go(func() {
 					if _, err := c.sock.Write(packet); err == nil {
 						taken.Add(1)
@@ -116,7 +116,7 @@ func TestWaitingWritesTakeBoundedMemory(t *testing.T) {
 
 func TestSlowReadersWait(t *testing.T) {
 	testenv.Long(t)
-	for _, asks := range [][]testRequest{
+	for _, reqs := range [][]testRequest{
 		{get("/n"), get("/n"), get("/n")},
 		{set("/", ""), get("/n"), get("/n"), get("/n"), set("/", "")},
 	} {
@@ -128,10 +128,10 @@ func TestSlowReadersWait(t *testing.T) {
 			var readers sync.WaitGroup
 			for range 70 { // their responses are more than maxUnsent
 				r := a.slowReader()
-				r.send(asks...)
+				r.send(reqs...)
 				readers.Go(func() {
 					time.Sleep(5 * time.Second)
-					if !r.read(len(asks), time.Second) {
+					if !r.read(len(reqs), time.Second) {
 						s.Error("a slow reader was closed")
 					}
 				})
@@ -139,7 +139,7 @@ func TestSlowReadersWait(t *testing.T) {
 			end()
 			s.Elapse(3 * time.Second)
 			start := time.Now()
-			c.do(get("/"), catchUp)
+			c.do(get("/"), syncRequest)
 			if time.Since(start) > 0 {
 				s.Error("a small response has waited")
 			}
@@ -152,9 +152,9 @@ func TestSlowReaderWithFullQueueKeepsSession(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		a.connect().do(create("/n", strings.Repeat("x", 40<<10), persistent))
-		r, asks := a.slowReader(), slices.Repeat([]testRequest{get("/n")}, 2*maxQueuedRequests)
-		s.work.Go(func() { r.send(asks...) })
-		if !r.read(len(asks), 50*time.Millisecond) {
+		r, reqs := a.slowReader(), slices.Repeat([]testRequest{get("/n")}, 2*maxQueuedRequests)
+		s.work.Go(func() { r.send(reqs...) })
+		if !r.read(len(reqs), 50*time.Millisecond) {
 			s.Error("the reader was closed")
 		}
 	})

@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
 
-// inNode starts a node whose application has the port.
-func inNode(t *testing.T, app node.App) (*node.Node, *tcpPort) {
+// startNode starts a node whose application has the port.
+func startNode(t *testing.T, app node.App) (*node.Node, *tcpPort) {
 	port, release, err := listen.ReservePorts(1)
 	if err != nil {
 		t.Fatal(err)
@@ -32,8 +32,8 @@ func inNode(t *testing.T, app node.App) (*node.Node, *tcpPort) {
 
 func TestTheNodeShowsAFullTree(t *testing.T) {
 	testenv.Long(t)
-	n, p := inNode(t, node.App{Quota: smallQuota})
-	p.connect("/").fails(create("/large", strings.Repeat("x", smallQuota/treeShare), persistent), wire.SystemError)
+	n, p := startNode(t, node.App{Quota: smallQuota})
+	p.connect("/").expectError(create("/large", strings.Repeat("x", smallQuota/treeShare), persistent), wire.SystemError)
 	hasQuotaProblem := func() bool {
 		return slices.ContainsFunc(n.Status().Problems, func(p Problem) bool { return p.Code == "app-quota" })
 	}
@@ -44,7 +44,7 @@ func TestTheNodeShowsAFullTree(t *testing.T) {
 
 func TestNoSessionSurvivesARestore(t *testing.T) {
 	testenv.Long(t)
-	n, p := inNode(t, node.App{Quota: smallQuota})
+	n, p := startNode(t, node.App{Quota: smallQuota})
 	c := p.connect("/")
 	c.do(create("/kept", "", persistent), create("/lock", "", ephemeral))
 	saved, err := n.SaveSnapshot(t.Context())
@@ -72,7 +72,7 @@ func TestNoSessionSurvivesARestore(t *testing.T) {
 
 func TestTheNodeRaisesTheLimitsToTheirBounds(t *testing.T) {
 	testenv.Long(t)
-	n, p := inNode(t, node.App{Quota: 2 * treeShare * maxRequestLimit, ZooKeeperMaxRequest: maxRequestLimit, ZooKeeperMaxSession: maxSessionLimit})
+	n, p := startNode(t, node.App{Quota: 2 * treeShare * maxRequestLimit, ZooKeeperMaxRequest: maxRequestLimit, ZooKeeperMaxSession: maxSessionLimit})
 	c, data := p.connect("/"), randomData(maxRequestLimit-setDataBytes-1)
 	c.hello = wire.Handshake{Timeout: 1 << 30}
 	sock, err := net.Dial("tcp", p.address)

@@ -28,10 +28,10 @@ func TestAServerThatStartsInAFloodStarvesNoOther(t *testing.T) {
 		})
 		s.Elapse(10 * time.Second)
 		for range 10 {
-			asked := time.Now()
+			sentAt := time.Now()
 			old.do(set("/n", "small"))
-			if time.Since(asked) > time.Second {
-				s.Errorf("a small write took %v", time.Since(asked))
+			if time.Since(sentAt) > time.Second {
+				s.Errorf("a small write took %v", time.Since(sentAt))
 				return
 			}
 		}
@@ -42,23 +42,23 @@ func TestManyServersKeepToOneBudget(t *testing.T) {
 	const budget, minutes = 1 << 20, 30
 	for _, servers := range []int{1, 2, 5, 20} {
 		for _, size := range []int64{budget / 100, budget / 2} {
-			paces := make([]rateLimiter, servers)
+			limiters := make([]rateLimiter, servers)
 			var sum int64
 			start := time.Unix(0, 0)
 			for now := start; now.Sub(start) < minutes*time.Minute; now = now.Add(100 * time.Millisecond) {
-				for writer := range paces {
-					if _, delay := paces[writer].take(now, budget); delay > 0 {
+				for writer := range limiters {
+					if _, delay := limiters[writer].take(now, budget); delay > 0 {
 						continue
 					}
 					sum += size
-					for i := range paces {
-						paces[i].spend(now, size, budget)
-						paces[i].recordWrite(now, strconv.Itoa(writer), size, i == writer)
+					for i := range limiters {
+						limiters[i].spend(now, size, budget)
+						limiters[i].recordWrite(now, strconv.Itoa(writer), size, i == writer)
 					}
 				}
 			}
 			// Beside the burst, each server may be two entries ahead.
-			if most := (minutes+1)*budget + 2*int64(servers)*size; sum > most || sum < minutes*budget {
+			if limit := (minutes+1)*budget + 2*int64(servers)*size; sum > limit || sum < minutes*budget {
 				t.Errorf("%d servers wrote %.1f budgets in %d minutes, in entries of %d bytes", servers, float64(sum)/budget, minutes, size)
 			}
 		}

@@ -24,7 +24,7 @@ func TestASessionLastsForItsTimeoutAfterTheLastPacket(t *testing.T) {
 			c, observer := s.port("a").connect(), s.port("b").connect()
 			c.do(create("/mine", "", ephemeral))
 			s.Elapse(3 * testTimeout)
-			c.silent.Store(true)
+			c.noPings.Store(true)
 			s.Elapse(testTimeout / 3)
 			c.do(get("/mine"))
 			s.Elapse(testTimeout/8 - 100*time.Millisecond) // too soon for another renewal
@@ -69,14 +69,14 @@ func TestNoPacketLetsAClientOutliveItsSession(t *testing.T) {
 		holder.do(create("/lock", "", ephemeral))
 		a.Pause() // its calls do not even time out
 		s.eventually(2*testTimeout, "the lock is free", func() bool { return !waiter.has("/lock") })
-		if trusts := holder.heardAt.Load().Add(testTimeout * 2 / 3); time.Now().Before(trusts) {
-			s.Errorf("the former holder trusts its session for another %v", time.Until(trusts))
+		if trustedUntil := holder.lastRecv.Load().Add(testTimeout * 2 / 3); time.Now().Before(trustedUntil) {
+			s.Errorf("the former holder trusts its session for another %v", time.Until(trustedUntil))
 		}
 	})
 }
 
 func TestFailedRenewalDisconnectsInTime(t *testing.T) {
-	for name, befall := range map[string]func(p *testPort){
+	for name, inject := range map[string]func(p *testPort){
 		"no leader":        func(p *testPort) { p.LoseLeader(time.Hour) },
 		"a tree that lags": func(p *testPort) { p.holdWatch() },
 		"a deposed leader": func(p *testPort) {
@@ -87,7 +87,7 @@ func TestFailedRenewalDisconnectsInTime(t *testing.T) {
 			a, b := s.port("a"), s.port("b")
 			c := a.connect()
 			c.do(create("/mine", "", ephemeral))
-			befall(a)
+			inject(a)
 			b.connect()
 			s.eventually(testTimeout/2+time.Second, name+": the node disconnects", c.isClosed)
 			c.moveTo(b)
@@ -112,11 +112,11 @@ func TestWritesOfOtherKeysAreNoLag(t *testing.T) {
 func TestHandshakes(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
-		for asked, want := range map[int32]int32{-1: 4000, 5500: 5500, 1 << 30: 40000} {
-			c := &client{T: s.T, work: &s.work, hello: wire.Handshake{Timeout: asked}}
+		for requested, want := range map[int32]int32{-1: 4000, 5500: 5500, 1 << 30: 40000} {
+			c := &client{T: s.T, work: &s.work, hello: wire.Handshake{Timeout: requested}}
 			c.moveTo(a)
 			if c.hello.Timeout != want || c.hello.HasReadOnly {
-				s.Errorf("asked for %d ms, got %+v", asked, c.hello)
+				s.Errorf("asked for %d ms, got %+v", requested, c.hello)
 			}
 			c.hello.Timeout = 40000
 			c.moveTo(a)
@@ -141,7 +141,7 @@ func TestTheLeaseOfAClosedSessionServesTheNext(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		first := a.connect()
-		first.do(create("/first", "", ephemeral), bye)
+		first.do(create("/first", "", ephemeral), closeSession)
 		second := a.connect()
 		second.do(create("/second", "", ephemeral))
 		if s.keys(leaseKeys) != 1 || second.has("/first") || !errors.Is(first.handshake(a.dial()), errExpired) {
@@ -154,7 +154,7 @@ func TestTheLeaseOfAClosedSessionServesTheNext(t *testing.T) {
 		}
 		second.sock.Close()
 		s.eventually(2*testTimeout, "the second session expires", func() bool { return !third.has("/second") })
-		third.do(bye)
+		third.do(closeSession)
 		s.eventually(2*spareLeaseTTL, "no lease is left", func() bool { return s.keys(leaseKeys) == 0 })
 	})
 }
@@ -162,11 +162,11 @@ func TestTheLeaseOfAClosedSessionServesTheNext(t *testing.T) {
 func TestRequestsKeepTheirOrder(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		c := s.port("a").connect()
-		asks := []testRequest{create("/n", "", persistent)}
+		reqs := []testRequest{create("/n", "", persistent)}
 		for i := range 1500 { // more than fit into an entry or the queue
-			asks = append(asks, set("/n", fmt.Sprint(i)), get("/n"))
+			reqs = append(reqs, set("/n", fmt.Sprint(i)), get("/n"))
 		}
-		c.send(asks...)
+		c.send(reqs...)
 		c.expect(wire.OK)
 		for i := range 1500 {
 			if c.expect(wire.OK).xid != int32(2*i+2) || c.expect(wire.OK).Text() != fmt.Sprint(i) {
@@ -198,14 +198,14 @@ func TestWatches(t *testing.T) {
 			return testRequest{op, wire.Writer{}.Text(path).Int32(kind)}
 		}
 
-		c.fails(watch(wire.Exists, "/n"), wire.NoNode)
-		c.fails(watch(wire.GetData, "/m"), wire.NoNode)
+		c.expectError(watch(wire.Exists, "/n"), wire.NoNode)
+		c.expectError(watch(wire.GetData, "/m"), wire.NoNode)
 		writer.do(create("/n", "", persistent), create("/m", "", persistent), set("/n", "x"))
 		c.expectEvents("created /n")
 
 		c.do(watch(wire.GetData, "/n"), watch(wire.GetChildren, "/n"), watch(wire.GetData, "/m"),
 			find(wire.CheckWatches, "/m", 2), find(wire.RemoveWatches, "/m", 3))
-		c.fails(find(wire.RemoveWatches, "/m", 3), wire.NoWatcher)
+		c.expectError(find(wire.RemoveWatches, "/m", 3), wire.NoWatcher)
 		writer.do(remove("/n"), remove("/m"))
 		c.expectEvents("deleted /n")
 
@@ -216,7 +216,7 @@ func TestWatches(t *testing.T) {
 		writer.do(login("digest", "u:p"), createWith("/r/secret", "", persistent, []wire.Grant{{Rights: wire.MayAll, Identity: wire.Identity{Scheme: "auth"}}}))
 		c.expectEvents("created /r", "created /r/x", "changed /r/x")
 
-		c.do(bye)
+		c.do(closeSession)
 		if got := a.mntrValue("zk_watch_count"); got != "0" {
 			s.Errorf("%s watches are left", got)
 		}
@@ -272,7 +272,7 @@ func TestEmptyContainersAreReaped(t *testing.T) {
 		c := s.port("a").connect()
 		c.do(testRequest{wire.CreateContainer, create("/locks", "", container).body}, create("/locks/x", "", ephemeral), remove("/locks/x"))
 		s.Elapse(reapInterval + time.Second)
-		c.fails(get("/locks"), wire.NoNode)
+		c.expectError(get("/locks"), wire.NoNode)
 	})
 }
 
@@ -283,8 +283,8 @@ func TestLogins(t *testing.T) {
 		acl := []wire.Grant{{Rights: wire.MayAll, Identity: wire.Identity{Scheme: "auth"}}}
 		owner.do(login("ip", ""), login("digest", "bob:password"), createWith("/secret", "", persistent, acl))
 		owner.do(createWith("/public", "", persistent, append(acl, wire.Grant{Rights: wire.MayRead, Identity: openACL[0].Identity})))
-		c.fails(get("/secret"), wire.NoAuth)
-		c.fails(watch(wire.Exists, "/secret"), wire.NoAuth)
+		c.expectError(get("/secret"), wire.NoAuth)
+		c.expectError(watch(wire.Exists, "/secret"), wire.NoAuth)
 		readACL := testRequest{wire.GetACL, wire.Writer{}.Text("/public")}
 		if full, hidden := owner.do(readACL).Grants()[0].ID, c.do(readACL).Grants()[0].ID; full != digest("bob:password") || hidden != "bob:x" {
 			s.Errorf("the owner sees %q, and others %q", full, hidden)
@@ -300,7 +300,7 @@ func TestLogins(t *testing.T) {
 		}
 		for _, refused := range []testRequest{login("x509", ""), {op: wire.SASL}, login("digest", strings.Repeat("u", tree.MaxDigestBytes)+":p")} {
 			c := a.connect()
-			c.fails(refused, wire.AuthFailed)
+			c.expectError(refused, wire.AuthFailed)
 			s.eventually(time.Second, "the connection ends", c.isClosed)
 		}
 	})
@@ -310,9 +310,9 @@ func TestOddPackets(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		c := a.connect()
-		c.fails(testRequest{op: 16}, wire.Unimplemented) // reconfig
+		c.expectError(testRequest{op: 16}, wire.Unimplemented) // reconfig
 		for _, op := range []wire.Op{tree.OpOpen, tree.OpMove, tree.OpExpire, tree.OpReap} {
-			c.fails(testRequest{op: op}, wire.Unimplemented)
+			c.expectError(testRequest{op: op}, wire.Unimplemented)
 		}
 		random := s.Rand()
 		for range 3000 {
@@ -404,7 +404,7 @@ func TestTheRefusalOfSASLHasAToken(t *testing.T) {
 func TestAnEventRenewsTheLeaseForTwoThirdsOfTheTimeout(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		c, writer := s.port("a").connect(), s.port("b").connect()
-		c.silent.Store(true)
+		c.noPings.Store(true)
 		s.Elapse(testTimeout / 4)
 		c.do(create("/lock", "", ephemeral), testRequest{wire.AddWatch, wire.Writer{}.Text("/").Int32(0)})
 		last := time.Now()
@@ -421,8 +421,8 @@ func TestAnEventRenewsTheLeaseForTwoThirdsOfTheTimeout(t *testing.T) {
 			writer.do(set("/", "x"))
 			s.Elapse(100 * time.Millisecond)
 		}
-		if trusts := c.heardAt.Load().Add(testTimeout * 2 / 3); time.Now().Before(trusts) {
-			s.Errorf("the former holder trusts its session for another %v", time.Until(trusts))
+		if trustedUntil := c.lastRecv.Load().Add(testTimeout * 2 / 3); time.Now().Before(trustedUntil) {
+			s.Errorf("the former holder trusts its session for another %v", time.Until(trustedUntil))
 		}
 	})
 }
@@ -433,7 +433,7 @@ func TestRenewalsShareOnlyARecentCheck(t *testing.T) {
 		var all []*client
 		for range 20 {
 			c := a.connect()
-			c.silent.Store(true)
+			c.noPings.Store(true)
 			all = append(all, c)
 		}
 		s.Elapse(testTimeout / 4)

@@ -75,7 +75,7 @@ func TestBounds(t *testing.T) {
 	for i := range 4 {
 		must(kv.Put(ctx, fmt.Sprint("k", i), large))
 	}
-	times := func(n int, op func(i int) clientv3.Op) (ops []clientv3.Op) {
+	repeat := func(n int, op func(i int) clientv3.Op) (ops []clientv3.Op) {
 		for i := range n {
 			ops = append(ops, op(i))
 		}
@@ -85,15 +85,15 @@ func TestBounds(t *testing.T) {
 		ops     []clientv3.Op
 		refused bool
 	}{
-		"one range, 17 times": {times(17, func(int) clientv3.Op { return clientv3.OpGet("k", clientv3.WithPrefix()) }), true},
-		"ranges that overlap": {times(17, func(i int) clientv3.Op { return clientv3.OpGet(fmt.Sprint("a", i), clientv3.WithFromKey()) }), true},
-		"one key, 65 times":   {times(65, func(int) clientv3.Op { return clientv3.OpGet("k1") }), true},
+		"one range, 17 times": {repeat(17, func(int) clientv3.Op { return clientv3.OpGet("k", clientv3.WithPrefix()) }), true},
+		"ranges that overlap": {repeat(17, func(i int) clientv3.Op { return clientv3.OpGet(fmt.Sprint("a", i), clientv3.WithFromKey()) }), true},
+		"one key, 65 times":   {repeat(65, func(int) clientv3.Op { return clientv3.OpGet("k1") }), true},
 		"a key that it puts": {
-			append([]clientv3.Op{clientv3.OpPut("new", large)}, times(65, func(int) clientv3.Op { return clientv3.OpGet("new") })...),
+			append([]clientv3.Op{clientv3.OpPut("new", large)}, repeat(65, func(int) clientv3.Op { return clientv3.OpGet("new") })...),
 			true,
 		},
-		"a small key, often":   {times(100, func(int) clientv3.Op { return clientv3.OpGet("none") }), false},
-		"only the keys, often": {times(100, func(int) clientv3.Op { return clientv3.OpGet("k", clientv3.WithPrefix(), clientv3.WithKeysOnly()) }), false},
+		"a small key, often":   {repeat(100, func(int) clientv3.Op { return clientv3.OpGet("none") }), false},
+		"only the keys, often": {repeat(100, func(int) clientv3.Op { return clientv3.OpGet("k", clientv3.WithPrefix(), clientv3.WithKeysOnly()) }), false},
 	} {
 		if _, err := kv.Txn(ctx).Then(c.ops...).Commit(); c.refused != (err != nil) || (c.refused && !strings.Contains(err.Error(), "64 MiB")) {
 			t.Errorf("%s: %v", name, err)
@@ -102,7 +102,7 @@ func TestBounds(t *testing.T) {
 
 	// A watch with a long key counts as many, so few reach the limit: 156 times 128.
 	stream, key := must(pb.NewWatchClient(conn).Watch(ctx)), make([]byte, 127*8<<10)
-	ask := func(r *pb.WatchRequest) *pb.WatchResponse {
+	roundTrip := func(r *pb.WatchRequest) *pb.WatchResponse {
 		check(stream.Send(r))
 		return must(stream.Recv())
 	}
@@ -111,18 +111,18 @@ func TestBounds(t *testing.T) {
 		if i == 156 {
 			key = []byte("short")
 		}
-		a := ask(create(&pb.WatchCreateRequest{Key: key}))
-		last = a.WatchId
-		if a.Canceled {
-			t.Fatalf("watch %d: %v", i, a)
+		resp := roundTrip(create(&pb.WatchCreateRequest{Key: key}))
+		last = resp.WatchId
+		if resp.Canceled {
+			t.Fatalf("watch %d: %v", i, resp)
 		}
 	}
-	if a := ask(create(&pb.WatchCreateRequest{Key: key})); !a.Canceled || !strings.Contains(a.CancelReason, "20000 watches") {
-		t.Errorf("a watch past the limit: %v", a)
+	if resp := roundTrip(create(&pb.WatchCreateRequest{Key: key})); !resp.Canceled || !strings.Contains(resp.CancelReason, "20000 watches") {
+		t.Errorf("a watch past the limit: %v", resp)
 	}
-	ask(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: last}}})
-	if a := ask(create(&pb.WatchCreateRequest{Key: key})); a.Canceled {
-		t.Errorf("a watch after one has ended: %v", a)
+	roundTrip(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: last}}})
+	if resp := roundTrip(create(&pb.WatchCreateRequest{Key: key})); resp.Canceled {
+		t.Errorf("a watch after one has ended: %v", resp)
 	}
 }
 

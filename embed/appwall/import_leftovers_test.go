@@ -48,9 +48,9 @@ func TestImportNamesLargeKeys(t *testing.T) {
 func TestImportNamesV2Keys(t *testing.T) {
 	t.Parallel()
 	for file, want := range map[string]string{"v2-keys": `served: "/late/leader" "/old/config" "/queue";`, "etcd-3.4": ""} {
-		did := must(node.Restore(t.Context(), importConfig(t), filepath.Join(unpack(t, "testdata/"+file+".tar.gz"), "data"),
+		restored := must(node.Restore(t.Context(), importConfig(t), filepath.Join(unpack(t, "testdata/"+file+".tar.gz"), "data"),
 			node.RestoreOptions{App: "patroni", DryRun: true, WithoutUsers: true}))
-		if notes := strings.Join(did.Imported.Notes, "\n"); !strings.Contains(notes, want) || strings.Contains(notes, "v2") != (want != "") {
+		if notes := strings.Join(restored.Imported.Notes, "\n"); !strings.Contains(notes, want) || strings.Contains(notes, "v2") != (want != "") {
 			t.Errorf("%s: the notes are %q", file, notes)
 		}
 	}
@@ -63,9 +63,9 @@ func TestImportCorrupt(t *testing.T) {
 	for _, version := range []string{"3.2", "3.5"} { // only the first stores its free pages
 		dir := unpack(t, "testdata/etcd-"+version+".tar.gz")
 		path := filepath.Join(dir, "data", "member", "snap", "db")
-		whole, scratch := must(os.ReadFile(path)), t.TempDir()
+		intact, scratch := must(os.ReadFile(path)), t.TempDir()
 		flip := func(at, bit int) error {
-			db := slices.Clone(whole)
+			db := slices.Clone(intact)
 			db[at] ^= 1 << bit
 			check(os.WriteFile(path, db, 0o600))
 			return etcdfile.Read(t.Context(), etcdfile.Source{Path: filepath.Join(dir, "data"), Scratch: scratch}, func(d *etcdfile.Data) error {
@@ -81,8 +81,8 @@ func TestImportCorrupt(t *testing.T) {
 			}
 		}
 		var used []int
-		for at := range whole {
-			if slices.Max(whole[at&^15:][:16]) > 0 {
+		for at := range intact {
+			if slices.Max(intact[at&^15:][:16]) > 0 {
 				used = append(used, at)
 			}
 		}

@@ -36,15 +36,15 @@ func importConfig(t *testing.T) node.Config {
 
 // dumpKeys returns the keys at a revision, or etcd's error.
 func dumpKeys(ctx context.Context, conn *grpc.ClientConn, at int64) string {
-	a, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Revision: at})
-	return fmt.Sprint(a.GetKvs(), err)
+	resp, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Revision: at})
+	return fmt.Sprint(resp.GetKvs(), err)
 }
 
 func leasesOf(ctx context.Context, conn *grpc.ClientConn) (all []string) {
 	for _, l := range must(pb.NewLeaseClient(conn).LeaseLeases(ctx, &pb.LeaseLeasesRequest{})).Leases {
-		a := must(pb.NewLeaseClient(conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: l.ID, Keys: true}))
-		slices.SortFunc(a.Keys, slices.Compare)
-		all = append(all, fmt.Sprintf("%x %d %q", l.ID, a.GrantedTTL, a.Keys))
+		resp := must(pb.NewLeaseClient(conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: l.ID, Keys: true}))
+		slices.SortFunc(resp.Keys, slices.Compare)
+		all = append(all, fmt.Sprintf("%x %d %q", l.ID, resp.GrantedTTL, resp.Keys))
 	}
 	slices.Sort(all)
 	return all
@@ -53,13 +53,13 @@ func leasesOf(ctx context.Context, conn *grpc.ClientConn) (all []string) {
 func saveSnapshot(t *testing.T, ctx context.Context, conn *grpc.ClientConn) string {
 	var file []byte
 	for in := must(pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})); ; {
-		a, err := in.Recv()
+		resp, err := in.Recv()
 		if errors.Is(err, io.EOF) {
 			path := filepath.Join(t.TempDir(), "snapshot.db")
 			check(os.WriteFile(path, file, 0o600))
 			return path
 		}
-		file = append(file, must(a, err).Blob...)
+		file = append(file, must(resp, err).Blob...)
 	}
 }
 
@@ -70,7 +70,8 @@ func wantRefusal(t *testing.T, code string, _ node.Restored, err error) {
 	}
 }
 
-// A stock etcd's data is imported after random calls, and the application returns the same keys at every revision. The database file is stale, so half of the calls are only in the WAL. A snapshot then exports the data again.
+// A stock etcd's data is imported after random calls, and the application returns the same keys at every revision. The
+// database file is stale, so half of the calls are only in the WAL. A snapshot then exports the data again.
 func TestImportAndBack(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -94,15 +95,15 @@ func TestImportAndBack(t *testing.T) {
 		}
 	}
 	last := must(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("leased"), Lease: stock.leases[1]})).Header.Revision
-	var answers []string
+	var dumps []string
 	for at := range last {
-		answers = append(answers, dumpKeys(ctx, conn, at+1))
+		dumps = append(dumps, dumpKeys(ctx, conn, at+1))
 	}
 	leases, cfg := leasesOf(ctx, conn), importConfig(t)
 	stop()
 	check(os.WriteFile(db, early[:len(early)-32], 0o600))
-	did := must(node.Restore(ctx, cfg, old, node.RestoreOptions{App: "patroni"}))
-	if in := did.Imported; in.Revision != last || in.Leases != 2 || in.Replayed < 100 || in.Index < 300 || len(in.Notes) > 0 || last < 100 {
+	restored := must(node.Restore(ctx, cfg, old, node.RestoreOptions{App: "patroni"}))
+	if in := restored.Imported; in.Revision != last || in.Leases != 2 || in.Replayed < 100 || in.Index < 300 || len(in.Notes) > 0 || last < 100 {
 		t.Errorf("imported %+v, and the last revision is %d", in, last)
 	}
 	if string(must(os.ReadFile(db))) != string(early[:len(early)-32]) {
@@ -111,7 +112,7 @@ func TestImportAndBack(t *testing.T) {
 
 	n := startOn(t, cfg)
 	app := connect(t, n, "patroni")
-	for at, want := range answers {
+	for at, want := range dumps {
 		if got := dumpKeys(ctx, app, int64(at+1)); got != want {
 			t.Fatalf("at revision %d:\napplication: %s\nstock etcd:  %s", at+1, got, want)
 		}
@@ -119,8 +120,8 @@ func TestImportAndBack(t *testing.T) {
 	if got := leasesOf(ctx, app); !slices.Equal(got, leases) {
 		t.Errorf("leases %q, want %q", got, leases)
 	}
-	if info := must(n.Apps(ctx))[0]; info.Keys != did.Imported.Keys || info.Bytes != did.Imported.Bytes {
-		t.Errorf("the node counts %+v, the import %+v", info, did.Imported)
+	if info := must(n.Apps(ctx))[0]; info.Keys != restored.Imported.Keys || info.Bytes != restored.Imported.Bytes {
+		t.Errorf("the node counts %+v, the import %+v", info, restored.Imported)
 	}
 
 	foreign := must(n.Etcd().Grant(ctx, 3600)).ID
@@ -136,22 +137,22 @@ func TestImportAndBack(t *testing.T) {
 		check(os.MkdirAll(filepath.Join(back, "member", "snap"), 0o700))
 		check(os.WriteFile(filepath.Join(back, "member", "snap", "db"), saved[:len(saved)-32], 0o600))
 	})
-	if got, want := dumpKeys(ctx, conn, 0)+fmt.Sprint(leasesOf(ctx, conn)), answers[last-1]+fmt.Sprint(leases); got != want {
+	if got, want := dumpKeys(ctx, conn, 0)+fmt.Sprint(leasesOf(ctx, conn)), dumps[last-1]+fmt.Sprint(leases); got != want {
 		t.Errorf("a stock etcd on the snapshot has %s, want %s", got, want)
 	}
-	did, err := n.Restore(ctx, file)
-	wantRefusal(t, "snapshot-app", did, err)
-	did, err = n.Restore(ctx, file, node.RestoreOptions{App: "patroni"})
-	wantRefusal(t, "import-node", did, err)
-	did, err = node.Remote{Socket: n.Socket()}.Restore(ctx, file, node.RestoreOptions{App: "patroni"})
-	wantRefusal(t, "import-node", did, err)
-	did, err = node.Remote{Socket: n.Socket()}.RestoreFrom(ctx, strings.NewReader(string(saved)), node.RestoreOptions{App: "patroni"})
-	wantRefusal(t, "import-node", did, err)
+	restored, err := n.Restore(ctx, file)
+	wantRefusal(t, "snapshot-app", restored, err)
+	restored, err = n.Restore(ctx, file, node.RestoreOptions{App: "patroni"})
+	wantRefusal(t, "import-node", restored, err)
+	restored, err = node.Remote{Socket: n.Socket()}.Restore(ctx, file, node.RestoreOptions{App: "patroni"})
+	wantRefusal(t, "import-node", restored, err)
+	restored, err = node.Remote{Socket: n.Socket()}.RestoreFrom(ctx, strings.NewReader(string(saved)), node.RestoreOptions{App: "patroni"})
+	wantRefusal(t, "import-node", restored, err)
 
 	// A snapshot may be old, so it is treated as a restore.
 	cfg = importConfig(t)
-	if did := must(node.Restore(ctx, cfg, file, node.RestoreOptions{App: "patroni", DryRun: true})); did.Wait.Seconds() != 3600 {
-		t.Errorf("the import of a snapshot would wait for %v", did.Wait)
+	if restored := must(node.Restore(ctx, cfg, file, node.RestoreOptions{App: "patroni", DryRun: true})); restored.Wait.Seconds() != 3600 {
+		t.Errorf("the import of a snapshot would wait for %v", restored.Wait)
 	}
 	must(node.Restore(ctx, cfg, file, node.RestoreOptions{App: "patroni", NoWait: true}))
 	app = connect(t, startOn(t, cfg), "patroni")
@@ -220,12 +221,12 @@ func TestImportRefused(t *testing.T) {
 	ctx := testContext(t)
 	cfg := importConfig(t)
 	old := t.TempDir()
-	log := filepath.Join(t.TempDir(), "log")
-	o := node.RestoreOptions{App: "patroni", EtcdWALDir: log}
+	walDir := filepath.Join(t.TempDir(), "log")
+	o := node.RestoreOptions{App: "patroni", EtcdWALDir: walDir}
 	try := func(code string, cfg node.Config, from string, o node.RestoreOptions) {
 		t.Helper()
-		did, err := node.Restore(ctx, cfg, from, o)
-		wantRefusal(t, code, did, err)
+		restored, err := node.Restore(ctx, cfg, from, o)
+		wantRefusal(t, code, restored, err)
 		if left, _ := filepath.Glob(filepath.Join(cfg.DataDir, "etcd*")); len(left) > 0 {
 			t.Fatalf("%s leaves %q", code, left)
 		}
@@ -236,7 +237,7 @@ func TestImportRefused(t *testing.T) {
 	member := must(net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)))
 	defer member.Close()
 	configure := func(c *etcd.Config) {
-		c.WalDir, c.AdvertisePeerUrls = log, []url.URL{{Scheme: "http", Host: member.Addr().String()}}
+		c.WalDir, c.AdvertisePeerUrls = walDir, []url.URL{{Scheme: "http", Host: member.Addr().String()}}
 		c.InitialCluster = c.InitialClusterFromName(c.Name)
 	}
 	conn, stop := startStockIn(t, old, configure)
@@ -248,13 +249,13 @@ func TestImportRefused(t *testing.T) {
 	other := filepath.Join(unpack(t, "testdata/etcd-3.5.tar.gz"), "data")
 	try("import-log", cfg, old, node.RestoreOptions{App: "patroni"})
 	try("import-log", cfg, old, node.RestoreOptions{App: "patroni", EtcdWALDir: filepath.Join(other, "member", "wal")})
-	try("app-unknown", cfg, old, node.RestoreOptions{App: "patorni", EtcdWALDir: log})
+	try("app-unknown", cfg, old, node.RestoreOptions{App: "patorni", EtcdWALDir: walDir})
 	try("import-large", node.Config{DataDir: cfg.DataDir, Apps: []node.App{{Name: "patroni", Quota: 64 << 10}}}, old, o)
 	try("import-source", cfg, filepath.Dir(other), o)
 	try("import-users", cfg, other, node.RestoreOptions{App: "patroni"})
 	must(node.Restore(ctx, cfg, other, node.RestoreOptions{App: "patroni", WithoutUsers: true}))
-	did, err := node.Restore(ctx, cfg, old, o)
-	wantRefusal(t, "import-data", did, err)
+	restored, err := node.Restore(ctx, cfg, old, o)
+	wantRefusal(t, "import-data", restored, err)
 
 	cfg.Apps[0].Name = "patorni"
 	if _, err := node.Start(ctx, cfg); !errors.Is(err, node.ErrConfig) {

@@ -49,10 +49,10 @@ func TestReserveIsBounded(t *testing.T) {
 // A response counts until gRPC frees its buffer. Past the bound the next one waits.
 func TestUnsentResponses(t *testing.T) {
 	var w World
-	answer := &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, maxResponseBytes/4)}}}
+	resp := &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, maxResponseBytes/4)}}}
 	var stuck []any
 	for range 4 {
-		u, err := w.trackUnsent(t.Context(), answer)
+		u, err := w.trackUnsent(t.Context(), resp)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,7 +60,7 @@ func TestUnsentResponses(t *testing.T) {
 	}
 	short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
-	if _, err := w.trackUnsent(short, answer); err == nil {
+	if _, err := w.trackUnsent(short, resp); err == nil {
 		t.Error("a fifth response does not wait")
 	}
 	if _, err := w.trackUnsent(short, &pb.PutResponse{}); err != nil {
@@ -79,10 +79,10 @@ func TestMaxCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w World
 		var calls sync.WaitGroup
-		answered, large := make(chan struct{}), &pb.PutRequest{Value: make([]byte, 63*callBytes)}
+		unblock, large := make(chan struct{}), &pb.PutRequest{Value: make([]byte, 63*callBytes)}
 		for range maxCalls / 64 {
 			calls.Go(func() {
-				w.serveLimited(t.Context(), large, func(context.Context, any) (any, error) { <-answered; return &pb.PutResponse{}, nil })
+				w.serveLimited(t.Context(), large, func(context.Context, any) (any, error) { <-unblock; return &pb.PutResponse{}, nil })
 			})
 		}
 		synctest.Wait()
@@ -93,7 +93,7 @@ func TestMaxCalls(t *testing.T) {
 		if _, err := w.serveLimited(t.Context(), &pb.LeaseRevokeRequest{}, quick); err != nil {
 			t.Errorf("a release: %v", err)
 		}
-		close(answered)
+		close(unblock)
 		calls.Wait()
 	})
 }

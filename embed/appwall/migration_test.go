@@ -17,11 +17,11 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// putSoon puts a key as soon as the application is served, and returns the revision; 0 if ctx is done first.
-func putSoon(ctx context.Context, conn *grpc.ClientConn) int64 {
+// putWhenServed puts a key as soon as the application is served, and returns the revision; 0 if ctx is done first.
+func putWhenServed(ctx context.Context, conn *grpc.ClientConn) int64 {
 	for ok := true; ok; ok = wait.Sleep(ctx, 10*time.Millisecond) {
-		if a, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k")}); err == nil {
-			return a.Header.Revision
+		if resp, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k")}); err == nil {
+			return resp.Header.Revision
 		}
 	}
 	return 0
@@ -39,8 +39,8 @@ func TestMigration(t *testing.T) {
 	cfg.Apps = []node.App{{Name: "patroni", Moving: true}, {Name: "shop"}}
 	n := startOn(t, cfg)
 	wrote, conn := make(chan int64, 1), connect(t, n, "patroni")
-	go func() { wrote <- putSoon(ctx, conn) }()
-	if putSoon(ctx, connect(t, n, "shop")) == 0 {
+	go func() { wrote <- putWhenServed(ctx, conn) }()
+	if putWhenServed(ctx, connect(t, n, "shop")) == 0 {
 		t.Fatal("another application waits too")
 	}
 	for !waitsForImport(n) {
@@ -54,11 +54,11 @@ func TestMigration(t *testing.T) {
 	}
 	check(node.Remote{Socket: n.Socket()}.BeginApp(ctx, "patroni"))
 	recorded := func(when string) int64 {
-		a := must(n.Etcd().Get(ctx, "/quorate/v1/members/begun/patroni"))
-		if a.Count != 1 {
+		resp := must(n.Etcd().Get(ctx, "/quorate/v1/members/begun/patroni"))
+		if resp.Count != 1 {
 			t.Fatalf("no record %s", when)
 		}
-		return a.Kvs[0].CreateRevision
+		return resp.Kvs[0].CreateRevision
 	}
 	if at, begun := <-wrote, recorded("after the command"); at <= begun {
 		t.Errorf("a write at revision %d, and the wait ended at %d", at, begun)
@@ -85,7 +85,7 @@ func TestImportEndsWait(t *testing.T) {
 		cfg.Apps[0].Moving = true
 		must(node.Restore(ctx, cfg, filepath.Join(dir, from), node.RestoreOptions{App: "patroni", WithoutUsers: true, NoWait: true}))
 		n := startOn(t, cfg)
-		if must(n.Etcd().Get(ctx, appwall.BegunRoot+"patroni")).Count != 1 || putSoon(ctx, connect(t, n, "patroni")) == 0 || waitsForImport(n) {
+		if must(n.Etcd().Get(ctx, appwall.BegunRoot+"patroni")).Count != 1 || putWhenServed(ctx, connect(t, n, "patroni")) == 0 || waitsForImport(n) {
 			t.Errorf("the import of %s is not served", from)
 		}
 	}

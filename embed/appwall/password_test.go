@@ -35,8 +35,8 @@ func TestPassword(t *testing.T) {
 	ctx, n := testContext(t), start(t, node.App{Name: "shop", Port: port, PasswordFile: file}, node.App{Name: "other", Port: port + 1, PasswordFile: file})
 	conn, socket := dial(t, fmt.Sprint("127.0.0.1:", port)), connect(t, n, "shop")
 	login := func(conn *grpc.ClientConn, password string) (string, error) {
-		a, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: "any", Password: password})
-		return a.GetToken(), err
+		resp, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: "any", Password: password})
+		return resp.GetToken(), err
 	}
 	if _, err := login(conn, "a pass"); !errors.Is(err, rpctypes.ErrGRPCAuthFailed) {
 		t.Errorf("a wrong password: %v", err)
@@ -47,9 +47,9 @@ func TestPassword(t *testing.T) {
 		r := must(http.NewRequestWithContext(ctx, map[bool]string{true: "GET", false: "POST"}[body == ""],
 			fmt.Sprint("http://127.0.0.1:", port, path), strings.NewReader(body)))
 		r.Header.Set("Authorization", token)
-		a := must((&http.Transport{DisableKeepAlives: true}).RoundTrip(r))
-		defer a.Body.Close()
-		return fmt.Sprint(a.StatusCode, " ", string(must(io.ReadAll(a.Body))))
+		resp := must((&http.Transport{DisableKeepAlives: true}).RoundTrip(r))
+		defer resp.Body.Close()
+		return fmt.Sprint(resp.StatusCode, " ", string(must(io.ReadAll(resp.Body))))
 	}
 	for token, want := range map[string]error{
 		must(login(conn, "a pass word")): nil,
@@ -85,20 +85,20 @@ func TestPassword(t *testing.T) {
 }
 
 // renewalRecorder forwards calls to a store and reports each lease that is renewed.
-type renewals struct {
+type renewalRecorder struct {
 	grpc.ClientConnInterface
 	grpc.ClientStream
-	told chan int64
+	renewed chan int64
 }
 
-func (r renewals) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, o ...grpc.CallOption) (_ grpc.ClientStream, err error) {
+func (r renewalRecorder) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, o ...grpc.CallOption) (_ grpc.ClientStream, err error) {
 	r.ClientStream, err = r.ClientConnInterface.NewStream(ctx, desc, method, o...)
 	return r, err
 }
 
-func (r renewals) SendMsg(m any) error {
+func (r renewalRecorder) SendMsg(m any) error {
 	select {
-	case r.told <- m.(*pb.LeaseKeepAliveRequest).ID:
+	case r.renewed <- m.(*pb.LeaseKeepAliveRequest).ID:
 	default:
 	}
 	return r.ClientStream.SendMsg(m)
@@ -110,7 +110,7 @@ func TestGate(t *testing.T) {
 	ctx, n := testContext(t), start(t, node.App{Name: "shop"})
 	lease := must(pb.NewLeaseClient(connect(t, n, "shop")).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3600})).ID
 	must(n.Etcd().Put(ctx, appwall.GateKey, ""))
-	store := renewals{ClientConnInterface: n.Etcd().ActiveConnection(), told: make(chan int64, 1)}
+	store := renewalRecorder{ClientConnInterface: n.Etcd().ActiveConnection(), renewed: make(chan int64, 1)}
 	gate := appwall.NewGate(store)
 	w := must(appwall.New(appwall.Config{Name: "shop", Quota: 1 << 20, Store: n.Etcd().ActiveConnection(), Gate: gate}))
 	defer w.Close()
@@ -125,7 +125,7 @@ func TestGate(t *testing.T) {
 		t.Error("a call has passed")
 	}
 	select {
-	case id := <-store.told:
+	case id := <-store.renewed:
 		if shut, _ := gate.Shut(); id != lease || !shut {
 			t.Errorf("lease %x was renewed; shut: %v", id, shut)
 		}

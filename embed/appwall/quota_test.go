@@ -97,7 +97,7 @@ func TestCountInBackground(t *testing.T) {
 	q := quota{limit: stored + 1000, now: func() time.Time { return now }, spawn: func(do func(context.Context)) { counts = append(counts, do) },
 		count:  func(context.Context) (int64, error) { return stored, nil },
 		dbSize: func(context.Context) (int64, int64, error) { return stored, 4 * stored, nil }}
-	ended, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel() // so a write that waits fails
 	for i, step := range []struct {
 		after         time.Duration
@@ -112,7 +112,7 @@ func TestCountInBackground(t *testing.T) {
 		{historyRetention, 500, true, true}, // the old figures would refuse it
 	} {
 		now, counts = now.Add(step.after), nil
-		if err := q.charge(ended, step.cost); (err == context.Canceled) != step.waits || (len(counts) == 1) != step.counts {
+		if err := q.charge(canceled, step.cost); (err == context.Canceled) != step.waits || (len(counts) == 1) != step.counts {
 			t.Fatalf("step %d, %+v: %v, %d counts", i, step, err, len(counts))
 		}
 		for _, count := range counts {
@@ -124,30 +124,30 @@ func TestCountInBackground(t *testing.T) {
 // A wrong password delays all attempts from its address, even correct ones, and even if its caller has disconnected.
 func TestLoginThrottle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		line, ctx := loginThrottle{queues: map[netip.Prefix]*loginQueue{}}, t.Context()
+		throttle, ctx := loginThrottle{queues: map[netip.Prefix]*loginQueue{}}, t.Context()
 		guesser, other := netip.MustParsePrefix("192.0.2.1/32"), netip.MustParsePrefix("192.0.2.2/32")
 		began := time.Now()
 		left, leave := context.WithCancel(ctx)
-		go line.attempt(left, ctx, guesser, false)
+		go throttle.attempt(left, ctx, guesser, false)
 		synctest.Wait()
 		leave()
-		if err := line.attempt(ctx, ctx, other, true); err != nil || time.Since(began) != 0 {
+		if err := throttle.attempt(ctx, ctx, other, true); err != nil || time.Since(began) != 0 {
 			t.Errorf("another address: %v after %v", err, time.Since(began))
 		}
-		if err := line.attempt(ctx, ctx, guesser, true); err != nil || time.Since(began) != wrongPasswordDelay {
+		if err := throttle.attempt(ctx, ctx, guesser, true); err != nil || time.Since(began) != wrongPasswordDelay {
 			t.Errorf("the same address: %v after %v", err, time.Since(began))
 		}
 		var all sync.WaitGroup
 		for range maxPendingLogins {
-			all.Go(func() { line.attempt(ctx, ctx, guesser, false) })
+			all.Go(func() { throttle.attempt(ctx, ctx, guesser, false) })
 		}
 		synctest.Wait()
-		if err := line.attempt(ctx, ctx, guesser, true); err != rpctypes.ErrGRPCRequestTooManyRequests {
+		if err := throttle.attempt(ctx, ctx, guesser, true); err != rpctypes.ErrGRPCRequestTooManyRequests {
 			t.Errorf("past the limit: %v", err)
 		}
 		all.Wait()
-		if len(line.queues) > 0 {
-			t.Errorf("%d queues are left", len(line.queues))
+		if len(throttle.queues) > 0 {
+			t.Errorf("%d queues are left", len(throttle.queues))
 		}
 	})
 }

@@ -26,7 +26,8 @@ import (
 var neighbours = []string{"\x00", "a", "z", "\xff", "/quorate/app", "/quorate/app/", "/quorate/app/a/x", "/quorate/app/zz/x", "/quorate/app0",
 	"/quorate/app/patroni", "/quorate/app/patroni0", "/quorate/app/patroni-2/a"}
 
-// The same random calls go to an application and to a stock etcd. All responses, errors and events must match, except for revisions and lease IDs. No neighbouring key may be visible or modified.
+// The same random calls go to an application and to a stock etcd. All responses, errors and events must match, except
+// for revisions and lease IDs. No neighbouring key may be visible or modified.
 func TestMatchesStockEtcd(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -47,7 +48,7 @@ func TestMatchesStockEtcd(t *testing.T) {
 	}
 
 	calls := requestGenerator{rand.New(rand.NewPCG(7, 7))}
-	answers := 0
+	responses := 0
 	refusals := 0
 	for range 1500 {
 		r := calls.next()
@@ -60,7 +61,7 @@ func TestMatchesStockEtcd(t *testing.T) {
 			refusals++
 			continue
 		}
-		answers++
+		responses++
 		if revoke, ok := r.(*pb.LeaseRevokeRequest); ok {
 			app.grant(ctx, revoke.ID)
 			stock.grant(ctx, revoke.ID)
@@ -77,8 +78,8 @@ func TestMatchesStockEtcd(t *testing.T) {
 			t.Errorf("the neighbour %q is now %v", key, got.Kvs)
 		}
 	}
-	if answers < 500 || refusals < 100 || len(a) < 300 {
-		t.Errorf("too little was compared: %d responses, %d errors, %d events", answers, refusals, len(a))
+	if responses < 500 || refusals < 100 || len(a) < 300 {
+		t.Errorf("too little was compared: %d responses, %d errors, %d events", responses, refusals, len(a))
 	}
 }
 
@@ -89,11 +90,11 @@ func startStock(t *testing.T) *grpc.ClientConn {
 
 func startStockIn(t *testing.T, dir string, configure func(*etcd.Config)) (_ *grpc.ClientConn, stop func()) {
 	cfg := etcd.NewConfig()
-	any := []url.URL{{Scheme: "http", Host: "127.0.0.1:0"}}
-	cfg.ListenClientUrls = any
-	cfg.AdvertiseClientUrls = any
-	cfg.ListenPeerUrls = any
-	cfg.AdvertisePeerUrls = any
+	urls := []url.URL{{Scheme: "http", Host: "127.0.0.1:0"}}
+	cfg.ListenClientUrls = urls
+	cfg.AdvertiseClientUrls = urls
+	cfg.ListenPeerUrls = urls
+	cfg.AdvertisePeerUrls = urls
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
 	cfg.Dir = dir
 	cfg.UnsafeNoFsync = true
@@ -278,15 +279,15 @@ func (s *side) call(ctx context.Context, r proto.Message) (a proto.Message, err 
 }
 
 func streamed(ctx context.Context, kv pb.KVClient, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	whole, stream := &pb.RangeResponse{}, must(kv.RangeStream(ctx, r))
+	merged, stream := &pb.RangeResponse{}, must(kv.RangeStream(ctx, r))
 	for {
 		part, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
-			return whole, nil
+			return merged, nil
 		} else if err != nil {
 			return nil, err
 		}
-		proto.Merge(whole, part.RangeResponse)
+		proto.Merge(merged, part.RangeResponse)
 	}
 }
 

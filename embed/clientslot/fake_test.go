@@ -19,7 +19,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A fakeMember serves etcd's protocol in virtual time. Unlike a real member, it can lag or hang for as long as a test needs. The tests of package embed use real members.
+// A fakeMember serves etcd's protocol in virtual time. Unlike a real member, it can lag or hang for as long as a test
+// needs. The tests of package embed use real members.
 type fakeMember struct {
 	pb.UnimplementedClusterServer
 	pb.UnimplementedKVServer
@@ -27,72 +28,72 @@ type fakeMember struct {
 	pb.UnimplementedMaintenanceServer
 	l *bufconn.Listener
 
-	majority *atomic.Int64 // the cluster's revision
-	own      atomic.Int64  // the revision of its replica
-	hangs    atomic.Bool
-	cutOff   atomic.Bool  // it serves only serializable reads
-	full     atomic.Bool  // only its reserve is left
-	follows  atomic.Bool  // it refuses renewals
-	slow     atomic.Int64 // response delay in nanoseconds
-	scan     atomic.Int64 // additional delay for a key range
+	clusterRev  *atomic.Int64 // the cluster's revision
+	localRev    atomic.Int64  // the revision of its replica
+	hangs       atomic.Bool
+	partitioned atomic.Bool  // it serves only serializable reads
+	full        atomic.Bool  // only its reserve is left
+	isFollower  atomic.Bool  // it refuses renewals
+	delay       atomic.Int64 // response delay in nanoseconds
+	scanDelay   atomic.Int64 // additional delay for a key range
 
 	reads, streams, renewals atomic.Int64 // linearizable reads, keep-alive streams and keep-alives
 }
 
-func (m *fakeMember) answers(ctx context.Context) error {
+func (m *fakeMember) simulateDelay(ctx context.Context) error {
 	if m.hangs.Load() {
 		<-ctx.Done()
 	}
-	wait.Sleep(ctx, time.Duration(m.slow.Load()))
+	wait.Sleep(ctx, time.Duration(m.delay.Load()))
 	return ctx.Err()
 }
 
 func (m *fakeMember) Range(ctx context.Context, in *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if err := m.answers(ctx); err != nil {
+	if err := m.simulateDelay(ctx); err != nil {
 		return nil, err
 	}
 	if len(in.RangeEnd) > 0 {
-		wait.Sleep(ctx, time.Duration(m.scan.Load()))
+		wait.Sleep(ctx, time.Duration(m.scanDelay.Load()))
 	}
 	if !in.Serializable {
-		if m.cutOff.Load() {
+		if m.partitioned.Load() {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
 		m.reads.Add(1)
-		m.own.Store(m.majority.Load())
+		m.localRev.Store(m.clusterRev.Load())
 	}
-	if in.Revision > m.own.Load() {
+	if in.Revision > m.localRev.Load() {
 		return nil, rpctypes.ErrGRPCFutureRev
 	}
-	return &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: m.own.Load()}}, nil
+	return &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: m.localRev.Load()}}, nil
 }
 
 func (m *fakeMember) Txn(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: m.own.Load()}}, nil
+	return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: m.localRev.Load()}}, nil
 }
 
 func (m *fakeMember) Put(ctx context.Context, _ *pb.PutRequest) (*pb.PutResponse, error) {
 	if m.full.Load() && !space.MayUseReserve(ctx) {
 		return nil, rpctypes.ErrGRPCNoSpace
 	}
-	return &pb.PutResponse{Header: &pb.ResponseHeader{Revision: m.majority.Add(1)}}, nil
+	return &pb.PutResponse{Header: &pb.ResponseHeader{Revision: m.clusterRev.Add(1)}}, nil
 }
 
 func (m *fakeMember) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
-	return &pb.StatusResponse{}, m.answers(ctx)
+	return &pb.StatusResponse{}, m.simulateDelay(ctx)
 }
 
 func (m *fakeMember) HashKV(ctx context.Context, _ *pb.HashKVRequest) (*pb.HashKVResponse, error) {
-	return &pb.HashKVResponse{}, m.answers(ctx)
+	return &pb.HashKVResponse{}, m.simulateDelay(ctx)
 }
 
 func (m *fakeMember) Alarm(ctx context.Context, _ *pb.AlarmRequest) (*pb.AlarmResponse, error) {
-	return &pb.AlarmResponse{}, m.answers(ctx)
+	return &pb.AlarmResponse{}, m.simulateDelay(ctx)
 }
 
 func (m *fakeMember) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
-	return &pb.MemberListResponse{}, m.answers(ctx)
+	return &pb.MemberListResponse{}, m.simulateDelay(ctx)
 }
 
 // LeaseKeepAlive returns the renewal's sequence number as the TTL.
@@ -103,11 +104,11 @@ func (m *fakeMember) LeaseKeepAlive(s pb.Lease_LeaseKeepAliveServer) error {
 		if err != nil {
 			return err
 		}
-		if m.follows.Load() {
+		if m.isFollower.Load() {
 			return ErrNotLeading
 		}
 		n := m.renewals.Add(1)
-		wait.Sleep(s.Context(), time.Duration(m.slow.Load()))
+		wait.Sleep(s.Context(), time.Duration(m.delay.Load()))
 		if err := s.Send(&pb.LeaseKeepAliveResponse{Header: &pb.ResponseHeader{}, ID: in.ID, TTL: n}); err != nil {
 			return err
 		}
@@ -116,12 +117,12 @@ func (m *fakeMember) LeaseKeepAlive(s pb.Lease_LeaseKeepAliveServer) error {
 
 // fakeCluster is two members, and the [Members] that reach them.
 type fakeCluster struct {
-	members        [2]*fakeMember
-	revision       atomic.Int64
-	serving, leads atomic.Int64 // indexes into members
-	returns        atomic.Int64 // successful probes of the preferred member
-	opinions       atomic.Int64
-	router         *Slot
+	members         [2]*fakeMember
+	revision        atomic.Int64
+	serving, leader atomic.Int64 // indexes into members
+	failbacks       atomic.Int64 // successful probes of the preferred member
+	probes          atomic.Int64
+	router          *Slot
 
 	mu          sync.Mutex
 	read, write net.Conn
@@ -133,7 +134,7 @@ func withCluster(t *testing.T, test func(*testing.T, *fakeCluster, *clientv3.Cli
 		c := &fakeCluster{router: New()}
 		defer c.router.Close()
 		for i := range c.members {
-			m, s := &fakeMember{l: bufconn.Listen(1 << 16), majority: &c.revision}, grpc.NewServer()
+			m, s := &fakeMember{l: bufconn.Listen(1 << 16), clusterRev: &c.revision}, grpc.NewServer()
 			pb.RegisterClusterServer(s, m)
 			pb.RegisterKVServer(s, m)
 			pb.RegisterLeaseServer(s, m)
@@ -173,7 +174,7 @@ func (c *fakeCluster) Dial(ctx context.Context) (net.Conn, error) {
 }
 
 func (c *fakeCluster) Other(ctx context.Context) (net.Conn, error) {
-	c.opinions.Add(1)
+	c.probes.Add(1)
 	return c.dial(ctx, 1-c.serving.Load(), new(net.Conn))
 }
 
@@ -184,16 +185,16 @@ func (c *fakeCluster) Leave() {
 
 func (c *fakeCluster) Return(ctx context.Context, serves func(net.Conn) bool) {
 	if conn, err := c.dial(ctx, 0, new(net.Conn)); err == nil && serves(conn) {
-		c.returns.Add(1)
+		c.failbacks.Add(1)
 	}
 }
 
 func (c *fakeCluster) Lead(ctx context.Context, _ func(context.Context) (uint64, error)) (net.Conn, error) {
-	return c.dial(ctx, c.leads.Load(), &c.write)
+	return c.dial(ctx, c.leader.Load(), &c.write)
 }
 
-func (c *fakeCluster) Look(_ context.Context, anew bool) {
-	if anew {
+func (c *fakeCluster) Look(_ context.Context, reconnect bool) {
+	if reconnect {
 		c.closeConn(&c.write)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/majority"
 )
 
-func (c *fakeCluster) lost() error {
+func (c *fakeCluster) quorumErr() error {
 	synctest.Wait()
 	f, _ := c.router.Majority()
 	return f.Lost
@@ -44,27 +44,27 @@ func watchError(w clientv3.WatchChan) error {
 func TestIdleUplinkDetectsQuorumLoss(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		c.router.currentTarget().calls.Watcher = quietWatcher{}
-		plain, led := etcd.Watch(t.Context(), "k"), etcd.Watch(clientv3.WithRequireLeader(t.Context()), "k")
+		plain, withLeader := etcd.Watch(t.Context(), "k"), etcd.Watch(clientv3.WithRequireLeader(t.Context()), "k")
 		time.Sleep(time.Minute + idleCheckInterval/2)
-		if c.lost() != nil || c.members[0].reads.Load() != 6 {
-			t.Fatalf("after an idle minute with %d reads: %v", c.members[0].reads.Load(), c.lost())
+		if c.quorumErr() != nil || c.members[0].reads.Load() != 6 {
+			t.Fatalf("after an idle minute with %d reads: %v", c.members[0].reads.Load(), c.quorumErr())
 		}
 		for _, m := range c.members {
 			m.hangs.Store(true)
 		}
 		time.Sleep(idleCheckInterval + majority.Timeout)
-		if c.lost() == nil {
+		if c.quorumErr() == nil {
 			t.Error("no quorum loss is reported although all members hang")
 		}
-		if err := watchError(led); !errors.Is(err, rpctypes.ErrNoLeader) || watchError(plain) != nil {
+		if err := watchError(withLeader); !errors.Is(err, rpctypes.ErrNoLeader) || watchError(plain) != nil {
 			t.Errorf("the watch that requires a leader: %v; the other one: %v", err, watchError(plain))
 		}
 		for _, m := range c.members {
 			m.hangs.Store(false)
 		}
 		time.Sleep(dialTimeout + 2*checkDelay)
-		if c.lost() != nil {
-			t.Errorf("all members have recovered: %v", c.lost())
+		if c.quorumErr() != nil {
+			t.Errorf("all members have recovered: %v", c.quorumErr())
 		}
 	})
 }
@@ -72,19 +72,19 @@ func TestIdleUplinkDetectsQuorumLoss(t *testing.T) {
 // Reads do not confirm the quorum while the write path is down, and the error names the write path.
 func TestQuorumCheckCoversWritePath(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
-		c.leads.Store(1)
-		if err := c.router.Prove(t.Context()); err != nil || c.lost() != nil {
-			t.Fatal(err, c.lost())
+		c.leader.Store(1)
+		if err := c.router.Prove(t.Context()); err != nil || c.quorumErr() != nil {
+			t.Fatal(err, c.quorumErr())
 		}
-		c.members[1].slow.Store(int64(time.Hour))
+		c.members[1].delay.Store(int64(time.Hour))
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		etcd.KeepAliveOnce(short, 7)
 		time.Sleep(majority.Timeout)
 		for range 30 {
 			time.Sleep(time.Second)
-			if c.lost() != majority.ErrLeaderUnreachable {
-				t.Fatalf("the leader is unreachable: %v", c.lost())
+			if c.quorumErr() != majority.ErrLeaderUnreachable {
+				t.Fatalf("the leader is unreachable: %v", c.quorumErr())
 			}
 		}
 		short, cancel = context.WithTimeout(t.Context(), time.Second)
@@ -92,15 +92,16 @@ func TestQuorumCheckCoversWritePath(t *testing.T) {
 		if err := c.router.Prove(short); !errors.Is(err, majority.ErrLeaderUnreachable) {
 			t.Errorf("Prove: %v", err)
 		}
-		c.members[1].slow.Store(0)
+		c.members[1].delay.Store(0)
 		time.Sleep(dialTimeout + 2*checkDelay)
-		if c.lost() != nil {
-			t.Errorf("the leader has recovered, and nobody writes: %v", c.lost())
+		if c.quorumErr() != nil {
+			t.Errorf("the leader has recovered, and nobody writes: %v", c.quorumErr())
 		}
 	})
 }
 
-// Under overload some calls time out while writes succeed, which must not be reported as quorum loss. A renewal needs no quorum, so it does not confirm one.
+// Under overload some calls time out while writes succeed, which must not be reported as quorum loss. A renewal needs
+// no quorum, so it does not confirm one.
 func TestWriteShowsMajority(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		answered := func() bool { f, _ := c.router.Majority(); return f.AnsweredWithin(time.Second) }
@@ -124,13 +125,13 @@ func TestWriteShowsMajority(t *testing.T) {
 func TestRollbackCancelsWatches(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		c.router.currentTarget().calls.Watcher = quietWatcher{}
-		var told atomic.Int64
-		defer c.router.OnOtherData(func() { told.Add(1) })()
+		var notified atomic.Int64
+		defer c.router.OnOtherData(func() { notified.Add(1) })()
 		old := etcd.Watch(t.Context(), "k")
 		for _, step := range []struct{ revision, told int64 }{{100, 0}, {100, 0}, {5, 1}, {6, 1}} {
 			c.revision.Store(step.revision)
-			if _, err := etcd.Get(t.Context(), "k"); err != nil || told.Load() != step.told {
-				t.Fatalf("at revision %d the callback has run %d times: %v", step.revision, told.Load(), err)
+			if _, err := etcd.Get(t.Context(), "k"); err != nil || notified.Load() != step.told {
+				t.Fatalf("at revision %d the callback has run %d times: %v", step.revision, notified.Load(), err)
 			}
 		}
 		if err := watchError(old); !errors.Is(err, rpctypes.ErrCompacted) {

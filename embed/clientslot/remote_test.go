@@ -20,18 +20,18 @@ import (
 
 // A serializable read shows at least what this process has seen, whichever way it is made.
 func TestReadsAreMonotonic(t *testing.T) {
-	own := clientv3.WithSerializable()
+	serializable := clientv3.WithSerializable()
 	for name, read := range map[string]func(context.Context, *clientv3.Client) (response, error){
 		"get": func(ctx context.Context, c *clientv3.Client) (response, error) {
-			r, err := c.Get(ctx, "k", own)
+			r, err := c.Get(ctx, "k", serializable)
 			return (*pb.RangeResponse)(r), err
 		},
 		"at a revision": func(ctx context.Context, c *clientv3.Client) (response, error) {
-			r, err := c.Get(ctx, "k", own, clientv3.WithRev(1))
+			r, err := c.Get(ctx, "k", serializable, clientv3.WithRev(1))
 			return (*pb.RangeResponse)(r), err
 		},
 		"transaction": func(ctx context.Context, c *clientv3.Client) (response, error) {
-			r, err := c.Txn(ctx).Then(clientv3.OpGet("k", own)).Commit()
+			r, err := c.Txn(ctx).Then(clientv3.OpGet("k", serializable)).Commit()
 			return (*pb.TxnResponse)(r), err
 		},
 		"by the connection, as on the socket": func(ctx context.Context, c *clientv3.Client) (response, error) {
@@ -110,7 +110,7 @@ func TestAlarmIsClearedOnce(t *testing.T) {
 // A partitioned member still serves serializable reads, which must not prevent a failover.
 func TestFailoverFromPartitionedMember(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
-		c.members[0].cutOff.Store(true)
+		c.members[0].partitioned.Store(true)
 		var reader sync.WaitGroup
 		defer reader.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), 2*unavailableTimeout)
@@ -130,12 +130,12 @@ func TestFailoverFromPartitionedMember(t *testing.T) {
 func TestLongReadKeepsItsMember(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		for _, m := range c.members {
-			m.scan.Store(int64(5 * time.Second))
+			m.scanDelay.Store(int64(5 * time.Second))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if _, err := etcd.Get(ctx, "k", clientv3.WithPrefix()); err != nil || c.opinions.Load() != 0 {
-			t.Errorf("the read returned %v after %d probes of other members", err, c.opinions.Load())
+		if _, err := etcd.Get(ctx, "k", clientv3.WithPrefix()); err != nil || c.probes.Load() != 0 {
+			t.Errorf("the read returned %v after %d probes of other members", err, c.probes.Load())
 		}
 	})
 }
@@ -144,14 +144,14 @@ func TestLongReadKeepsItsMember(t *testing.T) {
 func TestBusyMembers(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		for _, m := range c.members {
-			m.slow.Store(int64(600 * time.Millisecond))
+			m.delay.Store(int64(600 * time.Millisecond))
 		}
 		for range 100 { // a minute
 			if _, err := etcd.Get(t.Context(), "k"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if n := c.opinions.Load(); n > 16 {
+		if n := c.probes.Load(); n > 16 {
 			t.Errorf("got %d probes of other members in a minute", n)
 		}
 		c.members[c.serving.Load()].hangs.Store(true)
@@ -172,12 +172,12 @@ func TestIdleUplink(t *testing.T) {
 			t.Error("no failover from a hung member")
 		}
 		time.Sleep(2 * failbackInterval)
-		if c.returns.Load() != 0 {
+		if c.failbacks.Load() != 0 {
 			t.Error("failed back to a hung member")
 		}
 		c.members[0].hangs.Store(false)
 		time.Sleep(2 * failbackInterval)
-		if c.returns.Load() == 0 {
+		if c.failbacks.Load() == 0 {
 			t.Error("no failback after the member recovered")
 		}
 	})
@@ -206,7 +206,7 @@ func TestRenewalsShareStream(t *testing.T) {
 		}
 		time.Sleep(3 * time.Second)
 
-		first.slow.Store(int64(time.Second))
+		first.delay.Store(int64(time.Second))
 		short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if _, err := etcd.KeepAliveOnce(short, 7); !errors.Is(err, context.DeadlineExceeded) {
@@ -219,8 +219,8 @@ func TestRenewalsShareStream(t *testing.T) {
 		synctest.Wait()
 		renew("after the connection broke", first, 1, 2) // the first new stream may go with its connection
 
-		first.follows.Store(true)
-		c.leads.Store(1)
+		first.isFollower.Store(true)
+		c.leader.Store(1)
 		renew("another member leads", second, 1)
 
 		time.Sleep(leaderIdleTimeout)
@@ -239,8 +239,8 @@ func TestKeepAliveFollowsLeader(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-renewed
-		c.members[0].follows.Store(true)
-		c.leads.Store(1)
+		c.members[0].isFollower.Store(true)
+		c.leader.Store(1)
 		if r := <-renewed; r == nil || c.members[1].renewals.Load() == 0 {
 			t.Error("the lease was lost")
 		}
@@ -250,7 +250,7 @@ func TestKeepAliveFollowsLeader(t *testing.T) {
 // clientv3 may resume before the last delivered event. The caller gets no duplicates.
 func TestWatchDropsOlderEvents(t *testing.T) {
 	f := &resumableWatch{nextRev: 5}
-	var told []int64
+	var delivered []int64
 	for _, revisions := range [][]int64{{3, 4}, {4, 5, 6}, {6}, {7}} {
 		var r clientv3.WatchResponse
 		for _, rev := range revisions {
@@ -258,12 +258,12 @@ func TestWatchDropsOlderEvents(t *testing.T) {
 		}
 		if f.advance(&r) {
 			for _, e := range r.Events {
-				told = append(told, e.Kv.ModRevision)
+				delivered = append(delivered, e.Kv.ModRevision)
 			}
 		}
 	}
-	if want := []int64{5, 6, 7}; !slices.Equal(told, want) {
-		t.Errorf("delivered %v, want %v", told, want)
+	if want := []int64{5, 6, 7}; !slices.Equal(delivered, want) {
+		t.Errorf("delivered %v, want %v", delivered, want)
 	}
 }
 
@@ -287,7 +287,7 @@ func TestRelayKeepsReserve(t *testing.T) {
 func TestReadOutlivesItsUplink(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		old := c.router.currentTarget().remote
-		c.members[0].slow.Store(int64(100 * time.Millisecond))
+		c.members[0].delay.Store(int64(100 * time.Millisecond))
 		read := make(chan error)
 		go func() { _, err := etcd.Get(t.Context(), "k"); read <- err }()
 		synctest.Wait()

@@ -66,16 +66,16 @@ func TestStreamsAwaitFirstLeader(t *testing.T) {
 			_, err := routerConn{s}.NewStream(ctx, nil, pb.Watch_Watch_FullMethodName)
 			return time.Since(began), err
 		}
-		led := clientv3.WithRequireLeader(t.Context())
+		withLeader := clientv3.WithRequireLeader(t.Context())
 		if took, err := open(t.Context()); took != 0 || err != nil {
 			t.Errorf("a plain stream: %v after %v", err, took)
 		}
 		time.AfterFunc(time.Second, func() { s.Put(m) })
-		if _, err := open(led); err != errStarting {
+		if _, err := open(withLeader); err != errStarting {
 			t.Errorf("without a leader: %v", err)
 		}
 		time.AfterFunc(time.Second, func() { close(m.ready) })
-		if took, err := open(led); took != time.Second || err != nil {
+		if took, err := open(withLeader); took != time.Second || err != nil {
 			t.Errorf("with a leader: %v after %v", err, took)
 		}
 	})

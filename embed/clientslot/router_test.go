@@ -21,16 +21,16 @@ type stubMember struct {
 	err error
 }
 
-func (a stubMember) Calls() *inprocess.Calls {
-	return &inprocess.Calls{KV: a, Endpoint: membersEndpoint}
+func (m stubMember) Calls() *inprocess.Calls {
+	return &inprocess.Calls{KV: m, Endpoint: membersEndpoint}
 }
 
-func (a stubMember) Range(context.Context, *pb.RangeRequest, ...grpc.CallOption) (*pb.RangeResponse, error) {
-	return &pb.RangeResponse{}, a.err
+func (m stubMember) Range(context.Context, *pb.RangeRequest, ...grpc.CallOption) (*pb.RangeResponse, error) {
+	return &pb.RangeResponse{}, m.err
 }
 
-func (a stubMember) Txn(context.Context, *pb.TxnRequest, ...grpc.CallOption) (*pb.TxnResponse, error) {
-	return &pb.TxnResponse{}, a.err
+func (m stubMember) Txn(context.Context, *pb.TxnRequest, ...grpc.CallOption) (*pb.TxnResponse, error) {
+	return &pb.TxnResponse{}, m.err
 }
 
 // A read continues with the next target. A write may have taken effect, so it is not repeated.

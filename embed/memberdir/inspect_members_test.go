@@ -29,11 +29,11 @@ func TestCurrentMembers(t *testing.T) {
 	}
 	change := func(kind raftpb.ConfChangeType) func(index, id uint64) step {
 		return func(index, id uint64) step {
-			who := membership.ConfigChangeContext{IsPromote: kind == raftpb.ConfChangeAddNode}
-			who.ID = types.ID(id)
-			who.Name = who.ID.String()
-			who.IsLearner = kind == raftpb.ConfChangeAddLearnerNode
-			text, err := json.Marshal(who)
+			member := membership.ConfigChangeContext{IsPromote: kind == raftpb.ConfChangeAddNode}
+			member.ID = types.ID(id)
+			member.Name = member.ID.String()
+			member.IsLearner = kind == raftpb.ConfChangeAddLearnerNode
+			text, err := json.Marshal(member)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -48,7 +48,7 @@ func TestCurrentMembers(t *testing.T) {
 	commit := func(index uint64) step {
 		return func(w *wal.WAL) error { return w.Save(&raftpb.HardState{Commit: &index}, nil) }
 	}
-	copied := func(index uint64) step {
+	snapshot := func(index uint64) step {
 		return func(w *wal.WAL) error {
 			return w.SaveSnapshot(&walpb.Snapshot{Index: &index, Term: new(uint64(2)), ConfState: &raftpb.ConfState{}})
 		}
@@ -75,8 +75,8 @@ func TestCurrentMembers(t *testing.T) {
 		{"before an empty segment", []step{admit(6, 0xb), endSegment(7)}, 2, []Listed{a, learner}},
 		{"two segments back", []step{admit(6, 0xb), endSegment(7), endSegment(8), write(9)}, 3, []Listed{a, learner}},
 		{"replaced by a later segment", []step{admit(6, 0xb), endSegment(7), write(8), write(6)}, 2, []Listed{a}},
-		{"replaced by a copy", []step{write(5), admit(6, 0xb), copied(5)}, 1, []Listed{a}},
-		{"after a gap", []step{copied(9), remove(10, 0xa), commit(10)}, 1, []Listed{a}},
+		{"replaced by a copy", []step{write(5), admit(6, 0xb), snapshot(5)}, 1, []Listed{a}},
+		{"after a gap", []step{snapshot(9), remove(10, 0xa), commit(10)}, 1, []Listed{a}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			check := func(err error) {

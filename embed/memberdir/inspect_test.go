@@ -15,18 +15,18 @@ import (
 func TestWALOfAnotherDatabase(t *testing.T) {
 	log := &walInfo{member: 0xa}
 	for _, tt := range []struct {
-		what  string
-		db    dbInfo
-		came  bool
-		wrong bool
+		what    string
+		db      dbInfo
+		joined  bool
+		wantErr bool
 	}{
 		{what: "of one member", db: dbInfo{names: map[string]string{"a": "n", "b": ""}}},
-		{what: "of two", db: dbInfo{names: map[string]string{"b": "n"}}, wrong: true},
+		{what: "of two", db: dbInfo{names: map[string]string{"b": "n"}}, wantErr: true},
 		{what: "new", db: dbInfo{}},
 		{what: "of a member that was removed", db: dbInfo{names: map[string]string{"b": "m"}, removed: map[string]bool{"a": true}}},
-		{what: "of one that has just come, or founds among others", db: dbInfo{names: map[string]string{"b": "m"}}, came: true},
+		{what: "of one that has just come, or founds among others", db: dbInfo{names: map[string]string{"b": "m"}}, joined: true},
 	} {
-		if err := tt.db.checkFounder(Dir{}, Owner{Alone: !tt.came}, log); (err != nil) != tt.wrong {
+		if err := tt.db.checkFounder(Dir{}, Owner{Alone: !tt.joined}, log); (err != nil) != tt.wantErr {
 			t.Errorf("%s: %v", tt.what, err)
 		}
 	}

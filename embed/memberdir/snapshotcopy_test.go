@@ -22,28 +22,28 @@ func TestSnapshotIsThrottled(t *testing.T) {
 	defer db.Close()
 	put := func(v string) {
 		err := db.Update(func(tx *bolt.Tx) error {
-			_, noMeta := tx.CreateBucketIfNotExists(schema.Meta.Name())
+			_, metaErr := tx.CreateBucketIfNotExists(schema.Meta.Name())
 			keys, err := tx.CreateBucketIfNotExists(schema.Key.Name())
 			for i := 0; i < 3 && err == nil; i++ {
 				err = keys.Put(revisionKey(i), recordOf(v))
 			}
-			return errors.Join(noMeta, err)
+			return errors.Join(metaErr, err)
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	put("v") // less than one step
-	over := errors.New("over")
-	ctx, end := context.WithCancelCause(t.Context())
-	end(over)
-	ended := &throttle{ctx: ctx}
-	room := func(int64) error { return nil }
+	cause := errors.New("over")
+	ctx, cancel := context.WithCancelCause(t.Context())
+	cancel(cause)
+	canceled := &throttle{ctx: ctx}
+	checkSpace := func(int64) error { return nil }
 	path := filepath.Join(dir, "s")
-	copied := func(p *throttle) error {
-		return db.View(func(tx *bolt.Tx) error { _, err := CopyDB(tx, path, room, p); return err })
+	copyWith := func(p *throttle) error {
+		return db.View(func(tx *bolt.Tx) error { _, err := CopyDB(tx, path, checkSpace, p); return err })
 	}
-	if err := copied(ended); !errors.Is(err, over) {
+	if err := copyWith(canceled); !errors.Is(err, cause) {
 		t.Error("copied:", err)
 	}
 	f, err := os.Open(path)
@@ -51,23 +51,23 @@ func TestSnapshotIsThrottled(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if err := (&copier{file: f, throttle: ended}).flush(); !errors.Is(err, over) {
+	if err := (&copier{file: f, throttle: canceled}).flush(); !errors.Is(err, cause) {
 		t.Error("written to the disk:", err)
 	}
 	put(strings.Repeat("x", copyBatchBytes)) // more than one
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	if err := copied(nil); err != nil {
+	if err := copyWith(nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := sealSnapshot(path, ended); !errors.Is(err, over) {
+	if err := sealSnapshot(path, canceled); !errors.Is(err, cause) {
 		t.Error("sealed:", err)
 	}
 	if err := sealSnapshot(path, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := checkSnapshot(path, ended); !errors.Is(err, over) {
+	if _, err := checkSnapshot(path, canceled); !errors.Is(err, cause) {
 		t.Error("checked:", err)
 	}
 	if _, err := checkSnapshot(path, nil); err != nil {

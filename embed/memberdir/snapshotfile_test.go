@@ -32,8 +32,8 @@ func TestKeysOutOfOrderAreCorruption(t *testing.T) {
 		b, err := tx.CreateBucket([]byte("key"))
 		return errors.Join(err, b.Put(revisionKey(1), recordOf("a")), b.Put(revisionKey(2), recordOf("b")))
 	})
-	file, reading := os.ReadFile(path)
-	if err := errors.Join(err, reading, with(read), os.WriteFile(path, bytes.ReplaceAll(file, revisionKey(1), revisionKey(3)), 0o600)); err != nil {
+	file, readErr := os.ReadFile(path)
+	if err := errors.Join(err, readErr, with(read), os.WriteFile(path, bytes.ReplaceAll(file, revisionKey(1), revisionKey(3)), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if err := with(read); !errors.Is(err, failure.ErrDamaged) {

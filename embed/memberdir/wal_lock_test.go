@@ -18,20 +18,20 @@ import (
 // A locked WAL is waited for. If it stays locked, it is in use and not corrupt.
 func TestAwaitLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		at := Dir{Data: t.TempDir()}
-		if err := os.MkdirAll(at.WAL(), 0o700); err != nil {
+		dir := Dir{Data: t.TempDir()}
+		if err := os.MkdirAll(dir.WAL(), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		f, err := fileutil.TryLockFile(filepath.Join(at.WAL(), "0-0.wal"), os.O_WRONLY|os.O_CREATE, 0o600)
+		f, err := fileutil.TryLockFile(filepath.Join(dir.WAL(), "0-0.wal"), os.O_WRONLY|os.O_CREATE, 0o600)
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = at.AwaitLog()
+		err = dir.AwaitLog()
 		if !errors.Is(err, failure.ErrDirInUse) || errors.Is(err, failure.ErrDamaged) || !strings.Contains(err.Error(), "fuser "+problem.ShellQuote(f.Name())) {
 			t.Errorf("a WAL that stays locked: %v", err)
 		}
 		time.AfterFunc(time.Second, func() { f.Close() })
-		if err := at.AwaitLog(); err != nil {
+		if err := dir.AwaitLog(); err != nil {
 			t.Errorf("a WAL that is locked for a second: %v", err)
 		}
 	})

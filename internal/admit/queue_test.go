@@ -10,31 +10,31 @@ import (
 // admitted call was fast.
 func TestLongQueueIsJudgedByThroughput(t *testing.T) {
 	for _, c := range []struct {
-		name     string
-		each     time.Duration // between two calls that leave
-		hopeless bool
+		name       string
+		interval   time.Duration // between two calls that leave
+		overloaded bool
 	}{{"a quick line", 10 * time.Microsecond, false}, {"a slow line", time.Millisecond, true}} {
 		synctest.Test(t, func(t *testing.T) {
 			const maxWait = time.Second
-			b, l := &AdaptiveLimit{Scale: time.Second}, new(WaitQueue)
-			var in []Grant
-			for p, ok := l.TryAcquire(b, 1); ok; p, ok = l.TryAcquire(b, 1) {
-				in = append(in, p)
+			limit, q := &AdaptiveLimit{Scale: time.Second}, new(WaitQueue)
+			var granted []Grant
+			for p, ok := q.TryAcquire(limit, 1); ok; p, ok = q.TryAcquire(limit, 1) {
+				granted = append(granted, p)
 			}
 			var waiting []*Ticket
 			for range 20_000 {
-				waiting = append(waiting, l.Enqueue(1))
+				waiting = append(waiting, q.Enqueue(1))
 			}
-			if l.Overloaded(b, maxWait) {
+			if q.Overloaded(limit, maxWait) {
 				t.Errorf("%s is overloaded before it has moved", c.name)
 			}
-			for began := time.Now(); time.Since(began) <= minSampleTime; in, waiting = in[1:], waiting[1:] {
-				time.Sleep(c.each)
-				l.Release(b, in[0], false)
-				p, _ := l.Redeem(b, waiting[0])
-				in = append(in, p)
+			for began := time.Now(); time.Since(began) <= minSampleTime; granted, waiting = granted[1:], waiting[1:] {
+				time.Sleep(c.interval)
+				q.Release(limit, granted[0], false)
+				p, _ := q.Redeem(limit, waiting[0])
+				granted = append(granted, p)
 			}
-			if got := l.Overloaded(b, maxWait); got != c.hopeless {
+			if got := q.Overloaded(limit, maxWait); got != c.overloaded {
 				t.Errorf("%s is overloaded: %v", c.name, got)
 			}
 		})
@@ -43,13 +43,13 @@ func TestLongQueueIsJudgedByThroughput(t *testing.T) {
 
 // Slow calls make a queue overloaded only while they are recent. Failed calls do not keep them recent.
 func TestOldLatencyIsForgotten(t *testing.T) {
-	for failing, hopeless := range map[time.Duration]bool{0: true, time.Minute: false} {
+	for failing, overloaded := range map[time.Duration]bool{0: true, time.Minute: false} {
 		synctest.Test(t, func(t *testing.T) {
-			b, l := &AdaptiveLimit{Scale: time.Second}, new(WaitQueue)
+			limit, q := &AdaptiveLimit{Scale: time.Second}, new(WaitQueue)
 			call := func(took time.Duration, ok bool) {
-				p, _ := l.TryAcquire(b, 1)
+				p, _ := q.TryAcquire(limit, 1)
 				time.Sleep(took)
-				l.Release(b, p, ok)
+				q.Release(limit, p, ok)
 			}
 			for range 10 {
 				call(5*time.Second, true)
@@ -58,10 +58,10 @@ func TestOldLatencyIsForgotten(t *testing.T) {
 				call(time.Second, false)
 			}
 			for range MinPermits {
-				l.TryAcquire(b, 1)
+				q.TryAcquire(limit, 1)
 			}
-			l.Enqueue(4)
-			if got := l.Overloaded(b, time.Second); got != hopeless {
+			q.Enqueue(4)
+			if got := q.Overloaded(limit, time.Second); got != overloaded {
 				t.Errorf("after calls have failed for %v, a burst is overloaded: %v", failing, got)
 			}
 		})

@@ -22,8 +22,8 @@ import (
 type slowLog struct {
 	t          *testing.T
 	gates      *Gates
-	each       time.Duration // apply time
-	fixed      time.Duration // added to each write, regardless of concurrency
+	perEntry   time.Duration // apply time
+	syncDelay  time.Duration // added to each write, regardless of concurrency
 	leaderless atomic.Bool
 
 	mu       sync.Mutex
@@ -32,17 +32,17 @@ type slowLog struct {
 	proposed int
 }
 
-func withAdmission(t *testing.T, each, fixed time.Duration, f func(t *testing.T, l *slowLog)) {
+func withAdmission(t *testing.T, perEntry, syncDelay time.Duration, f func(t *testing.T, l *slowLog)) {
 	// On several processors, the race detector of Go 1.26 can crash on the timers of a bubble.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
-		life, end := context.WithCancel(t.Context())
-		defer end()
-		l := &slowLog{t: t, gates: NewGates(life), each: each, fixed: fixed}
-		d := &l.gates.Quota.Admission
-		d.Enable(RaftLog{ElectionTimeout: time.Second, RequestTimeout: 7 * time.Second, HasLeader: func() bool { return !l.leaderless.Load() },
+		memberCtx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		l := &slowLog{t: t, gates: NewGates(memberCtx), perEntry: perEntry, syncDelay: syncDelay}
+		adm := &l.gates.Quota.Admission
+		adm.Enable(RaftLog{ElectionTimeout: time.Second, RequestTimeout: 7 * time.Second, HasLeader: func() bool { return !l.leaderless.Load() },
 			Barrier: func(ctx context.Context) error { return l.propose(ctx, 0) }})
-		go d.Run(life)
+		go adm.Run(memberCtx)
 		f(t, l)
 	})
 }
@@ -52,8 +52,8 @@ func (l *slowLog) propose(ctx context.Context, entries int) error {
 	if now := time.Now(); l.end.Before(now) {
 		l.end = now
 	}
-	l.end = l.end.Add(time.Duration(entries) * l.each)
-	wait := time.Until(l.end) + l.fixed
+	l.end = l.end.Add(time.Duration(entries) * l.perEntry)
+	wait := time.Until(l.end) + l.syncDelay
 	l.longest, l.proposed = max(l.longest, wait), l.proposed+entries
 	l.mu.Unlock()
 	select {
@@ -71,8 +71,8 @@ func (l *slowLog) stats() (longest time.Duration, proposed int) {
 	return l.longest, l.proposed
 }
 
-func (l *slowLog) write(req any, within time.Duration) error {
-	ctx, cancel := context.WithTimeout(l.t.Context(), within)
+func (l *slowLog) write(req any, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(l.t.Context(), timeout)
 	defer cancel()
 	if err := l.gates.Quota.Admission.RejectEarly(ctx, req); err != nil {
 		return err
@@ -84,12 +84,12 @@ func (l *slowLog) write(req any, within time.Duration) error {
 type outcomes struct{ good, refused, late atomic.Int64 }
 
 // flood offers rate writes per second and waits for all of them.
-func (l *slowLog) flood(rate int, lasts, within time.Duration) *outcomes {
+func (l *slowLog) flood(rate int, duration, timeout time.Duration) *outcomes {
 	var o outcomes
 	var writers sync.WaitGroup
-	for range rate * int(lasts/time.Second) {
+	for range rate * int(duration/time.Second) {
 		writers.Go(func() {
-			switch err := l.write(&pb.PutRequest{Key: []byte("k")}, within); err {
+			switch err := l.write(&pb.PutRequest{Key: []byte("k")}, timeout); err {
 			case nil:
 				o.good.Add(1)
 			case rpctypes.ErrGRPCRequestTooManyRequests:
@@ -129,12 +129,12 @@ func TestAdmissionKeepsThroughputInFlood(t *testing.T) {
 
 // Writes pile up while there is no leader. Only a flood that continues after the election is an overload.
 func TestRejectionsAfterElection(t *testing.T) {
-	for lasts, overloaded := range map[time.Duration]bool{time.Second: false, 3 * time.Second: true} {
+	for duration, overloaded := range map[time.Duration]bool{time.Second: false, 3 * time.Second: true} {
 		withAdmission(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 			l.gates.Leaderships.electedAt.Store(new(time.Now()))
-			o := l.flood(1000, lasts, time.Second)
+			o := l.flood(1000, duration, time.Second)
 			if load := l.gates.Quota.Admission.Load(); o.refused.Load() == 0 || load.Overloaded != overloaded {
-				t.Errorf("after %d refusals in %v: %+v", o.refused.Load(), lasts, load)
+				t.Errorf("after %d refusals in %v: %+v", o.refused.Load(), duration, load)
 			}
 		})
 	}
@@ -143,7 +143,7 @@ func TestRejectionsAfterElection(t *testing.T) {
 func TestAdmissionCountsAbandonedWrites(t *testing.T) {
 	withAdmission(t, 100*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		l.flood(200, 5*time.Second, time.Millisecond)
-		if longest, _ := l.stats(); longest > (admit.MinPermits+1)*l.each {
+		if longest, _ := l.stats(); longest > (admit.MinPermits+1)*l.perEntry {
 			t.Errorf("callers that give up made the log lag by %v", longest)
 		}
 		time.Sleep(10 * time.Second)
@@ -264,11 +264,11 @@ func TestClassify(t *testing.T) {
 // Under backpressure, a fast member admits few writes, and rejects the rest in time.
 func TestWriteDelay(t *testing.T) {
 	withAdmission(t, 0, time.Millisecond, func(t *testing.T, l *slowLog) {
-		d := &l.gates.Quota.Admission
-		d.SetWriteDelay(99 * time.Millisecond)
+		adm := &l.gates.Quota.Admission
+		adm.SetWriteDelay(99 * time.Millisecond)
 		o := l.flood(1000, 10*time.Second, 2*time.Second)
-		if good, most := o.good.Load(), int64(admit.MinPermits*10*11); good < most*3/4 || good > most || o.late.Load() > 0 {
-			t.Errorf("%d good writes, of at most %d; %d late ones", good, most, o.late.Load())
+		if good, limit := o.good.Load(), int64(admit.MinPermits*10*11); good < limit*3/4 || good > limit || o.late.Load() > 0 {
+			t.Errorf("%d good writes, of at most %d; %d late ones", good, limit, o.late.Load())
 		}
 		if err := l.write(&pb.PutRequest{Key: []byte("k")}, 50*time.Millisecond); err != nil {
 			t.Errorf("a write whose timeout is shorter than the write delay: %v", err)
@@ -277,7 +277,7 @@ func TestWriteDelay(t *testing.T) {
 		if err := l.write(&pb.DeleteRangeRequest{Key: []byte("k")}, time.Second); err != nil || time.Since(began) > time.Millisecond {
 			t.Errorf("a release: %v after %v", err, time.Since(began))
 		}
-		d.SetWriteDelay(0)
+		adm.SetWriteDelay(0)
 		if o := l.flood(1000, time.Second, 2*time.Second); o.good.Load() != 1000 {
 			t.Errorf("%d good writes without backpressure", o.good.Load())
 		}
@@ -287,28 +287,28 @@ func TestWriteDelay(t *testing.T) {
 // Early rejections do not take the admission lock, do not affect other classes, and stop with the flood.
 func TestRejectEarlyTakesNoLock(t *testing.T) {
 	withAdmission(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
-		d := &l.gates.Quota.Admission
+		adm := &l.gates.Quota.Admission
 		var flood sync.WaitGroup
 		flood.Go(func() { l.flood(1000, 2*time.Second, 2*time.Second) })
 		time.Sleep(time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		d.mu.Lock()
-		if !d.rejectsPut(ctx, "k") || d.RejectEarly(ctx, &pb.PutRequest{Key: []byte("k")}) == nil {
+		adm.mu.Lock()
+		if !adm.rejectsPut(ctx, "k") || adm.RejectEarly(ctx, &pb.PutRequest{Key: []byte("k")}) == nil {
 			t.Error("a put with little time may join the flood's wait queue")
 		}
-		if d.rejectsPut(ctx, internalPrefix+"members/voters") || d.rejectsPut(space.Reserve(ctx), "k") {
+		if adm.rejectsPut(ctx, internalPrefix+"members/voters") || adm.rejectsPut(space.Reserve(ctx), "k") {
 			t.Error("a put of another class is refused")
 		}
-		if probe := (&pb.PutRequest{}); d.rejectsPut(ctx, "") || d.RejectEarly(ctx, probe) != nil || Describe(ctx, probe).permits != 0 {
+		if probe := (&pb.PutRequest{}); adm.rejectsPut(ctx, "") || adm.RejectEarly(ctx, probe) != nil || Describe(ctx, probe).permits != 0 {
 			t.Error("a probe of the disk counts as load")
 		}
-		if d.rejectsPut(t.Context(), "k") {
+		if adm.rejectsPut(t.Context(), "k") {
 			t.Error("a put that has the time to wait is refused")
 		}
-		d.mu.Unlock()
+		adm.mu.Unlock()
 		flood.Wait()
-		if d.classes[classData].WasOverloaded(0) {
+		if adm.classes[classData].WasOverloaded(0) {
 			t.Error("the empty queue is still overloaded")
 		}
 	})
@@ -318,7 +318,7 @@ func TestRejectEarlyTakesNoLock(t *testing.T) {
 func TestLostWritesDoNotBlockOthers(t *testing.T) {
 	withAdmission(t, time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		put := &pb.PutRequest{Key: []byte("k")}
-		ctx, giveUp := context.WithCancel(t.Context())
+		ctx, cancel := context.WithCancel(t.Context())
 		var lost sync.WaitGroup
 		for range admit.MinPermits {
 			lost.Go(func() {
@@ -329,7 +329,7 @@ func TestLostWritesDoNotBlockOthers(t *testing.T) {
 		if err := l.write(put, 3*time.Second); err != nil {
 			t.Errorf("the next write: %v", err)
 		}
-		giveUp()
+		cancel()
 		lost.Wait()
 		time.Sleep(time.Second)
 		if load := l.gates.Quota.Admission.Load(); load.Lanes[classData].Taken != 0 || load.Overloaded {

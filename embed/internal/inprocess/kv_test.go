@@ -11,10 +11,10 @@ import (
 )
 
 func TestFatalErrorIsNotRejection(t *testing.T) {
-	life, end := context.WithCancelCause(t.Context())
-	c := Caller{MemberCtx: life, Leaderships: newLeaderships(life)}
+	memberCtx, cancel := context.WithCancelCause(t.Context())
+	c := Caller{MemberCtx: memberCtx, Leaderships: newLeaderships(memberCtx)}
 	dies := func(ctx context.Context) (int, error) {
-		end(failure.ErrNoSpace)
+		cancel(failure.ErrNoSpace)
 		<-ctx.Done()
 		return 0, ctx.Err()
 	}

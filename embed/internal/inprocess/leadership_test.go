@@ -98,16 +98,16 @@ func TestDroppedWriteFailsEarly(t *testing.T) {
 	for name, tt := range map[string]struct {
 		writes        int
 		allPermits    bool // are held by dropped writes
-		brake, within time.Duration
+		delay, within time.Duration
 	}{
 		"proposed":            {writes: 2, within: 20 * time.Millisecond},
 		"waiting for permits": {writes: 200, within: grace - time.Millisecond},
-		"delayed":             {writes: 1, brake: 100 * time.Millisecond, within: 150 * time.Millisecond},
+		"delayed":             {writes: 1, delay: 100 * time.Millisecond, within: 150 * time.Millisecond},
 		"blocked":             {writes: 2, allPermits: true, within: 50 * time.Millisecond},
 	} {
 		withAdmission(t, time.Millisecond, 5*time.Millisecond, func(t *testing.T, l *slowLog) {
 			d := &l.gates.Quota.Admission
-			d.SetWriteDelay(tt.brake)
+			d.SetWriteDelay(tt.delay)
 			d.log.Load().Barrier = func(ctx context.Context) error { return l.propose(ctx, 1) } // so that it ends after earlier entries
 			old := l.gates.Leaderships.current.Load()
 			dropped := 1

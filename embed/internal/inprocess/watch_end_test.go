@@ -51,12 +51,12 @@ func TestWatchOfDeadMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startWatchMember(t)
 		m.w.Close()
-		life, die := context.WithCancel(context.Background())
-		m.w = newWatcher(m.EtcdServer, life.Done(), watchElection)
+		memberCtx, cancel := context.WithCancel(context.Background())
+		m.w = newWatcher(m.EtcdServer, memberCtx.Done(), watchElection)
 		release := make(chan struct{})
 		m.w.idle <- &blockedStream{m.Watchable().NewWatchStream(), release}
 		ch := m.w.Watch(context.Background(), "k")
-		die()
+		cancel()
 		wantEnd(t, ch, rpctypes.ErrStopped)
 		wantEnd(t, m.w.Watch(context.Background(), "k"), rpctypes.ErrStopped)
 		began := time.Now()
@@ -75,10 +75,10 @@ func TestWatchEndsWithMember(t *testing.T) {
 	checkNoLeaks(t)
 	m := startWatchMember(t)
 	for range 100 {
-		life, die := context.WithCancel(context.Background())
-		w := newWatcher(m.EtcdServer, life.Done(), watchElection)
+		memberCtx, cancel := context.WithCancel(context.Background())
+		w := newWatcher(m.EtcdServer, memberCtx.Done(), watchElection)
 		ch := w.Watch(context.Background(), "k")
-		die()
+		cancel()
 		if err := w.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -119,7 +119,8 @@ func TestWatchCreatedRevision(t *testing.T) {
 	<-stopped
 }
 
-// The pending events gauge behaves as in etcd's own server: every sent event is reported as received, even if its watch was cancelled first.
+// The pending events gauge behaves as in etcd's own server: every sent event is reported as received, even if its watch
+// was cancelled first.
 func TestWatchCountsEvents(t *testing.T) {
 	checkNoLeaks(t)
 	m := startWatchMember(t)
@@ -130,7 +131,7 @@ func TestWatchCountsEvents(t *testing.T) {
 		m.put(t, "k", "v")
 		next(t, read)
 	}
-	until(t, "all but the unread events to be counted", func() bool { return gauge(t, pendingGauge)-pending == 48 })
+	eventually(t, "all but the unread events to be counted", func() bool { return gauge(t, pendingGauge)-pending == 48 })
 	cancel()
 	lastError(t, read)
 	lastError(t, unread)

@@ -110,9 +110,9 @@ func startWatchMembers(t *testing.T, n int) []*watchMember {
 		m := newWatchMember(t, fmt.Sprintf("m%d", i), strings.Join(names, ","), 10*watchTick) // otherwise a busy machine never completes an election
 
 		// Peers keep sending requests to a member that a test has stopped.
-		var open storeGuard
-		open.Attach(m.EtcdServer)
-		srv := &http.Server{Handler: open.WrapPeerHandler(etcdhttp.NewPeerHandler(zap.NewNop(), m))}
+		var guard storeGuard
+		guard.Attach(m.EtcdServer)
+		srv := &http.Server{Handler: guard.WrapPeerHandler(etcdhttp.NewPeerHandler(zap.NewNop(), m))}
 		go srv.Serve(l)
 		t.Cleanup(func() { srv.Close() })
 		ms = append(ms, m)
@@ -133,7 +133,7 @@ func waitClosed(t testing.TB, what string, c <-chan struct{}) {
 }
 
 // eventually polls ok every millisecond until it is true.
-func until(t testing.TB, what string, ok func() bool) {
+func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(watchTimeout); !ok(); {
 		if time.Now().After(end) {
@@ -183,7 +183,7 @@ func wantEnd(t testing.TB, ch clientv3.WatchChan, want error) {
 // awaitNoWatches waits until m's watcher and store have none.
 func (m *watchMember) awaitNoWatches(t testing.TB, watchers float64) {
 	t.Helper()
-	until(t, "end of all watches", func() bool {
+	eventually(t, "end of all watches", func() bool {
 		m.w.mu.Lock()
 		defer m.w.mu.Unlock()
 		return len(m.w.watches) == 0

@@ -17,7 +17,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// Checks etcd's watch guarantees (ordered, unique, reliable, atomic, resumable, bookmarkable) against a history of random commands. Many watches with random ranges, options, start revisions and pauses are cancelled and resumed.
+// Checks etcd's watch guarantees (ordered, unique, reliable, atomic, resumable, bookmarkable) against a history of
+// random commands. Many watches with random ranges, options, start revisions and pauses are cancelled and resumed.
 func TestWatchAgainstHistory(t *testing.T) {
 	testenv.Long(t)
 	checkNoLeaks(t)
@@ -146,7 +147,7 @@ func follow(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand) (n wa
 		start = rev + 1 + rnd.Int64N(300)
 	}
 	for { // one watch per iteration
-		asked, _ := h.now()
+		requestRev, _ := h.now()
 		sctx := metadata.AppendToOutgoingContext(ctx, "scope", p.name, "n", fmt.Sprint(rnd.Int64()))
 		wctx, stop := context.WithCancel(sctx)
 		ch := m.w.Watch(wctx, p.key, append(p.opts, clientv3.WithRev(start), clientv3.WithCreatedNotify())...)
@@ -161,7 +162,7 @@ func follow(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand) (n wa
 		seen, floor := start-1, int64(0)
 		if start == 0 {
 			// The watch was registered between requestRev and the created revision.
-			seen, floor = asked, created.Header.Revision
+			seen, floor = requestRev, created.Header.Revision
 		}
 		end, again := drain(t, m, h, rnd, sctx, ch, p, &n, seen, floor, fail)
 		stop()
@@ -174,7 +175,8 @@ func follow(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand) (n wa
 	}
 }
 
-// drain reads ch until a compaction, the end of the history or a random point. It returns the last revision that was delivered completely.
+// drain reads ch until a compaction, the end of the history or a random point. It returns the last revision that was
+// delivered completely.
 func drain(t *testing.T, m *watchMember, h *watchHistory, rnd *rand.Rand, ctx context.Context, ch clientv3.WatchChan,
 	p watchPlan, n *watchCounts, seen, floor int64, fail func(string, ...any),
 ) (end int64, again bool) {

@@ -36,8 +36,8 @@ func TestWatchRequireLeader(t *testing.T) {
 				m.w = startWatcher(m.EtcdServer, nil, watchElection, leader.Load)
 				ctx, cancel := context.WithCancel(context.Background())
 				defer cancel()
-				careless := m.w.Watch(ctx, "k")
-				careful := m.w.Watch(clientv3.WithRequireLeader(ctx), "k")
+				plain := m.w.Watch(ctx, "k")
+				withLeader := m.w.Watch(clientv3.WithRequireLeader(ctx), "k")
 
 				leader.Store(0)
 				wantEnd(t, m.w.Watch(clientv3.WithRequireLeader(ctx), "k"), rpctypes.ErrNoLeader)
@@ -50,18 +50,18 @@ func TestWatchRequireLeader(t *testing.T) {
 					leader.Store(1)
 				}
 				m.put(t, "k", "v")
-				if r, _ := next(t, careless); len(r.Events) != 1 {
+				if r, _ := next(t, plain); len(r.Events) != 1 {
 					t.Errorf("the watch that requires no leader got %+v", r)
 				}
-				r, _ := next(t, careful)
+				r, _ := next(t, withLeader)
 				if c.ends {
 					if r.Err() != rpctypes.ErrNoLeader {
 						t.Errorf("got %+v, want ErrNoLeader", r)
 					}
-					wantEnd(t, careful, nil)
-					careful = m.w.Watch(clientv3.WithRequireLeader(ctx), "k") // it can be reopened
+					wantEnd(t, withLeader, nil)
+					withLeader = m.w.Watch(clientv3.WithRequireLeader(ctx), "k") // it can be reopened
 					m.put(t, "k", "v")
-					r, _ = next(t, careful)
+					r, _ = next(t, withLeader)
 				}
 				if len(r.Events) != 1 {
 					t.Errorf("the watch that requires a leader got %+v", r)
@@ -113,17 +113,17 @@ func TestWatchRequireLeaderReal(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	// A busy machine may hold an election at any time, so retry until both watches have seen a write.
-	var careless, careful clientv3.WatchChan
+	var plain, withLeader clientv3.WatchChan
 	tries := 0
-	until(t, "a write that both watches see", func() bool {
+	eventually(t, "a write that both watches see", func() bool {
 		tries++
 		key := fmt.Sprint("k", tries)
-		careless = survivor.w.Watch(ctx, key)
-		careful = survivor.w.Watch(clientv3.WithRequireLeader(ctx), key)
+		plain = survivor.w.Watch(ctx, key)
+		withLeader = survivor.w.Watch(clientv3.WithRequireLeader(ctx), key)
 		if _, err := survivor.kv.Put(ctx, key, "v"); err != nil {
 			return false
 		}
-		for _, ch := range []clientv3.WatchChan{careless, careful} {
+		for _, ch := range []clientv3.WatchChan{plain, withLeader} {
 			if r, _ := next(t, ch); len(r.Events) != 1 {
 				return false
 			}
@@ -135,10 +135,10 @@ func TestWatchRequireLeaderReal(t *testing.T) {
 			m.HardStop() // without a leadership transfer
 		}
 	}
-	wantEnd(t, careful, rpctypes.ErrNoLeader)
+	wantEnd(t, withLeader, rpctypes.ErrNoLeader)
 	wantEnd(t, survivor.w.Watch(clientv3.WithRequireLeader(ctx), "k"), rpctypes.ErrNoLeader)
 	select {
-	case r, ok := <-careless:
+	case r, ok := <-plain:
 		t.Errorf("the watch that requires no leader got %+v %v", r, ok)
 	default:
 	}

@@ -14,22 +14,23 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// watchHistory models a member's history from the commands alone. There is only one writer, so each command's revision and events are known.
+// watchHistory models a member's history from the commands alone. There is only one writer, so each command's revision
+// and events are known.
 type watchHistory struct {
 	rnd  *rand.Rand
 	live map[string]*mvccpb.KeyValue
 
 	mu        sync.Mutex
-	moved     *sync.Cond
+	changed   *sync.Cond
 	rev       int64
 	compacted int64
-	over      bool
+	done      bool
 	events    []*clientv3.Event // with PrevKv
 }
 
 func newWatchHistory(seed, rev int64) *watchHistory {
 	h := &watchHistory{rnd: rand.New(rand.NewPCG(uint64(seed), 1)), live: map[string]*mvccpb.KeyValue{}, rev: rev}
-	h.moved = sync.NewCond(&h.mu)
+	h.changed = sync.NewCond(&h.mu)
 	return h
 }
 
@@ -43,22 +44,22 @@ func (h *watchHistory) now() (rev, compacted int64) {
 func (h *watchHistory) wait(rev int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for h.rev < rev && !h.over {
-		h.moved.Wait()
+	for h.rev < rev && !h.done {
+		h.changed.Wait()
 	}
 }
 
 func (h *watchHistory) finish() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.over = true
-	h.moved.Broadcast()
+	h.done = true
+	h.changed.Broadcast()
 }
 
 func (h *watchHistory) finished() (last int64, over bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.rev, h.over
+	return h.rev, h.done
 }
 
 // key is one of few, so that keys are written repeatedly; a third of them
@@ -94,7 +95,7 @@ func (h *watchHistory) write(t *testing.T, m *watchMember) {
 	if r.Header.Revision != h.rev {
 		t.Fatalf("the member is at revision %d, the history at %d", r.Header.Revision, h.rev)
 	}
-	h.moved.Broadcast()
+	h.changed.Broadcast()
 }
 
 // command generates a random transaction for rev and applies it to h.live.

@@ -105,7 +105,7 @@ func TestWatchProgressNotify(t *testing.T) {
 		defer cancel()
 		began := time.Now()
 		ch := m.w.Watch(ctx, "k", clientv3.WithProgressNotify())
-		mute := m.w.Watch(ctx, "k")
+		plain := m.w.Watch(ctx, "k")
 		want := func(at time.Duration) {
 			t.Helper()
 			if rev, _ := wantProgress(t, ch); rev != m.KV().Rev() || time.Since(began) != at {
@@ -118,11 +118,11 @@ func TestWatchProgressNotify(t *testing.T) {
 		time.Sleep(interval / 2)
 		m.put(t, "k", "v")
 		want(4 * interval) // not 3: that interval had an event
-		if r, _ := next(t, mute); len(r.Events) != 1 {
+		if r, _ := next(t, plain); len(r.Events) != 1 {
 			t.Errorf("%+v", r)
 		}
 		select {
-		case r := <-mute:
+		case r := <-plain:
 			t.Errorf("a watch without WithProgressNotify got %+v", r)
 		default:
 		}
@@ -145,19 +145,19 @@ func TestWatchProgressNotifyDefault(t *testing.T) {
 // staleStream is at revision 10, but delivers only the progress responses that the test supplies.
 type staleStream struct {
 	mvcc.WatchStream
-	answers chan mvcc.WatchResponse
-	asked   atomic.Int64
+	responses chan mvcc.WatchResponse
+	requests  atomic.Int64
 }
 
-func (s *staleStream) Chan() <-chan mvcc.WatchResponse { return s.answers }
-func (s *staleStream) RequestProgress(mvcc.WatchID)    { s.asked.Add(1) }
+func (s *staleStream) Chan() <-chan mvcc.WatchResponse { return s.responses }
+func (s *staleStream) RequestProgress(mvcc.WatchID)    { s.requests.Add(1) }
 func (s *staleStream) Rev() int64                      { return 10 }
 
 // A progress response from before the request does not satisfy it.
 func TestWatchRequestProgressStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startWatchMember(t)
-		s := &staleStream{WatchStream: m.Watchable().NewWatchStream(), answers: make(chan mvcc.WatchResponse, 1)}
+		s := &staleStream{WatchStream: m.Watchable().NewWatchStream(), responses: make(chan mvcc.WatchResponse, 1)}
 		m.w.idle <- s
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
@@ -169,14 +169,14 @@ func TestWatchRequestProgressStale(t *testing.T) {
 			rev    int64
 			repeat bool
 		}{{9, true}, {10, false}} {
-			s.answers <- mvcc.WatchResponse{Revision: c.rev}
+			s.responses <- mvcc.WatchResponse{Revision: c.rev}
 			if rev, _ := wantProgress(t, ch); rev != c.rev {
 				t.Errorf("progress at %d, want %d", rev, c.rev)
 			}
 			synctest.Wait()
-			asked := s.asked.Load()
+			requests := s.requests.Load()
 			time.Sleep(time.Minute)
-			if again := s.asked.Load() > asked; again != c.repeat {
+			if again := s.requests.Load() > requests; again != c.repeat {
 				t.Errorf("after progress at %d of 10 it is requested again: %v", c.rev, again)
 			}
 		}

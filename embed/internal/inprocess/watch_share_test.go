@@ -18,11 +18,11 @@ func TestWatchEventsAreCloned(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	opts := []clientv3.OpOption{clientv3.WithPrevKV(), clientv3.WithPrefix()}
-	vandal, honest := m.w.Watch(ctx, "key", opts...), m.w.Watch(ctx, "key", opts...)
+	mutator, observer := m.w.Watch(ctx, "key", opts...), m.w.Watch(ctx, "key", opts...)
 	m.put(t, "key", "old")
 	rev := m.put(t, "key", "new")
 	for range 2 {
-		r, _ := next(t, vandal)
+		r, _ := next(t, mutator)
 		e := r.Events[0]
 		for _, kv := range []*mvccpb.KeyValue{e.Kv, e.PrevKv} {
 			if kv == nil {
@@ -40,7 +40,7 @@ func TestWatchEventsAreCloned(t *testing.T) {
 	}
 	var e *clientv3.Event
 	for range 2 {
-		r, _ := next(t, honest)
+		r, _ := next(t, observer)
 		e = r.Events[0]
 	}
 	if e.Type != mvccpb.Event_PUT || string(e.Kv.Key) != "key" || string(e.Kv.Value) != "new" || e.Kv.ModRevision != rev ||

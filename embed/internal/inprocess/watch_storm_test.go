@@ -13,7 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// 64 goroutines open and cancel watches while others put. This hangs clientv3's in-process watcher within a hundred cycles (etcd#18879). The test covers every way to close a watch, and keys that are being written.
+// 64 goroutines open and cancel watches while others put. This hangs clientv3's in-process watcher within a hundred
+// cycles (etcd#18879). The test covers every way to close a watch, and keys that are being written.
 func TestWatchStorm(t *testing.T) {
 	checkNoLeaks(t)
 	m := startWatchMember(t)

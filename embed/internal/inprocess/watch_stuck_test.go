@@ -13,7 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// Consumers that never read use bounded memory and slow down neither writers nor other watches. Write latency depends on the machine's load, so a member without such consumers is measured alternately as a baseline.
+// Consumers that never read use bounded memory and slow down neither writers nor other watches. Write latency depends
+// on the machine's load, so a member without such consumers is measured alternately as a baseline.
 func TestWatchStuckConsumers(t *testing.T) {
 	testenv.Long(t)
 	const stuck, puts, size = 20, 1500, 1 << 10
@@ -55,7 +56,8 @@ func TestWatchStuckConsumers(t *testing.T) {
 	round()
 	put, event, heap := round()
 	t.Logf("without and with %d stuck consumers: put p50 %v, event p50 %v; heap %d KiB, then %d KiB", stuck, put, event, heap0>>10, heap>>10)
-	// Unbounded would be 20 × 3000 × 1 KiB; the events are shared in the store. Two raft logs grow by 3000 entries each.
+	// Unbounded would be 20 × 3000 × 1 KiB; the events are shared in the store. Two raft logs grow by 3000 entries
+	// each.
 	const allowed = stuck*(8<<10) + 131*(size+512) + 16<<20
 	if heap > heap0+allowed {
 		t.Errorf("the heap grew from %d to %d KiB", heap0>>10, heap>>10)

@@ -29,16 +29,16 @@ func TestPublishWaitsForSnapshot(t *testing.T) {
 		}
 		return m
 	}
-	known := message(raftpb.MsgProp, &pb.InternalRaftRequest{ClusterMemberAttrSet: &membershippb.ClusterMemberAttrSetRequest{Member_ID: 9}})
+	publish := message(raftpb.MsgProp, &pb.InternalRaftRequest{ClusterMemberAttrSet: &membershippb.ClusterMemberAttrSetRequest{Member_ID: 9}})
 	put := message(raftpb.MsgProp, &pb.InternalRaftRequest{Put: &pb.PutRequest{Key: []byte("k")}})
 	for _, tt := range []struct {
-		name    string
-		message []byte
-		asks    time.Duration // when the member opens its message stream; 0: never
-		want    time.Duration
+		name        string
+		message     []byte
+		streamAfter time.Duration // when the member opens its message stream; 0: never
+		want        time.Duration
 	}{
-		{"makes itself known", known, 100 * time.Millisecond, 100 * time.Millisecond},
-		{"never gets the data", known, 0, maxPublishDelay},
+		{"makes itself known", publish, 100 * time.Millisecond, 100 * time.Millisecond},
+		{"never gets the data", publish, 0, maxPublishDelay},
 		{"writes", put, 0, 0},
 		{"has no data yet", message(raftpb.MsgAppResp, &pb.InternalRaftRequest{}), 0, 0},
 	} {
@@ -61,8 +61,8 @@ func TestPublishWaitsForSnapshot(t *testing.T) {
 					h.ServeHTTP(httptest.NewRecorder(), req)
 				}
 				call("8", "GET", rafthttp.RaftStreamPrefix+"/message/8", nil) // of another member
-				if tt.asks > 0 {
-					time.AfterFunc(tt.asks, func() { call("9", "GET", rafthttp.RaftStreamPrefix+"/message/9", nil) })
+				if tt.streamAfter > 0 {
+					time.AfterFunc(tt.streamAfter, func() { call("9", "GET", rafthttp.RaftStreamPrefix+"/message/9", nil) })
 				}
 				call("9", "POST", rafthttp.RaftPrefix, tt.message)
 				if took != tt.want {

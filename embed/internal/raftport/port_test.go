@@ -23,14 +23,14 @@ import (
 // noMemoryListener fails its first Accept for lack of memory.
 type noMemoryListener struct {
 	net.Listener
-	had atomic.Bool
+	failed atomic.Bool
 }
 
-func (s *noMemoryListener) Accept() (net.Conn, error) {
-	if s.had.CompareAndSwap(false, true) {
+func (l *noMemoryListener) Accept() (net.Conn, error) {
+	if l.failed.CompareAndSwap(false, true) {
 		return nil, &net.OpError{Op: "accept", Net: "tcp", Err: os.NewSyscallError("accept4", syscall.ENOMEM)}
 	}
-	return s.Listener.Accept()
+	return l.Listener.Accept()
 }
 
 // A failed accept loses one connection, but neither the next one nor the member.
@@ -44,7 +44,7 @@ func TestRaftPortSurvivesAcceptError(t *testing.T) {
 	p.listeners = []net.Listener{&raftListener{Listener: &noMemoryListener{Listener: inner}, log: log, permits: listen.Capacity{Total: 9, PerHost: 9}}}
 	p.Serve(http.NotFoundHandler())
 	defer p.Close()
-	answered := make(chan error, 1)
+	done := make(chan error, 1)
 	go func() {
 		c, err := net.Dial("tcp", inner.Addr().String())
 		if err == nil {
@@ -52,12 +52,12 @@ func TestRaftPortSurvivesAcceptError(t *testing.T) {
 			io.WriteString(c, "GET / HTTP/1.0\r\n\r\n")
 			_, err = io.ReadAll(c)
 		}
-		answered <- err
+		done <- err
 	}()
 	select {
 	case err := <-p.Failed:
 		t.Error("the port failed:", err)
-	case err := <-answered:
+	case err := <-done:
 		if err != nil {
 			t.Error(err)
 		}
@@ -70,8 +70,8 @@ func TestFoundersDoNotWait(t *testing.T) {
 	p := foundingPort(t)
 	defer p.Close()
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
-	at := "http://" + p.listeners[0].Addr().String()
-	r, err := client.Get(at + "/members")
+	baseURL := "http://" + p.listeners[0].Addr().String()
+	r, err := client.Get(baseURL + "/members")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,23 +79,23 @@ func TestFoundersDoNotWait(t *testing.T) {
 	if r.StatusCode != http.StatusServiceUnavailable {
 		t.Errorf("before the start its member list is %s", r.Status)
 	}
-	said := make(chan string)
+	response := make(chan string)
 	go func() {
-		defer close(said)
-		r, err := client.Post(at+"/raft", "", strings.NewReader("a vote"))
+		defer close(response)
+		r, err := client.Post(baseURL+"/raft", "", strings.NewReader("a vote"))
 		if err != nil {
 			t.Error(err)
 			return
 		}
 		defer r.Body.Close()
 		b, _ := io.ReadAll(r.Body)
-		said <- string(b)
+		response <- string(b)
 	}()
 	p.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		io.Copy(w, r.Body)
 		io.WriteString(w, " for the member")
 	}))
-	if got := <-said; got != "a vote for the member" {
+	if got := <-response; got != "a vote for the member" {
 		t.Errorf("got response %q", got)
 	}
 }
@@ -103,15 +103,15 @@ func TestFoundersDoNotWait(t *testing.T) {
 // Closing the port releases the requests that wait for a founder whose start has failed.
 func TestFounderThatNeverStarts(t *testing.T) {
 	p := foundingPort(t)
-	answered := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(answered)
+		defer close(done)
 		p.bootstrap.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/raft", nil))
 	}()
 	p.Close()
 	p.Close()
 	select {
-	case <-answered:
+	case <-done:
 	case <-time.After(time.Minute):
 		t.Error("the request is still blocked")
 	}
@@ -135,18 +135,18 @@ func TestRaftListener(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := &raftListener{Listener: inner, log: slog.New(slog.DiscardHandler), permits: listen.Capacity{Total: 9, PerHost: 2}}
-	let := make(chan net.Conn)
+	accepted := make(chan net.Conn)
 	go func() {
-		defer close(let)
+		defer close(accepted)
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
-			let <- c
+			accepted <- c
 		}
 	}()
-	call := func() net.Conn {
+	dial := func() net.Conn {
 		c, err := net.Dial("tcp", inner.Addr().String())
 		if err != nil {
 			t.Fatal(err)
@@ -155,26 +155,26 @@ func TestRaftListener(t *testing.T) {
 		c.SetReadDeadline(time.Now().Add(30 * time.Second))
 		return c
 	}
-	first := []net.Conn{call(), call()}
-	in := []net.Conn{<-let, <-let}
-	if _, err := io.ReadAll(call()); err != nil { // the listener closes it
+	first := []net.Conn{dial(), dial()}
+	in := []net.Conn{<-accepted, <-accepted}
+	if _, err := io.ReadAll(dial()); err != nil { // the listener closes it
 		t.Error(err)
 	}
 	in[0].(*raftConn).release()
-	call()
-	in = append(in, <-let)
+	dial()
+	in = append(in, <-accepted)
 	in[0].Close() // its permit is free already
-	if _, err := io.ReadAll(call()); err != nil {
+	if _, err := io.ReadAll(dial()); err != nil {
 		t.Error(err)
 	}
 	in[1].Close()
-	call()
-	in = append(in, <-let)
+	dial()
+	in = append(in, <-accepted)
 	for _, c := range append(in, first...) {
 		c.Close()
 	}
 	inner.Close()
-	<-let
+	<-accepted
 }
 
 // A process that is out of file descriptors warns once, although http.Server retries each second.

@@ -35,29 +35,29 @@ type recordingWriter struct {
 	used *atomic.Bool
 }
 
-func (n recordingWriter) Write(b []byte) (int, error) {
-	n.used.Store(true)
-	return n.ResponseWriter.Write(b)
+func (w recordingWriter) Write(b []byte) (int, error) {
+	w.used.Store(true)
+	return w.ResponseWriter.Write(b)
 }
-func (n recordingWriter) Flush() { n.ResponseWriter.(http.Flusher).Flush() }
+func (w recordingWriter) Flush() { w.ResponseWriter.(http.Flusher).Flush() }
 
 // connectTransports connects two of etcd's transports. The result sends messages over the stream of entries, and
 // returns those that arrive.
 func connectTransports(t *testing.T, pause time.Duration) func(...*raftpb.Message) []*raftpb.Message {
 	t.Helper()
 	arrived := make(inbox, 4096)
-	var ends []*rafthttp.Transport
+	var transports []*rafthttp.Transport
 	var servers []*httptest.Server
 	var used atomic.Bool
 	for id := range types.ID(2) {
-		end := &rafthttp.Transport{
+		transport := &rafthttp.Transport{
 			Logger: zap.NewNop(), ID: id + 1, ClusterID: 1, Raft: arrived,
 			ServerStats: stats.NewServerStats("", ""), LeaderStats: stats.NewLeaderStats(zap.NewNop(), ""),
 		}
-		if err := end.Start(); err != nil {
+		if err := transport.Start(); err != nil {
 			t.Fatal(err)
 		}
-		port := DedupProbes(end.Handler(), pause)
+		port := DedupProbes(transport.Handler(), pause)
 		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			if id == 0 && strings.Contains(req.URL.Path, "/msgapp/") {
 				w = recordingWriter{w, &used}
@@ -65,16 +65,16 @@ func connectTransports(t *testing.T, pause time.Duration) func(...*raftpb.Messag
 			port.ServeHTTP(w, req)
 		}))
 		t.Cleanup(server.Close)
-		ends, servers = append(ends, end), append(servers, server)
+		transports, servers = append(transports, transport), append(servers, server)
 	}
-	for i, end := range ends {
-		end.AddPeer(ends[1-i].ID, []string{"http://" + servers[1-i].Listener.Addr().String()})
+	for i, transport := range transports {
+		transport.AddPeer(transports[1-i].ID, []string{"http://" + servers[1-i].Listener.Addr().String()})
 		servers[i].Start() // only now does it know the other one
-		t.Cleanup(end.Stop)
+		t.Cleanup(transport.Stop)
 	}
-	through := func(messages ...*raftpb.Message) (got []*raftpb.Message) {
+	send := func(messages ...*raftpb.Message) (got []*raftpb.Message) {
 		last := appendAt(1000, 0, 0)
-		ends[0].Send(append(slices.Clone(messages), last))
+		transports[0].Send(append(slices.Clone(messages), last))
 		for m := range arrived {
 			if m.GetIndex() == last.GetIndex() {
 				break
@@ -84,9 +84,9 @@ func connectTransports(t *testing.T, pause time.Duration) func(...*raftpb.Messag
 		return got
 	}
 	for !used.Load() { // etcd uses other transports until the stream is open
-		through()
+		send()
 	}
-	return through
+	return send
 }
 
 // appendAt returns a MsgApp with n entries of the given size after index.
@@ -123,14 +123,14 @@ func TestRepeatedProbes(t *testing.T) {
 // etcd's stream leaves out the index of a message that continues the one before. An omission must not
 // make the receiver compute another index.
 func TestOmissionChangesNoMessage(t *testing.T) {
-	through, random := connectTransports(t, time.Hour), rand.New(rand.NewPCG(1, 2))
+	send, random := connectTransports(t, time.Hour), rand.New(rand.NewPCG(1, 2))
 	var sent []*raftpb.Message
 	for i := range uint64(2000) {
 		m := appendAt(random.Uint64N(3), random.IntN(3), minDedupSize)
 		m.Commit = new(i) // identifies the message
 		sent = append(sent, m)
 	}
-	got := through(sent...)
+	got := send(sent...)
 	if len(got) == len(sent) {
 		t.Error("nothing was omitted")
 	}

@@ -92,8 +92,8 @@ func TestFilteringWriter(t *testing.T) {
 	}
 	var sent, want []byte
 	for _, m := range []struct {
-		bytes []byte
-		goes  bool
+		bytes     []byte
+		forwarded bool
 	}{
 		{message(raftpb.MsgHeartbeat, &pb.InternalRaftRequest{}), true},
 		{message(raftpb.MsgProp, revoke(1)), false},
@@ -103,13 +103,13 @@ func TestFilteringWriter(t *testing.T) {
 		{message(raftpb.MsgApp, revoke(1)), true}, // a leader's
 	} {
 		sent = append(sent, m.bytes...)
-		if m.goes {
+		if m.forwarded {
 			want = append(want, m.bytes...)
 		}
 	}
-	asked := func(lease int64) bool { return lease == 2 }
+	isRequested := func(lease int64) bool { return lease == 2 }
 	for _, size := range []int{1, 7, 8, 100, len(sent)} {
-		answer := func(w http.ResponseWriter, _ *http.Request) {
+		respond := func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusOK)
 			for b := sent; len(b) > 0; b = b[min(size, len(b)):] {
 				if n, err := w.Write(b[:min(size, len(b))]); err != nil || n != min(size, len(b)) {
@@ -118,7 +118,7 @@ func TestFilteringWriter(t *testing.T) {
 			}
 		}
 		w := httptest.NewRecorder()
-		FilterRevocations(http.HandlerFunc(answer), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w,
+		FilterRevocations(http.HandlerFunc(respond), isRequested, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w,
 			httptest.NewRequest("GET", rafthttp.RaftStreamPrefix+"/message/1f", nil))
 		if !bytes.Equal(w.Body.Bytes(), want) {
 			t.Errorf("written %d bytes at a time: %d bytes go out, want %d", size, w.Body.Len(), len(want))
@@ -127,7 +127,7 @@ func TestFilteringWriter(t *testing.T) {
 
 	refuse := func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "removed member", http.StatusGone) }
 	w := httptest.NewRecorder()
-	FilterRevocations(http.HandlerFunc(refuse), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w,
+	FilterRevocations(http.HandlerFunc(refuse), isRequested, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w,
 		httptest.NewRequest("GET", rafthttp.RaftStreamPrefix+"/message/1f", nil))
 	if w.Code != http.StatusGone || w.Body.String() != "removed member\n" {
 		t.Errorf("a refusal comes as %d %q", w.Code, w.Body)
@@ -148,7 +148,7 @@ func TestFilteringWriter(t *testing.T) {
 				t.Errorf("%d bytes arrive of %d", got.Len(), len(body))
 			}
 			w.WriteHeader(http.StatusTeapot)
-		}), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest("POST", rafthttp.RaftPrefix, bytes.NewReader(body)))
+		}), isRequested, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest("POST", rafthttp.RaftPrefix, bytes.NewReader(body)))
 		if w.Code != want {
 			t.Errorf("a post that revokes lease %d: %d, want %d", lease, w.Code, want)
 		}

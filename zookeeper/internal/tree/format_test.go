@@ -37,7 +37,8 @@ func outcome(t *Tree, revision int, e Entry) string {
 	return fmt.Sprintf("%x", h.Sum(nil)[:8])
 }
 
-// TestRecordedLogs checks that the meaning of a format never changes. If it fails, nodes of two versions would compute different trees from one log. Do not record again: give the change a new format.
+// TestRecordedLogs checks that the meaning of a format never changes. If it fails, nodes of two versions would compute
+// different trees from one log. Do not record again: give the change a new format.
 func TestRecordedLogs(t *testing.T) {
 	if _, err := os.Stat(recordingOf(Format)); *record && err != nil {
 		recordLog(t)

@@ -19,7 +19,7 @@ func grant(rights wire.Rights, scheme, id string) []wire.Grant {
 	return []wire.Grant{{Rights: rights, Identity: wire.Identity{Scheme: scheme, ID: id}}}
 }
 
-// These make the items of session 1, through connection 1.
+// item and the functions below build the items of session 1, through connection 1.
 func item(op wire.Op, body wire.Writer) Item { return Item{1, 1, op, body} }
 func create(path string, m mode) Item        { return createWith(path, m, open) }
 func createWith(path string, m mode, acl []wire.Grant) Item {
@@ -53,20 +53,20 @@ func hello(session int64) wire.Handshake {
 	return wire.Handshake{Session: session, Password: []byte("secret"), Timeout: 4000}
 }
 
-// A bench is a tree with session 1, whose clock is its revision.
-type bench struct {
+// A fixture is a tree with session 1, whose clock is its revision.
+type fixture struct {
 	*Tree
 	revision, limit int64
 }
 
-func newBench() *bench {
-	b := &bench{Tree: New(), limit: 1 << 20}
+func newFixture() *fixture {
+	b := &fixture{Tree: New(), limit: 1 << 20}
 	b.do(Open(hello(1), 1, 7, "10.0.0.1"))
 	return b
 }
 
 // do applies an entry, and returns the result of its last item.
-func (b *bench) do(items ...Item) (last Result) {
+func (b *fixture) do(items ...Item) (last Result) {
 	b.revision++
 	b.Apply(b.revision, Entry{Time: b.revision, Limit: b.limit, Items: items}, func(_ int, r Result) { last = r })
 	return last
@@ -134,14 +134,14 @@ func TestCodes(t *testing.T) {
 		"a move that was overtaken":    {[]Item{Move(hello(1), 2, 1, ""), Move(hello(1), 3, 1, "")}, wire.SessionMoved},
 		"a move with another password": {[]Item{Move(wire.Handshake{Session: 1, Password: []byte("guess")}, 2, 1, "")}, wire.SessionExpired},
 	} {
-		if got := newBench().do(c.items...).Code; got != c.want {
+		if got := newFixture().do(c.items...).Code; got != c.want {
 			t.Errorf("%s: code %d, want %d", name, got, c.want)
 		}
 	}
 }
 
 func TestEachWriteHasAZxidOfItsOwn(t *testing.T) {
-	b := newBench()
+	b := newFixture()
 	b.do(create("/a", persistent), multi(create("/b", persistent), create("/c", persistent)))
 	b.do(create("/d", persistent))
 	zxid := func(path string) int64 { return b.At(path).czxid }
@@ -151,7 +151,7 @@ func TestEachWriteHasAZxidOfItsOwn(t *testing.T) {
 }
 
 func TestTheEndOfASessionShowsInTheParent(t *testing.T) {
-	b := newBench()
+	b := newFixture()
 	b.do(create("/a", persistent), create("/a/n", ephemeralSequential), create("/a/n", ephemeralSequential))
 	end := b.do(Expire(1))
 	if got := b.At("/a").Stat(); got.Pzxid != b.Zxid() || got.Cversion != 4 || got.Children != 0 {
@@ -166,7 +166,7 @@ func TestTheEndOfASessionShowsInTheParent(t *testing.T) {
 }
 
 func TestAMultiThatFailsLeavesNothing(t *testing.T) {
-	b := newBench()
+	b := newFixture()
 	b.do(create("/a", persistent), create("/e", ephemeral), createContainer("/c"))
 	before := dump(b.Tree)
 	got := b.do(multi(create("/a/x", ephemeralSequential), set("/a", "data", -1), remove("/e", -1),
@@ -182,7 +182,7 @@ func TestAMultiThatFailsLeavesNothing(t *testing.T) {
 }
 
 func TestAFullTreeStillShrinks(t *testing.T) {
-	b := newBench()
+	b := newFixture()
 	b.do(create("/a", persistent), set("/a", "long data", -1))
 	b.limit = 0
 	for _, it := range []Item{create("/b", persistent), set("/a", "longer data", -1), setACL("/a", grant(wire.MayAll, "digest", "a long name:hash"), -1)} {
@@ -198,7 +198,7 @@ func TestAFullTreeStillShrinks(t *testing.T) {
 }
 
 func TestReapRechecksZnode(t *testing.T) {
-	b := newBench()
+	b := newFixture()
 	b.do(createContainer("/new"), createContainer("/empty"), createContainer("/again"), createTTL("/old", 5), createTTL("/set", 5))
 	b.do(create("/empty/x", persistent), remove("/empty/x", -1), create("/again/x", persistent), remove("/again/x", -1))
 	b.revision += 10
@@ -211,7 +211,7 @@ func TestReapRechecksZnode(t *testing.T) {
 }
 
 func TestAFewBytesMakeNoHugeACL(t *testing.T) {
-	b := newBench()
+	b := newFixture()
 	b.limit = 1 << 40
 	for i := range maxDigests {
 		b.do(auth(fmt.Sprintf("%0250d:h", i)))
@@ -235,7 +235,7 @@ func TestNewerFormatIsNotCorruption(t *testing.T) {
 		decode func([]byte) error
 	}{
 		{entry, func(b []byte) error { _, err := DecodeEntry(b); return err }},
-		{newBench().Encode(), func(b []byte) error { _, err := Decode(bytes.NewReader(b)); return err }},
+		{newFixture().Encode(), func(b []byte) error { _, err := Decode(bytes.NewReader(b)); return err }},
 	} {
 		for n := range stored.bytes {
 			if err := stored.decode(stored.bytes[:n]); !errors.Is(err, ErrCorrupt) {
@@ -251,7 +251,7 @@ func TestNewerFormatIsNotCorruption(t *testing.T) {
 
 func TestZxidsContinueAboveImport(t *testing.T) {
 	for _, zxid := range []int64{3, 7 << 32} {
-		old, b := newBench(), &bench{Tree: New(), revision: 100, limit: 1 << 20}
+		old, b := newFixture(), &fixture{Tree: New(), revision: 100, limit: 1 << 20}
 		b.Replace(old.Tree, b.revision, zxid)
 		b.do(Open(hello(1), 1, 7, ""))
 		if b.Zxid() <= max(zxid, old.Zxid()) {
@@ -270,7 +270,7 @@ func FuzzApply(f *testing.F) {
 		if err != nil {
 			return
 		}
-		one, other := newBench(), newBench()
+		one, other := newFixture(), newFixture()
 		one.limit, other.limit = e.Limit, e.Limit
 		for _, it := range e.Items {
 			if other.Tree, err = Decode(bytes.NewReader(other.Encode())); err != nil {
@@ -285,7 +285,7 @@ func FuzzApply(f *testing.F) {
 
 // FuzzCheckpoint checks that no entry panics on a tree that Decode has accepted.
 func FuzzCheckpoint(f *testing.F) {
-	b, log := newBench(), randomLog(2, 6)
+	b, log := newFixture(), randomLog(2, 6)
 	for _, e := range log[:3] {
 		b.do(e.Items...)
 	}
@@ -295,7 +295,7 @@ func FuzzCheckpoint(f *testing.F) {
 		if err != nil {
 			return
 		}
-		b := &bench{Tree: tree, limit: 1 << 20}
+		b := &fixture{Tree: tree, limit: 1 << 20}
 		for _, e := range log[3:] {
 			b.do(e.Items...)
 		}
