@@ -45,8 +45,8 @@ func TestPointerMarshalerKeepsValue(t *testing.T) {
 
 func TestLostArgumentsAreLogged(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
-		var saw eventRecorder
-		c, _ := w.process(saw.options(t))
+		var rec eventRecorder
+		c, _ := w.process(rec.options(t))
 		q := recipes.NewQueue[int](c, "q", recipes.QueueOptions{})
 		must(q.Enqueue(w.ctx, 1, recipes.ItemOptions{}, recipes.ItemOptions{}))
 		c.Mutex("m", recipes.LockOptions{}, recipes.LockOptions{})
@@ -54,7 +54,7 @@ func TestLostArgumentsAreLogged(t *testing.T) {
 		recipes.NewQueue[fmt.Stringer](c, "q")
 		recipes.NewTopic[fmt.Stringer](c, "t")
 		for text, want := range map[string]int{"QueueOptions": 0, "ItemOptions": 1, "LockOptions": 1, "SetOptions": 1, "fmt.Stringer": 1} {
-			if got := saw.countInLog(text); got != want {
+			if got := rec.countInLog(text); got != want {
 				t.Errorf("the log names %s %d times, want %d", text, got, want)
 			}
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// wantAlertsAfter lets time pass, and then requires these codes, with spaces between.
+// wantAlertsAfter sleeps for d, and then requires the space-separated alert codes in want.
 func wantAlertsAfter(t *testing.T, m *observe.Meter, d time.Duration, when, want string) {
 	t.Helper()
 	time.Sleep(d)
@@ -33,9 +33,9 @@ func TestAlertOfRefusedSetting(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		m := new(observe.Meter)
 		c, _ := w.process(recipes.Options{Meter: m})
-		person, _ := w.process(recipes.Options{})
+		operator, _ := w.process(recipes.Options{})
 		password := setting.New(c, "a/password", "")
-		written := setting.New[any](person, "a/password", nil)
+		written := setting.New[any](operator, "a/password", nil)
 		refuse := func() {
 			must(written.Set(w.ctx, 20261231))
 			time.Sleep(time.Second)
@@ -60,13 +60,13 @@ func TestAlertOfRefusedSetting(t *testing.T) {
 
 func TestStalledQueueAlert(t *testing.T) {
 	type queue = *recipes.Queue[time.Duration]
-	const forEver = 1000 * time.Hour
+	const forever = 1000 * time.Hour
 	for name, tt := range map[string]struct {
 		options recipes.QueueOptions
-		fewer   int           // than 20 items come before
-		longest time.Duration // of those
+		fewer   int           // subtracted from the 20 warm-up items
+		longest time.Duration // the longest warm-up item
 		then    func(w *world, q queue, consume func())
-		after   time.Duration // it stands; 0 if it never does
+		after   time.Duration // until the queue is stalled; 0 for never
 	}{
 		"a handler hangs":  {after: time.Minute},
 		"after a long job": {longest: 12 * time.Second, after: 2 * time.Minute},
@@ -88,7 +88,7 @@ func TestStalledQueueAlert(t *testing.T) {
 				var consumers sync.WaitGroup
 				defer consumers.Wait()
 				defer cancel()
-				mended := make(chan struct{})
+				unblock := make(chan struct{})
 				consume := func() queue {
 					c, _ := w.process(recipes.Options{Meter: m})
 					q := recipes.NewQueue[time.Duration](c, "readings", tt.options)
@@ -96,7 +96,7 @@ func TestStalledQueueAlert(t *testing.T) {
 						q.Consume(ctx, 1, func(ctx context.Context, d *recipes.Delivery[time.Duration]) error {
 							select {
 							case <-time.After(d.Value):
-							case <-mended:
+							case <-unblock:
 							case <-ctx.Done():
 							}
 							return nil
@@ -110,7 +110,7 @@ func TestStalledQueueAlert(t *testing.T) {
 					must(q.Enqueue(ctx, time.Second/10))
 				}
 				wantAlertsAfter(t, m, 90*time.Second, "while it is idle", "")
-				must(q.Enqueue(ctx, forEver))
+				must(q.Enqueue(ctx, forever))
 				must(q.Enqueue(ctx, 0))
 				time.Sleep(time.Second)
 				if tt.then != nil {
@@ -122,7 +122,7 @@ func TestStalledQueueAlert(t *testing.T) {
 				}
 				wantAlertsAfter(t, m, tt.after-3*time.Second, "just before", "")
 				wantAlertsAfter(t, m, 6*time.Second, "just after", "queue-stands")
-				close(mended)
+				close(unblock)
 				wantAlertsAfter(t, m, time.Second, "once it goes on", "")
 			})
 		})
@@ -168,7 +168,7 @@ func TestAlertOfFlappingLeader(t *testing.T) {
 			var candidates sync.WaitGroup
 			defer candidates.Wait()
 			defer cancel()
-			stand := func(term time.Duration) *atomic.Int64 {
+			startCandidate := func(term time.Duration) *atomic.Int64 {
 				c, _ := w.process(recipes.Options{Meter: m})
 				var lasts atomic.Int64
 				lasts.Store(int64(term))
@@ -181,14 +181,14 @@ func TestAlertOfFlappingLeader(t *testing.T) {
 				return &lasts
 			}
 			const short = 900 * time.Millisecond
-			lasts := stand(short)
+			lasts := startCandidate(short)
 			wantAlertsAfter(t, m, 29*time.Second, "at first", "")
 			wantAlertsAfter(t, m, 35*time.Second, "after short terms", "leader-flaps")
 			lasts.Store(int64(1100 * time.Millisecond))
 			wantAlertsAfter(t, m, 35*time.Second, "after a longer term", "")
 			lasts.Store(int64(short))
 			wantAlertsAfter(t, m, 100*time.Second, "after short terms again", "leader-flaps")
-			stand(time.Hour)
+			startCandidate(time.Hour)
 			wantAlertsAfter(t, m, 45*time.Second, "while another leads", "")
 		})
 	}

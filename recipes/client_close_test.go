@@ -29,9 +29,9 @@ func TestCloseWhileHoldingAndWaiting(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		start := time.Now()
-		deadlineRead := make(chan struct{})
+		waitersDone := make(chan struct{})
 		go func() {
-			defer close(deadlineRead)
+			defer close(waitersDone)
 			for range 2 {
 				if err := <-waited; !errors.Is(err, recipes.ErrClosed) {
 					t.Error(err)
@@ -41,7 +41,7 @@ func TestCloseWhileHoldingAndWaiting(t *testing.T) {
 		if err := c.Close(w.ctx); err != nil {
 			t.Fatal(err)
 		}
-		<-deadlineRead
+		<-waitersDone
 		if d := time.Since(start); d > 100*time.Millisecond {
 			t.Errorf("Close took %v", d)
 		}
@@ -50,7 +50,7 @@ func TestCloseWhileHoldingAndWaiting(t *testing.T) {
 			t.Errorf("valid %v, err %v, cause %v", h.Valid(), h.Err(), context.Cause(hctx))
 		}
 		if a, b := w.keys("a"), w.keys("b"); len(a) != 0 || len(b) != 1 || b[0] != foreign.Key() {
-			t.Errorf("in line: %v, %v", a, b)
+			t.Errorf("wait queue: %v, %v", a, b)
 		}
 		if _, err := c.Mutex("a").Lock(w.ctx); !errors.Is(err, recipes.ErrClosed) {
 			t.Error(err)
@@ -73,10 +73,10 @@ func TestCloseWaitsForCallbacks(t *testing.T) {
 		go func() {
 			result <- c.Mutex("a").Do(w.ctx, func(ctx context.Context, h *recipes.Held) error {
 				inside <- h.Key()
-				<-ctx.Done() // told at once
+				<-ctx.Done() // cancelled immediately
 				time.Sleep(15 * time.Second)
 				if !slices.Contains(w.keys("a"), h.Key()) {
-					t.Error("the claim went while its callback ran")
+					t.Error("the claim was deleted while its callback ran")
 				}
 				return nil
 			})
@@ -100,8 +100,7 @@ func TestCloseWaitsForCallbacks(t *testing.T) {
 	})
 }
 
-// A callback that does not end in time keeps its lease until that expires; the
-// others, and what waits on the same lease, are freed.
+// A hung callback keeps its lease until it expires. All other claims are released, even those on the same lease.
 func TestCloseKeepsLeaseOfHungCallback(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{TTL: ttl})
@@ -163,8 +162,8 @@ func TestCloseWithoutQuorum(t *testing.T) {
 	})
 }
 
-// What a killed process held is free as soon as the next one revokes the leases
-// it remembered; they are remembered before a key is put under them.
+// A killed process's locks are free as soon as its successor revokes the recorded leases. A lease is recorded before
+// any key is attached to it.
 func TestRememberAndRevoke(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var mu sync.Mutex
@@ -271,11 +270,11 @@ func TestDeadlineOutlastsTheProcess(t *testing.T) {
 				end.by(w, c, f, now)
 				must(next.Mutex("released").TryLock(w.ctx))
 				if strings.HasPrefix(end.name, "closed") {
-					must(next.Mutex("silent").TryLock(w.ctx)) // nobody was told: free at once
+					must(next.Mutex("silent").TryLock(w.ctx)) // its deadline was never read, so it is free immediately
 				}
 				must(next.Mutex("told").Lock(w.ctx))
 				if early := time.Until(until); early > 0 {
-					t.Errorf("another had the lock %v before the deadline that was told", early)
+					t.Errorf("another process got the lock %v before the reported deadline", early)
 				}
 			})
 		})
@@ -301,17 +300,17 @@ func TestDeadlineWithoutDisk(t *testing.T) {
 		}})
 		h := must(c.Mutex("a").Lock(w.ctx))
 		if d := time.Until(h.Deadline()); d > 0 {
-			t.Errorf("told %v from now although the list could not be written", d)
+			t.Errorf("the deadline is %v from now although the lease list could not be written", d)
 		}
 		mu.Lock()
 		hung = true
 		mu.Unlock()
 		before := time.Now()
 		if d := h.Deadline(); d.After(time.Now()) || time.Since(before) > 10*time.Second {
-			t.Errorf("with a disk that hangs: told %v after %v", time.Until(d), time.Since(before))
+			t.Errorf("with a hung disk: the deadline is in %v, returned after %v", time.Until(d), time.Since(before))
 		}
 		if !h.Valid() {
-			t.Error("the lock is lost, though the cluster answers")
+			t.Error("the lock was lost although the cluster is reachable")
 		}
 		mu.Lock()
 		hung = false

@@ -140,7 +140,7 @@ func TestDeregisterWithoutMajority(t *testing.T) {
 		f.heal()
 		time.Sleep(2 * time.Second)
 		if left := must(w.any.Services(w.ctx)); len(left) != 0 {
-			t.Errorf("the removal has not gone on: %+v", left)
+			t.Errorf("the deregistration did not continue in the background: %+v", left)
 		}
 	})
 }

@@ -21,7 +21,7 @@ func hungNames(m *observe.Meter) (all []string) {
 	return all
 }
 
-// Each sort of callback is known to hang from a TTL after its context has been cancelled until it returns.
+// Every kind of callback is reported as hung from one TTL after its context is cancelled until it returns.
 func TestHungCallbacks(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		const ttl, drain = 3 * time.Second, 10 * time.Second

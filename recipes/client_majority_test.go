@@ -25,25 +25,25 @@ func TestCachesAreStaleWithoutQuorum(t *testing.T) {
 				turns.Add(1)
 			}
 		}()
-		ok := func(what string, stale bool, n int64) {
+		expect := func(what string, stale bool, n int64) {
 			t.Helper()
 			synctest.Wait()
 			fresh := keys.Fresh()
 			if errors.Is(fresh.Err, recipes.ErrNoQuorum) != stale || fresh.StaleSince.IsZero() == stale || turns.Load() != n {
-				t.Errorf("%s: the copy has %+v after %d turns", what, fresh, turns.Load())
+				t.Errorf("%s: the cache's freshness is %+v after %d iterations", what, fresh, turns.Load())
 			}
 			if m := c.Majority(); errors.Is(m.Err, recipes.ErrNoQuorum) != stale || (stale && !m.Proven.Equal(fresh.StaleSince)) {
 				t.Errorf("%s: %+v", what, m)
 			}
 		}
 		time.Sleep(15 * time.Second)
-		ok("idle", false, 1)
+		expect("idle", false, 1)
 		f.set(func(f *faults) { f.cut = true })
 		time.Sleep(20 * time.Second)
-		ok("cut off", true, 2)
+		expect("cut off", true, 2)
 		f.heal()
 		time.Sleep(7 * time.Second)
-		ok("healed", false, 3)
+		expect("healed", false, 3)
 	})
 }
 
@@ -63,7 +63,7 @@ func TestWatchMajority(t *testing.T) {
 				cut = time.Now()
 			case 3:
 				if took := time.Since(cut); took > 7*time.Second {
-					t.Errorf("it noticed the cut after %v", took)
+					t.Errorf("the partition was detected after %v", took)
 				}
 				f.heal()
 			case 4:
@@ -94,7 +94,7 @@ func TestLeaderStepsDownOnFullDisk(t *testing.T) {
 			go c.Election("vip").Run(w.ctx, node, func(ctx context.Context, _ *recipes.Leadership) error {
 				terms.Add(1)
 				if leading.Add(1) > 1 {
-					t.Error("two lead")
+					t.Error("two concurrent leaders")
 				}
 				defer leading.Add(-1)
 				<-ctx.Done()

@@ -11,14 +11,14 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Before a process goes out of service others get what it holds: as soon as its callbacks have returned, and not
-// before. Its own calls wait until it continues.
+// Rest releases what a process holds as soon as its callbacks have returned, and not before. New calls block until
+// Resume.
 func TestRest(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{TTL: time.Hour})
 		other, _ := w.process(recipes.Options{TTL: time.Hour})
 		inside := make(chan string)
-		var tidied atomic.Bool
+		var cleanedUp atomic.Bool
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		began := time.Now()
@@ -26,8 +26,8 @@ func TestRest(t *testing.T) {
 			err := c.Mutex("a").Do(w.ctx, func(ctx context.Context, _ *recipes.Held) error {
 				inside <- ""
 				<-ctx.Done()
-				time.Sleep(3 * time.Second) // it tidies up
-				tidied.Store(true)
+				time.Sleep(3 * time.Second) // cleanup
+				cleanedUp.Store(true)
 				return nil
 			})
 			if !errors.Is(err, recipes.ErrLost) {
@@ -35,9 +35,9 @@ func TestRest(t *testing.T) {
 			}
 		})
 		terms := make(chan time.Duration, 2)
-		life, end := context.WithCancel(w.ctx)
+		runCtx, stopRun := context.WithCancel(w.ctx)
 		wg.Go(func() {
-			c.Election("e").Run(life, "", func(ctx context.Context, _ *recipes.Leadership) error {
+			c.Election("e").Run(runCtx, "", func(ctx context.Context, _ *recipes.Leadership) error {
 				terms <- time.Since(began)
 				<-ctx.Done()
 				return nil
@@ -47,7 +47,7 @@ func TestRest(t *testing.T) {
 		<-terms
 		wg.Go(func() {
 			h := must(other.Mutex("a").Lock(w.ctx))
-			if !tidied.Load() {
+			if !cleanedUp.Load() {
 				t.Error("another one has the lock while a callback runs")
 			}
 			h.Release(w.ctx)
@@ -61,7 +61,7 @@ func TestRest(t *testing.T) {
 		short, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
 		if _, err := c.Mutex("b").Lock(short); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a lock while all is given back: %v", err)
+			t.Errorf("Lock after Rest: %v", err)
 		}
 		if ks := append(keysUnder(t, w.m.Client(), "/quorate/v1/lock/"), keysUnder(t, w.m.Client(), "/quorate/v1/election/")...); len(ks) != 0 {
 			t.Errorf("left behind: %v", ks)
@@ -69,11 +69,11 @@ func TestRest(t *testing.T) {
 		c.Resume()
 		must(c.Mutex("b").Lock(w.ctx))
 		<-terms // it leads again
-		end()
+		stopRun()
 	})
 }
 
-// What was taken without a callback may still be in use, so that it ends with its TTL.
+// A lock acquired without a callback may still be in use, so it is left to expire.
 func TestRestLeavesWhatMayBeInUse(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{TTL: ttl})
@@ -86,7 +86,7 @@ func TestRestLeavesWhatMayBeInUse(t *testing.T) {
 			t.Errorf("it was free after %v, its TTL is %v", took, ttl)
 		}
 		if !errors.Is(h.Err(), recipes.ErrLost) {
-			t.Errorf("it was not told: %v", h.Err())
+			t.Errorf("Err() = %v, want ErrLost", h.Err())
 		}
 	})
 }

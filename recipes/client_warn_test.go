@@ -44,8 +44,8 @@ func (rec *eventRecorder) options(t *testing.T) recipes.Options {
 // Each failure is reported once, in the log and as an event whose Text has no user data.
 func TestFailuresAreReported(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
-		var saw eventRecorder
-		c, _ := w.process(saw.options(t))
+		var rec eventRecorder
+		c, _ := w.process(rec.options(t))
 		ctx, cancel := context.WithCancel(w.ctx)
 		var all sync.WaitGroup
 		hang := func(ctx context.Context, attempt int) error {
@@ -100,19 +100,19 @@ func TestFailuresAreReported(t *testing.T) {
 		cancel()
 		all.Wait()
 
-		saw.mu.Lock()
-		defer saw.mu.Unlock()
+		rec.mu.Lock()
+		defer rec.mu.Unlock()
 		want := []string{
 			"item_broken hung", "item_dead bad private error", "item_dead never private reason",
 			"item_failed bad private error", "item_failed received private result",
 			"item_stuck hung", "item_timed_out slow", "message_failed news private error", "message_rejected news private reason", "message_stuck news",
 		}
-		slices.Sort(saw.events)
-		if !slices.Equal(saw.events, want) {
-			t.Errorf("the events are\n%q, want\n%q", saw.events, want)
+		slices.Sort(rec.events)
+		if !slices.Equal(rec.events, want) {
+			t.Errorf("the events are\n%q, want\n%q", rec.events, want)
 		}
-		if strings.Count(saw.log, "level=WARN") != len(want) || strings.Count(saw.log, `error="private`) != 6 {
-			t.Errorf("the log is\n%s", saw.log)
+		if strings.Count(rec.log, "level=WARN") != len(want) || strings.Count(rec.log, `error="private`) != 6 {
+			t.Errorf("the log is\n%s", rec.log)
 		}
 	})
 }

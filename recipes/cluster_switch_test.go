@@ -20,7 +20,7 @@ type newCluster struct {
 }
 
 func (w *world) newCluster(dir string) newCluster {
-	for range 100 { // what tells the old data from the new
+	for range 100 { // a higher revision distinguishes the old cluster
 		must(w.m.Client().Put(w.ctx, "x", ""))
 	}
 	m := must(embed.StartVirtual(w.ctx, embed.Config{Name: "anew", Dir: dir}))
@@ -29,10 +29,10 @@ func (w *world) newCluster(dir string) newCluster {
 	return newCluster{w, m}
 }
 
-// process is one that is on the old cluster until it is moved.
+// process returns a client that uses the old cluster until move is called.
 func (n newCluster) process(ttl time.Duration) (c *recipes.Client, move func()) {
 	at, f := &clusterSwitch{}, newFaults()
-	n.m.NewClient(embed.Seam{ // it only shows the way to the new member
+	n.m.NewClient(embed.Seam{ // only captures the new member's clients
 		KV:      func(k pb.KVClient) pb.KVClient { at.kv = k; return k },
 		Lease:   func(l pb.LeaseClient) pb.LeaseClient { at.lease = l; return l },
 		Watcher: func(w clientv3.Watcher) clientv3.Watcher { at.watcher = w; return w },

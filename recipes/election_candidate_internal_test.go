@@ -30,7 +30,7 @@ func TestMatchesName(t *testing.T) {
 		}
 	}
 	if matchesName(session.Entry{}, "") {
-		t.Error("nobody's name is everybody's")
+		t.Error("an empty name matches")
 	}
 }
 
@@ -40,16 +40,16 @@ func TestObserveManyCandidates(t *testing.T) {
 	for i := range order {
 		order[i] = session.Entry{Rev: int64(i + 1), Value: session.Value{Owner: "a"}}
 	}
-	const looks = 100
+	const calls = 100
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	for range looks {
+	for range calls {
 		if c := leaderOf("x", order, session.Limit{}); c.Fence != 1 {
 			t.Fatal(c)
 		}
 	}
 	runtime.ReadMemStats(&after)
-	if n := (after.TotalAlloc - before.TotalAlloc) / looks; n > 10_000 {
-		t.Errorf("a look takes %d bytes", n)
+	if n := (after.TotalAlloc - before.TotalAlloc) / calls; n > 10_000 {
+		t.Errorf("leaderOf allocates %d bytes per call", n)
 	}
 }

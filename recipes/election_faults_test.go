@@ -27,12 +27,12 @@ func TestNoZombieLeads(t *testing.T) {
 		check(t, first.Resign(w.ctx))
 		time.Sleep(ttl)
 		if len(leads) != 0 {
-			t.Fatal("a candidate that is cut off was told that it leads")
+			t.Fatal("a partitioned candidate became leader")
 		}
 		f.heal()
 		l := <-leads
 		if ks := w.candidates("x"); !l.Valid() || len(ks) != 1 || ks[0] != l.Key() {
-			t.Errorf("valid %v, and in line %v", l.Valid(), ks)
+			t.Errorf("valid %v, and in the wait queue %v", l.Valid(), ks)
 		}
 	})
 }
@@ -53,7 +53,7 @@ func TestFailedCampaignLeavesNothing(t *testing.T) {
 		f.heal()
 		time.Sleep(5 * time.Second)
 		if ks := w.candidates("x"); len(ks) != 1 || ks[0] != first.Key() {
-			t.Errorf("in line: %v", ks)
+			t.Errorf("wait queue: %v", ks)
 		}
 	})
 }
@@ -67,7 +67,7 @@ func TestResignIsNotForgotten(t *testing.T) {
 		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
 		defer cancel()
 		if err := l.Resign(ctx); !errors.Is(err, recipes.ErrUnknownOutcome) || l.Valid() {
-			t.Errorf("Resign while cut off: %v, valid %v", err, l.Valid())
+			t.Errorf("Resign while partitioned: %v, valid %v", err, l.Valid())
 		}
 		f.heal()
 		must(w.any.Election("x").Campaign(w.ctx, ""))
@@ -108,7 +108,7 @@ func TestObserveThroughFaults(t *testing.T) {
 		must(w.m.Client().Compact(w.ctx, r.Header.Revision))
 		time.Sleep(time.Minute)
 		if len(seen) != 0 {
-			t.Errorf("observed %+v while cut off", <-seen)
+			t.Errorf("observed %+v while partitioned", <-seen)
 		}
 		f.heal()
 		if l := <-seen; l.Value != "c" || l.Fence != third.Fence() {
@@ -166,7 +166,7 @@ func TestYieldVoidsLatePut(t *testing.T) {
 		}()
 		time.Sleep(time.Second)
 		if n := len(w.candidates("x")); n != 2 {
-			t.Fatalf("%d in line", n)
+			t.Fatalf("%d in the wait queue", n)
 		}
 		go func() {
 			l := must(w.any.Election("x", recipes.ElectionOptions{Priority: 1}).Campaign(w.ctx, ""))
@@ -179,15 +179,15 @@ func TestYieldVoidsLatePut(t *testing.T) {
 		time.Sleep(time.Second) // c has yielded
 		close(late)
 		time.Sleep(time.Second)
-		story := ""
+		history := ""
 		for range 4 {
-			story += <-leads + " "
+			history += <-leads + " "
 		}
-		if !strings.HasPrefix(story, "preferred ") || (!strings.Contains(story, "c nobody") && !strings.Contains(story, "c over nobody")) {
-			t.Errorf("who led: %s", story)
+		if !strings.HasPrefix(history, "preferred ") || (!strings.Contains(history, "c nobody") && !strings.Contains(history, "c over nobody")) {
+			t.Errorf("who led: %s", history)
 		}
 		if ks := w.candidates("x"); len(ks) != 0 {
-			t.Errorf("nobody's claim stands in line: %v", ks)
+			t.Errorf("orphaned claims in the wait queue: %v", ks)
 		}
 	})
 }
@@ -215,7 +215,7 @@ func TestLateYield(t *testing.T) {
 		close(late)
 		time.Sleep(time.Minute)
 		if ks := w.candidates("x"); !l.Valid() || len(ks) != 1 || ks[0] != l.Key() {
-			t.Errorf("valid %v, and in line %v", l.Valid(), ks)
+			t.Errorf("valid %v, and in the wait queue %v", l.Valid(), ks)
 		}
 	})
 }
@@ -254,7 +254,7 @@ func TestElectionInterop(t *testing.T) {
 				t.Errorf("%+v, %v", i, err)
 			}
 			if err := ours.Transfer(w.ctx, ""); !errors.Is(err, recipes.ErrNoCandidate) {
-				t.Errorf("etcd's Election was asked to give way: %v", err)
+				t.Errorf("Transfer from etcd's Election: %v", err)
 			}
 			check(t, theirs.Resign(w.ctx))
 			l = <-again

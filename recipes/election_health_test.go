@@ -14,7 +14,7 @@ import (
 // An unhealthy process does not join the wait queue, leaves it, and steps down.
 func TestHealth(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
-		sick := make([]atomic.Bool, 2)
+		unhealthy := make([]atomic.Bool, 2)
 		leads := make(chan string, 1)
 		ended := make(chan error, 1)
 		ctx, cancel := context.WithCancel(w.ctx)
@@ -22,7 +22,7 @@ func TestHealth(t *testing.T) {
 		for i, owner := range []string{"a", "b"} {
 			c, _ := w.process(recipes.Options{Owner: owner})
 			x := c.Election("x", recipes.ElectionOptions{Priority: 1 - i, Health: func(context.Context) error {
-				if sick[i].Load() {
+				if unhealthy[i].Load() {
 					return errors.New("no power")
 				}
 				return nil
@@ -39,36 +39,36 @@ func TestHealth(t *testing.T) {
 				<-leads
 			}
 		}
-		inLine := func(n int) {
+		wantCandidates := func(n int) {
 			t.Helper()
 			time.Sleep(1100 * time.Millisecond)
 			if ks := w.candidates("x"); len(ks) != n {
-				t.Fatalf("in line: %v, want %d", ks, n)
+				t.Fatalf("wait queue: %v, want %d", ks, n)
 			}
 		}
-		inLine(2)
-		sick[1].Store(true) // it leaves the wait queue
-		inLine(1)
-		sick[0].Store(true)
-		inLine(1) // one failure ends no leadership
-		sick[0].Store(false)
+		wantCandidates(2)
+		unhealthy[1].Store(true) // it leaves the wait queue
+		wantCandidates(1)
+		unhealthy[0].Store(true)
+		wantCandidates(1) // a single failure does not end the term
+		unhealthy[0].Store(false)
 		time.Sleep(5 * time.Second)
-		sick[1].Store(false)
-		inLine(2)
-		sick[0].Store(true)
+		unhealthy[1].Store(false)
+		wantCandidates(2)
+		unhealthy[0].Store(true)
 		began := time.Now()
 		if why := <-ended; !strings.Contains(why.Error(), "no power") {
-			t.Errorf("the context ended by %v", why)
+			t.Errorf("the context was cancelled with %v", why)
 		}
 		if who := <-leads; who != "b" {
 			t.Errorf("%s leads", who)
 		}
 		if d := time.Since(began); d < 2*time.Second || d > 3*time.Second+50*time.Millisecond {
-			t.Errorf("it gave way after %v", d)
+			t.Errorf("the leader stepped down after %v", d)
 		}
-		inLine(1)
-		sick[0].Store(false)
-		inLine(2)
+		wantCandidates(1)
+		unhealthy[0].Store(false)
+		wantCandidates(2)
 		cancel()
 		<-ended
 		<-ran
@@ -76,14 +76,14 @@ func TestHealth(t *testing.T) {
 	})
 }
 
-// A check that hangs counts as failed, and is not started again beside itself.
+// A hung check counts as failed, and no second one runs concurrently.
 func TestHealthCheckThatHangs(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
-		var asked atomic.Int32
+		var checks atomic.Int32
 		hang := make(chan struct{})
 		x := c.Election("x", recipes.ElectionOptions{Health: func(context.Context) error {
-			if asked.Add(1) == 1 {
+			if checks.Add(1) == 1 {
 				<-hang
 			}
 			return nil
@@ -94,8 +94,8 @@ func TestHealthCheckThatHangs(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "no response in 2s") || errors.Is(err, recipes.ErrNoQuorum) {
 			t.Errorf("Campaign: %v", err)
 		}
-		if n := asked.Load(); n != 1 {
-			t.Errorf("asked %d times at once", n)
+		if n := checks.Load(); n != 1 {
+			t.Errorf("%d concurrent health checks", n)
 		}
 		close(hang)
 		l, err := x.Campaign(w.ctx, "")

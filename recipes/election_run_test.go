@@ -19,7 +19,7 @@ func TestRun(t *testing.T) {
 		var (
 			mu      sync.Mutex
 			leading int
-			story   []string
+			history []string
 			wg      sync.WaitGroup
 		)
 		lead := func(who string, what ...error) func(context.Context, *recipes.Leadership) error {
@@ -29,7 +29,7 @@ func TestRun(t *testing.T) {
 				if leading != 1 || !l.Valid() || ctx.Err() != nil {
 					t.Errorf("%s: %d lead, valid %v, %v", who, leading, l.Valid(), ctx.Err())
 				}
-				story = append(story, who)
+				history = append(history, who)
 				mu.Unlock()
 				time.Sleep(time.Second)
 				mu.Lock()
@@ -57,17 +57,16 @@ func TestRun(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		wg.Wait()
-		if want := []string{"a", "b", "c", "a", "b", "c", "a", "c", "b", "c", "c"}; len(story) != len(want) || !slices.Equal(story[:4], want[:4]) {
-			t.Errorf("they led in the order %q", story)
+		if want := []string{"a", "b", "c", "a", "b", "c", "a", "c", "b", "c", "c"}; len(history) != len(want) || !slices.Equal(history[:4], want[:4]) {
+			t.Errorf("they led in the order %q", history)
 		}
 		if ks := w.candidates("x"); len(ks) != 0 {
-			t.Errorf("left in line: %v", ks)
+			t.Errorf("left in the wait queue: %v", ks)
 		}
 	})
 }
 
-// A callback that fails at once does not keep others from leading, and its pauses
-// grow.
+// A callback that fails immediately backs off increasingly, and does not keep others from leading.
 func TestRunBacksOff(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -130,8 +129,8 @@ func TestProclaimTooLate(t *testing.T) {
 	})
 }
 
-// The leadership goes when the callback has returned, and not before, whatever ended its context: the end of Run,
-// Resign, a request for another leader.
+// The leadership is released only after the callback returns, whatever cancelled its context: the end of Run, Resign,
+// or a transfer request.
 func TestRunWaitsForItsCallback(t *testing.T) {
 	for name, end := range map[string]func(w *world, cancel func(), l *recipes.Leadership){
 		"ctx":     func(_ *world, cancel func(), _ *recipes.Leadership) { cancel() },
@@ -158,12 +157,12 @@ func TestRunWaitsForItsCallback(t *testing.T) {
 						}()
 						<-ctx.Done()
 						if name != "ctx" && !errors.Is(context.Cause(ctx), recipes.ErrReleased) {
-							t.Errorf("the context ended by %v", context.Cause(ctx))
+							t.Errorf("the context was cancelled with %v", context.Cause(ctx))
 						}
 						for range 30 { // it takes its time, longer than the TTL
 							time.Sleep(time.Second)
 							if !l.Valid() || w.candidates("x")[0] != l.Key() {
-								t.Error("gone while the callback runs")
+								t.Error("the key was deleted while the callback ran")
 							}
 						}
 						returned = time.Now()
@@ -241,7 +240,7 @@ func TestCloseWaitsForLead(t *testing.T) {
 				<-ctx.Done()
 				time.Sleep(ttl / 2)
 				if !slices.Equal(w.candidates("x"), []string{l.Key()}) {
-					t.Error("the key went while the callback ran")
+					t.Error("the key was deleted while the callback ran")
 				}
 				ended = time.Now()
 				return ctx.Err()
@@ -256,7 +255,7 @@ func TestCloseWaitsForLead(t *testing.T) {
 			t.Errorf("Run returned %v", err)
 		}
 		if ks := w.candidates("x"); len(ks) != 0 {
-			t.Errorf("left in line: %v", ks)
+			t.Errorf("left in the wait queue: %v", ks)
 		}
 	})
 }

@@ -31,24 +31,24 @@ func TestElection(t *testing.T) {
 				seen <- l
 			}
 		}()
-		sees := func(fence int64, value string) {
+		wantObserved := func(fence int64, value string) {
 			t.Helper()
 			if l := <-seen; l.Fence != fence || l.Value != value {
 				t.Errorf("observed %+v, want %q with fence %d", l, value, fence)
 			}
 		}
-		sees(0, "")
+		wantObserved(0, "")
 		first := must(a.Election("vip").Campaign(w.ctx, "one"))
-		sees(first.Fence(), "one")
+		wantObserved(first.Fence(), "one")
 		if err := first.Proclaim(w.ctx, "uno"); err != nil {
 			t.Fatal(err)
 		}
-		sees(first.Fence(), "uno")
+		wantObserved(first.Fence(), "uno")
 		got := make(chan *recipes.Leadership)
 		go func() { got <- must(b.Election("vip").Campaign(w.ctx, "two")) }()
 		time.Sleep(time.Second)
 		if n := len(w.candidates("vip")); n != 2 || len(seen) != 0 {
-			t.Fatalf("%d in line, %d changes seen", n, len(seen))
+			t.Fatalf("%d in the wait queue, %d changes seen", n, len(seen))
 		}
 		if err := first.Resign(w.ctx); err != nil || first.Valid() {
 			t.Fatal(err, first.Valid())
@@ -57,16 +57,16 @@ func TestElection(t *testing.T) {
 		if second.Fence() <= first.Fence() {
 			t.Errorf("fence %d after %d", second.Fence(), first.Fence())
 		}
-		sees(second.Fence(), "two")
+		wantObserved(second.Fence(), "two")
 		if err := first.Proclaim(w.ctx, "late"); !errors.Is(err, recipes.ErrReleased) {
 			t.Errorf("Proclaim after Resign: %v", err)
 		}
 		if err := second.Resign(w.ctx); err != nil {
 			t.Fatal(err)
 		}
-		sees(0, "")
+		wantObserved(0, "")
 		if ks := w.candidates("vip"); len(ks) != 0 {
-			t.Errorf("left in line: %v", ks)
+			t.Errorf("left in the wait queue: %v", ks)
 		}
 		cancel()
 		if err := <-done; !errors.Is(err, context.Canceled) {
@@ -82,7 +82,7 @@ func TestOwnWritesAreSeen(t *testing.T) {
 		c, f := w.process(recipes.Options{Owner: "c"})
 		f.set(func(f *faults) { f.lag = 100 * time.Millisecond })
 		x := c.Election("x")
-		sees := func(fence int64, value string) {
+		wantObserved := func(fence int64, value string) {
 			t.Helper()
 			for l, err := range x.Observe(w.ctx) {
 				if err != nil || l.Fence != fence || l.Value != value {
@@ -92,10 +92,10 @@ func TestOwnWritesAreSeen(t *testing.T) {
 			}
 		}
 		l := must(x.Campaign(w.ctx, "one"))
-		sees(l.Fence(), "one")
+		wantObserved(l.Fence(), "one")
 		check(t, l.Proclaim(w.ctx, "two"))
-		sees(l.Fence(), "two")
+		wantObserved(l.Fence(), "two")
 		check(t, l.Resign(w.ctx))
-		sees(0, "")
+		wantObserved(0, "")
 	})
 }

@@ -44,7 +44,7 @@ func leaderOwner(w *world, name string) string {
 func TestTransfer(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		leads := w.startCandidates("x", []string{"a:1", "b:1", "c:1", "d:1", "d:2"}, func(i int) recipes.ElectionOptions {
-			return recipes.ElectionOptions{Priority: i % 3} // the request counts more
+			return recipes.ElectionOptions{Priority: i % 3} // a transfer overrides priorities
 		})
 		l := <-leads
 		for _, nobody := range []string{"e", "d:3", "a", "a:1", l.Key()} {
@@ -139,7 +139,7 @@ func TestPriority(t *testing.T) {
 	})
 }
 
-// One request for another leader makes one leader step down, also if its response is lost.
+// One transfer request makes exactly one leader step down, even if its response is lost.
 func TestTransferAsksOne(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		leads := make(chan string, 9)

@@ -6,5 +6,5 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// SetSlept makes c take the time that its machine has slept from slept. Call it before c is used.
+// SetSlept makes c read the machine's total suspend time from slept. Call it before c is used.
 func SetSlept(c *Client, slept func() time.Duration) { c.engine.Clock = session.NewClock(slept) }

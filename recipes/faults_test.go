@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// faults stands between one process and the server.
+// faults injects failures between one process and the server.
 type faults struct {
 	mu         sync.Mutex
 	healed     chan struct{}
@@ -21,21 +21,21 @@ type faults struct {
 	noRenewals bool                                     // keep-alives hang
 	noReads    bool                                     // linearizable reads hang
 	failing    func(key string) bool                    // reads of such keys fail at once
-	oldTerm    bool                                     // keep-alives are answered in the term before
+	oldTerm    bool                                     // keep-alive responses carry the previous term
 	replyDelay time.Duration                            // of keep-alives
 	onWatch    func()                                   // before a watch is opened
-	lag        time.Duration                            // of all that watches say which are opened now
-	stale      func(*pb.RangeRequest) *pb.RangeResponse // what a range is answered with instead
+	lag        time.Duration                            // delays every response of newly opened watches
+	stale      func(*pb.RangeRequest) *pb.RangeResponse // overrides the response to a range
 	noGrants   bool                                     // lease grants hang
 	lostReply  func(n int) bool                         // the nth txn takes effect, its response is lost
 	lateOnce   bool                                     // only the next txn is late
-	swallow    bool                                     // the next txn gets lost, and no response comes
+	dropNext   bool                                     // the next txn gets lost, and no response comes
 	hang       func(n int) bool                         // the nth txn waits for heal
-	refuse     bool                                     // the next txn is rejected: there is no space
-	full       bool                                     // there is no space: what puts a key is rejected, and lease grants
+	rejectNext bool                                     // the next txn is rejected: there is no space
+	full       bool                                     // no space: puts and lease grants are rejected
 	denied     bool                                     // etcd has users, and this one may neither read nor write
 	late       chan struct{}                            // while set, txns are applied only once it closes
-	lateAt     func(n int) bool                         // and then only the nth
+	lateAt     func(n int) bool                         // restricts late to the nth txn
 	txns       int
 	watches    []watch
 	opened     int
@@ -75,11 +75,11 @@ func (f *faults) heal() {
 	})
 }
 
-// pass blocks while is says so.
-func (f *faults) pass(ctx context.Context, ok func(f *faults) bool) error {
+// waitWhile blocks until isBlocked returns false or ctx is done.
+func (f *faults) waitWhile(ctx context.Context, isBlocked func(f *faults) bool) error {
 	for {
 		f.mu.Lock()
-		blocked, healed := ok(f), f.healed
+		blocked, healed := isBlocked(f), f.healed
 		f.mu.Unlock()
 		if !blocked {
 			return nil
@@ -108,7 +108,7 @@ type faultyKV struct {
 }
 
 func (k *faultyKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
-	if err := k.f.pass(ctx, func(f *faults) bool { return f.cut || (f.noReads && !in.Serializable) }); err != nil {
+	if err := k.f.waitWhile(ctx, func(f *faults) bool { return f.cut || (f.noReads && !in.Serializable) }); err != nil {
 		return nil, err
 	}
 	k.f.mu.Lock()
@@ -128,13 +128,13 @@ func (k *faultyKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.Cal
 		}
 	}
 	r, err := k.KVClient.Range(ctx, in, o...)
-	if e := k.f.pass(ctx, isCut); e != nil {
+	if e := k.f.waitWhile(ctx, isCut); e != nil {
 		return nil, e
 	}
 	return r, err
 }
 
-// Put is a transaction of one.
+// Put goes through Txn, so that the same faults apply.
 func (k *faultyKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
 	r, err := k.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: in}}}}, o...)
 	if err != nil {
@@ -145,7 +145,7 @@ func (k *faultyKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOpt
 	return p, nil
 }
 
-// DeleteRange is another.
+// DeleteRange goes through Txn, like Put.
 func (k *faultyKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
 	r, err := k.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: in}}}}, o...)
 	if err != nil {
@@ -165,7 +165,7 @@ func (k *faultyKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpt
 		}
 		puts = puts || len(all.puts) > 0
 	}
-	if err := k.f.pass(ctx, isCut); err != nil {
+	if err := k.f.waitWhile(ctx, isCut); err != nil {
 		return nil, err
 	}
 	k.f.mu.Lock()
@@ -177,10 +177,10 @@ func (k *faultyKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpt
 	} else if k.f.lateOnce {
 		k.f.late = nil
 	}
-	swallow := k.f.swallow
-	refuse := k.f.refuse || (k.f.full && puts)
+	swallow := k.f.dropNext
+	refuse := k.f.rejectNext || (k.f.full && puts)
 	denied := k.f.denied
-	k.f.swallow, k.f.refuse = false, false
+	k.f.dropNext, k.f.rejectNext = false, false
 	k.f.mu.Unlock()
 	if denied {
 		return nil, rpctypes.ErrGRPCPermissionDenied
@@ -192,7 +192,7 @@ func (k *faultyKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpt
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	if err := k.f.pass(ctx, func(f *faults) bool { return f.hang != nil && f.hang(n) }); err != nil {
+	if err := k.f.waitWhile(ctx, func(f *faults) bool { return f.hang != nil && f.hang(n) }); err != nil {
 		return nil, err
 	}
 	if late != nil {
@@ -206,7 +206,7 @@ func (k *faultyKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpt
 	if lose {
 		return nil, rpctypes.ErrGRPCTimeout
 	}
-	if e := k.f.pass(ctx, isCut); e != nil {
+	if e := k.f.waitWhile(ctx, isCut); e != nil {
 		return nil, e
 	}
 	return r, err
@@ -218,7 +218,7 @@ type faultyLease struct {
 }
 
 func (l *faultyLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
-	if err := l.f.pass(ctx, func(f *faults) bool { return f.cut || f.noGrants }); err != nil {
+	if err := l.f.waitWhile(ctx, func(f *faults) bool { return f.cut || f.noGrants }); err != nil {
 		return nil, err
 	}
 	l.f.mu.Lock()
@@ -231,14 +231,14 @@ func (l *faultyLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, 
 }
 
 func (l *faultyLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, o ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
-	if err := l.f.pass(ctx, isCut); err != nil {
+	if err := l.f.waitWhile(ctx, isCut); err != nil {
 		return nil, err
 	}
 	return l.LeaseClient.LeaseRevoke(ctx, in, o...)
 }
 
 func (l *faultyLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
-	if err := l.f.pass(ctx, func(f *faults) bool { return f.cut || f.noRenewals }); err != nil {
+	if err := l.f.waitWhile(ctx, func(f *faults) bool { return f.cut || f.noRenewals }); err != nil {
 		return nil, err
 	}
 	s, err := l.LeaseClient.LeaseKeepAlive(ctx, o...)
@@ -307,7 +307,7 @@ func (w *faultyWatcher) Watch(ctx context.Context, key string, o ...clientv3.OpO
 	return late
 }
 
-// loseWatches ends every watch of the process, as a broken connection does.
+// loseWatches cancels every watch of the process, as a broken connection does.
 func (f *faults) loseWatches() {
 	f.mu.Lock()
 	ws := f.watches
@@ -318,8 +318,8 @@ func (f *faults) loseWatches() {
 	}
 }
 
-// open is how many watches the process has open.
-func (f *faults) open() (n int) {
+// openWatches returns the number of open watches.
+func (f *faults) openWatches() (n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, w := range f.watches {

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// What is stored. Every process of a cluster must agree on all of it, also across versions: no line of testdata ever
-// changes, but for a new version of its kind.
+// Stored formats. All processes of a cluster must agree on them across versions, so a line of testdata changes only
+// with a new format version.
 
 var update = flag.Bool("update", false, "write the golden files")
 
@@ -75,7 +75,7 @@ func TestInstanceGolden(t *testing.T) {
 		Metadata:   map[string]string{"version": "2", "cores": "8"},
 		NotServing: true,
 	}
-	least := Instance{Service: "mail", ID: "box2", Addr: "10.0.0.2:25", Weight: 1}
+	minimal := Instance{Service: "mail", ID: "box2", Addr: "10.0.0.2:25", Weight: 1}
 	agent := Instance{
 		Service: "mail",
 		ID:      "box3",
@@ -83,10 +83,10 @@ func TestInstanceGolden(t *testing.T) {
 		Weight:  1,
 		Applied: map[string]Applied{"limits": {Version: 17, Write: "W"}, "routes": {Version: 3, Write: "X", Error: "line 12"}},
 	}
-	golden(t, "instance.json", full.encode()+"\n"+least.encode()+"\n"+agent.encode()+"\n")
+	golden(t, "instance.json", full.encode()+"\n"+minimal.encode()+"\n"+agent.encode()+"\n")
 	even := Instance{Service: "mail", ID: "box4", Addr: "10.0.0.4:25", Weight: 1, EvenShares: true, Node: "694d8a1b2c3d4e5f", NotServing: true, Why: "no paper"}
 	golden(t, "instance-even.json", even.encode()+"\n")
-	for _, in := range []Instance{full, least, agent, even} {
+	for _, in := range []Instance{full, minimal, agent, even} {
 		if got, ok := decodeInstance("mail", "1f.1", []byte(in.encode())); !ok || !got.equal(in) {
 			t.Errorf("read back: %+v, want %+v", got, in)
 		}

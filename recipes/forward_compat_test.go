@@ -39,15 +39,15 @@ func TestKeysOfNewerBuilds(t *testing.T) {
 		must(q.Enqueue(w.ctx, "known"))
 		item := must(w.m.Client().Get(w.ctx, "/quorate/v1/queue/a/", clientv3.WithPrefix())).Kvs[0]
 		const text = `{"v":2,"new":{"a":1}}` + "\n{}\n1"
-		strange := string(item.Key[:len(item.Key)-1]) + "x"
-		must(w.m.Client().Put(w.ctx, strange, text))
+		newerKey := string(item.Key[:len(item.Key)-1]) + "x"
+		must(w.m.Client().Put(w.ctx, newerKey, text))
 		ds := must(q.Receive(w.ctx, 9))
 		if len(ds) != 1 || ds[0].Value != "known" {
 			t.Errorf("received %+v", ds)
 		}
 		must(0, ds[0].Settle(nil))
 		time.Sleep(time.Minute)
-		if kv := must(w.m.Client().Get(w.ctx, strange)).Kvs; len(kv) != 1 || string(kv[0].Value) != text {
+		if kv := must(w.m.Client().Get(w.ctx, newerKey)).Kvs; len(kv) != 1 || string(kv[0].Value) != text {
 			t.Errorf("of the newer item there is %v", kv)
 		}
 	})

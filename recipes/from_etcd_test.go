@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// What docs/from-etcd-concurrency.md shows is taken from here, so that it
-// compiles. TestDocsCode in the module's root holds that.
+// docs/from-etcd-concurrency.md quotes this file, so that its code compiles. TestDocsCode enforces that.
 var _ = []any{lockBefore, lockAfter, electBefore, electAfter, guardBefore, guardAfter, shared}
 
 func lockBefore(ctx context.Context, cli *clientv3.Client, work func(context.Context) error) error {

@@ -49,7 +49,7 @@ func TestCheckEndsItsGoroutine(t *testing.T) {
 		ends.Store(false)
 		time.Sleep(3 * time.Second)
 		if r.Instance().NotServing {
-			t.Error("it does not serve although it is well")
+			t.Error("a healthy instance is not serving")
 		}
 		ends.Store(true)
 		time.Sleep(3 * time.Second)

@@ -52,7 +52,7 @@ func TestHolderEndsBeforeItsLease(t *testing.T) {
 				}
 				<-h.Lost()
 				if d := ended.Sub(last); d.Round(time.Millisecond) != ttl-margin {
-					t.Errorf("ended %v after the last proof was sent, want %v", d, ttl-margin)
+					t.Errorf("lost %v after the last quorum check was sent, want %v", d, ttl-margin)
 				}
 				if !ended.Equal(h.Deadline()) {
 					t.Errorf("ended at %v, its deadline was %v", ended, h.Deadline())
@@ -107,7 +107,7 @@ func TestSlowNetwork(t *testing.T) {
 	})
 }
 
-// The key is deleted, or the lease revoked, from outside: lost at once.
+// A holder notices immediately if its key is deleted or its lease revoked externally.
 func TestDeletedFromOutside(t *testing.T) {
 	for name, remove := range map[string]func(w *world, h *recipes.Held){
 		"key": func(w *world, h *recipes.Held) { must(w.m.Client().Delete(w.ctx, h.Key())) },
@@ -155,7 +155,7 @@ func TestWaiterOutlivesItsSession(t *testing.T) {
 		must(w.m.Client().Revoke(w.ctx, clientv3.LeaseID(r.Kvs[0].Lease)))
 		time.Sleep(time.Second)
 		if n := len(w.keys("a")); n != 2 {
-			t.Fatalf("%d in line, want the holder and the waiter's new claim", n)
+			t.Fatalf("%d in the wait queue, want the holder and the waiter's new claim", n)
 		}
 		if err := first.Release(w.ctx); err != nil {
 			t.Fatal(err)
@@ -173,10 +173,10 @@ func TestLostRequests(t *testing.T) {
 		other, _ := w.process(recipes.Options{TTL: ttl})
 		must(c.Mutex("b").Lock(w.ctx)) // there is a lease
 		for name, do := range map[string]func(){
-			"a claim": func() { f.set(func(f *faults) { f.swallow = true }); must(c.Mutex("a").Lock(w.ctx)) },
+			"a claim": func() { f.set(func(f *faults) { f.dropNext = true }); must(c.Mutex("a").Lock(w.ctx)) },
 			"its return": func() {
 				h := must(c.Mutex("c").Lock(w.ctx))
-				f.set(func(f *faults) { f.swallow = true })
+				f.set(func(f *faults) { f.dropNext = true })
 				go h.Release(w.ctx)
 				must(other.Mutex("c").Lock(w.ctx))
 			},
@@ -190,8 +190,7 @@ func TestLostRequests(t *testing.T) {
 	})
 }
 
-// A request for a lease that got lost, as with a raft leader that dies, is soon
-// followed by another.
+// A lost lease grant, as when the raft leader dies, is retried soon.
 func TestLostGrant(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
@@ -204,7 +203,7 @@ func TestLostGrant(t *testing.T) {
 		time.Sleep(500 * time.Millisecond)
 		f.set(func(f *faults) { f.noGrants = false }) // not healed: the first stays lost
 		if d := <-got; d > 2*time.Second {
-			t.Errorf("the lock was had after %v", d)
+			t.Errorf("the lock was acquired after %v", d)
 		}
 	})
 }
@@ -232,7 +231,7 @@ func TestNothingGrantedWhileSuspect(t *testing.T) {
 		healed := time.Now()
 		f.heal()
 		if d := (<-got).Sub(healed); d > 2*time.Second {
-			t.Fatalf("granted %v after the session could be proven again", d)
+			t.Fatalf("granted %v after the session could be confirmed again", d)
 		}
 	})
 }
@@ -254,7 +253,7 @@ func TestLossWhileTheLogBlocks(t *testing.T) {
 			select {
 			case <-h.Lost():
 			default:
-				t.Errorf("%s is not said to be lost, its context ended with %v", h.Key(), h.Context(w.ctx).Err())
+				t.Errorf("%s is not reported as lost; its context's error is %v", h.Key(), h.Context(w.ctx).Err())
 			}
 		}
 	})

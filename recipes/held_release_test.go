@@ -16,7 +16,7 @@ func TestReleaseByItsOwnContext(t *testing.T) {
 		free := func() {
 			t.Helper()
 			if ks := w.keys("x"); len(ks) != 0 {
-				t.Errorf("still in line: %v", ks)
+				t.Errorf("still in the wait queue: %v", ks)
 			}
 		}
 		check(t, c.Mutex("x").Do(w.ctx, func(ctx context.Context, h *recipes.Held) error {

@@ -14,7 +14,7 @@ func TestUnusedLeases(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{Notify: func(e recipes.Event) {
 			if e.Type == "session_lost" {
-				t.Errorf("told of a loss: %+v", e)
+				t.Errorf("unexpected loss event: %+v", e)
 			}
 		}})
 		leases := func(want int) {

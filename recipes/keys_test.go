@@ -36,7 +36,7 @@ func (s *keysReplica) add(cs []recipes.Change, fresh recipes.Freshness) {
 	}
 	for _, c := range cs {
 		if _, known := s.keys[c.Key]; (c.Gone && !known) || c.Gone != (c.Revision == 0) || (c.Gone && c.Value != nil) {
-			s.t.Errorf("it was told %+v, and knew %v", c, known)
+			s.t.Errorf("got change %+v; known: %v", c, known)
 		}
 		s.keys[c.Key] = string(c.Value)
 		if c.Gone {
@@ -104,15 +104,15 @@ func TestKeysThroughFaults(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		stop()
 		work.Wait()
-		ok := stored(t, s, "/topics/")
+		want := stored(t, s, "/topics/")
 		for i, sum := range sums {
-			if !maps.Equal(ok, sum.keys) || sum.fresh.Err != nil {
-				t.Errorf("reader %d ended with %v, %+v; there is %v", i, sum.keys, sum.fresh, ok)
+			if !maps.Equal(want, sum.keys) || sum.fresh.Err != nil {
+				t.Errorf("reader %d ended with %v, %+v; there is %v", i, sum.keys, sum.fresh, want)
 			}
-			for _, saw := range seen[i] {
-				n, _ := slices.BinarySearchFunc(history, saw.revision+1, func(h keysAtRevision, rev int64) int { return cmp.Compare(h.revision, rev) })
-				if !maps.Equal(saw.keys, history[n-1].keys) {
-					t.Fatalf("reader %d had at revision %d\n%v, and there was\n%v", i, saw.revision, saw.keys, history[n-1].keys)
+			for _, observed := range seen[i] {
+				n, _ := slices.BinarySearchFunc(history, observed.revision+1, func(h keysAtRevision, rev int64) int { return cmp.Compare(h.revision, rev) })
+				if !maps.Equal(observed.keys, history[n-1].keys) {
+					t.Fatalf("reader %d had at revision %d\n%v, and there was\n%v", i, observed.revision, observed.keys, history[n-1].keys)
 				}
 			}
 		}
@@ -133,8 +133,8 @@ func TestKeysSlowReader(t *testing.T) {
 		}
 		for cs, fresh := range c.Keys("/t/").Watch(w.ctx) {
 			sum.add(cs, fresh)
-			if ok := stored(t, w.m.Client(), "/t/"); !maps.Equal(ok, sum.keys) {
-				t.Fatalf("turn %d: %d keys of %d", turn, len(sum.keys), len(ok))
+			if want := stored(t, w.m.Client(), "/t/"); !maps.Equal(want, sum.keys) {
+				t.Fatalf("turn %d: %d keys of %d", turn, len(sum.keys), len(want))
 			}
 			switch turn++; turn {
 			case 1:
@@ -152,7 +152,7 @@ func TestKeysSlowReader(t *testing.T) {
 			case 5:
 				return
 			}
-			time.Sleep(time.Second) // the server tells a slow watch the rest after a while
+			time.Sleep(time.Second) // the server resyncs a slow watch after a delay
 		}
 	})
 }
@@ -162,14 +162,14 @@ func TestKeysReadersAreIndependent(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		ctx, stop := context.WithCancel(w.ctx)
-		deadlineRead := make([]string, 3)
+		received := make([]string, 3)
 		var done sync.WaitGroup
-		for i := range deadlineRead {
+		for i := range received {
 			done.Go(func() {
 				for cs := range c.Keys("/t/").Watch(ctx) {
 					time.Sleep(time.Duration(i) * time.Millisecond)
 					for n := range cs {
-						deadlineRead[i] += cs[n].Key + " "
+						received[i] += cs[n].Key + " "
 						cs[n] = recipes.Change{}
 					}
 				}
@@ -182,9 +182,9 @@ func TestKeysReadersAreIndependent(t *testing.T) {
 		time.Sleep(time.Second)
 		stop()
 		done.Wait()
-		for i, keys := range deadlineRead {
+		for i, keys := range received {
 			if keys != "/t/a /t/b /t/a " {
-				t.Errorf("reader %d was told of %s", i, keys)
+				t.Errorf("reader %d received %s", i, keys)
 			}
 		}
 	})
@@ -204,7 +204,7 @@ func TestKeysRead(t *testing.T) {
 			t.Errorf("an empty value: %q at %d", v, at)
 		}
 		if v, at := k.Get("/t/c"); v != nil || at != 0 {
-			t.Errorf("what is not there: %q at %d", v, at)
+			t.Errorf("missing key: %q at %d", v, at)
 		}
 		var all []string
 		for key, v := range k.All() {
@@ -217,11 +217,11 @@ func TestKeysRead(t *testing.T) {
 		f.loseWatches()
 		time.Sleep(time.Minute)
 		if v, _ := k.Get("/t/b"); string(v) != "1" || k.Fresh().Err == nil {
-			t.Errorf("cut off: %q, %+v", v, k.Fresh())
+			t.Errorf("partitioned: %q, %+v", v, k.Fresh())
 		}
 		time.Sleep(10 * time.Minute) // the cache was closed
-		if v, _ := k.Get("/t/b"); string(v) != "1" || k.Fresh().Err == nil || f.open() > 1 {
-			t.Errorf("opened again: %q, %+v", v, k.Fresh())
+		if v, _ := k.Get("/t/b"); string(v) != "1" || k.Fresh().Err == nil || f.openWatches() > 1 {
+			t.Errorf("reopened: %q, %+v", v, k.Fresh())
 		}
 	})
 }
@@ -268,7 +268,7 @@ func TestKeysRefused(t *testing.T) {
 		f.set(func(f *faults) { f.failing = func(string) bool { return true } })
 		time.AfterFunc(300*time.Millisecond, f.heal)
 		if v, _ := c.Keys("/t/").Get("/t/a"); string(v) != "1" {
-			t.Errorf("the first read was refused for a moment: %q", v)
+			t.Errorf("the first read was rejected for a moment: %q", v)
 		}
 		for _, bad := range []string{"", "/app", "/app/1", "/größe/ä"} {
 			k := c.Keys(bad)
@@ -293,12 +293,12 @@ func TestKeysRefused(t *testing.T) {
 func TestKeysAfterRestore(t *testing.T) {
 	dir := t.TempDir()
 	inVirtualTime(t, func(t *testing.T, w *world) {
-		clusterReplaced := w.newCluster(dir)
-		c, move := clusterReplaced.process(0)
+		recreated := w.newCluster(dir)
+		c, move := recreated.process(0)
 		must(w.m.Client().Put(w.ctx, "/t/old", "1"))
 		must(w.m.Client().Put(w.ctx, "/t/both", "1"))
-		must(clusterReplaced.m.Client().Put(w.ctx, "/t/both", "2"))
-		must(clusterReplaced.m.Client().Put(w.ctx, "/t/new", "2"))
+		must(recreated.m.Client().Put(w.ctx, "/t/both", "2"))
+		must(recreated.m.Client().Put(w.ctx, "/t/new", "2"))
 		sum := newKeysReplica(t)
 		var done sync.WaitGroup
 		done.Go(func() {
@@ -313,7 +313,7 @@ func TestKeysAfterRestore(t *testing.T) {
 		if got := fmt.Sprint(sum.keys); got != "map[/t/both:2 /t/new:2]" || sum.fresh.Err != nil {
 			t.Errorf("%s, %+v", got, sum.fresh)
 		}
-		must(clusterReplaced.m.Client().Delete(w.ctx, "/t/new"))
+		must(recreated.m.Client().Delete(w.ctx, "/t/new"))
 		synctest.Wait()
 		c.Close(w.ctx)
 		done.Wait()

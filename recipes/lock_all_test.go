@@ -46,7 +46,7 @@ func TestLockAll(t *testing.T) {
 		wg.Wait()
 		for _, name := range []string{"a", "b", "c"} {
 			if ks := w.keys(name); len(ks) != 0 {
-				t.Errorf("left in line: %v", ks)
+				t.Errorf("left in the wait queue: %v", ks)
 			}
 		}
 	})
@@ -102,7 +102,7 @@ func TestLockAllLost(t *testing.T) {
 		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
 		defer cancel()
 		if _, err := a.LockAll(ctx, []string{"x", "y"}); !errors.Is(err, context.DeadlineExceeded) || len(w.keys("x")) != 0 || len(w.keys("y")) != 1 {
-			t.Errorf("%v; in line %v %v", err, w.keys("x"), w.keys("y"))
+			t.Errorf("%v; in the wait queue %v %v", err, w.keys("x"), w.keys("y"))
 		}
 		if _, err := a.LockAll(w.ctx, []string{"x", ""}); !errors.Is(err, recipes.ErrName) || len(w.keys("x")) != 0 {
 			t.Error(err)

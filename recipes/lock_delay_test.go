@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A lock with a delay stays closed for so long after its holder was lost, also
-// when the process closes or is started again, but not after a release.
+// A lock stays unavailable for its delay after the holder is lost, even if the process closes or restarts. A release
+// has no delay.
 func TestDelay(t *testing.T) {
 	const delay = 15 * time.Second
 	opts := recipes.LockOptions{TTL: 4 * time.Second, Delay: delay}
@@ -23,12 +23,12 @@ func TestDelay(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, w *world) {
-				var kept []int64
-				c, f := w.process(recipes.Options{Remember: func(ids []int64) { kept = slices.Clone(ids) }})
+				var recorded []int64
+				c, f := w.process(recipes.Options{Remember: func(ids []int64) { recorded = slices.Clone(ids) }})
 				other, _ := w.process(recipes.Options{})
 				h := must(c.Mutex("x", opts).Lock(w.ctx))
-				if len(kept) != 0 {
-					t.Errorf("the next start would revoke %v", kept)
+				if len(recorded) != 0 {
+					t.Errorf("the next start would revoke %v", recorded)
 				}
 				time.Sleep(time.Minute)
 				if !h.Valid() || time.Until(h.Deadline()) > 4*time.Second {
@@ -69,7 +69,7 @@ func TestDelay(t *testing.T) {
 func TestDelayClosedAtTheLoss(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		open := 0
-		for i := range 30 { // nothing says who is first at that moment
+		for i := range 30 { // the order at that instant is nondeterministic
 			c, f := w.process(recipes.Options{})
 			h := must(c.Mutex(fmt.Sprint(i), recipes.LockOptions{TTL: 4 * time.Second, Delay: time.Minute}).Lock(w.ctx))
 			f.set(func(f *faults) { f.noRenewals = true })
@@ -80,7 +80,7 @@ func TestDelayClosedAtTheLoss(t *testing.T) {
 			}
 		}
 		if open > 0 {
-			t.Errorf("%d of 30 locks were open at once", open)
+			t.Errorf("%d of 30 locks were available immediately", open)
 		}
 	})
 }
@@ -103,7 +103,7 @@ func TestDelayLostWhileClosing(t *testing.T) {
 		c.Close(w.ctx)
 		<-ended
 		if len(w.keys("x")) == 0 {
-			t.Error("open at once")
+			t.Error("the lock was available immediately")
 		}
 	})
 }
@@ -120,7 +120,7 @@ func TestDelayClosedAfterASleep(t *testing.T) {
 		slept.Store(int64(10 * time.Second))
 		c.Close(w.ctx)
 		if len(w.keys("a")) == 0 {
-			t.Error("the lock was open at once")
+			t.Error("the lock was available immediately")
 		}
 	})
 }

@@ -61,8 +61,8 @@ func member(t testing.TB) (*embed.Member, string) {
 	return m, socket
 }
 
-// A released lock is the next one's at once: no watch waits for etcd's resync loop, which runs every
-// 100 ms. Virtual time passes only while everything waits, so a hand-over takes none.
+// A released lock passes to the next waiter immediately: no watch waits for etcd's resync loop, which runs every 100
+// ms. Virtual time advances only while all goroutines block, so a hand-over takes none.
 func TestHandOver(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{Owner: "a"})
@@ -112,7 +112,7 @@ func handOver(t *testing.T, a, b *recipes.Client, n int) (took time.Duration) {
 		go func() { got <- must(next.Mutex("x").Lock(ctx)) }()
 		for end := time.Now().Add(time.Minute); len(keysUnder(t, a.Etcd(), "/quorate/v1/lock/x/")) < 2; time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
-				t.Fatal("the waiter never stood in line")
+				t.Fatal("the waiter never joined the wait queue")
 			}
 		}
 		began := time.Now()

@@ -32,7 +32,7 @@ func TestInfo(t *testing.T) {
 			t.Errorf("%+v", i.Waiters)
 		}
 
-		// All locks, by their names; other keys are none.
+		// Locks are listed by name, and other keys are ignored.
 		must(a.RWMutex("a").RLock(w.ctx))
 		must(b.RWMutex("a").RLock(w.ctx))
 		must(a.Semaphore("s", 3).Acquire(w.ctx, 2))
@@ -139,7 +139,7 @@ func TestBreak(t *testing.T) {
 		releaseAll(t, <-next)
 		releaseAll(t, <-last) // unless the first attempt joined the wait queue now
 
-		// One that waits goes to the end.
+		// A broken waiter moves to the end of the wait queue.
 		h = must(a.Mutex("x").Lock(w.ctx))
 		first, second := startAcquire(t, b.Mutex("x").Lock), startAcquire(t, a.Mutex("x").Lock)
 		if err := a.Mutex("x").Break(w.ctx, must(a.Mutex("x").Info(w.ctx)).Waiters[0].Fence); err != nil {
@@ -148,7 +148,7 @@ func TestBreak(t *testing.T) {
 		time.Sleep(time.Second)
 		releaseAll(t, h)
 		if isAcquired(first) || !isAcquired(second) {
-			t.Fatal("who was broken keeps its place")
+			t.Fatal("a broken waiter kept its position")
 		}
 		releaseAll(t, <-second)
 		releaseAll(t, <-first)

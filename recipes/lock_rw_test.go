@@ -49,33 +49,33 @@ func TestRWMutex(t *testing.T) {
 		r1, r2 := must(x.RLock(w.ctx)), must(y.RLock(w.ctx))
 		r3 := must(y.TryRLock(w.ctx))
 		if _, err := x.TryLock(w.ctx); !errors.Is(err, recipes.ErrLocked) {
-			t.Errorf("a writer beside readers: %v", err)
+			t.Errorf("a writer alongside readers: %v", err)
 		}
 		w1 := startAcquire(t, y.Lock)
 		r4 := startAcquire(t, x.RLock)
 		if isAcquired(w1) || isAcquired(r4) {
-			t.Fatal("a writer holds it beside readers, or a reader overtook a writer")
+			t.Fatal("a writer holds it alongside readers, or a reader overtook a writer")
 		}
 		if _, err := x.TryRLock(w.ctx); !errors.Is(err, recipes.ErrLocked) {
 			t.Errorf("a reader overtook a writer: %v", err)
 		}
 		if ks := w.keys("x"); len(ks) != 5 {
-			t.Errorf("a refusal left something in line: %v", ks)
+			t.Errorf("a rejection left something in the wait queue: %v", ks)
 		}
 		releaseAll(t, r2, r1)
 		if isAcquired(w1) {
-			t.Fatal("a writer holds it beside a reader")
+			t.Fatal("a writer holds it alongside a reader")
 		}
 		releaseAll(t, r3)
 		if !isAcquired(w1) || isAcquired(r4) {
-			t.Fatal("not the writer alone")
+			t.Fatal("the writer is not the only holder")
 		}
 		if _, err := b.Mutex("x").TryLock(w.ctx); !errors.Is(err, recipes.ErrLocked) {
 			t.Errorf("Mutex and RWMutex of one name are one lock: %v", err)
 		}
 		releaseAll(t, <-w1)
 		if !isAcquired(r4) {
-			t.Fatal("the reader waits for nobody")
+			t.Fatal("the reader is blocked on a free lock")
 		}
 		releaseAll(t, <-r4)
 		if err := x.RDo(w.ctx, func(context.Context, *recipes.Held) error { _, err := y.TryRLock(w.ctx); return err }); err != nil {
@@ -99,7 +99,7 @@ func TestNoUpgrade(t *testing.T) {
 			t.Error(err)
 		}
 		if ks := w.keys("x"); len(ks) != 1 || !r.Valid() {
-			t.Errorf("in line: %v", ks)
+			t.Errorf("wait queue: %v", ks)
 		}
 	})
 }
@@ -113,7 +113,7 @@ func TestReadersAndForeignWriter(t *testing.T) {
 		theirs := concurrency.NewMutex(s, "/quorate/v1/lock/x")
 		r := must(c.RWMutex("x").RLock(w.ctx))
 		if err := theirs.TryLock(w.ctx); !errors.Is(err, concurrency.ErrLocked) {
-			t.Fatalf("etcd's Mutex beside a reader: %v", err)
+			t.Fatalf("etcd's Mutex alongside a reader: %v", err)
 		}
 		releaseAll(t, r)
 		if err := theirs.Lock(w.ctx); err != nil {
@@ -121,7 +121,7 @@ func TestReadersAndForeignWriter(t *testing.T) {
 		}
 		got := startAcquire(t, c.RWMutex("x").RLock)
 		if isAcquired(got) {
-			t.Fatal("a reader beside etcd's Mutex")
+			t.Fatal("a reader alongside etcd's Mutex")
 		}
 		if err := theirs.Unlock(w.ctx); err != nil {
 			t.Fatal(err)
@@ -137,7 +137,7 @@ func TestTryOvertaken(t *testing.T) {
 		b, _ := w.process(recipes.Options{Owner: "b"})
 		must(a.Mutex("warm").Lock(w.ctx))
 		late := make(chan struct{})
-		f.set(func(f *faults) { f.late, f.lateOnce = late, true }) // its first put comes to nothing, the second after 25 ms
+		f.set(func(f *faults) { f.late, f.lateOnce = late, true }) // the first put is held back; the retry follows after 25 ms
 		time.AfterFunc(time.Millisecond, func() { must(b.Mutex("x").Lock(w.ctx)) })
 		if h, err := a.RWMutex("x").TryRLock(w.ctx); !errors.Is(err, recipes.ErrLocked) {
 			t.Fatalf("%v, %v", h, err)
@@ -145,7 +145,7 @@ func TestTryOvertaken(t *testing.T) {
 		close(late)
 		time.Sleep(time.Second)
 		if ks := w.keys("x"); len(ks) != 1 {
-			t.Errorf("in line: %v", ks)
+			t.Errorf("wait queue: %v", ks)
 		}
 	})
 }

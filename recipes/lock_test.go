@@ -34,7 +34,7 @@ func TestLockAndRelease(t *testing.T) {
 		}
 		synctest.Wait()
 		if !errors.Is(context.Cause(hctx), recipes.ErrReleased) {
-			t.Fatalf("context ended by %v", context.Cause(hctx))
+			t.Fatalf("context was cancelled with %v", context.Cause(hctx))
 		}
 		if err := h.Release(ctx); err != nil {
 			t.Fatal("second Release: ", err)
@@ -123,7 +123,7 @@ func TestTryLockRace(t *testing.T) {
 						t.Error(err)
 					}
 					if d := time.Since(start); d > time.Second {
-						t.Errorf("told after %v", d)
+						t.Errorf("TryLock returned after %v", d)
 					}
 					if err == nil {
 						mu.Lock()
@@ -138,7 +138,7 @@ func TestTryLockRace(t *testing.T) {
 			t.Fatalf("%d got it", len(won))
 		}
 		if ks := w.keys("x"); len(ks) != 1 || ks[0] != won[0].Key() {
-			t.Fatalf("in line: %v", ks)
+			t.Fatalf("wait queue: %v", ks)
 		}
 	})
 }

@@ -22,7 +22,7 @@ func TestMaxDurationDoesNotOverflow(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 			if !h.Valid() || len(w.keys("a")) != 1 {
-				t.Errorf("valid: %v, in line: %v", h.Valid(), w.keys("a"))
+				t.Errorf("valid: %v, wait queue: %v", h.Valid(), w.keys("a"))
 			}
 		}
 	}

@@ -142,7 +142,7 @@ func TestGuard(t *testing.T) {
 		}
 		h := must(c.Mutex("a").Lock(w.ctx))
 		if !write(h, "1") {
-			t.Error("the holder's write was refused")
+			t.Error("the holder's write was rejected")
 		}
 		if err := h.Release(w.ctx); err != nil {
 			t.Fatal(err)

@@ -51,8 +51,8 @@ func TestLocksOnOverloadedServer(t *testing.T) {
 			Lease: func(l pb.LeaseClient) pb.LeaseClient { d.LeaseClient = l; return &d },
 		}), recipes.Options{CloseEtcd: true}))
 		defer c.Close(w.ctx)
-		for _, shut := range []*atomic.Bool{&d.leases, &d.claims} {
-			shut.Store(true)
+		for _, overloaded := range []*atomic.Bool{&d.leases, &d.claims} {
+			overloaded.Store(true)
 			ctx, cancel := context.WithTimeout(w.ctx, 20*time.Second)
 			_, err := c.Mutex("m").Lock(ctx)
 			if ctx.Err() == nil || !errors.Is(err, recipes.ErrBusy) || errors.Is(err, recipes.ErrNoQuorum) || errors.Is(err, recipes.ErrUnknownOutcome) {
@@ -65,7 +65,7 @@ func TestLocksOnOverloadedServer(t *testing.T) {
 				t.Errorf("Register: %v", err)
 			}
 			cancel()
-			shut.Store(false)
+			overloaded.Store(false)
 		}
 
 		d.claims.Store(true)
@@ -117,7 +117,7 @@ func testTryLockFlood(t *testing.T, eachNew bool) {
 		}
 		flood.Wait()
 		if good.Load() < 120 || other.Load() > busy.Load()/4 {
-			t.Errorf("of a capacity of 150: %d good, %d refused at once, %d others", good.Load(), busy.Load(), other.Load())
+			t.Errorf("of a capacity of 150: %d good, %d rejected immediately, %d others", good.Load(), busy.Load(), other.Load())
 		}
 	})
 }
@@ -135,7 +135,7 @@ func (k *slowReads) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.Ca
 	return k.KVClient.Range(ctx, in, o...)
 }
 
-// A member without a majority still gives its last state, also if it is slow to do so.
+// A member without a quorum still serves its last state, even if slowly.
 func TestCachePreloadsFromSlowMember(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		must(w.any.Etcd().Put(w.ctx, "a/k", "v"))
@@ -149,7 +149,7 @@ func TestCachePreloadsFromSlowMember(t *testing.T) {
 				return
 			}
 		}
-		t.Error("the copy never shows what the member has")
+		t.Error("the cache never shows the member's data")
 	})
 }
 

@@ -78,9 +78,9 @@ func testCorruptionIsNamed(t *testing.T, lastHangs bool) {
 			cancel()
 			f.heal()
 			text := fmt.Sprint(err)
-			namesDamage := strings.Contains(text, "is corrupt") && errors.Is(err, rpctypes.ErrCorrupt)
+			reportsCorruption := strings.Contains(text, "is corrupt") && errors.Is(err, rpctypes.ErrCorrupt)
 			blamesOthers := strings.Contains(text, "majority") || errors.Is(err, recipes.ErrNoQuorum) || errors.Is(err, recipes.ErrBusy)
-			if !namesDamage || blamesOthers {
+			if !reportsCorruption || blamesOthers {
 				t.Errorf("call %d: %s", i, text)
 			}
 		}

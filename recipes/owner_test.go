@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A holder that takes something for another process is shown as that one.
+// A claim made on behalf of another process shows that process as its owner.
 func TestOwner(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{Owner: "me"})

@@ -32,7 +32,7 @@ func TestRestoredSnapshot(t *testing.T) {
 		select {
 		case <-h.Lost():
 		case <-ctx.Done():
-			t.Fatal("what is not there any more is held")
+			t.Fatal("a lock whose key is gone is still held")
 		}
 		if err := h.Err(); !strings.Contains(err.Error(), "snapshot") {
 			t.Error(err)

@@ -22,7 +22,7 @@ func TestQueueLoadRefuses(t *testing.T) {
 		{writeLoad{writes: 9, bytes: 9 * maxGroupBytes, roundTrip: time.Second}, time.Second, true},
 	} {
 		if got := c.rejects(c.maxWait); got != c.want {
-			t.Errorf("%+v with a patience of %v: %v", c.writeLoad, c.maxWait, got)
+			t.Errorf("%+v with a maximum wait of %v: %v", c.writeLoad, c.maxWait, got)
 		}
 	}
 }

@@ -47,8 +47,8 @@ func wantItems(t *testing.T, when string, got []string, want ...string) {
 	}
 }
 
-// A random graph, consumers that crash, faults, and one item that dies. Nothing begins before
-// what it waits for is done, and all is done soon after the dead letter is requeued.
+// With a random dependency graph, crashing consumers, faults and one dead letter, no item starts before its
+// dependencies are done. All finish soon after the dead letter is requeued.
 func TestAfter(t *testing.T) {
 	const items, bad = 60, 10
 	nodetest.Virtual(t, 3, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -69,7 +69,7 @@ func TestAfter(t *testing.T) {
 			refs[i] = must(q.Enqueue(ctx, i, recipes.ItemOptions{After: after, Priority: rng.IntN(3)})).Ref
 		}
 		var mu sync.Mutex
-		done, cured := map[int]bool{}, false
+		done, fixed := map[int]bool{}, false
 		handle := func(_ context.Context, d *recipes.Delivery[int]) error {
 			mu.Lock()
 			for _, j := range needs[d.Value] {
@@ -77,7 +77,7 @@ func TestAfter(t *testing.T) {
 					t.Errorf("%d began before %d was done", d.Value, j)
 				}
 			}
-			dies := d.Value == bad && !cured
+			dies := d.Value == bad && !fixed
 			mu.Unlock()
 			if dies {
 				return recipes.Reject("on purpose")
@@ -114,9 +114,9 @@ func TestAfter(t *testing.T) {
 		}
 		v.Heal()
 		until(2*time.Minute, func(i recipes.QueueInfo) bool { return i.Ready+i.Taken+i.Delayed == 0 && i.Dead == 1 && i.Waiting > 0 })
-		time.Sleep(35 * time.Second) // the rest that has begun by now is a long one
+		time.Sleep(35 * time.Second) // the backoff is long by now
 		mu.Lock()
-		cured = true
+		fixed = true
 		mu.Unlock()
 		must(0, q.Requeue(ctx, refs[bad]))
 		until(15*time.Second, func(i recipes.QueueInfo) bool { return i.Ready+i.Taken+i.Delayed+i.Waiting+i.Dead == 0 })
@@ -152,8 +152,8 @@ func TestAfterOrder(t *testing.T) {
 
 // A dead letter blocks its dependents. They start as soon as it is done, even in a process that missed that event.
 func TestAfterDead(t *testing.T) {
-	for _, cure := range []string{"requeue", "waive"} {
-		t.Run(cure, func(t *testing.T) {
+	for _, fix := range []string{"requeue", "waive"} {
+		t.Run(fix, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, w *world) {
 				q := recipes.NewQueue[string](w.any, "a", recipes.QueueOptions{Bound: 4})
 				enqueueAfter(w, q, "build")
@@ -174,9 +174,9 @@ func TestAfterDead(t *testing.T) {
 				}
 				test := must(w.m.Client().Get(w.ctx, queueKeys+"a/q/i/", clientv3.WithPrefix())).Kvs[0]
 				if test.Version != 3 || !strings.Contains(string(test.Value), `"delay":20000`) {
-					t.Errorf("after two rests it was written %d times: %s", test.Version, test.Value)
+					t.Errorf("after two backoffs it was written %d times: %s", test.Version, test.Value)
 				}
-				if cure == "waive" {
+				if fix == "waive" {
 					must(0, q.Waive(w.ctx, "build"))
 				} else {
 					must(0, q.Requeue(w.ctx, "build"))
@@ -204,7 +204,7 @@ func TestAfterStaleCache(t *testing.T) {
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
 		time.AfterFunc(15*time.Second, func() { // the consumer has its cache by then
-			// With a delay, Requeue does not write it anew, which would stop the delivery by itself.
+			// With a delay, Requeue does not recreate the key, which alone would prevent the delivery.
 			must(q.Enqueue(w.ctx, "test", recipes.ItemOptions{After: []string{build}, Delay: time.Millisecond}))
 			time.Sleep(time.Second)
 			must(0, q.Requeue(w.ctx, "build"))
@@ -254,7 +254,7 @@ func TestRemoveDependents(t *testing.T) {
 				f.heal()
 				must(0, cancelAll(w.ctx, "root"))
 				left := slices.DeleteFunc(keysUnder(t, w.m.Client(), queueKeys), func(key string) bool {
-					return strings.Contains(key, "/id/") || strings.Contains(key, "/removed/") // these end with the window
+					return strings.Contains(key, "/id/") || strings.Contains(key, "/removed/") // these expire with the window
 				})
 				wantItems(t, "left", left)
 			})
@@ -322,7 +322,7 @@ func TestAfterNames(t *testing.T) {
 		wantItems(t, "too early", handledWithin(w, "a", time.Second))
 
 		before := must(q.Len(w.ctx))
-		for says, o := range map[string]recipes.ItemOptions{
+		for wantText, o := range map[string]recipes.ItemOptions{
 			`unknown item "done"`: {After: []string{"done"}},
 			`unknown item " m0`:   {After: []string{" " + old.Ref}},
 			`unknown item "m0`:    {After: []string{old.Ref[:len(old.Ref)-1]}},
@@ -331,8 +331,8 @@ func TestAfterNames(t *testing.T) {
 			"51 others":           {After: slices.Repeat([]string{old.Ref}, 51)},
 			"with a key":          {After: []string{old.Ref}, Key: "k"},
 		} {
-			if _, err := q.Enqueue(w.ctx, "", o); !errors.Is(err, recipes.ErrOption) || !strings.Contains(err.Error(), says) {
-				t.Errorf("%s: %v", says, err)
+			if _, err := q.Enqueue(w.ctx, "", o); !errors.Is(err, recipes.ErrOption) || !strings.Contains(err.Error(), wantText) {
+				t.Errorf("%s: %v", wantText, err)
 			}
 		}
 		strict := recipes.NewQueue[string](w.any, "a", recipes.QueueOptions{Strict: true})

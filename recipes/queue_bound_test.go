@@ -43,7 +43,7 @@ func TestQueuePartialCapacity(t *testing.T) {
 		for _, want := range []int{3, 3, 1} {
 			rs, err := q.EnqueueAll(w.ctx, todo)
 			if len(rs) != want || (len(rs) < len(todo)) != errors.Is(err, recipes.ErrFull) {
-				t.Fatalf("%d of %d got in: %v", len(rs), len(todo), err)
+				t.Fatalf("%d of %d were enqueued: %v", len(rs), len(todo), err)
 			}
 			for i, d := range collect(w, q, want) {
 				if d.Value != todo[i] {
@@ -74,7 +74,7 @@ func TestQueueOneLeaseForManyTries(t *testing.T) {
 		c, f := w.process(recipes.Options{})
 		o := recipes.QueueOptions{Bound: 1}
 		q, other := recipes.NewQueue[int](c, "a", o), recipes.NewQueue[int](w.any, "a", o)
-		f.set(func(f *faults) { f.lag = 2 * time.Second }) // so it sees room where there is none
+		f.set(func(f *faults) { f.lag = 2 * time.Second }) // its stale cache shows a free slot
 		must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: "first"}))
 		collect(w, other, 1)
 		time.Sleep(5 * time.Second)
@@ -104,7 +104,7 @@ func TestQueueBoundLastSlot(t *testing.T) {
 			_, err := recipes.NewQueue[int](slow, "a", o).Enqueue(w.ctx, 1)
 			refused <- err
 		}()
-		time.Sleep(100 * time.Millisecond) // its request is on the way
+		time.Sleep(100 * time.Millisecond) // its request is in flight
 		q := recipes.NewQueue[int](fast, "a", o)
 		must(q.Enqueue(w.ctx, 2))
 		f.heal()

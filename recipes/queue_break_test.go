@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A broken delivery loses its context, its guard and its ack. Its item comes again when the handler has
-// let go, or after its deadline, and before the next item of its key. A time limit does the same.
+// A broken delivery loses its context, guard and ack. Its item is redelivered once the handler returns or its deadline
+// passes, and before the next item of its key. A time limit does the same.
 func TestQueueBreak(t *testing.T) {
 	for name, c := range map[string]struct {
 		limit, hangs time.Duration // hangs is how long the handler continues after its context has been cancelled
@@ -34,7 +34,7 @@ func TestQueueBreak(t *testing.T) {
 				defer cancel()
 				var mu sync.Mutex
 				var order []string
-				var again, free time.Time // when the item came again, and from when on it may
+				var again, free time.Time // the actual and the earliest allowed time of redelivery
 				first := make(chan *recipes.Delivery[int], 1)
 				all.Go(func() {
 					limited := recipes.NewQueue[int](holder, "a", recipes.QueueOptions{TimeLimit: c.limit})
@@ -54,7 +54,7 @@ func TestQueueBreak(t *testing.T) {
 							time.Sleep(100 * time.Millisecond)
 						}
 						if !errors.Is(context.Cause(ctx), recipes.ErrLost) || d.Valid() {
-							t.Errorf("the context has ended with %v", context.Cause(ctx))
+							t.Errorf("the context was cancelled with %v", context.Cause(ctx))
 						}
 						ends := time.Now().Add(c.hangs)
 						time.Sleep(c.hangs)
@@ -105,7 +105,7 @@ func TestQueueBreak(t *testing.T) {
 	}
 }
 
-// An item of Receive that is always kept too long ends as a dead letter.
+// A received item that always exceeds its time limit becomes a dead letter.
 func TestQueueTimeLimitOfReceive(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a", recipes.QueueOptions{TimeLimit: time.Second, MaxAttempts: 2})

@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// guardedKV asks before each transaction whether to carry it out.
+// guardedKV calls a hook before each transaction, which may reject it.
 type guardedKV struct {
 	pb.KVClient
 	before func(ctx context.Context, in *pb.TxnRequest) error
@@ -99,7 +99,7 @@ func TestQueueFlood(t *testing.T) {
 		all.Wait()
 		n := int64(must(q.Len(w.ctx)))
 		if in.Load() < 3000 || atOnce.Load() < 4*late.Load()+1 || n < in.Load() || n > in.Load()+late.Load() {
-			t.Errorf("%d got in, %d were refused at once, %d failed later; the queue has %d", in.Load(), atOnce.Load(), late.Load(), n)
+			t.Errorf("%d were enqueued, %d were rejected immediately, %d failed later; the queue has %d", in.Load(), atOnce.Load(), late.Load(), n)
 		}
 	})
 }
@@ -129,7 +129,7 @@ func TestQueueBusyServer(t *testing.T) {
 			wantBusy(t, "enqueue", err)
 		}
 		if time.Since(began) > time.Second {
-			t.Errorf("the refusals took %v", time.Since(began))
+			t.Errorf("the rejections took %v", time.Since(began))
 		}
 		short, cancel := context.WithTimeout(w.ctx, 2*time.Second)
 		defer cancel()
@@ -144,7 +144,7 @@ func TestQueueBusyServer(t *testing.T) {
 			return nil
 		})
 		if n := must(q.Len(w.ctx)); !errors.Is(err, context.DeadlineExceeded) || handled != 1 || n != 0 || refused.Load() > 150 {
-			t.Errorf("handled %d, %d left, %d refusals: %v", handled, n, refused.Load(), err)
+			t.Errorf("handled %d, %d left, %d rejections: %v", handled, n, refused.Load(), err)
 		}
 	})
 }
@@ -189,7 +189,7 @@ func TestQueueDrainedWhenFull(t *testing.T) {
 	}
 }
 
-// A write that is slow does not blame a majority that answers all else.
+// A slow write is not reported as a lost quorum while other requests succeed.
 func TestSlowWriteIsNotReportedAsNoQuorum(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		var slow atomic.Bool

@@ -23,8 +23,8 @@ func (w *world) wantNoDelivery(q *recipes.Queue[int], d time.Duration) {
 }
 
 func TestCancelRunningJob(t *testing.T) {
-	for _, fate := range []string{"returns", "hangs", "dies", "was cut off"} {
-		t.Run(fate, func(t *testing.T) {
+	for _, scenario := range []string{"returns", "hangs", "dies", "was cut off"} {
+		t.Run(scenario, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, w *world) {
 				q, _ := w.queueProcess("")
 				holder, f := w.queueProcess("")
@@ -35,7 +35,7 @@ func TestCancelRunningJob(t *testing.T) {
 				d.OnAck(put("acked", ""))
 				ctx := d.Context(w.ctx)
 				waiting := w.startWait(q, ref)
-				f.set(func(f *faults) { f.cut = fate == "was cut off" })
+				f.set(func(f *faults) { f.cut = scenario == "was cut off" })
 
 				wantError(t, q.Cancel(w.ctx, ref), nil)
 				wantError(t, <-waiting, recipes.ErrCancelled)
@@ -46,18 +46,18 @@ func TestCancelRunningJob(t *testing.T) {
 				if must(w.any.Etcd().Txn(w.ctx).If(d.Guard()).Commit()).Succeeded {
 					t.Error("the guard still holds")
 				}
-				if fate != "was cut off" {
+				if scenario != "was cut off" {
 					w.wantNoDelivery(q, 3*time.Second)
 				}
 				began := time.Now()
-				switch fate {
+				switch scenario {
 				case "returns":
 					wantError(t, d.Settle(nil), recipes.ErrCancelled)
 				case "dies":
 					f.set(func(f *faults) { f.cut = true })
 				}
 				next := must(q.Receive(w.ctx, 1))[0]
-				if next.Value != 2 || (fate == "returns" && time.Since(began) > time.Second) {
+				if next.Value != 2 || (scenario == "returns" && time.Since(began) > time.Second) {
 					t.Errorf("item %d came after %v", next.Value, time.Since(began))
 				}
 				wantError(t, d.Settle(nil), recipes.ErrLost)

@@ -37,7 +37,7 @@ func TestQueueStop(t *testing.T) {
 		}
 		for _, d := range collect(w, qb, 300-n) {
 			if d.Attempt != 1 {
-				t.Fatalf("attempt %d of an item that nobody had begun", d.Attempt)
+				t.Fatalf("attempt %d of an item that was never started", d.Attempt)
 			}
 		}
 	})
@@ -93,7 +93,7 @@ func TestQueueCloseReleasesPrefetched(t *testing.T) {
 			enough, ended := make(chan struct{}), make(chan error)
 			go func() {
 				ended <- q.Consume(w.ctx, 4, func(context.Context, *recipes.Delivery[int]) error {
-					time.Sleep(time.Millisecond) // many are taken ahead
+					time.Sleep(time.Millisecond) // many are prefetched
 					if handled.Add(1) == 100 {
 						close(enough)
 					}
@@ -107,7 +107,7 @@ func TestQueueCloseReleasesPrefetched(t *testing.T) {
 			<-ended
 			for _, d := range collect(w, left, 300-int(handled.Load())) {
 				if d.Attempt != 1 {
-					t.Fatalf("attempt %d of an item that nobody had begun", d.Attempt)
+					t.Fatalf("attempt %d of an item that was never started", d.Attempt)
 				}
 			}
 		}

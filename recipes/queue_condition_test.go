@@ -45,7 +45,7 @@ func (b *batches) String() string {
 	return fmt.Sprint(b.got)
 }
 
-// conditionQueues are one queue in three processes.
+// conditionQueues opens the same queue in three processes.
 func conditionQueues(w *world, when recipes.Condition) (qs []*recipes.ConditionQueue[int]) {
 	for range 3 {
 		c, _ := w.process(recipes.Options{})
@@ -54,8 +54,8 @@ func conditionQueues(w *world, when recipes.Condition) (qs []*recipes.ConditionQ
 	return qs
 }
 
-// A queue that waits for a size gives out batches of just that size, in the order of
-// commits, however many processes see it at the same time.
+// A size condition releases batches of exactly that size in commit order, however many processes observe it
+// concurrently.
 func TestConditionSize(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		qs := conditionQueues(w, recipes.Condition{Size: 3})
@@ -81,12 +81,12 @@ func TestConditionSize(t *testing.T) {
 	})
 }
 
-// A queue that waits for named items opens with the last of them, for all before it.
+// An ID condition opens when the last named item arrives, and releases all earlier items.
 func TestConditionIDs(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		ids := []string{"disk", "net"}
 		qs := conditionQueues(w, recipes.Condition{IDs: ids})
-		clear(ids) // the caller's to use again
+		clear(ids) // the caller may reuse the slice
 		began := time.Now()
 		var b batches
 		defer b.consume(w, began, qs...)()
@@ -102,8 +102,8 @@ func TestConditionIDs(t *testing.T) {
 	})
 }
 
-// The same names make the next generation, once they are forgotten: until then they are
-// repetitions, which must not count for it.
+// The same IDs open the next generation once their window has expired. Until then they are duplicates, and do not
+// count.
 func TestConditionIDsAgain(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -133,7 +133,7 @@ func TestConditionAfter(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		qs := conditionQueues(w, recipes.Condition{Size: 100, After: 10 * time.Second})
 		began := time.Now()
-		must(qs[0].Enqueue(w.ctx, 0)) // nobody sees it come
+		must(qs[0].Enqueue(w.ctx, 0)) // no consumer is watching yet
 		time.Sleep(4 * time.Second)
 		var b batches
 		defer b.consume(w, began, qs...)()
@@ -147,7 +147,7 @@ func TestConditionAfter(t *testing.T) {
 	})
 }
 
-// Open lets through what was there before it, once; with Once the queue stays open.
+// Open releases only the existing items. With Once the queue stays open.
 func TestConditionOpen(t *testing.T) {
 	for _, once := range []bool{false, true} {
 		inVirtualTime(t, func(t *testing.T, w *world) {
@@ -184,7 +184,7 @@ func TestConditionOpen(t *testing.T) {
 	}
 }
 
-// A failed item was let through already, and a queue of the same name is another.
+// A failed item does not wait for the condition again, and a plain queue of the same name is separate.
 func TestConditionFailure(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -234,8 +234,7 @@ func TestConditionOfNewerBuild(t *testing.T) {
 	})
 }
 
-// A queue and a condition queue of one name are two, also for one process that
-// receives from both.
+// A queue and a condition queue with the same name are distinct, even within one process.
 func TestConditionReceive(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -267,8 +266,7 @@ func TestConditionRequeued(t *testing.T) {
 	})
 }
 
-// An opening that was rejected is tried again, also if nothing else happens in the queue, and if the consumer that
-// asked for it has ended.
+// A rejected opening is retried, even if the queue is idle and the consumer that requested it has exited.
 func TestConditionOpensLater(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -296,7 +294,7 @@ func TestConditionOpensLater(t *testing.T) {
 	})
 }
 
-// No item has an empty ID, as the end of "a,b," is: a queue that waits for one would never open.
+// A condition with an empty ID, as from splitting "a,b,", is rejected: the queue would never open.
 func TestConditionEmptyID(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewConditionQueue[int](w.any, "a", recipes.Condition{IDs: strings.Split("a,b,", ",")})

@@ -88,23 +88,23 @@ func TestQueueCosts(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, values := w.reader(false)
 		q := recipes.NewQueue[int](w.any, "jobs")
-		looker := recipes.NewQueue[int](c, "jobs")
+		reader := recipes.NewQueue[int](c, "jobs")
 		const n = 6000
 		must(q.EnqueueAll(w.ctx, make([]int, n)))
 		must(q.Enqueue(w.ctx, 1, recipes.ItemOptions{Priority: 1}))
 		for what, tc := range map[string]struct {
-			most int64
-			look func() error
+			maxReads int64
+			look     func() error
 		}{
 			"Peek(10)": {2000, func() error {
-				items, err := looker.Peek(w.ctx, 10)
+				items, err := reader.Peek(w.ctx, 10)
 				if len(items) != 10 || items[0].Value != 1 {
 					t.Errorf("the first: %+v", items)
 				}
 				return err
 			}},
 			"Info": {10, func() error {
-				i, err := looker.Info(w.ctx)
+				i, err := reader.Info(w.ctx)
 				if i.Ready != n+1 {
 					t.Errorf("%d items are ready", i.Ready)
 				}
@@ -116,7 +116,7 @@ func TestQueueCosts(t *testing.T) {
 			if err := tc.look(); err != nil {
 				t.Errorf("%s: %v", what, err)
 			}
-			if got := values.Load(); got > tc.most {
+			if got := values.Load(); got > tc.maxReads {
 				t.Errorf("%s read %d values of %d", what, got, n)
 			}
 		}
@@ -132,14 +132,14 @@ func TestQueueCosts(t *testing.T) {
 			t.Error(err)
 		}
 		values.Store(0)
-		if dead := must(looker.DeadLetters(w.ctx, 10)); len(dead) != 10 || values.Load() > 10 {
+		if dead := must(reader.DeadLetters(w.ctx, 10)); len(dead) != 10 || values.Load() > 10 {
 			t.Errorf("%d dead letters read %d values", len(dead), values.Load())
 		}
 	})
 }
 
-// Info counts as a consumer's cache does, whatever the items have gone through, also those that an older build has put,
-// and on an etcd that has no streams.
+// Info agrees with a consumer's cache for items in every state, including those of an older build, and on an etcd
+// without streams.
 func TestInfoAgrees(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "jobs", recipes.QueueOptions{Backoff: time.Hour})
@@ -169,8 +169,8 @@ func TestInfoAgrees(t *testing.T) {
 		}
 		for _, old := range []bool{false, true} {
 			c, _ := w.reader(old)
-			looker := recipes.NewQueue[int](c, "jobs")
-			got := must(looker.Info(w.ctx))
+			reader := recipes.NewQueue[int](c, "jobs")
+			got := must(reader.Info(w.ctx))
 			if !reflect.DeepEqual(got, seen) {
 				t.Errorf("old %v: Info says %+v, Watch %+v", old, got, seen)
 			}
@@ -178,7 +178,7 @@ func TestInfoAgrees(t *testing.T) {
 				t.Errorf("old %v: %+v, want %+v", old, got, want)
 			}
 			for n := range 11 {
-				items, next := must(looker.Peek(w.ctx, n)), []int{3, 4, 5, 6, 9, 11, 10}
+				items, next := must(reader.Peek(w.ctx, n)), []int{3, 4, 5, 6, 9, 11, 10}
 				if len(items) != n || !slices.Equal(itemValues(items)[:min(n, 7)], next[:min(n, 7)]) {
 					t.Errorf("old %v: Peek(%d): %v", old, n, itemValues(items))
 				}
@@ -226,7 +226,7 @@ func (k slowKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption
 	return k.KVClient.Txn(ctx, in, o...)
 }
 
-// Producers that wait for one item before they bring the next share their transactions.
+// Concurrent producers that each enqueue sequentially share transactions.
 func TestQueueProducersTogether(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		txns := new(atomic.Int64)

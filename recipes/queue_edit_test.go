@@ -109,8 +109,7 @@ func TestPeekWhileDone(t *testing.T) {
 	})
 }
 
-// An empty ID, of a variable that is not set, say, names no item. All that were enqueued
-// without an ID have it.
+// An empty ID, as from an unset variable, must not match the items that were enqueued without one.
 func TestQueueEmptyID(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -38,7 +38,8 @@ func TestEnqueueGuard(t *testing.T) {
 		}
 		must(q.EnqueueAll(w.ctx, large, recipes.ItemOptions{Guard: l, ID: "all"}))
 
-		// The first attempt arrives, its response is lost, and then the leadership is. ErrLost alone would be a lie.
+		// The first attempt is applied, and then its response and the leadership are lost. ErrLost alone would be
+		// misleading.
 		lose := func(int) bool {
 			f.lostReply = nil
 			must(w.any.Etcd().Delete(w.ctx, l.Key()))
@@ -46,7 +47,7 @@ func TestEnqueueGuard(t *testing.T) {
 		}
 		f.set(func(f *faults) { f.lostReply = lose })
 		if _, err := recipes.NewQueue[int](p, "doubt").Enqueue(w.ctx, 1, recipes.ItemOptions{Guard: l, ID: "a"}); !errors.Is(err, recipes.ErrUnknownOutcome) {
-			t.Errorf("after a lost answer: %v", err)
+			t.Errorf("after a lost response: %v", err)
 		}
 	})
 }

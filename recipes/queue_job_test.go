@@ -88,8 +88,8 @@ func TestJobLifecycle(t *testing.T) {
 		time.Sleep(19 * time.Second)
 		var result int
 		wantError(t, must(q.Wait(w.ctx, ref)).DecodeResult(&result), nil)
-		if result != 42 || f.open() > 0 {
-			t.Errorf("result %d, with %d watches left", result, f.open())
+		if result != 42 || f.openWatches() > 0 {
+			t.Errorf("result %d, with %d watches left", result, f.openWatches())
 		}
 		time.Sleep(12 * time.Second)
 		w.wantState(q, ref, recipes.JobNotFound)

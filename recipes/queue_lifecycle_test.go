@@ -15,8 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A strict queue gives out one item after the other, whoever asks; and so do items
-// of one key, while others go past them.
+// A strict queue delivers one item at a time across all consumers. So does each key, without blocking other keys.
 func TestQueueKeys(t *testing.T) {
 	for name, o := range map[string]recipes.QueueOptions{"strict": {Strict: true}, "key": {}} {
 		inVirtualTime(t, func(t *testing.T, w *world) {
@@ -49,7 +48,7 @@ func TestQueueKeys(t *testing.T) {
 				if ds[0].Value != i {
 					t.Errorf("got %d, want %d", ds[0].Value, i)
 				}
-				if i == 3 { // it stays the first while it rests
+				if i == 3 { // it stays first during its backoff
 					ds[0].Settle(errors.New("failed"))
 					ds = must(qa.Receive(w.ctx, 5))
 					if ds[0].Value != i {
@@ -187,7 +186,7 @@ func TestQueueRemove(t *testing.T) {
 		if err := d.Settle(nil); err != nil || must(q.Len(w.ctx)) != 0 {
 			t.Error(err)
 		}
-		must(q.EnqueueAll(w.ctx, []int{1, 2, 3})) // all the room is there again
+		must(q.EnqueueAll(w.ctx, []int{1, 2, 3})) // the full capacity is available again
 	})
 }
 
@@ -221,7 +220,7 @@ func TestQueueBound(t *testing.T) {
 		wg.Wait()
 		q := recipes.NewQueue[int](first, "a", o)
 		if in != 20 || full != 10 || must(q.Len(w.ctx)) != 20 {
-			t.Errorf("%d in, %d refused, %d there", in, full, must(q.Len(w.ctx)))
+			t.Errorf("%d in, %d rejected, %d there", in, full, must(q.Len(w.ctx)))
 		}
 		collect(w, q, 5)
 		must(q.EnqueueAll(w.ctx, make([]int, 5)))
@@ -282,13 +281,13 @@ func TestQueueTouchedOnce(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if f.open() < 100 {
-			t.Errorf("void: %d watches for 100 queues in use", f.open())
+		if f.openWatches() < 100 {
+			t.Errorf("inconclusive: %d watches for 100 queues in use", f.openWatches())
 		}
 		time.Sleep(5 * time.Minute)
 		synctest.Wait()
-		if ks := keysUnder(t, w.m.Client(), queueKeys); len(ks) != 0 || f.open() != 0 {
-			t.Errorf("%d watches, keys %v", f.open(), ks)
+		if ks := keysUnder(t, w.m.Client(), queueKeys); len(ks) != 0 || f.openWatches() != 0 {
+			t.Errorf("%d watches, keys %v", f.openWatches(), ks)
 		}
 	})
 }
@@ -330,8 +329,7 @@ func TestQueueRefusals(t *testing.T) {
 	})
 }
 
-// Of Pause and Resume the one that was answered last counts, also if a request of the
-// other arrives later.
+// The last acknowledged Pause or Resume wins, even if an earlier request arrives late.
 func TestQueuePauseComesLate(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		for n := range 2 {

@@ -14,10 +14,10 @@ import (
 
 // gauge records when handlers begin, and how many run at the same time.
 type gauge struct {
-	mu        sync.Mutex
-	began     []time.Time
-	now, most int
-	by        map[int]bool // consumers that have had an item
+	mu            sync.Mutex
+	began         []time.Time
+	running, peak int
+	by            map[int]bool // consumers that have had an item
 }
 
 func (g *gauge) consume(ctx context.Context, w *world, all *sync.WaitGroup, o recipes.QueueOptions, id int, takes time.Duration) {
@@ -26,36 +26,36 @@ func (g *gauge) consume(ctx context.Context, w *world, all *sync.WaitGroup, o re
 	all.Go(func() {
 		recipes.NewQueue[int](c, "a", o).Consume(ctx, 8, func(ctx context.Context, _ *recipes.Delivery[int]) error {
 			if !time.Now().Before(end) {
-				return nil // the consumers are going, so a limit may be passed
+				return nil // consumers are exiting, so a limit may be exceeded
 			}
 			g.mu.Lock()
-			g.now++
+			g.running++
 			g.began = append(g.began, time.Now())
-			g.most = max(g.most, g.now)
+			g.peak = max(g.peak, g.running)
 			g.by[id] = true
 			g.mu.Unlock()
 			time.Sleep(takes)
 			g.mu.Lock()
 			defer g.mu.Unlock()
-			g.now--
+			g.running--
 			return nil
 		})
 	})
 }
 
-// busiest returns how many handlers began within d at most.
-func (g *gauge) busiest(d time.Duration) (most int) {
+// busiest returns the maximum number of handlers that started within any window of length d.
+func (g *gauge) busiest(d time.Duration) (peak int) {
 	from := 0
 	for i, at := range g.began {
 		for at.Sub(g.began[from]) >= d {
 			from++
 		}
-		most = max(most, i-from+1)
+		peak = max(peak, i-from+1)
 	}
-	return most
+	return peak
 }
 
-// The limits hold for all consumers together, and are used up.
+// The limits apply across all consumers, and are fully used.
 func TestShareOfLimits(t *testing.T) {
 	for _, tc := range []struct {
 		o              recipes.QueueOptions
@@ -80,8 +80,8 @@ func TestShareOfLimits(t *testing.T) {
 				time.Sleep(time.Millisecond)
 				must(recipes.NewQueue[int](w.any, "a").EnqueueAll(w.ctx, make([]int, 100)))
 				all.Wait()
-				if tc.o.AtOnce > 0 && g.most > tc.o.AtOnce {
-					t.Errorf("%d at once", g.most)
+				if tc.o.AtOnce > 0 && g.peak > tc.o.AtOnce {
+					t.Errorf("%d at once", g.peak)
 				}
 				if n := g.busiest(time.Second); tc.o.PerSecond > 0 && float64(n) > math.Ceil(tc.o.PerSecond) {
 					t.Errorf("%d in a second", n)
@@ -94,8 +94,8 @@ func TestShareOfLimits(t *testing.T) {
 	}
 }
 
-// A new consumer waits for what an older one has begun under its larger part. When the older one
-// has gone, the new one has all.
+// A new consumer waits for the items that an older one started under its larger share. It gets the full limit when the
+// older one exits.
 func TestLimitsComeAndGo(t *testing.T) {
 	for _, o := range []recipes.QueueOptions{{AtOnce: 4}, {PerSecond: 4}} {
 		inVirtualTime(t, func(t *testing.T, w *world) {
@@ -112,8 +112,8 @@ func TestLimitsComeAndGo(t *testing.T) {
 			g.consume(late, w, second, o, 1, 2*time.Second)
 			first.Wait()
 			g.mu.Lock()
-			if (o.AtOnce > 0 && g.most > 4) || g.busiest(time.Second) > 4 {
-				t.Errorf("%+v: %d at once, %d in a second", o, g.most, g.busiest(time.Second))
+			if (o.AtOnce > 0 && g.peak > 4) || g.busiest(time.Second) > 4 {
+				t.Errorf("%+v: %d at once, %d in a second", o, g.peak, g.busiest(time.Second))
 			}
 			g.began = nil
 			g.mu.Unlock()

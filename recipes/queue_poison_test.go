@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Each process that gets item 3 dies, with all that it has.
+// Every process that receives item 3 crashes, along with its other deliveries.
 func TestPoisonTakesNoNeighbours(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		o := recipes.QueueOptions{MaxAttempts: 3, TTL: 2 * time.Second}
@@ -46,7 +46,7 @@ func TestPoisonTakesNoNeighbours(t *testing.T) {
 	})
 }
 
-// A consumer that always has work makes room for a suspect, and takes nothing beside it.
+// A busy consumer drains to handle a suspect item in isolation.
 func TestSuspectAtABusyConsumer(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a")
@@ -223,7 +223,7 @@ func TestRollingDeploy(t *testing.T) {
 		defer deploy[any](p)()
 		time.Sleep(3 * time.Second)
 		if got := p.messages.String(); got != "1 two 3 13 5 " {
-			t.Errorf("beside an old build, the messages are %s", got)
+			t.Errorf("alongside an old build, the messages are %s", got)
 		}
 		second()
 		defer deploy[any](p)()

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A full store lets a queue be purged beside its consumer, and then be removed with all its keys.
+// On a full store, a queue can be purged while its consumer runs, and then deleted with all its keys.
 func TestQueuePurgeAndDelete(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		worker, _ := w.process(recipes.Options{})
@@ -31,7 +31,7 @@ func TestQueuePurgeAndDelete(t *testing.T) {
 		f.set(func(f *faults) { f.full = true })
 		admin := recipes.NewQueue[string](c, "a")
 		if err := admin.Delete(w.ctx); !errors.Is(err, recipes.ErrTaken) || must(q.Len(w.ctx)) != 152 {
-			t.Errorf("beside a consumer: %v", err)
+			t.Errorf("alongside a consumer: %v", err)
 		}
 		n, err := admin.Purge(w.ctx)
 		if i := must(q.Info(w.ctx)); n != 151 || err != nil || i.Taken != 1 || i.Dead != 2 ||
@@ -51,7 +51,7 @@ func TestQueuePurgeAndDelete(t *testing.T) {
 	})
 }
 
-// A purge that ends partway lets no item begin before those that it waits for.
+// An interrupted purge lets no item start before its dependencies.
 func TestQueuePurgeHalfWay(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a")
@@ -98,7 +98,7 @@ func TestQueueDeleteComesLate(t *testing.T) {
 	})
 }
 
-// No item waits for one that is known never to be done in its queue.
+// An item cannot depend on one that is known never to complete in its queue.
 func TestAfterKnownWrong(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a", recipes.QueueOptions{Window: time.Minute})
@@ -115,11 +115,11 @@ func TestAfterKnownWrong(t *testing.T) {
 			t.Fatal(err)
 		}
 		foreign := must(recipes.NewQueue[string](w.any, "b").Enqueue(w.ctx, "")).Ref
-		for name, says := range map[string]string{
+		for name, wantText := range map[string]string{
 			foreign: "of another queue", "removed": `removed item "removed"`, removed.Ref: "removed item",
 			"follower": "removed item", "dropped": "removed item",
 		} {
-			if _, err := enqueue("", done.Ref, name); !errors.Is(err, recipes.ErrOption) || !strings.Contains(err.Error(), says) {
+			if _, err := enqueue("", done.Ref, name); !errors.Is(err, recipes.ErrOption) || !strings.Contains(err.Error(), wantText) {
 				t.Errorf("after %s: %v", name, err)
 			}
 		}
@@ -132,7 +132,7 @@ func TestAfterKnownWrong(t *testing.T) {
 	})
 }
 
-// Stored limits bind consumers that run already and give none, and the lower limit wins.
+// Stored limits apply to running consumers that set none, and the lower limit wins.
 func TestStoredLimits(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a")
@@ -150,20 +150,20 @@ func TestStoredLimits(t *testing.T) {
 		}
 		for _, c := range []struct {
 			limits            recipes.QueueLimits
-			atOnce, perSecond int // the most that is seen
+			atOnce, perSecond int // the observed maximum
 		}{{recipes.QueueLimits{AtOnce: 1}, 1, 4}, {recipes.QueueLimits{PerSecond: 3}, 3, 3}, {recipes.QueueLimits{}, 0, 0}} {
 			if err := q.SetLimits(w.ctx, c.limits); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(2 * time.Second)
 			g.mu.Lock()
-			g.began, g.most = nil, 0
+			g.began, g.peak = nil, 0
 			g.mu.Unlock()
 			must(q.EnqueueAll(w.ctx, make([]int, 18)))
 			time.Sleep(10 * time.Second)
 			g.mu.Lock()
-			if (c.atOnce == 0 && g.most < 6) || (c.atOnce > 0 && (g.most > c.atOnce || g.busiest(time.Second) != c.perSecond)) || len(g.began) != 18 {
-				t.Errorf("%+v: %d at once, %d in a second, %d in all", c.limits, g.most, g.busiest(time.Second), len(g.began))
+			if (c.atOnce == 0 && g.peak < 6) || (c.atOnce > 0 && (g.peak > c.atOnce || g.busiest(time.Second) != c.perSecond)) || len(g.began) != 18 {
+				t.Errorf("%+v: %d at once, %d in a second, %d in all", c.limits, g.peak, g.busiest(time.Second), len(g.began))
 			}
 			g.mu.Unlock()
 			if i := must(q.Info(w.ctx)); i.Limits != c.limits || (c.limits.AtOnce == 1 && i.Consumers[1].IgnoresLimits) {

@@ -38,7 +38,7 @@ func TestQueueSettledInHandler(t *testing.T) {
 			return nil
 		})
 		if got := again.Load(); got != n {
-			t.Errorf("%d of %d items came again", got, n)
+			t.Errorf("%d of %d items were redelivered", got, n)
 		}
 	})
 }
@@ -89,7 +89,7 @@ func TestQueueLateSettle(t *testing.T) {
 		f.set(func(f *faults) { f.cut = true })
 		ds := must(qb.Receive(w.ctx, 3))
 		if late[0].Valid() || ctx.Err() == nil {
-			t.Error("two have one item")
+			t.Error("two consumers hold the same item")
 		}
 		f.heal()
 		for i, result := range []error{nil, errors.New("failed"), recipes.Reject("bad")} {
@@ -99,7 +99,7 @@ func TestQueueLateSettle(t *testing.T) {
 			}
 		}
 		if len(keysUnder(t, w.m.Client(), "done")) != 0 {
-			t.Error("a late OnAck was carried out")
+			t.Error("a late OnAck was applied")
 		}
 		for _, d := range ds {
 			if !d.Valid() {
@@ -178,10 +178,10 @@ func TestQueueSettledByOne(t *testing.T) {
 		id := must(q.Enqueue(w.ctx, 0)).ID
 		d := must(q.Receive(w.ctx, 1))[0]
 		d.OnAck(put("done", ""))
-		f.set(func(f *faults) { f.swallow = true })
+		f.set(func(f *faults) { f.dropNext = true })
 		settled := make(chan error)
 		go func() { settled <- d.Settle(nil) }()
-		synctest.Wait() // its first sending is lost, which nobody knows yet
+		synctest.Wait() // its first request is lost, but has not timed out yet
 		if err := recipes.NewQueue[int](w.any, "a").Remove(w.ctx, id); !errors.Is(err, recipes.ErrTaken) {
 			t.Errorf("removed meanwhile: %v", err)
 		}
@@ -189,7 +189,7 @@ func TestQueueSettledByOne(t *testing.T) {
 			t.Errorf("settled meanwhile: %v", err)
 		}
 		if err := <-settled; err != nil || len(keysUnder(t, w.m.Client(), "done")) != 1 {
-			t.Errorf("%v, and what OnAck added was not carried out", err)
+			t.Errorf("%v, and what OnAck added was not applied", err)
 		}
 	})
 }

@@ -114,7 +114,7 @@ func TestQueueTakenAfterTheChoice(t *testing.T) {
 		f.set(func(f *faults) { f.hang = nth(2) }) // the first makes it a consumer
 		go func() {
 			if ds, err := qa.Receive(ctx, 6); err == nil {
-				t.Errorf("%d items were taken from the one who has them", len(ds))
+				t.Errorf("%d items were taken from their holder", len(ds))
 			}
 		}()
 		time.Sleep(time.Second)

@@ -16,7 +16,7 @@ import (
 
 const queueKeys = "/quorate/v1/queue/"
 
-// collect consumes until n items came, and returns them in their order.
+// collect consumes n items, and returns them in delivery order.
 func collect[T any](w *world, q *recipes.Queue[T], n int) (got []*recipes.Delivery[T]) {
 	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 	defer cancel()
@@ -73,7 +73,7 @@ func TestQueueTooLarge(t *testing.T) {
 	})
 }
 
-// Queues of different names never meet: etcd's own "q" eats the items of "q2".
+// Queues with different names never collide. In etcd's own recipe, "q" consumes the items of "q2".
 func TestQueueNames(t *testing.T) {
 	names := []string{"q", "q2", "q/i", "q/", "/q", "q%2Fi", "..", "ü"}
 	inVirtualTime(t, func(t *testing.T, w *world) {
@@ -151,8 +151,7 @@ func TestQueueTakeUnanswered(t *testing.T) {
 	})
 }
 
-// An enqueue of which the response is lost is reported as such, and not repeated; with an ID it is, and there is still
-// one item.
+// An enqueue whose response is lost reports an unknown outcome. With an ID it is retried, and adds only one item.
 func TestQueueEnqueueUnanswered(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -214,11 +213,11 @@ func TestQueueVerdicts(t *testing.T) {
 			must(q.Enqueue(w.ctx, v, recipes.ItemOptions{ID: v}))
 		}
 		began := time.Now()
-		var story []string
+		var history []string
 		ctx, cancel := context.WithTimeout(w.ctx, 5*time.Minute)
 		defer cancel()
 		q.Consume(ctx, 1, func(ctx context.Context, d *recipes.Delivery[string]) error {
-			story = append(story, fmt.Sprintf("%v %s %d", time.Since(began).Round(time.Second), d.Value, d.Attempt))
+			history = append(history, fmt.Sprintf("%v %s %d", time.Since(began).Round(time.Second), d.Value, d.Attempt))
 			switch d.Value {
 			case "later":
 				if time.Since(began) < time.Minute {
@@ -232,8 +231,8 @@ func TestQueueVerdicts(t *testing.T) {
 			return nil
 		})
 		want := []string{"0s done 1", "0s later 1", "0s fails 1", "0s rejected 1", "10s fails 2", "25s later 1", "30s fails 3", "50s later 1", "1m15s later 1"}
-		if !slices.Equal(story, want) {
-			t.Errorf("got  %q\nwant %q", story, want)
+		if !slices.Equal(history, want) {
+			t.Errorf("got  %q\nwant %q", history, want)
 		}
 		dead := must(q.DeadLetters(w.ctx, 10))
 		if len(dead) != 2 || dead[0].ID != "fails" || dead[0].Why != "no luck" ||
@@ -299,7 +298,7 @@ func TestQueueDeadLetters(t *testing.T) {
 			t.Errorf("requeued: %v", got)
 		}
 		c.Close(w.ctx)
-		if ks := keysUnder(t, w.m.Client(), queueKeys); len(ks) != 1 || !strings.Contains(ks[0], "/removed/") { // which ends with the window
+		if ks := keysUnder(t, w.m.Client(), queueKeys); len(ks) != 1 || !strings.Contains(ks[0], "/removed/") { // the marker expires with the window
 			t.Errorf("left: %v", ks)
 		}
 	})
@@ -331,7 +330,7 @@ func TestQueueOnAck(t *testing.T) {
 			t.Errorf("dead letters: %+v", dead)
 		}
 		if len(keysUnder(t, w.m.Client(), "x")) != 0 || must(q.Len(w.ctx)) != 0 {
-			t.Error("refused operations were carried out, or an item is left")
+			t.Error("rejected operations were applied, or an item is left")
 		}
 	})
 }

@@ -17,7 +17,7 @@ func secondRefused(f *faults, do func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- do() }()
 	synctest.Wait() // it is about to be sent again
-	f.set(func(f *faults) { f.refuse = true })
+	f.set(func(f *faults) { f.rejectNext = true })
 	return <-done
 }
 
@@ -32,7 +32,7 @@ func TestQueueEnqueueRefusedLater(t *testing.T) {
 			return err
 		})
 		if n := must(q.Len(w.ctx)); n != 1 || !errors.Is(err, recipes.ErrUnknownOutcome) {
-			t.Errorf("%d items, and the caller was told: %v", n, err)
+			t.Errorf("%d items, and the call returned %v", n, err)
 		}
 	})
 }
@@ -46,7 +46,7 @@ func TestQueueSettleRefusedLater(t *testing.T) {
 		d := must(q.Receive(w.ctx, 1))[0]
 		err := secondRefused(f, func() error { return d.Settle(nil) })
 		if n := must(q.Len(w.ctx)); n != 0 || !errors.Is(err, recipes.ErrUnknownOutcome) {
-			t.Errorf("%d items, and the caller was told: %v", n, err)
+			t.Errorf("%d items, and the call returned %v", n, err)
 		}
 	})
 }
@@ -59,7 +59,7 @@ func TestQueueRetryIntoLastSlot(t *testing.T) {
 		f.set(func(f *faults) { f.lostReply = nth(1) })
 		rs, err := q.EnqueueAll(w.ctx, []int{1, 2}, recipes.ItemOptions{ID: "x"})
 		if n := must(q.Len(w.ctx)); n != 2 || err != nil || len(rs) != 2 || rs[0].Duplicate || rs[1].Duplicate {
-			t.Errorf("%d items, and the caller was told: %+v, %v", n, rs, err)
+			t.Errorf("%d items, and the call returned %+v, %v", n, rs, err)
 		}
 	})
 }
@@ -109,7 +109,7 @@ func TestQueueEventuallySettled(t *testing.T) {
 		for lost := false; !lost; time.Sleep(time.Millisecond) {
 			f.set(func(f *faults) {
 				lost = f.lateOnce && f.late == nil
-				f.refuse = lost
+				f.rejectNext = lost
 			})
 		}
 		time.Sleep(5 * time.Second)
@@ -119,8 +119,7 @@ func TestQueueEventuallySettled(t *testing.T) {
 	})
 }
 
-// An ID is remembered for its whole window from when its item got in, however long
-// that took.
+// An ID's window starts when its item is stored, however long the enqueue took.
 func TestQueueWindowAfterOutage(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -143,7 +142,7 @@ func TestQueueLostRequests(t *testing.T) {
 		q := recipes.NewQueue[string](c, "a")
 		read := func(f *faults, lost bool) { f.noReads = lost }
 		grant := func(f *faults, lost bool) { f.noGrants = lost }
-		write := func(f *faults, lost bool) { f.swallow = lost }
+		write := func(f *faults, lost bool) { f.dropNext = lost }
 		for _, tc := range []struct {
 			name string
 			lose func(f *faults, lost bool)

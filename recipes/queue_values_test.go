@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// What NewQueue recommends for values that JSON would change keeps them whole.
+// The types that NewQueue recommends preserve values that JSON would alter.
 func TestQueueValuesRoundTrip(t *testing.T) {
 	type file struct {
 		Name  []byte

@@ -57,8 +57,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// Whatever the text is, the response is an address that stays as it is when it is read again, or a cause and what to
-// write.
+// Any input yields either an address that parses to itself, or an error with a cause and advice.
 func TestAnyAddress(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	parts := []string{

@@ -62,7 +62,7 @@ func TestSetMetadataIsPaced(t *testing.T) {
 				writes.Add(1)
 			}
 		}()
-		stands := func(want string) {
+		wantProgress := func(want string) {
 			t.Helper()
 			synctest.Wait()
 			list, _ := c.Service("mail").List()
@@ -78,19 +78,20 @@ func TestSetMetadataIsPaced(t *testing.T) {
 			check(t, r.SetMetadata("progress", fmt.Sprint(i)))
 			time.Sleep(time.Millisecond)
 		}
-		if n, most := writes.Load(), int64(time.Since(began)/time.Second)+2; n > most || n < most-4 { // one is the registration after the revocation
+		// One write is the registration after the revocation.
+		if n, maxWrites := writes.Load(), int64(time.Since(began)/time.Second)+2; n > maxWrites || n < maxWrites-4 {
 			t.Errorf("%d writes in %v", n, time.Since(began))
 		}
 		time.Sleep(time.Second)
-		stands("9999")
+		wantProgress("9999")
 
 		check(t, r.SetMetadata("progress", "x"))
 		check(t, r.SetMetadata("progress", "y"))
-		check(t, r.Update(w.ctx, weigh(2))) // takes it along
-		stands("y")
+		check(t, r.Update(w.ctx, weigh(2))) // flushes the metadata
+		wantProgress("y")
 		check(t, r.SetMetadata("progress", ""))
 		check(t, r.Wait(w.ctx))
-		stands("")
+		wantProgress("")
 		if _, ok := r.Instance().Metadata["progress"]; ok {
 			t.Error("an empty value is kept")
 		}
@@ -108,7 +109,7 @@ func TestSetMetadataIsPaced(t *testing.T) {
 	})
 }
 
-// Every key is the work of one instance, whoever asks; and few keys move when one goes.
+// All processes agree on each key's owner, and few keys move when an instance leaves.
 func TestAssignAgrees(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
@@ -122,18 +123,18 @@ func TestAssignAgrees(t *testing.T) {
 			}
 			last = must(a.Register(w.ctx, in))
 		}
-		sick := mail("sick")
-		sick.NotServing = true
-		must(a.Register(w.ctx, sick))
+		unhealthy := mail("sick")
+		unhealthy.NotServing = true
+		must(a.Register(w.ctx, unhealthy))
 		one, two := a.Service("mail", recipes.ServiceOptions{Zone: "z0"}), b.Service("mail", recipes.ServiceOptions{Zone: "z1"})
-		whose, count := map[string]string{}, map[string]int{}
+		owners, count := map[string]string{}, map[string]int{}
 		for i := range 1000 {
 			key := fmt.Sprint("source-", i)
 			x, y := must(one.Assign(key)), must(two.Assign(key))
 			if x.ID != y.ID {
-				t.Fatalf("%s is the work of %s, and of %s", key, x.ID, y.ID)
+				t.Fatalf("%s is assigned to both %s and %s", key, x.ID, y.ID)
 			}
-			whose[key] = x.ID
+			owners[key] = x.ID
 			count[x.ID]++
 		}
 		for id, n := range count {
@@ -141,18 +142,18 @@ func TestAssignAgrees(t *testing.T) {
 				t.Errorf("%s has %d keys of 1,000", id, n)
 			}
 		}
-		if len(count) != 10 || whose["source-0"] != "m3" { // builds of different versions must agree
-			t.Errorf("%d have work, source-0 is that of %s", len(count), whose["source-0"])
+		if len(count) != 10 || owners["source-0"] != "m3" { // builds of different versions must agree
+			t.Errorf("%d instances own keys; source-0 belongs to %s", len(count), owners["source-0"])
 		}
 		check(t, last.Close(w.ctx))
 		synctest.Wait()
-		for key, id := range whose {
+		for key, id := range owners {
 			if now := must(two.Assign(key)).ID; (id != "m9" && now != id) || now == "m9" {
-				t.Fatalf("m9 went, and %s moved from %s to %s", key, id, now)
+				t.Fatalf("m9 left, and %s moved from %s to %s", key, id, now)
 			}
 		}
 		if _, err := a.Service("nobody").Assign("x"); !errors.Is(err, recipes.ErrNoInstance) {
-			t.Errorf("work for nobody: %v", err)
+			t.Errorf("without instances: %v", err)
 		}
 	})
 }

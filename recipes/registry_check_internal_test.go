@@ -2,7 +2,7 @@ package recipes
 
 import "testing"
 
-// Probes (+ and -) and what they come to: S serving, . not.
+// Probe results (+ and -) map to states: S is serving, and a dot is not.
 func TestHealthVerdicts(t *testing.T) {
 	for _, x := range []struct {
 		fail, succeed int

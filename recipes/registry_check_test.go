@@ -67,29 +67,29 @@ func TestCheck(t *testing.T) {
 func TestCheckThatHangs(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
-		var asked atomic.Int32
+		var probes atomic.Int32
 		hang := make(chan struct{})
 		r := must(c.Register(w.ctx, mail("a"), recipes.RegisterOptions{Check: &recipes.Check{Probe: func(context.Context) error {
-			if asked.Add(1) == 2 {
+			if probes.Add(1) == 2 {
 				<-hang
 			}
 			return nil
 		}}}))
 		time.Sleep(time.Second)
 		if r.Instance().NotServing {
-			t.Error("it does not serve although it is well")
+			t.Error("a healthy instance is not serving")
 		}
 		time.Sleep(10 * time.Second)
 		if !r.Instance().NotServing {
-			t.Error("it serves although three probes were not answered")
+			t.Error("still serving after three probes timed out")
 		}
-		if n := asked.Load(); n != 2 {
-			t.Errorf("asked %d times, want no other probe beside the one that hangs", n)
+		if n := probes.Load(); n != 2 {
+			t.Errorf("%d probes, want no new one while one hangs", n)
 		}
 		close(hang)
 		time.Sleep(3 * time.Second)
 		if r.Instance().NotServing {
-			t.Error("it does not serve although it is well again")
+			t.Error("a recovered instance is not serving")
 		}
 	})
 }

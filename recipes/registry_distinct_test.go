@@ -14,8 +14,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Machines that share a name are listed one by one, whoever registers first, and a machine that
-// starts again is no other machine.
+// Machines that share a name are listed separately, in any order of registration. A restarted machine is listed once.
 func TestDistinct(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		register := func(node, id string) *recipes.Registration {
@@ -31,7 +30,7 @@ func TestDistinct(t *testing.T) {
 			return ids
 		}
 		register("1f", "pi")
-		register("1f", "pi") // again, while the lease of its former process stands
+		register("1f", "pi") // restarted, while its previous lease is alive
 		register("2f", "box2")
 		register("", "pi") // of an older version, or without a node
 		if got := ids(); !slices.Equal(got, []string{"box2", "pi"}) {
@@ -67,7 +66,7 @@ func keyOf(w *world, service, id string) string {
 	return ""
 }
 
-// Where the cluster has several machines, localhost is another one on each.
+// In a cluster of several machines, localhost is ambiguous.
 func TestRegisterLocalhost(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		for machines, want := range map[int]error{1: nil, 3: recipes.ErrInstance} {
@@ -93,10 +92,10 @@ func TestWhyCheckFails(t *testing.T) {
 		var events []recipes.Event
 		c, _ := w.process(recipes.Options{Notify: func(e recipes.Event) { events = append(events, e) }})
 		var tries atomic.Int32
-		var well atomic.Bool
+		var healthy atomic.Bool
 		must(c.Register(w.ctx, mail("a"), recipes.RegisterOptions{Check: &recipes.Check{Probe: func(context.Context) error {
 			n := tries.Add(1)
-			if well.Load() {
+			if healthy.Load() {
 				return nil
 			}
 			return fmt.Errorf("try %d: no paper\xff%s", n, strings.Repeat("x", 300))
@@ -120,10 +119,10 @@ func TestWhyCheckFails(t *testing.T) {
 		if got := why(); !strings.HasPrefix(got, "try 21:") {
 			t.Errorf("after a minute others see %q", got)
 		}
-		well.Store(true)
+		healthy.Store(true)
 		time.Sleep(4 * time.Second)
 		if got := why(); got != "" {
-			t.Errorf("while it is well others see %q", got)
+			t.Errorf("while it is healthy, readers see %q", got)
 		}
 		types := ""
 		for _, e := range events {

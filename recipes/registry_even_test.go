@@ -48,8 +48,7 @@ func shares(want ...int) func(map[string]string) bool {
 	}
 }
 
-// Instances come and go, also by crashes. In the end nobody has two keys more than another, and no
-// key ever has two of them.
+// Instances join, leave and crash. The final shares differ by at most one key, and no key ever has two owners.
 func TestEvenShares(t *testing.T) {
 	testenv.Long(t)
 	nodetest.Virtual(t, 10, func(t *testing.T, v *nodetest.VirtualNode) {

@@ -28,7 +28,7 @@ func TestRegistrationOutlivesElection(t *testing.T) {
 		time.Sleep(time.Second)
 		check(t, r.Wait(w.ctx))
 		if now := w.leaseOf(mailKeys); now == lease {
-			t.Errorf("it still stands on lease %x, whose session is lost", now)
+			t.Errorf("still attached to lease %x, whose session is lost", now)
 		}
 	})
 }
@@ -39,7 +39,7 @@ func TestRegistrationLeavesLostWrite(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: 3 * time.Second})
 		r := must(c.Register(w.ctx, mail("a")))
-		f.set(func(f *faults) { f.swallow, f.noReads = true, true })
+		f.set(func(f *faults) { f.dropNext, f.noReads = true, true })
 		ctx, cancel := context.WithTimeout(w.ctx, 2600*time.Millisecond)
 		defer cancel()
 		if err := r.Update(ctx, weigh(2)); err == nil {
@@ -49,7 +49,7 @@ func TestRegistrationLeavesLostWrite(t *testing.T) {
 		f.set(func(f *faults) { f.noReads = false })
 		time.Sleep(500 * time.Millisecond)
 		if ws := w.weights(); len(ws) != 1 || ws[0] != "2" {
-			t.Errorf("half a second after the election %v stands there, want the weight 2 alone", ws)
+			t.Errorf("weights half a second after the election: %v, want only 2", ws)
 		}
 	})
 }

@@ -43,7 +43,7 @@ func many(n int) (all []Instance) {
 	return all
 }
 
-// shares is what part of many picks each instance gets.
+// shares returns the fraction of picks that each instance gets.
 func shares(t *testing.T, s *Service, p Policy) map[string]float64 {
 	t.Helper()
 	const picks = 60_000
@@ -71,7 +71,7 @@ func TestPickShares(t *testing.T) {
 		"round-robin": third,
 		"random":      third,
 		"weighted":    {"a": 1. / 6, "b": 2. / 6, "c": 3. / 6},
-		// Nobody has work, so of each two the heavier one is taken.
+		// All are idle, so the heavier of each pair is picked.
 		"least-loaded": {"b": 1. / 3, "c": 2. / 3},
 	} {
 		got := shares(t, serviceOf("", trio...), policies[name])
@@ -109,7 +109,7 @@ func TestPickLeastLoaded(t *testing.T) {
 		under = append(under, p)
 	}
 	if n["a"] < 95 || n["a"] > 105 {
-		t.Errorf("under way: %v, want 100 and 300", n)
+		t.Errorf("in flight: %v, want 100 and 300", n)
 	}
 	for _, p := range under {
 		if p.ID == "b" {
@@ -157,12 +157,12 @@ func TestLoadOutlastsUpdate(t *testing.T) {
 	for i, key := range []string{"0.1", "5.1", "5.1"} {
 		put(key, int64(i+2))
 		if n := s.cache.Load().Data.records[0].use.load.Load(); n != 1 {
-			t.Errorf("after update %d: %d under way, want 1", i, n)
+			t.Errorf("after update %d: %d in flight, want 1", i, n)
 		}
 	}
 	p.Done()
 	if n := s.cache.Load().Data.records[0].use.load.Load(); n != 0 {
-		t.Errorf("%d under way, want none", n)
+		t.Errorf("%d in flight, want none", n)
 	}
 }
 
@@ -236,7 +236,7 @@ func TestBurstOfChanges(t *testing.T) {
 	})
 }
 
-// BenchmarkChange is what a change of one instance costs a reader of many.
+// BenchmarkChange measures the cost of one instance's change to a reader of a large service.
 func BenchmarkChange(b *testing.B) {
 	for _, n := range sizes {
 		s := serviceOf("", many(n)...)

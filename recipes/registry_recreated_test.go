@@ -25,13 +25,13 @@ func TestFirstReadRefused(t *testing.T) {
 		f.set(refuse)
 		time.AfterFunc(300*time.Millisecond, f.heal)
 		if list, fresh := b.Service("mail").List(); len(list) != 1 || fresh.Err != nil {
-			t.Errorf("the first read was refused for a moment: %v, %+v", list, fresh)
+			t.Errorf("the first read was rejected for a moment: %v, %+v", list, fresh)
 		}
 		c, f := w.process(recipes.Options{})
 		f.set(refuse)
 		began := time.Now()
 		if list, fresh := c.Service("mail").List(); len(list) != 0 || !errors.Is(fresh.Err, recipes.ErrNoQuorum) || fresh.StaleSince.IsZero() {
-			t.Errorf("refused all the time: %v, %+v", list, fresh)
+			t.Errorf("rejected all the time: %v, %+v", list, fresh)
 		}
 		if took := time.Since(began); took != time.Second {
 			t.Errorf("the first read waited for %v", took)
@@ -44,10 +44,10 @@ func TestFirstReadRefused(t *testing.T) {
 func TestServiceOfNewCluster(t *testing.T) {
 	dir := t.TempDir()
 	inVirtualTime(t, func(t *testing.T, w *world) {
-		clusterReplaced := w.newCluster(dir)
-		a, moveA := clusterReplaced.process(20 * time.Second)
-		b, _ := clusterReplaced.process(0) // it does not come back
-		reader, moveReader := clusterReplaced.process(2 * time.Second)
+		recreated := w.newCluster(dir)
+		a, moveA := recreated.process(20 * time.Second)
+		b, _ := recreated.process(0) // it does not come back
+		reader, moveReader := recreated.process(2 * time.Second)
 		must(a.Register(w.ctx, mail("a")))
 		must(b.Register(w.ctx, mail("b")))
 		must(reader.Register(w.ctx, recipes.Instance{Service: "web", ID: "r", Addr: "r:1"})) // so that it notices first
@@ -55,11 +55,11 @@ func TestServiceOfNewCluster(t *testing.T) {
 		s.List()
 		moveA()
 		moveReader()
-		changed, stale := time.Now(), false
-		for time.Since(changed) < 30*time.Second {
+		movedAt, stale := time.Now(), false
+		for time.Since(movedAt) < 30*time.Second {
 			list, fresh := s.List()
 			if len(list) == 0 || list[0].ID != "a" {
-				t.Fatalf("%v after the move: %v, %+v", time.Since(changed), list, fresh)
+				t.Fatalf("%v after the move: %v, %+v", time.Since(movedAt), list, fresh)
 			}
 			if _, err := s.Pick(recipes.Random); err != nil {
 				t.Fatal(err)
@@ -70,7 +70,7 @@ func TestServiceOfNewCluster(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		if !stale {
-			t.Error("nobody was told that the list is of the cluster before")
+			t.Error("the list was never marked as coming from the previous cluster")
 		}
 		if list, fresh := s.List(); len(list) != 1 || fresh.Err != nil || !fresh.StaleSince.IsZero() {
 			t.Errorf("in the end: %v, %+v", list, fresh)
@@ -83,8 +83,8 @@ func TestServiceOfNewCluster(t *testing.T) {
 func TestSettingOfNewCluster(t *testing.T) {
 	dir := t.TempDir()
 	inVirtualTime(t, func(t *testing.T, w *world) {
-		clusterReplaced := w.newCluster(dir)
-		c, move := clusterReplaced.process(0)
+		recreated := w.newCluster(dir)
+		c, move := recreated.process(0)
 		s := setting.New(c, "limits", -1)
 		backup := map[string]string{}
 		for i := range 3 {
@@ -105,9 +105,9 @@ func TestSettingOfNewCluster(t *testing.T) {
 		})
 		time.Sleep(time.Second)
 		move()
-		for changed := time.Now(); time.Since(changed) < 30*time.Second; time.Sleep(10 * time.Millisecond) {
+		for movedAt := time.Now(); time.Since(movedAt) < 30*time.Second; time.Sleep(10 * time.Millisecond) {
 			if now, _ := s.Now(); now.Value != 12 || now.Number != 3 {
-				t.Fatalf("%v after the move: %+v", time.Since(changed), now)
+				t.Fatalf("%v after the move: %+v", time.Since(movedAt), now)
 			}
 		}
 		if fresh := s.Fresh(); fresh.Err != nil || fresh.Revision > 50 {
@@ -120,7 +120,7 @@ func TestSettingOfNewCluster(t *testing.T) {
 			t.Errorf("an update of a value that the cluster does not have: %v", err)
 		}
 		for k, v := range backup {
-			must(clusterReplaced.m.Client().Put(w.ctx, k, v))
+			must(recreated.m.Client().Put(w.ctx, k, v))
 		}
 		time.Sleep(time.Second)
 		if s.Load() != 11 || !slices.Equal(applied, []int{12, 11}) {
@@ -131,18 +131,19 @@ func TestSettingOfNewCluster(t *testing.T) {
 	})
 }
 
-// After the cluster was recreated, agents that live register again one after the other. The first of them are not all.
+// After the cluster is recreated, live agents register again one by one. The first few must not be mistaken for the
+// full set.
 func TestAppliedInNewCluster(t *testing.T) {
 	dir := t.TempDir()
 	inVirtualTime(t, func(t *testing.T, w *world) {
-		clusterReplaced := w.newCluster(dir)
-		controller, move := clusterReplaced.process(0)
+		recreated := w.newCluster(dir)
+		controller, move := recreated.process(0)
 		s, agents := setting.New(controller, "limits", 0), controller.Service("agents")
 		ctx, stop := context.WithCancel(w.ctx)
 		var applying sync.WaitGroup
 		var moves []func()
 		for _, id := range []string{"a", "b"} {
-			c, move := clusterReplaced.process(0)
+			c, move := recreated.process(0)
 			moves = append(moves, move)
 			me := must(c.Register(w.ctx, recipes.Instance{Service: "agents", ID: id, Addr: recipes.NoAddr}))
 			applying.Go(func() {

@@ -41,7 +41,7 @@ func (w *world) leaseOf(prefix string) clientv3.LeaseID {
 	return clientv3.LeaseID(kvs[0].Lease)
 }
 
-// What one process registers, updates and closes, another sees at once.
+// Other processes see registrations, updates and deregistrations immediately.
 func TestRegister(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
@@ -88,14 +88,13 @@ func TestRegister(t *testing.T) {
 	})
 }
 
-// The most repeated faults of registries, one after the other: the lease ends,
-// the key is deleted, the payload has changed since. Every time the instance is
-// back at once, as it is declared now.
+// The common registry faults, in sequence: the lease expires, the key is deleted, the payload has changed. Each time
+// the instance is restored immediately, with its current declaration.
 func TestRegisteredAgain(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		r := must(c.Register(w.ctx, mail("a")))
-		for i, harm := range []func(){
+		for i, injectFault := range []func(){
 			func() { must(w.m.Client().Revoke(w.ctx, w.leaseOf(mailKeys))) },
 			func() { must(w.m.Client().Delete(w.ctx, mailKeys, clientv3.WithPrefix())) },
 			func() { must(w.m.Client().Revoke(w.ctx, w.leaseOf(mailKeys))) },
@@ -103,10 +102,10 @@ func TestRegisteredAgain(t *testing.T) {
 			if err := r.Update(w.ctx, weigh(i+2)); err != nil {
 				t.Fatal(err)
 			}
-			harm()
+			injectFault()
 			time.Sleep(200 * time.Millisecond)
 			if ws := w.weights(); len(ws) != 1 || ws[0] != fmt.Sprint(i+2) {
-				t.Errorf("after harm %d: weights %v", i, ws)
+				t.Errorf("after fault %d: weights %v", i, ws)
 			}
 		}
 	})
@@ -121,12 +120,12 @@ func TestRegisteredAfterOutage(t *testing.T) {
 		f.set(func(f *faults) { f.cut = true })
 		time.Sleep(10 * time.Minute)
 		if ws := w.weights(); len(ws) != 0 {
-			t.Errorf("cut off for ten minutes and still there: %v", ws)
+			t.Errorf("partitioned for ten minutes and still there: %v", ws)
 		}
 		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
 		defer cancel()
 		if err := r.Update(ctx, weigh(2)); !errors.Is(err, recipes.ErrNoQuorum) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("update while cut off: %v", err)
+			t.Errorf("update while partitioned: %v", err)
 		}
 		f.heal()
 		if err := r.Wait(w.ctx); err != nil {
@@ -264,7 +263,7 @@ func TestCloseIsPermanent(t *testing.T) {
 func TestClosedAfterRefusal(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
-		f.set(func(f *faults) { f.refuse = true })
+		f.set(func(f *faults) { f.rejectNext = true })
 		r := must(c.Register(w.ctx, mail("a"), recipes.RegisterOptions{NoWait: true}))
 		time.Sleep(time.Second)
 		if err := r.Wait(w.ctx); err != nil || len(keysUnder(t, w.m.Client(), mailKeys)) != 1 {
@@ -279,9 +278,8 @@ func TestClosedAfterRefusal(t *testing.T) {
 	})
 }
 
-// The session is lost, and its lease lives on for a while. Neither the first put,
-// which comes late, nor what it had put shows an old payload again, though nothing
-// that is sent after the new registration gets through, and its lease ends too.
+// The session is lost while its lease is still alive. Neither the delayed first put nor its key exposes an old payload
+// again, even if all requests after the new registration are lost and its lease expires too.
 func TestOldPayloadStaysAway(t *testing.T) {
 	for name, isLate := range map[string]bool{"late put": true, "new lease ends": false} {
 		t.Run(name, func(t *testing.T) {
@@ -332,24 +330,24 @@ func TestMoveWithoutGap(t *testing.T) {
 		f.heal()
 		time.Sleep(5 * time.Second)
 		if w.leaseOf(mailKeys) == lease {
-			t.Fatal("it stands where it stood")
+			t.Fatal("the registration did not move")
 		}
-		stand, rev := 1, int64(0)
+		liveKeys, rev := 1, int64(0)
 		for len(ch) > 0 {
 			for _, e := range (<-ch).Events {
-				if stand == 0 && e.Kv.ModRevision != rev {
+				if liveKeys == 0 && e.Kv.ModRevision != rev {
 					t.Errorf("gone at revision %d", rev)
 				}
 				rev = e.Kv.ModRevision
 				if e.Type == clientv3.EventTypePut {
-					stand++
+					liveKeys++
 				} else {
-					stand--
+					liveKeys--
 				}
 			}
 		}
-		if stand != 1 {
-			t.Errorf("%d keys stand", stand)
+		if liveKeys != 1 {
+			t.Errorf("%d keys exist", liveKeys)
 		}
 	})
 }
@@ -360,8 +358,7 @@ func canceled() context.Context {
 	return ctx
 }
 
-// Update never takes the instance away, not for one revision; of many in quick
-// succession few are written.
+// Update never removes the instance, even for one revision. Rapid updates are coalesced.
 func TestUpdateWithoutGap(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -416,7 +413,7 @@ func TestGoneInTime(t *testing.T) {
 	}
 }
 
-// What others cannot use is rejected, with what to do.
+// An unusable instance is rejected with advice.
 func TestInstanceRefused(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
@@ -457,7 +454,7 @@ func TestInstanceRefused(t *testing.T) {
 			}
 		}
 		if in := r.Instance(); in.Addr != "10.0.0.1:25" {
-			t.Errorf("after refused updates: %v", in)
+			t.Errorf("after rejected updates: %v", in)
 		}
 	})
 }

@@ -46,7 +46,7 @@ func (d *assignmentLog) begin(who, key string) (end func()) {
 	}
 }
 
-// until waits until who works on what is as wanted.
+// until waits for the wanted assignment.
 func (d *assignmentLog) until(what string, ok func(now map[string]string) bool) {
 	d.t.Helper()
 	for range 600 {
@@ -215,7 +215,7 @@ func TestRunAssignedClosed(t *testing.T) {
 		go run()
 		time.Sleep(time.Second)
 		if !handlerCtx.Load() {
-			t.Error("it does not work")
+			t.Error("the work is not running")
 		}
 		check(t, c.Close(w.ctx))
 		if err := <-ended; handlerCtx.Load() || !errors.Is(err, recipes.ErrClosed) {
@@ -228,21 +228,21 @@ func TestRunAssignedClosed(t *testing.T) {
 	})
 }
 
-// A panic of keys is the caller's, and leaves nothing running.
+// A panic in keys propagates to the caller, and leaves nothing running.
 func TestRunAssignedKeysPanic(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})
 		me := must(c.Register(w.ctx, recipes.Instance{Service: "collectors", Addr: recipes.NoAddr}))
 		var handlerCtx atomic.Bool
-		asked := 0
+		keysCalls := 0
 		defer func() {
 			if why := recover(); why != "no more keys" || handlerCtx.Load() {
 				t.Errorf("recovered %v, working %v", why, handlerCtx.Load())
 			}
 		}()
 		me.RunAssigned(w.ctx, func(yield func(string) bool) {
-			asked++
-			if asked > 3 {
+			keysCalls++
+			if keysCalls > 3 {
 				panic("no more keys")
 			}
 			yield("a")
@@ -255,7 +255,7 @@ func TestRunAssignedKeysPanic(t *testing.T) {
 	})
 }
 
-// Through crashes and all faults no key has two instances, and afterwards each has one that lives.
+// Under crashes and all faults no key has two owners, and afterwards each has a live one.
 func TestRunAssignedThroughFaults(t *testing.T) {
 	keys := []string{"a", "b", "c", "d", "e", "f", "g", "h"}
 	nodetest.Virtual(t, testenv.Cases(12), func(t *testing.T, v *nodetest.VirtualNode) {
@@ -319,11 +319,11 @@ func TestRunAssignedThrottlesKeyPolls(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 		})
-		asked := 0
-		me.RunAssigned(ctx, func(func(string) bool) { asked++ }, nil)
+		keysCalls := 0
+		me.RunAssigned(ctx, func(func(string) bool) { keysCalls++ }, nil)
 		b.Wait()
-		if asked < 10 || asked > 15 {
-			t.Errorf("asked for the keys %d times in ten seconds", asked)
+		if keysCalls < 10 || keysCalls > 15 {
+			t.Errorf("asked for the keys %d times in ten seconds", keysCalls)
 		}
 	})
 }

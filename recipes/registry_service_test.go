@@ -30,7 +30,7 @@ func TestCacheSurvivesOutage(t *testing.T) {
 		time.Sleep(time.Minute)
 		list, fresh := s.List()
 		if len(list) != 1 || fresh.Err == nil || fresh.Revision != before.Revision || fresh.StaleSince.Sub(cut).Abs() > time.Second {
-			t.Errorf("cut off at %v: %v, %+v", cut, list, fresh)
+			t.Errorf("partitioned at %v: %v, %+v", cut, list, fresh)
 		}
 		if _, err := s.Pick(recipes.RoundRobin); err != nil {
 			t.Error(err)
@@ -63,7 +63,7 @@ func TestCacheFromDisk(t *testing.T) {
 		c, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { f.cut = true })
 		if list, fresh := c.Service("mail").List(); len(list) != 0 || fresh.Err == nil {
-			t.Errorf("with nobody to ask: %v, %+v", list, fresh)
+			t.Errorf("with no reachable member: %v, %+v", list, fresh)
 		}
 	})
 }
@@ -80,26 +80,26 @@ func TestCacheSurvivesIdleClose(t *testing.T) {
 			time.Sleep(50 * time.Second)
 			s.List()
 		}
-		if f.open() != 1 || f.opened != 1 {
-			t.Errorf("%d watches are open, %d were opened", f.open(), f.opened)
+		if f.openWatches() != 1 || f.opened != 1 {
+			t.Errorf("%d watches are open, %d were opened", f.openWatches(), f.opened)
 		}
 		time.Sleep(3 * time.Minute)
-		if f.open() != 0 {
-			t.Errorf("%d watches are open for a service that nobody reads", f.open())
+		if f.openWatches() != 0 {
+			t.Errorf("%d watches are open for a service that nobody reads", f.openWatches())
 		}
 		f.set(func(f *faults) { f.cut = true })
 		if list, fresh := s.List(); len(list) != 1 || fresh.Err == nil {
-			t.Errorf("opened again without a cluster: %v, %+v", list, fresh)
+			t.Errorf("reopened without a cluster: %v, %+v", list, fresh)
 		}
 		f.heal()
 		time.Sleep(2 * time.Second)
 		if list, fresh := s.List(); len(list) != 1 || fresh.Err != nil {
-			t.Errorf("opened again: %v, %+v", list, fresh)
+			t.Errorf("reopened: %v, %+v", list, fresh)
 		}
 	})
 }
 
-// The disk of the member that is asked is behind what the cache has shown.
+// The member's local data is older than what the cache has already returned.
 func TestCacheNewerThanDisk(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
@@ -120,19 +120,19 @@ func TestCacheNewerThanDisk(t *testing.T) {
 	})
 }
 
-// Services that were looked at once leave nothing behind.
+// Services that were read once leak no watches.
 func TestServicesTouchedOnce(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		for i := range 500 {
 			c.Service(fmt.Sprint(i)).List()
 		}
-		if f.open() != 500 {
-			t.Errorf("%d watches are open", f.open())
+		if f.openWatches() != 500 {
+			t.Errorf("%d watches are open", f.openWatches())
 		}
 		time.Sleep(3 * time.Minute)
-		if f.open() != 0 {
-			t.Errorf("%d watches are left", f.open())
+		if f.openWatches() != 0 {
+			t.Errorf("%d watches are left", f.openWatches())
 		}
 	})
 }
@@ -165,8 +165,8 @@ func TestWatchService(t *testing.T) {
 			})
 		}
 		first.Wait()
-		if f.open() != 1 {
-			t.Errorf("%d watches for 1,000 subscribers", f.open())
+		if f.openWatches() != 1 {
+			t.Errorf("%d watches for 1,000 subscribers", f.openWatches())
 		}
 		r := must(c.Register(w.ctx, mail("a")))
 		for i := range 100 {
@@ -213,8 +213,8 @@ func TestWatchServiceEnds(t *testing.T) {
 	})
 }
 
-// Of two registrations with one ID readers see the newer, and the older again when
-// that goes. Another service's instances are not seen, whatever its name.
+// Of two registrations with one ID, readers see the newer, and the older again once that is closed. Instances of other
+// services are never listed.
 func TestSameID(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})

@@ -34,14 +34,14 @@ func TestRoundTripperUnplugged(t *testing.T) {
 	}
 	for _, zone := range []string{"", "z1"} {
 		s := serviceOf(zone, all...)
-		looks := 0 // at the clock: to see whether an instance is to be avoided
-		s.c = &Client{engine: &session.Engine{Clock: session.NewClock(func() time.Duration { looks++; return 0 })}}
+		clockReads := 0 // one for each check whether an instance is avoided
+		s.c = &Client{engine: &session.Engine{Clock: session.NewClock(func() time.Duration { clockReads++; return 0 })}}
 		for range 2 { // in the second all are to be avoided
-			looks = 0
+			clockReads = 0
 			u := unplugged{map[string]int{}}
 			c := http.Client{Transport: s.RoundTripper(TransportOptions{Base: u})}
 			if _, err := c.Get("http://mail/"); err == nil {
-				t.Fatal("somebody answered")
+				t.Fatal("the request succeeded")
 			}
 			if len(u.tried) != n {
 				t.Errorf("zone %q: tried %d of %d", zone, len(u.tried), n)
@@ -51,24 +51,23 @@ func TestRoundTripperUnplugged(t *testing.T) {
 					t.Errorf("zone %q: tried %s %d times", zone, host, times)
 				}
 			}
-			if looks > 10*n {
-				t.Errorf("zone %q: looked at the clock %d times for %d instances", zone, looks, n)
+			if clockReads > 10*n {
+				t.Errorf("zone %q: %d clock reads for %d instances", zone, clockReads, n)
 			}
 		}
 	}
 }
 
-// Requests go over connections that are there: also where a service has more instances
-// than net/http keeps connections by itself, or gets many requests at the same time.
+// Connections are reused, even with more instances or concurrent requests than net/http's default pool holds.
 func TestRoundTripperKeepsConnections(t *testing.T) {
 	for _, x := range []struct{ instances, together int }{{150, 1}, {2, 20}} {
 		var opened atomic.Int32
 		var all []Instance
-		var came sync.WaitGroup
+		var arrived sync.WaitGroup
 		for i := range x.instances {
 			server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-				came.Done()
-				came.Wait() // so all of a round are in flight at the same time
+				arrived.Done()
+				arrived.Wait() // so all of a round are in flight at the same time
 			}))
 			server.Config.ConnState = func(_ net.Conn, s http.ConnState) {
 				if s == http.StateNew {
@@ -85,7 +84,7 @@ func TestRoundTripperKeepsConnections(t *testing.T) {
 		defer c.CloseIdleConnections()
 		for range 3 {
 			for range x.instances {
-				came.Add(x.together)
+				arrived.Add(x.together)
 				var answered sync.WaitGroup
 				for range x.together {
 					answered.Go(func() {
@@ -106,8 +105,7 @@ func TestRoundTripperKeepsConnections(t *testing.T) {
 	}
 }
 
-// Programs that trace their requests put something else in the place of net/http's
-// default transport.
+// Programs that trace their requests replace http.DefaultTransport.
 func TestRoundTripperBesideTracing(t *testing.T) {
 	prev := http.DefaultTransport
 	defer func() { http.DefaultTransport = prev }()
@@ -120,14 +118,14 @@ func TestRoundTripperBesideTracing(t *testing.T) {
 	}
 }
 
-// bodiless is a Base as tests have it.
+// bodiless is a stub Base whose responses have no body.
 type bodiless struct{}
 
 func (bodiless) RoundTrip(*http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusNoContent}, nil
 }
 
-// A response without a body, as a Base of a test gives, is what it is to any http.Client.
+// A response without a body, as from a stub Base, is treated as http.Client treats it.
 func TestRoundTripperWithoutBody(t *testing.T) {
 	s := serviceOf("", Instance{ID: "a", Addr: "a:1", Weight: 1})
 	s.c = &Client{engine: &session.Engine{Clock: session.NewClock(neverSuspended)}}

@@ -85,8 +85,8 @@ func text(t *testing.T, r *http.Response, err error) string {
 	return string(b)
 }
 
-// Requests go round; one instance that nobody can reach is not noticed, whatever
-// the method, and whether or not the body can be had twice.
+// Requests are balanced, and an unreachable instance is skipped for any method, whether or not the body can be
+// replayed.
 func TestRoundTripper(t *testing.T) {
 	w := newWeb(t)
 	w.serve("a", name("a"))
@@ -98,7 +98,7 @@ func TestRoundTripper(t *testing.T) {
 		for i := range 40 {
 			body := io.Reader(strings.NewReader("mail"))
 			if i%2 == 0 {
-				body = io.MultiReader(body) // net/http cannot have it twice
+				body = io.MultiReader(body) // net/http cannot replay it
 			}
 			r, err := c.Post("http://web/in/box", "text/plain", body)
 			got[text(t, r, err)]++
@@ -150,8 +150,8 @@ func TestRoundTripperRepeats(t *testing.T) {
 	}
 }
 
-// What net/http demands of a RoundTripper: the body is closed, exactly when no attempt needs it any more; a context is
-// cancelled the call; errors name the service.
+// The RoundTripper contract: the body is closed exactly when no attempt needs it any more, and the context cancels the
+// call. Errors name the service.
 func TestRoundTripperContract(t *testing.T) {
 	w := newWeb(t)
 	w.register("dead", refusingAddr(t))
@@ -159,13 +159,13 @@ func TestRoundTripperContract(t *testing.T) {
 	closed := &closing{Reader: strings.NewReader("x"), closed: make(chan struct{})}
 	if r, err := c.Post("http://web/", "text/plain", closed); err == nil {
 		r.Body.Close()
-		t.Error("somebody answered")
+		t.Error("the request succeeded")
 	}
 	<-closed.closed
 
 	_, err := c.Get("http://web/")
 	if err == nil || errors.Is(err, recipes.ErrNoInstance) {
-		t.Errorf("with nobody in reach: %v", err) // the last instance's own error says more
+		t.Errorf("with no reachable instance: %v", err) // the last instance's own error says more
 	}
 	other := &http.Client{Transport: w.c.Service("none").RoundTripper()}
 	if _, err := other.Get("http://none/"); !errors.Is(err, recipes.ErrNoInstance) {
@@ -183,10 +183,10 @@ func TestRoundTripperContract(t *testing.T) {
 	defer cancel()
 	req, _ := http.NewRequestWithContext(ctx, "GET", "http://web/", nil)
 	if _, err := w.client(2).Do(req); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("with nobody who answers: %v", err)
+		t.Errorf("with no responsive instance: %v", err)
 	}
 
-	// Other hosts are none of its business.
+	// Requests to other hosts pass through.
 	plain := httptest.NewServer(name("plain"))
 	defer plain.Close()
 	r, err := c.Get(plain.URL + "/x")
@@ -195,7 +195,7 @@ func TestRoundTripperContract(t *testing.T) {
 	}
 }
 
-// A caller that gave up while its connection was made says nothing about the instance.
+// A caller that cancels during the dial does not count against the instance.
 func TestRoundTripperCancelled(t *testing.T) {
 	w := newWeb(t)
 	w.serve("a", name("a"))

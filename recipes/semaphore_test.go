@@ -27,7 +27,7 @@ func TestSemaphore(t *testing.T) {
 			t.Fatal("more than 4 are held, or the small one overtook the big one")
 		}
 		if _, err := y.TryAcquire(w.ctx, 1); !errors.Is(err, recipes.ErrLocked) {
-			t.Errorf("overtook who waits: %v", err)
+			t.Errorf("overtook a waiter: %v", err)
 		}
 		i := must(x.Info(w.ctx))
 		if i.Limit != 4 || i.Used != 3 || len(i.Holders) != 2 || len(i.Waiters) != 2 || i.Waiters[0].Weight != 3 || i.Holders[1].Owner != "b" {
@@ -35,7 +35,7 @@ func TestSemaphore(t *testing.T) {
 		}
 		releaseAll(t, h2)
 		if !isAcquired(big) || isAcquired(small) {
-			t.Fatal("the big one has room, the small one has none")
+			t.Fatal("want the large weight granted and the small one blocked")
 		}
 		releaseAll(t, h1)
 		releaseAll(t, <-small, <-big)
@@ -98,7 +98,7 @@ func TestSetLimit(t *testing.T) {
 		synctest.Wait()
 		set(1)
 		if err := <-heavy; !errors.Is(err, recipes.ErrWeight) {
-			t.Errorf("2 can never be had of 1: %v", err)
+			t.Errorf("weight 2 with limit 1: %v", err)
 		}
 		next := startAcquire(t, acquireWeight(x, 1))
 		i := must(y.Info(w.ctx))
@@ -112,7 +112,7 @@ func TestSetLimit(t *testing.T) {
 			releaseAll(t, h)
 		}
 		if !isAcquired(next) {
-			t.Fatal("there is room")
+			t.Fatal("blocked despite free capacity")
 		}
 		releaseAll(t, <-next)
 		set(0)
@@ -125,8 +125,7 @@ func TestSetLimit(t *testing.T) {
 	})
 }
 
-// A limit whose outcome was not known comes through late: it must not undo what
-// was set since.
+// A delayed SetLimit with an unknown outcome must not undo a later one.
 func TestLateLimit(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -150,7 +149,7 @@ func TestLateLimit(t *testing.T) {
 	})
 }
 
-// Things of one name and different kinds have nothing to do with each other.
+// Recipes of different kinds are independent, even with the same name.
 func TestKindsAreIndependent(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

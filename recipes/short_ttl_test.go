@@ -80,10 +80,10 @@ func TestShortTTLIsWarnedOf(t *testing.T) {
 		{500 * ms, 0, 100 * ms, "requests take 100ms, because the disks are slow or the machines are busy; use a TTL of 1s or more"},
 	} {
 		inVirtualTime(t, func(t *testing.T, w *world) {
-			deadlineRead := make(chan string, 100)
+			notified := make(chan string, 100)
 			c, f := w.process(recipes.Options{ElectionTimeout: tc.election, Notify: func(e recipes.Event) {
 				if e.Type == "ttl_short" {
-					deadlineRead <- e.Text
+					notified <- e.Text
 				}
 			}})
 			f.set(func(f *faults) { f.replyDelay = tc.answer })
@@ -92,10 +92,10 @@ func TestShortTTLIsWarnedOf(t *testing.T) {
 			if !h.Valid() {
 				t.Errorf("%+v: %v", tc, h.Err())
 			}
-			if n := len(deadlineRead); n != min(len(tc.want), 1) {
+			if n := len(notified); n != min(len(tc.want), 1) {
 				t.Errorf("%+v: %d warnings", tc, n)
 			} else if n > 0 {
-				if got := <-deadlineRead; !strings.Contains(got, tc.want) {
+				if got := <-notified; !strings.Contains(got, tc.want) {
 					t.Errorf("%+v: %s", tc, got)
 				}
 			}
@@ -103,7 +103,7 @@ func TestShortTTLIsWarnedOf(t *testing.T) {
 	}
 }
 
-// lockexec ends a command when its lease is in doubt, and resigns. That is not the candidate's fault.
+// lockexec stops a command when its lease is suspect, and resigns. That is not the candidate's fault.
 func TestSuspectLeaseIsNoFailure(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		began, terms := time.Now(), 0

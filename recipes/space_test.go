@@ -94,7 +94,7 @@ func TestSpaceAgain(t *testing.T) {
 				case err := <-ended:
 					t.Fatalf("round %d: it gave up: %v", round, err)
 				case <-time.After(5 * time.Second):
-					t.Fatalf("round %d: there is space, and it does not go on", round)
+					t.Fatalf("round %d: did not resume after space was freed", round)
 				}
 			}
 			time.Sleep(2 * time.Second)
@@ -132,7 +132,7 @@ func TestAckWaitsForSpace(t *testing.T) {
 	})
 }
 
-// While there is no space a consumer does not ask for it all the time.
+// A consumer backs off while there is no space.
 func TestConsumerWithoutSpace(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

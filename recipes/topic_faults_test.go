@@ -21,7 +21,7 @@ import (
 type ledger struct {
 	mu    sync.Mutex
 	acked map[string]string // value → ID
-	never map[string]error  // values that must not come
+	never map[string]error  // values that must not be delivered
 	pubs  sync.WaitGroup
 }
 
@@ -53,10 +53,10 @@ func (l *ledger) publish(p *nodetest.Process, o recipes.TopicOptions, n int, pac
 
 // check checks what subscribers had: each value has one ID and one number, and the ID that its
 // publisher got. It returns the values.
-func (l *ledger) check(t *testing.T, had []*textMessage) map[string]*textMessage {
+func (l *ledger) check(t *testing.T, handled []*textMessage) map[string]*textMessage {
 	t.Helper()
 	byValue, byNumber := map[string]*textMessage{}, map[int64]string{}
-	for _, m := range had {
+	for _, m := range handled {
 		if prev := byValue[m.Value]; prev != nil && (prev.ID != m.ID || prev.Number != m.Number) {
 			t.Fatalf("%s is message %d (%s) and %d (%s)", m.Value, prev.Number, prev.ID, m.Number, m.ID)
 		}
@@ -67,18 +67,18 @@ func (l *ledger) check(t *testing.T, had []*textMessage) map[string]*textMessage
 			t.Fatalf("%s has the ID %s, but its publisher got %s", m.Value, m.ID, id)
 		}
 		if err := l.never[m.Value]; err != nil {
-			t.Fatalf("%s came, although: %v", m.Value, err)
+			t.Fatalf("%s was delivered despite the error %v", m.Value, err)
 		}
 		byValue[m.Value], byNumber[m.Number] = m, m.Value
 	}
 	return byValue
 }
 
-func (l *ledger) noneLost(t *testing.T, had map[string]*textMessage) {
+func (l *ledger) noneLost(t *testing.T, handled map[string]*textMessage) {
 	t.Helper()
 	for value := range l.acked {
-		if had[value] == nil {
-			t.Fatalf("%s was acknowledged, and never came", value)
+		if handled[value] == nil {
+			t.Fatalf("%s was acknowledged but never delivered", value)
 		}
 	}
 	if len(l.acked) < 20 {
@@ -86,7 +86,7 @@ func (l *ledger) noneLost(t *testing.T, had map[string]*textMessage) {
 	}
 }
 
-// takeTurns has two processes stand for one subscriber, and crashes and pauses them under faults.
+// takeTurns runs one subscriber in two processes, and crashes and pauses them under faults.
 func takeTurns(v *nodetest.VirtualNode, until time.Time, handle func(*textMessage) error) (all []*listener) {
 	procs := make([]*nodetest.Process, 2)
 	start := func(i int) {
@@ -116,11 +116,11 @@ func takeTurns(v *nodetest.VirtualNode, until time.Time, handle func(*textMessag
 }
 
 // settleTopic waits until the subscribers have all that was published, and ends them.
-func settleTopic(t *testing.T, v *nodetest.VirtualNode, l *ledger, ls ...*listener) (had []*textMessage) {
+func settleTopic(t *testing.T, v *nodetest.VirtualNode, l *ledger, ls ...*listener) (handled []*textMessage) {
 	t.Helper()
 	l.pubs.Wait()
 	v.Heal()
-	v.Elapse(4 * time.Second) // for requests that are still on their way
+	v.Elapse(4 * time.Second) // for requests that are still in flight
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	tp := recipes.NewTopic[string](v, "t")
@@ -129,12 +129,12 @@ func settleTopic(t *testing.T, v *nodetest.VirtualNode, l *ledger, ls ...*listen
 	}
 	for _, l := range ls {
 		_ = l.stop()
-		had = append(had, l.messages()...)
+		handled = append(handled, l.messages()...)
 	}
-	return had
+	return handled
 }
 
-// Each acknowledged message comes, in order, and only the last two seconds of a term come again.
+// Every acknowledged message is delivered in order, and only the last two seconds of a term are redelivered.
 func TestTopicTakeOver(t *testing.T) {
 	nodetest.Virtual(t, 3, func(t *testing.T, v *nodetest.VirtualNode) {
 		l, until := newLedger(), time.Now().Add(30*time.Second)
@@ -146,11 +146,11 @@ func TestTopicTakeOver(t *testing.T) {
 			time.Sleep(time.Duration(m.Number%7) * 10 * time.Millisecond)
 			return nil
 		})
-		had := settleTopic(t, v, l, ls...)
-		l.noneLost(t, l.check(t, had))
+		handled := settleTopic(t, v, l, ls...)
+		l.noneLost(t, l.check(t, handled))
 		called := func(m *textMessage) time.Time { at, _ := calls.Load(m); return at.(time.Time) }
 		last, began := map[int64]*textMessage{}, map[int64]int64{} // by fence
-		for _, m := range had {
+		for _, m := range handled {
 			if prev := last[m.Fence()]; prev == nil {
 				began[m.Fence()] = m.Number
 			} else if m.Number != prev.Number+1 || m.ID <= prev.ID || m.Missed != 0 {
@@ -158,10 +158,10 @@ func TestTopicTakeOver(t *testing.T) {
 			}
 			last[m.Fence()] = m
 		}
-		for _, m := range had {
+		for _, m := range handled {
 			for fence, first := range began {
 				if d := called(last[m.Fence()]).Sub(called(m)); fence > m.Fence() && first <= m.Number && d > 2100*time.Millisecond {
-					t.Fatalf("message %d came again, although its process went on for %v", m.Number, d)
+					t.Fatalf("message %d was redelivered, although its process continued for %v", m.Number, d)
 				}
 			}
 		}
@@ -179,9 +179,9 @@ func TestTopicOnAck(t *testing.T) {
 			}
 			return nil
 		})
-		had, want := l.check(t, settleTopic(t, v, l, ls...)), 0
-		l.noneLost(t, had)
-		for _, m := range had {
+		handled, want := l.check(t, settleTopic(t, v, l, ls...)), 0
+		l.noneLost(t, handled)
+		for _, m := range handled {
 			if m.Number%4 != 0 {
 				want++
 			}
@@ -215,7 +215,7 @@ func TestTopicLateWrite(t *testing.T) {
 				var place struct{ Number int }
 				_ = json.Unmarshal(e.Kv.Value, &place)
 				if place.Number != at+1 {
-					t.Fatalf("the place went from %d to %d", at, place.Number)
+					t.Fatalf("the position went from %d to %d", at, place.Number)
 				}
 				at++
 			}
@@ -223,7 +223,7 @@ func TestTopicLateWrite(t *testing.T) {
 	})
 }
 
-// With a bound that is passed within a second, and many lost responses, no message comes twice.
+// No message is delivered twice, even with many lost responses and a bound that is exceeded within a second.
 func TestTopicTwice(t *testing.T) {
 	testenv.Long(t)
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -260,13 +260,13 @@ func TestTopicBound(t *testing.T) {
 		for time.Now().Before(until) {
 			time.Sleep(500 * time.Millisecond)
 			if n := must(tp.Info(ctx)).Messages; n > 300 {
-				t.Fatalf("%d messages are kept, with a bound of 200", n)
+				t.Fatalf("%d messages are retained, with a bound of 200", n)
 			}
 		}
-		had := settleTopic(t, v, l, sub)
-		l.check(t, had)
+		handled := settleTopic(t, v, l, sub)
+		l.check(t, handled)
 		var number, missed int64
-		for _, m := range had {
+		for _, m := range handled {
 			number += m.Missed + 1
 			if m.Number != number {
 				t.Fatalf("message %d came as number %d", m.Number, number)
@@ -275,13 +275,13 @@ func TestTopicBound(t *testing.T) {
 		}
 		i := must(tp.Info(ctx))
 		if number <= int64(len(l.acked)) || number != i.Published || missed == 0 || missed != i.Subscribers[0].Missed || i.Messages < 200 {
-			t.Errorf("%d were acknowledged; had %d, missed %d; %+v", len(l.acked), len(had), missed, i)
+			t.Errorf("%d were acknowledged; had %d, missed %d; %+v", len(l.acked), len(handled), missed, i)
 		}
 	})
 }
 
-// Messages of all kinds at the same moments, and lost responses: each comes once, with the ID that its publisher got,
-// or not at all if its publisher was told so.
+// With concurrent publishes of all kinds and lost responses, each message is delivered once with the ID that its
+// publisher got, or never if the publish definitely failed.
 func TestTopicMixed(t *testing.T) {
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx := t.Context()
@@ -336,8 +336,8 @@ func TestTopicMixed(t *testing.T) {
 				}
 			})
 		}
-		had := settleTopic(t, v, l, listenTo(v.Process("sub"), "s", nil))
-		l.noneLost(t, l.check(t, append(had, must(tp.Last(ctx, 10_000))...)))
+		handled := settleTopic(t, v, l, listenTo(v.Process("sub"), "s", nil))
+		l.noneLost(t, l.check(t, append(handled, must(tp.Last(ctx, 10_000))...)))
 		for _, kv := range must(v.Server().Get(ctx, "/quorate/v1/topic/t/log/m", clientv3.WithPrefix())).Kvs {
 			if kv.Version != 1 {
 				t.Fatalf("%s was put %d times", kv.Key, kv.Version)

@@ -46,7 +46,7 @@ func TestTopicFull(t *testing.T) {
 		last = publishing.Err() != nil
 		if err := n.Recipes().Mutex("beside").Do(ctx, func(context.Context, *recipes.Held) error { return nil }); err != nil {
 			stop(err)
-			t.Fatalf("a lock beside the topic: %v", err)
+			t.Fatalf("a lock alongside the topic: %v", err)
 		}
 	}
 	if err := context.Cause(publishing); !errors.Is(err, recipes.ErrFull) {
@@ -55,6 +55,6 @@ func TestTopicFull(t *testing.T) {
 	r := must(n.Etcd().Delete(ctx, "/quorate/v1/topic/big/log/m", clientv3.WithPrefix()))
 	_, _ = n.Etcd().Compact(ctx, r.Header.Revision) // or the member does it a little later
 	if _, err := tp.Publish(ctx, text); err != nil {
-		t.Errorf("with room again: %v", err)
+		t.Errorf("after space was freed: %v", err)
 	}
 }

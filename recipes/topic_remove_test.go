@@ -125,7 +125,7 @@ func TestTopicRemove(t *testing.T) {
 	})
 }
 
-// A message whose response was lost does not come again in the topic that follows a removed one.
+// A message whose response was lost is not republished into a recreated topic.
 func TestTopicRemovedBetweenTries(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -162,7 +162,7 @@ func TestTopicLastIsCurrent(t *testing.T) {
 			}
 		}
 		if a, b := must(reader.Last(w.ctx, 1)), must(reader.Last(w.ctx, 1)); &a[0].Value[0] != &b[0].Value[0] {
-			t.Error("two readers have two copies")
+			t.Error("two readers do not share a cache")
 		}
 	})
 }
@@ -215,12 +215,12 @@ func TestTopicFlood(t *testing.T) {
 		f.heal()
 		must(tp.Publish(w.ctx, large))
 		if must(tp.Info(w.ctx)).Published != 1 {
-			t.Error("a refused message has come")
+			t.Error("a rejected message was delivered")
 		}
 	})
 }
 
-// At ten times what the cluster takes, most calls are rejected immediately, and the others succeed at its pace.
+// At ten times the cluster's capacity, most calls are rejected immediately, and the rest succeed at its full rate.
 func TestTopicOverload(t *testing.T) {
 	testenv.Long(t)
 	inVirtualTime(t, func(t *testing.T, w *world) {
@@ -241,7 +241,7 @@ func TestTopicOverload(t *testing.T) {
 				case err == nil:
 					good.Add(1)
 				case errors.Is(err, recipes.ErrNoQuorum):
-					t.Errorf("the majority is blamed: %v", err)
+					t.Errorf("overload was reported as a lost quorum: %v", err)
 				case errors.Is(err, recipes.ErrBusy) && ctx.Err() == nil:
 					refused.Add(1)
 				default:
@@ -250,7 +250,7 @@ func TestTopicOverload(t *testing.T) {
 			})
 		}
 		calls.Wait()
-		t.Logf("%d good, %d refused, %d late", good.Load(), refused.Load(), late.Load())
+		t.Logf("%d good, %d rejected, %d late", good.Load(), refused.Load(), late.Load())
 		if got := must(tp.Info(w.ctx)).Published; refused.Load() < 4*late.Load() ||
 			refused.Load() == 0 || good.Load() < 100*seconds || got > good.Load()+late.Load() {
 			t.Errorf("%d were published", got)

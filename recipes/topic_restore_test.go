@@ -24,15 +24,16 @@ func TestTopicRestore(t *testing.T) {
 	saved := must(n.SaveSnapshot(ctx))
 	follower := tp.Follow(ctx)
 
-	had, ended := make(chan *textMessage, 100), make(chan error)
+	handled, ended := make(chan *textMessage, 100), make(chan error)
 	go func() {
-		ended <- tp.Subscribe(ctx, "s", func(_ context.Context, m *textMessage) error { had <- m; return nil }, recipes.SubscribeOptions{TTL: 3 * time.Second})
+		ended <- tp.Subscribe(ctx, "s", func(_ context.Context, m *textMessage) error { handled <- m; return nil },
+			recipes.SubscribeOptions{TTL: 3 * time.Second})
 	}()
 	defer func() { cancel(); <-ended }()
 	await := func(value string) *textMessage {
 		for {
 			select {
-			case m := <-had:
+			case m := <-handled:
 				if m.Value == value {
 					return m
 				}

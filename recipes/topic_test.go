@@ -20,9 +20,9 @@ type textMessage = recipes.Message[string]
 
 // A listener is a named subscriber that records what it has handled.
 type listener struct {
-	mu   sync.Mutex
-	had  []*textMessage
-	stop func() error // ends Subscribe, and returns its error
+	mu      sync.Mutex
+	handled []*textMessage
+	stop    func() error // ends Subscribe, and returns its error
 }
 
 // listenTo subscribes to the topic t. A nil handle takes every message.
@@ -39,7 +39,7 @@ func listenTo(p *nodetest.Process, name string, handle func(*textMessage) error,
 			}
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			l.had = append(l.had, m)
+			l.handled = append(l.handled, m)
 			return nil
 		}, opts...)
 	}()
@@ -49,7 +49,7 @@ func listenTo(p *nodetest.Process, name string, handle func(*textMessage) error,
 func (l *listener) messages() []*textMessage {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.Clone(l.had)
+	return slices.Clone(l.handled)
 }
 
 func (l *listener) want(t *testing.T, values string) {
@@ -261,11 +261,11 @@ func TestTopicRefuses(t *testing.T) {
 	})
 }
 
-// The limits of one process count for others, also for those that end after one message or only use Op.
+// One process's limits apply to others, including those that exit after one message or only use Op.
 func TestTopicLimits(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx, tp := t.Context(), recipes.NewTopic[string](v, "t", recipes.TopicOptions{Bound: 3, Keep: time.Minute})
-		kept := func(want string) {
+		wantRetained := func(want string) {
 			t.Helper()
 			v.Elapse(time.Second)
 			if got := textsOf(must(tp.Last(ctx, 100))); got != want {
@@ -274,7 +274,7 @@ func TestTopicLimits(t *testing.T) {
 		}
 		first := publishAll(tp, "a")
 		l := listenTo(v.Process("sub"), "s", nil)
-		kept("a")
+		wantRetained("a")
 		_ = l.stop()
 		for _, w := range strings.Fields("b c d e f") {
 			p := v.Process(w)
@@ -283,7 +283,7 @@ func TestTopicLimits(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		kept("d e f")
+		wantRetained("d e f")
 		if s := must(tp.Info(ctx)).Subscribers[0]; s.Missed != 2 || s.Behind != 3 {
 			t.Errorf("%+v", s)
 		}
@@ -291,14 +291,14 @@ func TestTopicLimits(t *testing.T) {
 			t.Errorf("behind a message that was dropped: %+v", m)
 		}
 
-		// What was missed is told with the next message that is chosen, also to the next process.
+		// Missed messages are reported with the next matching message, even to a successor process.
 		only := recipes.SubscribeOptions{Only: "x"}
 		l = listenTo(v.Process("sub"), "s", nil, only)
 		v.Elapse(time.Second)
 		_ = l.stop()
 		publishAll(tp, "g h", recipes.PublishOptions{Path: "x"})
 		l = listenTo(v.Process("sub"), "s", nil, only)
-		kept("f g h")
+		wantRetained("f g h")
 		if ms := l.messages(); len(ms) != 2 || ms[0].Missed != 2 || ms[0].Number != 7 || ms[1].Missed != 0 {
 			t.Errorf("%d messages, the first %+v", len(ms), ms[0])
 		}
@@ -308,11 +308,11 @@ func TestTopicLimits(t *testing.T) {
 			v.Elapse(10 * time.Millisecond)
 		}
 		if n := must(tp.Info(ctx)).Messages; n > 4 {
-			t.Errorf("%d messages are kept after Op", n)
+			t.Errorf("%d messages are retained after Op", n)
 		}
 		v.Elapse(time.Minute)
 		publishAll(tp, "m")
-		kept("m")
+		wantRetained("m")
 	})
 }
 
@@ -410,7 +410,7 @@ func TestTopicLostName(t *testing.T) {
 		p.Resume()
 		v.Elapse(time.Second)
 		if len(keysUnder(t, v.Server(), "/effect")) > 0 {
-			t.Error("the effect of a former holder")
+			t.Error("a former holder's write was applied")
 		}
 	})
 }

@@ -42,7 +42,7 @@ func TestLostAnswer(t *testing.T) {
 					t.Fatalf("the claim took %d writes, want 1", writes)
 				}
 				if ks := w.keys("a"); len(ks) != 1 || ks[0] != h.Key() {
-					t.Fatalf("in line: %v", ks)
+					t.Fatalf("wait queue: %v", ks)
 				}
 				if r := must(w.m.Client().Get(w.ctx, h.Key())); r.Kvs[0].CreateRevision != h.Fence() {
 					t.Fatalf("fence %d, create revision %d", h.Fence(), r.Kvs[0].CreateRevision)
@@ -87,7 +87,7 @@ func TestLatePut(t *testing.T) {
 		synctest.Wait()
 		time.Sleep(time.Second)
 		if ks := w.keys("a"); len(ks) != 0 {
-			t.Fatalf("a late put stands in line: %v", ks)
+			t.Fatalf("a late put joined the wait queue: %v", ks)
 		}
 		must(c.Mutex("a").TryLock(w.ctx))
 	})
@@ -107,7 +107,7 @@ func TestLateFirstPut(t *testing.T) {
 		close(late)
 		time.Sleep(time.Second)
 		if ks := w.keys("a"); len(ks) != 0 {
-			t.Fatalf("a late put stands in line: %v", ks)
+			t.Fatalf("a late put joined the wait queue: %v", ks)
 		}
 		if ks := keysUnder(t, w.m.Client(), "/quorate/v1/sys/void/"); len(ks) != 1 {
 			t.Fatalf("void keys: %v", ks)
@@ -141,7 +141,7 @@ func TestNoQuorum(t *testing.T) {
 		f.heal()
 		h := must(c.Mutex("a").Lock(w.ctx))
 
-		// Behind a holder, a wait that ends has nothing to do with quorum.
+		// A timeout behind a holder is not reported as a lost quorum.
 		ctx2, cancel2 := context.WithTimeout(w.ctx, time.Second)
 		defer cancel2()
 		if _, err := c.Mutex("a").Lock(ctx2); errors.Is(err, recipes.ErrNoQuorum) || !errors.Is(err, context.DeadlineExceeded) {
@@ -203,7 +203,7 @@ func TestCancelStorm(t *testing.T) {
 		f.heal()
 		time.Sleep(5 * time.Second)
 		if ks := w.keys("a"); len(ks) != 1 || ks[0] != h.Key() {
-			t.Fatalf("in line: %v", ks)
+			t.Fatalf("wait queue: %v", ks)
 		}
 		if err := h.Release(w.ctx); err != nil {
 			t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// One watch a wait queue, however many claims, closed after idling.
+// Each wait queue has one watch, however many claims it has. The watch is closed when idle.
 func TestOneWatchPerWaitQueue(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -30,11 +30,11 @@ func TestOneWatchPerWaitQueue(t *testing.T) {
 			use("a")
 		}
 		if n := opened(); n != 1 {
-			t.Fatalf("%d watches for one line", n)
+			t.Fatalf("%d watches for one wait queue", n)
 		}
 		use("b")
 		if n := opened(); n != 2 {
-			t.Fatalf("%d watches for two lines", n)
+			t.Fatalf("%d watches for two wait queues", n)
 		}
 		time.Sleep(50 * time.Second)
 		use("a")
@@ -45,7 +45,7 @@ func TestOneWatchPerWaitQueue(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
-		if n := f.open(); n != 0 {
+		if n := f.openWatches(); n != 0 {
 			t.Fatalf("%d watches are open after idling", n)
 		}
 		use("a")
@@ -73,7 +73,7 @@ func TestManyNames(t *testing.T) {
 			use("often")
 		}
 		synctest.Wait()
-		if n := f.open(); n > 1001 {
+		if n := f.openWatches(); n > 1001 {
 			t.Errorf("%d watches are open", n)
 		}
 		opened := func() (n int) { f.set(func(f *faults) { n = f.opened }); return n }
@@ -123,14 +123,14 @@ func TestOldSnapshot(t *testing.T) {
 		if err := h.Release(w.ctx); err != nil {
 			t.Fatal(err)
 		}
-		asked := 0
+		reads := 0
 		f.set(func(f *faults) {
 			f.stale = func(r *pb.RangeRequest) *pb.RangeResponse {
 				if string(r.Key) != prefix {
 					return nil
 				}
-				asked++
-				if asked > 1 {
+				reads++
+				if reads > 1 {
 					return nil
 				}
 				return (*pb.RangeResponse)(old)
@@ -139,7 +139,7 @@ func TestOldSnapshot(t *testing.T) {
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
 		if _, err := b.Mutex("x").Lock(ctx); err != nil {
-			t.Fatalf("%v (asked %d times)", err, asked)
+			t.Fatalf("%v (asked %d times)", err, reads)
 		}
 	})
 }

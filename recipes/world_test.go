@@ -23,7 +23,7 @@ type world struct {
 	ctx   context.Context
 	close []func()
 
-	lastFaults *faults         // of the process made last
+	lastFaults *faults         // of the most recently created process
 	any        *recipes.Client // some process without faults
 }
 
@@ -55,7 +55,7 @@ func inVirtualTime(t *testing.T, f func(t *testing.T, w *world)) {
 	})
 }
 
-// process is a client of its own, with its own faults, closed when the test ends.
+// process returns a new client with its own faults. It is closed when the test ends.
 func (w *world) process(o recipes.Options) (*recipes.Client, *faults) {
 	w.t.Helper()
 	f := newFaults()

@@ -14,16 +14,16 @@ import (
 
 const lockDelay = 2 * time.Second
 
-// TestDelay checks the guarantee about LockOptions.Delay over hundreds of seeds: the lock stays closed for so long
-// after a holder was lost, however its process ends.
+// TestDelay checks LockOptions.Delay over hundreds of seeds: the lock stays unavailable for the delay after a holder is
+// lost, however its process exits.
 func TestDelay(t *testing.T) {
 	testenv.Long(t)
 	runSeeds(t, plan{
-		seeds:   300,
-		trouble: 10 * time.Second,
-		must:    []string{"acquired", "after a loss"},
-		begin: func(w *world) actor {
-			return &delayLockers{w: w, given: map[*recipes.Held]bool{}, ended: map[string]bool{}}
+		seeds:         300,
+		faultDuration: 10 * time.Second,
+		required:      []string{"acquired", "after a loss"},
+		newActor: func(w *world) actor {
+			return &delayLockers{w: w, released: map[*recipes.Held]bool{}, revoked: map[string]bool{}}
 		},
 	})
 }
@@ -32,10 +32,10 @@ func TestDelay(t *testing.T) {
 type delayLockers struct {
 	w *world
 
-	mu    sync.Mutex
-	held  []*recipes.Held
-	given map[*recipes.Held]bool
-	ended map[string]bool // leases that somebody else ended
+	mu       sync.Mutex
+	held     []*recipes.Held
+	released map[*recipes.Held]bool
+	revoked  map[string]bool // leases that were revoked externally
 }
 
 func (a *delayLockers) start(p *nodetest.Process, _ int, _ *rand.Rand) {
@@ -67,13 +67,13 @@ func (a *delayLockers) lock(ctx context.Context, c *recipes.Client) (*recipes.He
 func (a *delayLockers) release(h *recipes.Held, r *rand.Rand) {
 	a.mu.Lock()
 	if h.Err() == nil {
-		a.given[h] = true // in time, or it is lost at this very moment, and the next line says so
+		a.released[h] = true // rechecked below, since it may be lost at this instant
 	}
 	a.mu.Unlock()
 	release(a.w, h, r)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.given[h] = a.given[h] && h.Err() == nil
+	a.released[h] = a.released[h] && h.Err() == nil
 }
 
 // checkGrant compares the time of a grant with the deadlines of earlier holders that neither released the lock nor had
@@ -82,7 +82,7 @@ func (a *delayLockers) checkGrant(h *recipes.Held) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, o := range a.held {
-		if a.given[o] || a.ended[lease(o.Key())] {
+		if a.released[o] || a.revoked[lease(o.Key())] {
 			continue
 		}
 		a.w.count("after a loss")
@@ -100,7 +100,7 @@ func (a *delayLockers) victim(*rand.Rand) string {
 		return ""
 	}
 	key := a.held[len(a.held)-1].Key()
-	a.ended[lease(key)] = true
+	a.revoked[lease(key)] = true
 	return key
 }
 
@@ -109,14 +109,14 @@ func (a *delayLockers) afterFaults() {
 	defer cancel()
 	h, err := a.lock(ctx, a.w.v.Recipes())
 	if err != nil {
-		a.w.t.Fatalf("no progress after all faults are over: %v\nin line: %v", err, a.w.keys(lockKeys))
+		a.w.t.Fatalf("no progress after all faults are over: %v\nwait queue: %v", err, a.w.keys(lockKeys))
 	}
 	a.release(h, a.w.rand())
 }
 
 func (a *delayLockers) idle() {
 	if left := a.w.keys(lockKeys); len(left) > 0 {
-		a.w.t.Errorf("left in line by live processes: %v", left)
+		a.w.t.Errorf("left in the wait queue by live processes: %v", left)
 	}
 }
 

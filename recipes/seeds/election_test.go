@@ -17,29 +17,29 @@ import (
 
 const electionKeys = allKeys + "election/"
 
-// TestElection checks the guarantees about elections over a thousand seeds: one leader per fence, fences grow, no two
-// leaders are valid at once, the head of the wait queue on the server is the leader, a leader's context is cancelled
-// before its key goes, and under Run its callback has returned by then; observers never go back to an older leader, nor
-// to an older value of one; with the faults over somebody leads, and in the end nothing is left in the wait queue. All
-// this with priorities, transfers, health checks that fail and callbacks that do.
+// TestElection checks the guarantees of elections over a thousand seeds. Fences are unique and increase. No two leaders
+// are valid at once, and the leader is the head of the server's wait queue. Before a leader's key is deleted, its
+// context is cancelled and, under Run, its callback has returned. Observers never regress to an older leader or value.
+// After the faults a leader is elected, and the wait queue ends up empty. The workload includes priorities, transfers,
+// and failing health checks and callbacks.
 func TestElection(t *testing.T) {
 	testenv.Long(t)
 	runSeeds(t, plan{
-		seeds: 1000,
-		must:  []string{"acquired", "lost", "unknown outcome", "heir led", "gave way", "unfit", "proclaimed"},
-		begin: func(w *world) actor {
-			j := newLockChecker(w.t, w.v)
-			w.t.Cleanup(j.watch(electionKeys))
-			return &candidates{w: w, judge: j}
+		seeds:    1000,
+		required: []string{"acquired", "lost", "unknown outcome", "heir led", "gave way", "unfit", "proclaimed"},
+		newActor: func(w *world) actor {
+			checker := newLockChecker(w.t, w.v)
+			w.t.Cleanup(checker.watch(electionKeys))
+			return &candidates{w: w, checker: checker}
 		},
 	})
 }
 
 // candidates campaign in one election.
 type candidates struct {
-	w     *world
-	judge *lockChecker
-	value atomic.Int64 // values are numbers that grow
+	w       *world
+	checker *lockChecker
+	value   atomic.Int64 // values are numbers that grow
 }
 
 func (c *candidates) next() string { return strconv.FormatInt(c.value.Add(1), 10) }
@@ -52,7 +52,7 @@ func (c *candidates) start(p *nodetest.Process, i int, r *rand.Rand) {
 	c.w.work.Go(func() { c.observe(p, x) })
 }
 
-// health fails about a tenth of the time, each process at its own.
+// health returns a check that fails about a tenth of the time, at the given phase.
 func (c *candidates) health(phase time.Duration) func(context.Context) error {
 	return func(context.Context) error {
 		if c.w.faultsEnded() || (time.Duration(time.Now().UnixNano())+phase)%(3*time.Second) > 300*time.Millisecond {
@@ -108,14 +108,14 @@ func (c *candidates) randomOwner(r *rand.Rand) string {
 func (c *candidates) transfer(l *recipes.Leadership, r *rand.Rand) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond+upTo(r, 2*time.Second))
 	defer cancel()
-	l.Transfer(ctx, c.randomOwner(r)) // what comes of it is seen by who leads next
+	l.Transfer(ctx, c.randomOwner(r)) // the next leader shows the outcome
 }
 
 // lead leads for a while, and proclaims.
 func (c *candidates) lead(p *nodetest.Process, ctx context.Context, l *recipes.Leadership, r *rand.Rand) {
 	c.w.count("acquired")
-	c.judge.acquired("x", l.Held, false)
-	c.judge.write("x", l.Held)
+	c.checker.acquired("x", l.Held, false)
+	c.checker.write("x", l.Held)
 	if kvs := c.w.keys(l.Key()); len(kvs) > 0 && strings.Contains(kvs[0].value, `"heir"`) {
 		c.w.count("heir led")
 	}
@@ -128,7 +128,7 @@ func (c *candidates) lead(p *nodetest.Process, ctx context.Context, l *recipes.L
 			}
 			cancel()
 		}
-		c.judge.write("x", l.Held)
+		c.checker.write("x", l.Held)
 		select {
 		case <-ctx.Done():
 			return
@@ -141,9 +141,9 @@ func (c *candidates) lead(p *nodetest.Process, ctx context.Context, l *recipes.L
 // requests.
 func (c *candidates) checkClaimExists(l *recipes.Leadership) {
 	kvs := c.w.keys(l.Key())
-	c.judge.mu.Lock()
-	forced := c.judge.force[lease(l.Key())]
-	c.judge.mu.Unlock()
+	c.checker.mu.Lock()
+	forced := c.checker.revoked[lease(l.Key())]
+	c.checker.mu.Unlock()
 	if len(kvs) == 0 && l.Valid() && !forced {
 		c.w.t.Errorf("%s has gone while its callback ran", l.Key())
 	}
@@ -171,11 +171,11 @@ func (c *candidates) observe(p *nodetest.Process, x *recipes.Election) {
 }
 
 func (c *candidates) victim(r *rand.Rand) string {
-	h := c.judge.randomHolder(r)
+	h := c.checker.randomHolder(r)
 	if h == nil {
 		return ""
 	}
-	c.judge.forced(h)
+	c.checker.markRevoked(h)
 	return h.Key()
 }
 
@@ -185,9 +185,9 @@ func (c *candidates) afterFaults() {
 	defer cancel()
 	l, err := c.w.v.Recipes().Election("x").Campaign(ctx, c.next())
 	if err != nil {
-		c.w.t.Fatalf("no progress after all faults are over: %v\nin line: %v", err, c.w.keys(electionKeys))
+		c.w.t.Fatalf("no progress after all faults are over: %v\nwait queue: %v", err, c.w.keys(electionKeys))
 	}
-	c.judge.acquired("x", l.Held, false)
+	c.checker.acquired("x", l.Held, false)
 	if err := l.Resign(c.w.t.Context()); err != nil {
 		c.w.t.Errorf("resign without faults: %v", err)
 	}
@@ -195,7 +195,7 @@ func (c *candidates) afterFaults() {
 
 func (c *candidates) idle() {
 	if left := c.w.keys(electionKeys); len(left) > 0 {
-		c.w.t.Errorf("left in line by live processes: %v", left)
+		c.w.t.Errorf("left in the wait queue by live processes: %v", left)
 	}
 }
 

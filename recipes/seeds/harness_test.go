@@ -27,33 +27,30 @@ const allKeys = "/quorate/v1/"
 
 // A plan describes the test of one recipe.
 type plan struct {
-	seeds   int           // if all are wanted; a 25th under the race detector
-	trouble time.Duration // of faults; if zero, 3 s
+	seeds         int           // in a full run; a 25th under the race detector
+	faultDuration time.Duration // 3 s if zero
 
-	// must names what has to happen at least `least` times over all seeds, and a tenth as often over a tenth, as
-	// counted by world.count; otherwise the run is void. The faults of calls and "crash", "pause", "expired" and "no
-	// space" are always among them.
-	must []string
+	// required names the events, counted by world.count, that must occur minOccurrences times for the run to be valid.
+	// The threshold scales with the seeds. Request faults, "crash", "pause", "expired" and "no space" are always
+	// required.
+	required []string
 
-	// begin makes the recipe's part of one seed.
-	begin func(w *world) actor
+	// newActor creates the workload for one seed.
+	newActor func(w *world) actor
 }
 
-// An actor is one recipe's part of one seed. Its methods are called by one
-// goroutine.
+// An actor is one recipe's workload for one seed. Its methods are called by one goroutine.
 type actor interface {
-	// start starts what process i does: at first, and again after each crash. It returns immediately; the work runs
-	// under w.use, until w.over.
+	// start starts the workload of process i, initially and after each crash. It returns immediately; the work runs
+	// under world.repeat until the faults end.
 	start(p *nodetest.Process, i int, r *rand.Rand)
-	// victim names a key whose lease somebody ends from outside, or "".
+	// victim returns a key whose lease is to be revoked externally, or "".
 	victim(r *rand.Rand) string
-	// afterFaults is called when all faults are over, while the work may still be
-	// ending: whatever is wanted must be had in bounded time.
+	// afterFaults checks for progress in bounded time once the faults have ended. The workload may still be finishing.
 	afterFaults()
-	// idle is called when all work has ended and some seconds have passed, with
-	// the processes alive: nothing unwanted may be left.
+	// idle checks for leaks some seconds after the workload has finished, with the processes still alive.
 	idle()
-	// mayRemain says of a key that stands when all processes are closed whether it may.
+	// mayRemain reports whether key may exist after all processes have closed.
 	mayRemain(key string) bool
 }
 
@@ -62,7 +59,7 @@ type world struct {
 	t    *testing.T
 	v    *nodetest.VirtualNode
 	plan plan
-	end  time.Time // of the trouble
+	end  time.Time // when the faults end
 
 	work sync.WaitGroup
 
@@ -75,8 +72,8 @@ const processes = 3
 
 // runSeeds runs the plan over its seeds, and checks its coverage.
 func runSeeds(t *testing.T, p plan) {
-	if p.trouble == 0 {
-		p.trouble = 3 * time.Second
+	if p.faultDuration == 0 {
+		p.faultDuration = 3 * time.Second
 	}
 	enough := minOccurrences
 	if slow {
@@ -84,20 +81,20 @@ func runSeeds(t *testing.T, p plan) {
 	} else {
 		p.seeds, enough = testenv.Cases(p.seeds), testenv.Cases(minOccurrences)
 	}
-	p.must = append([]string{"crash", "pause", "expired", "no space"}, p.must...)
+	p.required = append([]string{"crash", "pause", "expired", "no space"}, p.required...)
 	total := newTally()
 	began := time.Now()
 	nodetest.Virtual(t, p.seeds, func(t *testing.T, v *nodetest.VirtualNode) {
-		w := &world{t: t, v: v, plan: p, end: time.Now().Add(p.trouble), n: map[string]int{}}
-		w.run(p.begin(w))
+		w := &world{t: t, v: v, plan: p, end: time.Now().Add(p.faultDuration), n: map[string]int{}}
+		w.run(p.newActor(w))
 		total.add(w.n, v.Bitten())
 	})
 	t.Logf("%v: %v", time.Since(began).Round(time.Millisecond), total)
 	if os.Getenv(nodetest.SeedVariable) != "" || t.Failed() || slow {
 		return
 	}
-	for _, why := range total.coverageGaps(p.must, enough) {
-		t.Error("void: " + why)
+	for _, why := range total.coverageGaps(p.required, enough) {
+		t.Error("inconclusive: " + why)
 	}
 }
 
@@ -121,7 +118,7 @@ func (w *world) start(a actor, i int) {
 	a.start(p, i, w.rand())
 }
 
-// rand is a source of its own for one goroutine.
+// rand returns a new random source for one goroutine.
 func (w *world) rand() *rand.Rand {
 	w.mu.Lock()
 	defer w.mu.Unlock()

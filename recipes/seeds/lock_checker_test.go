@@ -25,10 +25,10 @@ type lockChecker struct {
 	fence   map[string]int64         // the highest acquired to write, by lock
 	written map[string]int64         // the highest written, by lock
 	read    map[string]int64         // the highest read, by lock
-	held    map[string]*recipes.Held // all there ever were, by key
+	held    map[string]*recipes.Held // every holder so far, by key
 	ended   map[string]time.Time     // when contexts ended, by key
-	order   []*recipes.Held          // the same
-	force   map[string]bool          // leases and keys that somebody ended
+	order   []*recipes.Held          // every holder so far, in order
+	revoked map[string]bool          // leases and keys that were removed externally
 	readers map[*recipes.Held]bool
 }
 
@@ -41,7 +41,7 @@ func newLockChecker(t *testing.T, v *nodetest.VirtualNode) *lockChecker {
 		read:    map[string]int64{},
 		readers: map[*recipes.Held]bool{},
 		held:    map[string]*recipes.Held{},
-		force:   map[string]bool{},
+		revoked: map[string]bool{},
 		ended:   map[string]time.Time{},
 	}
 }
@@ -76,18 +76,18 @@ func (lc *lockChecker) acquired(name string, h *recipes.Held, reads bool) {
 			lc.t.Errorf("two valid holders of %q: %s, fence %d, and %s, fence %d", name, o.Key(), o.Fence(), h.Key(), h.Fence())
 		}
 	}
-	// The server's own word. No time passes. Not a serializable read: a store
-	// tells its watchers of a change an instant before it shows it to those.
+	// Compare with the server; no virtual time passes. The read is linearizable because the store notifies watchers
+	// just before serializable reads see a change.
 	r, err := lc.v.Server().Get(context.Background(), dir(h.Key()), clientv3.WithPrefix(),
 		clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
 	if err != nil {
-		lc.t.Errorf("look at the line: %v", err)
+		lc.t.Errorf("read the wait queue: %v", err)
 		return
 	}
 	if !h.Valid() || lc.isExempt(h) {
 		return
 	}
-	ahead := 0 // who is in the way
+	ahead := 0 // conflicting claims
 	for _, kv := range r.Kvs {
 		if string(kv.Key) == h.Key() && kv.CreateRevision == h.Fence() && ahead == 0 {
 			return
@@ -96,13 +96,11 @@ func (lc *lockChecker) acquired(name string, h *recipes.Held, reads bool) {
 			ahead++
 		}
 	}
-	lc.t.Errorf("%s with fence %d holds %q, but the server has %v in line", h.Key(), h.Fence(), name, r.Kvs)
+	lc.t.Errorf("%s with fence %d holds %q, but the server has %v in the wait queue", h.Key(), h.Fence(), name, r.Kvs)
 }
 
-// write is a write to what the lock protects, which keeps no record of fences
-// itself: Valid alone must keep writes in the order of fences, and readers from
-// seeing what a later writer does. It cannot where somebody else ended the lease:
-// nobody can know that before being told.
+// write simulates a write to a resource that does not check fences. Valid alone must keep writes in fence order, and
+// readers from seeing a later writer's changes. Externally revoked holders are exempt, since they cannot know in time.
 func (lc *lockChecker) write(name string, h *recipes.Held) {
 	lc.mu.Lock()
 	defer lc.mu.Unlock()
@@ -122,26 +120,26 @@ func (lc *lockChecker) write(name string, h *recipes.Held) {
 	lc.written[name] = max(lc.written[name], h.Fence())
 }
 
-// contextEnded: a context that ended is never of a lock that is still valid.
+// contextEnded checks that a lock whose context is done is no longer valid.
 func (lc *lockChecker) contextEnded(p *nodetest.Process, h *recipes.Held) {
 	if h.Valid() && !p.Crashed() {
 		lc.t.Errorf("the context of %s has ended, and it is valid", h.Key())
 	}
 }
 
-// forced records that the lease under h is about to be ended by somebody else.
-func (lc *lockChecker) forced(h *recipes.Held) { lc.markForced(lease(h.Key())) }
+// markRevoked records that h's lease is about to be revoked externally.
+func (lc *lockChecker) markRevoked(h *recipes.Held) { lc.markForced(lease(h.Key())) }
 
 // markForced records that a lease or a key is about to be removed externally.
 func (lc *lockChecker) markForced(leaseOrKey string) {
 	lc.mu.Lock()
 	defer lc.mu.Unlock()
-	lc.force[leaseOrKey] = true
+	lc.revoked[leaseOrKey] = true
 }
 
 // isExempt reports whether h was removed externally, which it cannot know in advance.
 func (lc *lockChecker) isExempt(h *recipes.Held) bool {
-	return lc.force[lease(h.Key())] || lc.force[h.Key()]
+	return lc.revoked[lease(h.Key())] || lc.revoked[h.Key()]
 }
 
 func (lc *lockChecker) randomHolder(r *rand.Rand) *recipes.Held {
@@ -167,7 +165,7 @@ func (lc *lockChecker) watch(prefix string) (stop func()) {
 	done.Go(func() {
 		for r := range ch {
 			if err := r.Err(); err != nil {
-				lc.t.Errorf("the judge's watch: %v", err)
+				lc.t.Errorf("the checker's watch: %v", err)
 			}
 			for _, e := range r.Events {
 				if e.Type == mvccpb.Event_DELETE {
@@ -192,11 +190,11 @@ func (lc *lockChecker) checkDeleted(key string) {
 	if exempt {
 		return
 	}
-	time.Sleep(time.Nanosecond) // all that ends at this instant has ended after it
+	time.Sleep(time.Nanosecond) // let the cancellations of this instant complete
 	lc.mu.Lock()
 	defer lc.mu.Unlock()
 	ended, ok := lc.ended[key]
 	if valid || !ok || ended.After(at) {
-		lc.t.Errorf("%s went on the server at %v: its holder was valid: %v; its context had ended: %v, at %v", key, at, valid, ok, ended)
+		lc.t.Errorf("%s was deleted at %v: holder valid: %v; context cancelled: %v, at %v", key, at, valid, ok, ended)
 	}
 }

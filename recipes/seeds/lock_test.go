@@ -23,27 +23,26 @@ const (
 	lockKeys  = allKeys + "lock/"
 )
 
-// TestLock checks the guarantees about locks over a thousand seeds: fences strictly grow; of the Valid() intervals of
-// one lock's holders no two overlap, unless both only read; the head of the wait queue on the server is the holder; a
-// holder's context is cancelled before its key goes; with the faults over, every lock can be had, and in the end
-// nothing is left in any wait queue.
+// TestLock checks the guarantees of locks over a thousand seeds. Fences strictly increase. Only readers are valid at
+// the same time, and the holder is the head of the server's wait queue. A holder's context is cancelled before its key
+// is deleted. After the faults every lock can be acquired, and all wait queues end up empty.
 func TestLock(t *testing.T) {
 	testenv.Long(t)
 	runSeeds(t, plan{
-		seeds: 1000,
-		must:  []string{"acquired", "shared", "all acquired", "lost", "unknown outcome", "locked", "broken"},
-		begin: func(w *world) actor {
-			j := newLockChecker(w.t, w.v)
-			w.t.Cleanup(j.watch(lockKeys))
-			return &lockers{w: w, judge: j}
+		seeds:    1000,
+		required: []string{"acquired", "shared", "all acquired", "lost", "unknown outcome", "locked", "broken"},
+		newActor: func(w *world) actor {
+			checker := newLockChecker(w.t, w.v)
+			w.t.Cleanup(checker.watch(lockKeys))
+			return &lockers{w: w, checker: checker}
 		},
 	})
 }
 
 // lockers are the users of two locks, of which the second is shared by readers.
 type lockers struct {
-	w     *world
-	judge *lockChecker
+	w       *world
+	checker *lockChecker
 }
 
 func (l *lockers) start(p *nodetest.Process, i int, _ *rand.Rand) {
@@ -58,9 +57,9 @@ func (l *lockers) use(p *nodetest.Process, r *rand.Rand) {
 	name, m := lockName(n), p.Recipes().Mutex(lockName(n))
 	ctx, cancel := context.WithTimeout(p.Context(), time.Second+upTo(r, 5*time.Second))
 	defer cancel()
-	keep := upTo(r, time.Second)
+	holdFor := upTo(r, time.Second)
 	if r.IntN(8) == 0 {
-		keep *= 4 // longer than some TTLs
+		holdFor *= 4 // longer than some TTLs
 	}
 	take, reads := m.Lock, n == 1 && r.IntN(3) > 0
 	if reads {
@@ -74,17 +73,17 @@ func (l *lockers) use(p *nodetest.Process, r *rand.Rand) {
 		}
 	case 2, 3:
 		err := m.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
-			l.hold(p, name, h, keep, false)
+			l.hold(p, name, h, holdFor, false)
 			return nil
 		})
 		classifyAcquireError(l.w, p, err)
 		return
 	case 4:
-		l.useAll(ctx, p, r, keep)
+		l.useAll(ctx, p, r, holdFor)
 		return
 	case 5:
-		if h := l.judge.randomHolder(r); h != nil && dir(h.Key()) == lockKeys+url.PathEscape(name)+"/" {
-			l.judge.markForced(h.Key())
+		if h := l.checker.randomHolder(r); h != nil && dir(h.Key()) == lockKeys+url.PathEscape(name)+"/" {
+			l.checker.markForced(h.Key())
 			if m.Break(ctx, h.Fence()) == nil {
 				l.w.count("broken")
 			}
@@ -93,7 +92,7 @@ func (l *lockers) use(p *nodetest.Process, r *rand.Rand) {
 	h, err := take(ctx)
 	switch {
 	case err == nil:
-		l.hold(p, name, h, keep, reads)
+		l.hold(p, name, h, holdFor, reads)
 		release(l.w, h, r)
 	case errors.Is(err, recipes.ErrLocked):
 		l.w.count("locked")
@@ -103,7 +102,7 @@ func (l *lockers) use(p *nodetest.Process, r *rand.Rand) {
 }
 
 // useAll takes both locks at once.
-func (l *lockers) useAll(ctx context.Context, p *nodetest.Process, r *rand.Rand, keep time.Duration) {
+func (l *lockers) useAll(ctx context.Context, p *nodetest.Process, r *rand.Rand, holdFor time.Duration) {
 	all, err := p.Recipes().LockAll(ctx, []string{lockName(1), lockName(0)})
 	if err != nil {
 		classifyAcquireError(l.w, p, err)
@@ -111,14 +110,14 @@ func (l *lockers) useAll(ctx context.Context, p *nodetest.Process, r *rand.Rand,
 	}
 	l.w.count("all acquired")
 	for n := range lockNames {
-		l.judge.acquired(lockName(n), all.Held(lockName(n)), false)
+		l.checker.acquired(lockName(n), all.Held(lockName(n)), false)
 	}
 	select {
 	case <-all.Context(p.Context()).Done():
-	case <-time.After(keep):
+	case <-time.After(holdFor):
 	}
 	for n := range lockNames {
-		l.judge.write(lockName(n), all.Held(lockName(n)))
+		l.checker.write(lockName(n), all.Held(lockName(n)))
 		release(l.w, all.Held(lockName(n)), r)
 	}
 }
@@ -126,35 +125,35 @@ func (l *lockers) useAll(ctx context.Context, p *nodetest.Process, r *rand.Rand,
 func lockName(n int) string { return fmt.Sprintf("lock/%d", n) }
 
 // hold keeps h and writes to the protected resource, guarded only by Valid.
-func (l *lockers) hold(p *nodetest.Process, name string, h *recipes.Held, keep time.Duration, reads bool) {
+func (l *lockers) hold(p *nodetest.Process, name string, h *recipes.Held, holdFor time.Duration, reads bool) {
 	l.w.count("acquired")
 	if reads {
 		l.w.count("shared")
 	}
-	l.judge.acquired(name, h, reads)
+	l.checker.acquired(name, h, reads)
 	ctx := h.Context(p.Context())
-	for until := time.Now().Add(keep); time.Now().Before(until); {
-		l.judge.write(name, h)
+	for until := time.Now().Add(holdFor); time.Now().Before(until); {
+		l.checker.write(name, h)
 		select {
 		case <-ctx.Done():
-			l.judge.contextEnded(p, h)
+			l.checker.contextEnded(p, h)
 			return
 		case <-time.After(150 * time.Millisecond):
 		}
 	}
-	l.judge.write(name, h)
+	l.checker.write(name, h)
 }
 
 func (l *lockers) victim(r *rand.Rand) string {
-	h := l.judge.randomHolder(r)
+	h := l.checker.randomHolder(r)
 	if h == nil {
 		return ""
 	}
-	l.judge.forced(h)
+	l.checker.markRevoked(h)
 	return h.Key()
 }
 
-// afterFaults checks that what a crashed process left is gone after its TTL, what the users hold after their timeout.
+// afterFaults checks that every lock becomes available once TTLs and timeouts have passed.
 func (l *lockers) afterFaults() {
 	for i := range lockNames {
 		name := lockName(i)
@@ -162,20 +161,20 @@ func (l *lockers) afterFaults() {
 		h, err := l.w.v.Recipes().Mutex(name).Lock(ctx)
 		cancel()
 		if err != nil {
-			l.w.t.Fatalf("no progress after all faults are over: %v\nin line: %v", err, l.w.keys(lockKeys))
+			l.w.t.Fatalf("no progress after all faults are over: %v\nwait queue: %v", err, l.w.keys(lockKeys))
 		}
-		l.judge.acquired(name, h, false)
-		l.judge.write(name, h)
+		l.checker.acquired(name, h, false)
+		l.checker.write(name, h)
 		if err := h.Release(l.w.t.Context()); err != nil {
 			l.w.t.Errorf("release without faults: %v", err)
 		}
 	}
 }
 
-// idle: what nobody wants any more leaves the wait queues while the sessions it was under live on.
+// idle checks that abandoned claims are removed while their sessions are still alive.
 func (l *lockers) idle() {
 	if left := l.w.keys(lockKeys); len(left) > 0 {
-		l.w.t.Errorf("left in line by live processes: %v", left)
+		l.w.t.Errorf("left in the wait queue by live processes: %v", left)
 	}
 }
 
@@ -231,15 +230,15 @@ func TestSlowAnswers(t *testing.T) {
 	}
 	var gone int64
 	nodetest.Virtual(t, seeds, func(t *testing.T, v *nodetest.VirtualNode) {
-		j := newLockChecker(t, v)
-		defer j.watch(lockKeys)()
+		checker := newLockChecker(t, v)
+		defer checker.watch(lockKeys)()
 		p := v.Process("p", recipes.Options{TTL: recipes.MinTTL})
 		v.Faults(nodetest.Faults{Delay: 1, MaxDelay: 1500 * time.Millisecond})
 		h, err := p.Recipes().Mutex("x").Lock(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		j.acquired("x", h, false)
+		checker.acquired("x", h, false)
 		v.Elapse(upTo(v.Rand(), 4*time.Second))
 		p.LoseLeader(time.Minute)
 		v.Elapse(5 * time.Second)
@@ -249,7 +248,7 @@ func TestSlowAnswers(t *testing.T) {
 		atomic.AddInt64(&gone, 1)
 	})
 	if gone == 0 && !t.Failed() {
-		t.Error("void: no lease ended")
+		t.Error("inconclusive: no lease ended")
 	}
 }
 

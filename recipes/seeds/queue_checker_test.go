@@ -19,26 +19,26 @@ type queueChecker struct {
 	t *testing.T
 	w *world
 
-	mu     sync.Mutex
-	jobs   map[string]*jobSeen
-	owners map[int64]map[string]string // by revision and key: the lease of who took the item then
-	force  map[string]bool             // leases that somebody ended
-	cut    cut                         // of a condition queue
+	mu      sync.Mutex
+	jobs    map[string]*jobSeen
+	owners  map[int64]map[string]string // the lease of the item's holder, by revision and key
+	revoked map[string]bool             // leases that were revoked externally
+	cut     cut                         // of a condition queue
 }
 
 func newQueueChecker(w *world) *queueChecker {
-	j := &queueChecker{t: w.t, w: w, jobs: map[string]*jobSeen{}, owners: map[int64]map[string]string{}, force: map[string]bool{}}
+	qc := &queueChecker{t: w.t, w: w, jobs: map[string]*jobSeen{}, owners: map[int64]map[string]string{}, revoked: map[string]bool{}}
 	ctx := w.t.Context()
 	for _, prefix := range []string{queueKeys, conditionKeys} {
 		ch := w.v.Server().Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithFilterDelete(), clientv3.WithCreatedNotify())
 		<-ch
 		go func() {
 			for r := range ch {
-				j.apply(r.Events)
+				qc.apply(r.Events)
 			}
 		}()
 	}
-	return j
+	return qc
 }
 
 func (qc *queueChecker) apply(events []*clientv3.Event) {
@@ -77,19 +77,18 @@ func (c cut) before(o cut) bool {
 type jobSeen struct {
 	acknowledged int       // enqueues
 	ready        time.Time // not before
-	begun        int
+	deliveries   int
 	removed      bool // or it may have been
 	job          job
 }
 
-func (qc *queueChecker) forced(lease string) {
+func (qc *queueChecker) markRevoked(lease string) {
 	qc.mu.Lock()
 	defer qc.mu.Unlock()
-	qc.force[lease] = true
+	qc.revoked[lease] = true
 }
 
-// enqueuing comes before the first enqueue of b, which must not be delivered before
-// ready.
+// enqueuing is called before the first enqueue of b, which must not be delivered before ready.
 func (qc *queueChecker) enqueuing(b job, ready time.Time) {
 	qc.mu.Lock()
 	defer qc.mu.Unlock()
@@ -102,7 +101,7 @@ func (qc *queueChecker) enqueued(b job) {
 	qc.jobs[b.Name].acknowledged++
 }
 
-// removing comes before somebody tries to take b out of the queue.
+// removing is called before an attempt to remove b.
 func (qc *queueChecker) removing(b job) {
 	qc.mu.Lock()
 	defer qc.mu.Unlock()
@@ -112,14 +111,14 @@ func (qc *queueChecker) removing(b job) {
 func (qc *queueChecker) first(b job) bool {
 	qc.mu.Lock()
 	defer qc.mu.Unlock()
-	return qc.jobs[b.Name].begun == 1
+	return qc.jobs[b.Name].deliveries == 1
 }
 
 // checkDelivery compares a new delivery with the server's state.
 func (qc *queueChecker) checkDelivery(d *recipes.Delivery[job]) {
 	qc.mu.Lock()
 	s := qc.jobs[d.Value.Name]
-	s.begun++
+	s.deliveries++
 	early := time.Until(s.ready)
 	qc.mu.Unlock()
 	if early > 0 {
@@ -131,16 +130,15 @@ func (qc *queueChecker) checkDelivery(d *recipes.Delivery[job]) {
 	qc.checkHeld(d)
 }
 
-// checkHeld: while a delivery is valid its item is as this delivery took it, so nobody
-// else has it and it was not settled; and no older item of its key is there.
+// checkHeld checks that a valid delivery's item is neither settled nor held by another consumer, and that no older item
+// has the same key.
 func (qc *queueChecker) checkHeld(d *recipes.Delivery[job]) {
 	if !d.Valid() {
 		return
 	}
 	guard := d.Guard()
 	own := string(guard.KeyBytes())
-	// The read makes it linearizable: a store tells its watchers of a change an
-	// instant before it shows it to others.
+	// The Get makes the transaction linearizable: the store notifies watchers just before other readers see a change.
 	r, err := qc.w.v.Server().Txn(context.Background()).If(guard).Then(clientv3.OpGet(own)).Commit()
 	if err != nil {
 		qc.t.Fatal(err)
@@ -152,10 +150,10 @@ func (qc *queueChecker) checkHeld(d *recipes.Delivery[job]) {
 		time.Sleep(time.Microsecond) // for the watch
 		qc.mu.Lock()
 		defer qc.mu.Unlock()
-		if qc.force[qc.owners[d.Fence()][own]] {
-			return // nobody can know that before being told
+		if qc.revoked[qc.owners[d.Fence()][own]] {
+			return // the holder cannot know of the revocation yet
 		}
-		qc.t.Errorf("%s is delivered at fence %d and another's, or settled", d.Value.Name, d.Fence())
+		qc.t.Errorf("%s is valid at fence %d, but settled or held by another consumer", d.Value.Name, d.Fence())
 		return
 	}
 	if strings.HasPrefix(own, conditionKeys) {
@@ -176,7 +174,7 @@ func (qc *queueChecker) checkHeld(d *recipes.Delivery[job]) {
 	}
 }
 
-// checkOpened: an item of a condition queue is delivered after it was opened that far.
+// checkOpened checks that the condition queue was opened up to d before d was delivered.
 func (qc *queueChecker) checkOpened(d *recipes.Delivery[job], place cut) {
 	time.Sleep(time.Microsecond) // for the watch
 	qc.mu.Lock()
@@ -212,7 +210,7 @@ func (qc *queueChecker) checkFinal(dead map[string]bool, done map[string]int64) 
 	for name, s := range qc.jobs {
 		switch {
 		case s.removed:
-		case s.acknowledged > 0 && s.begun == 0 && !dead[name]:
+		case s.acknowledged > 0 && s.deliveries == 0 && !dead[name]:
 			qc.t.Errorf("%s was acknowledged and never delivered", name)
 		case s.job.Never && s.acknowledged > 0 && !dead[name]:
 			qc.t.Errorf("%s was rejected and is no dead letter", name)

@@ -12,8 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// operate does what people do to a queue: it pauses and resumes it, puts dead letters
-// back, and takes items out that nobody has begun.
+// operate acts as an operator: it pauses and resumes the queue, requeues dead letters, and removes pending items.
 func (a *workers) operate(p *nodetest.Process, r *rand.Rand) {
 	time.Sleep(upTo(r, time.Second))
 	ctx, cancel := context.WithTimeout(p.Context(), time.Millisecond+upTo(r, 2*time.Second))
@@ -34,7 +33,7 @@ func (a *workers) operate(p *nodetest.Process, r *rand.Rand) {
 		its, err := q.Peek(ctx, 1)
 		a.operated(p, "looked", err)
 		if len(its) > 0 {
-			a.judge.removing(its[0].Value)
+			a.checker.removing(its[0].Value)
 			a.operated(p, "removed", q.Remove(ctx, its[0].ID))
 		}
 	}
@@ -44,7 +43,7 @@ func (a *workers) operated(p *nodetest.Process, what string, err error) {
 	switch {
 	case err == nil:
 		a.w.count(what)
-	case errors.Is(err, recipes.ErrNoItem), errors.Is(err, recipes.ErrTaken): // somebody was quicker
+	case errors.Is(err, recipes.ErrNoItem), errors.Is(err, recipes.ErrTaken): // lost a race
 	case errors.Is(err, recipes.ErrUnknownOutcome), errors.Is(err, recipes.ErrNoQuorum), errors.Is(err, rpctypes.ErrNoSpace):
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled), errors.Is(err, recipes.ErrClosed) && p.Crashed():
 	default:

@@ -22,19 +22,18 @@ const (
 	conditionKeys = allKeys + "cond/"
 )
 
-// TestQueue checks the guarantees about queues over a thousand seeds: an acknowledged enqueue is delivered at least
-// once and then settled once, with its OnAck operations or not at all; of a settled item nothing comes any more; no
-// item has two holders; the items of one key, and of a strict queue, are begun in the order of their commits, each
-// after the one before was settled; the number of attempts is kept; a condition queue is opened once a generation, and
-// delivers nothing before; and in the end nothing is left.
+// TestQueue checks the guarantees of queues over a thousand seeds. An acknowledged item is delivered at least once,
+// settled once, atomically with its OnAck operations, and never delivered after that. No item has two holders. Items of
+// one key, or of a strict queue, start in commit order, each after its predecessor is settled. MaxAttempts is
+// respected. A condition queue opens once per generation, and delivers nothing earlier. No keys are leaked.
 func TestQueue(t *testing.T) {
 	testenv.Long(t)
 	runSeeds(t, plan{
-		seeds:   1000,
-		trouble: 2 * time.Second,
-		must:    []string{"handled", "lost", "unknown outcome", "dead", "again", "duplicate", "paused", "requeued", "removed"},
-		begin: func(w *world) actor {
-			a := &workers{w: w, judge: newQueueChecker(w), name: []string{"any/order", "strict", "bound", "cond"}[w.v.Seed()%4]}
+		seeds:         1000,
+		faultDuration: 2 * time.Second,
+		required:      []string{"handled", "lost", "unknown outcome", "dead", "again", "duplicate", "paused", "requeued", "removed"},
+		newActor: func(w *world) actor {
+			a := &workers{w: w, checker: newQueueChecker(w), name: []string{"any/order", "strict", "bound", "cond"}[w.v.Seed()%4]}
 			a.ctx, a.stop = context.WithCancel(w.t.Context())
 			return a
 		},
@@ -46,7 +45,7 @@ const enqueueTimeout = 3 * time.Second
 // A job says what its handlers do.
 type job struct {
 	Name  string
-	Fails int  // so many attempts
+	Fails int  // the number of attempts that fail
 	Never bool // it is rejected
 	Later bool // its first attempt wants to be repeated later
 	Marks bool // it is settled with an operation of its own
@@ -56,11 +55,11 @@ type job struct {
 
 // workers enqueue into a queue and consume it.
 type workers struct {
-	w     *world
-	name  string
-	judge *queueChecker
-	ctx   context.Context // of the consumers: it ends once the queue is empty
-	stop  context.CancelFunc
+	w       *world
+	name    string
+	checker *queueChecker
+	ctx     context.Context // of the consumers; cancelled once the queue is empty
+	stop    context.CancelFunc
 }
 
 var queueOptions = map[string]recipes.QueueOptions{
@@ -105,7 +104,7 @@ func randomJob(p *nodetest.Process, r *rand.Rand) job {
 func (a *workers) enqueue(p *nodetest.Process, r *rand.Rand) {
 	q := a.queue(p)
 	js := []job{randomJob(p, r)}
-	for len(js) < 6 && r.IntN(4) == 0 { // a bounded queue never has room for so many
+	for len(js) < 6 && r.IntN(4) == 0 { // the largest batches exceed a bounded queue's capacity
 		js = append(js, randomJob(p, r))
 	}
 	var o recipes.ItemOptions
@@ -122,12 +121,12 @@ func (a *workers) enqueue(p *nodetest.Process, r *rand.Rand) {
 	ctx, cancel := context.WithTimeout(p.Context(), time.Millisecond+upTo(r, enqueueTimeout))
 	defer cancel()
 	for _, j := range js {
-		a.judge.enqueuing(j, time.Now().Add(o.Delay.Truncate(time.Millisecond)))
+		a.checker.enqueuing(j, time.Now().Add(o.Delay.Truncate(time.Millisecond)))
 	}
-	for { // with an ID again until it is known
+	for { // an enqueue with an ID may be repeated
 		rs, err := q.EnqueueAll(ctx, js, o)
 		for i, r := range rs {
-			a.judge.enqueued(js[i])
+			a.checker.enqueued(js[i])
 			if r.Duplicate {
 				a.w.count("duplicate")
 			}
@@ -159,7 +158,7 @@ func (a *workers) consume(p *nodetest.Process, n int) {
 	defer cancel()
 	defer context.AfterFunc(a.ctx, cancel)()
 	err := a.queue(p).Consume(ctx, n, func(ctx context.Context, d *recipes.Delivery[job]) error {
-		a.judge.checkDelivery(d)
+		a.checker.checkDelivery(d)
 		j := d.Value
 		select {
 		case <-time.After(j.For):
@@ -167,11 +166,11 @@ func (a *workers) consume(p *nodetest.Process, n int) {
 			a.w.count("lost")
 			return ctx.Err()
 		}
-		a.judge.checkHeld(d)
+		a.checker.checkHeld(d)
 		switch {
 		case j.Never:
 			return recipes.Reject("never")
-		case j.Later && a.judge.first(j):
+		case j.Later && a.checker.first(j):
 			a.w.count("again")
 			return recipes.RetryAfter(50 * time.Millisecond)
 		case d.Attempt <= j.Fails:
@@ -187,12 +186,12 @@ func (a *workers) consume(p *nodetest.Process, n int) {
 	}
 }
 
-// victim is a consumer's presence.
+// victim returns a consumer's presence key.
 func (a *workers) victim(r *rand.Rand) string {
 	ks := a.keys()
 	for _, i := range r.Perm(len(ks)) {
 		if strings.Contains(ks[i].key, "/q/c/") {
-			a.judge.forced(lease(ks[i].key))
+			a.checker.markRevoked(lease(ks[i].key))
 			return ks[i].key
 		}
 	}
@@ -202,7 +201,7 @@ func (a *workers) victim(r *rand.Rand) string {
 // afterFaults checks that the queue becomes empty.
 func (a *workers) afterFaults() {
 	defer a.stop()
-	a.w.v.Elapse(enqueueTimeout + 5*time.Second) // for the last enqueues, and those still on their way
+	a.w.v.Elapse(enqueueTimeout + 5*time.Second) // for the last enqueues, and those still in flight
 	if err := a.queue(a.w.v).Resume(a.w.t.Context()); err != nil {
 		a.w.t.Error(err)
 	}
@@ -221,7 +220,7 @@ func (a *workers) afterFaults() {
 	a.w.v.Elapse(time.Second)
 }
 
-// idle: every job is done or dead, and then there is nothing but that.
+// idle checks that every job is done or dead, and that no keys are leaked.
 func (a *workers) idle() {
 	ctx := a.w.t.Context()
 	dead := map[string]bool{}
@@ -233,7 +232,7 @@ func (a *workers) idle() {
 	for _, it := range its {
 		a.w.count("dead")
 		dead[it.Value.Name] = true
-		a.judge.died(it)
+		a.checker.died(it)
 		if err := q.Drop(ctx, it.ID); err != nil && !errors.Is(err, recipes.ErrNoItem) {
 			a.w.t.Error(err)
 		}
@@ -246,7 +245,7 @@ func (a *workers) idle() {
 	for _, kv := range r.Kvs {
 		done[strings.TrimPrefix(string(kv.Key), "/done/")] = kv.Version
 	}
-	a.judge.checkFinal(dead, done)
+	a.checker.checkFinal(dead, done)
 	for _, k := range a.keys() {
 		if !a.mayRemain(k.key) {
 			a.w.t.Errorf("left by live processes: %v", k)
@@ -256,7 +255,7 @@ func (a *workers) idle() {
 
 func (a *workers) keys() []storedKey { return append(a.w.keys(queueKeys), a.w.keys(conditionKeys)...) }
 
-// mayRemain: IDs and the notes of removals stay for their window, and a cut forever.
+// mayRemain allows IDs and removal markers, which stay for their window, and the cut, which is permanent.
 func (a *workers) mayRemain(key string) bool {
 	return strings.Contains(key, "/id/") || strings.Contains(key, "/removed/") || key == conditionKeys+"cond/q/cut"
 }

@@ -28,8 +28,8 @@ type registryChecker struct {
 	history []serviceState    // in the order of revisions
 	closed  map[string]int64  // by ID: at what revision it was gone permanently
 	open    map[string]bool   // by ID: registered, and nobody has asked to close it
-	stood   map[string]string // by ID: its newest key
-	moved   int               // how often that was another than before
+	lastKey map[string]string // by ID: its newest key
+	moved   int               // how often an instance changed its key
 	seen    []observation
 }
 
@@ -62,7 +62,7 @@ func newRegistryChecker(w *world) *registryChecker {
 		keys:    map[string]storedInstance{},
 		closed:  map[string]int64{},
 		open:    map[string]bool{},
-		stood:   map[string]string{},
+		lastKey: map[string]string{},
 		history: []serviceState{{}},
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -71,7 +71,7 @@ func newRegistryChecker(w *world) *registryChecker {
 	done.Go(func() {
 		for r := range ch {
 			if err := r.Err(); err != nil {
-				c.t.Errorf("the clerk's watch: %v", err)
+				c.t.Errorf("the checker's watch: %v", err)
 			}
 			c.apply(r.Events)
 		}
@@ -93,10 +93,10 @@ func (c *registryChecker) apply(events []*clientv3.Event) {
 			if rev, ok := c.closed[p.id]; ok && e.Kv.ModRevision > rev {
 				c.t.Errorf("%s came back at revision %d, after it was closed at %d: %s", p.id, e.Kv.ModRevision, rev, key)
 			}
-			if was := c.stood[p.id]; was != "" && was != key {
+			if was := c.lastKey[p.id]; was != "" && was != key {
 				c.moved++
 			}
-			c.stood[p.id], c.keys[key] = key, p
+			c.lastKey[p.id], c.keys[key] = key, p
 		}
 		if i+1 == len(events) || events[i+1].Kv.ModRevision != e.Kv.ModRevision {
 			c.recordRevision(e.Kv.ModRevision)
@@ -195,7 +195,7 @@ func (c *registryChecker) checkObservations() {
 	last := map[string]int64{}
 	for _, s := range c.seen {
 		if s.rev < last[s.who] {
-			c.t.Errorf("the copy of %s went back from revision %d to %d", s.who, last[s.who], s.rev)
+			c.t.Errorf("the cache of %s regressed from revision %d to %d", s.who, last[s.who], s.rev)
 		}
 		last[s.who] = s.rev
 		if s.rev == 0 && s.list == "" {
@@ -207,23 +207,23 @@ func (c *registryChecker) checkObservations() {
 	}
 }
 
-// registered records that an instance is, and must not vanish by itself.
+// registered records whether an instance is registered, and so must not vanish.
 func (c *registryChecker) registered(id string, is bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.open[id] = is
 }
 
-// gone: the instance was closed, and that was confirmed.
-func (c *registryChecker) gone(id string) {
+// checkClosed checks that an instance has no key after a confirmed Close, and records the revision.
+func (c *registryChecker) checkClosed(id string) {
 	r, err := c.v.Server().Get(context.Background(), mailKeys, clientv3.WithPrefix())
 	if err != nil {
-		c.t.Errorf("look at the service: %v", err)
+		c.t.Errorf("read the service: %v", err)
 		return
 	}
 	for _, kv := range r.Kvs {
 		if read(kv).id == id {
-			c.t.Errorf("%s is closed, and %s stands", id, kv.Key)
+			c.t.Errorf("%s is closed, but %s exists", id, kv.Key)
 		}
 	}
 	c.mu.Lock()
@@ -231,7 +231,7 @@ func (c *registryChecker) gone(id string) {
 	c.closed[id] = r.Header.Revision
 }
 
-// end: nobody is expected to stay from here on.
+// end allows all instances to vanish from now on, and returns the number of moves.
 func (c *registryChecker) end() (moved int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -17,20 +17,19 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// TestRegistry checks the guarantees about the registry over a thousand seeds: with the faults over, whoever lives is
-// registered as it was declared last; who was closed never comes back; an old payload never does; a dead process is
-// gone within its TTL and a second; whatever a cache shows was the service at the cache's revision, which never goes
-// back; and in the end all caches are equal.
+// TestRegistry checks the guarantees of the registry over a thousand seeds. After the faults, every live instance is
+// registered as last declared. Closed instances and old payloads never reappear. A dead process is gone within its TTL
+// plus a second. A cache always equals the service at its revision, which never decreases, and all caches converge.
 func TestRegistry(t *testing.T) {
 	testenv.Long(t)
 	runSeeds(t, plan{
-		seeds:   1000,
-		trouble: 3 * time.Second,
-		must:    []string{"registered", "updated", "closed", "unknown outcome", "moved", "stale"},
-		begin: func(w *world) actor {
-			r := &registrants{w: w, clerk: newRegistryChecker(w)}
-			r.ctx, r.end = context.WithCancel(context.Background())
-			w.t.Cleanup(func() { r.end(); r.readers.Wait() })
+		seeds:         1000,
+		faultDuration: 3 * time.Second,
+		required:      []string{"registered", "updated", "closed", "unknown outcome", "moved", "stale"},
+		newActor: func(w *world) actor {
+			r := &registrants{w: w, checker: newRegistryChecker(w)}
+			r.ctx, r.cancel = context.WithCancel(context.Background())
+			w.t.Cleanup(func() { r.cancel(); r.readers.Wait() })
 			r.read("self", w.v.Recipes())
 			return r
 		},
@@ -39,11 +38,11 @@ func TestRegistry(t *testing.T) {
 
 // registrants are processes that register at one service, and read it.
 type registrants struct {
-	w     *world
-	clerk *registryChecker
+	w       *world
+	checker *registryChecker
 
 	ctx     context.Context // of the readers
-	end     context.CancelFunc
+	cancel  context.CancelFunc
 	readers sync.WaitGroup
 
 	mu   sync.Mutex
@@ -75,7 +74,7 @@ func (a *registrants) start(p *nodetest.Process, i int, r *rand.Rand) {
 func (a *registrants) read(who string, c *recipes.Client) {
 	a.readers.Go(func() {
 		for list, fresh := range c.Service("mail").Watch(a.ctx) {
-			a.clerk.observe(who, list, fresh)
+			a.checker.observe(who, list, fresh)
 			if fresh.Err != nil {
 				a.w.count("stale")
 			}
@@ -115,7 +114,7 @@ func (a *registrants) register(ctx context.Context, m *registrant, r *rand.Rand)
 	if err != nil {
 		return
 	}
-	a.clerk.registered(m.id, true)
+	a.checker.registered(m.id, true)
 	m.r = reg
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -124,10 +123,10 @@ func (a *registrants) register(ctx context.Context, m *registrant, r *rand.Rand)
 
 func (a *registrants) close(ctx context.Context, m *registrant) {
 	m.done = true
-	a.clerk.registered(m.id, false)
+	a.checker.registered(m.id, false)
 	err := m.r.Close(ctx)
 	if err == nil {
-		a.clerk.gone(m.id)
+		a.checker.checkClosed(m.id)
 	}
 	a.countResult("closed", m, err)
 	a.mu.Lock()
@@ -164,7 +163,7 @@ func (a *registrants) victim(r *rand.Rand) string {
 	return ks[r.IntN(len(ks))].key
 }
 
-// afterFaults checks that whoever lives is registered as it was declared last.
+// afterFaults checks that every live instance is registered as last declared.
 func (a *registrants) afterFaults() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -181,7 +180,7 @@ func (a *registrants) afterFaults() {
 	}
 }
 
-// idle: nobody else is, every cache says so, and none ever said what was not so.
+// idle checks that every cache lists exactly the live instances, and that all earlier observations were correct.
 func (a *registrants) idle() {
 	a.w.v.Elapse(3 * time.Second) // the last request of a crashed process came up to 3 s late
 	var want []recipes.Instance
@@ -196,15 +195,15 @@ func (a *registrants) idle() {
 	}
 	for _, c := range clients {
 		if list, fresh := c.Service("mail").List(); sorted(list) != sorted(want) || fresh.Err != nil {
-			a.w.t.Errorf("in the end a copy has, %+v:\n%s\nbut registered are:\n%s", fresh, sorted(list), sorted(want))
+			a.w.t.Errorf("final state of a cache (%+v):\n%s\nwant:\n%s", fresh, sorted(list), sorted(want))
 		}
 	}
-	for range a.clerk.end() {
+	for range a.checker.end() {
 		a.w.count("moved")
 	}
-	a.end()
+	a.cancel()
 	a.readers.Wait()
-	a.clerk.checkObservations()
+	a.checker.checkObservations()
 }
 
 func (a *registrants) mayRemain(string) bool { return false }

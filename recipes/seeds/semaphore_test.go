@@ -22,17 +22,16 @@ const (
 	semLimit = 4 // until somebody sets another
 )
 
-// TestSemaphore checks the guarantee about semaphores over a thousand seeds: what is held together never weighs more
-// than the limit allowed at some moment since the last of the holders asked for it; nobody is overtaken forever; in the
-// end nothing is left.
+// TestSemaphore checks the guarantees of semaphores over a thousand seeds. The total held weight never exceeds the
+// highest limit since the latest holder's request. No waiter starves, and no keys are leaked.
 func TestSemaphore(t *testing.T) {
 	testenv.Long(t)
 	runSeeds(t, plan{
-		seeds:   1000,
-		trouble: 3 * time.Second,
-		must:    []string{"acquired", "lost", "unknown outcome", "locked", "limit set", "too heavy", "shared"},
-		begin: func(w *world) actor {
-			s := &semaphoreUsers{w: w, limits: []limitAt{{time.Now(), semLimit}}, ended: map[string]bool{}}
+		seeds:         1000,
+		faultDuration: 3 * time.Second,
+		required:      []string{"acquired", "lost", "unknown outcome", "locked", "limit set", "too heavy", "shared"},
+		newActor: func(w *world) actor {
+			s := &semaphoreUsers{w: w, limits: []limitAt{{time.Now(), semLimit}}, revoked: map[string]bool{}}
 			w.t.Cleanup(s.watch())
 			return s
 		},
@@ -43,13 +42,13 @@ func TestSemaphore(t *testing.T) {
 type semaphoreUsers struct {
 	w *world
 
-	mu     sync.Mutex
-	limits []limitAt // in order
-	shares []share
-	ended  map[string]bool // leases that somebody else ended
+	mu      sync.Mutex
+	limits  []limitAt // in order
+	shares  []share
+	revoked map[string]bool // leases that were revoked externally
 }
 
-// A limitAt is a limit that counted from then on.
+// A limitAt is a limit and the time when it took effect.
 type limitAt struct {
 	from time.Time
 	n    int
@@ -142,15 +141,15 @@ func (s *semaphoreUsers) acquired(h *recipes.Held, weight int, began time.Time) 
 	s.mu.Lock()
 	s.shares = append(s.shares, share{h, weight})
 	s.mu.Unlock()
-	time.Sleep(time.Nanosecond) // a limit that was set at this instant has been seen after it
+	time.Sleep(time.Nanosecond) // let the watch see a limit that was set at this instant
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !h.Valid() || s.ended[lease(h.Key())] {
+	if !h.Valid() || s.revoked[lease(h.Key())] {
 		return
 	}
 	used, holders := 0, 0
 	for _, o := range s.shares {
-		if o.h.Valid() && !s.ended[lease(o.h.Key())] {
+		if o.h.Valid() && !s.revoked[lease(o.h.Key())] {
 			used += o.weight
 			holders++
 		}
@@ -174,14 +173,14 @@ func (s *semaphoreUsers) victim(r *rand.Rand) string {
 	defer s.mu.Unlock()
 	for _, i := range r.Perm(len(s.shares)) {
 		if h := s.shares[i].h; h.Valid() {
-			s.ended[lease(h.Key())] = true
+			s.revoked[lease(h.Key())] = true
 			return h.Key()
 		}
 	}
 	return ""
 }
 
-// afterFaults checks that when nobody changes the limit any more, all of it can be had at once.
+// afterFaults checks that the full limit can be acquired once it stops changing.
 func (s *semaphoreUsers) afterFaults() {
 	s.w.work.Wait()
 	ctx, cancel := context.WithTimeout(s.w.t.Context(), 40*time.Second)
@@ -193,7 +192,7 @@ func (s *semaphoreUsers) afterFaults() {
 	began := time.Now()
 	h, err := x.Acquire(ctx, semLimit)
 	if err != nil {
-		s.w.t.Fatalf("no progress after all faults are over: %v\nin line: %v", err, s.w.keys(semKeys))
+		s.w.t.Fatalf("no progress after all faults are over: %v\nwait queue: %v", err, s.w.keys(semKeys))
 	}
 	s.acquired(h, semLimit, began)
 	if err := h.Release(ctx); err != nil {
@@ -204,10 +203,10 @@ func (s *semaphoreUsers) afterFaults() {
 func (s *semaphoreUsers) idle() {
 	for _, kv := range s.w.keys(semKeys) {
 		if !s.mayRemain(kv.key) {
-			s.w.t.Errorf("left in line by live processes: %v", kv)
+			s.w.t.Errorf("left in the wait queue by live processes: %v", kv)
 		}
 	}
 }
 
-// mayRemain: a limit outlives those who use it.
+// mayRemain allows the stored limit, which outlives its users.
 func (s *semaphoreUsers) mayRemain(key string) bool { return strings.HasSuffix(key, "/limit") }

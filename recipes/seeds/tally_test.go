@@ -17,13 +17,13 @@ const minOccurrences = 20
 
 // A tally sums what happened over all seeds.
 type tally struct {
-	mu     sync.Mutex
-	n      map[string]int
-	bitten map[nodetest.Fault]int
+	mu       sync.Mutex
+	n        map[string]int
+	injected map[nodetest.Fault]int
 }
 
 func newTally() *tally {
-	return &tally{n: map[string]int{}, bitten: map[nodetest.Fault]int{}}
+	return &tally{n: map[string]int{}, injected: map[nodetest.Fault]int{}}
 }
 
 func (t *tally) add(n map[string]int, injected map[nodetest.Fault]int) {
@@ -33,7 +33,7 @@ func (t *tally) add(n map[string]int, injected map[nodetest.Fault]int) {
 		t.n[k] += c
 	}
 	for k, c := range injected {
-		t.bitten[k] += c
+		t.injected[k] += c
 	}
 }
 
@@ -42,19 +42,19 @@ func (t *tally) String() string {
 	for _, k := range slices.Sorted(maps.Keys(t.n)) {
 		fmt.Fprintf(&s, "%s %d, ", k, t.n[k])
 	}
-	return s.String() + fmt.Sprintf("faults that reached callers: %v", t.bitten)
+	return s.String() + fmt.Sprintf("faults that reached callers: %v", t.injected)
 }
 
 // coverageGaps returns the events that occurred fewer than minCount times.
-func (t *tally) coverageGaps(must []string, minCount int) (why []string) {
+func (t *tally) coverageGaps(required []string, minCount int) (why []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, f := range []nodetest.Fault{nodetest.Delay, nodetest.Error, nodetest.Unknown, nodetest.LostWatch, nodetest.Compaction, nodetest.NoLeader} {
-		if t.bitten[f] < minCount {
-			why = append(why, fmt.Sprintf("fault %s reached a caller %d times, fewer than %d", f, t.bitten[f], minCount))
+		if t.injected[f] < minCount {
+			why = append(why, fmt.Sprintf("fault %s reached a caller %d times, fewer than %d", f, t.injected[f], minCount))
 		}
 	}
-	for _, what := range must {
+	for _, what := range required {
 		if t.n[what] < minCount {
 			why = append(why, fmt.Sprintf("%q happened %d times, fewer than %d", what, t.n[what], minCount))
 		}
@@ -66,7 +66,7 @@ func TestCoverageGaps(t *testing.T) {
 	full := func() *tally {
 		t := newTally()
 		for _, f := range []nodetest.Fault{nodetest.Delay, nodetest.Error, nodetest.Unknown, nodetest.LostWatch, nodetest.Compaction, nodetest.NoLeader} {
-			t.bitten[f] = minOccurrences
+			t.injected[f] = minOccurrences
 		}
 		t.n["lost"] = minOccurrences
 		return t
@@ -76,7 +76,7 @@ func TestCoverageGaps(t *testing.T) {
 	}
 	for _, f := range []nodetest.Fault{nodetest.Delay, nodetest.Error, nodetest.Unknown, nodetest.LostWatch, nodetest.Compaction, nodetest.NoLeader} {
 		x := full()
-		x.bitten[f]--
+		x.injected[f]--
 		if why := x.coverageGaps(nil, minOccurrences); len(why) != 1 || !strings.Contains(why[0], string(f)) {
 			t.Errorf("with too little of %s: %q", f, why)
 		}

@@ -75,7 +75,7 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-// storeModel is a queue as the server has it, in the simplest way.
+// storeModel is a naive model of a queue's keys on the server.
 type storeModel struct {
 	r    *rand.Rand
 	kvs  map[string]*mvccpb.KeyValue
@@ -84,7 +84,7 @@ type storeModel struct {
 	gone map[string]bool // consumers that were there once
 }
 
-// change does something to the queue and returns its events, of one revision.
+// change applies one revision of random changes, and returns its events.
 func (s *storeModel) change() (es []*clientv3.Event) {
 	s.rev++
 	touched := map[string]bool{}
@@ -150,7 +150,7 @@ func (s *storeModel) change() (es []*clientv3.Event) {
 	return es
 }
 
-// free are the items that may be taken, next first: looked up one by one.
+// free returns the deliverable items in order, by brute force.
 func (s *storeModel) free(due map[string]session.Instant, now session.Instant) (ids []string) {
 	items := map[string]*Item{}
 	for k, kv := range s.kvs {
@@ -263,7 +263,7 @@ func TestConsumersChooseDisjointItems(t *testing.T) {
 		}
 		for _, it := range items {
 			if o := taken[it.ID]; o != "" {
-				t.Errorf("%s suits %s and %s", it.ID, o, id)
+				t.Errorf("%s was chosen by both %s and %s", it.ID, o, id)
 			}
 			taken[it.ID] = id
 		}

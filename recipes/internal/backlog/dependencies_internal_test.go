@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// This text is what is stored. It never changes.
+// The stored format must never change.
 func TestDependentItemFormat(t *testing.T) {
 	const stored = `{"v":2,"delay":20000,"at":1767225600000,"slot":3,"why":"waits for a dead letter","rests":2}
 {"since":1767225600000,"after":"m00000000001267-9c01b5e2d477-0000000007 9c01b5e2d4771234-0000000008"}
@@ -27,10 +27,10 @@ func TestDependentItemFormat(t *testing.T) {
 		}
 	}
 	if _, _, _, ok := Decode([]byte(Encode(s, Label{After: strings.Repeat("a ", MaxAfter+1)}, nil))); ok {
-		t.Error("a follower that no transaction can take was read")
+		t.Error("decoded an item with more dependencies than fit into a transaction")
 	}
 	if d := (State{Backoffs: math.MaxInt - 1}).WithBackoff().Delay; d != maxBlockedBackoff.Milliseconds() {
-		t.Errorf("the last rest lasts %d ms", d)
+		t.Errorf("the maximum backoff is %d ms", d)
 	}
 }
 
@@ -52,7 +52,7 @@ func TestBlockedBackoffEnds(t *testing.T) {
 	expect := func(rests, delayed status) {
 		t.Helper()
 		if r, d := b.Items["rests"].Status, b.Items["delayed"].Status; r != rests || d != delayed {
-			t.Errorf("places %d and %d, want %d and %d", r, d, rests, delayed)
+			t.Errorf("statuses %d and %d, want %d and %d", r, d, rests, delayed)
 		}
 	}
 	put("rests", State{}.WithBackoff(), "dead")
@@ -69,8 +69,8 @@ func TestBlockedBackoffEnds(t *testing.T) {
 	}
 }
 
-// For all small limits and lists of consumers, the parts add up to the whole, and each consumer
-// with a part of one limit has a part of the other.
+// For all small limits and consumer counts, the shares add up to the limit, and a consumer with a share of one limit
+// has a share of the other.
 func TestLimitShares(t *testing.T) {
 	for n := 1; n < 12; n++ {
 		for atOnce := range 12 {

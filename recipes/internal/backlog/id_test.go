@@ -53,9 +53,9 @@ func TestFirst(t *testing.T) {
 				case 0:
 					s.Delay, s.At = 1000, 5000
 				case 1:
-					s.Owner = "1f.1" // who is there
+					s.Owner = "1f.1" // a live consumer
 				case 2:
-					s.Owner = "1f.2" // who is not
+					s.Owner = "1f.2" // a dead consumer
 				}
 				id := NewID(p, rev-1-int64(r.IntN(4)*r.IntN(3)), s.Delay > 0, strconv.Itoa(r.IntN(9)), uint64(n))
 				if seed%5 == 0 && r.IntN(9) == 0 {

@@ -24,12 +24,12 @@ func TestStaleDenialIsIgnored(t *testing.T) {
 			}
 			synctest.Wait()
 			if len(refused) > 0 {
-				t.Fatalf("refused after %d new proofs: %v", sent, <-refused)
+				t.Fatalf("denied after %d new quorum checks: %v", sent, <-refused)
 			}
 			k.publish(nil, rpctypes.ErrPermissionDenied)
 		}
 		if err := <-refused; !IsDenied(err) {
-			t.Errorf("the second proof since then was denied too: %v", err)
+			t.Errorf("after two denied quorum checks: %v, want a permission error", err)
 		}
 	})
 }

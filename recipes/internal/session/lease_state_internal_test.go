@@ -37,7 +37,7 @@ func TestLeaseState(t *testing.T) {
 			t.Errorf("%s: state %v, want %v", tc.name, st, tc.state)
 		}
 		if n := tc.l.nextRenewal(); n/1000 != tc.next/1000 {
-			t.Errorf("%s: next proof at %v, want %v", tc.name, time.Duration(n), time.Duration(tc.next))
+			t.Errorf("%s: next renewal at %v, want %v", tc.name, time.Duration(n), time.Duration(tc.next))
 		}
 	}
 }
@@ -87,8 +87,8 @@ func TestQuorumCheck(t *testing.T) {
 	}
 }
 
-// The machine sleeps: Go's clock and timers stand still, the lease does not. The wall clock shows
-// the sleep, unless somebody sets it back at the same time.
+// During a suspend Go's monotonic clock and timers stop, but the lease keeps expiring. The wall clock reveals the
+// suspend, unless it is stepped back at the same time.
 func TestSuspend(t *testing.T) {
 	t.Run("seen at once", func(t *testing.T) { testSuspend(t, time.Nanosecond, 1) })
 	t.Run("wall clock set back", func(t *testing.T) { testSuspend(t, sampleTTL, 0) })
@@ -96,36 +96,36 @@ func TestSuspend(t *testing.T) {
 
 // testSuspend reads the clock a given time after each suspend. The wall clock advances by a given multiple of the
 // suspend.
-func testSuspend(t *testing.T, later time.Duration, changed int64) {
+func testSuspend(t *testing.T, later time.Duration, wallFactor int64) {
 	synctest.Test(t, func(t *testing.T) {
 		var slept time.Duration
-		sleeps := func(total time.Duration) {
+		suspend := func(total time.Duration) {
 			slept = total
 			time.Sleep(later) // what runs afterwards runs later
 		}
 		clk := NewClock(func() time.Duration { return time.Hour + slept })
-		clk.wall = func(t time.Time) int64 { return t.UnixNano() + changed*int64(slept) }
-		told := 0
-		s := newSession(clk, 1, leaseState{ttl: 10 * time.Second, sent: clk.Now()}, func() { told++ }, func() {})
+		clk.wall = func(t time.Time) int64 { return t.UnixNano() + wallFactor*int64(slept) }
+		notified := 0
+		s := newSession(clk, 1, leaseState{ttl: 10 * time.Second, sent: clk.Now()}, func() { notified++ }, func() {})
 		deadline := clk.Time(s.snapshot().deadline())
 		time.Sleep(2 * time.Second)
 		if !s.Alive() || !s.IsLive() || time.Until(deadline) != 7*time.Second {
 			t.Fatalf("alive %v, state %v, %v left", s.Alive(), s.status(), time.Until(deadline))
 		}
-		sleeps(5 * time.Millisecond) // the noise of two system calls
+		suspend(5 * time.Millisecond) // the noise of two system calls
 		if left := time.Until(clk.Time(s.snapshot().deadline())); left != 7*time.Second-later {
 			t.Fatalf("%v left", left)
 		}
-		sleeps(3100 * time.Millisecond)
+		suspend(3100 * time.Millisecond)
 		if left := time.Until(clk.Time(s.snapshot().deadline())); !s.Alive() || s.status() != suspect || left != 3900*time.Millisecond-2*later {
 			t.Fatalf("alive %v, state %v, %v left", s.Alive(), s.status(), left)
 		}
-		sleeps(7 * time.Second)
-		// No timer has fired and nobody was told: the clock alone says so.
+		suspend(7 * time.Second)
+		// No timer has fired, so only the clock reveals the loss.
 		if s.Alive() {
-			t.Fatal("alive on the first look after a sleep past the deadline")
+			t.Fatal("alive on the first call after a suspend past the deadline")
 		}
-		if s.status() != lost || told == 0 || !errors.Is(s.cause, errDeadline) {
+		if s.status() != lost || notified == 0 || !errors.Is(s.cause, errDeadline) {
 			t.Fatalf("state %v, why %v", s.status(), s.cause)
 		}
 		<-s.Context.Done()

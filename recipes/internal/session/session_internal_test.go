@@ -22,7 +22,7 @@ func TestLostOnlyWhenHoldersKnow(t *testing.T) {
 		if !s.addHolder(h) {
 			t.Fatal("a new session is not live")
 		}
-		time.Sleep(ttl) // the session's timer begins to tell h
+		time.Sleep(ttl) // the session's timer starts notifying h
 		lost := make(chan bool, 1)
 		go func() { lost <- s.IsLost() }()
 		synctest.Wait()

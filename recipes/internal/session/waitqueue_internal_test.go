@@ -76,7 +76,7 @@ func TestWaitQueueNotifiesHolders(t *testing.T) {
 					l.Apply(events)
 				}
 				if len(l.order) != len(all) {
-					t.Fatalf("%s, seed %d: %d in line, want %d", kind.Noun, seed, len(l.order), len(all))
+					t.Fatalf("%s, seed %d: %d in the wait queue, want %d", kind.Noun, seed, len(l.order), len(all))
 				}
 				n := l.rule(l.order, l.limit)
 				for i, e := range l.order {

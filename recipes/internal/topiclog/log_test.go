@@ -20,7 +20,7 @@ func all(l Log, s Start) (ms []Message) {
 	return ms
 }
 
-// A log that has followed the events is the log that is read again, and its earlier states stay as they were.
+// Applying events yields the same log as a reload, and does not modify earlier states.
 func TestEventsAndState(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -49,17 +49,17 @@ func TestEventsAndState(t *testing.T) {
 				}
 			}
 			put(CutKey, cut.Encode())
-			before, told := l, fmt.Sprint(all(l, Start{}))
+			before, wantBefore := l, fmt.Sprint(all(l, Start{}))
 			l.Apply(events, 0, time.UnixMilli(rev))
 			var kvs []*mvccpb.KeyValue
 			for _, key := range slices.Sorted(maps.Keys(store)) {
 				kvs = append(kvs, store[key])
 			}
-			ms, anew := all(l, Start{}), New(kvs, 0, time.Unix(1, 0))
-			if got, want := fmt.Sprint(ms, l.Bytes()), fmt.Sprint(all(anew, Start{}), anew.Bytes()); got != want {
-				t.Fatalf("seed %d, revision %d:\nby events %s\nread anew %s", seed, rev, got, want)
+			ms, reloaded := all(l, Start{}), New(kvs, 0, time.Unix(1, 0))
+			if got, want := fmt.Sprint(ms, l.Bytes()), fmt.Sprint(all(reloaded, Start{}), reloaded.Bytes()); got != want {
+				t.Fatalf("seed %d, revision %d:\nby events %s\nreloaded  %s", seed, rev, got, want)
 			}
-			if fmt.Sprint(all(before, Start{})) != told {
+			if fmt.Sprint(all(before, Start{})) != wantBefore {
 				t.Fatalf("seed %d, revision %d: an earlier state has changed", seed, rev)
 			}
 			for i, m := range ms {
@@ -107,7 +107,7 @@ func TestMatches(t *testing.T) {
 	}
 	for _, text := range []string{"/", "/web", "web//a", "web/#", "web/*", "web/ a"} {
 		if CheckPattern(text) == "" || CheckPath(text) == "" {
-			t.Errorf("%q is not refused", text)
+			t.Errorf("%q is not rejected", text)
 		}
 	}
 }

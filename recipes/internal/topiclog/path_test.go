@@ -24,7 +24,7 @@ func TestForeignPatterns(t *testing.T) {
 		}
 	}
 	if long := strings.Repeat("x", MaxPath+1); !strings.Contains(CheckPattern(long), "1024") || !strings.Contains(CheckPath(long), "1024") {
-		t.Error("a text past the limit is not refused")
+		t.Error("a text past the limit is not rejected")
 	}
 }
 
