@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A machine gets another address while its node runs. The node tells the new one automatically.
+// A running node whose machine gets a new address advertises it automatically.
 func TestNewAddressWithoutRestart(t *testing.T) {
 	t.Parallel()
 	const setup = "ip link set lo up && ip link add e0 type veth peer name e1 && ip link set e0 up && ip link set e1 up && ip address add 10.98.7.1/24 dev e0"
@@ -24,7 +24,7 @@ func TestNewAddressWithoutRestart(t *testing.T) {
 	if err := syscall.Mkfifo(cue, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	pipe, err := os.OpenFile(cue, os.O_RDWR, 0) // the shell below ends when it is closed
+	pipe, err := os.OpenFile(cue, os.O_RDWR, 0) // closing it makes the shell below exit
 	if err != nil {
 		t.Fatal(err)
 	}

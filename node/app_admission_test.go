@@ -29,7 +29,7 @@ func passwordFile(t *testing.T, text string) string {
 	return file
 }
 
-// A port with a CA of its own admits each certificate of that CA, and no other. The node makes and revokes none.
+// A port with its own CA admits exactly that CA's certificates. The node neither issues nor revokes them.
 func TestAppOwnCA(t *testing.T) {
 	t.Parallel()
 	a := newAuthority(t)
@@ -72,8 +72,8 @@ func TestAppOwnCA(t *testing.T) {
 	}
 }
 
-// A plain port without a password serves no name that a stranger's web page could have. The port for ZooKeeper
-// gets the same callers.
+// A plaintext port without a password rejects host names that a third-party web page could use. The ZooKeeper port
+// admits the same callers.
 func TestAppPlain(t *testing.T) {
 	t.Parallel()
 	port := ports(t, 2)
@@ -114,7 +114,7 @@ func TestAppPlain(t *testing.T) {
 	}
 }
 
-// No port is open by omission, and files that cannot be used are found before the start.
+// No port is left unauthenticated by default, and Preflight detects unusable files.
 func TestAppAdmissionRefused(t *testing.T) {
 	t.Parallel()
 	own, password := newAuthority(t).member(t, "etcd", time.Now().Add(time.Hour)), passwordFile(t, "p")
@@ -147,8 +147,9 @@ func TestAppAdmissionRefused(t *testing.T) {
 	}
 }
 
-// Restored data is served only by a majority of the join list. The same two nodes then show that a larger
-// database counts once both have it, that they take each other's tokens, and that unlike ports are a problem.
+// Restored data is served only once a majority of the join list is up. The same two nodes then show that a larger
+// database size applies once both set it, that they accept each other's tokens, and that mismatched port settings are
+// reported.
 func TestAppsOfRestoredData(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

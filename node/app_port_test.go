@@ -30,8 +30,8 @@ func appPair(c node.AppCertificate) tls.Certificate {
 	return must(tls.X509KeyPair([]byte(c.Cert), []byte(c.Key)))
 }
 
-// A port for other machines takes the application's certificates alone, on all nodes, until they are
-// revoked. They open nothing else. The second node has no member.
+// On every node, a non-loopback port accepts only the application's certificates, until they are revoked. They grant
+// access to nothing else. The second node is a client.
 func TestAppCertificates(t *testing.T) {
 	t.Parallel()
 	secret := node.NewSecret()
@@ -74,7 +74,7 @@ func TestAppCertificates(t *testing.T) {
 	for _, port := range []string{fmt.Sprint(voter.BasePort + 1), fmt.Sprint(voter.BasePort + 2)} { // cluster RPC and raft
 		opens := func(own tls.Certificate) bool {
 			c := appTLS(made.CA, own)
-			c.InsecureSkipVerify = true // only the caller is tried here
+			c.InsecureSkipVerify = true // only client authentication is under test
 			_, err := appRequestText(ctx, &http.Transport{TLSClientConfig: c, DisableKeepAlives: true}, "GET", "https://127.0.0.1:"+port+"/version", "")
 			return err == nil
 		}
@@ -128,7 +128,7 @@ func TestAppCertificates(t *testing.T) {
 	}
 }
 
-// With a CA of one's own, that signs for applications too.
+// A user-provided CA also signs the applications' certificates.
 func TestAppOwnCertificates(t *testing.T) {
 	t.Parallel()
 	a := newAuthority(t)
@@ -156,7 +156,7 @@ func TestAppOwnCertificates(t *testing.T) {
 	}
 }
 
-// What clients, scripts and dashboards of an etcd expect on its port.
+// The port offers what etcd's clients, scripts and dashboards expect.
 func TestAppPortAsEtcd(t *testing.T) {
 	t.Parallel()
 	port := ports(t, 1)

@@ -58,7 +58,7 @@ func appRequestText(ctx context.Context, by *http.Transport, method, url, body s
 	return fmt.Sprintf("%d %s", resp.StatusCode, text), err
 }
 
-// Two applications and the node hold the lock of one name at once. Inside an application it is one lock.
+// Two applications and the node can hold same-named locks concurrently. Within an application the lock is exclusive.
 func TestAppsAreIsolated(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -115,8 +115,8 @@ func TestAppsAreIsolated(t *testing.T) {
 	}
 }
 
-// The port on loopback speaks gRPC, etcd's JSON and the node's routes, to all but web pages. It opens
-// once it is free, and what an application holds outlasts a restart of the node.
+// The loopback port serves gRPC, etcd's JSON gateway and the node's routes, but not to web pages. It opens once it is
+// free, and an application's leases survive a node restart.
 func TestAppPort(t *testing.T) {
 	t.Parallel()
 	port := ports(t, 1)
@@ -180,7 +180,7 @@ func TestAppPort(t *testing.T) {
 	}
 }
 
-// The group may use the sockets and cannot replace them. The node's own stay closed.
+// The group can use an application's sockets but not replace them. The node's own sockets stay private.
 func TestAppSockets(t *testing.T) {
 	t.Parallel()
 	run := filepath.Join(testenv.ShortDir(t), "run")

@@ -200,7 +200,7 @@ func TestReadReport(t *testing.T) {
 	}
 }
 
-// However small the file, what is kept of it has a bound.
+// Memory use is bounded, however well the archive compresses.
 func TestReadReportIsBounded(t *testing.T) {
 	t.Parallel()
 	read := func(archive []byte) (node.Report, error) {
@@ -223,7 +223,7 @@ func TestReadReportIsBounded(t *testing.T) {
 	}
 }
 
-// The node does not start, which is when a report is needed.
+// A report is available even if the node cannot start.
 func TestReportStopped(t *testing.T) {
 	t.Parallel()
 	ctx, cfg := testContext(t, time.Minute), node.Config{Name: "box1", DataDir: testenv.ShortDir(t)}

@@ -60,8 +60,7 @@ func (c *caller) until(event string) (l callerLine) {
 	return l
 }
 
-// What other programs of the machine hold is free once they have gone, and is theirs until then,
-// also while the node closes.
+// A socket caller's locks are released when it disconnects, and not earlier, even while the node closes.
 func TestCallers(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -111,8 +110,7 @@ func TestCallers(t *testing.T) {
 	}
 }
 
-// A killed node that is back at once frees what its own process held, and not what its callers
-// still hold.
+// A node that restarts after a kill releases its own process's locks, but not its callers'.
 func TestCallersOutliveTheirNode(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(testenv.ShortDir(t), "d")

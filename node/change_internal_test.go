@@ -67,7 +67,7 @@ func longContext(t *testing.T) context.Context {
 	return ctx
 }
 
-// put repeats its write: one that meets an election may end with an error.
+// put retries, because a write may fail during an election.
 func (tn *testNode) put(t *testing.T, key, value string) {
 	t.Helper()
 	tn.await(t, "a write", func() bool {
@@ -108,8 +108,8 @@ func (tn *testNode) pairByFile(t *testing.T, p datadir.Paired) {
 	}
 }
 
-// A node that keeps its data keeps its locks. A node that gives them up loses its locks, gets a new
-// ID, and its handles lead to the other cluster.
+// A node that keeps its data keeps its locks. A node that resets its data loses its locks and gets a new ID, and its
+// existing clients reach the new cluster.
 func TestInProcessRestart(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

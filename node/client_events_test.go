@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// What another process holds through the socket is among the node's events once its client is closed.
+// A socket client's lock events have reached the node by the time the client is closed.
 func TestEventsOfTheSocket(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{})
@@ -45,7 +45,7 @@ func TestEventsOfTheSocket(t *testing.T) {
 		t.Errorf("the node tells %v", got)
 	}
 
-	// Nobody can make up other events there.
+	// Clients cannot forge other event types.
 	long := strings.Repeat("é", 100<<10)
 	for body, code := range map[string]int{`{"events": [{"type": "leader_changed"}]}`: 400, `{`: 400, `{"events": []}`: 200,
 		`{"events": [` + strings.Repeat(`{"type": "lock_lost"}, `, 256) + `{"type": "lock_lost"}]}`:                    400,
@@ -61,7 +61,7 @@ func TestEventsOfTheSocket(t *testing.T) {
 			t.Errorf("%.80s: %d %s, want %d", body, answer.StatusCode, text, code)
 		}
 	}
-	// The node keeps thousands of them, so none may be large.
+	// The node retains thousands of events, so their size must be limited.
 	for e := range n.Events(ctx, node.EventOptions{Backlog: true}) {
 		if len(e.Name)+len(e.Text) > 2<<10 || !utf8.ValidString(e.Name+e.Text) {
 			t.Errorf("an event with %d bytes is kept: %.80s", len(e.Name)+len(e.Text), e.Text)

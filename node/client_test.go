@@ -17,8 +17,8 @@ func clientOf(cfg node.Config) node.Config {
 	return node.Config{Name: "job", Client: true, Cluster: cfg.Cluster, Join: cfg.Join, Secret: cfg.Secret, TTL: time.Minute}
 }
 
-// A client needs no disk and no port. It takes locks like any node, outlives the death of a member,
-// and never becomes a member, though the cluster has room for one.
+// A client needs no disk and no port. It acquires locks like any node, survives the loss of a member, and never becomes
+// a member, even if a slot is free.
 func TestClient(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

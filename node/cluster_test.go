@@ -73,8 +73,7 @@ func TestThreeNodesFormOneCluster(t *testing.T) {
 	}
 }
 
-// A machine that comes back under another address is the same member: it tells
-// the cluster, and the others reach it there.
+// A node that restarts with a new address remains the same member, and its peers reach it at that address.
 func TestAddressChanges(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

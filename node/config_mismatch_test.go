@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// Two nodes of three that do not fit together start, wait, and both say what is
-// wrong and with whom. The third is off, so nothing can form.
+// Two nodes with mismatched configurations start, wait, and both report the mismatch and the peer. The third node is
+// down, so no cluster can form.
 func TestMismatchedNodes(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -23,7 +23,7 @@ func TestMismatchedNodes(t *testing.T) {
 		name   string
 		change func(t *testing.T, a, b *node.Config)
 		code   string
-		a, b   []string // what they say; nil: this one need not
+		a, b   []string // substrings of each node's problem; nil skips the check
 	}{
 		{name: "voters differ", code: "voters-differ", change: func(_ *testing.T, _, b *node.Config) { b.Voters = 2 },
 			a: []string{"3 here, 2 at n2", "same voters"}, b: []string{"2 here, 3 at n1"}},
@@ -67,8 +67,7 @@ func TestMismatchedNodes(t *testing.T) {
 	}
 }
 
-// serveHTTP is some other program on the cluster RPC port of the machine whose
-// gossip address that is.
+// serveHTTP runs an unrelated server on the cluster RPC port that belongs to the gossip address.
 func serveHTTP(t *testing.T, gossip string) {
 	t.Helper()
 	host, port, err := net.SplitHostPort(gossip)
@@ -95,7 +94,7 @@ func serveHTTP(t *testing.T, gossip string) {
 	})
 }
 
-// Two voters form a cluster, and are told that a third would be better.
+// Two voters form a cluster, and warn about their even number.
 func TestEvenVoters(t *testing.T) {
 	t.Parallel()
 	cfgs := machines(t, 2)

@@ -29,7 +29,7 @@ func (l *failsOnce) Accept() (net.Conn, error) {
 	return l.Listener.Accept()
 }
 
-// The control socket answers after a connection that could not be accepted.
+// The control socket keeps serving after Accept has failed.
 func TestControlAfterFailedAccept(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	l, err := net.Listen("unix", path)
@@ -50,7 +50,7 @@ func TestControlAfterFailedAccept(t *testing.T) {
 	r.Body.Close()
 }
 
-// A user who may not use the socket is told so, and not to start another node.
+// A permission error advises socket_group, not starting another node.
 func TestSocketOfAnotherUser(t *testing.T) {
 	err := Remote{Socket: "/run/peer/peer.sock"}.dialError(&net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.EACCES)})
 	var p *Error

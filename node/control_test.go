@@ -92,7 +92,7 @@ func TestRemoteFollowEndsWithTheNode(t *testing.T) {
 		ended <- nil
 	}()
 	<-began
-	if err := n.Close(); err != nil { // or it was held up for longer than its bound
+	if err := n.Close(); err != nil { // fails if the stream blocked it past its timeout
 		t.Fatal(err)
 	}
 	if err := <-ended; !errors.Is(err, io.EOF) {
@@ -170,8 +170,8 @@ func TestDialSharesWaitQueue(t *testing.T) {
 	}
 }
 
-// The directory of the sockets may have another path for others, in a container
-// say, and at the path that the node knows there may be another node.
+// A client, for example in a container, may see the socket directory under another path, while the path that the node
+// reports leads to a different node.
 func TestDialByAnotherPath(t *testing.T) {
 	t.Parallel()
 	dir := testenv.ShortDir(t)
@@ -197,8 +197,7 @@ func TestDialByAnotherPath(t *testing.T) {
 	}
 }
 
-// A client from another process outlives the data of its node too, which go with each
-// `peer dev`: nothing that it knew of them counts any more.
+// A socket client survives the loss of its node's data, as on each restart of `peer dev`, and drops its cached state.
 func TestDialOutlivesTheData(t *testing.T) {
 	t.Parallel()
 	cfg := node.Config{Socket: filepath.Join(testenv.ShortDir(t), "peer.sock")}
@@ -249,8 +248,7 @@ func TestDialOutlivesTheData(t *testing.T) {
 	use(2, "new")
 }
 
-// A socket client reconnects quickly. The test counts eight attempts, which gRPC's default backoff would spread over 40
-// s.
+// A socket client reconnects quickly. With gRPC's default backoff, eight attempts would take 40 s.
 func TestDialReconnects(t *testing.T) {
 	t.Parallel()
 	dir := testenv.ShortDir(t)

@@ -11,9 +11,8 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// After a power cut one of three machines is back. A program that uses its node by the socket has
-// the last known settings and services, like one that has the node inside: they are on this disk.
-// Defaults instead of what people had set could do harm.
+// After a power cut, only one of three nodes is back. A socket client reads the last known settings and services from
+// its disk, as an embedding program does. Falling back to defaults could be harmful.
 func TestDialAfterPowerCut(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

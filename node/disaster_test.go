@@ -34,7 +34,7 @@ func TestWholeClusterPowerCut(t *testing.T) {
 	id := c.Node(2).Status().Etcd.ClusterID
 	c.Kill(0, 1, 2)
 
-	c.Isolate(2) // so that there can be no word from anybody
+	c.Isolate(2) // so that it learns nothing from its peers
 	n := c.Restart(2)
 	r, err := n.Etcd().Get(ctx, "k", clientv3.WithSerializable())
 	if err != nil || len(r.Kvs) != 1 || string(r.Kvs[0].Value) != "v" {
@@ -66,8 +66,7 @@ func TestWholeClusterPowerCut(t *testing.T) {
 	}
 }
 
-// Machines whose disks are empty are new nodes. Two of three never form a cluster of
-// their own: they say for whom they wait.
+// Wiped machines are new nodes. Two of three never form a separate cluster; they report what they are waiting for.
 func TestWipedDisks(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -95,9 +94,8 @@ func TestWipedDisks(t *testing.T) {
 	}
 }
 
-// Two processes that come from one disk both stop their member: nobody can tell
-// which of them the cluster knows. The others continue, and so does the node once an
-// operator has kept the disk that went further.
+// Two processes with clones of one disk both stop their member, since neither can be identified as the original. The
+// other nodes continue, and the node recovers once an operator has chosen the more advanced disk.
 func TestCopiedDisk(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -142,8 +140,7 @@ func TestCopiedDisk(t *testing.T) {
 	if err := stopOriginal(); err != nil {
 		t.Error(err)
 	}
-	// What the problem says to do. Had the other one been kept, its log could be
-	// short of what raft counts on, and its member would end.
+	// Follow the problem's advice. The other disk's WAL might lack acknowledged entries, which would crash the member.
 	if walIsAhead(t, two, one) {
 		copyDir(t, c2.DataDir, c.DataDir)
 	}
@@ -200,8 +197,7 @@ func TestRolledBackDisk(t *testing.T) {
 	}
 	copyDir(t, snapshot, c.DataDir)
 	r, stop := startProcess(t, c)
-	// The others may not have heard of its last start: then its counter is what they
-	// know, and it looks like a copy that runs beside the node.
+	// If the peers missed its last start, its start counter matches their record, and it looks like a running clone.
 	blocked := blockedBy("disk-old", "id-twice", "disk-copied")
 	awaitRemoteStatus(t, "it is blocked", r, func(s node.Status) bool { return blocked(s) || reportsDeadMember(s) })
 	put(t, ctx, here[0])
@@ -210,7 +206,7 @@ func TestRolledBackDisk(t *testing.T) {
 	}
 }
 
-// Two clusters of one secret and name that meet both say so, and stay apart.
+// Two clusters with the same secret and name report each other, and do not merge.
 func TestForeignClusters(t *testing.T) {
 	t.Parallel()
 	cfgs := machines(t, 2)
@@ -239,7 +235,7 @@ func TestForeignClusters(t *testing.T) {
 		}
 	}
 
-	// What the problem says to do.
+	// Follow the problem's advice.
 	if err := b.GiveUpData(ctx); err != nil {
 		t.Fatal(err)
 	}

@@ -26,8 +26,8 @@ func orPanic[T any](v T, err error) T {
 	return v
 }
 
-// TestEtcdClientLifecycle states what each step in the life of node a does to a watch, a session and the endpoints of
-// its clients.
+// TestEtcdClientLifecycle checks how each lifecycle step of node a affects its clients' watches, sessions and
+// endpoints.
 func TestEtcdClientLifecycle(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

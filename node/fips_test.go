@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// An appliance whose environment demands FIPS 140-3 of all Go programs. The setting is read
-// at the start of a process, so the test runs itself again.
+// Start refuses to run in FIPS 140-3 only mode. GODEBUG is read at process start, so the test re-executes itself.
 func TestFIPSOnly(t *testing.T) {
 	t.Parallel()
 	if !strings.Contains(os.Getenv("GODEBUG"), "fips140=only") {

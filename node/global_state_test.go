@@ -19,8 +19,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// The host's things are as they were after a node has run: its default logger,
-// its default mux and its metrics registry.
+// A node leaves the host program's default logger, mux and metrics registry unchanged.
 func TestNoGlobalStateChanges(t *testing.T) {
 	logger := slog.Default()
 	families := gather(t)
@@ -31,9 +30,8 @@ func TestNoGlobalStateChanges(t *testing.T) {
 	if err := n.Ready(testContext(t, 10*time.Second)); err != nil {
 		t.Fatal(err)
 	}
-	// Vectors without a label yet are not gathered, so names are compared with
-	// what the imported packages say of themselves: all are etcd's or gRPC's, or count
-	// the requests to etcd's own page of them.
+	// Metric vectors are gathered only once they have a label, so new names may appear. They must belong to etcd, gRPC
+	// or etcd's metrics handler.
 	foreign := regexp.MustCompile(`^(etcd|grpc|promhttp_metric_handler)_`)
 	for name := range gather(t) {
 		if _, ok := families[name]; !ok && !foreign.MatchString(name) {
@@ -93,8 +91,7 @@ func TestGathererIsEtcdsPart(t *testing.T) {
 	}
 }
 
-// No signal handler is installed: a signal ends a process with a node in it as
-// the kernel's default says, with no chance for anybody to catch it.
+// A node installs no signal handlers, so signals keep their default action.
 func TestNoSignalHandlers(t *testing.T) {
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
 		if signal.Ignored(sig) {
@@ -132,7 +129,7 @@ func TestFileModes(t *testing.T) {
 	n := start(t, node.Config{DataDir: filepath.Join(testenv.ShortDir(t), "d")})
 	err := filepath.WalkDir(n.DataDir(), func(path string, d os.DirEntry, err error) error {
 		if err != nil {
-			return nil // a temporary file that went meanwhile
+			return nil // a temporary file was removed during the walk
 		}
 		fi, err := d.Info()
 		if err != nil {

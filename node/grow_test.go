@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// A single node with data becomes the first of three: the others get its data, and it never
-// stops being the cluster that it was.
+// A single node grows to three voters. The new nodes replicate its data, and the cluster keeps its identity.
 func TestSingleNodeGrows(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -37,7 +36,7 @@ func TestSingleNodeGrows(t *testing.T) {
 		return len(r) == 3 && r["n1"] == "voter" && r["n2"] == "voter" && r["n3"] == "voter"
 	})
 	t.Log("three vote after", time.Since(began))
-	c.Kill(0) // whose data it was
+	c.Kill(0) // the original node
 	if r, err := last.Etcd().Get(ctx, "k"); err != nil || len(r.Kvs) != 1 {
 		t.Errorf("what it had written when it was alone: %v, %v", r, err)
 	}
@@ -53,8 +52,8 @@ func TestSingleNodeGrows(t *testing.T) {
 	}
 }
 
-// With StartAlone a node without data founds nothing, or one file on three machines would
-// make three clusters.
+// With StartAlone, a node without data bootstraps no cluster. Otherwise three machines with the same configuration
+// would form three clusters.
 func TestStartAloneWithoutData(t *testing.T) {
 	t.Parallel()
 	cfg := machines(t, 1)[0]

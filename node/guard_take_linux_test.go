@@ -43,7 +43,7 @@ func TestTake(t *testing.T) {
 		format int
 		life   string
 		leases []int64
-		why    string // it takes nothing
+		why    string // substring of the expected error, if any
 	}{
 		{"held", 1, "one", []int64{1, 2}, ""},
 		{"held nothing", 1, "one", nil, ""},
@@ -74,8 +74,8 @@ func TestTake(t *testing.T) {
 	}
 }
 
-// The kernel makes a disk read-only that fails, of which the process may have died. The test
-// runs itself again, where it may mount disks.
+// The kernel remounts a failing disk read-only, which may be why the process died. The test re-executes itself in a
+// mount namespace.
 func TestTakeFromReadOnlyDisk(t *testing.T) {
 	t.Parallel()
 	if !testenv.InOwnMounts(t) {
@@ -97,7 +97,7 @@ func TestTakeFromReadOnlyDisk(t *testing.T) {
 	}
 }
 
-// A guard learns whether a process that left something had closed its node.
+// A guard learns whether a process that left leases had closed its node.
 func TestTakeOfAClosedNode(t *testing.T) {
 	for _, closed := range []bool{false, true} {
 		dir := t.TempDir()

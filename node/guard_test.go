@@ -15,8 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A process that is killed holds its locks until its TTL is over, or until somebody who
-// knows that it is dead says so.
+// A killed process holds its locks until their TTL expires or a guard releases them.
 func TestGuard(t *testing.T) {
 	t.Parallel()
 	here, third := twoNodesAndProcess(t)
@@ -61,7 +60,7 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-// A node that was closed is no proof: a callback may still run in its process.
+// Closing a node does not let a guard release its locks: a callback may still be running in the process.
 func TestGuardOfAClosedNode(t *testing.T) {
 	dir := filepath.Join(testenv.ShortDir(t), "data")
 	n := start(t, node.Config{DataDir: dir})
@@ -101,7 +100,7 @@ func TestGuardHonorsPromisedDeadlines(t *testing.T) {
 	}
 }
 
-// killOn kills the process that has the directory, by the note in its lock.
+// killLockOwner kills the process whose PID is in the directory's lock file.
 func killOn(t *testing.T, dir string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)

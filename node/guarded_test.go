@@ -25,7 +25,7 @@ func TestGuardGone(t *testing.T) {
 			t.Fatal("the guard is gone, and nobody says so")
 		}
 		g := node.NewGuard(dir)
-		g.Warm(ctx) // which fails, for want of other nodes
+		g.Warm(ctx) // fails, because there are no other nodes
 		time.Sleep(looked)
 		if gone() {
 			t.Error("the guard lives")

@@ -61,7 +61,7 @@ func TestHandlerOptions(t *testing.T) {
 	}
 }
 
-// A handler that was mounted before there were topics shows none, and changes none.
+// Topic routes are opt-in, so existing handlers neither expose nor modify topics.
 func TestHandlerTopics(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{Name: "box"})
@@ -96,7 +96,7 @@ func TestHandlerTopics(t *testing.T) {
 		if strings.Contains(string(page), `<section id="topics"`) != c.Topics {
 			t.Errorf("%+v: the page has topics: %t", c.HandlerOptions, !c.Topics)
 		}
-		for { // a reading that takes too long is left out
+		for { // a slow metric is omitted from the response
 			r = ask("GET /metrics", "")
 			metrics, _ := io.ReadAll(r.Body)
 			r.Body.Close()
@@ -107,7 +107,7 @@ func TestHandlerTopics(t *testing.T) {
 			if has || !c.Topics {
 				break
 			}
-			time.Sleep(100 * time.Millisecond) // ask ends the test with ctx
+			time.Sleep(100 * time.Millisecond) // send fails the test once ctx expires
 		}
 		for i, request := range requests {
 			r := ask(request, "{}")

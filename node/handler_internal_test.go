@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/kinds"
 )
 
-// patterns notes what a mux is told.
+// recordingMux records the patterns that are registered with it.
 type patterns struct {
 	*http.ServeMux
 	all []string
@@ -26,8 +26,7 @@ func (p *patterns) HandleFunc(pattern string, h func(http.ResponseWriter, *http.
 	p.Handle(pattern, http.HandlerFunc(h))
 }
 
-// /v1/openapi.json has each route, and no other. That the responses are as it says is tested
-// with a validator, in cluster-test.
+// /v1/openapi.json lists exactly the routes that are served. cluster-test validates the responses against it.
 func TestRoutesAreDescribed(t *testing.T) {
 	t.Parallel()
 	mux := &patterns{ServeMux: http.NewServeMux()}
@@ -55,7 +54,7 @@ func TestRoutesAreDescribed(t *testing.T) {
 	for i, p := range mux.all {
 		p = strings.Replace(p, "{key...}", "{key}", 1) // in OpenAPI a parameter has no /
 		mux.all[i] = p
-		// others say why there is nothing; pages are for browsers
+		// Catch-all routes only explain errors, and pages are for browsers.
 		if strings.Contains(p, " ") && !strings.HasSuffix(p, "/{$}") && !strings.HasSuffix(p, "/{rest...}") && !slices.Contains(described, p) {
 			t.Errorf("%s is not described", p)
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// A program that mounted the handler before gets none of an operator's routes.
+// Operator routes are opt-in, so existing handlers do not expose them.
 func TestHandlerOperates(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{})

@@ -12,8 +12,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// What only reads is mounted and nothing else, and streams outlast the timeouts of the
-// program's server and end with the node.
+// By default only read-only routes are mounted. Streams outlast the server's timeouts, and close with the node.
 func TestHandler(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{Name: "box"})

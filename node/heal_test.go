@@ -130,7 +130,7 @@ func TestVoterOfPairIsRolledBack(t *testing.T) {
 	eventually(t, "the former voter has the new price", n, func() bool { return priceOn(ctx, n) == "new" })
 }
 
-// A state file that is empty or gone costs no write.
+// An empty or missing state file causes no data loss.
 func TestStateFileIsLost(t *testing.T) {
 	t.Parallel()
 	cfg, ctx := node.Config{DataDir: filepath.Join(t.TempDir(), "d")}, testContext(t, time.Minute)

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// A node that has ended says why.
+// Healthy returns the reason why a node has stopped.
 func TestHealthyAfterStop(t *testing.T) {
 	t.Parallel()
 	for want, end := range map[error]func(*testNode){

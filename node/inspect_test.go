@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// files are all files below dir with their size and time, but for what a running node writes.
+// describeFiles lists the files below dir with their modification time and mode.
 func files(t *testing.T, dir string) string {
 	t.Helper()
 	var all strings.Builder

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// A start that finds what a newer version has ordered says to start that one.
+// If a newer version has left a restore pending, the error advises starting that version.
 func TestStartAmidRestoreOfNewerVersion(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "n")
 	s := bootstrap.NewState()

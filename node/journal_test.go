@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// changesIn returns the changes in a journal, one a line.
+// changesIn returns a journal's audited changes, one per line.
 func changesIn(j node.Journal) (text string) {
 	for _, e := range j.Events {
 		if e.By != "" {
@@ -47,7 +47,7 @@ func TestJournal(t *testing.T) {
 		return w
 	}
 	ask(http.MethodPut, "/v1/settings/limits")
-	ask(http.MethodPost, "/v1/queues/jobs/items") // work, and no change
+	ask(http.MethodPost, "/v1/queues/jobs/items") // not an audited change
 	ask(http.MethodDelete, "/v1/settings/never")
 	for _, path := range []string{"/v1/journal", "/v1/report"} {
 		if code := ask(http.MethodGet, path).Code; code != http.StatusNotFound {

@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// docs/linking.md names what this package brings into a program: names that a product may
-// want for itself, and pages that strangers can read.
+// docs/linking.md lists what importing this package registers globally: names that may collide with the program's, and
+// HTTP pages that may leak information.
 func TestLinkingIsDocumented(t *testing.T) {
 	b, err := os.ReadFile("../docs/linking.md")
 	if err != nil {

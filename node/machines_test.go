@@ -16,11 +16,10 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// fastTiming is a raft clock for tests, on which busy machines can still elect.
+// fastTiming is fast, but still lets an election succeed on a busy machine.
 var fastTiming = node.Timing{Tick: 50 * time.Millisecond, Election: time.Second}
 
-// machines are the configurations of n nodes on this machine that have one join
-// list.
+// clusterConfigs returns the configurations of n local nodes with the same join list.
 func machines(t *testing.T, n int) []node.Config {
 	t.Helper()
 	first := ports(t, 3*n)
@@ -39,7 +38,7 @@ func machines(t *testing.T, n int) []node.Config {
 	return cfgs
 }
 
-// ports is the first of n that are this test's.
+// reservePorts reserves n consecutive ports for the test, and returns the first.
 func ports(t *testing.T, n int) int {
 	t.Helper()
 	first, release, err := listen.ReservePorts(n)
@@ -50,7 +49,7 @@ func ports(t *testing.T, n int) int {
 	return first
 }
 
-// joinOf is the join list of these nodes.
+// joinOf returns the join list for these nodes.
 func joinOf(cfgs ...node.Config) []string {
 	var join []string
 	for _, c := range cfgs {
@@ -59,7 +58,7 @@ func joinOf(cfgs ...node.Config) []string {
 	return join
 }
 
-// otherNodeConfig is cfg for another node: its own name, directory and ports.
+// otherNodeConfig returns cfg with a new name, directory and ports.
 func otherNodeConfig(t *testing.T, cfg node.Config, name string) node.Config {
 	t.Helper()
 	cfg.Name = name
@@ -69,7 +68,7 @@ func otherNodeConfig(t *testing.T, cfg node.Config, name string) node.Config {
 	return cfg
 }
 
-// awaitProblemText waits until n has a problem of that code, whose texts have all of says.
+// awaitProblemText waits until n reports a problem with that code whose text contains all substrings.
 func awaitProblemText(t *testing.T, n *node.Node, code string, says ...string) node.Problem {
 	t.Helper()
 	var found node.Problem
@@ -86,7 +85,7 @@ func awaitProblemText(t *testing.T, n *node.Node, code string, says ...string) n
 	return found
 }
 
-// eventually waits for ok, and shows the status of n if it does not come.
+// eventually waits until ok returns true. On timeout it fails with the status of n.
 func eventually(t *testing.T, what string, n *node.Node, ok func() bool) {
 	t.Helper()
 	if !testenv.Poll(3*time.Minute, ok) {
@@ -108,7 +107,7 @@ func put(t *testing.T, ctx context.Context, n *node.Node) {
 	}
 }
 
-// copyDir copies a data directory as an operator would who clones a disk.
+// copyDir copies a data directory, as cloning a disk would.
 func copyDir(t *testing.T, from, to string) {
 	t.Helper()
 	if err := os.RemoveAll(to); err != nil {
@@ -124,7 +123,7 @@ func copyDir(t *testing.T, from, to string) {
 		if d.IsDir() {
 			return os.Chmod(path, 0o700)
 		}
-		return os.Chmod(path, 0o600) // CopyFS makes them readable for all
+		return os.Chmod(path, 0o600) // CopyFS makes them world-readable
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -29,10 +29,8 @@ func TestMain(m *testing.M) {
 		process(cfg)
 		return
 	}
-	// memberlist's Shutdown does not wait for the probe that is under way, which
-	// ends with its timeout. It holds no socket then. etcd's connections between
-	// members are closed by their idle timeout or by the other side, seconds after
-	// the member has stopped, and are waited for.
+	// memberlist's Shutdown does not wait for a probe in flight, which holds no socket and times out by itself. etcd's
+	// peer connections close seconds after the member has stopped, and the leak check waits for them.
 	testenv.Main(testenv.Parallel{M: m}, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 

@@ -76,7 +76,7 @@ func TestWipedMachineComesBack(t *testing.T) {
 		t.Errorf("the pause goes on: %v", err)
 	}
 
-	// It was never on a roster, and starts from its data like everybody else.
+	// Although it was never on a roster, it restarts from its data like any member.
 	if err := c.Restart(i).Ready(ctx); err != nil {
 		t.Error("started again:", err)
 	}
@@ -109,7 +109,7 @@ func TestLateMachineBecomesLearner(t *testing.T) {
 		return len(r) == 3 && r["n4"] == "voter" && r[c.Config(lost).Name] == ""
 	})
 
-	// It was away, and comes back as one who is let in.
+	// The removed node rejoins as a new member.
 	back := c.Restart(lost)
 	eventually(t, "it keeps the copy now", back, func() bool { return roles(back)[c.Config(lost).Name] == "learner" })
 	if err := back.Ready(ctx); err != nil {
@@ -117,12 +117,11 @@ func TestLateMachineBecomesLearner(t *testing.T) {
 	}
 }
 
-// A node that leaves stays out until it is told to come back, also over a restart. What
-// its process wants of the cluster waits meanwhile.
+// A node that has left stays out until Join, even across a restart. Its process's requests block meanwhile.
 func TestLeaveAndJoin(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	c := nodetest.Cluster(t, 3, node.Config{TTL: 10 * time.Minute}) // longer than any timeout: nothing is free by its end
+	c := nodetest.Cluster(t, 3, node.Config{TTL: 10 * time.Minute}) // longer than any timeout, so no lease expires
 	ctx := testContext(t, 3*time.Minute)
 	i := c.Leader()
 	n, name := c.Node(i), c.Config(i).Name
@@ -155,7 +154,7 @@ func TestLeaveAndJoin(t *testing.T) {
 		r := roles(other)
 		return len(r) == 3 && r["n4"] == "voter" && r[name] == ""
 	})
-	<-leads // no more
+	<-leads // leadership lost
 	led, stop := context.WithTimeout(ctx, time.Minute)
 	defer stop()
 	if l, err := other.Election("vip").Campaign(led, ""); err != nil {
@@ -166,21 +165,21 @@ func TestLeaveAndJoin(t *testing.T) {
 	if err := n.Join(ctx); err != nil {
 		t.Fatal(err)
 	}
-	<-leads // again
+	<-leads // leadership regained
 	end()
 	<-leads
 	if err := <-ended; err != nil && !errors.Is(err, context.Canceled) {
 		t.Errorf("Run: %v", err)
 	}
 
-	if err := n.Leave(ctx); err != nil { // a copy may always go
+	if err := n.Leave(ctx); err != nil { // a learner may always leave
 		t.Fatal(err)
 	}
 	awaitProblemText(t, c.Restart(i), "left")
 }
 
-// The data of a voter is lost, and its machine is not. It comes back under the same name once
-// an operator says so, and not while its vote is needed.
+// A voter that has lost its data rejoins under the same name after GiveUpData, which is refused while the others lack a
+// quorum.
 func TestLostDataIsGivenUp(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

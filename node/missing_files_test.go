@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// A second unit with the same RuntimeDirectory= ended, or somebody tidied up /run: the node
-// must not run on where nobody reaches it.
+// A node recreates sockets that were removed, for example when another unit with the same RuntimeDirectory= stops.
+// Otherwise it would keep running unreachable.
 func TestRemovedSocketsComeBack(t *testing.T) {
 	t.Parallel()
 	run := filepath.Join(testenv.ShortDir(t), "run")
@@ -39,7 +39,7 @@ func TestRemovedSocketsComeBack(t *testing.T) {
 	}
 }
 
-// Where the socket cannot be made again, the node says that nobody reaches it.
+// A socket that cannot be recreated is reported.
 func TestRemovedSocketIsReported(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -64,7 +64,7 @@ func TestRemovedSocketIsReported(t *testing.T) {
 	}
 }
 
-// A node whose data was removed or unmounted answers on, from files that end with it.
+// A node whose data was removed or unmounted keeps serving from its open files, so it must report the loss.
 func TestLostDataIsReported(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -12,8 +12,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// Kubernetes gives a volume to the fsGroup of the pod at each start: all in it becomes
-// readable and writable by the group.
+// At each pod start, Kubernetes makes a volume's contents readable and writable by the pod's fsGroup.
 func TestVolumeOfAGroup(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(testenv.ShortDir(t), "data")
@@ -51,14 +50,14 @@ func TestVolumeOfAGroup(t *testing.T) {
 			t.Errorf("%s is still open: %v, %v", name, fi.Mode(), err)
 		}
 	}
-	// What everybody could read is for an operator to judge, and is mended by one command.
+	// World-readable data needs an operator's review, and one command fixes the modes.
 	give(0o077)
 	_, err := node.Start(t.Context(), node.Config{DataDir: dir})
 	var p *node.Error
 	if !errors.Is(err, node.ErrDataDir) || !errors.As(err, &p) || !strings.Contains(p.Do, "chmod -R go= "+dir) {
 		t.Fatalf("open to all: %v", err)
 	}
-	// A directory that no node has made may be somebody else's.
+	// A directory that no node has created may belong to another program.
 	other := filepath.Join(testenv.ShortDir(t), "shared")
 	if err := errors.Join(os.Mkdir(other, 0o700), os.Chmod(other, 0o770)); err != nil {
 		t.Fatal(err)

@@ -9,8 +9,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// All machines have other addresses after a power cut. They write again automatically, and
-// the member list is corrected.
+// After a power cut, all machines have new addresses. Writes resume automatically, and the member list is updated.
 func TestMovedSite(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -48,7 +47,7 @@ func TestMovedSite(t *testing.T) {
 		now := urls()
 		return len(now) == 3 && !slices.ContainsFunc(now, func(u string) bool { return slices.Contains(before, u) })
 	})
-	// A machine that comes later hears from the leader where that is now.
+	// A node that joins later learns the leader's new address.
 	c.Wipe(2)
 	if err := c.Restart(2).Ready(ctx); err != nil {
 		t.Errorf("a new machine after the move: %v\n%v", err, c)

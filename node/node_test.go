@@ -91,7 +91,7 @@ func TestCloseKeepsIdentityAndData(t *testing.T) {
 	}
 }
 
-// A single node whose member's directory is a mount point without its disk.
+// A single node refuses to start if its member directory is an empty mount point.
 func TestDataNotMounted(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(testenv.ShortDir(t), "data")
@@ -138,7 +138,7 @@ func TestStartAfterKill(t *testing.T) {
 	defer h.Release(context.Background())
 }
 
-// What a running node holds is not touched by a second one on its directory.
+// A second node on the same directory does not disturb the first.
 func TestTwoProcessesOnOneDirectory(t *testing.T) {
 	t.Parallel()
 	dir := testenv.ShortDir(t)
@@ -174,8 +174,8 @@ func TestTwoNodesInOneProcess(t *testing.T) {
 	}
 }
 
-// The raft port may be taken by a stranger between two starts. Nobody else
-// knows the old one, so another is chosen and published.
+// If another program takes a single node's raft port between starts, the node picks and publishes a new one. No peer
+// knows the old port.
 func TestRaftPortTaken(t *testing.T) {
 	dir := testenv.ShortDir(t)
 	ctx := testContext(t, 20*time.Second)
@@ -222,7 +222,7 @@ func TestCloseReleasesLocks(t *testing.T) {
 	}
 }
 
-// A callback that continues keeps its lease, and nothing of the disk.
+// A callback that outlasts Close keeps its lease, but the temporary directory is still removed.
 func TestCloseBesideCallback(t *testing.T) {
 	n := start(t, node.Config{CloseTimeout: time.Millisecond})
 	began := make(chan struct{})
@@ -289,8 +289,7 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// A log gets a directory of its own with the first start, or later by the command
-// that Start tells: the node is not said to have lost its data.
+// Setting WALDir after the first start gives an error with working advice, and is not reported as data loss.
 func TestWALDirSetLater(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]node.Config{"single": {DataDir: filepath.Join(testenv.ShortDir(t), "data")}, "of a cluster": machines(t, 1)[0]} {
@@ -325,8 +324,7 @@ func TestWALDirSetLater(t *testing.T) {
 	}
 }
 
-// A Start whose ctx is done at any moment leaves nothing: no file, and, as the leak
-// test sees, no goroutine.
+// Whenever Start is cancelled, it leaks no files and no goroutines. TestMain checks the latter.
 func TestCancelledStartLeavesNothing(t *testing.T) {
 	testenv.Long(t)
 	tmp := testenv.ShortDir(t)

@@ -24,7 +24,7 @@ func unreachablePeersConfig(t *testing.T, env ...string) processConfig {
 	return c
 }
 
-// ownNetwork returns a command that runs a program in a network of its own, after the shell command setup.
+// ownNetwork returns a command that runs a program in a new network namespace, after the shell command setup.
 func ownNetwork(t *testing.T, setup string) []string {
 	t.Helper()
 	under := []string{"unshare", "-rn", "sh", "-c", "ip link set lo up && " + setup + ` && exec "$0"`}
@@ -34,8 +34,7 @@ func ownNetwork(t *testing.T, setup string) []string {
 	return under
 }
 
-// The first node of three is switched on alone. It starts at once and reports whom
-// it waits for.
+// The first of three nodes starts immediately, and reports the peers that it is waiting for.
 func TestStartWithTwoPeersDown(t *testing.T) {
 	t.Parallel()
 	c := unreachablePeersConfig(t)
@@ -55,8 +54,7 @@ func TestStartWithTwoPeersDown(t *testing.T) {
 	}
 }
 
-// A machine is switched on while its cable is out, or its switch still boots. Its
-// node has data, so it starts, and reports what is wrong with the network.
+// A node with data starts while the network is down, and reports the network problem.
 func TestStartWithoutANetwork(t *testing.T) {
 	t.Parallel()
 	c, _ := toProcessConfig(t, machines(t, 1)[0])
@@ -81,7 +79,7 @@ func TestStartWithoutANetwork(t *testing.T) {
 	}
 }
 
-// A proxy in the environment would catch the traffic between members.
+// An HTTP proxy in the environment would intercept peer traffic.
 func TestProxyInTheEnvironment(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {

@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// authority is a public-key infrastructure of somebody's own.
+// authority is a user-provided CA.
 type authority struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -47,7 +47,7 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 	return key
 }
 
-// member writes a certificate for one node with that common name and end.
+// member writes a node certificate with that common name and expiry.
 func (a authority) member(t *testing.T, cn string, end time.Time) node.TLS {
 	t.Helper()
 	key := newKey(t)
@@ -85,8 +85,7 @@ func (a authority) member(t *testing.T, cn string, end time.Time) node.TLS {
 	}
 }
 
-// Nodes with certificates of somebody's own form a cluster; gossip is encrypted
-// with the secret all the same.
+// Nodes with user-provided certificates form a cluster. Gossip is still encrypted with the secret.
 func TestOwnCertificates(t *testing.T) {
 	t.Parallel()
 	a, cfgs := newAuthority(t), machines(t, 2)
@@ -104,13 +103,13 @@ func TestOwnCertificates(t *testing.T) {
 		if s.Certificates.Authority != "" {
 			t.Errorf("%s claims to have derived its certificates: %+v", s.Name, s.Certificates)
 		}
-		if end := s.Certificates.Ends; end == nil || !end.Equal(a.cert.NotAfter) { // the authority ends first
+		if end := s.Certificates.Ends; end == nil || !end.Equal(a.cert.NotAfter) { // the CA expires first
 			t.Errorf("%s says that its certificates end at %v, want %v", s.Name, end, a.cert.NotAfter)
 		}
 	}
 }
 
-// A node with an unusable certificate is told so, and so are the others.
+// An unusable certificate is reported by its node and by the peers.
 func TestUnusableOwnCertificates(t *testing.T) {
 	t.Parallel()
 	month := time.Now().Add(30 * 24 * time.Hour)

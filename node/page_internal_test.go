@@ -10,8 +10,7 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// The page's first words say whether somebody must do something, and a list that may be
-// outdated is never shown as if it were not.
+// The headline shows whether an operator must act, and possibly stale data is always marked.
 func TestHealthHeadline(t *testing.T) {
 	t.Parallel()
 	small, silent := []Problem{{Code: "cert-expired"}}, []Problem{{Code: "no-quorum"}}
@@ -38,7 +37,7 @@ func TestHealthHeadline(t *testing.T) {
 	}
 }
 
-// The last events are not pushed out by locks that come and go.
+// Frequent lock events do not displace other events from the page.
 func TestEventsOnPage(t *testing.T) {
 	t.Parallel()
 	n := unstarted(t, Config{})

@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// The problem of another process needs attention, leaves the node well, and advises the product's own command.
+// A socket client's problem needs attention but leaves the node healthy. Its advice uses the product's command.
 func TestPageOfAProduct(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/node/internal/testhook"
 )
 
-// Accept and Unpair are cut off after each of their renames. The next start finishes them, and in the
-// end the node has the data that it began with. The simulation does this with power cuts.
+// Accept and Unpair are interrupted after each rename. The next start completes them, and the node ends up with its
+// original data. The simulation covers the same with power cuts.
 func TestAcceptInterrupted(t *testing.T) {
 	t.Parallel()
 	b := newTestNode(t, "b")

@@ -64,7 +64,7 @@ func wantRefusal(t *testing.T, err error, code string) {
 	}
 }
 
-// sameTag returns a code that is well-formed and wrong, and begins as that of the link does.
+// sameTag returns a well-formed but wrong code with the same prefix as the link's.
 func sameTag(link string) string {
 	for {
 		if c := pairing.NewCode(); string(c[:2]) == link[:2] {
@@ -119,14 +119,14 @@ func TestPairThree(t *testing.T) {
 		wantRefusal(t, x.Unpair(ctx), "pair-beside")
 	}
 
-	// A machine with others beside it goes to no other cluster, and does not use up that code.
+	// A node with peers cannot join another cluster, and the attempt does not consume the code.
 	i = c.invite(t)
 	wantRefusal(t, b.Accept(ctx, i.Code, give), "pair-beside")
 	if now := c.Pairing().Invitation; now.State != "open" || len(now.Wrong) > 0 {
 		t.Errorf("the invitation of c is %+v", now)
 	}
 
-	// The copy invites. A lock is no data.
+	// The learner invites. A lock does not count as data.
 	if _, err := c.Mutex("other").Lock(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -142,8 +142,8 @@ func TestPairThree(t *testing.T) {
 	}
 }
 
-// A machine that has missed a secret rotation gets both secrets by a code, and keeps its data.
-// When its inviter has died, it gets back what it had before.
+// A node that has missed a secret rotation gets both secrets through a code, and keeps its data. After its inviter has
+// died, Unpair restores its original data.
 func TestAcceptAgainAndUnpair(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -177,7 +177,7 @@ func TestAcceptAgainAndUnpair(t *testing.T) {
 	if got := b.get(t, "k"); got != "of b" || b.core.ID() != single || b.Pairing().Paired {
 		t.Errorf("b reads %q as %s: %+v", got, b.core.ID(), b.Pairing())
 	}
-	b.invite(t) // and so on
+	b.invite(t) // it can be paired again
 	if err := b.Unpair(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestAcceptAgainAndUnpair(t *testing.T) {
 	}
 }
 
-// The inviter dies after it has let the other machine in, and before that one has any data.
+// The inviter dies after admitting the other node, but before replicating any data to it.
 func TestUnpairBeforeReplication(t *testing.T) {
 	t.Parallel()
 	all := newTestNodes(t, "a", "b")

@@ -87,7 +87,7 @@ func TestPreflight(t *testing.T) {
 		t.Errorf("while it runs: %v", err)
 	}
 
-	// One without a member uses its ports and its directory too.
+	// A node without a member also occupies its ports and directory.
 	waits := cluster(node.Config{Join: []string{busy.Addr().String()}, Ports: &node.Ports{}, StartAlone: true})
 	waits.DataDir = at("waits")
 	n := start(t, waits)

@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// processEnv makes the test binary a node of a cluster, for what cannot be done
-// to one in this process: a member that dies leaves goroutines behind.
+// processEnv makes the test binary run a cluster node. Tests in which a member dies need a child process, because a
+// dead member leaks goroutines.
 const processEnv = "QUORATE_NODE_TEST_PROCESS"
 
 // processConfig is a serializable node.Config.
@@ -30,7 +30,7 @@ type processConfig struct {
 	Env                            []string
 	Under                          []string // a command that runs the process
 	Hold                           []string // locks that it holds once it has started
-	Tell                           bool     // it asks until when
+	Tell                           bool     // it calls Deadline on each lock
 }
 
 func process(text string) {
@@ -111,7 +111,7 @@ func startProcess(t *testing.T, c processConfig) (_ node.Remote, stop func() err
 	}
 }
 
-// twoNodesAndProcess is a cluster of two nodes here and one to be started as a process.
+// twoNodesAndProcess starts two nodes in this process, and returns the configuration of a third for startProcess.
 func twoNodesAndProcess(t *testing.T) (here []*node.Node, third processConfig) {
 	t.Helper()
 	cfgs := machines(t, 3)
@@ -123,7 +123,7 @@ func twoNodesAndProcess(t *testing.T) (here []*node.Node, third processConfig) {
 	return here, third
 }
 
-// toProcessConfig is a configuration for a process, with a secret of its own.
+// toProcessConfig converts c for startProcess, with a new secret.
 func toProcessConfig(t *testing.T, c node.Config) (processConfig, node.Secret) {
 	t.Helper()
 	file := filepath.Join(testenv.ShortDir(t), "secret")
@@ -133,7 +133,7 @@ func toProcessConfig(t *testing.T, c node.Config) (processConfig, node.Secret) {
 	return processConfig{Name: c.Name, Cluster: c.Cluster, DataDir: c.DataDir, Secret: file, Join: c.Join, BasePort: c.BasePort}, node.SecretFile(file)
 }
 
-// awaitRemoteStatus waits for ok of the status of a node in another process.
+// awaitRemoteStatus waits until the status of a node in another process satisfies ok.
 func awaitRemoteStatus(t *testing.T, what string, r node.Remote, ok func(node.Status) bool) {
 	t.Helper()
 	ctx := testContext(t, 30*time.Second)
@@ -154,8 +154,8 @@ func awaitRemoteStatus(t *testing.T, what string, r node.Remote, ok func(node.St
 	}
 }
 
-// blockedBy reports whether the node is blocked by a problem of one of the codes,
-// its member is stopped, and it says what to do.
+// blockedBy returns a predicate: the node is blocked, its member is stopped, and it reports one of the codes with
+// advice.
 func blockedBy(codes ...string) func(node.Status) bool {
 	return func(s node.Status) bool {
 		if s.Phase != node.Blocked || s.Etcd.MemberID != "" || s.Quorum {

@@ -160,7 +160,7 @@ func testProxyReleasesLocks(t *testing.T, c *nodetest.Machines) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(start); took > time.Minute { // its TTL is two
+		if took := time.Since(start); took > time.Minute { // the TTL is two minutes
 			t.Errorf("%s: the lock was free after %v", what, took)
 		}
 		h.Release(ctx)
@@ -239,7 +239,7 @@ func testProxyWatch(t *testing.T, c *nodetest.Machines) {
 		writes++
 		try, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		c.Nodes()[0].Etcd().Put(try, "k", v) // one that is lost is no event
+		c.Nodes()[0].Etcd().Put(try, "k", v) // a lost write causes no event
 	}
 	busy := func(d time.Duration) {
 		for end := time.Now().Add(d); time.Now().Before(end) && writes < most; {

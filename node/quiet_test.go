@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// lines collects what several nodes log.
+// logBuffer is a buffer that is safe for concurrent use.
 type lines struct {
 	mu  sync.Mutex
 	all bytes.Buffer
@@ -30,10 +30,10 @@ func (l *lines) String() string {
 	return l.all.String()
 }
 
-// slow are the warnings of etcd's on a machine that is busy with other tests. They are right.
+// slowWarnings matches the warnings that etcd rightly logs on a busy machine.
 var slow = regexp.MustCompile(`(?m)^.* msg="([^"]*took too long(, leader is overloaded[^"]*)?|slow fdatasync)".*\n`)
 
-// A healthy start warns of nothing: that nodes wait for each other is over in seconds.
+// A healthy start logs no warnings, although the nodes briefly wait for each other.
 func TestHealthyStartIsQuiet(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 3} {

@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// What Status says of a full database helps when it is done to the letter.
+// Following the advice for a full database resolves the problem.
 func TestQuotaAdvice(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -85,7 +85,7 @@ func keepFull(t *testing.T, ctx context.Context, n *node.Node, value string) (st
 func TestFullDatabaseHeals(t *testing.T) {
 	c, ctx := clusterWithPrice(t, 3, node.Config{EtcdConfig: func(e *embed.EtcdConfig) {
 		e.QuotaBackendBytes = 16 << 20
-		e.SnapshotCount = 10 // so the new member gets a copy of the database, and not the log
+		e.SnapshotCount = 10 // so the new member gets a raft snapshot instead of log entries
 		e.SnapshotCatchUpEntries = 5
 	}})
 	stopFilling := keepFull(t, ctx, c.Node(c.Leader()), strings.Repeat("x", 8<<10))

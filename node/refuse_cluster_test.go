@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// What Start refuses of a node that is to be one of several.
+// Start rejects invalid cluster configurations.
 func TestStartRefusesInACluster(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -218,8 +218,7 @@ func inUse(network string, offset int) func(*testing.T, string) node.Config {
 	}
 }
 
-// formed is the configuration of a node, closed again, that has formed the
-// cluster "test".
+// formedConfig returns the configuration of a stopped node that has formed the cluster "test".
 func formed(t *testing.T) node.Config {
 	t.Helper()
 	c := machines(t, 1)[0]

@@ -15,9 +15,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// Every refusal of Start that needs no other process: the sentinel, what it
-// says and what to do. Nothing may be left running or open; the leak test sees
-// to that.
+// Each Start error that needs no second process has the right sentinel, text and advice. The leak check in TestMain
+// verifies that nothing is left running.
 func TestStartRefuses(t *testing.T) {
 	for _, tt := range []refusal{
 		{
@@ -120,8 +119,7 @@ func TestStartRefuses(t *testing.T) {
 	}
 }
 
-// refusal is a configuration that Start refuses: with which sentinel, what it
-// says, and what it tells to do.
+// refusal is a configuration that Start rejects, with the expected sentinel, text and advice.
 type refusal struct {
 	name    string
 	cfg     func(t *testing.T, dir string) node.Config

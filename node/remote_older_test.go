@@ -15,8 +15,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// Amid an upgrade a new program asks a node that still is of the old version. It is told
-// so, and not that it has named another socket.
+// During an upgrade, a new client may query an older node. The error must blame the version, not the socket path.
 func TestRemoteOfOlderNode(t *testing.T) {
 	dir := t.TempDir()
 	older := http.NewServeMux()
@@ -47,8 +46,7 @@ func TestRemoteOfOlderNode(t *testing.T) {
 	}
 }
 
-// Where the connection breaks, the error reports that the node ended, and what to do: while the node is
-// told much, and amid its response.
+// If the connection breaks during a large request or during the response, the error reports that the node stopped.
 func TestRemoteOfNodeThatEnds(t *testing.T) {
 	for name, serve := range map[string]http.HandlerFunc{
 		"amid the question": func(w http.ResponseWriter, r *http.Request) {

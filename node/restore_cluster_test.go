@@ -34,7 +34,7 @@ func keysBelow(ctx context.Context, t *testing.T, n *node.Node, prefix string, o
 	return keys
 }
 
-// A running cluster is rolled back beside a writer: more keys and bytes than etcd takes from a client.
+// A running cluster is rolled back during concurrent writes. The change exceeds etcd's limits for one client request.
 func TestRestoreInACluster(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

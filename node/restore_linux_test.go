@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// smallSnapshot writes the least that is a snapshot, with a value of size bytes.
+// smallSnapshot writes a minimal snapshot with a value of size bytes.
 func smallSnapshot(t *testing.T, path string, size int) {
 	t.Helper()
 	db, err := bolt.Open(path, 0o600, nil)
@@ -43,8 +43,8 @@ func smallSnapshot(t *testing.T, path string, size int) {
 	}
 }
 
-// A restore that its disk could not finish is refused before anything has changed. To see that
-// the test runs itself again, where it may mount disks.
+// A restore that cannot complete on its disk is refused before any change. The test re-executes itself in a mount
+// namespace.
 func TestRestoreRefusesDisks(t *testing.T) {
 	t.Parallel()
 	if !testenv.InOwnMounts(t) {
@@ -92,7 +92,7 @@ func TestRestoreRefusesDisks(t *testing.T) {
 	}
 }
 
-// What root does to the data of a stopped node leaves no file that the node's user cannot read.
+// Commands that root runs on a stopped node's data leave all files owned by the node's user.
 func TestRestoreAsItsOwner(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("it takes root to be two users")
@@ -135,7 +135,7 @@ func TestRestoreAsItsOwner(t *testing.T) {
 	}
 }
 
-// Data that an earlier version left to root say how the node's user gets them.
+// If an earlier version left data owned by root, the error explains how to fix the ownership.
 func TestRestoreOfUnreadable(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("it takes root to be two users")
@@ -147,7 +147,7 @@ func TestRestoreOfUnreadable(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := start(t, node.Config{DataDir: filepath.Join(testenv.ShortDir(t), "node")})
-	runtime.LockOSThread() // whose user for files it is; it ends with this test
+	runtime.LockOSThread() // the fsuid is per thread
 	unix.SetfsuidRetUid(65534)
 	defer func() {
 		unix.SetfsuidRetUid(0)

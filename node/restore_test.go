@@ -54,7 +54,7 @@ func TestRestoreAwaitsElection(t *testing.T) {
 	}
 }
 
-// A running node gets other data: its programs continue, and what it had before comes back the same way.
+// Clients keep working across the restore of a running node, and a second restore undoes it.
 func TestRestoreRunning(t *testing.T) {
 	t.Parallel()
 	for _, apart := range []bool{false, true} {
@@ -167,7 +167,7 @@ func TestRestoreWaitsForHolders(t *testing.T) {
 	}
 	lost := held.Context(ctx)
 	said := make(chan bool, 1)
-	go func() { // an operator who looks meanwhile sees why nothing is served
+	go func() { // the status must explain the wait
 		for ctx.Err() == nil && lost.Err() == nil {
 			if slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "restore-waits" }) {
 				said <- true
@@ -197,7 +197,7 @@ func TestRestoreWaitsForHolders(t *testing.T) {
 		t.Error(err)
 	}
 
-	// So it is where the data were put aside before.
+	// The same holds after a reset.
 	if _, err := other.Mutex("m").Lock(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -284,7 +284,7 @@ func TestRestoreWaitsForLateHolders(t *testing.T) {
 	}
 }
 
-// What a restore refuses, it refuses before anything has changed.
+// A refused restore changes nothing.
 func TestRestoreRefuses(t *testing.T) {
 	t.Parallel()
 	dir := testenv.ShortDir(t)
@@ -384,7 +384,7 @@ func TestRestoreReplacesCorruptDatabase(t *testing.T) {
 	}
 }
 
-// Retained data can be read in another directory as the manual says, also if its WAL is apart and its node runs.
+// Retained data can be restored into another directory, as documented, even with a separate WAL and a running node.
 func TestRestoreRetainedElsewhere(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

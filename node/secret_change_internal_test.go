@@ -22,7 +22,7 @@ import (
 	"github.com/quorate/quorate/node/internal/rekey"
 )
 
-// secretLong runs the long tests, and measures. It is no flag, since a test demands that node has none.
+// secretLong enables the long tests and measurements. It cannot be a flag: a test checks that node registers none.
 var secretLong = os.Getenv("QUORATE_LONG") != ""
 
 // pairedNodes returns nodes a, b, … with one secret: three voters, or a voter and a learner. configure may be nil.
@@ -54,7 +54,7 @@ func pairedNodes(t *testing.T, n int, configure func(i int, c *Config)) []*testN
 					voters++
 				}
 			}
-			// A node reads a moment before it has saved that its copy is whole. Without that it cannot take over.
+			// A learner serves reads shortly before it persists that it has caught up, which a take-over requires.
 			saved := slices.ContainsFunc(s.Members, func(m MemberStatus) bool { return m.Self && m.Phase == "member" })
 			return s.Quorum && saved && members == n && (n < 3 || voters == 3)
 		})
@@ -74,7 +74,7 @@ func (tn *testNode) secretsOnDisk(t *testing.T) (shows, also string) {
 	return shows, also
 }
 
-// changeSecret repeats a call that a busy machine has made wait too long: for a step or the lock of the call before.
+// changeSecret retries a call that timed out on a busy machine, waiting for a step or for the previous call's lock.
 func changeSecret(t *testing.T, call func(context.Context, ...ChangeSecretOptions) (SecretChanged, error), opts ChangeSecretOptions) (SecretChanged, error) {
 	for ctx := longContext(t); ; time.Sleep(20 * time.Millisecond) {
 		done, err := call(ctx, opts)
@@ -107,8 +107,8 @@ func wantChanged(t *testing.T, done SecretChanged, err error, nodes ...*testNode
 	}
 }
 
-// A voter and its learner change their secret, through the control socket. A lock stays. An application's
-// certificate and its open connection end.
+// A voter and its learner rotate their secret through the control socket. A lock stays held. An application's
+// certificate becomes invalid, and its connection is closed.
 func TestChangeSecret(t *testing.T) {
 	t.Parallel()
 	port, release, err := listen.ReservePorts(1)
@@ -192,8 +192,8 @@ func TestChangeSecret(t *testing.T) {
 	}
 }
 
-// A change is interrupted in round 2. Then a machine is off, which is named. The others continue without it, to
-// a secret that it has never had. It returns, and reports why it is partitioned.
+// A rotation is interrupted in round 2, and then a node goes down. The others exclude it, and rotate to a secret that
+// it has never seen. When it returns, it reports why it is partitioned.
 func TestChangeSecretWithout(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -252,8 +252,8 @@ func TestChangeSecretWithout(t *testing.T) {
 	}
 }
 
-// By code, the other machine has the new secret only after an operator has typed. A call that ends leaves no code
-// open, and the next call has another secret.
+// With ByCode, the other node gets the new secret only after an operator enters the code. A cancelled call withdraws
+// its code, and the next call generates a new secret.
 func TestChangeSecretByCode(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -312,8 +312,8 @@ func TestChangeSecretKilled(t *testing.T) {
 	}
 }
 
-// Of five nodes one is a learner and one a proxy. Both get the new secret. Then each is off during a change, is
-// named, and comes in again by a code.
+// The learner and the proxy node of a five-node cluster get the new secret too. Then both are down and excluded during
+// a rotation, and rejoin with a code.
 func TestChangeSecretFive(t *testing.T) {
 	if !secretLong {
 		t.Skip("it takes a minute: QUORATE_LONG=1")

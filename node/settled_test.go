@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// A script exchanges one machine after another, each as soon as the last one lets it continue.
+// A script can replace the machines one by one, each as soon as the previous one has settled.
 func TestSettledAllowsRollingReplacement(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -33,8 +33,8 @@ func TestSettledAllowsRollingReplacement(t *testing.T) {
 	}
 }
 
-// A spare has its final role once all voters are there. From then on it is settled, whoever fails; so are
-// the voters. If it is started again, its machine may be new, and it looks again.
+// A spare settles once all voters are up. Like the voters, it then stays settled whichever node fails. After a restart
+// it must settle again, since its machine may be new.
 func TestSettledSpare(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -46,7 +46,7 @@ func TestSettledSpare(t *testing.T) {
 	}
 	lost := (c.Leader() + 1) % 3
 	c.Kill(lost)
-	time.Sleep(time.Second) // in which a node could change its mind
+	time.Sleep(time.Second) // gives the nodes time to become unsettled
 	for i := range 4 {
 		if i == lost {
 			continue

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// A backupTarget takes the snapshots that nodes copy.
+// A backupTarget receives the nodes' snapshot copies.
 type backupTarget struct {
 	mu      sync.Mutex
 	by      []string // the nodes, in the order of their copies
@@ -94,7 +94,7 @@ func TestCopyFails(t *testing.T) {
 	eventually(t, "the problem is gone", n, func() bool { return !hasProblem(n, "snapshot-copy-failed") })
 }
 
-// Only n2 and n3 have a way to copy. The role passes from one that fails, and from one that stops.
+// Only n2 and n3 have CopySnapshot. The copier role fails over when its holder fails or stops.
 func TestOneMachineCopies(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
@@ -179,7 +179,7 @@ func TestCopiesOnOwnDisk(t *testing.T) {
 	awaitProblemText(t, n, "snapshot-same-disk", vault)
 }
 
-// The copier's calls hang, so it neither fails nor stops. Another takes the role, and then the cluster rests.
+// A copier whose calls hang neither fails nor stops. Another node takes over, and the cluster then becomes idle.
 func TestIdleCopierIsReplaced(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)

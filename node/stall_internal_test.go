@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/node/internal/testhook"
 )
 
-// A node whose disk does not respond closes with an error after its bound: in the process a
-// call waits for the disk, whatever its context says.
+// Close times out with an error if the disk stalls, because in-process calls block on the disk regardless of their
+// context.
 func TestCloseWhileDiskStalls(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -33,7 +33,7 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := n.core.Member()
-	reader := m.Server().Backend().Snapshot() // for which a rewriting waits, with all locks
+	reader := m.Server().Backend().Snapshot() // blocks the defragmentation, which holds all locks
 	rewritten := make(chan struct{})
 	go func() { defer close(rewritten); m.Server().Defragment() }()
 	for locked := false; !locked; {
@@ -50,20 +50,20 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 	go func() { closed <- n.Close() }()
 	select {
 	case err := <-closed:
-		if e := (*Error)(nil); !errors.As(err, &e) || e.Code != "not-closed" { // the member's own bound is longer
+		if e := (*Error)(nil); !errors.As(err, &e) || e.Code != "not-closed" { // the member's own timeout is longer
 			t.Errorf("Close does not end at its bound, or does not say that the node has not ended: %v", err)
 		}
 	case <-time.After(time.Minute):
 		t.Error("Close does not return")
 	}
-	reader.Close() // the disk is back, and the rest ends
+	reader.Close() // unblocks the shutdown
 	<-rewritten    // before its directory is removed
 	select {
 	case <-n.Done():
 	case <-time.After(time.Minute):
 		t.Error("the node does not end")
 	}
-	// The node writes its last event after Done, and then gives up the directory.
+	// The node writes its last event after Done, and only then unlocks the directory.
 	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 		again, err := Start(t.Context(), Config{DataDir: dir})
 		if err == nil {

@@ -14,8 +14,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// The events of a node that forms a cluster come in the order in which things
-// happened, and those of one that comes back leave out what it had done.
+// Bootstrap events arrive in order, and a restarted node does not repeat them.
 func TestEventsOfForming(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -52,8 +51,7 @@ func TestEventsOfForming(t *testing.T) {
 	}
 }
 
-// Status shows each member as raft, gossip and the cluster RPC do, while all is
-// well, while one is away, and when it is back.
+// Status shows each member's raft, gossip and cluster RPC state before, during and after an outage.
 func TestStatusOfMembers(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -106,7 +104,7 @@ func TestStatusOfMembers(t *testing.T) {
 	}) {
 		t.Errorf("one was killed: %+v", s.Members)
 	}
-	// All that judge the status say the same, and at once.
+	// Health, the problems and the page agree immediately.
 	name := c.Config(away).Name
 	if h := s.Health(); h.Well || h.Text != "needs attention" || len(h.Missing) != 1 || h.Missing[0].Name != name {
 		t.Errorf("one was killed: %+v", h)

@@ -18,8 +18,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A handler hangs in a process that uses one node's socket. Another node shows that to people, and tells
-// programs that it is well itself.
+// A handler hangs in a socket client of one node. Another node shows that to operators, but stays healthy itself.
 func TestProblemsOfOthers(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -33,7 +32,7 @@ func TestProblemsOfOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close(context.Background())
-	// an item that ends before its handler begins comes again
+	// An item that times out before its handler starts is redelivered.
 	jobs := recipes.NewQueue[int](client, "jobs", recipes.QueueOptions{TimeLimit: 100 * time.Millisecond})
 	if _, err := jobs.Enqueue(ctx, 1); err != nil {
 		t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/node/internal/takeover"
 )
 
-// TakeOverAtOnce is TakeOver without the ten seconds of silence.
+// TakeOverAtOnce is TakeOver without requiring that the lost nodes be unreachable for ten seconds.
 func (n *Node) TakeOverAtOnce(ctx context.Context, lost ...string) (TakeOverReport, error) {
 	did, err := takeover.Run(ctx, n.core.Env, n.core, rules.Word{Lost: lost})
 	return TakeOverReport(did), err

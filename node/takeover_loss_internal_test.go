@@ -28,7 +28,7 @@ func (tn *testNode) problem(t *testing.T, code string) (p Problem) {
 	return p
 }
 
-// takeOverNow is TakeOver without the ten seconds of silence. Without names it returns the preview.
+// takeOverNow retries TakeOverAtOnce until it succeeds. Without names it returns the preview.
 func (tn *testNode) takeOverNow(t *testing.T, lost ...string) (r TakeOverReport) {
 	t.Helper()
 	tn.await(t, "the take-over", func() bool {
@@ -47,7 +47,7 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 	b := nodes[1]
 	ctx := longContext(t)
 	a.put(t, "k", "shared")
-	shared := a.core.Member().Revision() // the voter does not wait for its copy
+	shared := a.core.Member().Revision() // the voter does not wait for its learner
 	b.await(t, "the note of that write", func() bool { noted, _ := b.core.Dir.LastWrite(); return noted >= shared })
 	b.Close()
 	_, stored := b.core.Dir.LastWrite()
@@ -102,8 +102,8 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 	a.await(t, "the problem's end", func() bool { _, shown := byCode(a.Status().Problems)[p.Code]; return !shown })
 }
 
-// The lost voter returns when other machines have taken all places. It starts no member, and must still tell of its
-// newer writes.
+// The lost voter returns after all member slots are filled. It starts no member, but must still report its unreplicated
+// writes.
 func TestLostNodeReturnsAsProxy(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -131,7 +131,7 @@ func TestLostNodeReturnsAsProxy(t *testing.T) {
 	}
 }
 
-// A machine that is shut out without a take-over stops nobody, and keeps no connection that it had opened.
+// A node that is excluded without a take-over stops no other node, and its open connections are closed.
 func TestExcludedLearner(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -174,7 +174,7 @@ func TestTakeOverWhileTheLostOneRuns(t *testing.T) {
 	mustTakeOver(t, taker, c.Config(voter).Name)
 	putKey(t, taker, "new")
 	putKey(t, old, "old")
-	held, err := taker.Mutex("vip", recipes.LockOptions{TTL: time.Hour}).Lock(ctx) // only the news can end it in time
+	held, err := taker.Mutex("vip", recipes.LockOptions{TTL: time.Hour}).Lock(ctx) // cannot expire during the test
 	if err != nil {
 		t.Fatal(err)
 	}

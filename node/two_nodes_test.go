@@ -9,8 +9,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// Two new machines with one vote form a cluster of a voter and a learner.
-// Both can be exchanged, one after the other.
+// With Voters set to 1, two new nodes become a voter and a learner. Both can be replaced in turn.
 func TestTwoMachinesWithOneVote(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -39,7 +38,7 @@ func TestTwoMachinesWithOneVote(t *testing.T) {
 		t.Errorf("the new copy has %v, %v", r, err)
 	}
 
-	// The machine with the only vote is exchanged once it has left.
+	// The sole voter must leave before it is replaced.
 	if err := c.Node(1 - i).Leave(ctx); err != nil {
 		t.Fatal(err)
 	}

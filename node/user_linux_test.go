@@ -31,7 +31,7 @@ func TestStateOfAnotherUser(t *testing.T) {
 	if err := os.Chown(data, 65534, 65534); err != nil {
 		t.Fatal(err)
 	}
-	runtime.LockOSThread() // whose user for files it is; it ends with this test
+	runtime.LockOSThread() // the fsuid is per thread
 	unix.SetfsuidRetUid(65534)
 	defer func() {
 		unix.SetfsuidRetUid(0)

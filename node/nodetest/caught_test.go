@@ -17,7 +17,7 @@ import (
 // asChild is set in the child processes of TestCaught.
 const asChild = "QUORATE_NODETEST_CHILD"
 
-// children are tests that must fail, and what their output must have in it.
+// children are tests that must fail, with substrings of their expected output.
 var children = map[string]struct {
 	fn   func(t *testing.T, v *nodetest.VirtualNode)
 	want []string
@@ -51,11 +51,10 @@ func writeAfterLockLoss(t *testing.T, v *nodetest.VirtualNode) {
 	}
 	write(next.Fence())
 	time.Sleep(time.Second)
-	write(h.Fence()) // without a look at h.Valid
+	write(h.Fence()) // without checking h.Valid
 }
 
-// A test that should fail does, and reports which seed it was and how to repeat
-// it; no more seeds are started once a few have failed.
+// A failing test reports its seed and how to replay it. After a few failures, no more seeds are started.
 func TestCaught(t *testing.T) {
 	if name := os.Getenv(asChild); name != "" {
 		nodetest.Virtual(t, 100, children[name].fn)
@@ -90,8 +89,7 @@ func TestCaught(t *testing.T) {
 	}
 }
 
-// QUORATE_SEED picks seeds, beyond the number of the call too, and refuses what
-// it cannot read.
+// QUORATE_SEED selects seeds, even beyond the count passed to Virtual. Invalid values are rejected.
 func TestSeedVariable(t *testing.T) {
 	for text, want := range map[string]string{
 		"17": "17", "3, 5,8-10": "3 5 8 9 10", "1000-1001": "1000 1001",

@@ -1,6 +1,6 @@
 package nodetest
 
-// Exchange gives two machines of a ClusterByName, which are down, each other's addresses.
+// Exchange swaps the addresses of two stopped machines of a ClusterByName.
 func (m *Machines) Exchange(i, j int) {
 	a, b := &m.at(i).cfg, &m.at(j).cfg
 	a.Listen, b.Listen = b.Listen, a.Listen

@@ -43,8 +43,8 @@ func threeValues(w clientv3.WatchChan) (seen string) {
 	return seen
 }
 
-// A member that applies nothing holds up neither its process nor its socket. Watches that were quiet for
-// longer than the history continue too.
+// A stalled member blocks neither in-process nor socket clients. Watches continue too, even if their last revision has
+// been compacted.
 func TestClusterServesLaggingMember(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -108,7 +108,7 @@ func TestClusterServesLaggingMember(t *testing.T) {
 	}
 }
 
-// A learner stands for no election, and a proxy node has no raft. Both say when they are partitioned.
+// A learner never campaigns, and a proxy node runs no raft. Both must still report a partition.
 func TestClusterNonVotersReportPartition(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

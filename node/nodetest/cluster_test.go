@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// An isolated leader loses its quorum and another is elected; what it knew can
-// still be read from its disk, and it comes back.
+// An isolated leader loses quorum and is replaced. It still serves serializable reads, and recovers after Heal.
 func TestClusterIsolate(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -46,8 +45,7 @@ func TestClusterIsolate(t *testing.T) {
 	until(t, ctx, "the healed node sees that it has quorum", func() bool { return c.Node(first).Status().Quorum })
 }
 
-// A voter whose raft port is blocked is of no use, though it answers everything
-// else: the others must say so, and nobody may remove it.
+// A voter whose raft port alone is blocked must be reported by the others, and must not be removed.
 func TestClusterRaftCutOff(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -57,7 +55,7 @@ func TestClusterRaftCutOff(t *testing.T) {
 	told := func(want bool) func() bool {
 		return func() bool {
 			for i, n := range c.Nodes() {
-				s, err := node.Remote{Socket: n.Socket()}.Status(ctx) // for which the node asks the others anew
+				s, err := node.Remote{Socket: n.Socket()}.Status(ctx) // makes the node query its peers again
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -83,12 +81,11 @@ func TestClusterRaftCutOff(t *testing.T) {
 	until(t, ctx, "they no longer say it", told(false))
 }
 
-// A lock of a node that stops is free at once; of one that is killed, with its
-// lease, or as soon as the node comes back.
+// A stopped node's lock is released immediately. A killed node's is released when its lease expires or it restarts.
 func TestClusterKill(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	c := nodetest.Cluster(t, 3, node.Config{TTL: 10 * time.Minute}) // longer than any timeout: no lock is free by its end
+	c := nodetest.Cluster(t, 3, node.Config{TTL: 10 * time.Minute}) // longer than any timeout, so no lease expires
 	ctx := testContext(t, 30*time.Second)
 	lock := func(i int, name string) {
 		t.Helper()

@@ -33,8 +33,7 @@ func (s *seeds) String() string {
 	return strings.Trim(fmt.Sprint(s.ran), "[]")
 }
 
-// The same seed brings the same faults at the same instants, another seed
-// others.
+// The same seed injects the same faults at the same times, and another seed injects different ones.
 func TestSameSeedSameFaults(t *testing.T) {
 	run := func(seed string) (story []string) {
 		t.Setenv(nodetest.SeedVariable, seed)
@@ -65,8 +64,7 @@ func TestSameSeedSameFaults(t *testing.T) {
 	}
 }
 
-// Each kind of fault, alone and certain, reaches its caller as what a real
-// client shows.
+// Each fault, injected alone with probability 1, looks to the caller as it would with a real client.
 func TestFaults(t *testing.T) {
 	testenv.Long(t)
 	long := 10 * time.Second
@@ -205,8 +203,7 @@ func TestFaults(t *testing.T) {
 		t.Run(string(fault), func(t *testing.T) {
 			nodetest.Virtual(t, 10, func(t *testing.T, v *nodetest.VirtualNode) {
 				check(t, v, v.Process("p"))
-				// A lost watch and an error of a quiet kind may bite in silence;
-				// over all seeds and calls each kind is seen.
+				// A single fault may go unnoticed, but each kind must affect at least one call.
 				if n := v.Bitten()[fault]; n == 0 {
 					t.Errorf("%s reached nobody; injected: %v", fault, v.Injected())
 				}

@@ -11,7 +11,6 @@ import (
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // a thousand servers come and go
-	// memberlist's Shutdown does not wait for the probe that is under way, which
-	// ends with its timeout. It holds no socket then.
+	// memberlist's Shutdown does not wait for a probe in flight, which holds no socket and times out by itself.
 	testenv.Main(testenv.Parallel{M: m}, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }

@@ -57,7 +57,7 @@ func TestNewTwice(t *testing.T) {
 	}
 }
 
-// Build systems give tests a temporary directory far down, where no socket can be.
+// Build systems may set a TMPDIR that is too long for a socket path.
 func TestLongTemporaryDirectory(t *testing.T) {
 	long := filepath.Join(t.TempDir(), strings.Repeat("x", 100))
 	if err := os.Mkdir(long, 0o700); err != nil {
@@ -68,7 +68,7 @@ func TestLongTemporaryDirectory(t *testing.T) {
 	nodetest.Cluster(t, 3)
 }
 
-// BenchmarkNew is the time from nothing to a usable node, and back.
+// BenchmarkNew measures starting a node until it is usable, and closing it.
 func BenchmarkNew(b *testing.B) {
 	var usable time.Duration
 	for b.Loop() {

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Ten minutes of cluster time take no time, and a held lock lives through them.
+// Ten virtual minutes pass almost instantly, and a lock stays held throughout.
 func TestVirtualTimePasses(t *testing.T) {
 	real := time.Now()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -35,7 +35,7 @@ func TestVirtualTimePasses(t *testing.T) {
 	}
 }
 
-// A lease that the server ends takes its holder's context with it.
+// Expiring a lease cancels its holder's context.
 func TestExpireLease(t *testing.T) {
 	nodetest.Virtual(t, 5, func(t *testing.T, v *nodetest.VirtualNode) {
 		h, err := v.Recipes().Mutex("x").Lock(t.Context())
@@ -126,7 +126,7 @@ func TestPause(t *testing.T) {
 	})
 }
 
-// A paused process does not hear either that there is no leader.
+// A paused process does not notice the loss of the leader.
 func TestPauseWithoutLeader(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		p := v.Process("p")
@@ -146,7 +146,7 @@ func TestPauseWithoutLeader(t *testing.T) {
 	})
 }
 
-// Heal ends everything that goes wrong, at once.
+// Heal clears all faults immediately.
 func TestHeal(t *testing.T) {
 	nodetest.Virtual(t, 3, func(t *testing.T, v *nodetest.VirtualNode) {
 		p := v.Process("p")

@@ -76,7 +76,7 @@ func TestForeignSnapshots(t *testing.T) {
 	}
 }
 
-// The markers of format 1 must stay readable, and no content may pass for a time that it is not.
+// Format 1 markers must stay readable, and no input may yield an invalid time.
 func FuzzNotes(f *testing.F) {
 	const one = "1                  302           1798300000\n"
 	for _, seed := range []string{one, "", "1 5", "2 1 1\n", "1 1 -1\n", "\x00\x00\x00", "1 1 99999999999999999\n"} {

@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// What a newer build wrote into the small files of a data directory: fields that are not known
-// do no harm, and a format that is not known is refused with what to do.
+// In files written by a newer version, unknown fields are ignored, and an unknown format is rejected with advice.
 func TestFilesOfNewerBuilds(t *testing.T) {
 	leases := func(dir string) error { c, err := Dir{Path: dir}.ReadLeases(); return known(len(c.Leases) == 1, err) }
 	alive := func(dir string) error {

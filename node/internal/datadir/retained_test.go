@@ -12,10 +12,10 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// tree makes these files, and returns how to list all that is there.
+// tree creates the files, and returns their root and a function that lists its contents.
 func tree(t *testing.T, files ...string) (dir string, list func() []string) {
 	t.Helper()
-	dir = filepath.Join(t.TempDir(), "node[1]") // a path is no pattern
+	dir = filepath.Join(t.TempDir(), "node[1]") // paths must not be treated as globs
 	for _, f := range files {
 		if err := os.MkdirAll(filepath.Join(dir, filepath.Dir(f)), 0o700); err != nil {
 			t.Fatal(err)
@@ -43,8 +43,8 @@ func checkNames(t *testing.T, what string, got []string, want ...string) {
 	}
 }
 
-// Data of a removed member is renamed, and deleted only once this node has all of it
-// again; a process that is killed in the middle continues under the same name.
+// A removed member's data is renamed, and deleted only once the node has caught up again. An interrupted Retain resumes
+// under the same name.
 func TestRetain(t *testing.T) {
 	now := time.Date(2026, 12, 22, 9, 0, 0, 0, time.UTC)
 	const name = "kept-ab-20261222T090000Z"

@@ -49,8 +49,8 @@ func TestSnapshotRetentionSpan(t *testing.T) {
 	})
 }
 
-// Whatever the clock shows, and however seldom anything is written, at most eight are left, and
-// the two that are newest by history are among them.
+// Regardless of the clock and the write rate, at most eight snapshots remain, including the two with the highest
+// revisions.
 func TestSnapshotsByHistory(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(200) {

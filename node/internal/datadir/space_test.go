@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// However little space there is, two are left until there is another one.
+// Two snapshots are retained, however little space is free.
 func TestReclaimSpaceKeepsTwoSnapshots(t *testing.T) {
 	d, log := Dir{Path: t.TempDir()}, slog.New(slog.DiscardHandler)
 	if err := os.Mkdir(d.Snapshots(), 0o700); err != nil {

@@ -19,7 +19,7 @@ func TestFillMemberStates(t *testing.T) {
 	copies := bootstrap.ListEntry{ID: 4, Node: "d", Learner: true}
 	for _, tt := range []struct {
 		name string
-		lead bootstrap.RaftID // that tells
+		lead bootstrap.RaftID // the leader that reports the list
 		list []bootstrap.ListEntry
 		want string
 	}{

@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 )
 
-// A member whose node responds, and that does not work, is a problem on the other members.
+// The other members report a failed member whose node is still reachable.
 func TestOutages(t *testing.T) {
 	stopped := func(_ int, n *bootstrap.NodeStatus) { n.Answer.Runs = 0 }
 	leaderless := func(_ int, n *bootstrap.NodeStatus) { n.Leaderless, n.Answer.Applied = true, 7 }

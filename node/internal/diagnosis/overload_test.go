@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/internal/majority"
 )
 
-// Each letter is a second: r has refusals, L also a lost majority, and D a doubted one. O is shown as overload.
+// Each letter is a second: r rejects writes, L has also lost quorum, and D suspects so. O marks a reported overload.
 func TestOutageIsNoOverload(t *testing.T) {
 	for seconds, want := range map[string]string{
 		"rrrrrr.r":           "....OO..",

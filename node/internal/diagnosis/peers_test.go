@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A site has the voters a, b and c, of which a leads. They ask each other. All other machines ask only a,
-// and nobody asks them. The machine "client" has no gossip, and is known to nobody.
+// A site has the voters a, b and c, which query each other; a leads. All other nodes query only a, and are never
+// queried. The node "client" does not gossip, so no other node knows it.
 type site struct {
 	now     time.Time
 	boxes   map[string]*fakeNode
@@ -97,7 +97,7 @@ func (s *site) advance(d time.Duration) {
 	}
 }
 
-// shown returns what a machine shows of the others. It leaves out those that are known to be well.
+// shown returns what a node reports about its peers, omitting those known to be healthy.
 func (s *site) shown(id string) string {
 	var all []string
 	for _, m := range s.facts(id).Status().Others {

@@ -142,8 +142,7 @@ func TestDiagnose(t *testing.T) {
 	}
 }
 
-// voters is a cluster of this member and others, each of which has not responded
-// for so long.
+// voters returns a cluster of this member and one peer for each duration, which is how long it has been unreachable.
 func voters(away ...time.Duration) ([]embed.MemberInfo, *bootstrap.DriverStatus) {
 	list := []embed.MemberInfo{{ID: 1, Name: "00"}}
 	d := bootstrap.DriverStatus{Asked: time.Unix(1, 0)}
@@ -155,8 +154,7 @@ func voters(away ...time.Duration) ([]embed.MemberInfo, *bootstrap.DriverStatus)
 	return list, &d
 }
 
-// partitionedCluster is a cluster of three in which one of the others said at that time that
-// it knows no leader.
+// partitionedCluster returns a cluster of three in which one peer reported having no leader at the given time.
 func partitionedCluster(asked time.Time) ([]embed.MemberInfo, *bootstrap.DriverStatus) {
 	list, d := voters(0, 0)
 	d.Asked, d.Nodes[0].Leaderless = asked, true

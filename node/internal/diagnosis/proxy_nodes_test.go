@@ -27,7 +27,7 @@ func TestMissingOnProxyNode(t *testing.T) {
 	}
 }
 
-// A voter that was removed and is served runs: it forms no cluster any more.
+// A removed voter that has become a proxy node is Running, not Forming.
 func TestPhaseOfProxyNode(t *testing.T) {
 	founder := &bootstrap.DriverStatus{Plan: bootstrap.Join, State: bootstrap.State{Pledge: &bootstrap.Roster{}}}
 	if p := PhaseOf(founder, true); p != Running {

@@ -87,7 +87,7 @@ func TestSolvedOnlyWhenGone(t *testing.T) {
 	}
 }
 
-// A command that fails with other words each time does not flood the log.
+// A command that fails with a different message each time does not flood the log.
 func TestCausesAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, told := openProblem{}, 0
@@ -103,7 +103,7 @@ func TestCausesAreRateLimited(t *testing.T) {
 	})
 }
 
-// A learner goes on knowing a leader that hangs. That it has no quorum must get into the journal all the same.
+// A learner still regards a hung leader as its leader. The quorum loss must reach the journal anyway.
 func TestLearnerReportsNoQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Reporter

@@ -53,7 +53,7 @@ func typesOf(all []Event) string {
 	return strings.Join(types, " ")
 }
 
-// A power cut may leave any beginning of the last line, and zeros behind it.
+// A power cut may leave any prefix of the last line, followed by zeros.
 func TestJournalAfterPowerCut(t *testing.T) {
 	cfg := journalIn(t.TempDir())
 	runOnce(cfg, "started", "lock_acquired", "consumer_released", "stopped")
@@ -127,7 +127,7 @@ func TestJournalIsBounded(t *testing.T) {
 	})
 }
 
-// Any write would make the removed file again.
+// Any write would recreate the removed file.
 func TestIdleJournalWritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, l := t.TempDir(), NewLog()
@@ -196,7 +196,7 @@ func TestJournalFormat(t *testing.T) {
 	}
 }
 
-// No corruption before a line costs that line.
+// A line stays readable whatever corruption precedes it.
 func FuzzJournal(f *testing.F) {
 	for _, seed := range []string{"", golden, golden[:30], "\x00\x00", "00000000 \n"} {
 		f.Add([]byte(seed))

@@ -23,15 +23,15 @@ import (
 type fakeMembers struct {
 	mu      sync.Mutex
 	members []fakeMember
-	told    []int // who is on the list
-	asked   int   // questions by the cluster RPC
+	told    []int // indexes of the members on the list
+	asked   int   // cluster RPC queries
 	dialed  int   // connections for etcd
 	shaken  int   // those of them with a handshake
 }
 
 type fakeMember struct {
 	cluster uint64
-	leader  uint64 // as it knows it; without one it does not speak
+	leader  uint64 // in this member's view; without one it refuses etcd connections
 	hangs   bool
 	far     time.Duration // until the connection is accepted
 	busy    time.Duration // between the connection and the greeting

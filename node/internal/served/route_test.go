@@ -32,7 +32,7 @@ func TestRouteBetweenLeaders(t *testing.T) {
 	}
 }
 
-// The leader of an older version is a problem while somebody writes. It may have been updated since.
+// A rejection by an older leader expires unless writes renew it, since the leader may have been upgraded.
 func TestRouteForgetsOldLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &route{rejection: leaderRejection{by: netip.MustParseAddrPort("10.0.0.1:4781"), at: time.Now()}}
@@ -145,7 +145,7 @@ func TestRouteFindsLeader(t *testing.T) {
 		if c := mustConnect(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(1) || time.Since(began) > 2*time.Second {
 			t.Errorf("it writes to %v, after %v", c.To, time.Since(began))
 		}
-		time.Sleep(queryTimeout) // the question to the one that hangs ends
+		time.Sleep(queryTimeout) // lets the query to the hung member time out
 	})
 }
 
@@ -236,7 +236,7 @@ func TestRouteWaitsForBusyMember(t *testing.T) {
 	})
 }
 
-// Where connections are accepted late, the next tries have begun by then. Only one of them costs a handshake.
+// If connections are accepted late, the hedged attempts have already started. Only one of them performs a handshake.
 func TestHedgedDialHandshakesOnce(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
@@ -260,7 +260,7 @@ func TestHedgedDialHandshakesOnce(t *testing.T) {
 	})
 }
 
-// A client asks all machines for the members only when the known ones have failed it, or stay silent.
+// A client queries all nodes for the member list only when the known members fail or are unreachable.
 func TestRouteIsDisconnected(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, _ := newFakeRoute()

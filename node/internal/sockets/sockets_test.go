@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// Nodes that start at the same moment find the same socket of one that was killed.
+// Of several nodes that race for a stale socket, exactly one gets it.
 func TestOneTakesStaleSocket(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -65,7 +65,7 @@ func TestOneTakesStaleSocket(t *testing.T) {
 	}
 }
 
-// In a user namespace, as of a unit with PrivateUsers=, no membership helps.
+// In a user namespace, as with systemd's PrivateUsers=, joining the group does not help.
 func TestGroupAdvice(t *testing.T) {
 	for err, want := range map[error]string{syscall.EPERM: "as a member of SocketGroup", syscall.EINVAL: "this process's own group"} {
 		if do := groupAdvice(&os.PathError{Op: "lchown", Path: "x", Err: err}); !strings.Contains(do, want) {
