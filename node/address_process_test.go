@@ -29,7 +29,7 @@ func TestNewAddressWithoutRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer pipe.Close()
-	c, _ := toProcessConfig(t, machines(t, 1)[0])
+	c, _ := toProcessConfig(t, clusterConfigs(t, 1)[0])
 	c.Join, c.Env = []string{fmt.Sprintf("10.98.7.1:%d", c.BasePort)}, []string{"CUE=" + cue}
 	c.Under = []string{"unshare", "-rn", "sh", "-c",
 		setup + ` && exec 3<"$CUE" && { (read x <&3 && ip address flush dev e0 && ip address add 10.98.7.2/24 dev e0) >/dev/null 2>&1 & exec "$0"; }`}

@@ -34,7 +34,7 @@ func TestAppOwnCA(t *testing.T) {
 	t.Parallel()
 	a := newAuthority(t)
 	end := time.Now().Add(24 * time.Hour)
-	port := ports(t, 2)
+	port := reservePorts(t, 2)
 	own := a.member(t, "etcd", end)
 	n, ctx := start(t, node.Config{Apps: []node.App{
 		{Name: "k8s", Port: port, CAFile: own.CAFile, CertFile: own.CertFile, KeyFile: own.KeyFile},
@@ -76,7 +76,7 @@ func TestAppOwnCA(t *testing.T) {
 // admits the same callers.
 func TestAppPlain(t *testing.T) {
 	t.Parallel()
-	port := ports(t, 2)
+	port := reservePorts(t, 2)
 	greet := func(ctx context.Context, c *clientv3.Client, l net.Listener, o node.ZooKeeperOptions) error {
 		defer context.AfterFunc(ctx, func() { l.Close() })()
 		o.Report([]node.Problem{{Code: "of-zookeeper"}})
@@ -154,8 +154,8 @@ func TestAppsOfRestoredData(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	ctx := testContext(t, time.Minute)
-	cfgs := machines(t, 3)
-	port := ports(t, 2)
+	cfgs := clusterConfigs(t, 3)
+	port := reservePorts(t, 2)
 	password := passwordFile(t, "p")
 	source := start(t, node.Config{})
 	put(t, ctx, source)
@@ -168,35 +168,35 @@ func TestAppsOfRestoredData(t *testing.T) {
 		t.Fatal(err)
 	}
 	must(node.Restore(ctx, node.Config{DataDir: cfgs[0].DataDir, Logger: slog.New(slog.DiscardHandler)}, saved.Path))
-	ask := func(i int, path, token, body string) string {
+	post := func(i int, path, token, body string) string {
 		got, _ := appRequestText(ctx, &http.Transport{DisableKeepAlives: true}, "POST",
 			fmt.Sprint("http://127.0.0.1:", port+i, "/v3/", path), body, "Authorization", token)
 		return got
 	}
 	first := start(t, cfgs[0])
 	awaitProblemText(t, first, "app-waits", "1 of 2")
-	if got := ask(0, "cluster/member/list", "", "{}"); got != "" {
+	if got := post(0, "cluster/member/list", "", "{}"); got != "" {
 		t.Errorf("the port is open: %s", got)
 	}
 
 	second := start(t, cfgs[1])
 	var token string
 	eventually(t, "the application is served", first, func() bool {
-		token = regexp.MustCompile(`[0-9a-f]{64}`).FindString(ask(0, "auth/authenticate", "", `{"password":"p"}`))
-		return strings.HasPrefix(ask(1, "kv/put", token, `{"key":"aw=="}`), "200 ")
+		token = regexp.MustCompile(`[0-9a-f]{64}`).FindString(post(0, "auth/authenticate", "", `{"password":"p"}`))
+		return strings.HasPrefix(post(1, "kv/put", token, `{"key":"aw=="}`), "200 ")
 	})
-	counts := func(want int64) func() bool {
+	quotaIs := func(want int64) func() bool {
 		return func() bool {
 			s, err := first.Etcd().Status(ctx, first.Etcd().Endpoints()[0])
 			return err == nil && s.DbSizeQuota == want && first.Status().Etcd.Quota == want
 		}
 	}
 	awaitProblemText(t, first, "database-differs", "n2")
-	eventually(t, "the smaller database counts", first, counts(512<<20))
+	eventually(t, "the smaller database counts", first, quotaIs(512<<20))
 
 	second.Close()
 	cfgs[1].Database, cfgs[1].Apps[0].PasswordFile = 2<<30, ""
 	second = start(t, cfgs[1])
-	eventually(t, "the larger database counts", first, counts(1<<30))
+	eventually(t, "the larger database counts", first, quotaIs(1<<30))
 	awaitProblemText(t, second, "app-ports-differ", "n1")
 }

@@ -17,11 +17,11 @@ import (
 func TestPortCertificateIsWatched(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	app := node.App{Name: "shop", Port: ports(t, 1), CertFile: filepath.Join(dir, "crt"), KeyFile: filepath.Join(dir, "key")}
+	app := node.App{Name: "shop", Port: reservePorts(t, 1), CertFile: filepath.Join(dir, "crt"), KeyFile: filepath.Join(dir, "key")}
 	app.CAFile = app.CertFile
 	public, private, _ := ed25519.GenerateKey(nil)
-	ended := &x509.Certificate{NotBefore: time.Now().Add(-48 * time.Hour), NotAfter: time.Now().Add(-time.Hour)}
-	cert, err1 := x509.CreateCertificate(rand.Reader, ended, ended, public, private)
+	expired := &x509.Certificate{NotBefore: time.Now().Add(-48 * time.Hour), NotAfter: time.Now().Add(-time.Hour)}
+	cert, err1 := x509.CreateCertificate(rand.Reader, expired, expired, public, private)
 	key, err2 := x509.MarshalPKCS8PrivateKey(private)
 	if err := errors.Join(err1, err2, os.WriteFile(app.CertFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), 0o600),
 		os.WriteFile(app.KeyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600)); err != nil {

@@ -35,14 +35,14 @@ func appPair(c node.AppCertificate) tls.Certificate {
 func TestAppCertificates(t *testing.T) {
 	t.Parallel()
 	secret := node.NewSecret()
-	voter := machines(t, 1)[0]
+	voter := clusterConfigs(t, 1)[0]
 	voter.Secret = node.SecretText(secret)
 	cfgs := []node.Config{voter, {Client: true, Cluster: voter.Cluster, Join: voter.Join, Secret: voter.Secret}}
 	ctx := testContext(t, time.Minute)
 	var urls []string
 	var nodes []*node.Node
 	for _, cfg := range cfgs {
-		port := ports(t, 1)
+		port := reservePorts(t, 1)
 		cfg.Apps = []node.App{{Name: "traefik", Port: port, Listen: "0.0.0.0"}, {Name: "shop"}}
 		urls, nodes = append(urls, fmt.Sprint("https://127.0.0.1:", port)), append(nodes, start(t, cfg))
 		if err := nodes[len(nodes)-1].Ready(ctx); err != nil {
@@ -133,7 +133,7 @@ func TestAppOwnCertificates(t *testing.T) {
 	t.Parallel()
 	a := newAuthority(t)
 	end := time.Now().Add(24 * time.Hour)
-	port := ports(t, 1)
+	port := reservePorts(t, 1)
 	cfg := node.Config{TLS: a.member(t, "acme member", end), Apps: []node.App{{Name: "traefik", Port: port, Listen: "0.0.0.0"}}}
 	open := cfg
 	open.TLS.AllowedCNs = nil
@@ -159,7 +159,7 @@ func TestAppOwnCertificates(t *testing.T) {
 // The port offers what etcd's clients, scripts and dashboards expect.
 func TestAppPortAsEtcd(t *testing.T) {
 	t.Parallel()
-	port := ports(t, 1)
+	port := reservePorts(t, 1)
 	n, ctx := start(t, node.Config{Apps: []node.App{{Name: "shop", Port: port}}}), testContext(t, time.Minute)
 	url, web := fmt.Sprint("http://127.0.0.1:", port), &http.Transport{DisableKeepAlives: true}
 	must(n.Mutex("of-another").Lock(ctx))

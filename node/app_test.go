@@ -41,7 +41,7 @@ func appEtcd(t *testing.T, cfg clientv3.Config) *clientv3.Client {
 }
 
 // appRequestText returns the status and the body of a response. headers are names and values.
-func appRequestText(ctx context.Context, by *http.Transport, method, url, body string, headers ...string) (string, error) {
+func appRequestText(ctx context.Context, transport *http.Transport, method, url, body string, headers ...string) (string, error) {
 	r := must(http.NewRequestWithContext(ctx, method, url, strings.NewReader(body)))
 	for h := range slices.Chunk(headers, 2) {
 		r.Header.Set(h[0], h[1])
@@ -49,7 +49,7 @@ func appRequestText(ctx context.Context, by *http.Transport, method, url, body s
 			r.Host = h[1]
 		}
 	}
-	resp, err := by.RoundTrip(r)
+	resp, err := transport.RoundTrip(r)
 	if err != nil {
 		return "", err
 	}
@@ -119,7 +119,7 @@ func TestAppsAreIsolated(t *testing.T) {
 // free, and an application's leases survive a node restart.
 func TestAppPort(t *testing.T) {
 	t.Parallel()
-	port := ports(t, 1)
+	port := reservePorts(t, 1)
 	at := "127.0.0.1:" + strconv.Itoa(port)
 	taken := must(net.Listen("tcp", at))
 	cfg := node.Config{DataDir: testenv.ShortDir(t), Apps: []node.App{{Name: "patroni", Port: port}}}

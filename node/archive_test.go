@@ -67,13 +67,13 @@ func TestReportHoldsNoSecret(t *testing.T) {
 	defer cancel()
 	secret, password := node.NewSecret(), filepath.Join(t.TempDir(), "password")
 	os.WriteFile(password, []byte(planted), 0o600)
-	cfgs := machines(t, 3)
+	cfgs := clusterConfigs(t, 3)
 	var nodes []*node.Node
 	for i := range cfgs {
-		cfgs[i].Secret, cfgs[i].Apps = node.SecretText(secret), []node.App{{Name: "shop", Port: ports(t, 1), PasswordFile: password}}
+		cfgs[i].Secret, cfgs[i].Apps = node.SecretText(secret), []node.App{{Name: "shop", Port: reservePorts(t, 1), PasswordFile: password}}
 		nodes = append(nodes, start(t, cfgs[i]))
 	}
-	n, lone := nodes[0], machines(t, 1)[0] // lone looks for other machines, and fails with the error of a command
+	n, lone := nodes[0], clusterConfigs(t, 1)[0] // lone looks for other machines, and fails with the error of a command
 	lone.Join, lone.Voters = nil, 3
 	lone.Discover = func(context.Context) ([]string, error) { return nil, errors.New("find --token " + planted) }
 	searcher := start(t, lone)
@@ -166,7 +166,7 @@ const (
 // The first case is format 1, which all later versions must read.
 func TestReadReport(t *testing.T) {
 	t.Parallel()
-	whole := func(top, journal string) []byte {
+	intact := func(top, journal string) []byte {
 		return zipOf(top+"report.json", reportIndex, top+"1-a/versions.json", `{"quorate": "v1"}`,
 			top+"1-a/status.json", `{"problems": [{"code": "space-low", "what": "full"}]}`, top+"1-a/journal.jsonl", journal)
 	}
@@ -174,11 +174,11 @@ func TestReadReport(t *testing.T) {
 		archive          []byte
 		refusal, trouble string
 	}{
-		"whole":          {archive: whole("", reportEvent)},
-		"packed again":   {archive: whole("../from customer/", reportEvent)},
-		"damaged lines":  {archive: whole("", "{}\n"+reportEvent+reportEvent[:40]), trouble: "2 lines of journal.jsonl cannot be read"},
-		"a huge journal": {archive: whole("", reportEvent+strings.Repeat(" ", 9<<20)), trouble: "journal.jsonl has more than"},
-		"cut off":        {archive: whole("", reportEvent)[:200], refusal: "is truncated"},
+		"whole":          {archive: intact("", reportEvent)},
+		"packed again":   {archive: intact("../from customer/", reportEvent)},
+		"damaged lines":  {archive: intact("", "{}\n"+reportEvent+reportEvent[:40]), trouble: "2 lines of journal.jsonl cannot be read"},
+		"a huge journal": {archive: intact("", reportEvent+strings.Repeat(" ", 9<<20)), trouble: "journal.jsonl has more than"},
+		"cut off":        {archive: intact("", reportEvent)[:200], refusal: "is truncated"},
 		"empty":          {refusal: "not a zip file"},
 		"another zip":    {archive: zipOf("a.txt", "a"), refusal: "it has no report.json"},
 		"newer":          {archive: zipOf("report.json", `{"format": 2, "machines": 3}`), refusal: "a newer version"},

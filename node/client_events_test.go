@@ -51,14 +51,14 @@ func TestEventsOfTheSocket(t *testing.T) {
 		`{"events": [` + strings.Repeat(`{"type": "lock_lost"}, `, 256) + `{"type": "lock_lost"}]}`:                    400,
 		`{"owner": "` + long + `", "events": [{"type": "lock_lost", "name": "` + long + `", "text": "` + long + `"}]}`: 200} {
 		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://node/v1/events", strings.NewReader(body))
-		answer, err := web.UnixTransport(n.Socket()).RoundTrip(r)
+		resp, err := web.UnixTransport(n.Socket()).RoundTrip(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		text, _ := io.ReadAll(answer.Body)
-		answer.Body.Close()
-		if answer.StatusCode != code || (code != 200 && !strings.Contains(string(text), `"do": "`)) {
-			t.Errorf("%.80s: %d %s, want %d", body, answer.StatusCode, text, code)
+		text, _ := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if resp.StatusCode != code || (code != 200 && !strings.Contains(string(text), `"do": "`)) {
+			t.Errorf("%.80s: %d %s, want %d", body, resp.StatusCode, text, code)
 		}
 	}
 	// The node retains thousands of events, so their size must be limited.

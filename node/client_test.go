@@ -23,7 +23,7 @@ func TestClient(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	ctx := testContext(t, 3*time.Minute)
-	cfgs := machines(t, 3)
+	cfgs := clusterConfigs(t, 3)
 	job := start(t, clientOf(cfgs[0])) // before there is a cluster
 	eventually(t, "it says that nobody answers", job, func() bool {
 		ps := job.Status().Problems

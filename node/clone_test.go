@@ -13,7 +13,7 @@ import (
 func TestCloneBesideOriginal(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t, time.Minute)
-	cfgs := machines(t, 2)
+	cfgs := clusterConfigs(t, 2)
 	for i := range cfgs {
 		cfgs[i].Join = joinOf(cfgs[i])
 		cfgs[i].Voters = 1

@@ -13,7 +13,7 @@ import (
 
 func TestThreeNodesFormOneCluster(t *testing.T) {
 	t.Parallel()
-	cfgs := machines(t, 3)
+	cfgs := clusterConfigs(t, 3)
 	ctx := testContext(t, 60*time.Second)
 	began := time.Now()
 	nodes := []*node.Node{start(t, cfgs[0]), start(t, cfgs[1])}
@@ -77,7 +77,7 @@ func TestThreeNodesFormOneCluster(t *testing.T) {
 func TestAddressChanges(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	cfgs := machines(t, 3)
+	cfgs := clusterConfigs(t, 3)
 	ctx := testContext(t, 60*time.Second)
 	var nodes []*node.Node
 	for _, c := range cfgs {

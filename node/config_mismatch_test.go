@@ -43,16 +43,16 @@ func TestMismatchedNodes(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			cfgs := machines(t, 3)
+			cfgs := clusterConfigs(t, 3)
 			tt.change(t, &cfgs[0], &cfgs[1])
 			a, b := start(t, cfgs[0]), start(t, cfgs[1])
 			third := cfgs[0].Join[2]
-			for n, says := range map[*node.Node][]string{a: tt.a, b: tt.b} {
-				for i := range says {
-					says[i] = strings.ReplaceAll(says[i], "{third}", third)
+			for n, substrings := range map[*node.Node][]string{a: tt.a, b: tt.b} {
+				for i := range substrings {
+					substrings[i] = strings.ReplaceAll(substrings[i], "{third}", third)
 				}
-				if says != nil {
-					awaitProblemText(t, n, tt.code, says...)
+				if substrings != nil {
+					awaitProblemText(t, n, tt.code, substrings...)
 				}
 			}
 			for _, n := range []*node.Node{a, b} {
@@ -97,7 +97,7 @@ func serveHTTP(t *testing.T, gossip string) {
 // Two voters form a cluster, and warn about their even number.
 func TestEvenVoters(t *testing.T) {
 	t.Parallel()
-	cfgs := machines(t, 2)
+	cfgs := clusterConfigs(t, 2)
 	ctx := testContext(t, 20*time.Second)
 	for _, n := range []*node.Node{start(t, cfgs[0]), start(t, cfgs[1])} {
 		if err := n.Ready(ctx); err != nil {

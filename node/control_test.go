@@ -352,21 +352,21 @@ func TestStatusBesideManyReaders(t *testing.T) {
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	defer cancel()
-	told := make(chan struct{}, 300)
-	for range cap(told) {
+	responded := make(chan struct{}, 300)
+	for range cap(responded) {
 		readers.Go(func() {
 			first := true
 			for range r.Events(ctx) { // an event, or that there are too many readers
 				if first {
-					told <- struct{}{}
+					responded <- struct{}{}
 				}
 				first = false
 			}
 		})
 	}
-	for range cap(told) {
+	for range cap(responded) {
 		select {
-		case <-told:
+		case <-responded:
 		case <-time.After(time.Minute):
 			t.Fatal("some are neither served nor refused")
 		}

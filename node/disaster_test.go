@@ -209,7 +209,7 @@ func TestRolledBackDisk(t *testing.T) {
 // Two clusters with the same secret and name report each other, and do not merge.
 func TestForeignClusters(t *testing.T) {
 	t.Parallel()
-	cfgs := machines(t, 2)
+	cfgs := clusterConfigs(t, 2)
 	ctx := testContext(t, 30*time.Second)
 	var ids []string
 	for i := range cfgs {

@@ -31,21 +31,21 @@ func TestFailuresReachTheNode(t *testing.T) {
 	for _, way := range []string{"own", "socket"} {
 		t.Run(way, func(t *testing.T) {
 			t.Parallel()
-			sure := func(_ any, err error) {
+			check := func(_ any, err error) {
 				t.Helper()
 				if err != nil {
 					t.Fatal(err)
 				}
 			}
 			log, err := os.Create(filepath.Join(t.TempDir(), "log"))
-			sure(log, err)
+			check(log, err)
 			t.Cleanup(func() { log.Close() })
 			n := start(t, node.Config{Logger: slog.New(slog.NewTextHandler(log, nil))})
 			ctx, stop := context.WithCancel(testContext(t, 2*time.Minute))
 			c := n.Recipes()
 			if way == "socket" {
 				c, err = node.Dial(ctx, n.Socket())
-				sure(c, err)
+				check(c, err)
 				defer c.Close(context.Background())
 			}
 			await := func(lines ...string) {
@@ -54,12 +54,12 @@ func TestFailuresReachTheNode(t *testing.T) {
 					for text := []byte(nil); !strings.Contains(string(text), "\n"+line+"\n"); wait.Backoff(ctx, 1) {
 						r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://node/metrics", nil)
 						r.Close = true
-						answer, err := web.UnixTransport(n.Socket()).RoundTrip(r)
+						resp, err := web.UnixTransport(n.Socket()).RoundTrip(r)
 						if err != nil {
 							t.Fatalf("%v; %s is not in\n%s", err, line, text)
 						}
-						text, _ = io.ReadAll(answer.Body)
-						answer.Body.Close()
+						text, _ = io.ReadAll(resp.Body)
+						resp.Body.Close()
 					}
 				}
 			}
@@ -69,7 +69,7 @@ func TestFailuresReachTheNode(t *testing.T) {
 			defer running.Wait()
 			defer stop()
 			q := recipes.NewQueue[int](c, "jobs", recipes.QueueOptions{MaxAttempts: 1})
-			sure(q.EnqueueAll(ctx, []int{0, 1}))
+			check(q.EnqueueAll(ctx, []int{0, 1}))
 			running.Go(func() {
 				q.Consume(ctx, 1, func(_ context.Context, d *recipes.Delivery[int]) error {
 					return []error{errors.New("reason of the item"), nil}[d.Value]
@@ -78,14 +78,14 @@ func TestFailuresReachTheNode(t *testing.T) {
 			running.Go(func() {
 				schedule.Run(ctx, c, "tick", schedule.Every(time.Second), func(context.Context, *schedule.Job) error { return errors.New("reason of the run") })
 			})
-			sure(setting.New(c, "limits", map[string]int{}).Set(ctx, map[string]int{}))
+			check(setting.New(c, "limits", map[string]int{}).Set(ctx, map[string]int{}))
 			running.Go(func() {
 				for range setting.New(c, "limits", unwanted{}).Watch(ctx) {
 				}
 			})
 			l, err := c.Election("vip").Campaign(ctx, "a")
-			sure(l, err)
-			sure(n.Etcd().Delete(ctx, l.Key()))
+			check(l, err)
+			check(n.Etcd().Delete(ctx, l.Key()))
 
 			missing := map[string]string{"item_dead": "reason of the item", "run_failed": "reason of the run", "setting_refused": "reason of the setting"}
 			for e, err := range n.Events(ctx) {

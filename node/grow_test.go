@@ -56,7 +56,7 @@ func TestSingleNodeGrows(t *testing.T) {
 // would form three clusters.
 func TestStartAloneWithoutData(t *testing.T) {
 	t.Parallel()
-	cfg := machines(t, 1)[0]
+	cfg := clusterConfigs(t, 1)[0]
 	cfg.StartAlone = true
 	n := start(t, cfg)
 	awaitProblemText(t, n, "no-cluster", "remove start_alone")

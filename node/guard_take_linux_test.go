@@ -39,11 +39,11 @@ func writeProcessFiles(t *testing.T, dir string, format int, processID string, l
 // The leases of an earlier process are not revoked: its children may still be running.
 func TestTake(t *testing.T) {
 	for _, c := range []struct {
-		name   string
-		format int
-		life   string
-		leases []int64
-		why    string // substring of the expected error, if any
+		name      string
+		format    int
+		processID string
+		leases    []int64
+		why       string // substring of the expected error, if any
 	}{
 		{"held", 1, "one", []int64{1, 2}, ""},
 		{"held nothing", 1, "one", nil, ""},
@@ -52,7 +52,7 @@ func TestTake(t *testing.T) {
 		{"a later version", 2, "one", []int64{1}, "a newer version wrote it, in format 2"},
 	} {
 		dir := t.TempDir()
-		writeProcessFiles(t, dir, c.format, c.life, c.leases...)
+		writeProcessFiles(t, dir, c.format, c.processID, c.leases...)
 		left, err := NewGuard(dir).Take()
 		if c.why != "" {
 			if err == nil || !strings.Contains(err.Error(), c.why) {

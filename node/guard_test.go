@@ -29,7 +29,7 @@ func TestGuard(t *testing.T) {
 	if err := g.Warm(testContext(t, 30*time.Second)); err != nil {
 		t.Error(err)
 	}
-	killOn(t, third.DataDir)
+	killLockOwner(t, third.DataDir)
 	var left *node.Legacy
 	ctx := testContext(t, 30*time.Second)
 	for {
@@ -77,9 +77,9 @@ func TestGuardHonorsPromisedDeadlines(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	here, third := twoNodesAndProcess(t)
-	third.Hold, third.Tell = []string{"told"}, true
+	third.Hold, third.ReadDeadline = []string{"told"}, true
 	startProcess(t, third)
-	killOn(t, third.DataDir)
+	killLockOwner(t, third.DataDir)
 	g := node.NewGuard(third.DataDir)
 	defer g.Close()
 	ctx := testContext(t, 30*time.Second)
@@ -101,7 +101,7 @@ func TestGuardHonorsPromisedDeadlines(t *testing.T) {
 }
 
 // killLockOwner kills the process whose PID is in the directory's lock file.
-func killOn(t *testing.T, dir string) {
+func killLockOwner(t *testing.T, dir string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()

@@ -20,18 +20,18 @@ func TestGuardGone(t *testing.T) {
 		return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "guard-gone" })
 	}
 	ctx := testContext(t, time.Minute)
-	for looked := 2 * time.Second; !gone(); looked *= 2 {
+	for delay := 2 * time.Second; !gone(); delay *= 2 {
 		if ctx.Err() != nil {
 			t.Fatal("the guard is gone, and nobody says so")
 		}
 		g := node.NewGuard(dir)
 		g.Warm(ctx) // fails, because there are no other nodes
-		time.Sleep(looked)
+		time.Sleep(delay)
 		if gone() {
 			t.Error("the guard lives")
 		}
 		g.Close()
-		time.Sleep(looked)
+		time.Sleep(delay)
 	}
 	never := start(t, node.Config{DataDir: filepath.Join(testenv.ShortDir(t), "data"), EtcdConfig: noFsync})
 	time.Sleep(2 * time.Second)

@@ -81,7 +81,7 @@ func TestHandlerTopics(t *testing.T) {
 		{node.HandlerOptions{Topics: true, Hold: true}, []int{200, 200, 405, 200, 405}},
 	} {
 		server := httptest.NewServer(n.Handler(c.HandlerOptions))
-		ask := func(request, body string) *http.Response {
+		send := func(request, body string) *http.Response {
 			method, path, _ := strings.Cut(request, " ")
 			r, _ := http.NewRequestWithContext(ctx, method, server.URL+path, strings.NewReader(body))
 			resp, err := server.Client().Do(r)
@@ -90,14 +90,14 @@ func TestHandlerTopics(t *testing.T) {
 			}
 			return resp
 		}
-		r := ask("GET /", "")
+		r := send("GET /", "")
 		page, _ := io.ReadAll(r.Body)
 		r.Body.Close()
 		if strings.Contains(string(page), `<section id="topics"`) != c.Topics {
 			t.Errorf("%+v: the page has topics: %t", c.HandlerOptions, !c.Topics)
 		}
 		for { // a slow metric is omitted from the response
-			r = ask("GET /metrics", "")
+			r = send("GET /metrics", "")
 			metrics, _ := io.ReadAll(r.Body)
 			r.Body.Close()
 			has := strings.Contains(string(metrics), `quorate_topic_messages{topic="tidings"}`)
@@ -110,7 +110,7 @@ func TestHandlerTopics(t *testing.T) {
 			time.Sleep(100 * time.Millisecond) // send fails the test once ctx expires
 		}
 		for i, request := range requests {
-			r := ask(request, "{}")
+			r := send(request, "{}")
 			r.Body.Close()
 			if r.StatusCode != c.want[i] {
 				t.Errorf("%+v: %s: %s, want %d", c.HandlerOptions, request, r.Status, c.want[i])
@@ -130,7 +130,7 @@ func TestHandlerHolds(t *testing.T) {
 	server.EnableHTTP2 = true
 	server.StartTLS()
 	defer server.Close()
-	ask := func(method, path, body string) *http.Response {
+	send := func(method, path, body string) *http.Response {
 		t.Helper()
 		r, _ := http.NewRequestWithContext(ctx, method, server.URL+path, strings.NewReader(body))
 		resp, err := server.Client().Do(r)
@@ -145,7 +145,7 @@ func TestHandlerHolds(t *testing.T) {
 		return string(b)
 	}
 	var held callerLine
-	lock := ask("POST", "/v1/locks/x", "")
+	lock := send("POST", "/v1/locks/x", "")
 	defer lock.Body.Close()
 	for lines := bufio.NewScanner(lock.Body); held.Event != "held" && lines.Scan(); {
 		json.Unmarshal(lines.Bytes(), &held)
@@ -153,22 +153,22 @@ func TestHandlerHolds(t *testing.T) {
 	if held.Hold == "" || held.Until != 0 || lock.Header.Get("X-Accel-Buffering") != "no" {
 		t.Fatalf("%+v, %v", held, lock.Header)
 	}
-	if shown := text(ask("GET", "/v1/locks/x", "")); !strings.Contains(shown, `"owner": "127.0.0.1:`) {
+	if shown := text(send("GET", "/v1/locks/x", "")); !strings.Contains(shown, `"owner": "127.0.0.1:`) {
 		t.Errorf("the lock is shown as %s", shown)
 	}
 	for _, path := range []string{"/", "/v1/locks", "/v1/status", "/v1/events?follow=false", "/metrics"} {
-		if strings.Contains(text(ask("GET", path, "")), held.Hold) {
+		if strings.Contains(text(send("GET", path, "")), held.Hold) {
 			t.Errorf("%s shows the ID of a hold", path)
 		}
 	}
-	if told := text(ask("GET", "/v1/holds/"+held.Hold, "")); !strings.Contains(told, `"seconds":`) {
-		t.Errorf("GET of the hold: %s", told)
+	if body := text(send("GET", "/v1/holds/"+held.Hold, "")); !strings.Contains(body, `"seconds":`) {
+		t.Errorf("GET of the hold: %s", body)
 	}
-	if r := ask("DELETE", "/v1/holds/"+held.Hold, ""); r.StatusCode != http.StatusNoContent {
+	if r := send("DELETE", "/v1/holds/"+held.Hold, ""); r.StatusCode != http.StatusNoContent {
 		t.Errorf("DELETE: %s", text(r))
 	}
 
-	open := []*http.Response{ask("POST", "/v1/services/x", `{"addr": "-"}`), ask("POST", "/v1/queues/x/consumers", "")}
+	open := []*http.Response{send("POST", "/v1/services/x", `{"addr": "-"}`), send("POST", "/v1/queues/x/consumers", "")}
 	if err := n.Close(); err != nil {
 		t.Error(err)
 	}

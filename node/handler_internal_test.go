@@ -12,24 +12,24 @@ import (
 )
 
 // recordingMux records the patterns that are registered with it.
-type patterns struct {
+type recordingMux struct {
 	*http.ServeMux
 	all []string
 }
 
-func (p *patterns) Handle(pattern string, h http.Handler) {
+func (p *recordingMux) Handle(pattern string, h http.Handler) {
 	p.all = append(p.all, pattern)
 	p.ServeMux.Handle(pattern, h)
 }
 
-func (p *patterns) HandleFunc(pattern string, h func(http.ResponseWriter, *http.Request)) {
+func (p *recordingMux) HandleFunc(pattern string, h func(http.ResponseWriter, *http.Request)) {
 	p.Handle(pattern, http.HandlerFunc(h))
 }
 
 // /v1/openapi.json lists exactly the routes that are served. cluster-test validates the responses against it.
 func TestRoutesAreDescribed(t *testing.T) {
 	t.Parallel()
-	mux := &patterns{ServeMux: http.NewServeMux()}
+	mux := &recordingMux{ServeMux: http.NewServeMux()}
 	n := unstarted(t, Config{})
 	n.routeReads(mux, kinds.All())
 	n.core.API(nil).RouteWrites(mux)
@@ -70,7 +70,7 @@ func TestRoutesAreDescribed(t *testing.T) {
 // its callers make others: that needs another option.
 func TestWriteMountsNoMore(t *testing.T) {
 	t.Parallel()
-	mux := &patterns{ServeMux: http.NewServeMux()}
+	mux := &recordingMux{ServeMux: http.NewServeMux()}
 	a := unstarted(t, Config{}).core.API(nil)
 	a.Kinds = kinds.Mounted()
 	a.RouteWrites(mux)

@@ -24,7 +24,7 @@ func TestHandler(t *testing.T) {
 	server.Config.ReadTimeout, server.Config.WriteTimeout = time.Second, time.Second
 	server.Start()
 	defer server.Close()
-	ask := func(method, path, accept string) *http.Response {
+	send := func(method, path, accept string) *http.Response {
 		t.Helper()
 		r, err := http.NewRequestWithContext(ctx, method, server.URL+path, nil)
 		if err != nil {
@@ -43,12 +43,12 @@ func TestHandler(t *testing.T) {
 		"/v1/members": 200, "/v1/elections/x/leader": 503,
 		"/v1/snapshots": 404, "/v1/members/remove": 404,
 	} {
-		if r := ask(http.MethodGet, path, ""); r.StatusCode != want {
+		if r := send(http.MethodGet, path, ""); r.StatusCode != want {
 			t.Errorf("%s: %s", path, r.Status)
 		}
 	}
 	for _, path := range []string{"/v1/members/leave", "/v1/restore", "/v1/snapshots"} {
-		if r := ask(http.MethodPost, path, ""); r.StatusCode != http.StatusMethodNotAllowed {
+		if r := send(http.MethodPost, path, ""); r.StatusCode != http.StatusMethodNotAllowed {
 			t.Errorf("POST %s: %s", path, r.Status)
 		}
 	}
@@ -73,8 +73,8 @@ func TestHandler(t *testing.T) {
 		}
 	}
 
-	events, locks := ask(http.MethodGet, "/v1/events", ""), ask(http.MethodGet, "/v1/locks", "text/event-stream")
-	members := ask(http.MethodGet, "/v1/members", "text/event-stream")
+	events, locks := send(http.MethodGet, "/v1/events", ""), send(http.MethodGet, "/v1/locks", "text/event-stream")
+	members := send(http.MethodGet, "/v1/members", "text/event-stream")
 	time.Sleep(1200 * time.Millisecond) // longer than the server's timeouts
 	h, err := n.Mutex("x").Lock(ctx)
 	if err != nil {

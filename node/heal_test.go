@@ -105,26 +105,26 @@ func TestCorruptMemberWaitsForOperator(t *testing.T) {
 // The voter of a pair does not serve a disk that was rolled back, and the advice loses nothing.
 func TestVoterOfPairIsRolledBack(t *testing.T) {
 	c, ctx := clusterWithPrice(t, 2, node.Config{Voters: 1})
-	voter, copied := c.Leader(), c.Node(follower(c))
-	etcd, photo := filepath.Join(c.Config(voter).DataDir, "etcd"), t.TempDir()
+	voter, learner := c.Leader(), c.Node(follower(c))
+	etcd, backup := filepath.Join(c.Config(voter).DataDir, "etcd"), t.TempDir()
 	c.Stop(voter)
-	copyDir(t, etcd, photo) // without the state file, so that its start counter shows nothing
+	copyDir(t, etcd, backup) // without the state file, so that its start counter shows nothing
 	n := c.Restart(voter)
 	put(t, ctx, n)
 	if _, err := n.Etcd().Put(ctx, "price", "new"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the copy has the new price", copied, func() bool { return priceOn(ctx, copied) == "new" })
+	eventually(t, "the copy has the new price", learner, func() bool { return priceOn(ctx, learner) == "new" })
 	c.Stop(voter)
-	copyDir(t, photo, etcd)
-	copied = c.Restart(1 - voter)
+	copyDir(t, backup, etcd)
+	learner = c.Restart(1 - voter)
 	n = c.Restart(voter)
-	awaitProblemText(t, n, "history-lost", "peer take-over on "+copied.Status().Name)
-	awaitProblemText(t, copied, "history-lost-there", "peer take-over")
+	awaitProblemText(t, n, "history-lost", "peer take-over on "+learner.Status().Name)
+	awaitProblemText(t, learner, "history-lost-there", "peer take-over")
 	if got := priceOn(ctx, n); got != "" {
 		t.Fatalf("the voter reads %q", got)
 	}
-	if _, err := copied.TakeOver(ctx, node.TakeOverOptions{Lost: []string{c.Config(voter).Name}}); err != nil {
+	if _, err := learner.TakeOver(ctx, node.TakeOverOptions{Lost: []string{c.Config(voter).Name}}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the former voter has the new price", n, func() bool { return priceOn(ctx, n) == "new" })

@@ -12,7 +12,7 @@ import (
 )
 
 // describeFiles lists the files below dir with their modification time and mode.
-func files(t *testing.T, dir string) string {
+func describeFiles(t *testing.T, dir string) string {
 	t.Helper()
 	var all strings.Builder
 	err := filepath.WalkDir(dir, func(path string, e os.DirEntry, err error) error {
@@ -49,7 +49,7 @@ func TestInspect(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
-	before := files(t, dir)
+	before := describeFiles(t, dir)
 	if in := node.Inspect(cfg); in.Running || in.ID != n.Status().ID || len(in.Problems) != 0 {
 		t.Errorf("of the stopped node: %+v", in)
 	}
@@ -66,7 +66,7 @@ func TestInspect(t *testing.T) {
 	if in := node.Inspect(grows); in.Running || len(in.Problems) != 0 {
 		t.Errorf("of the stopped node, whose data are to be those of a cluster: %+v", in)
 	}
-	if after := files(t, dir); after != before {
+	if after := describeFiles(t, dir); after != before {
 		t.Errorf("it changed\n%s\nto\n%s", before, after)
 	}
 	for _, tt := range []struct{ what, path, content, code string }{

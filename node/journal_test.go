@@ -28,29 +28,29 @@ func changesIn(j node.Journal) (text string) {
 
 func TestJournal(t *testing.T) {
 	t.Parallel()
-	var said lines
+	var output logBuffer
 	ctx := testContext(t, time.Minute)
-	cfg := node.Config{Name: "box1", DataDir: testenv.ShortDir(t), Logger: slog.New(slog.NewTextHandler(&said, nil))}
+	cfg := node.Config{Name: "box1", DataDir: testenv.ShortDir(t), Logger: slog.New(slog.NewTextHandler(&output, nil))}
 	if _, err := node.ReadJournal(cfg.DataDir, time.Time{}); !errors.Is(err, node.ErrDataDir) {
 		t.Errorf("before the first start: %v", err)
 	}
 	n := start(t, cfg)
 	put(t, ctx, n)
 	eventually(t, "the log says that the node is ready", n, func() bool {
-		return strings.Contains(said.String(), `msg="the node is ready" name=box1 leader=box1`)
+		return strings.Contains(output.String(), `msg="the node is ready" name=box1 leader=box1`)
 	})
 	mounted := n.Handler(node.HandlerOptions{Write: true, Hosts: []string{"example.com"}})
-	ask := func(method, path string) *httptest.ResponseRecorder {
+	send := func(method, path string) *httptest.ResponseRecorder {
 		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, method, path, strings.NewReader(`"value"`))
 		r.Header.Set("Content-Type", "application/json")
 		mounted.ServeHTTP(w, r)
 		return w
 	}
-	ask(http.MethodPut, "/v1/settings/limits")
-	ask(http.MethodPost, "/v1/queues/jobs/items") // not an audited change
-	ask(http.MethodDelete, "/v1/settings/never")
+	send(http.MethodPut, "/v1/settings/limits")
+	send(http.MethodPost, "/v1/queues/jobs/items") // not an audited change
+	send(http.MethodDelete, "/v1/settings/never")
 	for _, path := range []string{"/v1/journal", "/v1/report"} {
-		if code := ask(http.MethodGet, path).Code; code != http.StatusNotFound {
+		if code := send(http.MethodGet, path).Code; code != http.StatusNotFound {
 			t.Errorf("a mounted handler answers %s with %d", path, code)
 		}
 	}
@@ -86,7 +86,7 @@ func TestJournal(t *testing.T) {
 		t.Errorf("since the start: %+v, %v", j, err)
 	}
 	mounted = n.Handler(node.HandlerOptions{Hosts: []string{"example.com"}})
-	if page := ask(http.MethodGet, "/").Body.String(); !strings.Contains(page, "by 192.0.2.1:1234") {
+	if page := send(http.MethodGet, "/").Body.String(); !strings.Contains(page, "by 192.0.2.1:1234") {
 		t.Errorf("the page lacks the earlier start:\n%s", page)
 	}
 }

@@ -20,9 +20,9 @@ import (
 var fastTiming = node.Timing{Tick: 50 * time.Millisecond, Election: time.Second}
 
 // clusterConfigs returns the configurations of n local nodes with the same join list.
-func machines(t *testing.T, n int) []node.Config {
+func clusterConfigs(t *testing.T, n int) []node.Config {
 	t.Helper()
-	first := ports(t, 3*n)
+	first := reservePorts(t, 3*n)
 	dir, secret := testenv.ShortDir(t), node.SecretText(node.NewSecret())
 	var cfgs []node.Config
 	for i := range n {
@@ -39,7 +39,7 @@ func machines(t *testing.T, n int) []node.Config {
 }
 
 // reservePorts reserves n consecutive ports for the test, and returns the first.
-func ports(t *testing.T, n int) int {
+func reservePorts(t *testing.T, n int) int {
 	t.Helper()
 	first, release, err := listen.ReservePorts(n)
 	if err != nil {
@@ -62,20 +62,20 @@ func joinOf(cfgs ...node.Config) []string {
 func otherNodeConfig(t *testing.T, cfg node.Config, name string) node.Config {
 	t.Helper()
 	cfg.Name = name
-	cfg.BasePort = ports(t, 3)
+	cfg.BasePort = reservePorts(t, 3)
 	cfg.Ports = nil
 	cfg.DataDir = filepath.Join(testenv.ShortDir(t), name)
 	return cfg
 }
 
 // awaitProblemText waits until n reports a problem with that code whose text contains all substrings.
-func awaitProblemText(t *testing.T, n *node.Node, code string, says ...string) node.Problem {
+func awaitProblemText(t *testing.T, n *node.Node, code string, substrings ...string) node.Problem {
 	t.Helper()
 	var found node.Problem
-	eventually(t, fmt.Sprintf("%s has the problem %s %q", n.Status().Name, code, says), n, func() bool {
+	eventually(t, fmt.Sprintf("%s has the problem %s %q", n.Status().Name, code, substrings), n, func() bool {
 		for _, p := range n.Status().Problems {
 			text := p.What + "; " + p.Why + "; " + p.Do
-			if p.Code == code && !slices.ContainsFunc(says, func(s string) bool { return !strings.Contains(text, s) }) {
+			if p.Code == code && !slices.ContainsFunc(substrings, func(s string) bool { return !strings.Contains(text, s) }) {
 				found = p
 				return true
 			}

@@ -129,10 +129,10 @@ func TestLeaveAndJoin(t *testing.T) {
 		t.Fatalf("one of three left without a successor: %v", err)
 	}
 	leads := make(chan struct{}, 4)
-	life, end := context.WithCancel(ctx)
+	runCtx, cancelRun := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	go func() {
-		ended <- n.Election("vip").Run(life, "", func(ctx context.Context, _ *recipes.Leadership) error {
+		ended <- n.Election("vip").Run(runCtx, "", func(ctx context.Context, _ *recipes.Leadership) error {
 			leads <- struct{}{}
 			<-ctx.Done()
 			leads <- struct{}{}
@@ -166,7 +166,7 @@ func TestLeaveAndJoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-leads // leadership regained
-	end()
+	cancelRun()
 	<-leads
 	if err := <-ended; err != nil && !errors.Is(err, context.Canceled) {
 		t.Errorf("Run: %v", err)

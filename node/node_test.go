@@ -292,7 +292,7 @@ func TestEvents(t *testing.T) {
 // Setting WALDir after the first start gives an error with working advice, and is not reported as data loss.
 func TestWALDirSetLater(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]node.Config{"single": {DataDir: filepath.Join(testenv.ShortDir(t), "data")}, "of a cluster": machines(t, 1)[0]} {
+	for name, c := range map[string]node.Config{"single": {DataDir: filepath.Join(testenv.ShortDir(t), "data")}, "of a cluster": clusterConfigs(t, 1)[0]} {
 		t.Run(name, func(t *testing.T) {
 			ctx := testContext(t, 20*time.Second)
 			n := start(t, c)

@@ -14,7 +14,7 @@ import (
 // unreachablePeersConfig configures one node of three, whose peers have addresses that are reserved for documentation.
 func unreachablePeersConfig(t *testing.T, env ...string) processConfig {
 	t.Helper()
-	c, _ := toProcessConfig(t, machines(t, 1)[0])
+	c, _ := toProcessConfig(t, clusterConfigs(t, 1)[0])
 	c.Join = nil
 	for i := range 3 {
 		c.Join = append(c.Join, fmt.Sprintf("192.0.2.%d:%d", i+1, c.BasePort))
@@ -57,11 +57,11 @@ func TestStartWithTwoPeersDown(t *testing.T) {
 // A node with data starts while the network is down, and reports the network problem.
 func TestStartWithoutANetwork(t *testing.T) {
 	t.Parallel()
-	c, _ := toProcessConfig(t, machines(t, 1)[0])
+	c, _ := toProcessConfig(t, clusterConfigs(t, 1)[0])
 	c.Join = []string{fmt.Sprintf("10.98.7.1:%d", c.BasePort)}
 	for _, tt := range []struct {
-		setup string
-		says  bool
+		setup       string
+		wantProblem bool
 	}{{"ip address add 10.98.7.1/32 dev lo", false}, {"true", true}} {
 		c.Under = ownNetwork(t, tt.setup)
 		r, stop := startProcess(t, c)
@@ -69,8 +69,8 @@ func TestStartWithoutANetwork(t *testing.T) {
 			t.Fatal(err)
 		}
 		s, err := r.Status(t.Context())
-		said := slices.ContainsFunc(s.Problems, func(p node.Problem) bool { return p.Code == "advertise" && strings.Contains(p.What, "cannot be found") })
-		if err != nil || said != tt.says {
+		reported := slices.ContainsFunc(s.Problems, func(p node.Problem) bool { return p.Code == "advertise" && strings.Contains(p.What, "cannot be found") })
+		if err != nil || reported != tt.wantProblem {
 			t.Errorf("after %s: problems %v, %v", tt.setup, s.Problems, err)
 		}
 		if err := stop(); err != nil {

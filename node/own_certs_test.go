@@ -88,7 +88,7 @@ func (a authority) member(t *testing.T, cn string, end time.Time) node.TLS {
 // Nodes with user-provided certificates form a cluster. Gossip is still encrypted with the secret.
 func TestOwnCertificates(t *testing.T) {
 	t.Parallel()
-	a, cfgs := newAuthority(t), machines(t, 2)
+	a, cfgs := newAuthority(t), clusterConfigs(t, 2)
 	ctx := testContext(t, 20*time.Second)
 	var nodes []*node.Node
 	for i := range cfgs {
@@ -135,7 +135,7 @@ func TestUnusableOwnCertificates(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			a, cfgs := newAuthority(t), machines(t, 2)
+			a, cfgs := newAuthority(t), clusterConfigs(t, 2)
 			cfgs[0].TLS, cfgs[1].TLS = a.member(t, "acme member", month), tt.b(t, a)
 			n, b := start(t, cfgs[0]), start(t, cfgs[1])
 			for _, x := range []*node.Node{n, b} {

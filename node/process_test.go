@@ -30,7 +30,7 @@ type processConfig struct {
 	Env                            []string
 	Under                          []string // a command that runs the process
 	Hold                           []string // locks that it holds once it has started
-	Tell                           bool     // it calls Deadline on each lock
+	ReadDeadline                   bool     // it calls Deadline on each lock
 }
 
 func process(text string) {
@@ -53,7 +53,7 @@ func process(text string) {
 			fmt.Println("error:", err)
 			os.Exit(1)
 		}
-		if c.Tell {
+		if c.ReadDeadline {
 			h.Deadline()
 		}
 	}
@@ -114,7 +114,7 @@ func startProcess(t *testing.T, c processConfig) (_ node.Remote, stop func() err
 // twoNodesAndProcess starts two nodes in this process, and returns the configuration of a third for startProcess.
 func twoNodesAndProcess(t *testing.T) (here []*node.Node, third processConfig) {
 	t.Helper()
-	cfgs := machines(t, 3)
+	cfgs := clusterConfigs(t, 3)
 	third, secret := toProcessConfig(t, cfgs[2])
 	for _, c := range cfgs[:2] {
 		c.Secret = secret

@@ -212,7 +212,7 @@ func testProxyWatch(t *testing.T, c *nodetest.Machines) {
 		t.Fatalf("the watch begins with %+v", r)
 	}
 	seen := make(chan error, 1)
-	const most = 4000
+	const maxWrites = 4000
 	go func() {
 		version := int64(0)
 		for r := range events {
@@ -242,7 +242,7 @@ func testProxyWatch(t *testing.T, c *nodetest.Machines) {
 		c.Nodes()[0].Etcd().Put(try, "k", v) // a lost write causes no event
 	}
 	busy := func(d time.Duration) {
-		for end := time.Now().Add(d); time.Now().Before(end) && writes < most; {
+		for end := time.Now().Add(d); time.Now().Before(end) && writes < maxWrites; {
 			write("v")
 		}
 	}

@@ -146,9 +146,9 @@ func TestCorruptWALAdvice(t *testing.T) {
 			if !ok || !errors.Is(err, embed.ErrDamaged) || !strings.HasSuffix(refusal.Do, env.SalvageCommand(b.core.Dir)) {
 				t.Fatalf("the start: %v", err)
 			}
-			did, err := Restore(longContext(t), b.cfg, b.core.Dir.Member(), RestoreOptions{NoWait: true})
-			if err != nil || !strings.Contains(did.Warning, "may be lost") {
-				t.Fatalf("the restore: %+v, %v", did, err)
+			result, err := Restore(longContext(t), b.cfg, b.core.Dir.Member(), RestoreOptions{NoWait: true})
+			if err != nil || !strings.Contains(result.Warning, "may be lost") {
+				t.Fatalf("the restore: %+v, %v", result, err)
 			}
 			b.checkSalvaged(t, revision)
 		})

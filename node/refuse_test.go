@@ -20,92 +20,92 @@ import (
 func TestStartRefuses(t *testing.T) {
 	for _, tt := range []refusal{
 		{
-			name: "WALDir without DataDir",
-			cfg:  func(*testing.T, string) node.Config { return node.Config{WALDir: "/x"} },
-			want: node.ErrConfig,
-			say:  "without DataDir",
-			do:   "set DataDir",
+			name:   "WALDir without DataDir",
+			cfg:    func(*testing.T, string) node.Config { return node.Config{WALDir: "/x"} },
+			want:   node.ErrConfig,
+			text:   "without DataDir",
+			advice: "set DataDir",
 		},
 		{
-			name: "SocketGroup without Socket",
-			cfg:  func(*testing.T, string) node.Config { return node.Config{SocketGroup: "0"} },
-			want: node.ErrConfig,
-			say:  "other users cannot access",
-			do:   "set Socket",
+			name:   "SocketGroup without Socket",
+			cfg:    func(*testing.T, string) node.Config { return node.Config{SocketGroup: "0"} },
+			want:   node.ErrConfig,
+			text:   "other users cannot access",
+			advice: "set Socket",
 		},
 		{
-			name: "short TTL",
-			cfg:  func(*testing.T, string) node.Config { return node.Config{TTL: time.Second} },
-			want: node.ErrConfig,
-			say:  "TTL is 1s",
-			do:   "2s or more",
+			name:   "short TTL",
+			cfg:    func(*testing.T, string) node.Config { return node.Config{TTL: time.Second} },
+			want:   node.ErrConfig,
+			text:   "TTL is 1s",
+			advice: "2s or more",
 		},
 		{
-			name: "uneven TTL",
-			cfg:  func(*testing.T, string) node.Config { return node.Config{TTL: 2500 * time.Millisecond} },
-			want: node.ErrConfig,
-			say:  "whole seconds",
-			do:   "2s or more",
+			name:   "uneven TTL",
+			cfg:    func(*testing.T, string) node.Config { return node.Config{TTL: 2500 * time.Millisecond} },
+			want:   node.ErrConfig,
+			text:   "whole seconds",
+			advice: "2s or more",
 		},
 		{name: "timing", cfg: func(*testing.T, string) node.Config {
 			return node.Config{Timing: node.Timing{Tick: time.Second, Election: time.Second}}
-		}, want: node.ErrConfig, say: "5 to 500 times", do: "leave Timing zero"},
+		}, want: node.ErrConfig, text: "5 to 500 times", advice: "leave Timing zero"},
 		{
-			name: "short CertLifetime",
-			cfg:  func(*testing.T, string) node.Config { return node.Config{CertLifetime: time.Minute} },
-			want: node.ErrConfig,
-			say:  "1m0s",
-			do:   "1h or more",
+			name:   "short CertLifetime",
+			cfg:    func(*testing.T, string) node.Config { return node.Config{CertLifetime: time.Minute} },
+			want:   node.ErrConfig,
+			text:   "1m0s",
+			advice: "1h or more",
 		},
 		{name: "CertLifetime with own certificates", cfg: func(*testing.T, string) node.Config {
 			return node.Config{CertLifetime: time.Hour, TLS: node.TLS{CAFile: "x"}}
-		}, want: node.ErrConfig, say: "together with TLS", do: "remove one"},
+		}, want: node.ErrConfig, text: "together with TLS", advice: "remove one"},
 		{name: "own certificates that are not there", cfg: func(t *testing.T, dir string) node.Config {
 			return node.Config{TLS: node.TLS{CAFile: filepath.Join(dir, "ca.pem"), CertFile: "c", KeyFile: "k", ServerName: "x"}}
-		}, say: "ca.pem", do: ""},
+		}, text: "ca.pem", advice: ""},
 		{name: "long socket path", cfg: func(t *testing.T, dir string) node.Config {
 			return node.Config{Socket: filepath.Join(dir, strings.Repeat("x", 120), "peer.sock")}
-		}, want: node.ErrSocket, say: "too long", do: "shorter path"},
+		}, want: node.ErrSocket, text: "too long", advice: "shorter path"},
 		{name: "the etcd socket alone is too long", cfg: func(t *testing.T, dir string) node.Config {
 			return node.Config{Socket: filepath.Join(dir, strings.Repeat("x", 107-len(dir)-len("//etcd.sock")+1), "p")}
-		}, want: node.ErrSocket, say: "etcd.sock is too long", do: "shorter path"},
+		}, want: node.ErrSocket, text: "etcd.sock is too long", advice: "shorter path"},
 		{name: "socket named etcd.sock", cfg: func(t *testing.T, dir string) node.Config {
 			return node.Config{Socket: filepath.Join(dir, "etcd.sock")}
-		}, want: node.ErrSocket, say: "belongs to etcd", do: "peer.sock"},
+		}, want: node.ErrSocket, text: "belongs to etcd", advice: "peer.sock"},
 		{name: "a file in the socket's place", cfg: func(t *testing.T, dir string) node.Config {
 			write(t, filepath.Join(dir, "peer.sock"))
 			return node.Config{Socket: filepath.Join(dir, "peer.sock")}
-		}, want: node.ErrSocket, say: "not a socket", do: "move it away"},
+		}, want: node.ErrSocket, text: "not a socket", advice: "move it away"},
 		{name: "socket directory open to all", cfg: func(t *testing.T, dir string) node.Config {
 			open := filepath.Join(dir, "open")
 			mkdir(t, open, 0o777)
 			return node.Config{Socket: filepath.Join(open, "peer.sock")}
-		}, want: node.ErrSocket, say: "is world-writable", do: "mkdir -m 0700"},
+		}, want: node.ErrSocket, text: "is world-writable", advice: "mkdir -m 0700"},
 		{name: "unknown group", cfg: func(t *testing.T, dir string) node.Config {
 			return node.Config{Socket: filepath.Join(dir, "s", "peer.sock"), SocketGroup: "no such group"}
-		}, want: node.ErrSocket, say: "no such group", do: "groupadd"},
+		}, want: node.ErrSocket, text: "no such group", advice: "groupadd"},
 		{name: "data directory open to others", cfg: func(t *testing.T, dir string) node.Config {
 			d := filepath.Join(dir, "data")
 			mkdir(t, d, 0o755)
 			mkdir(t, filepath.Join(d, "other"), 0o700)
 			return node.Config{DataDir: d}
-		}, want: node.ErrDataDir, say: "accessible to other users", do: "chmod 0700"},
+		}, want: node.ErrDataDir, text: "accessible to other users", advice: "chmod 0700"},
 		{name: "data directory is a file", cfg: func(t *testing.T, dir string) node.Config {
 			write(t, filepath.Join(dir, "data"))
 			return node.Config{DataDir: filepath.Join(dir, "data")}
-		}, want: node.ErrDataDir, say: "cannot be created", do: "elsewhere"},
+		}, want: node.ErrDataDir, text: "cannot be created", advice: "elsewhere"},
 		{name: "data without a state file", cfg: func(t *testing.T, dir string) node.Config {
 			d := filepath.Join(dir, "data")
 			mkdir(t, d, 0o700)
 			mkdir(t, filepath.Join(d, "etcd"), 0o700)
 			return node.Config{DataDir: d}
-		}, want: node.ErrDataDir, say: "no state file", do: "peer snapshot restore"},
+		}, want: node.ErrDataDir, text: "no state file", advice: "peer snapshot restore"},
 		{name: "damaged state file", cfg: func(t *testing.T, dir string) node.Config {
 			d := filepath.Join(dir, "data")
 			mkdir(t, d, 0o700)
 			write(t, filepath.Join(d, "state.json"))
 			return node.Config{DataDir: d}
-		}, say: "state.json", do: "peer snapshot restore"},
+		}, text: "state.json", advice: "peer snapshot restore"},
 		{name: "secret open to others", cfg: func(t *testing.T, dir string) node.Config {
 			d := filepath.Join(dir, "data")
 			mkdir(t, d, 0o700)
@@ -113,7 +113,7 @@ func TestStartRefuses(t *testing.T) {
 				t.Fatal(err)
 			}
 			return node.Config{DataDir: d}
-		}, say: "cluster.secret", do: "chmod"},
+		}, text: "cluster.secret", advice: "chmod"},
 	} {
 		t.Run(tt.name, tt.run)
 	}
@@ -121,10 +121,10 @@ func TestStartRefuses(t *testing.T) {
 
 // refusal is a configuration that Start rejects, with the expected sentinel, text and advice.
 type refusal struct {
-	name    string
-	cfg     func(t *testing.T, dir string) node.Config
-	want    error
-	say, do string
+	name         string
+	cfg          func(t *testing.T, dir string) node.Config
+	want         error
+	text, advice string
 }
 
 func (tt refusal) run(t *testing.T) {
@@ -139,8 +139,8 @@ func (tt refusal) run(t *testing.T) {
 	if !errors.As(err, &p) {
 		t.Fatalf("err = %v (%T), want a *node.Error", err, err)
 	}
-	if p.What == "" || p.Why == "" || p.Do == "" || !strings.Contains(err.Error(), tt.say) || !strings.Contains(p.Do, tt.do) {
-		t.Errorf("problem = %+v, want it to say %q and to do %q", p.Problem, tt.say, tt.do)
+	if p.What == "" || p.Why == "" || p.Do == "" || !strings.Contains(err.Error(), tt.text) || !strings.Contains(p.Do, tt.advice) {
+		t.Errorf("problem = %+v, want it to say %q and to do %q", p.Problem, tt.text, tt.advice)
 	}
 }
 

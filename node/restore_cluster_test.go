@@ -79,9 +79,9 @@ func TestRestoreInACluster(t *testing.T) {
 	defer session.Close()
 	must(nil, concurrency.NewMutex(session, "stock").Lock(ctx))
 
-	if would, err := n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true}); err != nil || would.Keys != 250 ||
-		would.Settings != 2 || !maps.Equal(keysBelow(ctx, t, n, "cfg/"), bad) {
-		t.Fatalf("dry run: %+v, %v", would, err)
+	if plan, err := n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true}); err != nil || plan.Keys != 250 ||
+		plan.Settings != 2 || !maps.Equal(keysBelow(ctx, t, n, "cfg/"), bad) {
+		t.Fatalf("dry run: %+v, %v", plan, err)
 	}
 	writing, stop := context.WithCancel(ctx)
 	var writer sync.WaitGroup
@@ -90,7 +90,7 @@ func TestRestoreInACluster(t *testing.T) {
 			other.Etcd().Put(writing, "busy", fmt.Sprint(i))
 		}
 	})
-	did, err := n.Restore(ctx, saved.Name)
+	result, err := n.Restore(ctx, saved.Name)
 	stop()
 	writer.Wait()
 	must(nil, err)
@@ -106,12 +106,12 @@ func TestRestoreInACluster(t *testing.T) {
 	}
 
 	// The undo has the writer's last value before the transaction.
-	_, revision, _ := strings.Cut(did.Kept, "@")
+	_, revision, _ := strings.Cut(result.Kept, "@")
 	at, err := strconv.ParseInt(revision, 10, 64)
 	if err != nil {
-		t.Fatalf("the undo is %q", did.Kept)
+		t.Fatalf("the undo is %q", result.Kept)
 	}
-	must(n.Restore(ctx, did.Kept))
+	must(n.Restore(ctx, result.Kept))
 	if !maps.Equal(keysBelow(ctx, t, other, "cfg/"), bad) {
 		t.Error("the undo did not bring the keys back")
 	}
@@ -120,7 +120,7 @@ func TestRestoreInACluster(t *testing.T) {
 		t.Errorf("the undo has %v, and the store had %s", keysBelow(ctx, t, n, "busy"), then.Kvs[0].Value)
 	}
 	eventually(t, "the undo brings the settings back", other, func() bool { return limit.Load() == 99 && late.Load() == "set" })
-	if again, err := n.Restore(ctx, did.Kept); err != nil || again.Keys+again.Settings != 0 || again.Kept != "" {
+	if again, err := n.Restore(ctx, result.Kept); err != nil || again.Keys+again.Settings != 0 || again.Kept != "" {
 		t.Errorf("the same again: %+v, %v", again, err)
 	}
 	if _, err := n.Restore(ctx, saved.Name+"@999999999"); !errors.Is(err, node.ErrSnapshot) {

@@ -63,9 +63,9 @@ func TestRestoreRefusesDisks(t *testing.T) {
 	mkdir(t, filepath.Join(at, "plain"), 0o700)
 	mount(filepath.Join(log, "wal"), "64m")
 	for _, tt := range []struct {
-		cfg  node.Config
-		code string
-		says []string
+		cfg        node.Config
+		code       string
+		substrings []string
 	}{
 		{node.Config{DataDir: small}, "restore-space",
 			[]string{"not enough space to restore: 3 MiB are free, and it needs 9 MiB, for twice the size of the data and for the WAL",
@@ -81,7 +81,7 @@ func TestRestoreRefusesDisks(t *testing.T) {
 			t.Errorf("%s: %v", tt.cfg.DataDir, err)
 			continue
 		}
-		for _, want := range tt.says {
+		for _, want := range tt.substrings {
 			if !strings.Contains(p.String(), want) {
 				t.Errorf("there is no %q in %q", want, p)
 			}

@@ -24,12 +24,12 @@ func TestRestoreKeepsLocks(t *testing.T) {
 	must(limit.Set(ctx, 99))
 	held := must(n.Mutex("m").Lock(ctx))
 
-	did := must(n.Restore(ctx, saved.Name))
-	if info := must(n.Mutex("m").Info(ctx)); did.Wait != 0 || held.Err() != nil || len(info.Holders) != 1 || value(t, n, "k") != "good" {
-		t.Errorf("%+v: the lock says %v and is %+v, k is %q", did, held.Err(), info, value(t, n, "k"))
+	result := must(n.Restore(ctx, saved.Name))
+	if info := must(n.Mutex("m").Info(ctx)); result.Wait != 0 || held.Err() != nil || len(info.Holders) != 1 || value(t, n, "k") != "good" {
+		t.Errorf("%+v: the lock says %v and is %+v, k is %q", result, held.Err(), info, value(t, n, "k"))
 	}
 	eventually(t, "the setting has its old value", n, func() bool { return limit.Load() == 5 })
-	must(n.Restore(ctx, did.Kept))
+	must(n.Restore(ctx, result.Kept))
 	if held.Err() != nil || value(t, n, "k") != "bad" {
 		t.Errorf("after the undo the lock says %v, and k is %q", held.Err(), value(t, n, "k"))
 	}
@@ -37,14 +37,14 @@ func TestRestoreKeepsLocks(t *testing.T) {
 	for key := range keysBelow(ctx, t, n, "/quorate/v1/queue/jobs/") {
 		must(n.Etcd().Delete(ctx, key))
 	}
-	if would := must(n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true})); would.Wait != time.Hour {
-		t.Fatalf("an item is to come back: %+v", would)
+	if plan := must(n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true})); plan.Wait != time.Hour {
+		t.Fatalf("an item is to come back: %+v", plan)
 	}
 	if err := held.Release(ctx); err != nil {
 		t.Fatal(err)
 	}
-	did = must(n.Restore(ctx, saved.Name, node.RestoreOptions{NoWait: true}))
-	if info := must(jobs.Info(ctx)); info.Ready != 1 || !strings.HasPrefix(did.Kept, "kept-") {
-		t.Errorf("%+v: the queue is %+v", did, info)
+	result = must(n.Restore(ctx, saved.Name, node.RestoreOptions{NoWait: true}))
+	if info := must(jobs.Info(ctx)); info.Ready != 1 || !strings.HasPrefix(result.Kept, "kept-") {
+		t.Errorf("%+v: the queue is %+v", result, info)
 	}
 }

@@ -57,9 +57,9 @@ func TestRestoreAwaitsElection(t *testing.T) {
 // Clients keep working across the restore of a running node, and a second restore undoes it.
 func TestRestoreRunning(t *testing.T) {
 	t.Parallel()
-	for _, apart := range []bool{false, true} {
+	for _, separateWAL := range []bool{false, true} {
 		cfg := node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync, TTL: 2 * time.Second}
-		if apart {
+		if separateWAL {
 			cfg.WALDir = testenv.ShortDir(t)
 		}
 		n := start(t, cfg)
@@ -92,7 +92,7 @@ func TestRestoreRunning(t *testing.T) {
 		if plan, err := n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true}); err != nil || plan.Lost < 2 || value(t, n, "k") != "2" {
 			t.Errorf("a dry run: %+v, %v", plan, err)
 		}
-		did, err := n.Restore(ctx, saved.Name)
+		result, err := n.Restore(ctx, saved.Name)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -109,7 +109,7 @@ func TestRestoreRunning(t *testing.T) {
 		use()
 		store(t, n, "k", "4")
 
-		undone, err := n.Restore(ctx, did.Kept)
+		undone, err := n.Restore(ctx, result.Kept)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,17 +125,17 @@ func TestRestoreRunning(t *testing.T) {
 		if value(t, n, "later") != "3" {
 			t.Error("after a restart it is gone")
 		}
-		for _, kept := range []string{did.Kept, undone.Kept} {
+		for _, kept := range []string{result.Kept, undone.Kept} {
 			if _, err := os.Stat(filepath.Join(cfg.DataDir, kept)); err != nil {
 				t.Error(err)
 			}
 		}
-		if !apart {
+		if !separateWAL {
 			continue
 		}
 		// An operator puts the old data back by hand, and forgets the WAL.
 		if err := errors.Join(n.Close(), os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")),
-			os.Rename(filepath.Join(cfg.DataDir, did.Kept), filepath.Join(cfg.DataDir, "etcd"))); err != nil {
+			os.Rename(filepath.Join(cfg.DataDir, result.Kept), filepath.Join(cfg.DataDir, "etcd"))); err != nil {
 			t.Fatal(err)
 		}
 		_, serr := node.Start(ctx, cfg)
@@ -166,27 +166,27 @@ func TestRestoreWaitsForHolders(t *testing.T) {
 		t.Fatal(err)
 	}
 	lost := held.Context(ctx)
-	said := make(chan bool, 1)
+	reported := make(chan bool, 1)
 	go func() { // the status must explain the wait
 		for ctx.Err() == nil && lost.Err() == nil {
 			if slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "restore-waits" }) {
-				said <- true
+				reported <- true
 				return
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
-		said <- false
+		reported <- false
 	}()
 	began := time.Now()
-	did, err := n.Restore(ctx, saved.Name)
+	result, err := n.Restore(ctx, saved.Name)
 	if took := time.Since(began); took < 2*time.Second { // the holder may notice its loss at once, or much later
 		t.Errorf("it served again after %v", took)
 	}
-	if !<-said {
+	if !<-reported {
 		t.Error("the status did not say what the restore waits for")
 	}
-	if err != nil || did.Wait != 2*time.Second {
-		t.Errorf("it waited %v, %v", did.Wait, err)
+	if err != nil || result.Wait != 2*time.Second {
+		t.Errorf("it waited %v, %v", result.Wait, err)
 	}
 	if err := n.Mutex("m").Do(ctx, func(context.Context, *recipes.Held) error {
 		if lost.Err() == nil {
@@ -208,18 +208,18 @@ func TestRestoreWaitsForHolders(t *testing.T) {
 	if _, err := node.Reset(cfg); err != nil {
 		t.Fatal(err)
 	}
-	did, err = node.Restore(ctx, cfg, saved.Name, node.RestoreOptions{DryRun: true})
-	if err != nil || did.Wait != 2*time.Second {
-		t.Errorf("after a reset it would wait %v, %v", did.Wait, err)
+	result, err = node.Restore(ctx, cfg, saved.Name, node.RestoreOptions{DryRun: true})
+	if err != nil || result.Wait != 2*time.Second {
+		t.Errorf("after a reset it would wait %v, %v", result.Wait, err)
 	}
 }
 
 // After a kill, the locks of the last 100 ms are only in the WAL.
 func TestRestoreWaitsForLateHolders(t *testing.T) {
 	t.Parallel()
-	for _, apart := range []bool{false, true} {
+	for _, separateWAL := range []bool{false, true} {
 		cfg := node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync}
-		if apart {
+		if separateWAL {
 			cfg.WALDir = testenv.ShortDir(t)
 		}
 		n := start(t, cfg)
@@ -255,14 +255,14 @@ func TestRestoreWaitsForLateHolders(t *testing.T) {
 			if err := hold.lock(c); err != nil {
 				t.Fatal(err)
 			}
-			if did, err := n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true}); err != nil || did.Wait != hold.ttl {
-				t.Errorf("%s: a running node would wait %v, want %v; %v", hold.what, did.Wait, hold.ttl, err)
+			if result, err := n.Restore(ctx, saved.Name, node.RestoreOptions{DryRun: true}); err != nil || result.Wait != hold.ttl {
+				t.Errorf("%s: a running node would wait %v, want %v; %v", hold.what, result.Wait, hold.ttl, err)
 			}
 			if err := n.Close(); err != nil {
 				t.Fatal(err)
 			}
 			db := filepath.Join(cfg.DataDir, "etcd", "member", "snap", "db")
-			whole, err := os.ReadFile(db)
+			intact, err := os.ReadFile(db)
 			if err := errors.Join(err, os.WriteFile(db, early[:len(early)-sha256.Size], 0o600)); err != nil {
 				t.Fatal(err)
 			}
@@ -270,12 +270,12 @@ func TestRestoreWaitsForLateHolders(t *testing.T) {
 				no   bool
 				want time.Duration
 			}{{false, hold.ttl}, {true, 0}} {
-				did, err := node.Restore(ctx, node.Config{DataDir: cfg.DataDir}, saved.Name, node.RestoreOptions{DryRun: true, NoWait: tt.no})
-				if err != nil || did.Wait != tt.want {
-					t.Errorf("%s, log apart %v: it would wait %v, want %v; %v", hold.what, apart, did.Wait, tt.want, err)
+				result, err := node.Restore(ctx, node.Config{DataDir: cfg.DataDir}, saved.Name, node.RestoreOptions{DryRun: true, NoWait: tt.no})
+				if err != nil || result.Wait != tt.want {
+					t.Errorf("%s, log apart %v: it would wait %v, want %v; %v", hold.what, separateWAL, result.Wait, tt.want, err)
 				}
 			}
-			if err := os.WriteFile(db, whole, 0o600); err != nil {
+			if err := os.WriteFile(db, intact, 0o600); err != nil {
 				t.Fatal(err)
 			}
 			c.Close(ctx)
@@ -298,8 +298,8 @@ func TestRestoreRefuses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cut := filepath.Join(dir, "cut")
-	if err := os.WriteFile(cut, b[:len(b)/2], 0o600); err != nil {
+	truncated := filepath.Join(dir, "cut")
+	if err := os.WriteFile(truncated, b[:len(b)/2], 0o600); err != nil {
 		t.Fatal(err)
 	}
 	users := filepath.Join(dir, "users")
@@ -314,7 +314,7 @@ func TestRestoreRefuses(t *testing.T) {
 		{"more than the quota", large, "too large for this node: it has 0."},
 		{"data of a newer etcd", newer, "newer was written by a newer version: its cluster version is 3.99"},
 		{"nothing", "none.db", "no snapshot none.db"},
-		{"half a file", cut, "is not a complete snapshot"},
+		{"half a file", truncated, "is not a complete snapshot"},
 		{"another directory", filepath.Join(dir, "tls"), "has no retained data"},
 	} {
 		if _, err := n.Restore(ctx, tt.from); !errors.Is(err, node.ErrSnapshot) || !strings.Contains(err.Error(), tt.want) {
@@ -379,8 +379,8 @@ func TestRestoreReplacesCorruptDatabase(t *testing.T) {
 			must(f.WriteAt([]byte{'^'}, int64(at+2)))
 		}
 	}
-	if did := must(n.Restore(ctx, saved.Name)); !strings.HasPrefix(did.Kept, "kept-") || value(t, n, "k") != "good" {
-		t.Errorf("%+v: k is %q", did, value(t, n, "k"))
+	if result := must(n.Restore(ctx, saved.Name)); !strings.HasPrefix(result.Kept, "kept-") || value(t, n, "k") != "good" {
+		t.Errorf("%+v: k is %q", result, value(t, n, "k"))
 	}
 }
 
@@ -430,8 +430,8 @@ func TestRestoreAfterBeginningWithoutWALDir(t *testing.T) {
 	if err := errors.Join(err, n.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if did, err := node.Restore(ctx, node.Config{DataDir: cfg.DataDir}, saved.Name); err != nil || did.Wait != 0 {
-		t.Errorf("it waited %v, %v", did.Wait, err)
+	if result, err := node.Restore(ctx, node.Config{DataDir: cfg.DataDir}, saved.Name); err != nil || result.Wait != 0 {
+		t.Errorf("it waited %v, %v", result.Wait, err)
 	}
 	if got := value(t, start(t, cfg), "k"); got != "1" {
 		t.Errorf("k is %q", got)

@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// problemCoded returns the node's problem with that code.
-func problemCoded(n *node.Node, code string) (node.Problem, bool) {
+// findProblem returns the node's problem with that code.
+func findProblem(n *node.Node, code string) (node.Problem, bool) {
 	ps := n.Status().Problems
 	if at := slices.IndexFunc(ps, func(p node.Problem) bool { return p.Code == code }); at >= 0 {
 		return ps[at], true
@@ -40,10 +40,10 @@ func TestAlsoTrust(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	ctx := testContext(t, 4*time.Minute)
-	cfgs := machines(t, 3)
+	cfgs := clusterConfigs(t, 3)
 	old := cfgs[0].Secret
 	fresh := node.SecretText(node.NewSecret())
-	port := ports(t, 1)
+	port := reservePorts(t, 1)
 	cfgs[0].Apps = []node.App{{Name: "traefik", Port: port, Listen: "0.0.0.0"}}
 	nodes := make([]*node.Node, 3)
 	restart := func(i int, shows, also node.Secret) {
@@ -61,15 +61,15 @@ func TestAlsoTrust(t *testing.T) {
 		for _, n := range nodes {
 			put(t, ctx, n)
 			eventually(t, what, n, func() bool {
-				told := 0
+				reported := 0
 				for _, m := range n.Status().Members {
 					c := cfgs[slices.IndexFunc(cfgs, func(c node.Config) bool { return m.Name == "" || c.Name == m.Name })]
 					if m.Shows == must(c.Secret.Fingerprint()) && m.AlsoTrusts == must(c.AlsoTrust.Fingerprint()) &&
 						(m.Self || (m.Gossip == "alive" && m.RPC == "ok")) {
-						told++
+						reported++
 					}
 				}
-				return told == len(nodes)
+				return reported == len(nodes)
 			})
 		}
 	}
@@ -112,9 +112,9 @@ func TestAlsoTrust(t *testing.T) {
 		t.Error("after round 3 exactly the certificate of the new secret must count")
 	}
 	eventually(t, "it says why it is cut off", nodes[2], func() bool {
-		p, told := problemCoded(nodes[2], "other-secret")
-		follows, stays := problemCoded(nodes[2], "no-quorum") // programs know that code
-		return told && stays && follows.Do == p.Do && !nodes[2].Status().Quorum && strings.Contains(p.What, "n1") && strings.Contains(p.What, "n2")
+		p, reported := findProblem(nodes[2], "other-secret")
+		follows, stays := findProblem(nodes[2], "no-quorum") // programs know that code
+		return reported && stays && follows.Do == p.Do && !nodes[2].Status().Quorum && strings.Contains(p.What, "n1") && strings.Contains(p.What, "n2")
 	})
 	id := nodes[2].Status().Etcd.MemberID
 	restart(2, fresh, node.Secret{})
@@ -129,7 +129,7 @@ func TestAlsoTrustRefused(t *testing.T) {
 	if _, err := (node.Config{AlsoTrust: node.SecretText(node.NewSecret())}).Check(); !errors.Is(err, node.ErrConfig) {
 		t.Errorf("without Join: %v", err)
 	}
-	cfg := machines(t, 1)[0]
+	cfg := clusterConfigs(t, 1)[0]
 	for want, also := range map[string]node.Secret{"secret-file": node.SecretFile(filepath.Join(testenv.ShortDir(t), "gone")),
 		"secret-empty": node.SecretText("")} {
 		cfg.AlsoTrust = also

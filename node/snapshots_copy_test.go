@@ -18,38 +18,38 @@ import (
 
 // A backupTarget receives the nodes' snapshot copies.
 type backupTarget struct {
-	mu      sync.Mutex
-	by      []string // the nodes, in the order of their copies
-	newest  int64    // revision
-	trouble map[string]func(context.Context) error
+	mu     sync.Mutex
+	by     []string // the nodes, in the order of their copies
+	newest int64    // revision
+	faults map[string]func(context.Context) error
 }
 
-func (v *backupTarget) from(name string) func(context.Context, node.SnapshotInfo) error {
+func (b *backupTarget) from(name string) func(context.Context, node.SnapshotInfo) error {
 	return func(ctx context.Context, s node.SnapshotInfo) error {
-		v.mu.Lock()
-		trouble := v.trouble[name]
-		v.mu.Unlock()
-		if trouble != nil {
-			return trouble(ctx)
+		b.mu.Lock()
+		fault := b.faults[name]
+		b.mu.Unlock()
+		if fault != nil {
+			return fault(ctx)
 		}
 		read, err := node.CheckSnapshot(s.Path)
 		if err == nil {
-			v.mu.Lock()
-			defer v.mu.Unlock()
-			v.by, v.newest = append(v.by, name), max(v.newest, read.Revision)
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			b.by, b.newest = append(b.by, name), max(b.newest, read.Revision)
 		}
 		return err
 	}
 }
 
-func (v *backupTarget) fail(name string, how func(context.Context) error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.trouble = map[string]func(context.Context) error{name: how}
+func (b *backupTarget) fail(name string, how func(context.Context) error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.faults = map[string]func(context.Context) error{name: how}
 }
 
 // awaitBackup writes through n, and waits for a copy that has the write. It returns the node that made the last copy.
-func (v *backupTarget) awaitBackup(t *testing.T, n *node.Node) (by string) {
+func (b *backupTarget) awaitBackup(t *testing.T, n *node.Node) (by string) {
 	t.Helper()
 	ctx := testContext(t, time.Minute)
 	put(t, ctx, n)
@@ -60,12 +60,12 @@ func (v *backupTarget) awaitBackup(t *testing.T, n *node.Node) (by string) {
 		t.Fatal(err)
 	}
 	eventually(t, "a copy has the write", n, func() bool {
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		if v.newest < r.Kvs[0].ModRevision {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if b.newest < r.Kvs[0].ModRevision {
 			return false
 		}
-		by = v.by[len(v.by)-1]
+		by = b.by[len(b.by)-1]
 		return true
 	})
 	return by
@@ -100,7 +100,7 @@ func TestOneMachineCopies(t *testing.T) {
 	testenv.Long(t)
 	var v backupTarget
 	nodes := map[string]*node.Node{}
-	for i, cfg := range machines(t, 3) {
+	for i, cfg := range clusterConfigs(t, 3) {
 		cfg.EtcdConfig, cfg.Snapshots.Every = noFsync, -1
 		if i > 0 {
 			cfg.Snapshots.Every, cfg.CopySnapshot = time.Millisecond, v.from(cfg.Name)
@@ -185,7 +185,7 @@ func TestIdleCopierIsReplaced(t *testing.T) {
 	testenv.Long(t)
 	var v backupTarget
 	var nodes []*node.Node
-	for _, cfg := range machines(t, 3) {
+	for _, cfg := range clusterConfigs(t, 3) {
 		cfg.EtcdConfig = noFsync
 		cfg.Snapshots.Every = time.Millisecond
 		cfg.CopySnapshot = v.from(cfg.Name)

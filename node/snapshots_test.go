@@ -52,14 +52,14 @@ func TestSnapshots(t *testing.T) {
 			t.Error("the secret is in the snapshot", err)
 		}
 	}
-	told := 0
+	count := 0
 	for e := range n.Events(ctx, node.EventOptions{Backlog: true}) {
 		if e.Type == "snapshot_taken" && (e.Name == first.Path || e.Name == second.Path) {
-			told++
+			count++
 		}
 	}
-	if told != 2 {
-		t.Errorf("%d events", told)
+	if count != 2 {
+		t.Errorf("%d events", count)
 	}
 
 	for _, name := range []string{"", "x", "../state.json", first.Path, "0000000000003a1f-20261222T0912.db"} {

@@ -34,8 +34,8 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 	}
 	m := n.core.Member()
 	reader := m.Server().Backend().Snapshot() // blocks the defragmentation, which holds all locks
-	rewritten := make(chan struct{})
-	go func() { defer close(rewritten); m.Server().Defragment() }()
+	defragmented := make(chan struct{})
+	go func() { defer close(defragmented); m.Server().Defragment() }()
 	for locked := false; !locked; {
 		answered := make(chan struct{})
 		go func() { m.Server().KV().Rev(); close(answered) }()
@@ -57,7 +57,7 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 		t.Error("Close does not return")
 	}
 	reader.Close() // unblocks the shutdown
-	<-rewritten    // before its directory is removed
+	<-defragmented // before its directory is removed
 	select {
 	case <-n.Done():
 	case <-time.After(time.Minute):

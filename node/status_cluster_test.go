@@ -56,7 +56,7 @@ func TestStatusOfMembers(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	whole := func(m node.MemberStatus, i int) bool {
+	healthy := func(m node.MemberStatus, i int) bool {
 		return m.Name == c.Config(i).Name && m.Role == "voter" && m.Gossip == "alive" && m.RPC == "ok" && m.Phase == "member" &&
 			m.Address == c.Config(i).Join[i] && m.Version != "" && m.PeerURL != "" && m.Since != nil && !m.Since.After(time.Now())
 	}
@@ -81,7 +81,7 @@ func TestStatusOfMembers(t *testing.T) {
 				}
 			}
 			return len(s.Members) == 3 && leaders == 1 && selves == 1 && len(s.Problems) == 0 &&
-				s.Certificates.Authority != "" && whole(member(n, (at+1)%3), (at+1)%3)
+				s.Certificates.Authority != "" && healthy(member(n, (at+1)%3), (at+1)%3)
 		})
 		if self := member(n, at); !self.Self || self.Role != "voter" || self.Phase != "member" ||
 			self.Address != c.Config(at).Join[at] || self.Version == "" || self.Gossip != "" || self.RPC != "" {
@@ -114,12 +114,12 @@ func TestStatusOfMembers(t *testing.T) {
 	}
 	server := httptest.NewServer(n.Handler())
 	defer server.Close()
-	answer, err := http.Get(server.URL)
+	resp, err := http.Get(server.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	shown, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	shown, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +134,7 @@ func TestStatusOfMembers(t *testing.T) {
 		}
 	}
 	c.Restart(away)
-	eventually(t, "it was started again", n, func() bool { return whole(member(n, away), away) && n.Status().Quorum })
+	eventually(t, "it was started again", n, func() bool { return healthy(member(n, away), away) && n.Status().Quorum })
 	c.Stop(away)
 	eventually(t, "one has left", n, func() bool {
 		m := member(n, away)
@@ -144,5 +144,5 @@ func TestStatusOfMembers(t *testing.T) {
 		t.Errorf("two of three: %+v", s)
 	}
 	c.Restart(away)
-	eventually(t, "it is back", n, func() bool { return whole(member(n, away), away) && n.Status().Quorum })
+	eventually(t, "it is back", n, func() bool { return healthy(member(n, away), away) && n.Status().Quorum })
 }

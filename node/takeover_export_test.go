@@ -9,6 +9,6 @@ import (
 
 // TakeOverAtOnce is TakeOver without requiring that the lost nodes be unreachable for ten seconds.
 func (n *Node) TakeOverAtOnce(ctx context.Context, lost ...string) (TakeOverReport, error) {
-	did, err := takeover.Run(ctx, n.core.Env, n.core, rules.Word{Lost: lost})
-	return TakeOverReport(did), err
+	report, err := takeover.Run(ctx, n.core.Env, n.core, rules.Word{Lost: lost})
+	return TakeOverReport(report), err
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// problem waits until the node shows a problem with that code, and returns it.
-func (tn *testNode) problem(t *testing.T, code string) (p Problem) {
+// awaitProblem waits until the node shows a problem with that code, and returns it.
+func (tn *testNode) awaitProblem(t *testing.T, code string) (p Problem) {
 	t.Helper()
 	tn.await(t, code, func() (ok bool) {
 		p, ok = byCode(tn.Status().Problems)[code]
@@ -59,7 +59,7 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 	a.Close()
 
 	b.start(t)
-	b.await(t, "the way out", func() bool { return strings.Contains(b.problem(t, "no-quorum").Do, "take-over") })
+	b.await(t, "the way out", func() bool { return strings.Contains(b.awaitProblem(t, "no-quorum").Do, "take-over") })
 	if _, err := b.TakeOver(ctx); err != nil {
 		t.Errorf("the advised take-over is refused: %v", err)
 	}
@@ -73,9 +73,9 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 	}
 
 	a.start(t)
-	a.problem(t, "taken-over-secret")
+	a.awaitProblem(t, "taken-over-secret")
 	a.await(t, "its member's end", func() bool { m := a.core.Member(); return m == nil })
-	if ours, theirs := b.problem(t, "other-secret"), a.problem(t, "other-secret"); !strings.Contains(ours.Do, "invite here") ||
+	if ours, theirs := b.awaitProblem(t, "other-secret"), a.awaitProblem(t, "other-secret"); !strings.Contains(ours.Do, "invite here") ||
 		!strings.Contains(theirs.Do, "invite on b") {
 		t.Errorf("b advises %q, and a advises %q", ours.Do, theirs.Do)
 	}
@@ -89,10 +89,10 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 		return kept != "" || a.Status().Phase == Blocked
 	})
 	if a.Status().Phase == Blocked { // on a busy machine its member may have started first, and an operator must choose
-		a.problem(t, "taken-over")
+		a.awaitProblem(t, "taken-over")
 		return
 	}
-	p := a.problem(t, "changes-set-aside")
+	p := a.awaitProblem(t, "changes-set-aside")
 	if got := a.get(t, "k"); got != "shared" {
 		t.Errorf("a reads %q", got)
 	}
@@ -125,7 +125,7 @@ func TestLostNodeReturnsAsProxy(t *testing.T) {
 	b.awaitRoles(t, 3, 1)
 
 	a.start(t)
-	a.problem(t, "changes-set-aside")
+	a.awaitProblem(t, "changes-set-aside")
 	if got := a.get(t, "k"); got != "shared" || a.core.Member() != nil {
 		t.Errorf("a reads %q, and has the status %+v", got, a.Status())
 	}
@@ -159,7 +159,7 @@ func TestExcludedLearner(t *testing.T) {
 		open = append(open, c)
 	}
 	m := a.core.Member()
-	copied := b.core.Member()
+	learner := b.core.Member()
 	done, err := changeSecret(t, a.ChangeSecret, ChangeSecretOptions{Without: []string{"b"}})
 	wantChanged(t, done, err, a)
 	for _, c := range open {
@@ -171,13 +171,13 @@ func TestExcludedLearner(t *testing.T) {
 	a.put(t, "k", "after")
 	ctx, cancel := context.WithTimeout(longContext(t), time.Second)
 	defer cancel()
-	if _, err := copied.Client().Put(ctx, "k", "of b"); err == nil || copied.Revision() >= m.Revision() {
-		t.Errorf("b still takes part: its write ends with %v, and it has revision %d of %d", err, copied.Revision(), m.Revision())
+	if _, err := learner.Client().Put(ctx, "k", "of b"); err == nil || learner.Revision() >= m.Revision() {
+		t.Errorf("b still takes part: its write ends with %v, and it has revision %d of %d", err, learner.Revision(), m.Revision())
 	}
-	b.problem(t, "other-secret")
+	b.awaitProblem(t, "other-secret")
 	a.Close()
 	a.start(t)
-	a.problem(t, "other-secret")
+	a.awaitProblem(t, "other-secret")
 	a.put(t, "k2", "v")
 	if a.get(t, "k") != "after" {
 		t.Errorf("a reads %q", a.get(t, "k"))
@@ -214,8 +214,8 @@ func TestPairingNodeWithPriorData(t *testing.T) {
 	shared := save(a)
 	foreign := b.DataDir() + "/" + b.Pairing().Kept + "/snapshots/" + own.Name
 	for from, warns := range map[string]bool{foreign: true, shared.Path: false} {
-		if did, err := a.Restore(ctx, from, RestoreOptions{DryRun: true}); err != nil || strings.Contains(did.Warning, "fences") != warns {
-			t.Errorf("a restore of %s says %q, %v", from, did.Warning, err)
+		if result, err := a.Restore(ctx, from, RestoreOptions{DryRun: true}); err != nil || strings.Contains(result.Warning, "fences") != warns {
+			t.Errorf("a restore of %s says %q, %v", from, result.Warning, err)
 		}
 	}
 
@@ -229,9 +229,9 @@ func TestPairingNodeWithPriorData(t *testing.T) {
 	}
 	b.put(t, "k", "spoilt")
 	b.await(t, "solitude", b.backup.IsSolePairedMember)
-	did, err := b.Restore(ctx, shared.Name)
-	if err != nil || !datadir.IsRetainedName(did.Kept) || b.get(t, "k") != "shared" {
-		t.Fatalf("alone it restores %+v, %v", did, err)
+	result, err := b.Restore(ctx, shared.Name)
+	if err != nil || !datadir.IsRetainedName(result.Kept) || b.get(t, "k") != "shared" {
+		t.Fatalf("alone it restores %+v, %v", result, err)
 	}
 	names, _ := os.ReadDir(b.DataDir())
 	for _, e := range names {
@@ -240,7 +240,7 @@ func TestPairingNodeWithPriorData(t *testing.T) {
 		}
 	}
 	b.Close()
-	if _, err := Restore(ctx, b.cfg, did.Kept, RestoreOptions{NoWait: true}); err != nil {
+	if _, err := Restore(ctx, b.cfg, result.Kept, RestoreOptions{NoWait: true}); err != nil {
 		t.Fatal(err)
 	}
 	b.start(t)

@@ -40,8 +40,8 @@ func putKey(t *testing.T, n *node.Node, key string) {
 	})
 }
 
-// hasKeys waits until n serves exactly these keys, of those that the tests of take-overs write.
-func hasKeys(t *testing.T, n *node.Node, want ...string) {
+// awaitKeys waits until n serves exactly these keys, of those that the tests of take-overs write.
+func awaitKeys(t *testing.T, n *node.Node, want ...string) {
 	t.Helper()
 	eventually(t, fmt.Sprint("it has the keys ", want), n, func() bool {
 		for _, key := range []string{"before", "old", "new"} {
@@ -55,12 +55,12 @@ func hasKeys(t *testing.T, n *node.Node, want ...string) {
 
 // mustTakeOver retries the take-over until the node accepts it. On a busy machine a port of the test's network may
 // seem open for a moment.
-func mustTakeOver(t *testing.T, n *node.Node, lost ...string) (did node.TakeOverReport) {
+func mustTakeOver(t *testing.T, n *node.Node, lost ...string) (report node.TakeOverReport) {
 	t.Helper()
 	for ctx := testContext(t, time.Minute); ; {
-		did, err := n.TakeOverAtOnce(ctx, lost...)
+		report, err := n.TakeOverAtOnce(ctx, lost...)
 		if err == nil {
-			return did
+			return report
 		}
 		if ctx.Err() != nil || (refusalCode(err) != "take-over-answers" && refusalCode(err) != "take-over-needless") {
 			t.Fatal(err)
@@ -75,7 +75,7 @@ func refusalCode(err error) string {
 	return fmt.Sprint(err)
 }
 
-func keptData(c *nodetest.Machines, i int) []string {
+func retainedDirs(c *nodetest.Machines, i int) []string {
 	kept, _ := filepath.Glob(filepath.Join(c.Config(i).DataDir, "kept-*"))
 	return kept
 }
@@ -94,30 +94,30 @@ func TestTakeOverAndReturn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	hasKeys(t, n, "before")
+	awaitKeys(t, n, "before")
 	c.Stop(voter)
 	was, holds := n.Status().ID, held.Valid()
 	if _, err := remote.TakeOver(ctx, node.TakeOverOptions{Lost: []string{c.Config(spare).Name}}); refusalCode(err) != "take-over-self" {
 		t.Errorf("on the wrong box: %v", err)
 	}
-	var would node.TakeOverReport
-	eventually(t, "it says what would happen", n, func() bool { would, _ = n.TakeOverAtOnce(ctx); return would.Lost != nil })
-	if would.Done || !slices.Equal(would.Lost, []string{lost}) || !strings.Contains(would.Confirm, "plug of "+lost) || n.Status().ID != was {
-		t.Fatalf("only asked: %+v", would)
+	var preview node.TakeOverReport
+	eventually(t, "it says what would happen", n, func() bool { preview, _ = n.TakeOverAtOnce(ctx); return preview.Lost != nil })
+	if preview.Done || !slices.Equal(preview.Lost, []string{lost}) || !strings.Contains(preview.Confirm, "plug of "+lost) || n.Status().ID != was {
+		t.Fatalf("only asked: %+v", preview)
 	}
 	began := time.Now()
-	did := mustTakeOver(t, n, " "+lost+"\n")
+	report := mustTakeOver(t, n, " "+lost+"\n")
 	if took := time.Since(began); (holds && took < 2*time.Second) || held.Err() == nil {
 		t.Errorf("it served after %v, and the lock of 2 s from before says %v", took, held.Err())
 	}
 	if next, err := n.Mutex("vip").Lock(ctx); err != nil || next.Fence() <= held.Fence() {
 		t.Fatalf("the lock after the take-over: %v, %v", next, err)
 	}
-	if _, err := os.Stat(filepath.Join(n.DataDir(), did.Kept, "member")); !did.Done || err != nil || n.Status().ID == was {
-		t.Errorf("%+v: %v; its ID was %s and is %s", did, err, was, n.Status().ID)
+	if _, err := os.Stat(filepath.Join(n.DataDir(), report.Kept, "member")); !report.Done || err != nil || n.Status().ID == was {
+		t.Errorf("%+v: %v; its ID was %s and is %s", report, err, was, n.Status().ID)
 	}
 	putKey(t, n, "new")
-	hasKeys(t, n, "before", "new")
+	awaitKeys(t, n, "before", "new")
 	if _, err := n.TakeOverAtOnce(ctx, lost); refusalCode(err) != "take-over-needless" {
 		t.Errorf("a second click: %v", err)
 	}
@@ -125,10 +125,10 @@ func TestTakeOverAndReturn(t *testing.T) {
 	began = time.Now()
 	back := c.Restart(voter)
 	if time.Since(began) >= 500*time.Millisecond { // on a busy machine the response may have come too late
-		eventually(t, "it joins or stops", back, func() bool { return keptData(c, voter) != nil || back.GiveUpData(ctx) == nil })
+		eventually(t, "it joins or stops", back, func() bool { return retainedDirs(c, voter) != nil || back.GiveUpData(ctx) == nil })
 	}
-	hasKeys(t, back, "before", "new")
-	if keptData(c, voter) == nil {
+	awaitKeys(t, back, "before", "new")
+	if retainedDirs(c, voter) == nil {
 		t.Error("the old data of the lost box is not kept")
 	}
 }
@@ -138,7 +138,7 @@ func TestTakeOverFromCorruptNode(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c, voter, spare := voterAndLearner(t)
-	hasKeys(t, c.Node(spare), "before")
+	awaitKeys(t, c.Node(spare), "before")
 	c.Stop(spare)
 	for range 400 {
 		putKey(t, c.Node(voter), "old")
@@ -159,7 +159,7 @@ func TestTakeOverFromCorruptNode(t *testing.T) {
 	}
 	putKey(t, n, "new")
 	eventually(t, "it gives its data up", back, func() bool { return back.GiveUpData(testContext(t, time.Minute)) == nil })
-	hasKeys(t, back, "before", "new")
+	awaitKeys(t, back, "before", "new")
 }
 
 // The lost node kept running behind a partition. An operator then chooses its data, and the other node steps down.
@@ -169,7 +169,7 @@ func TestTakeOverWhileTheLostOneRuns(t *testing.T) {
 	c, voter, spare := voterAndLearner(t)
 	ctx := testContext(t, 2*time.Minute)
 	old, taker := c.Node(voter), c.Node(spare)
-	hasKeys(t, taker, "before")
+	awaitKeys(t, taker, "before")
 	c.Isolate(voter)
 	mustTakeOver(t, taker, c.Config(voter).Name)
 	putKey(t, taker, "new")
@@ -193,7 +193,7 @@ func TestTakeOverWhileTheLostOneRuns(t *testing.T) {
 	awaitProblemText(t, taker, "taken-over", c.Config(voter).Name)
 	eventually(t, "the holder hears of it", taker, func() bool { return held.Err() != nil })
 	eventually(t, "it gives up its data", taker, func() bool { return taker.GiveUpData(ctx) == nil })
-	hasKeys(t, taker, "before", "old")
+	awaitKeys(t, taker, "before", "old")
 	for _, n := range c.Nodes() { // both can hold locks again
 		if err := n.Mutex("vip").Do(ctx, func(context.Context, *recipes.Held) error { return nil }); err != nil {
 			t.Error(err)

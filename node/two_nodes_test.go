@@ -15,7 +15,7 @@ func TestTwoMachinesWithOneVote(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Cluster(t, 2, node.Config{Voters: 1})
 	ctx := testContext(t, 2*time.Minute)
-	copies := func() int {
+	findLearner := func() int {
 		for i := range 2 {
 			r := roles(c.Node(i))
 			if len(r) == 2 && r[c.Config(i).Name] == "learner" && r[c.Config(1-i).Name] == "voter" {
@@ -25,7 +25,7 @@ func TestTwoMachinesWithOneVote(t *testing.T) {
 		return -1
 	}
 	var i int
-	eventually(t, "one votes and one has a copy", c.Node(0), func() bool { i = copies(); return i >= 0 })
+	eventually(t, "one votes and one has a copy", c.Node(0), func() bool { i = findLearner(); return i >= 0 })
 	if _, err := c.Node(i).Etcd().Put(ctx, "k", "v"); err != nil {
 		t.Fatal(err)
 	}

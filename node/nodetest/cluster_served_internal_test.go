@@ -67,9 +67,9 @@ func TestClusterServesLaggingMember(t *testing.T) {
 	for name, etcd := range map[string]*clientv3.Client{"in process": n.Etcd(), "on the socket": socket} {
 		w := etcd.Watch(clientv3.WithRequireLeader(ctx), "k", clientv3.WithCreatedNotify())
 		<-w
-		told := make(chan string, 1)
-		watches[name] = told
-		go func() { told <- threeValues(w) }() // etcd's client drops an error that nobody reads at once
+		values := make(chan string, 1)
+		watches[name] = values
+		go func() { values <- threeValues(w) }() // etcd's client drops an error that nobody reads at once
 	}
 	held, err := other.Mutex("m").Lock(ctx)
 	must(held, err)
@@ -101,8 +101,8 @@ func TestClusterServesLaggingMember(t *testing.T) {
 	apply()
 	awaitStatus(t, ctx, n, "it serves again", func(s node.Status) bool { return s.ServedBy == "" && !hasProblem(s, "member-slow") })
 	must(n.Etcd().Put(ctx, "k", "3"))
-	for name, told := range watches {
-		if seen := <-told; seen != "123" {
+	for name, values := range watches {
+		if seen := <-values; seen != "123" {
 			t.Errorf("the watch %s has told %q", name, seen)
 		}
 	}
@@ -118,15 +118,15 @@ func TestClusterNonVotersReportPartition(t *testing.T) {
 	current := func(s node.Status) bool { return s.Quorum && s.Proven != nil && s.StaleSince == nil }
 	learner := c.Node(c.Add(node.Config{Voters: 1}))
 	awaitStatus(t, ctx, learner, "it has the copy", func(s node.Status) bool { return current(s) && s.Etcd.MemberID != "" && s.ServedBy == "" })
-	served := c.Node(c.Add(node.Config{Voters: 1}))
-	awaitStatus(t, ctx, served, "it is served", func(s node.Status) bool { return current(s) && s.ServedBy != "" })
-	for _, n := range []*node.Node{learner, served} {
+	proxyNode := c.Node(c.Add(node.Config{Voters: 1}))
+	awaitStatus(t, ctx, proxyNode, "it is served", func(s node.Status) bool { return current(s) && s.ServedBy != "" })
+	for _, n := range []*node.Node{learner, proxyNode} {
 		keys := n.Keys("/app/")
 		awaitStatus(t, ctx, n, "its copy is current", func(node.Status) bool { return keys.Fresh().Err == nil })
 	}
 
 	c.Isolate(0)
-	for _, n := range []*node.Node{learner, served} {
+	for _, n := range []*node.Node{learner, proxyNode} {
 		awaitStatus(t, ctx, n, "it says that it is cut off", func(s node.Status) bool {
 			return n.Recipes().Majority().Err != nil && n.Keys("/app/").Fresh().Err != nil && !s.Quorum &&
 				s.StaleSince != nil && len(s.Problems) > 0 && !hasProblem(s, "rpc-blocked")
@@ -135,7 +135,7 @@ func TestClusterNonVotersReportPartition(t *testing.T) {
 	m, _ := c.at(1).hook.Member()
 	awaitStatus(t, ctx, learner, "it forgets the silent leader", func(s node.Status) bool { return m.Status().Leader == 0 && hasProblem(s, "no-quorum") })
 	c.Heal(0)
-	for _, n := range []*node.Node{learner, served} {
+	for _, n := range []*node.Node{learner, proxyNode} {
 		awaitStatus(t, ctx, n, "it is current again", func(s node.Status) bool { return current(s) && n.Keys("/app/").Fresh().Err == nil })
 	}
 }

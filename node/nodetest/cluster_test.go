@@ -52,7 +52,7 @@ func TestClusterRaftCutOff(t *testing.T) {
 	c := nodetest.Cluster(t, 3)
 	ctx := testContext(t, 30*time.Second)
 	cut := c.Leader()
-	told := func(want bool) func() bool {
+	reported := func(want bool) func() bool {
 		return func() bool {
 			for i, n := range c.Nodes() {
 				s, err := node.Remote{Socket: n.Socket()}.Status(ctx) // makes the node query its peers again
@@ -76,9 +76,9 @@ func TestClusterRaftCutOff(t *testing.T) {
 		}
 	}
 	c.CutRaft(cut, true)
-	until(t, ctx, "the others say that raft does not reach it", told(true))
+	until(t, ctx, "the others say that raft does not reach it", reported(true))
 	c.CutRaft(cut, false)
-	until(t, ctx, "they no longer say it", told(false))
+	until(t, ctx, "they no longer say it", reported(false))
 }
 
 // A stopped node's lock is released immediately. A killed node's is released when its lease expires or it restarts.

@@ -35,7 +35,7 @@ func (s *seeds) String() string {
 
 // The same seed injects the same faults at the same times, and another seed injects different ones.
 func TestSameSeedSameFaults(t *testing.T) {
-	run := func(seed string) (story []string) {
+	run := func(seed string) (trace []string) {
 		t.Setenv(nodetest.SeedVariable, seed)
 		nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 			began := time.Now()
@@ -46,14 +46,14 @@ func TestSameSeedSameFaults(t *testing.T) {
 				_, err := p.Etcd().Put(ctx, fmt.Sprint(i), "")
 				_, gerr := p.Etcd().Get(ctx, fmt.Sprint(i))
 				cancel()
-				story = append(story, fmt.Sprintf("%v %v %v", time.Since(began), err, gerr))
+				trace = append(trace, fmt.Sprintf("%v %v %v", time.Since(began), err, gerr))
 			}
 			// An election decides when the server is ready; the rest follows.
 			for _, n := range v.Trace() {
-				story = append(story, strings.Fields(n)[1:]...)
+				trace = append(trace, strings.Fields(n)[1:]...)
 			}
 		})
-		return story
+		return trace
 	}
 	first := run("7")
 	if again := run("7"); !slices.Equal(first, again) {

@@ -11,7 +11,7 @@ import (
 
 // The advertised address is verified once the network is up.
 func TestNetworkComesUp(t *testing.T) {
-	for _, tt := range []struct{ was, is, say string }{
+	for _, tt := range []struct{ was, is, want string }{
 		{"10.0.0.1", "10.0.0.1", ""},
 		{"10.0.0.1", "10.0.0.2", "this machine's address is 10.0.0.2, but it advertises 10.0.0.1 to the others"},
 	} {
@@ -22,8 +22,8 @@ func TestNetworkComesUp(t *testing.T) {
 		if p := u.problem.Load(); p != nil {
 			got = p.What
 		}
-		if got != tt.say {
-			t.Errorf("%s, now %s: %q, want %q", tt.was, tt.is, got, tt.say)
+		if got != tt.want {
+			t.Errorf("%s, now %s: %q, want %q", tt.was, tt.is, got, tt.want)
 		}
 	}
 }
@@ -31,7 +31,7 @@ func TestNetworkComesUp(t *testing.T) {
 // An address change is reported with advice: to its peers the node just looks unreachable.
 func TestAddressChangeIsDetected(t *testing.T) {
 	seeds := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:4780")}
-	for _, tt := range []struct{ was, is, say string }{
+	for _, tt := range []struct{ was, is, want string }{
 		{"192.0.2.1", "192.0.2.2", "this machine's address is 192.0.2.2, but it advertises 192.0.2.1 to the others"},
 		{"192.0.2.1", "192.0.2.1", ""},
 	} {
@@ -45,8 +45,8 @@ func TestAddressChangeIsDetected(t *testing.T) {
 		if p := a.problem.Load(); p != nil {
 			got = p.What
 		}
-		if got != tt.say {
-			t.Errorf("%s, now %s: %q, want %q", tt.was, tt.is, got, tt.say)
+		if got != tt.want {
+			t.Errorf("%s, now %s: %q, want %q", tt.was, tt.is, got, tt.want)
 		}
 	}
 }

@@ -71,7 +71,7 @@ func TestRule(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			box := newMachine(t)
+			machine := newMachine(t)
 			list, err := bootstrap.ParseJoin(strings.Fields(tt.join), bootstrap.BasePort)
 			if err != nil {
 				t.Fatal(err)
@@ -84,13 +84,13 @@ func TestRule(t *testing.T) {
 			state.Advertised, _ = netip.ParseAddrPort(tt.previous + ":4781")
 			var advertised netip.Addr
 			for i, s := range tt.steps {
-				if _, err := box.IP(s.ip); err != nil {
+				if _, err := machine.IP(s.ip); err != nil {
 					t.Fatal(err)
 				}
 				if s.dns != "" {
 					dns.own = s.dns
 				}
-				box.Do(func() {
+				machine.Do(func() {
 					own.Names.Prefetch(t.Context())
 					if !advertised.IsValid() || own.DetectChange() {
 						advertised, err = own.Choose(find, state, tt.paired)

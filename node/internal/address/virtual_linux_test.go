@@ -15,17 +15,17 @@ func TestVirtualIPIsNotAdvertised(t *testing.T) {
 		t.Skip(err)
 	}
 	defer l.Close()
-	box := l.Machines[0]
+	machine := l.Machines[0]
 	seeds := func(addr string) []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort(addr)} }
 	for _, tc := range []struct{ change, want string }{
 		{"address flush dev lan0 scope global\naddress add 10.98.0.100/24 dev lan0 valid_lft 10 preferred_lft 10", Loopback},
 		{"address add 10.98.0.1/24 dev lan0 valid_lft 600 preferred_lft 600", "10.98.0.1"},
 	} {
-		if _, err := box.IP(tc.change); err != nil {
+		if _, err := machine.IP(tc.change); err != nil {
 			t.Fatal(err)
 		}
 		for _, o := range []bootstrap.OwnAddr{{Unlisted: true}, {Seeds: seeds("10.98.0.2:4780")}, {Seeds: seeds("10.98.0.100:4780"), Port: 4780}} {
-			box.Do(func() {
+			machine.Do(func() {
 				if got, err := new(Advertiser).Choose(o, bootstrap.State{}, true); got.String() != tc.want {
 					t.Errorf("%+v: it advertises %v (%v), want %s", o, got, err, tc.want)
 				}

@@ -11,18 +11,18 @@ import (
 
 // The next start completes the renames after a crash at any point.
 func TestInstallAfterCrash(t *testing.T) {
-	for _, begin := range []map[location]string{
+	for _, initial := range []map[location]string{
 		{dataLive: "old", dataNext: "new"},
 		{dataNext: "new"}, // the old ones were lost
 		{dataLive: "old", dataNext: "new", walLive: "old", walNext: "new"},
 		{dataLive: "old", dataNext: "new", walNext: "new"},
 	} {
 		for crash := range 5 {
-			disk := maps.Clone(begin)
-			there := func(p location) bool { return disk[p] != "" }
-			for _, most := range []int{crash, 5} {
-				for i, m := range pendingMoves(there) {
-					if i == most {
+			disk := maps.Clone(initial)
+			present := func(p location) bool { return disk[p] != "" }
+			for _, maxMoves := range []int{crash, 5} {
+				for i, m := range pendingMoves(present) {
+					if i == maxMoves {
 						break
 					}
 					if disk[m.to] != "" || disk[m.from] == "" {
@@ -31,22 +31,22 @@ func TestInstallAfterCrash(t *testing.T) {
 					disk[m.to] = disk[m.from]
 					delete(disk, m.from)
 				}
-				if disk[dataNext] == "" && begin[walNext] != "" && disk[walLive] != "new" {
-					t.Fatalf("after %d renames of %v nothing tells that some are missing: %v", crash, begin, disk)
+				if disk[dataNext] == "" && initial[walNext] != "" && disk[walLive] != "new" {
+					t.Fatalf("after %d renames of %v nothing tells that some are missing: %v", crash, initial, disk)
 				}
 			}
 			want := map[location]string{dataLive: "new"}
-			if begin[dataLive] != "" {
+			if initial[dataLive] != "" {
 				want[dataRetained] = "old"
 			}
-			if begin[walNext] != "" {
+			if initial[walNext] != "" {
 				want[walLive] = "new"
 			}
-			if begin[walLive] != "" {
+			if initial[walLive] != "" {
 				want[walRetained] = "old"
 			}
 			if !maps.Equal(disk, want) {
-				t.Errorf("from %v with a crash after %d renames: %v, want %v", begin, crash, disk, want)
+				t.Errorf("from %v with a crash after %d renames: %v, want %v", initial, crash, disk, want)
 			}
 		}
 	}

@@ -19,9 +19,9 @@ func TestPairedFormat(t *testing.T) {
 	if got, err := parsePaired([]byte(formatOne)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v", got, err)
 	}
-	for text, say := range map[string]string{"": "corrupt", "{}": "corrupt", `{"format":2,"join":5}`: "newer version",
+	for text, wantErr := range map[string]string{"": "corrupt", "{}": "corrupt", `{"format":2,"join":5}`: "newer version",
 		strings.Replace(formatOne, "quorate1-", "quorate1-a", 1): "secret is corrupt"} {
-		if _, err := parsePaired([]byte(text)); err == nil || !strings.Contains(err.Error(), say) {
+		if _, err := parsePaired([]byte(text)); err == nil || !strings.Contains(err.Error(), wantErr) {
 			t.Errorf("%q: %v", text, err)
 		}
 	}

@@ -13,10 +13,10 @@ func TestFillMemberStates(t *testing.T) {
 	near := func(id bootstrap.RaftID, node string) bootstrap.ListEntry {
 		return bootstrap.ListEntry{ID: id, Node: node, Near: true}
 	}
-	silent := bootstrap.ListEntry{ID: 2, Node: "b", Silent: 24}
-	copied := near(4, "d")
-	copied.Learner = true
-	copies := bootstrap.ListEntry{ID: 4, Node: "d", Learner: true}
+	unreachable := bootstrap.ListEntry{ID: 2, Node: "b", Silent: 24}
+	learner := near(4, "d")
+	learner.Learner = true
+	catchingUp := bootstrap.ListEntry{ID: 4, Node: "d", Learner: true}
 	for _, tt := range []struct {
 		name string
 		lead bootstrap.RaftID // the leader that reports the list
@@ -24,10 +24,10 @@ func TestFillMemberStates(t *testing.T) {
 		want string
 	}{
 		{"all well", 1, []bootstrap.ListEntry{near(1, "a"), near(2, "b"), near(3, "c")}, "a leads yes, b runs yes, c runs yes"},
-		{"one away", 1, []bootstrap.ListEntry{near(1, "a"), silent, near(3, "c")}, "a leads no: b is missing, b silent yes, c runs no: b is missing"},
-		{"one away, and a copy", 1, []bootstrap.ListEntry{near(1, "a"), silent, near(3, "c"), copied},
+		{"one away", 1, []bootstrap.ListEntry{near(1, "a"), unreachable, near(3, "c")}, "a leads no: b is missing, b silent yes, c runs no: b is missing"},
+		{"one away, and a copy", 1, []bootstrap.ListEntry{near(1, "a"), unreachable, near(3, "c"), learner},
 			"a leads no: b is missing, b silent; d takes its place in 8m yes, c runs no: b is missing, d up to date yes"},
-		{"one that comes", 1, []bootstrap.ListEntry{near(1, "a"), copies}, "a leads no: it is the only voter, d copies the data yes"},
+		{"one that comes", 1, []bootstrap.ListEntry{near(1, "a"), catchingUp}, "a leads no: it is the only voter, d copies the data yes"},
 		{"two voters", 1, []bootstrap.ListEntry{near(1, "a"), near(2, "b")},
 			"a leads no: the others have no quorum without it, b runs no: the others have no quorum without it"},
 		{"a leader that tells nothing", 0, []bootstrap.ListEntry{{ID: 1, Node: "a"}, {ID: 2, Node: "b"}, {ID: 3, Node: "c"}},

@@ -14,7 +14,7 @@ import (
 func TestOutages(t *testing.T) {
 	stopped := func(_ int, n *bootstrap.NodeStatus) { n.Answer.Runs = 0 }
 	leaderless := func(_ int, n *bootstrap.NodeStatus) { n.Leaderless, n.Answer.Applied = true, 7 }
-	still := func(_ int, n *bootstrap.NodeStatus) { n.Answer.Applied = 7 }
+	stalled := func(_ int, n *bootstrap.NodeStatus) { n.Answer.Applied = 7 }
 	for _, tt := range []struct {
 		name    string
 		learner bool
@@ -29,9 +29,9 @@ func TestOutages(t *testing.T) {
 		{"a copy has no member", true, 2, stopped, "learner-no-member: no member is running on 1 of 1 standby machines: b", false},
 		{"raft does not reach a voter", false, 3, leaderless, "voter-cut-off: replication does not reach 1 of 3 machines: b", false},
 		{"raft does not reach a copy", true, 3, leaderless, "learner-cut-off: replication does not reach 1 of 1 standby machines: b", false},
-		{"a voter gets only heartbeats", false, 3, still, "voter-stalled: replication is stalled on 1 of 3 machines: b", false},
-		{"a copy gets only heartbeats", true, 3, still, "learner-stalled: replication is stalled on 1 of 1 standby machines: b", false},
-		{"it was asked just before a write", false, 2, still, "", true},
+		{"a voter gets only heartbeats", false, 3, stalled, "voter-stalled: replication is stalled on 1 of 3 machines: b", false},
+		{"a copy gets only heartbeats", true, 3, stalled, "learner-stalled: replication is stalled on 1 of 1 standby machines: b", false},
+		{"it was asked just before a write", false, 2, stalled, "", true},
 		{"it lags, and moves", false, 9, func(round int, n *bootstrap.NodeStatus) { n.Answer.Applied = uint64(1 + round) }, "", true},
 		{"nobody writes", false, 9, func(int, *bootstrap.NodeStatus) {}, "", true},
 		{"a new member gets its first copy", true, 9, func(_ int, n *bootstrap.NodeStatus) { n.Answer.Applied = 0 }, "", false},

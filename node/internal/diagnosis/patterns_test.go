@@ -22,7 +22,7 @@ func TestCrashLoop(t *testing.T) {
 		's': {closed},
 	}
 	for _, tt := range []struct {
-		lives       string // how each has ended
+		exits       string // how each has ended
 		each, shown time.Duration
 	}{
 		{"kkkk", 8 * time.Second, 30 * time.Second},
@@ -38,7 +38,7 @@ func TestCrashLoop(t *testing.T) {
 	} {
 		now := time.Now()
 		var journal []events.Event
-		for _, end := range tt.lives {
+		for _, end := range tt.exits {
 			journal = append(journal, events.Event{Type: "started", Time: now})
 			now = now.Add(tt.each)
 			for _, e := range ends[end] {
@@ -51,7 +51,7 @@ func TestCrashLoop(t *testing.T) {
 			f.Now = f.Now.Add(time.Second)
 		}
 		if shown := f.Now.Sub(now); shown != tt.shown {
-			t.Errorf("%s, each %v: it is shown for %v, want %v", tt.lives, tt.each, shown, tt.shown)
+			t.Errorf("%s, each %v: it is shown for %v, want %v", tt.exits, tt.each, shown, tt.shown)
 		}
 	}
 }

@@ -22,29 +22,29 @@ import (
 // queried. The node "client" does not gossip, so no other node knows it.
 type site struct {
 	now     time.Time
-	boxes   map[string]*fakeNode
+	nodes   map[string]*fakeNode
 	fetches []string // "who>whom"
 }
 
 type fakeNode struct {
 	Exchange
-	problems         []problem.Problem
-	hung             []observe.Hang
-	old, off, walled bool // it runs an older version; it is dead; its RPC port is closed
+	problems             []problem.Problem
+	hung                 []observe.Hang
+	old, off, firewalled bool // it runs an older version; it is dead; its RPC port is closed
 }
 
 var siteVoters = []string{"a", "b", "c"}
 
 func newSite(served ...string) *site {
-	s := &site{now: time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC), boxes: map[string]*fakeNode{}}
+	s := &site{now: time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC), nodes: map[string]*fakeNode{}}
 	for _, id := range slices.Concat(siteVoters, served, []string{"client"}) {
-		s.boxes[id] = &fakeNode{}
+		s.nodes[id] = &fakeNode{}
 	}
 	return s
 }
 
 func (s *site) facts(id string) Facts {
-	b, raft := s.boxes[id], uint64(slices.Index(siteVoters, id)+1)
+	b, raft := s.nodes[id], uint64(slices.Index(siteVoters, id)+1)
 	f := Facts{ID: id, Name: id, Now: s.now, Phase: Running, Client: id == "client", Urgent: b.problems, Hung: b.hung, PeerReports: b.PeerReports(),
 		Driver: &bootstrap.DriverStatus{Leader: 1, Asked: s.now}}
 	for i, v := range siteVoters {
@@ -54,22 +54,22 @@ func (s *site) facts(id string) Facts {
 			f.Member, f.List = embed.Status{ID: raft, Leader: 1}, append(f.List, embed.MemberInfo{ID: uint64(i + 1), Name: v})
 		}
 	}
-	for _, other := range slices.Sorted(maps.Keys(s.boxes)) {
-		o, runs := s.boxes[other], bootstrap.RaftID(slices.Index(siteVoters, other)+1)
+	for _, other := range slices.Sorted(maps.Keys(s.nodes)) {
+		o, runs := s.nodes[other], bootstrap.RaftID(slices.Index(siteVoters, other)+1)
 		if other == id || other == "client" || (f.Client && runs == 0) {
 			continue
 		}
-		page := o.LocalReport()
+		report := o.LocalReport()
 		if o.old {
-			page = Report{}
+			report = Report{}
 		}
 		n := bootstrap.NodeStatus{ID: other, Name: other, Gossip: !o.off, Unasked: other != "a" && (runs == 0 || raft == 0)}
 		if !n.Unasked && !o.off {
-			n.RPC, n.Answer = true, &bootstrap.Answer{Changes: true, Runs: runs, Leader: 1, Problems: page.Own.Digest, Relays: page.Relays}
+			n.RPC, n.Answer = true, &bootstrap.Answer{Changes: true, Runs: runs, Leader: 1, Problems: report.Own.Digest, Relays: report.Relays}
 		}
 		f.Driver.Nodes = append(f.Driver.Nodes, n)
 		if !f.Client {
-			f.Peers = append(f.Peers, gossip.Peer{ID: other, Alive: !o.off, Problems: ShortDigest(page.Own.Digest)})
+			f.Peers = append(f.Peers, gossip.Peer{ID: other, Alive: !o.off, Problems: ShortDigest(report.Own.Digest)})
 		}
 	}
 	return f
@@ -78,8 +78,8 @@ func (s *site) facts(id string) Facts {
 // advance runs the state loop of each machine once a second.
 func (s *site) advance(d time.Duration) {
 	for end := s.now.Add(d); s.now.Before(end); s.now = s.now.Add(time.Second) {
-		for _, id := range slices.Sorted(maps.Keys(s.boxes)) {
-			b, f := s.boxes[id], s.facts(id)
+		for _, id := range slices.Sorted(maps.Keys(s.nodes)) {
+			b, f := s.nodes[id], s.facts(id)
 			if b.old || b.off {
 				continue
 			}
@@ -87,11 +87,11 @@ func (s *site) advance(d time.Duration) {
 			b.Publish(f, status)
 			for _, source := range b.StartFetches(f.Sources(status.Members), s.now) {
 				s.fetches = append(s.fetches, id+">"+source.ID)
-				page, err := DecodeReport(s.boxes[source.ID].LocalReport().Encode(s.now), s.now)
-				if s.boxes[source.ID].walled {
+				report, err := DecodeReport(s.nodes[source.ID].LocalReport().Encode(s.now), s.now)
+				if s.nodes[source.ID].firewalled {
 					err = errors.New("refused")
 				}
-				b.FinishFetch(source, page, err, s.now)
+				b.FinishFetch(source, report, err, s.now)
 			}
 		}
 	}
@@ -129,7 +129,7 @@ func problemsWithCodes(codes ...string) (ps []problem.Problem) {
 
 func TestEveryNodeShowsAllProblems(t *testing.T) {
 	s := newSite("s", "t")
-	s.boxes["b"].problems, s.boxes["s"].problems = problemsWithCodes("space-low"), problemsWithCodes("clock-wrong")
+	s.nodes["b"].problems, s.nodes["s"].problems = problemsWithCodes("space-low"), problemsWithCodes("clock-wrong")
 	s.advance(10 * time.Second)
 	both := "b:space-low s:clock-wrong"
 	s.expect(t, "with problems", map[string]string{"a": both, "c": both, "t": both, "b": "s:clock-wrong", "s": "b:space-low", "client": "b:space-low"})
@@ -141,7 +141,7 @@ func TestEveryNodeShowsAllProblems(t *testing.T) {
 			t.Errorf("%s opens a connection to %s", who, whom)
 		}
 	}
-	s.boxes["b"].problems, s.boxes["s"].problems = nil, nil
+	s.nodes["b"].problems, s.nodes["s"].problems = nil, nil
 	s.advance(3 * time.Second)
 	s.expect(t, "once they are solved", map[string]string{"a": "", "c": "", "t": "", "client": ""})
 }
@@ -150,14 +150,14 @@ func TestEveryNodeShowsAllProblems(t *testing.T) {
 func TestIdleSiteFetchesNothing(t *testing.T) {
 	s := newSite("s")
 	s.advance(time.Minute)
-	s.boxes["b"].problems = problemsWithCodes("no-quorum") // an election
+	s.nodes["b"].problems = problemsWithCodes("no-quorum") // an election
 	s.advance(2 * time.Second)
-	s.boxes["b"].problems = nil
+	s.nodes["b"].problems = nil
 	s.advance(time.Minute)
 	if len(s.fetches) > 0 {
 		t.Errorf("while all is well: %v", s.fetches)
 	}
-	s.boxes["b"].problems = problemsWithCodes("space-low")
+	s.nodes["b"].problems = problemsWithCodes("space-low")
 	s.advance(10 * time.Second)
 	s.fetches = nil
 	s.advance(5 * time.Minute)
@@ -165,7 +165,7 @@ func TestIdleSiteFetchesNothing(t *testing.T) {
 		t.Errorf("while a problem stays the same: %v", s.fetches)
 	}
 	for i := range 60 {
-		s.boxes["b"].problems[0].Why = fmt.Sprint(i, " MiB are free")
+		s.nodes["b"].problems[0].Why = fmt.Sprint(i, " MiB are free")
 		s.advance(time.Second)
 	}
 	if n := strings.Count(fmt.Sprint(s.fetches), "a>b"); n != int(time.Minute/republishInterval) {
@@ -175,21 +175,21 @@ func TestIdleSiteFetchesNothing(t *testing.T) {
 
 func TestProblemsNotKnown(t *testing.T) {
 	s := newSite("s", "t")
-	s.boxes["b"].old, s.boxes["s"].old = true, true
+	s.nodes["b"].old, s.nodes["s"].old = true, true
 	s.advance(10 * time.Second)
 	s.expect(t, "with older versions", map[string]string{"a": "b? s?", "c": "b? s?", "t": "b? s?", "client": "b?"})
 
 	s = newSite("s", "t")
-	s.boxes["s"].problems, s.boxes["s"].walled = problemsWithCodes("unserved"), true
+	s.nodes["s"].problems, s.nodes["s"].firewalled = problemsWithCodes("unserved"), true
 	s.advance(time.Minute)
 	s.expect(t, "behind a closed port", map[string]string{"a": "s:problems-unread", "t": "s:problems-unread"})
 	if n := strings.Count(fmt.Sprint(s.fetches), "a>s"); n > int(time.Minute/fetchRetryDelay) {
 		t.Errorf("it is asked %d times in a minute", n)
 	}
-	s.boxes["s"].walled = false
+	s.nodes["s"].firewalled = false
 	s.advance(fetchRetryDelay + 2*time.Second)
 	s.expect(t, "once it is open", map[string]string{"a": "s:unserved", "t": "s:unserved"})
-	s.boxes["s"].off = true
+	s.nodes["s"].off = true
 	s.advance(2 * time.Second)
 	s.expect(t, "once it is dead", map[string]string{"a": "", "t": ""})
 }
@@ -202,11 +202,11 @@ func TestSiteIsBounded(t *testing.T) {
 	s := newSite(served...)
 	long := strings.Repeat("\x1b[2J€", 1000)
 	for _, id := range append(served, "c") {
-		s.boxes[id].problems = slices.Repeat([]problem.Problem{{Code: long, What: long, Why: long, Do: long}}, maxProblems+3)
+		s.nodes[id].problems = slices.Repeat([]problem.Problem{{Code: long, What: long, Why: long, Do: long}}, maxProblems+3)
 	}
 	s.advance(6 * time.Second)
-	if n := len(s.boxes["a"].LocalReport().Encode(s.now)); n > 300<<10 || len(s.boxes["a"].PeerReports()) != maxSummaries {
-		t.Errorf("the leader has read %d pages, and its own has %d bytes", len(s.boxes["a"].PeerReports()), n)
+	if n := len(s.nodes["a"].LocalReport().Encode(s.now)); n > 300<<10 || len(s.nodes["a"].PeerReports()) != maxSummaries {
+		t.Errorf("the leader has read %d pages, and its own has %d bytes", len(s.nodes["a"].PeerReports()), n)
 	}
 	for _, m := range s.facts("b").Status().Others {
 		if (m.ID != "a" && len(m.Problems) == 0) || (m.ID == "c" && (len(m.Problems) != maxProblems || m.More != 3)) {
@@ -214,10 +214,10 @@ func TestSiteIsBounded(t *testing.T) {
 		}
 	}
 
-	sheet := Summary{Problems: s.boxes["c"].problems, Hung: slices.Repeat([]observe.Hang{{Name: long}}, 20)}
-	sent, _ := json.Marshal(Report{Format: 2, Own: sheet, Others: slices.Repeat([]Summary{{}}, 100)})
-	page, err := DecodeReport(sent, s.now)
-	if text := fmt.Sprint(page); err != nil || len(text) > 24<<10 || strings.Contains(text, "\x1b") || len(page.Others) != maxSummaries {
+	summary := Summary{Problems: s.nodes["c"].problems, Hung: slices.Repeat([]observe.Hang{{Name: long}}, 20)}
+	sent, _ := json.Marshal(Report{Format: 2, Own: summary, Others: slices.Repeat([]Summary{{}}, 100)})
+	report, err := DecodeReport(sent, s.now)
+	if text := fmt.Sprint(report); err != nil || len(text) > 24<<10 || strings.Contains(text, "\x1b") || len(report.Others) != maxSummaries {
 		t.Errorf("of a sender that keeps no bounds, %d bytes are kept: %v", len(text), err)
 	}
 }
@@ -228,8 +228,8 @@ func TestReportFormat(t *testing.T) {
 		`"others":[{"id":"b","digest":"12","problems":[{"code":"c","what":"w","why":"y","do":"d"}],` +
 		`"more":1,"hung":[{"kind":"queue","name":"jobs","owner":"b:7","count":2,"age_ns":%d}]}]}`
 	now := time.Now()
-	page, err := DecodeReport(fmt.Appendf(nil, sent, time.Minute), now)
-	if got := string(page.Encode(now.Add(time.Second))); err != nil || got != fmt.Sprintf(sent, 61*time.Second) {
+	report, err := DecodeReport(fmt.Appendf(nil, sent, time.Minute), now)
+	if got := string(report.Encode(now.Add(time.Second))); err != nil || got != fmt.Sprintf(sent, 61*time.Second) {
 		t.Errorf("%s, %v", got, err)
 	}
 	if _, err := DecodeReport([]byte("{}"), now); !errors.Is(err, errInvalidReport) {
@@ -245,7 +245,7 @@ func TestSafeToStopCountsWorkingMembers(t *testing.T) {
 		"clock-wrong": "a leads: , b runs: , c runs: ",
 	} {
 		s := newSite()
-		s.boxes["b"].problems = problemsWithCodes(code)
+		s.nodes["b"].problems = problemsWithCodes(code)
 		s.advance(10 * time.Second)
 		for _, id := range []string{"a", "b", "client"} {
 			f := s.facts(id)

@@ -22,10 +22,10 @@ func TestDiagnose(t *testing.T) {
 	good := Facts{Phase: Running, Running: true, Now: now,
 		Member: embed.Status{ID: 1, Leader: 1, FreeBytes: 1 << 30, Quota: 512 << 20}}
 	for _, tt := range []struct {
-		name     string
-		change   func(*Facts)
-		code     string // "" = none
-		why, say string
+		name    string
+		change  func(*Facts)
+		code    string // "" = none
+		why, do string
 	}{
 		{"all well", func(*Facts) {}, "", "", ""},
 		{"starting without a leader", func(f *Facts) {
@@ -135,8 +135,8 @@ func TestDiagnose(t *testing.T) {
 			if len(ps) != 1 || ps[0].Code != tt.code {
 				t.Fatalf("problems = %+v, want %s", ps, tt.code)
 			}
-			if !strings.Contains(ps[0].Why, tt.why) || !strings.Contains(ps[0].Do, tt.say) {
-				t.Errorf("problem = %+v, want why %q and do %q", ps[0], tt.why, tt.say)
+			if !strings.Contains(ps[0].Why, tt.why) || !strings.Contains(ps[0].Do, tt.do) {
+				t.Errorf("problem = %+v, want why %q and do %q", ps[0], tt.why, tt.do)
 			}
 		})
 	}

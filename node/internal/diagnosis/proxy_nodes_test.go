@@ -62,7 +62,7 @@ func TestUnreachableOnProxyNode(t *testing.T) {
 
 func TestServedMissing(t *testing.T) {
 	served := gossip.Peer{ID: "e", Name: "box5", Phase: bootstrap.Served, Alive: true}
-	but := func(change func(*gossip.Peer)) []gossip.Peer {
+	modified := func(change func(*gossip.Peer)) []gossip.Peer {
 		p := served
 		change(&p)
 		return []gossip.Peer{p}
@@ -72,13 +72,13 @@ func TestServedMissing(t *testing.T) {
 		after  time.Duration
 		missed bool
 	}{
-		"runs":                   {but(func(*gossip.Peer) {}), time.Minute, false},
-		"restarts":               {but(func(p *gossip.Peer) { p.Alive = false }), time.Second, false},
-		"died":                   {but(func(p *gossip.Peer) { p.Alive = false }), time.Minute, true},
-		"died long ago":          {but(func(p *gossip.Peer) { p.Alive = false }), 2 * missingProxyTTL, false},
-		"was stopped":            {but(func(p *gossip.Peer) { p.Alive, p.Goodbye = false, true }), time.Minute, false},
-		"has left":               {but(func(p *gossip.Peer) { p.Phase = "left" }), time.Minute, false},
-		"was reset":              {but(func(p *gossip.Peer) { p.ID = "f" }), time.Minute, false},
+		"runs":                   {modified(func(*gossip.Peer) {}), time.Minute, false},
+		"restarts":               {modified(func(p *gossip.Peer) { p.Alive = false }), time.Second, false},
+		"died":                   {modified(func(p *gossip.Peer) { p.Alive = false }), time.Minute, true},
+		"died long ago":          {modified(func(p *gossip.Peer) { p.Alive = false }), 2 * missingProxyTTL, false},
+		"was stopped":            {modified(func(p *gossip.Peer) { p.Alive, p.Goodbye = false, true }), time.Minute, false},
+		"has left":               {modified(func(p *gossip.Peer) { p.Phase = "left" }), time.Minute, false},
+		"was reset":              {modified(func(p *gossip.Peer) { p.ID = "f" }), time.Minute, false},
 		"the members have moved": {nil, time.Minute, true},
 	} {
 		var s ProxyTracker

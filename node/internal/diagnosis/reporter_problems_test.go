@@ -17,7 +17,7 @@ import (
 func reportRounds(t *testing.T, all ...string) string {
 	r := &Reporter{Events: events.NewLog(), Log: slog.New(slog.DiscardHandler)}
 	r.Reset()
-	var told []string
+	var reported []string
 	var last string
 	for _, round := range all {
 		f, now := Facts{Running: true}, Status{
@@ -51,9 +51,9 @@ func reportRounds(t *testing.T, all ...string) string {
 				text += "-" + e.Name
 			}
 		}
-		told = append(told, text)
+		reported = append(reported, text)
 	}
-	return strings.Join(told, "|")
+	return strings.Join(reported, "|")
 }
 
 func TestNewCausesAreReported(t *testing.T) {
@@ -90,15 +90,15 @@ func TestSolvedOnlyWhenGone(t *testing.T) {
 // A command that fails with a different message each time does not flood the log.
 func TestCausesAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, told := openProblem{}, 0
+		o, reported := openProblem{}, 0
 		for i := range 100 {
 			time.Sleep(causeInterval / 50)
 			if o.admitCause(problem.Problem{Why: fmt.Sprint("request r", i)}) {
-				told++
+				reported++
 			}
 		}
-		if told != causeBurst+1 {
-			t.Errorf("%d were told", told)
+		if reported != causeBurst+1 {
+			t.Errorf("%d were told", reported)
 		}
 	})
 }

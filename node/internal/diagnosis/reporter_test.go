@@ -19,7 +19,7 @@ func TestQuorumLossIsDebounced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Reporter
 		var leaderless Stopwatch
-		told := func(quorum bool, codes ...string) []string {
+		reported := func(quorum bool, codes ...string) []string {
 			now := Status{Quorum: quorum}
 			for _, c := range codes {
 				now.Problems = append(now.Problems, problem.Problem{Code: c})
@@ -50,7 +50,7 @@ func TestQuorumLossIsDebounced(t *testing.T) {
 			{"still none", absentGrace, false, []string{"no-quorum"}, []string{"no-quorum"}},
 		} {
 			time.Sleep(step.after)
-			if got := told(step.quorum, step.codes...); !slices.Equal(got, step.want) {
+			if got := reported(step.quorum, step.codes...); !slices.Equal(got, step.want) {
 				t.Errorf("%s: %v, want %v", step.what, got, step.want)
 			}
 		}
@@ -65,11 +65,11 @@ func TestTransientProblems(t *testing.T) {
 	f := Facts{Phase: Waiting, Driver: &bootstrap.DriverStatus{Problems: []problem.Problem{waits}}}
 	s := debouncer{}
 	for _, tt := range []struct {
-		at    time.Duration
-		phase Phase
-		ps    []problem.Problem
-		told  int
-		begun int
+		at       time.Duration
+		phase    Phase
+		ps       []problem.Problem
+		reported int
+		begun    int
 	}{
 		{0, Waiting, []problem.Problem{waits, full}, 1, 1},
 		{transientGrace - 1, Waiting, []problem.Problem{waits}, 0, 0},
@@ -79,8 +79,8 @@ func TestTransientProblems(t *testing.T) {
 		{transientGrace + 3, Blocked, []problem.Problem{waits}, 1, 0}, // nothing continues automatically
 	} {
 		f.Phase = tt.phase
-		if told, begun := s.filter(tt.ps, f.isTransient, start.Add(tt.at)); len(told) != tt.told || len(begun) != tt.begun {
-			t.Errorf("after %v: told %v, begun %v", tt.at, told, begun)
+		if reported, begun := s.filter(tt.ps, f.isTransient, start.Add(tt.at)); len(reported) != tt.reported || len(begun) != tt.begun {
+			t.Errorf("after %v: told %v, begun %v", tt.at, reported, begun)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 func TestHungCallbackIsAProblem(t *testing.T) {
 	s := newSite("s")
-	s.boxes["b"].hung = []observe.Hang{{Kind: "queue", Name: "jobs", Owner: "b:7", Count: 2, Age: 65 * time.Second}}
+	s.nodes["b"].hung = []observe.Hang{{Kind: "queue", Name: "jobs", Owner: "b:7", Count: 2, Age: 65 * time.Second}}
 	own := s.facts("b").Status().Problems
 	if len(own) != 1 || own[0].Code != "callback-hung" ||
 		!strings.Contains(own[0].What, `queue "jobs" hangs: it is still running 1m5s after`) || !strings.Contains(own[0].Do, "b:7") {

@@ -39,10 +39,10 @@ func TestLatencyHysteresis(t *testing.T) {
 }
 
 // fallbackDuration returns how long a fallback lasts, if the node polls twice a second with constant results.
-func fallbackDuration(j *Policy, now *time.Time, s Symptoms, others RemoteHealth, r Latencies) time.Duration {
+func fallbackDuration(p *Policy, now *time.Time, s Symptoms, others RemoteHealth, r Latencies) time.Duration {
 	const never = time.Hour
 	for began := *now; ; *now = now.Add(500 * ms) {
-		if j.ShouldSwitchBack(s, others, func() Latencies { return r }, *now) || now.Sub(began) == never {
+		if p.ShouldSwitchBack(s, others, func() Latencies { return r }, *now) || now.Sub(began) == never {
 			return now.Sub(began)
 		}
 	}
@@ -68,10 +68,10 @@ func TestShouldSwitchBack(t *testing.T) {
 		"is still full":                 {DiskFull, Symptoms{DiskLow: time.Minute}, RemoteHealthy, fast, time.Hour},
 		"has space":                     {DiskFull, Symptoms{}, RemoteHealthy, fast, time.Second},
 	} {
-		var j Policy
+		var p Policy
 		now := time.Now()
-		j.RecordFallback(tt.left, now)
-		if got := fallbackDuration(&j, &now, tt.signs, tt.others, tt.race); got != tt.want {
+		p.RecordFallback(tt.left, now)
+		if got := fallbackDuration(&p, &now, tt.signs, tt.others, tt.race); got != tt.want {
 			t.Errorf("%s: it serves again after %v, want %v", name, got, tt.want)
 		}
 	}
@@ -79,75 +79,75 @@ func TestShouldSwitchBack(t *testing.T) {
 
 // A slow disk looks fast while nobody writes, so the node must switch back less and less often.
 func TestHoldDownGrows(t *testing.T) {
-	var j Policy
-	var stays []time.Duration
+	var p Policy
+	var durations []time.Duration
 	now := time.Now()
 	for i := range 8 {
 		if i == 7 {
 			now = now.Add(time.Hour)
 		}
-		j.RecordFallback(Slow, now)
-		stays = append(stays, fallbackDuration(&j, &now, Symptoms{}, RemoteHealthy, Latencies{})/time.Second)
+		p.RecordFallback(Slow, now)
+		durations = append(durations, fallbackDuration(&p, &now, Symptoms{}, RemoteHealthy, Latencies{})/time.Second)
 	}
-	if want := []time.Duration{11, 21, 41, 81, 161, 301, 301, 11}; !slices.Equal(stays, want) {
-		t.Errorf("it stays away for %d seconds, want %d", stays, want)
+	if want := []time.Duration{11, 21, 41, 81, 161, 301, 301, 11}; !slices.Equal(durations, want) {
+		t.Errorf("it stays away for %d seconds, want %d", durations, want)
 	}
 }
 
 // If all members are slow, the tries do not add to their load.
 func TestBackoffWhenAllAreSlow(t *testing.T) {
-	var j Policy
+	var p Policy
 	tries, now := 0, time.Now()
 	for range 120 {
 		now = now.Add(500 * ms)
-		if j.Evaluate(Symptoms{PendingRead: time.Second}, now) != None {
-			j.BackOff(now)
+		if p.Evaluate(Symptoms{PendingRead: time.Second}, now) != None {
+			p.BackOff(now)
 			tries++
 		}
 	}
 	if tries > 17 {
 		t.Errorf("%d tries in a minute", tries)
 	}
-	j.BackOff(now)
-	if j.Evaluate(Symptoms{PendingRead: time.Second, Leader: 1}, now) != Slow {
+	p.BackOff(now)
+	if p.Evaluate(Symptoms{PendingRead: time.Second, Leader: 1}, now) != Slow {
 		t.Error("a slow member that has handed on waits before it tries the others")
 	}
 }
 
 // A flapping link interrupts each hold-down. The node must not avoid its healthy member for minutes afterwards.
 func TestFlappingLink(t *testing.T) {
-	var j Policy
+	var p Policy
 	now := time.Now()
 	fast := func() Latencies { return Latencies{ms, ms} }
 	for range 6 {
-		j.RecordFallback(Slow, now)
+		p.RecordFallback(Slow, now)
 		now = now.Add(time.Second)
-		j.ShouldSwitchBack(Symptoms{}, RemoteDown, fast, now)
+		p.ShouldSwitchBack(Symptoms{}, RemoteDown, fast, now)
 	}
-	j.RecordFallback(Slow, now)
+	p.RecordFallback(Slow, now)
 	for range minFastProbes {
-		j.ShouldSwitchBack(Symptoms{}, RemoteHealthy, fast, now.Add(minHoldDown))
+		p.ShouldSwitchBack(Symptoms{}, RemoteHealthy, fast, now.Add(minHoldDown))
 	}
-	if j.Cause() != None {
-		t.Errorf("after %v the node still uses remote members, and will for %v", minHoldDown, j.holdDown)
+	if p.Cause() != None {
+		t.Errorf("after %v the node still uses remote members, and will for %v", minHoldDown, p.holdDown)
 	}
 }
 
 // A member is reported as slow only while it lags, however long the hold-down is.
 func TestSlownessEndsWithItsCause(t *testing.T) {
-	var j Policy
+	var p Policy
 	now := time.Now()
 	for range 6 { // it lags again after each stay
-		now = now.Add(j.holdDown)
-		j.RecordFallback(Slow, now)
+		now = now.Add(p.holdDown)
+		p.RecordFallback(Slow, now)
 	}
 	after := func(d time.Duration, r Latencies, want Cause) {
 		t.Helper()
 		for end := now.Add(d); now.Before(end); now = now.Add(500 * ms) {
-			j.ShouldSwitchBack(Symptoms{}, RemoteHealthy, func() Latencies { return r }, now)
+			p.ShouldSwitchBack(Symptoms{}, RemoteHealthy, func() Latencies { return r }, now)
 		}
-		if j.Cause() != want {
-			t.Errorf("after %v of %+v the cause is %d, want %d", d, r, j.Cause(), want)
+		if p.Cause() != want {
+			t.Errorf("after %v of %+v the cause is %d, want %d", d, r, p.Cause(), want)
 		}
 	}
 	after(20*time.Second, Latencies{ms, ms}, Recovered)

@@ -21,21 +21,21 @@ import (
 
 // fakeMembers are the members that a route reaches, in virtual time. Member i has raft ID i+1.
 type fakeMembers struct {
-	mu      sync.Mutex
-	members []fakeMember
-	told    []int // indexes of the members on the list
-	asked   int   // cluster RPC queries
-	dialed  int   // connections for etcd
-	shaken  int   // those of them with a handshake
+	mu         sync.Mutex
+	members    []fakeMember
+	listed     []int // indexes of the members on the list
+	queries    int   // cluster RPC queries
+	dialed     int   // connections for etcd
+	handshakes int   // those of them with a handshake
 }
 
 type fakeMember struct {
-	cluster uint64
-	leader  uint64 // in this member's view; without one it refuses etcd connections
-	hangs   bool
-	far     time.Duration // until the connection is accepted
-	busy    time.Duration // between the connection and the greeting
-	err     error
+	cluster     uint64
+	leader      uint64 // in this member's view; without one it refuses etcd connections
+	hangs       bool
+	acceptDelay time.Duration // until the connection is accepted
+	busy        time.Duration // between the connection and the greeting
+	err         error
 }
 
 func fakeAddr(i int) netip.AddrPort {
@@ -44,7 +44,7 @@ func fakeAddr(i int) netip.AddrPort {
 
 // newFakeRoute returns a route to three members of cluster 1, of which the first leads.
 func newFakeRoute() (*route, *fakeMembers) {
-	f := &fakeMembers{members: slices.Repeat([]fakeMember{{cluster: 1, leader: 1}}, 3), told: []int{0, 1, 2}}
+	f := &fakeMembers{members: slices.Repeat([]fakeMember{{cluster: 1, leader: 1}}, 3), listed: []int{0, 1, 2}}
 	return &route{self: "guest", client: f, list: f.list, log: slog.New(slog.DiscardHandler)}, f
 }
 
@@ -59,7 +59,7 @@ func (f *fakeMembers) at(addr netip.AddrPort) *fakeMember { return &f.members[ad
 func (f *fakeMembers) list() (l []env.MemberAddr) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, i := range f.told {
+	for _, i := range f.listed {
 		l = append(l, env.MemberAddr{Node: fmt.Sprint("n", i), RPC: fakeAddr(i), Raft: uint64(i + 1)})
 	}
 	return l
@@ -75,16 +75,16 @@ func (f *fakeMembers) reach(ctx context.Context, addr netip.AddrPort) (m fakeMem
 }
 
 func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error) {
-	var far, busy time.Duration
-	f.change(func() { f.dialed++; far, busy = f.at(addr).far, f.at(addr).busy })
-	wait.Sleep(ctx, far)
+	var acceptDelay, busy time.Duration
+	f.change(func() { f.dialed++; acceptDelay, busy = f.at(addr).acceptDelay, f.at(addr).busy })
+	wait.Sleep(ctx, acceptDelay)
 	if busy > 0 && accepted != nil {
 		accepted()
 	}
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	f.change(func() { f.shaken++ })
+	f.change(func() { f.handshakes++ })
 	wait.Sleep(ctx, busy)
 	m, err := f.reach(ctx, addr)
 	if err = cmp.Or(err, m.err); err != nil || m.leader == 0 {
@@ -95,7 +95,7 @@ func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort, accepted fu
 }
 
 func (f *fakeMembers) Ask(ctx context.Context, addr netip.AddrPort, _ bootstrap.Caller) (bootstrap.Answer, error) {
-	f.change(func() { f.asked++ })
+	f.change(func() { f.queries++ })
 	m, err := f.reach(ctx, addr)
 	return bootstrap.Answer{Runs: bootstrap.RaftID(addr.Addr().As4()[3] + 1), Leader: bootstrap.RaftID(m.leader), Advertise: bootstrap.Founder{RPC: addr}}, err
 }

@@ -20,10 +20,10 @@ func TestCompareLatencyReturnsEarly(t *testing.T) {
 		for own := 3 * ms; own < 1200*ms; own += 50 * ms {
 			for other := ms; other < 1200*ms; other += 50 * ms {
 				began := time.Now()
-				got, whole := compareLatency(t.Context(), read(own), read(other)),
+				got, want := compareLatency(t.Context(), read(own), read(other)),
 					fallback.Latencies{Local: min(own, fallback.ProbeTimeout), Remote: min(other, fallback.ProbeTimeout)}
-				if took := time.Since(began); got.LocalLags() != whole.LocalLags() || (other <= 250*ms && took > 500*ms) {
-					t.Errorf("%+v ends after %v as %+v", whole, took, got)
+				if took := time.Since(began); got.LocalLags() != want.LocalLags() || (other <= 250*ms && took > 500*ms) {
+					t.Errorf("%+v ends after %v as %+v", want, took, got)
 				}
 			}
 		}
