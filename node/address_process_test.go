@@ -18,7 +18,7 @@ func TestNewAddressWithoutRestart(t *testing.T) {
 	t.Parallel()
 	const setup = "ip link set lo up && ip link add e0 type veth peer name e1 && ip link set e0 up && ip link set e1 up && ip address add 10.98.7.1/24 dev e0"
 	if out, err := exec.Command("unshare", "-rn", "sh", "-c", setup).CombinedOutput(); err != nil {
-		t.Skipf("no network can be made: %v: %s", err, out)
+		t.Skipf("cannot create a network namespace: %v: %s", err, out)
 	}
 	cue := filepath.Join(t.TempDir(), "cue")
 	if err := syscall.Mkfifo(cue, 0o600); err != nil {

@@ -110,7 +110,7 @@ func TestAppPlain(t *testing.T) {
 		t.Errorf("listed as %+v", info)
 	}
 	if err := n.RevokeAppCertificates(ctx, "shop"); !errors.Is(err, node.ErrApp) {
-		t.Errorf("a revocation that shuts nobody out: %v", err)
+		t.Errorf("revocation on a port without certificates: %v", err)
 	}
 }
 
@@ -192,11 +192,11 @@ func TestAppsOfRestoredData(t *testing.T) {
 		}
 	}
 	awaitProblemText(t, first, "database-differs", "n2")
-	eventually(t, "the smaller database counts", first, quotaIs(512<<20))
+	eventually(t, "the smaller database size applies", first, quotaIs(512<<20))
 
 	second.Close()
 	cfgs[1].Database, cfgs[1].Apps[0].PasswordFile = 2<<30, ""
 	second = start(t, cfgs[1])
-	eventually(t, "the larger database counts", first, quotaIs(1<<30))
+	eventually(t, "the larger database size applies", first, quotaIs(1<<30))
 	awaitProblemText(t, second, "app-ports-differ", "n1")
 }

@@ -88,7 +88,7 @@ func TestAppCertificates(t *testing.T) {
 	<-watch
 	must(c.Put(ctx, "k", "v", clientv3.WithLease(must(c.KeepAliveOnce(ctx, must(c.Grant(ctx, 3600)).ID)).ID)))
 	if e := <-watch; len(e.Events) != 1 || string(e.Events[0].Kv.Key) != "k" {
-		t.Errorf("the watch tells %v, %v", e.Events, e.Err())
+		t.Errorf("the watch delivered %v, %v", e.Events, e.Err())
 	}
 	eventually(t, "the ports of both nodes are named", n, func() bool {
 		all := must(c.MemberList(ctx)).Members
@@ -124,7 +124,7 @@ func TestAppCertificates(t *testing.T) {
 	next := appPair(must(remote.AppCertificate(ctx, "traefik", node.AppCertificateOptions{For: time.Hour})))
 	must(get(urls[1]+"/version", next))
 	if left := time.Until(next.Leaf.NotAfter); left > time.Hour || left < 30*time.Minute {
-		t.Errorf("a certificate for an hour ends in %v", left)
+		t.Errorf("a certificate for an hour expires in %v", left)
 	}
 }
 

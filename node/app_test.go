@@ -163,7 +163,7 @@ func TestAppPort(t *testing.T) {
 	must(lines.ReadString('\n'))
 	must(c.Put(ctx, "x", "y"))
 	if line := must(lines.ReadString('\n')); !strings.Contains(line, `"key":"eA=="`) {
-		t.Errorf("the watch in JSON tells %s", line)
+		t.Errorf("the watch in JSON delivered %s", line)
 	}
 
 	if err := n.Close(); err != nil {
@@ -172,11 +172,11 @@ func TestAppPort(t *testing.T) {
 	n = start(t, cfg)
 	eventually(t, "the port is open again", n, func() bool { return !blocked() })
 	if got := must(c.Get(ctx, "k")); got.Count != 1 {
-		t.Error("the application's lease has ended with the node")
+		t.Error("the application's lease did not survive the restart")
 	}
 	must(c.Put(ctx, "k", "after"))
 	if e := <-watch; len(e.Events) != 1 || string(e.Events[0].Kv.Value) != "after" {
-		t.Errorf("the watch tells %v, %v", e.Events, e.Err())
+		t.Errorf("the watch delivered %v, %v", e.Events, e.Err())
 	}
 }
 

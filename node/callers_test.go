@@ -56,7 +56,7 @@ func (c *caller) until(event string) (l callerLine) {
 			}
 		}
 	}
-	c.t.Fatalf("the answer ended without %s: %+v, %v", event, l, c.in.Err())
+	c.t.Fatalf("the response ended without %s: %+v, %v", event, l, c.in.Err())
 	return l
 }
 

@@ -33,11 +33,7 @@ func newLoopback() string {
 
 func newTestNode(t *testing.T, name string) *testNode {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "box") // t.TempDir is too long for a socket
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := testenv.ShortDir(t)
 	b := &testNode{
 		cfg:  Config{Name: name, DataDir: dir, TTL: time.Minute, EtcdConfig: func(c *embed.EtcdConfig) { c.UnsafeNoFsync = true }},
 		hook: &testhook.Hook{PairedListen: newLoopback(), PairedPort: pairedPort},
@@ -94,7 +90,7 @@ func (tn *testNode) await(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	for ctx := longContext(t); !cond(); time.Sleep(10 * time.Millisecond) {
 		if ctx.Err() != nil {
-			t.Fatalf("%s waits in vain for %s: %+v", tn.cfg.Name, what, tn.Status())
+			t.Fatalf("%s timed out waiting for %s: %+v", tn.cfg.Name, what, tn.Status())
 		}
 	}
 }

@@ -42,7 +42,7 @@ func TestEventsOfTheSocket(t *testing.T) {
 		}
 	}
 	if strings.Join(got, " ") != "lock_acquired lock_released" {
-		t.Errorf("the node tells %v", got)
+		t.Errorf("the node reported %v", got)
 	}
 
 	// Clients cannot forge other event types.

@@ -25,7 +25,7 @@ func TestClient(t *testing.T) {
 	ctx := testContext(t, 3*time.Minute)
 	cfgs := clusterConfigs(t, 3)
 	job := start(t, clientOf(cfgs[0])) // before there is a cluster
-	eventually(t, "it says that nobody answers", job, func() bool {
+	eventually(t, "it reports that no member is reachable", job, func() bool {
 		ps := job.Status().Problems
 		return len(ps) == 1 && ps[0].Code == "client-alone"
 	})
@@ -37,13 +37,13 @@ func TestClient(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it is in order", job, func() bool {
+	eventually(t, "it is healthy", job, func() bool {
 		s := job.Status()
 		return s.Health().Well && members[s.ServedBy] != nil && len(s.Members) == 4
 	})
 	for _, err := range []error{job.Leave(ctx), job.Join(ctx), job.GiveUpData(ctx)} {
 		if !errors.Is(err, node.ErrMembers) || !strings.Contains(err.Error(), "is a client") {
-			t.Errorf("got %v, want that a client cannot do that", err)
+			t.Errorf("got %v, want a refusal because it is a client", err)
 		}
 	}
 
@@ -53,7 +53,7 @@ func TestClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := job.Mutex("other").Lock(ctx); err != nil || !held.Valid() {
-		t.Fatalf("after the end of the member that served it: %v; the first lock is valid: %v", err, held.Valid())
+		t.Fatalf("after its upstream stopped: %v; the first lock is valid: %v", err, held.Valid())
 	}
 	var other *node.Node
 	for _, other = range members {

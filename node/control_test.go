@@ -320,7 +320,7 @@ func TestControlHTTP(t *testing.T) {
 	lines := bufio.NewScanner(request(t, n, "GET", "/v1/events?follow=false").Body)
 	for _, prefix := range []string{"id: ", "event: started", `data: {"id":`} {
 		if !lines.Scan() || !strings.HasPrefix(lines.Text(), prefix) {
-			t.Errorf("event stream says %q, want %q", lines.Text(), prefix)
+			t.Errorf("event stream reports %q, want %q", lines.Text(), prefix)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func TestWipedDisks(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	id := c.Node(0).Status().Etcd.ClusterID
-	eventually(t, "it has noted that it is a member", c.Node(0), func() bool { // before, losing the other disks is a new installation
+	eventually(t, "it has persisted its membership", c.Node(0), func() bool { // before, losing the other disks is a new installation
 		return c.Node(0).Status().Phase == node.Running
 	})
 	c.Kill(1, 2)
@@ -118,7 +118,7 @@ func TestCopiedDisk(t *testing.T) {
 	awaitRemoteStatus(t, "the copy has started", copied, func(s node.Status) bool { return s.Phase != node.Starting })
 	original, stopOriginal := startProcess(t, c)
 	shown := func(r node.Remote) (end string) {
-		awaitRemoteStatus(t, "it is blocked, and shows where its log ends", r, func(s node.Status) bool {
+		awaitRemoteStatus(t, "it is blocked, and shows its last WAL entry", r, func(s node.Status) bool {
 			if !blockedBy("id-twice", "disk-copied", "disk-old")(s) {
 				return false
 			}
@@ -239,11 +239,11 @@ func TestForeignClusters(t *testing.T) {
 	if err := b.GiveUpData(ctx); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it keeps a copy of the other's data", b, func() bool {
+	eventually(t, "it is a learner in the other cluster", b, func() bool {
 		s := b.Status()
 		return s.Etcd.ClusterID == ids[0] && roles(b)["n2"] == "learner"
 	})
 	if kept, _ := filepath.Glob(filepath.Join(cfgs[1].DataDir, "kept-*")); len(kept) != 1 {
-		t.Errorf("kept of its own: %q", kept)
+		t.Errorf("retained directories: %q", kept)
 	}
 }

@@ -123,7 +123,7 @@ func TestPrefixOnSharedClientIsReported(t *testing.T) {
 		})
 	}
 	c.Close(ctx)
-	b.await(t, "the end of the problem", func() bool { return !reported() })
+	b.await(t, "the problem to clear", func() bool { return !reported() })
 }
 
 type refusingCodec struct{}

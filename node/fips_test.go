@@ -26,9 +26,9 @@ func TestFIPSOnly(t *testing.T) {
 	_, err := node.Start(t.Context(), node.Config{DataDir: dir})
 	var p *node.Error
 	if !errors.Is(err, node.ErrConfig) || !errors.As(err, &p) || !strings.Contains(p.Do, "GODEBUG=fips140=on") {
-		t.Errorf("got %v, want the setting that is in the way", err)
+		t.Errorf("got %v, want advice about GODEBUG", err)
 	}
 	if _, err := os.Stat(dir); err == nil {
-		t.Error("something was made")
+		t.Error("the data directory was created")
 	}
 }

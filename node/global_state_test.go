@@ -111,7 +111,7 @@ func TestNoSignalHandlers(t *testing.T) {
 			t.Cleanup(func() { cmd.Process.Kill() })
 			line := make([]byte, 7)
 			if _, err := out.Read(line); err != nil || string(line) != "holding" {
-				t.Fatalf("child said %q, %v", line, err)
+				t.Fatalf("child printed %q, %v", line, err)
 			}
 			if err := cmd.Process.Signal(sig); err != nil {
 				t.Fatal(err)

@@ -24,7 +24,7 @@ func TestGuard(t *testing.T) {
 	g := node.NewGuard(third.DataDir)
 	defer g.Close()
 	if _, err := g.Take(); !errors.Is(err, node.ErrInUse) {
-		t.Fatalf("the process lives, and its locks can be taken: %v", err)
+		t.Fatalf("the process is running, and its locks can be taken: %v", err)
 	}
 	if err := g.Warm(testContext(t, 30*time.Second)); err != nil {
 		t.Error(err)
@@ -68,7 +68,7 @@ func TestGuardOfAClosedNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := node.NewGuard(dir).Take(); !errors.Is(err, node.ErrInUse) {
-		t.Errorf("this process lives, and Take says %v", err)
+		t.Errorf("this process is running, and Take returned %v", err)
 	}
 }
 

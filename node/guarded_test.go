@@ -22,13 +22,13 @@ func TestGuardGone(t *testing.T) {
 	ctx := testContext(t, time.Minute)
 	for delay := 2 * time.Second; !gone(); delay *= 2 {
 		if ctx.Err() != nil {
-			t.Fatal("the guard is gone, and nobody says so")
+			t.Fatal("the guard's exit is not reported")
 		}
 		g := node.NewGuard(dir)
 		g.Warm(ctx) // fails, because there are no other nodes
 		time.Sleep(delay)
 		if gone() {
-			t.Error("the guard lives")
+			t.Error("a running guard is reported as gone")
 		}
 		g.Close()
 		time.Sleep(delay)
@@ -36,6 +36,6 @@ func TestGuardGone(t *testing.T) {
 	never := start(t, node.Config{DataDir: filepath.Join(testenv.ShortDir(t), "data"), EtcdConfig: noFsync})
 	time.Sleep(2 * time.Second)
 	if ps := never.Status().Problems; slices.ContainsFunc(ps, func(p node.Problem) bool { return p.Code == "guard-gone" }) {
-		t.Errorf("nobody ever looked after it: %v", ps)
+		t.Errorf("a node that never had a guard reports: %v", ps)
 	}
 }

@@ -82,7 +82,7 @@ func TestHandler(t *testing.T) {
 	}
 	for lines := bufio.NewScanner(locks.Body); !strings.Contains(lines.Text(), `"name":"x"`); {
 		if !lines.Scan() {
-			t.Fatalf("the stream ended before its news: %v", lines.Err())
+			t.Fatalf("the stream ended before it showed the lock: %v", lines.Err())
 		}
 	}
 	if err := h.Release(ctx); err != nil {

@@ -114,7 +114,7 @@ func TestVoterOfPairIsRolledBack(t *testing.T) {
 	if _, err := n.Etcd().Put(ctx, "price", "new"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the copy has the new price", learner, func() bool { return priceOn(ctx, learner) == "new" })
+	eventually(t, "the learner has the new price", learner, func() bool { return priceOn(ctx, learner) == "new" })
 	c.Stop(voter)
 	copyDir(t, backup, etcd)
 	learner = c.Restart(1 - voter)

@@ -21,7 +21,7 @@ func TestHealthyAfterStop(t *testing.T) {
 		b := newTestNode(t, "b")
 		end(b)
 		if err := b.Healthy(t.Context()); !errors.Is(err, want) {
-			t.Errorf("Healthy says %v, want %v", err, want)
+			t.Errorf("Healthy returned %v, want %v", err, want)
 		}
 	}
 }

@@ -84,7 +84,7 @@ func TestInspect(t *testing.T) {
 		os.Remove(filepath.Join(cfg.DataDir, "state.copy")) // it would be used instead
 		_, serr := node.Start(t.Context(), cfg)
 		if in := node.Inspect(cfg); len(in.Problems) != 1 || in.Problems[0].Code != tt.code || serr == nil || serr.Error() != in.Problems[0].String() {
-			t.Errorf("%s: %+v, and Start says %v", tt.what, in, serr)
+			t.Errorf("%s: %+v, and Start returned %v", tt.what, in, serr)
 		}
 		if err := os.WriteFile(tt.path, was, 0o600); err != nil {
 			t.Fatal(err)

@@ -89,7 +89,7 @@ func awaitProblemText(t *testing.T, n *node.Node, code string, substrings ...str
 func eventually(t *testing.T, what string, n *node.Node, ok func() bool) {
 	t.Helper()
 	if !testenv.Poll(3*time.Minute, ok) {
-		t.Fatalf("not in time: %s\n%+v", what, n.Status())
+		t.Fatalf("timed out waiting until %s\n%+v", what, n.Status())
 	}
 }
 

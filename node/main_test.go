@@ -74,7 +74,7 @@ func startChild(t *testing.T, dir string) (kill func()) {
 	t.Cleanup(kill)
 	lines := bufio.NewScanner(out)
 	if !lines.Scan() || !strings.HasPrefix(lines.Text(), "holding") {
-		t.Fatalf("child said %q", lines.Text())
+		t.Fatalf("child printed %q", lines.Text())
 	}
 	return kill
 }

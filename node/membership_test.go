@@ -56,7 +56,7 @@ func TestWipedMachineComesBack(t *testing.T) {
 	if r, err := n.Etcd().Get(ctx, "k"); err != nil || len(r.Kvs) != 1 {
 		t.Errorf("it has %v, %v", r, err)
 	}
-	eventually(t, "it votes, and nobody is left of before", n, func() bool {
+	eventually(t, "it votes, and its former member is removed", n, func() bool {
 		r := roles(n)
 		return len(r) == 3 && r["n1"] == "voter" && r["n2"] == "voter" && r["n3"] == "voter"
 	})
@@ -73,7 +73,7 @@ func TestWipedMachineComesBack(t *testing.T) {
 		t.Errorf("a pause of 25 hours: %v", err)
 	}
 	if err := n.Pause(ctx, 0); err != nil || paused() {
-		t.Errorf("the pause goes on: %v", err)
+		t.Errorf("still paused: %v", err)
 	}
 
 	// Although it was never on a roster, it restarts from its data like any member.
@@ -96,22 +96,22 @@ func TestLateMachineBecomesLearner(t *testing.T) {
 	if err := n.Mutex("x").Do(ctx, func(context.Context, *recipes.Held) error { return nil }); err != nil {
 		t.Error("a lock in its process:", err)
 	}
-	eventually(t, "it has the copy", n, func() bool { return roles(n)["n4"] == "learner" })
+	eventually(t, "it is a learner", n, func() bool { return roles(n)["n4"] == "learner" })
 	lost := (c.Leader() + 1) % 3
 	rest := c.Node(c.Leader())
 	if err := rest.Remove(ctx, c.Config(lost).Name); !errors.Is(err, node.ErrMembers) {
 		t.Errorf("a node that runs was removed: %v", err)
 	}
 	c.Kill(lost)
-	eventually(t, "it is silent", rest, func() bool { return rest.Remove(ctx, c.Config(lost).Name) == nil })
-	eventually(t, "the copy votes in its place", n, func() bool {
+	eventually(t, "the unreachable voter is removed", rest, func() bool { return rest.Remove(ctx, c.Config(lost).Name) == nil })
+	eventually(t, "the learner is promoted", n, func() bool {
 		r := roles(n)
 		return len(r) == 3 && r["n4"] == "voter" && r[c.Config(lost).Name] == ""
 	})
 
 	// The removed node rejoins as a new member.
 	back := c.Restart(lost)
-	eventually(t, "it keeps the copy now", back, func() bool { return roles(back)[c.Config(lost).Name] == "learner" })
+	eventually(t, "it rejoins as the learner", back, func() bool { return roles(back)[c.Config(lost).Name] == "learner" })
 	if err := back.Ready(ctx); err != nil {
 		t.Error(err)
 	}
@@ -141,7 +141,7 @@ func TestLeaveAndJoin(t *testing.T) {
 	}()
 	<-leads
 	c.Add()
-	eventually(t, "the others answer, which takes a busy machine a while", n, func() bool {
+	eventually(t, "Leave reaches a quorum", n, func() bool {
 		err := n.Leave(ctx)
 		if err != nil && !errors.Is(err, node.ErrNoQuorum) {
 			t.Fatal("a machine that takes its place was started a moment ago:", err)
@@ -158,7 +158,7 @@ func TestLeaveAndJoin(t *testing.T) {
 	led, stop := context.WithTimeout(ctx, time.Minute)
 	defer stop()
 	if l, err := other.Election("vip").Campaign(led, ""); err != nil {
-		t.Errorf("another one leads only by the end of a TTL: %v", err)
+		t.Errorf("another one leads only after the TTL: %v", err)
 	} else if err := l.Release(ctx); err != nil {
 		t.Error(err)
 	}
@@ -186,7 +186,7 @@ func TestLostDataIsGivenUp(t *testing.T) {
 	c := nodetest.Cluster(t, 3)
 	ctx := testContext(t, 3*time.Minute)
 	i := c.Leader()
-	eventually(t, "it has noted that it is a member", c.Node(i), func() bool { return c.Node(i).Status().Phase == node.Running })
+	eventually(t, "it has persisted its membership", c.Node(i), func() bool { return c.Node(i).Status().Phase == node.Running })
 	c.Stop(i)
 	if err := os.Rename(filepath.Join(c.Config(i).DataDir, "etcd"), filepath.Join(t.TempDir(), "lost")); err != nil {
 		t.Fatal(err)
@@ -197,10 +197,10 @@ func TestLostDataIsGivenUp(t *testing.T) {
 	last := c.Node((i + 2) % 3)
 	eventually(t, "the last one knows that it is alone", last, func() bool { return !last.Status().Quorum })
 	if err := n.GiveUpData(shortContext(t)); !errors.Is(err, node.ErrMembers) {
-		t.Fatalf("given up while the others are no majority: %v", err)
+		t.Fatalf("given up while the others have no quorum: %v", err)
 	}
 	c.Restart(other)
-	eventually(t, "the others do without it", n, func() bool { return n.GiveUpData(ctx) == nil })
+	eventually(t, "GiveUpData succeeds", n, func() bool { return n.GiveUpData(ctx) == nil })
 	if err := n.Ready(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -231,14 +231,14 @@ func TestCorruptMemberIsReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := l.Etcd().Put(ctx, "k", "v"); !errors.Is(err, rpctypes.ErrCorrupt) {
-		t.Fatalf("a write beside damaged data: %v", err)
+		t.Fatalf("a write during a corruption alarm: %v", err)
 	}
 	c.Wipe(bad)
 	n := c.Restart(bad)
 	if err := n.Ready(ctx); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "writes go on", l, func() bool {
+	eventually(t, "writes resume", l, func() bool {
 		_, err := l.Etcd().Put(ctx, "k", "v")
 		return err == nil
 	})

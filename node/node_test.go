@@ -33,7 +33,7 @@ func TestEmptyConfigIsUsableAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := <-w; r.Err() != nil || string(r.Events[0].Kv.Value) != "v" {
-		t.Errorf("watch said %+v", r)
+		t.Errorf("watch delivered %+v", r)
 	}
 	if err := h.Release(ctx); err != nil {
 		t.Fatal(err)
@@ -192,7 +192,7 @@ func TestRaftPortTaken(t *testing.T) {
 	for again.Status().Members[0].PeerURL == old {
 		select {
 		case <-ctx.Done():
-			t.Fatalf("the member list still says %s", old)
+			t.Fatalf("the member list still reports %s", old)
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
@@ -238,7 +238,7 @@ func TestCloseBesideCallback(t *testing.T) {
 	}()
 	<-began
 	if err := n.Close(); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Close said %v", err)
+		t.Errorf("Close returned %v", err)
 	}
 	if _, err := os.Stat(n.DataDir()); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the temporary directory is still there: %v", err)
@@ -343,6 +343,6 @@ func TestCancelledStartLeavesNothing(t *testing.T) {
 		}
 	}
 	if left, err := os.ReadDir(tmp); err != nil || len(left) > 0 || cut == 0 {
-		t.Errorf("%d starts that were cut short left %v, %v", cut, left, err)
+		t.Errorf("%d cancelled starts left %v, %v", cut, left, err)
 	}
 }

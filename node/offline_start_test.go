@@ -29,7 +29,7 @@ func ownNetwork(t *testing.T, setup string) []string {
 	t.Helper()
 	under := []string{"unshare", "-rn", "sh", "-c", "ip link set lo up && " + setup + ` && exec "$0"`}
 	if out, err := exec.Command(under[0], append(under[1:], "true")...).CombinedOutput(); err != nil {
-		t.Skipf("no network can be made: %v: %s", err, out)
+		t.Skipf("cannot create a network namespace: %v: %s", err, out)
 	}
 	return under
 }
@@ -93,7 +93,7 @@ func TestProxyInTheEnvironment(t *testing.T) {
 		t.Run(tt.no, func(t *testing.T) {
 			t.Parallel()
 			r, _ := startProcess(t, unreachablePeersConfig(t, "HTTPS_PROXY=http://user:hunter2@proxy.corp:3128", "NO_PROXY="+tt.no))
-			awaitRemoteStatus(t, "it says what it thinks of the proxy", r, func(s node.Status) bool {
+			awaitRemoteStatus(t, "the proxy problem is as expected", r, func(s node.Status) bool {
 				i := slices.IndexFunc(s.Problems, func(p node.Problem) bool { return p.Code == "proxy" })
 				if i < 0 {
 					return tt.want == nil && len(s.Problems) > 0

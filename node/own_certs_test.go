@@ -104,7 +104,7 @@ func TestOwnCertificates(t *testing.T) {
 			t.Errorf("%s claims to have derived its certificates: %+v", s.Name, s.Certificates)
 		}
 		if end := s.Certificates.Ends; end == nil || !end.Equal(a.cert.NotAfter) { // the CA expires first
-			t.Errorf("%s says that its certificates end at %v, want %v", s.Name, end, a.cert.NotAfter)
+			t.Errorf("%s says that its certificates expire at %v, want %v", s.Name, end, a.cert.NotAfter)
 		}
 	}
 }
@@ -154,7 +154,7 @@ func TestUnusableOwnCertificates(t *testing.T) {
 				awaitProblemText(t, b, tt.own)
 			}
 			if n.Status().Phase != node.Waiting || b.Status().Phase != node.Waiting {
-				t.Error("they got on with each other")
+				t.Error("the nodes accepted each other")
 			}
 		})
 	}

@@ -53,7 +53,8 @@ func TestAcceptInterrupted(t *testing.T) {
 		}
 		b.start(t)
 		p := b.core.Setup().File
-		if b.core.ID() == id || p.ResetPending || dir.HasMember() || !(datadir.Dir{Path: filepath.Join(dir.Path, p.RestoreFrom)}).HasState() || p.RestoreFrom == "" {
+		if b.core.ID() == id || p.ResetPending || dir.HasMember() ||
+			!(datadir.Dir{Path: filepath.Join(dir.Path, p.RestoreFrom)}).HasState() || p.RestoreFrom == "" {
 			t.Fatalf("after %d renames it is %s, and has kept %q", done, b.core.ID(), p.RestoreFrom)
 		}
 		b.Close()

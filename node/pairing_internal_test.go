@@ -105,7 +105,7 @@ func TestPairThree(t *testing.T) {
 		t.Errorf("b has the timing of a single node")
 	}
 	if p := b.Pairing(); !p.Paired || p.With != "a" || !exists(filepath.Join(b.DataDir(), p.Kept, "etcd")) {
-		t.Errorf("b says %+v", p)
+		t.Errorf("b reports %+v", p)
 	}
 	if now := a.Pairing().Invitation; now.State != "used" || now.By.Name != "b" || now.Code+now.Link != "" {
 		t.Errorf("the used invitation is %+v", now)
@@ -138,7 +138,7 @@ func TestPairThree(t *testing.T) {
 	}
 	for _, x := range all {
 		x.awaitRoles(t, 3, 0)
-		x.await(t, "the end of its problems", func() bool { return len(x.Status().Problems) == 0 })
+		x.await(t, "its problems to clear", func() bool { return len(x.Status().Problems) == 0 })
 	}
 }
 
@@ -165,7 +165,7 @@ func TestAcceptAgainAndUnpair(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := b.core.Setup().File; got.Secret != p.Secret || got.Trust != p.Trust || b.core.ID() != id || got.Kept != kept {
-		t.Fatal("b has not both secrets, or is a new node")
+		t.Fatal("b lacks a secret, or is a new node")
 	}
 	b.put(t, "k", "of both again")
 

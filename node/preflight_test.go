@@ -69,12 +69,12 @@ func TestPreflight(t *testing.T) {
 		n, refused := node.Start(t.Context(), c)
 		if refused == nil {
 			n.Close()
-			t.Errorf("%s: Start takes it", name)
+			t.Errorf("%s: Start accepts it", name)
 			continue
 		}
 		var a, b *node.Error
 		if !errors.As(err, &a) || !errors.As(refused, &b) || a.Code != b.Code {
-			t.Errorf("%s:\nPreflight says %v\nStart says     %v", name, err, refused)
+			t.Errorf("%s:\nPreflight returned %v\nStart returned     %v", name, err, refused)
 		}
 	}
 

@@ -98,7 +98,7 @@ func startProcess(t *testing.T, c processConfig) (_ node.Remote, stop func() err
 	})
 	lines := bufio.NewScanner(out)
 	if !lines.Scan() || lines.Text() != "started" {
-		t.Fatalf("%s said %q", c.Name, lines.Text())
+		t.Fatalf("%s printed %q", c.Name, lines.Text())
 	}
 	return node.Remote{Socket: filepath.Join(c.DataDir, "peer.sock")}, func() error {
 		ended = true
@@ -148,7 +148,7 @@ func awaitRemoteStatus(t *testing.T, what string, r node.Remote, ok func(node.St
 		}
 		select {
 		case <-ctx.Done():
-			t.Fatalf("not in time: %s: %v\n%+v", what, err, last)
+			t.Fatalf("timed out waiting until %s: %v\n%+v", what, err, last)
 		case <-time.After(5 * time.Millisecond):
 		}
 	}

@@ -40,13 +40,13 @@ func clusterWithProxies(t *testing.T, many int) *nodetest.Machines {
 	c := nodetest.Cluster(t, 3, long)
 	ctx := testContext(t, 3*time.Minute)
 	c.Node(c.Add(long))
-	eventually(t, "the fourth has a copy", c.Node(3), func() bool { return roles(c.Node(0))["n4"] == "learner" && c.Node(3).Status().Quorum })
+	eventually(t, "the fourth node is a learner", c.Node(3), func() bool { return roles(c.Node(0))["n4"] == "learner" && c.Node(3).Status().Quorum })
 	for range many {
 		n := c.Node(c.Add(long))
 		if err := n.Ready(ctx); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "it says who serves it", n, func() bool { return n.Status().ServedBy != "" })
+		eventually(t, "it reports its upstream", n, func() bool { return n.Status().ServedBy != "" })
 	}
 	return c
 }
@@ -55,7 +55,7 @@ func clusterWithProxies(t *testing.T, many int) *nodetest.Machines {
 func testProxyServes(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	n, voter := c.Node(4), c.Node(0)
-	eventually(t, "it is in order", n, func() bool {
+	eventually(t, "it is healthy", n, func() bool {
 		s := n.Status()
 		return s.Phase == node.Running && s.Quorum && s.Leader != "" && s.Etcd.MemberID == "" && len(s.Problems) == 0
 	})
@@ -190,7 +190,7 @@ func testProxySettles(t *testing.T, c *nodetest.Machines) {
 	soon, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	if err := again.Settled(soon); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("while a voter is missing it says %v", err)
+		t.Errorf("while a voter is missing it reports %v", err)
 	}
 	c.Restart(lost)
 	if err := again.Settled(ctx); err != nil {
@@ -287,7 +287,7 @@ func testProxyFailover(t *testing.T, c *nodetest.Machines) {
 	}
 	for range 3 {
 		by, i := "", -1
-		eventually(t, "it says who serves it", n, func() bool { by = n.Status().ServedBy; return by != "" })
+		eventually(t, "it reports its upstream", n, func() bool { by = n.Status().ServedBy; return by != "" })
 		for k := range 4 {
 			if c.Config(k).Name == by {
 				i = k
@@ -299,7 +299,7 @@ func testProxyFailover(t *testing.T, c *nodetest.Machines) {
 		c.Isolate(i)
 		try, cancel := context.WithTimeout(ctx, time.Minute)
 		if _, err := n.Etcd().Get(try, "k"); err != nil {
-			t.Errorf("while %s is cut off: %v", by, err)
+			t.Errorf("while %s is partitioned: %v", by, err)
 		}
 		cancel()
 		eventually(t, "another one serves it", n, func() bool { s := n.Status(); return s.ServedBy != "" && s.ServedBy != by })
@@ -328,7 +328,7 @@ func testProxyRemovesMember(t *testing.T, c *nodetest.Machines) {
 		t.Errorf("a voter that runs is to be removed: %v", err)
 	}
 	c.Stop(4)
-	eventually(t, "it hears that n5 has ended", n, func() bool {
+	eventually(t, "it sees that n5 is down", n, func() bool {
 		for _, m := range n.Status().Members {
 			if m.Name == "n5" {
 				return m.Gossip == "dead"

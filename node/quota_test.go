@@ -44,7 +44,7 @@ func TestQuotaAdvice(t *testing.T) {
 			break
 		}
 		if ctx.Err() != nil {
-			t.Fatalf("writes do not go on: %v\n%v", err, c)
+			t.Fatalf("writes do not resume: %v\n%v", err, c)
 		}
 		time.Sleep(100 * time.Millisecond)
 	}

@@ -30,7 +30,13 @@ func TestStartRefusesInACluster(t *testing.T) {
 		return func(*testing.T, string) node.Config { return c }
 	}
 	for _, tt := range []refusal{
-		{name: "Cluster without Join", cfg: single(node.Config{Cluster: "acme"}), want: node.ErrConfig, text: "Cluster is set without Join", advice: "set Join"},
+		{
+			name:   "Cluster without Join",
+			cfg:    single(node.Config{Cluster: "acme"}),
+			want:   node.ErrConfig,
+			text:   "Cluster is set without Join",
+			advice: "set Join",
+		},
 		{
 			name:   "Secret without Join",
 			cfg:    single(node.Config{Secret: node.SecretText("x")}),
@@ -82,14 +88,37 @@ func TestStartRefusesInACluster(t *testing.T) {
 			c.Join = strings.Fields("10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4 10.0.0.5 10.0.0.6 10.0.0.7 10.0.0.8")
 		}), want: node.ErrConfig, text: "Voters is 8", advice: "set Voters to 5"}, // 3 would wait forever: they are no majority of the eight
 		{name: "minus one voters", cfg: modified(func(c *node.Config) { c.Voters = -1 }), want: node.ErrConfig, text: "1 to 7", advice: "3, or 5"},
-		{name: "a cluster name with a dot", cfg: modified(func(c *node.Config) { c.Cluster = "acme.example" }), text: "acme.example", advice: "on every machine"},
+		{
+			name:   "a cluster name with a dot",
+			cfg:    modified(func(c *node.Config) { c.Cluster = "acme.example" }),
+			text:   "acme.example",
+			advice: "on every machine",
+		},
 		{name: "a cluster name in capitals", cfg: modified(func(c *node.Config) { c.Cluster = "ACME" }), text: "ACME", advice: "on every machine"},
-		{name: "BasePort and Ports", cfg: modified(func(c *node.Config) { c.Ports = &node.Ports{} }), want: node.ErrConfig, text: "same ports", advice: "remove one"},
-		{name: "BasePort too high", cfg: modified(func(c *node.Config) { c.BasePort = 65534 }), want: node.ErrConfig, text: "two ports after it", advice: "65532"},
+		{
+			name:   "BasePort and Ports",
+			cfg:    modified(func(c *node.Config) { c.Ports = &node.Ports{} }),
+			want:   node.ErrConfig,
+			text:   "same ports",
+			advice: "remove one",
+		},
+		{
+			name:   "BasePort too high",
+			cfg:    modified(func(c *node.Config) { c.BasePort = 65534 }),
+			want:   node.ErrConfig,
+			text:   "two ports after it",
+			advice: "65532",
+		},
 		{name: "ports that collide", cfg: modified(func(c *node.Config) {
 			c.Ports, c.BasePort = &node.Ports{Gossip: c.BasePort, RPC: c.BasePort}, 0
 		}), want: bootstrap.ErrPort, text: "port are both", advice: "ports"},
-		{name: "Listen is a name", cfg: modified(func(c *node.Config) { c.Listen = "eth0" }), want: node.ErrConfig, text: `Listen is "eth0"`, advice: "an IP address"},
+		{
+			name:   "Listen is a name",
+			cfg:    modified(func(c *node.Config) { c.Listen = "eth0" }),
+			want:   node.ErrConfig,
+			text:   `Listen is "eth0"`,
+			advice: "an IP address",
+		},
 		{
 			name:   "Listen is another machine's",
 			cfg:    modified(func(c *node.Config) { c.Listen = "192.0.2.1" }),
@@ -160,7 +189,13 @@ func TestStartRefusesInACluster(t *testing.T) {
 			text:   "together with 10.0.0.1",
 			advice: "ip -brief address",
 		},
-		{name: "Join has one machine twice", cfg: modified(func(c *node.Config) { c.Join[1] = c.Join[0] }), want: bootstrap.ErrJoin, text: "twice", advice: "remove one"},
+		{
+			name:   "Join has one machine twice",
+			cfg:    modified(func(c *node.Config) { c.Join[1] = c.Join[0] }),
+			want:   bootstrap.ErrJoin,
+			text:   "twice",
+			advice: "remove one",
+		},
 		{name: "a typed secret", cfg: modified(func(c *node.Config) { c.Secret = node.SecretText("hunter2") }), text: "secret", advice: "peer secret new"},
 		{name: "a secret file open to others", cfg: func(t *testing.T, dir string) node.Config {
 			c := valid(t)

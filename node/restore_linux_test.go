@@ -95,7 +95,7 @@ func TestRestoreRefusesDisks(t *testing.T) {
 // Commands that root runs on a stopped node's data leave all files owned by the node's user.
 func TestRestoreAsItsOwner(t *testing.T) {
 	if os.Getuid() != 0 {
-		t.Skip("it takes root to be two users")
+		t.Skip("changing the user requires root")
 	}
 	dir, file := testenv.ShortDir(t), filepath.Join(t.TempDir(), "s.db")
 	smallSnapshot(t, file, 1)
@@ -138,7 +138,7 @@ func TestRestoreAsItsOwner(t *testing.T) {
 // If an earlier version left data owned by root, the error explains how to fix the ownership.
 func TestRestoreOfUnreadable(t *testing.T) {
 	if os.Getuid() != 0 {
-		t.Skip("it takes root to be two users")
+		t.Skip("changing the user requires root")
 	}
 	dir := testenv.ShortDir(t)
 	kept := filepath.Join(dir, "kept-1-20260101T000000Z")

@@ -26,12 +26,12 @@ func TestRestoreKeepsLocks(t *testing.T) {
 
 	result := must(n.Restore(ctx, saved.Name))
 	if info := must(n.Mutex("m").Info(ctx)); result.Wait != 0 || held.Err() != nil || len(info.Holders) != 1 || value(t, n, "k") != "good" {
-		t.Errorf("%+v: the lock says %v and is %+v, k is %q", result, held.Err(), info, value(t, n, "k"))
+		t.Errorf("%+v: the lock reports %v and is %+v, k is %q", result, held.Err(), info, value(t, n, "k"))
 	}
 	eventually(t, "the setting has its old value", n, func() bool { return limit.Load() == 5 })
 	must(n.Restore(ctx, result.Kept))
 	if held.Err() != nil || value(t, n, "k") != "bad" {
-		t.Errorf("after the undo the lock says %v, and k is %q", held.Err(), value(t, n, "k"))
+		t.Errorf("after the undo the lock reports %v, and k is %q", held.Err(), value(t, n, "k"))
 	}
 
 	for key := range keysBelow(ctx, t, n, "/quorate/v1/queue/jobs/") {

@@ -141,7 +141,7 @@ func TestRestoreRunning(t *testing.T) {
 		_, serr := node.Start(ctx, cfg)
 		if in := node.Inspect(cfg); len(in.Problems) != 1 || !strings.Contains(in.Problems[0].Why, "do not belong together") ||
 			serr == nil || serr.Error() != in.Problems[0].String() {
-			t.Errorf("a log and a database of two: %+v, and Start says %v", in, serr)
+			t.Errorf("mismatched WAL and database: %+v, and Start returned %v", in, serr)
 		}
 	}
 }
@@ -272,7 +272,7 @@ func TestRestoreWaitsForLateHolders(t *testing.T) {
 			}{{false, hold.ttl}, {true, 0}} {
 				result, err := node.Restore(ctx, node.Config{DataDir: cfg.DataDir}, saved.Name, node.RestoreOptions{DryRun: true, NoWait: tt.no})
 				if err != nil || result.Wait != tt.want {
-					t.Errorf("%s, log apart %v: it would wait %v, want %v; %v", hold.what, separateWAL, result.Wait, tt.want, err)
+					t.Errorf("%s, separate WAL %v: it would wait %v, want %v; %v", hold.what, separateWAL, result.Wait, tt.want, err)
 				}
 			}
 			if err := os.WriteFile(db, intact, 0o600); err != nil {
@@ -348,7 +348,7 @@ func TestRestoreRetainedWithoutWAL(t *testing.T) {
 	ctx := testContext(t, time.Minute)
 	if _, err := node.Restore(ctx, node.Config{DataDir: cfg.DataDir}, filepath.Base(kept)); !errors.Is(err, node.ErrSnapshot) ||
 		!strings.Contains(err.Error(), "--wal-dir") {
-		t.Errorf("without its log: %v", err)
+		t.Errorf("without its WAL: %v", err)
 	}
 	if _, err := node.Restore(ctx, node.Config{DataDir: cfg.DataDir, WALDir: cfg.WALDir}, filepath.Base(kept)); err != nil {
 		t.Fatal(err)
@@ -403,10 +403,10 @@ func TestRestoreRetainedElsewhere(t *testing.T) {
 	for _, recorded := range []string{"in the kept data", "only in the data directory, as after a healing"} {
 		other := node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync}
 		if _, err := node.Restore(ctx, other, kept); err != nil {
-			t.Fatalf("the log is recorded %s: %v", recorded, err)
+			t.Fatalf("the WAL is recorded %s: %v", recorded, err)
 		}
 		if got := value(t, start(t, other), "k"); got != "1" {
-			t.Errorf("the log is recorded %s: k is %q", recorded, got)
+			t.Errorf("the WAL is recorded %s: k is %q", recorded, got)
 		}
 		os.Remove(filepath.Join(kept, "state.json"))
 	}

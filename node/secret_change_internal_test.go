@@ -341,7 +341,7 @@ func TestChangeSecretFive(t *testing.T) {
 	names := []string{off[0].cfg.Name, off[1].cfg.Name}
 	if _, err := on[0].ChangeSecret(longContext(t), ChangeSecretOptions{Without: names[:1]}); codeIn(err) != "secret-waits" ||
 		!strings.Contains(err.Error(), "--without "+names[1]) {
-		t.Fatalf("while the served box is off: %v", err)
+		t.Fatalf("while the proxy node is down: %v", err)
 	}
 	done, err = changeSecret(t, on[0].ChangeSecret, ChangeSecretOptions{Without: names})
 	wantChanged(t, done, err, on...)

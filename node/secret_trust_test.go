@@ -111,7 +111,7 @@ func TestAlsoTrust(t *testing.T) {
 	if appAdmits(ctx, port, early) || !appAdmits(ctx, port, late) {
 		t.Error("after round 3 exactly the certificate of the new secret must count")
 	}
-	eventually(t, "it says why it is cut off", nodes[2], func() bool {
+	eventually(t, "it reports why it is partitioned", nodes[2], func() bool {
 		p, reported := findProblem(nodes[2], "other-secret")
 		follows, stays := findProblem(nodes[2], "no-quorum") // programs know that code
 		return reported && stays && follows.Do == p.Do && !nodes[2].Status().Quorum && strings.Contains(p.What, "n1") && strings.Contains(p.What, "n2")

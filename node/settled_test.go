@@ -62,7 +62,7 @@ func TestSettledSpare(t *testing.T) {
 	soon, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	if err := again.Settled(soon); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, node.ErrNoQuorum) {
-		t.Errorf("while a voter is missing the spare that was started again says %v", err)
+		t.Errorf("while a voter is missing the spare that was started again reports %v", err)
 	}
 	c.Restart(lost)
 	if err := again.Settled(ctx); err != nil {

@@ -91,7 +91,7 @@ func TestSnapshotToSlowReader(t *testing.T) {
 	short, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	if _, err := n.Etcd().Defragment(short, ""); err != nil {
-		t.Error("a slow reader holds up who rewrites the database:", err)
+		t.Error("a slow reader blocks defragmentation:", err)
 	}
 	if _, err := io.Copy(&b, r); err != nil {
 		t.Fatal(err)

@@ -51,7 +51,7 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 	select {
 	case err := <-closed:
 		if e := (*Error)(nil); !errors.As(err, &e) || e.Code != "not-closed" { // the member's own timeout is longer
-			t.Errorf("Close does not end at its bound, or does not say that the node has not ended: %v", err)
+			t.Errorf("Close did not time out with not-closed: %v", err)
 		}
 	case <-time.After(time.Minute):
 		t.Error("Close does not return")
@@ -61,7 +61,7 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 	select {
 	case <-n.Done():
 	case <-time.After(time.Minute):
-		t.Error("the node does not end")
+		t.Error("the node does not stop")
 	}
 	// The node writes its last event after Done, and only then unlocks the directory.
 	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {

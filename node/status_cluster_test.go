@@ -26,7 +26,7 @@ func TestEventsOfForming(t *testing.T) {
 		led := false
 		for e, err := range n.Events(ctx) {
 			if err != nil {
-				t.Fatalf("%s told only %v", n.Status().Name, types)
+				t.Fatalf("%s reported only %v", n.Status().Name, types)
 			}
 			if e.Text == "" || e.ID == "" || e.Time.IsZero() {
 				t.Errorf("event %+v", e)
@@ -43,7 +43,7 @@ func TestEventsOfForming(t *testing.T) {
 	}
 	for _, n := range c.Nodes() {
 		if got := read(n); !slices.Equal(got, steps) {
-			t.Errorf("%s told %v", n.Status().Name, got)
+			t.Errorf("%s reported %v", n.Status().Name, got)
 		}
 	}
 	if got := read(c.Restart(1)); !slices.Equal(got, []string{"started", "ready"}) {
@@ -69,7 +69,7 @@ func TestStatusOfMembers(t *testing.T) {
 		return node.MemberStatus{}
 	}
 	for at, n := range c.Nodes() {
-		eventually(t, "all show all", n, func() bool {
+		eventually(t, "it shows all members as healthy", n, func() bool {
 			s := n.Status()
 			leaders, selves := 0, 0
 			for _, m := range s.Members {

@@ -91,7 +91,7 @@ func TestProblemsOfOthers(t *testing.T) {
 	}
 
 	end()
-	eventually(t, "all is in order again", here, func() bool {
+	eventually(t, "all nodes are healthy again", here, func() bool {
 		return status().Health().Text == "in order" && len(s.Hung) == 0 && len(s.Others) == 2 && s.Others[0].Known && s.Others[1].Known
 	})
 }

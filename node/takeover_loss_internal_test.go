@@ -48,7 +48,7 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 	ctx := longContext(t)
 	a.put(t, "k", "shared")
 	shared := a.core.Member().Revision() // the voter does not wait for its learner
-	b.await(t, "the note of that write", func() bool { noted, _ := b.core.Dir.LastWrite(); return noted >= shared })
+	b.await(t, "the last-write marker", func() bool { noted, _ := b.core.Dir.LastWrite(); return noted >= shared })
 	b.Close()
 	_, stored := b.core.Dir.LastWrite()
 	a.put(t, "k", "only on a")
@@ -59,13 +59,13 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 	a.Close()
 
 	b.start(t)
-	b.await(t, "the way out", func() bool { return strings.Contains(b.awaitProblem(t, "no-quorum").Do, "take-over") })
+	b.await(t, "the take-over advice", func() bool { return strings.Contains(b.awaitProblem(t, "no-quorum").Do, "take-over") })
 	if _, err := b.TakeOver(ctx); err != nil {
 		t.Errorf("the advised take-over is refused: %v", err)
 	}
 	for _, r := range []TakeOverReport{b.takeOverNow(t), b.takeOverNow(t, "a")} {
 		if text := strings.Join(r.Text, " "); r.Heard || !r.LastWrite.Equal(stored) || !strings.Contains(text, "may be old") {
-			t.Errorf("a copy that last stored a write at %v says %+v", stored, r)
+			t.Errorf("a learner that last stored a write at %v reports %+v", stored, r)
 		}
 	}
 	if _, err := changeSecret(t, b.ChangeSecret, ChangeSecretOptions{}); err != nil {
@@ -74,7 +74,7 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 
 	a.start(t)
 	a.awaitProblem(t, "taken-over-secret")
-	a.await(t, "its member's end", func() bool { m := a.core.Member(); return m == nil })
+	a.await(t, "its member to stop", func() bool { m := a.core.Member(); return m == nil })
 	if ours, theirs := b.awaitProblem(t, "other-secret"), a.awaitProblem(t, "other-secret"); !strings.Contains(ours.Do, "invite here") ||
 		!strings.Contains(theirs.Do, "invite on b") {
 		t.Errorf("b advises %q, and a advises %q", ours.Do, theirs.Do)
@@ -99,7 +99,7 @@ func TestLostNodeAfterNewSecret(t *testing.T) {
 	if err := a.RemoveSnapshot(ctx, p.Do[strings.LastIndex(p.Do, " ")+1:]); err != nil {
 		t.Fatal(err)
 	}
-	a.await(t, "the problem's end", func() bool { _, shown := byCode(a.Status().Problems)[p.Code]; return !shown })
+	a.await(t, "the problem to clear", func() bool { _, shown := byCode(a.Status().Problems)[p.Code]; return !shown })
 }
 
 // The lost voter returns after all member slots are filled. It starts no member, but must still report its unreplicated
@@ -215,7 +215,7 @@ func TestPairingNodeWithPriorData(t *testing.T) {
 	foreign := b.DataDir() + "/" + b.Pairing().Kept + "/snapshots/" + own.Name
 	for from, warns := range map[string]bool{foreign: true, shared.Path: false} {
 		if result, err := a.Restore(ctx, from, RestoreOptions{DryRun: true}); err != nil || strings.Contains(result.Warning, "fences") != warns {
-			t.Errorf("a restore of %s says %q, %v", from, result.Warning, err)
+			t.Errorf("a restore of %s reports %q, %v", from, result.Warning, err)
 		}
 	}
 
@@ -228,7 +228,7 @@ func TestPairingNodeWithPriorData(t *testing.T) {
 		t.Errorf("after Unpair a lists %+v", listed(a))
 	}
 	b.put(t, "k", "spoilt")
-	b.await(t, "solitude", b.backup.IsSolePairedMember)
+	b.await(t, "sole membership", b.backup.IsSolePairedMember)
 	result, err := b.Restore(ctx, shared.Name)
 	if err != nil || !datadir.IsRetainedName(result.Kept) || b.get(t, "k") != "shared" {
 		t.Fatalf("alone it restores %+v, %v", result, err)

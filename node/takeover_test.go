@@ -21,7 +21,7 @@ import (
 func voterAndLearner(t *testing.T) (c *nodetest.Machines, voter, spare int) {
 	t.Helper()
 	c = nodetest.Cluster(t, 2, node.Config{Voters: 1})
-	eventually(t, "one votes and one has a copy", c.Node(0), func() bool {
+	eventually(t, "there is a voter and a learner", c.Node(0), func() bool {
 		spare = slices.IndexFunc(c.Nodes(), func(n *node.Node) bool { return roles(n)[n.Status().Name] == "learner" })
 		return spare >= 0 && c.Node(spare).Status().Phase == node.Running && roles(c.Node(1 - spare))[c.Config(spare).Name] == "learner"
 	})
@@ -98,17 +98,17 @@ func TestTakeOverAndReturn(t *testing.T) {
 	c.Stop(voter)
 	was, holds := n.Status().ID, held.Valid()
 	if _, err := remote.TakeOver(ctx, node.TakeOverOptions{Lost: []string{c.Config(spare).Name}}); refusalCode(err) != "take-over-self" {
-		t.Errorf("on the wrong box: %v", err)
+		t.Errorf("on the wrong node: %v", err)
 	}
 	var preview node.TakeOverReport
-	eventually(t, "it says what would happen", n, func() bool { preview, _ = n.TakeOverAtOnce(ctx); return preview.Lost != nil })
+	eventually(t, "it reports what would happen", n, func() bool { preview, _ = n.TakeOverAtOnce(ctx); return preview.Lost != nil })
 	if preview.Done || !slices.Equal(preview.Lost, []string{lost}) || !strings.Contains(preview.Confirm, "plug of "+lost) || n.Status().ID != was {
-		t.Fatalf("only asked: %+v", preview)
+		t.Fatalf("preview: %+v", preview)
 	}
 	began := time.Now()
 	report := mustTakeOver(t, n, " "+lost+"\n")
 	if took := time.Since(began); (holds && took < 2*time.Second) || held.Err() == nil {
-		t.Errorf("it served after %v, and the lock of 2 s from before says %v", took, held.Err())
+		t.Errorf("it served after %v, and the lock of 2 s from before reports %v", took, held.Err())
 	}
 	if next, err := n.Mutex("vip").Lock(ctx); err != nil || next.Fence() <= held.Fence() {
 		t.Fatalf("the lock after the take-over: %v, %v", next, err)
@@ -119,7 +119,7 @@ func TestTakeOverAndReturn(t *testing.T) {
 	putKey(t, n, "new")
 	awaitKeys(t, n, "before", "new")
 	if _, err := n.TakeOverAtOnce(ctx, lost); refusalCode(err) != "take-over-needless" {
-		t.Errorf("a second click: %v", err)
+		t.Errorf("a repeated take-over: %v", err)
 	}
 
 	began = time.Now()
@@ -129,7 +129,7 @@ func TestTakeOverAndReturn(t *testing.T) {
 	}
 	awaitKeys(t, back, "before", "new")
 	if retainedDirs(c, voter) == nil {
-		t.Error("the old data of the lost box is not kept")
+		t.Error("the old data of the lost node is not retained")
 	}
 }
 
@@ -191,7 +191,7 @@ func TestTakeOverWhileTheLostOneRuns(t *testing.T) {
 
 	mustTakeOver(t, old, c.Config(spare).Name)
 	awaitProblemText(t, taker, "taken-over", c.Config(voter).Name)
-	eventually(t, "the holder hears of it", taker, func() bool { return held.Err() != nil })
+	eventually(t, "the lock is lost", taker, func() bool { return held.Err() != nil })
 	eventually(t, "it gives up its data", taker, func() bool { return taker.GiveUpData(ctx) == nil })
 	awaitKeys(t, taker, "before", "old")
 	for _, n := range c.Nodes() { // both can hold locks again

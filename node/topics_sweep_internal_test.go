@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"os"
 	"sync"
 	"testing"
 	"time"
@@ -10,17 +9,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/internal/wait"
 )
 
 // A node frees the space of old messages that no publisher drops, also in its applications.
 func TestQuietTopicsAreTrimmed(t *testing.T) {
 	t.Parallel()
-	dir, err := os.MkdirTemp("", "q") // short, for the sockets
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer os.RemoveAll(dir)
+	dir := testenv.ShortDir(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	n, err := Start(ctx, Config{DataDir: dir, Apps: []App{{Name: "shop"}}, EtcdConfig: func(c *embed.EtcdConfig) { c.UnsafeNoFsync = true }})

@@ -25,7 +25,7 @@ func TestTwoMachinesWithOneVote(t *testing.T) {
 		return -1
 	}
 	var i int
-	eventually(t, "one votes and one has a copy", c.Node(0), func() bool { i = findLearner(); return i >= 0 })
+	eventually(t, "there is a voter and a learner", c.Node(0), func() bool { i = findLearner(); return i >= 0 })
 	if _, err := c.Node(i).Etcd().Put(ctx, "k", "v"); err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func TestTwoMachinesWithOneVote(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r, err := n.Etcd().Get(ctx, "k"); err != nil || len(r.Kvs) != 1 {
-		t.Errorf("the new copy has %v, %v", r, err)
+		t.Errorf("the new learner has %v, %v", r, err)
 	}
 
 	// The sole voter must leave before it is replaced.
@@ -48,6 +48,6 @@ func TestTwoMachinesWithOneVote(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r, err := n.Etcd().Get(ctx, "k"); err != nil || len(r.Kvs) != 1 {
-		t.Errorf("after both machines were exchanged there is %v, %v", r, err)
+		t.Errorf("after both machines were replaced there is %v, %v", r, err)
 	}
 }

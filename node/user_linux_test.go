@@ -17,7 +17,7 @@ import (
 // After another user has run the node, the error explains how to restore the files' ownership.
 func TestStateOfAnotherUser(t *testing.T) {
 	if os.Getuid() != 0 {
-		t.Skip("it takes root to be two users")
+		t.Skip("changing the user requires root")
 	}
 	dir := testenv.ShortDir(t)
 	data := filepath.Join(dir, "data")

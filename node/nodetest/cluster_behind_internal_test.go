@@ -44,11 +44,7 @@ func TestClusterServedWhileBehind(t *testing.T) {
 	m, _ := c.at(i).hook.Member()
 	await := func(what string, ok func() bool) {
 		t.Helper()
-		for end := time.Now().Add(20 * time.Second); !ok(); time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("not in time: %s", what)
-			}
-		}
+		testenv.Eventually(t, 20*time.Second, what, ok)
 	}
 	// returnBehind lets raft reach the member again, which applies nothing until the caller lets it.
 	returnBehind := func() (apply func()) {

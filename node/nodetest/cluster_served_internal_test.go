@@ -18,7 +18,7 @@ func awaitStatus(t *testing.T, ctx context.Context, n *node.Node, what string, o
 	t.Helper()
 	for ; !ok(n.Status()); time.Sleep(20 * time.Millisecond) {
 		if ctx.Err() != nil {
-			t.Fatalf("not in time: %s: %+v", what, n.Status())
+			t.Fatalf("timed out waiting until %s: %+v", what, n.Status())
 		}
 	}
 }
@@ -96,14 +96,14 @@ func TestClusterServesLaggingMember(t *testing.T) {
 	must(nil, held.Release(ctx))
 	must(nil, <-got)
 	must(socket.Put(ctx, "k", "2"))
-	awaitStatus(t, ctx, n, "it says why others serve", func(s node.Status) bool { return s.Quorum && s.ServedBy != "" && hasProblem(s, "member-slow") })
+	awaitStatus(t, ctx, n, "it reports why others serve", func(s node.Status) bool { return s.Quorum && s.ServedBy != "" && hasProblem(s, "member-slow") })
 
 	apply()
 	awaitStatus(t, ctx, n, "it serves again", func(s node.Status) bool { return s.ServedBy == "" && !hasProblem(s, "member-slow") })
 	must(n.Etcd().Put(ctx, "k", "3"))
 	for name, values := range watches {
 		if seen := <-values; seen != "123" {
-			t.Errorf("the watch %s has told %q", name, seen)
+			t.Errorf("the watch %s delivered %q", name, seen)
 		}
 	}
 }
@@ -117,23 +117,23 @@ func TestClusterNonVotersReportPartition(t *testing.T) {
 	defer cancel()
 	current := func(s node.Status) bool { return s.Quorum && s.Proven != nil && s.StaleSince == nil }
 	learner := c.Node(c.Add(node.Config{Voters: 1}))
-	awaitStatus(t, ctx, learner, "it has the copy", func(s node.Status) bool { return current(s) && s.Etcd.MemberID != "" && s.ServedBy == "" })
+	awaitStatus(t, ctx, learner, "it is a learner", func(s node.Status) bool { return current(s) && s.Etcd.MemberID != "" && s.ServedBy == "" })
 	proxyNode := c.Node(c.Add(node.Config{Voters: 1}))
 	awaitStatus(t, ctx, proxyNode, "it is served", func(s node.Status) bool { return current(s) && s.ServedBy != "" })
 	for _, n := range []*node.Node{learner, proxyNode} {
 		keys := n.Keys("/app/")
-		awaitStatus(t, ctx, n, "its copy is current", func(node.Status) bool { return keys.Fresh().Err == nil })
+		awaitStatus(t, ctx, n, "its cache is fresh", func(node.Status) bool { return keys.Fresh().Err == nil })
 	}
 
 	c.Isolate(0)
 	for _, n := range []*node.Node{learner, proxyNode} {
-		awaitStatus(t, ctx, n, "it says that it is cut off", func(s node.Status) bool {
+		awaitStatus(t, ctx, n, "it reports that it is partitioned", func(s node.Status) bool {
 			return n.Recipes().Majority().Err != nil && n.Keys("/app/").Fresh().Err != nil && !s.Quorum &&
 				s.StaleSince != nil && len(s.Problems) > 0 && !hasProblem(s, "rpc-blocked")
 		})
 	}
 	m, _ := c.at(1).hook.Member()
-	awaitStatus(t, ctx, learner, "it forgets the silent leader", func(s node.Status) bool { return m.Status().Leader == 0 && hasProblem(s, "no-quorum") })
+	awaitStatus(t, ctx, learner, "it forgets the unreachable leader", func(s node.Status) bool { return m.Status().Leader == 0 && hasProblem(s, "no-quorum") })
 	c.Heal(0)
 	for _, n := range []*node.Node{learner, proxyNode} {
 		awaitStatus(t, ctx, n, "it is current again", func(s node.Status) bool { return current(s) && n.Keys("/app/").Fresh().Err == nil })

@@ -30,7 +30,7 @@ func TestClusterIsolate(t *testing.T) {
 	until(t, ctx, "the isolated node sees that it has no quorum", func() bool { return !c.Node(first).Status().Quorum })
 	put(t, ctx, c.Node(second), "k", "after")
 	if v := get(t, ctx, c.Node(first), "k", clientv3.WithSerializable()); v != "before" {
-		t.Errorf("the isolated node's disk says %q", v)
+		t.Errorf("the isolated node's disk reports %q", v)
 	}
 	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
@@ -40,7 +40,7 @@ func TestClusterIsolate(t *testing.T) {
 
 	c.Heal(first)
 	if v := get(t, ctx, c.Node(first), "k"); v != "after" {
-		t.Errorf("the healed node says %q", v)
+		t.Errorf("the healed node reports %q", v)
 	}
 	until(t, ctx, "the healed node sees that it has quorum", func() bool { return c.Node(first).Status().Quorum })
 }
@@ -178,7 +178,7 @@ func until(t *testing.T, ctx context.Context, what string, ok func() bool) {
 	for !ok() {
 		select {
 		case <-ctx.Done():
-			t.Fatalf("not in time: %s", what)
+			t.Fatalf("timed out waiting until %s", what)
 		case <-time.After(2 * time.Millisecond):
 		}
 	}

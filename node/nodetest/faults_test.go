@@ -57,7 +57,7 @@ func TestSameSeedSameFaults(t *testing.T) {
 	}
 	first := run("7")
 	if again := run("7"); !slices.Equal(first, again) {
-		t.Errorf("seed 7 told\n%v\nand then\n%v", first, again)
+		t.Errorf("seed 7 produced\n%v\nand then\n%v", first, again)
 	}
 	if other := run("8"); slices.Equal(first, other) {
 		t.Error("seeds 7 and 8 brought the same faults")
@@ -121,7 +121,7 @@ func TestFaults(t *testing.T) {
 			p.Faults(nodetest.Faults{LostWatch: 1})
 			for r := range p.Etcd().Watch(t.Context(), "k") {
 				if err := r.Err(); !errors.Is(err, rpctypes.ErrStopped) {
-					t.Errorf("a lost watch said %v", err)
+					t.Errorf("a lost watch delivered %v", err)
 				}
 			}
 		},
@@ -133,13 +133,13 @@ func TestFaults(t *testing.T) {
 			}
 			r := <-w
 			if err := r.Err(); !errors.Is(err, rpctypes.ErrCompacted) {
-				t.Errorf("a watch behind the compaction said %v", err)
+				t.Errorf("a watch behind the compaction returned %v", err)
 			}
 			if _, ok := <-w; ok {
-				t.Error("it went on")
+				t.Error("the watch continued")
 			}
 			if r := <-v.Server().Watch(t.Context(), "k", clientv3.WithRev(r.CompactRevision-1)); !errors.Is(r.Err(), rpctypes.ErrCompacted) {
-				t.Errorf("the compaction was none: %v", r.Err())
+				t.Errorf("the revision was not compacted: %v", r.Err())
 			}
 		},
 		nodetest.NoSpace: func(t *testing.T, v *nodetest.VirtualNode, p *nodetest.Process) {
@@ -179,16 +179,16 @@ func TestFaults(t *testing.T) {
 				t.Errorf("a serializable read: %v after %v", err, time.Since(began))
 			}
 			if r := <-required; !errors.Is(r.Err(), rpctypes.ErrNoLeader) {
-				t.Errorf("a watch that requires a leader said %v", r.Err())
+				t.Errorf("a watch that requires a leader returned %v", r.Err())
 			}
 			if d := time.Since(began); d < 3*time.Second || d > 4*time.Second {
 				t.Errorf("it ended after %v", d)
 			}
 			if r := <-p.Etcd().Watch(clientv3.WithRequireLeader(t.Context()), "k"); !errors.Is(r.Err(), rpctypes.ErrNoLeader) {
-				t.Errorf("a new one said %v", r.Err())
+				t.Errorf("a new one returned %v", r.Err())
 			}
 			if r := <-plain; len(r.Events) != 1 || time.Since(began) < long {
-				t.Errorf("a plain watch said %v after %v", r, time.Since(began))
+				t.Errorf("a plain watch delivered %v after %v", r, time.Since(began))
 			}
 			if _, err := p.Etcd().Put(t.Context(), "k", "v"); err != nil {
 				t.Errorf("put with the leader back: %v", err)

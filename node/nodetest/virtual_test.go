@@ -51,10 +51,10 @@ func TestExpireLease(t *testing.T) {
 			t.Errorf("valid %v, err %v", h.Valid(), h.Err())
 		}
 		if h.Context(t.Context()).Err() == nil {
-			t.Error("a context made after the end lives")
+			t.Error("a context created after the loss is not cancelled")
 		}
 		if v.ExpireLease(1) {
-			t.Error("a lease that never was has expired")
+			t.Error("a nonexistent lease has expired")
 		}
 	})
 }
@@ -136,12 +136,12 @@ func TestPauseWithoutLeader(t *testing.T) {
 		v.Elapse(10 * time.Second)
 		select {
 		case r := <-w:
-			t.Errorf("its watch said %v", r.Err())
+			t.Errorf("its watch delivered %v", r.Err())
 		default:
 		}
 		p.Resume()
 		if r := <-w; !errors.Is(r.Err(), rpctypes.ErrNoLeader) {
-			t.Errorf("after the pause its watch said %v, %v", r.Events, r.Err())
+			t.Errorf("after the pause its watch delivered %v, %v", r.Events, r.Err())
 		}
 	})
 }
@@ -163,7 +163,7 @@ func TestHeal(t *testing.T) {
 		healed := time.Now()
 		v.Heal()
 		if r := <-w; len(r.Events) != 1 {
-			t.Errorf("the watch said %v", r)
+			t.Errorf("the watch delivered %v", r)
 		}
 		for range 100 {
 			if _, err := p.Etcd().Put(t.Context(), "k", "v"); err != nil {

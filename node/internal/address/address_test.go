@@ -61,7 +61,7 @@ func TestAddressComesBack(t *testing.T) {
 	}
 	a.find.Explicit = "192.0.2.1"
 	if !a.DetectChange() || a.DetectChange() {
-		t.Error("it must begin again, once")
+		t.Error("want exactly one restart")
 	}
 }
 

@@ -54,7 +54,7 @@ func TestCopiesFollowTheData(t *testing.T) {
 		}
 		want("after unpair", "own", all)
 		if err := d.RemoveRetained(shared); err != nil || namesWithPrefix(files, ".") != nil || namesWithPrefix(d.Path, retainedPrefix) != nil {
-			t.Errorf("after the removal of kept data %v and %v are left: %v", namesWithPrefix(files, "."), namesWithPrefix(d.Path, retainedPrefix), err)
+			t.Errorf("after the removal of retained data %v and %v are left: %v", namesWithPrefix(files, "."), namesWithPrefix(d.Path, retainedPrefix), err)
 		}
 		if _, err := d.Reset(now); err != nil {
 			t.Fatal(err)

@@ -131,7 +131,7 @@ func TestReset(t *testing.T) {
 		t.Fatal(err)
 	}
 	if again, err := d.Reset(time.Now()); again != retained || err != nil {
-		t.Errorf("it went on in %q, %v", again, err)
+		t.Errorf("it resumed in %q, %v", again, err)
 	}
 	checkNames(t, "reset in two steps", list(), append(moved, stay...)...)
 }

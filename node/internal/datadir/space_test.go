@@ -23,11 +23,11 @@ func TestReclaimSpaceKeepsTwoSnapshots(t *testing.T) {
 	}
 	d.ReclaimSpace(-1<<60, log)
 	if files, err := d.ListSnapshots(); err != nil || len(files) != 5 {
-		t.Errorf("with room for all %v are left, %v", files, err)
+		t.Errorf("with enough space %v are left, %v", files, err)
 	}
 	d.ReclaimSpace(1<<60, log)
 	if files, err := d.ListSnapshots(); err != nil || len(files) != 2 || files[0].Revision != 4 || files[1].Revision != 3 {
-		t.Errorf("without room %v are left, %v", files, err)
+		t.Errorf("without free space %v are left, %v", files, err)
 	}
 }
 

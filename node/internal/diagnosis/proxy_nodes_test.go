@@ -22,7 +22,7 @@ func TestMissingOnProxyNode(t *testing.T) {
 		"this node is not connected to any member, so": {Active: true, Since: time.Now().Add(-time.Minute)},
 	} {
 		if got := (Facts{Phase: Waiting, Now: time.Now(), Driver: d, Served: g}).DescribeMissing(); !strings.HasPrefix(got, want) {
-			t.Errorf("it says %q, want %q", got, want)
+			t.Errorf("it reports %q, want %q", got, want)
 		}
 	}
 }

@@ -98,7 +98,7 @@ func TestCausesAreRateLimited(t *testing.T) {
 			}
 		}
 		if reported != causeBurst+1 {
-			t.Errorf("%d were told", reported)
+			t.Errorf("%d were reported", reported)
 		}
 	})
 }
@@ -109,7 +109,7 @@ func TestLearnerReportsNoQuorum(t *testing.T) {
 		var r Reporter
 		for _, want := range []int{0, 1} {
 			if got := r.debounceQuorumLoss(Status{Problems: []problem.Problem{{Code: "no-quorum"}}}, 0); len(got) != want {
-				t.Errorf("it tells %v, want %d", got, want)
+				t.Errorf("it reports %v, want %d", got, want)
 			}
 			time.Sleep(suspectQuorumGrace)
 		}

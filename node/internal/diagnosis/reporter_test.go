@@ -80,7 +80,7 @@ func TestTransientProblems(t *testing.T) {
 	} {
 		f.Phase = tt.phase
 		if reported, begun := s.filter(tt.ps, f.isTransient, start.Add(tt.at)); len(reported) != tt.reported || len(begun) != tt.begun {
-			t.Errorf("after %v: told %v, begun %v", tt.at, reported, begun)
+			t.Errorf("after %v: reported %v, begun %v", tt.at, reported, begun)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestEachLostVoterIsReported(t *testing.T) {
 		got = append(got, e.Name)
 	}
 	if want := "[voter-missing seed-silent voter-missing seed-silent]"; fmt.Sprint(got) != want {
-		t.Errorf("told %v, want %s", got, want)
+		t.Errorf("reported %v, want %s", got, want)
 	}
 }
 

@@ -20,7 +20,7 @@ func TestHungCallbackIsAProblem(t *testing.T) {
 	}
 	s.advance(publishDelay + 10*time.Second)
 	if b := s.facts("s").Status().Others[1]; len(b.Hung) != 1 || b.Hung[0].Name != "jobs" || b.Hung[0].Age != 75*time.Second {
-		t.Errorf("a served machine knows %+v", b)
+		t.Errorf("a proxy node knows %+v", b)
 	}
 }
 

@@ -70,7 +70,7 @@ func TestJournalAfterPowerCut(t *testing.T) {
 	}
 	os.WriteFile(cfg.Files[0], bytes.Replace(whole, []byte("torn"), []byte("tore"), 1), 0o600)
 	if got := typesOf(stored(t, cfg)); got != "started stopped started" {
-		t.Errorf("with a damaged line: %s", got)
+		t.Errorf("with a corrupt line: %s", got)
 	}
 }
 

@@ -110,7 +110,7 @@ func TestBackoffWhenAllAreSlow(t *testing.T) {
 	}
 	p.BackOff(now)
 	if p.Evaluate(Symptoms{PendingRead: time.Second, Leader: 1}, now) != Slow {
-		t.Error("a slow member that has handed on waits before it tries the others")
+		t.Error("a slow member that has transferred leadership waits before it tries the others")
 	}
 }
 

@@ -135,7 +135,7 @@ func TestRepair(t *testing.T) {
 	sound := i.Current()
 	i.Repair()
 	if i.Current() != sound {
-		t.Error("sound files were written again")
+		t.Error("intact files were written again")
 	}
 	f := sound.Files
 	for name, damage := range map[string]func() error{

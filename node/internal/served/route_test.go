@@ -136,7 +136,7 @@ func TestRouteFindsLeader(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		r, f := newFakeRoute()
 		if c := mustConnect(t)(r.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(0) || f.queries != 0 {
-			t.Errorf("it writes to %v, after %d questions", c.To, f.queries)
+			t.Errorf("it writes to %v, after %d queries", c.To, f.queries)
 		}
 		f.members[0].hangs = true
 		f.members[1].leader = 2
@@ -171,7 +171,7 @@ func TestMembersFull(t *testing.T) {
 		}
 		f.change(func() { f.members[2].err = nil })
 		if c := mustConnect(t)(r.Dial(t.Context())); c.To != fakeAddr(2) || problems() != nil {
-			t.Errorf("one has room: %v serves, problems %v", c.To, problems())
+			t.Errorf("one has capacity: %v serves, problems %v", c.To, problems())
 		}
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -187,7 +187,7 @@ func TestMembersFull(t *testing.T) {
 		f.change(func() { f.members[0].err = nil })
 		mustConnect(t)(r.Lead(t.Context(), leaderIs(1)))
 		if problems() != nil {
-			t.Errorf("the leader has room: problems %v", problems())
+			t.Errorf("the leader has capacity: problems %v", problems())
 		}
 	})
 }
@@ -203,7 +203,7 @@ func TestRouteBacksOffFromSlowMembers(t *testing.T) {
 		}
 		f.change(func() {
 			if f.queries > 3*80 {
-				t.Errorf("%d questions in a minute", f.queries)
+				t.Errorf("%d queries in a minute", f.queries)
 			}
 			f.queries, f.members[2].hangs = 0, true
 		})
@@ -213,7 +213,7 @@ func TestRouteBacksOffFromSlowMembers(t *testing.T) {
 		time.Sleep(2 * queryTimeout)
 		f.change(func() {
 			if f.queries != 1 {
-				t.Errorf("%d questions at once to one member", f.queries)
+				t.Errorf("%d queries at once to one member", f.queries)
 			}
 		})
 	})
@@ -268,7 +268,7 @@ func TestRouteIsDisconnected(t *testing.T) {
 			t.Helper()
 			time.Sleep(d)
 			if r.isDisconnected() != want {
-				t.Errorf("stranded is %v", !want)
+				t.Errorf("isDisconnected is %v", !want)
 			}
 		}
 		c := mustConnect(t)(r.Dial(t.Context()))
@@ -330,7 +330,7 @@ func TestRouteWaitsForElection(t *testing.T) {
 			return 1, nil
 		}))
 		if c.To != fakeAddr(0) || f.queries != 0 {
-			t.Errorf("it writes to %v, after %d questions", c.To, f.queries)
+			t.Errorf("it writes to %v, after %d queries", c.To, f.queries)
 		}
 	})
 }
