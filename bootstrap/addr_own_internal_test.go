@@ -128,7 +128,7 @@ func TestOwnAddr(t *testing.T) {
 	}
 }
 
-// TestOwnAddrHere asks this machine, whose loopback is up.
+// TestOwnAddrHere uses this machine's real loopback interface.
 func TestOwnAddrHere(t *testing.T) {
 	own, self, err := OwnAddr{Seeds: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:1")}, Port: 1}.Find()
 	if err != nil || own != netip.MustParseAddr("127.0.0.1") || self.Port() != 1 {
@@ -140,7 +140,7 @@ func TestOwnAddrHere(t *testing.T) {
 	}
 }
 
-// With names on the list, the own address is that of the network which leads to the others.
+// With host names in the join list, the node advertises its address on the network that routes to the others.
 func TestOwnAddrByNames(t *testing.T) {
 	ad := netip.MustParseAddr
 	lan, uplink := ad("10.0.0.2"), ad("192.168.7.7")
@@ -152,7 +152,7 @@ func TestOwnAddrByNames(t *testing.T) {
 		name    string
 		ifs     []netip.Addr
 		gateway bool
-		dns     map[string]string // other names are swallowed
+		dns     map[string]string // lookups of other names hang
 		known   string
 		want    netip.Addr
 		took    time.Duration

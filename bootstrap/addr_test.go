@@ -41,7 +41,7 @@ func TestParseJoin(t *testing.T) {
 	}
 }
 
-// TestParseJoinRefuses asks of each refusal what an operator needs.
+// TestParseJoinRefuses checks that each error gives the cause and the remedy.
 func TestParseJoinRefuses(t *testing.T) {
 	for _, tt := range []struct {
 		name string
@@ -90,7 +90,7 @@ func TestParseJoinRefuses(t *testing.T) {
 	}
 }
 
-// wantProblem checks what a refusal says.
+// wantProblem checks the sentinel, code, cause and remedy of err.
 func wantProblem(t *testing.T, err, sentinel error, code, why, do string) {
 	t.Helper()
 	var p *problem.Error

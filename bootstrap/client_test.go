@@ -12,21 +12,21 @@ import (
 	"time"
 )
 
-// fakeNetwork answers a client's questions. Machine i is at 10.0.0.i.
+// fakeNetwork serves a client's probes. Machine i is at 10.0.0.i.
 type fakeNetwork struct {
-	mu      sync.Mutex
-	answers map[netip.AddrPort]Answer
-	errs    map[netip.AddrPort]error
-	asked   int
-	saved   State
+	mu       sync.Mutex
+	answers  map[netip.AddrPort]Answer
+	errs     map[netip.AddrPort]error
+	requests int
+	saved    State
 }
 
 func machineAt(i int) netip.AddrPort {
 	return netip.MustParseAddrPort(fmt.Sprintf("10.0.0.%d:4781", i))
 }
 
-// cluster puts a cluster of these machines into the world. The first one leads, if led is set.
-func (net *fakeNetwork) cluster(id byte, hasLeader bool, machines ...int) {
+// addCluster adds a cluster of the given machines. The first is the leader if hasLeader is set.
+func (net *fakeNetwork) addCluster(id byte, hasLeader bool, machines ...int) {
 	net.mu.Lock()
 	defer net.mu.Unlock()
 	for _, i := range machines {
@@ -46,7 +46,7 @@ func (net *fakeNetwork) cluster(id byte, hasLeader bool, machines ...int) {
 	}
 }
 
-func (net *fakeNetwork) off(machines ...int) {
+func (net *fakeNetwork) powerOff(machines ...int) {
 	net.mu.Lock()
 	defer net.mu.Unlock()
 	for _, i := range machines {
@@ -56,7 +56,7 @@ func (net *fakeNetwork) off(machines ...int) {
 
 func (net *fakeNetwork) ask(ctx context.Context, at netip.AddrPort, from Caller) (Answer, error) {
 	net.mu.Lock()
-	net.asked++
+	net.requests++
 	a, on := net.answers[at]
 	err := net.errs[at]
 	net.mu.Unlock()
@@ -102,23 +102,23 @@ func problemCodes(s DriverStatus) (codes []string) {
 func TestClientPollsOnlyLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeNetwork()
-		w.cluster(1, true, 5, 2, 4)
+		w.addCluster(1, true, 5, 2, 4)
 		c := w.client(t, 1, 2, 3)
 		time.Sleep(5 * time.Second)
 		if s := c.Status(); !s.Guest || s.Leader != 5 || len(s.Nodes) != 3 || s.Nodes[1].Name != "n4" || len(s.Problems) > 0 {
 			t.Fatalf("%+v", s)
 		}
 		w.mu.Lock()
-		w.asked = 0
+		w.requests = 0
 		w.mu.Unlock()
 		time.Sleep(10 * time.Minute)
 		c.Close()
-		if w.asked > 70 {
-			t.Errorf("%d questions in ten minutes", w.asked)
+		if w.requests > 70 {
+			t.Errorf("%d requests in ten minutes", w.requests)
 		}
 
 		// Its next start needs no machine of the list, and waits for none.
-		w.off(2)
+		w.powerOff(2)
 		c = w.client(t, 1, 2, 3)
 		time.Sleep(2 * clientGrace)
 		if s := c.Status(); s.Leader != 5 {
@@ -131,17 +131,17 @@ func TestClientPollsOnlyLeader(t *testing.T) {
 func TestClientStaysWithItsCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeNetwork()
-		w.cluster(2, true, 1, 2)
+		w.addCluster(2, true, 1, 2)
 		c := w.client(t, 1, 2, 3, 4, 5)
 		time.Sleep(time.Minute)
-		w.cluster(1, true, 3, 4, 5)
-		w.cluster(2, false, 1, 2)
-		w.off(1)
+		w.addCluster(1, true, 3, 4, 5)
+		w.addCluster(2, false, 1, 2)
+		w.powerOff(1)
 		time.Sleep(time.Minute)
 		if s := c.Status(); s.Leader != 0 || len(s.List) != 2 || !slices.Equal(problemCodes(s), []string{"no-quorum"}) {
 			t.Fatalf("while a member of its own answers: %+v", s)
 		}
-		w.off(2)
+		w.powerOff(2)
 		time.Sleep(time.Minute)
 		if s := c.Status(); s.Leader != 3 || len(s.List) != 3 {
 			t.Errorf("when none does: %+v", s)
@@ -152,10 +152,10 @@ func TestClientStaysWithItsCluster(t *testing.T) {
 func TestClientProblems(t *testing.T) {
 	for want, prepare := range map[string]func(*fakeNetwork) []int{
 		"client-alone":   func(w *fakeNetwork) []int { return []int{1, 2} },
-		"client-early":   func(w *fakeNetwork) []int { w.cluster(0, false, 1); return []int{1, 2} },
+		"client-early":   func(w *fakeNetwork) []int { w.addCluster(0, false, 1); return []int{1, 2} },
 		"client-refused": func(w *fakeNetwork) []int { w.errs[machineAt(2)] = ErrOtherSecret; return []int{1, 2} },
-		"client-listed":  func(w *fakeNetwork) []int { w.cluster(1, true, 1, 2); return []int{1, 2, 9} },
-		"":               func(w *fakeNetwork) []int { w.cluster(1, true, 1, 2, 9); return []int{1, 2, 9} }, // a job beside a voter
+		"client-listed":  func(w *fakeNetwork) []int { w.addCluster(1, true, 1, 2); return []int{1, 2, 9} },
+		"":               func(w *fakeNetwork) []int { w.addCluster(1, true, 1, 2, 9); return []int{1, 2, 9} }, // a job beside a voter
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newFakeNetwork()
@@ -172,7 +172,7 @@ func TestClientProblems(t *testing.T) {
 func TestClientFollowsAnExchangeOfAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeNetwork()
-		w.cluster(1, true, 1, 2)
+		w.addCluster(1, true, 1, 2)
 		c := w.client(t, 1, 2)
 		time.Sleep(time.Second)
 		w.mu.Lock()

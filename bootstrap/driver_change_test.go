@@ -10,11 +10,11 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// startThree begins a cluster of three machines that can change.
+// startThree bootstraps a three-node cluster that supports membership changes.
 func startThree(w *fleet) *raftCluster {
 	w.t.Helper()
 	w.addAll(3)
-	c := w.changing()
+	c := w.enableRaft()
 	for _, n := range w.all {
 		n.start()
 	}
@@ -26,12 +26,12 @@ func (w *fleet) addLateNode(c *raftCluster, i int) *vnode {
 	return c.add(w.add(i, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")).start()
 }
 
-// A machine whose disk was lost takes its own place again, at the same address.
+// A machine that lost its disk replaces its former member, at the same address.
 func TestWipedMachineComesBack(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)
 		time.Sleep(time.Minute)
-		for _, n := range w.all { // each in turn, also who leads
+		for _, n := range w.all { // including the leader
 			c.wiped(n).start()
 			took := w.until(n.own.Name+" votes again", 10*time.Second, c.votes(w.all...))
 			t.Logf("%s: %v, %v", n.own.Name, took, c.stepLog())
@@ -45,12 +45,12 @@ func TestSpareReplacesDeadVoter(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)
 		n4 := w.addLateNode(c, 4)
-		took := w.until("the fourth has a copy", 8*time.Second, c.isLearner(n4))
+		took := w.until("the fourth is a learner", 8*time.Second, c.isLearner(n4))
 		n5 := w.addLateNode(c, 5)
-		w.until("the fifth is told", 15*time.Second, func() bool { return n5.hasProblem("copy-taken", "forwards requests") })
-		t.Logf("a copy in %v: %v", took, c.stepLog())
+		w.until("the fifth reports a problem", 15*time.Second, func() bool { return n5.hasProblem("copy-taken", "forwards requests") })
+		t.Logf("became a learner in %v: %v", took, c.stepLog())
 		w.all[0].stop()
-		for range 9 * 60 { // an operator who looks each second makes no silence longer
+		for range 9 * 60 { // extra rounds must not inflate the measured downtime
 			w.all[1].driver.Hurry()
 			w.all[2].driver.Hurry()
 			time.Sleep(time.Second)
@@ -58,12 +58,12 @@ func TestSpareReplacesDeadVoter(t *testing.T) {
 		if !slices.Equal(c.stepLog(), []string{"voters 3", "admit n4"}) {
 			t.Fatalf("after 9 minutes: %v", c.stepLog())
 		}
-		took = w.until("the copy votes", 5*time.Minute, c.votes(w.all[1], w.all[2], n4))
+		took = w.until("the learner is promoted", 5*time.Minute, c.votes(w.all[1], w.all[2], n4))
 		t.Logf("after 9 minutes and %v: %v", took, c.stepLog())
-		w.until("the fifth has the copy", 10*time.Second, c.isLearner(n5))
+		w.until("the fifth is the learner", 10*time.Second, c.isLearner(n5))
 		w.all[0].start() // with its old data
 		w.until("it knows that it was removed", 10*time.Second,
-			func() bool { return w.all[0].raft.kept.Load() == 1 && w.all[0].driver.Status().Phase == "joining" })
+			func() bool { return w.all[0].raft.expelled.Load() == 1 && w.all[0].driver.Status().Phase == "joining" })
 	})
 }
 
@@ -73,7 +73,7 @@ func TestPauseKeepsSilentVoter(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)
 		n4 := w.addLateNode(c, 4)
-		w.until("the fourth has a copy", 8*time.Second, c.isLearner(n4))
+		w.until("the fourth is a learner", 8*time.Second, c.isLearner(n4))
 		c.withLock(func() { c.paused = true })
 		w.all[0].stop()
 		time.Sleep(2 * time.Hour)
@@ -85,14 +85,14 @@ func TestPauseKeepsSilentVoter(t *testing.T) {
 	})
 }
 
-// A node that leaves stays until another one has its vote, and then out.
+// A leaving node remains a voter until it is replaced, and does not rejoin after a restart.
 func TestLeaveWithSuccessor(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)
 		n4 := w.addLateNode(c, 4)
-		w.until("the fourth has a copy", 8*time.Second, c.isLearner(n4))
+		w.until("the fourth is a learner", 8*time.Second, c.isLearner(n4))
 		for _, n := range w.all[:3] {
-			if c.leads(n) { // the hardest case: who leads
+			if c.leads(n) { // the hardest case
 				if err := n.driver.Leave(t.Context(), false); err != nil {
 					t.Fatal(err)
 				}
@@ -109,7 +109,7 @@ func TestLeaveWithSuccessor(t *testing.T) {
 				if err := n.driver.Rejoin(t.Context()); err != nil {
 					t.Fatal(err)
 				}
-				w.until("it has a copy", 10*time.Second, c.isLearner(n))
+				w.until("it is a learner", 10*time.Second, c.isLearner(n))
 				return
 			}
 		}
@@ -128,15 +128,15 @@ func TestMemberDeclaredLost(t *testing.T) {
 		w.until("it is off the list", 10*time.Second, func() bool { return c.size() == 2 })
 		w.all[2].start()
 		w.until("it is back", 20*time.Second, c.votes(w.all...))
-		w.all[2].stop() // while the word would still hold
+		w.all[2].stop() // before the declaration would have expired
 		time.Sleep(time.Minute)
 		if c.size() != 3 {
-			t.Errorf("it lost its place by a restart: %v", c.stepLog())
+			t.Errorf("a restart removed the member: %v", c.stepLog())
 		}
 	})
 }
 
-// A new machine dies on either side of each save, and comes in all the same.
+// A new node joins even if it crashes before or after any save.
 func TestCrashWhileEntering(t *testing.T) {
 	testenv.Long(t)
 	for save := 1; save <= 8; save++ {
@@ -157,7 +157,7 @@ func TestCrashWhileEntering(t *testing.T) {
 						n4.stop()
 						n4.start()
 					}
-					w.until("it has a copy", 10*time.Second, c.isLearner(n4))
+					w.until("it is a learner", 10*time.Second, c.isLearner(n4))
 					w.until("it knows", 10*time.Second, func() bool { return n4.driver.State().Member })
 				})
 			})
@@ -165,19 +165,18 @@ func TestCrashWhileEntering(t *testing.T) {
 	}
 }
 
-// A start that fails before the member sent anything is tried again under the same
-// raft ID; one that nobody lists costs the ID.
+// A start that fails before the member has sent anything is retried with the same raft ID. The ID is discarded only if it is not in the member list.
 func TestEnteringFails(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)
 		n4 := c.add(w.add(4, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3"))
-		n4.raft.refuses.Store(true)
+		n4.raft.failEnter.Store(true)
 		n4.start()
-		w.until("it is let in", 8*time.Second, func() bool { return n4.driver.State().RaftID != 0 })
+		w.until("it is admitted", 8*time.Second, func() bool { return n4.driver.State().RaftID != 0 })
 		time.Sleep(10 * time.Second)
 		id := n4.driver.State().RaftID
-		n4.raft.refuses.Store(false)
-		w.until("it has a copy", 30*time.Second, c.isLearner(n4))
+		n4.raft.failEnter.Store(false)
+		w.until("it is a learner", 30*time.Second, c.isLearner(n4))
 		if now := n4.driver.State().RaftID; now != id {
 			t.Errorf("raft ID %x became %x", id, now)
 		}
@@ -189,7 +188,7 @@ func TestClusterIsLost(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)
 		n4 := w.addLateNode(c, 4)
-		w.until("the fourth has a copy", 8*time.Second, c.isLearner(n4))
+		w.until("the fourth is a learner", 8*time.Second, c.isLearner(n4))
 		n4.stop()
 		for _, n := range w.all[:3] {
 			n.stop()
@@ -202,7 +201,7 @@ func TestClusterIsLost(t *testing.T) {
 		for _, n := range w.all[:3] {
 			n.start()
 		}
-		w.until("it is told", 15*time.Minute, func() bool { return w.all[0].hasProblem("cluster-lost", "n4") })
+		w.until("the loss is reported", 15*time.Minute, func() bool { return w.all[0].hasProblem("cluster-lost", "n4") })
 	})
 }
 
@@ -212,12 +211,12 @@ func TestLeaderWithoutRPCRemovesNobody(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)
 		n4 := w.addLateNode(c, 4)
-		w.until("the fourth has a copy", 8*time.Second, c.isLearner(n4))
+		w.until("the fourth is a learner", 8*time.Second, c.isLearner(n4))
 		c.mu.Lock()
 		leader := c.running[c.leader].vnode
 		c.mu.Unlock()
 		w.mu.Lock()
-		w.cut = func(from, to *vnode) linkFault {
+		w.fault = func(from, to *vnode) linkFault {
 			if from == leader && to != n4 {
 				return refused
 			}
@@ -231,8 +230,7 @@ func TestLeaderWithoutRPCRemovesNobody(t *testing.T) {
 	})
 }
 
-// A change whose answer is lost may have been made: the next step begins with the list
-// as it is.
+// A membership change whose response is lost may have been applied, so the next step starts from the current list.
 func TestChangeWithoutAnswer(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)
@@ -271,26 +269,25 @@ func TestNewLeaderLearnsMemberProgress(t *testing.T) {
 	})
 }
 
-// A node is taken off the list while its data is still on the way: because it leaves, say, and comes back at once.
-// Nobody sends it the rest, so it must ask to be admitted again.
+// A node is removed while it receives its snapshot, for example because it leaves and rejoins immediately. The transfer never completes, so the node must request admission again.
 func TestRemovedWhileCopying(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)
-		c.copies = time.Minute
+		c.snapshotDelay = time.Minute
 		n := c.wiped(w.all[2]).start()
-		w.until("it is let in", 10*time.Second, func() bool { return n.driver.Status().Phase == "joining" && n.driver.Status().Running })
+		w.until("it is admitted", 10*time.Second, func() bool { return n.driver.Status().Phase == "joining" && n.driver.Status().Running })
 		if err := n.driver.Leave(t.Context(), true); err != nil {
 			t.Fatal(err)
 		}
 		w.until("it has left", 10*time.Second, func() bool { return n.driver.Status().Phase == "left" && !n.driver.Status().Running })
-		c.copies = time.Second
+		c.snapshotDelay = time.Second
 		if err := n.driver.Rejoin(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		w.until("it votes again", 10*time.Second, c.votes(w.all...))
 		t.Log(c.stepLog())
-		if kept := n.raft.kept.Load(); kept != 1 {
-			t.Errorf("it was let in %d times more", kept)
+		if kept := n.raft.expelled.Load(); kept != 1 {
+			t.Errorf("readmitted %d times, want 1", kept)
 		}
 	})
 }
@@ -300,7 +297,7 @@ func TestNewcomerIsListed(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)
 		w.addLateNode(c, 4)
-		w.until("it is let in", 8*time.Second, func() bool { return c.size() == 4 })
+		w.until("it is admitted", 8*time.Second, func() bool { return c.size() == 4 })
 		for _, n := range w.all[:3] {
 			if a := n.driver.Answer(); a.Leader == a.Runs && len(a.List) != 4 {
 				t.Errorf("the leader's node lists %d members", len(a.List))

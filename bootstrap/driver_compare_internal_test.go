@@ -20,6 +20,6 @@ func TestFailingChecksumIsAProblem(t *testing.T) {
 	}
 	c.countFailure(rules.Comparison{}, &rules.Check{ID: 4, Sum: 7})
 	if c.reasons() != nil {
-		t.Error("the problem stays")
+		t.Error("the problem was not cleared")
 	}
 }

@@ -15,7 +15,7 @@ import (
 // checksumMember is a raftMember that takes part in comparisons. All such members have the same data.
 type checksumMember struct {
 	*raftMember
-	slow atomic.Bool // its checksums do not end in time
+	slow atomic.Bool // checksums time out
 }
 
 func (m *checksumMember) Check(ctx context.Context, c rules.Check) (rules.Check, error) {
@@ -86,7 +86,7 @@ func TestSlowChecksumShowsInStatus(t *testing.T) {
 		last.slow.Store(false)
 		time.Sleep(6 * time.Minute)
 		if shows(last.vnode) {
-			t.Error("the problem stays")
+			t.Error("the problem was not cleared")
 		}
 	})
 }

@@ -19,12 +19,12 @@ import (
 
 // zone is the DNS of a fleet.
 type zone struct {
-	mu      sync.Mutex
-	hosts   map[string][]netip.Addr
-	silent  bool                 // it swallows questions
-	keep    time.Duration        // how long it remembers that a name is not there
-	unknown map[string]time.Time // until when
-	asked   int
+	mu            sync.Mutex
+	hosts         map[string][]netip.Addr
+	unresponsive  bool                 // drop all queries
+	negativeTTL   time.Duration        // how long NXDOMAIN is cached
+	negativeCache map[string]time.Time // expiry by name
+	queryCount    int
 }
 
 // set replaces all names: "n1=10.0.0.1".
@@ -38,26 +38,26 @@ func (z *zone) set(records ...string) {
 	}
 }
 
-func (z *zone) silence() {
+func (z *zone) dropQueries() {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	z.silent = true
+	z.unresponsive = true
 }
 
 func (z *zone) queries() int {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	return z.asked
+	return z.queryCount
 }
 
 func (z *zone) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	z.mu.Lock()
-	z.asked++
-	at, silent := z.hosts[host], z.silent
-	if time.Now().Before(z.unknown[host]) {
+	z.queryCount++
+	at, silent := z.hosts[host], z.unresponsive
+	if time.Now().Before(z.negativeCache[host]) {
 		at = nil
-	} else if at == nil && z.keep > 0 {
-		z.unknown[host] = time.Now().Add(z.keep)
+	} else if at == nil && z.negativeTTL > 0 {
+		z.negativeCache[host] = time.Now().Add(z.negativeTTL)
 	}
 	z.mu.Unlock()
 	switch {
@@ -72,8 +72,8 @@ func (z *zone) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 
 var threeNames = []string{"n1=10.0.0.1", "n2=10.0.0.2", "n3=10.0.0.3"}
 
-// named makes n1, n2 and n3, which have their names as join list.
-func (w *fleet) named(records ...string) {
+// addNamed adds n1, n2 and n3, with their host names as the join list.
+func (w *fleet) addNamed(records ...string) {
 	w.dns.set(records...)
 	for i := range 3 {
 		w.add(i+1, 3, "n1", "n2", "n3")
@@ -102,7 +102,7 @@ func (n *vnode) move(to string) *vnode {
 	return n
 }
 
-// allReachable reports whether all nodes had an answer of all others in their last round.
+// allReachable reports whether every node reached all others in its last round.
 func (w *fleet) allReachable() bool {
 	return !slices.ContainsFunc(w.all, func(n *vnode) bool {
 		silent := slices.DeleteFunc(slices.Clone(n.driver.Status().Nodes), func(s bootstrap.NodeStatus) bool { return s.RPC })
@@ -122,7 +122,7 @@ func TestNamesForm(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, w *fleet) {
-				w.named(tt.records...)
+				w.addNamed(tt.records...)
 				for _, n := range w.all {
 					n.gossip = &fleetGossip{w: w, self: n}
 				}
@@ -132,7 +132,7 @@ func TestNamesForm(t *testing.T) {
 				before := w.dns.queries()
 				time.Sleep(time.Minute)
 				if n := w.dns.queries() - before; n > 0 || len(w.all[0].driver.Status().Problems) > 0 {
-					t.Errorf("%d questions to DNS while nobody is missing\n%s", n, w)
+					t.Errorf("%d DNS queries while no node is missing\n%s", n, w)
 				}
 			})
 		})
@@ -173,8 +173,8 @@ func (*fleetGossip) Conflicts() []gossip.Conflict { return nil }
 // All pods start at once, their names come a second later, and DNS keeps "no such name" for 30 s.
 func TestNamesComeLate(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		w.dns.keep, w.dns.unknown = 30*time.Second, map[string]time.Time{}
-		w.named()
+		w.dns.negativeTTL, w.dns.negativeCache = 30*time.Second, map[string]time.Time{}
+		w.addNamed()
 		for _, n := range w.all {
 			n.gossip = &fleetGossip{w: w, self: n}
 		}
@@ -188,7 +188,7 @@ func TestNamesComeLate(t *testing.T) {
 // All machines come back elsewhere. DNS has their old addresses at first.
 func TestNamesMove(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		w.named(threeNames...)
+		w.addNamed(threeNames...)
 		w.startAll()
 		w.until("all are members", 5*time.Second, formed(w.all...))
 		w.stopAll()
@@ -197,29 +197,29 @@ func TestNamesMove(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		w.dns.set("n1=10.0.7.1", "n2=10.0.7.2", "n3=10.0.7.3")
-		w.until("all hear each other", 3*time.Second, w.allReachable)
+		w.until("all nodes are reachable", 3*time.Second, w.allReachable)
 	})
 }
 
 // After a power cut nobody waits for DNS.
 func TestNamesWithoutDNS(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		w.named(threeNames...)
+		w.addNamed(threeNames...)
 		w.startAll()
 		w.until("all are members", 5*time.Second, formed(w.all...))
 		w.stopAll()
-		w.dns.silence()
+		w.dns.dropQueries()
 		w.startAll()
 		w.until("all run", 10*time.Millisecond, formed(w.all...))
-		w.until("all hear each other", time.Second, w.allReachable)
+		w.until("all nodes are reachable", time.Second, w.allReachable)
 	})
 }
 
 // A machine that lost its disk comes back elsewhere, and takes its own vote again.
 func TestNamedMachineLosesItsDisk(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		w.named(threeNames...)
-		c := w.changing()
+		w.addNamed(threeNames...)
+		c := w.enableRaft()
 		w.startAll()
 		w.until("all are members", 5*time.Second, formed(w.all...))
 		time.Sleep(time.Minute)
@@ -235,7 +235,7 @@ func TestNamedMachineLosesItsDisk(t *testing.T) {
 	})
 }
 
-// A name that does not lead to its machine is answered by who is there, and what to write.
+// If a name does not resolve to its machine, the problem reports what was found there and how to fix it.
 func TestNameProblems(t *testing.T) {
 	for _, tt := range []struct {
 		name, third string // what the node at 10.0.0.3 is called; it does not run if empty
@@ -253,7 +253,7 @@ func TestNameProblems(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, w *fleet) {
-				w.named(slices.Concat(threeNames[:2], tt.n3)...)
+				w.addNamed(slices.Concat(threeNames[:2], tt.n3)...)
 				w.nodes[addr("10.0.0.100:4781")] = w.all[1]
 				if tt.third == "" {
 					w.all = w.all[:2]
@@ -296,8 +296,8 @@ func TestCloneWaitsForDNS(t *testing.T) {
 	})
 }
 
-// pool makes n machines that find each other by dns:app.
-func (w *fleet) pool(n, voters int) {
+// addPool adds n machines that discover each other through dns:app.
+func (w *fleet) addPool(n, voters int) {
 	var records []string
 	for i := range n {
 		records = append(records, fmt.Sprint("app=10.0.0.", i+1))
@@ -309,7 +309,7 @@ func (w *fleet) pool(n, voters int) {
 func TestOpenList(t *testing.T) {
 	t.Run("five form one cluster of three", func(t *testing.T) {
 		virtual(t, func(t *testing.T, w *fleet) {
-			w.pool(5, 3)
+			w.addPool(5, 3)
 			w.startAll()
 			w.until("all know one cluster", 5*time.Second, func() bool {
 				home := w.all[0].driver.State().Cluster()
@@ -320,7 +320,7 @@ func TestOpenList(t *testing.T) {
 	})
 	t.Run("six form nothing", func(t *testing.T) {
 		virtual(t, func(t *testing.T, w *fleet) {
-			w.pool(6, 3)
+			w.addPool(6, 3)
 			w.startAll()
 			time.Sleep(time.Minute)
 			for _, n := range w.all {
@@ -332,12 +332,12 @@ func TestOpenList(t *testing.T) {
 	})
 	t.Run("one voter waits until Discover works", func(t *testing.T) {
 		virtual(t, func(t *testing.T, w *fleet) {
-			var mended atomic.Bool
+			var fixed atomic.Bool
 			var calls atomic.Int32
 			n := w.add(1, 1, "dns:app")
 			n.search.Pools, n.search.Discover = nil, func(context.Context) ([]string, error) {
 				calls.Add(1)
-				if !mended.Load() {
+				if !fixed.Load() {
 					return nil, errors.New("no credentials")
 				}
 				return []string{"10.0.0.1"}, nil
@@ -347,13 +347,13 @@ func TestOpenList(t *testing.T) {
 			if n.driver.State().Attempt > 0 || !n.hasProblem("discover", "no credentials") || calls.Load() > 60 {
 				t.Fatalf("after %d calls:\n%s", calls.Load(), w)
 			}
-			mended.Store(true)
+			fixed.Store(true)
 			w.until("it is a member", time.Minute, formed(n))
 		})
 	})
 }
 
-// A node that left because its process ended comes back by itself; one that an operator took out does not.
+// A node that left on shutdown rejoins automatically; one that an operator removed does not.
 func TestPartEndsWithTheProcess(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)
@@ -374,7 +374,7 @@ func TestPartEndsWithTheProcess(t *testing.T) {
 		part()
 		time.Sleep(time.Minute)
 		if !n.driver.State().Left {
-			t.Errorf("a person took it out, and it is back\n%s", w)
+			t.Errorf("the node rejoined after an operator removed it\n%s", w)
 		}
 	})
 }
@@ -382,7 +382,7 @@ func TestPartEndsWithTheProcess(t *testing.T) {
 // A name server that is down costs five seconds for each of six search domains.
 func TestSlowResolver(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
-		w.named(threeNames...)
+		w.addNamed(threeNames...)
 		for _, n := range w.all {
 			n.search.Resolve = func(ctx context.Context, host string) ([]netip.Addr, error) {
 				select {

@@ -20,8 +20,8 @@ func TestDriverClustersMeet(t *testing.T) {
 		b := w.add(2, 1, "10.0.0.2").start()
 		w.until("each is a cluster", time.Second, func() bool { return len(members(w)) == 2 })
 		b.driver.Asked(bootstrap.Caller{ID: a.own.Advertise.ID, Boot: "b", RPC: a.own.Advertise.RPC})
-		w.until("both tell", 10*time.Second, func() bool { return a.hasProblem("foreign-cluster", "n2") && b.hasProblem("foreign-cluster", "n1") })
-		if !a.runs() || !b.runs() {
+		w.until("both report the foreign cluster", 10*time.Second, func() bool { return a.hasProblem("foreign-cluster", "n2") && b.hasProblem("foreign-cluster", "n1") })
+		if !a.isRunning() || !b.isRunning() {
 			t.Error("a cluster was stopped")
 		}
 	})
@@ -35,43 +35,43 @@ func TestDriverClonedDisk(t *testing.T) {
 			n.start()
 		}
 		w.until("all are members", 3*time.Second, formed(w.all...))
-		real := w.all[0]
-		real.stop()
-		disk, old := real.state, real.state
-		real.start()
+		original := w.all[0]
+		original.stop()
+		disk, old := original.state, original.state
+		original.start()
 		w.until("it runs again", 10*time.Second, formed(w.all...))
 		time.Sleep(30 * time.Second) // the others have seen the new start
-		if !real.runs() || real.driver.Status().Phase != "member" {
-			t.Fatalf("a restart is held for a copy:\n%s", w)
+		if !original.isRunning() || original.driver.Status().Phase != "member" {
+			t.Fatalf("a restart was mistaken for a clone:\n%s", w)
 		}
 
-		fake := w.add(9, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")
-		fake.state = disk
-		fake.dir = bootstrap.DataWhole
-		fake.began = real.began
-		fake.own.Advertise.ID = disk.ID
-		fake.start()
+		clone := w.add(9, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")
+		clone.state = disk
+		clone.dir = bootstrap.DataWhole
+		clone.roster = original.roster
+		clone.own.Advertise.ID = disk.ID
+		clone.start()
 		w.until("both are blocked", 30*time.Second, func() bool {
-			return fake.driver.Status().Phase == "blocked" && real.driver.Status().Phase == "blocked" && !fake.runs() && !real.runs()
+			return clone.driver.Status().Phase == "blocked" && original.driver.Status().Phase == "blocked" && !clone.isRunning() && !original.isRunning()
 		})
-		if !slices.Contains(real.events, "blocked") {
-			t.Errorf("events = %v", real.events)
+		if !slices.Contains(original.events, "blocked") {
+			t.Errorf("events = %v", original.events)
 		}
-		fake.stop()
-		real.stop()
-		real.start()
-		w.until("the real one runs after a restart", 30*time.Second, func() bool { return real.runs() && real.driver.Status().Phase == "member" })
+		clone.stop()
+		original.stop()
+		original.start()
+		w.until("the real one runs after a restart", 30*time.Second, func() bool { return original.isRunning() && original.driver.Status().Phase == "member" })
 
 		time.Sleep(30 * time.Second)
-		if !real.runs() {
+		if !original.isRunning() {
 			t.Errorf("it was blocked again:\n%s", w)
 		}
 
-		real.stop()
+		original.stop()
 		old.Starts = 0
-		real.state = old
-		real.start()
-		w.until("the old disk is blocked", 10*time.Second, func() bool { return real.hasProblem("disk-old", "") && !real.runs() })
+		original.state = old
+		original.start()
+		w.until("the old disk is blocked", 10*time.Second, func() bool { return original.hasProblem("disk-old", "") && !original.isRunning() })
 		w.assertOneCluster()
 	})
 }
@@ -82,7 +82,7 @@ func TestDriverRetries(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		w.addAll(3)
 		a, b := w.all[0], w.all[1]
-		a.refuse = errors.New("port in use")
+		a.startErr = errors.New("port in use")
 		full := true
 		b.crash = func(_ int, s bootstrap.State) crash {
 			if full && s.Pledge != nil {
@@ -97,19 +97,19 @@ func TestDriverRetries(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		if s := b.driver.State(); s.Pledge != nil {
-			t.Errorf("tells what is not on its disk: %+v", s)
+			t.Errorf("published state that was not saved: %+v", s)
 		}
-		w.until("the disk is told", 5*time.Second, func() bool { return b.hasProblem("state-write", "") })
+		w.until("the save error is reported", 5*time.Second, func() bool { return b.hasProblem("state-write", "") })
 		b.mu.Lock()
 		full, b.crashed = false, false
 		b.mu.Unlock()
-		w.until("the refusal is told", 40*time.Second, func() bool { return a.hasProblem("member-start", "port in use") })
+		w.until("the start error is reported", 40*time.Second, func() bool { return a.hasProblem("member-start", "port in use") })
 		a.mu.Lock()
-		a.refuse = nil
+		a.startErr = nil
 		a.mu.Unlock()
 		w.until("all are members", 20*time.Second, formed(w.all...))
 		if a.hasProblem("member-start", "") || b.hasProblem("state-write", "") {
-			t.Errorf("the problems stay:\n%s", w)
+			t.Errorf("the problems were not cleared:\n%s", w)
 		}
 	})
 }
@@ -128,13 +128,13 @@ func TestSaveProblemClears(t *testing.T) {
 		b.crash = func(int, bootstrap.State) crash { return before }
 		b.mu.Unlock()
 		c.start()
-		w.until("the disk is told", 20*time.Second, func() bool { return b.hasProblem("state-write", "") })
+		w.until("the save error is reported", 20*time.Second, func() bool { return b.hasProblem("state-write", "") })
 		c.stop()
 		time.Sleep(10 * time.Second)
 		b.mu.Lock()
 		b.crash, b.crashed = nil, false
 		b.mu.Unlock()
-		w.until("the disk is well", time.Minute, func() bool { return !b.hasProblem("state-write", "") })
+		w.until("the save error is cleared", time.Minute, func() bool { return !b.hasProblem("state-write", "") })
 	})
 }
 
@@ -146,7 +146,7 @@ func TestDriverUnderFaults(t *testing.T) {
 				r := rand.New(rand.NewPCG(uint64(seed), 1))
 				w.addAll(3 + 2*(seed%2))
 				links := map[[2]*vnode]linkFault{}
-				w.cut = func(from, to *vnode) linkFault { return links[[2]*vnode{from, to}] }
+				w.fault = func(from, to *vnode) linkFault { return links[[2]*vnode{from, to}] }
 				for range 60 {
 					w.mu.Lock()
 					a, b := w.all[r.IntN(len(w.all))], w.all[r.IntN(len(w.all))]
@@ -216,13 +216,13 @@ func TestOriginalNamesItsClone(t *testing.T) {
 		clone := w.add(9, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")
 		clone.state = original.driver.State()
 		clone.dir = bootstrap.DataWhole
-		clone.began = original.began
+		clone.roster = original.roster
 		clone.own.Advertise.ID = clone.state.ID
 		clone.start()
 		time.Sleep(25 * time.Second)
 		clone.stop()
 		time.Sleep(time.Minute)
-		if original.runs() || !original.hasProblem("disk-old", "has run at 10.0.0.9") {
+		if original.isRunning() || !original.hasProblem("disk-old", "has run at 10.0.0.9") {
 			t.Errorf("%v\n%s", original.driver.Status().Problems, w)
 		}
 	})

@@ -20,11 +20,11 @@ import (
 type fleet struct {
 	t     *testing.T
 	mu    sync.Mutex
-	nodes map[netip.AddrPort]*vnode // by address of the RPC
+	nodes map[netip.AddrPort]*vnode // by RPC address
 	all   []*vnode
 	dns   zone
-	cut   func(from, to *vnode) linkFault    // nil = none
-	live  map[bootstrap.Hash]map[string]bool // who ever started, by roster
+	fault func(from, to *vnode) linkFault    // nil = none
+	live  map[bootstrap.Hash]map[string]bool // IDs of all nodes that ever started, by roster
 }
 
 type linkFault int
@@ -32,33 +32,33 @@ type linkFault int
 const (
 	connected linkFault = iota
 	refused             // a closed port
-	swallowed           // a dead address
+	dropped             // a dead address
 )
 
 // vnode is one machine: its disk and, while it runs, its driver.
 type vnode struct {
-	w       *fleet
-	own     bootstrap.Own
-	seeds   []netip.AddrPort
-	search  bootstrap.Search
-	driver  *bootstrap.Driver
-	swallow bool                                                                              // while it is down
-	boot    string                                                                            // of the next process; empty = any
-	gossip  bootstrap.Finder                                                                  // nil = none
-	asker   func(context.Context, netip.AddrPort, bootstrap.Caller) (bootstrap.Answer, error) // nil = the fleet's network
+	w         *fleet
+	own       bootstrap.Own
+	seeds     []netip.AddrPort
+	search    bootstrap.Search
+	driver    *bootstrap.Driver
+	blackHole bool                                                                              // drop packets while down
+	boot      string                                                                            // of the next process; empty = any
+	gossip    bootstrap.Finder                                                                  // nil = none
+	asker     func(context.Context, netip.AddrPort, bootstrap.Caller) (bootstrap.Answer, error) // nil = the fleet's network
 
-	mu      sync.Mutex
-	state   bootstrap.State // on disk
-	saves   int
-	crash   func(save int, s bootstrap.State) crash // nil = none
-	crashed bool
-	refuse  error // of Member.Start
-	starts  int
-	dir     rules.Data
-	began   *bootstrap.Roster // of the member in the directory
-	ready   chan struct{}     // not nil while the member runs
-	events  []string
-	raft    *raftMember // nil for a member whose cluster cannot change
+	mu       sync.Mutex
+	state    bootstrap.State // on disk
+	saves    int
+	crash    func(save int, s bootstrap.State) crash // nil = none
+	crashed  bool
+	startErr error // returned by Member.Start
+	starts   int
+	dir      rules.Data
+	roster   *bootstrap.Roster // of the member in the directory
+	ready    chan struct{}     // not nil while the member runs
+	events   []string
+	raft     *raftMember // nil for a member whose cluster cannot change
 }
 
 // host is the member that the driver runs.
@@ -103,11 +103,11 @@ func (w *fleet) add(i int, voters int, join ...string) *vnode {
 		RPC:     netip.AddrPortFrom(at, 4781),
 		PeerURL: fmt.Sprintf("https://%v:4782", at),
 	}
-	w.enter(n)
+	w.register(n)
 	return n
 }
 
-func (w *fleet) enter(n *vnode) {
+func (w *fleet) register(n *vnode) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.nodes[n.own.Advertise.RPC] = n
@@ -127,12 +127,12 @@ func (w *fleet) addAll(n int) []*vnode {
 	return w.all
 }
 
-// wipe gives the machine an empty disk, and so another node.
+// wipe erases the disk, which gives the machine a new node ID.
 func (n *vnode) wipe() {
 	n.state = bootstrap.NewState()
 	n.own.Advertise.ID = n.state.ID
 	n.dir = rules.DataNone
-	n.began = nil
+	n.roster = nil
 	n.saves = 0
 	n.crashed = false
 }
@@ -168,7 +168,7 @@ func (n *vnode) start() *vnode {
 	return n
 }
 
-// stop ends the process.
+// stop simulates a process exit.
 func (n *vnode) stop() {
 	n.w.mu.Lock()
 	d := n.driver
@@ -181,7 +181,7 @@ func (n *vnode) stop() {
 	n.ready = nil
 	n.mu.Unlock()
 	if n.raft != nil {
-		n.raft.ends()
+		n.raft.markStopped()
 	}
 }
 
@@ -206,7 +206,7 @@ func (n *vnode) save(s bootstrap.State) error {
 	return nil
 }
 
-// ask is the network: a millisecond each way, and answers as JSON.
+// ask simulates an RPC with 1ms of latency each way and a JSON-encoded response.
 func (n *vnode) ask(ctx context.Context, addr netip.AddrPort, from bootstrap.Caller) (bootstrap.Answer, error) {
 	if n.asker != nil {
 		return n.asker(ctx, addr, from)
@@ -216,16 +216,16 @@ func (n *vnode) ask(ctx context.Context, addr netip.AddrPort, from bootstrap.Cal
 	w.mu.Lock()
 	to := w.nodes[addr]
 	var d *bootstrap.Driver
-	how := swallowed
+	how := dropped
 	if to != nil {
 		d = to.driver
 		if d != nil {
 			how = connected
-		} else if !to.swallow {
+		} else if !to.blackHole {
 			how = refused
 		}
-		if w.cut != nil && how == connected {
-			how = w.cut(n, to)
+		if w.fault != nil && how == connected {
+			how = w.fault(n, to)
 		}
 	}
 	w.mu.Unlock()
@@ -235,7 +235,7 @@ func (n *vnode) ask(ctx context.Context, addr netip.AddrPort, from bootstrap.Cal
 	switch how {
 	case refused:
 		return bootstrap.Answer{}, fmt.Errorf("ask %v: %w: connection refused", addr, bootstrap.ErrUnreachable)
-	case swallowed:
+	case dropped:
 		<-ctx.Done()
 		return bootstrap.Answer{}, fmt.Errorf("ask %v: %w: %w", addr, bootstrap.ErrUnreachable, ctx.Err())
 	}
@@ -256,7 +256,7 @@ func (n *vnode) dead() bool {
 
 func (n *vnode) member() bootstrap.Hash { return n.driver.State().MemberOf() }
 
-// until waits, in virtual time, and returns how long.
+// until polls ok in virtual time and returns the elapsed time.
 func (w *fleet) until(what string, d time.Duration, ok func() bool) time.Duration {
 	w.t.Helper()
 	start := time.Now()
@@ -275,7 +275,7 @@ func (w *fleet) until(what string, d time.Duration, ok func() bool) time.Duratio
 func formed(nodes ...*vnode) func() bool {
 	return func() bool {
 		for _, n := range nodes {
-			if n.driver == nil || n.member() == (bootstrap.Hash{}) || n.member() != nodes[0].member() || !n.runs() {
+			if n.driver == nil || n.member() == (bootstrap.Hash{}) || n.member() != nodes[0].member() || !n.isRunning() {
 				return false
 			}
 		}
@@ -283,7 +283,7 @@ func formed(nodes ...*vnode) func() bool {
 	}
 }
 
-// assertOneCluster checks the promise of formation: at most one roster ever had a quorum.
+// assertOneCluster checks the bootstrap invariant: at most one roster ever had a quorum.
 func (w *fleet) assertOneCluster() {
 	w.t.Helper()
 	w.mu.Lock()

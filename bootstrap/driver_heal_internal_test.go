@@ -9,31 +9,30 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// countingMember is a member that only counts how often its data is read, and its alarm is lifted.
+// countingMember counts checksum computations and alarm disarms.
 type countingMember struct {
 	CheckedMember
-	sums, lifts int
-	alarmed     bool
+	checksums, disarms int
+	alarmed            bool
 }
 
 func (m *countingMember) Revision() int64 { return 7 }
 func (m *countingMember) Alarmed() bool   { return m.alarmed }
 
 func (m *countingMember) Sum(context.Context, int64) (uint64, bool, error) {
-	m.sums++
+	m.checksums++
 	return 1, true, nil
 }
 
 func (m *countingMember) Alarm(_ context.Context, raise bool, _ []RaftID) error {
 	m.alarmed = raise
 	if !raise {
-		m.lifts++
+		m.disarms++
 	}
 	return nil
 }
 
-// The leader of an idle cluster has the data compared twice an hour. It lifts an alarm only after a comparison that
-// began during that alarm.
+// The leader of an idle cluster compares checksums twice an hour. It disarms an alarm only after a comparison that started during that alarm.
 func TestComparisonsAreDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &countingMember{}
@@ -46,16 +45,16 @@ func TestComparisonsAreDue(t *testing.T) {
 		for began := time.Now(); time.Since(began) <= time.Hour; time.Sleep(memberInterval) {
 			round()
 		}
-		if m.sums != 3 {
-			t.Fatalf("%d comparisons in an hour, with the first", m.sums)
+		if m.checksums != 3 {
+			t.Fatalf("%d comparisons in an hour, with the first", m.checksums)
 		}
 		m.alarmed = true
 		round()
-		if m.sums != 4 || m.lifts != 0 {
+		if m.checksums != 4 || m.disarms != 0 {
 			t.Fatalf("after the alarm: %+v", m)
 		}
 		round()
-		if m.lifts != 1 {
+		if m.disarms != 1 {
 			t.Errorf("after the agreement: %+v", m)
 		}
 		d.beginCheck(nil)

@@ -36,8 +36,7 @@ func bareDriver(t *testing.T, ask func() (Answer, error)) *Driver {
 	return d
 }
 
-// TestAnswersServeOneDecision holds that nothing is decided twice on one fresh
-// answer: not by a second step, and not by one that came late.
+// TestAnswersServeOneDecision checks that a response is fresh for one step only, and that a late one is never fresh.
 func TestAnswersServeOneDecision(t *testing.T) {
 	other := Begin(NewState(), NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("10.0.0.2:4780")
@@ -49,7 +48,7 @@ func TestAnswersServeOneDecision(t *testing.T) {
 	})
 	d := bareDriver(t, func() (Answer, error) { return a, nil })
 	for end := time.Now().Add(time.Minute); (len(d.view.Nodes) == 0 || !d.view.Nodes[0].Fresh) && time.Now().Before(end); {
-		d.probeAll() // which does not wait long for who never answered, and a busy machine may take longer
+		d.probeAll() // waits only briefly for unknown nodes, which may not suffice under load
 	}
 	if len(d.view.Nodes) != 1 || !d.view.Nodes[0].Fresh {
 		t.Fatalf("nodes = %+v", d.view.Nodes)
@@ -60,7 +59,7 @@ func TestAnswersServeOneDecision(t *testing.T) {
 	}
 
 	addr := netip.MustParseAddrPort("10.0.0.2:4781")
-	d.addrs[addr].inFlight, d.addrs[addr].result = true, nil // one of an earlier round is under way
+	d.addrs[addr].inFlight, d.addrs[addr].result = true, nil // a probe from an earlier round is in flight
 	if !d.recordLateResult(probeResult{round: d.round, addr: addr, answer: &a}) {
 		t.Error("a late answer is no reason for another round")
 	}
@@ -111,7 +110,7 @@ func TestDuplicateNodeIDs(t *testing.T) {
 	}
 }
 
-// TestNodesAreBounded hears more nodes than are remembered.
+// TestNodesAreBounded records more nodes than the driver tracks.
 func TestNodesAreBounded(t *testing.T) {
 	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
 	for range 3 * maxNodes {

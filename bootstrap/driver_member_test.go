@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// Look and what follows make a vnode its own member.
+// Look and the methods below implement bootstrap.Member.
 func (n *vnode) Look() (bootstrap.MemberData, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -20,22 +20,22 @@ func (n *vnode) Look() (bootstrap.MemberData, error) {
 func (n *vnode) Start(_ context.Context, r *bootstrap.Roster, fresh bool) error {
 	n.mu.Lock()
 	n.starts++
-	if err := n.refuse; err != nil || n.crashed {
+	if err := n.startErr; err != nil || n.crashed {
 		n.mu.Unlock()
 		return errors.Join(err, errCrashed)
 	}
 	if fresh {
-		n.dir, n.began = bootstrap.DataWhole, r
+		n.dir, n.roster = bootstrap.DataWhole, r
 	}
-	ready, began := make(chan struct{}), n.began
+	ready, began := make(chan struct{}), n.roster
 	n.ready = ready
 	n.mu.Unlock()
-	n.w.started(n, began)
+	n.w.recordStart(n, began)
 	return nil
 }
 
-// started counts who runs a member of one roster now, and who ever did.
-func (w *fleet) started(n *vnode, r *bootstrap.Roster) {
+// recordStart records that n started a member of r, and marks r's members ready once a quorum is running.
+func (w *fleet) recordStart(n *vnode, r *bootstrap.Roster) {
 	h := r.Hash()
 	w.mu.Lock()
 	if w.live[h] == nil {
@@ -47,7 +47,7 @@ func (w *fleet) started(n *vnode, r *bootstrap.Roster) {
 	var ready []chan struct{}
 	for _, m := range all {
 		m.mu.Lock()
-		if m.ready != nil && m.began != nil && m.began.Hash() == h {
+		if m.ready != nil && m.roster != nil && m.roster.Hash() == h {
 			ready = append(ready, m.ready)
 		}
 		m.mu.Unlock()
@@ -76,7 +76,7 @@ func (n *vnode) Ready() <-chan struct{} {
 func (n *vnode) IDs() (uint64, uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	h := n.began.Hash()
+	h := n.roster.Hash()
 	return uint64(h[0]) + 1, uint64(n.own.Advertise.ID[0]) + 1
 }
 
@@ -92,11 +92,11 @@ func (n *vnode) Discard(context.Context) error {
 	defer n.mu.Unlock()
 	n.ready = nil
 	n.dir = rules.DataNone
-	n.began = nil
+	n.roster = nil
 	return nil
 }
 
-func (n *vnode) runs() bool {
+func (n *vnode) isRunning() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.ready != nil

@@ -16,34 +16,34 @@ import (
 // raftCluster fakes raft and etcd in virtual time: one member list, and a leader while a quorum runs. Package node
 // tests the real ones.
 type raftCluster struct {
-	mu      sync.Mutex
-	list    []bootstrap.ListEntry
-	leader  bootstrap.RaftID
-	term    uint64
-	applied uint64
-	key     int // voters
-	paused  bool
-	gone    []string
-	running map[bootstrap.RaftID]*raftMember
-	copies  time.Duration // how long a new member needs for the data
-	steps   []string
-	fail    func(bootstrap.Step) (carryOut bool, err error) // nil = all goes well
+	mu            sync.Mutex
+	list          []bootstrap.ListEntry
+	leader        bootstrap.RaftID
+	term          uint64
+	applied       uint64
+	voters        int // the stored voter count
+	paused        bool
+	gone          []string
+	running       map[bootstrap.RaftID]*raftMember
+	snapshotDelay time.Duration // how long a new member needs for the data
+	steps         []string
+	fail          func(bootstrap.Step) (carryOut bool, err error) // nil = no failures
 }
 
 // raftMember is a vnode's member in such a cluster.
 type raftMember struct {
 	*vnode
-	c       *raftCluster
-	id      bootstrap.RaftID // of the member in the directory
-	whole   bool             // it has the data
-	removed bool
-	kept    atomic.Int32
-	refuses atomic.Bool // Enter fails before anything is written
+	c         *raftCluster
+	id        bootstrap.RaftID // of the member in the directory
+	hasData   bool             // has received its snapshot
+	removed   bool
+	expelled  atomic.Int32
+	failEnter atomic.Bool // Enter fails before anything is written
 }
 
-// changing makes all machines members of clusters that can change.
-func (w *fleet) changing() *raftCluster {
-	c := &raftCluster{running: map[bootstrap.RaftID]*raftMember{}, copies: 200 * time.Millisecond}
+// enableRaft puts all machines into a raftCluster, which supports membership changes.
+func (w *fleet) enableRaft() *raftCluster {
+	c := &raftCluster{running: map[bootstrap.RaftID]*raftMember{}, snapshotDelay: 200 * time.Millisecond}
 	for _, n := range w.all {
 		c.add(n)
 	}
@@ -55,7 +55,7 @@ func (c *raftCluster) add(n *vnode) *vnode {
 	return n
 }
 
-// wiped is the machine with an empty disk.
+// wiped stops n, erases its disk and returns it.
 func (c *raftCluster) wiped(n *vnode) *vnode {
 	n.stop()
 	n.wipe()
@@ -74,7 +74,7 @@ func (c *raftCluster) elect() {
 			continue
 		}
 		voters++
-		if m := c.running[e.ID]; m != nil && m.whole {
+		if m := c.running[e.ID]; m != nil && m.hasData {
 			up = append(up, e.ID)
 		}
 	}
@@ -83,20 +83,20 @@ func (c *raftCluster) elect() {
 		c.leader = 0
 	case !slices.Contains(up, c.leader):
 		c.leader, c.term = up[0], c.term+1
-		for _, id := range up { // as a node does that hears of another leader
+		for _, id := range up { // as a real node does on a leader change
 			time.AfterFunc(time.Millisecond, c.running[id].hurry)
 		}
 	}
 	c.applied++
 }
 
-func (m *raftMember) runs(id bootstrap.RaftID) {
+func (m *raftMember) markRunning(id bootstrap.RaftID) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.id, m.removed = id, false
 	m.c.running[id] = m
 	m.c.elect()
-	if m.c.entry(id) < 0 && m.c.leader != 0 && m.whole { // the others tell it; an empty log names nobody whom it could ask
+	if m.c.entry(id) < 0 && m.c.leader != 0 && m.hasData { // peers report the removal, but a member with an empty log has no peers
 		m.removed = true
 		delete(m.c.running, id)
 		time.AfterFunc(50*time.Millisecond, m.hurry)
@@ -112,7 +112,7 @@ func (m *raftMember) hurry() {
 	}
 }
 
-func (m *raftMember) ends() {
+func (m *raftMember) markStopped() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	delete(m.c.running, m.id)
@@ -136,14 +136,14 @@ func (m *raftMember) Start(ctx context.Context, r *bootstrap.Roster, fresh bool)
 			}
 		}
 		m.c.mu.Unlock()
-		m.whole = true
+		m.hasData = true
 	}
-	m.runs(id)
+	m.markRunning(id)
 	return nil
 }
 
 func (m *raftMember) Enter(_ context.Context, list []bootstrap.ListEntry, id bootstrap.RaftID) error {
-	if m.refuses.Load() {
+	if m.failEnter.Load() {
 		return errCrashed
 	}
 	if m.dead() {
@@ -162,14 +162,14 @@ func (m *raftMember) Enter(_ context.Context, list []bootstrap.ListEntry, id boo
 	m.dir, m.ready = bootstrap.DataWhole, ready
 	m.mu.Unlock()
 	if fresh {
-		m.whole = false
+		m.hasData = false
 	}
-	m.runs(id)
-	time.AfterFunc(m.c.copies, func() {
+	m.markRunning(id)
+	time.AfterFunc(m.c.snapshotDelay, func() {
 		m.c.mu.Lock()
 		defer m.c.mu.Unlock()
 		if m.c.running[id] == m && m.c.leader != 0 && m.c.entry(id) >= 0 {
-			m.whole = true
+			m.hasData = true
 			m.c.elect()
 			close(ready)
 		}
@@ -180,16 +180,16 @@ func (m *raftMember) Enter(_ context.Context, list []bootstrap.ListEntry, id boo
 func (m *raftMember) IDs() (uint64, uint64) { return 1, uint64(m.id) }
 
 func (m *raftMember) Stop(ctx context.Context) error {
-	m.ends()
+	m.markStopped()
 	return m.vnode.Stop(ctx)
 }
 
 func (m *raftMember) Expel(ctx context.Context) error {
-	m.ends()
+	m.markStopped()
 	if m.dead() {
 		return errCrashed
 	}
-	m.kept.Add(1)
+	m.expelled.Add(1)
 	return m.vnode.Discard(ctx)
 }
 
@@ -200,13 +200,13 @@ func (m *raftMember) Raft() bootstrap.Raft {
 		return bootstrap.Raft{Removed: m.removed}
 	}
 	r := bootstrap.Raft{ID: m.id, Leader: m.c.leader, Term: m.c.term, Committed: m.c.applied}
-	if m.whole {
+	if m.hasData {
 		r.Applied, r.List = m.c.applied, slices.Clone(m.c.list)
 	}
 	return r
 }
 
-func (m *raftMember) Redirect(bootstrap.RaftID, string) error { return nil } // these find each other anywhere
+func (m *raftMember) Redirect(bootstrap.RaftID, string) error { return nil } // fake members ignore addresses
 
 var errNoQuorum = errors.New("no quorum")
 
@@ -216,7 +216,7 @@ func (m *raftMember) Lead(context.Context) (bootstrap.Leading, error) {
 	if m.c.leader != m.id {
 		return bootstrap.Leading{}, errNoQuorum
 	}
-	return bootstrap.Leading{List: slices.Clone(m.c.list), Voters: m.c.key, Paused: m.c.paused, Gone: m.c.gone}, nil
+	return bootstrap.Leading{List: slices.Clone(m.c.list), Voters: m.c.voters, Paused: m.c.paused, Gone: m.c.gone}, nil
 }
 
 func (m *raftMember) Change(_ context.Context, s bootstrap.Step) error {
@@ -239,7 +239,7 @@ func (m *raftMember) Change(_ context.Context, s bootstrap.Step) error {
 	at := m.c.entry(s.ID)
 	switch s.Kind {
 	case bootstrap.StepVoters:
-		m.c.key = s.Voters
+		m.c.voters = s.Voters
 	case bootstrap.StepReturned:
 		m.c.gone = slices.DeleteFunc(slices.Clone(m.c.gone), func(id string) bool { return id == s.Node })
 	case bootstrap.StepAdmit:
@@ -253,7 +253,7 @@ func (m *raftMember) Change(_ context.Context, s bootstrap.Step) error {
 		m.c.list[at].Learner = false
 	case bootstrap.StepRemove:
 		m.c.list = slices.Delete(m.c.list, at, at+1)
-		if x := m.c.running[s.ID]; x != nil && x.whole {
+		if x := m.c.running[s.ID]; x != nil && x.hasData {
 			delete(m.c.running, s.ID)
 			x.removed = true
 			time.AfterFunc(50*time.Millisecond, x.hurry)
@@ -265,7 +265,7 @@ func (m *raftMember) Change(_ context.Context, s bootstrap.Step) error {
 	return nil
 }
 
-// name is a machine's, whichever node it is now.
+// name returns the name of the machine that currently has the given node ID.
 func (c *raftCluster) name(w *fleet, node string) string {
 	for _, n := range w.all {
 		if n.state.ID == node {
@@ -301,18 +301,18 @@ func (c *raftCluster) isLearner(n *vnode) func() bool {
 	return func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return slices.ContainsFunc(c.list, func(e bootstrap.ListEntry) bool { return e.Learner && c.running[e.ID] == n.raft && n.raft.whole })
+		return slices.ContainsFunc(c.list, func(e bootstrap.ListEntry) bool { return e.Learner && c.running[e.ID] == n.raft && n.raft.hasData })
 	}
 }
 
-// withLock changes or reads what the members use at the same time.
+// withLock calls f with c.mu held.
 func (c *raftCluster) withLock(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f()
 }
 
-// size is how many are on the list.
+// size returns the length of the member list.
 func (c *raftCluster) size() (n int) {
 	c.withLock(func() { n = len(c.list) })
 	return n

@@ -13,17 +13,16 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// realNode is a node on real sockets: gossip, cluster RPC and certificates are what
-// a product runs, the member is the fleet's.
+// realNode uses real sockets, gossip, cluster RPC and certificates. Only its member is fake.
 type realNode struct {
 	*vnode
 	id     identity
-	cut    *bootstrap.Gate
+	gate   *bootstrap.Gate
 	gossip *bootstrap.Gossip
 }
 
-// bases finds n free ranges of ports.
-func bases(t *testing.T, n int) []*bootstrap.Sockets {
+// bindPortRanges finds n free ranges of ports.
+func bindPortRanges(t *testing.T, n int) []*bootstrap.Sockets {
 	t.Helper()
 	var s []*bootstrap.Sockets
 	for try := 0; len(s) < n; try++ {
@@ -58,14 +57,14 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &realNode{vnode: &vnode{w: w, seeds: list.Addrs}, id: newIdentity(t, secret, cluster, 0, time.Now()), cut: &bootstrap.Gate{}}
+	n := &realNode{vnode: &vnode{w: w, seeds: list.Addrs}, id: newIdentity(t, secret, cluster, 0, time.Now()), gate: &bootstrap.Gate{}}
 	n.own = bootstrap.Own{Cluster: cluster, Voters: 3, Join: list.Texts(), Name: fmt.Sprint("n", i), Version: "0.0.1"}
 	n.wipe()
 	n.boot = bootstrap.NewBoot()
 	at := func(port int) netip.AddrPort { return netip.AddrPortFrom(own, uint16(port)) }
 	n.own.Advertise = bootstrap.Founder{ID: n.state.ID, Gossip: at(s.Ports.Gossip), RPC: at(s.Ports.RPC), PeerURL: fmt.Sprintf("https://%v", at(s.Ports.Raft))}
 	key := n.id.keys.GossipKey()
-	n.gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{Cluster: cluster, Key: key[:], TCP: s.TCP, UDP: s.UDP, Seeds: list.Addrs, Gate: n.cut,
+	n.gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{Cluster: cluster, Key: key[:], TCP: s.TCP, UDP: s.UDP, Seeds: list.Addrs, Gate: n.gate,
 		Self: bootstrap.Peer{
 			ID:      n.state.ID,
 			Name:    n.own.Name,
@@ -79,10 +78,10 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.gossip.Close() })
-	asker := bootstrap.NewAsker(bootstrap.AskConfig{TLS: n.id.client, Cluster: cluster, Gate: n.cut})
+	asker := bootstrap.NewAsker(bootstrap.AskConfig{TLS: n.id.client, Cluster: cluster, Gate: n.gate})
 	t.Cleanup(asker.Close)
 	n.vnode.asker, n.vnode.gossip = asker.Ask, n.gossip
-	w.enter(n.vnode)
+	w.register(n.vnode)
 	n.start()
 	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{
 		Listener: s.RPC,
@@ -90,7 +89,7 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 		Cluster:  cluster,
 		Answer:   n.driver.Answer,
 		Asked:    n.driver.Asked,
-		Gate:     n.cut,
+		Gate:     n.gate,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -109,14 +108,11 @@ func (w *fleet) waitRealTime(what string, ok func() bool) time.Duration {
 	return time.Since(start)
 }
 
-// TestThreeForm is the whole of this package on loopback.
-//
-// The tests of this file do not run in parallel. A question has one second, handshake included, and
-// under the race detector the handshakes of two clusters on one processor take longer.
+// TestThreeForm is an end-to-end test on loopback. The tests in this file do not run in parallel: a probe times out after one second, including the handshake, and under the race detector the handshakes of two clusters on one CPU take longer.
 func TestThreeForm(t *testing.T) {
 	w := newFleet(t)
 	secret := pki.NewSecret()
-	sockets := bases(t, 3)
+	sockets := bindPortRanges(t, 3)
 	join := joinOf(sockets)
 	var nodes []*vnode
 	for i, s := range sockets {
@@ -135,7 +131,7 @@ func TestThreeForm(t *testing.T) {
 			t.Errorf("the roster has %+v for %+v", f, n.own.Advertise)
 		}
 	}
-	w.waitRealTime("each shows the others by both ways", func() bool {
+	w.waitRealTime("all are reachable by RPC and gossip", func() bool {
 		for _, n := range nodes {
 			s := n.driver.Status()
 			if len(s.Nodes) != 2 || len(s.Problems) != 0 || slices.ContainsFunc(s.Nodes, func(o bootstrap.NodeStatus) bool {
@@ -153,13 +149,13 @@ func TestThreeForm(t *testing.T) {
 func TestStrangersStayOut(t *testing.T) {
 	w := newFleet(t)
 	secret := pki.NewSecret()
-	sockets := bases(t, 4)
+	sockets := bindPortRanges(t, 4)
 	join := joinOf(sockets[:3])
 	a := w.startReal(1, sockets[0], join, "acme", secret)
 	b := w.startReal(2, sockets[1], join, "acme", secret)
 	c := w.startReal(3, sockets[2], join, "acme", pki.NewSecret())
 	d := w.startReal(4, sockets[3], join, "emca", secret)
-	w.waitRealTime("all tell", func() bool {
+	w.waitRealTime("all report a problem", func() bool {
 		return a.hasProblem("seed-other-secret", join[2]) && c.hasProblem("seed-other-secret", join[0]) &&
 			d.hasProblem("seed-other-secret", join[1]) && b.hasProblem("voters-missing", "waiting for 1 of 3")
 	})
@@ -175,18 +171,18 @@ func TestStrangersStayOut(t *testing.T) {
 	}
 }
 
-// TestCutOffWhileForming cuts one of three off at its start and lets it in.
+// TestCutOffWhileForming partitions one of three nodes at startup, then heals the partition.
 func TestCutOffWhileForming(t *testing.T) {
 	w := newFleet(t)
 	secret := pki.NewSecret()
-	sockets := bases(t, 3)
+	sockets := bindPortRanges(t, 3)
 	join := joinOf(sockets)
 	a := w.startReal(1, sockets[0], join, "acme", secret)
 	b := w.startReal(2, sockets[1], join, "acme", secret)
-	a.cut.Shut()
+	a.gate.Shut()
 	c := w.startReal(3, sockets[2], join, "acme", secret)
 	w.waitRealTime("the two name the third", func() bool { return b.hasProblem("seed-silent", join[0]) && c.hasProblem("seed-silent", join[0]) })
-	a.cut.Open()
+	a.gate.Open()
 	w.waitRealTime("three form", formed(a.vnode, b.vnode, c.vnode))
 	w.assertOneCluster()
 }

@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// Machines that come under another address with each start leave many behind at
-// which nobody answers. The join list is asked all the same.
+// Machines that get a new address on every start leave many dead addresses behind. The join list must still be probed.
 func TestManyDeadAddresses(t *testing.T) {
 	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
 	at := func(a, b int) netip.AddrPort { return netip.MustParseAddrPort(fmt.Sprintf("9.0.%d.%d:4781", a, b)) }

@@ -12,16 +12,16 @@ import (
 // fakeGossip discovers a node on demand.
 type fakeGossip struct {
 	changed chan struct{}
-	met     []Peer
+	peers   []Peer
 }
 
-func (g *fakeGossip) Peers() []Peer                { return g.met }
+func (g *fakeGossip) Peers() []Peer                { return g.peers }
 func (g *fakeGossip) Changed() <-chan struct{}     { return g.changed }
 func (g *fakeGossip) SetPhase(string, string)      {}
 func (g *fakeGossip) AddTargets(...netip.AddrPort) {}
 func (g *fakeGossip) Conflicts() []gossip.Conflict { return nil }
 func (g *fakeGossip) discoverNode() {
-	g.met = append(g.met, Peer{ID: NewState().ID, Alive: true})
+	g.peers = append(g.peers, Peer{ID: NewState().ID, Alive: true})
 	close(g.changed)
 	g.changed = make(chan struct{})
 }

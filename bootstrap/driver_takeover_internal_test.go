@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// soleVoter is a member with the only vote. It notes when it is started.
+// soleVoter is the only voting member. It records its start time.
 type soleVoter struct {
 	noMember
 	list    []ListEntry

@@ -37,7 +37,7 @@ func TestDriverForms(t *testing.T) {
 	}
 }
 
-// TestDriverSingle needs nobody.
+// A single node bootstraps without peers.
 func TestDriverSingle(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		n := w.add(1, 1).start()
@@ -45,15 +45,14 @@ func TestDriverSingle(t *testing.T) {
 	})
 }
 
-// TestDriverWaits starts two of three; the third is off, and its address
-// swallows packets. It must be named, and come in fast when it comes.
+// TestDriverWaits starts two of three nodes. The third must be reported as missing, and join quickly once it starts.
 func TestDriverWaits(t *testing.T) {
 	for _, swallow := range []bool{false, true} {
 		t.Run(fmt.Sprintf("swallow=%v", swallow), func(t *testing.T) {
 			virtual(t, func(t *testing.T, w *fleet) {
 				w.addAll(3)
 				off := w.all[2]
-				off.swallow = swallow
+				off.blackHole = swallow
 				w.all[0].start()
 				w.all[1].start()
 				w.until("the missing one is named", 3*time.Second, func() bool {
@@ -78,22 +77,22 @@ func TestDriverWaits(t *testing.T) {
 func TestMissingAreNamedSoon(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		w.addAll(3)
-		w.all[1].swallow, w.all[2].swallow = true, true
+		w.all[1].blackHole, w.all[2].blackHole = true, true
 		n := w.all[0].start()
 		w.until("both are named", 900*time.Millisecond, func() bool {
-			return n.hasProblem("voters-missing", "waiting for 2 of 3 "+
-				"nodes") && n.hasProblem("seed-silent", "10.0.0.2:4780") && n.hasProblem("seed-silent", "10.0.0.3:4780")
+			return n.hasProblem("voters-missing", "waiting for 2 of 3 nodes") &&
+				n.hasProblem("seed-silent", "10.0.0.2:4780") && n.hasProblem("seed-silent", "10.0.0.3:4780")
 		})
 	})
 }
 
 // TestDeadAddressesDoNotDelayBootstrap forms a cluster of three of a join list of five, of which two are machines
-// without power: their addresses swallow packets.
+// without power: their addresses drop packets.
 func TestDeadAddressesDoNotDelayBootstrap(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		join := []string{"10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5"}
 		for i := 1; i <= 5; i++ {
-			w.add(i, 3, join...).swallow = true
+			w.add(i, 3, join...).blackHole = true
 		}
 		for _, n := range w.all[:3] {
 			n.start()
@@ -105,8 +104,7 @@ func TestDeadAddressesDoNotDelayBootstrap(t *testing.T) {
 	})
 }
 
-// TestDriverCrashes ends a node at each of its saves, on either side of it, and
-// starts it again from its disk.
+// TestDriverCrashes crashes a node before and after each save, and restarts it from disk.
 func TestDriverCrashes(t *testing.T) {
 	for _, voters := range []int{1, 3} {
 		for save := 1; save <= 8; save++ {
@@ -151,13 +149,13 @@ func TestDriverCrashInStart(t *testing.T) {
 			virtual(t, func(t *testing.T, w *fleet) {
 				w.addAll(3)
 				victim := w.all[1]
-				victim.refuse = errCrashed
+				victim.startErr = errCrashed
 				for _, n := range w.all {
 					n.start()
 				}
 				w.until("the others are members", 3*time.Second, formed(w.all[0], w.all[2]))
 				victim.stop()
-				victim.refuse, victim.dir = nil, left
+				victim.startErr, victim.dir = nil, left
 				victim.start()
 				w.until("all are members", 3*time.Second, formed(w.all...))
 				w.assertOneCluster()
@@ -175,15 +173,15 @@ func TestDriverRestartsAlone(t *testing.T) {
 		w.until("all are members", 3*time.Second, formed(w.all...))
 		for _, n := range w.all {
 			n.stop()
-			n.swallow = true
+			n.blackHole = true
 		}
 		n := w.all[0].start()
-		w.until("its member runs", time.Millisecond, n.runs)
+		w.until("its member runs", time.Millisecond, n.isRunning)
 		w.until("the others are shown", time.Millisecond, func() bool {
 			s := n.driver.Status()
 			return len(s.Nodes) == 2 && !s.Nodes[0].RPC && !s.Nodes[1].RPC && s.Nodes[0].Founder.RPC.IsValid() && s.Nodes[0].Name != "" && s.Nodes[1].Name != ""
 		})
-		w.until("since when they are away is told", 70*time.Second, func() bool { return n.driver.Status().Nodes[0].RPCFor > time.Minute })
+		w.until("their downtime is reported", 70*time.Second, func() bool { return n.driver.Status().Nodes[0].RPCFor > time.Minute })
 	})
 }
 

@@ -10,9 +10,7 @@ import (
 
 func TestMain(m *testing.M) {
 	testenv.Main(testenv.Parallel{M: m},
-		// memberlist's Shutdown does not wait for the probe that is under way. It
-		// waits for its time-out, the probe interval times how ill this node feels
-		// (AwarenessMaxMultiplier): at most 4 s. It holds no socket then.
+		// memberlist's Shutdown does not wait for an in-flight probe. The probe holds no socket and times out within 4s (the probe interval times AwarenessMaxMultiplier).
 		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"),
 	)
 }

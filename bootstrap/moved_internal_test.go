@@ -7,8 +7,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// A member that moved, and was back before anybody could correct the member list, is looked for
-// where it is.
+// If a member moves and returns before the member list is updated, raft is redirected to its original address.
 func TestMovedAndBack(t *testing.T) {
 	const listed, between = "https://10.0.0.2:4782", "https://10.0.0.9:4782"
 	cluster, other := Hash{1}, NewState().ID
@@ -34,7 +33,7 @@ func TestMovedAndBack(t *testing.T) {
 	round(between)
 }
 
-// redirectRecorder is a member that keeps where it was told to look for others.
+// redirectRecorder records calls to Redirect.
 type redirectRecorder struct {
 	ChangingMember
 	list []ListEntry

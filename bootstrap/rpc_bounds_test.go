@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// TestServeRefusesLaxTLS holds that nobody can ask without a certificate.
+// TestServeRefusesLaxTLS checks that the server requires verified client certificates.
 func TestServeRefusesLaxTLS(t *testing.T) {
 	id := acme(t)
 	for name, lax := range map[string]func(*tls.Config){
@@ -44,13 +44,13 @@ func TestServeRefusesLaxTLS(t *testing.T) {
 	}
 }
 
-// clientHello is the first thing that a client says.
+// clientHello returns a TLS ClientHello message.
 func clientHello(t *testing.T, config *tls.Config) []byte {
 	t.Helper()
 	ours, theirs := net.Pipe()
 	defer theirs.Close()
 	defer ours.Close()
-	go tls.Client(theirs, config).Handshake() // which ends with the pipe
+	go tls.Client(theirs, config).Handshake() // returns when the pipe is closed
 	b := make([]byte, 4096)
 	n, err := ours.Read(b)
 	if err != nil {
@@ -59,15 +59,13 @@ func clientHello(t *testing.T, config *tls.Config) []byte {
 	return b[:n]
 }
 
-// TestServeBounds holds what an unauthenticated host can take: 32 connections from one address, each for the
-// handshake's time, a header of 8 KiB, a body of 64 KiB.
+// TestServeBounds checks the resource limits: 32 unauthenticated connections per address, each until the handshake timeout, 8 KiB of headers and 64 KiB of body.
 func TestServeBounds(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	id := acme(t)
 	s := serve(t, "acme", id.server, attest(), nil)
-	// Each says hello. Who has a place is answered, and holds it until the
-	// handshake's time is over; who has none is closed without a word.
+	// Each connection sends a ClientHello. One that gets a permit receives a response and holds the permit until the handshake timeout. The others are closed without a response.
 	hello := clientHello(t, id.client)
 	var idle []net.Conn
 	began := time.Now()
@@ -77,7 +75,7 @@ func TestServeBounds(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		c.Write(hello) // an error is that of a closed one, which the read tells too
+		c.Write(hello) // fails only if closed, which the read below detects
 		idle = append(idle, c)
 	}
 	closed := 0
@@ -89,18 +87,18 @@ func TestServeBounds(t *testing.T) {
 			closed++
 		}
 	}
-	// A place is free again after 5 s, on a busy machine before the last stranger has come.
+	// Permits are released after 5s, which on a busy machine may be before the last dial.
 	if slow := time.Since(began) > 4*time.Second; closed != 8 && (!slow || closed > 8) {
 		t.Errorf("%d of 40 idle connections were closed at once, want 8", closed)
 	}
-	for _, c := range idle { // the handshake's time ends them, and a place is free before its connection is closed
+	for _, c := range idle { // the handshake timeout releases each permit, then closes the connection
 		c.SetReadDeadline(time.Now().Add(testTimeout))
 		if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Fatal("strangers keep their places")
+			t.Fatal("unauthenticated connections were not closed")
 		}
 	}
 	if _, err := asker(t, "acme", id.client, nil).Ask(t.Context(), s.addr, caller); err != nil {
-		t.Errorf("strangers keep a peer out: %v", err)
+		t.Errorf("unauthenticated connections block a peer: %v", err)
 	}
 
 	h := &http.Client{Transport: &http.Transport{TLSClientConfig: id.client}}

@@ -46,8 +46,7 @@ func tunnel(t *testing.T, to netip.AddrPort, drops func(first []byte) bool) neti
 	return l.Addr().(*net.TCPAddr).AddrPort()
 }
 
-// A handshake hangs behind a tunnel that drops large packets, and at a frozen or starved process. Only the
-// first is named.
+// A handshake hangs both behind a tunnel that drops large packets and with a frozen or starved peer. Only the former is reported as an MTU problem.
 func TestLargePackets(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -72,13 +71,13 @@ func TestLargePackets(t *testing.T) {
 	for name, at := range map[string]netip.AddrPort{"frozen": frozen, "starved": starved} {
 		wg.Go(func() {
 			if named(at, time.Minute) {
-				t.Errorf("a %s process is taken for a narrow path", name)
+				t.Errorf("a %s process is reported as an MTU problem", name)
 			}
 		})
 	}
 	for try := 0; !named(narrow, time.Second); try++ { // like the driver, it gives up before the handshake does
 		if try == 60 {
-			t.Fatal("the narrow path is not named")
+			t.Fatal("the MTU problem is not reported")
 		}
 	}
 }

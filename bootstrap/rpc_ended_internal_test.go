@@ -8,23 +8,23 @@ import (
 )
 
 func TestReadEnded(t *testing.T) {
-	const whole = `{"format":1,"since":1,"cluster":"c","node":"0123456789abcdef","leases":[1,-2]}`
-	if e, status := readEnded([]byte(whole), "c"); status != http.StatusOK || e.Node != "0123456789abcdef" || !slices.Equal(e.Leases, []int64{1, -2}) {
+	const valid = `{"format":1,"since":1,"cluster":"c","node":"0123456789abcdef","leases":[1,-2]}`
+	if e, status := readEnded([]byte(valid), "c"); status != http.StatusOK || e.Node != "0123456789abcdef" || !slices.Equal(e.Leases, []int64{1, -2}) {
 		t.Errorf("%+v, %d", e, status)
 	}
 	for body, want := range map[string]int{
 		"":                           http.StatusBadRequest,
 		"{}":                         http.StatusBadRequest,
 		"[1]":                        http.StatusBadRequest,
-		whole[:len(whole)-1]:         http.StatusBadRequest,
-		swap(whole, `"c"`, `"d"`):    http.StatusForbidden,
-		swap(whole, "-2", `"2"`):     http.StatusBadRequest,
-		swap(whole, "-2", "1e30"):    http.StatusBadRequest,
-		swap(whole, "0123", "../"):   http.StatusBadRequest,
-		swap(whole, "1,", "9,"):      http.StatusOK, // newer, and readers of this version understand it
-		swap(whole, `1,"c`, `9,"c`):  http.StatusBadRequest,
-		swap(whole, `:1,"s`, `:0,"`): http.StatusBadRequest,
-		strings.Replace(strings.Replace(whole, `:1,"s`, `:9,"s`, 1), `:1,"c`, `:9,"c`, 1): http.StatusUpgradeRequired,
+		valid[:len(valid)-1]:         http.StatusBadRequest,
+		swap(valid, `"c"`, `"d"`):    http.StatusForbidden,
+		swap(valid, "-2", `"2"`):     http.StatusBadRequest,
+		swap(valid, "-2", "1e30"):    http.StatusBadRequest,
+		swap(valid, "0123", "../"):   http.StatusBadRequest,
+		swap(valid, "1,", "9,"):      http.StatusOK, // newer, and readers of this version understand it
+		swap(valid, `1,"c`, `9,"c`):  http.StatusBadRequest,
+		swap(valid, `:1,"s`, `:0,"`): http.StatusBadRequest,
+		strings.Replace(strings.Replace(valid, `:1,"s`, `:9,"s`, 1), `:1,"c`, `:9,"c`, 1): http.StatusUpgradeRequired,
 	} {
 		if e, status := readEnded([]byte(body), "c"); status != want || (status != http.StatusOK && len(e.Leases) > 0) {
 			t.Errorf("%s: %d, not %d", body, status, want)

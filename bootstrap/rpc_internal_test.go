@@ -24,7 +24,7 @@ func FuzzRPC(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	question, err := json.Marshal(request{RPCFormat, RPCFormat, "acme", "n", Caller{own.ID, own.Boot, at, 7}})
+	req, err := json.Marshal(request{RPCFormat, RPCFormat, "acme", "n", Caller{own.ID, own.Boot, at, 7}})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func FuzzRPC(f *testing.F) {
 		f.Fatal(err)
 	}
 	for _, s := range []string{
-		string(question), string(good), "", "{}", "null", `{"format":1e400}`,
+		string(req), string(good), "", "{}", "null", `{"format":1e400}`,
 		`{"format":1,"since":1,"cluster":"acme","nonce":"n","answer":null}`,
 		`{"format":1,"since":1,"cluster":"acme","nonce":"n","from":{"id":"00c0ffee12345678","rpc":"[fe80::1%x]:1"}}`,
 	} {
@@ -81,7 +81,7 @@ func TestRPCRoundTrip(t *testing.T) {
 		t.Errorf("answer %+v, %v", a, err)
 	}
 	if _, err := readResponse(code, b, "acme", "n2"); !errors.Is(err, ErrStranger) {
-		t.Errorf("another question's answer: %v", err)
+		t.Errorf("response to another request: %v", err)
 	}
 	if _, err := readResponse(code, b, "emca", "n1"); !errors.Is(err, ErrStranger) {
 		t.Errorf("another cluster's answer: %v", err)

@@ -14,7 +14,7 @@ type pipes struct{ net.Listener }
 
 func (pipes) Accept() (net.Conn, error) {
 	ours, theirs := net.Pipe()
-	go theirs.Write([]byte{1}) // it ends with ours
+	go theirs.Write([]byte{1}) // returns when ours is closed
 	return ours, nil
 }
 
@@ -38,15 +38,15 @@ func TestConnectionWaitsForPermit(t *testing.T) {
 		}
 		for range maxConnsPerHost {
 			if took, err := read(accept()); took != 0 || err != nil {
-				t.Fatalf("with a free place: %v after %v", err, took)
+				t.Fatalf("with a free permit: %v after %v", err, took)
 			}
 		}
 		time.AfterFunc(permitTimeout/2, all[0].(*limitedConn).release) // its caller has shown a certificate
 		if took, err := read(accept()); took != permitTimeout/2 || err != nil {
-			t.Errorf("a place is free after %v: %v after %v", permitTimeout/2, err, took)
+			t.Errorf("a permit is free after %v: %v after %v", permitTimeout/2, err, took)
 		}
 		if took, err := read(accept()); took != permitTimeout || !errors.Is(err, errNoPermit) {
-			t.Errorf("no place is free: %v after %v", err, took)
+			t.Errorf("no permit is free: %v after %v", err, took)
 		}
 		closed := accept()
 		time.AfterFunc(time.Millisecond, func() { closed.Close() })
@@ -57,12 +57,12 @@ func TestConnectionWaitsForPermit(t *testing.T) {
 			c.Close()
 		}
 		if len(l.hosts) != 0 || len(l.all) != 0 {
-			t.Errorf("all are closed, and %d places of %d addresses are taken", len(l.all), len(l.hosts))
+			t.Errorf("all are closed, and %d permits of %d addresses are taken", len(l.all), len(l.hosts))
 		}
 	})
 }
 
-// One address takes no more than its share, all together no more than all permits.
+// Permits are limited both per address and in total.
 func TestPermitsPerHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newHandshakeLimiter(pipes{}, nil)
@@ -74,7 +74,7 @@ func TestPermitsPerHost(t *testing.T) {
 				}
 			}
 			if want := min(maxConnsPerHost, maxConns-int(host)*maxConnsPerHost); got != want {
-				t.Errorf("address %d has %d places, want %d", host, got, want)
+				t.Errorf("address %d has %d permits, want %d", host, got, want)
 			}
 		}
 	})

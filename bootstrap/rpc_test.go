@@ -23,8 +23,7 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// identity is what a node of a cluster shows to others, derived or made as node
-// does it.
+// identity holds a node's TLS credentials, created as in package node.
 type identity struct {
 	keys           *pki.Keys
 	server, client *tls.Config
@@ -54,7 +53,7 @@ func newIdentity(t testing.TB, secret pki.Secret, cluster string, lifetime time.
 	}
 }
 
-// onlyVoters is how node keeps client nodes from asking.
+// onlyVoters rejects client nodes, as package node does.
 func onlyVoters(s tls.ConnectionState) error {
 	if cn := s.PeerCertificates[0].Subject.CommonName; cn != string(pki.RoleVoter) {
 		return fmt.Errorf("a %s may not ask", cn)
@@ -77,9 +76,9 @@ func attest() bootstrap.Answer {
 var caller = bootstrap.Caller{ID: "00c0ffee12345678", Boot: "b", RPC: netip.AddrPortFrom(loopback, 9)}
 
 type testServer struct {
-	addr  netip.AddrPort
-	asked atomic.Int64
-	rpc   *bootstrap.RPC
+	addr     netip.AddrPort
+	requests atomic.Int64
+	rpc      *bootstrap.RPC
 }
 
 func serve(t testing.TB, cluster string, config *tls.Config, a bootstrap.Answer, gate *bootstrap.Gate) *testServer {
@@ -90,7 +89,7 @@ func serve(t testing.TB, cluster string, config *tls.Config, a bootstrap.Answer,
 	}
 	s := &testServer{addr: l.Addr().(*net.TCPAddr).AddrPort()}
 	s.rpc, err = bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: config, Cluster: cluster, Gate: gate,
-		Answer: func() bootstrap.Answer { return a }, Asked: func(bootstrap.Caller) { s.asked.Add(1) }})
+		Answer: func() bootstrap.Answer { return a }, Asked: func(bootstrap.Caller) { s.requests.Add(1) }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,8 +117,8 @@ func TestAsk(t *testing.T) {
 			t.Errorf("answer = %+v, want %+v", got, want)
 		}
 	}
-	if n := s.asked.Load(); n != 3 {
-		t.Errorf("told of %d questions", n)
+	if n := s.requests.Load(); n != 3 {
+		t.Errorf("Asked was called %d times, want 3", n)
 	}
 	s.rpc.Close()
 	if _, err := a.Ask(t.Context(), s.addr, caller); !errors.Is(err, bootstrap.ErrUnreachable) {
@@ -145,11 +144,11 @@ func TestAskErrors(t *testing.T) {
 		c.Certificates = []tls.Certificate{leaf.TLS()}
 		return c
 	}()
-	naked := ours.client.Clone()
-	naked.Certificates = nil
+	noCert := ours.client.Clone()
+	noCert.Certificates = nil
 	// An authority that signs for two clusters is the user's own.
-	blind := foreign.client.Clone()
-	blind.InsecureSkipVerify = true
+	skipVerify := foreign.client.Clone()
+	skipVerify.InsecureSkipVerify = true
 	shut := &bootstrap.Gate{}
 	shut.Shut()
 
@@ -166,9 +165,9 @@ func TestAskErrors(t *testing.T) {
 			"its certificate is not one of ours"},
 		{"other cluster name", serve(t, "emca", renamed.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrOtherSecret,
 			"its certificate is not one of ours"},
-		{"it refuses our authority", serve(t, "acme", ours.server, attest(), nil).addr, blind, nil, bootstrap.ErrOtherSecret, "it rejects our certificate"},
+		{"it refuses our authority", serve(t, "acme", ours.server, attest(), nil).addr, skipVerify, nil, bootstrap.ErrOtherSecret, "it rejects our certificate"},
 		{"it refuses our role", serve(t, "acme", ours.server, attest(), nil).addr, clientLeaf, nil, bootstrap.ErrOtherSecret, "it rejects our certificate"},
-		{"we have none", serve(t, "acme", ours.server, attest(), nil).addr, naked, nil, bootstrap.ErrOtherSecret, "it rejects our certificate"},
+		{"we have none", serve(t, "acme", ours.server, attest(), nil).addr, noCert, nil, bootstrap.ErrOtherSecret, "it rejects our certificate"},
 		{"other cluster, same authority", serve(t, "other", ours.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrStranger,
 			`it belongs to cluster "other"`},
 		{"its certificate is expired", serve(t, "acme", expired.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrCertDates, "its certificate"},
@@ -179,17 +178,17 @@ func TestAskErrors(t *testing.T) {
 		{"it hangs up", raw(func(net.Conn) {}), ours.client, nil, bootstrap.ErrUnreachable, ""},
 		{"it speaks no TLS", raw(func(c net.Conn) { io.WriteString(c, "220 mail.example.com ESMTP\r\n") }), ours.client, nil,
 			bootstrap.ErrStranger, "does not speak TLS"},
-		{"it answers nonsense", web(t, ours.server, func(w http.ResponseWriter) { io.WriteString(w, "<html>") }), ours.client, nil,
+		{"it answers nonsense", httpsServer(t, ours.server, func(w http.ResponseWriter) { io.WriteString(w, "<html>") }), ours.client, nil,
 			bootstrap.ErrStranger, "an unknown format"},
-		{"it answers without end", web(t, ours.server, func(w http.ResponseWriter) { w.Write(bytes.Repeat([]byte(" "), 200<<10)) }),
+		{"it answers without end", httpsServer(t, ours.server, func(w http.ResponseWriter) { w.Write(bytes.Repeat([]byte(" "), 200<<10)) }),
 			ours.client, nil, bootstrap.ErrStranger, "more than"},
-		{"it answers another question", web(t, ours.server, func(w http.ResponseWriter) {
+		{"it answers another question", httpsServer(t, ours.server, func(w http.ResponseWriter) {
 			io.WriteString(w, `{"format":1,"since":1,"cluster":"acme","nonce":"old","answer":{}}`)
 		}), ours.client, nil, bootstrap.ErrStranger, "belongs to another request"},
-		{"it is of a far future", web(t, ours.server, func(w http.ResponseWriter) {
+		{"it is of a far future", httpsServer(t, ours.server, func(w http.ResponseWriter) {
 			io.WriteString(w, `{"format":9,"since":7,"cluster":"acme","nonce":"x"}`)
 		}), ours.client, nil, bootstrap.ErrVersion, "speaks version 9"},
-		{"it does not understand us", web(t, ours.server, func(w http.ResponseWriter) {
+		{"it does not understand us", httpsServer(t, ours.server, func(w http.ResponseWriter) {
 			w.WriteHeader(http.StatusUpgradeRequired)
 			io.WriteString(w, `{"format":1,"since":1,"cluster":"acme","nonce":"x"}`)
 		}), ours.client, nil, bootstrap.ErrVersion, "does not understand"},
@@ -211,7 +210,7 @@ func TestAskErrors(t *testing.T) {
 	}
 }
 
-// TestAskIsBounded asks one that accepts and says nothing.
+// TestAskIsBounded probes a server that accepts the connection but never responds.
 func TestAskIsBounded(t *testing.T) {
 	t.Parallel()
 	held := make(chan struct{})
@@ -228,7 +227,7 @@ func TestAskIsBounded(t *testing.T) {
 	}
 }
 
-// A connection that cannot be accepted, for want of memory, say, is not the last one.
+// The server keeps accepting after an Accept error such as ENOMEM.
 func TestAskAfterFailedAccept(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -289,8 +288,8 @@ func rawServer(t *testing.T, respond func(net.Conn)) netip.AddrPort {
 	return l.Addr().(*net.TCPAddr).AddrPort()
 }
 
-// web is a server with the right certificate and the wrong answers.
-func web(t *testing.T, config *tls.Config, respond func(http.ResponseWriter)) netip.AddrPort {
+// httpsServer starts a server with a valid certificate and arbitrary responses.
+func httpsServer(t *testing.T, config *tls.Config, respond func(http.ResponseWriter)) netip.AddrPort {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -28,7 +28,7 @@ func TestBeacon(t *testing.T) {
 			return
 		}
 		if time.Now().After(end) {
-			t.Fatal("who called was not found")
+			t.Fatal("the beacon's sender was not discovered")
 		}
 		if err := a.transport.send(sealBeacon(key, "acme", a.cfg.Self.Gossip), b.cfg.Self.Gossip); err != nil {
 			t.Fatal(err)

@@ -36,7 +36,7 @@ func blackHole(t *testing.T) netip.AddrPort {
 	return l.Addr().(*net.TCPAddr).AddrPort()
 }
 
-// TestGossipCloseCancelsDials closes while an address is called that is unreachable.
+// TestGossipCloseCancelsDials calls Close during a dial to an unreachable address.
 func TestGossipCloseCancelsDials(t *testing.T) {
 	t.Parallel()
 	a := blackHole(t)
@@ -46,5 +46,5 @@ func TestGossipCloseCancelsDials(t *testing.T) {
 		called = n.joiner.busy[a]
 		n.joiner.mu.Unlock()
 	}
-	closes(t, n)
+	assertClosesPromptly(t, n)
 }

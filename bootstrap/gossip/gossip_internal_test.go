@@ -23,7 +23,7 @@ var metaPeer = Peer{
 	Gossip: netip.MustParseAddrPort("10.0.0.1:4780"), RPC: netip.MustParseAddrPort("10.0.0.1:4781"), Raft: netip.MustParseAddrPort("[fd00::1]:4782"),
 }
 
-// TestMetaGolden holds the format: nodes of all versions must read it.
+// TestMetaGolden pins the format, which nodes of all versions must read.
 func TestMetaGolden(t *testing.T) {
 	const path = "testdata/meta-v1.json"
 	got := encodeMeta("acme", metaPeer)
@@ -46,7 +46,7 @@ func TestMetaGolden(t *testing.T) {
 	}
 }
 
-// TestMetaFuture reads what a later build may say.
+// TestMetaFuture decodes metadata from a newer version.
 func TestMetaFuture(t *testing.T) {
 	b := bytes.Replace(encodeMeta("acme", metaPeer), []byte(`{"f":1,`), []byte(`{"f":9,"new":{"x":[1]},`), 1)
 	p, err := decodeMeta("acme", metaPeer.ID, metaPeer.Gossip, b)
@@ -137,7 +137,7 @@ func bareGossip(member string) *Gossip {
 	return g
 }
 
-// TestDelegateRefuses holds who the delegate lets in.
+// TestDelegateRefuses checks which nodes the delegate admits.
 func TestDelegateRefuses(t *testing.T) {
 	ours, theirs := strings.Repeat("a", 16), strings.Repeat("b", 16)
 	node := func(cluster, member string) *memberlist.Node {
@@ -171,7 +171,7 @@ func TestDelegateRefuses(t *testing.T) {
 			}
 			peers := g.Peers()
 			if foreign := len(peers) == 1 && peers[0].Foreign && !peers[0].Alive; foreign != tt.foreign {
-				t.Errorf("noted %+v", peers)
+				t.Errorf("peers = %+v", peers)
 			}
 		})
 	}
@@ -182,7 +182,7 @@ func TestExchangeIsChecked(t *testing.T) {
 	d := delegate{g}
 	d.MergeRemoteState(d.LocalState(true), true)
 	if n := g.Strangers(); n != 0 {
-		t.Errorf("our own exchange is a stranger's")
+		t.Errorf("our own state was counted as foreign")
 	}
 	other := bareGossip("")
 	other.cfg.Cluster = "other"
@@ -195,7 +195,7 @@ func TestExchangeIsChecked(t *testing.T) {
 	}
 }
 
-// TestPeersAreBounded fills the table with the dead.
+// TestPeersAreBounded fills the table with dead peers.
 func TestPeersAreBounded(t *testing.T) {
 	g := bareGossip("")
 	for range 2 * maxPeers {
@@ -252,7 +252,7 @@ func FuzzGossip(f *testing.F) {
 	})
 }
 
-// A node that is started again before anybody misses it has not been unreachable by UDP since its last start.
+// A restart resets Since even if the node was never declared dead, so that it is not reported as unreachable by UDP.
 func TestNoUDPFaultOfARestart(t *testing.T) {
 	g := &Gossip{peers: map[string]Peer{}}
 	g.updatePeer(Peer{ID: "b", Boot: "1"}, true)

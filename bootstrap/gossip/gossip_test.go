@@ -90,8 +90,7 @@ func gossipKey() []byte {
 	return b
 }
 
-// testTimeout is for what takes milliseconds, and seconds where memberlist must hold
-// a node for dead first.
+// testTimeout bounds waits that normally take milliseconds, or seconds if memberlist must first declare a node dead.
 const testTimeout = 2 * time.Minute
 
 // until waits for a condition on what gossip shows.
@@ -125,8 +124,7 @@ func alive(n int) func([]gossip.Peer) bool {
 	}
 }
 
-// TestGossipFinds starts three nodes that know one of them, and looks whether
-// each sees what the others say.
+// TestGossipFinds starts three nodes with one seed and checks that each receives the others' metadata.
 func TestGossipFinds(t *testing.T) {
 	t.Parallel()
 	key := gossipKey()
@@ -135,7 +133,7 @@ func TestGossipFinds(t *testing.T) {
 	b := startGossip(t, gossipOptions{key: key, seeds: seeds})
 	c := startGossip(t, gossipOptions{key: key, seeds: seeds})
 	for _, g := range []*gossiper{a, b, c} {
-		for _, p := range g.until(t, "all find all", alive(2)) {
+		for _, p := range g.until(t, "all nodes see each other", alive(2)) {
 			if p.Name != "n-"+p.ID[:2] || p.Phase != "waiting" || p.Version != "0.0.1" || p.Boot == "" || !p.RPC.IsValid() ||
 				!p.Raft.IsValid() || p.Since.IsZero() || p.Foreign {
 				t.Errorf("peer = %+v", p)
@@ -167,8 +165,7 @@ func TestGossipManyTargets(t *testing.T) {
 	a.until(t, "the other node is found", alive(1))
 }
 
-// TestGossipComesBack restarts a node with its ID: another boot, another port.
-// Its goodbye lets go of the old one.
+// TestGossipComesBack restarts a node with the same ID on another port. Leaving gracefully releases the old address.
 func TestGossipComesBack(t *testing.T) {
 	t.Parallel()
 	key := gossipKey()
@@ -185,8 +182,7 @@ func TestGossipComesBack(t *testing.T) {
 	}
 }
 
-// TestGossipMoves restarts a node under another address after a crash: without a
-// goodbye its name is tied to the old one until that is dead for a while.
+// TestGossipMoves restarts a crashed node at another address. Its name stays bound to the old address until that has been dead for a while.
 func TestGossipMoves(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -200,7 +196,7 @@ func TestGossipMoves(t *testing.T) {
 	a.until(t, "b is at its new address", func(p []gossip.Peer) bool { return p[0].Alive && p[0].Gossip == moved.addr })
 }
 
-// TestGossipStrangers shows who is not admitted: another key, another cluster name under the same key.
+// TestGossipStrangers checks that nodes with another key or cluster name are rejected.
 func TestGossipStrangers(t *testing.T) {
 	t.Parallel()
 	key := gossipKey()
@@ -236,8 +232,7 @@ func (g *gossiper) untilTried(t *testing.T, addr netip.AddrPort) gossip.JoinTry 
 	return gossip.JoinTry{}
 }
 
-// TestGossipForeign lets two clusters of one name and secret meet: each sees the
-// other, marked, and neither takes the other in.
+// TestGossipForeign connects two clusters with the same name and secret. Each marks the other as foreign, and they do not merge.
 func TestGossipForeign(t *testing.T) {
 	t.Parallel()
 	key := gossipKey()
@@ -254,33 +249,25 @@ func TestGossipForeign(t *testing.T) {
 	}
 }
 
-// TestGossipUDP shows the mark of a firewall that knows TCP only: a peer stays
-// alive, and its last answer by UDP grows old.
+// TestGossipUDP simulates a firewall that allows only TCP: the peer stays alive while its last UDP ack ages.
 func TestGossipUDP(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	key := gossipKey()
 	a := startGossip(t, gossipOptions{key: key, quick: true})
 	b := startGossip(t, gossipOptions{key: key, quick: true, seeds: []netip.AddrPort{a.addr}})
-	peer := a.until(t, "b is there", alive(1))[0]
-	for deadline := time.Now().Add(testTimeout); peer.UDP.IsZero(); time.Sleep(20 * time.Millisecond) {
-		peer = a.Peers()[0]
-		if time.Now().After(deadline) {
-			t.Fatal("no answer by UDP was noted")
-		}
-	}
+	a.until(t, "b is there", alive(1))
+	testenv.Eventually(t, testTimeout, "a UDP ack is recorded", func() bool { return !a.Peers()[0].UDP.IsZero() })
 	b.gate.ShutUDP()
-	// A busy machine may miss a probe, and then a peer is dead until it is joined again, also where TCP works. Where it
-	// did not, none would live for four seconds.
+	// A busy machine may miss a probe, which marks the peer dead until it rejoins, even if TCP works. Without TCP, no peer would stay alive for four seconds.
 	const long = 4 * time.Second
-	for deadline := time.Now().Add(testTimeout); ; time.Sleep(100 * time.Millisecond) {
+	var peer gossip.Peer
+	aliveWithoutUDP := func() bool {
 		peer = a.Peers()[0]
-		if peer.Alive && time.Since(peer.Since) > long && time.Since(peer.UDP) > long {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("a peer that answers by TCP is held for dead, or answers by UDP are noted while there are none: %+v", peer)
-		}
+		return peer.Alive && time.Since(peer.Since) > long && time.Since(peer.UDP) > long
+	}
+	if !testenv.Poll(testTimeout, aliveWithoutUDP) {
+		t.Fatalf("peer = %+v, want it alive over TCP with no recent UDP ack", peer)
 	}
 }
 

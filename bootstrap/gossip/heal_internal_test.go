@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// quick makes memberlist live ten times as fast.
+// quick speeds up memberlist's timers tenfold.
 func quick(c *memberlist.Config) {
 	c.ProbeInterval, c.ProbeTimeout = 100*time.Millisecond, 50*time.Millisecond
 	c.GossipInterval = 20 * time.Millisecond
@@ -23,11 +23,10 @@ func quick(c *memberlist.Config) {
 	c.GossipToTheDeadTime = 500 * time.Millisecond
 	c.TCPTimeout = 500 * time.Millisecond
 	c.PushPullInterval /= 10
-	c.DeadNodeReclaimTime /= 10 // never stays never
+	c.DeadNodeReclaimTime /= 10 // zero still means never
 }
 
-// Quick lets the gossip of this configuration live several times as fast, and forget
-// nobody. An answer by TCP has the time that it needs on a busy machine.
+// Quick speeds up gossip and retains dead nodes. It leaves enough time for a TCP ack on a busy machine.
 func (c *Config) Quick() {
 	c.rejoinInterval = 300 * time.Millisecond
 	c.tune = func(m *memberlist.Config) {
@@ -37,7 +36,7 @@ func (c *Config) Quick() {
 	}
 }
 
-// tuned is a node whose gossip is tuned, and what cuts it off.
+// tuned is a node with custom memberlist settings and a gate to partition it.
 type tuned struct {
 	*Gossip
 	gate Gate
@@ -71,7 +70,7 @@ func startTuned(t *testing.T, tune func(*memberlist.Config), seeds ...netip.Addr
 // longTCPTimeout lets memberlist wait for an address for longer than a test does.
 func longTCPTimeout(c *memberlist.Config) { c.TCPTimeout = time.Hour }
 
-func closes(t *testing.T, n *tuned) {
+func assertClosesPromptly(t *testing.T, n *tuned) {
 	t.Helper()
 	closed := make(chan error, 1)
 	go func() { closed <- n.Close() }()
@@ -88,24 +87,24 @@ func closes(t *testing.T, n *tuned) {
 // TestGossipClose checks that Close does not wait for addresses that are absent, refuse or hang.
 func TestGossipClose(t *testing.T) {
 	t.Parallel()
-	mute, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer mute.Close()
+	defer listener.Close()
 	refuses := netip.MustParseAddrPort("127.0.0.1:1")
-	silent := mute.Addr().(*net.TCPAddr).AddrPort()
-	for _, seeds := range [][]netip.AddrPort{nil, {refuses}, {silent}} {
+	hangs := listener.Addr().(*net.TCPAddr).AddrPort()
+	for _, seeds := range [][]netip.AddrPort{nil, {refuses}, {hangs}} {
 		t.Run(fmt.Sprint(seeds), func(t *testing.T) {
 			n := startTuned(t, longTCPTimeout, seeds...)
-			if slices.Contains(seeds, silent) {
-				c, err := mute.Accept() // it is under way
+			if slices.Contains(seeds, hangs) {
+				c, err := listener.Accept() // the join is in flight
 				if err != nil {
 					t.Fatal(err)
 				}
 				defer c.Close()
 			}
-			closes(t, n)
+			assertClosesPromptly(t, n)
 		})
 	}
 }
@@ -139,17 +138,17 @@ func TestGossipHeals(t *testing.T) {
 		}
 	}
 	for _, n := range all {
-		until(n, "all find all", 2)
+		until(n, "all nodes see each other", 2)
 	}
 	lost := all[2]
 	lost.gate.Shut()
 	until(all[0], "the lost one is dead", 1)
 	until(all[1], "the lost one is dead", 1)
 	until(lost, "the others are dead", 0)
-	time.Sleep(2 * time.Second) // the cut lasts: now they are forgotten too
+	time.Sleep(2 * time.Second) // long enough for dead nodes to be forgotten
 	lost.gate.Open()
 	for _, n := range all {
-		until(n, "all find all again", 2)
+		until(n, "all nodes see each other again", 2)
 	}
 }
 

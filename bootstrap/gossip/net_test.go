@@ -9,12 +9,12 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/memberlist"
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // TestGossipAddresses lets pairs of nodes find each other that listen on one
@@ -56,11 +56,7 @@ func TestGossipAddresses(t *testing.T) {
 			if p := b.until(t, "a is there", alive(1))[0]; p.Gossip != a.addr {
 				t.Errorf("a is at %v, want %v", p.Gossip, a.addr)
 			}
-			for deadline := time.Now().Add(testTimeout); a.Peers()[0].UDP.IsZero(); time.Sleep(20 * time.Millisecond) {
-				if time.Now().After(deadline) {
-					t.Fatal("UDP does not get through")
-				}
-			}
+			testenv.Eventually(t, testTimeout, "a UDP ack is recorded", func() bool { return !a.Peers()[0].UDP.IsZero() })
 		})
 	}
 }
@@ -99,7 +95,7 @@ func TestGossipPlaintext(t *testing.T) {
 		return slices.ContainsFunc(p, func(p gossip.Peer) bool { return p.ID == b.id })
 	})
 	if p := a.Peers(); len(p) != 1 {
-		t.Errorf("plaintext was heard: %+v", p)
+		t.Errorf("plaintext was accepted: %+v", p)
 	}
 	if n := spy.joined.Load(); n != 1 { // itself
 		t.Errorf("a node without a key knows %d nodes", n)
