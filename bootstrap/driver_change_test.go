@@ -165,7 +165,8 @@ func TestCrashWhileEntering(t *testing.T) {
 	}
 }
 
-// A start that fails before the member has sent anything is retried with the same raft ID. The ID is discarded only if it is not in the member list.
+// A start that fails before the member has sent anything is retried with the same raft ID. The ID is discarded only if
+// it is not in the member list.
 func TestEnteringFails(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)
@@ -269,7 +270,8 @@ func TestNewLeaderLearnsMemberProgress(t *testing.T) {
 	})
 }
 
-// A node is removed while it receives its snapshot, for example because it leaves and rejoins immediately. The transfer never completes, so the node must request admission again.
+// A node is removed while it receives its snapshot, for example because it leaves and rejoins immediately. The transfer
+// never completes, so the node must request admission again.
 func TestRemovedWhileCopying(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := startThree(w)

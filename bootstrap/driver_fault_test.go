@@ -20,7 +20,8 @@ func TestDriverClustersMeet(t *testing.T) {
 		b := w.add(2, 1, "10.0.0.2").start()
 		w.until("each is a cluster", time.Second, func() bool { return len(members(w)) == 2 })
 		b.driver.Asked(bootstrap.Caller{ID: a.own.Advertise.ID, Boot: "b", RPC: a.own.Advertise.RPC})
-		w.until("both report the foreign cluster", 10*time.Second, func() bool { return a.hasProblem("foreign-cluster", "n2") && b.hasProblem("foreign-cluster", "n1") })
+		w.until("both report the foreign cluster", 10*time.Second,
+			func() bool { return a.hasProblem("foreign-cluster", "n2") && b.hasProblem("foreign-cluster", "n1") })
 		if !a.isRunning() || !b.isRunning() {
 			t.Error("a cluster was stopped")
 		}

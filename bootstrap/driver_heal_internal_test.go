@@ -32,7 +32,8 @@ func (m *countingMember) Alarm(_ context.Context, raise bool, _ []RaftID) error 
 	return nil
 }
 
-// The leader of an idle cluster compares checksums twice an hour. It disarms an alarm only after a comparison that started during that alarm.
+// The leader of an idle cluster compares checksums twice an hour. It disarms an alarm only after a comparison that
+// started during that alarm.
 func TestComparisonsAreDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &countingMember{}

@@ -108,7 +108,9 @@ func (w *fleet) waitRealTime(what string, ok func() bool) time.Duration {
 	return time.Since(start)
 }
 
-// TestThreeForm is an end-to-end test on loopback. The tests in this file do not run in parallel: a probe times out after one second, including the handshake, and under the race detector the handshakes of two clusters on one CPU take longer.
+// TestThreeForm is an end-to-end test on loopback. The tests in this file do not run in parallel: a probe times out
+// after one second, including the handshake, and under the race detector the handshakes of two clusters on one CPU take
+// longer.
 func TestThreeForm(t *testing.T) {
 	w := newFleet(t)
 	secret := pki.NewSecret()

@@ -59,13 +59,15 @@ func clientHello(t *testing.T, config *tls.Config) []byte {
 	return b[:n]
 }
 
-// TestServeBounds checks the resource limits: 32 unauthenticated connections per address, each until the handshake timeout, 8 KiB of headers and 64 KiB of body.
+// TestServeBounds checks the resource limits: 32 unauthenticated connections per address, each until the handshake
+// timeout, 8 KiB of headers and 64 KiB of body.
 func TestServeBounds(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	id := acme(t)
 	s := serve(t, "acme", id.server, attest(), nil)
-	// Each connection sends a ClientHello. One that gets a permit receives a response and holds the permit until the handshake timeout. The others are closed without a response.
+	// Each connection sends a ClientHello. One that gets a permit receives a response and holds the permit until the
+	// handshake timeout. The others are closed without a response.
 	hello := clientHello(t, id.client)
 	var idle []net.Conn
 	began := time.Now()

@@ -46,7 +46,8 @@ func tunnel(t *testing.T, to netip.AddrPort, drops func(first []byte) bool) neti
 	return l.Addr().(*net.TCPAddr).AddrPort()
 }
 
-// A handshake hangs both behind a tunnel that drops large packets and with a frozen or starved peer. Only the former is reported as an MTU problem.
+// A handshake hangs both behind a tunnel that drops large packets and with a frozen or starved peer. Only the former is
+// reported as an MTU problem.
 func TestLargePackets(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -182,7 +182,8 @@ func TestGossipComesBack(t *testing.T) {
 	}
 }
 
-// TestGossipMoves restarts a crashed node at another address. Its name stays bound to the old address until that has been dead for a while.
+// TestGossipMoves restarts a crashed node at another address. Its name stays bound to the old address until that has
+// been dead for a while.
 func TestGossipMoves(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -232,7 +233,8 @@ func (g *gossiper) untilTried(t *testing.T, addr netip.AddrPort) gossip.JoinTry 
 	return gossip.JoinTry{}
 }
 
-// TestGossipForeign connects two clusters with the same name and secret. Each marks the other as foreign, and they do not merge.
+// TestGossipForeign connects two clusters with the same name and secret. Each marks the other as foreign, and they do
+// not merge.
 func TestGossipForeign(t *testing.T) {
 	t.Parallel()
 	key := gossipKey()
@@ -259,7 +261,8 @@ func TestGossipUDP(t *testing.T) {
 	a.until(t, "b is there", alive(1))
 	testenv.Eventually(t, testTimeout, "a UDP ack is recorded", func() bool { return !a.Peers()[0].UDP.IsZero() })
 	b.gate.ShutUDP()
-	// A busy machine may miss a probe, which marks the peer dead until it rejoins, even if TCP works. Without TCP, no peer would stay alive for four seconds.
+	// A busy machine may miss a probe, which marks the peer dead until it rejoins, even if TCP works. Without TCP, no
+	// peer would stay alive for four seconds.
 	const long = 4 * time.Second
 	var peer gossip.Peer
 	aliveWithoutUDP := func() bool {

@@ -7,7 +7,8 @@ import (
 	"github.com/quorate/quorate/bootstrap/gossip"
 )
 
-// In round 2 of a secret rotation, two nodes encrypt with different keys. They still communicate and see each other's progress.
+// In round 2 of a secret rotation, two nodes encrypt with different keys. They still communicate and see each other's
+// progress.
 func TestGossipTwoKeys(t *testing.T) {
 	t.Parallel()
 	old, fresh := gossipKey(), gossipKey()

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// A part is what one member brings to a comparison.
+// A part is one member's input to a checksum comparison.
 type part struct {
 	fault      uint8 // 0 for the right data
 	witness    bool
@@ -70,7 +70,7 @@ func TestSearchComparisons(t *testing.T) {
 		for _, shift := range [][3]int64{{0, 0, 0}, {0, 100, 0}, {0, 100, -100}} {
 			eachParts(shape[0], shape[1], func(parts []part) {
 				found := compareParts(parts, shape[0], shift)
-				if broken := brokenBy(found, parts, shape[0], shift); broken != "" {
+				if broken := findViolation(found, parts, shape[0], shift); broken != "" {
 					t.Fatalf("%s: %d voters, %+v, shifts %v: %+v", broken, shape[0], parts, shift, found)
 				}
 			})
@@ -78,7 +78,7 @@ func TestSearchComparisons(t *testing.T) {
 	}
 }
 
-func brokenBy(found Comparison, parts []part, voters int, shift [3]int64) string {
+func findViolation(found Comparison, parts []part, voters int, shift [3]int64) string {
 	agree := true
 	all := true
 	rightVoters := 0
@@ -95,22 +95,22 @@ func brokenBy(found Comparison, parts []part, voters int, shift [3]int64) string
 		return fmt.Sprintf("want Agree %t and Confirms %t", agree, all)
 	}
 	if found.Differ != nil && !slices.ContainsFunc(parts, func(p part) bool { return p.fault != 0 }) {
-		return "right members are said to differ"
+		return "correct members are reported to differ"
 	}
 	for i, p := range parts {
 		odd := slices.Contains(found.Odd, RaftID(i+1))
 		shows := p.fault != 0 && (!p.fails || shift[p.fault] != 0)
 		switch {
 		case odd && !shows:
-			return "a member stops that is right, or may only be slow"
+			return "a correct or merely slow member is stopped"
 		case !odd && shows && rightVoters >= max(2, Quorum(voters)):
-			return "a damaged member goes on against a majority of witnesses"
+			return "a corrupt member keeps running against a majority of witnesses"
 		}
 	}
 	return ""
 }
 
-// Members with one history never outrun each other, wherever in the log they look.
+// Members with the same history are never too far ahead of each other, at whichever indexes they are sampled.
 func TestSearchStandings(t *testing.T) {
 	const entries = 5
 	for writes := range 1 << entries {

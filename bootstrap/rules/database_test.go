@@ -22,7 +22,7 @@ func TestDatabases(t *testing.T) {
 		{func() {}, ""},
 		{func() { c.v.Database, c.v.Nodes[0].Answer.Database = large, large }, lines(large, large, usual)},
 		{func() { c.v.Nodes[1].Answer.Database = large }, lines(large, large, large)},
-		{func() { c.silent(1) }, lines(large, large, large)},
+		{func() { c.setUnreachable(1) }, lines(large, large, large)},
 		{func() { c.l.Databases = "" }, lines(large, usual, large)},
 		{func() { c.v.Database, c.v.Nodes[1].Answer.Database = 0, 0 }, ""},
 	} {
@@ -40,7 +40,7 @@ func TestSmallQuotaIsNotAdmitted(t *testing.T) {
 	c.v.Database = 2 << 30
 	c.l.Quota = 2 << 30
 	c.l.Used = 100 << 20
-	c.applies('d')
+	c.addApplicant('d')
 	if step, _ := rules.Govern(c.s, c.v, c.l); step.Kind != rules.StepAdmit {
 		t.Errorf("with little data: %+v", step)
 	}
@@ -48,7 +48,7 @@ func TestSmallQuotaIsNotAdmitted(t *testing.T) {
 	if step, why := rules.Govern(c.s, c.v, c.l); step.Kind != rules.StepNone || len(why) != 1 || why[0].Problem().Code != "database-small" {
 		t.Errorf("with much data: %+v, %+v", step, why)
 	}
-	c.applies('e').Database = 2 << 30
+	c.addApplicant('e').Database = 2 << 30
 	if step, _ := rules.Govern(c.s, c.v, c.l); step.Kind != rules.StepAdmit || step.Node != nodeID('e') {
 		t.Errorf("with a second node: %+v", step)
 	}
@@ -74,11 +74,11 @@ func TestGathered(t *testing.T) {
 		have, want int
 	}{
 		{"three members", func(*governCase) {}, 3, 3},
-		{"one is silent", func(c *governCase) { c.silent(1) }, 2, 3},
+		{"one is silent", func(c *governCase) { c.setUnreachable(1) }, 2, 3},
 		{"one is of another cluster", func(c *governCase) { c.v.Nodes[0].Answer.Member = rules.Hash{1} }, 2, 3},
-		{"a member is not listed", func(c *governCase) { c.member('f', 9) }, 3, 3},
-		{"one waits for its place", func(c *governCase) { c.applies('d') }, 3, 3},
-		{"one waits, and there are few places", func(c *governCase) { c.applies('d'); c.v.Voters = 1 }, 4, 3},
+		{"a member is not listed", func(c *governCase) { c.addMember('f', 9) }, 3, 3},
+		{"one waits for its place", func(c *governCase) { c.addApplicant('d') }, 3, 3},
+		{"one waits, and there are few places", func(c *governCase) { c.addApplicant('d'); c.v.Voters = 1 }, 4, 3},
 		{"an open list", func(c *governCase) { c.v.Join = []string{rules.OpenList} }, 3, 2},
 	} {
 		c := newGovernCase()

@@ -12,14 +12,13 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// disk is what outlives a process.
+// disk is a node's persistent state.
 type disk struct {
 	state rules.State
 	data  rules.Data
 }
 
-// actor is a node of a script. Its letter is its machine; a capital one has the
-// machine of the small one.
+// actor is a node in a script. Its letter identifies its machine, regardless of case.
 type actor struct {
 	disk
 	own  rules.Own
@@ -27,11 +26,11 @@ type actor struct {
 }
 
 type stage struct {
-	t     *testing.T
-	list  []rules.ListEntry // what members attest; the founders as voters if nil
-	nodes map[byte]*actor
-	kept  map[string]disk
-	boots int
+	t       *testing.T
+	list    []rules.ListEntry // what members attest; the founders as voters if nil
+	nodes   map[byte]*actor
+	backups map[string]disk
+	boots   int
 }
 
 func (s *stage) node(word string) *actor {
@@ -42,7 +41,7 @@ func (s *stage) node(word string) *actor {
 	return n
 }
 
-// event plays one line and returns what comes of it.
+// event executes one script line and returns its output.
 func (s *stage) event(w []string) []string {
 	if w[0] == "nodes" {
 		var letters, options []string
@@ -72,11 +71,11 @@ func (s *stage) event(w []string) []string {
 	case "begins":
 		s.begin(n)
 	case "keeps":
-		s.kept[rest] = n.disk
+		s.backups[rest] = n.disk
 	case "is": // trusted: somebody set the counter to what the others know
 		n.state.Starts = n.state.Doubt
 	case "gives": // back N
-		n.disk = s.kept[w[3]]
+		n.disk = s.backups[w[3]]
 	case "goes": // on as x
 		x := w[4][0]
 		own := n.own
@@ -129,7 +128,7 @@ func (s *stage) begin(n *actor) {
 	n.last = nil
 }
 
-// round is one round of questions and what is decided after it.
+// round runs one probe round and the resulting decision.
 func (s *stage) round(n *actor, w []string) []string {
 	v := rules.View{Own: n.own, Data: n.data}
 	for _, a := range n.own.Join {
@@ -199,7 +198,7 @@ func (s *stage) answer(v *rules.View, word, how string) {
 	v.Nodes = append(v.Nodes, seen)
 }
 
-// roundTrip is an answer as it comes over the wire.
+// roundTrip encodes and decodes an answer.
 func (s *stage) roundTrip(a rules.Answer) rules.Answer {
 	b, err := json.Marshal(a)
 	if err != nil {

@@ -24,7 +24,7 @@ func formedOf(n, founders int, want uint8) memberWorld {
 			b.id = founding + b.node
 			l = append(l, entry{b.id, b.node, b.addr, false})
 		}
-		w.box[i] = b
+		w.machines[i] = b
 	}
 	w.lists = [][]entry{l}
 	allNodes.form(founders)
@@ -37,17 +37,17 @@ func withSpentIDs() memberWorld {
 	w := formedOf(6, 4, 5)
 	w.key = 5
 	in := func(i int, id uint8) {
-		w.box[i].data = 2
-		w.box[i].id = id
-		w.box[i].high = id
+		w.machines[i].data = 2
+		w.machines[i].id = id
+		w.machines[i].high = id
 	}
 	for i := range 6 {
-		w.box[i].ver = 3
+		w.machines[i].ver = 3
 	}
 	in(5, 6)
-	w.box[5].started, w.box[5].member = true, true
-	w.box[2].ver, w.box[3].ver = 1, 0
-	w.box[4].high, w.box[4].ver = 7, 0
+	w.machines[5].started, w.machines[5].member = true, true
+	w.machines[2].ver, w.machines[3].ver = 1, 0
+	w.machines[4].high, w.machines[4].ver = 7, 0
 	const a, b, c, d, e, f = 1, 2, 3, 4, 5, 6
 	old := []entry{{founding + a, a, a, false}, {founding + b, b, b, false}, {founding + c, c, c, false}, {founding + d, d, d, false}}
 	now := []entry{old[0], old[1], {6, f, f, false}, old[3]}
@@ -60,32 +60,31 @@ func withSpentIDs() memberWorld {
 // lateFounder is a cluster of three of which c never started: it holds the pledge.
 func lateFounder(n int) memberWorld {
 	w := formedOf(n, 3, 3)
-	w.box[2].started = false
-	w.box[2].member = false
-	w.box[2].data = 0
-	w.box[2].id = 0
+	w.machines[2].started = false
+	w.machines[2].member = false
+	w.machines[2].data = 0
+	w.machines[2].id = 0
 	return w
 }
 
-// grown is a node that was alone, with data, and now has others beside it, which begin
-// with nothing.
+// grown returns a former single-node cluster, with data, and n-1 empty nodes that join it.
 func grown(n int) memberWorld {
 	w := formedOf(n, 1, uint8(n))
-	w.box[0].founder, w.box[0].home = false, true
+	w.machines[0].founder, w.machines[0].home = false, true
 	for i := range n {
-		w.box[i].joins = true
+		w.machines[i].joins = true
 	}
 	for i := 1; i < n; i++ {
-		w.box[i].home = false
+		w.machines[i].home = false
 	}
 	return w
 }
 
-// shrinking is a cluster of three of which two are to stay, with one voter; the file of the
-// third is as it was.
+// shrinking returns a three-node cluster in which two nodes are reconfigured for one voter. The third keeps its old
+// configuration.
 func shrinking() memberWorld {
 	w := formedOf(3, 3, 1)
-	w.box[2].want = 3
+	w.machines[2].want = 3
 	return w
 }
 
@@ -106,11 +105,11 @@ var changingWorlds = []struct {
 	{"3 and a spare, one cannot run", func() memberWorld { return formedOf(4, 3, 3) }, events{stuck: true, lists: 6}},
 	{"3, one leaves", func() memberWorld { return formedOf(3, 3, 3) }, events{leave: true, lists: 6, late: true}},
 	{"3 and a spare, one leaves", func() memberWorld { return formedOf(4, 3, 3) }, events{leave: true, lists: 5, late: true}},
-	{"voters 3, 1, 3", func() memberWorld { return formedOf(3, 3, 3) }, events{turns: 2, wants: []uint8{1, 3}, lists: 8}},
-	{"3, one gives its data up", func() memberWorld { return formedOf(3, 3, 3) }, events{gives: true, lists: 6, torn: true}},
-	{"3 and a spare, one gives its data up", func() memberWorld { return formedOf(4, 3, 3) }, events{gives: true, lists: 5, links: true}},
+	{"voters 3, 1, 3", func() memberWorld { return formedOf(3, 3, 3) }, events{resizes: 2, wants: []uint8{1, 3}, lists: 8}},
+	{"3, one gives its data up", func() memberWorld { return formedOf(3, 3, 3) }, events{discards: true, lists: 6, torn: true}},
+	{"3 and a spare, one gives its data up", func() memberWorld { return formedOf(4, 3, 3) }, events{discards: true, lists: 5, links: true}},
 	{"old disks, two IDs spent", withSpentIDs, events{lists: 6, torn: true}},
-	{"voters 3, 5, 3", func() memberWorld { return formedOf(5, 3, 3) }, events{turns: 2, wants: []uint8{5, 3}, lists: 7}},
+	{"voters 3, 5, 3", func() memberWorld { return formedOf(5, 3, 3) }, events{resizes: 2, wants: []uint8{5, 3}, lists: 7}},
 	{"a single node grows to 3", func() memberWorld { return grown(3) }, events{lists: 6, late: true, torn: true}},
 	{"3 become 2", shrinking, events{leave: true, lists: 6, late: true}},
 	{"a founder comes late", func() memberWorld { return lateFounder(3) }, events{lists: 6, torn: true, late: true}},
@@ -118,7 +117,7 @@ var changingWorlds = []struct {
 	{"names, one disk lost", func() memberWorld { return formedOf(3, 3, 3) }, events{names: true, wipes: 1, lists: 6, links: true, torn: true}},
 	{"names, two disks lost, late steps", func() memberWorld { return formedOf(3, 3, 3) }, events{names: true, wipes: 2, lists: 6, late: true}},
 	{"names and a spare, one disk lost", func() memberWorld { return formedOf(4, 3, 3) }, events{names: true, wipes: 1, lists: 6, late: true}},
-	{"names, voters 3, 5, 3", func() memberWorld { return formedOf(5, 3, 3) }, events{names: true, turns: 2, wants: []uint8{5, 3}, lists: 7}},
+	{"names, voters 3, 5, 3", func() memberWorld { return formedOf(5, 3, 3) }, events{names: true, resizes: 2, wants: []uint8{5, 3}, lists: 7}},
 }
 
 // TestSearchMembers explores membership changes breadth first, with the real Decide, Apply and Govern. It fails on
@@ -177,7 +176,7 @@ func explore(start memberWorld, r *events) explored {
 		if k := e.text(); !ended[k] {
 			ended[k] = true
 			if why := e.checkConvergence(); why != "" {
-				report("no end", at, why)
+				report("no convergence", at, why)
 			}
 		}
 		for _, f := range allNodes.successors(&w, r) {
@@ -204,12 +203,12 @@ func explore(start memberWorld, r *events) explored {
 func (w memberWorld) withoutFaults() memberWorld {
 	w.late = nil
 	w.wipes = 0
-	w.turns = 0
+	w.resizes = 0
 	w.moves = 0
 	for i := range w.n {
-		w.box[i].up = true
-		w.box[i].left = false
-		w.box[i].want = 0
+		w.machines[i].up = true
+		w.machines[i].left = false
+		w.machines[i].want = 0
 	}
 	return w
 }
@@ -229,7 +228,7 @@ func (w memberWorld) checkConvergence() string {
 		w = l[0].w.normalize()
 		last = append(last, l[0].what)
 	}
-	return "never ends: " + strings.Join(last[len(last)-12:], "; ")
+	return "does not converge: " + strings.Join(last[len(last)-12:], "; ")
 }
 
 func (w *memberWorld) finished() string {
@@ -237,7 +236,7 @@ func (w *memberWorld) finished() string {
 	learners := len(w.list()) - v
 	want := min(int(w.want), w.n)
 	run := w.intactVoters(true)
-	if slices.ContainsFunc(w.box[:], func(b machine) bool { return b.stuck }) {
+	if slices.ContainsFunc(w.machines[:], func(b machine) bool { return b.stuck }) {
 		if run != min(int(w.want), w.n-1) {
 			return fmt.Sprintf("ends with %d voters that run\n%s", run, w)
 		}
@@ -245,9 +244,9 @@ func (w *memberWorld) finished() string {
 	}
 	switch {
 	case run < v:
-		return "ends with a voter that is none\n" + w.String()
-	case v == want && learners == int(b2u(w.n > v)): // one more has a copy
-	case want%2 == 0 && int(w.want) > w.n && ((v == want-1 && learners == 1) || v == want): // two machines: a voter and a copy, or two that once were of three
+		return "ends with a voter that is not running\n" + w.String()
+	case v == want && learners == int(b2u(w.n > v)): // plus a learner if there is a spare machine
+	case want%2 == 0 && int(w.want) > w.n && ((v == want-1 && learners == 1) || v == want): // two machines: a voter and a learner, or two of three voters
 	default:
 		return fmt.Sprintf("ends with %d voters and %d learners\n%s", v, learners, w)
 	}

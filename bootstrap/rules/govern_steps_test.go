@@ -7,27 +7,27 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// events is what may happen in a world beside nodes that stop and start.
+// events selects what may happen in a world, in addition to node restarts.
 type events struct {
-	wipes, moves, turns int  // disks lost, pairs of addresses exchanged, changes of voters in the files
-	lists               int  // member lists that anybody still knows, at most
-	late                bool // a leader's step may take effect later, or never
-	links               bool // a leader may not see everybody
-	leave               bool
-	gives               bool // one gives its data up, while the others have all that was acknowledged
-	torn                bool // a node may die after it saved its state and before it acts
-	stuck               bool // a member may be unable to run, while its node answers
-	calm                bool // everybody is well and nobody is held for gone
-	names               bool // the join list has the host names of the first three machines, and a new disk comes with a new address
-	wants               []uint8
-	limit               int // states
+	wipes, moves, resizes int  // maximum disk losses, address swaps and changes of the voters setting
+	lists                 int  // maximum number of member list versions in use
+	late                  bool // a leader's step may take effect later, or never
+	links                 bool // a leader may not see everybody
+	leave                 bool
+	discards              bool // a member may discard its data if the others have all acknowledged writes
+	torn                  bool // a node may die after it saved its state and before it acts
+	stuck                 bool // a member may be unable to run, while its node answers
+	calm                  bool // all nodes are healthy and none is considered dead
+	names                 bool // the join list has the host names of the first three machines, and a new disk comes with a new address
+	wants                 []uint8
+	limit                 int // states
 }
 
-// transition is one state that may follow, and how.
+// transition is a successor state and the event that leads to it.
 type transition struct {
 	w    memberWorld
 	what string
-	own  bool // done by Govern on what was true then
+	own  bool // a Govern step based on current information
 }
 
 // nodeset holds the node identities of all worlds. It memoizes results, since Decide is called millions of times.
@@ -38,9 +38,9 @@ type nodeset struct {
 	addrs   map[string]uint8
 	roster  rules.Roster
 	hash    rules.Hash
-	bound   [32]rules.State // pledged
+	pledged [32]rules.State // pledged
 	peers   []rules.KnownNode
-	said    map[answerKey]*rules.Answer
+	answers map[answerKey]*rules.Answer
 	calls   int
 	names   bool // as in the events of the world at hand
 	kinds   map[rules.Kind]int
@@ -50,8 +50,8 @@ type nodeset struct {
 
 // answerKey is what an answer depends on, beside what its member knows.
 type answerKey struct {
-	box  machine
-	want uint8
+	machine machine
+	want    uint8
 }
 
 var allNodes = newNodeset()
@@ -90,9 +90,9 @@ func (m *nodeset) form(n int) {
 	m.roster = rules.NewRoster("acme", rules.HashSeeds(nil), 1, f...)
 	m.hash = m.roster.Hash()
 	for i := 1; i <= n; i++ {
-		m.bound[i] = rules.Apply(rules.State{ID: m.ids[i]}, rules.Plan{Kind: rules.Pledge, Roster: &m.roster})
+		m.pledged[i] = rules.Apply(rules.State{ID: m.ids[i]}, rules.Plan{Kind: rules.Pledge, Roster: &m.roster})
 	}
-	m.said = map[answerKey]*rules.Answer{}
+	m.answers = map[answerKey]*rules.Answer{}
 	m.kinds = map[rules.Kind]int{}
 	m.steps = map[rules.StepKind]int{}
 	m.decided = map[string]rules.Plan{}
@@ -101,7 +101,7 @@ func (m *nodeset) form(n int) {
 func (m *nodeset) state(b *machine) rules.State {
 	s := rules.State{ID: m.ids[b.node]}
 	if b.founder {
-		s = m.bound[b.node]
+		s = m.pledged[b.node]
 	}
 	s.Starts, s.Boot = 1, "b"
 	s.Started = b.started
@@ -122,8 +122,8 @@ func (m *nodeset) state(b *machine) rules.State {
 	return s
 }
 
-// keep puts a state on the machine's disk.
-func (b *machine) keep(s *rules.State) {
+// save writes s to the machine's disk.
+func (b *machine) save(s *rules.State) {
 	b.started = s.Started
 	b.member = s.Member
 	b.discard = s.Discard
@@ -152,19 +152,19 @@ func (m *nodeset) own(b *machine, want uint8) rules.Own {
 
 // answer is what a machine attests, with the list that its member knows.
 func (m *nodeset) answer(w *memberWorld, j int, leader rules.RaftID) *rules.Answer {
-	b := w.box[j]
+	b := w.machines[j]
 	k := answerKey{b, w.want}
-	k.box.up = false
-	k.box.stuck = false
-	k.box.data = 0
-	k.box.id = 0
-	k.box.ver = 0
-	base := m.said[k]
+	k.machine.up = false
+	k.machine.stuck = false
+	k.machine.data = 0
+	k.machine.id = 0
+	k.machine.ver = 0
+	base := m.answers[k]
 	if base == nil {
 		a := rules.Attest(m.state(&b), m.own(&b, w.want))
 		a.Changes, a.AtOnce = true, b.left
 		base = &a
-		m.said[k] = base
+		m.answers[k] = base
 	}
 	a := *base
 	if b.data > 0 && !b.stuck && w.at(b.id) >= 0 {
@@ -184,9 +184,9 @@ func (m *nodeset) list(l []entry) []rules.ListEntry {
 	return out
 }
 
-// view is what machine i sees: fresh answers of those in hear, old ones of others.
+// view returns machine i's view, with fresh answers from the machines in the bit set hear.
 func (m *nodeset) view(w *memberWorld, i int, hear uint8) rules.View {
-	b := &w.box[i]
+	b := &w.machines[i]
 	v := rules.View{Own: m.own(b, w.want), AtOnce: b.left}
 	if b.data > 0 {
 		v.Data = rules.DataWhole
@@ -197,33 +197,32 @@ func (m *nodeset) view(w *memberWorld, i int, hear uint8) rules.View {
 	var leader rules.RaftID
 	for j := range w.n {
 		if leader == 0 && w.leads(j) {
-			leader = rules.RaftID(w.box[j].id)
+			leader = rules.RaftID(w.machines[j].id)
 		}
 	}
 	for j := range w.n {
-		if j == i || !w.box[j].up || hear>>j&1 == 0 {
+		if j == i || !w.machines[j].up || hear>>j&1 == 0 {
 			continue
 		}
-		v.Nodes = append(v.Nodes, rules.Seen{ID: m.ids[w.box[j].node], Answer: m.answer(w, j, leader), Fresh: true, Stable: true})
+		v.Nodes = append(v.Nodes, rules.Seen{ID: m.ids[w.machines[j].node], Answer: m.answer(w, j, leader), Fresh: true, Stable: true})
 	}
 	return v
 }
 
-// act lets machine i decide with that view. It returns the worlds in which it may
-// be then: more than one if it may die on the way.
+// act runs Decide on machine i and returns the resulting worlds: several if the node may crash midway.
 func (m *nodeset) act(w *memberWorld, i int, v rules.View, torn bool) (out []memberWorld, kind rules.Kind) {
 	m.calls++
-	s := m.state(&w.box[i])
+	s := m.state(&w.machines[i])
 	p := rules.Decide(s, v)
 	next := rules.Apply(s, p)
 	x := w.clone()
-	b := &x.box[i]
-	b.keep(&next)
+	b := &x.machines[i]
+	b.save(&next)
 	if torn && (p.Kind == rules.Enter || p.Kind == rules.Expel || p.Kind == rules.Start) {
 		out = append(out, x)
 	}
 	x = x.clone()
-	b = &x.box[i]
+	b = &x.machines[i]
 	switch p.Kind {
 	case rules.Enter:
 		b.data = 1
@@ -236,55 +235,55 @@ func (m *nodeset) act(w *memberWorld, i int, v rules.View, torn bool) (out []mem
 	case rules.Expel:
 		b.data, b.id, b.ver = 0, 0, 0
 	}
-	if x.box[i] != w.box[i] {
+	if x.machines[i] != w.machines[i] {
 		out = append(out, x)
 		m.kinds[p.Kind]++
 	}
 	return out, p.Kind
 }
 
-// successors is every state that may follow.
+// successors returns all transitions from w.
 func (m *nodeset) successors(w *memberWorld, r *events) (out []transition) {
 	add := func(x memberWorld, own bool, f string, a ...any) {
 		out = append(out, transition{x, fmt.Sprintf(f, a...), own})
 	}
-	stuck := slices.ContainsFunc(w.box[:], func(b machine) bool { return b.stuck })
+	stuck := slices.ContainsFunc(w.machines[:], func(b machine) bool { return b.stuck })
 	for i := range w.n {
-		b := w.box[i]
+		b := w.machines[i]
 		if !r.calm {
 			x := *w
-			x.box[i].up = !b.up
+			x.machines[i].up = !b.up
 			add(x, false, "%c %s", 'a'+i, map[bool]string{true: "stops", false: "starts"}[b.up])
 		}
 		if r.stuck && b.up && b.data == 2 && !stuck {
 			x := *w
-			x.box[i].stuck = true
+			x.machines[i].stuck = true
 			add(x, false, "%c cannot run any more", 'a'+i)
 		}
 		if !b.up && int(w.wipes) < r.wipes && b.data > 0 {
 			x := *w
 			x.wipes++
-			x.box[i] = machine{node: b.node + heirOf, addr: b.addr, home: !b.joins, joins: b.joins}
+			x.machines[i] = machine{node: b.node + heirOf, addr: b.addr, home: !b.joins, joins: b.joins}
 			if r.names {
-				x.box[i].addr += heirOf
+				x.machines[i].addr += heirOf
 			}
 			add(x, false, "%c loses its disk", 'a'+i)
 		}
 		for j := range i {
-			if o := w.box[j]; !b.up && !o.up && int(w.moves) < r.moves {
+			if o := w.machines[j]; !b.up && !o.up && int(w.moves) < r.moves {
 				x := *w
 				x.moves++
-				x.box[i].addr, x.box[j].addr = o.addr, b.addr
-				x.box[i].moved, x.box[j].moved = true, true
+				x.machines[i].addr, x.machines[j].addr = o.addr, b.addr
+				x.machines[i].moved, x.machines[j].moved = true, true
 				add(x, false, "%c and %c change addresses", 'a'+j, 'a'+i)
 			}
 		}
 		if r.leave && b.up && !b.left && b.member {
 			x := *w
-			x.box[i].left = true
+			x.machines[i].left = true
 			add(x, false, "%c wants to leave", 'a'+i)
 		}
-		if r.gives && w.wipes == 0 && b.up && b.member && b.data == 2 && w.hasQuorumWithout(i) {
+		if r.discards && w.wipes == 0 && b.up && b.member && b.data == 2 && w.hasQuorumWithout(i) {
 			x := *w
 			x.wipes++
 			v := m.view(&x, i, 0xff)
@@ -312,18 +311,18 @@ func (m *nodeset) successors(w *memberWorld, r *events) (out []transition) {
 		}
 	}
 	for _, v := range r.wants {
-		if int(w.turns) < r.turns && v != w.want {
+		if int(w.resizes) < r.resizes && v != w.want {
 			x := *w
-			x.want, x.turns = v, w.turns+1
+			x.want, x.resizes = v, w.resizes+1
 			add(x, false, "voters: %d", v)
 		}
 	}
 	return out
 }
 
-// nodeTransitions is what a node that runs does next, and its member.
+// nodeTransitions returns the next steps of a running node and its member.
 func (m *nodeset) nodeTransitions(w *memberWorld, i int, r *events) (out []transition) {
-	b := &w.box[i]
+	b := &w.machines[i]
 	add := func(l []memberWorld, f string, a ...any) {
 		for _, x := range l {
 			out = append(out, transition{x, fmt.Sprintf(f, a...), false})
@@ -331,35 +330,35 @@ func (m *nodeset) nodeTransitions(w *memberWorld, i int, r *events) (out []trans
 	}
 	last := uint8(len(w.lists) - 1)
 	at := w.at(b.id)
-	heard := false // of the current list, from who has it
+	heard := false // whether a running peer has the current list
 	for j := range w.n {
-		o := &w.box[j]
+		o := &w.machines[j]
 		heard = heard || (j != i && o.up && o.data == 2 && o.ver == last)
 	}
 	switch {
-	case b.data == 2 && b.started && at < 0 && heard: // an empty log names nobody whom its member could ask
+	case b.data == 2 && b.started && at < 0 && heard: // a member with an empty log has no peers to notify it
 		v := m.view(w, i, 0xff)
 		v.Removed = true
 		l, _ := m.act(w, i, v, r.torn)
 		add(l, "%c learns that it was removed", 'a'+i)
 	case b.data == 1 && at >= 0 && w.hasQuorum():
 		x := w.clone()
-		x.box[i].data, x.box[i].ver = 2, last
+		x.machines[i].data, x.machines[i].ver = 2, last
 		v := m.view(&x, i, 0xff)
 		v.Ready = true
 		l, _ := m.act(&x, i, v, r.torn)
 		add(l, "%c has caught up", 'a'+i)
 	case b.data == 2 && at >= 0 && b.ver < last && w.hasQuorum():
 		x := w.clone()
-		x.box[i].ver = last
+		x.machines[i].ver = last
 		add([]memberWorld{x}, "%c hears of the list", 'a'+i)
 	}
 	if b.data < 2 || b.discard {
 		done := map[machine]bool{}
 		for _, hear := range []uint8{0xff, 1, 2, 4, 8, 16, 32} { // everybody, or one alone, whose list may be an old one
 			l, kind := m.act(w, i, m.view(w, i, hear), r.torn)
-			if len(l) > 0 && !done[l[len(l)-1].box[i]] {
-				done[l[len(l)-1].box[i]] = true
+			if len(l) > 0 && !done[l[len(l)-1].machines[i]] {
+				done[l[len(l)-1].machines[i]] = true
 				add(l, "%c: %s, it hears %b", 'a'+i, kind, hear)
 			}
 		}
@@ -371,7 +370,7 @@ func (m *nodeset) nodeTransitions(w *memberWorld, i int, r *events) (out []trans
 	return out
 }
 
-// leaderTransitions is every step to which Govern may come on machine i, over all that it may see.
+// leaderTransitions returns every step that Govern may take on machine i, over all possible views.
 func (m *nodeset) leaderTransitions(w *memberWorld, i int, r *events) (out []transition) {
 	var seen []rules.Step
 	for _, gone := range []bool{false, true} {
@@ -405,7 +404,7 @@ func (m *nodeset) links(w *memberWorld, i int, r *events, yield func(hear, reach
 	}
 	var up []int
 	for j := range w.n {
-		if j != i && w.box[j].up {
+		if j != i && w.machines[j].up {
 			up = append(up, j)
 		}
 	}
@@ -424,12 +423,12 @@ func (m *nodeset) govern(w *memberWorld, i int, hear, reach uint8, gone bool) ru
 	l := rules.Leading{List: m.list(w.list()), Voters: int(w.key)}
 	for k, e := range w.list() {
 		j := w.holder(e.id)
-		l.List[k].Near = j >= 0 && w.box[j].up && !w.box[j].stuck && w.box[j].data == 2 && (j == i || reach>>j&1 != 0)
-		if !l.List[k].Near && (gone || (j >= 0 && w.box[j].stuck) || (j < 0 && !e.learner)) {
+		l.List[k].Near = j >= 0 && w.machines[j].up && !w.machines[j].stuck && w.machines[j].data == 2 && (j == i || reach>>j&1 != 0)
+		if !l.List[k].Near && (gone || (j >= 0 && w.machines[j].stuck) || (j < 0 && !e.learner)) {
 			l.List[k].Silent, l.List[k].Late = 120, 120
 		}
 	}
-	s, _ := rules.Govern(m.state(&w.box[i]), m.view(w, i, hear), l)
+	s, _ := rules.Govern(m.state(&w.machines[i]), m.view(w, i, hear), l)
 	if s.Kind != rules.StepNone {
 		m.steps[s.Kind]++
 	}

@@ -12,9 +12,9 @@ import (
 // are modelled.
 
 const (
-	maxBoxes = 6
-	founding = 100 // raft IDs of founders begin here, above all that are given later
-	heirOf   = 8   // a wiped machine is another node
+	maxMachines = 6
+	founding    = 100 // raft IDs of founders begin here, above all that are given later
+	heirOf      = 8   // a wiped machine is another node
 )
 
 // machine is one machine and what is on its disk.
@@ -23,14 +23,14 @@ type machine struct {
 	moved      bool // it had another address before
 	joins      bool // start_alone: without data it forms nothing
 	node, addr uint8
-	want       uint8 // voters in its file, if not those of realm.want
+	want       uint8 // configured voters, if different from memberWorld.want
 
 	// The node's state, as far as it matters here; see state.
 	founder, started, member, home, discard, left, aborted bool
 	high                                                   uint8 // State.RaftID
 
 	// The member directory.
-	data uint8 // 0 none, 1 begun empty, so that it votes for anybody, 2 whole
+	data uint8 // 0: none; 1: empty log, so it grants any vote; 2: complete
 	id   uint8 // raft ID of the member in it
 	ver  uint8 // the newest list that is in its log
 }
@@ -47,16 +47,16 @@ type delayedStep struct {
 
 // memberWorld is a state of the world.
 type memberWorld struct {
-	box   [maxBoxes]machine
-	n     int
-	lists [][]entry // of the cluster, oldest first; the last one holds
-	next  uint8     // the last raft ID that was given
-	key   uint8     // voters, as the key in etcd says; 0: no key
-	want  uint8     // voters, as configured everywhere
-	wipes uint8
-	moves uint8
-	turns uint8        // changes of want
-	late  *delayedStep // a step of a leader that may still take effect
+	machines [maxMachines]machine
+	n        int
+	lists    [][]entry // member list versions, oldest first; the last is current
+	next     uint8     // the last raft ID that was given
+	key      uint8     // voters, as the key in etcd says; 0: no key
+	want     uint8     // voters, as configured everywhere
+	wipes    uint8
+	moves    uint8
+	resizes  uint8        // changes of want
+	late     *delayedStep // a step of a leader that may still take effect
 }
 
 func (w *memberWorld) list() []entry { return w.lists[len(w.lists)-1] }
@@ -79,7 +79,7 @@ func votersOf(l []entry) int {
 // holder is the machine that has the member of that ID on its disk, or -1.
 func (w *memberWorld) holder(id uint8) int {
 	for i := range w.n {
-		if w.box[i].id == id && w.box[i].data > 0 {
+		if w.machines[i].id == id && w.machines[i].data > 0 {
 			return i
 		}
 	}
@@ -94,7 +94,7 @@ func (w *memberWorld) at(id uint8) int {
 func (w *memberWorld) intactVoters(up bool) int {
 	n := 0
 	for _, e := range w.list() {
-		if i := w.holder(e.id); !e.learner && i >= 0 && w.box[i].data == 2 && ((w.box[i].up && !w.box[i].stuck) || !up) {
+		if i := w.holder(e.id); !e.learner && i >= 0 && w.machines[i].data == 2 && ((w.machines[i].up && !w.machines[i].stuck) || !up) {
 			n++
 		}
 	}
@@ -104,7 +104,7 @@ func (w *memberWorld) intactVoters(up bool) int {
 // hasQuorumWithout reports whether a majority of all voters runs beside machine i.
 func (w *memberWorld) hasQuorumWithout(i int) bool {
 	x := *w
-	x.box[i].up = false
+	x.machines[i].up = false
 	return x.hasQuorum()
 }
 
@@ -121,11 +121,11 @@ func (w *memberWorld) hasSplitBrain() bool {
 		leads, votes := false, 0
 		for _, e := range l {
 			i := w.holder(e.id)
-			if e.learner || i < 0 || int(w.box[i].ver) > v {
+			if e.learner || i < 0 || int(w.machines[i].ver) > v {
 				continue // lost, or its log is newer, so that it refuses
 			}
 			votes++
-			leads = leads || (w.box[i].data == 2 && int(w.box[i].ver) == v)
+			leads = leads || (w.machines[i].data == 2 && int(w.machines[i].ver) == v)
 		}
 		if leads && votes >= rules.Quorum(votersOf(l)) {
 			return true
@@ -135,13 +135,13 @@ func (w *memberWorld) hasSplitBrain() bool {
 }
 
 func (w *memberWorld) leads(i int) bool {
-	b := &w.box[i]
+	b := &w.machines[i]
 	at := w.at(b.id)
 	return b.up && !b.stuck && b.data == 2 && int(b.ver) == len(w.lists)-1 && at >= 0 && !w.list()[at].learner && w.hasQuorum()
 }
 
-// commit is every way in which a step may take effect, as etcd validates it: a
-// quorum of the old voters has it in its log, the others perhaps not.
+// commit validates a step as etcd does and returns every possible result: a quorum of the old voters has it in its log,
+// and the others may not.
 func (w memberWorld) commit(s rules.Step, by int) []memberWorld {
 	w = w.clone()
 	l := slices.Clone(w.list())
@@ -175,7 +175,7 @@ func (w memberWorld) commit(s rules.Step, by int) []memberWorld {
 	}
 	var can []int
 	for _, e := range w.list() {
-		if i := w.holder(e.id); !e.learner && i >= 0 && w.box[i].up && !w.box[i].stuck && w.box[i].data == 2 {
+		if i := w.holder(e.id); !e.learner && i >= 0 && w.machines[i].up && !w.machines[i].stuck && w.machines[i].data == 2 {
 			can = append(can, i)
 		}
 	}
@@ -196,7 +196,7 @@ func (w memberWorld) commit(s rules.Step, by int) []memberWorld {
 		x.lists = append(slices.Clone(w.lists), l)
 		for k, i := range can {
 			if set>>k&1 != 0 {
-				x.box[i].ver = uint8(len(x.lists) - 1)
+				x.machines[i].ver = uint8(len(x.lists) - 1)
 			}
 		}
 		out = append(out, x)
@@ -204,7 +204,7 @@ func (w memberWorld) commit(s rules.Step, by int) []memberWorld {
 	return out
 }
 
-// stepMoved is a member that tells its own new address.
+// stepMoved is a member's update of its own peer URL.
 const stepMoved rules.StepKind = "moved"
 
 // normalize drops the member lists that no member uses, and renumbers the raft IDs by rank.
@@ -212,14 +212,14 @@ func (w memberWorld) normalize() memberWorld {
 	w = w.clone()
 	minID := len(w.lists) - 1
 	for i := range w.n {
-		if w.box[i].data == 2 {
-			minID = min(minID, int(w.box[i].ver))
+		if w.machines[i].data == 2 {
+			minID = min(minID, int(w.machines[i].ver))
 		}
 	}
 	w.lists = w.lists[minID:]
 	var there [256]bool
 	for i := range w.n {
-		b := &w.box[i]
+		b := &w.machines[i]
 		if b.data == 2 {
 			b.ver -= uint8(minID)
 		} else {
@@ -250,7 +250,7 @@ func (w memberWorld) normalize() memberWorld {
 		name[id] = uint8(id)
 	}
 	for i := range w.n {
-		w.box[i].high, w.box[i].id = name[w.box[i].high], name[w.box[i].id]
+		w.machines[i].high, w.machines[i].id = name[w.machines[i].high], name[w.machines[i].id]
 	}
 	for v, l := range w.lists {
 		l = slices.Clone(l)
@@ -278,7 +278,7 @@ func (w *memberWorld) text() string {
 		}
 		b = append(b, n)
 	}
-	for _, m := range w.box[:w.n] {
+	for _, m := range w.machines[:w.n] {
 		bit(m.up, m.stuck, m.moved, m.founder, m.started, m.member, m.home, m.discard)
 		bit(m.left, m.aborted, m.joins)
 		b = append(b, m.want, m.node, m.addr, m.high, m.data, m.id, m.ver)
@@ -290,7 +290,7 @@ func (w *memberWorld) text() string {
 			bit(e.learner)
 		}
 	}
-	b = append(b, w.key, w.want, w.wipes, w.moves, w.turns)
+	b = append(b, w.key, w.want, w.wipes, w.moves, w.resizes)
 	if w.late != nil {
 		b = fmt.Append(b, w.late.step, w.late.by)
 	}
@@ -299,7 +299,7 @@ func (w *memberWorld) text() string {
 
 func (w *memberWorld) String() string {
 	t := fmt.Sprintf("voters: %d, in etcd %d\n", w.want, w.key)
-	for i, m := range w.box[:w.n] {
+	for i, m := range w.machines[:w.n] {
 		t += fmt.Sprintf("      %c %+v\n", 'a'+i, m)
 	}
 	for v, l := range w.lists {

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A machine is one machine of the search. Its data is a set of faults: 0 is the right data, and each flipped bit
-// adds one that a copy inherits.
+// A machine's data is modelled as a set of faults. 0 is correct data, and each flipped bit adds a fault that snapshots
+// propagate.
 type machine struct {
 	data            uint8
 	witness         bool
@@ -19,22 +19,22 @@ type machine struct {
 	member          bool // it has data
 	differs, asks   bool
 	healed          bool
-	full            bool // a copy does not fit on its disk
+	full            bool // no disk space for a replica
 }
 
 type site struct {
-	n, want int
-	boxes   [6]machine
-	leader  int
-	flips   int
-	copies  int
-	fills   int
+	n, want  int
+	machines [6]machine
+	leader   int
+	flips    int
+	copies   int
+	fills    int
 }
 
 var searchNow = time.Unix(1_800_000_000, 0)
 
 func (w site) list() (l []ListEntry) {
-	for i, b := range w.boxes[:w.n] {
+	for i, b := range w.machines[:w.n] {
 		if b.listed {
 			l = append(l, ListEntry{ID: RaftID(i + 1), Node: healID(i), URL: healView(i).Advertise.PeerURL, Learner: b.learner, Near: b.runs})
 		}
@@ -43,7 +43,7 @@ func (w site) list() (l []ListEntry) {
 }
 
 func (w site) count(is func(machine) bool) (n int) {
-	for _, b := range w.boxes[:w.n] {
+	for _, b := range w.machines[:w.n] {
 		if is(b) {
 			n++
 		}
@@ -59,12 +59,12 @@ func (w site) spareVoters() int {
 }
 
 func (w site) led() bool {
-	b := w.boxes[w.leader]
+	b := w.machines[w.leader]
 	return b.runs && votes(b) && w.count(func(b machine) bool { return b.runs && votes(b) }) >= Quorum(w.count(votes))
 }
 
 func (w site) state(i int) State {
-	s, b := healState(i), w.boxes[i]
+	s, b := healState(i), w.machines[i]
 	s.Started = b.member
 	s.Member = b.member
 	s.Differs = b.differs
@@ -74,17 +74,17 @@ func (w site) state(i int) State {
 	return s
 }
 
-// view returns what the node i hears in a round, in which each member that runs has computed its sum.
+// view returns node i's view of a round in which every running member has computed its checksum.
 func (w site) view(i int) View {
 	check := func(b machine) *Check { return &Check{ID: 1, Sum: 1 + uint64(b.data), Witness: b.witness} }
 	log := func(j int) *History { return &History{Cluster: 9, Member: RaftID(j + 1)} }
 	v := healView(i)
 	v.Voters = w.want
 	v.Now = searchNow
-	v.Runs = w.boxes[i].runs
+	v.Runs = w.machines[i].runs
 	v.Log = log(i)
-	v.Check = check(w.boxes[i])
-	for j, b := range w.boxes[:w.n] {
+	v.Check = check(w.machines[i])
+	for j, b := range w.machines[:w.n] {
 		own := healView(j).Own
 		own.Voters = w.want
 		a := Attest(w.state(j), own)
@@ -112,22 +112,22 @@ func (w site) view(i int) View {
 
 // viewBeforeFaults is like view, for a comparison at a revision before all flipped values and all copies.
 func (w site) viewBeforeFaults(i int) View {
-	for j := range w.boxes {
-		w.boxes[j].data = 0
+	for j := range w.machines {
+		w.machines[j].data = 0
 	}
 	v := w.view(i)
 	v.Check.Standing.Copied = v.Check.Revision + 1
 	return v
 }
 
-// next calls visit with each site that one event leads to. It returns a promise that is broken, or "".
+// next calls visit with each successor of w. It returns the violated invariant, or "".
 func (w site) next(visit func(site)) string {
 	with := func(i int, change func(*site, *machine)) {
 		next := w
-		change(&next, &next.boxes[i])
+		change(&next, &next.machines[i])
 		visit(next)
 	}
-	for i, b := range w.boxes[:w.n] {
+	for i, b := range w.machines[:w.n] {
 		if b.member && w.flips < 2 {
 			with(i, func(w *site, b *machine) { w.flips++; b.data |= uint8(w.flips) })
 		}
@@ -139,7 +139,7 @@ func (w site) next(visit func(site)) string {
 				if b.member {
 					w.copies++
 				}
-				b.data = w.boxes[w.leader].data
+				b.data = w.machines[w.leader].data
 				b.witness = false
 				b.member = true
 				b.runs = true
@@ -161,12 +161,12 @@ func (w site) next(visit func(site)) string {
 				return "members differ, and nothing happens"
 			}
 			if !b.witness && Compare(w.state(i), w.viewBeforeFaults(i), w.list()).Confirms {
-				return "a copy becomes a witness for values that were not compared"
+				return "a replica becomes a witness for values that were not compared"
 			}
 			if found.Confirms {
 				with(i, func(w *site, _ *machine) {
-					for j := range w.boxes[:w.n] {
-						w.boxes[j].witness = w.boxes[j].runs
+					for j := range w.machines[:w.n] {
+						w.machines[j].witness = w.machines[j].runs
 					}
 				})
 			}
@@ -175,7 +175,7 @@ func (w site) next(visit func(site)) string {
 		p := Decide(w.state(i), v)
 		switch {
 		case p.Damage != "" && b.data == 0:
-			return "the right data is called damaged"
+			return "correct data is reported as corrupt"
 		case p.Kind == Expel && b.listed:
 			return "data is set aside before its member is removed"
 		case p.Kind == Expel && b.healed:
@@ -199,25 +199,25 @@ func (w site) next(visit func(site)) string {
 	i := slices.IndexFunc([]int{0, 1, 2, 3, 4, 5}, func(i int) bool { return healID(i) == step.Node })
 	switch step.Kind {
 	case StepAdmit:
-		if w.boxes[i].full {
-			return "a node without room is admitted"
+		if w.machines[i].full {
+			return "a node without disk space is admitted"
 		}
 		with(i, func(_ *site, b *machine) { b.listed, b.learner = true, true })
 	case StepPromote:
 		with(i, func(_ *site, b *machine) { b.learner = false })
 	case StepRemove:
-		if step.Why == "heals" && !w.boxes[i].learner &&
+		if step.Why == "heals" && !w.machines[i].learner &&
 			w.count(func(b machine) bool { return (b.asks && !b.listed) || (!b.member && b.listed) })+w.want-w.count(votes) > 0 {
 			return "two voters heal at once"
 		}
-		if step.Why == "no-room" && w.boxes[i].member {
-			return "a member with data is removed for lack of room"
+		if step.Why == "no-room" && w.machines[i].member {
+			return "a member with data is removed for lack of disk space"
 		}
 		if step.Why == "heals" || step.Why == "no-room" {
 			after := w
-			after.boxes[i].listed = false
-			after.boxes[i].learner = false
-			if after.spareVoters() < w.spareVoters() { // the node may never find room to come back
+			after.machines[i].listed = false
+			after.machines[i].learner = false
+			if after.spareVoters() < w.spareVoters() { // the node may never have the space to rejoin
 				return "the cluster survives fewer failures after a removal"
 			}
 			visit(after)
@@ -226,8 +226,8 @@ func (w site) next(visit func(site)) string {
 	return ""
 }
 
-// TestSearchHealing tries each order of flipped bits, copies from the leader, leader changes, comparisons and steps of
-// a healing. Nodes and leaders do what Compare, Decide, Apply and Govern say.
+// TestSearchHealing explores every order of bit flips, snapshot transfers, leader changes, comparisons and healing
+// steps, with the real Compare, Decide, Apply and Govern.
 func TestSearchHealing(t *testing.T) {
 	for _, shape := range []struct {
 		voters, copies int
@@ -236,12 +236,12 @@ func TestSearchHealing(t *testing.T) {
 		t.Run(fmt.Sprintf("%d voters and %d copies", shape.voters, shape.copies), func(t *testing.T) {
 			first := site{n: shape.voters + shape.copies, want: shape.voters}
 			for i := range first.n {
-				first.boxes[i] = machine{witness: true, runs: true, listed: true, learner: i >= shape.voters, member: true}
+				first.machines[i] = machine{witness: true, runs: true, listed: true, learner: i >= shape.voters, member: true}
 			}
 			if first.n > 3 {
 				testenv.Long(t)
 			}
-			if first.n > 4 || (first.n > 3 && !testenv.All()) { // no copies but those of a healing
+			if first.n > 4 || (first.n > 3 && !testenv.All()) { // snapshots only for healing
 				first.copies = 2
 			}
 			if first.n > 4 { // no full disks
@@ -249,14 +249,14 @@ func TestSearchHealing(t *testing.T) {
 			}
 			seen := map[site]bool{first: true}
 			todo := []site{first}
-			whole := false
+			recovered := false
 			for ; len(todo) > 0; todo = todo[1:] {
 				w := todo[0]
-				// All agree on a fault that each has copied, so nobody can know of it any more.
+				// A fault that was replicated to all members is undetectable.
 				if w.count(func(b machine) bool { return b.data != 0 && b.witness }) > w.flips {
 					continue
 				}
-				whole = whole || (w.count(func(b machine) bool { return b.healed }) > 0 && w.count(votes) == w.want &&
+				recovered = recovered || (w.count(func(b machine) bool { return b.healed }) > 0 && w.count(votes) == w.want &&
 					w.count(func(b machine) bool { return b.runs && b.data == 0 }) == w.n)
 				broken := w.next(func(next site) {
 					if !seen[next] {
@@ -268,14 +268,14 @@ func TestSearchHealing(t *testing.T) {
 				}
 			}
 			t.Log(len(seen), "states")
-			if whole != shape.heals {
-				t.Errorf("whole again after a healing: %t", whole)
+			if recovered != shape.heals {
+				t.Errorf("fully recovered after healing: %t", recovered)
 			}
 		})
 	}
 }
 
-// Each condition keeps a member with damaged files from healing, and its problem then says so.
+// Each condition prevents a member with corrupt files from healing, and its problem reports that.
 func TestHealingObstacles(t *testing.T) {
 	lately := searchNow.Add(-23 * time.Hour).Unix()
 	for name, change := range map[string]func(*State, *View){
@@ -297,7 +297,7 @@ func TestHealingObstacles(t *testing.T) {
 	} {
 		w := site{n: 3, want: 3}
 		for i := range 3 {
-			w.boxes[i] = machine{runs: i < 2, listed: true, member: true}
+			w.machines[i] = machine{runs: i < 2, listed: true, member: true}
 		}
 		s, v := w.state(2), w.view(2)
 		v.Damaged = "a page is unreadable"
@@ -311,8 +311,8 @@ func TestHealingObstacles(t *testing.T) {
 // A disk that was rolled back has forgotten under which raft IDs it voted, and when it healed.
 func TestOldDiskHeals(t *testing.T) {
 	w := site{n: 3, want: 3}
-	w.boxes[0], w.boxes[1] = machine{runs: true, listed: true, member: true}, machine{runs: true, listed: true, member: true}
-	w.boxes[2].member = true
+	w.machines[0], w.machines[1] = machine{runs: true, listed: true, member: true}, machine{runs: true, listed: true, member: true}
+	w.machines[2].member = true
 	s, v := w.state(2), w.view(2)
 	later := KnownNode{ID: s.ID, Starts: s.Starts + 3, Boots: []string{"later"}}
 	v.Alone, v.Nodes[0].Answer.Known = true, []Counter{{ID: later.ID, Starts: later.Starts, Boots: later.Boots}}

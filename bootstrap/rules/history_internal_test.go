@@ -81,7 +81,7 @@ func TestSearchLogsOfPair(t *testing.T) {
 		v.Log, v.Nodes = history(i, own), freshAnswers(withLog(1-i, history(1-i, other)))
 		return Decide(healState(i), v)
 	}
-	tells := func(p Plan) bool {
+	reports := func(p Plan) bool {
 		return slices.ContainsFunc(p.Waiting, func(r Reason) bool { return r.Code == "history-differs" }) ||
 			slices.ContainsFunc(p.Notices, func(r Reason) bool { return r.Code == "history-differs-there" })
 	}
@@ -90,21 +90,21 @@ func TestSearchLogsOfPair(t *testing.T) {
 			n := min(len(voter), len(copied))
 			differ := !slices.Equal(voter[:n], copied[:n])
 			v, c := decide(0, voter, copied), decide(1, copied, voter)
-			if (v.Kind == Blocked) != (len(voter) < len(copied)) || (c.Kind == Blocked) != differ || tells(v) != differ || tells(c) != differ {
-				t.Fatalf("the voter has %v, the copy %v:\n%+v\n%+v", voter, copied, v, c)
+			if (v.Kind == Blocked) != (len(voter) < len(copied)) || (c.Kind == Blocked) != differ || reports(v) != differ || reports(c) != differ {
+				t.Fatalf("the voter has %v, the learner %v:\n%+v\n%+v", voter, copied, v, c)
 			}
 		}
 	}
 }
 
-// A member knows only the first entry of each term of a log that the other has cut. The terms still show it.
+// Divergence is detected from the first entry of each term, even if the other log is compacted.
 func TestTermsContradict(t *testing.T) {
 	old := &History{Marks: []Mark{{1, 2, 0}, {315, 2, 7}}}
 	if at := old.divergesAt(&History{Marks: []Mark{{1, 2, 0}, {255, 3, 0}, {90_000, 3, 8}}}); at != 255 {
-		t.Errorf("they part at %d", at)
+		t.Errorf("the logs diverge at %d", at)
 	}
 	if at := old.divergesAt(&History{Marks: []Mark{{1, 2, 0}, {316, 3, 0}, {90_000, 3, 8}}}); at != 0 {
-		t.Errorf("one that lags parts at %d", at)
+		t.Errorf("a lagging log diverges at %d", at)
 	}
 }
 
@@ -116,7 +116,7 @@ func TestSearchVotersBehind(t *testing.T) {
 		for i := range n {
 			voters = append(voters, RaftID(i+1))
 		}
-		for lack := 1; lack < 1<<n; lack += 2 { // the first voter lacks it, and the copy has it
+		for lack := 1; lack < 1<<n; lack += 2 { // the first voter lacks it, and the learner has it
 			log := func(i int) *History {
 				end := uint64(10 - lack>>i&1)
 				return &History{Cluster: 9, Member: RaftID(i + 1), End: end, Committed: end, Voters: voters}
@@ -139,13 +139,13 @@ func TestSearchVotersBehind(t *testing.T) {
 	}
 }
 
-// A voter that has lost writes stays stopped when the copy becomes unreachable, and until the copy has taken over or
-// has given its data up.
+// A voter that has lost writes stays stopped, even if the learner becomes unreachable, until the learner has taken over
+// or discarded its data.
 func TestVoterThatLostWrites(t *testing.T) {
-	copyLog := &History{Cluster: 9, Member: 2, End: 315, Committed: 315, Voters: []RaftID{1}}
+	learnerLog := &History{Cluster: 9, Member: 2, End: 315, Committed: 315, Voters: []RaftID{1}}
 	v := healView(0)
 	v.Log, v.End = &History{Cluster: 9, Member: 1, End: 254, Committed: 254, Voters: []RaftID{1}}, Position{254, 2}
-	v.Nodes = freshAnswers(withLog(1, copyLog))
+	v.Nodes = freshAnswers(withLog(1, learnerLog))
 	s := Apply(healState(0), Decide(healState(0), v))
 	text, err := s.Encode()
 	if err == nil {
@@ -157,22 +157,22 @@ func TestVoterThatLostWrites(t *testing.T) {
 
 	stopped := Attest(s, v.Own)
 	stopped.Changes, stopped.History = true, v.Log
-	onCopy := healView(1)
-	onCopy.Log = copyLog
-	onCopy.End = Position{315, 2}
-	onCopy.Nodes = freshAnswers(&stopped)
+	onLearner := healView(1)
+	onLearner.Log = learnerLog
+	onLearner.End = Position{315, 2}
+	onLearner.Nodes = freshAnswers(&stopped)
 	list := []ListEntry{{ID: 1, Node: healID(0)}, {ID: 2, Node: healID(1), Learner: true}}
-	if p := Decide(healState(1), onCopy); len(p.Notices) != 1 || p.Notices[0].Code != "history-lost-there" || p.Notices[0].Have != 61 {
-		t.Errorf("the copy: %+v", p)
+	if p := Decide(healState(1), onLearner); len(p.Notices) != 1 || p.Notices[0].Code != "history-lost-there" || p.Notices[0].Have != 61 {
+		t.Errorf("the learner: %+v", p)
 	}
-	if verdict := MayTakeOver(healState(1), onCopy, Word{Lost: []string{"n1"}, After: LostAfter, List: list}); verdict.Refusal != nil {
-		t.Errorf("the copy may not take over: %+v", verdict.Refusal)
+	if verdict := MayTakeOver(healState(1), onLearner, Word{Lost: []string{"n1"}, After: LostAfter, List: list}); verdict.Refusal != nil {
+		t.Errorf("the learner may not take over: %+v", verdict.Refusal)
 	}
 
-	unreadable := withLog(1, copyLog)
+	unreadable := withLog(1, learnerLog)
 	unreadable.History = nil
-	gaveUp := Attest(Apply(healState(1), Plan{Kind: Expel}), onCopy.Own)
-	successor := Attest(TakenOver(healState(1), healID(8), onCopy.End, nil), onCopy.Own)
+	gaveUp := Attest(Apply(healState(1), Plan{Kind: Expel}), onLearner.Own)
+	successor := Attest(TakenOver(healState(1), healID(8), onLearner.End, nil), onLearner.Own)
 	for name, tt := range map[string]struct {
 		nodes []Seen
 		want  Kind
@@ -267,15 +267,15 @@ func TestTornVoterOfPair(t *testing.T) {
 		}
 		for i, v := range views {
 			if got := MayTakeOver(healState(i), v, word); got.Accepted() != (v.Name == want) {
-				t.Errorf("the copy has %d entries, and %s says %+v", copied, v.Name, got)
+				t.Errorf("the learner has %d entries, and %s says %+v", copied, v.Name, got)
 			}
 		}
 		if do := Decide(healState(0), views[0]).Problems()[0].Do; !strings.HasSuffix(do, "peer take-over on "+want) {
-			t.Errorf("the copy has %d entries: %s", copied, do)
+			t.Errorf("the learner has %d entries: %s", copied, do)
 		}
 		learner.TakesOver = new(false)
 		if do := Decide(healState(0), views[0]).Problems()[0].Do; strings.Contains(do, "peer take-over on n2") {
-			t.Errorf("the copy would refuse: %s", do)
+			t.Errorf("the learner would refuse: %s", do)
 		}
 	}
 }
@@ -301,7 +301,7 @@ func TestTornLogStopsNoLeader(t *testing.T) {
 func TestTornDatabaseWithOtherWritesStays(t *testing.T) {
 	w := site{n: 3, want: 3}
 	for i := range 3 {
-		w.boxes[i] = machine{runs: i < 2, listed: i < 2, member: true}
+		w.machines[i] = machine{runs: i < 2, listed: i < 2, member: true}
 	}
 	for applied, want := range map[Mark]Keep{{6, 2, 0}: KeepHealed, {8, 2, 0}: KeepForPerson, {10, 3, 0}: KeepForPerson} {
 		v := w.view(2)

@@ -13,12 +13,12 @@ import (
 // A rollbackSearch tries each order of rounds, starts, elections and power cuts after three voters have booted.
 type rollbackSearch struct {
 	*testing.T
-	first trio
-	cuts  int // how many power cuts it tries. A cut before the first round is a machine that is late
-	rests map[trio]trio
+	first       trio
+	cuts        int // how many power cuts it tries. A cut before the first round is a machine that is late
+	fixedPoints map[trio]trio
 }
 
-// TestSearchRollback sets all three disks back, to one history of several lengths or to two histories.
+// TestSearchRollback rolls back all three disks, to prefixes of one history or to two diverged histories.
 func TestSearchRollback(t *testing.T) {
 	testenv.Long(t)
 	t.Run("one", func(t *testing.T) { searchRollback(t, 1) })
@@ -39,12 +39,12 @@ func searchRollback(t *testing.T, faults int) {
 			for i, rest := 0, n; i < 3; i, rest = i+1, rest/int(vmKinds) {
 				w.vms[i] = vm{log: logs[i], kind: vmKind(rest % int(vmKinds)), phase: vmAsking}
 			}
-			special := w.count(func(m vm) bool { return m.kind != vmSound })
+			special := w.count(func(m vm) bool { return m.kind != vmHealthy })
 			if w.count(func(m vm) bool { return m.kind == w.vms[0].kind }) == 3 {
 				special = min(special, 1)
 			}
 			if special <= faults {
-				s := rollbackSearch{T: t, first: w, cuts: min(1, faults-special), rests: map[trio]trio{}}
+				s := rollbackSearch{T: t, first: w, cuts: min(1, faults-special), fixedPoints: map[trio]trio{}}
 				states += s.run()
 				sites++
 			}
@@ -130,11 +130,11 @@ func (s *rollbackSearch) next(w trio, visit func(trio)) {
 	}
 }
 
-// checkStep has the promises about a stop that ends.
+// checkStep checks the invariants for a stopped member that resumes.
 func (s *rollbackSearch) checkStep(w, next trio) {
 	for i, m := range w.vms {
 		losesItsTurn := m.phase == vmRunning && m.catchUp != 0 && next.vms[i].stop.Index != 0
-		if losesItsTurn && w.cuts == 0 && s.first.count(func(o vm) bool { return o.kind == vmSound }) == 3 {
+		if losesItsTurn && w.cuts == 0 && s.first.count(func(o vm) bool { return o.kind == vmHealthy }) == 3 {
 			s.fail(next, "n%d stops again before it has caught up", i+1)
 		}
 		if !m.stopped() || next.vms[i].phase != vmStarting || m.kind == vmOldBuild {
@@ -166,11 +166,11 @@ func (s *rollbackSearch) checkStep(w, next trio) {
 
 // converge returns the site in which nothing more happens without an operator, and checks it.
 func (s *rollbackSearch) converge(w trio, turns int) trio {
-	if end, ok := s.rests[w]; ok {
+	if end, ok := s.fixedPoints[w]; ok {
 		return end
 	}
 	if turns > 12 {
-		s.fail(w, "it does not come to rest")
+		s.fail(w, "does not converge")
 	}
 	end := w.turn()
 	if end == w {
@@ -181,14 +181,14 @@ func (s *rollbackSearch) converge(w trio, turns int) trio {
 	} else {
 		end = s.converge(end, turns+1)
 	}
-	s.rests[w] = end
+	s.fixedPoints[w] = end
 	return end
 }
 
 // checkStops demands that no voter stays stopped for writes that it has.
 func (s *rollbackSearch) checkStops(w trio) {
 	for i, m := range w.vms {
-		proves := m.kind == vmSound || m.kind == vmUnsure
+		proves := m.kind == vmHealthy || m.kind == vmUnsure
 		if !proves || m.phase != vmStopped || m.stop.Index == 0 {
 			continue
 		}
@@ -199,7 +199,7 @@ func (s *rollbackSearch) checkStops(w trio) {
 	}
 }
 
-// checkReturn demands that one history comes back whole and by itself, if the machines boot together.
+// checkReturn checks that a single history recovers fully and automatically if the machines boot together.
 func (s *rollbackSearch) checkReturn(w trio) {
 	longest := letters("a")
 	for _, m := range s.first.vms {
@@ -215,9 +215,9 @@ func (s *rollbackSearch) checkReturn(w trio) {
 		return
 	}
 	if w.count(func(m vm) bool { return !longest.has(m.committed()) }) > 0 {
-		s.fail(w, "the shorter logs have gone on without the longest")
+		s.fail(w, "the shorter logs continued without the longest")
 	}
-	provable := s.first.count(func(m vm) bool { return m.kind == vmSound || m.kind == vmUnsure }) == 3
+	provable := s.first.count(func(m vm) bool { return m.kind == vmHealthy || m.kind == vmUnsure }) == 3
 	if provable && w.count(func(m vm) bool { return m.phase == vmRunning && m.log == longest }) < 3 {
 		s.fail(w, "one history does not come back by itself")
 	}
@@ -270,7 +270,7 @@ func (s *rollbackSearch) checkAdvice(w trio) {
 // checkEarlyAdvice tries the advice that a node prints while it alone knows that another disk was rolled back.
 func (s *rollbackSearch) checkEarlyAdvice(w trio) {
 	for i, m := range w.vms {
-		if m.phase != vmStopped || m.stop.Ours == 0 || m.kind != vmSound {
+		if m.phase != vmStopped || m.stop.Ours == 0 || m.kind != vmHealthy {
 			continue
 		}
 		state := m.state(i)
@@ -325,7 +325,7 @@ func (s *rollbackSearch) checkTakeOver(w trio, on int, verdict Verdict, do strin
 			s.fail(w, "the take-over on n%d does not name n%d", on+1, i+1)
 		}
 		if isRival && !strings.Contains(do, "no longer be used") {
-			s.fail(w, "the writes of n%d are given up without a word: %s", i+1, do)
+			s.fail(w, "the writes of n%d are discarded without a warning: %s", i+1, do)
 		}
 		v := w.view(i, answers)
 		v.Nodes = freshAnswers(&successor)

@@ -45,8 +45,8 @@ const (
 type vmKind uint8
 
 const (
-	vmSound      vmKind = iota
-	vmCut               // its log has only the last entry left
+	vmHealthy    vmKind = iota
+	vmCompacted         // its log is compacted to the last entry
 	vmUnsure            // it does not know whether its last entry is committed
 	vmTorn              // only the database has its entries, apart from the first
 	vmUnreadable        // neither the log nor the database can be read
@@ -112,7 +112,7 @@ func (m vm) history(i int) *History {
 	}
 	h := &History{Cluster: 9, Member: RaftID(i + 1), End: uint64(len(m.log)), Committed: uint64(len(m.committed())), Voters: []RaftID{1, 2, 3}}
 	for at := 1; at <= int(h.Committed); at++ {
-		if m.kind != vmCut || at == len(m.log) {
+		if m.kind != vmCompacted || at == len(m.log) {
 			h.Marks = append(h.Marks, m.log.mark(at))
 		}
 	}
@@ -160,7 +160,7 @@ func (w trio) answers() (all [3]*Answer) {
 		all[i] = &a
 	}
 	for i, m := range w.vms {
-		if all[i] == nil || m.kind == vmOldBuild || m.kind == vmCut || m.kind == vmTorn {
+		if all[i] == nil || m.kind == vmOldBuild || m.kind == vmCompacted || m.kind == vmTorn {
 			continue
 		}
 		for _, at := range Sought(m.state(i), w.view(i, all)) {
@@ -285,7 +285,7 @@ func (w trio) follow(i, j int) (next trio, ok bool) {
 	w.leader, m.log = i, lead.log
 	for _, x := range []*vm{lead, m} {
 		if x.kind == vmUnsure {
-			x.kind = vmSound
+			x.kind = vmHealthy
 		}
 	}
 	return w, true
@@ -296,7 +296,7 @@ func (w trio) follow(i, j int) (next trio, ok bool) {
 func (w trio) growsWhileStopping(i int) []trio {
 	m := &w.vms[i]
 	by := w.vms[m.stop.Member-1]
-	if m.kind != vmSound || by.phase != vmRunning || !by.log.has(m.log) {
+	if m.kind != vmHealthy || by.phase != vmRunning || !by.log.has(m.log) {
 		return nil
 	}
 	m.log = by.log

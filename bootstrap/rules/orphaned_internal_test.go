@@ -30,8 +30,8 @@ func orphanView(listed int, answers ...Answer) View {
 
 // A node without data follows a cluster that was recreated, but not while its own may only be restarting.
 func TestOrphanJoinsRecreatedCluster(t *testing.T) {
-	old, anew := Hash{1}, Hash{2}
-	hasLeader, unled := Answer{Member: anew, Changes: true, Leader: 1}, Answer{Member: anew, Changes: true}
+	old, recreated := Hash{1}, Hash{2}
+	hasLeader, unled := Answer{Member: recreated, Changes: true, Leader: 1}, Answer{Member: recreated, Changes: true}
 	for name, tt := range map[string]struct {
 		view    View
 		unled   time.Duration
@@ -50,7 +50,7 @@ func TestOrphanJoinsRecreatedCluster(t *testing.T) {
 		tt.view.Unled = tt.unled
 		s := State{ID: "served", Home: old, Left: tt.left}
 		p := Decide(s, tt.view)
-		if follows := Apply(s, p).Home == anew; follows != tt.follows || follows != p.Overtaken {
+		if follows := Apply(s, p).Home == recreated; follows != tt.follows || follows != p.Overtaken {
 			t.Errorf("%s: %s to %v for %v", name, p.Kind, p.Home, p.Waiting)
 		}
 	}

@@ -58,7 +58,7 @@ func TestLearnAfterManyAddresses(t *testing.T) {
 func TestLearnMemberAmongProxyNodes(t *testing.T) {
 	for _, asked := range []bool{true, false} {
 		s := rules.NewState()
-		var guests []rules.Seen
+		var proxies []rules.Seen
 		for i := range 64 {
 			id := fmt.Sprintf("%016x", i<<8)
 			a := rules.Answer{
@@ -67,11 +67,11 @@ func TestLearnMemberAmongProxyNodes(t *testing.T) {
 				Starts:    7,
 				Advertise: rules.Founder{ID: id, RPC: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), 4781)},
 			}
-			guests = append(guests, rules.Seen{ID: id, Answer: &a, Fresh: true})
+			proxies = append(proxies, rules.Seen{ID: id, Answer: &a, Fresh: true})
 		}
-		s = rules.Learn(s, guests)
+		s = rules.Learn(s, proxies)
 		if !asked {
-			guests = nil
+			proxies = nil
 		}
 		voter := rules.Answer{
 			ID:        "00000000000000aa",
@@ -80,13 +80,13 @@ func TestLearnMemberAmongProxyNodes(t *testing.T) {
 			Member:    rules.HashSeeds([]string{"a"}),
 			Advertise: rules.Founder{ID: "00000000000000aa", RPC: netip.MustParseAddrPort("10.0.0.1:4781")},
 		}
-		s = rules.Learn(s, append(guests, rules.Seen{ID: voter.ID, Answer: &voter, Fresh: true}))
+		s = rules.Learn(s, append(proxies, rules.Seen{ID: voter.ID, Answer: &voter, Fresh: true}))
 		known := false
 		for _, p := range s.Peers {
 			known = known || (p.ID == voter.ID && p.Starts == 9)
 		}
 		if !known || len(s.Peers) != 64 {
-			t.Errorf("guests asked %v: the voter is known: %v, among %d", asked, known, len(s.Peers))
+			t.Errorf("proxy nodes probed %v: the voter is known: %v, among %d", asked, known, len(s.Peers))
 		}
 	}
 }

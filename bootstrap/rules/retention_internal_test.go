@@ -8,10 +8,10 @@ import (
 // twoOfThree has two voters that run, and a third machine.
 func twoOfThree(third machine) site {
 	voter := machine{runs: true, listed: true, member: true}
-	return site{n: 3, want: 3, boxes: [6]machine{voter, voter, third}}
+	return site{n: 3, want: 3, machines: [6]machine{voter, voter, third}}
 }
 
-// TestSearchKeep tries each mix of the causes for which a node sets its data aside.
+// TestSearchKeep tries every combination of reasons for which a node retains its old data.
 func TestSearchKeep(t *testing.T) {
 	const givenUp, removed, damaged, longer, differs, newcomer, empty, alone = 1, 2, 4, 8, 16, 32, 64, 128
 	seen := map[Keep]bool{}
@@ -45,8 +45,8 @@ func TestSearchKeep(t *testing.T) {
 			continue
 		}
 		seen[p.Keep] = true
-		forPerson := is(givenUp) || (is(longer|differs) && !is(alone))
-		if forPerson != (p.Keep == KeepForPerson) || (p.Keep == KeepEmpty && v.Log.End > 0) {
+		forOperator := is(givenUp) || (is(longer|differs) && !is(alone))
+		if forOperator != (p.Keep == KeepForPerson) || (p.Keep == KeepEmpty && v.Log.End > 0) {
 			t.Fatalf("causes %08b: %q", causes, p.Keep)
 		}
 		v.GiveUp = Hash{}
@@ -86,11 +86,11 @@ func TestNoSpaceForReplica(t *testing.T) {
 		s, v := w.state(2), w.view(2)
 		s.RaftID, v.Data = 0, DataNone
 		if p := Decide(s, v); (p.Kind == Enter) != learner {
-			t.Fatalf("with room: %+v", p)
+			t.Fatalf("with disk space: %+v", p)
 		}
 		v.NoRoom = "it lacks 5 MiB"
 		if p := Decide(s, v); p.Kind != Join || p.Waiting[0].Code != "copy-no-room" {
-			t.Errorf("without room: %+v", p)
+			t.Errorf("without disk space: %+v", p)
 		}
 		if step, _ := Govern(w.state(0), w.view(0), Leading{List: w.list(), Voters: 3}); step.Why != "no-room" {
 			t.Errorf("the leader: %+v", step)

@@ -9,17 +9,17 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// replacement is a cluster whose machines are exchanged one after the other. The next one goes as
-// soon as SafeToGoOn says so of the one before.
+// replacement is a cluster in a rolling replacement. Each machine is replaced as soon as SafeToGoOn holds for the
+// previous one.
 type replacement struct {
 	memberWorld
 	last int // the machine that was exchanged last; -1 if none was
 	left int // how many more are exchanged
 }
 
-// canProceed is what the machine i is told: by the member list of now, or by any that it may still see.
+// canProceed reports whether SafeToGoOn holds for machine i, with the current member list or any that it may still see.
 func (r *replacement) canProceed(i int) bool {
-	b := &r.box[i]
+	b := &r.machines[i]
 	if b.data != 2 || !b.member {
 		return false // it has answered no read
 	}
@@ -27,7 +27,7 @@ func (r *replacement) canProceed(i int) bool {
 		l := allNodes.list(known)
 		for k, e := range known {
 			j := r.holder(e.id)
-			l[k].Near = j >= 0 && r.box[j].up && r.box[j].data == 2
+			l[k].Near = j >= 0 && r.machines[j].up && r.machines[j].data == 2
 		}
 		if rules.SafeToGoOn(l, rules.RaftID(b.id), int(r.key)) {
 			return true
@@ -38,17 +38,16 @@ func (r *replacement) canProceed(i int) bool {
 
 // replace puts a machine with an empty disk in the place of i, at its address or at a new one.
 func (r replacement) replace(i int, moves bool) replacement {
-	b := r.box[i]
-	r.box[i] = machine{up: true, node: b.node + heirOf, addr: b.addr, home: true}
+	b := r.machines[i]
+	r.machines[i] = machine{up: true, node: b.node + heirOf, addr: b.addr, home: true}
 	if moves {
-		r.box[i].addr += heirOf
+		r.machines[i].addr += heirOf
 	}
 	r.last, r.left = i, r.left-1
 	return r
 }
 
-// One of five voters is off. The others can still be exchanged, one after the other; while two are
-// off, none can.
+// A rolling replacement may continue with one of five voters down, but not with two.
 func TestSafeToGoOnWithoutOne(t *testing.T) {
 	t.Parallel()
 	l := make([]rules.ListEntry, 5)
@@ -119,7 +118,7 @@ func TestSafeToGoOn(t *testing.T) {
 				}
 				if len(steps) == 0 {
 					for i := range r.n {
-						on := r.at(r.box[i].id) >= 0
+						on := r.at(r.machines[i].id) >= 0
 						if on && !r.canProceed(i) {
 							fail(at, fmt.Sprintf("%c waits for ever", 'a'+i))
 						}
@@ -129,7 +128,7 @@ func TestSafeToGoOn(t *testing.T) {
 					continue
 				}
 				for i := range r.n {
-					if r.box[i].node > 3*heirOf {
+					if r.machines[i].node > 3*heirOf {
 						continue
 					}
 					add(r.replace(i, false), fmt.Sprintf("%c is exchanged", 'a'+i))

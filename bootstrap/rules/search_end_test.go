@@ -16,17 +16,17 @@ func (x *search) checkConvergence(k key) string {
 	for i, s := range x.slots {
 		now[i] = uint16(s.hists[k.hist(i)].local)
 	}
-	bad, ok := x.ended[now]
+	bad, ok := x.converged[now]
 	if !ok {
 		bad = x.converge(now)
-		x.ended[now] = bad
+		x.converged[now] = bad
 	}
 	return bad
 }
 
 func (x *search) converge(now [maxSlots]uint16) string {
-	x.mended = x.w.leads != nil || x.w.twin != ""
-	defer func() { x.mended = false }()
+	x.repaired = x.w.dns != nil || x.w.twin != ""
+	defer func() { x.repaired = false }()
 	var trapped []int // slots
 	start := now
 	for i := range x.slots {
@@ -44,7 +44,7 @@ func (x *search) converge(now [maxSlots]uint16) string {
 			break
 		}
 		if round == 100 {
-			return "it never comes to rest:\n" + x.nowText(&start) + "becomes\n" + x.nowText(&now)
+			return "does not converge:\n" + x.nowText(&start) + "becomes\n" + x.nowText(&now)
 		}
 	}
 	for _, i := range trapped {
@@ -89,7 +89,7 @@ func (x *search) turn(now *[maxSlots]uint16, i int) {
 	now[i] = uint16(out.next[len(out.next)-1])
 }
 
-// unfinished tells why this is not one cluster that everybody knows.
+// unfinished returns a violation unless there is one cluster, known to all nodes.
 func (x *search) unfinished(start, now *[maxSlots]uint16) string {
 	roster := -1
 	for i := range x.slots {
@@ -102,9 +102,9 @@ func (x *search) unfinished(start, now *[maxSlots]uint16) string {
 		switch {
 		case now[i] < firstLocal:
 		case l.member && l.roster == roster:
-		case roster >= 0 && l.state.Home == x.rosters[roster].Hash(): // it wants in
+		case roster >= 0 && l.state.Home == x.rosters[roster].Hash(): // it is joining
 		default:
-			return "no end:\n" + x.nowText(start) + "ends as\n" + x.nowText(now)
+			return "no convergence:\n" + x.nowText(start) + "ends as\n" + x.nowText(now)
 		}
 	}
 	return ""

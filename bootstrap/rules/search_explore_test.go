@@ -44,14 +44,14 @@ type search struct {
 	bits    int   // of an answer's index in the key of a memo
 	lived   []int // rosters that had a quorum in some state
 
-	seen   visited
-	limit  int // states; 0 = all
-	calls  int // of Decide
-	kinds  map[rules.Kind]int
-	moves  []move                      // of the state at hand
-	mended bool                        // DNS and host names are right: how a state ends is judged so
-	traps  int                         // states in which a node has aborted by itself while its roster lives
-	ended  map[[maxSlots]uint16]string // how states with these disks end
+	seen      visited
+	limit     int // states; 0 = all
+	calls     int // of Decide
+	kinds     map[rules.Kind]int
+	moves     []move                      // of the state at hand
+	repaired  bool                        // DNS and host names are correct, as the convergence check assumes
+	traps     int                         // states in which a node has aborted by itself while its roster lives
+	converged map[[maxSlots]uint16]string // memoized convergence results
 }
 
 // move is what a node may do: a plan, and a view that leads to it.
@@ -64,12 +64,12 @@ type move struct {
 
 func newSearch(w world) *search {
 	x := &search{
-		w:        w,
-		slots:    newSlots(w),
-		rosterOf: map[rules.Hash]int{},
-		kinds:    map[rules.Kind]int{},
-		seen:     newVisited(),
-		ended:    map[[maxSlots]uint16]string{},
+		w:         w,
+		slots:     newSlots(w),
+		rosterOf:  map[rules.Hash]int{},
+		kinds:     map[rules.Kind]int{},
+		seen:      newVisited(),
+		converged: map[[maxSlots]uint16]string{},
 	}
 	x.bits = 49 / max(4, len(x.slots)-1)
 	for _, a := range x.slots[0].own.Join {
@@ -146,13 +146,13 @@ func (x *search) step(k key, yield func(n key, m *move) bool) {
 				}
 				n := k
 				n.setHist(i, x.hist(s, h, next))
-				x.quorums(&n)
+				x.recordQuorums(&n)
 				if !yield(n, m) {
 					return
 				}
 			}
 		}
-		if x.w.mishap != nil && !x.hadDiskFault(k) && x.w.mishap(x, k, i) {
+		if x.w.mayFault != nil && !x.hadDiskFault(k) && x.w.mayFault(x, k, i) {
 			var n key
 			if s.heir >= 0 {
 				n = x.wipe(k, i)
@@ -166,8 +166,8 @@ func (x *search) step(k key, yield func(n key, m *move) bool) {
 	}
 }
 
-// quorums notes the rosters of which a quorum of members is started.
-func (x *search) quorums(k *key) {
+// recordQuorums records the rosters for which a quorum of members has started.
+func (x *search) recordQuorums(k *key) {
 	live := k.live()
 	for i, s := range x.slots {
 		l := &s.locals[s.hists[k.hist(i)].local]
@@ -200,8 +200,7 @@ func (x *search) liveBit(roster int) uint64 {
 	return 1 << at
 }
 
-// plans is every different plan that the node in slot i may come to in state k,
-// over all views that it may have.
+// plans returns the distinct plans of the node in slot i in state k, over all possible views.
 func (x *search) plans(k key, i int) []move {
 	s := x.slots[i]
 	now := s.hists[k.hist(i)].local
@@ -257,8 +256,7 @@ func (x *search) running(k key, roster int) bool {
 	return n >= rules.Quorum(x.rosters[roster].Voters)
 }
 
-// consider finds the plan for one view and notes it if it is one more for this
-// node.
+// consider computes the plan for one view and records it if it is new.
 func (x *search) consider(s *slot, now int, m move) {
 	m.out = x.outcome(s, now, &m)
 	if !slices.ContainsFunc(x.moves, func(o move) bool { return o.out == m.out }) {
@@ -271,7 +269,7 @@ func (x *search) outcome(s *slot, now int, m *move) int {
 	if now >= 1<<12 || len(s.answers) >= 1<<x.bits {
 		panic("search: too many local states")
 	}
-	k := uint64(now)<<3 | b2u(x.mended)<<2 | b2u(m.silent)<<1 | b2u(m.ready)
+	k := uint64(now)<<3 | b2u(x.repaired)<<2 | b2u(m.silent)<<1 | b2u(m.ready)
 	for j := range x.slots {
 		if j != m.slot {
 			k = k<<x.bits | uint64(m.seen[j])

@@ -22,7 +22,7 @@ func (x *search) wipe(k key, i int) key {
 	return k
 }
 
-// outdate is what a node has said, as answers that are not fresh any more.
+// outdate returns stale copies of a node's past answers.
 func (x *search) outdate(s *slot, h hist) []uint16 {
 	var l []uint16
 	for _, a := range h.answers {
@@ -99,7 +99,7 @@ func wipedAfter(x *search, k key, i int) bool {
 func rolledBackAfter(x *search, k key, i int) bool {
 	s := x.slots[i]
 	l := &s.locals[s.hists[k.hist(i)].local]
-	if s.letter != x.w.setBack || l.roster < 0 {
+	if s.letter != x.w.rollback || l.roster < 0 {
 		return false
 	}
 	for j, o := range x.slots {

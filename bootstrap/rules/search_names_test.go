@@ -7,16 +7,16 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// nameWorlds are the worlds whose join lists have host names, or no machines at all. The last three
-// break what DESIGN.md assumes, and show that the promise ends exactly there.
+// nameWorlds have join lists with host names, or with no machines. The last three violate the assumptions in DESIGN.md,
+// to show that the guarantee depends on them.
 var nameWorlds = []world{
 	{name: "names, DNS silent", voters: 3, nodes: "abc", seeds: "abc", names: true, attempts: 1, torn: true},
 	{name: "names with a spare", voters: 3, nodes: "abcd", seeds: "abc", names: true, attempts: 1, limit: fewStates},
 	{name: "names, two of four", voters: 2, nodes: "abcd", seeds: "abc", names: true, attempts: 1, limit: fewStates},
 	{name: "names, DNS differs on each host", voters: 2, nodes: "abcd", seeds: "abc", names: true, attempts: 1, limit: fewStates,
-		leads: func(node, seed int) string { return "abc"[(node+seed)%3:][:1] }},
+		dns: func(node, seed int) string { return "abc"[(node+seed)%3:][:1] }},
 	{name: "names, two DNS servers", voters: 2, nodes: "abcd", seeds: "abc", names: true, attempts: 1, rosters: []string{"ab", "cd"},
-		leads: func(node, seed int) string {
+		dns: func(node, seed int) string {
 			if node >= 2 && seed == 0 {
 				return "d"
 			}
@@ -30,7 +30,7 @@ var nameWorlds = []world{
 		names:    true,
 		attempts: 1,
 		twin:     "da",
-		leads:    rightDNS,
+		dns:      rightDNS,
 		rosters:  []string{"ab", "cd"},
 	},
 	{
@@ -44,14 +44,14 @@ var nameWorlds = []world{
 		rosters:  []string{"abc", "bcf"},
 		limit:    fewStates,
 	},
-	{name: "names, three of three, one moves", voters: 3, nodes: "abc", seeds: "abc", names: true, attempts: 3, moves: "a", mishap: wiped, limit: fewStates},
-	{name: "names, two of two, one moves", voters: 2, nodes: "ab", seeds: "ab", names: true, attempts: 3, moves: "a", mishap: wiped},
-	{name: "names, two of three, one moves", voters: 2, nodes: "abc", seeds: "abc", names: true, attempts: 2, moves: "a", mishap: wiped, limit: fewStates},
+	{name: "names, three of three, one moves", voters: 3, nodes: "abc", seeds: "abc", names: true, attempts: 3, moves: "a", mayFault: wiped, limit: fewStates},
+	{name: "names, two of two, one moves", voters: 2, nodes: "ab", seeds: "ab", names: true, attempts: 3, moves: "a", mayFault: wiped},
+	{name: "names, two of three, one moves", voters: 2, nodes: "abc", seeds: "abc", names: true, attempts: 2, moves: "a", mayFault: wiped, limit: fewStates},
 	{name: "open, two of two", voters: 2, nodes: "ab", open: true, attempts: 2, torn: true},
 	{name: "open, two of three", voters: 2, nodes: "abc", open: true, attempts: 2, limit: fewStates},
 	{name: "open, three of four", voters: 3, nodes: "abcd", open: true, attempts: 1, limit: fewStates},
 	{name: "open, three of five", voters: 3, nodes: "abcde", open: true, attempts: 1, rosters: []string{"abc", "ade", "bde", "cde"}, limit: fewStates},
-	{name: "open, three, one wiped", voters: 3, nodes: "abc", open: true, attempts: 2, wipe: "a", mishap: wiped, limit: fewStates},
+	{name: "open, three, one wiped", voters: 3, nodes: "abc", open: true, attempts: 2, wipe: "a", mayFault: wiped, limit: fewStates},
 	{
 		name:     "open, three of four, one wiped",
 		voters:   3,
@@ -60,34 +60,34 @@ var nameWorlds = []world{
 		attempts: 1,
 		wipe:     "a",
 		rosters:  []string{"abc", "Abd", "Acd"},
-		mishap:   wiped,
+		mayFault: wiped,
 		limit:    fewStates,
 	},
 
 	{
-		name:     "names, a cloned host name, DNS silent",
-		voters:   2,
-		nodes:    "abcd",
-		seeds:    "abc",
-		names:    true,
-		attempts: 1,
-		twin:     "da",
-		rosters:  []string{"ab", "cd"},
-		calm:     true,
-		wrong:    "two clusters",
+		name:          "names, a cloned host name, DNS silent",
+		voters:        2,
+		nodes:         "abcd",
+		seeds:         "abc",
+		names:         true,
+		attempts:      1,
+		twin:          "da",
+		rosters:       []string{"ab", "cd"},
+		calm:          true,
+		wantViolation: "two clusters",
 	},
-	{name: "open, two of four", voters: 2, nodes: "abcd", open: true, attempts: 1, rosters: []string{"ab", "cd"}, calm: true, wrong: "two clusters"},
+	{name: "open, two of four", voters: 2, nodes: "abcd", open: true, attempts: 1, rosters: []string{"ab", "cd"}, calm: true, wantViolation: "two clusters"},
 	{
-		name:     "open, three of five, one wiped",
-		voters:   3,
-		nodes:    "abcde",
-		open:     true,
-		attempts: 1,
-		wipe:     "a",
-		rosters:  []string{"abc", "Ade"},
-		mishap:   wiped,
-		calm:     true,
-		wrong:    "two clusters",
+		name:          "open, three of five, one wiped",
+		voters:        3,
+		nodes:         "abcde",
+		open:          true,
+		attempts:      1,
+		wipe:          "a",
+		rosters:       []string{"abc", "Ade"},
+		mayFault:      wiped,
+		calm:          true,
+		wantViolation: "two clusters",
 	},
 }
 
@@ -120,8 +120,8 @@ func (w *world) giveNames(slots []*slot) {
 // resolve adds to the view of node i what DNS says. Once all is repaired, DNS is right and the twin has a name of its
 // own.
 func (x *search) resolve(i int, v *rules.View) {
-	if leads := x.w.leads; leads != nil {
-		if x.mended {
+	if leads := x.w.dns; leads != nil {
+		if x.repaired {
 			leads = rightDNS
 		}
 		for j := range v.Seeds {
@@ -130,7 +130,7 @@ func (x *search) resolve(i int, v *rules.View) {
 			}
 		}
 	}
-	if !x.mended || x.w.twin == "" {
+	if !x.repaired || x.w.twin == "" {
 		return
 	}
 	twin := nodeID(x.w.twin[0])

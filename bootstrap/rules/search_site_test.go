@@ -25,7 +25,7 @@ type siteMachine struct {
 	list      [siteSize]listed // its member list, by machine
 }
 
-// listed is one place of a member list.
+// listed is an entry in a member list.
 type listed struct {
 	gen       uint8 // how often that machine had taken over when it was admitted
 	on, votes bool
@@ -33,7 +33,7 @@ type listed struct {
 
 // A site is the state of all machines.
 type site struct {
-	box                       [siteSize]siteMachine
+	machines                  [siteSize]siteMachine
 	cut                       uint8 // these machines reach each other, and none of the rest
 	faults, takeOvers, writes uint8 // how many have happened
 }
@@ -46,14 +46,14 @@ type siteDisk struct {
 }
 
 type siteSearch struct {
-	w      siteWorld
-	disks  []*siteDisk
-	byText map[string]uint16
-	ids    [siteSize][]string
-	own    [siteSize]rules.Own
-	wrong  string
-	calls  int
-	seen   map[string]int // what has happened, for the check that the search reaches it
+	w         siteWorld
+	disks     []*siteDisk
+	byText    map[string]uint16
+	ids       [siteSize][]string
+	own       [siteSize]rules.Own
+	violation string
+	calls     int
+	seen      map[string]int // what has happened, for the check that the search reaches it
 }
 
 func newSiteSearch(w siteWorld) *siteSearch {
@@ -97,7 +97,7 @@ func (x *siteSearch) save(i int, gen uint8, s rules.State) uint16 {
 	return x.byText[key]
 }
 
-func (x *siteSearch) state(s *site, i int) *rules.State { return &x.disks[s.box[i].disk].state }
+func (x *siteSearch) state(s *site, i int) *rules.State { return &x.disks[s.machines[i].disk].state }
 
 // etcdOf is etcd's ID of a cluster.
 func etcdOf(home rules.Hash) uint64 { return 1 + uint64(home[0])<<8 + uint64(home[1]) }
@@ -107,9 +107,9 @@ func (x *siteSearch) first() site {
 	var s site
 	single := rules.Grow(rules.State{ID: x.ids[0][0], Started: true, Member: true})
 	single.EtcdCluster = etcdOf(single.Home)
-	s.box[0] = siteMachine{disk: x.save(0, 0, single), on: true, runs: true, data: true, end: 500, list: [siteSize]listed{{on: true, votes: true}}}
+	s.machines[0] = siteMachine{disk: x.save(0, 0, single), on: true, runs: true, data: true, end: 500, list: [siteSize]listed{{on: true, votes: true}}}
 	for i := 1; i < x.w.n; i++ {
-		s.box[i] = siteMachine{disk: x.save(i, 0, rules.State{ID: x.ids[i][0]}), on: true}
+		s.machines[i] = siteMachine{disk: x.save(i, 0, rules.State{ID: x.ids[i][0]}), on: true}
 	}
 	x.raft(&s)
 	x.converge(&s)
@@ -117,19 +117,19 @@ func (x *siteSearch) first() site {
 }
 
 func (s *site) reaches(i, j int) bool {
-	return s.box[i].on && s.box[j].on && s.cut>>i&1 == s.cut>>j&1
+	return s.machines[i].on && s.machines[j].on && s.cut>>i&1 == s.cut>>j&1
 }
 
 // isConnected reports whether the member of j runs, is on the list of i, and can be reached from there.
 func (x *siteSearch) isConnected(s *site, i, j int) bool {
-	e := s.box[i].list[j]
-	return s.reaches(i, j) && s.box[j].runs && e.on && e.gen == x.disks[s.box[j].disk].gen && x.state(s, j).Home == x.state(s, i).Home
+	e := s.machines[i].list[j]
+	return s.reaches(i, j) && s.machines[j].runs && e.on && e.gen == x.disks[s.machines[j].disk].gen && x.state(s, j).Home == x.state(s, i).Home
 }
 
 // leaderOf returns the machine whose member leads that of i, or -1.
 func (x *siteSearch) leaderOf(s *site, i int) int {
 	for j := range x.w.n {
-		if s.box[j].leads && x.isConnected(s, j, i) {
+		if s.machines[j].leads && x.isConnected(s, j, i) {
 			return j
 		}
 	}
@@ -138,24 +138,24 @@ func (x *siteSearch) leaderOf(s *site, i int) int {
 
 func (x *siteSearch) hasQuorum(s *site, i int) bool {
 	voters, here := 0, 0
-	for j, e := range s.box[i].list {
+	for j, e := range s.machines[i].list {
 		if e.votes {
 			voters++
-			if o := s.box[j]; x.isConnected(s, i, j) && (o.term < s.box[i].term || (o.term == s.box[i].term && o.end <= s.box[i].end)) {
+			if o := s.machines[j]; x.isConnected(s, i, j) && (o.term < s.machines[i].term || (o.term == s.machines[i].term && o.end <= s.machines[i].end)) {
 				here++
 			}
 		}
 	}
-	return s.box[i].runs && s.box[i].list[i].votes && here >= rules.Quorum(voters)
+	return s.machines[i].runs && s.machines[i].list[i].votes && here >= rules.Quorum(voters)
 }
 
 // raft elects leaders, and copies their logs to the members that they reach.
 func (x *siteSearch) raft(s *site) {
 	for i := range x.w.n {
-		s.box[i].leads = s.box[i].leads && x.hasQuorum(s, i)
+		s.machines[i].leads = s.machines[i].leads && x.hasQuorum(s, i)
 	}
 	for i := range x.w.n {
-		if b := &s.box[i]; x.leaderOf(s, i) < 0 && x.hasQuorum(s, i) {
+		if b := &s.machines[i]; x.leaderOf(s, i) < 0 && x.hasQuorum(s, i) {
 			b.leads = true
 			b.term = b.term + 1
 			b.end = b.end + 1
@@ -163,7 +163,7 @@ func (x *siteSearch) raft(s *site) {
 	}
 	for i := range x.w.n {
 		for j := range x.w.n {
-			if l, b := s.box[i], &s.box[j]; l.leads && x.isConnected(s, i, j) {
+			if l, b := s.machines[i], &s.machines[j]; l.leads && x.isConnected(s, i, j) {
 				b.end = l.end
 				b.term = l.term
 				b.writes = l.writes
@@ -187,7 +187,7 @@ func (x *siteSearch) list(b *siteMachine) []rules.ListEntry {
 
 // view is what machine i sees after a round; with asked false, before the first one.
 func (x *siteSearch) view(s *site, i int, asked bool) rules.View {
-	b := &s.box[i]
+	b := &s.machines[i]
 	v := rules.View{
 		Own:   x.own[i],
 		Runs:  b.runs,
@@ -202,7 +202,7 @@ func (x *siteSearch) view(s *site, i int, asked bool) rules.View {
 		if j == i {
 			continue
 		}
-		o := &s.box[j]
+		o := &s.machines[j]
 		n := rules.Seen{ID: x.state(s, j).ID, Addr: x.own[j].Advertise.RPC, For: time.Minute}
 		if asked && s.reaches(i, j) {
 			a := x.disks[o.disk].answer
@@ -227,7 +227,7 @@ func (x *siteSearch) view(s *site, i int, asked bool) rules.View {
 
 // act lets machine i decide by v, and carries that out.
 func (x *siteSearch) act(s *site, i int, v rules.View) {
-	b := &s.box[i]
+	b := &s.machines[i]
 	was := x.disks[b.disk]
 	x.calls++
 	p := rules.Decide(was.state, v)
@@ -236,7 +236,7 @@ func (x *siteSearch) act(s *site, i int, v rules.View) {
 	case rules.Restart:
 		if b.blocked {
 			x.seen["released"]++
-			x.assert(anyFresh(v), "a blocked box starts although nobody answers")
+			x.assert(anyFresh(v), "a blocked machine starts although nobody answers")
 		}
 		b.runs, b.blocked = true, false
 	case rules.Blocked:
@@ -249,11 +249,12 @@ func (x *siteSearch) act(s *site, i int, v rules.View) {
 			x.seen["joined by itself"]++
 			for j := range x.w.n {
 				o := x.state(s, j)
-				x.assert(!o.Member || o.Home != next.Home || !s.reaches(i, j) || b.writes&^s.box[j].writes == 0, "a box gives up writes without a person")
+				x.assert(!o.Member || o.Home != next.Home || !s.reaches(i, j) || b.writes&^s.machines[j].writes == 0,
+					"a machine discards writes without an operator")
 			}
 		}
 		*b = siteMachine{disk: b.disk, on: true}
-	case rules.Enter: // the copy is made at once
+	case rules.Enter: // the snapshot transfer is instantaneous
 		next = rules.Apply(next, rules.Decide(next, rules.View{Own: v.Own, Data: rules.DataWhole, Ready: true, EtcdCluster: etcdOf(next.Home)}))
 		b.runs, b.data = true, true
 	}
@@ -272,22 +273,22 @@ func anyFresh(v rules.View) bool {
 	return false
 }
 
-func (x *siteSearch) assert(ok bool, wrong string) {
-	if !ok && x.wrong == "" {
-		x.wrong = wrong
+func (x *siteSearch) assert(ok bool, violation string) {
+	if !ok && x.violation == "" {
+		x.violation = violation
 	}
 }
 
-// turn is one round of machine i. If it wants in and a leader has a place, it is admitted.
+// turn runs one round on machine i. An applicant is admitted if the leader has a vacancy.
 func (x *siteSearch) turn(s *site, i int) {
 	x.act(s, i, x.view(s, i, true))
 	for l := range x.w.n {
-		if !x.disks[s.box[i].disk].answer.Applies || !s.box[l].leads || !s.reaches(i, l) || x.state(s, l).Home != x.state(s, i).Home {
+		if !x.disks[s.machines[i].disk].answer.Applies || !s.machines[l].leads || !s.reaches(i, l) || x.state(s, l).Home != x.state(s, i).Home {
 			continue
 		}
 		before := *s
-		list := &s.box[l].list
-		list[i] = listed{gen: x.disks[s.box[i].disk].gen, on: true}
+		list := &s.machines[l].list
+		list[i] = listed{gen: x.disks[s.machines[i].disk].gen, on: true}
 		members := 0
 		for _, e := range list {
 			members += int(b2u(e.on))
@@ -296,7 +297,7 @@ func (x *siteSearch) turn(s *site, i int) {
 			x.raft(s)
 			x.act(s, i, x.view(s, i, true))
 		}
-		if !s.box[i].runs {
+		if !s.machines[i].runs {
 			*s = before
 			break
 		}
@@ -308,7 +309,7 @@ func (x *siteSearch) turn(s *site, i int) {
 // promote gives votes to learners, as Govern does: three voters need three members.
 func (x *siteSearch) promote(s *site, leader, members int) {
 	x.raft(s)
-	list, voters := &s.box[leader].list, 0
+	list, voters := &s.machines[leader].list, 0
 	for _, e := range list {
 		voters += int(b2u(e.votes))
 	}
@@ -322,7 +323,7 @@ func (x *siteSearch) promote(s *site, leader, members int) {
 
 // powerOn starts machine i. It must not bring old data back into use if it could have known better.
 func (x *siteSearch) powerOn(s *site, i int) {
-	b := &s.box[i]
+	b := &s.machines[i]
 	b.on = true
 	if !b.data {
 		return
@@ -330,12 +331,13 @@ func (x *siteSearch) powerOn(s *site, i int) {
 	x.act(s, i, x.view(s, i, rules.AsksFirst(*x.state(s, i), x.own[i], x.list(b), rules.Position{Index: uint64(b.end)})))
 	before := *s
 	x.raft(s)
-	if l := x.leaderOf(s, i); l >= 0 && !before.box[l].leads {
+	if l := x.leaderOf(s, i); l >= 0 && !before.machines[l].leads {
 		for j := range x.w.n {
 			o := x.state(s, j)
 			for _, t := range o.TookOver {
-				x.assert(t.Home != x.state(s, i).Home || !s.reaches(i, j) || !s.box[j].runs || s.box[l].writes&^s.box[j].writes != 0 || !x.asks(&before, i),
-					"a box that returns serves its old data")
+				x.assert(t.Home != x.state(s, i).Home || !s.reaches(i, j) || !s.machines[j].runs ||
+					s.machines[l].writes&^s.machines[j].writes != 0 || !x.asks(&before, i),
+					"a returning machine serves its old data")
 			}
 		}
 	}
@@ -344,15 +346,15 @@ func (x *siteSearch) powerOn(s *site, i int) {
 // asks reports whether the design lets machine i ask before it starts.
 func (x *siteSearch) asks(s *site, i int) bool {
 	others := 0
-	for j, e := range s.box[i].list {
+	for j, e := range s.machines[i].list {
 		others += int(b2u(e.votes && j != i))
 	}
 	return x.w.startAlone || others == 0
 }
 
-// takeOverVerdict asks whether machine i may take over, and then gives the word that the answer names.
+// takeOverVerdict queries whether machine i may take over, then confirms the lost nodes that the verdict lists.
 func (x *siteSearch) takeOverVerdict(s *site, i int) rules.Verdict {
-	w := rules.Word{After: rules.LostAfter, List: x.list(&s.box[i])}
+	w := rules.Word{After: rules.LostAfter, List: x.list(&s.machines[i])}
 	if l := x.leaderOf(s, i); l >= 0 {
 		w.Leader = raftID(l)
 	}
@@ -365,13 +367,13 @@ func (x *siteSearch) takeOverVerdict(s *site, i int) rules.Verdict {
 		w.Lost = append(w.Lost, n.Word)
 	}
 	verdict = rules.MayTakeOver(*x.state(s, i), v, w)
-	x.assert(verdict.Refusal == nil && w.Lost != nil, "the word that a box asks for is refused")
-	x.assert(s.box[i].data && x.leaderOf(s, i) < 0, "a box takes over without data, or although it has a leader")
+	x.assert(verdict.Refusal == nil && w.Lost != nil, "the requested confirmation is rejected")
+	x.assert(s.machines[i].data && x.leaderOf(s, i) < 0, "a machine takes over without data, or although it has a leader")
 	return verdict
 }
 
 func (x *siteSearch) takeOver(s *site, i int, v rules.Verdict) {
-	b := &s.box[i]
+	b := &s.machines[i]
 	gen := x.disks[b.disk].gen + 1
 	next := rules.TakenOver(*x.state(s, i), x.ids[i][gen], rules.Position{Index: uint64(b.end), Term: uint64(b.term)}, v.Overruled)
 	next.EtcdCluster = etcdOf(next.Home)
@@ -391,13 +393,13 @@ func (x *siteSearch) converge(s *site) {
 			return
 		}
 	}
-	x.assert(false, "the boxes never come to rest")
+	x.assert(false, "the machines do not converge")
 }
 
 func (x *siteSearch) text(s *site) string {
 	var l []string
 	for i := range x.w.n {
-		b, st := s.box[i], x.state(s, i)
+		b, st := s.machines[i], x.state(s, i)
 		t := fmt.Sprintf("%c of %s", 'a'+i, st.Home.Short()[:4])
 		for _, f := range []struct {
 			so   bool

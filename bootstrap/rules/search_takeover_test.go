@@ -15,8 +15,8 @@ type siteWorld struct {
 	n, voters  int
 	startAlone bool
 
-	// How many of these may happen. A fault switches off or cuts off any set of machines. Boxes come back, and cables
-	// are repaired, at any time.
+	// Maximum event counts. A fault powers off or partitions any set of machines. Machines restart and partitions heal
+	// at any time.
 	faults, takeOvers, writes uint8
 
 	limit int      // states, if no variable sets another bound
@@ -107,9 +107,9 @@ func (x *siteSearch) search(t *testing.T, limit int) (states int, all bool) {
 			ended[end] = true
 			x.checkConvergence(&end, ended)
 		}
-		if x.wrong == "" {
+		if x.violation == "" {
 			x.moves(sites[at], func(next site) {
-				if x.wrong != "" {
+				if x.violation != "" {
 					end = next
 				}
 				if !known[next] {
@@ -118,13 +118,13 @@ func (x *siteSearch) search(t *testing.T, limit int) (states int, all bool) {
 				}
 			})
 		}
-		if x.wrong != "" {
+		if x.violation != "" {
 			path := []string{"then: " + x.text(&end)}
 			for ; at != 0; at = from[at] {
 				path = append(path, x.text(&sites[at]))
 			}
 			slices.Reverse(path)
-			t.Fatalf("%s:\n%s", x.wrong, strings.Join(path, "\n"))
+			t.Fatalf("%s:\n%s", x.violation, strings.Join(path, "\n"))
 		}
 	}
 	return len(sites), true
@@ -133,7 +133,7 @@ func (x *siteSearch) search(t *testing.T, limit int) (states int, all bool) {
 // moves calls yield with each state that may follow s. It stops at the first that is wrong.
 func (x *siteSearch) moves(s site, yield func(site)) {
 	try := func(move func(*site)) {
-		if x.wrong == "" {
+		if x.violation == "" {
 			next := s
 			move(&next)
 			x.raft(&next)
@@ -141,7 +141,7 @@ func (x *siteSearch) moves(s site, yield func(site)) {
 		}
 	}
 	for i := range x.w.n {
-		if !s.box[i].on {
+		if !s.machines[i].on {
 			try(func(s *site) { x.powerOn(s, i) })
 			continue
 		}
@@ -155,10 +155,10 @@ func (x *siteSearch) moves(s site, yield func(site)) {
 				})
 			}
 		}
-		if s.box[i].leads && s.writes < x.w.writes {
+		if s.machines[i].leads && s.writes < x.w.writes {
 			try(func(s *site) {
-				s.box[i].writes |= 1 << s.writes
-				s.box[i].end += 1000
+				s.machines[i].writes |= 1 << s.writes
+				s.machines[i].end += 1000
 				s.writes++
 			})
 		}
@@ -173,7 +173,7 @@ func (x *siteSearch) moves(s site, yield func(site)) {
 		try(func(s *site) {
 			s.faults++
 			for i := range x.w.n {
-				if b := &s.box[i]; set>>i&1 == 1 {
+				if b := &s.machines[i]; set>>i&1 == 1 {
 					b.on = false
 					b.runs = false
 					b.leads = false
@@ -194,7 +194,7 @@ func (x *siteSearch) tryTakeOvers(s site, i int, try func(func(*site))) {
 	}
 	try(func(s *site) { s.takeOvers++; x.takeOver(s, i, v) })
 	for j := range i {
-		if !s.box[j].on || s.takeOvers+2 > x.w.takeOvers {
+		if !s.machines[j].on || s.takeOvers+2 > x.w.takeOvers {
 			continue
 		}
 		if w := x.takeOverVerdict(&s, j); w.Refusal == nil {
@@ -209,7 +209,7 @@ func (x *siteSearch) tryTakeOvers(s site, i int, try func(func(*site))) {
 func (x *siteSearch) checkConvergence(s *site, ended map[site]bool) {
 	x.raft(s)
 	for i := range x.w.n {
-		if !s.box[i].on {
+		if !s.machines[i].on {
 			x.powerOn(s, i)
 		}
 	}
@@ -223,17 +223,17 @@ func (x *siteSearch) checkConvergence(s *site, ended map[site]bool) {
 	_, sides := x.running(s)
 	x.assert(sides <= 1, "two sides run after all have met")
 	start := *s
-	for i := 0; i < x.w.n && x.wrong == ""; i++ {
+	for i := 0; i < x.w.n && x.violation == ""; i++ {
 		*s = start
-		if v := x.takeOverVerdict(s, i); s.box[i].blocked && v.Refusal == nil {
+		if v := x.takeOverVerdict(s, i); s.machines[i].blocked && v.Refusal == nil {
 			x.seen["overruled"]++
 			x.takeOver(s, i, v)
 			chosen := x.state(s, i).Home
 			x.finish(s)
-			x.assert(x.state(s, i).Home == chosen, "the data that a person chose does not stay")
+			x.assert(x.state(s, i).Home == chosen, "the data that an operator chose is not retained")
 		}
 	}
-	if x.wrong == "" {
+	if x.violation == "" {
 		*s = start
 		x.finish(s)
 	}
@@ -243,7 +243,7 @@ func (x *siteSearch) checkConvergence(s *site, ended map[site]bool) {
 func (x *siteSearch) running(s *site) (home rules.Hash, n int) {
 	var homes []rules.Hash
 	for i := range x.w.n {
-		if h := x.state(s, i).Home; s.box[i].runs && !slices.Contains(homes, h) {
+		if h := x.state(s, i).Home; s.machines[i].runs && !slices.Contains(homes, h) {
 			home, homes = h, append(homes, h)
 		}
 	}
@@ -254,17 +254,17 @@ func (x *siteSearch) running(s *site) (home rules.Hash, n int) {
 // blocked machine.
 func (x *siteSearch) finish(s *site) {
 	x.converge(s)
-	leads := func() bool { return slices.ContainsFunc(s.box[:], func(b siteMachine) bool { return b.leads }) }
+	leads := func() bool { return slices.ContainsFunc(s.machines[:], func(b siteMachine) bool { return b.leads }) }
 	for i := 0; i < x.w.n && !leads(); i++ {
 		if v := x.takeOverVerdict(s, i); v.Refusal == nil {
 			x.takeOver(s, i, v)
 			x.converge(s)
 		}
 	}
-	x.assert(leads(), "no box serves, and none may take over")
+	x.assert(leads(), "no machine serves, and none may take over")
 	home, _ := x.running(s)
 	for i := range x.w.n {
-		if s.box[i].blocked {
+		if s.machines[i].blocked {
 			v := x.view(s, i, true)
 			v.GiveUp = home
 			x.act(s, i, v)
@@ -272,6 +272,6 @@ func (x *siteSearch) finish(s *site) {
 	}
 	x.converge(s)
 	for i := range x.w.n {
-		x.assert(x.state(s, i).Home == home && (x.leaderOf(s, i) >= 0 || !s.box[i].data), fmt.Sprintf("box %c waits for ever", 'a'+i))
+		x.assert(x.state(s, i).Home == home && (x.leaderOf(s, i) >= 0 || !s.machines[i].data), fmt.Sprintf("machine %c waits for ever", 'a'+i))
 	}
 }

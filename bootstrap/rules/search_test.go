@@ -22,7 +22,7 @@ var addressWorlds = []world{
 	{name: "two boxes, one to vote", voters: 1, nodes: "ab", seeds: "ab", attempts: 2, torn: true},
 	{name: "three, one to vote", voters: 1, nodes: "abc", seeds: "abc", attempts: 2, rosters: []string{"ab", "ac#1", "bc#2"}},
 	{name: "four, two to vote", voters: 2, nodes: "abcd", seeds: "abcd", attempts: 1},
-	{name: "two boxes, one to vote, one wiped", voters: 1, nodes: "ab", seeds: "ab", attempts: 2, wipe: "a", mishap: wipedBefore, torn: true},
+	{name: "two boxes, one to vote, one wiped", voters: 1, nodes: "ab", seeds: "ab", attempts: 2, wipe: "a", mayFault: wipedBefore, torn: true},
 	{name: "two of three", voters: 2, nodes: "abc", seeds: "abc", attempts: 1},
 	{name: "two of three twice", voters: 2, nodes: "abc", seeds: "abc", attempts: 2, rosters: []string{"ab", "ac#1", "bc#2"}},
 	{name: "two of three, one after the other", voters: 2, nodes: "abc", seeds: "abc", attempts: 2, rosters: []string{"ab#1", "ac#2"}},
@@ -36,9 +36,11 @@ var addressWorlds = []world{
 	{name: "three with a spare, two rosters", voters: 3, nodes: "abcd", seeds: "abc", attempts: 1, rosters: []string{"abc", "abd"}},
 	{name: "three of five", voters: 3, nodes: "abcde", seeds: "abc", attempts: 1, rosters: []string{"abd", "ace"}},
 	{name: "four of five", voters: 4, nodes: "abcde", seeds: "abcde", attempts: 1, rosters: []string{"abcd", "abce"}},
-	{name: "three, one wiped", voters: 3, nodes: "abc", seeds: "abc", attempts: 2, wipe: "a", mishap: wiped},
-	{name: "three, one wiped, a spare", voters: 3, nodes: "abcd", seeds: "abc", attempts: 2, wipe: "a", rosters: []string{"abc", "Abd", "Acd"}, mishap: wiped},
-	{name: "three, one wiped, b spare", voters: 3, nodes: "abcd", seeds: "abc", attempts: 2, wipe: "a", rosters: []string{"abc", "Abc", "bcd"}, mishap: wiped},
+	{name: "three, one wiped", voters: 3, nodes: "abc", seeds: "abc", attempts: 2, wipe: "a", mayFault: wiped},
+	{name: "three, one wiped, a spare", voters: 3, nodes: "abcd", seeds: "abc", attempts: 2, wipe: "a",
+		rosters: []string{"abc", "Abd", "Acd"}, mayFault: wiped},
+	{name: "three, one wiped, b spare", voters: 3, nodes: "abcd", seeds: "abc", attempts: 2, wipe: "a",
+		rosters: []string{"abc", "Abc", "bcd"}, mayFault: wiped},
 	{
 		name:     "two of three, set back",
 		voters:   2,
@@ -46,8 +48,8 @@ var addressWorlds = []world{
 		seeds:    "abc",
 		attempts: 1,
 		rosters:  []string{"ab", "ac"},
-		setBack:  'a',
-		mishap:   rolledBackAfter,
+		rollback: 'a',
+		mayFault: rolledBackAfter,
 		calm:     true,
 		limit:    60_000,
 	},
@@ -59,7 +61,7 @@ var addressWorlds = []world{
 		attempts: 2,
 		wipe:     "a",
 		rosters:  []string{"ab#1", "Ac"},
-		mishap:   wipedAfter,
+		mayFault: wipedAfter,
 	},
 	{
 		name:     "three of five, wiped before the start",
@@ -69,7 +71,7 @@ var addressWorlds = []world{
 		attempts: 1,
 		wipe:     "a",
 		rosters:  []string{"abd", "Ace"},
-		mishap:   wipedBefore,
+		mayFault: wipedBefore,
 		calm:     true,
 	},
 	{
@@ -80,7 +82,7 @@ var addressWorlds = []world{
 		attempts: 2,
 		wipe:     "a",
 		rosters:  []string{"abd#1", "Ace"},
-		mishap:   wipedAfter,
+		mayFault: wipedAfter,
 		calm:     true,
 	},
 }
@@ -121,17 +123,17 @@ func TestSearch(t *testing.T) {
 			t.Parallel()
 			x := newSearch(w)
 			x.limit = maxStates(t, cmp.Or(w.limit, normalStates))
-			if w.wrong != "" {
-				x.limit = 0 // it ends with what it finds
+			if w.wantViolation != "" {
+				x.limit = 0 // run until the expected violation is found
 			}
 			start := time.Now()
 			bad := x.run()
 			t.Logf("%d states, %d calls of Decide, %v, plans %v", x.seen.len(), x.calls, time.Since(start), x.kinds)
 			sum.add(x)
-			if !strings.HasPrefix(bad, w.wrong) {
-				t.Fatalf("the search must find %s here, and finds %q", w.wrong, bad)
+			if !strings.HasPrefix(bad, w.wantViolation) {
+				t.Fatalf("the search must find %s here, and finds %q", w.wantViolation, bad)
 			}
-			if bad != "" && w.wrong == "" {
+			if bad != "" && w.wantViolation == "" {
 				t.Fatal(bad)
 			}
 		})
@@ -139,7 +141,7 @@ func TestSearch(t *testing.T) {
 	t.Cleanup(func() { sum.check(t) }) // runs when all worlds have ended
 }
 
-// tally is what the worlds come to together.
+// tally accumulates statistics over all worlds.
 type tally struct {
 	mu            sync.Mutex
 	worlds        int
@@ -164,7 +166,7 @@ func (s *tally) add(x *search) {
 func (s *tally) check(t *testing.T) {
 	t.Logf("%d worlds: %d distinct states, %d calls of Decide", s.worlds, s.states, s.calls)
 	if s.worlds < len(worlds) || t.Failed() {
-		return // some were not asked for
+		return // only some worlds ran, or one failed
 	}
 	if s.calls < s.states {
 		t.Errorf("%d calls of Decide for %d states", s.calls, s.states)

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// trace tells an operator how the search came to a state: one line a step.
+// trace formats the path to a state, one step per line.
 func (x *search) trace(at int) string {
 	path := []key{x.seen.at(at)}
 	for at != 0 {

@@ -36,18 +36,18 @@ type world struct {
 	limit    int                                   // states in the normal run, if not normalStates
 	attempts int                                   // rosters of later attempts are not pledged to
 	wipe     string                                // machines of which one may lose its disk, once; it comes back as the capital letter
-	setBack  byte                                  // a machine whose disk may be rolled back to what it was at first, once; start counters count here
-	mishap   func(x *search, k key, slot int) bool // whether it may happen to that node now
+	rollback byte                                  // a machine whose disk may be rolled back to what it was at first, once; start counters count here
+	mayFault func(x *search, k key, slot int) bool // whether it may happen to that node now
 	calm     bool                                  // nobody is unreachable for so long that others give up
 	torn     bool                                  // a node may die after it saved its state and before, or while, it acts
 
 	// Join lists without addresses; see search_names_test.go.
-	names bool                        // the list has host names, which the machines claim
-	open  bool                        // it names no machine
-	moves string                      // machines of which one may come back with another address, once
-	leads func(node, seed int) string // the machines to which DNS leads that node for that name; nil: DNS is unreachable
-	twin  string                      // "da": machine d has the host name of a
-	wrong string                      // what the search must find, since the world breaks an assumption
+	names         bool                        // the list has host names, which the machines claim
+	open          bool                        // it names no machine
+	moves         string                      // machines of which one may come back with another address, once
+	dns           func(node, seed int) string // the machines to which DNS leads that node for that name; nil: DNS is unreachable
+	twin          string                      // "da": machine d has the host name of a
+	wantViolation string                      // what the search must find, since the world breaks an assumption
 }
 
 // local is what one node has on its disk.
@@ -80,14 +80,13 @@ type slot struct {
 	outKey   map[string]int
 }
 
-// hist is what one identity has been so far.
+// hist is the history of one node identity.
 type hist struct {
 	local   int
 	answers []uint16 // that it has given, ascending; the last one given is local's
 }
 
-// outcome is what Decide's plan made of one local state: the states in which the
-// node may be afterwards. More than one if it may die on the way.
+// outcome holds the local states that may result from a plan: several if the node may crash midway.
 type outcome struct {
 	kind    rules.Kind
 	roster  int  // of the plan, -1
@@ -157,7 +156,7 @@ func (x *search) first(s *slot) int {
 // local interns what is on a disk, without what does not matter: counters.
 func (x *search) local(s *slot, state rules.State, data rules.Data) int {
 	state.EtcdCluster, state.EtcdMember = 0, 0
-	if s.letter != x.w.setBack {
+	if s.letter != x.w.rollback {
 		state.Starts = 1
 	}
 	l := local{state: state, data: data, roster: -1}
@@ -180,11 +179,11 @@ func (x *search) local(s *slot, state rules.State, data rules.Data) int {
 	if state.Home != (rules.Hash{}) {
 		home = fmt.Sprint(x.rosterOf[state.Home])
 	}
-	said := fmt.Sprint(home, l.roster, state.Started, state.Member, aborted, state.Attempt, state.Floor, evidence)
-	if x.w.setBack != 0 {
-		said += fmt.Sprint(state.Starts, state.Boot, state.Peers)
+	fingerprint := fmt.Sprint(home, l.roster, state.Started, state.Member, aborted, state.Attempt, state.Floor, evidence)
+	if x.w.rollback != 0 {
+		fingerprint += fmt.Sprint(state.Starts, state.Boot, state.Peers)
 	}
-	k := fmt.Sprint(said, state.Discard, data)
+	k := fmt.Sprint(fingerprint, state.Discard, data)
 	if i, ok := s.byKey[k]; ok {
 		return i
 	}
@@ -195,14 +194,14 @@ func (x *search) local(s *slot, state rules.State, data rules.Data) int {
 			a.List = append(a.List, rules.ListEntry{ID: 1, Node: f.ID, URL: f.PeerURL})
 		}
 	}
-	l.answer = x.answer(s, said, a, false)
+	l.answer = x.answer(s, fingerprint, a, false)
 	s.byKey[k] = len(s.locals)
 	s.locals = append(s.locals, l)
 	return len(s.locals) - 1
 }
 
-func (x *search) answer(s *slot, said string, a rules.Answer, stale bool) int {
-	k := fmt.Sprint(said, stale)
+func (x *search) answer(s *slot, fingerprint string, a rules.Answer, stale bool) int {
+	k := fmt.Sprint(fingerprint, stale)
 	if i, ok := s.ansKey[k]; ok {
 		return i
 	}
@@ -298,9 +297,9 @@ func (x *search) view(i int, data rules.Data, seen *[maxSlots]uint16, silent, re
 // act carries out a plan that was made from the view of m.
 func (x *search) act(s *slot, l *local, p rules.Plan, m *move) outcome {
 	state := rules.Apply(l.state, p)
-	if x.w.setBack != 0 {
+	if x.w.rollback != 0 {
 		v := x.view(m.slot, l.data, &m.seen, m.silent, m.ready)
-		state = rules.Learn(state, slices.DeleteFunc(v.Nodes, func(n rules.Seen) bool { return n.ID != nodeID(x.w.setBack) }))
+		state = rules.Learn(state, slices.DeleteFunc(v.Nodes, func(n rules.Seen) bool { return n.ID != nodeID(x.w.rollback) }))
 	}
 	o := outcome{kind: p.Kind, roster: -1}
 	if p.Roster != nil {

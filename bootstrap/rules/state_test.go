@@ -72,8 +72,7 @@ func TestStateGolden(t *testing.T) {
 	}
 }
 
-// stateDiff compares what is known of two states; what is unknown is not part of
-// them.
+// stateDiff compares the exported fields of two states, ignoring unknown JSON fields.
 func stateDiff(got, want rules.State) string {
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[rules.State]()) {
 		if !f.IsExported() {

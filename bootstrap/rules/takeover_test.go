@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// takeOverCase is the input of MayTakeOver on machine b, which has a copy. The voter a is unreachable.
+// takeOverCase is the input of MayTakeOver on the learner b. The voter a is unreachable.
 type takeOverCase struct {
 	s rules.State
 	v rules.View
@@ -150,22 +150,22 @@ func TestLostMachineReturns(t *testing.T) {
 		p := meets(lost, rules.View{End: tt.end, Runs: tt.leads, Leads: tt.leads}, successor, tt.theirs)
 		q := meets(successor, rules.View{End: rules.Position{Index: tt.theirs}, Runs: true, Leads: true}, lost, tt.end.Index)
 		if p.Kind != tt.want || (p.Kind == rules.Restart) == (q.Kind == rules.Restart) {
-			t.Errorf("%s: the lost box does %s, want %s; the other one does %s", tt.name, p.Kind, tt.want, q.Kind)
+			t.Errorf("%s: the lost machine does %s, want %s; the other one does %s", tt.name, p.Kind, tt.want, q.Kind)
 		}
 		if want := max(tt.end.Index, 500) - 500; p.Kind == rules.Expel && p.Unshared != want {
-			t.Errorf("%s: it sets %d entries aside that the other box lacks, and says %d", tt.name, want, p.Unshared)
+			t.Errorf("%s: it retains %d entries that the other machine lacks, but reports %d", tt.name, want, p.Unshared)
 		}
 		after := rules.Apply(lost, p)
 		if p.Kind == rules.Expel && (after.Home != successor.Home || !slices.Equal(after.TookOver, successor.TookOver)) {
 			t.Errorf("%s: it joins %s with the list %v", tt.name, after.Home.Short(), after.TookOver)
 		}
 		if text, _ := after.Encode(); strings.Contains(string(text), `"format": 4`) != (p.Kind == rules.Blocked) {
-			t.Errorf("%s: an older build must refuse exactly the state of a blocked box:\n%s", tt.name, text)
+			t.Errorf("%s: an older build must refuse exactly the state of a blocked machine:\n%s", tt.name, text)
 		}
 	}
 }
 
-// Whatever the two logs' lengths, exactly one side gives way. That is the lost machine if its data is corrupt.
+// Whatever the lengths of the two logs, exactly one side yields: the lost machine, if its data is corrupt.
 func TestCorruptMachineReturns(t *testing.T) {
 	own := rules.Own{Cluster: "acme", Voters: 1}
 	successor := rules.TakenOver(newTakeOverCase().s, nodeID('B'), rules.Position{Index: 500, Term: 3}, nil)
@@ -198,7 +198,7 @@ func TestCorruptMachineReturns(t *testing.T) {
 			ofLost.Salvage = tt.sees.Salvage
 			q := meets(successor, rules.View{Data: rules.DataWhole, End: rules.Position{Index: 10}, Runs: true, Leads: true}, ofLost)
 			if want := tt.damaged || end <= 620; p.Overtaken != want || q.Overtaken == want {
-				t.Fatalf("%s, %d entries: the lost box gives way: %t, want %t; the other one: %t", tt.name, end, p.Overtaken, want, q.Overtaken)
+				t.Fatalf("%s, %d entries: the lost machine yields: %t, want %t; the other one: %t", tt.name, end, p.Overtaken, want, q.Overtaken)
 			}
 		}
 	}
@@ -217,7 +217,7 @@ func TestOffForTwoTakeOvers(t *testing.T) {
 	a := rules.State{ID: nodeID('a'), Home: oldHome, Started: true, Member: true, EtcdCluster: 7}
 	a = meets(a, rules.DataWhole, c)
 	if a.Member || a.Home != c.Home {
-		t.Errorf("box a goes on in %s, beside %s", a.Home.Short(), c.Home.Short())
+		t.Errorf("machine a continues in %s, beside %s", a.Home.Short(), c.Home.Short())
 	}
 }
 
