@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// A program that is being started has copies of all open files until it is loaded.
+// Between fork and exec, a child holds duplicates of all open descriptors.
 func TestUnlockWithInheritedDescriptors(t *testing.T) {
 	dir := t.TempDir()
 	l, err := disk.LockDir(dir)

@@ -18,8 +18,7 @@ import (
 
 const childEnv = "DIRLOCK_TEST_CHILD"
 
-// TestMain doubles as the other process: it takes the lock, says so, and dies
-// with its parent's end of the pipe.
+// TestMain doubles as the child process, which takes the lock, prints the result and exits when stdin is closed.
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(childEnv); dir != "" {
 		if _, err := disk.LockDir(dir); err != nil {
@@ -94,7 +93,7 @@ func TestOtherProcess(t *testing.T) {
 	l.Unlock()
 }
 
-// In containers everyone is process 1, and a pid of one says nothing in another.
+// PIDs are meaningless across containers, where every main process has PID 1.
 func TestOtherContainer(t *testing.T) {
 	pid, host := strconv.Itoa(os.Getpid()), "web-7f9c"
 	for name, tt := range map[string]struct{ note, why, not string }{
@@ -122,7 +121,7 @@ func TestOtherContainer(t *testing.T) {
 	}
 }
 
-// People remove lock files that they take for stale, and tidy up directories.
+// Refresh must cope with an operator who removes the lock file or moves the directory.
 func TestRefresh(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	os.Mkdir(dir, 0o700)
@@ -139,7 +138,7 @@ func TestRefresh(t *testing.T) {
 		t.Fatal("without its file:", err)
 	}
 	if _, err := disk.LockDir(dir); !errors.Is(err, disk.ErrInUse) {
-		t.Errorf("a second process gets in: %v", err)
+		t.Errorf("a second process acquired the lock: %v", err)
 	}
 	os.Remove(filepath.Join(dir, "lock"))
 	other, err := disk.LockDir(dir)
@@ -186,7 +185,7 @@ func TestTmpCleanersSkipLockedDir(t *testing.T) {
 	}
 	defer cleaner.Close()
 	if err := unix.Flock(int(cleaner.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
-		t.Errorf("a cleaner would go in: %v", err)
+		t.Errorf("a cleaner could lock the directory: %v", err)
 	}
 	if err := l.Unlock(); err != nil {
 		t.Fatal(err)
@@ -199,20 +198,20 @@ func TestTmpCleanersSkipLockedDir(t *testing.T) {
 // DirLocked holds the lock for a moment. A process that starts just then must be visible to the next call.
 func TestHeldAtTheSameTime(t *testing.T) {
 	dir := t.TempDir()
-	looks, err := os.Open(dir)
+	prober, err := os.Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := unix.Flock(int(looks.Fd()), unix.LOCK_EX); err != nil {
+	if err := unix.Flock(int(prober.Fd()), unix.LOCK_EX); err != nil {
 		t.Fatal(err)
 	}
-	defer time.AfterFunc(5*time.Millisecond, func() { looks.Close() }).Stop()
+	defer time.AfterFunc(5*time.Millisecond, func() { prober.Close() }).Stop()
 	l, err := disk.LockDir(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !disk.DirLocked(dir) {
-		t.Error("held by nobody")
+		t.Error("DirLocked = false, want true")
 	}
 	if err := l.Unlock(); err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ func uid(t *testing.T, path string) uint32 {
 	return fi.Sys().(*syscall.Stat_t).Uid
 }
 
-// What root makes belongs to the owner of the directory, and no link leads it elsewhere.
+// Files that root creates inherit the directory's owner. Symbolic links are not followed.
 func TestInheritOwner(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("it takes root to be two users")

@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// An error means the same as gRPC sends it, as etcd's client converts it, and inside another error.
-// TestErrorTable in package embed holds the real server to these meanings.
+// An error is classified the same as a gRPC status, as converted by etcd's client, and when wrapped. TestErrorTable in
+// package embed checks the classes against a real server.
 func TestClassify(t *testing.T) {
 	type answers struct{ noEffect, final, transient, busy, tooLarge bool }
 	for want, all := range map[answers][]error{

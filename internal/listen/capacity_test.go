@@ -17,21 +17,21 @@ func (c caller) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 
 
 func TestCapacity(t *testing.T) {
 	p := listen.Capacity{Total: 3, PerHost: 2}
-	take := func(host byte, want bool) (leave func()) {
+	take := func(host byte, want bool) (release func()) {
 		t.Helper()
-		leave, ok := p.Take(caller{host: host})
+		release, ok := p.Take(caller{host: host})
 		if ok != want {
-			t.Fatalf("10.0.0.%d gets a place: %v", host, ok)
+			t.Fatalf("10.0.0.%d gets a permit: %v", host, ok)
 		}
-		return leave
+		return release
 	}
-	leave := take(1, true)
+	release := take(1, true)
 	take(1, true)
 	take(1, false) // it has its share
 	take(2, true)
 	take(3, false) // all are taken
-	leave()
-	leave() // frees no second permit
+	release()
+	release() // frees no second permit
 	take(1, true)
 	take(3, false)
 }

@@ -8,26 +8,26 @@ import (
 	"time"
 )
 
-// outside are ports that ReservePorts never gives out, nor another run of these tests holds:
-// names are all that is needed here.
+// outside starts a range that neither ReservePorts nor a concurrent test run uses. Claims are only names, so these need
+// not be valid ports.
 var outside = 100_000 + 100*os.Getpid()
 
 func TestClaimRange(t *testing.T) {
 	release, ok := claimRange(outside, 10)
 	if !ok {
-		t.Fatal("nobody asked for them")
+		t.Fatal("cannot claim an unused range")
 	}
 	if _, ok := claimRange(outside+9, 3); ok {
-		t.Error("a port was given out twice")
+		t.Error("a port was reserved twice")
 	}
 	if again, ok := claimRange(outside+10, 2); !ok {
-		t.Error("a hold that failed kept ports")
+		t.Error("a failed claim leaked ports")
 	} else {
 		again()
 	}
 	release()
 	if again, ok := claimRange(outside, 10); !ok {
-		t.Error("what was given back is still held")
+		t.Error("released ports are still claimed")
 	} else {
 		again()
 	}
@@ -36,7 +36,7 @@ func TestClaimRange(t *testing.T) {
 // A reservation survives the garbage collection of its release function.
 func TestHoldOutlivesItsRelease(t *testing.T) {
 	if _, ok := claimRange(outside+20, 1); !ok {
-		t.Fatal("nobody asked for it")
+		t.Fatal("cannot claim an unused port")
 	}
 	t.Cleanup(func() {
 		c, _ := claimed.LoadAndDelete(outside + 20)
@@ -49,6 +49,6 @@ func TestHoldOutlivesItsRelease(t *testing.T) {
 	}
 	time.Sleep(100 * time.Millisecond)
 	if _, ok := claimRange(outside+20, 1); ok {
-		t.Error("a port was given out twice")
+		t.Error("a port was reserved twice")
 	}
 }

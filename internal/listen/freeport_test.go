@@ -36,8 +36,7 @@ const (
 	processes = 3
 )
 
-// Blocks of several processes never overlap. Drawn without regard to each other,
-// a dozen of so many would.
+// Port blocks reserved by different processes never overlap. Without coordination, about a dozen of these would.
 func TestBlocksAreExclusive(t *testing.T) {
 	given := map[int]string{}
 	take := func(who string, port int) {

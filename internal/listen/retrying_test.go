@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// exhaustedListener is a listener of a process that may open no more files until that time.
+// exhaustedListener simulates file descriptor exhaustion until the given time.
 type exhaustedListener struct {
 	net.Listener
 	until time.Time
@@ -28,7 +28,7 @@ func (f exhaustedListener) Accept() (net.Conn, error) {
 
 func (exhaustedListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// A process that may open no more files all day says so now and then, not each second.
+// A full day of descriptor exhaustion logs at most one warning per minute.
 func TestAcceptWarningIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
@@ -41,7 +41,7 @@ func TestAcceptWarningIsRateLimited(t *testing.T) {
 			t.Error(err)
 		}
 		if n := strings.Count(b.String(), "nobody gets in"); n < 1 || n > 24*60 {
-			t.Errorf("it said so %d times", n)
+			t.Errorf("logged %d warnings", n)
 		}
 	})
 }

@@ -11,14 +11,14 @@ import (
 func TestRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Record
-		var told atomic.Int64
-		r.OnChange(func() { told.Add(1) })
+		var notified atomic.Int64
+		r.OnChange(func() { notified.Add(1) })
 		after := func(d time.Duration, what string, current bool, changes int64) {
 			t.Helper()
 			time.Sleep(d)
 			synctest.Wait()
-			if got := r.Look().Fact().Lost == nil; got != current || told.Load() != changes {
-				t.Errorf("%s: current is %t after %d changes", what, got, told.Load())
+			if got := r.Look().Fact().Lost == nil; got != current || notified.Load() != changes {
+				t.Errorf("%s: current is %t after %d changes", what, got, notified.Load())
 			}
 		}
 		r.Overheard(time.Now())
@@ -51,7 +51,7 @@ func TestWrote(t *testing.T) {
 		var r Record
 		r.Wrote()
 		if r.Look().Fact().Lost == nil {
-			t.Error("a write gave the first proof, and nobody was told")
+			t.Error("a write gave the first proof, without a notification")
 		}
 		r.Proved()
 		r.Asked()

@@ -17,7 +17,7 @@ func advanceTime(d time.Duration) {
 
 func TestHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, told := newRecordingObserver()
+		o, events := newRecordingObserver()
 		ctx, cancel := context.WithCancel(t.Context())
 		of := Hang{Kind: "queue", Name: "jobs", Owner: "a:1"}
 		prompt := o.Watch(ctx, of, time.Minute)
@@ -32,8 +32,8 @@ func TestHangs(t *testing.T) {
 		}
 		advanceTime(time.Hour + 1)
 		of.Count, of.Age = 2, time.Hour+time.Minute
-		if got := o.Meter.Hangs(); !slices.Equal(got, []Hang{of}) || len(*told) != 2 || (*told)[0].Type != "callback_hung" {
-			t.Errorf("after the TTL: %v, and the events %v", got, *told)
+		if got := o.Meter.Hangs(); !slices.Equal(got, []Hang{of}) || len(*events) != 2 || (*events)[0].Type != "callback_hung" {
+			t.Errorf("after the TTL: %v, and the events %v", got, *events)
 		}
 		first()
 		second()
@@ -43,7 +43,7 @@ func TestHangs(t *testing.T) {
 	})
 }
 
-// A process tells its node of a hang for as long as both last.
+// A process reports a hung callback to its node until the callback returns or the process exits.
 func TestHangsOfOtherProcesses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var node Meter

@@ -14,37 +14,37 @@ import (
 
 func newRecordingObserver() (*Observer, *[]Event) {
 	var mu sync.Mutex // two timers may fire at the same instant
-	var told []Event
+	var events []Event
 	notify := func(e Event) {
 		mu.Lock()
 		defer mu.Unlock()
-		told = append(told, e)
+		events = append(events, e)
 	}
-	return &Observer{Log: slog.New(slog.DiscardHandler), Notify: notify, Meter: &Meter{}}, &told
+	return &Observer{Log: slog.New(slog.DiscardHandler), Notify: notify, Meter: &Meter{}}, &events
 }
 
 func TestRepeatsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, told := newRecordingObserver()
+		o, events := newRecordingObserver()
 		for range 100 {
 			o.Warn(Event{Type: "item_failed", Name: "a", Error: strings.Repeat("€", 1000)})
 		}
-		if len(*told) != maxPerName || (*told)[0].Error != strings.Repeat("€", maxErrorBytes/3) {
-			t.Fatalf("of one name: %+v", *told)
+		if len(*events) != maxPerName || (*events)[0].Error != strings.Repeat("€", maxErrorBytes/3) {
+			t.Fatalf("of one name: %+v", *events)
 		}
 		for i := range 500 {
 			o.Warn(Event{Type: "item_failed", Name: fmt.Sprint(i)})
 		}
 		o.Warn(Event{Type: "item_dead", Name: "a"})
-		if len(*told) != maxPerType+1 {
-			t.Fatalf("%d events of many names, and one of another type", len(*told))
+		if len(*events) != maxPerType+1 {
+			t.Fatalf("%d events of many names, and one of another type", len(*events))
 		}
 		time.Sleep(repeatWindow)
-		*told = nil
+		*events = nil
 		o.Warn(Event{Type: "item_failed", Name: "a"})
 		o.Warn(Event{Type: "item_failed", Name: "a"})
-		if len(*told) != 2 || !strings.Contains((*told)[0].Text, "95 similar") || (*told)[1].Text != "" {
-			t.Errorf("a minute later: %+v", *told)
+		if len(*events) != 2 || !strings.Contains((*events)[0].Text, "95 similar") || (*events)[1].Text != "" {
+			t.Errorf("a minute later: %+v", *events)
 		}
 	})
 }
@@ -52,7 +52,7 @@ func TestRepeatsAreBounded(t *testing.T) {
 // A handler is stuck after three TTLs, unless handlers usually take that long.
 func TestStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, told := newRecordingObserver()
+		o, events := newRecordingObserver()
 		h := o.Handlers(Items, "a", 10*time.Second)
 		defer h.Close()
 		for i, step := range []struct {
@@ -70,11 +70,11 @@ func TestStuck(t *testing.T) {
 			h.End(&w, nil)
 			synctest.Wait()
 			var ages []string
-			for _, e := range *told {
+			for _, e := range *events {
 				_, age, _ := strings.Cut(strings.TrimSuffix(e.Text, ", in attempt 1"), "item x has been with its handler for ")
 				ages = append(ages, age)
 			}
-			*told = nil
+			*events = nil
 			if !slices.Equal(ages, step.want) {
 				t.Errorf("step %d: stuck at %q, want %q", i, ages, step.want)
 			}

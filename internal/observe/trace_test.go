@@ -14,7 +14,7 @@ import (
 
 const someParent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
-// What a leader sends is in no trace of its term. A lock's holder stays in the trace of its request, for a while.
+// A leader's requests are not part of its term's trace. A lock holder stays in its request's trace until longHold.
 func TestLongHoldsStartNewTraces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &Observer{Tracer: Tracer(noop.NewTracerProvider())} // its spans have the context of their parents

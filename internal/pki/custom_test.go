@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// An issuer is somebody's own CA.
+// An issuer is a user-supplied CA.
 type issuer struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -27,8 +27,7 @@ type issuer struct {
 
 const day = 24 * time.Hour
 
-// issue has a certificate made as an ordinary CA would; change alters it first.
-// Without a parent it signs itself.
+// issue creates a certificate, applying change to the template first. It is self-signed if parent is nil.
 func issue(t testing.TB, parent *issuer, change func(*x509.Certificate)) *issuer {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -69,7 +68,7 @@ func authority(name string) func(*x509.Certificate) {
 	}
 }
 
-// site is a directory with an own CA and a good set of files.
+// site is a directory with a custom CA and valid certificate files.
 type site struct {
 	testing.TB
 	dir string
@@ -113,104 +112,105 @@ func TestCheckCustom(t *testing.T) {
 	}
 	ended := func(c *x509.Certificate) { c.NotAfter = now.Add(-day) }
 	tests := []struct {
-		name string
-		harm func(b site, o *pki.CustomCerts)
-		code string // of the error; "" = accepted
-		is   error
-		says string // a part of the error or problem
-		prob string // code of the problem that comes with acceptance
+		name   string
+		mutate func(b site, o *pki.CustomCerts)
+		code   string // of the error; "" = accepted
+		is     error
+		text   string // a part of the error or problem
+		prob   string // code of the problem that comes with acceptance
 	}{
-		{name: "good, one pair", harm: func(site, *pki.CustomCerts) {}},
-		{name: "good, two pairs, client without names", harm: func(b site, o *pki.CustomCerts) {
+		{name: "good, one pair", mutate: func(site, *pki.CustomCerts) {}},
+		{name: "good, two pairs, client without names", mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("s", issue(b, b.ca, only(x509.ExtKeyUsageServerAuth)))
 			o.ClientCertFile, o.ClientKeyFile = b.pair("c", issue(b, b.ca, func(c *x509.Certificate) {
 				c.DNSNames, c.ExtKeyUsage = nil, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 			}))
 		}},
-		{name: "good, through an intermediate", harm: func(b site, o *pki.CustomCerts) {
+		{name: "good, through an intermediate", mutate: func(b site, o *pki.CustomCerts) {
 			mid := issue(b, b.ca, authority("corp issuing CA"))
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, mid, nil), mid)
 		}},
-		{name: "good, two CAs in the file", harm: func(b site, o *pki.CustomCerts) {
+		{name: "good, two CAs in the file", mutate: func(b site, o *pki.CustomCerts) {
 			o.CAFile = b.certs("cas", issue(b, nil, authority("old CA")), b.ca)
 		}},
-		{name: "good, common name allowed", harm: func(_ site, o *pki.CustomCerts) { o.AllowedCNs = []string{"box0", "box1"} }},
-		{name: "good, wildcard", harm: func(b site, o *pki.CustomCerts) {
+		{name: "good, common name allowed", mutate: func(_ site, o *pki.CustomCerts) { o.AllowedCNs = []string{"box0", "box1"} }},
+		{name: "good, wildcard", mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.DNSNames = []string{"*.corp"} }))
 		}},
 
-		{name: "CA is not set", code: "cert-config", is: pki.ErrCustomCert, harm: func(_ site, o *pki.CustomCerts) { o.CAFile = "" }},
-		{name: "key is not set", code: "cert-config", is: pki.ErrCustomCert, harm: func(_ site, o *pki.CustomCerts) { o.KeyFile = "" }},
+		{name: "CA is not set", code: "cert-config", is: pki.ErrCustomCert, mutate: func(_ site, o *pki.CustomCerts) { o.CAFile = "" }},
+		{name: "key is not set", code: "cert-config", is: pki.ErrCustomCert, mutate: func(_ site, o *pki.CustomCerts) { o.KeyFile = "" }},
 		{
-			name: "client key is not set",
-			code: "cert-config",
-			is:   pki.ErrCustomCert,
-			says: "both are required",
-			harm: func(_ site, o *pki.CustomCerts) { o.ClientCertFile = o.CertFile },
+			name:   "client key is not set",
+			code:   "cert-config",
+			is:     pki.ErrCustomCert,
+			text:   "both are required",
+			mutate: func(_ site, o *pki.CustomCerts) { o.ClientCertFile = o.CertFile },
 		},
-		{name: "CA is not there", code: "cert-file", is: fs.ErrNotExist, says: "nowhere", harm: func(_ site, o *pki.CustomCerts) { o.CAFile = "/nowhere/ca" }},
-		{name: "certificate is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.CustomCerts) { o.CertFile += ".x" }},
-		{name: "key is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.CustomCerts) { o.KeyFile += ".x" }},
-		{name: "client key is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.CustomCerts) {
+		{name: "CA is not there", code: "cert-file", is: fs.ErrNotExist, text: "nowhere",
+			mutate: func(_ site, o *pki.CustomCerts) { o.CAFile = "/nowhere/ca" }},
+		{name: "certificate is not there", code: "cert-file", is: fs.ErrNotExist, mutate: func(_ site, o *pki.CustomCerts) { o.CertFile += ".x" }},
+		{name: "key is not there", code: "cert-file", is: fs.ErrNotExist, mutate: func(_ site, o *pki.CustomCerts) { o.KeyFile += ".x" }},
+		{name: "client key is not there", code: "cert-file", is: fs.ErrNotExist, mutate: func(_ site, o *pki.CustomCerts) {
 			o.ClientCertFile, o.ClientKeyFile = o.CertFile, "/nowhere/key"
 		}},
-		{name: "certificate is a directory", code: "cert-file", says: "is a directory", harm: func(b site, o *pki.CustomCerts) { o.CertFile = b.dir }},
-		{name: "key is open to others", code: "file-mode", is: pki.ErrMode, says: "chmod 0600", harm: func(b site, o *pki.CustomCerts) {
+		{name: "certificate is a directory", code: "cert-file", text: "is a directory", mutate: func(b site, o *pki.CustomCerts) { o.CertFile = b.dir }},
+		{name: "key is open to others", code: "file-mode", is: pki.ErrMode, text: "chmod 0600", mutate: func(b site, o *pki.CustomCerts) {
 			if err := os.Chmod(o.KeyFile, 0o644); err != nil {
 				b.Fatal(err)
 			}
 		}},
 		{
-			name: "CA in DER",
-			code: "cert-format",
-			is:   pki.ErrCustomCert,
-			says: "openssl x509",
-			harm: func(b site, o *pki.CustomCerts) { o.CAFile = b.put("ca.der", b.ca.cert.Raw) },
+			name:   "CA in DER",
+			code:   "cert-format",
+			is:     pki.ErrCustomCert,
+			text:   "openssl x509",
+			mutate: func(b site, o *pki.CustomCerts) { o.CAFile = b.put("ca.der", b.ca.cert.Raw) },
 		},
-		{name: "CA with a byte order mark", code: "cert-format", is: pki.ErrCustomCert, says: "byte order mark", harm: func(b site, o *pki.CustomCerts) {
+		{name: "CA with a byte order mark", code: "cert-format", is: pki.ErrCustomCert, text: "byte order mark", mutate: func(b site, o *pki.CustomCerts) {
 			o.CAFile = b.put("ca", append([]byte("\ufeff"), read(b, o.CAFile)...))
 		}},
-		{name: "key in UTF-16", code: "cert-format", is: pki.ErrCustomCert, says: "UTF-16", harm: func(b site, o *pki.CustomCerts) {
+		{name: "key in UTF-16", code: "cert-format", is: pki.ErrCustomCert, text: "UTF-16", mutate: func(b site, o *pki.CustomCerts) {
 			o.KeyFile = b.put("x.key", []byte(utf16LE("\ufeff"+string(read(b, o.KeyFile)))))
 		}},
-		{name: "certificate damaged", code: "cert-format", is: pki.ErrCustomCert, says: "corrupt", harm: func(b site, o *pki.CustomCerts) {
+		{name: "certificate damaged", code: "cert-format", is: pki.ErrCustomCert, text: "corrupt", mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile = b.put("x", []byte("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"))
 		}},
-		{name: "key file as certificate", code: "cert-format", is: pki.ErrCustomCert, harm: func(_ site, o *pki.CustomCerts) { o.CertFile = o.KeyFile }},
-		{name: "certificate file as key", code: "cert-pair", is: pki.ErrCustomCert, harm: func(_ site, o *pki.CustomCerts) { o.KeyFile = o.CertFile }},
-		{name: "key of another", code: "cert-pair", is: pki.ErrCustomCert, says: "not a pair", harm: func(b site, o *pki.CustomCerts) {
+		{name: "key file as certificate", code: "cert-format", is: pki.ErrCustomCert, mutate: func(_ site, o *pki.CustomCerts) { o.CertFile = o.KeyFile }},
+		{name: "certificate file as key", code: "cert-pair", is: pki.ErrCustomCert, mutate: func(_ site, o *pki.CustomCerts) { o.KeyFile = o.CertFile }},
+		{name: "key of another", code: "cert-pair", is: pki.ErrCustomCert, text: "not a pair", mutate: func(b site, o *pki.CustomCerts) {
 			_, o.KeyFile = b.pair("x", issue(b, b.ca, nil))
 		}},
-		{name: "key with a passphrase", code: "cert-passphrase", is: pki.ErrCustomCert, says: "openssl pkey", harm: func(b site, o *pki.CustomCerts) {
+		{name: "key with a passphrase", code: "cert-passphrase", is: pki.ErrCustomCert, text: "openssl pkey", mutate: func(b site, o *pki.CustomCerts) {
 			o.KeyFile = b.put("x.key", pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte{1}}))
 		}},
-		{name: "key with an old passphrase", code: "cert-passphrase", is: pki.ErrCustomCert, harm: func(b site, o *pki.CustomCerts) {
+		{name: "key with an old passphrase", code: "cert-passphrase", is: pki.ErrCustomCert, mutate: func(b site, o *pki.CustomCerts) {
 			o.KeyFile = b.put("x.key",
 				pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Headers: map[string]string{"Proc-Type": "4,ENCRYPTED"}, Bytes: []byte{1}}))
 		}},
-		{name: "CA is no CA", code: "cert-ca", is: pki.ErrCustomCert, says: "box1", harm: func(_ site, o *pki.CustomCerts) { o.CAFile = o.CertFile }},
-		{name: "signed by another CA", code: "cert-chain", is: pki.ErrCustomCert, says: "other CA", harm: func(b site, o *pki.CustomCerts) {
+		{name: "CA is no CA", code: "cert-ca", is: pki.ErrCustomCert, text: "box1", mutate: func(_ site, o *pki.CustomCerts) { o.CAFile = o.CertFile }},
+		{name: "signed by another CA", code: "cert-chain", is: pki.ErrCustomCert, text: "other CA", mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, issue(b, nil, authority("other CA")), nil))
 		}},
-		{name: "signed by another CA of the same name", code: "cert-chain", is: pki.ErrCustomCert, harm: func(b site, o *pki.CustomCerts) {
+		{name: "signed by another CA of the same name", code: "cert-chain", is: pki.ErrCustomCert, mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, issue(b, nil, authority("corp CA")), nil))
 		}},
-		{name: "intermediate is missing", code: "cert-chain", is: pki.ErrCustomCert, says: "intermediate", harm: func(b site, o *pki.CustomCerts) {
+		{name: "intermediate is missing", code: "cert-chain", is: pki.ErrCustomCert, text: "intermediate", mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, issue(b, b.ca, authority("corp issuing CA")), nil))
 		}},
-		{name: "client's signed by another CA", code: "cert-chain", is: pki.ErrCustomCert, harm: func(b site, o *pki.CustomCerts) {
+		{name: "client's signed by another CA", code: "cert-chain", is: pki.ErrCustomCert, mutate: func(b site, o *pki.CustomCerts) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("x", issue(b, issue(b, nil, authority("other CA")), nil))
 		}},
-		{name: "one pair, not for clients", code: "cert-usage", is: pki.ErrCustomCert, says: "clientAuth", harm: func(b site, o *pki.CustomCerts) {
+		{name: "one pair, not for clients", code: "cert-usage", is: pki.ErrCustomCert, text: "clientAuth", mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, only(x509.ExtKeyUsageServerAuth)))
 		}},
-		{name: "one pair, not for servers", code: "cert-usage", is: pki.ErrCustomCert, says: "serverAuth", harm: func(b site, o *pki.CustomCerts) {
+		{name: "one pair, not for servers", code: "cert-usage", is: pki.ErrCustomCert, text: "serverAuth", mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, only(x509.ExtKeyUsageClientAuth)))
 		}},
-		{name: "client's pair not for clients", code: "cert-usage", is: pki.ErrCustomCert, harm: func(b site, o *pki.CustomCerts) {
+		{name: "client's pair not for clients", code: "cert-usage", is: pki.ErrCustomCert, mutate: func(b site, o *pki.CustomCerts) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("x", issue(b, b.ca, only(x509.ExtKeyUsageServerAuth)))
 		}},
-		{name: "the CA may not sign for servers", code: "cert-usage", is: pki.ErrCustomCert, harm: func(b site, o *pki.CustomCerts) {
+		{name: "the CA may not sign for servers", code: "cert-usage", is: pki.ErrCustomCert, mutate: func(b site, o *pki.CustomCerts) {
 			mid := issue(b, b.ca, func(c *x509.Certificate) {
 				authority("client CA")(c)
 				only(x509.ExtKeyUsageClientAuth)(c)
@@ -218,68 +218,68 @@ func TestCheckCustom(t *testing.T) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, mid, nil), mid)
 		}},
 		{
-			name: "no server name set",
-			code: "cert-name",
-			is:   pki.ErrCustomCert,
-			says: "peer.corp, box1.corp",
-			harm: func(_ site, o *pki.CustomCerts) { o.ServerName = "" },
+			name:   "no server name set",
+			code:   "cert-name",
+			is:     pki.ErrCustomCert,
+			text:   "peer.corp, box1.corp",
+			mutate: func(_ site, o *pki.CustomCerts) { o.ServerName = "" },
 		},
 		{
-			name: "another server name",
-			code: "cert-name",
-			is:   pki.ErrCustomCert,
-			says: "peer.corp, box1.corp",
-			harm: func(_ site, o *pki.CustomCerts) { o.ServerName = "peer.acme" },
+			name:   "another server name",
+			code:   "cert-name",
+			is:     pki.ErrCustomCert,
+			text:   "peer.corp, box1.corp",
+			mutate: func(_ site, o *pki.CustomCerts) { o.ServerName = "peer.acme" },
 		},
-		{name: "no name in the certificate", code: "cert-name", is: pki.ErrCustomCert, says: "no DNS name", harm: func(b site, o *pki.CustomCerts) {
+		{name: "no name in the certificate", code: "cert-name", is: pki.ErrCustomCert, text: "no DNS name", mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.DNSNames = nil }))
 		}},
 		{
-			name: "common name not allowed",
-			code: "cert-cn",
-			is:   pki.ErrCustomCert,
-			says: `"box1"`,
-			harm: func(_ site, o *pki.CustomCerts) { o.AllowedCNs = []string{"voter"} },
+			name:   "common name not allowed",
+			code:   "cert-cn",
+			is:     pki.ErrCustomCert,
+			text:   `"box1"`,
+			mutate: func(_ site, o *pki.CustomCerts) { o.AllowedCNs = []string{"voter"} },
 		},
-		{name: "client's common name not allowed", code: "cert-cn", is: pki.ErrCustomCert, says: `"c"`, harm: func(b site, o *pki.CustomCerts) {
+		{name: "client's common name not allowed", code: "cert-cn", is: pki.ErrCustomCert, text: `"c"`, mutate: func(b site, o *pki.CustomCerts) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("c", issue(b, b.ca, func(c *x509.Certificate) { c.Subject.CommonName = "c" }))
 			o.AllowedCNs = []string{"box1"}
 		}},
 
-		{name: "ended", prob: "cert-expired", says: "timedatectl", harm: func(b site, o *pki.CustomCerts) {
+		{name: "ended", prob: "cert-expired", text: "timedatectl", mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, ended))
 		}},
-		{name: "not yet valid", prob: "cert-not-yet-valid", says: "timedatectl", harm: func(b site, o *pki.CustomCerts) {
+		{name: "not yet valid", prob: "cert-not-yet-valid", text: "timedatectl", mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.NotBefore = now.Add(day) }))
 		}},
-		{name: "ends soon", prob: "cert-expires-soon", harm: func(b site, o *pki.CustomCerts) {
+		{name: "ends soon", prob: "cert-expires-soon", mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.NotBefore, c.NotAfter = now.Add(-700*day), now.Add(29*day) }))
 		}},
-		{name: "short life by design", harm: func(b site, o *pki.CustomCerts) {
+		{name: "short life by design", mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x",
 				issue(b, b.ca, func(c *x509.Certificate) { c.NotBefore, c.NotAfter = now.Add(-12*time.Hour), now.Add(12*time.Hour) }))
 		}},
-		{name: "client's ended", prob: "cert-expired", harm: func(b site, o *pki.CustomCerts) {
+		{name: "client's ended", prob: "cert-expired", mutate: func(b site, o *pki.CustomCerts) {
 			o.ClientCertFile, o.ClientKeyFile = b.pair("x", issue(b, b.ca, ended))
 		}},
-		{name: "the CA ended", prob: "cert-expired", says: "old CA", harm: func(b site, o *pki.CustomCerts) {
+		{name: "the CA ended", prob: "cert-expired", text: "old CA", mutate: func(b site, o *pki.CustomCerts) {
 			old := issue(b, nil, func(c *x509.Certificate) { authority("old CA")(c); c.NotAfter = now.Add(-day) })
 			o.CAFile = b.certs("oldca", old)
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, old, nil))
 		}},
-		{name: "ended before its CA began", code: "cert-chain", is: pki.ErrCustomCert, harm: func(b site, o *pki.CustomCerts) {
+		{name: "ended before its CA began", code: "cert-chain", is: pki.ErrCustomCert, mutate: func(b site, o *pki.CustomCerts) {
 			o.CertFile, o.KeyFile = b.pair("x", issue(b, b.ca, func(c *x509.Certificate) { c.NotBefore, c.NotAfter = now.Add(-200*day), now.Add(-150*day) }))
 		}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			b, o := newSite(t)
-			tt.harm(b, &o)
+			tt.mutate(b, &o)
 			f, problems, err := pki.CheckCustom(o, now)
 			if tt.code != "" {
 				p := wantProblem(t, err, tt.code, tt.is)
-				if !strings.Contains(p.String(), tt.says) {
-					t.Errorf("%q does not say %q", p, tt.says)
+				if !strings.Contains(p.String(), tt.text) {
+					t.Errorf("%q does not say %q", p, tt.text)
 				}
 				if f.CertFile != "" || problems != nil {
 					t.Error("files or problems beside an error")
@@ -293,8 +293,8 @@ func TestCheckCustom(t *testing.T) {
 				t.Errorf("problems %v", problems)
 			}
 			if tt.prob != "" {
-				if len(problems) != 1 || problems[0].Code != tt.prob || !strings.Contains(problems[0].String(), tt.says) {
-					t.Fatalf("problems %+v, want one %s that says %q", problems, tt.prob, tt.says)
+				if len(problems) != 1 || problems[0].Code != tt.prob || !strings.Contains(problems[0].String(), tt.text) {
+					t.Fatalf("problems %+v, want one %s that says %q", problems, tt.prob, tt.text)
 				}
 				wantComplete(t, problems[0])
 				if tt.prob == "cert-expired" && !f.NotAfter.Equal(now.Add(-day).Truncate(time.Second)) {

@@ -18,7 +18,7 @@ import (
 )
 
 func TestWriteFiles(t *testing.T) {
-	defer syscall.Umask(syscall.Umask(0)) // the modes must not lean on it
+	defer syscall.Umask(syscall.Umask(0)) // the modes must not depend on the umask
 	dir := filepath.Join(t.TempDir(), "data", "tls")
 	k := derive(t, counting, "acme")
 	f, err := k.WriteFiles(dir, 0, now)
@@ -99,7 +99,7 @@ func TestRenewalKeepsKeys(t *testing.T) {
 	for _, n := range []string{f.CertFile, f.KeyFile, f.ClientCertFile, f.ClientKeyFile} {
 		before[n] = read(t, n)
 	}
-	later, err := k.WriteFiles(dir, 30*time.Hour, now.Add(100*time.Hour)) // long over
+	later, err := k.WriteFiles(dir, 30*time.Hour, now.Add(100*time.Hour)) // long after expiry
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +111,7 @@ func TestRenewalKeepsKeys(t *testing.T) {
 			t.Errorf("%s: kept = %t", filepath.Base(n), kept)
 		}
 	}
-	// Another secret is another authority; no key serves two.
+	// A new secret means a new CA, so keys must not be reused.
 	if _, err := derive(t, pki.NewSecret().Text(), "acme").WriteFiles(dir, 0, now); err != nil {
 		t.Fatal(err)
 	}
@@ -176,7 +176,7 @@ func TestRenewalDuringHandshakes(t *testing.T) {
 func TestWriteFilesRepairs(t *testing.T) {
 	k := derive(t, counting, "acme")
 	other := write(t, derive(t, counting, "acme"), 0)
-	for name, harm := range map[string]func(f pki.Files) error{
+	for name, mutate := range map[string]func(f pki.Files) error{
 		"key is gone":            func(f pki.Files) error { return os.Remove(f.KeyFile) },
 		"key is empty":           func(f pki.Files) error { return os.Truncate(f.KeyFile, 0) },
 		"key is cut":             func(f pki.Files) error { return os.Truncate(f.KeyFile, 100) },
@@ -199,7 +199,7 @@ func TestWriteFilesRepairs(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := harm(f); err != nil {
+			if err := mutate(f); err != nil {
 				t.Fatal(err)
 			}
 			if f, err = k.WriteFiles(dir, 0, now); err != nil {
@@ -223,7 +223,7 @@ func TestWriteFilesRefuses(t *testing.T) {
 		name, code string
 		is         error
 		do         string
-		harm       func(dir string, f pki.Files) error
+		mutate     func(dir string, f pki.Files) error
 	}{
 		{"directory open to all", "file-mode", pki.ErrMode, "chmod 0700 ", func(dir string, _ pki.Files) error { return os.Chmod(dir, 0o755) }},
 		{"directory open to the group", "file-mode", pki.ErrMode, "chmod 0700 ", func(dir string, _ pki.Files) error { return os.Chmod(dir, 0o710) }},
@@ -258,7 +258,7 @@ func TestWriteFilesRefuses(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := tt.harm(dir, f); err != nil {
+			if err := tt.mutate(dir, f); err != nil {
 				t.Fatal(err)
 			}
 			_, err = k.WriteFiles(dir, 0, now)

@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-var update = flag.Bool("update", false, "write testdata anew; doing so breaks every installation's agreement")
+var update = flag.Bool("update", false, "regenerate testdata; any change breaks compatibility with existing clusters")
 
 // The answers, except ca, were computed from the definitions in DESIGN.md with
 // Python's hmac and the openssl command, not with this package; openssl also

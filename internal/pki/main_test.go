@@ -51,6 +51,6 @@ func wantProblem(t testing.TB, err error, code string, is error) *problem.Error 
 func wantComplete(t testing.TB, p problem.Problem) {
 	t.Helper()
 	if p.Code == "" || p.What == "" || p.Why == "" || p.Do == "" {
-		t.Errorf("problem %+v leaves something unsaid", p)
+		t.Errorf("problem %+v has an empty field", p)
 	}
 }

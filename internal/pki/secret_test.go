@@ -124,7 +124,7 @@ func TestTypos(t *testing.T) {
 			refused(counting[:i-1] + counting[i:i+1] + counting[i-1:i] + counting[i+1:])
 		}
 	}
-	t.Logf("%d slips refused", n)
+	t.Logf("%d typos rejected", n)
 }
 
 func TestNewSecret(t *testing.T) {
@@ -215,7 +215,7 @@ func TestNothingPrintsASecret(t *testing.T) {
 	}
 }
 
-// secretBytes takes the bits out of the text, by another way than the package.
+// secretBytes decodes the secret independently of the package's parser.
 func secretBytes(t *testing.T, s pki.Secret) []byte {
 	t.Helper()
 	var bits []byte

@@ -225,8 +225,8 @@ func pingpong(c net.Conn, first bool) error {
 	return nil
 }
 
-// TestEtcdListener goes through etcd's peer listener, which also holds the
-// names in the client's certificate against the address it comes from.
+// TestEtcdListener uses etcd's peer listener, which also checks the client certificate's SANs against the remote
+// address.
 func TestEtcdListener(t *testing.T) {
 	k := derive(t, counting, "acme")
 	one, two := write(t, k, 0), write(t, k, 0)

@@ -5,10 +5,10 @@ import "testing"
 func TestRows(t *testing.T) {
 	for code, row := range table {
 		if row.Family != "" && !Is(code, Chronic) {
-			t.Errorf("%s has a family, and is not Lasting", code)
+			t.Errorf("%s has a family, and is not Chronic", code)
 		}
 		if Is(code, FromRecipe) && (!Is(code, Advisory) || row.Unfit != "") {
-			t.Errorf("with %s a program could make its node look unwell", code)
+			t.Errorf("with %s a program could make its node look unhealthy", code)
 		}
 		seen := map[string]bool{}
 		for worse := row.Worse; worse != ""; worse = table[worse].Worse {

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// The first process of a container inherits what its children leave, and frees it.
+// PID 1 of a container inherits orphaned processes and must reap them.
 func TestReapOrphans(t *testing.T) {
 	t.Parallel()
 	c := exec.Command("unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc", os.Args[0])

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// The command of an inner run gets TERM from its own wrapper alone: with a second one, many programs give
-// up at once. KILL is for all.
+// The command of a nested run gets SIGTERM only from its own wrapper, since many programs abort on a second one.
+// SIGKILL goes to all processes.
 func TestSignalsOfTheOuterRun(t *testing.T) {
 	outer, env := NewRun(os.Environ())
 	inner, both := NewRun(env)
@@ -34,7 +34,7 @@ func TestSignalsOfTheOuterRun(t *testing.T) {
 		t.Errorf("the inner wrapper ended by %v", s.Signal())
 	}
 	if inner.Exited() || outer.Exited() {
-		t.Error("a run is over while its command lives")
+		t.Error("Exited = true while the command is running")
 	}
 	outer.Signal(syscall.SIGKILL)
 	command.Wait()
@@ -56,13 +56,13 @@ func TestStrayThatChangesItsProgram(t *testing.T) {
 	defer cmd.Process.Kill()
 	for range 100 {
 		if run.Exited() {
-			t.Fatal("a run is over while its process lives")
+			t.Fatal("Exited = true while the process is running")
 		}
 		time.Sleep(50 * time.Microsecond) // on one processor, the shell continues only now
 	}
 }
 
-// A process that can open no file sees no other process. It must not give its lock back for that.
+// Without free descriptors, other processes cannot be listed. That must not count as an exit, which releases the lock.
 func TestStrayWithoutDescriptors(t *testing.T) {
 	run, env := NewRun(os.Environ())
 	cmd := exec.Command("sleep", "600")
@@ -81,6 +81,6 @@ func TestStrayWithoutDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 	if run.Exited() {
-		t.Error("a run is over while its process lives")
+		t.Error("Exited = true while the process is running")
 	}
 }

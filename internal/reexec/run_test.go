@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// The number of a group that has ended may be another's soon, while something that left the group lives.
+// The ID of an exited process group may be reused while a process that left the group is still running.
 func TestExitedGroup(t *testing.T) {
 	cmd := exec.Command("true")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

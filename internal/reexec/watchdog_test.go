@@ -93,8 +93,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A run ends although its wrapper cannot end it: the command, its children, and on Linux also what has
-// a group or a session of its own. That is so too if the wrapper dies before it has told the group.
+// The watchdog kills a run whose wrapper cannot: the command, its children and, on Linux, descendants in other groups
+// or sessions. This holds even if the wrapper dies before it has reported the group.
 func TestWatchdog(t *testing.T) {
 	const (
 		inGroup = `trap "" TERM; sh -c 'trap "" TERM; echo $$ >>$PIDS; while :; do sleep 0.1; done' & `
@@ -117,24 +117,22 @@ func TestWatchdog(t *testing.T) {
 				}
 				defer func() { c.Process.Kill(); c.Wait() }()
 				var all []string
-				for end := time.Now().Add(time.Minute); len(all) < 3; time.Sleep(10 * time.Millisecond) {
+				started := func() bool {
 					text, _ := os.ReadFile(pids)
 					all = strings.Fields(string(text))
-					if time.Now().After(end) {
-						t.Fatalf("only %q began", all)
-					}
+					return len(all) >= 3
+				}
+				if !testenv.Poll(time.Minute, started) {
+					t.Fatalf("only %q started", all)
 				}
 				for _, p := range all {
 					pid, err := strconv.Atoi(p)
 					if err != nil {
 						t.Fatal(err)
 					}
-					for end := time.Now().Add(time.Minute); isAlive(pid); time.Sleep(10 * time.Millisecond) {
-						if time.Now().After(end) {
-							syscall.Kill(pid, syscall.SIGKILL)
-							t.Errorf("process %d goes on", pid)
-							break
-						}
+					if !testenv.Poll(time.Minute, func() bool { return !isAlive(pid) }) {
+						syscall.Kill(pid, syscall.SIGKILL)
+						t.Errorf("process %d is still running", pid)
 					}
 				}
 			})
@@ -160,7 +158,7 @@ func TestWatchdogIsReplaced(t *testing.T) {
 	for end := time.Now().Add(time.Minute); w.cmd == nil || w.cmd.Process.Pid == first; time.Sleep(10 * time.Millisecond) {
 		w.SetDeadlines(cmd.Process.Pid, time.Time{}, time.Now().Add(time.Hour))
 		if time.Now().After(end) {
-			t.Fatal("there is no other watchdog")
+			t.Fatal("the watchdog was not replaced")
 		}
 	}
 	if w.Stop() {
@@ -192,7 +190,7 @@ func TestWatchdogThatWasStopped(t *testing.T) {
 			t.Error("it has sent signals")
 		}
 	case <-time.After(time.Minute):
-		t.Error("it is still waited for")
+		t.Error("Stop did not return")
 		p.Kill()
 		<-ended
 	}
@@ -207,7 +205,7 @@ func TestNestedMarks(t *testing.T) {
 	}
 }
 
-// sendInstructions is a process that gives orders and reads them back, until its input ends or an order is missing.
+// sendInstructions writes instructions and reads them back, until stdin is closed or one is missing.
 func sendInstructions() int {
 	in, out, err := os.Pipe()
 	if err != nil {
@@ -235,7 +233,7 @@ func descriptor(f *os.File) (n int) {
 	return n
 }
 
-// No order is lost, wherever the process that gives it is paused.
+// No instruction is lost, wherever the sender is paused.
 func TestPausedProcessLosesNoInstruction(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -255,11 +253,11 @@ func TestPausedProcessLosesNoInstruction(t *testing.T) {
 	}
 	in.Close()
 	if err := c.Wait(); err != nil {
-		t.Errorf("an order was not sent: %v", err)
+		t.Errorf("an instruction was not sent: %v", err)
 	}
 }
 
-// A watchdog that reads nothing does not block the caller, who hears that the run is unwatched.
+// A watchdog that stops reading does not block the caller, which gets an error instead.
 func TestUnresponsiveWatchdog(t *testing.T) {
 	run, _ := NewRun(nil)
 	w, err := Watch(run)
@@ -274,5 +272,5 @@ func TestUnresponsiveWatchdog(t *testing.T) {
 			return
 		}
 	}
-	t.Error("no order has failed")
+	t.Error("SetDeadlines never failed")
 }

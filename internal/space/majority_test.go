@@ -6,20 +6,20 @@ import (
 	"testing"
 )
 
-// For all states of up to seven voters: a write passes beside a short voter only if some quorum has no short
-// and no absent voter. Nothing else is refused.
+// For all states of up to seven voters: writes are rejected exactly if a voter is low on space and no quorum consists
+// only of reachable voters with space.
 func TestQuorumLacksSpace(t *testing.T) {
 	var search func(voters []Voter)
 	search = func(voters []Voter) {
-		outlasts := false
+		hasHealthyQuorum := false
 		for quorum := range uint(1) << len(voters) {
-			whole := 2*bits.OnesCount(quorum) > len(voters)
+			healthy := 2*bits.OnesCount(quorum) > len(voters)
 			for i, v := range voters {
-				whole = whole && (quorum>>i&1 == 0 || v == HasSpace)
+				healthy = healthy && (quorum>>i&1 == 0 || v == HasSpace)
 			}
-			outlasts = outlasts || whole
+			hasHealthyQuorum = hasHealthyQuorum || healthy
 		}
-		if got, want := QuorumLacksSpace(voters), slices.Contains(voters, LowSpace) && !outlasts; got != want {
+		if got, want := QuorumLacksSpace(voters), slices.Contains(voters, LowSpace) && !hasHealthyQuorum; got != want {
 			t.Errorf("%v: refused is %t", voters, got)
 		}
 		for v := HasSpace; v <= Unreachable && len(voters) < 7; v++ {

@@ -42,8 +42,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// What package time reads means the same here, and nothing that is read changes with blanks, capital letters or when it
-// is written again.
+// ParseDuration agrees with time.ParseDuration, ignores case and surrounding space, and round-trips.
 func TestParseAny(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	parts := []string{"1", "30", ".5", "1.5", "99999999", "-", "+", ".", ",", " ", "s", "m", "h", "d", "w", "ms", "µs", "x", "min", "\u00a0", "\xff"}

@@ -114,7 +114,7 @@ func FuzzValues(f *testing.F) {
 		line, err := values.MarshalLine([]element{{Value: text}, {Value: []byte("7")}})
 		var got []element
 		if err := errors.Join(err, json.Unmarshal(line, &got)); err != nil || len(got) != 2 || got[0].TooDeep != (depth > values.MaxDepth) {
-			t.Fatalf("the list is spoiled: %v", err)
+			t.Fatalf("the list is invalid: %v", err)
 		}
 		value := string(got[0].Value)
 		if got[0].TooDeep {

@@ -10,7 +10,7 @@ func TestFind(t *testing.T) {
 		"box?": "?", "box??/errors": "??", "box[1-3]": "[1-3]", "{web,db}/errors": "{web,db}",
 	} {
 		if got := FindWildcard(text); got != want {
-			t.Errorf("Find(%q) = %q, want %q", text, got, want)
+			t.Errorf("FindWildcard(%q) = %q, want %q", text, got, want)
 		}
 	}
 }

@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// childArg makes the test binary a process that says what its clocks show, once for
-// each line that it reads.
+// childArg makes the test binary print its wall and monotonic clocks for each input line.
 const childArg = "clock-child"
 
 func TestMain(m *testing.M) {
@@ -26,8 +25,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestSet: only the wall clock changes, as often as it is set, and a swinging one is
-// right half of the time.
+// TestSet checks that Set changes only the wall clock, works repeatedly, and can alternate with the correct time.
 func TestSet(t *testing.T) {
 	if err := Supported(); err != nil {
 		t.Skip(err)
@@ -67,7 +65,7 @@ func TestSet(t *testing.T) {
 		last = ran
 		return wrong >= by && wrong < by+time.Minute
 	}
-	if !check(0) { // which it says once its runtime has begun
+	if !check(0) { // also waits for the child's runtime to start
 		t.Fatal("its clock is wrong already")
 	}
 	clock, err := Open(cmd.Process.Pid)
