@@ -190,7 +190,7 @@ func (d *Driver) announce() {
 	d.wake()
 }
 
-// shouldProxy reports whether this node should use other members while its own is damaged. A cloned disk must not,
+// shouldProxy reports whether this node should use other members while its own is corrupt. A cloned disk must not,
 // because the programs on both machines would act as the same node.
 func (d *Driver) shouldProxy() bool {
 	if d.plan.Kind == Join {

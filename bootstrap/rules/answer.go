@@ -96,7 +96,7 @@ type Answer struct {
 	Yields Hash   `json:"yields,omitzero"`
 	End    uint64 `json:"end,omitempty"` // index of its last log entry; set even while no member runs
 
-	// For damaged and old data; older builds leave these out.
+	// For corrupt and old data; older builds leave these out.
 	History *History `json:"history,omitempty"`
 	Check   *Check   `json:"check,omitempty"`
 	Damage  string   `json:"damage,omitempty"` // the kind of damage that keeps its member stopped; see [Plan]

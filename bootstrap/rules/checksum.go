@@ -102,7 +102,7 @@ type tally struct {
 	voters       int
 	checksums    int // reports with a checksum
 	pending      int // running members that have not reported yet
-	stopped      int // members that have stopped because they are damaged
+	stopped      int // members that have stopped because they are corrupt
 	learnersDown int
 }
 
@@ -184,7 +184,7 @@ func Compare(s State, v View, list []ListEntry) (c Comparison) {
 	return c
 }
 
-// A dataMatch says whether two members have the same data, judged by one method: byChecksum or byRevision.
+// A dataMatch says whether two members have the same data, according to one method: byChecksum or byRevision.
 type dataMatch int
 
 const (

@@ -186,10 +186,10 @@ func (s State) advanceCounters() State {
 	return s
 }
 
-// removeForHealing returns the step that removes a damaged member whose node asks to heal. It returns the zero Step if
+// removeForHealing returns the step that removes a corrupt member whose node asks to heal. It returns the zero Step if
 // no such member may be removed now.
 //
-// Only one member heals at a time. So a damaged voter waits until any voter that was removed earlier is replaced. It
+// Only one member heals at a time. So a corrupt voter waits until any voter that was removed earlier is replaced. It
 // also waits while another node receives a copy of the data. The leader infers both cases from the member list and the
 // nodes' answers, so a new leader sees them too. An etcd key could not track a healing in progress, because etcd
 // refuses writes while its corruption alarm is raised.
@@ -211,7 +211,7 @@ func (g *governor) removeForHealing() Step {
 		return Step{}
 	}
 	e := requests[0]
-	// A damaged learner is removed first. etcd allows only one learner, and a healing voter must rejoin as a learner.
+	// A corrupt learner is removed first. etcd allows only one learner, and a healing voter must rejoin as a learner.
 	if at := slices.IndexFunc(requests, func(x ListEntry) bool { return x.Learner }); at >= 0 {
 		e = requests[at]
 	}

@@ -163,7 +163,7 @@ func (d *decision) canResume(y *Yield) bool {
 		return true
 	case source == nil:
 		return false
-	case d.plan.Damage != "": // a damaged member never starts; ending the stop lets its node replace the data
+	case d.plan.Damage != "": // a corrupt member never starts; ending the stop lets its node replace the data
 		return d.healthyQuorum() != nil
 	case d.hasRecoveredCommits(source, need):
 		return true

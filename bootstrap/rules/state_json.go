@@ -135,7 +135,7 @@ func ParseState(b []byte) (State, error) {
 }
 
 // validate returns why the state is invalid, or nil. No node writes a state whose fields contradict each other, so a
-// file with such a state is damaged. The file is refused, because it may have lost a promise that the node made to
+// file with such a state is corrupt. The file is refused, because it may have lost a promise that the node made to
 // other nodes.
 func (s State) validate() error {
 	if !idPattern.MatchString(s.ID) {

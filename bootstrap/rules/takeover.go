@@ -210,7 +210,7 @@ func (t *takeOverCheck) checkQuorumLost() *Reason {
 		isSelf := e.Node == t.state.ID
 		runs := a != nil && a.Runs == e.ID
 		if e.Learner {
-			// If this node is damaged, a learner may have better data. So a learner that does not run is listed as
+			// If this node is corrupt, a learner may have better data. So a learner that does not run is listed as
 			// lost, and the operator must confirm that its data is given up.
 			if t.damaged != "" && !isSelf && !runs {
 				t.markLost(e.Node)
@@ -236,7 +236,7 @@ func (t *takeOverCheck) checkQuorumLost() *Reason {
 }
 
 // checkNoBetterReplica checks whether the operator should take over on another member instead. The candidate is the
-// other member with the longest usable log. The check applies only if this node is damaged and the candidate is
+// other member with the longest usable log. The check applies only if this node is corrupt and the candidate is
 // running. It refuses the take-over in two cases:
 //   - This node's data differs from a majority's.
 //   - No node is lost, and the candidate's log is at least as long as this node's.

@@ -122,7 +122,7 @@ func pickWinner(a, b side) (aWins, related bool) {
 func oldClusterWins(old, successor side) (wins, related bool) {
 	if at := successor.findTakeOver(old.home); at >= 0 {
 		t := successor.takeOvers[at]
-		// A damaged member does not run, however long its log is. If it won, neither cluster would work.
+		// A corrupt member does not run, however long its log is. If it won, neither cluster would work.
 		written := old.intactEnd - min(old.intactEnd, t.Index)
 		return !t.Overruled && outweighs(written, successor.entriesSince(at)), true
 	}

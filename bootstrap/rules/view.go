@@ -54,7 +54,7 @@ type View struct {
 	// whether other nodes exist. The field is used only if the join list names no machine.
 	Blind bool
 
-	// These fields are for finding damaged and old data. If Checked is false, the node does not heal, and does not
+	// These fields are for finding corrupt and old data. If Checked is false, the node does not heal, and does not
 	// compare its data with that of other members.
 	Checked bool // the member can report its log and compare its data
 	// Log describes the member's raft log, or is nil if there is no log. To compare two logs, a node needs their

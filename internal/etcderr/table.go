@@ -49,7 +49,7 @@ var table = map[string]class{
 	rpctypes.ErrorDesc(rpctypes.ErrCompacted): noEffect,
 	rpctypes.ErrorDesc(rpctypes.ErrFutureRev): noEffect,
 	// While etcd's corruption alarm is raised, applierV3Corrupt returns this error and executes nothing. The error is
-	// not final, because a Quorate node clears the alarm once the damaged member is replaced.
+	// not final, because a Quorate node clears the alarm once the corrupt member is replaced.
 	rpctypes.ErrorDesc(rpctypes.ErrCorrupt): noEffect,
 	// etcd's lessor (its lease manager) checks the TTL before it creates the lease.
 	rpctypes.ErrorDesc(rpctypes.ErrLeaseTTLTooLarge): refused,

@@ -84,7 +84,7 @@ func ReadRecord(value []byte) (r Record, ok bool) {
 	return r, true
 }
 
-// IsNewerFormat reports whether a later release has written the value. Any other value that cannot be read is damaged.
+// IsNewerFormat reports whether a later release has written the value. Any other value that cannot be read is corrupt.
 func IsNewerFormat(value []byte) bool {
 	var head struct {
 		V int `json:"v"`

@@ -19,7 +19,7 @@ const (
 	maxErrorLen     = 200              // bytes, in an agent's report
 	maxListedAgents = 10               // in one error
 	recheckInterval = 5 * time.Second  // how long Applied relies on the cached instances
-	maxRetryDelay   = 30 * time.Second // after the function of Apply has failed
+	maxRetryDelay   = 30 * time.Second // after the Apply callback has failed
 )
 
 // A versionID identifies one write. The number alone does not, since it restarts at 1 if the store is lost.
@@ -83,7 +83,7 @@ func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func
 	}
 }
 
-// call runs the function of Apply.
+// call runs the Apply callback.
 func (s *Setting[T]) call(ctx context.Context, f func(context.Context, Version[T]) error, v Version[T]) error {
 	defer s.c.Supervise(ctx, "setting", s.name)()
 	return f(ctx, v)
