@@ -71,7 +71,7 @@ func TestMountedShowsNoMore(t *testing.T) {
 	}
 }
 
-// Each place that knows kinds is asked for every kind.
+// Every kind appears in the HTTP API, OpenAPI, the status page, the CLI and the manual.
 func TestEveryPlace(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
@@ -133,8 +133,7 @@ func TestEveryPlace(t *testing.T) {
 		}
 	}
 
-	// A key that is called after its lease is a claim. A restore must wait for each one, or the next
-	// holder could begin beside the last.
+	// A key named after its lease is a claim. A restore must wait for each one, or two holders could overlap.
 	keys, err := n.Etcd().Get(ctx, kinds.Root, clientv3.WithPrefix())
 	if err != nil {
 		t.Fatal(err)
@@ -142,7 +141,7 @@ func TestEveryPlace(t *testing.T) {
 	for _, kv := range keys.Kvs {
 		key := string(kv.Key)
 		claim := kv.Lease != 0 && strings.Contains(key, fmt.Sprintf("/%x.", kv.Lease))
-		harmless := strings.HasPrefix(key, kinds.Root+"svc/") || strings.HasPrefix(key, kinds.Root+"sys/") // they keep nobody out
+		harmless := strings.HasPrefix(key, kinds.Root+"svc/") || strings.HasPrefix(key, kinds.Root+"sys/") // these exclude nobody
 		if claim && kinds.IsClaim(kv.Key) == harmless {
 			t.Errorf("a restore waits for %s: %t; see Claims in kinds/table.go", key, harmless)
 		}

@@ -1,10 +1,10 @@
 package page
 
-// MaxRows is the longest table.
+// MaxRows is the maximum number of rows in a table.
 const MaxRows = maxRows
 
-// Hash is how a policy names a script or a style.
+// Hash returns the CSP hash of a script or a style.
 func Hash(text string) string { return hash(text) }
 
-// Rows makes a section of each of all.
+// Rows adds a row to s for each element of all.
 func Rows[T any](s Section, all []T, row func(T) []Cell) Section { return addRows(s, all, row) }

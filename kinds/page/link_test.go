@@ -14,7 +14,7 @@ func TestLinked(t *testing.T) {
 	t.Parallel()
 	h := page.Linked("/", web.Guard([]string{"acme.example"}, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})))
 	for _, c := range []struct {
-		says, method, path, host, mode, dest string
+		name, method, path, host, mode, dest string
 		want                                 int
 	}{
 		{"a link", "GET", "/", "acme.example", "navigate", "document", 200},
@@ -32,7 +32,7 @@ func TestLinked(t *testing.T) {
 		r.Header.Set("Sec-Fetch-Dest", c.dest)
 		h.ServeHTTP(w, r)
 		if w.Code != c.want {
-			t.Errorf("%s: %d, want %d", c.says, w.Code, c.want)
+			t.Errorf("%s: %d, want %d", c.name, w.Code, c.want)
 		}
 	}
 }

@@ -30,8 +30,8 @@ func get(n page.Node, etcd *clientv3.Client) (http.Header, string) {
 	return w.Header(), w.Body.String()
 }
 
-// The browser is told to run and apply what the page brings, and nothing else: not even a
-// name that got through as markup could load or do anything.
+// The content security policy allows only the page's own script and style, so even injected markup could not load or
+// run anything.
 func TestPolicy(t *testing.T) {
 	t.Parallel()
 	h, body := get(page.Node{}, nil)
@@ -54,7 +54,7 @@ func TestPolicy(t *testing.T) {
 	}
 }
 
-// All that people write is text on the page.
+// All user-supplied text is escaped.
 func TestTextStaysText(t *testing.T) {
 	t.Parallel()
 	const odd = `</script><b title="x">'&`
@@ -74,7 +74,7 @@ func TestTextStaysText(t *testing.T) {
 	}
 }
 
-// A name that turns the direction of writing would look like another one: this one like "live".
+// A name with a bidi override could impersonate another: this one would render as "live".
 func TestBidiControlsAreEscaped(t *testing.T) {
 	t.Parallel()
 	s := page.Section{ID: "locks", Title: "Locks", Heads: []string{"Name"}, Rows: [][]page.Cell{{page.Text("\u202eevil", "תור")}}}
@@ -107,9 +107,9 @@ func TestLists(t *testing.T) {
 		if err := errors.Join(err1, err2, err3, err4, err5, err6, err7, err8, err9); err != nil {
 			t.Fatal(err)
 		}
-		over := make(chan error)
+		done := make(chan error)
 		go func() {
-			over <- schedule.Run(ctx, c, "report", schedule.Every(time.Minute), func(context.Context, *schedule.Job) error { return errors.New("no paper") })
+			done <- schedule.Run(ctx, c, "report", schedule.Every(time.Minute), func(context.Context, *schedule.Job) error { return errors.New("no paper") })
 		}()
 		v.Elapse(90 * time.Second)
 
@@ -153,7 +153,7 @@ func TestLists(t *testing.T) {
 		}
 		cancel()
 		v.Heal()
-		<-over
+		<-done
 	})
 }
 
@@ -176,7 +176,7 @@ func TestKindWithoutLayout(t *testing.T) {
 	})
 }
 
-// A page that is open all night stays small, and says what it leaves out.
+// Long tables are truncated, and show how many rows are omitted.
 func TestManyRows(t *testing.T) {
 	t.Parallel()
 	s := page.Rows(page.Section{Title: "Locks", Heads: []string{"Name"}}, make([]int, 1234), func(int) []page.Cell { return []page.Cell{page.Text("x")} })

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// The page has no secret value, not even in the refusal of a program that knows no marks. It names who refuses.
+// The page shows no secret value, even in a refusal by a program that predates secret marks. It names that program.
 func TestSecretSetting(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		if _, err := setting.New(v, "password", "").Set(t.Context(), "hunter2", setting.SetOptions{Secret: true}); err != nil {

@@ -141,7 +141,7 @@ func checkContainsJSON(t *testing.T, want []byte, got any) {
 	}
 	lost, err := sample.Missing(want, text)
 	if err != nil || len(lost) > 0 {
-		t.Errorf("of what was stored this is lost or another: %s, %v", strings.Join(lost, "; "), err)
+		t.Errorf("stored data is missing or changed: %s, %v", strings.Join(lost, "; "), err)
 	}
 }
 

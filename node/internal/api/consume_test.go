@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// What the verdicts of a caller do to its items, and that each may be repeated.
+// Each verdict has its effect on the item, and is idempotent.
 func TestVerdicts(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -35,7 +35,7 @@ func TestVerdicts(t *testing.T) {
 				t.Errorf("POST %s: %d %s", path, code, text)
 			}
 		}
-		c := h.acquire("/v1/queues/jobs/consumers") // one at a time comes in order
+		c := h.acquire("/v1/queues/jobs/consumers") // one item at a time, in order
 		for i, verdict := range []string{"done", "failed?why=no%20paper", "later?delay=1%20hour", "rejected?why=no%20such%20address"} {
 			e := c.await("item")
 			name, _, _ := strings.Cut(verdict, "?")
@@ -115,11 +115,11 @@ func TestItemsAfterLoss(t *testing.T) {
 				t.Errorf("lost: %+v", e)
 			}
 		}
-		t.Error("the answer ended with the lost item")
+		t.Error("the response ended with the lost item")
 	})
 }
 
-// An item that kills the programs which get it ends as a dead letter.
+// An item that crashes its consumers is dead-lettered.
 func TestPoisonItem(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -133,7 +133,7 @@ func TestPoisonItem(t *testing.T) {
 		for n := 1; n <= 10; n++ {
 			c := h.acquire("/v1/queues/jobs/consumers")
 			if e := c.await("item"); e.Attempt != n {
-				t.Errorf("attempt %d is told as %d", n, e.Attempt)
+				t.Errorf("attempt %d is reported as %d", n, e.Attempt)
 			}
 			c.close()
 		}
@@ -155,12 +155,12 @@ func TestItemsThroughFaults(t *testing.T) {
 		defer cancel()
 		var mu sync.Mutex
 		got, done := map[string]int{}, map[string]bool{}
-		var busy sync.WaitGroup
+		var wg sync.WaitGroup
 		for i := range 3 {
 			name := fmt.Sprint("box", i)
 			h := serve(t, func() *recipes.Client { return v.Process(name).Recipes() }, 10)
 			defer h.stop()
-			busy.Go(func() {
+			wg.Go(func() {
 				for n := i; ctx.Err() == nil; n++ {
 					c := h.acquire("/v1/queues/jobs/consumers?max=3")
 					for e := range c.lines {
@@ -196,7 +196,7 @@ func TestItemsThroughFaults(t *testing.T) {
 					wait.Sleep(ctx, time.Second)
 				}
 			})
-			busy.Go(func() {
+			wg.Go(func() {
 				for n := i; wait.Sleep(ctx, time.Duration(5+n%4*7)*time.Second); n++ {
 					v.Process(name).Crash()
 				}
@@ -220,7 +220,7 @@ func TestItemsThroughFaults(t *testing.T) {
 		}
 		cancel()
 		v.Heal()
-		busy.Wait()
+		wg.Wait()
 		if len(got) != items {
 			t.Errorf("%d of %d items came", len(got), items)
 		}

@@ -47,7 +47,7 @@ func TestHolds(t *testing.T) {
 		full.await("held")
 		more := h.acquire("/v1/locks/y")
 		if e := <-more.lines; more.status != http.StatusServiceUnavailable || e.Code != "holds" {
-			t.Errorf("one more than there is room for: %d %+v", more.status, e)
+			t.Errorf("over capacity: %d %+v", more.status, e)
 		}
 		full.conn.Close()
 
@@ -91,7 +91,7 @@ func TestReleaseIsConfirmed(t *testing.T) {
 			held := h.acquire(path).await("held")
 			v.LoseLeader(time.Minute)
 			if code, text := h.request("DELETE", "/v1/holds/"+held.Hold); code == 204 {
-				t.Errorf("%s was given back without a majority: %d %s", path, code, text)
+				t.Errorf("%s was released without a majority: %d %s", path, code, text)
 			}
 			v.Elapse(2 * time.Minute)
 		}
@@ -128,7 +128,7 @@ func TestHoldsOfOtherKinds(t *testing.T) {
 	})
 }
 
-// Each refusal says what to do, and parameters are as they are meant or refused.
+// Invalid parameters are rejected, and each error says what to do.
 func TestHoldsRefuse(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -183,8 +183,7 @@ func TestHoldsRefuse(t *testing.T) {
 	})
 }
 
-// A caller whose connection ends holds nothing any more: not when it is killed, nor when it sent
-// more than it should, or reads nothing.
+// A closed connection releases its hold, also if the caller sent extra bytes or never read.
 func TestDeadCallersHoldNothing(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -202,10 +201,10 @@ func TestDeadCallersHoldNothing(t *testing.T) {
 			v.Elapse(3 * time.Second)
 			next := h.acquire("/v1/locks/x")
 			next.await("waiting")
-			began := time.Now()
+			start := time.Now()
 			conn.Close()
 			next.await("held")
-			if took := time.Since(began); took > 2100*time.Millisecond || (more == "" && took > 10*time.Millisecond) {
+			if took := time.Since(start); took > 2100*time.Millisecond || (more == "" && took > 10*time.Millisecond) {
 				t.Errorf("%s: the next has it after %v", what, took)
 			}
 			next.conn.Close()
@@ -214,8 +213,8 @@ func TestDeadCallersHoldNothing(t *testing.T) {
 	})
 }
 
-// A caller that reads nothing, since it is paused or hangs, holds what it was told until that time,
-// also while the node closes. A break takes it at once.
+// A paused or hung caller keeps its hold until the deadline that it was sent, even while the node closes. A break
+// revokes the hold immediately.
 func TestSlowReader(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 10, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -232,10 +231,10 @@ func TestSlowReader(t *testing.T) {
 			if err := v.Recipes().Mutex("x").Break(t.Context(), c.last.Fence); err != nil {
 				t.Error(err)
 			}
-			began := time.Now()
+			start := time.Now()
 			next.await("held")
-			if time.Since(began) > time.Second {
-				t.Errorf("after a break the next has it after %v", time.Since(began))
+			if time.Since(start) > time.Second {
+				t.Errorf("after a break the next has it after %v", time.Since(start))
 			}
 			return
 		}
@@ -252,8 +251,8 @@ func TestSlowReader(t *testing.T) {
 	})
 }
 
-// Whatever happens to the lease, the leader and the node: no two callers hold the lock by the lines
-// that they have read and the clock, also if they read late.
+// Despite lease, leader and node faults, no two callers believe that they hold the lock at once, even if they read
+// late.
 func TestOneHolder(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, testenv.Cases(40), func(t *testing.T, v *nodetest.VirtualNode) {
@@ -262,32 +261,32 @@ func TestOneHolder(t *testing.T) {
 		w := &lockCallers{}
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer cancel()
-		var busy sync.WaitGroup
+		var wg sync.WaitGroup
 		for i := range 3 {
 			name := fmt.Sprint("box", i)
 			h := serve(t, func() *recipes.Client { return v.Process(name).Recipes() }, 10)
 			defer h.stop()
-			chance := rand.New(rand.NewPCG(uint64(v.Seed()), uint64(i)))
-			upTo := func(d time.Duration) time.Duration { return time.Duration(chance.Int64N(int64(d))) }
-			stays := make([]time.Duration, 100)
+			rng := rand.New(rand.NewPCG(uint64(v.Seed()), uint64(i)))
+			upTo := func(d time.Duration) time.Duration { return time.Duration(rng.Int64N(int64(d))) }
+			holdTimes := make([]time.Duration, 100)
 			pauses := make([]time.Duration, 100)
-			lives := make([]time.Duration, 100)
-			for i := range stays {
-				stays[i], lives[i] = upTo(20*time.Second), upTo(time.Minute)
-				if chance.IntN(4) == 0 {
+			uptimes := make([]time.Duration, 100)
+			for i := range holdTimes {
+				holdTimes[i], uptimes[i] = upTo(20*time.Second), upTo(time.Minute)
+				if rng.IntN(4) == 0 {
 					pauses[i] = upTo(30 * time.Second)
 				}
 			}
-			busy.Go(func() { // callers come and go
+			wg.Go(func() { // callers come and go
 				for n := 0; ctx.Err() == nil; n++ {
 					c := h.acquireSlowly(path, pauses[n%len(pauses)])
 					w.add(c)
-					wait.Sleep(ctx, stays[n%len(stays)])
+					wait.Sleep(ctx, holdTimes[n%len(holdTimes)])
 					c.close()
 				}
 			})
-			busy.Go(func() { // the node is closed or killed, and started again
-				for n := 0; wait.Sleep(ctx, lives[n%len(lives)]); n++ {
+			wg.Go(func() { // the node is closed or killed, and started again
+				for n := 0; wait.Sleep(ctx, uptimes[n%len(uptimes)]); n++ {
 					p := v.Process(name)
 					if n%2 == 0 {
 						closing, done := context.WithTimeout(ctx, 10*time.Second)
@@ -305,7 +304,7 @@ func TestOneHolder(t *testing.T) {
 			}
 		}
 		v.Heal()
-		busy.Wait()
+		wg.Wait()
 		if w.held == 0 {
 			t.Error("nobody ever held it")
 		}
@@ -329,7 +328,7 @@ func (w *lockCallers) holders() (who []responseLine) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range w.all {
-		if last, counts := c.hold(); counts {
+		if last, valid := c.hold(); valid {
 			who = append(who, last)
 		}
 	}

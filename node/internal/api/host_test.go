@@ -17,11 +17,11 @@ import (
 
 // A host is a node's HTTP server in virtual time. Its connections are unbuffered.
 type host struct {
-	t      *testing.T
-	began  time.Time
-	conns  chan net.Conn
-	server *http.Server
-	served sync.WaitGroup
+	t        *testing.T
+	bootTime time.Time
+	conns    chan net.Conn
+	server   *http.Server
+	served   sync.WaitGroup
 }
 
 func (h *host) Accept() (net.Conn, error) {
@@ -34,12 +34,12 @@ func (h *host) Accept() (net.Conn, error) {
 func (h *host) Close() error   { close(h.conns); return nil }
 func (h *host) Addr() net.Addr { return &net.UnixAddr{} }
 
-// uptime is the virtual machine's.
-func (h *host) uptime() (time.Duration, bool) { return time.Since(h.began), true }
+// uptime returns the host's uptime in virtual time.
+func (h *host) uptime() (time.Duration, bool) { return time.Since(h.bootTime), true }
 
 // serve starts a host that serves holds with the given client.
 func serve(t *testing.T, client func() *recipes.Client, capacity int, options ...func(*api.Holds)) *host {
-	h := &host{t: t, began: time.Now().Add(-time.Hour), conns: make(chan net.Conn)}
+	h := &host{t: t, bootTime: time.Now().Add(-time.Hour), conns: make(chan net.Conn)}
 	mux := http.NewServeMux()
 	a := api.API{Name: "box1", Client: client, Streams: api.NewCapacity(10)}
 	a.Route(mux)
@@ -103,16 +103,16 @@ type caller struct {
 	status int
 	lines  chan responseLine // closed at the end of the response
 
-	mu   sync.Mutex
-	last responseLine // the last line that says held
-	over bool         // it has read that it lost the hold, or has closed the connection
+	mu       sync.Mutex
+	last     responseLine // the last "held" line
+	released bool         // it has read that it lost the hold, or has closed the connection
 }
 
 // acquire sends a POST, and reads the response.
 func (h *host) acquire(path string) *caller { return h.acquireSlowly(path, 0) }
 
 // acquireSlowly is like acquire, but pauses after each line.
-func (h *host) acquireSlowly(path string, rest time.Duration) *caller {
+func (h *host) acquireSlowly(path string, pause time.Duration) *caller {
 	c := &caller{h: h, conn: h.dial(), lines: make(chan responseLine, 1000)}
 	h.served.Go(func() {
 		defer close(c.lines)
@@ -137,9 +137,9 @@ func (h *host) acquireSlowly(path string, rest time.Duration) *caller {
 			c.record(e)
 			select {
 			case c.lines <- e:
-			default: // the test does not look any more
+			default: // the test has stopped reading
 			}
-			time.Sleep(rest)
+			time.Sleep(pause)
 		}
 		c.record(responseLine{Event: "lost"})
 	})
@@ -153,7 +153,7 @@ func (c *caller) record(e responseLine) {
 	case "held":
 		c.last = e
 	case "lost":
-		c.over = true
+		c.released = true
 	}
 }
 
@@ -174,20 +174,20 @@ func (c *caller) await(event string) responseLine {
 			return responseLine{}
 		}
 	}
-	c.h.t.Errorf("the answer ended without %s", event)
+	c.h.t.Errorf("the response ended without %s", event)
 	return responseLine{}
 }
 
-// holds is what a caller goes by: the last line that it has read, and the clock.
+// holds reports whether the caller holds the lock, judging by its last line and the clock.
 func (c *caller) holds() bool {
 	_, holds := c.hold()
 	return holds
 }
 
-// hold is the last line that says held, and whether that counts.
-func (c *caller) hold() (last responseLine, counts bool) {
+// hold returns the last "held" line, and whether it is still valid.
+func (c *caller) hold() (last responseLine, valid bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now, _ := c.h.uptime()
-	return c.last, !c.over && c.last.From <= now.Seconds() && now.Seconds() < c.last.Until
+	return c.last, !c.released && c.last.From <= now.Seconds() && now.Seconds() < c.last.Until
 }

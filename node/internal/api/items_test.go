@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// itemRoutes returns a function that sends a request, and demands a status.
+// itemRoutes returns a function that sends a request and checks its status.
 func itemRoutes(t *testing.T, v *nodetest.VirtualNode) func(method, path, body string, want int) string {
 	mux := http.NewServeMux()
 	a := api.API{Name: "box1", Client: v.Recipes, Streams: api.NewCapacity(1)}
@@ -95,7 +95,7 @@ func TestItemRoutes(t *testing.T) {
 			}
 		}
 
-		// An old item that is too deep, and one that is no JSON, do not spoil the list.
+		// Stored items that are nested too deeply, or are not JSON, do not break the list.
 		deep := strings.Repeat("[", 9999) + strings.Repeat("]", 9999)
 		for id, value := range map[string]string{"a": deep, "b": "no JSON", "c": "\"\xff\"", "d": "4"} {
 			if _, err := v.Etcd().Put(t.Context(), "/quorate/v1/queue/odd/q/i/"+id, "{\"v\":1}\n{\"since\":999999999999999999}\n"+value); err != nil {
@@ -123,7 +123,7 @@ func TestItemRoutes(t *testing.T) {
 	})
 }
 
-// A worker over HTTP keeps the limits that it names, and gets the bytes of its items.
+// The limits that an HTTP consumer requests are validated and enforced.
 func TestConsumerLimits(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {

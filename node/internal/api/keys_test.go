@@ -81,7 +81,7 @@ func TestKeys(t *testing.T) {
 				t.Errorf("row %d, %s %s %s: %d %s", i, c.method, c.path, c.header, w.Code, w.Body)
 			}
 			if w.Code >= 400 && !strings.Contains(w.Body.String(), `"do": "`) {
-				t.Errorf("row %d is refused without a word on what to do: %s", i, w.Body)
+				t.Errorf("row %d is rejected without advice: %s", i, w.Body)
 			}
 			v.Elapse(time.Second)
 		}

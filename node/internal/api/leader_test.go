@@ -51,8 +51,7 @@ func TestLeaderNeedsMajority(t *testing.T) {
 	})
 }
 
-// The leader is here by its value, or by its machine; a value that is asked for
-// counts alone.
+// /me matches the leader by its value or its machine. With ?value=, only that value is compared.
 func TestMe(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -78,7 +77,7 @@ func TestMe(t *testing.T) {
 	})
 }
 
-// A node that is starting says so, and that it can be asked again.
+// A starting node responds with a retryable error.
 func TestStarting(t *testing.T) {
 	t.Parallel()
 	h := handler("box1", func() *recipes.Client { return nil })
@@ -92,8 +91,7 @@ func TestStarting(t *testing.T) {
 	}
 }
 
-// Machines that come out of the box share a name. The leader is where its process uses the node,
-// whatever that is called.
+// Machines may share a factory default name. /me identifies the leader by the ID of the node that it uses.
 func TestMeWithDuplicateNames(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -107,13 +105,13 @@ func TestMeWithDuplicateNames(t *testing.T) {
 			}
 		}
 		names := map[string]string{"a": "pi", "b": "pi", "c": "pi", "d": "box9"}
-		for path, want := range map[string]string{ // the nodes that say yes
+		for path, want := range map[string]string{ // the nodes that respond with 200
 			"plain/me": "b", "value/me": "b", "named/me": "b",
 			"plain/me?value=pi": "bd", "value/me?value=pi": "bd", // d is asked about another machine, and knows only the name
 			"named/me?value=pi": "", "named/me?value=site-7": "abcd",
-			"older/me":         "",   // a program of before tells no node: rather nobody than three
+			"older/me":         "",   // an older program records no node; better none than three
 			"reset/me":         "d",  // its node has a new ID, since its data was lost
-			"for%20another/me": "bd", // it stands for another machine
+			"for%20another/me": "bd", // it campaigns on behalf of another machine
 		} {
 			yes := ""
 			for _, id := range []string{"a", "b", "c", "d"} {

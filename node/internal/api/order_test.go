@@ -12,8 +12,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// Every list is in the order of its names, as people read them. Keys are escaped, so theirs is
-// another one. The commands and the status page show the same lists.
+// Lists are sorted by name, not by escaped key. The commands and the status page show the same lists.
 func TestListsByName(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {

@@ -304,7 +304,7 @@ func TestStreamClientsReconnect(t *testing.T) {
 	}
 }
 
-// A caller that stops sending gets its response. On a Unix socket, one that has gone ends its request.
+// A caller that half-closes still gets its response. On a Unix socket, a full close cancels the request.
 func TestHalfClose(t *testing.T) {
 	t.Parallel()
 	dir := testenv.ShortDir(t)

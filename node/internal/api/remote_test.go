@@ -23,7 +23,7 @@ func TestRemoteCallersMustRefresh(t *testing.T) {
 		h := serve(t, v.Recipes, 10, remote)
 		defer h.stop()
 		reads := v.Seed()%2 == 0
-		take := func(path string) *caller {
+		acquire := func(path string) *caller {
 			if reads {
 				return h.acquire(path)
 			}
@@ -32,8 +32,8 @@ func TestRemoteCallersMustRefresh(t *testing.T) {
 		if _, err := recipes.NewQueue[int](v, "jobs").Enqueue(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
-		lock := take("/v1/locks/x")
-		worker := take("/v1/queues/jobs/consumers")
+		lock := acquire("/v1/locks/x")
+		worker := acquire("/v1/queues/jobs/consumers")
 		idle := h.acquire("/v1/queues/empty/consumers")
 		held := lock.await("held")
 		if held.From != 0 || held.Until != 0 {
@@ -48,22 +48,22 @@ func TestRemoteCallersMustRefresh(t *testing.T) {
 			v.Elapse(25 * time.Second)
 			for _, id := range ids {
 				if code, text := h.request("GET", "/v1/holds/"+id); code != 200 {
-					t.Fatalf("a caller that asks: %d %s", code, text)
+					t.Fatalf("a caller that refreshes: %d %s", code, text)
 				}
 			}
 		}
 		v.Elapse(33 * time.Second)
 		for path, want := range map[string]string{
 			"/v1/locks/x": `"holders": []`, "/v1/queues/jobs": `"consumers": []`, "/v1/services/web": `"instances": []`,
-			"/v1/queues/empty": "box1:4711", // it has nothing to ask about
+			"/v1/queues/empty": "box1:4711", // it has no hold to refresh
 		} {
 			if _, text := h.request("GET", path); !strings.Contains(text, want) {
-				t.Fatalf("33 s after the last question %s is %s", path, text)
+				t.Fatalf("33 s after the last refresh %s is %s", path, text)
 			}
 		}
 		for _, id := range ids {
 			if code, text := h.request("GET", "/v1/holds/"+id); code != 410 {
-				t.Errorf("a caller that asks too late: %d %s", code, text)
+				t.Errorf("a caller that refreshes too late: %d %s", code, text)
 			}
 		}
 		if reads {
@@ -77,7 +77,7 @@ func TestRemoteCallersMustRefresh(t *testing.T) {
 	})
 }
 
-// A proxy may close the connection while its caller counts the seconds that it was told.
+// A proxy may close the connection while the caller still relies on the time that it was granted.
 func TestRemoteOutlastsItsConnection(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -90,12 +90,12 @@ func TestRemoteOutlastsItsConnection(t *testing.T) {
 				id := first.await("held").Hold
 				next := h.acquire(path)
 				next.await("waiting")
-				var told struct{ Seconds float64 }
-				began := time.Now()
+				var granted struct{ Seconds float64 }
+				start := time.Now()
 				if way != "never asked" {
 					_, text := h.request("GET", "/v1/holds/"+id)
-					json.Unmarshal([]byte(text), &told)
-					if told.Seconds < 5 {
+					json.Unmarshal([]byte(text), &granted)
+					if granted.Seconds < 5 {
 						t.Errorf("%s: told %s", path, text)
 					}
 				}
@@ -108,11 +108,11 @@ func TestRemoteOutlastsItsConnection(t *testing.T) {
 					if code, text := h.request("DELETE", "/v1/holds/"+id); code != 204 {
 						t.Errorf("%s: DELETE: %d %s", path, code, text)
 					}
-					told.Seconds = 0
+					granted.Seconds = 0
 				}
 				next.await("held")
-				if took := time.Since(began).Seconds(); took < told.Seconds || took > told.Seconds+0.5 {
-					t.Errorf("%s, %s: the next has it after %v s, want %v", path, way, took, told.Seconds)
+				if took := time.Since(start).Seconds(); took < granted.Seconds || took > granted.Seconds+0.5 {
+					t.Errorf("%s, %s: the next has it after %v s, want %v", path, way, took, granted.Seconds)
 				}
 				next.close()
 			}
@@ -120,7 +120,7 @@ func TestRemoteOutlastsItsConnection(t *testing.T) {
 	})
 }
 
-// Behind a middleware that cannot flush, no line would arrive in time. Nothing is taken then.
+// Behind a middleware that cannot flush, no line would arrive in time, so nothing is acquired.
 func TestRemoteNeedsFlush(t *testing.T) {
 	t.Parallel()
 	mux, w := http.NewServeMux(), httptest.NewRecorder()

@@ -62,7 +62,7 @@ func TestRuns(t *testing.T) {
 	})
 }
 
-// A run whose caller dies is begun again, three times at most, or not at all with ?once=.
+// A run whose caller dies is started at most three times, or only once with ?once=.
 func TestPoisonRun(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// No more callers hold parts of a semaphore than there are, and the next one has the part of one that dies.
+// Holders never exceed the semaphore's limit, and a dead holder's units go to the next waiter.
 func TestSemaphoreOfCallers(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {

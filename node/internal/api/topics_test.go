@@ -30,14 +30,14 @@ func publish(t *testing.T, v *nodetest.VirtualNode, path string, value int) stri
 	return id
 }
 
-// What is published over HTTP is listed, once, and parameters are read as they are meant or refused.
+// A message published over HTTP is listed exactly once, and invalid parameters are rejected.
 func TestMessages(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		mux, a := http.NewServeMux(), api.API{Client: v.Recipes, Streams: api.NewCapacity(1)}
 		a.Route(mux)
 		a.RouteWrites(mux)
-		ask := func(method, query, body string, header ...string) (int, string) {
+		request := func(method, query, body string, header ...string) (int, string) {
 			w, r := httptest.NewRecorder(), httptest.NewRequest(method, "/v1/topics/logs/messages"+query, strings.NewReader(body))
 			if header != nil {
 				r.Header.Set(header[0], header[1])
@@ -45,11 +45,11 @@ func TestMessages(t *testing.T) {
 			mux.ServeHTTP(w, r)
 			return w.Code, w.Body.String()
 		}
-		if code, text := ask("GET", "", ""); code != 200 || text != "[]\n" {
+		if code, text := request("GET", "", ""); code != 200 || text != "[]\n" {
 			t.Errorf("an unused topic: %d %s", code, text)
 		}
-		code, first := ask("POST", "?path=web/box1/errors", "{\n\"n\": 1\n}", "Idempotency-Key", "a")
-		if again, text := ask("POST", "", `{"n": 9}`, "Idempotency-Key", `"a"`); code != 201 || again != 201 || text != first {
+		code, first := request("POST", "?path=web/box1/errors", "{\n\"n\": 1\n}", "Idempotency-Key", "a")
+		if again, text := request("POST", "", `{"n": 9}`, "Idempotency-Key", `"a"`); code != 201 || again != 201 || text != first {
 			t.Errorf("%d %s, and again %d %s", code, first, again, text)
 		}
 		var one struct{ ID string }
@@ -57,8 +57,8 @@ func TestMessages(t *testing.T) {
 		v.Elapse(time.Minute)
 		between := time.Now().In(time.FixedZone("", 2*3600)).Format(time.RFC3339)
 		v.Elapse(time.Minute)
-		ask("POST", "?path=web/box2/info", `{"n": 2}`)
-		ask("POST", "", `{"n": 3}`)
+		request("POST", "?path=web/box2/info", `{"n": 2}`)
+		request("POST", "", `{"n": 3}`)
 		for query, want := range map[string]string{
 			"":                   "[{{1}} {{2}} {{3}}]",
 			"?max=2":             "[{{2}} {{3}}]",
@@ -70,7 +70,7 @@ func TestMessages(t *testing.T) {
 			"?after=" + one.ID:   "[{{2}} {{3}}]",
 		} {
 			var got []struct{ Value struct{ N int } }
-			code, text := ask("GET", query, "")
+			code, text := request("GET", query, "")
 			json.Unmarshal([]byte(text), &got)
 			if fmt.Sprint(got) != want {
 				t.Errorf("%s: %d %s, want %s", query, code, text, want)
@@ -88,7 +88,7 @@ func TestMessages(t *testing.T) {
 			{"GET", "?after=f" + one.ID[1:], "", stream, "has not issued that ID"},
 			{"POST", "?path=web//x", "1", nil, "path"}, {"POST", "", "text", nil, "not JSON"}, {"POST", "", "1", []string{"Idempotency-Key", ""}, "empty"},
 		} {
-			if code, text := ask(c.method, c.query, c.body, c.header...); code != 400 || !strings.Contains(text, c.want) {
+			if code, text := request(c.method, c.query, c.body, c.header...); code != 400 || !strings.Contains(text, c.want) {
 				t.Errorf("%s %s: %d %s", c.method, c.query, code, text)
 			}
 		}
@@ -96,7 +96,7 @@ func TestMessages(t *testing.T) {
 }
 
 // events reads a stream for a second, as a browser does. It returns the values, and the ID to resume after.
-func (h *host) events(path, last string, meanwhile func()) (values []int, _ string) {
+func (h *host) events(path, last string, during func()) (values []int, _ string) {
 	c := h.dial()
 	defer c.Close()
 	go fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\nLast-Event-ID: %s\r\n\r\n", path, last)
@@ -104,7 +104,7 @@ func (h *host) events(path, last string, meanwhile func()) (values []int, _ stri
 	if err != nil || r.StatusCode != 200 {
 		h.t.Fatalf("%+v, %v", r, err)
 	}
-	meanwhile()
+	during()
 	c.SetReadDeadline(time.Now().Add(time.Second))
 	text, _ := io.ReadAll(r.Body)
 	for line := range strings.Lines(string(text)) {
@@ -118,7 +118,7 @@ func (h *host) events(path, last string, meanwhile func()) (values []int, _ stri
 	return values, last
 }
 
-// A browser that connects again gets each message once, also if its first stream had none.
+// A reconnecting browser gets each message once, even if its first stream was empty.
 func TestMessagesResume(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -127,9 +127,9 @@ func TestMessagesResume(t *testing.T) {
 		defer h.stop()
 		const path = "/v1/topics/logs/messages"
 		nothing := func() {}
-		expect := func(path, last string, meanwhile func(), want ...int) string {
+		expect := func(path, last string, during func(), want ...int) string {
 			t.Helper()
-			got, last := h.events(path, last, meanwhile)
+			got, last := h.events(path, last, during)
 			if !slices.Equal(got, want) {
 				t.Errorf("got %v, want %v", got, want)
 			}
@@ -206,7 +206,7 @@ func TestSubscribers(t *testing.T) {
 	})
 }
 
-// Whatever happens to callers and their nodes, no message is passed over that no caller has done.
+// Despite caller and node faults, no unprocessed message is skipped.
 func TestSubscribersThroughFaults(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, testenv.Cases(10), func(t *testing.T, v *nodetest.VirtualNode) {
@@ -218,8 +218,8 @@ func TestSubscribersThroughFaults(t *testing.T) {
 		v.Faults()
 		var mu sync.Mutex
 		done := 0
-		// note counts a message as done before its verdict is sent, and returns whether more are to come.
-		note := func(n int) bool {
+		// record counts a message as done before its verdict is sent, and reports whether more remain.
+		record := func(n int) bool {
 			mu.Lock()
 			defer mu.Unlock()
 			if n > done+1 {
@@ -228,13 +228,13 @@ func TestSubscribersThroughFaults(t *testing.T) {
 			done = max(done, n)
 			return done < messages
 		}
-		var busy sync.WaitGroup
+		var wg sync.WaitGroup
 		for i := range 2 {
 			h := serve(t, func() *recipes.Client { return v.Process(fmt.Sprint("box", i)).Recipes() }, 10)
 			defer h.stop()
-			busy.Go(func() {
-				for life := 0; note(0) && life < 200 && wait.Sleep(t.Context(), time.Second); life++ {
-					c, left := h.acquire("/v1/topics/logs/subscribers/push"), 3+life%4
+			wg.Go(func() {
+				for attempt := 0; record(0) && attempt < 200 && wait.Sleep(t.Context(), time.Second); attempt++ {
+					c, left := h.acquire("/v1/topics/logs/subscribers/push"), 3+attempt%4
 					for e := range c.lines {
 						if e.Event == "message" {
 							left--
@@ -243,10 +243,10 @@ func TestSubscribersThroughFaults(t *testing.T) {
 							}
 							var n int
 							json.Unmarshal(e.Value, &n)
-							note(n)
+							record(n)
 							h.request("POST", "/v1/holds/"+e.Hold+"/done")
 						}
-						if !note(0) {
+						if !record(0) {
 							break
 						}
 					}
@@ -256,8 +256,8 @@ func TestSubscribersThroughFaults(t *testing.T) {
 		}
 		v.Elapse(time.Minute)
 		v.Heal()
-		busy.Wait()
-		if note(0) {
+		wg.Wait()
+		if record(0) {
 			t.Errorf("only %d messages were done", done)
 		}
 	})

@@ -98,7 +98,7 @@ func TestWrites(t *testing.T) {
 				t.Errorf("row %d, %s %s %s: %d %s", i, c.method, c.path, c.header, w.Code, w.Body)
 			}
 			if w.Code >= 400 && !strings.Contains(w.Body.String(), `"do": "`) {
-				t.Errorf("row %d is refused without a word on what to do: %s", i, w.Body)
+				t.Errorf("row %d is rejected without advice: %s", i, w.Body)
 			}
 		}
 		if got := send(h, "GET", limits, "").Header().Get("ETag"); got != `"4"` {
@@ -138,7 +138,7 @@ func TestRepeatable(t *testing.T) {
 	})
 }
 
-// A prefix may be cut off with its last slash or without it.
+// A prefix may be stripped with or without its trailing slash.
 func TestPrefix(t *testing.T) {
 	t.Parallel()
 	mux := http.NewServeMux()
@@ -150,7 +150,7 @@ func TestPrefix(t *testing.T) {
 	}
 }
 
-// A redirect would be a yes for HAProxy and curl -f, on every machine at once.
+// HAProxy and curl -f treat a redirect as success, so every machine would appear to lead.
 func TestNobodyIsRedirected(t *testing.T) {
 	t.Parallel()
 	mux := http.NewServeMux()

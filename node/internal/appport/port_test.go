@@ -25,7 +25,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Members of the group get in, by HTTP and by gRPC. Others are told why not.
+// Group members are admitted over HTTP and gRPC. Others get the reason for their rejection.
 func TestGroup(t *testing.T) {
 	u, err := user.Lookup("daemon")
 	if err != nil || u.Uid == strconv.Itoa(os.Geteuid()) {
@@ -80,7 +80,7 @@ func TestGroup(t *testing.T) {
 	}
 }
 
-// The kernel names the user of an open connection. A closed one is nobody's, and not root's.
+// The kernel reports the owner of an open connection. A closed one must not be attributed to root.
 func TestOwner(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux tells")
@@ -114,7 +114,7 @@ func TestOwner(t *testing.T) {
 	}
 }
 
-// line is one of the kernel's table. Its addresses read the same in both byte orders.
+// line returns a row of /proc/net/tcp. Its addresses read the same in both byte orders.
 func line(local, remote, uid, inode int) string {
 	return fmt.Sprintf("   0: 7F00007F:%04X 7F00007F:%04X 01 00000000:00000000 00:00000000 00000000 %5d        0 %d 1 0000000000000000\n",
 		local, remote, uid, inode)

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/node/internal/replace"
 )
 
-// Two clusters share a directory, of which each keeps two copies.
+// Two clusters share a directory, and each retains two copies in it.
 func TestKeepCopies(t *testing.T) {
 	t.Parallel()
 	data, vault := t.TempDir(), t.TempDir()

@@ -29,13 +29,13 @@ func TestSearchCopies(t *testing.T) {
 			}
 		}
 		if len(w.o) > keep+1+len(w.mustStay) {
-			t.Fatalf("too many stay after %d set-backs: %v", len(w.mustStay), w.o)
+			t.Fatalf("too many stay after %d rollbacks: %v", len(w.mustStay), w.o)
 		}
 		if left == 0 {
 			return
 		}
 		w.last = s
-		moved := func(revisions int64, hours time.Duration) datadir.Snapshot { // no two have one name
+		moved := func(revisions int64, hours time.Duration) datadir.Snapshot { // names are unique
 			return datadir.Snapshot{Revision: w.newest.Revision + revisions<<left, At: w.newest.At.Add(hours * time.Hour)}
 		}
 		try(w, s, left-1)

@@ -9,13 +9,13 @@ import (
 	"github.com/quorate/quorate/node/internal/diagnosis"
 )
 
-// The copier runs, and shows no fault. What counts is whether the writes get copied.
+// A copier that is alive and reports no error still counts as stalled if writes are not copied.
 func TestStalledCopierIsDetected(t *testing.T) {
 	zero := time.Now()
 	members := []diagnosis.Member{{ID: "copier", Role: "voter", Gossip: "alive"}}
 	for name, tt := range map[string]struct {
 		revision, copied func(minute int64) int64
-		claims, tells    int64 // the first minute; 0 if never
+		claims, reports  int64 // the first minute; 0 if never
 	}{
 		"an empty store":    {func(int64) int64 { return 1 }, func(int64) int64 { return 0 }, 0, 0},
 		"idle":              {func(int64) int64 { return 9 }, func(int64) int64 { return 9 }, 0, 0},
@@ -24,22 +24,22 @@ func TestStalledCopierIsDetected(t *testing.T) {
 		"the copies stop":   {func(m int64) int64 { return m + 2 }, func(m int64) int64 { return min(m, 62) + 2 }, 184, 244},
 	} {
 		c := copier{snapshotInterval: time.Hour, role: observation{at: zero}}
-		var claims, tells int64
+		var claims, reports int64
 		for minute := range int64(3000) {
 			now := zero.Add(time.Duration(minute) * time.Minute)
 			c.backlog = c.backlog.observe(tt.revision(minute), tt.copied(minute), now, c.snapshotInterval)
 			if claims == 0 && decideAction("self", "copier", true, c.isStalled(now), members) == actionClaim {
 				claims = minute
 			}
-			if ps := c.problems(now); tells == 0 && len(ps) == 1 && ps[0].Code == "snapshot-copy-old" {
-				tells = minute
+			if ps := c.problems(now); reports == 0 && len(ps) == 1 && ps[0].Code == "snapshot-copy-old" {
+				reports = minute
 			}
 			if fresh := (copier{snapshotInterval: c.snapshotInterval, backlog: c.backlog, role: observation{at: now}}); fresh.isStalled(now) {
 				t.Fatalf("%s: a new copier gets no time", name)
 			}
 		}
-		if claims != tt.claims || tells != tt.tells || len(c.backlog) > maxObservations {
-			t.Errorf("%s: the role is claimed at minute %d, the problem comes at %d, and the backlog has %d", name, claims, tells, len(c.backlog))
+		if claims != tt.claims || reports != tt.reports || len(c.backlog) > maxObservations {
+			t.Errorf("%s: the role is claimed at minute %d, the problem comes at %d, and the backlog has %d", name, claims, reports, len(c.backlog))
 		}
 	}
 }

@@ -33,11 +33,11 @@ func TestFilesCluster(t *testing.T) {
 	n2 := m.Node(1)
 	n3 := m.Node(2)
 
-	// Nobody has a key yet, and the first put must not take itself for alone.
+	// No machine has registered yet. The first put must not conclude that its node is the only one.
 	first := put(t, n1, "one", recipes.PutOptions{Copies: 3})
 	for _, n := range m.Nodes() {
 		if got := readText(filepath.Join(n.DataDir(), "files/x", filepath.Base(first.Dir))); got != "one" {
-			t.Fatalf("the version counts, and %s has %q", n.Status().Name, got)
+			t.Fatalf("the version is committed, and %s has %q", n.Status().Name, got)
 		}
 	}
 
@@ -76,7 +76,7 @@ func TestFilesCluster(t *testing.T) {
 		}
 	}
 
-	// A newcomer gets the files with their source dead. A client gets them once it follows, and puts.
+	// A new node gets the files although their source is dead. A client gets them once it follows, and can put.
 	m.Kill(0)
 	n4 := m.Node(m.Add())
 	awaitText(t, large, n4)
@@ -104,7 +104,7 @@ func init() {
 	}
 }
 
-// Two applications and the node have an x each.
+// Two applications and the node each have their own files named x.
 func TestFilesOfApplications(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -148,7 +148,7 @@ func TestFilesOfApplications(t *testing.T) {
 		t.Errorf("an application learns the addresses of nodes: %v", keys.Kvs)
 	}
 
-	// It can write its own now, and gets nothing of others by that.
+	// An application can forge its own current record, but gains no access to other files that way.
 	_, err = shop.Etcd().Put(ctx, filekeys.CurrentKey("x"), filekeys.Encode(filekeys.Record{V: 1, Number: 9, Sum: filepath.Base(own.Dir)}))
 	must(t, err)
 	if v := put(t, shop, "again"); v.Number != 10 || readText(filepath.Join(filepath.Dir(v.Dir), filepath.Base(own.Dir))) != "" {

@@ -52,7 +52,12 @@ func TestCommitConditions(t *testing.T) {
 	s := newPausedReplicator(t)
 	for _, changed := range []string{filekeys.PendingKey("x"), filekeys.CurrentKey("x"), filekeys.InventoryKey("other", "x"), "guard", "nothing"} {
 		guard := clientv3.Compare(clientv3.ModRevision("guard"), "=", s.set("guard", ""))
-		p := &put{Replicator: s.Replicator, name: "x", terms: filekeys.Terms{Guard: &guard}, record: filekeys.Record{V: 1, Sum: strings.Repeat("a", 64), Put: "mine"}}
+		p := &put{
+			Replicator: s.Replicator,
+			name:       "x",
+			terms:      filekeys.Terms{Guard: &guard},
+			record:     filekeys.Record{V: 1, Sum: strings.Repeat("a", 64), Put: "mine"},
+		}
 		now, next := record{revision: s.set(filekeys.CurrentKey("x"), "")}, record{revision: s.set(filekeys.PendingKey("x"), "")}
 		s.view.has["x"] = map[string]hasRecord{}
 		for _, node := range []string{"self", "other"} {
@@ -62,7 +67,7 @@ func TestCommitConditions(t *testing.T) {
 		_, copies, _ := p.countReplicas(nil, nil)
 		s.set(changed, "")
 		if _, ok, err := p.commit(t.Context(), now, next, copies); p.unconfirmed == 0 && (err != nil || ok != (changed == "nothing")) {
-			t.Errorf("%s has changed, and the version counts: %t (%v)", changed, ok, err)
+			t.Errorf("%s has changed, and the version is committed: %t (%v)", changed, ok, err)
 		}
 	}
 }
@@ -90,10 +95,10 @@ func TestWithdrawalConditions(t *testing.T) {
 		s.must(os.WriteFile(filepath.Join(dir, "f"), []byte(text), 0o600))
 		src, err := store.Walk(t.Context(), dir)
 		s.must(err)
-		taken, err := s.store.ImportDir(t.Context(), "x", src, store.Base{})
+		imported, err := s.store.ImportDir(t.Context(), "x", src, store.Base{})
 		s.must(err)
-		taken.Release()
-		sums = append(sums, taken.Sum)
+		imported.Release()
+		sums = append(sums, imported.Sum)
 	}
 	lease, err := s.etcd.Grant(t.Context(), 3600)
 	s.must(err)
@@ -126,9 +131,9 @@ func TestRemovalNeedsNoLease(t *testing.T) {
 	s.must(os.WriteFile(filepath.Join(dir, "f"), []byte("large"), 0o600))
 	src, err := store.Walk(t.Context(), dir)
 	s.must(err)
-	taken, err := s.store.ImportDir(t.Context(), "x", src, store.Base{})
+	imported, err := s.store.ImportDir(t.Context(), "x", src, store.Base{})
 	s.must(err)
-	taken.Release()
+	imported.Release()
 	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 2, Deleted: true}, s.set(filekeys.CurrentKey("x"), "")}}
 	s.view.filesRev, s.view.hasRev = 1, 1
 	r := reconciler{Replicator: s.Replicator}
@@ -148,10 +153,10 @@ func TestLinkPrecedesInventory(t *testing.T) {
 	copyInto := func(to *store.Store) (sum string) {
 		src, err := store.Walk(t.Context(), dir)
 		s.must(err)
-		taken, err := to.ImportDir(t.Context(), "x", src, store.Base{})
+		imported, err := to.ImportDir(t.Context(), "x", src, store.Base{})
 		s.must(err)
-		taken.Release()
-		return taken.Sum
+		imported.Release()
+		return imported.Sum
 	}
 	sum := copyInto(store.New(store.Config{Dir: t.TempDir()}))
 	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 1, Sum: sum}, 1}}
@@ -167,7 +172,7 @@ func TestLinkPrecedesInventory(t *testing.T) {
 		t.Fatalf("the version has not arrived during the round: %+v", s.inventory)
 	}
 	if text, err := os.ReadFile(filepath.Join(s.cfg.Dir, "x/current/f")); string(text) != "late" {
-		t.Errorf("the stock has the version, but the link leads to %q (%v)", text, err)
+		t.Errorf("the inventory has the version, but the link leads to %q (%v)", text, err)
 	}
 }
 
@@ -181,12 +186,14 @@ func TestExchange(t *testing.T) {
 	s.must(os.WriteFile(filepath.Join(dir, "f"), []byte("brought"), 0o600))
 	src, err := store.Walk(t.Context(), dir)
 	s.must(err)
-	taken, err := other.ImportDir(t.Context(), "x", src, store.Base{})
+	imported, err := other.ImportDir(t.Context(), "x", src, store.Base{})
 	s.must(err)
 	ended := make(chan error, 1)
 	go func() { _, err := s.Put(t.Context(), "y", dir, filekeys.Terms{}); ended <- err }()
 	<-s.needed
-	s.must(s.Exchange(func() error { return os.Rename(filepath.Dir(other.Dir("x", taken.Sum)), filepath.Join(s.cfg.Dir, "x")) }))
+	s.must(s.Exchange(func() error {
+		return os.Rename(filepath.Dir(other.Dir("x", imported.Sum)), filepath.Join(s.cfg.Dir, "x"))
+	}))
 	if err := <-ended; !errors.Is(err, recipes.ErrClosed) {
 		t.Errorf("the put: %v", err)
 	}
@@ -194,7 +201,7 @@ func TestExchange(t *testing.T) {
 	s.view.filesRev, s.view.hasRev = 1, 1
 	r := reconciler{Replicator: s.Replicator}
 	r.reconcile()
-	if !s.store.IsComplete("x", taken.Sum) {
+	if !s.store.IsComplete("x", imported.Sum) {
 		t.Error("the files are unknown, or were removed")
 	}
 }

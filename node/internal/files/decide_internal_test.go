@@ -12,9 +12,9 @@ func TestDecide(t *testing.T) {
 		tl, copies := replicaCount{complete: n % 6, pending: n / 6 % 6, failed: n / 36 % 6}, n/216
 		switch v := tl.decide(copies); {
 		case v == verdictCommit && tl.complete < 2 && tl != replicaCount{complete: 1}:
-			t.Errorf("%+v: it counts without a second copy", tl)
+			t.Errorf("%+v: it commits without a second copy", tl)
 		case v == verdictCommit && tl.complete < copies && tl.pending > 0:
-			t.Errorf("%+v: it counts before %d have it", tl, copies)
+			t.Errorf("%+v: it commits before %d have it", tl, copies)
 		case v == verdictWait && (tl.pending == 0 || tl.complete >= max(copies, 2)):
 			t.Errorf("%+v, %d copies: it waits for nothing", tl, copies)
 		case v == verdictFail && (tl.pending > 0 || tl.complete >= 2 || tl == replicaCount{complete: 1}):

@@ -100,12 +100,12 @@ func dial(t *testing.T, n *node.Node) *recipes.Client {
 func follow(t *testing.T, c recipes.Source) (next func(verdict error) recipes.FilesVersion) {
 	given := make(chan recipes.FilesVersion)
 	verdicts := make(chan error)
-	ended := make(chan struct{})
+	done := make(chan struct{})
 	ctx, cancel := context.WithCancel(testContext(t))
-	var why error
+	var followErr error
 	go func() {
-		defer close(ended)
-		why = c.Recipes().Files("x").Follow(ctx, func(ctx context.Context, v recipes.FilesVersion) error {
+		defer close(done)
+		followErr = c.Recipes().Files("x").Follow(ctx, func(ctx context.Context, v recipes.FilesVersion) error {
 			select {
 			case given <- v:
 				return <-verdicts
@@ -114,21 +114,21 @@ func follow(t *testing.T, c recipes.Source) (next func(verdict error) recipes.Fi
 			}
 		})
 	}()
-	t.Cleanup(func() { cancel(); <-ended })
+	t.Cleanup(func() { cancel(); <-done })
 	return func(verdict error) recipes.FilesVersion {
 		t.Helper()
 		select {
 		case v := <-given:
 			verdicts <- verdict
 			return v
-		case <-ended:
-			t.Fatalf("Follow has ended: %v", why)
+		case <-done:
+			t.Fatalf("Follow has ended: %v", followErr)
 			panic("not reached")
 		}
 	}
 }
 
-// fakeMachine writes the keys of a machine that nobody can reach.
+// fakeMachine writes the keys of an unreachable machine.
 func fakeMachine(t *testing.T, n *node.Node, h *filekeys.Inventory) {
 	t.Helper()
 	_, err := n.Etcd().Put(testContext(t), filekeys.MachineKey("other"), filekeys.Encode(filekeys.Machine{V: 1, Name: "other"}))
@@ -273,14 +273,14 @@ func TestFilesNames(t *testing.T) {
 	keys, err := n.Etcd().Get(ctx, filekeys.InventoryPrefix, clientv3.WithPrefix())
 	must(t, err)
 	if all, _ := n.Recipes().AllFiles(ctx); len(all) != 1 || len(keys.Kvs) != 2 {
-		t.Errorf("it lists %v, and tells of %v", all, keys.Kvs)
+		t.Errorf("it lists %v, and advertises %v", all, keys.Kvs)
 	}
 	if to, _ := os.Readlink(bait); to != "somewhere" {
 		t.Error("a link outside was changed")
 	}
 }
 
-// An emptied store empties no disk, and a node that starts again knows what it has.
+// Deleting the keys deletes no files, and a restarted node finds its local versions.
 func TestFilesKeyMissing(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
@@ -361,7 +361,7 @@ func TestFilesGuard(t *testing.T) {
 		put(t, c, text, guarded)
 		fakeMachine(t, n, nil)
 		next, result := startPut(t, c, n, "lost", guarded)
-		// In one step the lock goes and the copy comes, so only the last transaction can notice.
+		// The lock is lost and the replica appears atomically, so only the final transaction can notice.
 		guard := held.Guard()
 		_, err = n.Etcd().Txn(ctx).Then(clientv3.OpDelete(string(guard.KeyBytes())),
 			clientv3.OpPut(filekeys.InventoryKey("other", "x"), filekeys.Encode(filekeys.Inventory{V: 1, Sums: []string{next.Sum}}))).Commit()
@@ -416,7 +416,7 @@ func TestFilesHTTP(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
 	client := &http.Client{Transport: web.UnixTransport(n.Socket())}
-	ask := func(method, path string, body io.Reader, want int) *http.Response {
+	request := func(method, path string, body io.Reader, want int) *http.Response {
 		t.Helper()
 		req, err := http.NewRequestWithContext(testContext(t), method, "http://localhost/v1/"+path, body)
 		must(t, err)
@@ -429,22 +429,22 @@ func TestFilesHTTP(t *testing.T) {
 		}
 		return resp
 	}
-	ask("GET", "files/x/tar", nil, 404)
+	request("GET", "files/x/tar", nil, 404)
 	put(t, n, "one")
-	in := tar.NewReader(ask("GET", "files/x/tar", nil, 200).Body)
+	in := tar.NewReader(request("GET", "files/x/tar", nil, 200).Body)
 	if h, err := in.Next(); err != nil || h.Name != "f" {
 		t.Fatal(h, err)
 	}
-	archive := func() io.Reader { return ask("GET", "files/x/tar", nil, 200).Body }
+	archive := func() io.Reader { return request("GET", "files/x/tar", nil, 200).Body }
 	var held struct{ Hold string }
-	for lines := json.NewDecoder(ask("POST", "locks/builder", nil, 200).Body); held.Hold == ""; {
+	for lines := json.NewDecoder(request("POST", "locks/builder", nil, 200).Body); held.Hold == ""; {
 		must(t, lines.Decode(&held))
 	}
-	ask("PUT", "files/y?hold="+held.Hold, archive(), 200)
-	ask("DELETE", "holds/"+held.Hold, nil, 204)
-	ask("DELETE", "files/y?hold="+held.Hold, nil, 410)
+	request("PUT", "files/y?hold="+held.Hold, archive(), 200)
+	request("DELETE", "holds/"+held.Hold, nil, 204)
+	request("DELETE", "files/y?hold="+held.Hold, nil, 410)
 	for _, bad := range []string{"..%2F..%2Fx", "y?hodl=1", "y?copies=", "y?guard=x", "y?hold=1;"} {
-		ask("PUT", "files/"+bad, strings.NewReader(""), 400)
+		request("PUT", "files/"+bad, strings.NewReader(""), 400)
 	}
 	if got := readText(filepath.Join(n.DataDir(), "files/y/current")); got != "one" {
 		t.Errorf("y says %q", got)

@@ -68,6 +68,6 @@ func TestReadOnlyMachineFails(t *testing.T) {
 	full.recordWrite(nil)
 	p.probeReadOnly(t.Context())
 	if p.readOnly["full"] {
-		t.Error("it stays mute after a write")
+		t.Error("it stays read-only after a write")
 	}
 }

@@ -25,13 +25,13 @@ func TestSoleReplicaBlocksRemoval(t *testing.T) {
 	n1 := m.Node(0)
 	n3 := m.Node(2)
 	ctx := testContext(t)
-	first := func(asked *node.Node) (ver node.MemberStatus) {
-		for _, x := range asked.Status().Members {
+	first := func(observer *node.Node) (member node.MemberStatus) {
+		for _, x := range observer.Status().Members {
 			if x.ID == n1.Status().ID {
-				ver = x
+				member = x
 			}
 		}
-		return ver
+		return member
 	}
 	put(t, n1, "one")
 	eventually(t, "n1 may be stopped", func() bool { return first(n1).SafeToStop && first(n3).SafeToStop })
@@ -47,9 +47,9 @@ func TestSoleReplicaBlocksRemoval(t *testing.T) {
 
 	// n2 is replaced by a machine that cannot write files.
 	m.Wipe(1)
-	inTheWay := filepath.Join(m.Config(1).DataDir, "files", "x")
-	must(t, os.MkdirAll(filepath.Dir(inTheWay), 0o700))
-	must(t, os.WriteFile(inTheWay, nil, 0o600))
+	blocker := filepath.Join(m.Config(1).DataDir, "files", "x")
+	must(t, os.MkdirAll(filepath.Dir(blocker), 0o700))
+	must(t, os.WriteFile(blocker, nil, 0o600))
 	n2 := m.Restart(1)
 	eventually(t, "all know who has the only copy", func() bool {
 		return strings.Contains(first(n2).Needed, "only copy of the files x") && !first(n1).SafeToStop && strings.Contains(first(n3).Needed, "only copy")
@@ -69,7 +69,7 @@ func TestSoleReplicaBlocksRemoval(t *testing.T) {
 		t.Fatalf("n1 leaves with the only copy: %v", err)
 	}
 
-	must(t, os.Remove(inTheWay))
+	must(t, os.Remove(blocker))
 	must(t, n2.Settled(ctx))
 	if readText(current(n2)) != "two" {
 		t.Fatal("n2 is settled without the files")
@@ -91,9 +91,9 @@ func TestWipedCopyDoesNotCount(t *testing.T) {
 	put(t, holder, "one")
 	m.Kill(wiped)
 	m.Wipe(wiped)
-	inTheWay := filepath.Join(m.Config(wiped).DataDir, "files", "x")
-	must(t, os.MkdirAll(filepath.Dir(inTheWay), 0o700))
-	must(t, os.WriteFile(inTheWay, nil, 0o600))
+	blocker := filepath.Join(m.Config(wiped).DataDir, "files", "x")
+	must(t, os.MkdirAll(filepath.Dir(blocker), 0o700))
+	must(t, os.WriteFile(blocker, nil, 0o600))
 	n := m.Restart(wiped)
 	eventually(t, "the new node says what it lacks", func() bool {
 		short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
@@ -106,7 +106,7 @@ func TestWipedCopyDoesNotCount(t *testing.T) {
 	})
 }
 
-// All builds have one time and one size, so only the node can tell caches that a page has changed.
+// All builds have the same mtime and size, so the node must advance the mtime to invalidate HTTP caches.
 func TestFilesMtimesIncrease(t *testing.T) {
 	t.Parallel()
 	n, ctx := nodetest.New(t), testContext(t)

@@ -120,9 +120,9 @@ var scenarios = map[string][2]string{
 }
 
 func TestFind(t *testing.T) {
-	for name, story := range scenarios {
-		if got := formatIncidents(Find(journals(story[0]))); got != story[1] {
-			t.Errorf("%s:\n got %s\nwant %s", name, got, story[1])
+	for name, scenario := range scenarios {
+		if got := formatIncidents(Find(journals(scenario[0]))); got != scenario[1] {
+			t.Errorf("%s:\n got %s\nwant %s", name, got, scenario[1])
 		}
 	}
 }
@@ -152,14 +152,14 @@ func TestFingerprint(t *testing.T) {
 		}
 	}
 	if Mentions("box10, a-box1", "box1") || !Mentions("box10, box1 (x)", "box1") || Mentions("a", "") {
-		t.Error("Names does not look for whole words")
+		t.Error("Mentions does not match whole words")
 	}
 }
 
 // The journals in a report are untrusted input.
 func FuzzFind(f *testing.F) {
-	for _, story := range scenarios {
-		f.Add(story[0])
+	for _, scenario := range scenarios {
+		f.Add(scenario[0])
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, in := range Find(journals(text)) {

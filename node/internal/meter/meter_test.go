@@ -82,8 +82,7 @@ func TestMetrics(t *testing.T) {
 			}
 		}
 
-		// One holds a lock for which another waits, one item has failed permanently and one is left,
-		// and a job failed.
+		// A lock has a holder and a waiter, one item has failed permanently, one is pending, and a job has failed.
 		_, err := v.Recipes().Mutex("a\xff").Lock(ctx)
 		must(err)
 		waits := make(chan struct{})
@@ -116,7 +115,7 @@ func TestMetrics(t *testing.T) {
 			defer close(ran)
 			schedule.Run(ctx, v, "report", schedule.Every(2*time.Minute), func(context.Context, *schedule.Job) error { return errors.New("no paper") })
 		}()
-		// A subscriber has skipped one message and gone, and its topic has dropped one that it has not had.
+		// A subscriber has rejected one message and left, and its topic has since dropped an unread one.
 		topic := recipes.NewTopic[int](p, "news", recipes.TopicOptions{Bound: 2})
 		_, err = topic.Publish(ctx, 0)
 		must(err)
@@ -149,7 +148,7 @@ func TestMetrics(t *testing.T) {
 				t.Errorf("%s is not in\n%s", want, text)
 			}
 		}
-		for name := range described() { // the tests of package files move theirs
+		for name := range described() { // package files tests its own metrics
 			above0 := regexp.MustCompile(`(?m)^` + name + `(_count)?(\{.*\})? [1-9]`)
 			if !strings.HasPrefix(name, "quorate_files_") && name != "quorate_scrape_failed" && (above0.MatchString(atFirst) || !above0.MatchString(text)) {
 				t.Errorf("%s has not moved", name)
@@ -159,7 +158,7 @@ func TestMetrics(t *testing.T) {
 			t.Errorf("since when an item waits: %s", text)
 		}
 
-		// Without a quorum the node tells what it knows, soon.
+		// Without quorum, the node promptly reports its local metrics.
 		v.LoseLeader(time.Minute)
 		v.Elapse(time.Second)
 		before := time.Now()
@@ -170,11 +169,11 @@ func TestMetrics(t *testing.T) {
 		if text := scrape(t, c); !strings.Contains(text, `quorate_scrape_failed{kind="queue"} 1`) {
 			t.Errorf("the partial scrape is not visible: %s", text)
 		}
-		// A follower leaves the cluster's figures to the leader.
+		// Only the leader reports cluster-wide metrics.
 		v.Elapse(time.Minute)
 		state.Leads = false
 		if strings.Contains(scrape(t, c), "quorate_queue_items") {
-			t.Error("a follower tells of queues")
+			t.Error("a follower reports queue metrics")
 		}
 		cancel()
 		<-waits
@@ -196,7 +195,7 @@ func TestAlertsPage(t *testing.T) {
 	served := described()
 	for name := range served {
 		if !strings.Contains(text, name) {
-			t.Errorf("nothing is said of %s", name)
+			t.Errorf("%s is undocumented", name)
 		}
 	}
 	for _, name := range metric.FindAllString(text, -1) {

@@ -75,7 +75,8 @@ func TestUnpair(t *testing.T) {
 	}
 }
 
-// A grant of the own cluster changes only the secret. One of another cluster replaces the data, and ends all holds.
+// A grant from the same cluster changes only the secret. One from another cluster replaces the data, and releases all
+// holds.
 func TestUseGrant(t *testing.T) {
 	at, secret := netip.MustParseAddrPort("10.0.0.2:4781"), pki.NewSecret().Text()
 	for name, tt := range map[string]struct {
@@ -83,10 +84,10 @@ func TestUseGrant(t *testing.T) {
 		role    string
 		others  []string
 		refused string
-		anew    bool
+		reset   bool
 	}{
 		"a new secret":             {grant: pairing.Grant{Cluster: "boxes", Secret: secret}, role: "voter", others: []string{"b"}},
-		"another cluster":          {grant: pairing.Grant{Cluster: "other", Secret: secret}, anew: true},
+		"another cluster":          {grant: pairing.Grant{Cluster: "other", Secret: secret}, reset: true},
 		"others depend on it":      {grant: pairing.Grant{Cluster: "other", Secret: secret}, role: "voter", others: []string{"b"}, refused: "pair-beside"},
 		"it has data":              {grant: pairing.Grant{Cluster: "other", Secret: secret}, role: "voter", refused: "pair-data"},
 		"the secret is a password": {grant: pairing.Grant{Cluster: "other", Secret: "password"}, refused: "pair-broken"},
@@ -94,7 +95,8 @@ func TestUseGrant(t *testing.T) {
 		n, f := paired(t, tt.role, true, tt.others...)
 		err := n.UseGrant(t.Context(), tt.grant, at, false)
 		p, _ := n.Dir.ReadPaired()
-		if envtest.Code(err) != tt.refused || (p.Secret == secret) != (err == nil) || p.ResetPending != tt.anew || (err == nil && f.changes[0].EndHolds != tt.anew) {
+		if envtest.Code(err) != tt.refused || (p.Secret == secret) != (err == nil) ||
+			p.ResetPending != tt.reset || (err == nil && f.changes[0].EndHolds != tt.reset) {
 			t.Errorf("%s: %v, and the data is replaced: %t; want %q", name, err, p.ResetPending, tt.refused)
 		}
 	}

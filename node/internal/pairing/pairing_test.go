@@ -46,7 +46,7 @@ func listen(t *testing.T, serve func(net.Conn)) netip.AddrPort {
 	return l.Addr().(*net.TCPAddr).AddrPort()
 }
 
-// greet connects as far as the offer.
+// greet runs the handshake up to the offer.
 func greet(t *testing.T, at netip.AddrPort, code Code) (net.Conn, offer) {
 	t.Helper()
 	c, err := net.Dial("tcp", at.String())
@@ -92,7 +92,7 @@ func TestWorksOnce(t *testing.T) {
 	}
 }
 
-// Forty connections at once get five tries between them.
+// Forty concurrent connections get five guesses in total.
 func TestFiveGuesses(t *testing.T) {
 	t.Parallel()
 	i, at := serve(t, Config{})
@@ -135,7 +135,7 @@ func TestInviterDemandsTheCode(t *testing.T) {
 	}
 }
 
-// Both sides, of whatever version, must come to the same key, and it must cost as much as SECURITY.md says.
+// All versions must derive the same key, at the cost that SECURITY.md states.
 func TestStretched(t *testing.T) {
 	key, err := stretch("K7QF2M9XP4TD", []byte("0123456789abcdef"), fullCost)
 	if got := hex.EncodeToString(key); err != nil || got != "3f7267df48239998a0b490db5f7de064c22a04761e4497d7a09faed7b6aa50aa" { // by Python's hashlib.scrypt
@@ -182,7 +182,7 @@ func TestAllow(t *testing.T) {
 	await(t, i, Denied)
 }
 
-// However many machines answer, the code is tried at three.
+// However many machines respond, the code is tried on at most three.
 func TestFindTriesThree(t *testing.T) {
 	t.Parallel()
 	code := NewCode()
@@ -212,7 +212,7 @@ func TestParse(t *testing.T) {
 		}
 	}
 	bad := []string{"", string(code[1:]), string(code) + "0", "U" + string(code[1:]), string(code) + "@", string(code) + "@box1", string(code) + "@0.0.0.0"}
-	for i := range codeLen { // each slip, and each exchange
+	for i := range codeLen { // every substitution and transposition
 		for _, r := range strings.ReplaceAll(alphabet, string(code[i]), "") {
 			bad = append(bad, string(code[:i])+string(r)+string(code[i+1:]))
 		}

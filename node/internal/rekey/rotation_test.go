@@ -20,14 +20,14 @@ import (
 // A fakeNode is a paired machine without a member. A Change takes effect at once.
 type fakeNode struct {
 	*Changer
-	t     *testing.T
-	owner env.Owner
-	site  *fakeCluster
-	off   bool
+	t       *testing.T
+	owner   env.Owner
+	cluster *fakeCluster
+	off     bool
 }
 
 type fakeCluster struct {
-	boxes  []*fakeNode
+	nodes  []*fakeNode
 	locked bool
 }
 
@@ -42,16 +42,16 @@ func newFakeCluster(t *testing.T, names ...string) *fakeCluster {
 	for _, name := range names {
 		e, owner := envtest.New(t, env.Config{Name: name, Join: []string{"*"}})
 		e.Identity = identity.Identity{Dir: e.Dir.TLS(), RetiredFile: e.Dir.Retired(), Log: e.Log}
-		b := &fakeNode{t: t, owner: owner, site: s}
+		b := &fakeNode{t: t, owner: owner, cluster: s}
 		b.Changer = &Changer{Env: e, Node: b, TryLock: func(context.Context, string) (Held, error) { return s, nil },
 			Send: func(ctx context.Context, at netip.AddrPort, req bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
-				if to := s.boxes[at.Port()-1]; !to.off {
+				if to := s.nodes[at.Port()-1]; !to.off {
 					return to.Serve(ctx, req), nil
 				}
 				return bootstrap.SecretAnswer{}, bootstrap.ErrUnreachable
 			}}
 		b.write(p)
-		s.boxes = append(s.boxes, b)
+		s.nodes = append(s.nodes, b)
 	}
 	return s
 }
@@ -84,7 +84,7 @@ func (n *fakeNode) Change(ctx context.Context, c env.Change) error {
 
 func (n *fakeNode) Facts() diagnosis.Facts {
 	f := diagnosis.Facts{ID: n.ID(), Name: n.ID(), Driver: &bootstrap.DriverStatus{}}
-	for i, o := range n.site.boxes {
+	for i, o := range n.cluster.nodes {
 		f.Driver.List = append(f.Driver.List, bootstrap.ListEntry{ID: bootstrap.RaftID(1 + i), Node: o.ID()})
 		if o != n {
 			f.Driver.Nodes = append(f.Driver.Nodes, bootstrap.NodeStatus{ID: o.ID(), Name: o.ID(), RPCAddr: address(i)})
@@ -95,7 +95,7 @@ func (n *fakeNode) Facts() diagnosis.Facts {
 
 // with returns the machines that have only that secret.
 func (s *fakeCluster) with(fingerprint string) (names string) {
-	for _, b := range s.boxes {
+	for _, b := range s.nodes {
 		if p := b.Setup().File; fingerprintOf(p.Secret) == fingerprint && p.Trust == "" {
 			names += b.ID()
 		}
@@ -120,9 +120,9 @@ func TestRun(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster(t, "a", "b", "c")
-			s.boxes[2].off, s.locked = tt.off, !tt.lockLost
-			old := fingerprintOf(s.boxes[0].Setup().File.Secret)
-			done, err := s.boxes[0].Run(t.Context(), Options{Without: tt.without, Progress: func(Step) {}})
+			s.nodes[2].off, s.locked = tt.off, !tt.lockLost
+			old := fingerprintOf(s.nodes[0].Setup().File.Secret)
+			done, err := s.nodes[0].Run(t.Context(), Options{Without: tt.without, Progress: func(Step) {}})
 			if envtest.Code(err) != tt.refused || s.with(done.Fingerprint) != tt.changed || tt.changed+s.with(old) != "abc" {
 				t.Errorf("%s: %v; %q have the new secret, and %q the old one", name, err, s.with(done.Fingerprint), s.with(old))
 			}
@@ -132,7 +132,7 @@ func TestRun(t *testing.T) {
 
 // A step applies only with the ticket of the last inspection, once, and only to the secrets that it reported.
 func TestSecretStepNeedsTicket(t *testing.T) {
-	b, ctx := newFakeCluster(t, "b").boxes[0], t.Context()
+	b, ctx := newFakeCluster(t, "b").nodes[0], t.Context()
 	p := b.Setup().File
 	try := func(req bootstrap.SecretRequest) error {
 		r, err := b.beginStep(req)

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/settingform"
 )
 
-// A secret setting that was purged comes back with its mark.
+// A purged secret setting is restored with its secret mark.
 func TestSecretComesBackSecret(t *testing.T) {
 	key := settingform.CurrentRoot + "password/now"
 	mark := settingform.SecretMarkKey(key)

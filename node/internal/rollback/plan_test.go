@@ -12,7 +12,7 @@ func within(key string, from, end []byte) bool {
 	return (len(end) == 0 && key == string(from)) || (len(end) > 0 && keyRange{string(from), string(end)}.contains(key))
 }
 
-// apply is etcd's rule for such a transaction. It reports whether the conditions held.
+// apply executes the plan with etcd's transaction semantics. It reports whether the conditions held.
 func apply(t *testing.T, p plan, keys map[string]*mvccpb.KeyValue) bool {
 	for _, c := range p.conds {
 		for key, kv := range keys {
@@ -67,7 +67,7 @@ func TestPlanInvariants(t *testing.T) {
 					before, lease := maps.Clone(current.keys), int64(write%2)
 					if write < 2*len(names) {
 						if was := before[names[write/2]]; was.GetLease() != 0 {
-							continue // Run notices by its second look that such a key has left its lease
+							continue // Run's second read detects that such a key was detached from its lease
 						}
 						before[names[write/2]] = &mvccpb.KeyValue{Value: []byte("late"), ModRevision: 2, Lease: lease}
 					}

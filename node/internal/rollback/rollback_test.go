@@ -36,7 +36,7 @@ func value(t *testing.T, c *clientv3.Client, key string) string {
 	return string(r.Kvs[0].Value)
 }
 
-// A proposal that was given up takes no effect when it arrives after all.
+// An abandoned proposal has no effect if it arrives late.
 func TestLateProposal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, send := store(t)

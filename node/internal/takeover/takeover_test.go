@@ -35,7 +35,7 @@ func (f *fakeNode) Change(ctx context.Context, c env.Change) error {
 	return c.Apply(ctx)
 }
 
-// A refusal stops nothing. Answers from before the call prove nothing.
+// A refused take-over does not stop the node. Probe results from before the call do not count.
 func TestRefusals(t *testing.T) {
 	for want, prepare := range map[string]func(env.Owner){
 		"take-over-needless": func(env.Owner) {},
@@ -67,7 +67,7 @@ func TestYieldedMeanwhile(t *testing.T) {
 	}
 }
 
-// A process that hangs still has its ports. A forwarded port with nothing behind it is no sign of life.
+// A hung process still listens. A forwarded port without a backend does not count as alive.
 func TestListens(t *testing.T) {
 	port := func() (net.Listener, netip.AddrPort) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -107,7 +107,7 @@ func TestPreviewOfOldData(t *testing.T) {
 	}
 }
 
-// Nobody is told to unplug a machine that answers. The text promises that nothing is lost only with a proof.
+// The operator is not told to unplug a reachable machine, and is promised no data loss only if that is proven.
 func TestPreviewIfAllReachable(t *testing.T) {
 	e, _ := envtest.New(t, env.Config{Name: "a"})
 	for _, proven := range []bool{true, false} {

@@ -34,16 +34,16 @@ func TestFetchWithCorruptFiles(t *testing.T) {
 		t.Fatalf("it has sent %d bytes, and offers %q", bad.Counts().Sent, complete)
 	}
 
-	// It mends the version in place, so a reader keeps its lock.
+	// It repairs the version in place, so a reader keeps its lock.
 	was := stat(t, dir)
 	must(t, os.Remove(filepath.Join(dir, "d/c")))
 	must(t, bad.fetch(t.Context(), sum, good.peer(true)))
-	bad.has(sum, c)
+	bad.checkVersion(sum, c)
 	if !os.SameFile(was, stat(t, dir)) || len(bad.tempEntries()) > 0 {
 		t.Errorf("the directory is another one, or it has left %q", bad.tempEntries())
 	}
 
-	// A machine takes no part that was changed on its way.
+	// A machine rejects a part that was modified in transit.
 	var lied atomic.Bool
 	liar := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rec := httptest.NewRecorder()
@@ -56,11 +56,11 @@ func TestFetchWithCorruptFiles(t *testing.T) {
 	defer liar.Close()
 	m := newMachine(t, "")
 	must(t, m.fetch(t.Context(), sum, Peer{ID: "liar", Addr: liar.Listener.Addr().String(), Complete: true}))
-	m.has(sum, c)
+	m.checkVersion(sum, c)
 
 	corruptFile(t, filepath.Join(dir, "d/b"), false)
 	if newMachine(t, bad.cfg.Dir).IsComplete("x", sum) {
-		t.Error("after a restart a version is whole in which a file was written")
+		t.Error("after a restart a version is complete in which a file was written")
 	}
 }
 
@@ -80,12 +80,12 @@ func TestFilesResumed(t *testing.T) {
 		return writes >= 5
 	}
 	if err := m.fetch(ctx, sum, source.peer(true)); err == nil || m.IsComplete("x", sum) {
-		t.Fatal("the fetch was not cut short")
+		t.Fatal("the fetch was not interrupted")
 	}
 	corruptFile(t, m.path("x", "."+sum, "a"), true)
 	m = newMachine(t, m.cfg.Dir)
 	must(t, m.fetch(t.Context(), sum, source.peer(true)))
-	m.has(sum, c)
+	m.checkVersion(sum, c)
 	if got := m.Counts().Received; got > 3*partSize {
 		t.Errorf("%d bytes have come again", got)
 	}
@@ -100,11 +100,11 @@ func TestFetchSkipsUnreachablePeers(t *testing.T) {
 	}
 	source, m := newMachine(t, ""), newMachine(t, "")
 	sum := source.put(c)
-	silent := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
-	t.Cleanup(silent.Close)
-	addr := silent.Listener.Addr().String()
+	unresponsive := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
+	t.Cleanup(unresponsive.Close)
+	addr := unresponsive.Listener.Addr().String()
 	must(t, m.fetch(t.Context(), sum, Peer{ID: "dead", Addr: addr, Complete: true}, Peer{ID: "coming", Addr: addr}, source.peer(true)))
-	m.has(sum, c)
+	m.checkVersion(sum, c)
 }
 
 func TestFilesShares(t *testing.T) {
@@ -113,15 +113,15 @@ func TestFilesShares(t *testing.T) {
 	for i := range 300 {
 		all = append(all, Peer{ID: fmt.Sprint("n", i)})
 	}
-	asked := map[string]int{}
+	requests := map[string]int{}
 	for _, self := range all[1:] {
 		chosen := choosePeers(self.ID, 0, all)
 		if len(chosen) != maxPeers || !chosen[0].Complete {
 			t.Fatalf("%s asks %d machines, first %v", self.ID, len(chosen), chosen[0])
 		}
 		for _, p := range chosen[1:] {
-			asked[p.ID]++
-			if asked[p.ID] > 2*maxPeers+1 && p.ID != self.ID {
+			requests[p.ID]++
+			if requests[p.ID] > 2*maxPeers+1 && p.ID != self.ID {
 				t.Fatalf("%s is asked by too many", p.ID)
 			}
 		}
@@ -169,5 +169,5 @@ func TestSourceDiscoversCorruptFile(t *testing.T) {
 		t.Error("the source still counts its version as intact")
 	}
 	must(t, receiver.fetch(t.Context(), sum, bad.peer(true), good.peer(true)))
-	receiver.has(sum, c)
+	receiver.checkVersion(sum, c)
 }

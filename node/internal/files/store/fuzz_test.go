@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// randomTar is a tar stream of a few entries that get in each other's way. Some have a changed byte in a
-// header, with a checksum that fits.
+// randomTar returns a tar stream of a few conflicting entries. Some streams have a modified header byte with a valid
+// checksum.
 func randomTar(r *rand.Rand) []byte {
 	words := []string{"a", "a", "b", "b", "c", ".", "..", "", "é\n\x1b", "\xff", strings.Repeat("n", 120)}
 	path := func() string {
@@ -55,7 +55,8 @@ func randomTar(r *rand.Rand) []byte {
 	return in
 }
 
-// A stream is refused in plain text, or gives a version that other machines accept. It leaves nothing else.
+// A stream is rejected with a printable error, or yields a version that other machines accept. Nothing else is left on
+// disk.
 func FuzzTar(f *testing.F) {
 	r := rand.New(rand.NewPCG(39, 1))
 	for range 250 {
@@ -64,17 +65,17 @@ func FuzzTar(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		top := t.TempDir()
 		s := New(Config{Dir: filepath.Join(top, "files"), Space: 1 << 20})
-		taken, err := s.ImportTar(t.Context(), "x", bytes.NewReader(in), Base{})
+		imported, err := s.ImportTar(t.Context(), "x", bytes.NewReader(in), Base{})
 		var want []string
 		switch {
 		case err == nil:
-			want = []string{taken.Sum, taken.Sum + listSuffix}
-			l, err := readList(s.listText("x", taken.Sum))
+			want = []string{imported.Sum, imported.Sum + listSuffix}
+			l, err := readList(s.listText("x", imported.Sum))
 			must(t, err)
-			must(t, verifyMetadata(s.Dir("x", taken.Sum), l))
+			must(t, verifyMetadata(s.Dir("x", imported.Sum), l))
 			var out bytes.Buffer
-			must(t, s.Pack("x", taken.Sum, &out))
-			if again, err := s.ImportTar(t.Context(), "x", &out, Base{}); again.Sum != taken.Sum {
+			must(t, s.Pack("x", imported.Sum, &out))
+			if again, err := s.ImportTar(t.Context(), "x", &out, Base{}); again.Sum != imported.Sum {
 				t.Errorf("its own stream gives another version: %v", err)
 			}
 		case !errors.Is(err, filekeys.ErrRefused) && !errors.Is(err, filekeys.ErrNoRoom), errors.As(err, new(*os.PathError)),

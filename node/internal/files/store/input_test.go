@@ -81,11 +81,11 @@ func TestFilesRefused(t *testing.T) {
 			t.Errorf("the list %s is accepted", lines)
 		}
 	}
-	// What tar makes of a directory with hard links, and without the names of its directories.
-	taken, err := m.ImportTar(t.Context(), "x",
+	// An archive with hard links and without directory entries.
+	imported, err := m.ImportTar(t.Context(), "x",
 		bytes.NewReader(stream(file("./d/a"), tar.Header{Name: "./b", Typeflag: tar.TypeLink, Linkname: "./d/a"})), Base{})
 	must(t, err)
-	m.has(taken.Sum, content{"d/a": "\x00", "b": "\x00"})
+	m.checkVersion(imported.Sum, content{"d/a": "\x00", "b": "\x00"})
 }
 
 // Streams and lists with changed bytes are rejected, or yield an intact version.
@@ -107,7 +107,7 @@ func TestFilesGarbled(t *testing.T) {
 	}
 }
 
-// Whatever links a list has that is accepted, none leads outside.
+// No symlink in an accepted list escapes the root.
 func TestFilesLinks(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -34,7 +34,7 @@ func endlessTar(t *testing.T, header func(i int) tar.Header) *countingReader {
 	return &countingReader{Reader: in}
 }
 
-// Whatever an entry is, it counts while the stream is read.
+// Entries of every type count against the limit while the stream is read.
 func TestSpaceCountsEveryEntry(t *testing.T) {
 	t.Parallel()
 	for kind, header := range map[string]func(int) tar.Header{
@@ -114,14 +114,14 @@ func TestOneFileUnderManyNames(t *testing.T) {
 		must(t, os.WriteFile(filepath.Join(dir, name), []byte(c["a"]), 0o644))
 		must(t, os.Chtimes(filepath.Join(dir, name), time.Time{}, stat(t, dir, "a").ModTime()))
 	}
-	forDirAndTar(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
+	forDirAndTar(t, func(t *testing.T, m *machine, importFrom func(string) (string, error)) {
 		other := newMachine(t, "")
 		m.cfg.Space, other.cfg.Space = 250<<10, 150<<10
-		sum, err := take(dir)
+		sum, err := importFrom(dir)
 		must(t, err)
 		must(t, other.fetch(t.Context(), sum, m.peer(true)))
 		for _, m := range []*machine{m, other} {
-			m.has(sum, c)
+			m.checkVersion(sum, c)
 			if n := linkCount(stat(t, m.Dir("x", sum), "a")); n != uint64(len(c)) {
 				t.Errorf("the file has %d of the %d names", n, len(c))
 			}
@@ -152,11 +152,11 @@ func TestPacedWriteErrorIsReported(t *testing.T) {
 	c := content{"odd\x1b[2J\n": randomText(1, pacedWriteSize)}
 	source := newMachine(t, "")
 	sum := source.put(c)
-	forDirAndTar(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
+	forDirAndTar(t, func(t *testing.T, m *machine, importFrom func(string) (string, error)) {
 		m.writeOut = func(*os.File, int64, int, bool) error { return syscall.EIO }
 		for _, busy := range []bool{false, true} {
 			m.cfg.Rate, m.cfg.Busy = 1<<30, func() bool { return busy }
-			_, err := take(c.write(t))
+			_, err := importFrom(c.write(t))
 			for _, err := range []error{err, m.fetch(t.Context(), sum, source.peer(true))} {
 				if !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), `odd\x1b[2J\n`) || len(m.Names())+len(m.tempEntries()) > 0 {
 					t.Errorf("busy %t: %q; left are %q", busy, err, m.tempEntries())

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Whatever is put, undone and removed, and whatever times the sources have: a path that gets another content
-// gets a later time.
+// After any sequence of puts, undos and removals, with any source mtimes, a path whose content changes gets a later
+// mtime.
 func TestMtimesIncrease(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(300) {
@@ -63,7 +63,7 @@ func TestRetime(t *testing.T) {
 		Peers:     func() []Peer { return []Peer{source.peer(true)} },
 	}))
 	must(t, err)
-	m.has(sum, good)
+	m.checkVersion(sum, good)
 	if !stat(t, m.Dir("x", sum), "page").ModTime().After(stat(t, m.Dir("x", second), "page").ModTime()) || len(m.tempEntries()) > 0 {
 		t.Errorf("the page has no later time, or %q is left", m.tempEntries())
 	}

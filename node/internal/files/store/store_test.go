@@ -22,7 +22,7 @@ import (
 	"github.com/quorate/quorate/internal/rendezvous"
 )
 
-// content is a directory: paths and what is in them. "->x" is a link, and "/" a directory.
+// content maps the paths of a directory to their contents. "->x" is a symlink, and "/" a directory.
 type content map[string]string
 
 func randomText(seed byte, size int) string {
@@ -128,11 +128,11 @@ func (m *machine) importTar(dir string) (string, error) {
 	return released(m.ImportTar(m.t.Context(), "x", &b, m.base()))
 }
 
-func released(taken Imported, err error) (string, error) {
+func released(imported Imported, err error) (string, error) {
 	if err == nil {
-		taken.Release()
+		imported.Release()
 	}
-	return taken.Sum, err
+	return imported.Sum, err
 }
 
 // put makes c the current version.
@@ -155,10 +155,10 @@ func (m *machine) fetch(ctx context.Context, sum string, from ...Peer) error {
 	return m.Fetch(ctx, "x", sum, Sources{Self: m.peer(false).ID, Transport: web, Peers: func() []Peer { return from }})
 }
 
-func (m *machine) has(sum string, want content) {
+func (m *machine) checkVersion(sum string, want content) {
 	m.t.Helper()
 	if got := read(m.t, m.Dir("x", sum)); !m.IsComplete("x", sum) || !maps.Equal(got, want) {
-		m.t.Fatalf("the version is not as it was put: whole %t, with %q", m.IsComplete("x", sum), slices.Sorted(maps.Keys(got)))
+		m.t.Fatalf("the version is not as it was put: complete %t, with %q", m.IsComplete("x", sum), slices.Sorted(maps.Keys(got)))
 	}
 }
 
@@ -199,7 +199,7 @@ func corruptFile(t *testing.T, path string, keepMtime bool) {
 	must(t, os.Chtimes(path, at, at))
 }
 
-func forDirAndTar(t *testing.T, test func(t *testing.T, m *machine, take func(dir string) (string, error))) {
+func forDirAndTar(t *testing.T, test func(t *testing.T, m *machine, importFrom func(dir string) (string, error))) {
 	t.Run("directory", func(t *testing.T) { m := newMachine(t, ""); test(t, m, m.importDir) })
 	t.Run("tar", func(t *testing.T) { m := newMachine(t, ""); test(t, m, m.importTar) })
 }
@@ -220,14 +220,14 @@ func TestImportPreservesFiles(t *testing.T) {
 	must(t, os.Chmod(filepath.Join(dir, "run"), 0o700))
 	must(t, os.Chtimes(filepath.Join(dir, "a-b"), time.Time{}, time.Unix(1_700_000_000, 5)))
 	sums := map[string]bool{}
-	forDirAndTar(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
-		sum, err := take(dir)
+	forDirAndTar(t, func(t *testing.T, m *machine, importFrom func(string) (string, error)) {
+		sum, err := importFrom(dir)
 		must(t, err)
 		sums[sum] = true
 		other := newMachine(t, "")
 		must(t, other.fetch(t.Context(), sum, m.peer(true)))
 		for _, m := range []*machine{m, other, newMachine(t, other.cfg.Dir)} {
-			m.has(sum, c)
+			m.checkVersion(sum, c)
 			at := m.Dir("x", sum)
 			if run, plain := stat(t, at, "run"), stat(t, at, "a-b"); run.Mode() != 0o555 || plain.Mode() != 0o444 ||
 				!plain.ModTime().Equal(time.Unix(1_700_000_000, 0)) || len(m.tempEntries()) > 0 {
@@ -235,7 +235,7 @@ func TestImportPreservesFiles(t *testing.T) {
 			}
 		}
 		if got := other.Counts().Received; got > 2*partSize+100 {
-			t.Errorf("%d bytes have travelled, so equal parts did twice", got)
+			t.Errorf("%d bytes were transferred, so equal parts were sent twice", got)
 		}
 	})
 	if len(sums) != 1 {
@@ -243,7 +243,7 @@ func TestImportPreservesFiles(t *testing.T) {
 	}
 }
 
-// The sum of a list is a stored format: machines of two versions must agree on it.
+// A list's checksum is a stored format: machines of different versions must agree on it.
 func TestListFormat(t *testing.T) {
 	t.Parallel()
 	dir := content{"d/f": "hello", "l": "->d/f"}.write(t)
@@ -266,7 +266,7 @@ func TestListFormat(t *testing.T) {
 
 func TestFilesShared(t *testing.T) {
 	t.Parallel()
-	forDirAndTar(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
+	forDirAndTar(t, func(t *testing.T, m *machine, importFrom func(string) (string, error)) {
 		old := content{"same": randomText(1, 3*partSize), "grows": randomText(2, 2*partSize) + "a", "moves": "moving", "spoilt": "good", "flips": "one"}
 		first := m.put(old)
 		other := newMachine(t, "")
@@ -278,15 +278,15 @@ func TestFilesShared(t *testing.T) {
 		for p := range c {
 			must(t, os.Chtimes(filepath.Join(dir, p), time.Time{}, time.Unix(1000, 0)))
 		}
-		second, err := take(dir)
+		second, err := importFrom(dir)
 		must(t, err)
 		before := other.Counts().Received
 		must(t, other.fetch(t.Context(), second, m.peer(true)))
 		if got := other.Counts().Received - before; got > 100 {
-			t.Errorf("%d bytes have travelled for a few that changed", got)
+			t.Errorf("%d bytes were transferred for a few that changed", got)
 		}
 		for _, m := range []*machine{m, other} {
-			m.has(second, c)
+			m.checkVersion(second, c)
 			a, b := m.Dir("x", first), m.Dir("x", second)
 			if !os.SameFile(stat(t, a, "same"), stat(t, b, "same")) || !os.SameFile(stat(t, a, "moves"), stat(t, b, "moved")) {
 				t.Error("equal files are not one file with one time")
@@ -296,16 +296,16 @@ func TestFilesShared(t *testing.T) {
 			}
 		}
 		if other.IsComplete("x", first) {
-			t.Error("a version counts as whole in which a file was written")
+			t.Error("a version counts as complete in which a file was written")
 		}
 		m.use(second)
-		if again, err := take(c.write(t)); again != second {
+		if again, err := importFrom(c.write(t)); again != second {
 			t.Errorf("the same content with new times is another version (%v)", err)
 		}
 	})
 }
 
-// A file can get another content and keep its size and mtime.
+// A file's content can change while its size and mtime stay the same.
 func TestFilesRewritten(t *testing.T) {
 	t.Parallel()
 	m, dir := newMachine(t, ""), content{"f": "one"}.write(t)
@@ -317,7 +317,7 @@ func TestFilesRewritten(t *testing.T) {
 	corruptFile(t, filepath.Join(dir, "f"), true)
 	sum, err := m.importDir(dir)
 	must(t, err)
-	m.has(sum, content{"f": "onf"})
+	m.checkVersion(sum, content{"f": "onf"})
 
 	src, err := Walk(t.Context(), dir)
 	must(t, err)
@@ -337,16 +337,16 @@ func TestFilesReader(t *testing.T) {
 	third := m.put(content{"f": "3"})
 	fourth := m.put(content{"f": "4"})
 	m.sweep(time.Now())
-	m.has(first, content{"f": "1"})
+	m.checkVersion(first, content{"f": "1"})
 	if _, err := Hold(m.Dir("x", second)); !errors.Is(err, filekeys.ErrGone) {
 		t.Errorf("a version that nobody needs: %v", err)
 	}
 	release()
-	m = newMachine(t, m.cfg.Dir) // it still knows which is the former one
+	m = newMachine(t, m.cfg.Dir) // it still knows the previous version
 	m.sweep(time.Now().Add(2 * LeftoverTTL))
-	m.has(third, content{"f": "3"})
+	m.checkVersion(third, content{"f": "3"})
 	if m.IsComplete("x", first) || m.Current("x").Sum != fourth || m.Current("x").Number != 4 {
-		t.Errorf("the first is whole: %t; current is %v", m.IsComplete("x", first), m.Current("x"))
+		t.Errorf("the first is complete: %t; current is %v", m.IsComplete("x", first), m.Current("x"))
 	}
 	must(t, m.Unlink("x"))
 	m.sweep(time.Now())
@@ -355,7 +355,7 @@ func TestFilesReader(t *testing.T) {
 	}
 }
 
-// There is no moment without a link, and none at which it names half a version.
+// The "current" symlink is switched atomically.
 func TestFilesSwitch(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t, "")
@@ -417,11 +417,11 @@ func TestSpaceLimits(t *testing.T) {
 	m.free.Store(freeBytes + 5*partSize)
 	refused(t, m, m.fetch(t.Context(), sum, source.peer(true)))
 	if source.Counts().Sent > 0 {
-		t.Error("it has looked for room after the first byte")
+		t.Error("free space was checked only after the first byte")
 	}
 	large := m.newReservation("y", "")
 	if err := large.add(6*partSize, 0, 0); !errors.Is(err, filekeys.ErrNoRoom) {
-		t.Errorf("it promises more room than there is: %v", err)
+		t.Errorf("it reserves more space than there is: %v", err)
 	}
 	large.release(false)
 	m.free.Store(freeBytes + 7*partSize)
@@ -437,15 +437,15 @@ func TestSpaceLimits(t *testing.T) {
 	m.free.Store(freeBytes + 7*partSize)
 	must(t, m.fetch(t.Context(), sum, source.peer(true)))
 
-	forDirAndTar(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
+	forDirAndTar(t, func(t *testing.T, m *machine, importFrom func(string) (string, error)) {
 		m.cfg.Space = 8 * partSize
 		m.put(c)
-		_, err := take(content{"a": c["a"], "b": randomText(3, 3*partSize)}.write(t))
+		_, err := importFrom(content{"a": c["a"], "b": randomText(3, 3*partSize)}.write(t))
 		refused(t, m, err)
-		_, err = take(content{"a": c["a"], "b": c["b"], "c": randomText(3, partSize)}.write(t)) // equal files count once
+		_, err = importFrom(content{"a": c["a"], "b": c["b"], "c": randomText(3, partSize)}.write(t)) // equal files count once
 		must(t, err)
 		m.cfg.StatDisk = func(string) (disk.Free, error) { return disk.Free{Bytes: 1 << 40, Files: freeInodes}, nil }
-		_, err = take(content{"d": "e"}.write(t))
+		_, err = importFrom(content{"d": "e"}.write(t))
 		refused(t, m, err)
 	})
 }
@@ -461,7 +461,7 @@ func TestFilesPaced(t *testing.T) {
 	}
 }
 
-// The group of an application passes through the store, and must not get into the node's own files.
+// An application's group may traverse the store, but must not read the node's own files.
 func TestTraversalGrantsNoRead(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t, "")
