@@ -11,22 +11,21 @@ import (
 )
 
 func clockRows() []badRow {
-	return []badRow{{name: "clock in 1970", boxes: 2, exit: 0, spoil: func(s *scenario) {
+	return []badRow{{name: "clock in 1970", nodes: 2, exit: 0, setup: func(s *scenario) {
 		if err := wallclock.Supported(); err != nil {
 			s.Skip(err)
 		}
-		s.nodes[1].clock = -time.Since(time.Unix(0, 0)).Truncate(time.Second)
+		s.nodes[1].clockSkew = -time.Since(time.Unix(0, 0)).Truncate(time.Second)
 	}, code: "clock-wrong", what: "the clock of this machine shows 1970-01-01",
 		why: "since the machine lost power", do: "set the clock or start a time service",
-		fix: func(s *scenario) { s.nodes[1].clock = 0 }}}
+		fix: func(s *scenario) { s.nodes[1].clockSkew = 0 }}}
 }
 
-// startAt starts a daemon whose wall clock is as wrong as the node's from the first
-// time that it looks: its clock is set while it waits for its configuration, which
-// comes through a pipe.
+// startAt starts a daemon whose wall clock is skewed from its first reading. The clock is set while the daemon blocks
+// on its configuration file, which is a named pipe.
 func (tn *testNode) startAt(c *exec.Cmd) {
 	tn.s.Helper()
-	if tn.clock == 0 {
+	if tn.clockSkew == 0 {
 		tn.s.ok(c.Start())
 		return
 	}
@@ -42,7 +41,7 @@ func (tn *testNode) startAt(c *exec.Cmd) {
 	clock, err := wallclock.Open(c.Process.Pid)
 	tn.s.ok(err)
 	defer clock.Close()
-	tn.s.ok(clock.Set(tn.clock, wallclock.Always))
+	tn.s.ok(clock.Set(tn.clockSkew, wallclock.Always))
 	_, err = pipe.Write(text)
 	tn.s.ok(err)
 	tn.s.ok(os.Remove(config))

@@ -26,7 +26,7 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// occupy takes a port of loopback until the returned function is called.
+// occupy binds a loopback port until the returned function is called.
 func (s *scenario) occupy(network string, port int) (free func()) {
 	s.Helper()
 	var c io.Closer
@@ -91,7 +91,7 @@ func (s *scenario) forwardingAddr(b *testNode) string {
 	return loopAddr(base)
 }
 
-// authority is somebody's own CA.
+// authority is a user-provided CA.
 type authority struct {
 	s    *scenario
 	cert *x509.Certificate
@@ -118,12 +118,12 @@ func pemOf(kind string, der []byte) string {
 }
 
 // leaf is a member's certificate and key.
-func (a *authority) leaf(end time.Time) (cert, key string) {
+func (a *authority) leaf(notAfter time.Time) (cert, key string) {
 	a.s.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	a.s.ok(err)
 	t := &x509.Certificate{SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "member"},
-		DNSNames: []string{"peer.example"}, NotBefore: time.Now().Add(-24 * time.Hour), NotAfter: end,
+		DNSNames: []string{"peer.example"}, NotBefore: time.Now().Add(-24 * time.Hour), NotAfter: notAfter,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}
 	der, err := x509.CreateCertificate(rand.Reader, t, a.cert, k.Public(), a.key)
 	a.s.ok(err)
@@ -132,11 +132,10 @@ func (a *authority) leaf(end time.Time) (cert, key string) {
 	return pemOf("CERTIFICATE", der), pemOf("PRIVATE KEY", kder)
 }
 
-// certify gives the node certificates of its own: a leaf of signer, and ca to check
-// others against.
-func (tn *testNode) certify(ca, signer *authority, end time.Time) {
+// certify configures the node with a leaf certificate issued by signer, and with ca to verify its peers.
+func (tn *testNode) certify(ca, signer *authority, notAfter time.Time) {
 	tn.s.Helper()
-	cert, key := signer.leaf(end)
+	cert, key := signer.leaf(notAfter)
 	tn.conf["tls"] = fmt.Sprintf("{ca_file: %s, cert_file: %s, key_file: %s, server_name: peer.example}",
 		tn.write("ca.pem", ca.pem, 0o644), tn.write("cert.pem", cert, 0o644), tn.write("key.pem", key, 0o600))
 	tn.s.vars["cert"], tn.s.vars["key"] = filepath.Join(tn.dir, "cert.pem"), filepath.Join(tn.dir, "key.pem")
@@ -170,7 +169,7 @@ func (s *scenario) copyData(from, to string) {
 	}))
 }
 
-// freePorts is the first of three ports in a row that nobody else gets.
+// freePorts reserves three consecutive ports and returns the first.
 func freePorts(t *testing.T) int {
 	t.Helper()
 	first, release, err := listen.ReservePorts(3)

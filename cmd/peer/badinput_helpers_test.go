@@ -22,8 +22,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// scenario is what a row plays with: nodes that would form one cluster if nobody
-// spoiled anything.
+// scenario is the fixture of a row: nodes that form one cluster unless the row breaks something.
 type scenario struct {
 	*testing.T
 	nodes []*testNode
@@ -33,23 +32,22 @@ type scenario struct {
 // testNode is one machine: a configuration, a secret, a data directory and three
 // ports of its own on loopback, and the daemon while it runs.
 type testNode struct {
-	s       *scenario
-	dir     string
-	name    string
-	port    int               // gossip; cluster RPC and raft follow
-	conf    map[string]string // the configuration file; "" is left out
-	env     []string
-	before  func(*exec.Cmd) *exec.Cmd // changes what refused runs
-	clock   time.Duration             // how wrong it is from the beginning
-	damaged bool                      // its state file cannot be read
-	daemon  *exec.Cmd
-	log     *syncBuffer
-	ended   chan struct{}
-	telling *net.UnixConn
+	s           *scenario
+	dir         string
+	name        string
+	port        int               // gossip; cluster RPC and raft follow
+	conf        map[string]string // the configuration file; "" is left out
+	env         []string
+	wrapCommand func(*exec.Cmd) *exec.Cmd // wraps the command that checkRejected runs
+	clockSkew   time.Duration             // clock skew at startup
+	corrupt     bool                      // its state file cannot be read
+	daemon      *exec.Cmd
+	log         *syncBuffer
+	exited      chan struct{}
+	notifyConn  *net.UnixConn
 }
 
-// rowTimeout is for one wait on a busy machine; a whole row takes under 10 s on a
-// quiet one.
+// rowTimeout bounds one wait on a busy machine. A whole row takes under 10 s on an idle one.
 const rowTimeout = 90 * time.Second
 
 func newScenario(t *testing.T, n int) *scenario {
@@ -70,14 +68,10 @@ func newScenario(t *testing.T, n int) *scenario {
 
 // add adds a node that is on nobody's join list.
 func (s *scenario) add(name, secret string) *testNode {
-	dir, err := os.MkdirTemp("", "q") // short, for the sockets
-	s.ok(err)
+	dir := testenv.ShortDir(s.T)
 	b := &testNode{s: s, dir: dir, name: name, port: freePorts(s.T)}
 	s.nodes = append(s.nodes, b)
-	s.Cleanup(func() {
-		b.kill()
-		os.RemoveAll(dir)
-	})
+	s.Cleanup(b.kill)
 	b.conf = map[string]string{
 		"name": name, "cluster": "acme", "join": list(b.addr()), "base_port": fmt.Sprint(b.port),
 		"data_dir": filepath.Join(dir, "data"), "secret_file": filepath.Join(dir, "secret"), "socket": b.socket(),
@@ -109,8 +103,7 @@ func (tn *testNode) write(name, text string, mode fs.FileMode) string {
 	return path
 }
 
-// command is a command of the peer binary, with nothing in the environment that
-// could configure it but what the row says.
+// command returns a peer command whose environment has no configuration other than the row's.
 func (tn *testNode) command(args ...string) *exec.Cmd {
 	c := exec.Command("peer", args...)
 	c.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
@@ -137,14 +130,14 @@ func (tn *testNode) start() {
 	tn.launch()
 	ready := make([]byte, 4096)
 	for end := time.Now().Add(rowTimeout); ; {
-		tn.telling.SetReadDeadline(time.Now().Add(50 * time.Millisecond)) // fails once it has ended
-		n, err := tn.telling.Read(ready)
+		tn.notifyConn.SetReadDeadline(time.Now().Add(50 * time.Millisecond)) // fails once the daemon has exited
+		n, err := tn.notifyConn.Read(ready)
 		if err == nil && bytes.Contains(ready[:n], []byte("READY=1")) {
 			return
 		}
 		select {
-		case <-tn.ended:
-			tn.s.Fatalf("%s ended with %d before it was ready:\n%s", tn.name, tn.daemon.ProcessState.ExitCode(), tn.log)
+		case <-tn.exited:
+			tn.s.Fatalf("%s exited with %d before it was ready:\n%s", tn.name, tn.daemon.ProcessState.ExitCode(), tn.log)
 		default:
 		}
 		if time.Now().After(end) {
@@ -161,22 +154,22 @@ func (tn *testNode) launch() {
 	tn.s.ok(err)
 	c := tn.runCommand()
 	log := &syncBuffer{}
-	ended := make(chan struct{})
+	exited := make(chan struct{})
 	c.Env = append(c.Env, "NOTIFY_SOCKET="+at)
 	c.Stdout, c.Stderr = log, log
 	tn.startAt(c)
-	tn.telling = l
+	tn.notifyConn = l
 	tn.daemon = c
 	tn.log = log
-	tn.ended = ended
+	tn.exited = exited
 	go func() {
 		c.Wait()
 		l.Close()
-		close(ended)
+		close(exited)
 	}()
 }
 
-// stop asks the daemon to end, which must end with 0.
+// stop sends SIGTERM to the daemon, which must exit with 0.
 func (tn *testNode) stop() {
 	tn.s.Helper()
 	if tn.daemon != nil {
@@ -191,12 +184,12 @@ func (tn *testNode) awaitExit() {
 		return
 	}
 	select {
-	case <-tn.ended:
+	case <-tn.exited:
 	case <-time.After(rowTimeout):
 		tn.s.Fatalf("%s does not stop:\n%s", tn.name, tn.log)
 	}
 	if code := tn.daemon.ProcessState.ExitCode(); code != 0 {
-		tn.s.Errorf("%s ended with %d when it was stopped:\n%s", tn.name, code, tn.log)
+		tn.s.Errorf("%s exited with %d when it was stopped:\n%s", tn.name, code, tn.log)
 	}
 	tn.daemon = nil
 }
@@ -204,12 +197,12 @@ func (tn *testNode) awaitExit() {
 func (tn *testNode) kill() {
 	if tn.daemon != nil {
 		tn.daemon.Process.Kill()
-		<-tn.ended
+		<-tn.exited
 		tn.daemon = nil
 	}
 }
 
-// runPeer is what a command of peer says about the running daemon.
+// runPeer runs a peer command against the running daemon.
 func (tn *testNode) runPeer(args ...string) commandResult {
 	args = append(args, "--socket", tn.socket())
 	if !testenv.All() {
@@ -254,9 +247,8 @@ func (s *scenario) stop() {
 	}
 }
 
-// awaitProblem waits until status has a problem with that code for which ok holds,
-// and returns it as peer status -o json shows it; or in the end the last that it
-// had.
+// awaitProblem waits for a problem with the given code that satisfies ok, and returns it as peer status -o json shows
+// it. On timeout it returns the last problem with that code.
 func (tn *testNode) awaitProblem(code string, ok func(node.Problem) bool) node.Problem {
 	tn.s.Helper()
 	var seen *node.Problem
@@ -279,13 +271,13 @@ func (tn *testNode) awaitProblem(code string, ok func(node.Problem) bool) node.P
 			last = fmt.Sprintf("%v %v", s.Problems, err)
 			continue
 		}
-		said := tn.runPeer("status", "-o", "json")
-		if said.code != 0 {
-			last = fmt.Sprint("peer status ended with ", said.code)
+		output := tn.runPeer("status", "-o", "json")
+		if output.code != 0 {
+			last = fmt.Sprint("peer status ended with ", output.code)
 			continue
 		}
 		var shown node.Status
-		tn.s.ok(json.Unmarshal([]byte(said.out), &shown))
+		tn.s.ok(json.Unmarshal([]byte(output.out), &shown))
 		if find(shown.Problems) {
 			return *seen
 		}
@@ -308,7 +300,7 @@ func (tn *testNode) problems() string {
 	return fmt.Sprint(s.Phase, " ", s.Problems, " ", err)
 }
 
-// state is what the state file says; zero if there is none.
+// state is the content of the state file, or zero if there is none.
 type state struct {
 	peerState
 	Peers []peerState `json:"peers"`

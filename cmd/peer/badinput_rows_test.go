@@ -19,12 +19,12 @@ func formAndStop(s *scenario) {
 	s.stop()
 }
 
-// set is a configuration key of the last node.
+// set returns a step that sets a configuration key of the last node.
 func set(key, value string) func(*scenario) {
 	return func(s *scenario) { s.nodes[len(s.nodes)-1].conf[key] = value }
 }
 
-// inSequence does one thing after another.
+// inSequence combines steps into one.
 func inSequence(steps ...func(*scenario)) func(*scenario) {
 	return func(s *scenario) {
 		for _, do := range steps {
@@ -41,54 +41,54 @@ func addToJoin(other string) func(*scenario) {
 // resetJoin undoes addToJoin.
 func resetJoin(s *scenario) { s.nodes[0].conf["join"] = list(s.nodes[0].addr()) }
 
-// portInUseRow opens the port that is so far from the base, until the row is fixed.
-func portInUseRow(name, network string, at int, what, like string) badRow {
+// portInUseRow occupies the port at the given offset from the base port until the row is fixed.
+func portInUseRow(name, network string, offset int, what, like string) badRow {
 	var free func()
 	return badRow{name: name, like: like, exit: 78, what: "the " + what + " port {port} is in use",
 		why: "address already in use", do: "ss -lntup … {port} … base_port or ports",
-		spoil: inSequence(formAndStop, func(s *scenario) {
-			s.vars["port"] = fmt.Sprint(s.nodes[0].port + at)
-			free = s.occupy(network, s.nodes[0].port+at)
+		setup: inSequence(formAndStop, func(s *scenario) {
+			s.vars["port"] = fmt.Sprint(s.nodes[0].port + offset)
+			free = s.occupy(network, s.nodes[0].port+offset)
 		}),
 		fix: func(*scenario) { free() }}
 }
 
-// wantProblemOnFirst demands a problem of the first node as well, which names the last.
+// wantProblemOnFirst requires that the first node also reports a problem, which names the last node.
 func wantProblemOnFirst(code, what string) func(*scenario) {
 	return func(s *scenario) {
-		p := s.nodes[0].awaitProblem(code, func(p node.Problem) bool { return len(s.unsaid(p.What, what)) == 0 })
+		p := s.nodes[0].awaitProblem(code, func(p node.Problem) bool { return len(s.missingParts(p.What, what)) == 0 })
 		s.wantMatch("what of the first box", p.What, what)
 	}
 }
 
 func badRows() []badRow {
 	rows := []badRow{
-		{name: "another secret", boxes: 2, exit: 4, spoil: func(s *scenario) { s.nodes[1].write("secret", node.NewSecret(), 0o600) },
+		{name: "another secret", nodes: 2, exit: 4, setup: func(s *scenario) { s.nodes[1].write("secret", node.NewSecret(), 0o600) },
 			code: "seed-other-secret", what: "{a} has a different cluster secret or cluster name", why: "not from our secret", do: "compare the secret files",
 			also: wantProblemOnFirst("seed-other-secret", "{b} has a different cluster secret"), fix: sameSecret},
-		{name: "mistyped secret", exit: 78, spoil: func(s *scenario) {
+		{name: "mistyped secret", exit: 78, setup: func(s *scenario) {
 			text := []byte(node.NewSecret())
 			text[20] = 'a' + (text[20]-'a'+1)%26
 			s.nodes[0].write("secret", string(text), 0o600)
 		}, what: "the secret is mistyped … {a.secret_file}", why: "checksum", do: "copy the whole line again"},
-		{name: "typed password", exit: 78, spoil: func(s *scenario) { s.nodes[0].write("secret", "correct horse battery staple", 0o600) },
+		{name: "typed password", exit: 78, setup: func(s *scenario) { s.nodes[0].write("secret", "correct horse battery staple", 0o600) },
 			what: "not made by `peer secret new` … {a.secret_file}", why: "guess a typed password offline", do: "run `peer secret new`"},
-		{name: "secret open to others", exit: 78, spoil: inSequence(formAndStop, func(s *scenario) { s.ok(os.Chmod(s.nodes[0].conf["secret_file"], 0o640)) }),
+		{name: "secret open to others", exit: 78, setup: inSequence(formAndStop, func(s *scenario) { s.ok(os.Chmod(s.nodes[0].conf["secret_file"], 0o640)) }),
 			what: "{a.secret_file} is accessible to other users", why: "0640", do: "chmod 0600 {a.secret_file}",
 			fix: func(s *scenario) { s.ok(os.Chmod(s.nodes[0].conf["secret_file"], 0o600)) }},
-		{name: "another cluster name", like: "another secret", boxes: 2, exit: 4, spoil: set("cluster", "acne"),
+		{name: "another cluster name", like: "another secret", nodes: 2, exit: 4, setup: set("cluster", "acne"),
 			code: "seed-other-secret", what: "{a} has a different cluster secret or cluster name",
 			why: "not from our secret", do: "and cluster in the configuration of both nodes",
 			also: wantProblemOnFirst("seed-other-secret", "{b} has a different"), fix: set("cluster", "acme")},
-		{name: "voters differ", boxes: 2, exit: 4, spoil: set("voters", "3"),
+		{name: "voters differ", nodes: 2, exit: 4, setup: set("voters", "3"),
 			code: "voters-differ", what: "size differs: 3 here, 2 at a (127.0.0.1)", why: "the same on all nodes", do: "the same voters on all nodes",
 			also: wantProblemOnFirst("voters-differ", "size differs: 2 here, 3 at b"), fix: set("voters", "2")},
-		{name: "even voters", boxes: 2, exit: 0, spoil: func(*scenario) {},
+		{name: "even voters", nodes: 2, exit: 0, setup: func(*scenario) {},
 			code: "voters-even", what: "2 machines tolerate no more failures than 1", why: "an even number of voters",
 			do: "start another machine with the same file, then set voters to 3"},
-		{name: "too many voters", exit: 78, spoil: set("voters", "8"), what: "voters is 8",
+		{name: "too many voters", exit: 78, setup: set("voters", "8"), what: "voters is 8",
 			why: "1 to 7 … voters is set in … peer.yaml:", do: "set voters to 3, or 5"},
-		{name: "join lists differ", boxes: 2, exit: 4, spoil: func(s *scenario) {
+		{name: "join lists differ", nodes: 2, exit: 4, setup: func(s *scenario) {
 			a, b := s.nodes[0], s.nodes[1]
 			s.vars["c"] = loopAddr(freePorts(s.T))
 			a.conf["voters"], b.conf["voters"] = "2", "2"
@@ -96,23 +96,23 @@ func badRows() []badRow {
 		}, code: "join-differs", what: "join lists differ: [ … {c} … ] here, [ … ] at a (127.0.0.1)",
 			why: "if the lists differ", do: "set the same join list on all nodes",
 			also: wantProblemOnFirst("join-differs", "at b (127.0.0.1)"), fix: func(s *scenario) { s.nodes[1].conf["join"] = s.nodes[0].conf["join"] }},
-		{name: "join address unreachable", exit: 4, spoil: func(s *scenario) {
+		{name: "join address unreachable", exit: 4, setup: func(s *scenario) {
 			s.vars["other"] = loopAddr(freePorts(s.T))
 			addToJoin(s.vars["other"])(s)
 		}, code: "seed-silent", what: "{other} unreachable", why: "connection refused", do: "start it, or open its gossip", fix: resetJoin},
-		{name: "join by URL", exit: 78, spoil: addToJoin("https://gw-b.example:4780"),
+		{name: "join by URL", exit: 78, setup: addToJoin("https://gw-b.example:4780"),
 			what: `join address "https://gw-b.example:4780" cannot be used`,
 			why:  "it is a URL … join is set in", do: "write an IP address or a host name"},
-		{name: "stranger at a join address", exit: 4, spoil: func(s *scenario) {
+		{name: "stranger at a join address", exit: 4, setup: func(s *scenario) {
 			s.vars["other"] = s.foreignServer(nil)
 			addToJoin(s.vars["other"])(s)
 		}, code: "seed-stranger", what: "the service at {other} is not a node", why: "does not speak TLS", do: "ss -ltnp", fix: resetJoin},
-		{name: "foreign TLS server at a join address", like: "another secret", exit: 4, spoil: func(s *scenario) {
+		{name: "foreign TLS server at a join address", like: "another secret", exit: 4, setup: func(s *scenario) {
 			s.vars["other"] = s.foreignServer(s.foreignTLS())
 			addToJoin(s.vars["other"])(s)
 		}, code: "seed-other-secret", what: "{other} has a different cluster secret or cluster name",
 			why: "not peer.acme", do: "compare the secret files", fix: resetJoin},
-		{name: "virtual address", boxes: 2, exit: 4, spoil: func(s *scenario) {
+		{name: "virtual address", nodes: 2, exit: 4, setup: func(s *scenario) {
 			a, b := s.nodes[0], s.nodes[1]
 			s.vars["vip"] = s.forwardingAddr(a)
 			a.conf["join"], b.conf["join"] = list(s.vars["vip"], b.addr()), list(s.vars["vip"], b.addr())
@@ -123,35 +123,35 @@ func badRows() []badRow {
 					b.conf["join"] = list(s.nodes[0].addr(), s.nodes[1].addr())
 				}
 			}},
-		{name: "loopback beside another address", exit: 78, spoil: addToJoin("10.77.0.1:4780"),
+		{name: "loopback beside another address", exit: 78, setup: addToJoin("10.77.0.1:4780"),
 			what: "loopback address {a} together with 10.77.0.1:4780", why: "a different machine on each node", do: "ip -brief address"},
-		{name: "loopback advertised to others", exit: 78, spoil: inSequence(set("join", list("10.77.0.1", "10.77.0.2")), set("advertise", "127.0.0.1")),
+		{name: "loopback advertised to others", exit: 78, setup: inSequence(set("join", list("10.77.0.1", "10.77.0.2")), set("advertise", "127.0.0.1")),
 			what: "advertise address 127.0.0.1 cannot be used",
 			why:  "the join list has 10.77.0.1: … cannot reach this one's loopback", do: "set advertise to the address"},
-		{name: "link-local join address", exit: 78, spoil: set("join", list("fe80::1%eth0", "fe80::2%eth0")), what: `"fe80::1%eth0" cannot be used`,
+		{name: "link-local join address", exit: 78, setup: set("join", list("fe80::1%eth0", "fe80::2%eth0")), what: `"fe80::1%eth0" cannot be used`,
 			why: "one link only", do: "static, DHCP or unique local"},
-		{name: "one join address twice", exit: 78, spoil: func(s *scenario) { addToJoin(s.nodes[0].addr())(s) },
+		{name: "one join address twice", exit: 78, setup: func(s *scenario) { addToJoin(s.nodes[0].addr())(s) },
 			what: "names {a} twice", why: "a different machine", do: "remove one of the two"},
-		{name: "this machine twice", exit: 78, spoil: func(s *scenario) { addToJoin(fmt.Sprintf("[::1]:%d", s.nodes[0].port))(s) },
+		{name: "this machine twice", exit: 78, setup: func(s *scenario) { addToJoin(fmt.Sprintf("[::1]:%d", s.nodes[0].port))(s) },
 			what: "{a} and [::1]: … are both this machine", why: "a different machine", do: "remove one of the two"},
-		{name: "unknown key", exit: 78, spoil: set("clutser", "acme"),
+		{name: "unknown key", exit: 78, setup: set("clutser", "acme"),
 			what: "peer.yaml: … unknown key \"clutser\"", why: "did you mean cluster", do: "config check"},
-		{name: "value of the wrong type", exit: 78, spoil: set("voters", "three"),
+		{name: "value of the wrong type", exit: 78, setup: set("voters", "three"),
 			what: "peer.yaml: … voters is \"three\"", why: "an integer", do: "voters: 3"},
-		{name: "unknown variable", exit: 78, spoil: func(s *scenario) { s.nodes[0].env = []string{"PEER_CLUTSER=acme"} },
+		{name: "unknown variable", exit: 78, setup: func(s *scenario) { s.nodes[0].env = []string{"PEER_CLUTSER=acme"} },
 			what: "unknown variable PEER_CLUTSER", why: "did you mean PEER_CLUSTER", do: "unset PEER_CLUTSER"},
-		{name: "unknown flag", exit: 2, spoil: func(s *scenario) {
-			s.nodes[0].before = func(c *exec.Cmd) *exec.Cmd { return s.nodes[0].command(append(c.Args[1:], "--clutser=acme")...) }
+		{name: "unknown flag", exit: 2, setup: func(s *scenario) {
+			s.nodes[0].wrapCommand = func(c *exec.Cmd) *exec.Cmd { return s.nodes[0].command(append(c.Args[1:], "--clutser=acme")...) }
 		}, what: "unknown flag --clutser … did you mean --cluster … usage: peer run … help: peer run -h"},
-		{name: "no configuration", exit: 78, spoil: func(s *scenario) {
-			s.nodes[0].before = func(*exec.Cmd) *exec.Cmd { return s.nodes[0].command("run") }
+		{name: "no configuration", exit: 78, setup: func(s *scenario) {
+			s.nodes[0].wrapCommand = func(*exec.Cmd) *exec.Cmd { return s.nodes[0].command("run") }
 		}, what: "there is no configuration", why: "/etc/peer/peer.yaml", do: "cluster: acme … peer secret new"},
 		portInUseRow("gossip port in use", "tcp", 0, "gossip", ""),
 		portInUseRow("gossip UDP port in use", "udp", 0, "gossip", "gossip port in use"),
 		portInUseRow("cluster RPC port in use", "tcp", 1, "cluster RPC", "gossip port in use"),
 		portInUseRow("raft port in use", "tcp", 2, "raft", "gossip port in use"),
 	}
-	// The longest first, so that none of them is waited for alone.
+	// The slowest rows start first, so that they overlap with the others.
 	return slices.Concat(dataRows(), certificateRows(), rows, clockRows())
 }
 
@@ -164,20 +164,20 @@ func sameSecret(s *scenario) {
 func certificateRows() []badRow {
 	return []badRow{
 		{name: "foreign certificate of one's own", exit: 78,
-			spoil: func(s *scenario) { s.nodes[0].certify(s.authority("ours"), s.authority("theirs"), farExpiry()) },
+			setup: func(s *scenario) { s.nodes[0].certify(s.authority("ours"), s.authority("theirs"), farExpiry()) },
 			what:  "{cert} is not signed by the CA", why: "issued by \"CN=theirs\"", do: "use a certificate of that CA"},
-		{name: "open key of one's own", exit: 78, spoil: func(s *scenario) {
+		{name: "open key of one's own", exit: 78, setup: func(s *scenario) {
 			a := s.authority("ours")
 			s.nodes[0].certify(a, a, farExpiry())
 			s.ok(os.Chmod(s.vars["key"], 0o644))
 		}, what: "{key} is accessible to other users", why: "0644", do: "chmod 0600 {key}"},
-		{name: "other authority than the others", boxes: 2, exit: 4, spoil: func(s *scenario) {
+		{name: "other authority than the others", nodes: 2, exit: 4, setup: func(s *scenario) {
 			for _, b := range s.nodes {
 				a := s.authority("ca-" + b.name)
 				b.certify(a, a, farExpiry())
 			}
 		}, code: "seed-other-secret", what: "{a} has a different cluster secret", why: "certificate", do: "ca_file", fix: oneAuthority},
-		{name: "expired certificate of one's own", boxes: 2, exit: 4, spoil: func(s *scenario) {
+		{name: "expired certificate of one's own", nodes: 2, exit: 4, setup: func(s *scenario) {
 			a := s.authority("ours")
 			for _, b := range s.nodes {
 				b.certify(a, a, time.Now().Add(-time.Hour))
@@ -194,9 +194,8 @@ func oneAuthority(s *scenario) {
 	}
 }
 
-// noSpace runs the command on a full disk for its data directory, and fails
-// unless the state file there stays what it was. Where mounting is not allowed
-// even in a namespace of one's own, no file can grow instead.
+// noSpace runs the command with its data directory on a full disk, and fails if the state file changes. Where mounting
+// is forbidden even in a private namespace, it sets the file size limit to 0 instead.
 func noSpace(s *scenario) {
 	b := s.nodes[0]
 	s.vars["cause"], s.vars["room"] = "no space left on device", "df -h"
@@ -207,7 +206,7 @@ func noSpace(s *scenario) {
 		s.vars["cause"], s.vars["room"] = "file too large", "ulimit -f"
 		shell = []string{"sh", "-c", `ulimit -f 0; exec "$@"`, "sh"}
 	}
-	b.before = func(c *exec.Cmd) *exec.Cmd {
+	b.wrapCommand = func(c *exec.Cmd) *exec.Cmd {
 		sh := exec.Command(shell[0], append(shell[1:], c.Args...)...)
 		sh.Env = c.Env
 		return sh
@@ -223,5 +222,5 @@ func corruptState(s *scenario) {
 	s.ok(os.Rename(path, path+".was"))
 	s.ok(os.WriteFile(path, []byte(strings.TrimSpace(string(text[:len(text)/2]))), 0o600))
 	s.ok(os.Remove(filepath.Join(b.data(), "state.copy")))
-	b.damaged = true
+	b.corrupt = true
 }

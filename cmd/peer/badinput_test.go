@@ -18,25 +18,22 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// badRow is one way in which people get it wrong. It is either refused, then
-// peer run says so and ends with exit; or waited for, then peer run stays up,
-// status has the problem code, and wait-ready --quorum ends with exit. In both
-// cases the three texts are patterns that what, why and do must contain, with
-// {a} for node a's address and {a.x} for its configuration.
+// badRow is one operator mistake. Either peer run rejects it and exits with exit, or peer run stays up, status reports
+// the problem code, and wait-ready --quorum exits with exit. The fields what, why and do are patterns that the message
+// must contain: {a} is node a's address, and {a.x} its configuration key x.
 type badRow struct {
 	name          string
-	boxes         int             // 0 is 1; the last is the one that is looked at
-	spoil         func(*scenario) // brings the scene to where the last box is to be started
+	nodes         int             // 0 means 1; the last node is checked
+	setup         func(*scenario) // runs before the last node starts
 	exit          int
-	code          string // of the problem; "" is a refusal
+	code          string // problem code; "" if the start is rejected
 	what, why, do string
 	also          func(*scenario) // what else must hold while it waits
-	fix           func(*scenario) // what a person does then; all boxes must form one cluster after it
-	like          string          // the row that is told by the same rule; a quick run has only that one
+	fix           func(*scenario) // the operator's fix, after which all nodes must form one cluster
+	like          string          // a row that covers the same rule; a quick run has only that one
 }
 
-// required is what must have a row: the bad inputs that the product's promise
-// names.
+// required lists the bad inputs that the product promises to diagnose. Each must have a row.
 var required = []string{
 	"another secret", "mistyped secret", "typed password", "secret open to others", "another cluster name",
 	"voters differ", "even voters", "too many voters", "join lists differ",
@@ -59,7 +56,7 @@ func TestBadInput(t *testing.T) {
 			t.Errorf("no row for: %s", name)
 		}
 	}
-	atOnce, mended := make(chan struct{}, 4), 0
+	sem, fixable := make(chan struct{}, 4), 0
 	for _, row := range rows {
 		if !slices.Contains(required, row.name) {
 			t.Errorf("%s is not a required row", row.name)
@@ -69,37 +66,36 @@ func TestBadInput(t *testing.T) {
 				continue
 			}
 			if row.fix != nil {
-				mended++
-				if mended%5 != 1 {
+				fixable++
+				if fixable%5 != 1 {
 					row.fix = nil
 				}
 			}
 		}
 		t.Run(strings.ReplaceAll(row.name, " ", "-"), func(t *testing.T) {
 			t.Parallel()
-			atOnce <- struct{}{}
-			defer func() { <-atOnce }()
-			began := time.Now()
-			s := newScenario(t, max(row.boxes, 1))
-			row.spoil(s)
+			sem <- struct{}{}
+			defer func() { <-sem }()
+			start := time.Now()
+			s := newScenario(t, max(row.nodes, 1))
+			row.setup(s)
 			if row.code == "" {
 				row.checkRejected(s)
 			} else {
 				row.checkWaits(s)
 			}
-			t.Logf("took %v", time.Since(began).Round(time.Millisecond))
+			t.Logf("took %v", time.Since(start).Round(time.Millisecond))
 		})
 	}
 }
 
-// checkRejected runs the last node, which must end by itself, say what, why and do,
-// and leave what is on its disk.
+// checkRejected runs the last node, which must exit, print what, why and do, and leave its disk unchanged.
 func (r badRow) checkRejected(s *scenario) {
 	b := s.nodes[len(s.nodes)-1]
-	before := b.kept()
+	before := b.readDiskState()
 	c := b.runCommand()
-	if b.before != nil {
-		c = b.before(c)
+	if b.wrapCommand != nil {
+		c = b.wrapCommand(c)
 	}
 	var errs bytes.Buffer
 	c.Stderr = &errs
@@ -114,50 +110,50 @@ func (r badRow) checkRejected(s *scenario) {
 		}
 	case <-time.After(rowTimeout):
 		c.Process.Kill()
-		s.Fatalf("it runs on:\n%s", &errs)
+		s.Fatalf("still running:\n%s", &errs)
 	}
 	if code := c.ProcessState.ExitCode(); code != r.exit {
-		s.Errorf("it ended with %d, want %d", code, r.exit)
+		s.Errorf("it exited with %d, want %d", code, r.exit)
 	}
-	var told [3]string // what, why, do
+	var parts [3]string // what, why, do
 	field := 0
 	for line := range strings.Lines(errs.String()) {
 		text, ok := strings.CutPrefix(strings.TrimSpace(line), "peer: ")
 		if !ok {
-			continue // of the log
+			continue // a log line
 		}
 		for i, word := range []string{"", "why: ", "do: "} {
 			if rest, ok := strings.CutPrefix(text, word); i > 0 && ok {
 				field, text = i, rest
 			}
 		}
-		told[field] += text + "\n"
+		parts[field] += text + "\n"
 	}
 	if r.exit != 2 { // which shows how the command is used instead
-		s.wantMatch("why", told[1], r.why)
-		s.wantMatch("do", told[2], r.do)
+		s.wantMatch("why", parts[1], r.why)
+		s.wantMatch("do", parts[2], r.do)
 	}
-	s.wantMatch("what", told[0], r.what)
-	b.same(before)
+	s.wantMatch("what", parts[0], r.what)
+	b.checkDiskUnchanged(before)
 	if s.Failed() {
-		s.Logf("it said:\n%s", &errs)
+		s.Logf("output:\n%s", &errs)
 	}
 	if r.fix != nil {
 		r.checkFixed(s)
 	}
 }
 
-// checkWaits starts the last node, which must stay up and tell its problem.
+// checkWaits starts the last node, which must stay up and report its problem.
 func (r badRow) checkWaits(s *scenario) {
 	b := s.nodes[len(s.nodes)-1]
-	before := b.kept()
+	before := b.readDiskState()
 	for _, x := range s.nodes {
 		if x.daemon == nil {
 			x.start()
 		}
 	}
 	p := b.awaitProblem(r.code, func(p node.Problem) bool {
-		return len(s.unsaid(p.What, r.what)) == 0 && len(s.unsaid(p.Why, r.why)) == 0 && len(s.unsaid(p.Do, r.do)) == 0
+		return len(s.missingParts(p.What, r.what)) == 0 && len(s.missingParts(p.Why, r.why)) == 0 && len(s.missingParts(p.Do, r.do)) == 0
 	})
 	s.wantMatch("what", p.What, r.what)
 	s.wantMatch("why", p.Why, r.why)
@@ -170,18 +166,18 @@ func (r badRow) checkWaits(s *scenario) {
 		code = b.waitReady(timeout)
 	}
 	if code != r.exit {
-		s.Errorf("wait-ready --quorum ended with %d, want %d: %s", code, r.exit, b.problems())
+		s.Errorf("wait-ready --quorum exited with %d, want %d: %s", code, r.exit, b.problems())
 	}
 	if r.also != nil {
 		r.also(s)
 	}
 	select {
-	case <-b.ended:
-		s.Errorf("it ended:\n%s", b.log)
+	case <-b.exited:
+		s.Errorf("the daemon exited:\n%s", b.log)
 	default:
 	}
 	if s.Failed() {
-		s.Logf("it said:\n%s", b.log)
+		s.Logf("output:\n%s", b.log)
 	}
 	ids := map[*testNode]string{}
 	for _, x := range s.nodes {
@@ -213,13 +209,13 @@ func (r badRow) checkFixed(s *scenario) {
 // wantMatch fails unless text has the pattern's words.
 func (s *scenario) wantMatch(which, text, pattern string) {
 	s.Helper()
-	for _, part := range s.unsaid(text, pattern) {
+	for _, part := range s.missingParts(text, pattern) {
 		s.Errorf("%s is %q, without %q", which, text, part)
 	}
 }
 
-// unsaid are the pattern's words that text does not have.
-func (s *scenario) unsaid(text, pattern string) (missing []string) {
+// missingParts returns the parts of the pattern that text lacks.
+func (s *scenario) missingParts(text, pattern string) (missing []string) {
 	for k, v := range s.vars {
 		pattern = strings.ReplaceAll(pattern, "{"+k+"}", v)
 	}
@@ -240,10 +236,10 @@ func (s *scenario) unsaid(text, pattern string) (missing []string) {
 	return missing
 }
 
-// disk is what may not get lost of a data directory.
-type disk struct {
+// diskState is the part of a data directory that must be preserved.
+type diskState struct {
 	id    string
-	files map[string]uint64 // by path, what is in them: the state file, and all of the member's
+	files map[string]uint64 // hashes of the state file and the member's files, by path
 }
 
 var (
@@ -251,9 +247,8 @@ var (
 	zeroes [1 << 20]byte
 )
 
-// content stands for what is in a file, up to its first MB of zeroes. A log has 64 MB, and what
-// nobody has written yet is at its end.
-func content(path string) (uint64, error) {
+// hashFile hashes a file up to its first MB of zeroes, which skips the unwritten tail of a 64 MB WAL segment.
+func hashFile(path string) (uint64, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return 0, err
@@ -273,9 +268,9 @@ func content(path string) (uint64, error) {
 	}
 }
 
-func (tn *testNode) kept() disk {
+func (tn *testNode) readDiskState() diskState {
 	tn.s.Helper()
-	d := disk{files: map[string]uint64{}}
+	d := diskState{files: map[string]uint64{}}
 	if info, err := os.Stat(tn.data()); tn.data() == "" || err != nil || !info.IsDir() {
 		return d
 	}
@@ -287,21 +282,20 @@ func (tn *testNode) kept() disk {
 			if err != nil || e.IsDir() {
 				return err
 			}
-			d.files[path], err = content(path)
+			d.files[path], err = hashFile(path)
 			return err
 		}))
 	}
-	if !tn.damaged {
+	if !tn.corrupt {
 		d.id = tn.state().ID
 	}
 	return d
 }
 
-// same fails if anything was lost or changed since; a new state file may have
-// been written where there was none.
-func (tn *testNode) same(before disk) {
+// checkDiskUnchanged fails if a file was lost or changed. A state file may have been created where there was none.
+func (tn *testNode) checkDiskUnchanged(before diskState) {
 	tn.s.Helper()
-	now := tn.kept()
+	now := tn.readDiskState()
 	for path, sum := range before.files {
 		if got, ok := now.files[path]; !ok || got != sum {
 			tn.s.Errorf("%s was changed by a start that was refused", path)

@@ -24,7 +24,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// mounted is peer as part of a product, which takes the signals and ends the context.
+// mounted runs peer as part of a product that handles signals itself and cancels the context.
 func mounted() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
@@ -52,15 +52,14 @@ func lingering() {
 	}
 }
 
-// product is a program with a node inside: product DIR BASE JOIN. For each line of its
-// input it takes the lock of that name, starts a daemon that writes for as long as it
-// lives into the file DIR/written, and tells its process ID. After the line "upgrade" it
-// starts itself anew and ends.
+// product is a program with an embedded node: product DIR BASE JOIN. For each input line it acquires the lock of that
+// name, prints its process ID, and starts a daemon that keeps writing to DIR/written. On the line "upgrade" it starts
+// its successor and exits.
 func product() {
 	dir, join := os.Args[1], strings.Split(os.Args[3], ",")
 	base, err := strconv.Atoi(os.Args[2])
 	if err == nil {
-		err = produce(dir, base, join)
+		err = runProduct(dir, base, join)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "product:", err)
@@ -68,10 +67,10 @@ func product() {
 	}
 }
 
-func produce(dir string, base int, join []string) error {
+func runProduct(dir string, base int, join []string) error {
 	ctx := context.Background()
 	for before, err := strconv.Atoi(os.Getenv("PRODUCT_BEFORE")); err == nil && os.Getppid() == before; {
-		time.Sleep(time.Millisecond) // as long as that one lives, it has the directory
+		time.Sleep(time.Millisecond) // the predecessor holds the directory until it exits
 	}
 	n, err := node.Start(ctx, node.Config{
 		Name: filepath.Base(dir), Cluster: "guarded", DataDir: dir, Join: join, BasePort: base,
@@ -113,7 +112,7 @@ type guarded struct {
 	out  *bufio.Reader
 }
 
-// startGuarded starts three that are one cluster.
+// startGuarded starts a cluster of three guarded products.
 func startGuarded(t *testing.T) (all []*guarded) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "secret"), []byte(node.NewSecret()), 0o600); err != nil {
@@ -128,8 +127,8 @@ func startGuarded(t *testing.T) (all []*guarded) {
 	for i := range 3 {
 		data := filepath.Join(dir, fmt.Sprint("n", i))
 		c := exec.Command("peer", "guard", "--data-dir", data, "--", "product", data, strconv.Itoa(base+3*i), join)
-		var said bytes.Buffer
-		c.Stderr = &said
+		var output bytes.Buffer
+		c.Stderr = &output
 		in, err := c.StdinPipe()
 		if err != nil {
 			t.Fatal(err)
@@ -145,7 +144,7 @@ func startGuarded(t *testing.T) (all []*guarded) {
 			c.Process.Signal(syscall.SIGTERM) // which guard passes on
 			c.Wait()
 			if t.Failed() {
-				t.Logf("n%d: %s", i, said.String())
+				t.Logf("n%d: %s", i, output.String())
 			}
 		})
 		all = append(all, &guarded{c, data, in, bufio.NewReader(out)})
@@ -159,13 +158,13 @@ func startGuarded(t *testing.T) (all []*guarded) {
 func (p *guarded) ready(t *testing.T) {
 	t.Helper()
 	if line, err := p.out.ReadString('\n'); line != "ready\n" {
-		t.Fatalf("it said %q: %v", line, err)
+		t.Fatalf("output: %q: %v", line, err)
 	}
 }
 
 func (p *guarded) requestLock(lock string) { fmt.Fprintln(p.in, lock) }
 
-// awaitLock waits until the program has the lock, and says since when.
+// awaitLock waits until the program holds the lock, and returns when it acquired it.
 func (p *guarded) awaitLock(t *testing.T) (pid int, since time.Time) {
 	t.Helper()
 	var nano int64
@@ -175,8 +174,7 @@ func (p *guarded) awaitLock(t *testing.T) (pid int, since time.Time) {
 	return pid, time.Unix(0, nano)
 }
 
-// killHolder kills the program that has the lock, which the next one wants and must have long
-// before the TTL is over.
+// killHolder kills the lock holder, and checks that next acquires the lock long before the TTL expires.
 func (p *guarded) killHolder(t *testing.T, pid int, next *guarded, lock string) (since time.Time) {
 	t.Helper()
 	next.requestLock(lock)
@@ -190,13 +188,13 @@ func (p *guarded) killHolder(t *testing.T, pid int, next *guarded, lock string) 
 	}
 	t.Log("the next holder came after", since.Sub(killed))
 	if err := p.Wait(); err == nil || p.ProcessState.ExitCode() != 128+int(syscall.SIGKILL) {
-		t.Errorf("guard ended with %v", err)
+		t.Errorf("guard exited with %v", err)
 	}
 	return since
 }
 
-// With guard the next holder need not wait for the TTL of a program that is killed, and
-// nothing that the program had started is left when it begins.
+// With guard, the next holder need not wait for the TTL of a killed program, and none of that program's children is
+// still running when it acquires the lock.
 func TestGuard(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -211,12 +209,11 @@ func TestGuard(t *testing.T) {
 	next := all[0].killHolder(t, pid, all[1], "the lock")
 	time.Sleep(50 * time.Millisecond) // for a daemon that should not be there
 	if s, err := os.Stat(written); err != nil || s.ModTime().After(next) {
-		t.Errorf("what the dead one had started went on: %v", err)
+		t.Errorf("a child of the killed program kept running: %v", err)
 	}
 }
 
-// A program may upgrade itself: it starts its successor, and ends. Guard lets that one live,
-// and looks after it.
+// A program may upgrade itself by starting its successor and exiting. Guard then supervises the successor.
 func TestGuardOfASuccessor(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -228,8 +225,7 @@ func TestGuardOfASuccessor(t *testing.T) {
 	all[0].killHolder(t, pid, all[1], "the lock")
 }
 
-// A program in the background ends in order, just after one of its orphans was killed. Guard exits
-// with the program's code.
+// A daemon shuts down gracefully just after one of its orphans was killed. Guard exits with the daemon's code.
 func TestGuardOfADaemonWithAKilledOrphan(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -280,6 +276,6 @@ func killOrphanOfDaemon(t *testing.T, closeFirst bool) {
 	}
 	syscall.Kill(daemon, syscall.SIGTERM)
 	if err := c.Wait(); err != nil {
-		t.Errorf("guard ended with %v", err)
+		t.Errorf("guard exited with %v", err)
 	}
 }

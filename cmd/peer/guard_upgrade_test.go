@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// The successor lives on also if its predecessor could not give back what it held, for want of a
-// majority.
+// The successor survives even if its predecessor had no quorum to release its locks.
 func TestGuardOfASuccessorWithoutQuorum(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -30,7 +29,7 @@ func TestGuardOfASuccessorWithoutQuorum(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	again := exec.Command(all[1].Args[0], all[1].Args[1:]...)
-	if _, err := again.StdinPipe(); err != nil { // it ends with its input
+	if _, err := again.StdinPipe(); err != nil { // it exits when stdin is closed
 		t.Fatal(err)
 	}
 	if err := again.Start(); err != nil {
@@ -43,8 +42,8 @@ func TestGuardOfASuccessorWithoutQuorum(t *testing.T) {
 	all[0].ready(t)
 }
 
-// abandonedDataDir is a data directory, and below it, in begun, what a process leaves there that has had a node and
-// held a lease; closed says whether it had closed the node.
+// abandonedDataDir returns a data directory. Its subdirectory "begun" has the files left by a process that ran a node
+// and held a lease; closed is whether that process closed the node.
 func abandonedDataDir(t *testing.T, closed bool) string {
 	dir := t.TempDir()
 	if err := bootstrap.SaveState(dir, bootstrap.NewState()); err != nil {
@@ -54,13 +53,13 @@ func abandonedDataDir(t *testing.T, closed bool) string {
 	return dir
 }
 
-func writeAbandonedState(t *testing.T, dir, life string, closed bool) {
+func writeAbandonedState(t *testing.T, dir, runID string, closed bool) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{
-		"alive":       fmt.Sprintf(`{"format":1,"life":%q}`, life),
-		"leases.json": fmt.Sprintf(`{"format":1,"leases":[7],"life":%q,"closed":%v}`, life, closed),
+		"alive":       fmt.Sprintf(`{"format":1,"life":%q}`, runID),
+		"leases.json": fmt.Sprintf(`{"format":1,"leases":[7],"life":%q,"closed":%v}`, runID, closed),
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -68,7 +67,7 @@ func writeAbandonedState(t *testing.T, dir, life string, closed bool) {
 	}
 }
 
-// startNodeScript is how a script has a node: descriptor 9 is its lock on the file alive.
+// startNodeScript imitates a node in a shell script: descriptor 9 locks the file "alive".
 const startNodeScript = `exec 9<>"$0/begun/alive"; flock 9; mv "$0"/begun/* "$0"; `
 
 // A successor may read its data for longer than guard waits for one. It has locked the directory by
@@ -83,8 +82,8 @@ func TestGuardOfASuccessorThatStarts(t *testing.T) {
 	}
 }
 
-// A process that is just being started has a copy of all files of the one that starts it, with
-// their locks. It is no successor, neither of CMD nor of a successor that is killed later.
+// Between fork and exec, a child shares its parent's descriptors and their locks. It must not be mistaken for a
+// successor, either of CMD or of a successor that is killed later.
 func TestGuardWhileAChildStarts(t *testing.T) {
 	t.Parallel()
 	const (
@@ -99,17 +98,17 @@ func TestGuardWhileAChildStarts(t *testing.T) {
 			t.Parallel()
 			c := exec.Command("peer", "guard", "--data-dir", abandonedDataDir(t, false), "--", "sh", "-c", cmd)
 			c.Args = append(c.Args, c.Args[3])
-			began := time.Now()
+			start := time.Now()
 			out, err := c.CombinedOutput()
-			if took := time.Since(began); took > 50*time.Second || c.ProcessState.ExitCode() != 128+9 {
+			if took := time.Since(start); took > 50*time.Second || c.ProcessState.ExitCode() != 128+9 {
 				t.Errorf("guard ended after %v: %v\n%s", took, err, out)
 			}
 		})
 	}
 }
 
-// A program that goes into the background has its node later than CMD ends. What a life before has left
-// there, by a loss of power, is not the program's, and no reason to end it.
+// A program that daemonizes starts its node after CMD has exited. State left by a previous run, after a power loss, is
+// no reason to kill it.
 func TestGuardOfADaemonAfterPowerLoss(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -141,6 +140,6 @@ func TestGuardOfAFailedStart(t *testing.T) {
 	dir := t.TempDir()
 	c := exec.Command("peer", "guard", "--data-dir", dir, "--", "sh", "-c", helper+" exit 7", dir)
 	if out, err := c.CombinedOutput(); c.ProcessState.ExitCode() != 7 {
-		t.Errorf("guard ended with %v\n%s", err, out)
+		t.Errorf("guard exited with %v\n%s", err, out)
 	}
 }

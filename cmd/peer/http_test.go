@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// Every command of docs/http.md prints what stands below it, where … is anything.
+// Every command in docs/http.md prints the output shown below it, where … is a wildcard.
 func TestHTTPPage(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

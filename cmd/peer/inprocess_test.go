@@ -14,33 +14,30 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// Commands of these names, or with these words, look at their own environment, directory, input
-// or children.
+// These commands and arguments depend on the process's environment, directory, stdin or children.
 var (
-	apart      = []string{"dev", "run", "config", "inspect", "guard", "reset", "snapshot", "completion"}
-	apartWords = []string{"--generate-bash-completion", "--file", "-"}
+	subprocessCommands = []string{"dev", "run", "config", "inspect", "guard", "reset", "snapshot", "completion"}
+	subprocessArgs     = []string{"--generate-bash-completion", "--file", "-"}
 )
 
-// simple are programs that look at their environment at most. The scripts let touch begin
-// only if something is wrong.
-var simple = []string{"true", "false", "printenv", "touch", "no-such-command"}
+// simplePrograms depend on nothing but their environment. The scripts reach touch only on failure.
+var simplePrograms = []string{"true", "false", "printenv", "touch", "no-such-command"}
 
-// inProcess tells whether the test's own process can do what that command does. Most of what a
-// process of peer costs is its start. So a quick run calls peer in the process of the test, as a
-// product does that has mounted the commands. With all cases, each call is a process.
+// inProcess reports whether the command can run in the test process. Startup dominates the cost of a peer process, so a
+// quick run calls the commands as a product that mounts them does. A full run starts a process for each.
 func inProcess(args []string) bool {
-	if i := slices.Index(args, "--"); i >= 0 && !slices.Contains(simple, strings.Join(args[i+1:min(i+2, len(args))], "")) {
+	if i := slices.Index(args, "--"); i >= 0 && !slices.Contains(simplePrograms, strings.Join(args[i+1:min(i+2, len(args))], "")) {
 		return false
 	}
-	return args[0] == "peer" && !testenv.All() && (len(args) == 1 || !slices.Contains(apart, args[1])) &&
-		!slices.ContainsFunc(args, func(a string) bool { return slices.Contains(apartWords, a) })
+	return args[0] == "peer" && !testenv.All() && (len(args) == 1 || !slices.Contains(subprocessCommands, args[1])) &&
+		!slices.ContainsFunc(args, func(a string) bool { return slices.Contains(subprocessArgs, a) })
 }
 
 // A commandResult is the output and exit code of a command.
 type commandResult struct {
 	code      int
 	out, errs string
-	kept      bool // the script knows it
+	recorded  bool // testscript has the output already
 }
 
 // call runs a command for a script.
@@ -53,16 +50,16 @@ func call(ts *testscript.TestScript, args []string) commandResult {
 	if err != nil && !errors.As(err, &exit) {
 		ts.Fatalf("run %q: %v", args, err)
 	}
-	t := commandResult{out: ts.ReadFile("stdout"), errs: ts.ReadFile("stderr"), kept: true}
+	t := commandResult{out: ts.ReadFile("stdout"), errs: ts.ReadFile("stderr"), recorded: true}
 	if exit != nil {
 		t.code = exit.ExitCode()
 	}
 	return t
 }
 
-// record makes it what stdout and stderr look at.
+// record passes the output to the script's stdout and stderr assertions.
 func (r commandResult) record(ts *testscript.TestScript) {
-	if !r.kept {
+	if !r.recorded {
 		io.WriteString(ts.Stdout(), r.out)
 		io.WriteString(ts.Stderr(), r.errs)
 	}

@@ -82,7 +82,7 @@ func kubeObjects(t *testing.T) (service, budget, set kubeObject) {
 	return service, budget, set
 }
 
-// peer run takes the environment of each pod, and join has the names that the Service gives the pods.
+// peer run accepts the pods' environment, and join lists the names that the Service gives them.
 func TestKubernetesNodes(t *testing.T) {
 	service, budget, set := kubeObjects(t)
 	if s := service.Spec; s.ClusterIP != "None" || !s.NotReady || set.Spec.ServiceName != service.Metadata.Name ||
@@ -119,24 +119,24 @@ func TestKubernetesNodes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var takes struct{ Join []string }
-	if err := yaml.Unmarshal(out, &takes); err != nil {
+	var config struct{ Join []string }
+	if err := yaml.Unmarshal(out, &config); err != nil {
 		t.Fatal(err)
 	}
 	var pods []string
 	for i := range set.Spec.Replicas {
 		pods = append(pods, fmt.Sprintf("%s-%d.%s", set.Metadata.Name, i, service.Metadata.Name))
 	}
-	if !slices.Equal(takes.Join, pods) {
-		t.Errorf("join is %v, the pods are %v", takes.Join, pods)
+	if !slices.Equal(config.Join, pods) {
+		t.Errorf("join is %v, the pods are %v", config.Join, pods)
 	}
 	if rest := set.Spec.Replicas - budget.Spec.MaxUnavailable; budget.Spec.MaxUnavailable < 1 || rest <= set.Spec.Replicas/2 {
 		t.Errorf("%d of %d pods may be away at a time, which leaves no majority, or stops every drain", budget.Spec.MaxUnavailable, set.Spec.Replicas)
 	}
 }
 
-// The probes are commands that peer knows, and they end before Kubernetes ends them: only then do
-// they say why the node is not ready.
+// The probes are valid commands, and time out before Kubernetes kills them, so they can report why the node is not
+// ready.
 func TestKubernetesProbes(t *testing.T) {
 	_, _, set := kubeObjects(t)
 	c := set.Spec.Template.Spec.Containers[0]
@@ -157,7 +157,7 @@ func TestKubernetesProbes(t *testing.T) {
 		cmd := exec.Command("peer", args[1:]...)
 		cmd.Env = append(os.Environ(), "PEER_SOCKET="+filepath.Join(testenv.ShortDir(t), "none.sock"))
 		if out, _ := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != 3 {
-			t.Errorf("without a node %v ends with %d, not with 3\n%s", args, cmd.ProcessState.ExitCode(), out)
+			t.Errorf("without a node %v exited with %d, not with 3\n%s", args, cmd.ProcessState.ExitCode(), out)
 		}
 	}
 }

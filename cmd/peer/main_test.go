@@ -24,8 +24,8 @@ func TestMain(m *testing.M) {
 	testscript.Main(testenv.Parallel{M: m}, map[string]func(){"peer": main, "product": product, "mounted": mounted, "lingering": lingering})
 }
 
-// TestScripts runs the real main, as testdata/*.txtar say; a quick run does most
-// commands in its own process. UPDATE=1 rewrites the golden texts in them.
+// TestScripts runs testdata/*.txtar against the real main; a quick run executes most commands in process. UPDATE=1
+// rewrites the golden output.
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	testscript.Run(t, params(testscript.Params{Dir: "testdata", UpdateScripts: os.Getenv("UPDATE") != ""}))
@@ -33,11 +33,11 @@ func TestScripts(t *testing.T) {
 
 // params gives every script a short directory and our commands.
 func params(p testscript.Params) testscript.Params {
-	os.Unsetenv("PEER_SOCKET") // a script says which node it means
+	os.Unsetenv("PEER_SOCKET") // each script selects its own node
 	p.RequireExplicitExec = true
 	p.Condition = func(cond string) (bool, error) {
 		switch cond {
-		case "all": // begins a line of a table that only a run of all cases has
+		case "all": // marks a line that only a full run executes
 			return testenv.All(), nil
 		case "quick": // "[quick] skip" begins a long script
 			return testenv.Quick(), nil
@@ -71,40 +71,38 @@ func params(p testscript.Params) testscript.Params {
 
 const testTimeout = 90 * time.Second
 
-// exits N COMMAND… runs the command, which must end with code N.
+// exits N COMMAND… runs the command, which must exit with code N.
 func exits(ts *testscript.TestScript, neg bool, args []string) {
 	want, err := strconv.Atoi(args[0])
 	if err != nil || neg {
 		ts.Fatalf("usage: exits CODE COMMAND [ARG…]")
 	}
-	said := call(ts, args[1:])
-	said.record(ts)
-	if said.code != want {
-		ts.Fatalf("%q ended with %d, want %d", args[1:], said.code, want)
+	output := call(ts, args[1:])
+	output.record(ts)
+	if output.code != want {
+		ts.Fatalf("%q exited with %d, want %d", args[1:], output.code, want)
 	}
 }
 
-// shows REGEXP COMMAND… runs the command again and again until its output has a
-// match, which is then what stdout looks at.
+// shows REGEXP COMMAND… repeats the command until its output matches. Later stdout assertions see that output.
 func shows(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) < 2 || neg {
 		ts.Fatalf("usage: shows REGEXP COMMAND [ARG…]")
 	}
 	re := regexp.MustCompile("(?m)" + args[0])
 	for end := time.Now().Add(testTimeout); ; time.Sleep(100 * time.Millisecond) {
-		said := call(ts, args[1:])
-		if shown := said.code == 0 && re.MatchString(said.out); shown || time.Now().After(end) {
-			said.record(ts)
+		output := call(ts, args[1:])
+		if shown := output.code == 0 && re.MatchString(output.out); shown || time.Now().After(end) {
+			output.record(ts)
 			if !shown {
-				ts.Fatalf("%q does not show %s after %v, and ended with %d", args[1:], args[0], testTimeout, said.code)
+				ts.Fatalf("%q does not show %s after %v, and exited with %d", args[1:], args[0], testTimeout, output.code)
 			}
 			return
 		}
 	}
 }
 
-// plan DIR N writes what makes dev --nodes N of an earlier start, on ports that
-// nobody else gets while the script runs, also while no node does.
+// plan DIR N writes the dev.json of an earlier dev --nodes N. Its ports stay reserved for the whole script.
 func plan(ts *testscript.TestScript, neg bool, args []string) {
 	n, err := strconv.Atoi(args[1])
 	if err != nil || neg {
@@ -141,7 +139,7 @@ func take(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Setenv(args[0], find(ts, args[1], args[2])[1])
 }
 
-// gone FILE waits until none of the processes in the file is there any more.
+// gone FILE waits until all processes listed in the file have exited.
 func gone(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) != 1 || neg {
 		ts.Fatalf("usage: gone FILE")
@@ -150,7 +148,7 @@ func gone(ts *testscript.TestScript, neg bool, args []string) {
 	for end := time.Now().Add(testTimeout); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		left = slices.DeleteFunc(left, func(pid string) bool {
 			out, err := exec.Command("ps", "-o", "stat=", "-p", pid).Output()
-			return err != nil || strings.HasPrefix(string(out), "Z") // nobody may be there to wait for it
+			return err != nil || strings.HasPrefix(string(out), "Z") // a zombie may never be reaped
 		})
 		if len(left) == 0 {
 			return

@@ -32,9 +32,8 @@ func newManager(t *testing.T, dir string) *manager {
 	return &manager{t, conn, socket}
 }
 
-// readUntil returns what was said up to the first message that has a line with this
-// beginning.
-func (m *manager) readUntil(begin string) string {
+// readUntil returns all messages up to the first that has a line with the given prefix.
+func (m *manager) readUntil(prefix string) string {
 	m.t.Helper()
 	var all strings.Builder
 	m.conn.SetReadDeadline(time.Now().Add(testTimeout))
@@ -42,11 +41,11 @@ func (m *manager) readUntil(begin string) string {
 	for {
 		n, err := m.conn.Read(buf)
 		if err != nil {
-			m.t.Fatalf("nothing begins with %q: %v; said was:\n%s", begin, err, &all)
+			m.t.Fatalf("nothing begins with %q: %v; received:\n%s", prefix, err, &all)
 		}
 		all.WriteString(string(buf[:n]) + "\n")
 		for line := range strings.Lines(string(buf[:n])) {
-			if strings.HasPrefix(line, begin) {
+			if strings.HasPrefix(line, prefix) {
 				return all.String()
 			}
 		}
@@ -71,15 +70,15 @@ func daemon(t *testing.T, m *manager, env []string, args ...string) (*exec.Cmd, 
 	return cmd, &errs
 }
 
-// A node says that it starts, asks for time, is ready, is alive, and stops.
+// A node reports startup, a timeout extension, readiness, watchdog pings and shutdown.
 func TestNotify(t *testing.T) {
 	t.Parallel()
 	dir := testenv.ShortDir(t)
 	m := newManager(t, dir)
 	cmd, errs := daemon(t, m, []string{"WATCHDOG_USEC=150000"}, "--data-dir", filepath.Join(dir, "d"), "--socket", filepath.Join(dir, "peer.sock"))
-	said := m.readUntil("READY=1")
-	if !strings.HasPrefix(said, "STATUS=starting\nEXTEND_TIMEOUT_USEC=") {
-		t.Errorf("before it was ready it said\n%s", said)
+	output := m.readUntil("READY=1")
+	if !strings.HasPrefix(output, "STATUS=starting\nEXTEND_TIMEOUT_USEC=") {
+		t.Errorf("before it was ready it said\n%s", output)
 	}
 	if c, err := net.Dial("unix", filepath.Join(dir, "peer.sock")); err != nil {
 		t.Errorf("it said that it is ready, and does not listen: %v", err)
@@ -95,12 +94,11 @@ func TestNotify(t *testing.T) {
 	}
 	m.readUntil("STOPPING=1")
 	if err := cmd.Wait(); err != nil {
-		t.Errorf("TERM ended it with %v: %s", err, errs)
+		t.Errorf("exit after TERM: %v: %s", err, errs)
 	}
 }
 
-// Ready means that it listens: a node that waits for two others says ready and
-// what is missing, and keeps its watchdog quiet.
+// Ready means listening: a node that waits for two peers reports READY and what is missing, and pings the watchdog.
 func TestNotifyWithoutOthers(t *testing.T) {
 	t.Parallel()
 	dir := testenv.ShortDir(t)
@@ -124,6 +122,6 @@ func TestNotifyWithoutOthers(t *testing.T) {
 	}
 	m.readUntil("STOPPING=1")
 	if err := cmd.Wait(); err != nil {
-		t.Errorf("TERM ended it with %v: %s", err, errs)
+		t.Errorf("exit after TERM: %v: %s", err, errs)
 	}
 }

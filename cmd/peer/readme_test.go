@@ -13,8 +13,8 @@ import (
 
 var fence = regexp.MustCompile("(?ms)^```(\\w+)\n(.*?)^```\n(<!-- checked by [^>]*-->)?")
 
-// Every command of the README works as it stands there, on the node that its
-// first command starts; a block that is checked elsewhere says where.
+// Every README command works as written, on the node that the first one starts. A block that is checked elsewhere says
+// where.
 func TestReadmeCommands(t *testing.T) {
 	var script strings.Builder
 	ran := 0
@@ -48,7 +48,7 @@ func TestReadmeCommands(t *testing.T) {
 	testscript.Run(t, params(testscript.Params{Files: []string{file}}))
 }
 
-// Every piece of Go in the README stands in an example, which is compiled.
+// Every Go snippet in the README is part of a compiled example.
 func TestReadmeCode(t *testing.T) {
 	var sources []string
 	files, err := filepath.Glob("../../examples/*/*.go")

@@ -19,8 +19,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// TestRepairs types the blocks of docs/recovery.md that repair the data of stopped nodes, as root
-// does: the nodes belong to systemd, and run as a user of their own. Without root all is one user.
+// TestRepairs runs the offline repairs of docs/recovery.md as root, while the nodes run as a service user, as under
+// systemd. Without root, everything runs as one user.
 func TestRepairs(t *testing.T) {
 	testenv.Long(t)
 	page, err := os.ReadFile("../../docs/recovery.md")
@@ -29,7 +29,7 @@ func TestRepairs(t *testing.T) {
 	}
 	s := newSite(t, 2)
 	n1, n2 := s.hosts[0], s.hosts[1]
-	n1.start(n1.alone...)
+	n1.start(n1.standaloneEnv...)
 	n1.shell("peer wait-ready --quorum")
 	n1.systemctl("restart")
 	n2.systemctl("start")
@@ -65,20 +65,20 @@ func TestRepairs(t *testing.T) {
 
 var shellBlock = regexp.MustCompile("(?ms)^```sh\n(.*?)^```\n")
 
-// site is a cluster of machines that share this one. The first has its log apart.
+// site is a cluster on this host. Its first machine has a separate WAL directory.
 type site struct {
-	t     *testing.T
-	peer  string // the binary, where each user can run it
-	hosts []*machine
-	saved string // the snapshot NAME
-	kept  string // what peer reset printed last
+	t        *testing.T
+	peer     string // the binary, where each user can run it
+	hosts    []*machine
+	saved    string // the snapshot NAME
+	retained string // what peer reset printed last
 }
 
 type machine struct {
 	*site
-	name, dir  string // in dir are data, log and run
-	alone, all []string
-	daemon     *exec.Cmd
+	name, dir                 string // in dir are data, log and run
+	standaloneEnv, clusterEnv []string
+	daemon                    *exec.Cmd
 }
 
 func newSite(t *testing.T, n int) *site {
@@ -116,12 +116,12 @@ func newSite(t *testing.T, n int) *site {
 				t.Fatal(err)
 			}
 		}
-		h.alone = []string{"PEER_DATA_DIR=" + h.data(), "PEER_SOCKET=" + h.socket(), "PEER_NAME=" + h.name}
+		h.standaloneEnv = []string{"PEER_DATA_DIR=" + h.data(), "PEER_SOCKET=" + h.socket(), "PEER_NAME=" + h.name}
 		if i == 0 {
-			h.alone = append(h.alone, "PEER_WAL_DIR="+filepath.Join(h.dir, "log"))
+			h.standaloneEnv = append(h.standaloneEnv, "PEER_WAL_DIR="+filepath.Join(h.dir, "log"))
 		}
-		h.all = append([]string{"PEER_CLUSTER=repairs", "PEER_JOIN=" + strings.Join(join, ","), "PEER_BASE_PORT=" + strconv.Itoa(base),
-			"PEER_SECRET_FILE=" + secret, "PEER_VOTERS=1", "PEER_START_ALONE=true"}, h.alone...)
+		h.clusterEnv = append([]string{"PEER_CLUSTER=repairs", "PEER_JOIN=" + strings.Join(join, ","), "PEER_BASE_PORT=" + strconv.Itoa(base),
+			"PEER_SECRET_FILE=" + secret, "PEER_VOTERS=1", "PEER_START_ALONE=true"}, h.standaloneEnv...)
 		s.hosts = append(s.hosts, h)
 		t.Cleanup(h.kill)
 	}
@@ -164,15 +164,15 @@ func (m *machine) start(env ...string) {
 	}
 }
 
-// stop sends the signal and waits for the end of the daemon.
+// stop sends the signal and waits for the daemon to exit.
 func (m *machine) stop(sig os.Signal) {
 	if m.daemon == nil {
 		return
 	}
-	_ = m.daemon.Process.Signal(sig) // it may have ended
+	_ = m.daemon.Process.Signal(sig) // it may have exited
 	_ = m.daemon.Wait()
-	if said := m.daemon.Stderr.(*bytes.Buffer); m.t.Failed() && said.Len() > 0 {
-		m.t.Logf("%s said:\n%s", m.name, said)
+	if output := m.daemon.Stderr.(*bytes.Buffer); m.t.Failed() && output.Len() > 0 {
+		m.t.Logf("%s said:\n%s", m.name, output)
 	}
 	m.daemon = nil
 }
@@ -185,20 +185,20 @@ func (m *machine) systemctl(verb string) {
 		m.stop(syscall.SIGTERM)
 	}
 	if verb != "stop" && m.daemon == nil {
-		m.start(m.all...)
+		m.start(m.clusterEnv...)
 	}
 }
 
-// shell runs a line as a shell does in which root has logged in.
+// shell runs a line as in root's login shell.
 func (m *machine) shell(line string) string {
 	m.t.Helper()
 	cmd := exec.Command("sh", "-c", line)
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(m.peer)+":"+os.Getenv("PATH"), "PEER_SOCKET="+m.socket())
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
-	began := time.Now()
+	start := time.Now()
 	if err := cmd.Run(); err != nil {
-		m.t.Fatalf("on %s %q ended with %v after %v: %s", m.name, line, err, time.Since(began), &errs)
+		m.t.Fatalf("on %s %q exited with %v after %v: %s", m.name, line, err, time.Since(start), &errs)
 	}
 	return strings.TrimSpace(out.String())
 }
@@ -220,14 +220,14 @@ func (s *site) run(block string) {
 			on.systemctl(strings.Fields(verb)[0])
 			continue
 		}
-		line = strings.NewReplacer("/var/lib/peer", on.data(), "kept-…", s.kept, "NAME", s.saved).Replace(line)
+		line = strings.NewReplacer("/var/lib/peer", on.data(), "kept-…", s.retained, "NAME", s.saved).Replace(line)
 		if out := on.shell(line); strings.HasPrefix(line, "peer reset ") {
-			s.kept = filepath.Base(out)
+			s.retained = filepath.Base(out)
 		}
 	}
 }
 
-// checkOwner finds what the node's user could not use at its next start.
+// checkOwner reports files that the service user could not use at the next start.
 func (m *machine) checkOwner(after string) {
 	m.t.Helper()
 	if os.Getuid() != 0 {

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// tutorialShell begins the reader's shell. The module comes from this checkout, with the versions that
-// are already downloaded, and peer is on the PATH of these tests.
+// tutorialShell initializes the reader's shell. The module comes from this checkout, with the dependencies that are
+// already downloaded, and peer is on the tests' PATH.
 const tutorialShell = `set -e
 go() {
 	case $1 in
@@ -32,8 +32,7 @@ go() {
 }
 `
 
-// TestTutorial types the blocks of docs/tutorial.md into one shell. Like the reader, it looks at the
-// log before it goes on.
+// TestTutorial feeds the blocks of docs/tutorial.md to one shell. Like a reader, it checks the log before it continues.
 func TestTutorial(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -71,9 +70,9 @@ func TestTutorial(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ended := make(chan struct{})
-	go func() { defer close(ended); shell.Wait() }()
-	defer func() { syscall.Kill(-shell.Process.Pid, syscall.SIGKILL); <-ended }()
+	exited := make(chan struct{})
+	go func() { defer close(exited); shell.Wait() }()
+	defer func() { syscall.Kill(-shell.Process.Pid, syscall.SIGKILL); <-exited }()
 
 	read := func(name string) string {
 		b, _ := os.ReadFile(filepath.Join(dir, name)) // it may not be there yet
@@ -87,7 +86,7 @@ func TestTutorial(t *testing.T) {
 				return
 			}
 			select {
-			case <-ended:
+			case <-exited:
 				end = time.Now()
 			case <-time.After(50 * time.Millisecond):
 			}
@@ -108,7 +107,7 @@ func TestTutorial(t *testing.T) {
 		fmt.Fprintf(keys, "%secho block %d is done\n", b[2], i)
 		await("out", fmt.Sprintf("block %d is done", i))
 		if kills {
-			// Only the two others can write behind that line.
+			// Only the two survivors can write after that line.
 			await("shop/shop.log", `(?s)was killed.*leads.*shipped.*shipped`)
 			killed = true
 		}

@@ -88,7 +88,7 @@ func TestUnitVerify(t *testing.T) {
 	}
 }
 
-// Nothing in the unit is open that need not be.
+// The units stay within their systemd-analyze exposure limits.
 func TestUnitExposure(t *testing.T) {
 	tool := analyze(t)
 	dir, _ := units(t)
@@ -103,8 +103,7 @@ func TestUnitExposure(t *testing.T) {
 	}
 }
 
-// What the unit promises and systemd-analyze does not look at. It runs without
-// any systemd.
+// The unit has the settings that systemd-analyze does not check. This test needs no systemd.
 func TestUnitPromises(t *testing.T) {
 	unit := strings.Split(systemdFile(t, "peer.service"), "\n")
 	for _, line := range []string{
@@ -116,7 +115,7 @@ func TestUnitPromises(t *testing.T) {
 			t.Errorf("peer.service does not say %s", line)
 		}
 	}
-	// A product gets what the unit has, but what concerns only its own start.
+	// The drop-in for products matches the unit, except for product-specific settings.
 	for line := range strings.Lines(systemdFile(t, "embedded.conf")) {
 		line = strings.TrimSpace(line)
 		key, _, ok := strings.Cut(line, "=")
@@ -129,8 +128,8 @@ func TestUnitPromises(t *testing.T) {
 	}
 }
 
-// The nightly unit of systemd/README.md runs its command on one machine, though the machines do not
-// start it, nor end a run, at the same time.
+// The nightly unit of systemd/README.md runs its command on one machine, even if the machines start and finish at
+// different times.
 func TestUnitRunsOnce(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -174,9 +173,8 @@ func TestUnitRunsOnce(t *testing.T) {
 	}
 }
 
-// What an administrator pastes from systemd/README.md works: here it is pasted
-// below a directory instead of /, without dpkg and a service manager, as the first of the
-// three machines. ctrun systemd pastes it on real ones.
+// The commands of systemd/README.md work when pasted. Here they run for the first of three machines, under a temporary
+// root, without dpkg or a service manager. ctrun systemd runs them on real ones.
 func TestUnitReadme(t *testing.T) {
 	root := testenv.ShortDir(t)
 	var script strings.Builder

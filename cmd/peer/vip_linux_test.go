@@ -43,11 +43,11 @@ func TestVIP(t *testing.T) {
 		if tc.cmd != nil {
 			args = append(append(args, "--"), tc.cmd...)
 		}
-		var said []byte
+		var output []byte
 		peer := exec.CommandContext(t.Context(), "peer", args...)
-		l.Machines[0].Do(func() { said, err = peer.CombinedOutput() })
-		if peer.ProcessState.ExitCode() != tc.code || !strings.Contains(string(said), tc.says) {
-			t.Errorf("%s %q: %v: %s", tc.line, tc.cmd, err, said)
+		l.Machines[0].Do(func() { output, err = peer.CombinedOutput() })
+		if peer.ProcessState.ExitCode() != tc.code || !strings.Contains(string(output), tc.says) {
+			t.Errorf("%s %q: %v: %s", tc.line, tc.cmd, err, output)
 		}
 	}
 	if left, err := l.Machines[0].IP("address show"); err != nil || strings.Contains(left, ".100") || strings.Contains(left, "::100") {

@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/cmd/peer/command"
 )
 
-// Other tools take CMD as one line for the shell; who comes from them is told how.
+// Other tools take CMD as one shell string. The error shows their users the equivalent.
 func TestShellLine(t *testing.T) {
 	for _, tt := range []struct{ cmd, do string }{
 		{"echo a && echo b", "sh -c 'echo a && echo b'"},
@@ -21,7 +21,7 @@ func TestShellLine(t *testing.T) {
 			args := append([]string{"acme", "cluster"}, strings.Fields(under)...)
 			code := command.Run(t.Context(), app, append(args, "x", "--", tt.cmd))
 			if code != 127 || !strings.Contains(errs.String(), tt.do) {
-				t.Errorf("%s %q ends with %d: %s", under, tt.cmd, code, errs)
+				t.Errorf("%s %q exited with %d: %s", under, tt.cmd, code, errs)
 			}
 		}
 	}

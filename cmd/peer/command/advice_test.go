@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
 
-// A page that a message names is found where the package has put it.
+// Messages refer to documentation pages by their installed path.
 func TestInstalledPages(t *testing.T) {
 	was := docDir
 	docDir = t.TempDir()

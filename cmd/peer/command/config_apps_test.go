@@ -63,7 +63,7 @@ func TestAppsKey(t *testing.T) {
 	}
 }
 
-// Any text is refused with a reason, or shown so that it reads the same.
+// Any input is either rejected with a reason or survives a round trip.
 func FuzzAppsKey(f *testing.F) {
 	f.Add("patroni port=2379 group=postgres,shop quota=65537 listen=[::1]")
 	f.Add(`{"a b": {group: "x,y"}, 1: ~}`)

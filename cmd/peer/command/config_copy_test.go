@@ -65,12 +65,12 @@ func TestSnapshotCopy(t *testing.T) {
 	}
 }
 
-// A look at a dead mount waits for ever, so a start must not look at the target. Here a look would find a mistake.
+// Accessing a dead mount blocks forever, so startup must not inspect the target. Inspecting this one would fail.
 func TestStartLeavesTargetAlone(t *testing.T) {
 	t.Parallel()
 	s := daemonConfig{copyTo: "/bin/sh -c true"}
 	if err := s.setUpSnapshotCopy(); err != nil {
-		t.Fatalf("the start has looked: %v", err)
+		t.Fatalf("startup inspected the target: %v", err)
 	}
 	for _, err := range []error{s.checkSnapshotCopy(t.Context()), s.CopySnapshot(t.Context(), node.SnapshotInfo{})} {
 		if err == nil || !strings.Contains(err.Error(), "no {} says") {

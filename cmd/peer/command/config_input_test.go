@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// What people type and paste is read as it was meant, wherever it stands.
+// Typed and pasted values are normalized, whatever their source.
 func TestCleanInput(t *testing.T) {
 	t.Setenv("HOME", "/home/ann")
 	t.Chdir(t.TempDir())
@@ -42,8 +42,7 @@ func TestCleanInput(t *testing.T) {
 	}
 }
 
-// Kubernetes gives every container the address of each service: one that is called
-// peer, or peer-base, configures no node.
+// Kubernetes injects variables for each Service. One named peer or peer-base must not configure the node.
 func TestServiceLinks(t *testing.T) {
 	links := "PEER_SERVICE_HOST=10.96.0.10 PEER_SERVICE_PORT=4780 PEER_SERVICE_PORT_GOSSIP=4780 PEER_PORT=tcp://10.96.0.10:4780 " +
 		"PEER_PORT_4780_TCP=tcp://10.96.0.10:4780 PEER_PORT_4780_UDP_PROTO=udp PEER_PORT_4780_TCP_PORT=4780 PEER_PORT_4780_TCP_ADDR=10.96.0.10 " +
@@ -57,8 +56,7 @@ func TestServiceLinks(t *testing.T) {
 	}
 }
 
-// What can hardly have been meant is refused where a node is to begin, and taken
-// with a word about it where it has run before.
+// A suspect value is an error for a new node, and a warning for a node that has data.
 func TestSuspectValues(t *testing.T) {
 	t.Setenv("HOME", "/home/ann")
 	old := t.TempDir()
@@ -89,14 +87,14 @@ func TestSuspectValues(t *testing.T) {
 		if err := s.rejectSuspect(); err != nil || len(s.warnings()) != 1 {
 			t.Errorf("%s, with data: %v, %q", tt.env, err, s.warnings())
 		}
-		// What another place says otherwise is no matter any more.
+		// An overridden value causes no warning.
 		if k := tt.env[:strings.Index(tt.env, "=")]; s.readEnv([]string{k + "=10.0.0.1"}) != nil || len(s.warnings()) != 0 {
 			t.Errorf("%s, then replaced: %q", tt.env, s.warnings())
 		}
 	}
 }
 
-// A node whose data lie in a directory that is called ~ goes on there.
+// A node whose data is in a directory literally named ~ keeps using it.
 func TestLiteralTildeDataDir(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	cwd := t.TempDir()

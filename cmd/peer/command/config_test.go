@@ -17,7 +17,7 @@ import (
 
 func emptyConfig() *daemonConfig { return &daemonConfig{origins: map[string]string{}} }
 
-// problemText is the problem of err as a person reads it.
+// problemText formats the what, why and do of err.
 func problemText(err error) string {
 	var p *problem.Error
 	if !errors.As(err, &p) {
@@ -26,7 +26,7 @@ func problemText(err error) string {
 	return p.What + " | " + p.Why + " | " + p.Do
 }
 
-// inFile is the key with its sample as the file has it.
+// inFile returns the YAML that sets the key to value.
 func (k configKey) inFile(value string) string {
 	if g := k.group(); g != k.path {
 		return fmt.Sprintf("%s:\n  %s: %s\n", g, strings.TrimPrefix(k.path, g+"."), value)
@@ -56,7 +56,7 @@ func TestEveryKey(t *testing.T) {
 		if line := 1 + strings.Count(k.path, "."); file.origins[k.path] != fmt.Sprintf("f:%d", line) || env.origins[k.path] != k.env() {
 			t.Errorf("%s comes from %q and %q", k.path, file.origins[k.path], env.origins[k.path])
 		}
-		// What is shown can be read again.
+		// The output survives a round trip.
 		again := emptyConfig()
 		if err := again.readFile("g", []byte(file.yaml(true))); err != nil || again.yaml(false) != file.yaml(false) {
 			t.Errorf("%s is shown as\n%swhich reads as\n%s(%v)", k.path, file.yaml(false), again.yaml(false), err)
@@ -64,7 +64,7 @@ func TestEveryKey(t *testing.T) {
 	}
 }
 
-// The names that node's texts have for keys are all known.
+// Every key has the field name that node's errors use for it.
 func TestFieldNames(t *testing.T) {
 	for _, k := range configKeys {
 		if k.group() == k.path && !slices.ContainsFunc([]string{"secret_file"}, func(p string) bool { return p == k.path }) {
@@ -170,7 +170,7 @@ func TestEnvironment(t *testing.T) {
 	}
 }
 
-// What node refuses is told with the keys of the file, and where they were set.
+// Errors from node name the configuration keys, and where they were set.
 func TestTranslateError(t *testing.T) {
 	for _, tt := range []struct{ file, want string }{
 		{"cluster: acme\n", "cluster is set without join | a node without join is standalone, " +
@@ -195,7 +195,7 @@ func TestTranslateError(t *testing.T) {
 	}
 }
 
-// What run refuses of a configuration, check refuses too.
+// config check rejects what run rejects.
 func TestCheckRefuses(t *testing.T) {
 	dir := t.TempDir()
 	secret := filepath.Join(dir, "secret")
@@ -229,8 +229,7 @@ func TestCheckRefuses(t *testing.T) {
 	}
 }
 
-// A secret that systemd hands over is taken whatever its modes look like; a file
-// that is named comes first.
+// A systemd credential is accepted regardless of its file mode. An explicit secret_file takes precedence.
 func TestCredential(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("CREDENTIALS_DIRECTORY", dir)
@@ -276,8 +275,7 @@ func TestCredential(t *testing.T) {
 	}
 }
 
-// Any file is read or refused with a reason, and what is read is shown so that
-// it reads the same.
+// Any file is either rejected with a reason or survives a round trip.
 func FuzzConfigFile(f *testing.F) {
 	for _, k := range configKeys {
 		f.Add([]byte(k.inFile(k.sample)))

@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// corruptNode returns a node on which the alarm for damaged data stands.
+// corruptNode returns a node with an active CORRUPT alarm.
 func corruptNode(t *testing.T) *node.Node {
 	n := nodetest.New(t)
 	conn, err := grpc.NewClient("unix:"+n.Status().Etcd.Socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -34,29 +34,29 @@ func corruptNode(t *testing.T) *node.Node {
 	return n
 }
 
-// A script must not take damaged data for a held lock, an empty queue or an overload.
+// A script must not mistake corruption for a held lock, an empty queue or an overload.
 func TestCorruptionIsReportedEverywhere(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	n := corruptNode(t)
 	var calls sync.WaitGroup
 	defer calls.Wait()
-	const damaged = "the data of a member is corrupt"
+	const corrupt = "the data of a member is corrupt"
 	for args, want := range map[string]string{
-		"kv put k v --timeout 8s":                    damaged,
-		"lock a --timeout 8s -- true":                "waiting: " + damaged,
-		"lock b --try -- true":                       damaged,
-		"setting set s 1":                            damaged,
-		"queue enqueue q 1":                          damaged,
-		"queue receive q --timeout 8s -- cat":        damaged,
-		"topic receive t --as a --timeout 8s -- cat": damaged,
-		"topic publish t 1":                          damaged,
+		"kv put k v --timeout 8s":                    corrupt,
+		"lock a --timeout 8s -- true":                "waiting: " + corrupt,
+		"lock b --try -- true":                       corrupt,
+		"setting set s 1":                            corrupt,
+		"queue enqueue q 1":                          corrupt,
+		"queue receive q --timeout 8s -- cat":        corrupt,
+		"topic receive t --as a --timeout 8s -- cat": corrupt,
+		"topic publish t 1":                          corrupt,
 	} {
 		app, _, errs := acme()
 		calls.Go(func() {
 			code := command.Run(t.Context(), app, append([]string{"acme", "cluster", "--socket", n.Socket()}, strings.Fields(args)...))
-			if said := errs.String(); code != 1 || !strings.Contains(said, want) || strings.Contains(said, "quorum") {
-				t.Errorf("%s: code %d: %s", args, code, said)
+			if output := errs.String(); code != 1 || !strings.Contains(output, want) || strings.Contains(output, "quorum") {
+				t.Errorf("%s: code %d: %s", args, code, output)
 			}
 		})
 	}
@@ -76,15 +76,15 @@ func TestCorruptionIsReportedEverywhere(t *testing.T) {
 			t.Fatal(err)
 		}
 		calls.Go(func() {
-			answer, err := client.Do(req)
+			resp, err := client.Do(req)
 			if err != nil {
 				t.Error(err)
 				return
 			}
-			defer answer.Body.Close()
-			said, _ := io.ReadAll(answer.Body)
-			if answer.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(said), damaged) {
-				t.Errorf("%s: %s: %s", request, answer.Status, said)
+			defer resp.Body.Close()
+			output, _ := io.ReadAll(resp.Body)
+			if resp.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(output), corrupt) {
+				t.Errorf("%s: %s: %s", request, resp.Status, output)
 			}
 		})
 	}

@@ -8,13 +8,12 @@ import (
 	"time"
 )
 
-// A node that hangs is ended after a minute. One that hangs for less, again and again, is not, nor is
-// one that is well.
+// A hung node exits after a minute. A healthy node does not, nor does one with repeated shorter stalls.
 func TestHungNodeExits(t *testing.T) {
 	stuck := errors.New("no answer from the disk")
 	for name, tt := range map[string]struct {
 		sick func(time.Duration) bool
-		want time.Duration // 0: it goes on
+		want time.Duration // 0: it keeps running
 	}{
 		"well":               {func(time.Duration) bool { return false }, 0},
 		"hangs from 30s on":  {func(at time.Duration) bool { return at >= 30*time.Second }, 85 * time.Second},
@@ -24,15 +23,15 @@ func TestHungNodeExits(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 				defer cancel()
-				began := time.Now()
+				start := time.Now()
 				err := detectHang(ctx, func(ctx context.Context) error {
-					if !tt.sick(time.Since(began)) {
+					if !tt.sick(time.Since(start)) {
 						return nil
 					}
-					<-ctx.Done() // as a read that no disk answers
+					<-ctx.Done() // like a read from a hung disk
 					return stuck
 				})
-				took := time.Since(began)
+				took := time.Since(start)
 				if (tt.want == 0 && (err != nil || took != time.Hour)) || (tt.want != 0 && (!errors.Is(err, stuck) || took != tt.want)) {
 					t.Errorf("after %v: %v", took, err)
 				}

@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// fakeSystemd returns what has been said to it so far, a message a line.
+// fakeSystemd returns a supervisor, and a function that drains its notifications, one per line.
 func fakeSystemd(t *testing.T) (supervisor, func() string) {
 	t.Helper()
 	dir := testenv.ShortDir(t)
@@ -33,13 +33,13 @@ func fakeSystemd(t *testing.T) (supervisor, func() string) {
 	t.Setenv("NOTIFY_SOCKET", filepath.Join(dir, "n"))
 	s := supervisor{log: slog.New(slog.DiscardHandler)}
 	return s, func() string {
-		s.notify("END=1") // what was sent before it is there before it
+		s.notify("END=1") // datagrams arrive in order
 		var all strings.Builder
 		buf := make([]byte, 4096)
 		for conn.SetReadDeadline(time.Now().Add(10 * time.Second)); ; {
 			n, err := conn.Read(buf)
 			if err != nil {
-				t.Fatalf("%v; said was:\n%s", err, &all)
+				t.Fatalf("%v; received:\n%s", err, &all)
 			}
 			if string(buf[:n]) == "END=1" {
 				return all.String()
@@ -51,42 +51,42 @@ func fakeSystemd(t *testing.T) (supervisor, func() string) {
 
 // The watchdog is fed by a healthy node, and by nothing else.
 func TestWatchdogPing(t *testing.T) {
-	up, said := fakeSystemd(t)
-	up.pingWatchdog(t.Context(), time.Second, func(context.Context) error { return errors.New("the state loop is stuck") })
-	up.pingWatchdog(t.Context(), time.Millisecond, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
-	if got := said(); got != "" {
-		t.Errorf("a sick node said %q", got)
+	sup, output := fakeSystemd(t)
+	sup.pingWatchdog(t.Context(), time.Second, func(context.Context) error { return errors.New("the state loop is stuck") })
+	sup.pingWatchdog(t.Context(), time.Millisecond, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+	if got := output(); got != "" {
+		t.Errorf("an unhealthy node sent %q", got)
 	}
-	up.pingWatchdog(t.Context(), time.Second, func(context.Context) error { return nil })
-	if got := said(); got != "WATCHDOG=1\n" {
-		t.Errorf("a healthy node said %q", got)
+	sup.pingWatchdog(t.Context(), time.Second, func(context.Context) error { return nil })
+	if got := output(); got != "WATCHDOG=1\n" {
+		t.Errorf("a healthy node sent %q", got)
 	}
 }
 
-// While Start runs, systemd is asked for more time before the last one is over.
+// While Start runs, the start timeout is extended before it expires.
 func TestStartTimeoutIsExtended(t *testing.T) {
-	up, said := fakeSystemd(t)
+	sup, output := fakeSystemd(t)
 	synctest.Test(t, func(*testing.T) {
-		started := up.extendStartTimeout()
+		started := sup.extendStartTimeout()
 		time.Sleep(25 * time.Second)
 		started()
 		time.Sleep(time.Minute)
 	})
-	if got, want := said(), "STATUS=starting EXTEND_TIMEOUT_USEC=30000000\n"+strings.Repeat("EXTEND_TIMEOUT_USEC=30000000\n", 2); got != want {
-		t.Errorf("said was\n%swant\n%s", got, want)
+	if got, want := output(), "STATUS=starting EXTEND_TIMEOUT_USEC=30000000\n"+strings.Repeat("EXTEND_TIMEOUT_USEC=30000000\n", 2); got != want {
+		t.Errorf("received\n%swant\n%s", got, want)
 	}
 }
 
-// A line end in a status would begin another message.
+// A newline in a status would start another message.
 func TestNotifyOneLine(t *testing.T) {
-	up, said := fakeSystemd(t)
-	up.notify("STATUS=waiting\nREADY=1")
-	if got := said(); got != "STATUS=waiting READY=1\n" {
-		t.Errorf("said was %q", got)
+	sup, output := fakeSystemd(t)
+	sup.notify("STATUS=waiting\nREADY=1")
+	if got := output(); got != "STATUS=waiting READY=1\n" {
+		t.Errorf("received %q", got)
 	}
 }
 
-// 78 stays down until a person has mended something; 1 is started again.
+// After exit code 78 the service stays down until an operator fixes it. After 1 it is restarted.
 func TestStartErrorCode(t *testing.T) {
 	rewritten := func(err error) error {
 		return &problem.Error{Problem: problem.Problem{Code: "x", What: "it is wrong", Why: "so", Do: "fix it"}, Err: err}
@@ -115,7 +115,7 @@ func TestStartErrorCode(t *testing.T) {
 	}
 }
 
-// systemd makes a lost RuntimeDirectory= anew if the node ends, and nobody else does.
+// Only systemd recreates a lost RuntimeDirectory=, and only after the node exits.
 func TestExitsWithoutSocketDir(t *testing.T) {
 	gone := node.Status{Problems: []node.Problem{{Code: "voter-missing"}, {Code: "socket-gone", What: "nobody can reach it"}}}
 	for _, tt := range []struct {

@@ -40,7 +40,7 @@ func TestBoardInFile(t *testing.T) {
 	rows := []row{{"n1", "running", "11", "leader"}, {"n2", "running", "12", ""}}
 	b.update(rows)
 	b.printMessage("ready")
-	b.update([]row{rows[0], {"n2", "running", "13", ""}}) // another process is told of by what it does
+	b.update([]row{rows[0], {"n2", "running", "13", ""}}) // a new PID alone prints nothing
 	b.update([]row{rows[0], {"n2", "killed", "-", ""}})
 	if want := "n1: running, leader\nn2: running\nready\nn2: killed\n"; out.String() != want {
 		t.Errorf("got %q, want %q", out.String(), want)

@@ -2,7 +2,7 @@ package command
 
 import "testing"
 
-// Who asked for a restart is told that there is none when all are being stopped.
+// A pending restart fails when all nodes are being stopped.
 func TestRestartWhileStopping(t *testing.T) {
 	restart, kill := make(chan error, 1), make(chan error, 1)
 	f := &fleet{nodes: []*devNode{

@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// The port of election stand tells who leads, to programs on this machine and to nobody's web
-// page, and has no other route.
+// The port of election stand reports the leader to local programs, rejects cross-site requests, and has no other route.
 func TestStandPort(t *testing.T) {
 	n := nodetest.New(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -32,10 +31,10 @@ func TestStandPort(t *testing.T) {
 			"elector", "--socket", n.Socket(),
 		})
 	}()
-	said := bufio.NewScanner(r)
+	output := bufio.NewScanner(r)
 	url := ""
-	for said.Scan() && !strings.Contains(said.Text(), "leading") {
-		_, rest, _ := strings.Cut(said.Text(), "http://")
+	for output.Scan() && !strings.Contains(output.Text(), "leading") {
+		_, rest, _ := strings.Cut(output.Text(), "http://")
 		url, _, _ = strings.Cut(rest, " ")
 	}
 	_, port, _ := strings.Cut(url, ":")
@@ -78,11 +77,11 @@ func TestStandPort(t *testing.T) {
 	}
 	http.DefaultClient.CloseIdleConnections()
 
-	// Whoever stands gives way at the end, and not by its lease.
+	// The candidate resigns on exit, without waiting for its lease to expire.
 	cancel()
 	io.Copy(io.Discard, r)
 	if got := <-code; got != 130 {
-		t.Errorf("ended with %d", got)
+		t.Errorf("exited with %d", got)
 	}
 	if info, err := n.Election("a/b").Info(t.Context()); err != nil || info.Leader != nil {
 		t.Errorf("the leader after the command's end: %+v, %v", info.Leader, err)

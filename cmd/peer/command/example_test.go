@@ -10,7 +10,7 @@ import (
 
 const exampleFile = "../../../systemd/peer.yaml"
 
-// example is the example configuration, made of the table of keys.
+// example generates the example configuration from configKeys.
 func example() string {
 	var b strings.Builder
 	b.WriteString(`# /etc/peer/peer.yaml: the configuration of peer run, the same file on all machines.
@@ -56,7 +56,7 @@ func upper(s string) string {
 	return string(r)
 }
 
-// The example has every key, and works as it stands. It is written anew together with the pages.
+// The example has every key and works as written. It is regenerated with the pages.
 func TestPagesExample(t *testing.T) {
 	want := example()
 	if *update {
@@ -79,8 +79,7 @@ func TestPagesExample(t *testing.T) {
 		t.Error(problemText(err))
 	}
 
-	// With every key in use it can still be read; that some exclude each other is
-	// not a matter of reading.
+	// It still parses with every key uncommented. Mutually exclusive keys are rejected only later.
 	var all strings.Builder
 	for line := range strings.Lines(want) {
 		if rest, ok := strings.CutPrefix(line, "#"); ok && !strings.HasPrefix(rest, " /") && (rest[0] != ' ' || strings.HasPrefix(rest, "  ")) {

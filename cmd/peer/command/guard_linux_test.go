@@ -17,19 +17,19 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Who gives guard a wrong directory learns it while the program lives.
+// Guard warns of a wrong directory while the program is still running.
 func TestGuardWarnsOfMissingNode(t *testing.T) {
 	for want, err := range map[int]error{0: nil, 1: fmt.Errorf("warm: %w", fs.ErrNotExist)} {
 		synctest.Test(t, func(t *testing.T) {
 			flags := flag.NewFlagSet("", flag.PanicOnError)
 			flags.String("data-dir", "D", "")
-			var said bytes.Buffer
-			c := &call{app: &cli.App{Name: "peer", ErrWriter: &said}, flags: cli.NewContext(nil, flags, nil)}
+			var output bytes.Buffer
+			c := &call{app: &cli.App{Name: "peer", ErrWriter: &output}, flags: cli.NewContext(nil, flags, nil)}
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 			defer cancel()
 			c.keepWarm(ctx, func(context.Context) error { return err })
-			if got := strings.Count(said.String(), "no node runs on D yet"); got != want {
-				t.Errorf("with %v it says %q", err, said.String())
+			if got := strings.Count(output.String(), "no node runs on D yet"); got != want {
+				t.Errorf("with %v it says %q", err, output.String())
 			}
 		})
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// readPasted returns the values of stdin with "|" between them, and all that was said.
+// readPasted returns the values in stdin, joined by "|", and the warnings.
 func readPasted(stdin string, text bool) (values, warnings string, err error) {
 	p := &valueParser{noun: "item", text: text, logf: func(format string, args ...any) { warnings += fmt.Sprintf(format+"\n", args...) }}
 	var vs []string
@@ -46,16 +46,16 @@ func TestPastedLines(t *testing.T) {
 		{stdin: "\n", want: `""`, says: "only empty lines"},
 		{stdin: "1\ncaf\xe9\n2\n", want: "1", says: "not UTF-8"},
 	} {
-		got, said, err := readPasted(c.stdin, c.text)
+		got, output, err := readPasted(c.stdin, c.text)
 		if err != nil {
-			said += err.Error()
+			output += err.Error()
 		}
-		if got != c.want || !strings.Contains(said, c.says) || (said == "") != (c.says == "") {
-			t.Errorf("%q is read as %s, and it said %q", c.stdin, got, said)
+		if got != c.want || !strings.Contains(output, c.says) || (output == "") != (c.says == "") {
+			t.Errorf("%q is read as %s, and it said %q", c.stdin, got, output)
 		}
 	}
-	if _, said, _ := readPasted(strings.Repeat("{,\n", 100), false); strings.Count(said, "\n") != maxWarnings {
-		t.Errorf("it said:\n%s", said)
+	if _, output, _ := readPasted(strings.Repeat("{,\n", 100), false); strings.Count(output, "\n") != maxWarnings {
+		t.Errorf("output:\n%s", output)
 	}
 }
 
@@ -88,11 +88,11 @@ func TestPrintedID(t *testing.T) {
 	}
 }
 
-// What others have named does not reach the terminal as a command.
+// Control characters in names are escaped before they reach the terminal.
 func TestNamesStayText(t *testing.T) {
-	var said strings.Builder
-	printMessage(&said, "peer", "held by %s", "a\x00\x1b[2J\r\u009bé\nb")
-	if want := "peer: held by a\\x00\\x1b[2J\\r\\u009bé\npeer: b\n"; said.String() != want {
-		t.Errorf("it said %q", said.String())
+	var output strings.Builder
+	printMessage(&output, "peer", "held by %s", "a\x00\x1b[2J\r\u009bé\nb")
+	if want := "peer: held by a\\x00\\x1b[2J\\r\\u009bé\npeer: b\n"; output.String() != want {
+		t.Errorf("output: %q", output.String())
 	}
 }

@@ -32,7 +32,7 @@ func (b *busyKV) Get(_ context.Context, key string, opts ...clientv3.OpOption) (
 	}, nil
 }
 
-// All pages of a list are of one moment, whatever others write meanwhile.
+// All pages of a list are read at one revision, despite concurrent writes.
 func TestPagesOfOneRevision(t *testing.T) {
 	for _, keysOnly := range []bool{false, true} {
 		kv := &busyKV{now: 7}

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/cmd/peer/command"
 )
 
-// A product's own prompt runs each line that it reads on the app that it belongs to.
+// A product's interactive prompt may call Run on its own app.
 func TestRunWithinTheSameApp(t *testing.T) {
 	var app *cli.App
 	run := func(*cli.Context) error {
@@ -28,7 +28,7 @@ func TestRunWithinTheSameApp(t *testing.T) {
 	}
 }
 
-// So does a function of the product that the library calls while it reads a line.
+// A callback that the library invokes during parsing may call Run too.
 func TestRunDuringParsing(t *testing.T) {
 	for _, tt := range []struct {
 		line string
@@ -59,15 +59,15 @@ func TestRunDuringParsing(t *testing.T) {
 			},
 		})
 		app.CommandNotFound = func(*cli.Context, string) { run() }
-		ended := make(chan int, 1)
-		go func() { ended <- command.Run(t.Context(), app, strings.Fields(tt.line)) }()
+		done := make(chan int, 1)
+		go func() { done <- command.Run(t.Context(), app, strings.Fields(tt.line)) }()
 		select {
-		case code := <-ended:
+		case code := <-done:
 			if code != tt.code || calls != 1 {
 				t.Errorf("%s: code %d after %d calls: %s", tt.line, code, calls, errs)
 			}
 		case <-time.After(time.Minute):
-			t.Fatalf("%s waits for ever", tt.line)
+			t.Fatalf("%s hangs", tt.line)
 		}
 	}
 }
@@ -78,8 +78,7 @@ type setting func() error
 func (s setting) Set(string) error { return s() }
 func (s setting) String() string   { return "" }
 
-// Words are completed beside commands that run. The race detector says whether both write to what
-// all apps share.
+// Completion runs concurrently with commands. The race detector catches writes to state that all apps share.
 func TestCompleteWhileOthersRun(t *testing.T) {
 	var all sync.WaitGroup
 	for range 8 {

@@ -30,7 +30,7 @@ const (
 
 // TestPastEachLimit is not parallel, since it counts the allocations of the whole process.
 func TestPastEachLimit(t *testing.T) {
-	w, source := &world{n: nodetest.New(t)}, constants{}
+	w, source := &limitEnv{n: nodetest.New(t)}, constants{}
 	for _, l := range limits {
 		if l.past == nil {
 			continue
@@ -39,12 +39,12 @@ func TestPastEachLimit(t *testing.T) {
 			n := source.number(t, l.source)
 			w.t = t
 			w.resetBudget()
-			said := l.past(w, int(n))
+			output := l.past(w, int(n))
 			if spent := allocated() - w.before; spent > refusalMemory {
 				t.Errorf("the refusal took %d MiB", spent>>20)
 			}
-			if !regexp.MustCompile(fmt.Sprintf(`\b(%d|%s)\b`, n, l.unit.text(n))).MatchString(said) {
-				t.Errorf("the refusal does not name the limit, %s: %.500s", l.unit.text(n), said)
+			if !regexp.MustCompile(fmt.Sprintf(`\b(%d|%s)\b`, n, l.unit.text(n))).MatchString(output) {
+				t.Errorf("the refusal does not name the limit, %s: %.500s", l.unit.text(n), output)
 			}
 		})
 	}
@@ -56,22 +56,22 @@ func allocated() uint64 {
 	return m.TotalAlloc
 }
 
-// A world is a node that is given too much.
-type world struct {
+// A limitEnv is a node that receives oversized input.
+type limitEnv struct {
 	t      *testing.T
 	n      *node.Node
 	ctx    context.Context
 	before uint64
 }
 
-// resetBudget starts both caps anew.
-func (w *world) resetBudget() {
+// resetBudget restarts the time and memory budgets.
+func (w *limitEnv) resetBudget() {
 	ctx, cancel := context.WithTimeout(w.t.Context(), refusalTime)
 	w.t.Cleanup(cancel)
 	w.ctx, w.before = ctx, allocated()
 }
 
-func (w *world) send(ctx context.Context, request, body string) (*http.Response, error) {
+func (w *limitEnv) send(ctx context.Context, request, body string) (*http.Response, error) {
 	method, path, _ := strings.Cut(request, " ")
 	r, err := http.NewRequestWithContext(ctx, strings.Replace(method, "FOLLOW", "GET", 1), "http://node/v1/"+path, strings.NewReader(body))
 	if err != nil {
@@ -83,8 +83,8 @@ func (w *world) send(ctx context.Context, request, body string) (*http.Response,
 	return web.UnixTransport(w.n.Socket()).RoundTrip(r)
 }
 
-// wantRejected sends the requests, which must all get that status. It returns the last answer.
-func (w *world) wantRejected(status int, body string, requests ...string) (response string) {
+// wantRejected sends the requests, which must all get the given status. It returns the last response.
+func (w *limitEnv) wantRejected(status int, body string, requests ...string) (response string) {
 	for _, request := range requests {
 		r, err := w.send(w.ctx, request, body)
 		if err != nil {
@@ -101,7 +101,7 @@ func (w *world) wantRejected(status int, body string, requests ...string) (respo
 }
 
 // saturate keeps n such requests open, and sends one more.
-func (w *world) saturate(n int, request string) string {
+func (w *limitEnv) saturate(n int, request string) string {
 	var all sync.WaitGroup
 	for range n {
 		all.Go(func() {
@@ -126,11 +126,11 @@ func xs(n int) string { return strings.Repeat("x", n) }
 // quoted returns n bytes of JSON.
 func quoted(n int) string { return `"` + xs(n-2) + `"` }
 
-func pastName(w *world, n int) string {
+func pastName(w *limitEnv, n int) string {
 	return w.wantRejected(400, "1", "POST queues/q/items?key="+xs(n+1), "PUT settings/"+xs(n+1), "POST topics/"+xs(n+1)+"/messages", "GET locks/"+xs(n+1))
 }
 
-func pastDepth(w *world, n int) string {
+func pastDepth(w *limitEnv, n int) string {
 	var deep any = 0
 	for range n + 1 {
 		deep = []any{deep}
@@ -143,65 +143,67 @@ func pastDepth(w *world, n int) string {
 	return w.wantRejected(400, strings.Repeat("[", n+1)+strings.Repeat("]", n+1), "POST queues/q/items", "POST topics/t/messages", "PUT settings/s")
 }
 
-func pastWrite(w *world, n int) string {
+func pastWrite(w *limitEnv, n int) string {
 	return w.wantRejected(413, quoted(n+1), "POST topics/t/messages", "POST queues/q/items")
 }
 
-func pastKey(w *world, n int) string     { return w.wantRejected(413, xs(n+1), "PUT keys/k") }
-func pastBody(w *world, n int) string    { return w.wantRejected(413, quoted(n+1), "PUT settings/s") }
-func pastSetting(w *world, n int) string { return w.wantRejected(400, quoted(n+1), "PUT settings/s") }
-func pastStreams(w *world, n int) string { return w.saturate(n, "FOLLOW settings/s") }
-func pastHolds(w *world, n int) string   { return w.saturate(n, "POST locks/l") }
+func pastKey(w *limitEnv, n int) string  { return w.wantRejected(413, xs(n+1), "PUT keys/k") }
+func pastBody(w *limitEnv, n int) string { return w.wantRejected(413, quoted(n+1), "PUT settings/s") }
+func pastSetting(w *limitEnv, n int) string {
+	return w.wantRejected(400, quoted(n+1), "PUT settings/s")
+}
+func pastStreams(w *limitEnv, n int) string { return w.saturate(n, "FOLLOW settings/s") }
+func pastHolds(w *limitEnv, n int) string   { return w.saturate(n, "POST locks/l") }
 
-func pastMinTTL(w *world, _ int) string {
+func pastMinTTL(w *limitEnv, _ int) string {
 	return w.wantRejected(400, "", fmt.Sprint("PUT keys/k?ttl=", recipes.MinTTL-time.Millisecond))
 }
 
-func pastKeyTTL(w *world, _ int) string { return w.wantRejected(400, "", "PUT keys/k?ttl=876001h") }
+func pastKeyTTL(w *limitEnv, _ int) string { return w.wantRejected(400, "", "PUT keys/k?ttl=876001h") }
 
-func pastCandidate(w *world, n int) string {
+func pastCandidate(w *limitEnv, n int) string {
 	_, err := w.n.Recipes().Election("e").Campaign(w.ctx, xs(n+1))
 	return fmt.Sprint(err)
 }
 
-func pastInstance(w *world, n int) string {
+func pastInstance(w *limitEnv, n int) string {
 	return w.wantRejected(400, `{"addr":"-","metadata":{"a":`+quoted(n)+`}}`, "POST services/web")
 }
 
-func pastWeight(w *world, n int) string {
+func pastWeight(w *limitEnv, n int) string {
 	return w.wantRejected(400, fmt.Sprintf(`{"addr":"-","weight":%d}`, n+1), "POST services/web")
 }
 
-func pastAfter(w *world, n int) string {
+func pastAfter(w *limitEnv, n int) string {
 	return w.wantRejected(400, "1", "POST queues/q/items?after=a"+strings.Repeat(",a", n))
 }
 
-func pastTopicBound(w *world, n int) string {
+func pastTopicBound(w *limitEnv, n int) string {
 	_, err := recipes.NewTopic[int](w.n, "t", recipes.TopicOptions{Bound: n + 1}).Publish(w.ctx, 1)
 	return fmt.Sprint(err)
 }
 
-func pastTopicBytes(w *world, n int) string {
+func pastTopicBytes(w *limitEnv, n int) string {
 	_, err := recipes.NewTopic[int](w.n, "t", recipes.TopicOptions{Bytes: n + 1}).Publish(w.ctx, 1)
 	return fmt.Sprint(err)
 }
 
-func pastPath(w *world, n int) string {
+func pastPath(w *limitEnv, n int) string {
 	return w.wantRejected(400, "1", "GET topics/t/messages?only="+xs(n+1), "POST topics/t/messages?path="+xs(n+1))
 }
 
-func pastMessages(w *world, n int) string {
+func pastMessages(w *limitEnv, n int) string {
 	return w.wantRejected(400, "", fmt.Sprint("GET topics/t/messages?max=", n+1))
 }
 
-func pastConsumer(w *world, n int) string {
+func pastConsumer(w *limitEnv, n int) string {
 	return w.wantRejected(400, "", fmt.Sprint("POST queues/q/consumers?max=", n+1))
 }
 
-func pastFileName(w *world, n int) string { return w.putFile(xs(n + 1)) }
-func pastFilePath(w *world, n int) string { return w.putFile(strings.Repeat("x/", n/2) + "x") }
+func pastFileName(w *limitEnv, n int) string { return w.putFile(xs(n + 1)) }
+func pastFilePath(w *limitEnv, n int) string { return w.putFile(strings.Repeat("x/", n/2) + "x") }
 
-func (w *world) putFile(name string) string {
+func (w *limitEnv) putFile(name string) string {
 	var b strings.Builder
 	files := tar.NewWriter(&b)
 	files.WriteHeader(&tar.Header{Name: name, Mode: 0o644})
@@ -209,27 +211,27 @@ func (w *world) putFile(name string) string {
 	return w.wantRejected(400, b.String(), "PUT files/f")
 }
 
-// check returns what config check says about a file.
-func (w *world) check(text string) string {
+// check returns the output of config check for a file.
+func (w *limitEnv) check(text string) string {
 	file, app := filepath.Join(w.t.TempDir(), "peer.yaml"), App()
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		w.t.Fatal(err)
 	}
-	var said strings.Builder
-	app.Writer, app.ErrWriter = &said, &said
+	var output strings.Builder
+	app.Writer, app.ErrWriter = &output, &output
 	if code := Run(w.ctx, app, []string{"peer", "config", "check", "--config", file}); code != codeConfig {
-		w.t.Errorf("exit code %d: %s", code, &said)
+		w.t.Errorf("exit code %d: %s", code, &output)
 	}
-	return said.String()
+	return output.String()
 }
 
-func pastConfig(w *world, n int) string { return w.check("#" + xs(n)) }
-func pastSocket(w *world, n int) string { return w.check("name: a\nsocket: /" + xs(n)) }
+func pastConfig(w *limitEnv, n int) string { return w.check("#" + xs(n)) }
+func pastSocket(w *limitEnv, n int) string { return w.check("name: a\nsocket: /" + xs(n)) }
 
-func pastMinQuota(w *world, n int) string {
+func pastMinQuota(w *limitEnv, n int) string {
 	return w.check(fmt.Sprintf("apps: {a: {quota: %d}}", n-1))
 }
 
-func pastVoters(w *world, n int) string {
+func pastVoters(w *limitEnv, n int) string {
 	return w.check(fmt.Sprintf("{cluster: a, join: [127.0.0.1], voters: %d}", n+1))
 }

@@ -9,7 +9,7 @@ type limit struct {
 
 	// past sends input just past the limit n, and returns the refusal. It is nil if nothing is refused, or
 	// if the input is costly: then the constant's package has the test, with a smaller limit.
-	past func(w *world, n int) string
+	past func(w *limitEnv, n int) string
 }
 
 type unit int

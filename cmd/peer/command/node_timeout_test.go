@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// timingOutNode is a node whose etcd ends each call by itself, as it does after some seconds without the
-// others. It returns the path of its control socket.
+// timingOutNode returns the control socket of a node whose etcd times out every call, as it does without quorum.
 func timingOutNode(t *testing.T, quorum bool) string {
 	return nodeWith(t, quorum, func(etcd net.Listener) {
 		g := grpc.NewServer(grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error { return rpctypes.ErrGRPCTimeout }))
@@ -23,7 +22,7 @@ func timingOutNode(t *testing.T, quorum bool) string {
 	})
 }
 
-// A node gives up before the default --timeout ends. That is no quorum too, with its exit code.
+// The node times out before the default --timeout expires. The exit code must still mean "no quorum".
 func TestNodeTimesOutFirst(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
@@ -39,22 +38,22 @@ func TestNodeTimesOutFirst(t *testing.T) {
 		app, _, errs := acme()
 		args := append([]string{"acme", "--socket", timingOutNode(t, tt.quorum), "cluster"}, strings.Fields(tt.args)...)
 		if code := command.Run(t.Context(), app, args); code != tt.code || !strings.Contains(errs.String(), tt.err) {
-			t.Errorf("%s ended with %d, want %d and %q; stderr: %s", tt.args, code, tt.code, tt.err, errs)
+			t.Errorf("%s exited with %d, want %d and %q; stderr: %s", tt.args, code, tt.code, tt.err, errs)
 		}
 	}
 }
 
-// A script that only tries must not hang while machines are down, and a person who waits learns why.
+// Without quorum, --try must not hang, and a waiting command must report why it waits.
 func TestLockWithoutQuorum(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	t.Run("try", func(t *testing.T) {
 		t.Parallel()
 		app, _, errs := acme()
-		begun := time.Now()
+		start := time.Now()
 		code := command.Run(t.Context(), app, []string{"acme", "--socket", unresponsiveNode(t, false), "cluster", "lock", "x", "--try", "--", "true"})
-		if code != 4 || time.Since(begun) > time.Minute {
-			t.Errorf("ended with %d after %v; stderr: %s", code, time.Since(begun), errs)
+		if code != 4 || time.Since(start) > time.Minute {
+			t.Errorf("exited with %d after %v; stderr: %s", code, time.Since(start), errs)
 		}
 	})
 	t.Run("wait", func(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// TestOperations runs the commands of upgrading.md, operations.md and recovery.md, from top to bottom. What
-// systemd does is done by nodetest. The sections about a machine that was alone have a cluster of their own.
+// TestOperations runs the commands of upgrading.md, operations.md and recovery.md in order, with nodetest in place of
+// systemd. The sections about a formerly standalone machine use a separate cluster.
 func TestOperations(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -56,9 +56,9 @@ func TestOperations(t *testing.T) {
 	})
 }
 
-// runSections does what the sections say.
+// runSections executes the commands of the sections.
 func (h *hosts) runSections(sections []string) {
-	// What has happened before a section's commands are of use, and what they must do.
+	// The precondition of each section, and the membership that must result.
 	before := map[string]func(){
 		"Replace a machine":      func() { h.c.Wipe(1) },
 		"Remove a failed member": func() { h.c.Kill(2) },
@@ -90,8 +90,8 @@ func (h *hosts) runSections(sections []string) {
 	}
 	for _, s := range sections {
 		title, _, _ := strings.Cut(s, "\n")
-		for begins, do := range before {
-			if strings.HasPrefix(title, begins) {
+		for prefix, do := range before {
+			if strings.HasPrefix(title, prefix) {
 				do()
 			}
 		}
@@ -111,8 +111,8 @@ func (h *hosts) runSections(sections []string) {
 		if title == "Permanent quorum loss" {
 			h.bringBack(0)
 		}
-		for begins, want := range after {
-			if strings.HasPrefix(title, begins) {
+		for prefix, want := range after {
+			if strings.HasPrefix(title, prefix) {
 				h.awaitMembers(title, want)
 			}
 		}
@@ -150,8 +150,8 @@ func (h *hosts) loseAll() {
 	}
 }
 
-// bringBack starts a machine that was called lost. On a busy host it may hear the others too late, and
-// stop until a person chooses.
+// bringBack starts a machine that was declared lost. On a busy host it may hear from its peers too late, and block
+// until an operator decides.
 func (h *hosts) bringBack(i int) {
 	n := h.c.Restart(i)
 	for end := time.Now().Add(time.Minute); n.Status().Leader != h.c.Node(1).Status().ID && time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
@@ -175,11 +175,11 @@ var shBlock = regexp.MustCompile("(?ms)^```sh\n(.*?)^```\n")
 // hosts are the machines of the page.
 type hosts struct {
 	*testing.T
-	c     *nodetest.Machines
-	count int
-	on    int    // the machine on which commands run, from 0
-	kept  string // what peer reset printed last
-	saved string // the snapshot NAME
+	c        *nodetest.Machines
+	count    int
+	on       int    // the machine on which commands run, from 0
+	retained string // what peer reset printed last
+	saved    string // the snapshot NAME
 }
 
 func (h *hosts) run(block string) {
@@ -221,7 +221,7 @@ func (h *hosts) peer(words []string) string {
 		words[i] = strings.Replace(w, "/var/lib/peer", cfg.DataDir, 1)
 		switch w {
 		case "kept-…":
-			words[i] = filepath.Base(h.kept)
+			words[i] = filepath.Base(h.retained)
 		case "FILE":
 			words[i] = h.saved
 		case "NAME":
@@ -237,10 +237,10 @@ func (h *hosts) peer(words []string) string {
 	app := App()
 	app.Writer, app.ErrWriter = &out, &errs
 	if code := Run(ctx, app, words); code != 0 {
-		h.Fatalf("%s on n%d ended with %d: %s", strings.Join(words, " "), h.on+1, code, errs.String())
+		h.Fatalf("%s on n%d exited with %d: %s", strings.Join(words, " "), h.on+1, code, errs.String())
 	}
 	if slices.Contains(words, "reset") {
-		h.kept = strings.TrimSpace(out.String())
+		h.retained = strings.TrimSpace(out.String())
 	}
 	return out.String()
 }

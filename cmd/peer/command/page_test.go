@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// Of all that the control socket can do, peer page lets a browser on this machine have the
-// page and its events, if it knows the address, and a page of another site nothing.
+// peer page exposes only the page and its events, only to a local browser that knows the URL, and rejects cross-site
+// requests.
 func TestPagePort(t *testing.T) {
 	dir := testenv.ShortDir(t)
 	socket := filepath.Join(dir, "s")
@@ -27,8 +27,8 @@ func TestPagePort(t *testing.T) {
 		t.Fatal(err)
 	}
 	var mu sync.Mutex
-	var asked []string
-	old := false // it is a node from before there was a page
+	var requests []string
+	old := false // the node predates the status page
 	node := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -38,7 +38,7 @@ func TestPagePort(t *testing.T) {
 		case old:
 			http.NotFound(w, r)
 		default:
-			asked = append(asked, r.Method+" "+r.URL.String()+" "+r.Header.Get("Cookie"))
+			requests = append(requests, r.Method+" "+r.URL.String()+" "+r.Header.Get("Cookie"))
 		}
 	})}
 	go node.Serve(l)
@@ -61,7 +61,7 @@ func TestPagePort(t *testing.T) {
 	if !strings.HasPrefix(host, "127.0.0.1:") || len(key) != 33 {
 		t.Fatalf("the address is %s", url)
 	}
-	ask := func(method, path, host, origin string) (int, string) {
+	send := func(method, path, host, origin string) (int, string) {
 		t.Helper()
 		req, err := http.NewRequestWithContext(ctx, method, strings.TrimSuffix(url, key)+path, nil)
 		if err != nil {
@@ -98,17 +98,17 @@ func TestPagePort(t *testing.T) {
 		{"GET", key, "evil.example", "", 421},
 		{"GET", key, "", "http://localhost:3000", 403},
 	} {
-		if got, _ := ask(c.method, c.path, c.host, c.origin); got != c.want {
+		if got, _ := send(c.method, c.path, c.host, c.origin); got != c.want {
 			t.Errorf("%+v: %d", c, got)
 		}
 	}
 	mu.Lock()
-	if want := []string{"GET / ", "GET / ", "GET /v1/events?after=a-1 "}; !slices.Equal(asked, want) {
-		t.Errorf("the node was asked for %q, want %q", asked, want)
+	if want := []string{"GET / ", "GET / ", "GET /v1/events?after=a-1 "}; !slices.Equal(requests, want) {
+		t.Errorf("the node was asked for %q, want %q", requests, want)
 	}
 	old = true
 	mu.Unlock()
-	if got, body := ask("GET", key, "", ""); got != 502 || !strings.Contains(body, "its program is older") ||
+	if got, body := send("GET", key, "", ""); got != 502 || !strings.Contains(body, "its program is older") ||
 		!strings.Contains(body, "until then acme cluster ") {
 		t.Errorf("of an older node it shows %d:\n%s", got, body)
 	}
@@ -116,6 +116,6 @@ func TestPagePort(t *testing.T) {
 	select {
 	case <-code:
 	case <-time.After(time.Minute):
-		t.Error("it does not end")
+		t.Error("the command did not exit")
 	}
 }

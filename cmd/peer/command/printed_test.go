@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// TestPrintedCommands parses each command that a text of the module names: as it stands, and as it is
-// printed for a user who has given --socket.
+// TestPrintedCommands parses each command that the module's messages mention, both as written and as printed for a user
+// who passed --socket.
 func TestPrintedCommands(t *testing.T) {
 	t.Parallel()
 	app := App()
@@ -79,8 +79,8 @@ func commandsIn(root cmdline.Level, text string) (all []string) {
 	return all
 }
 
-// sourceTexts returns the texts of the module by their place, without the help. X stands for what only the
-// running program knows, and a name is one that begins with a dash.
+// sourceTexts returns the module's strings by position, except for help. Run-time values become X, and names become one
+// that begins with a dash.
 func sourceTexts(t *testing.T, root string) map[string]string {
 	texts, files := map[string]string{}, token.NewFileSet()
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {

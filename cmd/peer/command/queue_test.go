@@ -9,8 +9,7 @@ import (
 	"github.com/quorate/quorate/cmd/peer/command"
 )
 
-// A program that takes its time to write the items takes none of --timeout: the node, of which
-// there is none here, is asked only after the last of them.
+// A slow producer does not use up --timeout: the node, absent here, is contacted only after stdin has been read.
 func TestEnqueueAfterStdin(t *testing.T) {
 	app, _, errs := acme()
 	app.Reader = iotest.ErrReader(errors.New("cut off"))
@@ -20,7 +19,7 @@ func TestEnqueueAfterStdin(t *testing.T) {
 	}
 }
 
-// The names of files may have any bytes, and must come out as they went in, or not go in.
+// File names may contain any bytes. They must be preserved exactly or rejected.
 func TestEnqueueOtherBytes(t *testing.T) {
 	for _, stdin := range []bool{false, true} {
 		app, _, errs := acme()
@@ -35,12 +34,12 @@ func TestEnqueueOtherBytes(t *testing.T) {
 	}
 }
 
-// A file without line ends, say, or a picture.
+// The input may be a file without newlines, such as an image.
 func TestEnqueueLongLine(t *testing.T) {
 	app, _, errs := acme()
 	app.Reader = strings.NewReader("a\nb\n" + strings.Repeat("x", 2<<20))
 	command.Run(t.Context(), app, []string{"acme", "cluster", "queue", "enqueue", "jobs", "-", "--socket", t.TempDir() + "/none"})
 	if !strings.Contains(errs.String(), "line 3 is too large") || !strings.Contains(errs.String(), "do: keep it in a file") {
-		t.Errorf("it said: %s", errs)
+		t.Errorf("output: %s", errs)
 	}
 }

@@ -12,13 +12,12 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// unresponsiveNode is a node whose etcd accepts and never answers. It returns the path of
-// its control socket.
+// unresponsiveNode returns the control socket of a node whose etcd accepts connections and never responds.
 func unresponsiveNode(t *testing.T, quorum bool) string {
 	return nodeWith(t, quorum, func(net.Listener) {})
 }
 
-// nodeWith is a node whose etcd is what serve makes of its socket.
+// nodeWith returns the control socket of a fake node whose etcd socket is handled by serve.
 func nodeWith(t *testing.T, quorum bool, serve func(net.Listener), edits ...func(*node.Status)) string {
 	dir := testenv.ShortDir(t)
 	listen := func(name string) net.Listener {
@@ -52,8 +51,7 @@ func nodeWith(t *testing.T, quorum bool, serve func(net.Listener), edits ...func
 	return control.Addr().String()
 }
 
-// Without quorum nothing answers: that has a code of its own, and names who is
-// missing. With quorum it is a time-out.
+// No response without quorum has its own exit code, and names the missing member. With quorum it is a timeout.
 func TestNoResponse(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
@@ -66,7 +64,7 @@ func TestNoResponse(t *testing.T) {
 		{"kv put k v --timeout LIMIT", false, 4, "gw-b is down"},
 		{"kv ls --timeout LIMIT", false, 4, "gw-b is down"},
 		{"kv get k --timeout LIMIT", true, 3, "the node has quorum, so it may be slow or busy"},
-		{"queue enqueue q 1 --timeout LIMIT", false, 4, "or enqueue with --id"}, // again without it, there may be two
+		{"queue enqueue q 1 --timeout LIMIT", false, 4, "or enqueue with --id"}, // a retry without it may create a duplicate
 		{"wait-ready", false, 0, ""},
 		{"wait-ready --quorum --timeout LIMIT", false, 4, "gw-b is down"},
 		{"lock x --timeout LIMIT -- true", false, 4, `waiting for lock "x"`},
@@ -74,7 +72,7 @@ func TestNoResponse(t *testing.T) {
 	} {
 		t.Run(tt.args, func(t *testing.T) {
 			t.Parallel()
-			o, ok := timedOut(t, "acme --socket "+unresponsiveNode(t, tt.quorum)+" cluster "+tt.args, func(o outcome) bool {
+			o, ok := runWithTimeouts(t, "acme --socket "+unresponsiveNode(t, tt.quorum)+" cluster "+tt.args, func(o outcome) bool {
 				named := o.code != 3 || strings.Contains(o.errs, "timed out after "+o.timeout)
 				return o.code == tt.code && named && strings.Contains(o.errs, tt.err) && (tt.err != "" || o.errs == "")
 			})
@@ -85,7 +83,7 @@ func TestNoResponse(t *testing.T) {
 	}
 }
 
-// Who waits for quorum in vain is told who is missing and what to do, in words.
+// When wait-ready --quorum times out, it names the missing member and the next step.
 func TestWaitReadySaysWhy(t *testing.T) {
 	t.Parallel()
 	for quorum, why := range map[bool]string{false: "no raft leader is known: gw-b is down", true: "a majority of the members is unreachable"} {
@@ -94,14 +92,14 @@ func TestWaitReadySaysWhy(t *testing.T) {
 			return "acme: the node had no quorum within " + o.timeout + "\nacme: why: " + why +
 				"\nacme: do: acme cluster status --socket " + socket + " shows its problems\n"
 		}
-		if o, ok := timedOut(t, "acme cluster wait-ready --quorum --timeout LIMIT --socket "+socket, func(o outcome) bool { return o.errs == want(o) }); !ok {
+		args := "acme cluster wait-ready --quorum --timeout LIMIT --socket " + socket
+		if o, ok := runWithTimeouts(t, args, func(o outcome) bool { return o.errs == want(o) }); !ok {
 			t.Errorf("got\n%s\nwant\n%s", o.errs, want(o))
 		}
 	}
 }
 
-// What is said to do next can be pasted: it is called as in this product, and asks
-// the node that was named.
+// Suggested commands can be pasted: they use the product's command name and the given socket.
 func TestCommandsToPaste(t *testing.T) {
 	t.Parallel()
 	socket := unresponsiveNode(t, false)
@@ -110,7 +108,7 @@ func TestCommandsToPaste(t *testing.T) {
 		{"kv get k --timeout LIMIT", "acme: do: see which members are down: acme cluster status --socket " + socket + "\n"},
 		{"status", "  do:  start it, or see acme cluster status there\n"},
 	} {
-		o, ok := timedOut(t, "acme cluster --socket "+socket+" "+tt.args, func(o outcome) bool {
+		o, ok := runWithTimeouts(t, "acme cluster --socket "+socket+" "+tt.args, func(o outcome) bool {
 			return strings.Contains(o.out+o.errs, tt.want) && !strings.Contains(o.out+o.errs, "peer status")
 		})
 		if !ok {
@@ -127,7 +125,7 @@ func TestStartingNodeNamesItsWait(t *testing.T) {
 		s.Problems = []node.Problem{{Code: "advertise", What: cause}}
 	})
 	for _, args := range []string{"kv get k", "wait-ready"} {
-		o, ok := timedOut(t, "acme cluster --socket "+socket+" "+args+" --timeout LIMIT", func(o outcome) bool {
+		o, ok := runWithTimeouts(t, "acme cluster --socket "+socket+" "+args+" --timeout LIMIT", func(o outcome) bool {
 			return strings.Contains(o.errs, cause) && !strings.Contains(o.errs, "members are down")
 		})
 		if !ok {

@@ -52,8 +52,8 @@ func TestRefusalsNameTheirCause(t *testing.T) {
 		socket := nodeWith(t, false, func(l net.Listener) { go server.Serve(l) })
 		app, _, errs := acme()
 		code := command.Run(t.Context(), app, strings.Fields("acme cluster kv put k v --timeout 1m --socket "+socket))
-		if said := errs.String(); code != 1 || !strings.Contains(said, want) || !strings.Contains(said, socket) || strings.Contains(said, "quorum") {
-			t.Errorf("code %d: %s; want %q", code, said, want)
+		if output := errs.String(); code != 1 || !strings.Contains(output, want) || !strings.Contains(output, socket) || strings.Contains(output, "quorum") {
+			t.Errorf("code %d: %s; want %q", code, output, want)
 		}
 	}
 }
@@ -91,16 +91,16 @@ func TestRestartWithoutMajority(t *testing.T) {
 	n := machines.Restart(0)
 	testenv.Eventually(t, time.Minute, "the member has started", func() bool { return n.Status().Etcd.MemberID != "" })
 	for _, args := range []string{"kv get k", "kv put k v", "kv del k", "kv ls", "files ls", "queue enqueue q 1"} {
-		o, ok := timedOut(t, "acme cluster "+args+" --timeout LIMIT --socket "+n.Socket(), func(o outcome) bool {
+		o, ok := runWithTimeouts(t, "acme cluster "+args+" --timeout LIMIT --socket "+n.Socket(), func(o outcome) bool {
 			return strings.Contains(o.errs, "majority") || o.code == 4
 		})
 		if !ok || o.code != 4 {
-			t.Errorf("%s ended with %d, want 4: %s", args, o.code, o.errs)
+			t.Errorf("%s exited with %d, want 4: %s", args, o.code, o.errs)
 		}
 	}
 }
 
-// A machine without a member holds a request until some member answers. So the timeout of a recipe expires first.
+// A proxy node holds a request until some member responds, so the recipe's timeout expires first.
 func TestProxyNodeWithoutQuorum(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -115,7 +115,7 @@ func TestProxyNodeWithoutQuorum(t *testing.T) {
 		app, _, errs := acme()
 		code := command.Run(t.Context(), app, strings.Fields("acme cluster "+args+" --socket "+n.Socket()))
 		if code != 4 || !strings.Contains(errs.String(), "no quorum") {
-			t.Errorf("%s ended with %d, want 4: %s", args, code, errs)
+			t.Errorf("%s exited with %d, want 4: %s", args, code, errs)
 		}
 	}
 }
@@ -139,11 +139,11 @@ func TestSettingWithoutMajority(t *testing.T) {
 		testenv.Eventually(t, time.Minute, what, holds)
 	}
 	await("no quorum", func() bool { return !n.Status().Quorum })
-	if code, said := run(t.Context(), "show", "limits", "--timeout", "10s"); code != 4 || !strings.Contains(said, "add --stale") {
-		t.Errorf("show: %d %s", code, said)
+	if code, output := run(t.Context(), "show", "limits", "--timeout", "10s"); code != 4 || !strings.Contains(output, "add --stale") {
+		t.Errorf("show: %d %s", code, output)
 	}
-	if code, said := run(t.Context(), "show", "limits", "--stale", "--timeout", "1m"); code != 0 || !strings.Contains(said, "version 1 (stale): 4711") {
-		t.Errorf("show --stale: %d %s", code, said)
+	if code, output := run(t.Context(), "show", "limits", "--stale", "--timeout", "1m"); code != 0 || !strings.Contains(output, "version 1 (stale): 4711") {
+		t.Errorf("show --stale: %d %s", code, output)
 	}
 
 	ctx, cancel := context.WithCancel(t.Context())

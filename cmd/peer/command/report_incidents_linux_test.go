@@ -32,7 +32,7 @@ func (r rate) Validate() error {
 	return nil
 }
 
-// Five things go wrong on three machines, and all machines restart. In the morning, one file tells it all.
+// Five incidents occur on three machines, and all machines restart. One report must show them all.
 func TestReportAfterIncidents(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -59,9 +59,9 @@ func TestReportAfterIncidents(t *testing.T) {
 			}
 		}
 	}
-	// happens waits for an event on a machine. It notes the line that the report must have.
+	// awaitEvent waits for an event on a machine, and records the line that the report must have.
 	began, want := time.Now(), map[string]*regexp.Regexp{}
-	happens := func(machine int, kind, name, says string) {
+	awaitEvent := func(machine int, kind, name, says string) {
 		t.Helper()
 		until(kind, func() bool {
 			j, _ := m.Node(machine).Journal(ctx)
@@ -70,8 +70,8 @@ func TestReportAfterIncidents(t *testing.T) {
 		want[kind] = regexp.MustCompile(fmt.Sprintf(`(?m)^  (\S+ \S+)  n%d  %s +%s.*%s`, machine+1, kind, name, says))
 	}
 
-	work, rest := context.WithCancel(ctx)
-	defer rest()
+	work, stopWork := context.WithCancel(ctx)
+	defer stopWork()
 	var workers sync.WaitGroup
 	videos := recipes.NewQueue[int](m.Node(2), "videos")
 	workers.Go(func() {
@@ -89,19 +89,19 @@ func TestReportAfterIncidents(t *testing.T) {
 		app, _, _ := acme()
 		return command.Run(ctx, app, []string{"acme", "cluster", "setting", "set", "rate", "0", "--socket", m.Node(0).Socket()}) == 0
 	})
-	happens(0, "item_dead", "mails", "")
+	awaitEvent(0, "item_dead", "mails", "")
 	until("the refusal", func() bool { _, err := limit.Now(); return errors.Is(err, settings.ErrRefused) })
-	happens(2, "setting_refused", "rate", "")
+	awaitEvent(2, "setting_refused", "rate", "")
 
 	free, err := disk.FreeSpace(m.Config(1).DataDir)
 	must(err)
 	filler, err := os.Create(filepath.Join(m.Config(1).DataDir, "filler"))
 	must(err)
 	must(errors.Join(syscall.Fallocate(int(filler.Fd()), 0, 0, free.Bytes-16<<20), filler.Close()))
-	happens(1, "problem", "space-low", "MiB free")
+	awaitEvent(1, "problem", "space-low", "MiB free")
 	must(os.Remove(filler.Name()))
-	happens(2, "item_stuck", "videos", "")
-	rest()
+	awaitEvent(2, "item_stuck", "videos", "")
+	stopWork()
 	workers.Wait()
 
 	// The power cut leaves half a line, and the kernel has another boot ID afterwards.
@@ -117,10 +117,10 @@ func TestReportAfterIncidents(t *testing.T) {
 		return strings.Contains(out, "  n3  item_stuck") && strings.Contains(errs, "missing: n1: it is unreachable")
 	})
 	m.Restart(0)
-	happens(0, "crashed", "", "lost power, or was reset; it still ran at")
+	awaitEvent(0, "crashed", "", "lost power, or was reset; it still ran at")
 	must(m.Node(0).Ready(ctx))
 	for i := range 3 {
-		m.Stop(2 - i) // the one with a lease goes first, while it can end that lease
+		m.Stop(2 - i) // the lease holder stops first, while it can still revoke its lease
 	}
 	for i := range 3 {
 		m.Restart(i)
@@ -128,15 +128,15 @@ func TestReportAfterIncidents(t *testing.T) {
 	file := filepath.Join(dir, "report.zip")
 	until("a report of all machines", func() bool {
 		cluster(t, "report", "--file", file, "--timeout", "0", "--socket", m.Node(1).Socket())
-		story, _ := cluster(t, "report", "show", file)
-		return strings.Count(story, "the node has started") == 7 && !strings.Contains(story, "incomplete")
+		report, _ := cluster(t, "report", "show", file)
+		return strings.Count(report, "the node has started") == 7 && !strings.Contains(report, "incomplete")
 	})
 	for i := range 3 {
 		m.Stop(2 - i)
 	}
 
-	story, _ := cluster(t, "report", "show", file)
-	problems, timeline, _ := strings.Cut(story, "\nTimeline\n")
+	report, _ := cluster(t, "report", "show", file)
+	problems, timeline, _ := strings.Cut(report, "\nTimeline\n")
 	incidents, _, _ := strings.Cut(problems, "\nCurrent problems\n")
 	asIncident := map[string]string{"problem": "  n2  .*space-low", "crashed": "  n1  .*crashed"}
 	for kind, line := range want {
@@ -149,14 +149,14 @@ func TestReportAfterIncidents(t *testing.T) {
 		for _, part := range parts {
 			found := line.FindStringSubmatch(part)
 			if found == nil {
-				t.Fatalf("no line is like %s:\n%s", line, story)
+				t.Fatalf("no line is like %s:\n%s", line, report)
 			}
 			if at, err := time.ParseInLocation(time.DateTime, found[1], time.Local); err != nil || at.Before(began.Add(-time.Second)) || at.After(time.Now()) {
 				t.Errorf("%s was at %s", kind, found[1])
 			}
 		}
 	}
-	if !regexp.MustCompile(`n1  changed +rate: setting set, by `).MatchString(timeline) || strings.Contains(story, "own words") {
-		t.Error("the story lacks who has set the rate, or has the text of an error")
+	if !regexp.MustCompile(`n1  changed +rate: setting set, by `).MatchString(timeline) || strings.Contains(report, "own words") {
+		t.Error("the report lacks who has set the rate, or has the text of an error")
 	}
 }

@@ -23,7 +23,7 @@ func cluster(t *testing.T, args ...string) (stdout, stderr string) {
 	return out.String(), errs.String()
 }
 
-// Whatever a report holds, a terminal gets nothing that it would obey, and no text begins a line of its own.
+// No report can send control sequences to the terminal or forge a line.
 func FuzzReportShow(f *testing.F) {
 	const index = `{"format": 1, "cluster": "X", "machines": [{"name": "X", "id": "X", "dir": "a"}, {"name": "X", "missing": "X"}]}`
 	const all = `{"time": "2026-01-01T03:00:00Z", "type": "X_failed", "name": "X", "text": "X", "by": "X", ` +

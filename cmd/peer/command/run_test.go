@@ -79,7 +79,7 @@ func TestLibraryAlone(t *testing.T) {
 	}
 }
 
-// What a product mounts does not speak of peer.
+// The help of mounted commands does not mention peer.
 func TestMountedHelp(t *testing.T) {
 	app, out, _ := acme()
 	var walk func(path []string, commands []*cli.Command)
@@ -102,9 +102,8 @@ func TestMountedHelp(t *testing.T) {
 	walk([]string{"acme", "cluster"}, command.Commands())
 }
 
-// A product that serves runs our commands too, several at a time, and also from its own
-// functions. The library has flags and a command that all apps of a process share; the race
-// detector says whether two write to them.
+// A product may run our commands concurrently, also from its own callbacks. The library shares some flags and a command
+// between all apps of a process; the race detector catches concurrent writes to them.
 func TestRunsAtOnce(t *testing.T) {
 	inside := func(c *cli.Context) error {
 		app, _, errs := acme()
@@ -166,7 +165,7 @@ func TestRunsAtOnce(t *testing.T) {
 	server.Wait()
 }
 
-// The first signal ends a command in good order; a later one does not wait.
+// The first signal stops a command gracefully. A later one exits immediately.
 func TestSignals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stuck, release := make(chan error, 1), make(chan struct{})
@@ -194,28 +193,27 @@ func TestSignals(t *testing.T) {
 	})
 }
 
-// A terminal that is closed sends two signals at once, and timeout(1) too: the
-// command has its time to end in good order all the same.
+// A closing terminal sends two signals at once, as does timeout(1). The command must still stop gracefully.
 func TestSignalsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tidy := false
+		graceful := false
 		app, _, _ := acme(&cli.Command{Name: "own", Action: func(c *cli.Context) error {
 			<-c.Context.Done()
 			time.Sleep(2 * time.Second)
-			tidy = true
+			graceful = true
 			return nil
 		}})
 		signals := make(chan os.Signal, 3)
 		for range 3 {
 			signals <- syscall.SIGHUP
 		}
-		if code := command.Run(command.WithSignals(t.Context(), signals), app, []string{"acme", "own"}); code != 0 || !tidy {
-			t.Errorf("code is %d, ended in good order: %v", code, tidy)
+		if code := command.Run(command.WithSignals(t.Context(), signals), app, []string{"acme", "own"}); code != 0 || !graceful {
+			t.Errorf("code is %d, stopped gracefully: %v", code, graceful)
 		}
 	})
 }
 
-// A command of the product's that a signal ended keeps its own error.
+// A product's command keeps its own error when a signal interrupts it.
 func TestProductErrorIsPreserved(t *testing.T) {
 	app, _, errs := acme(&cli.Command{Name: "own", Action: func(c *cli.Context) error {
 		<-c.Context.Done()

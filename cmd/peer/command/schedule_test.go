@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// What people write for times, and the first two after Thursday, 1 January 2026, 10:07 UTC.
+// Each spec is listed with its first two times after Thursday, 1 January 2026, 10:07 UTC.
 func TestParseSpec(t *testing.T) {
 	from := time.Date(2026, 1, 1, 10, 7, 0, 0, time.UTC)
 	for spec, want := range map[string][2]string{

@@ -42,8 +42,8 @@ func TestMountedFile(t *testing.T) {
 	must(os.WriteFile(file, nil, 0o644))
 	must(syscall.Mount(host, file, "", syscall.MS_BIND, ""))
 	defer syscall.Unmount(file, syscall.MNT_DETACH)
-	var said bytes.Buffer
-	a := applier{c: &call{app: &cli.App{Name: "peer", ErrWriter: &said}}, file: file}
+	var output bytes.Buffer
+	a := applier{c: &call{app: &cli.App{Name: "peer", ErrWriter: &output}}, file: file}
 	check := func(want string) {
 		t.Helper()
 		must(a.write(want))
@@ -52,10 +52,10 @@ func TestMountedFile(t *testing.T) {
 				t.Errorf("%s has %.20q, %v; want %q", path, got, err, want)
 			}
 		}
-		if !strings.Contains(said.String(), "written in place") {
-			t.Errorf("it says %q", &said)
+		if !strings.Contains(output.String(), "written in place") {
+			t.Errorf("output: %q", &output)
 		}
-		said.Reset()
+		output.Reset()
 	}
 	check(`{"rps": 100}`) // shorter than before
 	must(syscall.Mount(etc, etc, "", syscall.MS_BIND, ""))

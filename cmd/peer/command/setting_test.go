@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/cmd/peer/command"
 )
 
-// What cannot be meant is refused before a node is asked; here there is none.
+// Invalid input is rejected before a node is contacted; there is none here.
 func TestSettingRefuses(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "conf")
@@ -53,7 +53,7 @@ func TestSettingRefuses(t *testing.T) {
 			args[i] = strings.Trim(args[i], "'")
 		}
 		if code := command.Run(t.Context(), app, slices.Clone(args)); code != tt.code || !strings.Contains(errs.String(), tt.says) || out.Len() > 0 {
-			t.Errorf("%s: ended with %d: %s%s", tt.args, code, errs, out)
+			t.Errorf("%s: exited with %d: %s%s", tt.args, code, errs, out)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// What people mean as a value and write in another notation is refused. What is surely text stays text.
+// Structured values in a notation other than JSON are rejected. Unambiguous text stays text.
 func TestMistakenValues(t *testing.T) {
 	for _, tt := range []struct{ value, file, says string }{
 		{"// limits of the gateway\n{\"rps\": 100}", "", "JSON with a comment"},
@@ -55,7 +55,7 @@ func TestMistakenValues(t *testing.T) {
 	}
 }
 
-// A blank is a text if somebody says so. Nothing at all is a mistake.
+// White space is valid with --text. An empty value is always an error.
 func TestBlankValues(t *testing.T) {
 	for _, tt := range []struct {
 		value string

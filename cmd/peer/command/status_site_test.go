@@ -51,7 +51,7 @@ func TestStatusNamesAReplacedMachineOnce(t *testing.T) {
 	}
 }
 
-// A machine that has healed may be a served node, which has no copy of the data.
+// A healed machine may be a proxy node, which has no replica.
 func TestStatusClaimsNoReplicaAfterHealing(t *testing.T) {
 	s := node.Status{ServedBy: "n1", Healed: &testNow, Others: []node.MachineProblems{{Name: "n2", Healed: &testNow}}}
 	if got := statusTable(s, testNow); strings.Count(got, "healed itself") != 2 || strings.Contains(got, "copy") {

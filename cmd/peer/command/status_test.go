@@ -15,8 +15,8 @@ func before(d time.Duration) *time.Time {
 	return &t
 }
 
-// A member is missing that gossip and the cluster RPC agree on; what only one
-// of them cannot find is the node's own problem to tell.
+// A member is missing if both gossip and the cluster RPC fail to reach it. If only one fails, the node reports a
+// problem itself.
 func TestStatusTable(t *testing.T) {
 	s := node.Status{
 		Version: 1, Name: "gw-a", ID: "aaaa", Cluster: "acme", Phase: node.Running, Quorum: true, Leader: "bbbb",
@@ -61,7 +61,7 @@ problem space-low: writes are refused
 	}
 }
 
-// A node alone has no columns about others.
+// A standalone node has no columns about peers.
 func TestStatusTableAlone(t *testing.T) {
 	s := node.Status{
 		Name: "gw-a", Cluster: "single", Phase: node.Running, Quorum: true,

@@ -7,22 +7,22 @@ import (
 	"github.com/quorate/quorate/cmd/peer/command"
 )
 
-// An outcome is how a command ended.
+// An outcome is the result of a command.
 type outcome struct {
 	code      int
 	out, errs string
-	timeout   string // that it was given
+	timeout   string // the value of --timeout
 }
 
-// timedOut runs a command that may have to wait for the end of its --timeout, which is written as LIMIT in
-// args. On a busy machine a short time may be over before the command has asked the node anything. So the
-// command runs again with more time until right accepts its outcome. The last outcome is returned.
-func timedOut(t *testing.T, args string, right func(outcome) bool) (o outcome, ok bool) {
+// runWithTimeouts runs a command that may wait out its --timeout, written as LIMIT in args. On a busy machine a short
+// timeout may expire before the first request, so it retries with longer ones until accept returns true. It returns the
+// last outcome.
+func runWithTimeouts(t *testing.T, args string, accept func(outcome) bool) (o outcome, ok bool) {
 	for _, limit := range []string{"500ms", "3s", "20s"} {
 		app, out, errs := acme()
 		code := command.Run(t.Context(), app, strings.Fields(strings.ReplaceAll(args, "LIMIT", limit)))
-		o = (outcome{code, out.String(), errs.String(), limit})
-		if right(o) {
+		o = outcome{code, out.String(), errs.String(), limit}
+		if accept(o) {
 			return o, true
 		}
 	}

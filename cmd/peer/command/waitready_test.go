@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// unsettledNode is a node that serves, and has these members and no place in the cluster yet. It returns
-// the path of its control socket.
+// unsettledNode returns the control socket of a node that serves requests, but does not have its final role yet.
 func unsettledNode(t *testing.T, members ...node.MemberStatus) string {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
@@ -28,7 +27,7 @@ func unsettledNode(t *testing.T, members ...node.MemberStatus) string {
 	return serveSocket(t, mux)
 }
 
-// serveSocket is the path of a socket at which mux answers.
+// serveSocket serves mux on a Unix socket and returns its path.
 func serveSocket(t *testing.T, mux http.Handler) string {
 	dir := testenv.ShortDir(t)
 	l, err := net.Listen("unix", filepath.Join(dir, "peer.sock"))
@@ -41,8 +40,7 @@ func serveSocket(t *testing.T, mux http.Handler) string {
 	return l.Addr().String()
 }
 
-// hungNode is a node that answers, is in that phase, and whose own parts do not work any more, or have no
-// quorum.
+// hungNode returns the control socket of a node without quorum, in the given phase, whose /livez has the status live.
 func hungNode(t *testing.T, phase node.Phase, live int) string {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
@@ -71,7 +69,7 @@ func TestWaitReadyNoticesAHang(t *testing.T) {
 		{"--live", node.Running, 503, 3},
 		{"--live", node.Starting, 200, 0},
 	} {
-		o, ok := timedOut(t, "acme cluster wait-ready --timeout LIMIT --socket "+hungNode(t, tt.phase, tt.live)+" "+tt.args, func(o outcome) bool {
+		o, ok := runWithTimeouts(t, "acme cluster wait-ready --timeout LIMIT --socket "+hungNode(t, tt.phase, tt.live)+" "+tt.args, func(o outcome) bool {
 			return o.code == tt.code && (tt.live != 503 || strings.Contains(o.errs, "the state loop has been stuck"))
 		})
 		if !ok {
@@ -81,8 +79,8 @@ func TestWaitReadyNoticesAHang(t *testing.T) {
 	}
 }
 
-// Programs can use the cluster before the next machine may go. The exit code says which is meant, and
-// the message why.
+// The cluster is usable before it is safe to stop the next machine. The exit code distinguishes the two, and the
+// message gives the reason.
 func TestWaitReadyForTheNextMachine(t *testing.T) {
 	t.Parallel()
 	self := node.MemberStatus{ID: "b", Name: "n2", Self: true, Role: "learner"}
@@ -100,7 +98,7 @@ func TestWaitReadyForTheNextMachine(t *testing.T) {
 	} {
 		t.Run(tt.flag, func(t *testing.T) {
 			t.Parallel()
-			o, ok := timedOut(t, "acme cluster wait-ready --timeout LIMIT --socket "+unsettledNode(t, tt.members...)+" "+tt.flag, func(o outcome) bool {
+			o, ok := runWithTimeouts(t, "acme cluster wait-ready --timeout LIMIT --socket "+unsettledNode(t, tt.members...)+" "+tt.flag, func(o outcome) bool {
 				return o.code == tt.code && strings.Contains(o.errs, tt.why) && (tt.why != "" || o.errs == "")
 			})
 			if !ok {

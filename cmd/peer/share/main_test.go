@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/cmd/peer/command"
 )
 
-// Every command that help shows stands in a man page, with all its flags, and no
-// line of the text is taken for an order to the formatter.
+// Every command in the help appears in a man page with all its flags, and no line of text is parsed as a roff request.
 func TestManual(t *testing.T) {
 	dir := t.TempDir()
 	if err := write(dir); err != nil {

@@ -44,7 +44,7 @@ func TestParse(t *testing.T) {
 		operands string
 		cmd      string
 	}{
-		// Flags stand anywhere before --.
+		// Flags may appear anywhere before --.
 		{"peer status", "peer status", "", ""},
 		{"peer status -o json", "peer status --output=json", "", ""},
 		{"peer -o json status", "peer status --output=json", "", ""},
@@ -63,7 +63,7 @@ func TestParse(t *testing.T) {
 		{"peer lock --ttl 5s x -- true --try", "peer lock --ttl=5s", "x", "true --try"},
 		{"peer --ttl 5s lock x -- true", "peer lock --ttl=5s", "x", "true"},
 
-		// A command that does something by itself and holds others.
+		// A command with both an action and subcommands.
 		{"peer dev", "peer dev", "", ""},
 		{"peer --nodes 3 dev", "peer dev --nodes=3", "", ""},
 		{"peer dev kill n1 --dir d", "peer dev kill --dir=d", "n1", ""},
@@ -79,7 +79,7 @@ func TestParse(t *testing.T) {
 		// A later one wins, so that scripts can add theirs.
 		{"peer status -o json --output yaml", "peer status --output=json --output=yaml", "", ""},
 
-		// No name is a command.
+		// A name is never mistaken for a command.
 		{"peer lock help -- true", "peer lock", "help", "true"},
 		{"peer lock h -- true", "peer lock", "h", "true"},
 		{"peer lock ls -- true", "peer lock", "ls", "true"},
@@ -151,10 +151,10 @@ func TestParseMounted(t *testing.T) {
 		{"acme cluster status --config c", false, "acme --config=c cluster status", "", ""},
 		{"acme --socket s cluster status", false, "acme cluster status --socket=s", "", ""},
 
-		// A flag that both have belongs to the one it stands behind.
+		// A flag that both levels define belongs to the one that it follows.
 		{"acme -o c cluster status -o json", false, "acme --config=c cluster status --output=json", "", ""},
 
-		// The product's own commands are the library's affair.
+		// The product's own commands are left to the library.
 		{"acme serve x --listen y", true, "acme serve x --listen y", "", ""},
 		{"acme serve -h", true, "acme serve -h", "", ""},
 		{"acme help", true, "acme help", "", ""},
@@ -298,9 +298,8 @@ func TestFlagsAgree(t *testing.T) {
 	}
 }
 
-// Whatever is typed: no panic; arguments come out in the order and number they
-// went in; and what was understood, written in the plain order, is understood
-// the same again.
+// For any input, Parse does not panic, preserves the arguments and their order, and gives the same result for the
+// canonical form.
 func FuzzParse(f *testing.F) {
 	for _, s := range []string{
 		"lock ls -- true", "lock -- ls -- true", "lock -- --odd --ttl 5s -- sh -c -- x", "kv put k -- -5", "-o json status",
@@ -354,7 +353,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// subsequence reports whether all of a stand in b, in that order.
+// subsequence reports whether a is a subsequence of b.
 func subsequence(a, b []string) bool {
 	for _, w := range b {
 		if len(a) > 0 && a[0] == w {
@@ -364,7 +363,7 @@ func subsequence(a, b []string) bool {
 	return len(a) == 0
 }
 
-// No word or flag that is mistyped is answered with one that destroys. The help says which commands do.
+// A typo never gets a destructive suggestion. Destructive commands are recognized by their help text.
 func TestSuggestionsAreNotDestructive(t *testing.T) {
 	for line, want := range map[string]string{
 		"peer leaves": "", "peer rest": "", "peer leave --forse": "", "peer reset --eras": "", "peer join --give-up-dat": "",

@@ -149,7 +149,7 @@ func TestForms(t *testing.T) {
 	}
 }
 
-// Nothing is opened that etcd's settings do not say, and what was closed there is named.
+// The translation grants no access that etcd's settings did not, and names restrictions that it cannot keep.
 func TestTranslations(t *testing.T) {
 	for text, wants := range map[string][]string{
 		"--listen-client-urls http://0.0.0.0:2379":                          {"listen: 0.0.0.0\n    # plain:", "set plain to the network"},
@@ -182,7 +182,7 @@ func TestTranslations(t *testing.T) {
 	}
 }
 
-// A file that leaves open where the data is says what could not be seen, and prints no import.
+// If the data directory is uncertain, the output explains why and has no import command.
 func TestUncertainDataDir(t *testing.T) {
 	const unit, pod = "[Service]\nEnvironment=ETCD_DATA_DIR=/d\n", "kind: Pod\nspec:\n  volumes: " +
 		"[{name: v, hostPath: {path: /v}}, {name: e, emptyDir: {}}]\n  containers:\n  - "
@@ -240,7 +240,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// Whatever is read, the result is a refusal, or YAML that opens no plain port.
+// Any input yields an error, or YAML that opens no plaintext port.
 func FuzzTranslate(f *testing.F) {
 	for _, text := range forms {
 		f.Add(text)
@@ -257,7 +257,7 @@ func FuzzTranslate(f *testing.F) {
 	})
 }
 
-// What would keep the cluster from forming, or the old clients from working, is mended or said.
+// Settings that would break cluster formation or existing clients are fixed or reported.
 func TestMigrationWarnings(t *testing.T) {
 	const aliases = " --initial-cluster etcd1=http://etcd-a.acme.test:2380,etcd2=http://etcd2.acme.test:2380"
 	const secure = "--listen-client-urls https://10.0.0.1:2379 --cert-file /c --key-file /k --trusted-ca-file /ca"

@@ -38,8 +38,8 @@ func check(err error) {
 	}
 }
 
-// runEtcd is a stock etcd that a second member has been added to, until its standard input ends. The variable
-// VOLUMES makes a container of it.
+// runEtcd runs a stock etcd, with a second member added, until stdin is closed. With VOLUMES set it imitates a
+// container.
 func runEtcd() {
 	if volumes := os.Getenv("VOLUMES"); volumes != "" {
 		check(unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
@@ -129,7 +129,7 @@ func wantOutput(t *testing.T, s *Settings, err error, wants ...string) {
 	}
 }
 
-// staleData returns a directory that looks like an etcd's, and that none uses.
+// staleData returns an unused directory that looks like etcd's data.
 func staleData(t *testing.T) string {
 	dir := t.TempDir()
 	check(os.MkdirAll(filepath.Join(dir, "member", "snap"), 0o700))
@@ -137,7 +137,7 @@ func staleData(t *testing.T) string {
 	return dir
 }
 
-// The process tells its directory and its present members, which its flags do not.
+// The running process reveals its directory and current members, which its flags do not.
 func TestReadProcess(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

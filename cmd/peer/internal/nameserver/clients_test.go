@@ -85,8 +85,8 @@ func TestDatagramSizes(t *testing.T) {
 				addrs = append(addrs, host+":80")
 			}
 			c.fakeInstances(addrs...)
-			told := min(n, maxRecords)
-			if r, _ := c.queryFrom("10.0.0.9", dns.TypeA, 8192); len(r.Answer) != told || r.Truncated {
+			wantRecords := min(n, maxRecords)
+			if r, _ := c.queryFrom("10.0.0.9", dns.TypeA, 8192); len(r.Answer) != wantRecords || r.Truncated {
 				t.Errorf("%d instances, by name %t: %d A records, truncated %t", n, byName, len(r.Answer), r.Truncated)
 			}
 			if r, _ := c.queryFrom("10.0.0.9", dns.TypeAAAA, 8192); text(r) != "NOERROR" {
@@ -101,13 +101,13 @@ func TestDatagramSizes(t *testing.T) {
 				t.Errorf("%d instances, by name %t: a truncated answer has other instances each time", n, byName)
 			}
 			for _, kind := range []uint16{dns.TypeA, dns.TypeSRV} {
-				if r, bytes := c.queryFrom("192.0.2.1", kind, 65535); bytes > maxPublicUDPSize || r.Truncated != (len(r.Answer) < told) {
+				if r, bytes := c.queryFrom("192.0.2.1", kind, 65535); bytes > maxPublicUDPSize || r.Truncated != (len(r.Answer) < wantRecords) {
 					t.Errorf("%d instances: %d records in %d bytes for a public address, truncated %t", n, len(r.Answer), bytes, r.Truncated)
 				}
 				if _, bytes := c.queryFrom("::1", kind, 65535); bytes > maxPrivateUDPSize {
 					t.Errorf("%d instances: %d bytes", n, bytes)
 				}
-				if r := c.exchange("tcp", question("web.service.peer", kind)); len(r.Answer) != told || (told == maxRecords && len(r.Extra) > 0) {
+				if r := c.exchange("tcp", question("web.service.peer", kind)); len(r.Answer) != wantRecords || (wantRecords == maxRecords && len(r.Extra) > 0) {
 					t.Errorf("%d instances, by name %t: %d records over TCP", n, byName, len(r.Answer))
 				}
 			}

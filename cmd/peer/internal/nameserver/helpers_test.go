@@ -27,7 +27,7 @@ const testTimeout = 45 * time.Second // for what takes a moment on an idle machi
 
 var anyPort = netip.AddrPortFrom(loopback, 0)
 
-// A client asks one server, over loopback.
+// A client queries one server over loopback.
 type client struct {
 	t *testing.T
 	*Server
@@ -106,8 +106,8 @@ func (c client) expect(name string, kind uint16, want string) *dns.Msg {
 		}
 		return nil
 	})
-	knows := r.Rcode == dns.RcodeSuccess || r.Rcode == dns.RcodeNameError
-	if r.RecursionAvailable || r.Authoritative != knows || r.IsEdns0() == nil || (len(r.Ns) == 1) != (knows && len(r.Answer) == 0) {
+	authoritative := r.Rcode == dns.RcodeSuccess || r.Rcode == dns.RcodeNameError
+	if r.RecursionAvailable || r.Authoritative != authoritative || r.IsEdns0() == nil || (len(r.Ns) == 1) != (authoritative && len(r.Answer) == 0) {
 		c.t.Errorf("flags, EDNS or SOA of %v", r)
 	}
 	for _, rr := range slices.Concat(r.Answer, r.Ns) {
@@ -131,14 +131,14 @@ func (c client) eventually(ok func() error) {
 	}
 }
 
-func noteOf(r *dns.Msg) string {
+func extendedError(r *dns.Msg) string {
 	for _, o := range r.IsEdns0().Option {
 		return o.String()
 	}
 	return ""
 }
 
-// register and lead give their leases so long a life that no busy machine ends them.
+// register and lead use a TTL long enough that no lease expires on a busy machine.
 func register(t *testing.T, n *node.Node, in recipes.Instance) *recipes.Registration {
 	t.Helper()
 	r, err := n.Register(t.Context(), in, recipes.RegisterOptions{TTL: 10 * testTimeout})

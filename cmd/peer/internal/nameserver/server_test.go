@@ -38,7 +38,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// What does not fit into the datagram that the querier accepts is cut, and a resolver gets all of it by TCP.
+// A response that exceeds the client's UDP size is truncated, and is complete over TCP.
 func TestLargeAnswers(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
@@ -68,14 +68,13 @@ func TestLargeAnswers(t *testing.T) {
 	}
 }
 
-// Questions for names that do not exist leave nothing behind. Services beyond the number of
-// copies are answered all the same.
+// Queries for nonexistent names are not cached. Services beyond the cache limit are still answered.
 func TestBounded(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
 	c := serve(t, n)
 	cl := c.zone.cluster
-	copies := func() int {
+	numCached := func() int {
 		cl.mu.Lock()
 		defer cl.mu.Unlock()
 		return len(cl.caches)
@@ -84,8 +83,8 @@ func TestBounded(t *testing.T) {
 	for i := range 200 {
 		c.exchange("udp", question(fmt.Sprint("x", i, ".service.peer"), dns.TypeA))
 	}
-	if copies() != 0 {
-		t.Errorf("%d copies of services that do not exist", copies())
+	if numCached() != 0 {
+		t.Errorf("%d caches of services that do not exist", numCached())
 	}
 	cl.mu.Lock()
 	cl.maxCaches = 2
@@ -94,8 +93,8 @@ func TestBounded(t *testing.T) {
 		register(t, n, recipes.Instance{Service: fmt.Sprint("s", i), Addr: "10.0.0.1:80"})
 		c.expect(fmt.Sprint("s", i, ".service.peer"), dns.TypeA, "NOERROR 10.0.0.1")
 	}
-	if copies() != 2 {
-		t.Errorf("%d copies", copies())
+	if numCached() != 2 {
+		t.Errorf("%d caches", numCached())
 	}
 
 	lead(t, n, "nightly", "10.0.0.2")

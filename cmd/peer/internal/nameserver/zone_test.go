@@ -54,7 +54,7 @@ func TestServices(t *testing.T) {
 	c.expect("web.service.peer", dns.TypeA, "NOERROR 10.0.0.2")
 	for i, r := range all {
 		if i == 4 {
-			c.expect("web.service.peer", dns.TypeSRV, "NOERROR") // it exists, and nobody serves
+			c.expect("web.service.peer", dns.TypeSRV, "NOERROR") // it exists, but no instance is serving
 		}
 		if err := r.Close(t.Context()); err != nil {
 			t.Fatal(err)
@@ -63,7 +63,7 @@ func TestServices(t *testing.T) {
 	c.expect("web.service.peer", dns.TypeA, "NXDOMAIN")
 }
 
-// Each instance comes first at times, as often as its weight says.
+// Each instance comes first in proportion to its weight.
 func TestOrder(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
@@ -99,7 +99,7 @@ func TestNames(t *testing.T) {
 	} {
 		c.expect(name+".service.peer", dns.TypeA, want)
 	}
-	if why := noteOf(c.expect("Twin.service.peer", dns.TypeA, "SERVFAIL")); !strings.Contains(why, `"TWIN"`) {
+	if why := extendedError(c.expect("Twin.service.peer", dns.TypeA, "SERVFAIL")); !strings.Contains(why, `"TWIN"`) {
 		t.Errorf("two names that differ in case: %s", why)
 	}
 	for _, r := range all {
@@ -172,18 +172,18 @@ func TestLeaders(t *testing.T) {
 	}
 }
 
-// A node with a member and one without tell the same. Without a majority both tell the instances
-// that they knew, and say that they cannot know anything else.
+// A member and a proxy node give the same answers. Without quorum, both serve the last known instances and fail other
+// queries.
 func TestWithoutQuorum(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	m := nodetest.Cluster(t, 3, node.Config{CloseTimeout: time.Second})
-	guest := m.Node(m.Add(node.Config{Client: true, CloseTimeout: time.Second}))
+	proxy := m.Node(m.Add(node.Config{Client: true, CloseTimeout: time.Second}))
 	register(t, m.Node(1), recipes.Instance{Service: "web", Addr: "10.0.0.1:80"})
 	register(t, m.Node(1), recipes.Instance{Service: "idle", Addr: "10.0.0.3:80", NotServing: true})
 	register(t, m.Node(1), recipes.Instance{Service: "unasked", Addr: "10.0.0.2:80"})
 	lead(t, m.Node(1), "nightly", "")
-	both := []client{serve(t, m.Node(0)), serve(t, guest)}
+	both := []client{serve(t, m.Node(0)), serve(t, proxy)}
 	for _, c := range both {
 		c.expect("web.service.peer", dns.TypeA, "NOERROR 10.0.0.1")
 		c.expect("idle.service.peer", dns.TypeA, "NOERROR")
@@ -194,12 +194,12 @@ func TestWithoutQuorum(t *testing.T) {
 	m.Kill(1, 2)
 	for _, c := range both {
 		for _, name := range []string{"nightly.leader", "none.leader", "none.service", "idle.service"} {
-			if why := noteOf(c.expect(name+".peer", dns.TypeA, "SERVFAIL")); !strings.Contains(why, "peer status") {
+			if why := extendedError(c.expect(name+".peer", dns.TypeA, "SERVFAIL")); !strings.Contains(why, "peer status") {
 				t.Errorf("%s: %s", name, why)
 			}
 		}
 		c.eventually(func() error {
-			if why := noteOf(c.expect("web.service.peer", dns.TypeA, "NOERROR 10.0.0.1")); !strings.Contains(why, "Stale") {
+			if why := extendedError(c.expect("web.service.peer", dns.TypeA, "NOERROR 10.0.0.1")); !strings.Contains(why, "Stale") {
 				return fmt.Errorf("the last known instances come with %q", why)
 			}
 			return nil
