@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 	testenv.Main(m)
 }
 
-// replica is a real gRPC server that says who it is.
+// replica is a real gRPC server that responds with its ID.
 type replica struct {
 	addr string
 	s    *grpc.Server
@@ -77,8 +77,8 @@ func dial(t *testing.T, target, policy string, b resolver.Builder) *grpc.ClientC
 	return conn
 }
 
-// callReplica returns who answered, or the error: a call that a dying replica had got is
-// lost, and gRPC does not know whether it may be repeated.
+// callReplica returns the responding replica, or the error: a call to a dying replica is lost, and gRPC cannot know
+// whether it is safe to retry.
 func callReplica(t *testing.T, conn *grpc.ClientConn) string {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -89,7 +89,7 @@ func callReplica(t *testing.T, conn *grpc.ClientConn) string {
 	return who.Value
 }
 
-// awaitReplicas asks until the last ten answers came from these, and all of them.
+// awaitReplicas calls until the last ten responses came from exactly these replicas.
 func awaitReplicas(t *testing.T, conn *grpc.ClientConn, ids ...string) {
 	t.Helper()
 	for began := time.Now(); ; {
@@ -111,11 +111,10 @@ func awaitReplicas(t *testing.T, conn *grpc.ClientConn, ids ...string) {
 	}
 }
 
-// Calls go round who serves: replicas come, are taken out, die, and are back at
-// the same address.
+// Calls are balanced over the serving replicas as these join, stop serving, die, and return at the same address.
 func TestReplicas(t *testing.T) {
 	n := nodetest.New(t)
-	port, release, err := listen.ReservePorts(1) // which nobody else gets while c is away
+	port, release, err := listen.ReservePorts(1) // stays reserved while c is down
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,16 +132,16 @@ func TestReplicas(t *testing.T) {
 	awaitReplicas(t, conn, "a", "c")
 	rb.SetServing(true)
 	awaitReplicas(t, conn, "a", "b", "c")
-	c.s.Stop() // killed: still registered, and nobody there
+	c.s.Stop() // killed, but still registered
 	awaitReplicas(t, conn, "a", "b")
 	start(t, "c", c.addr)
 	awaitReplicas(t, conn, "a", "b", "c")
 }
 
-// With the cluster gone, calls go to those who were known last.
+// With the cluster down, calls go to the last known instances.
 func TestClusterGone(t *testing.T) {
 	n := nodetest.New(t)
-	for _, id := range []string{"a", "b"} { // not by n, which takes its own out when it closes
+	for _, id := range []string{"a", "b"} { // not through n, which deregisters its instances on close
 		if _, err := n.Etcd().Put(t.Context(), "/quorate/v1/svc/who/"+id, fmt.Sprintf(`{"addr":%q}`, start(t, id, "127.0.0.1:0").addr)); err != nil {
 			t.Fatal(err)
 		}
@@ -166,8 +165,7 @@ func TestZone(t *testing.T) {
 	awaitReplicas(t, conn, "b")
 }
 
-// A client that is built as the documentation shows goes to the instances directly,
-// whatever proxy leads out of this network.
+// A client built as documented connects to the instances directly, ignoring any configured proxy.
 func TestNoProxy(t *testing.T) {
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {
@@ -191,7 +189,7 @@ func TestNoProxy(t *testing.T) {
 	}
 }
 
-// A balancer of one's own finds the whole instance.
+// A custom balancer has access to the full instance.
 func TestInstanceOf(t *testing.T) {
 	balancer.Register(base.NewBalancerBuilder("heaviest", heaviest{}, base.Config{}))
 	n := nodetest.New(t)
@@ -225,7 +223,7 @@ func (p picked) Pick(balancer.PickInfo) (balancer.PickResult, error) {
 	return balancer.PickResult{SubConn: p.conn}, nil
 }
 
-// Nobody registered, and nobody to ask, are errors a person understands.
+// Calls fail if the service has no instances, or the target names no service.
 func TestNoInstances(t *testing.T) {
 	n := nodetest.New(t)
 	for _, target := range []string{"peer:///nobody", "peer:///"} {
@@ -238,7 +236,7 @@ func TestNoInstances(t *testing.T) {
 	}
 }
 
-// gRPC is never told of an instance that has no address.
+// An instance without an address is never passed to gRPC.
 func TestNoAddr(t *testing.T) {
 	c := nodetest.New(t).Recipes()
 	register(t, c, recipes.Instance{ID: "agent", Addr: recipes.NoAddr})

@@ -36,8 +36,8 @@ func TestSharedEnvironment(t *testing.T) {
 	}
 }
 
-// What the caller says of a process may be said of others too, which have no lock: they
-// must not end with a thread of this process, nor leave its group.
+// The caller may share its process attributes with commands that hold no lock. Those must not die with a thread of this
+// process, or leave its group.
 func TestSharedAttributes(t *testing.T) {
 	attr := &syscall.SysProcAttr{Chroot: "/", Pgid: 7}
 	cmd := exec.Command("true")

@@ -22,21 +22,20 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// partitionedLease lets no renewal through while it is set, as a network that is gone.
+// partitionedLease drops renewals while it is active, like a network partition.
 type partitionedLease struct {
 	pb.LeaseClient
-	is *atomic.Bool
+	active *atomic.Bool
 }
 
 func (p partitionedLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
-	if p.is.Load() {
+	if p.active.Load() {
 		return nil, rpctypes.ErrGRPCNotLeader
 	}
 	return p.LeaseClient.LeaseKeepAlive(ctx, o...)
 }
 
-// acquireRealLock is a lock on a real member and in real time, and vanished gets the moment at
-// which it is free.
+// acquireRealLock acquires a lock on a real member in real time. vanished receives the time at which it becomes free.
 func acquireRealLock(t *testing.T, ttl time.Duration, cut *atomic.Bool) (c *recipes.Client, h *recipes.Held, vanished <-chan time.Time) {
 	ctx := t.Context()
 	port, release, err := listen.ReservePorts(1)
@@ -83,7 +82,7 @@ type skewedLock struct {
 	*recipes.Held
 	etcd  *clientv3.Client
 	skip  atomic.Int64
-	spare time.Duration // what was left of the lease, in whole seconds, when no process was
+	spare time.Duration // remaining TTL, in whole seconds, once all processes had exited
 }
 
 func (h *skewedLock) Deadline() time.Time {
@@ -93,7 +92,7 @@ func (h *skewedLock) Deadline() time.Time {
 func (h *skewedLock) Busy() (func(), error) {
 	done, err := h.Held.Busy()
 	return func() {
-		defer done() // which gives the lock back
+		defer done() // releases the lock
 		kv, err := h.etcd.Get(context.Background(), h.Key())
 		if err != nil || len(kv.Kvs) == 0 {
 			return
@@ -104,9 +103,8 @@ func (h *skewedLock) Busy() (func(), error) {
 	}, err
 }
 
-// The whole promise, on a real member and in real time: the holder's renewals
-// stop, and the stubborn command is gone before its lock is anybody else's. Most of the time
-// before the first signal is skipped; the member still counts it.
+// End to end, on a real member in real time: renewals stop, and a command that ignores TERM is dead before anyone else
+// can acquire the lock. Most of the time before the first signal is skipped; the member still counts it.
 func TestKilledBeforeLeaseExpires(t *testing.T) {
 	t.Parallel()
 	var cut atomic.Bool
@@ -124,14 +122,14 @@ func TestKilledBeforeLeaseExpires(t *testing.T) {
 		t.Errorf("exit %d, %v", exit, err)
 	}
 	if h.skip.Load() == 0 {
-		t.Error("it ended before its lock was in doubt")
+		t.Error("it exited before its lock became unconfirmed")
 	}
 	if h.spare < 0 {
 		t.Errorf("the last process ended %v after the lock was free, or it is not known when", -h.spare)
 	}
 }
 
-// The same where the client is closed under the command, by a program that ends, say.
+// The same holds if the client is closed while the command runs.
 func TestKilledBeforeClientCloses(t *testing.T) {
 	t.Parallel()
 	c, h, vanished := acquireRealLock(t, 10*time.Second, new(atomic.Bool))
@@ -149,7 +147,7 @@ func TestKilledBeforeClientCloses(t *testing.T) {
 	if exit != 128+9 || !errors.Is(err, recipes.ErrClosed) {
 		t.Errorf("exit %d, %v", exit, err)
 	}
-	if before := (<-vanished).Sub(gone); before < -time.Second { // Run itself gives it back then; KILL comes 2.5 s after TERM
+	if before := (<-vanished).Sub(gone); before < -time.Second { // Run then releases it; KILL follows TERM by 2.5 s
 		t.Errorf("the lock was free %v before the last process had ended", -before)
 	}
 	if before := (<-closed).Sub(gone); before < -time.Second {
@@ -157,7 +155,7 @@ func TestKilledBeforeClientCloses(t *testing.T) {
 	}
 }
 
-// A lock that was given back, as Run does, protects no second command.
+// A lock that Run has released cannot protect a second command.
 func TestRunAfterRelease(t *testing.T) {
 	t.Parallel()
 	_, h, _ := acquireRealLock(t, 10*time.Second, new(atomic.Bool))
@@ -171,7 +169,7 @@ func TestRunAfterRelease(t *testing.T) {
 	}
 }
 
-// The end of one command releases the lock, so no other may run under it meanwhile.
+// A command's exit releases the lock, so no other may run under it concurrently.
 func TestConcurrentRunIsRejected(t *testing.T) {
 	t.Parallel()
 	_, h, _ := acquireRealLock(t, 10*time.Second, new(atomic.Bool))

@@ -22,17 +22,17 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// The test binary is also the command under the lock: LOCKEXEC_CHILD says what
-// it does, and it notes in LOCKEXEC_NOTES what happens to it.
+// The test binary is also the command under the lock. LOCKEXEC_CHILD selects its behaviour, and it records events in
+// LOCKEXEC_NOTES.
 func TestMain(m *testing.M) {
-	if how := os.Getenv("LOCKEXEC_CHILD"); how != "" {
-		os.Exit(child(how))
+	if mode := os.Getenv("LOCKEXEC_CHILD"); mode != "" {
+		os.Exit(child(mode))
 	}
 	testenv.Main(testenv.Parallel{M: m})
 }
 
-func child(how string) int {
-	note := func(what string) {
+func child(mode string) int {
+	record := func(what string) {
 		f, err := os.OpenFile(os.Getenv("LOCKEXEC_NOTES"), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 		if err != nil {
 			panic(err)
@@ -43,36 +43,36 @@ func child(how string) int {
 	term := make(chan os.Signal, 8)
 	signal.Notify(term, syscall.SIGTERM, syscall.SIGUSR1)
 	switch {
-	case how == "grandchild":
+	case mode == "grandchild":
 		c := exec.Command(os.Args[0])
 		c.Env = append(os.Environ(), "LOCKEXEC_CHILD=stubborn")
 		if err := c.Start(); err != nil {
 			panic(err)
 		}
-		return 3 // it goes on without us
-	case how == "stubborn":
-		note("started")
+		return 3 // the child outlives this process
+	case mode == "stubborn":
+		record("started")
 		for s := range term {
-			note(s.String())
+			record(s.String())
 		}
-	case how == "stopped":
-		note("started")
+	case mode == "stopped":
+		record("started")
 		syscall.Kill(os.Getpid(), syscall.SIGSTOP)
 		<-term
-		note("terminated")
+		record("terminated")
 		return 9
-	case how == "obedient":
-		note("started")
-		note((<-term).String())
+	case mode == "obedient":
+		record("started")
+		record((<-term).String())
 		return 7
-	case how == "env":
-		note(os.Getenv("PEER_LOCK_KEY") + "=" + os.Getenv("PEER_FENCE"))
+	case mode == "env":
+		record(os.Getenv("PEER_LOCK_KEY") + "=" + os.Getenv("PEER_FENCE"))
 	}
-	code, _ := strconv.Atoi(strings.TrimPrefix(how, "exit "))
+	code, _ := strconv.Atoi(strings.TrimPrefix(mode, "exit "))
 	return code
 }
 
-// fakeLock is a lock whose deadline does what the test wants.
+// fakeLock is a lock whose deadline the test controls.
 type fakeLock struct {
 	mu       sync.Mutex
 	ttl      time.Duration
@@ -80,7 +80,7 @@ type fakeLock struct {
 	err      error
 	lost     chan struct{}
 	released time.Time
-	alive    bool // somebody was, at the release
+	alive    bool // a process was still running at the release
 	pid      func() int
 }
 
@@ -118,12 +118,12 @@ func (f *fakeLock) lose(deadline time.Time) {
 	close(f.lost)
 }
 
-// selfCommand is the test binary as a command; notes reads what it noted.
-func selfCommand(t *testing.T, how string) (*exec.Cmd, func() map[string]time.Time) {
+// selfCommand returns the test binary as a command, and a function that reads the events that it recorded.
+func selfCommand(t *testing.T, mode string) (*exec.Cmd, func() map[string]time.Time) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "notes")
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), "LOCKEXEC_CHILD="+how, "LOCKEXEC_NOTES="+path)
+	cmd.Env = append(os.Environ(), "LOCKEXEC_CHILD="+mode, "LOCKEXEC_NOTES="+path)
 	cmd.Stderr = os.Stderr
 	return cmd, func() map[string]time.Time {
 		b, _ := os.ReadFile(path)
@@ -145,14 +145,14 @@ func await(t *testing.T, notes func() map[string]time.Time, what string) {
 }
 
 func TestExitCodes(t *testing.T) {
-	for how, want := range map[string]int{"exit 0": 0, "exit 5": 5, "exit 200": 200} {
-		cmd, _ := selfCommand(t, how)
+	for mode, want := range map[string]int{"exit 0": 0, "exit 5": 5, "exit 200": 200} {
+		cmd, _ := selfCommand(t, mode)
 		f := newFakeLock(10 * time.Second)
 		if got, err := run(t.Context(), f, cmd); got != want || err != nil {
-			t.Errorf("%s: exit %d, %v", how, got, err)
+			t.Errorf("%s: exit %d, %v", mode, got, err)
 		}
 		if f.released.IsZero() {
-			t.Errorf("%s: not released", how)
+			t.Errorf("%s: not released", mode)
 		}
 	}
 	f := newFakeLock(10 * time.Second)
@@ -178,15 +178,15 @@ func TestEnvironment(t *testing.T) {
 	}
 }
 
-// A lock in doubt: TERM a grace before the deadline, KILL by the deadline, and
-// the release after the last process of the group, the children's included.
+// With an unconfirmed lock, TERM comes one grace period before the deadline, KILL by the deadline, and the release
+// after the last process of the group has exited.
 func TestUnconfirmedLock(t *testing.T) {
 	t.Parallel()
-	for _, how := range []string{"stubborn", "grandchild"} {
-		t.Run(how, func(t *testing.T) {
+	for _, mode := range []string{"stubborn", "grandchild"} {
+		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
 			const ttl, grace = 40 * time.Second, 10 * time.Second // long, for busy machines
-			cmd, notes := selfCommand(t, how)
+			cmd, notes := selfCommand(t, mode)
 			f := newFakeLock(ttl)
 			f.pid = func() int { return cmd.Process.Pid }
 			var deadline, passed time.Time // passed is when the deadline was over: the clock jumps
@@ -204,14 +204,14 @@ func TestUnconfirmedLock(t *testing.T) {
 			}()
 			exit, err := run(t.Context(), f, cmd, Options{Grace: time.Hour})
 			over := time.Now()
-			if want := map[string]int{"stubborn": 128 + 9, "grandchild": 3}[how]; exit != want || !errors.Is(err, recipes.ErrLost) {
+			if want := map[string]int{"stubborn": 128 + 9, "grandchild": 3}[mode]; exit != want || !errors.Is(err, recipes.ErrLost) {
 				t.Errorf("exit %d, %v", exit, err)
 			}
 			termed := notes()["terminated"]
 			if before := deadline.Sub(termed); before > grace || before < grace/2 {
 				t.Errorf("TERM arrived %v before the deadline, want %v", before, grace)
 			}
-			// The lease can end a margin after the deadline: a tenth of the TTL.
+			// The lease can expire a tenth of the TTL after the deadline.
 			if over.After(passed.Add(ttl / 10)) {
 				t.Errorf("ended %v after the deadline", over.Sub(passed))
 			}
@@ -225,7 +225,7 @@ func TestUnconfirmedLock(t *testing.T) {
 	}
 }
 
-// Lost fires at once: no time is left, and none is taken.
+// If Lost fires suddenly, there is no grace period.
 func TestLostAtOnce(t *testing.T) {
 	cmd, notes := selfCommand(t, "stubborn")
 	f := newFakeLock(time.Minute)
@@ -268,8 +268,7 @@ func TestCancelled(t *testing.T) {
 	}
 }
 
-// A command that obeys TERM ends before the lock is lost, and it is told apart
-// from one that ended by itself.
+// A command that obeys TERM exits before the lock is lost, and is distinguished from one that exited by itself.
 func TestUnconfirmedLockGracefulExit(t *testing.T) {
 	t.Parallel()
 	cmd, notes := selfCommand(t, "obedient")
@@ -296,8 +295,7 @@ func TestSignalsAreForwarded(t *testing.T) {
 	}
 }
 
-// A disk that does not answer keeps the lock from saying until when it lasts: the
-// command could outlive it, so it is not started.
+// With a hung disk the lock has no confirmed deadline. The command could outlive it, so it is not started.
 func TestNoDeadline(t *testing.T) {
 	f := newFakeLock(10 * time.Second)
 	f.deadline = time.Now()
@@ -306,6 +304,6 @@ func TestNoDeadline(t *testing.T) {
 		t.Errorf("without a deadline: exit %d, %v, %v", got, err, notes())
 	}
 	if f.released.IsZero() {
-		t.Error("the lock was not given back")
+		t.Error("the lock was not released")
 	}
 }

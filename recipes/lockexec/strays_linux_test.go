@@ -10,15 +10,15 @@ import (
 	"time"
 )
 
-// What has a group of its own works under the lock too, as what timeout(1) runs. So the lock is kept for
-// it, and it gets the signals that end the command. A daemon keeps nothing.
+// A child in its own process group, as under timeout(1), still works under the lock: the lock is held for it, and it
+// gets the command's signals. A daemon does not hold the lock.
 func TestStrays(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
-		script string
-		signal bool
-		least  time.Duration
-		exit   int
+		script  string
+		signal  bool
+		minTime time.Duration
+		exit    int
 	}{
 		"left":     {"timeout 2 sleep 60 & exit 3", false, 1900 * time.Millisecond, 3},
 		"daemon":   {"setsid sleep 55 & echo $! >$BEGUN; sleep 0.2; exit 3", false, 0, 3},
@@ -48,7 +48,7 @@ func TestStrays(t *testing.T) {
 					t.Error("the daemon was ended")
 				}
 			}
-			if took := time.Since(began); exit != tc.exit || err != nil || took < tc.least || took > 50*time.Second {
+			if took := time.Since(began); exit != tc.exit || err != nil || took < tc.minTime || took > 50*time.Second {
 				t.Errorf("exit %d, %v, after %v", exit, err, took)
 			}
 		})

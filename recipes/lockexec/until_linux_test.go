@@ -12,19 +12,19 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// The caller stands still from the moment at which the command has started. Only the watchdog can end it.
+// The caller is frozen once the command has started, so only the watchdog can kill the command.
 func TestPausedAtTheStart(t *testing.T) {
 	t.Parallel()
 	cmd := exec.Command("sleep", "600")
 	at := sync.OnceValue(func() time.Time { return time.Now().Add(time.Second) })
-	standStill := sync.OnceFunc(func() {
+	freeze := sync.OnceFunc(func() {
 		if !testenv.Poll(time.Minute, func() bool { return syscall.Kill(cmd.Process.Pid, 0) != nil }) {
 			t.Error("the command runs a minute after its deadline")
 		}
 	})
 	deadline := func() time.Time {
 		if cmd.Process != nil {
-			standStill()
+			freeze()
 		}
 		return at()
 	}

@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A job is ended by its deadline, which moved on until then, and is told apart from one that ended by
-// itself.
+// A job is stopped once its deadline is no longer extended, and is distinguished from one that exited by itself.
 func TestRunUntil(t *testing.T) {
 	t.Parallel()
 	cmd, notes := selfCommand(t, "obedient")
@@ -36,7 +35,7 @@ func TestRunUntil(t *testing.T) {
 	}
 }
 
-// Where nothing is held, nobody waits for what the command left in the background.
+// Without a lock, the command's background processes are not awaited.
 func TestRunInBackground(t *testing.T) {
 	t.Parallel()
 	began := time.Now()

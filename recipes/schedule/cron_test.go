@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes/schedule"
 )
 
-// Random lines are due when Debian's cron runs them, in the nights when clocks change too.
+// Random cron expressions are due when Debian's cron runs them, also across DST changes.
 func TestCronAsDebian(t *testing.T) {
 	text, err := os.ReadFile("testdata/cron.txt")
 	if err != nil {

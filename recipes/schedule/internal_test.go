@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// The formats of the keys: other builds read them.
+// Other versions read these key formats.
 func TestFormats(t *testing.T) {
 	at := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 	for _, c := range []struct{ got, want string }{
@@ -26,16 +26,15 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-// All ways in which two machines with the right time and one with any can reach their slots. What
-// was agreed on is never ahead of the right clocks, the wrong one never takes it back, and two
-// right clocks that wait for a slot agree on it.
+// In every interleaving of two correct clocks and an arbitrary one, the agreed slot is never ahead of the correct
+// clocks, the wrong clock never moves it back, and two correct clocks that wait for a slot agree on it.
 func TestClocksAdvance(t *testing.T) {
 	at := func(hour int) time.Time { return time.Unix(int64(hour)*3600, 0).UTC() }
 	type state struct {
 		c   clocks
 		now int
 	}
-	a, b, c := machine{"1", "pi"}, machine{"2", "pi"}, machine{"", "box"} // the last one tells no node
+	a, b, c := machine{"1", "pi"}, machine{"2", "pi"}, machine{"", "box"} // the last has no node ID
 	const end = 4
 	seen := map[state]bool{}
 	var todo []state

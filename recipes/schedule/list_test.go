@@ -97,7 +97,7 @@ func TestTrigger(t *testing.T) {
 	})
 }
 
-// A read outlasts a member that does not answer, and ends when the client is closed.
+// A read survives an unreachable member, and returns when the client is closed.
 func TestReadsOfAFailingMember(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		v.LoseLeader(3 * time.Second)

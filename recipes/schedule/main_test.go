@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { testenv.Main(m) }
 type site struct {
 	t    *testing.T
 	v    *nodetest.VirtualNode
-	took func() time.Duration // by a run; at once if nil
+	took func() time.Duration // duration of a run; nil means zero
 	name string               // of all machines; if empty, each has its own
 
 	work sync.WaitGroup
@@ -81,7 +81,7 @@ func (s *site) stop(names ...string) {
 	s.work.Wait()
 }
 
-// since returns the slots that were begun after the first n runs, and how many there are now.
+// since returns the slots started after the first n runs, and the current number of runs.
 func (s *site) since(n int) (slots []time.Time, all int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,7 +91,7 @@ func (s *site) since(n int) (slots []time.Time, all int) {
 	return slots, len(s.runs)
 }
 
-// expect holds which slots were begun since the last call.
+// expect checks which slots have started since the last call.
 func (s *site) expect(what string, seen *int, want ...time.Time) {
 	s.t.Helper()
 	got, n := s.since(*seen)

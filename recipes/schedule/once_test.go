@@ -87,7 +87,7 @@ func (t *lateTxn) Commit() (*clientv3.TxnResponse, error) {
 	return t.Txn.Commit()
 }
 
-// lateLeases renews leases without an answer, and revokes none.
+// lateLeases renews leases without responding, and revokes none.
 type lateLeases struct {
 	clientv3.Lease
 	slow *atomic.Bool

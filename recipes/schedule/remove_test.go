@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes/schedule"
 )
 
-// A schedule that nobody runs any more can be removed, with all that it left, and nothing else.
+// Removing an unused schedule deletes all its keys and no others.
 func TestRemove(t *testing.T) {
 	testenv.Long(t)
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -28,7 +28,7 @@ func TestRemove(t *testing.T) {
 		s.stop("a")
 		time.Sleep(time.Minute)
 		for _, name := range []string{"report", "report/2"} {
-			if name != "report" { // one whose name begins alike
+			if name != "report" { // shares its prefix
 				go schedule.Run(t.Context(), v, name, schedule.Every(time.Hour), func(context.Context, *schedule.Job) error { return nil })
 				time.Sleep(time.Minute)
 			}

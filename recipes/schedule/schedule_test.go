@@ -16,8 +16,8 @@ import (
 
 var clockOf = map[string]time.Duration{"a": -5 * time.Second, "b": 0, "c": 5 * time.Second}
 
-// Three processes whose clocks differ by ten seconds; about once a minute one is killed. Each
-// slot is begun, none ends twice, and with Once none is begun twice.
+// Three processes have ten seconds of clock skew, and one is killed about once a minute. Every slot starts, none
+// completes twice, and with Once none starts twice.
 func TestSlots(t *testing.T) {
 	testenv.Long(t)
 	for name, once := range map[string]bool{"again": false, "once": true} {
@@ -55,7 +55,7 @@ func testSlots(t *testing.T, v *nodetest.VirtualNode, once bool) {
 	s.checkGuarantees(began.Add(2*period), end.Add(-3*period), period, once)
 }
 
-// checkGuarantees holds what is promised of the slots between two times.
+// checkGuarantees verifies the guarantees for the slots between two times.
 func (s *site) checkGuarantees(from, to time.Time, period time.Duration, once bool) {
 	begun, ended := map[int64]int{}, map[int64]int{}
 	newest := time.Time{}
@@ -86,7 +86,7 @@ func (s *site) checkGuarantees(from, to time.Time, period time.Duration, once bo
 	s.t.Logf("%d slots, %d not begun, %d ended twice", all, missed, twice) // cluster-test's bench adds them up
 }
 
-// Without deaths, whatever requests and answers do, each slot is begun and ends once.
+// Without crashes, each slot starts and completes once, despite request and response faults.
 func TestFaults(t *testing.T) {
 	testenv.Long(t)
 	nodetest.Virtual(t, *seeds, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -121,8 +121,7 @@ func TestFaults(t *testing.T) {
 	})
 }
 
-// Where answers take longer than from one slot to the next, a later one is always due. Slots are
-// run all the same.
+// If latency exceeds the slot interval, a later slot is always due. Slots must still run.
 func TestSlowResponses(t *testing.T) {
 	testenv.Long(t)
 	nodetest.Virtual(t, *seeds, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -223,8 +222,7 @@ func TestAllClocksWrong(t *testing.T) {
 	})
 }
 
-// A new schedule, and one whose times were changed, has missed nothing. After an outage the
-// newest slot is made up for, and only that.
+// A new or changed schedule has missed nothing. After an outage, only the newest slot is caught up.
 func TestMissed(t *testing.T) {
 	testenv.Long(t)
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -255,8 +253,8 @@ func TestMissed(t *testing.T) {
 	})
 }
 
-// A clock that is set back runs nothing again; one that is set forward makes up for the newest
-// slot alone; one that was a year ahead goes on at once when it is right again.
+// A clock that jumps back repeats nothing. One that jumps forward catches up only the newest slot. One that was a year
+// ahead resumes as soon as it is corrected.
 func TestClockIsSet(t *testing.T) {
 	testenv.Long(t)
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -288,7 +286,7 @@ func TestClockIsSet(t *testing.T) {
 	})
 }
 
-// A process that is killed between two slots costs the next one no time.
+// Killing a process between two slots does not delay the next slot.
 func TestFailover(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		s := &site{t: t, v: v}
@@ -316,7 +314,7 @@ func TestFailover(t *testing.T) {
 	})
 }
 
-// If no majority answers when a slot is due, it begins as soon as one does.
+// A slot that is due without quorum starts as soon as quorum returns.
 func TestNoMajority(t *testing.T) {
 	testenv.Long(t)
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -366,7 +364,7 @@ func TestTwoBuilds(t *testing.T) {
 	})
 }
 
-// An older slot is left out also if the process cannot read which slot was run last.
+// An older slot is skipped even if the process cannot read which slot ran last.
 func TestOvertakenWhileUnreachable(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		hour := time.Now().Truncate(time.Hour).Add(time.Hour)

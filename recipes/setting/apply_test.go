@@ -25,8 +25,8 @@ func register(ctx context.Context, p recipes.Source, id string) *recipes.Registr
 	return must(p.Recipes().Register(ctx, recipes.Instance{Service: "agents", ID: id, Addr: recipes.NoAddr}, recipes.RegisterOptions{TTL: time.Minute}))
 }
 
-// Agents fail, die in every state and come back, and all faults happen: whenever Applied returns,
-// every agent that lives and was registered has the version.
+// Agents fail, crash in every state and restart, under all faults. Whenever Applied returns, every live registered
+// agent has the version.
 func TestApplied(t *testing.T) {
 	type agent struct {
 		registered time.Time
@@ -94,7 +94,7 @@ func TestApplied(t *testing.T) {
 			mu.Lock()
 			for name, a := range agents {
 				if a.has < n && a.registered.Before(began) {
-					t.Errorf("%s has version %d, and %d is said to be applied", name, a.has, n)
+					t.Errorf("%s has version %d, and %d is reported as applied", name, a.has, n)
 				}
 			}
 			mu.Unlock()
@@ -123,13 +123,13 @@ func TestAppliedSeesEveryone(t *testing.T) {
 		}
 		actx, stop := context.WithCancel(ctx)
 		var applying sync.WaitGroup
-		mended := make(chan struct{})
+		fixed := make(chan struct{})
 		for _, works := range []bool{false, true} {
 			me := register(ctx, v.Process(fmt.Sprint("works ", works)), "gw")
 			applying.Go(func() {
 				s.Apply(actx, me, func(context.Context, setting.Version[limits]) error {
 					select {
-					case <-mended:
+					case <-fixed:
 						return nil
 					default:
 						if works {
@@ -143,7 +143,7 @@ func TestAppliedSeesEveryone(t *testing.T) {
 		if err := applied(); err == nil || !strings.Contains(err.Error(), "gw failed at version 1: line 12: ü") {
 			t.Errorf("one of two with the same ID has failed: %v", err)
 		}
-		close(mended)
+		close(fixed)
 		if err := applied(); err != nil {
 			t.Error(err)
 		}
@@ -158,8 +158,7 @@ func TestAppliedSeesEveryone(t *testing.T) {
 	})
 }
 
-// Settled returns as soon as an agent says that it will never take the version, and waits for one
-// that only fails. Applied waits for both.
+// Settled returns as soon as an agent refuses the version, but waits for one that merely fails. Applied waits for both.
 func TestSettled(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		agents := v.Recipes().Service("agents")
@@ -219,15 +218,15 @@ func TestSettled(t *testing.T) {
 		}
 		time.AfterFunc(20*time.Second, v.Process("refuses").Resume)
 		if err := loose.Settled(bound, agents, bad); err != nil {
-			t.Errorf("set anew: %v", err)
+			t.Errorf("recreated: %v", err)
 		}
 		stop()
 		applying.Wait()
 	})
 }
 
-// Nobody can know that a silent agent is dead, so what it refused stands until its registration
-// ends. Who has replaced it sets the value again: only those who live can refuse the new version.
+// An unreachable agent may be alive, so its refusal counts until its registration expires. After replacing it, the
+// operator sets the value again: only live agents can refuse the new version.
 func TestSettledAfterReplacement(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		agents := v.Recipes().Service("agents")
@@ -258,7 +257,7 @@ func TestSettledAfterReplacement(t *testing.T) {
 	})
 }
 
-// In a store that was lost versions begin at 1 again: what was applied before says nothing.
+// After the store is lost, versions restart at 1, so earlier acknowledgements do not count.
 func TestAppliedAfterLoss(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "limits/eu", limits{})
@@ -300,8 +299,8 @@ func TestAppliedAfterLoss(t *testing.T) {
 	})
 }
 
-// An agent goes on with what it has while nothing is set, nothing good is, nobody answers, or
-// the store was emptied.
+// An agent keeps its current value while the setting is unset or invalid, the cluster is unreachable, or the store has
+// been emptied.
 func TestApplyKeepsCurrentValue(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		var mu sync.Mutex
@@ -366,14 +365,14 @@ func TestApplyKeepsCurrentValue(t *testing.T) {
 	})
 }
 
-// After an error an agent tries again, ever more rarely, and at once if there is a newer version.
+// After an error an agent retries with backoff, or immediately if there is a newer version.
 func TestApplyRetries(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "x", 0)
 		must(s.Set(ctx, 1))
 		began := time.Now()
 		var setter sync.WaitGroup
-		defer setter.Wait() // the agent may see the version before Set has its answer
+		defer setter.Wait() // the agent may see the version before Set returns
 		setter.Go(func() {
 			time.Sleep(10 * time.Second)
 			must(s.Set(ctx, 2))
@@ -417,7 +416,7 @@ func BenchmarkApplied(b *testing.B) {
 	applying.Wait()
 }
 
-// countingKV counts what is asked of the cluster.
+// countingKV counts transactions.
 type countingKV struct {
 	clientv3.KV
 	txns *atomic.Int64

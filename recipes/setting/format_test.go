@@ -14,8 +14,7 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// What stands in a store is read by every later build. The file changes only together with the
-// format's number.
+// Every later version must read the stored format. The golden file changes only with the format number.
 func TestFormat(t *testing.T) {
 	b, err := os.ReadFile("testdata/version.txt")
 	if err != nil {
@@ -36,7 +35,7 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-// Nobody is told to write over what a newer build has set.
+// No error advises overwriting what a newer version has written.
 func TestVersionOfNewerBuild(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		c := v.Process("old").Recipes()

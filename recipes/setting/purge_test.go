@@ -29,12 +29,12 @@ func TestPurge(t *testing.T) {
 			t.Errorf("a running process has %v", s.Load())
 		}
 		if n := must(s.Set(ctx, limits{N: 3})); n != 1 || s.Load().N != 3 {
-			t.Errorf("set anew: version %d, %v", n, s.Load())
+			t.Errorf("recreated: version %d, %v", n, s.Load())
 		}
 	})
 }
 
-// A purge whose answer was lost may arrive after the next Set, and must leave that alone.
+// A purge whose response was lost may arrive after the next Set, and must not affect it.
 func TestLatePurge(t *testing.T) {
 	nodetest.Virtual(t, 10, func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx := t.Context()

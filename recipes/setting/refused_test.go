@@ -16,16 +16,16 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// A refusal is told once, and Get shows it for as long as the version stands and the process lives.
+// A refusal is reported once, and Get shows it while the version is current and the process is alive.
 func TestRefusedBy(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		var mu sync.Mutex
-		var told []string
+		var reported []string
 		o := recipes.Options{Notify: func(e recipes.Event) {
 			mu.Lock()
 			defer mu.Unlock()
 			if strings.HasPrefix(e.Type, "setting_") {
-				told = append(told, e.Type+" "+e.Name)
+				reported = append(reported, e.Type+" "+e.Name)
 			}
 		}}
 		check := func(when string, events int, want ...string) {
@@ -37,8 +37,8 @@ func TestRefusedBy(t *testing.T) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if !slices.Equal(got, want) || len(told) != events {
-				t.Errorf("%s: refused by %q, want %q; the events are %q", when, got, want, told)
+			if !slices.Equal(got, want) || len(reported) != events {
+				t.Errorf("%s: refused by %q, want %q; the events are %q", when, got, want, reported)
 			}
 		}
 		set := func(n int) {
@@ -79,8 +79,8 @@ func TestRefusedBy(t *testing.T) {
 		v.Elapse(2 * time.Second)
 		check("it has thought better of it", 4)
 		if left := must(v.Recipes().Services(ctx)); len(left) != 0 ||
-			!slices.Equal(told[1:], []string{"setting_refused x", "setting_failed x", "setting_refused x"}) {
-			t.Errorf("still registered: %+v; the events are %q", left, told)
+			!slices.Equal(reported[1:], []string{"setting_refused x", "setting_failed x", "setting_refused x"}) {
+			t.Errorf("still registered: %+v; the events are %q", left, reported)
 		}
 	})
 }

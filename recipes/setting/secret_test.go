@@ -30,17 +30,17 @@ func (p password) Validate() error {
 func TestSecret(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		var mu sync.Mutex
-		var said []string
-		say := func(what any) {
+		var output []string
+		record := func(what any) {
 			mu.Lock()
 			defer mu.Unlock()
-			said = append(said, fmt.Sprintf("%+v", what))
+			output = append(output, fmt.Sprintf("%+v", what))
 		}
-		p := v.Process("p", recipes.Options{Notify: func(e recipes.Event) { say(e) }})
+		p := v.Process("p", recipes.Options{Notify: func(e recipes.Event) { record(e) }})
 		s, raw := setting.New(p, "db/password", password("")), setting.New[json.RawMessage](v, "db/password", nil)
 		refused := func(err error) {
 			t.Helper()
-			say(err)
+			record(err)
 			if !errors.Is(err, setting.ErrRefused) || !errors.Is(err, errWeak) {
 				t.Errorf("the cause is lost: %v", err)
 			}
@@ -58,7 +58,7 @@ func TestSecret(t *testing.T) {
 		s.Apply(applying, me, func(_ context.Context, v setting.Version[password]) error {
 			return fmt.Errorf("no login with %s", v.Value)
 		})
-		say(must(p.Recipes().Service("agents").Info(ctx)))
+		record(must(p.Recipes().Service("agents").Info(ctx)))
 
 		must(raw.Set(ctx, json.RawMessage(`"hunter3"`))) // as a writer that knows no marks
 		v.Elapse(time.Second)
@@ -70,7 +70,7 @@ func TestSecret(t *testing.T) {
 		}
 		v.Elapse(time.Second)
 		info := must(setting.Get(ctx, v, "db/password"))
-		say(info.RefusedBy)
+		record(info.RefusedBy)
 		if !info.Secret || string(info.Value) != `"hunter3"` || len(info.RefusedBy) != 1 {
 			t.Errorf("Get returns %+v", info)
 		}
@@ -78,9 +78,9 @@ func TestSecret(t *testing.T) {
 			t.Errorf("a refusal shows among the services: %+v", all)
 		}
 		mu.Lock()
-		if text := strings.Join(said, "\n"); strings.Contains(text, "hunter") ||
+		if text := strings.Join(output, "\n"); strings.Contains(text, "hunter") ||
 			!strings.Contains(text, "setting_failed") || !strings.Contains(text, "setting_refused") {
-			t.Errorf("this was said:\n%s", text)
+			t.Errorf("output:\n%s", text)
 		}
 		mu.Unlock()
 

@@ -54,7 +54,7 @@ func TestUpdates(t *testing.T) {
 		v.Faults()
 		var mu sync.Mutex
 		versions := map[int64]string{}
-		sure, doubt := 0, 0
+		confirmed, unknown := 0, 0
 		var work, reading sync.WaitGroup
 		rctx, stop := context.WithCancel(context.Background())
 		for i := range 4 {
@@ -84,9 +84,9 @@ func TestUpdates(t *testing.T) {
 							t.Errorf("version %d is of %s and of %s", n, was, p.Name())
 						}
 						versions[n] = p.Name()
-						sure++
+						confirmed++
 					case errors.Is(err, recipes.ErrUnknownOutcome):
-						doubt++
+						unknown++
 					}
 					mu.Unlock()
 					time.Sleep(10 * time.Millisecond)
@@ -98,8 +98,8 @@ func TestUpdates(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for i := range 4 {
 			cur, err := setting.New(v.Process(fmt.Sprint("p", i)), "limits/eu", limits{}).Now()
-			if err != nil || cur.Value.N < sure || cur.Value.N > sure+doubt || sure < 50 {
-				t.Errorf("%+v, %v after %d updates and %d of unknown outcome", cur, err, sure, doubt)
+			if err != nil || cur.Value.N < confirmed || cur.Value.N > confirmed+unknown || confirmed < 50 {
+				t.Errorf("%+v, %v after %d updates and %d of unknown outcome", cur, err, confirmed, unknown)
 			}
 		}
 		stop()
@@ -155,7 +155,7 @@ func TestLoadAfterSet(t *testing.T) {
 	})
 }
 
-// An emptied store changes nothing for who runs, and nothing is built on the default.
+// An emptied store does not affect running processes, and no update is based on the default.
 func TestStoreLost(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "limits/eu", limits{N: -1})
@@ -171,7 +171,7 @@ func TestStoreLost(t *testing.T) {
 			t.Errorf("an update of nothing: %v", err)
 		}
 		if n := must(s.Set(ctx, limits{N: 9})); n != 1 || s.Load().N != 9 {
-			t.Errorf("set anew, version %d: %+v", n, s.Load())
+			t.Errorf("recreated, version %d: %+v", n, s.Load())
 		}
 	})
 }
@@ -200,7 +200,7 @@ func TestAs(t *testing.T) {
 	})
 }
 
-// While nobody answers, the default comes with an error; what is known stays.
+// While the cluster is unreachable, the default comes with an error, and a cached value is retained.
 func TestClusterUnreachable(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		must(setting.New(v, "limits/eu", limits{}).Set(ctx, limits{N: 5}))
@@ -217,7 +217,7 @@ func TestClusterUnreachable(t *testing.T) {
 	})
 }
 
-// Whoever calls with a context that has ended is told that, and nothing of the cluster.
+// A call with a cancelled context reports that, and does not blame the cluster.
 func TestCancelledBefore(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "x", 0)
@@ -233,7 +233,7 @@ func TestCancelledBefore(t *testing.T) {
 	})
 }
 
-// What is not good is not shown: the last good one stays, also for who starts later.
+// An invalid value is never returned. The last valid one remains, also for processes that start later.
 func TestStartsAfterABadVersion(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "limits/eu", limits{})
@@ -252,7 +252,7 @@ func TestStartsAfterABadVersion(t *testing.T) {
 		}
 		must(s.Set(ctx, limits{N: 3}))
 		if cur, err := s.Now(); cur.Number != 5 || err != nil {
-			t.Errorf("mended: %+v, %v", cur, err)
+			t.Errorf("after a valid version: %+v, %v", cur, err)
 		}
 	})
 }
@@ -286,16 +286,16 @@ func TestFields(t *testing.T) {
 func TestMaxValueSize(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "x", "")
-		most := strings.Repeat("x", 700<<10-2)
-		must(s.Set(ctx, most))
-		must(s.Set(ctx, most))
-		if _, err := s.Set(ctx, most+"x"); !errors.Is(err, setting.ErrRefused) {
+		largest := strings.Repeat("x", 700<<10-2)
+		must(s.Set(ctx, largest))
+		must(s.Set(ctx, largest))
+		if _, err := s.Set(ctx, largest+"x"); !errors.Is(err, setting.ErrRefused) {
 			t.Errorf("a byte more: %v", err)
 		}
 	})
 }
 
-// Who has lost the lock writes nothing.
+// A process that has lost the lock writes nothing.
 func TestGuard(t *testing.T) {
 	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "x", 0)
