@@ -132,16 +132,16 @@ func (b *box) has(texts ...string) bool {
 // since a browser needs much more of the processor than the boxes do.
 func (b *box) again(path, what string, done func() bool) *box {
 	b.t.Helper()
-	last := ""
+	const reloadInterval = 2 * time.Second // the browser may have caught a state that no poll has seen
+	var last string
+	var visited time.Time
 	for end := time.Now().Add(patience); ; time.Sleep(200 * time.Millisecond) {
-		if now := b.source(path); now != last || now == "" {
+		if now := b.source(path); now != last || now == "" || time.Since(visited) > reloadInterval {
 			b.visit(path)
 			if done() {
 				return b
 			}
-			if last = now; b.source(path) != now { // the screen may have shown another one
-				last = ""
-			}
+			last, visited = now, time.Now()
 		}
 		if time.Now().After(end) {
 			b.t.Fatalf("%s never showed %s:\n%s\n%s", b.name, what, b.page.Text, b.page.Details)
