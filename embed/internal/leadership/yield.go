@@ -40,7 +40,7 @@ func (y *Yielder) Yield(reason string) {
 }
 
 // slowScore is the margin by which samples with a lagging leader must outnumber the others. There are ten samples per
-// election timeout.
+// election timeout, unless the log is idle.
 const slowScore = 10
 
 // slowDiskDetector infers from raft's progress that the leader's disk is the slow one: it is still storing entries
@@ -48,6 +48,18 @@ const slowScore = 10
 type slowDiskDetector struct {
 	score int
 	stuck uint64 // the leader's last stored index in the previous sample, if it was behind; otherwise 0
+
+	lastIndex   uint64 // the leader's last stored index in the previous sample
+	idleSamples int    // consecutive samples in which no entry was stored or pending
+}
+
+// interval returns the time until the next sample. An idle log shows nothing about the disk, and frequent samples
+// would be a large part of an idle leader's CPU use.
+func (d *slowDiskDetector) interval(election time.Duration) time.Duration {
+	if d.idleSamples >= 2*slowScore { // the score has fallen to zero by then
+		return election
+	}
+	return election / 10
 }
 
 // observe takes one sample, and reports whether the leader keeps the others waiting most of the time.
@@ -60,6 +72,11 @@ func (d *slowDiskDetector) observe(st raft.Status) bool {
 			ahead++
 		}
 	}
+	d.idleSamples++
+	if own != d.lastIndex || ahead > 0 {
+		d.idleSamples = 0
+	}
+	d.lastIndex = own
 	behind := ahead > len(voters)/2
 	if behind && own == d.stuck {
 		d.score = min(d.score+1, 2*slowScore)
@@ -117,7 +134,7 @@ func (y *Yielder) Run(ctx context.Context) {
 		case len(y.member.Voters()) < 2:
 			next = time.After(10 * y.election)
 		default:
-			next = time.After(y.election / 10)
+			next = time.After(slow.interval(y.election))
 		}
 		reason := ""
 		select {

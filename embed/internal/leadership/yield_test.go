@@ -57,3 +57,24 @@ func TestCooldownDoubles(t *testing.T) {
 		t.Errorf("cooldowns of %d s, want %d", got, want)
 	}
 }
+
+func TestIdleLeaderIsSampledLessOften(t *testing.T) {
+	for name, active := range map[string]raft.Status{
+		"an entry is stored":      statusWithMatch(2, 2, 2),
+		"the leader's sync hangs": statusWithMatch(1, 2, 2),
+	} {
+		var d slowDiskDetector
+		for range 3 * slowScore {
+			d.observe(statusWithMatch(1, 1, 1))
+		}
+		if got := d.interval(time.Second); got != time.Second {
+			t.Fatalf("idle: interval is %v", got)
+		}
+		for i := range 2 * slowScore {
+			d.observe(active)
+			if got := d.interval(time.Second); got != 100*time.Millisecond {
+				t.Fatalf("%s: interval is %v after sample %d", name, got, i)
+			}
+		}
+	}
+}
