@@ -77,6 +77,9 @@ func smallPuts(ctx context.Context, socket string, n int, every time.Duration) (
 // kibPerPut measures one put a second for two minutes.
 func kibPerPut(ctx context.Context, socket string, devices []rig.Device) (float64, error) {
 	const puts = 120
+	if err := pause(ctx, 5*time.Second); err != nil { // the last writes of the cluster's formation must not count
+		return 0, err
+	}
 	written, err := mostWritten(devices, func() error {
 		_, err := smallPuts(ctx, socket, puts, time.Second)
 		return err
@@ -112,7 +115,7 @@ func wearOfPuts(ctx context.Context, s *site) ([]figure.Row, error) {
 		return nil, err
 	}
 	stock, err := kibPerPut(ctx, cluster[0].Socket, devices)
-	row := figure.AtMost("written for a put of 100 bytes, at one a second", ours, "KiB", 14.5, "") // docs/sizing.md says 14
+	row := figure.AtMost("written for a put of 100 bytes, at one a second", ours, "KiB", 14, "") // as docs/sizing.md says
 	return []figure.Row{row.Beside(stock)}, err
 }
 
