@@ -53,8 +53,8 @@ func (p *slowPeriod) afterRead(took time.Duration, now time.Time) *slowPeriod {
 // afterVote returns the period updated with a vote of this member. If the quorum has not been confirmed since the
 // previous vote, that election has failed, which counts as one slow read.
 //
-// This rule is for very slow disks, which make the leader change during every read. A read that spans a leader change
-// never counts as slow. So without the rule, the member would stop counting as slow just when it is slowest.
+// This rule is for very slow disks, which leave no leader to read from. Without it, the member would stop counting as
+// slow just when it is slowest.
 func (p *slowPeriod) afterVote(vote, formerVote, confirmed time.Time) *slowPeriod {
 	if !confirmed.Before(formerVote) {
 		return p
@@ -62,12 +62,20 @@ func (p *slowPeriod) afterVote(vote, formerVote, confirmed time.Time) *slowPerio
 	return p.afterRead(slowReadThreshold, vote)
 }
 
+// awaitsElectedLeader reports whether the member has voted while its quorum was unconfirmed, and it still is.
+//
+// A read that spans a leader change has normally waited for the election, and does not count as slow. But a leader that
+// is lost before its first read was most likely too slow to commit, since the votes have just passed the network.
+func awaitsElectedLeader(quorum majority.State, voted time.Time) bool {
+	return !quorum.Asked.IsZero() && quorum.Asked.Before(voted)
+}
+
 func (p *slowPeriod) isSlow(now time.Time) bool {
 	return p != nil && p.total >= majority.Timeout && now.Sub(p.last) < slowPeriodTimeout
 }
 
 // Slow reports whether the member's recent reads were slow, or several elections in which it voted have failed. A read
-// counts only if the leader did not change during it. Slow never blocks.
+// that merely waited for the election of a new leader does not count. Slow never blocks.
 func (m *Member) Slow() bool { return m.quorumChecker.slowReads.Load().isSlow(time.Now()) }
 
 const (
@@ -150,8 +158,9 @@ func (c *quorumChecker) run(m *Member) {
 		default:
 			lastRead = time.Now()
 			term := m.srv.Term()
+			afterElection := awaitsElectedLeader(c.record.Look(), m.Voted())
 			c.confirmByRead(m)
-			if m.srv.Leader() != 0 && m.srv.Term() == term { // otherwise it has waited for an election
+			if sameLeader := m.srv.Leader() != 0 && m.srv.Term() == term; sameLeader || afterElection {
 				c.slowReads.Store(c.slowReads.Load().afterRead(time.Since(lastRead), time.Now()))
 			}
 		}

@@ -3,6 +3,8 @@ package embed
 import (
 	"testing"
 	"time"
+
+	"github.com/quorate/quorate/internal/majority"
 )
 
 // One slow read does not start a slow period, and one fast read does not end it.
@@ -43,6 +45,25 @@ func TestFailedElectionsCountAsSlow(t *testing.T) {
 				confirmed = vote.Add(time.Millisecond)
 			}
 			former, vote = vote, vote.Add(2*time.Second)
+		}
+	}
+}
+
+func TestAwaitsElectedLeader(t *testing.T) {
+	voted := time.Now()
+	before, after := voted.Add(-time.Second), voted.Add(time.Second)
+	for name, tt := range map[string]struct {
+		quorum majority.State
+		voted  time.Time
+		want   bool
+	}{
+		"the elected leader has not responded": {majority.State{Asked: before}, voted, true},
+		"it responded, and was lost later":     {majority.State{Proven: after, Asked: after}, voted, false},
+		"leadership was transferred":           {majority.State{Proven: before}, voted, false},
+		"the member never voted":               {majority.State{Asked: before}, time.Time{}, false},
+	} {
+		if got := awaitsElectedLeader(tt.quorum, tt.voted); got != tt.want {
+			t.Errorf("%s: got %t, want %t", name, got, tt.want)
 		}
 	}
 }
