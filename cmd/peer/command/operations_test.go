@@ -144,8 +144,8 @@ func (h *hosts) loseAll() {
 	h.saved = backup
 	for i := range 2 {
 		h.c.Stop(i)
-		if dir := h.c.Config(i).DataDir; errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)) != nil {
-			h.Fatalf("%s cannot be emptied", dir)
+		if err := os.RemoveAll(h.c.Config(i).DataDir); err != nil {
+			h.Fatal(err)
 		}
 	}
 }
@@ -195,6 +195,10 @@ func (h *hosts) run(block string) {
 		case strings.HasPrefix(line, "dpkg -i "): // which restarts what runs
 			h.c.Restart(h.on)
 		case strings.HasPrefix(line, "dpkg -x "):
+		case strings.HasPrefix(line, "install -d "):
+			if err := os.Mkdir(h.c.Config(h.on).DataDir, 0o700); err != nil {
+				h.Fatal(err)
+			}
 		case words[0] == "new/usr/bin/peer":
 			if in := node.Inspect(h.c.Config(h.on)); len(in.Problems) > 0 || in.ID == "" {
 				h.Errorf("peer inspect says %+v", in)
