@@ -43,7 +43,7 @@ func configurationPage() string {
 		"In a path, `~` is the home directory. Shell variables are not expanded: a new node rejects a value that contains one,\n" +
 		"and a node with data logs a warning.\n\n" +
 		"A program that embeds a node uses `node.Config` instead. Its fields differ from these keys: for example, `secret_file`\n" +
-		"is `Secret`, `heal: false` is `NoHeal`, and `dns` has no field. See `go doc ./node Config`.\n")
+		"is `Secret`, `heal: false` is `NoHeal`, and `dns` has no field. See `go doc quorate/node Config`.\n")
 	b.WriteString(`
 This page is generated from the source.
 
