@@ -56,7 +56,7 @@ func TestMountedHandler(t *testing.T) {
 			{"acme.example", "https://evil.example", "cross-site", "OPTIONS", 403},
 			{"acme.example", "https://evil.example", "cross-site", "POST", 403},
 		}},
-		{"The program's own pages, and an address that a person opens, are served.", read, []request{
+		{"The program's own pages, and an address that a user opens, are served.", read, []request{
 			{"acme.example", "https://acme.example", "same-origin", "GET", 200},
 			{"localhost:8080", "", "same-origin", "GET", 200},
 			{"localhost:8080", "", "none", "GET", 200},
