@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
 )
 
 const price = "AMOUNT-1000"
@@ -28,7 +30,7 @@ func clusterWithPrice(t *testing.T, machines int, cfg node.Config) (*nodetest.Ma
 		c.Add()
 	}
 	put(t, ctx, c.Node(0))
-	if _, err := c.Node(0).Etcd().Put(ctx, "price", price); err != nil {
+	if _, err := c.Node(0).Etcd().Put(ctx, "shop/price", price); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range c.Nodes() {
@@ -43,7 +45,7 @@ func clusterWithPrice(t *testing.T, machines int, cfg node.Config) (*nodetest.Ma
 func priceOn(ctx context.Context, n *node.Node) string {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if r, err := n.Etcd().Get(ctx, "price"); err == nil && len(r.Kvs) == 1 {
+	if r, err := n.Etcd().Get(ctx, "shop/price"); err == nil && len(r.Kvs) == 1 {
 		return string(r.Kvs[0].Value)
 	}
 	return ""
@@ -102,6 +104,48 @@ func TestCorruptMemberWaitsForOperator(t *testing.T) {
 	}
 }
 
+// Caches must not outlive a corrupt member. They may hold its values, or skip events because its revisions differ, and
+// a lock's cache decides who holds it.
+func TestCachesReloadAfterCorruptMember(t *testing.T) {
+	leave := func(n *node.Node, ctx context.Context) error {
+		if err := n.Leave(ctx); err != nil {
+			return err
+		}
+		return n.Join(ctx)
+	}
+	for name, tt := range map[string]struct {
+		machines int
+		cfg      node.Config
+		victim   func(*nodetest.Machines) int
+		repair   func(*node.Node, context.Context) error // nil if the member heals
+	}{
+		"outvoted":       {3, node.Config{}, follower, nil},
+		"gives up data":  {2, node.Config{Voters: 1}, follower, (*node.Node).GiveUpData},
+		"a voter leaves": {2, node.Config{Voters: 1}, (*nodetest.Machines).Leader, leave},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, ctx := clusterWithPrice(t, tt.machines, tt.cfg)
+			n := corruptDatabase(t, c, tt.victim(c), flipPrice)
+			dialled, err := node.Dial(ctx, n.Socket())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer dialled.Close(ctx)
+			caches := map[string]*recipes.Keys{"in process": n.Keys("shop/"), "on the socket": dialled.Keys("shop/")}
+			for where, keys := range caches {
+				eventually(t, "the cache "+where+" is loaded", n, func() bool { _, revision := keys.Get("shop/price"); return revision != 0 })
+			}
+			if tt.repair != nil {
+				eventually(t, "the alarm is raised", n, func() bool { return slices.Contains(n.Status().Etcd.Alarms, "CORRUPT") })
+				eventually(t, "the repair works", n, func() bool { return tt.repair(n, ctx) == nil })
+			}
+			for where, keys := range caches {
+				eventually(t, "the cache "+where+" has the price", n, func() bool { v, _ := keys.Get("shop/price"); return string(v) == price })
+			}
+		})
+	}
+}
+
 // The voter of a pair does not serve a disk that was rolled back, and the advice loses nothing.
 func TestVoterOfPairIsRolledBack(t *testing.T) {
 	c, ctx := clusterWithPrice(t, 2, node.Config{Voters: 1})
@@ -111,7 +155,7 @@ func TestVoterOfPairIsRolledBack(t *testing.T) {
 	copyDir(t, etcd, backup) // without the state file, so that its start counter shows nothing
 	n := c.Restart(voter)
 	put(t, ctx, n)
-	if _, err := n.Etcd().Put(ctx, "price", "new"); err != nil {
+	if _, err := n.Etcd().Put(ctx, "shop/price", "new"); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the learner has the new price", learner, func() bool { return priceOn(ctx, learner) == "new" })

@@ -29,15 +29,16 @@ var ErrNoMember = errors.New("embed: no member yet")
 //
 // mu guards the fields below it.
 type Slot struct {
-	watcher   *routerWatcher
-	lease     clientv3.Lease
-	ctx       context.Context
-	cancel    context.CancelCauseFunc
-	seen      revisions
-	epoch     epoch
-	dismissal atomic.Pointer[dismissal]
-	resume    context.Context // see ResumeWatchesUntil
-	socket    socketWatches
+	watcher    *routerWatcher
+	lease      clientv3.Lease
+	ctx        context.Context
+	cancel     context.CancelCauseFunc
+	seen       revisions
+	epoch      epoch // of watches
+	leaseEpoch epoch // of keep-alives
+	dismissal  atomic.Pointer[dismissal]
+	resume     context.Context // see ResumeWatchesUntil
+	socket     socketWatches
 
 	internal *clientv3.Client // see InternalClient
 

@@ -13,7 +13,7 @@ import (
 // epoch is a period in which a router uses the same data.
 type epoch struct {
 	mu        sync.Mutex
-	ctx       context.Context // cancelled by the next Forget or ReplaceHistory
+	ctx       context.Context // cancelled by the next advance
 	cancel    context.CancelFunc
 	callbacks map[*func()]struct{}
 }
@@ -37,6 +37,15 @@ func (e *epoch) advance() {
 	e.ctx = nil
 }
 
+func (s *Slot) advanceEpochs() {
+	s.epoch.advance()
+	s.leaseEpoch.advance()
+}
+
+// EndWatches ends the watches of this process as compacted, so that their owners read again. Leases continue. Call it
+// once the router no longer uses a member whose values or revisions may differ from those of the others.
+func (s *Slot) EndWatches() { s.epoch.advance() }
+
 // OnOtherData makes Forget call f, until stop is called. f must not wait for a call through the router.
 func (s *Slot) OnOtherData(f func()) (stop func()) {
 	e := &s.epoch
@@ -56,8 +65,8 @@ func (s *Slot) OnOtherData(f func()) (stop func()) {
 // Forget ends everything that depends on the data which the router has used so far. Call it before an [Uplink] connects
 // to another cluster. Remote watches end as if their history were compacted, so their owners read again.
 func (s *Slot) Forget() {
+	s.advanceEpochs()
 	e := &s.epoch
-	e.advance()
 	e.mu.Lock()
 	callbacks := slices.Collect(maps.Keys(e.callbacks))
 	e.mu.Unlock()

@@ -39,7 +39,7 @@ func (l *epochLease) KeepAlive(ctx context.Context, id clientv3.LeaseID) (<-chan
 	if l.lessor == nil || l.epoch.Err() != nil {
 		lessor := l.newLessor()
 		l.lessor = lessor
-		l.epoch = l.router.epoch.current()
+		l.epoch = l.router.leaseEpoch.current()
 		l.detach = context.AfterFunc(l.epoch, func() {
 			l.mu.Lock() // a lessor that is closed during its first KeepAlive never closes that channel
 			defer l.mu.Unlock()

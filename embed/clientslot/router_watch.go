@@ -40,13 +40,14 @@ func (w *routerWatcher) Watch(ctx context.Context, key string, opts ...clientv3.
 	if w.isClosing() {
 		return closedWatch()
 	}
+	dataEpoch := w.router.epoch.current() // before the target, so that a former target never gets a later epoch
 	t := w.router.currentTarget()
 	if t != nil && !t.isRemote {
-		return w.watchLocal(ctx, t, key, opts)
+		return w.watchLocal(ctx, dataEpoch, t, key, opts)
 	}
 	rw := w.newResumableWatch(key, opts, make(chan clientv3.WatchResponse))
 	if rw.nextRev != 0 {
-		rw.epoch = w.router.epoch.current()
+		rw.epoch = dataEpoch
 	}
 	var in *upstream
 	if t != nil {
@@ -57,13 +58,12 @@ func (w *routerWatcher) Watch(ctx context.Context, key string, opts ...clientv3.
 }
 
 // watchLocal opens a watch on this process's member. It needs no forwarding goroutine until Dismiss.
-func (w *routerWatcher) watchLocal(ctx context.Context, t *target, key string, opts []clientv3.OpOption) clientv3.WatchChan {
+func (w *routerWatcher) watchLocal(ctx, dataEpoch context.Context, t *target, key string, opts []clientv3.OpOption) clientv3.WatchChan {
 	m, ok := t.calls.Watcher.(movableWatcher)
 	if !ok {
 		return t.calls.Watcher.Watch(ctx, key, opts...)
 	}
 	opts = slices.Clone(opts)
-	dataEpoch := w.router.epoch.current()
 	return m.WatchMovable(ctx, key, opts, func(out chan clientv3.WatchResponse, next int64) {
 		rw := w.newResumableWatch(key, opts, out)
 		rw.epoch = dataEpoch

@@ -23,7 +23,7 @@ const flushDelay = 250 * time.Millisecond
 
 // socketWatches are the watch streams on the socket.
 type socketWatches struct {
-	sealed atomic.Bool // the data is about to be replaced
+	seals atomic.Int32 // positive while the data is about to be replaced
 
 	mu      sync.Mutex
 	streams map[*trackedStream]struct{}
@@ -45,8 +45,16 @@ func (s *Slot) CheckpointSocketWatches() {
 // ReplaceHistory ends all watches as compacted, also on the socket, and ends the keep-alives of this process. Call it
 // before the data is replaced. stop must remove the router's target and close the socket; its error is returned.
 func (s *Slot) ReplaceHistory(stop func() error) error {
-	s.socket.sealed.Store(true)
-	defer s.socket.sealed.Store(false)
+	unseal := s.SealSocket()
+	defer unseal()
+	defer s.advanceEpochs() // only after stop, or the owners of the watches would read the old data again
+	return stop()
+}
+
+// SealSocket ends the socket's watches as compacted, and rejects its calls until unseal is called. Close the socket
+// before that. Calls may overlap.
+func (s *Slot) SealSocket() (unseal func()) {
+	s.socket.seals.Add(1)
 	s.socket.mu.Lock()
 	connected := len(s.socket.streams) > 0
 	for stream := range s.socket.streams {
@@ -56,21 +64,20 @@ func (s *Slot) ReplaceHistory(stop func() error) error {
 	if connected {
 		wait.Sleep(s.ctx, flushDelay)
 	}
-	defer s.epoch.advance() // only after stop, or the owners of the watches would read the old data again
-	return stop()
+	return func() { s.socket.seals.Add(-1) }
 }
 
-// CheckSocketCall returns an error for a call on the socket during [Slot.ReplaceHistory]. A client whose watch has just
+// CheckSocketCall returns an error for a call on the socket during [Slot.SealSocket]. A client whose watch has just
 // ended must not read the old data again. The error comes late enough for etcd's client to retry until the next start.
 func (s *Slot) CheckSocketCall(ctx context.Context) error {
-	if !s.socket.sealed.Load() {
+	if s.socket.seals.Load() == 0 {
 		return nil
 	}
 	wait.Sleep(ctx, flushDelay)
 	return rpctypes.ErrGRPCStopped
 }
 
-// TrackSocketStream wraps a stream on the socket so that [Slot.ReplaceHistory] can end its watches. Call done before
+// TrackSocketStream wraps a stream on the socket so that [Slot.SealSocket] can end its watches. Call done before
 // the stream's handler returns.
 func (s *Slot) TrackSocketStream(ss grpc.ServerStream) (_ grpc.ServerStream, done func()) {
 	if method, _ := grpc.MethodFromServerStream(ss); method != pb.Watch_Watch_FullMethodName {
@@ -79,7 +86,7 @@ func (s *Slot) TrackSocketStream(ss grpc.ServerStream) (_ grpc.ServerStream, don
 	stream := &trackedStream{ServerStream: ss, open: map[int64]struct{}{}}
 	s.socket.mu.Lock()
 	defer s.socket.mu.Unlock()
-	stream.muted = s.socket.sealed.Load()
+	stream.muted = s.socket.seals.Load() > 0
 	s.socket.streams[stream] = struct{}{}
 	return stream, func() {
 		s.socket.mu.Lock()

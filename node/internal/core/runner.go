@@ -189,9 +189,15 @@ func (r *Runner) Stop(ctx context.Context) error {
 // stop stops the member. After a timeout the next call waits for it again, because its directory must not be touched
 // until it has exited. died reports that it had already failed.
 func (r *Runner) stop(ctx context.Context) (died bool, err error) {
+	differs := r.dataDiffers()
 	m := r.detachMember()
 	if m == nil {
 		return false, nil
+	}
+	if differs {
+		r.router.EndWatches()
+		unseal := r.router.SealSocket()
+		defer unseal()
 	}
 	ctx, cancel := context.WithTimeout(ctx, env.StopTimeout)
 	defer cancel()
@@ -223,6 +229,9 @@ func (r *Runner) detachMember() *embed.Member {
 func (r *Runner) onMemberRemoved(m *embed.Member) {
 	if current, _ := r.Current(); current == m {
 		r.removed.Store(true)
+		if r.dataDiffers() {
+			r.router.EndWatches() // before they can resume on another member
+		}
 		r.detachMember()
 	}
 }

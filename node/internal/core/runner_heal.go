@@ -157,6 +157,27 @@ func isOneOfTwoVoters(m *embed.Member) bool {
 	return len(voters) == 2 && !m.Status().Learner
 }
 
+// dataDiffers reports whether the attached member's values or revisions may differ from those of the others. Its
+// watches must then not resume elsewhere: caches would retain corrupt values, or skip events such as a lock's claim.
+func (r *Runner) dataDiffers() bool {
+	m, _ := r.Current()
+	if m == nil {
+		return false
+	}
+	state := r.savedState.Load()
+	outvoted := state != nil && state.Differs
+	return outvoted || slices.Contains(m.Status().Alarms, "CORRUPT")
+}
+
+// SealIfDataDiffers ends the watches on the socket if the member's data may differ, and rejects calls there until unseal
+// is called. A member that is removed from the cluster closes its socket at once, so call it before that.
+func (r *Runner) SealIfDataDiffers() (unseal func()) {
+	if !r.dataDiffers() {
+		return func() {}
+	}
+	return r.router.SealSocket()
+}
+
 // saveState writes the state file for the driver.
 func (r *Runner) saveState(s bootstrap.State) error {
 	err := r.core.Dir.SaveState(s)

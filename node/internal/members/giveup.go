@@ -34,6 +34,8 @@ func (m *Members) GiveUpData(ctx context.Context) error {
 		m.ReleaseHolds(ctx)
 		defer m.Resume()
 	}
+	unseal := m.SealSocket()
+	defer unseal()
 	if err := c.Member.GiveUp(ctx, home); err != nil {
 		return fmt.Errorf("give up the data: %w", err)
 	}

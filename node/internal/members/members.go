@@ -51,7 +51,8 @@ type Members struct {
 	Node
 	Holders
 	Files        Files
-	Raft         func() bootstrap.Raft // of the node's own member
+	Raft         func() bootstrap.Raft  // of the node's own member
+	SealSocket   func() (unseal func()) // ends the watches of other processes, if the member is suspect
 	LeaveOnClose bool
 }
 
@@ -215,6 +216,8 @@ func (m *Members) Leave(ctx context.Context, force bool) error {
 		return err
 	}
 	m.ReleaseHolds(ctx)
+	unseal := m.SealSocket()
+	defer unseal()
 	if err := c.Member.Leave(ctx, force); err != nil {
 		m.Resume()
 		return fmt.Errorf("leave the cluster: %w", err)

@@ -183,7 +183,7 @@ func TestLeaveAndJoin(t *testing.T) {
 		e, owner := envtest.New(t, env.Config{Name: "a"})
 		driver := envtest.Join(owner, bootstrap.DriverStatus{State: bootstrap.State{Started: true}})
 		f := &fakeNode{members: []diagnosis.Member{{Self: true, Role: "voter"}}, calls: driver.Calls}
-		n := &Members{Env: e, Node: f, Holders: f, Files: f}
+		n := &Members{Env: e, Node: f, Holders: f, Files: f, SealSocket: func() func() { return func() {} }}
 		if err, calls := n.Leave(t.Context(), true), f.called(); codeOf(err) != "last-voter" || calls != nil {
 			t.Errorf("the only voter: %v, after %q", err, calls)
 		}
