@@ -78,7 +78,7 @@ func DirLocked(dir string) bool {
 	if err != nil {
 		return false
 	}
-	defer d.Close()
+	defer unlockAndClose(d)
 	return errors.Is(unix.Flock(int(d.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
 
@@ -110,7 +110,7 @@ func (l *DirLock) Refresh() error {
 	if err != nil {
 		return err
 	}
-	relocked.dir.Close()
+	_ = unlockAndClose(relocked.dir)
 	l.f.Close() // its file has no name, so nobody finds it
 	l.f = relocked.f
 	return nil
@@ -124,8 +124,13 @@ func (l *DirLock) Unlock() error {
 	}
 	f := l.f
 	l.f = nil
-	_ = l.dir.Close() // safe on nil
+	_ = unlockAndClose(l.dir) // safe on nil
 	_ = f.Truncate(0)
-	// Closing alone is not enough: between fork and exec, a child still has a copy of the open file.
+	return unlockAndClose(f)
+}
+
+// unlockAndClose releases the flock on f. Closing alone is not enough: between fork and exec, a child still has a copy
+// of the open file.
+func unlockAndClose(f *os.File) error {
 	return errors.Join(unix.Flock(int(f.Fd()), unix.LOCK_UN), f.Close())
 }
