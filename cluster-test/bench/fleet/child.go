@@ -16,6 +16,7 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/recipes"
 )
 
 // ChildArg makes this program a child with nodes inside.
@@ -44,6 +45,7 @@ type result struct {
 type child struct {
 	nodes  []*node.Node
 	client bool
+	locks  []*recipes.Held
 }
 
 // Child carries out orders until stdin ends. It is killed, so it closes nothing.
@@ -76,6 +78,14 @@ func (c *child) do(ctx context.Context, o order) (r result, err error) {
 		r.Took = figure.OwnProcessorTime()
 	case "compare":
 		r.Row, err = compare(ctx, c.nodes[0], o)
+	case "fill":
+		err = c.fill(ctx)
+	case "consume":
+		err = c.consume(ctx)
+	case "produce":
+		r.Took, err = c.produce(ctx)
+	case "losses":
+		r.Row = c.countLosses()
 	default:
 		err = errors.New("there is no such order")
 	}

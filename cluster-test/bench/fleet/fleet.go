@@ -24,7 +24,7 @@ type Bench struct {
 
 // Flags adds them to f.
 func (b *Bench) Flags(f *flag.FlagSet) {
-	f.StringVar(&b.only, "only", "", "only these `parts`, with commas: calls, cost")
+	f.StringVar(&b.only, "only", "", "only these `parts`, with commas: calls, cost, failover")
 	f.IntVar(&b.guests, "guests", 100, "nodes whose cost at the members is measured")
 	f.DurationVar(&b.quiet, "quiet", 30*time.Second, "for how long processor time is counted")
 }
@@ -34,15 +34,15 @@ type part struct {
 	run  func(context.Context, *cluster) ([]figure.Row, error)
 }
 
-// Run measures all figures, in about two minutes. Each part has a new cluster.
+// Run measures all figures, in about five minutes. Each part has a new cluster.
 func (b *Bench) Run(ctx context.Context, say func(format string, args ...any)) (rows []figure.Row, err error) {
-	parts := []part{{"calls", calls}, {"cost", b.cost}}
+	parts := []part{{"calls", calls}, {"cost", b.cost}, {"failover", b.failover}}
 	if b.only != "" {
 		var chosen []part
 		for name := range strings.SplitSeq(b.only, ",") {
 			i := slices.IndexFunc(parts, func(p part) bool { return p.name == strings.TrimSpace(name) })
 			if i < 0 {
-				return nil, fmt.Errorf("there is no part %q: take calls or cost", name)
+				return nil, fmt.Errorf("there is no part %q: take calls, cost or failover", name)
 			}
 			chosen = append(chosen, parts[i])
 		}

@@ -3,6 +3,7 @@
 package backlog
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 	"strings"
@@ -174,7 +175,7 @@ func (l Label) orderKey() string {
 // put adds or updates an item. since converts one of its timestamps into an age.
 func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now session.Instant, since func(unixMilli int64) time.Duration) {
 	it := b.Items[string(id)]
-	if it != nil && it.Mod == kv.ModRevision {
+	if it != nil && it.Mod == kv.ModRevision && bytes.Equal(it.Value, kv.Value) { // a corrupt member may have sent another value
 		return
 	}
 	if it != nil && it.Rev != kv.CreateRevision {

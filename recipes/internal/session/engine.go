@@ -24,6 +24,8 @@ type Engine struct {
 	Clock *Clock
 
 	sharedAdmission *admit.Limiter // admission control of all engines on Etcd; nil if there is none
+	singleMember    bool           // reads and watches go to one member, as through a node; other clients balance their reads
+	reloads         chan struct{}  // has an element for each view that reloads
 
 	Context context.Context // cancelled when all background work must stop
 	cancel  context.CancelFunc
@@ -75,7 +77,7 @@ type Hooks struct {
 // New returns an engine on an etcd client. It sends no request.
 func New(c *clientv3.Client, h Hooks) *Engine {
 	e := &Engine{
-		Hooks: h, Etcd: c, Clock: NewClock(suspended),
+		Hooks: h, Etcd: c, Clock: NewClock(suspended), reloads: make(chan struct{}, maxReloads),
 		keepers: map[LeaseConfig]*Keeper{}, views: map[viewKey]*View{}, pending: map[*Withdrawal]struct{}{}, leases: map[clientv3.LeaseID]bool{},
 	}
 	if c != nil && c.Ctx() != nil { // a client that was made by hand has no context
@@ -84,6 +86,7 @@ func New(c *clientv3.Client, h Hooks) *Engine {
 		if e.Source == nil {
 			e.Source = majority.SourceOf(ctx)
 		}
+		e.singleMember = e.Source != nil || isOnSocket(c)
 	}
 	e.Context, e.cancel = context.WithCancel(context.Background())
 	e.keepersCtx, e.stopKeepers = context.WithCancel(e.Context)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
@@ -22,24 +23,30 @@ const pageSize = 5000
 
 // Snapshot reads all keys under prefix at one revision. The read is linearizable unless opts say otherwise.
 func (e *Engine) Snapshot(ctx context.Context, prefix string, opts ...clientv3.OpOption) (kvs []*mvccpb.KeyValue, rev int64, err error) {
+	kvs, header, err := e.snapshotAt(ctx, prefix, 0, opts...)
+	return kvs, header.GetRevision(), err
+}
+
+// snapshotAt is Snapshot as of revision at, unless that is 0. It returns the header of the first response.
+func (e *Engine) snapshotAt(ctx context.Context, prefix string, at int64, opts ...clientv3.OpOption) ([]*mvccpb.KeyValue, *pb.ResponseHeader, error) {
 	end := clientv3.GetPrefixRangeEnd(prefix)
 	tctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
-	r, err := e.Etcd.Get(tctx, prefix, append([]clientv3.OpOption{clientv3.WithRange(end), clientv3.WithLimit(pageSize)}, opts...)...)
+	r, err := e.Etcd.Get(tctx, prefix, append([]clientv3.OpOption{clientv3.WithRange(end), clientv3.WithLimit(pageSize), clientv3.WithRev(at)}, opts...)...)
 	if err != nil {
-		return nil, 0, fmt.Errorf("read %s: %w", prefix, err)
+		return nil, nil, fmt.Errorf("read %s: %w", prefix, err)
 	}
 	if len(opts) == 0 {
 		e.lastHeader.CompareAndSwap(nil, r.Header) // otherwise the first probe has nothing to compare with
 	}
-	kvs, rev = r.Kvs, r.Header.GetRevision()
+	kvs, rev := r.Kvs, cmp.Or(at, r.Header.GetRevision())
 	if r.More && len(kvs) > 0 {
 		err = e.Stream(ctx, nextKey(kvs), end, func(part []*mvccpb.KeyValue) bool {
 			kvs = append(kvs, part...)
 			return true
 		}, append(opts[:len(opts):len(opts)], clientv3.WithRev(rev))...)
 	}
-	return kvs, rev, err
+	return kvs, r.Header, err
 }
 
 // Range reads the keys in [key, end) in one request, so there must be few.

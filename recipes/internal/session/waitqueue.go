@@ -74,6 +74,10 @@ func (q *WaitQueue) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	q.order = order
 	q.granted = 0
 	q.limit = lim
+	known := max(q.rev, rev)
+	if rev < q.rev { // the revisions of a corrupt member were ahead
+		q.observedRev = 0
+	}
 	q.rev = rev
 	for _, e := range order {
 		if cl := q.claims[e.Key]; cl != nil {
@@ -84,7 +88,7 @@ func (q *WaitQueue) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	for _, cl := range q.claims {
 		switch {
 		case q.indexOf(cl) >= 0:
-		case cl.rev != 0 && cl.rev <= rev: // a claim that may not have been put yet may be absent
+		case cl.rev != 0 && cl.rev <= known: // a claim that may not have been put yet may be absent
 			gone = cl.markGoneLocked(gone)
 		}
 	}
