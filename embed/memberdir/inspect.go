@@ -74,8 +74,8 @@ func Inspect(dir Dir, owner Owner) (found Found, err error) {
 	if err := db.checkIndex(log); err != nil {
 		return found, err
 	}
-	if log.decodeErr != nil {
-		return found, readError("the WAL in", dir.WAL(), log.decodeErr)
+	if err := log.checkEnd(dir.WAL(), db); err != nil {
+		return found, readError("the WAL in", dir.WAL(), err)
 	}
 	found.Torn = log.tornAt > 0
 	return found, nil
@@ -228,8 +228,8 @@ func Look(dir Dir) (Directory, error) {
 	if log.lastConfChange > db.applied {
 		d.Committed = min(d.Committed, db.applied)
 	}
-	if log.decodeErr != nil {
-		return d, readError("the WAL in", dir.WAL(), log.decodeErr)
+	if err := log.checkEnd(dir.WAL(), db); err != nil {
+		return d, readError("the WAL in", dir.WAL(), err)
 	}
 	if d.Members, err = currentMembers(dir.WAL(), db, log); err != nil {
 		return d, readError("the WAL in", dir.WAL(), err)

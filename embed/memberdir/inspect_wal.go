@@ -29,6 +29,9 @@ type walInfo struct {
 	decodeErr error  // why a record cannot be read; nil if the WAL merely ends in a torn (partial) write
 	tornAt    int64  // the offset of a torn write in the last segment; 0 if there is none
 
+	path          string
+	readableBytes int64 // up to the end of the last readable record
+
 	marks          Marks  // of the entries in the last segment
 	commit         uint64 // the last entry that is known to be committed
 	lastConfChange uint64 // the index of the last membership change
@@ -94,7 +97,7 @@ func readSegment(dir, name string) (*walInfo, error) {
 		return nil, fmt.Errorf("read WAL: %w", err)
 	}
 	defer f.Close()
-	info := &walInfo{lastIndex: firstIndex(name)}
+	info := &walInfo{path: f.Name(), lastIndex: firstIndex(name)}
 	if info.lastIndex > 0 {
 		info.lastIndex-- // if the segment is empty, the WAL ends just before its first index
 	}
@@ -102,6 +105,7 @@ func readSegment(dir, name string) (*walInfo, error) {
 	for {
 		var rec walpb.Record
 		if err := dec.Decode(&rec); err != nil {
+			info.readableBytes = dec.LastOffset()
 			switch {
 			case errors.Is(err, io.EOF):
 				info.clean = true

@@ -19,15 +19,23 @@ import (
 type AtRest struct {
 	Revision int64         // no client has seen a higher revision
 	Held     time.Duration // the longest TTL of a lease with a selected key
+	HeldKey  string        // that key
 }
 
-// ReadAtRest reads the data of a stopped member: the database, and the newer WAL entries. After a kill, the writes of
-// the last ten seconds may be only in the WAL. selects picks the keys whose leases count for AtRest.Held.
-//
-// If a part cannot be read, ReadAtRest returns the facts from the rest, and an error. The error wraps fs.ErrNotExist if
-// there are no data.
+// ReadAtRest is [ReadHolders] for a selection that does not depend on the TTL.
 func ReadAtRest(k Kept, selects func(key []byte, lease int64) bool) (AtRest, error) {
-	l := leaseState{selects: selects, ttl: map[int64]int64{}, keys: map[string][]int64{}}
+	return ReadHolders(k, func(key []byte, lease int64, _ time.Duration) bool { return selects(key, lease) })
+}
+
+// ReadHolders reads the data of a stopped member: the database, and the newer WAL entries. After a kill, the writes of
+// the last ten seconds may be only in the WAL. selects picks the keys whose leases count for AtRest.Held. A key that it
+// rejects with a TTL of 0 is not offered again.
+//
+// If a part cannot be read, ReadHolders returns the facts from the rest, and an error. The error wraps fs.ErrNotExist if
+// there are no data.
+func ReadHolders(k Kept, selects func(key []byte, lease int64, ttl time.Duration) bool) (AtRest, error) {
+	l := leaseState{ttl: map[int64]int64{}, keys: map[string][]int64{}}
+	l.selects = func(key []byte, lease int64) bool { return selects(key, lease, 0) }
 	applied := uint64(0)
 	err := viewDB(Dir{Data: k.Dir}.DB(), func(tx *bolt.Tx) error {
 		l.revision = maxRevision(tx)
@@ -45,7 +53,15 @@ func ReadAtRest(k Kept, selects func(key []byte, lease int64) bool) (AtRest, err
 	if ferr := l.replayWAL(log, applied); err != nil || ferr != nil {
 		err = fmt.Errorf("read the leases in the old data: %v", errors.Join(err, ferr)) // %v: must not wrap ErrNotExist
 	}
-	return AtRest{Revision: l.revision, Held: l.maxTTL()}, err
+	found := AtRest{Revision: l.revision}
+	for key, ids := range l.keys {
+		for _, id := range ids {
+			if ttl := time.Duration(l.ttl[id]) * time.Second; ttl > found.Held && selects([]byte(key), id, ttl) {
+				found.Held, found.HeldKey = ttl, key
+			}
+		}
+	}
+	return found, err
 }
 
 // RevisionAtRest is the highest revision in the database in dir. No member may be running on dir.
@@ -60,16 +76,6 @@ type leaseState struct {
 	ttl      map[int64]int64    // in seconds, by lease ID
 	keys     map[string][]int64 // the leases to which each key may be attached
 	revision int64
-}
-
-func (l *leaseState) maxTTL() time.Duration {
-	ttl := int64(0)
-	for _, ids := range l.keys {
-		for _, id := range ids {
-			ttl = max(ttl, l.ttl[id])
-		}
-	}
-	return time.Duration(ttl) * time.Second
 }
 
 func (l *leaseState) loadDB(tx *bolt.Tx) error {

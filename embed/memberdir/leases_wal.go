@@ -42,7 +42,11 @@ func (l *leaseState) replayWAL(dir string, applied uint64) error {
 	if end < applied || firstIndex(names[first]) > applied+1 {
 		return fmt.Errorf("read WAL: it ends at entry %d and begins at %d, and the database has entry %d", end, firstIndex(names[first]), applied)
 	}
-	return nil
+	last, err := readWAL(dir)
+	if err != nil {
+		return err
+	}
+	return last.findHole() // on a member with peers it may be a false alarm, which only prolongs a wait
 }
 
 // replaySegment returns the index of the last entry or snapshot.

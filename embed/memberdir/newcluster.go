@@ -8,16 +8,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
-	"go.etcd.io/etcd/server/v3/lease/leasepb"
-	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
@@ -70,20 +66,13 @@ func NewCluster(data string, f Founder, log string, rev int64) (clusterID, membe
 	if err != nil {
 		return 0, 0, err
 	}
-	db, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: time.Second, NoFreelistSync: true, MmapFlags: boltfile.Populate})
-	if err != nil {
-		return 0, 0, fmt.Errorf("open database: %w", err)
-	}
-	err = db.Update(func(tx *bolt.Tx) error {
+	err = updateDB(path, func(tx *bolt.Tx) error {
 		if err := resetMembership(tx, self); err != nil || rev == 0 {
 			return err
 		}
-		if err := dropLeased(tx, rev); err != nil {
-			return err
-		}
-		return tx.Bucket(schema.Meta.Name()).Put(schema.ScheduledCompactKeyName, mvcc.RevToBytes(mvcc.Revision{Main: rev}, mvcc.NewRevBytes()))
+		return dropLeased(tx, rev)
 	})
-	if err := errors.Join(err, db.Close()); err != nil {
+	if err != nil {
 		return 0, 0, fmt.Errorf("create a cluster from %s: %w", path, err)
 	}
 	if err := createBootstrapWAL(log, self, cluster); err != nil {
@@ -94,6 +83,14 @@ func NewCluster(data string, f Founder, log string, rev int64) (clusterID, membe
 			return uint64(cluster), uint64(self.ID), err
 		}
 	}
+}
+
+func updateDB(path string, update func(*bolt.Tx) error) error {
+	db, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: time.Second, NoFreelistSync: true, MmapFlags: boltfile.Populate})
+	if err != nil {
+		return fmt.Errorf("open database: %w", err)
+	}
+	return errors.Join(db.Update(update), db.Close())
 }
 
 // newIdentity returns this member and the ID of a new cluster.
@@ -145,73 +142,6 @@ func resetMembership(tx *bolt.Tx, self *membership.Member) error {
 		meta.Put(schema.MetaTermKeyName, binary.BigEndian.AppendUint64(nil, bootstrapTerm)),
 		meta.Delete(schema.MetaConfStateName),
 	)
-}
-
-// dedupKey matches the keys by which queues and topics remember recent IDs. recipes/DESIGN.md lists the keys.
-var dedupKey = regexp.MustCompile(`^/quorate/v1/(queue|cond|topic)/[^/]+/(id|removed)/`)
-
-// dropLeased deletes the leases, and their keys at revision rev. A key without its lease would stay forever. If the
-// leases were kept, an old process could renew one forever.
-//
-// A lease stays if all its keys are remembered IDs. Otherwise an enqueue that is repeated across a take-over would add
-// its item twice. Keeping such a lease is safe: it holds no lock, and nobody renews it.
-func dropLeased(tx *bolt.Tx, rev int64) error {
-	keys := tx.Bucket(schema.Key.Name())
-	held, err := leasedKeys(keys, func([]byte, int64) bool { return true })
-	if err != nil {
-		return err
-	}
-	onlyIDs := map[int64]bool{}
-	for key, lease := range held {
-		if soFar, seen := onlyIDs[lease]; soFar || !seen {
-			onlyIDs[lease] = dedupKey.MatchString(key)
-		}
-	}
-	kept, err := keepLeases(tx, onlyIDs)
-	if err != nil {
-		return err
-	}
-	sub := int64(0)
-	for key, lease := range held {
-		if kept[lease] {
-			continue
-		}
-		v, err := proto.Marshal(&mvccpb.KeyValue{Key: []byte(key)})
-		if err != nil {
-			return err
-		}
-		tombstone := append(mvcc.RevToBytes(mvcc.Revision{Main: rev, Sub: sub}, mvcc.NewRevBytes()), 't')
-		if err := keys.Put(tombstone, v); err != nil {
-			return err
-		}
-		sub++
-	}
-	return nil
-}
-
-// keepLeases deletes all leases except the wanted ones, and returns the leases that remain.
-func keepLeases(tx *bolt.Tx, wanted map[int64]bool) (kept map[int64]bool, err error) {
-	bucket := tx.Bucket(schema.Lease.Name())
-	if bucket == nil {
-		return nil, nil
-	}
-	kept = map[int64]bool{}
-	var dropped [][]byte // a cursor skips entries if the bucket changes under it
-	c := bucket.Cursor()
-	for key, value := c.First(); key != nil; key, value = c.Next() {
-		var lease leasepb.Lease
-		if proto.Unmarshal(value, &lease) == nil && wanted[lease.GetID()] {
-			kept[lease.GetID()] = true
-		} else {
-			dropped = append(dropped, key)
-		}
-	}
-	for _, key := range dropped {
-		if err := bucket.Delete(key); err != nil {
-			return nil, err
-		}
-	}
-	return kept, nil
 }
 
 // createBootstrapWAL writes a WAL that adds the member. The WAL begins with a snapshot record. Without that record, a

@@ -57,6 +57,11 @@ func (k Kept) Salvage() (*Remains, error) {
 		return nil, readError("the database", path, err)
 	}
 	log, corruption, err := scanWAL(k.walDir(), db.applied)
+	if err == nil && corruption == walIntact {
+		if last, err := readWAL(k.walDir()); err == nil && errors.Is(last.checkEnd(k.walDir(), db), errHole) {
+			corruption = walCorrupt
+		}
+	}
 	if err != nil || corruption == walIntact || db.applied == 0 {
 		return nil, err
 	}

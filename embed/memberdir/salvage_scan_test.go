@@ -15,13 +15,14 @@ import (
 // No garbage hides the record that follows it.
 func FuzzScanCommitIndex(f *testing.F) {
 	f.Add([]byte{}, uint64(1))
+	f.Add(make([]byte, 9000), uint64(7))
 	f.Add(bytes.Repeat([]byte{0xff}, 100), uint64(1<<63))
 	f.Add([]byte{16, 0, 0, 0, 0, 0, 0, 0, 8}, uint64(300))
 	f.Fuzz(func(t *testing.T, garbage []byte, commit uint64) {
 		state := pbutil.MustMarshalMessage(&raftpb.HardState{Term: &commit, Vote: &commit, Commit: &commit})
 		record := pbutil.MustMarshalMessage(&walpb.Record{Type: new(wal.StateType), Crc: new(uint32(commit)), Data: state})
 		segment := slices.Concat(garbage[:len(garbage)/8*8], binary.LittleEndian.AppendUint64(nil, uint64(len(record))), record, garbage)
-		if got, err := scanCommitIndex(bytes.NewReader(segment)); err != nil || got < commit {
+		if got, err := scanCommitIndex(bytes.NewReader(segment), commit); err != nil || got < commit {
 			t.Errorf("got %d, %v; want at least %d", got, err, commit)
 		}
 	})
