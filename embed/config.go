@@ -118,8 +118,9 @@ type Config struct {
 	// soon as OnFatal returns, or after one second.
 	OnFatal func(error)
 
-	// AllowUntestedEtcd lets the member run with an etcd version whose lease expiry it cannot fix. A leader that was
-	// paused may then expire leases early. If false, Start refuses such a version with [ErrConfig].
+	// AllowUntestedEtcd lets the member run with another minor version of etcd, which may convert the data permanently,
+	// or with one whose lease expiry it cannot fix. A leader that was paused may then expire leases early. If false,
+	// Start refuses such a version with [ErrConfig].
 	AllowUntestedEtcd bool
 
 	// EtcdConfig may change etcd's configuration and is applied last. Nothing is

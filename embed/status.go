@@ -40,6 +40,8 @@ type Status struct {
 	LowVoters     []uint64 // the voters that lack space, while the rest are no majority
 
 	Untested *UntestedEtcd // nil unless this version of etcd lacks something that the member needs
+
+	UntestedModules string // the versions of etcd, raft and bbolt that differ from the tested ones, as text
 }
 
 // MemberInfo is a member of the cluster as the local member knows it. Name is
@@ -66,6 +68,8 @@ func (m *Member) Status() Status {
 		SpaceLow:  m.guard.low.Load(),
 		Version:   version.Version,
 		Untested:  m.untested(),
+
+		UntestedModules: m.untestedModules,
 	}
 	if low := m.guard.lowVoters.Load(); low != nil {
 		s.LowVoters = slices.Clone(low.ids)

@@ -28,6 +28,20 @@ func (m *Member) untested() *UntestedEtcd {
 	return &UntestedEtcd{Missing: slices.Clone(m.missingFields), LocksAtRisk: !m.private.CanGuardLeases(), Tested: etcdpatch.TestedVersion}
 }
 
+// CheckEtcdVersion refuses a program that is linked with another minor version of etcd than the tested one. Such a
+// version may convert the data, so call it before opening any. The error wraps [ErrConfig].
+func CheckEtcdVersion() error {
+	linked := etcdpatch.ReadLinked()
+	if !linked.OtherMinor {
+		return nil
+	}
+	return problem.Refuse(ErrConfig, "etcd-untested", "this program is linked with "+linked.Untested,
+		"another minor version of etcd may convert the data permanently, and its locks are untested; the data is unchanged", testedEtcdAdvice)
+}
+
+const testedEtcdAdvice = "build the program with the tested version: go get go.etcd.io/etcd/server/v3@v" + etcdpatch.TestedVersion +
+	" go.etcd.io/etcd/api/v3@v" + etcdpatch.TestedVersion + "; to accept the risk, set Config.AllowUntestedEtcd"
+
 // checkEtcd refuses an etcd with which two processes could hold one lock. Some fields can be found only in
 // a server that has started, so it cannot be called earlier.
 func (m *Member) checkEtcd() error {
@@ -36,6 +50,5 @@ func (m *Member) checkEtcd() error {
 	}
 	return problem.Refuse(ErrConfig, "etcd-untested", fmt.Sprintf("this program is linked with etcd %s, in which locks are not safe", version.Version),
 		"a leader that was paused could expire leases early, since this library cannot find "+strings.Join(m.missingFields, "; "),
-		"build the program with the tested version: go get go.etcd.io/etcd/server/v3@v"+etcdpatch.TestedVersion+
-			" go.etcd.io/etcd/api/v3@v"+etcdpatch.TestedVersion+"; to accept the risk, set Config.AllowUntestedEtcd")
+		testedEtcdAdvice)
 }

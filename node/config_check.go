@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/apps"
@@ -39,6 +41,7 @@ const (
 func (c *Config) check() error {
 	c.setDefaults()
 	steps := []func() error{
+		c.checkEtcdVersion,
 		c.resolvePaths,
 		c.Files.check,
 		c.checkDependencies,
@@ -302,4 +305,13 @@ func (c *Config) checkSingle() error {
 		}
 	}
 	return nil
+}
+
+// checkEtcdVersion refuses an etcd that may convert the data, before anything opens it.
+func (c *Config) checkEtcdVersion() error {
+	refusal, refused := errors.AsType[*Error](embed.CheckEtcdVersion())
+	if !refused || c.AllowUntestedEtcd || c.Client {
+		return nil
+	}
+	return &Error{Problem: refusal.Problem, Err: errors.Join(ErrConfig, refusal.Err)}
 }

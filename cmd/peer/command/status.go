@@ -99,6 +99,9 @@ func statusTable(s node.Status, now time.Time) string {
 			used += " of " + mib(s.Etcd.Quota)
 		}
 		fmt.Fprintf(&b, "\netcd %s, %s used, on %s\n", s.Etcd.Version, used, s.Etcd.Socket)
+		if s.Etcd.Untested != "" {
+			fmt.Fprintf(&b, "untested: %s\n", printable(s.Etcd.Untested))
+		}
 	}
 	if s.Quorate != "" {
 		fmt.Fprintf(&b, "\nquorate %s\n", printable(s.Quorate))

@@ -12,6 +12,9 @@ import (
 	"github.com/quorate/quorate/embed/internal/failure"
 )
 
+// SnapshotRenamed is what etcd logs once it has renamed a raft snapshot over the database.
+const SnapshotRenamed = "applySnapshot: opened snapshot backend"
+
 // logWatcher detects events that etcd reports only in its log: this member's removal, a broken peer connection, and
 // the steps of installing a raft snapshot. A member that was offline during its removal is still in its own member
 // list, and learns of the removal only when its peers reject it.
@@ -40,7 +43,7 @@ func (w *logWatcher) Check(x zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.C
 	switch x.Message {
 	case "server error":
 		return ce.AddCore(x, w)
-	case "applySnapshot: opened snapshot backend":
+	case SnapshotRenamed:
 		w.onSnapshotRenamed()
 	case "failed to publish local member to cluster through raft":
 		time.Sleep(10 * time.Millisecond) // etcd retries at once, and a leader that transfers leadership refuses at once

@@ -40,9 +40,6 @@ type Private struct {
 	Compactor         *Compactor
 }
 
-// TestedVersion is the version of etcd that has all these fields.
-const TestedVersion = "3.7.5"
-
 // CanGuardLeases reports whether the member can keep a paused leader from expiring leases early.
 func (p Private) CanGuardLeases() bool { return p.Raft != nil && p.Lessor != nil && p.Expired != nil }
 
