@@ -147,6 +147,7 @@ var table = map[string]Row{
 	"starved":                {Is: SafeWhy | Local},
 	"state-damaged":          {Is: SafeWhy},
 	"state-write":            {Is: SafeWhy | Local},
+	"take-over-waits":        {Is: SafeWhy},
 	"taken-over":             {Is: SafeWhy},
 	"taken-over-secret":      {},
 	"ttl-lengthened":         {Is: SafeWhy | Chronic},

@@ -1,7 +1,6 @@
 package command
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -251,6 +250,9 @@ func runSnapshotRestore(c *call) error {
 		}
 		result, err = restore(input.path, node.RestoreOptions{NoWait: noWait})
 		err = input.relabel(&result.From, err)
+		if err != nil && c.ctx.Err() != nil && !c.flags.IsSet("data-dir") {
+			c.logf("a restore that has begun continues; see %s", c.commandText("status"))
+		}
 		if err != nil {
 			return err
 		}
@@ -307,7 +309,7 @@ func (c *call) remoteRestore(from string, opts node.RestoreOptions) (node.Restor
 		return node.Restored{}, err
 	}
 	defer f.Close()
-	result, err := c.remote().RestoreFrom(context.WithoutCancel(c.ctx), f, opts)
+	result, err := c.remote().RestoreFrom(c.ctx, f, opts)
 	result.From.Name = in.Name
 	result.From.Path = in.Path
 	result.From.Time = in.Time

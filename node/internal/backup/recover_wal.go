@@ -11,7 +11,6 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/replace"
@@ -25,7 +24,7 @@ func (b *Backup) RecoverWAL(ctx context.Context, state bootstrap.State) (recover
 	if remains == nil {
 		return false, nil
 	}
-	r := &replace.Replacement{Dir: b.Dir, Log: b.Log, Retained: b.Dir.LiveData()}
+	r := &replace.Replacement{Dir: b.Dir, Log: b.Log, Retained: b.Dir.LiveData(), Recovers: true}
 	r.Retained.Remains = remains
 	r.From.Size, err = r.Retained.Size()
 	if err != nil {
@@ -38,7 +37,7 @@ func (b *Backup) RecoverWAL(ctx context.Context, state bootstrap.State) (recover
 	}
 	held, revision := r.LeaseWait(true)
 	held = max(held, b.Config().TTL) // the grant of a lease may be among the lost entries
-	if err := b.awaitLockExpiry(ctx, start.Add(held)); err != nil {
+	if err := b.awaitLockExpiry(ctx, r, start.Add(held)); err != nil {
 		return false, err
 	}
 	if err := r.Stage(ctx); err != nil {
@@ -63,20 +62,18 @@ func (b *Backup) RecoverWAL(ctx context.Context, state bootstrap.State) (recover
 }
 
 // awaitLockExpiry waits until that time, and shows the reason in the status meanwhile.
-func (b *Backup) awaitLockExpiry(ctx context.Context, expiry time.Time) error {
+func (b *Backup) awaitLockExpiry(ctx context.Context, r *replace.Replacement, expiry time.Time) error {
 	remaining := time.Until(expiry).Round(time.Second)
 	skip := "stop the node and all programs that use it, and run: " + env.SalvageCommand(b.Dir) + " --no-wait"
-	b.recovering.Store(&problem.Problem{
+	b.Log.Warn("the end of the WAL is corrupt; recovering from the database once all locks have expired", "to_skip", skip)
+	err := r.AwaitLockExpiry(ctx, b.Env, expiry, problem.Problem{
 		Code: "healing",
 		What: "this machine is recovering from a corrupt WAL tail, and serves nothing until " + expiry.UTC().Format(time.RFC3339),
 		Why:  "other processes may hold locks until then; the database is intact, but the last writes may be lost",
 		Do:   "wait: the node then starts by itself",
 	})
-	defer b.recovering.Store(nil)
-	b.Log.Warn("the end of the WAL is corrupt; recovering from the database once all locks have expired", "wait", remaining, "to_skip", skip)
-	if !wait.Sleep(ctx, time.Until(expiry)) {
-		return fmt.Errorf("recover from a corrupt WAL tail: %w; allow the start more than %v, so that old locks expire; or %s",
-			context.Cause(ctx), remaining, skip)
+	if err != nil {
+		return fmt.Errorf("recover from a corrupt WAL tail: %w; allow the start more than %v, so that old locks expire; or %s", err, remaining, skip)
 	}
 	return nil
 }

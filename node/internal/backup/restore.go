@@ -141,37 +141,19 @@ func (b *Backup) awaitLeasesAndCommit(r *replace.Replacement, res *Restored, sta
 	stopped := time.Now()
 	held, known := r.LeaseWait(true)
 	res.Wait = held
-	if held > 0 {
-		free := stopped.Add(held)
-		b.leasesExpireAt.Store(&free)
-		defer b.leasesExpireAt.Store(nil)
-		b.Log.Info("a restore waits until the locks of other processes are free", "for", held)
-	}
-	select {
-	case <-time.After(time.Until(stopped.Add(held))):
-	case <-b.Ctx.Done():
+	expiry := stopped.Add(held)
+	err := r.AwaitLockExpiry(b.Ctx, b.Env, expiry, problem.Problem{
+		Code: "restore-waits",
+		What: "nothing is served until " + expiry.UTC().Format(time.RFC3339),
+		Why:  "data is being restored, and a process may hold a lock of the old data until then",
+		Do:   "wait; or restart the node to get its old data back, stop all programs that use it, and restore with --no-wait",
+	})
+	if err != nil || b.Ctx.Err() != nil {
 		return recipes.ErrClosed
 	}
 	kept, err := r.Commit(state, known, time.Now())
 	res.Kept = kept
 	return err
-}
-
-// WaitProblems returns the problem of a node that serves nothing, because a restore waits for old leases.
-func (b *Backup) WaitProblems() []problem.Problem {
-	if p := b.recovering.Load(); p != nil {
-		return []problem.Problem{*p}
-	}
-	free := b.leasesExpireAt.Load()
-	if free == nil {
-		return nil
-	}
-	return []problem.Problem{{
-		Code: "restore-waits",
-		What: "nothing is served until " + free.UTC().Format(time.RFC3339),
-		Why:  "data is being restored, and a process may hold a lock of the old data until then",
-		Do:   "wait; or restart the node to get its old data back, stop all programs that use it, and restore with --no-wait",
-	}}
 }
 
 // IsSolePairedMember reports whether this node is paired, is the only member, and sees no other node of its cluster:

@@ -62,16 +62,13 @@ type Backup struct {
 	Interval     time.Duration                                 // see node.Snapshots
 	Copy         func(context.Context, replace.Snapshot) error // see node.Config.CopySnapshot; may be nil
 
-	copier         atomic.Pointer[copier]
-	saves          atomic.Int64 // counts the calls of Save
-	problems       atomic.Pointer[[]problem.Problem]
-	unshared       atomic.Pointer[problem.Problem] // see updateUnsharedProblem
-	spaceProblem   atomic.Pointer[problem.Problem]
-	retained       retainedCache
-	inUse          atomic.Pointer[string]    // the name of the snapshot that a restore is reading
-	leasesExpireAt atomic.Pointer[time.Time] // until when a restore waits for old leases; nil if no restore waits
-
-	recovering atomic.Pointer[problem.Problem] // set while RecoverWAL waits for old leases
+	copier       atomic.Pointer[copier]
+	saves        atomic.Int64 // counts the calls of Save
+	problems     atomic.Pointer[[]problem.Problem]
+	unshared     atomic.Pointer[problem.Problem] // see updateUnsharedProblem
+	spaceProblem atomic.Pointer[problem.Problem]
+	retained     retainedCache
+	inUse        atomic.Pointer[string] // the name of the snapshot that a restore is reading
 }
 
 // Save takes a snapshot that stays until it is removed.

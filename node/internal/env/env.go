@@ -56,6 +56,8 @@ type Env struct {
 	Hook      *testhook.Hook  // never nil
 	Ctx       context.Context // is cancelled, with a cause, when Close begins or the node fails
 
+	LockWait atomic.Pointer[LockWait] // nil unless the node waits for the locks of data that it replaces
+
 	setup      atomic.Pointer[Setup]
 	phase      atomic.Value // a diagnosis.Phase
 	restarting atomic.Bool

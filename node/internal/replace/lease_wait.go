@@ -1,53 +1,33 @@
 package replace
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
-	"strconv"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed/memberdir"
-	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/env"
 )
 
 // fallbackLeaseWait is the minimum wait of a restore if the lease TTLs cannot be read from the old data.
 const fallbackLeaseWait = time.Minute
 
-// isHoldKey reports whether a key on a lease stands for a lock, a leadership, or items of a queue.
-// The locks and elections of etcd's own clients may have any prefix; the last part of their keys is
-// the lease ID.
-func isHoldKey(key []byte, lease int64) bool {
-	return kinds.IsClaim(key) || bytes.HasSuffix(key, fmt.Appendf(nil, "/%x", lease))
-}
-
-// leaseFromKey returns the lease that a key names in its last part, as <lease> or <lease>.<n>; 0 if
-// there is none. All keys that isHoldKey accepts have this form.
-func leaseFromKey(key []byte) int64 {
-	name, _, _ := bytes.Cut(key[bytes.LastIndexByte(key, '/')+1:], []byte("."))
-	lease, err := strconv.ParseInt(string(name), 16, 64)
-	if err != nil {
-		return 0
-	}
-	return lease
-}
-
 // LeaseWait reads from the stopped member's data how long a process may still hold something, and the highest
 // revision. After peer reset, it reads the retained data. hadData means that the node had data at some earlier time.
 func (r *Replacement) LeaseWait(hadData bool) (time.Duration, int64) {
-	old, err := memberdir.ReadAtRest(memberdir.Kept{Dir: r.Dir.Member(), Log: r.Dir.ExternalWAL()}, isHoldKey)
+	old, err := memberdir.ReadHolders(memberdir.Kept{Dir: r.Dir.Member(), Log: r.Dir.ExternalWAL()}, isHoldKey)
 	if errors.Is(err, fs.ErrNotExist) && !hadData {
 		kept := r.Dir.LastReset()
 		if kept == "" {
 			return 0, 0
 		}
-		old, err = memberdir.ReadAtRest(r.Dir.RetainedAt(kept), isHoldKey)
+		old, err = memberdir.ReadHolders(r.Dir.RetainedAt(kept), isHoldKey)
 	}
 	if r.NoWait {
 		return 0, old.Revision
@@ -56,7 +36,23 @@ func (r *Replacement) LeaseWait(hadData bool) (time.Duration, int64) {
 		old.Held = max(old.Held, fallbackLeaseWait)
 		r.Log.Warn("the old data does not show how long other processes still hold their locks", "waits", old.Held, "err", err)
 	}
+	r.longestHold = old.HeldKey
 	return old.Held, old.Revision
+}
+
+// AwaitLockExpiry waits until that time, or until ctx is done. Meanwhile the node's status shows p, with the time that
+// remains.
+func (r *Replacement) AwaitLockExpiry(ctx context.Context, e *env.Env, expiry time.Time, p problem.Problem) error {
+	if !time.Now().Before(expiry) {
+		return nil
+	}
+	e.LockWait.Store(&env.LockWait{Problem: p, Until: expiry})
+	defer e.LockWait.Store(nil)
+	r.Log.Warn(p.What, "why", p.Why, "wait", time.Until(expiry).Round(time.Second), "longest_lock", r.longestHold, "do", p.Do)
+	if !wait.Sleep(ctx, time.Until(expiry)) {
+		return context.Cause(ctx)
+	}
+	return nil
 }
 
 // PredictLeaseWait predicts LeaseWait, assuming that the holders do not change until the member stops.
@@ -88,16 +84,18 @@ func MaxHolderTTL(ctx context.Context, c *clientv3.Client) (longest time.Duratio
 		}
 		for _, kv := range page.Kvs {
 			from = string(kv.Key) + "\x00"
-			lease := leaseFromKey(kv.Key)                    // a keys-only read does not return the lease
-			if !unseen[lease] || !isHoldKey(kv.Key, lease) { // other keys may also end in a number
+			lease := leaseFromKey(kv.Key)                       // a keys-only read does not return the lease
+			if !unseen[lease] || !isHoldKey(kv.Key, lease, 0) { // other keys may also end in a number
 				continue
 			}
-			delete(unseen, lease)
 			l, err := c.TimeToLive(ctx, clientv3.LeaseID(lease))
 			if err != nil {
 				return longest, err
 			}
-			longest = max(longest, time.Duration(l.GrantedTTL)*time.Second)
+			if ttl := time.Duration(l.GrantedTTL) * time.Second; isHoldKey(kv.Key, lease, ttl) {
+				delete(unseen, lease)
+				longest = max(longest, ttl)
+			}
 		}
 		more = page.More
 	}

@@ -176,10 +176,15 @@ func (t *takeOver) apply(ctx context.Context) error {
 	}
 	if held > 0 { // a program on a third machine may hold a lock of the old cluster
 		n.Events.Add(events.Event{Type: "taking_over", Text: fmt.Sprintf("nothing is served for %v, since a lock may still be held", held)})
-		select {
-		case <-time.After(time.Until(stopped.Add(held))):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		expiry := stopped.Add(held)
+		err := r.AwaitLockExpiry(ctx, n.Env, expiry, problem.Problem{
+			Code: "take-over-waits",
+			What: "this machine is taking over, and serves nothing until " + expiry.UTC().Format(time.RFC3339),
+			Why:  "a process on another machine may hold a lock of the old cluster until then",
+			Do:   "wait; or restart the node to cancel the take-over",
+		})
+		if err != nil {
+			return err
 		}
 		if back := listeningNodes(ctx, n, t.closedPorts); back != nil {
 			at := slices.IndexFunc(t.closedPorts, func(p lostPorts) bool { return p.node.ID == back[0] })

@@ -1,0 +1,63 @@
+package replace
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"strconv"
+	"time"
+
+	"github.com/quorate/quorate/internal/leasemark"
+	"github.com/quorate/quorate/kinds"
+)
+
+// maxAppLockTTL is the longest lease of an application that is taken for a lock's, whatever its keys are called.
+// Patroni's leader key, for one, does not name its lease. Longer leases make data expire, such as Kubernetes' events.
+const maxAppLockTTL = time.Hour
+
+var (
+	appLeaseKey = regexp.MustCompile(`^` + kinds.Root + `app/[^/]+/lease/`)
+
+	// leasedDataKey matches the recipes' leased keys that belong to no session. recipes/DESIGN.md lists the keys.
+	leasedDataKey = regexp.MustCompile(`^` + kinds.Root + `((queue|cond|topic)/[^/]+/(id|removed|outcome)|ttl)/`)
+)
+
+// recipeKey returns key without the prefix of an application or a namespace, or nil if it is no key of the recipes.
+func recipeKey(key []byte) []byte {
+	if i := bytes.Index(key, []byte(kinds.Root)); i >= 0 {
+		return key[i:]
+	}
+	return nil
+}
+
+// isHoldKey reports whether a key on a lease may stand for a lock, a leadership, or items of a queue. The locks and
+// elections of etcd's own clients may have any prefix; the last part of their keys is the lease ID.
+func isHoldKey(key []byte, lease int64, ttl time.Duration) bool {
+	switch own := recipeKey(key); {
+	case bytes.HasPrefix(own, []byte(leasemark.Root)): // each key with a TTL has a mark, which ends in its lease too
+		return false
+	case appLeaseKey.Match(key):
+		return ttl <= maxAppLockTTL
+	default:
+		return kinds.IsClaim(own) || bytes.HasSuffix(key, fmt.Appendf(nil, "/%x", lease))
+	}
+}
+
+// isDataKey reports whether a key on a lease is neither a lock nor a part of a session of the recipes or of a node.
+func isDataKey(key []byte, lease int64) bool {
+	if own := recipeKey(key); own != nil {
+		return leasedDataKey.Match(own)
+	}
+	return !isHoldKey(key, lease, 0)
+}
+
+// leaseFromKey returns the lease that a key names in its last part, as <lease> or <lease>.<n>; 0 if
+// there is none. All keys that isHoldKey accepts have this form.
+func leaseFromKey(key []byte) int64 {
+	name, _, _ := bytes.Cut(key[bytes.LastIndexByte(key, '/')+1:], []byte("."))
+	lease, err := strconv.ParseInt(string(name), 16, 64)
+	if err != nil {
+		return 0
+	}
+	return lease
+}
