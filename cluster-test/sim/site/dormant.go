@@ -3,6 +3,7 @@
 package site
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,11 +13,14 @@ import (
 
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
+	"github.com/quorate/quorate/internal/plainkeys"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
 	"github.com/quorate/quorate/recipes/setting"
 )
+
+const leasedDormantKey = judge.Dormant + "/token"
 
 // leaveDormant runs a program that leaves data of the recipes behind, before the first fault.
 func (s *site) leaveDormant() {
@@ -31,6 +35,11 @@ func (s *site) leaveDormant() {
 		_, enqueue := queue.EnqueueAll(ctx, []string{"first", "second"})
 		_, publish := topic.Publish(ctx, "message")
 		_, set := setting.New(c, name, "").Set(ctx, "value")
+		job, retain := queue.Enqueue(ctx, "cancelled", recipes.ItemOptions{Retain: 24 * time.Hour})
+		_, expiring := plainkeys.Write{Key: leasedDormantKey, Value: "value", TTL: 30 * 24 * time.Hour}.Apply(ctx, c.Etcd())
+		if err := errors.Join(retain, expiring, queue.Cancel(ctx, job.Ref)); err != nil {
+			return err
+		}
 
 		// These two return when their context ends. They leave a position and a due time.
 		briefly, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
@@ -42,23 +51,32 @@ func (s *site) leaveDormant() {
 	s.readDormant()
 }
 
-// readDormant records the keys of that data, other than those on leases.
+// readDormant records the keys of that data. Of those on leases, only the long-lived ones count.
 func (s *site) readDormant() {
 	s.visit("read dormant data", func(ctx context.Context, c *recipes.Client) error {
-		o := history.Op{Kind: judge.Dormant}
+		plain, leased := history.Op{Kind: judge.Dormant}, history.Op{Kind: judge.Dormant, Item: judge.Leased}
+		prefixes := []string{leasedDormantKey}
 		for _, kind := range []string{"queue", "topic", "set", "sched", "sem"} {
-			found, err := c.Etcd().Get(ctx, "/quorate/v1/"+kind+"/"+judge.Dormant+"/", clientv3.WithPrefix())
+			prefixes = append(prefixes, "/quorate/v1/"+kind+"/"+judge.Dormant+"/")
+		}
+		for _, prefix := range prefixes {
+			found, err := c.Etcd().Get(ctx, prefix, clientv3.WithPrefix())
 			if err != nil {
 				return err
 			}
 			for _, kv := range found.Kvs {
-				if kv.Lease == 0 {
-					o.Items = append(o.Items, fmt.Sprintf("%s=%s", kv.Key, kv.Value))
-					o.N = max(o.N, kv.ModRevision)
+				o := &plain
+				if prefix == leasedDormantKey || bytes.Contains(kv.Key, []byte("/outcome/")) {
+					o = &leased
+				} else if kv.Lease != 0 {
+					continue
 				}
+				o.Items = append(o.Items, fmt.Sprintf("%s=%s", kv.Key, kv.Value))
+				o.N = max(o.N, kv.ModRevision)
 			}
 		}
-		s.rec.Note(o)
+		s.rec.Note(plain)
+		s.rec.Note(leased)
 		return nil
 	})
 }

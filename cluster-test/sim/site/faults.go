@@ -67,7 +67,7 @@ var kinds = []kind{
 	{"set back several", 1, true, several, setBackSeveral},
 	{"set back all", 1, true, several, setBackAll},
 	{"torn logs", 1, true, anyShape, tearLogs},
-	{"corrupt WAL tail", 4, true, func(s shape) bool { return s.machines == 1 }, corruptWALTail},
+	{judge.CorruptTail, 4, true, func(s shape) bool { return s.machines == 1 }, corruptWALTail},
 	{"second fault", 1, true, several, secondFault},
 	{"damage with little room", 1, true, twoOrThree, damageWithLittleRoom},
 	{judge.Flip, 2, true, anyShape, flipBit},
