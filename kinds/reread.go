@@ -49,13 +49,17 @@ func Reread[T any](ctx context.Context, c *recipes.Client, prefix string, read f
 }
 
 // watchKeys signals that the keys may have changed: when a watch is created, so that later reads miss nothing; at each
-// event; and when the watch closes, perhaps with the node.
+// event; when it has moved from another member, which may have been corrupt; and when it closes, perhaps with the node.
 func watchKeys(ctx context.Context, etcd *clientv3.Client, prefix string, changed chan<- struct{}) {
 	notify := func() { wait.Signal(changed) }
 	for ctx.Err() == nil {
 		wctx, cancel := context.WithCancel(ctx)
-		for range sharedetcd.Watcher(etcd).Watch(wctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify()) {
-			notify()
+		var member uint64
+		for r := range sharedetcd.Watcher(etcd).Watch(wctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify(), clientv3.WithProgressNotify()) {
+			if !r.IsProgressNotify() || r.Header.GetMemberId() != member {
+				notify()
+			}
+			member = r.Header.GetMemberId()
 		}
 		cancel()
 		notify()
