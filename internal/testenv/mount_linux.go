@@ -43,3 +43,13 @@ func Mount(t *testing.T, dir, options string) {
 	}
 	t.Cleanup(func() { syscall.Unmount(dir, 0) })
 }
+
+// Overlay mounts an overlay on dir until the test ends. What dir has now becomes the lower layer.
+func Overlay(t *testing.T, dir string) {
+	t.Helper()
+	options := "userxattr,lowerdir=" + dir + ",upperdir=" + t.TempDir() + ",workdir=" + t.TempDir()
+	if err := syscall.Mount("overlay", dir, "overlay", 0, options); err != nil {
+		t.Skip(err)
+	}
+	t.Cleanup(func() { syscall.Unmount(dir, syscall.MNT_DETACH) })
+}

@@ -1,0 +1,170 @@
+package disk
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+)
+
+// ErrNotRegular says that a path names a directory, a device or the like, which an [Output] must not replace.
+var ErrNotRegular = errors.New("it is not a regular file, so it cannot be replaced")
+
+// An Output is a file that is written for a user or for another program. It is replaced atomically, and keeps the
+// protection that the user chose: its owner, mode, ACL and SELinux label. Symbolic links are resolved at each write.
+type Output struct {
+	Path string
+	Mode fs.FileMode // of a new file
+
+	Umask     bool // the umask narrows the mode of a new file
+	ForceMode bool // an existing file gets Mode too
+
+	// Shared says that the file is another program's, which relies on its owner and mode. Write then fails with
+	// fs.ErrPermission if it cannot keep the owner. Otherwise such a file is written as a new one, and so is one that is
+	// open to more of the world than Mode allows: a key must not be published because its name was in use.
+	Shared bool
+
+	// DirOwner gives a new file to the owner of its directory; see [InheritOwner].
+	DirOwner bool
+}
+
+// WriteBytes replaces the file's content by data.
+func (o Output) WriteBytes(data []byte) error {
+	return o.Write(func(f *os.File) error {
+		_, err := f.Write(data)
+		return err
+	})
+}
+
+// Write calls fill with a temporary file that already has its final protection, and then renames that file. After an
+// error before the rename, the old file is unchanged.
+func (o Output) Write(fill func(*os.File) error) error {
+	if fi, err := os.Stat(o.Path); err == nil && !fi.Mode().IsRegular() {
+		return ErrNotRegular
+	}
+	path, old, err := o.resolve()
+	if err != nil {
+		return err
+	}
+	mode := o.Mode
+	if old != nil {
+		mode = 0o600 // whoever opens the file before it is protected could read it later
+	}
+	dir, name := filepath.Split(path)
+	f, err := os.OpenFile(dir+"."+name+"."+rand.Text()[:10], os.O_RDWR|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name()) // a no-op after the rename
+	err = o.protect(f, path, old)
+	if err == nil {
+		err = fill(f)
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	if err := cmp.Or(err, f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), path); err != nil {
+		return err
+	}
+	return SyncCopyDir(filepath.Dir(path))
+}
+
+// resolve follows symbolic links, also to a file that does not exist yet. old is nil unless there is a file whose
+// protection is to be kept.
+func (o Output) resolve() (path string, old fs.FileInfo, err error) {
+	const maxLinks = 40 // as in Linux
+	path = o.Path
+	for range maxLinks {
+		dir, name := filepath.Split(path) // Dir would clean "link/.." away
+		if dir, err = filepath.EvalSymlinks(dir + "."); err != nil {
+			return "", nil, err
+		}
+		path = filepath.Join(dir, name)
+		old, err = os.Lstat(path)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			return path, nil, nil
+		case err != nil:
+			return "", nil, err
+		case !o.Shared && mayBePlanted(dir, old):
+			return path, nil, nil
+		case old.Mode().IsRegular():
+			return path, old, nil
+		}
+		if path, err = os.Readlink(path); err != nil {
+			return "", nil, err
+		}
+		if !filepath.IsAbs(path) {
+			path = dir + string(filepath.Separator) + path
+		}
+	}
+	return "", nil, syscall.ELOOP
+}
+
+// mayBePlanted reports whether another user may have made an entry of dir to get at the output, or to redirect it: a
+// link anywhere, or a file in a directory like /tmp.
+func mayBePlanted(dir string, entry fs.FileInfo) bool {
+	if user, _, _ := ownerIDs(entry); user == 0 || user == os.Geteuid() {
+		return false
+	}
+	fi, err := os.Stat(dir)
+	return err != nil || !entry.Mode().IsRegular() || fi.Mode()&0o002 != 0
+}
+
+// protect gives f the protection of the file old at path, or else that of a new file.
+func (o Output) protect(f *os.File, path string, old fs.FileInfo) error {
+	if old == nil {
+		return o.protectNew(f)
+	}
+	switch err := copyOwner(old, f); {
+	case err != nil && o.Shared:
+		return fmt.Errorf("%s would have another owner: %w", path, err)
+	case err != nil:
+		return o.protectNew(f)
+	}
+	if err := copyLabel(path, f); err != nil {
+		return fmt.Errorf("%s would lose its SELinux label: %w", path, err)
+	}
+	if !o.Shared && old.Mode()&^o.Mode&0o006 != 0 {
+		return ignoreUnsupported(f.Chmod(o.Mode))
+	}
+	if err := copyACL(path, f); err != nil {
+		return fmt.Errorf("%s would lose its ACL: %v", path, err) // not wrapped, or a caller might write in place instead
+	}
+	if o.ForceMode {
+		return f.Chmod(o.Mode)
+	}
+	return ignoreUnsupported(f.Chmod(old.Mode().Perm()))
+}
+
+func (o Output) protectNew(f *os.File) error {
+	if o.DirOwner {
+		if err := InheritOwner(f); err != nil {
+			return err
+		}
+	}
+	if o.Umask && !o.ForceMode {
+		return nil
+	}
+	return ignoreUnsupported(f.Chmod(o.Mode)) // a share may have fixed modes
+}
+
+// copyOwner gives f the owner and the group of another file.
+func copyOwner(from fs.FileInfo, f *os.File) error {
+	fi, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	user, group, _ := ownerIDs(from)
+	if u, g, _ := ownerIDs(fi); u == user && g == group {
+		return nil
+	}
+	return f.Chown(user, group)
+}
