@@ -105,7 +105,7 @@ func updateOrder(receipts string, copies []datadir.Snapshot, made datadir.Snapsh
 			return nil, err
 		}
 	}
-	return o, disk.SyncDir(receipts)
+	return o, disk.SyncCopyDir(receipts)
 }
 
 // writeSynced changes no mode and no owner, since many network file systems refuse that.

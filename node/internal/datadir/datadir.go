@@ -14,6 +14,7 @@
 //	paired.json         the cluster and secret that the node got by pairing with another machine
 //	retired.pem         certificates that prove which secrets the node has had; see package pki
 //	leases.json         the etcd leases of this process, so that the next start can revoke them
+//	address.json        the address at which other nodes have reached this one; see package address
 //	journal, ….repeats  the events of this machine; see package events
 //	lock, alive, guard  lock files, held by the node, its process, and the supervisor `peer guard` respectively
 //	peer.sock           the control socket, unless it is elsewhere
@@ -28,6 +29,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/quorate/quorate/internal/disk"
@@ -50,6 +52,7 @@ const (
 	tlsName         = "tls"
 	secretName      = "cluster.secret"
 	leaseName       = "leases.json"
+	addressName     = "address.json"
 	aliveName       = "alive"
 	guardName       = "guard"
 	lockName        = "lock"
@@ -96,6 +99,9 @@ func (d Dir) Paired() string { return d.join(pairedName) }
 // certificate once it no longer trusts the secret, to prove to peers that still use it that it was retired.
 func (d Dir) Retired() string { return d.join(retiredName) }
 
+// Address is the file in which package address keeps the node's working address.
+func (d Dir) Address() string { return d.join(addressName) }
+
 // Socket is the default path of the control socket.
 func (d Dir) Socket() string { return d.join("peer.sock") }
 
@@ -131,8 +137,8 @@ func (d Dir) Create() error {
 	return Refuse("the data directory "+d.Path+" cannot be created", err.Error(), do+", or set DataDir elsewhere", err)
 }
 
-// Lock locks the directory against other nodes. The error wraps ErrInUse if another node has the
-// lock.
+// Lock locks the directory against other nodes, and repairs what a crash in [disk.Rename] has left. The error wraps
+// ErrInUse if another node has the lock.
 func (d Dir) Lock() (*disk.DirLock, error) {
 	lock, err := disk.LockDir(d.Path)
 	if errors.Is(err, disk.ErrInUse) {
@@ -152,7 +158,27 @@ func (d Dir) Lock() (*disk.DirLock, error) {
 		return nil, Refuse("the data directory "+d.Path+" cannot be written", err.Error(),
 			problem.WritableAdvice(d.Path, err)+", or set DataDir elsewhere", err)
 	}
+	if err := errors.Join(finishCopyUps(d.Path), finishCopyUps(d.WAL), finishCopyUps(d.FilesDir)); err != nil {
+		lock.Unlock()
+		return nil, Refuse("an interrupted move of data in "+d.Path+" cannot be finished", err.Error(), d.Advice(err), err)
+	}
 	return lock, nil
+}
+
+// finishCopyUps calls [disk.FinishCopyUps] on dir, and on the directories below it out of which this package renames.
+func finishCopyUps(dir string) error {
+	if dir == "" {
+		return nil
+	}
+	err := disk.FinishCopyUps(dir)
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		name := e.Name()
+		if e.IsDir() && (name == filesName || name[0] == '@' || IsRetainedName(strings.TrimPrefix(name, "."))) {
+			err = errors.Join(err, finishCopyUps(filepath.Join(dir, name)))
+		}
+	}
+	return err
 }
 
 // Locked reports whether a node holds the directory's lock.

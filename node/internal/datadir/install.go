@@ -112,7 +112,7 @@ func (d Dir) Install(state bootstrap.State) error {
 	present := func(p location) bool { return (p < walLive || d.WAL != "") && exists(d.path(p, manifest.Kept)) }
 	for _, m := range pendingMoves(present) {
 		from, to := d.path(m.from, manifest.Kept), d.path(m.to, manifest.Kept)
-		if err := os.Rename(from, to); err != nil {
+		if err := disk.Rename(from, to); err != nil {
 			return fmt.Errorf("put the restored data in place: %w", err)
 		}
 		if err := disk.SyncDir(filepath.Dir(to)); err != nil {

@@ -36,6 +36,7 @@ var layout = []struct {
 	{snapshotsName, dataCopy},
 	{filesName, dataCopy}, // or FilesDir
 	{leaseName, regenerated},
+	{addressName, regenerated},
 	{tlsName, regenerated},
 	{secretName, essential},
 	{stateName + corruptSuffix, regenerated},

@@ -81,7 +81,7 @@ func (d Dir) interruptedRetainName(cluster uint64, name string) string {
 }
 
 func renameAndSync(from, to string) error {
-	if err := os.Rename(from, to); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := disk.Rename(from, to); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("retain the member's data: %w", err)
 	}
 	return disk.SyncDir(filepath.Dir(to))
@@ -119,7 +119,7 @@ func (d Dir) Discard() error {
 		if err := os.RemoveAll(aside); err != nil {
 			return fmt.Errorf("remove %s: %w", aside, err)
 		}
-		if err := os.Rename(dir, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := disk.Rename(dir, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("move the member directory aside: %w", err)
 		}
 	}

@@ -24,8 +24,12 @@ func ReadState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 		return s, false, WithAdvice(cfg, dir, err)
 	}
 	if dir.HasMember() {
+		do := resetAdvice(cfg, dir)
+		if other := dir.EtcdInTheWay(); other != "" {
+			do = other + "; otherwise " + do
+		}
 		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file",
-			"state.json, which identifies the data's owner, is missing", resetAdvice(cfg, dir), nil)
+			"state.json, which identifies the data's owner, is missing", do, nil)
 	}
 	return s, false, nil
 }
