@@ -90,8 +90,11 @@ func (o OwnAddr) checkLoopback(own netip.Addr) error {
 func (o OwnAddr) localSeeds() ([]netip.AddrPort, error) {
 	addrs, err := o.host.addrs()
 	if err != nil {
-		return nil, advertiseError("the addresses of this machine cannot be read", err.Error(),
-			"set advertise to the address at which the other machines reach this one")
+		do := "see that this works for the node's user, and start the node again: ip -brief address"
+		if errors.Is(err, hostaddr.ErrForbidden) {
+			do = "allow AF_NETLINK: add it to RestrictAddressFamilies= of the unit, or to the seccomp, SELinux or AppArmor profile"
+		}
+		return nil, advertiseError("the addresses of this machine cannot be read", err.Error(), do)
 	}
 	var mine []netip.AddrPort
 	for _, s := range o.Seeds {

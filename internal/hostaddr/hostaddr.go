@@ -2,6 +2,7 @@
 package hostaddr
 
 import (
+	"errors"
 	"net/netip"
 	"slices"
 	"time"
@@ -10,6 +11,27 @@ import (
 // VirtualLifetime is the maximum lifetime that package vip gives an address. It identifies a virtual IP even after its
 // holder was killed. A DHCP address has so little left only when it is about to expire.
 const VirtualLifetime = 10 * time.Second
+
+// ErrForbidden says that a sandbox keeps this process from listing the machine's addresses.
+var ErrForbidden = errors.New("this process may not open a netlink socket")
+
+// An assignment is an address on a device.
+type assignment struct {
+	addr       netip.Addr
+	device     int  // the interface's index
+	unusable   bool // duplicate address detection is running, or has failed
+	shortLived bool // a temporary or deprecated IPv6 address
+}
+
+// Own returns the addresses of this machine's devices, without virtual IPs.
+func Own() ([]netip.Addr, error) {
+	all, err := list()
+	var addrs []netip.Addr
+	for _, a := range all {
+		addrs = append(addrs, a.addr)
+	}
+	return addrs, err
+}
 
 // IsOwn reports whether Own lists the address. It retries once, because the kernel's dump skips an address if another
 // one is removed concurrently.

@@ -2,26 +2,36 @@ package hostaddr
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"io/fs"
 	"net/netip"
 	"syscall"
 	"time"
 )
 
-// Own returns the addresses of this machine's devices, without virtual IPs.
-func Own() ([]netip.Addr, error) {
+// list returns the addresses of this machine's devices, without virtual IPs.
+func list() ([]assignment, error) {
 	answer, err := syscall.NetlinkRIB(syscall.RTM_GETADDR, syscall.AF_UNSPEC)
-	if err != nil {
+	if errors.Is(err, syscall.EAFNOSUPPORT) || errors.Is(err, fs.ErrPermission) {
+		return nil, fmt.Errorf("%w: %w", ErrForbidden, err)
+	} else if err != nil {
 		return nil, fmt.Errorf("list the addresses by netlink: %w", err)
 	}
 	messages, err := syscall.ParseNetlinkMessage(answer)
 	if err != nil {
 		return nil, fmt.Errorf("read the list of addresses: %w", err)
 	}
-	var all []netip.Addr
+	var all []assignment
 	for _, m := range messages {
 		if a, virtual := parse(&m); a.IsValid() && !virtual {
-			all = append(all, a.Unmap())
+			flags := m.Data[2] // of struct ifaddrmsg
+			all = append(all, assignment{
+				addr:       a.Unmap(),
+				device:     int(binary.NativeEndian.Uint32(m.Data[4:])),
+				unusable:   flags&(syscall.IFA_F_TENTATIVE|syscall.IFA_F_DADFAILED) != 0,
+				shortLived: a.Is6() && flags&(syscall.IFA_F_TEMPORARY|syscall.IFA_F_DEPRECATED) != 0, // in IPv4 the first bit means secondary
+			})
 		}
 	}
 	return all, nil

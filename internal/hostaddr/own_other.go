@@ -2,20 +2,16 @@
 
 package hostaddr
 
-import (
-	"net"
-	"net/netip"
-)
+import "net"
 
-// Own returns the addresses of this machine's devices. Only Linux has virtual IPs.
-func Own() ([]netip.Addr, error) {
-	addrs, err := net.InterfaceAddrs()
-	var all []netip.Addr
-	for _, a := range addrs {
-		if n, ok := a.(*net.IPNet); ok {
-			if ip, ok := netip.AddrFromSlice(n.IP); ok {
-				all = append(all, ip.Unmap())
-			}
+// list returns the addresses of this machine's devices. Only Linux has virtual IPs, and reports an address's flags.
+func list() ([]assignment, error) {
+	devices, err := net.Interfaces()
+	var all []assignment
+	for _, d := range devices {
+		addrs, _ := d.Addrs() // the device may be gone
+		for _, p := range toPrefixes(addrs) {
+			all = append(all, assignment{addr: p.Addr().Unmap(), device: d.Index})
 		}
 	}
 	return all, err

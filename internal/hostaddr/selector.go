@@ -51,35 +51,42 @@ func (s Selector) String() string {
 	return "on the interface " + s.device
 }
 
-// Addrs returns the selected addresses in the kernel's order, which on Linux begins with the primary IPv4 address. It
-// omits virtual IPs and link-local addresses, and loopback addresses unless there is nothing else on the interface, or
-// the subnet has only those.
+// Addrs returns the addresses of [Selector.Tiers], the best first.
 func (s Selector) Addrs() []netip.Addr {
-	own, _ := Own() // after an error the list is empty
-	if s.subnet.IsValid() {
-		return slices.DeleteFunc(own, func(a netip.Addr) bool {
-			usable := a.IsGlobalUnicast() || s.subnet.Addr().IsLoopback()
-			return !usable || !s.subnet.Contains(a)
-		})
-	}
-	device, err := net.InterfaceByName(s.device)
-	if err != nil {
-		return nil
-	}
-	assigned, _ := device.Addrs()
-	var global, loopback []netip.Addr
-	for _, p := range toPrefixes(assigned) {
-		switch a := p.Addr(); {
-		case a.IsLoopback():
-			loopback = append(loopback, a)
-		case a.IsGlobalUnicast() && slices.Contains(own, a):
-			global = append(global, a)
+	tiers := s.Tiers()
+	return slices.Concat(tiers[:]...)
+}
+
+// Tiers returns the selected addresses in three groups: the stable ones, the temporary and deprecated ones, and those of
+// interfaces without a carrier. Each group has the kernel's order, which on Linux begins with the primary IPv4 address.
+//
+// It omits interfaces that are down, and virtual, tentative, duplicate and link-local addresses. It omits loopback
+// addresses unless there is nothing else on the interface, or the subnet has only those.
+func (s Selector) Tiers() (tiers [3][]netip.Addr) {
+	all, _ := list() // after an error the lists are empty
+	devices, _ := net.Interfaces()
+	var loopback []netip.Addr
+	for _, a := range all {
+		i := slices.IndexFunc(devices, func(d net.Interface) bool { return d.Index == a.device })
+		if i < 0 || devices[i].Flags&net.FlagUp == 0 || a.unusable || (devices[i].Name != s.device && !s.subnet.Contains(a.addr)) {
+			continue
+		}
+		switch {
+		case a.addr.IsLoopback() && (s.device != "" || s.subnet.Addr().IsLoopback()):
+			loopback = append(loopback, a.addr)
+		case !a.addr.IsGlobalUnicast():
+		case devices[i].Flags&net.FlagRunning == 0:
+			tiers[2] = append(tiers[2], a.addr)
+		case a.shortLived:
+			tiers[1] = append(tiers[1], a.addr)
+		default:
+			tiers[0] = append(tiers[0], a.addr)
 		}
 	}
-	if len(global) == 0 {
-		return loopback
+	if len(slices.Concat(tiers[:]...)) == 0 {
+		tiers[0] = loopback
 	}
-	return global
+	return tiers
 }
 
 func toPrefixes(addrs []net.Addr) []netip.Prefix {

@@ -17,11 +17,17 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// An Advertiser tracks the address that this node advertises; rule.go chooses it. If the choice changes, the node
-// restarts in-process. A node with data also starts without an address, and then advertises its former one. After Start
+// An Advertiser tracks the address that this node advertises; rule.go ranks the addresses, and keep.go overrules
+// that ranking by what works. If the choice changes, the node restarts in-process.
+//
+// A node with data also starts without an address, and then advertises its former one. After Start
 // has returned, the state loop owns the fields.
 type Advertiser struct {
 	Names *Names // set before the first call of Choose; may be nil
+	File  string // where the working address is stored; if empty, it is not
+
+	keeper
+	ranked candidate // what the ranking chose at the last check
 
 	find           bootstrap.OwnAddr
 	current        candidate                       // the advertised address; zero for a single node
@@ -34,7 +40,7 @@ type Advertiser struct {
 
 // Choose returns the address at which the others reach the node that has this state.
 func (a *Advertiser) Choose(o bootstrap.OwnAddr, state bootstrap.State, isPaired bool) (netip.Addr, error) {
-	if o.Unlisted && len(o.Near) == 0 { // the machine may get a second network later
+	if len(o.Near) == 0 { // the machine may get a second network later
 		for _, p := range state.Peers {
 			if !p.RPC.Addr().IsLoopback() {
 				o.Near = append(o.Near, p.RPC)
@@ -45,6 +51,7 @@ func (a *Advertiser) Choose(o bootstrap.OwnAddr, state bootstrap.State, isPaired
 	a.paired = isPaired
 	a.previous = cmp.Or(a.previous, state.Advertised.Addr())
 	a.next = netip.Addr{}
+	a.loadRecord(state)
 	best, err := a.evaluate()
 	if err == nil {
 		a.adopt(best)
@@ -74,6 +81,9 @@ func (a *Advertiser) Choose(o bootstrap.OwnAddr, state bootstrap.State, isPaired
 }
 
 func (a *Advertiser) adopt(c candidate) {
+	if c.addr != a.current.addr {
+		a.watch = watch{}
+	}
 	a.current = c
 	a.previous = c.addr
 	a.startedOffline = false
@@ -124,8 +134,11 @@ func (a *Advertiser) DetectChange() (moved bool) {
 		a.adopt(best)
 	default:
 		why := "the address changed while this node ran"
-		if a.startedOffline {
+		switch {
+		case a.startedOffline:
 			why = "the machine had no address when this node started"
+		case a.unreached:
+			why = "no other node reaches it at the advertised address"
 		}
 		a.problem.Store(&problem.Problem{Code: "advertise",
 			What: fmt.Sprintf("this machine's address is %s, but it advertises %s to the others", best.addr, a.current.addr),

@@ -29,11 +29,14 @@ type Names struct {
 
 	mu       sync.Mutex
 	resolved map[bootstrap.Name][]netip.AddrPort
+	tried    bool // a lookup has had its full time
 }
 
 // NewNames returns an empty cache, or nil if DNS has no influence on the node's address.
 func NewNames(o bootstrap.OwnAddr, search bootstrap.Search, own string) *Names {
-	if isConfigured(o) || len(search.Names)+len(search.Pools) == 0 {
+	selector := hostaddr.ParseSelector(o.Explicit)
+	needsFamily := selector.IsValid() && !selector.Subnet().IsValid() // an interface may have both
+	if (isConfigured(o) && !needsFamily) || len(search.Names)+len(search.Pools) == 0 {
 		return nil
 	}
 	return &Names{search: search, own: own, resolved: map[bootstrap.Name][]netip.AddrPort{}}
@@ -84,11 +87,22 @@ func (n *Names) refresh(ctx context.Context) {
 	lookups.Wait()
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.tried = n.tried || ctx.Err() == nil
 	for i, name := range names {
 		if errs[i] == nil {
 			n.resolved[name] = addrs[i]
 		}
 	}
+}
+
+// isPending reports whether the first lookups are still to come.
+func (n *Names) isPending() bool {
+	if n == nil || len(hostaddr.Global()) < 2 {
+		return false
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return !n.tried
 }
 
 func (n *Names) hasOwnName() bool { return n != nil && n.own != "" }

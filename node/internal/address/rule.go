@@ -33,6 +33,8 @@ var ErrPending = errors.New("no such address yet")
 type candidate struct {
 	addr netip.Addr
 	rank rank
+
+	fixed bool // the configuration names this very address, so the node has no choice
 }
 
 // Check returns an error if no machine could use the configured address, interface or subnet.
@@ -51,18 +53,27 @@ func Check(o bootstrap.OwnAddr) error {
 	return nil
 }
 
-// Select replaces an interface or a subnet in o.Explicit by one of its addresses: the node's join entry, else the first
-// match in preferred, else the first one. If there is none, the error wraps ErrPending.
-func Select(o bootstrap.OwnAddr, preferred ...netip.Addr) (bootstrap.OwnAddr, error) {
+// Select replaces an interface or a subnet in o.Explicit by one of its addresses: the node's join entry, else the listen
+// address, else the best one. Among equals it prefers previous. If there is none, the error wraps ErrPending.
+func Select(o bootstrap.OwnAddr, previous ...netip.Addr) (bootstrap.OwnAddr, error) {
 	selector := hostaddr.ParseSelector(o.Explicit)
 	if !selector.IsValid() {
 		return o, nil
 	}
-	addrs := selector.Addrs()
-	if o.Listen.IsValid() && !o.Listen.IsUnspecified() {
-		preferred = []netip.Addr{o.Listen}
+	if _, err := hostaddr.Own(); err != nil {
+		return o, nil // Find reports why
 	}
-	addr := firstIn(slices.Concat(addrsOf(o.Seeds), preferred, addrs), addrs)
+	tiers := selector.Tiers()
+	var addrs []netip.Addr
+	for _, tier := range tiers {
+		if len(tier) > 0 {
+			addrs = slices.Concat(addrs, []netip.Addr{firstIn(previous, tier)}, tier)
+		}
+	}
+	addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool { return !a.IsValid() })
+	wantIPv6 := mostlyIPv6(slices.Concat(o.Seeds, o.Near))
+	sameFamily := slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return a.Is6() != wantIPv6 })
+	addr := firstIn(slices.Concat(addrsOf(o.Seeds), []netip.Addr{o.Listen}, sameFamily, addrs), addrs)
 	if !addr.IsValid() {
 		return o, problem.Refuse(errors.Join(bootstrap.ErrAdvertise, ErrPending), "advertise",
 			"this node waits for an address "+selector.String(), "advertise names that network, and this machine has no usable address there",
@@ -72,9 +83,36 @@ func Select(o bootstrap.OwnAddr, preferred ...netip.Addr) (bootstrap.OwnAddr, er
 	return o, nil
 }
 
-// evaluate returns what the node should advertise now. The node keeps an address that the machine still has, unless
-// another one has a higher rank, or the configuration or its join entry names another one.
+// mostlyIPv6 reports whether more of the machines have IPv6 than IPv4.
+func mostlyIPv6(machines []netip.AddrPort) bool {
+	lead := 0
+	for _, m := range machines {
+		if m.Addr().Is6() {
+			lead++
+		} else {
+			lead--
+		}
+	}
+	return lead > 0
+}
+
+// evaluate returns what the node should advertise now: the address that the configuration names, else one that is
+// known to work, else the result of rankAddresses.
 func (a *Advertiser) evaluate() (candidate, error) {
+	best, err := a.rankAddresses()
+	a.ranked = best
+	if a.paired || best.fixed || errors.Is(err, bootstrap.ErrJoin) {
+		return best, err
+	}
+	if addr := a.keptAddr(); addr.IsValid() && addr != best.addr {
+		return candidate{addr: addr}, nil
+	}
+	return best, err
+}
+
+// rankAddresses keeps an address that the machine still has, unless another one has a higher rank, or the configuration
+// or the node's join entry names another one.
+func (a *Advertiser) rankAddresses() (candidate, error) {
 	best, err := a.findBest()
 	switch {
 	case err != nil || a.paired:
@@ -95,7 +133,12 @@ func (a *Advertiser) hasCurrent() bool {
 // findBest returns the machine's address with the highest rank.
 func (a *Advertiser) findBest() (candidate, error) {
 	named, others := a.Names.addrs()
-	o, err := Select(a.find, a.previous)
+	o := a.find
+	selects := hostaddr.ParseSelector(o.Explicit).IsValid()
+	if selects && len(o.Near) == 0 {
+		o.Near = others // for their address family
+	}
+	o, err := Select(o, a.previous)
 	if err != nil {
 		return candidate{}, err
 	}
@@ -107,27 +150,27 @@ func (a *Advertiser) findBest() (candidate, error) {
 		}
 		return candidate{}, err
 	case a.paired || isConfigured(o) || errors.Is(err, bootstrap.ErrJoin):
-		return candidate{addr, rankConfigured}, err
+		return candidate{addr: addr, rank: rankConfigured, fixed: !selects || entry.IsValid() || addr == o.Listen}, err
 	case entry.IsValid() || addr.IsLoopback():
-		return candidate{addr, rankJoinEntry}, nil
+		return candidate{addr: addr, rank: rankJoinEntry, fixed: true}, nil
 	case len(named) == 1 && hostaddr.IsOwn(named[0]):
-		return candidate{named[0], rankJoinEntry}, nil
+		return candidate{addr: named[0], rank: rankJoinEntry}, nil
 	}
 	best := a.findByRoute(slices.Concat(o.Seeds, others))
 	// If the own name has several addresses, the route chooses among them. systemd-resolved returns all of the
 	// machine's.
 	if len(named) > 1 && !slices.Contains(named, best.addr) {
 		if local := firstIn(named, hostaddr.Global()); local.IsValid() {
-			return candidate{local, rankRemembered}, nil
+			return candidate{addr: local, rank: rankRemembered}, nil
 		}
 	}
 	switch {
 	case best.addr.IsValid():
 		return best, nil
 	case isDefaultSource(addr):
-		return candidate{addr, rankDefaultRoute}, nil
+		return candidate{addr: addr, rank: rankDefaultRoute}, nil
 	}
-	return candidate{addr, rankAny}, err
+	return candidate{addr: addr, rank: rankAny}, err
 }
 
 // findByRoute returns the address that leads to the other join entries. If none of those has been resolved, it relies
@@ -138,7 +181,7 @@ func (a *Advertiser) findByRoute(entries []netip.AddrPort) candidate {
 	}
 	// The previous address may have been a fallback if it is that of the default route.
 	if a.Names.hasOwnName() && slices.Contains(hostaddr.Global(), a.previous) && !isDefaultSource(a.previous) {
-		return candidate{a.previous, rankRemembered}
+		return candidate{addr: a.previous, rank: rankRemembered}
 	}
 	return commonSource(a.find.Near, rankRemembered)
 }
@@ -153,7 +196,7 @@ func commonSource(destinations []netip.AddrPort, specific rank) candidate {
 		if err != nil || !source.IsGlobalUnicast() {
 			continue
 		}
-		c := candidate{source, specific}
+		c := candidate{addr: source, rank: specific}
 		if !hostaddr.OnLink(to.Addr()) && isDefaultSource(source) {
 			c.rank = rankDefaultRoute
 		}

@@ -64,6 +64,9 @@ type peerProcess struct {
 // String names the process and its user. Behind sudo or su, it also names the user who has logged in.
 func (p peerProcess) String() string {
 	name := func(uid string) string {
+		if process.IsUnknownUID(uid) {
+			return "an unknown user"
+		}
 		if u, err := user.LookupId(uid); err == nil {
 			return u.Username
 		}

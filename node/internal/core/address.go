@@ -7,6 +7,7 @@ import (
 	"net/netip"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/address"
 )
@@ -15,6 +16,7 @@ import (
 // an interface or a subnet without an address, a node that has no former address waits here.
 func (c *Core) chooseAddress(ctx context.Context, find bootstrap.OwnAddr, search bootstrap.Search, ownName string) (netip.Addr, error) {
 	if c.Starting() {
+		c.address.File = c.Dir.Address()
 		c.address.Names = address.NewNames(find, search, ownName)
 		// A machine that has lost its former address may be a new pod, whose name must not be looked up yet.
 		if address.IsLocal(address.Last(c.state).Addr()) {
@@ -25,11 +27,12 @@ func (c *Core) chooseAddress(ctx context.Context, find bootstrap.OwnAddr, search
 	addr, err := c.address.Choose(find, c.state, c.Setup().Paired)
 	if err != nil && c.address.Names != nil { // only the node's own entry is left to try
 		c.address.Names.Prefetch(ctx)
-		return c.address.Choose(find, c.state, c.Setup().Paired)
+		addr, err = c.address.Choose(find, c.state, c.Setup().Paired)
 	}
 	if errors.Is(err, address.ErrPending) {
 		p := c.address.Problem()
 		c.Log.Warn(p.What, "why", p.Why, "do", p.Do)
+		problem.ReportWait(ctx, *p)
 	}
 	for errors.Is(err, address.ErrPending) {
 		if !wait.Sleep(ctx, loopInterval) {

@@ -1,11 +1,10 @@
 package core
 
 import (
-	"fmt"
-	"os"
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/process"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/address"
 )
@@ -22,10 +21,17 @@ const recentBootUptime = 2 * time.Minute
 // JustBooted reports whether this machine has booted recently, and the node has not yet started a member. It returns
 // false for a cluster on loopback; see waitsAfterBoot.
 func (r *Runner) JustBooted() bool {
-	var seconds float64
-	text, _ := os.ReadFile("/proc/uptime")
-	_, err := fmt.Sscan(string(text), &seconds)
-	return err == nil && seconds < recentBootUptime.Seconds() && r.waitsAfterBoot()
+	return r.waitsAfterBoot() && r.mayHaveJustBooted(process.SinceBoot())
+}
+
+// mayHaveJustBooted assumes a boot if the uptime is unknown. That costs a bounded wait, while a skipped wait can give a
+// lock two holders.
+func (r *Runner) mayHaveJustBooted(uptime time.Duration, known bool) bool {
+	if !known {
+		r.core.Log.Info("the uptime of this machine is unknown, so the node waits for unreachable members as long as after a boot")
+		return true
+	}
+	return uptime < recentBootUptime
 }
 
 // waitsAfterBoot reports whether the node should give the other machines time to boot before it starts its member.

@@ -3,6 +3,7 @@ package core
 import (
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/node/internal/address"
@@ -35,5 +36,12 @@ func TestWaitsAfterBoot(t *testing.T) {
 		if got := n.Runner.waitsAfterBoot(); got != tt.want {
 			t.Errorf("%s: waits is %v, want %v", tt.name, got, tt.want)
 		}
+	}
+}
+
+func TestUnknownUptimeCountsAsBoot(t *testing.T) {
+	r := newUnstartedCore(t).Runner
+	if !r.mayHaveJustBooted(time.Hour, false) || !r.mayHaveJustBooted(time.Minute, true) || r.mayHaveJustBooted(time.Hour, true) {
+		t.Error("want a wait unless the uptime is known to be long")
 	}
 }

@@ -113,7 +113,7 @@ func (c *Core) run(ctx context.Context) {
 					Text: "this member's certificates were renewed, valid until " + c.Identity.Current().End.UTC().Format(time.RFC3339),
 				})
 			}
-			c.restartOnAddressChange()
+			c.restartOnAddressChange(status.Quorum)
 		}
 	}
 }
@@ -208,8 +208,13 @@ func (c *Core) Leaderless() time.Duration { return c.monitor.leaderless.Elapsed(
 
 // restartOnAddressChange restarts the node in-process if its machine has a new address. The process keeps
 // its locks if the node reaches the other nodes again within the TTL.
-func (c *Core) restartOnAddressChange() {
-	if !c.address.DetectChange() {
+func (c *Core) restartOnAddressChange(quorum bool) {
+	moved := c.address.DetectChange()
+	c.address.Observe(time.Now(), quorum)
+	if err := c.address.Save(); err != nil {
+		c.Log.Warn("record the advertised address", "err", err)
+	}
+	if !moved {
 		return
 	}
 	old := c.Cluster()

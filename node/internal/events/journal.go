@@ -24,6 +24,7 @@ type JournalConfig struct {
 	KeepFree int64     // the bytes that the journal must leave free on its disk
 	Machine  string    // the node's name
 	Boot     string    // changes when the machine starts; empty if no node runs
+	BootedAt time.Time // when the machine started; zero if that is not known
 	Alive    time.Time // when the last node in this directory is known to have run; may be zero
 	Logger   *slog.Logger
 }
@@ -84,17 +85,18 @@ func OpenJournal(log *Log, cfg JournalConfig) *Journal {
 // describeCrash returns how the node that wrote the last record exited, or "" after a graceful shutdown. An idle node
 // writes nothing, so the time is only a lower bound.
 func describeCrash(last record, cfg JournalConfig) string {
+	if cfg.Alive.After(last.Time) {
+		last.Time = cfg.Alive
+	}
 	how := killedText + ", or has crashed"
+	bootUnknown := cfg.Boot == "" || cfg.Boot == UnknownBoot
 	switch {
 	case last.Type == "stopped" || last.Boot == "":
 		return ""
-	case cfg.Boot == "" || cfg.Boot == UnknownBoot:
+	case bootUnknown && !cfg.BootedAt.After(last.Time): // a clock without a battery may hide a boot
 		how = killedText + ", or its machine lost power"
-	case last.Boot != cfg.Boot:
+	case bootUnknown || last.Boot != cfg.Boot:
 		how = "its machine lost power, or was reset"
-	}
-	if cfg.Alive.After(last.Time) {
-		last.Time = cfg.Alive
 	}
 	return "the node did not shut down gracefully: " + how + lastAliveText + last.Time.Format(time.RFC3339)
 }

@@ -92,6 +92,10 @@ func TestCrash(t *testing.T) {
 			t.Errorf("%+v: %q", tt, got)
 		}
 	}
+	got := describeCrash(record{Event{Type: "ready", Time: at}, UnknownBoot}, JournalConfig{Boot: UnknownBoot, BootedAt: at.Add(time.Minute)})
+	if !strings.Contains(got, "lost power, or was reset") {
+		t.Errorf("after a boot without an ID: %q", got)
+	}
 }
 
 func TestJournalIsBounded(t *testing.T) {

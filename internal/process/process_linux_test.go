@@ -1,0 +1,33 @@
+package process
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/internal/testenv"
+)
+
+func TestSinceBootWithoutProc(t *testing.T) {
+	if !testenv.InOwnMounts(t) {
+		return
+	}
+	testenv.Mount(t, "/proc", "")
+	before, _ := Uptime()
+	got, known := SinceBoot()
+	if after, _ := Uptime(); !known || got < before || got > after {
+		t.Errorf("without /proc: %v, %v; want %v", got, known, before)
+	}
+	if err := os.WriteFile("/proc/uptime", []byte("1.50 9.00\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, _ := SinceBoot(); got != 1500*time.Millisecond {
+		t.Errorf("in a container with its own uptime: %v", got)
+	}
+}
+
+func TestUnknownUID(t *testing.T) {
+	if testenv.InOwnMounts(t) && (!IsUnknownUID("65534") || IsUnknownUID("0")) {
+		t.Error("in a user namespace, want the overflow UID alone to be unknown")
+	}
+}
