@@ -16,6 +16,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
@@ -67,13 +68,28 @@ func TestWatchdogPing(t *testing.T) {
 func TestStartTimeoutIsExtended(t *testing.T) {
 	sup, output := fakeSystemd(t)
 	synctest.Test(t, func(*testing.T) {
-		started := sup.extendStartTimeout()
+		_, started := sup.superviseStart(t.Context())
 		time.Sleep(25 * time.Second)
 		started()
 		time.Sleep(time.Minute)
 	})
 	if got, want := output(), "STATUS=starting EXTEND_TIMEOUT_USEC=30000000\n"+strings.Repeat("EXTEND_TIMEOUT_USEC=30000000\n", 2); got != want {
 		t.Errorf("received\n%swant\n%s", got, want)
+	}
+}
+
+// A start that waits for its network must not block the boot, nor be killed by the watchdog.
+func TestWaitingStartIsReady(t *testing.T) {
+	sup, output := fakeSystemd(t)
+	t.Setenv("WATCHDOG_USEC", "15000000")
+	synctest.Test(t, func(t *testing.T) {
+		ctx, started := sup.superviseStart(t.Context())
+		problem.ReportWait(ctx, problem.Problem{What: "it waits for wg0"})
+		time.Sleep(12 * time.Second)
+		started()
+	})
+	if got, want := output(), "READY=1 STATUS=it waits for wg0\nWATCHDOG=1\nWATCHDOG=1\n"; !strings.HasSuffix(got, want) {
+		t.Errorf("received\n%swant at the end\n%s", got, want)
 	}
 }
 
@@ -97,6 +113,7 @@ func TestStartErrorCode(t *testing.T) {
 		err  error
 		code int
 	}{
+		{"a borrowed port", daemonConfig{}, rewritten(listen.ErrBorrowed), 1},
 		{"a configuration", daemonConfig{}, rewritten(node.ErrConfig), 78},
 		{"a data directory", daemonConfig{}, rewritten(node.ErrDataDir), 78},
 		{"a port in use", daemonConfig{}, rewritten(syscall.EADDRINUSE), 78},

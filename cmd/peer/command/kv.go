@@ -102,9 +102,9 @@ func runKVGet(c *call) error {
 		case "json":
 			return c.json(entryOf(resp.Kvs[0]))
 		case "raw":
-			return c.printf("%s", resp.Kvs[0].Value)
+			return c.printf("%s", c.displayed(resp.Kvs[0].Value))
 		}
-		return c.printf("%s\n", resp.Kvs[0].Value)
+		return c.printf("%s\n", c.displayed(resp.Kvs[0].Value))
 	})
 }
 
@@ -227,7 +227,7 @@ func (c *call) listKeys(withValues bool) error {
 				}
 				text := printable(string(e.Key))
 				if withValues {
-					text += "\n" + string(e.Value)
+					text += "\n" + c.displayed(e.Value)
 				}
 				if err := c.printf("%s\n", text); err != nil {
 					return err

@@ -54,6 +54,30 @@ func (c *call) printf(format string, args ...any) error {
 	return nil
 }
 
+// isTerminal reports whether stream, which is stdin or stdout, is a terminal.
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && terminalWidth(f) > 0
+}
+
+// refuseTerminal returns an error if stdout is a terminal. what names the binary data that it would corrupt.
+func (c *call) refuseTerminal(what string) error {
+	if !isTerminal(c.app.Writer) {
+		return nil
+	}
+	return failure(codeUsage, what+" is not written to a terminal", "it is binary data, which a terminal alters",
+		"redirect stdout to a file or a pipe; with docker exec, kubectl exec or ssh, leave out -t")
+}
+
+// displayed returns a stored value as it is, unless it is binary and stdout is a terminal. It then warns, and quotes it.
+func (c *call) displayed(value []byte) string {
+	if (utf8.Valid(value) && bytes.IndexByte(value, 0) < 0) || !isTerminal(c.app.Writer) {
+		return string(value)
+	}
+	c.logf("a binary value is shown quoted, since stdout is a terminal")
+	return strconv.Quote(string(value))
+}
+
 func stdoutError(err error) error {
 	if errors.Is(err, syscall.EPIPE) {
 		return errReaderClosed

@@ -58,7 +58,11 @@ func runReport(c *call) error {
 		return c.usage("--file is empty", "an unset variable may be the cause")
 	}
 	file = cmp.Or(file, time.Now().Format("report-20060102-150405.zip"))
-	if fi, err := os.Lstat(file); file != "-" && err == nil && !fi.Mode().IsRegular() { // the rename would replace it
+	if file == "-" {
+		if err := c.refuseTerminal("a report"); err != nil {
+			return err
+		}
+	} else if fi, err := os.Lstat(file); err == nil && !fi.Mode().IsRegular() {
 		return fileWriteError(file, errors.New("it is a directory, a link or a device; --file - writes to stdout"))
 	}
 	ctx, cancel, err := c.withTimeout()
@@ -81,7 +85,7 @@ func runReport(c *call) error {
 		_, err := archive.WriteTo(stdoutWriter{c.app.Writer})
 		return err
 	}
-	if err := disk.WriteFile(file, archive.Bytes(), 0o600); err != nil {
+	if err := (disk.Output{Path: file, Mode: 0o600}).WriteBytes(archive.Bytes()); err != nil {
 		return fileWriteError(file, causeOf(err))
 	}
 	return c.printf("%s\n", file)

@@ -65,6 +65,9 @@ func runSnapshotSave(c *call) error {
 		}
 		return c.printf("%s\n", in.Path)
 	case "-":
+		if err := c.refuseTerminal("a snapshot"); err != nil {
+			return err
+		}
 		return c.remote().Snapshot(c.ctx, stdoutWriter{c.app.Writer})
 	default:
 		return c.fetchSnapshot(file)
@@ -84,36 +87,29 @@ func (s stdoutWriter) Write(b []byte) (int, error) {
 
 // fetchSnapshot fetches a snapshot from the node, checks it, and atomically replaces file with it.
 func (c *call) fetchSnapshot(file string) error {
-	f, err := os.CreateTemp(filepath.Dir(file), "."+filepath.Base(file)+".*")
-	if err != nil {
-		return fileWriteError(file, err)
-	}
-	defer os.Remove(f.Name()) // a no-op after the rename
-	err = c.remote().Snapshot(c.ctx, f)
-	if err == nil {
-		err = f.Sync()
-	}
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	var onDisk *fs.PathError
-	if errors.As(err, &onDisk) {
-		return fileWriteError(file, onDisk.Err)
-	}
-	if err != nil {
+	var nodeErr error
+	err := disk.Output{Path: file, Mode: 0o600}.Write(func(f *os.File) error {
+		err := c.remote().Snapshot(c.ctx, f)
+		if _, onDisk := errors.AsType[*fs.PathError](err); onDisk {
+			return err
+		}
+		if err == nil {
+			_, err = node.CheckSnapshot(f.Name())
+		}
+		nodeErr = err
 		return err
-	}
-	if _, err := node.CheckSnapshot(f.Name()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), file); err != nil {
-		return fileWriteError(file, err)
+	})
+	switch {
+	case nodeErr != nil:
+		return nodeErr
+	case err != nil:
+		return fileWriteError(file, causeOf(err))
 	}
 	switch filepath.Ext(file) {
 	case ".gz", ".bz2", ".zst", ".xz", ".lz4":
 		c.logf("%s is not compressed, despite its name; to compress a snapshot, use a pipe: %s | gzip >FILE", printable(file), c.commandText("snapshot save -"))
 	}
-	return disk.SyncDir(filepath.Dir(file))
+	return nil
 }
 
 func fileWriteError(file string, err error) error {

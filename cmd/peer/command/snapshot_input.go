@@ -44,6 +44,9 @@ func (c *call) openSnapshot(arg string) (snapshotInput, error) {
 	var source io.Reader
 	fi, err := os.Stat(arg)
 	switch {
+	case err != nil && arg == "-" && isTerminal(c.app.Reader):
+		return in, failure(codeUsage, "a snapshot is not read from a terminal", "it is binary data, which a terminal alters",
+			"redirect stdin from a file or a pipe; with docker exec or kubectl exec, use -i without -t")
 	case err != nil && arg == "-":
 		source = c.stdin()
 	case err != nil || fi.IsDir():
@@ -62,7 +65,10 @@ func (c *call) openSnapshot(arg string) (snapshotInput, error) {
 	if format == "" && !in.piped {
 		return in, nil
 	}
-	if err := in.unpack(c.ctx, r, format); err != nil {
+	if in.tempDir, err = c.makeSpoolDir(); err == nil {
+		err = in.unpack(c.ctx, r, format)
+	}
+	if err != nil {
 		in.close()
 		return in, c.unlessInterrupted(failure(codeError, "cannot read the snapshot "+printable(arg), err.Error(),
 			"use a file from "+c.commandText("snapshot save")+", plain or compressed; it is unpacked in TMPDIR"))
@@ -73,9 +79,30 @@ func (c *call) openSnapshot(arg string) (snapshotInput, error) {
 	return in, nil
 }
 
-// detectCompression returns the name of the program that compressed r, or "".
+// makeSpoolDir makes a private directory for an unpacked snapshot. A container may have no usable TMPDIR, but it has a
+// volume for the data directory.
+func (c *call) makeSpoolDir() (string, error) {
+	const pattern = "peer-snapshot-"
+	dir, err := os.MkdirTemp("", pattern)
+	if data := cmp.Or(c.path("data-dir"), os.Getenv("PEER_DATA_DIR")); err != nil && data != "" {
+		for _, parent := range []string{data, filepath.Dir(data)} {
+			if dir, err := os.MkdirTemp(parent, pattern); err == nil {
+				return dir, nil
+			}
+		}
+	}
+	return dir, err
+}
+
+// detectCompression returns the name of the program that compressed r, or "". It discards the skippable frames with
+// which a zstd or lz4 file may begin, as those of pzstd do.
 func detectCompression(r *bufio.Reader) string {
-	head, _ := r.Peek(4)
+	const skippableMagic = 0x184D2A50 // with any last digit
+	head, _ := r.Peek(8)
+	for len(head) == 8 && binary.LittleEndian.Uint32(head)&^0xF == skippableMagic {
+		io.CopyN(io.Discard, r, 8+int64(binary.LittleEndian.Uint32(head[4:]))) // after an error the next Peek fails too
+		head, _ = r.Peek(8)
+	}
 	for format, magic := range map[string]string{"gzip": "\x1f\x8b", "bzip2": "BZh", "zstd": "\x28\xb5\x2f\xfd", "xz": "\xfd7zX", "lz4": "\x04\x22\x4d\x18"} {
 		if bytes.HasPrefix(head, []byte(magic)) {
 			return format
@@ -85,10 +112,6 @@ func detectCompression(r *bufio.Reader) string {
 }
 
 func (in *snapshotInput) unpack(ctx context.Context, r io.Reader, format string) (err error) {
-	in.tempDir, err = os.MkdirTemp("", "peer-snapshot-")
-	if err != nil {
-		return err
-	}
 	name, _, _ := strings.Cut(filepath.Base(in.arg), ".") // the name of an automatic snapshot holds its time
 	in.path = filepath.Join(in.tempDir, name+".db")
 	switch format {
@@ -112,6 +135,9 @@ func unpackWithProgram(ctx context.Context, program, path string, r io.Reader) e
 	defer cancel()
 	var stderr limitedBuffer
 	cmd := exec.CommandContext(ctx, program, "-dc")
+	if program == "zstd" {
+		cmd.Args = append(cmd.Args, "--memory=2048MB") // by default it refuses the large windows of --long
+	}
 	cmd.Stdin = interruptibleReader{ctx, r}
 	cmd.Stderr = &stderr
 	out, err := cmd.StdoutPipe()
@@ -163,7 +189,7 @@ func spoolSnapshot(path string, r io.Reader, limit int64) error {
 			return err
 		}
 		if free, err := disk.FreeSpace(filepath.Dir(path)); err == nil && free.Bytes < minTempFree {
-			return errors.New("not enough free space in " + os.TempDir())
+			return errors.New("not enough free space in " + filepath.Dir(filepath.Dir(path)))
 		}
 	}
 }
