@@ -27,6 +27,9 @@ type Host struct {
 	Name string
 	Addr netip.Addr
 
+	// OwnUptime makes the uptime begin at each boot. Otherwise it is that of this machine.
+	OwnUptime bool
+
 	site *rig.Site
 	id   string // of its control group and its network
 	dir  string // its disk
@@ -104,7 +107,8 @@ mkdir -p /sys/fs/cgroup/$ID /run/systemd
 echo $$ >/sys/fs/cgroup/$ID/cgroup.procs
 mount -t tmpfs tmpfs /run/systemd
 mount -t overlay -o "lowerdir=$BASE,upperdir=disk,workdir=work" overlay root
-exec systemd-nspawn --boot --quiet --register=no --keep-unit --machine="$ID" --hostname="$NAME" --directory=root \
+up=$(cut -d. -f1 /proc/uptime)
+exec ${OWN_UPTIME:+unshare --time --boottime=-$up} systemd-nspawn --boot --quiet --register=no --keep-unit --machine="$ID" --hostname="$NAME" --directory=root \
 	--network-namespace-path=/run/netns/$ID --capability=CAP_SYS_RESOURCE,CAP_NET_ADMIN --bind-ro="$GIVE:$CHECKOUT" --console=pipe --resolv-conf=off --timezone=off --link-journal=no
 `
 
@@ -118,6 +122,9 @@ func (h *Host) On(ctx context.Context) error {
 	h.cmd = exec.Command("unshare", "--mount", "--propagation", "private", "sh", "-ec", boot)
 	h.cmd.Dir = h.dir
 	h.cmd.Env = []string{h.site.Mark(), "PATH=" + os.Getenv("PATH"), "ID=" + h.id, "NAME=" + h.Name, "BASE=" + h.base, "GIVE=" + h.give, "CHECKOUT=" + Checkout}
+	if h.OwnUptime {
+		h.cmd.Env = append(h.cmd.Env, "OWN_UPTIME=1")
+	}
 	h.cmd.Stdout, h.cmd.Stderr = log, log
 	h.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is for the rig
 	if err := h.cmd.Start(); err != nil {

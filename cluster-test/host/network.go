@@ -50,3 +50,15 @@ func (h *Host) AddAddress(prefix string) error {
 	}
 	return nil
 }
+
+// Forward makes the host's switch port forward its packets, or drop them. Its link stays up.
+func (h *Host) Forward(on bool) error {
+	args := []string{"-n", plan{id: h.site.Name()}.hub(), "link", "set", fmt.Sprint("port", h.Addr.As4()[3]), "nomaster"}
+	if on {
+		args = append(args[:len(args)-1], "master", "switch")
+	}
+	if out, err := exec.Command("ip", args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("change the switch port of %s: %w: %s", h.Name, err, out)
+	}
+	return nil
+}

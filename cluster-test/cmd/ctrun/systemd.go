@@ -56,6 +56,7 @@ var systemdChecks = []check{
 	{"the virtual IP moves when its holder is upgraded, stopped or killed", (*fleet).vipMoves, "end of a holder", 3},
 	{"peer-vip@ starts no node that is down", (*fleet).vipLeavesNode, "", 0},
 	{"all that was acknowledged is there, and no secret in any journal", (*fleet).last, "", 0},
+	{"a sole voter that boots after a take-over grants no lock", (*fleet).bootAfterTakeOver, "power cut and late network", 1},
 	{"removing keeps the data, purging says what it deletes", (*fleet).purge, "", 0},
 	{"the product of docs/appliance.md boots under that page's unit", (*fleet).appliance, "power cut of a pair", 2},
 }
@@ -65,6 +66,7 @@ func runSystemd(ctx context.Context, args []string) error {
 	from := flags.String("from", "", "the `FILE` of an older package to begin with; if not set, that of the commit before")
 	keep := flags.Bool("keep", false, "keep the hosts' disks although nothing was found")
 	dir := flags.String("report", "", "write report.json and a page into `DIR`")
+	only := flags.String("only", "", "once the cluster has formed, run only the checks with `TEXT` in their names")
 	flags.Parse(args)
 	if err := host.Missing(); err != nil {
 		return err
@@ -75,7 +77,7 @@ func runSystemd(ctx context.Context, args []string) error {
 	}
 	f, err := newFleet(ctx, site, *from)
 	if err == nil {
-		err = f.check(ctx)
+		err = f.check(ctx, *only)
 		if *dir != "" && (err == nil || errors.Is(err, errBroken)) {
 			err = errors.Join(err, f.report.Write(*dir))
 		}
@@ -89,13 +91,16 @@ func runSystemd(ctx context.Context, args []string) error {
 
 // check runs all checks, and goes on after one that finds something as long as the hosts are
 // usable.
-func (f *fleet) check(ctx context.Context) error {
+func (f *fleet) check(ctx context.Context, only string) error {
 	f.report = report.Report{
 		Settings: report.Settings{Command: "systemd"}, Commit: report.Commit(), Hardware: report.Hardware(),
 		Faults: map[string]int{}, Skipped: map[string]string{},
 	}
 	var all error
 	for i, c := range systemdChecks {
+		if i >= 2 && !strings.Contains(c.name, only) {
+			continue
+		}
 		began := time.Now()
 		said, err := c.run(f, ctx)
 		if ctx.Err() != nil {
