@@ -11,9 +11,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/codes"
 
 	"github.com/quorate/quorate/internal/etcderr"
+	"github.com/quorate/quorate/internal/keyrange"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 )
@@ -41,7 +41,7 @@ func (e *Engine) snapshotAt(ctx context.Context, prefix string, at int64, opts .
 	}
 	kvs, rev := r.Kvs, cmp.Or(at, r.Header.GetRevision())
 	if r.More && len(kvs) > 0 {
-		err = e.Stream(ctx, nextKey(kvs), end, func(part []*mvccpb.KeyValue) bool {
+		err = e.Stream(ctx, keyrange.After(kvs), end, func(part []*mvccpb.KeyValue) bool {
 			kvs = append(kvs, part...)
 			return true
 		}, append(opts[:len(opts):len(opts)], clientv3.WithRev(rev))...)
@@ -80,65 +80,36 @@ func (e *Engine) GetKeys(ctx context.Context, keys []string, rev int64) (kvs []*
 	return kvs, nil
 }
 
-// nextKey returns the smallest key after all of kvs.
-func nextKey(kvs []*mvccpb.KeyValue) string { return string(kvs[len(kvs)-1].Key) + "\x00" }
-
 // Stream reads the keys in [key, end) in order, at one revision, and passes them to each in growing chunks until it
-// returns false. Its cost depends only on the keys that it reads. A Get with a limit costs more, since etcd also counts
-// the keys beyond the limit.
-func (e *Engine) Stream(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) (more bool), opts ...clientv3.OpOption) error {
-	err := e.streamRange(ctx, key, end, each, opts)
-	if err != nil && etcderr.Code(err) == codes.Unimplemented { // by etcd before 3.7, and by its proxy
-		err = e.paginateRange(ctx, key, end, each, opts)
-	}
-	if err != nil {
-		return fmt.Errorf("read %s: %w", key, err)
-	}
-	return nil
+// returns false. Its cost depends only on the keys that it reads.
+func (e *Engine) Stream(ctx context.Context, key, end string, each keyrange.Visitor, opts ...clientv3.OpOption) error {
+	return withIdleTimeout(ctx, key, each, func(ctx context.Context, each keyrange.Visitor) error {
+		return keyrange.Stream(ctx, e.Etcd, key, end, each, opts...)
+	})
 }
 
-func (e *Engine) streamRange(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) bool, opts []clientv3.OpOption) error {
+// StreamLarge is Stream at revision rev for values that may be large. It is slower, and bounds the size of a chunk.
+func (e *Engine) StreamLarge(ctx context.Context, key, end string, rev int64, each keyrange.Visitor) error {
+	return withIdleTimeout(ctx, key, each, func(ctx context.Context, each keyrange.Visitor) error {
+		return keyrange.Values(ctx, e.Etcd, key, end, rev, each)
+	})
+}
+
+// withIdleTimeout cancels read if a chunk does not arrive within RequestTimeout. The time in each does not count.
+func withIdleTimeout(ctx context.Context, key string, each keyrange.Visitor, read func(context.Context, keyrange.Visitor) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	idleTimer := time.AfterFunc(RequestTimeout, func() { cancel(fmt.Errorf("no response in %v", RequestTimeout)) })
 	defer idleTimer.Stop()
-	parts, err := e.Etcd.GetStream(ctx, key, append([]clientv3.OpOption{clientv3.WithRange(end)}, opts...)...)
+	err := read(ctx, func(kvs []*mvccpb.KeyValue) bool {
+		idleTimer.Stop()
+		defer idleTimer.Reset(RequestTimeout)
+		return each(kvs)
+	})
 	if err != nil {
-		cancel(nil)
-		return err
-	}
-	defer func() {
-		cancel(nil)
-		for range parts { // or the client's goroutine waits for a reader forever
-		}
-	}()
-	for p := range parts {
-		switch err := p.Err(); {
-		case err != nil && ctx.Err() != nil:
-			return context.Cause(ctx)
-		case err != nil:
-			return err
-		case len(p.Kvs) > 0 && !each(p.Kvs):
-			return nil
-		}
-		idleTimer.Reset(RequestTimeout)
+		return fmt.Errorf("read %s: %w", key, cmp.Or(context.Cause(ctx), err))
 	}
 	return nil
-}
-
-func (e *Engine) paginateRange(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) bool, opts []clientv3.OpOption) error {
-	for rev := int64(0); ; {
-		pageOpts := []clientv3.OpOption{clientv3.WithRange(end), clientv3.WithLimit(pageSize), clientv3.WithRev(rev)} // the first page sets the revision
-		tctx, cancel := context.WithTimeout(ctx, RequestTimeout)
-		r, err := e.Etcd.Get(tctx, key, append(pageOpts, opts...)...)
-		cancel()
-		if err != nil {
-			return err
-		}
-		if len(r.Kvs) == 0 || !each(r.Kvs) || !r.More {
-			return nil
-		}
-		key, rev = nextKey(r.Kvs), cmp.Or(rev, r.Header.GetRevision())
-	}
 }
 
 // ReadWaitQueue reads one wait queue from the server, as of revision rev.
