@@ -3,6 +3,7 @@ package examples_test
 import (
 	"io"
 	"net/http"
+	"path"
 	"strings"
 	"testing"
 	"time"
@@ -45,5 +46,7 @@ func export(t *testing.T, s *site.Site) func(*testing.T) {
 		expect(t, one, "GET", long+"/result", "was cancelled")
 		short := "/exports/" + request(t, one, "POST", "/exports?rows=3")
 		expect(t, other, "GET", short+"/result", "3-rows.csv")
+		expect(t, one, "GET", "/exports", path.Base(long)+" cancelled")
+		expect(t, one, "GET", "/exports?state=done", path.Base(short)+" done")
 	}
 }

@@ -31,6 +31,7 @@ type faults struct {
 	lateOnce   bool                                     // only the next txn is late
 	dropNext   bool                                     // the next txn gets lost, and no response comes
 	hang       func(n int) bool                         // the nth txn waits for heal
+	hangWrites bool                                     // txns with a put wait for heal
 	rejectNext bool                                     // the next txn is rejected: there is no space
 	full       bool                                     // no space: puts and lease grants are rejected
 	denied     bool                                     // etcd has users, and this one may neither read nor write
@@ -69,6 +70,7 @@ func (f *faults) heal() {
 		f.stale = nil
 		f.late = nil
 		f.hang = nil
+		f.hangWrites = false
 		f.failing = nil
 		close(f.healed)
 		f.healed = make(chan struct{})
@@ -192,7 +194,7 @@ func (k *faultyKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpt
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	if err := k.f.waitWhile(ctx, func(f *faults) bool { return f.hang != nil && f.hang(n) }); err != nil {
+	if err := k.f.waitWhile(ctx, func(f *faults) bool { return (f.hang != nil && f.hang(n)) || (f.hangWrites && puts) }); err != nil {
 		return nil, err
 	}
 	if late != nil {

@@ -58,7 +58,7 @@ func (q *queue) resolveRefs(ctx context.Context, names []string) (refs []string,
 	}); err != nil {
 		return nil, err
 	}
-	var byID map[string][]string
+	var queued, dead map[string][]string
 	for i, name := range names {
 		if j := slices.IndexFunc(kvs, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == keys[i] }); j >= 0 {
 			refs = append(refs, string(kvs[j].Value))
@@ -69,97 +69,75 @@ func (q *queue) resolveRefs(ctx context.Context, names []string) (refs []string,
 			refs = append(refs, name)
 			continue
 		}
-		if byID == nil {
-			if byID, err = q.refsByID(ctx); err != nil {
+		if queued == nil {
+			if queued, dead, err = q.searchIDs(ctx, names); err != nil {
 				return nil, err
 			}
 		}
-		if len(byID[name]) == 0 && foreign {
+		found := slices.Concat(queued[name], dead[name])
+		if len(found) == 0 && foreign {
 			return nil, optionError(fmt.Sprintf("queue %q: waiting for the item %q of another queue", q.name, name),
 				"an item can wait only for items of its own queue", "put both items into one queue, or let the handler of the first one enqueue the second")
 		}
-		if len(byID[name]) == 0 {
+		if len(found) == 0 {
 			return nil, optionError(fmt.Sprintf("queue %q: waiting for the unknown item %.300q", q.name, name),
 				"the queue has no item or dead letter with that ID, and remembers none; it would count as done, and the new item could begin too early",
 				"enqueue that item first, and give its Receipt.Ref; leave it out if it is done")
 		}
-		refs = append(refs, byID[name]...)
+		refs = append(refs, found...)
 	}
 	slices.Sort(refs)
 	refs = slices.Compact(refs)
 	if len(refs) > backlog.MaxAfter {
 		return nil, q.tooManyError(len(refs))
 	}
-	return refs, q.checkNotRemoved(ctx, refs)
+	return refs, nil
 }
 
-// checkNotRemoved rejects a dependency that is known to have been removed.
-func (q *queue) checkNotRemoved(ctx context.Context, refs []string) error {
-	keys := make([]string, len(refs))
-	for i, ref := range refs {
-		keys[i] = q.prefix + removedPart + ref
-	}
-	var kvs []*mvccpb.KeyValue
-	if err := q.retryRead(ctx, func(ctx context.Context) (err error) {
-		kvs, err = q.c.engine.GetKeys(ctx, keys, 0)
-		return err
-	}); err != nil || len(kvs) == 0 {
-		return err
-	}
-	return optionError(fmt.Sprintf("queue %q: waiting for the removed item %q", q.name, kvs[0].Value),
+func (q *queue) removedKey(ref string) string { return q.prefix + removedPart + ref }
+
+func (q *queue) removedDependencyError(name []byte) error {
+	return optionError(fmt.Sprintf("queue %q: waiting for the removed item %q", q.name, name),
 		"that item was never done", "enqueue it again under another ID, and wait for that one; or leave it out")
 }
 
-// recordRemoved records, for the deduplication window, that these items were removed unfinished. That adds keys, and a
-// removal must work on a full store, so it is best effort.
+// recordRemoved marks the items of these edits as removed. That adds keys, and a removal must work on a full store, so
+// it is best effort.
 func (q *queue) recordRemoved(ctx context.Context, edits []edit) {
-	edits = edits[:min(len(edits), maxIDsPerLease)]
-	if len(edits) == 0 {
-		return
+	items := make([]*backlog.Item, min(len(edits), maxIDsPerLease))
+	for i := range items {
+		items[i] = edits[i].item
 	}
 	ctx, cancel := context.WithTimeout(ctx, recordRemovedTimeout)
 	defer cancel()
-	lease, _, err := q.c.queueState.windowLease(ctx, q.opt.Window, len(edits), 0)
-	for chunk := range slices.Chunk(edits, maxWakeBatch) {
-		ops := make([]clientv3.Op, len(chunk))
-		for i, e := range chunk {
-			ops[i] = clientv3.OpPut(q.prefix+removedPart+e.item.ID, e.item.Name(), clientv3.WithLease(lease))
-		}
-		if err == nil {
-			_, err = q.c.engine.Etcd.Txn(ctx).Then(ops...).Commit()
-		}
-	}
-	if err != nil {
-		q.c.engine.Log.Debug("removed items are not remembered", "queue", q.name, "error", err)
+	if err := q.markRemoved(ctx, items); err != nil {
+		q.c.engine.Log.Debug("removed items are not remembered", "queue", q.name, "err", err)
 	}
 }
 
-// refsByID returns the items and dead letters by their ItemOptions.ID, which may be older than the
-// window for which it is remembered. It also has those whose keys were copied from another queue.
-func (q *queue) refsByID(ctx context.Context) (refs map[string][]string, err error) {
-	err = q.retryRead(ctx, func(ctx context.Context) error {
-		refs = map[string][]string{}
-		collect := func(root string, kvs []*mvccpb.KeyValue) {
-			for _, kv := range kvs {
-				ref := string(kv.Key[len(root):])
-				if _, l, _, ok := backlog.Decode(kv.Value); ok && l.ID != "" {
-					refs[string(l.ID)] = append(refs[string(l.ID)], ref)
-				}
-				if backlog.IsForeignRef(q.prefix, ref) {
-					refs[ref] = append(refs[ref], ref)
-				}
+// markRemoved makes enqueues that wait for these items fail, for the deduplication window. It also works while the
+// client closes.
+func (q *queue) markRemoved(ctx context.Context, items []*backlog.Item) (err error) {
+	for chunk := range slices.Chunk(items, maxWakeBatch) {
+		var lease clientv3.LeaseID
+		for range 2 { // the cached lease may have been revoked
+			lease, err = q.c.queueState.tryLease(ctx, windowKey{length: q.opt.Window}, len(chunk), lease)
+			if err != nil {
+				return err
+			}
+			ops := make([]clientv3.Op, len(chunk))
+			for i, it := range chunk {
+				ops[i] = clientv3.OpPut(q.removedKey(it.ID), it.Name(), clientv3.WithLease(lease))
+			}
+			if _, err = q.c.engine.Etcd.Txn(ctx).Then(ops...).Commit(); !session.IsLeaseNotFound(err) {
+				break
 			}
 		}
-		kvs, rev, err := q.c.engine.Snapshot(ctx, q.itemKey(""))
 		if err != nil {
 			return err
 		}
-		collect(q.itemKey(""), kvs)
-		kvs, _, err = q.c.engine.Snapshot(ctx, q.deadKey(""), clientv3.WithRev(rev))
-		collect(q.deadKey(""), kvs)
-		return err
-	})
-	return refs, err
+	}
+	return nil
 }
 
 // allDone is the condition that these items are neither in the queue nor dead letters.
@@ -171,8 +149,7 @@ func (q *queue) allDone(ids []string) (ifs []clientv3.Cmp) {
 	return ifs
 }
 
-// readDependents returns a backlog with all dependent items of the queue. Their IDs are flagged as delayed, so it need
-// not read the values of other items.
+// readDependents returns a backlog with all dependent items of the queue.
 func (q *queue) readDependents(ctx context.Context) (b *backlog.Backlog, err error) {
 	err = q.retryRead(ctx, func(ctx context.Context) (err error) {
 		b, err = q.readDependentsOnce(ctx)
@@ -182,22 +159,8 @@ func (q *queue) readDependents(ctx context.Context) (b *backlog.Backlog, err err
 }
 
 func (q *queue) readDependentsOnce(ctx context.Context) (*backlog.Backlog, error) {
-	kvs, rev, err := q.c.engine.Snapshot(ctx, q.itemKey(""), clientv3.WithKeysOnly())
-	if err != nil {
-		return nil, err
-	}
-	var keys []string
-	for _, kv := range kvs {
-		id, _ := q.idOf(kv)
-		if o, _ := backlog.OrderOf(id); o.Delayed {
-			keys = append(keys, string(kv.Key))
-		}
-	}
-	if len(keys) > maxPointReads {
-		kvs, _, err = q.c.engine.Snapshot(ctx, q.itemKey(""))
-	} else {
-		kvs, err = q.c.engine.GetKeys(ctx, keys, rev)
-	}
+	var kvs []*mvccpb.KeyValue
+	err := q.scanDependents(ctx, func(kv *mvccpb.KeyValue, _ []string) { kvs = append(kvs, kv) })
 	return q.backlogOf(kvs), err
 }
 

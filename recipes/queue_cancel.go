@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/problem"
@@ -31,7 +32,11 @@ var errDeliveryCancelled = fmt.Errorf("%w: %w", ErrLost, ErrCancelled)
 //
 // The context of a running handler is cancelled with a cause that wraps ErrCancelled. Cancel waits until the consumer
 // has confirmed that or lost its lease, but not for the handler. The next item with the same key starts when the
-// handler has returned, or else after one TTL. To find dependent jobs, Cancel reads the keys of the queue.
+// handler has returned, or else after one TTL. A job that is enqueued meanwhile to wait for a cancelled one is
+// either rejected or cancelled too.
+//
+// To find dependent jobs, Cancel reads all keys of the queue, and the values of the jobs with ItemOptions.After. It also
+// reads those of the delayed jobs that version 1.2 or earlier has enqueued.
 //
 // Nothing has changed if the error wraps:
 //
@@ -117,8 +122,8 @@ func (c *cancellation) run(ctx context.Context) error {
 		return nil
 	}
 	c.written = true
-	c.q.recordRemoved(ctx, []edit{{item: last}})
 	if c.job.item == nil {
+		c.q.recordRemoved(ctx, []edit{{item: last}}) // a holder of version 1.2 may not have done so yet
 		return nil
 	}
 	return c.q.retryWrite(ctx, c.what, func(ctx context.Context) error { return c.q.removeCancelled(ctx, c.job.item, c.job.holder == nil) })
@@ -187,10 +192,8 @@ func (c *cancellation) explainRemoval(ctx context.Context, w *jobWatch, mod int6
 // removeCancelled removes the items that depend on a tombstone, and then the tombstone itself if no handler has it.
 // Several processes may do that at once. It also works while the client closes.
 func (q *queue) removeCancelled(ctx context.Context, tombstone *backlog.Item, released bool) error {
-	var removed []edit
-	defer func() { q.recordRemoved(ctx, removed) }()
 	for {
-		b, err := q.readDependentsOnce(ctx)
+		b, err := q.sealDependents(ctx, tombstone)
 		if err != nil {
 			return err
 		}
@@ -208,12 +211,39 @@ func (q *queue) removeCancelled(ctx context.Context, tombstone *backlog.Item, re
 			if conflict {
 				break
 			}
-			removed = append(removed, batch...)
 		}
 		if !conflict {
 			return nil
 		}
 	}
+}
+
+// sealDependents returns a backlog with the items that depend on a tombstone, directly or not, once no enqueue can add
+// another. It marks each item as removed, and then scans for its dependents: an enqueue that commits before the mark is
+// found, and a later one fails. A store that rejects the marks rejects enqueues too.
+func (q *queue) sealDependents(ctx context.Context, tombstone *backlog.Item) (*backlog.Backlog, error) {
+	cancelled := map[string]bool{tombstone.ID: true}
+	var kvs []*mvccpb.KeyValue
+	for unmarked := []*backlog.Item{tombstone}; len(unmarked) > 0; {
+		if err := q.markRemoved(space.Reserve(ctx), unmarked); err != nil && !session.IsRejected(err) {
+			return nil, err
+		}
+		unmarked, kvs = nil, nil
+		err := q.scanDependents(ctx, func(kv *mvccpb.KeyValue, after []string) {
+			if !slices.ContainsFunc(after, func(ref string) bool { return cancelled[ref] }) {
+				return
+			}
+			kvs = append(kvs, kv)
+			if ref, _ := q.idOf(kv); !cancelled[ref] {
+				cancelled[ref] = true
+				unmarked = append(unmarked, &backlog.Item{ID: ref, Value: kv.Value})
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return q.backlogOf(kvs), nil
 }
 
 // commitCancelled removes a batch and stores its outcomes, or omits those if the server rejects them. The outer
@@ -261,7 +291,7 @@ func (q *queue) cancelledOutcomes(ctx context.Context, batch []edit, leases []cl
 		if err != nil {
 			return nil, err
 		}
-		ops = append(ops, q.outcomeOp(JobInfo{Ref: e.item.ID, State: JobCancelled, Attempt: s.Attempt}, leases[i]))
+		ops = append(ops, q.outcomeOp(JobInfo{Ref: e.item.ID, ID: string(l.ID), State: JobCancelled, Attempt: s.Attempt}, leases[i]))
 	}
 	return ops, nil
 }

@@ -184,3 +184,81 @@ func TestCancelHeldByOlderVersion(t *testing.T) {
 		}
 	})
 }
+
+// An enqueue commits before each transaction of Cancel in turn, or after all. It waits for the job, or for its dependent.
+func TestEnqueueDuringCancel(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		q := recipes.NewQueue[int](w.any, "a")
+		accepted := 0
+		for step, over := 2, false; !over; step++ {
+			for target := range 2 {
+				caller, callerFaults := w.queueProcess("")
+				producer, producerFaults := w.queueProcess("")
+				refs := []string{must(q.Enqueue(w.ctx, 0)).Ref}
+				refs = append(refs, must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{After: refs})).Ref)
+				producerFaults.set(func(f *faults) { f.hangWrites = true })
+				enqueued := startCall(func() error {
+					_, err := producer.Enqueue(w.ctx, 0, recipes.ItemOptions{After: refs[target : target+1]})
+					return err
+				})
+				callerFaults.set(func(f *faults) { f.hang = func(n int) bool { return n >= step } })
+				cancelled := startCall(func() error { return caller.Cancel(w.ctx, refs[0]) })
+				over = len(cancelled) > 0
+				producerFaults.heal()
+				if err := <-enqueued; err == nil {
+					accepted++
+				} else {
+					wantError(t, err, recipes.ErrOption)
+				}
+				callerFaults.heal()
+				wantError(t, <-cancelled, nil)
+				if left := must(q.Jobs(w.ctx)).Jobs; len(left) > 0 {
+					t.Fatalf("step %d, after job %d: %+v escaped", step, target, left)
+				}
+			}
+		}
+		if accepted == 0 {
+			t.Error("no enqueue came first")
+		}
+	})
+}
+
+// Only the values of possible dependents are read. The key of one that 1.2 enqueued looks like that of a delayed job.
+func TestCancelAmongDelayedJobs(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		q, f := w.queueProcess("")
+		jobs := must(q.EnqueueAll(w.ctx, make([]int, 1500), recipes.ItemOptions{Delay: time.Hour}))
+		wantError(t, q.Cancel(w.ctx, jobs[0].Ref), nil)
+		f.set(func(f *faults) {
+			if f.txns > 15+8 {
+				t.Errorf("15 enqueues and a cancel took %d transactions", f.txns)
+			}
+		})
+		// Each job has a higher priority than the one that it waits for, so a scan meets it first.
+		after := []string{jobs[1].Ref}
+		for priority := range 3 {
+			after = []string{must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{After: after, Priority: priority})).Ref}
+		}
+		must(q.EnqueueAll(w.ctx, make([]int, 1200), recipes.ItemOptions{After: after}))
+		must(w.any.Etcd().Put(w.ctx, queueKeys+"a/q/i/m00000000000002d-9c01b5e2d477-8fffffffff", `{"v":2}`+"\n"+`{"after":"`+jobs[1].Ref+`"}`+"\n0"))
+		wantError(t, q.Cancel(w.ctx, jobs[1].Ref), nil)
+		if n := must(q.Len(w.ctx)); n != 1498 {
+			t.Errorf("%d items are left", n)
+		}
+	})
+}
+
+// The most dependencies, a guard and many items fit into transactions.
+func TestEnqueueAllAfterMany(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		q := recipes.NewQueue[int](w.any, "a", recipes.QueueOptions{Bound: 500})
+		o := recipes.ItemOptions{ID: "x"}
+		for _, r := range must(q.EnqueueAll(w.ctx, make([]int, 50))) {
+			o.After = append(o.After, r.Ref)
+		}
+		o.Guard = must(q.Receive(w.ctx, 1))[0]
+		if n := len(must(q.EnqueueAll(w.ctx, make([]int, 250), o))); n != 250 {
+			t.Errorf("%d receipts", n)
+		}
+	})
+}

@@ -400,8 +400,8 @@ const (
 	maxDeleteBatch = 1000 // keys of one transaction of Delete; a larger one would hold up all other writes
 )
 
-// Purge removes all items that are not taken, and returns how many. Dead letters stay, and so do items that are
-// enqueued meanwhile. It works while the store is full.
+// Purge removes all items that are not taken, and returns how many. Dead letters and outcomes stay, and so do items
+// that are enqueued meanwhile. It works while the store is full.
 //
 // It may fail partway. No item that stays then begins out of order. After a lost response the count is too low.
 func (q *Queue[T]) Purge(ctx context.Context) (int, error) {
@@ -500,8 +500,8 @@ func (q *queue) applyFirst(ctx context.Context, what string, edits []edit) (done
 	return edits[:len(ifs)], edits[len(ifs):], true, nil
 }
 
-// Delete removes the queue with all its keys: items, dead letters, remembered IDs, limits and a pause. It works while
-// the store is full, and for a queue that does not exist. A later enqueue recreates the queue.
+// Delete removes the queue with all its keys: items, dead letters, outcomes, remembered IDs, limits and a pause. It
+// works while the store is full, and for a queue that does not exist. A later enqueue recreates the queue.
 //
 // The error wraps ErrTaken while the queue has a consumer, or if it changes meanwhile. A process remains a consumer for
 // a minute after its last Receive. Like Purge, Delete may fail partway.

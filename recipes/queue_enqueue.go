@@ -19,7 +19,7 @@ import (
 
 const (
 	maxInlinePayload = 1 << 10 // largest payload in the item's own key, in bytes
-	maxBatchItems    = 100     // per write
+	maxBatchItems    = 100     // per write, less one for each dependency
 )
 
 func (q *queue) slotKey(n int) string   { return q.prefix + slotPart + strconv.Itoa(n) }
@@ -54,7 +54,7 @@ func (q *queue) enqueue(ctx context.Context, payloads [][]byte, o ItemOptions, m
 	for len(payloads) > 0 {
 		b := batch{q: q, o: o, began: q.c.engine.Clock.Now(), continuation: len(rs) > 0}
 		size, since := 0, q.c.queueState.recentRev.refresh(ctx, q.c.engine, b.began)
-		for n := 0; n < min(len(payloads), maxBatchItems); n++ {
+		for n := 0; n < min(len(payloads), maxBatchItems-len(o.After)); n++ {
 			size += len(payloads[n]) + after
 			if n > 0 && size > maxGroupBytes {
 				break
@@ -157,7 +157,7 @@ func (b *batch) sendOnce(ctx context.Context, s *slotCache) (rs []Receipt, err e
 	b.q.c.queueState.writes.add(w)
 	a := b.await(ctx, w, c)
 	b.unconfirmed = b.unconfirmed || (a.err == nil && w.sent > 1)
-	a = b.unwrapGuard(a)
+	a = b.unwrapPreconditions(a)
 	switch {
 	case session.IsLeaseNotFound(a.err) && !errors.Is(a.err, ErrUnknownOutcome): // for example after a suspend; use another lease
 		b.expiredLease = b.lease
@@ -167,6 +167,8 @@ func (b *batch) sendOnce(ctx context.Context, s *slotCache) (rs []Receipt, err e
 	case b.needsNewLease(ctx, a.err):
 		b.expiredLease, b.unconfirmed = b.lease, true
 		return nil, nil
+	case errors.Is(a.err, ErrOption):
+		return nil, a.err
 	case a.err != nil:
 		return nil, b.enqueueError(ctx, a.err)
 	case s != nil && !a.r.GetResponseTxn().GetSucceeded():
@@ -208,10 +210,10 @@ func (b *batch) newWrite(ctx context.Context) (*write, <-chan writeResult) {
 		}
 		return clientv3.OpTxn(free, ops, nil)
 	}
-	if b.o.Guard != nil {
-		guard, inner := []clientv3.Cmp{b.o.Guard.Guard()}, w.op
-		w.width++
-		w.op = func() clientv3.Op { return clientv3.OpTxn(guard, []clientv3.Op{inner()}, nil) }
+	if guard, explain := b.preconditions(); len(guard) > 0 {
+		inner := w.op
+		w.width += len(guard)
+		w.op = func() clientv3.Op { return clientv3.OpTxn(guard, []clientv3.Op{inner()}, explain) }
 	}
 	if b.o.ID != "" {
 		usableUntil := b.leaseUsableUntil
@@ -220,14 +222,32 @@ func (b *batch) newWrite(ctx context.Context) (*write, <-chan writeResult) {
 	return w, c
 }
 
-// unwrapGuard returns the response of the operation behind ItemOptions.Guard.
-func (b *batch) unwrapGuard(a writeResult) writeResult {
+// preconditions returns what the write requires: ItemOptions.Guard, and that no dependency was removed. explain reads
+// which one was.
+func (b *batch) preconditions() (ifs []clientv3.Cmp, explain []clientv3.Op) {
+	if b.o.Guard != nil {
+		ifs = append(ifs, b.o.Guard.Guard())
+	}
+	for _, ref := range b.o.After {
+		ifs = append(ifs, session.Absent(b.q.removedKey(ref)))
+		explain = append(explain, clientv3.OpGet(b.q.removedKey(ref)))
+	}
+	return ifs, explain
+}
+
+// unwrapPreconditions returns the response of the operation behind the preconditions, or the one that failed.
+func (b *batch) unwrapPreconditions(a writeResult) writeResult {
 	switch txn := a.r.GetResponseTxn(); {
-	case b.o.Guard == nil || a.err != nil:
+	case (b.o.Guard == nil && len(b.o.After) == 0) || a.err != nil:
 	case txn.GetSucceeded():
 		a.r = txn.Responses[0]
 	default:
 		a.err = ErrLost
+		for _, r := range txn.GetResponses() {
+			if kvs := r.GetResponseRange().GetKvs(); len(kvs) > 0 {
+				return writeResult{err: b.q.removedDependencyError(kvs[0].Value)}
+			}
+		}
 	}
 	return a
 }

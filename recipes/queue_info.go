@@ -28,6 +28,7 @@ type QueueInfo struct {
 	WaitsFor  []string        `json:"waits_for,omitempty"` // IDs of the dead letters that items wait for, sorted; up to 100
 	Taken     int             `json:"taken"`               // items that a consumer has
 	Dead      int             `json:"dead"`                // dead letters
+	Outcomes  int             `json:"outcomes,omitempty"`  // retained outcomes; see ItemOptions.Retain
 	Paused    bool            `json:"paused"`
 	Limits    QueueLimits     `json:"limits,omitzero"`    // that SetLimits has stored
 	Oldest    time.Time       `json:"oldest,omitzero"`    // when the longest-waiting ready item became ready, by its producer's clock; zero if there is none
@@ -213,8 +214,8 @@ func itemOf[T any](id string, s backlog.State, l backlog.Label, value []byte) (I
 	return it, nil
 }
 
-// Queues queries the server for all queues that have an item, a dead letter or a consumer, or are paused or limited,
-// sorted by name.
+// Queues queries the server for all queues that have an item, a dead letter, a retained outcome or a consumer, or are
+// paused or limited, sorted by name.
 func (c *Client) Queues(ctx context.Context) ([]QueueInfo, error) {
 	return c.queues(ctx, session.Queue)
 }
@@ -263,6 +264,9 @@ func (q *queue) completeInfo(ctx context.Context, i QueueInfo) (_ QueueInfo, err
 		}
 	}
 	if i.Dead, err = q.count(ctx, deadPart); err != nil {
+		return i, err
+	}
+	if i.Outcomes, err = q.count(ctx, outcomePart); err != nil {
 		return i, err
 	}
 	err = q.retryRead(ctx, session.WithAttemptTimeout(func(ctx context.Context) (err error) {

@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -56,6 +58,7 @@ func (s JobState) pending() bool {
 // A JobInfo describes one item of a queue at one moment.
 type JobInfo struct {
 	Ref     string          `json:"ref"`
+	ID      string          `json:"id,omitempty"` // ItemOptions.ID; an outcome that version 1.2 stored has none
 	State   JobState        `json:"state"`
 	Attempt int             `json:"attempt"`          // attempts so far, including a running one
 	Owner   string          `json:"owner,omitempty"`  // of the consumer that holds it; see QueueConsumer
@@ -79,8 +82,9 @@ func (j JobInfo) DecodeResult(into any) error {
 // Lookup returns the state of the job with that Receipt.Ref, by a linearizable read whose cost does not depend on the
 // length of the queue. A Ref that the queue does not have is JobNotFound, and no error.
 //
-// Lookup, Wait and Cancel also accept an ItemOptions.ID within its QueueOptions.Window. For any other text the error
-// wraps ErrNoItem.
+// Lookup, Wait and Cancel also accept an ItemOptions.ID. Within its QueueOptions.Window, it names the job that was
+// enqueued with it last. After that they read the whole queue to find an item with that ID, or else a dead letter. The
+// error wraps ErrNoItem if there is none, and ErrOption if there are several.
 func (q *Queue[T]) Lookup(ctx context.Context, ref string) (JobInfo, error) {
 	j, err := q.q.findJob(ctx, ref)
 	return j.JobInfo, err
@@ -94,7 +98,7 @@ type jobRecord struct {
 	cancelRequested bool
 }
 
-// findJob reads the job that a Ref or a remembered ItemOptions.ID names.
+// findJob reads the job that a Ref or an ItemOptions.ID names.
 func (q *queue) findJob(ctx context.Context, name string) (jobRecord, error) {
 	var j jobRecord
 	var err error
@@ -117,8 +121,28 @@ func (q *queue) findJob(ctx context.Context, name string) (jobRecord, error) {
 	case backlog.IsRef(name):
 		return j, nil
 	}
-	return j, problem.Refuse(ErrNoItem, "no-item", fmt.Sprintf("%.300q does not name a job of queue %q", name, q.name),
-		"it is neither a ref nor an ID within its deduplication window", "use the ref that the enqueue returned")
+	return q.searchJob(ctx, name)
+}
+
+// searchJob reads the job with an ItemOptions.ID whose window has passed.
+func (q *queue) searchJob(ctx context.Context, id string) (jobRecord, error) {
+	queued, dead, err := q.searchIDs(ctx, []string{id})
+	refs := queued[id]
+	if len(refs) == 0 {
+		refs = dead[id]
+	}
+	switch {
+	case err != nil:
+		return jobRecord{}, err
+	case len(refs) == 0:
+		return jobRecord{}, problem.Refuse(ErrNoItem, "no-item", fmt.Sprintf("%.300q does not name a job of queue %q", id, q.name),
+			"it is neither a ref, nor the ID of an item, a dead letter or an enqueue within the deduplication window", "use the ref that the enqueue returned")
+	case len(refs) > 1:
+		return jobRecord{}, optionError(fmt.Sprintf("queue %q: the ambiguous ID %q", q.name, id),
+			fmt.Sprintf("%d jobs have it; their refs are %s", len(refs), strings.Join(problem.Abbreviate(refs, maxListedDependents), ", ")),
+			"use the ref of one of them")
+	}
+	return q.readJob(ctx, refs[0])
 }
 
 func (q *queue) readJob(ctx context.Context, ref string) (j jobRecord, err error) {
@@ -137,19 +161,21 @@ func (q *queue) readJob(ctx context.Context, ref string) (j jobRecord, err error
 		item := session.RangeKVs(r, 0)
 		dead := session.RangeKVs(r, 1)
 		outcome := session.RangeKVs(r, 2)
-		j = jobRecord{JobInfo: JobInfo{Ref: ref}, cancelRequested: len(session.RangeKVs(r, 5)) > 0}
+		j = jobRecord{JobInfo: JobInfo{Ref: ref, State: JobNotFound}}
 		switch {
 		case len(item) > 0:
 			b := q.backlogOf(slices.Concat(session.RangeKVs(r, 3), session.RangeKVs(r, 4), item))
-			return q.describeQueued(ctx, &j, b, r.Header.GetRevision())
+			blockers, err := q.readBlockers(ctx, b, r.Header.GetRevision())
+			if err != nil {
+				return err
+			}
+			j = describeQueued(ref, b, blockers)
 		case len(dead) > 0:
-			s, _, _, _ := backlog.Decode(dead[0].Value)
-			j.JobInfo = JobInfo{Ref: ref, State: JobDead, Attempt: s.Attempt, Why: s.Why}
+			j.JobInfo = describeDead(ref, dead[0].Value)
 		case len(outcome) > 0:
 			j.JobInfo = decodeOutcome(ref, outcome[0].Value)
-		default:
-			j.State = JobNotFound
 		}
+		j.cancelRequested = len(session.RangeKVs(r, 5)) > 0
 		return nil
 	}))
 	if err == nil && j.State == "" {
@@ -160,21 +186,36 @@ func (q *queue) readJob(ctx context.Context, ref string) (j jobRecord, err error
 	return j, err
 }
 
-// describeQueued fills in j from a backlog that has its item. It leaves the state empty if the format is unknown.
-func (q *queue) describeQueued(ctx context.Context, j *jobRecord, b *backlog.Backlog, rev int64) error {
-	j.item = b.Items[j.Ref]
-	if j.item == nil {
-		return nil
-	}
+// readBlockers returns those dependencies of the items in b that are in the queue or dead letters at rev.
+func (q *queue) readBlockers(ctx context.Context, b *backlog.Backlog, rev int64) (map[string]bool, error) {
 	var keys []string
-	for _, ref := range j.item.After() {
-		keys = append(keys, q.itemKey(ref), q.deadKey(ref))
+	for _, it := range b.Items {
+		for _, ref := range it.After() {
+			keys = append(keys, q.itemKey(ref), q.deadKey(ref))
+		}
 	}
-	blockers, err := q.c.engine.GetKeys(ctx, keys, rev)
-	if err != nil {
-		return err
+	slices.Sort(keys)
+	kvs, err := q.c.engine.GetKeys(ctx, slices.Compact(keys), rev)
+	blockers := map[string]bool{}
+	for _, kv := range kvs {
+		blockers[path.Base(string(kv.Key))] = true
 	}
-	s, _, _ := j.item.Read()
+	return blockers, err
+}
+
+func describeDead(ref string, value []byte) JobInfo {
+	s, l, _, _ := backlog.Decode(value)
+	return JobInfo{Ref: ref, ID: string(l.ID), State: JobDead, Attempt: s.Attempt, Why: s.Why}
+}
+
+// describeQueued describes an item of b. It leaves the state empty if the format is unknown.
+func describeQueued(ref string, b *backlog.Backlog, blockers map[string]bool) jobRecord {
+	j := jobRecord{JobInfo: JobInfo{Ref: ref}, item: b.Items[ref]}
+	if j.item == nil {
+		return j
+	}
+	s, l, _ := j.item.Read()
+	j.ID = string(l.ID)
 	j.Attempt = s.Attempt
 	j.Why = s.Why
 	j.holder = b.Consumers[s.Owner]
@@ -188,14 +229,14 @@ func (q *queue) describeQueued(ctx context.Context, j *jobRecord, b *backlog.Bac
 		j.Why = ""
 	case j.holder != nil:
 		j.State = JobRunning
-	case len(blockers) > 0 || j.item.Status == backlog.Held:
+	case slices.ContainsFunc(j.item.After(), func(ref string) bool { return blockers[ref] }) || j.item.Status == backlog.Held:
 		j.State = JobBlocked
 	case j.item.Status == backlog.Delayed:
 		j.State = JobDelayed
 	default:
 		j.State = JobReady
 	}
-	return nil
+	return j
 }
 
 func (q *queue) jobName(ref string) string { return fmt.Sprintf("job %s of queue %q", ref, q.name) }

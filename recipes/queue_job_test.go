@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/leasemark"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -82,7 +83,7 @@ func TestJobLifecycle(t *testing.T) {
 		wantError(t, <-waiting, nil)
 		wantError(t, q.Cancel(w.ctx, ref), recipes.ErrFinished)
 		stored := must(w.any.Etcd().Get(w.ctx, queueKeys+"a/outcome/"+ref)).Kvs[0].Value
-		if string(stored) != `{"v":1,"state":"done","attempt":1}`+"\n42" {
+		if string(stored) != `{"v":1,"state":"done","attempt":1,"id":"first"}`+"\n42" {
 			t.Errorf("the stored format has changed: %q", stored)
 		}
 		time.Sleep(19 * time.Second)
@@ -180,8 +181,51 @@ func TestJobRaftEntries(t *testing.T) {
 			must(q.Wait(w.ctx, ref))
 		}
 		awaited := index() - before - plain
-		if plain != 3*jobs || awaited != plain+1 {
-			t.Errorf("%d entries without Wait, and %d with Wait and one shared lease", plain, awaited)
+		if plain != 3*jobs || awaited != plain+2 {
+			t.Errorf("%d entries without Wait, and %d with Wait and one shared lease with its mark", plain, awaited)
+		}
+	})
+}
+
+func TestJobByOwnID(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		q := recipes.NewQueue[int](w.any, "a", recipes.QueueOptions{Window: 2 * time.Second})
+		enqueue := func(id string, delay time.Duration) string {
+			defer time.Sleep(10 * time.Second)
+			return must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: id, Delay: delay, Retain: time.Minute})).Ref
+		}
+		enqueue("order", 0)
+		wantError(t, must(q.Receive(w.ctx, 1))[0].Settle(recipes.Reject("no")), nil)
+		w.wantState(q, "order", recipes.JobDead)
+		first := enqueue("order", time.Hour)
+		if job := w.wantState(q, "order", recipes.JobDelayed); job.Ref != first || job.ID != "order" {
+			t.Errorf("%+v", job)
+		}
+		waiting := w.startWait(q, "order")
+		second := enqueue("order", time.Hour)
+		err := q.Cancel(w.ctx, "order")
+		if !errors.Is(err, recipes.ErrOption) || !strings.Contains(err.Error(), first) || !strings.Contains(err.Error(), second) {
+			t.Errorf("an ID of two jobs: %v", err)
+		}
+		wantError(t, q.Cancel(w.ctx, second), nil)
+		wantError(t, q.Cancel(w.ctx, "order"), nil)
+		wantError(t, <-waiting, recipes.ErrCancelled)
+	})
+}
+
+// The mark is what keeps restarts from renewing the lease; package expiry tests that.
+func TestOutcomeLeaseIsFixed(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		q, _ := w.queueProcess("")
+		ref := must(q.Enqueue(w.ctx, 0, retained)).Ref
+		wantError(t, q.Cancel(w.ctx, ref), nil)
+		lease := int64(w.leaseOf(queueKeys + "a/outcome/" + ref))
+		kvs := must(w.any.Etcd().Get(w.ctx, leasemark.Mark{Lease: lease}.Key())).Kvs
+		if len(kvs) == 0 {
+			t.Fatal("the lease has no mark")
+		}
+		if m, ok := leasemark.Parse(kvs[0].Key, kvs[0].Value, kvs[0].Lease); !ok || !m.Fixed || m.TTL < time.Minute*5/4 {
+			t.Errorf("the mark is %+v", m)
 		}
 	})
 }

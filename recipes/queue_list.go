@@ -23,7 +23,7 @@ type listedQueue struct {
 	escaped string // its name in keys
 	keys    int
 	live    int // keys below q/
-	dead    int
+	settled int // dead letters and outcomes
 }
 
 func (c *Client) queues(ctx context.Context, kind *session.Kind) ([]QueueInfo, error) {
@@ -43,7 +43,7 @@ func (c *Client) queues(ctx context.Context, kind *session.Kind) ([]QueueInfo, e
 				return nil, err
 			}
 			infos = append(infos, info)
-		case l.live+l.dead > 0:
+		case l.live+l.settled > 0:
 			small = append(small, newQueue(c, kind, name))
 		}
 	}
@@ -55,7 +55,7 @@ func (c *Client) queues(ctx context.Context, kind *session.Kind) ([]QueueInfo, e
 		infos = append(infos, some...)
 	}
 	infos = slices.DeleteFunc(infos, func(q QueueInfo) bool {
-		return q.Ready+q.Delayed+q.Held+q.Waiting+q.Taken+q.Dead+len(q.Consumers) == 0 && !q.Paused && q.Limits == QueueLimits{}
+		return q.Ready+q.Delayed+q.Held+q.Waiting+q.Taken+q.Dead+q.Outcomes+len(q.Consumers) == 0 && !q.Paused && q.Limits == QueueLimits{}
 	})
 	slices.SortFunc(infos, func(a, b QueueInfo) int { return strings.Compare(a.Name, b.Name) }) // "a-b/" sorts before "a/"
 	return infos, nil
@@ -83,8 +83,8 @@ func (c *Client) scanQueues(ctx context.Context, prefix string) (listed []listed
 				return false
 			case strings.HasPrefix(part, "q/"):
 				l.live++
-			case strings.HasPrefix(part, deadPart):
-				l.dead++
+			case strings.HasPrefix(part, deadPart), strings.HasPrefix(part, outcomePart):
+				l.settled++
 			}
 		}
 		from = string(kvs[len(kvs)-1].Key) + "\x00"
@@ -106,7 +106,8 @@ func (c *Client) readSmallQueues(ctx context.Context, queues []*queue) ([]QueueI
 		ops = append(ops,
 			clientv3.OpGet(q.prefix+"q/", clientv3.WithPrefix()),
 			clientv3.OpGet(q.prefix+deadPart, clientv3.WithPrefix(), clientv3.WithCountOnly()),
-			clientv3.OpGet(q.prefix+droppedPart))
+			clientv3.OpGet(q.prefix+droppedPart),
+			clientv3.OpGet(q.prefix+outcomePart, clientv3.WithPrefix(), clientv3.WithCountOnly()))
 	}
 	var r *clientv3.TxnResponse
 	err := c.engine.Retry(ctx, "list the queues", session.WithAttemptTimeout(func(ctx context.Context) (err error) {
@@ -118,12 +119,13 @@ func (c *Client) readSmallQueues(ctx context.Context, queues []*queue) ([]QueueI
 	}
 	infos := make([]QueueInfo, len(queues))
 	for i, q := range queues {
-		b := q.backlogOf(session.RangeKVs(r, 3*i))
+		b := q.backlogOf(session.RangeKVs(r, 4*i))
 		info := infoOf(b, nil)
 		info.Name = q.name
 		info.Path = q.prefix
-		info.Dead = int(r.Responses[3*i+1].GetResponseRange().GetCount())
-		for _, kv := range session.RangeKVs(r, 3*i+2) {
+		info.Dead = int(r.Responses[4*i+1].GetResponseRange().GetCount())
+		info.Outcomes = int(r.Responses[4*i+3].GetResponseRange().GetCount())
+		for _, kv := range session.RangeKVs(r, 4*i+2) {
 			info.Dropped, _ = strconv.ParseInt(string(kv.Value), 10, 64) // any other value counts as 0
 		}
 		if b.MaxDependencies > 0 && info.Dead > 0 { // items may wait for dead letters

@@ -2,13 +2,16 @@ package recipes
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"math/bits"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/etcderr"
@@ -43,13 +46,14 @@ func (q *queue) outcomeKey(ref string) string { return q.prefix + outcomePart + 
 
 // An outcomeHeader is the first line of a retained outcome. The rest is the result.
 type outcomeHeader struct {
-	Version int      `json:"v"`
-	State   JobState `json:"state"`
-	Attempt int      `json:"attempt,omitempty"`
+	Version int          `json:"v"`
+	State   JobState     `json:"state"`
+	Attempt int          `json:"attempt,omitempty"`
+	ID      session.Text `json:"id,omitempty"`
 }
 
 func (q *queue) outcomeOp(j JobInfo, lease clientv3.LeaseID) clientv3.Op {
-	header, _ := json.Marshal(outcomeHeader{outcomeVersion, j.State, j.Attempt}) // numbers and a string cannot fail
+	header, _ := json.Marshal(outcomeHeader{outcomeVersion, j.State, j.Attempt, session.Text(j.ID)}) // numbers and strings cannot fail
 	return clientv3.OpPut(q.outcomeKey(j.Ref), string(header)+"\n"+string(j.Result), clientv3.WithLease(lease))
 }
 
@@ -62,11 +66,37 @@ func decodeOutcome(ref string, value []byte) JobInfo {
 	if err != nil || h.Version != outcomeVersion || !final {
 		return JobInfo{Ref: ref}
 	}
-	j := JobInfo{Ref: ref, State: h.State, Attempt: h.Attempt}
+	j := JobInfo{Ref: ref, ID: string(h.ID), State: h.State, Attempt: h.Attempt}
 	if len(result) > 0 {
 		j.Result = result
 	}
 	return j
+}
+
+// PurgeOutcomes deletes the retained outcomes, and returns how many. Lookup then finds no such job. Items and dead
+// letters stay, and consumers may keep running. It works while the store is full, and may fail partway.
+func (q *Queue[T]) PurgeOutcomes(ctx context.Context) (int, error) { return q.q.purgeOutcomes(ctx) }
+
+// purgeOutcomes deletes single keys, since a range that arrives late would take newer outcomes too.
+func (q *queue) purgeOutcomes(ctx context.Context) (deleted int, err error) {
+	from, end := q.outcomeKey(""), clientv3.GetPrefixRangeEnd(q.outcomeKey(""))
+	var writeErr error
+	err = q.retryRead(ctx, func(ctx context.Context) error {
+		return q.c.engine.Stream(ctx, from, end, func(kvs []*mvccpb.KeyValue) bool {
+			for batch := range slices.Chunk(kvs, maxSweepOps) {
+				deletes := make([]clientv3.Op, len(batch))
+				for i, kv := range batch {
+					deletes[i] = deleteOp(kv.Key)
+				}
+				if _, writeErr = q.commit(ctx, fmt.Sprintf("purge the outcomes of queue %q", q.name), nil, deletes); writeErr != nil {
+					return false
+				}
+				deleted += len(batch)
+			}
+			return true
+		}, clientv3.WithKeysOnly())
+	})
+	return deleted, cmp.Or(writeErr, err)
 }
 
 // retentionSeconds converts ItemOptions.Retain to its stored form.
@@ -81,8 +111,7 @@ func (q *queueState) outcomeLease(ctx context.Context, seconds int64, expired cl
 	seconds = min(seconds, retentionSeconds(session.MaxDuration))
 	step := int64(1) << max(bits.Len64(uint64(seconds))-4, 0)
 	key := windowKey{length: time.Duration((seconds+step-1)/step*step) * time.Second, outcomes: true}
-	lease, _, err := q.sharedLease(ctx, key, 1, expired, func(grant func(context.Context) error) error { return grant(ctx) })
-	return lease, err
+	return q.tryLease(ctx, key, 1, expired)
 }
 
 // A retainingAck is an ack that also stores the job's outcome. If the server rejects that, the plain ack is sent. All
@@ -109,7 +138,7 @@ func (a *retainingAck) send(expired clientv3.LeaseID) {
 		a.sendPlain(err)
 		return
 	}
-	outcome := JobInfo{Ref: a.d.id, State: JobDone, Attempt: a.d.state.Attempt}
+	outcome := JobInfo{Ref: a.d.id, ID: string(a.d.label.ID), State: JobDone, Attempt: a.d.state.Attempt}
 	if result := a.d.result.Load(); result != nil {
 		outcome.Result = *result
 	}

@@ -11,6 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/leasemark"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/recipes/internal/backlog"
 	"github.com/quorate/quorate/recipes/internal/session"
@@ -29,6 +30,7 @@ type queueState struct {
 	recentRev recentRevision
 	items     atomic.Uint64 // counts its batches of messages
 	refs      atomic.Uint64 // counts its items, from a random number on
+	scanning  chan struct{} // see queue.scanAlone
 
 	mu        sync.Mutex
 	windows   map[windowKey]*window
@@ -41,6 +43,7 @@ func newQueueState(c *Client) *queueState {
 	q := &queueState{
 		c: c, writes: newCommitter(space.WithCause(c.engine.Context), c), settles: newCommitter(space.Reserve(c.engine.Context), c),
 		process: hex.EncodeToString(b[:6]), windows: map[windowKey]*window{}, receivers: map[receiverKey]*receiver{},
+		scanning: make(chan struct{}, 1),
 	}
 	q.refs.Store(binary.BigEndian.Uint64(b[6:]) >> 28)
 	return q
@@ -55,7 +58,11 @@ func (q *queueState) nextID(o ItemOptions, since int64) string {
 // nextRef is nextID for an item of this queue.
 func (q *queue) nextRef(o ItemOptions, since int64) string {
 	s := q.c.queueState
-	return backlog.NewRef(q.prefix, o.Priority, since, o.Delay > 0 || len(o.After) > 0, s.process, s.refs.Add(1))
+	n := s.refs.Add(1)
+	if o.Delay > 0 && len(o.After) == 0 {
+		n += backlog.IndependentBit
+	}
+	return backlog.NewRef(q.prefix, o.Priority, since, o.Delay > 0 || len(o.After) > 0, s.process, n)
 }
 
 // recentRevision is a revision that the store has reached. An old one is also correct, but makes readFirst read more.
@@ -116,6 +123,12 @@ func (q *queueState) windowLease(
 	})
 }
 
+// tryLease is windowLease for any window. It tries once, and also works while the client closes.
+func (q *queueState) tryLease(ctx context.Context, key windowKey, n int, expired clientv3.LeaseID) (clientv3.LeaseID, error) {
+	lease, _, err := q.sharedLease(ctx, key, n, expired, func(grant func(context.Context) error) error { return grant(ctx) })
+	return lease, err
+}
+
 // sharedLease is windowLease for any window. If a new lease is needed, send runs the request.
 func (q *queueState) sharedLease(
 	ctx context.Context, key windowKey, n int, expired clientv3.LeaseID, send func(grant func(context.Context) error) error,
@@ -139,6 +152,9 @@ func (q *queueState) sharedLease(
 		err := send(func(ctx context.Context) error {
 			now = q.c.engine.Clock.Now()
 			r, err := q.c.engine.Etcd.Grant(space.WithCause(ctx), int64(ttl)) // if the response is lost, the lease expires by itself
+			if err == nil && key.outcomes {
+				err = q.markFixed(ctx, r.ID, ttl*time.Second)
+			}
 			if err == nil {
 				w.lease = r.ID
 			}
@@ -151,4 +167,14 @@ func (q *queueState) sharedLease(
 	}
 	w.ids += n
 	return w.lease, w.since + session.Instant(d/4), nil
+}
+
+// markFixed keeps restarts and raft leader changes from renewing a lease. A user who may not write marks does without.
+func (q *queueState) markFixed(ctx context.Context, lease clientv3.LeaseID, ttl time.Duration) error {
+	m := leasemark.Mark{Lease: int64(lease), TTL: ttl, Fixed: true}
+	_, err := q.c.engine.Etcd.Put(space.WithCause(ctx), m.Key(), m.Value(), clientv3.WithLease(lease))
+	if session.IsDenied(err) {
+		return nil
+	}
+	return err
 }

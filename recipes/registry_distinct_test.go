@@ -133,3 +133,24 @@ func TestWhyCheckFails(t *testing.T) {
 		}
 	})
 }
+
+func TestWarnsOfHiddenInstance(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		var warnings atomic.Int32
+		for _, tt := range []struct {
+			node, id string
+			want     int32
+		}{{"a", "web", 0}, {"a", "web", 0}, {"b", "other", 0}, {"b", "", 0}, {"b", "web", 1}} {
+			c, _ := w.process(recipes.Options{Node: tt.node, Notify: func(e recipes.Event) {
+				if e.Type == "instance_hidden" {
+					warnings.Add(1)
+				}
+			}})
+			must(c.Register(w.ctx, recipes.Instance{Service: "web", ID: tt.id, Addr: recipes.NoAddr}))
+			time.Sleep(time.Second)
+			if warnings.Load() != tt.want {
+				t.Fatalf("%+v: %d warnings", tt, warnings.Load())
+			}
+		}
+	})
+}

@@ -19,7 +19,7 @@ type Instance struct {
 
 	// ID distinguishes it from the other instances of the service. At most 255 bytes. If empty,
 	// a random one is chosen. If several registrations have one ID, readers see the newest; one
-	// that lost its lease and came back is the newest.
+	// that lost its lease and came back is the newest. Register warns if it hides one on another node.
 	ID string `json:"id"`
 
 	// Addr is the host:port at which others reach it. The host must mean the same to all of

@@ -1,8 +1,9 @@
 // Export runs long jobs for a web application. A request to one machine starts an export, any machine works on it, and
-// any machine can report its state, wait for its result or cancel it.
+// any machine can list it, report its state, wait for its result or cancel it.
 //
 //	go run ./examples/export -listen localhost:8080
 //	ref=$(curl -s -d rows=600 localhost:8080/exports)
+//	curl localhost:8080/exports                # all exports; ?state=running selects some
 //	curl localhost:8080/exports/$ref           # its state
 //	curl localhost:8080/exports/$ref/result    # waits
 //	curl -X DELETE localhost:8080/exports/$ref # cancels
@@ -18,6 +19,7 @@ import (
 	"net/http"
 	"os/signal"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -61,6 +63,17 @@ func routes(exports *recipes.Queue[Export]) http.Handler {
 		receipt, err := exports.Enqueue(r.Context(), Export{rows}, recipes.ItemOptions{Retain: time.Hour})
 		respond(w, receipt.Ref, err)
 	})
+	mux.HandleFunc("GET /exports", func(w http.ResponseWriter, r *http.Request) {
+		page, err := exports.Jobs(r.Context(), recipes.JobsOptions{State: recipes.JobState(r.FormValue("state")), Cursor: r.FormValue("cursor")})
+		var lines []string
+		for _, job := range page.Jobs {
+			lines = append(lines, fmt.Sprint(job.Ref, " ", job.State))
+		}
+		if page.Next != "" {
+			lines = append(lines, "for more, add cursor="+page.Next)
+		}
+		respond(w, strings.Join(lines, "\n"), err)
+	})
 	mux.HandleFunc("GET /exports/{ref}", func(w http.ResponseWriter, r *http.Request) {
 		job, err := exports.Lookup(r.Context(), r.PathValue("ref"))
 		text := string(job.State)
@@ -90,6 +103,8 @@ func respond(w http.ResponseWriter, text string, err error) {
 		fmt.Fprintln(w, text)
 	case errors.Is(err, recipes.ErrCancelled), errors.Is(err, recipes.ErrDead), errors.Is(err, recipes.ErrFinished):
 		http.Error(w, err.Error(), http.StatusConflict)
+	case errors.Is(err, recipes.ErrOption):
+		http.Error(w, err.Error(), http.StatusBadRequest)
 	case errors.Is(err, recipes.ErrNoItem):
 		http.Error(w, err.Error(), http.StatusNotFound)
 	default:

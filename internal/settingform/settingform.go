@@ -17,7 +17,7 @@ const (
 	CurrentRoot = "/quorate/v1/set/" // <name>/now is the current version
 	HistoryRoot = "/quorate/v1/was/" // <name>/<version> is a previous one
 
-	// RejectersService is the service in which a process registers while it rejects a version.
+	// RejectersService is the service in which a process registers while it rejects a version, or ignores fields of one.
 	RejectersService = "refused-settings"
 
 	// SecretMarkValue is the value of a key that marks a setting as secret. Only the key's existence counts.

@@ -1,6 +1,7 @@
 package setting
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -49,18 +50,18 @@ func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func
 	if s.err != nil {
 		return s.err
 	}
-	var tried versionID // the newest version at the last iteration
-	var done int64      // the version that f returned nil for
+	tried := &view[T]{} // at the last iteration
+	var done []byte     // the version that f returned nil for
 	for fails := 0; ; {
 		cur, err := s.awaitNextAttempt(ctx, tried, fails)
 		if err != nil {
 			return err
 		}
-		if cur.newest != tried {
-			tried, fails = cur.newest, 0
+		if cur.differsFrom(tried) {
+			tried, fails = cur, 0
 		}
 		cause := cur.err // if set, cur holds the last valid version
-		if cause == nil || (cur.Number != 0 && cur.Number != done) {
+		if cause == nil || (cur.Number != 0 && !bytes.Equal(cur.valid, done)) {
 			if err := s.call(ctx, f, cur.Version); err != nil {
 				if ctx.Err() != nil {
 					return ctx.Err()
@@ -74,7 +75,7 @@ func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func
 				if fails > 0 && cur.err == nil {
 					s.c.NoteSetting(s.label(), recipes.Applied{}) // f may have refused this version before
 				}
-				fails, done = 0, cur.Number
+				fails, done = 0, cur.valid
 			}
 		}
 		if err := s.reportResult(me, cur.newest, cause); err != nil {
@@ -90,7 +91,7 @@ func (s *Setting[T]) call(ctx context.Context, f func(context.Context, Version[T
 }
 
 // awaitNextAttempt waits for a version other than tried or, after failures, until the backoff has elapsed.
-func (s *Setting[T]) awaitNextAttempt(ctx context.Context, tried versionID, fails int) (*view[T], error) {
+func (s *Setting[T]) awaitNextAttempt(ctx context.Context, tried *view[T], fails int) (*view[T], error) {
 	if fails > 0 {
 		tctx, cancel := context.WithTimeout(ctx, min(time.Second<<min(fails-1, 10), maxRetryDelay))
 		cur, err := s.awaitNewVersion(tctx, tried)
@@ -98,23 +99,28 @@ func (s *Setting[T]) awaitNextAttempt(ctx context.Context, tried versionID, fail
 		if err == nil || ctx.Err() != nil || errors.Is(err, recipes.ErrClosed) {
 			return cur, err
 		}
-		tried = versionID{}
+		tried = &view[T]{}
 	}
 	return s.awaitNewVersion(ctx, tried)
 }
 
 // awaitNewVersion waits for a version other than except. It ignores a stale cache and an emptied store.
-func (s *Setting[T]) awaitNewVersion(ctx context.Context, except versionID) (*view[T], error) {
+func (s *Setting[T]) awaitNewVersion(ctx context.Context, except *view[T]) (*view[T], error) {
 	for _, fresh := range s.keys.Watch(ctx) {
 		if errors.Is(fresh.Err, recipes.ErrClosed) {
 			return nil, fresh.Err
 		}
 		_, rev := s.keys.Get(s.key)
-		if cur := s.load(); fresh.StaleSince.IsZero() && rev != 0 && cur.newest != except {
+		if cur := s.load(); fresh.StaleSince.IsZero() && rev != 0 && cur.differsFrom(except) {
 			return cur, nil
 		}
 	}
 	return nil, ctx.Err()
+}
+
+// differsFrom reports whether the views have another newest or another valid version.
+func (v *view[T]) differsFrom(other *view[T]) bool {
+	return !bytes.Equal(v.raw, other.raw) || !bytes.Equal(v.valid, other.valid)
 }
 
 func (s *Setting[T]) reportResult(me *recipes.Registration, v versionID, cause error) error {

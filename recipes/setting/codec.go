@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/quorate/quorate/internal/problem"
@@ -110,6 +111,35 @@ func (c codec[T]) decode(body []byte) (v T, err error) {
 		return c.def, err
 	}
 	return v, nil
+}
+
+// findUnknown returns the quoted names of the fields in body that T does not have, so that decode ignores them. Of the
+// nested ones, it finds the first in each top-level field.
+func (c codec[T]) findUnknown(body []byte) (names []string) {
+	first := func(text []byte) (name string, found bool) {
+		d := json.NewDecoder(bytes.NewReader(text))
+		d.DisallowUnknownFields()
+		if err := d.Decode(new(T)); err != nil {
+			return strings.CutPrefix(err.Error(), "json: unknown field ") // the error has no type
+		}
+		return "", false
+	}
+	name, found := first(body)
+	if !found {
+		return nil
+	}
+	names = []string{name}
+	for field, value := range fieldsOf(body) {
+		alone, _ := json.Marshal(map[string]json.RawMessage{field: value}) // valid JSON cannot fail
+		if name, found := first(alone); found {
+			names = append(names, name)
+		}
+	}
+	for i, name := range names {
+		names[i] = fmt.Sprintf("%.60s", name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func validate[T any](v *T) error {

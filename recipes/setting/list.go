@@ -31,6 +31,17 @@ type Info struct {
 	// RefusedBy lists the live processes that refuse this version, and keep an earlier one. A process
 	// notices a version when it reads the setting. Only Get fills it.
 	RefusedBy []Refusal `json:"refused_by,omitempty"`
+
+	// UnknownFields lists the live processes that use this version, but ignore some of its fields. Only Get fills it.
+	UnknownFields []FieldReport `json:"unknown_fields,omitempty"`
+}
+
+// A FieldReport names the fields of a version that the type of a process does not have. They are misspelt, or meant for
+// another build.
+type FieldReport struct {
+	Owner  string `json:"owner"`          // Options.Owner of its client
+	Node   string `json:"node,omitempty"` // ID of the node that it uses, if known
+	Fields string `json:"fields"`         // for display
 }
 
 // A Refusal says which process does not use a version, and why.
@@ -40,16 +51,20 @@ type Refusal struct {
 	Why   string `json:"why"`
 }
 
-// fetchRefusals returns the processes that refuse the write v.
-func (s *Setting[T]) fetchRefusals(ctx context.Context, v versionID) (all []Refusal, err error) {
-	refusers, err := s.c.Service(settingform.RejectersService).Info(ctx)
-	for _, in := range refusers.All {
-		if a := in.Applied[s.label()]; a.Refused && v == (versionID{a.Version, a.Write}) {
-			all = append(all, Refusal{Owner: in.Metadata["owner"], Node: in.Node, Why: a.Error})
+// fetchReports adds to info what processes have reported on the write v.
+func (s *Setting[T]) fetchReports(ctx context.Context, v versionID, info *Info) error {
+	reporters, err := s.c.Service(settingform.RejectersService).Info(ctx)
+	slices.SortFunc(reporters.All, func(a, b recipes.Instance) int { return strings.Compare(a.Metadata["owner"], b.Metadata["owner"]) })
+	for _, in := range reporters.All {
+		switch a := in.Applied[s.label()]; {
+		case v != (versionID{a.Version, a.Write}):
+		case a.Refused:
+			info.RefusedBy = append(info.RefusedBy, Refusal{Owner: in.Metadata["owner"], Node: in.Node, Why: a.Error})
+		case a.Unknown != "":
+			info.UnknownFields = append(info.UnknownFields, FieldReport{Owner: in.Metadata["owner"], Node: in.Node, Fields: a.Unknown})
 		}
 	}
-	slices.SortFunc(all, func(a, b Refusal) int { return strings.Compare(a.Owner, b.Owner) })
-	return all, err
+	return err
 }
 
 // infoOf decodes a key below currentRoot. It returns false unless the key holds a valid current version.
@@ -82,7 +97,7 @@ func Get(ctx context.Context, src recipes.Source, name string) (Info, error) {
 		info.Version, err = s.decodeVersion(value)
 	}
 	if err == nil && value != nil {
-		info.RefusedBy, err = s.fetchRefusals(ctx, versionIDOf(value))
+		err = s.fetchReports(ctx, versionIDOf(value), &info)
 	}
 	return info, err
 }

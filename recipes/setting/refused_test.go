@@ -84,3 +84,60 @@ func TestRefusedBy(t *testing.T) {
 		}
 	})
 }
+
+// A process uses the newest valid version even if it never read that one.
+func TestNewestValid(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+		operator := setting.New(v, "x", map[string]int{})
+		p := v.Process("reader")
+		quiet := setting.New(p, "x", limits{})
+		must(operator.Set(ctx, map[string]int{"N": 50}))
+		if quiet.Load().N != 50 {
+			t.Fatal("the first version is missing")
+		}
+		for _, n := range []int{5, 2000, 3000} {
+			must(operator.Set(ctx, map[string]int{"N": n}))
+		}
+		v.Elapse(time.Second)
+		if cur, err := quiet.Now(); cur.Value.N != 5 || cur.Number != 2 || !errors.Is(err, setting.ErrRefused) {
+			t.Errorf("got %+v, %v", cur, err)
+		}
+	})
+}
+
+func TestUnknownFields(t *testing.T) {
+	type config struct {
+		MaxPages int
+		Optional string `json:",omitempty"`
+		Nested   struct{ A int }
+		Free     map[string]int
+	}
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+		logged := make(chan string, 10)
+		p := v.Process("reader", recipes.Options{Notify: func(e recipes.Event) {
+			if strings.HasPrefix(e.Type, "setting_") {
+				logged <- e.Text
+			}
+		}})
+		check := func(value string, secret bool, want string) {
+			t.Helper()
+			must(setting.New[json.RawMessage](v, "x", nil).Set(ctx, []byte(value), setting.SetOptions{Secret: secret}))
+			v.Elapse(time.Second)
+			for range 2 {
+				must(setting.New(p, "x", config{}).Now())
+			}
+			v.Elapse(time.Second)
+			info := must(setting.Get(ctx, v, "x"))
+			got := ""
+			for _, r := range info.UnknownFields {
+				got += r.Fields
+			}
+			if got != want || len(info.RefusedBy) > 0 || len(logged) != min(len(want), 1) || (want != "" && !strings.Contains(<-logged, want)) {
+				t.Errorf("%s: reported %q, want %q; %d more events", value, got, want, len(logged))
+			}
+		}
+		check(`{"max_pages": 3, "Nested": {"b": 1}, "zone": 1}`, false, `"b", "max_pages", "zone"`)
+		check(`{"maxpages": 3, "Optional": "x", "Free": {"any": 1}}`, false, "")
+		check(`{"hunter2": 1}`, true, "(not shown, since the setting is secret)")
+	})
+}

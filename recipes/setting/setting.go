@@ -4,7 +4,8 @@
 //
 // Guaranteed: the versions of a setting grow by one, whichever process writes, and even if responses are lost. A
 // running process never falls back to the default because the cluster is unreachable or its store was emptied: only
-// Delete does that. A value that does not decode, or that Validate rejects, is ignored; the last valid one stays.
+// Delete does that. A value that does not decode, or that Validate rejects, is ignored: every process uses the newest
+// valid version. Fields that T does not have are ignored too, but logged, and shown by [Get].
 //
 // Not guaranteed: that all processes change at the same moment; that a value is hidden from those who may read
 // settings. [Setting.MarkSecret] only keeps it off the status page and out of errors and logs.
@@ -74,11 +75,14 @@ type view[T any] struct {
 	Version[T]
 	raw        []byte    // the newest stored version, valid or not
 	newest     versionID // of raw
+	valid      []byte    // the stored form of Version
 	epoch      uint64    // of the cache that it was read from
 	generation int       // changes whenever Watch must yield
 	known      bool      // an up-to-date cache has confirmed the value
 	loadErr    error     // why known is false
 	err        error     // why the newest version is invalid
+
+	searchFailed time.Time // if not zero, the history may have a valid version after Version
 }
 
 // New returns the setting of that name, any 1 to 255 bytes. While it has no value, and once it
@@ -96,7 +100,8 @@ func New[T any](src recipes.Source, name string, def T) *Setting[T] {
 }
 
 // Load returns the value from memory. Do not modify what it refers to. The first call waits up to a second for the
-// cluster. Load cannot report that the value is not loaded yet; use Now if the default would be wrong then.
+// cluster, and so may the first after an invalid version. Load cannot report that the value is not loaded yet; use Now if
+// the default would be wrong then.
 func (s *Setting[T]) Load() T { return s.load().Value }
 
 // Now returns the value with its version. It returns an error until the setting is loaded, and if the newest version

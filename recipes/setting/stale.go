@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -93,7 +94,7 @@ func FollowAll(ctx context.Context, src recipes.Source) iter.Seq2[[]Info, error]
 
 func follow[V any](ctx context.Context, keys *recipes.Keys, read func(stale bool) (V, error)) iter.Seq2[V, error] {
 	return func(yield func(V, error) bool) {
-		var none V
+		var none, last V
 		yielded, wasStale := false, false
 		for changed, fresh := range keys.Watch(ctx) {
 			stale := fresh.Err != nil
@@ -103,8 +104,10 @@ func follow[V any](ctx context.Context, keys *recipes.Keys, read func(stale bool
 				return
 			case fresh.Revision == 0: // the cache is not loaded yet, which does not mean "never set"
 			case !yielded || len(changed) > 0 || stale != wasStale:
-				yielded, wasStale = true, stale
-				if v, err := read(stale); err == nil && !yield(v, nil) {
+				v, err := read(stale)
+				repeated := yielded && stale == wasStale && reflect.DeepEqual(v, last) // a reload may change only revisions
+				yielded, wasStale, last = true, stale, v
+				if err == nil && !repeated && !yield(v, nil) {
 					return
 				}
 			}

@@ -1,44 +1,54 @@
 package setting
 
 import (
+	"bytes"
 	"context"
+	"slices"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/recipes"
 )
 
-// searchTimeout bounds the search for a valid version by a process that starts with an invalid one.
-const searchTimeout = time.Second
-
-// sameSlice reports whether a and b begin at the same address.
-func sameSlice(a, b []byte) bool { return len(a) > 0 && len(b) > 0 && &a[0] == &b[0] }
+const (
+	searchTimeout       = time.Second // of a search for the newest valid version
+	searchRetryInterval = 5 * time.Second
+	maxUnknownFields    = 5 // in a report
+)
 
 // load returns the current view. This is the hot path of Load.
 func (s *Setting[T]) load() *view[T] {
 	if s.err != nil {
 		return s.current.Load()
 	}
-	if cur := s.current.Load(); cur.known && cur.epoch == s.keys.Turn() {
+	if cur := s.current.Load(); cur.known && cur.epoch == s.keys.Turn() && (cur.searchFailed.IsZero() || !s.shouldRepeatSearch(cur)) {
 		return cur
 	}
 	return s.refresh()
 }
 
-// refresh rebuilds the view from the cache, with the newest version if it is valid, else the last valid one.
+func (s *Setting[T]) shouldRepeatSearch(v *view[T]) bool {
+	return time.Since(v.searchFailed) >= searchRetryInterval && s.keys.Fresh().Err == nil
+}
+
+// refresh rebuilds the view from the cache, with the newest valid version. It goes by the stored bytes, not by the
+// number: a cache that is reloaded from another member may have another value under the same or a lower one.
 func (s *Setting[T]) refresh() *view[T] {
-	var report *recipes.Applied
+	var reports []recipes.Applied
 	defer func() { // without the lock, since the program's logger may read this setting
-		if report != nil {
-			s.c.NoteSetting(s.label(), *report)
+		for _, report := range reports {
+			s.c.NoteSetting(s.label(), report)
 		}
 	}()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	epoch := s.keys.Turn()
 	fresh := s.keys.Fresh() // before the value, which is as new or newer
-	b, _ := s.keys.Get(s.key)
+	b, rev := s.keys.Get(s.key)
 	last := s.current.Load()
 	next := *last
 	next.epoch = epoch
@@ -47,34 +57,69 @@ func (s *Setting[T]) refresh() *view[T] {
 		next.loadErr = fresh.Err
 		next.generation++
 	}
-	if b != nil && !sameSlice(b, last.raw) { // a missing key says nothing: a deletion is a version
+	switch {
+	case b == nil: // a missing key says nothing: a deletion is a version
+		next.searchFailed = time.Time{}
+	case !bytes.Equal(b, last.raw):
 		next.raw, next.newest = b, versionIDOf(b)
 		next.generation++
+		next.searchFailed = time.Time{}
+		if next.newest == last.newest {
+			reports = append(reports, recipes.Applied{}) // withdraws the report on the other bytes
+		}
 		v, err := s.decodeVersion(b)
-		report = new(reportOf(next.newest, err))
+		reports = append(reports, s.reportOfDecoding(b, err))
 		next.err = err
 		if err == nil {
-			next.Version = v
-		} else if last.Number == 0 {
-			next.Version = s.newestValid(last.Version)
+			next.Version, next.valid = v, b
+		} else {
+			s.searchHistory(&next, rev)
 		}
+	case !last.searchFailed.IsZero() && fresh.Err == nil && (epoch != last.epoch || s.shouldRepeatSearch(last)):
+		s.searchHistory(&next, rev)
 	}
 	s.current.Store(&next)
 	return &next
 }
 
-// newestValid returns the newest valid version in the history, for a process that has seen none.
-func (s *Setting[T]) newestValid(def Version[T]) Version[T] {
+// searchHistory gives v the newest valid version before its invalid one, which was written at rev. This process may
+// never have read that version. If none is retained, v keeps what it has. The search needs no quorum.
+func (s *Setting[T]) searchHistory(v *view[T], rev int64) {
 	ctx, cancel := context.WithTimeout(context.Background(), searchTimeout)
 	defer cancel()
-	r, err := s.c.Etcd().Get(ctx, s.historyPrefix, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByKey, clientv3.SortDescend))
-	if err != nil {
-		return def
+	before := clientv3.WithPrefix()
+	if v.newest.version > 0 {
+		before = clientv3.WithRange(settingform.HistoryKey(s.key, v.newest.version))
 	}
-	for _, kv := range r.Kvs {
-		if v, err := s.decodeVersion(kv.Value); err == nil {
-			return v
+	r, err := s.c.Etcd().Get(ctx, s.historyPrefix, before, clientv3.WithSerializable())
+	if err == nil && r.Header.Revision < rev { // from a member that lags
+		r, err = s.c.Etcd().Get(ctx, s.historyPrefix, before)
+	}
+	if err != nil {
+		v.searchFailed = time.Now()
+		return
+	}
+	v.searchFailed = time.Time{}
+	for _, kv := range slices.Backward(r.Kvs) {
+		if bytes.Equal(kv.Value, v.valid) {
+			return
+		}
+		if found, err := s.decodeVersion(kv.Value); err == nil {
+			v.Version, v.valid = found, kv.Value
+			v.generation++
+			return
 		}
 	}
-	return def
+}
+
+// reportOfDecoding returns this process's report on the stored version b, for which decodeVersion has returned err.
+func (s *Setting[T]) reportOfDecoding(b []byte, err error) recipes.Applied {
+	report := reportOf(versionIDOf(b), err)
+	if h, body, _ := settingform.Decode(b); err == nil && !h.Deleted {
+		report.Unknown = strings.Join(problem.Abbreviate(s.codec.findUnknown(body), maxUnknownFields), ", ")
+	}
+	if report.Unknown != "" && s.isSecret() {
+		report.Unknown = "(not shown, since the setting is secret)"
+	}
+	return report
 }

@@ -1,6 +1,7 @@
 package setting
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -17,7 +18,8 @@ import (
 // with Deleted removes one. The sequence ends when ctx is done or the client is closed.
 func WatchAll[T any](ctx context.Context, src recipes.Source, prefix string, def T) iter.Seq2[map[string]Version[T], error] {
 	return func(yield func(map[string]Version[T], error) bool) {
-		known := map[string]int64{} // revisions
+		known := map[string][]byte{} // stored versions
+		yielded, wasStale := false, false
 		f := newCodec(def)
 		keys := src.Recipes().Keys(currentRoot + url.PathEscape(prefix))
 		for changed, fresh := range keys.Watch(ctx) {
@@ -27,17 +29,22 @@ func WatchAll[T any](ctx context.Context, src recipes.Source, prefix string, def
 			}
 			for _, c := range changed {
 				name, ok := nameOf(c.Key)
-				if !ok || c.Gone || known[name] == c.Revision {
+				if !ok || c.Gone || bytes.Equal(known[name], c.Value) {
 					continue
 				}
-				known[name] = c.Revision
+				known[name] = c.Value
 				s := Setting[T]{name: name, key: c.Key, codec: f, keys: keys}
 				if v, err := s.decodeVersion(c.Value); err != nil {
 					errs = append(errs, err)
 				} else {
 					all[name] = v
+					src.Recipes().NoteSetting(s.label(), s.reportOfDecoding(c.Value, nil))
 				}
 			}
+			if yielded && !wasStale && len(all)+len(errs) == 0 { // such as a reload without changes
+				continue
+			}
+			yielded, wasStale = true, fresh.Err != nil
 			if !yield(all, errors.Join(errs...)) {
 				return
 			}

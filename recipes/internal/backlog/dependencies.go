@@ -1,6 +1,7 @@
 package backlog
 
 import (
+	"bytes"
 	"regexp"
 	"slices"
 	"strings"
@@ -40,6 +41,18 @@ func isSupported(s State, l Label) bool {
 	}
 	n := len(strings.Fields(l.After))
 	return n > 0 && n <= MaxAfter
+}
+
+// DependenciesOf returns what Item.After would return for an item with this value. It is fast for other items.
+func DependenciesOf(value []byte) []string {
+	if bytes.HasPrefix(value, []byte(`{"v":1,`)) {
+		return nil
+	}
+	s, l, _, _ := Decode(value)
+	if s.Version != DependentVersion {
+		return nil
+	}
+	return strings.Fields(l.After)
 }
 
 // WithBackoff returns the state of a dependent item whose delivery a dead letter has blocked.

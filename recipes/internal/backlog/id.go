@@ -20,6 +20,8 @@ import (
 // revision in 14 hex digits, "d" if the item was put with a delay or as a dependent item, and what makes the ID unique.
 const revisionDigits = 14 // after a restore, revisions continue at the Unix time times 2^20
 
+const counterDigits = 10
+
 // NewID returns the ID of a new item. since is a revision that the store has reached. process and
 // n make the ID unique.
 func NewID(priority int, since int64, delayed bool, process string, n uint64) string {
@@ -37,12 +39,21 @@ func NewID(priority int, since int64, delayed bool, process string, n uint64) st
 		b = append(b, 'd')
 	}
 	b = append(append(append(b, '-'), process...), '-')
-	return string(appendHex(b, n, 10))
+	return string(appendHex(b, n, counterDigits))
 }
 
 // taggedBit is added to the counter of an ID whose process ends with the tag of its queue. The counters
 // of earlier builds begin at 1, and stay far below it.
 const taggedBit = 1 << 39
+
+// IndependentBit is added to the counter of a delayed item that has no dependencies. Earlier builds never set it.
+const IndependentBit = 1 << 38
+
+// MayHaveDependencies reports whether only its value can tell that the item id is not a dependent item.
+func MayHaveDependencies(id string) bool {
+	o, _ := OrderOf(id)
+	return o.Delayed && id[len(id)-counterDigits] < 'c' // taggedBit + IndependentBit
+}
 
 func appendTag(b []byte, queue string) []byte {
 	return appendHex(b, rendezvous.Weight(rendezvous.Hash(queue), 0)&0xffff, 4)
