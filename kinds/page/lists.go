@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"strings"
 	"sync"
 	"time"
@@ -144,6 +145,9 @@ func fillQueues(ctx context.Context, c *recipes.Client, s Section, now time.Time
 		if q.Paused {
 			name.More = []string{"paused"}
 		}
+		if q.Outcomes > 0 {
+			name.More = append(name.More, fmt.Sprintf("outcomes retained: %d", q.Outcomes))
+		}
 		if q.Held > 0 {
 			delayed.More = []string{fmt.Sprintf("and %d for a condition", q.Held)}
 		}
@@ -223,6 +227,7 @@ func fillSettings(ctx context.Context, c *recipes.Client, s Section, now time.Ti
 	refusers, rerr := c.Service(settingform.RejectersService).Info(ctx) // lists leave it out
 	for i, in := range refusers.All {
 		refusers.All[i].ID = cmp.Or(in.Metadata["owner"], in.ID)
+		maps.DeleteFunc(in.Applied, func(_ string, a recipes.Applied) bool { return !a.Refused })
 	}
 	agents, err = append(agents, refusers), cmp.Or(err, rerr)
 	return addRows(s, all, func(i setting.Info) []Cell {

@@ -78,6 +78,7 @@ func (a API) Route(mux Mux) {
 	}
 	mux.HandleFunc("GET /v1/queues/{name}/items", a.serveItems)
 	mux.HandleFunc("GET /v1/queues/{name}/items/{id}", a.serveJob)
+	mux.HandleFunc("GET /v1/queues/{name}/jobs", a.serveJobs)
 	if a.servesKind(kinds.Topics.Plural) {
 		mux.HandleFunc("GET /v1/topics/{name}/messages", a.serveMessages)
 	}

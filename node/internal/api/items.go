@@ -36,6 +36,20 @@ func wantsDeadLetters(r *http.Request) (bool, error) {
 	return dead, nil
 }
 
+// parseMaxItems returns the parameter max, or else fallback.
+func parseMaxItems(r *http.Request, fallback int) (int, error) {
+	q := r.URL.Query()
+	if !q.Has("max") {
+		return fallback, nil
+	}
+	limit, err := strconv.Atoi(q.Get("max"))
+	if err != nil || limit < 1 {
+		return 0, requestError("?max="+q.Get("max")+" is not a number of items", "max must be a whole number of at least 1",
+			"omit it to get at most "+strconv.Itoa(fallback))
+	}
+	return limit, nil
+}
+
 // serveItems responds with the JSON of `peer queue peek -o json` or `peer queue dead ls -o json`.
 func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
 	dead, err := wantsDeadLetters(r)
@@ -43,13 +57,10 @@ func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	limit := 20
-	if q := r.URL.Query(); q.Has("max") {
-		if limit, err = strconv.Atoi(q.Get("max")); err != nil || limit < 1 {
-			writeError(w,
-				requestError("?max="+q.Get("max")+" is not a number of items", "max must be a whole number of at least 1", "omit it to get at most 20"))
-			return
-		}
+	limit, err := parseMaxItems(r, 20)
+	if err != nil {
+		writeError(w, err)
+		return
 	}
 	var items []recipes.Item[json.RawMessage]
 	err = a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {

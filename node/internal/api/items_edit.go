@@ -63,13 +63,20 @@ func (a API) serveRemoveQueue(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// servePurgeQueue removes all unclaimed items, or all dead letters.
+// servePurgeQueue removes all unclaimed items, all dead letters, or all outcomes.
 func (a API) servePurgeQueue(w http.ResponseWriter, r *http.Request) {
-	var dead bool
-	a.editQueue(w, r, "?dead=true", deadParsers(&dead), func(ctx context.Context, q *rawQueue) (any, error) {
+	var dead, outcomes bool
+	parsers := deadParsers(&dead)
+	parsers["outcomes"] = func(v string) (err error) { outcomes, err = strconv.ParseBool(v); return err }
+	a.editQueue(w, r, "?dead=true", parsers, func(ctx context.Context, q *rawQueue) (any, error) {
 		remove := q.Purge
-		if dead {
+		switch {
+		case dead && outcomes:
+			return nil, requestError("both ?dead and ?outcomes are given", "a request removes one kind of jobs", "send two requests")
+		case dead:
 			remove = q.DropAll
+		case outcomes:
+			remove = q.PurgeOutcomes
 		}
 		n, err := remove(ctx)
 		return map[string]int{"removed": n}, err

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/quorate/quorate/internal/problem"
@@ -40,7 +42,8 @@ func (a API) serveJob(w http.ResponseWriter, r *http.Request) {
 		return nil
 	}
 	err = a.withClient(w, r, requestTimeout, lookup)
-	if err == nil && timeout > 0 {
+	finished := slices.Contains([]recipes.JobState{recipes.JobDone, recipes.JobCancelled, recipes.JobDead, recipes.JobNotFound}, job.State)
+	if err == nil && timeout > 0 && !finished {
 		http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout).Add(2 * requestTimeout)) // fails if the server has no deadlines
 		full := a.Streams.Serve(func() { err = a.withClient(w, r, timeout, wait) })
 		if errors.Is(err, context.DeadlineExceeded) {
@@ -53,6 +56,25 @@ func (a API) serveJob(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	web.WriteJSON(w, http.StatusOK, job)
+}
+
+// serveJobs responds with one page of a queue's jobs.
+func (a API) serveJobs(w http.ResponseWriter, r *http.Request) {
+	query := r.URL.Query()
+	o := recipes.JobsOptions{State: recipes.JobState(query.Get("state")), Cursor: query.Get("cursor"), Values: query.Get("values") == "true"}
+	var page recipes.JobPage[json.RawMessage]
+	var err error
+	if o.Max, err = parseMaxItems(r, 100); err == nil {
+		err = a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+			page, err = queueOf(c, r).Jobs(ctx, o)
+			return err
+		})
+	}
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	web.WriteJSON(w, http.StatusOK, page)
 }
 
 // attachResult makes the body of the verdict "done", if there is one, the result of a queue's item.

@@ -5,10 +5,12 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -100,3 +102,43 @@ func TestJobRoutes(t *testing.T) {
 }
 
 func (h *host) dialContext(context.Context, string, string) (net.Conn, error) { return h.dial(), nil }
+
+func TestListJobs(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		q := recipes.NewQueue[int](v, "q")
+		receipts, err := q.EnqueueAll(t.Context(), []int{7, 8}, recipes.ItemOptions{ID: "own", Retain: time.Hour})
+		if err != nil || q.Cancel(t.Context(), receipts[1].Ref) != nil {
+			t.Fatal("no cancelled job: ", err)
+		}
+		mux := http.NewServeMux()
+		a := api.API{Client: v.Recipes, Streams: api.NewCapacity(1)}
+		a.Route(mux)
+		a.RouteOperations(mux)
+		expect := func(request string, status int, want, unwanted string) {
+			t.Helper()
+			method, path, _ := strings.Cut(request, " ")
+			w := httptest.NewRecorder()
+			api.Normalize(mux).ServeHTTP(w, httptest.NewRequest(method, "/v1/"+path, nil))
+			if got := w.Body.String(); w.Code != status || !strings.Contains(got, want) || (unwanted != "" && strings.Contains(got, unwanted)) {
+				t.Errorf("%s: %d %s", request, w.Code, got)
+			}
+		}
+		expect("GET queues/q/jobs", 200, `"own/1"`, `"value"`)
+		expect("GET queues/q/jobs?state=ready&values", 200, `"value": 7`, "own/1")
+		expect("GET queues/q/jobs?max=1", 200, `"next": "`+receipts[0].Ref, "own/1")
+		expect("GET queues/q/jobs?cursor="+receipts[0].Ref, 200, "own/1", "own/0")
+		expect("GET queues/none/jobs", 200, `"jobs": []`, "next")
+		expect("GET queues/q/jobs?state=failed", 400, "dead, done", "")
+		expect("GET queues/q/items?state=done", 400, "not supported", "")
+		expect("GET locks?state=of-a-login", 200, "", "")
+		a.Streams.Serve(func() {
+			expect("GET queues/q/items/"+receipts[1].Ref+"?wait=1s", 200, "cancelled", "")
+			expect("GET queues/q/items/"+receipts[0].Ref+"?wait=1s", 503, "", "")
+		})
+		expect("GET queues/q", 200, `"outcomes": 1`, "")
+		expect("DELETE queues/q/items?outcomes&dead", 400, "both", "")
+		expect("DELETE queues/q/items?outcomes", 200, `"removed": 1`, "")
+		expect("GET queues/q/jobs", 200, "own/0", "own/1")
+	})
+}

@@ -7,8 +7,10 @@ import (
 	"net/http"
 	"strings"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/keyrange"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
@@ -18,11 +20,11 @@ import (
 const (
 	maxListKeys  = 10_000
 	maxListBytes = 16 << 20
-	listPageSize = 128
 )
 
 var errListTooLarge = requestError("too many keys have this prefix",
-	fmt.Sprintf("a list has at most %d keys and %d MiB", maxListKeys, maxListBytes>>20), "use a longer prefix, or peer kv get PREFIX --prefix")
+	fmt.Sprintf("a list has at most %d keys and %d MiB", maxListKeys, maxListBytes>>20),
+	"use a longer prefix; for one of your own, such as app/, peer kv get app/ --prefix has no limit")
 
 // withPrefix passes the parameter prefix to serve.
 func withPrefix(serve func(w http.ResponseWriter, r *http.Request, prefix string) error) func(http.ResponseWriter, *http.Request) {
@@ -80,35 +82,38 @@ func watchPrefix(ctx context.Context, c *recipes.Client, prefix string) iter.Seq
 
 // readPrefix reads the keys with the prefix at one revision. It skips the keys of recipes.
 func readPrefix(ctx context.Context, kv clientv3.KV, prefix string) ([]keyState, error) {
-	keys := []keyState{}
 	from := max(prefix, "\x00")
 	end := clientv3.GetPrefixRangeEnd(prefix)
+	ranges := [][2]string{{from, end}}
+	if strings.HasPrefix(reservedPrefix, prefix) {
+		ranges = [][2]string{{from, reservedPrefix}, {clientv3.GetPrefixRangeEnd(reservedPrefix), end}}
+	}
+	revision, err := keyrange.Revision(ctx, kv, from)
+	if err != nil {
+		return nil, err
+	}
+	keys := []keyState{}
 	size := 0
-	var revision int64
-	for {
-		page, err := kv.Get(ctx, from, clientv3.WithRange(end), clientv3.WithLimit(listPageSize), clientv3.WithRev(revision))
-		if err != nil {
+	tooLarge := false
+	for _, r := range ranges {
+		err := keyrange.Values(ctx, kv, r[0], r[1], revision, func(page []*mvccpb.KeyValue) bool {
+			for _, kv := range page {
+				size += len(kv.Key) + len(kv.Value)
+				if tooLarge = len(keys) == maxListKeys || size > maxListBytes; tooLarge {
+					return false
+				}
+				keys = append(keys, newKeyState(kv))
+			}
+			return true
+		})
+		switch {
+		case tooLarge:
+			return nil, errListTooLarge
+		case err != nil:
 			return nil, err
 		}
-		if revision == 0 {
-			revision = page.Header.Revision
-		}
-		for _, kv := range page.Kvs {
-			if strings.HasPrefix(string(kv.Key), reservedPrefix) {
-				from = clientv3.GetPrefixRangeEnd(reservedPrefix)
-				continue
-			}
-			from = string(kv.Key) + "\x00"
-			size += len(kv.Key) + len(kv.Value)
-			if len(keys) == maxListKeys || size > maxListBytes {
-				return nil, errListTooLarge
-			}
-			keys = append(keys, newKeyState(kv))
-		}
-		if !page.More {
-			return keys, nil
-		}
 	}
+	return keys, nil
 }
 
 func (a API) deleteKeys(w http.ResponseWriter, r *http.Request, prefix string) error {

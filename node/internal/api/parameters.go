@@ -29,7 +29,7 @@ var foreignParams = []struct{ names, do string }{
 	{"ttl lease refresh", "only a key can expire: PUT /v1/keys/NAME?ttl=30s"},
 	{"acquire release session lock-delay", "to hold a lock, send POST /v1/locks/NAME, and keep the connection open"},
 	{"recurse recursive keys keys_only count_only separator prefix dir range_end sorted sort_order sort_target",
-		"for all keys with a prefix, send the request to /v1/keys?prefix=PREFIX; peer kv ls also lists them"},
+		"for all keys with a prefix, send the request to /v1/keys?prefix=PREFIX"},
 	{"safe-to-stop", "use GET /readyz/safe-to-stop"},
 	{"revision rev min_mod_revision max_mod_revision min_create_revision max_create_revision",
 		"only the current state is served; peer setting history NAME lists the versions of a setting"},
@@ -145,6 +145,7 @@ func (t routeTable) checkParam(op *operation, pattern, pair string) (string, err
 		kind, supported := op.query[name]
 		switch {
 		case !known:
+		case name == "state" && !strings.Contains(pattern, "/queues/"): // elsewhere it is likely to be OAuth's
 		case parseErr != nil:
 			return "", requestError("the query string is invalid", parseErr.Error(), "write each special character as %XX")
 		case part[0] == '?':

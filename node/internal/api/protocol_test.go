@@ -75,7 +75,7 @@ func TestParametersAreNeverIgnored(t *testing.T) {
 			{"HEAD /v1/locks?dc=eu", ``, ``, 400, ``, ``},
 			{"GET /v1/locks/x?stale", ``, ``, 400, `only GET /v1/settings`, ``},
 			{"DELETE /v1/keys/a/b?recurse", ``, ``, 400, `send the request to /v1/keys`, ``},
-			{"GET /v1/keys/a/b?recurse", ``, ``, 400, `peer kv ls`, ``},
+			{"GET /v1/keys/a/b?recurse", ``, ``, 400, `?prefix=PREFIX`, ``},
 			{"POST /v1/queues/q/items", `1`, `If-None-Match: *`, 400, `without the condition`, ``},
 			{"GET /v1/services/web?passing", ``, ``, 200, `10.0.0.1`, `10.0.0.2`},
 			{"GET /v1/services/web?passing=0", ``, ``, 200, `10.0.0.2`, ``},

@@ -27,9 +27,10 @@ var (
 	lockWaiting = desc("lock_waiting_since_timestamp_seconds", "When the first waiter of a lock began to wait, by the waiter's clock.", "lock")
 	queueItems  = desc("queue_items",
 		"Items of a queue that are ready, delayed, held back by a condition, waiting for other items, taken, and dead letters.", "queue", "state")
-	queueOldest = desc("queue_oldest_timestamp_seconds", "When the longest-waiting ready item became ready.", "queue")
-	nextRun     = desc("schedule_next_timestamp_seconds", "When the schedule is due. A time in the past means that it is late.", "schedule")
-	lastFailed  = desc("schedule_failed", "1 if the last run returned an error.", "schedule")
+	queueOutcomes = desc("queue_outcomes", "Retained outcomes of jobs that are done or cancelled.", "queue")
+	queueOldest   = desc("queue_oldest_timestamp_seconds", "When the longest-waiting ready item became ready.", "queue")
+	nextRun       = desc("schedule_next_timestamp_seconds", "When the schedule is due. A time in the past means that it is late.", "schedule")
+	lastFailed    = desc("schedule_failed", "1 if the last run returned an error.", "schedule")
 
 	scrapeFailed = desc("scrape_failed", "1 if reading that kind of recipe failed or timed out, so that its metrics are missing.", "kind")
 
@@ -45,7 +46,8 @@ var (
 func describeCluster(ch chan<- *prometheus.Desc) {
 	ch <- scrapeFailed
 	for _, d := range []*prometheus.Desc{
-		lockWaiters, lockWaiting, queueItems, queueOldest, nextRun, lastFailed, topicMessages, topicBytes, topicFilled, topicBehind, topicMissed, topicRejected,
+		lockWaiters, lockWaiting, queueItems, queueOutcomes, queueOldest, nextRun, lastFailed,
+		topicMessages, topicBytes, topicFilled, topicBehind, topicMissed, topicRejected,
 	} {
 		ch <- d
 	}
@@ -106,6 +108,7 @@ func readCluster(client *recipes.Client) (all []prometheus.Metric) {
 			} {
 				gauge(queueItems, float64(n), name, state)
 			}
+			gauge(queueOutcomes, float64(q.Outcomes), name)
 			if !q.Oldest.IsZero() {
 				gauge(queueOldest, unixSeconds(q.Oldest), name)
 			}

@@ -39,6 +39,7 @@ var Document = sync.OnceValues(func() (doc object, err error) {
 		setDefault(one, "get", getOperation("get"+name, "an unused name is reported as empty, not as missing", ref("schemas/"+name)))
 	}
 	schemas["Job"] = schemaOf(reflect.TypeFor[recipes.JobInfo]())
+	schemas["JobPage"] = schemaOf(reflect.TypeFor[recipes.JobPage[json.RawMessage]]())
 	return doc, describeFiles(paths, schemas)
 })
 
