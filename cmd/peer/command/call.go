@@ -101,33 +101,31 @@ type resource[T any] struct {
 	stale *resource[T]
 }
 
+// readFlags returns the flags of a command that calls read.
+func (r resource[T]) readFlags(o Options) []cli.Flag {
+	flags := []cli.Flag{outputFlag("table", "json", "yaml")}
+	if r.stale != nil {
+		flags = append(flags, &cli.BoolFlag{Name: "stale", Usage: "without quorum, show this node's cached state, marked as stale", DisableDefaultText: true})
+	}
+	return requestFlags(o, flags...)
+}
+
 // commands returns the subcommands ls, show and watch.
 func (r resource[T]) commands(o Options) []*cli.Command {
-	formats := func() cli.Flag { return outputFlag("table", "json", "yaml") }
-	readFlags := func() []cli.Flag {
-		if r.stale == nil {
-			return requestFlags(o, formats())
-		}
-		return requestFlags(o, formats(), &cli.BoolFlag{
-			Name:               "stale",
-			Usage:              "without quorum, show this node's cached state, marked as stale",
-			DisableDefaultText: true,
-		})
-	}
 	return []*cli.Command{
 		command(&cli.Command{
 			Name: "ls", Usage: "list the " + r.listDesc,
-			Flags: readFlags(),
+			Flags: r.readFlags(o),
 		}, r.runLs),
 		command(&cli.Command{
 			Name: "show", Usage: "show one " + r.name, ArgsUsage: "NAME",
-			Flags: readFlags(),
+			Flags: r.readFlags(o),
 		}, r.runShow),
 		command(&cli.Command{
 			Name: "watch", Usage: "show one " + r.name + " now and after each change", ArgsUsage: "NAME",
 			Description: "Runs until it is stopped. If changes come quickly, it may show only the latest change.\n" +
 				"With -o json it prints one object per line.",
-			Flags: []cli.Flag{formats(), socketFlag(o)},
+			Flags: []cli.Flag{outputFlag("table", "json", "yaml"), socketFlag(o)},
 		}, cancelOnClosedPipe(r.runWatch)),
 	}
 }

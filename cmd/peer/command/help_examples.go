@@ -48,6 +48,7 @@ var helpExamples = []string{
 	`peer queue peek mail`,
 	`peer queue receive mail -- cat`,
 	`peer queue show mail`,
+	`peer queue jobs mail --state dead`,
 	`peer topic publish deploys '{"version": "1.4"}'`,
 	`peer topic follow deploys --since 1h --max 1`,
 	`peer topic receive deploys --as audit -- cat`,

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"iter"
+	"os"
 	"strings"
 	"unicode/utf8"
 
@@ -25,10 +25,6 @@ const reservedPrefix = plainkeys.Reserved
 
 // maxValue is etcd's limit for a request, minus some space for the key.
 const maxValue = 3<<19 - 4<<10
-
-// pageSize is how many keys kv ls reads in one request. This limit keeps a response below the size
-// limit of a message.
-const pageSize = 256
 
 func kvCommand(o Options) *cli.Command {
 	prefix := func(usage string) cli.Flag {
@@ -96,7 +92,7 @@ func runKVGet(c *call) error {
 		}
 		if len(resp.Kvs) == 0 {
 			c.warnOfWildcard(key, prefixHint)
-			return failure(codeFalse, "no key "+quote(key), "", c.commandText("kv ls")+" lists the existing ones")
+			return failure(codeFalse, "no key "+quote(key), "", c.commandText("kv ls PREFIX")+" lists the existing ones")
 		}
 		switch c.format() {
 		case "json":
@@ -121,6 +117,12 @@ func runKVPut(c *call) error {
 		return c.usage("--ttl is "+ttl.String(), err.Error())
 	}
 	value := c.arg(1)
+	if path, ok := strings.CutPrefix(value, "@"); ok {
+		if info, err := os.Stat(path); err == nil && !info.IsDir() {
+			c.logf("warning: the value is the text %s, not that file's content; to store the file: %s",
+				quote(value), c.commandText("kv put "+problem.QuoteArg(key)+" - < "+problem.ShellQuote(path)))
+		}
+	}
 	if value == "-" {
 		b, err := io.ReadAll(io.LimitReader(c.stdin(), maxValue+1))
 		if err != nil {
@@ -207,40 +209,6 @@ func (c *call) writeKey(verb string, w plainkeys.Write) error {
 	return nil
 }
 
-func runKVLs(c *call) error { return c.listKeys(c.format() == "json") }
-
-// listKeys prints the keys that begin with the first argument.
-func (c *call) listKeys(withValues bool) error {
-	return c.withEtcd("list keys", func(ctx context.Context, kv clientv3.KV) error {
-		entries := []kvEntry{}
-		for kvs, err := range readPages(ctx, kv, c.arg(0), !withValues) {
-			if err != nil {
-				return err
-			}
-			if len(kvs) == 0 {
-				c.warnOfWildcard(c.arg(0), prefixHint)
-			}
-			for _, e := range kvs {
-				if c.format() == "json" {
-					entries = append(entries, entryOf(e))
-					continue
-				}
-				text := printable(string(e.Key))
-				if withValues {
-					text += "\n" + c.displayed(e.Value)
-				}
-				if err := c.printf("%s\n", text); err != nil {
-					return err
-				}
-			}
-		}
-		if c.format() == "json" {
-			return c.json(entries)
-		}
-		return nil
-	})
-}
-
 // key is the first argument.
 func (c *call) key() (string, error) {
 	if c.arg(0) == "" {
@@ -299,34 +267,6 @@ var errWatch = errors.New("the watch was closed")
 // withEtcd is withClient for commands that need only etcd's KV.
 func (c *call) withEtcd(what string, do func(context.Context, clientv3.KV) error) error {
 	return c.withClient(what, func(ctx context.Context, client *recipes.Client) error { return do(ctx, client.Etcd()) })
-}
-
-// readPages reads all keys with the prefix, one page at a time. All pages are read at the same revision.
-func readPages(ctx context.Context, kv clientv3.KV, prefix string, keysOnly bool) iter.Seq2[[]*mvccpb.KeyValue, error] {
-	return func(yield func([]*mvccpb.KeyValue, error) bool) {
-		from, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
-		if prefix == "" {
-			from, end = "\x00", "\x00"
-		}
-		opts := []clientv3.OpOption{clientv3.WithRange(end), clientv3.WithLimit(pageSize)}
-		if keysOnly {
-			opts = append(opts, clientv3.WithKeysOnly())
-		}
-		for first := true; ; first = false {
-			resp, err := kv.Get(ctx, from, opts...)
-			if err != nil {
-				yield(nil, fmt.Errorf("read from %q: %w", from, err))
-				return
-			}
-			if !yield(resp.Kvs, nil) || !resp.More {
-				return
-			}
-			if first { // read the later pages at the revision of the first
-				opts = append(opts, clientv3.WithRev(resp.Header.Revision))
-			}
-			from = string(resp.Kvs[len(resp.Kvs)-1].Key) + "\x00"
-		}
-	}
 }
 
 // A kvEvent is one event of kv watch, for JSON output.

@@ -2,8 +2,10 @@ package command
 
 import (
 	"log/slog"
+	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/quorate/quorate/node"
@@ -46,4 +48,39 @@ func TestMetricsAddr(t *testing.T) {
 			t.Errorf("%s: %v, %v; want %q", text, addr, err, want)
 		}
 	}
+}
+
+// A stalledWriter is a scraper that has stopped reading.
+type stalledWriter struct {
+	http.ResponseWriter
+	stall func()
+}
+
+func (w stalledWriter) Write(b []byte) (int, error) {
+	w.stall()
+	return len(b), nil
+}
+
+func TestStalledScrapersKeepNoSlot(t *testing.T) {
+	t.Parallel()
+	log := slog.New(slog.DiscardHandler)
+	n, err := node.Start(t.Context(), node.Config{Logger: log})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	h := metricsHandler(n.Socket, log)
+	var scrape func(stalled int)
+	scrape = func(stalled int) { // each scrape runs while all earlier ones are stalled
+		w := httptest.NewRecorder()
+		h.ServeHTTP(stalledWriter{w, sync.OnceFunc(func() {
+			if stalled < maxScrapes {
+				scrape(stalled + 1)
+			}
+		})}, httptest.NewRequest("GET", "/metrics", nil))
+		if w.Code != http.StatusOK {
+			t.Errorf("beside %d stalled scrapers: status %d", stalled, w.Code)
+		}
+	}
+	scrape(0)
 }

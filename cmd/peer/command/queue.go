@@ -75,6 +75,7 @@ func queueCommand(o Options) *cli.Command {
 				&cli.DurationFlag{Name: "delay", Usage: "deliver this item only after `D`"}),
 		}, runEnqueue),
 		receiveCommand(o),
+		queueJobsCommand(o),
 		queueLookupCommand(o),
 		queueWaitCommand(o),
 		queueCancelCommand(o),
@@ -103,9 +104,14 @@ func queueCommand(o Options) *cli.Command {
 			(*rawQueue).Remove, func(ctx context.Context, _ *call, q *rawQueue) error { return q.Delete(ctx) }),
 		command(&cli.Command{
 			Name: "purge", Usage: "remove all items that are not being handled, and print how many", ArgsUsage: "NAME",
-			Description: "Dead letters stay. Consumers may keep running.", Flags: requestFlags(o),
+			Description: "Dead letters and retained outcomes stay. Consumers may keep running.",
+			Flags:       requestFlags(o, &cli.BoolFlag{Name: "outcomes", Usage: "delete the retained outcomes instead, and no items", DisableDefaultText: true}),
 		}, func(c *call) error {
-			return c.withQueue("purge", func(ctx context.Context, q *rawQueue) error { return c.printCount(q.Purge(ctx)) })
+			purge := (*rawQueue).Purge
+			if c.flags.Bool("outcomes") {
+				purge = (*rawQueue).PurgeOutcomes
+			}
+			return c.withQueue("purge", func(ctx context.Context, q *rawQueue) error { return c.printCount(purge(q, ctx)) })
 		}),
 		command(&cli.Command{
 			Name: "break", Usage: "take an item away from a handler that hangs", ArgsUsage: "NAME ID FENCE",
@@ -357,7 +363,7 @@ func queueLimitsText(l recipes.QueueLimits, none string) string {
 
 var queueResource = resource[recipes.QueueInfo]{
 	name:     "queue",
-	listDesc: "queues that have items or a consumer",
+	listDesc: "queues that have items, outcomes or a consumer",
 	headers:  []string{"NAME", "READY", "DELAYED", "TAKEN", "DEAD", "CONSUMERS"},
 	cells: func(q recipes.QueueInfo, _ time.Time) []string {
 		name := printable(q.Name)
@@ -384,6 +390,9 @@ func queueText(q recipes.QueueInfo, now time.Time) string {
 	fmt.Fprintf(&b, "%d taken, %d dead", q.Taken, q.Dead)
 	if q.Dropped > 0 {
 		fmt.Fprintf(&b, " (%d older ones dropped)", q.Dropped)
+	}
+	if q.Outcomes > 0 {
+		fmt.Fprintf(&b, ", %d outcomes retained", q.Outcomes)
 	}
 	if q.Paused {
 		b.WriteString(", paused")

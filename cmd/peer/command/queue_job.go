@@ -26,8 +26,9 @@ const (
 // waitRetention is the default of --retain with --wait. It lets the waiter outlast a failover.
 const waitRetention = 10 * time.Minute
 
-const refHelp = "REF is what enqueue printed. An ID given with --id works for ten minutes; enqueue --ref\n" +
-	"prints a REF that does not expire."
+const refHelp = "REF is what enqueue printed. An ID given with --id works for ten minutes, and after that\n" +
+	"while the item is in the queue or a dead letter. enqueue --ref prints a REF that does not\n" +
+	"expire, and is faster to find."
 
 func queueLookupCommand(o Options) *cli.Command {
 	return command(&cli.Command{

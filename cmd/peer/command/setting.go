@@ -1,6 +1,7 @@
 package command
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -35,6 +36,12 @@ func settingCommand(o Options) *cli.Command {
 			"with recipes/setting. For other programs, use setting watch.",
 	},
 		readCommands[0], readCommands[1],
+		command(&cli.Command{
+			Name: "get", Usage: "print the value of a setting", ArgsUsage: "NAME",
+			Description: "Prints a string as plain text, and any other value as JSON. Prints nothing, and exits\n" +
+				"with 0, if the setting was never set or is deleted. -o json is as for setting show.",
+			Flags: settingResource.readFlags(o),
+		}, runSettingGet),
 		command(&cli.Command{
 			Name: "set", Usage: "give a setting a value", ArgsUsage: "NAME [VALUE]",
 			Description: "VALUE is JSON. Anything else is stored as text. Text that looks like a mistake is\n" +
@@ -123,6 +130,34 @@ func (c *call) changeSetting(verb string, do func(context.Context, *recipes.Clie
 			return err
 		}
 		return c.printf("%d\n", n) // the version was written, even if err says that the response came late
+	})
+}
+
+func runSettingGet(c *call) error {
+	name, err := c.name()
+	if err != nil {
+		return err
+	}
+	c.warnOfWildcard(name, "ls lists all")
+	return settingResource.read(c, "read the setting "+quote(name), func(ctx context.Context, client *recipes.Client, r resource[setting.Info]) error {
+		s, err := r.get(ctx, client, name)
+		if err != nil {
+			return err
+		}
+		return c.print(s, func(w io.Writer) {
+			hasValue := s.Number > 0 && !s.Deleted
+			if s.Stale {
+				c.logf("possibly stale: no quorum has confirmed this version")
+			}
+			switch {
+			case !hasValue:
+				c.logf("%s", settingText(s, time.Now()))
+			case bytes.HasPrefix(s.Value, []byte(`"`)):
+				fmt.Fprintln(w, c.displayed([]byte(contentOf(s.Value))))
+			default:
+				fmt.Fprint(w, c.displayed([]byte(contentOf(s.Value))))
+			}
+		})
 	})
 }
 
@@ -258,6 +293,9 @@ func settingText(s setting.Info, now time.Time) string {
 	}
 	for _, r := range s.RefusedBy {
 		text += fmt.Sprintf("refused by %s: %s\n", printable(r.Owner), printable(r.Why))
+	}
+	for _, r := range s.UnknownFields {
+		text += fmt.Sprintf("fields unknown to %s: %s\n", printable(r.Owner), printable(r.Fields))
 	}
 	text += "\n" + valueText(s.Value)
 	return strings.TrimSuffix(text, "\n")

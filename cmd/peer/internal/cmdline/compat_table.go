@@ -122,7 +122,7 @@ var compatRules = []compatRule{
 	hint("registry", "add", registerHint),
 	hint("registry", "health|checks", "use peer registry show NAME"),
 	hint("registry", "export|exported-services|imported-services", datacenterHint),
-	hint("kv", "export|dump", "use peer kv ls PREFIX -o json"),
+	hint("kv", "export|dump", "use peer kv ls PREFIX -o json, with a prefix of your own keys, such as app/; for a backup, use peer snapshot save FILE"),
 	hint("kv", "import", "use peer kv put KEY VALUE for each key"),
 	hint("config", "read|list|ls|write|set|delete", "for shared configuration, see peer setting -h; peer config show prints this node's"),
 	hint("snapshot", "agent", "nodes take snapshots automatically; see peer snapshot ls, and the keys snapshots.every and snapshots.copy"),

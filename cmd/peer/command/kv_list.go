@@ -1,0 +1,59 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/keyrange"
+	"github.com/quorate/quorate/recipes"
+)
+
+func runKVLs(c *call) error { return c.listKeys(c.format() == "json") }
+
+// listKeys prints the keys that begin with the first argument, as of one revision.
+func (c *call) listKeys(withValues bool) error {
+	prefix := c.arg(0)
+	from := max(prefix, "\x00")
+	read := keyrange.Keys
+	if withValues {
+		read = keyrange.Values
+	}
+	return c.withListing("list keys", func(ctx context.Context, client *recipes.Client, out *listing) error {
+		rev, err := keyrange.Revision(ctx, client.Etcd(), from)
+		if err != nil {
+			return err
+		}
+		warned := strings.HasPrefix(prefix, reservedPrefix) // the user has asked for them
+		err = read(ctx, client.Etcd(), from, clientv3.GetPrefixRangeEnd(prefix), rev, func(kvs []*mvccpb.KeyValue) bool {
+			for _, kv := range kvs {
+				if !warned && strings.HasPrefix(string(kv.Key), reservedPrefix) {
+					warned = true
+					c.logf("warning: the list includes the internal keys under %s, whose values include secret settings; "+
+						"to leave them out, give a prefix of your own keys", reservedPrefix)
+				}
+				switch {
+				case c.format() == "json":
+					out.addJSON(entryOf(kv))
+				case withValues:
+					out.addText(printable(string(kv.Key)) + "\n" + c.displayed(kv.Value) + "\n")
+				default:
+					out.addText(printable(string(kv.Key)) + "\n")
+				}
+			}
+			return out.flush()
+		})
+		switch {
+		case errors.Is(err, rpctypes.ErrCompacted):
+			return failure(codeError, "the list of keys is incomplete", "its revision was compacted before the output had been read",
+				"write the output to a file, and read that")
+		case err == nil && out.count == 0:
+			c.warnOfWildcard(prefix, prefixHint)
+		}
+		return err
+	})
+}
