@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,10 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-const jobDuration = 300 * time.Millisecond // the longest work on a tracked job
+const (
+	jobDuration      = 300 * time.Millisecond // the longest work on a tracked job
+	racingDependents = 4                      // enqueued during one cancel, at most
+)
 
 // A trackedJob is an item that its producer waits for, and may cancel.
 type trackedJob struct {
@@ -37,7 +41,8 @@ func (q *queues) produceTracked(ctx context.Context) {
 	}
 }
 
-// trackJob enqueues a job, sometimes with a dependent one, and waits for it. It cancels every second job.
+// trackJob enqueues a job, sometimes with a dependent one, and waits for it. It cancels every second job, and
+// enqueues more dependent ones meanwhile.
 func (q *queues) trackJob(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 3*TTL)
 	defer cancel()
@@ -48,27 +53,56 @@ func (q *queues) trackJob(ctx context.Context) {
 	if rand.N(4) == 0 {
 		o.Delay = jobDuration / 2
 	}
-	job, ref := q.submitJob(ctx, o, rand.N(10) == 0)
+	job, ref := q.submitJob(ctx, o, rand.N(10) == 0, history.Op{})
 	if ref == "" {
 		return
 	}
+	dependency := ref
 	if !job.Reject && rand.N(3) == 0 {
-		q.submitJob(ctx, recipes.ItemOptions{After: []string{ref}}, false, job.Name)
+		_, dependent := q.submitJob(ctx, recipes.ItemOptions{After: []string{ref}}, false, history.Op{Items: []string{job.Name}})
+		dependency = cmp.Or(dependent, ref)
 	}
-	var waiter sync.WaitGroup
-	defer waiter.Wait()
-	waiter.Go(func() { q.awaitJob(ctx, job, ref) })
+	var others sync.WaitGroup
+	defer others.Wait()
+	others.Go(func() { q.awaitJob(ctx, job, ref) })
 	if rand.N(2) == 0 {
 		sleep(ctx, rand.N(jobDuration))
+		cancelled := make(chan struct{})
+		defer close(cancelled)
+		if !job.Reject {
+			others.Go(func() { q.submitDuringCancel(ctx, job, dependency, cancelled) })
+		}
 		q.cancelJob(ctx, job, ref)
 	}
 }
 
-func (q *queues) submitJob(ctx context.Context, o recipes.ItemOptions, reject bool, after ...string) (job trackedJob, ref string) {
+// submitDuringCancel enqueues jobs that wait for dependency, which is the cancelled job or depends on it. It stops at
+// the first one that is refused.
+func (q *queues) submitDuringCancel(ctx context.Context, job trackedJob, dependency string, cancelled <-chan struct{}) {
+	racing := history.Op{Items: []string{job.Name}, Live: true}
+	for range racingDependents {
+		if _, ref := q.submitJob(ctx, recipes.ItemOptions{After: []string{dependency}}, false, racing); ref == "" {
+			return
+		}
+		select {
+		case <-cancelled:
+			return
+		default:
+		}
+	}
+}
+
+// submitJob enqueues a job, and records that in op.
+func (q *queues) submitJob(ctx context.Context, o recipes.ItemOptions, reject bool, op history.Op) (job trackedJob, ref string) {
 	job = trackedJob{Name: fmt.Sprint(q.Process(), "/", q.items.Add(1)), Reject: reject}
-	op := q.rec.Call(history.Op{Kind: judge.JobSubmit, Item: job.Name, Items: after})
+	op.Kind, op.Item = judge.JobSubmit, job.Name
+	op = q.rec.Call(op)
 	receipt, err := q.tracked.Enqueue(ctx, job, o)
 	op.Result, op.Error = q.outcome(err)
+	if op.Result == history.Wrong && op.Live && errors.Is(err, recipes.ErrOption) {
+		op.Result = history.No
+		op.Name = judge.TooLate
+	}
 	q.rec.Return(op)
 	return job, receipt.Ref
 }

@@ -8,13 +8,13 @@ import (
 
 // The kinds of operations on jobs that are awaited and cancelled. Item names the job.
 const (
-	JobSubmit = "job submit" // Items has the job that it depends on
+	JobSubmit = "job submit" // Items has the job that it depends on, directly or not; Live says that it races with that job's cancel
 	JobStart  = "job start"  // Fence is that of the delivery
 	JobSettle = "job settle" // Name is "done" or "dead"; Fence is that of the delivery, and is the job's result
 	JobWait   = "job wait"   // Name is the final state, and Fence the result
 	JobCancel = "job cancel" // Fence is a revision read afterwards, or 0; Live says that OnAck had run by then
 
-	// TooLate is the Name of a JobCancel that found the job finished.
+	// TooLate is the Name of a JobCancel that found the job finished, and of a JobSubmit whose dependency was cancelled.
 	TooLate = "too late"
 )
 
@@ -53,6 +53,13 @@ func (v *Verdict) checkJobs(h []history.Op) {
 		}
 	}
 	for _, submit := range h {
+		if submit.Kind == JobSubmit && submit.Name == TooLate {
+			v.Counts["dependent jobs refused"]++
+			parent := jobs[submit.Items[0]]
+			if _, inEra := parent.succeeded(JobSubmit); inEra && !parent.mayHave(JobCancel, submit, nil) {
+				v.broken(outcomeIsTrue, "%v", submit)
+			}
+		}
 		if submit.Kind != JobSubmit || submit.Result != history.OK {
 			continue
 		}
@@ -62,7 +69,7 @@ func (v *Verdict) checkJobs(h []history.Op) {
 		for _, parent := range submit.Items {
 			cancel, cancelled := jobs[parent].succeeded(JobCancel)
 			start, started := job.succeeded(JobStart)
-			if cancelled && started && submit.End() <= cancel.Call {
+			if cancelled && started {
 				v.broken(cancelDependents, "%v, despite %v", start, cancel)
 			}
 		}
