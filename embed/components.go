@@ -66,6 +66,15 @@ func (h componentHost) IsStopping() bool                 { return h.isStopping()
 func (h componentHost) RunAttached(f func() error) error { return h.runAttached(f) }
 func (h componentHost) Resample()                        { h.samples.refresh() }
 
+// Yield is called before maintenance, when the member is still healthy.
+func (h componentHost) Yield(why string) {
+	h.yielder.Yield(leadership.Request{Reason: why, Healthy: true})
+}
+
+func (h componentHost) StepDown(ctx context.Context, to uint64) error {
+	return h.transferLeadership(ctx, to)
+}
+
 func (h componentHost) Sample() maintenance.Sample {
 	last := h.samples.last.Load()
 	s := maintenance.Sample{

@@ -177,3 +177,12 @@ func (m *Member) TakeNextSegment() *os.File {
 	os.Remove(f.Name())
 	return f.File
 }
+
+// DelaysWrites reports whether a handover delays the member's writes.
+func (m *Member) DelaysWrites() bool { return m.gates.Leaderships.Handover.Active() }
+
+// BeginEndlessWrite makes a handover see a write in flight, until the result is called.
+func (m *Member) BeginEndlessWrite() (end func()) {
+	m.gates.Leaderships.Handover.EnterWrite(context.Background())
+	return m.gates.Leaderships.Handover.LeaveWrite
+}

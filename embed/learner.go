@@ -43,6 +43,10 @@ func (m *Member) learnerUnary(ctx context.Context, req any, info *grpc.UnaryServ
 }
 
 func (m *Member) learnerStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	ss = m.streamAfterHandover(ss, info.FullMethod)
+	if m.ctx.Err() != nil { // etcd might respond with "no leader", after which clients do not reconnect
+		return rpctypes.ErrGRPCStopped
+	}
 	if !m.isLearner() {
 		return next(srv, ss)
 	}

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/embed/internal/leadership"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -66,9 +67,18 @@ func (m *Member) Remove(ctx context.Context, id uint64) error {
 	}, func(l []MemberInfo) bool { return findMember(l, id) == nil })
 }
 
-// HandOn transfers leadership to another voter, if this member leads. raft makes one attempt and aborts it after an
-// election timeout. The target may not know yet that it is a voter, so HandOn retries.
+// HandOn transfers leadership to another voter, if this member leads. Meanwhile all members delay new writes, for one
+// election timeout at most, so that none is lost.
 func (m *Member) HandOn(ctx context.Context, to uint64) error {
+	if x := findMember(m.Members(), to); x != nil && !x.Learner && to != uint64(m.srv.MemberID()) {
+		m.beginHandover(ctx)
+	}
+	return m.transferLeadership(ctx, to)
+}
+
+// transferLeadership delays no writes. raft makes one attempt and aborts it after an election timeout. The target may
+// not know yet that it is a voter, so transferLeadership retries.
+func (m *Member) transferLeadership(ctx context.Context, to uint64) error {
 	self := uint64(m.srv.MemberID())
 	for {
 		timedOut, err := inprocess.CallOnce(ctx, m.caller(), func(ctx context.Context) (bool, error) {
@@ -87,8 +97,8 @@ func (m *Member) HandOn(ctx context.Context, to uint64) error {
 }
 
 // Yield asks the member to transfer raft leadership, if it leads and another voter is fit to lead. why is logged.
-// Yield does not wait.
-func (m *Member) Yield(why string) { m.yielder.Yield(why) }
+// Yield does not wait. It is for a member that is unfit to lead, so it delays no writes, and some may fail.
+func (m *Member) Yield(why string) { m.yielder.Yield(leadership.Request{Reason: why}) }
 
 // changeMembership proposes one change. It reserves a third of ctx's time to find out the outcome.
 func (m *Member) changeMembership(ctx context.Context, what string,

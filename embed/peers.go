@@ -15,6 +15,7 @@ import (
 func (m *Member) peerHandler() http.Handler {
 	h := m.gates.Store.WrapPeerHandler(raftport.FilterHashRequests(etcdhttp.NewPeerHandler(m.etcd.GetLogger(), m.srv), m.srv.KV))
 	h = m.noticeHandler(m.appliedHandler(m.yielder.FitnessHandler(m.snapshotHandler(h))))
+	h = m.handoverHandler(h)
 	sent := func(message []byte) {
 		m.failover.ObserveSent(message)
 		m.quorumChecker.observeSent(message)
@@ -42,6 +43,10 @@ func (m *Member) queryPeer(ctx context.Context, id uint64, path string) *http.Re
 	resp.Body.Close()
 	return resp
 }
+
+// HasStreamFrom reports whether the member id has a raft stream open to this member. A stream that a partition has cut
+// closes within a few seconds. HasStreamFrom never blocks.
+func (m *Member) HasStreamFrom(id uint64) bool { return m.failover.OpenStreams(id) > 0 }
 
 func (m *Member) otherPeerURLs() (urls []string) {
 	for _, x := range m.Members() {

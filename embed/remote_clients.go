@@ -102,26 +102,45 @@ func (m *Member) serveRemoteClients() {
 	m.tasks.Go(func() { l.Deliver(first) })
 	s := v3rpc.Server(m.srv, nil, nil, append(m.chainedInterceptors(), grpc.UnaryInterceptor(m.remoteUnary), grpc.StreamInterceptor(m.remoteStream),
 		grpc.StaticStreamWindowSize(clientslot.Window), grpc.StaticConnWindowSize(clientslot.Window))...)
-	defer s.Stop()
+	connCtx, closeConns := context.WithCancel(context.Background())
+	defer m.drainRemoteClients(s, closeConns)
 	v3lockpb.RegisterLockServer(s, m.calls.Locks)
 	v3electionpb.RegisterElectionServer(s, m.calls.Elections)
 	r.stalls.epoch = time.Now().Add(-time.Minute) // so stalled returns true until run has begun
 	r.stalls.threshold = min(maxStallThreshold, m.cfg.Election/3)
-	m.tasks.Go(func() { s.Serve(listen.WithContext(m.ctx, l)) })
+	m.tasks.Go(func() { s.Serve(listen.WithContext(connCtx, l)) })
 	r.stalls.run(m.ctx)
+}
+
+// drainRemoteClients tells proxy nodes to send no more calls, and waits until they have the responses to their last
+// ones. On a connection that just closed, a write would have an unknown outcome. closeConns ends the wait.
+func (m *Member) drainRemoteClients(s *grpc.Server, closeConns func()) {
+	if !m.abandoned.Load() && !m.isDead() {
+		defer time.AfterFunc(m.cfg.Election/4, closeConns).Stop()
+		s.GracefulStop()
+	}
+	closeConns()
+	s.Stop()
 }
 
 // remoteUnary refuses a remote client's write if this member is not the leader.
 func (m *Member) remoteUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	if inprocess.Describe(ctx, req).Writes {
-		// After a stall, a member believes for a moment that it still leads. raft would forward the remote client's
-		// writes to the new leader, where they would be applied after newer writes of other nodes. Only a majority can
-		// confirm the leader.
-		if (m.remoteClients.stalls.stalled() && m.srv.LinearizableReadNotify(ctx) != nil) || m.srv.Leader() != m.srv.MemberID() {
+	return m.serveAfterHandover(ctx, req, func() (any, error) {
+		if inprocess.Describe(ctx, req).Writes && (m.ctx.Err() != nil || !m.isConfirmedLeader(ctx)) {
 			return nil, clientslot.ErrNotLeading
 		}
+		return m.learnerUnary(ctx, req, info, next)
+	})
+}
+
+// isConfirmedLeader reports whether this member leads. After a stall, a member believes for a moment that it still
+// does. raft would forward a remote client's writes to the new leader, where they would be applied after newer writes
+// of other nodes. Only a majority can confirm the leader.
+func (m *Member) isConfirmedLeader(ctx context.Context) bool {
+	if m.remoteClients.stalls.stalled() && m.srv.LinearizableReadNotify(ctx) != nil {
+		return false
 	}
-	return m.learnerUnary(ctx, req, info, next)
+	return m.srv.Leader() == m.srv.MemberID()
 }
 
 // remoteStream refuses lease renewals if this member is not the leader. A follower would have to forward each renewal

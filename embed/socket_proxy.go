@@ -34,7 +34,9 @@ func isDataMethod(method string) bool {
 }
 
 func (m *Member) socketUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (resp any, err error) {
-	local := func(ctx context.Context) (any, error) { return m.learnerUnary(ctx, req, info, next) }
+	local := func(ctx context.Context) (any, error) {
+		return m.serveAfterHandover(ctx, req, func() (any, error) { return m.learnerUnary(ctx, req, info, next) })
+	}
 	if m.cfg.Meanwhile == nil || !wait.Closed(m.running) {
 		return local(ctx)
 	}

@@ -140,7 +140,7 @@ func (m *Member) closeEtcd() {
 	})
 }
 
-// stopServer transfers leadership and stops the server. It waits at most one
+// stopServer transfers leadership, unless a handover was tried, and stops the server. It waits at most one
 // election timeout for the transfer, after which raft aborts it. In that case the
 // chosen successor has probably stopped too, as when all members stop at once. etcd
 // itself would wait for two election timeouts plus five seconds. A pending transfer
@@ -166,14 +166,17 @@ func (m *Member) stopServer() {
 	<-transferred
 }
 
-// Stop shuts the member down gracefully, and keeps its membership and data. It fails calls in flight with ErrStopped,
-// transfers leadership if there is another member, and returns when the shutdown is complete or ctx is done. Further
-// calls wait for the same shutdown.
+// Stop shuts the member down gracefully, and keeps its membership and data. A leader first transfers its leadership,
+// while all members delay new writes, so that none is lost. Stop then fails calls in flight with ErrStopped, and
+// returns when the shutdown is complete or ctx is done. Further calls wait for the same shutdown.
 //
 // Stop normally returns nil. If the member had died, Stop returns the same error as Err. If ctx is done first, the
 // error wraps its cause. A member that died leaves goroutines behind.
 func (m *Member) Stop(ctx context.Context) error {
-	m.stopOnce.Do(func() { close(m.stopping) })
+	m.stopOnce.Do(func() {
+		close(m.stopping)
+		m.handOverBeforeStop(ctx)
+	})
 	m.cancel(ErrStopped)
 	go m.closeAll()
 
@@ -200,6 +203,7 @@ func (m *Member) Stop(ctx context.Context) error {
 // must detect the loss, as they do when a process is killed. It is for tests.
 func (m *Member) Abandon(ctx context.Context) error {
 	m.skipTransfer.Store(true)
+	m.abandoned.Store(true)
 	return m.Stop(ctx)
 }
 

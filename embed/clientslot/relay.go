@@ -6,7 +6,9 @@ import (
 	"io"
 	"math"
 	"net"
+	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -20,27 +22,59 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wait"
 )
+
+// socketDrainTimeout is how long the calls in flight may delay the end of [Slot.Serve].
+const socketDrainTimeout = 250 * time.Millisecond
 
 // Serve answers etcd's protocol on l until the returned function is called. Each call is routed like a call of the
 // router's client, with the same rules. So other processes of this machine need neither a local member nor their own
 // connection to a remote member.
+//
+// stop lets the calls in flight return, and tells streams to reconnect: a member may be about to take over the socket.
 func (s *Slot) Serve(l net.Listener) (stop func()) {
-	srv := grpc.NewServer(grpc.UnknownServiceHandler(s.serveSocket), grpc.MaxRecvMsgSize(math.MaxInt32))
-	ctx, cancel := context.WithCancel(context.Background())
+	serving, endStreams := context.WithCancel(context.Background())
+	handle := func(_ any, from grpc.ServerStream) error { return s.serveUntil(serving, from) }
+	srv := grpc.NewServer(grpc.UnknownServiceHandler(handle), grpc.MaxRecvMsgSize(math.MaxInt32))
+	ctx, closeConns := context.WithCancel(context.Background())
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
 		srv.Serve(listen.WithContext(ctx, l))
 	}()
 	return func() {
-		cancel()
-		srv.Stop()
+		defer closeConns()
+		defer time.AfterFunc(socketDrainTimeout, closeConns).Stop()
+		endStreams()
+		srv.GracefulStop()
 		<-served
 	}
 }
 
-func (s *Slot) serveSocket(_ any, from grpc.ServerStream) error {
+// serveUntil serves one call. If that is a stream which has no end of its own, it fails when serving is done.
+func (s *Slot) serveUntil(serving context.Context, from grpc.ServerStream) error {
+	if name, _ := grpc.MethodFromServerStream(from); name != pb.Watch_Watch_FullMethodName && name != pb.Lease_LeaseKeepAlive_FullMethodName {
+		return s.serveSocket(from)
+	}
+	ctx, cancel := wait.MergeCancel(from.Context(), serving)
+	defer cancel()
+	err := s.serveSocket(boundStream{from, ctx})
+	if serving.Err() != nil {
+		return rpctypes.ErrGRPCStopped
+	}
+	return err
+}
+
+// A boundStream is a stream with another context.
+type boundStream struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (s boundStream) Context() context.Context { return s.ctx }
+
+func (s *Slot) serveSocket(from grpc.ServerStream) error {
 	if err := s.CheckSocketCall(from.Context()); err != nil {
 		return err
 	}

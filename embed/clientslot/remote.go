@@ -2,6 +2,7 @@ package clientslot
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"math"
 	"net"
@@ -19,6 +20,8 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
+	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/resolver/manual"
 	"google.golang.org/grpc/status"
 
 	"github.com/quorate/quorate/embed/internal/failure"
@@ -72,20 +75,22 @@ type Uplink struct {
 	router   atomic.Pointer[Slot] // nil before PutUplink
 	revision atomic.Int64         // of the newest linearizable read
 
-	leaderDials       atomic.Int64
-	probing           atomic.Bool // another member is being probed
-	probePenaltyUntil time.Time   // limits needless probes; owned by the goroutine that set probing
+	leaderResolver    *manual.Resolver         // see leaveFollower
+	leaderSocket      atomic.Pointer[net.Conn] // of leaderConn; nil once its member has refused a call
+	probing           atomic.Bool              // another member is being probed
+	probePenaltyUntil time.Time                // limits needless probes; owned by the goroutine that set probing
 }
 
 const (
-	membersEndpoint   = "http://members" // the endpoint's name; the connection is made by Members
-	minRedialDelay    = 10 * time.Millisecond
-	maxRedialDelay    = 500 * time.Millisecond
-	dialTimeout       = 5 * time.Second
-	leaderIdleTimeout = time.Minute
-	leaderWaitTimeout = 7 * time.Second  // how long a write waits for a leader; the same as on a member
-	idleCheckInterval = 10 * time.Second // interval of the reads that detect a hung member while watches are quiet
-	failbackInterval  = 5 * time.Minute  // average interval of attempts to return to the preferred member
+	membersEndpoint      = "http://members" // the endpoint's name; the connection is made by Members
+	minRedialDelay       = 10 * time.Millisecond
+	maxRedialDelay       = 500 * time.Millisecond
+	dialTimeout          = 5 * time.Second
+	leaderIdleTimeout    = time.Minute
+	followerDrainTimeout = time.Second
+	leaderWaitTimeout    = 7 * time.Second  // how long a write waits for a leader; the same as on a member
+	idleCheckInterval    = 10 * time.Second // interval of the reads that detect a hung member while watches are quiet
+	failbackInterval     = 5 * time.Minute  // average interval of attempts to return to the preferred member
 )
 
 // Window is gRPC's flow-control window: how many bytes may be in flight between a member and another node. Without a
@@ -123,17 +128,22 @@ func NewUplink(members Members) (*Uplink, error) {
 		return nil, err
 	}
 	dialLeader := func(ctx context.Context) (net.Conn, error) {
-		u.leaderDials.Add(1)
-		return members.Lead(ctx, u.Leader)
+		c, err := members.Lead(ctx, u.Leader)
+		if err == nil {
+			u.leaderSocket.Store(&c)
+		}
+		return c, err
 	}
-	u.leaderConn, err = grpc.NewClient("passthrough:///leader",
-		append(withDialer(dialLeader), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leaderIdleTimeout))...)
+	u.leaderResolver = manual.NewBuilderWithScheme("members")
+	u.leaderResolver.InitialState(newLeaderAddress())
+	u.leaderConn, err = grpc.NewClient("members:///leader", append(withDialer(dialLeader), grpc.WithResolvers(u.leaderResolver),
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leaderIdleTimeout))...)
 	if err != nil {
 		return nil, errors.Join(err, u.client.Close())
 	}
 	conn := u.client.ActiveConnection()
 	conn.Connect() // even an idle process needs to know whether a member serves it
-	u.watches = &countingWatcher{Watcher: u.client.Watcher}
+	u.watches = &countingWatcher{Watcher: u.client.Watcher, streams: map[string]*streamWatches{}}
 	u.leases = &remoteLease{pb.NewLeaseClient(conn), pb.NewLeaseClient(u.leaderConn), u}
 	u.calls = &inprocess.Calls{
 		Endpoint: membersEndpoint, Life: u.ctx, Health: health.NewServer(), Watcher: u.watches, Auth: conn,
@@ -196,7 +206,7 @@ func callLeader[T any](ctx context.Context, u *Uplink, f func(context.Context) (
 			var zero T
 			return zero, err
 		}
-		dialed := u.leaderDials.Load()
+		socket := u.leaderSocket.Load()
 		v, err := inprocess.Call(ctx, inprocess.Caller{MemberCtx: u.ctx}, f)
 		if err == nil {
 			u.writes.Proved()
@@ -209,19 +219,26 @@ func callLeader[T any](ctx context.Context, u *Uplink, f func(context.Context) (
 		if ctx.Err() != nil { // callers would take the refusal for a final one
 			return v, ctx.Err()
 		}
-		if u.leaderDials.Load() == dialed { // else another write has already reconnected
-			u.disconnectFollower(ctx)
-		}
+		u.leaveFollower(socket)
 	}
 }
 
-// disconnectFollower ends the connection to a member that does not lead. It waits until gRPC has noticed.
-// A write on the old connection would fail, and its outcome would be unknown.
-func (u *Uplink) disconnectFollower(ctx context.Context) {
-	u.members.Look(ctx, true)
-	ctx, cancel := context.WithTimeout(ctx, inprocess.MaxBackoff)
-	defer cancel()
-	u.leaderConn.WaitForStateChange(ctx, connectivity.Ready)
+// leaveFollower makes new calls use a new connection, because the member at socket does not lead. The calls in flight
+// get time to receive their own refusals: if socket were closed at once, their outcome would be unknown.
+func (u *Uplink) leaveFollower(socket *net.Conn) {
+	if socket == nil || !u.leaderSocket.CompareAndSwap(socket, nil) {
+		return // another call was refused first
+	}
+	u.leaderResolver.UpdateState(newLeaderAddress())
+	if idle := u.streams.get(); idle != nil {
+		idle.cancel()
+	}
+	time.AfterFunc(followerDrainTimeout, func() { (*socket).Close() }) // a stream would stay, even if that member hangs
+}
+
+// newLeaderAddress returns an address that gRPC has not seen, so that it drains its connection and dials again.
+func newLeaderAddress() resolver.State {
+	return resolver.State{Addresses: []resolver.Address{{Addr: rand.Text()}}}
 }
 
 // Leader returns the raft ID of the leader as the serving member knows it, or 0 if there is no leader.

@@ -3,6 +3,7 @@ package clientslot
 import (
 	"context"
 	"io"
+	"net"
 	"sync"
 	"time"
 
@@ -29,7 +30,7 @@ func (l *remoteLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) 
 	r := &leaderStream{
 		KeepAliveStream: inprocess.KeepAliveStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, MemberCtx: l.u.ctx},
 		u:               l.u,
-		dialed:          l.u.leaderDials.Load(),
+		socket:          l.u.leaderSocket.Load(),
 	}
 	context.AfterFunc(ctx, r.stopOverdueCheck)
 	return r, nil
@@ -40,7 +41,7 @@ func (l *remoteLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) 
 type leaderStream struct {
 	inprocess.KeepAliveStream
 	u      *Uplink
-	dialed int64 // identifies the connection that the stream uses
+	socket *net.Conn // that the stream uses
 	mu     sync.Mutex
 	done   func() // ends the check; nil if no renewal is pending
 }
@@ -61,9 +62,7 @@ func (s *leaderStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 		s.u.writes.Proved()
 	}
 	if isNotLeading(err) {
-		if s.u.leaderDials.Load() == s.dialed {
-			s.u.disconnectFollower(s.Ctx)
-		}
+		s.u.leaveFollower(s.socket)
 		err = rpctypes.ErrGRPCLeaderChanged // clients retry after this error
 	}
 	return r, err

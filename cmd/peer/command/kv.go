@@ -298,14 +298,19 @@ func runKVWatch(c *call) error {
 		name = "keys that begin with " + name
 		opts = append(opts, clientv3.WithPrefix())
 	}
+	var first int64
 	for resp := range client.Etcd().Watch(clientv3.WithRequireLeader(c.ctx), key, opts...) {
 		if err := resp.Err(); err != nil {
 			return c.watchClosedError(name, err)
 		}
 		if resp.Created {
-			c.logf("watching %s from revision %d on", name, resp.Header.Revision+1)
+			first = resp.Header.Revision + 1
+			c.logf("watching %s from revision %d on", name, first)
 		}
 		for _, ev := range resp.Events {
+			if ev.Kv.ModRevision < first { // after a reconnect, clientv3 resumes a quiet watch one revision early
+				continue
+			}
 			if err := c.printChange(ev); err != nil {
 				return err
 			}

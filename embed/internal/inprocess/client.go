@@ -94,7 +94,7 @@ func NewServer(c ServerConfig) *Server {
 	}
 	s := &Server{
 		etcd:            c.Etcd,
-		Caller:          Caller{MemberCtx: c.MemberCtx, Leaderships: g.Leaderships, Log: c.Log, server: c.Etcd, workers: workers},
+		Caller:          Caller{MemberCtx: c.MemberCtx, Leaderships: g.Leaderships, Log: c.Log, server: c.Etcd, handover: &g.Leaderships.Handover, workers: workers},
 		Gates:           g,
 		electionTimeout: c.ElectionTimeout,
 		endpoint:        defaultEndpoint,
@@ -114,6 +114,7 @@ func NewServer(c ServerConfig) *Server {
 			quota:          &g.Quota,
 			revocations:    &g.Revocations,
 			workers:        workers,
+			handover:       &g.Leaderships.Handover,
 		},
 	}
 	s.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
@@ -183,6 +184,7 @@ func (s *Server) newCalls(seam Seam) *Calls {
 	w := newWatcher(s.etcd, s.MemberCtx.Done(), s.electionTimeout)
 	w.virtual = s.virtual
 	w.workers = s.workers
+	w.handover = s.handover
 	w.died = func() bool {
 		cause := context.Cause(s.MemberCtx)
 		return cause != nil && cause != failure.ErrStopped && !errors.Is(cause, failure.ErrRemoved)

@@ -21,6 +21,8 @@ import (
 //
 // A cancelled write has an unknown outcome: it may have taken effect already, or may take effect later.
 type leaderships struct {
+	Handover Handover // ends with each new leader
+
 	current   atomic.Pointer[leadership]
 	electedAt atomic.Pointer[time.Time] // when this member last learned of a leader; nil before
 
@@ -97,6 +99,7 @@ func (ls *leaderships) Run(memberCtx context.Context, s *etcdserver.EtcdServer, 
 			continue // this is the first leader: earlier writes were waiting for it
 		}
 		old, dead := ls.advance(memberCtx), ls.takeSuspects()
+		ls.Handover.End() // after advance, so that the delayed writes belong to the new leadership
 		// A new leader answers no read before it has committed the entries that it inherited. A read also waits until
 		// this member has applied those entries.
 		for backoff := time.Millisecond; s.LinearizableReadNotify(memberCtx) != nil && wait.Sleep(memberCtx, backoff); {

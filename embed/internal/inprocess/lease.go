@@ -96,6 +96,7 @@ type directLease struct {
 	checkDiskSpace func(Request) error
 	quota          *quotaGate
 	workers        *workers
+	handover       *Handover
 	*revocations
 }
 
@@ -110,7 +111,7 @@ func (l *directLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, 
 }
 
 func (l *directLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
-	return &renewalStream{ctx: ctx, s: l.s, workers: l.workers, wake: make(chan struct{}, 1)}, nil
+	return &renewalStream{ctx: ctx, s: l.s, workers: l.workers, handover: l.handover, wake: make(chan struct{}, 1)}, nil
 }
 
 // renewalStream is a keep-alive stream without goroutines: Send queues the lease, and Recv renews it. Send never
@@ -120,6 +121,7 @@ type renewalStream struct {
 	ctx               context.Context
 	s                 *etcdserver.EtcdServer
 	workers           *workers
+	handover          *Handover
 	wake              chan struct{}
 
 	mu      sync.Mutex
@@ -157,6 +159,7 @@ func (r *renewalStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 		id, ok, closed := r.dequeue()
 		switch {
 		case ok:
+			r.handover.AwaitLeader(r.ctx, r.s)
 			return runCancelable(r.ctx, r.workers, func() (*pb.LeaseKeepAliveResponse, error) { return r.renew(id) })
 		case closed:
 			return nil, io.EOF

@@ -34,6 +34,7 @@ type watcher struct {
 	virtual         bool            // see bufferUnbounded
 	died            func() bool     // reports that the store may be unusable; may be nil
 	workers         *workers        // open the watches; may be nil
+	handover        *Handover       // may be nil
 
 	closing        chan struct{} // closed by Close
 	supervisorDone chan struct{} // closed when supervise has returned
@@ -108,7 +109,7 @@ func (w *watcher) open(ctx context.Context, op clientv3.Op, resume resumeFunc) c
 		return resumeUnopened(resume)
 	}
 	scope, requiresLeader := scopeOf(ctx)
-	if requiresLeader && w.leader() == 0 {
+	if requiresLeader && !w.hasLeader(ctx) {
 		return closedWatchChan(w.errorResponse(rpctypes.ErrNoLeader.Error()))
 	}
 	if op.Rev() < 0 {
@@ -132,6 +133,17 @@ func (w *watcher) open(ctx context.Context, op clientv3.Op, resume resumeFunc) c
 	}
 	go wt.run()
 	return out
+}
+
+// hasLeader reports whether the member knows a leader. In the moment between two leaders of a handover, it waits.
+func (w *watcher) hasLeader(ctx context.Context) bool {
+	if w.leader() != 0 {
+		return true
+	}
+	if w.handover != nil {
+		w.handover.AwaitLeader(ctx, w.server)
+	}
+	return w.leader() != 0
 }
 
 // RequestProgress asks for a progress response in all open watches whose ctx has the same outgoing metadata as ctx

@@ -19,8 +19,9 @@ type Member interface {
 	PeerURLs(id uint64) []string
 	// QueryPeer sends a GET to a peer's raft port. It returns the response with its body closed, or nil on failure.
 	QueryPeer(ctx context.Context, id uint64, path string) *http.Response
-	// HandOn transfers leadership to a voter, and waits for the result.
+	// HandOn and StepDown transfer leadership to a voter, and wait for the result. Only HandOn delays writes meanwhile.
 	HandOn(ctx context.Context, to uint64) error
+	StepDown(ctx context.Context, to uint64) error
 	// SpaceLow reports whether the member's disk is nearly full.
 	SpaceLow() bool
 	IsStopping() bool

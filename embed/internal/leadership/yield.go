@@ -22,19 +22,26 @@ import (
 type Yielder struct {
 	deps
 
-	requests chan string              // reasons passed to Yield
+	requests chan Request
 	cooldown atomic.Pointer[cooldown] // nil until the first transfer
 }
 
 // NewYielder returns a Yielder. It starts no goroutine; see Run.
 func NewYielder(c Config) *Yielder {
-	return &Yielder{deps: newDeps(c), requests: make(chan string, 1)}
+	return &Yielder{deps: newDeps(c), requests: make(chan Request, 1)}
 }
 
-// Yield requests a transfer, if this member leads and another voter is fit. It does not block. reason is logged.
-func (y *Yielder) Yield(reason string) {
+// A Request asks for a leadership transfer.
+type Request struct {
+	Reason string // is logged
+	// Healthy lets the transfer wait for the writes in flight. An unfit leader would keep the cluster waiting.
+	Healthy bool
+}
+
+// Yield requests a transfer, if this member leads and another voter is fit. It does not block.
+func (y *Yielder) Yield(r Request) {
 	select {
-	case y.requests <- reason:
+	case y.requests <- r:
 	default:
 	}
 }
@@ -136,10 +143,10 @@ func (y *Yielder) Run(ctx context.Context) {
 		default:
 			next = time.After(slow.interval(y.election))
 		}
-		reason := ""
+		var req Request
 		select {
 		case <-next:
-		case reason = <-y.requests:
+		case req = <-y.requests:
 		case <-changed:
 		case <-ctx.Done():
 			return
@@ -150,13 +157,13 @@ func (y *Yielder) Run(ctx context.Context) {
 		}
 		switch {
 		case slow.observe(st):
-			reason = "it writes its WAL much more slowly than the others: its disk or its CPUs are slow"
+			req = Request{Reason: "it writes its WAL much more slowly than the others: its disk or its CPUs are slow"}
 		case y.member.SpaceLow():
-			reason = "its disk is nearly full"
+			req = Request{Reason: "its disk is nearly full"}
 		}
 		// A member that was elected during its cooldown leads until that is over.
-		if reason != "" && !y.inCooldown() && time.Since(lastAttempt) >= y.election {
-			y.transferLeadership(ctx, st, reason)
+		if req.Reason != "" && !y.inCooldown() && time.Since(lastAttempt) >= y.election {
+			y.transferLeadership(ctx, st, req)
 			lastAttempt = time.Now()
 		}
 	}
@@ -175,22 +182,26 @@ func transferCandidates(st raft.Status) (ids []uint64) {
 	return ids
 }
 
-func (y *Yielder) transferLeadership(ctx context.Context, st raft.Status, reason string) {
+func (y *Yielder) transferLeadership(ctx context.Context, st raft.Status, req Request) {
+	transfer := y.member.StepDown
+	if req.Healthy {
+		transfer = y.member.HandOn
+	}
 	for _, id := range transferCandidates(st) {
 		if fit, _, _ := y.QueryFitness(ctx, id); !fit {
 			continue
 		}
 		transferCtx, cancel := context.WithTimeout(ctx, 3*y.election)
-		err := y.member.HandOn(transferCtx, id)
+		err := transfer(transferCtx, id)
 		cancel()
 		if err != nil && y.srv.Leader() == y.srv.MemberID() {
-			y.log.Warn("failed to transfer raft leadership", "why", reason, "error", err)
+			y.log.Warn("failed to transfer raft leadership", "why", req.Reason, "error", err)
 			wait.Sleep(ctx, 3*y.election) // raft drops all writes during an attempt
 			return
 		}
 		next := cmp.Or(y.cooldown.Load(), &cooldown{}).next(time.Now(), y.election)
 		y.cooldown.Store(&next)
-		y.log.Warn("transferred raft leadership", "why", reason)
+		y.log.Warn("transferred raft leadership", "why", req.Reason)
 		return
 	}
 }
