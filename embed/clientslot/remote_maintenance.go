@@ -1,15 +1,19 @@
 package clientslot
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
-	"sync/atomic"
+	"slices"
+	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/metadata"
 
-	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -31,30 +35,63 @@ func (u *Uplink) failbackLoop() {
 	}
 }
 
-// countingWatcher knows whether watches are open. clientv3 has one stream for watches that require a leader and one for
-// the rest. A progress request would open such a stream even if the stream had no watches.
+// countingWatcher knows which streams have open watches. clientv3 has one stream for each distinct outgoing metadata. A
+// progress request would open a stream without watches, and nothing would close it.
 type countingWatcher struct {
 	clientv3.Watcher
-	plain, requireLeader atomic.Int64
+
+	mu      sync.Mutex
+	streams map[string]*streamWatches // by streamKey
+}
+
+type streamWatches struct {
+	md   metadata.MD // nil if there is none
+	open int
+}
+
+func streamKey(ctx context.Context) (string, metadata.MD) {
+	md, _ := metadata.FromOutgoingContext(ctx)
+	return fmt.Sprint(map[string][]string(md)), md
 }
 
 func (w *countingWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
-	open := &w.plain
-	if inprocess.RequiresLeader(ctx) {
-		open = &w.requireLeader
-	}
-	open.Add(1)
-	context.AfterFunc(ctx, func() { open.Add(-1) })
+	w.count(ctx, 1)
+	context.AfterFunc(ctx, func() { w.count(ctx, -1) })
 	return w.Watcher.Watch(ctx, key, opts...)
+}
+
+// count adds n to the watches on the stream of ctx, and returns their number.
+func (w *countingWatcher) count(ctx context.Context, n int) int {
+	key, md := streamKey(ctx)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s := cmp.Or(w.streams[key], &streamWatches{md: md})
+	s.open += n
+	w.streams[key] = s
+	if s.open == 0 {
+		delete(w.streams, key)
+	}
+	return s.open
+}
+
+func (w *countingWatcher) RequestProgress(ctx context.Context) error {
+	if w.count(ctx, 0) == 0 {
+		return ctx.Err()
+	}
+	return w.Watcher.RequestProgress(ctx)
 }
 
 func (w *countingWatcher) requestAllProgress(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if w.plain.Load() > 0 {
-		w.RequestProgress(ctx)
-	}
-	if w.requireLeader.Load() > 0 {
-		w.RequestProgress(clientv3.WithRequireLeader(ctx))
+	w.mu.Lock()
+	streams := slices.Collect(maps.Values(w.streams))
+	w.mu.Unlock()
+	for _, s := range streams {
+		if s.md == nil {
+			w.RequestProgress(ctx)
+		} else {
+			w.RequestProgress(metadata.NewOutgoingContext(ctx, s.md))
+		}
 	}
 }

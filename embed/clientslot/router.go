@@ -39,6 +39,7 @@ type Slot struct {
 	dismissal  atomic.Pointer[dismissal]
 	resume     context.Context // see ResumeWatchesUntil
 	socket     socketWatches
+	pending    pendingWatches
 
 	internal *clientv3.Client // see InternalClient
 
@@ -71,7 +72,7 @@ func New() *Slot {
 	s.socket.streams = map[*trackedStream]struct{}{}
 	s.dismissal.Store(newDismissal())
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
-	s.watcher = &routerWatcher{router: s, closing: make(chan struct{})}
+	s.watcher = &routerWatcher{watchGroup: &watchGroup{router: s, closing: make(chan struct{})}}
 	s.internal = s.newClient()
 	s.lease = s.newLease(&routerLease{s}, s.internal)
 	s.internal.Lease = sharedLease{s.lease}

@@ -1,8 +1,10 @@
 package clientslot
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -36,6 +38,11 @@ type routerKV struct{ router *Slot }
 func (k *routerKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
 	read := func(ctx context.Context, t *target) (*pb.RangeResponse, error) {
 		return t.calls.KV.Range(ctx, in, o...)
+	}
+	if !in.Serializable && !bytes.Equal(in.Key, quorumCheckKey) { // a watch must see all changes after this read
+		if err := k.router.pending.wait(ctx); err != nil {
+			return nil, err
+		}
 	}
 	return retryRead(ctx, k.router, in, in.Serializable, read)
 }
@@ -80,11 +87,11 @@ func (k *routerKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...gr
 }
 
 func (k *routerKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
-	return callAndRecord(ctx, k.router, func(t *target) (*pb.PutResponse, error) { return t.calls.KV.Put(ctx, in, o...) })
+	return writeAfterWatches(ctx, k.router, func(t *target) (*pb.PutResponse, error) { return t.calls.KV.Put(ctx, in, o...) })
 }
 
 func (k *routerKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
-	return callAndRecord(ctx, k.router, func(t *target) (*pb.DeleteRangeResponse, error) { return t.calls.KV.DeleteRange(ctx, in, o...) })
+	return writeAfterWatches(ctx, k.router, func(t *target) (*pb.DeleteRangeResponse, error) { return t.calls.KV.DeleteRange(ctx, in, o...) })
 }
 
 func (k *routerKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
@@ -92,7 +99,7 @@ func (k *routerKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpt
 	if inprocess.OnlyReads(in) {
 		return retryRead(ctx, k.router, in, isSerializable(in), call)
 	}
-	return callAndRecord(ctx, k.router, func(t *target) (*pb.TxnResponse, error) { return call(ctx, t) })
+	return writeAfterWatches(ctx, k.router, func(t *target) (*pb.TxnResponse, error) { return call(ctx, t) })
 }
 
 func (k *routerKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...grpc.CallOption) (*pb.CompactionResponse, error) {
@@ -106,7 +113,7 @@ func (l *routerLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, 
 }
 
 func (l *routerLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, o ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
-	return callAndRecord(ctx, l.router, func(t *target) (*pb.LeaseRevokeResponse, error) { return t.calls.Lease.LeaseRevoke(ctx, in, o...) })
+	return writeAfterWatches(ctx, l.router, func(t *target) (*pb.LeaseRevokeResponse, error) { return t.calls.Lease.LeaseRevoke(ctx, in, o...) })
 }
 
 func (l *routerLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
@@ -137,6 +144,11 @@ func (c routerConn) Invoke(ctx context.Context, method string, in, out any, o ..
 	case *pb.TxnRequest:
 		r, err = kv.Txn(ctx, in)
 	default:
+		if mayWriteKeys(method) {
+			if err := c.router.pending.wait(ctx); err != nil {
+				return err
+			}
+		}
 		_, err = withTarget(ctx, c.router, func(t *target) (any, error) {
 			err := t.calls.Invoke(ctx, method, in, out, o...)
 			if r, ok := out.(response); ok && err == nil {
@@ -152,13 +164,26 @@ func (c routerConn) Invoke(ctx context.Context, method string, in, out any, o ..
 	return inprocess.CopyMessage(out, r)
 }
 
+// mayWriteKeys reports whether a gRPC method other than Txn may cause events.
+func mayWriteKeys(method string) bool {
+	switch method {
+	case pb.KV_Put_FullMethodName, pb.KV_DeleteRange_FullMethodName, pb.Lease_LeaseRevoke_FullMethodName:
+		return true
+	}
+	return strings.HasPrefix(method, "/v3lockpb.") || strings.HasPrefix(method, "/v3electionpb.")
+}
+
 // NewStream opens a stream. Its watches survive a change of member, like the client's own.
 func (c routerConn) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, o ...grpc.CallOption) (grpc.ClientStream, error) {
+	return c.newStream(ctx, c.router.watcher, d, method, o...)
+}
+
+func (c routerConn) newStream(ctx context.Context, w *routerWatcher, d *grpc.StreamDesc, method string, o ...grpc.CallOption) (grpc.ClientStream, error) {
 	if err := c.router.awaitFirstLeader(ctx); err != nil {
 		return nil, err
 	}
 	if method == pb.Watch_Watch_FullMethodName {
-		return inprocess.NewWatchStream(ctx, c.router.watcher), nil
+		return inprocess.NewWatchStream(ctx, w), nil
 	}
 	return withTarget(ctx, c.router, func(t *target) (grpc.ClientStream, error) { return t.calls.NewStream(ctx, d, method, o...) })
 }

@@ -2,6 +2,7 @@ package clientslot
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -17,12 +18,12 @@ import (
 
 // Watch implements clientv3.Watcher.
 func (w *sharedWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
-	from := w.Watcher.Watch(ctx, key, opts...)
 	if !etcdpatch.CalledByNamespace("Watch") {
-		return from
+		return w.Watcher.Watch(ctx, key, opts...)
 	}
+	from := w.Watcher.Watch(ctx, key, append(slices.Clip(opts), clientv3.WithCreatedNotify())...) // see progressAfter
 	out := make(chan clientv3.WatchResponse)
-	go w.forward(ctx, from, out, w.whenNamespaceCloses())
+	go w.forward(ctx, clientv3.OpWatch(key, opts...), from, out, w.whenNamespaceCloses())
 	return out
 }
 
@@ -41,7 +42,7 @@ func (w *sharedWatcher) Close() error {
 const closeWakeups = 40
 
 // forward forwards the responses of a namespace's watch, and adds the empty responses after a Close.
-func (w *sharedWatcher) forward(ctx context.Context, from clientv3.WatchChan, out chan<- clientv3.WatchResponse, closed <-chan struct{}) {
+func (w *sharedWatcher) forward(ctx context.Context, op clientv3.Op, from clientv3.WatchChan, out chan<- clientv3.WatchResponse, closed <-chan struct{}) {
 	defer close(out)
 	last := clientv3.WatchResponse{Header: &pb.ResponseHeader{}}
 	var wakeup <-chan time.Time
@@ -51,7 +52,10 @@ func (w *sharedWatcher) forward(ctx context.Context, from clientv3.WatchChan, ou
 		ok := true
 		select {
 		case r, ok = <-from:
-			last.Header = r.Header
+			last.Header = progressAfter(r, op.Rev())
+			if r.Created && r.Err() == nil && !op.IsCreatedNotify() {
+				continue
+			}
 		case <-closed:
 			closed = w.whenNamespaceCloses()
 			delay, left = time.Millisecond, closeWakeups
@@ -76,6 +80,19 @@ func (w *sharedWatcher) forward(ctx context.Context, from clientv3.WatchChan, ou
 			return
 		}
 	}
+}
+
+// progressAfter returns the header of an empty response that follows r. Consumers take such a response for progress, so
+// its revision must not be above an event that is still to come. start is the watch's first revision, or 0.
+func progressAfter(r clientv3.WatchResponse, start int64) *pb.ResponseHeader {
+	h := &pb.ResponseHeader{ClusterId: r.Header.GetClusterId(), MemberId: r.Header.GetMemberId(), RaftTerm: r.Header.GetRaftTerm(), Revision: r.Header.GetRevision()}
+	switch {
+	case len(r.Events) > 0:
+		h.Revision = r.Events[len(r.Events)-1].Kv.ModRevision
+	case r.Created && start > 0:
+		h.Revision = min(h.Revision, start-1)
+	}
+	return h
 }
 
 func (w *sharedWatcher) whenNamespaceCloses() <-chan struct{} {

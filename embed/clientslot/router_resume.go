@@ -48,7 +48,7 @@ func (rw *resumableWatch) awaitTarget(ctx context.Context) (*target, *clientv3.W
 		default:
 			// A member that has only just started would refuse a watch that requires a leader.
 			m, starts := t.member.(interface{ Ready() <-chan struct{} })
-			if !starts || !inprocess.RequiresLeader(ctx) || wait.Closed(m.Ready()) {
+			if !starts || !inprocess.RequiresLeader(ctx) || wait.Closed(m.Ready()) || t.quorum.Sure() {
 				return t, nil
 			}
 			ready = m.Ready()

@@ -3,12 +3,14 @@ package clientslot
 import (
 	"context"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/wait"
@@ -18,11 +20,31 @@ import (
 // once there is one. A watch resumes on the next target, after its last delivered event. For a local member that stops,
 // see [Slot.ResumeWatchesUntil].
 type routerWatcher struct {
+	*watchGroup
+	id       string      // distinguishes the client's watches from those of other clients; empty for the shared clients
+	progress atomic.Bool // RequestProgress has been called
+}
+
+// A watchGroup is what all watchers of a router share.
+type watchGroup struct {
 	router     *Slot
 	closing    chan struct{}
 	mu         sync.Mutex     // orders the start of goroutines and Close
 	forwarders sync.WaitGroup // goroutines of watches that are not on this process's own member
-	progress   atomic.Bool    // RequestProgress has been called
+	clients    atomic.Int64   // the last ID of a watcher
+}
+
+// newWatcher returns a watcher whose progress requests concern only its own watches.
+func (g *watchGroup) newWatcher() *routerWatcher {
+	return &routerWatcher{watchGroup: g, id: strconv.FormatInt(g.clients.Add(1), 10)}
+}
+
+// withScope marks ctx as this watcher's. A progress request reaches the watches with the same metadata.
+func (w *routerWatcher) withScope(ctx context.Context) context.Context {
+	if w.id == "" {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, "quorate-client", w.id)
 }
 
 // A movableWatcher is a member's watcher whose watches can resume elsewhere. After Move, each watch of WatchMovable
@@ -40,6 +62,7 @@ func (w *routerWatcher) Watch(ctx context.Context, key string, opts ...clientv3.
 	if w.isClosing() {
 		return closedWatch()
 	}
+	ctx = w.withScope(ctx)
 	dataEpoch := w.router.epoch.current() // before the target, so that a former target never gets a later epoch
 	t := w.router.currentTarget()
 	if t != nil && !t.isRemote {
@@ -97,6 +120,7 @@ type resumableWatch struct {
 	epoch       context.Context // of the data that nextRev refers to; nil if it refers to none
 	cluster     uint64          // the ID of the cluster that nextRev refers to; 0 if unknown
 	interrupted bool            // the previous target was a member, and has stopped
+	registered  func()          // ends its time among the pendingWatches
 }
 
 // An upstream is the watch on one target that feeds a resumableWatch.
@@ -146,12 +170,18 @@ func (rw *resumableWatch) start(ctx context.Context, up *upstream) {
 		close(rw.out)
 		return
 	}
+	rw.registered = func() {}
+	if up == nil && rw.nextRev == 0 {
+		rw.registered = rw.w.router.pending.add()
+	}
 	rw.w.forwarders.Go(func() {
 		defer close(rw.out)
+		defer rw.registered()
 		for ; ; up = nil {
 			if up == nil {
 				t, last := rw.awaitTarget(ctx)
 				if t == nil {
+					rw.registered()
 					rw.sendLast(ctx, last)
 					return
 				}
@@ -205,6 +235,7 @@ func (rw *resumableWatch) forward(ctx context.Context, up *upstream) bool {
 		case !open:
 			return false
 		}
+		rw.registered()
 		rw.w.router.seen.record(up.target, r.Header.GetRevision())
 		if !rw.advance(&r) {
 			continue
@@ -255,7 +286,7 @@ func (w *routerWatcher) RequestProgress(ctx context.Context) error {
 		return err
 	}
 	w.progress.Store(true)
-	return t.calls.Watcher.RequestProgress(ctx)
+	return t.calls.Watcher.RequestProgress(w.withScope(ctx))
 }
 
 // Close waits for the watches that are not on the local member. The member ends its own watches, so it must stop first.

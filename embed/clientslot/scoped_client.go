@@ -15,13 +15,13 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// NewClient returns a client whose Close ends its own calls, watches and keep-alives, and nothing else. [Slot.Close]
-// ends it too.
+// NewClient returns an independent client. Its Close ends its own calls and streams, and nothing else, and its progress
+// requests reach only its own watches. [Slot.Close] ends it too.
 func (s *Slot) NewClient() *clientv3.Client {
 	conn := &scopedConn{routerConn: routerConn{s}}
 	c := inprocess.NewForwardingClient(majority.WithSource(s.ctx, s), zap.NewNop(), conn)
 	conn.ctx = c.Ctx()
-	watcher := &scopedWatcher{Watcher: s.watcher}
+	watcher := &scopedWatcher{Watcher: s.watcher.newWatcher()}
 	watcher.ctx, watcher.cancel = context.WithCancel(c.Ctx())
 	lease := s.newLease(pb.NewLeaseClient(conn), c)
 
@@ -58,7 +58,28 @@ func (c *scopedConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, metho
 	if c.ctx.Err() != nil {
 		return nil, status.FromContextError(c.ctx.Err()).Err()
 	}
-	return c.routerConn.NewStream(ctx, desc, method, opts...)
+	ctx, cancel := wait.MergeCancel(ctx, c.ctx)
+	s, err := c.newStream(ctx, c.router.watcher.newWatcher(), desc, method, opts...)
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	context.AfterFunc(ctx, cancel)
+	return scopedStream{s, cancel}, nil
+}
+
+// A scopedStream detaches from its client when it ends.
+type scopedStream struct {
+	grpc.ClientStream
+	cancel context.CancelFunc
+}
+
+func (s scopedStream) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	if err != nil {
+		s.cancel()
+	}
+	return err
 }
 
 // A scopedWatcher opens watches on the router, and closes only those.

@@ -1,0 +1,186 @@
+package embed_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/namespace"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/internal/inprocess"
+)
+
+func nextResponse(t *testing.T, w clientv3.WatchChan) clientv3.WatchResponse {
+	t.Helper()
+	select {
+	case r, ok := <-w:
+		if !ok || r.Err() != nil {
+			t.Fatalf("the watch has ended: %v", r.Err())
+		}
+		return r
+	case <-time.After(20 * time.Second):
+		t.Fatal("the watch has no response")
+		panic("unreachable")
+	}
+}
+
+// lateMember is a member that becomes ready when the test says so.
+type lateMember struct {
+	m     *embed.Member
+	ready chan struct{}
+}
+
+func (l lateMember) Calls() *inprocess.Calls { return l.m.Calls() }
+func (l lateMember) Ready() <-chan struct{}  { return l.ready }
+
+// A watch that was begun without a member sees the client's later writes. They wait for it, but renewals do not.
+func TestWatchBeforeFirstMember(t *testing.T) {
+	t.Parallel()
+	m, ctx := startReady(t, fastConfig(t)), t.Context()
+	lease, err := m.Client().Grant(ctx, 600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, client := range map[string]func(*clientslot.Slot) *clientv3.Client{"shared": (*clientslot.Slot).Client, "own": (*clientslot.Slot).NewClient} {
+		router := clientslot.New()
+		defer router.Close()
+		c, late := client(router), lateMember{m, make(chan struct{})}
+		plain, withLeader := c.Watch(ctx, name), c.Watch(clientv3.WithRequireLeader(ctx), name)
+		router.Put(late)
+		if _, err := c.KeepAliveOnce(ctx, lease.ID); err != nil {
+			t.Fatal(err)
+		}
+		short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+		defer cancel()
+		if _, err := c.Put(short, name, "early"); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("%s: a write before the watch is registered: %v", name, err)
+		}
+		close(late.ready)
+		if _, err := c.Put(ctx, name, "v"); err != nil {
+			t.Fatal(err)
+		}
+		for _, w := range []clientv3.WatchChan{plain, withLeader} {
+			if r := nextResponse(t, w); len(r.Events) != 1 || string(r.Events[0].Kv.Value) != "v" {
+				t.Errorf("%s: %+v", name, r)
+			}
+		}
+	}
+}
+
+// A watch that ends before it has a member lets the writes pass, even if nobody reads it.
+func TestCancelledWatchDelaysNoWrite(t *testing.T) {
+	t.Parallel()
+	router := clientslot.New()
+	defer router.Close()
+	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(t.Context()))
+	router.Client().Watch(ctx, "k")
+	router.Put(lateMember{startReady(t, fastConfig(t)), nil})
+	cancel()
+	if _, err := router.Client().Put(t.Context(), "k", "v"); err != nil {
+		t.Error(err)
+	}
+}
+
+// forEachTarget runs test with a router whose target is a member, and with one whose target is remote.
+func forEachTarget(t *testing.T, test func(*testing.T, *clientslot.Slot)) {
+	m := startReady(t, fastConfig(t))
+	t.Run("member", func(t *testing.T) {
+		router := clientslot.New()
+		defer router.Close()
+		router.Put(m)
+		test(t, router)
+	})
+	t.Run("proxy", func(t *testing.T) {
+		u, err := clientslot.NewUplink(&singleRoute{dial: remoteSocketOf(t, m)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		router := clientslot.New()
+		defer router.Close()
+		defer u.Close()
+		router.PutUplink(u)
+		test(t, router)
+	})
+}
+
+func TestProgressReachesOneClient(t *testing.T) {
+	t.Parallel()
+	forEachTarget(t, func(t *testing.T, router *clientslot.Slot) {
+		ctx, a := t.Context(), router.NewClient()
+		second := clientv3.NewWatcher(router.NewClient())
+		defer second.Close()
+		watchers := []clientv3.Watcher{a, router.NewClient(), second, router.Client()}
+		var watches []clientv3.WatchChan
+		for _, w := range watchers {
+			watches = append(watches, w.Watch(ctx, "k"))
+		}
+		for i, w := range watchers {
+			if err := w.RequestProgress(ctx); err != nil {
+				t.Fatal(err)
+			}
+			if r := nextResponse(t, watches[i]); !r.IsProgressNotify() {
+				t.Fatalf("client %d: %+v", i, r)
+			}
+			if _, err := a.Put(ctx, "k", "v"); err != nil {
+				t.Fatal(err)
+			}
+			for j, watch := range watches {
+				for r := nextResponse(t, watch); len(r.Events) == 0; r = nextResponse(t, watch) {
+					if j > i { // on a proxy node, one that has ever asked also gets the periodic progress
+						t.Errorf("client %d got the progress of client %d", j, i)
+					}
+				}
+			}
+		}
+	})
+}
+
+func TestCloseEndsStreamsOfClient(t *testing.T) {
+	t.Parallel()
+	forEachTarget(t, func(t *testing.T, router *clientslot.Slot) {
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		c := router.NewClient()
+		watch, watchErr := pb.NewWatchClient(c.ActiveConnection()).Watch(ctx)
+		renewals, renewErr := pb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx)
+		if err := errors.Join(watchErr, renewErr); err != nil {
+			t.Fatal(err)
+		}
+		c.Close()
+		_, watchErr = watch.Recv()
+		_, renewErr = renewals.Recv()
+		if watchErr == nil || renewErr == nil || ctx.Err() != nil {
+			t.Errorf("the streams outlive their client: %v, %v", watchErr, renewErr)
+		}
+	})
+}
+
+// The empty responses that follow the Close of another namespace report true progress.
+func TestNamespaceCloseKeepsHeaders(t *testing.T) {
+	t.Parallel()
+	m, ctx := startReady(t, fastConfig(t)), t.Context()
+	router := clientslot.New()
+	defer router.Close()
+	router.Put(m)
+	c := router.Client()
+	put, err := c.Put(ctx, "shop/a", "v")
+	if err != nil {
+		t.Fatal(err)
+	}
+	shop := namespace.NewWatcher(c.Watcher, "shop/")
+	quiet, past := shop.Watch(ctx, "a"), shop.Watch(ctx, "a", clientv3.WithRev(put.Header.Revision))
+	namespace.NewWatcher(c.Watcher, "mail/").Close()
+	if r := nextResponse(t, quiet); r.Created || r.Header.GetRevision() != put.Header.Revision || r.Header.GetMemberId() != m.Status().ID {
+		t.Errorf("the quiet watch got %+v", r)
+	}
+	for r := nextResponse(t, past); len(r.Events) == 0; r = nextResponse(t, past) {
+		if r.Header.GetRevision() >= put.Header.Revision {
+			t.Fatalf("progress overtakes an event: %+v", r)
+		}
+	}
+}
