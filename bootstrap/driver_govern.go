@@ -83,6 +83,7 @@ func (d *Driver) govern(nodes []rules.Seen) {
 	for i := range list {
 		list[i].RPC = d.rpcOf(list[i].Node)
 	}
+	fillLinks(list, r.ID, func(e ListEntry) *Answer { a, _ := rules.Alive(d.state, v, e); return a })
 	d.governedList.Store(&list)
 	if step.Kind != rules.StepNone {
 		d.changeMembership(ctx, step)

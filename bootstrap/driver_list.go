@@ -2,14 +2,17 @@ package bootstrap
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // SafeToStop reports whether the cluster keeps working without the member id. That is the case if the other voters that
-// the leader reaches are a quorum. l is the leader's member list, from [DriverStatus].
+// the leader reaches are a quorum, and can elect a leader among themselves. l is the leader's member list, from
+// [DriverStatus]. A voter that does not report its connections counts as connected to all.
 func SafeToStop(l []ListEntry, id RaftID) bool {
-	voters, healthy := 0, 0
+	voters := 0
+	var rest []ListEntry
 	for _, e := range l {
 		switch {
 		case e.Learner && e.ID == id:
@@ -17,11 +20,41 @@ func SafeToStop(l []ListEntry, id RaftID) bool {
 		case e.Learner:
 			continue
 		case e.Near && e.ID != id:
-			healthy++
+			rest = append(rest, e)
 		}
 		voters++
 	}
-	return voters > 0 && healthy >= rules.Quorum(voters)
+	return slices.ContainsFunc(rest, func(candidate ListEntry) bool {
+		unlinked := strings.Split(candidate.Unlinked, ",")
+		votes := 0
+		for _, e := range rest {
+			if candidate.Unlinked == "" || !slices.Contains(unlinked, e.Node) {
+				votes++
+			}
+		}
+		return votes >= rules.Quorum(voters)
+	})
+}
+
+// fillLinks records which followers have no connection with each other. One stream is enough for a connection: raft
+// sends its messages in the other direction as single requests. answerOf returns nil for a node without an answer.
+func fillLinks(list []ListEntry, leader RaftID, answerOf func(ListEntry) *Answer) {
+	links := map[RaftID][]RaftID{}
+	for _, e := range list {
+		if a := answerOf(e); a != nil && a.Runs == e.ID && e.ID != leader && !e.Learner {
+			links[e.ID] = a.Links
+		}
+	}
+	for i, e := range list {
+		var unlinked []string
+		for _, o := range list {
+			known := len(links[e.ID]) > 0 && len(links[o.ID]) > 0
+			if known && !slices.Contains(links[e.ID], o.ID) && !slices.Contains(links[o.ID], e.ID) {
+				unlinked = append(unlinked, o.Node)
+			}
+		}
+		list[i].Unlinked, list[i].LinksKnown = strings.Join(unlinked, ","), len(links[e.ID]) > 0
+	}
 }
 
 // withCounters returns a copy of list with the leader's counters and addresses from the last round. The copy includes
@@ -35,6 +68,7 @@ func withCounters(list, round []ListEntry) []ListEntry {
 			e.Silent = round[at].Silent
 			e.Late = round[at].Late
 			e.RPC = round[at].RPC
+			e.Unlinked, e.LinksKnown = round[at].Unlinked, round[at].LinksKnown
 		}
 	}
 	return list

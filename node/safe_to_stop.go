@@ -20,6 +20,8 @@ const recheckDelay = 300 * time.Millisecond
 // does not wait for them to recover.
 //
 // SafeToStop reserves nothing, so stop one node at a time. With fewer than three voters, no voter is safe to stop.
+// The leader is safe to stop only if the other voters reach each other; [MemberStatus].Unchecked says if that is
+// unknown.
 func (n *Node) SafeToStop(ctx context.Context) error {
 	return confirmSafeToStop(ctx, func(ctx context.Context) (Status, error) {
 		n.core.Refresh(ctx)

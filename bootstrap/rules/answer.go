@@ -124,6 +124,7 @@ type Answer struct {
 	Term    uint64      `json:"term,omitempty"`
 	Applied uint64      `json:"applied,omitempty"`
 	List    []ListEntry `json:"list,omitempty"`
+	Links   []RaftID    `json:"links,omitempty"` // older builds leave it out
 
 	// Leaderless says that its member has known no raft leader for longer than an election takes. It is meant for
 	// display. Decisions use it only for older builds, which do not send Leader.
@@ -191,6 +192,7 @@ func (a *Answer) Tell(r Raft) {
 	a.Term = r.Term
 	a.Applied = r.Applied
 	a.List = r.List
+	a.Links = r.Links
 }
 
 // Led reports whether the node is a member and knows a leader.
@@ -237,7 +239,7 @@ func (a Answer) validate() error {
 	case a.Advertise.ID != a.ID:
 		return fmt.Errorf("it comes from %s and advertises %.32q", a.ID, a.Advertise.ID)
 	case len(a.Aborted) > maxAborted,
-		max(len(a.Known), len(a.Join), len(a.List), len(a.TookOver)) > MaxKnown,
+		max(len(a.Known), len(a.Join), len(a.List), len(a.Links), len(a.TookOver)) > MaxKnown,
 		a.History != nil && (max(len(a.History.Marks), len(a.History.Found)) > maxMarks || len(a.History.Voters) > MaxKnown):
 		return errors.New("a list in it is too long")
 	case a.Started && a.Pledge == nil && a.Member == (Hash{}):

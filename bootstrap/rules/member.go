@@ -35,6 +35,11 @@ type ListEntry struct {
 	Late    int  `json:"late,omitempty"` // rounds since the member was last up to date; see Silent
 	WasNear bool `json:"-"`              // Near has been true at some time under this leader
 
+	// Unlinked has the node IDs of the other followers with which this voter has no raft connection, separated by
+	// commas. LinksKnown is false if the voter does not report its connections. The leader's node fills in both.
+	Unlinked   string `json:"unlinked,omitempty"`
+	LinksKnown bool   `json:"links_known,omitempty"`
+
 	// RPC is the cluster RPC address of the member's node. The leader's node fills it in. It is invalid if the member's
 	// node never answered.
 	RPC netip.AddrPort `json:"rpc,omitzero"`
@@ -48,6 +53,7 @@ type Raft struct {
 	Applied   uint64      // index of the last log entry that it applied
 	Committed uint64      // index of the last entry that it knows to be committed
 	List      []ListEntry // by ascending ID; never modified afterwards
+	Links     []RaftID    // this member, and those that have a raft stream open to it
 
 	// Removed is true if this process's most recent member stopped because the cluster removed it. The process itself
 	// keeps running. It calls bootstrap.Driver.Hurry, so that the driver soon decides what to do next.

@@ -143,6 +143,8 @@ func membersTable(w io.Writer, all []node.MemberStatus) {
 			name += " (this)"
 		}
 		switch {
+		case m.SafeToStop && m.Unchecked != "":
+			safe += "; not checked " + printable(m.Unchecked)
 		case m.SafeToStop:
 		case m.State == "": // a node of this version always sets State
 			safe = "unknown: the queried node runs an older version"

@@ -1,13 +1,18 @@
 package command_test
 
 import (
+	"bufio"
+	"context"
 	"encoding/json"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/cmd/peer/command"
 	"github.com/quorate/quorate/internal/testenv"
@@ -64,6 +69,50 @@ func serveStatuses(t *testing.T, statuses ...node.Status) string {
 		s.Version = node.StatusVersion
 		json.NewEncoder(w).Encode(s)
 	}))
+}
+
+// peer kv watch continues across a restart of its node, be that the leader or not, and repeats no change.
+func TestWatchOutlivesRestarts(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c := nodetest.Cluster(t, 3)
+	i := slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { s := c.Node(i).Status(); return s.Leader == s.ID })
+	i = max(i, 0) // during an election
+	put := func(value string) {
+		if _, err := c.Node(i).Etcd().Put(t.Context(), "k", value); err != nil {
+			t.Fatal(err)
+		}
+	}
+	put("old")
+	output, w := io.Pipe()
+	app := command.App()
+	app.Writer, app.ErrWriter = w, w
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	var running sync.WaitGroup
+	running.Go(func() {
+		defer w.Close()
+		command.Run(ctx, app, []string{"peer", "kv", "watch", "k", "--socket", c.Node(i).Socket()})
+	})
+	defer running.Wait()
+	defer output.Close()
+	defer cancel()
+	lines := bufio.NewScanner(output)
+	if !lines.Scan() || !strings.Contains(lines.Text(), "watching") {
+		t.Fatalf("the first line is %q", lines.Text())
+	}
+	c.Restart(i)
+	put("new")
+	if !lines.Scan() || lines.Text() != "put    k new" {
+		t.Errorf("after the restart it prints %q", lines.Text())
+	}
+}
+
+func TestSafeToStopWarnsOfAssumption(t *testing.T) {
+	t.Parallel()
+	socket := serveStatuses(t, node.Status{Phase: node.Running, Quorum: true, Members: []node.MemberStatus{{Self: true, SafeToStop: true, Unchecked: "the links"}}})
+	if code, stderr := runOnSocket(t, socket, "wait-ready --safe-to-stop"); code != 0 || !strings.Contains(stderr, "warning: not checked the links") {
+		t.Errorf("exit code %d: %s", code, stderr)
+	}
 }
 
 func TestSafeToStopNeedsFreshStatus(t *testing.T) {

@@ -106,6 +106,7 @@ func (c *call) waitSafeToStop(ctx context.Context) error {
 	for {
 		err := c.remote().SafeToStop(ctx)
 		if err == nil {
+			c.warnOfUncheckedStop(ctx)
 			return nil
 		}
 		if ctx.Err() != nil {
@@ -127,6 +128,16 @@ func (c *call) waitSafeToStop(ctx context.Context) error {
 		code = codeNoQuorum
 	}
 	return c.unlessInterrupted(failure(code, what, reason.Error(), "keep it running until the other members are healthy; see "+c.commandText("member ls")))
+}
+
+// warnOfUncheckedStop says what the node had to assume when it found itself safe to stop.
+func (c *call) warnOfUncheckedStop(ctx context.Context) {
+	s, _ := c.remote().Status(ctx) // without a status there is nothing to say
+	for _, m := range s.Members {
+		if m.Self && m.Unchecked != "" {
+			c.logf("warning: not checked %s", printable(m.Unchecked))
+		}
+	}
 }
 
 // isVoterOfSmallCluster reports whether this node votes in a working cluster of one or two machines.

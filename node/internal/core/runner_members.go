@@ -60,14 +60,21 @@ func (r *Runner) Raft() bootstrap.Raft {
 	if m == nil {
 		return bootstrap.Raft{Removed: r.removed.Load()}
 	}
-	s := m.Status()
+	s, members := m.Status(), m.Members()
+	links := []bootstrap.RaftID{bootstrap.RaftID(s.ID)}
+	for _, x := range members {
+		if m.HasStreamFrom(x.ID) {
+			links = append(links, bootstrap.RaftID(x.ID))
+		}
+	}
 	return bootstrap.Raft{
 		ID:        bootstrap.RaftID(s.ID),
 		Leader:    bootstrap.RaftID(s.Leader),
 		Term:      s.Term,
 		Applied:   s.Applied,
 		Committed: s.Committed,
-		List:      env.Entries(m.Members()),
+		List:      env.Entries(members),
+		Links:     links,
 	}
 }
 

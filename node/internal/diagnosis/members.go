@@ -66,6 +66,8 @@ func (f Facts) fillMemberStates(s Status) {
 			m.SafeToStop = bootstrap.SafeToStop(working, e.ID)
 			if !m.SafeToStop {
 				m.Needed = unsafeToStopReason(working, e.ID, name, broken)
+			} else if e.ID == lead {
+				m.Unchecked = uncheckedLinks(working, lead, name)
 			}
 		}
 		// A member that was down may get a raft snapshot of the corrupt database.
@@ -171,6 +173,12 @@ func unsafeToStopReason(list []bootstrap.ListEntry, id bootstrap.RaftID, name fu
 			reasons = append(reasons, name(e.Node)+" is unhealthy")
 		} else if !e.Near {
 			gone = append(gone, name(e.Node))
+		} else {
+			for other := range strings.SplitSeq(e.Unlinked, ",") {
+				if other > e.Node { // each pair once
+					reasons = append(reasons, name(e.Node)+" and "+name(other)+" cannot reach each other's raft port")
+				}
+			}
 		}
 	}
 	switch {
@@ -184,6 +192,20 @@ func unsafeToStopReason(list []bootstrap.ListEntry, id bootstrap.RaftID, name fu
 		reasons = append(reasons, strings.Join(gone, ", ")+" are missing")
 	}
 	return strings.Join(reasons, ", ")
+}
+
+// uncheckedLinks names the followers whose connections are unknown, or returns "".
+func uncheckedLinks(list []bootstrap.ListEntry, leader bootstrap.RaftID, name func(string) string) string {
+	var names []string
+	for _, e := range list {
+		if e.Near && !e.Learner && e.ID != leader && !e.LinksKnown {
+			names = append(names, name(e.Node))
+		}
+	}
+	if names == nil {
+		return ""
+	}
+	return "whether the other voters reach each other: the connections of " + strings.Join(names, ", ") + " are not reported, as by an older version"
 }
 
 // CountMachines counts the hosts at which the members reach each other. Several nodes of one machine,

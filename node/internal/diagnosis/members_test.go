@@ -11,8 +11,10 @@ import (
 // State and SafeToStop follow the leader's report. Without a leader, no voter is safe to stop.
 func TestFillMemberStates(t *testing.T) {
 	near := func(id bootstrap.RaftID, node string) bootstrap.ListEntry {
-		return bootstrap.ListEntry{ID: id, Node: node, Near: true}
+		return bootstrap.ListEntry{ID: id, Node: node, Near: true, LinksKnown: true}
 	}
+	b, c, older := near(2, "b"), near(3, "c"), near(3, "c")
+	b.Unlinked, c.Unlinked, older.LinksKnown = "c", "b", false
 	unreachable := bootstrap.ListEntry{ID: 2, Node: "b", Silent: 24}
 	learner := near(4, "d")
 	learner.Learner = true
@@ -24,6 +26,10 @@ func TestFillMemberStates(t *testing.T) {
 		want string
 	}{
 		{"all well", 1, []bootstrap.ListEntry{near(1, "a"), near(2, "b"), near(3, "c")}, "a leads yes, b runs yes, c runs yes"},
+		{"followers apart", 1, []bootstrap.ListEntry{near(1, "a"), b, c},
+			"a leads no: b and c cannot reach each other's raft port, b runs yes, c runs yes"},
+		{"an older follower", 1, []bootstrap.ListEntry{near(1, "a"), near(2, "b"), older},
+			"a leads yes, not checked whether the other voters reach each other: the connections of c are not reported, as by an older version, b runs yes, c runs yes"},
 		{"one away", 1, []bootstrap.ListEntry{near(1, "a"), unreachable, near(3, "c")}, "a leads no: b is missing, b silent yes, c runs no: b is missing"},
 		{"one away, and a copy", 1, []bootstrap.ListEntry{near(1, "a"), unreachable, near(3, "c"), learner},
 			"a leads no: b is missing, b silent; d takes its place in 8m yes, c runs no: b is missing, d up to date yes"},
@@ -48,6 +54,9 @@ func TestFillMemberStates(t *testing.T) {
 		var got []string
 		for _, m := range all {
 			safe := "yes"
+			if m.Unchecked != "" {
+				safe += ", not checked " + m.Unchecked
+			}
 			if !m.SafeToStop {
 				safe = "no: " + m.Needed
 			}

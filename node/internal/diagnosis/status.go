@@ -46,6 +46,7 @@ type Member struct {
 	State      string
 	SafeToStop bool
 	Needed     string
+	Unchecked  string
 	Lacks      string
 	Gossip     string
 	Since      *time.Time
