@@ -108,6 +108,9 @@ func TestMetrics(t *testing.T) {
 			_, err = jobs.Enqueue(ctx, 2, o)
 			must(err)
 		}
+		cancelled, err := jobs.Enqueue(ctx, 3, recipes.ItemOptions{Delay: time.Hour, Retain: time.Hour})
+		must(err)
+		must(jobs.Cancel(ctx, cancelled.Ref))
 		_, err = recipes.NewConditionQueue[int](p, "jobs", recipes.Condition{Size: 2}).Enqueue(ctx, 1)
 		must(err)
 		ran := make(chan struct{})
@@ -138,7 +141,7 @@ func TestMetrics(t *testing.T) {
 			`quorate_topic_behind{subscriber="desk",topic="news"} 2`, `quorate_topic_missed_total{subscriber="desk",topic="news"} 1`,
 			`quorate_topic_rejected_total{subscriber="desk",topic="news"} 1`,
 			`quorate_queue_items{queue="jobs",state="taken"} 1`, `quorate_queue_items{queue="jobs",state="waiting"} 1`,
-			`quorate_queue_items{queue="jobs",state="delayed"} 1`,
+			`quorate_queue_items{queue="jobs",state="delayed"} 1`, `quorate_queue_outcomes{queue="jobs"} 1`,
 			`quorate_queue_items{queue="cond/jobs",state="held"} 1`,
 			`quorate_queue_handled_total{queue="mail",result="dead"} 1`, `quorate_queue_handled_total{queue="mail",result="done"} 0`,
 			`quorate_topic_handled_total{result="rejected",topic="news"} 1`,
