@@ -1,6 +1,7 @@
 package embed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -157,7 +158,7 @@ func (c Config) withDefaults() Config {
 		c.Election = max(defaultElection, 5*c.Tick)
 	}
 	if c.QuotaBytes == 0 {
-		c.QuotaBytes = defaultQuota
+		c.QuotaBytes = cmp.Or(process.TestDatabase, defaultQuota)
 	}
 	if c.MinFreeBytes == 0 {
 		c.MinFreeBytes = defaultMinFree

@@ -15,6 +15,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/process"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/apps"
 	"github.com/quorate/quorate/node/internal/env"
@@ -314,4 +315,18 @@ func (c *Config) checkEtcdVersion() error {
 		return nil
 	}
 	return &Error{Problem: refusal.Problem, Err: errors.Join(ErrConfig, refusal.Err)}
+}
+
+// checkAddressSpace refuses a database quota that this process cannot map. A node that has run before only warns, since
+// its data may need that quota.
+func (c *Config) checkAddressSpace() error {
+	why := process.ExplainLargeDatabase(c.Database)
+	switch {
+	case why == "" || c.Client:
+	case c.DataDir == "" || !c.toEnv().Dir().HasState():
+		return configError(fmt.Sprintf("Database is %d MiB", c.Database>>20), why, "leave Database unset on all nodes, or use a 64-bit build")
+	case c.Logger != nil:
+		c.Logger.Warn("the database quota is too large for this platform", "why", why, "do", "lower it on all nodes, or use a 64-bit build")
+	}
+	return nil
 }

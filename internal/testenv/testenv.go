@@ -11,6 +11,8 @@ import (
 	"flag"
 	"os"
 	"testing"
+
+	"github.com/quorate/quorate/internal/process"
 )
 
 const extentEnv = "QUORATE_TESTS"
@@ -43,3 +45,5 @@ func Long(t testing.TB) {
 		t.Skip("a long test that `ctrun tests` runs in simulated time")
 	}
 }
+
+func init() { process.ShareAddressSpace() }

@@ -39,6 +39,7 @@
 // behavior of processes, machines and disks, use real ones.
 //
 // Importing this package makes the segments of etcd's WAL small in this process.
+// In a 32-bit process it also lowers the default database quota to 56 MiB, so that many members fit.
 // Servers in virtual time keep their files in /dev/shm, if it exists and TMPDIR is
 // not set.
 package nodetest

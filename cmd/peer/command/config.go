@@ -18,6 +18,7 @@ import (
 
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/process"
 )
 
 func configCommand() *cli.Command {
@@ -291,6 +292,9 @@ func (s *daemonConfig) warnings() (texts []string) {
 		if r.err == nil {
 			texts = append(texts, r.text)
 		}
+	}
+	if why := process.ExplainLargeDatabase(s.Database); why != "" && !s.Client {
+		texts = append(texts, "database is too large, so a new node refuses to start: "+why)
 	}
 	if note := s.quotaWarning(); note != "" {
 		texts = append(texts, note)
