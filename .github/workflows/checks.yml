@@ -12,7 +12,8 @@ permissions:
   contents: read
 
 jobs:
-  # Each change gets .ci/run, and main also .ci/more. A tag or a start by hand adds each step of .ci/long.
+  # Each change gets .ci/run and the race detector, and main all of .ci/more.
+  # A tag or a start by hand adds each step of .ci/long.
   choose:
     runs-on: ubuntu-24.04
     outputs:
@@ -23,7 +24,7 @@ jobs:
         run: |
           checks() {
             echo .ci/run
-            [ "$GITHUB_EVENT_NAME" = pull_request ] || echo .ci/more
+            if [ "$GITHUB_EVENT_NAME" = pull_request ]; then echo .ci/more prepare race; else echo .ci/more; fi
             if [ "$GITHUB_EVENT_NAME" = workflow_dispatch ] || [ "$GITHUB_REF_TYPE" = tag ]; then
               .ci/long --list | sed '/^prepare$/d; s,^,.ci/long prepare ,'
             fi
@@ -58,3 +59,27 @@ jobs:
       - run: bash -c "$CHECK"
         env:
           CHECK: ${{ matrix.check }}
+
+  # The other platforms of docs/platforms.md, on their own systems. Most of the remaining tests need Linux.
+  platform:
+    name: ${{ matrix.runner }}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - runner: ubuntu-24.04-arm
+            packages: ./...
+          - runner: macos-15
+            packages: ./recipes ./recipes/setting ./recipes/schedule ./node/nodetest
+          - runner: windows-2025
+            packages: ./recipes ./recipes/setting ./recipes/schedule ./node/nodetest
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+      - run: go vet ./...
+      - run: go run ./examples/hello
+      - run: go test ${{ matrix.packages }}
