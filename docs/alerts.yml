@@ -92,7 +92,3 @@ groups:
         for: 1h
         labels: {severity: critical}
         annotations: {summary: "the certificates of {{ $labels.instance }} end in {{ $value | humanizeDuration }}, and were not renewed"}
-      - alert: QuorateFileOld
-        expr: time() - node_textfile_mtime_seconds{file=~".*quorate[.]prom"} > 300
-        labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} has no news of its node for {{ $value | humanizeDuration }}: has it ended?"}

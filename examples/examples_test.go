@@ -30,6 +30,7 @@ var useCases = []useCase{
 	{"build", buildGraph},
 	{"service", service},
 	{"hello", hello},
+	{"squares", squares},
 	{"migrate", migrate},
 	{"discovery", discovery},
 	{"admin-page", adminPage},

@@ -84,6 +84,14 @@ func hello(t *testing.T, s *site.Site) func(*testing.T) {
 	return nil
 }
 
+// squares checks that the README's leader gets the results of its jobs.
+func squares(t *testing.T, s *site.Site) func(*testing.T) {
+	p := s.Start(0, "squares")
+	defer p.Stop()
+	site.Eventually(t, func() bool { return len(p.Matches("2 squared is 4")) > 0 }, p)
+	return nil
+}
+
 // migrate checks that the schema is migrated.
 func migrate(t *testing.T, s *site.Site) func(*testing.T) {
 	if out := s.Run(t, 0, "migrate"); !strings.Contains(out, "the schema has version 3") {

@@ -23,7 +23,6 @@ tests:
       - {series: 'quorate_database_quota_bytes{instance="box1"}', values: '5e8x120'}
       - {series: 'quorate_disk_free_bytes{instance="box1"}', values: '524288000x120'}
       - {series: 'quorate_certificate_end_timestamp_seconds{instance="box1"}', values: '93600x120'}
-      - {series: 'node_textfile_mtime_seconds{instance="box1", file="/var/lib/prometheus/node-exporter/quorate.prom"}', values: '600x120'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 2h
@@ -43,7 +42,6 @@ tests:
           - {labels: '{alertname="QuorateDatabaseFull"}', value: 1}
           - {labels: '{alertname="QuorateDiskFull"}', value: 1}
           - {labels: '{alertname="QuorateCertificateEnds"}', value: 1}
-          - {labels: '{alertname="QuorateFileOld"}', value: 1}
       - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~".*(Quorum|Problem|Failed|Waits|Wait|Late)"})
         eval_time: 9m # before anything has happened
         exp_samples: []

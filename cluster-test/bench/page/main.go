@@ -35,7 +35,6 @@ type page struct {
 	former    string       // the page as it was
 	measured  []figure.Row // by the last command
 	commands  []string     // since the last table
-	commits   []string
 	rows      []string
 	headlines []string
 }
@@ -47,17 +46,16 @@ func (p *page) Run(command string) (string, error) {
 		return "", nil
 	}
 	file := filepath.Join(p.dir, fmt.Sprintf("%.6x", sha256.Sum256([]byte(command))))
-	if _, err := os.Stat(file + ".commit"); err != nil {
-		commit, cmd := report.Commit(), exec.Command("sh", "-c", "go run ./"+command)
+	if _, err := os.Stat(file + ".done"); err != nil {
+		cmd := exec.Command("sh", "-c", "go run ./"+command)
 		cmd.Env = append(os.Environ(), figure.FileVariable+"="+file)
 		cmd.Stdout = os.Stdout
 		cmd.Stderr = os.Stderr
 		if err := cmd.Run(); err != nil {
 			return "", fmt.Errorf("%s: %w; to go on from here: -keep %s", command, err, p.dir)
 		}
-		check(os.WriteFile(file+".commit", []byte(commit[:min(8, len(commit))]), 0o644))
+		check(os.WriteFile(file+".done", nil, 0o644))
 	}
-	p.commits = append(p.commits, string(must(os.ReadFile(file+".commit"))))
 	return "", json.Unmarshal(must(os.ReadFile(file)), &p.measured)
 }
 
@@ -102,15 +100,8 @@ func (p *page) Table() string {
 	return head + strings.Join(p.rows, "") + "\n```sh\n" + strings.Join(p.commands, "\n") + "\n```"
 }
 
-// Where names the commits and the machine.
-func (p *page) Where() string {
-	commits := p.commits
-	if _, former, ok := strings.Cut(p.former, "\nMeasured at "); ok && p.only != "" {
-		commits = append(commits, regexp.MustCompile(`\b[0-9a-f]{8}\b`).FindAllString(former, -1)...)
-	}
-	slices.Sort(commits)
-	return fmt.Sprintf("commit %s,\non %s", strings.Join(slices.Compact(commits), " and "), report.Hardware())
-}
+// Hardware describes the machine.
+func (p *page) Hardware() string { return report.Hardware() }
 
 // quantity rounds to two digits: a repetition on a shared machine changes the second one.
 func quantity(v float64, unit string) string {
