@@ -15,7 +15,6 @@ import (
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-	"golang.org/x/sys/unix"
 )
 
 func init() { outgoingAckTimeout = 3 * time.Second } // tests have less time, and no slow disks
@@ -93,19 +92,6 @@ func (m *Member) LogSize() (size int) {
 		size += len(e.GetData())
 	}
 	return size
-}
-
-// BreakPort shuts down the raft port's listening socket, as ss -K does.
-func (m *Member) BreakPort() error {
-	c, err := m.port.TCP().SyscallConn()
-	if err != nil {
-		return err
-	}
-	var broken error
-	if err := c.Control(func(fd uintptr) { broken = unix.Shutdown(int(fd), unix.SHUT_RDWR) }); err != nil {
-		return err
-	}
-	return broken
 }
 
 // HadRemoteClients reports whether a stopped member has ever started its server for remote clients.

@@ -14,7 +14,9 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/osdep"
 	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/process"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/apps"
@@ -171,6 +173,9 @@ func (c *Config) copier() func(context.Context, replace.Snapshot) error {
 func configError(what, why, do string) error { return env.RefuseConfig(what, why, do) }
 
 func (c *FilesConfig) check() (err error) {
+	if osdep.Windows {
+		c.Space = -1 // calls report that files are unsupported
+	}
 	if c.Rate > 0 && c.Rate < 128<<10 {
 		return configError(fmt.Sprintf("Files.Rate is %d bytes a second", c.Rate), "files would be copied too slowly",
 			"set it to 128 KiB or more, or omit it for 40 MiB")
@@ -251,6 +256,10 @@ func (c *Config) checkKind() error {
 	case c.Voters < 1 || c.Voters > bootstrap.MaxVoters:
 		return configError(fmt.Sprintf("Voters is %d", c.Voters),
 			fmt.Sprintf("every write waits for a majority of the voters, so the allowed range is 1 to %d", bootstrap.MaxVoters), votersAdvice(list.Machines()))
+	}
+	if osdep.Windows && !c.Client && !address.Listen(c.Listen, list.Addrs).IsLoopback() {
+		return problem.RefuseCause(ErrConfig, errors.ErrUnsupported, "config", "a node on Windows cannot be a member beside other machines",
+			osdep.NoMemberWhy, "set Client to use their cluster, or list only loopback addresses in Join")
 	}
 	if err := pki.CheckCluster(c.Cluster); err != nil {
 		return err

@@ -4,17 +4,18 @@ import (
 	"bytes"
 	"errors"
 	"log/slog"
+	"math/bits"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/process"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
 // A 32-bit process refuses a large quota at the first start, and only warns once it has data.
 func TestLargeDatabaseOn32Bit(t *testing.T) {
+	const is32Bit = bits.UintSize == 32
 	ctx := testContext(t, time.Minute)
 	small := node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync}
 	large := small
@@ -23,7 +24,7 @@ func TestLargeDatabaseOn32Bit(t *testing.T) {
 	if err == nil {
 		n.Close()
 	}
-	if errors.Is(err, node.ErrConfig) != process.Is32Bit {
+	if errors.Is(err, node.ErrConfig) != is32Bit {
 		t.Fatalf("the first start: %v", err)
 	}
 	must(node.Start(ctx, small)).Close()
@@ -33,7 +34,7 @@ func TestLargeDatabaseOn32Bit(t *testing.T) {
 	n = must(node.Start(ctx, large))
 	quota := n.Status().Etcd.Quota
 	n.Close()
-	if strings.Contains(log.String(), "32-bit") != process.Is32Bit || quota != large.Database {
+	if strings.Contains(log.String(), "32-bit") != is32Bit || quota != large.Database {
 		t.Errorf("the quota is %d, and the log: %s", quota, &log)
 	}
 }

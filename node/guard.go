@@ -12,6 +12,8 @@ import (
 	"slices"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/osdep"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/identity"
 )
@@ -92,11 +94,14 @@ func (l *Legacy) Empty() bool { return len(l.leases) == 0 }
 func (l *Legacy) Closed() bool { return l.closed }
 
 // Drop releases nothing: the leases expire with their TTL.
-func (l *Legacy) Drop() { l.lock.Close() }
+func (l *Legacy) Drop() { disk.UnlockAndClose(l.lock) }
 
 // Take returns what the dead process held. It does not wait: while a process uses the directory,
 // the error wraps [ErrInUse].
 func (g *Guard) Take() (*Legacy, error) {
+	if osdep.Windows {
+		return nil, fmt.Errorf("guard the node: %w on Windows; a dead process's locks expire after their TTL", errors.ErrUnsupported)
+	}
 	f, err := g.dir.LockAlive()
 	if errors.Is(err, datadir.ErrProcessAlive) {
 		err = fmt.Errorf("%w: a process runs on %s", ErrInUse, g.dir.Path)
@@ -106,7 +111,7 @@ func (g *Guard) Take() (*Legacy, error) {
 	}
 	l, err := g.readLegacy(f)
 	if err != nil {
-		f.Close()
+		disk.UnlockAndClose(f)
 		return nil, fmt.Errorf("guard the node: %w", err)
 	}
 	return l, nil
@@ -150,7 +155,7 @@ func (g *Guard) readLegacy(f *os.File) (*Legacy, error) {
 // done so. Those nodes wait for a raft leader if necessary; ctx bounds the call. A process that
 // starts on the same directory meanwhile is safe: it has its own leases.
 func (l *Legacy) Release(ctx context.Context) error {
-	l.lock.Close() // a new process need not wait for the response
+	disk.UnlockAndClose(l.lock) // a new process need not wait for the response
 	return l.g.broadcast(ctx, l.alive, bootstrap.Ended{Node: l.node, Leases: l.leases})
 }
 

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -88,6 +89,9 @@ func (f *Files) node(ctx context.Context) (filekeys.Node, context.Context, conte
 	switch {
 	case f.err != nil:
 		return nil, nil, nil, f.err
+	case runtime.GOOS == "windows":
+		return nil, nil, nil, problem.Refuse(errors.ErrUnsupported, "files-refused", "the files "+f.name+" cannot be used on Windows",
+			"their versions need symbolic links, and locks on directories", "use WSL 2, or a setting for a small file")
 	case f.c.opt.Files == nil:
 		return nil, nil, nil, problem.Refuse(ErrNoNode, "no-node", "the files "+f.name+" cannot be used",
 			"this client has no node, and files travel between nodes",

@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"github.com/quorate/quorate/internal/osdep"
 )
 
 // ErrNotRegular says that a path names a directory, a device or the like, which an [Output] must not replace.
@@ -70,7 +72,7 @@ func (o Output) Write(fill func(*os.File) error) error {
 	if err := cmp.Or(err, f.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(f.Name(), path); err != nil {
+	if err := osdep.Rename(f.Name(), path); err != nil {
 		return err
 	}
 	return SyncCopyDir(filepath.Dir(path))
@@ -120,6 +122,9 @@ func mayBePlanted(dir string, entry fs.FileInfo) bool {
 
 // protect gives f the protection of the file old at path, or else that of a new file.
 func (o Output) protect(f *os.File, path string, old fs.FileInfo) error {
+	if private := (o.Umask && old == nil) || o.Mode&0o077 == 0; osdep.Windows && private { // modes mean nothing there
+		return osdep.Chmod(f.Name(), o.Mode)
+	}
 	if old == nil {
 		return o.protectNew(f)
 	}

@@ -6,8 +6,8 @@ import (
 	"net"
 	"strconv"
 	"strings"
-	"syscall"
 
+	"github.com/quorate/quorate/internal/osdep"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/process"
 )
@@ -18,7 +18,7 @@ var ErrBorrowed = errors.New("an outgoing connection has borrowed the port")
 // Explain returns p as an error that wraps err, an error from opening a port. If that port is in use although nothing
 // listens there, it replaces the cause and the advice, and the error wraps ErrBorrowed too.
 func Explain(p problem.Problem, err error) *problem.Error {
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr != nil && errors.Is(err, syscall.EADDRINUSE) {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr != nil && errors.Is(err, osdep.EADDRINUSE) {
 		_, text, _ := net.SplitHostPort(op.Addr.String())
 		if port, _ := strconv.Atoi(text); port != 0 && isBorrowed(op.Addr.Network(), port) {
 			p.Why = "nothing listens there, but the kernel gave it to an outgoing connection as its source port"

@@ -35,7 +35,11 @@ type Error struct {
 }
 
 // Error returns the problem in one line.
-func (e *Error) Error() string { return e.Problem.String() }
+func (e *Error) Error() string {
+	p := e.Problem
+	p.Do = ForSystem(p.Do)
+	return p.String()
+}
 
 // Unwrap returns the sentinel or cause.
 func (e *Error) Unwrap() error { return e.Err }

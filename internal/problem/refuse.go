@@ -4,7 +4,7 @@ import "errors"
 
 // Refuse returns an [Error] that wraps sentinel.
 func Refuse(sentinel error, code, what, why, do string) error {
-	return &Error{Problem: Problem{Code: code, What: what, Why: why, Do: do}, Err: sentinel}
+	return &Error{Problem: Problem{Code: code, What: what, Why: why, Do: ForSystem(do)}, Err: sentinel}
 }
 
 // RefuseCause is like Refuse, but also wraps cause.

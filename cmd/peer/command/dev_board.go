@@ -181,7 +181,7 @@ func (f *fleet) welcome() string {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "ready in %v\n\ntry, in another terminal:\n\n", time.Since(f.startedAt).Round(time.Millisecond))
-	fmt.Fprintf(&b, "   export PEER_SOCKET=%s%s\n", problem.ShellQuote(f.nodes[0].socket()), pathAssignment(f.c.app.Name))
+	fmt.Fprintf(&b, "   %s\n", exportSocket(f.nodes[0].socket(), f.c.app.Name))
 	for _, words := range []string{"status", "lock demo -- sleep 30"} {
 		fmt.Fprintf(&b, "   %s\n", f.c.commandText(words))
 	}

@@ -59,6 +59,11 @@ func failure(code int, what, why, do string) error {
 	return &codedError{code, &problem.Error{Problem: problem.Problem{Code: "cli", What: what, Why: why, Do: do}}}
 }
 
+// unsupported is a failure for a feature that this system lacks.
+func unsupported(what, why, do string) error {
+	return &codedError{codeError, &problem.Error{Problem: problem.Problem{Code: "cli", What: what, Why: why, Do: do}, Err: errors.ErrUnsupported}}
+}
+
 // exit returns an exit code without a message, such as CMD's own code.
 func exit(code int) error { return &codedError{code, nil} }
 
@@ -283,7 +288,7 @@ func (l commandLine) withAdvice(err error) error {
 		}
 	}
 	rewritten := p.Problem
-	rewritten.Why, rewritten.Do = l.rewriteCommands(rewritten.Why, flags), l.rewriteCommands(rewritten.Do, flags)
+	rewritten.Why, rewritten.Do = l.rewriteCommands(rewritten.Why, flags), l.rewriteCommands(problem.ForSystem(rewritten.Do), flags)
 	if rewritten == p.Problem {
 		return err
 	}

@@ -5,14 +5,15 @@ package command
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/quorate/quorate/node"
 )
 
-var errNotLinux = errors.New("only Linux reports when all children of a program have exited")
+var errNotLinux = fmt.Errorf("%w: only Linux reports when all children of a program have exited", errors.ErrUnsupported)
 
 func (c *call) guard(*node.Guard) error {
-	return failure(1, "CMD cannot be guarded", errNotLinux.Error(), "run it without peer guard")
+	return unsupported("CMD cannot be guarded", errNotLinux.Error(), "run it without peer guard")
 }
 
 func checkAloneInCgroup(context.Context) error { return errNotLinux }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/osdep"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/address"
@@ -59,6 +60,9 @@ func (pr *Pairer) hasStaticCluster() bool {
 // beginPairing refuses a node that cannot be paired, and waits until no other pairing call is running.
 func (pr *Pairer) beginPairing(ctx context.Context) (unlock func(), err error) {
 	switch {
+	case osdep.Windows:
+		return nil, problem.RefuseCause(ErrPairing, errors.ErrUnsupported, "pair-config", "a node on Windows cannot be paired",
+			osdep.NoMemberWhy, "use WSL 2, or join a cluster of other machines with Client set")
 	case pr.hasStaticCluster():
 		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code",
 			"its configuration has Join, and says which cluster it is in",
