@@ -207,3 +207,11 @@ func TestOwnAddrByNames(t *testing.T) {
 		})
 	}
 }
+
+func TestForbiddenNetlinkIsNamed(t *testing.T) {
+	forbidden := hostNet{addrs: func() ([]netip.Addr, error) { return nil, hostaddr.ErrForbidden }}
+	_, _, err := OwnAddr{Explicit: "10.0.0.1", host: forbidden}.Find()
+	if p, ok := errors.AsType[*problem.Error](err); !ok || !strings.Contains(p.Do, "AF_NETLINK") {
+		t.Errorf("the error is %v", err)
+	}
+}
