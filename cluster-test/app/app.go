@@ -24,6 +24,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/resource"
 	"github.com/quorate/quorate/cmd/peer/command"
 	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/zookeeper"
 )
 
 // Arg makes a program that calls Main the application, and PeerArg makes it peer, with the
@@ -39,6 +40,8 @@ type Config struct {
 	Life      int      // how often it was started; each life has its own history
 	Dir       string   // of its data and socket
 	Secret    string   // the file
+	AlsoTrust string   // the file of a second secret, if any
+	AppPorts  [2]int   // of [WithPorts], for etcd and for ZooKeeper; without them a process has no application
 	Join      []string // gossip addresses; none for a single box
 	BasePort  int
 	Voters    int
@@ -133,6 +136,14 @@ func (c Config) nodeConfig() node.Config {
 	}
 	if len(c.Join) > 0 {
 		cfg.Cluster, cfg.Join, cfg.Secret, cfg.BasePort, cfg.Voters = "rig", c.Join, node.SecretFile(c.Secret), c.BasePort, c.Voters
+	}
+	if c.AlsoTrust != "" {
+		cfg.AlsoTrust = node.SecretFile(c.AlsoTrust)
+	}
+	if c.AppPorts[0] != 0 {
+		ports := WithPorts
+		ports.Port, ports.ZooKeeper = c.AppPorts[0], c.AppPorts[1]
+		cfg.Apps, cfg.ZooKeeper = []node.App{ports}, zookeeper.Serve
 	}
 	return cfg
 }

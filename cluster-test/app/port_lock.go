@@ -19,12 +19,7 @@ var WithPorts = node.App{Name: "ports", Port: 2379, ZooKeeper: 2181, Quota: 8 <<
 
 // newPortLocks has the load of locks on etcd's own client, which is connected to an application's port.
 func newPortLocks(a *app) use {
-	soon := grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, MaxDelay: time.Second}, MinConnectTimeout: time.Second}
-	etcd, err := clientv3.New(clientv3.Config{
-		Endpoints:   []string{fmt.Sprint("127.0.0.1:", WithPorts.Port)},
-		DialOptions: []grpc.DialOption{grpc.WithConnectParams(soon)},
-		Logger:      zap.NewNop(),
-	})
+	etcd, err := dialEtcd(fmt.Sprint("127.0.0.1:", WithPorts.Port))
 	if err != nil {
 		return unusable{err}
 	}
@@ -33,6 +28,12 @@ func newPortLocks(a *app) use {
 		return unusable{err}
 	}
 	return locks{a, "port-lock/", client.Mutex}
+}
+
+// dialEtcd returns etcd's own client, which reconnects soon.
+func dialEtcd(endpoint string) (*clientv3.Client, error) {
+	soon := grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, MaxDelay: time.Second}, MinConnectTimeout: time.Second}
+	return clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialOptions: []grpc.DialOption{grpc.WithConnectParams(soon)}, Logger: zap.NewNop()})
 }
 
 // unusable is a workload that could not be set up. It fails the run.

@@ -49,7 +49,7 @@ var Members = Workload{Name: "members", start: newMembers, Judge: judge.Members}
 // Find returns the workload of that name.
 func Find(name string) (Workload, bool) {
 	steady := Workload{Name: "steady", start: newSteady} // for figures
-	for _, w := range slices.Concat(Workloads, Optional, []Workload{steady, Members, Witness}) {
+	for _, w := range slices.Concat(Workloads, Optional, []Workload{steady, Members, Witness, Planned}) {
 		if w.Name == name {
 			return w, true
 		}

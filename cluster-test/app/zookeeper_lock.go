@@ -96,8 +96,10 @@ func (l zooLocks) once(ctx context.Context, keep time.Duration) error {
 	return nil
 }
 
-func dialZoo() (*zk.Conn, error) {
-	conn, _, err := zk.Connect([]string{fmt.Sprint("127.0.0.1:", WithPorts.ZooKeeper)}, ZooTimeout,
+func dialZoo() (*zk.Conn, error) { return dialZooAt(WithPorts.ZooKeeper) }
+
+func dialZooAt(port int) (*zk.Conn, error) {
+	conn, _, err := zk.Connect([]string{fmt.Sprint("127.0.0.1:", port)}, ZooTimeout,
 		zk.WithLogger(log.New(io.Discard, "", 0)), zk.WithMaxConnBufferSize(4<<10))
 	return conn, err
 }

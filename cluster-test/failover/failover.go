@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -48,11 +49,17 @@ const (
 	Stopped
 	Cut
 	Graceful // the other cluster is then one of ours, whose leader is killed
+	BothGraceful
 )
 
 // Samples has two times for each loss. The first runs until a new write succeeds on both other
 // nodes. The second runs until the last write that the loss delayed has ended.
-type Samples struct{ Writes, Calls []time.Duration }
+type Samples struct {
+	Writes, Calls []time.Duration
+
+	Stops  []time.Duration // until the process of a leader that stops gracefully has ended
+	Failed int             // writes on the other nodes, in all losses
+}
 
 // Measure lets a cluster of ours and the other one lose their leaders. An error that wraps
 // [rig.ErrNoNetwork] says why this machine cannot have the surroundings.
@@ -84,11 +91,9 @@ func Measure(ctx context.Context, site *rig.Site, l Loss, say func(format string
 				how = Killed
 			}
 			lose := func() error {
-				writes, calls, err := c.lose(ctx, how)
-				if err != nil {
+				if err := c.lose(ctx, how, all[j]); err != nil {
 					return c.explain(err)
 				}
-				all[j].Writes, all[j].Calls = append(all[j].Writes, writes), append(all[j].Calls, calls)
 				return nil
 			}
 			turn.Go(func() { errs[j] = lose() })
@@ -218,7 +223,7 @@ func form(ctx context.Context, site *rig.Site, l Loss, k kind) (c *cluster, err 
 			m.Address, m.args = c.machines.Address(i).String(), append(c.machines.On(i), m.args...)
 		}
 		join = append(join, fmt.Sprint(m.Address, ":", m.Port))
-		m.Serial = l.How == Graceful // a leadership transfer is so short that spaced writes may miss it
+		m.Serial = l.How >= Graceful // a leadership transfer is so short that spaced writes may miss it
 		if err := errors.Join(os.Mkdir(m.Dir, 0o700), os.Mkdir(m.Dir+".run", 0o700)); err != nil {
 			return c, err
 		}
@@ -275,20 +280,20 @@ func (c *cluster) leader(ctx context.Context) (int, error) {
 	return 0, fmt.Errorf("wait for a leader: %w", context.Cause(ctx))
 }
 
-// lose takes the leader away, and gives it back when the others write again.
-func (c *cluster) lose(ctx context.Context, how How) (writes, calls time.Duration, err error) {
+// lose takes the leader away, and gives it back when the others write again. It adds its times to s.
+func (c *cluster) lose(ctx context.Context, how How, s *Samples) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	time.Sleep(300 * time.Millisecond) // until who came back has caught up
 	l, err := c.leader(ctx)
 	if err != nil {
-		return 0, 0, err
+		return err
 	}
 	old := c.members[l]
 	for i, m := range c.members {
 		if i != l {
 			if err := m.ask(ctx, begin, nil); err != nil {
-				return 0, 0, err
+				return err
 			}
 		}
 	}
@@ -301,18 +306,26 @@ func (c *cluster) lose(ctx context.Context, how How) (writes, calls time.Duratio
 		old.server().Signal(syscall.SIGSTOP)
 	case Cut:
 		c.around(l, wire.Link{Cut: true})
-	case Graceful:
-		if err := old.ask(ctx, stop, nil); err != nil {
-			return 0, 0, err
+	case Graceful, BothGraceful:
+		if err := old.stop(ctx); err != nil {
+			return err
+		}
+		stopped := time.Now()
+		s.Stops = append(s.Stops, stopped.Sub(at))
+		for _, m := range slices.Delete(slices.Clone(c.members), l, l+1) {
+			if _, err := m.first(ctx, stopped); err != nil { // so that a lost write has failed
+				return err
+			}
 		}
 	}
+	var writes, calls time.Duration
 	for i, m := range c.members {
 		if i == l {
 			continue
 		}
 		first, err := m.first(ctx, at)
 		if err != nil {
-			return 0, 0, err
+			return err
 		}
 		writes = max(writes, first)
 	}
@@ -322,25 +335,24 @@ func (c *cluster) lose(ctx context.Context, how How) (writes, calls time.Duratio
 		}
 		var done writer.Log
 		if err := m.ask(ctx, quiet, &done); err != nil {
-			return 0, 0, err
+			return err
 		}
 		calls = max(calls, done.Slowest(at))
+		s.Failed += len(done) - len(done.Acked())
 	}
+	s.Writes, s.Calls = append(s.Writes, writes), append(s.Calls, calls)
 	switch how {
 	case Killed:
 		old.kill()
-		return writes, calls, old.again(ctx)
+		return old.again(ctx)
 	case Stopped:
 		old.server().Signal(syscall.SIGCONT)
 	case Cut:
 		c.around(l, wire.Link{})
-	case Graceful:
-		if err := old.Wait(ctx); err != nil {
-			return 0, 0, err
-		}
-		return writes, calls, old.again(ctx)
+	case Graceful, BothGraceful:
+		return old.again(ctx)
 	}
-	return writes, calls, old.hears(ctx)
+	return old.hears(ctx)
 }
 
 // explain adds the members' last log lines.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"syscall"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/rig"
@@ -45,6 +46,20 @@ func (m *process) server() rig.Program {
 func (m *process) kill() {
 	m.server().Off()
 	m.Off()
+}
+
+// stop stops the member gracefully, and waits until its process has ended.
+func (m *process) stop(ctx context.Context) error {
+	if m.stock != nil {
+		m.stock.Signal(syscall.SIGTERM)
+		m.stock.Wait(ctx) // etcd exits by that signal
+		m.Off()
+		return ctx.Err()
+	}
+	if err := m.ask(ctx, stop, nil); err != nil {
+		return err
+	}
+	return m.Wait(ctx)
 }
 
 // again starts a member that has ended, and waits until it is ready.

@@ -24,6 +24,9 @@ type Plan struct {
 	Recipes []string // that its nodes use from the start
 	Program string   // that has the application; "" = this one
 
+	Spares int  // machines besides the voters: a learner, then proxy nodes; they need SharedNetwork
+	Ports  bool // the nodes have the application [app.WithPorts]; that needs SharedNetwork
+
 	SharedNetwork bool // the nodes use that of this machine, although they could have their own
 }
 
@@ -104,7 +107,7 @@ func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
 		c.net, c.NoNetwork = newNetwork(s.ID, Voters+1) // one is for a stranger
 	}
 	if c.net == nil {
-		if c.loopback, err = s.Loopback(Voters); err != nil {
+		if c.loopback, err = s.Loopback(Voters + p.Spares); err != nil {
 			return nil, err
 		}
 	}
@@ -112,12 +115,19 @@ func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for i := range Voters {
+	for i := range Voters + p.Spares {
 		n := &Node{c: c, i: i, bin: p.Program, cfg: app.Config{
 			Node: nameOf(i), Dir: filepath.Join(dir, nameOf(i)), Secret: secret, Voters: Voters, BasePort: int(c.gossip(i).Port()),
 			Histories: c.Histories, Resource: filepath.Join(dir, "resource.sock"), Recipes: p.Recipes, Seed: p.Seed,
 			Pace: time.Duration(len(p.Recipes)) * 10 * time.Millisecond, // together they load the machine as one recipe on three nodes does
 		}}
+		if p.Ports {
+			free, err := s.Loopback(1)
+			if err != nil {
+				return nil, err
+			}
+			n.cfg.AppPorts = [2]int{int(free[0].Port()), int(free[0].Port()) + 1}
+		}
 		c.Nodes = append(c.Nodes, n)
 		if err := os.Mkdir(n.cfg.Dir, 0o700); err != nil {
 			return nil, err

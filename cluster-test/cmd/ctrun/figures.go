@@ -45,6 +45,7 @@ var scenes = []scene{
 	{"failover-stopped", 10 * time.Minute, failure{name: "leader stopped by SIGSTOP", Loss: failover.Loss{Times: 25, Together: true, How: failover.Stopped}, off: true, demand: noSlower}.play},
 	{"failover-cut", 10 * time.Minute, failure{name: "cable of the leader out", Loss: failover.Loss{Times: 25, Together: true, How: failover.Cut}, off: true, demand: noSlower}.play},
 	{"failover-graceful", 10 * time.Minute, gracefulStops},
+	{"failover-unnoticed", 15 * time.Minute, unnoticedStops},
 	{"failover-guarded", 10 * time.Minute, guardedHolders},
 	{"subscriber-guarded", 10 * time.Minute, guardedSubscribers},
 	{"leader-stopped", 10 * time.Minute, faults{kind: "stop leader", times: 30, from: time.Second, to: 2 * time.Second}.play},

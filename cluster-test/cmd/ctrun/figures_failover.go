@@ -118,6 +118,24 @@ func gracefulStops(ctx context.Context, st *stage) (r report.Run, _ []figure.Row
 	return r, []figure.Row{figure.NoSlower(what, median(stopped.Calls), median(killed.Calls), "ms", 2, "p50")}, nil
 }
 
+// unnoticedStops counts the writes that fail on the other nodes while raft leaders stop gracefully.
+func unnoticedStops(ctx context.Context, st *stage) (r report.Run, _ []figure.Row, err error) {
+	loss := failover.Loss{Times: 30, How: failover.BothGraceful}
+	if st.trial > 0 {
+		loss.Times = min(loss.Times, st.trial)
+	}
+	ours, stock, err := failover.Measure(ctx, st.site, loss, st.say)
+	if err != nil {
+		return r, nil, err
+	}
+	what := fmt.Sprintf("%d graceful stops of the leader, beside stock etcd → ", loss.Times)
+	return r, []figure.Row{
+		figure.AtMost(what+"failed writes on the other nodes", float64(ours.Failed), "writes", 0, "").Beside(float64(stock.Failed)),
+		figure.Print(what+"the longest call, p50", median(ours.Calls), "ms").Beside(median(stock.Calls)),
+		figure.Print(what+"the duration of a stop, p50", median(ours.Stops), "ms").Beside(median(stock.Stops)),
+	}, nil
+}
+
 // guardedHolders are programs under peer guard that hold a lock and are killed.
 func guardedHolders(ctx context.Context, st *stage) (r report.Run, _ []figure.Row, err error) {
 	times := 50

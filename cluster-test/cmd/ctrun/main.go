@@ -40,6 +40,7 @@ var commands = []command{
 	{"sim", "play random plans of faults on whole clusters in simulated time, and judge what happened", runSim},
 	{"tests", "run the tests of node and embed, unchanged, in simulated time", runTests},
 	{"smoke", "use all recipes in real processes while a few faults befall them, with the same judges", runSmoke},
+	{"planned", "restart, add, remove and replace real processes under load, and forgive no error on the other machines", runPlanned},
 	{"advice", "provoke problems on real machines, run the commands that they print, and see them go", runAdvice},
 	{"canary", "let the judges find builds that are known to be bad", runCanary},
 	{"figures", "measure how long leader changes, crashes and partitions are felt, and what strangers and a busy host do", runFigures},

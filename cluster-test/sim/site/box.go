@@ -36,6 +36,7 @@ type box struct {
 	holds   int  // faults that keep its program from starting
 	stopped bool // a person has stopped the program
 	pauses  int
+	onLog   func(message string) // may be nil
 
 	life    int
 	proc    *kernel.Process
@@ -81,9 +82,13 @@ func (s *site) newBox(m *kernel.Machine, cfg node.Config) *box {
 	cfg.Socket = m.Dir + "/run/peer.sock"
 	cfg.TTL = app.TTL
 	cfg.Snapshots.Every = time.Minute
+	b := &box{Machine: m, s: s}
 	cfg.Logger = slog.New(slog.NewTextHandler(s.Log(m.Name), &slog.HandlerOptions{Level: level, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey {
 			return slog.Attr{}
+		}
+		if a.Key == slog.MessageKey && b.onLog != nil {
+			b.onLog(a.Value.String())
 		}
 		return a
 	}}))
@@ -104,7 +109,7 @@ func (s *site) newBox(m *kernel.Machine, cfg node.Config) *box {
 			e.QuotaBackendBytes = 24 << 20
 		}
 	}
-	b := &box{Machine: m, s: s, cfg: cfg}
+	b.cfg = cfg
 	m.Disk.Before = b.beforeChange
 	m.Disk.Undid = func(from, to string) { b.s.say("the power cut undoes the change of a name from %q to %q", from, to) }
 	return b
@@ -254,6 +259,7 @@ func (b *box) workloads() app.Config {
 	return app.Config{
 		Node: b.Name, Life: b.life, Dir: b.Dir, Voters: b.s.voters(), Seed: b.s.plan.Seed, Zone: b.s.plan.Zone, Light: true, Short: b.s.has(shortLeases),
 		Recipes: b.s.recipes(), Pace: 4*time.Second*scale + 10*time.Second, Focus: b.s.plan.Focus, FocusPace: 250 * time.Millisecond * scale,
+		AppPorts: [2]int{app.WithPorts.Port, app.WithPorts.ZooKeeper},
 	}
 }
 
@@ -264,6 +270,9 @@ func (s *site) recipes() []string {
 		if !w.Real && (len(s.plan.Recipes) == 0 || slices.Contains(s.plan.Recipes, w.Name)) {
 			names = append(names, w.Name)
 		}
+	}
+	if slices.Contains(s.plan.Recipes, app.Planned.Name) {
+		names = append(names, app.Planned.Name)
 	}
 	return append(names, s.optionalRecipes()...)
 }

@@ -33,6 +33,9 @@ func shapeOf(name string) (shape, error) {
 // Complete checks the names in a plan, and draws the rest of it if it asks for that.
 func Complete(p plan.Plan) (plan.Plan, error) {
 	r := rand.New(rand.NewPCG(p.Seed, 2))
+	if p.Draw && slices.Contains(p.Recipes, app.Planned.Name) {
+		p = drawPlanned(r, p)
+	}
 	var deck []string
 	for _, s := range shapes {
 		if s.name != FirstBoots || len(p.Kinds)+len(p.Recipes) == 0 {
@@ -45,7 +48,7 @@ func Complete(p plan.Plan) (plan.Plan, error) {
 		return plan.Plan{Seed: p.Seed, Shape: p.Shape, With: append(p.With, p.Kinds...)}, err
 	}
 	var names, recipes []string
-	for _, k := range kinds {
+	for _, k := range slices.Concat(kinds, plannedKinds()) {
 		names = append(names, k.name)
 	}
 	for _, w := range slices.Concat(app.Workloads, app.Optional) {
@@ -57,7 +60,7 @@ func Complete(p plan.Plan) (plan.Plan, error) {
 	for _, s := range p.Steps {
 		wanted = append(wanted, s.Kind)
 	}
-	judges := []string{app.Witness.Name, app.Members.Name, "progress", "advice", "data", "healing", "expiry", "incidents", "backups"} // as the only recipe, they mean none
+	judges := []string{app.Witness.Name, app.Members.Name, app.Planned.Name, "progress", "advice", "data", "healing", "expiry", "incidents", "backups"} // as the only recipe, they mean none
 	if err := cmp.Or(among("fault", wanted, names), among("recipe", slices.Concat(p.Recipes, p.Focus), slices.Concat(recipes, judges)), among("option", p.With, options)); err != nil || !p.Draw {
 		return p, err
 	}

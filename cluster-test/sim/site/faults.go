@@ -93,8 +93,9 @@ var kinds = []kind{
 }
 
 func kindOf(name string) (kind, bool) {
-	if i := slices.IndexFunc(kinds, func(k kind) bool { return k.name == name }); i >= 0 {
-		return kinds[i], true
+	all := slices.Concat(kinds, plannedKinds())
+	if i := slices.IndexFunc(all, func(k kind) bool { return k.name == name }); i >= 0 {
+		return all[i], true
 	}
 	return kind{}, false
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
+	"github.com/quorate/quorate/cluster-test/operator"
 	"github.com/quorate/quorate/cluster-test/resource"
 	"github.com/quorate/quorate/cluster-test/sim/kernel"
 	"github.com/quorate/quorate/cluster-test/sim/plan"
@@ -58,6 +59,7 @@ type site struct {
 	plan     plan.Plan
 	shape    shape
 	debug    bool
+	secret   string // for planned operations
 	all      []*box // also those that a person may add
 	log      history.Log
 	rec      *history.Recorder
@@ -71,6 +73,8 @@ type site struct {
 	whole      bool
 	formed     bool             // it has been whole once
 	reserved   bool             // data is at risk, or a person is at work: see reserve
+	operator   chan struct{}    // full during a planned operation
+	maintained *operator.Site   // nil before the first one
 	stored     bool             // large values; once is enough, for it takes long
 	hurt       *box             // the last one whose files were damaged
 	forks      []int64          // the revisions from which machines may have gone on apart, since the site was last whole
@@ -82,6 +86,7 @@ func Play(w *kernel.World, p plan.Plan, dir string, debug bool) plan.Result {
 	history.Now = func() int64 { return int64(w.Now()) }
 	s := &site{World: w, plan: p, debug: debug, stuck: make(chan struct{}), result: plan.Result{Faults: map[string]int{}, Counts: map[string]int{}}}
 	s.served = map[uint64]int64{}
+	s.operator = make(chan struct{}, 1)
 	s.shape, _ = shapeOf(p.Shape)
 	s.rec, s.counters = s.log.Begin("plan"), resource.NewTable(s.log.Begin("resource"))
 	if s.has(compares) || slices.ContainsFunc(p.Steps, func(s plan.Step) bool { return s.Kind == judge.Flip }) {
@@ -89,7 +94,8 @@ func Play(w *kernel.World, p plan.Plan, dir string, debug bool) plan.Result {
 	}
 	cfg := node.Config{}
 	if s.shape.listed > 0 {
-		cfg.Cluster, cfg.Secret = "sim", node.SecretText(node.NewSecret())
+		s.secret = node.NewSecret()
+		cfg.Cluster, cfg.Secret = "sim", node.SecretText(s.secret)
 	}
 	for i := range s.shape.listed {
 		cfg.Join = append(cfg.Join, address(i).String())

@@ -54,8 +54,12 @@ func (s *site) verdict() plan.Result {
 	}
 	for _, name := range s.recipes() {
 		w, _ := app.Find(name)
-		if name == app.Witness.Name { // no loss concerns it
-			add(name, w.Judge(history.Of(h, name)))
+		if name == app.Witness.Name || name == app.Planned.Name { // no loss concerns them
+			v := w.Judge(history.Of(h, name))
+			add(name, v)
+			if name == app.Planned.Name {
+				maps.Copy(r.Counts, v.Counts)
+			}
 			continue
 		}
 		v, judged, worked := judge.Across(h, name, w.Judge)
