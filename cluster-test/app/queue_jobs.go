@@ -64,13 +64,20 @@ func (q *queues) trackJob(ctx context.Context) {
 	}
 	var others sync.WaitGroup
 	defer others.Wait()
-	others.Go(func() { q.awaitJob(ctx, job, ref) })
+	finished := make(chan struct{})
+	others.Go(func() {
+		defer close(finished)
+		q.awaitJob(ctx, job, ref)
+	})
 	if rand.N(2) == 0 {
 		sleep(ctx, rand.N(jobDuration))
 		cancelled := make(chan struct{})
 		defer close(cancelled)
 		if !job.Reject {
-			others.Go(func() { q.submitDuringCancel(ctx, job, dependency, cancelled) })
+			others.Go(func() {
+				<-finished // Wait returns at the tombstone, just before the search for dependents
+				q.submitDuringCancel(ctx, job, dependency, cancelled)
+			})
 		}
 		q.cancelJob(ctx, job, ref)
 	}
