@@ -9,6 +9,8 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync"
+	"time"
 	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/quorate/quorate/internal/plainkeys"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -275,6 +278,10 @@ type kvEvent struct {
 	kvEntry
 }
 
+// watchProgressInterval is well below the 30 s of history that a member retains. Without progress, a quiet watch would
+// resume at a compacted revision after a restart of its node.
+const watchProgressInterval = 5 * time.Second
+
 func runKVWatch(c *call) error {
 	key, all := c.arg(0), len(c.line.Operands) == 0
 	prefix := c.flags.Bool("prefix") || all
@@ -298,8 +305,17 @@ func runKVWatch(c *call) error {
 		name = "keys that begin with " + name
 		opts = append(opts, clientv3.WithPrefix())
 	}
+	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(c.ctx))
+	var requesting sync.WaitGroup
+	defer requesting.Wait()
+	defer cancel()
+	requesting.Go(func() {
+		for wait.Sleep(ctx, watchProgressInterval) {
+			_ = client.Etcd().RequestProgress(ctx) // the watch reports what is wrong
+		}
+	})
 	var first int64
-	for resp := range client.Etcd().Watch(clientv3.WithRequireLeader(c.ctx), key, opts...) {
+	for resp := range client.Etcd().Watch(ctx, key, opts...) {
 		if err := resp.Err(); err != nil {
 			return c.watchClosedError(name, err)
 		}
