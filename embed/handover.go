@@ -42,7 +42,7 @@ func (m *Member) handOverBeforeStop(ctx context.Context) {
 	case <-changed:
 	case <-m.ctx.Done():
 	case <-ctx.Done():
-		m.log.Info("leadership was not transferred", "to", types.ID(successor), "err", context.Cause(ctx))
+		m.log.Info("leadership was not transferred", "to", types.ID(successor).String(), "err", context.Cause(ctx))
 	}
 }
 

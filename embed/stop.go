@@ -100,7 +100,7 @@ func (m *Member) finish(err error) {
 		if m.cfg.Governed != nil && errors.Is(err, ErrRemoved) { // only the program removes members, so this is no fault
 			level = slog.LevelInfo
 		}
-		m.log.Log(context.Background(), level, "member exited", "member", m.cfg.Name, "error", err)
+		m.log.Log(context.Background(), level, "member exited", "member", m.cfg.Name, "err", err)
 		m.cancel(err)
 		close(m.done)
 	})
@@ -153,7 +153,7 @@ func (m *Member) stopServer() {
 			return
 		}
 		if err := m.srv.TryTransferLeadershipOnShutdown(); err != nil {
-			m.log.Info("leadership was not transferred", "error", err)
+			m.log.Info("leadership was not transferred", "err", err)
 		}
 	}()
 	t := time.NewTimer(m.cfg.Election)

@@ -111,7 +111,7 @@ func TestFailuresAreReported(t *testing.T) {
 		if !slices.Equal(rec.events, want) {
 			t.Errorf("the events are\n%q, want\n%q", rec.events, want)
 		}
-		if strings.Count(rec.log, "level=WARN") != len(want) || strings.Count(rec.log, `error="private`) != 6 {
+		if strings.Count(rec.log, "level=WARN") != len(want) || strings.Count(rec.log, `err="private`) != 6 {
 			t.Errorf("the log is\n%s", rec.log)
 		}
 	})

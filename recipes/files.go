@@ -269,7 +269,7 @@ func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v File
 		case !retryable:
 			return err
 		case ctx.Err() == nil:
-			f.c.opt.Logger.Warn("files were not applied, and will be retried", "name", f.name, "version", newest.Number, "error", err)
+			f.c.opt.Logger.Warn("files were not applied, and will be retried", "name", f.name, "version", newest.Number, "err", err)
 			done = filekeys.Version{}
 			retry = time.After(min(time.Second<<min(fails, 5), 30*time.Second))
 			fails++

@@ -194,7 +194,7 @@ func (q *queue) wakeDependents(ctx context.Context, ids []string) {
 		}
 	}
 	if err != nil {
-		q.c.engine.Log.Warn("items that waited for a dead letter may begin some minutes late", "queue", q.name, "error", err)
+		q.c.engine.Log.Warn("items that waited for a dead letter may begin some minutes late", "queue", q.name, "err", err)
 	}
 }
 

@@ -123,9 +123,9 @@ func (d *delivery) reclaim() {
 	c.observer.End(&d.work, d.broken)
 	switch d.broken {
 	case errBroken:
-		c.client.observer.Warn(c.observer.Event(&d.work, "broken", "is taken from its handler by a break", ""))
+		c.observer.Warn(&d.work, "broken", "is taken from its handler by a break", "")
 	case errTimeLimit:
-		c.client.observer.Warn(c.observer.Event(&d.work, "timed_out", fmt.Sprintf("is taken from its handler after %v", c.queue.opt.TimeLimit), ""))
+		c.observer.Warn(&d.work, "timed_out", fmt.Sprintf("is taken from its handler after %v", c.queue.opt.TimeLimit), "")
 	}
 	marked := d.markBroken()
 	if marked == nil {

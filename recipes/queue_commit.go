@@ -316,7 +316,7 @@ func (cm *committer) send(group []*write) (retry []*write) {
 		}
 		return retry
 	}
-	cm.c.engine.Log.Debug("write batch failed", "writes", len(group), "error", err)
+	cm.c.engine.Log.Debug("write batch failed", "writes", len(group), "err", err)
 	if session.IsRejected(err) || session.IsBusy(err) {
 		for _, w := range group {
 			w.sent--

@@ -127,7 +127,7 @@ func (c *consumer) commitOpen(op clientv3.Op) {
 		if err == nil {
 			return // the watch delivers the result
 		}
-		c.client.engine.Log.Debug("queue not opened", "queue", c.queue.name, "error", err)
+		c.client.engine.Log.Debug("queue not opened", "queue", c.queue.name, "err", err)
 		if !wait.Backoff(c.ctx, try) {
 			break
 		}

@@ -61,7 +61,7 @@ func (q *queue) consume(ctx context.Context, n int, handle handler) error {
 		case ctx.Err() != nil:
 			return fmt.Errorf("consume queue %q: %w", q.name, wait.Cause(ctx))
 		}
-		q.c.engine.Log.Warn("consumer lost its lease; restarting", "queue", q.name, "error", c.held.Err())
+		q.c.engine.Log.Warn("consumer lost its lease; restarting", "queue", q.name, "err", c.held.Err())
 	}
 }
 

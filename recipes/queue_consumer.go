@@ -108,7 +108,7 @@ func (q *queue) acquirePresence(ctx context.Context) (*Held, error) {
 		switch {
 		case session.IsNoSpace(err):
 			if full == nil {
-				q.c.engine.Log.Warn("cannot register the consumer yet", "queue", q.name, "error", err)
+				q.c.engine.Log.Warn("cannot register the consumer yet", "queue", q.name, "err", err)
 			}
 			full = err
 		case err == nil || full == nil || ctx.Err() == nil:
@@ -303,7 +303,7 @@ func (c *consumer) takeItems(items []*backlog.Item, requests []takeRequest) {
 			continue
 		}
 		c.fetchFailures++
-		c.client.engine.Log.Debug("no items taken", "queue", c.queue.name, "error", err)
+		c.client.engine.Log.Debug("no items taken", "queue", c.queue.name, "err", err)
 		if over := !wait.Backoff(c.ctx, c.fetchFailures); over || err == nil || session.IsRejected(err) {
 			break // paused, or the presence is gone; the cache shows which
 		}

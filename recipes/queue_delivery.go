@@ -222,10 +222,10 @@ func (d *delivery) report(v backlog.Verdict, err error) {
 	}
 	switch {
 	case result == observe.Dead && err == nil:
-		d.consumer.client.observer.Warn(observer.Event(&d.work, "dead", "became a dead letter", v.Why))
+		observer.Warn(&d.work, "dead", "became a dead letter", v.Why)
 		wait.Signal(d.consumer.trimDue)
 	case failureOf(v) != nil && !d.failureReported && (err == nil || errors.Is(err, ErrLost)):
-		d.consumer.client.observer.Warn(observer.Event(&d.work, "failed", "has failed", v.Why))
+		observer.Warn(&d.work, "failed", "has failed", v.Why)
 	}
 }
 
@@ -281,7 +281,7 @@ func (c *consumer) settleAsync(d *delivery, v backlog.Verdict, ackOps []clientv3
 
 // warnUnsettled logs that a verdict may not be stored.
 func (c *consumer) warnUnsettled(d *delivery, v backlog.Verdict, err error) {
-	attrs := []any{"queue", c.queue.name, "item", d.id, "error", err}
+	attrs := []any{"queue", c.queue.name, "ref", d.id, "attempt", d.state.Attempt, "err", err}
 	if v.Action == backlog.Done && c.client.engine.LostQuorum() {
 		attrs = append(attrs, "why", "its handler has finished, but there was no quorum to store the ack, as when all machines are stopped at once",
 			"do", "before you stop all machines, pause the queue, and wait until no item is taken")

@@ -175,7 +175,7 @@ func (a *retainingAck) sendPlain(why error) {
 	a.w.op = func() clientv3.Op { return a.d.settleTxn(a.ops) }
 	a.w.done = func(r *pb.ResponseOp, rev int64, err error) {
 		if r.GetResponseTxn().GetSucceeded() {
-			a.d.consumer.client.engine.Log.Warn("job is done, but its outcome was not retained", "queue", a.d.consumer.queue.name, "item", a.d.id, "error", why)
+			a.d.consumer.client.engine.Log.Warn("job is done, but its outcome was not retained", "queue", a.d.consumer.queue.name, "item", a.d.id, "err", why)
 		}
 		a.done(r, rev, err)
 	}

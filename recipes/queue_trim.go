@@ -56,7 +56,7 @@ func (c *consumer) trim(ctx context.Context, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if err := c.trimDead(ctx); err != nil {
-		c.client.engine.Log.Debug("old dead letters are not dropped yet", "queue", c.queue.name, "error", err)
+		c.client.engine.Log.Debug("old dead letters are not dropped yet", "queue", c.queue.name, "err", err)
 		wait.Signal(c.trimDue)
 	}
 }

@@ -202,7 +202,7 @@ func (a *assigner) workOn(ctx context.Context, key string) {
 		var backoff time.Duration
 		backoff, failed = t.backoff(failed)
 		if t.led || !stuck {
-			a.r.c.engine.Log.Warn("restarting the work on a key", "instance", a.r.id, "key", key, "error", t.err, "ended by", t.cause, "pause", backoff)
+			a.r.c.engine.Log.Warn("restarting the work on a key", "instance", a.r.id, "key", key, "err", t.err, "ended by", t.cause, "pause", backoff)
 		}
 		stuck = !t.led
 		wait.Sleep(ctx, backoff)

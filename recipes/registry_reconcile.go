@@ -62,7 +62,7 @@ func (r *Registration) run() {
 			continue
 		}
 		try++
-		r.c.engine.Log.Debug("not registered as declared", "instance", r.id, "error", err)
+		r.c.engine.Log.Debug("not registered as declared", "instance", r.id, "err", err)
 		wait.Backoff(r.ctx, try)
 	}
 	r.deregister(cs)

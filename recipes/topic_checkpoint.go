@@ -123,7 +123,7 @@ func (cp *checkpointer) startFlusher(ctx context.Context) (stop func() error) {
 			}
 			failures++
 			if wait.Backoff(running, failures) && failures == 1 {
-				cp.t.c.engine.Log.Warn("the position of a subscriber is not stored", "key", cp.key, "error", err)
+				cp.t.c.engine.Log.Warn("the position of a subscriber is not stored", "key", cp.key, "err", err)
 			}
 		}
 	})

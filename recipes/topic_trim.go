@@ -125,7 +125,7 @@ func (p *publisher) trimOnce(ctx context.Context) (again bool) {
 
 	limits, stored, err := p.t.trim(ctx, trimJob{rev: rev, configured: configured, announced: announced})
 	if err != nil && ctx.Err() == nil && !session.IsNoSpace(err) { // publishers get that error themselves
-		p.t.c.engine.Log.Warn("a topic could not be trimmed", "topic", p.t.name, "error", err)
+		p.t.c.engine.Log.Warn("a topic could not be trimmed", "topic", p.t.name, "err", err)
 	}
 
 	p.mu.Lock()

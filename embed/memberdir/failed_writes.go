@@ -28,7 +28,7 @@ func (d Dir) ForgetFailedWrites(log *slog.Logger) {
 			continue // Inspect reports a file that is missing or cannot be read
 		}
 		if err := dropPageCache(f, n); err != nil { // a sandbox may forbid the call
-			log.Warn("drop a file from the page cache; after a disk error, reboot before this node starts", "file", path, "error", err)
+			log.Warn("drop a file from the page cache; after a disk error, reboot before this node starts", "file", path, "err", err)
 		}
 		f.Close()
 	}

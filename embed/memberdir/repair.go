@@ -69,7 +69,7 @@ func (d Dir) ForgetRepairs(log *slog.Logger) {
 			continue
 		}
 		if err := os.Remove(filepath.Join(d.WAL(), e.Name())); err != nil {
-			log.Warn("remove the backup of a repaired WAL segment", "error", err)
+			log.Warn("remove the backup of a repaired WAL segment", "err", err)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func (l Retrying) Accept() (net.Conn, error) {
 			return c, err
 		}
 		if time.Since(warnedAt) >= WarnInterval {
-			l.Log.Warn(l.Warning, "address", l.Addr().String(), "error", err)
+			l.Log.Warn(l.Warning, "address", l.Addr().String(), "err", err)
 			warnedAt = time.Now()
 		}
 		time.Sleep(wait)

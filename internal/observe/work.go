@@ -135,6 +135,16 @@ func (h *Handlers) Event(w *Work, ending, text, why string) Event {
 		Text: fmt.Sprintf("%s %s %s, in attempt %d", h.what, w.id(), text, w.Attempt)}
 }
 
+// Warn reports Event's result as [Observer.Warn] does. The log line of an item has its queue, ref and attempt.
+func (h *Handlers) Warn(w *Work, ending, text, why string) {
+	e := h.Event(w, ending, text, why)
+	attrs := []any{"name", e.Name, "what", e.Text}
+	if w.ID != "" {
+		attrs = append(attrs, "queue", h.name, "ref", w.ID, "attempt", w.Attempt)
+	}
+	h.o.Warn(e, attrs...)
+}
+
 func (h *Handlers) scheduleCheckLocked() {
 	h.checking.Add(1)
 	h.timer = time.AfterFunc(h.ttl/2, h.reportStuck)
@@ -142,13 +152,13 @@ func (h *Handlers) scheduleCheckLocked() {
 
 func (h *Handlers) reportStuck() {
 	defer h.checking.Done()
-	var stuck []Event
+	var stuck []Work
 	now := time.Since(h.base)
 	h.mu.Lock()
 	for w := h.running.next; w != &h.running; w = w.next {
 		if age := now - w.began; age/stuckTTLs >= h.ttl && age/stuckFactor >= max(h.average, w.reportedAge) {
 			w.reportedAge = age
-			stuck = append(stuck, h.Event(w, "stuck", fmt.Sprintf("has been with its handler for %v", age.Round(time.Second)), ""))
+			stuck = append(stuck, Work{ID: w.ID, Number: w.Number, Attempt: w.Attempt, Fence: w.Fence, reportedAge: age})
 		}
 	}
 	h.timer = nil
@@ -156,8 +166,8 @@ func (h *Handlers) reportStuck() {
 		h.scheduleCheckLocked()
 	}
 	h.mu.Unlock()
-	for _, e := range stuck {
-		h.o.Warn(e)
+	for _, w := range stuck {
+		h.Warn(&w, "stuck", fmt.Sprintf("has been with its handler for %v", w.reportedAge.Round(time.Second)), "")
 	}
 }
 

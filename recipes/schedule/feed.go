@@ -42,7 +42,7 @@ func (r *runner) feed(ctx context.Context) (exhausted bool) {
 		due := r.newestDue(seen, now)
 		if ok, err := r.syncClocks(ctx, now, due); ok && err == nil && r.enqueue(ctx, due) {
 			if err := r.prune(ctx); err != nil {
-				r.opt.Logger.Debug("older due times stay in the queue until the next one", "schedule", r.name, "error", err)
+				r.opt.Logger.Debug("older due times stay in the queue until the next one", "schedule", r.name, "err", err)
 			}
 			seen, delay = due, minRetryDelay
 			continue

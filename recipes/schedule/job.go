@@ -71,7 +71,7 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 			last.Failures++
 		}
 		last.Error = truncateError(err.Error())
-		r.opt.Logger.Warn("a scheduled job failed", "schedule", r.name, "slot", due, "error", err)
+		r.opt.Logger.Warn("a scheduled job failed", "schedule", r.name, "slot", due, "err", err)
 		r.c.Warn(recipes.Event{
 			Type:  "run_failed",
 			Name:  r.name,
@@ -96,7 +96,7 @@ func (r *runner) recordStart(ctx context.Context, d *recipes.Delivery[task], las
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if _, err := r.c.Etcd().Txn(ctx).If(d.Guard()).Then(clientv3.OpPut(lastKey(r.name), encode(last))).Commit(); err != nil {
-		r.opt.Logger.Debug("the start of a run was not recorded", "schedule", r.name, "error", err)
+		r.opt.Logger.Debug("the start of a run was not recorded", "schedule", r.name, "err", err)
 		return false
 	}
 	return true

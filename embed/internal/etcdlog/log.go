@@ -4,6 +4,8 @@ import (
 	"context"
 	"log/slog"
 	"runtime"
+	"strconv"
+	"strings"
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
@@ -89,6 +91,13 @@ func toAttrs(fields []zapcore.Field) []slog.Attr {
 			out = append(out, slog.String(f.Key, "(redacted)"))
 			continue
 		}
+		if f.Key == "error" {
+			f.Key = "err" // as in the rest of the log
+		}
+		if isNumericID(f) {
+			out = append(out, slog.String(f.Key, strconv.FormatUint(uint64(f.Integer), 16)))
+			continue
+		}
 		enc := zapcore.NewMapObjectEncoder()
 		f.AddTo(enc)
 		if v, ok := enc.Fields[f.Key]; ok {
@@ -100,6 +109,11 @@ func toAttrs(fields []zapcore.Field) []slog.Attr {
 		}
 	}
 	return out
+}
+
+// isNumericID reports whether f is an ID of 64 bits, which readers of JSON would round.
+func isNumericID(f zapcore.Field) bool {
+	return (f.Type == zapcore.Int64Type || f.Type == zapcore.Uint64Type) && strings.HasSuffix(f.Key, "-id")
 }
 
 // isRawRequest reports whether f holds a request with its values. Where etcd logs a request as a string, it has already

@@ -25,7 +25,7 @@ func TestLogBridge(t *testing.T) {
 		{"below the level", func(l *zap.Logger) { l.Debug("x") }, nil},
 		{"a step", func(l *zap.Logger) { l.Info("x") }, nil},
 		{"level and fields", func(l *zap.Logger) { l.Warn("m", zap.Int("n", 3), zap.Error(errors.New("e"))) },
-			line{"level": "WARN", "msg": "m", "n": 3.0, "error": "e", "logger": "etcd"}},
+			line{"level": "WARN", "msg": "m", "n": 3.0, "err": "e", "logger": "etcd"}},
 		{"name", func(l *zap.Logger) { l.Named("raft").Warn("m") }, line{"level": "WARN", "msg": "m", "logger": "etcd.raft"}},
 		{"with", func(l *zap.Logger) { l.With(zap.String("a", "b")).Error("m") }, line{"level": "ERROR", "msg": "m", "a": "b", "logger": "etcd"}},
 		{"namespace", func(l *zap.Logger) { l.Warn("m", zap.Namespace("g"), zap.Bool("b", true)) },

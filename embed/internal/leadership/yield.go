@@ -195,7 +195,7 @@ func (y *Yielder) transferLeadership(ctx context.Context, st raft.Status, req Re
 		err := transfer(transferCtx, id)
 		cancel()
 		if err != nil && y.srv.Leader() == y.srv.MemberID() {
-			y.log.Warn("failed to transfer raft leadership", "why", req.Reason, "error", err)
+			y.log.Warn("failed to transfer raft leadership", "why", req.Reason, "err", err)
 			wait.Sleep(ctx, 3*y.election) // raft drops all writes during an attempt
 			return
 		}

@@ -222,7 +222,7 @@ func (m *Maintainer) RunCompactor(ctx context.Context) {
 		cancel()
 		if err != nil && !errors.Is(err, mvcc.ErrCompacted) && ctx.Err() == nil {
 			c.recordFailure()
-			m.log.Warn("compact history", "member", m.name, "revision", target, "error", err)
+			m.log.Warn("compact history", "member", m.name, "revision", target, "err", err)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func (m *Maintainer) RunDefragmenter(ctx context.Context) {
 		pause = pollInterval
 		if err != nil && ctx.Err() == nil {
 			pause = defragRetryInterval
-			m.log.Warn("the database cannot be defragmented", "member", m.name, "error", err)
+			m.log.Warn("the database cannot be defragmented", "member", m.name, "err", err)
 		}
 	}
 }

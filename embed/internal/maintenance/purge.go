@@ -69,7 +69,7 @@ func purgeableSegments(segments, snapshots []string, keep int) []string {
 func (m *Maintainer) RunPurger(ctx context.Context) {
 	for {
 		if err := m.Purge(); err != nil {
-			m.log.Warn("old WAL segments could not be purged yet", "member", m.name, "error", err)
+			m.log.Warn("old WAL segments could not be purged yet", "member", m.name, "err", err)
 		}
 		if !wait.Sleep(ctx, purgeInterval) {
 			return

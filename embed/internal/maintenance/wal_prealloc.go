@@ -30,7 +30,7 @@ func (m *Maintainer) RunPreallocator(ctx context.Context) {
 	defer close(failed)
 	err := s.TakeOver(failed)
 	if failure.IsOutOfFiles(err) || disk.IsFull(err) {
-		m.log.Warn("the next WAL segment cannot be allocated yet; retrying", "member", m.name, "error", err)
+		m.log.Warn("the next WAL segment cannot be allocated yet; retrying", "member", m.name, "err", err)
 	}
 	for err != nil {
 		report := failed

@@ -192,7 +192,7 @@ func (l *raftListener) Accept() (net.Conn, error) {
 		if err != nil {
 			if !errors.Is(err, net.ErrClosed) {
 				if time.Since(l.lastWarning) >= listen.WarnInterval {
-					l.log.Warn("the raft port is temporarily not accepting connections", "error", err)
+					l.log.Warn("the raft port is temporarily not accepting connections", "err", err)
 					l.lastWarning = time.Now()
 				}
 				if !errors.Is(err, syscall.EINVAL) { // EINVAL means that the port no longer listens

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"strconv"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -147,7 +148,7 @@ func (w *filteringWriter) Write(b []byte) (int, error) {
 func (w *filteringWriter) allows(message []byte) bool {
 	for _, l := range revokedLeases(message) {
 		if !w.isRequested(l) {
-			w.log.Warn("did not revoke an expired lease: this member is no longer the leader", "lease", l)
+			w.log.Warn("did not revoke an expired lease: this member is no longer the leader", "lease", strconv.FormatInt(l, 16))
 			return false
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/observe"
+	"github.com/quorate/quorate/internal/version"
 	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/recipes"
 )
@@ -48,6 +49,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
+	buildInfo       = desc("build_info", "Always 1; its label is the version of Quorate.", "version")
 	quorum          = desc("quorum", "1 if this node reaches a quorum of the voters on its write path.")
 	quorumConfirmed = desc("quorum_proven_timestamp_seconds", "When this node last confirmed that quorum.")
 	isLeader        = desc("leads", "1 if this member is the raft leader. Only the leader reports locks, queues, topics and schedules.")
@@ -79,7 +81,7 @@ var preregisteredEvents = slices.AppendSeq([]string{
 // Describe implements [prometheus.Collector].
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		quorum, quorumConfirmed, isLeader, problems, events, permits, permitsTaken, writesWaiting, writesRefused, certificate, dbSize, dbInUse, dbQuota, disk,
+		buildInfo, quorum, quorumConfirmed, isLeader, problems, events, permits, permitsTaken, writesWaiting, writesRefused, certificate, dbSize, dbInUse, dbQuota, disk,
 	} {
 		ch <- d
 	}
@@ -95,6 +97,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
+	gauge(buildInfo, 1, version.Quorate)
 	gauge(quorum, boolToFloat(state.Quorum))
 	if !state.Proven.IsZero() {
 		gauge(quorumConfirmed, unixSeconds(state.Proven))

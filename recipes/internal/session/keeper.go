@@ -173,7 +173,7 @@ func (k *Keeper) run(ctx context.Context) {
 		s, err := k.grant(ctx, attemptTimeout(try+1))
 		if err != nil {
 			try++
-			k.e.Log.Debug("no lease granted", "ttl", k.TTL, "error", err)
+			k.e.Log.Debug("no lease granted", "ttl", k.TTL, "err", err)
 			k.e.RecordCorruptAlarm(err)
 			if k.RecordBusy(err) {
 				busy++
@@ -290,7 +290,7 @@ func (k *Keeper) renewLoop(ctx context.Context, s *Session) {
 			k.publish(s, nil)
 		}
 		if err != nil && ctx.Err() == nil {
-			k.e.Log.Debug("session not confirmed", "lease", fmt.Sprintf("%x", int64(s.ID)), "error", err)
+			k.e.Log.Debug("session not confirmed", "lease", fmt.Sprintf("%x", int64(s.ID)), "err", err)
 			wait.Sleep(ctx, rand.N(min(20*time.Millisecond, k.TTL/100))) // jitter
 		}
 	}

@@ -109,7 +109,7 @@ func (e *Engine) revokeWithRetry(id clientv3.LeaseID) {
 		if err == nil {
 			return
 		}
-		e.Log.Debug("lease not revoked", "lease", fmt.Sprintf("%x", int64(id)), "error", err)
+		e.Log.Debug("lease not revoked", "lease", fmt.Sprintf("%x", int64(id)), "err", err)
 		if !wait.Backoff(e.Context, try) {
 			return
 		}
@@ -151,7 +151,7 @@ func (e *Engine) revokeAll(busy func(clientv3.LeaseID) bool) {
 			continue
 		}
 		if err := e.revoke(ctx, id, closeTimeout); err != nil {
-			e.Log.Warn("lease not revoked at close", "error", err)
+			e.Log.Warn("lease not revoked at close", "err", err)
 		}
 	}
 	e.mu.Lock()

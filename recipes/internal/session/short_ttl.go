@@ -29,7 +29,7 @@ func (k *Keeper) putMark(s *Session) {
 			k.recordLatency(sent)
 			return
 		case IsDenied(err):
-			k.e.Log.Warn("if this process dies, its locks expire later than their TTL says: this user may not write below "+leasemark.Root, "error", err)
+			k.e.Log.Warn("if this process dies, its locks expire later than their TTL says: this user may not write below "+leasemark.Root, "err", err)
 			return
 		case IsLeaseNotFound(err), !wait.Backoff(ctx, try):
 			return

@@ -128,10 +128,10 @@ func (e *Engine) withdrawWithRetry(ctx context.Context, cl *Claim, try int) erro
 		case void && IsRejected(err):
 			// There is no space for the void key. At least unblock the wait queue, then try again.
 			if _, err := e.withdrawOnce(ctx, cl, false, attemptTimeout(try)); err != nil {
-				e.Log.Debug("claim not withdrawn", "key", cl.Key, "error", err)
+				e.Log.Debug("claim not withdrawn", "key", cl.Key, "err", err)
 			}
 		}
-		e.Log.Debug("claim not withdrawn", "key", cl.Key, "error", err)
+		e.Log.Debug("claim not withdrawn", "key", cl.Key, "err", err)
 		if !wait.Backoff(ctx, try) {
 			return errAborted
 		}

@@ -92,7 +92,7 @@ func (s *Server) serve(d *dns.Server) error {
 		err := d.ActivateAndServe()
 		started <- err
 		if err != nil {
-			s.log.Error("the DNS server has stopped", "address", s.addr.String(), "error", err)
+			s.log.Error("the DNS server has stopped", "address", s.addr.String(), "err", err)
 		}
 	})
 	s.servers = append(s.servers, d)
@@ -113,7 +113,7 @@ func (s *Server) Close() {
 
 func (s *Server) handle(w dns.ResponseWriter, r *dns.Msg) {
 	if err := w.WriteMsg(s.reply(r, newQuerier(w.RemoteAddr(), r))); err != nil {
-		s.log.Debug("DNS response not sent", "to", w.RemoteAddr().String(), "error", err)
+		s.log.Debug("DNS response not sent", "to", w.RemoteAddr().String(), "err", err)
 		w.Close() // a partial answer may have been written to the connection
 	}
 }
