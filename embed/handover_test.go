@@ -47,7 +47,7 @@ func proxyClient(t *testing.T, ms []*embed.Member, upstream *embed.Member) *clie
 	}
 	router := clientslot.New()
 	router.PutUplink(u)
-	t.Cleanup(func() { u.Close(); router.Close() })
+	t.Cleanup(func() { router.Close(); u.Close() })
 	return router.Client()
 }
 

@@ -100,9 +100,9 @@ func forEachTarget(t *testing.T, test func(*testing.T, *clientslot.Slot)) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		defer u.Close() // last, or the open watches would resume on it
 		router := clientslot.New()
 		defer router.Close()
-		defer u.Close()
 		router.PutUplink(u)
 		test(t, router)
 	})
