@@ -36,7 +36,7 @@ type etcdSocket struct {
 
 // open listens at the member's socket. Clients that connect wait until serveSocket has run.
 func (s *etcdSocket) open(c Config) error {
-	l, err := net.Listen("unix", c.Socket)
+	l, err := listen.Unix(c.Socket)
 	if err != nil {
 		return socketError(c.Socket, err)
 	}

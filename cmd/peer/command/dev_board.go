@@ -182,7 +182,7 @@ func (f *fleet) welcome() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "ready in %v\n\ntry, in another terminal:\n\n", time.Since(f.startedAt).Round(time.Millisecond))
 	fmt.Fprintf(&b, "   %s\n", exportSocket(f.nodes[0].socket(), f.c.app.Name))
-	for _, words := range []string{"status", "lock demo -- sleep 30"} {
+	for _, words := range []string{"status", firstCommand()} {
 		fmt.Fprintf(&b, "   %s\n", f.c.commandText(words))
 	}
 	fmt.Fprintf(&b, "   %s\n", f.c.commandText("dev kill n2 --dir "+problem.ShellQuote(f.dir)))

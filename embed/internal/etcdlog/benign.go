@@ -14,6 +14,8 @@ import (
 var benignMessages = map[string]bool{
 	// One Unix socket is intended, and has few clients.
 	"Running http and grpc server on single port. This is not recommended for production.": true,
+	// Only Linux reports it, and the node checks its descriptors itself.
+	"failed to get file descriptor usage": true,
 	// Auth is disabled, so no token is ever issued.
 	"simple token is not cryptographically signed": true,
 	// A new database has no term yet. etcd retries after the first snapshot.
