@@ -74,7 +74,7 @@ func TestJoin(t *testing.T) {
 	if err := l.Remove(ctx, old); err != nil {
 		t.Fatal(err)
 	}
-	const id = 0x100000003039
+	const id uint64 = 0x100000003039
 	if err := l.Admit(ctx, embed.MemberInfo{ID: id, Name: "again", PeerURLs: []string{url}}); err != nil {
 		t.Fatal(err)
 	}

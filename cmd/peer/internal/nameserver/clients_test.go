@@ -2,6 +2,7 @@ package nameserver
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -189,7 +190,7 @@ func TestQueryReusesTheTable(t *testing.T) {
 	if late < 100 || late > 300 { // ten standard deviations
 		t.Errorf("the second half came first %d times of 400", late)
 	}
-	many[4999].weight = 1 << 50
+	many[4999].weight = min(1<<50, math.MaxInt)
 	if got := weightedSample(many, 30); len(got) != 30 || got[0] != many[4999] ||
 		!slices.ContainsFunc(got[1:], func(e endpoint) bool { return ipOf(500).Less(e.ip) }) {
 		t.Errorf("drawn are %v", got)
