@@ -20,9 +20,9 @@ const (
 	fallbackPageSize = 5000 // keys of one Get, for a server without RangeStream
 
 	// etcd limits a response by count alone. So a page of values aims at targetPageBytes, judged by the page before it,
-	// and maxPageValues bounds it when large values follow small ones.
+	// and maxPageValues bounds it when large values follow small ones. Each page costs a round trip.
 	targetPageBytes = 2 << 20
-	maxPageValues   = 32
+	maxPageValues   = 128
 )
 
 // A Visitor gets the next keys of a range, at least one. It returns false to stop the read.

@@ -41,7 +41,7 @@ func (kv *countingKV) GetStream(ctx context.Context, key string, opts ...clientv
 
 // Large values follow small ones, and others write between any two pages.
 func TestValues(t *testing.T) {
-	const small, large = 200, 60
+	const small, large = 500, 60
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		put := func(i int, value string) {
 			if _, err := v.Server().Put(t.Context(), fmt.Sprintf("a/%03d", i), value); err != nil {
@@ -57,7 +57,7 @@ func TestValues(t *testing.T) {
 		}
 		for _, failures := range [][]codes.Code{nil, {codes.Unavailable}, {codes.Unimplemented}} {
 			kv := &countingKV{KV: v.Server(), failures: failures}
-			read, lastPage := 0, 0
+			read, lastPage, smallPages := 0, 0, 0
 			err := keyrange.Values(t.Context(), kv, "a/", "a0", rev, func(page []*mvccpb.KeyValue) bool {
 				for _, kv := range page {
 					if string(kv.Key) != fmt.Sprintf("a/%03d", read) || len(kv.Value) != read/small*200_000 {
@@ -65,13 +65,18 @@ func TestValues(t *testing.T) {
 					}
 					read++
 				}
-				if len(page) > 32 || (read-len(page)-lastPage >= small && len(page) > 10) {
+				if len(page) > 128 || (read-len(page)-lastPage >= small && len(page) > 10) {
 					t.Errorf("%v: a page of %d values ends at %d", failures, len(page), read)
 				}
-				lastPage = len(page)
+				if lastPage = len(page); read <= small {
+					smallPages++
+				}
 				put(read, "changed")
 				return true
 			})
+			if smallPages > 12 { // over a slow link, round trips decide the duration
+				t.Errorf("%v: %d small values took %d pages", failures, small, smallPages)
+			}
 			if err != nil || read != small+large || kv.counted > 2*(small+large) {
 				t.Errorf("%v: read %d keys, and etcd counted %d: %v", failures, read, kv.counted, err)
 			}
