@@ -78,6 +78,22 @@ func (o Output) Write(fill func(*os.File) error) error {
 	return SyncCopyDir(filepath.Dir(path))
 }
 
+// Open opens the existing file that Write would replace, to change it in place.
+func (o Output) Open(flag int) (*os.File, error) {
+	path, old, err := o.resolve()
+	if err != nil {
+		return nil, err
+	}
+	f, err := os.OpenFile(path, flag, 0)
+	if err != nil {
+		return nil, err
+	}
+	if fi, err := f.Stat(); err != nil || !os.SameFile(fi, old) {
+		return nil, errors.Join(fmt.Errorf("%s was replaced while it was opened", path), f.Close())
+	}
+	return f, nil
+}
+
 // resolve follows symbolic links, also to a file that does not exist yet. old is nil unless there is a file whose
 // protection is to be kept.
 func (o Output) resolve() (path string, old fs.FileInfo, err error) {
@@ -99,6 +115,9 @@ func (o Output) resolve() (path string, old fs.FileInfo, err error) {
 			return path, nil, nil
 		case old.Mode().IsRegular():
 			return path, old, nil
+		case mayBePlanted(dir, old) && !ownsTarget(path, old):
+			return "", nil, fmt.Errorf("%s is another user's symbolic link to a file that is not theirs, so it is not followed; "+
+				"name the target itself, or take over the link with chown -h", path)
 		}
 		if path, err = os.Readlink(path); err != nil {
 			return "", nil, err
@@ -118,6 +137,17 @@ func mayBePlanted(dir string, entry fs.FileInfo) bool {
 	}
 	fi, err := os.Stat(dir)
 	return err != nil || !entry.Mode().IsRegular() || fi.Mode()&0o002 != 0
+}
+
+// ownsTarget reports whether the owner of a link also owns the file that it leads to.
+func ownsTarget(path string, link fs.FileInfo) bool {
+	target, err := os.Stat(path)
+	if err != nil {
+		return false
+	}
+	linkUser, _, _ := ownerIDs(link)
+	targetUser, _, _ := ownerIDs(target)
+	return linkUser == targetUser
 }
 
 // protect gives f the protection of the file old at path, or else that of a new file.

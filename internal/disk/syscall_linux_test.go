@@ -118,6 +118,14 @@ func TestOutputOfAnotherUser(t *testing.T) {
 	if got := ownerAfterWrite("theirs"); got != [2]int{2001, 2002} {
 		t.Errorf("a replaced file belongs to %v", got)
 	}
+	shared := Output{Path: "link", Mode: 0o644, ForceMode: true, Shared: true}
+	_, openErr := shared.Open(os.O_WRONLY)
+	if err := shared.WriteBytes([]byte("new")); err == nil || openErr == nil {
+		t.Errorf("another user's link to our file was followed: %v, %v", err, openErr)
+	}
+	check(t, os.Symlink("theirs", "their link"), os.Lchown("their link", 2001, 2002))
+	check(t, Output{Path: "their link", Shared: true}.WriteBytes([]byte("new")))
+	wantFile(t, "theirs", "new", 0o600)
 	ownerAfterWrite("link")
 	wantFile(t, "own", "old", 0o600)
 	check(t, os.Chmod(".", 0o777|fs.ModeSticky))
