@@ -108,6 +108,8 @@ func (i *Identity) singleSecret() (pki.Secret, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		secret = pki.NewSecret()
 		err = pki.WriteSecretFile(path, secret)
+	} else if p, ok := errors.AsType[*problem.Error](err); ok && p.Code == "secret-mistyped" { // nobody has typed it
+		p.Do = "restore the file from a backup, or delete it: a single node then makes a new secret, and keeps its data"
 	}
 	return secret, err
 }

@@ -149,3 +149,20 @@ func TestRepair(t *testing.T) {
 		}
 	}
 }
+
+func TestCorruptSecretOfSingleNode(t *testing.T) {
+	dir := t.TempDir()
+	i := &Identity{Dir: filepath.Join(dir, "tls"), SecretFile: filepath.Join(dir, "secret"),
+		RetiredFile: filepath.Join(dir, "retired"), Log: slog.New(slog.DiscardHandler)}
+	text := []byte(pki.NewSecret().Text())
+	text[10] = '!'
+	if err := os.WriteFile(i.SecretFile, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := i.Load(Cluster{Name: "c"}); err == nil || !strings.Contains(err.Error(), "or delete it") {
+		t.Errorf("the error is %v", err)
+	}
+	if err := errors.Join(os.Remove(i.SecretFile), i.Load(Cluster{Name: "c"})); err != nil {
+		t.Errorf("after that advice: %v", err)
+	}
+}
