@@ -18,7 +18,7 @@ func TestReachedNamesLocalAddress(t *testing.T) {
 		}
 		id, reached := acme(t), make(chan netip.Addr, 8)
 		rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: id.server, Cluster: "acme", Answer: attest,
-			Reached: func(local netip.Addr) { reached <- local }})
+			Reached: func(_ bootstrap.Caller, local netip.Addr) { reached <- local }})
 		if err != nil {
 			t.Fatal(err)
 		}

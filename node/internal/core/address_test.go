@@ -3,10 +3,12 @@ package core
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"strings"
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -18,5 +20,25 @@ func TestWaitForAddressIsReported(t *testing.T) {
 	_, err := newUnstartedCore(t).chooseAddress(ctx, bootstrap.OwnAddr{Explicit: "absent0"}, bootstrap.Search{}, "")
 	if !errors.Is(err, context.Canceled) || !strings.Contains(reason, "absent0") {
 		t.Errorf("it reports %q, and returns %v", reason, err)
+	}
+}
+
+func TestOnlyMembersVouchForAddress(t *testing.T) {
+	rpc := netip.MustParseAddrPort("10.0.0.2:4781")
+	two := []embed.MemberInfo{{Name: "self"}, {Name: "member"}}
+	for _, tt := range []struct {
+		by      bootstrap.Caller
+		members []embed.MemberInfo
+		want    bool
+	}{
+		{bootstrap.Caller{ID: "member", RPC: rpc}, two, true},
+		{bootstrap.Caller{ID: "proxy", RPC: rpc}, two, false},
+		{bootstrap.Caller{ID: "newcomer", RPC: rpc}, two[:1], true},
+		{bootstrap.Caller{ID: "founder", RPC: rpc}, nil, true},
+		{bootstrap.Caller{ID: "client"}, nil, false},
+	} {
+		if got := vouchesForAddress(tt.by, tt.members); got != tt.want {
+			t.Errorf("%s, with %d members: %v", tt.by.ID, len(tt.members), got)
+		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -205,6 +206,25 @@ func (c *Core) Healthy(ctx context.Context) error {
 
 // Leaderless returns how long the member has known no leader; 0 if it knows one.
 func (c *Core) Leaderless() time.Duration { return c.monitor.leaderless.Elapsed() }
+
+func (c *Core) onReached(by bootstrap.Caller, local netip.Addr) {
+	var members []embed.MemberInfo
+	if m := c.Member(); m != nil {
+		members = m.Members()
+	}
+	if vouchesForAddress(by, members) {
+		c.address.Reached(local)
+	}
+}
+
+// vouchesForAddress reports whether a caller's request shows where this node must be reachable. Clients and proxy nodes
+// may use a network that the members cannot, so they count only while there is no other member.
+func vouchesForAddress(by bootstrap.Caller, members []embed.MemberInfo) bool {
+	if len(members) < 2 {
+		return by.RPC.IsValid()
+	}
+	return slices.ContainsFunc(members, func(m embed.MemberInfo) bool { return m.Name == by.ID })
+}
 
 // restartOnAddressChange restarts the node in-process if its machine has a new address. The process keeps
 // its locks if the node reaches the other nodes again within the TTL.
