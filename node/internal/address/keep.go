@@ -36,7 +36,7 @@ type record struct {
 	Format   int        `json:"format"`
 	Addr     netip.Addr `json:"addr,omitzero"`   // the address that works; zero if none is known
 	Settings string     `json:"settings"`        // those that bear on the address
-	Named    string     `json:"named,omitempty"` // the addresses of the node's own name; empty if unknown
+	Named    string     `json:"named,omitempty"` // the addresses of the node's own name, or else of the others; empty if unknown
 }
 
 // A keeper knows which address works.
@@ -105,13 +105,20 @@ func (a *Advertiser) settings() string {
 
 // keptAddr returns the address that overrules the ranking, or the zero Addr.
 func (a *Advertiser) keptAddr() netip.Addr {
-	if named, _ := a.Names.addrs(); len(named) > 0 {
+	named, others := a.Names.addrs()
+	if !a.Names.hasOwnName() { // such a node follows the machines in its join list
+		named = addrsOf(others)
+	}
+	if len(named) > 0 {
 		slices.SortFunc(named, netip.Addr.Compare)
 		text := fmt.Sprint(named)
-		if a.record.Named != "" && a.record.Named != text && !slices.Contains(named, a.record.Addr) {
+		unhelpful := a.Names.hasOwnName() && !slices.ContainsFunc(named, a.mayAdvertise)
+		if a.record.Named != "" && a.record.Named != text && !slices.Contains(named, a.record.Addr) && !unhelpful {
 			a.record.Addr = netip.Addr{}
 		}
-		a.record.Named = text
+		if !unhelpful || a.record.Named == "" {
+			a.record.Named = text
+		}
 	}
 	if a.lost.IsValid() && a.lost == a.ranked.addr { // a late network is back
 		a.record.Addr, a.lost = a.lost, netip.Addr{}
@@ -175,6 +182,9 @@ func (a *Advertiser) confirm() {
 	}
 	a.record.Addr, a.trial, a.failedTrials = a.current.addr, netip.Addr{}, 0
 	a.watch = watch{confirmed: true}
+	if a.record.Named == "" && a.Names != nil && len(hostaddr.Global()) == 1 { // it resolves no names, so assume this one
+		a.record.Named = fmt.Sprint([]netip.Addr{a.current.addr})
+	}
 }
 
 // tryRanking begins and ends trials of the ranking's choice, for a node that has had no peer for the duration alone.

@@ -69,6 +69,9 @@ func TestKeep(t *testing.T) {
 		"new network": {phases: []phase{
 			{dns: "127.0.1.1", reached: uplink, want: uplink}, {ip: addPrivate, reached: uplink, quorum: true, seconds: 30, want: uplink},
 		}},
+		"name moves to a new network": {phases: []phase{
+			{dns: uplink, reached: uplink, want: uplink}, {ip: addPrivate, dns: private, restart: true, want: private},
+		}},
 		"DNS changes": {phases: []phase{
 			healthy, {ip: addAlias, dns: alias, reached: private + " " + alias, quorum: true, want: private + " " + alias},
 			{dns: private, restart: true, want: private},
