@@ -220,7 +220,7 @@ func TestOutcomeLeaseIsFixed(t *testing.T) {
 		ref := must(q.Enqueue(w.ctx, 0, retained)).Ref
 		wantError(t, q.Cancel(w.ctx, ref), nil)
 		lease := int64(w.leaseOf(queueKeys + "a/outcome/" + ref))
-		kvs := must(w.any.Etcd().Get(w.ctx, leasemark.Mark{Lease: lease}.Key())).Kvs
+		kvs := must(w.any.Etcd().Get(w.ctx, leasemark.Mark{Lease: lease, Data: true}.Key())).Kvs
 		if len(kvs) == 0 {
 			t.Fatal("the lease has no mark")
 		}

@@ -171,7 +171,7 @@ func (q *queueState) sharedLease(
 
 // markFixed keeps restarts and raft leader changes from renewing a lease. A user who may not write marks does without.
 func (q *queueState) markFixed(ctx context.Context, lease clientv3.LeaseID, ttl time.Duration) error {
-	m := leasemark.Mark{Lease: int64(lease), TTL: ttl, Fixed: true}
+	m := leasemark.Mark{Lease: int64(lease), TTL: ttl, Fixed: true, Data: true}
 	_, err := q.c.engine.Etcd.Put(space.WithCause(ctx), m.Key(), m.Value(), clientv3.WithLease(lease))
 	if session.IsDenied(err) {
 		return nil

@@ -9,6 +9,9 @@
 // A fixed mark, whose value ends in " fixed", is for a lease that is never renewed. Its TTL counts from the put of the
 // mark, and does not restart at a leader change.
 //
+// Version 1.2 takes a key that ends in its lease for a lock, and waits for that lease in a restore or a take-over. The key
+// of a data mark ends in ".data" instead. Leaders before 1.3 cannot read it.
+//
 // A leader that does not know marks, or cannot read one, expires the lease later.
 package leasemark
 
@@ -24,6 +27,7 @@ const (
 	MinTTL = 500 * time.Millisecond
 
 	fixedSuffix = " fixed"
+	dataSuffix  = ".data"
 )
 
 // A Mark gives a lease its TTL.
@@ -31,10 +35,17 @@ type Mark struct {
 	Lease int64
 	TTL   time.Duration
 	Fixed bool
+	Data  bool
 }
 
 // Key returns the key of the mark.
-func (m Mark) Key() string { return Root + strconv.FormatInt(m.Lease, 16) }
+func (m Mark) Key() string {
+	key := Root + strconv.FormatInt(m.Lease, 16)
+	if m.Data {
+		return key + dataSuffix
+	}
+	return key
+}
 
 // Value returns the value of the mark. It rounds the TTL up.
 func (m Mark) Value() string {
@@ -53,5 +64,6 @@ func Parse(key, value []byte, lease int64) (Mark, bool) {
 		return Mark{}, false
 	}
 	m := Mark{Lease: lease, TTL: time.Duration(ms) * time.Millisecond, Fixed: isFixed}
+	m.Data = strings.HasSuffix(string(key), dataSuffix)
 	return m, string(key) == m.Key() && string(value) == m.Value()
 }

@@ -18,6 +18,10 @@ func TestFormat(t *testing.T) {
 			t.Errorf("%q is read as %v, %v; %v is written as %s=%s", value, got, ok, m, m.Key(), m.Value())
 		}
 	}
+	data := leasemark.Mark{Lease: lease, TTL: 3 * time.Second, Fixed: true, Data: true}
+	if got, ok := leasemark.Parse([]byte(key+".data"), []byte("3000 fixed"), lease); !ok || got != data {
+		t.Errorf("a data mark is read as %v, %v", got, ok)
+	}
 	if v := (leasemark.Mark{TTL: 500*time.Millisecond + 1}).Value(); v != "501" {
 		t.Errorf("a TTL is rounded down to %s", v)
 	}
