@@ -114,7 +114,9 @@ func TestProgressReachesOneClient(t *testing.T) {
 		ctx, a := t.Context(), router.NewClient()
 		second := clientv3.NewWatcher(router.NewClient())
 		defer second.Close()
-		watchers := []clientv3.Watcher{a, router.NewClient(), second, router.Client()}
+		stream := clientv3.NewWatcher(router.Client()) // as of a client of etcd.sock
+		defer stream.Close()
+		watchers := []clientv3.Watcher{a, router.NewClient(), second, stream, router.Client()}
 		var watches []clientv3.WatchChan
 		for _, w := range watchers {
 			watches = append(watches, w.Watch(ctx, "k"))

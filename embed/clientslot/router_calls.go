@@ -175,15 +175,11 @@ func mayWriteKeys(method string) bool {
 
 // NewStream opens a stream. Its watches survive a change of member, like the client's own.
 func (c routerConn) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, o ...grpc.CallOption) (grpc.ClientStream, error) {
-	return c.newStream(ctx, c.router.watcher, d, method, o...)
-}
-
-func (c routerConn) newStream(ctx context.Context, w *routerWatcher, d *grpc.StreamDesc, method string, o ...grpc.CallOption) (grpc.ClientStream, error) {
 	if err := c.router.awaitFirstLeader(ctx); err != nil {
 		return nil, err
 	}
 	if method == pb.Watch_Watch_FullMethodName {
-		return inprocess.NewWatchStream(ctx, w), nil
+		return inprocess.NewWatchStream(ctx, c.router.watcher.newWatcher()), nil
 	}
 	return withTarget(ctx, c.router, func(t *target) (grpc.ClientStream, error) { return t.calls.NewStream(ctx, d, method, o...) })
 }

@@ -59,7 +59,7 @@ func (c *scopedConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, metho
 		return nil, status.FromContextError(c.ctx.Err()).Err()
 	}
 	ctx, cancel := wait.MergeCancel(ctx, c.ctx)
-	s, err := c.newStream(ctx, c.router.watcher.newWatcher(), desc, method, opts...)
+	s, err := c.routerConn.NewStream(ctx, desc, method, opts...)
 	if err != nil {
 		cancel()
 		return nil, err
