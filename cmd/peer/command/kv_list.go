@@ -45,7 +45,7 @@ func (c *call) listKeys(withValues bool) error {
 					out.addText(printable(string(kv.Key)) + "\n")
 				}
 			}
-			return out.flush()
+			return out.endPage()
 		})
 		switch {
 		case errors.Is(err, rpctypes.ErrCompacted):

@@ -12,7 +12,11 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A listing prints a list while it is read, so that its memory is that of one page.
+// maxListingBytes is how much output a listing holds back. Below that, a slow reader of stdout neither outlasts the
+// history nor keeps a stream to the node open.
+const maxListingBytes = 32 << 20
+
+// A listing prints a list in parts while it is read, so that its memory is bounded.
 type listing struct {
 	c       *call
 	timeout time.Duration
@@ -32,6 +36,7 @@ func (c *call) withListing(what string, read func(context.Context, *recipes.Clie
 		out.timer = time.AfterFunc(out.timeout, cancel)
 		defer out.timer.Stop()
 		err := read(ctx, client, out)
+		out.flush()
 		var coded *codedError
 		var p *problem.Error
 		switch {
@@ -68,13 +73,19 @@ func (l *listing) addJSON(v any) {
 	l.addText(separator + string(bytes.ReplaceAll(bytes.TrimSpace(element.Bytes()), []byte("\n"), []byte("\n  "))))
 }
 
-// flush prints the page, and reports whether the listing can continue.
-func (l *listing) flush() bool {
+// endPage reports whether the listing can continue.
+func (l *listing) endPage() bool {
+	if l.page.Len() >= maxListingBytes {
+		l.flush()
+	}
+	l.timer.Reset(l.timeout)
+	return l.err == nil
+}
+
+func (l *listing) flush() {
 	l.timer.Stop()
-	defer l.timer.Reset(l.timeout)
 	if l.err == nil {
 		l.err = l.c.printf("%s", l.page.Bytes())
 	}
 	l.page.Reset()
-	return l.err == nil
 }

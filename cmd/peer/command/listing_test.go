@@ -2,6 +2,7 @@ package command_test
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -17,11 +18,12 @@ import (
 type pager struct {
 	out   bytes.Buffer
 	pause time.Duration
+	first int // bytes of the first write
 }
 
 func (p *pager) Write(b []byte) (int, error) {
 	time.Sleep(p.pause)
-	p.pause = 0
+	p.pause, p.first = 0, cmp.Or(p.first, len(b))
 	return p.out.Write(b)
 }
 
@@ -45,6 +47,9 @@ func TestTimeoutExcludesPager(t *testing.T) {
 	var entries []json.RawMessage
 	if err := json.Unmarshal(p.out.Bytes(), &entries); code != 0 || err != nil || len(entries) != 20 {
 		t.Fatalf("exit %d with %d keys, %v: %s", code, len(entries), err, errs)
+	}
+	if p.first != p.out.Len()-len("\n]\n") { // or the revision could be compacted while the pager waits
+		t.Errorf("only %d of %d bytes were read before the first write", p.first, p.out.Len())
 	}
 	if whole, _ := json.MarshalIndent(entries, "", "  "); string(whole)+"\n" != p.out.String() {
 		t.Errorf("the pages are not indented as one array: %s", &p.out)

@@ -48,7 +48,7 @@ func runQueueJobs(c *call) error {
 			}
 			o.Cursor = page.Next
 			o.Max -= len(page.Jobs)
-			if !out.flush() || page.Next == "" || o.Max == 0 {
+			if !out.endPage() || page.Next == "" || o.Max == 0 {
 				return nil
 			}
 		}

@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -136,7 +137,8 @@ func unpackWithProgram(ctx context.Context, program, path string, r io.Reader) e
 	var stderr limitedBuffer
 	cmd := exec.CommandContext(ctx, program, "-dc")
 	if program == "zstd" {
-		cmd.Args = append(cmd.Args, "--memory=2048MB") // by default it refuses the large windows of --long
+		// By default it refuses the large windows of --long. A 32-bit zstd refuses a limit above 1 GiB.
+		cmd.Args = append(cmd.Args, fmt.Sprintf("--memory=%dMB", 1024*strconv.IntSize/32))
 	}
 	cmd.Stdin = interruptibleReader{ctx, r}
 	cmd.Stderr = &stderr
