@@ -130,13 +130,18 @@ func (o Output) resolve() (path string, old fs.FileInfo, err error) {
 }
 
 // mayBePlanted reports whether another user may have made an entry of dir to get at the output, or to redirect it: a
-// link anywhere, or a file in a directory like /tmp.
+// link anywhere, or a file in a directory that several users can write.
 func mayBePlanted(dir string, entry fs.FileInfo) bool {
-	if user, _, _ := ownerIDs(entry); user == 0 || user == os.Geteuid() {
+	user, _, _ := ownerIDs(entry)
+	if user == 0 || user == os.Geteuid() {
 		return false
 	}
 	fi, err := os.Stat(dir)
-	return err != nil || !entry.Mode().IsRegular() || fi.Mode()&0o002 != 0
+	if err != nil || !entry.Mode().IsRegular() {
+		return true
+	}
+	dirUser, _, _ := ownerIDs(fi)
+	return fi.Mode()&0o002 != 0 || (fi.Mode()&0o020 != 0 && dirUser != user)
 }
 
 // ownsTarget reports whether the owner of a link also owns the file that it leads to.

@@ -128,9 +128,11 @@ func TestOutputOfAnotherUser(t *testing.T) {
 	wantFile(t, "theirs", "new", 0o600)
 	ownerAfterWrite("link")
 	wantFile(t, "own", "old", 0o600)
-	check(t, os.Chmod(".", 0o777|fs.ModeSticky))
-	if got := ownerAfterWrite("theirs"); got[0] != os.Geteuid() {
-		t.Errorf("in a directory like /tmp, the key belongs to %v", got)
+	for _, mode := range []fs.FileMode{0o777 | fs.ModeSticky, 0o770} {
+		check(t, os.Chmod(".", mode), os.Chown("theirs", 2001, 2002))
+		if got := ownerAfterWrite("theirs"); got[0] != os.Geteuid() {
+			t.Errorf("in a directory of mode %v, the key belongs to %v", mode, got)
+		}
 	}
 }
 
