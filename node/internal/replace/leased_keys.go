@@ -39,7 +39,8 @@ func isHoldKey(key []byte, lease int64, ttl time.Duration) bool {
 	case appLeaseKey.Match(key):
 		return ttl <= maxAppLockTTL
 	default:
-		return kinds.IsClaim(own) || bytes.HasSuffix(key, fmt.Appendf(nil, "/%x", lease))
+		return kinds.IsClaim(own) || bytes.HasSuffix(key, fmt.Appendf(nil, "/%x", lease)) ||
+			bytes.HasSuffix(key, fmt.Appendf(nil, "/%016x", lease)) // a session of a ZooKeeper port
 	}
 }
 

@@ -16,6 +16,7 @@ func TestLeasedKeys(t *testing.T) {
 		{"/quorate/v1/queue/jobs/q/c/abc.1", time.Hour, true, false},
 		{"/quorate/app/shop//quorate/v1/lock/m/abc.1", time.Hour, true, false},
 		{"any/prefix/abc", time.Hour, true, false},
+		{"any/prefix/0000000000000abc", time.Hour, true, false},
 		{"/quorate/app/shop/any/prefix/abc", time.Hour, true, false},
 		{"/quorate/v1/app/shop/lease/abc", 30 * time.Second, true, false},
 		{"/quorate/v1/app/shop/lease/abc", 2 * time.Hour, false, false},
