@@ -17,7 +17,8 @@ import (
 var ErrNotRegular = errors.New("it is not a regular file, so it cannot be replaced")
 
 // An Output is a file that is written for a user or for another program. It is replaced atomically, and keeps the
-// protection that the user chose: its owner, mode, ACL and SELinux label. Symbolic links are resolved at each write.
+// protection that the user chose: its owner, mode, ACL and SELinux label. If Path is a symbolic link, a Shared output
+// follows it at each write, and any other replaces it.
 type Output struct {
 	Path string
 	Mode fs.FileMode // of a new file
@@ -111,7 +112,7 @@ func (o Output) resolve() (path string, old fs.FileInfo, err error) {
 			return path, nil, nil
 		case err != nil:
 			return "", nil, err
-		case !o.Shared && mayBePlanted(dir, old):
+		case !o.Shared && (!old.Mode().IsRegular() || mayBePlanted(dir, old)): // a link may lead to an older backup
 			return path, nil, nil
 		case old.Mode().IsRegular():
 			return path, old, nil
@@ -163,12 +164,28 @@ func (o Output) protect(f *os.File, path string, old fs.FileInfo) error {
 	if old == nil {
 		return o.protectNew(f)
 	}
+	mine, err := f.Stat()
+	if err != nil {
+		return err
+	}
 	switch err := copyOwner(old, f); {
 	case err != nil && o.Shared:
 		return fmt.Errorf("%s would have another owner: %w", path, err)
 	case err != nil:
 		return o.protectNew(f)
 	}
+	// Without CAP_FOWNER only the owner can set the rest, so the file gets its user last.
+	me, _, _ := ownerIDs(mine)
+	if user, _, _ := ownerIDs(old); user != me {
+		if err := f.Chown(me, -1); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(o.copyAccess(f, path, old), copyOwner(old, f))
+}
+
+// copyAccess gives f the label, the ACL and the mode of the file old at path.
+func (o Output) copyAccess(f *os.File, path string, old fs.FileInfo) error {
 	if err := copyLabel(path, f); err != nil {
 		return fmt.Errorf("%s would lose its SELinux label: %w", path, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -88,7 +89,7 @@ func TestOutputModes(t *testing.T) {
 
 func TestOutputFollowsLinks(t *testing.T) {
 	t.Chdir(t.TempDir())
-	out := Output{Path: "current/conf", Mode: 0o600}
+	out := Output{Path: "current/conf", Mode: 0o600, Shared: true}
 	for _, release := range []string{"r/1", "r/2"} {
 		os.Remove("current")
 		check(t, os.MkdirAll(release, 0o700), os.Symlink(release, "current"), os.Symlink("../"+release[2:]+".conf", release+"/conf"))
@@ -96,6 +97,8 @@ func TestOutputFollowsLinks(t *testing.T) {
 	}
 	wantFile(t, "r/1.conf", "r/1", 0o600)
 	wantFile(t, "r/2.conf", "r/2", 0o600)
+	check(t, os.Symlink("r/1.conf", "latest"), Output{Path: "latest", Mode: 0o600}.WriteBytes([]byte("backup")))
+	wantFile(t, "r/1.conf", "r/1", 0o600)
 	check(t, unix.Mkfifo("pipe", 0o600))
 	if err := (Output{Path: "pipe"}).WriteBytes(nil); !errors.Is(err, ErrNotRegular) {
 		t.Errorf("a pipe: %v", err)
@@ -197,4 +200,22 @@ func TestIsMountRoot(t *testing.T) {
 	if !IsMountRoot("/proc") || IsMountRoot(t.TempDir()) {
 		t.Error("want true for /proc alone")
 	}
+}
+
+// A hardened service may have CAP_CHOWN alone. Capabilities belong to a thread, which ends with its locked goroutine.
+func TestOutputWithoutCapFowner(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "conf")
+	check(t, os.WriteFile(path, nil, 0o600), os.Chmod(path, 0o644))
+	if err := os.Chown(path, 2001, 2002); err != nil {
+		t.Skip(err)
+	}
+	written := make(chan error)
+	go func() {
+		runtime.LockOSThread()
+		caps := [2]unix.CapUserData{{Effective: 1 << unix.CAP_CHOWN, Permitted: 1 << unix.CAP_CHOWN}}
+		err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &caps[0])
+		written <- errors.Join(err, Output{Path: path, Shared: true}.WriteBytes([]byte("new")))
+	}()
+	check(t, <-written)
+	wantFile(t, path, "new", 0o644)
 }
