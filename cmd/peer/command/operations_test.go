@@ -108,6 +108,9 @@ func (h *hosts) runSections(sections []string) {
 			h.c.Restart(2) // it is found again, and is the new machine of the next section
 			h.run("# on n3\npeer wait-ready --quorum")
 		}
+		if title == "Change IP addresses" { // here n4 has replaced n1
+			h.run("# on n4\nsystemctl start peer")
+		}
 		if title == "Permanent quorum loss" {
 			h.bringBack(0)
 		}

@@ -151,9 +151,13 @@ func TestMetrics(t *testing.T) {
 				t.Errorf("%s is not in\n%s", want, text)
 			}
 		}
+		if !regexp.MustCompile(`(?m)^quorate_build_info\{.*version="\d+\.\d+\.\d+.*\} 1$`).MatchString(text) {
+			t.Errorf("the version is not in\n%s", text)
+		}
 		for name := range described() { // package files tests its own metrics
 			above0 := regexp.MustCompile(`(?m)^` + name + `(_count)?(\{.*\})? [1-9]`)
-			if !strings.HasPrefix(name, "quorate_files_") && name != "quorate_scrape_failed" && (above0.MatchString(atFirst) || !above0.MatchString(text)) {
+			if !strings.HasPrefix(name, "quorate_files_") && name != "quorate_scrape_failed" && name != "quorate_build_info" &&
+				(above0.MatchString(atFirst) || !above0.MatchString(text)) {
 				t.Errorf("%s has not moved", name)
 			}
 		}
