@@ -35,6 +35,7 @@ const (
 type record struct {
 	Format   int        `json:"format"`
 	Addr     netip.Addr `json:"addr,omitzero"`   // the address that works; zero if none is known
+	Lost     netip.Addr `json:"lost,omitzero"`   // the address that worked before the machine lost it
 	Settings string     `json:"settings"`        // those that bear on the address
 	Named    string     `json:"named,omitempty"` // the addresses of the node's own name, or else of the others; empty if unknown
 }
@@ -43,7 +44,6 @@ type record struct {
 type keeper struct {
 	record, saved record
 	node          string     // the ID of the node that record belongs to
-	lost          netip.Addr // the address that worked before the machine lost it
 	trial         netip.Addr // the ranking's choice, while the node tries it instead of record.Addr
 	failedTrials  int
 	watch
@@ -63,7 +63,7 @@ type watch struct {
 func (a *Advertiser) loadRecord(state bootstrap.State) {
 	settings := a.settings()
 	if a.record.Format == 0 || a.node != state.ID {
-		a.node, a.saved, a.lost, a.trial = state.ID, record{}, netip.Addr{}, netip.Addr{}
+		a.node, a.saved, a.trial = state.ID, record{}, netip.Addr{}
 		text, _ := os.ReadFile(a.File)
 		if json.Unmarshal(text, &a.saved) != nil || a.saved.Format != recordFormat {
 			a.saved = record{}
@@ -120,8 +120,8 @@ func (a *Advertiser) keptAddr() netip.Addr {
 			a.record.Named = text
 		}
 	}
-	if a.lost.IsValid() && a.lost == a.ranked.addr { // a late network is back
-		a.record.Addr, a.lost = a.lost, netip.Addr{}
+	if a.record.Lost.IsValid() && a.record.Lost == a.ranked.addr { // a late network is back
+		a.record.Addr, a.record.Lost = a.record.Lost, netip.Addr{}
 	}
 	for _, addr := range []netip.Addr{a.trial, a.record.Addr} {
 		if a.mayAdvertise(addr) {
@@ -178,7 +178,7 @@ func (a *Advertiser) Observe(now time.Time, quorum bool) {
 // confirm records that the advertised address works.
 func (a *Advertiser) confirm() {
 	if a.record.Addr.IsValid() && a.current.rank < rankJoinRoute && !a.mayAdvertise(a.record.Addr) {
-		a.lost = a.record.Addr // the advertised address is only a fallback
+		a.record.Lost = a.record.Addr // the advertised address is only a fallback
 	}
 	a.record.Addr, a.trial, a.failedTrials = a.current.addr, netip.Addr{}, 0
 	a.watch = watch{confirmed: true}

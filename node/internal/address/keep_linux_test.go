@@ -65,6 +65,10 @@ func TestKeep(t *testing.T) {
 		"late network": {phases: []phase{
 			healthy, {ip: flush, restart: true, reached: uplink, want: uplink}, {ip: addPrivate, reached: uplink, quorum: true, want: uplink + " " + private},
 		}},
+		"restart before a late network": {phases: []phase{
+			healthy, {ip: flush, restart: true, reached: uplink, want: uplink}, {restart: true, reached: uplink, want: uplink},
+			{ip: addPrivate, reached: uplink, quorum: true, want: uplink + " " + private},
+		}},
 		"late network at the first start": {phases: []phase{{dns: private, want: uplink}, {ip: addPrivate, want: uplink + " " + private}}},
 		"new network": {phases: []phase{
 			{dns: "127.0.1.1", reached: uplink, want: uplink}, {ip: addPrivate, reached: uplink, quorum: true, seconds: 30, want: uplink},
