@@ -150,8 +150,8 @@ func (p path) repeat(name string, call func(context.Context) error) {
 	p.repeatEvery(slowFactor, name, call)
 }
 
-// keep runs something that should never end, and records each end as an error.
-func (p path) keep(name string, run func(context.Context) error) {
+// runForever records each end of run as an error, and starts it again.
+func (p path) runForever(name string, run func(context.Context) error) {
 	p.callers.Go(func() {
 		for ; p.ctx.Err() == nil; sleep(p.ctx, time.Second) {
 			ctx, cancel := context.WithCancel(p.ctx)

@@ -41,9 +41,9 @@ func (p path) useEtcd(c *clientv3.Client) {
 		}
 		return errors.Join(errOf(c.KeepAliveOnce(ctx, lease.ID)), errOf(c.Revoke(ctx, lease.ID)))
 	})
-	p.keep("Watch", func(ctx context.Context) error { return watchVersions(ctx, c, key) })
-	p.keep("Watch that requires a leader", func(ctx context.Context) error { return watchVersions(clientv3.WithRequireLeader(ctx), c, key) })
-	p.keep("Session", func(ctx context.Context) error {
+	p.runForever("Watch", func(ctx context.Context) error { return watchVersions(ctx, c, key) })
+	p.runForever("Watch that requires a leader", func(ctx context.Context) error { return watchVersions(clientv3.WithRequireLeader(ctx), c, key) })
+	p.runForever("Session", func(ctx context.Context) error {
 		s, err := concurrency.NewSession(c, concurrency.WithTTL(5), concurrency.WithContext(ctx))
 		if err == nil {
 			<-s.Done()
@@ -73,8 +73,8 @@ func (p path) useRecipes(c *recipes.Client) {
 	hold := func(ctx context.Context, _ *recipes.Held) error { <-ctx.Done(); return context.Cause(ctx) }
 	pass := func(context.Context, *recipes.Held) error { return nil }
 	shortest := recipes.LockOptions{TTL: 2500 * time.Millisecond} // that the guarantee covers
-	p.keep("lock", func(ctx context.Context) error { return c.Mutex(p.id, shortest).Do(ctx, hold) })
-	p.keep("election", func(ctx context.Context) error {
+	p.runForever("lock", func(ctx context.Context) error { return c.Mutex(p.id, shortest).Do(ctx, hold) })
+	p.runForever("election", func(ctx context.Context) error {
 		l, err := c.Election(p.id).Campaign(ctx, p.id)
 		if err != nil {
 			return err
@@ -89,7 +89,7 @@ func (p path) useRecipes(c *recipes.Client) {
 
 	value := setting.New(c, p.id, 0)
 	p.repeat("Setting.Set", func(ctx context.Context) error { return errOf(value.Set(ctx, rand.Int())) })
-	p.keep("Setting.Watch", func(ctx context.Context) error {
+	p.runForever("Setting.Watch", func(ctx context.Context) error {
 		for _, err := range value.Watch(ctx) {
 			if err != nil {
 				return err
@@ -97,10 +97,10 @@ func (p path) useRecipes(c *recipes.Client) {
 		}
 		return nil
 	})
-	p.keep("schedule", func(ctx context.Context) error {
+	p.runForever("schedule", func(ctx context.Context) error {
 		return schedule.Run(ctx, c, p.id, schedule.Every(10*time.Second), func(context.Context, *schedule.Job) error { return nil })
 	})
-	p.keep("registration", func(ctx context.Context) error {
+	p.runForever("registration", func(ctx context.Context) error {
 		me, err := c.Register(ctx, recipes.Instance{Service: p.id, Addr: "192.0.2.1:1"})
 		if err != nil {
 			return err
@@ -127,7 +127,7 @@ func (p path) redelivered(name string, seen map[int]bool, value int) {
 
 func (p path) useQueue(c *recipes.Client) {
 	q, seen := recipes.NewQueue[int](c, p.id), map[int]bool{}
-	p.keep("Consume", func(ctx context.Context) error {
+	p.runForever("Consume", func(ctx context.Context) error {
 		return q.Consume(ctx, 1, func(_ context.Context, d *recipes.Delivery[int]) error {
 			p.redelivered("item", seen, d.Value)
 			return d.SetResult(d.Value)
@@ -145,7 +145,7 @@ func (p path) useQueue(c *recipes.Client) {
 func (p path) useTopic(c *recipes.Client) {
 	t, seen := recipes.NewTopic[int](c, p.id), map[int]bool{}
 	p.repeat("Publish", func(ctx context.Context) error { return errOf(t.Publish(ctx, rand.Int())) })
-	p.keep("Subscribe", func(ctx context.Context) error {
+	p.runForever("Subscribe", func(ctx context.Context) error {
 		return t.Subscribe(ctx, "s", func(_ context.Context, m *recipes.Message[int]) error {
 			p.redelivered("message", seen, m.Value)
 			return nil
@@ -184,7 +184,7 @@ func (p path) useHTTP(c caller) {
 		{"POST", "/v1/locks/" + p.id}, {"POST", "/v1/semaphores/" + p.id + "?limit=1"}, {"POST", "/v1/elections/" + p.id + "?value=v"},
 		{"POST", "/v1/services/" + p.id, `{"addr":"192.0.2.1:1"}`}, {"GET", "/v1/keys/" + p.id}, {"GET", "/v1/services/" + p.id},
 	} {
-		p.keep(s[0]+" "+s[1], func(ctx context.Context) error {
+		p.runForever(s[0]+" "+s[1], func(ctx context.Context) error {
 			var header http.Header
 			if s[0] == "GET" {
 				header = http.Header{"Accept": {"text/event-stream"}}
@@ -207,7 +207,7 @@ func (p path) useHTTP(c caller) {
 
 // useZooKeeper writes an ephemeral znode, which shows that its session lasts.
 func (p path) useZooKeeper() {
-	p.keep("session", func(ctx context.Context) error {
+	p.runForever("session", func(ctx context.Context) error {
 		conn, err := dialZooAt(p.AppPorts[1])
 		if err != nil {
 			return err
