@@ -23,6 +23,7 @@ type faults struct {
 	failing    func(key string) bool                    // reads of such keys fail at once
 	oldTerm    bool                                     // keep-alive responses carry the previous term
 	replyDelay time.Duration                            // of keep-alives
+	readDelay  time.Duration                            // of txns without a put
 	onWatch    func()                                   // before a watch is opened
 	lag        time.Duration                            // delays every response of newly opened watches
 	stale      func(*pb.RangeRequest) *pb.RangeResponse // overrides the response to a range
@@ -183,7 +184,11 @@ func (k *faultyKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpt
 	refuse := k.f.rejectNext || (k.f.full && puts)
 	denied := k.f.denied
 	k.f.dropNext, k.f.rejectNext = false, false
+	readDelay := k.f.readDelay
 	k.f.mu.Unlock()
+	if !puts {
+		time.Sleep(readDelay)
+	}
 	if denied {
 		return nil, rpctypes.ErrGRPCPermissionDenied
 	}

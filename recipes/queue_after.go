@@ -81,7 +81,7 @@ func (q *queue) resolveRefs(ctx context.Context, names []string) (refs []string,
 		}
 		if len(found) == 0 {
 			return nil, optionError(fmt.Sprintf("queue %q: waiting for the unknown item %.300q", q.name, name),
-				"the queue has no item or dead letter with that ID, and remembers none; it would count as done, and the new item could begin too early",
+				"the queue has no item or dead letter with that ID, and none was enqueued within the deduplication window; it would count as done, and the new item could begin too early",
 				"enqueue that item first, and give its Receipt.Ref; leave it out if it is done")
 		}
 		refs = append(refs, found...)
@@ -152,16 +152,10 @@ func (q *queue) allDone(ids []string) (ifs []clientv3.Cmp) {
 // readDependents returns a backlog with all dependent items of the queue.
 func (q *queue) readDependents(ctx context.Context) (b *backlog.Backlog, err error) {
 	err = q.retryRead(ctx, func(ctx context.Context) (err error) {
-		b, err = q.readDependentsOnce(ctx)
+		b, err = q.scanDependents(ctx)
 		return err
 	})
 	return b, err
-}
-
-func (q *queue) readDependentsOnce(ctx context.Context) (*backlog.Backlog, error) {
-	var kvs []*mvccpb.KeyValue
-	err := q.scanDependents(ctx, func(kv *mvccpb.KeyValue, _ []string) { kvs = append(kvs, kv) })
-	return q.backlogOf(kvs), err
 }
 
 // dependentRemovals returns the edits that remove all items that wait for the item id, in a safe order.

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/problem"
@@ -192,12 +191,16 @@ func (c *cancellation) explainRemoval(ctx context.Context, w *jobWatch, mod int6
 // removeCancelled removes the items that depend on a tombstone, and then the tombstone itself if no handler has it.
 // Several processes may do that at once. It also works while the client closes.
 func (q *queue) removeCancelled(ctx context.Context, tombstone *backlog.Item, released bool) error {
+	s := seal{q: q, tombstone: tombstone, marked: map[string]bool{}}
 	for {
-		b, err := q.sealDependents(ctx, tombstone)
+		dependents, err := s.complete(ctx)
 		if err != nil {
 			return err
 		}
-		edits := q.dependentRemovals(b, tombstone.ID)
+		var edits []edit
+		for _, it := range dependents {
+			edits = append(edits, q.removal(it))
+		}
 		if released {
 			edits = append(edits, q.removal(tombstone))
 		}
@@ -216,34 +219,6 @@ func (q *queue) removeCancelled(ctx context.Context, tombstone *backlog.Item, re
 			return nil
 		}
 	}
-}
-
-// sealDependents returns a backlog with the items that depend on a tombstone, directly or not, once no enqueue can add
-// another. It marks each item as removed, and then scans for its dependents: an enqueue that commits before the mark is
-// found, and a later one fails. A store that rejects the marks rejects enqueues too.
-func (q *queue) sealDependents(ctx context.Context, tombstone *backlog.Item) (*backlog.Backlog, error) {
-	cancelled := map[string]bool{tombstone.ID: true}
-	var kvs []*mvccpb.KeyValue
-	for unmarked := []*backlog.Item{tombstone}; len(unmarked) > 0; {
-		if err := q.markRemoved(space.Reserve(ctx), unmarked); err != nil && !session.IsRejected(err) {
-			return nil, err
-		}
-		unmarked, kvs = nil, nil
-		err := q.scanDependents(ctx, func(kv *mvccpb.KeyValue, after []string) {
-			if !slices.ContainsFunc(after, func(ref string) bool { return cancelled[ref] }) {
-				return
-			}
-			kvs = append(kvs, kv)
-			if ref, _ := q.idOf(kv); !cancelled[ref] {
-				cancelled[ref] = true
-				unmarked = append(unmarked, &backlog.Item{ID: ref, Value: kv.Value})
-			}
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	return q.backlogOf(kvs), nil
 }
 
 // commitCancelled removes a batch and stores its outcomes, or omits those if the server rejects them. The outer

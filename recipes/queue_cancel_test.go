@@ -3,10 +3,13 @@ package recipes_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/recipes"
@@ -245,6 +248,75 @@ func TestCancelAmongDelayedJobs(t *testing.T) {
 		if n := must(q.Len(w.ctx)); n != 1498 {
 			t.Errorf("%d items are left", n)
 		}
+	})
+}
+
+// Two scans find a chain in whatever order its keys are, and a conflict does not repeat the marks.
+func TestCancelChain(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		const length = 60
+		producer := recipes.NewQueue[int](w.any, "a")
+		refs := []string{must(producer.Enqueue(w.ctx, 0)).Ref}
+		for i := range length {
+			refs = append(refs, must(producer.Enqueue(w.ctx, 0, recipes.ItemOptions{After: refs[i:], Priority: i})).Ref)
+		}
+		q, f := w.queueProcess("")
+		f.set(func(f *faults) { f.hang = func(n int) bool { return n >= 6 } }) // before its first removal
+		cancelled := startCall(func() error { return q.Cancel(w.ctx, refs[0]) })
+		must(w.any.Etcd().Delete(w.ctx, queueKeys+"a/q/i/"+refs[length]))
+		f.heal()
+		wantError(t, <-cancelled, nil)
+		f.set(func(f *faults) {
+			if f.txns > 20 {
+				t.Errorf("the cancel took %d transactions", f.txns)
+			}
+		})
+		marks := must(w.any.Etcd().Get(w.ctx, queueKeys+"a/removed/", clientv3.WithPrefix())).Kvs
+		if len(marks) != length+1 || slices.ContainsFunc(marks, func(kv *mvccpb.KeyValue) bool { return kv.Version != 1 }) {
+			t.Errorf("the marks are %v", marks)
+		}
+	})
+}
+
+// A scan takes longer than the pause between two enqueues.
+func TestCancelGrowingChain(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		producer := recipes.NewQueue[int](w.any, "a")
+		first := must(producer.Enqueue(w.ctx, 0))
+		produced := startCall(func() (err error) {
+			for last := first; err == nil; time.Sleep(30 * time.Millisecond) {
+				last, err = producer.Enqueue(w.ctx, 0, recipes.ItemOptions{After: []string{last.Ref}})
+			}
+			return err
+		})
+		q, f := w.queueProcess("")
+		f.set(func(f *faults) { f.readDelay = 100 * time.Millisecond })
+		ctx, cancel := context.WithTimeout(w.ctx, 3*time.Second)
+		defer cancel()
+		wantError(t, q.Cancel(ctx, first.Ref), nil)
+		wantError(t, <-produced, recipes.ErrOption)
+		if n := must(producer.Len(w.ctx)); n != 0 {
+			t.Errorf("%d items are left", n)
+		}
+	})
+}
+
+// A search for an ID delays neither a cancel nor another queue.
+func TestScansAreIndependent(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		client, f := w.process(recipes.Options{})
+		a, b := recipes.NewQueue[int](client, "a"), recipes.NewQueue[int](client, "b")
+		job := must(a.Enqueue(w.ctx, 0))
+		release := make(chan struct{})
+		defer close(release)
+		f.set(func(f *faults) { f.stale = func(*pb.RangeRequest) *pb.RangeResponse { <-release; return nil } })
+		startCall(func() error { _, err := a.Lookup(w.ctx, "unknown"); return err })
+		f.heal() // for all but that search
+		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
+		defer cancel()
+		_, err := b.Lookup(ctx, "unknown")
+		wantError(t, err, recipes.ErrNoItem)
+		wantError(t, a.Cancel(ctx, job.Ref), nil)
 	})
 }
 

@@ -136,7 +136,7 @@ func (q *queue) searchJob(ctx context.Context, id string) (jobRecord, error) {
 		return jobRecord{}, err
 	case len(refs) == 0:
 		return jobRecord{}, problem.Refuse(ErrNoItem, "no-item", fmt.Sprintf("%.300q does not name a job of queue %q", id, q.name),
-			"it is neither a ref, nor the ID of an item, a dead letter or an enqueue within the deduplication window", "use the ref that the enqueue returned")
+			"it is neither a ref, nor the ID of an item, a dead letter or an enqueue within the deduplication window", "use its ref, which the enqueue returned and the list of jobs shows")
 	case len(refs) > 1:
 		return jobRecord{}, optionError(fmt.Sprintf("queue %q: the ambiguous ID %q", q.name, id),
 			fmt.Sprintf("%d jobs have it; their refs are %s", len(refs), strings.Join(problem.Abbreviate(refs, maxListedDependents), ", ")),

@@ -14,34 +14,49 @@ import (
 )
 
 // No key leads from an item to its dependents, or from an old ItemOptions.ID to its item. These scans find them. Each
-// holds one chunk of the queue at a time.
+// holds what it has found, and one chunk of the queue.
 
 const maxScanBatch = 250 // items that a scan reads by key, or describes, at a time
 
-// scanAlone runs scan when no other scan of this client runs, so that concurrent calls do not multiply its memory.
-func (q *queue) scanAlone(ctx context.Context, scan func() error) error {
-	select {
-	case q.c.queueState.scanning <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	defer func() { <-q.c.queueState.scanning }()
-	return scan()
+// A scanKey names the scans that run one at a time, so that concurrent calls do not multiply their memory. Other
+// queues, and the other kind of scan, do not wait for them.
+type scanKey struct {
+	prefix string
+	forIDs bool
 }
 
-// scanDependents visits each dependent item that is in the queue throughout the call. It reads all keys, but only the
+// scanAlone runs scan when this client runs no other with that key.
+func (s *queueState) scanAlone(ctx context.Context, key scanKey, scan func() error) error {
+	done := make(chan struct{})
+	defer close(done)
+	for {
+		running, isBusy := s.scans.LoadOrStore(key, done)
+		if !isBusy {
+			defer s.scans.Delete(key)
+			return scan()
+		}
+		select {
+		case <-running.(chan struct{}):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// scanDependents returns each dependent item that is in the queue throughout the call. It reads all keys, but only the
 // values that backlog.MayHaveDependencies selects.
-func (q *queue) scanDependents(ctx context.Context, visit func(kv *mvccpb.KeyValue, after []string)) error {
+func (q *queue) scanDependents(ctx context.Context) (b *backlog.Backlog, err error) {
 	root := q.itemKey("")
+	var dependents []*mvccpb.KeyValue
 	visitAll := func(kvs []*mvccpb.KeyValue) bool {
 		for _, kv := range kvs {
-			if after := backlog.DependenciesOf(kv.Value); after != nil {
-				visit(kv, after)
+			if backlog.IsDependent(kv.Value) {
+				dependents = append(dependents, kv)
 			}
 		}
 		return true
 	}
-	return q.scanAlone(ctx, func() error {
+	err = q.c.queueState.scanAlone(ctx, scanKey{prefix: q.prefix}, func() error {
 		var valuesErr error
 		err := q.c.engine.Stream(ctx, root, clientv3.GetPrefixRangeEnd(root), func(part []*mvccpb.KeyValue) bool {
 			var keys []string
@@ -63,8 +78,10 @@ func (q *queue) scanDependents(ctx context.Context, visit func(kv *mvccpb.KeyVal
 			}
 			return true
 		}, clientv3.WithKeysOnly())
+		b = q.backlogOf(dependents)
 		return cmp.Or(valuesErr, err)
 	})
+	return b, err
 }
 
 // searchIDs returns the Refs of the items and of the dead letters that have one of these ItemOptions.IDs, however old.
@@ -87,7 +104,7 @@ func (q *queue) searchIDs(ctx context.Context, names []string) (queued, dead map
 		return refs, err
 	}
 	err = q.retryRead(ctx, func(ctx context.Context) error {
-		return q.scanAlone(ctx, func() error {
+		return q.c.queueState.scanAlone(ctx, scanKey{prefix: q.prefix, forIDs: true}, func() error {
 			_, rev, err := q.c.engine.Range(ctx, q.pausedKey(), "") // one revision, since items move between the two ranges
 			if err == nil {
 				queued, err = search(ctx, q.itemKey(""), rev)

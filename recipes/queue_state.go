@@ -30,7 +30,7 @@ type queueState struct {
 	recentRev recentRevision
 	items     atomic.Uint64 // counts its batches of messages
 	refs      atomic.Uint64 // counts its items, from a random number on
-	scanning  chan struct{} // see queue.scanAlone
+	scans     sync.Map      // from scanKey to a channel that is closed when the running scan ends
 
 	mu        sync.Mutex
 	windows   map[windowKey]*window
@@ -43,7 +43,6 @@ func newQueueState(c *Client) *queueState {
 	q := &queueState{
 		c: c, writes: newCommitter(space.WithCause(c.engine.Context), c), settles: newCommitter(space.Reserve(c.engine.Context), c),
 		process: hex.EncodeToString(b[:6]), windows: map[windowKey]*window{}, receivers: map[receiverKey]*receiver{},
-		scanning: make(chan struct{}, 1),
 	}
 	q.refs.Store(binary.BigEndian.Uint64(b[6:]) >> 28)
 	return q

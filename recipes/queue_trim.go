@@ -108,7 +108,7 @@ func (c *consumer) inspectDependents(ctx context.Context, rev int64, inspect fun
 	if cached {
 		return nil
 	}
-	b, err := c.queue.readDependentsOnce(ctx)
+	b, err := c.queue.scanDependents(ctx)
 	if err == nil {
 		inspect(b)
 	}

@@ -43,16 +43,13 @@ func isSupported(s State, l Label) bool {
 	return n > 0 && n <= MaxAfter
 }
 
-// DependenciesOf returns what Item.After would return for an item with this value. It is fast for other items.
-func DependenciesOf(value []byte) []string {
+// IsDependent reports whether an item with this value waits for others. It is fast for most other items.
+func IsDependent(value []byte) bool {
 	if bytes.HasPrefix(value, []byte(`{"v":1,`)) {
-		return nil
+		return false
 	}
-	s, l, _, _ := Decode(value)
-	if s.Version != DependentVersion {
-		return nil
-	}
-	return strings.Fields(l.After)
+	s, _, _, _ := Decode(value)
+	return s.Version == DependentVersion
 }
 
 // WithBackoff returns the state of a dependent item whose delivery a dead letter has blocked.
