@@ -5,9 +5,11 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
@@ -127,6 +129,16 @@ func TestPopulatedWALRecovery(t *testing.T) {
 	mark := leasemark.Mark{Lease: token.Kvs[0].Lease, TTL: 30 * 24 * time.Hour, Fixed: true}
 	if got := n.get(t, mark.Key()); got != mark.Value() {
 		t.Errorf("the mark of a key with a TTL is %q", got)
+	}
+	marks, err := n.Etcd().Get(ctx, leasemark.Root, clientv3.WithPrefix())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !slices.ContainsFunc(marks.Kvs, func(kv *mvccpb.KeyValue) bool {
+		mark, ok := leasemark.Parse(kv.Key, kv.Value, kv.Lease)
+		return ok && mark.Data
+	}) {
+		t.Errorf("the outcomes have no mark among %v", marks.Kvs)
 	}
 	app, err := Dial(ctx, n.AppSocket(populated.Name))
 	if err != nil {

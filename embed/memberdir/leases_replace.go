@@ -9,7 +9,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"regexp"
-	"strconv"
 
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -90,7 +89,7 @@ func keepLeases(tx *bolt.Tx, wanted map[int64]bool) (kept map[int64]*leasepb.Lea
 }
 
 // markKey matches the keys that describe the lease which they name: its exact TTL, or the application that owns it.
-var markKey = regexp.MustCompile(`^/quorate/v1/(sys/ttl|app/[^/]+/lease)/[0-9a-f]+$`)
+var markKey = regexp.MustCompile(`^(/quorate/v1/(?:sys/ttl|app/[^/]+/lease)/)[0-9a-f]+(\.data)?$`)
 
 // ReissueLeases makes the database continue at revision rev, and replaces all its leases. Leased keys that keep selects
 // move to new leases with the same TTLs, and retain their revisions. The other leased keys are deleted. No lease ID
@@ -167,9 +166,7 @@ func moveKeys(keys *bolt.Bucket, selects func(key []byte, lease int64) bool, new
 			return err
 		}
 		kv.Lease = newIDs[kv.Lease]
-		if markKey.Match(kv.Key) {
-			kv.Key = strconv.AppendInt(kv.Key[:bytes.LastIndexByte(kv.Key, '/')+1], kv.Lease, 16)
-		}
+		kv.Key = markKey.ReplaceAll(kv.Key, fmt.Appendf(nil, "${1}%x${2}", kv.Lease))
 		value, err := proto.Marshal(&kv)
 		if err := errors.Join(err, keys.Put(rev, value)); err != nil {
 			return err
