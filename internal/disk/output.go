@@ -112,11 +112,13 @@ func (o Output) resolve() (path string, old fs.FileInfo, err error) {
 			return path, nil, nil
 		case err != nil:
 			return "", nil, err
-		case !o.Shared && (!old.Mode().IsRegular() || mayBePlanted(dir, old)): // a link may lead to an older backup
+		case !o.Shared && (!old.Mode().IsRegular() || o.mayBePlanted(dir, old)): // a link may lead to an older backup
+			return path, nil, nil
+		case !o.Shared && old.Mode()&^o.Mode&0o006 != 0:
 			return path, nil, nil
 		case old.Mode().IsRegular():
 			return path, old, nil
-		case mayBePlanted(dir, old) && !ownsTarget(path, old):
+		case o.mayBePlanted(dir, old) && !ownsTarget(path, old):
 			return "", nil, fmt.Errorf("%s is another user's symbolic link to a file that is not theirs, so it is not followed; "+
 				"name the target itself, or take over the link with chown -h", path)
 		}
@@ -131,8 +133,8 @@ func (o Output) resolve() (path string, old fs.FileInfo, err error) {
 }
 
 // mayBePlanted reports whether another user may have made an entry of dir to get at the output, or to redirect it: a
-// link anywhere, or a file in a directory that several users can write.
-func mayBePlanted(dir string, entry fs.FileInfo) bool {
+// link anywhere, or a file in a directory that anybody but root and this user can write.
+func (o Output) mayBePlanted(dir string, entry fs.FileInfo) bool {
 	user, _, _ := ownerIDs(entry)
 	if user == 0 || user == os.Geteuid() {
 		return false
@@ -142,7 +144,10 @@ func mayBePlanted(dir string, entry fs.FileInfo) bool {
 		return true
 	}
 	dirUser, _, _ := ownerIDs(fi)
-	return fi.Mode()&0o002 != 0 || (fi.Mode()&0o020 != 0 && dirUser != user)
+	if o.DirOwner && dirUser == user { // who gets a new file too
+		return fi.Mode()&0o002 != 0
+	}
+	return fi.Mode()&0o022 != 0 || (dirUser != 0 && dirUser != os.Geteuid())
 }
 
 // ownsTarget reports whether the owner of a link also owns the file that it leads to.
@@ -188,9 +193,6 @@ func (o Output) protect(f *os.File, path string, old fs.FileInfo) error {
 func (o Output) copyAccess(f *os.File, path string, old fs.FileInfo) error {
 	if err := copyLabel(path, f); err != nil {
 		return fmt.Errorf("%s would lose its SELinux label: %w", path, err)
-	}
-	if !o.Shared && old.Mode()&^o.Mode&0o006 != 0 {
-		return ignoreUnsupported(f.Chmod(o.Mode))
 	}
 	if err := copyACL(path, f); err != nil {
 		return fmt.Errorf("%s would lose its ACL: %v", path, err) // not wrapped, or a caller might write in place instead

@@ -121,6 +121,10 @@ func TestOutputOfAnotherUser(t *testing.T) {
 	if got := ownerAfterWrite("theirs"); got != [2]int{2001, 2002} {
 		t.Errorf("a replaced file belongs to %v", got)
 	}
+	check(t, os.WriteFile("public", nil, 0o600), os.Chmod("public", 0o644), os.Chown("public", 2001, 2002))
+	if got := ownerAfterWrite("public"); got[0] != os.Geteuid() {
+		t.Errorf("a key that replaces a public file belongs to %v", got)
+	}
 	shared := Output{Path: "link", Mode: 0o644, ForceMode: true, Shared: true}
 	_, openErr := shared.Open(os.O_WRONLY)
 	if err := shared.WriteBytes([]byte("new")); err == nil || openErr == nil {
@@ -136,6 +140,10 @@ func TestOutputOfAnotherUser(t *testing.T) {
 		if got := ownerAfterWrite("theirs"); got[0] != os.Geteuid() {
 			t.Errorf("in a directory of mode %v, the key belongs to %v", mode, got)
 		}
+	}
+	check(t, os.Chmod(".", 0o755), os.Chown(".", 2001, 2002), os.Chown("theirs", 2001, 2002))
+	if got := ownerAfterWrite("theirs"); got[0] != os.Geteuid() {
+		t.Errorf("in the other user's directory, the key belongs to %v", got)
 	}
 }
 
