@@ -35,6 +35,7 @@ const (
 type record struct {
 	Format   int        `json:"format"`
 	Addr     netip.Addr `json:"addr,omitzero"`   // the address that works; zero if none is known
+	Proven   netip.Addr `json:"proven,omitzero"` // the last address at which a request has arrived
 	Lost     netip.Addr `json:"lost,omitzero"`   // the address that worked before the machine lost it
 	Settings string     `json:"settings"`        // those that bear on the address
 	Named    string     `json:"named,omitempty"` // the addresses of the node's own name, or else of the others; empty if unknown
@@ -105,21 +106,7 @@ func (a *Advertiser) settings() string {
 
 // keptAddr returns the address that overrules the ranking, or the zero Addr.
 func (a *Advertiser) keptAddr() netip.Addr {
-	named, others := a.Names.addrs()
-	if !a.Names.hasOwnName() { // such a node follows the machines in its join list
-		named = addrsOf(others)
-	}
-	if len(named) > 0 {
-		slices.SortFunc(named, netip.Addr.Compare)
-		text := fmt.Sprint(named)
-		unhelpful := a.Names.hasOwnName() && !slices.ContainsFunc(named, a.mayAdvertise)
-		if a.record.Named != "" && a.record.Named != text && !slices.Contains(named, a.record.Addr) && !unhelpful {
-			a.record.Addr = netip.Addr{}
-		}
-		if !unhelpful || a.record.Named == "" {
-			a.record.Named = text
-		}
-	}
+	a.followNames()
 	if a.record.Lost.IsValid() && a.record.Lost == a.ranked.addr { // a late network is back
 		a.record.Addr, a.record.Lost = a.record.Lost, netip.Addr{}
 	}
@@ -129,6 +116,29 @@ func (a *Advertiser) keptAddr() netip.Addr {
 		}
 	}
 	return netip.Addr{}
+}
+
+// followNames forgets the address if DNS has moved the node's own name to another address of this machine. A node
+// without such a name follows the other machines in its join list.
+func (a *Advertiser) followNames() {
+	named, others := a.Names.addrs()
+	isOwn := a.Names.hasOwnName() && !a.Names.ownIsLoopback()
+	if !isOwn {
+		named = addrsOf(others)
+	}
+	slices.SortFunc(named, netip.Addr.Compare)
+	text := fmt.Sprint(named)
+	switch {
+	case len(named) == 0:
+	case a.record.Named == "":
+		a.record.Named = text
+	case isOwn && !slices.ContainsFunc(named, a.mayAdvertise): // the name has moved before the machine
+	case a.record.Named != text:
+		a.record.Named = text
+		if !slices.Contains(named, a.record.Addr) {
+			a.record.Addr = netip.Addr{}
+		}
+	}
 }
 
 // mayAdvertise reports whether the machine has the address, and advertise allows it.
@@ -162,7 +172,7 @@ func (a *Advertiser) Observe(now time.Time, quorum bool) {
 		a.aloneSince, a.elsewhere = time.Time{}, time.Time{}
 	case a.trial.IsValid() && slices.Contains(reached, a.record.Addr):
 		a.endTrial()
-	case other >= 0:
+	case other >= 0 && !a.isProven():
 		a.aloneSince, a.elsewhere = time.Time{}, cmp.Or(a.elsewhere, now)
 		if now.Sub(a.elsewhere) >= unreachedTimeout {
 			a.record.Addr, a.trial, a.unreached = reached[other], netip.Addr{}, true
@@ -175,16 +185,19 @@ func (a *Advertiser) Observe(now time.Time, quorum bool) {
 	}
 }
 
+// isProven reports whether the kept address has ever worked. Requests at another one then only show that this network is
+// down, and that the caller has a second one, which the other members may lack.
+func (a *Advertiser) isProven() bool {
+	return a.record.Addr == a.record.Proven && a.mayAdvertise(a.record.Addr)
+}
+
 // confirm records that the advertised address works.
 func (a *Advertiser) confirm() {
 	if a.record.Addr.IsValid() && a.current.rank < rankJoinRoute && !a.mayAdvertise(a.record.Addr) {
 		a.record.Lost = a.record.Addr // the advertised address is only a fallback
 	}
 	a.record.Addr, a.trial, a.failedTrials = a.current.addr, netip.Addr{}, 0
-	a.watch = watch{confirmed: true}
-	if a.record.Named == "" && a.Names != nil && len(hostaddr.Global()) == 1 { // it resolves no names, so assume this one
-		a.record.Named = fmt.Sprint([]netip.Addr{a.current.addr})
-	}
+	a.record.Proven, a.watch = a.current.addr, watch{confirmed: true}
 }
 
 // tryRanking begins and ends trials of the ranking's choice, for a node that has had no peer for the duration alone.

@@ -15,6 +15,7 @@ import (
 // A phase is a time in which the machine and its peers stay as they are.
 type phase struct {
 	ip, dns         string // as in step
+	others          string // if not empty, the address of the other names from now on
 	join, advertise string // if not empty, the setting from now on; "-" clears advertise
 	restart         bool
 	reached         string // the addresses at which peers reach the machine, if the node advertises them or the peers know them by name
@@ -50,6 +51,10 @@ func TestKeep(t *testing.T) {
 		"unreachable with quorum": {v12(uplink), []phase{with(ownNameOnUplink, func(p *phase) { p.want = uplink + " " + private })}},
 		"first start":             {phases: []phase{with(ownNameOnUplink, func(p *phase) { p.want = uplink + " " + private })}},
 		"pulled cable":            {phases: []phase{healthy, {ip: "link set lan1 down", seconds: 50, want: private}}},
+		"a caller on another network, in an outage": {phases: []phase{
+			healthy, {reached: uplink, byName: uplink, seconds: 50, want: private},
+			{restart: true, reached: uplink, byName: uplink, seconds: 50, want: private},
+		}},
 		"trial fails": {v11, []phase{
 			ownNameOnUplink, {seconds: 70, want: private + " " + uplink + " " + private}, working,
 		}},
@@ -75,6 +80,13 @@ func TestKeep(t *testing.T) {
 		}},
 		"name moves to a new network": {phases: []phase{
 			{dns: uplink, reached: uplink, want: uplink}, {ip: addPrivate, dns: private, restart: true, want: private},
+		}},
+		"late uplink": {phases: []phase{
+			with(ownNameOnUplink, func(p *phase) { p.ip += "\naddress flush dev lan0" }),
+			with(working, func(p *phase) { p.ip = "address add " + uplink + "/24 dev lan0" }),
+		}},
+		"other names move, and the own one is loopback": {phases: []phase{
+			with(healthy, func(p *phase) { p.dns = "127.0.1.1" }), {others: "10.98.0.2", restart: true, want: uplink},
 		}},
 		"DNS changes": {phases: []phase{
 			healthy, {ip: addAlias, dns: alias, reached: private + " " + alias, quorum: true, want: private + " " + alias},
@@ -124,6 +136,7 @@ type keptNode struct {
 
 func (n *keptNode) run(t *testing.T, p phase) (advertised []string) {
 	n.dns.own, n.join, n.advertise = cmp.Or(p.dns, n.dns.own), cmp.Or(p.join, n.join), strings.Trim(cmp.Or(p.advertise, n.advertise), "-")
+	n.dns.others = cmp.Or(p.others, n.dns.others)
 	list, _ := bootstrap.ParseJoin(strings.Fields(n.join), bootstrap.BasePort)
 	find := bootstrap.OwnAddr{Explicit: n.advertise, Seeds: list.Addrs, Port: bootstrap.BasePort, Unlisted: len(list.Addrs) == 0}
 	if find.Unlisted {
@@ -142,6 +155,9 @@ func (n *keptNode) run(t *testing.T, p phase) (advertised []string) {
 		n.Advertiser = &Advertiser{File: n.file, Names: NewNames(find, search, list.Is(bootstrap.BasePort, "own"))}
 		n.Names.Prefetch(t.Context())
 		choose()
+		if n.Names != nil {
+			n.Names.refresh(t.Context()) // as Run does first
+		}
 	} else {
 		n.Names.Prefetch(t.Context())
 		advertised = append(advertised, n.current.addr.String())

@@ -53,7 +53,7 @@ func (n *Names) Prefetch(ctx context.Context) {
 }
 
 // Run refreshes the cache with exponential backoff until ctx is cancelled. A change of the machine's addresses resets
-// the backoff. A machine with one address has no choice, and sends no query.
+// the backoff. A machine with one address has no choice, so it asks only once, to notice a later change.
 func (n *Names) Run(ctx context.Context) {
 	if n == nil {
 		return
@@ -66,7 +66,7 @@ func (n *Names) Run(ctx context.Context) {
 			known = addrs
 			interval = 0
 		}
-		if len(known) > 1 && time.Since(refreshed) >= interval {
+		if (len(known) > 1 || refreshed.IsZero()) && time.Since(refreshed) >= interval {
 			n.refresh(ctx)
 			refreshed = time.Now()
 			interval = min(max(2*interval, minLookupInterval), maxLookupInterval)
@@ -106,6 +106,18 @@ func (n *Names) isPending() bool {
 }
 
 func (n *Names) hasOwnName() bool { return n != nil && n.own != "" }
+
+// ownIsLoopback reports whether the node's own name has only loopback addresses, as Debian installs it.
+func (n *Names) ownIsLoopback() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for name, addrs := range n.resolved {
+		if name.String() == n.own {
+			return len(addrs) == 0 // a lookup omits them
+		}
+	}
+	return false
+}
 
 // addrs returns the cached addresses of this node's entry, and those of the other entries.
 func (n *Names) addrs() (own []netip.Addr, others []netip.AddrPort) {

@@ -1,6 +1,7 @@
 package address
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/netip"
@@ -122,14 +123,14 @@ func newMachine(t *testing.T) *lan.Namespace {
 	return l.Machines[0]
 }
 
-type resolver struct{ own string }
+type resolver struct{ own, others string }
 
 func (r *resolver) resolve(_ context.Context, host string) ([]netip.Addr, error) {
 	if r.own == outage {
 		return nil, errors.New("no name server")
 	}
 	if host != "own" {
-		return []netip.Addr{netip.MustParseAddr("10.50.0.2")}, nil
+		return []netip.Addr{netip.MustParseAddr(cmp.Or(r.others, "10.50.0.2"))}, nil
 	}
 	var addrs []netip.Addr
 	for _, text := range strings.Fields(r.own) {

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -27,16 +26,15 @@ func TestWaitForAddressIsReported(t *testing.T) {
 
 func TestOnlyMembersVouchForAddress(t *testing.T) {
 	rpc := netip.MustParseAddrPort("10.0.0.2:4781")
-	two := []embed.MemberInfo{{Name: "self"}, {Name: "member"}}
+	others := []string{"member"}
 	for _, tt := range []struct {
 		by      bootstrap.Caller
-		members []embed.MemberInfo
+		members []string
 		want    bool
 	}{
-		{bootstrap.Caller{ID: "member", RPC: rpc}, two, true},
-		{bootstrap.Caller{ID: "proxy", RPC: rpc}, two, false},
-		{bootstrap.Caller{ID: "newcomer", RPC: rpc}, two[:1], true},
-		{bootstrap.Caller{ID: "founder", RPC: rpc}, nil, true},
+		{bootstrap.Caller{ID: "member", RPC: rpc}, others, true},
+		{bootstrap.Caller{ID: "proxy", RPC: rpc}, others, false},
+		{bootstrap.Caller{ID: "newcomer", RPC: rpc}, nil, true},
 		{bootstrap.Caller{ID: "client"}, nil, false},
 	} {
 		if got := vouchesForAddress(tt.by, tt.members); got != tt.want {

@@ -208,22 +208,36 @@ func (c *Core) Healthy(ctx context.Context) error {
 func (c *Core) Leaderless() time.Duration { return c.monitor.leaderless.Elapsed() }
 
 func (c *Core) onReached(by bootstrap.Caller, local netip.Addr) {
-	var members []embed.MemberInfo
-	if m := c.Member(); m != nil {
-		members = m.Members()
-	}
-	if vouchesForAddress(by, members) {
+	if vouchesForAddress(by, c.otherMembers()) {
 		c.address.Reached(local)
 	}
 }
 
-// vouchesForAddress reports whether a caller's request shows where this node must be reachable. Clients and proxy nodes
-// may use a network that the members cannot, so they count only while there is no other member.
-func vouchesForAddress(by bootstrap.Caller, members []embed.MemberInfo) bool {
-	if len(members) < 2 {
+// otherMembers returns the IDs of the other nodes that are known to have a member.
+func (c *Core) otherMembers() (ids []string) {
+	if m := c.Member(); m != nil {
+		for _, info := range m.Members() {
+			if info.ID != uint64(m.Server().MemberID()) {
+				ids = append(ids, info.Name)
+			}
+		}
+	} else if cl := c.Cluster(); cl != nil {
+		for _, n := range cl.Driver.Status().Nodes {
+			if n.Member != (bootstrap.Hash{}) {
+				ids = append(ids, n.ID)
+			}
+		}
+	}
+	return ids
+}
+
+// vouchesForAddress reports whether a caller's request shows where this node must be reachable. Other nodes may use a
+// network that the members cannot, so they count only while there is no other member. Clients never do.
+func vouchesForAddress(by bootstrap.Caller, otherMembers []string) bool {
+	if len(otherMembers) == 0 {
 		return by.RPC.IsValid()
 	}
-	return slices.ContainsFunc(members, func(m embed.MemberInfo) bool { return m.Name == by.ID })
+	return slices.Contains(otherMembers, by.ID)
 }
 
 // restartOnAddressChange restarts the node in-process if its machine has a new address. The process keeps
