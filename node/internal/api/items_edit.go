@@ -68,7 +68,7 @@ func (a API) servePurgeQueue(w http.ResponseWriter, r *http.Request) {
 	var dead, outcomes bool
 	parsers := deadParsers(&dead)
 	parsers["outcomes"] = func(v string) (err error) { outcomes, err = strconv.ParseBool(v); return err }
-	a.editQueue(w, r, "?dead=true", parsers, func(ctx context.Context, q *rawQueue) (any, error) {
+	a.editQueue(w, r, "?dead=true for the dead letters, or ?outcomes=true for the outcomes", parsers, func(ctx context.Context, q *rawQueue) (any, error) {
 		remove := q.Purge
 		switch {
 		case dead && outcomes:

@@ -138,6 +138,8 @@ func TestListJobs(t *testing.T) {
 		})
 		expect("GET queues/q", 200, `"outcomes": 1`, "")
 		expect("DELETE queues/q/items?outcomes&dead", 400, "both", "")
+		expect("DELETE queues/q/items?outcome=true", 400, `?outcomes=true for the outcomes"`, "")
+		expect("DELETE queues/q/items?outcomes=yes", 400, `as in ?outcomes=true"`, "")
 		expect("DELETE queues/q/items?outcomes", 200, `"removed": 1`, "")
 		expect("GET queues/q/jobs", 200, "own/0", "own/1")
 	})

@@ -30,6 +30,7 @@ var foreignParams = []struct{ names, do string }{
 	{"acquire release session lock-delay", "to hold a lock, send POST /v1/locks/NAME, and keep the connection open"},
 	{"recurse recursive keys keys_only count_only separator prefix dir range_end sorted sort_order sort_target",
 		"for all keys with a prefix, send the request to /v1/keys?prefix=PREFIX"},
+	{"next", "for the next page of jobs, pass next as ?cursor="},
 	{"safe-to-stop", "use GET /readyz/safe-to-stop"},
 	{"revision rev min_mod_revision max_mod_revision min_create_revision max_create_revision",
 		"only the current state is served; peer setting history NAME lists the versions of a setting"},
@@ -125,7 +126,7 @@ func validateQuery(r *http.Request) (query string, err error) {
 	}
 	pairs := strings.Split(r.URL.RawQuery, "&")
 	for i, pair := range pairs {
-		if pairs[i], err = t.checkParam(op, pattern, pair); err != nil {
+		if pairs[i], err = t.checkParam(op, r.Method, pattern, pair); err != nil {
 			return "", err
 		}
 	}
@@ -133,7 +134,7 @@ func validateQuery(r *http.Request) (query string, err error) {
 }
 
 // checkParam checks one name=value of a query, and returns it as the route must see it.
-func (t routeTable) checkParam(op *operation, pattern, pair string) (string, error) {
+func (t routeTable) checkParam(op *operation, method, pattern, pair string) (string, error) {
 	// Go drops a pair that has a semicolon or a broken escape.
 	_, parseErr := url.ParseQuery(pair)
 	for part := range strings.FieldsFuncSeq(pair, func(r rune) bool { return r == ';' && parseErr != nil }) {
@@ -155,14 +156,18 @@ func (t routeTable) checkParam(op *operation, pattern, pair string) (string, err
 			if len(op.query) > 0 {
 				why += "; this route takes " + strings.Join(slices.Sorted(maps.Keys(op.query)), ", ")
 			}
-			if do != "" {
-				do = "; " + do
+			advice := "omit it"
+			if method == http.MethodDelete {
+				advice = "omit it only if you mean all that this route deletes without it"
 			}
-			return "", requestError(fmt.Sprintf("?%s is not supported by %s", name, pattern), why, "omit it"+do)
+			if do != "" {
+				advice += "; " + do
+			}
+			return "", requestError(fmt.Sprintf("?%s is not supported by %s", name, pattern), why, advice)
 		case kind == "boolean":
 			yes, err := strconv.ParseBool(value)
 			if hasValue && err != nil {
-				return "", requestError(fmt.Sprintf("?%s=%s is not valid", name, value), "it takes true or false", "write it as in ?"+name+"=true, or omit it")
+				return "", requestError(fmt.Sprintf("?%s=%s is not valid", name, value), "it takes true or false", adviseExample(method, "?"+name+"=true"))
 			}
 			return name + "=" + strconv.FormatBool(yes || !hasValue), nil
 		}

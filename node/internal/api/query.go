@@ -30,10 +30,18 @@ func parseQuery(r *http.Request, example string, parsers map[string]func(string)
 			err = do(vs[0])
 		}
 		if err != nil {
-			return requestError(fmt.Sprintf("?%s=%s is not valid", k, vs[0]), err.Error(), "write it as in "+example+", or omit it")
+			return requestError(fmt.Sprintf("?%s=%s is not valid", k, vs[0]), err.Error(), adviseExample(r.Method, example))
 		}
 	}
 	return nil
+}
+
+// adviseExample advises no DELETE to omit a parameter: it would then delete something else.
+func adviseExample(method, example string) string {
+	if method == http.MethodDelete {
+		return "write it as in " + example
+	}
+	return "write it as in " + example + ", or omit it"
 }
 
 func parseNonNegativeDuration(v string) (time.Duration, error) {
