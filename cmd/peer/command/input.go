@@ -21,6 +21,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/recipes"
 )
@@ -143,7 +144,11 @@ func (p *valueParser) parse(word string) (json.RawMessage, error) {
 		return bare, nil
 	}
 	if p.warned < maxWarnings {
-		if what, do := diagnoseNonJSON(word); what != "" {
+		what, do := diagnoseNonJSON(word)
+		if path, ok := namedFile(word); ok {
+			what, do = "names a file", "give \"$(cat "+problem.ShellQuote(path)+")\" for its content"
+		}
+		if what != "" {
 			p.warned++
 			p.logf("warning: the %s %.60q %s, and is stored as a string; %s, or add --text if it is meant to be text", p.noun, word, what, do)
 		}
@@ -370,3 +375,12 @@ func (c *call) warnOfWildcard(name, hint string) {
 }
 
 const prefixHint = "to select several keys, use kv ls PREFIX or --prefix"
+
+// namedFile returns the file that a value such as @FILE names, if it exists. curl and consul would read it.
+func namedFile(value string) (path string, ok bool) {
+	if path, ok = strings.CutPrefix(value, "@"); !ok {
+		return "", false
+	}
+	info, err := os.Stat(path)
+	return path, err == nil && !info.IsDir()
+}

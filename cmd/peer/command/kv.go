@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"sync"
 	"time"
@@ -120,11 +119,9 @@ func runKVPut(c *call) error {
 		return c.usage("--ttl is "+ttl.String(), err.Error())
 	}
 	value := c.arg(1)
-	if path, ok := strings.CutPrefix(value, "@"); ok {
-		if info, err := os.Stat(path); err == nil && !info.IsDir() {
-			c.logf("warning: the value is the text %s, not that file's content; to store the file: %s",
-				quote(value), c.commandText("kv put "+problem.QuoteArg(key)+" - < "+problem.ShellQuote(path)))
-		}
+	if path, ok := namedFile(value); ok {
+		c.logf("warning: the value is the text %s, not that file's content; to store the file: %s",
+			quote(value), c.commandText("kv put "+problem.QuoteArg(key)+" - < "+problem.ShellQuote(path)))
 	}
 	if value == "-" {
 		b, err := io.ReadAll(io.LimitReader(c.stdin(), maxValue+1))
@@ -315,6 +312,7 @@ func runKVWatch(c *call) error {
 		}
 	})
 	var first int64
+	warnOfInternal := c.internalKeysWarner(key)
 	for resp := range client.Etcd().Watch(ctx, key, opts...) {
 		if err := resp.Err(); err != nil {
 			return c.watchClosedError(name, err)
@@ -327,6 +325,7 @@ func runKVWatch(c *call) error {
 			if ev.Kv.ModRevision < first { // after a reconnect, clientv3 resumes a quiet watch one revision early
 				continue
 			}
+			warnOfInternal(ev.Kv.Key)
 			if err := c.printChange(ev); err != nil {
 				return err
 			}

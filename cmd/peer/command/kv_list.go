@@ -28,14 +28,10 @@ func (c *call) listKeys(withValues bool) error {
 		if err != nil {
 			return err
 		}
-		warned := strings.HasPrefix(prefix, reservedPrefix) // the user has asked for them
+		warnOfInternal := c.internalKeysWarner(prefix)
 		err = read(ctx, client.Etcd(), from, clientv3.GetPrefixRangeEnd(prefix), rev, func(kvs []*mvccpb.KeyValue) bool {
 			for _, kv := range kvs {
-				if !warned && strings.HasPrefix(string(kv.Key), reservedPrefix) {
-					warned = true
-					c.logf("warning: the list includes the internal keys under %s, whose values include secret settings; "+
-						"to leave them out, give a prefix of your own keys", reservedPrefix)
-				}
+				warnOfInternal(kv.Key)
 				switch {
 				case c.format() == "json":
 					out.addJSON(entryOf(kv))
@@ -56,4 +52,16 @@ func (c *call) listKeys(withValues bool) error {
 		}
 		return err
 	})
+}
+
+// internalKeysWarner returns a function that warns at the first of Quorate's own keys, unless prefix asks for them.
+func (c *call) internalKeysWarner(prefix string) func(key []byte) {
+	warned := strings.HasPrefix(prefix, reservedPrefix)
+	return func(key []byte) {
+		if !warned && strings.HasPrefix(string(key), reservedPrefix) {
+			warned = true
+			c.logf("warning: the list includes the internal keys under %s, whose values include secret settings; "+
+				"to leave them out, give a prefix of your own keys", reservedPrefix)
+		}
+	}
 }

@@ -36,6 +36,9 @@ func (c *call) settingValue() (json.RawMessage, error) {
 	case c.arg(1) == "-":
 		from = c.stdin()
 	default:
+		if _, ok := namedFile(c.arg(1)); ok && !c.flags.Bool("text") {
+			c.logf("warning: the value is the text %s, not that file's content; to store the file, use --file", quote(c.arg(1)))
+		}
 		return jsonOf([]byte(c.arg(1)), "", c.flags.Bool("text"))
 	}
 	b, err := io.ReadAll(io.LimitReader(from, maxValue+1))

@@ -128,6 +128,9 @@ func runSnapshotLs(c *call) error {
 	}
 	return c.print(all, func(w io.Writer) {
 		if len(all) == 0 {
+			if c.flags.IsSet("config") {
+				c.logf("warning: with --config this is a client, which has no snapshots; run the command on a member's machine")
+			}
 			return
 		}
 		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)

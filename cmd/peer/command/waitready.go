@@ -127,7 +127,7 @@ func (c *call) waitSafeToStop(ctx context.Context) error {
 	if errors.Is(reason, node.ErrNoQuorum) {
 		code = codeNoQuorum
 	}
-	return c.unlessInterrupted(failure(code, what, reason.Error(), "keep it running until the other members are healthy; see "+c.commandText("member ls")))
+	return c.unlessInterrupted(failure(code, what, reason.Error(), "keep it running until that is repaired; see "+c.commandText("member ls")))
 }
 
 // warnOfUncheckedStop says what the node had to assume when it found itself safe to stop.
