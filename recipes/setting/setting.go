@@ -5,7 +5,7 @@
 // Guaranteed: the versions of a setting grow by one, whichever process writes, and even if responses are lost. A
 // running process never falls back to the default because the cluster is unreachable or its store was emptied: only
 // Delete does that. A value that does not decode, or that Validate rejects, is ignored: every process uses the newest
-// valid version. Fields that T does not have are ignored too, but logged, and shown by [Get].
+// valid version that is retained. Fields that T does not have are ignored too, but logged, and shown by [Get].
 //
 // Not guaranteed: that all processes change at the same moment; that a value is hidden from those who may read
 // settings. [Setting.MarkSecret] only keeps it off the status page and out of errors and logs.
