@@ -25,7 +25,7 @@ func (u *upgrading) populated(ctx context.Context) (_ string, err error) {
 	}
 	proxy.Config["client"] = "true"
 	for _, n := range voters {
-		n.Config["apps"] = "[{name: " + populated.Name + "}]"
+		n.Config["apps"] = "{" + populated.Name + ": {}}"
 	}
 	if err := upgrade.Together(ctx, u.old, all); err != nil {
 		return "", err
