@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -62,8 +63,13 @@ func commandsPage() string {
 	var b strings.Builder
 	b.WriteString(`# Command reference
 
-The --help output of each peer command. This page is generated from the source.
+The output of --help (or -h) for each peer command. This page is generated from the source.
+It gives these common flags only by name:
+
 `)
+	for _, f := range commonFlags {
+		fmt.Fprintf(&b, "- `%s`: %s\n", f[0], f[1])
+	}
 	top := []cmdline.Level{cmdline.AppLevel(App())}
 	writeHelp(&b, top)
 	writeCommands(&b, top)
@@ -87,7 +93,28 @@ func writeCommands(b *strings.Builder, path []cmdline.Level) {
 func writeHelp(b *strings.Builder, path []cmdline.Level) {
 	var help bytes.Buffer
 	cmdline.ShowHelp(&help, path)
-	fmt.Fprintf(b, "\n```text\n%s\n```\n", strings.TrimSpace(help.String()))
+	text := strings.TrimSuffix(flagLines("--help, -h", "show help").ReplaceAllString(help.String(), ""), "flags:\n")
+	var common []string
+	for _, f := range commonFlags {
+		if lines := flagLines(f[0], f[1]); lines.MatchString(text) {
+			text, common = lines.ReplaceAllString(text, ""), append(common, strings.Fields(f[0])[0])
+		}
+	}
+	if len(common) > 0 {
+		text += "   " + strings.Join(common, ", ")
+	}
+	fmt.Fprintf(b, "\n```text\n%s\n```\n", strings.TrimSpace(text))
+}
+
+var commonFlags = [][2]string{
+	{"--output FORMAT, -o FORMAT", `print as FORMAT: table, json, yaml (default: "table")`},
+	{"--timeout D", "give up after D (default: 10s)"},
+	{"--socket PATH", `the node's control socket is PATH (default: "/run/peer/peer.sock") [$PEER_SOCKET]`},
+}
+
+// flagLines matches the help of a flag, however it is wrapped.
+func flagLines(names, usage string) *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^   ` + strings.ReplaceAll(regexp.QuoteMeta(names+" "+usage), " ", `\s+`) + `\n`)
 }
 
 func TestHelpWidth(t *testing.T) {
