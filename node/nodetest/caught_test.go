@@ -110,6 +110,9 @@ func TestSeedVariable(t *testing.T) {
 
 // The line that repeats a seed runs the test that failed, whatever its name.
 func TestReplayLine(t *testing.T) {
+	if _, err := exec.LookPath("sh"); err != nil {
+		t.Skip(err)
+	}
 	for _, name := range []string{"TestA", "TestA/3_nodes_(fast)", "TestA/a+b/it's_[odd]", `TestA/50%_\d$`} {
 		line := nodetest.ReplayLine(name+"/seed=17", 17)
 		out, err := exec.Command("sh", "-c", `go() { echo "$QUORATE_SEED"; printf '%s' "$4"; }; `+line).CombinedOutput()
