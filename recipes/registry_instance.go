@@ -85,7 +85,7 @@ type instanceValue struct {
 	Node       string             `json:"node,omitempty"`
 	NotServing bool               `json:"not_serving,omitempty"`
 	Version    int                `json:"v"` // of the format, 1; fields of newer ones are ignored
-	Weight     int                `json:"weight,omitempty"`
+	Weight     int64              `json:"weight,omitempty"`
 	Why        string             `json:"why,omitempty"`
 	Zone       string             `json:"zone,omitempty"`
 }
@@ -99,7 +99,7 @@ func (in Instance) encode() string {
 		Node:       in.Node,
 		NotServing: in.NotServing,
 		Version:    instanceVersion,
-		Weight:     in.Weight,
+		Weight:     int64(in.Weight),
 		Why:        in.Why,
 		Zone:       in.Zone,
 	}
@@ -122,7 +122,7 @@ func decodeInstance(service, last string, b []byte) (Instance, bool) {
 	}
 	return Instance{
 		Service: service, ID: cmp.Or(v.ID, last), Addr: v.Addr, Zone: v.Zone,
-		Weight: min(max(v.Weight, 1), MaxWeight), Metadata: stringifyMetadata(v.Metadata), NotServing: v.NotServing, Applied: v.Applied,
+		Weight: int(min(max(v.Weight, 1), MaxWeight)), Metadata: stringifyMetadata(v.Metadata), NotServing: v.NotServing, Applied: v.Applied,
 		Node: v.Node, Why: v.Why, EvenShares: v.EvenShares,
 	}, true
 }
