@@ -3,7 +3,6 @@
 package embed_test
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -19,7 +18,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/process"
 )
 
 func TestStatus(t *testing.T) {
@@ -33,9 +31,13 @@ func TestStatus(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	quota := int64(512 << 20)
+	if strconv.IntSize == 32 {
+		quota = 56 << 20 // so that many members fit into the address space
+	}
 	s := m.Status()
 	if s.ID == 0 || s.ClusterID == 0 || s.Leader != s.ID || s.Term == 0 || s.Applied < 10 || s.Committed < s.Applied ||
-		s.DBSize == 0 || s.DBInUse == 0 || s.Quota != cmp.Or(process.TestDatabase, 512<<20) || s.FreeBytes <= 0 || s.SpaceLow || s.Learner ||
+		s.DBSize == 0 || s.DBInUse == 0 || s.Quota != quota || s.FreeBytes <= 0 || s.SpaceLow || s.Learner ||
 		len(s.Alarms) != 0 || !strings.HasPrefix(s.Version, "3.") {
 		t.Errorf("%+v", s)
 	}
