@@ -50,6 +50,7 @@ func TestCacheFromDisk(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		a, _ := w.process(recipes.Options{})
 		must(a.Register(w.ctx, mail("a")))
+		synctest.Wait() // Register may return on the watch event, which etcd sends before serializable reads see the write
 		b, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { f.noReads = true })
 		began := time.Now()
