@@ -128,6 +128,7 @@ func TestListJobs(t *testing.T) {
 		expect("GET queues/q/jobs?state=ready&values", 200, `"value": 7`, "own/1")
 		expect("GET queues/q/jobs?max=1", 200, `"next": "`+receipts[0].Ref, "own/1")
 		expect("GET queues/q/jobs?cursor="+receipts[0].Ref, 200, "own/1", "own/0")
+		expect("GET queues/q/jobs?next="+receipts[0].Ref, 400, "as ?cursor=", "")
 		expect("GET queues/none/jobs", 200, `"jobs": []`, "next")
 		expect("GET queues/q/jobs?state=failed", 400, "dead, done", "")
 		expect("GET queues/q/items?state=done", 400, "not supported", "")
