@@ -55,7 +55,7 @@ func (c *Client) grant(callerCtx context.Context, r request, cl *session.Claim, 
 	c.mu.Lock()
 	c.held[h] = struct{}{}
 	c.mu.Unlock()
-	if cl.Hold((*sessionHolder)(h)) {
+	if cl.Hold((*sessionHolder)(h), rev) {
 		return h
 	}
 	c.mu.Lock()

@@ -24,6 +24,7 @@ type failover struct {
 	member atomic.Uint64
 	skips  atomic.Bool  // watches lose their events, as after a member whose revisions were ahead
 	wrong  atomic.Bool  // reads return a corrupt value
+	skew   atomic.Int64 // is added to the create revisions that reads return
 	reads  atomic.Int64 // of prefixes
 	watch  sync.WaitGroup
 }
@@ -57,6 +58,9 @@ func (k failoverKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.Ca
 	}
 	if k.f.wrong.Load() && len(r.Kvs) > 0 {
 		r.Kvs[0].Value = []byte("corrupt")
+	}
+	for _, kv := range r.Kvs {
+		kv.CreateRevision += k.f.skew.Load()
 	}
 	return r, nil
 }
@@ -131,6 +135,23 @@ func TestShortcutNeedsSameMember(t *testing.T) {
 		if err := lock(); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("granted by comparing the revisions of two members: %v", err)
 		}
+	})
+}
+
+// Two members disagree about a held claim's revision, so its guard fails. The holder is told, and has time to stop.
+func TestHolderOfWrongFenceIsTold(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		c, f := w.processWithFailover()
+		held := must(c.Mutex("m").Lock(w.ctx))
+		synctest.Wait()
+		f.skew.Store(-1)
+		f.member.Store(2)
+		time.Sleep(25 * time.Second)
+		wantError(t, held.Err(), recipes.ErrLost)
+		_, err := w.any.Mutex("m").TryLock(w.ctx)
+		wantError(t, err, recipes.ErrLocked)
+		f.skew.Store(0)
+		must(c.Mutex("m").Lock(w.ctx))
 	})
 }
 

@@ -62,6 +62,8 @@ var (
 	errDeadline  = errors.New("the lease could not be renewed in time")
 	ErrLeaseGone = errors.New("the lease expired or was revoked")
 	errUnused    = errors.New("nothing uses the lease")
+
+	errWrongFence = errors.New("a claim on its lease has another fence than it was granted with, as after a corrupt member")
 )
 
 // status returns the current status. If the deadline has passed it ends the session, even if the timer has not fired.

@@ -79,8 +79,12 @@ func (q *WaitQueue) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 		q.observedRev = 0
 	}
 	q.rev = rev
+	var misfenced []*Session
 	for _, e := range order {
 		if cl := q.claims[e.Key]; cl != nil {
+			if cl.holder != nil && !cl.gone && cl.fence != e.Rev {
+				misfenced = append(misfenced, cl.Session)
+			}
 			cl.markPresentLocked(e)
 		}
 	}
@@ -95,6 +99,10 @@ func (q *WaitQueue) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	q.grantLocked()
 	q.mu.Unlock()
 	notifyLosses(gone)
+	for _, s := range misfenced {
+		// Its guard can never hold again. The key stays until the lease expires, so the holder has time to stop.
+		s.End(errWrongFence)
+	}
 }
 
 func (q *WaitQueue) Invalidate() {
