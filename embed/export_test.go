@@ -172,3 +172,5 @@ func (m *Member) BeginEndlessWrite() (end func()) {
 	m.gates.Leaderships.Handover.EnterWrite(context.Background())
 	return m.gates.Leaderships.Handover.LeaveWrite
 }
+
+func (m *Member) IsIsolated() bool { return m.isIsolated() }

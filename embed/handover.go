@@ -108,12 +108,25 @@ func (m *Member) handoverHandler(next http.Handler) http.Handler {
 			return
 		}
 		m.delayWrites(r.Context(), term)
-		if m.isStopping() || m.guard.low.Load() || m.gates.Defrag.Running() {
+		if m.isStopping() || m.guard.low.Load() || m.gates.Defrag.Running() || m.isIsolated() {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return
 		}
 		w.WriteHeader(http.StatusNoContent)
 	})
+}
+
+// isIsolated reports whether this follower lacks the links for a quorum without the leader. Up to three voters, the
+// leader's vote elects it, and no other follower has better links.
+func (m *Member) isIsolated() bool {
+	voters := m.voterIDs()
+	reached := 1
+	for _, id := range voters {
+		if id != m.srv.MemberID() && id != m.srv.Leader() && m.HasStreamFrom(uint64(id)) {
+			reached++
+		}
+	}
+	return len(voters) > 3 && reached <= len(voters)/2
 }
 
 // serveAfterHandover serves a gRPC call. It must run before etcd's interceptor, which refuses a call that requires a

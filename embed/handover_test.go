@@ -194,3 +194,15 @@ func TestHandoverWithSlowMember(t *testing.T) {
 		t.Errorf("the leader is %x, not the member that has responded", next)
 	}
 }
+
+// A follower that could not keep a quorum without the leader is no successor.
+func TestIsolatedFollower(t *testing.T) {
+	t.Parallel()
+	testenv.Long(t)
+	ms := startCluster(t, 5)
+	rest := without(ms, leader(t, ms))
+	stop(t, rest[3])
+	eventually(t, "three followers are a quorum", func() bool { return !rest[0].IsIsolated() })
+	stop(t, rest[2])
+	eventually(t, "two are none", rest[0].IsIsolated)
+}
