@@ -30,7 +30,7 @@ func main() {
 	flag.IntVar(&o.Parallel, "j", 2, "mutants at once")
 	list := flag.Bool("list", false, "list the promises and change nothing")
 	flag.DurationVar(&o.Budget, "budget", 0, "begin no further mutant after this time, in the order of the list; 0 = run all")
-	flag.DurationVar(&o.Limit, "limit", time.Minute, "longest time for one test; one that hangs counts as red")
+	flag.DurationVar(&o.Limit, "limit", 2*time.Minute, "longest time for one test; one that hangs counts as red")
 	verbose := flag.Bool("v", false, "name each mutant as it ends")
 	simulated := flag.Bool("simulated", false, "only mutants whose test ctrun tests runs, and in simulated time as there")
 	flag.Parse()
