@@ -26,6 +26,7 @@ type failover struct {
 	wrong  atomic.Bool  // reads return a corrupt value
 	skew   atomic.Int64 // is added to the create revisions that reads return
 	reads  atomic.Int64 // of prefixes
+	linger atomic.Bool  // a cancelled watch stays open for a minute
 	watch  sync.WaitGroup
 }
 
@@ -81,7 +82,12 @@ type failoverWatcher struct {
 func (w failoverWatcher) Watch(ctx context.Context, key string, o ...clientv3.OpOption) clientv3.WatchChan {
 	in, out := w.Watcher.Watch(ctx, key, o...), make(chan clientv3.WatchResponse)
 	w.f.watch.Go(func() {
-		defer close(out)
+		defer func() {
+			if w.f.linger.Load() {
+				time.Sleep(time.Minute)
+			}
+			close(out)
+		}()
 		for r := range in {
 			if w.f.skips.Load() && len(r.Events) > 0 {
 				continue
@@ -152,6 +158,19 @@ func TestHolderOfWrongFenceIsTold(t *testing.T) {
 		wantError(t, err, recipes.ErrLocked)
 		f.skew.Store(0)
 		must(c.Mutex("m").Lock(w.ctx))
+	})
+}
+
+func TestCloseLeavesReconnectingWatch(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		c, f := w.processWithFailover()
+		must(c.Mutex("m").Lock(w.ctx))
+		synctest.Wait()
+		f.linger.Store(true)
+		began := time.Now()
+		if err := c.Close(w.ctx); err != nil || time.Since(began) > time.Second {
+			t.Errorf("Close returned %v after %v", err, time.Since(began))
+		}
 	})
 }
 

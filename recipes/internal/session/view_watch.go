@@ -99,6 +99,8 @@ func (v *View) follow(ctx context.Context, ch clientv3.WatchChan) (next int64, e
 				return max(probe.GetRevision(), v.rev), nil
 			}
 			reopen = nil
+		case <-ctx.Done(): // clientv3 may leave ch open until it has reconnected
+			return 0, ctx.Err()
 		}
 	}
 }
