@@ -112,13 +112,13 @@ func (o Output) resolve() (path string, old fs.FileInfo, err error) {
 			return path, nil, nil
 		case err != nil:
 			return "", nil, err
-		case !o.Shared && (!old.Mode().IsRegular() || o.mayBePlanted(dir, old)): // a link may lead to an older backup
+		case !o.Shared && !old.Mode().IsRegular(): // a link may lead to an older backup
 			return path, nil, nil
-		case !o.Shared && old.Mode()&^o.Mode&0o006 != 0:
+		case !o.Shared && (old.Mode()&^o.Mode&0o006 != 0 || o.mayBePlanted(dir, old)):
 			return path, nil, nil
 		case old.Mode().IsRegular():
 			return path, old, nil
-		case o.mayBePlanted(dir, old) && !ownsTarget(path, old):
+		case isForeign(old) && !ownsTarget(path, old):
 			return "", nil, fmt.Errorf("%s is another user's symbolic link to a file that is not theirs, so it is not followed; "+
 				"name the target itself, or take over the link with chown -h", path)
 		}
@@ -132,22 +132,23 @@ func (o Output) resolve() (path string, old fs.FileInfo, err error) {
 	return "", nil, syscall.ELOOP
 }
 
-// mayBePlanted reports whether another user may have made an entry of dir to get at the output, or to redirect it: a
-// link anywhere, or a file in a directory that anybody but root and this user can write.
-func (o Output) mayBePlanted(dir string, entry fs.FileInfo) bool {
-	user, _, _ := ownerIDs(entry)
-	if user == 0 || user == os.Geteuid() {
-		return false
-	}
+// mayBePlanted reports whether another user could have created a file of dir, or renamed one, to get at the output.
+func (o Output) mayBePlanted(dir string, file fs.FileInfo) bool {
 	fi, err := os.Stat(dir)
-	if err != nil || !entry.Mode().IsRegular() {
+	if err != nil {
 		return true
 	}
-	dirUser, _, _ := ownerIDs(fi)
-	if o.DirOwner && dirUser == user { // who gets a new file too
+	user, _, _ := ownerIDs(file)
+	if dirUser, _, _ := ownerIDs(fi); o.DirOwner && dirUser == user { // who gets a new file too
 		return fi.Mode()&0o002 != 0
 	}
-	return fi.Mode()&0o022 != 0 || (dirUser != 0 && dirUser != os.Geteuid())
+	return fi.Mode()&0o022 != 0 || isForeign(fi)
+}
+
+// isForeign reports whether a file belongs to neither root nor this user.
+func isForeign(fi fs.FileInfo) bool {
+	user, _, _ := ownerIDs(fi)
+	return user != 0 && user != os.Geteuid()
 }
 
 // ownsTarget reports whether the owner of a link also owns the file that it leads to.

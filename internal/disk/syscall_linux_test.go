@@ -107,6 +107,7 @@ func TestOutputFollowsLinks(t *testing.T) {
 
 func TestOutputOfAnotherUser(t *testing.T) {
 	t.Chdir(t.TempDir())
+	check(t, os.Chmod(".", 0o755))
 	check(t, os.WriteFile("own", []byte("old"), 0o600), os.WriteFile("theirs", nil, 0o600), os.Symlink("own", "link"))
 	if err := errors.Join(os.Chown("theirs", 2001, 2002), os.Lchown("link", 2001, 2002)); err != nil {
 		t.Skip(err)
@@ -145,6 +146,20 @@ func TestOutputOfAnotherUser(t *testing.T) {
 	if got := ownerAfterWrite("theirs"); got[0] != os.Geteuid() {
 		t.Errorf("in the other user's directory, the key belongs to %v", got)
 	}
+	check(t, Output{Path: "theirs", Mode: 0o600, DirOwner: true}.WriteBytes(nil))
+	fi, err := os.Stat("theirs")
+	check(t, err)
+	if user, _, _ := ownerIDs(fi); user != 2001 {
+		t.Errorf("a key for the directory's owner belongs to %d", user)
+	}
+}
+
+// Whoever can write a directory can give any file in it the output's name.
+func TestOutputInWritableDirectory(t *testing.T) {
+	t.Chdir(t.TempDir())
+	check(t, os.Chmod(".", 0o770), os.WriteFile("key", nil, 0o600), os.Chmod("key", 0o640))
+	check(t, Output{Path: "key", Mode: 0o600}.WriteBytes([]byte("new")))
+	wantFile(t, "key", "new", 0o600)
 }
 
 // aclFor returns an ACL that lets the owner write, one user read, and the group do nothing.
