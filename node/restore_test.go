@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
+	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
@@ -436,6 +438,35 @@ func TestRestoreAfterBeginningWithoutWALDir(t *testing.T) {
 	if got := value(t, start(t, cfg), "k"); got != "1" {
 		t.Errorf("k is %q", got)
 	}
+}
+
+// A member of a cluster may have been down while the others granted a lock, so its own data does not decide the wait.
+func TestRestoreOfStoppedClusterWaits(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t, time.Minute)
+	cfg := node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync}
+	if err := start(t, cfg).Close(); err != nil {
+		t.Fatal(err)
+	}
+	kept, err := node.Reset(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantWait := func(o node.RestoreOptions, want time.Duration) {
+		t.Helper()
+		if result, err := node.Restore(ctx, cfg, kept, o); err != nil || result.Wait != want {
+			t.Errorf("%+v: the wait is %v, not %v: %v", o, result.Wait, want, err)
+		}
+	}
+	wantWait(node.RestoreOptions{DryRun: true}, 0)
+	state, err := bootstrap.LoadState(kept)
+	addr := netip.MustParseAddrPort("192.0.2.2:4781")
+	state.Peers = []bootstrap.KnownNode{{ID: bootstrap.NewState().ID, Gossip: addr, RPC: addr}}
+	if err := errors.Join(err, bootstrap.SaveState(kept, state)); err != nil {
+		t.Fatal(err)
+	}
+	wantWait(node.RestoreOptions{DryRun: true}, time.Minute)
+	wantWait(node.RestoreOptions{NoWait: true}, 0)
 }
 
 // writeAlteredSnapshot writes the snapshot b into path, with one more pair in a bucket.

@@ -12,10 +12,11 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// fallbackLeaseWait is the minimum wait of a restore if the lease TTLs cannot be read from the old data.
+// fallbackLeaseWait is the minimum wait of a restore if the old data may not show all lease TTLs.
 const fallbackLeaseWait = time.Minute
 
 // LeaseWait reads from the stopped member's data how long a process may still hold something, and the highest
@@ -28,6 +29,9 @@ func (r *Replacement) LeaseWait(hadData bool) (time.Duration, int64) {
 			return 0, 0
 		}
 		old, err = memberdir.ReadHolders(r.Dir.RetainedAt(kept), isHoldKey)
+		if state, _ := (datadir.Dir{Path: kept}).LoadState(); len(state.Peers) > 0 {
+			old.Held = max(old.Held, fallbackLeaseWait) // the others may have granted locks while this member was down
+		}
 	}
 	if r.NoWait {
 		return 0, old.Revision
