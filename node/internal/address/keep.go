@@ -106,9 +106,8 @@ func (a *Advertiser) settings() string {
 
 // keptAddr returns the address that overrules the ranking, or the zero Addr.
 func (a *Advertiser) keptAddr() netip.Addr {
-	a.followNames()
 	if a.record.Lost.IsValid() && a.record.Lost == a.ranked.addr { // a late network is back
-		a.record.Addr, a.record.Lost = a.record.Lost, netip.Addr{}
+		a.record.Addr, a.record.Proven, a.record.Lost = a.record.Lost, a.record.Lost, netip.Addr{}
 	}
 	for _, addr := range []netip.Addr{a.trial, a.record.Addr} {
 		if a.mayAdvertise(addr) {
@@ -137,6 +136,7 @@ func (a *Advertiser) followNames() {
 		a.record.Named = text
 		if !slices.Contains(named, a.record.Addr) {
 			a.record.Addr = netip.Addr{}
+			a.current.rank = max(a.current.rank-1, rankAny) // an address of equal rank now replaces it
 		}
 	}
 }

@@ -74,6 +74,14 @@ func TestKeep(t *testing.T) {
 			healthy, {ip: flush, restart: true, reached: uplink, want: uplink}, {restart: true, reached: uplink, want: uplink},
 			{ip: addPrivate, reached: uplink, quorum: true, want: uplink + " " + private},
 		}},
+		"a late network forwards later": {phases: []phase{
+			healthy, {ip: flush, reached: uplink, want: private + " " + uplink},
+			{ip: addPrivate, reached: uplink, byName: uplink, seconds: 50, want: uplink + " " + private},
+		}},
+		"other names move while the node runs": {phases: []phase{
+			with(healthy, func(p *phase) { p.dns = "127.0.1.1" }),
+			{others: "10.98.0.2", reached: private + " " + uplink, quorum: true, want: private + " " + uplink},
+		}},
 		"late network at the first start": {phases: []phase{{dns: private, want: uplink}, {ip: addPrivate, want: uplink + " " + private}}},
 		"new network": {phases: []phase{
 			{dns: "127.0.1.1", reached: uplink, want: uplink}, {ip: addPrivate, reached: uplink, quorum: true, seconds: 30, want: uplink},
