@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -39,6 +40,27 @@ func TestOnlyMembersVouchForAddress(t *testing.T) {
 	} {
 		if got := vouchesForAddress(tt.by, tt.members); got != tt.want {
 			t.Errorf("%s, with %d members: %v", tt.by.ID, len(tt.members), got)
+		}
+	}
+}
+
+// Any ordinary node may become the learner, also one on another network.
+func TestLearnerVouchesOnlyForSoleVoter(t *testing.T) {
+	members := []embed.MemberInfo{{ID: 1, Name: "self"}, {ID: 2, Name: "learner", Learner: true}, {ID: 3, Name: "voter"}}
+	for n, want := range []string{"", "learner", "voter"} {
+		if got := strings.Join(preferVoters(members[:n+1], 1), " "); got != want {
+			t.Errorf("of %d members, these vouch: %q", n+1, got)
+		}
+	}
+}
+
+// A node restarts for each new address, and serves requests before its member runs.
+func TestNobodyVouchesForStartingMember(t *testing.T) {
+	c := newUnstartedCore(t)
+	for _, isMember := range []bool{false, true} {
+		c.Runner.savedState.Store(&bootstrap.State{Member: isMember})
+		if c.acceptsVoucher(bootstrap.Caller{ID: "other", RPC: netip.MustParseAddrPort("10.0.0.2:4781")}) == isMember {
+			t.Errorf("a member: %t, and the caller vouches: %[1]t", isMember)
 		}
 	}
 }

@@ -208,20 +208,26 @@ func (c *Core) Healthy(ctx context.Context) error {
 func (c *Core) Leaderless() time.Duration { return c.monitor.leaderless.Elapsed() }
 
 func (c *Core) onReached(by bootstrap.Caller, local netip.Addr) {
-	if vouchesForAddress(by, c.otherMembers()) {
+	if c.acceptsVoucher(by) {
 		c.address.Reached(local)
 	}
 }
 
-// otherMembers returns the IDs of the other nodes that are known to have a member.
-func (c *Core) otherMembers() (ids []string) {
-	if m := c.Member(); m != nil {
-		for _, info := range m.Members() {
-			if info.ID != uint64(m.Server().MemberID()) {
-				ids = append(ids, info.Name)
-			}
-		}
-	} else if cl := c.Cluster(); cl != nil {
+func (c *Core) acceptsVoucher(by bootstrap.Caller) bool {
+	m := c.Member()
+	if m == nil && c.Runner.savedState.Load().Member {
+		return false // it is starting, perhaps on a new address, and cannot tell voters from other callers yet
+	}
+	return vouchesForAddress(by, c.otherMembers(m))
+}
+
+// otherMembers returns the IDs of the other nodes that are known to have a member. A member leaves out learners, unless
+// there is no other voter.
+func (c *Core) otherMembers(m *embed.Member) (ids []string) {
+	if m != nil {
+		return preferVoters(m.Members(), uint64(m.Server().MemberID()))
+	}
+	if cl := c.Cluster(); cl != nil {
 		for _, n := range cl.Driver.Status().Nodes {
 			if n.Member != (bootstrap.Hash{}) {
 				ids = append(ids, n.ID)
@@ -231,8 +237,18 @@ func (c *Core) otherMembers() (ids []string) {
 	return ids
 }
 
+func preferVoters(members []embed.MemberInfo, self uint64) (ids []string) {
+	hasVoter := slices.ContainsFunc(members, func(m embed.MemberInfo) bool { return m.ID != self && !m.Learner })
+	for _, m := range members {
+		if m.ID != self && (!m.Learner || !hasVoter) {
+			ids = append(ids, m.Name)
+		}
+	}
+	return ids
+}
+
 // vouchesForAddress reports whether a caller's request shows where this node must be reachable. Other nodes may use a
-// network that the members cannot, so they count only while there is no other member. Clients never do.
+// network that the voters cannot, so they count only while there is no other member. Clients never do.
 func vouchesForAddress(by bootstrap.Caller, otherMembers []string) bool {
 	if len(otherMembers) == 0 {
 		return by.RPC.IsValid()
