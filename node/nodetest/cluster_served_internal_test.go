@@ -71,6 +71,8 @@ func TestClusterServesLaggingMember(t *testing.T) {
 		watches[name] = values
 		go func() { values <- threeValues(w) }() // etcd's client drops an error that nobody reads at once
 	}
+	moved := n.Etcd().Watch(ctx, "k", clientv3.WithCreatedNotify()) // unlike a recipe's, this one is never reopened
+	<-moved
 	held, err := other.Mutex("m").Lock(ctx)
 	must(held, err)
 	got := make(chan error, 1)
@@ -95,6 +97,9 @@ func TestClusterServesLaggingMember(t *testing.T) {
 	must(other.Etcd().Put(ctx, "k", "1"))
 	must(nil, held.Release(ctx))
 	must(nil, <-got)
+	if r := <-moved; len(r.Events) == 0 {
+		t.Fatalf("a watch stays with the lagging member: %v", r.Err())
+	}
 	must(socket.Put(ctx, "k", "2"))
 	awaitStatus(t, ctx, n, "it reports why others serve", func(s node.Status) bool { return s.Quorum && s.ServedBy != "" && hasProblem(s, "member-slow") })
 
