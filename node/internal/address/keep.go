@@ -106,6 +106,7 @@ func (a *Advertiser) settings() string {
 
 // keptAddr returns the address that overrules the ranking, or the zero Addr.
 func (a *Advertiser) keptAddr() netip.Addr {
+	a.followNames()
 	if a.record.Lost.IsValid() && a.record.Lost == a.ranked.addr { // a late network is back
 		a.record.Addr, a.record.Proven, a.record.Lost = a.record.Lost, a.record.Lost, netip.Addr{}
 	}
@@ -118,7 +119,7 @@ func (a *Advertiser) keptAddr() netip.Addr {
 }
 
 // followNames forgets the address if DNS has moved the node's own name to another address of this machine. A node
-// without such a name follows the other machines in its join list.
+// without such a name follows the other machines in its join list, at its next start.
 func (a *Advertiser) followNames() {
 	named, others := a.Names.addrs()
 	isOwn := a.Names.hasOwnName() && !a.Names.ownIsLoopback()
@@ -132,11 +133,11 @@ func (a *Advertiser) followNames() {
 	case a.record.Named == "":
 		a.record.Named = text
 	case isOwn && !slices.ContainsFunc(named, a.mayAdvertise): // the name has moved before the machine
+	case !isOwn && a.confirmed: // one machine's change must not restart all others
 	case a.record.Named != text:
 		a.record.Named = text
 		if !slices.Contains(named, a.record.Addr) {
 			a.record.Addr = netip.Addr{}
-			a.current.rank = max(a.current.rank-1, rankAny) // an address of equal rank now replaces it
 		}
 	}
 }

@@ -80,7 +80,7 @@ func TestKeep(t *testing.T) {
 		}},
 		"other names move while the node runs": {phases: []phase{
 			with(healthy, func(p *phase) { p.dns = "127.0.1.1" }),
-			{others: "10.98.0.2", reached: private + " " + uplink, quorum: true, want: private + " " + uplink},
+			with(working, func(p *phase) { p.others = "10.98.0.2" }), {restart: true, want: uplink},
 		}},
 		"late network at the first start": {phases: []phase{{dns: private, want: uplink}, {ip: addPrivate, want: uplink + " " + private}}},
 		"new network": {phases: []phase{

@@ -99,7 +99,6 @@ func mostlyIPv6(machines []netip.AddrPort) bool {
 // evaluate returns what the node should advertise now: the address that the configuration names, else one that is
 // known to work, else the result of rankAddresses.
 func (a *Advertiser) evaluate() (candidate, error) {
-	a.followNames()
 	best, err := a.rankAddresses()
 	a.ranked = best
 	if a.paired || best.fixed || errors.Is(err, bootstrap.ErrJoin) {
