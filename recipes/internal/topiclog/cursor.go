@@ -111,9 +111,6 @@ func (c *Cursor) Next(l Log, buf []Message) (_ []Message, newer int) {
 		c.removed, c.Number = c.removed+max(c.newest-c.Number, 0), 0
 	}
 	c.createRev, c.newest = l.CreateRev, l.Newest()
-	if b, ok := l.batchOf(c.Number); ok && b.Key == c.Position.Key {
-		c.Position.Rev = b.Rev // differs only if a corrupt member has reported it
-	}
 	i := c.skip(l)
 	if i == len(l.Batches) {
 		if last := l.Cut.Last(); c.Number < l.Cut.Count && last.Rev != 0 && last.Compare(c.Position) >= 0 {

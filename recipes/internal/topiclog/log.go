@@ -187,19 +187,6 @@ func (l Log) search(p Position) int {
 	return sort.Search(len(l.Batches), func(i int) bool { return l.Batches[i].End().Compare(p) > 0 })
 }
 
-// batchOf returns the batch of the message with that number, if it is retained.
-func (l Log) batchOf(number int64) (b Batch, ok bool) {
-	later := l.Newest() - number
-	i := sort.Search(len(l.Batches), func(i int) bool {
-		rest, _ := l.sizeFrom(i + 1)
-		return int64(rest) <= later
-	})
-	if i == len(l.Batches) || number <= l.Cut.Count {
-		return Batch{}, false
-	}
-	return l.Batches[i], true
-}
-
 // CountAfter returns how many retained messages come after p.
 func (l Log) CountAfter(p Position) int {
 	i := l.search(p)

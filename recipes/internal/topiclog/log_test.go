@@ -138,31 +138,3 @@ func FuzzFormats(f *testing.F) {
 		}
 	})
 }
-
-// A cursor has passed a batch on a corrupt member, whose revisions were ahead or behind. The log is then reloaded.
-func TestCursorAfterWrongRevisions(t *testing.T) {
-	now := time.Unix(1, 0)
-	logOf := func(revs ...int64) Log {
-		var kvs []*mvccpb.KeyValue
-		for i, rev := range revs {
-			value := Encode(now, Entry{Value: []byte("1")}, Entry{Value: []byte("2")})
-			kvs = append(kvs, &mvccpb.KeyValue{Key: fmt.Append(nil, BatchPrefix, i), Value: []byte(value), CreateRevision: rev})
-		}
-		return New(kvs, 0, now)
-	}
-	for _, skew := range []int64{-5, 0, 5} {
-		corrupt, healed := logOf(10, 20+skew), logOf(10, 20, 21, 22, 30)
-		c := corrupt.Seek(Start{})
-		var ms []Message
-		for _, l := range []Log{corrupt, corrupt, healed, healed, healed, healed} {
-			ms, _ = c.Next(l, ms)
-		}
-		var numbers []int64
-		for _, m := range ms {
-			numbers = append(numbers, m.Number)
-		}
-		if !slices.Equal(numbers, []int64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}) {
-			t.Errorf("with revisions off by %d: %v", skew, numbers)
-		}
-	}
-}
