@@ -35,7 +35,7 @@ const (
 type record struct {
 	Format   int        `json:"format"`
 	Addr     netip.Addr `json:"addr,omitzero"`   // the address that works; zero if none is known
-	Proven   netip.Addr `json:"proven,omitzero"` // the last address at which a request has arrived
+	Proven   netip.Addr `json:"proven,omitzero"` // the last address at which a request has arrived; a fallback does not replace Lost
 	Lost     netip.Addr `json:"lost,omitzero"`   // the address that worked before the machine lost it
 	Settings string     `json:"settings"`        // those that bear on the address
 	Named    string     `json:"named,omitempty"` // the addresses of the node's own name, or else of the others; empty if unknown
@@ -108,7 +108,7 @@ func (a *Advertiser) settings() string {
 func (a *Advertiser) keptAddr() netip.Addr {
 	a.followNames()
 	if a.record.Lost.IsValid() && a.record.Lost == a.ranked.addr { // a late network is back
-		a.record.Addr, a.record.Proven, a.record.Lost = a.record.Lost, a.record.Lost, netip.Addr{}
+		a.record.Addr, a.record.Lost = a.record.Lost, netip.Addr{}
 	}
 	for _, addr := range []netip.Addr{a.trial, a.record.Addr} {
 		if a.mayAdvertise(addr) {
@@ -194,11 +194,15 @@ func (a *Advertiser) isProven() bool {
 
 // confirm records that the advertised address works.
 func (a *Advertiser) confirm() {
-	if a.record.Addr.IsValid() && a.current.rank < rankJoinRoute && !a.mayAdvertise(a.record.Addr) {
-		a.record.Lost = a.record.Addr // the advertised address is only a fallback
+	isFallback := a.current.rank < rankJoinRoute
+	if isFallback && a.record.Addr.IsValid() && !a.mayAdvertise(a.record.Addr) {
+		a.record.Lost = a.record.Addr
+	}
+	if awaited := a.record.Lost.IsValid() && a.record.Lost == a.record.Proven; !isFallback || !awaited {
+		a.record.Proven = a.current.addr
 	}
 	a.record.Addr, a.trial, a.failedTrials = a.current.addr, netip.Addr{}, 0
-	a.record.Proven, a.watch = a.current.addr, watch{confirmed: true}
+	a.watch = watch{confirmed: true}
 }
 
 // tryRanking begins and ends trials of the ranking's choice, for a node that has had no peer for the duration alone.

@@ -78,6 +78,10 @@ func TestKeep(t *testing.T) {
 			healthy, {ip: flush, reached: uplink, want: private + " " + uplink},
 			{ip: addPrivate, reached: uplink, byName: uplink, seconds: 50, want: uplink + " " + private},
 		}},
+		"a late network that has never worked": {v12(private), []phase{
+			{dns: private, reached: uplink, want: uplink},
+			{ip: addPrivate, reached: uplink, byName: uplink, seconds: 30, want: uplink + " " + private + " " + uplink},
+		}},
 		"other names move while the node runs": {phases: []phase{
 			with(healthy, func(p *phase) { p.dns = "127.0.1.1" }),
 			with(working, func(p *phase) { p.others = "10.98.0.2" }), {restart: true, want: uplink},
