@@ -59,8 +59,8 @@ func TestNobodyVouchesForStartingMember(t *testing.T) {
 	c := newUnstartedCore(t)
 	for _, isMember := range []bool{false, true} {
 		c.Runner.savedState.Store(&bootstrap.State{Member: isMember})
-		if c.acceptsVoucher(bootstrap.Caller{ID: "other", RPC: netip.MustParseAddrPort("10.0.0.2:4781")}) == isMember {
-			t.Errorf("a member: %t, and the caller vouches: %[1]t", isMember)
+		if c.canJudgeAddress(c.Member()) == isMember {
+			t.Errorf("a member: %t, and it judges its address: %[1]t", isMember)
 		}
 	}
 }

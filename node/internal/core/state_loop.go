@@ -208,17 +208,16 @@ func (c *Core) Healthy(ctx context.Context) error {
 func (c *Core) Leaderless() time.Duration { return c.monitor.leaderless.Elapsed() }
 
 func (c *Core) onReached(by bootstrap.Caller, local netip.Addr) {
-	if c.acceptsVoucher(by) {
+	if m := c.Member(); c.canJudgeAddress(m) && vouchesForAddress(by, c.otherMembers(m)) {
 		c.address.Reached(local)
 	}
 }
 
-func (c *Core) acceptsVoucher(by bootstrap.Caller) bool {
-	m := c.Member()
-	if m == nil && c.Runner.savedState.Load().Member {
-		return false // it is starting, perhaps on a new address, and cannot tell voters from other callers yet
-	}
-	return vouchesForAddress(by, c.otherMembers(m))
+// canJudgeAddress is false while the node's member m does not run, as just after a move to another address. The node
+// then cannot tell voters from other callers.
+func (c *Core) canJudgeAddress(m *embed.Member) bool {
+	state := c.Runner.savedState.Load()
+	return m != nil || state == nil || !state.Member
 }
 
 // otherMembers returns the IDs of the other nodes that are known to have a member. A member leaves out learners, unless
@@ -260,7 +259,9 @@ func vouchesForAddress(by bootstrap.Caller, otherMembers []string) bool {
 // its locks if the node reaches the other nodes again within the TTL.
 func (c *Core) restartOnAddressChange(quorum bool) {
 	moved := c.address.DetectChange()
-	c.address.Observe(time.Now(), quorum)
+	if c.canJudgeAddress(c.Member()) {
+		c.address.Observe(time.Now(), quorum)
+	}
 	if err := c.address.Save(); err != nil {
 		c.Log.Warn("record the advertised address", "err", err)
 	}
