@@ -445,7 +445,9 @@ func TestRestoreOfStoppedClusterWaits(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t, time.Minute)
 	cfg := node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync}
-	if err := start(t, cfg).Close(); err != nil {
+	n := start(t, cfg)
+	saved, err := n.SaveSnapshot(ctx)
+	if err := errors.Join(err, n.Close()); err != nil {
 		t.Fatal(err)
 	}
 	kept, err := node.Reset(cfg)
@@ -454,7 +456,7 @@ func TestRestoreOfStoppedClusterWaits(t *testing.T) {
 	}
 	wantWait := func(o node.RestoreOptions, want time.Duration) {
 		t.Helper()
-		if result, err := node.Restore(ctx, cfg, kept, o); err != nil || result.Wait != want {
+		if result, err := node.Restore(ctx, cfg, saved.Name, o); err != nil || result.Wait != want {
 			t.Errorf("%+v: the wait is %v, not %v: %v", o, result.Wait, want, err)
 		}
 	}
@@ -463,6 +465,10 @@ func TestRestoreOfStoppedClusterWaits(t *testing.T) {
 	addr := netip.MustParseAddrPort("192.0.2.2:4781")
 	state.Peers = []bootstrap.KnownNode{{ID: bootstrap.NewState().ID, Gossip: addr, RPC: addr}}
 	if err := errors.Join(err, bootstrap.SaveState(kept, state)); err != nil {
+		t.Fatal(err)
+	}
+	wantWait(node.RestoreOptions{DryRun: true}, time.Minute)
+	if err := os.Rename(filepath.Join(kept, "etcd"), filepath.Join(t.TempDir(), "lost")); err != nil {
 		t.Fatal(err)
 	}
 	wantWait(node.RestoreOptions{DryRun: true}, time.Minute)

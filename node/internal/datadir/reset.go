@@ -103,6 +103,14 @@ func (d Dir) LastReset() (newest string) {
 	return newest
 }
 
+// HadPeersBeforeReset reports whether any state that Reset has retained names other nodes.
+func (d Dir) HadPeersBeforeReset() bool {
+	return slices.ContainsFunc(d.RetainedNames(), func(name string) bool {
+		s, _ := Dir{Path: d.join(name)}.LoadState()
+		return len(s.Peers) > 0
+	})
+}
+
 // WALBeforeReset returns the WAL directory that the node had before Reset, or "". If the node has
 // started again since then, it returns "", since only the new state file counts.
 func (d Dir) WALBeforeReset() string {

@@ -12,7 +12,6 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/env"
 )
 
@@ -24,13 +23,12 @@ const fallbackLeaseWait = time.Minute
 func (r *Replacement) LeaseWait(hadData bool) (time.Duration, int64) {
 	old, err := memberdir.ReadHolders(memberdir.Kept{Dir: r.Dir.Member(), Log: r.Dir.ExternalWAL()}, isHoldKey)
 	if errors.Is(err, fs.ErrNotExist) && !hadData {
-		kept := r.Dir.LastReset()
-		if kept == "" {
-			return 0, 0
+		old, err = memberdir.AtRest{}, nil
+		if kept := r.Dir.LastReset(); kept != "" {
+			old, err = memberdir.ReadHolders(r.Dir.RetainedAt(kept), isHoldKey)
 		}
-		old, err = memberdir.ReadHolders(r.Dir.RetainedAt(kept), isHoldKey)
-		if state, _ := (datadir.Dir{Path: kept}).LoadState(); len(state.Peers) > 0 {
-			old.Held = max(old.Held, fallbackLeaseWait) // the others may have granted locks while this member was down
+		if r.Dir.HadPeersBeforeReset() {
+			old.Held = max(old.Held, fallbackLeaseWait) // they may have granted locks that this machine has not seen
 		}
 	}
 	if r.NoWait {
