@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // faults injects failures between one process and the server.
@@ -303,7 +304,9 @@ func (w *faultyWatcher) Watch(ctx context.Context, key string, o ...clientv3.OpO
 	go func() {
 		defer close(late)
 		for r := range ch {
-			time.Sleep(lag)
+			if !wait.Sleep(ctx, lag) {
+				return
+			}
 			select {
 			case late <- r:
 			case <-ctx.Done():
