@@ -238,7 +238,7 @@ func (h *hosts) peer(words []string) string {
 	if !slices.ContainsFunc(words, func(w string) bool { return strings.HasPrefix(w, "--data-dir") }) {
 		words = append(words, "--socket="+filepath.Join(cfg.DataDir, "peer.sock"))
 	}
-	ctx, cancel := context.WithTimeout(h.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(h.Context(), 2*time.Minute) // the restore of a stopped cluster waits for one
 	defer cancel()
 	var out, errs bytes.Buffer
 	app := App()
