@@ -108,7 +108,8 @@ func (m *Member) handoverHandler(next http.Handler) http.Handler {
 			return
 		}
 		m.delayWrites(r.Context(), term)
-		if m.isStopping() || m.guard.low.Load() || m.gates.Defrag.Running() || m.isIsolated() {
+		unfit := m.isStopping() || m.guard.low.Load() || m.gates.Defrag.Running()
+		if unfit || m.isIsolated() {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return
 		}

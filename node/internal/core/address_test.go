@@ -48,7 +48,7 @@ func TestOnlyMembersVouchForAddress(t *testing.T) {
 func TestLearnerVouchesOnlyForSoleVoter(t *testing.T) {
 	members := []embed.MemberInfo{{ID: 1, Name: "self"}, {ID: 2, Name: "learner", Learner: true}, {ID: 3, Name: "voter"}}
 	for n, want := range []string{"", "learner", "voter"} {
-		if got := strings.Join(preferVoters(members[:n+1], 1), " "); got != want {
+		if got := strings.Join(listOtherVotersOrLearners(members[:n+1], 1), " "); got != want {
 			t.Errorf("of %d members, these vouch: %q", n+1, got)
 		}
 	}

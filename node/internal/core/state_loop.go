@@ -224,7 +224,7 @@ func (c *Core) canJudgeAddress(m *embed.Member) bool {
 // there is no other voter.
 func (c *Core) otherMembers(m *embed.Member) (ids []string) {
 	if m != nil {
-		return preferVoters(m.Members(), uint64(m.Server().MemberID()))
+		return listOtherVotersOrLearners(m.Members(), uint64(m.Server().MemberID()))
 	}
 	if cl := c.Cluster(); cl != nil {
 		for _, n := range cl.Driver.Status().Nodes {
@@ -236,7 +236,7 @@ func (c *Core) otherMembers(m *embed.Member) (ids []string) {
 	return ids
 }
 
-func preferVoters(members []embed.MemberInfo, self uint64) (ids []string) {
+func listOtherVotersOrLearners(members []embed.MemberInfo, self uint64) (ids []string) {
 	hasVoter := slices.ContainsFunc(members, func(m embed.MemberInfo) bool { return m.ID != self && !m.Learner })
 	for _, m := range members {
 		if m.ID != self && (!m.Learner || !hasVoter) {
