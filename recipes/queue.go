@@ -204,7 +204,7 @@ type ItemOptions struct {
 	// A Ref that the queue does not have counts as done. An ID must belong to an item, a dead letter, or an enqueue
 	// within QueueOptions.Window. Any other name is rejected with ErrOption. So are the Ref of another queue, an item
 	// that was cancelled, removed or dropped within the Window, and After together with a Key, or in a strict queue. A
-	// removal is not remembered if the store was full or busy.
+	// cancel is remembered for at least ten minutes. A removal is not remembered if the store was full or busy.
 	After []string
 
 	// Guard is a Held, a Leadership, a Delivery or a Message. If that is lost, nothing is enqueued, and

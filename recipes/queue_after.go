@@ -110,24 +110,25 @@ func (q *queue) recordRemoved(ctx context.Context, edits []edit) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, recordRemovedTimeout)
 	defer cancel()
-	if err := q.markRemoved(ctx, items); err != nil {
+	if err := q.markRemoved(ctx, items, q.opt.Window); err != nil {
 		q.c.engine.Log.Debug("removed items are not remembered", "queue", q.name, "err", err)
 	}
 }
 
-// markRemoved makes enqueues that wait for these items fail, for the deduplication window. It also works while the
-// client closes.
-func (q *queue) markRemoved(ctx context.Context, items []*backlog.Item) (err error) {
+// markRemoved makes enqueues that wait for these items fail, for that window. It rewrites no mark, since each version
+// takes space, and all consumers may help with one cancel. It also works while the client closes.
+func (q *queue) markRemoved(ctx context.Context, items []*backlog.Item, window time.Duration) (err error) {
 	for chunk := range slices.Chunk(items, maxWakeBatch) {
 		var lease clientv3.LeaseID
 		for range 2 { // the cached lease may have been revoked
-			lease, err = q.c.queueState.tryLease(ctx, windowKey{length: q.opt.Window}, len(chunk), lease)
+			lease, err = q.c.queueState.tryLease(ctx, windowKey{length: window}, len(chunk), lease)
 			if err != nil {
 				return err
 			}
 			ops := make([]clientv3.Op, len(chunk))
 			for i, it := range chunk {
-				ops[i] = clientv3.OpPut(q.removedKey(it.ID), it.Name(), clientv3.WithLease(lease))
+				key := q.removedKey(it.ID)
+				ops[i] = clientv3.OpTxn([]clientv3.Cmp{session.Absent(key)}, []clientv3.Op{clientv3.OpPut(key, it.Name(), clientv3.WithLease(lease))}, nil)
 			}
 			if _, err = q.c.engine.Etcd.Txn(ctx).Then(ops...).Commit(); !session.IsLeaseNotFound(err) {
 				break

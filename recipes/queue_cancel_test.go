@@ -278,6 +278,51 @@ func TestCancelChain(t *testing.T) {
 	})
 }
 
+// No call lasts for all the marks, so each must continue where the last one stopped.
+func TestCancelResumes(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		producer := recipes.NewQueue[int](w.any, "a")
+		first := must(producer.Enqueue(w.ctx, 0))
+		must(producer.EnqueueAll(w.ctx, make([]int, 2000), recipes.ItemOptions{After: []string{first.Ref}}))
+		for range 4 {
+			q, f := w.queueProcess("")
+			f.set(func(f *faults) { f.hang = func(n int) bool { return n > 18 } })
+			ctx, cancel := context.WithTimeout(w.ctx, time.Second)
+			wantError(t, q.Cancel(ctx, first.Ref), recipes.ErrUnknownOutcome)
+			cancel()
+			f.heal()
+		}
+		if left := must(w.any.Etcd().Get(w.ctx, queueKeys+"a/q/i/", clientv3.WithPrefix(), clientv3.WithCountOnly())).Count; left > 2000 {
+			t.Errorf("%d items are left", left)
+		}
+	})
+}
+
+// A second caller overtakes the first at each of its steps. Each mark is written once, and outlasts a short window.
+func TestCancelMarksOnce(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		opt := recipes.QueueOptions{Window: recipes.MinTTL}
+		producer := recipes.NewQueue[int](w.any, "a", opt)
+		for step, over := 2, false; !over; step++ {
+			refs := []string{must(producer.Enqueue(w.ctx, 0)).Ref}
+			refs = append(refs, must(producer.Enqueue(w.ctx, 0, recipes.ItemOptions{After: refs})).Ref)
+			client, f := w.process(recipes.Options{})
+			f.set(func(f *faults) { f.hang = func(n int) bool { return n >= step } })
+			cancelled := startCall(func() error { return recipes.NewQueue[int](client, "a", opt).Cancel(w.ctx, refs[0]) })
+			over = len(cancelled) > 0
+			_ = producer.Cancel(w.ctx, refs[0]) // the job may be gone
+			f.heal()
+			<-cancelled
+			time.Sleep(time.Minute)
+			for _, ref := range refs {
+				if marks := must(w.any.Etcd().Get(w.ctx, queueKeys+"a/removed/"+ref)).Kvs; len(marks) != 1 || marks[0].Version != 1 {
+					t.Fatalf("step %d: the marks of %s are %v", step, ref, marks)
+				}
+			}
+		}
+	})
+}
+
 // A scan takes longer than the pause between two enqueues.
 func TestCancelGrowingChain(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {

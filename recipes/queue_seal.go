@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/sharedetcd"
@@ -25,6 +26,19 @@ type seal struct {
 	q         *queue
 	tombstone *backlog.Item
 	marked    map[string]bool // by ref; not valid after an error
+	earlier   map[string]bool // the refs that had a mark at the start, also those of other removals
+}
+
+// newSeal continues the work of earlier attempts, or a large cancel that times out would never remove an item.
+func (q *queue) newSeal(ctx context.Context, tombstone *backlog.Item) (*seal, error) {
+	s := &seal{q: q, tombstone: tombstone, marked: map[string]bool{}, earlier: map[string]bool{}}
+	root := q.removedKey("")
+	return s, q.c.engine.Stream(ctx, root, clientv3.GetPrefixRangeEnd(root), func(kvs []*mvccpb.KeyValue) bool {
+		for _, kv := range kvs {
+			s.earlier[string(kv.Key[len(root):])] = true
+		}
+		return true
+	}, clientv3.WithKeysOnly())
 }
 
 // complete returns the dependent items, in a safe order for their removal, once no enqueue can add another.
@@ -56,17 +70,18 @@ func (s *seal) complete(ctx context.Context) ([]*backlog.Item, error) {
 // takeUnmarked returns the items without a mark. The caller must mark them.
 func (s *seal) takeUnmarked(items []*backlog.Item) (unmarked []*backlog.Item) {
 	for _, it := range items {
-		if !s.marked[it.ID] {
-			s.marked[it.ID] = true
+		if !s.marked[it.ID] && !s.earlier[it.ID] {
 			unmarked = append(unmarked, it)
 		}
+		s.marked[it.ID] = true
 	}
 	return unmarked
 }
 
 // mark ignores a rejection, since a store that rejects the marks rejects enqueues too.
 func (s *seal) mark(ctx context.Context, items []*backlog.Item) error {
-	if err := s.q.markRemoved(space.Reserve(ctx), items); !session.IsRejected(err) {
+	window := max(s.q.opt.Window, defaultWindow) // the marks must outlast the removal
+	if err := s.q.markRemoved(space.Reserve(ctx), items, window); !session.IsRejected(err) {
 		return err
 	}
 	return nil
