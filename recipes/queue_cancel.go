@@ -21,6 +21,7 @@ import (
 const (
 	holderPollInterval = 500 * time.Millisecond // how often Cancel checks whether the holder is still alive
 	reapDelay          = time.Second            // how long consumers leave a tombstone to the caller of Cancel
+	reapDelayPerItem   = time.Millisecond       // more for each dependent item, since concurrent removals conflict and rescan
 	maxCancelledTxn    = 24                     // items that one transaction removes; each has up to five operations
 )
 
@@ -321,9 +322,13 @@ func (c *consumer) reapTombstones() {
 		}
 		c.cache.mu.Lock()
 		abandoned := c.cache.backlog.Abandoned()
+		delay := reapDelay
+		for _, tombstone := range abandoned {
+			delay += reapDelayPerItem * time.Duration(len(c.cache.backlog.Dependents(tombstone.ID)))
+		}
 		c.cache.mu.Unlock()
 		if len(abandoned) > 0 {
-			wait.Sleep(c.ctx, reapDelay)
+			wait.Sleep(c.ctx, delay)
 		}
 		for _, tombstone := range abandoned {
 			c.cache.mu.Lock()

@@ -298,6 +298,27 @@ func TestCancelResumes(t *testing.T) {
 	})
 }
 
+// Consumers leave a large cancel to its caller for longer, and still complete it.
+func TestCancelOfManyIsReapedLater(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		q := recipes.NewQueue[int](w.any, "a")
+		first := must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{Delay: time.Hour}))
+		must(q.EnqueueAll(w.ctx, make([]int, 2000), recipes.ItemOptions{After: []string{first.Ref}}))
+		w.wantNoDelivery(q, time.Second)
+		caller, f := w.queueProcess("")
+		f.set(func(f *faults) { f.hang = func(n int) bool { return n > 8 } })
+		ctx, cancel := context.WithTimeout(w.ctx, 2*time.Second)
+		defer cancel()
+		wantError(t, caller.Cancel(ctx, first.Ref), recipes.ErrUnknownOutcome)
+		for _, want := range []int64{2001, 0} {
+			if left := must(w.any.Etcd().Get(w.ctx, queueKeys+"a/q/i/", clientv3.WithPrefix(), clientv3.WithCountOnly())).Count; left != want {
+				t.Errorf("%d items are left, not %d", left, want)
+			}
+			time.Sleep(2 * time.Second)
+		}
+	})
+}
+
 // A second caller overtakes the first at each of its steps. Each mark is written once, and outlasts a short window.
 func TestCancelMarksOnce(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
