@@ -192,10 +192,7 @@ func (c *cancellation) explainRemoval(ctx context.Context, w *jobWatch, mod int6
 // removeCancelled removes the items that depend on a tombstone, and then the tombstone itself if no handler has it.
 // Several processes may do that at once. It also works while the client closes.
 func (q *queue) removeCancelled(ctx context.Context, tombstone *backlog.Item, released bool) error {
-	s, err := q.newSeal(ctx, tombstone)
-	if err != nil {
-		return err
-	}
+	s := seal{q: q, tombstone: tombstone, marked: map[string]bool{}}
 	for {
 		dependents, err := s.complete(ctx)
 		if err != nil {

@@ -26,19 +26,6 @@ type seal struct {
 	q         *queue
 	tombstone *backlog.Item
 	marked    map[string]bool // by ref; not valid after an error
-	earlier   map[string]bool // the refs that had a mark at the start, also those of other removals
-}
-
-// newSeal continues the work of earlier attempts, or a large cancel that times out would never remove an item.
-func (q *queue) newSeal(ctx context.Context, tombstone *backlog.Item) (*seal, error) {
-	s := &seal{q: q, tombstone: tombstone, marked: map[string]bool{}, earlier: map[string]bool{}}
-	root := q.removedKey("")
-	return s, q.c.engine.Stream(ctx, root, clientv3.GetPrefixRangeEnd(root), func(kvs []*mvccpb.KeyValue) bool {
-		for _, kv := range kvs {
-			s.earlier[string(kv.Key[len(root):])] = true
-		}
-		return true
-	}, clientv3.WithKeysOnly())
 }
 
 // complete returns the dependent items, in a safe order for their removal, once no enqueue can add another.
@@ -70,21 +57,39 @@ func (s *seal) complete(ctx context.Context) ([]*backlog.Item, error) {
 // takeUnmarked returns the items without a mark. The caller must mark them.
 func (s *seal) takeUnmarked(items []*backlog.Item) (unmarked []*backlog.Item) {
 	for _, it := range items {
-		if !s.marked[it.ID] && !s.earlier[it.ID] {
+		if !s.marked[it.ID] {
+			s.marked[it.ID] = true
 			unmarked = append(unmarked, it)
 		}
-		s.marked[it.ID] = true
 	}
 	return unmarked
 }
 
 // mark ignores a rejection, since a store that rejects the marks rejects enqueues too.
-func (s *seal) mark(ctx context.Context, items []*backlog.Item) error {
+func (s *seal) mark(ctx context.Context, items []*backlog.Item) (err error) {
+	if len(items) > maxWakeBatch { // otherwise a large cancel that times out would never get past its marks
+		if items, err = s.q.omitMarked(ctx, items); err != nil {
+			return err
+		}
+	}
 	window := max(s.q.opt.Window, defaultWindow) // the marks must outlast the removal
 	if err := s.q.markRemoved(space.Reserve(ctx), items, window); !session.IsRejected(err) {
 		return err
 	}
 	return nil
+}
+
+// omitMarked returns the items that have no stored mark. It reads all marks of the queue.
+func (q *queue) omitMarked(ctx context.Context, items []*backlog.Item) ([]*backlog.Item, error) {
+	root := q.removedKey("")
+	stored := map[string]bool{}
+	err := q.c.engine.Stream(ctx, root, clientv3.GetPrefixRangeEnd(root), func(kvs []*mvccpb.KeyValue) bool {
+		for _, kv := range kvs {
+			stored[string(kv.Key[len(root):])] = true
+		}
+		return true
+	}, clientv3.WithKeysOnly())
+	return slices.DeleteFunc(items, func(it *backlog.Item) bool { return stored[it.ID] }), err
 }
 
 // chase marks the dependent items that a watch reports, until none comes. It proves nothing: only a scan does.
