@@ -24,6 +24,9 @@ func dataRows() []badRow {
 			c.conf["join"] = b.conf["join"]
 			s.copyData(b.data(), c.data())
 			c.start() // first, or it would find the original and not start
+			b.start() // before a, or the copy could write with a, and the original would be outdated
+			b.awaitBlocked()
+			c.awaitBlocked()
 		}, code: "id-twice", what: "a duplicate of this node is running at 127.0.0.1:",
 			why: "data directory is a copy", do: "keep the data directory whose WAL ends last",
 			also: func(s *scenario) {
