@@ -3,6 +3,7 @@ package appwall
 import (
 	"bytes"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -58,4 +59,32 @@ func isStub(data mem.Buffer) bool { return bytes.Equal(data.ReadOnlyData(), stub
 func wasRejectedEarly(message any) bool {
 	m, ok := message.(proto.Message)
 	return ok && len(m.ProtoReflect().GetUnknown()) > 0
+}
+
+// streamRegistrar registers each method as a client stream, with the World's interceptors. That changes nothing on the
+// wire. gRPC must pass on a stream's message when it arrives. For other calls it may read on, and would then fail on the
+// bytes behind a stub.
+type streamRegistrar struct{ w *World }
+
+func (r streamRegistrar) RegisterService(desc *grpc.ServiceDesc, service any) {
+	streamed := *desc
+	streamed.Methods, streamed.Streams = nil, nil
+	add := func(name string, serverStreams bool, handler grpc.StreamHandler) {
+		streamed.Streams = append(streamed.Streams, grpc.StreamDesc{StreamName: name, Handler: handler, ClientStreams: true, ServerStreams: serverStreams})
+	}
+	for _, m := range desc.Methods {
+		add(m.MethodName, false, func(srv any, s grpc.ServerStream) error {
+			resp, err := m.Handler(srv, s.Context(), s.RecvMsg, r.w.interceptUnary)
+			if err != nil {
+				return err
+			}
+			return s.SendMsg(resp)
+		})
+	}
+	for _, m := range desc.Streams {
+		info := &grpc.StreamServerInfo{FullMethod: "/" + desc.ServiceName + "/" + m.StreamName, IsClientStream: m.ClientStreams, IsServerStream: m.ServerStreams}
+		counted := func(srv any, s grpc.ServerStream) error { return r.w.memory.streams.Intercept(srv, s, info, m.Handler) }
+		add(m.StreamName, m.ServerStreams, func(srv any, s grpc.ServerStream) error { return r.w.interceptStream(srv, s, info, counted) })
+	}
+	r.w.server.RegisterService(&streamed, service)
 }

@@ -76,6 +76,13 @@ func TestLargeRequestRejectedEarly(t *testing.T) {
 	if err := put(1 << 20); !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
 		t.Errorf("a request that does not fit: %v", err)
 	}
+	ranges, err := pb.NewKVClient(conn).RangeStream(ctx, &pb.RangeRequest{Key: make([]byte, 1<<20)})
+	if err == nil {
+		_, err = ranges.Recv()
+	}
+	if !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
+		t.Errorf("a stream's request that does not fit: %v", err)
+	}
 	check(put(400 << 10))
 	check(put(400 << 10))
 	r, err := watch.Recv()
