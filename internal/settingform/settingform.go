@@ -25,6 +25,9 @@ const (
 	// Redacted stands in place of an error's text that may quote a secret value.
 	Redacted = "the reason is not shown, since it may quote a secret value"
 
+	// StuckAfter is how long a process may take to apply a version before it logs a warning.
+	StuckAfter = 30 * time.Second
+
 	Format     = 1
 	MaxHistory = 20 // previous versions
 )

@@ -141,3 +141,58 @@ func TestUnknownFields(t *testing.T) {
 		check(`{"hunter2": 1}`, true, "(not shown, since the setting is secret)")
 	})
 }
+
+// notifying returns a process, and the texts of its events of one type.
+func notifying(v *nodetest.VirtualNode, eventType string) (recipes.Source, <-chan string) {
+	texts := make(chan string, 10)
+	return v.Process("reader", recipes.Options{Notify: func(e recipes.Event) {
+		if e.Type == eventType {
+			texts <- e.Text
+		}
+	}}), texts
+}
+
+func TestUpdateWarnsOfRejectedBase(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+		p, warnings := notifying(v, "setting_invalid_base")
+		s := setting.New(p, "x", limits{})
+		halve := func(l *limits) error { l.N /= 2; return nil }
+		must(s.Update(ctx, halve))
+		must(s.Update(ctx, halve))
+		must(setting.New(v, "x", map[string]int{}).Set(ctx, map[string]int{"N": 1200}))
+		must(s.Update(ctx, halve))
+		if got := s.Load().N; got != 600 || len(warnings) != 1 || !strings.Contains(<-warnings, "version 3") {
+			t.Errorf("N is %d, with %d more warnings", got, len(warnings))
+		}
+	})
+}
+
+// A slow callback is logged once, and is not cancelled. Its report has the fields that the agent does not know.
+func TestApplyReportsSlowCallAndUnknownFields(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+		p, warnings := notifying(v, "setting_stuck")
+		me := register(ctx, p, "gw")
+		applying, stop := context.WithCancel(ctx)
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer stop()
+		running.Go(func() {
+			setting.New(p, "x", limits{}).Apply(applying, me, func(ctx context.Context, v setting.Version[limits]) error {
+				time.Sleep(time.Duration(v.Value.N) * time.Second)
+				return ctx.Err()
+			})
+		})
+		operator, agents := setting.New[json.RawMessage](v, "x", nil), v.Recipes().Service("agents")
+		for _, tt := range []struct {
+			value, unknown string
+			warnings       int
+		}{{`{"N": 29, "M": 1}`, `"M"`, 0}, {`{"N": 70}`, "", 1}} {
+			if err := operator.Settled(ctx, agents, must(operator.Set(ctx, []byte(tt.value)))); err != nil {
+				t.Fatal(err)
+			}
+			if got := must(agents.Info(ctx)).All[0].Applied["x"]; got.Unknown != tt.unknown || len(warnings) != tt.warnings {
+				t.Errorf("%s: the report is %+v, with %d warnings", tt.value, got, len(warnings))
+			}
+		}
+	})
+}
