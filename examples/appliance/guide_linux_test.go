@@ -121,7 +121,7 @@ var (
 	pairingCode = regexp.MustCompile(`\b\w{4}-\w{4}-\w{4}\b`)
 	gap         = regexp.MustCompile(` ?… ?`)
 	// These commands are retried until they show the latest change.
-	looks = regexp.MustCompile(`^(curl|ip|acme (status|member ls|events))\b`)
+	looks = regexp.MustCompile(`^(curl|ip|ss|acme (status|member ls|events))\b`)
 )
 
 func (s *site) runCommand(box int, line, shown string) {

@@ -1,5 +1,5 @@
 // Appliance is acme, the product of docs/appliance.md: one binary and no configuration. Machines are paired by a code,
-// one of them holds the virtual IP, and each serves the status page.
+// one of them holds the virtual IP, and each serves the status page. They call their leader with mutual TLS.
 //
 //	acme serve
 //	acme status
@@ -48,14 +48,29 @@ func serve(c *cli.Context) error {
 	defer cancel()
 	running.Go(func() { holdAddress(ctx, n) })
 
-	server := &http.Server{Addr: ":80", Handler: login(n, n.Handler(node.HandlerOptions{}))}
+	leader := newLeaderClient(n)
+	pages := http.NewServeMux()
+	pages.Handle("/", n.Handler(node.HandlerOptions{}))
+	pages.Handle("GET /leader", showLeader(leader))
+	server := &http.Server{Addr: ":80", Handler: login(n, pages)}
 	defer server.Close()
-	failed := make(chan error, 1)
-	go func() { failed <- server.ListenAndServe() }()
+
+	tasks := []func() error{
+		server.ListenAndServe,
+		func() error { return lead(ctx, n) },
+		func() error { return serveCalls(ctx, n, leader) },
+	}
+	ended := make(chan error, len(tasks))
+	for _, task := range tasks {
+		running.Go(func() { ended <- task() })
+	}
 	select {
 	case <-ctx.Done():
 		return nil
-	case err := <-failed:
+	case err := <-ended:
+		if ctx.Err() != nil {
+			return nil
+		}
 		return err
 	case <-n.Done(): // a supervisor restarts the product
 		return n.Err()
