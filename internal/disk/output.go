@@ -16,6 +16,11 @@ import (
 // ErrNotRegular says that a path names a directory, a device or the like, which an [Output] must not replace.
 var ErrNotRegular = errors.New("it is not a regular file, so it cannot be replaced")
 
+// ErrOpenFile says that a path leads to a process's open file, as /dev/stdout does. Such a file has no name to replace.
+var ErrOpenFile = errors.New("it is a link to a file that a process has open, so it cannot be replaced")
+
+const maxLinks = 40 // as in Linux
+
 // An Output is a file that is written for a user or for another program. It is replaced atomically, and keeps the
 // protection that the user chose: its owner, mode, ACL and SELinux label. If Path is a symbolic link, a Shared output
 // follows it at each write, and any other replaces it.
@@ -44,7 +49,7 @@ func (o Output) WriteBytes(data []byte) error {
 }
 
 // Write calls fill with a temporary file that already has its final protection, and then renames that file. After an
-// error before the rename, the old file is unchanged.
+// error before the rename, the old file is unchanged. The error wraps EBUSY if the file is a mount point.
 func (o Output) Write(fill func(*os.File) error) error {
 	if fi, err := os.Stat(o.Path); err == nil && !fi.Mode().IsRegular() {
 		return ErrNotRegular
@@ -52,6 +57,13 @@ func (o Output) Write(fill func(*os.File) error) error {
 	path, old, err := o.resolve()
 	if err != nil {
 		return err
+	}
+	if leadsToOpenFile(path) {
+		return ErrOpenFile
+	}
+	// The rename would report a mount point too late, and would detach one in another mount namespace.
+	if fi, err := os.Lstat(path); err == nil && fi.Mode().IsRegular() && IsMountRoot(path) {
+		return &fs.PathError{Op: "replace", Path: path, Err: syscall.EBUSY}
 	}
 	mode := o.Mode
 	if old != nil {
@@ -76,7 +88,7 @@ func (o Output) Write(fill func(*os.File) error) error {
 	if err := osdep.Rename(f.Name(), path); err != nil {
 		return err
 	}
-	return SyncCopyDir(filepath.Dir(path))
+	return SyncCopyDir(dir + ".")
 }
 
 // Open opens the existing file that Write would replace, to change it in place.
@@ -96,16 +108,12 @@ func (o Output) Open(flag int) (*os.File, error) {
 }
 
 // resolve follows symbolic links, also to a file that does not exist yet. old is nil unless there is a file whose
-// protection is to be kept.
+// protection is to be kept. Directories are left to the kernel: the text of a link such as /proc/PID/root is not its
+// destination.
 func (o Output) resolve() (path string, old fs.FileInfo, err error) {
-	const maxLinks = 40 // as in Linux
 	path = o.Path
 	for range maxLinks {
-		dir, name := filepath.Split(path) // Dir would clean "link/.." away
-		if dir, err = filepath.EvalSymlinks(dir + "."); err != nil {
-			return "", nil, err
-		}
-		path = filepath.Join(dir, name)
+		dir, _ := filepath.Split(path) // Dir would clean "link/.." away
 		old, err = os.Lstat(path)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
@@ -114,22 +122,43 @@ func (o Output) resolve() (path string, old fs.FileInfo, err error) {
 			return "", nil, err
 		case !o.Shared && !old.Mode().IsRegular(): // a link may lead to an older backup
 			return path, nil, nil
-		case !o.Shared && (old.Mode()&^o.Mode&0o006 != 0 || o.mayBePlanted(dir, old)):
+		case !o.Shared && (old.Mode()&^o.Mode&0o006 != 0 || o.mayBePlanted(dir+".", old)):
 			return path, nil, nil
 		case old.Mode().IsRegular():
 			return path, old, nil
 		case isForeign(old) && !ownsTarget(path, old):
 			return "", nil, fmt.Errorf("%s is another user's symbolic link to a file that is not theirs, so it is not followed; "+
 				"name the target itself, or take over the link with chown -h", path)
+		case isProcDir(dir + "."):
+			old, err = os.Stat(path)
+			return path, old, err
 		}
-		if path, err = os.Readlink(path); err != nil {
+		if path, err = followLink(path); err != nil {
 			return "", nil, err
-		}
-		if !filepath.IsAbs(path) {
-			path = dir + string(filepath.Separator) + path
 		}
 	}
 	return "", nil, syscall.ELOOP
+}
+
+// followLink returns the path that a symbolic link names.
+func followLink(link string) (string, error) {
+	target, err := os.Readlink(link)
+	if dir, _ := filepath.Split(link); !filepath.IsAbs(target) {
+		target = dir + target
+	}
+	return target, err
+}
+
+// leadsToOpenFile reports whether path is a link in /proc, or a chain of links to one.
+func leadsToOpenFile(path string) bool {
+	for range maxLinks {
+		next, err := followLink(path)
+		if dir, _ := filepath.Split(path); err != nil || isProcDir(dir+".") {
+			return err == nil
+		}
+		path = next
+	}
+	return false
 }
 
 // mayBePlanted reports whether another user could have created a file of dir, or renamed one, to get at the output.
