@@ -252,7 +252,7 @@ func (s *stage) refuses(code string, call func(context.Context) error) *shown {
 
 func (s *stage) await(code string, ask func(context.Context) ([]node.Problem, error)) *shown {
 	p := &shown{s: s, ask: ask}
-	s.step(history.Op{Kind: judge.Advised, Name: code}, true, func(ctx context.Context, o *history.Op) error {
+	s.step(history.Op{Kind: judge.AdviceShown, Name: code}, true, func(ctx context.Context, o *history.Op) error {
 		all, err := ask(ctx)
 		i := slices.IndexFunc(all, func(p node.Problem) bool { return p.Code == code })
 		if i < 0 {
@@ -266,7 +266,7 @@ func (s *stage) await(code string, ask func(context.Context) ([]node.Problem, er
 
 // follow runs the printed command that begins with those words, and hands its outcome to check.
 func (p *shown) follow(d *rig.Daemon, begins, more string, check func(out string, err error) error) {
-	p.s.step(history.Op{Kind: judge.Followed, Name: p.Code}, false, func(_ context.Context, o *history.Op) error {
+	p.s.step(history.Op{Kind: judge.AdviceFollowed, Name: p.Code}, false, func(_ context.Context, o *history.Op) error {
 		for _, piece := range problem.Pieces(p.Do) {
 			if piece.Command && strings.HasPrefix(piece.Text, begins) {
 				o.Item = strings.TrimSuffix(piece.Text, " CODE") + more
@@ -298,7 +298,7 @@ func (p *shown) look(d *rig.Daemon, begins, want string) *shown {
 // goes waits until each problem is gone.
 func (s *stage) goes(them ...*shown) {
 	for _, p := range them {
-		s.step(history.Op{Kind: judge.Cured, Name: p.Code}, true, func(ctx context.Context, _ *history.Op) error {
+		s.step(history.Op{Kind: judge.ProblemCleared, Name: p.Code}, true, func(ctx context.Context, _ *history.Op) error {
 			all, err := p.ask(ctx)
 			if slices.ContainsFunc(all, func(o node.Problem) bool { return o.Code == p.Code }) {
 				return fmt.Errorf("the problems are %v", all)

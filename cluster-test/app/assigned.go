@@ -50,7 +50,7 @@ func (s *assignments) serve(ctx context.Context) {
 	if s.even() {
 		me.Registration.Update(ctx, func(in *recipes.Instance) { in.EvenShares = true }) // it holds also if the wait ends early
 	}
-	o := s.rec.Call(history.Op{Kind: judge.Serve, Name: assigned})
+	o := s.rec.Call(history.Op{Kind: judge.RunAssigned, Name: assigned})
 	err := me.RunAssigned(ctx, slices.Values(assignedKeys), func(mine context.Context, key string, h *recipes.Held) error {
 		return s.tend(mine, me, key, h, o.Call)
 	})
@@ -68,7 +68,7 @@ func (s *assignments) tend(mine context.Context, me *offer, key string, h *recip
 	s.rec.Note(history.Op{Kind: judge.Acquire, Name: name, Fence: h.Fence(), Call: since, Result: history.OK})
 	defer s.turn(0, name, h)()
 	for fails := time.Now().Add(rand.N(10 * s.rest(TTL))); mine.Err() == nil && time.Now().Before(fails); sleep(mine, s.glance()) {
-		o := history.Op{Kind: judge.Tend, Name: name, Fence: h.Fence(), Result: history.No}
+		o := history.Op{Kind: judge.KeyWork, Name: name, Fence: h.Fence(), Result: history.No}
 		if in, err := s.node.Service(assigned).Assign(key); s.even() || (err == nil && in.ID == me.op.Item) { // Assign does not know the others' keys
 			o.Result = history.OK
 		}
@@ -112,7 +112,7 @@ func (s *assignments) afterFaults(ctx context.Context) error {
 // shared records how the keys are shared, once that is even, or when ctx ends. Each key moves alone,
 // and instances leave meanwhile.
 func (s *assignments) shared(ctx context.Context) error {
-	o := history.Op{Kind: judge.Share, Name: assigned, Result: history.OK}
+	o := history.Op{Kind: judge.Assignment, Name: assigned, Result: history.OK}
 	for {
 		service, err := s.node.Service(assigned).Info(ctx)
 		if err != nil {
@@ -132,7 +132,7 @@ func (s *assignments) shared(ctx context.Context) error {
 		if old && o.N > 1 {
 			return nil
 		}
-		if (len(o.Items) == len(assignedKeys) && judge.Even(o.Items, int(o.N))) || ctx.Err() != nil {
+		if (len(o.Items) == len(assignedKeys) && judge.IsBalanced(o.Items, int(o.N))) || ctx.Err() != nil {
 			s.rec.Note(o)
 			return nil
 		}
@@ -150,7 +150,7 @@ func (s *assignments) left(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o := history.Op{Kind: judge.Left, Result: history.OK, Items: items(service.Instances)}
+	o := history.Op{Kind: judge.Leftovers, Result: history.OK, Items: items(service.Instances)}
 	for _, l := range locks {
 		if strings.HasPrefix(l.Name, lockOf("")) {
 			o.Items = append(o.Items, l.Name)

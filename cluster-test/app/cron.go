@@ -24,11 +24,11 @@ func (c crons) work(ctx context.Context) {
 	when, err := c.line()
 	for ; err == nil && ctx.Err() == nil; sleep(ctx, time.Second) {
 		err := schedule.Run(ctx, c.node, name, when, func(_ context.Context, j *schedule.Job) error {
-			c.rec.Note(history.Op{Kind: judge.Ran, Name: name, Item: judge.Slot(j.Slot), N: int64(j.Attempt), Fence: j.Fence(), Result: history.OK})
+			c.rec.Note(history.Op{Kind: judge.ScheduleRun, Name: name, Item: judge.Slot(j.Slot), N: int64(j.Attempt), Fence: j.Fence(), Result: history.OK})
 			return nil
 		})
 		if result, text := c.outcome(err); result == history.Wrong {
-			c.rec.Note(history.Op{Kind: judge.Ran, Name: name, Result: result, Error: text})
+			c.rec.Note(history.Op{Kind: judge.ScheduleRun, Name: name, Result: result, Error: text})
 		}
 	}
 }

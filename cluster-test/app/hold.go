@@ -33,7 +33,7 @@ func (a *app) hold(ctx context.Context, name string, client int, h *recipes.Held
 }
 
 func (a *app) look(name string, client int, h *recipes.Held, mine context.Context) bool {
-	o := history.Op{Client: client, Kind: judge.Look, Name: name, Fence: h.Fence(), Result: history.No, Call: history.Now()}
+	o := history.Op{Client: client, Kind: judge.HolderSample, Name: name, Fence: h.Fence(), Result: history.No, Call: history.Now()}
 	o.Live = mine.Err() == nil
 	valid := h.Valid()
 	if valid {

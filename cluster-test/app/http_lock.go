@@ -143,7 +143,7 @@ func (l httpLocks) once(ctx context.Context, client int, path string, keep time.
 }
 
 func (l httpLocks) look(client int, name string, h *hold) bool {
-	o := history.Op{Client: client, Kind: judge.Look, Name: name, Fence: h.fence, Result: history.No, Call: history.Now()}
+	o := history.Op{Client: client, Kind: judge.HolderSample, Name: name, Fence: h.fence, Result: history.No, Call: history.Now()}
 	if h.valid() {
 		o.Result = history.OK
 	}

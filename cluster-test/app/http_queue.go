@@ -111,7 +111,7 @@ func (q *httpQueues) afterFaults(ctx context.Context) error {
 		case info.Dead > 0:
 			return fmt.Errorf("there are dead letters: %+v", info)
 		case info.Ready+info.Taken+info.Delayed == 0:
-			q.rec.Note(history.Op{Kind: judge.Emptied, Result: history.OK})
+			q.rec.Note(history.Op{Kind: judge.QueuesDrained, Result: history.OK})
 			return nil
 		}
 		sleep(ctx, q.glance())

@@ -88,7 +88,7 @@ func (k tree) until(ctx context.Context, over func(recipes.Freshness) bool) {
 				delete(sum, c.Key)
 			}
 		}
-		o := history.Op{Kind: judge.Turn, N: fresh.Revision, Result: history.OK}
+		o := history.Op{Kind: judge.CacheUpdate, N: fresh.Revision, Result: history.OK}
 		if fresh.Err != nil {
 			o.Error = fresh.Err.Error()
 		}
@@ -120,7 +120,7 @@ func (k tree) stored(ctx context.Context, at int64) bool {
 	for _, pair := range all.Kvs {
 		is[string(pair.Key)] = judge.Event(pair.ModRevision, string(pair.Key), string(pair.Value))
 	}
-	k.rec.Note(history.Op{Kind: judge.Stored, N: at, Result: history.OK, Items: inOrder(is)})
+	k.rec.Note(history.Op{Kind: judge.StoreContents, N: at, Result: history.OK, Items: inOrder(is)})
 	return true
 }
 

@@ -173,7 +173,7 @@ func (k *kv) afterFaults(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	end := history.Op{Kind: judge.Whole, N: o.N, Result: history.OK, Items: []string{}}
+	end := history.Op{Kind: judge.FullRead, N: o.N, Result: history.OK, Items: []string{}}
 	for _, pair := range all.Kvs {
 		end.Items = append(end.Items, judge.Event(pair.ModRevision, string(pair.Key), string(pair.Value)))
 	}

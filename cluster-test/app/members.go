@@ -91,6 +91,6 @@ func (m *members) afterFaults(ctx context.Context) error {
 		contents.Write(kv.Key)
 		contents.Write(kv.Value)
 	}
-	m.rec.Note(history.Op{Kind: judge.Contents, Item: fmt.Sprint(contents.Sum32()), N: at, Result: history.OK})
+	m.rec.Note(history.Op{Kind: judge.ContentHash, Item: fmt.Sprint(contents.Sum32()), N: at, Result: history.OK})
 	return nil
 }

@@ -107,7 +107,7 @@ func (p *Program) Settle() {
 	for i, u := range p.used {
 		settling.Go(func() {
 			if err := u.afterFaults(ctx); err != nil {
-				p.rec.For(p.names[i]).Note(history.Op{Kind: judge.Unsettled, Error: err.Error()})
+				p.rec.For(p.names[i]).Note(history.Op{Kind: judge.NotRecovered, Error: err.Error()})
 			}
 		})
 	}

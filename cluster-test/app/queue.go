@@ -94,7 +94,7 @@ func lane(queue, key string) string {
 	if key == "" && queue != "strict" {
 		return queue
 	}
-	return queue + judge.InOrder + key
+	return queue + judge.OrderedMarker + key
 }
 
 // enqueued is an item and its Receipt.Ref, which is empty unless it is known to be there.
@@ -277,6 +277,6 @@ func (q *queues) empty(ctx context.Context) error {
 			sleep(ctx, pause)
 		}
 	}
-	q.rec.Note(history.Op{Kind: judge.Emptied, Result: history.OK})
+	q.rec.Note(history.Op{Kind: judge.QueuesDrained, Result: history.OK})
 	return q.awaitTrackedEmpty(ctx)
 }

@@ -123,7 +123,7 @@ func (g *registry) told(o *offer, err error) {
 // so it sees some of them.
 func (g *registry) watch(ctx context.Context, service string) {
 	for ins, fresh := range g.node.Service(service).Watch(ctx) {
-		g.saw(judge.Seen, service, ins, fresh)
+		g.saw(judge.RegistryView, service, ins, fresh)
 		sleep(ctx, 50*time.Millisecond)
 	}
 }
@@ -162,7 +162,7 @@ func (g *registry) afterFaults(ctx context.Context) error {
 			}
 			ins, fresh := s.List()
 			if slices.Equal(items(ins), items(info.Instances)) {
-				g.saw(judge.Final, serviceName(i), ins, fresh)
+				g.saw(judge.FinalView, serviceName(i), ins, fresh)
 				break
 			}
 			if ctx.Err() != nil {

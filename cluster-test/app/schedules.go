@@ -56,7 +56,7 @@ func (s schedules) run(ctx context.Context, name string, someLong bool) {
 	for ctx.Err() == nil {
 		err := schedule.Run(ctx, s.node, name, schedule.Every(min(s.rest(scheduleEvery), 15*time.Second).Round(time.Second)), func(ctx context.Context, j *schedule.Job) error {
 			slot := judge.Slot(j.Slot)
-			o := history.Op{Kind: judge.Ran, Name: name, Item: slot, N: int64(j.Attempt), Fence: j.Fence(), Live: j.Triggered}
+			o := history.Op{Kind: judge.ScheduleRun, Name: name, Item: slot, N: int64(j.Attempt), Fence: j.Fence(), Live: j.Triggered}
 			if s.Light { // a real host may be late with a run for any time
 				o.Items = []string{judge.Slot(time.Now())}
 			}
@@ -74,7 +74,7 @@ func (s schedules) run(ctx context.Context, name string, someLong bool) {
 			return ctx.Err()
 		}, schedule.Options{Once: strings.HasPrefix(name, judge.Once)})
 		if result, text := s.outcome(err); result == history.Wrong {
-			s.rec.Note(history.Op{Kind: judge.Ran, Name: name, Result: result, Error: text})
+			s.rec.Note(history.Op{Kind: judge.ScheduleRun, Name: name, Result: result, Error: text})
 		}
 		sleep(ctx, s.glance())
 	}
@@ -127,7 +127,7 @@ func (s schedules) afterFaults(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("read the end of a run: %w", err)
 		}
-		s.rec.Note(history.Op{Kind: judge.Acked, Name: key[:at], Item: key[at+1:], Fence: fence, N: pair.Version, Result: history.OK})
+		s.rec.Note(history.Op{Kind: judge.RunAcked, Name: key[:at], Item: key[at+1:], Fence: fence, N: pair.Version, Result: history.OK})
 	}
 	return nil
 }
@@ -142,7 +142,7 @@ func (s schedules) drained(ctx context.Context, name string) error {
 			return err
 		}
 		if info.Ready+info.Taken+info.Delayed == 0 {
-			s.rec.Note(history.Op{Kind: judge.Drained, Name: name, Result: history.OK})
+			s.rec.Note(history.Op{Kind: judge.TriggersDrained, Name: name, Result: history.OK})
 			return nil
 		}
 		sleep(ctx, s.glance())

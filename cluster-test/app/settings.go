@@ -43,7 +43,7 @@ func newSettings(a *app) use {
 	}
 	for i := range a.Voters {
 		node := fmt.Sprint("n", i+1)
-		s.emptied[node] = setting.New(a.node, judge.Emptying+node, conf{judge.Default})
+		s.emptied[node] = setting.New(a.node, judge.WipedPrefix+node, conf{judge.Default})
 	}
 	return s
 }
@@ -69,10 +69,10 @@ func (s *settings) work(ctx context.Context) {
 		clients.Go(func() { s.follow(ctx, s.some(settingClients)+i, settingName(i), conf) })
 	}
 	for node, conf := range s.emptied {
-		clients.Go(func() { s.stare(ctx, judge.Emptying+node, conf) })
+		clients.Go(func() { s.stare(ctx, judge.WipedPrefix+node, conf) })
 	}
 	if own := s.emptied[s.Node]; own != nil { // a later machine has none
-		clients.Go(func() { s.empty(ctx, judge.Emptying+s.Node, own) })
+		clients.Go(func() { s.empty(ctx, judge.WipedPrefix+s.Node, own) })
 	}
 }
 
@@ -80,7 +80,7 @@ func (s *settings) work(ctx context.Context) {
 func (s *settings) once(ctx context.Context, client int, name string, c *setting.Setting[conf], r *rand.Rand) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	o := history.Op{Client: client, Kind: judge.Change, Name: name}
+	o := history.Op{Client: client, Kind: judge.SettingChange, Name: name}
 	change := func(f func() (int64, error)) {
 		o = s.rec.Call(o)
 		var err error
@@ -144,7 +144,7 @@ func (s *settings) changed(o history.Op, err error) {
 }
 
 func (s *settings) look(client int, name string, c *setting.Setting[conf]) {
-	o := history.Op{Client: client, Kind: judge.Current, Name: name, Call: history.Now()}
+	o := history.Op{Client: client, Kind: judge.SettingRead, Name: name, Call: history.Now()}
 	now, err := c.Now()
 	s.saw(o, now, err)
 }
@@ -168,7 +168,7 @@ func (s *settings) saw(o history.Op, now setting.Version[conf], err error) {
 func (s *settings) follow(ctx context.Context, client int, name string, c *setting.Setting[conf]) {
 	since := history.Now()
 	for now, err := range c.Watch(ctx) {
-		s.saw(history.Op{Client: client, Kind: judge.Current, Name: name, Call: since}, now, err)
+		s.saw(history.Op{Client: client, Kind: judge.SettingRead, Name: name, Call: since}, now, err)
 		sleep(ctx, 20*time.Millisecond)
 		since = history.Now()
 	}
@@ -188,12 +188,12 @@ func (s *settings) empty(ctx context.Context, name string, c *setting.Setting[co
 	for ctx.Err() == nil {
 		try, cancel := context.WithTimeout(ctx, 2*time.Second)
 		next := s.value()
-		o := s.rec.Call(history.Op{Kind: judge.Change, Name: name, Item: next.ID})
+		o := s.rec.Call(history.Op{Kind: judge.SettingChange, Name: name, Item: next.ID})
 		var err error
 		o.N, err = c.Set(try, next)
 		s.changed(o, err)
 		sleep(ctx, upTo(r, time.Second))
-		o = s.rec.Call(history.Op{Kind: judge.Empty, Name: name})
+		o = s.rec.Call(history.Op{Kind: judge.SettingWiped, Name: name})
 		_, err = s.node.Etcd().Delete(try, settingKeys+url.PathEscape(name)+"/", clientv3.WithPrefix())
 		o.Result = history.OK
 		if err != nil {
@@ -209,7 +209,7 @@ func (s *settings) empty(ctx context.Context, name string, c *setting.Setting[co
 func (s *settings) afterFaults(ctx context.Context) error {
 	for i, c := range s.shared {
 		next := s.value()
-		o := s.rec.Call(history.Op{Kind: judge.Change, Name: settingName(i), Item: next.ID})
+		o := s.rec.Call(history.Op{Kind: judge.SettingChange, Name: settingName(i), Item: next.ID})
 		var err error
 		o.N, err = c.Set(ctx, next)
 		s.changed(o, err)
@@ -221,7 +221,7 @@ func (s *settings) afterFaults(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		kept := history.Op{Kind: judge.Kept, Name: settingName(i), Result: history.OK}
+		kept := history.Op{Kind: judge.SettingHistory, Name: settingName(i), Result: history.OK}
 		for _, v := range all {
 			kept.Items = append(kept.Items, judge.VersionOf(v.Number, v.Value.ID))
 		}

@@ -86,7 +86,7 @@ func (ts *topics) publish(ctx context.Context, t topic, withID, effect bool) {
 			op.Result = history.Unknown
 		}
 		if errors.Is(err, recipes.ErrDatabaseFull) { // one machine's full disk excuses nothing
-			ts.rec.Note(history.Op{Kind: judge.NoRoom, Name: t.name, Call: op.Call})
+			ts.rec.Note(history.Op{Kind: judge.NoSpace, Name: t.name, Call: op.Call})
 		}
 		op.Items = []string{id}
 		if !withID || op.Result != history.Unknown || ctx.Err() != nil {
@@ -98,13 +98,13 @@ func (ts *topics) publish(ctx context.Context, t topic, withID, effect bool) {
 }
 
 func heard[T ~string](ts *topics, t topic, client int, m *recipes.Message[T]) {
-	ts.rec.Note(history.Op{Kind: judge.Hear, Name: t.name, Client: client, Item: string(m.Value), Items: []string{m.ID, fmt.Sprint(m.Missed)}, N: m.Number, Fence: m.Fence(), Result: history.OK})
+	ts.rec.Note(history.Op{Kind: judge.Receive, Name: t.name, Client: client, Item: string(m.Value), Items: []string{m.ID, fmt.Sprint(m.Missed)}, N: m.Number, Fence: m.Fence(), Result: history.OK})
 }
 
 // ended records an error that no fault explains.
 func (ts *topics) ended(t topic, err error) {
 	if result, text := ts.outcome(err); result == history.Wrong {
-		ts.rec.Note(history.Op{Kind: judge.Unsettled, Name: t.name, Result: result, Error: text})
+		ts.rec.Note(history.Op{Kind: judge.NotRecovered, Name: t.name, Result: result, Error: text})
 	}
 }
 
@@ -191,7 +191,7 @@ func (ts *topics) afterFaults(ctx context.Context) error {
 		for _, kv := range effects.Kvs {
 			ts.rec.Note(history.Op{Kind: judge.Effect, Name: t.name, Item: string(kv.Key[len(effectsOf(t)):]), N: kv.Version, Result: history.OK})
 		}
-		ts.rec.Note(history.Op{Kind: judge.AllHeard, Name: t.name, N: topicSubscribers, Result: history.OK})
+		ts.rec.Note(history.Op{Kind: judge.AllReceived, Name: t.name, N: topicSubscribers, Result: history.OK})
 	}
 	return nil
 }

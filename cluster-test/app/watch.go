@@ -76,7 +76,7 @@ func (k *kv) see(ctx context.Context, client int, from, until int64) (next int64
 		if len(answer.Events) == 0 {
 			continue
 		}
-		o := history.Op{Client: client, Kind: judge.Watched, Result: history.OK}
+		o := history.Op{Client: client, Kind: judge.WatchResponse, Result: history.OK}
 		for _, e := range answer.Events {
 			value := string(e.Kv.Value)
 			if e.Type == mvccpb.Event_DELETE {

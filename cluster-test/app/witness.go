@@ -30,7 +30,7 @@ import (
 
 // Witness makes a few calls again and again, and notes beside them what its node says of itself. Each
 // machine needs a network of its own for it.
-var Witness = Workload{Name: "truth", start: newWitness, Judge: judge.Truth}
+var Witness = Workload{Name: "truth", start: newWitness, Judge: judge.Status}
 
 // Guest is the application that a witness uses if its node has it, and GuestQuota is what it may store.
 const (
@@ -51,18 +51,18 @@ var tries = []struct {
 	rest time.Duration // after it has worked; a call that fails is made each second
 	call func(*witness, context.Context) error
 }{
-	{judge.TryRead, 2 * time.Second, func(w *witness, ctx context.Context) error { _, err := w.node.Etcd().Get(ctx, w.own()); return err }},
-	{judge.TryWrite, 2 * time.Second, (*witness).write},
-	{judge.TryLock, 8 * time.Second, func(w *witness, ctx context.Context) error { return w.lock(ctx, w.node.Recipes()) }},
-	{judge.TryDelete, 15 * time.Second, func(w *witness, ctx context.Context) error { _, err := w.node.Etcd().Delete(ctx, w.own()); return err }},
+	{judge.ProbeRead, 2 * time.Second, func(w *witness, ctx context.Context) error { _, err := w.node.Etcd().Get(ctx, w.own()); return err }},
+	{judge.ProbeWrite, 2 * time.Second, (*witness).write},
+	{judge.ProbeLock, 8 * time.Second, func(w *witness, ctx context.Context) error { return w.lock(ctx, w.node.Recipes()) }},
+	{judge.ProbeDelete, 15 * time.Second, func(w *witness, ctx context.Context) error { _, err := w.node.Etcd().Delete(ctx, w.own()); return err }},
 	{"http", 15 * time.Second, func(w *witness, ctx context.Context) error {
 		return w.ask(ctx, http.MethodPut, "/v1/keys/"+w.own(), "x", nil)
 	}},
 	{"setting", 15 * time.Second, func(w *witness, ctx context.Context) error { _, err := w.conf.Set(ctx, history.Now()); return err }},
 	{"queue", 15 * time.Second, func(w *witness, ctx context.Context) error { return w.queue(ctx, w.node.Recipes()) }},
 	{"topic", 15 * time.Second, func(w *witness, ctx context.Context) error { return w.topic(ctx, w.node.Recipes()) }},
-	{judge.TryApp, 15 * time.Second, (*witness).application},
-	{judge.TryFiles, 30 * time.Second, (*witness).files},
+	{judge.ProbeApp, 15 * time.Second, (*witness).application},
+	{judge.ProbeFiles, 30 * time.Second, (*witness).files},
 }
 
 type witness struct {
@@ -103,7 +103,7 @@ func (p *Program) Failing(since int64) string {
 // write adds a key that nobody deletes.
 func (w *witness) write(ctx context.Context) error {
 	w.writes++
-	o := history.Op{Kind: judge.Wrote, Item: fmt.Sprint(w.Process(), "/", w.writes), Call: history.Now(), Result: history.OK}
+	o := history.Op{Kind: judge.WriteAcked, Item: fmt.Sprint(w.Process(), "/", w.writes), Call: history.Now(), Result: history.OK}
 	answer, err := w.node.Etcd().Put(ctx, witnessKeys+o.Item, judge.ValueOf(o.Item))
 	if err == nil {
 		o.N = answer.Header.Revision
@@ -118,7 +118,7 @@ func (w *witness) afterFaults(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o := history.Op{Kind: judge.Stock, Result: history.OK}
+	o := history.Op{Kind: judge.FinalKeys, Result: history.OK}
 	for _, kv := range all.Kvs {
 		o.Items = append(o.Items, strings.TrimPrefix(string(kv.Key), witnessKeys)+"="+string(kv.Value))
 	}
@@ -138,7 +138,7 @@ func (w *witness) work(ctx context.Context) {
 	}
 	if err != nil {
 		if ctx.Err() == nil && !errors.Is(err, recipes.ErrClosed) { // the end of a node is judged as an exit
-			w.rec.Note(history.Op{Kind: judge.Unsettled, Error: err.Error()})
+			w.rec.Note(history.Op{Kind: judge.NotRecovered, Error: err.Error()})
 		}
 		return
 	}
@@ -161,7 +161,7 @@ func (w *witness) work(ctx context.Context) {
 	all.Go(func() { // a problem may come and go between two looks
 		for e := range w.node.Events(ctx) {
 			if e.Type == "problem" {
-				w.rec.Note(history.Op{Kind: judge.Told, Name: e.Name, Error: e.Text})
+				w.rec.Note(history.Op{Kind: judge.ProblemReported, Name: e.Name, Error: e.Text})
 			}
 		}
 	})
@@ -180,12 +180,12 @@ func (w *witness) work(ctx context.Context) {
 
 func (w *witness) try(ctx context.Context, name string, call func(*witness, context.Context) error) (worked bool) {
 	waits := witnessWaits
-	if name == judge.TryFiles { // they go to several disks, one after the other
+	if name == judge.ProbeFiles { // they go to several disks, one after the other
 		waits *= 2
 	}
 	try, cancel := context.WithTimeout(ctx, waits)
 	defer cancel()
-	o := history.Op{Kind: judge.Try, Name: name, Call: history.Now(), Result: history.OK}
+	o := history.Op{Kind: judge.Probe, Name: name, Call: history.Now(), Result: history.OK}
 	err := call(w, try)
 	if err != nil {
 		o.Result, o.Error = history.No, err.Error()
@@ -255,7 +255,7 @@ func (w *witness) look(outer context.Context, thorough bool) {
 	ctx, cancel := context.WithTimeout(outer, witnessWaits)
 	defer cancel()
 	s := w.node.Status()
-	o := history.Op{Kind: judge.Said, Call: history.Now(), Result: history.OK, N: int64(s.Etcd.Applied), Live: true}
+	o := history.Op{Kind: judge.StatusSample, Call: history.Now(), Result: history.OK, N: int64(s.Etcd.Applied), Live: true}
 	for _, p := range s.Problems {
 		if !judge.Tolerated(p.Code) {
 			o.Items = append(o.Items, p.Code)
@@ -276,10 +276,10 @@ func (w *witness) look(outer context.Context, thorough bool) {
 		}
 	}
 	o.Live = o.Live && s.Phase == node.Running && s.Quorum && len(s.Health().Missing) == 0
-	failing := w.results[judge.TryWrite].Result == history.No
+	failing := w.results[judge.ProbeWrite].Result == history.No
 	_, listed := w.service.List()
 	current := map[string]bool{
-		"quorum": s.Quorum, "in order": s.Health().Well, judge.SiteWell: s.Health().Text == "in order" || (o.Live && onlyStanding(s)),
+		"quorum": s.Quorum, "in order": s.Health().Well, judge.SiteHealthy: s.Health().Text == "in order" || (o.Live && onlyStanding(s)),
 		"keys": fresh(w.keys.Fresh()), "setting": fresh(w.conf.Fresh()), "service": fresh(listed),
 		"DNS": failing && w.resolves(ctx), "metrics": failing && thorough && w.metricsSayQuorum(),
 		judge.Readyz: (o.Live && !failing && !thorough) || w.ask(ctx, http.MethodGet, "/readyz", "", nil) == nil,

@@ -89,7 +89,7 @@ func (l zooLocks) once(ctx context.Context, keep time.Duration) error {
 		if now >= h.until.Load() {
 			break
 		}
-		l.rec.Note(history.Op{Kind: judge.Look, Name: zooName, Fence: h.fence, Result: history.OK, Call: now})
+		l.rec.Note(history.Op{Kind: judge.HolderSample, Name: zooName, Fence: h.fence, Result: history.OK, Call: now})
 		value++
 		_, err = l.resource.Do(judge.Write, zooName, h.fence, value)
 	}

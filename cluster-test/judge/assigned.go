@@ -6,66 +6,64 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// The kinds of operations on assigned keys, beside those of elections: each call of the work on
-// a key is a Lead.
+// The operation kinds of work sharing. Each call of the work function for a key is also recorded as a [Lead].
 const (
-	Serve = "serve" // one RunAssigned
-	Tend  = "tend"  // the work on a key goes on; OK: Assign names its instance
-	Share = "share" // Items has the owner of each key, and N is how many instances there are
-	Left  = "left"  // Items are the instances and locks that there are after the end
+	RunAssigned = "serve" // one call of RunAssigned
+	KeyWork     = "tend"  // a sample of running work; OK: Assign gives the key to this instance
+	Assignment  = "share" // Items has the owner of each key, and N is how many instances there are
+	Leftovers   = "left"  // Items are the instances and locks that remain after the run
 )
 
-// moving is how long an instance may go on with a key that has moved to another instance.
-const moving = 2 * time.Second
+// maxHandover is how long an instance may keep working on a key that has moved to another instance.
+const maxHandover = 2 * time.Second
 
-// Assigned judges who works on a key as it does holders of locks, and that each key has one
-// instance, the one that Assign names.
+// Assigned checks work sharing. The rules of [Locks] apply to the workers of each key, and each key moves to the
+// instance that Assign names.
 //
-// It demands:
+// It requires:
 //   - One instance at a time works on a key, and every key is worked on.
 //   - With an even seed, no instance has two keys more than another.
 //   - RunAssigned returns after all its work has returned, and leaves nothing behind.
 func Assigned(h []history.Op) Verdict {
 	v := Locks(h)
-	v.oneCallback(h, "one instance at a time works on a key")
-	v.ended(h)
-	names, ops := byName(h, func(o history.Op) bool { return o.Kind == Tend })
+	v.checkCallbackOverlap(h, "one instance at a time works on a key")
+	v.checkWorkReturned(h)
+	names, ops := groupByName(h, func(o history.Op) bool { return o.Kind == KeyWork })
 	stalls := stallsOf(h)
 	for _, name := range names {
-		v.regular(h, name, ops[name], "every key is worked on")
-		v.moved(name, ops[name], stalls)
+		v.checkGaps(h, name, ops[name], "every key is worked on")
+		v.checkHandover(name, ops[name], stalls)
 	}
 	for _, o := range h {
-		if o.Kind == Left && len(o.Items) > 0 {
-			v.broken("nothing is left over", "%v", o)
+		if o.Kind == Leftovers && len(o.Items) > 0 {
+			v.addViolation("nothing is left over", "%v", o)
 		}
-		if o.Kind == Share && !Even(o.Items, int(o.N)) {
-			v.broken("no instance has two keys more than another", "%v", o)
+		if o.Kind == Assignment && !IsBalanced(o.Items, int(o.N)) {
+			v.addViolation("no instance has two keys more than another", "%v", o)
 		}
 	}
 	return v
 }
 
-// Even reports whether the keys are shared evenly among the given number of instances. It gets the
-// owner of each key.
-func Even(owners []string, instances int) bool {
+// IsBalanced reports whether the keys are spread evenly over that many instances. owners has the owner of each key.
+func IsBalanced(owners []string, instances int) bool {
 	keys := map[string]int{}
-	for _, who := range owners {
-		keys[who]++
+	for _, owner := range owners {
+		keys[owner]++
 	}
 	if instances == 0 || len(keys) < min(instances, len(owners)) {
 		return false
 	}
 	for _, n := range keys {
-		if least := len(owners) / instances; n < least || n > least+1 {
+		if share := len(owners) / instances; n < share || n > share+1 {
 			return false
 		}
 	}
 	return true
 }
 
-// moved: an instance stops working on a key when Assign gives the key to another instance.
-func (v *Verdict) moved(name string, ops []history.Op, stalls map[string][]history.Op) {
+// checkHandover checks that an instance stops working on a key when Assign gives the key to another instance.
+func (v *Verdict) checkHandover(name string, ops []history.Op, stalls map[string][]history.Op) {
 	since := map[int64]history.Op{} // by fence
 	for _, o := range ops {
 		first, ok := since[o.Fence]
@@ -74,21 +72,21 @@ func (v *Verdict) moved(name string, ops []history.Op, stalls map[string][]histo
 			delete(since, o.Fence)
 		case !ok:
 			since[o.Fence] = o
-		case o.Call-first.Call > int64(moving) && !stalled(stalls[o.Process], o.Call):
-			v.broken("a key moves to the instance that Assign names", "%s: %v, after %v", name, o, first)
+		case o.Call-first.Call > int64(maxHandover) && !inStall(stalls[o.Process], o.Call):
+			v.addViolation("a key moves to the instance that Assign names", "%s: %v, after %v", name, o, first)
 		}
 	}
 }
 
-// ended: a process has one RunAssigned at a time, and no work outlives it.
-func (v *Verdict) ended(h []history.Op) {
+// checkWorkReturned checks that a process has one RunAssigned at a time, and no work outlives it.
+func (v *Verdict) checkWorkReturned(h []history.Op) {
 	last := map[string]history.Op{} // by process
 	for _, o := range h {
 		switch s := last[o.Process]; {
-		case o.Kind == Serve:
+		case o.Kind == RunAssigned:
 			last[o.Process] = o
 		case o.Kind == Lead && o.End() > s.End():
-			v.broken("RunAssigned returns when all calls of work have returned", "%v, after %v", o, s)
+			v.addViolation("RunAssigned returns when all calls of work have returned", "%v, after %v", o, s)
 		}
 	}
 }

@@ -2,39 +2,39 @@ package judge
 
 import "github.com/quorate/quorate/cluster-test/history"
 
-// The kinds of operations on the copies of snapshots. Item is the name, and N the revision.
+// The operation kinds of snapshot copies. Item is the snapshot's name, and N its revision.
 const (
-	Copied    = "snapshot copied" // a node has made it; Live: a person had saved the snapshot
-	CopyFound = "copy found"      // it is there at the end of the run; No: it is damaged
+	BackupWritten = "snapshot copied" // a node wrote the copy; Live: an operator had saved the snapshot
+	BackupFound   = "copy found"      // the copy exists at the end of the run; No: it is corrupt
 )
 
-// Backups judges the directory into which the nodes copy their snapshots.
+// Backups checks the directory into which the nodes copy their snapshots.
 //
-// It demands:
+// It requires:
 //   - Each copy opens, and has the revision of its snapshot.
-//   - The copy of each saved snapshot stays, and so does the last automatic one.
+//   - The copies of all saved snapshots and of the last automatic snapshot are retained.
 func Backups(h []history.Op) Verdict {
 	v := &Verdict{Counts: map[string]int{}}
 	found := map[string]history.Op{}
 	var saved, last []history.Op
 	for _, o := range h {
 		switch {
-		case o.Kind == Copied && o.Live:
+		case o.Kind == BackupWritten && o.Live:
 			saved = append(saved, o)
-		case o.Kind == Copied:
+		case o.Kind == BackupWritten:
 			last = []history.Op{o}
-		case o.Kind == CopyFound:
+		case o.Kind == BackupFound:
 			found[o.Item] = o
 			if o.Result != history.OK {
-				v.broken("each copy of a snapshot opens", "%v", o)
+				v.addViolation("each copy of a snapshot opens", "%v", o)
 			}
 		}
 	}
 	for _, o := range append(saved, last...) {
-		if f, stays := found[o.Item]; !stays {
-			v.broken("saved copies and the last one stay", "%v", o)
+		if f, exists := found[o.Item]; !exists {
+			v.addViolation("saved copies and the last one stay", "%v", o)
 		} else if f.N != o.N {
-			v.broken("each copy of a snapshot opens", "%v, after %v", f, o)
+			v.addViolation("each copy of a snapshot opens", "%v, after %v", f, o)
 		}
 	}
 	return *v

@@ -7,50 +7,50 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// Cause is the kind for a fault of a plan, while it is in effect. Item is one of the causes below, Error the
-// fault's own name, and Name its victim. Items are the nodes whose calls it may make fail. Live: the victim may lead raft.
-// N is how many nanoseconds a wrong clock is ahead.
+// Cause records a fault of a plan for as long as it is in effect. Item is one of the causes below, Error is the fault's
+// name, and Name is its victim. Items are the nodes whose calls may fail. Live: the victim may be the raft leader.
+// For a wrong clock, N is its offset in nanoseconds.
 const Cause = "cause"
 
-// The causes.
+// The values of Item in a [Cause].
 const (
-	Down         = "down" // a process is dead or paused
-	Cut          = "cut"  // packets are swallowed
-	BadLink      = "bad link"
-	SlowDisk     = "slow disk"
-	BrokenDisk   = "broken disk"
-	DiskLow      = "disk low" // with the 80 MiB that locks and deletes are promised
-	DiskFull     = "disk full"
-	DatabaseFull = "database full"
-	QuotaFull    = "quota full"
-	Damage       = "damage"
-	NoFiles      = "no descriptors"
-	WrongClock   = "wrong clock"
-	Client       = "client" // a program does something odd, which must harm nobody
-	Person       = "person"
+	Down          = "down" // a process is dead or paused
+	Cut           = "cut"  // packets are dropped
+	BadLink       = "bad link"
+	SlowDisk      = "slow disk"
+	BrokenDisk    = "broken disk"
+	DiskLow       = "disk low" // 80 MiB are free, with which locks and deletes must still work
+	DiskFull      = "disk full"
+	DatabaseFull  = "database full"
+	QuotaFull     = "quota full"
+	Corruption    = "damage"
+	NoDescriptors = "no descriptors"
+	WrongClock    = "wrong clock"
+	Client        = "client" // a program misbehaves, which must not affect others
+	Operator      = "person"
 )
 
-// A cause is one of a history.
+// A cause is a [Cause] operation with the time at which the cluster recovered from it.
 type cause struct {
 	history.Op
-	calm int64 // when the cluster was whole again after it
+	recoveredAt int64
 }
 
 type causes []cause
 
-// causesOf begins with the first boot, which is a time in which machines are missing.
+// causesOf returns the causes in h. The first is always the first boot, during which machines are missing.
 func causesOf(h []history.Op) causes {
-	all := causes{{history.Op{Item: Person, Error: "first boot", Return: 1}, never}}
+	all := causes{{history.Op{Item: Operator, Error: "first boot", Return: 1}, never}}
 	for _, o := range h {
 		switch o.Kind {
 		case Cause:
 			all = append(all, cause{o, never})
-		case Calm:
+		case Recovered:
 			for i, c := range all {
-				if c.calm == never && c.End() <= o.Call {
-					all[i].calm = o.Call
+				if c.recoveredAt == never && c.End() <= o.Call {
+					all[i].recoveredAt = o.Call
 					if c.is(QuotaFull) { // deleted data counts for up to a minute, as the problem says
-						all[i].calm = max(o.Call, c.End()+int64(time.Minute))
+						all[i].recoveredAt = max(o.Call, c.End()+int64(time.Minute))
 					}
 				}
 			}
@@ -59,12 +59,12 @@ func causesOf(h []history.Op) causes {
 	return all
 }
 
-// felt returns those that may still have been felt between two times.
-func (all causes) felt(from, to int64, after time.Duration) causes {
-	return slices.DeleteFunc(slices.Clone(all), func(c cause) bool { return c.Call > to || c.calm+int64(after) < from })
+// active returns the causes that may have had an effect between from and to. An effect lasts until grace after recovery.
+func (all causes) active(from, to int64, grace time.Duration) causes {
+	return slices.DeleteFunc(slices.Clone(all), func(c cause) bool { return c.Call > to || c.recoveredAt+int64(grace) < from })
 }
 
-// harmful leaves out those that may make no call fail.
+// harmful returns the causes that can make a call fail.
 func (all causes) harmful() causes {
 	return slices.DeleteFunc(slices.Clone(all), func(c cause) bool { return c.is(WrongClock, Client) })
 }
@@ -75,13 +75,13 @@ func (all causes) has(kinds ...string) bool {
 
 func (c cause) is(kinds ...string) bool { return slices.Contains(kinds, c.Item) }
 
-// A streak is tries of one name by one process, one after the other, that all worked or all failed.
+// A streak is a sequence of consecutive probes, of one name and process, that all succeeded or all failed.
 type streak struct{ first, last history.Op }
 
-func streaks(h []history.Op) (all []streak) {
+func streaksOf(h []history.Op) (all []streak) {
 	open := map[[2]string]int{}
 	for _, o := range h {
-		if o.Kind != Try {
+		if o.Kind != Probe {
 			continue
 		}
 		if i, ok := open[[2]string{o.Process, o.Name}]; ok && all[i].last.Result == o.Result {
@@ -95,7 +95,7 @@ func streaks(h []history.Op) (all []streak) {
 
 func (s streak) failed() bool { return s.last.Result != history.OK }
 
-// covers reports whether the streak had lasted that long before the look, and went on after it.
-func (s streak) covers(look history.Op, since int64, long time.Duration) bool {
-	return s.last.Process == look.Process && max(s.first.Call, since)+int64(long) <= look.Call && look.Return <= s.last.Return
+// covers reports whether the streak continued through the sample, and had by then lasted minDuration after since.
+func (s streak) covers(sample history.Op, since int64, minDuration time.Duration) bool {
+	return s.last.Process == sample.Process && max(s.first.Call, since)+int64(minDuration) <= sample.Call && sample.Return <= s.last.Return
 }

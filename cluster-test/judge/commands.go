@@ -2,18 +2,18 @@ package judge
 
 import "github.com/quorate/quorate/cluster-test/history"
 
-// Work is the kind for the work of a program that a command of peer runs. It lasts until the
-// program was last seen working. Live: it is a child of that program.
+// Work records the activity of a program that a peer command runs. It lasts until the program was last seen
+// working. Live: the activity is that of the program's child.
 const Work = "work"
 
-// Commands judges programs that peer runs while it holds something.
+// Commands checks programs that peer runs while it holds a lock, a permit or a job.
 //
-// It demands:
-//   - A program that peer lock, semaphore, election run, schedule run or queue receive ran is over
-//     before the next holder's program begins. So is its child in another session.
+// It requires:
+//   - A program that peer lock, semaphore, election run, schedule run or queue receive ran has exited
+//     before the next holder's program starts. So has its child in another session.
 func Commands(h []history.Op) Verdict {
 	v := newVerdict(h)
-	names, ops := byName(h, func(o history.Op) bool { return o.Kind == Work })
+	names, ops := groupByName(h, func(o history.Op) bool { return o.Kind == Work })
 	var stalls []history.Op
 	for _, o := range h {
 		if o.Kind == Stall {
@@ -24,9 +24,9 @@ func Commands(h []history.Op) Verdict {
 		for _, o := range ops[name] {
 			v.count(o)
 			for _, next := range ops[name] {
-				// A process that was killed is seen last at its last beat, and has no end only if it had none.
-				if o.Fence < next.Fence && o.Return > next.Call && !stalled(stalls, next.Call) {
-					v.broken("what a command started is over before the next holder's command begins", "%s: %v, during %v", name, next, o)
+				// A killed process's Return is its last heartbeat, or 0 if it had none.
+				if o.Fence < next.Fence && o.Return > next.Call && !inStall(stalls, next.Call) {
+					v.addViolation("what a command started is over before the next holder's command begins", "%s: %v, during %v", name, next, o)
 				}
 			}
 		}

@@ -7,19 +7,19 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// Cron judges the runs of a cron line for each minute, whatever the date and the zone are.
+// Cron checks the runs of a cron expression that fires every minute, at any date and in any zone.
 //
-// It demands:
+// It requires:
 //   - Each slot is a whole minute.
 //   - Unless a clock is wrong, the slots come in their order, and none before its time.
-//   - Each minute has its run, unless a fault is felt then.
+//   - Each minute has its run, unless a fault is active then.
 func Cron(h []history.Op) Verdict {
 	v := newVerdict(h)
-	runs := choose(h, func(o history.Op) bool { return o.Kind == Ran })
+	runs := filter(h, func(o history.Op) bool { return o.Kind == ScheduleRun })
 	for _, r := range runs {
 		v.count(r)
 		if slot := slotOf(r); !slot.Equal(slot.Truncate(time.Minute)) {
-			v.broken("a job runs at the times of its line", "%v", r)
+			v.addViolation("a job runs at the times of its line", "%v", r)
 		}
 	}
 	all := causesOf(h)
@@ -27,18 +27,18 @@ func Cron(h []history.Op) Verdict {
 	if all.has(WrongClock) || clock < 0 || len(runs) == 0 {
 		return *v
 	}
-	right := h[clock].N - h[clock].Call
-	v.slots("cron", runs)
-	v.due("cron", runs, right)
+	clockOffset := h[clock].N - h[clock].Call
+	v.checkSlotOrder("cron", runs)
+	v.checkNotEarly("cron", runs, clockOffset)
 	end := h[len(h)-1].Call
-	if over := slices.IndexFunc(h, func(o history.Op) bool { return o.Kind == Over }); over >= 0 {
-		end = h[over].Call
+	if workloadEnd := slices.IndexFunc(h, func(o history.Op) bool { return o.Kind == WorkloadEnd }); workloadEnd >= 0 {
+		end = h[workloadEnd].Call
 	}
-	for due := slotOf(runs[0]).UnixNano() - right; due+int64(ToNotice) < end; due += int64(time.Minute) {
-		slot := Slot(time.Unix(0, right+due))
+	for due := slotOf(runs[0]).UnixNano() - clockOffset; due+int64(MaxDetectionDelay) < end; due += int64(time.Minute) {
+		slot := Slot(time.Unix(0, clockOffset+due))
 		ran := slices.ContainsFunc(runs, func(r history.Op) bool { return r.Item == slot })
-		if !ran && len(all.felt(due, due+int64(ToNotice), ToForget).harmful()) == 0 {
-			v.broken("a job runs at the times of its line", "nothing ran for %s, after %v", slot, runs[0])
+		if !ran && len(all.active(due, due+int64(MaxDetectionDelay), MaxClearDelay).harmful()) == 0 {
+			v.addViolation("a job runs at the times of its line", "nothing ran for %s, after %v", slot, runs[0])
 		}
 	}
 	return *v

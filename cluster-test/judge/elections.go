@@ -6,29 +6,28 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// Observe is the kind for the reports that an observer of an election gets: the leader's Fence, 0
-// for nobody, and its value, Item, which begins with that of its Acquire.
+// Observe records a notification of an election's observer. Fence is the leader's fence, or 0 if there is no leader.
+// Item is the leader's value, which begins with the Item of its [Acquire].
 const Observe = "observe"
 
-// Lead is the kind of one call of a callback of Election.Run or RunAssigned; OK: the
+// Lead records one call of a callback of Election.Run or RunAssigned; OK: the
 // lock was not lost before it returned.
 const Lead = "lead"
 
-// Elections judges leaders as it does holders of locks, what observers see, and
-// that callbacks of Run come one after the other.
+// Elections checks leaders, what observers see, and that the callbacks of Run do not overlap.
 //
-// It demands:
+// It requires:
 //   - The rules of [Locks] hold for leaders.
 //   - Observers never go back to an older leader.
 func Elections(h []history.Op) Verdict {
 	v := Locks(h)
-	v.oneCallback(h, "the next leader's callback begins after the last one's has returned")
+	v.checkCallbackOverlap(h, "the next leader's callback begins after the last one's has returned")
 	type observer struct {
 		process string
 		client  int
 	}
 	last := map[observer]history.Op{}
-	leaders := map[string]map[int64]string{} // what they campaigned with, by election and fence
+	leaders := map[string]map[int64]string{} // campaign values, by election and fence
 	for _, o := range h {
 		if o.Kind == Acquire && o.Result == history.OK {
 			if leaders[o.Name] == nil {
@@ -44,23 +43,23 @@ func Elections(h []history.Op) Verdict {
 		v.Counts["leaders observed"]++
 		who := observer{o.Process, o.Client}
 		if o.Fence < last[who].Fence {
-			v.broken("an observer never goes back to an older leader", "%s: %v, after %v", o.Name, o, last[who])
+			v.addViolation("an observer never goes back to an older leader", "%s: %v, after %v", o.Name, o, last[who])
 		}
 		last[who] = o
 		if value, ok := leaders[o.Name][o.Fence]; ok && !strings.HasPrefix(o.Item+" ", value+" ") {
-			v.broken("there is one leader a fence", "%s: %v, but %q leads", o.Name, o, value)
+			v.addViolation("there is one leader a fence", "%s: %v, but %q leads", o.Name, o, value)
 		}
 	}
 	return v
 }
 
-func (v *Verdict) oneCallback(h []history.Op, rule string) {
-	names, ops := byName(h, func(o history.Op) bool { return o.Kind == Lead && o.Result == history.OK })
+func (v *Verdict) checkCallbackOverlap(h []history.Op, rule string) {
+	names, ops := groupByName(h, func(o history.Op) bool { return o.Kind == Lead && o.Result == history.OK })
 	for _, name := range names {
 		last := history.Op{}
-		before(ops[name], nil, func(o history.Op, _ []history.Op) {
+		forEachInCallOrder(ops[name], nil, func(o history.Op, _ []history.Op) {
 			if o.Call < last.Return {
-				v.broken(rule, "%s: %v, during %v", name, o, last)
+				v.addViolation(rule, "%s: %v, during %v", name, o, last)
 			}
 			if o.Return > last.Return {
 				last = o

@@ -9,15 +9,15 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// Fault is the kind for what may cost leases: Item is the fault, Name the node or process that had it, Items
-// others that it may have cost a lease, Live that raft's leader may have changed, N how many terms of raft
-// began meanwhile. No: it did not take effect. In a plan, Error names the machines that its member served.
+// Fault records a fault that may make leases expire. Item is its name, Name is the affected node or process, and Items
+// are others whose leases may expire. Live: the raft leader may have changed. N is the number of raft terms that began
+// meanwhile. No: the fault did not take effect. In a plan, Error names the proxy nodes that used the victim's member.
 const Fault = "fault"
 
-// Slow is the kind for a time in which no majority answered a real process. Only [OnRealHost] reads it.
+// Slow records a period in which a real process could not reach a quorum. Only [OnRealHost] reads it.
 const Slow = "slow"
 
-// OnRealHost turns the times in which a real host was too busy into faults. The judges excuse nothing else.
+// OnRealHost turns the periods in which a real host was too busy into faults. The checkers excuse nothing else.
 func OnRealHost(h []history.Op) []history.Op {
 	h = slices.Clone(h)
 	all := []string{"n1", "n2", "n3"} // they share the host
@@ -32,22 +32,22 @@ func OnRealHost(h []history.Op) []history.Op {
 	return h
 }
 
-// Calm is the kind that a run records once all nodes are members that have read through a
-// majority again, with no fault left. Items are those of MemberOf.
-const Calm = "calm"
+// Recovered records that no fault is left, and that all nodes are members that have completed a linearizable read.
+// Items are formatted by [MemberOf].
+const Recovered = "calm"
 
-// MemberOf says which member of etcd a node is.
+// MemberOf formats a node and its etcd member ID as an item of [Recovered].
 func MemberOf(node, id string) string { return node + "=" + id }
 
-// troubles are the faults that may have cost somebody a lease. Each lasts until all nodes
-// had caught up: on a busy machine that takes longer than the fault.
-func troubles(h []history.Op) (all []history.Op) {
-	last := 0 // where those begin that are not over
+// leaseFaults returns the faults that may have made a lease expire. Each is extended until all nodes had caught up,
+// which on a busy machine takes longer than the fault.
+func leaseFaults(h []history.Op) (all []history.Op) {
+	last := 0 // the index of the first fault without a recovery
 	for _, o := range h {
 		switch {
-		case o.Kind == Fault && !harmless(o):
+		case o.Kind == Fault && !isHarmless(o):
 			all = append(all, o)
-		case o.Kind == Calm:
+		case o.Kind == Recovered:
 			for ; last < len(all); last++ {
 				all[last].Return = max(all[last].Return, o.Return)
 			}
@@ -56,35 +56,35 @@ func troubles(h []history.Op) (all []history.Op) {
 	return all
 }
 
-// Over is the kind that a run records when no new work is begun any more.
-const Over = "over"
+// WorkloadEnd records the time after which no new work starts.
+const WorkloadEnd = "over"
 
-// pauses calls f for each two operations that began one after the other while there was
-// work, unless all nodes were in trouble around that time.
-func pauses(h, ops []history.Op, f func(from, to history.Op)) {
-	troubles := troubles(h)
+// forEachGap calls f for each pair of consecutive operations before [WorkloadEnd], unless a fault affected several nodes
+// around that time.
+func forEachGap(h, ops []history.Op, f func(from, to history.Op)) {
+	faults := leaseFaults(h)
 	ops = slices.SortedFunc(slices.Values(ops), func(a, b history.Op) int { return cmp.Compare(a.Call, b.Call) })
-	if i := slices.IndexFunc(h, func(o history.Op) bool { return o.Kind == Over }); i >= 0 {
+	if i := slices.IndexFunc(h, func(o history.Op) bool { return o.Kind == WorkloadEnd }); i >= 0 {
 		ops = slices.DeleteFunc(ops, func(o history.Op) bool { return o.Call > h[i].Call })
 	}
 	for i := 1; i < len(ops); i++ {
 		from, to := ops[i-1], ops[i]
-		if !slices.ContainsFunc(troubles, func(t history.Op) bool { return len(t.Items) > 1 && t.Call < to.Call && calm(t) > from.Call }) {
+		if !slices.ContainsFunc(faults, func(t history.Op) bool { return len(t.Items) > 1 && t.Call < to.Call && leasesStableAt(t) > from.Call }) {
 			f(from, to)
 		}
 	}
 }
 
-// Killed reports whether the fault kills the process of a node. To kill its commands does not.
-func Killed(f history.Op) bool { return strings.HasPrefix(f.Item, "kill") && f.Item != "kill commands" }
+// IsKill reports whether the fault kills a node's own process, as opposed to the commands that it runs.
+func IsKill(f history.Op) bool { return strings.HasPrefix(f.Item, "kill") && f.Item != "kill commands" }
 
-// ended says whether the fault ended the process. Such a fault affects other processes only if it
+// endedProcess reports whether the fault ended the process. Such a fault affects other processes only if it
 // hits all nodes.
-func ended(f history.Op, process string) bool {
+func endedProcess(f history.Op, process string) bool {
 	return slices.ContainsFunc([]string{"kill", "stop", "power cut"}, func(kind string) bool { return strings.HasPrefix(f.Item, kind) }) &&
 		(f.Name == process || slices.Contains(f.Items, process))
 }
 
-// harmless says whether the fault must not cost any lease, not even that of its victim: a guard has no
+// isHarmless reports whether the fault must not make any lease expire, not even its victim's: a guard has no
 // part in its program's work.
-func harmless(f history.Op) bool { return f.Item == "lose guard" }
+func isHarmless(f history.Op) bool { return f.Item == "lose guard" }

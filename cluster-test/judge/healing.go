@@ -7,77 +7,77 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// The kinds by which the recovery from damage is judged. Call and Return enclose the beginning of the damage.
+// The operation kinds for checking recovery from corruption. The corruption begins between Call and Return.
 const (
-	Heals      = "heals"       // the manual says that the machine Name gets over this damage by itself
-	OneHistory = "one history" // machines were set back, all have booted by Return, and a voter has the longest log
-	Filled     = "filled"      // the node Name has written until its disk was full, and no other program has
+	HealingExpected  = "heals"       // the manual promises that the machine Name repairs this corruption by itself
+	UnforkedRollback = "one history" // disks were rolled back, all have booted by Return, and a voter has the longest log
+	DiskFilled       = "filled"      // the node Name has written until its disk was full, and no other program has
 )
 
-// ToReturn is how long writes may fail after all machines have booted with [OneHistory].
-const ToReturn = 15 * time.Second
+// MaxWriteOutage is how long writes may fail after all machines have booted with [UnforkedRollback].
+const MaxWriteOutage = 15 * time.Second
 
-const returns = "a site with one history of several lengths returns without a person"
+const ruleRollbackRecovers = "a site with one history of several lengths returns without a person"
 
-// Healing judges whether a site needs a person only where docs/disks.md says so.
+// Healing checks that a site needs an operator only where docs/disks.md says so.
 //
-// It demands:
-//   - Without damage, and without the work of people, a site recovers by itself.
-//   - A member heals by itself where the manual says so, unless more damage meets it. It does not fill its disk.
-//   - A site whose logs are one history of several lengths returns by itself, and takes writes within [ToReturn].
+// It requires:
+//   - Without corruption or an operator's intervention, a site recovers by itself.
+//   - A member heals by itself where the manual says so, unless more corruption follows. It does not fill its disk.
+//   - A site whose logs are prefixes of one history recovers by itself, and accepts writes within [MaxWriteOutage].
 func Healing(h []history.Op) Verdict {
 	v, all := &Verdict{Counts: map[string]int{}}, causesOf(h)
-	var owed history.Op // the last promise
+	var expected history.Op // the last HealingExpected or UnforkedRollback
 	for _, o := range h {
 		switch o.Kind {
-		case Filled:
-			v.broken("healing does not fill the disk", "%v", o)
-		case Heals:
+		case DiskFilled:
+			v.addViolation("healing does not fill the disk", "%v", o)
+		case HealingExpected:
 			v.Counts["damages that need no person"]++
-			owed = o
-		case OneHistory:
+			expected = o
+		case UnforkedRollback:
 			v.Counts["set-backs that need no person"]++
-			owed = o
-			v.writesAgain(h, all, o)
-		case Advised:
+			expected = o
+			v.checkWritesResume(h, all, o)
+		case AdviceShown:
 			if o.Live {
-				v.neededPerson(h, all, o, owed)
+				v.checkOperatorNeeded(h, all, o, expected)
 			}
 		}
 	}
 	return *v
 }
 
-// beside returns the causes other than the damage that the promise is about.
-func (all causes) beside(promise history.Op) causes {
-	return slices.DeleteFunc(slices.Clone(all), func(c cause) bool { return c.is(Damage) && promise.Call <= c.Call && c.Call <= promise.Return })
+// except returns the causes without the corruption whose healing is expected.
+func (all causes) except(expected history.Op) causes {
+	return slices.DeleteFunc(slices.Clone(all), func(c cause) bool { return c.is(Corruption) && expected.Call <= c.Call && c.Call <= expected.Return })
 }
 
-func (v *Verdict) writesAgain(h []history.Op, all causes, boot history.Op) {
-	by := boot.Return + int64(ToReturn)
-	if len(all.felt(boot.Return, by, 0).harmful().beside(boot)) > 0 {
+func (v *Verdict) checkWritesResume(h []history.Op, all causes, boot history.Op) {
+	deadline := boot.Return + int64(MaxWriteOutage)
+	if len(all.active(boot.Return, deadline, 0).harmful().except(boot)) > 0 {
 		return
 	}
-	if !slices.ContainsFunc(h, func(o history.Op) bool { return o.Kind == Wrote && boot.Return < o.Return && o.Return <= by }) {
-		v.broken(returns, "no write within %v of %v", ToReturn, boot)
+	if !slices.ContainsFunc(h, func(o history.Op) bool { return o.Kind == WriteAcked && boot.Return < o.Return && o.Return <= deadline }) {
+		v.addViolation(ruleRollbackRecovers, "no write within %v of %v", MaxWriteOutage, boot)
 	}
 }
 
-func (v *Verdict) neededPerson(h []history.Op, all causes, advice, owed history.Op) {
-	grave := slices.DeleteFunc(slices.Clone(all), func(c cause) bool {
-		lasts := c.calm > advice.Call || c.Error == Flip // a bit may show at any later time
-		return !c.is(Damage, Person, BrokenDisk) || c.Call >= advice.Call || !lasts
+func (v *Verdict) checkOperatorNeeded(h []history.Op, all causes, advice, expected history.Op) {
+	severe := slices.DeleteFunc(slices.Clone(all), func(c cause) bool {
+		lasts := c.recoveredAt > advice.Call || c.Error == Flip // a bit may show at any later time
+		return !c.is(Corruption, Operator, BrokenDisk) || c.Call >= advice.Call || !lasts
 	})
-	// While nobody could vouch for a disk, the others may have gone on without writes that one machine has.
+	// While a rollback was undetectable, the others may have continued without writes that one machine has.
 	forked := slices.Contains([]string{"history-lost", "history-lost-there", "history-differs", "history-differs-there"}, advice.Name) &&
-		slices.ContainsFunc(h, func(o history.Op) bool { return o.Kind == Loss && o.Live && o.End() > owed.Call })
+		slices.ContainsFunc(h, func(o history.Op) bool { return o.Kind == Loss && o.Live && o.End() > expected.Call })
 	switch {
-	case len(grave) == 0:
-		v.broken("a site without damage recovers without a person", "%v", advice)
-	case len(grave.beside(owed)) > 0:
-	case owed.Kind == OneHistory:
-		v.broken(returns, "%v, after %v", advice, owed)
+	case len(severe) == 0:
+		v.addViolation("a site without damage recovers without a person", "%v", advice)
+	case len(severe.except(expected)) > 0:
+	case expected.Kind == UnforkedRollback:
+		v.addViolation(ruleRollbackRecovers, "%v, after %v", advice, expected)
 	case !forked:
-		v.broken("a member heals without a person", "%v, after %v", advice, owed)
+		v.addViolation("a member heals without a person", "%v, after %v", advice, expected)
 	}
 }

@@ -14,24 +14,24 @@ func TestIncidents(t *testing.T) {
 	}
 	fault := op("plan", Cause, 100_000, 170_000, value(Down), name("n2"), items("n2"))
 	fault.ID, fault.Error = 1, "kill"
-	right := incident("n2", 110, 172, "crashed", "voter-missing")
+	clockOffset := incident("n2", 110, 172, "crashed", "voter-missing")
 	for what, tt := range map[string]struct {
-		told []history.Op
-		rule string
+		incidents []history.Op
+		rule      string
 	}{
-		"right":            {ops(right, incident("n1", 0, 400, Standing), incident("n1", 102, 111, "no-quorum")), ""},
+		"right":            {ops(clockOffset, incident("n1", 0, 400, VotersEven), incident("n1", 102, 111, "no-quorum")), ""},
 		"not at all":       {nil, "a long fault is in the report, with a true cause"},
 		"a false cause":    {ops(incident("n2", 110, 172, "space-low")), "a long fault is in the report, with a true cause"},
 		"twice":            {ops(incident("n2", 110, 120, "voter-missing"), incident("n2", 169, 172, "crashed")), "a long fault is one incident of its machine"},
-		"on the witness":   {ops(right, incident("n1", 110, 172, "voter-missing")), "a fault is no incident of a machine that works"},
+		"on the witness":   {ops(clockOffset, incident("n1", 110, 172, "voter-missing")), "a fault is no incident of a machine that works"},
 		"only on another":  {ops(incident("n1", 165, 172, "voter-missing")), "a long fault is one incident of its machine"},
-		"without a fault":  {ops(right, incident("n3", 300, 310, "no-quorum")), "an incident has a fault of the plan"},
-		"a made-up crash":  {ops(right, incident("n3", 169, 171, "crashed")), "an incident has a fault of the plan"},
-		"its disk is lost": {ops(op("plan", Forgot, 1, 200_000, name("n2"))), ""},
-		"another's is":     {ops(op("plan", Cause, 200_000, 201_000, value(Damage)), op("plan", Forgot, 1, 200_000, name("n3"))), "a long fault is in the report, with a true cause"},
+		"without a fault":  {ops(clockOffset, incident("n3", 300, 310, "no-quorum")), "an incident has a fault of the plan"},
+		"a made-up crash":  {ops(clockOffset, incident("n3", 169, 171, "crashed")), "an incident has a fault of the plan"},
+		"its disk is lost": {ops(op("plan", JournalLost, 1, 200_000, name("n2"))), ""},
+		"another's is":     {ops(op("plan", Cause, 200_000, 201_000, value(Corruption)), op("plan", JournalLost, 1, 200_000, name("n3"))), "a long fault is in the report, with a true cause"},
 	} {
-		h := slices.Concat(ops(op("plan", Calm, 1, 1), fault, op("plan", Fault, 100_000, 100_000, value("kill"), name("n2.1")), op("plan", Calm, 175_000, 175_000)),
-			tt.told, ops(op("plan", Reported, 400_000, 400_000)))
+		h := slices.Concat(ops(op("plan", Recovered, 1, 1), fault, op("plan", Fault, 100_000, 100_000, value("kill"), name("n2.1")), op("plan", Recovered, 175_000, 175_000)),
+			tt.incidents, ops(op("plan", JournalsRead, 400_000, 400_000)))
 		var rules []string
 		for _, v := range Incidents(h).Violations {
 			rules = append(rules, v.Rule)

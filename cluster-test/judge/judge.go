@@ -1,10 +1,12 @@
-// Package judge checks histories against the documented guarantees. The checkers are pure: a
-// history in, what is wrong with it out. Each rule is shown a history that breaks it, made by hand,
-// in the tests.
+// Package judge checks histories against the documented guarantees. Each checker is a pure function from a history to a
+// [Verdict]. For each rule, the tests have a constructed history that violates it.
 //
-// Nothing here trusts the order of lines. An operation took effect at some
-// instant between its Call and its Return, so of two operations one was before
-// the other only if it returned before the other was called.
+// A history is a list of [history.Op]. The string constants of this package are the values of Op.Kind, and their
+// comments define the other fields: "Live: X" means that Op.Live is true if X holds, and "OK: X" or "No: X" does the same
+// for Op.Result. A write is indeterminate if its caller does not know whether it took effect.
+//
+// No checker relies on the order of lines. An operation takes effect at some instant between its Call and its Return, so
+// one operation precedes another only if it returned before the other was called.
 package judge
 
 import (
@@ -15,43 +17,44 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// A Verdict is what a judge found.
+// A Verdict is the result of a checker.
 type Verdict struct {
 	Operations int            // calls of the recipe that took effect
-	Counts     map[string]int // what else there was to see, for people
+	Counts     map[string]int // statistics for the report
 	Violations []Violation
-	Missing    []string // what did not happen and should have, for the verdict to mean something
+	Missing    []string // events that the run lacks, without which the verdict is meaningless
 }
 
-// A Violation is a promise that was broken.
+// A Violation is a guarantee that did not hold.
 type Violation struct {
 	Rule string // in the words of the documentation
 	Text string
-	Op   history.Op // the first that Text names
+	Op   history.Op // the first operation that Text names
 
-	ops []history.Op // all that it names
+	ops []history.Op // all operations that Text names
 }
 
 func (v Violation) String() string { return v.Rule + ": " + v.Text }
 
-// Unsettled is the kind of what failed although all faults were over.
-const Unsettled = "unsettled"
+// NotRecovered records a call that failed although all faults had ended.
+const NotRecovered = "unsettled"
 
-// newVerdict begins with the checks that apply to every recipe.
+// newVerdict returns a verdict with the results of the checks that apply to every recipe.
 func newVerdict(h []history.Op) *Verdict {
 	v := &Verdict{Counts: map[string]int{}}
 	for _, o := range h {
 		switch {
-		case o.Kind == Unsettled:
-			v.broken("with all faults over everything goes on", "%v", o)
+		case o.Kind == NotRecovered:
+			v.addViolation("with all faults over everything goes on", "%v", o)
 		case o.Result == history.Wrong:
-			v.broken("every error is explained by a fault", "%v", o)
+			v.addViolation("every error is explained by a fault", "%v", o)
 		}
 	}
 	return v
 }
 
-func (v *Verdict) broken(rule, format string, args ...any) {
+// addViolation records a violation of rule. It remembers the operations among args.
+func (v *Verdict) addViolation(rule, format string, args ...any) {
 	b := Violation{Rule: rule, Text: fmt.Sprintf(format, args...)}
 	for _, arg := range args {
 		switch o := arg.(type) {
@@ -67,7 +70,7 @@ func (v *Verdict) broken(rule, format string, args ...any) {
 	v.Violations = append(v.Violations, b)
 }
 
-// count notes how an operation ended, and that it took effect.
+// count adds the operation's result to the statistics.
 func (v *Verdict) count(o history.Op) {
 	switch o.Result {
 	case history.OK:
@@ -80,9 +83,8 @@ func (v *Verdict) count(o history.Op) {
 	}
 }
 
-// byName groups what f chooses by the name of the lock or queue it is about, the
-// names in order.
-func byName(h []history.Op, f func(history.Op) bool) (names []string, ops map[string][]history.Op) {
+// groupByName groups the operations that match f by their Name, and returns the names sorted.
+func groupByName(h []history.Op, f func(history.Op) bool) (names []string, ops map[string][]history.Op) {
 	ops = map[string][]history.Op{}
 	for _, o := range h {
 		if f(o) {
@@ -96,10 +98,9 @@ func byName(h []history.Op, f func(history.Op) bool) (names []string, ops map[st
 	return names, ops
 }
 
-// before calls f for each op in the order of their calls, with all that had
-// surely ended by then: those that returned before it was called. It hands out
-// each of those once, in the order of their ends.
-func before(ops, past []history.Op, f func(o history.Op, ended []history.Op)) {
+// forEachInCallOrder calls f for each of ops in the order of their calls. ended has the operations of past that returned
+// before o was called and that no earlier call of f has received, in the order of their returns.
+func forEachInCallOrder(ops, past []history.Op, f func(o history.Op, ended []history.Op)) {
 	ops, past = slices.Clone(ops), slices.Clone(past)
 	slices.SortFunc(ops, func(a, b history.Op) int { return cmp.Compare(a.Call, b.Call) })
 	slices.SortFunc(past, func(a, b history.Op) int { return cmp.Compare(a.End(), b.End()) })

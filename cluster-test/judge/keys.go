@@ -6,22 +6,22 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// The kinds of observations made through copies of keys. Items are those of Event.
+// The operation kinds of key caches. Items are formatted by [Event].
 const (
-	Turn   = "turn"   // a reader was told changes, up to the revision N; Items, if Live: what all of them add up to
-	Stored = "stored" // Items: what the store had at the revision N
+	CacheUpdate   = "turn"   // a reader received the changes up to the revision N; Items, if Live: the resulting state
+	StoreContents = "stored" // Items: what the store had at the revision N
 )
 
-// Keys judges copies of keys: the changes that a reader got must add up to the store.
+// Keys checks key caches: applying the changes that a reader received must reproduce the store.
 //
-// It demands:
-//   - At each reported revision the changes add up to the store, also after lost watches and
+// It requires:
+//   - At each reported revision the cache equals the store, also after lost watches and
 //     compactions.
 func Keys(h []history.Op) Verdict {
 	v := newVerdict(h)
 	stored := map[int64]history.Op{}
 	for _, o := range h {
-		if o.Kind == Stored && o.Result == history.OK {
+		if o.Kind == StoreContents && o.Result == history.OK {
 			stored[o.N] = o
 		}
 	}
@@ -30,24 +30,24 @@ func Keys(h []history.Op) Verdict {
 		switch {
 		case o.Kind == Put || o.Kind == Delete:
 			v.count(o)
-		case o.Kind != Turn:
+		case o.Kind != CacheUpdate:
 		default:
 			v.Counts["turns"]++
 			if was := last[o.Process]; o.N < was.N {
-				v.broken("a copy of keys never goes back", "%v, after %v", o, was)
+				v.addViolation("a copy of keys never goes back", "%v, after %v", o, was)
 			}
 			last[o.Process] = o
-			is, ok := stored[o.N]
+			want, ok := stored[o.N]
 			if !o.Live || !ok {
 				continue
 			}
-			v.Counts[added]++
-			if !slices.Equal(o.Items, is.Items) {
-				v.broken("what a reader was told, added up, is the store", "%v, but there was %v", o, is)
+			v.Counts[countCacheComparisons]++
+			if !slices.Equal(o.Items, want.Items) {
+				v.addViolation("what a reader was told, added up, is the store", "%v, but there was %v", o, want)
 			}
 		}
 	}
 	return *v
 }
 
-const added = "turns compared with the store"
+const countCacheComparisons = "turns compared with the store"

@@ -8,53 +8,53 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// The times of docs/recipes.md that a waiter bears beside a dead holder's TTL.
+// The documented delays that a waiter may see in addition to a dead holder's TTL.
 const (
-	toExpire = 500 * time.Millisecond // etcd looks so often for leases from two seconds on
-	toElect  = 5 * time.Second        // an election with a split vote, and the timeout that etcd adds to each lease
-	toGrant  = 300 * time.Millisecond // a free lock takes some round trips
+	expiryInterval   = 500 * time.Millisecond // etcd's polling interval, for TTLs of two seconds or more
+	maxElectionDelay = 5 * time.Second        // an election with a split vote, and the timeout that etcd adds to each lease
+	maxGrantDelay    = 300 * time.Millisecond // a free lock takes some round trips
 )
 
 const (
-	endsInTime = "a dead holder's lock ends in its time"
-	notLost    = "no lock is lost without a fault"
+	ruleExpiresOnTime  = "a dead holder's lock ends in its time"
+	ruleNoSpuriousLoss = "no lock is lost without a fault"
 )
 
-// Outlived says that a holder with the TTL N stood still from Call on, and the next one had its lock at Return.
+// LockExpired records that a holder with the TTL N was paused at Call, and that the next holder had the lock at Return.
 // Item is the recipe.
-const Outlived = "outlived"
+const LockExpired = "outlived"
 
-// ZooKeeper is the Item of [Outlived] for a session at that port. N is then its timeout.
+// ZooKeeper is the Item of [LockExpired] for a session at that port. N is then its timeout.
 const ZooKeeper = "zookeeper"
 
-// Expiry judges the locks of holders that stood still in a site without faults.
+// Expiry checks the locks of holders that were paused in a site without faults.
 //
-// It demands:
-//   - Such a lock ends within its TTL, and half a second more for a TTL from two seconds on.
-//   - A session of ZooKeeper ends within its timeout, an eighth of that, and two seconds.
-//   - Each lasts for the part of its TTL that is left when it is due to be renewed.
+// It requires:
+//   - Such a lock expires within its TTL, plus half a second for a TTL of two seconds or more.
+//   - A ZooKeeper session expires within its timeout, plus an eighth of it, plus two seconds.
+//   - Neither expires before the part of its TTL that is left when a renewal is due.
 func Expiry(h []history.Op) Verdict {
 	v := &Verdict{}
 	for _, o := range h {
-		limit := lasts(o.N)
+		limit := maxLeaseLifetime(o.N)
 		if o.Item == ZooKeeper {
 			limit = o.N + o.N/8 + int64(2*time.Second)
 		}
 		switch waited := o.Return - o.Call; {
-		case o.Kind != Outlived:
-		case o.Result != history.OK, waited > limit+int64(toGrant):
-			v.broken(endsInTime, "%v", o)
+		case o.Kind != LockExpired:
+		case o.Result != history.OK, waited > limit+int64(maxGrantDelay):
+			v.addViolation(ruleExpiresOnTime, "%v", o)
 		case waited < o.N*6/10:
-			v.broken(notLost, "%v", o)
+			v.addViolation(ruleNoSpuriousLoss, "%v", o)
 		}
 	}
 	return *v
 }
 
-// lasts returns how long a lease with that TTL may outlast its holder under one leader.
-func lasts(ttl int64) int64 {
+// maxLeaseLifetime returns how long a lease with that TTL may outlast its holder under one leader.
+func maxLeaseLifetime(ttl int64) int64 {
 	if ttl >= int64(2*time.Second) {
-		return ttl + int64(toExpire)
+		return ttl + int64(expiryInterval)
 	}
 	return ttl
 }
@@ -66,79 +66,79 @@ type holder struct {
 
 func holderOf(o history.Op) holder { return holder{o.Name, o.Fence} }
 
-// leases judges when the locks end whose Acquire has their TTL. That takes the exact times of a plan.
-func (v *Verdict) leases(h []history.Op) {
+// checkLeases checks when locks expire, if their Acquire records a TTL. It needs the exact fault times of a plan.
+func (v *Verdict) checkLeases(h []history.Op) {
 	all := causesOf(h)
 	if len(all) == 1 {
 		return
 	}
-	acquires := choose(h, func(o history.Op) bool { return o.Kind == Acquire && o.N > 0 })
-	faults := troubles(h)
-	got := map[holder]history.Op{}
+	acquires := filter(h, func(o history.Op) bool { return o.Kind == Acquire && o.N > 0 })
+	faults := leaseFaults(h)
+	acquired := map[holder]history.Op{}
 	for _, o := range acquires {
-		got[holderOf(o)] = o
+		acquired[holderOf(o)] = o
 	}
-	holds := map[holder]span{} // in which each may have held
+	holds := map[holder]span{} // the span in which each may have held its lock
 	lost := map[holder]bool{}
 	for _, o := range h {
 		who := holderOf(o)
-		if o.Fence == 0 || !slices.Contains([]string{Acquire, Look, Lead, Release, heldBefore}, o.Kind) {
+		if o.Fence == 0 || !slices.Contains([]string{Acquire, HolderSample, Lead, Release, heldDuringLoss}, o.Kind) {
 			continue
 		}
-		acquire, known := got[who]
+		acquire, known := acquired[who]
 		holds[who] = span{acquire.Return, max(holds[who].to, o.Return)}
-		if o.Kind != Look || o.Result != history.No || lost[who] {
+		if o.Kind != HolderSample || o.Result != history.No || lost[who] {
 			continue
 		}
 		lost[who] = true
 		since := o.Call - 2*acquire.N
-		booting := since < all[0].calm
-		if known && !booting && !slices.ContainsFunc(faults, func(f history.Op) bool { return mayCost(f, o, acquire.N) }) {
-			v.broken(notLost, "%v, after %v", o, acquire)
+		booting := since < all[0].recoveredAt
+		if known && !booting && !slices.ContainsFunc(faults, func(f history.Op) bool { return mayExpireLease(f, o, acquire.N) }) {
+			v.addViolation(ruleNoSpuriousLoss, "%v, after %v", o, acquire)
 		}
 	}
 	for _, c := range all {
-		silences := slices.Contains([]string{"kill", "guarded kill", "power cut", "pause", "isolate"}, c.Error)
-		if silences && len(c.Items) == 1 { // the others have a majority
-			v.freed(c, all, acquires, holds, got)
+		unreachable := slices.Contains([]string{"kill", "guarded kill", "power cut", "pause", "isolate"}, c.Error)
+		if unreachable && len(c.Items) == 1 { // the others have a majority
+			v.checkLockFreed(c, all, acquires, holds, acquired)
 		}
 	}
 }
 
-// mayCost reports whether the fault may have cost the process of the look a lease with that TTL.
-func mayCost(f, look history.Op, ttl int64) bool {
-	node := nodeOf(look.Process)
+// mayExpireLease reports whether the fault may have made a lease with that TTL expire in the sampled process.
+func mayExpireLease(f, sample history.Op, ttl int64) bool {
+	node := nodeOf(sample.Process)
 	reaches := f.Live || nodeOf(f.Name) == node || slices.Contains(f.Items, node)
-	// A served machine needs a quarter of a second to leave a failed member. The shortest leases may not outlast that.
+	// A proxy node needs a quarter of a second to leave a failed member. The shortest leases may not outlast that.
 	switchesLate := ttl < int64(time.Second) && slices.Contains(strings.Fields(f.Error), node)
-	meanwhile := f.Call <= look.Call && look.Call-2*ttl <= f.End()
-	return meanwhile && (reaches || switchesLate)
+	overlaps := f.Call <= sample.Call && sample.Call-2*ttl <= f.End()
+	return overlaps && (reaches || switchesLate)
 }
 
-// freed demands that nobody waits for a lock which only the victim of c can have, once its lease must have ended.
-func (v *Verdict) freed(c cause, all causes, acquires []history.Op, holds map[holder]span, got map[holder]history.Op) {
+// checkLockFreed checks that nobody waits for a lock that only c's victim can hold, once its lease must have expired.
+func (v *Verdict) checkLockFreed(c cause, all causes, acquires []history.Op, holds map[holder]span, acquired map[holder]history.Op) {
 	end := c.End() // or when the next fault comes
 	for _, next := range all.harmful() {
-		if next.ID != c.ID && next.calm > c.Call {
+		if next.ID != c.ID && next.recoveredAt > c.Call {
 			end = min(end, next.Call)
 		}
 	}
 	for _, waiter := range acquires {
-		free := c.Call + lasts(waiter.N)
+		free := c.Call + maxLeaseLifetime(waiter.N)
 		if c.Live {
-			free += int64(toElect)
+			free += int64(maxElectionDelay)
 		}
 		waited := span{max(free, waiter.Call), min(end, waiter.Return)} // none if its process has died
-		if nodeOf(waiter.Process) == c.Name || waited.to-waited.from < int64(toGrant) {
+		if nodeOf(waiter.Process) == c.Name || waited.to-waited.from < int64(maxGrantDelay) {
 			continue
 		}
 		taken := false
 		for who, held := range holds {
-			living := who.name == waiter.Name && nodeOf(got[who].Process) != c.Name
-			taken = taken || (living && held.from < waited.from+int64(toGrant) && held.to > waited.from-int64(toGrant))
+			alive := who.name == waiter.Name && nodeOf(acquired[who].Process) != c.Name
+			taken = taken || (alive && held.from < waited.from+int64(maxGrantDelay) && held.to > waited.from-int64(maxGrantDelay))
 		}
 		if !taken {
-			v.broken(endsInTime, "%v still waited %v after %v", waiter, time.Duration(waited.to-c.Call), c.Op)
+			v.addViolation(ruleExpiresOnTime, "%v still waited %v after %v", waiter, time.Duration(waited.to-c.Call), c.Op)
 		}
 	}
 }

@@ -7,34 +7,34 @@ import (
 )
 
 const (
-	// Loss says that the store may have gone back to the revision N, at some time between Call and Return. Item says
-	// why. Name is [ByTransaction], or empty if all data was replaced. Live: nobody could know of it, so fences may go
-	// back too. OK: it is a restore that has succeeded, so the later writes must be gone.
+	// Loss records that the store may have been rolled back to the revision N between Call and Return. Item is the
+	// reason. Name is [ByTransaction], or empty if all data was replaced. Live: the loss was undetectable, so fences may
+	// go back too. OK: it is a restore that has succeeded, so the later writes must be gone.
 	Loss = "loss"
 
-	// ByTransaction is the Name of a [Loss] that has set back only plain keys and settings. Its Fence is how often
-	// the command was repeated, since each try may have taken effect.
+	// ByTransaction is the Name of a [Loss] that has rolled back only plain keys and settings. Its Fence is how often
+	// the command was repeated, since each attempt may have taken effect.
 	ByTransaction = "by one transaction"
 )
 
 const never = 1 << 62
 
-// A depth says how much a loss takes.
-type depth int
+// A lossScope specifies which data a loss rolls back.
+type lossScope int
 
 const (
-	ofKeys   depth = iota + 1 // plain keys
-	ofData                    // also the data of recipes; fences still grow, and holders are waited out
-	ofFences                  // also the fences
+	scopeKeys   lossScope = iota + 1 // plain keys
+	scopeData                        // also the data of recipes; fences still grow, and holders are waited out
+	scopeFences                      // also the fences
 )
 
-// A loss is one of a history.
+// A loss is a [Loss] operation with its derived bounds.
 type loss struct {
 	history.Op
-	depth depth
-	safe  int64 // what had ended before this time is in the state that came back
-	// Until these times the processes that have outlived the loss may show their copies of the old state.
-	stale map[string]int64
+	scope         lossScope
+	durableBefore int64 // operations that returned before this time are in the recovered state
+	// staleUntil has, for each process that survived the loss, the time until which its caches may show the old state.
+	staleUntil map[string]int64
 }
 
 type losses []loss
@@ -44,18 +44,18 @@ func lossesOf(h []history.Op) (all losses) {
 		if o.Kind != Loss {
 			continue
 		}
-		l := loss{Op: o, depth: ofData, stale: staleAfter(h, o.End())}
+		l := loss{Op: o, scope: scopeData, staleUntil: staleDeadlines(h, o.End())}
 		if o.Live {
-			l.depth = ofFences
+			l.scope = scopeFences
 		} else if o.Name == ByTransaction {
-			l.depth = ofKeys
+			l.scope = scopeKeys
 		}
-		// The revision of a write says nothing if an earlier loss may have given it out again.
-		reused := all.from(ofFences)
+		// The revision of a write proves nothing if it may have been reused after an earlier loss.
+		reused := all.atLeast(scopeFences)
 		for _, w := range h {
-			cameBack := w.Kind == Wrote && w.N <= o.N && w.Return < o.Call
-			if cameBack && !reused.doubt(w) {
-				l.safe = max(l.safe, w.Call)
+			survived := w.Kind == WriteAcked && w.N <= o.N && w.Return < o.Call
+			if survived && !reused.mayUndo(w) {
+				l.durableBefore = max(l.durableBefore, w.Call)
 			}
 		}
 		all = append(all, l)
@@ -63,17 +63,17 @@ func lossesOf(h []history.Op) (all losses) {
 	return all
 }
 
-// staleAfter returns when each process that had read before that time had read twice more through a majority.
-func staleAfter(h []history.Op, at int64) map[string]int64 {
+// staleDeadlines returns, for each process that was active before at, when it had completed two more linearizable reads.
+func staleDeadlines(h []history.Op, at int64) map[string]int64 {
 	stale := map[string]int64{}
 	missing := map[string]int{} // reads
 	for _, o := range h {
 		switch {
-		case o.Kind != Try || o.Result != history.OK || o.Name == TryApp:
+		case o.Kind != Probe || o.Result != history.OK || o.Name == ProbeApp:
 		case o.Return < at:
 			missing[o.Process] = 2
 			stale[o.Process] = never
-		case o.Name == TryRead:
+		case o.Name == ProbeRead:
 			missing[o.Process]--
 			if missing[o.Process] == 0 {
 				stale[o.Process] = o.Return
@@ -83,29 +83,29 @@ func staleAfter(h []history.Op, at int64) map[string]int64 {
 	return stale
 }
 
-// outdates reports whether the operation may show a copy from before the loss.
-func (l loss) outdates(o history.Op) bool {
-	f := fates[o.Kind]
-	meanwhile := l.Call <= o.Call && o.Call <= l.stale[o.Process]
-	return meanwhile && f.copy && f.from <= l.depth
+// makesStale reports whether the operation may show cached data from before the loss.
+func (l loss) makesStale(o history.Op) bool {
+	f := lossEffects[o.Kind]
+	inWindow := l.Call <= o.Call && o.Call <= l.staleUntil[o.Process]
+	return inWindow && f.cached && f.minScope <= l.scope
 }
 
-// from returns the losses of at least that depth.
-func (all losses) from(d depth) losses {
-	return slices.DeleteFunc(slices.Clone(all), func(l loss) bool { return l.depth < d })
+// atLeast returns the losses of at least that scope.
+func (all losses) atLeast(d lossScope) losses {
+	return slices.DeleteFunc(slices.Clone(all), func(l loss) bool { return l.scope < d })
 }
 
-// doubt reports whether a loss may have undone the operation.
-func (all losses) doubt(o history.Op) bool {
-	return slices.ContainsFunc(all, func(l loss) bool { return l.safe <= o.End() && o.Call <= l.End() })
+// mayUndo reports whether a loss may have undone the operation.
+func (all losses) mayUndo(o history.Op) bool {
+	return slices.ContainsFunc(all, func(l loss) bool { return l.durableBefore <= o.End() && o.Call <= l.End() })
 }
 
-func (all losses) outdate(o history.Op) bool {
-	return slices.ContainsFunc(all, func(l loss) bool { return l.outdates(o) })
+func (all losses) makeStale(o history.Op) bool {
+	return slices.ContainsFunc(all, func(l loss) bool { return l.makesStale(o) })
 }
 
-// over returns when the last loss was over.
-func (all losses) over() (end int64) {
+// lastEnd returns when the last loss ended.
+func (all losses) lastEnd() (end int64) {
 	for _, l := range all {
 		end = max(end, l.End())
 	}

@@ -8,133 +8,132 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// Pattern is the kind for a problem of the program or the site that a process has shown at a look. Name is its code, Item
-// the machine that has it, and Error its text. These problems are judged apart from all others, so that they excuse no
-// silence about failing calls.
+// Pattern records a problem of the program or the site in a status sample. Name is its code, Item is the machine that has
+// it, and Error is its text. These problems are checked separately, so that they do not count as a report of failing calls.
 const Pattern = "pattern"
 
-// The faults that cause such problems, beside a wrong clock.
+// The faults that cause such problems, besides a wrong clock.
 const (
 	CrashLoop = "crash loop"
-	// OddProgram has recipes that do not work, all named Faulty. It also has long jobs, which are no problem.
-	OddProgram = "odd program"
-	Faulty     = "faulty"
+	// FaultyProgram has recipes that do not work, all named Faulty. It also has long jobs, which are no problem.
+	FaultyProgram = "odd program"
+	Faulty        = "faulty"
 
-	// ToStand is how long an odd program must run, until all machines owe its problems.
-	ToStand = 85 * time.Second
+	// MaxPatternDelay is how long a faulty program may run before all machines must show its problems.
+	MaxPatternDelay = 85 * time.Second
 )
 
 const (
-	falseAlarm    = "a pattern is shown only on the machine that has its cause, and ends with it"
-	missedPattern = "all machines show a pattern"
+	ruleNoFalsePattern = "a pattern is shown only on the machine that has its cause, and ends with it"
+	rulePatternShown   = "all machines show a pattern"
 )
 
-var ofPrograms = []string{"queue-stands", "leader-flaps", "setting-refused"}
+var programCodes = []string{"queue-stands", "leader-flaps", "setting-refused"}
 
 // IsPattern reports whether the problem with that code describes the program or the site.
 func IsPattern(code string) bool {
-	return code == "crash-loop" || code == "clock-apart" || slices.Contains(ofPrograms, code)
+	return code == "crash-loop" || code == "clock-apart" || slices.Contains(programCodes, code)
 }
 
-// Tolerated reports whether a node that has only such problems counts as in order.
-func Tolerated(code string) bool { return code == Standing || IsPattern(code) }
+// Tolerated reports whether a node that has only such problems counts as healthy.
+func Tolerated(code string) bool { return code == VotersEven || IsPattern(code) }
 
-// patterns is the part of Truth that judges those problems.
-type patterns struct {
+// patternChecker is the part of [Status] that checks [Pattern] problems.
+type patternChecker struct {
 	*Verdict
-	causes       causes
-	shown, looks []history.Op
-	ends         map[string][]int64 // by machine: when its processes ended
-	machines     map[string]bool
+	causes         causes
+	shown, samples []history.Op
+	ends           map[string][]int64 // by machine: when its processes ended
+	machines       map[string]bool
 }
 
-func judgePatterns(v *Verdict, h []history.Op) {
-	p := patterns{Verdict: v, causes: causesOf(h), ends: map[string][]int64{}, machines: map[string]bool{}}
+func checkPatterns(v *Verdict, h []history.Op) {
+	p := patternChecker{Verdict: v, causes: causesOf(h), ends: map[string][]int64{}, machines: map[string]bool{}}
 	for _, o := range h {
 		switch {
 		case o.Kind == Pattern:
 			p.shown = append(p.shown, o)
-		case o.Kind == Said:
-			p.looks = append(p.looks, o)
+		case o.Kind == StatusSample:
+			p.samples = append(p.samples, o)
 			p.machines[nodeOf(o.Process)] = true
 		case o.Kind == Fault && o.Item == "kill" && o.Name != nodeOf(o.Name):
 			p.ends[nodeOf(o.Name)] = append(p.ends[nodeOf(o.Name)], o.Call)
 		}
 	}
-	if at := slices.IndexFunc(p.shown, func(o history.Op) bool { return !p.caused(o) }); at >= 0 {
-		v.broken(falseAlarm, "%v", p.shown[at])
+	if at := slices.IndexFunc(p.shown, func(o history.Op) bool { return !p.hasCause(o) }); at >= 0 {
+		v.addViolation(ruleNoFalsePattern, "%v", p.shown[at])
 	}
 	for _, c := range p.causes {
 		lasted := time.Duration(c.Return - c.Call)
 		switch {
 		case c.Error == CrashLoop && !p.clockSetDuring(c):
-			p.owed(c, c.Return+int64(2*ToNotice), "crash-loop")
-		case c.Error == OddProgram && lasted >= ToStand:
-			p.owed(c, c.Call+int64(ToStand), ofPrograms...)
-		case c.is(WrongClock) && lasted >= ToAdmit:
-			p.owed(c, c.Return, "clock-apart")
+			p.checkShown(c, c.Return+int64(2*MaxDetectionDelay), "crash-loop")
+		case c.Error == FaultyProgram && lasted >= MaxPatternDelay:
+			p.checkShown(c, c.Call+int64(MaxPatternDelay), programCodes...)
+		case c.is(WrongClock) && lasted >= MaxFalseHealthy:
+			p.checkShown(c, c.Return, "clock-apart")
 		}
 	}
 }
 
-// clockSetDuring reports whether the clock of the victim was set amid the cause. Only that clock tells the time between
-// two processes, so the count of crashes then begins anew.
-func (p patterns) clockSetDuring(c cause) bool {
-	amid := func(at int64) bool { return c.Call <= at && at <= c.Return+int64(time.Second) }
+// clockSetDuring reports whether the clock of the victim was set during the cause. Only that clock measures the time between
+// two processes, so the crash count then restarts.
+func (p patternChecker) clockSetDuring(c cause) bool {
+	during := func(at int64) bool { return c.Call <= at && at <= c.Return+int64(time.Second) }
 	return slices.ContainsFunc(p.causes, func(o cause) bool {
 		ownClock := o.is(WrongClock) && o.Name == c.Name
-		return ownClock && (amid(o.Call) || amid(o.Return))
+		return ownClock && (during(o.Call) || during(o.Return))
 	})
 }
 
-// caused reports whether the plan has the cause of a problem, on its machine and at its time.
-func (p patterns) caused(o history.Op) bool {
-	harmed := len(p.causes.felt(o.Call, o.Call, ToForget).harmful()) > 0
-	if harmed && o.Item != nodeOf(o.Process) {
-		return true // it may be the last that this process has heard; that machine's own looks are judged
+// hasCause reports whether the plan has the cause of a problem, on its machine and at its time.
+func (p patternChecker) hasCause(o history.Op) bool {
+	faultActive := len(p.causes.active(o.Call, o.Call, MaxClearDelay).harmful()) > 0
+	if faultActive && o.Item != nodeOf(o.Process) {
+		return true // this process may have stale information; that machine's own samples are checked
 	}
 	if o.Name == "crash-loop" {
 		return p.keepsCrashing(o)
 	}
 	return slices.ContainsFunc(p.causes, func(c cause) bool {
-		if c.Call > o.Call || (c.End() < o.Call-int64(ToForget) && !harmed) {
+		if c.Call > o.Call || (c.End() < o.Call-int64(MaxClearDelay) && !faultActive) {
 			return false
 		}
 		if o.Name == "clock-apart" {
-			undecided := harmed || len(p.machines) == 2 // it takes two clocks to outvote one
+			undecided := faultActive || len(p.machines) == 2 // it takes two clocks to outvote one
 			return c.is(WrongClock) && (c.Name == o.Item || undecided)
 		}
-		return c.Error == OddProgram && c.Name == o.Item && strings.Contains(o.Error, Faulty)
+		return c.Error == FaultyProgram && c.Name == o.Item && strings.Contains(o.Error, Faulty)
 	})
 }
 
 // keepsCrashing reports whether four processes of the machine have ended, and the present one has not yet run for
 // much longer than those.
-func (p patterns) keepsCrashing(o history.Op) bool {
+func (p patternChecker) keepsCrashing(o history.Op) bool {
 	const crashes = 4
 	ends := slices.DeleteFunc(slices.Clone(p.ends[o.Item]), func(at int64) bool { return at > o.Call })
 	if len(ends) < crashes {
 		return false
 	}
 	started := o.Call
-	if at := slices.IndexFunc(p.looks, func(l history.Op) bool { return nodeOf(l.Process) == o.Item && l.Call > ends[len(ends)-1] }); at >= 0 {
-		started = p.looks[at].Call
+	if at := slices.IndexFunc(p.samples, func(l history.Op) bool { return nodeOf(l.Process) == o.Item && l.Call > ends[len(ends)-1] }); at >= 0 {
+		started = p.samples[at].Call
 	}
 	series := started - ends[0]
-	return o.Call <= started+max(2*series, int64(ToForget))+int64(ToForget)
+	return o.Call <= started+max(2*series, int64(MaxClearDelay))+int64(MaxClearDelay)
 }
 
-// owed demands that each process has shown these problems of the cause's machine just before that time, unless another
-// fault was in the way.
-func (p patterns) owed(c cause, by int64, codes ...string) {
-	if slices.ContainsFunc(p.causes.felt(c.Call, by, 0).harmful(), func(o cause) bool { return o.ID != c.ID }) {
+// checkShown checks that each process showed these problems of the cause's machine just before the deadline, unless
+// another fault interfered.
+func (p patternChecker) checkShown(c cause, deadline int64, codes ...string) {
+	if slices.ContainsFunc(p.causes.active(c.Call, deadline, 0).harmful(), func(o cause) bool { return o.ID != c.ID }) {
 		return
 	}
-	justBefore := func(o history.Op) bool { return by-int64(ToNotice/2) < o.Call && o.Call <= by }
+	justBefore := func(o history.Op) bool { return deadline-int64(MaxDetectionDelay/2) < o.Call && o.Call <= deadline }
 	var viewers []string
-	for _, look := range p.looks {
-		if justBefore(look) && !slices.Contains(viewers, look.Process) {
-			viewers = append(viewers, look.Process)
+	for _, sample := range p.samples {
+		if justBefore(sample) && !slices.Contains(viewers, sample.Process) {
+			viewers = append(viewers, sample.Process)
 		}
 	}
 	if c.is(WrongClock) && len(viewers) < 2 {
@@ -145,7 +144,7 @@ func (p patterns) owed(c cause, by int64, codes ...string) {
 			p.Counts["patterns that a machine must show"]++
 			shows := func(o history.Op) bool { return o.Process == viewer && o.Name == code && o.Item == c.Name }
 			if !slices.ContainsFunc(p.shown, func(o history.Op) bool { return justBefore(o) && shows(o) }) {
-				p.broken(missedPattern, "%s lacks %s, of %v", viewer, code, c.Op)
+				p.addViolation(rulePatternShown, "%s lacks %s, of %v", viewer, code, c.Op)
 			}
 		}
 	}

@@ -75,7 +75,7 @@ func Planned(h []history.Op) Verdict {
 				}
 			}
 			v.Counts["planned: errors after "+during+", in "+o.Name+" by "+o.Item]++
-			v.broken("planned operations go unnoticed on the other machines", "after the start of %s: %v", during, o)
+			v.addViolation("planned operations go unnoticed on the other machines", "after the start of %s: %v", during, o)
 		}
 	}
 	return *v

@@ -7,21 +7,21 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// The kinds of operations on queues. Item is its value, which no other has.
+// The operation kinds of queues. Item is the item's value, which is unique.
 const (
-	Enqueue = "enqueue" // Items are those that it waits for
-	Deliver = "deliver" // Fence says when it was taken, N is the attempt
-	Settle  = "settle"  // as done; Unknown also where the handler was not told
-	Emptied = "emptied" // all queues were: what was not delivered by then is lost
+	Enqueue       = "enqueue" // Items are its dependencies
+	Deliver       = "deliver" // Fence orders the deliveries, N is the attempt
+	Settle        = "settle"  // the item is done; Unknown also if the handler was not notified
+	QueuesDrained = "emptied" // all queues are empty, so an item that was not delivered by then is lost
 
-	// InOrder is in the name of a queue, or of a part of it, whose items are
-	// delivered one after the other, by commit.
-	InOrder = "#"
+	// OrderedMarker is in the name of a queue, or of a part of it, whose items are
+	// delivered one at a time, in commit order.
+	OrderedMarker = "#"
 )
 
-// Queue judges queues. It can report a lost item only if the queues were emptied in the end.
+// Queue checks queues. It can report a lost item only if the queues were emptied in the end.
 //
-// It demands:
+// It requires:
 //   - An acknowledged item is delivered until it is settled.
 //   - An item is settled once, and is never delivered after that.
 //   - Items of one key, and items of a strict queue, come in the order of their commits.
@@ -29,8 +29,8 @@ const (
 //   - Wait and Cancel report only what happened.
 func Queue(h []history.Op) Verdict {
 	v := newVerdict(h)
-	emptied := slices.ContainsFunc(h, func(o history.Op) bool { return o.Kind == Emptied })
-	names, ops := byName(h, func(o history.Op) bool {
+	emptied := slices.ContainsFunc(h, func(o history.Op) bool { return o.Kind == QueuesDrained })
+	names, ops := groupByName(h, func(o history.Op) bool {
 		switch o.Kind {
 		case Enqueue, Settle:
 			v.count(o)
@@ -41,11 +41,11 @@ func Queue(h []history.Op) Verdict {
 	for _, name := range names {
 		items := itemsOf(ops[name])
 		for _, it := range items {
-			v.item(name, it, emptied)
-			v.after(name, it, items)
+			v.checkItem(name, it, emptied)
+			v.checkDependencies(name, it, items)
 		}
-		if strings.Contains(name, InOrder) {
-			v.inOrder(name, items)
+		if strings.Contains(name, OrderedMarker) {
+			v.checkOrder(name, items)
 		}
 	}
 	v.checkJobs(h)
@@ -54,11 +54,11 @@ func Queue(h []history.Op) Verdict {
 
 // An item is the history of one queue item.
 type item struct {
-	enqueue     history.Op
-	settled     []history.Op // surely
-	perhaps     int          // settlings that may have taken effect
-	earliest    history.Op   // the first settling that may have taken effect
-	first, last history.Op   // deliveries, by fence
+	enqueue       history.Op
+	settled       []history.Op // acknowledged Settle operations
+	indeterminate int          // Settle operations that may have taken effect
+	earliest      history.Op   // the first Settle that may have taken effect
+	first, last   history.Op   // deliveries, by fence
 }
 
 func itemsOf(ops []history.Op) map[string]*item {
@@ -85,63 +85,62 @@ func itemsOf(ops []history.Op) map[string]*item {
 		case o.Result == history.OK:
 			it.settled = append(it.settled, o)
 		case o.Result != history.No:
-			it.perhaps++
+			it.indeterminate++
 		}
 	}
 	return items
 }
 
-func (v *Verdict) item(name string, it *item, emptied bool) {
+func (v *Verdict) checkItem(name string, it *item, emptied bool) {
 	switch {
 	case it.enqueue.Kind == "" || (it.enqueue.Result == history.No && it.first.Fence != 0):
-		v.broken("only what was enqueued is delivered", "%s: %v", name, it.first)
-	case emptied && it.enqueue.Result == history.OK && len(it.settled)+it.perhaps == 0:
-		v.broken("what is acknowledged is delivered until it is settled", "%s: lost is %v", name, it.enqueue)
+		v.addViolation("only what was enqueued is delivered", "%s: %v", name, it.first)
+	case emptied && it.enqueue.Result == history.OK && len(it.settled)+it.indeterminate == 0:
+		v.addViolation("what is acknowledged is delivered until it is settled", "%s: lost is %v", name, it.enqueue)
 	case len(it.settled) > 1:
-		v.broken("an item is settled once", "%s: %v", name, it.settled)
+		v.addViolation("an item is settled once", "%s: %v", name, it.settled)
 	case len(it.settled) == 1 && it.last.Fence > it.settled[0].Fence:
-		v.broken("what is settled is never delivered again", "%s: %v, after %v", name, it.last, it.settled[0])
+		v.addViolation("what is settled is never delivered again", "%s: %v, after %v", name, it.last, it.settled[0])
 	}
 	if it.first.Fence != it.last.Fence {
 		v.Counts["items delivered again"]++
 	}
 }
 
-// after: an item is delivered only when all that it waits for are settled, so after a handler of
+// checkDependencies checks that an item is delivered only when all its dependencies are settled: after a handler of
 // each has succeeded, and after all their deliveries.
-func (v *Verdict) after(name string, it *item, items map[string]*item) {
+func (v *Verdict) checkDependencies(name string, it *item, items map[string]*item) {
 	if it.first.Fence == 0 || len(it.enqueue.Items) == 0 {
 		return
 	}
 	v.Counts["items that waited for others"]++
 	for _, id := range it.enqueue.Items {
-		need := items[id]
-		if need == nil || need.earliest.Kind == "" || need.earliest.Call > it.first.Call || need.last.Fence > it.first.Fence {
-			v.broken("nothing begins before what it waits for is done", "%s: %v, before %s", name, it.first, id)
+		dependency := items[id]
+		if dependency == nil || dependency.earliest.Kind == "" || dependency.earliest.Call > it.first.Call || dependency.last.Fence > it.first.Fence {
+			v.addViolation("nothing begins before what it waits for is done", "%s: %v, before %s", name, it.first, id)
 		}
 	}
 }
 
-// inOrder: of two items the later is delivered only when the earlier is settled, so
-// after all deliveries of that.
-func (v *Verdict) inOrder(name string, items map[string]*item) {
+// checkOrder checks that the later of two items is delivered only after all deliveries of the earlier item.
+func (v *Verdict) checkOrder(name string, items map[string]*item) {
 	var enqueues []history.Op
 	for _, it := range items {
 		if it.first.Fence != 0 && it.enqueue.Kind != "" {
 			enqueues = append(enqueues, it.enqueue)
 		}
 	}
-	// An enqueue without an answer may have been committed at any later time.
-	surely := choose(enqueues, func(o history.Op) bool { return o.Result == history.OK })
+	// An indeterminate enqueue may have been committed at any later time.
+	acked := filter(enqueues, func(o history.Op) bool { return o.Result == history.OK })
 	highest := history.Op{}
-	before(enqueues, surely, func(o history.Op, earlier []history.Op) {
+	forEachInCallOrder(enqueues, acked, func(o history.Op, earlier []history.Op) {
 		for _, e := range earlier {
 			if last := items[e.Item].last; last.Fence > highest.Fence {
 				highest = last
 			}
 		}
 		if first := items[o.Item].first; first.Fence < highest.Fence {
-			v.broken("items are delivered in the order of their commits", "%s: %v, before %v", name, first, highest)
+			v.addViolation("items are delivered in the order of their commits", "%s: %v, before %v", name, first, highest)
 		}
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// The kinds of operations on jobs that are awaited and cancelled. Item names the job.
+// The operation kinds of jobs that are awaited and cancelled. Item names the job.
 const (
 	JobSubmit = "job submit" // Items has the job that it depends on, directly or not; Live says that it races with that job's cancel
 	JobStart  = "job start"  // Fence is that of the delivery
@@ -19,9 +19,9 @@ const (
 )
 
 const (
-	cancelIsFinal    = "a cancelled job is neither delivered again nor acknowledged"
-	cancelDependents = "the jobs that depend on a cancelled job never start"
-	outcomeIsTrue    = "Wait and Cancel report only what happened"
+	ruleCancelIsFinal    = "a cancelled job is neither delivered again nor acknowledged"
+	ruleCancelDependents = "the jobs that depend on a cancelled job never start"
+	ruleOutcomeIsTrue    = "Wait and Cancel report only what happened"
 )
 
 // A jobHistory has the operations on one job.
@@ -43,7 +43,7 @@ func (j jobHistory) succeeded(kind string) (history.Op, bool) {
 	return history.Op{}, false
 }
 
-// checkJobs checks the contract of Wait and Cancel, for the jobs that were enqueued in this era.
+// checkJobs checks the contract of Wait and Cancel, for the jobs that were enqueued in this epoch.
 func (v *Verdict) checkJobs(h []history.Op) {
 	jobs := map[string]jobHistory{}
 	for _, o := range h {
@@ -57,7 +57,7 @@ func (v *Verdict) checkJobs(h []history.Op) {
 			v.Counts["dependent jobs refused"]++
 			parent := jobs[submit.Items[0]]
 			if _, inEra := parent.succeeded(JobSubmit); inEra && !parent.mayHave(JobCancel, submit, nil) {
-				v.broken(outcomeIsTrue, "%v", submit)
+				v.addViolation(ruleOutcomeIsTrue, "%v", submit)
 			}
 		}
 		if submit.Kind != JobSubmit || submit.Result != history.OK {
@@ -70,7 +70,7 @@ func (v *Verdict) checkJobs(h []history.Op) {
 			cancel, cancelled := jobs[parent].succeeded(JobCancel)
 			start, started := job.succeeded(JobStart)
 			if cancelled && started {
-				v.broken(cancelDependents, "%v, despite %v", start, cancel)
+				v.addViolation(ruleCancelDependents, "%v, despite %v", start, cancel)
 			}
 		}
 	}
@@ -86,7 +86,7 @@ func (v *Verdict) checkCancelled(job jobHistory) {
 		redelivered := o.Kind == JobStart && cancel.Fence != 0 && o.Fence > cancel.Fence
 		settled := o.Kind == JobSettle || (o.Kind == JobWait && o.Name == "done") || (o.Kind == JobCancel && o.Live)
 		if o.Result == history.OK && (redelivered || settled) {
-			v.broken(cancelIsFinal, "%v, despite %v", o, cancel)
+			v.addViolation(ruleCancelIsFinal, "%v, despite %v", o, cancel)
 			return
 		}
 	}
@@ -110,7 +110,7 @@ func (v *Verdict) checkOutcomes(job jobHistory) {
 		}
 		v.Counts[o.Kind+" "+o.Name]++
 		if !explained {
-			v.broken(outcomeIsTrue, "%v", o)
+			v.addViolation(ruleOutcomeIsTrue, "%v", o)
 		}
 	}
 }

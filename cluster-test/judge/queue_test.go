@@ -13,10 +13,10 @@ func TestQueueAfter(t *testing.T) {
 	graph := ops(op("a", Enqueue, 1, 2, about("1")), op("a", Enqueue, 3, 4, about("2", "1")))
 	begins := func(item string, at, f int64) history.Op { return op("b", Deliver, at, at, about(item), fence(f)) }
 	settles := func(at, f int64, r history.Result) history.Op {
-		return op("b", Settle, at, at+5, about("1"), fence(f), ends(r))
+		return op("b", Settle, at, at+5, about("1"), fence(f), result(r))
 	}
 	const early = "nothing begins before what it waits for is done"
-	table(t, Queue, []row{
+	runCases(t, Queue, []testCase{
 		{"one after the other", concat(graph, ops(begins("1", 5, 5), settles(6, 5, history.OK), begins("2", 7, 7))), ""},
 		{"perhaps settled", concat(graph, ops(begins("1", 5, 5), settles(6, 5, history.Unknown), begins("2", 7, 7))), ""},
 		{"it still waits", concat(graph, ops(begins("1", 5, 5))), ""},
@@ -40,21 +40,21 @@ func TestQueueJobs(t *testing.T) {
 	dependent := ops(
 		history.Op{Kind: JobSubmit, Item: "2", Items: []string{"1"}, Call: 2, Return: 3, Result: history.OK},
 		history.Op{Kind: JobStart, Item: "2", Call: 9, Return: 9, Fence: 9, Result: history.OK})
-	table(t, Queue, []row{
+	runCases(t, Queue, []testCase{
 		{"cancelled", then(cancel, job(JobSettle, "done", 7, 5, history.No), job(JobWait, "cancelled", 8, 0, history.OK)), ""},
 		{"the ack wins", concat(then(ack, job(JobCancel, TooLate, 5, 0, history.No), job(JobWait, "done", 8, 5, history.OK)), dependent), ""},
-		{"redelivered", then(cancel, job(JobStart, "", 9, 8, history.OK)), cancelIsFinal},
-		{"both win", then(cancel, ack), cancelIsFinal},
-		{"OnAck ran", then(withEffect), cancelIsFinal},
-		{"a dependent job starts", concat(then(cancel), dependent), cancelDependents},
+		{"redelivered", then(cancel, job(JobStart, "", 9, 8, history.OK)), ruleCancelIsFinal},
+		{"both win", then(cancel, ack), ruleCancelIsFinal},
+		{"OnAck ran", then(withEffect), ruleCancelIsFinal},
+		{"a dependent job starts", concat(then(cancel), dependent), ruleCancelDependents},
 		{"one that raced the cancel starts", then(cancel, history.Op{Kind: JobSubmit, Item: "2", Items: []string{"1"}, Call: 5, Return: 7, Result: history.OK},
-			dependent[1]), cancelDependents},
+			dependent[1]), ruleCancelDependents},
 		{"refused without a cancel", then(history.Op{Kind: JobSubmit, Name: TooLate, Item: "2", Items: []string{"1"}, Call: 5, Return: 7, Result: history.No}),
-			outcomeIsTrue},
-		{"invented success", then(job(JobWait, "done", 8, 5, history.OK)), outcomeIsTrue},
-		{"another attempt's result", then(ack, job(JobWait, "done", 8, 4, history.OK)), outcomeIsTrue},
-		{"invented cancellation", then(job(JobWait, "cancelled", 8, 0, history.OK)), outcomeIsTrue},
-		{"vanished", then(job(JobWait, "not_found", 8, 0, history.OK)), outcomeIsTrue},
-		{"not too late", then(job(JobCancel, TooLate, 5, 0, history.No)), outcomeIsTrue},
+			ruleOutcomeIsTrue},
+		{"invented success", then(job(JobWait, "done", 8, 5, history.OK)), ruleOutcomeIsTrue},
+		{"another attempt's result", then(ack, job(JobWait, "done", 8, 4, history.OK)), ruleOutcomeIsTrue},
+		{"invented cancellation", then(job(JobWait, "cancelled", 8, 0, history.OK)), ruleOutcomeIsTrue},
+		{"vanished", then(job(JobWait, "not_found", 8, 0, history.OK)), ruleOutcomeIsTrue},
+		{"not too late", then(job(JobCancel, TooLate, 5, 0, history.No)), ruleOutcomeIsTrue},
 	})
 }

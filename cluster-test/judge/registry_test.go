@@ -13,15 +13,15 @@ func TestRegistry(t *testing.T) {
 		final = "in the end all copies are equal, and right"
 		gone  = "a dead instance is gone in time"
 	)
-	refused := ends(history.No)
+	refused := result(history.No)
 	declare := func(process, kind, id string, at, version int64, more ...func(*history.Op)) history.Op {
 		return op(process, kind, at, at+1, append([]func(*history.Op){value(id), n(version)}, more...)...)
 	}
 	sees := func(process string, at, rev int64, ids ...string) history.Op {
-		return op(process, Seen, at, at, n(rev), items(ids...), live)
+		return op(process, RegistryView, at, at, n(rev), items(ids...), live)
 	}
 	last := func(process string, at, rev int64, ids ...string) history.Op {
-		return op(process, Final, at, at, n(rev), items(ids...), live)
+		return op(process, FinalView, at, at, n(rev), items(ids...), live)
 	}
 	trouble := func(process, kind string, from, to int64, more ...func(*history.Op)) history.Op {
 		return op("rig", Fault, from, to, append([]func(*history.Op){name(process), value(kind)}, more...)...)
@@ -30,8 +30,8 @@ func TestRegistry(t *testing.T) {
 	a, b := declare("a", Register, "a", 1, 1), declare("b", Register, "b", 1, 1)
 	both := ops(a, b, sees("a", 10, 5, "a@1", "b@1"), sees("b", 11, 5, "a@1", "b@1"))
 	succeeded := concat(both, ops(declare("b", Update, "b", 12, 2), sees("a", 15, 7, "a@1", "b@2"), declare("c", Register, "b", 16, 100), sees("a", 20, 8, "a@1", "b@100")))
-	inherited := ops(a, declare("b", registeredBefore, "b", 1, 1), declare("c", Register, "b", 16, 100), sees("a", 20, 8, "a@1", "b@100"))
-	table(t, func(h []history.Op) Verdict { return Registry(h, 3*time.Second) }, []row{
+	inherited := ops(a, declare("b", registeredBeforeLoss, "b", 1, 1), declare("c", Register, "b", 16, 100), sees("a", 20, 8, "a@1", "b@100"))
+	runCases(t, func(h []history.Op) Verdict { return Registry(h, 3*time.Second) }, []testCase{
 		{"two that stay", concat(both, ops(last("a", 90, 9, "a@1", "b@1"), last("b", 91, 9, "a@1", "b@1"))), ""},
 		{"one changes what it says", concat(both, ops(declare("b", Update, "b", 20, 2), sees("a", 30, 7, "a@1", "b@2"), last("a", 90, 9, "a@1", "b@2"), last("b", 91, 9, "a@1", "b@2"))), ""},
 		{"one closes", concat(both, ops(declare("b", Deregister, "b", 20, 1), sees("a", 30, 7, "a@1"), last("a", 90, 9, "a@1"), last("b", 91, 9, "a@1"))), ""},

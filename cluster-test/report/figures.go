@@ -51,8 +51,8 @@ func figures(runs []Run) (rows []figure.Row) {
 	told, late := 0, 0
 	for _, r := range runs {
 		for _, p := range r.Parts {
-			told += p.Verdict.Counts[judge.InTime]
-			late += p.Verdict.Counts[judge.ToldLate]
+			told += p.Verdict.Counts[judge.NotifiedInTime]
+			late += p.Verdict.Counts[judge.NotifiedLate]
 		}
 	}
 	if all := told + late; all > 0 {
@@ -114,7 +114,7 @@ func handovers(h []history.Op, led bool) (all []time.Duration) {
 		alone = 5 * time.Second
 	}
 	for _, f := range h {
-		if f.Kind != judge.Fault || !judge.Killed(f) || f.Live != led || f.Result != history.OK {
+		if f.Kind != judge.Fault || !judge.IsKill(f) || f.Live != led || f.Result != history.OK {
 			continue
 		}
 		held, next := map[string]history.Op{}, map[string]history.Op{}
@@ -172,7 +172,7 @@ func healings(h []history.Op) (all []time.Duration) {
 			}
 		}
 		for _, o := range h {
-			if o.Kind == judge.Watched && o.Process == f.Name && o.N >= written && (seen == 0 || o.Return < seen) {
+			if o.Kind == judge.WatchResponse && o.Process == f.Name && o.N >= written && (seen == 0 || o.Return < seen) {
 				seen = o.Return
 			}
 		}

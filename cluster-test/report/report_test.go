@@ -45,7 +45,7 @@ func TestMeasures(t *testing.T) {
 		return op("n1.1", judge.Put, end-1, end, func(o *history.Op) { o.N = rev })
 	}
 	saw := func(process string, at, rev int64) history.Op {
-		return op(process, judge.Watched, at, at, func(o *history.Op) { o.N = rev })
+		return op(process, judge.WatchResponse, at, at, func(o *history.Op) { o.N = rev })
 	}
 	for _, c := range []struct {
 		name string

@@ -241,7 +241,7 @@ func (c *Cluster) Ready(ctx context.Context) error {
 	if first != nil {
 		return c.stuck(ctx, first)
 	}
-	c.rec.Note(history.Op{Kind: judge.Calm})
+	c.rec.Note(history.Op{Kind: judge.Recovered})
 	return nil
 }
 
@@ -297,7 +297,7 @@ func (c *Cluster) Phase(ctx context.Context, word string) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	if word == app.Rest {
-		c.rec.Note(history.Op{Kind: judge.Over})
+		c.rec.Note(history.Op{Kind: judge.WorkloadEnd})
 	}
 	return c.stuck(ctx, All(c.Nodes, func(n *Node) error { return n.ask(ctx, word) }))
 }
@@ -306,7 +306,7 @@ func (c *Cluster) Phase(ctx context.Context, word string) error {
 // gave up.
 func (c *Cluster) stuck(ctx context.Context, err error) error {
 	if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
-		c.rec.Note(history.Op{Kind: judge.Unsettled, Error: err.Error()})
+		c.rec.Note(history.Op{Kind: judge.NotRecovered, Error: err.Error()})
 	}
 	return err
 }

@@ -151,7 +151,7 @@ func (n *Node) finish() error {
 	defer cancel()
 	err := n.process.end(ctx)
 	if err != nil {
-		n.c.rec.Note(history.Op{Kind: judge.Unsettled, Name: n.cfg.Process(), Error: err.Error()})
+		n.c.rec.Note(history.Op{Kind: judge.NotRecovered, Name: n.cfg.Process(), Error: err.Error()})
 	}
 	return err
 }

@@ -50,9 +50,9 @@ func busyHost(ctx context.Context, st *stage) (r report.Run, rows []figure.Row, 
 	for _, o := range r.History {
 		switch {
 		case o.Call < from || o.Call > to:
-		case o.Kind == judge.Look && o.Result == history.No && strings.HasPrefix(o.Name, app.Own):
+		case o.Kind == judge.HolderSample && o.Result == history.No && strings.HasPrefix(o.Name, app.Own):
 			lost++
-		case o.Kind == judge.Look && o.Result == history.No:
+		case o.Kind == judge.HolderSample && o.Result == history.No:
 			short++
 		case o.Kind == judge.Put:
 			took = append(took, time.Duration(o.Return-o.Call))

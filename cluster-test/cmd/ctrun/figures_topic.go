@@ -68,7 +68,7 @@ func guardedSubscribers(ctx context.Context, st *stage) (r report.Run, _ []figur
 
 func timedMessages(h []history.Op) []history.Op {
 	return slices.DeleteFunc(slices.Clone(h), func(o history.Op) bool {
-		return o.Kind != judge.Hear || o.Name != "long" || o.Client != timedSubscriber
+		return o.Kind != judge.Receive || o.Name != "long" || o.Client != timedSubscriber
 	})
 }
 

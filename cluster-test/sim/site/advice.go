@@ -113,7 +113,7 @@ func (s *site) keepDataOf(b *box, p node.Problem) {
 // advised records that a person follows the advice of p on b, and returns the incident for that work.
 func (s *site) advised(p node.Problem, b *box) *incident {
 	s.say("ADVICE %s: %s", p.Code, p)
-	s.rec.Note(history.Op{Kind: judge.Advised, Name: p.Code, Item: p.Do, Result: history.OK, Live: s.lacks() != nil})
+	s.rec.Note(history.Op{Kind: judge.AdviceShown, Name: p.Code, Item: p.Do, Result: history.OK, Live: s.lacks() != nil})
 	return &incident{site: s, Step: plan.Step{Kind: "advice"}, b: b}
 }
 
@@ -125,7 +125,7 @@ func (s *site) followRefusal(p node.Problem, refused action, err error) {
 			return
 		}
 	}
-	s.rec.Note(history.Op{Kind: judge.Followed, Name: p.Code, Item: refused.command, Result: history.No, Error: err.Error()})
+	s.rec.Note(history.Op{Kind: judge.AdviceFollowed, Name: p.Code, Item: refused.command, Result: history.No, Error: err.Error()})
 }
 
 func (s *site) carryOut(p node.Problem, a action) (err error) {
@@ -158,7 +158,7 @@ func (s *site) carryOut(p node.Problem, a action) (err error) {
 		_, err = b.peer(a.then)
 	}
 	if err != nil && strings.Contains(err.Error(), "exit code 2:") {
-		s.rec.Note(history.Op{Kind: judge.Followed, Name: p.Code, Item: a.command, Result: history.No, Error: err.Error()})
+		s.rec.Note(history.Op{Kind: judge.AdviceFollowed, Name: p.Code, Item: a.command, Result: history.No, Error: err.Error()})
 		s.giveUp(errors.New("a command of the advice is not understood"))
 	}
 	return err

@@ -22,7 +22,7 @@ func (s *site) copyToShare() func(context.Context, node.SnapshotInfo) error {
 		err := into(ctx, in)
 		if err == nil {
 			s.result.Counts["snapshots copied"]++
-			s.rec.Note(history.Op{Kind: judge.Copied, Item: in.Name, N: in.Revision, Live: in.Saved})
+			s.rec.Note(history.Op{Kind: judge.BackupWritten, Item: in.Name, N: in.Revision, Live: in.Saved})
 		}
 		return err
 	}
@@ -33,7 +33,7 @@ func (s *site) readShare() {
 	paths, _ := filepath.Glob(s.Share + "/*.db")
 	for _, path := range paths {
 		in, err := node.CheckSnapshot(path)
-		o := history.Op{Kind: judge.CopyFound, Item: filepath.Base(path), N: in.Revision, Result: history.OK}
+		o := history.Op{Kind: judge.BackupFound, Item: filepath.Base(path), N: in.Revision, Result: history.OK}
 		if err != nil {
 			o.Result, o.Error = history.No, fmt.Sprint(err)
 		}

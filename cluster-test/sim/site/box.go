@@ -176,7 +176,7 @@ func (b *box) start() {
 		b.s.told(rec, exit)
 		o := history.Op{Kind: judge.Exit, Error: exit.Error(), Live: p.Crash != ""}
 		if b.votes() && b.s.voters() < 3 {
-			o.Item = judge.Needed
+			o.Item = judge.NeededForQuorum
 		}
 		rec.Note(o)
 		pause := 2 * time.Second
@@ -194,7 +194,7 @@ func (b *box) start() {
 // told records the problem that an error has, if any.
 func (s *site) told(rec *history.Recorder, err error) {
 	if e := (*node.Error)(nil); errors.As(err, &e) {
-		rec.Note(history.Op{Kind: judge.Told, Name: e.Code, Error: e.Error()})
+		rec.Note(history.Op{Kind: judge.ProblemReported, Name: e.Code, Error: e.Error()})
 	}
 }
 

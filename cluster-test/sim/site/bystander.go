@@ -23,7 +23,7 @@ func (in *incident) standBy() bool {
 	}
 	b := voters[in.N%len(voters)]
 	n, rec := b.node, b.rec
-	o := history.Op{Kind: judge.StoodBy, Name: fmt.Sprint("bystander/", in.Now()), Call: history.Now(), Result: history.OK}
+	o := history.Op{Kind: judge.BystanderHeld, Name: fmt.Sprint("bystander/", in.Now()), Call: history.Now(), Result: history.OK}
 	b.proc.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), judge.BystanderTTL)
 		defer cancel()

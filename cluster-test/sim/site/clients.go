@@ -57,7 +57,7 @@ func fullDatabase(in *incident) {
 		in.begin(judge.DatabaseFull, everybody, "")
 		for _, b := range in.boxes() {
 			if !b.votes() {
-				in.rec.Note(history.Op{Kind: judge.Outgrown, Name: b.Name})
+				in.rec.Note(history.Op{Kind: judge.LearnerOutgrown, Name: b.Name})
 			}
 		}
 		in.fill(in.b, in.b.cfg.Socket, 32<<20, 0, func() {})
@@ -106,7 +106,7 @@ func (in *incident) fill(b *box, socket string, most int64, delay time.Duration,
 	}()
 	select {
 	case <-deleted:
-	case <-time.After(judge.ToRecover): // a damaged site may need a person first, who comes only when all faults are over
+	case <-time.After(judge.MaxRecoveryTime): // a damaged site may need a person first, who comes only when all faults are over
 	}
 }
 
@@ -167,7 +167,7 @@ func slowReader(in *incident) {
 			}
 		}
 		if err != nil && len(in.unsettled) == 1 {
-			in.rec.Note(history.Op{Kind: judge.Answered, Name: in.b.Name, Result: history.No, Error: err.Error()})
+			in.rec.Note(history.Op{Kind: judge.WriteDuringStall, Name: in.b.Name, Result: history.No, Error: err.Error()})
 		}
 		return nil
 	})

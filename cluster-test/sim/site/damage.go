@@ -28,9 +28,9 @@ type harm struct {
 func (in *incident) damage(h harm, change func()) {
 	b, began := in.b, history.Now()
 	mayVote := b.votes() || !in.whole
-	in.begin(judge.Damage, itsVictim, ": %s", h.what)
+	in.begin(judge.Corruption, itsVictim, ": %s", h.what)
 	if h.heals && (!h.ofMember || b.mayHeal()) {
-		in.rec.Note(history.Op{Kind: judge.Heals, Name: b.Name, Call: began})
+		in.rec.Note(history.Op{Kind: judge.HealingExpected, Name: b.Name, Call: began})
 	}
 	release := b.hold()
 	b.PowerCut()
@@ -56,9 +56,9 @@ func (b *box) mayHeal() bool {
 
 func loseDisk(in *incident) {
 	began := history.Now()
-	in.begin(judge.Damage, itsVictim, "")
+	in.begin(judge.Corruption, itsVictim, "")
 	if in.voters() >= 3 {
-		in.rec.Note(history.Op{Kind: judge.Heals, Name: in.b.Name, Call: began})
+		in.rec.Note(history.Op{Kind: judge.HealingExpected, Name: in.b.Name, Call: began})
 	}
 	defer in.b.hold()()
 	in.b.wipe()
@@ -90,7 +90,7 @@ func (in *incident) file(directory bool) (path string, ofMember bool) {
 	}
 	path = pick(in.rand, pick(in.rand, some...)...)
 	if strings.Contains(path, "/snapshots/") {
-		in.rec.For("snapshot").Note(history.Op{Kind: judge.Spoiled, Name: in.b.Name, Item: filepath.Base(path)})
+		in.rec.For("snapshot").Note(history.Op{Kind: judge.FileCorrupted, Name: in.b.Name, Item: filepath.Base(path)})
 	}
 	if strings.Contains(path, "/journal") {
 		in.b.forget(0)

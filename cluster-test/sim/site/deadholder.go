@@ -72,7 +72,7 @@ func (s *site) pauseHolder(r *rand.Rand, recipe, name string, ttl time.Duration)
 	err := <-got
 	time.Sleep(time.Duration(r.Int64N(int64(ttl))))
 	holder.Pause(true)
-	o := history.Op{Kind: judge.Outlived, Name: name, Item: recipe, N: int64(ttl), Call: history.Now(), Result: history.OK}
+	o := history.Op{Kind: judge.LockExpired, Name: name, Item: recipe, N: int64(ttl), Call: history.Now(), Result: history.OK}
 	if err == nil {
 		err = second.Run(func() error { return second.take(recipe, name, ttl) })
 	}
@@ -140,7 +140,7 @@ func (b *box) compete(name string, ttl, wait, keep time.Duration) {
 		o.Result, o.Fence = history.OK, h.Fence()
 		rec.Return(o)
 		for end := b.s.Now() + keep; b.s.Now() < end; time.Sleep(20 * time.Millisecond) {
-			look := history.Op{Kind: judge.Look, Name: name, Fence: h.Fence(), Call: history.Now(), Result: history.OK}
+			look := history.Op{Kind: judge.HolderSample, Name: name, Fence: h.Fence(), Call: history.Now(), Result: history.OK}
 			if !h.Valid() {
 				return
 			}

@@ -54,7 +54,7 @@ func (b *box) replacedSince(since int64) (at int64, replaced bool) {
 func (in *incident) awaitOneSide() (disturbed bool) {
 	const toAsk = 40 * time.Second // a start asks for 30 s at most
 	hinders := func(o *incident) bool {
-		return o.fault.Kind != "" && o.cause != judge.Damage && o.cause != judge.Person
+		return o.fault.Kind != "" && o.cause != judge.Corruption && o.cause != judge.Operator
 	}
 	apart, hindered := in.Now(), in.Now()
 	for in.Now()-apart <= lookEvery && in.Now()-hindered < toAsk {

@@ -77,7 +77,7 @@ var kinds = []kind{
 	{"compactions", 1, false, anyShape, compactions},
 	{"slow reader", 1, false, anyShape, slowReader},
 	{"odd requests", 1, false, anyShape, oddRequests},
-	{judge.OddProgram, 1, false, anyShape, oddProgram},
+	{judge.FaultyProgram, 1, false, anyShape, oddProgram},
 	{"full database", 1, false, anyShape, fullDatabase},
 	{"full quota", 1, false, anyShape, fullQuota},
 
@@ -176,7 +176,7 @@ func badLink(how func(*incident) kernel.Link) func(*incident) {
 
 // newAddress moves a machine, and moves it back. Nobody changes a join list.
 func newAddress(in *incident) {
-	in.begin(judge.Person, everybody, "")
+	in.begin(judge.Operator, everybody, "")
 	move := func(by int) {
 		defer in.b.hold()()
 		in.b.PowerCut()
@@ -271,7 +271,7 @@ func cutAfterCopy(in *incident) {
 
 func noDescriptors(in *incident) {
 	if !in.b.NoFiles {
-		in.begin(judge.NoFiles, ifLeader, "")
+		in.begin(judge.NoDescriptors, ifLeader, "")
 		in.b.NoFiles = true
 		in.last()
 		in.b.NoFiles = false

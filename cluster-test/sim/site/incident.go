@@ -52,7 +52,7 @@ func (s *site) inflictAll() {
 // destroys all data, and people finish one procedure before the next. For damage amid a recovery, see secondFault.
 func (s *site) reserve() bool {
 	for end := s.Now() + 20*time.Second; s.Now() < end; time.Sleep(100 * time.Millisecond) {
-		risky := slices.ContainsFunc(s.unsettled, func(in *incident) bool { return in.cause == judge.Damage || in.cause == judge.Person })
+		risky := slices.ContainsFunc(s.unsettled, func(in *incident) bool { return in.cause == judge.Corruption || in.cause == judge.Operator })
 		if !s.reserved && !risky && s.formed {
 			s.reserved = true
 			return true

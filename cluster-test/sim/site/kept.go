@@ -72,7 +72,7 @@ func (b *box) auditKept() {
 	b.noteHealing()
 	there := dataDirs(b.Disk.Dir)
 	for _, p := range b.kept {
-		o := history.Op{Kind: judge.Aside, Name: b.Name, Item: p.why, Result: history.OK}
+		o := history.Op{Kind: judge.DataRetained, Name: b.Name, Item: p.why, Result: history.OK}
 		for _, dir := range p.dirs {
 			if !slices.ContainsFunc(there, func(d fs.FileInfo) bool { return os.SameFile(d, dir) }) {
 				o.Result = history.No

@@ -42,8 +42,8 @@ func oddProgram(in *incident) {
 	if in.repeats() {
 		return
 	}
-	if in.At+judge.ToStand <= faultTime+20*time.Second {
-		in.For = max(in.For, judge.ToStand)
+	if in.At+judge.MaxPatternDelay <= faultTime+20*time.Second {
+		in.For = max(in.For, judge.MaxPatternDelay)
 	}
 	in.begin(judge.Client, nobody, "")
 	in.b.Run(func() error { // its goroutines end with its process

@@ -50,7 +50,7 @@ func (b *box) peer(line string) (string, error) {
 		b.kept = append(b.kept, promise{"peer " + line, data})
 	}
 	if err != nil && strings.Contains(err.Error(), "corrupt") {
-		b.s.rec.Note(history.Op{Kind: judge.Told, Name: "damaged", Error: err.Error()})
+		b.s.rec.Note(history.Op{Kind: judge.ProblemReported, Name: "damaged", Error: err.Error()})
 	}
 	return out.String(), err
 }
@@ -80,7 +80,7 @@ func (b *box) switchOff() (on func()) {
 	}
 }
 
-func (in *incident) work() { in.begin(judge.Person, everybody, "") }
+func (in *incident) work() { in.begin(judge.Operator, everybody, "") }
 
 // mayTrip may hinder the work that begins now on a machine: the power goes before some change of the disk, or
 // the disk has little room. So procedures are interrupted at any point.
@@ -340,7 +340,7 @@ func (in *incident) outsideHolder() (next func()) {
 			if err == nil {
 				h, err = c.Mutex(o.Name, recipes.LockOptions{TTL: 15 * time.Second}).Lock(ctx)
 			}
-			for ; err == nil && h.Valid(); o.Kind, o.Call = judge.Look, history.Now() {
+			for ; err == nil && h.Valid(); o.Kind, o.Call = judge.HolderSample, history.Now() {
 				o.Fence = h.Fence()
 				rec.Note(o)
 				got <- struct{}{}

@@ -96,7 +96,7 @@ func damageWithLittleRoom(in *incident) {
 	}
 	filledByOthers := slices.ContainsFunc(in.unsettled, func(o *incident) bool { return o != scarce && o.b == b && o.Kind == scarce.Kind })
 	if b.leastFree < full && !filledByOthers {
-		in.rec.Note(history.Op{Kind: judge.Filled, Name: b.Name, N: b.leastFree})
+		in.rec.Note(history.Op{Kind: judge.DiskFilled, Name: b.Name, N: b.leastFree})
 	}
 	free()
 	other := pick(in.rand, in.others(b)...)

@@ -33,17 +33,17 @@ func (s *site) report() {
 		s.say("INCIDENT on %s from %v to %v: %v", o.Name, time.Duration(o.Call), time.Duration(o.Return), o.Items)
 		s.rec.Note(o)
 	}
-	s.rec.Note(history.Op{Kind: judge.Reported})
+	s.rec.Note(history.Op{Kind: judge.JournalsRead})
 }
 
 // lastWords records all that each machine still shows to be wrong.
 func (s *site) lastWords() {
 	for _, b := range s.boxes() {
-		o := history.Op{Kind: judge.LastWord, Name: b.Name}
+		o := history.Op{Kind: judge.FinalStatus, Name: b.Name}
 		problems := b.status.SiteProblems()
 		for _, p := range problems {
 			// A slow crash loop is not known to be over so soon. The judge of patterns bounds it.
-			if p.Problem.Code != judge.Standing && p.Problem.Code != "crash-loop" {
+			if p.Problem.Code != judge.VotersEven && p.Problem.Code != "crash-loop" {
 				o.Items = append(o.Items, fmt.Sprint(p.Problem.Code, " ", p))
 			}
 		}

@@ -35,7 +35,7 @@ func (b *box) putBack(im image) {
 
 // forget records that the journal may have lost the events since that time.
 func (b *box) forget(since int64) {
-	b.s.rec.Note(history.Op{Kind: judge.Forgot, Name: b.Name, Call: max(since, 1)})
+	b.s.rec.Note(history.Op{Kind: judge.JournalLost, Name: b.Name, Call: max(since, 1)})
 }
 
 // setBack is a virtual machine that is set back to a snapshot.
@@ -110,7 +110,7 @@ func (in *incident) setBackTogether(them []*box) {
 	booted := history.Now()
 	if disturbed := in.awaitOneSide(); promised && !disturbed {
 		loss.N = most
-		in.rec.Note(history.Op{Kind: judge.OneHistory, Call: began, Return: booted})
+		in.rec.Note(history.Op{Kind: judge.UnforkedRollback, Call: began, Return: booted})
 	}
 	in.rec.Return(loss)
 }
@@ -164,10 +164,10 @@ func (in *incident) damageAll(them []*box) (boot func(within time.Duration)) {
 		names = append(names, b.Name)
 	}
 	in.b, in.hurt = them[0], pick(in.rand, them...)
-	in.begin(judge.Damage, everybody, ": %v", names)
+	in.begin(judge.Corruption, everybody, ": %v", names)
 	for _, b := range them {
 		b.damaged = true
-		in.rec.Note(history.Op{Kind: judge.Cause, Item: judge.Damage, Error: in.Kind, Name: b.Name, Items: []string{b.Name}})
+		in.rec.Note(history.Op{Kind: judge.Cause, Item: judge.Corruption, Error: in.Kind, Name: b.Name, Items: []string{b.Name}})
 	}
 	var releases []func()
 	for _, b := range in.shuffled() {

@@ -112,7 +112,7 @@ func Play(w *kernel.World, p plan.Plan, dir string, debug bool) plan.Result {
 		s.leaveDormant()
 		s.inflictAll()
 		s.recover()
-		quiet := time.After(judge.ToRest)
+		quiet := time.After(judge.QuietPeriod)
 		s.report()
 		s.settle()
 		s.readDormant()
@@ -160,7 +160,7 @@ func (s *site) giveUp(err error) {
 		err = fmt.Errorf("%w; %s says %v", err, b.Name, b.problems())
 	}
 	s.say("stuck: %v\n%s", err, s.goroutines())
-	s.rec.Note(history.Op{Kind: judge.Unsettled, Error: err.Error()})
+	s.rec.Note(history.Op{Kind: judge.NotRecovered, Error: err.Error()})
 	close(s.stuck)
 	select {}
 }
@@ -184,8 +184,8 @@ func (s *site) until(what string, try func() error) {
 		if err == nil {
 			return
 		}
-		faulty := slices.ContainsFunc(s.inEffect, func(in *incident) bool { return in.cause != judge.Person })
-		if !faulty && s.Now()-max(began, s.lastChange) > judge.ToRecover {
+		faulty := slices.ContainsFunc(s.inEffect, func(in *incident) bool { return in.cause != judge.Operator })
+		if !faulty && s.Now()-max(began, s.lastChange) > judge.MaxRecoveryTime {
 			s.giveUp(fmt.Errorf("%s: %w", what, err))
 		}
 	}
@@ -220,7 +220,7 @@ func (s *site) watch() {
 		if s.whole || len(s.inEffect) > 0 || (s.shape.name == "pair" && len(s.boxes()) < 2) || s.Now()-s.lastChange < 2*lookEvery || s.lacks() != nil {
 			continue
 		}
-		calm := history.Op{Kind: judge.Calm}
+		calm := history.Op{Kind: judge.Recovered}
 		for _, b := range s.boxes() {
 			calm.Items, b.damaged = append(calm.Items, judge.MemberOf(b.Name, b.status.Etcd.MemberID)), b.damaged && b.flipped
 			if !b.damaged {
@@ -306,7 +306,7 @@ func (s *site) recover() {
 	followed, since := map[string]int{}, s.Now()
 	s.until("recover", func() error {
 		err := s.unwell(since)
-		if err != nil && s.Now()-since > judge.ToAdmit+2*judge.ToNotice && s.followAdvice(followed) {
+		if err != nil && s.Now()-since > judge.MaxFalseHealthy+2*judge.MaxDetectionDelay && s.followAdvice(followed) {
 			since, s.lastChange = s.Now(), s.Now()
 		}
 		return err
@@ -317,7 +317,7 @@ func (s *site) recover() {
 // settle ends the work. Twice: what one process settles, the others may see only then.
 func (s *site) settle() {
 	s.say("all works")
-	s.rec.Note(history.Op{Kind: judge.Over})
+	s.rec.Note(history.Op{Kind: judge.WorkloadEnd})
 	for _, phase := range []func(*box){func(b *box) { b.program.Rest() }, func(b *box) { b.program.Settle() }, func(b *box) { b.program.Settle() }} {
 		var all sync.WaitGroup
 		for _, b := range s.boxes() {

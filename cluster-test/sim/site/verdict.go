@@ -23,7 +23,7 @@ var ofSite = []struct {
 	judge func([]history.Op) judge.Verdict
 }{
 	{"progress", judge.Progress}, {"data", judge.Data}, {"expiry", judge.Expiry}, {"healing", judge.Healing}, {"incidents", judge.Incidents}, {"backups", judge.Backups},
-	{"data", judge.Untouched}, {"expiry", judge.Bystanders}, {"cron", judge.Calendar},
+	{"data", judge.DormantData}, {"expiry", judge.Bystanders}, {"cron", judge.Calendar},
 }
 
 // verdict ends all programs, and has the history judged.
@@ -62,7 +62,7 @@ func (s *site) verdict() plan.Result {
 			}
 			continue
 		}
-		v, judged, worked := judge.Across(h, name, w.Judge)
+		v, judged, worked := judge.AcrossLosses(h, name, w.Judge)
 		add(name, v)
 		r.Judged += judged
 		r.Worked += worked

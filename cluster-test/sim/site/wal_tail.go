@@ -23,10 +23,10 @@ func corruptWALTail(in *incident) {
 		return
 	}
 	began := history.Now()
-	in.begin(judge.Damage, everybody, "")
+	in.begin(judge.Corruption, everybody, "")
 	state, err := bootstrap.LoadState(b.cfg.DataDir)
 	if err == nil && len(state.Peers) == 0 {
-		in.rec.Note(history.Op{Kind: judge.Heals, Name: b.Name, Call: began})
+		in.rec.Note(history.Op{Kind: judge.HealingExpected, Name: b.Name, Call: began})
 	}
 	defer b.hold()()
 	b.PowerCut()

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// A judge that finds nothing may be blind, so a test must show each one a history.
-func TestEveryJudgeHasATest(t *testing.T) {
+// A checker that reports nothing may be broken, so each checker needs a test.
+func TestEveryCheckerHasATest(t *testing.T) {
 	paths, err := filepath.Glob("*.go")
 	if err != nil {
 		t.Fatal(err)
@@ -26,13 +26,13 @@ func TestEveryJudgeHasATest(t *testing.T) {
 			source = append(source, text...)
 		}
 	}
-	judges := regexp.MustCompile(`(?m)^func ([A-Z]\w*)\(.*\) (\(v )?Verdict\b`).FindAllSubmatch(source, -1)
-	if len(judges) == 0 {
+	checkers := regexp.MustCompile(`(?m)^func ([A-Z]\w*)\(.*\) (\(v )?Verdict\b`).FindAllSubmatch(source, -1)
+	if len(checkers) == 0 {
 		t.Error("no function returns a Verdict: this test looks for the wrong signature")
 	}
-	for _, j := range judges {
+	for _, j := range checkers {
 		if !regexp.MustCompile(`[ \t({.]` + string(j[1]) + `[(,)]`).Match(tests) {
-			t.Errorf("no test calls the judge %s: give it a history that keeps the promise, and one that breaks it", j[1])
+			t.Errorf("no test calls the checker %s: give it a history that keeps the promise, and one that breaks it", j[1])
 		}
 	}
 }
