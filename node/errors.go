@@ -84,6 +84,6 @@ var (
 )
 
 // ErrSecretChange: a secret rotation was refused, or did not finish.
-// Why: a machine is off, has an old version or is not paired, or another change is running; the text says which.
+// Why: a machine is off or is not paired, or another change is running; the text says which.
 // Do: what the text says, and change the secret again; the machines keep working together meanwhile.
 var ErrSecretChange = rekey.ErrSecretChange

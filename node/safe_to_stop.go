@@ -29,7 +29,7 @@ func (n *Node) SafeToStop(ctx context.Context) error {
 	})
 }
 
-// SafeToStop is [Node.SafeToStop] of the remote node, which may run an older version.
+// SafeToStop is [Node.SafeToStop] of the remote node.
 func (r Remote) SafeToStop(ctx context.Context) error { return confirmSafeToStop(ctx, r.Status) }
 
 // confirmSafeToStop checks twice, because the first status may miss a member that stopped just before the call.

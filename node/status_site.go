@@ -16,7 +16,7 @@ import (
 type MachineProblems struct {
 	ID   string `json:"id"`   // the node ID
 	Name string `json:"name"` // the display name; the ID if that is not known
-	// Known is false if the machine runs an older version, or does not respond. That is no problem in itself.
+	// Known is false if the machine has not reported its problems. That is no problem in itself.
 	Known    bool      `json:"known"`
 	Problems []Problem `json:"problems"`       // up to eight; their advice is for that machine. Never nil
 	More     int       `json:"more,omitempty"` // how many were left out

@@ -63,9 +63,9 @@ func queueCancelCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "cancel", Usage: "cancel an item, even a running one, and all items that depend on it", ArgsUsage: "NAME REF",
 		Description: "The item is never delivered again, and its handler is told to stop. Exits with 3 if it\n" +
-			"has finished already, or if a consumer of version 1.1 or earlier holds it. If its\n" +
-			"consumer has died, this command waits for that consumer's TTL. It exits with 8 if the\n" +
-			"cancellation is unconfirmed at the timeout, and is safe to repeat.\n\n" + refHelp,
+			"has finished already. If its consumer has died, this command waits for that consumer's\n" +
+			"TTL. It exits with 8 if the cancellation is unconfirmed at the timeout, and is safe to\n" +
+			"repeat.\n\n" + refHelp,
 		Flags: []cli.Flag{timeoutFlag("give up after `D`", 3*recipes.DefaultTTL), socketFlag(o)},
 	}, func(c *call) error {
 		return c.withQueue("cancel an item of", func(ctx context.Context, q *rawQueue) error { return q.Cancel(ctx, parseID(c.arg(1))) })

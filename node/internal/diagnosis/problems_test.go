@@ -43,9 +43,7 @@ func TestDiagnose(t *testing.T) {
 		}, "data-gone", "removed", "put it back"},
 		{"and the node has stopped", func(f *Facts) { f.Phase, f.Urgent = Stopped, []problem.Problem{{Code: "data-gone"}} }, "", "", ""},
 		{"quota", func(f *Facts) { f.Member.Alarms = []string{"NOSPACE"} }, "quota-exceeded", "512 MiB", "less than 384 MiB are in use"},
-		{"corrupt alarm", func(f *Facts) {
-			f.Member.Alarms, f.Socket = []string{"CORRUPT"}, "/run/etcd.sock"
-		}, "data-corrupt", "disagree", "etcdctl --endpoints unix:///run/etcd.sock "},
+		{"corrupt alarm", func(f *Facts) { f.Member.Alarms = []string{"CORRUPT"} }, "data-corrupt", "disagree", "start the machines that are missing"},
 		{"etcd lacks a field", func(f *Facts) {
 			f.Member.Untested = &embed.UntestedEtcd{Missing: []string{"peerRt"}, Tested: "3.7.3"}
 		}, "etcd-untested", "peerRt", "server/v3@v3.7.3"},
