@@ -18,15 +18,12 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// tutorialShell initializes the reader's shell. The module comes from this checkout, with the dependencies that are
-// already downloaded, and peer is on the tests' PATH.
+// tutorialShell initializes the reader's shell in this checkout. peer is already on the tests' PATH.
 const tutorialShell = `set -e
+unset GOWORK
+cd ../..
 go() {
 	case $1 in
-	get)
-		sed 's,^module .*,module shop,' "$CHECKOUT/go.mod" >go.mod
-		cp "$CHECKOUT/go.sum" .
-		command go mod edit -require github.com/quorate/quorate@v0.0.0 -replace "github.com/quorate/quorate=$CHECKOUT" ;;
 	install) command go list "$2" ;;
 	build) command go build -buildvcs=false -ldflags='-s -w' ;;
 	*) command go "$@" ;;
@@ -42,28 +39,22 @@ func TestTutorial(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkout, err := filepath.Abs("../..")
-	if err != nil {
-		t.Fatal(err)
-	}
 	port, release, err := listen.ReservePorts(9)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer release()
-	ports := strings.NewReplacer("7001", strconv.Itoa(port), "7011", strconv.Itoa(port+3), "7021", strconv.Itoa(port+6))
-
 	dir := testenv.ShortDir(t)
+	local := strings.NewReplacer("7001", strconv.Itoa(port), "7011", strconv.Itoa(port+3), "7021", strconv.Itoa(port+6), "~/", dir+"/")
+
 	out, err := os.Create(filepath.Join(dir, "out"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer out.Close()
 	shell := exec.Command("sh")
-	shell.Dir = dir
 	shell.Stdout = out
 	shell.Stderr = out
-	shell.Env = append(os.Environ(), "CHECKOUT="+checkout, "GOWORK=off")
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	keys, err := shell.StdinPipe()
 	if err == nil {
@@ -97,8 +88,11 @@ func TestTutorial(t *testing.T) {
 	}
 	fmt.Fprint(keys, tutorialShell)
 	killed := false
-	for i, b := range fence.FindAllStringSubmatch(ports.Replace(string(page)), -1) {
-		if b[1] == "go" {
+	for i, b := range fence.FindAllStringSubmatch(local.Replace(string(page)), -1) {
+		switch b[1] {
+		case "text": // output
+			continue
+		case "go":
 			b[2] = "cat >main.go <<'END'\n" + b[2] + "END\n"
 		}
 		kills := strings.Contains(b[2], "kill -9")
