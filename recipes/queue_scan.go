@@ -1,7 +1,6 @@
 package recipes
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -57,7 +56,10 @@ func (q *queue) scanDependents(ctx context.Context) (b *backlog.Backlog, err err
 		return true
 	}
 	err = q.c.queueState.scanAlone(ctx, scanKey{prefix: q.prefix}, func() error {
-		var valuesErr error
+		// The values are read after the keys. An application's streams share one memory budget, so streams inside
+		// streams would wait for each other.
+		var sparse []string
+		var dense [][2]string // ranges, where those are cheaper than single keys
 		err := q.c.engine.Stream(ctx, root, clientv3.GetPrefixRangeEnd(root), func(part []*mvccpb.KeyValue) bool {
 			var keys []string
 			for _, kv := range part {
@@ -65,21 +67,30 @@ func (q *queue) scanDependents(ctx context.Context) (b *backlog.Backlog, err err
 					keys = append(keys, string(kv.Key))
 				}
 			}
-			if len(keys) > max(len(part)/4, maxScanBatch) { // a range is cheaper than that many single keys
-				valuesErr = q.c.engine.Stream(ctx, keys[0], keyrange.After(part), visitAll)
-				return valuesErr == nil
-			}
-			for batch := range slices.Chunk(keys, maxScanBatch) {
-				part, valuesErr = q.c.engine.GetKeys(ctx, batch, 0)
-				if valuesErr != nil {
-					return false
-				}
-				visitAll(part)
+			if len(keys) > max(len(part)/4, maxScanBatch) {
+				dense = append(dense, [2]string{keys[0], keyrange.After(part)})
+			} else {
+				sparse = append(sparse, keys...)
 			}
 			return true
 		}, clientv3.WithKeysOnly())
+		if err != nil {
+			return err
+		}
+		for _, r := range dense {
+			if err := q.c.engine.Stream(ctx, r[0], r[1], visitAll); err != nil {
+				return err
+			}
+		}
+		for batch := range slices.Chunk(sparse, maxScanBatch) {
+			kvs, err := q.c.engine.GetKeys(ctx, batch, 0)
+			if err != nil {
+				return err
+			}
+			visitAll(kvs)
+		}
 		b = q.backlogOf(dependents)
-		return cmp.Or(valuesErr, err)
+		return nil
 	})
 	return b, err
 }
