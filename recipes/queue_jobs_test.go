@@ -119,3 +119,22 @@ func TestPurgeOutcomes(t *testing.T) {
 		}
 	})
 }
+
+// All pages of one state together read each job only a few times.
+func TestJobsPagesTakeLinearTime(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		q := recipes.NewQueue[int](w.any, "a")
+		first := must(q.Enqueue(w.ctx, 0, retained)).Ref
+		must(q.EnqueueAll(w.ctx, make([]int, 199), recipes.ItemOptions{After: []string{first}, Retain: time.Minute}))
+		check(t, q.Cancel(w.ctx, first))
+		const ready = 2000
+		must(q.EnqueueAll(w.ctx, make([]int, ready), recipes.ItemOptions{Priority: -1}))
+
+		c, values := w.reader(false)
+		o := recipes.JobsOptions{State: recipes.JobCancelled, Max: 10}
+		all := allJobs(w.ctx, recipes.NewQueue[int](c, "a"), o, func(recipes.JobPage[int]) {})
+		if len(all) != 200 || values.Load() > 2*ready {
+			t.Errorf("listing %d jobs read %d values", len(all), values.Load())
+		}
+	})
+}
