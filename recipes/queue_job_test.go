@@ -213,6 +213,36 @@ func TestJobByOwnID(t *testing.T) {
 	})
 }
 
+// After its window, an ID names the job that finished last.
+func TestOwnIDNamesNewestFinishedJob(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		q := recipes.NewQueue[int](w.any, "a", recipes.QueueOptions{Window: 2 * time.Second})
+		run := func(id string, result error) string {
+			defer time.Sleep(10 * time.Second)
+			ref := must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: id, Retain: time.Hour})).Ref
+			check(t, must(q.Receive(w.ctx, 1))[0].Settle(result))
+			return ref
+		}
+		failure := recipes.Reject("no")
+		for i, result := range []error{nil, failure, nil, nil} {
+			if ref := run("order", result); must(q.Lookup(w.ctx, "order")).Ref != ref {
+				t.Errorf("the ID does not name job %d", i)
+			}
+		}
+		run("order", failure)
+		_, err := q.Lookup(w.ctx, "order")
+		wantError(t, err, recipes.ErrOption) // two dead letters
+		run("order", nil)
+		w.wantState(q, "order", recipes.JobDone)
+
+		run("", nil)
+		for _, unknown := range []string{"", "other"} {
+			_, err = q.Lookup(w.ctx, unknown)
+			wantError(t, err, recipes.ErrNoItem)
+		}
+	})
+}
+
 // The mark is what keeps restarts from renewing the lease; package expiry tests that.
 func TestOutcomeLeaseIsFixed(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {

@@ -128,3 +128,38 @@ func (q *queue) searchIDs(ctx context.Context, names []string) (queued, dead map
 	})
 	return queued, dead, err
 }
+
+// preferNewerOutcome returns the Ref of the newest retained outcome with that ItemOptions.ID, if it was stored after
+// all the given dead letters. Otherwise it returns their Refs.
+func (q *queue) preferNewerOutcome(ctx context.Context, id string, dead []string) (refs []string, err error) {
+	if id == "" { // outcomes of jobs without an ID would match
+		return dead, nil
+	}
+	keys := make([]string, len(dead))
+	for i, ref := range dead {
+		keys[i] = q.deadKey(ref)
+	}
+	root := q.outcomeKey("")
+	err = q.retryRead(ctx, func(ctx context.Context) error {
+		letters, err := q.c.engine.GetKeys(ctx, keys, 0)
+		if err != nil {
+			return err
+		}
+		refs = dead
+		var newest int64
+		for _, kv := range letters {
+			newest = max(newest, kv.CreateRevision)
+		}
+		return q.c.queueState.scanAlone(ctx, scanKey{prefix: q.prefix, forIDs: true}, func() error {
+			return q.c.engine.Stream(ctx, root, clientv3.GetPrefixRangeEnd(root), func(kvs []*mvccpb.KeyValue) bool {
+				for _, kv := range kvs {
+					if kv.CreateRevision >= newest && decodeOutcome("", kv.Value).ID == id {
+						newest, refs = kv.CreateRevision, []string{string(kv.Key[len(root):])}
+					}
+				}
+				return true
+			})
+		})
+	})
+	return refs, err
+}
