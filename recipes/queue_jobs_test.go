@@ -138,3 +138,28 @@ func TestJobsPagesTakeLinearTime(t *testing.T) {
 		}
 	})
 }
+
+func TestJobTimes(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		q, _ := w.queueProcess("worker")
+		start := time.Now().Truncate(time.Millisecond)
+		near := func(got, want time.Time) bool { return got.Sub(want).Abs() < time.Second }
+		ref := must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{Delay: time.Minute, Priority: -2, Key: "printer"})).Ref
+		must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: "next", After: []string{ref}}))
+		job := must(q.Lookup(w.ctx, ref))
+		if !near(job.Enqueued, start) || !near(job.Due, start.Add(time.Minute)) || job.Priority != -2 || job.Key != "printer" {
+			t.Errorf("delayed: %+v", job)
+		}
+		d := must(q.Receive(w.ctx, 1))[0]
+		if jobs := must(q.Jobs(w.ctx, recipes.JobsOptions{State: "taken"})).Jobs; len(jobs) != 1 || jobs[0].Ref != ref || !jobs[0].Due.IsZero() {
+			t.Errorf("taken: %+v", jobs)
+		}
+		if jobs := must(q.Jobs(w.ctx, recipes.JobsOptions{State: "waiting"})).Jobs; len(jobs) != 1 || jobs[0].ID != "next" || !jobs[0].Due.IsZero() {
+			t.Errorf("waiting: %+v", jobs)
+		}
+		check(t, d.Settle(recipes.Reject("no paper")))
+		if job := must(q.Lookup(w.ctx, ref)); !near(job.Enqueued, start) || !job.Due.IsZero() || job.Priority != -2 || job.Key != "printer" {
+			t.Errorf("dead: %+v", job)
+		}
+	})
+}

@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -19,7 +21,7 @@ func queueJobsCommand(o Options) *cli.Command {
 		Description: "The list is sorted by priority, and then roughly by age. It has an item that is done or\n" +
 			"cancelled only while its outcome is retained; see enqueue --retain.",
 		Flags: requestFlags(o,
-			&cli.StringFlag{Name: "state", Usage: "list only items in `STATE`: ready, delayed, blocked, running, dead, done or cancelled"},
+			&cli.StringFlag{Name: "state", Usage: "list only items in `STATE`: ready, delayed, blocked (or waiting), running (or taken), dead, done or cancelled"},
 			&cli.IntFlag{Name: "max", Usage: "print at most `N` items", DefaultText: "all"},
 			&cli.BoolFlag{Name: "values", Usage: "also print payloads and results", DisableDefaultText: true},
 			outputFlag("table", "json")),
@@ -63,12 +65,18 @@ func jobsTable(jobs []recipes.Job[json.RawMessage], withValues, first bool) stri
 	if withValues {
 		fmt.Fprint(t, "\tVALUE\tRESULT")
 	}
+	fmt.Fprint(t, "\tENQUEUED\tDUE\tPRIORITY\tKEY") // last, since scripts count columns
 	for _, job := range jobs {
 		fmt.Fprintf(t, "\n%s\t%s\t%s\t%d\t%s\t%s",
 			printable(job.Ref), orDash(printable(job.ID)), job.State, job.Attempt, orDash(printable(job.Owner)), orDash(printable(job.Why)))
 		if withValues {
 			fmt.Fprintf(t, "\t%s\t%s", orDash(printable(string(job.Value))), orDash(printable(string(job.Result))))
 		}
+		priority := strconv.Itoa(job.Priority)
+		if job.Enqueued.IsZero() && job.Priority == 0 { // an outcome has neither
+			priority = "-"
+		}
+		fmt.Fprintf(t, "\t%s\t%s\t%s\t%s", timeCell(job.Enqueued), timeCell(job.Due), priority, orDash(printable(job.Key)))
 	}
 	t.Flush()
 	text := b.String() + "\n"
@@ -76,4 +84,12 @@ func jobsTable(jobs []recipes.Job[json.RawMessage], withValues, first bool) stri
 		_, text, _ = strings.Cut(text, "\n")
 	}
 	return text
+}
+
+// timeCell formats t as one word, in the local time zone.
+func timeCell(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return t.Local().Format(time.RFC3339)
 }
