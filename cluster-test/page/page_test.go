@@ -68,12 +68,17 @@ func TestPage(t *testing.T) {
 
 	// Three of each kind, whose names are not what one hopes for.
 	held := fill(t, ctx, n, odd)
-	b.await(fmt.Sprintf(`document.querySelectorAll("#locks tbody tr").length == %d && document.querySelector("#settings") != null`, len(odd)))
+	countLocks := `parseInt(document.querySelector('nav a[href="#locks"]')?.nextSibling.data)`
+	b.await(fmt.Sprintf(`%s == %d && document.querySelector("#settings") != null`, countLocks, len(odd)))
 	shown := slices.Clone(odd)
 	shown[1] = strings.ReplaceAll(shown[1], "\u202e", `\u202e`) // it would make evil look like live
 	names, _ := json.Marshal(shown)
 	for _, kind := range []string{"elections", "locks", "queues", "services", "settings"} {
+		b.await(fmt.Sprintf(`document.querySelector("#%s .old a") != null`, kind))
+		do(b, chromedp.Navigate(eval[string](b, fmt.Sprintf(`document.querySelector("#%s .old a").href`, kind))))
 		b.await(fmt.Sprintf(`%s.every(name => [...document.querySelectorAll("#%s th bdi")].some(e => e.textContent == name && e.childElementCount == 0))`, names, kind))
+		b.look("odd " + kind)
+		do(b, chromedp.Navigate(server.URL+"/a/b/"))
 	}
 	if title := eval[string](b, "document.title"); title != "Healthy – test" {
 		t.Errorf("the title is %q", title)
@@ -86,7 +91,7 @@ func TestPage(t *testing.T) {
 	if tables := b.heard("table"); !slices.Contains(tables, "Locks") {
 		t.Errorf("the tables are %q", tables)
 	}
-	if rows := b.heard("rowheader"); !slices.Contains(rows, odd[3]) {
+	if rows := b.heard("rowheader"); !slices.Contains(rows, odd[5]) {
 		t.Errorf("the rows are %q", rows)
 	}
 
@@ -95,12 +100,13 @@ func TestPage(t *testing.T) {
 	if err := held[0].Release(ctx); err != nil {
 		t.Fatal(err)
 	}
-	b.await(fmt.Sprintf(`document.querySelectorAll("#locks tbody tr").length == %d`, len(odd)-1))
+	b.await(fmt.Sprintf(`%s == %d`, countLocks, len(odd)-1))
 	if !eval[bool](b, `document.activeElement.matches('a[href="#members"]')`) {
 		t.Error("the focus is lost when the page changes")
 	}
 
-	// 300 locks.
+	// 300 locks. Their own page updates itself too.
+	do(b, chromedp.Navigate(server.URL+"/a/b/?list=locks"))
 	var wg sync.WaitGroup
 	for i := range 300 {
 		wg.Go(func() {
@@ -146,14 +152,14 @@ func TestPage(t *testing.T) {
 	// Without a majority it says so, and still who held what.
 	c.Kill(1)
 	b.await(`document.querySelector("h1").textContent == "No quorum"`)
-	b.await(`document.querySelectorAll(".problem .do").length > 0 && document.querySelectorAll("#locks tbody tr").length > 300 && document.querySelectorAll("#queues tbody tr").length > 3`)
+	b.await(countLocks + ` > 300 && document.querySelectorAll(".problem .do").length > 0 && document.querySelectorAll("#queues tbody tr").length > 3`)
 	b.look("no majority")
 	b.quiet()
 
 	// And when nobody answers, what it knew last.
 	server.CloseClientConnections()
 	server.Close()
-	b.await(`!document.getElementById("lost").hidden && document.querySelectorAll("#locks tbody tr").length > 300`)
+	b.await(countLocks + ` > 300 && !document.getElementById("lost").hidden`)
 	b.look("lost")
 }
 

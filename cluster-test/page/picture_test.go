@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"net/http/httptest"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -44,8 +45,8 @@ func TestPicture(t *testing.T) {
 		time.Sleep(300 * time.Millisecond) // so that box1 is the first in each line
 	}
 	mail := recipes.NewQueue[string](c.Node(1).Recipes(), "mail")
-	for range 40 {
-		if _, err := mail.Enqueue(ctx, "to: anna@example.org"); err != nil {
+	for _, to := range append([]string{"", ""}, slices.Repeat([]string{"sales@example.org"}, 40)...) {
+		if _, err := mail.Enqueue(ctx, to); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -69,7 +70,8 @@ func TestPicture(t *testing.T) {
 	c.Kill(0)
 	b.await(`document.querySelector("h1").textContent == "Needs attention" && [...document.querySelectorAll("#elections td")].some(e => e.textContent.startsWith("box2"))`)
 	b.await(`document.querySelector("#machines .leader") != null && document.querySelector(".problem")?.textContent.includes("Also reported by") == true`)
-	b.resize(1200, eval[int64](b, `document.querySelector("#services").offsetTop - 16`), "light")
+	b.await(`document.querySelectorAll("#services .line").length == 2 && document.querySelector("#services").textContent.includes("keys: 6")`)
+	b.resize(1200, eval[int64](b, `document.querySelector("#settings").offsetTop - 16`), "light")
 	b.picture("../../docs/status-page.png", chromedp.CaptureScreenshot())
 }
 
@@ -80,13 +82,23 @@ func atWork(ctx context.Context, n *node.Node, i int) {
 	defer all.Wait()
 	lead := func(ctx context.Context, _ *recipes.Leadership) error { <-ctx.Done(); return nil }
 	all.Go(func() { n.Election("service-address").Run(ctx, name, lead) })
-	all.Go(func() { n.Mutex([]string{"import-orders", "import-stock", "import-prices"}[i]).Lock(ctx) })
 	all.Go(func() { n.Mutex("migrate-database").Lock(ctx) })
 	all.Go(func() {
-		recipes.NewQueue[string](n.Recipes(), "mail").Consume(ctx, 2, func(ctx context.Context, _ *recipes.Delivery[string]) error {
+		recipes.NewQueue[string](n.Recipes(), "mail").Consume(ctx, 2, func(ctx context.Context, d *recipes.Delivery[string]) error {
+			if d.Value == "" {
+				return recipes.Reject("the mail has no recipient")
+			}
 			<-ctx.Done()
 			return ctx.Err()
 		})
+	})
+	recorder, err := n.Register(ctx, recipes.Instance{Service: "cameras", ID: name, Addr: recipes.NoAddr, EvenShares: true})
+	if err != nil {
+		return
+	}
+	all.Go(func() {
+		cameras := slices.Values([]string{"dock", "gate", "hall", "lobby", "roof", "yard"})
+		recorder.RunAssigned(ctx, cameras, func(ctx context.Context, _ string, _ *recipes.Held) error { <-ctx.Done(); return nil })
 	})
 	me, err := n.Register(ctx, recipes.Instance{Service: "api", ID: name, Addr: "10.0.0." + string(rune('1'+i)) + ":8080"})
 	if err != nil {

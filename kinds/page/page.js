@@ -2,6 +2,7 @@
 // Takes the page anew when the node's events speak, and now and then, since what
 // happens on other nodes is not among them.
 const view = document.getElementById('view'), lost = document.getElementById('lost');
+const subpage = view.dataset.subpage;
 const sleep = ms => new Promise(done => setTimeout(done, ms));
 const patience = 15000; // ms
 const rest = () => document.hidden ? 5000 : 1000; // who looks waits for a second at most
@@ -31,7 +32,7 @@ addEventListener('hashchange', () => { if (location.hash === '#events') { open =
 async function look() {
 	const stop = new AbortController(), timer = setTimeout(() => stop.abort(), patience);
 	try {
-		const answer = await fetch('./', { cache: 'no-store', signal: stop.signal });
+		const answer = await fetch('./' + subpage, { cache: 'no-store', signal: stop.signal });
 		const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
 		if (!page.getElementById('view')) throw answer.status;
 		patch(lost, page.getElementById('lost'));

@@ -2,6 +2,8 @@ package page
 
 import (
 	"fmt"
+	"net/url"
+	"slices"
 	"strconv"
 	"time"
 )
@@ -15,10 +17,33 @@ type Section struct {
 	Trouble string   // why there are no rows, if something went wrong
 	Left    int      // rows that are not shown
 	Folded  bool     // the table starts collapsed
+	Link    string   // the URL of a page with the rows that are not shown, if any
 }
 
 // maxRows bounds a table, and so the cost of a page that stays open all night.
 const maxRows = 500
+
+// maxPreviewRows bounds a table in the overview, so that a long one does not push the others out of sight.
+const maxPreviewRows = 5
+
+// preview returns the first rows of a long section, beginning with those that need attention, and a link to all.
+func (s Section) preview() Section {
+	if s.Folded || len(s.Rows) <= maxPreviewRows {
+		return s
+	}
+	var bad, good [][]Cell
+	for _, row := range s.Rows {
+		if slices.ContainsFunc(row, func(c Cell) bool { return c.Bad }) {
+			bad = append(bad, row)
+		} else {
+			good = append(good, row)
+		}
+	}
+	s.Left = s.Count() - maxPreviewRows
+	s.Rows = append(bad, good...)[:maxPreviewRows]
+	s.Link = "?list=" + url.QueryEscape(s.ID)
+	return s
+}
 
 // Count returns the number of rows, including those not shown.
 func (s Section) Count() int { return len(s.Rows) + s.Left }
@@ -29,6 +54,21 @@ type Cell struct {
 	Main, More []string
 	Short      bool // Main is a number or a time, which is not broken into lines
 	Bad        bool // it may need attention; the text says so too
+
+	Link  string // the URL to which Main links, if any
+	Lines []Line // below More
+}
+
+// A Line is a detail that has a line of its own.
+type Line struct {
+	Text    string
+	Link    string // a URL, or empty
+	Command bool   // Text is a shell command
+}
+
+func (c Cell) linkTo(url string) Cell {
+	c.Link = url
+	return c
 }
 
 // Text makes a Cell.
