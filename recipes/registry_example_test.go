@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/quorate/quorate/recipes"
@@ -89,30 +88,6 @@ func ExampleRegistration_SetMetadata() {
 		}
 	}
 }
-
-// Indexers share out sixteen shards among those of them that live. No shard ever has two.
-func ExampleRegistration_RunAssigned() {
-	ctx := context.Background()
-	me, err := client.Register(ctx, recipes.Instance{Service: "indexers", Addr: recipes.NoAddr})
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer me.Close(ctx)
-	var shards []string
-	for i := range 16 {
-		shards = append(shards, fmt.Sprint("shard-", i))
-	}
-	err = me.RunAssigned(ctx, slices.Values(shards), func(ctx context.Context, shard string, h *recipes.Held) error {
-		for { // until the shard is another's
-			if err := index(ctx, shard, h.Fence()); err != nil {
-				return err // called again after a pause
-			}
-		}
-	})
-	log.Fatal(err)
-}
-
-func index(ctx context.Context, shard string, fence int64) error { return ctx.Err() }
 
 // Each source is asked by one of those that live.
 func ExampleService_Assign() {

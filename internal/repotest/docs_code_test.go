@@ -27,6 +27,10 @@ func TestDocsCode(t *testing.T) {
 			source.WriteString(normalizeSpace(string(b)))
 		}
 	}
+	for _, file := range guidePrograms {
+		program, _ := readGuideProgram(t, file)
+		source.WriteString(normalizeSpace(program))
+	}
 	pages, err := filepath.Glob("docs/*.md")
 	if err != nil {
 		t.Fatal(err)

@@ -17,10 +17,14 @@ func ExampleRun() {
 	}
 	defer n.Close()
 
-	// In each process of the program. A schedule of a cron library can stand for Every.
-	err = schedule.Run(ctx, n, "report", schedule.Every(24*time.Hour), func(ctx context.Context, job *schedule.Job) error {
-		return report(ctx, job.Slot, job.Fence()) // for the slot, not for the time now
-	}, schedule.Options{RecoverPanics: true})
+	mondays, err := schedule.Cron("TZ=Europe/Berlin 0 8 * * MON")
+	if err != nil {
+		log.Fatal(err)
+	}
+	// All machines make this call, and one of them sends each report.
+	err = schedule.Run(ctx, n, "weekly-report", mondays, func(ctx context.Context, job *schedule.Job) error {
+		return report(ctx, job.Slot, job.Fence()) // report on the week before job.Slot, not before time.Now()
+	}, schedule.Options{RecoverPanics: true, TimeLimit: time.Hour})
 	log.Print(err)
 }
 

@@ -2,7 +2,6 @@ package setting_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"time"
@@ -14,19 +13,7 @@ import (
 
 var n *node.Node // or a *recipes.Client
 
-type Limits struct {
-	RPS   int
-	Block []string
-}
-
-func (l Limits) Validate() error {
-	if l.RPS <= 0 {
-		return errors.New("RPS is not positive")
-	}
-	return nil
-}
-
-func Example() {
+func ExampleSetting_Rollback() {
 	ctx := context.Background()
 	limits := setting.New(n, "limits", Limits{RPS: 100}) // the default
 	fmt.Println("at most", limits.Load().RPS, "requests a second")
