@@ -12,7 +12,7 @@ import (
 const (
 	Root           = "/quorate/v1/"
 	QuorumCheckKey = Root + "sys/proof" // never written; quorum checks read it
-	VoidRoot       = Root + "sys/void/" // + <lease-hex>.<n>: while it exists, that claim cannot be put
+	VoidRoot       = Root + "sys/void/" // + <lease-hex>.<n>: blocks late puts of withdrawn claims; see voidKey
 	MaxName        = 255                // bytes, before escaping
 )
 
