@@ -14,9 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// When a member lags or is partitioned, new calls on its socket are proxied to other members. Open watch and
-// keep-alive streams would stay behind. So the member drains them: they fail as on a broken connection, and their
-// clients reopen them.
+// While other members serve the node, new calls on its socket are proxied to them. Open watch and keep-alive streams
+// would stay behind. So the member drains them: they fail as on a broken connection, and their clients reopen them.
 
 var errDrained = status.Error(codes.Unavailable, "quorate: another member serves this socket now")
 

@@ -3,6 +3,8 @@ package recipes_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -28,9 +30,15 @@ type failover struct {
 	reads  atomic.Int64 // of prefixes
 	linger atomic.Bool  // a cancelled watch stays open for a minute
 	watch  sync.WaitGroup
+
+	readsAhead atomic.Uint64 // is added to the member that answers reads
 }
 
 func (w *world) processWithFailover() (*recipes.Client, *failover) {
+	return w.processWithFailoverAndLog(nil)
+}
+
+func (w *world) processWithFailoverAndLog(log *slog.Logger) (*recipes.Client, *failover) {
 	f := &failover{}
 	f.member.Store(1)
 	etcd := w.m.NewClient(embed.Seam{
@@ -38,7 +46,7 @@ func (w *world) processWithFailover() (*recipes.Client, *failover) {
 		Watcher: func(w clientv3.Watcher) clientv3.Watcher { return failoverWatcher{w, f} },
 	})
 	etcd.SetEndpoints("unix:///etcd.sock")
-	c := must(recipes.New(etcd, recipes.Options{CloseEtcd: true, TTL: 5 * time.Minute}))
+	c := must(recipes.New(etcd, recipes.Options{CloseEtcd: true, TTL: 5 * time.Minute, Logger: log}))
 	w.close = append(w.close, func() { c.Close(context.Background()); f.watch.Wait() })
 	return c, f
 }
@@ -53,7 +61,7 @@ func (k failoverKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.Ca
 	if err != nil {
 		return nil, err
 	}
-	r.Header.MemberId = k.f.member.Load()
+	r.Header.MemberId = k.f.member.Load() + k.f.readsAhead.Load()
 	if len(in.RangeEnd) > 0 {
 		k.f.reads.Add(1)
 	}
@@ -188,6 +196,28 @@ func TestQuietCacheReloads(t *testing.T) {
 		time.Sleep(25 * time.Second)
 		if v, _ := keys.Get("shop/price"); string(v) != "right" {
 			t.Errorf("after the failover it has %q", v)
+		}
+	})
+}
+
+// The watches and the reads of a client stay on different members. It logs that once a minute, not once for each cache.
+func TestFailingReloadIsLogged(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		var log eventRecorder
+		c, f := w.processWithFailoverAndLog(slog.New(slog.NewTextHandler(&log, nil)))
+		for i := range 20 {
+			c.Keys(fmt.Sprint("shop", i, "/")).Get("k")
+		}
+		f.readsAhead.Store(1)
+		time.Sleep(50 * time.Second)
+		if n := log.countInLog("member 2 responded, but the watch is on member 1"); n != 1 {
+			t.Errorf("%d warnings", n)
+		}
+		f.readsAhead.Store(0)
+		must(w.m.Client().Put(w.ctx, "shop0/k", "v"))
+		time.Sleep(5 * time.Second)
+		if v, _ := c.Keys("shop0/").Get("shop0/k"); string(v) != "v" {
+			t.Errorf("the cache has %q", v)
 		}
 	})
 }

@@ -256,8 +256,8 @@ func (s *Slot) Remote() bool {
 	return t != nil && t.isRemote
 }
 
-// Dismiss moves the open watches and reads of m to the router's target. Call it when an [Uplink] has become the target
-// because m lags.
+// Dismiss moves the open watches and reads of m to the router's target. Call it when an [Uplink] has replaced m as the
+// target.
 func (s *Slot) Dismiss(m LocalMember) {
 	s.dismissal.Swap(newDismissal()).cancel()
 	if w, ok := m.Calls().Watcher.(movableWatcher); ok {

@@ -19,7 +19,8 @@ func (r *Runner) SetRemote(u *clientslot.Uplink, cause fallback.Cause) {
 		r.remote, r.fallbackCause = u, cause
 		r.updateRouter()
 	}
-	if r.member != nil && (cause == fallback.Partitioned || cause == fallback.Slow) { // a member with a full disk still applies writes
+	// Watches follow the reads, even if the member still applies writes: a cache needs both from one member.
+	if r.member != nil && r.isProxyingLocked() {
 		r.router.Dismiss(r.member) // at each call, since a watch may have been opened during the move
 	}
 }
