@@ -1,5 +1,5 @@
-# New advisories appear without any change of the source.
-name: vulnerabilities
+# New advisories and new releases of dependencies appear without any change of the source.
+name: weekly
 
 on:
   schedule:
@@ -19,3 +19,14 @@ jobs:
           go-version: "1.26"
           check-latest: true
       - run: go run golang.org/x/vuln/cmd/govulncheck@latest ./...
+
+  newest-dependencies:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+      - run: .ci/long newest
