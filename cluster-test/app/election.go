@@ -19,6 +19,8 @@ const (
 	electionNames   = 30 // for those who lead for a moment
 	electionClients = 8  // in each process
 	longElections   = 6  // for those who lead for long, under Run, and who are observed
+
+	stepDownPause = time.Second // for which Run does not campaign after a Transfer
 )
 
 // elections: a few candidates of each process lead for a moment; others campaign for as long as the
@@ -96,7 +98,11 @@ func (e *elections) stand(ctx context.Context, client int, name string) {
 	}
 	campaign := history.Op{Client: client, Kind: judge.Acquire, Name: name, Item: value, N: int64(cmp.Or(options.TTL, TTL))}
 	o := e.rec.Call(campaign)
+	steppedDown := false
 	err := e.node.Election(name, options).Run(ctx, value, func(mine context.Context, l *recipes.Leadership) error {
+		if steppedDown {
+			o.Call += int64(stepDownPause) // only then did it campaign
+		}
 		o.Result, o.Fence = history.OK, l.Fence()
 		e.rec.Return(o)
 		defer e.turn(client, name, l.Held)()
@@ -111,6 +117,7 @@ func (e *elections) stand(ctx context.Context, client int, name string) {
 				}
 			}
 		}
+		steppedDown = errors.Is(context.Cause(mine), recipes.ErrReleased)
 		o = e.rec.Call(campaign)
 		return nil
 	})
