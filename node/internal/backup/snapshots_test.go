@@ -1,0 +1,29 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+func TestCorruptVoterIsPointedToOtherMember(t *testing.T) {
+	corrupt := fmt.Errorf("write snapshot: %w", &problem.Error{Problem: problem.Problem{What: "corrupt", Do: "restore"}, Err: embed.ErrDamaged})
+	voter, learner := embed.MemberInfo{}, embed.MemberInfo{Learner: true}
+	for _, tt := range []struct {
+		members []embed.MemberInfo
+		want    string
+	}{
+		{[]embed.MemberInfo{voter}, "restore"},
+		{[]embed.MemberInfo{voter, learner}, "peer leave, then peer join"},
+		{[]embed.MemberInfo{voter, voter}, "peer leave --force, then peer join"},
+		{[]embed.MemberInfo{voter, voter, voter}, "restore"},
+	} {
+		if err := adviseOnCorruptVoter(corrupt, tt.members); !errors.Is(err, embed.ErrDamaged) || !strings.HasSuffix(err.Error(), tt.want) {
+			t.Errorf("%+v: %v", tt.members, err)
+		}
+	}
+}
