@@ -3,7 +3,7 @@
 // [Read] takes the data directory of a stopped member, or a snapshot, and never changes it. Every etcd 3 keeps
 // its keys and leases in the same form, so one reader serves them all.
 //
-// Like package embed, this package does not promise a stable API.
+// Programs do not need this package: they use package node.
 package etcdfile
 
 import (
