@@ -9,14 +9,18 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
 
-// client stands for what a node gives: n.Recipes(), or node.Dial(ctx, socket).
-var client *recipes.Client
-
 func ExampleMutex_Lock() {
 	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	held, err := client.Mutex("backup").Lock(ctx)
 	if err != nil {
 		log.Fatal(err)
@@ -34,7 +38,14 @@ func ExampleMutex_Lock() {
 }
 
 func ExampleMutex_Do() {
-	err := client.Mutex("migrate").Do(context.Background(), func(ctx context.Context, h *recipes.Held) error {
+	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
+	err = client.Mutex("migrate").Do(ctx, func(ctx context.Context, h *recipes.Held) error {
 		fmt.Println("the only one, with fence", h.Fence())
 		return nil
 	})
@@ -44,7 +55,14 @@ func ExampleMutex_Do() {
 }
 
 func ExampleMutex_TryLock() {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(context.Background())
+
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	held, err := client.Mutex("nightly").TryLock(ctx)
 	switch {
@@ -63,7 +81,13 @@ func ExampleMutex_TryLock() {
 // One of all processes that run this has the address; the others wait.
 func ExampleElection_Run() {
 	ctx := context.Background()
-	err := client.Election("vip").Run(ctx, "10.0.0.1", func(ctx context.Context, l *recipes.Leadership) error {
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
+	err = client.Election("vip").Run(ctx, "10.0.0.1", func(ctx context.Context, l *recipes.Leadership) error {
 		fmt.Println("this machine leads, with fence", l.Fence())
 		<-ctx.Done() // lost, unconfirmed, or being transferred
 		fmt.Println("stepping down:", context.Cause(ctx))
@@ -73,7 +97,14 @@ func ExampleElection_Run() {
 }
 
 func ExampleElection_Observe() {
-	for leader, err := range client.Election("vip").Observe(context.Background()) {
+	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
+	for leader, err := range client.Election("vip").Observe(ctx) {
 		switch {
 		case err != nil:
 			log.Print(err)
@@ -88,6 +119,12 @@ func ExampleElection_Observe() {
 // A leader that is about to be serviced hands over to a machine of its choice.
 func ExampleLeadership_Transfer() {
 	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	leadership, err := client.Election("vip").Campaign(ctx, "10.0.0.1")
 	if err != nil {
 		log.Fatal(err)
@@ -102,6 +139,12 @@ func ExampleLeadership_Transfer() {
 // believes.
 func ExampleHeld_Guard() {
 	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	held, err := client.Mutex("account/4711").Lock(ctx)
 	if err != nil {
 		log.Fatal(err)

@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -17,8 +18,14 @@ type Mail struct{ To, Text string }
 
 func ExampleQueue_Enqueue() {
 	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	mails := recipes.NewQueue[Mail](client, "mails")
-	_, err := mails.Enqueue(ctx, Mail{"a@example.org", "hello"},
+	_, err = mails.Enqueue(ctx, Mail{"a@example.org", "hello"},
 		recipes.ItemOptions{ID: "welcome/4711"}) // so it may be repeated
 	if err != nil {
 		log.Fatal(err)
@@ -26,8 +33,15 @@ func ExampleQueue_Enqueue() {
 }
 
 func ExampleQueue_Consume() {
+	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	mails := recipes.NewQueue[Mail](client, "mails", recipes.QueueOptions{RecoverPanics: true, RetryUndecodable: true, MaxDead: 1000})
-	err := mails.Consume(context.Background(), 4, func(ctx context.Context, d *recipes.Delivery[Mail]) error {
+	err = mails.Consume(ctx, 4, func(ctx context.Context, d *recipes.Delivery[Mail]) error {
 		switch {
 		case d.Value.To == "":
 			return recipes.Reject("nobody to send it to")
@@ -46,8 +60,14 @@ func ExampleQueue_Consume() {
 // reminder comes first: a crash in between then loses none, and both steps may be repeated.
 func ExampleQueue_Remove() {
 	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	reminders := recipes.NewQueue[Mail](client, "reminders")
-	_, err := reminders.Enqueue(ctx, Mail{"a@example.org", "see you at nine"}, recipes.ItemOptions{ID: "booking-7/v2", Delay: time.Hour})
+	_, err = reminders.Enqueue(ctx, Mail{"a@example.org", "see you at nine"}, recipes.ItemOptions{ID: "booking-7/v2", Delay: time.Hour})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -58,8 +78,15 @@ func ExampleQueue_Remove() {
 
 // What OnAck adds happens exactly once, however often the item was delivered.
 func ExampleDelivery_OnAck() {
+	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	orders := recipes.NewQueue[string](client, "orders")
-	err := orders.Consume(context.Background(), 1, func(ctx context.Context, d *recipes.Delivery[string]) error {
+	err = orders.Consume(ctx, 1, func(ctx context.Context, d *recipes.Delivery[string]) error {
 		d.OnAck(clientv3.OpPut("shipped/"+d.Value, time.Now().Format(time.RFC3339)))
 		return nil
 	})
@@ -68,6 +95,12 @@ func ExampleDelivery_OnAck() {
 
 func ExampleQueue_Receive() {
 	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	mails := recipes.NewQueue[Mail](client, "mails")
 	ds, err := mails.Receive(ctx, 10)
 	if err != nil {
@@ -85,13 +118,22 @@ func ExampleQueue_Receive() {
 // after the first of them did.
 func ExampleConditionQueue() {
 	ctx := context.Background()
+	n, err := node.Start(ctx, node.Config{}) // a single node on a temporary directory
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer n.Close()
+	client := n.Recipes()
+
 	totals := recipes.NewConditionQueue[int](client, "totals", recipes.Condition{
 		IDs: []string{"till 1", "till 2", "till 3"}, After: time.Hour,
 	})
-	if _, err := totals.Enqueue(ctx, 4711, recipes.ItemOptions{ID: "till 2"}); err != nil {
-		log.Fatal(err)
+	for till, total := range map[string]int{"till 1": 100, "till 2": 200, "till 3": 300} {
+		if _, err := totals.Enqueue(ctx, total, recipes.ItemOptions{ID: till}); err != nil {
+			log.Fatal(err)
+		}
 	}
-	ds, err := totals.Receive(ctx, 3) // waits for that
+	ds, err := totals.Receive(ctx, 3) // waits until the condition is met
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -103,4 +145,6 @@ func ExampleConditionQueue() {
 		}
 	}
 	fmt.Println("in all", sum)
+	// Output:
+	// in all 600
 }

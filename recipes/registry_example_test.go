@@ -7,13 +7,21 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
 
 // A server makes itself known for as long as it runs, and is out of picks while its
 // own health check fails.
 func ExampleClient_Register() {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(context.Background())
+
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	r, err := client.Register(ctx, recipes.Instance{
 		Service: "mail", Addr: "8025", Zone: "rack-7", // at the node's present address
@@ -25,11 +33,18 @@ func ExampleClient_Register() {
 		log.Fatal(err)
 	}
 	defer r.Close(context.Background())
-	log.Fatal(http.ListenAndServe(":8025", nil))
+	log.Fatal(http.ListenAndServe(":8025", http.NewServeMux()))
 }
 
 // A client of that service reaches whoever serves.
 func ExampleService_RoundTripper() {
+	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	web := &http.Client{Transport: client.Service("mail").RoundTripper(recipes.TransportOptions{UnlistedTimeout: 10 * time.Second})}
 	resp, err := web.Get("http://mail/inbox/ann")
 	if err != nil {
@@ -40,6 +55,13 @@ func ExampleService_RoundTripper() {
 }
 
 func ExampleService_Pick() {
+	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	mail := client.Service("mail", recipes.ServiceOptions{Zone: "rack-7"})
 	in, err := mail.Pick(recipes.LeastLoaded)
 	if err != nil {
@@ -51,8 +73,15 @@ func ExampleService_Pick() {
 
 // Monitoring by heartbeat: who comes, and who has gone, a TTL and a second after its last one.
 func ExampleService_Watch() {
+	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	known := map[string]bool{}
-	for list, fresh := range client.Service("machines").Watch(context.Background()) {
+	for list, fresh := range client.Service("machines").Watch(ctx) {
 		if fresh.Err != nil {
 			log.Print("nobody can be seen to come or go: ", fresh.Err)
 			continue
@@ -76,6 +105,12 @@ func ExampleService_Watch() {
 // An agent that nobody calls is seen while it lives, and tells how far it is.
 func ExampleRegistration_SetMetadata() {
 	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	me, err := client.Register(ctx, recipes.Instance{Service: "agents", ID: "box1", Addr: recipes.NoAddr})
 	if err != nil {
 		log.Fatal(err)
@@ -91,6 +126,13 @@ func ExampleRegistration_SetMetadata() {
 
 // Each source is asked by one of those that live.
 func ExampleService_Assign() {
+	ctx := context.Background()
+	client, err := node.Dial(ctx, "") // in a program that embeds a node, use n.Recipes()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	for _, source := range []string{"10.0.0.7:514", "10.0.0.8:514"} {
 		who, err := client.Service("collectors").Assign(source)
 		if err == nil && who.ID == "box1" { // this process

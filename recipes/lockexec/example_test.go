@@ -9,14 +9,24 @@ import (
 	"os"
 	"os/exec"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/lockexec"
 )
 
-var client *recipes.Client // of a node, or of node.Dial
-
 func ExampleRun() {
 	ctx := context.Background()
+	etcd, err := clientv3.NewFromURL("localhost:2379")
+	if err != nil {
+		log.Fatal(err)
+	}
+	client, err := recipes.New(etcd, recipes.Options{CloseEtcd: true}) // or n.Recipes() of a node, or node.Dial
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close(ctx)
+
 	held, err := client.Mutex("backup").Lock(ctx)
 	if err != nil {
 		log.Fatal(err)

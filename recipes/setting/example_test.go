@@ -11,10 +11,14 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-var n *node.Node // or a *recipes.Client
-
 func ExampleSetting_Rollback() {
 	ctx := context.Background()
+	n, err := node.Start(ctx, node.Config{}) // a single node on a temporary directory
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer n.Close()
+
 	limits := setting.New(n, "limits", Limits{RPS: 100}) // the default
 	fmt.Println("at most", limits.Load().RPS, "requests a second")
 
@@ -28,8 +32,15 @@ func ExampleSetting_Rollback() {
 }
 
 func ExampleSetting_Watch() {
+	ctx := context.Background()
+	n, err := node.Start(ctx, node.Config{}) // a single node on a temporary directory
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer n.Close()
+
 	limits := setting.New(n, "limits", Limits{RPS: 100})
-	for cur, err := range limits.Watch(context.Background()) {
+	for cur, err := range limits.Watch(ctx) {
 		if err != nil {
 			log.Print(err) // the last good value stays
 			continue
@@ -41,6 +52,12 @@ func ExampleSetting_Watch() {
 // An agent applies each version, and says so in its registration.
 func ExampleSetting_Apply() {
 	ctx := context.Background()
+	n, err := node.Start(ctx, node.Config{}) // a single node on a temporary directory
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer n.Close()
+
 	me, err := n.Register(ctx, recipes.Instance{Service: "gateways", ID: "box1", Addr: recipes.NoAddr})
 	if err != nil {
 		log.Fatal(err)
@@ -63,6 +80,12 @@ func reload(context.Context, Limits) error { return nil }
 // does not have it in time.
 func ExampleSetting_Settled() {
 	ctx := context.Background()
+	n, err := node.Start(ctx, node.Config{}) // a single node on a temporary directory
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer n.Close()
+
 	limits := setting.New(n, "limits", Limits{RPS: 100})
 	version, err := limits.Set(ctx, Limits{RPS: 20_000})
 	if err != nil {
