@@ -193,13 +193,13 @@ func (c *Client) isLeaseInUse(id clientv3.LeaseID) bool {
 	return c.callbacks[id] > 0 || c.retainedLeases[id]
 }
 
-// Rest suspends the client: it releases everything that it holds, so that others need not wait for a TTL. Use it before
-// this machine is taken out of service. The contexts of callbacks are cancelled immediately, with a cause that wraps
-// ErrLost, and their locks are free as soon as they return. A lock that was acquired without a callback, or whose
-// Held.Deadline was read, expires with its TTL. Later calls block until Resume.
+// Suspend releases everything that the client holds, so that others need not wait for a TTL. Use it before this machine
+// is taken out of service. The contexts of callbacks are cancelled immediately, with a cause that wraps ErrLost, and
+// their locks are free as soon as they return. A lock that was acquired without a callback, or whose Held.Deadline was
+// read, expires with its TTL. Later calls block until Resume.
 //
-// Rest returns once everything is released. If ctx is done first, the release continues in the background.
-func (c *Client) Rest(ctx context.Context) error {
+// Suspend returns once everything is released. If ctx is done first, the release continues in the background.
+func (c *Client) Suspend(ctx context.Context) error {
 	c.engine.Suspend()
 	if err := c.engine.WaitReleased(ctx); err != nil {
 		return fmt.Errorf("release what is held: %w", err)
@@ -207,7 +207,7 @@ func (c *Client) Rest(ctx context.Context) error {
 	return nil
 }
 
-// Resume undoes Rest, and unblocks waiting calls.
+// Resume undoes Suspend, and unblocks waiting calls.
 func (c *Client) Resume() { c.engine.Resume() }
 
 // waitLeaseCallbacks implements session.Hooks.WaitCallbacks.

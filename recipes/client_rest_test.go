@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Rest releases what a process holds as soon as its callbacks have returned, and not before. New calls block until
+// Suspend releases what a process holds as soon as its callbacks have returned, and not before. New calls block until
 // Resume.
 func TestRest(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
@@ -52,7 +52,7 @@ func TestRest(t *testing.T) {
 			}
 			h.Release(w.ctx)
 		})
-		if err := c.Rest(w.ctx); err != nil {
+		if err := c.Suspend(w.ctx); err != nil {
 			t.Error(err)
 		}
 		if took := time.Since(began); took > 10*time.Second {
@@ -61,7 +61,7 @@ func TestRest(t *testing.T) {
 		short, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
 		if _, err := c.Mutex("b").Lock(short); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Lock after Rest: %v", err)
+			t.Errorf("Lock after Suspend: %v", err)
 		}
 		if ks := append(keysUnder(t, w.m.Client(), "/quorate/v1/lock/"), keysUnder(t, w.m.Client(), "/quorate/v1/election/")...); len(ks) != 0 {
 			t.Errorf("left behind: %v", ks)
@@ -79,7 +79,7 @@ func TestRestLeavesWhatMayBeInUse(t *testing.T) {
 		c, _ := w.process(recipes.Options{TTL: ttl})
 		h := must(c.Mutex("a").Lock(w.ctx))
 		began := time.Now()
-		if err := c.Rest(w.ctx); err != nil {
+		if err := c.Suspend(w.ctx); err != nil {
 			t.Error(err)
 		}
 		if took := time.Since(began); took < ttl-time.Second || took > 2*ttl {

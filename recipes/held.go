@@ -165,12 +165,12 @@ func (h *Held) Guard() clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(h.claim.Key), "=", h.fence)
 }
 
-// Busy marks the lock as in use, as the callback of Do does. Client.Close waits for done, and until then neither
+// MarkInUse marks the lock as in use, as the callback of Do does. Client.Close waits for done, and until then neither
 // releases the lock nor revokes its lease. done also starts the release. A lock can be marked only once.
 //
-// The error wraps ErrReleased, ErrLost or ErrClosed if the lock is not held any more. Any other
-// error says that it is busy already.
-func (h *Held) Busy() (done func(), err error) {
+// The error wraps ErrReleased, ErrLost or ErrClosed if the lock is not held any more. Any other error says that it is
+// already marked.
+func (h *Held) MarkInUse() (done func(), err error) {
 	h.session.IsLost() // ends the session if the deadline has passed
 	if h.ctx.Err() != nil {
 		return nil, context.Cause(h.ctx)

@@ -204,7 +204,7 @@ func TestFaults(t *testing.T) {
 			nodetest.Virtual(t, 10, func(t *testing.T, v *nodetest.VirtualNode) {
 				check(t, v, v.Process("p"))
 				// A single fault may go unnoticed, but each kind must affect at least one call.
-				if n := v.Bitten()[fault]; n == 0 {
+				if n := v.Observed()[fault]; n == 0 {
 					t.Errorf("%s reached nobody; injected: %v", fault, v.Injected())
 				}
 			})

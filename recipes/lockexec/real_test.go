@@ -89,8 +89,8 @@ func (h *skewedLock) Deadline() time.Time {
 	return h.Held.Deadline().Add(-time.Duration(h.skip.Load()))
 }
 
-func (h *skewedLock) Busy() (func(), error) {
-	done, err := h.Held.Busy()
+func (h *skewedLock) MarkInUse() (func(), error) {
+	done, err := h.Held.MarkInUse()
 	return func() {
 		defer done() // releases the lock
 		kv, err := h.etcd.Get(context.Background(), h.Key())

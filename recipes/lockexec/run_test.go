@@ -88,11 +88,11 @@ func newFakeLock(ttl time.Duration) *fakeLock {
 	return &fakeLock{ttl: ttl, deadline: time.Now().Add(time.Hour), lost: make(chan struct{})}
 }
 
-func (f *fakeLock) Key() string           { return "/quorate/v1/lock/x/1.1" }
-func (f *fakeLock) Fence() int64          { return 42 }
-func (f *fakeLock) TTL() time.Duration    { return f.ttl }
-func (f *fakeLock) Lost() <-chan struct{} { return f.lost }
-func (f *fakeLock) Busy() (func(), error) { return func() {}, nil }
+func (f *fakeLock) Key() string                { return "/quorate/v1/lock/x/1.1" }
+func (f *fakeLock) Fence() int64               { return 42 }
+func (f *fakeLock) TTL() time.Duration         { return f.ttl }
+func (f *fakeLock) Lost() <-chan struct{}      { return f.lost }
+func (f *fakeLock) MarkInUse() (func(), error) { return func() {}, nil }
 func (f *fakeLock) Deadline() time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -93,7 +93,7 @@ const releaseTimeout = 5 * time.Second
 
 // runHeld calls work while h is held, and then releases h.
 func runHeld(ctx context.Context, h *recipes.Held, work func(context.Context, *recipes.Held)) error {
-	done, err := h.Busy() // so that a closing node waits for the caller
+	done, err := h.MarkInUse() // so that a closing node waits for the caller
 	if err != nil {
 		return err
 	}

@@ -33,8 +33,10 @@ type Clients struct {
 // called.
 func (c *Clients) releaseAll(ctx context.Context) error {
 	callersErr := make(chan error, 1)
-	go func() { callersErr <- c.forEachClient(c.callers, func(r *recipes.Client) error { return r.Rest(ctx) }) }()
-	return errors.Join(c.Own.Rest(ctx), <-callersErr)
+	go func() {
+		callersErr <- c.forEachClient(c.callers, func(r *recipes.Client) error { return r.Suspend(ctx) })
+	}()
+	return errors.Join(c.Own.Suspend(ctx), <-callersErr)
 }
 
 // Resume unblocks recipe calls after ReleaseHolds.

@@ -203,7 +203,7 @@ func TestFilesFollow(t *testing.T) {
 				c = dial(t, n)
 			}
 			f, next := c.Files("x"), follow(t, c)
-			if _, err := f.Back(ctx); !errors.Is(err, recipes.ErrFiles) {
+			if _, err := f.Rollback(ctx); !errors.Is(err, recipes.ErrFiles) {
 				t.Errorf("back from nothing: %v", err)
 			}
 			first := put(t, c, "one")
@@ -231,7 +231,7 @@ func TestFilesFollow(t *testing.T) {
 			if v := next(nil); readText(v.Dir) != "four" {
 				t.Fatalf("after an error it got %+v", v)
 			}
-			back, err := f.Back(ctx)
+			back, err := f.Rollback(ctx)
 			must(t, err)
 			if back.Number != 5 || readText(back.Dir) != "three" || next(nil) != back {
 				t.Errorf("back is %+v", back)

@@ -129,7 +129,7 @@ func TestFilesMtimesIncrease(t *testing.T) {
 	}
 	later(f.Put(ctx, built("1")))
 	later(f.Put(ctx, built("2")))
-	later(f.Back(ctx))
+	later(f.Rollback(ctx))
 	later(f.Put(ctx, built("3")))
 	must(t, f.Remove(ctx))
 	later(f.Put(ctx, built("4")))

@@ -38,7 +38,7 @@ func (c client) fakeInstances(addrs ...string) {
 
 type fixed []recipes.Instance
 
-func (fixed) Turn() uint64                                    { return 1 }
+func (fixed) Generation() uint64                              { return 1 }
 func (f fixed) List() ([]recipes.Instance, recipes.Freshness) { return f, recipes.Freshness{} }
 
 // cacheHost makes the result of a lookup known for longer than a test takes.

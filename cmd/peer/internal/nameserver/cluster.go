@@ -39,7 +39,7 @@ type cluster struct {
 
 // instanceLister is what a serviceCache uses of a recipes.Service.
 type instanceLister interface {
-	Turn() uint64
+	Generation() uint64
 	List() ([]recipes.Instance, recipes.Freshness)
 }
 
@@ -55,7 +55,7 @@ type serviceCache struct {
 
 // load returns the instances. It reads them only if they have changed, since a service may have thousands.
 func (s *serviceCache) load() lookupResult {
-	epoch := s.service.Turn() // before List, so that a change in between is read again
+	epoch := s.service.Generation() // before List, so that a change in between is read again
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if epoch != s.epoch || epoch == 0 {
