@@ -52,7 +52,9 @@ func CompareLinked(api string, modules []*debug.Module) (l Linked) {
 		}
 		switch m.Path {
 		case "go.etcd.io/etcd/server/v3":
-			if linked != api || replaced {
+			if linked == "(devel)" { // go.work records no version
+				untested = append(untested, "etcd's server "+api+" from a workspace")
+			} else if linked != api || replaced {
 				compare("etcd's server", linked, TestedVersion, replaced)
 			}
 		case "go.etcd.io/raft/v3":

@@ -20,6 +20,7 @@ func TestCompareLinked(t *testing.T) {
 		"minor server":   {TestedVersion, debug.Module{Path: server, Version: "v3.70.0"}, Linked{"etcd's server 3.70.0 (tested: " + TestedVersion + ")", true}},
 		"pinned":         {TestedVersion, debug.Module{Path: server, Version: "v3.8.0", Replace: &debug.Module{Path: server, Version: "v" + TestedVersion}}, Linked{}},
 		"forked":         {TestedVersion, debug.Module{Path: server, Version: "v3.7.1", Replace: &debug.Module{Path: "../etcd"}}, Linked{"etcd's server 3.7.1 with a replace directive", false}},
+		"workspace":      {TestedVersion, debug.Module{Path: server, Version: "(devel)"}, Linked{"etcd's server " + TestedVersion + " from a workspace", false}},
 		"minor of bbolt": {TestedVersion, debug.Module{Path: "go.etcd.io/bbolt", Version: "v1.99.0"}, Linked{"bbolt 1.99.0 (tested: " + testedBolt + ")", false}},
 	} {
 		if got := CompareLinked(tt.api, []*debug.Module{&tt.module}); got != tt.want {
