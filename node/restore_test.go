@@ -360,6 +360,24 @@ func TestRestoreRetainedWithoutWAL(t *testing.T) {
 	}
 }
 
+// On an overlay, a killed restore may leave the old data under a temporary name. That must not replace the next one's.
+func TestRestoreAfterInterruptedCopyUp(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t, time.Minute)
+	cfg := node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync}
+	n := start(t, cfg)
+	store(t, n, "k", "wanted")
+	saved := must(n.SaveSnapshot(ctx))
+	store(t, n, "k", "unwanted")
+	if err := errors.Join(n.Close(), os.Rename(filepath.Join(cfg.DataDir, "etcd"), filepath.Join(cfg.DataDir, ".linked.etcd"))); err != nil {
+		t.Fatal(err)
+	}
+	must(node.Restore(ctx, cfg, saved.Path, node.RestoreOptions{NoWait: true}))
+	if got := value(t, start(t, cfg), "k"); got != "wanted" {
+		t.Errorf("k is %q", got)
+	}
+}
+
 // A held lock does not keep a restore from replacing a corrupt database.
 func TestRestoreReplacesCorruptDatabase(t *testing.T) {
 	testenv.Long(t)
