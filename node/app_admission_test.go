@@ -118,6 +118,7 @@ func TestAppPlain(t *testing.T) {
 func TestAppAdmissionRefused(t *testing.T) {
 	t.Parallel()
 	own, password := newAuthority(t).member(t, "etcd", time.Now().Add(time.Hour)), passwordFile(t, "p")
+	large := passwordFile(t, strings.Repeat("x", 1<<20+1))
 	for want, a := range map[string]node.App{
 		"and no port":                  {PasswordFile: password},
 		"takes the network":            {Port: 1, Listen: "0.0.0.0", Plain: "true"},
@@ -133,6 +134,9 @@ func TestAppAdmissionRefused(t *testing.T) {
 		"quota to at least 80MiB":      {ZooKeeper: 2, ZooKeeperMaxRequest: 10 << 20},
 		"between 4 s and an hour":      {ZooKeeper: 2, ZooKeeperMaxSession: 61 * time.Minute},
 		"has no certificate in PEM":    {Port: 1, CAFile: password, CertFile: own.CertFile, KeyFile: own.KeyFile},
+		"password: larger than":        {Port: 1, PasswordFile: large},
+		"larger than 1048576 bytes":    {Port: 1, CAFile: large, CertFile: own.CertFile, KeyFile: own.KeyFile},
+		"larger than":                  {Port: 1, CAFile: own.CAFile, CertFile: own.CertFile, KeyFile: large},
 		"exactly one line":             {Port: 1, PasswordFile: passwordFile(t, " \n")},
 	} {
 		a.Name = "a"

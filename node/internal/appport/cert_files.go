@@ -5,9 +5,10 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"os"
 	"sync/atomic"
 	"time"
+
+	"github.com/quorate/quorate/internal/pki"
 )
 
 // LoadTLS returns the TLS of a port with user-supplied certificates. Without caFile, no client certificate is required.
@@ -15,7 +16,7 @@ import (
 // renewal of a certificate and of its key, their last good content applies.
 func LoadTLS(caFile, certFile, keyFile string) (*TLS, error) {
 	pair, err := withLastGood(func() (tls.Certificate, error) {
-		pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+		pair, err := pki.LoadKeyPair(certFile, keyFile)
 		if err != nil {
 			err = fmt.Errorf("%s with the key %s: %w", certFile, keyFile, err)
 		}
@@ -37,7 +38,7 @@ func LoadTLS(caFile, certFile, keyFile string) (*TLS, error) {
 		return t, nil
 	}
 	cas, err := withLastGood(func() ([]byte, error) {
-		text, err := os.ReadFile(caFile)
+		text, err := pki.ReadFile(caFile)
 		if err == nil && !x509.NewCertPool().AppendCertsFromPEM(text) {
 			err = fmt.Errorf("%s has no certificate in PEM", caFile)
 		}

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/embed/appwall"
+	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/appport"
@@ -100,7 +101,7 @@ func (cfg Config) readPassword() (string, error) {
 	if cfg.PasswordFile == "" {
 		return "", nil
 	}
-	text, err := os.ReadFile(cfg.PasswordFile)
+	text, err := pki.ReadFile(cfg.PasswordFile)
 	password := strings.TrimRight(strings.TrimPrefix(string(text), "\ufeff"), "\r\n")
 	if strings.TrimSpace(password) == "" || strings.ContainsAny(password, "\n\x00") {
 		return "", env.RefuseConfig("Apps has "+cfg.Name+" with a password that cannot be used",

@@ -91,13 +91,13 @@ func (a *app) portTLS() (*appport.TLS, error) {
 	c := a.mgr.Identity.Current()
 	t := &appport.TLS{Revocations: a.mgr.partition(a.Name).Revocations}
 	if c.Keys == nil {
-		ca, err := os.ReadFile(c.Files.CAFile)
+		ca, err := pki.ReadFile(c.Files.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("read the CA for application %s: %w", a.Name, err)
 		}
 		t.CAs = func() []byte { return ca }
 		t.Certificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { // read each time, since the user renews it
-			pair, err := tls.LoadX509KeyPair(c.Files.CertFile, c.Files.KeyFile)
+			pair, err := pki.LoadKeyPair(c.Files.CertFile, c.Files.KeyFile)
 			return &pair, err
 		}
 		return t, nil
