@@ -87,7 +87,8 @@ func serve(ctx context.Context, socket, name, listen string) error {
 	defer context.AfterFunc(ctx, func() {
 		shutdownCtx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		r.Close(shutdownCtx) // deregister first, so that no new calls arrive
+		r.Close(shutdownCtx)    // deregister first, so that no new calls arrive
+		time.Sleep(time.Second) // keep serving until the clients' caches have the removal
 		s.GracefulStop()
 	})()
 	return s.Serve(l)
