@@ -210,10 +210,13 @@ func withProductAdvice(app *cli.App, err error) error {
 // printMessage prefixes every line with the program's name. It escapes control characters, since messages quote names
 // and owners that other processes chose.
 func printMessage(w io.Writer, program, format string, args ...any) {
-	text := controlChars.ReplaceAllStringFunc(strings.TrimRight(fmt.Sprintf(format, args...), "\n"), func(c string) string {
-		return strings.Trim(strconv.Quote(c), `"`)
-	})
+	text := escapeControls(strings.TrimRight(fmt.Sprintf(format, args...), "\n"))
 	fmt.Fprintf(w, "%s: %s\n", program, strings.ReplaceAll(text, "\n", "\n"+program+": "))
+}
+
+// escapeControls writes the control characters of text as in a Go string, so that they cannot affect a terminal.
+func escapeControls(text string) string {
+	return controlChars.ReplaceAllStringFunc(text, func(c string) string { return strings.Trim(strconv.Quote(c), `"`) })
 }
 
 // controlChars matches a control character other than a tab or a line feed.

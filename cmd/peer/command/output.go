@@ -46,9 +46,14 @@ func outputFlag(formats ...string) cli.Flag {
 func (c *call) format() string { return c.flags.String("output") }
 
 // printf writes to stdout. If the write fails, for example on a full disk, the command fails.
-// Otherwise truncated output with exit code 0 would look complete.
+// Otherwise truncated output with exit code 0 would look complete. A terminal gets control characters as escapes, since
+// the text may be another user's data.
 func (c *call) printf(format string, args ...any) error {
-	if _, err := fmt.Fprintf(c.app.Writer, format, args...); err != nil {
+	text := fmt.Sprintf(format, args...)
+	if isTerminal(c.app.Writer) {
+		text = escapeControls(strings.ReplaceAll(text, "\r\n", "\n"))
+	}
+	if _, err := io.WriteString(c.app.Writer, text); err != nil {
 		return stdoutError(err)
 	}
 	return nil

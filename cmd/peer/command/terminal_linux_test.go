@@ -1,12 +1,16 @@
 package command
 
 import (
+	"bufio"
 	"io"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 func TestNoBinaryDataOnTerminal(t *testing.T) {
@@ -28,5 +32,32 @@ func TestNoBinaryDataOnTerminal(t *testing.T) {
 		if binary, text := c.displayed([]byte("\xff\n")), c.displayed([]byte("é\n")); binary != want || text != "é\n" {
 			t.Errorf("%T gets %q and %q", out, binary, text)
 		}
+	}
+}
+
+func TestTerminalGetsNoControlCharacters(t *testing.T) {
+	if !testenv.InOwnMounts(t) {
+		return
+	}
+	dir := t.TempDir()
+	if err := syscall.Mount("none", dir, "devpts", 0, "newinstance,ptmxmode=0600"); err != nil {
+		t.Skip(err)
+	}
+	defer syscall.Unmount(dir, syscall.MNT_DETACH)
+	terminal, err := os.OpenFile(dir+"/ptmx", os.O_RDWR, 0) // a new terminal, which echoes what is written to it
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer terminal.Close()
+	const value = "a\x1b[2J\u009b\ré\r\n"
+	var pipe strings.Builder
+	for _, out := range []io.Writer{terminal, &pipe} {
+		if err := (&call{app: &cli.App{Writer: out}}).printf("%s", value); err != nil {
+			t.Fatal(err)
+		}
+	}
+	shown, err := bufio.NewReader(terminal).ReadString('\n')
+	if err != nil || shown != `a\x1b[2J\u009b\ré`+"\r\n" || pipe.String() != value {
+		t.Errorf("the terminal gets %q (%v), and a pipe %q", shown, err, &pipe)
 	}
 }
