@@ -19,7 +19,8 @@ const recheckDelay = 300 * time.Millisecond
 // has no quorum now. Call it before each stop of a rolling upgrade. It polls the other members twice, and
 // does not wait for them to recover.
 //
-// SafeToStop reserves nothing, so stop one node at a time. With fewer than three voters, no voter is safe to stop.
+// SafeToStop reserves nothing; [Node.LockMaintenance] does. While one machine holds that lock, no other is safe to stop.
+// With fewer than three voters, no voter is safe to stop.
 // The leader is safe to stop only if the other voters reach each other; [MemberStatus].Unchecked says if that is
 // unknown.
 func (n *Node) SafeToStop(ctx context.Context) error {

@@ -48,11 +48,12 @@ func units(t *testing.T) (dir string, files []string) {
 	}
 	dir = t.TempDir()
 	for name, text := range map[string]string{
-		"peer.service":                   strings.ReplaceAll(systemdFile(t, "peer.service"), "/usr/bin/peer ", peer+" "),
-		"peer-vip@web.service":           systemdFile(t, "peer-vip@.service"),
-		"acme.service":                   "[Unit]\nDescription=A product\n[Service]\nUser=acme\nExecStart=" + peer + " version\n",
-		"acme.service.d/50-quorate.conf": systemdFile(t, "embedded.conf"),
-		"backup.service":                 block(t, "backup.service"),
+		"peer.service":                    strings.ReplaceAll(systemdFile(t, "peer.service"), "/usr/bin/peer ", peer+" "),
+		"peer-vip@web.service":            systemdFile(t, "peer-vip@.service"),
+		"peer-maintenance-unlock.service": systemdFile(t, "peer-maintenance-unlock.service"),
+		"acme.service":                    "[Unit]\nDescription=A product\n[Service]\nUser=acme\nExecStart=" + peer + " version\n",
+		"acme.service.d/50-quorate.conf":  systemdFile(t, "embedded.conf"),
+		"backup.service":                  block(t, "backup.service"),
 	} {
 		file := filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
@@ -63,7 +64,7 @@ func units(t *testing.T) (dir string, files []string) {
 			t.Fatal(err)
 		}
 	}
-	return dir, []string{"peer.service", "peer-vip@web.service", "acme.service", "backup.service"}
+	return dir, []string{"peer.service", "peer-vip@web.service", "peer-maintenance-unlock.service", "acme.service", "backup.service"}
 }
 
 // block is the block of systemd/README.md that begins with "# NAME".

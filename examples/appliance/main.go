@@ -1,5 +1,6 @@
 // Appliance is acme, the product of docs/appliance.md: one binary and no configuration. Machines are paired by a code,
-// one of them holds the virtual IP, and each serves the status page. They call their leader with mutual TLS.
+// one of them holds the virtual IP, and each serves the status page. They call their leader with mutual TLS, and
+// restart one at a time after an update.
 //
 //	acme serve
 //	acme status
@@ -55,10 +56,15 @@ func serve(c *cli.Context) error {
 	server := &http.Server{Addr: ":80", Handler: login(n, pages)}
 	defer server.Close()
 
+	healthy := func() error {
+		_, err := callLeader(ctx, leader)
+		return err
+	}
 	tasks := []func() error{
 		server.ListenAndServe,
 		func() error { return lead(ctx, n) },
 		func() error { return serveCalls(ctx, n, leader) },
+		func() error { return awaitUpdate(ctx, n, healthy) },
 	}
 	ended := make(chan error, len(tasks))
 	for _, task := range tasks {

@@ -26,6 +26,9 @@ func ReadProc(name string) string {
 	return strings.TrimSpace(string(text))
 }
 
+// BootID returns the kernel's ID of this boot, or "" if this process cannot read it.
+func BootID() string { return ReadProc("sys/kernel/random/boot_id") }
+
 // SinceBoot returns the time since the machine or its system container started, and false if that is unknown. It needs
 // no /proc, where ProcSubset=pid hides the uptime. But LXC shows a container's own uptime only there.
 func SinceBoot() (time.Duration, bool) {

@@ -23,6 +23,8 @@ var helpExamples = []string{
 	`peer page &`,
 	`peer report --file report.zip`,
 	`peer member ls`,
+	`peer maintenance lock --timeout 2h --accept-outage --reason 'nightly update'`,
+	`peer maintenance unlock`,
 	`peer secret new`,
 	`peer kv put app/mode fast`,
 	`peer kv put app/owner box1 --ttl 30s --if-revision 0`,

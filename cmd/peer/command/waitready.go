@@ -25,7 +25,8 @@ func waitReadyCommand(o Options) *cli.Command {
 			"this command.\n\n" +
 			"In a rolling upgrade, use --safe-to-stop before you stop a node, and --quorum after you\n" +
 			"start it. --quorum succeeds even while another voter is down. --safe-to-stop reserves\n" +
-			"nothing, so stop one node at a time. With fewer than three voters it fails on a voter.\n\n" +
+			"nothing, so stop one node at a time, or use maintenance lock. With fewer than three\n" +
+			"voters it fails on a voter.\n\n" +
 			"--live is for liveness probes. It needs no quorum, and succeeds while the node starts.\n\n" +
 			"Exits with 3 when the timeout expires, or with 4 if only quorum was missing.",
 		Flags: []cli.Flag{

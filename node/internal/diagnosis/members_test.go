@@ -93,3 +93,26 @@ func TestCountMachines(t *testing.T) {
 		}
 	}
 }
+
+func TestIsVoterOfSmallCluster(t *testing.T) {
+	self, voter, learner := Member{Self: true, Role: "voter"}, Member{Role: "voter"}, Member{Role: "learner"}
+	for _, tt := range []struct {
+		name    string
+		voters  int
+		members []Member
+		want    bool
+	}{
+		{"one machine", 3, []Member{self}, true},
+		{"a pair", 3, []Member{self, learner}, true},
+		{"its learner", 3, []Member{voter, {Self: true, Role: "learner"}}, false},
+		{"voters: 1", 1, []Member{self, learner, {}}, true},
+		{"three voters", 3, []Member{self, voter, voter}, false},
+		{"a replacement asks to join", 3, []Member{self, voter, {}}, false},
+		{"a replacement catches up", 3, []Member{self, voter, learner}, false},
+		{"the third has left", 3, []Member{self, voter, {Phase: "left"}}, true},
+	} {
+		if got := (Facts{Voters: tt.voters}).IsVoterOfSmallCluster(tt.members); got != tt.want {
+			t.Errorf("%s: got %v", tt.name, got)
+		}
+	}
+}
