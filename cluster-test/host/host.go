@@ -191,6 +191,16 @@ func (h *Host) Off(ctx context.Context) error {
 	}
 }
 
+// AwaitOff waits until the host has shut down by itself. A reboot ends there too: call On to complete it.
+func (h *Host) AwaitOff(ctx context.Context) error {
+	select {
+	case <-h.off:
+		return nil
+	case <-ctx.Done():
+		return h.explain(fmt.Errorf("it does not shut down: %w", context.Cause(ctx)))
+	}
+}
+
 // Cut takes the power from the hosts at one moment: no process of theirs does
 // anything more. What they had written, but not yet synced, stays.
 func Cut(hosts ...*Host) error {

@@ -42,6 +42,15 @@ func (f *fleet) appliance(ctx context.Context) (string, error) {
 	if _, err := until(ctx, f.hosts[2], getPage, "200 OK"); err != nil {
 		return "", err
 	}
+	// Each box restarts by itself with a new binary, and then releases the maintenance lock.
+	err = rig.All(boxes, func(h *host.Host) error {
+		_, installErr := h.Run(ctx, "cp acme /usr/bin/acme.new; mv /usr/bin/acme.new /usr/bin/acme")
+		_, err := until(ctx, h, "acme events --since 1h", "maintenance unlock")
+		return errors.Join(installErr, err)
+	})
+	if err != nil {
+		return "", err
+	}
 	// The reset runs as root, and must leave nothing that the unit's user cannot open.
 	_, err = boxes[1].Run(ctx, `
 acme wait-ready --quorum
@@ -51,7 +60,7 @@ acme reset --erase --data-dir /var/lib/acme/quorate --yes
 systemctl start acme
 acme wait-ready --quorum
 `)
-	return "paired, serves its page at the virtual IP, and starts after a factory reset", err
+	return "paired, serves its page at the virtual IP, updates itself, and starts after a factory reset", err
 }
 
 // installAppliance builds the product and starts it on the boxes. It takes the ports of peer, and the name of the
