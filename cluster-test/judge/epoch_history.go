@@ -51,7 +51,8 @@ func withRecoveredKeys(ops []history.Op, all losses) (epoch []history.Op) {
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(durable)) {
-		epoch = append(epoch, history.Op{Kind: recoveredValue, Name: key, Items: append(possible[key], durable[key].Item), Call: end, Return: end, Result: history.OK})
+		epoch = append(epoch, history.Op{Kind: recoveredValue, Name: key, Items: append(possible[key], durable[key].Item),
+			Call: end, Return: end, Result: history.OK})
 	}
 	return epoch
 }

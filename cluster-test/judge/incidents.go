@@ -64,7 +64,8 @@ func Incidents(h []history.Op) Verdict {
 			return o.Kind == Fault && o.Item == "kill" && nodeOf(o.Name) == in.Name && o.Call <= in.Return
 		}
 		flipped := slices.ContainsFunc(all, func(c cause) bool { return c.Error == Flip && c.Call < in.Return }) // that may show at any later time
-		if (!flipped && len(all.active(in.Call, in.Return, MaxClearDelay).harmful()) == 0) || (slices.Contains(in.Items, "crashed") && !slices.ContainsFunc(h, ended)) {
+		if (!flipped && len(all.active(in.Call, in.Return, MaxClearDelay).harmful()) == 0) ||
+			(slices.Contains(in.Items, "crashed") && !slices.ContainsFunc(h, ended)) {
 			v.addViolation("an incident has a fault of the plan", "%v", in)
 		}
 	}

@@ -101,7 +101,8 @@ func (v *Verdict) checkLinearizable(ops []history.Op, p watchLog) {
 		result, info := porcupine.CheckOperationsVerbose(registerModel, keys[key], timeout)
 		switch result {
 		case porcupine.Illegal:
-			v.addViolation("reads and writes of a key are strictly serializable", "%s: %v fits nowhere among %d operations", key, firstUnlinearized(keys[key], info), len(keys[key]))
+			v.addViolation("reads and writes of a key are strictly serializable", "%s: %v fits nowhere among %d operations",
+				key, firstUnlinearized(keys[key], info), len(keys[key]))
 		case porcupine.Unknown:
 			v.Counts["keys that took too long to judge"]++
 		}

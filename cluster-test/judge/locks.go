@@ -104,17 +104,18 @@ func (v *Verdict) checkContexts(name string, ops []history.Op, stalls map[string
 	highest := history.Op{}
 	late := map[int64]bool{}
 	lost := map[int64]bool{}
-	forEachInCallOrder(filter(ops, func(o history.Op) bool { return o.Kind == HolderSample && o.Result != history.OK }), filter(ops, provesHeld), func(o history.Op, ended []history.Op) {
-		highest = maxByFence(highest, ended)
-		if inStall(stalls[o.Process], o.Call) {
-			return
-		}
-		lost[o.Fence] = true
-		if o.Live && o.Fence < highest.Fence {
-			late[o.Fence] = true
-			v.addViolation("a holder's context ends before its lease can", "%s: %v, after %v", name, o, highest)
-		}
-	})
+	forEachInCallOrder(filter(ops, func(o history.Op) bool { return o.Kind == HolderSample && o.Result != history.OK }),
+		filter(ops, provesHeld), func(o history.Op, ended []history.Op) {
+			highest = maxByFence(highest, ended)
+			if inStall(stalls[o.Process], o.Call) {
+				return
+			}
+			lost[o.Fence] = true
+			if o.Live && o.Fence < highest.Fence {
+				late[o.Fence] = true
+				v.addViolation("a holder's context ends before its lease can", "%s: %v, after %v", name, o, highest)
+			}
+		})
 	if len(lost) > 0 {
 		v.Counts[NotifiedInTime] += len(lost) - len(late)
 	}

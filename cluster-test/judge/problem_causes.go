@@ -41,9 +41,11 @@ var problemCauses = []struct {
 	{[]string{"member-slow"}, []string{SlowDisk, BadLink}, affectsReporter},
 	{[]string{"clock-wrong", "cert-expired", "snapshot-old"}, []string{WrongClock}, onReporter},
 	{[]string{"seed-dates"}, []string{WrongClock}, anywhere},
-	{[]string{"snapshot-failed", "-write", "-dir", "socket", "port", "unreadable", "disk-", "member-start", "member-dead"}, []string{DiskLow, DiskFull, BrokenDisk, NoDescriptors, Corruption}, onReporter},
+	{[]string{"snapshot-failed", "-write", "-dir", "socket", "port", "unreadable", "disk-", "member-start", "member-dead"},
+		[]string{DiskLow, DiskFull, BrokenDisk, NoDescriptors, Corruption}, onReporter},
 	{missingPeerCodes, unreachableCauses, namedInText},
-	{slices.Concat(noQuorumCodes, []string{"files-", "callback-hung", "snapshot-copy", "problems-unread", "ttl-lengthened", "zookeeper-", "removal-waits", "copy-silent", "settling"}), unreachableCauses, anywhere},
+	{slices.Concat(noQuorumCodes, []string{"files-", "callback-hung", "snapshot-copy", "problems-unread", "ttl-lengthened", "zookeeper-",
+		"removal-waits", "copy-silent", "settling"}), unreachableCauses, anywhere},
 	{[]string{"applies", "copying"}, unreachableCauses, anywhere}, // a proxy node applies to replace an unreachable learner
 	// All other problems are about forming a cluster, or changing its members.
 	{[]string{""}, []string{Operator, Corruption, BrokenDisk, DatabaseFull}, anywhere},

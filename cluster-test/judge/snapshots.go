@@ -32,7 +32,8 @@ func Snapshots(h []history.Op) Verdict {
 			saved[nodeOf(o.Process)+o.Item] = o
 		case Opened:
 			v.count(o)
-			if was, ok := saved[nodeOf(o.Process)+o.Item]; (o.Result == history.No && !corrupted[nodeOf(o.Process)+o.Item]) || (o.Result == history.OK && ok && o.N != was.N) {
+			if was, ok := saved[nodeOf(o.Process)+o.Item]; (o.Result == history.No && !corrupted[nodeOf(o.Process)+o.Item]) ||
+				(o.Result == history.OK && ok && o.N != was.N) {
 				v.addViolation("each snapshot opens", "%v, saved by %v", o, was)
 			}
 		}
