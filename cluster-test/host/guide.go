@@ -63,7 +63,7 @@ func (b Block) Place() (Place, error) {
 		"On every machine":             Everywhere,
 		"On one of them, once":         Once,
 		"On one machine after another": InTurn,
-		"Such a product has its own":   Nowhere, // a product's own
+		"A product that embeds a node": Nowhere, // a product's own
 	} {
 		if strings.HasPrefix(b.Intro, begin) {
 			return p, nil
