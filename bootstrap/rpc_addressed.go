@@ -16,6 +16,17 @@ type addressedRequest struct {
 
 // requireNodeID returns a handler that calls serve only for requests that are meant for this node.
 func (r *RPC) requireNodeID(serve func(w http.ResponseWriter, q *http.Request, ask []byte)) http.HandlerFunc {
+	return r.requireCluster(func(w http.ResponseWriter, q *http.Request, s addressedRequest) {
+		if s.Node != r.cfg.Answer().ID {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		serve(w, q, s.Payload)
+	})
+}
+
+// requireCluster returns a handler that calls serve only for valid requests from this node's cluster.
+func (r *RPC) requireCluster(serve func(http.ResponseWriter, *http.Request, addressedRequest)) http.HandlerFunc {
 	return func(w http.ResponseWriter, q *http.Request) {
 		var s addressedRequest
 		switch err := json.NewDecoder(http.MaxBytesReader(w, q.Body, maxBodyBytes)).Decode(&s); {
@@ -23,10 +34,10 @@ func (r *RPC) requireNodeID(serve func(w http.ResponseWriter, q *http.Request, a
 			w.WriteHeader(http.StatusBadRequest)
 		case s.Since > RPCFormat:
 			w.WriteHeader(http.StatusUpgradeRequired)
-		case s.Cluster != r.cfg.Cluster || s.Node != r.cfg.Answer().ID:
+		case s.Cluster != r.cfg.Cluster:
 			w.WriteHeader(http.StatusForbidden)
 		default:
-			serve(w, q, s.Payload)
+			serve(w, q, s)
 		}
 	}
 }

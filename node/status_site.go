@@ -76,6 +76,9 @@ func (s *Status) addOtherMachines(f diagnosis.Facts, others []diagnosis.Machine,
 		}
 	}
 	hung(f.Name, f.Hung)
+	if f.NamedAddress != nil {
+		s.NamedAddress = f.NamedAddress.String()
+	}
 	if healed.Within(rules.HealsEvery, f.Now) {
 		s.Healed = new(time.Unix(healed.At, 0).UTC())
 		s.Salvaged = healed.Damage == env.DamageWALTail

@@ -34,6 +34,7 @@ var scenes = []struct {
 }{
 	{"names/figures", figures}, {"names/hosts", hostsOnly}, {"names/mistakes", mistakes},
 	{"names/statefulset", statefulSet}, {"names/deployment", deployment}, {"names/command", command},
+	{"names/second-network", secondNetwork},
 	{"pairing/figure", firstWrite}, {"pairing/three", three}, {"pairing/burnt", burnt}, {"pairing/addresses", addresses},
 	{"pairing/no-cable", noCable}, {"pairing/two-networks", twoNetworks}, {"pairing/ipv6", ipv6}, {"pairing/link", link},
 	{"pairing/late-address", lateAddress},

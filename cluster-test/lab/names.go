@@ -256,3 +256,39 @@ func command(l *lab) {
 	timed("first write", func() { ms[0].write("first") })
 	vote(ms...)
 }
+
+// secondNetwork moves the names to another network, while each kind of node has several addresses: three voters, a
+// learner, a proxy node and a client. The first voter's own name stays where it was, and so does that voter.
+func secondNetwork(l *lab) {
+	ms := l.site(byName, "n1", "n2", "n3", "n4", "n5", "client")
+	ms[0].hosts = ms[0].addr.String() + " n1\n"
+	ms[5].env = append(ms[5].env, "PEER_CLIENT=true")
+	second := func(m *machine) netip.Addr { return netip.AddrFrom4([4]byte{10, 8, m.addr.As4()[2], m.addr.As4()[3]}) }
+	for _, m := range ms {
+		ip(m.ns, "addr add "+second(m).String()+"/16 dev e0", "addr add 172.17.0.1/16 dev e0") // the latter as by Docker
+	}
+	publish("", ms[:3]...)
+	start(ms[:3]...)
+	vote(ms[:3]...)
+	start(ms[3:]...)
+	settled(ms...)
+	for _, m := range ms[:3] {
+		l.dns.set(m.host, second(m))
+	}
+	timed("all but the first have followed the names", func() {
+		for _, m := range ms[1:5] {
+			m.addr = second(m)
+			m.status("it has moved", func(s node.Status) bool {
+				return slices.ContainsFunc(s.Members, func(x node.MemberStatus) bool { return x.Self && strings.HasPrefix(x.Address, m.addr.String()+":") })
+			})
+		}
+	})
+	vote(ms[:3]...)
+	ms[0].status("it shows where its name leads", func(s node.Status) bool { return s.NamedAddress == second(ms[0]).String() && len(s.Problems) == 0 })
+	for _, m := range ms {
+		m.write(m.host)
+	}
+	if log, _ := os.ReadFile(filepath.Join(ms[1].dir, "log")); !strings.Contains(string(log), "the node's name leads there") {
+		fail("the log has no reason for the move")
+	}
+}

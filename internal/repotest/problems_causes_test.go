@@ -3,6 +3,7 @@ package repotest
 // runtimeCauses describes, by code, the causes that cannot be read from the source, usually because Why is the text of
 // an error.
 var runtimeCauses = map[string]string{
+	"advertise":           "for example, the machine no longer has the advertised address",
 	"app-cert-file":       "the certificate, key or CA file is missing, unreadable or invalid",
 	"app-port":            "the port is in use, or the node cannot bind its address",
 	"app-refuses":         "the client failed the port's access checks",

@@ -31,6 +31,7 @@ func TestStatusTable(t *testing.T) {
 		Problems:     []node.Problem{{Code: "space-low", What: "writes are refused", Why: "96 MiB are free", Do: "free space"}},
 		Etcd:         node.EtcdStatus{Version: "3.7.3", Socket: "/run/peer/etcd.sock", DBInUse: 3 << 19, Quota: 512 << 20},
 		Certificates: node.CertStatus{Authority: "sha256:0123"},
+		NamedAddress: "10.50.0.1",
 	}
 	want := `
 needs attention: node gw-a of cluster acme is running, quorum yes, 2 of 4 members, missing "gw\n" for 3m7s, missing dddd, 1 problem
@@ -41,6 +42,8 @@ gw-b         bbbb  voter    yes     dead for 1m0s  ok                  https://1
 "gw\n"       cccc  voter    -       dead for 3m7s  connection refused  https://10.0.0.3:4782
 -            dddd  learner  -       never          -                   https://10.0.0.4:4782
 late         eeee  -        -       alive          ok                  -
+
+the others' join list leads to 10.50.0.1, but this node advertises another address; that is harmless while all machines reach it
 
 CA sha256:0123, never expires
 

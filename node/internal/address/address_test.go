@@ -2,6 +2,7 @@ package address
 
 import (
 	"errors"
+	"log/slog"
 	"net/netip"
 	"testing"
 
@@ -9,15 +10,22 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
+func newAdvertiser() *Advertiser {
+	return &Advertiser{Names: &Names{}, Log: slog.New(slog.DiscardHandler)}
+}
+
+func alwaysMove() bool { return true }
+
 // The advertised address is verified once the network is up.
 func TestNetworkComesUp(t *testing.T) {
 	for _, tt := range []struct{ was, is, want string }{
 		{"10.0.0.1", "10.0.0.1", ""},
 		{"10.0.0.1", "10.0.0.2", "this machine's address is 10.0.0.2, but it advertises 10.0.0.1 to the others"},
 	} {
-		u := Advertiser{find: bootstrap.OwnAddr{Explicit: tt.is}, current: candidate{addr: netip.MustParseAddr(tt.was)}, startedOffline: true}
+		u := newAdvertiser()
+		u.find, u.current, u.startedOffline = bootstrap.OwnAddr{Explicit: tt.is}, candidate{addr: netip.MustParseAddr(tt.was)}, true
 		u.problem.Store(&problem.Problem{What: "there is no network"})
-		u.DetectChange()
+		u.DetectChange(false, alwaysMove)
 		var got string
 		if p := u.problem.Load(); p != nil {
 			got = p.What
@@ -35,12 +43,12 @@ func TestAddressChangeIsDetected(t *testing.T) {
 		{"192.0.2.1", "192.0.2.2", "this machine's address is 192.0.2.2, but it advertises 192.0.2.1 to the others"},
 		{"192.0.2.1", "192.0.2.1", ""},
 	} {
-		var a Advertiser
+		a := newAdvertiser()
 		if _, err := a.Choose(bootstrap.OwnAddr{Explicit: tt.was, Seeds: seeds}, bootstrap.State{}, false); err != nil {
 			t.Fatal(err)
 		}
 		a.find.Explicit = tt.is
-		a.DetectChange()
+		a.DetectChange(false, alwaysMove)
 		var got string
 		if p := a.problem.Load(); p != nil {
 			got = p.What
@@ -53,14 +61,14 @@ func TestAddressChangeIsDetected(t *testing.T) {
 
 // A node that has moved to a fallback address, which the machine keeps, goes back when it can.
 func TestAddressComesBack(t *testing.T) {
-	var a Advertiser
+	a := newAdvertiser()
 	for _, addr := range []string{"192.0.2.1", "127.0.0.1"} {
 		if _, err := a.Choose(bootstrap.OwnAddr{Explicit: addr}, bootstrap.State{}, false); err != nil {
 			t.Fatal(err)
 		}
 	}
 	a.find.Explicit = "192.0.2.1"
-	if !a.DetectChange() || a.DetectChange() {
+	if !a.DetectChange(false, alwaysMove) || a.DetectChange(false, alwaysMove) {
 		t.Error("want exactly one restart")
 	}
 }

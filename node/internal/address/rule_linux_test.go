@@ -80,7 +80,8 @@ func TestRule(t *testing.T) {
 			var dns resolver
 			find := bootstrap.OwnAddr{Explicit: tt.advertise, Seeds: list.Addrs, Port: bootstrap.BasePort, Unlisted: len(list.Addrs) == 0}
 			search := bootstrap.Search{Names: list.Names, Pools: list.Pools, Resolve: dns.resolve}
-			own := Advertiser{Names: NewNames(find, search, list.Is(bootstrap.BasePort, "own"))}
+			own := newAdvertiser()
+			own.Names = NewNames(find, search, list.Is(bootstrap.BasePort, "own"))
 			state := bootstrap.State{Peers: []bootstrap.KnownNode{{RPC: netip.MustParseAddrPort("10.50.0.2:4781")}}}
 			state.Advertised, _ = netip.ParseAddrPort(tt.previous + ":4781")
 			var advertised netip.Addr
@@ -93,10 +94,10 @@ func TestRule(t *testing.T) {
 				}
 				machine.Do(func() {
 					own.Names.Prefetch(t.Context())
-					if !advertised.IsValid() || own.DetectChange() {
+					if !advertised.IsValid() || own.DetectChange(false, alwaysMove) {
 						advertised, err = own.Choose(find, state, tt.paired)
 					}
-					if own.DetectChange() {
+					if own.DetectChange(false, alwaysMove) {
 						t.Errorf("step %d: it moves again, to %v", i, own.Next())
 					}
 				})

@@ -5,13 +5,17 @@ package core
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 func TestWaitForAddressIsReported(t *testing.T) {
@@ -25,42 +29,60 @@ func TestWaitForAddressIsReported(t *testing.T) {
 	}
 }
 
-func TestOnlyMembersVouchForAddress(t *testing.T) {
-	rpc := netip.MustParseAddrPort("10.0.0.2:4781")
-	others := []string{"member"}
-	for _, tt := range []struct {
-		by      bootstrap.Caller
-		members []string
-		want    bool
-	}{
-		{bootstrap.Caller{ID: "member", RPC: rpc}, others, true},
-		{bootstrap.Caller{ID: "proxy", RPC: rpc}, others, false},
-		{bootstrap.Caller{ID: "newcomer", RPC: rpc}, nil, true},
-		{bootstrap.Caller{ID: "client"}, nil, false},
-	} {
-		if got := vouchesForAddress(tt.by, tt.members); got != tt.want {
-			t.Errorf("%s, with %d members: %v", tt.by.ID, len(tt.members), got)
-		}
-	}
-}
-
 // Any ordinary node may become the learner, also one on another network.
-func TestLearnerVouchesOnlyForSoleVoter(t *testing.T) {
-	members := []embed.MemberInfo{{ID: 1, Name: "self"}, {ID: 2, Name: "learner", Learner: true}, {ID: 3, Name: "voter"}}
-	for n, want := range []string{"", "learner", "voter"} {
-		if got := strings.Join(listOtherVotersOrLearners(members[:n+1], 1), " "); got != want {
-			t.Errorf("of %d members, these vouch: %q", n+1, got)
+func TestSelectWitnesses(t *testing.T) {
+	node := func(id string, port uint16, cluster byte) bootstrap.NodeStatus {
+		rpc := netip.AddrPortFrom(netip.MustParseAddr("10.0.0.2"), port)
+		return bootstrap.NodeStatus{ID: id, Member: bootstrap.Hash{cluster}, Founder: bootstrap.Founder{RPC: rpc}}
+	}
+	nodes := []bootstrap.NodeStatus{node("proxy", 1, 0), node("learner", 2, 1), node("voter", 3, 1)}
+	members := []embed.MemberInfo{{Name: "self"}, {Name: "learner", Learner: true}, {Name: "voter"}}
+	for name, tt := range map[string]struct {
+		nodes, members int
+		isMember       bool
+		want           string // the IDs, the number of addresses, and whether they are known
+	}{
+		"voter":               {3, 3, true, "[voter] 1 true"},
+		"voter and learner":   {2, 2, true, "[learner] 1 true"},
+		"sole member":         {1, 1, true, "[] 1 true"},
+		"member that starts":  {3, 0, true, "[learner voter] 2 false"},
+		"proxy node":          {3, 0, false, "[learner voter] 2 true"},
+		"before the founding": {1, 0, false, "[] 1 true"},
+	} {
+		s := bootstrap.DriverStatus{State: bootstrap.State{ID: "self", Member: tt.isMember}, Nodes: nodes[:tt.nodes]}
+		w, known := selectWitnesses(s, members[:tt.members])
+		if got := fmt.Sprint(w.IDs, len(w.Addrs), known); got != tt.want {
+			t.Errorf("%s: %s, want %s", name, got, tt.want)
 		}
+	}
+	if known, unknown := rpcPortOf("voter", nodes, 9), rpcPortOf("stranger", nodes, 9); known != 3 || unknown != 9 {
+		t.Errorf("a witness connects to the ports %d and %d", known, unknown)
 	}
 }
 
-// A node restarts for each new address, and serves requests before its member runs.
-func TestNobodyVouchesForStartingMember(t *testing.T) {
-	c := newUnstartedCore(t)
-	for _, isMember := range []bool{false, true} {
-		c.Runner.savedState.Store(&bootstrap.State{Member: isMember})
-		if c.canJudgeAddress(c.Member()) == isMember {
-			t.Errorf("a member: %t, and it judges its address: %[1]t", isMember)
+func TestMembersMoveInTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, err := embed.StartVirtual(t.Context(), embed.Config{Name: "virtual", Dir: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		defer m.Stop(context.Background())
+		<-m.Ready()
+		take := func(ctx context.Context, when string, want bool) func(error) {
+			end, ok := takeTurn(ctx, t.Context(), m.Client(), func(context.Context) error { return nil })
+			if ok != want {
+				t.Fatalf("%s: it may move: %t", when, ok)
+			}
+			return end
+		}
+		end := take(t.Context(), "at first", true)
+		take(t.Context(), "during a move", false)
+		take(wait.CanceledContext(), "after an error", true)
+		end(nil)
+		endLate := take(t.Context(), "after that move", true)
+		time.Sleep(movingTTL + 2*time.Second)
+		take(t.Context(), "after a mover has died", true)
+		endLate(nil)
+		take(t.Context(), "after an expired turn has ended", false)
+	})
 }

@@ -25,6 +25,7 @@ func TestWaitsAfterBoot(t *testing.T) {
 		{name: "a cluster on loopback", addr: address.Loopback},
 	} {
 		n := newUnstartedCore(t)
+		n.address.Names, n.address.Log, n.address.File = &address.Names{}, n.Log, n.Dir.Address()
 		addr, err := n.address.Choose(bootstrap.OwnAddr{Explicit: tt.addr}, beganAlone, false)
 		if err != nil {
 			t.Fatal(err)
