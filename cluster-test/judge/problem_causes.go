@@ -61,8 +61,9 @@ func (t statusChecker) checkProblemCause(o history.Op, code string) {
 	active := t.causes.active(o.Call, o.Return, MaxClearDelay)
 	restored := slices.ContainsFunc(active, func(c cause) bool { return strings.HasPrefix(c.Error, "restore") })
 	for _, c := range t.causes {
-		stillFlipped := c.Error == Flip && slices.Contains(corruptionCodes, code) // the bit stays until it is read
-		fullAgain := c.is(DatabaseFull) && restored                               // the snapshot may be of a full database
+		// A flipped bit stays until it is read.
+		stillFlipped := (c.Error == Flip && slices.Contains(corruptionCodes, code)) || (code == "snapshot-failed" && c.failsSnapshot(o))
+		fullAgain := c.is(DatabaseFull) && restored // the snapshot may be of a full database
 		stillFull := code == "quota-exceeded" && c.is(DatabaseFull) && t.outageKeptFull(c, o)
 		if c.Call < o.Call && (stillFlipped || fullAgain || stillFull) {
 			active = append(active, c)

@@ -86,6 +86,22 @@ func TestStatus(t *testing.T) {
 	})
 }
 
+func TestFlipFailsSnapshots(t *testing.T) {
+	const blames = "a problem names a cause that the plan has"
+	shown := func(victim, why string) []history.Op {
+		h := ops(op("plan", Cause, 5000, 9000, value(Corruption), text(Flip), name(victim)), op("plan", Recovered, 10_000, 10_000))
+		for at := int64(60_000); at < 70_000; at += 1000 {
+			h = append(h, op("n1.1", StatusSample, at, at+1, items("snapshot-failed"), text(why)))
+		}
+		return h
+	}
+	runCases(t, Status, []testCase{
+		{"the bit is still there", shown("n1", "the member's data is corrupt"), ""},
+		{"another reason", shown("n1", "the disk is full"), blames + "; " + ruleProblemClears},
+		{"another machine's bit", shown("n2", "the member's data is corrupt"), blames + "; " + ruleProblemClears},
+	})
+}
+
 func TestFullDatabaseAcrossOutage(t *testing.T) {
 	const blames = "a problem names a cause that the plan has"
 	shown := func(down string, from, at int64) []history.Op {
