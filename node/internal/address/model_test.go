@@ -239,16 +239,15 @@ func (l layout) checkUpgrade(t *testing.T, site modelSite, history []string) {
 	}
 }
 
-// checkRepair requires that all witnesses reach each voter of a repaired site, in the same network as in a fresh one.
-// fresh has a site that began in each network; where they differ, a tie decides.
-func (l layout) checkRepair(t *testing.T, s modelSite, fresh [2]modelSite, history []string) {
+// checkRepair requires that all witnesses reach each voter of a repaired site, in the same network as in a fresh one
+// unless it has inherited its address.
+func (l layout) checkRepair(t *testing.T, s, fresh modelSite, history []string) {
 	l.settle(t, &s)
 	l.upgrade(t, &s, 0, 1, 2)
 	for i, v := range s.voters {
-		want := fresh[vpn].voters[i].current.network
-		tie := want != fresh[office].voters[i].current.network
+		want := fresh.voters[i].current.network
 		inherited := v.current == v.legacy && slices.Contains(slices.Concat(l.named(&s, (i+1)%3, i), l.named(&s, (i+2)%3, i)), v.legacy.ip())
-		if !s.reachedByAll(i) || (v.current.network != want && !tie && !inherited) {
+		if !s.reachedByAll(i) || (v.current.network != want && !inherited) {
 			t.Fatalf("after %q and a repair, voter %d is not reached in network %d: %+v", history, i, want, s)
 		}
 	}
@@ -267,9 +266,8 @@ func TestModel(t *testing.T) {
 			var frontier []modelSite
 			histories := map[modelSite][]string{}
 			repaired := map[modelSite]bool{}
-			fresh := [2]modelSite{newModelSite(vpn, false), newModelSite(office, false)}
-			l.settle(t, &fresh[vpn])
-			l.settle(t, &fresh[office])
+			fresh := newModelSite(vpn, false)
+			l.settle(t, &fresh)
 			upgrades := 0
 			visit := func(s modelSite, history []string, event string) {
 				l.settle(t, &s)
