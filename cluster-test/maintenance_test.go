@@ -93,13 +93,21 @@ func TestMaintenanceRollout(t *testing.T) {
 	t.Logf("%d restarts, %d writes", 3*rounds, writes.Load())
 }
 
-// Updaters and nodes are killed at random. A machine certainly holds the lock from a successful lock until its next unlock
-// begins, so two such periods must never overlap.
+// Updaters and nodes are killed at random. Each round has a new cluster: a node that keeps crashing counts as unhealthy,
+// and then no other machine gets the lock.
 func TestMaintenanceKills(t *testing.T) {
 	t.Parallel()
+	for round := range testenv.Cases(5) {
+		t.Run(fmt.Sprint(round), killUpdatersAndNodes)
+	}
+}
+
+// killUpdatersAndNodes kills each node twice. A machine certainly holds the lock from a successful lock until its next
+// unlock begins, so two such periods must never overlap.
+func killUpdatersAndNodes(t *testing.T) {
 	f := newFarm(t, 3)
 	f.start(f.all...)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	var updaters sync.WaitGroup
 	defer updaters.Wait()
 	defer cancel()
@@ -131,14 +139,17 @@ func TestMaintenanceKills(t *testing.T) {
 			}
 		})
 	}
-	killedNodes := 0
-	for ; !t.Failed() && (killedNodes < testenv.Cases(30) || turns.Load() < int64(testenv.Cases(60))); killedNodes++ {
-		if !wait.Sleep(ctx, rand.N(5*time.Second)) {
-			t.Fatalf("only %d turns", turns.Load())
-		}
-		d := f.all[rand.N(len(f.all))]
+	victims := rand.Perm(2 * len(f.all))
+	for _, victim := range victims {
+		wait.Sleep(ctx, rand.N(5*time.Second))
+		d := f.all[victim%len(f.all)]
 		d.Off()
 		f.ok(d.Start(f.peer))
 	}
-	t.Logf("%d turns, %d killed updaters, %d killed nodes", turns.Load(), killedUpdaters.Load(), killedNodes)
+	for want := turns.Load() + 3; turns.Load() < want && !t.Failed(); {
+		if !wait.Sleep(ctx, 100*time.Millisecond) {
+			t.Fatal("the rollout does not continue after the kills")
+		}
+	}
+	t.Logf("%d turns, %d killed updaters, %d killed nodes", turns.Load(), killedUpdaters.Load(), len(victims))
 }
