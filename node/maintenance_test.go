@@ -237,7 +237,7 @@ func TestMaintenanceRefused(t *testing.T) {
 	n := start(t, node.Config{Apps: []node.App{{Name: "app"}}})
 	lockMaintenance(t, n, acceptOutage)
 	app := node.Remote{Socket: n.AppSocket("app")}
-	if _, err := app.UnlockMaintenance(ctx, node.UnlockMaintenanceOptions{Force: true}); err == nil || ctx.Err() != nil {
+	if _, err := app.UnlockMaintenance(ctx, node.UnlockMaintenanceOptions{Force: true}); refusalCode(err) != "app-only" {
 		t.Errorf("an application's socket: %v", err)
 	}
 	if l := must(app.Status(ctx)).Maintenance; l != nil {

@@ -14,7 +14,7 @@ import (
 
 // nodeOnlyPaths are the routes of the control socket that concern the whole node or cluster.
 var nodeOnlyPaths = []string{
-	"/v1/events", "/v1/journal", "/v1/report", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore",
+	"/v1/events", "/v1/journal", "/v1/report", "/v1/members", "/v1/maintenance", "/v1/snapshot", "/v1/snapshots", "/v1/restore",
 	"/v1/apps", "/v1/pairing", "/v1/secret", "/metrics",
 }
 
