@@ -69,7 +69,7 @@ func showLeader(client *http.Client) http.HandlerFunc {
 }
 
 // serveCalls serves the other machines of the cluster, and nobody else, until ctx is done. When the node drops a
-// secret, it closes the connections in both directions, since one may belong to a machine that was just shut out.
+// secret, it closes the incoming connections and the idle outgoing ones, since a machine may just have been shut out.
 func serveCalls(ctx context.Context, n *node.Node, client *http.Client) error {
 	greet := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "hello from", n.Status().Name) })
 	server := &http.Server{Addr: ":" + leaderPort, Handler: greet, TLSConfig: n.ServerTLS(), ReadHeaderTimeout: 10 * time.Second}
