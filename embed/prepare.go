@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"strings"
 	"sync"
 
 	"github.com/quorate/quorate/embed/internal/failure"
@@ -70,7 +68,6 @@ func prepare(c Config) (held locks, err error) {
 	if err := checkData(c); err != nil {
 		return held, err
 	}
-	removeDefragCopies(c)
 	if err := checkAndSaveQuota(c); err != nil {
 		return held, err
 	}
@@ -83,21 +80,6 @@ func prepare(c Config) (held locks, err error) {
 		return held, err
 	}
 	return append(held, unlock), nil
-}
-
-// removeDefragCopies removes the copies of the database that interrupted defragmentations have left. etcd removes its
-// other temporary files itself. The directory must be locked, since a running member may be writing such a copy.
-func removeDefragCopies(c Config) {
-	dir := filepath.Dir(c.dir().DB())
-	files, _ := os.ReadDir(dir) // a new member has no such directory
-	for _, f := range files {
-		if !strings.HasPrefix(f.Name(), "db.tmp") {
-			continue
-		}
-		if err := os.Remove(filepath.Join(dir, f.Name())); err != nil {
-			c.Logger.Warn("the file of an interrupted defragmentation was not removed", "err", err)
-		}
-	}
 }
 
 func checkWritable(dir string) error {
