@@ -217,7 +217,7 @@ func (p *parser) parseFlag(word string, rest []string) []string {
 }
 
 // lookupFlagAhead returns the definition of a flag that precedes its command. It prefers a command that rest names,
-// because --check takes a value only in some commands.
+// because --check and --wait take a value only in some commands.
 func (p *parser) lookupFlagAhead(name string, rest []string) cli.Flag {
 	level := p.Last()
 	for _, word := range rest {

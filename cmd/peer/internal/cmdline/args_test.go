@@ -282,7 +282,7 @@ func TestFlagsAgree(t *testing.T) {
 	walk = func(l cmdline.Level) {
 		for _, f := range l.Flags {
 			for _, n := range f.Names() {
-				if takes, ok := seen[n]; ok && takes != cmdline.TakesValue(f) && n != "check" { // TestAliases covers --check
+				if takes, ok := seen[n]; ok && takes != cmdline.TakesValue(f) && n != "check" && n != "wait" { // TestAliases covers these
 					t.Errorf("flag %s takes a value in one command and none in another", n)
 				}
 				seen[n] = cmdline.TakesValue(f)
