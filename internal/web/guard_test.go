@@ -27,7 +27,7 @@ func TestMountedHandler(t *testing.T) {
 		writes   bool
 		requests []request
 	}{
-		{"A request must name the server's own address or `localhost`, with its port, or a host that the program allows.", read, []request{
+		{"The `Host` header must name the server's own address or `localhost`, with its port, or a host that the program allows.", read, []request{
 			{"10.0.0.1:8080", "", "", "GET", 200},
 			{"localhost:8080", "", "", "GET", 200},
 			{"LocalHost:8080", "", "none", "HEAD", 200},
@@ -35,7 +35,7 @@ func TestMountedHandler(t *testing.T) {
 			{"ACME.example:8443", "", "", "GET", 200},
 			{"one-port.example:8443", "", "", "GET", 200},
 		}},
-		{"Any other host gets 421, so a foreign website reads nothing by DNS rebinding.", read, []request{
+		{"Any other host gets status 421, so a foreign website reads nothing by DNS rebinding.", read, []request{
 			{"evil.example:8080", "", "", "GET", 421},
 			{"evil.example:8080", "http://evil.example:8080", "same-origin", "GET", 421},
 			{"evil.example:8080", "http://evil.example:8080", "same-origin", "POST", 421},
@@ -61,7 +61,8 @@ func TestMountedHandler(t *testing.T) {
 			{"localhost:8080", "", "same-origin", "GET", 200},
 			{"localhost:8080", "", "none", "GET", 200},
 		}},
-		{"Nothing can be changed, unless the program sets `Write`, `Hold` or `Operate`: other methods than GET, HEAD and OPTIONS get 405.", read, []request{
+		{"Nothing can be changed, unless the program sets `Write`, `Hold` or `Operate` in `HandlerOptions`: " +
+			"other methods than GET, HEAD and OPTIONS get 405.", read, []request{
 			{"localhost:8080", "", "", "POST", 405},
 			{"localhost:8080", "", "none", "DELETE", 405},
 			{"acme.example", "https://acme.example", "same-origin", "PUT", 405},
