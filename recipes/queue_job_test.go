@@ -213,7 +213,7 @@ func TestJobByOwnID(t *testing.T) {
 	})
 }
 
-// After its window, an ID names the job that finished last.
+// After its window, an ID names the newest job that has left a trace.
 func TestOwnIDNamesNewestFinishedJob(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a", recipes.QueueOptions{Window: 2 * time.Second})
@@ -234,6 +234,14 @@ func TestOwnIDNamesNewestFinishedJob(t *testing.T) {
 		wantError(t, err, recipes.ErrOption) // two dead letters
 		run("order", nil)
 		w.wantState(q, "order", recipes.JobDone)
+
+		// An older job that succeeds late does not hide the failure of a newer one.
+		must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: "backup", Retain: time.Hour}))
+		slow := must(q.Receive(w.ctx, 1))[0]
+		time.Sleep(10 * time.Second)
+		run("backup", failure)
+		check(t, slow.Settle(nil))
+		w.wantState(q, "backup", recipes.JobDead)
 
 		run("", nil)
 		for _, unknown := range []string{"", "other"} {

@@ -1,7 +1,9 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
+	"path"
 	"slices"
 	"strings"
 
@@ -129,8 +131,19 @@ func (q *queue) searchIDs(ctx context.Context, names []string) (queued, dead map
 	return queued, dead, err
 }
 
-// preferNewerOutcome returns the Ref of the newest retained outcome with that ItemOptions.ID, if it was stored after
-// all the given dead letters. Otherwise it returns their Refs.
+// A finishedJob is the position of a dead letter or an outcome in time.
+type finishedJob struct {
+	enqueued int64 // a revision shortly before; 0 if unknown
+	finished int64 // a revision
+}
+
+func finishedJobOf(kv *mvccpb.KeyValue) finishedJob {
+	order, _ := backlog.OrderOf(path.Base(string(kv.Key)))
+	return finishedJob{order.Since, kv.CreateRevision}
+}
+
+// preferNewerOutcome returns the Ref of the newest retained outcome with that ItemOptions.ID, if its job was both
+// enqueued and finished after all the given dead letters. Otherwise it returns their Refs.
 func (q *queue) preferNewerOutcome(ctx context.Context, id string, dead []string) (refs []string, err error) {
 	if id == "" { // outcomes of jobs without an ID would match
 		return dead, nil
@@ -140,26 +153,35 @@ func (q *queue) preferNewerOutcome(ctx context.Context, id string, dead []string
 		keys[i] = q.deadKey(ref)
 	}
 	root := q.outcomeKey("")
-	err = q.retryRead(ctx, func(ctx context.Context) error {
-		letters, err := q.c.engine.GetKeys(ctx, keys, 0)
+	search := func(ctx context.Context) error {
+		_, rev, err := q.c.engine.Range(ctx, q.pausedKey(), "")
 		if err != nil {
 			return err
 		}
-		refs = dead
-		var newest int64
-		for _, kv := range letters {
-			newest = max(newest, kv.CreateRevision)
+		letters, err := q.c.engine.GetKeys(ctx, keys, rev)
+		if err != nil {
+			return err
 		}
-		return q.c.queueState.scanAlone(ctx, scanKey{prefix: q.prefix, forIDs: true}, func() error {
-			return q.c.engine.Stream(ctx, root, clientv3.GetPrefixRangeEnd(root), func(kvs []*mvccpb.KeyValue) bool {
-				for _, kv := range kvs {
-					if kv.CreateRevision >= newest && decodeOutcome("", kv.Value).ID == id {
-						newest, refs = kv.CreateRevision, []string{string(kv.Key[len(root):])}
-					}
+		var lastDead, newest finishedJob
+		for _, kv := range letters {
+			j := finishedJobOf(kv)
+			lastDead = finishedJob{max(lastDead.enqueued, j.enqueued), max(lastDead.finished, j.finished)}
+		}
+		refs = dead
+		return q.c.engine.StreamLarge(ctx, root, clientv3.GetPrefixRangeEnd(root), rev, func(kvs []*mvccpb.KeyValue) bool {
+			for _, kv := range kvs {
+				j := finishedJobOf(kv)
+				afterDead := j.enqueued >= lastDead.enqueued && j.finished > lastDead.finished
+				newer := cmp.Or(cmp.Compare(j.enqueued, newest.enqueued), cmp.Compare(j.finished, newest.finished)) > 0
+				if afterDead && newer && decodeOutcome("", kv.Value).ID == id {
+					newest, refs = j, []string{string(kv.Key[len(root):])}
 				}
-				return true
-			})
+			}
+			return true
 		})
+	}
+	err = q.retryRead(ctx, func(ctx context.Context) error {
+		return q.c.queueState.scanAlone(ctx, scanKey{prefix: q.prefix, forIDs: true}, func() error { return search(ctx) })
 	})
 	return refs, err
 }

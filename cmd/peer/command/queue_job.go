@@ -27,8 +27,8 @@ const (
 const waitRetention = 10 * time.Minute
 
 const refHelp = "REF is what enqueue printed. An ID given with --id works for ten minutes, and after that\n" +
-	"while the item is in the queue or a dead letter. enqueue --ref prints a REF that does not\n" +
-	"expire, and is faster to find."
+	"names the newest item with that ID that is queued, a dead letter or retained. enqueue --ref\n" +
+	"prints a REF that always names the same item, and is faster to find."
 
 func queueLookupCommand(o Options) *cli.Command {
 	return command(&cli.Command{
