@@ -136,6 +136,19 @@ func TestJobsPagesTakeLinearTime(t *testing.T) {
 		if len(all) != 200 || values.Load() > 2*ready {
 			t.Errorf("listing %d jobs read %d values", len(all), values.Load())
 		}
+
+		// A page that items fill reads no outcome, since results can be large.
+		must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{Priority: 1}))
+		reader, f := w.queueProcess("")
+		f.set(func(f *faults) {
+			f.failing = func(key string) bool {
+				if strings.Contains(key, "/outcome/") {
+					t.Errorf("it reads %s", key)
+				}
+				return false
+			}
+		})
+		must(reader.Jobs(w.ctx, recipes.JobsOptions{Max: 1}))
 	})
 }
 
