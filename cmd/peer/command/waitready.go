@@ -31,7 +31,7 @@ func waitReadyCommand(o Options) *cli.Command {
 			"Exits with 3 when the timeout expires, or with 4 if only quorum was missing.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "quorum", Usage: "wait until this node has quorum, its final role (such as voter) and its files", DisableDefaultText: true},
-			&cli.BoolFlag{Name: "safe-to-stop", Usage: "wait until the cluster would keep quorum without this node", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "safe-to-stop", Usage: "wait until the cluster would keep quorum without this node, and no other machine holds the maintenance lock", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "usable", Usage: "wait until programs can use the cluster", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "live", Usage: "wait only until the node responds", DisableDefaultText: true},
 			timeoutFlag("give up after `D`; 0 means no limit", time.Minute), socketFlag(o),
