@@ -98,7 +98,8 @@ func testProxySocket(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	for i := 4; i < 6; i++ {
 		n := c.Node(i)
-		if _, err := n.Etcd().Delete(ctx, "k"); err != nil {
+		deleted, err := n.Etcd().Delete(ctx, "k")
+		if err != nil {
 			t.Fatal(err)
 		}
 		client, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + n.Status().Etcd.Socket}, DialTimeout: 30 * time.Second})
@@ -106,7 +107,7 @@ func testProxySocket(t *testing.T, c *nodetest.Machines) {
 			t.Fatal(err)
 		}
 		defer client.Close()
-		events := client.Watch(ctx, "k")
+		events := client.Watch(ctx, "k", clientv3.WithRev(deleted.Header.Revision+1)) // a lagging member's "now" is earlier
 		for k := range 5 {
 			if _, err := client.Put(ctx, "k", strconv.Itoa(k)); err != nil {
 				t.Fatal(err)
@@ -202,12 +203,13 @@ func testProxySettles(t *testing.T, c *nodetest.Machines) {
 func testProxyWatch(t *testing.T, c *nodetest.Machines) {
 	ctx := testContext(t, 3*time.Minute)
 	n := c.Node(4)
-	if _, err := n.Etcd().Delete(ctx, "k"); err != nil {
+	deleted, err := n.Etcd().Delete(ctx, "k")
+	if err != nil {
 		t.Fatal(err)
 	}
 	watch, stop := context.WithCancel(ctx)
 	defer stop()
-	events := n.Etcd().Watch(watch, "k", clientv3.WithCreatedNotify())
+	events := n.Etcd().Watch(watch, "k", clientv3.WithCreatedNotify(), clientv3.WithRev(deleted.Header.Revision+1))
 	if r := <-events; !r.Created {
 		t.Fatalf("the watch begins with %+v", r)
 	}
