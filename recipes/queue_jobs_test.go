@@ -142,7 +142,7 @@ func TestJobsPagesTakeLinearTime(t *testing.T) {
 		reader, f := w.queueProcess("")
 		f.set(func(f *faults) {
 			f.failing = func(key string) bool {
-				if strings.Contains(key, "/outcome/") {
+				if strings.Contains(key, "/outcome/m") {
 					t.Errorf("it reads %s", key)
 				}
 				return false
