@@ -67,12 +67,13 @@ func (n *Node) tryLockMaintenance(ctx context.Context, q maintenanceRequest) (ma
 	}
 	f := n.core.Facts()
 	s := n.statusOf(f)
+	// This comes first, since the cluster may look small only while the holder is away.
+	if held != nil && !held.belongsTo(s.Members, s.ID) {
+		return retryMaintenance(errors.New(held.describe()))
+	}
 	if s.Phase == Running && !q.AcceptOutage && f.IsVoterOfSmallCluster(f.Members()) {
 		return maintenanceResult{}, problem.Refuse(ErrMembers, "maintenance-outage", "this node is never safe to stop",
 			"with fewer than three voters, stopping a voter loses quorum", "add machines, or accept the outage: peer maintenance lock --accept-outage")
-	}
-	if held != nil && !held.belongsTo(s.Members, s.ID) {
-		return retryMaintenance(errors.New(held.describe()))
 	}
 	err = confirmSafeToStop(ctx, func(ctx context.Context) (Status, error) {
 		n.core.Refresh(ctx)
