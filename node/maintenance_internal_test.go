@@ -3,6 +3,7 @@ package node
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -52,6 +53,23 @@ func TestMaintenanceComparesRevision(t *testing.T) {
 	unlock()
 	if n.swapMaintenance(ctx, free, "{}", "", "") == nil {
 		t.Error("the lock was taken after a check that another machine's update had outdated")
+	}
+}
+
+// The cluster may look too small only because the holder has left it, so a waiting machine does not give up.
+func TestMaintenanceWaitsForAbsentHolder(t *testing.T) {
+	t.Parallel()
+	ctx, n := t.Context(), lockedNode(t, "1")
+	_, read, err := n.readMaintenance(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	other := fmt.Sprintf(`{"id":"2","name":"box2","cluster":"%d"}`, read.Header.ClusterId)
+	if err := n.swapMaintenance(ctx, read, other, "", ""); err != nil {
+		t.Fatal(err)
+	}
+	if res, err := n.tryLockMaintenance(ctx, maintenanceRequest{}); err != nil || res.Retry != "box2 holds the maintenance lock" {
+		t.Errorf("got %+v, %v", res, err)
 	}
 }
 
