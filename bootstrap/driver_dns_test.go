@@ -342,6 +342,8 @@ func TestOpenList(t *testing.T) {
 				}
 				return []string{"10.0.0.1"}, nil
 			}
+			var discovered atomic.Int32
+			n.search.Discovered = func(addrs []netip.AddrPort) { discovered.Store(int32(len(addrs))) }
 			n.start()
 			time.Sleep(5 * time.Minute)
 			if n.driver.State().Attempt > 0 || !n.hasProblem("discover", "no credentials") || calls.Load() > 60 {
@@ -349,6 +351,9 @@ func TestOpenList(t *testing.T) {
 			}
 			fixed.Store(true)
 			w.until("it is a member", time.Minute, formed(n))
+			if discovered.Load() != 1 {
+				t.Errorf("Discovered got %d addresses", discovered.Load())
+			}
 		})
 	})
 }

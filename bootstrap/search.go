@@ -33,6 +33,9 @@ type Search struct {
 	// error. Discover may be nil.
 	Discover func(ctx context.Context) ([]string, error)
 
+	// Discovered, if not nil, receives the gossip addresses that each call of Discover has led to. It must not block.
+	Discovered func([]netip.AddrPort)
+
 	// Resolve looks up a host name. If it is nil, the system's resolver is used.
 	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
 }
@@ -120,6 +123,9 @@ func (s Search) discover(ctx context.Context, port int, local bool) resolved {
 		if f.err == nil && e.err != nil {
 			f.err = fmt.Errorf("%s: %s", l.Names[i].Host, causeOfLookup(e.err))
 		}
+	}
+	if s.Discovered != nil {
+		s.Discovered(slices.Clone(f.addrs))
 	}
 	return f
 }

@@ -251,6 +251,23 @@ func (l layout) checkRepair(t *testing.T, s, fresh modelSite, history []string) 
 			t.Fatalf("after %q and a repair, voter %d is not reached in network %d: %+v", history, i, want, s)
 		}
 	}
+	l.checkCables(t, s, history)
+}
+
+// checkCables requires that a pulled cable on one voter of a healthy site moves no other voter.
+func (l layout) checkCables(t *testing.T, site modelSite, history []string) {
+	for i := range site.voters {
+		for network := range 2 {
+			s := site
+			s.voters[i].cut[network] = true
+			l.settle(t, &s)
+			for j, v := range s.voters {
+				if j != i && v.current != site.voters[j].current {
+					t.Fatalf("after %q and a repair, a cut of voter %d in network %d moves voter %d: %+v", history, i, network, j, site)
+				}
+			}
+		}
+	}
 }
 
 // TestModel takes each layout of names through all sequences of four events, or of two unless QUORATE_TESTS=all.

@@ -26,6 +26,7 @@ type phase struct {
 	named           string // where the witnesses' names lead, or outage; by default to private
 	reached         string // where the witnesses reach the machine; if nowhere, they are unreachable too
 	outsider        string // where a node that is no witness names and reaches the machine
+	discovered      string // if not empty, what Discover finds from now on, on all machines; join is then "*"
 	seconds         int    // 15 by default
 	want            string // the addresses that the node advertises in turn
 	elsewhere       string // if not empty, the address in Advertiser.Named; "-" for none
@@ -45,6 +46,8 @@ func TestSurvey(t *testing.T) {
 		return bootstrap.State{Member: true, Advertised: netip.MustParseAddrPort(addr + ":4781")}
 	}
 	const addDocker = "link add docker0 type bridge\nlink set docker0 up\naddress add 172.17.0.1/16 dev docker0"
+	const docker, noUplink = "172.17.0.1", "address flush dev lan0"
+	const addUplink = "address add " + uplink + "/24 dev lan0\nroute add default via 10.98.0.254"
 	for name, tt := range map[string]struct {
 		state  bootstrap.State
 		proven string // by version 1.3
@@ -76,6 +79,26 @@ func TestSurvey(t *testing.T) {
 			{join: "own", ip: addPrivate, dns: private, want: private}, {restart: true, dns: outage, want: private},
 			{dns: uplink, seconds: 30, want: private + " " + uplink},
 		}},
+		"a sole voter starts twice with only Docker": {state: at(uplink), phases: []phase{
+			{join: "own", dns: "127.0.1.1", ip: addDocker + "\n" + noUplink, want: docker}, {restart: true, want: docker},
+			{ip: addUplink, want: docker + " " + uplink},
+		}},
+		"only Docker, then a restart beside older voters": {state: at(private), proven: private, phases: []phase{
+			{dns: private, ip: addDocker + "\n" + noUplink, want: docker}, {ip: addPrivate, restart: true, want: private},
+		}},
+		"Discover leads back after an outage": {phases: []phase{
+			{join: "*", discovered: private + " 10.50.0.2", ip: addPrivate + "\n" + addDocker, reached: both, want: private},
+			{ip: flush, reached: uplink, want: private + " " + uplink}, {restart: true, reached: uplink, want: uplink},
+			{ip: addPrivate, reached: both, want: both, why: "more names"},
+		}},
+		"the others' lists lead to another machine": {phases: []phase{
+			{ip: addPrivate, dns: private, named: "10.50.0.2", reached: both, want: private, elsewhere: "-"},
+		}},
+		"the route prefers a short-lived address": {phases: []phase{
+			{join: "fd50::2", ip: "address add fd50::1/64 dev lan1 nodad", named: "fd50::2", reached: ipv6, want: ipv6},
+			{ip: "address add " + deprecated + "/64 dev lan1 nodad preferred_lft 0\nroute add fd50::2 dev lan1 src " + deprecated,
+				named: "fd50::2", reached: ipv6 + " " + deprecated, want: ipv6},
+		}},
 		"late network": {phases: []phase{
 			healthy, {ip: flush, restart: true, reached: uplink, want: uplink, why: "no longer has " + private},
 			{ip: addPrivate, want: both, why: "former address"},
@@ -89,7 +112,7 @@ func TestSurvey(t *testing.T) {
 			{ip: addPrivate, outsider: uplink, seconds: 50, want: both}, working,
 		}},
 		"a late network beside Docker forwards later": {phases: []phase{
-			debian, {ip: addDocker + "\n" + flush, reached: uplink, want: private + " " + uplink, elsewhere: private},
+			debian, {ip: addDocker + "\n" + flush, reached: uplink, want: private + " " + uplink},
 			{ip: addPrivate, reached: uplink, seconds: 50, want: uplink}, {reached: both, seconds: 60, want: both, elsewhere: "-"},
 		}},
 		"a late network that has never worked": {state: at(private), phases: []phase{
@@ -208,6 +231,7 @@ type surveyedNode struct {
 	do                       func(func())
 	survey                   *Survey
 	file, join, advertise    string
+	discovered               []netip.AddrPort
 	state                    bootstrap.State
 	dns                      resolver
 	now                      time.Time
@@ -254,6 +278,10 @@ func (n *surveyedNode) ask(ctx context.Context, rpc netip.AddrPort, question []b
 		}
 		return ""
 	})
+	if n.join == "*" {
+		w.Names = NewNames(bootstrap.OwnAddr{}, bootstrap.Search{Discover: func(context.Context) ([]string, error) { return nil, nil }}, "")
+		w.Names.SetDiscovered(n.discovered)
+	}
 	return w.Answer(ctx, question), nil
 }
 
@@ -265,6 +293,10 @@ func (n *surveyedNode) run(p phase) {
 	n.phase = p
 	n.dns.own, n.dns.others = cmp.Or(p.dns, n.dns.own), cmp.Or(p.others, n.dns.others)
 	n.join, n.advertise = cmp.Or(p.join, n.join), strings.Trim(cmp.Or(p.advertise, n.advertise), "-")
+	if p.discovered != "" {
+		list, _ := bootstrap.ParseJoin(strings.Fields(p.discovered), bootstrap.BasePort)
+		n.discovered = list.Addrs
+	}
 	var advertised []string
 	n.log.Reset()
 	n.do(func() { advertised = n.advance(p) })
@@ -279,7 +311,7 @@ func (n *surveyedNode) run(p phase) {
 }
 
 func (n *surveyedNode) advance(p phase) (advertised []string) {
-	list, _ := bootstrap.ParseJoin(strings.Fields(n.join), bootstrap.BasePort)
+	list, _ := bootstrap.ParseJoin(strings.Fields(strings.Trim(n.join, "*")), bootstrap.BasePort)
 	find := bootstrap.OwnAddr{Explicit: n.advertise, Seeds: list.Addrs, Port: bootstrap.BasePort, Unlisted: len(list.Addrs) == 0}
 	if find.Unlisted && n.join != "own" {
 		n.state.Peers = []bootstrap.KnownNode{{RPC: netip.MustParseAddrPort("10.50.0.2:4781")}}
@@ -290,7 +322,10 @@ func (n *surveyedNode) advance(p phase) (advertised []string) {
 			n.t.Error(err)
 		}
 		n.Named.Store(nil)
-		n.state.Advertised = netip.AddrPortFrom(addr, 4781)
+		n.Names.SetDiscovered(n.discovered)
+		if !n.IsStopgap() {
+			n.state.Advertised = netip.AddrPortFrom(addr, 4781)
+		}
 		n.survey = &Survey{Advertiser: n.Advertiser, Node: "node", Current: addr, Witnesses: n.witnesses, Ask: n.ask,
 			RPCAddrs: func(gossip []netip.AddrPort) []netip.AddrPort { return gossip }}
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // newWitness returns the witness of the entry "other", in a cluster whose RPC port is 4781.
@@ -52,6 +53,25 @@ func TestWitnessLimitsItsWork(t *testing.T) {
 				t.Errorf("answers, probes and lookups: %s, want %s", got, want)
 			}
 			time.Sleep(lookupTTL)
+		}
+	})
+}
+
+// A dead first name server makes each lookup take longer than a question may.
+func TestWitnessWithSlowDNS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWitness("w", func(ctx context.Context, _ string) ([]netip.Addr, error) {
+			wait.Sleep(ctx, 5*time.Second)
+			return addrSet("a"), ctx.Err()
+		}, nil)
+		s := Survey{Advertiser: &Advertiser{Names: w.Names}, Witnesses: func() (Witnesses, bool) { return Witnesses{}, false }}
+		for _, want := range []string{"10.2.0.1", "10.0.0.1"} {
+			var r report
+			err := json.Unmarshal(w.Answer(t.Context(), []byte(`{"node":"node","current":"10.2.0.1"}`)), &r)
+			if err != nil || fmt.Sprint(r.Named) != "["+want+"]" {
+				t.Errorf("it names %v, want %s: %v", r.Named, want, err)
+			}
+			s.poll(t.Context(), time.Now())
 		}
 	})
 }
