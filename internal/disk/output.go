@@ -108,11 +108,11 @@ func (o Output) Open(flag int) (*os.File, error) {
 }
 
 // resolve follows symbolic links, also to a file that does not exist yet. old is nil unless there is a file whose
-// protection is to be kept. Directories are left to the kernel: the text of a link such as /proc/PID/root is not its
-// destination.
+// protection is to be kept.
 func (o Output) resolve() (path string, old fs.FileInfo, err error) {
 	path = o.Path
 	for range maxLinks {
+		path = pinDir(path)
 		dir, _ := filepath.Split(path) // Dir would clean "link/.." away
 		old, err = os.Lstat(path)
 		switch {
@@ -138,6 +138,29 @@ func (o Output) resolve() (path string, old fs.FileInfo, err error) {
 		}
 	}
 	return "", nil, syscall.ELOOP
+}
+
+// pinDir resolves the links in the directory of path, so that a later change of one does not split a write over two
+// directories. It leaves path unchanged if the result names something else: the text of /proc/PID/root is not its
+// destination.
+func pinDir(path string) string {
+	dir, name := filepath.Split(path)
+	resolved, err := filepath.EvalSymlinks(dir + ".")
+	if err != nil {
+		return path
+	}
+	pinned := filepath.Join(resolved, name)
+	if !isSameEntry(dir+".", resolved) || !isSameEntry(path, pinned) {
+		return path
+	}
+	return pinned
+}
+
+// isSameEntry reports whether a and b name the same file, or both name none.
+func isSameEntry(a, b string) bool {
+	x, errA := os.Lstat(a)
+	y, errB := os.Lstat(b)
+	return (errA != nil && errB != nil) || os.SameFile(x, y)
 }
 
 // followLink returns the path that a symbolic link names.
