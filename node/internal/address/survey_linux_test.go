@@ -80,11 +80,14 @@ func TestSurvey(t *testing.T) {
 			{dns: uplink, seconds: 30, want: private + " " + uplink},
 		}},
 		"a sole voter starts twice with only Docker": {state: at(uplink), phases: []phase{
-			{join: "own", dns: "127.0.1.1", ip: addDocker + "\n" + noUplink, want: docker}, {restart: true, want: docker},
+			{join: "dns:own", dns: "127.0.1.1", ip: addDocker + "\n" + noUplink, want: docker}, {restart: true, want: docker},
 			{ip: addUplink, want: docker + " " + uplink},
 		}},
-		"only Docker, then a restart beside older voters": {state: at(private), proven: private, phases: []phase{
-			{dns: private, ip: addDocker + "\n" + noUplink, want: docker}, {ip: addPrivate, restart: true, want: private},
+		"a sole voter's first start has only Docker": {phases: []phase{
+			{join: "dns:own", dns: "127.0.1.1", ip: addDocker + "\n" + noUplink, want: docker}, {ip: addUplink, want: docker + " " + uplink},
+		}},
+		"a sole voter follows its default route": {state: at(private), phases: []phase{
+			{join: "dns:own", dns: "127.0.1.1", ip: addPrivate, want: private + " " + uplink},
 		}},
 		"Discover leads back after an outage": {phases: []phase{
 			{join: "*", discovered: private + " 10.50.0.2", ip: addPrivate + "\n" + addDocker, reached: both, want: private},
@@ -251,8 +254,10 @@ func newSurveyedNode(t *testing.T, state bootstrap.State) *surveyedNode {
 	return &surveyedNode{t: t, ip: m.IP, do: m.Do, file: filepath.Join(t.TempDir(), "address.json"), state: state, join: "own other", now: time.Now()}
 }
 
+func (n *surveyedNode) isSoleVoter() bool { return strings.TrimPrefix(n.join, "dns:") == "own" }
+
 func (n *surveyedNode) witnesses() (w Witnesses, known bool) {
-	if n.join != "own" {
+	if !n.isSoleVoter() {
 		w.IDs = []string{"first", "second"}
 		w.Addrs = []netip.AddrPort{netip.MustParseAddrPort("10.7.0.2:4781"), netip.MustParseAddrPort("10.7.0.3:4781")}
 	}
@@ -313,7 +318,7 @@ func (n *surveyedNode) run(p phase) {
 func (n *surveyedNode) advance(p phase) (advertised []string) {
 	list, _ := bootstrap.ParseJoin(strings.Fields(strings.Trim(n.join, "*")), bootstrap.BasePort)
 	find := bootstrap.OwnAddr{Explicit: n.advertise, Seeds: list.Addrs, Port: bootstrap.BasePort, Unlisted: len(list.Addrs) == 0}
-	if find.Unlisted && n.join != "own" {
+	if find.Unlisted && !n.isSoleVoter() {
 		n.state.Peers = []bootstrap.KnownNode{{RPC: netip.MustParseAddrPort("10.50.0.2:4781")}}
 	}
 	choose := func() {
@@ -323,14 +328,12 @@ func (n *surveyedNode) advance(p phase) (advertised []string) {
 		}
 		n.Named.Store(nil)
 		n.Names.SetDiscovered(n.discovered)
-		if !n.IsStopgap() {
-			n.state.Advertised = netip.AddrPortFrom(addr, 4781)
-		}
+		n.state.Advertised = netip.AddrPortFrom(addr, 4781)
 		n.survey = &Survey{Advertiser: n.Advertiser, Node: "node", Current: addr, Witnesses: n.witnesses, Ask: n.ask,
 			RPCAddrs: func(gossip []netip.AddrPort) []netip.AddrPort { return gossip }}
 	}
 	if n.Advertiser == nil || p.restart {
-		search := bootstrap.Search{Names: list.Names, Resolve: n.dns.resolve}
+		search := bootstrap.Search{Names: list.Names, Pools: list.Pools, Resolve: n.dns.resolve}
 		n.Advertiser = &Advertiser{File: n.file, Log: slog.New(slog.NewTextHandler(&n.log, nil)), Names: NewNames(find, search, list.Is(bootstrap.BasePort, "own"))}
 		n.Names.Prefetch(n.t.Context())
 		choose()

@@ -39,8 +39,8 @@ func (c *Core) claimIdentity(ctx context.Context, asker *bootstrap.Asker, own ne
 					"to add this machine as a new node, give it its own name, and run: "+env.ResetCommand(c.Dir))
 		}
 	}
-	c.claimed = c.claimed || hasAddress
-	if hasAddress && !c.address.IsStopgap() {
+	if hasAddress {
+		c.claimed = true
 		c.state.Advertised = own // the driver saves it
 	}
 	return nil
