@@ -243,6 +243,20 @@ func TestOwnIDNamesNewestFinishedJob(t *testing.T) {
 		check(t, slow.Settle(nil))
 		w.wantState(q, "backup", recipes.JobDead)
 
+		// A ref may not know when its job was enqueued, so the order of outcomes does not depend on that.
+		run("report", nil)
+		slowLink, f := w.process(recipes.Options{})
+		f.set(func(f *faults) { f.failing = func(key string) bool { return !strings.Contains(key, "/queue/") } })
+		ref := must(recipes.NewQueue[int](slowLink, "a", recipes.QueueOptions{Window: 2 * time.Second}).
+			Enqueue(w.ctx, 0, recipes.ItemOptions{ID: "report", Retain: time.Hour})).Ref
+		f.heal()
+		if !strings.HasPrefix(ref, "m00000000000000-") {
+			t.Fatalf("the ref %s has a revision", ref)
+		}
+		check(t, q.Cancel(w.ctx, ref))
+		time.Sleep(10 * time.Second)
+		w.wantState(q, "report", recipes.JobCancelled)
+
 		run("", nil)
 		for _, unknown := range []string{"", "other"} {
 			_, err = q.Lookup(w.ctx, unknown)

@@ -1,7 +1,6 @@
 package recipes
 
 import (
-	"cmp"
 	"context"
 	"path"
 	"slices"
@@ -142,7 +141,7 @@ func finishedJobOf(kv *mvccpb.KeyValue) finishedJob {
 	return finishedJob{order.Since, kv.CreateRevision}
 }
 
-// preferNewerOutcome returns the Ref of the newest retained outcome with that ItemOptions.ID, if its job was both
+// preferNewerOutcome returns the Ref of the last stored outcome with that ItemOptions.ID, if its job is known to be both
 // enqueued and finished after all the given dead letters. Otherwise it returns their Refs.
 func (q *queue) preferNewerOutcome(ctx context.Context, id string, dead []string) (refs []string, err error) {
 	if id == "" { // outcomes of jobs without an ID would match
@@ -162,19 +161,18 @@ func (q *queue) preferNewerOutcome(ctx context.Context, id string, dead []string
 		if err != nil {
 			return err
 		}
-		var lastDead, newest finishedJob
+		var lastDead finishedJob
 		for _, kv := range letters {
 			j := finishedJobOf(kv)
 			lastDead = finishedJob{max(lastDead.enqueued, j.enqueued), max(lastDead.finished, j.finished)}
 		}
 		refs = dead
+		newest := lastDead.finished
 		return q.c.engine.StreamLarge(ctx, root, clientv3.GetPrefixRangeEnd(root), rev, func(kvs []*mvccpb.KeyValue) bool {
 			for _, kv := range kvs {
 				j := finishedJobOf(kv)
-				afterDead := j.enqueued >= lastDead.enqueued && j.finished > lastDead.finished
-				newer := cmp.Or(cmp.Compare(j.enqueued, newest.enqueued), cmp.Compare(j.finished, newest.finished)) > 0
-				if afterDead && newer && decodeOutcome("", kv.Value).ID == id {
-					newest, refs = j, []string{string(kv.Key[len(root):])}
+				if j.enqueued >= lastDead.enqueued && j.finished > newest && decodeOutcome("", kv.Value).ID == id {
+					newest, refs = j.finished, []string{string(kv.Key[len(root):])}
 				}
 			}
 			return true
