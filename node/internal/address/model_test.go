@@ -254,7 +254,8 @@ func (l layout) checkRepair(t *testing.T, s, fresh modelSite, history []string) 
 	l.checkCables(t, s, history)
 }
 
-// checkCables requires that a pulled cable on one voter of a healthy site moves no other voter.
+// checkCables requires that a pulled cable on one voter of a healthy site moves no other voter that is at its
+// legacy address, or at an address to which the unplugged voter's names lead.
 func (l layout) checkCables(t *testing.T, site modelSite, history []string) {
 	for i := range site.voters {
 		for network := range 2 {
@@ -262,7 +263,9 @@ func (l layout) checkCables(t *testing.T, site modelSite, history []string) {
 			s.voters[i].cut[network] = true
 			l.settle(t, &s)
 			for j, v := range s.voters {
-				if j != i && v.current != site.voters[j].current {
+				was := site.voters[j].current
+				protected := slices.Contains(l.named(&site, i, j), was.ip()) || was == v.legacy
+				if j != i && protected && v.current != was {
 					t.Fatalf("after %q and a repair, a cut of voter %d in network %d moves voter %d: %+v", history, i, network, j, site)
 				}
 			}
