@@ -192,7 +192,7 @@ func TestUnitReadme(t *testing.T) {
 		blocks++
 		text := strings.NewReplacer(
 			"peer config check", "peer config check --config /etc/peer/peer.yaml --secret-file /etc/peer/cluster.secret",
-			"peer wait-ready --quorum --timeout 5m", "true", "&& peer status", "",
+			"peer wait-ready --quorum --timeout 5m", "true", "peer wait-ready --safe-to-stop --timeout 5m", "true", "&& peer status", "",
 		).Replace(b[2])
 		script.WriteString(regexp.MustCompile(`([ >])(/usr/|/etc/)`).ReplaceAllString(text, "${1}"+root+"${2}"))
 	}
