@@ -50,15 +50,8 @@ func (c *Client) publishStatus(start time.Time, seeds []netip.AddrPort) {
 // because the client then asks no other node.
 func (c *Client) nodeStatus(e ListEntry, hasLeader bool, start time.Time) NodeStatus {
 	n := NodeStatus{ID: e.Node, RPCAddr: e.RPC, Founder: Founder{ID: e.Node, RPC: e.RPC, PeerURL: e.URL}}
-	var newest clientProbe // an older answer may be from an address that the node has left
-	for _, h := range c.answers {
-		if h.answer != nil && h.answer.ID == e.Node {
-			n.RPC = n.RPC || h.err == nil
-			if h.when.After(newest.when) {
-				newest = h
-			}
-		}
-	}
+	newest, responds := c.newestProbe(e.Node)
+	n.RPC = responds
 	if a := newest.answer; a != nil {
 		n.Name = a.Name
 		n.Version = a.Version
@@ -78,15 +71,30 @@ func (c *Client) nodeStatus(e ListEntry, hasLeader bool, start time.Time) NodeSt
 	return n
 }
 
+// newestProbe returns a node's last answer, since an older one may be from an address that the node has left. responds
+// says whether the last request to any of its addresses has succeeded.
+func (c *Client) newestProbe(node string) (newest clientProbe, responds bool) {
+	for _, h := range c.answers {
+		if h.answer != nil && h.answer.ID == node {
+			responds = responds || h.err == nil
+			if h.when.After(newest.when) {
+				newest = h
+			}
+		}
+	}
+	return newest, responds
+}
+
 // savePeers saves the members' addresses if they have changed.
 func (c *Client) savePeers(members []NodeStatus) {
 	var peers []KnownNode
 	for _, n := range members {
 		if n.Founder.RPC.IsValid() && n.Founder.Gossip.IsValid() {
-			peers = append(peers, KnownNode{ID: n.ID, Name: n.Name, Gossip: n.Founder.Gossip, RPC: n.Founder.RPC})
+			newest, _ := c.newestProbe(n.ID)
+			peers = append(peers, KnownNode{ID: n.ID, Name: n.Name, Gossip: n.Founder.Gossip, RPC: n.Founder.RPC, Other: newest.answer.Other})
 		}
 	}
-	if slices.EqualFunc(peers, c.cfg.State.Peers, func(a, b KnownNode) bool { return a.ID == b.ID && a.RPC == b.RPC }) {
+	if slices.EqualFunc(peers, c.cfg.State.Peers, func(a, b KnownNode) bool { return a.ID == b.ID && a.RPC == b.RPC && a.Other == b.Other }) {
 		return
 	}
 	c.cfg.State.Peers = peers
@@ -94,6 +102,8 @@ func (c *Client) savePeers(members []NodeStatus) {
 		c.cfg.Logger.Warn("cannot store the addresses of the members: the next start uses the join list", "err", err)
 	}
 }
+
+const nothingResolves = "no name in the list resolves to an address"
 
 // problems reports why no member serves this node, and whether this machine is wrongly on the join list.
 func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
@@ -144,7 +154,7 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 			Do:   "see on " + waiting[0] + " what it waits for: peer status",
 		})
 	case len(causes) == 0:
-		why = "no name in the list resolves to an address"
+		why = nothingResolves
 	}
 	return append(ps, problem.Problem{Code: "client-alone", What: "no machine in the join list is reachable", Why: why,
 		Do: "start them, or open their cluster RPC port (4781 by default) for this machine"})

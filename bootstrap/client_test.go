@@ -198,3 +198,22 @@ func TestLeaderPublishesAddresses(t *testing.T) {
 		t.Errorf("%+v", list)
 	}
 }
+
+func TestClientStoresOtherAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNetwork()
+		net.addCluster(1, true, 1)
+		c := net.client(t, 1)
+		time.Sleep(time.Second)
+		net.mu.Lock()
+		a := net.answers[machineAt(1)]
+		a.Other = machineAt(7)
+		net.answers[machineAt(1)] = a
+		net.mu.Unlock()
+		time.Sleep(2 * clientInterval)
+		c.Close()
+		if peers := net.saved.Peers; len(peers) != 1 || peers[0].Other != a.Other {
+			t.Errorf("it has stored %+v", peers)
+		}
+	})
+}

@@ -24,6 +24,7 @@ func TestGossipProblem(t *testing.T) {
 		{"gossip is blocked", NodeStatus{RPC: true, GossipSince: ago(time.Minute), UDP: ago(2 * time.Minute)}, "gossip-dead"},
 		{"it has just died in gossip", NodeStatus{RPC: true, GossipSince: ago(time.Second)}, ""},
 		{"after a long silence", NodeStatus{RPC: true, GossipSince: ago(time.Second), UDP: ago(udpTimeout)}, "gossip-dead"},
+		{"it responds at another address", NodeStatus{RPC: true, GossipSince: ago(time.Minute), Answer: &Answer{FallbackSince: now}}, ""},
 		{"it is off", NodeStatus{GossipSince: ago(time.Hour)}, ""},
 		{"RPC is blocked", NodeStatus{Gossip: true, GossipSince: ago(time.Hour)}, ""},
 		{"gossip never saw it", NodeStatus{RPC: true}, ""},

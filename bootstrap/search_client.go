@@ -11,12 +11,14 @@ import (
 )
 
 // A SearchingClient is a [Client] that also tries the machines which a [Search] finds. It does lookups only while it
-// knows no leader. It never waits for DNS, because the members that it already knows may still be running.
+// knows no leader. It waits only briefly for DNS, because the members that it already knows may still be running.
 type SearchingClient struct {
 	*Client
 	search Search
 	port   int
 	wg     sync.WaitGroup
+
+	firstLookupsDone func() // lets the first round begin
 
 	mu      sync.Mutex
 	sources []*source
@@ -25,10 +27,16 @@ type SearchingClient struct {
 // StartSearchingClient is like [StartClient], but also tries the machines that s finds, in addition to cfg.Seeds. port
 // is the gossip port for entries without one. rpc maps gossip addresses to cluster RPC addresses.
 func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip.AddrPort) []netip.AddrPort) *SearchingClient {
-	c := &SearchingClient{search: s, port: port, sources: s.sources()}
+	// A round with only some of the machines may miss the leader, and then waits for its unreachable advertised address.
+	firstLookups, done := context.WithTimeout(context.Background(), clientGrace)
+	c := &SearchingClient{search: s, port: port, sources: s.sources(), firstLookupsDone: done}
 	listed := cfg.Seeds
 	cfg.Seeds = func(ctx context.Context) []netip.AddrPort {
-		return slices.Concat(listed(ctx), rpc(c.startLookups(ctx)))
+		c.startLookups(ctx)
+		if len(c.sources) > 0 {
+			<-firstLookups.Done()
+		}
+		return slices.Concat(listed(ctx), rpc(c.foundAddrs()))
 	}
 	c.mu.Lock() // no lookup may begin before c.Client is set
 	defer c.mu.Unlock()
@@ -36,13 +44,12 @@ func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip
 	return c
 }
 
-// startLookups starts the lookups that are due, and returns the addresses that the previous lookups found.
-func (c *SearchingClient) startLookups(ctx context.Context) (at []netip.AddrPort) {
+// startLookups starts the lookups that are due.
+func (c *SearchingClient) startLookups(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now, hasLeader := time.Now(), c.Client.Status().Guest
 	for _, s := range c.sources {
-		at = append(at, s.addrs...)
 		if hasLeader || s.missingSince.IsZero() { // the leader was lost just now
 			s.missingSince, s.next = now, now
 		}
@@ -57,9 +64,26 @@ func (c *SearchingClient) startLookups(ctx context.Context) (at []netip.AddrPort
 			if s.store(f) {
 				c.Hurry()
 			}
+			if !c.isLookingUp() {
+				c.firstLookupsDone()
+			}
 		})
 	}
-	return at
+}
+
+// isLookingUp reports whether the first lookup of some entry has not finished. The caller holds mu.
+func (c *SearchingClient) isLookingUp() bool {
+	return slices.ContainsFunc(c.sources, func(s *source) bool { return !s.lookedUp })
+}
+
+// foundAddrs returns the gossip addresses of the last lookups.
+func (c *SearchingClient) foundAddrs() (addrs []netip.AddrPort) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, s := range c.sources {
+		addrs = append(addrs, s.addrs...)
+	}
+	return addrs
 }
 
 // Status returns the newest status. While no member serves this node, it adds a problem for each lookup that fails.
@@ -76,12 +100,20 @@ func (c *SearchingClient) Status() DriverStatus {
 			ps = append(ps, p)
 		}
 	}
-	status.Problems = append(ps, status.Problems...)
+	hasAddrs := slices.ContainsFunc(c.sources, func(s *source) bool { return len(s.addrs) > 0 })
+	for _, p := range status.Problems {
+		if p.Why == nothingResolves && (hasAddrs || c.isLookingUp()) { // the last round began before these lookups finished
+			p.Why = "the first lookups or requests have not finished"
+		}
+		ps = append(ps, p)
+	}
+	status.Problems = ps
 	return status
 }
 
 // Close stops the requests and lookups, and waits for them to end.
 func (c *SearchingClient) Close() {
+	c.firstLookupsDone()
 	c.Client.Close()
 	c.wg.Wait()
 }

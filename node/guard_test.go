@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -57,6 +59,35 @@ func TestGuard(t *testing.T) {
 		t.Error(err)
 	} else {
 		left.Drop()
+	}
+}
+
+func TestGuardUsesOtherAddresses(t *testing.T) {
+	t.Parallel()
+	_, third := twoNodesAndProcess(t)
+	third.Hold = []string{"guarded"}
+	startProcess(t, third)
+	g := node.NewGuard(third.DataDir)
+	defer g.Close()
+	killLockOwner(t, third.DataDir)
+	ctx := testContext(t, 30*time.Second)
+	left, err := g.Take()
+	for ; errors.Is(err, node.ErrInUse) && ctx.Err() == nil; left, err = g.Take() {
+		time.Sleep(time.Millisecond)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := datadir.Dir{Path: third.DataDir}
+	s, err := dir.LoadState()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, p := range s.Peers {
+		s.Peers[i].RPC, s.Peers[i].Other = netip.AddrPortFrom(p.RPC.Addr(), 1), p.RPC
+	}
+	if err := errors.Join(dir.SaveState(s), left.Release(ctx)); err != nil {
+		t.Error(err)
 	}
 }
 

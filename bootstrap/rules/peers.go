@@ -101,5 +101,6 @@ func (k KnownNode) update(a *Answer, before []KnownNode) KnownNode {
 	k.Is = a.Is
 	k.Gossip = a.Advertise.Gossip
 	k.RPC = a.Advertise.RPC
+	k.Other = a.Other
 	return k
 }

@@ -1,8 +1,10 @@
 package rules_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap/rules"
@@ -87,6 +89,24 @@ func TestLearnMemberAmongProxyNodes(t *testing.T) {
 		}
 		if !known || len(s.Peers) != 64 {
 			t.Errorf("proxy nodes probed %v: the voter is known: %v, among %d", asked, known, len(s.Peers))
+		}
+	}
+}
+
+func TestOtherAddressIsStored(t *testing.T) {
+	s := rules.NewState()
+	for _, other := range []netip.AddrPort{netip.MustParseAddrPort("192.168.1.1:4781"), {}} {
+		a := rules.Answer{ID: "00000000000000aa", Boot: "b", Starts: 7, Other: other}
+		text, err := json.Marshal(rules.Learn(s, []rules.Seen{{ID: a.ID, Answer: &a, Fresh: true}}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		s = rules.State{}
+		if err := json.Unmarshal(text, &s); err != nil || s.Peers[0].Other != other {
+			t.Errorf("loaded %+v, want the address %v; err = %v", s.Peers, other, err)
+		}
+		if strings.Contains(string(text), `"other":"192.168.1.1:4781"`) != other.IsValid() {
+			t.Errorf("the file is %s", text)
 		}
 	}
 }

@@ -4,8 +4,11 @@ package core
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"strings"
 	"testing"
@@ -13,9 +16,12 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 func TestWaitForAddressIsReported(t *testing.T) {
@@ -26,6 +32,43 @@ func TestWaitForAddressIsReported(t *testing.T) {
 	_, err := newUnstartedCore(t).chooseAddress(ctx, bootstrap.OwnAddr{Explicit: "absent0"}, bootstrap.Search{}, "")
 	if !errors.Is(err, context.Canceled) || !strings.Contains(reason, "absent0") {
 		t.Errorf("it reports %q, and returns %v", reason, err)
+	}
+}
+
+// A witness without a member knows the other addresses of a node, and must not report them as the one in question.
+func TestWitnessDoesNotFallBack(t *testing.T) {
+	keys, err := pki.Derive(pki.NewSecret(), "acme")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server, client, err := keys.Mint(pki.RoleVoter, 0, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	ca := x509.NewCertPool()
+	ca.AppendCertsFromPEM(keys.CAPEM())
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	state, dead := bootstrap.Begin(bootstrap.NewState(), bootstrap.NewBoot(), rules.DataNone), netip.MustParseAddrPort("127.0.0.1:1")
+	answer := rules.Attest(state, bootstrap.Own{Cluster: "acme", Voters: 3, Join: []string{dead.String()}, Version: "0.0.1",
+		Advertise: bootstrap.Founder{ID: state.ID, Gossip: dead, RPC: dead, PeerURL: "https://127.0.0.1:3"}})
+	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, Cluster: "acme", Answer: func() bootstrap.Answer { return answer },
+		TLS: &tls.Config{Certificates: []tls.Certificate{server.TLS()}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: ca}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer rpc.Close()
+	stored := bootstrap.State{Peers: []bootstrap.KnownNode{{ID: state.ID, RPC: dead, Other: l.Addr().(*net.TCPAddr).AddrPort()}}}
+	asker := bootstrap.NewAsker(bootstrap.AskConfig{Cluster: "acme", State: func() bootstrap.State { return stored },
+		TLS: &tls.Config{Certificates: []tls.Certificate{client.TLS()}, RootCAs: ca, ServerName: keys.ServerName()}})
+	defer asker.Close()
+	if a, err := asker.Ask(t.Context(), dead, bootstrap.Caller{}); a.ID != state.ID {
+		t.Fatalf("an ordinary query does not fall back: %v", err)
+	}
+	if id := newUnstartedCore(t).newWitness(&env.Cluster{Asker: asker}).NodeAt(t.Context(), dead); id != "" {
+		t.Errorf("the witness has reached %s at %s", id, dead)
 	}
 }
 

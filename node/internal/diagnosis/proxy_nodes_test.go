@@ -60,6 +60,27 @@ func TestUnreachableOnProxyNode(t *testing.T) {
 	}
 }
 
+func TestAdvertiseUnreachable(t *testing.T) {
+	now := time.Now()
+	for name, tt := range map[string]struct {
+		since, polled time.Time
+		want          bool
+	}{
+		"the advertised address works": {polled: now},
+		"one slow response":            {since: now.Add(-9 * time.Second), polled: now.Add(-10 * time.Second)},
+		"two polls":                    {since: now.Add(-9 * time.Second), polled: now, want: true},
+	} {
+		a := &bootstrap.Answer{Runs: 1, Other: netip.MustParseAddrPort("192.168.1.1:4781"), FallbackSince: tt.since}
+		a.Advertise.RPC = netip.MustParseAddrPort("10.60.0.1:4781")
+		d := &bootstrap.DriverStatus{Asked: tt.polled, Leader: 1, Nodes: []bootstrap.NodeStatus{{Name: "box2"}, {Name: "box1", Answer: a}}}
+		ps := Facts{Now: now, Driver: d, Served: Served{Active: true, Upstream: a.Advertise.RPC}}.proxyNodeProblems()
+		const what = "box1 does not respond at 10.60.0.1, which it advertises, so this node uses 192.168.1.1"
+		if (len(ps) > 0) != tt.want || (tt.want && (ps[0].What != what || !problem.Is(ps[0].Code, problem.Advisory))) {
+			t.Errorf("%s: %v", name, ps)
+		}
+	}
+}
+
 func TestServedMissing(t *testing.T) {
 	served := gossip.Peer{ID: "e", Name: "box5", Phase: bootstrap.Served, Alive: true}
 	modified := func(change func(*gossip.Peer)) []gossip.Peer {

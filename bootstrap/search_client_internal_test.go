@@ -1,0 +1,65 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// searchingClient starts a client whose join list has the names n1 to n3. resolve gets the number of each.
+func (net *fakeNetwork) searchingClient(t *testing.T, resolve func(i int) error) *SearchingClient {
+	list, err := ParseJoin([]string{"n1", "n2", "n3"}, BasePort)
+	if err != nil {
+		t.Fatal(err)
+	}
+	search := Search{Names: list.Names, Resolve: func(_ context.Context, host string) ([]netip.Addr, error) {
+		i := int(host[1] - '0')
+		if err := resolve(i); err != nil {
+			return nil, err
+		}
+		return []netip.Addr{machineAt(i).Addr()}, nil
+	}}
+	c := StartSearchingClient(ClientConfig{
+		Cluster: "acme", Ask: net.ask, Logger: slog.New(slog.DiscardHandler), Save: func(State) error { return nil },
+		Seeds: func(context.Context) []netip.AddrPort { return nil }, Local: func(netip.Addr) bool { return false },
+	}, search, BasePort, func(gossip []netip.AddrPort) (rpc []netip.AddrPort) {
+		for _, a := range gossip {
+			rpc = append(rpc, netip.AddrPortFrom(a.Addr(), a.Port()+1))
+		}
+		return rpc
+	})
+	t.Cleanup(c.Close)
+	return c
+}
+
+// A round with the first name alone would wait for that machine, which is off.
+func TestFirstRoundHasAllNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNetwork()
+		net.addCluster(1, true, 3, 2)
+		c := net.searchingClient(t, func(i int) error { time.Sleep(time.Duration(i) * time.Millisecond); return nil })
+		time.Sleep(clientTimeout / 2)
+		if s := c.Status(); !s.Guest {
+			t.Errorf("the client is not served: %v", s.Problems)
+		}
+	})
+}
+
+func TestClientBlamesNamesOnlyIfNoneResolves(t *testing.T) {
+	for _, lookupErr := range []error{nil, errors.New("no such host")} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newFakeNetwork().searchingClient(t, func(int) error { time.Sleep(time.Second); return lookupErr })
+			for _, finished := range []bool{false, true} {
+				time.Sleep(750 * time.Millisecond)
+				ps := c.Status().Problems
+				if len(ps) == 0 || (ps[len(ps)-1].Why == nothingResolves) != (finished && lookupErr != nil) {
+					t.Errorf("lookups finished: %v, with %v: %v", finished, lookupErr, ps)
+				}
+			}
+		})
+	}
+}
