@@ -37,7 +37,7 @@ var scenes = []struct {
 	{"names/second-network", secondNetwork},
 	{"pairing/figure", firstWrite}, {"pairing/three", three}, {"pairing/burnt", burnt}, {"pairing/addresses", addresses},
 	{"pairing/no-cable", noCable}, {"pairing/two-networks", twoNetworks}, {"pairing/ipv6", ipv6}, {"pairing/link", link},
-	{"pairing/late-address", lateAddress},
+	{"pairing/late-address", lateAddress}, {"pairing/left-behind", leftBehind},
 }
 
 func main() {

@@ -255,3 +255,44 @@ func link(l *lab) {
 	b.must("unpair")
 	b.reads("of b")
 }
+
+// leftBehind moves the members to a network that a proxy node lacks. That node then uses each kind of call.
+func leftBehind(l *lab) {
+	all := l.blank("box1", "box2", "box3", "box4", "box5")
+	for _, m := range all {
+		m.plug(subnet)
+	}
+	on(all...)
+	members, proxy := all[:4], all[4]
+	for _, m := range all[1:] {
+		pair(all[0], m)
+		settled(m)
+	}
+	vote(members[:3]...)
+	proxy.status("it is a proxy node", func(s node.Status) bool { return s.ServedBy != "" && len(s.Problems) == 0 })
+	var former []netip.Addr
+	for _, m := range members {
+		former = append(former, m.addr)
+		m.plug("10.8.0.%d/24 brd +")
+	}
+	timed("the voters have moved", func() { vote(members[:3]...) })
+	for i, m := range members { // only the proxy node is reached from there, so the members stay
+		ip(m.ns, "addr add "+former[i].String()+" peer "+proxy.addr.String()+" dev e0")
+	}
+	proxy.shows("advertise-unreachable")
+	proxy.write("after the move")
+	timed("the proxy node has held the maintenance lock", func() {
+		proxy.must("maintenance", "lock", "--timeout", "50s")
+		if _, err := members[0].run("maintenance", "lock", "--timeout", "2s"); err == nil {
+			fail("two machines hold the maintenance lock")
+		}
+		proxy.must("maintenance", "unlock", "--timeout", "50s")
+	})
+	for _, m := range []*machine{proxy, members[0]} {
+		timed(m.host+" has changed the secret", func() { m.must("secret", "change") })
+		proxy.write("after " + m.host + " has changed the secret")
+	}
+	end(syscall.SIGKILL, proxy)
+	on(proxy)
+	proxy.write("after its restart")
+}

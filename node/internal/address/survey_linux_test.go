@@ -89,9 +89,8 @@ func TestSurvey(t *testing.T) {
 		"a sole voter follows its default route": {state: at(private), phases: []phase{
 			{join: "dns:own", dns: "127.0.1.1", ip: addPrivate, want: private + " " + uplink},
 		}},
-		"a sole voter stays when its name gains Docker's address": {phases: []phase{
-			{join: "dns:own", ip: addPrivate, dns: private, want: private},
-			{ip: addDocker, dns: uplink + " " + private + " " + docker, seconds: 30, want: private}, {restart: true, want: private},
+		"a sole voter stays when its name gains an address": {phases: []phase{
+			{join: "dns:own", dns: uplink, want: uplink}, {ip: addPrivate, dns: both, seconds: 30, want: uplink}, {restart: true, want: uplink},
 		}},
 		"Discover leads back after an outage": {phases: []phase{
 			{join: "*", discovered: private + " 10.50.0.2", ip: addPrivate + "\n" + addDocker, reached: both, want: private},
