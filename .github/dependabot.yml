@@ -1,15 +1,7 @@
+# Go modules are left to weekly.yml: this repository's modules must share their versions, and an update here would
+# change only one of them.
 version: 2
 updates:
-  - package-ecosystem: gomod
-    directories: ["/", "/cluster-test", "/examples/*"]
-    schedule:
-      interval: weekly
-    groups:
-      etcd: # they must have one version; see embed/internal/etcdpatch/DESIGN.md
-        patterns: ["go.etcd.io/*"]
-    ignore:
-      - dependency-name: go.etcd.io/etcd/*
-        update-types: [version-update:semver-minor, version-update:semver-major]
   - package-ecosystem: github-actions
     directory: /
     schedule:

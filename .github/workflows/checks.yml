@@ -19,7 +19,7 @@ jobs:
     outputs:
       checks: ${{ steps.list.outputs.checks }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - id: list
         run: |
           checks() {
@@ -46,10 +46,10 @@ jobs:
       matrix:
         check: ${{ fromJSON(needs.choose.outputs.checks) }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # older versions are built from the history
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           path: |
             /go/pkg/mod
@@ -76,8 +76,8 @@ jobs:
           - runner: windows-2025
             packages: ./recipes ./recipes/setting ./recipes/schedule ./node/nodetest
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-go@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.26"
       - run: go vet ./...
