@@ -7,10 +7,19 @@ groups:
   - name: quorate
     rules:
       - alert: QuorateDown
-        expr: up == 0 and on (job, instance) last_over_time(quorate_quorum[7d])
+        # A pod that is replaced keeps its name, but is another instance.
+        expr: >
+          (up == 0 and on (job, instance) last_over_time(quorate_quorum[7d]))
+          or (up == 0 and on (job, namespace, pod) last_over_time(quorate_quorum{pod!=""}[7d]))
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} had a node, and does not answer Prometheus"}
+      - alert: QuorateClusterDown
+        # A pod that has no address is no target, so it has no series "up".
+        expr: count by (job, namespace) (last_over_time(quorate_quorum[7d])) unless on (job, namespace) quorate_quorum
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "no node of the job {{ $labels.job }} answers Prometheus"}
       - alert: QuorateNoQuorum
         expr: quorate_quorum == 0
         for: 1m

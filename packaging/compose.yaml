@@ -9,7 +9,7 @@ name: quorate
 x-node: &node
   image: peer
   build: {context: .., dockerfile: packaging/Dockerfile}
-  restart: on-failure
+  restart: unless-stopped # not on-failure: at a shutdown the node exits with 0, and would stay stopped after the boot
   stop_grace_period: 30s
   environment:
     PEER_CLUSTER: acme

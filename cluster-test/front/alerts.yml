@@ -105,3 +105,18 @@ tests:
       - expr: count(count_over_time(ALERTS{alertstate="firing"}[9m30s]) == 10) # in each of the last ten minutes
         eval_time: 38m
         exp_samples: [{labels: '{}', value: 6}]
+  - name: all pods are replaced, and stay down
+    interval: 1m
+    input_series:
+      - {series: 'quorate_quorum{job="pods", namespace="a", pod="peer-0", instance="10.244.1.1:4783"}', values: '1x10 stale'}
+      - {series: 'quorate_quorum{job="pods", namespace="a", pod="peer-1", instance="10.244.1.2:4783"}', values: '1x10 stale'}
+      - {series: 'up{job="pods", namespace="a", pod="peer-0", instance="10.244.2.1:4783"}', values: '_x12 0x60'} # peer-1 is pending
+      - {series: 'up{job="pods", namespace="a", pod="printer", instance="10.244.2.9:80"}', values: '0x72'}
+      - {series: 'quorate_quorum{job="pods", namespace="b", pod="peer-0", instance="10.244.1.3:4783"}', values: '1x10 stale'}
+      - {series: 'quorate_quorum{job="pods", namespace="b", pod="peer-0", instance="10.244.2.3:4783"}', values: '_x12 1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, namespace, pod) (ALERTS{alertstate="firing"})
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="QuorateDown", namespace="a", pod="peer-0"}', value: 1}
+          - {labels: '{alertname="QuorateClusterDown", namespace="a"}', value: 1}
