@@ -14,6 +14,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/quorate/quorate/cluster-test/rig"
 	"github.com/quorate/quorate/cluster-test/writer"
@@ -76,12 +77,24 @@ const lockTTL = 10 * time.Second
 func (m *member) hold(name string) {
 	m.held.Store(0)
 	go func() {
-		if _, err := m.node.Mutex(name, recipes.LockOptions{TTL: lockTTL}).Lock(context.Background()); err != nil {
+		if err := m.lock(context.Background(), name); err != nil {
 			fmt.Fprintln(os.Stderr, "failover:", err)
 			return
 		}
 		m.held.Store(time.Now().UnixNano())
 	}()
+}
+
+func (m *member) lock(ctx context.Context, name string) error {
+	if m.node != nil {
+		_, err := m.node.Mutex(name, recipes.LockOptions{TTL: lockTTL}).Lock(ctx)
+		return err
+	}
+	session, err := concurrency.NewSession(m.client, concurrency.WithTTL(int(lockTTL.Seconds())))
+	if err != nil {
+		return err
+	}
+	return concurrency.NewMutex(session, name).Lock(ctx)
 }
 
 func serve(in io.Reader, out io.Writer) error {

@@ -44,6 +44,7 @@ var scenes = []scene{
 	{"failover-far", 15 * time.Minute, failure{name: "leader killed, a round trip takes 100 ms", Loss: failover.Loss{Times: 20, Together: true, Delay: 50 * time.Millisecond}, off: true, demand: farApart}.play},
 	{"failover-stopped", 10 * time.Minute, failure{name: "leader stopped by SIGSTOP", Loss: failover.Loss{Times: 25, Together: true, How: failover.Stopped}, off: true, demand: noSlower}.play},
 	{"failover-cut", 10 * time.Minute, failure{name: "cable of the leader out", Loss: failover.Loss{Times: 25, Together: true, How: failover.Cut}, off: true, demand: noSlower}.play},
+	{"failover-power", 20 * time.Minute, powerCuts},
 	{"failover-graceful", 10 * time.Minute, gracefulStops},
 	{"failover-unnoticed", 15 * time.Minute, unnoticedStops},
 	{"failover-guarded", 10 * time.Minute, guardedHolders},

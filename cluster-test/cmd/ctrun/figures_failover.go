@@ -136,6 +136,25 @@ func unnoticedStops(ctx context.Context, st *stage) (r report.Run, _ []figure.Ro
 	}, nil
 }
 
+// powerCuts are machines that lose power while they hold a lock.
+func powerCuts(ctx context.Context, st *stage) (r report.Run, rows []figure.Row, err error) {
+	times := 20
+	if st.trial > 0 {
+		times = min(times, st.trial)
+	}
+	for _, victim := range []string{"leader", "follower"} {
+		ours, stock, err := failover.MeasurePowerCuts(ctx, st.site, times, victim == "leader")
+		if err != nil {
+			return r, rows, err
+		}
+		what := fmt.Sprintf("%s loses power %d times, beside stock etcd → ", victim, times)
+		rows = append(rows,
+			figure.Print(what+"a write on both others, p50", median(ours.Writes), "ms").Beside(median(stock.Writes)),
+			figure.Print(what+"the next holder of its lock, TTL 10 s, p50", median(ours.Locks), "ms").Beside(median(stock.Locks)))
+	}
+	return r, rows, nil
+}
+
 // guardedHolders are programs under peer guard that hold a lock and are killed.
 func guardedHolders(ctx context.Context, st *stage) (r report.Run, _ []figure.Row, err error) {
 	times := 50
