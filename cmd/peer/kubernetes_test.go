@@ -101,6 +101,7 @@ func TestKubernetesNodes(t *testing.T) {
 	c := set.Spec.Template.Spec.Containers[0]
 	// With an address given, the check needs no network and no DNS.
 	env := []string{"PATH=" + os.Getenv("PATH"), "PEER_DATA_DIR=" + filepath.Join(filepath.Dir(secret), "data"), "PEER_ADVERTISE=10.244.0.7"}
+	env = append(env, "PEER_SOCKET="+filepath.Join(filepath.Dir(secret), "peer.sock"))
 	for _, e := range c.Env {
 		if e.Name == "PEER_SECRET_FILE" {
 			if !slices.Contains(c.VolumeMounts, kubeMount{filepath.Dir(e.Value)}) {

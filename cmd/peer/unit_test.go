@@ -26,6 +26,9 @@ func analyze(t *testing.T) string {
 	if err != nil {
 		t.Skip("systemd-analyze is missing: apt-get install systemd")
 	}
+	if _, err := os.Stat("/run/systemd"); err != nil && os.Geteuid() != 0 {
+		t.Skip("systemd-analyze needs /run/systemd, which only root can create")
+	}
 	return path
 }
 
@@ -85,7 +88,9 @@ func TestUnitVerify(t *testing.T) {
 	for _, f := range files {
 		cmd := exec.Command(tool, "verify", "--man=no", filepath.Join(dir, f))
 		cmd.Env = append(os.Environ(), "SYSTEMD_UNIT_PATH="+dir+":")
-		if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
+		out, err := cmd.CombinedOutput()
+		// It also loads the units of other packages, and may warn about those.
+		if err != nil || slices.ContainsFunc(files, func(own string) bool { return strings.Contains(string(out), own) }) {
 			t.Errorf("%s: %v\n%s", f, err, out)
 		}
 	}
@@ -191,7 +196,7 @@ func TestUnitReadme(t *testing.T) {
 		}
 		blocks++
 		text := strings.NewReplacer(
-			"peer config check", "peer config check --config /etc/peer/peer.yaml --secret-file /etc/peer/cluster.secret",
+			"peer config check", "peer config check --config /etc/peer/peer.yaml --secret-file /etc/peer/cluster.secret --data-dir /etc/peer/data --socket /etc/peer/s",
 			"peer wait-ready --quorum --timeout 5m", "true", "peer wait-ready --safe-to-stop --timeout 5m", "true", "&& peer status", "",
 		).Replace(b[2])
 		script.WriteString(regexp.MustCompile(`([ >])(/usr/|/etc/)`).ReplaceAllString(text, "${1}"+root+"${2}"))

@@ -30,7 +30,7 @@ func TestNew(t *testing.T) {
 		if !h.Valid() {
 			t.Error("not valid")
 		}
-		if len(n.Socket()) > 60 {
+		if len(n.Socket()) > 103 { // the limit of macOS, whose TMPDIR takes 49 bytes
 			t.Errorf("the socket's path is long: %s", n.Socket())
 		}
 		dir = n.DataDir()
