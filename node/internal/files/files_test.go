@@ -308,11 +308,17 @@ func TestFilesGone(t *testing.T) {
 	put(t, n, "one")
 	_, err := n.Etcd().Put(testContext(t), filekeys.CurrentKey("x"), filekeys.Encode(filekeys.Record{V: 1, Number: 7, Sum: strings.Repeat("ab", 32)}))
 	must(t, err)
+	_, err = n.Etcd().Put(testContext(t), filekeys.CurrentKey("y"), filekeys.Encode(filekeys.Record{V: 1, Number: 1, Sum: strings.Repeat("cd", 32)}))
+	must(t, err)
 	t.Parallel() // only now: the node looks for a source for ten seconds, while the other tests run
+	eventually(t, "the advice about files that this machine never had names no directory", func() bool {
+		return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return strings.HasSuffix(p.Do, "peer files put y DIR") })
+	})
+	must(t, n.Files("y").Remove(testContext(t)))
 	var gone node.Problem
 	eventually(t, "the node says files-gone", func() bool {
 		for _, gone = range n.Status().Problems {
-			if gone.Code == "files-gone" {
+			if gone.Code == "files-gone" && strings.HasSuffix(gone.What, " x") {
 				return true
 			}
 		}

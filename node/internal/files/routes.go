@@ -44,9 +44,11 @@ func (rs Routes) routeChanges(mux api.Mux) {
 	mux.HandleFunc("PUT /v1/files/{name}", rs.handle(rs.changeHandler(func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error) {
 		return rs.Replicator.putTar(r.Context(), name, by, r.Body, t)
 	})))
-	mux.HandleFunc("POST /v1/files/{name}/back", rs.handle(rs.changeHandler(func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error) {
+	rollBack := rs.handle(rs.changeHandler(func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error) {
 		return rs.Replicator.rollBack(r.Context(), name, by, t)
-	})))
+	}))
+	mux.HandleFunc("POST /v1/files/{name}/rollback", rollBack)
+	mux.HandleFunc("POST /v1/files/{name}/back", rollBack) // clients and nodes use this one, since 1.4 has no other
 }
 
 type handler func(w http.ResponseWriter, r *http.Request, name string) error

@@ -17,6 +17,8 @@ type Lag struct {
 	Gone   bool   // no machine has that version
 	Why    string // the reason, unless Gone is set
 	Do     string // what to do, unless Gone is set; may be empty
+
+	HasOther bool // Gone is set, and this machine has another version
 }
 
 // Lags returns the names that may need an operator's attention. It does no I/O, and may be called on a
@@ -36,7 +38,7 @@ func (rep *Replicator) Lags() (all []Lag) {
 		case a == nil:
 			continue
 		case rep.view.isFresh() && !rep.view.hasSource(rep.cfg.ID(), ver) && !a.since.IsZero() && time.Since(a.since) > reachTimeout:
-			lag.Gone = true
+			lag.Gone, lag.HasOther = true, rep.store.Current(name).Number != 0
 		case a.failed():
 			lag.Why = reasonOf(a.err)
 			if p := (*problem.Error)(nil); errors.As(a.err, &p) {
