@@ -76,6 +76,9 @@ func (g *spaceGuard) measure() {
 	g.low.Store(isSpaceLow(g.low.Load(), lowest, g.minFree) || inodesLow)
 }
 
+// MeasureSpace measures the free space of the member's disks now. Otherwise [Member.Status] has the last periodic result.
+func (m *Member) MeasureSpace() { m.guard.measure() }
+
 // isSpaceLow has an eighth of minFree as hysteresis. Otherwise each accepted write would restart the refusals.
 func isSpaceLow(wasLow bool, free, minFree int64) bool {
 	if minFree < 0 {

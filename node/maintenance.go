@@ -17,6 +17,9 @@ import (
 type LockMaintenanceOptions struct {
 	// Reason is shown in the status, up to 512 bytes. If it is empty, a repeated call keeps the former reason.
 	Reason string
+	// MatchReason makes the call wait while this machine holds the lock with another Reason. Without it, all updaters of
+	// one machine share the lock. With a node of version 1.4, the call fails.
+	MatchReason bool
 	// AcceptOutage lets a voter take the lock in a cluster that is too small to survive its stop: one with fewer than three
 	// machines, or with Config.Voters below 3. The other members must still be up. On a single machine it also accepts
 	// that the files have no other copy. In a larger cluster it has no effect.
@@ -32,6 +35,8 @@ type UnlockMaintenanceOptions struct {
 	AfterBoot bool
 	// Force releases the lock whichever machine holds it, and needs only quorum. It excludes AfterBoot.
 	Force bool
+	// Reason, if not empty, releases the lock only if it has this reason. With a node of version 1.4, the call then fails.
+	Reason string
 	// Progress, if set, is called with the reason for which the call waits, whenever that changes.
 	Progress func(reason string)
 }
@@ -40,9 +45,10 @@ type UnlockMaintenanceOptions struct {
 // lock. Use it to update or reboot one machine at a time. At most one machine holds the lock, and meanwhile no other is
 // safe to stop. Waiting machines have no order.
 //
-// The lock belongs to the machine, not to this process. It survives reboots and never expires, so an update after which
-// the node does not return stops the rollout. [Node.UnlockMaintenance] releases it. A take-over voids it, and so does a
-// restore that replaces the data. It does not imply [Node.Pause].
+// The lock belongs to the machine, not to this process; use MatchReason if a machine has several updaters. It survives
+// reboots and never expires, so an update after which the node does not return stops the rollout.
+// [Node.UnlockMaintenance] releases it. A take-over voids it, and so does a restore that replaces the data. It does not
+// imply [Node.Pause].
 //
 // On the holder, the call checks again that the machine is safe to stop, and keeps the lock even if it fails. Repeat it
 // after a slow step, just before the stop.
@@ -81,6 +87,9 @@ func (r Remote) UnlockMaintenance(ctx context.Context, opts ...UnlockMaintenance
 // maintenancePath is followed by lock or unlock. Each request is one attempt, so that the caller outlasts its node.
 const maintenancePath = "/v1/maintenance/"
 
+// matchReasonSuffix ends the path of a request with MatchReason, since version 1.4 would ignore that field.
+const matchReasonSuffix = "-matching"
+
 const maintenanceRetryInterval = 500 * time.Millisecond
 
 type maintenanceRequest struct {
@@ -89,6 +98,7 @@ type maintenanceRequest struct {
 	AcceptOutage bool   `json:"accept_outage,omitempty"`
 	AfterBoot    bool   `json:"after_boot,omitempty"`
 	Force        bool   `json:"force,omitempty"`
+	MatchReason  bool   `json:"match_reason,omitempty"`
 }
 
 type maintenanceResult struct {
@@ -104,12 +114,14 @@ func retryMaintenance(reason error) (maintenanceResult, error) {
 }
 
 func lockMaintenance(ctx context.Context, try maintenanceAttempt, o LockMaintenanceOptions) error {
-	_, err := try.repeat(ctx, maintenanceRequest{Boot: process.BootID(), Reason: truncateText(o.Reason), AcceptOutage: o.AcceptOutage}, o.Progress)
+	q := maintenanceRequest{Boot: process.BootID(), Reason: truncateText(o.Reason), MatchReason: o.MatchReason, AcceptOutage: o.AcceptOutage}
+	_, err := try.repeat(ctx, q, o.Progress)
 	return err
 }
 
 func unlockMaintenance(ctx context.Context, try maintenanceAttempt, o UnlockMaintenanceOptions) (bool, error) {
-	return try.repeat(ctx, maintenanceRequest{Boot: process.BootID(), AfterBoot: o.AfterBoot, Force: o.Force}, o.Progress)
+	q := maintenanceRequest{Boot: process.BootID(), Reason: truncateText(o.Reason), MatchReason: o.Reason != "", AfterBoot: o.AfterBoot, Force: o.Force}
+	return try.repeat(ctx, q, o.Progress)
 }
 
 func (try maintenanceAttempt) repeat(ctx context.Context, q maintenanceRequest, progress func(string)) (released bool, err error) {
@@ -156,7 +168,11 @@ func (n *Node) whileOpen(try maintenanceAttempt) maintenanceAttempt {
 
 func (r Remote) maintenanceAttempt(step string) maintenanceAttempt {
 	return func(ctx context.Context, q maintenanceRequest) (res maintenanceResult, err error) {
-		err = r.post(ctx, maintenancePath+step, q, &res, wrapWith(ErrMembers))
+		path := maintenancePath + step
+		if q.MatchReason {
+			path += matchReasonSuffix
+		}
+		err = r.post(ctx, path, q, &res, wrapWith(ErrMembers))
 		if err != nil && !errors.Is(err, ErrMembers) && !errors.Is(err, errOlderVersion) {
 			return retryMaintenance(err)
 		}
@@ -166,6 +182,8 @@ func (r Remote) maintenanceAttempt(step string) maintenanceAttempt {
 
 func (c control) routeMaintenance(mux *http.ServeMux) {
 	for step, try := range map[string]maintenanceAttempt{"lock": c.tryLockMaintenance, "unlock": c.tryUnlockMaintenance} {
-		mux.Handle("POST "+maintenancePath+step, jsonHandler(func(ctx context.Context, q maintenanceRequest) (any, error) { return try(ctx, q) }))
+		handler := jsonHandler(func(ctx context.Context, q maintenanceRequest) (any, error) { return try(ctx, q) })
+		mux.Handle("POST "+maintenancePath+step, handler)
+		mux.Handle("POST "+maintenancePath+step+matchReasonSuffix, handler)
 	}
 }

@@ -68,7 +68,7 @@ func TestMaintenanceWaitsForAbsentHolder(t *testing.T) {
 	if err := n.swapMaintenance(ctx, read, other, "", ""); err != nil {
 		t.Fatal(err)
 	}
-	if res, err := n.tryLockMaintenance(ctx, maintenanceRequest{}); err != nil || res.Retry != "box2 holds the maintenance lock" {
+	if res, err := n.tryLockMaintenance(ctx, maintenanceRequest{}); err != nil || !strings.HasPrefix(res.Retry, "box2 holds the maintenance lock, but is not listed; that machine may be rebooting") {
 		t.Errorf("got %+v, %v", res, err)
 	}
 }

@@ -53,6 +53,14 @@ func (r *maintenanceRecord) matchesOtherMachine(members []MemberStatus, id strin
 	})
 }
 
+// describeWait tells another machine why it waits. A holder without a member is on no list while it reboots.
+func (r *maintenanceRecord) describeWait(members []MemberStatus) string {
+	if slices.ContainsFunc(members, func(m MemberStatus) bool { return m.ID == r.ID || m.Name == r.Name }) {
+		return r.describe()
+	}
+	return r.describe() + ", but is not listed; that machine may be rebooting; only if it is permanently gone, run: peer maintenance unlock --force"
+}
+
 // tryLockMaintenance reads the key, checks that this machine is safe to stop, and writes the key if it is unchanged. It
 // holds nothing while it checks, so a crash leaves nothing to undo.
 func (n *Node) tryLockMaintenance(ctx context.Context, q maintenanceRequest) (maintenanceResult, error) {
@@ -69,7 +77,10 @@ func (n *Node) tryLockMaintenance(ctx context.Context, q maintenanceRequest) (ma
 	s := n.statusOf(f)
 	// This comes first, since the cluster may look small only while the holder is away.
 	if held != nil && !held.belongsTo(s.Members, s.ID) {
-		return retryMaintenance(errors.New(held.describe()))
+		return retryMaintenance(errors.New(held.describeWait(s.Members)))
+	}
+	if held != nil && q.MatchReason && held.Reason != q.Reason {
+		return retryMaintenance(fmt.Errorf("this machine holds the maintenance lock for another reason: %q", held.Reason))
 	}
 	if s.Phase == Running && !q.AcceptOutage && f.IsVoterOfSmallCluster(f.Members()) {
 		return maintenanceResult{}, problem.Refuse(ErrMembers, "maintenance-outage", "this node is never safe to stop",
@@ -113,7 +124,10 @@ func (n *Node) tryUnlockMaintenance(ctx context.Context, q maintenanceRequest) (
 	if err != nil {
 		return retryMaintenance(err)
 	}
-	if held == nil || (q.AfterBoot && (held.Boot == q.Boot || held.Boot == "")) {
+	if held == nil || (q.MatchReason && held.Reason != q.Reason) {
+		return maintenanceResult{}, nil
+	}
+	if q.AfterBoot && (held.Boot == q.Boot || held.Boot == "") {
 		return maintenanceResult{}, nil
 	}
 	command := "maintenance unlock --force"
@@ -124,6 +138,7 @@ func (n *Node) tryUnlockMaintenance(ctx context.Context, q maintenanceRequest) (
 		} else if !returned {
 			return maintenanceResult{}, nil
 		}
+		n.core.PublishUnfitness() // the next holder must know whether it can count on this machine
 	}
 	if err := n.swapMaintenance(ctx, read, "", command, held.Name); err != nil {
 		return retryMaintenance(err)

@@ -5,15 +5,19 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/nodetest"
 )
 
@@ -189,6 +193,62 @@ func TestMaintenanceSingle(t *testing.T) {
 	if err := n.LockMaintenance(ctx); !errors.Is(err, node.ErrClosed) {
 		t.Errorf("on a closed node: %v", err)
 	}
+}
+
+func TestMaintenanceMatchReason(t *testing.T) {
+	t.Parallel()
+	ctx, n := testContext(t, time.Minute), start(t, node.Config{})
+	remote, own := node.Remote{Socket: n.Socket()}, node.LockMaintenanceOptions{AcceptOutage: true, Reason: "acme", MatchReason: true}
+	lockMaintenance(t, n, node.LockMaintenanceOptions{AcceptOutage: true, Reason: "new kernel"})
+	wantLockWaits(t, n, own, `for another reason: "new kernel"`)
+	if released, err := remote.UnlockMaintenance(ctx, node.UnlockMaintenanceOptions{Reason: "acme"}); released || err != nil {
+		t.Fatalf("another updater's lock: released is %v: %v", released, err)
+	}
+	unlockMaintenance(t, n, true)
+	for range 2 {
+		if err := remote.LockMaintenance(ctx, own); err != nil {
+			t.Fatal(err)
+		}
+	}
+	unlockMaintenance(t, n, true, node.UnlockMaintenanceOptions{Reason: "acme"})
+}
+
+// A node of version 1.4 would ignore the reason.
+func TestMaintenanceMatchReasonOnOlderNode(t *testing.T) {
+	t.Parallel()
+	ctx, remote := testContext(t, time.Minute), node.Remote{Socket: filepath.Join(testenv.ShortDir(t), "s")}
+	mux := http.NewServeMux()
+	for _, path := range []string{"/v1/status", "/v1/maintenance/lock", "/v1/maintenance/unlock"} {
+		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, `{"version": 1, "phase": "running"}`) })
+	}
+	older := &http.Server{Handler: mux}
+	go older.Serve(must(net.Listen("unix", remote.Socket)))
+	defer older.Close()
+	_, err := remote.UnlockMaintenance(ctx, node.UnlockMaintenanceOptions{Reason: "acme"})
+	for _, err := range []error{err, remote.LockMaintenance(ctx, node.LockMaintenanceOptions{MatchReason: true})} {
+		if err == nil || !strings.Contains(err.Error(), "runs an older version") {
+			t.Errorf("got %v", err)
+		}
+	}
+}
+
+// The next machine learns before it gets the lock that it cannot count on the last holder.
+func TestMaintenanceUnlockPublishesUnfitness(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c := nodetest.Cluster(t, 3)
+	holder := c.Node(0)
+	lockMaintenance(t, holder)
+	dir := datadir.Dir{Path: holder.DataDir()}.Member()
+	if err := os.Rename(dir, dir+".moved"); err != nil {
+		t.Fatal(err)
+	}
+	defer os.Rename(dir+".moved", dir)
+	eventually(t, "the holder misses its data", holder, func() bool {
+		return slices.ContainsFunc(holder.Status().Problems, func(p node.Problem) bool { return p.Code == "data-gone" })
+	})
+	unlockMaintenance(t, holder, true)
+	wantLockWaits(t, c.Node(1), node.LockMaintenanceOptions{}, "n1 is unhealthy")
 }
 
 // A restore that replaces the data voids the lock, and does not bring back that of its snapshot.

@@ -10,6 +10,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
+// updateReason tells acme's lock from that of an operator, or of the operating system's updater.
 const updateReason = "acme updates itself"
 
 // awaitUpdate returns nil when acme's binary has been replaced, and it is this machine's turn to restart. The process
@@ -27,11 +28,11 @@ func awaitUpdate(ctx context.Context, n *node.Node, healthy func() error) error 
 	for tick := time.Tick(time.Second); ; {
 		if installed, err := os.Stat(path); err == nil && !os.SameFile(installed, running) {
 			slog.Info("a new version is installed; waiting for the maintenance lock")
-			return n.LockMaintenance(ctx, node.LockMaintenanceOptions{Reason: updateReason, AcceptOutage: true})
+			return n.LockMaintenance(ctx, node.LockMaintenanceOptions{Reason: updateReason, MatchReason: true, AcceptOutage: true})
 		}
-		// A lock with another reason belongs to another updater, such as that of the operating system.
 		if lock := n.Status().Maintenance; lock != nil && lock.Reason == updateReason && healthy() == nil {
-			if _, err := n.UnlockMaintenance(ctx); err != nil { // it does nothing on the other machines
+			// This does nothing on the other machines, or if another updater has taken the lock meanwhile.
+			if _, err := n.UnlockMaintenance(ctx, node.UnlockMaintenanceOptions{Reason: updateReason}); err != nil {
 				return err
 			}
 		}

@@ -81,6 +81,18 @@ func (c *Core) exchangeProblems(ctx context.Context, f diagnosis.Facts, s diagno
 	}
 }
 
+// PublishUnfitness measures the disk now. If this node's member is unfit, its next responses tell the other nodes so.
+func (c *Core) PublishUnfitness() {
+	if m := c.Member(); m != nil {
+		m.MeasureSpace()
+	}
+	f := c.Facts()
+	c.monitor.exchange.PublishUnfitness(f, c.StatusOf(f))
+	if cl := c.Cluster(); cl != nil && cl.Gossip != nil {
+		cl.Gossip.SetProblems(c.monitor.gossipDigest())
+	}
+}
+
 func fetchReport(ctx context.Context, asker *bootstrap.Asker, s diagnosis.Source) (diagnosis.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()

@@ -26,6 +26,7 @@ const (
 type Exchange struct {
 	mu             sync.Mutex
 	own            Report
+	unfitAt        time.Time // Facts.Now of the last PublishUnfitness that found a problem
 	unhealthySince time.Time
 	reports        map[string]Report // by node ID; copy-on-write, so that Facts can share it
 	fetches        map[string]fetch
@@ -39,10 +40,27 @@ type fetch struct {
 	retryAt  time.Time // when it may be repeated for the same digest
 }
 
+// PublishUnfitness is like Publish without its delay, if s has a problem that makes this node's member unfit.
+func (e *Exchange) PublishUnfitness(f Facts, s Status) {
+	if !slices.ContainsFunc(s.Problems, func(p problem.Problem) bool { return problem.RowOf(p.Code).Unfit != "" }) {
+		return
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.unhealthySince, e.unfitAt = f.Now.Add(-publishDelay), f.Now
+	e.publishLocked(f, s)
+}
+
 // Publish updates the local report from s, the status of f.
 func (e *Exchange) Publish(f Facts, s Status) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	if !f.Now.Before(e.unfitAt) { // older facts would withdraw what PublishUnfitness has found
+		e.publishLocked(f, s)
+	}
+}
+
+func (e *Exchange) publishLocked(f Facts, s Status) {
 	// Advisory problems are not debounced: no election causes one, and a crash-looping process has no time to wait.
 	maybeTransient := func(p problem.Problem) bool { return !problem.Is(p.Code, problem.Advisory) }
 	if !slices.ContainsFunc(s.Problems, maybeTransient) {
