@@ -12,12 +12,12 @@ import (
 )
 
 // format counts the changes to what a root is made of.
-const format = 1
+const format = 2
 
 // makeRoot builds a Debian with its systemd in a directory. Its mounts and
 // processes end with it. It removes the files that debootstrap copies from this machine.
 const makeRoot = `
-debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus "$SUITE" "$ROOT" "$MIRROR"
+debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,jq "$SUITE" "$ROOT" "$MIRROR"
 rm -rf "$ROOT"/etc/hostname "$ROOT"/etc/resolv.conf "$ROOT"/var/cache/apt/archives/*.deb "$ROOT"/var/lib/apt/lists/*
 : >"$ROOT/etc/machine-id"
 `
