@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"path"
 	"strings"
+	"time"
 )
 
 func hello(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "hello") }
@@ -14,16 +15,19 @@ func hello(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "hello") }
 func Example_ownMux() {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /hello", hello)
-	http.ListenAndServe(":80", mux)
+	server := &http.Server{Addr: ":80", Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	server.ListenAndServe()
 }
 
 // Where other packages serve pages on the default mux, those of the process are shut.
 func Example_shutDebugPages() {
-	http.ListenAndServe(":80", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(path.Clean(r.URL.Path), "/debug") {
 			http.NotFound(w, r)
 			return
 		}
 		http.DefaultServeMux.ServeHTTP(w, r)
-	}))
+	})
+	server := &http.Server{Addr: ":80", Handler: handler, ReadHeaderTimeout: 10 * time.Second}
+	server.ListenAndServe()
 }

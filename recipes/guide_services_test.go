@@ -19,7 +19,7 @@ func startGreeter(ctx context.Context, src recipes.Source, id string) (stop func
 	if err != nil {
 		return nil, err
 	}
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := &http.Server{ReadHeaderTimeout: 10 * time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, "hello from ", id)
 	})}
 	go server.Serve(listener)

@@ -33,7 +33,8 @@ func ExampleClient_Register() {
 		log.Fatal(err)
 	}
 	defer r.Close(context.Background())
-	log.Fatal(http.ListenAndServe(":8025", http.NewServeMux()))
+	server := &http.Server{Addr: ":8025", Handler: http.NewServeMux(), ReadHeaderTimeout: 10 * time.Second}
+	log.Fatal(server.ListenAndServe())
 }
 
 // A client of that service reaches whoever serves.

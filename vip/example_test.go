@@ -5,6 +5,7 @@ import (
 	"log"
 	"net/http"
 	"net/netip"
+	"time"
 
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/vip"
@@ -23,7 +24,7 @@ func ExampleHold() {
 		Addresses:     []netip.Prefix{netip.MustParsePrefix("10.0.0.100/24"), netip.MustParsePrefix("fd00::100/64")},
 		WaitForDevice: true, // at boot the network may come later
 		While: func(ctx context.Context, _ vip.Term) error {
-			server := &http.Server{Addr: "10.0.0.100:80"}
+			server := &http.Server{Addr: "10.0.0.100:80", ReadHeaderTimeout: 10 * time.Second}
 			defer context.AfterFunc(ctx, func() { server.Close() })()
 			return server.ListenAndServe()
 		},

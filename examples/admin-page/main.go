@@ -54,7 +54,7 @@ func run(ctx context.Context, cfg node.Config, listen string) error {
 		return err
 	}
 	log.Print("open http://", l.Addr())
-	server := &http.Server{Handler: routes(n)} // in practice behind the product's login
+	server := &http.Server{Handler: routes(n), ReadHeaderTimeout: 10 * time.Second} // in practice behind the product's login
 	defer context.AfterFunc(ctx, func() { server.Close() })()
 	go func() { <-n.Done(); server.Close() }() // a supervisor restarts the product
 	if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {

@@ -68,12 +68,38 @@ func showLeader(client *http.Client) http.HandlerFunc {
 	}
 }
 
+// drainTimeout is how long the calls in progress may continue after the node has dropped a secret.
+const drainTimeout = 3 * time.Second
+
 // serveCalls serves the other machines of the cluster, and nobody else, until ctx is done. When the node drops a
-// secret, it closes the incoming connections and the idle outgoing ones, since a machine may just have been shut out.
+// secret, it drains the incoming connections and closes the idle outgoing ones, since a machine may just have been shut out.
 func serveCalls(ctx context.Context, n *node.Node, client *http.Client) error {
 	greet := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "hello from", n.Status().Name) })
 	server := &http.Server{Addr: ":" + leaderPort, Handler: greet, TLSConfig: n.ServerTLS(), ReadHeaderTimeout: 10 * time.Second}
+	drain := trackConnections(server)
 
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel()
+	watching.Go(func() {
+		defer server.Close()
+		for e := range n.Events(ctx) {
+			if e.Type == "secret_dropped" || e.Type == "reset" { // reset: events were missed
+				client.CloseIdleConnections()
+				drain(ctx)
+			}
+		}
+	})
+	if err := server.ListenAndServeTLS("", ""); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return n.Err()
+}
+
+// trackConnections returns a function that closes the server's present connections: the idle ones at once, and the others
+// after their response, or else after drainTimeout.
+func trackConnections(server *http.Server) (drain func(context.Context)) {
 	var open sync.Map // of net.Conn
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		switch state {
@@ -83,23 +109,19 @@ func serveCalls(ctx context.Context, n *node.Node, client *http.Client) error {
 			open.Delete(c)
 		}
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	defer cancel()
-	watching.Go(func() {
-		defer server.Close()
-		for e := range n.Events(ctx) {
-			if e.Type == "secret_dropped" || e.Type == "reset" { // reset: events were missed
-				for c := range open.Range {
-					c.(net.Conn).Close()
-				}
-				client.CloseIdleConnections()
-			}
+	return func(ctx context.Context) {
+		var old []net.Conn
+		for c := range open.Range {
+			old = append(old, c.(net.Conn))
 		}
-	})
-	if err := server.ListenAndServeTLS("", ""); !errors.Is(err, http.ErrServerClosed) {
-		return err
+		server.SetKeepAlivesEnabled(false)
+		defer server.SetKeepAlivesEnabled(true)
+		select {
+		case <-ctx.Done():
+		case <-time.After(drainTimeout):
+		}
+		for _, c := range old {
+			c.Close()
+		}
 	}
-	return n.Err()
 }

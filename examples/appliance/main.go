@@ -15,6 +15,7 @@ import (
 	"os/signal"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -53,7 +54,7 @@ func serve(c *cli.Context) error {
 	pages := http.NewServeMux()
 	pages.Handle("/", n.Handler(node.HandlerOptions{}))
 	pages.Handle("GET /leader", showLeader(leader))
-	server := &http.Server{Addr: ":80", Handler: login(n, pages)}
+	server := &http.Server{Addr: ":80", Handler: login(n, pages), ReadHeaderTimeout: 10 * time.Second}
 	defer server.Close()
 
 	healthy := func() error {

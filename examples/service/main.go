@@ -62,7 +62,7 @@ func run(ctx context.Context, cfg node.Config, listen string) error {
 	}
 	defer n.Close() // another machine does the housekeeping at once
 	log.Print("open http://", l.Addr())
-	server, failed := &http.Server{Handler: handler(n)}, make(chan error, 1)
+	server, failed := &http.Server{Handler: handler(n), ReadHeaderTimeout: 10 * time.Second}, make(chan error, 1)
 	go func() { failed <- server.Serve(l) }()
 	ctx, end := context.WithCancel(ctx)
 	var wg sync.WaitGroup
