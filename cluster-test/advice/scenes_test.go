@@ -10,14 +10,12 @@ import (
 // Each code whose advice has a command has a scene, or a reason in unplayed.txt.
 func TestEachAdviceHasAScene(t *testing.T) {
 	commands := map[string]bool{} // by code
-	for line := range strings.Lines(read(t, "../../docs/problems.md")) {
-		if cells := strings.Split(line, " | "); len(cells) == 4 && strings.HasPrefix(line, "| `") {
-			code := strings.Trim(cells[0], "| `")
-			commands[code] = strings.Contains(cells[3], "`")
-		}
+	for line := range strings.Lines(read(t, "../../internal/problem/testdata/advice.txt")) {
+		code, advice, _ := strings.Cut(line, "\t")
+		commands[code] = commands[code] || strings.Contains(advice, "`")
 	}
 	if !commands["left"] {
-		t.Fatal("the table of docs/problems.md has another form")
+		t.Fatal("advice.txt has another form")
 	}
 	var known []string
 	for _, s := range Scenes {

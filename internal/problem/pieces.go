@@ -25,7 +25,7 @@ var (
 )
 
 // Pieces splits what Do says into commands and text, so that a page can set the commands apart.
-// docs/problems.md shows what it finds.
+// testdata/advice.txt shows what it finds.
 func Pieces(do string) []Piece {
 	var out []Piece
 	add := func(text string, command bool) {

@@ -21,15 +21,15 @@ func TestAdviceForWindows(t *testing.T) {
 	}
 }
 
-// The page has the advice of all problems in the status.
+// The list has the advice of all problems in the status.
 func TestNoUnixCommandRemains(t *testing.T) {
-	page, err := os.ReadFile("../../docs/problems.md")
+	page, err := os.ReadFile("testdata/advice.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
 	unix := regexp.MustCompile(`.{0,40}\b(ss -|dmesg|smartctl|df -|fuser|getent|ip -brief|ulimit|timedatectl|iostat).{0,40}`)
 	if !unix.Match(page) {
-		t.Fatal("the page names no Unix command")
+		t.Fatal("the list names no Unix command")
 	}
 	for _, found := range unix.FindAllString(forWindows(string(page)), -1) {
 		t.Error(found)

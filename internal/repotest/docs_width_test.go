@@ -16,7 +16,7 @@ const pageWidth = 120
 
 var (
 	// The generated pages take their lines from the source.
-	generatedPages = []string{"docs/commands.md", "docs/configuration.md", "docs/errors.md", "docs/problems.md"}
+	generatedPages = []string{"docs/commands.md", "docs/configuration.md", "docs/errors.md"}
 	// Tables, headings, comments, pictures and fences cannot be wrapped.
 	notProse = regexp.MustCompile("^ *(\\||#|<|!\\[|```|$)")
 	listItem = regexp.MustCompile(`^ *([-*+>]|\d+\.) `)
