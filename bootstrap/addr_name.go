@@ -29,6 +29,8 @@ func (n Name) queryName() string {
 
 // Is returns the list's host name that matches a node with this gossip port, in canonical form, or "". called holds the
 // node's names, the most important first. A match of the first DNS label is enough if only one entry has that label.
+//
+// It implements the rule "own name".
 func (l JoinList) Is(port int, called ...string) string {
 	for _, c := range called {
 		c = strings.TrimSuffix(strings.ToLower(strings.TrimSpace(c)), ".")

@@ -102,6 +102,8 @@ func (c *checks) reasons() []rules.Reason {
 
 // leadComparison runs on the leader's node. It raises or clears etcd's alarm to match the result, and starts the next
 // comparison when one is due.
+//
+// It implements the rule "alarm".
 func (d *Driver) leadComparison(result rules.Comparison, alarmed bool) {
 	c := &d.checks
 	// Only a comparison that began during the alarm may lift it: the damage may be newer than an earlier one.

@@ -67,6 +67,8 @@ func (s Search) sources() (l []*source) {
 }
 
 // initSources creates the sources when the Driver starts.
+//
+// It implements the rule "late lookup".
 func (d *Driver) initSources() {
 	d.sources = d.cfg.Search.sources()
 	names, ownName := d.cfg.Search.Names, d.cfg.Own.Is

@@ -28,6 +28,7 @@ func Apply(s State, p Plan) State {
 	return t
 }
 
+// apply implements the rule "pledge stays".
 func (s State) apply(p Plan) State {
 	if s.Evidence == nil && !s.Member {
 		s.Evidence = p.Evidence
@@ -108,6 +109,8 @@ func (s State) apply(p Plan) State {
 
 // abort records the roster h in s.Aborted. If the list is full, it drops the oldest entry and raises s.Floor, so
 // that the dropped roster is still rejected.
+//
+// It implements the rule "never undone".
 func (s State) abort(h Hash) State {
 	if slices.Contains(s.Aborted, h) {
 		return s

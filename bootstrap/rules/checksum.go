@@ -56,6 +56,8 @@ func (s Standing) isTooFarAhead(o Standing) bool {
 }
 
 // coversSnapshot reports whether the checksum includes all values of the last raft snapshot that the member received.
+//
+// It implements the rule "witness".
 func (c Check) coversSnapshot() bool { return c.Revision >= c.Standing.Copied }
 
 func (c Check) hasChecksum() bool { return c.Sum != 0 }
@@ -206,6 +208,8 @@ func byChecksum(a, b report) dataMatch {
 
 // byRevision compares two members by their revisions at the same index of the log. That works even if a member has
 // failed to compute its checksum. Such a failure is itself no sign of damage, since the member may only be slow.
+//
+// It implements the rule "revision".
 func byRevision(a, b report) dataMatch {
 	switch {
 	case byChecksum(a, b) == sameData:
@@ -235,6 +239,8 @@ func anyDiffer(reports []report) bool {
 //
 // Only members that run the same program version as x count, since another version may store the same writes
 // differently.
+//
+// It implements the rule "outvoted".
 func (t tally) isOutvoted(x report, by func(a, b report) dataMatch) bool {
 	sameVersion := filterReports(t.reports, func(o report) bool { return o.version == x.version })
 	with := filterReports(sameVersion, func(o report) bool { return by(o, x) == sameData })

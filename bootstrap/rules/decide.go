@@ -84,6 +84,8 @@ func (d *decision) freshAnswer(i int) *Answer {
 
 // evidenceFrom returns proof that a cluster other than the pledged one exists, or nil. Answer.Started is no proof,
 // since that cluster may never reach a quorum.
+//
+// It implements the rule "evidence".
 func (d *decision) evidenceFrom(a *Answer) *Evidence {
 	if a.Member != (Hash{}) && a.Member != d.pledgeHash {
 		return &Evidence{Roster: a.Member, By: a.ID}
@@ -96,6 +98,8 @@ func (d *decision) evidenceFrom(a *Answer) *Evidence {
 
 // choosePlan tries the rules in order, and the first one that applies decides. The rules that can stop a member come
 // before all that start one. A rule that does not apply returns an empty Kind.
+//
+// It implements the rules "one pledge" and "data first".
 func (d *decision) choosePlan() (Kind, []Reason) {
 	blocked := d.checkBlocked()
 	damage, cause := d.detectDamage(blocked)
@@ -179,6 +183,8 @@ func (d *decision) decideStarted() (Kind, []Reason) {
 }
 
 // decidePledged handles a founder that has not started its member yet.
+//
+// It implements the rule "all pledge".
 func (d *decision) decidePledged() (Kind, []Reason) {
 	if d.founderInQuorum() != "" {
 		// The cluster has formed with this node as a voter, so start even after an abort.
@@ -216,6 +222,8 @@ func (d *decision) abort(r *Roster, why []Reason) (Kind, []Reason) {
 //
 // Such a founder proves that all founders have pledged, and that a quorum of them has started. A pledge ends only if so
 // many founders abort that no quorum can start, which is now impossible. So this node can safely start too.
+//
+// It implements the rule "MEMBER, not STARTED".
 func (d *decision) founderInQuorum() string {
 	for i := range d.view.Nodes {
 		if a := d.freshAnswer(i); a != nil && a.Member == d.pledgeHash {
@@ -278,6 +286,8 @@ func (d *decision) hasAborted(r *Roster) bool {
 //
 // The first founder to start has seen the pledges of all founders, so this node may start without seeing them itself.
 // Waiting for them could last forever: a founder that has since lost its disk has lost its pledge too.
+//
+// It implements the rule "founder started".
 func (d *decision) anyFounderStarted() bool {
 	for i := range d.view.Nodes {
 		if a := d.freshAnswer(i); a != nil && a.Started && a.isPledgedTo(d.state.Pledge, d.pledgeHash) {

@@ -1,6 +1,8 @@
 package rules
 
 // checkBlocked returns why this node must not act at all, or nil.
+//
+// It implements the rule "stale disk".
 func (d *decision) checkBlocked() []Reason {
 	s, v := d.state, d.view
 	differ := func(a, b uint64) bool { return a != 0 && b != 0 && a != b }
@@ -49,6 +51,8 @@ func (d *decision) checkBlocked() []Reason {
 // checkStartCounter reports whether k, another node's record of our start counter, proves a rolled-back or cloned
 // disk. Each process first increments the counter on disk and picks a random boot ID. So a higher counter, or the same
 // one with another boot ID, comes from another copy of this disk.
+//
+// It implements the rule "start counter".
 func (s State) checkStartCounter(k *Counter) (Reason, bool) {
 	if k.ID != s.ID || k.Starts < s.Starts {
 		return Reason{}, false

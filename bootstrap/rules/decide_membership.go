@@ -7,6 +7,8 @@ import "slices"
 
 // decideMembership handles a node that was admitted, wants admission, or was removed. For any other node it returns
 // an empty Kind, and the rules for forming a cluster apply.
+//
+// It implements the rule "home".
 func (d *decision) decideMembership() (Kind, []Reason) {
 	s, v := d.state, d.view
 	switch {
@@ -72,6 +74,8 @@ func (d *decision) decideJoin() (Kind, []Reason) {
 // ID of at least minID, or nil. The node may have voted under a lower ID.
 //
 // Any such list is safe. To join faster, prefer a member that knows a leader, then the highest applied index.
+//
+// It implements the rule "IDs rise".
 func (d *decision) findAdmission(minID RaftID) *Answer {
 	var best *Answer
 	for i := range d.view.Nodes {
@@ -122,6 +126,8 @@ func (d *decision) removedBeforeQuorum() bool {
 // removedWhileJoining reports whether this node was admitted, and removed before it received the data. raft cannot
 // report that: the empty local log names no peer, and the leader no longer connects. The leader's member list may be
 // stale, so no other member may list the node either.
+//
+// It implements the rule "dropped".
 func (d *decision) removedWhileJoining() bool {
 	if d.state.RaftID == 0 || d.state.Member || d.view.Ready || d.view.Data == DataNone {
 		return false

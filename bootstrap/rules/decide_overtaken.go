@@ -44,6 +44,8 @@ func (d *decision) decideOvertaken() (Kind, []Reason) {
 //
 // The proof is a notice that the other node signed before it dropped the old secret. It must be signed with our current
 // secret, so a machine with an even older one cannot stop this node.
+//
+// It implements the rule "new secret".
 func (d *decision) takenOverWithNewSecret() (by NodeRef, ok bool) {
 	for _, n := range d.view.Nodes {
 		if d.state.Member && slices.Contains(n.Clash.TookOver, d.state.Cluster().Short()) {
@@ -129,6 +131,8 @@ func (d *decision) sideOf(home Hash) side {
 
 // isIntact reports whether a member's data has no known damage. If a log has lost its last entries, the node reports
 // that at once in [Answer.Salvage]. It sets [Answer.Damage] only later, when the member's start has failed.
+//
+// It implements the rule "damage does not win".
 func isIntact(damage string, salvage bool) bool { return damage == "" && !salvage }
 
 // compareCluster reports whether a's cluster and ours are related by a take-over, and if so, whether ours wins.
@@ -167,6 +171,8 @@ func (d *decision) findWinner() *Answer {
 //   - Otherwise, if a's cluster took over from the current one, it moves immediately.
 //   - Otherwise it waits until a member has yielded, or all missing nodes have been unreachable for SilentFor. A mere
 //     restart of the current cluster must not send it to a cluster with stale data.
+//
+// It implements the rule "follow".
 func (d *decision) shouldSwitchTo(a *Answer, weWin bool) bool {
 	yielded, silent := false, true
 	for i := range d.view.Nodes {
@@ -189,6 +195,8 @@ func (d *decision) shouldSwitchTo(a *Answer, weWin bool) bool {
 //   - It lacks at most maxUnsharedEntries of our committed entries, a loss that the operator has accepted.
 //   - After a log conflict, the operator has chosen our side.
 //   - Our cluster has no leader. With one it has kept running, so an operator must decide.
+//
+// It implements the rule "unattended rejoin".
 func (d *decision) canJoinUnattended(a *Answer) bool {
 	t, ok := d.takeOverRecord(a)
 	hasOtherWrites := d.state.Yields != nil && d.state.Yields.Ours > 0 && !d.onChosenSide(t)
@@ -200,6 +208,8 @@ func (d *decision) canJoinUnattended(a *Answer) bool {
 
 // canEndYield reports whether the node that we yielded to has moved to our cluster, or has yielded to us at the same
 // moment and loses.
+//
+// It implements the rule "yield stays".
 func (d *decision) canEndYield() bool {
 	for i := range d.view.Nodes {
 		if a := d.freshAnswer(i); a != nil && a.ID == d.state.Yields.By {
@@ -216,6 +226,8 @@ func (d *decision) canEndYield() bool {
 //
 // Every node stores the whole list. A machine that was off during two take-overs may meet any node of the cluster, and
 // needs the list to see that its own cluster was replaced.
+//
+// It implements the rule "inherited history".
 func (d *decision) inheritedTakeOvers() []TookOver {
 	home := d.plan.Home
 	if home == (Hash{}) {
@@ -242,6 +254,8 @@ func (d *decision) inheritedTakeOvers() []TookOver {
 // voters lost in one take-over. Those voters could return together and form a quorum.
 //
 // list and end are the member list and the last log entry on the node's disk.
+//
+// It implements the rule "probe first".
 func AsksFirst(s State, o Own, list []ListEntry, end Position) bool {
 	switch {
 	case !s.Member || s.Yields != nil:

@@ -106,10 +106,14 @@ func (d *decision) isSeed(f Founder) bool {
 
 // numFounders returns how many nodes form the cluster: the configured number of voters, but at least a majority of the
 // join list. If that gives too many voters, Govern removes the extra ones as soon as the cluster runs.
+//
+// It implements the rule "few voters".
 func (d *decision) numFounders() int { return max(d.view.Voters, len(d.view.Seeds)/2+1) }
 
 // isSeedMajority reports whether n machines are a majority of the join list. Any two majorities share a node, which
 // has only one pledge, so two clusters cannot form. An open list has no majority; checkOpenList guards it instead.
+//
+// It implements the rule "seeds".
 func (d *decision) isSeedMajority(n int) bool {
 	if d.view.Open() {
 		return true
@@ -179,6 +183,8 @@ func (d *decision) acceptsRoster(r *Roster, c []candidate) bool {
 
 // proposeRoster makes a roster from the first candidates in c that have no pledge. It returns the
 // roster only if this node is among those candidates.
+//
+// It implements the rule "attempt".
 func (d *decision) proposeRoster(c []candidate) *Roster {
 	var founders []Founder
 	seeds, self := 0, false

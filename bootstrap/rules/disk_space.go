@@ -22,6 +22,8 @@ func CopySize(s State, v View) (size int64) {
 }
 
 // lacksSpace is false once the member has started, since the replica itself then takes up some of the space.
+//
+// It implements the rule "disk space".
 func (d *decision) lacksSpace() bool { return d.view.NoRoom != "" && !d.state.Started }
 
 // waitsForSpace reports whether e's node wants to rejoin, but lacks the disk space for a replica.

@@ -55,6 +55,7 @@ type governor struct {
 	reasons          []Reason
 }
 
+// chooseStep implements the rule "promote first".
 func (g *governor) chooseStep() Step {
 	for _, node := range g.leading.Gone {
 		if e, on := findEntry(g.leading.List, node); g.nodeAnswer(node) != nil && (!on || g.isAlive(e)) {
@@ -116,6 +117,8 @@ func (g *governor) chooseStep() Step {
 
 // reconcileVoterCount sets g.wantVoters from /quorate/v1/members/voters, or else from the roster. It returns a step
 // that writes the key once all live members, except leaving ones, are configured with the same new number.
+//
+// It implements the rule "all agree".
 func (g *governor) reconcileVoterCount() Step {
 	g.wantVoters = g.leading.Voters
 	if g.wantVoters == 0 && g.state.Pledge != nil && g.state.Pledged() == g.home {
@@ -151,6 +154,8 @@ func (g *governor) reconcileVoterCount() Step {
 
 // removeVoter returns the step that removes a voter, but only if a quorum of the remaining voters is alive and up to
 // date. If the voter is the leader, remove returns a step that transfers leadership first.
+//
+// It implements the rule "guard".
 func (g *governor) removeVoter(e ListEntry, why string) Step {
 	var healthy []ListEntry
 	for _, o := range g.voters {
@@ -175,6 +180,8 @@ func (g *governor) removeVoter(e ListEntry, why string) Step {
 //  4. If there are too many voters: any follower.
 //
 // Among equals, the voter with the highest node ID is chosen.
+//
+// It implements the rule "listed first".
 func (g *governor) voterToRemove() (out ListEntry, ok bool) {
 	rank := 0
 	for _, e := range g.voters {
@@ -228,6 +235,8 @@ func (g *governor) learnerRemovalReason(e ListEntry, needed bool) string {
 }
 
 // isDead reports whether this voter is permanently gone, as far as the leader can know.
+//
+// It implements the rule "dead".
 func (g *governor) isDead(e ListEntry) bool {
 	if e.Node == g.state.ID || e.Near || g.isAlive(e) {
 		return false
@@ -245,6 +254,8 @@ func (g *governor) isDead(e ListEntry) bool {
 //     because the member's machine may only be switched off, and its address reassigned.
 //   - A node at any address claims the member's host name on the join list. It displaces the member at once: it is the
 //     same machine, with another disk.
+//
+// It implements the rule "displaced".
 func (g *governor) isDisplaced(e ListEntry) bool {
 	if g.nodeAnswer(e.Node) != nil {
 		return false
@@ -281,6 +292,8 @@ func (g *governor) isForcedRemoval(e ListEntry) bool {
 
 // isAlive reports whether e's node reports that this member is running. A node can be reachable without it, as after
 // losing its disk. An older build does not report that, and counts as alive if it is in this cluster and has a leader.
+//
+// It implements the rule "running".
 func (g *governor) isAlive(e ListEntry) bool {
 	a := g.nodeAnswer(e.Node)
 	if a == nil || a.Changes {
@@ -337,6 +350,8 @@ func (g *governor) replaces(a *Answer, e ListEntry) bool {
 //   - Both nodes claim the same host name on the join list.
 //   - The answering node is new, and has the name and the last advertised address of e's node. The member list may
 //     still have an older address, if the machine moved just before it lost its disk.
+//
+// It implements the rule "one machine, one vote".
 func (g *governor) sameMachine(a *Answer, e ListEntry) bool {
 	sameHost := a.Is != "" && a.Is == g.claimedName(e.Node)
 	newNamesake := a.New && a.Name != "" && a.Name == g.nodeName(e.Node)

@@ -68,6 +68,8 @@ func (d *decision) detectDamage(why []Reason) (string, Reason) {
 
 // decideHealing returns Blocked until the member has stopped and the leader has removed it, and only then Expel.
 // raft requires this order: a listed member must not forget entries that it has acknowledged.
+//
+// It implements the rule "removal first".
 func (d *decision) decideHealing(damage string, r Reason) (Kind, []Reason) {
 	if damage == DamageMissing {
 		someoneAnswers := slices.ContainsFunc(d.view.Nodes, func(n Seen) bool { return n.Fresh })
@@ -93,6 +95,8 @@ func (d *decision) decideHealing(damage string, r Reason) (Kind, []Reason) {
 }
 
 // checkCanHeal returns the leader's answer, if any, and why this node may not heal, or "".
+//
+// It implements the rules "others suffice" and "no clone".
 func (d *decision) checkCanHeal(damage string) (lead *Answer, obstacle string) {
 	s, v := d.state, d.view
 	lead = d.leader()
@@ -161,6 +165,8 @@ func (d *decision) healthyQuorum() (healthy []*Answer) {
 
 // healedRecently reports whether this node has replaced its corrupt data less than HealsEvery ago. It also checks what
 // other nodes remember about this node, since this node's own record is lost when its disk is rolled back.
+//
+// It implements the rule "once a day".
 func (d *decision) healedRecently() bool {
 	recallsHealing := func(k Counter) bool {
 		return k.ID == d.state.ID && k.Healed != 0 && (&Healing{At: k.Healed}).Within(HealsEvery, d.view.Now)
@@ -178,6 +184,8 @@ func (d *decision) healedRecently() bool {
 //
 // The margin above s.Doubt allows for starts that only unreachable nodes have seen. Each admission raises Starts by at
 // least 1 and RaftID by at most 2⁴⁴, so the increase of Starts, capped at 1024, bounds the forgotten admissions.
+//
+// It implements the rule "advance counters".
 func (s State) advanceCounters() State {
 	const margin = 64
 	lost := max(s.Doubt, s.Starts) - s.Starts + margin
@@ -193,6 +201,8 @@ func (s State) advanceCounters() State {
 // also waits while another node receives a copy of the data. The leader infers both cases from the member list and the
 // nodes' answers, so a new leader sees them too. An etcd key could not track a healing in progress, because etcd
 // refuses writes while its corruption alarm is raised.
+//
+// It implements the rule "one at a time".
 func (g *governor) removeForHealing() Step {
 	var requests []ListEntry
 	for i := range g.view.Nodes {

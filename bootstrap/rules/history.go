@@ -105,6 +105,8 @@ func (d *decision) lagsWithoutLeader() bool {
 //
 // A log proves a loss, rather than lag, only if it was read after the commit. The local log is read after the round, so
 // it is checked against this round's commits. Other logs are checked only against those of the previous round.
+//
+// It implements the rules "lost commits" and "read later".
 func (d *decision) checkLostCommits() *Yield {
 	logs := d.comparableLogs()
 	for _, a := range logs {
@@ -155,6 +157,8 @@ func (d *decision) yieldForLostCommits(a *Answer) *Yield {
 // Two stopped voters could each see that the other is stopped, and both start. To prevent that, a voter first claims
 // its turn by setting CatchUp in its answers, and starts only after a later round. If two voters claim at once, at
 // least one sees the other's claim. If they cannot both start, the voter with the higher raft ID withdraws its claim.
+//
+// It implements the rule "proof".
 func (d *decision) canResume(y *Yield) bool {
 	own, need := d.view.Log, d.catchUpIndex(y)
 	source := d.findSource(d.logOf(y.Member), need)
@@ -240,6 +244,8 @@ func (d *decision) findSource(by *Answer, need uint64) (found *Answer) {
 //
 // An unreachable voter counts as running. So does a stopped one for which claims is true, since it may be about to
 // start.
+//
+// It implements the rule "resume in turns".
 func (d *decision) laggingVotersBelowQuorum(source *Answer, need uint64, claims func(*Answer) bool) bool {
 	if source == nil {
 		return false
@@ -291,6 +297,8 @@ func (d *decision) answerOf(id string) *Answer {
 //   - This member's log is at least as long as the committed part of each contradicting log. With a shorter log, this
 //     member would issue revisions that the other member has already issued. Revisions serve as fencing tokens, so they
 //     must not repeat.
+//
+// It implements the rule "log conflict".
 func (d *decision) checkLogConflict() *Yield {
 	own := d.view.Log
 	var longest *Yield
@@ -325,6 +333,8 @@ func committedSince(h *History, at uint64) uint64 { return max(h.Committed, at) 
 
 // rivalDiscardedData implements rule 5: a member resumes once the node that it yielded to has discarded its data. An
 // unreachable node proves nothing. Neither does an answer without a log, since that may only be unreadable.
+//
+// It implements the rule "the stop stays".
 func (d *decision) rivalDiscardedData(y *Yield) bool {
 	a := d.answerOf(y.By)
 	if a == nil {

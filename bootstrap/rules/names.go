@@ -25,6 +25,8 @@ func Holder(s State, v View, seed Seed) string {
 // nameOwner returns the ID of the node that claims the host name of the join list entry s, or "". A claim that DNS
 // contradicts does not count. If two nodes claim the name, neither counts, because one entry must not count twice
 // towards a majority of the join list.
+//
+// It implements the rule "one each".
 func (d *decision) nameOwner(s *Seed) string {
 	if s.Pending {
 		return ""
@@ -45,6 +47,8 @@ func (d *decision) nameOwner(s *Seed) string {
 }
 
 // allows reports whether DNS lets f claim s.Name: the name has no address, or f advertises or responds at one of them.
+//
+// It implements the rule "veto".
 func (s *Seed) allows(f Founder) bool {
 	return len(s.At) == 0 || slices.Contains(s.At, f.Gossip) || slices.Contains(s.All, f.ID)
 }
@@ -81,6 +85,8 @@ func (d *decision) claimedName(node string) string {
 
 // rosterLostSeedMajority reports whether all founders are reachable, but are no longer a majority of the join list,
 // as after a host name was corrected. The founders that have not pledged yet would then never do so.
+//
+// It implements the rule "still named".
 func (d *decision) rosterLostSeedMajority() bool {
 	if !d.hasHostNames() || slices.ContainsFunc(d.view.Seeds, func(s Seed) bool { return s.Pending }) {
 		return false
@@ -108,6 +114,8 @@ func (d *decision) isReachable(node string) bool {
 
 // checkOpenList returns why no cluster may form from an open join list, or nil. Any n discovered nodes can form a
 // cluster of n voters, so 2n nodes could form two. Unreachable nodes count too, since they may be the other group.
+//
+// It implements the rule "open list".
 func (d *decision) checkOpenList() []Reason {
 	if !d.view.Open() {
 		return nil

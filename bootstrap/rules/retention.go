@@ -25,6 +25,8 @@ const (
 
 // retention returns the policy for the directory that the plan moves aside. It is empty if there is none, or if the
 // plan only completes an earlier move.
+//
+// It implements the rule "retention".
 func (d *decision) retention() Keep {
 	givenUp := d.view.GiveUp != (Hash{})
 	switch {

@@ -9,6 +9,8 @@ package rules
 // l is the leader's member list, from bootstrap.DriverStatus. want is the configured number of voters, or 0 if none is
 // stored. A cluster of one or two voters can never survive the loss of a voter. For such a cluster it is enough that
 // all voters are up.
+//
+// It implements the rule "next".
 func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 	voters, healthy := 0, 0
 	on, learner := false, false
@@ -34,6 +36,8 @@ func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 
 // shouldPromote reports whether the learner should become a voter. An even number of voters tolerates no more
 // failures than the odd number below it. So it is accepted only as the wanted size, or if another node is waiting.
+//
+// It implements the rule "odd size".
 func shouldPromote(voters, want int, waiting bool) bool {
 	return voters < want && ((voters+1)%2 == 1 || voters+1 == want || waiting)
 }

@@ -88,6 +88,8 @@ func Quorum(n int) int { return n/2 + 1 }
 
 // AbortQuorum returns how many of a roster's n founders must abort it before a pledge is released. The rest are then
 // too few for a quorum, so the roster can never become a cluster.
+//
+// It implements the rule "quorum of aborts".
 func AbortQuorum(n int) int { return n - Quorum(n) + 1 }
 
 // Hash returns the roster's identity: a SHA-256 over all of its fields, with a length prefix for each text. Hashes are
@@ -105,6 +107,8 @@ func (r Roster) Hash() Hash {
 
 // Token returns etcd's initial cluster token, which contains the roster's hash. etcd derives its member and cluster IDs
 // from the token. So clusters formed from different rosters can never talk to each other.
+//
+// It implements the rule "token".
 func (r Roster) Token() string { return "quorate/v1/" + r.Cluster + "/" + r.Hash().String() }
 
 // InitialCluster returns etcd's initial cluster: a map from each member's name to its peer URL. A member's name is its

@@ -53,6 +53,8 @@ type LostNode struct {
 //
 // A take-over has a second use. If s.Yields is set, this node has stopped its member in favour of another machine's
 // data. The take-over then "overrules" that stop: this node's data is kept, and the other side must stop instead.
+//
+// It implements the rule "one rule".
 func MayTakeOver(s State, v View, w Word) Verdict {
 	t := takeOverCheck{governor: governor{decision: decision{state: &s, view: &v}, home: s.MemberOf()}, req: &w}
 	t.Salvage = v.Salvage

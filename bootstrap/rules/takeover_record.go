@@ -105,10 +105,14 @@ func (s side) entriesSince(at int) uint64 {
 // the numbers of log entries that the two clusters have written since the take-over. The old cluster keeps running only
 // if it has written far more. Without this margin, a lost machine that came back and ran for a minute would stop the
 // healthy machines.
+//
+// It implements the rule "fewer writes yield".
 func outweighs(old, successor uint64) bool { return old > 2*successor+maxUnsharedEntries }
 
 // pickWinner decides which of two clusters keeps running, if one took over from the other, or both took over from a
 // third. Both clusters compute the same result from the same numbers. For any other pair of clusters, related is false.
+//
+// It implements the rule "siblings".
 func pickWinner(a, b side) (aWins, related bool) {
 	// oldClusterWins expects the old cluster first, which is the cluster that was taken over. If both sides took over
 	// from a third cluster, the side with the lower hash counts as the old cluster.
@@ -119,6 +123,7 @@ func pickWinner(a, b side) (aWins, related bool) {
 	return oldClusterWins(a, b)
 }
 
+// oldClusterWins implements the rule "overruled".
 func oldClusterWins(old, successor side) (wins, related bool) {
 	if at := successor.findTakeOver(old.home); at >= 0 {
 		t := successor.takeOvers[at]
