@@ -16,6 +16,7 @@ var guidePrograms = map[string]string{
 	"docs/work-sharing.md": "recipes/guide_work_sharing_test.go",
 	"docs/services.md":     "recipes/guide_services_test.go",
 	"docs/topics.md":       "recipes/guide_topics_test.go",
+	"docs/files.md":        "recipes/guide_files_test.go",
 	"docs/settings.md":     "recipes/setting/guide_program_test.go",
 	"docs/schedules.md":    "recipes/schedule/guide_program_test.go",
 }

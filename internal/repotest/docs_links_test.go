@@ -78,5 +78,11 @@ func anchors(page string) (all []string) {
 	for _, m := range heading.FindAllStringSubmatch(page, -1) {
 		all = append(all, strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-"))
 	}
+	for _, m := range invisibleAnchor.FindAllStringSubmatch(page, -1) {
+		all = append(all, m[1])
+	}
 	return all
 }
+
+// invisibleAnchor keeps a released link working after its heading is gone.
+var invisibleAnchor = regexp.MustCompile(`<a id="([\w-]+)"></a>`)

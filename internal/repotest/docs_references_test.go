@@ -70,7 +70,7 @@ func TestReleasedAnchors(t *testing.T) {
 		fields := strings.Fields(line)
 		for _, anchor := range fields[1:] {
 			if !hasAnchor(fields[0], anchor) {
-				t.Errorf("%s#%s was released: keep that page and heading, if only with a link to the new place", fields[0], anchor)
+				t.Errorf("%s#%s was released: keep that page, and that heading or an invisible anchor", fields[0], anchor)
 			}
 		}
 	}
