@@ -79,7 +79,7 @@ func (o OwnAddr) checkLoopback(own netip.Addr) error {
 		if own.IsLoopback() && !s.Addr().IsLoopback() {
 			return advertiseError(fmt.Sprintf("the advertise address %s cannot be used", own),
 				fmt.Sprintf("the join list has %s, and another machine cannot reach this one's loopback address", s),
-				"set advertise to the address at which the other machines reach this one (ip -brief address)")
+				`set "advertise" to the address at which the other machines reach this one (ip -brief address)`)
 		}
 	}
 	return nil
@@ -119,11 +119,11 @@ func (o OwnAddr) configuredAddr() (netip.Addr, error) {
 	if o.Explicit != "" {
 		a, port, err := splitAddr(o.Explicit)
 		if err == nil && port >= 0 {
-			err = fmt.Errorf("it has a port, but base_port and ports set the port numbers")
+			err = fmt.Errorf(`it has a port, but "base_port" and "ports" set the port numbers`)
 		}
 		if err != nil {
 			return netip.Addr{}, advertiseError(fmt.Sprintf("the advertise address %q cannot be used", o.Explicit), err.Error(),
-				"set advertise to an IP address of this machine, an interface name or a CIDR subnet (ip -brief address)")
+				`set "advertise" to an IP address of this machine, an interface name or a CIDR subnet (ip -brief address)`)
 		}
 		if why, do := rules.Unusable(a); why != "" {
 			return netip.Addr{}, advertiseError(fmt.Sprintf("the advertise address %q cannot be used", o.Explicit), why, do)
@@ -171,7 +171,7 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 		}
 	}
 	return netip.Addr{}, advertiseError("this machine's own address cannot be found", why,
-		"check that the network is up (ip -brief address), or set advertise to the address at which the other machines reach this one")
+		`check that the network is up (ip -brief address), or set "advertise" to the address at which the other machines reach this one`)
 }
 
 // defaultAddr returns the source address of the default route. Without such a route it returns the machine's

@@ -112,7 +112,7 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 			Code: "client-listed",
 			What: "this machine is on the join list, but only a client runs here, and a client cannot vote",
 			Why:  "no node is reachable at " + at.String(),
-			Do:   "start the node of this machine; or remove Client from this configuration; or remove this machine from Join on all nodes",
+			Do:   `start the node of this machine; or remove "Client" from this configuration; or remove this machine from "Join" on all nodes`,
 		})
 	}
 	if _, hasLeader := c.leader(); hasLeader {
@@ -130,7 +130,7 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 				Code: "client-refused",
 				What: at.String() + " has a different cluster secret or cluster name",
 				Why:  h.err.Error(),
-				Do:   "compare the secret files (sha256sum) and cluster in the configuration of both nodes, or tls.ca_file if you use your own certificates",
+				Do:   `compare the secret files (sha256sum) and "cluster" in the configuration of both nodes, or "tls.ca_file" if you use your own certificates`,
 			})
 		default:
 			cause := h.err.Error()

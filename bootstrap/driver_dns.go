@@ -292,6 +292,6 @@ func (s *source) problem() (problem.Problem, bool) {
 			Do: "run the command after exec: as this node's user, or fix Config.Discover: each line must begin with a name or an address"}, true
 	}
 	return problem.Problem{Code: "discover", What: "dns:" + s.name.Host + " does not resolve to any machine", Why: why,
-		Do: "correct the name in join; in Kubernetes its Service must be headless and must also publish the addresses of pods that are " +
+		Do: `correct the name in "join"; in Kubernetes its Service must be headless and must also publish the addresses of pods that are ` +
 			"not ready; to try the name: getent hosts " + s.name.Host}, true
 }

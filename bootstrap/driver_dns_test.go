@@ -249,7 +249,7 @@ func TestNameProblems(t *testing.T) {
 		{"several machines", "", []string{"n3=10.0.0.1", "n3=10.0.0.2"}, "name-balancer", "dns:n3"},
 		{"a balancer", "", []string{"n3=10.0.0.100"}, "name-balancer", "n2 (10.0.0.2) through 10.0.0.100"},
 		{"another host name", "3f2a", []string{"n3=10.0.0.3"}, "name-unclaimed", "named 3f2a (10.0.0.3)"},
-		{"a slip in the list", "n8", nil, "name-unknown", "correct the name in join"},
+		{"a slip in the list", "n8", nil, "name-unknown", `correct the name in "join"`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, w *fleet) {

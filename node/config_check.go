@@ -106,7 +106,7 @@ func (c *Config) checkDependencies() error {
 	switch {
 	case c.Client && len(c.Join) == 0:
 		return configError("Client is set without Join", "a client has no data, and finds the members by that list",
-			"set Join to the same list as on the members, or remove Client")
+			`set "Join" to the same list as on the members, or remove "Client"`)
 	case c.WALDir != "" && c.DataDir == "":
 		return configError("WALDir is set without DataDir", "a node without DataDir is temporary, so its WAL cannot be kept", "set DataDir")
 	case c.SocketGroup != "" && c.Socket == "":
@@ -124,7 +124,7 @@ func (c *Config) checkRanges() error {
 			"the range is 512 MiB to 8 GiB, which is also the maximum that etcd recommends", "set Database within that range, or leave it unset for 512 MiB")
 	case c.TTL < minTTL || c.TTL%time.Second != 0:
 		return configError(fmt.Sprintf("TTL is %v", c.TTL),
-			"leases last whole seconds, and under 2 s an election alone would expire them", "set TTL to 2s or more, in whole seconds")
+			"leases last whole seconds, and under 2 s an election alone would expire them", `set "TTL" to 2s or more, in whole seconds`)
 	case !t.isValid():
 		return configError(fmt.Sprintf("Timing is %v and %v", t.Tick, t.Election),
 			"Election must be 5 to 500 times Tick and at most 50s, Tick at least 1ms, both in whole milliseconds", "leave Timing zero, or set both")
@@ -259,7 +259,7 @@ func (c *Config) checkKind() error {
 	}
 	if osdep.Windows && !c.Client && !address.Listen(c.Listen, list.Addrs).IsLoopback() {
 		return problem.RefuseCause(ErrConfig, errors.ErrUnsupported, "config", "a node on Windows cannot be a member beside other machines",
-			osdep.NoMemberWhy, "set Client to use their cluster, or list only loopback addresses in Join")
+			osdep.NoMemberWhy, `set "Client" to use their cluster, or list only loopback addresses in "Join"`)
 	}
 	if err := pki.CheckCluster(c.Cluster); err != nil {
 		return err
@@ -311,7 +311,7 @@ func (c *Config) checkSingle() error {
 		if f.set {
 			return configError(f.name+" is set without Join",
 				"a node without Join is standalone, so three such nodes would be three separate clusters",
-				"set Join to the addresses of all nodes, or remove "+f.name)
+				`set "Join" to the addresses of all nodes, or remove `+f.name)
 		}
 	}
 	return nil

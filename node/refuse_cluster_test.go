@@ -35,7 +35,7 @@ func TestStartRefusesInACluster(t *testing.T) {
 			cfg:    single(node.Config{Cluster: "acme"}),
 			want:   node.ErrConfig,
 			text:   "Cluster is set without Join",
-			advice: "set Join",
+			advice: `set "Join"`,
 		},
 		{
 			name:   "Secret without Join",
@@ -49,19 +49,19 @@ func TestStartRefusesInACluster(t *testing.T) {
 			cfg:    single(node.Config{StartAlone: true}),
 			want:   node.ErrConfig,
 			text:   "StartAlone is set without Join",
-			advice: "set Join",
+			advice: `set "Join"`,
 		},
 		{name: "Voters without Join", cfg: single(node.Config{Voters: 3}), want: node.ErrConfig, text: "Voters is set without Join", advice: "remove Voters"},
-		{name: "Listen without Join", cfg: single(node.Config{Listen: "10.0.0.1"}), want: node.ErrConfig, text: "Listen is set without", advice: "set Join"},
+		{name: "Listen without Join", cfg: single(node.Config{Listen: "10.0.0.1"}), want: node.ErrConfig, text: "Listen is set without", advice: `set "Join"`},
 		{
 			name:   "Advertise without Join",
 			cfg:    single(node.Config{Advertise: "10.0.0.1"}),
 			want:   node.ErrConfig,
 			text:   "Advertise is set without",
-			advice: "set Join",
+			advice: `set "Join"`,
 		},
-		{name: "BasePort without Join", cfg: single(node.Config{BasePort: 4780}), want: node.ErrConfig, text: "BasePort is set without", advice: "set Join"},
-		{name: "Ports without Join", cfg: single(node.Config{Ports: &node.Ports{}}), want: node.ErrConfig, text: "Ports is set without", advice: "set Join"},
+		{name: "BasePort without Join", cfg: single(node.Config{BasePort: 4780}), want: node.ErrConfig, text: "BasePort is set without", advice: `set "Join"`},
+		{name: "Ports without Join", cfg: single(node.Config{Ports: &node.Ports{}}), want: node.ErrConfig, text: "Ports is set without", advice: `set "Join"`},
 		{
 			name:   "Join without Cluster",
 			cfg:    modified(func(c *node.Config) { c.Cluster = "" }),
@@ -173,7 +173,7 @@ func TestStartRefusesInACluster(t *testing.T) {
 			cfg:    single(node.Config{LeaveOnClose: true}),
 			want:   node.ErrConfig,
 			text:   "LeaveOnClose is set without",
-			advice: "set Join",
+			advice: `set "Join"`,
 		},
 		{
 			name:   "Join is link-local",
@@ -215,7 +215,7 @@ func TestStartRefusesInACluster(t *testing.T) {
 			c := formedConfig(t)
 			c.Cluster = "other"
 			return c
-		}, want: node.ErrDataDir, text: "belongs to cluster test", advice: "set Cluster to test"},
+		}, want: node.ErrDataDir, text: "belongs to cluster test", advice: `set "Cluster" to test`},
 		{name: "data of a cluster without Join", cfg: func(t *testing.T, _ string) node.Config {
 			return node.Config{DataDir: formedConfig(t).DataDir}
 		}, want: node.ErrDataDir, text: "belongs to a node of cluster test", advice: "as they were"},

@@ -53,7 +53,7 @@ func (m *monitor) conflictWithRunning(names map[string]string) error {
 	for _, a := range m.addresses {
 		if name, found := names[a.String()]; found {
 			return fmt.Errorf("%v is the address that the node %q advertises, which would be cut off; "+
-				"choose a free address, or correct advertise on that node", a, name)
+				`choose a free address, or correct "advertise" on that node`, a, name)
 		}
 	}
 	return nil

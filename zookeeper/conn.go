@@ -114,7 +114,7 @@ func (c *conn) receive(from *bufio.Reader) bool {
 	size, err := wire.ReadLength(from, int(s.MaxRequest))
 	if errors.Is(err, wire.ErrTooLong) {
 		s.warn("the ZooKeeper port has closed a connection, as ZooKeeper does: "+
-			"raise zookeeper_max_request in apps, store less in a znode, or split the multi", "from", c.sock.RemoteAddr().String(), "why", err)
+			`raise "zookeeper_max_request" in "apps", store less in a znode, or split the multi`, "from", c.sock.RemoteAddr().String(), "why", err)
 	}
 	if err != nil {
 		return false

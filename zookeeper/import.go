@@ -110,7 +110,7 @@ func Import(ctx context.Context, client *clientv3.Client, servers string, o Impo
 	if copied.Bytes > copied.limit {
 		return Imported{}, refuse(ErrTooLarge, "the tree does not fit",
 			fmt.Sprintf("it takes %s, and may take an eighth of the application's quota of %s", formatSize(copied.Bytes), formatSize(s.Quota)),
-			"set quota in apps to "+formatSize(2*treeShare*copied.Bytes)+" on all nodes, which leaves room to grow, and restart them")
+			`set "quota" in "apps" to `+formatSize(2*treeShare*copied.Bytes)+" on all nodes, which leaves room to grow, and restart them")
 	}
 	if err := s.install(copied.tree, copied.Zxid); err != nil {
 		return copied.Imported, err

@@ -91,7 +91,7 @@ func TestImport(t *testing.T) {
 	}
 	refused(from.address, ImportOptions{}, ErrSource, "--digest")
 	refused(from.address, ImportOptions{Digests: []string{"bob"}}, ErrSource, "colon")
-	refused(from.address, ImportOptions{Digests: bob.Digests, Quota: 512 << 10}, ErrTooLarge, "set quota in apps to 2")
+	refused(from.address, ImportOptions{Digests: bob.Digests, Quota: 512 << 10}, ErrTooLarge, `set "quota" in "apps" to 2`)
 	refused(from.address+"/solr", bob, ErrSource, "write only "+from.address)
 	refused("zk://"+from.address, bob, ErrSource, "URL")
 	refused(" ", bob, ErrSource, "empty")

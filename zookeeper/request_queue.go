@@ -99,7 +99,7 @@ func (c *conn) newRequest(xid int32, op wire.Op, body []byte) *request {
 	case wire.SASL:
 		r.refusal = wire.AuthFailed
 		s.warn("a client of the ZooKeeper port wants a kind of authentication that is not offered: "+
-			"turn that off in the client, and guard the port with group in apps, or with the certificates of peer app cert NAME DIR",
+			`turn that off in the client, and guard the port with "group" in "apps", or with the certificates of peer app cert NAME DIR`,
 			"from", c.sock.RemoteAddr().String(), "scheme", scheme[:min(len(scheme), 32)])
 	}
 	if size := int64(len(r.Body)); r.isWrite() && size > min(maxUnfragmentedRequest, s.treeLimit()) {

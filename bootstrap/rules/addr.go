@@ -25,7 +25,7 @@ func (p Ports) Check() error {
 					Code: "port",
 					What: fmt.Sprintf("the %s port cannot be %d", e.what, e.port),
 					Why:  "a port must be from 1 to 65535, or 0 to let the node choose a free port and keep it",
-					Do:   "correct base_port or ports",
+					Do:   `correct "base_port" or "ports"`,
 				},
 				Err: ErrPort,
 			}
@@ -36,7 +36,7 @@ func (p Ports) Check() error {
 					Code: "port",
 					What: fmt.Sprintf("the %s port and the %s port are both %d", other, e.what, e.port),
 					Why:  "each needs its own port",
-					Do:   "correct base_port or ports",
+					Do:   `correct "base_port" or "ports"`,
 				},
 				Err: ErrPort,
 			}

@@ -89,7 +89,7 @@ func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 		if x.Name == "" && x.By == "" && (x.Addr == was || x.For >= SilentFor) {
 			return problem.Problem{Code: "join-outdated", What: "this node's address " + own.String() + " is not on the join list",
 				Why: "no node is reachable at " + x.Addr.String() + ", which is on the list: new nodes, and nodes on other networks, may not find this node",
-				Do:  "if that machine has another address now, correct join on all nodes and restart them one by one"}, true
+				Do:  `if that machine has another address now, correct "join" on all nodes and restart them one by one`}, true
 		}
 	}
 	return problem.Problem{}, false

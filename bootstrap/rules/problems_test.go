@@ -12,8 +12,8 @@ func TestAdviceIsApplicable(t *testing.T) {
 		r        rules.Reason
 		do, dont string
 	}{
-		{rules.Reason{Code: "voters-even", Have: 4, Want: 3}, "set voters to 3 or 5", ""},
-		{rules.Reason{Code: "voters-even", Have: 2, Want: 2}, "set voters to 3 on all nodes, and add a machine", "1"},      // one is no majority of two
+		{rules.Reason{Code: "voters-even", Have: 4, Want: 3}, `set "voters" to 3 or 5`, ""},
+		{rules.Reason{Code: "voters-even", Have: 2, Want: 2}, `set "voters" to 3 on all nodes, and add a machine`, "1"},    // one is no majority of two
 		{rules.Reason{Code: "voters-even", Have: 2, Want: 2, Roster: rules.Hash{1}}, "start another machine", "join list"}, // they formed a cluster
 		{rules.Reason{Code: "seed-silent", Addr: addr("10.0.0.3:5780")}, "5780 to 5782", "4780"},
 		{rules.Reason{Code: "data-lost"}, "peer join --give-up-data", ""},

@@ -47,7 +47,7 @@ func resetJoin(s *scenario) { s.nodes[0].conf["join"] = list(s.nodes[0].addr()) 
 func portInUseRow(name, network string, offset int, what, like string) badRow {
 	var free func()
 	return badRow{name: name, like: like, exit: 78, what: "the " + what + " port {port} is in use",
-		why: "address already in use", do: "ss -lntup … {port} … base_port or ports",
+		why: "address already in use", do: `ss -lntup … {port} … "base_port" or "ports"`,
 		setup: inSequence(formAndStop, func(s *scenario) {
 			s.vars["port"] = fmt.Sprint(s.nodes[0].port + offset)
 			free = s.occupy(network, s.nodes[0].port+offset)
@@ -80,14 +80,14 @@ func badRows() []badRow {
 			fix: func(s *scenario) { s.ok(os.Chmod(s.nodes[0].conf["secret_file"], 0o600)) }},
 		{name: "another cluster name", like: "another secret", nodes: 2, exit: 4, setup: set("cluster", "acne"),
 			code: "seed-other-secret", what: "{a} has a different cluster secret or cluster name",
-			why: "not from our secret", do: "and cluster in the configuration of both nodes",
+			why: "not from our secret", do: `and "cluster" in the configuration of both nodes`,
 			also: wantProblemOnFirst("seed-other-secret", "{b} has a different"), fix: set("cluster", "acme")},
 		{name: "voters differ", nodes: 2, exit: 4, setup: set("voters", "3"),
 			code: "voters-differ", what: "size differs: 3 here, 2 at a (127.0.0.1)", why: "the same on all nodes", do: "the same voters on all nodes",
 			also: wantProblemOnFirst("voters-differ", "size differs: 2 here, 3 at b"), fix: set("voters", "2")},
 		{name: "even voters", nodes: 2, exit: 0, setup: func(*scenario) {},
 			code: "voters-even", what: "2 machines tolerate no more failures than 1", why: "an even number of voters",
-			do: "start another machine with the same file, then set voters to 3"},
+			do: `start another machine with the same file, then set "voters" to 3`},
 		{name: "too many voters", exit: 78, setup: set("voters", "8"), what: "voters is 8",
 			why: "1 to 7 … voters is set in … peer.yaml:", do: "set voters to 3, or 5"},
 		{name: "join lists differ", nodes: 2, exit: 4, setup: func(s *scenario) {
@@ -129,7 +129,7 @@ func badRows() []badRow {
 			what: "loopback address {a} together with 10.77.0.1:4780", why: "a different machine on each node", do: "ip -brief address"},
 		{name: "loopback advertised to others", exit: 78, setup: inSequence(set("join", list("10.77.0.1", "10.77.0.2")), set("advertise", "127.0.0.1")),
 			what: "advertise address 127.0.0.1 cannot be used",
-			why:  "the join list has 10.77.0.1: … cannot reach this one's loopback", do: "set advertise to the address"},
+			why:  "the join list has 10.77.0.1: … cannot reach this one's loopback", do: `set "advertise" to the address`},
 		{name: "link-local join address", exit: 78, setup: set("join", list("fe80::1%eth0", "fe80::2%eth0")), what: `"fe80::1%eth0" cannot be used`,
 			why: "one link only", do: "static, DHCP or unique local"},
 		{name: "one join address twice", exit: 78, setup: func(s *scenario) { addToJoin(s.nodes[0].addr())(s) },

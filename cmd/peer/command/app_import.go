@@ -26,7 +26,7 @@ func appImportCommand(o Options) *cli.Command {
 		Name: "import", Usage: "give an application the data of an etcd, or of a ZooKeeper", ArgsUsage: "NAME [FROM]",
 		Description: "FROM is the data directory of an etcd, and is only read. Stop that etcd on all hosts,\n" +
 			"the leader last. Run this command on that last host only, as root, before the node's\n" +
-			"first start. NAME must be in apps of the node's configuration. Keys, revisions and leases\n" +
+			"first start. NAME must be in \"apps\" of the node's configuration. Keys, revisions and leases\n" +
 			"are kept; users and roles are not.\n\n" +
 			"FROM may also be a snapshot. That is treated as a restore: the revision jumps, leases are\n" +
 			"dropped with their keys, and the command waits for the longest TTL.\n\n" +
@@ -250,9 +250,9 @@ func (c *call) importZooKeeper(name string) error {
 		c.logf("znodes whose ACLs were replaced: %d", imported.Replaced)
 	}
 	if limit := (largest>>20 + 1) << 20; limit > maxZooKeeperRequest {
-		c.logf("zookeeper_max_request in apps can be %s at most, so clients must store less in the larger znodes", exactBytes(maxZooKeeperRequest))
+		c.logf(`"zookeeper_max_request" in "apps" can be %s at most, so clients must store less in the larger znodes`, exactBytes(maxZooKeeperRequest))
 	} else if largest > 0 {
-		c.logf("to write them, set zookeeper_max_request of %s in apps to %s and its quota to at least %s on all nodes, and restart the nodes one at a time",
+		c.logf(`to write them, set "zookeeper_max_request" of %s in "apps" to %s and its quota to at least %s on all nodes, and restart the nodes one at a time`,
 			name, exactBytes(limit), exactBytes(max(app.Quota, 8*limit)))
 	}
 	if c.format() != "table" {

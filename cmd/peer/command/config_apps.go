@@ -121,11 +121,11 @@ func (k configKey) setAppField(a *node.App, seen map[string]bool, origin, field,
 	switch field {
 	case "port":
 		if a.Port, err = strconv.Atoi(text); err != nil || a.Port == 0 {
-			return bad("the port "+quoteRedacted(text), "it takes a number from 1 to 65535; an address belongs in listen")
+			return bad("the port "+quoteRedacted(text), `it takes a number from 1 to 65535; an address belongs in "listen"`)
 		}
 	case "zookeeper":
 		if a.ZooKeeper, err = strconv.Atoi(text); err != nil || a.ZooKeeper == 0 {
-			return bad("the port "+quoteRedacted(text), "zookeeper takes a number from 1 to 65535; an address belongs in listen")
+			return bad("the port "+quoteRedacted(text), `zookeeper takes a number from 1 to 65535; an address belongs in "listen"`)
 		}
 	case "zookeeper_max_request":
 		var ok bool
@@ -207,8 +207,8 @@ func (s *daemonConfig) quotaWarning() string {
 		sum += float64(cmp.Or(a.Quota, defaultAppQuota))
 	}
 	if capacity := cmp.Or(s.Database, defaultDatabase) / 4 * 3; sum > float64(capacity) && s.origins["apps"] != "" {
-		return fmt.Sprintf("%s: the quotas of apps add up to %.0f MiB, and the database has %d MiB for applications; "+
-			"once that space is full, no application can write, unless you raise database",
+		return fmt.Sprintf(`%s: the quotas of "apps" add up to %.0f MiB, and the database has %d MiB for applications; `+
+			`once that space is full, no application can write, unless you raise "database"`,
 			s.origins["apps"], sum/(1<<20), capacity>>20)
 	}
 	return ""

@@ -38,7 +38,7 @@ func TestAppsKey(t *testing.T) {
 		"a prot=1":                 "did you mean port",
 		"a port=1 port=2":          "port twice",
 		"a port=0":                 "from 1 to 65535",
-		"a port=127.0.0.1:2379":    "belongs in listen",
+		"a port=127.0.0.1:2379":    `belongs in "listen"`,
 		"a quota=0":                "above 0",
 		"a quota=99999999999999GB": "above 0",
 		"{a: 2379}":                "wrong type",

@@ -21,17 +21,17 @@ func (c *call) warnOfMigration(s *daemonConfig) {
 		return
 	}
 	if len(s.Join) > 0 && !s.StartAlone {
-		c.logf("warning: join is set and start_alone is not, so the nodes would form a cluster without the import; set start_alone: true on all of them")
+		c.logf(`warning: "join" is set and "start_alone" is not, so the nodes would form a cluster without the import; set start_alone: true on all of them`)
 	}
 	if why := s.notInJoinWarning(); why != "" {
-		c.logf("warning: %s; no application is served until most machines of join have joined", why)
+		c.logf(`warning: %s; no application is served until most machines of "join" have joined`, why)
 	}
 	for _, a := range moving {
 		listen, err := netip.ParseAddr(a.Listen)
 		public := err == nil && !listen.IsLoopback()
 		if public && a.Plain == "" && a.CertFile == "" {
 			c.logf("warning: the port of application %s demands the cluster's certificates, which the old clients lack; "+
-				"set plain to their network, or set cert_file, key_file and ca_file", a.Name)
+				`set "plain" to their network, or set "cert_file", "key_file" and "ca_file"`, a.Name)
 		}
 	}
 }
@@ -51,9 +51,9 @@ func (s *daemonConfig) notInJoinWarning() string {
 	case list.Is(port, s.Name, host) != "", slices.ContainsFunc(list.Addrs, s.isLocalAddr):
 		return ""
 	case len(list.Names) == 0:
-		return "join has no address of this machine: correct join on all nodes, or set advertise"
+		return `"join" has no address of this machine: correct "join" on all nodes, or set "advertise"`
 	}
-	return fmt.Sprintf("neither the name %s nor the host name %s is in join: set name to this machine's entry, one of %s",
+	return fmt.Sprintf(`neither the name %s nor the host name %s is in "join": set "name" to this machine's entry, one of %s`,
 		printable(s.Name), printable(host), printable(strings.Join(s.Join, ", ")))
 }
 

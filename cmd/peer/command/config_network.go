@@ -48,7 +48,7 @@ func listenWarning(listen, advertise string) string {
 	if len(local) == 0 || slices.Contains(local, bound.Unmap()) {
 		return ""
 	}
-	return "the other nodes would connect to " + local[0].String() + ", but this node listens only on " + listen + "; remove listen, or correct advertise"
+	return "the other nodes would connect to " + local[0].String() + ", but this node listens only on " + listen + `; remove "listen", or correct "advertise"`
 }
 
 // proxyWarning returns a warning if etcd would send raft traffic through a proxy, or "". Peer URLs have IP addresses,

@@ -6,7 +6,7 @@ var configKeys = []configKey{
 	{
 		path:        "name",
 		placeholder: "NAME",
-		usage:       "this node's name, which it also uses to find its own entry in join; if not set, the host name",
+		usage:       `this node's name, which it also uses to find its own entry in "join"; if not set, the host name`,
 		sample:      "gw-a",
 		field:       func(s *daemonConfig) any { return &s.Name },
 	},
@@ -29,7 +29,7 @@ var configKeys = []configKey{
 	{
 		path:        "voters",
 		placeholder: "N",
-		usage:       "how many nodes vote; if not set, all machines listed in join",
+		usage:       `how many nodes vote; if not set, all machines listed in "join"`,
 		sample:      "3",
 		field:       func(s *daemonConfig) any { return &s.Voters },
 	},

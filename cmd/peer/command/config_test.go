@@ -174,9 +174,9 @@ func TestEnvironment(t *testing.T) {
 func TestTranslateError(t *testing.T) {
 	for _, tt := range []struct{ file, want string }{
 		{"cluster: acme\n", "cluster is set without join | a node without join is standalone, " +
-			"so three such nodes would be three separate clusters (cluster is set in f:1) | set join to the addresses of all nodes, or remove cluster"},
+			"so three such nodes would be three separate clusters (cluster is set in f:1) | set \"join\" to the addresses of all nodes, or remove cluster"},
 		{"join: [10.0.0.1]\n", "join is set without cluster | "},
-		{"ttl: 1s\n", "ttl is 1s | leases last whole seconds, and under 2 s an election alone would expire them (ttl is set in f:1) | set ttl to 2s"},
+		{"ttl: 1s\n", "ttl is 1s | leases last whole seconds, and under 2 s an election alone would expire them (ttl is set in f:1) | set \"ttl\" to 2s"},
 		{"timing: {tick: 1s, election: 1s}\n", "timing is 1s and 1s | timing.election must be 5 to 500 times timing.tick"},
 		{"base_port: 4780\n", "base_port is set without join | "},
 		{"cluster: acme\njoin: [10.0.0.1]\nbase_port: 1\nports: {raft: 2}\n",

@@ -72,7 +72,7 @@ func (r *refusalServer) reject(c net.Conn, app string, why error) {
 		Code: "app-group",
 		What: "this user may not use the port of application " + app,
 		Why:  why.Error(),
-		Do:   "add the user to that group with usermod -aG, or change group in apps of the node's configuration",
+		Do:   `add the user to that group with usermod -aG, or change "group" in "apps" of the node's configuration`,
 	}, release})
 }
 

@@ -63,7 +63,7 @@ func (cfg Config) checkAdmission(c *env.Config) error {
 		return env.RefuseConfig(prefix+"plain and certificates", "a plain port does not use TLS", "remove one of the two")
 	case cfg.Plain != "" && !cfg.isPublic():
 		return env.RefuseConfig(prefix+"plain and a port on loopback", "no other machine reaches that port",
-			"set listen to an address of this machine, or to 0.0.0.0; or remove plain")
+			`set "listen" to an address of this machine, or to 0.0.0.0; or remove "plain"`)
 	case (cfg.CertFile == "") != (cfg.KeyFile == ""), cfg.CAFile != "" && cfg.CertFile == "":
 		return env.RefuseConfig(prefix+"incomplete certificates", "the port needs a certificate and its key", "set both cert_file and key_file")
 	case cfg.CertFile != "" && cfg.CAFile == "" && cfg.PasswordFile == "":
@@ -159,12 +159,12 @@ func (a *app) guardBrowsers(next http.Handler) http.Handler {
 			web.Guard(nil, next).ServeHTTP(w, r)
 			return
 		case loopback, a.Plain != "" && a.PasswordFile == "" && notAddress != nil && strings.Contains(host, "."):
-			a.portByNumber[a.Port].RecordRefusal(r.RemoteAddr, fmt.Errorf("it asked for the host %.100q, which is not in advertise", host))
+			a.portByNumber[a.Port].RecordRefusal(r.RemoteAddr, fmt.Errorf(`it asked for the host %.100q, which is not in "advertise"`, host))
 			web.WriteJSON(w, http.StatusMisdirectedRequest, problem.Problem{
 				Code: "host",
 				What: fmt.Sprintf("%q is not a host name of this port", r.Host),
 				Why:  "a web page whose host name resolves to this machine could read everything",
-				Do:   "use the port's address, or add the name to advertise of the application and restart the node",
+				Do:   `use the port's address, or add the name to the application's "advertise" list, and restart the node`,
 			})
 			return
 		}
@@ -189,8 +189,8 @@ func (a *app) refusalProblem() *problem.Problem {
 				Code: "app-refuses",
 				What: "a port of application " + a.Name + " refuses a client",
 				Why:  last,
-				Do: "if it is your client, give it the certificate or password of this port, or change advertise, plain, " +
-					"group or the certificates in apps; this shows until no client has been refused for a minute",
+				Do: `if it is your client, give it the certificate or password of this port, or change "advertise", "plain", ` +
+					`"group" or the certificates in "apps"; this shows until no client has been refused for a minute`,
 			}
 		}
 	}
@@ -221,7 +221,7 @@ func (a *app) portMismatchProblem() *problem.Problem {
 			What: "the ports of application " + a.Name + " differ",
 			Why: "the port here " + kindText(appwall.Kind{Guard: a.guard(), Password: a.PasswordFile != ""}) + "; " +
 				"the port at " + p.Name + " " + kindText(p.Kind) + "; a caller may use the weakest",
-			Do: "set ca_file, cert_file, password_file and plain of that application alike on all nodes, and restart them",
+			Do: `set "ca_file", "cert_file", "password_file" and "plain" of that application alike on all nodes, and restart them`,
 		}
 	}
 	return nil

@@ -74,7 +74,7 @@ func (m *Manager) checkExists(ctx context.Context, name string) error {
 		Code: "app-unknown",
 		What: fmt.Sprintf("there is no application %q", name),
 		Why:  why,
-		Do:   "correct the name, or add it to apps in the node's configuration and restart the node",
+		Do:   `correct the name, or add it to "apps" in the node's configuration and restart the node`,
 	}, Err: ErrApp}
 }
 

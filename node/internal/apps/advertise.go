@@ -45,13 +45,13 @@ func (cfg Config) advertisedURLs() (all []*url.URL, err error) {
 		validPort := port >= 1 && port <= 65535
 		switch {
 		case cfg.Port == 0:
-			return nil, bad("it applies only to the port for etcd's clients", "set port, or remove advertise")
+			return nil, bad("it applies only to the port for etcd's clients", `set "port", or remove "advertise"`)
 		case text != u.Scheme+"://"+u.Host || !validHost || !validPort:
 			return nil, bad("it is not a host with an optional port", "write it as in etcd1.example.org:2379")
 		case ip.IsUnspecified():
-			return nil, bad("no client can connect to it", "name the host as its clients do, or remove advertise")
+			return nil, bad("no client can connect to it", `name the host as its clients do, or remove "advertise"`)
 		case u.Scheme != cfg.scheme():
-			return nil, bad("the port speaks "+cfg.scheme(), "omit "+u.Scheme+"://, or change plain and cert_file")
+			return nil, bad("the port speaks "+cfg.scheme(), "omit "+u.Scheme+`://, or change "plain" and "cert_file"`)
 		}
 		all = append(all, &url.URL{Scheme: u.Scheme, Host: net.JoinHostPort(u.Hostname(), strconv.Itoa(port))})
 	}

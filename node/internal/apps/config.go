@@ -195,5 +195,5 @@ func LimitsOf(all []Config, name string) (quota, request int64, err error) {
 		}
 	}
 	return 0, 0, problem.Refuse(ErrApp, "app-unknown", fmt.Sprintf("the configuration has no application %q", name),
-		names, "correct the name, or add it to apps in the node's configuration")
+		names, `correct the name, or add it to "apps" in the node's configuration`)
 }

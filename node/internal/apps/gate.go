@@ -75,7 +75,7 @@ func (a *app) gateProblem() *problem.Problem {
 	if shut, lasts := a.mgr.gate.Shut(); !shut || lasts < portCloseDelay {
 		return nil
 	}
-	why := "the data was imported or restored, and a majority of the machines in join must share it first; otherwise several stores could take writes"
+	why := `the data was imported or restored, and a majority of the machines in "join" must share it first; otherwise several stores could take writes`
 	if have, want := a.mgr.joinProgress(); have > 0 {
 		why += fmt.Sprintf(" (%d of %d have joined)", have, want)
 	}

@@ -34,7 +34,7 @@ func (a *app) importProblem() *problem.Problem {
 		Code: "app-moving",
 		What: "application " + a.Name + " waits for its import",
 		Why:  why,
-		Do: "if another host has the import, start its node, give all nodes the same cluster, join and start_alone, restart this one, and follow its status; " +
+		Do: `if another host has the import, start its node, give all nodes the same "cluster", "join" and "start_alone", restart this one, and follow its status; ` +
 			"if none has and this node is new, stop it, run peer reset --data-dir " + problem.ShellQuote(a.mgr.Dir.Path) +
 			", and import as docs/from-etcd.md says; " +
 			"to begin without data, take start_alone out, and run peer app begin " + a.Name,

@@ -109,7 +109,7 @@ func TestDiagnose(t *testing.T) {
 		}, "no-quorum", "01, 02 unreachable", "start the missing ones"},
 		{"a TTL that etcd lengthens", func(f *Facts) {
 			f.TTL, f.MinTTL = 2*time.Second, MinTTL(100*time.Millisecond, 1500*time.Millisecond)
-		}, "ttl-lengthened", "1.5 election", "set TTL to 3s"},
+		}, "ttl-lengthened", "1.5 election", `set "TTL" to 3s`},
 		{"a TTL that it keeps", func(f *Facts) {
 			f.TTL, f.MinTTL = 2*time.Second, MinTTL(100*time.Millisecond, time.Second)
 		}, "", "", ""},

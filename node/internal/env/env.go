@@ -188,11 +188,11 @@ func StartingError(sentinel error) error {
 
 // StandaloneError rejects a membership change on a node that is not in a cluster.
 func StandaloneError(why string) error {
-	return problem.Refuse(ErrMembers, "node-alone", "this node is not in a cluster", why, "to make it a node of a cluster, set join in its configuration")
+	return problem.Refuse(ErrMembers, "node-alone", "this node is not in a cluster", why, `to make it a node of a cluster, set "join" in its configuration`)
 }
 
 // ClientNodeError rejects a change on a client node.
 func ClientNodeError(why string) error {
 	return problem.Refuse(ErrMembers, "node-client", "this node is a client", why,
-		"run the command on the machine that you mean, or remove Client from the configuration of this one")
+		`run the command on the machine that you mean, or remove "Client" from the configuration of this one`)
 }

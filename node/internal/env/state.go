@@ -57,7 +57,7 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 			"set Cluster, Join and Secret as they were; to start with no data: "+ResetCommand(dir), nil)
 	case s.Started && s.Pledge != nil && s.Pledge.Cluster != cfg.Cluster:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to cluster "+s.Pledge.Cluster, "this node is configured for cluster "+cfg.Cluster,
-			"set Cluster to "+s.Pledge.Cluster+"; to join as a new node: "+ResetCommand(dir), nil)
+			`set "Cluster" to `+s.Pledge.Cluster+"; to join as a new node: "+ResetCommand(dir), nil)
 	case s.Pledge == nil && len(cfg.Join) == 0 && s.Member:
 		if dir.MemberEmpty() {
 			return false, datadir.Refuse("the data of this node is missing from "+dir.Member(),

@@ -62,7 +62,7 @@ func (pr *Pairer) beginPairing(ctx context.Context) (unlock func(), err error) {
 	switch {
 	case osdep.Windows:
 		return nil, problem.RefuseCause(ErrPairing, errors.ErrUnsupported, "pair-config", "a node on Windows cannot be paired",
-			osdep.NoMemberWhy, "use WSL 2, or join a cluster of other machines with Client set")
+			osdep.NoMemberWhy, `use WSL 2, or join a cluster of other machines with "Client" set`)
 	case pr.hasStaticCluster():
 		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code",
 			"its configuration has Join, and says which cluster it is in",

@@ -152,7 +152,7 @@ func TestForms(t *testing.T) {
 // The translation grants no access that etcd's settings did not, and names restrictions that it cannot keep.
 func TestTranslations(t *testing.T) {
 	for text, wants := range map[string][]string{
-		"--listen-client-urls http://0.0.0.0:2379":                          {"listen: 0.0.0.0\n    # plain:", "set plain to the network"},
+		"--listen-client-urls http://0.0.0.0:2379":                          {"listen: 0.0.0.0\n    # plain:", `set "plain" to the network`},
 		"--listen-client-urls http://127.0.0.1:2379,https://10.0.0.1:2379":  {"listen: 10.0.0.1", "has http://127.0.0.1:2379 too"},
 		"--listen-client-urls https://127.0.0.1:2379,https://10.0.0.1:2379": {"listen: 0.0.0.0  # etcd had several"},
 		"--listen-client-urls https://[fd00::1]:2379 --cert-file c --key-file /k": {`listen: "fd00::1"`,
@@ -264,7 +264,7 @@ func TestMigrationWarnings(t *testing.T) {
 	for text, want := range map[string]string{
 		"--name etcd1" + aliases:                                 "name: etcd-a.acme.test\n",
 		"--name etcd2" + aliases:                                 "name: etcd2\n",
-		"--name other" + aliases:                                 "set name to its entry in join",
+		"--name other" + aliases:                                 `set "name" to its entry in "join"`,
 		"--name n1 --initial-cluster " + members:                 "open TCP 4780 to 4782",
 		"--name n1 --listen-metrics-urls https://127.0.0.1:2381": "is not opened",
 		secure: "client-cert-auth is off",

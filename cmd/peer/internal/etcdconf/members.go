@@ -175,8 +175,8 @@ func (s *Settings) mapContainerAddrs(inner []netip.Addr) {
 	s.set("listen-client-urls", strings.Join(listen, ","), "")
 	s.set("advertise-client-urls", strings.Join(outer, ","), "")
 	s.addNote("etcd runs in a container with a network of its own, and the ports that this host " +
-		"forwards to it cannot be seen: compare port and listen with what its clients use")
+		`forwards to it cannot be seen: compare "port" and "listen" with what its clients use`)
 	if members := t.endpoints("initial-cluster"); len(members) > 1 && slices.ContainsFunc(members, isInner) {
-		s.addNote("etcd's members know each other by the addresses of their containers: put the addresses of their hosts into join")
+		s.addNote(`etcd's members know each other by the addresses of their containers: put the addresses of their hosts into "join"`)
 	}
 }

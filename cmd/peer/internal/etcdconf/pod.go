@@ -58,7 +58,7 @@ func (r *reader) readPod(file string, p pod) {
 		r.env.markUncertain("%s: no container runs etcd directly, and what an image or wrapper changes cannot be seen", file)
 	}
 	if !p.Spec.HostNetwork {
-		r.env.addNote("%s: the pod has a network of its own, so port and listen are those of its container: compare them with what its clients use", file)
+		r.env.addNote(`%s: the pod has a network of its own, so "port" and "listen" are those of its container: compare them with what its clients use`, file)
 	}
 }
 

@@ -40,7 +40,7 @@ var otherPorts = []string{"listen-client-http-urls"}
 var ignoredSettings = []struct{ prefixes, why string }{
 	{"peer- listen-peer-urls", "the nodes use ports 4780 to 4782, with TLS from the cluster's secret"},
 	{"initial-cluster- force-new-cluster strict-reconfig-check", "the nodes form the cluster and change its members themselves"},
-	{"discovery", "list the hosts in join, or write dns:NAME there"},
+	{"discovery", `list the hosts in "join", or write dns:NAME there`},
 	{"auto-compaction- snapshot-c max-snapshots max-wals backend- compaction-", "the node compacts and defragments automatically"},
 	{"enable-v2 proxy v2-", "the v2 API is not served"},
 	{"auth- bcrypt-cost", "there are no users or roles; password_file sets one password"},
@@ -192,9 +192,9 @@ func (t *translation) writeCluster() {
 	switch {
 	case t.liveMembers:
 	case len(members) < 2:
-		t.warn("initial-cluster names no other member, so this is a single node; if etcdctl member list shows more, add cluster, join and start_alone")
+		t.warn(`initial-cluster names no other member, so this is a single node; if etcdctl member list shows more, add "cluster", "join" and "start_alone"`)
 	default:
-		t.warn("join has the members of etcd's first start, from initial-cluster: compare it with etcdctl member list")
+		t.warn(`"join" has the members of etcd's first start, from initial-cluster: compare it with etcdctl member list`)
 	}
 	if len(members) < 2 {
 		return
@@ -250,14 +250,14 @@ func (t *translation) nodeName(members []endpoint, own int) string {
 		return name
 	}
 	if own < 0 {
-		t.warn("it is not known which member this host is: set name to its entry in join, unless that is its host name or an address")
+		t.warn(`it is not known which member this host is: set "name" to its entry in "join", unless that is its host name or an address`)
 		return name
 	}
 	entry := members[own].dnsName()
 	if entry.Host == "" || list.Is(basePort, name) == entry.String() {
 		return name
 	}
-	t.warn("name is %s, and not etcd's name for this member: a node must have the name that stands for it in join", entry.Host)
+	t.warn(`"name" is %s, and not etcd's name for this member: a node must have the name that stands for it in "join"`, entry.Host)
 	return entry.Host
 }
 
@@ -410,7 +410,7 @@ func (t *translation) writePort(app string) {
 		t.warn("etcd had no cert-file with a key-file: the port has the cluster's certificates, and clients need those of peer app cert NAME DIR")
 	case !main.isLoopback():
 		t.add("    # plain: 10.0.0.0/24  # the network of the clients")
-		t.warn("etcd served the network without TLS: set plain to the network of its clients, or they will need certificates")
+		t.warn(`etcd served the network without TLS: set "plain" to the network of its clients, or they will need certificates`)
 	}
 	t.add("%s", password)
 }
