@@ -147,6 +147,7 @@ func TestOpenAPI(t *testing.T) {
 		{"GET /v1/topics/{name}/messages logs?max=5&only=web/&since=1h", ``, ``, 200},
 		{"POST /v1/topics/{name}/subscribers/{subscriber} logs", ``, ``, 200},
 		{"DELETE /v1/topics/{name}/subscribers/{subscriber} none", ``, ``, 404},
+		{"POST /v1/topics/{name}/subscribers/{subscriber}/skip none?id=00000000000001.m1.000", ``, ``, 404},
 		{"POST /v1/topics/{name}/messages old", `1`, ``, 201},
 		{"DELETE /v1/topics/{name}/messages old", ``, ``, 204},
 		{"DELETE /v1/topics/{name} old", ``, ``, 204},

@@ -42,7 +42,8 @@ type HandlerOptions struct {
 
 	// Operate adds what an operator does: it breaks locks and items, cancels items, transfers a leadership, pauses a
 	// queue, requeues and drops dead letters, lists the versions of a setting, and removes queues,
-	// schedules and settings. With Topics it removes topics too. Members stay out of reach.
+	// schedules and settings. With Topics it removes topics too, and skips a subscriber's failing message. Members stay
+	// out of reach.
 	Operate bool
 }
 

@@ -70,15 +70,16 @@ func TestHandlerTopics(t *testing.T) {
 		t.Fatal(err)
 	}
 	requests := []string{"GET /v1/topics", "GET /v1/topics/tidings/messages", "POST /v1/topics/tidings/messages",
-		"POST /v1/topics/tidings/subscribers/a", "DELETE /v1/topics/tidings/subscribers/a"}
+		"POST /v1/topics/tidings/subscribers/a", "DELETE /v1/topics/tidings/subscribers/a", "POST /v1/topics/tidings/subscribers/a/skip"}
 	for _, c := range []struct {
 		node.HandlerOptions
 		want []int
 	}{
-		{node.HandlerOptions{Write: true, Hold: true}, []int{404, 404, 404, 404, 404}},
-		{node.HandlerOptions{Topics: true}, []int{200, 200, 405, 405, 405}},
-		{node.HandlerOptions{Topics: true, Write: true}, []int{200, 200, 201, 405, 405}},
-		{node.HandlerOptions{Topics: true, Hold: true}, []int{200, 200, 405, 200, 405}},
+		{node.HandlerOptions{Write: true, Hold: true, Operate: true}, []int{404, 404, 404, 404, 404, 404}},
+		{node.HandlerOptions{Topics: true}, []int{200, 200, 405, 405, 405, 405}},
+		{node.HandlerOptions{Topics: true, Write: true}, []int{200, 200, 201, 405, 405, 405}},
+		{node.HandlerOptions{Topics: true, Hold: true}, []int{200, 200, 405, 200, 405, 405}},
+		{node.HandlerOptions{Topics: true, Operate: true}, []int{200, 200, 405, 405, 204, 400}},
 	} {
 		server := httptest.NewServer(n.Handler(c.HandlerOptions))
 		send := func(request, body string) *http.Response {

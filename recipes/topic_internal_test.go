@@ -31,6 +31,20 @@ func TestTopicGolden(t *testing.T) {
 	}
 }
 
+func TestTopicAttemptsGolden(t *testing.T) {
+	at := topiclog.Position{Rev: 0xa3f4, Key: "m0000000000a3f2-9c01b5e2d477-0000000007", Line: 17}
+	next := topiclog.Position{Rev: at.Rev, Key: at.Key, Line: 18}.ID()
+	var lines string
+	for _, a := range []topiclog.Attempts{{Open: true}, {Next: next, Failures: 2}, {Open: true, Next: next, Failures: 3, Running: true, DiedAt: 1766465696123}} {
+		c := topiclog.Checkpoint{Position: at, Number: 812, Attempts: a}
+		lines += c.Encode() + "\n"
+		if got, err := topiclog.DecodeCheckpoint([]byte(c.Encode())); err != nil || got != c {
+			t.Errorf("read back: %+v, %v", got, err)
+		}
+	}
+	golden(t, "topic-attempts.txt", lines)
+}
+
 // A batch that may have arrived requires the epoch of its first attempt, whatever other batches have learned.
 func TestTopicRetryKeepsEpoch(t *testing.T) {
 	c := &Client{engine: &session.Engine{Context: t.Context()}}

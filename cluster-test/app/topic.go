@@ -130,10 +130,12 @@ func (ts *topics) subscribe(ctx context.Context, t topic, slowly bool) {
 			o.Only = effectPath
 		}
 		subscribers.Go(func() {
+			last := ""
 			ts.ended(t, t.Subscribe(ctx, fmt.Sprint("s", client), func(ctx context.Context, m *recipes.Message[string]) error {
-				if m.Attempt == 1 { // a full database refuses the effect
+				if m.Attempt == 1 || m.ID != last { // a full database refuses the effect; earlier attempts may be of another process
 					heard(ts, t, client, m)
 				}
+				last = m.ID
 				if slowly && client == judge.TopicEffects { // the effect shows that the message came again
 					panicAtSome(m.Value, m.Attempt)
 				}

@@ -29,6 +29,7 @@ func (a API) RouteOperations(mux Mux) {
 	mux.HandleFunc("DELETE /v1/semaphores/{name}", a.serveRemoveSemaphore)
 	if a.servesKind(kinds.Topics.Plural) {
 		mux.HandleFunc("DELETE /v1/topics/{name}/subscribers/{subscriber}", a.serveForget)
+		mux.HandleFunc("POST /v1/topics/{name}/subscribers/{subscriber}/skip", a.serveSkip)
 		mux.HandleFunc("DELETE /v1/topics/{name}/messages", a.servePurgeTopic)
 		mux.HandleFunc("DELETE /v1/topics/{name}", a.serveRemoveTopic)
 	}
