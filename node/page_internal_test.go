@@ -55,7 +55,7 @@ func TestEventsOnPage(t *testing.T) {
 
 func TestAdvisoryProblemsLeaveNodeHealthy(t *testing.T) {
 	t.Parallel()
-	for _, code := range []string{"crash-loop", "queue-stands", "leader-flaps", "setting-refused", "clock-apart"} {
+	for _, code := range []string{"crash-loop", "queue-stands", "leader-flaps", "setting-refused", "clock-apart", "key-failing", "files-failing"} {
 		s := Status{Phase: Running, Quorum: true, Problems: []Problem{{Code: code}}}
 		if h := s.Health(); !h.Well || h.Text != "needs attention" {
 			t.Errorf("%s: %+v", code, h)

@@ -93,6 +93,20 @@ func TestInstanceGolden(t *testing.T) {
 	}
 }
 
+// The file fixes the hash function too, since instances of different versions compare its results.
+func TestKeyHashGolden(t *testing.T) {
+	in := Instance{Service: "pollers", ID: "box1", Addr: NoAddr, Weight: 1, EvenShares: true}
+	var lines string
+	for _, keys := range [][]string{nil, {"s01", "s02", "größe"}} {
+		value := in.encodeWithHash(hashKeys(keys))
+		lines += value + "\n"
+		if got, hash, ok := decodeInstanceWithHash("pollers", "1f.1", []byte(value)); !ok || !got.equal(in) || hash != hashKeys(keys) || hash == 0 {
+			t.Errorf("read back: %+v, %d", got, hash)
+		}
+	}
+	golden(t, "instance-key-hash.json", lines)
+}
+
 func TestItemGolden(t *testing.T) {
 	s := backlog.State{Version: backlog.Version, Owner: "694d8a1b2c3d4e5f.12", Attempt: 2, Delay: 1500, At: 1767225600000, Slot: 3, Why: "no luck"}
 	l := backlog.Label{ID: "order-4711", Priority: -1, Key: "customer-7", Since: 1767225600000}

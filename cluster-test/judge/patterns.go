@@ -35,8 +35,11 @@ func IsPattern(code string) bool {
 	return code == "crash-loop" || code == "clock-apart" || slices.Contains(programCodes, code)
 }
 
-// Tolerated reports whether a node that has only such problems counts as healthy.
-func Tolerated(code string) bool { return code == VotersEven || IsPattern(code) }
+// Tolerated reports whether a node that has only such problems counts as healthy. The work on assigned keys fails
+// on purpose, so key-failing needs no fault.
+func Tolerated(code string) bool {
+	return code == VotersEven || code == "key-failing" || IsPattern(code)
+}
 
 // patternChecker is the part of [Status] that checks [Pattern] problems.
 type patternChecker struct {

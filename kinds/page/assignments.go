@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/internal/problem"
@@ -51,4 +52,42 @@ func readAssignmentsSection(ctx context.Context, c *recipes.Client, service stri
 	return addRows(s, all, func(a recipes.Assignment) []Cell {
 		return []Cell{Text(a.Key), Text(a.Instance, a.Owner), Fixed(fmt.Sprint(a.Fence)), Moment(a.Since, now)}
 	})
+}
+
+// addFailingKeys shows the problem key-failing beside the keys of its service, since a key is not listed between two
+// attempts. service is that of the section "assignments".
+func (n Node) addFailingKeys(sections []Section, service string) {
+	for i, s := range sections {
+		switch s.ID {
+		case "services":
+			for _, row := range s.Rows {
+				row[len(row)-1] = n.markFailing(row[len(row)-1], row[0].Main[0])
+			}
+		case "assignments":
+			if c := n.markFailing(Cell{}, service); c.Bad {
+				sections[i].Rows = slices.Insert(s.Rows, 0, []Cell{Text("failing keys"), c, {}, {}})
+			}
+		}
+	}
+}
+
+// markFailing adds a line to c for each instance of the service whose keys keep failing, on any machine.
+func (n Node) markFailing(c Cell, service string) Cell {
+	all := slices.Clone(n.Problems)
+	for _, e := range n.Elsewhere {
+		all = append(all, e.Problem)
+	}
+	var texts []string
+	for _, p := range all {
+		if p.Code != "key-failing" {
+			continue
+		}
+		if what, ok := strings.CutPrefix(p.What, fmt.Sprintf("service %q ", service)); ok {
+			texts = append(texts, what+": "+p.Why)
+		}
+	}
+	for _, text := range problem.Abbreviate(texts, maxPreviewInstances) {
+		c.Bad, c.Lines = true, append(c.Lines, Line{Text: text})
+	}
+	return c
 }

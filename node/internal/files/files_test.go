@@ -128,6 +128,57 @@ func follow(t *testing.T, c recipes.Source) (next func(verdict error) recipes.Fi
 	}
 }
 
+// The third failure of a version is a problem, until a call succeeds, a new version comes, or Follow returns.
+func TestFollowReportsFailures(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	for _, end := range []string{"success", "new version", "return"} {
+		t.Run(end, func(t *testing.T) {
+			t.Parallel()
+			n, bad := nodetest.New(t), errors.New("bad checksum")
+			put(t, n, "one")
+			ctx, cancel := context.WithCancel(testContext(t))
+			calls, results, ended := make(chan int64), make(chan error), make(chan error)
+			go func() {
+				ended <- n.Files("x").Follow(ctx, func(_ context.Context, v recipes.FilesVersion) error {
+					select {
+					case calls <- v.Number:
+						return <-results
+					case <-ctx.Done():
+						return ctx.Err()
+					}
+				})
+			}()
+			defer func() { cancel(); close(results); <-ended }()
+			for i := range 3 {
+				<-calls
+				if hasProblem(n, "files-failing") {
+					t.Errorf("a problem after %d failures", i)
+				}
+				results <- bad
+			}
+			eventually(t, "the problem is shown", func() bool {
+				return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool {
+					return p.Code == "files-failing" && strings.HasSuffix(p.What, "version 1 of the files x") && strings.HasSuffix(p.Why, bad.Error())
+				})
+			})
+			switch end {
+			case "success":
+				<-calls
+				results <- nil
+			case "new version":
+				put(t, n, "two")
+				for <-calls == 1 {
+					results <- bad
+				}
+			case "return":
+				cancel()
+			}
+			eventually(t, "the problem clears", func() bool { return !hasProblem(n, "files-failing") })
+		})
+	}
+}
+
 // fakeMachine writes the keys of an unreachable machine.
 func fakeMachine(t *testing.T, n *node.Node, h *filekeys.Inventory) {
 	t.Helper()
