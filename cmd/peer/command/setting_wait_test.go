@@ -75,3 +75,55 @@ func TestSettingWait(t *testing.T) {
 	register("box2")
 	check(`set rate {"FPS":6} --wait cameras --timeout 3s`, 3, `^7\n(?s).*box2 +lagging +-`, `after 3s.*not applied by .*box2`)
 }
+
+// A reader that the value kills is named, and the command succeeds only if another takes its place.
+func TestSettingWaitCountsReaders(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	n := nodetest.New(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	var start func(id string, diesAt int, successor string)
+	start = func(id string, diesAt int, successor string) {
+		me, err := n.Recipes().Register(ctx, recipes.Instance{Service: "cameras", ID: id, Addr: recipes.NoAddr})
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		ctx, die := context.WithCancel(ctx)
+		running.Go(func() {
+			settings.New(n, "rate", 0).Apply(ctx, me, func(_ context.Context, v settings.Version[int]) error {
+				if v.Value == diesAt {
+					die()
+				}
+				return ctx.Err()
+			})
+			me.Close(t.Context())
+			if successor != "" {
+				time.Sleep(300 * time.Millisecond)
+				start(successor, -1, "")
+			}
+		})
+	}
+	start("box1", -1, "")
+	start("box1", 1, "") // the former registration of a reader that has restarted
+	start("box2", 2, "box4")
+	start("box3", 3, "")
+	for _, c := range []struct {
+		args     string
+		code     int
+		out, err string
+	}{
+		{"1", 0, `box1 +applied.*\nbox2 +applied.*\nbox3 +applied.*\n$`, `^$`},
+		{"2", 0, `box4 +applied +2 +-\nbox2 +gone +- +-\n$`, `^$`},
+		{"3 --timeout 3s", 3, `box3 +gone`, `(?s)after 3s.*gone, .*: box3\n.*setting rollback rate 2`},
+	} {
+		app, out, errs := acme()
+		code := command.Run(ctx, app, append(strings.Fields("acme cluster setting set rate --wait cameras "+c.args), "--socket", n.Socket()))
+		if code != c.code || !regexp.MustCompile(c.out).MatchString(out.String()) || !regexp.MustCompile(c.err).MatchString(errs.String()) {
+			t.Errorf("%s exits with %d:\n%s%s", c.args, code, out, errs)
+		}
+	}
+}
