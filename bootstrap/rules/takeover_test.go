@@ -241,3 +241,22 @@ func TestTakenOverWithNewSecret(t *testing.T) {
 		}
 	}
 }
+
+// Each side may have seen older numbers of the other, so both can yield at once. Then exactly the winner resumes.
+func TestBothSidesYield(t *testing.T) {
+	own := rules.Own{Cluster: "acme", Voters: 1}
+	successor := rules.TakenOver(newTakeOverCase().s, nodeID('B'), rules.Position{Index: 500, Term: 3}, nil)
+	lost := rules.State{ID: nodeID('a'), Home: oldHome, Started: true, Member: true, EtcdCluster: 7}
+	lost.Yields, successor.Yields = &rules.Yield{Home: successor.Home, By: successor.ID}, &rules.Yield{Home: oldHome, By: lost.ID}
+	resumes := func(s rules.State, end uint64, other rules.State, otherEnd uint64) bool {
+		a := rules.Attest(other, own)
+		a.End = otherEnd
+		v := rules.View{Own: own, Data: rules.DataWhole, End: rules.Position{Index: end, Term: 3}, Nodes: []rules.Seen{{ID: a.ID, Answer: &a, Fresh: true}}}
+		return rules.Apply(s, rules.Decide(s, v)).Yields == nil
+	}
+	for lostEnd, lostWins := range map[uint64]bool{620: false, 621: true} {
+		if resumes(lost, lostEnd, successor, 10) != lostWins || resumes(successor, 10, lost, lostEnd) == lostWins {
+			t.Errorf("with %d entries, the wrong side resumes, or both or neither", lostEnd)
+		}
+	}
+}
