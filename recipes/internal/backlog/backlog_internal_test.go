@@ -295,6 +295,8 @@ func TestItemStates(t *testing.T) {
 		`{"v":1,"owner":"x","attempt":1,"attempt":2}`,
 		`{"v":1,"owner":"1f.1","attempt":1,"taken":5,"patience":60}`, `{"v":1,"owner":"1f.1","attempt":1,"taken":5,"slot":3,"patience":60}`,
 		`{"v":1,"owner":"1f.1","attempt":1,"patience":60,"taken":5}`, `{"v":1,"owner":"1f.1","attempt":1,"patience":9999999999}`,
+		`{"v":1,"delay":7,"at":5}`, `{"v":1,"delay":7}`, `{"v":1,"delay":7,"at":5,"slot":3}`, `{"v":1,"delay":7,"slot":3,"at":5}`,
+		`{"v":1,"delay":7,"at":5`, `{"v":1,"delay":7,"at":5}}`, `{"v":1,"delay":,"at":5}`, `{"v":1,"delay":7,"at":}`,
 	} {
 		var want State
 		ok := json.Unmarshal([]byte(line), &want) == nil && want.Version == 1
@@ -313,6 +315,8 @@ func TestItemFastPathsMatchJSON(t *testing.T) {
 		{Version: 1, Owner: `a"\`, Attempt: 1},
 		{Version: 1, Owner: "1f.1", Attempt: 2, Why: "w"},
 		{Version: 1, At: 5, Delay: 7, Slot: 3},
+		{Version: 1, At: 5, Delay: 7},
+		{Version: 1, At: 5},
 	} {
 		for _, l := range []Label{
 			{}, {Since: 1766400000000}, {Since: -1}, {Since: 5, Priority: -1}, {Since: 5, ID: "i"},
