@@ -126,6 +126,7 @@ func TestOpenAPI(t *testing.T) {
 		{"DELETE /v1/holds/{id} former", ``, ``, 410},
 		{"POST /v1/queues/{name}/items now", `{"to": "a"}`, ``, 201},
 		{"POST /v1/queues/{name}/consumers now?max=2", ``, ``, 200},
+		{"PUT /v1/holds/{id}/progress HOLD", `{"done": 1}`, ``, 204},
 		{"POST /v1/holds/{id}/{verdict} HOLD", ``, ``, 204},
 		{"POST /v1/holds/{id}/{verdict} other", ``, ``, 410},
 		{"POST /v1/queues/{name}/items stuck", `1`, ``, 201},

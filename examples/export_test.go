@@ -38,6 +38,7 @@ func export(t *testing.T, s *site.Site) func(*testing.T) {
 		site.Eventually(t, func() bool { return strings.Contains(request(t, p, method, path), want) }, one, other)
 	}
 	expect(t, one, "GET", long, "running on")
+	expect(t, other, "GET", long, "[--------------------] ")
 	return func(t *testing.T) {
 		survivors := []*site.Program{one, other}
 		site.Eventually(t, func() bool { return len(sortedMatches(survivors, "exporting (99999)")) > 0 }, survivors...)

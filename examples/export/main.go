@@ -1,16 +1,17 @@
 // Export runs long jobs for a web application. A request to one machine starts an export, any machine works on it, and
-// any machine can list it, report its state, wait for its result or cancel it.
+// any machine can list it, report its progress, wait for its result or cancel it.
 //
 //	go run ./examples/export -listen localhost:8080
 //	ref=$(curl -s -d rows=600 localhost:8080/exports)
 //	curl localhost:8080/exports                # all exports; ?state=running selects some
-//	curl localhost:8080/exports/$ref           # its state
+//	curl localhost:8080/exports/$ref           # its state, with a progress bar
 //	curl localhost:8080/exports/$ref/result    # waits
 //	curl -X DELETE localhost:8080/exports/$ref # cancels
 package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -32,6 +33,19 @@ type Export struct {
 	Rows int `json:"rows"`
 }
 
+// Progress is how many rows a running Export has written.
+type Progress struct {
+	Done  int `json:"done"`
+	Total int `json:"total"`
+}
+
+// Bar draws p as text.
+func (p Progress) Bar() string {
+	const width = 20
+	filled := width * p.Done / p.Total
+	return fmt.Sprintf("[%s%s] %d of %d rows", strings.Repeat("#", filled), strings.Repeat("-", width-filled), p.Done, p.Total)
+}
+
 // A File is the result of an Export.
 type File struct {
 	Name string `json:"name"`
@@ -39,7 +53,10 @@ type File struct {
 
 func export(ctx context.Context, d *recipes.Delivery[Export]) error {
 	log.Printf("exporting %d rows", d.Value.Rows)
-	for range d.Value.Rows {
+	for row := range d.Value.Rows {
+		if err := d.SetProgress(Progress{Done: row, Total: d.Value.Rows}); err != nil { // cheap: it is stored once a second
+			return err
+		}
 		select {
 		case <-time.After(100 * time.Millisecond):
 		case <-ctx.Done():
@@ -79,6 +96,9 @@ func routes(exports *recipes.Queue[Export]) http.Handler {
 		text := string(job.State)
 		if job.State == recipes.JobRunning {
 			text = fmt.Sprintf("running on %s, attempt %d", job.Owner, job.Attempt)
+		}
+		if p := (Progress{}); json.Unmarshal(job.Progress, &p) == nil { // there is none in an attempt's first second
+			text += "\n" + p.Bar()
 		}
 		respond(w, text, err)
 	})

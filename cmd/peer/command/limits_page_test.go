@@ -22,12 +22,22 @@ The last column gives the Go error and the HTTP status when a limit is exceeded.
 |---|---|---|
 `
 
+const limitsFoot = `
+## The length of a queue
+
+A queue is made for up to about 100,000 jobs. Nothing enforces that, but every consuming process caches all jobs of its
+queue, and loads them before it takes the first. Each waiting job costs about 1.5 KB in each of these processes, beside
+a payload of up to 1 KiB. Workers of River and asynq need no such memory; see the
+[figures](figures.md#jobs-beside-river-and-asynq). A much longer queue can also make the metrics of all queues time out.
+`
+
 // TestPagesOfLimits checks that docs/limits.md has the numbers of the source.
 func TestPagesOfLimits(t *testing.T) {
 	page, source := limitsHead, constants{}
 	for _, l := range limits {
 		page += fmt.Sprintf("| %s | %s | %s |\n", l.what, l.unit.text(source.number(t, l.source)), l.beyond)
 	}
+	page += limitsFoot
 	path := filepath.Join(docs, "limits.md")
 	if *update {
 		if err := os.WriteFile(path, []byte(page), 0o644); err != nil {

@@ -38,6 +38,7 @@ var limits = []limit{
 	{"recipes/setting maxRetainedWhenFull", inBytes, "a setting that is deleted while the store is full", "the deletion cannot be rolled back", nil},
 	{"recipes/internal/backlog MaxAfter", plainNumber, "dependencies of one item", "`ErrOption`, 400", pastAfter},
 	{"recipes MaxResultSize", inBytes, "the result of an item", "`ErrValue`, 400", nil},
+	{"recipes maxProgressSize", inBytes, "the progress of an item", "`ErrValue`, 400", nil},
 	{"recipes/internal/backlog maxReasonSize", inBytes, "the reason why an item failed", "truncated", nil},
 	{"recipes maxWaiting", plainNumber, "pending queue writes, in one process", "`ErrBusy`, 503", nil},
 	{"recipes maxWaitingBytes", inBytes, "the size of these writes", "`ErrBusy`, 503", nil},

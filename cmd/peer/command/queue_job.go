@@ -34,7 +34,8 @@ func queueLookupCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "lookup", Usage: "print the state of one item", ArgsUsage: "NAME REF",
 		Description: "The state is ready, delayed, blocked, running, dead or not_found; with enqueue --retain\n" +
-			"also done or cancelled. Exits with 3 if the item is not found.\n\n" + refHelp,
+			"also done or cancelled. A running item also has its progress, if its handler reports any.\n" +
+			"Exits with 3 if the item is not found.\n\n" + refHelp,
 		Flags: requestFlags(o, outputFlag("table", "json", "yaml")),
 	}, func(c *call) error {
 		return c.withQueue("look up an item of", func(ctx context.Context, q *rawQueue) error {
@@ -52,10 +53,14 @@ func queueLookupCommand(o Options) *cli.Command {
 }
 
 func jobTable(w io.Writer, job recipes.JobInfo) {
+	var heading, progress string
+	if job.Progress != nil { // otherwise RESULT stays last, for scripts that read the rest of the line
+		heading, progress = "\tPROGRESS", "\t"+printable(string(job.Progress))
+	}
 	t := newTable(w)
-	fmt.Fprintln(t, "STATE\tATTEMPTS\tCONSUMER\tLAST ERROR\tRESULT")
-	fmt.Fprintf(t, "%s\t%d\t%s\t%s\t%s\n",
-		job.State, job.Attempt, orDash(printable(job.Owner)), orDash(printable(job.Why)), orDash(printable(string(job.Result))))
+	fmt.Fprintln(t, "STATE\tATTEMPTS\tCONSUMER\tLAST ERROR\tRESULT"+heading)
+	fmt.Fprintf(t, "%s\t%d\t%s\t%s\t%s%s\n",
+		job.State, job.Attempt, orDash(printable(job.Owner)), orDash(printable(job.Why)), orDash(printable(string(job.Result))), progress)
 	t.Flush()
 }
 

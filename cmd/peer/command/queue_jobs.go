@@ -23,7 +23,7 @@ func queueJobsCommand(o Options) *cli.Command {
 		Flags: requestFlags(o,
 			&cli.StringFlag{Name: "state", Usage: "list only items in `STATE`: ready, delayed, blocked (or waiting), running (or taken), dead, done or cancelled"},
 			&cli.IntFlag{Name: "max", Usage: "print at most `N` items", DefaultText: "all"},
-			&cli.BoolFlag{Name: "values", Usage: "also print payloads and results", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "values", Usage: "also print payloads, results and progress", DisableDefaultText: true},
 			outputFlag("table", "json")),
 	}, runQueueJobs)
 }
@@ -66,6 +66,9 @@ func jobsTable(jobs []recipes.Job[json.RawMessage], withValues, first bool) stri
 		fmt.Fprint(t, "\tVALUE\tRESULT")
 	}
 	fmt.Fprint(t, "\tENQUEUED\tDUE\tPRIORITY\tKEY") // last, since scripts count columns
+	if withValues {
+		fmt.Fprint(t, "\tPROGRESS")
+	}
 	for _, job := range jobs {
 		fmt.Fprintf(t, "\n%s\t%s\t%s\t%d\t%s\t%s",
 			printable(job.Ref), orDash(printable(job.ID)), job.State, job.Attempt, orDash(printable(job.Owner)), orDash(printable(job.Why)))
@@ -77,6 +80,9 @@ func jobsTable(jobs []recipes.Job[json.RawMessage], withValues, first bool) stri
 			priority = "-"
 		}
 		fmt.Fprintf(t, "\t%s\t%s\t%s\t%s", timeCell(job.Enqueued), timeCell(job.Due), priority, orDash(printable(job.Key)))
+		if withValues {
+			fmt.Fprint(t, "\t"+orDash(printable(string(job.Progress))))
+		}
 	}
 	t.Flush()
 	text := b.String() + "\n"

@@ -36,9 +36,9 @@ func receiveCommand(o Options) *cli.Command {
 			"those processes get TERM, and KILL five seconds later.\n\n" +
 			"--at-once and --per-second limit all consumers of the queue together. Give every\n" +
 			"consumer the same values. Each consumer has an equal share of the limit, even while it\n" +
-			"is idle. While consumers come and go, a limit can be exceeded for a moment. With\n" +
-			"--per-second, a consumer takes its first item after a second; a limit below 1 needs\n" +
-			"--loop. queue limit stores limits that bind every consumer.",
+			"is idle. --at-once is exact, but --per-second can be exceeded while consumers come and\n" +
+			"go. With --per-second, a consumer takes its first item after a second; a limit below 1\n" +
+			"needs --loop. queue limit stores limits that bind every consumer.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "loop", Usage: "handle item after item, until this command is stopped", DisableDefaultText: true},
 			&cli.IntFlag{Name: "at-once", Usage: "let all consumers together work on at most `N` items at a time", DefaultText: "no limit"},

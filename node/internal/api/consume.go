@@ -37,7 +37,7 @@ type item struct {
 	valid    func() bool       // reports whether the caller still holds the item
 	finish   func(error) error // applies a verdict, given as the error that a Go handler would return
 
-	setResult func(any) error // nil unless it is an item of a queue
+	setResult, setProgress func(any) error // nil unless it is an item of a queue
 
 	mutex   chan struct{} // holds a token while a verdict is being applied
 	verdict string        // the verdict that settled the item; guarded by mutex
@@ -174,7 +174,9 @@ func (cons *consumer) handle(ctx context.Context, d *recipes.Delivery[json.RawMe
 		return recipes.RetryAfter(0) // the caller never got it
 	}
 	defer cons.inflight.Done()
-	return cons.deliver(ctx, &item{line: itemLine(d.Item, d.Fence()), fence: d.Fence(), guard: d, valid: d.Valid, finish: d.Settle, setResult: d.SetResult})
+	return cons.deliver(ctx, &item{
+		line: itemLine(d.Item, d.Fence()), fence: d.Fence(), guard: d, valid: d.Valid, finish: d.Settle, setResult: d.SetResult, setProgress: d.SetProgress,
+	})
 }
 
 // deliver gives an item to the caller, and waits until the item is settled. An error says why the caller

@@ -60,6 +60,7 @@ func (hs *Holds) Route(mux Mux) {
 		mux.HandleFunc("POST /v1/topics/{name}/subscribers/{subscriber}", hs.longLived(hs.serveSubscriber))
 	}
 	mux.HandleFunc("POST /v1/holds/{id}/{verdict}", hs.serveVerdict)
+	mux.HandleFunc("PUT /v1/holds/{id}/progress", hs.serveProgress)
 	mux.HandleFunc("POST /v1/services/{name}", hs.longLived(hs.serveInstance))
 	mux.HandleFunc("PATCH /v1/holds/{id}", hs.serveUpdate)
 	mux.HandleFunc("PUT /v1/holds/{id}/settings/{name}", hs.serveGuardedSetting)
@@ -373,6 +374,6 @@ func serveNoHold(w http.ResponseWriter, r *http.Request) {
 		Code: "no-route",
 		What: "no route for " + r.Method + " " + r.URL.Path,
 		Why:  "the ID of a hold is one path segment",
-		Do:   "send GET or DELETE /v1/holds/ID, or POST /v1/holds/ID/done, failed, later or rejected",
+		Do:   "send GET or DELETE /v1/holds/ID, PUT /v1/holds/ID/progress, or POST /v1/holds/ID/done, failed, later or rejected",
 	})
 }

@@ -98,6 +98,28 @@ func attachResult(w http.ResponseWriter, r *http.Request, hold any) error {
 	return it.setResult(result)
 }
 
+// serveProgress makes the body the progress of a queue's item. It does not wait for the write.
+func (hs *Holds) serveProgress(w http.ResponseWriter, r *http.Request) {
+	hold := hs.find(r)
+	progress, err := readValue(w, r)
+	switch it, open := hold.(*item); {
+	case err != nil:
+	case !open:
+		err = errWrongHoldKind(hold)
+	case it.setProgress == nil:
+		err = requestError("this hold has no progress", "it is a run of a schedule or a message, and not an item of a queue", "omit this request")
+	case !it.valid():
+		err = errNotHeld
+	default:
+		err = it.setProgress(progress)
+	}
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	w.WriteHeader(http.StatusNoContent)
+}
+
 // permanentLossError returns the error for work that is lost and is not delivered again; nil for any other cause.
 func permanentLossError(cause error) *problem.Error {
 	p := problem.Problem{What: "you no longer hold the item", Do: "stop the work on it; it is not delivered again"}

@@ -40,6 +40,18 @@ func TestJobRoutes(t *testing.T) {
 				t.Errorf("done with %.20s: %s", result, r.Status)
 			}
 		}
+		progress := func(hold, value string, want int) {
+			t.Helper()
+			req, _ := http.NewRequest("PUT", "http://localhost/v1/holds/"+hold+"/progress", strings.NewReader(value))
+			r, err := client.Do(req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			r.Body.Close()
+			if r.StatusCode != want {
+				t.Errorf("the progress %.20s: %s", value, r.Status)
+			}
+		}
 		const items = "/v1/queues/jobs/items"
 		send("POST", items+"?retain=-1s", "0", 400)
 		send("POST", items+"?retain=1h", "1", 201)
@@ -50,12 +62,23 @@ func TestJobRoutes(t *testing.T) {
 		job := items + "/" + first.ID
 		expect("GET", items+"/unknown", 404, "no-item")
 		expect("GET", job+"?wait=soon", 400, "30s")
+		progress(first.Hold, "40\n", 204)
+		progress(first.Hold, "40 %", 400)
+		progress(first.Hold, "", 400)
+		progress(first.Hold, strings.Repeat("1", 1025), 400)
+		progress("unknown", "1", 410)
 		expect("GET", job+"?wait=2s", 200, `"running"`)
+		expect("GET", job, 200, `"progress": 40`)
+		expect("GET", "/v1/queues/jobs/jobs?values=true", 200, `"progress": 40`)
+		if list := send("GET", "/v1/queues/jobs/jobs", "", 200); strings.Contains(list, "progress") {
+			t.Errorf("a list without values has %s", list)
+		}
 		done(first.Hold, "text", 400)
 		done(first.Hold, strings.Repeat("1", recipes.MaxResultSize+1), 400)
 		time.AfterFunc(15*time.Second, func() { done(first.Hold, "42", 204) })
 		expect("GET", job+"?wait=1m", 200, `"result": 42`)
 		done(first.Hold, "42", 204)
+		progress(first.Hold, "100", 410)
 		expect("POST", job+"/cancel", 409, "job-finished")
 
 		second := c.await("item")
