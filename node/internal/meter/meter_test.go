@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/node/internal/meter"
@@ -186,6 +187,41 @@ func TestMetrics(t *testing.T) {
 		<-waits
 		<-ran
 	})
+}
+
+// A kind that cannot be read in time does not take the metrics of the others with it.
+func TestSlowQueuesHideNothing(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		if _, err := recipes.NewTopic[int](v, "news").Publish(t.Context(), 1); err != nil {
+			t.Fatal(err)
+		}
+		etcd := clientv3.NewCtxClient(t.Context())
+		etcd.KV = slowQueues{v.Etcd().KV}
+		client, err := recipes.New(etcd)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text := scrape(t, &meter.Collector{
+			Client: func() *recipes.Client { return client },
+			Now:    func() meter.State { return meter.State{Quorum: true, Leads: true, Events: map[string]uint64{}} },
+		})
+		for _, want := range []string{`failed{kind="queue"} 1`, `failed{kind="schedule"} 0`, `quorate_topic_messages{topic="news"} 1`} {
+			if !strings.Contains(text, want) {
+				t.Errorf("%s is missing in %s", want, text)
+			}
+		}
+	})
+}
+
+// slowQueues never finishes the list of queues.
+type slowQueues struct{ clientv3.KV }
+
+func (k slowQueues) GetStream(ctx context.Context, key string, opts ...clientv3.OpOption) (clientv3.GetStreamChan, error) {
+	if strings.HasPrefix(key, "/quorate/v1/queue/") {
+		<-ctx.Done()
+	}
+	return k.KV.GetStream(ctx, key, opts...)
 }
 
 // The alerts and their page name every metric, and no unknown one.
