@@ -43,7 +43,7 @@ type HandlerOptions struct {
 	// Operate adds what an operator does: it breaks locks and items, cancels items, transfers a leadership, pauses a
 	// queue, requeues and drops dead letters, lists the versions of a setting, and removes queues,
 	// schedules and settings. With Topics it removes topics too, and skips a subscriber's failing message. Members stay
-	// out of reach.
+	// out of reach. The status page gets buttons that requeue and drop dead letters, and cancel jobs.
 	Operate bool
 }
 
@@ -71,7 +71,7 @@ func (c control) newHandler(o HandlerOptions) http.Handler {
 	a := c.core.API(nil)
 	a.Kinds = shown
 	c.routeReads(mux, shown)
-	c.routePage(mux, shown)
+	c.routePage(mux, shown, o.Operate)
 	h := api.WithRouteHints(mux)
 	if o.Write {
 		a.RouteWrites(mux)

@@ -5,12 +5,17 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 
+	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -51,6 +56,7 @@ func TestDeadLetter(t *testing.T) {
 			b.await(hasText("#jobs th a bdi", text) + " && " + hasText("#jobs th small bdi", "key "+text))
 		}
 		b.await(hasText(lastError, odd[0]) + ` && document.scripts.length == 0 && document.images.length == 0`)
+		b.await(`document.querySelectorAll("#jobs button, #jobs code").length == 0`) // the handler is read-only
 		b.await(`!document.body.textContent.includes("confidential")`)
 		b.look("dead letters")
 		b.resize(width, 800, "light")
@@ -60,6 +66,7 @@ func TestDeadLetter(t *testing.T) {
 		eval[string](b, `document.querySelector("input[name=job]").value = `+string(id))
 		do(b, chromedp.Click(`#queue button`))
 		b.await(`document.querySelectorAll("#jobs tbody tr").length == 1 && ` + hasText(lastError, odd[2]))
+		b.await(`document.querySelectorAll("#jobs button").length == 0`)
 		b.look("one dead letter")
 		b.quiet()
 	}
@@ -80,4 +87,95 @@ func TestDeadLetter(t *testing.T) {
 	b.await(fmt.Sprintf(`document.querySelectorAll("#jobs tbody tr").length == %d`, len(odd)))
 	do(b, chromedp.Click(`a[href^="v1/"]`))
 	b.await(`document.body?.textContent.includes("confidential") == true`)
+}
+
+// TestButtons requeues, drops and cancels jobs on the page of a handler with Operate.
+func TestButtons(t *testing.T) {
+	b := openTab(t)
+	n, ctx := nodetest.New(t), t.Context()
+	name := "a/b? 50%" + odd[5]
+	q := recipes.NewQueue[int](n, name)
+	enqueue := func(o recipes.ItemOptions) string {
+		receipt, err := q.Enqueue(ctx, 0, o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return receipt.Ref
+	}
+	var dead [3]string
+	for i := range dead {
+		dead[i] = enqueue(recipes.ItemOptions{ID: odd[i]})
+		taken, err := q.Receive(ctx, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := taken[0].Settle(recipes.Reject("the printer has no paper; " + odd[i])); err != nil {
+			t.Fatal(err)
+		}
+	}
+	dependent, ready := enqueue(recipes.ItemOptions{After: dead[1:2]}), enqueue(recipes.ItemOptions{Retain: time.Hour})
+	var loads atomic.Int64
+	var loggedOut atomic.Bool
+	handler := http.StripPrefix("/a/b", n.Handler(node.HandlerOptions{Operate: true}))
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/a/b/" {
+			loads.Add(1)
+		}
+		if loggedOut.Load() {
+			http.Redirect(w, r, "/login", http.StatusSeeOther)
+			return
+		}
+		handler.ServeHTTP(w, r)
+	}))
+	defer server.Close()
+	defer server.CloseClientConnections()
+	list := server.URL + "/a/b/?queue=" + url.QueryEscape(url.PathEscape(name))
+	do(b, chromedp.Navigate(list))
+	b.look("buttons")
+	click := func(ref, route, status string) {
+		t.Helper()
+		button := fmt.Sprintf(`button[data-route$="%s%s"]`, ref, route)
+		do(b, chromedp.Click(button))
+		b.await(fmt.Sprintf(`document.querySelector(%q).closest("td").querySelector("[role=status]").textContent.startsWith(%q)`, button, status))
+	}
+	expect := func(ref string, want recipes.JobState) {
+		t.Helper()
+		if job, err := q.Lookup(ctx, ref); err != nil || job.State != want {
+			t.Errorf("the job is %s (%v), want %s", job.State, err, want)
+		}
+	}
+
+	eval[bool](b, `window.asked = []; window.agree = false; window.confirm = text => { asked.push(text); return agree; }; true`)
+	click(dead[0], "/requeue", "Requeued")
+	expect(dead[0], recipes.JobReady)
+	click(dead[1], "?dead=true", "")
+	click(ready, "/cancel", "")
+	b.await(`asked.length == 2 && asked.every(text => text.includes("All jobs that depend on it"))`)
+	expect(dead[1], recipes.JobDead)
+	expect(ready, recipes.JobReady)
+
+	eval[bool](b, `agree = true`)
+	click(dead[1], "?dead=true", "Dropped")
+	expect(dead[1], recipes.JobNotFound)
+	expect(dependent, recipes.JobNotFound)
+	click(ready, "/cancel", "Cancelled")
+	expect(ready, recipes.JobCancelled)
+	b.quiet()
+
+	loggedOut.Store(true)
+	click(dead[2], "/requeue", "Unexpected response (a redirect)")
+	loggedOut.Store(false)
+	if err := q.Drop(ctx, dead[2]); err != nil {
+		t.Fatal(err)
+	}
+	click(dead[2], "/requeue", "Failed: requeue item")
+	b.look("buttons that were used")
+	if loads.Load() != 1 {
+		t.Errorf("the page was loaded %d times", loads.Load())
+	}
+
+	// Without JavaScript, a job has its command and no button.
+	call(b, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true})
+	do(b, chromedp.Navigate(list+"&job="+dead[0]))
+	b.await(`document.querySelector("#jobs code").innerText.includes("queue cancel") && !document.querySelector("#jobs button").checkVisibility()`)
 }

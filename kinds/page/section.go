@@ -57,6 +57,8 @@ type Cell struct {
 
 	Link  string // the URL to which Main links, if any
 	Lines []Line // below More
+
+	buttons []button
 }
 
 // A Line is a detail that has a line of its own.
