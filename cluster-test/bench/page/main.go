@@ -1,5 +1,5 @@
 // Page measures the figures that page.tmpl names, and writes docs/figures.md and the README's headline figures.
-// It takes 75 minutes on two idle cores, root, and Debian's keepalived, rsync and zookeeper:
+// It takes 80 minutes on two idle cores, root, and Debian's keepalived, postgresql, redis-server, rsync and zookeeper:
 //
 //	cd cluster-test && go run ./bench/page [-keep DIR] [-only REGEXP]
 package main
