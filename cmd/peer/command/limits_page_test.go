@@ -26,8 +26,8 @@ const limitsFoot = `
 ## The length of a queue
 
 A queue is made for up to about 100,000 jobs. Nothing enforces that, but every consuming process caches all jobs of its
-queue, and loads them before it takes the first. Each waiting job costs about 1.5 KB in each of these processes, beside
-a payload of up to 1 KiB. Workers of River and asynq need no such memory; see the
+queue, and loads them before it takes the first. Together with its etcd member, such a process needs about 1.5 KB for
+each waiting job, and more for large payloads. Workers of River and asynq need no such memory; see the
 [figures](figures.md#jobs-beside-river-and-asynq). A much longer queue can also make the metrics of all queues time out.
 `
 
