@@ -397,6 +397,6 @@ func TestAtOnceAcrossLeaderChanges(t *testing.T) {
 	}
 	all.Wait()
 	takes := checkTakes(t, ctx, m.Node(m.Leader()).Etcd(), 0, clientv3.WithRev(1))
-	done := 3000 - must(q.Len(ctx))
+	done := 3000 - must(recipes.NewQueue[int](m.Node(0), "a").Len(ctx)) // the first client may have been killed
 	testenv.Eventually(t, time.Minute, "the history is checked", func() bool { return takes() >= max(done, 50) })
 }
