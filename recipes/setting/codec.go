@@ -174,14 +174,3 @@ func (c codec[T]) encode(v T) ([]byte, error) {
 	}
 	return b, nil
 }
-
-// preserveUnknown adds to next the fields of old that T does not have, so that an older build's update
-// does not lose fields that a newer build has set. was is old's value as this build writes it.
-func (c codec[T]) preserveUnknown(old, was, next []byte) []byte {
-	foreign, known := fieldsOf(old), fieldsOf(was)
-	if c.fields == nil || foreign == nil {
-		return next
-	}
-	maps.DeleteFunc(foreign, func(name string, _ json.RawMessage) bool { return hasField(known, name) || hasField(c.fields, name) })
-	return fillMissing(next, foreign)
-}
