@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -76,6 +77,59 @@ func TestRefoundKeepsIDs(t *testing.T) {
 	}
 	if _, err := client.Revoke(t.Context(), leases.Leases[0].ID); err != nil || stored() != nil {
 		t.Errorf("%q outlast their lease: %v", stored(), err)
+	}
+}
+
+// The rows of tables survive with their leases, unless a lease lacks its data mark, or has a key of the recipes.
+func TestRefoundKeepsRows(t *testing.T) {
+	t.Parallel()
+	c := fastConfig(t)
+	m := startReady(t, c)
+	const mark, owner = "/quorate/v1/sys/ttl/ID.data", "/quorate/v1/app/shop/lease/ID"
+	var want []string
+	for i, keys := range [][]string{
+		{mark, "tokens/a", "tokens/b"},
+		{mark, owner, "/quorate/app/shop/tokens/a"},
+		{mark},
+		{mark, owner},
+		{mark, "/quorate/v1/queue/q/outcome/1"},
+		{mark, owner, "/quorate/app/shop//quorate/v1/queue/q/outcome/1"},
+		{mark, "tokens/c", "/quorate/v1/lock/m/ID.1"},
+		{"/quorate/v1/sys/ttl/ID", "tokens/d"},
+	} {
+		lease, err := m.Client().Grant(t.Context(), 600)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, key := range keys {
+			key = strings.ReplaceAll(key, "ID", fmt.Sprintf("%x", lease.ID))
+			commitOps(t, m, clientv3.OpPut(key, "", clientv3.WithLease(lease.ID)))
+			if i < 2 {
+				want = append(want, key)
+			}
+		}
+	}
+	file := filepath.Join(t.TempDir(), "s.db")
+	if _, err := m.SaveSnapshot(t.Context(), file); err != nil {
+		t.Fatal(err)
+	}
+	at := memberdir.NextRevision(m.Revision(), time.Now())
+	stop(t, m)
+
+	client := startReady(t, restoreSnapshot(t, c, file, at)).Client()
+	all, err := client.Get(t.Context(), "", clientv3.WithPrefix())
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, kv := range all.Kvs {
+		got = append(got, string(kv.Key))
+	}
+	if slices.Sort(want); !slices.Equal(got, want) {
+		t.Errorf("the keys are %q, want %q", got, want)
+	}
+	if leases, err := client.Leases(t.Context()); err != nil || len(leases.Leases) != 2 {
+		t.Errorf("the leases are %v, %v", leases, err)
 	}
 }
 

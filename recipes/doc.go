@@ -5,6 +5,7 @@
 //   - jobs: [NewQueue] and [NewConditionQueue], which holds jobs back until a condition is met. Each job comes as a
 //     [Delivery];
 //   - messages: [NewTopic] delivers each [Message] to each subscriber, in order;
+//   - your own state: [NewTable] has typed rows, and [Transact] changes them together with jobs and messages;
 //   - services: [Client.Register] makes an [Instance] known, and [Client.Service] is the local cache from which others
 //     pick one. [Registration.RunAssigned] divides lasting work among the instances;
 //   - directories: [Client.Files] puts versions of a directory on all machines. It needs a node;
@@ -36,11 +37,15 @@
 // asked. In all else it works like a lock. Not promised: that a lower limit ends current holders.
 //
 // Queue. Promised: an acknowledged enqueue is delivered at least once, a settled item never again, in the order of
-// priority, then of commit. Not promised: effects that happen exactly once, except those of [Delivery.OnAck].
+// priority, then of commit. Not promised: effects that happen exactly once, except those of [Delivery.OnAck] and
+// [Delivery.AckTx].
 //
 // Topic. Promised: each subscriber gets each acknowledged message, in one order for all, or is told how many were
 // dropped before it had them. None is published twice. Not promised: that a message is handled only once after a crash,
 // except for the effects of [Message.OnAck].
+//
+// Transaction. Promised: it is serializable, and takes effect exactly once if it returns nil. Not promised: that its
+// function runs only once, or that a row expires on time.
 //
 // Registry. Promised: a process stays registered while it lives. A dead one is gone within its TTL and a second. Each
 // time the raft leader changes meanwhile, the TTL restarts, after an election and an election timeout. Not promised:

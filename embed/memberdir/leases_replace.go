@@ -9,6 +9,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"regexp"
+	"strings"
 
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -16,6 +17,8 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/quorate/quorate/internal/leasemark"
 )
 
 // dedupKey matches the keys by which queues and topics remember recent IDs. recipes/DESIGN.md lists the keys.
@@ -25,7 +28,8 @@ var dedupKey = regexp.MustCompile(`^/quorate/v1/(queue|cond|topic)/[^/]+/(id|rem
 // leases were kept, an old process could renew one forever.
 //
 // A lease stays if all its keys are remembered IDs. Otherwise an enqueue that is repeated across a take-over would add
-// its item twice. Keeping such a lease is safe: it holds no lock, and nobody renews it.
+// its item twice. Keeping such a lease is safe: it holds no lock, and nobody renews it. The same holds for the leases of
+// rows, by which programs recognize repeated requests.
 func dropLeased(tx *bolt.Tx, rev int64) error {
 	held, err := leasedKeys(tx.Bucket(schema.Key.Name()), func([]byte, int64) bool { return true })
 	if err != nil {
@@ -37,12 +41,33 @@ func dropLeased(tx *bolt.Tx, rev int64) error {
 			onlyIDs[lease] = dedupKey.MatchString(key)
 		}
 	}
-	kept, err := keepLeases(tx, onlyIDs)
+	wanted := onlyIDs
+	maps.Copy(wanted, findRowLeases(held))
+	kept, err := keepLeases(tx, wanted)
 	if err != nil {
 		return err
 	}
 	maps.DeleteFunc(held, func(_ string, lease int64) bool { return kept[lease] != nil })
 	return continueAt(tx, rev, held)
+}
+
+// findRowLeases returns the leases that have rows of tables, a data mark, and nothing else but their application's key.
+// Outcomes have such a mark too, but their keys are those of a recipe.
+func findRowLeases(held map[string]int64) map[int64]bool {
+	marked, hasRow, hasOther := map[int64]bool{}, map[int64]bool{}, map[int64]bool{}
+	for key, lease := range held {
+		switch {
+		case strings.HasSuffix(key, leasemark.Mark{Lease: lease, Data: true}.Key()):
+			marked[lease] = true
+		case markKey.MatchString(key):
+		case strings.Contains(key, "/quorate/v1/"):
+			hasOther[lease] = true
+		default:
+			hasRow[lease] = true
+		}
+	}
+	maps.DeleteFunc(hasRow, func(lease int64, _ bool) bool { return !marked[lease] || hasOther[lease] })
+	return hasRow
 }
 
 // continueAt makes the store continue at revision rev, in which it deletes the keys of dropped. Earlier revisions are

@@ -47,8 +47,8 @@ type Founder struct{ Name, PeerURL, Token string }
 
 // NewCluster turns the database in the directory data into a new cluster whose only member is f. No member may be
 // running on that database. The cluster continues at revision rev; watches from older revisions get a compaction error.
-// All leases and their keys are deleted, except those that hold the deduplication IDs of queues and topics. If rev is
-// 0, revisions and leases are unchanged.
+// All leases and their keys are deleted, except those that hold the deduplication IDs of queues and topics, or the rows
+// of tables. If rev is 0, revisions and leases are unchanged.
 //
 // The WAL is created in the directory named by log. The caller must move it to the member's WAL directory before the
 // start.

@@ -17,6 +17,8 @@ const (
 	Messages = "message" // the handlers of the topic of that name
 	Waits    = "wait"    // for all locks, semaphores or leaderships; the name says which
 	Holds    = "hold"    // likewise
+
+	Conflicts = "conflict" // of transactions, on the table of that name; they count as Failed
 )
 
 // A Result says what became of an item or a message.
@@ -162,7 +164,7 @@ func (m *Meter) Add(r Row) {
 	if r.What == healthRow {
 		m.health.add(r)
 	}
-	if !slices.Contains([]string{Items, Messages, Waits, Holds}, r.What) {
+	if !slices.Contains([]string{Items, Messages, Waits, Holds, Conflicts}, r.What) {
 		return
 	}
 	s := m.Series(r.What, r.Name)

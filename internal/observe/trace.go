@@ -94,6 +94,14 @@ func (o *Observer) Start(ctx context.Context, verb, noun, name string) *Span {
 	return s
 }
 
+// StartTransaction begins the span of a transaction, with all its runs.
+func (o *Observer) StartTransaction(ctx context.Context) *Span {
+	if o.Tracer == nil {
+		return nil
+	}
+	return o.start(ctx, "transaction")
+}
+
 func (o *Observer) start(ctx context.Context, name string, opts ...trace.SpanStartOption) *Span {
 	_, span := o.Tracer.Start(withoutLongHold(ctx), name, opts...)
 	return &Span{span: span, parent: trace.SpanContextFromContext(ctx).SpanID(), began: time.Now()}

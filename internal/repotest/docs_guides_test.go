@@ -17,6 +17,7 @@ var guidePrograms = map[string]string{
 	"docs/services.md":     "recipes/guide_services_test.go",
 	"docs/topics.md":       "recipes/guide_topics_test.go",
 	"docs/files.md":        "recipes/guide_files_test.go",
+	"docs/tables.md":       "recipes/guide_tables_test.go",
 	"docs/settings.md":     "recipes/setting/guide_program_test.go",
 	"docs/schedules.md":    "recipes/schedule/guide_program_test.go",
 }

@@ -39,7 +39,7 @@ func classify(w writeCounts, size int, mayUseReserve bool) (id classID, permits 
 		return classReleases, permits
 	case small && w.internal == writes:
 		return classCluster, permits
-	case w.leased > 0 && w.leased == w.puts:
+	case w.leased > 0 && w.leased == w.puts && !w.isCommit: // a commit is data, although its marker and rows may have leases
 		return classClaims, permits
 	case mayUseReserve:
 		return classDraining, permits

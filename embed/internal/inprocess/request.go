@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/tableform"
 )
 
 // A Request describes a client's call for admission control, the disk guard and the quota, in process and on the
@@ -77,6 +78,7 @@ type writeCounts struct {
 	ranges        int    // deletes of a range
 	internal      int    // writes of the cluster's own keys
 	unknown       int    // operations that this build does not know; they may write
+	isCommit      bool   // it puts the marker of a transaction of the recipes
 	firstKey      []byte // the key of the first operation, or else of a comparison
 }
 
@@ -85,6 +87,7 @@ func (w *writeCounts) hasWrites() bool { return w.puts+w.deletes+w.unknown > 0 }
 func (w *writeCounts) addPut(r *pb.PutRequest) {
 	w.puts++
 	w.recordWrittenKey(r.GetKey())
+	w.isCommit = w.isCommit || tableform.IsMarker(r.GetKey())
 	if r.GetLease() != 0 || r.GetIgnoreLease() {
 		w.leased++
 		if len(r.GetValue()) == 0 {

@@ -48,3 +48,16 @@ func TestDescribe(t *testing.T) {
 		}
 	}
 }
+
+// A flood of transactions must not keep out the claims of locks.
+func TestCommitsAreData(t *testing.T) {
+	leased := func(key string) *pb.RequestOp {
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("1"), Lease: 7}}}
+	}
+	const marker = "/quorate/v1/topic/%/id/9c01b5e2d477.1.tx"
+	for key, want := range map[string]classID{marker: classData, "/quorate/app/shop/" + marker: classData, "locks/a.tx": classClaims} {
+		if got := Describe(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{leased("tokens/a"), leased(key)}}).class; got != want {
+			t.Errorf("a write with %s counts as %v, want %v", key, got, want)
+		}
+	}
+}

@@ -19,6 +19,7 @@ import (
 type Options struct {
 	DryRun bool
 	NoWait bool
+	Tables string
 
 	App, EtcdWALDir string
 	WithoutUsers    bool
@@ -41,6 +42,9 @@ type Restored struct {
 func (b *Backup) Restore(ctx context.Context, from string, o Options) (Restored, error) {
 	if o.App != "" {
 		return Restored{}, RefuseImport()
+	}
+	if err := CheckTablesOption(o.Tables); err != nil {
+		return Restored{}, err
 	}
 	if len(b.Config().Join) > 0 && !b.IsSolePairedMember() {
 		return b.restoreByTxn(ctx, from, o)

@@ -44,10 +44,14 @@ func (b *Backup) restoreByTxn(ctx context.Context, from string, o Options) (res 
 		return res, err
 	}
 	store := rollback.Store{Client: m.Client(), Propose: m.Propose, FreeBytes: writableBytes(m.Status()), By: b.Recipes().Owner()}
+	store.Rows = rollback.RowPolicy(o.Tables)
 	diff, err := store.DryRun(ctx, want)
 	res.Keys = diff.Keys
 	res.Settings = diff.Settings
 	res.Spared = notRestored
+	if o.keepsRows() {
+		res.Spared = sparedRows + ", " + notRestored
+	}
 	if err == nil && fencesMayDecrease(res.From, m) {
 		if res.Warning != "" {
 			res.Warning += "; and "
@@ -82,7 +86,7 @@ func (b *Backup) restoreByTxn(ctx context.Context, from string, o Options) (res 
 			Code: "restore-unproven",
 			What: "the restore took effect, but some keys may differ from the snapshot",
 			Why:  err.Error(),
-			Do:   "run the same command again; to undo it: peer snapshot restore " + res.Kept,
+			Do:   "run the same command again; to undo it: peer snapshot restore " + undoArguments(res.Kept, o.Tables),
 		}}
 	}
 	return res, b.wrapRollbackError(err)
@@ -170,6 +174,7 @@ func writableBytes(s embed.Status) int64 {
 // wrapRollbackError turns an error of package rollback into a problem.
 func (b *Backup) wrapRollbackError(err error) error {
 	var p problem.Problem
+	rows, rowsDiffer := errors.AsType[*rollback.RowsError](err)
 	switch {
 	case err == nil:
 		return nil
@@ -182,6 +187,8 @@ func (b *Backup) wrapRollbackError(err error) error {
 		}}
 	case b.Ctx.Err() != nil:
 		return context.Cause(b.Ctx)
+	case rowsDiffer:
+		p = rowsDifferProblem(rows.Tables)
 	case errors.Is(err, rollback.ErrTooLarge):
 		p = problem.Problem{Code: "restore-large", What: "a running cluster cannot restore this snapshot", Why: err.Error(), Do: offlineRestoreHint}
 	case errors.Is(err, rollback.ErrBusy):

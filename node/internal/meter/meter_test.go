@@ -129,6 +129,14 @@ func TestMetrics(t *testing.T) {
 			_, err = topic.Publish(ctx, i)
 			must(err)
 		}
+		runs := 0
+		must(recipes.Transact(ctx, p, func(tx *recipes.Tx) (err error) {
+			recipes.NewTable[int](p, "users").Put(tx, "k", 1)
+			if runs++; runs == 1 {
+				_, err = p.Recipes().Etcd().Put(ctx, "users/k", "0")
+			}
+			return err
+		}))
 		v.Elapse(5 * time.Minute)
 
 		text := scrape(t, c)
@@ -145,7 +153,7 @@ func TestMetrics(t *testing.T) {
 			`quorate_queue_items{queue="jobs",state="delayed"} 1`, `quorate_queue_outcomes{queue="jobs"} 1`,
 			`quorate_queue_items{queue="cond/jobs",state="held"} 1`,
 			`quorate_queue_handled_total{queue="mail",result="dead"} 1`, `quorate_queue_handled_total{queue="mail",result="done"} 0`,
-			`quorate_topic_handled_total{result="rejected",topic="news"} 1`,
+			`quorate_topic_handled_total{result="rejected",topic="news"} 1`, `quorate_transaction_conflicts_total{table="users"} 1`,
 			`quorate_queue_handler_seconds_count{queue="mail"} 1`, `quorate_hold_seconds_bucket{kind="lock",le="1"} 1`,
 		} {
 			if !strings.Contains(text, "\n"+want+"\n") {

@@ -23,11 +23,13 @@ var (
 		observe.Waits:    desc("wait_seconds", "How long calls waited for a lock, a semaphore or a leadership, whether they got it or not.", "kind"),
 		observe.Holds:    desc("hold_seconds", "How long a lock, a semaphore or a leadership was held.", "kind"),
 	}
-	hung = desc("callback_hung_seconds",
+	conflicts = desc("transaction_conflicts_total", "How often a transaction had to run again here, because another one changed its rows.", "table")
+	hung      = desc("callback_hung_seconds",
 		"How long a callback has been running here since its context was cancelled, if that is more than a TTL.", "kind", "name")
 )
 
 func describeWork(ch chan<- *prometheus.Desc) {
+	ch <- conflicts
 	ch <- hung
 	for _, d := range results {
 		ch <- d
@@ -39,6 +41,10 @@ func describeWork(ch chan<- *prometheus.Desc) {
 
 func collectWork(ch chan<- prometheus.Metric, rows []observe.Row) {
 	for _, r := range rows {
+		if r.What == observe.Conflicts {
+			ch <- prometheus.MustNewConstMetric(conflicts, prometheus.CounterValue, float64(r.Results[observe.Failed]), r.Name)
+			continue
+		}
 		for i, result := range resultNames[r.What] {
 			ch <- prometheus.MustNewConstMetric(results[r.What], prometheus.CounterValue, float64(r.Results[i]), r.Name, result)
 		}

@@ -1,6 +1,7 @@
 // Package rollback rolls the store of a running cluster back to a snapshot, in one transaction.
 //
 //	plain keys           as in the snapshot
+//	rows of tables       see RowPolicy
 //	settings             get a new version with the old value, since versions never go back
 //	all else in /quorate/ stays, so no item is delivered twice and no lock is lost
 //	keys on leases       stay, so nobody waits for a TTL
@@ -32,9 +33,9 @@ var (
 
 func (r keyRange) contains(key string) bool { return key >= r.from && (r.end == "\x00" || key < r.end) }
 
-// IsRestorable reports whether a restore rolls this key back.
+// IsRestorable reports whether a restore needs this key of the snapshot: to roll it back, or to recognize rows.
 func IsRestorable(key string) bool {
-	return isPlain(key) || settingform.IsCurrentKey(key) || settingform.IsSecretMarkKey(key)
+	return isPlain(key) || settingform.IsCurrentKey(key) || settingform.IsSecretMarkKey(key) || recordRange.contains(key)
 }
 
 func isPlain(key string) bool { return !strings.HasPrefix(key, reservedPrefix) }
@@ -43,6 +44,7 @@ func isPlain(key string) bool { return !strings.HasPrefix(key, reservedPrefix) }
 type view struct {
 	revision int64
 	keys     map[string]*mvccpb.KeyValue
+	spared   []string // the prefixes of plain keys that it leaves out, in order
 }
 
 // A plan is one transaction.
@@ -74,9 +76,8 @@ func differences(want map[string]string, current view) (put, del []string) {
 func planChanges(want map[string]string, current view) plan {
 	put, del := differences(want, current)
 	p := plan{keys: len(put) + len(del)}
-	for _, s := range plainRanges {
-		p.conds = append(p.conds, &pb.Compare{Key: []byte(s.from), RangeEnd: []byte(s.end), Target: pb.Compare_MOD, Result: pb.Compare_LESS,
-			TargetUnion: &pb.Compare_ModRevision{ModRevision: current.revision + 1}})
+	for _, s := range current.restoredRanges() {
+		p.conds = append(p.conds, cmpUnwrittenSince(s, current.revision))
 	}
 	for _, key := range put {
 		p.ops = append(p.ops, putOp(key, want[key]))
@@ -103,7 +104,7 @@ func planAll(want map[string]string, current view) plan {
 		}
 	}
 	sorted := slices.Sorted(maps.Keys(stops))
-	for _, s := range plainRanges {
+	for _, s := range current.restoredRanges() {
 		gap, free := s.from, s.from // the starts of the next range to delete, and of the next range to check
 		for _, key := range sorted {
 			if !s.contains(key) {
@@ -180,6 +181,11 @@ func decodeSetting(b []byte) (settingform.Header, []byte, error) {
 
 func cmpModRevision(key string, rev int64) *pb.Compare {
 	return &pb.Compare{Key: []byte(key), Target: pb.Compare_MOD, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_ModRevision{ModRevision: rev}}
+}
+
+func cmpUnwrittenSince(s keyRange, rev int64) *pb.Compare {
+	return &pb.Compare{Key: []byte(s.from), RangeEnd: []byte(s.end), Target: pb.Compare_MOD, Result: pb.Compare_LESS,
+		TargetUnion: &pb.Compare_ModRevision{ModRevision: rev + 1}}
 }
 
 func cmpNoLease(s keyRange) *pb.Compare {

@@ -48,6 +48,7 @@ type Store struct {
 	Propose   func(context.Context, *pb.TxnRequest) error // see embed.Member.Propose
 	FreeBytes int64                                       // bytes that may be written
 	By        string                                      // who writes the versions of settings
+	Rows      RowPolicy
 }
 
 // A Result counts what differs, or what was rolled back.
@@ -96,6 +97,9 @@ func (s Store) Run(ctx context.Context, want map[string]string) (res Result, err
 		if res.Revision == 0 {
 			res = Result{Keys: p.keys, Settings: p.settings, Revision: rev}
 		}
+		if s.Rows == RefuseRows {
+			s.Rows = KeepRows // the rows were those of the snapshot, so any that differ now are newer than the restore
+		}
 		// The conditions do not detect a key that was deleted meanwhile, so read the store again.
 		after, err := s.read(ctx, rev)
 		if errors.Is(err, rpctypes.ErrCompacted) {
@@ -111,7 +115,18 @@ func (s Store) Run(ctx context.Context, want map[string]string) (res Result, err
 }
 
 func (s Store) plan(want map[string]string, current view, planner func(map[string]string, view) plan) (plan, error) {
+	if tables := findTables(want, current); len(tables) > 0 && s.Rows != RollBackRows {
+		if s.Rows == RefuseRows {
+			if err := checkRows(want, current, tables); err != nil {
+				return plan{}, err
+			}
+		}
+		want, current = spareRows(want, current, tables) // even if none differ: they may be written before the plan is
+	}
 	p := planner(want, current)
+	if s.Rows != RollBackRows {
+		p.conds = append(p.conds, cmpUnwrittenSince(recordRange, current.revision)) // the plan does not spare a new table
+	}
 	if err := p.addSettings(want, current, settingform.Header{At: time.Now().UTC().Truncate(time.Second), By: s.By, Write: rand.Text()}); err != nil {
 		return p, err
 	}
@@ -128,7 +143,7 @@ func (s Store) plan(want map[string]string, current view, planner func(map[strin
 // read reads the store at a revision; 0 means the current revision.
 func (s Store) read(ctx context.Context, rev int64) (view, error) {
 	v := view{revision: rev, keys: map[string]*mvccpb.KeyValue{}}
-	for _, in := range append([]keyRange{settingRange}, plainRanges...) {
+	for _, in := range append([]keyRange{settingRange, recordRange}, plainRanges...) {
 		for from, more := in.from, true; more; {
 			r, err := s.Client.Get(ctx, from, clientv3.WithRange(in.end), clientv3.WithRev(v.revision), clientv3.WithLimit(pageSize))
 			if err != nil {

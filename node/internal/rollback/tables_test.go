@@ -1,0 +1,94 @@
+package rollback_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/node/internal/rollback"
+)
+
+const records = "/quorate/v1/table/"
+
+// putAll puts pairs of keys and values in one transaction.
+func putAll(t *testing.T, c *clientv3.Client, pairs ...string) {
+	var ops []clientv3.Op
+	for pair := range slices.Chunk(pairs, 2) {
+		ops = append(ops, clientv3.OpPut(pair[0], pair[1]))
+	}
+	if _, err := c.Txn(t.Context()).Then(ops...).Commit(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestRowPolicies(t *testing.T) {
+	want := map[string]string{records + "gone": "", "gone/1": "old", "same/1": "old", "users/1": "old", "users": "old", "users0": "old"}
+	for policy, after := range map[rollback.RowPolicy]string{
+		rollback.RefuseRows:   "[ new new new new new]",
+		rollback.KeepRows:     "[ new new old old ]",
+		rollback.RollBackRows: "[old old  old old ]",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s, _ := store(t)
+			s.Rows = policy
+			putAll(t, s.Client, records+"users", "", records+"same", "", "same/1", "old",
+				"users/1", "new", "users/2", "new", "users", "new", "users0", "new", "plain/1", "new")
+			_, dryErr := s.DryRun(t.Context(), want)
+			_, runErr := s.Run(t.Context(), want)
+			for _, err := range []error{dryErr, runErr} {
+				rows, refused := errors.AsType[*rollback.RowsError](err)
+				if refused != (policy == rollback.RefuseRows) || (refused && fmt.Sprint(rows.Tables) != "[gone users]") || (!refused && err != nil) {
+					t.Errorf("%q: %v", policy, err)
+				}
+			}
+			var got []string
+			for _, key := range []string{"gone/1", "users/1", "users/2", "users", "users0", "plain/1"} {
+				got = append(got, value(t, s.Client, key))
+			}
+			if fmt.Sprint(got) != after {
+				t.Errorf("%q: the values are %q, want %s", policy, got, after)
+			}
+		})
+	}
+}
+
+// A transaction commits just before one try of the restore, which other writes have failed until then. The later tries
+// write all keys, whatever differs. The table is known or new.
+func TestRowsWrittenDuringRestore(t *testing.T) {
+	for _, policy := range []rollback.RowPolicy{rollback.RefuseRows, rollback.KeepRows} {
+		for _, table := range []string{"users", "orders"} {
+			for _, commitAt := range []int{1, 6} {
+				synctest.Test(t, func(t *testing.T) {
+					s, send := store(t)
+					s.Rows = policy
+					putAll(t, s.Client, records+"users", "", "users/1", "old", "plain", "new")
+					try := 0
+					s.Propose = func(ctx context.Context, txn *pb.TxnRequest) error {
+						if try++; try < commitAt {
+							putAll(t, s.Client, "plain", "new")
+						} else if try == commitAt {
+							putAll(t, s.Client, table+"/1", "new")
+							if table != "users" {
+								putAll(t, s.Client, records+table, "")
+							}
+						}
+						return send(ctx, txn)
+					}
+					_, err := s.Run(t.Context(), map[string]string{"users/1": "old", "plain": "old"})
+					_, refused := errors.AsType[*rollback.RowsError](err)
+					restored := err == nil && value(t, s.Client, "plain") == "old"
+					wantRefusal := policy == rollback.RefuseRows && table != "users"
+					if row := value(t, s.Client, table+"/1"); row != "new" || refused != wantRefusal || restored == wantRefusal {
+						t.Errorf("%q, %s at try %d: the row is %q; %v", policy, table, commitAt, row, err)
+					}
+				})
+			}
+		}
+	}
+}

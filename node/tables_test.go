@@ -1,0 +1,247 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/testenv"
+	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
+)
+
+// commitOrder commits a row, a row with a TTL and a job, unless it has done so for that name before.
+func commitOrder(ctx context.Context, src recipes.Source, name string) error {
+	orders, requests := recipes.NewTable[int](src, "orders"), recipes.NewTable[int](src, "requests")
+	return recipes.Transact(ctx, src, func(tx *recipes.Tx) error {
+		if _, repeated, err := requests.Get(tx, name); repeated || err != nil {
+			return err
+		}
+		requests.Put(tx, name, 1, recipes.RowOptions{TTL: 30 * time.Minute})
+		orders.Put(tx, name, 1)
+		recipes.NewQueue[string](src, "jobs").EnqueueTx(tx, name)
+		return nil
+	})
+}
+
+func wantOrders(ctx context.Context, t *testing.T, src recipes.Source, want string) {
+	t.Helper()
+	got := must(recipes.TransactValue(ctx, src, func(tx *recipes.Tx) (string, error) {
+		orders, _ := recipes.NewTable[int](src, "orders").List(tx)
+		requests, err := recipes.NewTable[int](src, "requests").List(tx)
+		return fmt.Sprintf("orders %v, requests %v", orders, requests), err
+	}))
+	if got += fmt.Sprint(", jobs ", must(recipes.NewQueue[string](src, "jobs").Info(ctx)).Ready); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// useTables lists, updates a row with a TTL, publishes, and acknowledges a job in a transaction.
+func useTables(ctx context.Context, t *testing.T, src recipes.Source) {
+	t.Helper()
+	must(0, commitOrder(ctx, src, "a"))
+	wantOrders(ctx, t, src, "orders [{a 1}], requests [{a 1}], jobs 1")
+	d := must(recipes.NewQueue[string](src, "jobs").Receive(ctx, 1))[0]
+	must(0, recipes.Transact(ctx, src, func(tx *recipes.Tx) error {
+		orders := recipes.NewTable[int](src, "orders")
+		rows, err := orders.List(tx, recipes.ListOptions{Max: 1})
+		orders.Delete(tx, rows[0].Key)
+		recipes.NewTable[int](src, "requests").Put(tx, "a", 2, recipes.RowOptions{KeepTTL: true})
+		recipes.NewTopic[string](src, "events").PublishTx(tx, d.Value)
+		d.AckTx(tx)
+		return err
+	}))
+	wantOrders(ctx, t, src, "orders [], requests [{a 2}], jobs 0")
+	if r := must(src.Recipes().Etcd().Delete(ctx, "requests/a", clientv3.WithPrevKV())); r.PrevKvs[0].Lease == 0 {
+		t.Error("the row has lost its TTL")
+	}
+}
+
+func dialTables(ctx context.Context, t *testing.T, socket string) *recipes.Client {
+	c := must(node.Dial(ctx, socket))
+	t.Cleanup(func() { c.Close(context.Background()) })
+	return c
+}
+
+func TestTablesOnEveryPath(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c, ctx := nodetest.Cluster(t, 1, node.Config{Apps: []node.App{{Name: "shop"}}}), testContext(t, 2*time.Minute)
+	n, proxy := c.Node(0), c.Node(c.Add(node.Config{Client: true}))
+	must(0, proxy.Ready(ctx))
+	for _, src := range []recipes.Source{n, proxy, dialTables(ctx, t, n.Socket()), dialTables(ctx, t, n.AppSocket("shop"))} {
+		useTables(ctx, t, src)
+	}
+}
+
+// A new client, which has no lease yet, can delete from a full quota and a full database.
+func TestTablesWhenFull(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	ctx := testContext(t, 5*time.Minute)
+	n := nodetest.New(t, node.Config{
+		EtcdConfig: func(e *embed.EtcdConfig) { e.QuotaBackendBytes = 32 << 20 },
+		Apps:       []node.App{{Name: "shop", Quota: 1 << 20}},
+	})
+	fillAndDelete := func(socket string, size int, full error) {
+		c := dialTables(ctx, t, socket)
+		for i := 0; size > 0; i++ {
+			err := recipes.Transact(ctx, c, func(tx *recipes.Tx) error {
+				recipes.NewTable[string](c, "big").Put(tx, fmt.Sprint(i), strings.Repeat("x", size))
+				return nil
+			})
+			if errors.Is(err, full) {
+				size /= 8
+			} else if err != nil {
+				t.Fatal(err)
+			}
+		}
+		c = dialTables(ctx, t, socket)
+		err := recipes.Transact(ctx, c, func(tx *recipes.Tx) error { recipes.NewTable[string](c, "big").Delete(tx, "0"); return nil })
+		if err != nil || must(c.Etcd().Get(ctx, "big/0", clientv3.WithCountOnly())).Count != 0 {
+			t.Errorf("the row was not deleted: %v", err)
+		}
+	}
+	fillAndDelete(n.AppSocket("shop"), 64<<10, recipes.ErrQuotaFull)
+	fillAndDelete(n.Socket(), 1<<20, recipes.ErrDatabaseFull)
+}
+
+const bothOrders = "orders [{a 1} {b 1}], requests [{a 1} {b 1}], jobs 2"
+
+// saveBetweenOrders saves a snapshot between the orders a and b. The key k changes too.
+func saveBetweenOrders(ctx context.Context, t *testing.T, n *node.Node) (name string) {
+	must(0, commitOrder(ctx, n, "a"))
+	store(t, n, "k", "good")
+	saved := must(n.SaveSnapshot(ctx))
+	must(0, commitOrder(ctx, n, "b"))
+	store(t, n, "k", "bad")
+	return saved.Name
+}
+
+func TestRestoreOfTablesInCluster(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	n, ctx := nodetest.Cluster(t, 1).Node(0), testContext(t, 2*time.Minute)
+	saved := saveBetweenOrders(ctx, t, n)
+	for _, o := range []node.RestoreOptions{{}, {DryRun: true}} {
+		if _, err := n.Restore(ctx, saved, o); !errors.Is(err, node.ErrSnapshot) || !strings.Contains(err.Error(), "snapshot: orders") {
+			t.Errorf("%+v: %v", o, err)
+		}
+	}
+	if _, err := n.Restore(ctx, saved, node.RestoreOptions{Tables: "roll back"}); !errors.Is(err, node.ErrSnapshot) || value(t, n, "k") != "bad" {
+		t.Errorf("an invalid choice: %v", err)
+	}
+	for choice, want := range map[string]string{"keep": bothOrders, "rollback": "orders [{a 1}], requests [{a 1} {b 1}], jobs 2"} {
+		did := must(n.Restore(ctx, saved, node.RestoreOptions{Tables: choice}))
+		wantOrders(ctx, t, n, want)
+		restored := value(t, n, "k")
+		must(n.Restore(ctx, did.Kept, node.RestoreOptions{Tables: choice}))
+		wantOrders(ctx, t, n, bothOrders)
+		if undone := value(t, n, "k"); restored != "good" || undone != "bad" {
+			t.Errorf("%s: k is %q, and %q after the undo", choice, restored, undone)
+		}
+	}
+}
+
+func TestRestoreOfTablesOnSingleNode(t *testing.T) {
+	t.Parallel()
+	n, ctx := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync}), testContext(t, time.Minute)
+	saved := saveBetweenOrders(ctx, t, n)
+	if must(n.Restore(ctx, saved, node.RestoreOptions{Tables: "keep", NoWait: true})); value(t, n, "k") != "good" {
+		t.Error("k was not restored")
+	}
+	wantOrders(ctx, t, n, bothOrders)
+
+	if did := must(n.Restore(ctx, saved)); did.Wait != 0 || did.Spared != "" {
+		t.Errorf("%+v", did)
+	}
+	wantOrders(ctx, t, n, "orders [{a 1}], requests [{a 1}], jobs 1")
+	must(0, commitOrder(ctx, n, "b")) // the client has outlived the restore
+	wantOrders(ctx, t, n, bothOrders)
+
+	// With a lock, and nothing else that differs, one transaction could do it.
+	saved = must(n.SaveSnapshot(ctx)).Name
+	must(n.Mutex("m").Lock(ctx))
+	store(t, n, "orders/a", "2")
+	for _, choice := range []string{"", "rollback"} {
+		if plan := must(n.Restore(ctx, saved, node.RestoreOptions{DryRun: true, Tables: choice})); plan.Spared != "" || plan.Wait == 0 {
+			t.Errorf("%q: %+v", choice, plan)
+		}
+	}
+}
+
+func TestStoppedNodeCannotKeepRows(t *testing.T) {
+	_, err := node.Restore(t.Context(), node.Config{DataDir: t.TempDir()}, "any", node.RestoreOptions{Tables: "keep"})
+	if !errors.Is(err, node.ErrSnapshot) || !strings.Contains(err.Error(), "cannot keep the rows") {
+		t.Error(err)
+	}
+}
+
+// A node of 1.4 ignores parameters that it does not know, and would roll the rows back.
+func TestOlderNodeCannotKeepRows(t *testing.T) {
+	socket := filepath.Join(testenv.ShortDir(t), "peer.sock")
+	older := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("dry_run") != "true" {
+			t.Error("the older node has restored")
+		}
+		fmt.Fprint(w, `{"keys":1,"spared":"locks, elections"}`)
+	})}
+	go older.Serve(must(net.Listen("unix", socket)))
+	defer older.Close()
+	_, err := node.Remote{Socket: socket}.Restore(t.Context(), "any", node.RestoreOptions{Tables: "keep"})
+	if !errors.Is(err, node.ErrSnapshot) || !strings.Contains(err.Error(), "upgrade the node") {
+		t.Error(err)
+	}
+}
+
+// A request that is repeated across a take-over is recognized, and its row still expires.
+func TestTakeOverKeepsRowsWithTTL(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c, voter, spare := voterAndLearner(t)
+	n, ctx := c.Node(spare), testContext(t, 3*time.Minute)
+	must(0, commitOrder(ctx, n, "a"))
+	must(0, recipes.Transact(ctx, n, func(tx *recipes.Tx) error {
+		recipes.NewTable[int](n, "brief").Put(tx, "k", 1, recipes.RowOptions{TTL: 5 * time.Second})
+		return nil
+	}))
+	c.Kill(voter)
+	mustTakeOver(t, n, c.Config(voter).Name)
+	must(0, commitOrder(ctx, n, "a"))
+	wantOrders(ctx, t, n, "orders [{a 1}], requests [{a 1}], jobs 1")
+	eventually(t, "the row expires", n, func() bool { return value(t, n, "brief/k") == "" })
+}
+
+func TestRowTTLAcrossRestarts(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	const ttl = 5 * time.Second
+	c, began := nodetest.Cluster(t, 1), time.Now()
+	n := c.Node(0)
+	must(0, recipes.Transact(t.Context(), n, func(tx *recipes.Tx) error {
+		recipes.NewTable[int](n, "t").Put(tx, "k", 1, recipes.RowOptions{TTL: ttl})
+		return nil
+	}))
+	for range 30 {
+		time.Sleep(2 * time.Second)
+		if must(n.Etcd().Get(t.Context(), "t/k")).Count == 0 {
+			if lived := time.Since(began); lived < ttl {
+				t.Errorf("the row has lived for %v", lived)
+			}
+			return
+		}
+		c.Kill(0)
+		n = c.Restart(0)
+	}
+	t.Error("restarts keep the row alive")
+}

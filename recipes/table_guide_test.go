@@ -1,0 +1,118 @@
+package recipes_test
+
+// docs/tables.md prints these functions and the first test.
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
+)
+
+// deleteRows deletes all rows with that prefix, 100 in each transaction.
+func deleteRows[T any](ctx context.Context, src recipes.Source, table *recipes.Table[T], prefix string) error {
+	for {
+		deleted, err := recipes.TransactValue(ctx, src, func(tx *recipes.Tx) (int, error) {
+			rows, err := table.List(tx, recipes.ListOptions{Prefix: prefix, Max: 100})
+			for _, r := range rows {
+				table.Delete(tx, r.Key)
+			}
+			return len(rows), err
+		})
+		if deleted == 0 {
+			return err
+		}
+	}
+}
+
+// appendEntry adds an entry to a log, and keeps the newest 1,000.
+func appendEntry(ctx context.Context, src recipes.Source, text string) error {
+	entries, counts := recipes.NewTable[string](src, "log"), recipes.NewTable[int](src, "counts")
+	return recipes.Transact(ctx, src, func(tx *recipes.Tx) error {
+		n, _, err := counts.Get(tx, "log")
+		counts.Put(tx, "log", n+1)
+		entries.Put(tx, fmt.Sprintf("%012d", n), text)
+		entries.Delete(tx, fmt.Sprintf("%012d", n-1000))
+		return err
+	})
+}
+
+// migrateRows applies change to each row. It can be repeated after a crash, if change is idempotent.
+func migrateRows[T any](ctx context.Context, src recipes.Source, table *recipes.Table[T], change func(T) T) error {
+	for after := ""; ; {
+		page, err := recipes.TransactValue(ctx, src, func(tx *recipes.Tx) ([]recipes.Row[T], error) {
+			page, err := table.List(tx, recipes.ListOptions{After: after, Max: 100})
+			for _, r := range page {
+				table.Put(tx, r.Key, change(r.Value), recipes.RowOptions{KeepTTL: true})
+			}
+			return page, err
+		})
+		if len(page) == 0 {
+			return err
+		}
+		after = page[len(page)-1].Key
+	}
+}
+
+// cachedUser reads a user from the cache of Keys("users/"). The result may be stale; users.Fresh says since when.
+func cachedUser(users *recipes.Keys, id string) (u User, found bool, err error) {
+	value, revision := users.Get("users/" + id)
+	if revision == 0 {
+		return u, false, users.Fresh().Err
+	}
+	err = json.Unmarshal(value, &u)
+	return u, true, err
+}
+
+func TestSignUpSurvivesLostResponses(t *testing.T) {
+	nodetest.Virtual(t, 3, func(t *testing.T, v *nodetest.VirtualNode) {
+		box1 := v.Process("box1")
+		box1.Faults(nodetest.Faults{Unknown: 0.5})
+		for i := range 10 {
+			if _, err := signUp(box1.Context(), box1, fmt.Sprint(i, "@example.org")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		box1.Crash()
+
+		jobs, err := recipes.NewQueue[string](v, "welcome").Info(t.Context())
+		if err != nil || jobs.Ready != 10 {
+			t.Errorf("got %d jobs and %v, want 10", jobs.Ready, err)
+		}
+	})
+}
+
+func TestTableGuide(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		table := recipes.NewTable[int](w.any, "t")
+		for i := range 205 {
+			must(w.m.Client().Put(w.ctx, fmt.Sprintf("t/c1/%03d", i), "1"))
+		}
+		must(0, transact(w.ctx, w.any, func(tx *recipes.Tx) { table.Put(tx, "c10/0", 1, recipes.RowOptions{TTL: time.Hour}) }))
+		must(0, migrateRows(w.ctx, w.any, table, func(n int) int { return n + 1 }))
+		w.wantRow("t/c1/099", "2")
+		w.wantRow("t/c1/204", "2")
+		must(0, deleteRows(w.ctx, w.any, table, "c1/"))
+		if left := keysUnder(t, w.m.Client(), "t/"); len(left) != 1 {
+			t.Errorf("left: %v", left)
+		}
+		w.wantRow("t/c10/0", "2")
+
+		must(0, appendEntry(w.ctx, w.any, "oldest"))
+		must(w.m.Client().Put(w.ctx, "counts/log", "1000"))
+		must(0, appendEntry(w.ctx, w.any, "newest"))
+		w.wantRow("log/000000000000", "")
+		w.wantRow("log/000000001000", `"newest"`)
+
+		id := must(signUp(w.ctx, w.any, "ada@example.org"))
+		c, f := w.process(recipes.Options{})
+		f.set(func(f *faults) { f.noReads = true })
+		if u, found, err := cachedUser(c.Keys("users/"), id); !found || err != nil || u.Email != "ada@example.org" {
+			t.Errorf("without quorum: %+v, %t, %v", u, found, err)
+		}
+	})
+}
