@@ -29,6 +29,7 @@ var everywhere = []struct {
 	{"election", testElection},
 	{"registry", testRegistry},
 	{"queue", testQueue},
+	{"tables", testTables},
 }
 
 func TestDial(t *testing.T) {

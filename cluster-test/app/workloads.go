@@ -27,6 +27,7 @@ var Workloads = []Workload{
 	{Name: "assigned", start: newAssignments, Judge: judge.Assigned},
 	{Name: "kv", start: newKV, Judge: judge.KV},
 	{Name: "keys", start: newTree, Judge: judge.Keys},
+	{Name: "bank", start: newBank, Judge: judge.Bank},
 	{Name: "setting", start: newSettings, Judge: judge.Settings},
 	{Name: "schedule", start: newSchedules, Judge: judge.Schedules},
 	{Name: "files", start: newFiles, Judge: judge.Files},

@@ -55,7 +55,7 @@ var benches = []bench{
 	{name: "lifecycle", about: "machines that join a running cluster", run: lifecycle.Run, flags: lifecycle.Flags},
 	{name: "cost", about: "a small box: reads at a boot, writes to the flash and memory, beside stock etcd", run: cost.Run, flags: cost.Flags},
 	{name: "fleet", about: "nodes without a member: a write beside etcd's client, and what 100 cost", run: served.Run, flags: served.Flags},
-	{name: "recipes", about: "locks and elections, in turns with etcd's own recipes", run: sideBySide.Run, flags: sideBySide.Flags},
+	{name: "recipes", about: "locks, elections and transactions, in turns with etcd's own recipes", run: sideBySide.Run, flags: sideBySide.Flags},
 	{name: "peers", about: "queues, in turns with NATS JetStream, embedded in the same way", run: peers.Run, flags: peers.Flags},
 	{name: "disks", about: "locks and queues where a sync takes 1 ms and 30 ms, in turns with etcd's own recipes and NATS", run: disks.Run, flags: disks.Flags},
 	{name: "overload", about: "a flood of puts, beside stock etcd under the same limits", run: overloaded.Run, flags: overloaded.Flags},

@@ -70,6 +70,25 @@ func TestTraces(t *testing.T) {
 	}
 }
 
+// A job continues the trace of the transaction that has enqueued it.
+func TestTraceOfTransaction(t *testing.T) {
+	t.Parallel()
+	spans, must := tracetest.NewSpanRecorder(), sure(t)
+	n := nodetest.New(t, node.Config{TracerProvider: sdk.NewTracerProvider(sdk.WithSpanProcessor(spans))})
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	q := recipes.NewQueue[int](n, "jobs")
+	must(nil, recipes.Transact(ctx, n, func(tx *recipes.Tx) error { q.EnqueueTx(tx, 1); return nil }))
+	q.Consume(ctx, 1, func(context.Context, *recipes.Delivery[int]) error { cancel(); return nil })
+	ended := map[string]sdk.ReadOnlySpan{}
+	for _, s := range spans.Ended() {
+		ended[s.Name()] = s
+	}
+	if tx, job := ended["transaction"], ended["process jobs"]; tx == nil || job == nil || job.Parent().SpanID() != tx.SpanContext().SpanID() {
+		t.Errorf("the spans are %v", ended)
+	}
+}
+
 // A trace goes from the request that adds an item or a message to the line that delivers it. The node
 // needs no provider for that.
 func TestTraceparentOverHTTP(t *testing.T) {

@@ -68,6 +68,9 @@ var parts = []part{
 	{"lock, free", freeLock},
 	{"lock, free, stock etcd", freeLockOnStock},
 	{"election", elections},
+	{"transactions, separate rows", increments(false, 0.85)},
+	{"transactions, one row", increments(true, 1.2)},
+	{"transactions, lists", listings},
 }
 
 // Run measures all parts, or those that --only names. What cannot be measured is

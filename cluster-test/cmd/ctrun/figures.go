@@ -49,6 +49,7 @@ var scenes = []scene{
 	{"failover-unnoticed", 15 * time.Minute, unnoticedStops},
 	{"failover-guarded", 10 * time.Minute, guardedHolders},
 	{"subscriber-guarded", 10 * time.Minute, guardedSubscribers},
+	{"transactions-killed", 15 * time.Minute, transactionsUnderKills},
 	{"leader-stopped", 10 * time.Minute, faults{kind: "stop leader", times: 30, from: time.Second, to: 2 * time.Second}.play},
 	// Until the next holder has the lock, or there is no sample.
 	{"holder-killed", 15 * time.Minute, faults{kind: "kill", times: 30, from: 6500 * time.Millisecond, to: 7 * time.Second}.play},

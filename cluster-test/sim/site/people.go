@@ -250,10 +250,14 @@ func restore(in *incident) {
 	defer in.outsideHolder()()
 	running := in.rec.Call(loss)
 	in.mayTrip(in.b)
-	tooLarge, tries := false, 0
+	tooLarge, tries, command := false, 0, "snapshot restore "+name
 	in.until("restore on "+in.b.Name, func() error {
 		tries++
-		_, err := in.b.peer("snapshot restore " + name)
+		_, err := in.b.peer(command)
+		if err != nil && strings.Contains(err.Error(), "add --tables keep") { // so the bank must not notice the restore
+			command += " --tables keep"
+			_, err = in.b.peer(command)
+		}
 		tooLarge = err != nil && strings.Contains(err.Error(), "too much differs")
 		if tooLarge {
 			return nil
