@@ -18,7 +18,8 @@ const (
 	bankClients  = 6 // in each process
 	bankAccounts = 5
 	bankCounter  = "transfers"
-	recordTTL    = 30 * 24 * time.Hour // of half of the records; no run lasts so long
+	recordTTL    = 30 * 24 * time.Hour        // of half of the records; no run lasts so long
+	eventsKeep   = 100 * 365 * 24 * time.Hour // readers skip older messages, and a wrong clock may date one to 1970
 )
 
 var errOverdrawn = errors.New("overdrawn")
@@ -40,7 +41,7 @@ func newBank(a *app) use {
 		counters: recipes.NewTable[int64](a.node, "bank-counters"),
 		records:  recipes.NewTable[judge.LedgerEntry](a.node, "bank-records"),
 		jobs:     recipes.NewQueue[string](a.node, "bank", recipes.QueueOptions{MaxAttempts: -1}),
-		events:   recipes.NewTopic[string](a.node, "bank"),
+		events:   recipes.NewTopic[string](a.node, "bank", recipes.TopicOptions{Keep: eventsKeep}),
 	}
 }
 
