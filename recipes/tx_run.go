@@ -8,6 +8,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/tableform"
@@ -158,6 +159,8 @@ func (t *transaction) explain(ctx context.Context, err error) error {
 	case session.IsTooLarge(err):
 		p.Code, p.What = "transaction-too-large", "the transaction is too large"
 		p.Do, err = "split it into several transactions, or store large data elsewhere", errors.Join(ErrValue, err)
+	case etcderr.Final(err):
+		p.Do = "remove that cause, since the same commit would be rejected again"
 	default:
 		err = t.c.explainNoResponse(ctx, t.began, &p, err)
 	}
