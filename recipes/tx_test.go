@@ -415,6 +415,9 @@ func TestTxRefusals(t *testing.T) {
 			}
 			w.wantRow("first/k", "")
 		}
+		for _, conclusion := range []error{nil, errors.New("no such row")} { // from the zero result of a failed read
+			w.wantTxErr(recipes.Transact(w.ctx, w.any, func(tx *recipes.Tx) error { table.Get(tx, "text"); return conclusion }), recipes.ErrValue)
+		}
 	})
 }
 
