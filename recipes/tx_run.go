@@ -25,6 +25,7 @@ type txState struct {
 	markers markerPool
 	turns   turnTable
 	leases  rowLeasePool
+	tables  recordedTables
 }
 
 // A transaction is one call of Transact.

@@ -472,6 +472,20 @@ func TestTxLimits(t *testing.T) {
 			t.Errorf("%d tables are recorded", len(records))
 		}
 
+		// The most comparisons, which include the records of ten known tables.
+		w.wantTxErr(transact(w.ctx, w.any, func(tx *recipes.Tx) {
+			for i := range 10 {
+				list(tx, i)
+			}
+			for i := range 100 {
+				recipes.NewTable[int](w.any, fmt.Sprint("t", i%10)).Get(tx, fmt.Sprint(i))
+			}
+			for i := range 10 {
+				recipes.NewTable[int](w.any, fmt.Sprint("t", i)).Put(tx, fmt.Sprint(i), i)
+			}
+			jobs.EnqueueTx(tx, strings.Repeat("x", 2000))
+		}, recipes.TxOptions{Guard: held}), nil)
+
 		w.wantTxErr(transact(w.ctx, w.any, func(tx *recipes.Tx) { // reads alone have no limit
 			for i := range 150 {
 				table.Get(tx, fmt.Sprint(i))

@@ -41,6 +41,7 @@ func transactionsUnderKills(ctx context.Context, st *stage) (r report.Run, _ []f
 	err = errors.Join(err, c.Close())
 	h, rerr := history.Read(c.Histories)
 	v := judge.Bank(judge.OnRealHost(history.Of(h, "bank")))
+	r.History = h
 	r.Parts = []report.Part{{Recipe: "bank", Verdict: v}}
 	var kills, transfers int64
 	for _, o := range h {
