@@ -407,6 +407,9 @@ func typedDelivery[T any](t *delivery) (*Delivery[T], error) {
 // server rejects them, the item has failed. There may be up to 100, and none may touch a key twice. A full store has a
 // reserve for acks, but not for what these operations add: then Consume keeps the item until there is space, and Settle
 // returns the rejection.
+//
+// A put here overwrites whatever was written to its key since the handler read it. To change a record that others may
+// change too, use a [Table] and [Delivery.AckTx].
 func (d *Delivery[T]) OnAck(ops ...clientv3.Op) { d.ops = append(d.ops, ops...) }
 
 // Valid reports whether this process has the item now. It sends no request.

@@ -82,6 +82,9 @@ func (j *Job) Deadline() time.Time { return j.d.Deadline() }
 // OnAck adds operations to the transaction that completes the run, if the job returns nil. Either all
 // take effect, or none. If the server refuses them, that is the run's error, and the job is not
 // run again. There may be up to 90, and none may touch a key twice.
+//
+// A put here overwrites whatever was written to its key since the job read it. To change a record that others may
+// change too, use a [recipes.Table] and [recipes.Transact].
 func (j *Job) OnAck(ops ...clientv3.Op) { j.ops = append(j.ops, ops...) }
 
 // task is the value of an item in the queue of a schedule.
