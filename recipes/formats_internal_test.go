@@ -131,6 +131,6 @@ func TestItemIDGolden(t *testing.T) {
 func TestCutGolden(t *testing.T) {
 	c := backlog.NewCut()
 	c.Generation = 2
-	last := &backlog.Item{Rev: 4711, ID: "694d8a1b2c3d4e5f-0000000007"}
+	last := &backlog.Item{Rev: 4711, Ref: "694d8a1b2c3d4e5f-0000000007"}
 	golden(t, "cut.json", c.EncodeOpened(last, false)+"\n"+c.EncodeOpened(last, true)+"\n")
 }

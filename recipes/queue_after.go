@@ -127,7 +127,7 @@ func (q *queue) markRemoved(ctx context.Context, items []*backlog.Item, window t
 			}
 			ops := make([]clientv3.Op, len(chunk))
 			for i, it := range chunk {
-				key := q.removedKey(it.ID)
+				key := q.removedKey(it.Ref)
 				ops[i] = clientv3.OpTxn([]clientv3.Cmp{session.Absent(key)}, []clientv3.Op{clientv3.OpPut(key, it.Name(), clientv3.WithLease(lease))}, nil)
 			}
 			if _, err = q.c.engine.Etcd.Txn(ctx).Then(ops...).Commit(); !session.IsLeaseNotFound(err) {
@@ -142,10 +142,10 @@ func (q *queue) markRemoved(ctx context.Context, items []*backlog.Item, window t
 }
 
 // allDone is the condition that these items are neither in the queue nor dead letters.
-func (q *queue) allDone(ids []string) (ifs []clientv3.Cmp) {
-	for _, id := range ids {
-		ifs = append(ifs, session.Absent(q.itemKey(id)))
-		ifs = append(ifs, session.Absent(q.deadKey(id)))
+func (q *queue) allDone(refs []string) (ifs []clientv3.Cmp) {
+	for _, ref := range refs {
+		ifs = append(ifs, session.Absent(q.itemKey(ref)))
+		ifs = append(ifs, session.Absent(q.deadKey(ref)))
 	}
 	return ifs
 }
@@ -159,9 +159,9 @@ func (q *queue) readDependents(ctx context.Context) (b *backlog.Backlog, err err
 	return b, err
 }
 
-// dependentRemovals returns the edits that remove all items that wait for the item id, in a safe order.
-func (q *queue) dependentRemovals(b *backlog.Backlog, id string) (edits []edit) {
-	for _, it := range b.Dependents(id) {
+// dependentRemovals returns the edits that remove all items that wait for the item ref, in a safe order.
+func (q *queue) dependentRemovals(b *backlog.Backlog, ref string) (edits []edit) {
+	for _, it := range b.Dependents(ref) {
 		edits = append(edits, q.removal(it))
 	}
 	return edits
@@ -169,14 +169,14 @@ func (q *queue) dependentRemovals(b *backlog.Backlog, id string) (edits []edit) 
 
 // wakeDependents clears the backoff of items that waited for these former dead letters. A failure is only logged, since
 // the items are retried when their backoff expires.
-func (q *queue) wakeDependents(ctx context.Context, ids []string) {
+func (q *queue) wakeDependents(ctx context.Context, refs []string) {
 	b, err := q.readDependents(ctx)
 	var ops []clientv3.Op
 	if err == nil {
-		for it := range b.BlockedBy(ids) {
+		for it := range b.BlockedBy(refs) {
 			prev, _, _ := it.Read()
 			if s, ok := prev.WithoutBackoff(); ok {
-				key := q.itemKey(it.ID)
+				key := q.itemKey(it.Ref)
 				ops = append(ops, clientv3.OpTxn(
 					[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", it.Mod)},
 					[]clientv3.Op{clientv3.OpPut(key, backlog.WithState(it.Value, s))}, nil))
@@ -193,24 +193,24 @@ func (q *queue) wakeDependents(ctx context.Context, ids []string) {
 	}
 }
 
-// deadIDs returns the IDs in the keys of all dead letters.
-func (q *queue) deadIDs(ctx context.Context) (ids []string, err error) {
+// deadRefs returns the IDs in the keys of all dead letters.
+func (q *queue) deadRefs(ctx context.Context) (refs []string, err error) {
 	err = q.retryRead(ctx, func(ctx context.Context) error {
 		kvs, _, err := q.c.engine.Snapshot(ctx, q.deadKey(""), clientv3.WithKeysOnly())
-		ids = ids[:0]
+		refs = refs[:0]
 		for _, kv := range kvs {
-			ids = append(ids, strings.TrimPrefix(string(kv.Key), q.deadKey("")))
+			refs = append(refs, strings.TrimPrefix(string(kv.Key), q.deadKey("")))
 		}
 		return err
 	})
-	return ids, err
+	return refs, err
 }
 
 // deadNames returns the Item.IDs of those dead letters that still exist, sorted.
-func (q *queue) deadNames(ctx context.Context, ids []string) (names []string, err error) {
-	keys := make([]string, min(len(ids), maxListedItems))
+func (q *queue) deadNames(ctx context.Context, refs []string) (names []string, err error) {
+	keys := make([]string, min(len(refs), maxListedItems))
 	for i := range keys {
-		keys[i] = q.deadKey(ids[i])
+		keys[i] = q.deadKey(refs[i])
 	}
 	var kvs []*mvccpb.KeyValue
 	err = q.retryRead(ctx, func(ctx context.Context) (err error) {

@@ -158,7 +158,7 @@ func (c *consumer) prepareDelivery(ctx context.Context, d *delivery) bool {
 		return true
 	}
 	var err error
-	if d.payload, err = c.queue.readPayload(ctx, d.id); err != nil {
+	if d.payload, err = c.queue.readPayload(ctx, d.ref); err != nil {
 		c.settleAsync(d, backlog.Verdict{Action: backlog.Retry, Uncounted: true}, nil)
 		return false
 	}
@@ -393,7 +393,7 @@ func (q *Queue[T]) Receive(ctx context.Context, n int) ([]*Delivery[T], error) {
 }
 
 func typedDelivery[T any](t *delivery) (*Delivery[T], error) {
-	it, err := itemOf[T](t.id, t.state, t.label, t.payload)
+	it, err := itemOf[T](t.ref, t.state, t.label, t.payload)
 	if err != nil && t.consumer.queue.opt.RetryUndecodable {
 		return nil, err
 	}

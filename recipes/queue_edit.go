@@ -33,14 +33,14 @@ func (q *Queue[T]) Remove(ctx context.Context, id string) error {
 		}
 		var edits []edit
 		for _, it := range b.Pending() {
-			if it.ID == id || it.Name() == id {
+			if it.Ref == id || it.Name() == id {
 				e := q.q.removal(it)
-				e.dependents = q.q.dependentRemovals(b, it.ID)
+				e.dependents = q.q.dependentRemovals(b, it.Ref)
 				edits = append(edits, e)
 			}
 		}
 		for _, it := range b.Items {
-			if _, l, _ := it.Read(); it.Status == backlog.Taken && (it.ID == id || string(l.ID) == id) {
+			if _, l, _ := it.Read(); it.Status == backlog.Taken && (it.Ref == id || string(l.ID) == id) {
 				return edits, takenError(q.q.name, id, b.Consumers[it.Owner].Claim.Value.Owner)
 			}
 		}
@@ -84,14 +84,14 @@ func (q *Queue[T]) Requeue(ctx context.Context, id string) error {
 func (q *queue) requeueOps(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
 	return []clientv3.Op{
 		clientv3.OpDelete(string(kv.Key)),
-		clientv3.OpPut(q.itemKey(it.ID), backlog.WithState(kv.Value, backlog.State{Version: backlog.Version, At: time.Now().UnixMilli()})),
+		clientv3.OpPut(q.itemKey(it.Ref), backlog.WithState(kv.Value, backlog.State{Version: backlog.Version, At: time.Now().UnixMilli()})),
 	}
 }
 
 // removal returns the edit that removes an item that is not taken.
 func (q *queue) removal(it *backlog.Item) edit {
 	s, l, _ := it.Read()
-	return edit{item: it, key: q.itemKey(it.ID), createRev: it.Rev, mod: it.Mod, ops: q.deleteOps(it.ID, s, l)}
+	return edit{item: it, key: q.itemKey(it.Ref), createRev: it.Rev, mod: it.Mod, ops: q.deleteOps(it.Ref, s, l)}
 }
 
 // Drop deletes a dead letter permanently. If several have that ItemOptions.ID, all are deleted. The error wraps
@@ -109,14 +109,14 @@ func (q *Queue[T]) Waive(ctx context.Context, id string) error {
 func (q *queue) deleteDeadOps(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
 	ops := []clientv3.Op{clientv3.OpDelete(string(kv.Key))}
 	if _, l, _ := it.Read(); l.Large {
-		ops = append(ops, clientv3.OpDelete(q.prefix+payloadPart+it.ID))
+		ops = append(ops, clientv3.OpDelete(q.prefix+payloadPart+it.Ref))
 	}
 	return ops
 }
 
-func (q *queue) itemKey(id string) string { return q.prefix + "q/" + backlog.ItemPart + id }
-func (q *queue) deadKey(id string) string { return q.prefix + deadPart + id }
-func (q *queue) pausedKey() string        { return q.prefix + "q/" + backlog.PausedPart }
+func (q *queue) itemKey(ref string) string { return q.prefix + "q/" + backlog.ItemPart + ref }
+func (q *queue) deadKey(ref string) string { return q.prefix + deadPart + ref }
+func (q *queue) pausedKey() string         { return q.prefix + "q/" + backlog.PausedPart }
 
 // latestDead reads the keys of all dead letters, and only n values.
 func (q *queue) latestDead(ctx context.Context, n int) (kvs []*mvccpb.KeyValue, err error) {
@@ -157,7 +157,7 @@ func (q *queue) deadItem(kv *mvccpb.KeyValue) *backlog.Item {
 	if _, _, _, ok := backlog.Decode(kv.Value); !ok {
 		return nil
 	}
-	return &backlog.Item{ID: string(kv.Key[len(q.prefix+deadPart):]), Value: kv.Value}
+	return &backlog.Item{Ref: string(kv.Key[len(q.prefix+deadPart):]), Value: kv.Value}
 }
 
 // These values say what editDead does with the items that wait for a dead letter.
@@ -172,7 +172,7 @@ type deadEdit func(*mvccpb.KeyValue, *backlog.Item) []clientv3.Op
 func (q *queue) editDead(ctx context.Context, verb, id string, remove bool, ops deadEdit) error {
 	var found []string
 	err := q.edit(ctx, verb, id, remove, func(ctx context.Context) ([]edit, error) {
-		edits, err := q.deadEdits(ctx, remove, ops, func(it *backlog.Item) bool { return it.ID == id || it.Name() == id })
+		edits, err := q.deadEdits(ctx, remove, ops, func(it *backlog.Item) bool { return it.Ref == id || it.Name() == id })
 		found = append(found, idsOf(edits)...)
 		return edits, err
 	})
@@ -198,17 +198,17 @@ func (q *queue) deadEdits(ctx context.Context, remove bool, ops deadEdit, match 
 		return nil, err
 	}
 	for i, e := range edits {
-		edits[i].dependents = q.dependentRemovals(b, e.item.ID)
+		edits[i].dependents = q.dependentRemovals(b, e.item.Ref)
 	}
 	return edits, nil
 }
 
 func idsOf(edits []edit) []string {
-	ids := make([]string, len(edits))
+	refs := make([]string, len(edits))
 	for i, e := range edits {
-		ids[i] = e.item.ID
+		refs[i] = e.item.Ref
 	}
-	return ids
+	return refs
 }
 
 // An edit says what to do to a key that has not changed since mod.
@@ -419,7 +419,7 @@ func (q *queue) purge(ctx context.Context) ([]edit, error) {
 		// Each item goes before those that it waits for: dependent items first, and the youngest first.
 		items := b.Pending()
 		slices.SortFunc(items, func(x, y *backlog.Item) int {
-			return cmp.Or(min(len(y.After()), 1)-min(len(x.After()), 1), cmp.Compare(y.Rev, x.Rev), cmp.Compare(y.ID, x.ID))
+			return cmp.Or(min(len(y.After()), 1)-min(len(x.After()), 1), cmp.Compare(y.Rev, x.Rev), cmp.Compare(y.Ref, x.Ref))
 		})
 		for _, it := range items {
 			edits = append(edits, q.removal(it))

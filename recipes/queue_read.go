@@ -48,8 +48,8 @@ func (q *queue) readFirst(ctx context.Context, n int) (items []*backlog.Item, er
 			kvs = append(kvs, part...)
 			if len(kvs) >= enough {
 				enough = 2 * len(kvs) // so that all checks together cost at most twice the last one
-				id, _ := q.idOf(kvs[len(kvs)-1])
-				items, known = q.backlogOf(kvs).First(n, id)
+				ref, _ := q.refOf(kvs[len(kvs)-1])
+				items, known = q.backlogOf(kvs).First(n, ref)
 			}
 			return !known
 		})
@@ -62,7 +62,7 @@ func (q *queue) readFirst(ctx context.Context, n int) (items []*backlog.Item, er
 	return items, err
 }
 
-func (q *queue) idOf(kv *mvccpb.KeyValue) (id string, ok bool) {
+func (q *queue) refOf(kv *mvccpb.KeyValue) (ref string, ok bool) {
 	root := len(q.itemKey(""))
 	if len(kv.Key) <= root || string(kv.Key[:root]) != q.itemKey("") {
 		return "", false

@@ -42,7 +42,7 @@ func (s *seal) complete(ctx context.Context) ([]*backlog.Item, error) {
 		if b, err = s.q.scanDependents(ctx); err != nil {
 			break
 		}
-		dependents := b.Dependents(s.tombstone.ID)
+		dependents := b.Dependents(s.tombstone.Ref)
 		unmarked := s.takeUnmarked(dependents)
 		if len(unmarked) == 0 {
 			return dependents, nil
@@ -57,8 +57,8 @@ func (s *seal) complete(ctx context.Context) ([]*backlog.Item, error) {
 // takeUnmarked returns the items without a mark. The caller must mark them.
 func (s *seal) takeUnmarked(items []*backlog.Item) (unmarked []*backlog.Item) {
 	for _, it := range items {
-		if !s.marked[it.ID] {
-			s.marked[it.ID] = true
+		if !s.marked[it.Ref] {
+			s.marked[it.Ref] = true
 			unmarked = append(unmarked, it)
 		}
 	}
@@ -89,7 +89,7 @@ func (q *queue) omitMarked(ctx context.Context, items []*backlog.Item) ([]*backl
 		}
 		return true
 	}, clientv3.WithKeysOnly())
-	return slices.DeleteFunc(items, func(it *backlog.Item) bool { return stored[it.ID] }), err
+	return slices.DeleteFunc(items, func(it *backlog.Item) bool { return stored[it.Ref] }), err
 }
 
 // chase marks the dependent items that a watch reports, until none comes. It proves nothing: only a scan does.
@@ -104,14 +104,14 @@ func (s *seal) chase(ctx context.Context, events clientv3.WatchChan) error {
 				return s.mark(ctx, unmarked)
 			}
 			for _, e := range r.Events {
-				ref, _ := s.q.idOf(e.Kv)
+				ref, _ := s.q.refOf(e.Kv)
 				_, l, _, _ := backlog.Decode(e.Kv.Value)
 				if !s.marked[ref] && slices.ContainsFunc(strings.Fields(l.After), func(after string) bool { return s.marked[after] }) {
 					if len(unmarked) == 0 {
 						timer.Reset(chaseBatchDelay)
 					}
 					s.marked[ref] = true
-					unmarked = append(unmarked, &backlog.Item{ID: ref, Value: e.Kv.Value})
+					unmarked = append(unmarked, &backlog.Item{Ref: ref, Value: e.Kv.Value})
 				}
 			}
 		case <-timer.C:

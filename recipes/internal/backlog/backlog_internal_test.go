@@ -156,7 +156,7 @@ func (s *storeModel) free(due map[string]session.Instant, now session.Instant) (
 	for k, kv := range s.kvs {
 		if id, ok := strings.CutPrefix(k, "i/"); ok {
 			st, l, _, _ := Decode(kv.Value)
-			items[id] = &Item{ID: id, Rev: kv.CreateRevision, Owner: st.Owner, priority: l.Priority, orderKey: l.orderKey()}
+			items[id] = &Item{Ref: id, Rev: kv.CreateRevision, Owner: st.Owner, priority: l.Priority, orderKey: l.orderKey()}
 		}
 	}
 	var free []*Item
@@ -176,7 +176,7 @@ func (s *storeModel) free(due map[string]session.Instant, now session.Instant) (
 		return 1
 	})
 	for _, it := range free {
-		ids = append(ids, it.ID)
+		ids = append(ids, it.Ref)
 	}
 	return ids
 }
@@ -216,7 +216,7 @@ func TestBacklogModel(t *testing.T) {
 			items, _ := b.Choose(me, 1000, now, 0)
 			var got []string
 			for _, it := range items {
-				got = append(got, it.ID)
+				got = append(got, it.Ref)
 			}
 			if want := s.free(due, now); !slices.Equal(got, want) {
 				t.Fatalf("seed %d, at %d: offered %v, want %v", seed, now, got, want)
@@ -262,10 +262,10 @@ func TestConsumersChooseDisjointItems(t *testing.T) {
 			t.Errorf("%s found %d items of 2000", id, len(items))
 		}
 		for _, it := range items {
-			if o := taken[it.ID]; o != "" {
-				t.Errorf("%s was chosen by both %s and %s", it.ID, o, id)
+			if o := taken[it.Ref]; o != "" {
+				t.Errorf("%s was chosen by both %s and %s", it.Ref, o, id)
 			}
-			taken[it.ID] = id
+			taken[it.Ref] = id
 		}
 	}
 	for _, it := range b.Items {

@@ -10,20 +10,20 @@ import (
 // A Break is a request to the holder of an item, to take it from its handler. It names one delivery, so
 // a request that arrives late concerns no other.
 type Break struct {
-	ID    string
+	Ref   string
 	Fence int64
 }
 
 // BreakKey returns the key of a request, below q/. Its value is empty.
-func BreakKey(id string, fence int64) string {
-	return BreakPart + strconv.FormatInt(fence, 10) + "/" + id
+func BreakKey(ref string, fence int64) string {
+	return BreakPart + strconv.FormatInt(fence, 10) + "/" + ref
 }
 
 // applyBreak applies the creation or deletion of a key below BreakPart.
 func (b *Backlog) applyBreak(part string, deleted bool) {
-	number, id, _ := strings.Cut(part, "/")
+	number, ref, _ := strings.Cut(part, "/")
 	fence, _ := strconv.ParseInt(number, 10, 64) // no delivery has the fence 0
-	r := Break{id, fence}
+	r := Break{ref, fence}
 	b.Breaks = slices.DeleteFunc(b.Breaks, func(o Break) bool { return o == r })
 	if !deleted {
 		b.Breaks = append(b.Breaks, r)
@@ -32,7 +32,7 @@ func (b *Backlog) applyBreak(part string, deleted bool) {
 
 // FindDelivery returns the delivery of s that r names, or nil.
 func (b *Backlog) FindDelivery(s *Share, r Break) Delivery {
-	if it := b.Items[r.ID]; it != nil && it.Mod == r.Fence && it.share == s {
+	if it := b.Items[r.Ref]; it != nil && it.Mod == r.Fence && it.share == s {
 		return it.delivery
 	}
 	return nil

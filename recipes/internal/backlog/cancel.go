@@ -12,9 +12,9 @@ func (s State) Tombstone() State {
 	return s
 }
 
-// DispatchItem returns the delivery of the item id; nil unless s holds it. It dispatches a prefetched item first.
-func (b *Backlog) DispatchItem(s *Share, id string, newDelivery func(*Item) Delivery) Delivery {
-	it := b.Items[id]
+// DispatchItem returns the delivery of the item ref; nil unless s holds it. It dispatches a prefetched item first.
+func (b *Backlog) DispatchItem(s *Share, ref string, newDelivery func(*Item) Delivery) Delivery {
+	it := b.Items[ref]
 	if it == nil || it.Status != Taken || it.share != s {
 		return nil
 	}
@@ -28,18 +28,18 @@ func (b *Backlog) DispatchItem(s *Share, id string, newDelivery func(*Item) Deli
 
 // Abandoned returns snapshots of the tombstones that no live consumer holds.
 func (b *Backlog) Abandoned() (items []*Item) {
-	for id := range b.Tombstones {
-		if it := b.Items[id]; it.Status != Taken {
-			items = append(items, &Item{ID: it.ID, Rev: it.Rev, Mod: it.Mod, Value: it.Value})
+	for ref := range b.Tombstones {
+		if it := b.Items[ref]; it.Status != Taken {
+			items = append(items, &Item{Ref: it.Ref, Rev: it.Rev, Mod: it.Mod, Value: it.Value})
 		}
 	}
 	return items
 }
 
-func setMember(set map[string]struct{}, id string, member bool) {
+func setMember(set map[string]struct{}, ref string, member bool) {
 	if member {
-		set[id] = struct{}{}
+		set[ref] = struct{}{}
 	} else {
-		delete(set, id)
+		delete(set, ref)
 	}
 }

@@ -42,7 +42,7 @@ func NewCut() *Cut {
 
 // Passes reports whether the cut lets an item through. Without a cut all pass.
 func (c *Cut) Passes(it *Item) bool {
-	return c == nil || c.Open || compareAge(it, &Item{Rev: c.Revision, ID: c.ID}) <= 0
+	return c == nil || c.Open || compareAge(it, &Item{Rev: c.Revision, Ref: c.ID}) <= 0
 }
 
 // userID returns the item's ItemOptions.ID.
@@ -52,7 +52,7 @@ func (it *Item) userID() string {
 }
 
 // Name returns the ID by which users know the item.
-func (it *Item) Name() string { return cmp.Or(it.userID(), it.ID) }
+func (it *Item) Name() string { return cmp.Or(it.userID(), it.Ref) }
 
 func (c *Cut) hold(it *Item) {
 	c.Waiting.ReplaceOrInsert(it)
@@ -168,7 +168,7 @@ func (c *Cut) find(match func(n int, it *Item) bool) (found *Item) {
 
 // EncodeOpened returns the value of a cut that lets all items up to last through.
 func (c *Cut) EncodeOpened(last *Item, once bool) string {
-	v := cutValue{Version: cutVersion, Generation: c.Generation + 1, Revision: last.Rev, ID: last.ID, Open: once}
+	v := cutValue{Version: cutVersion, Generation: c.Generation + 1, Revision: last.Rev, ID: last.Ref, Open: once}
 	b, err := json.Marshal(v)
 	if err != nil {
 		panic(fmt.Sprintf("encode cut: %v", err)) // numbers and a string cannot fail

@@ -24,15 +24,15 @@ const (
 
 // dependencies are the items that a dependent item waits for.
 type dependencies struct {
-	ids        []string
+	refs       []string
 	backingOff bool // its delay is a backoff, not ItemOptions.Delay
 }
 
 // refPattern matches the IDs of NewID, and those of earlier builds.
 var refPattern = regexp.MustCompile(`^((m|[ht][0-9a-f]{16})[0-9a-f]{14}d?-[0-9a-f]{12}|[0-9a-f]{16})-[0-9a-f]{10}$`)
 
-// IsRef reports whether id has the form of an item's ID.
-func IsRef(id string) bool { return refPattern.MatchString(id) }
+// IsRef reports whether ref has the form of an item's ID.
+func IsRef(ref string) bool { return refPattern.MatchString(ref) }
 
 // isSupported reports whether this build may work on an item with this state and label.
 func isSupported(s State, l Label) bool {
@@ -70,7 +70,7 @@ func (it *Item) After() []string {
 	if it.after == nil {
 		return nil
 	}
-	return it.after.ids
+	return it.after.refs
 }
 
 // trackDependencies updates the dependencies of an unindexed item from its new state.
@@ -80,13 +80,13 @@ func (b *Backlog) trackDependencies(it *Item, s State, l Label) {
 		return
 	}
 	if it.after == nil {
-		it.after = &dependencies{ids: strings.Fields(l.After)}
-		b.MaxDependencies = max(b.MaxDependencies, len(it.after.ids))
-		for _, id := range it.after.ids {
-			if b.dependents[id] == nil {
-				b.dependents[id] = map[*Item]struct{}{}
+		it.after = &dependencies{refs: strings.Fields(l.After)}
+		b.MaxDependencies = max(b.MaxDependencies, len(it.after.refs))
+		for _, ref := range it.after.refs {
+			if b.dependents[ref] == nil {
+				b.dependents[ref] = map[*Item]struct{}{}
 			}
-			b.dependents[id][it] = struct{}{}
+			b.dependents[ref][it] = struct{}{}
 		}
 	}
 	it.after.backingOff = s.Backoffs > 0
@@ -96,10 +96,10 @@ func (b *Backlog) untrackDependencies(it *Item) {
 	if it.after == nil {
 		return
 	}
-	for _, id := range it.after.ids {
-		delete(b.dependents[id], it)
-		if len(b.dependents[id]) == 0 {
-			delete(b.dependents, id)
+	for _, ref := range it.after.refs {
+		delete(b.dependents[ref], it)
+		if len(b.dependents[ref]) == 0 {
+			delete(b.dependents, ref)
 		}
 	}
 	it.after = nil
@@ -110,8 +110,8 @@ func (b *Backlog) untrackDependencies(it *Item) {
 
 // recheckDependents marks the dependents of an added or removed item as dirty. It clears their backoff, since this item
 // may have been the dead letter that caused it.
-func (b *Backlog) recheckDependents(id string) {
-	for dep := range b.dependents[id] {
+func (b *Backlog) recheckDependents(ref string) {
+	for dep := range b.dependents[ref] {
 		if dep.Status == Requested {
 			continue // the server decides, and the watch delivers the result
 		}
@@ -125,46 +125,46 @@ func (b *Backlog) recheckDependents(id string) {
 
 // hasPendingDependency reports whether one of the item's dependencies is still in the queue.
 func (b *Backlog) hasPendingDependency(it *Item) bool {
-	return slices.ContainsFunc(it.After(), func(id string) bool { return b.Items[id] != nil })
+	return slices.ContainsFunc(it.After(), func(ref string) bool { return b.Items[ref] != nil })
 }
 
-// DirectDependents returns the items that wait for the item id itself, the oldest first.
-func (b *Backlog) DirectDependents(id string) (deps []*Item) {
-	for dep := range b.dependents[id] {
+// DirectDependents returns the items that wait for the item ref itself, the oldest first.
+func (b *Backlog) DirectDependents(ref string) (deps []*Item) {
+	for dep := range b.dependents[ref] {
 		deps = append(deps, dep)
 	}
 	slices.SortFunc(deps, compareAge)
 	return deps
 }
 
-// Dependents returns all items that depend on the item id, transitively. Each precedes its dependencies, so removing
+// Dependents returns all items that depend on the item ref, transitively. Each precedes its dependencies, so removing
 // them in this order never unblocks a remaining one.
-func (b *Backlog) Dependents(id string) (all []*Item) {
+func (b *Backlog) Dependents(ref string) (all []*Item) {
 	seen := map[*Item]bool{}
-	var visit func(id string)
-	visit = func(id string) {
-		for _, dep := range b.DirectDependents(id) {
+	var visit func(ref string)
+	visit = func(ref string) {
+		for _, dep := range b.DirectDependents(ref) {
 			if !seen[dep] {
 				seen[dep] = true
-				visit(dep.ID)
+				visit(dep.Ref)
 				all = append(all, dep)
 			}
 		}
 	}
-	visit(id)
+	visit(ref)
 	return all
 }
 
 // BlockedBy returns the dependent items that wait for one of these dead letters.
 func (b *Backlog) BlockedBy(dead []string) map[*Item]bool {
 	blocked := map[*Item]bool{}
-	for _, id := range dead {
-		for dep := range b.dependents[id] {
+	for _, ref := range dead {
+		for dep := range b.dependents[ref] {
 			blocked[dep] = true
 		}
 	}
 	return blocked
 }
 
-// HasDependents reports whether an item waits for the item id.
-func (b *Backlog) HasDependents(id string) bool { return len(b.dependents[id]) > 0 }
+// HasDependents reports whether an item waits for the item ref.
+func (b *Backlog) HasDependents(ref string) bool { return len(b.dependents[ref]) > 0 }

@@ -49,10 +49,10 @@ const taggedBit = 1 << 39
 // IndependentBit is added to the counter of a delayed item that has no dependencies. Earlier builds never set it.
 const IndependentBit = 1 << 38
 
-// MayHaveDependencies reports whether only its value can tell that the item id is not a dependent item.
-func MayHaveDependencies(id string) bool {
-	o, _ := OrderOf(id)
-	return o.Delayed && id[len(id)-counterDigits] < 'c' // taggedBit + IndependentBit
+// MayHaveDependencies reports whether only its value can tell that the item ref is not a dependent item.
+func MayHaveDependencies(ref string) bool {
+	o, _ := OrderOf(ref)
+	return o.Delayed && ref[len(ref)-counterDigits] < 'c' // taggedBit + IndependentBit
 }
 
 func appendTag(b []byte, queue string) []byte {
@@ -89,13 +89,13 @@ type Order struct {
 }
 
 // OrderOf reads an ID. It returns false for those of older builds.
-func OrderOf(id string) (o Order, ok bool) {
-	rank, rest := "", id
+func OrderOf(ref string) (o Order, ok bool) {
+	rank, rest := "", ref
 	switch {
-	case strings.HasPrefix(id, "m"):
-		rest = id[1:]
-	case len(id) > 17 && (id[0] == 'h' || id[0] == 't'):
-		rank, rest = id[1:17], id[17:]
+	case strings.HasPrefix(ref, "m"):
+		rest = ref[1:]
+	case len(ref) > 17 && (ref[0] == 'h' || ref[0] == 't'):
+		rank, rest = ref[1:17], ref[17:]
 	default:
 		return o, false
 	}

@@ -85,8 +85,8 @@ func TestFirst(t *testing.T) {
 			}
 			known++
 			for i, it := range items {
-				if it.ID != all[i].ID {
-					t.Fatalf("seed %d, %d of %d keys read: item %d is %s, not %s", seed, upto, len(kvs), i+1, it.ID, all[i].ID)
+				if it.Ref != all[i].Ref {
+					t.Fatalf("seed %d, %d of %d keys read: item %d is %s, not %s", seed, upto, len(kvs), i+1, it.Ref, all[i].Ref)
 				}
 			}
 		}
