@@ -26,7 +26,7 @@ func TestMismatchedNodes(t *testing.T) {
 		a, b   []string // substrings of each node's problem; nil skips the check
 	}{
 		{name: "voters differ", code: "voters-differ", change: func(_ *testing.T, _, b *node.Config) { b.Voters = 2 },
-			a: []string{"3 here, 2 at n2", "same voters"}, b: []string{"2 here, 3 at n1"}},
+			a: []string{"3 here, 2 at n2", `same "voters"`}, b: []string{"2 here, 3 at n1"}},
 		{name: "join lists differ", code: "join-differs", change: func(_ *testing.T, _, b *node.Config) {
 			b.Join = append([]string{"127.0.0.1:19999"}, b.Join[:2]...)
 		}, a: []string{"at n2", "19999", "same join list"}, b: []string{"at n1"}},

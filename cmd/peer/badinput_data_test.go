@@ -62,7 +62,7 @@ func dataRows() []badRow {
 		}, what: "the data directory {a.data_dir} is in use", why: "holds its lock", do: "stop that process"},
 		{name: "data directory of another cluster", exit: 78, setup: inSequence(formAndStop, set("cluster", "acne")),
 			what: "{a.data_dir} belongs to cluster acme", why: "configured for cluster acne",
-			do: "set cluster to acme; to join as a new node: peer reset --data-dir", fix: set("cluster", "acme")},
+			do: `set "cluster" to acme; to join as a new node: peer reset --data-dir`, fix: set("cluster", "acme")},
 		{name: "data directory of another secret", like: "another secret", nodes: 2, exit: 4, setup: inSequence(formAndStop, func(s *scenario) {
 			s.nodes[1].write("secret", node.NewSecret(), 0o600)
 		}), code: "seed-other-secret", what: "{a} has a different cluster secret", why: "not from our secret", do: "compare the secret files", fix: sameSecret},

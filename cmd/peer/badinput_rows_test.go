@@ -83,7 +83,7 @@ func badRows() []badRow {
 			why: "not from our secret", do: `and "cluster" in the configuration of both nodes`,
 			also: wantProblemOnFirst("seed-other-secret", "{b} has a different"), fix: set("cluster", "acme")},
 		{name: "voters differ", nodes: 2, exit: 4, setup: set("voters", "3"),
-			code: "voters-differ", what: "size differs: 3 here, 2 at a (127.0.0.1)", why: "the same on all nodes", do: "the same voters on all nodes",
+			code: "voters-differ", what: "size differs: 3 here, 2 at a (127.0.0.1)", why: "the same on all nodes", do: `the same "voters" on all nodes`,
 			also: wantProblemOnFirst("voters-differ", "size differs: 2 here, 3 at b"), fix: set("voters", "2")},
 		{name: "even voters", nodes: 2, exit: 0, setup: func(*scenario) {},
 			code: "voters-even", what: "2 machines tolerate no more failures than 1", why: "an even number of voters",
