@@ -90,11 +90,16 @@ func (m *member) lock(ctx context.Context, name string) error {
 		_, err := m.node.Mutex(name, recipes.LockOptions{TTL: lockTTL}).Lock(ctx)
 		return err
 	}
-	session, err := concurrency.NewSession(m.client, concurrency.WithTTL(int(lockTTL.Seconds())))
-	if err != nil {
-		return err
+	for {
+		session, err := concurrency.NewSession(m.client, concurrency.WithTTL(int(lockTTL.Seconds())))
+		if err != nil {
+			return err
+		}
+		// A waiter's session can expire while its member forwards a renewal to a leader without power.
+		if err := concurrency.NewMutex(session, name).Lock(ctx); !errors.Is(err, concurrency.ErrSessionExpired) {
+			return err
+		}
 	}
-	return concurrency.NewMutex(session, name).Lock(ctx)
 }
 
 func serve(in io.Reader, out io.Writer) error {
