@@ -38,8 +38,8 @@ type rowLease struct {
 
 func (l *rowLease) hasCapacity() bool { return l.counted+l.puts < maxRowsPerLease }
 
-// take returns a lease for one row with that TTL. It never returns one of lost again.
-func (p *rowLeasePool) take(ctx context.Context, c *Client, ttl time.Duration, lost []clientv3.LeaseID) (clientv3.LeaseID, error) {
+// chooseLease returns a lease for one row with that TTL. It never returns one of lost again.
+func (p *rowLeasePool) chooseLease(ctx context.Context, c *Client, ttl time.Duration, lost []clientv3.LeaseID) (clientv3.LeaseID, error) {
 	p.once.Do(func() { p.lock = wait.NewMutex() })
 	unlock, err := p.lock.Lock(ctx, "a lease")
 	if err != nil {

@@ -86,8 +86,8 @@ type markerPool struct {
 	made int
 }
 
-// take returns a marker that no other commit uses, and that lasts for another ten minutes. lost is a lease to avoid, or 0.
-func (p *markerPool) take(ctx context.Context, c *Client, lost clientv3.LeaseID) (m *marker, err error) {
+// acquire returns a marker that no other commit uses, and that lasts for another ten minutes. lost is a lease to avoid, or 0.
+func (p *markerPool) acquire(ctx context.Context, c *Client, lost clientv3.LeaseID) (m *marker, err error) {
 	now := c.engine.Clock.Now()
 	p.mu.Lock()
 	p.idle = slices.DeleteFunc(p.idle, func(m *marker) bool { return now > m.usableUntil || m.lease == lost })
