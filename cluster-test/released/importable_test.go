@@ -10,7 +10,7 @@ import (
 )
 
 // frozen are the released commits since which every importable package is only added to.
-var frozen = []string{"ca1b725a", "24fb3ca5", "674964ed", "a642f876", "4b17269d"}
+var frozen = []string{"ca1b725a", "24fb3ca5", "674964ed", "a642f876", "4b17269d", "0b2f956f"}
 
 // importable returns the folders of the module's packages that another module can import.
 func importable(t *testing.T, v *Version) (dirs []string) {
