@@ -89,8 +89,10 @@ func TestSurvey(t *testing.T) {
 		"a sole voter follows its default route": {state: at(private), phases: []phase{
 			{join: "dns:own", dns: "127.0.1.1", ip: addPrivate, want: private + " " + uplink},
 		}},
-		"a sole voter stays when its name gains an address": {phases: []phase{
-			{join: "dns:own", dns: uplink, want: uplink}, {ip: addPrivate, dns: both, seconds: 30, want: uplink}, {restart: true, want: uplink},
+		"names lead to two networks, and one comes up late": {phases: []phase{
+			{join: "own 10.50.0.2 10.98.0.2", ip: addPrivate + "\n" + addDocker, dns: both, named: both, reached: both, want: private},
+			{ip: flush, restart: true, named: both, reached: uplink, want: uplink},
+			{ip: addPrivate, named: both, reached: both, want: both},
 		}},
 		"Discover leads back after an outage": {phases: []phase{
 			{join: "*", discovered: private + " 10.50.0.2", ip: addPrivate + "\n" + addDocker, reached: both, want: private},
