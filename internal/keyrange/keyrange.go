@@ -75,8 +75,12 @@ func streamRange(ctx context.Context, kv clientv3.KV, key string, visit Visitor,
 }
 
 func paginateRange(ctx context.Context, kv clientv3.KV, key string, visit Visitor, opts []clientv3.OpOption) error {
-	for rev := int64(0); ; { // the first page sets the revision
-		r, err := kv.Get(ctx, key, append([]clientv3.OpOption{clientv3.WithLimit(fallbackPageSize), clientv3.WithRev(rev)}, opts...)...)
+	limit := int64(maxPageValues) // the visitor may need no more
+	if clientv3.OpGet(key, opts...).IsKeysOnly() {
+		limit = fallbackPageSize
+	}
+	for rev := int64(0); ; limit = fallbackPageSize { // the first page sets the revision
+		r, err := kv.Get(ctx, key, append([]clientv3.OpOption{clientv3.WithLimit(limit), clientv3.WithRev(rev)}, opts...)...)
 		if err != nil {
 			return err
 		}

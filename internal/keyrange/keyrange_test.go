@@ -83,3 +83,23 @@ func TestValues(t *testing.T) {
 		}
 	})
 }
+
+// A caller that needs one page must not pay for thousands of keys on a server without RangeStream.
+func TestStreamBeginsWithSmallPage(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		for i := range 300 {
+			if _, err := v.Server().Put(t.Context(), fmt.Sprintf("a/%03d", i), ""); err != nil {
+				t.Fatal(err)
+			}
+		}
+		var pages []int
+		kv := &countingKV{KV: v.Server(), failures: []codes.Code{codes.Unimplemented}}
+		err := keyrange.Stream(t.Context(), kv, "a/", "a0", func(page []*mvccpb.KeyValue) bool {
+			pages = append(pages, len(page))
+			return true
+		})
+		if err != nil || fmt.Sprint(pages) != "[128 172]" {
+			t.Errorf("got pages of %v keys, and %v", pages, err)
+		}
+	})
+}
