@@ -10,13 +10,37 @@ import (
 // KeepUnknown returns next, the JSON of a T, with the fields of stored that T does not have, at any depth. known is
 // stored after it was decoded as a T and encoded again. An element of a list keeps such fields only if it is unchanged.
 //
-// An unmarshaler may read a field that is never written, such as a former name, which would undo the update. So next is
-// returned as it is if the kept fields would change what a T reads.
+// A T may read a name that it never writes, such as a former one, or the key "08" of a map[int]. Keeping that could undo
+// the update. So if the kept fields would change what a T reads, only those of the top level are kept, or else none.
 func KeepUnknown[T any](stored, known, next []byte) []byte {
-	if merged := merge(stored, known, next); merged != nil && readsAlike[T](merged, next) {
+	merged := merge(stored, known, next)
+	if merged == nil {
+		return next
+	}
+	if readsAlike[T](merged, next) {
+		return merged
+	}
+	if merged := mergeTopLevel(stored, known, next); merged != nil && readsAlike[T](merged, next) {
 		return merged
 	}
 	return next
+}
+
+// mergeTopLevel is merge without the unknown fields inside known ones.
+func mergeTopLevel(stored, known, next []byte) []byte {
+	s, k, n, ok := decodeAll[object](stored, known, next)
+	if !ok || n == nil {
+		return nil
+	}
+	inKnown, inNext := k.finder(), n.finder()
+	for name, value := range s {
+		_, wasWritten := inKnown(name)
+		if _, isWritten := inNext(name); !wasWritten && !isWritten {
+			n[name] = value
+		}
+	}
+	b, _ := marshalUnescaped(n) // valid JSON cannot fail
+	return b
 }
 
 func readsAlike[T any](a, b []byte) bool {
@@ -61,7 +85,7 @@ type object map[string]json.RawMessage
 func mergeObjects(stored, known, next object) (added bool) {
 	inKnown, inNext := known.finder(), next.finder()
 	for name, value := range stored {
-		// Every key of a map is in known as it is spelt, so only the field of a struct is ever found in another case.
+		// Every string key of a map is in known as it is spelt, so only the field of a struct is ever found in another case.
 		field, isKnown := inKnown(name)
 		was := known[field]
 		if !isKnown {

@@ -130,6 +130,12 @@ func TestKeepUnknownWithMarshalers(t *testing.T) {
 		}
 	}
 	wantUpdate(t, `{"Old":"a"}`, func(v *renamed) { v.New = "b" }, `{"New":"b"}`)
+	type nested struct {
+		Pool  renamed     `json:",omitzero"`
+		Hours map[int]int `json:",omitempty"`
+	}
+	wantUpdate(t, `{"Pool":{"Old":"a"},"Newer":1}`, func(v *nested) { v.Pool.New = "b" }, `{"Newer":1,"Pool":{"New":"b"}}`)
+	wantUpdate(t, `{"Hours":{"08":1,"12":2},"Newer":1}`, func(v *nested) { delete(v.Hours, 8) }, `{"Hours":{"12":2},"Newer":1}`)
 }
 
 // Whatever is stored, the merge never changes what the updating build reads.
