@@ -169,10 +169,10 @@ func TestRestoreOfTablesOnSingleNode(t *testing.T) {
 	must(0, commitOrder(ctx, n, "b")) // the client has outlived the restore
 	wantOrders(ctx, t, n, bothOrders)
 
-	// With a lock, and nothing else that differs, one transaction could do it.
+	// With a lock, and nothing else that differs, one transaction would miss a row with a TTL.
 	saved = must(n.SaveSnapshot(ctx)).Name
 	must(n.Mutex("m").Lock(ctx))
-	store(t, n, "orders/a", "2")
+	must(n.Etcd().Delete(ctx, "requests/a"))
 	for _, choice := range []string{"", "rollback"} {
 		if plan := must(n.Restore(ctx, saved, node.RestoreOptions{DryRun: true, Tables: choice})); plan.Spared != "" || plan.Wait == 0 {
 			t.Errorf("%q: %+v", choice, plan)

@@ -11,6 +11,7 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/settingform"
+	"github.com/quorate/quorate/internal/tableform"
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/replace"
@@ -47,7 +48,7 @@ func (b *Backup) restoreKeepingLocks(ctx context.Context, from string, o Options
 	}
 	_, at := splitRevision(from) // NAME@REVISION undoes an earlier restore by transaction
 	if at == 0 {
-		o.Tables = "" // if rows differ, the transaction is refused, and the replacement rolls them back with their jobs
+		o.Tables = "" // if a table appears meanwhile, the transaction is refused, and the replacement removes it with its jobs
 	}
 	if at == 0 && (o.NoWait || !b.transactionSuffices(ctx, from)) {
 		return res, false, nil
@@ -63,8 +64,8 @@ func (b *Backup) restoreKeepingLocks(ctx context.Context, from string, o Options
 }
 
 // transactionSuffices reports whether somebody holds something, and the snapshot has the same queues,
-// topics and the like as the store. After any error it returns false; Restore then tries to replace
-// the data, and reports the errors of that attempt.
+// topics and the like as the store, and no tables. After any error it returns false; Restore then tries
+// to replace the data, and reports the errors of that attempt.
 func (b *Backup) transactionSuffices(ctx context.Context, from string) bool {
 	ctx, cancel := context.WithTimeout(ctx, env.StopTimeout)
 	defer cancel()
@@ -84,6 +85,11 @@ func (b *Backup) transactionSuffices(ctx context.Context, from string) bool {
 		return false
 	}
 	want, err := memberdir.SnapshotKeys(r.From.Path, 0, needsReplacement)
+	for key := range want {
+		if tableform.RecordedTable(key) != "" { // the transaction neither compares nor restores rows with a TTL
+			return false
+		}
+	}
 	return err == nil && storeMatches(ctx, b.Etcd(), want)
 }
 
