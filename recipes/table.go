@@ -141,12 +141,16 @@ type RowOptions struct {
 	// TTL makes the row expire, counted from this Put. It is a minimum, and must be at least MinTTL; otherwise the error
 	// wraps ErrTTL. Under one raft leader the row lives at most a sixteenth and four seconds longer. Restarts and raft
 	// leader changes do not renew a TTL, but can delay the expiry; and a restore brings back expired rows. So store a
-	// deadline in the value if it must hold, as for a token. docs/tables.md has the details.
+	// deadline in the value if it must hold, as for a token. Rows that one transaction puts with the same TTL expire
+	// together. docs/tables.md has the details.
 	TTL time.Duration
 
 	// KeepTTL leaves the expiry of an existing row as it is, also if it has none. A missing row gets TTL, which must
 	// then be set.
 	KeepTTL bool
+
+	// ClearTTL makes a row that expires permanent. Together with TTL or KeepTTL, the error wraps ErrOption.
+	ClearTTL bool
 }
 
 // Put creates or updates a row when tx commits. The key has 1 to 255 bytes, and must not contain /quorate/v1/; otherwise
@@ -154,11 +158,11 @@ type RowOptions struct {
 //
 // Put keeps the stored fields that T does not have, at any depth, so that an older build does not lose what a newer one
 // has written. It does so even if v is a fresh value, and also for a field that was removed from T or is tagged "-";
-// see TableOptions.DropUnknown. The exception is a field inside a list's element that the update changes. If the stored
-// value is not a T, the transaction fails with ErrValue.
+// see TableOptions.DropUnknown. It drops the fields inside a list's element that the update changes, and inside a value
+// that the update removes or makes omitzero omit. If the stored value is not a T, the transaction fails with ErrValue.
 //
-// The update of a row that expires needs RowOptions.TTL or KeepTTL; otherwise the transaction fails with ErrOption. To
-// replace a row entirely, with all its fields and its expiry, call Delete first.
+// The update of a row that expires needs RowOptions.TTL, KeepTTL or ClearTTL; otherwise the transaction fails with
+// ErrOption. To replace a row entirely, with all its fields and its expiry, call Delete first.
 func (t *Table[T]) Put(tx *Tx, key string, v T, opts ...RowOptions) {
 	observe.WarnExtraOptions(opts, t.c.Warn)
 	if !tx.admit(t.c, t.err) || tx.fail(checkName("row", key)) != nil || tx.fail(checkUnreserved(t.prefix+key)) != nil {
@@ -195,6 +199,10 @@ func (r *txRow) setExpiry(key string, o RowOptions) error {
 	case o.TTL != 0 && o.TTL < MinTTL:
 		return problem.Refuse(ErrTTL, "ttl", fmt.Sprintf("a TTL of %v for row %q is invalid", o.TTL, key),
 			fmt.Sprintf("the minimum for a row is %v", MinTTL), "use a longer one")
+	case o.ClearTTL && (o.KeepTTL || o.TTL != 0):
+		return optionError(fmt.Sprintf("ClearTTL with TTL or KeepTTL for row %q", key), "they contradict each other", "set only one")
+	case o.ClearTTL:
+		r.leased, r.ttl = false, 0
 	case o.KeepTTL && r.exists:
 	case o.TTL != 0:
 		r.ttl = min(o.TTL, session.MaxDuration)
@@ -203,7 +211,7 @@ func (r *txRow) setExpiry(key string, o RowOptions) error {
 			"the row may have expired, and would come back without an expiry", "also set RowOptions.TTL, or check with Get that the row exists")
 	case r.leased || r.ttl != 0:
 		return optionError(fmt.Sprintf("an update of the expiring row %q without a TTL", key), "it does not say whether the row should still expire",
-			"set RowOptions.KeepTTL or TTL; or call Delete first, so that the row no longer expires")
+			"set RowOptions.KeepTTL, TTL or ClearTTL")
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	maxRowsPerLease = 1000 // all are deleted in one transaction
+	maxRowsPerLease = 1000 // all are deleted in one transaction; the commit that fills a lease may exceed it
 
 	// A row's lease outlasts its TTL by at least minTTLMargin, and at most by maxTTLMargin and a sixteenth.
 	minTTLMargin = time.Second
@@ -38,8 +38,8 @@ type rowLease struct {
 
 func (l *rowLease) hasCapacity() bool { return l.counted+l.puts < maxRowsPerLease }
 
-// chooseLease returns a lease for one row with that TTL. It never returns one of lost again.
-func (p *rowLeasePool) chooseLease(ctx context.Context, c *Client, ttl time.Duration, lost []clientv3.LeaseID) (clientv3.LeaseID, error) {
+// chooseLease returns a lease for that many rows with that TTL. It never returns one of lost again.
+func (p *rowLeasePool) chooseLease(ctx context.Context, c *Client, ttl time.Duration, rows int, lost []clientv3.LeaseID) (clientv3.LeaseID, error) {
 	p.once.Do(func() { p.lock = wait.NewMutex() })
 	unlock, err := p.lock.Lock(ctx, "a lease")
 	if err != nil {
@@ -58,14 +58,14 @@ func (p *rowLeasePool) chooseLease(ctx context.Context, c *Client, ttl time.Dura
 		recountRows(ctx, c, fitting)
 	}
 	if i := slices.IndexFunc(fitting, (*rowLease).hasCapacity); i >= 0 {
-		fitting[i].puts++
+		fitting[i].puts += rows
 		return fitting[i].id, nil
 	}
 	l, err := grantRowLease(ctx, c, (ttl + ttl/16 + maxTTLMargin).Truncate(time.Second))
 	if err != nil {
 		return 0, err
 	}
-	l.puts++
+	l.puts = rows
 	p.leases = append(p.leases, l)
 	return l.id, nil
 }

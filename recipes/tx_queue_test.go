@@ -180,3 +180,36 @@ func TestTxJobsAndMessagesInOrder(t *testing.T) {
 		}
 	})
 }
+
+// The jobs of a commit share one revision, so their options could decide their order.
+func TestTxJobsOfOneKeyStayInOrder(t *testing.T) {
+	type options = recipes.ItemOptions
+	for _, c := range []struct {
+		strict        bool
+		first, second options
+		err           error
+	}{
+		{false, options{Key: "k"}, options{Key: "k", Delay: time.Second}, nil},
+		{false, options{Key: "k", Delay: time.Minute}, options{Key: "k", Delay: time.Second}, nil},
+		{false, options{Key: "k", Priority: 1, Delay: time.Second}, options{Key: "k"}, nil},
+		{false, options{Key: "k", Delay: time.Second}, options{Key: "k"}, recipes.ErrOption},
+		{false, options{Key: "k"}, options{Key: "k", Priority: 1}, recipes.ErrOption},
+		{true, options{}, options{Delay: time.Second}, nil},
+		{true, options{Delay: time.Second}, options{}, recipes.ErrOption},
+	} {
+		inVirtualTime(t, func(t *testing.T, w *world) {
+			jobs := recipes.NewQueue[int](w.any, "jobs", recipes.QueueOptions{Strict: c.strict})
+			w.wantTxErr(transact(w.ctx, w.any, func(tx *recipes.Tx) {
+				recipes.NewQueue[int](w.any, "other").EnqueueTx(tx, 0, options{Key: "k", Priority: -1})
+				jobs.EnqueueTx(tx, 1, c.first)
+				jobs.EnqueueTx(tx, 2, c.second)
+			}), c.err)
+			for want := 1; c.err == nil && want <= 2; want++ {
+				d := must(jobs.Receive(w.ctx, 1))[0]
+				if must(0, d.Settle(nil)); d.Value != want {
+					t.Errorf("%+v: got job %d, want %d", c, d.Value, want)
+				}
+			}
+		})
+	}
+}

@@ -233,6 +233,36 @@ func TestTxReadsOneSnapshot(t *testing.T) {
 	}
 }
 
+// laggingKV answers each serializable read as a member that lacks the revision does.
+type laggingKV struct{ pb.KVClient }
+
+func (k laggingKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+	if in.Serializable {
+		return nil, rpctypes.ErrGRPCFutureRev
+	}
+	return k.KVClient.Range(ctx, in, o...)
+}
+
+// etcd's client sends each read to its next endpoint, also to a member that is cut off.
+func TestTxReadsBesideLaggingMember(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		seam := embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { return laggingKV{kv} }}
+		c := must(recipes.New(w.m.NewClient(seam), recipes.Options{CloseEtcd: true}))
+		defer c.Close(w.ctx)
+		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
+		defer cancel()
+		table, runs := recipes.NewTable[int](c, "t"), 0
+		w.wantTxErr(transact(ctx, c, func(tx *recipes.Tx) {
+			runs++
+			table.Put(tx, "a", 1)
+			table.Put(tx, "b", 2)
+		}), nil)
+		if w.wantRow("t/b", "2"); runs != 1 {
+			t.Errorf("the function ran %d times", runs)
+		}
+	})
+}
+
 // A member without a quorum has data, but may lack the newest writes.
 func TestTxReadIsLinearizable(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
