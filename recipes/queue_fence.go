@@ -25,8 +25,8 @@ type takeFence struct {
 func (c *consumer) newTakeFenceLocked() takeFence {
 	root, last := c.cache.view.Prefix, backlog.PausedPart
 	f := takeFence{rev: c.cache.rev}
-	if limited, withinShares := c.limiter.Classify(c.cache.backlog, c.share); limited {
-		f.exclusive = !withinShares || !c.announced
+	if limited, withinShare := c.limiter.Classify(c.cache.backlog, c.share); limited {
+		f.exclusive = !withinShare || !c.announced
 		f.marks = []clientv3.Op{clientv3.OpPut(root+backlog.TakePart, "")}
 		last = backlog.ExclusivePart
 	}

@@ -197,6 +197,40 @@ func TestAtOnceAdmitsNewcomer(t *testing.T) {
 	})
 }
 
+// One consumer keeps long jobs from before the others joined. A distant consumer still gets short ones.
+func TestAtOnceBesideExcess(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
+		defer cancel()
+		checkTakes(t, w.ctx, w.m.Client(), 0)
+		q := recipes.NewQueue[int](w.any, "a")
+		check(t, q.SetLimits(ctx, recipes.QueueLimits{AtOnce: 9}))
+		must(q.EnqueueAll(ctx, make([]int, 5)))
+		receiveFor(ctx, q, time.Second)
+		near, _ := w.process(recipes.Options{})
+		slow := embed.Seam{KV: func(k pb.KVClient) pb.KVClient { return slowKV{k, new(atomic.Int64)} }}
+		distant := must(recipes.New(w.m.NewClient(slow), recipes.Options{CloseEtcd: true}))
+		defer distant.Close(w.ctx)
+		var consumers sync.WaitGroup
+		var done [2]atomic.Int64
+		for i, c := range []*recipes.Client{near, distant} {
+			consumers.Go(func() {
+				recipes.NewQueue[int](c, "a").Consume(ctx, 3, func(_ context.Context, d *recipes.Delivery[int]) error {
+					time.Sleep(time.Duration(5+d.Fence()%10) * time.Millisecond)
+					done[i].Add(1)
+					return nil
+				})
+			})
+		}
+		time.Sleep(time.Second)
+		must(q.EnqueueAll(ctx, make([]int, 1500)))
+		consumers.Wait()
+		if near, distant := done[0].Load(), done[1].Load(); 10*distant < near {
+			t.Errorf("the near consumer did %d jobs, and the distant one %d", near, distant)
+		}
+	})
+}
+
 // Only a limit costs writes. A lowered limit leaves taken items alone.
 func TestAtOnceMarks(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
