@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // The voters choose their addresses without knowing where the other nodes are. So a node that has no member falls back
@@ -177,14 +179,22 @@ func (a *Asker) raceAddrs(ctx context.Context, m memberAddrs, addr netip.AddrPor
 	var queries sync.WaitGroup
 	defer queries.Wait()
 	defer cancel()
-	results := make(chan queryResult, 1+len(m.others))
+	results := make(chan queryResult, 2+len(m.others))
 	query := func(at netip.AddrPort) {
 		answer, err := a.AskDirect(ctx, at, from)
 		results <- queryResult{at, answer, err}
 	}
 	headStart, endHeadStart := context.WithTimeout(ctx, advertisedHeadStart)
 	defer endHeadStart()
-	queries.Go(func() { query(m.advertised) })
+	queries.Go(func() {
+		query(m.advertised)
+		for wait.Sleep(ctx, advertisedHeadStart) { // a silent other address must not hide that the member has restarted
+			if answer, err := a.AskDirect(ctx, m.advertised, from); err == nil && answer.ID == m.node {
+				results <- queryResult{m.advertised, answer, nil}
+				return
+			}
+		}
+	})
 	for _, at := range m.others {
 		queries.Go(func() {
 			<-headStart.Done()
@@ -192,7 +202,7 @@ func (a *Asker) raceAddrs(ctx context.Context, m memberAddrs, addr netip.AddrPor
 		})
 	}
 	var requested queryResult
-	for range cap(results) {
+	for range 1 + len(m.others) {
 		r := <-results
 		hasReplacedNode := r.addr == addr && r.answer.Advertise.RPC == addr // another node advertises the address now
 		if r.err == nil && (r.answer.ID == m.node || hasReplacedNode) {

@@ -5,11 +5,13 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // A port responds as the node that it was last given. Without one, its queries hang, and it closes other connections.
@@ -121,7 +123,9 @@ func TestFallbackServesEveryCall(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, err = io.ReadAll(etcd)
-	check("Etcd", got, err)
+	if check("Etcd", got, err); !etcd.Fallback {
+		t.Error("the connection does not say that it is a fallback")
+	}
 }
 
 func TestFallbackPrefersAdvertisedAddress(t *testing.T) {
@@ -212,4 +216,20 @@ func TestRenumberingCostsOneQuery(t *testing.T) {
 	if _, err := s.Problems(t.Context(), s.advertised.addr, s.member.ID); err != nil || s.advertised.requests.Load() != before+1 {
 		t.Errorf("%d requests instead of one, err = %v", s.advertised.requests.Load()-before, err)
 	}
+}
+
+// The member's process restarts, and its other address is in a network that has gone silent.
+func TestFallbackNoticesRestartedMember(t *testing.T) {
+	s := newTwoNetworks(t)
+	s.other.node.Store(nil)
+	s.advertised.node.Store(new(attest())) // a response from another node fails as quickly as a refused connection
+	var restart sync.WaitGroup
+	defer restart.Wait()
+	restart.Go(func() {
+		for s.advertised.requests.Load() == 0 && wait.Sleep(t.Context(), time.Millisecond) {
+		}
+		wait.Sleep(t.Context(), 50*time.Millisecond)
+		s.advertised.serveMember(s.member, s.advertised)
+	})
+	s.mustReach(s.advertised, "after the restart")
 }

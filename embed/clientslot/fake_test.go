@@ -122,6 +122,8 @@ type fakeCluster struct {
 	serving, leader atomic.Int64 // indexes into members
 	failbacks       atomic.Int64 // successful probes of the preferred member
 	probes          atomic.Int64
+	leaderDials     atomic.Int64
+	canFailBack     atomic.Bool // the connection to the leader is at a fallback address, which is no longer needed
 	router          *Slot
 
 	mu          sync.Mutex
@@ -190,8 +192,20 @@ func (c *fakeCluster) Return(ctx context.Context, serves func(net.Conn) bool) {
 }
 
 func (c *fakeCluster) Lead(ctx context.Context, _ func(context.Context) (uint64, error)) (net.Conn, error) {
-	return c.dial(ctx, c.leader.Load(), &c.write)
+	c.leaderDials.Add(1)
+	conn, err := c.dial(ctx, c.leader.Load(), &c.write)
+	if err != nil {
+		return nil, err
+	}
+	return fakeLeaderConn{conn, c}, nil
 }
+
+type fakeLeaderConn struct {
+	net.Conn
+	cluster *fakeCluster
+}
+
+func (c fakeLeaderConn) CanFailBack(context.Context) bool { return c.cluster.canFailBack.Swap(false) }
 
 func (c *fakeCluster) Look(_ context.Context, reconnect bool) {
 	if reconnect {

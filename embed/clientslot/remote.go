@@ -75,7 +75,7 @@ type Uplink struct {
 	router   atomic.Pointer[Slot] // nil before PutUplink
 	revision atomic.Int64         // of the newest linearizable read
 
-	leaderResolver    *manual.Resolver         // see leaveFollower
+	leaderResolver    *manual.Resolver         // see redialLeader
 	leaderSocket      atomic.Pointer[net.Conn] // of leaderConn; nil once its member has refused a call
 	probing           atomic.Bool              // another member is being probed
 	probePenaltyUntil time.Time                // limits needless probes; owned by the goroutine that set probing
@@ -219,13 +219,13 @@ func callLeader[T any](ctx context.Context, u *Uplink, f func(context.Context) (
 		if ctx.Err() != nil { // callers would take the refusal for a final one
 			return v, ctx.Err()
 		}
-		u.leaveFollower(socket)
+		u.redialLeader(socket)
 	}
 }
 
-// leaveFollower makes new calls use a new connection, because the member at socket does not lead. The calls in flight
-// get time to receive their own refusals: if socket were closed at once, their outcome would be unknown.
-func (u *Uplink) leaveFollower(socket *net.Conn) {
+// redialLeader makes new calls use a new connection, as when the member at socket does not lead. The calls in flight
+// get time to receive their own responses: if socket were closed at once, their outcome would be unknown.
+func (u *Uplink) redialLeader(socket *net.Conn) {
 	if socket == nil || !u.leaderSocket.CompareAndSwap(socket, nil) {
 		return // another call was refused first
 	}

@@ -31,8 +31,18 @@ func (u *Uplink) failbackLoop() {
 	for wait.Sleep(u.ctx, failbackInterval/2+rand.N(failbackInterval)) {
 		ctx, cancel := context.WithTimeout(u.ctx, dialTimeout)
 		u.members.Return(ctx, func(c net.Conn) bool { return probeConn(ctx, c) })
+		if socket := u.leaderSocket.Load(); socket != nil {
+			if c, ok := (*socket).(fallbackConn); ok && c.CanFailBack(ctx) {
+				u.redialLeader(socket)
+			}
+		}
 		cancel()
 	}
+}
+
+// A fallbackConn is a connection of Members.Lead that may have been made at a second address of its member.
+type fallbackConn interface {
+	CanFailBack(context.Context) bool // whether a new connection would use the first address
 }
 
 // countingWatcher knows which streams have open watches. clientv3 has one stream for each distinct outgoing metadata. A

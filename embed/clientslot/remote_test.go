@@ -183,6 +183,23 @@ func TestIdleUplink(t *testing.T) {
 	})
 }
 
+// Writes leave a fallback address once that is no longer needed.
+func TestWritesFailBack(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		for i, canFailBack := range []bool{false, true} {
+			c.canFailBack.Store(canFailBack)
+			for began := time.Now(); time.Since(began) < 2*failbackInterval; time.Sleep(leaderIdleTimeout / 2) {
+				if _, err := etcd.Put(t.Context(), "k", "v"); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if dials := c.leaderDials.Load(); dials != int64(i+1) {
+				t.Errorf("%d connections to the leader, want %d", dials, i+1)
+			}
+		}
+	})
+}
+
 // Renewals share one stream, but none gets the response to another. They follow the leader.
 func TestRenewalsShareStream(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {

@@ -33,6 +33,7 @@ type fakeMember struct {
 	cluster     uint64
 	leader      uint64 // in this member's view; without one it refuses etcd connections
 	hangs       bool
+	fallback    bool          // it responds only at another address than its advertised one
 	acceptDelay time.Duration // until the connection is accepted
 	busy        time.Duration // between the connection and the greeting
 	err         error
@@ -91,13 +92,17 @@ func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort, accepted fu
 		return nil, cmp.Or(err, bootstrap.ErrUnreachable)
 	}
 	c, _ := net.Pipe()
-	return &bootstrap.EtcdConn{Conn: c, To: addr, Cluster: m.cluster}, nil
+	return &bootstrap.EtcdConn{Conn: c, To: addr, Cluster: m.cluster, Fallback: m.fallback}, nil
 }
 
 func (f *fakeMembers) Ask(ctx context.Context, addr netip.AddrPort, _ bootstrap.Caller) (bootstrap.Answer, error) {
 	f.change(func() { f.queries++ })
 	m, err := f.reach(ctx, addr)
-	return bootstrap.Answer{Runs: bootstrap.RaftID(addr.Addr().As4()[3] + 1), Leader: bootstrap.RaftID(m.leader), Advertise: bootstrap.Founder{RPC: addr}}, err
+	a := bootstrap.Answer{Runs: bootstrap.RaftID(addr.Addr().As4()[3] + 1), Leader: bootstrap.RaftID(m.leader), Advertise: bootstrap.Founder{RPC: addr}}
+	if m.fallback {
+		a.FallbackSince = time.Now()
+	}
+	return a, err
 }
 
 func isClosed(c net.Conn) bool { return c.SetDeadline(time.Time{}) != nil }

@@ -95,6 +95,15 @@ func (c *memberConn) Close() error {
 	return c.EtcdConn.Close()
 }
 
+// CanFailBack reports whether c was made at a fallback address, and its member responds at the advertised one again.
+func (c *memberConn) CanFailBack(ctx context.Context) bool {
+	if !c.Fallback {
+		return false
+	}
+	a, err := c.route.query(ctx, c.To)
+	return err == nil && a.FallbackSince.IsZero()
+}
+
 func (r *route) Dial(ctx context.Context) (net.Conn, error) {
 	r.mu.Lock()
 	c := r.spare
@@ -226,7 +235,7 @@ func (r *route) Return(ctx context.Context, serves func(net.Conn) bool) {
 	r.mu.Lock()
 	l := r.readConn
 	r.mu.Unlock()
-	if l == nil || len(first) == 0 || first[0] == l.To {
+	if l == nil || len(first) == 0 || (first[0] == l.To && !l.CanFailBack(ctx)) {
 		return
 	}
 	if c, err := r.connect(ctx, first[0], false, nil); err != nil || !serves(c) {

@@ -92,6 +92,23 @@ func TestRouteReturnsToPreferredMember(t *testing.T) {
 	})
 }
 
+func TestRouteReturnsToAdvertisedAddress(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		r, f := newFakeRoute()
+		member := f.at(r.rankedMembers()[0])
+		member.fallback = true
+		c := mustConnect(t)(r.Dial(t.Context()))
+		serves := func(c net.Conn) bool { return c.Close() == nil }
+		if r.Return(t.Context(), serves); isClosed(c) {
+			t.Error("it reconnects while the advertised address is unreachable")
+		}
+		f.change(func() { member.fallback = false })
+		if r.Return(t.Context(), serves); !isClosed(c) || mustConnect(t)(r.Dial(t.Context())).Fallback {
+			t.Error("it stays at the fallback address")
+		}
+	})
+}
+
 // Where two clusters have one name, a proxy node reads and writes in the same one. It changes only when its
 // own has not served it for some seconds.
 func TestRouteKeepsToOneCluster(t *testing.T) {
