@@ -103,7 +103,7 @@ func TestSettingWaitCountsReaders(t *testing.T) {
 			me.Close(t.Context())
 			if successor != "" {
 				time.Sleep(300 * time.Millisecond)
-				start(successor, -1, "")
+				start(successor, 1, "")
 			}
 		})
 	}
@@ -116,12 +116,13 @@ func TestSettingWaitCountsReaders(t *testing.T) {
 		code     int
 		out, err string
 	}{
-		{"1", 0, `box1 +applied.*\nbox2 +applied.*\nbox3 +applied.*\n$`, `^$`},
-		{"2", 0, `box4 +applied +2 +-\nbox2 +gone +- +-\n$`, `^$`},
-		{"3 --timeout 3s", 3, `box3 +gone`, `(?s)after 3s.*gone, .*: box3\n.*setting rollback rate 2`},
+		{"set rate 1", 0, `box1 +applied.*\nbox2 +applied.*\nbox3 +applied.*\n$`, `^$`},
+		{"set rate 2", 0, `box4 +applied +2 +-\nbox2 +gone +- +-\n$`, `^$`},
+		{"set rate 3 --timeout 3s", 3, `box3 +gone`, `(?s)after 3s.*gone, .*: box3\n.*only if this version .*setting rollback rate 2`},
+		{"rollback rate 1 --timeout 3s", 3, `box4 +gone`, `another version from .*setting history rate\n$`},
 	} {
 		app, out, errs := acme()
-		code := command.Run(ctx, app, append(strings.Fields("acme cluster setting set rate --wait cameras "+c.args), "--socket", n.Socket()))
+		code := command.Run(ctx, app, append(strings.Fields("acme cluster setting "+c.args), "--wait", "cameras", "--socket", n.Socket()))
 		if code != c.code || !regexp.MustCompile(c.out).MatchString(out.String()) || !regexp.MustCompile(c.err).MatchString(errs.String()) {
 			t.Errorf("%s exits with %d:\n%s%s", c.args, code, out, errs)
 		}
