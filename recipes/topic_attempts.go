@@ -54,7 +54,12 @@ func (s *subscription) resumeAttempts(cp *checkpointer, run *messageRun, stored 
 	run.suspect = true // so the checkpoint keeps naming it
 	if !stored.Running {
 		s.reportStuck(cp.last())
-		return backlog.Verdict{Action: backlog.Retry, Delay: run.remainingBackoff()}
+		pause := run.remainingBackoff()
+		if pause >= time.Second {
+			s.t.c.engine.Log.Warn("the subscriber pauses, since processes have died or disconnected at its next message",
+				"topic", s.t.name, "subscriber", s.name, "id", stored.Next, "pause", pause.Round(time.Second))
+		}
+		return backlog.Verdict{Action: backlog.Retry, Delay: pause}
 	}
 	s.work = observe.Work{Number: run.m.Number, Attempt: run.failures + 1, Fence: cp.held.fence}
 	return s.applyVerdict(cp, run, s.classify(run, errHandlerDied, false), errHandlerDied)
@@ -62,7 +67,8 @@ func (s *subscription) resumeAttempts(cp *checkpointer, run *messageRun, stored 
 
 // runAttempt calls the handler once. An error ends the term.
 func (s *subscription) runAttempt(ctx, handlerCtx, storeCtx context.Context, cp *checkpointer, run *messageRun) (v backlog.Verdict, err error) {
-	isolated := run.diedAt != 0
+	// A caller that disconnects after each message has one death at the next, and must not wait for other subscribers.
+	isolated := run.diedAt != 0 && (run.failures > 1 || s.maxAttempts > 0)
 	if isolated {
 		defer s.t.c.topicState.isolate(ctx, s.owner)()
 	}
