@@ -127,8 +127,8 @@ func (t *Table[T]) checkList(tx *Tx, o ListOptions) error {
 			return err
 		}
 	}
-	for key := range tx.written {
-		if strings.HasPrefix(key, t.prefix+o.Prefix) {
+	for key, r := range tx.rows {
+		if r.dirty && strings.HasPrefix(key, t.prefix+o.Prefix) {
 			return optionError(fmt.Sprintf("a list of %q after a write of %q", t.prefix+o.Prefix, key),
 				"a list does not show the writes of its own transaction", "list first, and then write")
 		}
@@ -187,7 +187,7 @@ func (t *Table[T]) Put(tx *Tx, key string, v T, opts ...RowOptions) {
 			value = values.KeepUnknown[T](r.value, known, value)
 		}
 	}
-	r.value, r.exists = value, true
+	r.value, r.exists, r.dirty = value, true, true
 	tx.written[key] = r
 	tx.checkLimits()
 }
@@ -224,7 +224,7 @@ func (t *Table[T]) Delete(tx *Tx, key string) {
 		return
 	}
 	r := tx.readRow(key)
-	*r = txRow{mod: r.mod}
+	*r = txRow{mod: r.mod, dirty: true}
 	if r.mod != 0 {
 		tx.written[key] = r
 	} else {

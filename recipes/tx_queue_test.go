@@ -213,3 +213,48 @@ func TestTxJobsOfOneKeyStayInOrder(t *testing.T) {
 		})
 	}
 }
+
+func TestOnAckInsideTransaction(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		jobs, next := recipes.NewQueue[int](w.any, "jobs"), recipes.NewQueue[int](w.any, "next")
+		must(jobs.Enqueue(w.ctx, 1))
+		d, runs := must(jobs.Receive(w.ctx, 1))[0], 0
+		w.wantTxErr(transact(w.ctx, w.any, func(tx *recipes.Tx) {
+			recipes.NewTable[int](w.any, "t").Put(tx, "k", 1)
+			if runs++; runs == 1 {
+				must(w.m.Client().Put(w.ctx, "t/k", "2"))
+			}
+			d.OnAck(must(next.Op(2)))
+			d.AckTx(tx)
+		}), recipes.ErrOption)
+		if n := must(next.Len(w.ctx)); n != 0 {
+			t.Errorf("%d jobs were enqueued", n)
+		}
+	})
+}
+
+func TestTxOfCancelledJob(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		jobs := recipes.NewQueue[int](w.any, "jobs")
+		ref := must(jobs.Enqueue(w.ctx, 1)).Ref
+		d := must(jobs.Receive(w.ctx, 1))[0]
+		ctx := d.Context(w.ctx)
+		check(t, jobs.Cancel(w.ctx, ref))
+		<-ctx.Done()
+		_, err := incrementRow(ctx, w.any, "n")
+		w.wantTxErr(err, recipes.ErrLost)
+	})
+}
+
+func TestFailedTxLeavesTopicAlone(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		events, refused := recipes.NewTopic[int](w.any, "events", recipes.TopicOptions{Bound: 50}), errors.New("refused")
+		for _, result := range []error{refused, nil} {
+			w.wantTxErr(recipes.Transact(w.ctx, w.any, func(tx *recipes.Tx) error { events.PublishTx(tx, 1); return result }), result)
+			time.Sleep(time.Second)
+			if stored := must(events.Info(w.ctx)).Limits.Bound == 50; stored != (result == nil) {
+				t.Errorf("after the result %v, the limits are stored: %t", result, stored)
+			}
+		}
+	})
+}

@@ -41,6 +41,8 @@ type transaction struct {
 	failures    int        // other than conflicts
 	leaseLosses int
 	endTurn     func() // nil until it has waited for a turn
+	ack         *txAck // of an earlier run
+	ackOps      int    // that it had then
 }
 
 // txLeases are the leases of one commit.
@@ -67,13 +69,16 @@ func (t *transaction) run(ctx context.Context, fn func(*Tx) error) error {
 		tx := newTx(ctx, t.c, t.next)
 		t.next = txSnapshot{}
 		err := tx.call(fn)
-		if err == tx.err && t.isStarved(ctx, err) {
+		if tx.err != nil && t.isStarved(ctx, err) {
 			return t.explain(ctx, err)
 		}
 		if err != nil && !tx.snapshotLost {
 			return err
 		}
 		if err == nil {
+			if err := t.checkAckOps(tx); err != nil {
+				return err
+			}
 			var retry bool
 			if retry, err = t.commit(ctx, tx); !retry {
 				return t.explain(ctx, err)
@@ -83,6 +88,21 @@ func (t *transaction) run(ctx context.Context, fn func(*Tx) error) error {
 			return t.explain(ctx, err)
 		}
 	}
+}
+
+// checkAckOps refuses a function that calls Delivery.OnAck. The operations of its discarded runs would be committed too.
+func (t *transaction) checkAckOps(tx *Tx) error {
+	if tx.ack == nil {
+		return nil
+	}
+	if t.ack == nil || t.ack.d != tx.ack.d {
+		t.ack, t.ackOps = tx.ack, len(*tx.ack.ops)
+	}
+	if len(*tx.ack.ops) == t.ackOps {
+		return nil
+	}
+	return optionError("OnAck in the function of a transaction", "the function has run again, so its operations would be applied twice",
+		"call OnAck before Transact, or use EnqueueTx and PublishTx")
 }
 
 // awaitRetry waits until the function may run again after cause. It returns an error if the transaction must give up.
@@ -142,7 +162,10 @@ func (t *transaction) explain(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(err, ErrUnknownOutcome):
 		p.Code, p.What, p.Do = "unknown-outcome", "it is not known whether the transaction took effect", "read its rows before you run it again"
-		err = errors.Join(err, ctx.Err())
+		if ctx.Err() != nil {
+			p.Why = fmt.Sprintf("%v: no response to the commit: %v", ErrUnknownOutcome, ctx.Err())
+		}
+		err = t.c.explainNoResponse(ctx, t.began, &p, errors.Join(err, ctx.Err()))
 	case session.IsNoSpace(err):
 		if !isExplained {
 			err = session.WithAdvice(err)

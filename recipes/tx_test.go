@@ -132,6 +132,51 @@ func TestTxLateCommitIsVoid(t *testing.T) {
 	})
 }
 
+func TestTxLosesQuorumInCommit(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		c, f := w.process(recipes.Options{})
+		must(incrementRow(w.ctx, c, "n"))
+		ctx, cancel := context.WithTimeout(w.ctx, 4*time.Second)
+		defer cancel()
+		err := transact(ctx, c, func(tx *recipes.Tx) {
+			recipes.NewTable[int](c, "counters").Put(tx, "n", 2)
+			f.set(func(f *faults) { f.noReads, f.hang = true, func(int) bool { return true } })
+		})
+		f.heal()
+		if !errors.Is(err, recipes.ErrUnknownOutcome) || !errors.Is(err, recipes.ErrNoQuorum) || strings.Contains(err.Error(), "canceled") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+// slowLinkKV never delivers the first part of a stream of values.
+type slowLinkKV struct{ pb.KVClient }
+
+func (k slowLinkKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (pb.KV_RangeStreamClient, error) {
+	if !in.KeysOnly {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return k.KVClient.RangeStream(ctx, in, o...)
+}
+
+func TestListOverSlowLink(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		must(w.m.Client().Txn(w.ctx).Then(put("t/a", "1"), put("t/b", "2")).Commit())
+		seam := embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { return slowLinkKV{kv} }}
+		c := must(recipes.New(w.m.NewClient(seam), recipes.Options{CloseEtcd: true}))
+		defer c.Close(w.ctx)
+		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
+		defer cancel()
+		rows, err := recipes.TransactValue(ctx, c, func(tx *recipes.Tx) ([]recipes.Row[int], error) {
+			return recipes.NewTable[int](c, "t").List(tx, recipes.ListOptions{Max: 1})
+		})
+		if fmt.Sprint(rows) != "[{a 1}]" {
+			t.Errorf("got %v, %v", rows, err)
+		}
+	})
+}
+
 func TestTxAfterLongOutage(t *testing.T) {
 	for _, warm := range []int{0, 1} {
 		for outage, want := range map[time.Duration]error{9 * time.Minute: nil, 15 * time.Minute: recipes.ErrUnknownOutcome} {
@@ -427,6 +472,7 @@ func TestTxRefusals(t *testing.T) {
 			{recipes.ErrName, "reserved", func(tx *recipes.Tx) { table.Delete(tx, "/quorate/v1/lock/x/1.1") }},
 			{recipes.ErrTTL, "2s", func(tx *recipes.Tx) { table.Put(tx, "k", 1, recipes.RowOptions{TTL: -time.Second}) }},
 			{recipes.ErrOption, "list first", func(tx *recipes.Tx) { first.List(tx) }},
+			{recipes.ErrOption, "list first", func(tx *recipes.Tx) { named("empty").Delete(tx, "k"); named("empty").List(tx) }},
 			{recipes.ErrOption, "-5", func(tx *recipes.Tx) { named("c").List(tx, recipes.ListOptions{Max: -5}) }},
 			{recipes.ErrOption, `"c1/"`, func(tx *recipes.Tx) { named("c").List(tx, recipes.ListOptions{Prefix: "c1"}) }},
 			{recipes.ErrOption, "another client", func(tx *recipes.Tx) { recipes.NewTable[int](other, "t").Put(tx, "k", 1) }},

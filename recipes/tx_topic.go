@@ -24,8 +24,20 @@ func (t *Topic[T]) PublishTx(tx *Tx, v T, opts ...PublishOptions) {
 	}
 	value := topiclog.Encode(time.Now(), entry)
 	tx.ops = append(tx.ops, clientv3.OpPut(t.t.logKey(c.queueState.nextID(ItemOptions{}, tx.since)), value))
-	c.topicState.publisherFor(t.t).recordPublished(1, len(value), 0) // otherwise a topic that gets no other messages grows forever
+	tx.messages = append(tx.messages, txMessage{t.t, len(value)})
 	tx.checkLimits()
+}
+
+type txMessage struct {
+	topic *topic
+	bytes int
+}
+
+// recordMessages lets the topics trim, and store their limits. Otherwise one that gets no other messages grows forever.
+func (tx *Tx) recordMessages() {
+	for _, m := range tx.messages {
+		tx.c.topicState.publisherFor(m.topic).recordPublished(1, m.bytes, 0)
+	}
 }
 
 func checkTxMessage(o PublishOptions) error {

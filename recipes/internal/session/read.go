@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -107,7 +108,7 @@ func withIdleTimeout(ctx context.Context, key string, each keyrange.Visitor, rea
 		return each(kvs)
 	})
 	if err != nil {
-		return fmt.Errorf("read %s: %w", key, cmp.Or(context.Cause(ctx), err))
+		return fmt.Errorf("read %s: %w", strings.TrimSuffix(key, "\x00"), cmp.Or(context.Cause(ctx), err))
 	}
 	return nil
 }
