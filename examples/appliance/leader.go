@@ -97,8 +97,8 @@ func serveCalls(ctx context.Context, n *node.Node, client *http.Client) error {
 	return n.Err()
 }
 
-// trackConnections returns a function that closes the server's present connections: the idle ones at once, and the others
-// after their response, or else after drainTimeout.
+// trackConnections returns a function that closes the server's present connections: idle HTTP/1 ones at once, and the
+// others after their response, or else after drainTimeout.
 func trackConnections(server *http.Server) (drain func(context.Context)) {
 	var open sync.Map // of net.Conn
 	server.ConnState = func(c net.Conn, state http.ConnState) {

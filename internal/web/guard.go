@@ -38,7 +38,7 @@ func Guard(hosts []string, next http.Handler) http.Handler {
 			})
 		case site != "" && site != "same-origin" && site != "none", origin != "" && !sameHost(origin, r.Host):
 			WriteJSON(w, http.StatusForbidden, problem.Problem{Code: "cross-site", What: "cross-origin request rejected",
-				Why: "it could read everything", Do: "open the address itself, or ask from a page of the same host and port"})
+				Why: "it could read everything", Do: "open the address itself, or ask from a page of the same host and port; a proxy must keep the header Host, with its port"})
 		default:
 			next.ServeHTTP(w, r)
 		}
