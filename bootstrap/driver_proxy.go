@@ -106,9 +106,10 @@ func (d *Driver) phase() string {
 }
 
 // leaderAddr returns the address of the leader's node, which is the only node that a proxy node asks. If the leader's
-// node is unreachable or no longer leads, the proxy node asks like any other node.
+// node is unreachable or no longer leads, the proxy node asks like any other node. It also does so while it needs a
+// fallback address for the leader, since it will need those of the other members too.
 func (d *Driver) leaderAddr() (netip.AddrPort, bool) {
-	if !d.isProxy() {
+	if !d.isProxy() || d.fallsBack.Load() {
 		return netip.AddrPort{}, false
 	}
 	var best *nodeState

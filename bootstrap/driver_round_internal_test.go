@@ -47,3 +47,20 @@ func TestBlackHoleAddressIsForgotten(t *testing.T) {
 		d.wg.Wait()
 	})
 }
+
+// A proxy node asks only the leader, unless it must learn the fallback addresses of the other members.
+func TestProxyThatFallsBackAsksAll(t *testing.T) {
+	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
+	at := netip.MustParseAddrPort("10.0.0.3:4781")
+	leader := &Answer{ID: "leader", Member: Hash{1}, Runs: 1, Leader: 1}
+	d.state.Home, d.plan = leader.Member, rules.Plan{Kind: Join, Waiting: []rules.Reason{{Code: "copy-taken"}}}
+	d.nodes[leader.ID], d.addrs[at] = &nodeState{addr: at, answer: leader}, &addrState{}
+	d.view.Nodes = []rules.Seen{{Answer: leader, Fresh: true}}
+	for _, since := range []time.Time{{}, time.Now(), {}} {
+		leader.FallbackSince = since
+		d.observeFallback()
+		if targets := d.targets(); slices.Equal(targets, []netip.AddrPort{at}) != since.IsZero() {
+			t.Errorf("with a fallback since %v, it asks %v", since, targets)
+		}
+	}
+}
