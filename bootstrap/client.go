@@ -186,7 +186,7 @@ func (c *Client) probe(ctx context.Context, addrs []netip.AddrPort) {
 		switch {
 		case r.err != nil:
 			r.answer, r.when = c.answers[r.at].answer, c.answers[r.at].when
-		case late == nil && c.isOwnLeader(r.clientProbe):
+		case late == nil && r.isLeaderOf(c.home), late == nil && c.home == (Hash{}) && r.isLeaderOf(r.answer.Member):
 			late = time.AfterFunc(clientGrace, cancel)
 			defer late.Stop()
 		}
@@ -197,32 +197,12 @@ func (c *Client) probe(ctx context.Context, addrs []netip.AddrPort) {
 
 // updateMembers chooses the cluster, and takes its newest member list.
 func (c *Client) updateMembers() {
-	home := c.home
-	if home == (Hash{}) { // a restart must not move the client to a second cluster, to which its join list leads by now
-		stored := maps.Clone(c.answers)
-		maps.DeleteFunc(stored, func(_ netip.AddrPort, h clientProbe) bool { return c.isStranger(h) })
-		home = chooseHome(home, stored)
-	}
-	if home = chooseHome(home, c.answers); home != c.home {
+	if home := chooseHome(c.home, c.answers); home != c.home {
 		c.home, c.list = home, nil
 	}
 	if at, hasLeader := c.leader(); hasLeader {
 		c.list = c.answers[at].answer.List
 	}
-}
-
-// isOwnLeader reports whether the responding node leads the cluster that the client uses, or is about to choose.
-func (c *Client) isOwnLeader(h clientProbe) bool {
-	if c.home == (Hash{}) {
-		return h.isLeaderOf(h.answer.Member) && !c.isStranger(h)
-	}
-	return h.isLeaderOf(c.home)
-}
-
-// isStranger reports whether an earlier process has stored members, and the responding node is none of them.
-func (c *Client) isStranger(h clientProbe) bool {
-	stored := c.cfg.State.Peers
-	return h.err == nil && len(stored) > 0 && !slices.ContainsFunc(stored, func(p KnownNode) bool { return p.ID == h.answer.ID })
 }
 
 // chooseHome returns the cluster that serves a client. If two clusters with the same name exist, the

@@ -149,27 +149,6 @@ func TestClientStaysWithItsCluster(t *testing.T) {
 	})
 }
 
-// During a migration, the join list leads to a second cluster while the client's own still runs.
-func TestRestartedClientStaysWithItsCluster(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newFakeNetwork()
-		w.addCluster(2, true, 1, 2)
-		w.addCluster(1, true, 3, 4, 5)
-		for _, join := range [][]int{{1, 2}, {3, 4, 5}} {
-			c := w.client(t, join...)
-			time.Sleep(time.Minute)
-			if c.Close(); c.Status().Leader != 1 {
-				t.Fatalf("with the join list %v: %+v", join, c.Status())
-			}
-		}
-		w.powerOff(1, 2)
-		c := w.client(t, 3, 4, 5)
-		if time.Sleep(time.Minute); c.Status().Leader != 3 {
-			t.Errorf("once its own cluster is gone: %+v", c.Status())
-		}
-	})
-}
-
 func TestClientProblems(t *testing.T) {
 	for want, prepare := range map[string]func(*fakeNetwork) []int{
 		"client-alone":   func(w *fakeNetwork) []int { return []int{1, 2} },

@@ -109,7 +109,7 @@ func (d *Driver) phase() string {
 // node is unreachable or no longer leads, the proxy node asks like any other node. It also does so while it needs a
 // fallback address for the leader, since it will need those of the other members too.
 func (d *Driver) leaderAddr() (netip.AddrPort, bool) {
-	if !d.isProxy() || d.fallsBack.Load() {
+	if !d.isProxy() {
 		return netip.AddrPort{}, false
 	}
 	var best *nodeState
@@ -122,7 +122,7 @@ func (d *Driver) leaderAddr() (netip.AddrPort, bool) {
 		return netip.AddrPort{}, false
 	}
 	m := d.addrs[best.addr]
-	return best.addr, m != nil && m.failures == 0
+	return best.addr, m != nil && m.failures == 0 && best.answer.FallbackSince.IsZero()
 }
 
 // nextLeaderAddr is leaderAddr at the start of a round. If the last leader has failed, it returns the next leader's

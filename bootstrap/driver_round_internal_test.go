@@ -55,10 +55,8 @@ func TestProxyThatFallsBackAsksAll(t *testing.T) {
 	leader := &Answer{ID: "leader", Member: Hash{1}, Runs: 1, Leader: 1}
 	d.state.Home, d.plan = leader.Member, rules.Plan{Kind: Join, Waiting: []rules.Reason{{Code: "copy-taken"}}}
 	d.nodes[leader.ID], d.addrs[at] = &nodeState{addr: at, answer: leader}, &addrState{}
-	d.view.Nodes = []rules.Seen{{Answer: leader, Fresh: true}}
 	for _, since := range []time.Time{{}, time.Now(), {}} {
 		leader.FallbackSince = since
-		d.observeFallback()
 		if targets := d.targets(); slices.Equal(targets, []netip.AddrPort{at}) != since.IsZero() {
 			t.Errorf("with a fallback since %v, it asks %v", since, targets)
 		}

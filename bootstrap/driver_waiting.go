@@ -23,16 +23,6 @@ func (d *Driver) observeWaiting(now time.Time) {
 	d.view.Overdue = trackDuration(&d.joinWait.appliedAt, applies, now) >= rules.AppliesFor
 }
 
-// observeFallback records whether this node needs a fallback address for the leader. Its member could then not start, and
-// as the learner it would neither fall back nor leave that place to another node.
-func (d *Driver) observeFallback() {
-	for _, n := range d.view.Nodes {
-		if a := n.Answer; n.Fresh && a.Member == d.state.Home && a.Runs != 0 && a.Runs == a.Leader {
-			d.fallsBack.Store(!a.FallbackSince.IsZero())
-		}
-	}
-}
-
 // trackDuration returns for how long a condition has held, which is never 0 while it holds. It keeps the start
 // in since.
 func trackDuration(since *time.Time, holds bool, now time.Time) time.Duration {

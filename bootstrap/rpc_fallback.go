@@ -125,13 +125,15 @@ func (b *addrBook) find(addr netip.AddrPort) (found memberAddrs) {
 	return found
 }
 
-// mayFallBack is false on a node with a member, because raft uses only advertised addresses.
+// mayFallBack is false on a node with a member, because raft uses only advertised addresses. A node that was admitted
+// keeps falling back until its member has joined, which it never does without the advertised addresses.
 func (a *Asker) mayFallBack() bool {
 	if a.cfg.State == nil {
 		return false
 	}
 	s := a.cfg.State()
-	return !s.Started && !s.Member
+	isFounder := s.Started && s.RaftID == 0
+	return !isFounder && !s.Member
 }
 
 // Ask is like [Asker.AskDirect], and has the same errors. But it may fall back to other addresses; see [AskConfig].
@@ -179,22 +181,24 @@ func (a *Asker) raceAddrs(ctx context.Context, m memberAddrs, addr netip.AddrPor
 	var queries sync.WaitGroup
 	defer queries.Wait()
 	defer cancel()
-	results := make(chan queryResult, 2+len(m.others))
+	results := make(chan queryResult, 2*(1+len(m.others)))
+	// Each address sends its first result, and later only a response of m's node. Without the retries, a silent address
+	// would hide that the member has restarted at one that refused.
 	query := func(at netip.AddrPort) {
-		answer, err := a.AskDirect(ctx, at, from)
-		results <- queryResult{at, answer, err}
-	}
-	headStart, endHeadStart := context.WithTimeout(ctx, advertisedHeadStart)
-	defer endHeadStart()
-	queries.Go(func() {
-		query(m.advertised)
-		for wait.Sleep(ctx, advertisedHeadStart) { // a silent other address must not hide that the member has restarted
-			if answer, err := a.AskDirect(ctx, m.advertised, from); err == nil && answer.ID == m.node {
-				results <- queryResult{m.advertised, answer, nil}
+		for first := true; first || wait.Sleep(ctx, advertisedHeadStart); first = false {
+			answer, err := a.AskDirect(ctx, at, from)
+			found := err == nil && answer.ID == m.node
+			if first || found {
+				results <- queryResult{at, answer, err}
+			}
+			if found {
 				return
 			}
 		}
-	})
+	}
+	headStart, endHeadStart := context.WithTimeout(ctx, advertisedHeadStart)
+	defer endHeadStart()
+	queries.Go(func() { query(m.advertised) })
 	for _, at := range m.others {
 		queries.Go(func() {
 			<-headStart.Done()

@@ -196,6 +196,10 @@ func TestFallbackUsesFormerAddress(t *testing.T) {
 func TestMembersAndWitnessesNeverFallBack(t *testing.T) {
 	s := newTwoNetworks(t)
 	s.mustMiss(s.AskDirect)
+	s.state.Started = true
+	s.mustMiss(s.Ask)
+	s.state.RaftID = 4
+	s.mustReach(s.advertised, "while it is admitted, and no member yet")
 	s.state.Member = true
 	s.mustMiss(s.Ask)
 	if got, _ := s.Problems(t.Context(), s.advertised.addr, s.member.ID); string(got) == s.other.addr.String() {
@@ -218,18 +222,26 @@ func TestRenumberingCostsOneQuery(t *testing.T) {
 	}
 }
 
-// The member's process restarts, and its other address is in a network that has gone silent.
+// The member's process restarts, and one of its addresses is in a network that is silent.
 func TestFallbackNoticesRestartedMember(t *testing.T) {
-	s := newTwoNetworks(t)
-	s.other.node.Store(nil)
-	s.advertised.node.Store(new(attest())) // a response from another node fails as quickly as a refused connection
-	var restart sync.WaitGroup
-	defer restart.Wait()
-	restart.Go(func() {
-		for s.advertised.requests.Load() == 0 && wait.Sleep(t.Context(), time.Millisecond) {
-		}
-		wait.Sleep(t.Context(), 50*time.Millisecond)
-		s.advertised.serveMember(s.member, s.advertised)
-	})
-	s.mustReach(s.advertised, "after the restart")
+	for _, silent := range []string{"advertised", "other"} {
+		t.Run(silent, func(t *testing.T) {
+			s := newTwoNetworks(t)
+			working := s.advertised
+			if s.other.node.Store(nil); silent == "advertised" {
+				working = s.other
+			}
+			working.node.Store(new(attest())) // a response from another node fails as quickly as a refused connection
+			before := working.requests.Load()
+			var restart sync.WaitGroup
+			defer restart.Wait()
+			restart.Go(func() {
+				for working.requests.Load() == before && wait.Sleep(t.Context(), time.Millisecond) {
+				}
+				wait.Sleep(t.Context(), 50*time.Millisecond)
+				working.serveMember(s.member, s.advertised)
+			})
+			s.mustReach(s.advertised, "after the restart")
+		})
+	}
 }

@@ -28,12 +28,13 @@ type SearchingClient struct {
 // is the gossip port for entries without one. rpc maps gossip addresses to cluster RPC addresses.
 func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip.AddrPort) []netip.AddrPort) *SearchingClient {
 	// A round with only some of the machines may miss the leader, and then waits for its unreachable advertised address.
+	// A client that has stored members asks those first, so that it stays with them if a name now leads to another cluster.
 	firstLookups, done := context.WithTimeout(context.Background(), clientGrace)
 	c := &SearchingClient{search: s, port: port, sources: s.sources(), firstLookupsDone: done}
 	listed := cfg.Seeds
 	cfg.Seeds = func(ctx context.Context) []netip.AddrPort {
 		c.startLookups(ctx)
-		if len(c.sources) > 0 {
+		if len(c.sources) > 0 && len(cfg.State.Peers) == 0 {
 			<-firstLookups.Done()
 		}
 		return slices.Concat(listed(ctx), rpc(c.foundAddrs()))

@@ -24,7 +24,7 @@ func (net *fakeNetwork) searchingClient(t *testing.T, resolve func(i int) error)
 		return []netip.Addr{machineAt(i).Addr()}, nil
 	}}
 	c := StartSearchingClient(ClientConfig{
-		Cluster: "acme", Ask: net.ask, Logger: slog.New(slog.DiscardHandler), Save: func(State) error { return nil },
+		State: net.saved, Cluster: "acme", Ask: net.ask, Logger: slog.New(slog.DiscardHandler), Save: func(State) error { return nil },
 		Seeds: func(context.Context) []netip.AddrPort { return nil }, Local: func(netip.Addr) bool { return false },
 	}, search, BasePort, func(gossip []netip.AddrPort) (rpc []netip.AddrPort) {
 		for _, a := range gossip {
@@ -45,6 +45,20 @@ func TestFirstRoundHasAllNames(t *testing.T) {
 		time.Sleep(clientTimeout / 2)
 		if s := c.Status(); !s.Guest {
 			t.Errorf("the client is not served: %v", s.Problems)
+		}
+	})
+}
+
+// During a migration, the names lead to a second cluster while the client's own still runs.
+func TestRestartedClientStaysWithItsCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNetwork()
+		net.addCluster(2, true, 4, 5)
+		net.addCluster(1, true, 1, 2, 3)
+		net.saved.Peers = []KnownNode{{ID: "id4", RPC: machineAt(4)}, {ID: "id5", RPC: machineAt(5)}}
+		c := net.searchingClient(t, func(int) error { time.Sleep(time.Millisecond); return nil })
+		if time.Sleep(time.Minute); c.Status().Leader != 4 {
+			t.Errorf("the client uses %+v", c.Status().List)
 		}
 	})
 }

@@ -70,9 +70,6 @@ func (d *decision) unlistedWithoutData(a *Answer) bool {
 
 // explainOverdue returns why this node is still not admitted after AppliesFor.
 func (d *decision) explainOverdue(lead *Answer) Reason {
-	if !lead.FallbackSince.IsZero() {
-		return Reason{Code: "applies-long", Roster: d.plan.Home, Nodes: []NodeRef{d.ref(lead.ID)}, Addr: lead.Advertise.RPC}
-	}
 	for _, e := range lead.List {
 		if e.Learner && e.Node != d.state.ID && e.Silent > 0 {
 			return Reason{Code: "copy-silent", Roster: d.plan.Home, Nodes: []NodeRef{(&governor{decision: *d}).namedRef(e.Node)}}

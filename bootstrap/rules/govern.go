@@ -376,7 +376,7 @@ func (g *governor) applicants() []*Answer {
 			slices.ContainsFunc(g.learners, func(e ListEntry) bool { return e.Node == a.ID }) {
 			continue
 		}
-		if a.NoRoom || a.FallsBack { // the applicant reports that itself
+		if a.NoRoom { // the applicant reports that itself
 			continue
 		}
 		if g.quotaTooSmall(a) {

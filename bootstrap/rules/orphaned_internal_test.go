@@ -2,7 +2,6 @@ package rules
 
 import (
 	"net/netip"
-	"strings"
 	"testing"
 	"time"
 )
@@ -94,25 +93,5 @@ func TestOverdue(t *testing.T) {
 		if p := Decide(State{ID: "served", Home: Hash{1}}, v); p.Waiting[0].Code != want {
 			t.Errorf("it waits for %v, want %s", p.Waiting, want)
 		}
-	}
-}
-
-// A member uses only advertised addresses. So a node that needs another one for the leader stays a proxy node, and says why.
-func TestApplicantThatFallsBack(t *testing.T) {
-	w := twoOfThree(machine{})
-	v := w.view(0)
-	for _, fallsBack := range []bool{false, true} {
-		for _, n := range v.Nodes {
-			n.Answer.FallsBack = fallsBack && n.Answer.Applies
-		}
-		if step, _ := Govern(w.state(0), v, Leading{List: w.list(), Voters: 3}); (step.Kind == StepAdmit) == fallsBack {
-			t.Errorf("FallsBack is %t: %+v", fallsBack, step)
-		}
-	}
-	v = orphanView(1, Answer{Member: Hash{1}, Changes: true, Runs: 1, Leader: 1, FallbackSince: time.Now()})
-	v.Nodes[0].Answer.Advertise.RPC = netip.MustParseAddrPort("10.60.0.1:4781")
-	v.Overdue = true
-	if p := Decide(State{ID: "served", Home: Hash{1}}, v).Waiting[0].Problem(); !strings.Contains(p.Why, "10.60.0.1") {
-		t.Errorf("%+v", p)
 	}
 }

@@ -295,7 +295,4 @@ func leftBehind(l *lab) {
 	end(syscall.SIGKILL, proxy)
 	on(proxy)
 	proxy.write("after its restart")
-	members[3].must("leave")
-	proxy.shows("applies-long") // as the learner, it could neither start its member nor fall back
-	proxy.write("while the learner's place is free")
 }
