@@ -124,21 +124,16 @@ func (o object) finder() func(name string) (spelling string, found bool) {
 
 // mergeLists is mergeObjects for lists. It finds an element by its value, since the update may have moved it.
 func mergeLists(stored, known, next []json.RawMessage) (added bool) {
-	stays := func(i int) bool { return len(known) == len(next) && bytes.Equal(known[i], next[i]) } // so equal ones are not mixed up
 	positions := map[string][]int{}
 	for i, element := range known {
-		if !stays(i) {
-			positions[string(element)] = append(positions[string(element)], i)
-		}
+		positions[string(element)] = append(positions[string(element)], i)
 	}
 	for i, element := range next {
-		at := []int{i}
-		if !stays(i) {
-			if at = positions[string(element)]; len(at) == 0 {
-				continue
-			}
-			positions[string(element)] = at[1:]
+		at := positions[string(element)]
+		if len(at) == 0 {
+			continue
 		}
+		positions[string(element)] = at[1:]
 		if merged := merge(stored[at[0]], element, element); merged != nil {
 			next[i], added = merged, true
 		}

@@ -65,7 +65,6 @@ var mergeCases = []struct {
 	{`{"M":{"bob":{"Admin":true}}}`, func(v *mergedValue) { v.M = map[string]mergedPart{"Bob": {}} }, `{"M":{"Bob":{}}}`},
 	{`{"L":[{"City":"a","X":1},{"City":"b","X":2},{"City":"c","X":3}]}`, func(v *mergedValue) { v.L = []mergedPart{v.L[1], {"d"}} },
 		`{"L":[{"City":"b","X":2},{"City":"d"}]}`},
-	{`{"L":[{"X":1},{"X":2}]}`, func(v *mergedValue) { v.L[0].City = "a" }, `{"L":[{"City":"a"},{"X":2}]}`},
 	{`{"L":[{"X":1},{"X":2}]}`, func(v *mergedValue) { v.L = append(v.L, mergedPart{}) }, `{"L":[{"X":1},{"X":2},{}]}`},
 	{`{"At": "2020-01-01T00:00:00+00:00", "L": [], "New": 1}`, func(v *mergedValue) { v.Name = "a" }, `{"At":"2020-01-01T00:00:00Z","L":[],"Name":"a","New":1}`},
 	{`{"Raw":{"b": 1, "a": 2},"New":1}`, func(v *mergedValue) { v.Raw = []byte(`{"z":1,"b":2}`) }, `{"New":1,"Raw":{"z":1,"b":2}}`},
