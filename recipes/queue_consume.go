@@ -409,7 +409,8 @@ func typedDelivery[T any](t *delivery) (*Delivery[T], error) {
 // returns the rejection.
 //
 // A put here overwrites whatever was written to its key since the handler read it. To change a record that others may
-// change too, use a [Table] and [Delivery.AckTx].
+// change too, use a [Table] and [Delivery.AckTx]. Never call OnAck in the function of [Transact], since each run of that
+// would add its operations.
 func (d *Delivery[T]) OnAck(ops ...clientv3.Op) { d.ops = append(d.ops, ops...) }
 
 // Valid reports whether this process has the item now. It sends no request.

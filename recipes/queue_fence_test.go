@@ -231,6 +231,25 @@ func TestAtOnceBesideExcess(t *testing.T) {
 	})
 }
 
+// PerSecond lets two of three consumers work, and these two divide all of AtOnce.
+func TestAtOnceWithFewerWorkersThanConsumers(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		q := recipes.NewQueue[int](w.any, "a")
+		check(t, q.SetLimits(w.ctx, recipes.QueueLimits{AtOnce: 4, PerSecond: 2}))
+		var consumers []*recipes.Queue[int]
+		for range 3 {
+			c, _ := w.process(recipes.Options{})
+			consumers = append(consumers, recipes.NewQueue[int](c, "a"))
+			receiveFor(w.ctx, consumers[len(consumers)-1], time.Second)
+		}
+		must(q.EnqueueAll(w.ctx, make([]int, 10)))
+		second := receiveFor(w.ctx, consumers[1], 5*time.Second)
+		if first := receiveFor(w.ctx, consumers[0], 5*time.Second); len(first) != 2 || len(second) != 2 {
+			t.Errorf("they hold %d and %d items", len(first), len(second))
+		}
+	})
+}
+
 // Only a limit costs writes. A lowered limit leaves taken items alone.
 func TestAtOnceMarks(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {

@@ -67,8 +67,8 @@ func (s *subscription) resumeAttempts(cp *checkpointer, run *messageRun, stored 
 
 // runAttempt calls the handler once. An error ends the term.
 func (s *subscription) runAttempt(ctx, handlerCtx, storeCtx context.Context, cp *checkpointer, run *messageRun) (v backlog.Verdict, err error) {
-	// A caller that disconnects after each message has one death at the next, and must not wait for other subscribers.
-	isolated := run.diedAt != 0 && (run.failures > 1 || s.maxAttempts > 0)
+	// A caller that disconnects after each message has one death at the next, and should not wait for other subscribers.
+	isolated := run.diedAt != 0 && (run.failures > 1 || s.t.c.topicState.limitsAttempts.Load())
 	if isolated {
 		defer s.t.c.topicState.isolate(ctx, s.owner)()
 	}

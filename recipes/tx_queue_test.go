@@ -245,16 +245,3 @@ func TestTxOfCancelledJob(t *testing.T) {
 		w.wantTxErr(err, recipes.ErrLost)
 	})
 }
-
-func TestFailedTxLeavesTopicAlone(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T, w *world) {
-		events, refused := recipes.NewTopic[int](w.any, "events", recipes.TopicOptions{Bound: 50}), errors.New("refused")
-		for _, result := range []error{refused, nil} {
-			w.wantTxErr(recipes.Transact(w.ctx, w.any, func(tx *recipes.Tx) error { events.PublishTx(tx, 1); return result }), result)
-			time.Sleep(time.Second)
-			if stored := must(events.Info(w.ctx)).Limits.Bound == 50; stored != (result == nil) {
-				t.Errorf("after the result %v, the limits are stored: %t", result, stored)
-			}
-		}
-	})
-}

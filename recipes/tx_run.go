@@ -75,10 +75,10 @@ func (t *transaction) run(ctx context.Context, fn func(*Tx) error) error {
 		if err != nil && !tx.snapshotLost {
 			return err
 		}
+		if err := t.checkAckOps(tx); err != nil {
+			return err
+		}
 		if err == nil {
-			if err := t.checkAckOps(tx); err != nil {
-				return err
-			}
 			var retry bool
 			if retry, err = t.commit(ctx, tx); !retry {
 				return t.explain(ctx, err)

@@ -11,6 +11,8 @@ import (
 
 // PublishTx publishes v when tx commits. Like Op, it does not wait for space in the database. The transaction fails
 // with ErrOption if the message has an ID or a Guard. The transaction's own rows and TxOptions.Guard replace those.
+//
+// The topic's options are stored, and old messages are dropped by them, even if the transaction fails.
 func (t *Topic[T]) PublishTx(tx *Tx, v T, opts ...PublishOptions) {
 	c := t.t.c
 	observe.WarnExtraOptions(opts, c.Warn)
@@ -24,20 +26,8 @@ func (t *Topic[T]) PublishTx(tx *Tx, v T, opts ...PublishOptions) {
 	}
 	value := topiclog.Encode(time.Now(), entry)
 	tx.ops = append(tx.ops, clientv3.OpPut(t.t.logKey(c.queueState.nextID(ItemOptions{}, tx.since)), value))
-	tx.messages = append(tx.messages, txMessage{t.t, len(value)})
+	c.topicState.publisherFor(t.t).recordPublished(1, len(value), 0) // otherwise a topic that gets no other messages grows forever
 	tx.checkLimits()
-}
-
-type txMessage struct {
-	topic *topic
-	bytes int
-}
-
-// recordMessages lets the topics trim, and store their limits. Otherwise one that gets no other messages grows forever.
-func (tx *Tx) recordMessages() {
-	for _, m := range tx.messages {
-		tx.c.topicState.publisherFor(m.topic).recordPublished(1, m.bytes, 0)
-	}
 }
 
 func checkTxMessage(o PublishOptions) error {
