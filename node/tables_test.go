@@ -180,6 +180,18 @@ func TestRestoreOfTablesOnSingleNode(t *testing.T) {
 	}
 }
 
+// An application's tables, or those of a client with a prefix, are no different.
+func TestRestoreOfTablesInNamespace(t *testing.T) {
+	t.Parallel()
+	n, ctx := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync}), testContext(t, time.Minute)
+	store(t, n, "shop//quorate/v1/table/tokens", `{"v":1}`)
+	saved := must(n.SaveSnapshot(ctx)).Name
+	must(n.Mutex("m").Lock(ctx))
+	if plan := must(n.Restore(ctx, saved, node.RestoreOptions{DryRun: true})); plan.Spared != "" || plan.Wait == 0 {
+		t.Errorf("%+v", plan)
+	}
+}
+
 func TestStoppedNodeCannotKeepRows(t *testing.T) {
 	_, err := node.Restore(t.Context(), node.Config{DataDir: t.TempDir()}, "any", node.RestoreOptions{Tables: "keep"})
 	if !errors.Is(err, node.ErrSnapshot) || !strings.Contains(err.Error(), "cannot keep the rows") {

@@ -84,11 +84,13 @@ func (b *Backup) transactionSuffices(ctx context.Context, from string) bool {
 	if m := b.Member(); m == nil || fencesMayDecrease(r.From, m) { // only a replacement raises them
 		return false
 	}
-	want, err := memberdir.SnapshotKeys(r.From.Path, 0, needsReplacement)
-	for key := range want {
-		if tableform.RecordedTable(key) != "" { // the transaction neither compares nor restores rows with a TTL
-			return false
-		}
+	hasTables := false // in any namespace
+	want, err := memberdir.SnapshotKeys(r.From.Path, 0, func(key string) bool {
+		hasTables = hasTables || strings.Contains(key, tableform.RecordRoot)
+		return needsReplacement(key)
+	})
+	if hasTables { // the transaction neither compares nor restores rows with a TTL
+		return false
 	}
 	return err == nil && storeMatches(ctx, b.Etcd(), want)
 }
