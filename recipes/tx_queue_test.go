@@ -29,6 +29,7 @@ func TestAckTx(t *testing.T) {
 		d.OnAck(put("also", "1"))
 		w.wantTxErr(ack(1), nil)
 		<-ctx.Done()
+		w.wantTxErr(d.SetResult(8), recipes.ErrOption)
 		w.wantTxErr(ack(2), recipes.ErrLost)
 		w.wantTxErr(d.Settle(errors.New("does not count")), nil)
 		if j := must(jobs.Wait(w.ctx, ref)); string(j.Result) != "7" {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -149,29 +150,45 @@ func TestTxLosesQuorumInCommit(t *testing.T) {
 	})
 }
 
-// slowLinkKV never delivers the first part of a stream of values.
+// slowLinkKV delivers only the first part of each stream, since the later ones are larger.
 type slowLinkKV struct{ pb.KVClient }
 
 func (k slowLinkKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (pb.KV_RangeStreamClient, error) {
-	if !in.KeysOnly {
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}
-	return k.KVClient.RangeStream(ctx, in, o...)
+	s, err := k.KVClient.RangeStream(ctx, in, o...)
+	return &slowLinkStream{KV_RangeStreamClient: s, ctx: ctx}, err
 }
 
-func TestListOverSlowLink(t *testing.T) {
+type slowLinkStream struct {
+	pb.KV_RangeStreamClient
+	ctx   context.Context
+	parts int
+}
+
+func (s *slowLinkStream) Recv() (*pb.RangeStreamResponse, error) {
+	r, err := s.KV_RangeStreamClient.Recv()
+	if s.parts++; s.parts > 1 && len(r.GetRangeResponse().GetKvs()) > 0 {
+		<-s.ctx.Done()
+		return nil, s.ctx.Err()
+	}
+	return r, err
+}
+
+func TestListResumesOnSlowLink(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
-		must(w.m.Client().Txn(w.ctx).Then(put("t/a", "1"), put("t/b", "2")).Commit())
+		var want []recipes.Row[int]
+		for i := range 35 {
+			want = append(want, recipes.Row[int]{Key: fmt.Sprintf("%02d", i), Value: i})
+			must(w.m.Client().Put(w.ctx, "t/"+want[i].Key, fmt.Sprint(i)))
+		}
 		seam := embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { return slowLinkKV{kv} }}
 		c := must(recipes.New(w.m.NewClient(seam), recipes.Options{CloseEtcd: true}))
 		defer c.Close(w.ctx)
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
 		rows, err := recipes.TransactValue(ctx, c, func(tx *recipes.Tx) ([]recipes.Row[int], error) {
-			return recipes.NewTable[int](c, "t").List(tx, recipes.ListOptions{Max: 1})
+			return recipes.NewTable[int](c, "t").List(tx)
 		})
-		if fmt.Sprint(rows) != "[{a 1}]" {
+		if !slices.Equal(rows, want) {
 			t.Errorf("got %v, %v", rows, err)
 		}
 	})
