@@ -49,6 +49,9 @@ func (t *topic) skip(ctx context.Context, subscriber, id string) error {
 			return t.formatError(fmt.Sprintf("the position of subscriber %q", subscriber), err.Error())
 		case at.Position.Compare(p) >= 0:
 			return nil
+		case at.Next == "":
+			return optionError(fmt.Sprintf("the message ID %.80q", id), fmt.Sprintf("subscriber %q is not failing at any message", subscriber),
+				"a message that is postponed, or whose handler hangs, cannot be skipped; make the handler return an error, or Reject")
 		case at.Next != id:
 			return refuse(fmt.Sprintf("subscriber %q has not failed at that message", subscriber))
 		}

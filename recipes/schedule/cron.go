@@ -82,7 +82,8 @@ func loadZone(name string) (*time.Location, error) {
 	}
 	zone, err := time.LoadLocation(name)
 	if err != nil {
-		return nil, fmt.Errorf("the zone %q is unknown on this machine (%w); write a name such as Europe/Berlin, and install tzdata", name, err)
+		return nil, fmt.Errorf("the zone %q is unknown on this machine (%w); write a name such as Europe/Berlin; "+
+			"a Go program needs the machine's zone files, or must import time/tzdata", name, err)
 	}
 	return zone, nil
 }
