@@ -36,6 +36,7 @@ type fakeMember struct {
 	isFollower  atomic.Bool  // it refuses renewals
 	delay       atomic.Int64 // response delay in nanoseconds
 	scanDelay   atomic.Int64 // additional delay for a key range
+	putDelay    atomic.Int64
 
 	reads, streams, renewals atomic.Int64 // linearizable reads, keep-alive streams and keep-alives
 }
@@ -77,6 +78,7 @@ func (m *fakeMember) Put(ctx context.Context, _ *pb.PutRequest) (*pb.PutResponse
 	if m.full.Load() && !space.MayUseReserve(ctx) {
 		return nil, rpctypes.ErrGRPCNoSpace
 	}
+	wait.Sleep(ctx, time.Duration(m.putDelay.Load()))
 	return &pb.PutResponse{Header: &pb.ResponseHeader{Revision: m.clusterRev.Add(1)}}, nil
 }
 
@@ -125,6 +127,7 @@ type fakeCluster struct {
 	leaderDials     atomic.Int64
 	canFailBack     atomic.Bool // the connection to the leader is at a fallback address, which is no longer needed
 	router          *Slot
+	uplink          *Uplink
 
 	mu          sync.Mutex
 	read, write net.Conn
@@ -150,6 +153,7 @@ func withCluster(t *testing.T, test func(*testing.T, *fakeCluster, *clientv3.Cli
 			t.Fatal(err)
 		}
 		defer u.Close()
+		c.uplink = u
 		c.router.PutUplink(u)
 		test(t, c, c.router.Client())
 	})

@@ -88,6 +88,7 @@ const (
 	dialTimeout          = 5 * time.Second
 	leaderIdleTimeout    = time.Minute
 	followerDrainTimeout = time.Second
+	failbackDrainTimeout = time.Minute      // these calls are real writes, which may be large
 	leaderWaitTimeout    = 7 * time.Second  // how long a write waits for a leader; the same as on a member
 	idleCheckInterval    = 10 * time.Second // interval of the reads that detect a hung member while watches are quiet
 	failbackInterval     = 5 * time.Minute  // average interval of attempts to return to the preferred member
@@ -219,13 +220,13 @@ func callLeader[T any](ctx context.Context, u *Uplink, f func(context.Context) (
 		if ctx.Err() != nil { // callers would take the refusal for a final one
 			return v, ctx.Err()
 		}
-		u.redialLeader(socket)
+		u.redialLeader(socket, followerDrainTimeout)
 	}
 }
 
 // redialLeader makes new calls use a new connection, as when the member at socket does not lead. The calls in flight
 // get time to receive their own responses: if socket were closed at once, their outcome would be unknown.
-func (u *Uplink) redialLeader(socket *net.Conn) {
+func (u *Uplink) redialLeader(socket *net.Conn, drain time.Duration) {
 	if socket == nil || !u.leaderSocket.CompareAndSwap(socket, nil) {
 		return // another call was refused first
 	}
@@ -233,7 +234,7 @@ func (u *Uplink) redialLeader(socket *net.Conn) {
 	if idle := u.streams.get(); idle != nil {
 		idle.cancel()
 	}
-	time.AfterFunc(followerDrainTimeout, func() { (*socket).Close() }) // a stream would stay, even if that member hangs
+	time.AfterFunc(drain, func() { (*socket).Close() }) // a stream would stay, even if that member hangs
 }
 
 // newLeaderAddress returns an address that gRPC has not seen, so that it drains its connection and dials again.

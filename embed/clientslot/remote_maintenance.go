@@ -31,12 +31,17 @@ func (u *Uplink) failbackLoop() {
 	for wait.Sleep(u.ctx, failbackInterval/2+rand.N(failbackInterval)) {
 		ctx, cancel := context.WithTimeout(u.ctx, dialTimeout)
 		u.members.Return(ctx, func(c net.Conn) bool { return probeConn(ctx, c) })
-		if socket := u.leaderSocket.Load(); socket != nil {
-			if c, ok := (*socket).(fallbackConn); ok && c.CanFailBack(ctx) {
-				u.redialLeader(socket)
-			}
-		}
+		u.failBackWrites(ctx)
 		cancel()
+	}
+}
+
+// failBackWrites replaces a connection to the leader that no longer needs its fallback address.
+func (u *Uplink) failBackWrites(ctx context.Context) {
+	if socket := u.leaderSocket.Load(); socket != nil {
+		if c, ok := (*socket).(fallbackConn); ok && c.CanFailBack(ctx) {
+			u.redialLeader(socket, failbackDrainTimeout)
+		}
 	}
 }
 

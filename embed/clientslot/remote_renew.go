@@ -62,7 +62,7 @@ func (s *leaderStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 		s.u.writes.Proved()
 	}
 	if isNotLeading(err) {
-		s.u.redialLeader(s.socket)
+		s.u.redialLeader(s.socket, followerDrainTimeout)
 		err = rpctypes.ErrGRPCLeaderChanged // clients retry after this error
 	}
 	return r, err

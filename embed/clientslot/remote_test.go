@@ -200,6 +200,25 @@ func TestWritesFailBack(t *testing.T) {
 	})
 }
 
+func TestFailBackAwaitsSlowWrite(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		c.members[0].putDelay.Store(int64(3 * followerDrainTimeout))
+		var write sync.WaitGroup
+		defer write.Wait()
+		write.Go(func() {
+			if _, err := etcd.Put(t.Context(), "k", "v"); err != nil {
+				t.Error(err)
+			}
+		})
+		time.Sleep(followerDrainTimeout / 2)
+		c.canFailBack.Store(true)
+		c.uplink.failBackWrites(t.Context())
+		if c.canFailBack.Load() {
+			t.Error("there was no failback")
+		}
+	})
+}
+
 // Renewals share one stream, but none gets the response to another. They follow the leader.
 func TestRenewalsShareStream(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
