@@ -48,6 +48,12 @@ func TestAckTx(t *testing.T) {
 
 		w.wantTxErr(transact(w.ctx, w.any, enqueue), nil)
 		d = must(jobs.Receive(w.ctx, 1))[0]
+		for range 2 { // as a repeated request over HTTP does
+			w.wantTxErr(errors.Join(d.SetResult(7), d.Settle(nil)), nil)
+		}
+
+		w.wantTxErr(transact(w.ctx, w.any, enqueue), nil)
+		d = must(jobs.Receive(w.ctx, 1))[0]
 		must(w.m.Client().Delete(w.ctx, "/quorate/v1/queue/jobs/q/i/"+ref)) // as if another consumer had finished it
 		w.wantTxErr(ack(4), recipes.ErrLost)
 		w.wantRow("t/k", "1")
