@@ -10,6 +10,7 @@ import (
 
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/nodetest"
 )
 
 // clientOf returns the configuration of a client of the cluster to which cfg belongs.
@@ -80,5 +81,31 @@ func TestClient(t *testing.T) {
 		t.Error("a client runs on the directory of a member")
 	} else if !errors.Is(err, node.ErrDataDir) {
 		t.Error(err)
+	}
+}
+
+// A machine that was admitted by mistake leaves, and restarts as a client on the same directory.
+func TestFormerMemberBecomesClient(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c, ctx := nodetest.Cluster(t, 2, node.Config{Voters: 1}), testContext(t, 3*time.Minute)
+	i := follower(c)
+	learner := c.Node(i)
+	eventually(t, "the learner leaves", learner, func() bool { return learner.Leave(ctx) == nil })
+	c.Stop(i)
+	cfg := clientOf(c.Config(i))
+	cfg.DataDir = c.Config(i).DataDir
+	client := start(t, cfg)
+	put(t, ctx, client)
+	connections := 0
+	observed, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	for e := range client.Events(observed) {
+		if e.Type == "served" {
+			connections++
+		}
+	}
+	if connections != 1 {
+		t.Errorf("it has connected %d times", connections)
 	}
 }

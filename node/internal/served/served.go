@@ -185,7 +185,7 @@ func (l *proxyLoop) uplinkWithoutMember(ctx context.Context, d bootstrap.DriverS
 	switch {
 	case l.uplink == nil && (d.Guest || admissionOverdue):
 		return l.route.openRemote(ctx)
-	case d.State.Left:
+	case d.State.Left && !l.Config().Client: // a former member may have become a client
 		return nil
 	}
 	return l.uplink
