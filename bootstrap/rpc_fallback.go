@@ -2,12 +2,14 @@ package bootstrap
 
 import (
 	"context"
+	"errors"
+	"io"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/internal/osdep"
 )
 
 // The voters choose their addresses without knowing where the other nodes are. So a node that has no member falls back
@@ -31,7 +33,7 @@ type memberAddrs struct {
 // setAdvertised keeps the former address among the others.
 func (m *memberAddrs) setAdvertised(addr netip.AddrPort) {
 	if former := m.advertised; former != addr {
-		m.advertised, m.fallbackSince = addr, time.Time{}
+		m.advertised, m.last, m.fallbackSince = addr, netip.AddrPort{}, time.Time{}
 		m.insertOther(0, former)
 	}
 }
@@ -176,25 +178,16 @@ func (a *Asker) queryMember(ctx context.Context, addr netip.AddrPort, from Calle
 }
 
 // raceAddrs returns the first response of m's node at any of its addresses. Without one, it returns the result of addr.
+// If the process is gone at the address where it last responded, it returns that result at once.
 func (a *Asker) raceAddrs(ctx context.Context, m memberAddrs, addr netip.AddrPort, from Caller) queryResult {
 	ctx, cancel := context.WithCancel(ctx)
 	var queries sync.WaitGroup
 	defer queries.Wait()
 	defer cancel()
-	results := make(chan queryResult, 2*(1+len(m.others)))
-	// Each address sends its first result, and later only a response of m's node. Without the retries, a silent address
-	// would hide that the member has restarted at one that refused.
+	results := make(chan queryResult, 1+len(m.others))
 	query := func(at netip.AddrPort) {
-		for first := true; first || wait.Sleep(ctx, advertisedHeadStart); first = false {
-			answer, err := a.AskDirect(ctx, at, from)
-			found := err == nil && answer.ID == m.node
-			if first || found {
-				results <- queryResult{at, answer, err}
-			}
-			if found {
-				return
-			}
-		}
+		answer, err := a.AskDirect(ctx, at, from)
+		results <- queryResult{at, answer, err}
 	}
 	headStart, endHeadStart := context.WithTimeout(ctx, advertisedHeadStart)
 	defer endHeadStart()
@@ -206,10 +199,13 @@ func (a *Asker) raceAddrs(ctx context.Context, m memberAddrs, addr netip.AddrPor
 		})
 	}
 	var requested queryResult
-	for range 1 + len(m.others) {
+	for range cap(results) {
 		r := <-results
 		hasReplacedNode := r.addr == addr && r.answer.Advertise.RPC == addr // another node advertises the address now
 		if r.err == nil && (r.answer.ID == m.node || hasReplacedNode) {
+			return r
+		}
+		if r.addr == m.last && isProcessGone(r.err) { // waiting for a silent address would delay the reconnection
 			return r
 		}
 		if r.addr == addr {
@@ -220,4 +216,9 @@ func (a *Asker) raceAddrs(ctx context.Context, m memberAddrs, addr netip.AddrPor
 		}
 	}
 	return requested
+}
+
+// isProcessGone reports whether the machine was reached, and its process has exited or is exiting.
+func isProcessGone(err error) bool {
+	return errors.Is(err, osdep.ECONNREFUSED) || errors.Is(err, osdep.ECONNRESET) || errors.Is(err, io.EOF)
 }

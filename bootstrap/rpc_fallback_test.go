@@ -2,6 +2,7 @@ package bootstrap_test
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/netip"
@@ -11,7 +12,6 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/wait"
 )
 
 // A port responds as the node that it was last given. Without one, its queries hang, and it closes other connections.
@@ -19,6 +19,7 @@ type port struct {
 	addr     netip.AddrPort
 	node     atomic.Pointer[bootstrap.Answer]
 	requests atomic.Int64
+	close    func()
 }
 
 func newPort(t *testing.T, id identity) *port {
@@ -43,7 +44,8 @@ func newPort(t *testing.T, id identity) *port {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(rpc.Close)
+	p.close = sync.OnceFunc(rpc.Close)
+	t.Cleanup(p.close)
 	return p
 }
 
@@ -222,26 +224,32 @@ func TestRenumberingCostsOneQuery(t *testing.T) {
 	}
 }
 
-// The member's process restarts, and one of its addresses is in a network that is silent.
-func TestFallbackNoticesRestartedMember(t *testing.T) {
-	for _, silent := range []string{"advertised", "other"} {
-		t.Run(silent, func(t *testing.T) {
+// The member's process restarts while one of its addresses is silent. Callers must learn that at once, to try again.
+func TestFallbackReportsStoppedMember(t *testing.T) {
+	for _, working := range []string{"advertised", "other"} {
+		t.Run(working, func(t *testing.T) {
 			s := newTwoNetworks(t)
-			working := s.advertised
-			if s.other.node.Store(nil); silent == "advertised" {
-				working = s.other
+			stopping, silent := s.other, s.advertised
+			if working == "advertised" {
+				stopping, silent = silent, stopping
+				silent.node.Store(nil)
+				stopping.serveMember(s.member, s.advertised)
 			}
-			working.node.Store(new(attest())) // a response from another node fails as quickly as a refused connection
-			before := working.requests.Load()
-			var restart sync.WaitGroup
-			defer restart.Wait()
-			restart.Go(func() {
-				for working.requests.Load() == before && wait.Sleep(t.Context(), time.Millisecond) {
-				}
-				wait.Sleep(t.Context(), 50*time.Millisecond)
-				working.serveMember(s.member, s.advertised)
-			})
-			s.mustReach(s.advertised, "after the restart")
+			s.mustReach(s.advertised, "before the stop")
+			stopping.close()
+			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second) // before the silent address times out
+			defer cancel()
+			_, err := s.Ask(ctx, s.advertised.addr, caller)
+			if !errors.Is(err, bootstrap.ErrUnreachable) || ctx.Err() != nil {
+				t.Errorf("got %v, and the context has %v", err, ctx.Err())
+			}
 		})
 	}
+}
+
+// A client that has Docker too is refused at the address of that bridge, although the member runs.
+func TestFallbackAfterRefusal(t *testing.T) {
+	s := newTwoNetworks(t)
+	s.advertised.close()
+	s.mustReach(s.advertised, "while the advertised address refuses")
 }
