@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
@@ -105,7 +106,8 @@ func TestCorruptMemberWaitsForOperator(t *testing.T) {
 }
 
 // Caches must not outlive a corrupt member. They may hold its values, or skip events because its revisions differ, and
-// a lock's cache decides who holds it.
+// a lock's cache decides who holds it. The recipes also notice a new member themselves, but a cache that a program has
+// built on etcd's client needs its watch to end.
 func TestCachesReloadAfterCorruptMember(t *testing.T) {
 	leave := func(n *node.Node, ctx context.Context) error {
 		if err := n.Leave(ctx); err != nil {
@@ -131,6 +133,13 @@ func TestCachesReloadAfterCorruptMember(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer dialled.Close(ctx)
+			watches := map[string]clientv3.WatchChan{}
+			for where, etcd := range map[string]*clientv3.Client{"in process": n.Etcd(), "on the socket": dialled.Etcd()} {
+				w := etcd.Watch(ctx, "shop/price", clientv3.WithCreatedNotify())
+				if r := <-w; r.Created && priceOn(ctx, n) != price { // else the member has already healed
+					watches[where] = w
+				}
+			}
 			caches := map[string]*recipes.Keys{"in process": n.Keys("shop/"), "on the socket": dialled.Keys("shop/")}
 			for where, keys := range caches {
 				eventually(t, "the cache "+where+" is loaded", n, func() bool { _, revision := keys.Get("shop/price"); return revision != 0 })
@@ -141,6 +150,12 @@ func TestCachesReloadAfterCorruptMember(t *testing.T) {
 			}
 			for where, keys := range caches {
 				eventually(t, "the cache "+where+" has the price", n, func() bool { v, _ := keys.Get("shop/price"); return string(v) == price })
+			}
+			eventually(t, "a write works", n, func() bool { _, err := n.Etcd().Put(ctx, "shop/price", price); return err == nil })
+			for where, w := range watches {
+				if r := <-w; !errors.Is(r.Err(), rpctypes.ErrCompacted) {
+					t.Errorf("the watch %s has outlived the corrupt member: %d events, error %v", where, len(r.Events), r.Err())
+				}
 			}
 		})
 	}
