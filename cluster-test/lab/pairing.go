@@ -276,8 +276,12 @@ func leftBehind(l *lab) {
 		m.plug("10.8.0.%d/24 brd +")
 	}
 	timed("the voters have moved", func() { vote(members[:3]...) })
-	for i, m := range members { // only the proxy node is reached from there, so the members stay
-		ip(m.ns, "addr add "+former[i].String()+" peer "+proxy.addr.String()+" dev e0")
+	// Each member gets its former address again, for TCP with the proxy node only. A paired node advertises the source
+	// of the route to its first known peer, which may be the proxy node, so that route keeps the new address.
+	for i, m := range members {
+		route := "route add " + proxy.addr.String() + " dev e0 src "
+		ip(m.ns, route+m.addr.String(), "addr add "+former[i].String()+"/32 dev e0",
+			route+former[i].String()+" table 100", "rule add ipproto tcp lookup 100")
 	}
 	proxy.shows("advertise-unreachable")
 	proxy.write("after the move")
