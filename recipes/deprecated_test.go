@@ -2,6 +2,7 @@ package recipes_test
 
 import (
 	"errors"
+	"runtime"
 	"testing"
 	"time"
 
@@ -18,7 +19,11 @@ func TestFormerNamesStillWork(t *testing.T) {
 		if web := c.Service("web"); web.Turn() != web.Generation() {
 			t.Error("Service.Turn differs from Generation")
 		}
-		if _, err := c.Files("site").Back(ctx); !errors.Is(err, recipes.ErrNoNode) {
+		want := recipes.ErrNoNode
+		if runtime.GOOS == "windows" {
+			want = errors.ErrUnsupported
+		}
+		if _, err := c.Files("site").Back(ctx); !errors.Is(err, want) {
 			t.Errorf("Back without a node: %v", err)
 		}
 
