@@ -23,7 +23,7 @@ var guidePrograms = map[string]string{
 }
 
 var (
-	wholeFileExample = regexp.MustCompile(`(?s)^package \w+_test\n(.*\n)func Example\w*\(\) \{\n(.*)\t// Output:\n(.*)\}\n$`)
+	wholeFileExample = regexp.MustCompile(`(?s)^(?://go:build \w+\n\n)?package \w+_test\n(.*\n)func Example\w*\(\) \{\n(.*)\t// Output:\n(.*)\}\n$`)
 	programAndOutput = regexp.MustCompile("(?s)```go\npackage main\n.*?```\n\nIt prints:\n\n```text\n.*?```\n")
 )
 
