@@ -43,7 +43,10 @@ func (m *Member) mayPause(responses []*http.Response) bool {
 // maxBacklogBytes.
 func (m *Member) limitLog(maxBytes int) {
 	paused := false
-	m.maintainer.RunLogTrimmer(m.ctx, maxBytes, func() { paused = m.limitBacklog(paused, maxBacklogBytes) })
+	m.maintainer.RunLogTrimmer(m.ctx, maxBytes, func() {
+		paused = m.limitBacklog(paused, maxBacklogBytes)
+		m.advanceAppliedIndex()
+	})
 }
 
 // limitBacklog checks the backlog once, and reports whether the transport is now paused. It resumes at half the limit.

@@ -11,9 +11,64 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/testenv"
 )
+
+// A member catches up by a raft snapshot, and no other member writes afterwards. It accepts writes, and its status
+// shows no backlog.
+func TestWriteAfterRaftSnapshot(t *testing.T) {
+	testenv.Long(t)
+	if raceDetector {
+		t.Skip("etcd replaces its alarm list without a lock when it installs a raft snapshot")
+	}
+	t.Parallel()
+	ms := startCluster(t, 3, func(c *embed.Config) {
+		c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.SnapshotCatchUpEntries = 1000, 10 }
+	})
+	isolated := without(ms, leader(t, ms))[0]
+	rest := without(ms, isolated)
+	link := func(change func(s *etcdserver.EtcdServer, other types.ID)) {
+		for _, m := range rest {
+			change(m.Server(), isolated.Server().MemberID())
+			change(isolated.Server(), m.Server().MemberID())
+		}
+	}
+	link((*etcdserver.EtcdServer).CutPeer)
+	const maxGap = 5000 // etcd rejects writes while more entries are committed but not applied
+	lead := leader(t, rest)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	var writers sync.WaitGroup
+	for range 32 {
+		writers.Go(func() {
+			for lead.Status().Applied <= isolated.Status().Applied+maxGap+100 && ctx.Err() == nil {
+				lead.Client().Put(ctx, "k", "")
+			}
+		})
+	}
+	writers.Wait()
+	last, err := lead.Client().Put(ctx, "k", "last")
+	if err != nil {
+		t.Fatal(err)
+	}
+	link((*etcdserver.EtcdServer).MendPeer)
+	eventually(t, "the member has the data, and no backlog", func() bool {
+		r, err := isolated.Client().Get(t.Context(), "k")
+		s := isolated.Status()
+		return err == nil && string(r.Kvs[0].Value) == "last" && s.Applied == s.Committed
+	})
+	next, err := isolated.Client().Put(t.Context(), "k", "next")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := next.Header.Revision, last.Header.Revision+1; got != want {
+		t.Errorf("the next write has revision %d, want %d", got, want)
+	}
+}
 
 // A member returns over a slow link while clients read. Each read makes raft resend its first batch of entries. The
 // member must not have to receive all these duplicates.

@@ -1,11 +1,13 @@
 package embed
 
 import (
+	"context"
 	"net/http"
 	"path/filepath"
 	"strconv"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.uber.org/zap"
 
@@ -102,5 +104,21 @@ func (m *Member) syncDatabaseDir() {
 func (m *Member) onLeasesRestored() {
 	if m.serverSet.Load() {
 		m.expirer.BatchRevocations()
+	}
+}
+
+// advanceAppliedIndex proposes an empty transaction if no log entry follows the raft snapshot that this member has
+// received. etcd updates its applied index only when it applies an entry. In an idle cluster the member would appear
+// stalled, and etcd would reject its writes with "too many requests" until another member writes.
+func (m *Member) advanceAppliedIndex() {
+	first, _ := m.private.Log.FirstIndex()
+	last, _ := m.private.Log.LastIndex()
+	if last >= first || m.srv.AppliedIndex() >= m.srv.CommittedIndex() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Tick) // a proposal blocks while there is no leader
+	defer cancel()
+	if err := m.Propose(ctx, &pb.TxnRequest{}); err != nil {
+		m.log.Debug("failed to propose an entry after a raft snapshot", "err", err)
 	}
 }
