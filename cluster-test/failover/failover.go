@@ -350,9 +350,24 @@ func (c *cluster) lose(ctx context.Context, how How, s *Samples) error {
 	case Cut:
 		c.around(l, wire.Link{})
 	case Graceful, BothGraceful:
+		if old.stock != nil {
+			return restartAmidWrites(ctx, old, c.members[(l+1)%nodes])
+		}
 		return old.again(ctx)
 	}
 	return old.hears(ctx)
+}
+
+// restartAmidWrites starts a stock member while another one writes. If it needs a raft snapshot and no entry follows,
+// it may never become ready.
+func restartAmidWrites(ctx context.Context, m, other *process) error {
+	if err := other.ask(ctx, begin, nil); err != nil {
+		return err
+	}
+	if err := m.again(ctx); err != nil {
+		return err
+	}
+	return other.ask(ctx, quiet, nil)
 }
 
 // explain adds the members' last log lines.
