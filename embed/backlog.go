@@ -40,7 +40,7 @@ func (m *Member) mayPause(responses []*http.Response) bool {
 }
 
 // limitLog bounds raft's in-memory log until the member stops: the applied entries to maxBytes, and the backlog to
-// maxBacklogBytes.
+// maxBacklogBytes. Its tick of one second also runs advanceAppliedIndex.
 func (m *Member) limitLog(maxBytes int) {
 	paused := false
 	m.maintainer.RunLogTrimmer(m.ctx, maxBytes, func() {

@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A member catches up by a raft snapshot, and no other member writes afterwards. It accepts writes, and its status
-// shows no backlog.
+// A member catches up by a raft snapshot, and no other member writes afterwards. Its status shows no backlog, and
+// it accepts a delete, although its disk is nearly full.
 func TestWriteAfterRaftSnapshot(t *testing.T) {
 	testenv.Long(t)
 	if raceDetector {
@@ -28,9 +28,11 @@ func TestWriteAfterRaftSnapshot(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3, func(c *embed.Config) {
 		c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.SnapshotCatchUpEntries = 1000, 10 }
+		if c.Name == "m0" {
+			c.MinFreeBytes = 1 << 60
+		}
 	})
-	isolated := without(ms, leader(t, ms))[0]
-	rest := without(ms, isolated)
+	isolated, rest := ms[0], ms[1:]
 	link := func(change func(s *etcdserver.EtcdServer, other types.ID)) {
 		for _, m := range rest {
 			change(m.Server(), isolated.Server().MemberID())
@@ -61,12 +63,12 @@ func TestWriteAfterRaftSnapshot(t *testing.T) {
 		s := isolated.Status()
 		return err == nil && string(r.Kvs[0].Value) == "last" && s.Applied == s.Committed
 	})
-	next, err := isolated.Client().Put(t.Context(), "k", "next")
+	next, err := isolated.Client().Delete(t.Context(), "k")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got, want := next.Header.Revision, last.Header.Revision+1; got != want {
-		t.Errorf("the next write has revision %d, want %d", got, want)
+		t.Errorf("the delete has revision %d, want %d", got, want)
 	}
 }
 

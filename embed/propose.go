@@ -24,6 +24,11 @@ func (m *Member) Propose(ctx context.Context, txn *pb.TxnRequest) error {
 	if m.gates.Quota.Corrupt() {
 		return rpctypes.ErrCorrupt
 	}
+	return m.proposeUnchecked(ctx, txn)
+}
+
+// proposeUnchecked is like Propose, but ignores a lack of disk space and the CORRUPT alarm.
+func (m *Member) proposeUnchecked(ctx context.Context, txn *pb.TxnRequest) error {
 	// The request ID is 0. No other call waits for that ID, because etcd's own request IDs contain the
 	// time.
 	data, err := proto.Marshal(&pb.InternalRaftRequest{Header: &pb.RequestHeader{}, Txn: txn})

@@ -108,17 +108,20 @@ func (m *Member) onLeasesRestored() {
 }
 
 // advanceAppliedIndex proposes an empty transaction if no log entry follows the raft snapshot that this member has
-// received. etcd updates its applied index only when it applies an entry. In an idle cluster the member would appear
-// stalled, and etcd would reject its writes with "too many requests" until another member writes.
+// received. etcd updates its applied index only when it applies an entry. Until another member writes, this one would
+// appear stalled. If it had missed more than 5,000 entries, etcd would also reject its writes, even deletes.
 func (m *Member) advanceAppliedIndex() {
 	first, _ := m.private.Log.FirstIndex()
 	last, _ := m.private.Log.LastIndex()
 	if last >= first || m.srv.AppliedIndex() >= m.srv.CommittedIndex() {
 		return
 	}
+	if m.NeedsRoom() > 0 { // the entry would not reach this member, so each call would add another
+		return
+	}
 	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Tick) // a proposal blocks while there is no leader
 	defer cancel()
-	if err := m.Propose(ctx, &pb.TxnRequest{}); err != nil {
+	if err := m.proposeUnchecked(ctx, &pb.TxnRequest{}); err != nil {
 		m.log.Debug("failed to propose an entry after a raft snapshot", "err", err)
 	}
 }
