@@ -71,7 +71,8 @@ func (m *Member) snapshotHandler(h http.Handler) http.Handler {
 		if m.maybeRejectSnapshot(out, req) {
 			return
 		}
-		if m.cfg.BeforeCopy != nil && m.srv.AppliedIndex() > 0 {
+		hasData := m.srv.AppliedIndex() > 0 || m.history.startIndex > 0
+		if m.cfg.BeforeCopy != nil && hasData {
 			m.cfg.BeforeCopy(m.ctx)
 		}
 		count(1)
