@@ -298,10 +298,35 @@ func (r *Runner) Unsound(damage string, _ bool) {
 	}
 }
 
-// beforeRaftSnapshot runs a driver round before a raft snapshot replaces the data. The driver stops the member if it
-// has writes that the leader lacks.
+// logComparisonTimeout is how long a raft snapshot waits for the leader's status. Without a limit, a member whose cluster
+// RPC is blocked could never catch up.
+const logComparisonTimeout = 10 * time.Second
+
+// beforeRaftSnapshot lets the driver compare the member's log with the leader's before a raft snapshot replaces the
+// data. The driver stops the member if it has writes that the leader lacks.
 func (c *Core) beforeRaftSnapshot(ctx context.Context) {
-	if c.Cluster() != nil {
-		c.PollPeers(ctx, time.Now(), refreshTimeout)
+	cluster, since := c.Cluster(), time.Now()
+	if cluster == nil {
+		return
 	}
+	ctx, cancel := context.WithTimeout(ctx, logComparisonTimeout)
+	defer cancel()
+	err := c.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool {
+		compared := leaderRespondedSince(d, since)
+		if !compared {
+			cluster.Driver.Hurry()
+		}
+		return compared
+	})
+	if errors.Is(err, context.DeadlineExceeded) {
+		c.Log.Warn("accepting a raft snapshot without comparing the logs, because the leader's cluster RPC does not respond; " +
+			"check the firewall between the two machines")
+	}
+}
+
+// leaderRespondedSince reports whether the driver's plan is based on a status that it requested from the leader after
+// since. A completed round is not enough: it does not wait for addresses that were unreachable before.
+func leaderRespondedSince(d bootstrap.DriverStatus, since time.Time) bool {
+	isLeader := func(n bootstrap.NodeStatus) bool { return n.Answer != nil && n.Answer.Runs == d.Leader }
+	return !d.Asked.Before(since) && d.Leader != 0 && slices.ContainsFunc(d.Nodes, isLeader)
 }

@@ -1,0 +1,33 @@
+package core
+
+import (
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+)
+
+// The simulation's scene raftSnapshotAwaitsComparison tests the same on whole nodes.
+func TestLeaderRespondedSince(t *testing.T) {
+	since := time.Now()
+	before, after := since.Add(-time.Second), since.Add(time.Second)
+	leader, follower, stopped := &bootstrap.Answer{Runs: 1}, &bootstrap.Answer{Runs: 2}, &bootstrap.Answer{}
+	for _, tt := range []struct {
+		name   string
+		asked  time.Time
+		leader bootstrap.RaftID
+		answer *bootstrap.Answer
+		want   bool
+	}{
+		{"the leader responded", after, 1, leader, true},
+		{"the leader responded to an earlier round", before, 1, leader, false},
+		{"no node responded", after, 1, nil, false},
+		{"only a follower responded", after, 1, follower, false},
+		{"no leader is known", after, 0, stopped, false},
+	} {
+		d := bootstrap.DriverStatus{Asked: tt.asked, Leader: tt.leader, Nodes: []bootstrap.NodeStatus{{Answer: tt.answer}}}
+		if got := leaderRespondedSince(d, since); got != tt.want {
+			t.Errorf("%s: got %v, want %v", tt.name, got, tt.want)
+		}
+	}
+}
