@@ -299,8 +299,8 @@ func (r *Runner) Unsound(damage string, _ bool) {
 }
 
 // logComparisonTimeout is how long a raft snapshot waits for the leader's status. Without a limit, a member whose cluster
-// RPC is blocked could never catch up.
-const logComparisonTimeout = 10 * time.Second
+// RPC is blocked could never catch up. The limit is below the 10 s after which the sender gives up a stalled snapshot.
+const logComparisonTimeout = 8 * time.Second
 
 // beforeRaftSnapshot lets the driver compare the member's log with the leader's before a raft snapshot replaces the
 // data. The driver stops the member if it has writes that the leader lacks.
