@@ -2,8 +2,10 @@ package embed_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -70,6 +72,44 @@ func TestWriteAfterRaftSnapshot(t *testing.T) {
 	if got, want := next.Header.Revision, last.Header.Revision+1; got != want {
 		t.Errorf("the delete has revision %d, want %d", got, want)
 	}
+}
+
+// A member restarts, and no entry follows its last local snapshot. It calls BeforeCopy when the leader's snapshot arrives.
+func TestBeforeCopyWithoutAppliedEntry(t *testing.T) {
+	testenv.Long(t)
+	if raceDetector {
+		t.Skip("etcd replaces its alarm list without a lock when it installs a raft snapshot")
+	}
+	t.Parallel()
+	var configs []embed.Config
+	ms := startCluster(t, 3, func(c *embed.Config) {
+		c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.SnapshotCatchUpEntries = 1, 1 }
+		configs = append(configs, *c)
+	})
+	put := func(m *embed.Member) {
+		eventually(t, "a write succeeds", func() bool {
+			_, err := m.Client().Put(t.Context(), "k", "v")
+			return err == nil
+		})
+	}
+	eventually(t, "the log ends at a snapshot", func() bool {
+		put(ms[0])
+		time.Sleep(100 * time.Millisecond)
+		last := ms[0].Status().Applied
+		saved, _ := filepath.Glob(filepath.Join(configs[0].Dir, "member", "snap", fmt.Sprintf("*-%016x.snap", last)))
+		return saved != nil
+	})
+	if err := ms[0].Abandon(t.Context()); err != nil { // Stop could transfer leadership, which adds an entry
+		t.Fatal(err)
+	}
+	for range 20 {
+		put(leader(t, ms[1:]))
+	}
+	called := make(chan struct{})
+	signal := sync.OnceFunc(func() { close(called) })
+	configs[0].BeforeCopy = func(context.Context) { signal() }
+	start(t, configs[0])
+	waitFor(t, "BeforeCopy is called", called)
 }
 
 // A member returns over a slow link while clients read. Each read makes raft resend its first batch of entries. The

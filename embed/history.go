@@ -13,10 +13,6 @@ import (
 
 // logHistory caches the marks that History has found, since raft keeps only the last entries in memory.
 type logHistory struct {
-	// startIndex is the index of the raft snapshot from which the member started, or 0. If no entry follows that
-	// snapshot, etcd's applied index stays 0 although the member has data.
-	startIndex uint64
-
 	mu          sync.Mutex
 	lastApplied uint64          // the applied index at the last call
 	brief       memberdir.Marks // see [memberdir.Marks.Brief]
@@ -32,7 +28,7 @@ func (m *Member) History(at []uint64) (log memberdir.Directory, ok bool) {
 	h := &m.history
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.extend(m, max(h.startIndex, m.lastCommittedInMemory()))
+	h.extend(m, m.lastCommittedInMemory())
 	log = memberdir.Directory{
 		Log:       true,
 		ClusterID: uint64(m.srv.Cluster().ID()),
@@ -47,8 +43,8 @@ func (m *Member) History(at []uint64) (log memberdir.Directory, ok bool) {
 		}
 	}
 	sample := m.samples.last.Load()
-	log.Committed = max(h.startIndex, sample.applied)
-	if n := len(h.brief); n > 0 && m.membershipUnchanged(log.Committed, h.brief[n-1].Index) {
+	log.Committed = sample.applied
+	if n := len(h.brief); n > 0 && m.membershipUnchanged(sample.applied, h.brief[n-1].Index) {
 		log.Committed = h.brief[n-1].Index
 	}
 	for _, x := range sample.members {

@@ -1,20 +1,15 @@
 package embed_test
 
 import (
-	"context"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
-	"github.com/quorate/quorate/internal/testenv"
 )
 
 // A running member reports the same marks as its files, including the first entry of each term.
@@ -45,52 +40,6 @@ func TestHistory(t *testing.T) {
 		if !slices.Contains(stopped.Marks, k) || !slices.Contains(running.Marks, k) {
 			t.Errorf("%v: it ran with %v, and the files have %v", k, running.Marks, stopped.Marks)
 		}
-	}
-}
-
-// A member restarts, and no entry follows its last local snapshot. It still reports what it has committed, and
-// calls BeforeCopy when the leader's snapshot arrives.
-func TestHistoryEndsAtSnapshot(t *testing.T) {
-	testenv.Long(t)
-	if raceDetector {
-		t.Skip("etcd replaces its alarm list without a lock when it installs a raft snapshot")
-	}
-	t.Parallel()
-	var configs []embed.Config
-	ms := startCluster(t, 3, func(c *embed.Config) {
-		c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.SnapshotCatchUpEntries = 1, 1 }
-		configs = append(configs, *c)
-	})
-	put := func(m *embed.Member) {
-		eventually(t, "a write succeeds", func() bool {
-			_, err := m.Client().Put(t.Context(), "k", "v")
-			return err == nil
-		})
-	}
-	var last uint64
-	eventually(t, "the log ends at a snapshot", func() bool {
-		put(ms[0])
-		time.Sleep(100 * time.Millisecond)
-		last = ms[0].Status().Applied
-		saved, _ := filepath.Glob(filepath.Join(configs[0].Dir, "member", "snap", fmt.Sprintf("*-%016x.snap", last)))
-		return saved != nil
-	})
-	if err := ms[0].Abandon(t.Context()); err != nil { // Stop could transfer leadership, which adds an entry
-		t.Fatal(err)
-	}
-	for range 20 {
-		put(leader(t, ms[1:]))
-	}
-	called := make(chan struct{})
-	signal := sync.OnceFunc(func() { close(called) })
-	configs[0].BeforeCopy = func(ctx context.Context) {
-		signal()
-		<-ctx.Done()
-	}
-	m := start(t, configs[0])
-	waitFor(t, "BeforeCopy is called", called)
-	if log, _ := m.History(nil); log.Committed < last || len(log.Marks) == 0 {
-		t.Errorf("the history is %+v, want one with a mark, and committed up to %d", log, last)
 	}
 }
 

@@ -71,7 +71,7 @@ func (m *Member) snapshotHandler(h http.Handler) http.Handler {
 		if m.maybeRejectSnapshot(out, req) {
 			return
 		}
-		hasData := m.srv.AppliedIndex() > 0 || m.history.startIndex > 0
+		hasData := !m.fresh || m.srv.AppliedIndex() > 0 // after a restart, the index is 0 until an entry is applied
 		if m.cfg.BeforeCopy != nil && hasData {
 			m.cfg.BeforeCopy(m.ctx)
 		}
