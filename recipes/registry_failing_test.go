@@ -83,7 +83,7 @@ func TestFailingKeysClear(t *testing.T) {
 		}
 		want := func(texts ...string) {
 			t.Helper()
-			wantAlertsAfter(t, m, 10*time.Second, texts[0], "key-failing")
+			wantAlertsAfter(t, m, 35*time.Second, texts[0], "key-failing") // the random pause between calls is up to 30 s
 			for _, text := range texts {
 				if p := m.Alerts()[0]; !strings.Contains(p.String(), text) {
 					t.Errorf("%q is not in: %v", text, p)
