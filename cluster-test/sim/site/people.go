@@ -254,9 +254,12 @@ func restore(in *incident) {
 	in.until("restore on "+in.b.Name, func() error {
 		tries++
 		_, err := in.b.peer(command)
-		if err != nil && strings.Contains(err.Error(), "add --tables keep") { // so the bank must not notice the restore
-			command += " --tables keep"
+		if err != nil && strings.Contains(err.Error(), "--setting NAME") { // rows differ, and the bank must not notice the restore
+			command += " --setting " + probe.name + " --prefix " + probe.name + "/"
 			_, err = in.b.peer(command)
+		}
+		if err != nil && probe.err != nil && strings.Contains(err.Error(), "the snapshot does not have") { // the probe's write has failed
+			return nil
 		}
 		tooLarge = err != nil && strings.Contains(err.Error(), "too much differs")
 		if tooLarge {

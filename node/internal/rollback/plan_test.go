@@ -12,16 +12,37 @@ func within(key string, from, end []byte) bool {
 	return (len(end) == 0 && key == string(from)) || (len(end) > 0 && keyRange{string(from), string(end)}.contains(key))
 }
 
+// holds evaluates a condition as etcd does.
+func holds(c *pb.Compare, keys map[string]*mvccpb.KeyValue) bool {
+	wantsLease, empty := c.Result == pb.Compare_NOT_EQUAL, true
+	for key, kv := range keys {
+		if !within(key, c.Key, c.RangeEnd) {
+			continue
+		}
+		empty = false
+		if (c.Target == pb.Compare_LEASE && (kv.Lease != 0) != wantsLease) || (c.Target == pb.Compare_MOD && kv.ModRevision >= c.GetModRevision()) {
+			return false
+		}
+	}
+	return !empty || !wantsLease
+}
+
 // apply executes the plan with etcd's transaction semantics. It reports whether the conditions held.
 func apply(t *testing.T, p plan, keys map[string]*mvccpb.KeyValue) bool {
 	for _, c := range p.conds {
-		for key, kv := range keys {
-			if within(key, c.Key, c.RangeEnd) &&
-				((c.Target == pb.Compare_LEASE && kv.Lease != 0) || (c.Target == pb.Compare_MOD && kv.ModRevision >= c.GetModRevision())) {
-				return false
-			}
+		if !holds(c, keys) {
+			return false
 		}
 	}
+	var ops []*pb.RequestOp
+	for _, op := range p.ops {
+		if txn := op.GetRequestTxn(); txn == nil {
+			ops = append(ops, op)
+		} else if holds(txn.Compare[0], keys) {
+			ops = append(ops, txn.Success...)
+		}
+	}
+	p.ops = ops
 	put := map[string]bool{}
 	for _, op := range p.ops {
 		if r := op.GetRequestPut(); r != nil {
@@ -44,7 +65,11 @@ func apply(t *testing.T, p plan, keys map[string]*mvccpb.KeyValue) bool {
 // Each snapshot, each store, and each write between the read and the transaction, over keys at the
 // edges of the ranges.
 func TestPlanInvariants(t *testing.T) {
-	names := []string{"\x00", "\x00\x00", "/quorate/v1/lock/x", "/quorate0"}
+	checkPlans(t, []string{"\x00", "\x00\x00", "/quorate/v1/lock/x", "/quorate0"})
+	checkPlans(t, []string{"t/", "t/\x00", "t/x", "t0"})
+}
+
+func checkPlans(t *testing.T, names []string) {
 	states := []*mvccpb.KeyValue{
 		nil,
 		{Value: []byte("old"), ModRevision: 1},
@@ -53,7 +78,7 @@ func TestPlanInvariants(t *testing.T) {
 	}
 	for wanted := range 1 << len(names) {
 		for stored := range 1 << (2 * len(names)) {
-			want, current := map[string]string{}, view{revision: 1, keys: map[string]*mvccpb.KeyValue{}}
+			want, current := map[string]string{}, view{revision: 1, ranges: plainRanges, keys: map[string]*mvccpb.KeyValue{}}
 			for i, key := range names {
 				if wanted>>i&1 == 1 && IsRestorable(key) {
 					want[key] = "old"
@@ -73,7 +98,7 @@ func TestPlanInvariants(t *testing.T) {
 					}
 					after := maps.Clone(before)
 					if !apply(t, p, after) {
-						if write == 2*len(names) || (all && lease == 0) {
+						if write == 2*len(names) || (all && lease == 0 && len(tablesWithLeases(current)) == 0) {
 							t.Fatalf("want %q, store %v, write %d: refused without need", want, current.keys, write)
 						}
 						continue

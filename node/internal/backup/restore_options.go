@@ -1,0 +1,53 @@
+package backup
+
+import (
+	"fmt"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/rollback"
+)
+
+const (
+	rollBackRows   = "rollback" // the value of Options.Tables
+	maxNamedTables = 10
+	selectionHint  = "name what you want to repair, with --setting NAME, --key KEY or --prefix PREFIX"
+)
+
+// Check checks Tables and Only.
+func (o Options) Check() error {
+	switch o.Tables {
+	case "", rollBackRows:
+	case "keep":
+		return problem.Refuse(embed.ErrSnapshot, "restore-tables", "nothing was restored, because --tables keep is no longer supported",
+			"it reverted all settings and keys, even counters on which the kept rows depend", selectionHint)
+	default:
+		return problem.Refuse(embed.ErrSnapshot, "restore-tables", "nothing was restored",
+			fmt.Sprintf("RestoreOptions.Tables is %q", o.Tables), `set it to "rollback", or leave it empty`)
+	}
+	if o.Only == nil {
+		return nil
+	}
+	if err := o.Only.Check(); err != nil {
+		return selectionError(err)
+	}
+	return nil
+}
+
+func selectionError(err error) error {
+	return problem.Refuse(embed.ErrSnapshot, "restore-names", "nothing was restored", err.Error(),
+		"correct the name, or choose another snapshot; a dry run without names lists what differs")
+}
+
+func rowsDifferProblem(rows *rollback.RowsError) problem.Problem {
+	p := problem.Problem{
+		Code: "restore-tables",
+		What: "nothing was restored, because the rows of these tables differ from the snapshot: " + problem.JoinAbbreviated(rows.Tables, maxNamedTables),
+		Why:  "a running cluster can roll back rows, but not the jobs, messages and rows with a TTL that were committed with them",
+		Do:   selectionHint + "; add --tables rollback to roll rows back; to roll back everything, " + offlineRestoreHint,
+	}
+	if rows.Others != "" {
+		p.Why += "; these differ too: " + rows.Others
+	}
+	return p
+}
