@@ -26,8 +26,8 @@ func signUp(ctx context.Context, src recipes.Source, email string) (id string, e
 			return "", cmp.Or(err, errors.New("the address is taken"))
 		}
 		id := rand.Text()
-		users.Put(tx, id, User{Email: email})
-		emails.Put(tx, email, id)
+		users.Create(tx, id, User{Email: email})
+		emails.Create(tx, email, id)
 		recipes.NewQueue[string](src, "welcome").EnqueueTx(tx, id)
 		return id, nil
 	})

@@ -35,10 +35,19 @@ func appendEntry(ctx context.Context, src recipes.Source, text string) error {
 	return recipes.Transact(ctx, src, func(tx *recipes.Tx) error {
 		n, _, err := counts.Get(tx, "log")
 		counts.Put(tx, "log", n+1)
-		entries.Put(tx, fmt.Sprintf("%012d", n), text)
+		entries.Create(tx, fmt.Sprintf("%012d", n), text)
 		entries.Delete(tx, fmt.Sprintf("%012d", n-1000))
 		return err
 	})
+}
+
+// A Switch is a row with a list.
+type Switch struct{ Ports []Port }
+
+// A Port keeps the fields of a newer build when this one changes it, because it has an ID.
+type Port struct {
+	ID int // from 1, and never passed to another port
+	On bool
 }
 
 // migrateRows applies change to each row. It can be repeated after a crash, if change is idempotent.
@@ -114,5 +123,14 @@ func TestTableGuide(t *testing.T) {
 		if u, found, err := cachedUser(c.Keys("users/"), id); !found || err != nil || u.Email != "ada@example.org" {
 			t.Errorf("without quorum: %+v, %t, %v", u, found, err)
 		}
+	})
+}
+
+func TestPortKeepsNewerFields(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		must(w.m.Client().Put(w.ctx, "switches/a", `{"Ports":[{"ID":1,"On":true,"VLAN":10},{"ID":2,"On":true,"VLAN":20}]}`))
+		switchOff := func(s Switch) Switch { s.Ports[1].On = false; s.Ports = s.Ports[1:]; return s }
+		w.wantTxErr(migrateRows(w.ctx, w.any, recipes.NewTable[Switch](w.any, "switches"), switchOff), nil)
+		w.wantRow("switches/a", `{"Ports":[{"ID":2,"On":false,"VLAN":20}]}`)
 	})
 }

@@ -61,7 +61,8 @@ func (p *rowLeasePool) chooseLease(ctx context.Context, c *Client, ttl time.Dura
 		fitting[i].puts += rows
 		return fitting[i].id, nil
 	}
-	l, err := grantRowLease(ctx, c, (ttl + ttl/16 + maxTTLMargin).Truncate(time.Second))
+	// In the middle of the margin, a lease also serves the following TTLs if they are shorter.
+	l, err := grantRowLease(ctx, c, (ttl + ttl/32 + maxTTLMargin).Truncate(time.Second))
 	if err != nil {
 		return 0, err
 	}

@@ -3,13 +3,15 @@ package recipes
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// maxTurnWait bounds the wait for a turn. A turn only saves conflicts, so a function that blocks must not stop the others.
-const maxTurnWait = 5 * time.Second
+// maxTurn is how long a turn lasts at most. A turn only saves conflicts, so a function that blocks must not stop the
+// others. A bound on the wait instead would release a long wait queue all at once.
+const maxTurn = 5 * time.Second
 
 // A turnTable runs the transactions that had a conflict on a key one at a time. Otherwise all but one of them would
 // waste a raft round for each commit.
@@ -23,9 +25,14 @@ type turn struct {
 	users int // that hold it or wait for it
 }
 
-// await waits for the turn on key, and reports whether others were ahead. The caller must call end, and proceeds even if
-// it did not get the turn in time.
-func (tt *turnTable) await(ctx context.Context, key string) (end func(), waited bool) {
+// A heldTurn is the turn of one transaction.
+type heldTurn struct {
+	end     func()
+	expired atomic.Bool // it has passed to the next transaction
+}
+
+// await waits for the turn on key until ctx is done, and reports whether others were ahead. The caller must end it.
+func (tt *turnTable) await(ctx context.Context, key string) (held *heldTurn, waited bool) {
 	tt.mu.Lock()
 	t, waited := tt.byKey[key]
 	if !waited {
@@ -37,10 +44,8 @@ func (tt *turnTable) await(ctx context.Context, key string) (end func(), waited 
 	}
 	t.users++
 	tt.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, maxTurnWait)
-	defer cancel()
 	unlock, err := t.lock.Lock(ctx, "a turn")
-	return func() {
+	release := sync.OnceFunc(func() {
 		if err == nil {
 			unlock()
 		}
@@ -49,7 +54,11 @@ func (tt *turnTable) await(ctx context.Context, key string) (end func(), waited 
 		if t.users--; t.users == 0 {
 			delete(tt.byKey, key)
 		}
-	}, waited
+	})
+	held = &heldTurn{}
+	stop := wait.AfterFunc(maxTurn, func() { held.expired.Store(true); release() })
+	held.end = func() { stop(); release() }
+	return held, waited
 }
 
 // findContended returns one of keys on which transactions take turns, or "".

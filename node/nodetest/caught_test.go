@@ -22,9 +22,10 @@ var children = map[string]struct {
 	fn   func(t *testing.T, v *nodetest.VirtualNode)
 	want []string
 }{
-	"careless": {writeAfterLockLoss, []string{"a write with fence", "lease", "expires"}},
-	"stopped":  {func(t *testing.T, v *nodetest.VirtualNode) { t.FailNow() }, nil},
-	"panicked": {func(t *testing.T, v *nodetest.VirtualNode) { panic("out of luck") }, []string{"out of luck"}},
+	"careless":  {writeAfterLockLoss, []string{"a write with fence", "lease", "expires"}},
+	"repeating": {func(t *testing.T, v *nodetest.VirtualNode) { enqueueInTransaction(t, v) }, []string{"write_in_transaction"}},
+	"stopped":   {func(t *testing.T, v *nodetest.VirtualNode) { t.FailNow() }, nil},
+	"panicked":  {func(t *testing.T, v *nodetest.VirtualNode) { panic("out of luck") }, []string{"out of luck"}},
 	"stuck": {func(t *testing.T, v *nodetest.VirtualNode) {
 		go func() { <-make(chan int) }()
 	}, []string{"deadlock"}},
