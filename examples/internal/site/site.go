@@ -60,6 +60,12 @@ func (s *Site) Command(i int, name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
+// Sockets returns the control sockets of the site's nodes, and of those that programs have started.
+func (s *Site) Sockets() []string {
+	all, _ := filepath.Glob(filepath.Join(s.dir, "*", "peer.sock")) // the pattern is valid
+	return all
+}
+
 // Run runs a program on machine i to completion, and returns its output.
 func (s *Site) Run(t *testing.T, i int, name string, args ...string) string {
 	t.Helper()
