@@ -28,11 +28,27 @@ const (
 	rulePatternShown   = "all machines show a pattern"
 )
 
+const (
+	workUndone = "work-undone"
+	voterAlone = "voter-alone"
+)
+
 var programCodes = []string{"queue-stands", "leader-flaps", "setting-refused"}
 
 // IsPattern reports whether the problem with that code describes the program or the site.
 func IsPattern(code string) bool {
-	return code == "crash-loop" || code == "clock-apart" || slices.Contains(programCodes, code)
+	return slices.Contains([]string{"crash-loop", "clock-apart", workUndone, voterAlone}, code) || slices.Contains(programCodes, code)
+}
+
+// MayRemain reports whether a problem with that code and text may be left at the end of a run. The checker of patterns
+// bounds a slow crash loop, and compares a sole voter with the members.
+func MayRemain(code, what string) bool {
+	return code == VotersEven || code == "crash-loop" || code == voterAlone || (code == workUndone && namesIntendedDeadLetters(what))
+}
+
+// namesIntendedDeadLetters reports whether a text is about the dead letters of a queue whose handlers reject jobs on purpose.
+func namesIntendedDeadLetters(what string) bool {
+	return strings.Contains(what, "dead letters") && (strings.Contains(what, `"tracked"`) || strings.Contains(what, `"graph"`))
 }
 
 // Tolerated reports whether a node that has only such problems counts as healthy. The work on assigned keys fails
@@ -95,8 +111,15 @@ func (p patternChecker) hasCause(o history.Op) bool {
 	if faultActive && o.Item != nodeOf(o.Process) {
 		return true // this process may have stale information; that machine's own samples are checked
 	}
-	if o.Name == "crash-loop" {
+	switch {
+	case o.Name == "crash-loop":
 		return p.keepsCrashing(o)
+	case o.Name == voterAlone:
+		return p.hadOneVoter(o)
+	case o.Name == workUndone && strings.Contains(o.Error, "schedule"): // only a fault ends a run early, and the next run needs time
+		return len(p.causes.active(o.Call, o.Call, 2*MaxClearDelay)) > 0
+	case o.Name == workUndone && namesIntendedDeadLetters(o.Error):
+		return true
 	}
 	return slices.ContainsFunc(p.causes, func(c cause) bool {
 		if c.Call > o.Call || (c.End() < o.Call-int64(MaxClearDelay) && !faultActive) {
@@ -107,6 +130,14 @@ func (p patternChecker) hasCause(o history.Op) bool {
 			return c.is(WrongClock) && (c.Name == o.Item || undecided)
 		}
 		return c.Error == FaultyProgram && c.Name == o.Item && strings.Contains(o.Error, Faulty)
+	})
+}
+
+// hadOneVoter reports whether the machine of the problem has recently listed itself as the only voter.
+func (p patternChecker) hadOneVoter(o history.Op) bool {
+	return slices.ContainsFunc(p.samples, func(s history.Op) bool {
+		recent := time.Duration(o.Call-s.Call).Abs() <= MaxClearDelay
+		return recent && nodeOf(s.Process) == o.Item && strings.TrimSpace(s.Name) == o.Item
 	})
 }
 

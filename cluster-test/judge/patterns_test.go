@@ -34,6 +34,13 @@ func TestPatterns(t *testing.T) {
 		{"a long job", with(Client, FaultyProgram, shows("n2.1", 139, "queue-stands", "n1", "long")), ruleNoFalsePattern},
 		{"the wrong machine", with(Client, FaultyProgram, shows("n2.1", 139, "queue-stands", "n2", Faulty)), ruleNoFalsePattern},
 		{"too late", with(Client, FaultyProgram, shows("n2.1", 171, "queue-stands", "n1", Faulty)), ruleNoFalsePattern},
+		{"a sole voter", with(Operator, "", op("n1.1", StatusSample, 138_000, 138_000, name("n1 ")), shows("n1.1", 139, voterAlone, "n1", "")), ""},
+		{"one of two voters", with(Operator, "", op("n1.1", StatusSample, 138_000, 138_000, name("n1 n2 ")), shows("n1.1", 139, voterAlone, "n1", "")),
+			ruleNoFalsePattern},
+		{"intended dead letters", with(Client, "", shows("n1.1", 300, workUndone, "n1", `queue "graph" has dead letters`)), ""},
+		{"other dead letters", with(Client, "", shows("n1.1", 300, workUndone, "n1", `queue "jobs" has dead letters`)), ruleNoFalsePattern},
+		{"a run after a crash", with(Down, "kill", shows("n1.1", 150, workUndone, "n1", `the last run of schedule "a"`)), ""},
+		{"a run long after it", with(Down, "kill", op("plan", Recovered, 141_000, 141_000), shows("n1.1", 300, workUndone, "n1", `the last run of schedule "a"`)), ruleNoFalsePattern},
 		{"no crashes", with(Down, "kill", shows("n1.1", 139, "crash-loop", "n1", "")), ruleNoFalsePattern},
 	})
 }

@@ -24,6 +24,7 @@ var customerMessages = map[string]struct{ what, do string }{
 	"applies":         {"This machine is getting the data", "Wait a moment"},
 	"copying":         {"This machine is getting the data", "Wait a moment"},
 	"voters-even":     {"Two machines are left, and work stops if either one fails", "Add a third machine"},
+	"voter-alone":     {"Work stops if this machine fails", "Switch the other machines on, or replace them"},
 	"other-secret": {"The machines have different secrets",
 		"On a machine that works, choose “Invite a machine”. Type the code on the machine that is shut out; it keeps its data"},
 	"name-twice":    {"Two machines have the same name", "Rename one of them, so that you cannot mix them up"},

@@ -42,8 +42,7 @@ func (s *site) lastWords() {
 		o := history.Op{Kind: judge.FinalStatus, Name: b.Name}
 		problems := b.status.SiteProblems()
 		for _, p := range problems {
-			// A slow crash loop is not known to be over so soon. The judge of patterns bounds it.
-			if p.Problem.Code != judge.VotersEven && p.Problem.Code != "crash-loop" {
+			if !judge.MayRemain(p.Problem.Code, p.Problem.What) {
 				o.Items = append(o.Items, fmt.Sprint(p.Problem.Code, " ", p))
 			}
 		}

@@ -53,6 +53,11 @@ func TestDiagnose(t *testing.T) {
 		{"etcd's connections are not found", func(f *Facts) {
 			f.CannotRedirect, f.Driver = true, &bootstrap.DriverStatus{}
 		}, "no-redirect", "linked with etcd", "go.mod"},
+		{"one voter of three", func(f *Facts) { f.List, f.Driver = voters(); f.Voters = 3 }, "voter-alone", "were lost", `"voters" to 1`},
+		{"one voter of one", func(f *Facts) { f.List, f.Driver = voters(); f.Voters = 1 }, "", "", ""},
+		{"one voter of a pair", func(f *Facts) { f.List, f.Driver = voters(); f.Voters, f.Paired = 3, true }, "", "", ""},
+		{"one voter without join", func(f *Facts) { f.List, _ = voters(); f.Voters = 3 }, "", "", ""},
+		{"three voters of three", func(f *Facts) { f.List, f.Driver = voters(0, 0); f.Voters = 3 }, "", "", ""},
 		{"nor are they needed alone", func(f *Facts) { f.CannotRedirect = true }, "", "", ""},
 		{"clock", func(f *Facts) { f.Now = time.Unix(0, 0) }, "clock-wrong", "lost power", "set the clock"},
 		{"certificate ended", func(f *Facts) { f.CertEnd = now }, "cert-expired", "could not be renewed", "renew certificates"},

@@ -367,3 +367,19 @@ func (f Facts) UnsettledReason() string {
 	}
 	return "the leader has not seen all voters yet"
 }
+
+// soleVoterProblem reports a cluster with one voter that is configured for more. Only that voter reports it. A single node
+// has no driver, and a pair has one voter by design.
+func (f Facts) soleVoterProblem() (problem.Problem, bool) {
+	wantsMore := f.Driver != nil && !f.Paired && f.Voters > 1
+	leads := f.Phase == Running && f.Member.Leader != 0 && f.Member.Leader == f.Member.ID
+	if !wantsMore || !leads || f.tallyVoters().voters != 1 {
+		return problem.Problem{}, false
+	}
+	return problem.Problem{
+		Code: "voter-alone",
+		What: "the cluster depends on this machine alone, and stops if it fails",
+		Why:  fmt.Sprintf("it is the only voter, of %d that are configured; the others were lost, have left, or have not joined yet", f.Voters),
+		Do:   `start or replace the other machines; if one voter is intended, set "voters" to 1 on all machines and restart them`,
+	}, true
+}
