@@ -144,3 +144,20 @@ func TestStatusCheck(t *testing.T) {
 		}
 	}
 }
+
+// The health commands of other tools serve as probes, so only status --check fails for an advisory.
+func TestHealthCommandsIgnoreAdvisories(t *testing.T) {
+	t.Parallel()
+	for code, probe := range map[string]int{"work-undone": 0, "voter-alone": 0, "space-low": 3} {
+		ps := []node.Problem{{Code: code}}
+		for _, s := range []node.Status{{Problems: ps}, {Others: []node.MachineProblems{{Name: "n2", Problems: ps}}}} {
+			s.Phase, s.Quorum = node.Running, true
+			socket := serveStatuses(t, s)
+			for line, want := range map[string]int{"status --check": 3, "endpoint health": probe, "operator autopilot health": probe} {
+				if got, stderr := runOnSocket(t, socket, line); got != want {
+					t.Errorf("%s with %s: exit code %d, want %d: %s", line, code, got, want, stderr)
+				}
+			}
+		}
+	}
+}
