@@ -100,3 +100,17 @@ func TestHandler(t *testing.T) {
 		}
 	}
 }
+
+// A proxy may decode the %2F in a queue's name. The error of a button must then name that, and not call the handler read-only.
+func TestOperationWithDecodedSlash(t *testing.T) {
+	t.Parallel()
+	n := start(t, node.Config{Name: "box"})
+	for _, o := range []node.HandlerOptions{{Operate: true}, {Operate: true, Write: true}} {
+		o.Hosts = []string{"example.com"}
+		w := httptest.NewRecorder()
+		n.Handler(o).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/v1/queues/shop/mail/items/1/cancel", nil))
+		if body := w.Body.String(); !strings.Contains(body, "%2F") || strings.Contains(body, "is read-only") {
+			t.Errorf("%+v: status %d: %s", o, w.Code, body)
+		}
+	}
+}

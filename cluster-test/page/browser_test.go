@@ -124,7 +124,7 @@ func (b *tab) await(js string) {
 	}
 }
 
-// look looks at the page on a phone and on a large screen: it must not be wider than the
+// look looks at the page on a phone, a tablet and a large screen: it must not be wider than the
 // screen. If there are to be pictures, they are in light and in dark.
 func (b *tab) look(name string) {
 	b.t.Helper()
@@ -132,7 +132,7 @@ func (b *tab) look(name string) {
 	if *pictures != "" {
 		schemes = append(schemes, "dark")
 	}
-	for _, width := range []int64{360, 1440} {
+	for _, width := range []int64{360, 768, 1100, 1440} {
 		for _, scheme := range schemes {
 			b.resize(width, 1600, scheme)
 			if got := eval[int64](b, "document.scrollingElement.scrollWidth"); got > width {

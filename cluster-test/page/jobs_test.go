@@ -45,7 +45,7 @@ func TestDeadLetter(t *testing.T) {
 		want, _ := json.Marshal(strings.ReplaceAll(text, "\u202e", `\u202e`))
 		return fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => e.textContent.endsWith(%s) && e.childElementCount == 0)`, selector, want)
 	}
-	const lastError = `#jobs td:last-child > bdi`
+	const lastError = `#jobs td[data-head="Last error"] > bdi`
 
 	for _, width := range []int64{360, 1440} {
 		b.resize(width, 800, "light")
@@ -132,11 +132,20 @@ func TestButtons(t *testing.T) {
 	list := server.URL + "/a/b/?queue=" + url.QueryEscape(url.PathEscape(name))
 	do(b, chromedp.Navigate(list))
 	b.look("buttons")
+	b.resize(768, 1024, "light")
+	b.await(`[...document.querySelectorAll("#jobs button")].every(b => b.getBoundingClientRect().right <= 768)`)
+	row := func(ref string) string {
+		return fmt.Sprintf(`document.querySelector('#jobs th a[href*="%s"]').closest("tr")`, ref)
+	}
+	b.await(row(dependent) + `.textContent.includes("waits for the dead letter")`)
 	click := func(ref, route, status string) {
 		t.Helper()
-		button := fmt.Sprintf(`button[data-route$="%s%s"]`, ref, route)
-		do(b, chromedp.Click(button))
-		b.await(fmt.Sprintf(`document.querySelector(%q).closest("td").querySelector("[role=status]").textContent.startsWith(%q)`, button, status))
+		do(b, chromedp.Click(fmt.Sprintf(`button[data-route$="%s%s"]`, ref, route)))
+		b.await(fmt.Sprintf(`(%s.querySelector("[role=status]")?.textContent ?? "").startsWith(%q)`, row(ref), status))
+	}
+	shows := func(ref, state string, buttons int) {
+		t.Helper()
+		b.await(fmt.Sprintf(`(r => r.cells[1].textContent.startsWith(%q) && r.querySelectorAll("button").length == %d)(%s)`, state, buttons, row(ref)))
 	}
 	expect := func(ref string, want recipes.JobState) {
 		t.Helper()
@@ -148,6 +157,7 @@ func TestButtons(t *testing.T) {
 	eval[bool](b, `window.asked = []; window.agree = false; window.confirm = text => { asked.push(text); return agree; }; true`)
 	click(dead[0], "/requeue", "Requeued")
 	expect(dead[0], recipes.JobReady)
+	shows(dead[0], "ready", 1)
 	click(dead[1], "?dead=true", "")
 	click(ready, "/cancel", "")
 	b.await(`asked.length == 2 && asked.every(text => text.includes("All jobs that depend on it"))`)
@@ -158,8 +168,11 @@ func TestButtons(t *testing.T) {
 	click(dead[1], "?dead=true", "Dropped")
 	expect(dead[1], recipes.JobNotFound)
 	expect(dependent, recipes.JobNotFound)
+	shows(dead[1], "no longer listed", 0)
+	shows(dependent, "no longer listed", 0)
 	click(ready, "/cancel", "Cancelled")
 	expect(ready, recipes.JobCancelled)
+	shows(ready, "cancelled", 0)
 	b.quiet()
 
 	loggedOut.Store(true)
@@ -168,14 +181,19 @@ func TestButtons(t *testing.T) {
 	if err := q.Drop(ctx, dead[2]); err != nil {
 		t.Fatal(err)
 	}
-	click(dead[2], "/requeue", "Failed: requeue item")
+	click(dead[2], "/requeue", "Not done: the job has finished")
+	shows(dead[2], "no longer listed", 0)
+	if _, err := q.Purge(ctx); err != nil {
+		t.Fatal(err)
+	}
+	click(dead[0], "/cancel", "Not done: the job has finished")
 	b.look("buttons that were used")
-	if loads.Load() != 1 {
-		t.Errorf("the page was loaded %d times", loads.Load())
+	if loads.Load() != 7 {
+		t.Errorf("the page was loaded %d times, want once and after each of six requests", loads.Load())
 	}
 
 	// Without JavaScript, a job has its command and no button.
 	call(b, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true})
-	do(b, chromedp.Navigate(list+"&job="+dead[0]))
+	do(b, chromedp.Navigate(list+"&job="+enqueue(recipes.ItemOptions{})))
 	b.await(`document.querySelector("#jobs code").innerText.includes("queue cancel") && !document.querySelector("#jobs button").checkVisibility()`)
 }

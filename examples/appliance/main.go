@@ -52,7 +52,7 @@ func serve(c *cli.Context) error {
 
 	leader := newLeaderClient(n)
 	pages := http.NewServeMux()
-	pages.Handle("/", n.Handler(node.HandlerOptions{}))
+	pages.Handle("/", n.Handler(node.HandlerOptions{Operate: true})) // with buttons that requeue and cancel jobs
 	pages.Handle("GET /leader", showLeader(leader))
 	server := &http.Server{Addr: ":80", Handler: login(n, pages), ReadHeaderTimeout: 10 * time.Second}
 	defer server.Close()

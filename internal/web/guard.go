@@ -47,11 +47,16 @@ func Guard(hosts []string, next http.Handler) http.Handler {
 
 // ReadOnly passes on only the requests that change nothing.
 func ReadOnly(next http.Handler) http.Handler {
+	return RefuseWrites("this handler is read-only", "use GET", next)
+}
+
+// RefuseWrites is like ReadOnly, with that cause and advice.
+func RefuseWrites(why, do string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodOptions}, r.Method) {
 			w.Header().Set("Allow", "GET, HEAD")
 			WriteJSON(w, http.StatusMethodNotAllowed,
-				problem.Problem{Code: "read-only", What: "method " + r.Method + " is not allowed", Why: "this handler is read-only", Do: "use GET"})
+				problem.Problem{Code: "read-only", What: "method " + r.Method + " is not allowed", Why: why, Do: do})
 			return
 		}
 		next.ServeHTTP(w, r)

@@ -15,7 +15,7 @@ type button struct {
 	Text          string
 	Method, Route string
 	Question      string // is asked first, unless it is empty
-	Done          string // replaces the buttons after success
+	Done          string // is shown after success
 
 	subcommand string // of peer queue, with the same effect
 }

@@ -1,14 +1,11 @@
 'use strict';
-// Takes the page anew when the node's events speak, and now and then, since what
-// happens on other nodes is not among them.
+// Reloads the page's content in the background. It polls, and keeps no stream open: a browser allows only six
+// connections to a server over HTTP/1.1, for all its tabs together.
 const view = document.getElementById('view'), lost = document.getElementById('lost');
-const subpage = view.dataset.subpage;
+const unreachable = lost.cloneNode(true), loggedOut = document.getElementById('logged-out').content.firstElementChild;
+const address = location.origin + location.pathname + view.dataset.subpage; // fetch refuses a URL with a login
+const timeout = 15000; // ms
 const sleep = ms => new Promise(done => setTimeout(done, ms));
-const patience = 15000; // ms
-const rest = () => document.hidden ? 5000 : 1000; // who looks waits for a second at most
-document.addEventListener('visibilitychange', () => speak());
-let news, speak = () => {};
-const listen = () => { news = new Promise(done => { speak = done; }); };
 
 // patch makes a like b where they differ, so that focus and selection stay.
 function patch(a, b) {
@@ -29,44 +26,38 @@ fold(document);
 view.addEventListener('toggle', e => { open = e.target.open; }, true);
 addEventListener('hashchange', () => { if (location.hash === '#events') { open = true; fold(document); } });
 
-async function look() {
-	const stop = new AbortController(), timer = setTimeout(() => stop.abort(), patience);
+async function refresh() {
 	try {
-		const answer = await fetch('./' + subpage, { cache: 'no-store', signal: stop.signal });
-		const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
-		if (!page.getElementById('view')) throw answer.status;
+		const response = await fetch(address, { cache: 'no-store', redirect: 'manual', signal: AbortSignal.timeout(timeout) });
+		if (response.type === 'opaqueredirect' || response.status === 401) {
+			patch(lost, loggedOut.cloneNode(true));
+			document.title = 'Login expired';
+			return;
+		}
+		const page = new DOMParser().parseFromString(await response.text(), 'text/html');
+		if (!page.getElementById('view')) throw response.status;
 		patch(lost, page.getElementById('lost'));
-		if (!answer.ok) { document.title = page.title; return; }
+		document.title = page.title;
+		if (!response.ok) return;
 		fold(page);
 		patch(view, page.getElementById('view'));
-		document.title = page.title;
 	} catch {
+		patch(lost, unreachable.cloneNode(true));
 		lost.hidden = false;
 		document.title = 'Connection lost';
-	} finally {
-		clearTimeout(timer);
 	}
 }
 
-async function follow() {
-	for (;;) {
-		try {
-			const events = (await fetch('v1/events?after=' + encodeURIComponent(view.dataset.last))).body.getReader();
-			while (!(await events.read()).done) speak();
-		} catch { /* look says so */ }
-		speak();
-		await sleep(rest());
-	}
-}
+let wake = () => {};
+document.addEventListener('visibilitychange', () => { if (!document.hidden) wake(); });
 
 (async () => {
-	listen();
-	follow();
-	for (;;) {
-		await Promise.race([news, sleep(rest())]);
-		listen(); // what happens from here on may be missing from the answer
+	for (let took = 0; ;) {
+		// A hidden tab only keeps its title current. A node with much to show has other work too.
+		const pause = (document.hidden ? 30000 : 1000) + 4 * took;
+		await Promise.race([sleep(pause), new Promise(done => { wake = done; })]);
 		const began = performance.now();
-		await look();
-		await sleep(4 * (performance.now() - began)); // a node with much to show has other work too
+		await refresh();
+		took = performance.now() - began;
 	}
 })();

@@ -31,18 +31,33 @@ func (s Section) preview() Section {
 	if s.Folded || len(s.Rows) <= maxPreviewRows {
 		return s
 	}
+	s.Link = "?list=" + url.QueryEscape(s.ID)
+	return s.cut(maxPreviewRows)
+}
+
+// cut returns the section with at most n rows. If it leaves rows out, those that need attention come first.
+func (s Section) cut(n int) Section {
+	if len(s.Rows) <= n {
+		return s
+	}
 	var bad, good [][]Cell
 	for _, row := range s.Rows {
-		if slices.ContainsFunc(row, func(c Cell) bool { return c.Bad }) {
+		if isBad(row) {
 			bad = append(bad, row)
 		} else {
 			good = append(good, row)
 		}
 	}
-	s.Left = s.Count() - maxPreviewRows
-	s.Rows = append(bad, good...)[:maxPreviewRows]
-	s.Link = "?list=" + url.QueryEscape(s.ID)
+	s.Left = s.Count() - n
+	s.Rows = append(bad, good...)[:n]
 	return s
+}
+
+func isBad(row []Cell) bool { return slices.ContainsFunc(row, func(c Cell) bool { return c.Bad }) }
+
+// NeedsAttention reports whether the section has a bad row, or cannot be read. A folded one only has history.
+func (s Section) NeedsAttention() bool {
+	return !s.Folded && (s.Trouble != "" || slices.ContainsFunc(s.Rows, isBad))
 }
 
 // Count returns the number of rows, including those not shown.
@@ -92,12 +107,14 @@ func (c Cell) BadIf(bad bool, why ...string) Cell {
 
 // addRows adds a row for each element, up to maxRows.
 func addRows[T any](s Section, all []T, row func(T) []Cell) Section {
-	shown := all[:min(len(all), maxRows)]
-	s.Left = len(all) - len(shown)
-	for _, one := range shown {
-		s.Rows = append(s.Rows, row(one))
+	for _, one := range all {
+		if cells := row(one); len(s.Rows) < maxRows || isBad(cells) {
+			s.Rows = append(s.Rows, cells)
+		} else {
+			s.Left++
+		}
 	}
-	return s
+	return s.cut(maxRows)
 }
 
 func numberCell(n int, more ...string) Cell { return Fixed(strconv.Itoa(n), more...) }

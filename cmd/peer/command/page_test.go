@@ -86,7 +86,7 @@ func TestPagePort(t *testing.T) {
 	}{
 		{"GET", key, "", "", 200},
 		{"GET", key, "localhost:8080", "", 200}, // through ssh -L 8080:
-		{"GET", key + "v1/events?after=a-1", "", "", 200},
+		{"GET", key + "v1/events", "", "", 404},
 		{"GET", "", "", "", 404},
 		{"GET", "v1/events", "", "", 404},
 		{"GET", strings.Repeat("0", 32) + "/", "", "", 404},
@@ -103,7 +103,7 @@ func TestPagePort(t *testing.T) {
 		}
 	}
 	mu.Lock()
-	if want := []string{"GET / ", "GET / ", "GET /v1/events?after=a-1 "}; !slices.Equal(requests, want) {
+	if want := []string{"GET / ", "GET / "}; !slices.Equal(requests, want) {
 		t.Errorf("the node was asked for %q, want %q", requests, want)
 	}
 	old = true
