@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -139,6 +141,63 @@ func TestTryLockRace(t *testing.T) {
 		}
 		if ks := w.keys("x"); len(ks) != 1 || ks[0] != won[0].Key() {
 			t.Fatalf("wait queue: %v", ks)
+		}
+	})
+}
+
+// A range over the wait queue would visit all claims since the last compaction.
+func TestTryLockRangesOverNothing(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		a, f := w.process(recipes.Options{})
+		must(a.Mutex("x").Lock(w.ctx)).Release(w.ctx)
+		f.set(func(f *faults) {
+			f.stale = func(r *pb.RangeRequest) *pb.RangeResponse {
+				if len(r.RangeEnd) > 0 {
+					t.Errorf("a range over %s", r.Key)
+				}
+				return nil
+			}
+		})
+		must(a.Mutex("x").TryLock(w.ctx)).Release(w.ctx)
+		held := must(w.any.Mutex("x").Lock(w.ctx))
+		time.Sleep(time.Second)
+		_, err := a.Mutex("x").TryLock(w.ctx)
+		wantError(t, err, recipes.ErrLocked)
+		if rev := must(w.m.Client().Get(w.ctx, held.Key())).Header.Revision; rev != held.Fence() {
+			t.Errorf("a rejected try has written %d times", rev-held.Fence())
+		}
+	})
+}
+
+func TestTryLockWithStaleCache(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		const lag = time.Second
+		a, f := w.process(recipes.Options{})
+		f.set(func(f *faults) { f.lag = lag })
+		must(a.Mutex("x").Lock(w.ctx)).Release(w.ctx)
+
+		// The cache shows a holder that has gone.
+		held := must(w.any.Mutex("x").Lock(w.ctx))
+		time.Sleep(5 * lag)
+		held.Release(w.ctx)
+		must(a.Mutex("x").TryLock(w.ctx)).Release(w.ctx)
+		time.Sleep(5 * lag)
+
+		// The cache lacks a holder.
+		held = must(w.any.Mutex("x").Lock(w.ctx))
+		_, err := a.Mutex("x").TryLock(w.ctx)
+		wantError(t, err, recipes.ErrLocked)
+		if keys := w.keys("x"); len(keys) != 1 {
+			t.Errorf("wait queue: %v", keys)
+		}
+		held.Release(w.ctx)
+		time.Sleep(5 * lag)
+
+		// The cache lacks a holder, which then leaves. The claim of the try is first now, and fails other tries.
+		held = must(w.any.Mutex("x").Lock(w.ctx))
+		time.AfterFunc(lag+lag/2, func() { held.Release(w.ctx) })
+		if _, err := a.Mutex("x").TryLock(w.ctx); err != nil {
+			t.Errorf("a try that stood first: %v", err)
 		}
 	})
 }

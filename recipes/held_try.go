@@ -1,0 +1,104 @@
+package recipes
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/quorate/quorate/internal/etcderr"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/recipes/internal/session"
+)
+
+// A try avoids ranges over its wait queue, since each visits every claim that was deleted since the last compaction.
+// The cache only chooses its first request. The server decides whether it fails.
+
+// maxConfirmedClaims is how many cached claims a try looks up, to find one that still blocks it.
+const maxConfirmedClaims = 8
+
+// checkAvailable returns an error if the server shows that a new claim would not be granted immediately. It writes
+// nothing. If it returns nil, the claim itself has to find out.
+func (c *Client) checkAvailable(ctx context.Context, r request) error {
+	q := r.openWaitQueue(c)
+	defer q.View.Release()
+	if err := c.waitSynced(ctx, r, q); err != nil {
+		return err
+	}
+	var blockers []session.Entry
+	var cached error
+	q.Inspect(func(order []session.Entry, lim session.Limit) {
+		if cached = r.checkGrantable(order, lim); cached != nil && !r.kind.HasLimitKey {
+			blockers = r.findBlockers(order, maxConfirmedClaims)
+		}
+	})
+	if cached == nil && !c.engine.LostQuorum() { // without quorum, a put would only add an unknown outcome
+		return nil
+	}
+	for try := 1; ; try++ {
+		var order []session.Entry
+		var lim session.Limit
+		var err error
+		if blockers != nil {
+			order, err = c.engine.ReadClaims(ctx, blockers)
+		} else {
+			order, lim, _, err = c.engine.ReadWaitQueue(ctx, r.kind, r.name)
+		}
+		switch {
+		case err == nil:
+			return r.checkGrantable(order, lim)
+		case etcderr.Final(err):
+			return fmt.Errorf("read the holders of %s: %w", r.describe(), err)
+		case !wait.Backoff(ctx, try):
+			return c.interruptedError(ctx, r, "its holder could not be read", false, true)
+		}
+	}
+}
+
+// checkGrantable returns an error if a claim behind these would have to wait.
+func (r request) checkGrantable(order []session.Entry, lim session.Limit) error {
+	if err := r.checkWeight(lim); err != nil {
+		return err
+	}
+	withOurs := append(slices.Clip(order), session.Entry{Rev: math.MaxInt64, Value: r.value})
+	if r.kind.Rule(withOurs, lim) < len(withOurs) {
+		return r.lockedError(order)
+	}
+	return nil
+}
+
+// findBlockers returns the first n of a lock's claims that would each block this request.
+func (r request) findBlockers(order []session.Entry, n int) (blockers []session.Entry) {
+	for _, e := range order {
+		if len(blockers) == n {
+			break
+		}
+		if !r.value.Shared || !e.Value.Shared {
+			blockers = append(blockers, e)
+		}
+	}
+	return blockers
+}
+
+// leaveIfBlocked ends the try of a lock that has lost a race, and reports whether it did. The claim leaves only while
+// another blocks it. Otherwise it could stand first for a moment without taking the lock, and a free lock would fail
+// other tries. If the blocker has gone, leaveIfBlocked returns false once the cache has changed.
+func (r request) leaveIfBlocked(ctx context.Context, cl *session.Claim) bool {
+	var blockers []session.Entry
+	_, changed := cl.WaitQueue.Inspect(func(order []session.Entry, _ session.Limit) {
+		at := slices.IndexFunc(order, func(e session.Entry) bool { return e.Key == cl.Key })
+		blockers = r.findBlockers(order[:max(at, 0)], 1)
+	})
+	if blockers == nil {
+		return false
+	}
+	if left, err := cl.DeleteIfPresent(ctx, blockers[0]); left || err != nil {
+		return true // after an error the claim is withdrawn as usual
+	}
+	select {
+	case <-changed:
+		return false
+	case <-ctx.Done():
+		return true
+	}
+}
