@@ -16,7 +16,7 @@ func (r *runner) prune(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	q := r.queue(recipes.QueueOptions{})
-	waiting, err := q.Peek(ctx, maxPruned)
+	waiting, err := peekTasks(ctx, q, maxPruned)
 	waiting = slices.DeleteFunc(waiting, func(it recipes.Item[task]) bool { return it.Value.Triggered })
 	if len(waiting) < 2 {
 		return err
@@ -36,4 +36,13 @@ func (r *runner) prune(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// peekTasks is Peek for the runner, which a foreign item must not stop. Such an item has no due time.
+func peekTasks(ctx context.Context, q *recipes.Queue[task], n int) ([]recipes.Item[task], error) {
+	items, err := q.Peek(ctx, n)
+	if errors.Is(err, recipes.ErrValue) {
+		err = nil
+	}
+	return items, err
 }
