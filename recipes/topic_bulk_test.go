@@ -1,0 +1,102 @@
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
+)
+
+func TestTopicPublishAll(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		ctx, numbers := t.Context(), recipes.NewTopic[int](v, "t")
+		values := make([]int, 1500)
+		for i := range values {
+			values[i] = i
+		}
+		ids := must(numbers.PublishAll(ctx, values, recipes.PublishOptions{Path: "a/b"}))
+		got := must(numbers.Last(ctx, 2000))
+		if len(got) != len(values) || len(ids) != len(values) {
+			t.Fatalf("%d messages and %d IDs, want %d", len(got), len(ids), len(values))
+		}
+		for i, m := range got {
+			if m.Value != i || m.ID != ids[i] || m.Path != "a/b" {
+				t.Fatalf("message %d is %+v, and its ID %s", i, m, ids[i])
+			}
+		}
+		if writes := must(v.Server().Get(ctx, "/quorate/v1/topic/t/log/m", clientv3.WithPrefix(), clientv3.WithCountOnly())).Count; writes != 3 {
+			t.Errorf("%d writes, want 3", writes)
+		}
+		if _, err := numbers.PublishAll(ctx, values, recipes.PublishOptions{ID: "x"}); !errors.Is(err, recipes.ErrOption) {
+			t.Errorf("with an ID: %v", err)
+		}
+		if ids, err := recipes.NewTopic[any](v, "t").PublishAll(ctx, []any{1, func() {}}); err == nil || len(ids) > 0 || must(numbers.Info(ctx)).Published != 1500 {
+			t.Errorf("with a value that cannot be encoded: %v, %v", ids, err)
+		}
+		bounded := recipes.NewTopic[int](v, "bounded", recipes.TopicOptions{Bound: 160})
+		must(bounded.PublishAll(ctx, values))
+		if info := must(bounded.Info(ctx)); info.Published != 1500 || info.Messages > 200 {
+			t.Errorf("%d of %d messages are retained, with a bound of 160", info.Messages, info.Published)
+		}
+	})
+}
+
+// valueCounter counts the bytes of the values that Get returns.
+type valueCounter struct {
+	clientv3.KV
+	bytes *int
+}
+
+func (k valueCounter) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	r, err := k.KV.Get(ctx, key, opts...)
+	if err == nil {
+		for _, kv := range r.Kvs {
+			*k.bytes += len(kv.Value)
+		}
+	}
+	return r, err
+}
+
+// A listing reads no message twice, equals Info whatever has changed, and forgets a removed topic.
+func TestTopicsReadsOnlyNewMessages(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		ctx, tp, read := t.Context(), recipes.NewTopic[string](v, "t"), 0
+		etcd := clientv3.NewCtxClient(ctx)
+		etcd.KV = valueCounter{v.Server(), &read}
+		lister := must(recipes.New(etcd))
+		defer lister.Close(ctx)
+		check := func(step string, rereads bool) {
+			t.Helper()
+			read = 0
+			if got, want := must(lister.Topics(ctx)), must(tp.Info(ctx)); !reflect.DeepEqual(got, []recipes.TopicInfo{want}) || (read > 10_000) != rereads {
+				t.Errorf("%s: read %d bytes for %+v, want %+v", step, read, got, want)
+			}
+		}
+		fill := func() {
+			for i := range 10 {
+				putAged(v.Server(), "t", i, time.Duration(10-i)*time.Minute, fmt.Sprintf("%q", strings.Repeat("x", 10_000)))
+			}
+		}
+		fill()
+		check("at first", true)
+		must(tp.Publish(ctx, "new"))
+		check("after a publish", false)
+		must(v.Server().Delete(ctx, "/quorate/v1/topic/t/log/m00000"))
+		check("after a trim", false)
+		must(0, tp.Remove(ctx))
+		fill()
+		check("in a new topic with the same keys", true)
+		must(0, tp.Remove(ctx))
+		if all := must(lister.Topics(ctx)); len(all) != 0 || lister.CountTopicOutlines() != 0 {
+			t.Errorf("after the removal: %v, and %d outlines", all, lister.CountTopicOutlines())
+		}
+	})
+}
