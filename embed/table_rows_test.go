@@ -314,6 +314,7 @@ var rows = map[string]row{
 var helpers = map[string]func(dir string){
 	"manners":  checkHostSideEffects,
 	"families": printFamilyCount,
+	"stuck":    startStuck,
 	"hold": func(dir string) {
 		c := config(dir)
 		c.Socket = filepath.Join(dir, "s")
