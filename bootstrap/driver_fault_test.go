@@ -139,6 +139,30 @@ func TestSaveProblemClears(t *testing.T) {
 	})
 }
 
+// A node that cannot save its state still stops its member when it finds a clone of its disk.
+func TestStopNeedsNoSave(t *testing.T) {
+	virtual(t, func(t *testing.T, w *fleet) {
+		for _, n := range w.addAll(3) {
+			n.start()
+		}
+		w.until("all are members", 20*time.Second, formed(w.all...))
+		original, other := w.all[0], w.all[2]
+		other.stop()
+		original.mu.Lock()
+		original.crash = func(int, bootstrap.State) crash { return before }
+		disk := original.state
+		original.mu.Unlock()
+		other.start()
+		w.until("the save error is reported", 20*time.Second, func() bool { return original.hasProblem("state-write", "") })
+
+		clone := w.add(9, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")
+		clone.state, clone.dir, clone.roster = disk, bootstrap.DataWhole, original.roster
+		clone.own.Advertise.ID = disk.ID
+		clone.start()
+		w.until("the original stops its member", time.Minute, func() bool { return !original.isRunning() })
+	})
+}
+
 // TestDriverUnderFaults injects random partitions and crashes. Afterwards exactly one cluster must form.
 func TestDriverUnderFaults(t *testing.T) {
 	for seed := range testenv.Cases(24) {
