@@ -77,6 +77,33 @@ func TestDriverClonedDisk(t *testing.T) {
 	})
 }
 
+// A disk that was rolled back by one start stays blocked after the nodes that have reported it are gone.
+func TestDiskCopiedOutlastsReporter(t *testing.T) {
+	virtual(t, func(t *testing.T, w *fleet) {
+		for _, n := range w.addAll(3) {
+			n.start()
+		}
+		w.until("all are members", 20*time.Second, formed(w.all...))
+		rolledBack := w.all[0]
+		rolledBack.stop()
+		disk := rolledBack.state
+		rolledBack.start()
+		time.Sleep(30 * time.Second) // the others have seen the new start
+		rolledBack.stop()
+		rolledBack.state = disk
+		rolledBack.start()
+		blocked := func() bool { return rolledBack.hasProblem("disk-copied", "") && !rolledBack.isRunning() }
+		w.until("it is blocked", 30*time.Second, blocked)
+		for _, n := range w.all[1:] {
+			n.stop()
+		}
+		time.Sleep(time.Hour)
+		if !blocked() {
+			t.Errorf("it runs again:\n%s", w)
+		}
+	})
+}
+
 // TestDriverRetries has a machine that refuses to start the member, and one
 // that cannot save.
 func TestDriverRetries(t *testing.T) {
