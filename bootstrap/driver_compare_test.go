@@ -15,7 +15,9 @@ import (
 // checksumMember is a raftMember that takes part in comparisons. All such members have the same data.
 type checksumMember struct {
 	*raftMember
-	slow atomic.Bool // checksums time out
+	slow     atomic.Bool                      // checksums time out
+	alarmed  atomic.Bool                      // etcd's CORRUPT alarm is raised
+	streamOf atomic.Pointer[bootstrap.RaftID] // a member that has a raft stream to this one
 }
 
 func (m *checksumMember) Check(ctx context.Context, c rules.Check) (rules.Check, error) {
@@ -33,9 +35,22 @@ func (m *checksumMember) History([]uint64) *rules.History {
 	return &rules.History{Cluster: 1, Member: m.Raft().ID}
 }
 
-func (m *checksumMember) Alarm(context.Context, bool, []bootstrap.RaftID) error {
-	m.w.t.Error("writes are stopped")
+func (m *checksumMember) Alarm(_ context.Context, raise bool, _ []bootstrap.RaftID) error {
+	if raise {
+		m.w.t.Error("writes are stopped")
+	}
+	m.alarmed.Store(raise)
 	return nil
+}
+
+func (m *checksumMember) Alarmed() bool { return m.alarmed.Load() }
+
+func (m *checksumMember) Raft() bootstrap.Raft {
+	r := m.raftMember.Raft()
+	if id := m.streamOf.Load(); id != nil {
+		r.Links = []bootstrap.RaftID{*id}
+	}
+	return r
 }
 
 func (m *checksumMember) Unsound(damage string, _ bool) { m.w.t.Error("a member stops:", damage) }
@@ -44,7 +59,6 @@ func (*checksumMember) Sum(context.Context, int64) (uint64, bool, error) { panic
 func (*checksumMember) Damage() string                                   { return "" }
 func (*checksumMember) Revision() int64                                  { return 1 }
 func (*checksumMember) Agreed()                                          {}
-func (*checksumMember) Alarmed() bool                                    { return false }
 func (*checksumMember) Size() int64                                      { return 0 }
 func (*checksumMember) Room(int64) (why, do string)                      { return "", "" }
 func (*checksumMember) Keep(rules.Keep)                                  {}
@@ -88,5 +102,28 @@ func TestSlowChecksumShowsInStatus(t *testing.T) {
 		if shows(last.vnode) {
 			t.Error("the problem was not cleared")
 		}
+	})
+}
+
+// Two voters that agree lift the alarm while the third is down, but not while its member still takes part in raft.
+func TestAlarmEndsWithoutMissingVoter(t *testing.T) {
+	virtual(t, func(t *testing.T, w *fleet) {
+		startThree(w)
+		var all []*checksumMember
+		for _, n := range w.all {
+			all = append(all, restartWithChecksums(t, n))
+		}
+		time.Sleep(time.Minute)
+		at := slices.IndexFunc(all, func(m *checksumMember) bool { return m.c.leads(m.vnode) })
+		leader, missing := all[at], all[(at+1)%len(all)]
+		leader.streamOf.Store(new(missing.Raft().ID))
+		missing.stop()
+		leader.alarmed.Store(true)
+		time.Sleep(time.Minute)
+		if !leader.Alarmed() {
+			t.Fatal("the alarm was lifted without a member that has a raft stream")
+		}
+		leader.streamOf.Store(nil)
+		w.until("the alarm is lifted", time.Minute, func() bool { return !leader.Alarmed() })
 	})
 }
