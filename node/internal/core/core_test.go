@@ -5,6 +5,7 @@ package core
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,6 +14,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/recipes"
@@ -86,6 +89,22 @@ func TestStartToleratesClosedSocket(t *testing.T) {
 	}
 	if err := m.Stop(t.Context()); err != nil {
 		t.Error(err)
+	}
+}
+
+// An admitted node that reaches no raft port keeps the socket on which it serves its programs.
+func TestFailedJoinKeepsSocket(t *testing.T) {
+	n := newUnstartedCore(t)
+	port, release, err := listen.ReservePorts(1)
+	if err := errors.Join(err, n.loadFiles()); err != nil {
+		t.Fatal(err)
+	}
+	defer release()
+	closed := false
+	n.Runner.Socket.stop = func() { closed = true }
+	list := []bootstrap.ListEntry{{ID: 1, Node: "other", URL: fmt.Sprint("https://127.0.0.1:", port)}}
+	if err := n.Runner.Enter(t.Context(), list, 2); !errors.Is(err, embed.ErrNoAnswer) || closed {
+		t.Errorf("Enter returned %v; the socket was closed: %t", err, closed)
 	}
 }
 
