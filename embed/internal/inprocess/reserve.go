@@ -39,44 +39,63 @@ const ampleSpace = 192 << 20
 // reserve between two commits.
 type ledger struct {
 	mu           sync.Mutex
+	inFlight     int64     // bytes of the admitted writes that have not returned; a commit may come before they are applied
 	inUse        int64     // the sizes have not changed since they showed this
-	since        time.Time // when inUse was sampled
-	uncommitted  int64     // bytes admitted since then
+	uncommitted  int64     // bytes of the writes that have returned since then
+	lastReturned time.Time // when the last of those has returned
 	lastRejected int64     // the cost of the last rejected write that adds data; not reset by a smaller write that fits
 }
 
 // admit reports whether a write of that cost fits, and counts it if so. If that depends on uncommitted writes, it waits
-// for the next commit.
-func (l *ledger) admit(ctx context.Context, reserve bool, cost int64, sizes func() Sizes) (bool, error) {
+// for the next commit. The caller calls done, if it is not nil, once the write has returned.
+func (l *ledger) admit(ctx context.Context, reserve bool, cost int64, sizes func() Sizes) (fits bool, done func(), err error) {
 	for {
 		s := sizes()
 		if s.Available(false) > ampleSpace {
-			return true, nil
+			return true, nil, nil
 		}
-		if fits, known := l.tryAdmit(cost, s, reserve); known {
-			return fits, nil
-		}
-		if !wait.Sleep(ctx, 2*MinBackoff) {
-			return false, ctx.Err()
+		switch fits, known := l.tryAdmit(cost, s, reserve); {
+		case fits:
+			return true, func() { l.recordReturn(cost, sizes()) }, nil
+		case known:
+			return false, nil, nil
+		case !wait.Sleep(ctx, 2*MinBackoff):
+			return false, nil, ctx.Err()
 		}
 	}
+}
+
+// pageOverhead is the factor by which a write may take more space than its cost: pages are often only half full.
+const pageOverhead = 2
+
+// forgetCommitted stops counting the writes that s shows. The caller holds mu.
+func (l *ledger) forgetCommitted(s Sizes) {
+	if s.InUse != l.inUse || time.Since(l.lastReturned) > maxCommitLag {
+		l.inUse = s.InUse
+		l.uncommitted = 0
+	}
+}
+
+func (l *ledger) recordReturn(cost int64, s Sizes) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.forgetCommitted(s)
+	l.inFlight -= pageOverhead * cost
+	l.uncommitted += pageOverhead * cost
+	l.lastReturned = time.Now()
 }
 
 func (l *ledger) tryAdmit(cost int64, s Sizes, reserve bool) (fits, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now := time.Now(); s.InUse != l.inUse || now.Sub(l.since) > maxCommitLag {
-		l.inUse = s.InUse
-		l.since = now
-		l.uncommitted = 0
-	}
+	l.forgetCommitted(s)
 	available := s.Available(reserve)
-	if cost < available && l.uncommitted+cost >= available {
+	if cost < available && l.inFlight+l.uncommitted+cost >= available {
 		return false, false
 	}
 	fits = cost < available
 	if fits {
-		l.uncommitted += 2 * cost // pages are often only half full
+		l.inFlight += pageOverhead * cost
 	}
 	if !fits && !reserve {
 		l.lastRejected = cost
