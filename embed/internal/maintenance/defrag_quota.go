@@ -26,7 +26,8 @@ func (s quotaSample) isFull() bool      { return s.size >= s.quota-s.quota/64 }
 func (s quotaSample) isFragmented() bool {
 	halfReserve := s.quota / 32
 	stopsWrites := s.size >= s.quota || (s.alarmed && s.isFull())
-	return stopsWrites && s.size-s.inUse >= halfReserve && s.inUse <= s.quota-halfReserve
+	defragmented := quotaSample{size: s.inUse, quota: s.quota}
+	return stopsWrites && s.size-s.inUse >= halfReserve && !defragmented.isFull()
 }
 
 // quotaPolicy decides what a member does after the quota was reached. It reads no clock and does no I/O.

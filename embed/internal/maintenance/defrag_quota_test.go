@@ -23,6 +23,16 @@ func TestFragmentedFilesTakeTurns(t *testing.T) {
 	}
 }
 
+// The alarm also refuses locks. So a file is defragmented whenever that lets the leader disarm it.
+func TestNearlyFullFileIsDefragmented(t *testing.T) {
+	for inUse, want := range map[int64]defragAction{23_900 << 10: defragNow, 24_200 << 10: skipDefrag} {
+		s := quotaSample{size: 27 << 20, inUse: inUse, quota: 24 << 20, alarmed: true}
+		if got := new(quotaPolicy).decide(s); got != want {
+			t.Errorf("with %d KiB in use the action is %v, want %v", inUse>>10, got, want)
+		}
+	}
+}
+
 func TestMembersDefragmentInTurnAfterLargeDelete(t *testing.T) {
 	for rank, want := range []int64{0, 10, 20} {
 		var r quotaPolicy
