@@ -26,7 +26,11 @@ const (
 	condBacklog condition = "backlog" // it has too much of the log to apply
 	condPaused  condition = "deaf"    // it has paused its transport, or the leader has allowed that
 
-	condReachable condition = "" // never sent: it responded to a probe, although etcd considers it inactive
+	condRefuses condition = "refuses" // it leads, and lacks an entry that the receiver has committed
+
+	// These are never sent.
+	condReachable condition = ""        // it responded to a probe, although etcd considers it inactive
+	condRefused   condition = "refused" // this member leads, and lacks an entry that it has committed
 )
 
 // noticeTTL is how long a notice is valid unless it is repeated. It tolerates a few lost ones.
@@ -64,15 +68,19 @@ func (n *notices) has(member uint64, cond condition) bool {
 }
 
 // anyHas reports whether any member has the condition.
-func (n *notices) anyHas(cond condition) bool {
+func (n *notices) anyHas(cond condition) bool { return n.members(cond) != nil }
+
+// members returns the IDs of the members that have the condition, sorted.
+func (n *notices) members(cond condition) (ids []uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for x, until := range n.expires {
 		if x.cond == cond && time.Now().Before(until) {
-			return true
+			ids = append(ids, x.member)
 		}
 	}
-	return false
+	slices.Sort(ids)
+	return ids
 }
 
 // votersBlockingQuorum returns the voters that have cond, if the other connected voters are not a majority.
@@ -196,7 +204,7 @@ func (m *Member) noticeHandler(next http.Handler) http.Handler {
 			http.Error(w, "the notice names no member", http.StatusBadRequest)
 			return
 		}
-		for _, cond := range []condition{condLowDisk, condBacklog, condPaused} {
+		for _, cond := range []condition{condLowDisk, condBacklog, condPaused, condRefuses} {
 			if active, err := strconv.ParseBool(query.Get(string(cond))); err == nil {
 				m.notices.set(from, cond, active)
 			}

@@ -27,6 +27,13 @@ const (
 	slowRequestInterval = 10 * time.Second
 )
 
+// etcd reconnects ten times a second to a leader that ends each stream, and both sides warn each time. One warning is
+// logged per peer and peerInactiveInterval.
+const (
+	peerInactive         = "peer became inactive (message send to peer failed)"
+	peerInactiveInterval = time.Minute
+)
+
 // rateLimiter records when each recurring warning was logged. It grows only with the number of members.
 type rateLimiter struct {
 	mu     sync.Mutex
@@ -52,13 +59,15 @@ func (r *rateLimiter) suppress(e zapcore.Entry, fields []zapcore.Field) bool {
 		return false
 	case e.Message == slowRequest:
 		interval = slowRequestInterval
+	case e.Message == peerInactive:
+		interval = peerInactiveInterval
 	case !recurringWarnings[e.Message]:
 		return false
 	}
 	kind := e.Message
 	for _, f := range fields {
 		switch f.Key {
-		case "remote-peer-id", "remote-member-id", "remote-peer-endpoint":
+		case "peer-id", "remote-peer-id", "remote-member-id", "remote-peer-endpoint":
 			kind += " " + f.String
 		}
 	}

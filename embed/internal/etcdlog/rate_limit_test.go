@@ -53,3 +53,19 @@ func TestSlowRequests(t *testing.T) {
 		})
 	}
 }
+
+// A peer whose streams fail ten times a second leaves one warning a minute.
+func TestInactivePeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b bytes.Buffer
+		l := New(slog.New(slog.NewTextHandler(&b, nil)), noHook{})
+		for range 1200 {
+			l.Warn(peerInactive, zap.String("peer-id", "a"))
+			l.Warn(peerInactive, zap.String("peer-id", "b"))
+			time.Sleep(100 * time.Millisecond)
+		}
+		if got := strings.Count(b.String(), "\n"); got != 4 {
+			t.Errorf("two minutes with two peers have %d lines, want 4", got)
+		}
+	})
+}
