@@ -106,6 +106,10 @@ type Config struct {
 	// BeforeCopy, if set, is called before a raft snapshot from the leader replaces this member's data. The snapshot
 	// is rejected if the member has been stopped when BeforeCopy returns. ctx is cancelled when the member stops.
 	BeforeCopy func(ctx context.Context)
+	// BeforeUnverifiedCopy, if set, is called after BeforeCopy if the leader could not verify that it has this member's
+	// writes, as when its WAL no longer reaches back to them. m has applied all that it has committed, and size is that
+	// of the raft snapshot in bytes, or 0. If the leader has to repeat its snapshot, there is no second call.
+	BeforeUnverifiedCopy func(ctx context.Context, m *Member, size int64)
 	// NoFsync disables fsync. A crash of the machine
 	// then loses acknowledged writes, so use NoFsync only in tests.
 	NoFsync bool

@@ -124,3 +124,39 @@ func TestDeposedLeaderRefusesNobody(t *testing.T) {
 		t.Error("it does not refuse a member of its own term")
 	}
 }
+
+// A member that was away catches up in any case. It retains its data first if the leader's WAL lacks its last entry.
+func TestUnverifiedSnapshot(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	var configs []embed.Config
+	retained := make(chan string, 10)
+	ms := startCluster(t, 5, func(c *embed.Config) {
+		c.EtcdConfig = shortLog
+		c.BeforeUnverifiedCopy = func(_ context.Context, m *embed.Member, _ int64) {
+			retained <- fmt.Sprint(m.Name(), ": ", countLocal(t, m, "old"), " old, ", countLocal(t, m, "new"), " new")
+		}
+		configs = append(configs, *c)
+	})
+	const missed = 150
+	catchUp := func(i int) {
+		ms[i] = startReady(t, configs[i])
+		eventually(t, "the member catches up", func() bool { return countLocal(t, ms[i], "new") == missed })
+	}
+	putMany(t, ms[4], "old", 3)
+	stop(t, ms[4])
+	stop(t, ms[3])
+	putMany(t, ms[0], "new", missed)
+	catchUp(3)
+	if len(retained) > 0 {
+		t.Fatalf("the leader has the entry, but data is retained by %s", <-retained)
+	}
+	makeLeader(t, ms[:4], ms[3]) // a raft snapshot has replaced its WAL
+	catchUp(4)
+	if len(retained) != 1 {
+		t.Fatalf("data was retained %d times", len(retained))
+	}
+	if got, want := <-retained, "m4: 3 old, 0 new"; got != want {
+		t.Errorf("retained is %s, want %s", got, want)
+	}
+}

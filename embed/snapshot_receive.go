@@ -29,9 +29,15 @@ type rejectedSnapshot struct {
 	applied       uint64 // the member's index at that time
 }
 
+// announcedSize returns the size of a raft snapshot in bytes, or 0 if its sender is of an older version.
+func announcedSize(snapshot *http.Request) int64 {
+	size, _ := strconv.ParseInt(snapshot.Header.Get(snapshotSizeHeader), 10, 64)
+	return size
+}
+
 // maybeRejectSnapshot responds with an error if the snapshot does not fit, and reports whether it did.
 func (m *Member) maybeRejectSnapshot(w http.ResponseWriter, req *http.Request) bool {
-	size, _ := strconv.ParseInt(req.Header.Get(snapshotSizeHeader), 10, 64) // older versions do not send it
+	size := announcedSize(req)
 	free, err := disk.FreeSpace(m.cfg.Dir)
 	known := size > 0 && err == nil
 	if !known || free.Bytes-snapshotSpaceMargin >= size {
@@ -75,6 +81,7 @@ func (m *Member) snapshotHandler(h http.Handler) http.Handler {
 		if m.cfg.BeforeCopy != nil && hasData {
 			m.cfg.BeforeCopy(m.ctx)
 		}
+		m.retainUnverified(req)
 		count(1)
 		defer count(-1)
 		err := m.ctx.Err()
@@ -87,6 +94,28 @@ func (m *Member) snapshotHandler(h http.Handler) http.Handler {
 		}
 		h.ServeHTTP(out, req)
 	})
+}
+
+// retainUnverified calls Config.BeforeUnverifiedCopy if that is due. The call may outlast the request, which the sender
+// then repeats.
+func (m *Member) retainUnverified(snapshot *http.Request) {
+	if m.cfg.BeforeUnverifiedCopy == nil || snapshot.Header.Get(verifiedHeader) == "true" {
+		return
+	}
+	for _, done := range []<-chan struct{}{m.running, m.srv.ApplyWait(m.srv.CommittedIndex())} {
+		select {
+		case <-done:
+		case <-m.ctx.Done():
+			return
+		}
+	}
+	m.forks.retaining.Lock()
+	defer m.forks.retaining.Unlock()
+	const emptyRevision = 1
+	if rev := m.Revision(); rev > max(m.forks.retainedRev, emptyRevision) {
+		m.cfg.BeforeUnverifiedCopy(m.ctx, m, announcedSize(snapshot))
+		m.forks.retainedRev = rev
+	}
 }
 
 // syncDatabaseDir is called when etcd installs a raft snapshot, after it has renamed the snapshot over the database.

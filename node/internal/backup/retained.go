@@ -55,6 +55,7 @@ func (b *Backup) Retained() []datadir.RetainedData {
 func (b *Backup) updateSpaceProblem(m *embed.Member) {
 	var found *problem.Problem
 	if m != nil && m.NeedsRoom() > 0 {
+		b.Dir.ReclaimReplaced(m.NeedsRoom())
 		if why, do := b.Dir.CheckSpaceForReplica(datadir.SpaceNeeded{Data: m.NeedsRoom()}); why != "" {
 			found = new(rules.Reason{Code: "copy-no-room", Theirs: why, Cure: do}.Problem())
 		}

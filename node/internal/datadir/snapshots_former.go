@@ -13,7 +13,8 @@ import (
 )
 
 // formerName is the subdirectory for snapshots of other data, which would disturb the schedule: a new snapshot is due
-// only above the highest revision. Former snapshots can be listed and restored, and only an operator deletes them.
+// only above the highest revision. Former snapshots can be listed and restored, and only an operator deletes them,
+// apart from that of [Dir.InstallReplaced].
 const formerName = "former"
 
 // ForeignSnapshots returns the snapshots that cannot belong to data at this revision: those with a higher revision, and
@@ -50,6 +51,38 @@ func (d Dir) FindSnapshot(name string) string {
 
 // FormerSnapshot is the path of the former snapshot of that name.
 func (d Dir) FormerSnapshot(name string) string { return d.join(snapshotsName, formerName, name) }
+
+// InstallReplaced makes the file tmp a former snapshot of data that a raft snapshot replaces, and returns its path. It
+// deletes the previous one.
+func (d Dir) InstallReplaced(tmp string, revision int64, now time.Time) (string, error) {
+	f := Snapshot{Revision: revision, At: now, Replaced: true}
+	path := d.FormerSnapshot(f.Name())
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return "", err
+	}
+	if err := errors.Join(renameAndSync(tmp, path), disk.SyncDir(d.Snapshots())); err != nil {
+		return "", err
+	}
+	d.removeReplaced(f.Name())
+	return path, nil
+}
+
+// ReclaimReplaced deletes that snapshot unless need bytes are free. It is only a precaution, and must not cost a healthy
+// member its disk space.
+func (d Dir) ReclaimReplaced(need int64) {
+	if free, err := disk.FreeSpace(d.Snapshots()); err == nil && free.Bytes < need {
+		d.removeReplaced("")
+	}
+}
+
+func (d Dir) removeReplaced(except string) {
+	files, _ := d.FormerSnapshots()
+	for _, f := range files {
+		if f.Replaced && f.Name() != except {
+			os.Remove(d.FormerSnapshot(f.Name()))
+		}
+	}
+}
 
 // moveSnapshots moves all snapshots from one data directory to another. The directory of snapshots itself
 // stays, since it may be a mount point or a link. If it is on another disk, its snapshots become former ones.

@@ -95,6 +95,7 @@ func (d Dir) ReclaimSpace(need int64, log *slog.Logger) {
 		}
 		d.DropSnapshots([]Snapshot{f}, log)
 	}
+	d.ReclaimReplaced(need)
 }
 
 // DropSnapshots removes the snapshots, and only logs a failure.
