@@ -43,6 +43,10 @@ func TestDiagnose(t *testing.T) {
 		}, "data-gone", "removed", "put it back"},
 		{"and the node has stopped", func(f *Facts) { f.Phase, f.Urgent = Stopped, []problem.Problem{{Code: "data-gone"}} }, "", "", ""},
 		{"quota", func(f *Facts) { f.Member.Alarms = []string{"NOSPACE"} }, "quota-exceeded", "512 MiB", "less than 384 MiB are in use"},
+		{"the leader refuses a member", func(f *Facts) {
+			f.Member.Refused, f.List = []uint64{2}, []embed.MemberInfo{{ID: 2, Name: "n2", Learner: true}}
+		}, "history-conflict", "committed on n2", "cluster RPC port"},
+		{"the leader refuses this one", func(f *Facts) { f.Member.RefusedBy = []uint64{2} }, "history-conflict", "this machine has committed", "either side"},
 		{"corrupt alarm", func(f *Facts) { f.Member.Alarms = []string{"CORRUPT"} }, "data-corrupt", "disagree", "start the machines that are missing"},
 		{"etcd lacks a field", func(f *Facts) {
 			f.Member.Untested = &embed.UntestedEtcd{Missing: []string{"peerRt"}, Tested: "3.7.3"}
