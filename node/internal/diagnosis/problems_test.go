@@ -43,6 +43,7 @@ func TestDiagnose(t *testing.T) {
 		}, "data-gone", "removed", "put it back"},
 		{"and the node has stopped", func(f *Facts) { f.Phase, f.Urgent = Stopped, []problem.Problem{{Code: "data-gone"}} }, "", "", ""},
 		{"quota", func(f *Facts) { f.Member.Alarms = []string{"NOSPACE"} }, "quota-exceeded", "512 MiB", "less than 384 MiB are in use"},
+		{"etcd's own alarm", func(f *Facts) { f.Member.Alarms, f.Member.HardQuota = []string{"NOSPACE"}, true }, "quota-exceeded", "new locks wait", "delete"},
 		{"the leader refuses a member", func(f *Facts) {
 			f.Member.Refused, f.List = []uint64{2}, []embed.MemberInfo{{ID: 2, Name: "n2", Learner: true}}
 		}, "history-conflict", "committed on n2", "cluster RPC port"},
