@@ -12,7 +12,18 @@ const (
 	HealingExpected  = "heals"       // the manual promises that the machine Name repairs this corruption by itself
 	UnforkedRollback = "one history" // disks were rolled back, all have booted by Return, and a voter has the longest log
 	DiskFilled       = "filled"      // the node Name has written until its disk was full, and no other program has
+
+	MemberRefused = "refused" // the leader Name has logged [RefusalMessage]
+	ForkMet       = "fork"    // from Call to Return, the two sides of a fork reach each other only by raft; Name is on one of them
 )
+
+// RefusalMessage begins the line that a leader logs when its fork guard refuses a member.
+const RefusalMessage = "refusing to replicate to a member"
+
+// RuleNoRefusal is broken by a refusal without a cause for a fork.
+const RuleNoRefusal = "the fork guard refuses no healthy member"
+
+const ruleForkReported = "both sides of a fork report it, even without the cluster RPC"
 
 // MaxWriteOutage is how long writes may fail after all machines have booted with [UnforkedRollback].
 const MaxWriteOutage = 15 * time.Second
@@ -25,6 +36,7 @@ const ruleRollbackRecovers = "a site with one history of several lengths returns
 //   - Without corruption or an operator's intervention, a site recovers by itself.
 //   - A member heals by itself where the manual says so, unless more corruption follows. It does not fill its disk.
 //   - A site whose logs are prefixes of one history recovers by itself, and accepts writes within [MaxWriteOutage].
+//   - No leader refuses a member, unless a rollback, corruption or a take-over came before. At a fork one does.
 func Healing(h []history.Op) Verdict {
 	v, all := &Verdict{Counts: map[string]int{}}, causesOf(h)
 	var expected history.Op // the last HealingExpected or UnforkedRollback
@@ -32,6 +44,14 @@ func Healing(h []history.Op) Verdict {
 		switch o.Kind {
 		case DiskFilled:
 			v.addViolation("healing does not fill the disk", "%v", o)
+		case MemberRefused:
+			mayFork := func(c cause) bool { return c.Call <= o.Call && (c.is(Corruption) || c.Error == "take over") }
+			if !slices.ContainsFunc(all, mayFork) {
+				v.addViolation(RuleNoRefusal, "%v", o)
+			}
+			v.Counts["refusals by the fork guard"]++
+		case ForkMet:
+			v.checkForkReported(h, o)
 		case HealingExpected:
 			v.Counts["damages that need no person"]++
 			expected = o
@@ -51,6 +71,18 @@ func Healing(h []history.Op) Verdict {
 // except returns the causes without the corruption whose healing is expected.
 func (all causes) except(expected history.Op) causes {
 	return slices.DeleteFunc(slices.Clone(all), func(c cause) bool { return c.is(Corruption) && expected.Call <= c.Call && c.Call <= expected.Return })
+}
+
+func (v *Verdict) checkForkReported(h []history.Op, fork history.Op) {
+	sides := map[bool]bool{}
+	for _, o := range h {
+		if o.Kind == ProblemReported && o.Name == "history-conflict" && fork.Call <= o.Call && o.Call <= fork.Return {
+			sides[nodeOf(o.Process) == fork.Name] = true
+		}
+	}
+	if len(sides) < 2 {
+		v.addViolation(ruleForkReported, "%v", fork)
+	}
 }
 
 func (v *Verdict) checkWritesResume(h []history.Op, all causes, boot history.Op) {

@@ -116,6 +116,8 @@ func TestHealing(t *testing.T) {
 	}
 	person, wrote := op("plan", AdviceShown, 60_000, 60_000, live), op("a", WriteAcked, 5000, 5001)
 	heals, one := op("plan", HealingExpected, 999, 1001), op("plan", UnforkedRollback, 999, 1500)
+	fork := op("plan", ForkMet, 3000, 9000, name("a"))
+	conflict := func(on string) history.Op { return op(on, ProblemReported, 4000, 4000, name("history-conflict")) }
 	runCases(t, Healing, []testCase{
 		{"it heals", after(Corruption, heals), ""},
 		{"it does not", after(Corruption, heals, person), "a member heals without a person"},
@@ -126,6 +128,11 @@ func TestHealing(t *testing.T) {
 		{"late", after(Corruption, one, op("a", WriteAcked, 17_000, 17_001)), ruleRollbackRecovers},
 		{"in part", after(Corruption, one, wrote, person), ruleRollbackRecovers},
 		{"a full disk", ops(op("plan", DiskFilled, 1, 1)), "healing does not fill the disk"},
+		{"a refusal after a rollback", after(Corruption, op("plan", MemberRefused, 3000, 3000)), ""},
+		{"before it", after(Corruption, op("plan", MemberRefused, 500, 500)), RuleNoRefusal},
+		{"after a cut", after(Cut, op("plan", MemberRefused, 3000, 3000)), RuleNoRefusal},
+		{"both sides report a fork", after(Corruption, fork, conflict("a"), conflict("b")), ""},
+		{"only one does", after(Corruption, fork, conflict("a")), ruleForkReported},
 	})
 }
 

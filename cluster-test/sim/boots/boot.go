@@ -15,6 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/cluster-test/judge"
 	"github.com/quorate/quorate/cluster-test/sim/kernel"
 	"github.com/quorate/quorate/cluster-test/sim/plan"
 	"github.com/quorate/quorate/node"
@@ -72,6 +73,9 @@ func Play(w *kernel.World, p plan.Plan, dir string, _ bool) plan.Result {
 	broken, _ := Judge(b.seen)
 	for _, v := range broken {
 		r.Violations = append(r.Violations, plan.Violation{At: w.Now(), Recipe: p.Shape, Rule: v.Rule, Text: v.Text})
+	}
+	if k.Name != "cloned" && strings.Contains(r.Log, judge.RefusalMessage) {
+		r.Violations = append(r.Violations, plan.Violation{At: w.Now(), Recipe: p.Shape, Rule: judge.RuleNoRefusal, Text: "see the log"})
 	}
 	if b.err != nil {
 		r.Violations = append(r.Violations, plan.Violation{At: w.Now(), Recipe: p.Shape, Rule: errOpen.Error(), Text: b.err.Error()})

@@ -87,6 +87,9 @@ func (s *site) newBox(m *kernel.Machine, cfg node.Config) *box {
 		if a.Key == slog.TimeKey {
 			return slog.Attr{}
 		}
+		if a.Key == slog.MessageKey && strings.HasPrefix(a.Value.String(), judge.RefusalMessage) {
+			s.rec.Note(history.Op{Kind: judge.MemberRefused, Name: b.Name})
+		}
 		if a.Key == slog.MessageKey && b.onLog != nil {
 			b.onLog(a.Value.String())
 		}

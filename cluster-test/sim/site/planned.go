@@ -18,7 +18,10 @@ import (
 
 // plannedKinds are the kinds that a plan has only if it names them, or the workload planned.
 func plannedKinds() []kind {
-	all := []kind{{name: "die amid handover", fits: several, do: dieAmidHandover}}
+	all := []kind{
+		{name: "die amid handover", fits: several, do: dieAmidHandover},
+		{name: "fork", risky: true, fits: func(s shape) bool { return s.listed >= 3 }, do: fork},
+	}
 	for _, op := range operator.Operations {
 		all = append(all, kind{name: op.Name, fits: several, do: func(in *incident) { in.operate(op) }})
 	}

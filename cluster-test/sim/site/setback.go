@@ -115,6 +115,40 @@ func (in *incident) setBackTogether(them []*box) {
 	in.rec.Return(loss)
 }
 
+// fork rolls back all machines but one voter, and lets them continue without it. That voter then boots with its cluster
+// RPC cut, so only the fork guard protects its writes.
+func fork(in *incident) {
+	const alone, withoutRPC = 20 * time.Second, 20 * time.Second
+	newest, them := in.b, in.others(in.b)
+	if !newest.votes() {
+		return
+	}
+	var images []image
+	least := newest.revision
+	for _, b := range them {
+		images = append(images, b.image())
+		if b.hasMember() {
+			least = min(least, b.revision)
+		}
+	}
+	in.last()
+	bootNewest := newest.hold()
+	boot := in.damageAll(them)
+	for i, b := range them {
+		b.putBack(images[i])
+	}
+	defer in.rec.Return(in.doubt(least))
+	boot(time.Second)
+	time.Sleep(alone)
+	mend := in.Impair(kernel.Link{Cut: true, Port: 4781}, newest.links(true, true))
+	met := in.rec.Call(history.Op{Kind: judge.ForkMet, Name: newest.Name})
+	bootNewest()
+	time.Sleep(withoutRPC)
+	in.rec.Return(met)
+	mend()
+	in.awaitOneSide()
+}
+
 // tearLogs is a power cut at which all disks lose the end of their log although it was synced, as cheap flash does.
 func tearLogs(in *incident) {
 	them := slices.DeleteFunc(in.shuffled(), func(b *box) bool { return !b.hasMember() })
