@@ -118,7 +118,13 @@ func (m *Member) retainUnverified(snapshot *http.Request) {
 	}
 }
 
-// syncDatabaseDir is called when etcd installs a raft snapshot, after it has renamed the snapshot over the database.
+// onSnapshotRenamed is called when etcd installs a raft snapshot, after it has renamed the snapshot over the database.
+func (m *Member) onSnapshotRenamed() {
+	m.syncDatabaseDir()
+	m.forgetSums()
+}
+
+// syncDatabaseDir makes that rename durable.
 //
 // etcd does not fsync that rename. After the rename, etcd writes the snapshot's raft index into the old database file,
 // which is still open. If a power cut undid the rename, the old database would come back with the new index. The

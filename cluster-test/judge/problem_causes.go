@@ -51,11 +51,18 @@ var problemCauses = []struct {
 	{[]string{""}, []string{Operator, Corruption, BrokenDisk, DatabaseFull}, anywhere},
 }
 
+// ValueCorrupt is the problem of a value that a disk has changed. No other kind of corruption may cause it.
+const ValueCorrupt = "value-corrupt"
+
 var machineName = regexp.MustCompile(`\bn\d+\b`)
 
 // checkProblemCause checks that the plan has a cause for the problem with that code, on the right machine.
 func (t statusChecker) checkProblemCause(o history.Op, code string) {
 	if Tolerated(code) || (code == "member-slow" && t.mayLag(o)) {
+		return
+	}
+	if code == ValueCorrupt && !slices.ContainsFunc(t.causes, func(c cause) bool { return c.Error == Flip && c.Call < o.Call }) {
+		t.v.addViolation("no value is called corrupt without a flipped bit", "%v", o)
 		return
 	}
 	active := t.causes.active(o.Call, o.Return, MaxClearDelay)

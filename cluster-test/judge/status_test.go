@@ -86,6 +86,16 @@ func TestStatus(t *testing.T) {
 	})
 }
 
+func TestCorruptValueNeedsFlip(t *testing.T) {
+	after := func(fault string) []history.Op {
+		return ops(op("plan", Cause, 5000, 9000, value(Corruption), text(fault), name("n1")), op("n1", ProblemReported, 6000, 6000, name(ValueCorrupt)))
+	}
+	runCases(t, Status, []testCase{
+		{"a flipped bit", after(Flip), ""},
+		{"a rollback", after("set back"), "no value is called corrupt without a flipped bit"},
+	})
+}
+
 func TestFlipFailsSnapshots(t *testing.T) {
 	const blames = "a problem names a cause that the plan has"
 	shown := func(victim, why string) []history.Op {

@@ -5,6 +5,7 @@ package site
 import (
 	"errors"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -31,6 +32,7 @@ var (
 	placeholder = regexp.MustCompile(`\b(FILE|NAME|CODE)\b|…`)
 	machine     = regexp.MustCompile(`\bon (n\d+)\b`)
 	saysLoss    = regexp.MustCompile(`with no data|will no longer be used`)
+	acceptsData = regexp.MustCompile(`stop the node, delete (\S+), and start it`)
 	keepsLone   = regexp.MustCompile(`to keep the data of (n\d+) instead, switch the others off`)
 )
 
@@ -74,6 +76,13 @@ func (s *site) followAdvice(followed map[string]int) bool {
 				s.keepDataOf(lone, p)
 				return true
 			}
+			if p.Code == judge.ValueCorrupt {
+				if followed[b.Name+p.Do]++; followed[b.Name+p.Do] == 1 {
+					s.repairValues(b, p)
+					return true
+				}
+				continue
+			}
 			for _, a := range actions(b, p) {
 				if key := a.on.Name + a.command; followed[key] == 0 {
 					followed[key]++
@@ -100,6 +109,24 @@ func (s *site) loneIntact(p node.Problem) *box {
 		return nil
 	}
 	return lone
+}
+
+// repairValues restores corrupt values by name. Where that is not advised, it accepts the data, and loses no write.
+func (s *site) repairValues(b *box, p node.Problem) {
+	in := s.advised(p, b)
+	in.work()
+	defer in.over()
+	var err error
+	if sums := acceptsData.FindStringSubmatch(p.Do); sums != nil {
+		defer b.switchOff()()
+		err = os.Remove(sums[1])
+		b.Disk.Recount()
+	} else {
+		err = b.confirm(actions(b, p)[0].command)
+	}
+	if err != nil {
+		s.rec.Note(history.Op{Kind: judge.AdviceFollowed, Name: p.Code, Item: p.Do, Result: history.No, Error: err.Error()})
+	}
 }
 
 // keepDataOf follows the guide that p names: the other machines are switched off, and b takes over.
