@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/wait"
@@ -14,25 +15,16 @@ import (
 // A try avoids ranges over its wait queue, since each visits every claim that was deleted since the last compaction.
 // The cache only chooses its first request. The server decides whether it fails.
 
-// maxConfirmedClaims is how many cached claims a try looks up, to find one that still blocks it.
-const maxConfirmedClaims = 8
+const (
+	maxConfirmedClaims = 8                     // cached claims that a try looks up, to find one that still blocks it
+	cacheLagTimeout    = 20 * time.Millisecond // for the cache to show this process's last write
+)
 
 // checkAvailable returns an error if the server shows that a new claim would not be granted immediately. It writes
 // nothing. If it returns nil, the claim itself has to find out.
 func (c *Client) checkAvailable(ctx context.Context, r request) error {
-	q := r.openWaitQueue(c)
-	defer q.View.Release()
-	if err := c.waitSynced(ctx, r, q); err != nil {
-		return err
-	}
-	var blockers []session.Entry
-	var cached error
-	q.Inspect(func(order []session.Entry, lim session.Limit) {
-		if cached = r.checkGrantable(order, lim); cached != nil && !r.kind.HasLimitKey {
-			blockers = r.findBlockers(order, maxConfirmedClaims)
-		}
-	})
-	if cached == nil && !c.engine.LostQuorum() { // without quorum, a put would only add an unknown outcome
+	free, blockers := c.inspectCache(ctx, r)
+	if free {
 		return nil
 	}
 	for try := 1; ; try++ {
@@ -46,6 +38,7 @@ func (c *Client) checkAvailable(ctx context.Context, r request) error {
 		}
 		switch {
 		case err == nil:
+			r.openWaitQueue(c).View.Release() // for the next try
 			return r.checkGrantable(order, lim)
 		case etcderr.Final(err):
 			return fmt.Errorf("read the holders of %s: %w", r.describe(), err)
@@ -55,16 +48,45 @@ func (c *Client) checkAvailable(ctx context.Context, r request) error {
 	}
 }
 
+// inspectCache reports whether the cache would grant a new claim, or else which claims of a lock would block it. It
+// returns neither if there is no usable cache.
+func (c *Client) inspectCache(ctx context.Context, r request) (free bool, blockers []session.Entry) {
+	if !c.engine.HasWaitQueue(r.kind, r.name) || c.engine.LostQuorum() { // without quorum, a put would only add an unknown outcome
+		return false, nil
+	}
+	q := r.openWaitQueue(c)
+	defer q.View.Release()
+	if !q.View.IsSynced() {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, cacheLagTimeout)
+	defer cancel()
+	_ = wait.Until(ctx, func() (bool, <-chan struct{}, error) { // after the timeout, the stale state serves too
+		upToDate, changed := q.Inspect(func(order []session.Entry, lim session.Limit) {
+			free = r.checkWeight(lim) == nil && r.isGrantable(order, lim)
+			if !r.kind.HasLimitKey {
+				blockers = r.findBlockers(order, maxConfirmedClaims)
+			}
+		})
+		return upToDate, changed, nil
+	})
+	return free, blockers
+}
+
 // checkGrantable returns an error if a claim behind these would have to wait.
 func (r request) checkGrantable(order []session.Entry, lim session.Limit) error {
 	if err := r.checkWeight(lim); err != nil {
 		return err
 	}
-	withOurs := append(slices.Clip(order), session.Entry{Rev: math.MaxInt64, Value: r.value})
-	if r.kind.Rule(withOurs, lim) < len(withOurs) {
+	if !r.isGrantable(order, lim) {
 		return r.lockedError(order)
 	}
 	return nil
+}
+
+func (r request) isGrantable(order []session.Entry, lim session.Limit) bool {
+	withOurs := append(slices.Clip(order), session.Entry{Rev: math.MaxInt64, Value: r.value})
+	return r.kind.Rule(withOurs, lim) == len(withOurs)
 }
 
 // findBlockers returns the first n of a lock's claims that would each block this request.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"reflect"
 	"slices"
 	"sync"
 
@@ -53,6 +54,13 @@ func ByRevision(a, b Entry) int {
 // WaitQueue returns the named wait queue, for one claim or reader. The caller must call Claim.Forget or View.Release.
 func (e *Engine) WaitQueue(kind *Kind, name string) *WaitQueue {
 	return e.PartialWaitQueue(kind, name, "")
+}
+
+// HasWaitQueue reports whether the named wait queue is cached.
+func (e *Engine) HasWaitQueue(kind *Kind, name string) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.views[viewKey{reflect.TypeFor[*WaitQueue](), kind.Prefix(name)}] != nil
 }
 
 // PartialWaitQueue returns a wait queue that caches only the claims whose IDs begin with part. It is for claims that do
