@@ -28,6 +28,9 @@ const (
 	// stuck caller blocks no other.
 	maxResponseBytes   = 128 << 20
 	smallResponseBytes = 16 << 10 // is not counted, since maxCalls bounds these
+
+	// countedRangeBytes is the estimate above which a compared range is worth counting. Below it, 1,024 calls run at once.
+	countedRangeBytes = maxResponseBytes / 1024
 )
 
 // memoryBudgets accounts for the memory that the application holds.
@@ -61,7 +64,7 @@ func (w *World) serveLimited(ctx context.Context, req any, next grpc.UnaryHandle
 	weight := 1 + int64(proto.Size(req.(proto.Message)))/callBytes
 	limit := int64(maxCalls)
 	reading := &w.memory.linearizable
-	var reads []*pb.RangeRequest
+	var reads, compared []*pb.RangeRequest
 	switch r := req.(type) {
 	case *pb.RangeRequest:
 		reads = append(reads, r)
@@ -69,7 +72,7 @@ func (w *World) serveLimited(ctx context.Context, req any, next grpc.UnaryHandle
 			reading = &w.memory.serializable
 		}
 	case *pb.TxnRequest:
-		reads = bounds.Reads(r)
+		reads, compared = bounds.Reads(r)
 	case *pb.PutRequest:
 		if r.PrevKv {
 			reads = append(reads, &pb.RangeRequest{Key: r.Key})
@@ -83,7 +86,7 @@ func (w *World) serveLimited(ctx context.Context, req any, next grpc.UnaryHandle
 		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	defer w.memory.calls.Release(weight)
-	free, err := reserveResponse(ctx, reading, w.estimateReadBytes(reads...))
+	free, err := reserveResponse(ctx, reading, w.estimateReadBytes(reads...)+w.estimateComparedBytes(ctx, compared))
 	if err != nil {
 		return nil, err
 	}
@@ -120,6 +123,25 @@ func (w *World) estimateReadBytes(reads ...*pb.RangeRequest) (size int64) {
 		default:
 			size += all
 		}
+	}
+	return size
+}
+
+// estimateComparedBytes is estimateReadBytes for the ranges that a transaction compares. Those are mostly small or empty,
+// and a write holds its reservation until it is committed. So their keys are counted, which reads only the index.
+func (w *World) estimateComparedBytes(ctx context.Context, ranges []*pb.RangeRequest) (size int64) {
+	for _, r := range ranges {
+		if size >= maxResponseBytes/4 { // a larger reservation counts no more
+			break
+		}
+		estimate := w.estimateReadBytes(r)
+		count := &pb.RangeRequest{Key: r.Key, RangeEnd: r.RangeEnd, CountOnly: true, Serializable: true}
+		if estimate > countedRangeBytes && len(ranges) <= w.cfg.MaxTxnOps && w.namespace.prefixRange(&count.Key, &count.RangeEnd) == nil {
+			if found, err := w.kv.Range(ctx, count); err == nil {
+				estimate = min(estimate, found.Count*w.estimateReadBytes(&pb.RangeRequest{Key: r.Key}))
+			}
+		}
+		size += estimate
 	}
 	return size
 }

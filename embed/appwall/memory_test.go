@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -96,6 +97,45 @@ func TestMaxCalls(t *testing.T) {
 		close(unblock)
 		calls.Wait()
 	})
+}
+
+// A compared range counts by its own keys, however much other data the application has.
+func TestComparedRangeIsCounted(t *testing.T) {
+	for keys, want := range map[int64]int{0: 100, 2: 100, 16: 16, 1000: 4} {
+		synctest.Test(t, func(t *testing.T) {
+			w := World{cfg: Config{MaxTxnOps: 128}, namespace: newNamespace("shop", nil), kv: rangeCountKV{from: "/quorate/app/shop/a", n: keys}}
+			w.quota = quota{size: 64 << 20, largest: 512 << 10, countedAt: time.Now(), now: time.Now}
+			txn := &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("a"), RangeEnd: []byte("b")}}}
+			var calls sync.WaitGroup
+			var running atomic.Int64
+			unblock := make(chan struct{})
+			for range 100 {
+				calls.Go(func() {
+					w.serveLimited(t.Context(), txn, func(context.Context, any) (any, error) { running.Add(1); <-unblock; return &pb.TxnResponse{}, nil })
+				})
+			}
+			synctest.Wait()
+			if got := running.Load(); got != int64(want) {
+				t.Errorf("%d calls that compare %d keys run at once, want %d", got, keys, want)
+			}
+			close(unblock)
+			calls.Wait()
+		})
+	}
+}
+
+// rangeCountKV is a store that has n keys in the range that begins at from.
+type rangeCountKV struct {
+	pb.KVClient
+	from string
+	n    int64
+}
+
+func (s rangeCountKV) Range(_ context.Context, r *pb.RangeRequest, _ ...grpc.CallOption) (*pb.RangeResponse, error) {
+	if string(r.Key) != s.from || !r.CountOnly {
+		return &pb.RangeResponse{}, nil
+	}
+	return &pb.RangeResponse{Count: s.n}, nil
 }
 
 // leaseCountKV is a store that has n lease marks.

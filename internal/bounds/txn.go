@@ -42,17 +42,18 @@ func CheckTxn(ctx context.Context, kv pb.KVClient, r *pb.TxnRequest) error {
 	return nil
 }
 
-// Reads returns what a transaction reads, in all branches. That includes the ranges which it compares, and the previous
-// values which it asks for.
-func Reads(r *pb.TxnRequest) []*pb.RangeRequest {
+// Reads returns what a transaction reads, in all branches, with the previous values which it asks for; and the ranges
+// which it compares.
+func Reads(r *pb.TxnRequest) (reads, compared []*pb.RangeRequest) {
 	var b branch
 	b.add(r.Compare, r.Success, r.Failure)
-	return slices.Concat(b.ranges, b.keys, b.prevKVs)
+	return slices.Concat(b.ranges, b.keys, b.prevKVs), b.compared
 }
 
 // A branch is what a transaction may read and put.
 type branch struct {
 	ranges, keys []*pb.RangeRequest
+	compared     []*pb.RangeRequest
 	prevKVs      []*pb.RangeRequest // a transaction changes each key once, so these repeat nothing
 	puts         []*pb.PutRequest
 }
@@ -60,7 +61,7 @@ type branch struct {
 func (b *branch) add(ifs []*pb.Compare, branches ...[]*pb.RequestOp) {
 	for _, c := range ifs {
 		if len(c.RangeEnd) > 0 { // etcd loads all its values
-			b.ranges = append(b.ranges, &pb.RangeRequest{Key: c.Key, RangeEnd: c.RangeEnd})
+			b.compared = append(b.compared, &pb.RangeRequest{Key: c.Key, RangeEnd: c.RangeEnd})
 		}
 	}
 	for _, ops := range branches {
@@ -96,7 +97,7 @@ type repeat struct {
 
 // repeated returns the reads that must be measured.
 func (b *branch) repeated() []repeat {
-	return append(overlapping(b.ranges, freeRanges), overlapping(b.keys, freeKeys)...)
+	return append(overlapping(append(b.ranges, b.compared...), freeRanges), overlapping(b.keys, freeKeys)...)
 }
 
 // overlapping returns the reads that share a key with another one, if they are more than free. It sorts reads.
