@@ -19,6 +19,7 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/tableform"
 )
 
 // restoreSnapshot creates a member directory from a snapshot.
@@ -64,7 +65,9 @@ func TestRefoundKeepsIDs(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, kv := range all.Kvs {
-			keys = append(keys, string(kv.Key))
+			if string(kv.Key) != tableform.ReplacedKey {
+				keys = append(keys, string(kv.Key))
+			}
 		}
 		return keys
 	}
@@ -86,7 +89,7 @@ func TestRefoundKeepsRows(t *testing.T) {
 	c := fastConfig(t)
 	m := startReady(t, c)
 	const mark, owner = "/quorate/v1/sys/ttl/ID.data", "/quorate/v1/app/shop/lease/ID"
-	var want []string
+	want := []string{tableform.ReplacedKey, "/quorate/app/shop/" + tableform.ReplacedKey}
 	for i, keys := range [][]string{
 		{mark, "tokens/a", "tokens/b"},
 		{mark, owner, "/quorate/app/shop/tokens/a"},
@@ -179,8 +182,8 @@ func TestRefound(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r.Count != 101 || r.Header.Revision < at {
-			t.Errorf("%s: %d keys at revision %d, want 100 and held3 from %d on", phase, r.Count, r.Header.Revision, at)
+		if r.Count != 102 || r.Header.Revision < at {
+			t.Errorf("%s: %d keys at revision %d, want 100, held3 and the mark of the restore from %d on", phase, r.Count, r.Header.Revision, at)
 		}
 		if _, err := m.Client().KeepAliveOnce(ctx, lease.ID); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
 			t.Errorf("%s: the old lease: %v", phase, err)
@@ -209,7 +212,7 @@ func TestRefound(t *testing.T) {
 	joined := start(t, j)
 	eventually(t, "the learner has all keys", func() bool {
 		r, err := joined.Client().Get(ctx, "", clientv3.WithPrefix(), clientv3.WithSerializable(), clientv3.WithCountOnly())
-		return err == nil && r.Count == 101
+		return err == nil && r.Count == 102
 	})
 	one, err := m.Client().HashKV(ctx, "", 0)
 	if err != nil {
@@ -271,8 +274,8 @@ func TestTakeKept(t *testing.T) {
 			}
 			m = startReady(t, next)
 			r, err := m.Client().Get(ctx, "", clientv3.WithPrefix(), clientv3.WithCountOnly())
-			if err != nil || r.Count != 301 {
-				t.Errorf("%d of 301 writes are there, %v", r.Count, err)
+			if err != nil || r.Count != 302 { // one is the mark of the restore
+				t.Errorf("%d of 301 writes are there, %v", r.Count-1, err)
 			}
 		})
 	}

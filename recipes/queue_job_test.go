@@ -83,7 +83,7 @@ func TestJobLifecycle(t *testing.T) {
 		wantError(t, <-waiting, nil)
 		wantError(t, q.Cancel(w.ctx, ref), recipes.ErrFinished)
 		stored := must(w.any.Etcd().Get(w.ctx, queueKeys+"a/outcome/"+ref)).Kvs[0].Value
-		if string(stored) != `{"v":1,"state":"done","attempt":1,"id":"first"}`+"\n42" {
+		if string(stored) != `{"v":1,"state":"done","attempt":1,"id":"first","indexed":true}`+"\n42" {
 			t.Errorf("the stored format has changed: %q", stored)
 		}
 		time.Sleep(19 * time.Second)
@@ -261,6 +261,57 @@ func TestOwnIDNamesNewestFinishedJob(t *testing.T) {
 		for _, unknown := range []string{"", "other"} {
 			_, err = q.Lookup(w.ctx, unknown)
 			wantError(t, err, recipes.ErrNoItem)
+		}
+	})
+}
+
+// The last job with an ID may leave no trace. The ID must not name the success of an earlier one then.
+func TestOwnIDNamesNoEarlierOutcome(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		q := recipes.NewQueue[int](w.any, "a", recipes.QueueOptions{Window: 2 * time.Second})
+		settle := func(result error) { check(t, must(q.Receive(w.ctx, 1))[0].Settle(result)) }
+		for id, c := range map[string]struct {
+			retain time.Duration
+			end    func(id string)
+		}{
+			"purged":     {time.Hour, func(string) { must(q.Purge(w.ctx)) }},
+			"removed":    {time.Hour, func(id string) { check(t, q.Remove(w.ctx, id)) }},
+			"dropped":    {time.Hour, func(id string) { settle(recipes.Reject("no")); check(t, q.Drop(w.ctx, id)) }},
+			"unretained": {0, func(string) { settle(nil) }},
+			"expired":    {time.Second, func(string) { settle(nil) }},
+		} {
+			first := must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: id, Retain: time.Hour})).Ref
+			settle(nil)
+			must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: id})) // a duplicate supersedes nothing
+			time.Sleep(10 * time.Second)
+			w.wantState(q, id, recipes.JobDone)
+			must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: id, Retain: c.retain}))
+			c.end(id)
+			time.Sleep(10 * time.Second)
+			if job, err := q.Wait(w.ctx, id); !errors.Is(err, recipes.ErrNoItem) {
+				t.Errorf("%s: got %+v and %v", id, job, err)
+			}
+			w.wantState(q, first, recipes.JobDone)
+		}
+
+		// Version 1.5 has stored an outcome alone.
+		must(w.m.Client().Put(w.ctx, "/quorate/v1/queue/a/outcome/m00000000001267-9c01b5e2d477-0000000007", `{"v":1,"state":"done","id":"old"}`+"\n"))
+		w.wantState(q, "old", recipes.JobDone)
+
+		// One transaction cancels two jobs with one ID.
+		parent := must(q.Enqueue(w.ctx, 0)).Ref
+		for range 2 {
+			must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: "twin", Retain: time.Hour, After: []string{parent}}))
+			time.Sleep(10 * time.Second)
+		}
+		check(t, q.Cancel(w.ctx, parent))
+		w.wantState(q, "twin", recipes.JobCancelled)
+
+		// An ID may end like the key of its outcome.
+		must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: "outcome"}))
+		must(q.PurgeOutcomes(w.ctx))
+		if left := keysUnder(t, w.m.Client(), "/quorate/v1/queue/a/id/"); len(left) != 1 {
+			t.Errorf("a purge of the outcomes has left %v", left)
 		}
 	})
 }

@@ -142,7 +142,8 @@ func finishedJobOf(kv *mvccpb.KeyValue) finishedJob {
 }
 
 // preferNewerOutcome returns the Ref of the last stored outcome with that ItemOptions.ID, if its job is known to be both
-// enqueued and finished after all the given dead letters. Otherwise it returns their Refs.
+// enqueued and finished after all the given dead letters. Otherwise it returns their Refs. It returns none if a later job
+// has superseded that outcome.
 func (q *queue) preferNewerOutcome(ctx context.Context, id string, dead []string) (refs []string, err error) {
 	if id == "" { // outcomes of jobs without an ID would match
 		return dead, nil
@@ -167,16 +168,24 @@ func (q *queue) preferNewerOutcome(ctx context.Context, id string, dead []string
 			lastDead = finishedJob{max(lastDead.enqueued, j.enqueued), max(lastDead.finished, j.finished)}
 		}
 		refs = dead
-		newest := lastDead.finished
-		return q.c.engine.StreamLarge(ctx, root, clientv3.GetPrefixRangeEnd(root), rev, func(kvs []*mvccpb.KeyValue) bool {
+		newest, indexed := lastDead.finished, false
+		err = q.c.engine.StreamLarge(ctx, root, clientv3.GetPrefixRangeEnd(root), rev, func(kvs []*mvccpb.KeyValue) bool {
 			for _, kv := range kvs {
 				j := finishedJobOf(kv)
 				if j.enqueued >= lastDead.enqueued && j.finished > newest && decodeOutcome("", kv.Value).ID == id {
-					newest, refs = j.finished, []string{string(kv.Key[len(root):])}
+					newest, refs, indexed = j.finished, []string{string(kv.Key[len(root):])}, isIndexed(kv.Value)
 				}
 			}
 			return true
 		})
+		if err != nil || !indexed {
+			return err
+		}
+		last, err := q.c.engine.GetKeys(ctx, []string{q.lastOutcomeKey(id)}, rev)
+		if len(last) == 0 || string(last[0].Value) != refs[0] {
+			refs = nil
+		}
+		return err
 	}
 	err = q.retryRead(ctx, func(ctx context.Context) error {
 		return q.c.queueState.scanAlone(ctx, scanKey{prefix: q.prefix, forIDs: true}, func() error { return search(ctx) })

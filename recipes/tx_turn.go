@@ -13,11 +13,16 @@ import (
 // others. A bound on the wait instead would release a long wait queue all at once.
 const maxTurn = 5 * time.Second
 
+// maxWriters is how many commits of one row may be in flight before others take turns. Only one of them can succeed, and
+// a burst of hundreds would overload the member before the first conflict is known.
+const maxWriters = 2
+
 // A turnTable runs the transactions that had a conflict on a key one at a time. Otherwise all but one of them would
 // waste a raft round for each commit.
 type turnTable struct {
-	mu    sync.Mutex
-	byKey map[string]*turn
+	mu      sync.Mutex
+	byKey   map[string]*turn
+	writers map[string]int // commits in flight, by the keys that they write
 }
 
 type turn struct {
@@ -61,14 +66,31 @@ func (tt *turnTable) await(ctx context.Context, key string) (held *heldTurn, wai
 	return held, waited
 }
 
-// findContended returns one of keys on which transactions take turns, or "".
-func (tt *turnTable) findContended(keys []string) string {
+// beginCommit returns one of keys on which a transaction must wait, unless it has had its turn. Otherwise it returns "",
+// and the caller must call endCommit.
+func (tt *turnTable) beginCommit(keys []string, written map[string]*txRow, hasTurn bool) (contended string) {
 	tt.mu.Lock()
 	defer tt.mu.Unlock()
 	for _, key := range keys {
-		if tt.byKey[key] != nil {
+		if !hasTurn && (tt.byKey[key] != nil || tt.writers[key] >= maxWriters) {
 			return key
 		}
 	}
+	if tt.writers == nil {
+		tt.writers = map[string]int{}
+	}
+	for key := range written {
+		tt.writers[key]++
+	}
 	return ""
+}
+
+func (tt *turnTable) endCommit(written map[string]*txRow) {
+	tt.mu.Lock()
+	defer tt.mu.Unlock()
+	for key := range written {
+		if tt.writers[key]--; tt.writers[key] == 0 {
+			delete(tt.writers, key)
+		}
+	}
 }

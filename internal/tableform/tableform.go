@@ -3,6 +3,7 @@
 //	<name>/<key>                              a row
 //	/quorate/v1/table/<name>                  the record that a transaction has written rows of that table
 //	/quorate/v1/topic/%/id/<process>.<n>.tx   a commit marker
+//	/quorate/v1/sys/replaced                  the revision of the last restore or take-over
 package tableform
 
 import (
@@ -14,6 +15,10 @@ import (
 const (
 	RecordRoot  = "/quorate/v1/table/" // + <name>
 	RecordValue = `{"v":1}`
+
+	// ReplacedKey is put when all data is replaced. Restored keys keep their revisions, so only this key tells a range
+	// that has nothing newer than some revision from one that is unchanged since.
+	ReplacedKey = "/quorate/v1/sys/replaced"
 
 	// A marker has the form of a deduplication ID, since all versions keep such keys in a take-over. % names no topic.
 	markerRoot   = "/quorate/v1/topic/%/id/"

@@ -30,7 +30,7 @@ const (
 var keysOfParts = map[Part]*regexp.Regexp{
 	Keys:          regexp.MustCompile(`^(sample|` + Name + `/plain)/`),
 	LeasedKeys:    regexp.MustCompile(`^` + Name + `/leased/`),
-	Jobs:          regexp.MustCompile(`^/quorate/v1/(queue|cond)/[^/]+/(q/i|dead|payload|id)/`),
+	Jobs:          regexp.MustCompile(`^/quorate/v1/(queue|cond)/[^/]+/((q/i|dead|payload)/|id/[^/]+$)`),
 	Outcomes:      regexp.MustCompile(`^/quorate/v1/queue/` + Name + `/outcome/`),
 	Settings:      regexp.MustCompile(`^/quorate/v1/(set|was)/` + Name + `/`),
 	Topics:        regexp.MustCompile(`^/quorate/v1/topic/` + Name + `/`),
