@@ -10,9 +10,10 @@ import (
 // forkProblem returns the problem of a member that a leader refuses, and of that leader. It needs only the raft port.
 // Once the driver has compared the logs, its problem replaces this one.
 func (f Facts) forkProblem() (problem.Problem, bool) {
+	replaces := func(p problem.Problem) bool { return problem.Hides(p.Code, "history-conflict") }
 	var why string
 	switch {
-	case f.Phase == Stopped:
+	case f.Phase == Stopped, f.Driver != nil && slices.ContainsFunc(f.Driver.Problems, replaces):
 		return problem.Problem{}, false
 	case f.Member.Refused != nil:
 		why = "this raft leader lacks writes that were committed on " + f.namesOf(f.Member.Refused)

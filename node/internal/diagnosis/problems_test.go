@@ -47,6 +47,10 @@ func TestDiagnose(t *testing.T) {
 		{"the leader refuses a member", func(f *Facts) {
 			f.Member.Refused, f.List = []uint64{2}, []embed.MemberInfo{{ID: 2, Name: "n2", Learner: true}}
 		}, "history-conflict", "committed on n2", "cluster RPC port"},
+		{"and the logs have been compared", func(f *Facts) {
+			f.Member.Refused = []uint64{2}
+			f.Driver = &bootstrap.DriverStatus{Problems: []problem.Problem{{Code: "history-differs-there", Why: "diverged", Do: "choose"}}}
+		}, "history-differs-there", "diverged", "choose"},
 		{"the leader refuses this one", func(f *Facts) { f.Member.RefusedBy = []uint64{2} }, "history-conflict", "this machine has committed", "either side"},
 		{"corrupt alarm", func(f *Facts) { f.Member.Alarms = []string{"CORRUPT"} }, "data-corrupt", "disagree", "start the machines that are missing"},
 		{"etcd lacks a field", func(f *Facts) {
