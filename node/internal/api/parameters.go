@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,6 +40,9 @@ var foreignParams = []struct{ names, do string }{
 	{"raw flags prev_kv noValueOnSuccess ignore_value ignore_lease exclude wan enable reason note replace-existing-checks merge-central-config", ""},
 	{"dead at_once per_second", ""},
 }
+
+// secretParam matches the likely misspellings of "secret". Ignoring one would store a password unmarked.
+var secretParam = regexp.MustCompile(`^((is)?s[ecrt]{4,6}s?|sensitive)$`)
 
 type object = map[string]any
 
@@ -143,6 +147,9 @@ func (t routeTable) checkParam(op *operation, method, pattern, pair string) (str
 			name = plain
 		}
 		do, known := t.known[canonicalName(name)]
+		if op.query["secret"] != "" && secretParam.MatchString(canonicalName(name)) {
+			do, known = "to mark the setting as secret, write ?secret=true", true
+		}
 		kind, supported := op.query[name]
 		switch {
 		case !known:

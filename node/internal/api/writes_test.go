@@ -56,7 +56,9 @@ func TestWrites(t *testing.T) {
 			{"GET", limits, ``, ``, 200, `"deleted": true`},
 			{"DELETE", "/v1/settings/new", ``, ``, 404, `"code": "not-found"`},
 			{"PUT", "/v1/settings/new", `1`, `If-Match: "0"`, 200, `"version": 1`},
-			{"PUT", "/v1/settings/password?secret=true", `"a"`, ``, 200, `"version": 1`},
+			{"PUT", "/v1/settings/password?secrets=true", `"a"`, ``, 400, `write ?secret=true`},
+			{"PUT", "/v1/settings/password?secert", `"a"`, ``, 400, `write ?secret=true`},
+			{"PUT", "/v1/settings/password?secret=true&session_id=7", `"a"`, ``, 200, `"version": 1`},
 			{"PUT", "/v1/settings/password", `"b"`, ``, 200, `"version": 2`},
 			{"GET", "/v1/settings/password", ``, ``, 200, `"secret": true`},
 
