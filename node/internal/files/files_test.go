@@ -128,7 +128,7 @@ func follow(t *testing.T, c recipes.Source) (next func(verdict error) recipes.Fi
 	}
 }
 
-// The third failure of a version is a problem, until a call succeeds, a new version comes, or Follow returns.
+// The third failure of a version is a problem, until a call succeeds or Follow returns.
 func TestFollowReportsFailures(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -171,6 +171,10 @@ func TestFollowReportsFailures(t *testing.T) {
 				for <-calls == 1 {
 					results <- bad
 				}
+				eventually(t, "the problem stays while the call runs", func() bool {
+					return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return strings.HasPrefix(p.Do, "the files have changed") })
+				})
+				results <- nil
 			case "return":
 				cancel()
 			}
@@ -287,6 +291,9 @@ func TestFilesFollow(t *testing.T) {
 			if back.Number != 5 || readText(back.Dir) != "three" || next(nil) != back {
 				t.Errorf("back is %+v", back)
 			}
+			if again, err := f.Rollback(ctx); !errors.Is(err, recipes.ErrFiles) {
+				t.Fatalf("a second rollback: %+v, %v", again, err)
+			}
 			must(t, f.Remove(ctx))
 			eventually(t, "the link goes", func() bool { return readText(current(n)) == "" })
 			if all, err := c.AllFiles(ctx); err != nil || len(all) > 0 || !info(t, n).Deleted || readText(back.Dir) != "three" {
@@ -385,6 +392,47 @@ func TestFilesGone(t *testing.T) {
 		t.Errorf("its advice has made %+v", v)
 	}
 	eventually(t, "the problem goes", func() bool { return !hasProblem(n, "files-gone") && !hasProblem(n, "files-behind") })
+}
+
+// corruptText changes a byte of a version's file, but neither its size nor its time.
+func corruptText(t *testing.T, dir string) {
+	entries, err := os.ReadDir(dir)
+	must(t, err)
+	path := filepath.Join(dir, entries[0].Name())
+	info, err := os.Stat(path)
+	must(t, err)
+	must(t, os.Chmod(path, 0o600))
+	must(t, os.WriteFile(path, []byte("0ne"), 0o600))
+	must(t, errors.Join(os.Chmod(path, info.Mode()), os.Chtimes(path, time.Time{}, info.ModTime())))
+}
+
+// The only copy is found to be corrupt after a start. The advice does not publish it, and the same put repairs it.
+func TestCorruptFileIsFoundAfterStart(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	cfg := node.Config{DataDir: testenv.ShortDir(t)}
+	n := nodetest.New(t, cfg)
+	dir := put(t, n, "one").Dir
+	must(t, n.Close())
+	corruptText(t, dir)
+	n = nodetest.New(t, cfg)
+	eventually(t, "the node reports the corruption", func() bool {
+		return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool {
+			return p.Code == "files-gone" && strings.Contains(p.Why, "corrupt") && !strings.Contains(p.Do, "publish")
+		})
+	})
+	if got := readText(put(t, n, "one").Dir); got != "one" {
+		t.Errorf("after the put, the file has %q", got)
+	}
+}
+
+func TestPutRepairsCorruptFile(t *testing.T) {
+	t.Parallel()
+	n := nodetest.New(t)
+	corruptText(t, put(t, n, "one").Dir)
+	if got := readText(put(t, n, "one").Dir); got != "one" {
+		t.Errorf("after the second put, the file has %q", got)
+	}
 }
 
 func TestPutReplacesCorruptRecord(t *testing.T) {
