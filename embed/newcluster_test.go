@@ -83,7 +83,7 @@ func TestRefoundKeepsIDs(t *testing.T) {
 	}
 }
 
-// The rows of tables survive with their leases, unless a lease lacks its data mark, or has a key of the recipes.
+// Rows and outcomes survive with their leases, unless a lease lacks its data mark, or has a lock.
 func TestRefoundKeepsRows(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)
@@ -93,10 +93,10 @@ func TestRefoundKeepsRows(t *testing.T) {
 	for i, keys := range [][]string{
 		{mark, "tokens/a", "tokens/b"},
 		{mark, owner, "/quorate/app/shop/tokens/a"},
-		{mark},
-		{mark, owner},
 		{mark, "/quorate/v1/queue/q/outcome/1"},
 		{mark, owner, "/quorate/app/shop//quorate/v1/queue/q/outcome/1"},
+		{mark},
+		{mark, owner},
 		{mark, "tokens/c", "/quorate/v1/lock/m/ID.1"},
 		{"/quorate/v1/sys/ttl/ID", "tokens/d"},
 	} {
@@ -107,7 +107,7 @@ func TestRefoundKeepsRows(t *testing.T) {
 		for _, key := range keys {
 			key = strings.ReplaceAll(key, "ID", fmt.Sprintf("%x", lease.ID))
 			commitOps(t, m, clientv3.OpPut(key, "", clientv3.WithLease(lease.ID)))
-			if i < 2 {
+			if i < 4 {
 				want = append(want, key)
 			}
 		}
@@ -131,7 +131,7 @@ func TestRefoundKeepsRows(t *testing.T) {
 	if slices.Sort(want); !slices.Equal(got, want) {
 		t.Errorf("the keys are %q, want %q", got, want)
 	}
-	if leases, err := client.Leases(t.Context()); err != nil || len(leases.Leases) != 2 {
+	if leases, err := client.Leases(t.Context()); err != nil || len(leases.Leases) != 4 {
 		t.Errorf("the leases are %v, %v", leases, err)
 	}
 }

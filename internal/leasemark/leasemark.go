@@ -17,6 +17,7 @@ package leasemark
 
 import (
 	"math"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -67,3 +68,7 @@ func Parse(key, value []byte, lease int64) (Mark, bool) {
 	m.Data = strings.HasSuffix(string(key), dataSuffix)
 	return m, string(key) == m.Key() && string(value) == m.Value()
 }
+
+// DataKey matches the recipes' leased keys that belong to no session: remembered IDs, outcomes, and the mark of a key with a
+// TTL. It expects a key without the prefix of an application or a namespace. recipes/DESIGN.md lists the keys.
+var DataKey = regexp.MustCompile(`^/quorate/v1/((queue|cond|topic)/[^/]+/(id|removed|outcome)|ttl)/`)

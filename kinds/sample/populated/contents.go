@@ -17,7 +17,8 @@ type Part string
 // The parts of a site.
 const (
 	Keys          Part = "keys"
-	LeasedKeys    Part = "keys with a TTL or a lease"
+	LeasedKeys    Part = "keys with a lease"
+	ExpiringKeys  Part = "keys with a TTL"
 	Jobs          Part = "jobs"
 	Outcomes      Part = "outcomes"
 	Settings      Part = "settings"
@@ -29,7 +30,8 @@ const (
 
 var keysOfParts = map[Part]*regexp.Regexp{
 	Keys:          regexp.MustCompile(`^(sample|` + Name + `/plain)/`),
-	LeasedKeys:    regexp.MustCompile(`^` + Name + `/leased/`),
+	LeasedKeys:    regexp.MustCompile(`^` + Name + `/leased/\d`),
+	ExpiringKeys:  regexp.MustCompile(`^` + Name + `/leased/token`),
 	Jobs:          regexp.MustCompile(`^/quorate/v1/(queue|cond)/[^/]+/((q/i|dead|payload)/|id/[^/]+$)`),
 	Outcomes:      regexp.MustCompile(`^/quorate/v1/queue/` + Name + `/outcome/`),
 	Settings:      regexp.MustCompile(`^/quorate/v1/(set|was)/` + Name + `/`),
