@@ -8,23 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/quorate/quorate/internal/disk"
 )
-
-// A mount is a line of /proc/PID/mountinfo: it shows the directory root of a device at a mount point.
-type mount struct{ device, root, mountPoint, fsType string }
-
-var unescapeMount = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-
-func readMounts(file string) (all []mount) {
-	text, _ := os.ReadFile(file) // without it, only the paths that are the same on the host are found
-	for line := range strings.Lines(string(text)) {
-		f := strings.Split(line, " ")
-		if dash := slices.Index(f, "-"); dash >= 5 && dash+1 < len(f) {
-			all = append(all, mount{f[2], unescapeMount.Replace(f[3]), unescapeMount.Replace(f[4]), f[dash+1]})
-		}
-	}
-	return all
-}
 
 // relativeTo returns path relative to dir, and whether path is dir or lies inside it.
 func relativeTo(dir, path string) (rest string, ok bool) {
@@ -83,16 +69,16 @@ func (p process) readFile(path string) ([]byte, error) {
 func (p process) hostPath(path, same string) string {
 	root, _ := os.Readlink(p.procPath("root"))
 	candidates := []string{path, filepath.Join(root, path)}
-	ours := readMounts("/proc/self/mountinfo")
-	slices.SortStableFunc(ours, func(a, b mount) int { return len(a.root) - len(b.root) }) // a disk's own mount outlasts those made for a container
-	for _, theirs := range readMounts(p.procPath("mountinfo")) {
-		rest, ok := relativeTo(theirs.mountPoint, path)
-		if !ok || (theirs.mountPoint == "/" && strings.Contains(theirs.fsType, "overlay")) { // a container's own files vanish when it stops
+	ours := disk.ReadMounts("/proc/self/mountinfo")
+	slices.SortStableFunc(ours, func(a, b disk.Mount) int { return len(a.Root) - len(b.Root) }) // a disk's own mount outlasts those made for a container
+	for _, theirs := range disk.ReadMounts(p.procPath("mountinfo")) {
+		rest, ok := relativeTo(theirs.Point, path)
+		if !ok || (theirs.Point == "/" && strings.Contains(theirs.Type, "overlay")) { // a container's own files vanish when it stops
 			continue
 		}
 		for _, m := range ours {
-			if rest, ok := relativeTo(m.root, filepath.Join(theirs.root, rest)); ok && m.device == theirs.device {
-				candidates = append(candidates, filepath.Join(m.mountPoint, rest))
+			if rest, ok := relativeTo(m.Root, filepath.Join(theirs.Root, rest)); ok && m.Device == theirs.Device {
+				candidates = append(candidates, filepath.Join(m.Point, rest))
 			}
 		}
 	}

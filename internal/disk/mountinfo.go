@@ -1,0 +1,24 @@
+package disk
+
+import (
+	"os"
+	"slices"
+	"strings"
+)
+
+// A Mount is a line of /proc/PID/mountinfo: it shows the directory Root of a Device at a mount Point.
+type Mount struct{ Device, Root, Point, Type, Source string }
+
+var unescapeMount = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
+
+// ReadMounts parses a mountinfo file. It returns nothing if that cannot be read.
+func ReadMounts(file string) (all []Mount) {
+	text, _ := os.ReadFile(file)
+	for line := range strings.Lines(string(text)) {
+		f := strings.Split(line, " ")
+		if dash := slices.Index(f, "-"); dash >= 5 && dash+2 < len(f) {
+			all = append(all, Mount{f[2], unescapeMount(f[3]), unescapeMount(f[4]), f[dash+1], unescapeMount(f[dash+2])})
+		}
+	}
+	return all
+}
