@@ -29,6 +29,7 @@ func TestCommandFindsMachines(t *testing.T) {
 	}{
 		{`exec:printf '# zone a\n10.0.0.1  n1.local\r\n\n "n2"'`, "10.0.0.1 n2", ""},
 		{`exec:sh -c "echo n1; echo no credentials >&2; exit 2"`, "n1", "exit status 2: no credentials"},
+		{`exec:sh -c "echo n1; sleep 3 &"`, "n1", ""}, // as for a backup command, a process that it leaves is no failure
 		{`exec:/nowhere/peers`, "", "no such file"},
 	} {
 		s := &daemonConfig{}

@@ -149,6 +149,21 @@ func TestForms(t *testing.T) {
 	}
 }
 
+func TestEmptyDirectiveDiscardsEarlierOnes(t *testing.T) {
+	const unit = "[Service]\nExecStart=/usr/bin/etcd\nEnvironment=ETCD_DATA_DIR=/d\n"
+	host := map[string]string{"/former.env": "ETCD_DATA_DIR=/former\n"}
+	for text, want := range map[string]string{
+		unit + "EnvironmentFile=/former.env\n":                     "import k8s /former\n",
+		unit + "EnvironmentFile=/former.env\nEnvironmentFile=\n":   "import k8s /d\n",
+		unit + "EnvironmentFile=/missing.env\nEnvironmentFile= \n": "import k8s /d\n",
+		unit + "Environment=\nEnvironment=ETCD_NAME=a\n":           "does not name the data directory",
+	} {
+		if got, err := translate(text, host); err != nil || !strings.Contains(got, want) {
+			t.Errorf("%s: %v; want %q in\n%s", text, err, want, got)
+		}
+	}
+}
+
 // The translation grants no access that etcd's settings did not, and names restrictions that it cannot keep.
 func TestTranslations(t *testing.T) {
 	for text, wants := range map[string][]string{

@@ -321,10 +321,7 @@ func (r *reader) readUnit(file, text string) error {
 		"%%", "%", "%H", r.Hostname, "%l", short, "%p", name, "%N", name,
 		"%S", "/var/lib", "%E", "/etc", "%i", markUnset("%i"), "%m", markUnset("%m"))
 	for _, key := range []string{"WorkingDirectory", "Environment", "EnvironmentFile", "ExecStart"} {
-		for _, d := range all {
-			if d.key != key {
-				continue
-			}
+		for _, d := range directivesInEffect(all, key) {
 			words, err := (&scanner{text: specifiers.Replace(d.value), lookup: r.lookup, unit: true}).nextStatement()
 			if err != nil {
 				return configError(d.where+": "+err.Error(), "so it is unclear where the value ends", "correct that line")
@@ -338,6 +335,20 @@ func (r *reader) readUnit(file, text string) error {
 		r.env.markUncertain("%s does not start etcd directly, and what its wrapper or container%s changes cannot be seen", file, r.wrapper)
 	}
 	return nil
+}
+
+// directivesInEffect returns those with that key. As in systemd, an empty one discards all before it.
+func directivesInEffect(all []directive, key string) (inEffect []directive) {
+	for _, d := range all {
+		switch {
+		case d.key != key:
+		case d.value == "":
+			inEffect = nil
+		default:
+			inEffect = append(inEffect, d)
+		}
+	}
+	return inEffect
 }
 
 func (r *reader) applyDirective(d directive, words []string) error {
