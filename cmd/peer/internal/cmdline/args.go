@@ -217,10 +217,22 @@ func (p *parser) parseFlag(word string, rest []string) []string {
 }
 
 // lookupFlagAhead returns the definition of a flag that precedes its command. It prefers a command that rest names,
-// because --check and --wait take a value only in some commands.
+// because --check, --prefix and --wait take a value only in some commands.
 func (p *parser) lookupFlagAhead(name string, rest []string) cli.Flag {
-	level := p.Last()
-	for _, word := range rest {
+	if f := findFlagAlong(p.Last(), name, rest); f != nil {
+		return f
+	}
+	for i := range rest { // an alias may name the command, as in `peer --prefix get a/`
+		if f := findFlagAlong(p.Last(), name, expandCommand(p.Path, rest[i:])); f != nil {
+			return f
+		}
+	}
+	return p.Last().subcommandFlag(name)
+}
+
+// findFlagAlong returns the definition of a flag in a command below level that words name, or nil.
+func findFlagAlong(level Level, name string, words []string) cli.Flag {
+	for _, word := range words {
 		if c := level.command(word); c != nil && CommandLevel(c).AcceptsFlag(name) {
 			level = CommandLevel(c)
 			if f := FlagOf(level.Flags, name); f != nil && level.ours {
@@ -228,7 +240,7 @@ func (p *parser) lookupFlagAhead(name string, rest []string) cli.Flag {
 			}
 		}
 	}
-	return p.Last().subcommandFlag(name)
+	return nil
 }
 
 // lookupFlag returns the definition of a flag, or nil if no command in Path defines it. The rules at the top of this
