@@ -105,7 +105,7 @@ func TestAckTxAfterLostLease(t *testing.T) {
 	}
 }
 
-// A take-over keeps the leases of rows, and drops those of outcomes.
+// A take-over by version 1.5 keeps the leases of rows, and drops those of outcomes.
 func TestAckTxOutcomeHasItsOwnLease(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		jobs := recipes.NewQueue[int](w.any, "jobs")
