@@ -1,0 +1,48 @@
+package repotest
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// TestUpdateScriptDownloadsBeforeLock checks that the script of upgrading.md takes no maintenance lock while its mirror
+// is down. A machine that kept the lock would stop the updates of all others. `ctrun systemd` runs the script with apt.
+func TestUpdateScriptDownloadsBeforeLock(t *testing.T) {
+	if _, err := exec.LookPath("sh"); err != nil {
+		t.Skip("it needs a shell")
+	}
+	page, err := os.ReadFile("docs/upgrading.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	found := regexp.MustCompile("(?s)# /usr/local/sbin/nightly-update\n(.*?)```").FindSubmatch(page)
+	if found == nil {
+		t.Fatal("docs/upgrading.md has no update script")
+	}
+	for _, mirror := range []string{"up", "down"} {
+		dir := t.TempDir()
+		for name, body := range map[string]string{
+			"apt-get": `case "$*" in *--simulate*) echo 'Inst tool';; *upgrade*) [ "$MIRROR" = up ];; esac`,
+			"peer":    `case "$1" in kv) exit 3;; maintenance) echo locked;; esac`,
+			"reboot":  "echo rebooted",
+			"dpkg":    "", "jq": "", "grep": "", "rm": "",
+			"touch": `: >"$1"`,
+		} {
+			if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+body+"\n"), 0o700); err != nil {
+				t.Fatal(err)
+			}
+		}
+		// The script must find none of this machine's commands, whatever PATH it asks for.
+		script := strings.NewReplacer("export PATH=", "export UNUSED=", "/var/lib/", "./lib-", "/run/", "./run-").Replace(string(found[1]))
+		cmd := exec.Command("sh", "-c", "readonly PATH\n"+script)
+		cmd.Dir, cmd.Env = dir, []string{"PATH=" + dir, "MIRROR=" + mirror}
+		out, err := cmd.CombinedOutput()
+		if isUp := mirror == "up"; (err == nil) != isUp || strings.Contains(string(out), "locked") != isUp {
+			t.Errorf("the mirror is %s: %v\n%s", mirror, err, out)
+		}
+	}
+}
