@@ -38,9 +38,11 @@ func TestOperations(t *testing.T) {
 	recovery := sectionsOf("recovery.md")
 	pause, rebuild := find("Pause voter replacement"), len(recovery)-1
 	sections = slices.Concat(sections[:pause], recovery[:rebuild], sections[pause:pause+1], recovery[rebuild:], sections[pause+1:])
-	// The restore in a running cluster comes last, where it has three voters.
-	running := find("Restore a running cluster")
-	sections = slices.Concat(sections[:running], sections[running+1:], sections[running:running+1])
+	// The restores in a running cluster come last, where it has three voters.
+	for _, title := range []string{"Restore a running cluster", "Repair a setting"} {
+		i := find(title)
+		sections = slices.Concat(sections[:i], sections[i+1:], sections[i:i+1])
+	}
 	from, to := find("Grow a single node"), find("Pause voter replacement")
 	if from < 0 || to < from {
 		t.Fatalf("the sections from %d to %d are about a machine that was alone", from, to)
@@ -72,6 +74,10 @@ func (h *hosts) runSections(sections []string) {
 		"All machines are lost":     h.loseAll,
 		"Restore a stopped cluster": func() { h.snapshotThenWrite(0) },
 		"Restore a running cluster": func() { h.snapshotThenWrite(1) },
+		"Repair a setting": func() {
+			h.run("peer setting set tax 19\npeer kv put licence 1234\npeer kv put routes/default 10.0.0.1")
+			h.saved = strings.TrimSpace(h.peer([]string{"peer", "snapshot", "save"}))
+		},
 	}
 	after := map[string]string{
 		"List members":              "n1 voter, n2 voter, n3 voter",
