@@ -15,6 +15,9 @@ const (
 	// ByTransaction is the Name of a [Loss] that has rolled back only plain keys and settings. Its Fence is how often
 	// the command was repeated, since each attempt may have taken effect.
 	ByTransaction = "by one transaction"
+
+	// RestoredByName replaces a [Loss] that has changed only the keys and the setting of [Restored]. It excuses nothing.
+	RestoredByName = "restored by name"
 )
 
 const never = 1 << 62

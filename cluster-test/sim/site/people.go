@@ -251,10 +251,12 @@ func restore(in *incident) {
 	running := in.rec.Call(loss)
 	in.mayTrip(in.b)
 	tooLarge, tries, command := false, 0, "snapshot restore "+name
+	namedAt := 0 // the try from which on only the probe is restored
 	in.until("restore on "+in.b.Name, func() error {
 		tries++
 		_, err := in.b.peer(command)
 		if err != nil && strings.Contains(err.Error(), "--setting NAME") { // rows differ, and the bank must not notice the restore
+			namedAt = tries
 			command += " --setting " + probe.name + " --prefix " + probe.name + "/"
 			_, err = in.b.peer(command)
 		}
@@ -277,6 +279,12 @@ func restore(in *incident) {
 	case tooLarge: // as the refusal says
 		in.rec.Return(running)
 		in.restoreAll(name, loss)
+	case namedAt == 1:
+		running.Kind = judge.RestoredByName
+		in.rec.Return(running)
+	case namedAt > 1 && !replaced: // an earlier try may have restored all keys
+		running.Result = history.Unknown
+		in.rec.Return(running)
 	case replaced && len(in.boxes()) == 1:
 		if tries > 1 { // another try may have restored by a transaction
 			in.rec.Note(running)
