@@ -33,8 +33,12 @@ func TestCorruptValueAdvice(t *testing.T) {
 		if tt.intact != nil {
 			v.snapshot = "s.db"
 		}
-		if p := corruptValuesProblem([]corruptValue{v}, "/d/sums"); !strings.Contains(p.Do, tt.want) {
+		if p := corruptValuesProblem([]corruptValue{v}, "/d/sums", true); !strings.Contains(p.Do, tt.want) {
 			t.Errorf("%s: the advice %q lacks %q", tt.name, p.Do, tt.want)
+		}
+		inCluster := strings.Replace(tt.want, whole, offlineRestoreHint, 1)
+		if p := corruptValuesProblem([]corruptValue{v}, "/d/sums", false); !strings.Contains(p.Do, inCluster) {
+			t.Errorf("%s: in a cluster, the advice %q lacks %q", tt.name, p.Do, inCluster)
 		}
 	}
 }
