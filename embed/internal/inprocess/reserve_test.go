@@ -10,9 +10,10 @@ import (
 // A write counts until a commit that follows it, even if another commit or much time lies between its admission and
 // its return. Otherwise the next large write takes the reserve.
 func TestLedgerCountsWriteUntilItsCommit(t *testing.T) {
-	const cost = 1 << 20
+	const cost, unobserved = 1 << 20, "a commit that no admission has seen"
 	for name, meanwhile := range map[string]func(*Sizes){
 		"a commit": func(s *Sizes) { s.InUse += 4096 },
+		unobserved: func(s *Sizes) { s.InUse += 4096 },
 		"a delay":  func(*Sizes) { time.Sleep(2 * maxCommitLag) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -29,8 +30,10 @@ func TestLedgerCountsWriteUntilItsCommit(t *testing.T) {
 				t.Fatal("the first write does not fit")
 			}
 			meanwhile(&s)
-			if fits, _ := admit(); fits {
-				t.Fatalf("after %s, a write fits beside the one in flight", name)
+			if name != unobserved {
+				if fits, _ := admit(); fits {
+					t.Fatalf("after %s, a write fits beside the one in flight", name)
+				}
 			}
 			done()
 			if fits, _ := admit(); fits {
