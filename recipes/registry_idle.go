@@ -46,7 +46,7 @@ func (d *idleDetector) leave(r *Registration, unfinished []string) {
 // alertWhileIdle shows a problem while one of the keys has no worker, until ctx is done. If no instance works on any key,
 // the program may have stopped on purpose, so then it gives up routineAge after since.
 func (r *Registration) alertWhileIdle(ctx context.Context, keys []string, since time.Time) {
-	alert := r.c.Alert()
+	alert := r.c.observer.Alert()
 	defer alert.Set()
 	slices.Sort(keys)
 	for ; ctx.Err() == nil; wait.Sleep(ctx, undonePollInterval) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/quorate/quorate/internal/lan"
 	"github.com/quorate/quorate/internal/testenv"
+	"github.com/quorate/quorate/internal/wiring"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -24,7 +25,7 @@ func TestLaterNameYields(t *testing.T) {
 		l, expectAfter := startMonitor(t, v)
 		defer background(l.run)()
 		expectAfter(time.Second)
-		first := must(v.Recipes().Election("www", recipes.ElectionOptions{ExactTTL: true}).Campaign(t.Context(), ipv4.String()))
+		first := must(v.Recipes().Election("www", wiring.With(recipes.ElectionOptions{}, wiring.Election{ExactTTL: true})).Campaign(t.Context(), ipv4.String()))
 		var tasks sync.WaitGroup
 		defer tasks.Wait()
 		if err := l.awaitNames(t.Context(), &tasks); !errors.Is(err, errOtherName) {
@@ -55,11 +56,11 @@ func TestSlowNamesDelayNoFailover(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		etcd := clientv3.NewCtxClient(t.Context())
 		etcd.KV, etcd.Lease, etcd.Watcher = slowKV{v.Recipes().Etcd().KV, 200 * time.Millisecond}, v.Recipes().Etcd().Lease, v.Recipes().Etcd().Watcher
-		c := must(recipes.New(etcd, recipes.Options{Node: "box"}))
+		c := must(recipes.New(etcd, wiring.With(recipes.Options{}, wiring.Node{ID: "box"})))
 		defer c.Close(t.Context())
 		l := &monitor{client: c, name: "web", addresses: []netip.Addr{ipv4}}
 		l.checkNames(t.Context())
-		must(v.Recipes().Election("www", recipes.ElectionOptions{ExactTTL: true}).Campaign(t.Context(), ipv4.String()))
+		must(v.Recipes().Election("www", wiring.With(recipes.ElectionOptions{}, wiring.Election{ExactTTL: true})).Campaign(t.Context(), ipv4.String()))
 		var tasks sync.WaitGroup
 		began := time.Now()
 		if err := l.awaitNames(t.Context(), &tasks); err != nil || time.Since(began) >= 20*time.Millisecond {
@@ -75,7 +76,7 @@ func TestSlowNamesDelayNoFailover(t *testing.T) {
 func TestHoldWaitsForOtherName(t *testing.T) {
 	testenv.Long(t)
 	s, n := newTestLAN(t, 1), nodetest.New(t)
-	first := must(n.Election("www", recipes.ElectionOptions{ExactTTL: true}).Campaign(t.Context(), ipv4.String()))
+	first := must(n.Election("www", wiring.With(recipes.ElectionOptions{}, wiring.Election{ExactTTL: true})).Campaign(t.Context(), ipv4.String()))
 	log := logFile{must(os.CreateTemp(t.TempDir(), ""))}
 	defer log.Close()
 	defer background(func(ctx context.Context) {

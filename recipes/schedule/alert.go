@@ -8,6 +8,7 @@ import (
 
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wiring"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -22,7 +23,7 @@ const (
 
 // alertOnFailures shows a problem while runs do not succeed, on whichever process. It returns when ctx is done.
 func (r *runner) alertOnFailures(ctx context.Context) {
-	alert := r.c.Alert()
+	alert := wiring.Of(r.c).Alert()
 	defer alert.Set()
 	var monitor sync.WaitGroup
 	defer monitor.Wait()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/internal/wiring"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
@@ -35,7 +36,7 @@ func inAlertSite(t *testing.T, test func(s *alertSite)) {
 }
 
 func (s *alertSite) start(name string, when schedule.When, o schedule.Options) *nodetest.Process {
-	p := s.v.Process(name, recipes.Options{Meter: &s.meter})
+	p := s.v.Process(name, wiring.With(recipes.Options{}, wiring.Node{Meter: &s.meter}))
 	go schedule.Run(p.Context(), p, "backup", when, func(ctx context.Context, _ *schedule.Job) error {
 		if !wait.Sleep(ctx, time.Duration(s.takes.Load())) {
 			return ctx.Err()

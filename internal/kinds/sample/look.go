@@ -9,8 +9,9 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/quorate/quorate/recipes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/recipes"
 )
 
 // A Picture is a dump of all data, both as raw etcd keys and through the recipes.

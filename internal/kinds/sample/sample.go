@@ -10,8 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quorate/quorate/recipes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/recipes"
 )
 
 // TTL is the lease TTL of the sample's holds. They outlive their process for as long as any test runs.
