@@ -58,7 +58,8 @@ func TestStatusOfMembers(t *testing.T) {
 	c := nodetest.Cluster(t, 3)
 	healthy := func(m node.MemberStatus, i int) bool {
 		return m.Name == c.Config(i).Name && m.Role == "voter" && m.Gossip == "alive" && m.RPC == "ok" && m.Phase == "member" &&
-			m.Address == c.Config(i).Join[i] && m.Version != "" && m.PeerURL != "" && m.Since != nil && !m.Since.After(time.Now())
+			m.Address == c.Config(i).Join[i] && m.Version != "" && m.Quorate == node.QuorateVersion() &&
+			m.PeerURL != "" && m.Since != nil && !m.Since.After(time.Now())
 	}
 	member := func(seen *node.Node, i int) node.MemberStatus {
 		for _, m := range seen.Status().Members {
@@ -84,7 +85,7 @@ func TestStatusOfMembers(t *testing.T) {
 				s.Certificates.Authority != "" && healthy(member(n, (at+1)%3), (at+1)%3)
 		})
 		if self := member(n, at); !self.Self || self.Role != "voter" || self.Phase != "member" ||
-			self.Address != c.Config(at).Join[at] || self.Version == "" || self.Gossip != "" || self.RPC != "" {
+			self.Address != c.Config(at).Join[at] || self.Version == "" || self.Quorate != node.QuorateVersion() || self.Gossip != "" || self.RPC != "" {
 			t.Errorf("%s shows itself as %+v", c.Config(at).Name, self)
 		}
 	}

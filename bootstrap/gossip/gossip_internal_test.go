@@ -63,6 +63,7 @@ func TestMetaNeverTooLong(t *testing.T) {
 		p := metaPeer
 		p.Name = name
 		p.Version = name
+		p.Quorate = name
 		p.Phase = name
 		p.Boot = name
 		p.Member = name

@@ -64,6 +64,7 @@ func startGossip(t *testing.T, o gossipOptions) *gossiper {
 			Phase:   "waiting",
 			Member:  o.member,
 			Version: "0.0.1",
+			Quorate: "1.6.0",
 			Gossip:  at(p.Gossip),
 			RPC:     at(p.RPC),
 			Raft:    at(p.Raft),
@@ -134,7 +135,7 @@ func TestGossipFinds(t *testing.T) {
 	c := startGossip(t, gossipOptions{key: key, seeds: seeds})
 	for _, g := range []*gossiper{a, b, c} {
 		for _, p := range g.until(t, "all nodes see each other", alive(2)) {
-			if p.Name != "n-"+p.ID[:2] || p.Phase != "waiting" || p.Version != "0.0.1" || p.Boot == "" || !p.RPC.IsValid() ||
+			if p.Name != "n-"+p.ID[:2] || p.Phase != "waiting" || p.Version != "0.0.1" || p.Quorate != "1.6.0" || p.Boot == "" || !p.RPC.IsValid() ||
 				!p.Raft.IsValid() || p.Since.IsZero() || p.Foreign {
 				t.Errorf("peer = %+v", p)
 			}

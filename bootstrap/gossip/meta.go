@@ -27,6 +27,7 @@ type Peer struct {
 	Phase   string // such as "waiting", "pledged", "started", "member" or "blocked"
 	Member  string // the first 16 digits of its roster's hash once it is a member, else empty
 	Version string // of the program
+	Quorate string // the version of this library; 1.5 sends none
 	Gossip  netip.AddrPort
 	RPC     netip.AddrPort
 	Raft    netip.AddrPort
@@ -58,6 +59,7 @@ type meta struct {
 	Phase    string         `json:"p,omitempty"`
 	Member   string         `json:"m,omitempty"`
 	Version  string         `json:"v,omitempty"`
+	Quorate  string         `json:"l,omitempty"`
 	RPC      netip.AddrPort `json:"r"`
 	Raft     netip.AddrPort `json:"t"`
 	Shows    string         `json:"s,omitempty"`
@@ -88,13 +90,14 @@ func encodeMeta(cluster string, p Peer) []byte {
 		Phase:    rules.Tidy(p.Phase, maxShortLen),
 		Member:   rules.Tidy(p.Member, HashLen),
 		Version:  rules.Tidy(p.Version, maxShortLen),
+		Quorate:  rules.Tidy(p.Quorate, maxShortLen),
 		RPC:      p.RPC,
 		Raft:     p.Raft,
 		Shows:    fingerprint(p.Shows),
 		Also:     fingerprint(p.AlsoTrusts),
 		Problems: rules.Tidy(p.Problems, HashLen),
 	}
-	for _, drop := range []func(){func() { m.Name = "" }, func() { m.Version, m.Phase = "", "" }, func() { m.Boot, m.Member = "", "" }} {
+	for _, drop := range []func(){func() { m.Name = "" }, func() { m.Version, m.Quorate, m.Phase = "", "", "" }, func() { m.Boot, m.Member = "", "" }} {
 		if b, err := json.Marshal(m); err == nil && len(b) <= memberlist.MetaMaxSize {
 			return b
 		}
@@ -136,6 +139,7 @@ func decodeMeta(cluster, id string, gossip netip.AddrPort, b []byte) (Peer, erro
 		Phase:      rules.Tidy(m.Phase, maxShortLen),
 		Member:     m.Member,
 		Version:    rules.Tidy(m.Version, maxShortLen),
+		Quorate:    rules.Tidy(m.Quorate, maxShortLen),
 		Gossip:     unmap(gossip),
 		RPC:        unmap(m.RPC),
 		Raft:       unmap(m.Raft),

@@ -8,6 +8,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/version"
 )
 
 // A Phase is a node.Phase.
@@ -48,6 +49,7 @@ type Member struct {
 	Needed     string
 	Unchecked  string
 	Lacks      string
+	Quorate    string
 	Gossip     string
 	Since      *time.Time
 	RPC        string
@@ -143,6 +145,7 @@ func (f Facts) Members() []Member {
 		for i := range out {
 			if out[i].Self {
 				out[i].Name = name
+				out[i].Quorate = version.Quorate
 			}
 		}
 		return out
@@ -167,6 +170,7 @@ func (f Facts) Members() []Member {
 			out[i].Name = name
 			out[i].Phase = f.Driver.Phase
 			out[i].Version = BuildVersion()
+			out[i].Quorate = version.Quorate
 			out[i].Address = f.Own.String()
 		}
 		if f.Client { // a client takes no part in gossip
@@ -194,6 +198,7 @@ func (m *Member) fillFrom(n bootstrap.NodeStatus) {
 	m.Name = n.Name
 	m.Phase = n.Phase
 	m.Version = n.Version
+	m.Quorate = n.Quorate
 	if n.Founder.Gossip.IsValid() {
 		m.Address = n.Founder.Gossip.String()
 	}
