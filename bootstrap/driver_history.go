@@ -145,7 +145,7 @@ func (d *Driver) oneOfSeveralVoters() bool {
 }
 
 // clusterIsRunning reports whether the last round shows that not the whole site is starting. After a boot only a leader
-// shows that, since an older build starts its member at once.
+// shows that, since another member may run merely because it has stopped waiting.
 func (d *Driver) clusterIsRunning(booted bool) bool {
 	return slices.ContainsFunc(d.freshAnswers(d.view.Nodes), func(a *Answer) bool {
 		runs := a.Member == d.state.MemberOf() && a.Runs != 0

@@ -10,13 +10,13 @@ import (
 func TestSafeToStopNeedsLinks(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		links []string // of members 2, 3 and so on; "" for an older version
+		links []string // of members 2, 3 and so on; "" if it reports none
 		safe  string
 	}{
 		{"all connected", []string{"123", "123"}, "123"},
 		{"followers apart", []string{"12", "13"}, "23"},
 		{"one stream is enough", []string{"123", "13"}, "123"},
-		{"an older version", []string{"12", ""}, "123"},
+		{"one reports none", []string{"12", ""}, "123"},
 		{"two pairs", []string{"123", "123", "145", "145"}, "2345"},
 		{"one is apart", []string{"1234", "1234", "1234", "15"}, "12345"},
 		{"one reaches two", []string{"1234", "123", "124", "15"}, "12345"},

@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// endedPath receives the notice that another node's process has exited. Older versions return 404; the dead node's
-// leases then expire by their TTL.
+// endedPath receives the notice that another node's process has exited.
 const endedPath = "/v1/ended"
 
 // Ended reports that a node's process has exited, and so have all processes that it started.

@@ -24,7 +24,6 @@ func TestGreeting(t *testing.T) {
 		{"it is full", func(c net.Conn) { bootstrap.Greet(c, cluster, true) }, 0, bootstrap.ErrFull},
 		{"it knows no leader", func(net.Conn) {}, 0, bootstrap.ErrUnreachable},
 		{"it ends in its greeting", func(c net.Conn) { io.WriteString(c, "\x00\x00\x12\x04\x00\x00\x00\x00\x00\xf0\xc1\x01") }, 0, bootstrap.ErrUnreachable},
-		{"it is of an older version", nil, 0, bootstrap.ErrVersion},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// recordsPath is where a node is asked for its journal, or for its part of a report. Older versions answer 404.
+// recordsPath is where a node is asked for its journal, or for its part of a report.
 const recordsPath = "/v1/records"
 
 const (

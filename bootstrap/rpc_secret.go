@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// secretPath is where a node is asked about its secrets, and told to change them. Older versions answer 404.
+// secretPath is where a node is asked about its secrets, and told to change them.
 const secretPath = "/v1/secret"
 
 // A SecretRequest is one step of changing the cluster's secret. It may hold a secret: never log it.

@@ -37,6 +37,6 @@ func TestWitnessAnswersOnlyItsCluster(t *testing.T) {
 		}
 	}
 	if _, err := own.Witness(t.Context(), serve(t, "acme", id.server, attest(), nil).addr, []byte("{}")); err == nil {
-		t.Error("an older build answers")
+		t.Error("a node without a witness answers")
 	}
 }

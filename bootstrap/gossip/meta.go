@@ -32,10 +32,10 @@ type Peer struct {
 	RPC     netip.AddrPort
 	Raft    netip.AddrPort
 
-	// The fingerprints of its secrets; see [Secrets]. An older build sends none.
+	// The fingerprints of its secrets; see [Secrets].
 	Shows, AlsoTrusts string
 
-	Problems string // a digest of its current problems. An older build sends none
+	Problems string // a digest of its current problems
 
 	Alive   bool      // gossip reaches it, by UDP or TCP
 	Foreign bool      // a member of another cluster with our name and secret; gossip keeps it out

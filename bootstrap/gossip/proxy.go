@@ -10,7 +10,7 @@ import (
 // may be a thousand such nodes. So only members act on these beacons, and among nodes that see each other only one
 // sends them. Gossip informs the others.
 
-// proxyBeaconSuffix is sealed into such a beacon after the cluster's name, so that older builds ignore it.
+// proxyBeaconSuffix is sealed into such a beacon after the cluster's name, to tell it from an ordinary beacon.
 const proxyBeaconSuffix = "\x00served"
 
 // lostMembers reports whether this node has a cluster but no data, and sees no member. The node must also have the

@@ -19,12 +19,8 @@ type survivor struct {
 }
 
 func survivorOf(a *Answer) survivor {
-	c := survivor{id: a.ID, name: cmp.Or(a.Name, a.ID), end: a.lastIndex(), log: a.History, intact: a.Damage == ""}
-	c.canTakeOver = c.intact // a guess for an older build, which does not send TakesOver
-	if a.TakesOver != nil {
-		c.canTakeOver = *a.TakesOver
-	}
-	return c
+	return survivor{id: a.ID, name: cmp.Or(a.Name, a.ID), end: a.End, log: a.History,
+		canTakeOver: a.TakesOver != nil && *a.TakesOver, intact: a.Damage == ""}
 }
 
 // betterThan reports whether the operator should keep the data of c rather than the data of o. The order does not

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// DefaultDatabase is the size limit of a database, in bytes, if its node reports no limit. Older builds report none.
+// DefaultDatabase is the size limit of a database, in bytes, if its node reports no limit.
 const DefaultDatabase = 512 << 20
 
 // MostDatabase is the highest size limit that a node may set for its database, in bytes.

@@ -284,7 +284,7 @@ func TestHealingObstacles(t *testing.T) {
 		"it still runs":     func(_ *State, v *View) { v.Runs = true },
 		"no majority":       func(_ *State, v *View) { v.Nodes = v.Nodes[:1] },
 		"no leader":         func(_ *State, v *View) { v.Nodes[0].Answer.Leader = 0 },
-		"an older build":    func(_ *State, v *View) { v.Nodes[0].Answer.History = nil },
+		"no history":        func(_ *State, v *View) { v.Nodes[0].Answer.History = nil },
 		"another version":   func(_ *State, v *View) { v.Nodes[1].Answer.Version = "2" },
 		"another cluster":   func(_ *State, v *View) { v.Nodes[0].Answer.History.Cluster = 10 },
 		"a longer log":      func(_ *State, v *View) { v.Log.Committed, v.Log.End = 1, 1 },

@@ -7,8 +7,12 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Moved returns the members whose current peer URL differs from their URL on etcd's member list. Each returned entry
-// has the current URL. The caller gives these URLs to raft's transport.
+// Astray returns the members whose current peer URL differs from their URL on etcd's member list, or from the URL that
+// raft was last given for them, which is in the map "told". Each returned entry has the current URL. The caller gives
+// these URLs to raft's transport.
+//
+// The list alone does not show every move. A member may be listed at URL A, move to B, and move back to A. The list is
+// then correct again, but raft still uses B.
 //
 // Correcting the member list is not enough. If most members have moved, the list cannot be corrected: that needs a
 // quorum, and a quorum needs members that find each other.
@@ -17,15 +21,6 @@ import (
 // a third node. That node must have answered in the latest round of requests. Its answer must show that it is in this
 // node's cluster, and runs its member under the listed raft ID. The set of voters does not change, and raft checks the
 // cluster ID and member ID of each peer.
-func Moved(s State, list []ListEntry, nodes []Seen) []ListEntry {
-	return Astray(s, list, nodes, nil)
-}
-
-// Astray is like [Moved], but also returns the members that have moved again since raft was last given a URL for them.
-// The map "told" holds the URL that raft was last given for each member.
-//
-// For example, a member is listed at URL A, moves to B, and then moves back to A. [Moved] omits that member, because
-// the list is correct again. But raft still uses B, so Astray returns the member.
 func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []ListEntry {
 	home := s.Cluster()
 	if home == (Hash{}) && s.Started {

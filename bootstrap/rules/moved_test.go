@@ -45,7 +45,7 @@ func TestMoved(t *testing.T) {
 			e.URL = there
 			want = append(want, e)
 		}
-		if got := rules.Moved(k.s, k.l.List, k.v.Nodes); !slices.Equal(got, want) {
+		if got := rules.Astray(k.s, k.l.List, k.v.Nodes, nil); !slices.Equal(got, want) {
 			t.Errorf("b %s: %+v, want %+v", name, got, want)
 		}
 	}
