@@ -24,10 +24,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-var (
-	filesKills = flag.Int("files.kills", 5, "how often TestFiles kills a machine while it changes")
-	filesOld   = flag.String("files.old", "", "a `peer` of a version without files, for TestFilesBesideOld")
-)
+var filesKills = flag.Int("files.kills", 5, "how often TestFiles kills a machine while it changes")
 
 // A farm is daemons that share files. The first three vote.
 type farm struct {
@@ -264,30 +261,4 @@ func (f *farm) killWhileChanging(victim, source *rig.Daemon, version int64) int6
 	work.Wait()
 	f.Logf("%d kills, %d versions, %d reads", *filesKills, version, read)
 	return version
-}
-
-// A node of a version without files shares the cluster, is not waited for, and gets the files after its update.
-func TestFilesBesideOld(t *testing.T) {
-	if *filesOld == "" {
-		t.Skip("it needs -files.old")
-	}
-	t.Parallel()
-	f := newFarm(t, 3)
-	n1, n2, n3 := f.all[0], f.all[1], f.all[2]
-	f.ok(errors.Join(n2.Start(*filesOld), n3.Start(*filesOld)))
-	f.start(n1)
-	f.on(n1, "files", "put", "x", f.build(1, 1000), "--copies", "3")
-	if _, err := output(t, f.peer, "files", "put", "x", f.build(2, 1000), "--socket", n2.Socket()); err == nil || !strings.Contains(err.Error(), "older version") {
-		t.Errorf("a put on an old node: %v", err)
-	}
-	f.ok(n2.End(t.Context()))
-	f.start(n2)
-	f.have(1, n1, n2)
-	f.on(n2, "files", "put", "x", f.build(2, 1000), "--copies", "3")
-	f.have(2, n1, n2)
-	f.on(n3, "lock", "works", "--", "true")
-	f.ok(n2.End(t.Context()))
-	f.ok(errors.Join(n2.Start(*filesOld), n2.Ready(t.Context())))
-	f.on(n2, "lock", "works", "--", "true")
-	f.have(2, n2)
 }

@@ -110,7 +110,7 @@ func (r Remote) Watch(ctx context.Context, name string, notify func(filekeys.Ver
 			}
 			return lines.Err()
 		})
-		if errors.Is(err, filekeys.ErrNoRoom) || errors.Is(err, recipes.ErrNoNode) {
+		if errors.Is(err, filekeys.ErrNoRoom) {
 			return err
 		}
 		if !wait.Backoff(ctx, try) {
@@ -144,10 +144,6 @@ func (r Remote) do(ctx context.Context, method, path string, body io.ReadCloser,
 	}
 	var p problem.Problem
 	if json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&p) != nil || p.Code == "" {
-		if resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusMethodNotAllowed {
-			return problem.Refuse(recipes.ErrNoNode, "no-node", "the node does not support files",
-				"it runs an older version than this program", "update it, and restart it")
-		}
 		return fmt.Errorf("it responds %s", resp.Status)
 	}
 	for _, rep := range errorCodes {

@@ -168,8 +168,8 @@ func joinReasons(texts []string) string {
 	return strings.Join(problem.Abbreviate(texts, maxListedMachines), "; ")
 }
 
-// discoverNodes probes the nodes without a machine key. A node that runs an older release refuses the connection. A
-// node that times out is assumed to store files, so the put waits for it.
+// discoverNodes probes the nodes without a machine key. A node that times out is assumed to store files, so the put
+// waits for it.
 func (p *put) discoverNodes(ctx context.Context) {
 	nodes, others := p.Nodes(), p.Known()
 	p.discovery.awaited = nil
@@ -221,9 +221,6 @@ func (rep *Replicator) probeStatus(ctx context.Context, addr string) (readOnly b
 		return false, err
 	}
 	resp, err := rep.transport.RoundTrip(req)
-	if err != nil && strings.Contains(err.Error(), "tls: no application protocol") { // crypto/tls has no value for this alert
-		return false, fmt.Errorf("%w: it runs an older release", errNoFiles)
-	}
 	if err != nil {
 		return false, err
 	}

@@ -183,10 +183,7 @@ func (r *rotation) checkFeasible() error {
 
 // checkMachine returns why a machine with that state cannot change its secret.
 func checkMachine(name string, a bootstrap.SecretAnswer, err error) error {
-	switch {
-	case errors.Is(err, bootstrap.ErrVersion):
-		return newError("secret-old-build", name+" cannot change its secret", "its program is too old", "update "+name+" first")
-	case err == nil && !a.Paired:
+	if err == nil && !a.Paired {
 		return errStaticSecret(name)
 	}
 	return nil

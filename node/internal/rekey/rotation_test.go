@@ -2,8 +2,6 @@ package rekey
 
 import (
 	"context"
-	"fmt"
-	"net/http"
 	"net/netip"
 	"testing"
 	"testing/synctest"
@@ -163,15 +161,14 @@ func TestSecretStepNeedsTicket(t *testing.T) {
 	}
 }
 
-// An older build answers 404, and a machine with a secret file cannot write it. Both are refused before round 1.
+// A machine with a secret file cannot write it, so it is refused before round 1.
 func TestCheckMachine(t *testing.T) {
 	for want, m := range map[string]struct {
 		answer bootstrap.SecretAnswer
 		err    error
 	}{
-		"secret-old-build": {err: fmt.Errorf("%w: %s", bootstrap.ErrVersion, http.StatusText(404))},
-		"secret-in-files":  {answer: bootstrap.SecretAnswer{Ready: true}},
-		"":                 {err: bootstrap.ErrUnreachable},
+		"secret-in-files": {answer: bootstrap.SecretAnswer{Ready: true}},
+		"":                {err: bootstrap.ErrUnreachable},
 	} {
 		if err := checkMachine("c", m.answer, m.err); envtest.Code(err) != want {
 			t.Errorf("got %v, want %q", err, want)
