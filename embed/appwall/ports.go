@@ -51,11 +51,10 @@ type Port struct {
 // URLs returns all URLs at which other machines reach the port.
 func (p Port) URLs() []string { return strings.Fields(p.urls) }
 
-// Ports returns the application's ports on all nodes, with serializable reads. An older node publishes only a network
-// port, and only its URL.
+// Ports returns the application's ports on all nodes, with serializable reads.
 func (p Part) Ports(ctx context.Context) ([]Port, error) {
 	records := map[string]map[string]string{}
-	for _, kind := range []string{"port/", "kind/", "who/"} {
+	for _, kind := range []string{"kind/", "who/"} {
 		prefix := p.metaKey(kind)
 		resp, err := p.kv.Range(ctx, &pb.RangeRequest{Key: prefix, RangeEnd: prefixEnd(prefix), Serializable: true})
 		if err != nil {
@@ -71,13 +70,11 @@ func (p Part) Ports(ctx context.Context) ([]Port, error) {
 	}
 	var all []Port
 	for _, node := range slices.Sorted(maps.Keys(records)) {
-		port := Port{Kind: Kind{Guard: GuardCluster}, urls: records[node]["port/"], Node: node, Name: node, MemberID: syntheticMemberID(node)}
-		if words := strings.SplitN(records[node]["kind/"], " ", 3); len(words) == 3 {
-			port.Kind = Kind{Guard(words[0]), words[1] == "password"}
-			port.urls = words[2]
-		} else if port.urls == "" {
+		words := strings.SplitN(records[node]["kind/"], " ", 3)
+		if len(words) != 3 {
 			continue
 		}
+		port := Port{Kind: Kind{Guard(words[0]), words[1] == "password"}, urls: words[2], Node: node, Name: node, MemberID: syntheticMemberID(node)}
 		port.URL, _, _ = strings.Cut(port.urls, " ")
 		hex, name, _ := strings.Cut(records[node]["who/"], " ")
 		if id, err := strconv.ParseUint(hex, 16, 64); err == nil {
@@ -150,9 +147,6 @@ func (w *World) announce(lease *int64, published *string) error {
 		for kind, text := range records {
 			key := w.part.metaKey(kind + w.cfg.NodeID)
 			op := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: []byte(text), Lease: *lease}}}
-			if text == "" { // the port may have been of another kind before a restart
-				op.Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}
-			}
 			write.Success = append(write.Success, op)
 		}
 		if _, err := w.kv.Txn(ctx, write); err != nil {
@@ -171,20 +165,16 @@ func (w *World) kind() Kind { return Kind{w.cfg.Guard, w.cfg.Password != ""} }
 
 // portRecords returns what this node publishes about its port, by key prefix.
 func (w *World) portRecords() map[string]string {
-	urls, auth := []string{""}, "open"
+	var urls []string
+	auth := "open"
 	if w.cfg.Public {
 		urls = w.cfg.PortURLs()
 	}
 	if w.cfg.Password != "" {
 		auth = "password"
 	}
-	records := map[string]string{
+	return map[string]string{
 		"who/":  fmt.Sprintf("%x %s", w.memberID(), w.cfg.NodeName),
 		"kind/": fmt.Sprintf("%s %s %s", w.cfg.Guard, auth, strings.Join(urls, " ")),
-		"port/": "",
 	}
-	if w.kind() == (Kind{Guard: GuardCluster}) { // older nodes list such a port to clients that have only that certificate
-		records["port/"] = urls[0]
-	}
-	return records
 }
