@@ -7,29 +7,25 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/rig"
-	"github.com/quorate/quorate/node"
 )
 
-// Outside starts a node for which its cluster has no place, and waits until it says that it waits
-// for one, or that it is served.
-func (n *Node) Outside(ctx context.Context, b Build) (served bool, err error) {
+// StartProxy starts a node for which its cluster has no place, and waits until it runs as a proxy node.
+func (n *Node) StartProxy(ctx context.Context, b Build) error {
 	if err := n.Start(b); err != nil {
-		return false, err
+		return err
 	}
 	for end := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
 		s, err := n.Remote().Status(ctx)
-		waits := slices.ContainsFunc(s.Problems, func(p node.Problem) bool { return p.Code == "copy-taken" || p.Code == "unserved" })
 		switch {
 		case s.Etcd.MemberID != "":
-			return false, fmt.Errorf("%s, of %s, has a member, and its cluster had no place for one: %+v", n.Name, b.Name, s)
-		case waits || s.ServedBy != "":
-			return s.ServedBy != "", nil
+			return fmt.Errorf("%s, of %s, has a member, and its cluster had no place for one: %+v", n.Name, b.Name, s)
+		case s.ServedBy != "":
+			return nil
 		case time.Now().After(end) || !n.Runs() || ctx.Err() != nil:
-			return false, n.Explain(errors.Join(fmt.Errorf("%s, of %s, does not say that it waits: %+v", n.Name, b.Name, s), err))
+			return n.Explain(errors.Join(fmt.Errorf("%s, of %s, is no proxy node: %+v", n.Name, b.Name, s), err))
 		}
 	}
 }

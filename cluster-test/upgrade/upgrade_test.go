@@ -45,7 +45,7 @@ func TestNoSuchCommit(t *testing.T) {
 		}
 	}
 	for source, want := range map[string]string{shallow: "git fetch --unshallow", full: "--from"} {
-		if _, err := From(t.Context(), source, First, Build{}, dir); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := From(t.Context(), source, Oldest, Build{}, dir); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}

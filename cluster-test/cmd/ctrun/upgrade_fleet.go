@@ -17,13 +17,10 @@ const (
 	siteMachines = siteMembers + 2
 )
 
-// waited upgrades a cluster with two machines for which it has no place, and which an older version
-// lets wait. One is upgraded before all members and one after them. Then all go back, and forward.
-func (u *upgrading) waited(ctx context.Context) (said string, err error) {
-	if !u.old.Copies {
-		return "skipped: " + u.old.Name + " is older than " + upgrade.Unserved, nil
-	}
-	dir := filepath.Join(u.dir, "waited")
+// fleet upgrades a cluster with two proxy nodes. One is upgraded before all members and one after them. Then all go
+// back, and forward.
+func (u *upgrading) fleet(ctx context.Context) (said string, err error) {
+	dir := filepath.Join(u.dir, "fleet")
 	all, err := upgrade.Cluster(u.site, dir, siteMachines)
 	if err != nil {
 		return "", err
@@ -38,21 +35,16 @@ func (u *upgrading) waited(ctx context.Context) (said string, err error) {
 	if err := all[upgrade.Voters].Up(ctx, u.old); err != nil {
 		return "", err
 	}
-	waits := 0
 	for _, n := range all[siteMembers:] {
-		served, err := n.Outside(ctx, u.old)
-		if err != nil {
+		if err := n.StartProxy(ctx, u.old); err != nil {
 			return "", err
-		}
-		if !served {
-			waits++
 		}
 	}
 	for round, b := range []upgrade.Build{u.now, u.old, u.now} {
 		for _, n := range slices.Concat([]*upgrade.Node{early}, withMember, []*upgrade.Node{late}) {
-			if n == early || n == late { // beside older members it waits, and is not ready
+			if n == early || n == late {
 				if err = n.End(ctx); err == nil {
-					_, err = n.Outside(ctx, b)
+					err = n.StartProxy(ctx, b)
 				}
 			} else {
 				err = n.Become(ctx, b)
@@ -70,8 +62,7 @@ func (u *upgrading) waited(ctx context.Context) (said string, err error) {
 			return "", err
 		}
 	}
-	said, err = w.end(ctx)
-	return fmt.Sprintf("%d machines waited and are served; %s", waits, said), err
+	return w.end(ctx)
 }
 
 // served demands that nodes without a member say so, have all that the old version stored, and do
