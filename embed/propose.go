@@ -12,7 +12,7 @@ import (
 
 // Propose hands raft a transaction that may have more operations and bytes than etcd accepts from
 // a client. etcd checks those limits only when it receives a client's call. So every member
-// applies the transaction, even a member of an older build. The limits for clients do not change.
+// applies the transaction. The limits for clients do not change.
 //
 // Propose does not wait for the result: a nil error means only that raft has the proposal, which may
 // get lost. The caller learns the outcome from a key that the transaction writes. The caller must

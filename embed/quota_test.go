@@ -67,7 +67,7 @@ func TestQuotaAfterRaftSnapshot(t *testing.T) {
 	isolated, ctx := ms[at], t.Context()
 	eventually(t, "its file is full", func() bool {
 		for range 50 {
-			// Past the reserve, as a member of an older version writes.
+			// Past the reserve, as a write that bypasses admission control does.
 			isolated.Server().Put(ctx, &pb.PutRequest{Key: fmt.Append([]byte("k"), time.Now().UnixNano()), Value: make([]byte, 1<<10)})
 		}
 		if isolated.Server().Backend().Size() >= quota {

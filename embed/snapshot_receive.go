@@ -29,7 +29,7 @@ type rejectedSnapshot struct {
 	applied       uint64 // the member's index at that time
 }
 
-// announcedSize returns the size of a raft snapshot in bytes, or 0 if its sender is of an older version.
+// announcedSize returns the size of a raft snapshot in bytes, or 0 if its sender states none.
 func announcedSize(snapshot *http.Request) int64 {
 	size, _ := strconv.ParseInt(snapshot.Header.Get(snapshotSizeHeader), 10, 64)
 	return size

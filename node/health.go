@@ -53,7 +53,7 @@ func (s Status) Health() Health {
 		h.Text = "not running"
 	case !s.Quorum:
 		h.Text = "no quorum"
-	case unhealthy || len(h.Missing) > 0: // a node of an older version reports a missing member only after ten seconds
+	case unhealthy || len(h.Missing) > 0:
 		h.Text = "needs attention"
 	case len(s.Problems) > 0 || len(h.Elsewhere) > 0:
 		h.Text, h.Well = "needs attention", true

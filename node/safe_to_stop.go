@@ -66,8 +66,7 @@ func (s Status) checkSafeToStop() error {
 	return nil
 }
 
-// serveSafeToStop has a path of its own, since an older node would ignore a new parameter of /readyz and respond with
-// 200.
+// serveSafeToStop has a path of its own, since /readyz ignores unknown parameters: a misspelled one would get 200.
 func (c control) serveSafeToStop(w http.ResponseWriter, r *http.Request) {
 	if err := c.SafeToStop(r.Context()); err != nil {
 		http.Error(w, "not safe to stop: "+err.Error(), http.StatusServiceUnavailable)

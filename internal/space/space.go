@@ -53,7 +53,6 @@ func Cause(err error) error {
 }
 
 // reserveKey is the gRPC metadata key that [Reserve] sets. As metadata, it also reaches a member in another process.
-// Members of older versions ignore it.
 const reserveKey = "quorate-reserve"
 
 // Reserve returns a context whose writes may use the reserve. Use it for writes that free space, or that a process

@@ -13,7 +13,7 @@ import (
 func TestStatusOfSecrets(t *testing.T) {
 	for states, want := range map[string]string{
 		"a a a":    "",
-		"a - a":    "", // an older build is no sign of a change
+		"a - a":    "", // a missing fingerprint is no sign of a change
 		"ab a a":   "only when all rows are the same",
 		"ab ba ab": "only when all rows are the same",
 		"b a b":    "only when all rows are the same",

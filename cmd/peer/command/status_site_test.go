@@ -33,14 +33,14 @@ on b: problem space-low: "full\x1b[2J"
 
 on b: 2 more; see them there: peer status
 
-status unknown: d (older version, or unreachable)
+status unknown: d (no report has arrived)
 `
 	if got := statusTable(s, testNow); got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
 	s.Problems, s.Others = nil, s.Others[2:]
 	if got := statusSummary(s, testNow); !strings.HasPrefix(got, "in order: ") {
-		t.Errorf("beside an older version: %s", got)
+		t.Errorf("beside a machine without a report: %s", got)
 	}
 }
 

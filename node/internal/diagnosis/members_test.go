@@ -29,7 +29,7 @@ func TestFillMemberStates(t *testing.T) {
 		{"followers apart", 1, []bootstrap.ListEntry{near(1, "a"), b, c},
 			"a leads no: b and c cannot reach each other's raft port, b runs yes, c runs yes"},
 		{"an older follower", 1, []bootstrap.ListEntry{near(1, "a"), near(2, "b"), older},
-			"a leads yes, not checked whether the other voters reach each other: the connections of c are not reported, as by an older version, b runs yes, c runs yes"},
+			"a leads yes, not checked whether the other voters reach each other: the connections of c are not reported, b runs yes, c runs yes"},
 		{"one away", 1, []bootstrap.ListEntry{near(1, "a"), unreachable, near(3, "c")}, "a leads no: b is missing, b silent yes, c runs no: b is missing"},
 		{"one away, and a copy", 1, []bootstrap.ListEntry{near(1, "a"), unreachable, near(3, "c"), learner},
 			"a leads no: b is missing, b silent; d takes its place in 8m yes, c runs no: b is missing, d up to date yes"},

@@ -34,7 +34,7 @@ type Source struct {
 type neighbour struct {
 	Member
 	node    *bootstrap.NodeStatus
-	digest  string // as announced; empty if it runs an older version, or is unreachable
+	digest  string // as announced; empty if it is unreachable, or has announced none
 	present bool   // it has responded, or is alive in gossip
 }
 

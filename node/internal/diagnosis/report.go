@@ -26,7 +26,7 @@ const (
 	maxTextLen   = 800 // of a cause, and of an advice
 )
 
-// HealthyDigest is the digest of a machine without problems. An older version has the empty digest.
+// HealthyDigest is the digest of a machine without problems. The empty digest means that they are not known.
 const HealthyDigest = "0"
 
 // shortDigestLen is the length of the first part of a digest, which depends only on the codes. Gossip carries only
