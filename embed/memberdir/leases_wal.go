@@ -2,15 +2,10 @@ package memberdir
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
-	"io"
-	"os"
 	"path/filepath"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/client/pkg/v3/fileutil"
-	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -24,23 +19,18 @@ func (l *leaseState) replayWAL(dir string, applied uint64) error {
 	if err != nil {
 		return err
 	}
-	first := 0
-	for i, name := range names {
-		if firstIndex(name) <= applied+1 {
-			first = i
-		}
-	}
+	names = names[findSegment(names, applied+1):]
 	end := uint64(0)
-	for i, name := range names[first:] {
-		last, err := l.replaySegment(filepath.Join(dir, name), applied)
-		torn := errors.Is(err, io.ErrUnexpectedEOF) && first+i == len(names)-1 // a torn write was never acknowledged
-		if err != nil && !torn {
-			return fmt.Errorf("read WAL: %w", err)
-		}
+	err = eachSegment(dir, names, func(path string) error {
+		last, err := l.replaySegment(path, applied)
 		end = max(end, last)
+		return err
+	})
+	if err != nil {
+		return err
 	}
-	if end < applied || firstIndex(names[first]) > applied+1 {
-		return fmt.Errorf("read WAL: it ends at entry %d and begins at %d, and the database has entry %d", end, firstIndex(names[first]), applied)
+	if end < applied || firstIndex(names[0]) > applied+1 {
+		return fmt.Errorf("read WAL: it ends at entry %d and begins at %d, and the database has entry %d", end, firstIndex(names[0]), applied)
 	}
 	last, err := readWAL(dir)
 	if err != nil {
@@ -51,48 +41,25 @@ func (l *leaseState) replayWAL(dir string, applied uint64) error {
 
 // replaySegment returns the index of the last entry or snapshot.
 func (l *leaseState) replaySegment(path string, applied uint64) (last uint64, err error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return 0, err
-	}
-	defer f.Close()
-	if at := firstIndex(filepath.Base(path)); at > 0 {
-		last = at - 1
-	}
-	dec := wal.NewDecoder(fileutil.NewFileReader(f))
-	for {
-		var rec walpb.Record
-		if err := dec.Decode(&rec); err != nil {
-			if errors.Is(err, io.EOF) {
-				err = nil
+	last = indexBefore(filepath.Base(path))
+	_, err = readRecords(path, func(record proto.Message) error {
+		switch r := record.(type) {
+		case *walpb.Snapshot:
+			last = max(last, r.GetIndex())
+		case *raftpb.Entry:
+			last = r.GetIndex()
+			if last <= applied || r.GetType() != raftpb.EntryNormal || len(r.Data) == 0 {
+				return nil
 			}
-			return last, err
+			var request pb.InternalRaftRequest
+			if err := proto.Unmarshal(r.Data, &request); err != nil {
+				return fmt.Errorf("decode request %d: %w", last, err)
+			}
+			l.apply(&request)
 		}
-		switch rec.GetType() {
-		case wal.CrcType:
-			dec.UpdateCRC(rec.GetCrc())
-		case wal.SnapshotType:
-			var s walpb.Snapshot
-			if err := proto.Unmarshal(rec.Data, &s); err != nil {
-				return last, fmt.Errorf("decode snapshot: %w", err)
-			}
-			last = max(last, s.GetIndex())
-		case wal.EntryType:
-			var e raftpb.Entry
-			if err := proto.Unmarshal(rec.Data, &e); err != nil {
-				return last, fmt.Errorf("decode entry: %w", err)
-			}
-			last = e.GetIndex()
-			if last <= applied || e.GetType() != raftpb.EntryNormal || len(e.Data) == 0 {
-				continue
-			}
-			var r pb.InternalRaftRequest
-			if err := proto.Unmarshal(e.Data, &r); err != nil {
-				return last, fmt.Errorf("decode request %d: %w", last, err)
-			}
-			l.apply(&r)
-		}
-	}
+		return nil
+	})
+	return last, err
 }
 
 // apply applies a request's effect on leases and selected keys.

@@ -1,15 +1,9 @@
 package memberdir
 
 import (
-	"errors"
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/client/pkg/v3/fileutil"
-	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -58,73 +52,38 @@ func readTail(dir string, applied uint64, each func(*raftpb.Entry)) (Tail, error
 	if err != nil {
 		return t, err
 	}
-	first := 0
-	for i, name := range names {
-		if firstIndex(name) <= applied+1 {
-			first = max(0, i-1) // the segment itself may have no entry yet
-		}
-	}
-	for i, name := range names[first:] {
-		err := t.readSegment(filepath.Join(dir, name))
-		torn := errors.Is(err, io.ErrUnexpectedEOF) && first+i == len(names)-1 // a torn write was never acknowledged
-		if err != nil && !torn {
-			return t, fmt.Errorf("read %s: %w", name, err)
-		}
-	}
-	return t, nil
+	first := max(0, findSegment(names, applied+1)-1) // the segment itself may have no entry yet
+	err = eachSegment(dir, names[first:], t.readSegment)
+	return t, err
 }
 
 func (t *Tail) readSegment(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	for dec := wal.NewDecoder(fileutil.NewFileReader(f)); ; {
-		var rec walpb.Record
-		if err := dec.Decode(&rec); errors.Is(err, io.EOF) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		if rec.GetType() == wal.CrcType {
-			dec.UpdateCRC(rec.GetCrc())
-		} else if err := t.addRecord(&rec); err != nil {
-			return err
-		}
-	}
+	_, err := readRecords(path, t.addRecord)
+	return err
 }
 
-func (t *Tail) addRecord(rec *walpb.Record) (err error) {
-	switch rec.GetType() {
-	case wal.MetadataType:
-		var md pb.Metadata
-		err = proto.Unmarshal(rec.Data, &md)
-		t.Member = md.GetNodeID()
-	case wal.StateType:
-		var s raftpb.HardState
-		err = proto.Unmarshal(rec.Data, &s)
-		t.votes[s.GetTerm()], t.voted = s.GetVote(), s.GetTerm()
-	case wal.SnapshotType:
-		var s walpb.Snapshot
-		err = proto.Unmarshal(rec.Data, &s)
-		if s.GetIndex() > t.Index { // a raft snapshot has replaced the WAL
-			t.Term = s.GetTerm()
-			t.Index = s.GetIndex()
+func (t *Tail) addRecord(record proto.Message) error {
+	switch r := record.(type) {
+	case *pb.Metadata:
+		t.Member = r.GetNodeID()
+	case *raftpb.HardState:
+		t.votes[r.GetTerm()], t.voted = r.GetVote(), r.GetTerm()
+	case *walpb.Snapshot:
+		if r.GetIndex() > t.Index { // a raft snapshot has replaced the WAL
+			t.Term = r.GetTerm()
+			t.Index = r.GetIndex()
 			t.Entries = nil
 		}
-	case wal.EntryType:
-		e := &raftpb.Entry{}
-		err = proto.Unmarshal(rec.Data, e)
-		t.Term, t.Index = e.GetTerm(), e.GetIndex()
+	case *raftpb.Entry:
+		t.Term, t.Index = r.GetTerm(), r.GetIndex()
 		for n := len(t.Entries); n > 0 && t.Entries[n-1].GetIndex() >= t.Index; n-- { // an entry replaces all from its index on
 			t.Entries = t.Entries[:n-1]
 		}
 		if t.Index > t.applied && t.each != nil {
-			t.each(e)
+			t.each(r)
 		} else if t.Index > t.applied {
-			t.Entries = append(t.Entries, e)
+			t.Entries = append(t.Entries, r)
 		}
 	}
-	return err
+	return nil
 }
