@@ -351,7 +351,7 @@ func TestNextRevision(t *testing.T) {
 }
 
 // The files of a killed member show the possible holders, though the last 100 ms are only in the WAL.
-func TestReadAtRest(t *testing.T) {
+func TestReadHolders(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)
 	m := startReady(t, c)
@@ -384,10 +384,10 @@ func TestReadAtRest(t *testing.T) {
 		t.Fatal(err)
 	}
 	db := filepath.Join(c.Dir, "member", "snap", "db")
-	filter := func(key []byte, _ int64) bool { return !bytes.HasPrefix(key, []byte("not")) }
+	filter := func(key []byte, _ int64, _ time.Duration) bool { return !bytes.HasPrefix(key, []byte("not")) }
 	at := func(what string, want time.Duration, intact bool) {
 		t.Helper()
-		got, err := memberdir.ReadAtRest(memberdir.Kept{Dir: c.Dir}, filter)
+		got, err := memberdir.ReadHolders(memberdir.Kept{Dir: c.Dir}, filter)
 		if got.Held != want || (err == nil) != intact {
 			t.Errorf("%s: held for %v, want %v; %v", what, got.Held, want, err)
 		}
@@ -421,8 +421,8 @@ func TestReadAtRest(t *testing.T) {
 			t.Fatal(err)
 		}
 		at(step.what+", after a kill", step.want*time.Second, true)
-		if rest, _ := memberdir.ReadAtRest(memberdir.Kept{Dir: c.Dir}, filter); rest.Revision < end {
-			t.Errorf("%s: clients saw revision %d, but ReadAtRest reports %d", step.what, end, rest.Revision)
+		if rest, _ := memberdir.ReadHolders(memberdir.Kept{Dir: c.Dir}, filter); rest.Revision < end {
+			t.Errorf("%s: clients saw revision %d, but ReadHolders reports %d", step.what, end, rest.Revision)
 		}
 		if err := os.WriteFile(db, intact, 0o600); err != nil {
 			t.Fatal(err)
@@ -446,7 +446,7 @@ func TestReadAtRest(t *testing.T) {
 	if err := os.RemoveAll(c.Dir); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := memberdir.ReadAtRest(memberdir.Kept{Dir: c.Dir}, filter); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := memberdir.ReadHolders(memberdir.Kept{Dir: c.Dir}, filter); !errors.Is(err, fs.ErrNotExist) {
 		t.Error("without any data:", err)
 	}
 }

@@ -110,10 +110,10 @@ func TestKeyHashGolden(t *testing.T) {
 func TestItemGolden(t *testing.T) {
 	s := backlog.State{Version: backlog.Version, Owner: "694d8a1b2c3d4e5f.12", Attempt: 2, Delay: 1500, At: 1767225600000, Slot: 3, Why: "no luck"}
 	l := backlog.Label{ID: "order-4711", Priority: -1, Key: "customer-7", Since: 1767225600000}
-	full := backlog.Encode(s, l, []byte(`{"to":"a@example.org"}`))
+	full := string(backlog.Encode(s, l, []byte(`{"to":"a@example.org"}`)))
 	golden(t, "item.txt", full+"\n\n"+
-		backlog.Encode(backlog.State{Version: backlog.Version}, backlog.Label{Strict: true}, []byte("7"))+"\n\n"+
-		backlog.Encode(backlog.State{Version: backlog.Version}, backlog.Label{Large: true}, nil)+"\n")
+		string(backlog.Encode(backlog.State{Version: backlog.Version}, backlog.Label{Strict: true}, []byte("7")))+"\n\n"+
+		string(backlog.Encode(backlog.State{Version: backlog.Version}, backlog.Label{Large: true}, nil))+"\n")
 	gs, gl, payload, ok := backlog.Decode([]byte(full))
 	if !ok || gs != s || gl != l || string(payload) != `{"to":"a@example.org"}` {
 		t.Errorf("read back: %+v, %+v, %s, %v", gs, gl, payload, ok)

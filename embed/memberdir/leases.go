@@ -22,11 +22,6 @@ type AtRest struct {
 	HeldKey  string        // that key
 }
 
-// ReadAtRest is [ReadHolders] for a selection that does not depend on the TTL.
-func ReadAtRest(k Kept, selects func(key []byte, lease int64) bool) (AtRest, error) {
-	return ReadHolders(k, func(key []byte, lease int64, _ time.Duration) bool { return selects(key, lease) })
-}
-
 // ReadHolders reads the data of a stopped member: the database, and the newer WAL entries. After a kill, the writes of
 // the last ten seconds may be only in the WAL. selects picks the keys whose leases count for AtRest.Held. A key that it
 // rejects with a TTL of 0 is not offered again.

@@ -124,7 +124,7 @@ func (s *storeModel) change() (es []*clientv3.Event) {
 			s.next++
 			l := Label{Priority: s.r.IntN(3), Key: []session.Text{"", "", "a", "b"}[s.r.IntN(4)]}
 			// IDs of one revision come in any order
-			put(fmt.Sprintf("i/%d-%d", s.r.IntN(10), s.next), Encode(State{Version: 1}, l, []byte("1")))
+			put(fmt.Sprintf("i/%d-%d", s.r.IntN(10), s.next), string(Encode(State{Version: 1}, l, []byte("1"))))
 		case 3:
 			s.next++
 			put(fmt.Sprintf("c/%d", s.next), "")
@@ -252,7 +252,7 @@ func TestConsumersChooseDisjointItems(t *testing.T) {
 		add("c/"+id, "", int64(i+1))
 	}
 	for i := range 2000 {
-		add(fmt.Sprintf("i/%d", i), Encode(State{Version: 1}, Label{}, []byte("1")), int64(i+10))
+		add(fmt.Sprintf("i/%d", i), string(Encode(State{Version: 1}, Label{}, []byte("1"))), int64(i+10))
 	}
 	b.Apply(es, 0, 1)
 	taken := map[string]string{}
@@ -323,7 +323,7 @@ func TestItemFastPathsMatchJSON(t *testing.T) {
 			{Since: 5, Key: "k"}, {Since: 5, Strict: true}, {Since: 5, Large: true},
 		} {
 			long := string(jsonLine(s)) + "\n" + string(jsonLine(l)) + "\n[1,\n2]"
-			if v := Encode(s, l, []byte("[1,\n2]")); v != long {
+			if v := string(Encode(s, l, []byte("[1,\n2]"))); v != long {
 				t.Errorf("%q, want %q", v, long)
 			}
 			if v := WithState([]byte("{}\n"+long[strings.Index(long, "\n")+1:]), s); v != long {

@@ -18,7 +18,7 @@ func TestDependentItemFormat(t *testing.T) {
 	s, l, payload, ok := Decode([]byte(stored))
 	want := State{Version: DependentVersion, Slot: 3, Backoffs: 1}.WithBackoff()
 	want.At = s.At
-	if !ok || s != want || Encode(s, l, payload) != stored {
+	if !ok || s != want || string(Encode(s, l, payload)) != stored {
 		t.Errorf("read %+v, %+v, %v", s, l, ok)
 	}
 	for _, id := range append(strings.Fields(l.After), NewID(5, 1, true, "9c01b5e2d477", 1), NewID(-5, 1, false, "9c01b5e2d477", 1)) {
@@ -26,7 +26,7 @@ func TestDependentItemFormat(t *testing.T) {
 			t.Errorf("%s is no Ref", id)
 		}
 	}
-	if _, _, _, ok := Decode([]byte(Encode(s, Label{After: strings.Repeat("a ", MaxAfter+1)}, nil))); ok {
+	if _, _, _, ok := Decode(Encode(s, Label{After: strings.Repeat("a ", MaxAfter+1)}, nil)); ok {
 		t.Error("decoded an item with more dependencies than fit into a transaction")
 	}
 	if d := (State{Backoffs: math.MaxInt - 1}).WithBackoff().Delay; d != maxBlockedBackoff.Milliseconds() {
@@ -41,7 +41,7 @@ func TestBlockedBackoffEnds(t *testing.T) {
 		rev++
 		b.Apply([]*clientv3.Event{{Kv: &mvccpb.KeyValue{
 			Key:            []byte(ItemPart + id),
-			Value:          []byte(Encode(s, Label{After: after}, nil)),
+			Value:          Encode(s, Label{After: after}, nil),
 			CreateRevision: rev,
 			ModRevision:    rev,
 		}}}, 0, 1)

@@ -63,7 +63,7 @@ func TestFirst(t *testing.T) {
 				}
 				items = append(items, &mvccpb.KeyValue{
 					Key:            []byte("i/" + id),
-					Value:          []byte(Encode(s, Label{Priority: p}, nil)),
+					Value:          Encode(s, Label{Priority: p}, nil),
 					CreateRevision: rev,
 					ModRevision:    rev,
 				})
