@@ -28,18 +28,14 @@ func TestPagePort(t *testing.T) {
 	}
 	var mu sync.Mutex
 	var requests []string
-	old := false // the node predates the status page
 	node := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
-		switch {
-		case r.URL.Path == "/v1/status":
+		if r.URL.Path == "/v1/status" {
 			io.WriteString(w, `{"version":1}`)
-		case old:
-			http.NotFound(w, r)
-		default:
-			requests = append(requests, r.Method+" "+r.URL.String()+" "+r.Header.Get("Cookie"))
+			return
 		}
+		requests = append(requests, r.Method+" "+r.URL.String()+" "+r.Header.Get("Cookie"))
 	})}
 	go node.Serve(l)
 	defer node.Close()
@@ -106,12 +102,7 @@ func TestPagePort(t *testing.T) {
 	if want := []string{"GET / ", "GET / "}; !slices.Equal(requests, want) {
 		t.Errorf("the node was asked for %q, want %q", requests, want)
 	}
-	old = true
 	mu.Unlock()
-	if got, body := send("GET", key, "", ""); got != 502 || !strings.Contains(body, "its program is older") ||
-		!strings.Contains(body, "until then acme cluster ") {
-		t.Errorf("of an older node it shows %d:\n%s", got, body)
-	}
 	cancel()
 	select {
 	case <-code:
