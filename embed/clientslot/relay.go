@@ -96,7 +96,7 @@ func (s *Slot) RelayCall(ctx context.Context, name string, req any) (any, error)
 	}
 	resp := out()
 	if err := (routerConn{s}).Invoke(relayContext(ctx), name, req, resp); err != nil {
-		return nil, toStatusError(err)
+		return nil, failure.ToStatusError(err)
 	}
 	return resp, nil
 }
@@ -122,13 +122,13 @@ func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 			return err
 		}
 		if err := to.Invoke(ctx, name, req, resp); err != nil {
-			return toStatusError(err)
+			return failure.ToStatusError(err)
 		}
 		return from.SendMsg(resp)
 	}
 	s, err := to.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, name)
 	if err != nil {
-		return toStatusError(err)
+		return failure.ToStatusError(err)
 	}
 	if !method.IsStreamingClient() {
 		req := in()
@@ -136,7 +136,7 @@ func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 			return err
 		}
 		if err := s.SendMsg(req); err != nil {
-			return toStatusError(err)
+			return failure.ToStatusError(err)
 		}
 	} else {
 		go func() { // this goroutine ends with the caller's stream
@@ -157,7 +157,7 @@ func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 		if err := s.RecvMsg(resp); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
-			return toStatusError(err)
+			return failure.ToStatusError(err)
 		}
 		if err := from.SendMsg(resp); err != nil {
 			return err
@@ -174,20 +174,6 @@ func relayContext(ctx context.Context) context.Context {
 		return ctx
 	}
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
-}
-
-func toStatusError(err error) error {
-	if _, ok := status.FromError(err); ok {
-		return err
-	}
-	var e rpctypes.EtcdError
-	switch {
-	case errors.As(err, &e):
-		return status.Error(e.Code(), e.Error())
-	case errors.Is(err, failure.ErrStopped):
-		return rpctypes.ErrGRPCStopped
-	}
-	return status.FromContextError(err).Err()
 }
 
 // findMethod returns the descriptor of an etcd method, or nil if the method is unknown.

@@ -174,7 +174,7 @@ func (d Dir) CommitRestore(state *bootstrap.State, cluster, member uint64, now t
 	state.Started = true
 	state.Member = true
 	state.Starts++
-	if isMissing(d.Member()) {
+	if disk.IsMissing(d.Member()) {
 		retained = ""
 	}
 	return retained, d.SaveState(*state)

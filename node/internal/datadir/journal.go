@@ -4,6 +4,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/quorate/quorate/internal/disk"
 )
 
 const (
@@ -15,7 +17,7 @@ const (
 func (d Dir) Journal() [2]string { return [2]string{d.join(journalName), d.join(repeatsName)} }
 
 // HasJournal reports whether a node has kept a journal in this directory, or may have.
-func (d Dir) HasJournal() bool { return !isMissing(d.join(journalName)) }
+func (d Dir) HasJournal() bool { return !disk.IsMissing(d.join(journalName)) }
 
 // Sizes returns the bytes below each name in the directory. Names that the node did not make count as "other".
 func (d Dir) Sizes() (map[string]int64, error) {

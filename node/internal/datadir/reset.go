@@ -63,7 +63,7 @@ func (d Dir) moveEntry(name, retained string, back bool) error {
 		return moveSnapshots(from, to)
 	case name == filesName:
 		return moveFiles(files, aside)
-	case isMissing(from.join(name)):
+	case disk.IsMissing(from.join(name)):
 		return nil
 	}
 	return renameAndSync(from.join(name), to.join(name))
@@ -75,7 +75,7 @@ func (d Dir) interruptedResetName() string {
 		return ""
 	}
 	for _, name := range slices.Backward(namesWithPrefix(d.Path, retainedPrefix)) {
-		if exists(d.join(name, memberName)) && isMissing(d.join(name, stateName)) {
+		if exists(d.join(name, memberName)) && disk.IsMissing(d.join(name, stateName)) {
 			return name
 		}
 	}
@@ -133,7 +133,7 @@ func (d Dir) WALBeforeReset() string {
 // and may be repeated after a crash. The list of leases and the certificates do not come back: the node
 // creates them again.
 func (d Dir) UndoReset(retained string) error {
-	if !IsRetainedName(retained) || isMissing(d.path(dataRetained, retained)) {
+	if !IsRetainedName(retained) || disk.IsMissing(d.path(dataRetained, retained)) {
 		return nil
 	}
 	if d.WAL != "" {

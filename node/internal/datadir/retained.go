@@ -58,8 +58,8 @@ func IsRetainedName(name string) bool {
 // as having data, so after a crash between the renames Retain is called again.
 func (d Dir) Retain(cluster uint64, now time.Time) error {
 	name := retainedName(cluster, now)
-	if isMissing(d.Member()) && d.WAL != "" {
-		if isMissing(d.WAL) { // a node that never had a member has not made that directory
+	if disk.IsMissing(d.Member()) && d.WAL != "" {
+		if disk.IsMissing(d.WAL) { // a node that never had a member has not made that directory
 			return disk.SyncDir(d.Path)
 		}
 		name = d.interruptedRetainName(cluster, name)
@@ -73,7 +73,7 @@ func (d Dir) Retain(cluster uint64, now time.Time) error {
 // interruptedRetainName returns the name that an interrupted Retain gave the member's directory, or else name.
 func (d Dir) interruptedRetainName(cluster uint64, name string) string {
 	for _, retained := range slices.Backward(namesWithPrefix(d.Path, retainedPrefixFor(cluster))) { // newest first
-		if isMissing(d.path(walRetained, retained)) {
+		if disk.IsMissing(d.path(walRetained, retained)) {
 			return retained
 		}
 	}

@@ -57,7 +57,7 @@ func (d Dir) SetDisputed(disputed bool) error {
 
 func (d Dir) removeMarker(name string) error {
 	path := d.join(memberName, name)
-	if isMissing(path) {
+	if disk.IsMissing(path) {
 		return nil
 	}
 	return errors.Join(os.Remove(path), disk.SyncDir(d.Member()))
@@ -73,7 +73,7 @@ type retention struct {
 
 func (d Dir) readRetention(name string) retention {
 	r := retention{name: name, policy: rules.KeepForPerson}
-	hasOtherWrites := !isMissing(d.join(name, disputedName)) || !isMissing(d.join(name, unreplicatedName))
+	hasOtherWrites := !disk.IsMissing(d.join(name, disputedName)) || !disk.IsMissing(d.join(name, unreplicatedName))
 	if hasOtherWrites {
 		return r
 	}

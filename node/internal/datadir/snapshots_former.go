@@ -43,7 +43,7 @@ func (d Dir) FormerSnapshots() ([]Snapshot, error) { return listSnapshots(d.Snap
 
 // FindSnapshot returns the path of an existing snapshot, which may be a former one.
 func (d Dir) FindSnapshot(name string) string {
-	if former := d.FormerSnapshot(name); isMissing(d.Snapshot(name)) && exists(former) {
+	if former := d.FormerSnapshot(name); disk.IsMissing(d.Snapshot(name)) && exists(former) {
 		return former
 	}
 	return d.Snapshot(name)
