@@ -9,6 +9,7 @@ import (
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"go.etcd.io/etcd/api/v3/etcdserverpb/gw"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/api/v3/version"
 	electiongw "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb/gw"
 	lockgw "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw"
@@ -29,7 +30,7 @@ func (w *World) RouteJSON(mux *http.ServeMux) error {
 	gateway := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
 		MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 		UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
-	}}), runtime.WithMetadata(func(_ context.Context, r *http.Request) metadata.MD { return metadata.Pairs(callerKey, r.RemoteAddr) }))
+	}}), runtime.WithIncomingHeaderMatcher(matchHeader), runtime.WithMetadata(func(_ context.Context, r *http.Request) metadata.MD { return metadata.Pairs(callerKey, r.RemoteAddr) }))
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
 		gw.RegisterKVHandler, gw.RegisterWatchHandler, gw.RegisterLeaseHandler, gw.RegisterClusterHandler,
 		gw.RegisterMaintenanceHandler, gw.RegisterAuthHandler, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler,
@@ -61,4 +62,13 @@ func (w *World) RouteJSON(mux *http.ServeMux) error {
 		fmt.Fprintf(out, `{"etcdserver":%q,"etcdcluster":"%s.0"}`, version.Version, version.Cluster(version.Version))
 	})
 	return nil
+}
+
+// matchHeader returns the metadata key of a request's header. With Grpc-Metadata-Hasleader, a caller requires a raft
+// leader. The gateway's own matcher drops that header since version 2.35, to which a user's module may raise ours.
+func matchHeader(name string) (key string, ok bool) {
+	if strings.EqualFold(name, runtime.MetadataHeaderPrefix+rpctypes.MetadataRequireLeaderKey) {
+		return rpctypes.MetadataRequireLeaderKey, true
+	}
+	return runtime.DefaultHeaderMatcher(name)
 }
