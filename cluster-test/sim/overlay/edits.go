@@ -65,8 +65,6 @@ var edits = []edit{
 	after("runtime/chan.go", "	bubble   *synctestBubble", "serial uintptr"), // select starts its timers in the order of its locks
 	after("runtime/chan.go", "	c.dataqsiz = uint(size)", "c.serial = sim.channels.Add(1)"),
 	{"runtime/select.go", "	return uintptr(unsafe.Pointer(c))", "return c.serial"},
-	after("runtime/alg.go", "func alginit() {", "for i := range hashkey { hashkey[i] = uintptr(bootstrapRand()) }; if true { return }"),
-	{"runtime/hash64.go", "	a := r8(p)\n	return mix(m5^8,", "a := simStable(r8(p))\nreturn mix(m5^8,"},
 	after("sync/pool.go", "func poolCleanup() {", "if true { return }"),
 	after("runtime/mfinal.go", "func SetFinalizer(obj any, finalizer any) {", "if getg().bubble != nil { return }"),
 	after("runtime/mcleanup.go", "func AddCleanup[T, S any](ptr *T, cleanup func(S), arg S) Cleanup {", "if getg().bubble != nil { return Cleanup{} }"),
@@ -91,4 +89,18 @@ var edits = []edit{
 	{"internal/poll/fd_poll_runtime.go", ":= runtime_pollReset(", ":= simReset("},
 	{"internal/poll/fd_poll_runtime.go", ":= runtime_pollWait(", ":= simWait("},
 	{"internal/poll/fd_poll_runtime.go", "	runtime_pollSetDeadline(", "	simDeadline("},
+}
+
+// releaseEdits has the edits that differ between releases. They make the hash of a map's key independent of the
+// processor, and of an object's address.
+var releaseEdits = map[string][]edit{
+	"go1.26": {
+		after("runtime/alg.go", "func alginit() {", "for i := range hashkey { hashkey[i] = uintptr(bootstrapRand()) }; if true { return }"),
+		{"runtime/hash64.go", "	a := r8(p)\n	return mix(m5^8,", "a := simStable(r8(p))\nreturn mix(m5^8,"},
+	},
+	"go1.27": {
+		before("internal/runtime/maps/runtime_alg.go", "	// Install AES hash algorithms", "if true { return }"),
+		after("internal/runtime/maps/runtime.go", "func bootstrapRand() uint64", "\n//go:linkname stable\nfunc stable(a uintptr) uintptr"),
+		{"internal/runtime/maps/runtime_hash64.go", "	a := uintptr(k)\n	return mix(m5^8,", "a := stable(uintptr(k))\nreturn mix(m5^8,"},
+	},
 }
