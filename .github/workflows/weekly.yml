@@ -1,4 +1,4 @@
-# New advisories and new releases of dependencies appear without any change of the source.
+# New advisories and new releases of Go and of dependencies appear without any change of the source.
 name: weekly
 
 on:
@@ -30,3 +30,14 @@ jobs:
           go-version: "1.26"
           check-latest: true
       - run: .ci/long newest
+
+  newest-go:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
+        with:
+          go-version: stable
+          check-latest: true
+      - run: .ci/long newest-go
