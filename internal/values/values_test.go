@@ -35,7 +35,7 @@ func TestCheck(t *testing.T) {
 }
 
 func TestBadElementDoesNotFailList(t *testing.T) {
-	deep := nested(10_000, 1) // the most that an earlier version stored
+	deep := nested(9_999, 1) // with its element, the most that Go 1.27 encodes
 	line, err := values.MarshalLine([]element{{Value: []byte(deep)}, {At: time.UnixMilli(1 << 60)}, {Value: []byte("\"\xff\"")}, {Value: []byte(`{"a":1}`)}})
 	var got []element
 	if err := errors.Join(err, json.Unmarshal(values.Indent(line), &got)); err != nil || len(got) != 4 || !utf8.Valid(line) {
@@ -46,6 +46,23 @@ func TestBadElementDoesNotFailList(t *testing.T) {
 	}
 	if one, _ := values.MarshalLine(element{Value: []byte(deep)}); string(one) != `{"value":`+deep+`}` {
 		t.Errorf("a single value was changed: %.50s", one)
+	}
+}
+
+// An earlier version stored up to 10,000 levels. Such a value still reads back, and the list around it still prints.
+func TestDeepestStoredValue(t *testing.T) {
+	deep := nested(10_000, 1)
+	var stored json.RawMessage
+	if err := values.Decode([]byte(deep), &stored); err != nil || string(stored) != deep {
+		t.Fatalf("read %d of %d bytes: %v", len(stored), len(deep), err)
+	}
+	line, err := values.MarshalLine([]element{{Value: stored}, {Value: []byte("1")}})
+	var got []element
+	if err := errors.Join(err, json.Unmarshal(line, &got)); err != nil || len(got) != 2 {
+		t.Fatalf("%d elements, %v", len(got), err)
+	}
+	if marked := got[0].TooDeep || got[0].Unreadable != ""; !marked || string(got[1].Value) != "1" { // Go 1.27 cannot encode it
+		t.Errorf("%.200s", line)
 	}
 }
 
