@@ -32,7 +32,7 @@ type JoinList struct {
 // Machines returns how many machines the list names. A list that names no machine is called open.
 func (l JoinList) Machines() int { return len(l.Addrs) + len(l.Names) }
 
-// Texts returns the canonical form of the list, for [Own]. It leaves out the "dns:" entries: they
+// Texts returns the canonical form of the list, for [rules.Own]. It leaves out the "dns:" entries: they
 // only help to find machines, and may differ between nodes.
 func (l JoinList) Texts() []string {
 	if l.Machines() == 0 {

@@ -198,7 +198,7 @@ func (o OwnAddr) soleAddr() netip.Addr {
 // Locate returns o with other machines in Near, so that [OwnAddr.Find] chooses the network that leads to them. If the
 // node already knows other machines, Locate uses them and does not wait. Otherwise it waits up to two seconds for DNS,
 // unless this node's address is already clear without DNS. "is" holds this node's host name on the join list.
-func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownNode) OwnAddr {
+func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []rules.KnownNode) OwnAddr {
 	if o.host.addrs == nil {
 		o.host = hostNet{hostaddr.Own, hostaddr.Source}
 	}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/hostaddr"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -194,9 +195,9 @@ func TestOwnAddrByNames(t *testing.T) {
 					<-ctx.Done()
 					return nil, ctx.Err()
 				}}
-				var known []KnownNode
+				var known []rules.KnownNode
 				if tt.known != "" {
-					known = []KnownNode{{RPC: netip.MustParseAddrPort(tt.known)}}
+					known = []rules.KnownNode{{RPC: netip.MustParseAddrPort(tt.known)}}
 				}
 				start := time.Now()
 				own, _, err := o.Locate(t.Context(), search, "n2:4780", known).Find()

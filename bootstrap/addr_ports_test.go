@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/listen"
 )
 
@@ -14,7 +15,7 @@ var loopback = netip.MustParseAddr("127.0.0.1")
 
 func bind(t *testing.T) *bootstrap.Sockets {
 	t.Helper()
-	s, err := bootstrap.Bind(loopback, bootstrap.Ports{}, bootstrap.Ports{})
+	s, err := bootstrap.Bind(loopback, rules.Ports{}, rules.Ports{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +36,7 @@ func TestBindChoosesOnce(t *testing.T) {
 		t.Errorf("gossip listens on tcp %d and udp %d, said %d", tcp, udp, p.Gossip)
 	}
 	s.Close()
-	again, err := bootstrap.Bind(loopback, bootstrap.Ports{}, p)
+	again, err := bootstrap.Bind(loopback, rules.Ports{}, p)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,26 +53,26 @@ func TestBindRefuses(t *testing.T) {
 	for _, tt := range []struct {
 		name          string
 		listen        netip.Addr
-		want          bootstrap.Ports
+		want          rules.Ports
 		code, why, do string
 	}{
-		{"gossip in use", loopback, bootstrap.Ports{Gossip: s.Ports.Gossip}, "port-in-use", "address already in use", "ss -lntup"},
-		{"RPC in use", loopback, bootstrap.Ports{RPC: s.Ports.RPC}, "port-in-use", "address already in use", "ss -lntup"},
-		{"raft in use", loopback, bootstrap.Ports{Raft: s.Ports.RPC}, "port-in-use", "address already in use", "ss -lntup"},
-		{"UDP in use", loopback, bootstrap.Ports{Gossip: udpOnly(t)}, "port-in-use", "address already in use", "ss -lntup"},
-		{"somebody on all addresses", netip.Addr{}, bootstrap.Ports{Gossip: s.Ports.Gossip}, "port-in-use", "address already in use", "ss -lntup"},
-		{"two the same", loopback, bootstrap.Ports{Gossip: free.Gossip, RPC: free.Gossip}, "port", "its own port", "base_port"},
-		{"negative", loopback, bootstrap.Ports{Gossip: -1}, "port", "1 to 65535", "base_port"},
+		{"gossip in use", loopback, rules.Ports{Gossip: s.Ports.Gossip}, "port-in-use", "address already in use", "ss -lntup"},
+		{"RPC in use", loopback, rules.Ports{RPC: s.Ports.RPC}, "port-in-use", "address already in use", "ss -lntup"},
+		{"raft in use", loopback, rules.Ports{Raft: s.Ports.RPC}, "port-in-use", "address already in use", "ss -lntup"},
+		{"UDP in use", loopback, rules.Ports{Gossip: udpOnly(t)}, "port-in-use", "address already in use", "ss -lntup"},
+		{"somebody on all addresses", netip.Addr{}, rules.Ports{Gossip: s.Ports.Gossip}, "port-in-use", "address already in use", "ss -lntup"},
+		{"two the same", loopback, rules.Ports{Gossip: free.Gossip, RPC: free.Gossip}, "port", "its own port", "base_port"},
+		{"negative", loopback, rules.Ports{Gossip: -1}, "port", "1 to 65535", "base_port"},
 		{"a base too high", loopback, bootstrap.PortsFrom(65534), "port", "1 to 65535", "base_port"},
-		{"another machine's address", netip.MustParseAddr("192.0.2.1"), bootstrap.Ports{}, "listen", "cannot assign", "ip -brief address"},
+		{"another machine's address", netip.MustParseAddr("192.0.2.1"), rules.Ports{}, "listen", "cannot assign", "ip -brief address"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			got, err := bootstrap.Bind(tt.listen, tt.want, bootstrap.Ports{})
+			got, err := bootstrap.Bind(tt.listen, tt.want, rules.Ports{})
 			if err == nil {
 				got.Close()
 			}
-			wantProblem(t, err, bootstrap.ErrPort, tt.code, tt.why, tt.do)
+			wantProblem(t, err, rules.ErrPort, tt.code, tt.why, tt.do)
 		})
 	}
 }
@@ -84,12 +85,12 @@ func TestBindLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer release()
-	want := bootstrap.Ports{Gossip: free, RPC: free + 1, Raft: bind(t).Ports.RPC}
-	if _, err := bootstrap.Bind(loopback, want, bootstrap.Ports{}); !errors.Is(err, bootstrap.ErrPort) {
+	want := rules.Ports{Gossip: free, RPC: free + 1, Raft: bind(t).Ports.RPC}
+	if _, err := bootstrap.Bind(loopback, want, rules.Ports{}); !errors.Is(err, rules.ErrPort) {
 		t.Fatalf("err = %v", err)
 	}
 	want.Raft = 0
-	got, err := bootstrap.Bind(loopback, want, bootstrap.Ports{})
+	got, err := bootstrap.Bind(loopback, want, rules.Ports{})
 	if err != nil {
 		t.Fatalf("the refused Bind left a port open: %v", err)
 	}

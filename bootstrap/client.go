@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -24,20 +25,20 @@ const (
 
 // ClientConfig is what [StartClient] needs.
 type ClientConfig struct {
-	State   State
+	State   rules.State
 	Cluster string
 
 	// Seeds returns the cluster RPC addresses of the machines of the join list. It is called for each
 	// round in which no leader is known.
 	Seeds func(context.Context) []netip.AddrPort
-	Ask   func(context.Context, netip.AddrPort, Caller) (Answer, error)
+	Ask   func(context.Context, netip.AddrPort, Caller) (rules.Answer, error)
 	// NextLeader returns the cluster RPC address of the leader that follows the one at was, if the member
 	// that serves this node knows it. Only that node is asked then. NextLeader may be nil.
 	NextLeader func(ctx context.Context, was netip.AddrPort) (netip.AddrPort, bool)
 	// Local reports whether an address belongs to this machine.
 	Local func(netip.Addr) bool
 	// Save keeps the members' addresses for the next start, and for the node's guard process.
-	Save   func(State) error
+	Save   func(rules.State) error
 	Logger *slog.Logger
 }
 
@@ -54,22 +55,22 @@ type Client struct {
 	changed wait.Notifier
 
 	// Owned by run.
-	home    Hash                           // the cluster that serves this node
-	list    []ListEntry                    // the last list from a member of home
+	home    rules.Hash                     // the cluster that serves this node
+	list    []rules.ListEntry              // the last list from a member of home
 	answers map[netip.AddrPort]clientProbe // the last result from each address
 }
 
 type clientProbe struct {
-	answer *Answer   // the last answer; nil if there was never one
-	when   time.Time // of that answer
-	err    error     // why the last request failed
+	answer *rules.Answer // the last answer; nil if there was never one
+	when   time.Time     // of that answer
+	err    error         // why the last request failed
 }
 
-func (p clientProbe) isMemberOf(home Hash) bool {
-	return p.err == nil && p.answer != nil && p.answer.Member == home && home != (Hash{})
+func (p clientProbe) isMemberOf(home rules.Hash) bool {
+	return p.err == nil && p.answer != nil && p.answer.Member == home && home != (rules.Hash{})
 }
 
-func (p clientProbe) isLeaderOf(home Hash) bool {
+func (p clientProbe) isLeaderOf(home rules.Hash) bool {
 	return p.isMemberOf(home) && p.answer.Runs != 0 && p.answer.Runs == p.answer.Leader
 }
 
@@ -77,7 +78,7 @@ func (p clientProbe) isLeaderOf(home Hash) bool {
 func StartClient(cfg ClientConfig) *Client {
 	ctx, cancel := context.WithCancel(context.Background())
 	c := &Client{cfg: cfg, wakeup: make(chan struct{}, 1), cancel: cancel, done: make(chan struct{}), answers: map[netip.AddrPort]clientProbe{}}
-	c.status.Store(&DriverStatus{State: cfg.State, Phase: "waiting", Plan: Join})
+	c.status.Store(&DriverStatus{State: cfg.State, Phase: "waiting", Plan: rules.Join})
 	go c.run(ctx)
 	return c
 }
@@ -186,7 +187,7 @@ func (c *Client) probe(ctx context.Context, addrs []netip.AddrPort) {
 		switch {
 		case r.err != nil:
 			r.answer, r.when = c.answers[r.at].answer, c.answers[r.at].when
-		case late == nil && r.isLeaderOf(c.home), late == nil && c.home == (Hash{}) && r.isLeaderOf(r.answer.Member):
+		case late == nil && r.isLeaderOf(c.home), late == nil && c.home == (rules.Hash{}) && r.isLeaderOf(r.answer.Member):
 			late = time.AfterFunc(clientGrace, cancel)
 			defer late.Stop()
 		}
@@ -208,10 +209,10 @@ func (c *Client) updateMembers() {
 // chooseHome returns the cluster that serves a client. If two clusters with the same name exist, the
 // client must not read from one and write to the other. So the client keeps its current cluster,
 // home, while any member of that cluster answers.
-func chooseHome(home Hash, answers map[netip.AddrPort]clientProbe) Hash {
-	count := map[Hash]int{}
+func chooseHome(home rules.Hash, answers map[netip.AddrPort]clientProbe) rules.Hash {
+	count := map[rules.Hash]int{}
 	for _, h := range answers {
-		if h.err == nil && h.answer.Member != (Hash{}) {
+		if h.err == nil && h.answer.Member != (rules.Hash{}) {
 			count[h.answer.Member]++
 		}
 	}

@@ -10,15 +10,17 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // fakeNetwork serves a client's probes. Machine i is at 10.0.0.i.
 type fakeNetwork struct {
 	mu       sync.Mutex
-	answers  map[netip.AddrPort]Answer
+	answers  map[netip.AddrPort]rules.Answer
 	errs     map[netip.AddrPort]error
 	requests int
-	saved    State
+	saved    rules.State
 }
 
 func machineAt(i int) netip.AddrPort {
@@ -30,17 +32,17 @@ func (net *fakeNetwork) addCluster(id byte, hasLeader bool, machines ...int) {
 	net.mu.Lock()
 	defer net.mu.Unlock()
 	for _, i := range machines {
-		a := Answer{ID: fmt.Sprint("id", i), Name: fmt.Sprint("n", i), Member: Hash{id}, Runs: RaftID(i), Term: 2}
-		a.Advertise = Founder{ID: a.ID, RPC: machineAt(i), Gossip: netip.AddrPortFrom(machineAt(i).Addr(), 4780)}
+		a := rules.Answer{ID: fmt.Sprint("id", i), Name: fmt.Sprint("n", i), Member: rules.Hash{id}, Runs: rules.RaftID(i), Term: 2}
+		a.Advertise = rules.Founder{ID: a.ID, RPC: machineAt(i), Gossip: netip.AddrPortFrom(machineAt(i).Addr(), 4780)}
 		for _, j := range machines {
-			e := ListEntry{ID: RaftID(j), Node: fmt.Sprint("id", j), URL: fmt.Sprintf("https://10.0.0.%d:4782", j)}
+			e := rules.ListEntry{ID: rules.RaftID(j), Node: fmt.Sprint("id", j), URL: fmt.Sprintf("https://10.0.0.%d:4782", j)}
 			if hasLeader && i == machines[0] {
 				e.RPC, e.Near = machineAt(j), true
 			}
 			a.List = append(a.List, e)
 		}
 		if hasLeader {
-			a.Leader = RaftID(machines[0])
+			a.Leader = rules.RaftID(machines[0])
 		}
 		net.answers[machineAt(i)] = a
 	}
@@ -54,7 +56,7 @@ func (net *fakeNetwork) powerOff(machines ...int) {
 	}
 }
 
-func (net *fakeNetwork) ask(ctx context.Context, at netip.AddrPort, from Caller) (Answer, error) {
+func (net *fakeNetwork) ask(ctx context.Context, at netip.AddrPort, from Caller) (rules.Answer, error) {
 	net.mu.Lock()
 	net.requests++
 	a, on := net.answers[at]
@@ -62,12 +64,12 @@ func (net *fakeNetwork) ask(ctx context.Context, at netip.AddrPort, from Caller)
 	net.mu.Unlock()
 	switch {
 	case from != (Caller{}):
-		return Answer{}, fmt.Errorf("%w: a client has named itself", ErrStranger)
+		return rules.Answer{}, fmt.Errorf("%w: a client has named itself", ErrStranger)
 	case err != nil:
-		return Answer{}, err
+		return rules.Answer{}, err
 	case !on:
 		<-ctx.Done()
-		return Answer{}, fmt.Errorf("%w: timed out", ErrUnreachable)
+		return rules.Answer{}, fmt.Errorf("%w: timed out", ErrUnreachable)
 	}
 	return a, nil
 }
@@ -81,14 +83,14 @@ func (net *fakeNetwork) client(t *testing.T, join ...int) *Client {
 	c := StartClient(ClientConfig{State: net.saved, Cluster: "acme", Ask: net.ask, Logger: slog.New(slog.DiscardHandler),
 		Seeds: func(context.Context) []netip.AddrPort { return seeds },
 		Local: func(a netip.Addr) bool { return a == machineAt(9).Addr() },
-		Save:  func(s State) error { net.saved = s; return nil },
+		Save:  func(s rules.State) error { net.saved = s; return nil },
 	})
 	t.Cleanup(c.Close)
 	return c
 }
 
 func newFakeNetwork() *fakeNetwork {
-	return &fakeNetwork{answers: map[netip.AddrPort]Answer{}, errs: map[netip.AddrPort]error{}}
+	return &fakeNetwork{answers: map[netip.AddrPort]rules.Answer{}, errs: map[netip.AddrPort]error{}}
 }
 
 func problemCodes(s DriverStatus) (codes []string) {
@@ -193,7 +195,7 @@ func TestClientFollowsAnExchangeOfAddresses(t *testing.T) {
 
 // A client asks only the leader, so it learns the members' addresses from that list alone.
 func TestLeaderPublishesAddresses(t *testing.T) {
-	list := withCounters([]ListEntry{{ID: 1}, {ID: 2}}, []ListEntry{{ID: 1, RPC: machineAt(1)}})
+	list := withCounters([]rules.ListEntry{{ID: 1}, {ID: 2}}, []rules.ListEntry{{ID: 1, RPC: machineAt(1)}})
 	if len(list) != 2 || list[0].RPC != machineAt(1) {
 		t.Errorf("%+v", list)
 	}

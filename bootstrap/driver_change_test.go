@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
@@ -145,7 +145,7 @@ func TestCrashWhileEntering(t *testing.T) {
 				virtual(t, func(t *testing.T, w *fleet) {
 					c := startThree(w)
 					n4 := c.add(w.add(4, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3"))
-					n4.crash = func(n int, _ bootstrap.State) crash {
+					n4.crash = func(n int, _ rules.State) crash {
 						if n == save {
 							return how
 						}
@@ -194,7 +194,7 @@ func TestClusterIsLost(t *testing.T) {
 		for _, n := range w.all[:3] {
 			n.stop()
 		}
-		lost := &raftCluster{running: map[bootstrap.RaftID]*raftMember{}}
+		lost := &raftCluster{running: map[rules.RaftID]*raftMember{}}
 		for _, n := range w.all[:3] {
 			lost.wiped(n)
 		}
@@ -238,7 +238,7 @@ func TestChangeWithoutAnswer(t *testing.T) {
 		time.Sleep(time.Minute)
 		n := 0
 		c.withLock(func() {
-			c.fail = func(bootstrap.Step) (bool, error) {
+			c.fail = func(rules.Step) (bool, error) {
 				n++
 				return n%3 == 0, errNoQuorum
 			}
@@ -257,7 +257,7 @@ func TestNewLeaderLearnsMemberProgress(t *testing.T) {
 		leader().stop()
 		w.until("the next one knows", 2*time.Second, func() bool {
 			s := leader().driver.Status()
-			var id bootstrap.RaftID
+			var id rules.RaftID
 			c.withLock(func() { id = c.leader })
 			near := 0
 			for _, e := range s.List {

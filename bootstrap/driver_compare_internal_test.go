@@ -9,7 +9,7 @@ import (
 // The third comparison in a row that fails on a member is a problem, until one succeeds.
 func TestFailingChecksumIsAProblem(t *testing.T) {
 	var c checks
-	for _, id := range []RaftID{1, 1, 1, 2, 2, 3} {
+	for _, id := range []rules.RaftID{1, 1, 1, 2, 2, 3} {
 		if c.reasons() != nil {
 			t.Fatalf("a problem before comparison %d", id)
 		}

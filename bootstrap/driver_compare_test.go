@@ -15,9 +15,9 @@ import (
 // checksumMember is a raftMember that takes part in comparisons. All such members have the same data.
 type checksumMember struct {
 	*raftMember
-	slow     atomic.Bool                      // checksums time out
-	alarmed  atomic.Bool                      // etcd's CORRUPT alarm is raised
-	streamOf atomic.Pointer[bootstrap.RaftID] // a member that has a raft stream to this one
+	slow     atomic.Bool                  // checksums time out
+	alarmed  atomic.Bool                  // etcd's CORRUPT alarm is raised
+	streamOf atomic.Pointer[rules.RaftID] // a member that has a raft stream to this one
 }
 
 func (m *checksumMember) Check(ctx context.Context, c rules.Check) (rules.Check, error) {
@@ -35,7 +35,7 @@ func (m *checksumMember) History([]uint64) *rules.History {
 	return &rules.History{Cluster: 1, Member: m.Raft().ID}
 }
 
-func (m *checksumMember) Alarm(_ context.Context, raise bool, _ []bootstrap.RaftID) error {
+func (m *checksumMember) Alarm(_ context.Context, raise bool, _ []rules.RaftID) error {
 	if raise {
 		m.w.t.Error("writes are stopped")
 	}
@@ -45,10 +45,10 @@ func (m *checksumMember) Alarm(_ context.Context, raise bool, _ []bootstrap.Raft
 
 func (m *checksumMember) Alarmed() bool { return m.alarmed.Load() }
 
-func (m *checksumMember) Raft() bootstrap.Raft {
+func (m *checksumMember) Raft() rules.Raft {
 	r := m.raftMember.Raft()
 	if id := m.streamOf.Load(); id != nil {
-		r.Links = []bootstrap.RaftID{*id}
+		r.Links = []rules.RaftID{*id}
 	}
 	return r
 }

@@ -81,7 +81,7 @@ func (d *Driver) initSources() {
 }
 
 // isForming reports whether this node may still become a founder.
-func (d *Driver) isForming() bool { return !d.state.Started && d.state.Home == (Hash{}) }
+func (d *Driver) isForming() bool { return !d.state.Started && d.state.Home == (rules.Hash{}) }
 
 // updateMissing records, after a round, which sources may find a machine that is missing. On a proxy node no machine
 // counts as missing, because a proxy node asks only one node.
@@ -93,7 +93,7 @@ func (d *Driver) updateMissing(now time.Time) {
 		if n.Fresh {
 			anyReachable = true
 			claimed[n.Answer.Is] = true
-			if n.Answer.Member != (Hash{}) {
+			if n.Answer.Member != (rules.Hash{}) {
 				members++
 			}
 		}
@@ -230,7 +230,7 @@ func (d *Driver) observeSources(now time.Time) {
 
 // seedForName converts a host name of the join list into a Seed for the view.
 func (d *Driver) seedForName(src *source, now time.Time) rules.Seed {
-	s := rules.Seed{Name: src.name.String(), Pending: src.pending(), At: src.addrs, Loopback: src.loopback, Fault: FaultSilent}
+	s := rules.Seed{Name: src.name.String(), Pending: src.pending(), At: src.addrs, Loopback: src.loopback, Fault: rules.FaultSilent}
 	switch {
 	case len(src.addrs) > 0:
 		s.Addr = src.addrs[0]
@@ -247,7 +247,7 @@ func (d *Driver) seedForName(src *source, now time.Time) rules.Seed {
 		if x.By != "" && !slices.Contains(s.All, x.By) {
 			s.All = append(s.All, x.By)
 		}
-		if s.By == "" && (x.By != "" || s.Text == "" || x.Fault != FaultSilent) {
+		if s.By == "" && (x.By != "" || s.Text == "" || x.Fault != rules.FaultSilent) {
 			s.Addr = at
 			s.By = x.By
 			s.Fault = x.Fault

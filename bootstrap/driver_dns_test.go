@@ -15,6 +15,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // zone is the DNS of a fleet.
@@ -157,10 +158,10 @@ func (g *fleetGossip) AddTargets(l ...netip.AddrPort) {
 	}
 }
 
-func (g *fleetGossip) Peers() (l []bootstrap.Peer) {
+func (g *fleetGossip) Peers() (l []gossip.Peer) {
 	for _, n := range g.w.all {
 		if at := n.own.Advertise; n != g.self && g.linked.Load() && n.gossip.(*fleetGossip).linked.Load() {
-			l = append(l, bootstrap.Peer{ID: at.ID, Gossip: at.Gossip, RPC: at.RPC, Alive: true})
+			l = append(l, gossip.Peer{ID: at.ID, Gossip: at.Gossip, RPC: at.RPC, Alive: true})
 		}
 	}
 	return l
@@ -313,7 +314,7 @@ func TestOpenList(t *testing.T) {
 			w.startAll()
 			w.until("all know one cluster", 5*time.Second, func() bool {
 				home := w.all[0].driver.State().Cluster()
-				return home != bootstrap.Hash{} && !slices.ContainsFunc(w.all, func(n *vnode) bool { return n.driver.State().Cluster() != home })
+				return home != rules.Hash{} && !slices.ContainsFunc(w.all, func(n *vnode) bool { return n.driver.State().Cluster() != home })
 			})
 			w.assertOneCluster()
 		})

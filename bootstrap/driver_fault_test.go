@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
@@ -48,7 +49,7 @@ func TestDriverClonedDisk(t *testing.T) {
 
 		clone := w.add(9, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")
 		clone.state = disk
-		clone.dir = bootstrap.DataWhole
+		clone.dir = rules.DataWhole
 		clone.roster = original.roster
 		clone.own.Advertise.ID = disk.ID
 		clone.start()
@@ -112,7 +113,7 @@ func TestDriverRetries(t *testing.T) {
 		a, b := w.all[0], w.all[1]
 		a.startErr = errors.New("port in use")
 		full := true
-		b.crash = func(_ int, s bootstrap.State) crash {
+		b.crash = func(_ int, s rules.State) crash {
 			if full && s.Pledge != nil {
 				b.mu.Unlock() // not a crash: only an error
 				b.mu.Lock()
@@ -153,7 +154,7 @@ func TestSaveProblemClears(t *testing.T) {
 		w.until("all are members", 20*time.Second, formed(w.all...))
 		c.stop()
 		b.mu.Lock()
-		b.crash = func(int, bootstrap.State) crash { return before }
+		b.crash = func(int, rules.State) crash { return before }
 		b.mu.Unlock()
 		c.start()
 		w.until("the save error is reported", 20*time.Second, func() bool { return b.hasProblem("state-write", "") })
@@ -176,14 +177,14 @@ func TestStopNeedsNoSave(t *testing.T) {
 		original, other := w.all[0], w.all[2]
 		other.stop()
 		original.mu.Lock()
-		original.crash = func(int, bootstrap.State) crash { return before }
+		original.crash = func(int, rules.State) crash { return before }
 		disk := original.state
 		original.mu.Unlock()
 		other.start()
 		w.until("the save error is reported", 20*time.Second, func() bool { return original.hasProblem("state-write", "") })
 
 		clone := w.add(9, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")
-		clone.state, clone.dir, clone.roster = disk, bootstrap.DataWhole, original.roster
+		clone.state, clone.dir, clone.roster = disk, rules.DataWhole, original.roster
 		clone.own.Advertise.ID = disk.ID
 		clone.start()
 		w.until("the original stops its member", time.Minute, func() bool { return !original.isRunning() })
@@ -216,7 +217,7 @@ func TestDriverUnderFaults(t *testing.T) {
 					case r.IntN(3) == 0:
 						n.mu.Lock()
 						at, how := n.saves+1+r.IntN(2), crash(1+r.IntN(2))
-						n.crash = func(save int, _ bootstrap.State) crash {
+						n.crash = func(save int, _ rules.State) crash {
 							if save == at {
 								return how
 							}
@@ -267,7 +268,7 @@ func TestOriginalNamesItsClone(t *testing.T) {
 		original := w.all[0]
 		clone := w.add(9, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")
 		clone.state = original.driver.State()
-		clone.dir = bootstrap.DataWhole
+		clone.dir = rules.DataWhole
 		clone.roster = original.roster
 		clone.own.Advertise.ID = clone.state.ID
 		clone.start()

@@ -23,8 +23,8 @@ type fleet struct {
 	nodes map[netip.AddrPort]*vnode // by RPC address
 	all   []*vnode
 	dns   zone
-	fault func(from, to *vnode) linkFault    // nil = none
-	live  map[bootstrap.Hash]map[string]bool // IDs of all nodes that ever started, by roster
+	fault func(from, to *vnode) linkFault // nil = none
+	live  map[rules.Hash]map[string]bool  // IDs of all nodes that ever started, by roster
 }
 
 type linkFault int
@@ -38,25 +38,25 @@ const (
 // vnode is one machine: its disk and, while it runs, its driver.
 type vnode struct {
 	w         *fleet
-	own       bootstrap.Own
+	own       rules.Own
 	seeds     []netip.AddrPort
 	search    bootstrap.Search
 	driver    *bootstrap.Driver
-	blackHole bool                                                                              // drop packets while down
-	boot      string                                                                            // of the next process; empty = any
-	gossip    bootstrap.Finder                                                                  // nil = none
-	asker     func(context.Context, netip.AddrPort, bootstrap.Caller) (bootstrap.Answer, error) // nil = the fleet's network
+	blackHole bool                                                                          // drop packets while down
+	boot      string                                                                        // of the next process; empty = any
+	gossip    bootstrap.Finder                                                              // nil = none
+	asker     func(context.Context, netip.AddrPort, bootstrap.Caller) (rules.Answer, error) // nil = the fleet's network
 
 	mu       sync.Mutex
-	state    bootstrap.State // on disk
+	state    rules.State // on disk
 	saves    int
-	crash    func(save int, s bootstrap.State) crash // nil = none
+	crash    func(save int, s rules.State) crash // nil = none
 	crashed  bool
 	startErr error // returned by Member.Start
 	starts   int
 	dir      rules.Data
-	roster   *bootstrap.Roster // of the member in the directory
-	ready    chan struct{}     // not nil while the member runs
+	roster   *rules.Roster // of the member in the directory
+	ready    chan struct{} // not nil while the member runs
 	events   []string
 	raft     *raftMember // nil for a member whose cluster cannot change
 }
@@ -80,7 +80,7 @@ const (
 var errCrashed = errors.New("crashed")
 
 func newFleet(t *testing.T) *fleet {
-	return &fleet{t: t, nodes: map[netip.AddrPort]*vnode{}, live: map[bootstrap.Hash]map[string]bool{}}
+	return &fleet{t: t, nodes: map[netip.AddrPort]*vnode{}, live: map[rules.Hash]map[string]bool{}}
 }
 
 // add makes machine i of a join list, on 10.0.0.i.
@@ -90,14 +90,14 @@ func (w *fleet) add(i int, voters int, join ...string) *vnode {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	n := &vnode{w: w, seeds: list.Addrs, own: bootstrap.Own{Cluster: "acme", Voters: voters, Name: fmt.Sprint("n", i), Version: "0.0.1"}}
+	n := &vnode{w: w, seeds: list.Addrs, own: rules.Own{Cluster: "acme", Voters: voters, Name: fmt.Sprint("n", i), Version: "0.0.1"}}
 	if len(join) > 0 {
 		n.own.Join, n.own.Is = list.Texts(), list.Is(bootstrap.BasePort, n.own.Name)
 	}
 	n.search = bootstrap.Search{Names: list.Names, Pools: list.Pools, Resolve: w.dns.resolve}
 	n.wipe()
 	at := netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})
-	n.own.Advertise = bootstrap.Founder{
+	n.own.Advertise = rules.Founder{
 		ID:      n.state.ID,
 		Gossip:  netip.AddrPortFrom(at, 4780),
 		RPC:     netip.AddrPortFrom(at, 4781),
@@ -129,7 +129,7 @@ func (w *fleet) addAll(n int) []*vnode {
 
 // wipe erases the disk, which gives the machine a new node ID.
 func (n *vnode) wipe() {
-	n.state = bootstrap.NewState()
+	n.state = rules.NewState()
 	n.own.Advertise.ID = n.state.ID
 	n.dir = rules.DataNone
 	n.roster = nil
@@ -185,7 +185,7 @@ func (n *vnode) stop() {
 	}
 }
 
-func (n *vnode) save(s bootstrap.State) error {
+func (n *vnode) save(s rules.State) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.crashed {
@@ -207,7 +207,7 @@ func (n *vnode) save(s bootstrap.State) error {
 }
 
 // ask simulates an RPC with 1ms of latency each way and a JSON-encoded response.
-func (n *vnode) ask(ctx context.Context, addr netip.AddrPort, from bootstrap.Caller) (bootstrap.Answer, error) {
+func (n *vnode) ask(ctx context.Context, addr netip.AddrPort, from bootstrap.Caller) (rules.Answer, error) {
 	if n.asker != nil {
 		return n.asker(ctx, addr, from)
 	}
@@ -234,15 +234,15 @@ func (n *vnode) ask(ctx context.Context, addr netip.AddrPort, from bootstrap.Cal
 	}
 	switch how {
 	case refused:
-		return bootstrap.Answer{}, fmt.Errorf("ask %v: %w: connection refused", addr, bootstrap.ErrUnreachable)
+		return rules.Answer{}, fmt.Errorf("ask %v: %w: connection refused", addr, bootstrap.ErrUnreachable)
 	case dropped:
 		<-ctx.Done()
-		return bootstrap.Answer{}, fmt.Errorf("ask %v: %w: %w", addr, bootstrap.ErrUnreachable, ctx.Err())
+		return rules.Answer{}, fmt.Errorf("ask %v: %w: %w", addr, bootstrap.ErrUnreachable, ctx.Err())
 	}
 	d.Asked(from)
 	b, err := json.Marshal(d.Answer())
 	if err != nil {
-		return bootstrap.Answer{}, err
+		return rules.Answer{}, err
 	}
 	time.Sleep(time.Millisecond)
 	return rules.ParseAnswer(b)
@@ -254,7 +254,7 @@ func (n *vnode) dead() bool {
 	return n.crashed
 }
 
-func (n *vnode) member() bootstrap.Hash { return n.driver.State().MemberOf() }
+func (n *vnode) member() rules.Hash { return n.driver.State().MemberOf() }
 
 // until polls ok in virtual time and returns the elapsed time.
 func (w *fleet) until(what string, d time.Duration, ok func() bool) time.Duration {
@@ -275,7 +275,7 @@ func (w *fleet) until(what string, d time.Duration, ok func() bool) time.Duratio
 func formed(nodes ...*vnode) func() bool {
 	return func() bool {
 		for _, n := range nodes {
-			if n.driver == nil || n.member() == (bootstrap.Hash{}) || n.member() != nodes[0].member() || !n.isRunning() {
+			if n.driver == nil || n.member() == (rules.Hash{}) || n.member() != nodes[0].member() || !n.isRunning() {
 				return false
 			}
 		}

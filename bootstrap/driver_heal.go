@@ -37,7 +37,7 @@ type CheckedMember interface {
 
 	// Alarm raises that alarm and names the members in odd, which may be empty. If raise is false, it clears all such
 	// alarms.
-	Alarm(ctx context.Context, raise bool, odd []RaftID) error
+	Alarm(ctx context.Context, raise bool, odd []rules.RaftID) error
 
 	// Unsound is called before a plan with a Damage is saved.
 	Unsound(damage string, heals bool)
@@ -68,7 +68,7 @@ type checks struct {
 	canTakeOver atomic.Bool // see [rules.Answer]
 
 	// Owned by the Driver's goroutine.
-	prevAnswers  []*Answer
+	prevAnswers  []*rules.Answer
 	damagedSince time.Time // since when the plan has had a Damage
 	cancel       func()    // cancels the computation of the checksum in own
 	startedAt    time.Time // when the current comparison began
@@ -78,12 +78,12 @@ type checks struct {
 	outvoted     bool
 	mismatch     *rules.Reason
 
-	failures int    // comparisons in a row that were [rules.Comparison.Unchecked]
-	failedIn RaftID // the last of them
+	failures int          // comparisons in a row that were [rules.Comparison.Unchecked]
+	failedIn rules.RaftID // the last of them
 }
 
 // fillAnswer adds the facts about the node's data to an answer.
-func (c *checks) fillAnswer(a *Answer) {
+func (c *checks) fillAnswer(a *rules.Answer) {
 	if c.member == nil {
 		return
 	}
@@ -193,7 +193,7 @@ func (d *Driver) announce() {
 // shouldProxy reports whether this node should use other members while its own is corrupt. A cloned disk must not,
 // because the programs on both machines would act as the same node.
 func (d *Driver) shouldProxy() bool {
-	if d.plan.Kind == Join {
+	if d.plan.Kind == rules.Join {
 		return d.noSpace.Load() || d.state.Healed.Within(time.Minute, time.Now())
 	}
 	_, leader := d.memberList()

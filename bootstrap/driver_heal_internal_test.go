@@ -24,7 +24,7 @@ func (m *countingMember) Sum(context.Context, int64) (uint64, bool, error) {
 	return 1, true, nil
 }
 
-func (m *countingMember) Alarm(_ context.Context, raise bool, _ []RaftID) error {
+func (m *countingMember) Alarm(_ context.Context, raise bool, _ []rules.RaftID) error {
 	m.alarmed = raise
 	if !raise {
 		m.disarms++

@@ -30,7 +30,7 @@ type proofs struct {
 	found atomic.Pointer[[]rules.Mark] // read when the node answers a request
 
 	indexes   []uint64
-	member    RaftID
+	member    rules.RaftID
 	committed uint64 // entries above this one may have changed since
 }
 
@@ -81,8 +81,8 @@ func (d *Driver) exchangeLogs() {
 	if booted {
 		timeout = logExchangeBootTimeout
 	}
-	tookOver := func(a *Answer) bool {
-		return a.Member != (Hash{}) && a.Member != d.state.MemberOf() && len(a.TookOver) > 0
+	tookOver := func(a *rules.Answer) bool {
+		return a.Member != (rules.Hash{}) && a.Member != d.state.MemberOf() && len(a.TookOver) > 0
 	}
 	for d.ctx.Err() == nil {
 		if slices.ContainsFunc(d.freshAnswers(d.view.Nodes), tookOver) {
@@ -119,9 +119,9 @@ func (d *Driver) givesHeadStart() bool {
 	if own == nil {
 		return false
 	}
-	voters := slices.DeleteFunc(d.freshAnswers(d.view.Nodes), func(a *Answer) bool {
+	voters := slices.DeleteFunc(d.freshAnswers(d.view.Nodes), func(a *rules.Answer) bool {
 		votes := a.History != nil && a.History.Cluster == own.Cluster && slices.Contains(own.Voters, a.History.Member)
-		return !votes || a.Damage != "" || a.Yields != (Hash{})
+		return !votes || a.Damage != "" || a.Yields != (rules.Hash{})
 	})
 	var longest uint64
 	for _, a := range voters {
@@ -138,8 +138,8 @@ func (d *Driver) givesHeadStart() bool {
 
 // oneOfSeveralVoters reports whether this node is about to start a member that could elect a leader with others.
 func (d *Driver) oneOfSeveralVoters() bool {
-	voters := slices.DeleteFunc(slices.Clone(d.data.List), func(e ListEntry) bool { return e.Learner })
-	votes := slices.ContainsFunc(voters, func(e ListEntry) bool { return e.Node == d.state.ID })
+	voters := slices.DeleteFunc(slices.Clone(d.data.List), func(e rules.ListEntry) bool { return e.Learner })
+	votes := slices.ContainsFunc(voters, func(e rules.ListEntry) bool { return e.Node == d.state.ID })
 	starts := d.checks.member != nil && d.state.Member && d.state.Yields == nil
 	return starts && votes && len(voters) > 1
 }
@@ -147,7 +147,7 @@ func (d *Driver) oneOfSeveralVoters() bool {
 // clusterIsRunning reports whether the last round shows that not the whole site is starting. After a boot only a leader
 // shows that, since another member may run merely because it has stopped waiting.
 func (d *Driver) clusterIsRunning(booted bool) bool {
-	return slices.ContainsFunc(d.freshAnswers(d.view.Nodes), func(a *Answer) bool {
+	return slices.ContainsFunc(d.freshAnswers(d.view.Nodes), func(a *rules.Answer) bool {
 		runs := a.Member == d.state.MemberOf() && a.Runs != 0
 		votes := a.History == nil || slices.Contains(a.History.Voters, a.Runs)
 		onlyWeRestart := !booted && votes && rules.Unheard(d.state, d.view, d.data.List) != nil
@@ -156,7 +156,7 @@ func (d *Driver) clusterIsRunning(booted bool) bool {
 }
 
 // freshAnswers returns the answers that other nodes have given in a round.
-func (d *Driver) freshAnswers(round []rules.Seen) (all []*Answer) {
+func (d *Driver) freshAnswers(round []rules.Seen) (all []*rules.Answer) {
 	for _, n := range round {
 		if n.Fresh && n.Answer != nil && n.ID != d.state.ID {
 			all = append(all, n.Answer)

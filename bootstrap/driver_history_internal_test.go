@@ -16,8 +16,8 @@ type shortVoter struct {
 	CheckedMember
 }
 
-func logOfVoter(id RaftID, end uint64) *rules.History {
-	return &rules.History{Cluster: 9, Member: id, End: end, Committed: end, Voters: []RaftID{2, 3, 4}}
+func logOfVoter(id rules.RaftID, end uint64) *rules.History {
+	return &rules.History{Cluster: 9, Member: id, End: end, Committed: end, Voters: []rules.RaftID{2, 3, 4}}
 }
 
 func (shortVoter) History([]uint64) *rules.History { return logOfVoter(4, 9) }
@@ -35,7 +35,7 @@ func TestVoterExchangesLogsBeforeStart(t *testing.T) {
 	for _, tt := range []struct {
 		name             string
 		booted           bool
-		runs, leader     RaftID // of the second
+		runs, leader     rules.RaftID // of the second
 		thirdUp, started time.Duration
 	}{
 		{"all boot at once", true, 0, 0, 0, never},
@@ -50,16 +50,16 @@ func TestVoterExchangesLogsBeforeStart(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			list := []ListEntry{{ID: 4, Node: ids[0]}, {ID: 2, Node: ids[1]}, {ID: 3, Node: ids[2]}}
+			list := []rules.ListEntry{{ID: 4, Node: ids[0]}, {ID: 2, Node: ids[1]}, {ID: 3, Node: ids[2]}}
 			m := shortVoter{soleVoter: &soleVoter{booted: tt.booted, started: make(chan time.Time, 1), list: list}}
-			s := rules.Grow(State{ID: ids[0], Started: true, Member: true, Peers: []KnownNode{{ID: ids[1], RPC: second}, {ID: ids[2], RPC: third}}})
-			ask := func(_ context.Context, at netip.AddrPort, _ Caller) (Answer, error) {
-				a := Answer{ID: ids[1], Runs: tt.runs, Leader: tt.leader, History: logOfVoter(2, 9)}
+			s := rules.Grow(rules.State{ID: ids[0], Started: true, Member: true, Peers: []rules.KnownNode{{ID: ids[1], RPC: second}, {ID: ids[2], RPC: third}}})
+			ask := func(_ context.Context, at netip.AddrPort, _ Caller) (rules.Answer, error) {
+				a := rules.Answer{ID: ids[1], Runs: tt.runs, Leader: tt.leader, History: logOfVoter(2, 9)}
 				if at == third {
 					if time.Since(began) < tt.thirdUp {
-						return Answer{}, ErrUnreachable
+						return rules.Answer{}, ErrUnreachable
 					}
-					a = Answer{ID: ids[2], History: logOfVoter(3, 20)}
+					a = rules.Answer{ID: ids[2], History: logOfVoter(3, 20)}
 				}
 				if tt.name == unsure {
 					a.History.Committed = 9
@@ -71,11 +71,11 @@ func TestVoterExchangesLogsBeforeStart(t *testing.T) {
 				a.Boot = "b"
 				a.Cluster = "acme"
 				a.Member = s.Home
-				a.Advertise = Founder{ID: a.ID, RPC: at}
+				a.Advertise = rules.Founder{ID: a.ID, RPC: at}
 				return a, nil
 			}
-			d, err := StartDriver(DriverConfig{State: s, Save: func(State) error { return nil }, Member: m, Ask: ask,
-				Own: Own{Cluster: "acme", Voters: 3, Advertise: Founder{ID: ids[0]}}})
+			d, err := StartDriver(DriverConfig{State: s, Save: func(rules.State) error { return nil }, Member: m, Ask: ask,
+				Own: rules.Own{Cluster: "acme", Voters: 3, Advertise: rules.Founder{ID: ids[0]}}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -99,17 +99,19 @@ func (unreadableVoter) Damage() string { return "the database is cut short" }
 func TestFirstAnswerNamesDamage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const self, partner = "aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb"
-		list := []ListEntry{{ID: 4, Node: self}, {ID: 2, Node: partner, Learner: true}}
+		list := []rules.ListEntry{{ID: 4, Node: self}, {ID: 2, Node: partner, Learner: true}}
 		m := unreadableVoter{shortVoter{soleVoter: &soleVoter{booted: true, list: list}}}
-		s := rules.Grow(State{ID: self, Started: true, Member: true})
-		silent := func(context.Context, netip.AddrPort, Caller) (Answer, error) { return Answer{}, ErrUnreachable }
-		d, err := StartDriver(DriverConfig{State: s, Save: func(State) error { return nil }, Member: m, Ask: silent,
-			Own: Own{Cluster: "acme", Voters: 1, Advertise: Founder{ID: self}}})
+		s := rules.Grow(rules.State{ID: self, Started: true, Member: true})
+		silent := func(context.Context, netip.AddrPort, Caller) (rules.Answer, error) {
+			return rules.Answer{}, ErrUnreachable
+		}
+		d, err := StartDriver(DriverConfig{State: s, Save: func(rules.State) error { return nil }, Member: m, Ask: silent,
+			Own: rules.Own{Cluster: "acme", Voters: 1, Advertise: rules.Founder{ID: self}}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer d.Close()
-		var a Answer
+		var a rules.Answer
 		d.checks.fillAnswer(&a)
 		if a.Damage != rules.DamageFiles {
 			t.Errorf("it reports the damage %q", a.Damage)

@@ -14,19 +14,19 @@ type noMember struct{ Member }
 func (noMember) Look() (MemberData, error) { return MemberData{}, nil }
 
 // bareDriver is a Driver whose goroutine does not run.
-func bareDriver(t *testing.T, ask func() (Answer, error)) *Driver {
+func bareDriver(t *testing.T, ask func() (rules.Answer, error)) *Driver {
 	t.Helper()
-	s := NewState()
+	s := rules.NewState()
 	at := netip.MustParseAddrPort("10.0.0.1:4780")
 	seed := netip.MustParseAddrPort("10.0.0.2:4780")
-	d, err := StartDriver(DriverConfig{State: s, Save: func(State) error { return nil }, Member: noMember{}, Seeds: []netip.AddrPort{seed},
-		Own: Own{
+	d, err := StartDriver(DriverConfig{State: s, Save: func(rules.State) error { return nil }, Member: noMember{}, Seeds: []netip.AddrPort{seed},
+		Own: rules.Own{
 			Cluster:   "acme",
 			Voters:    2,
 			Join:      []string{"10.0.0.1:4780", "10.0.0.2:4780"},
-			Advertise: Founder{ID: s.ID, Gossip: at, RPC: at, PeerURL: "https://10.0.0.1:4782"},
+			Advertise: rules.Founder{ID: s.ID, Gossip: at, RPC: at, PeerURL: "https://10.0.0.1:4782"},
 		},
-		Ask: func(ctx context.Context, addr netip.AddrPort, from Caller) (Answer, error) { return ask() }})
+		Ask: func(ctx context.Context, addr netip.AddrPort, from Caller) (rules.Answer, error) { return ask() }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,15 +38,15 @@ func bareDriver(t *testing.T, ask func() (Answer, error)) *Driver {
 
 // TestAnswersServeOneDecision checks that a response is fresh for one step only, and that a late one is never fresh.
 func TestAnswersServeOneDecision(t *testing.T) {
-	other := Begin(NewState(), NewBoot(), rules.DataNone)
+	other := rules.Begin(rules.NewState(), rules.NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("10.0.0.2:4780")
-	a := rules.Attest(other, Own{
+	a := rules.Attest(other, rules.Own{
 		Cluster:   "acme",
 		Voters:    2,
 		Join:      []string{"10.0.0.1:4780", "10.0.0.2:4780"},
-		Advertise: Founder{ID: other.ID, Gossip: at, RPC: netip.MustParseAddrPort("10.0.0.2:4781"), PeerURL: "https://10.0.0.2:4782"},
+		Advertise: rules.Founder{ID: other.ID, Gossip: at, RPC: netip.MustParseAddrPort("10.0.0.2:4781"), PeerURL: "https://10.0.0.2:4782"},
 	})
-	d := bareDriver(t, func() (Answer, error) { return a, nil })
+	d := bareDriver(t, func() (rules.Answer, error) { return a, nil })
 	for end := time.Now().Add(time.Minute); (len(d.view.Nodes) == 0 || !d.view.Nodes[0].Fresh) && time.Now().Before(end); {
 		d.probeAll() // waits only briefly for unknown nodes, which may not suffice under load
 	}
@@ -70,8 +70,8 @@ func TestAnswersServeOneDecision(t *testing.T) {
 }
 
 func TestStableNeedsTwoProbes(t *testing.T) {
-	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
-	other := Answer{ID: "1111111111111111", Boot: "b"}
+	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
+	other := rules.Answer{ID: "1111111111111111", Boot: "b"}
 	now := time.Now()
 	for _, tt := range []struct {
 		after  time.Duration
@@ -91,10 +91,10 @@ func TestStableNeedsTwoProbes(t *testing.T) {
 
 // TestDuplicateNodeIDs has two processes with one ID, and one with ours: none is lost.
 func TestDuplicateNodeIDs(t *testing.T) {
-	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
 	at := netip.MustParseAddrPort("10.0.0.2:4781")
 	hear := func(id, boot string) []rules.Seen {
-		return d.storeAnswer(&probeResult{addr: at, answer: &Answer{ID: id, Boot: boot, Advertise: Founder{ID: id, RPC: at}}}, time.Now())
+		return d.storeAnswer(&probeResult{addr: at, answer: &rules.Answer{ID: id, Boot: boot, Advertise: rules.Founder{ID: id, RPC: at}}}, time.Now())
 	}
 	if s := hear("1111111111111111", "a"); s != nil {
 		t.Errorf("the first: %+v", s)
@@ -112,11 +112,11 @@ func TestDuplicateNodeIDs(t *testing.T) {
 
 // TestNodesAreBounded records more nodes than the driver tracks.
 func TestNodesAreBounded(t *testing.T) {
-	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
 	for range 3 * maxNodes {
 		d.addKnownNodes(time.Now())
-		id := NewState().ID
-		d.storeAnswer(&probeResult{answer: &Answer{ID: id, Boot: "b"}}, time.Now())
+		id := rules.NewState().ID
+		d.storeAnswer(&probeResult{answer: &rules.Answer{ID: id, Boot: "b"}}, time.Now())
 		d.hints.add(Caller{ID: id, RPC: netip.MustParseAddrPort("10.0.0.2:4781")})
 	}
 	if len(d.nodes) > maxNodes || len(d.hints.addrs(nil)) > maxNodes || len(d.targets()) > maxNodes {

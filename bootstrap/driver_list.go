@@ -10,9 +10,9 @@ import (
 // SafeToStop reports whether the cluster keeps working without the member id. That is the case if the other voters that
 // the leader reaches are a quorum, and can elect a leader among themselves. l is the leader's member list, from
 // [DriverStatus]. A voter that does not report its connections counts as connected to all.
-func SafeToStop(l []ListEntry, id RaftID) bool {
+func SafeToStop(l []rules.ListEntry, id rules.RaftID) bool {
 	voters := 0
-	var rest []ListEntry
+	var rest []rules.ListEntry
 	for _, e := range l {
 		switch {
 		case e.Learner && e.ID == id:
@@ -24,7 +24,7 @@ func SafeToStop(l []ListEntry, id RaftID) bool {
 		}
 		voters++
 	}
-	return slices.ContainsFunc(rest, func(candidate ListEntry) bool {
+	return slices.ContainsFunc(rest, func(candidate rules.ListEntry) bool {
 		unlinked := strings.Split(candidate.Unlinked, ",")
 		votes := 0
 		for _, e := range rest {
@@ -38,8 +38,8 @@ func SafeToStop(l []ListEntry, id RaftID) bool {
 
 // fillLinks records which followers have no connection with each other. One stream is enough for a connection: raft
 // sends its messages in the other direction as single requests. answerOf returns nil for a node without an answer.
-func fillLinks(list []ListEntry, leader RaftID, answerOf func(ListEntry) *Answer) {
-	links := map[RaftID][]RaftID{}
+func fillLinks(list []rules.ListEntry, leader rules.RaftID, answerOf func(rules.ListEntry) *rules.Answer) {
+	links := map[rules.RaftID][]rules.RaftID{}
 	for _, e := range list {
 		if a := answerOf(e); a != nil && a.Runs == e.ID && e.ID != leader && !e.Learner {
 			links[e.ID] = a.Links
@@ -59,11 +59,11 @@ func fillLinks(list []ListEntry, leader RaftID, answerOf func(ListEntry) *Answer
 
 // withCounters returns a copy of list with the leader's counters and addresses from the last round. The copy includes
 // members that were admitted after that round. Otherwise their nodes would conclude that they were removed.
-func withCounters(list, round []ListEntry) []ListEntry {
+func withCounters(list, round []rules.ListEntry) []rules.ListEntry {
 	list = slices.Clone(list)
 	for i := range list {
 		e := &list[i]
-		if at := slices.IndexFunc(round, func(x ListEntry) bool { return x.ID == e.ID }); at >= 0 {
+		if at := slices.IndexFunc(round, func(x rules.ListEntry) bool { return x.ID == e.ID }); at >= 0 {
 			e.Near = round[at].Near
 			e.Silent = round[at].Silent
 			e.Late = round[at].Late
@@ -74,18 +74,18 @@ func withCounters(list, round []ListEntry) []ListEntry {
 	return list
 }
 
-func isLeader(a *Answer) bool { return a != nil && a.Runs != 0 && a.Leader == a.Runs }
+func isLeader(a *rules.Answer) bool { return a != nil && a.Runs != 0 && a.Leader == a.Runs }
 
 // memberList returns the leader's member list and the leader's raft ID. If no
 // leader answers, it returns what the local member knows.
-func (d *Driver) memberList() ([]ListEntry, RaftID) {
+func (d *Driver) memberList() ([]rules.ListEntry, rules.RaftID) {
 	if r, leads := d.leaderState(); leads {
 		if l := d.governedList.Load(); l != nil {
 			return *l, r.ID
 		}
 		return r.List, r.ID
 	}
-	var best *Answer
+	var best *rules.Answer
 	home := d.state.Cluster()
 	for _, n := range d.nodes {
 		a := n.answer
@@ -115,7 +115,7 @@ func (d *Driver) redirectMoved(nodes []rules.Seen) {
 			continue
 		}
 		if d.redirects == nil {
-			d.redirects = map[RaftID]string{}
+			d.redirects = map[rules.RaftID]string{}
 		}
 		d.redirects[e.ID] = e.URL
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // The leader, member 1, is safe to stop only if one of the others is connected to a quorum.
@@ -21,17 +23,17 @@ func TestSafeToStopNeedsLinks(t *testing.T) {
 		{"one is apart", []string{"1234", "1234", "1234", "15"}, "12345"},
 		{"one reaches two", []string{"1234", "123", "124", "15"}, "12345"},
 	} {
-		var list []ListEntry
-		for id := range RaftID(len(c.links) + 1) {
-			list = append(list, ListEntry{ID: id + 1, Node: fmt.Sprint("n", int(id)+1), Near: true})
+		var list []rules.ListEntry
+		for id := range rules.RaftID(len(c.links) + 1) {
+			list = append(list, rules.ListEntry{ID: id + 1, Node: fmt.Sprint("n", int(id)+1), Near: true})
 		}
-		fillLinks(list, 1, func(e ListEntry) *Answer {
+		fillLinks(list, 1, func(e rules.ListEntry) *rules.Answer {
 			if e.ID == 1 {
 				return nil
 			}
-			a := &Answer{Runs: e.ID}
+			a := &rules.Answer{Runs: e.ID}
 			for _, digit := range c.links[e.ID-2] {
-				a.Links = append(a.Links, RaftID(digit-'0'))
+				a.Links = append(a.Links, rules.RaftID(digit-'0'))
 			}
 			return a
 		})

@@ -17,7 +17,7 @@ func (n *vnode) Look() (bootstrap.MemberData, error) {
 	return bootstrap.MemberData{Data: n.dir}, nil
 }
 
-func (n *vnode) Start(_ context.Context, r *bootstrap.Roster, fresh bool) error {
+func (n *vnode) Start(_ context.Context, r *rules.Roster, fresh bool) error {
 	n.mu.Lock()
 	n.starts++
 	if err := n.startErr; err != nil || n.crashed {
@@ -25,7 +25,7 @@ func (n *vnode) Start(_ context.Context, r *bootstrap.Roster, fresh bool) error 
 		return errors.Join(err, errCrashed)
 	}
 	if fresh {
-		n.dir, n.roster = bootstrap.DataWhole, r
+		n.dir, n.roster = rules.DataWhole, r
 	}
 	ready, began := make(chan struct{}), n.roster
 	n.ready = ready
@@ -35,7 +35,7 @@ func (n *vnode) Start(_ context.Context, r *bootstrap.Roster, fresh bool) error 
 }
 
 // recordStart records that n started a member of r, and marks r's members ready once a quorum is running.
-func (w *fleet) recordStart(n *vnode, r *bootstrap.Roster) {
+func (w *fleet) recordStart(n *vnode, r *rules.Roster) {
 	h := r.Hash()
 	w.mu.Lock()
 	if w.live[h] == nil {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/quorate/quorate/bootstrap/gossip"
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
@@ -18,8 +19,8 @@ import (
 const maxProbedSpares = 6
 
 // splitPeers returns the gossip peers that this node probes, and the IDs of the proxy nodes that it does not.
-func (d *Driver) splitPeers() (probed []Peer, others map[string]bool) {
-	var spare []Peer
+func (d *Driver) splitPeers() (probed []gossip.Peer, others map[string]bool) {
+	var spare []gossip.Peer
 	others = map[string]bool{}
 	for _, p := range d.peers() {
 		switch {
@@ -31,7 +32,7 @@ func (d *Driver) splitPeers() (probed []Peer, others map[string]bool) {
 		}
 	}
 	// Sort, so that all nodes choose the same proxy nodes.
-	slices.SortFunc(spare, func(a, b Peer) int {
+	slices.SortFunc(spare, func(a, b gossip.Peer) int {
 		return cmp.Or(cmp.Compare(d.candidateRank(a), d.candidateRank(b)), strings.Compare(a.ID, b.ID))
 	})
 	n := min(len(spare), maxProbedSpares)
@@ -58,13 +59,13 @@ func (d *Driver) unprobedCount() int {
 }
 
 // isSpare reports whether the node is not a member, not a founder, and not on the join list.
-func (d *Driver) isSpare(p Peer) bool {
+func (d *Driver) isSpare(p gossip.Peer) bool {
 	return !p.Foreign && p.Member == "" && !slices.Contains(d.cfg.Seeds, p.Gossip) && !d.isFounder(p.ID) && !d.listedByName(p.ID)
 }
 
 // candidateRank ranks proxy nodes as candidates for membership; lower is better. A proxy node that was admitted before
 // and lost its member may fail again. A proxy node that has left or is blocked cannot join.
-func (d *Driver) candidateRank(p Peer) int {
+func (d *Driver) candidateRank(p gossip.Peer) int {
 	n := d.nodes[p.ID]
 	switch {
 	case p.Phase == "left" || p.Phase == "blocked":
@@ -95,7 +96,7 @@ func (d *Driver) isMemberOrSeed() bool {
 
 // isProxy reports whether the cluster needs no member on this node, according to the last answer of the leader's node.
 func (d *Driver) isProxy() bool {
-	return d.plan.Kind == Join && !d.state.Started && len(d.plan.Waiting) > 0 && d.plan.Waiting[0].Code == "copy-taken"
+	return d.plan.Kind == rules.Join && !d.state.Started && len(d.plan.Waiting) > 0 && d.plan.Waiting[0].Code == "copy-taken"
 }
 
 func (d *Driver) phase() string {
@@ -144,10 +145,10 @@ func (d *Driver) nextLeaderAddr() (netip.AddrPort, bool) {
 // node alive, and an unprobed one also while it looks for the leader. Otherwise each of a thousand would wake the
 // members and cause a request back.
 func (d *Driver) caller() Caller {
-	if a, ok := d.leaderAddr(); ok && slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.Alive && p.RPC == a }) {
+	if a, ok := d.leaderAddr(); ok && slices.ContainsFunc(d.peers(), func(p gossip.Peer) bool { return p.Alive && p.RPC == a }) {
 		return Caller{}
 	}
-	if d.unprobedCount() > 0 && slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.Alive && p.Member != "" }) {
+	if d.unprobedCount() > 0 && slices.ContainsFunc(d.peers(), func(p gossip.Peer) bool { return p.Alive && p.Member != "" }) {
 		return Caller{}
 	}
 	return Caller{ID: d.state.ID, Boot: d.state.Boot, RPC: d.cfg.Own.Advertise.RPC, News: d.generation.Load()}
@@ -171,15 +172,15 @@ func (d *Driver) gossipSummary() string {
 const Served = "served"
 
 // phaseOf returns the name of a node's phase, for gossip and for operators.
-func phaseOf(s State, k rules.Kind) string {
+func phaseOf(s rules.State, k rules.Kind) string {
 	switch {
-	case k == Blocked:
+	case k == rules.Blocked:
 		return "blocked"
 	case s.Member:
 		return "member"
 	case s.Left && !s.Started:
 		return "left"
-	case k == Join, s.Home != (Hash{}):
+	case k == rules.Join, s.Home != (rules.Hash{}):
 		return "joining"
 	case s.Started:
 		return "started"

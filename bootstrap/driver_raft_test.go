@@ -17,25 +17,25 @@ import (
 // tests the real ones.
 type raftCluster struct {
 	mu            sync.Mutex
-	list          []bootstrap.ListEntry
-	leader        bootstrap.RaftID
+	list          []rules.ListEntry
+	leader        rules.RaftID
 	term          uint64
 	applied       uint64
 	voters        int // the stored voter count
 	paused        bool
 	gone          []string
-	running       map[bootstrap.RaftID]*raftMember
+	running       map[rules.RaftID]*raftMember
 	snapshotDelay time.Duration // how long a new member needs for the data
 	steps         []string
-	fail          func(bootstrap.Step) (carryOut bool, err error) // nil = no failures
+	fail          func(rules.Step) (carryOut bool, err error) // nil = no failures
 }
 
 // raftMember is a vnode's member in such a cluster.
 type raftMember struct {
 	*vnode
 	c         *raftCluster
-	id        bootstrap.RaftID // of the member in the directory
-	hasData   bool             // has received its snapshot
+	id        rules.RaftID // of the member in the directory
+	hasData   bool         // has received its snapshot
 	removed   bool
 	expelled  atomic.Int32
 	failEnter atomic.Bool // Enter fails before anything is written
@@ -43,7 +43,7 @@ type raftMember struct {
 
 // enableRaft puts all machines into a raftCluster, which supports membership changes.
 func (w *fleet) enableRaft() *raftCluster {
-	c := &raftCluster{running: map[bootstrap.RaftID]*raftMember{}, snapshotDelay: 200 * time.Millisecond}
+	c := &raftCluster{running: map[rules.RaftID]*raftMember{}, snapshotDelay: 200 * time.Millisecond}
 	for _, n := range w.all {
 		c.add(n)
 	}
@@ -62,13 +62,13 @@ func (c *raftCluster) wiped(n *vnode) *vnode {
 	return c.add(n)
 }
 
-func (c *raftCluster) entry(id bootstrap.RaftID) int {
-	return slices.IndexFunc(c.list, func(e bootstrap.ListEntry) bool { return e.ID == id })
+func (c *raftCluster) entry(id rules.RaftID) int {
+	return slices.IndexFunc(c.list, func(e rules.ListEntry) bool { return e.ID == id })
 }
 
 // elect finds a leader if there is none and a quorum runs. The caller holds mu.
 func (c *raftCluster) elect() {
-	voters, up := 0, []bootstrap.RaftID(nil)
+	voters, up := 0, []rules.RaftID(nil)
 	for _, e := range c.list {
 		if e.Learner {
 			continue
@@ -90,7 +90,7 @@ func (c *raftCluster) elect() {
 	c.applied++
 }
 
-func (m *raftMember) markRunning(id bootstrap.RaftID) {
+func (m *raftMember) markRunning(id rules.RaftID) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.id, m.removed = id, false
@@ -119,7 +119,7 @@ func (m *raftMember) markStopped() {
 	m.c.elect()
 }
 
-func (m *raftMember) Start(ctx context.Context, r *bootstrap.Roster, fresh bool) error {
+func (m *raftMember) Start(ctx context.Context, r *rules.Roster, fresh bool) error {
 	if err := m.vnode.Start(ctx, r, fresh); err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func (m *raftMember) Start(ctx context.Context, r *bootstrap.Roster, fresh bool)
 	if fresh {
 		m.c.mu.Lock()
 		for i, f := range r.Founders {
-			e := bootstrap.ListEntry{ID: 0xf000000000000000 + bootstrap.RaftID(i), Node: f.ID, URL: f.PeerURL}
+			e := rules.ListEntry{ID: 0xf000000000000000 + rules.RaftID(i), Node: f.ID, URL: f.PeerURL}
 			if len(m.c.list) < len(r.Founders) && m.c.term == 0 && m.c.entry(e.ID) < 0 {
 				m.c.list = append(m.c.list, e)
 			}
@@ -142,7 +142,7 @@ func (m *raftMember) Start(ctx context.Context, r *bootstrap.Roster, fresh bool)
 	return nil
 }
 
-func (m *raftMember) Enter(_ context.Context, list []bootstrap.ListEntry, id bootstrap.RaftID) error {
+func (m *raftMember) Enter(_ context.Context, list []rules.ListEntry, id rules.RaftID) error {
 	if m.failEnter.Load() {
 		return errCrashed
 	}
@@ -159,7 +159,7 @@ func (m *raftMember) Enter(_ context.Context, list []bootstrap.ListEntry, id boo
 	m.c.mu.Unlock()
 	ready := make(chan struct{})
 	m.mu.Lock()
-	m.dir, m.ready = bootstrap.DataWhole, ready
+	m.dir, m.ready = rules.DataWhole, ready
 	m.mu.Unlock()
 	if fresh {
 		m.hasData = false
@@ -193,33 +193,33 @@ func (m *raftMember) Expel(ctx context.Context) error {
 	return m.vnode.Discard(ctx)
 }
 
-func (m *raftMember) Raft() bootstrap.Raft {
+func (m *raftMember) Raft() rules.Raft {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	if m.c.running[m.id] != m {
-		return bootstrap.Raft{Removed: m.removed}
+		return rules.Raft{Removed: m.removed}
 	}
-	r := bootstrap.Raft{ID: m.id, Leader: m.c.leader, Term: m.c.term, Committed: m.c.applied}
+	r := rules.Raft{ID: m.id, Leader: m.c.leader, Term: m.c.term, Committed: m.c.applied}
 	if m.hasData {
 		r.Applied, r.List = m.c.applied, slices.Clone(m.c.list)
 	}
 	return r
 }
 
-func (m *raftMember) Redirect(bootstrap.RaftID, string) error { return nil } // fake members ignore addresses
+func (m *raftMember) Redirect(rules.RaftID, string) error { return nil } // fake members ignore addresses
 
 var errNoQuorum = errors.New("no quorum")
 
-func (m *raftMember) Lead(context.Context) (bootstrap.Leading, error) {
+func (m *raftMember) Lead(context.Context) (rules.Leading, error) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	if m.c.leader != m.id {
-		return bootstrap.Leading{}, errNoQuorum
+		return rules.Leading{}, errNoQuorum
 	}
-	return bootstrap.Leading{List: slices.Clone(m.c.list), Voters: m.c.voters, Paused: m.c.paused, Gone: m.c.gone}, nil
+	return rules.Leading{List: slices.Clone(m.c.list), Voters: m.c.voters, Paused: m.c.paused, Gone: m.c.gone}, nil
 }
 
-func (m *raftMember) Change(_ context.Context, s bootstrap.Step) error {
+func (m *raftMember) Change(_ context.Context, s rules.Step) error {
 	time.Sleep(5 * time.Millisecond)
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -231,34 +231,34 @@ func (m *raftMember) Change(_ context.Context, s bootstrap.Step) error {
 			return err
 		}
 	}
-	if s.Kind == bootstrap.StepVoters {
+	if s.Kind == rules.StepVoters {
 		m.c.steps = append(m.c.steps, fmt.Sprint("voters ", s.Voters))
 	} else {
 		m.c.steps = append(m.c.steps, string(s.Kind)+" "+m.c.name(m.w, s.Node))
 	}
 	at := m.c.entry(s.ID)
 	switch s.Kind {
-	case bootstrap.StepVoters:
+	case rules.StepVoters:
 		m.c.voters = s.Voters
-	case bootstrap.StepReturned:
+	case rules.StepReturned:
 		m.c.gone = slices.DeleteFunc(slices.Clone(m.c.gone), func(id string) bool { return id == s.Node })
-	case bootstrap.StepAdmit:
-		if slices.ContainsFunc(m.c.list, func(e bootstrap.ListEntry) bool {
+	case rules.StepAdmit:
+		if slices.ContainsFunc(m.c.list, func(e rules.ListEntry) bool {
 			return e.Learner || e.Node == s.Node || e.URL == s.URL || e.ID == s.ID
 		}) {
 			return errors.New("refused by etcd")
 		}
-		m.c.list = append(m.c.list, bootstrap.ListEntry{ID: s.ID, Node: s.Node, URL: s.URL, Learner: true})
-	case bootstrap.StepPromote:
+		m.c.list = append(m.c.list, rules.ListEntry{ID: s.ID, Node: s.Node, URL: s.URL, Learner: true})
+	case rules.StepPromote:
 		m.c.list[at].Learner = false
-	case bootstrap.StepRemove:
+	case rules.StepRemove:
 		m.c.list = slices.Delete(m.c.list, at, at+1)
 		if x := m.c.running[s.ID]; x != nil && x.hasData {
 			delete(m.c.running, s.ID)
 			x.removed = true
 			time.AfterFunc(50*time.Millisecond, x.hurry)
 		}
-	case bootstrap.StepHandOn:
+	case rules.StepHandOn:
 		m.c.leader, m.c.term = s.ID, m.c.term+1
 	}
 	m.c.elect()
@@ -287,7 +287,7 @@ func (c *raftCluster) votes(nodes ...*vnode) func() bool {
 			}
 		}
 		for _, x := range nodes {
-			at := slices.IndexFunc(c.list, func(e bootstrap.ListEntry) bool { return !e.Learner && c.running[e.ID] == x.raft })
+			at := slices.IndexFunc(c.list, func(e rules.ListEntry) bool { return !e.Learner && c.running[e.ID] == x.raft })
 			if at < 0 || x.driver == nil || !x.driver.State().Member {
 				return false
 			}
@@ -301,7 +301,7 @@ func (c *raftCluster) isLearner(n *vnode) func() bool {
 	return func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return slices.ContainsFunc(c.list, func(e bootstrap.ListEntry) bool { return e.Learner && c.running[e.ID] == n.raft && n.raft.hasData })
+		return slices.ContainsFunc(c.list, func(e rules.ListEntry) bool { return e.Learner && c.running[e.ID] == n.raft && n.raft.hasData })
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/testenv"
 )
@@ -17,8 +19,8 @@ import (
 type realNode struct {
 	*vnode
 	id     identity
-	gate   *bootstrap.Gate
-	gossip *bootstrap.Gossip
+	gate   *gossip.Gate
+	gossip *gossip.Gossip
 }
 
 // bindPortRanges finds n free ranges of ports.
@@ -29,7 +31,7 @@ func bindPortRanges(t *testing.T, n int) []*bootstrap.Sockets {
 		if try > 100 {
 			t.Fatal("no free ports")
 		}
-		if b, err := bootstrap.Bind(loopback, bootstrap.PortsFrom(20000+4*rand.N(3000)), bootstrap.Ports{}); err == nil {
+		if b, err := bootstrap.Bind(loopback, bootstrap.PortsFrom(20000+4*rand.N(3000)), rules.Ports{}); err == nil {
 			t.Cleanup(b.Close)
 			s = append(s, b)
 		}
@@ -57,15 +59,15 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &realNode{vnode: &vnode{w: w, seeds: list.Addrs}, id: newIdentity(t, secret, cluster, 0, time.Now()), gate: &bootstrap.Gate{}}
-	n.own = bootstrap.Own{Cluster: cluster, Voters: 3, Join: list.Texts(), Name: fmt.Sprint("n", i), Version: "0.0.1"}
+	n := &realNode{vnode: &vnode{w: w, seeds: list.Addrs}, id: newIdentity(t, secret, cluster, 0, time.Now()), gate: &gossip.Gate{}}
+	n.own = rules.Own{Cluster: cluster, Voters: 3, Join: list.Texts(), Name: fmt.Sprint("n", i), Version: "0.0.1"}
 	n.wipe()
-	n.boot = bootstrap.NewBoot()
+	n.boot = rules.NewBoot()
 	at := func(port int) netip.AddrPort { return netip.AddrPortFrom(own, uint16(port)) }
-	n.own.Advertise = bootstrap.Founder{ID: n.state.ID, Gossip: at(s.Ports.Gossip), RPC: at(s.Ports.RPC), PeerURL: fmt.Sprintf("https://%v", at(s.Ports.Raft))}
+	n.own.Advertise = rules.Founder{ID: n.state.ID, Gossip: at(s.Ports.Gossip), RPC: at(s.Ports.RPC), PeerURL: fmt.Sprintf("https://%v", at(s.Ports.Raft))}
 	key := n.id.keys.GossipKey()
-	n.gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{Cluster: cluster, Key: key[:], TCP: s.TCP, UDP: s.UDP, Seeds: list.Addrs, Gate: n.gate,
-		Self: bootstrap.Peer{
+	n.gossip, err = gossip.Start(gossip.Config{Cluster: cluster, Key: key[:], TCP: s.TCP, UDP: s.UDP, Seeds: list.Addrs, Gate: n.gate,
+		Self: gossip.Peer{
 			ID:      n.state.ID,
 			Name:    n.own.Name,
 			Boot:    n.boot,

@@ -48,7 +48,7 @@ func (d *Driver) observeSpace() {
 	}
 }
 
-func (d *Driver) reportSpace(a *Answer) {
+func (d *Driver) reportSpace(a *rules.Answer) {
 	if d.keeping != nil {
 		a.Size = d.keeping.Size()
 		a.NoRoom = a.Applies && d.noSpace.Load()
@@ -65,8 +65,8 @@ func (d *Driver) recordRetention(p rules.Plan) {
 
 // recordDispute protects both sides of a mismatch that an operator must decide, by any command that removes a member.
 // The agreement of the remaining members says nothing about a removed one.
-func (d *Driver) recordDispute(result rules.Comparison, r Raft) {
-	listed := slices.ContainsFunc(r.List, func(e ListEntry) bool { return e.ID == r.ID })
+func (d *Driver) recordDispute(result rules.Comparison, r rules.Raft) {
+	listed := slices.ContainsFunc(r.List, func(e rules.ListEntry) bool { return e.ID == r.ID })
 	switch {
 	case d.keeping == nil:
 	case result.Alarm:

@@ -13,10 +13,10 @@ import (
 
 // Machines that get a new address on every start leave many dead addresses behind. The join list must still be probed.
 func TestManyDeadAddresses(t *testing.T) {
-	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
 	at := func(a, b int) netip.AddrPort { return netip.MustParseAddrPort(fmt.Sprintf("9.0.%d.%d:4781", a, b)) }
 	for i := range rules.MaxKnown {
-		d.state.Peers = append(d.state.Peers, KnownNode{ID: fmt.Sprintf("%016x", i), Gossip: at(1, i), RPC: at(1, i)})
+		d.state.Peers = append(d.state.Peers, rules.KnownNode{ID: fmt.Sprintf("%016x", i), Gossip: at(1, i), RPC: at(1, i)})
 	}
 	for i := range maxNodes - 1 {
 		d.Asked(Caller{ID: fmt.Sprintf("%016x", 1<<20+i), Boot: "b", RPC: at(2, i)})
@@ -29,9 +29,9 @@ func TestManyDeadAddresses(t *testing.T) {
 // A caller's address that has become a black hole is forgotten, although each probe outlasts its round.
 func TestBlackHoleAddressIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := bareDriver(t, func() (Answer, error) {
+		d := bareDriver(t, func() (rules.Answer, error) {
 			time.Sleep(probeTimeout)
-			return Answer{}, ErrUnreachable
+			return rules.Answer{}, ErrUnreachable
 		})
 		gone := netip.MustParseAddrPort("10.0.0.9:4781")
 		d.Asked(Caller{ID: "1111111111111111", Boot: "b", RPC: gone})
@@ -50,10 +50,10 @@ func TestBlackHoleAddressIsForgotten(t *testing.T) {
 
 // A proxy node asks only the leader, unless it must learn the fallback addresses of the other members.
 func TestProxyThatFallsBackAsksAll(t *testing.T) {
-	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
 	at := netip.MustParseAddrPort("10.0.0.3:4781")
-	leader := &Answer{ID: "leader", Member: Hash{1}, Runs: 1, Leader: 1}
-	d.state.Home, d.plan = leader.Member, rules.Plan{Kind: Join, Waiting: []rules.Reason{{Code: "copy-taken"}}}
+	leader := &rules.Answer{ID: "leader", Member: rules.Hash{1}, Runs: 1, Leader: 1}
+	d.state.Home, d.plan = leader.Member, rules.Plan{Kind: rules.Join, Waiting: []rules.Reason{{Code: "copy-taken"}}}
 	d.nodes[leader.ID], d.addrs[at] = &nodeState{addr: at, answer: leader}, &addrState{}
 	for _, since := range []time.Time{{}, time.Now(), {}} {
 		leader.FallbackSince = since

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 const (
@@ -101,7 +103,7 @@ func (d *Driver) nextInterval() time.Duration {
 		p = fastInterval
 	case d.plan.Soon && time.Since(d.lastActivity) < fastPeriod:
 		p = fastInterval
-	case d.plan.Kind == Blocked || (d.state.Member && (d.leadership == nil || !d.leadership.busy)):
+	case d.plan.Kind == rules.Blocked || (d.state.Member && (d.leadership == nil || !d.leadership.busy)):
 		p = memberInterval
 	case time.Since(d.lastActivity) > fastPeriod:
 		d.interval = min(p*3/2, slowInterval)

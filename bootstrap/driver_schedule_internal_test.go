@@ -7,21 +7,22 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // fakeGossip discovers a node on demand.
 type fakeGossip struct {
 	changed chan struct{}
-	peers   []Peer
+	peers   []gossip.Peer
 }
 
-func (g *fakeGossip) Peers() []Peer                { return g.peers }
+func (g *fakeGossip) Peers() []gossip.Peer         { return g.peers }
 func (g *fakeGossip) Changed() <-chan struct{}     { return g.changed }
 func (g *fakeGossip) SetPhase(string, string)      {}
 func (g *fakeGossip) AddTargets(...netip.AddrPort) {}
 func (g *fakeGossip) Conflicts() []gossip.Conflict { return nil }
 func (g *fakeGossip) discoverNode() {
-	g.peers = append(g.peers, Peer{ID: NewState().ID, Alive: true})
+	g.peers = append(g.peers, gossip.Peer{ID: rules.NewState().ID, Alive: true})
 	close(g.changed)
 	g.changed = make(chan struct{})
 }
@@ -31,11 +32,11 @@ func TestGossipChangeDuringRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &fakeGossip{changed: make(chan struct{})}
 		asked := false
-		d := bareDriver(t, func() (Answer, error) {
+		d := bareDriver(t, func() (rules.Answer, error) {
 			if asked {
 				g.discoverNode()
 			}
-			return Answer{}, ErrUnreachable
+			return rules.Answer{}, ErrUnreachable
 		})
 		d.cfg.Gossip, asked = g, true
 		d.lastActivity, d.interval = time.Now().Add(-time.Hour), slowInterval

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // TestGossipProblem checks when a disagreement between gossip and the cluster RPC is reported.
@@ -24,7 +25,7 @@ func TestGossipProblem(t *testing.T) {
 		{"gossip is blocked", NodeStatus{RPC: true, GossipSince: ago(time.Minute), UDP: ago(2 * time.Minute)}, "gossip-dead"},
 		{"it has just died in gossip", NodeStatus{RPC: true, GossipSince: ago(time.Second)}, ""},
 		{"after a long silence", NodeStatus{RPC: true, GossipSince: ago(time.Second), UDP: ago(udpTimeout)}, "gossip-dead"},
-		{"it responds at another address", NodeStatus{RPC: true, GossipSince: ago(time.Minute), Answer: &Answer{FallbackSince: now}}, ""},
+		{"it responds at another address", NodeStatus{RPC: true, GossipSince: ago(time.Minute), Answer: &rules.Answer{FallbackSince: now}}, ""},
 		{"it is off", NodeStatus{GossipSince: ago(time.Hour)}, ""},
 		{"RPC is blocked", NodeStatus{Gossip: true, GossipSince: ago(time.Hour)}, ""},
 		{"gossip never saw it", NodeStatus{RPC: true}, ""},
@@ -39,7 +40,7 @@ func TestGossipProblem(t *testing.T) {
 }
 
 func TestConflictsAreShown(t *testing.T) {
-	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
 	g := &conflicting{}
 	d.cfg.Gossip = g
 	own, other := d.cfg.Own.Advertise.Gossip, netip.MustParseAddrPort("10.0.0.9:4780")
@@ -55,27 +56,27 @@ func TestConflictsAreShown(t *testing.T) {
 
 // A node that has moved causes a conflict only until its old address is known to be dead.
 func TestConflictEndsWithTheMove(t *testing.T) {
-	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
 	own := d.cfg.Own.Advertise.Gossip
 	prev := netip.MustParseAddrPort("10.0.0.8:4780")
 	is := netip.MustParseAddrPort("10.0.0.9:4780")
 	ours, theirs := gossip.Conflict{ID: d.state.ID, Have: own, Other: prev}, gossip.Conflict{ID: "b", Have: prev, Other: is}
-	answers := func(id string) *addrState { return &addrState{result: &probeResult{answer: &Answer{ID: id}}} }
+	answers := func(id string) *addrState { return &addrState{result: &probeResult{answer: &rules.Answer{ID: id}}} }
 	for name, tt := range map[string]struct {
 		c     gossip.Conflict
-		peer  Peer
+		peer  gossip.Peer
 		asked *addrState // at the old address
 		shown bool
 	}{
-		"it is still alive at the first address": {c: theirs, peer: Peer{ID: "b", Alive: true, Gossip: prev}, shown: true},
-		"it is dead there":                       {c: theirs, peer: Peer{ID: "b", Gossip: prev}},
-		"gossip has followed it":                 {c: theirs, peer: Peer{ID: "b", Alive: true, Gossip: is}},
+		"it is still alive at the first address": {c: theirs, peer: gossip.Peer{ID: "b", Alive: true, Gossip: prev}, shown: true},
+		"it is dead there":                       {c: theirs, peer: gossip.Peer{ID: "b", Gossip: prev}},
+		"gossip has followed it":                 {c: theirs, peer: gossip.Peer{ID: "b", Alive: true, Gossip: is}},
 		"our twin answers":                       {c: ours, asked: answers(d.state.ID), shown: true},
 		"nobody answers at our old address":      {c: ours, asked: &addrState{failures: 1}},
 		"another node has our old address":       {c: ours, asked: answers("b")},
 	} {
 		tt.c.Seen = time.Now()
-		d.cfg.Gossip, d.addrs[netip.AddrPortFrom(prev.Addr(), 4781)] = &conflicting{all: []gossip.Conflict{tt.c}, peers: []Peer{tt.peer}}, tt.asked
+		d.cfg.Gossip, d.addrs[netip.AddrPortFrom(prev.Addr(), 4781)] = &conflicting{all: []gossip.Conflict{tt.c}, peers: []gossip.Peer{tt.peer}}, tt.asked
 		if got := d.conflictProblems(); (len(got) > 0) != tt.shown {
 			t.Errorf("%s: %v", name, got)
 		}
@@ -86,9 +87,9 @@ func TestConflictEndsWithTheMove(t *testing.T) {
 type conflicting struct {
 	Finder
 	all   []gossip.Conflict
-	peers []Peer
+	peers []gossip.Peer
 }
 
-func (g *conflicting) Peers() []Peer { return g.peers }
+func (g *conflicting) Peers() []gossip.Peer { return g.peers }
 
 func (g *conflicting) Conflicts() []gossip.Conflict { return g.all }

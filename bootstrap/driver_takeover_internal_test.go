@@ -13,19 +13,22 @@ import (
 // soleVoter is the only voting member. It records its start time.
 type soleVoter struct {
 	noMember
-	list    []ListEntry
+	list    []rules.ListEntry
 	booted  bool
 	started chan time.Time
 }
 
 func (m *soleVoter) Look() (MemberData, error) {
-	return MemberData{Data: DataWhole, End: Position{Index: 9, Term: 2}, List: m.list}, nil
+	return MemberData{Data: rules.DataWhole, End: rules.Position{Index: 9, Term: 2}, List: m.list}, nil
 }
-func (m *soleVoter) Start(context.Context, *Roster, bool) error { m.started <- time.Now(); return nil }
-func (m *soleVoter) Ready() <-chan struct{}                     { return nil }
-func (m *soleVoter) IDs() (cluster, member uint64)              { return 0, 0 }
-func (m *soleVoter) JustBooted() bool                           { return m.booted }
-func (m *soleVoter) EndHolds(bool)                              {}
+func (m *soleVoter) Start(context.Context, *rules.Roster, bool) error {
+	m.started <- time.Now()
+	return nil
+}
+func (m *soleVoter) Ready() <-chan struct{}        { return nil }
+func (m *soleVoter) IDs() (cluster, member uint64) { return 0, 0 }
+func (m *soleVoter) JustBooted() bool              { return m.booted }
+func (m *soleVoter) EndHolds(bool)                 {}
 
 func TestProbesBeforeStart(t *testing.T) {
 	const self, other = "aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb"
@@ -46,16 +49,16 @@ func TestProbesBeforeStart(t *testing.T) {
 			m := &soleVoter{
 				booted:  tt.booted,
 				started: make(chan time.Time, 1),
-				list:    []ListEntry{{ID: 1, Node: self}, {ID: 2, Node: other, Learner: !tt.votes}},
+				list:    []rules.ListEntry{{ID: 1, Node: self}, {ID: 2, Node: other, Learner: !tt.votes}},
 			}
-			s := rules.Grow(State{ID: self, Started: true, Member: true, Peers: []KnownNode{{ID: other, RPC: at}}})
+			s := rules.Grow(rules.State{ID: self, Started: true, Member: true, Peers: []rules.KnownNode{{ID: other, RPC: at}}})
 			d, err := StartDriver(DriverConfig{
-				State: s, Save: func(State) error { return nil }, Member: m, Own: Own{Cluster: "acme", Voters: 1, Advertise: Founder{ID: self}},
-				Ask: func(context.Context, netip.AddrPort, Caller) (Answer, error) {
+				State: s, Save: func(rules.State) error { return nil }, Member: m, Own: rules.Own{Cluster: "acme", Voters: 1, Advertise: rules.Founder{ID: self}},
+				Ask: func(context.Context, netip.AddrPort, Caller) (rules.Answer, error) {
 					if time.Since(began) < tt.otherUp {
-						return Answer{}, ErrUnreachable
+						return rules.Answer{}, ErrUnreachable
 					}
-					return Answer{ID: other, Boot: "b", Cluster: "acme", Member: s.Home, Advertise: Founder{ID: other, RPC: at}}, nil
+					return rules.Answer{ID: other, Boot: "b", Cluster: "acme", Member: s.Home, Advertise: rules.Founder{ID: other, RPC: at}}, nil
 				},
 			})
 			if err != nil {

@@ -19,7 +19,7 @@ func (d *Driver) observeWaiting(now time.Time) {
 	applies := slices.ContainsFunc(d.plan.Waiting, func(r rules.Reason) bool {
 		return r.Code == "applies" || r.Code == "applies-long" || r.Code == "copy-silent"
 	})
-	d.view.Unled = trackDuration(&d.joinWait.leaderlessSince, !hasLeader && d.state.Home != (Hash{}), now)
+	d.view.Unled = trackDuration(&d.joinWait.leaderlessSince, !hasLeader && d.state.Home != (rules.Hash{}), now)
 	d.view.Overdue = trackDuration(&d.joinWait.appliedAt, applies, now) >= rules.AppliesFor
 }
 

@@ -10,13 +10,13 @@ import (
 // If a member moves and returns before the member list is updated, raft is redirected to its original address.
 func TestMovedAndBack(t *testing.T) {
 	const listed, between = "https://10.0.0.2:4782", "https://10.0.0.9:4782"
-	cluster, other := Hash{1}, NewState().ID
-	m := &redirectRecorder{list: []ListEntry{{ID: 2, Node: other, URL: listed}}}
-	d := &Driver{state: State{ID: NewState().ID, Home: cluster}, running: true, changing: m}
+	cluster, other := rules.Hash{1}, rules.NewState().ID
+	m := &redirectRecorder{list: []rules.ListEntry{{ID: 2, Node: other, URL: listed}}}
+	d := &Driver{state: rules.State{ID: rules.NewState().ID, Home: cluster}, running: true, changing: m}
 	round := func(url string, want ...string) {
 		t.Helper()
 		m.urls = nil
-		a := &Answer{ID: other, Runs: 2, Home: cluster}
+		a := &rules.Answer{ID: other, Runs: 2, Home: cluster}
 		a.Advertise.PeerURL = url
 		d.redirectMoved([]rules.Seen{{ID: other, Answer: a, Fresh: true}})
 		if !slices.Equal(m.urls, want) {
@@ -36,13 +36,13 @@ func TestMovedAndBack(t *testing.T) {
 // redirectRecorder records calls to Redirect.
 type redirectRecorder struct {
 	ChangingMember
-	list []ListEntry
+	list []rules.ListEntry
 	urls []string
 }
 
-func (m *redirectRecorder) Raft() Raft { return Raft{List: m.list} }
+func (m *redirectRecorder) Raft() rules.Raft { return rules.Raft{List: m.list} }
 
-func (m *redirectRecorder) Redirect(_ RaftID, url string) error {
+func (m *redirectRecorder) Redirect(_ rules.RaftID, url string) error {
 	m.urls = append(m.urls, url)
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/osdep"
 )
 
@@ -74,7 +75,7 @@ type addrBook struct {
 }
 
 // load adds the addresses of the state file.
-func (b *addrBook) load(peers []KnownNode) {
+func (b *addrBook) load(peers []rules.KnownNode) {
 	for _, p := range peers {
 		b.update(p.ID, p.RPC).insertOther(0, p.Other)
 	}
@@ -93,8 +94,8 @@ func (b *addrBook) update(node string, advertised netip.AddrPort) *memberAddrs {
 }
 
 // record learns from a response that came from addr, and fills in its fields about addresses.
-func (b *addrBook) record(a *Answer, addr netip.AddrPort, fellBack bool) {
-	if a.Member == (Hash{}) || !a.Advertise.RPC.IsValid() {
+func (b *addrBook) record(a *rules.Answer, addr netip.AddrPort, fellBack bool) {
+	if a.Member == (rules.Hash{}) || !a.Advertise.RPC.IsValid() {
 		return
 	}
 	b.mu.Lock()
@@ -139,7 +140,7 @@ func (a *Asker) mayFallBack() bool {
 }
 
 // Ask is like [Asker.AskDirect], and has the same errors. But it may fall back to other addresses; see [AskConfig].
-func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answer, error) {
+func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (rules.Answer, error) {
 	if !a.mayFallBack() {
 		return a.AskDirect(ctx, addr, from)
 	}
@@ -158,7 +159,7 @@ func (a *Asker) chooseAddr(ctx context.Context, addr netip.AddrPort) netip.AddrP
 
 type queryResult struct {
 	addr   netip.AddrPort
-	answer Answer
+	answer rules.Answer
 	err    error
 }
 

@@ -12,12 +12,13 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // A port responds as the node that it was last given. Without one, its queries hang, and it closes other connections.
 type port struct {
 	addr     netip.AddrPort
-	node     atomic.Pointer[bootstrap.Answer]
+	node     atomic.Pointer[rules.Answer]
 	requests atomic.Int64
 	close    func()
 }
@@ -32,7 +33,7 @@ func newPort(t *testing.T, id identity) *port {
 	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{
 		Listener: l, TLS: id.server, Cluster: "acme", Asked: func(bootstrap.Caller) {}, Etcd: sendAddr, Files: sendAddr,
 		Problems: func() []byte { return []byte(p.addr.String()) },
-		Answer: func() bootstrap.Answer {
+		Answer: func() rules.Answer {
 			p.requests.Add(1)
 			if a := p.node.Load(); a != nil {
 				return *a
@@ -50,8 +51,8 @@ func newPort(t *testing.T, id identity) *port {
 }
 
 // serveMember makes p respond as a member that advertises another port, or p itself.
-func (p *port) serveMember(a bootstrap.Answer, advertised *port) {
-	a.Member, a.Advertise.RPC = bootstrap.Hash{1}, advertised.addr
+func (p *port) serveMember(a rules.Answer, advertised *port) {
+	a.Member, a.Advertise.RPC = rules.Hash{1}, advertised.addr
 	p.node.Store(&a)
 }
 
@@ -59,9 +60,9 @@ func (p *port) serveMember(a bootstrap.Answer, advertised *port) {
 type twoNetworks struct {
 	*bootstrap.Asker
 	t                 *testing.T
-	member            bootstrap.Answer
+	member            rules.Answer
 	advertised, other *port
-	state             bootstrap.State
+	state             rules.State
 	restart           func()
 }
 
@@ -70,7 +71,7 @@ func newTwoNetworks(t *testing.T) *twoNetworks {
 	id := acme(t)
 	s := &twoNetworks{t: t, member: attest(), advertised: newPort(t, id), other: newPort(t, id)}
 	s.restart = func() {
-		s.Asker = bootstrap.NewAsker(bootstrap.AskConfig{TLS: id.client, Cluster: "acme", State: func() bootstrap.State { return s.state }})
+		s.Asker = bootstrap.NewAsker(bootstrap.AskConfig{TLS: id.client, Cluster: "acme", State: func() rules.State { return s.state }})
 		t.Cleanup(s.Asker.Close)
 	}
 	s.restart()
@@ -79,7 +80,7 @@ func newTwoNetworks(t *testing.T) *twoNetworks {
 	return s
 }
 
-func (s *twoNetworks) mustReach(p *port, when string) bootstrap.Answer {
+func (s *twoNetworks) mustReach(p *port, when string) rules.Answer {
 	s.t.Helper()
 	a, err := s.Ask(s.t.Context(), p.addr, caller)
 	if err != nil || a.ID != s.member.ID {
@@ -89,7 +90,7 @@ func (s *twoNetworks) mustReach(p *port, when string) bootstrap.Answer {
 }
 
 // mustMiss checks that ask does not reach the member by its advertised address.
-func (s *twoNetworks) mustMiss(ask func(context.Context, netip.AddrPort, bootstrap.Caller) (bootstrap.Answer, error)) {
+func (s *twoNetworks) mustMiss(ask func(context.Context, netip.AddrPort, bootstrap.Caller) (rules.Answer, error)) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
 	defer cancel()
@@ -173,7 +174,7 @@ func TestFallbackAcceptsNewOwnerOfAddress(t *testing.T) {
 
 func TestFallbackSurvivesRestart(t *testing.T) {
 	s := newTwoNetworks(t)
-	s.state.Peers = []bootstrap.KnownNode{{ID: s.member.ID, RPC: s.advertised.addr, Other: s.other.addr}}
+	s.state.Peers = []rules.KnownNode{{ID: s.member.ID, RPC: s.advertised.addr, Other: s.other.addr}}
 	s.restart()
 	s.mustReach(s.advertised, "after the restart")
 }
@@ -184,8 +185,8 @@ func TestFallbackUsesFormerAddress(t *testing.T) {
 	s.restart()
 	leader := attest()
 	for _, at := range []*port{s.other, s.advertised} {
-		leader.List = []bootstrap.ListEntry{{ID: 1, Node: s.member.ID, URL: "https://127.0.0.1:3", RPC: at.addr}}
-		leader.Member = bootstrap.Hash{1}
+		leader.List = []rules.ListEntry{{ID: 1, Node: s.member.ID, URL: "https://127.0.0.1:3", RPC: at.addr}}
+		leader.Member = rules.Hash{1}
 		s.other.node.Store(new(leader))
 		if _, err := s.Ask(t.Context(), s.other.addr, caller); err != nil {
 			t.Fatal(err)

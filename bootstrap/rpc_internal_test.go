@@ -12,13 +12,13 @@ import (
 
 // FuzzRPC feeds both sides of the cluster RPC with what the other may send.
 func FuzzRPC(f *testing.F) {
-	own := Begin(NewState(), NewBoot(), rules.DataNone)
+	own := rules.Begin(rules.NewState(), rules.NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("127.0.0.1:1")
-	answer := rules.Attest(own, Own{
+	answer := rules.Attest(own, rules.Own{
 		Cluster:   "acme",
 		Voters:    3,
 		Join:      []string{"127.0.0.1:1"},
-		Advertise: Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"},
+		Advertise: rules.Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"},
 	})
 	text, err := json.Marshal(answer)
 	if err != nil {
@@ -40,7 +40,7 @@ func FuzzRPC(f *testing.F) {
 		f.Add(200, []byte(s))
 	}
 	f.Fuzz(func(t *testing.T, status int, b []byte) {
-		code, resp, from := respond(b, "acme", func() Answer { return answer })
+		code, resp, from := respond(b, "acme", func() rules.Answer { return answer })
 		if (code == http.StatusOK) != (resp.Answer != nil) {
 			t.Errorf("status %d with answer %s", code, resp.Answer)
 		}
@@ -61,14 +61,14 @@ func FuzzRPC(f *testing.F) {
 
 // TestRPCRoundTrip reads what the server writes, and nothing else's.
 func TestRPCRoundTrip(t *testing.T) {
-	own := Begin(NewState(), NewBoot(), rules.DataNone)
+	own := rules.Begin(rules.NewState(), rules.NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("127.0.0.1:1")
 	q, err := json.Marshal(request{RPCFormat, RPCFormat, "acme", "n1", Caller{own.ID, own.Boot, at, 7}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	code, resp, from := respond(q, "acme", func() Answer {
-		return rules.Attest(own, Own{Cluster: "acme", Voters: 3, Advertise: Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"}})
+	code, resp, from := respond(q, "acme", func() rules.Answer {
+		return rules.Attest(own, rules.Own{Cluster: "acme", Voters: 3, Advertise: rules.Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"}})
 	})
 	if code != http.StatusOK || from != (Caller{own.ID, own.Boot, at, 7}) {
 		t.Fatalf("status %d, from %+v", code, from)

@@ -7,8 +7,8 @@ import (
 	"net/netip"
 )
 
-// problemsPath is where a node is asked for its current problems. A node is asked only if its [Answer] or gossip has a
-// digest of problems.
+// problemsPath is where a node is asked for its current problems. A node is asked only if its [rules.Answer] or gossip
+// has a digest of problems.
 const problemsPath = "/v1/problems"
 
 const maxProblemsBytes = 2 << 20

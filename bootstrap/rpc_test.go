@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/gossip"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/pki"
 )
@@ -66,11 +67,11 @@ func acme(t testing.TB) identity {
 }
 
 // attest returns a minimal valid answer.
-func attest() bootstrap.Answer {
-	s := bootstrap.Begin(bootstrap.NewState(), bootstrap.NewBoot(), rules.DataNone)
+func attest() rules.Answer {
+	s := rules.Begin(rules.NewState(), rules.NewBoot(), rules.DataNone)
 	at := func(port uint16) netip.AddrPort { return netip.AddrPortFrom(loopback, port) }
-	return rules.Attest(s, bootstrap.Own{Cluster: "acme", Voters: 3, Join: []string{"127.0.0.1:1"}, Version: "0.0.1",
-		Advertise: bootstrap.Founder{ID: s.ID, Gossip: at(1), RPC: at(2), PeerURL: "https://127.0.0.1:3"}})
+	return rules.Attest(s, rules.Own{Cluster: "acme", Voters: 3, Join: []string{"127.0.0.1:1"}, Version: "0.0.1",
+		Advertise: rules.Founder{ID: s.ID, Gossip: at(1), RPC: at(2), PeerURL: "https://127.0.0.1:3"}})
 }
 
 var caller = bootstrap.Caller{ID: "00c0ffee12345678", Boot: "b", RPC: netip.AddrPortFrom(loopback, 9)}
@@ -81,7 +82,7 @@ type testServer struct {
 	rpc      *bootstrap.RPC
 }
 
-func serve(t testing.TB, cluster string, config *tls.Config, a bootstrap.Answer, gate *bootstrap.Gate) *testServer {
+func serve(t testing.TB, cluster string, config *tls.Config, a rules.Answer, gate *gossip.Gate) *testServer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -89,7 +90,7 @@ func serve(t testing.TB, cluster string, config *tls.Config, a bootstrap.Answer,
 	}
 	s := &testServer{addr: l.Addr().(*net.TCPAddr).AddrPort()}
 	s.rpc, err = bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: config, Cluster: cluster, Gate: gate,
-		Answer: func() bootstrap.Answer { return a }, Asked: func(bootstrap.Caller) { s.requests.Add(1) }})
+		Answer: func() rules.Answer { return a }, Asked: func(bootstrap.Caller) { s.requests.Add(1) }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +98,7 @@ func serve(t testing.TB, cluster string, config *tls.Config, a bootstrap.Answer,
 	return s
 }
 
-func asker(t testing.TB, cluster string, config *tls.Config, gate *bootstrap.Gate) *bootstrap.Asker {
+func asker(t testing.TB, cluster string, config *tls.Config, gate *gossip.Gate) *bootstrap.Asker {
 	a := bootstrap.NewAsker(bootstrap.AskConfig{TLS: config, Cluster: cluster, Gate: gate})
 	t.Cleanup(a.Close)
 	return a
@@ -149,7 +150,7 @@ func TestAskErrors(t *testing.T) {
 	// An authority that signs for two clusters is the user's own.
 	skipVerify := foreign.client.Clone()
 	skipVerify.InsecureSkipVerify = true
-	shut := &bootstrap.Gate{}
+	shut := &gossip.Gate{}
 	shut.Shut()
 
 	raw := func(respond func(net.Conn)) netip.AddrPort { return rawServer(t, respond) }
@@ -157,7 +158,7 @@ func TestAskErrors(t *testing.T) {
 		name   string
 		addr   netip.AddrPort
 		client *tls.Config
-		gate   *bootstrap.Gate
+		gate   *gossip.Gate
 		want   error
 		text   string
 	}{

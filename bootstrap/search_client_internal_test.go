@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // searchingClient starts a client whose join list has the names n1 to n3. resolve gets the number of each.
@@ -24,7 +26,7 @@ func (net *fakeNetwork) searchingClient(t *testing.T, resolve func(i int) error)
 		return []netip.Addr{machineAt(i).Addr()}, nil
 	}}
 	c := StartSearchingClient(ClientConfig{
-		State: net.saved, Cluster: "acme", Ask: net.ask, Logger: slog.New(slog.DiscardHandler), Save: func(State) error { return nil },
+		State: net.saved, Cluster: "acme", Ask: net.ask, Logger: slog.New(slog.DiscardHandler), Save: func(rules.State) error { return nil },
 		Seeds: func(context.Context) []netip.AddrPort { return nil }, Local: func(netip.Addr) bool { return false },
 	}, search, BasePort, func(gossip []netip.AddrPort) (rpc []netip.AddrPort) {
 		for _, a := range gossip {
@@ -55,7 +57,7 @@ func TestRestartedClientStaysWithItsCluster(t *testing.T) {
 		net := newFakeNetwork()
 		net.addCluster(2, true, 4, 5)
 		net.addCluster(1, true, 1, 2, 3)
-		net.saved.Peers = []KnownNode{{ID: "id4", RPC: machineAt(4)}, {ID: "id5", RPC: machineAt(5)}}
+		net.saved.Peers = []rules.KnownNode{{ID: "id4", RPC: machineAt(4)}, {ID: "id5", RPC: machineAt(5)}}
 		c := net.searchingClient(t, func(int) error { time.Sleep(time.Millisecond); return nil })
 		if time.Sleep(time.Minute); c.Status().Leader != 4 {
 			t.Errorf("the client uses %+v", c.Status().List)

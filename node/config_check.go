@@ -253,9 +253,9 @@ func (c *Config) checkKind() error {
 		return configError("Join has only the host name "+name, "a name stands for one machine; does this one resolve to all of them?",
 			"if it does, write dns:"+strings.TrimSpace(c.Join[0])+
 				" and set Voters; if not, list the names of all machines, or write the address of the only one")
-	case c.Voters < 1 || c.Voters > bootstrap.MaxVoters:
+	case c.Voters < 1 || c.Voters > rules.MaxVoters:
 		return configError(fmt.Sprintf("Voters is %d", c.Voters),
-			fmt.Sprintf("every write waits for a majority of the voters, so the allowed range is 1 to %d", bootstrap.MaxVoters), votersAdvice(list.Machines()))
+			fmt.Sprintf("every write waits for a majority of the voters, so the allowed range is 1 to %d", rules.MaxVoters), votersAdvice(list.Machines()))
 	}
 	if osdep.Windows && !c.Client && !address.Listen(c.Listen, list.Addrs).IsLoopback() {
 		return problem.RefuseCause(ErrConfig, errors.ErrUnsupported, "config", "a node on Windows cannot be a member beside other machines",
@@ -286,10 +286,10 @@ func votersAdvice(join int) string {
 	switch majority := join/2 + 1; {
 	case majority <= 3:
 		return "set Voters to 3, or 5 to survive two failures"
-	case majority <= bootstrap.MaxVoters:
+	case majority <= rules.MaxVoters:
 		return fmt.Sprintf("set Voters to %d on all nodes; they serve all other nodes", majority|1)
 	}
-	return fmt.Sprintf("set Voters to %d and shorten Join to at most %d addresses, on all nodes", bootstrap.MaxVoters, 2*bootstrap.MaxVoters-1)
+	return fmt.Sprintf("set Voters to %d and shorten Join to at most %d addresses, on all nodes", rules.MaxVoters, 2*rules.MaxVoters-1)
 }
 
 func (c *Config) checkSingle() error {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
@@ -31,7 +32,7 @@ func writeProcessFiles(t *testing.T, dir string, format int, processID string, l
 			t.Fatal(err)
 		}
 	}
-	if err := bootstrap.SaveState(dir, bootstrap.NewState()); err != nil {
+	if err := bootstrap.SaveState(dir, rules.NewState()); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -8,13 +8,14 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 )
 
 // If a newer version has left a restore pending, the error advises starting that version.
 func TestStartAmidRestoreOfNewerVersion(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "n")
-	s := bootstrap.NewState()
+	s := rules.NewState()
 	s.EtcdCluster = 7
 	next := filepath.Join(dir, "etcd.next")
 	if err := errors.Join(os.Mkdir(dir, 0o700), bootstrap.SaveState(dir, s), os.Mkdir(next, 0o700),

@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
@@ -128,7 +127,7 @@ func TestCorruptWALAdvice(t *testing.T) {
 			revision := b.corruptWAL(t, wholeTail)
 			state, err := b.core.Dir.LoadState()
 			addr := netip.AddrPortFrom(netip.MustParseAddr(b.hook.PairedListen), pairedPort+10)
-			state.Peers = []rules.KnownNode{{ID: bootstrap.NewState().ID, Gossip: addr, RPC: addr}}
+			state.Peers = []rules.KnownNode{{ID: rules.NewState().ID, Gossip: addr, RPC: addr}}
 			if err := errors.Join(err, b.core.Dir.SaveState(state)); err != nil {
 				t.Fatal(err)
 			}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
@@ -111,7 +112,7 @@ func TestStartRefusesInACluster(t *testing.T) {
 		},
 		{name: "ports that collide", cfg: modified(func(c *node.Config) {
 			c.Ports, c.BasePort = &node.Ports{Gossip: c.BasePort, RPC: c.BasePort}, 0
-		}), want: bootstrap.ErrPort, text: "port are both", advice: "ports"},
+		}), want: rules.ErrPort, text: "port are both", advice: "ports"},
 		{
 			name:   "Listen is a name",
 			cfg:    modified(func(c *node.Config) { c.Listen = "eth0" }),
@@ -122,7 +123,7 @@ func TestStartRefusesInACluster(t *testing.T) {
 		{
 			name:   "Listen is another machine's",
 			cfg:    modified(func(c *node.Config) { c.Listen = "192.0.2.1" }),
-			want:   bootstrap.ErrPort,
+			want:   rules.ErrPort,
 			text:   "cannot be opened",
 			advice: "address of this machine",
 		},
@@ -207,10 +208,10 @@ func TestStartRefusesInACluster(t *testing.T) {
 			return c
 		}, text: "0644", advice: "chmod 0600"},
 		{name: "no secret file", cfg: modified(func(c *node.Config) { c.Secret = node.SecretFile("/nowhere/secret") }), text: "/nowhere/secret", advice: ""},
-		{name: "gossip port in use", cfg: inUse("tcp", 0), want: bootstrap.ErrPort, text: "gossip port", advice: "ss -lntup"},
-		{name: "gossip's UDP port in use", cfg: inUse("udp", 0), want: bootstrap.ErrPort, text: "gossip port", advice: "ss -lntup"},
-		{name: "cluster RPC port in use", cfg: inUse("tcp", 1), want: bootstrap.ErrPort, text: "cluster RPC port", advice: "ss -lntup"},
-		{name: "raft port in use", cfg: inUse("tcp", 2), want: bootstrap.ErrPort, text: "raft port", advice: "ss -lntup"},
+		{name: "gossip port in use", cfg: inUse("tcp", 0), want: rules.ErrPort, text: "gossip port", advice: "ss -lntup"},
+		{name: "gossip's UDP port in use", cfg: inUse("udp", 0), want: rules.ErrPort, text: "gossip port", advice: "ss -lntup"},
+		{name: "cluster RPC port in use", cfg: inUse("tcp", 1), want: rules.ErrPort, text: "cluster RPC port", advice: "ss -lntup"},
+		{name: "raft port in use", cfg: inUse("tcp", 2), want: rules.ErrPort, text: "raft port", advice: "ss -lntup"},
 		{name: "data of another cluster", cfg: func(t *testing.T, _ string) node.Config {
 			c := formedConfig(t)
 			c.Cluster = "other"

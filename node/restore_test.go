@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
@@ -481,7 +482,7 @@ func TestRestoreOfStoppedClusterWaits(t *testing.T) {
 	wantWait(node.RestoreOptions{DryRun: true}, 0)
 	state, err := bootstrap.LoadState(kept)
 	addr := netip.MustParseAddrPort("192.0.2.2:4781")
-	state.Peers = []bootstrap.KnownNode{{ID: bootstrap.NewState().ID, Gossip: addr, RPC: addr}}
+	state.Peers = []rules.KnownNode{{ID: rules.NewState().ID, Gossip: addr, RPC: addr}}
 	if err := errors.Join(err, bootstrap.SaveState(kept, state)); err != nil {
 		t.Fatal(err)
 	}

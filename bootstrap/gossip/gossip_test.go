@@ -44,7 +44,7 @@ func startGossip(t *testing.T, o gossipOptions) *gossiper {
 		o.sockets = bind(t)
 	}
 	if o.id == "" {
-		o.id = bootstrap.NewState().ID
+		o.id = rules.NewState().ID
 	}
 	if o.cluster == "" {
 		o.cluster = "acme"
@@ -60,7 +60,7 @@ func startGossip(t *testing.T, o gossipOptions) *gossiper {
 		Self: gossip.Peer{
 			ID:      o.id,
 			Name:    "n-" + o.id[:2],
-			Boot:    bootstrap.NewBoot(),
+			Boot:    rules.NewBoot(),
 			Phase:   "waiting",
 			Member:  o.member,
 			Version: "0.0.1",
@@ -278,7 +278,7 @@ func TestGossipUDP(t *testing.T) {
 // TestGossipConflict runs one node ID twice.
 func TestGossipConflict(t *testing.T) {
 	t.Parallel()
-	key, id := gossipKey(), bootstrap.NewState().ID
+	key, id := gossipKey(), rules.NewState().ID
 	a := startGossip(t, gossipOptions{key: key})
 	seeds := []netip.AddrPort{a.addr}
 	first := startGossip(t, gossipOptions{key: key, id: id, seeds: seeds})
@@ -295,7 +295,7 @@ var loopback = netip.MustParseAddr("127.0.0.1")
 
 func bind(t *testing.T) *bootstrap.Sockets {
 	t.Helper()
-	s, err := bootstrap.Bind(loopback, bootstrap.Ports{}, bootstrap.Ports{})
+	s, err := bootstrap.Bind(loopback, rules.Ports{}, rules.Ports{})
 	if err != nil {
 		t.Fatal(err)
 	}

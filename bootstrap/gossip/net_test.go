@@ -14,6 +14,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
@@ -42,7 +43,7 @@ func TestGossipAddresses(t *testing.T) {
 			t.Parallel()
 			key := gossipKey()
 			start := func(listen, advertise netip.Addr, seeds ...netip.AddrPort) *gossiper {
-				s, err := bootstrap.Bind(listen, bootstrap.Ports{}, bootstrap.Ports{})
+				s, err := bootstrap.Bind(listen, rules.Ports{}, rules.Ports{})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -6,12 +6,13 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 func TestGossipRefusesToStart(t *testing.T) {
 	t.Parallel()
 	good := gossip.Peer{
-		ID:     bootstrap.NewState().ID,
+		ID:     rules.NewState().ID,
 		Boot:   "b",
 		Gossip: netip.MustParseAddrPort("127.0.0.1:1"),
 		RPC:    netip.MustParseAddrPort("127.0.0.1:2"),
@@ -36,7 +37,7 @@ func TestGossipRefusesToStart(t *testing.T) {
 				g.Close()
 				t.Fatal("it starts")
 			}
-			again, err := bootstrap.Bind(loopback, bootstrap.Ports{Gossip: s.Ports.Gossip}, bootstrap.Ports{})
+			again, err := bootstrap.Bind(loopback, rules.Ports{Gossip: s.Ports.Gossip}, rules.Ports{})
 			if err != nil {
 				t.Fatalf("its sockets were left open: %v", err)
 			}

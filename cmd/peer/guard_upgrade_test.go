@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
@@ -48,7 +49,7 @@ func TestGuardOfASuccessorWithoutQuorum(t *testing.T) {
 // and held a lease; closed is whether that process closed the node.
 func abandonedDataDir(t *testing.T, closed bool) string {
 	dir := t.TempDir()
-	if err := bootstrap.SaveState(dir, bootstrap.NewState()); err != nil {
+	if err := bootstrap.SaveState(dir, rules.NewState()); err != nil {
 		t.Fatal(err)
 	}
 	writeAbandonedState(t, filepath.Join(dir, "begun"), "one", closed)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/cluster-test/sim/kernel"
 )
 
@@ -46,7 +47,7 @@ func silence(b *boot) {
 // third, and these; or nil if all had started before that was seen.
 func (b *boot) agreeing(all []*machine) (last *machine, others []*machine) {
 	b.until(patience, func() bool {
-		ids, pledged, started := map[string]*machine{}, map[bootstrap.Hash][]*machine{}, false
+		ids, pledged, started := map[string]*machine{}, map[rules.Hash][]*machine{}, false
 		for _, m := range all {
 			s := m.state()
 			ids[s.ID] = m
@@ -85,7 +86,7 @@ func (b *boot) until(most time.Duration, is func() bool) {
 }
 
 // state is what the state file says, or nothing.
-func (m *machine) state() bootstrap.State {
+func (m *machine) state() rules.State {
 	s, _ := bootstrap.LoadState(m.data())
 	return s
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -44,7 +45,7 @@ func TestAddressChangeIsDetected(t *testing.T) {
 		{"192.0.2.1", "192.0.2.1", ""},
 	} {
 		a := newAdvertiser()
-		if _, err := a.Choose(bootstrap.OwnAddr{Explicit: tt.was, Seeds: seeds}, bootstrap.State{}, false); err != nil {
+		if _, err := a.Choose(bootstrap.OwnAddr{Explicit: tt.was, Seeds: seeds}, rules.State{}, false); err != nil {
 			t.Fatal(err)
 		}
 		a.find.Explicit = tt.is
@@ -63,7 +64,7 @@ func TestAddressChangeIsDetected(t *testing.T) {
 func TestAddressComesBack(t *testing.T) {
 	a := newAdvertiser()
 	for _, addr := range []string{"192.0.2.1", "127.0.0.1"} {
-		if _, err := a.Choose(bootstrap.OwnAddr{Explicit: addr}, bootstrap.State{}, false); err != nil {
+		if _, err := a.Choose(bootstrap.OwnAddr{Explicit: addr}, rules.State{}, false); err != nil {
 			t.Fatal(err)
 		}
 	}

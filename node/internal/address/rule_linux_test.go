@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/lan"
 )
 
@@ -82,7 +83,7 @@ func TestRule(t *testing.T) {
 			search := bootstrap.Search{Names: list.Names, Pools: list.Pools, Resolve: dns.resolve}
 			own := newAdvertiser()
 			own.Names = NewNames(find, search, list.Is(bootstrap.BasePort, "own"))
-			state := bootstrap.State{Peers: []bootstrap.KnownNode{{RPC: netip.MustParseAddrPort("10.50.0.2:4781")}}}
+			state := rules.State{Peers: []rules.KnownNode{{RPC: netip.MustParseAddrPort("10.50.0.2:4781")}}}
 			state.Advertised, _ = netip.ParseAddrPort(tt.previous + ":4781")
 			var advertised netip.Addr
 			for i, s := range tt.steps {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // A phase is a time in which the machine and its two witnesses stay as they are.
@@ -41,20 +42,20 @@ func TestSurvey(t *testing.T) {
 	healthy := with(working, func(p *phase) { p.ip, p.dns, p.elsewhere = addPrivate, private, "-" })
 	debian := with(healthy, func(p *phase) { p.dns = "127.0.1.1" })
 	restarted := with(working, func(p *phase) { p.restart = true })
-	v11 := bootstrap.State{Member: true, Born: "https://" + private + ":4782"}
-	at := func(addr string) bootstrap.State {
-		return bootstrap.State{Member: true, Advertised: netip.MustParseAddrPort(addr + ":4781")}
+	v11 := rules.State{Member: true, Born: "https://" + private + ":4782"}
+	at := func(addr string) rules.State {
+		return rules.State{Member: true, Advertised: netip.MustParseAddrPort(addr + ":4781")}
 	}
 	const addDocker = "link add docker0 type bridge\nlink set docker0 up\naddress add 172.17.0.1/16 dev docker0"
 	const docker, noUplink = "172.17.0.1", "address flush dev lan0"
 	const addUplink = "address add " + uplink + "/24 dev lan0\nroute add default via 10.98.0.254"
 	for name, tt := range map[string]struct {
-		state  bootstrap.State
+		state  rules.State
 		proven string // by version 1.3
 		phases []phase
 	}{
 		"upgrade from 1.1":             {state: v11, phases: []phase{ownNameOnUplink, restarted}},
-		"upgrade from 1.1 after moves": {state: bootstrap.State{Member: true}, phases: []phase{ownNameOnUplink}},
+		"upgrade from 1.1 after moves": {state: rules.State{Member: true}, phases: []phase{ownNameOnUplink}},
 		"upgrade from 1.1, and both networks work": {state: v11, phases: []phase{
 			{ip: addPrivate, dns: uplink, reached: both, want: private}, {restart: true, reached: both, want: private},
 		}},
@@ -179,7 +180,7 @@ func TestSurvey(t *testing.T) {
 }
 
 func TestSurveysBecomeRare(t *testing.T) {
-	n := newSurveyedNode(t, bootstrap.State{})
+	n := newSurveyedNode(t, rules.State{})
 	check := func(when string, p phase, least, most int32) {
 		p.reached, p.want = uplink, uplink
 		n.questions.Store(0)
@@ -195,7 +196,7 @@ func TestSurveysBecomeRare(t *testing.T) {
 }
 
 func TestMoveWaitsForItsTurn(t *testing.T) {
-	n := newSurveyedNode(t, bootstrap.State{Member: true, Advertised: netip.MustParseAddrPort(uplink + ":4781")})
+	n := newSurveyedNode(t, rules.State{Member: true, Advertised: netip.MustParseAddrPort(uplink + ":4781")})
 	n.anotherMoves = true
 	n.run(phase{ip: addPrivate, dns: private, reached: uplink + " " + private, want: uplink})
 	n.anotherMoves = false
@@ -206,9 +207,9 @@ func TestMoveWaitsForItsTurn(t *testing.T) {
 
 // The in-process restart for a better guess must not inherit the address that the node is leaving.
 func TestProxyNodeLeavesItsFallback(t *testing.T) {
-	n := newSurveyedNode(t, bootstrap.State{})
+	n := newSurveyedNode(t, rules.State{})
 	n.run(phase{dns: private, want: uplink})
-	n.state.Home = bootstrap.Hash{1}
+	n.state.Home = rules.Hash{1}
 	n.run(phase{ip: addPrivate, want: uplink + " " + private})
 }
 
@@ -217,7 +218,7 @@ func TestLegacyFile(t *testing.T) {
 	for text, want := range map[string]string{from13: private, from13[:50]: "invalid IP", `{"proven":"10.50.0.1"}`: private} {
 		a := Advertiser{File: filepath.Join(t.TempDir(), "address.json")}
 		writeFile(t, a.File, text)
-		a.inherit(bootstrap.State{Born: "https://" + alias + ":4782"})
+		a.inherit(rules.State{Born: "https://" + alias + ":4782"})
 		if after, _ := os.ReadFile(a.File); a.legacy.Addr.String() != want || string(after) != text {
 			t.Errorf("%s: the address is %v, want %s; the file now has %s", text, a.legacy.Addr, want, after)
 		}
@@ -240,7 +241,7 @@ type surveyedNode struct {
 	survey                   *Survey
 	file, join, advertise    string
 	discovered               []netip.AddrPort
-	state                    bootstrap.State
+	state                    rules.State
 	dns                      resolver
 	now                      time.Time
 	phase                    phase
@@ -251,7 +252,7 @@ type surveyedNode struct {
 
 var witnessIDs = map[string]string{"10.7.0.2:4781": "first", "10.7.0.3:4781": "second"}
 
-func newSurveyedNode(t *testing.T, state bootstrap.State) *surveyedNode {
+func newSurveyedNode(t *testing.T, state rules.State) *surveyedNode {
 	m := newMachine(t)
 	if _, err := m.IP("address flush dev lan0 to ::/0"); err != nil { // so that it begins with one address
 		t.Fatal(err)
@@ -324,7 +325,7 @@ func (n *surveyedNode) advance(p phase) (advertised []string) {
 	list, _ := bootstrap.ParseJoin(strings.Fields(strings.Trim(n.join, "*")), bootstrap.BasePort)
 	find := bootstrap.OwnAddr{Explicit: n.advertise, Seeds: list.Addrs, Port: bootstrap.BasePort, Unlisted: len(list.Addrs) == 0}
 	if find.Unlisted && !n.isSoleVoter() {
-		n.state.Peers = []bootstrap.KnownNode{{RPC: netip.MustParseAddrPort("10.50.0.2:4781")}}
+		n.state.Peers = []rules.KnownNode{{RPC: netip.MustParseAddrPort("10.50.0.2:4781")}}
 	}
 	choose := func() {
 		addr, err := n.Choose(find, n.state, false)

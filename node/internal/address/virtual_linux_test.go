@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/lan"
 )
 
@@ -26,7 +27,7 @@ func TestVirtualIPIsNotAdvertised(t *testing.T) {
 		}
 		for _, o := range []bootstrap.OwnAddr{{Unlisted: true}, {Seeds: seeds("10.98.0.2:4780")}, {Seeds: seeds("10.98.0.100:4780"), Port: 4780}} {
 			machine.Do(func() {
-				if got, err := newAdvertiser().Choose(o, bootstrap.State{}, true); got.String() != tc.want {
+				if got, err := newAdvertiser().Choose(o, rules.State{}, true); got.String() != tc.want {
 					t.Errorf("%+v: it advertises %v (%v), want %s", o, got, err, tc.want)
 				}
 			})

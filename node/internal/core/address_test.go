@@ -51,17 +51,17 @@ func TestWitnessDoesNotFallBack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	state, dead := bootstrap.Begin(bootstrap.NewState(), bootstrap.NewBoot(), rules.DataNone), netip.MustParseAddrPort("127.0.0.1:1")
-	answer := rules.Attest(state, bootstrap.Own{Cluster: "acme", Voters: 3, Join: []string{dead.String()}, Version: "0.0.1",
-		Advertise: bootstrap.Founder{ID: state.ID, Gossip: dead, RPC: dead, PeerURL: "https://127.0.0.1:3"}})
-	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, Cluster: "acme", Answer: func() bootstrap.Answer { return answer },
+	state, dead := rules.Begin(rules.NewState(), rules.NewBoot(), rules.DataNone), netip.MustParseAddrPort("127.0.0.1:1")
+	answer := rules.Attest(state, rules.Own{Cluster: "acme", Voters: 3, Join: []string{dead.String()}, Version: "0.0.1",
+		Advertise: rules.Founder{ID: state.ID, Gossip: dead, RPC: dead, PeerURL: "https://127.0.0.1:3"}})
+	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, Cluster: "acme", Answer: func() rules.Answer { return answer },
 		TLS: &tls.Config{Certificates: []tls.Certificate{server.TLS()}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: ca}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer rpc.Close()
-	stored := bootstrap.State{Peers: []bootstrap.KnownNode{{ID: state.ID, RPC: dead, Other: l.Addr().(*net.TCPAddr).AddrPort()}}}
-	asker := bootstrap.NewAsker(bootstrap.AskConfig{Cluster: "acme", State: func() bootstrap.State { return stored },
+	stored := rules.State{Peers: []rules.KnownNode{{ID: state.ID, RPC: dead, Other: l.Addr().(*net.TCPAddr).AddrPort()}}}
+	asker := bootstrap.NewAsker(bootstrap.AskConfig{Cluster: "acme", State: func() rules.State { return stored },
 		TLS: &tls.Config{Certificates: []tls.Certificate{client.TLS()}, RootCAs: ca, ServerName: keys.ServerName()}})
 	defer asker.Close()
 	if a, err := asker.Ask(t.Context(), dead, bootstrap.Caller{}); a.ID != state.ID {
@@ -76,7 +76,7 @@ func TestWitnessDoesNotFallBack(t *testing.T) {
 func TestSelectWitnesses(t *testing.T) {
 	node := func(id string, port uint16, cluster byte) bootstrap.NodeStatus {
 		rpc := netip.AddrPortFrom(netip.MustParseAddr("10.0.0.2"), port)
-		return bootstrap.NodeStatus{ID: id, Member: bootstrap.Hash{cluster}, Founder: bootstrap.Founder{RPC: rpc}}
+		return bootstrap.NodeStatus{ID: id, Member: rules.Hash{cluster}, Founder: rules.Founder{RPC: rpc}}
 	}
 	nodes := []bootstrap.NodeStatus{node("proxy", 1, 0), node("learner", 2, 1), node("voter", 3, 1)}
 	members := []embed.MemberInfo{{Name: "self"}, {Name: "learner", Learner: true}, {Name: "voter"}}
@@ -92,7 +92,7 @@ func TestSelectWitnesses(t *testing.T) {
 		"proxy node":          {3, 0, false, "[learner voter] 2 true"},
 		"before the founding": {1, 0, false, "[] 1 true"},
 	} {
-		s := bootstrap.DriverStatus{State: bootstrap.State{ID: "self", Member: tt.isMember}, Nodes: nodes[:tt.nodes]}
+		s := bootstrap.DriverStatus{State: rules.State{ID: "self", Member: tt.isMember}, Nodes: nodes[:tt.nodes]}
 		w, known := selectWitnesses(s, members[:tt.members])
 		if got := fmt.Sprint(w.IDs, len(w.Addrs), known); got != tt.want {
 			t.Errorf("%s: %s, want %s", name, got, tt.want)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -26,7 +27,7 @@ func (c *Core) claimIdentity(ctx context.Context, asker *bootstrap.Asker, own ne
 	former := address.Last(c.state)
 	hasAddress := c.address.Problem() == nil // otherwise own is a placeholder
 	isSelf := (hasAddress && former == own) || (former.Port() == own.Port() && address.IsLocal(former.Addr()))
-	inCluster := c.state.Cluster() != (bootstrap.Hash{})
+	inCluster := c.state.Cluster() != (rules.Hash{})
 	moved := former.IsValid() && !isSelf
 	if inCluster && moved && !c.claimed {
 		ctx, cancel := context.WithTimeout(ctx, originalTimeout)

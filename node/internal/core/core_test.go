@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
@@ -102,7 +102,7 @@ func TestFailedJoinKeepsSocket(t *testing.T) {
 	defer release()
 	closed := false
 	n.Runner.Socket.stop = func() { closed = true }
-	list := []bootstrap.ListEntry{{ID: 1, Node: "other", URL: fmt.Sprint("https://127.0.0.1:", port)}}
+	list := []rules.ListEntry{{ID: 1, Node: "other", URL: fmt.Sprint("https://127.0.0.1:", port)}}
 	if err := n.Runner.Enter(t.Context(), list, 2); !errors.Is(err, embed.ErrNoAnswer) || closed {
 		t.Errorf("Enter returned %v; the socket was closed: %t", err, closed)
 	}
@@ -138,7 +138,7 @@ func TestNodeIDPersists(t *testing.T) {
 	n := newUnstartedCore(t)
 	first := n.loadState()
 	id := n.state.ID
-	n.state = bootstrap.State{}
+	n.state = rules.State{}
 	if err := errors.Join(first, n.loadState()); err != nil || id == "" || n.state.ID != id {
 		t.Errorf("it was %q, and is %q: %v", id, n.state.ID, err)
 	}

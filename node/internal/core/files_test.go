@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 func TestReplacedNodes(t *testing.T) {
@@ -18,7 +19,7 @@ func TestReplacedNodes(t *testing.T) {
 	var none netip.AddrPort
 	type nodes = []bootstrap.NodeStatus
 	at := func(id string, addr netip.AddrPort, alive bool, since int64) bootstrap.NodeStatus {
-		return bootstrap.NodeStatus{ID: id, Founder: bootstrap.Founder{RPC: addr}, Gossip: alive, GossipSince: time.Unix(since, 0)}
+		return bootstrap.NodeStatus{ID: id, Founder: rules.Founder{RPC: addr}, Gossip: alive, GossipSince: time.Unix(since, 0)}
 	}
 	for name, c := range map[string]struct {
 		others nodes

@@ -148,7 +148,7 @@ func (c *Core) survivesCorruption(err error) bool {
 	if s != nil && c.Member() == nil && env.SalvageSoleMember(c.Dir, *s) != nil {
 		return false // no other member can heal it or be declared lost, so the error names the restore that works
 	}
-	hasPeers := s != nil && s.Cluster() != (bootstrap.Hash{}) && len(s.Peers) > 0
+	hasPeers := s != nil && s.Cluster() != (rules.Hash{}) && len(s.Peers) > 0
 	return hasPeers && (memberdir.Dir{Data: c.Dir.Member(), Log: c.Dir.WAL}).Misplaced() == ""
 }
 
@@ -179,7 +179,7 @@ func (r *Runner) SealIfDataDiffers() (unseal func()) {
 }
 
 // saveState writes the state file for the driver.
-func (r *Runner) saveState(s bootstrap.State) error {
+func (r *Runner) saveState(s rules.State) error {
 	err := r.core.Dir.SaveState(s)
 	if err == nil {
 		r.savedState.Store(&s)
@@ -247,7 +247,7 @@ func isCorrupt(m *embed.Member) bool {
 }
 
 // Alarm implements [bootstrap.CheckedMember].
-func (r *Runner) Alarm(ctx context.Context, raise bool, outliers []bootstrap.RaftID) error {
+func (r *Runner) Alarm(ctx context.Context, raise bool, outliers []rules.RaftID) error {
 	m, _ := r.Current()
 	if m == nil {
 		return errNoMember
@@ -257,7 +257,7 @@ func (r *Runner) Alarm(ctx context.Context, raise bool, outliers []bootstrap.Raf
 		return err
 	}
 	if outliers == nil {
-		outliers = []bootstrap.RaftID{0}
+		outliers = []rules.RaftID{0}
 	}
 	for _, id := range outliers {
 		if _, err := m.Server().Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_CORRUPT, MemberID: uint64(id)}); err != nil {
@@ -269,7 +269,7 @@ func (r *Runner) Alarm(ctx context.Context, raise bool, outliers []bootstrap.Raf
 
 // disarmCorruptAlarms disarms the selected CORRUPT alarms, and returns the members that still have one. The ID is 0 if
 // it is unknown which member is corrupt.
-func disarmCorruptAlarms(ctx context.Context, m *embed.Member, shouldDisarm func(id uint64) bool) (remaining []bootstrap.RaftID, err error) {
+func disarmCorruptAlarms(ctx context.Context, m *embed.Member, shouldDisarm func(id uint64) bool) (remaining []rules.RaftID, err error) {
 	if !isCorrupt(m) {
 		return nil, nil
 	}
@@ -281,7 +281,7 @@ func disarmCorruptAlarms(ctx context.Context, m *embed.Member, shouldDisarm func
 		switch {
 		case a.Alarm != pb.AlarmType_CORRUPT:
 		case !shouldDisarm(a.MemberID):
-			remaining = append(remaining, bootstrap.RaftID(a.MemberID))
+			remaining = append(remaining, rules.RaftID(a.MemberID))
 		default:
 			if _, err := m.Client().AlarmDisarm(ctx, &clientv3.AlarmMember{MemberID: a.MemberID, Alarm: a.Alarm}); err != nil {
 				return nil, fmt.Errorf("disarm the alarm: %w", err)

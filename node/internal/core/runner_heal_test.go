@@ -5,18 +5,19 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // The simulation's scene raftSnapshotAwaitsComparison tests the same on whole nodes.
 func TestLeaderRespondedSince(t *testing.T) {
 	since := time.Now()
 	before, after := since.Add(-time.Second), since.Add(time.Second)
-	leader, follower, stopped := &bootstrap.Answer{Runs: 1}, &bootstrap.Answer{Runs: 2}, &bootstrap.Answer{}
+	leader, follower, stopped := &rules.Answer{Runs: 1}, &rules.Answer{Runs: 2}, &rules.Answer{}
 	for _, tt := range []struct {
 		name   string
 		asked  time.Time
-		leader bootstrap.RaftID
-		answer *bootstrap.Answer
+		leader rules.RaftID
+		answer *rules.Answer
 		want   bool
 	}{
 		{"the leader responded", after, 1, leader, true},

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/node/internal/address"
 )
 
 // A sole voter that does not wait after a boot may accept writes although another machine has taken over.
 func TestWaitsAfterBoot(t *testing.T) {
-	beganAlone := bootstrap.State{Member: true, Born: address.PeerURL(4782)}
+	beganAlone := rules.State{Member: true, Born: address.PeerURL(4782)}
 	for _, tt := range []struct {
 		name, addr          string
 		restarts, ran, want bool

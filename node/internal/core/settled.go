@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/env"
@@ -72,7 +72,7 @@ func (c *Core) isSettled(ctx context.Context, m *embed.Member) bool {
 		return true
 	}
 	list := env.Entries(members)
-	self := slices.IndexFunc(list, func(e bootstrap.ListEntry) bool { return uint64(e.ID) == m.Status().ID })
+	self := slices.IndexFunc(list, func(e rules.ListEntry) bool { return uint64(e.ID) == m.Status().ID })
 	switch {
 	case self < 0:
 		return false
@@ -100,9 +100,9 @@ func (c *Core) isSettled(ctx context.Context, m *embed.Member) bool {
 	}
 	reported, _ := f.ReportedMembers()
 	for i := range list { // the leader's node says which members are up to date
-		list[i].Near = slices.ContainsFunc(reported, func(e bootstrap.ListEntry) bool { return e.ID == list[i].ID && e.Near })
+		list[i].Near = slices.ContainsFunc(reported, func(e rules.ListEntry) bool { return e.ID == list[i].ID && e.Near })
 	}
-	return bootstrap.SafeToGoOn(list, list[self].ID, want)
+	return rules.SafeToGoOn(list, list[self].ID, want)
 }
 
 // CaughtUp reports whether m is running and has reached quorum since its start. It has then replayed its WAL, so each

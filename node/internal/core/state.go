@@ -1,7 +1,7 @@
 package core
 
 import (
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/env"
 )
@@ -15,7 +15,7 @@ func (c *Core) loadState() error {
 		c.state = s
 		return err
 	}
-	c.state = bootstrap.NewState()
+	c.state = rules.NewState()
 	return c.saveState()
 }
 

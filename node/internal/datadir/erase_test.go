@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // createTree makes files below root. "A>B" is a link from A to B.
@@ -48,7 +48,7 @@ func listTree(root string) (files []string) {
 
 func writeState(t *testing.T, d Dir, wal string) {
 	t.Helper()
-	s := bootstrap.NewState()
+	s := rules.NewState()
 	s.WALDir = wal
 	if err := errors.Join(d.Create(), d.SaveState(s)); err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
@@ -88,7 +88,7 @@ func (d Dir) path(p location, retained string) string {
 }
 
 // Install finishes a committed restore, and removes the files of an uncommitted one.
-func (d Dir) Install(state bootstrap.State) error {
+func (d Dir) Install(state rules.State) error {
 	next := d.path(dataNext, "")
 	var manifest restoreManifest
 	text, err := os.ReadFile(filepath.Join(next, manifestName))
@@ -154,7 +154,7 @@ func (d Dir) NextReady() bool { return exists(filepath.Join(d.Next(), manifestNa
 
 // CommitRestore makes the new data, with these etcd IDs, the node's own. From then on the old data must not be used,
 // and Install does the rest. It returns the name under which the old data will be retained, or "" if there is none.
-func (d Dir) CommitRestore(state *bootstrap.State, cluster, member uint64, now time.Time) (retained string, err error) {
+func (d Dir) CommitRestore(state *rules.State, cluster, member uint64, now time.Time) (retained string, err error) {
 	retained = d.newRetainedName(state.EtcdCluster, now)
 	manifest, err := json.Marshal(restoreManifest{Format: manifestFormat, Cluster: strconv.FormatUint(cluster, 16), Kept: retained})
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // The next start completes the renames after a crash at any point.
@@ -69,7 +69,7 @@ func TestInstallNeedsCommit(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := s.Install(bootstrap.State{EtcdCluster: 5}); err != nil {
+		if err := s.Install(rules.State{EtcdCluster: 5}); err != nil {
 			t.Fatal(err)
 		}
 		for _, p := range []location{dataLive, walLive} {

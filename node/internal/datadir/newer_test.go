@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/pki"
 )
@@ -30,7 +30,7 @@ func TestFilesOfNewerBuilds(t *testing.T) {
 		if err := errors.Join(os.Mkdir(next, 0o700), os.Rename(filepath.Join(dir, manifestName), filepath.Join(next, manifestName))); err != nil {
 			return err
 		}
-		err := Dir{Path: dir}.Install(bootstrap.State{EtcdCluster: 7})
+		err := Dir{Path: dir}.Install(rules.State{EtcdCluster: 7})
 		if _, serr := os.Stat(next); err != nil && serr != nil {
 			t.Error("restored data were removed that a newer version had ordered")
 		}

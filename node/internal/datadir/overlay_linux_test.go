@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
@@ -25,7 +25,7 @@ func TestRenamesOnOverlay(t *testing.T) {
 		want map[string]string // where each file of the lower layer is afterwards
 	}{
 		"restore": {func(d Dir) error {
-			state := bootstrap.NewState()
+			state := rules.NewState()
 			_, err := d.CommitRestore(&state, 2, 2, now)
 			return errors.Join(err, d.Install(state))
 		}, map[string]string{"d/etcd/member/db": "d/" + retained + "/member/db", "w/wal/0": "w/" + retained + "/0", "d/etcd.next/member/db": "d/etcd/member/db"}},

@@ -19,9 +19,9 @@ import (
 
 // LoadState reads the state file, or its copy if that file is corrupt. The copy replaces a missing file only
 // beside a member's data: without both, the node is a new one.
-func (d Dir) LoadState() (bootstrap.State, error) {
+func (d Dir) LoadState() (rules.State, error) {
 	s, err := bootstrap.LoadState(d.Path)
-	if errors.Is(err, bootstrap.ErrStateDamaged) || (errors.Is(err, fs.ErrNotExist) && d.HasMember()) {
+	if errors.Is(err, rules.ErrStateDamaged) || (errors.Is(err, fs.ErrNotExist) && d.HasMember()) {
 		text, _ := os.ReadFile(d.join(stateCopyName))
 		if copied, err := rules.ParseState(text); err == nil {
 			return copied, nil
@@ -31,7 +31,7 @@ func (d Dir) LoadState() (bootstrap.State, error) {
 }
 
 // SaveState replaces the state file and its copy.
-func (d Dir) SaveState(s bootstrap.State) error {
+func (d Dir) SaveState(s rules.State) error {
 	text, err := s.Encode()
 	if err != nil {
 		return err

@@ -71,7 +71,7 @@ func (f Facts) appendTakeOverAdvice(do string) string {
 		lost := f.node(m)
 		switch {
 		case m.Learner || lost == nil || lost.RPC:
-		case lost.RPCFault != bootstrap.FaultSilent && lost.RPCFault != rules.FaultNone:
+		case lost.RPCFault != rules.FaultSilent && lost.RPCFault != rules.FaultNone:
 			return do // it runs
 		case slices.ContainsFunc(f.Driver.Nodes, func(x bootstrap.NodeStatus) bool { return x.RPC && x.Founder.RPC == lost.RPCAddr }):
 			return nodeName(*lost) + " runs without its data, as after a new disk; start the other voters, if there are any; else " + f.adviseTakeOver()

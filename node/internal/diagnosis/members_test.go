@@ -5,40 +5,41 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 )
 
 // State and SafeToStop follow the leader's report. Without a leader, no voter is safe to stop.
 func TestFillMemberStates(t *testing.T) {
-	near := func(id bootstrap.RaftID, node string) bootstrap.ListEntry {
-		return bootstrap.ListEntry{ID: id, Node: node, Near: true, LinksKnown: true}
+	near := func(id rules.RaftID, node string) rules.ListEntry {
+		return rules.ListEntry{ID: id, Node: node, Near: true, LinksKnown: true}
 	}
 	b, c, older := near(2, "b"), near(3, "c"), near(3, "c")
 	b.Unlinked, c.Unlinked, older.LinksKnown = "c", "b", false
-	unreachable := bootstrap.ListEntry{ID: 2, Node: "b", Silent: 24}
+	unreachable := rules.ListEntry{ID: 2, Node: "b", Silent: 24}
 	learner := near(4, "d")
 	learner.Learner = true
-	catchingUp := bootstrap.ListEntry{ID: 4, Node: "d", Learner: true}
+	catchingUp := rules.ListEntry{ID: 4, Node: "d", Learner: true}
 	for _, tt := range []struct {
 		name string
-		lead bootstrap.RaftID // the leader that reports the list
-		list []bootstrap.ListEntry
+		lead rules.RaftID // the leader that reports the list
+		list []rules.ListEntry
 		want string
 	}{
-		{"all well", 1, []bootstrap.ListEntry{near(1, "a"), near(2, "b"), near(3, "c")}, "a leads yes, b runs yes, c runs yes"},
-		{"followers apart", 1, []bootstrap.ListEntry{near(1, "a"), b, c},
+		{"all well", 1, []rules.ListEntry{near(1, "a"), near(2, "b"), near(3, "c")}, "a leads yes, b runs yes, c runs yes"},
+		{"followers apart", 1, []rules.ListEntry{near(1, "a"), b, c},
 			"a leads no: b and c cannot reach each other's raft port, b runs yes, c runs yes"},
-		{"an older follower", 1, []bootstrap.ListEntry{near(1, "a"), near(2, "b"), older},
+		{"an older follower", 1, []rules.ListEntry{near(1, "a"), near(2, "b"), older},
 			"a leads yes, not checked whether the other voters reach each other: the connections of c are not reported, b runs yes, c runs yes"},
-		{"one away", 1, []bootstrap.ListEntry{near(1, "a"), unreachable, near(3, "c")}, "a leads no: b is missing, b silent yes, c runs no: b is missing"},
-		{"one away, and a copy", 1, []bootstrap.ListEntry{near(1, "a"), unreachable, near(3, "c"), learner},
+		{"one away", 1, []rules.ListEntry{near(1, "a"), unreachable, near(3, "c")}, "a leads no: b is missing, b silent yes, c runs no: b is missing"},
+		{"one away, and a copy", 1, []rules.ListEntry{near(1, "a"), unreachable, near(3, "c"), learner},
 			"a leads no: b is missing, b silent; d takes its place in 8m yes, c runs no: b is missing, d up to date yes"},
-		{"one that comes", 1, []bootstrap.ListEntry{near(1, "a"), catchingUp}, "a leads no: it is the only voter, d copies the data yes"},
-		{"two voters", 1, []bootstrap.ListEntry{near(1, "a"), near(2, "b")},
+		{"one that comes", 1, []rules.ListEntry{near(1, "a"), catchingUp}, "a leads no: it is the only voter, d copies the data yes"},
+		{"two voters", 1, []rules.ListEntry{near(1, "a"), near(2, "b")},
 			"a leads no: the others have no quorum without it, b runs no: the others have no quorum without it"},
-		{"a leader that tells nothing", 0, []bootstrap.ListEntry{{ID: 1, Node: "a"}, {ID: 2, Node: "b"}, {ID: 3, Node: "c"}},
+		{"a leader that tells nothing", 0, []rules.ListEntry{{ID: 1, Node: "a"}, {ID: 2, Node: "b"}, {ID: 3, Node: "c"}},
 			"a leads no: c is missing, b runs no: c is missing, c silent yes"},
-		{"no leader", 0, []bootstrap.ListEntry{{ID: 1, Node: "a"}, {ID: 4, Node: "d", Learner: true}}, "a silent no: no leader is known, d silent yes"},
+		{"no leader", 0, []rules.ListEntry{{ID: 1, Node: "a"}, {ID: 4, Node: "d", Learner: true}}, "a silent no: no leader is known, d silent yes"},
 	} {
 		f := Facts{Phase: Running, Driver: &bootstrap.DriverStatus{List: tt.list, Leader: tt.lead}}
 		if tt.name == "a leader that tells nothing" {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/events"
 )
@@ -86,7 +87,7 @@ func TestClockSkew(t *testing.T) {
 		for i, ahead := range tt.ahead {
 			id := fmt.Sprint("n", i)
 			digest := newSummary(id, f.PeerReports[id].Own.Problems, nil, f.Now).Digest
-			f.Driver.Nodes = append(f.Driver.Nodes, bootstrap.NodeStatus{ID: id, Answer: &bootstrap.Answer{ClockAhead: ahead, Problems: digest}})
+			f.Driver.Nodes = append(f.Driver.Nodes, bootstrap.NodeStatus{ID: id, Answer: &rules.Answer{ClockAhead: ahead, Problems: digest}})
 		}
 		got := ""
 		for _, p := range f.clockSkewProblems() {

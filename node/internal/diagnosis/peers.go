@@ -124,7 +124,7 @@ func (f Facts) otherMachines(members []Member) (all []Machine) {
 			summary = read
 		case at >= 0 && (!n.present || len(relayed[at].Problems) > 0):
 			summary = relayed[at]
-		case n.present && n.node.RPCFault == bootstrap.FaultSilent: // it may be dead; a blocked port is a problem of its own
+		case n.present && n.node.RPCFault == rules.FaultSilent: // it may be dead; a blocked port is a problem of its own
 		case n.present:
 			summary.Digest = ShortDigest(n.digest)
 			summary.Problems = []problem.Problem{{Code: "problems-unread", What: "it has problems that this node could not fetch",

@@ -8,6 +8,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -15,7 +16,7 @@ import (
 func TestMissingOnProxyNode(t *testing.T) {
 	at := netip.MustParseAddrPort("10.0.0.2:4781")
 	d := &bootstrap.DriverStatus{Problems: []problem.Problem{{Code: "copy-taken", What: "this node has no member"}},
-		Nodes: []bootstrap.NodeStatus{{ID: "b", Name: "n2", Founder: bootstrap.Founder{RPC: at}}}}
+		Nodes: []bootstrap.NodeStatus{{ID: "b", Name: "n2", Founder: rules.Founder{RPC: at}}}}
 	for want, g := range map[string]Served{
 		"this node forwards requests to n2":            {Active: true, Upstream: at},
 		"this node is not connected to any member yet": {Active: true},
@@ -29,14 +30,14 @@ func TestMissingOnProxyNode(t *testing.T) {
 
 // A removed voter that has become a proxy node is Running, not Forming.
 func TestPhaseOfProxyNode(t *testing.T) {
-	founder := &bootstrap.DriverStatus{Plan: bootstrap.Join, State: bootstrap.State{Pledge: &bootstrap.Roster{}}}
+	founder := &bootstrap.DriverStatus{Plan: rules.Join, State: rules.State{Pledge: &rules.Roster{}}}
 	if p := PhaseOf(founder, true); p != Running {
 		t.Errorf("a founder that is served is %s", p)
 	}
 	if p := PhaseOf(founder, false); p != Forming {
 		t.Errorf("a founder that nobody serves is %s", p)
 	}
-	founder.State.Home = bootstrap.Hash{1}
+	founder.State.Home = rules.Hash{1}
 	if p := PhaseOf(founder, false); p != Waiting {
 		t.Errorf("a founder that has left is %s", p)
 	}
@@ -70,7 +71,7 @@ func TestAdvertiseUnreachable(t *testing.T) {
 		"one slow response":            {since: now.Add(-9 * time.Second), polled: now.Add(-10 * time.Second)},
 		"two polls":                    {since: now.Add(-9 * time.Second), polled: now, want: true},
 	} {
-		a := &bootstrap.Answer{Runs: 1, Other: netip.MustParseAddrPort("192.168.1.1:4781"), FallbackSince: tt.since}
+		a := &rules.Answer{Runs: 1, Other: netip.MustParseAddrPort("192.168.1.1:4781"), FallbackSince: tt.since}
 		a.Advertise.RPC = netip.MustParseAddrPort("10.60.0.1:4781")
 		d := &bootstrap.DriverStatus{Asked: tt.polled, Leader: 1, Nodes: []bootstrap.NodeStatus{{Name: "box2"}, {Name: "box1", Answer: a}}}
 		ps := Facts{Now: now, Driver: d, Served: Served{Active: true, Upstream: a.Advertise.RPC}}.proxyNodeProblems()

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/incident"
@@ -74,7 +74,7 @@ const bootstrapGrace = 2 * time.Minute
 
 // isProgress reports whether the problem is a normal step of a cluster's first start.
 func (o *openProblem) isProgress(f Facts, status Status) bool {
-	isNew := f.Driver != nil && f.Driver.State.Cluster() == (bootstrap.Hash{})
+	isNew := f.Driver != nil && f.Driver.State.Cluster() == (rules.Hash{})
 	waits := o.code == "voters-missing" || o.code == "seed-silent"
 	return waits && (isNew || status.Phase == Forming) && f.Now.Sub(o.since) < bootstrapGrace
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/version"
@@ -214,7 +215,7 @@ func (m *Member) fillFrom(n bootstrap.NodeStatus) {
 		since := n.GossipSince
 		m.Since = &since
 	}
-	m.Silent = !n.RPC && n.RPCFault == bootstrap.FaultSilent && (!n.Gossip || n.RPCFor < gossipLag)
+	m.Silent = !n.RPC && n.RPCFault == rules.FaultSilent && (!n.Gossip || n.RPCFor < gossipLag)
 	if n.Unasked { // a proxy node polls few nodes, and knows of the others only by gossip
 		m.Silent = m.Gossip == "dead"
 	}

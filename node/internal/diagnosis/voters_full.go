@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -15,7 +15,7 @@ func (f Facts) votersFullProblem() (problem.Problem, bool) {
 	if f.Driver == nil {
 		return problem.Problem{}, false
 	}
-	voters := slices.DeleteFunc(slices.Clone(f.Driver.List), func(e bootstrap.ListEntry) bool { return e.Learner })
+	voters := slices.DeleteFunc(slices.Clone(f.Driver.List), func(e rules.ListEntry) bool { return e.Learner })
 	if len(voters) < 2 || (!f.Member.VoterSpaceLow && !f.Refusals.VotersFull) {
 		return problem.Problem{}, false
 	}

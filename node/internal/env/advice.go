@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
@@ -24,7 +24,7 @@ func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
 	case errors.Is(err, embed.ErrDamaged):
 		first, _, _ := strings.Cut(e.Do, "; ") // what follows is the member's own advice
 		p.Do = first + "; " + adviseOnCorruption(cfg, dir)
-	case errors.Is(err, bootstrap.ErrStateDamaged):
+	case errors.Is(err, rules.ErrStateDamaged):
 		p.Do = resetAdvice(cfg, dir)
 	case e.Code == "wal-dir" && len(cfg.Join) == 0:
 		p.Do += "; to put the WAL there anyway, " + resetAdvice(cfg, dir)

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -46,7 +47,7 @@ func TestAwaitDriver(t *testing.T) {
 		}
 		envtest.Join(owner, bootstrap.DriverStatus{})
 		result := make(chan error)
-		await := func(leader bootstrap.RaftID) {
+		await := func(leader rules.RaftID) {
 			go func() {
 				result <- e.AwaitDriver(t.Context(), func(d bootstrap.DriverStatus) bool { return d.Leader == leader })
 			}()
@@ -71,16 +72,16 @@ func TestCheckState(t *testing.T) {
 	joins := env.Config{Cluster: "c", Join: []string{"10.0.0.1"}}
 	for name, tt := range map[string]struct {
 		cfg     env.Config
-		state   bootstrap.State
+		state   rules.State
 		refused string
 	}{
-		"a new single node":           {env.Config{}, bootstrap.State{}, ""},
-		"a new node of a cluster":     {joins, bootstrap.State{}, ""},
-		"a member":                    {joins, bootstrap.State{Started: true, Pledge: &bootstrap.Roster{Cluster: "c"}}, ""},
-		"a member without Join":       {env.Config{}, bootstrap.State{Home: bootstrap.Hash{1}}, "belongs to a node of a cluster"},
-		"a member of another cluster": {joins, bootstrap.State{Started: true, Pledge: &bootstrap.Roster{Cluster: "d"}}, "belongs to cluster d"},
-		"a member as a client":        {env.Config{Client: true}, bootstrap.State{Member: true}, "belongs to a member"},
-		"a disk that is not mounted":  {env.Config{}, bootstrap.State{Member: true}, "is missing"},
+		"a new single node":           {env.Config{}, rules.State{}, ""},
+		"a new node of a cluster":     {joins, rules.State{}, ""},
+		"a member":                    {joins, rules.State{Started: true, Pledge: &rules.Roster{Cluster: "c"}}, ""},
+		"a member without Join":       {env.Config{}, rules.State{Home: rules.Hash{1}}, "belongs to a node of a cluster"},
+		"a member of another cluster": {joins, rules.State{Started: true, Pledge: &rules.Roster{Cluster: "d"}}, "belongs to cluster d"},
+		"a member as a client":        {env.Config{Client: true}, rules.State{Member: true}, "belongs to a member"},
+		"a disk that is not mounted":  {env.Config{}, rules.State{Member: true}, "is missing"},
 	} {
 		_, err := env.CheckState(tt.cfg, datadir.Dir{Path: t.TempDir()}, &tt.state)
 		if (err == nil) != (tt.refused == "") || (err != nil && !strings.Contains(err.Error(), tt.refused)) {

@@ -1,7 +1,7 @@
 package env
 
 import (
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
@@ -12,7 +12,7 @@ const DamageWALTail = "wal-tail"
 
 // SalvageSoleMember returns what is left of the stopped member's data, if its WAL is corrupt, its database is intact,
 // and its cluster has no other member. Otherwise it returns nil.
-func SalvageSoleMember(dir datadir.Dir, s bootstrap.State) *memberdir.Remains {
+func SalvageSoleMember(dir datadir.Dir, s rules.State) *memberdir.Remains {
 	if !s.Member || s.Yields != nil {
 		return nil
 	}
@@ -24,7 +24,7 @@ func SalvageSoleMember(dir datadir.Dir, s bootstrap.State) *memberdir.Remains {
 }
 
 // MayRecoverWAL reports whether healing is on, and the state file names no other machine.
-func MayRecoverWAL(cfg Config, s bootstrap.State) bool {
+func MayRecoverWAL(cfg Config, s rules.State) bool {
 	hasCofounders := s.Pledge != nil && len(s.Pledge.Founders) > 1
 	wasAdmitted := s.RaftID != 0
 	knowsOthers := len(s.Peers) > 0 || hasCofounders || wasAdmitted
@@ -33,7 +33,7 @@ func MayRecoverWAL(cfg Config, s bootstrap.State) bool {
 
 // FindRecoverableWAL returns the data with which the node recovers automatically. It returns nil if the WAL is intact,
 // or if an operator must decide.
-func FindRecoverableWAL(cfg Config, dir datadir.Dir, s bootstrap.State) *memberdir.Remains {
+func FindRecoverableWAL(cfg Config, dir datadir.Dir, s rules.State) *memberdir.Remains {
 	if !MayRecoverWAL(cfg, s) {
 		return nil
 	}

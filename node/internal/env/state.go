@@ -6,6 +6,7 @@ import (
 	"io/fs"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
@@ -13,7 +14,7 @@ import (
 )
 
 // ReadState reads the state file. It returns false if the node has never run.
-func ReadState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err error) {
+func ReadState(cfg Config, dir datadir.Dir) (s rules.State, found bool, err error) {
 	s, err = dir.LoadState()
 	switch {
 	case err == nil:
@@ -41,12 +42,12 @@ func ReadState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 //
 // It writes nothing, since Inspect calls it too. If a cluster is to start with a single node's
 // data, CheckState records that in state and returns true. Start must then save the state.
-func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool, err error) {
+func CheckState(cfg Config, dir datadir.Dir, state *rules.State) (grown bool, err error) {
 	s := *state
 	if cfg.Client {
 		return false, checkClientDir(dir, s)
 	}
-	admitted := s.Home != (bootstrap.Hash{}) // by a running cluster, perhaps without any roster
+	admitted := s.Home != (rules.Hash{}) // by a running cluster, perhaps without any roster
 	switch {
 	case admitted && len(cfg.Join) == 0:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of a cluster", "without Join this would be a single node",
@@ -69,7 +70,7 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 		if err != nil {
 			return false, WithAdvice(cfg, dir, err)
 		}
-		single := bootstrap.Begin(s, s.Boot, data.Data)
+		single := rules.Begin(s, s.Boot, data.Data)
 		switch {
 		case !single.Member:
 		case !cfg.StartAlone:
@@ -79,7 +80,7 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 					ResetCommand(dir)+"; to run it as it was, remove Cluster, Join and Secret", nil)
 		default:
 			s.Started, s.Member = true, true // state files of format 1 lack these flags
-			*state = bootstrap.Grow(s)
+			*state = rules.Grow(s)
 			return true, nil
 		}
 	}
@@ -88,7 +89,7 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 
 // checkClientDir refuses to run a client on a member's data directory. A client does not respond to
 // to other nodes, so the cluster would lose a vote without knowing why.
-func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
+func checkClientDir(dir datadir.Dir, s rules.State) error {
 	notMember := !s.Started && !s.Member
 	notPledged := s.Pledge == nil || s.Left
 	if notMember && notPledged && !dir.HasMember() {
@@ -114,16 +115,16 @@ func MemberData(d memberdir.Directory) bootstrap.MemberData {
 	}
 	switch {
 	case d.Unborn:
-		data.Data = bootstrap.DataEmpty
+		data.Data = rules.DataEmpty
 	case d.Log:
-		data.Data = bootstrap.DataWhole
+		data.Data = rules.DataWhole
 	}
 	return data
 }
 
-func lastEntryAndMembers(d memberdir.Directory) (end bootstrap.Position, list []bootstrap.ListEntry) {
+func lastEntryAndMembers(d memberdir.Directory) (end rules.Position, list []rules.ListEntry) {
 	for _, m := range d.Members {
-		list = append(list, bootstrap.ListEntry{ID: bootstrap.RaftID(m.ID), Node: m.Name, Learner: m.Learner})
+		list = append(list, rules.ListEntry{ID: rules.RaftID(m.ID), Node: m.Name, Learner: m.Learner})
 	}
-	return bootstrap.Position{Index: d.LastIndex, Term: d.LastTerm}, list
+	return rules.Position{Index: d.LastIndex, Term: d.LastTerm}, list
 }

@@ -21,7 +21,7 @@ func (m *Members) GiveUpData(ctx context.Context) error {
 		return env.ClientNodeError("it has no data")
 	}
 	var before bootstrap.DriverStatus
-	var home bootstrap.Hash
+	var home rules.Hash
 	err := m.awaitPrecondition(ctx, func() (err error) {
 		before = c.Driver.Status()
 		home, err = rejoinTarget(before)
@@ -30,7 +30,7 @@ func (m *Members) GiveUpData(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if before.Plan != bootstrap.Blocked { // a blocked node has no member, so it cannot release anything
+	if before.Plan != rules.Blocked { // a blocked node has no member, so it cannot release anything
 		m.ReleaseHolds(ctx)
 		defer m.Resume()
 	}
@@ -46,9 +46,9 @@ func (m *Members) GiveUpData(ctx context.Context) error {
 }
 
 // rejoinTarget returns the cluster that this node joins after GiveUpData.
-func rejoinTarget(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
+func rejoinTarget(d bootstrap.DriverStatus) (rules.Hash, error) {
 	own := d.State.Home
-	if own == (bootstrap.Hash{}) {
+	if own == (rules.Hash{}) {
 		own = d.State.MemberOf()
 	}
 	if err := checkUniqueID(d); err != nil {
@@ -64,7 +64,7 @@ func rejoinTarget(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	}
 	// A joining node has data before its state says that it is a member, and that data can be corrupt too.
 	hasData := d.State.Member || (d.State.Started && d.Damage != "")
-	switch blocked := d.Plan == bootstrap.Blocked && d.State.Yields == nil; {
+	switch blocked := d.Plan == rules.Blocked && d.State.Yields == nil; {
 	case !blocked && len(others) == 1:
 		return others[0], nil
 	case !blocked && len(others) > 1:
@@ -80,10 +80,10 @@ func rejoinTarget(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 }
 
 // otherClusters returns the clusters other than own that have a reachable member which has not stepped down.
-func otherClusters(nodes []bootstrap.NodeStatus, own bootstrap.Hash) (others []bootstrap.Hash) {
+func otherClusters(nodes []bootstrap.NodeStatus, own rules.Hash) (others []rules.Hash) {
 	for _, n := range nodes {
 		active := n.RPC && !n.Yields
-		foreign := n.Member != (bootstrap.Hash{}) && n.Member != own
+		foreign := n.Member != (rules.Hash{}) && n.Member != own
 		if active && foreign && !slices.Contains(others, n.Member) {
 			others = append(others, n.Member)
 		}
@@ -104,8 +104,8 @@ func checkUniqueID(d bootstrap.DriverStatus) error {
 
 // checkQuorumWithoutSelf fails if the cluster may still need this node's data.
 func checkQuorumWithoutSelf(d bootstrap.DriverStatus) error {
-	isOtherVoter := func(e bootstrap.ListEntry) bool { return !e.Learner && e.Node != d.State.ID }
-	at := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.Node == d.State.ID })
+	isOtherVoter := func(e rules.ListEntry) bool { return !e.Learner && e.Node != d.State.ID }
+	at := slices.IndexFunc(d.List, func(e rules.ListEntry) bool { return e.Node == d.State.ID })
 	if at >= 0 && !d.List[at].Learner && !slices.ContainsFunc(d.List, isOtherVoter) {
 		return membershipError("no-quorum", "this node's data may be needed", "it is the only voter",
 			"if another machine is a learner, make it the voter: peer leave, then peer join; "+

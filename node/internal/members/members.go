@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/diagnosis"
@@ -51,7 +52,7 @@ type Members struct {
 	Node
 	Holders
 	Files        Files
-	Raft         func() bootstrap.Raft  // of the node's own member
+	Raft         func() rules.Raft      // of the node's own member
 	SealSocket   func() (unseal func()) // ends the watches of other processes, if the member is suspect
 	LeaveOnClose bool
 }
@@ -119,7 +120,7 @@ func (m *Members) RemoveID(ctx context.Context, id uint64) error {
 func (m *Members) isMember(ctx context.Context, node string) (bool, error) {
 	if member := m.Member(); member != nil {
 		l, err := member.List(ctx)
-		return slices.ContainsFunc(env.Entries(l), func(e bootstrap.ListEntry) bool { return e.Node == node }), err
+		return slices.ContainsFunc(env.Entries(l), func(e rules.ListEntry) bool { return e.Node == node }), err
 	}
 	r, err := m.Etcd().MemberList(ctx) // on a proxy node
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/diagnosis"
 	"github.com/quorate/quorate/node/internal/env"
@@ -102,18 +103,18 @@ func TestRetry(t *testing.T) {
 }
 
 func TestRejoinTarget(t *testing.T) {
-	ours := bootstrap.Hash{1}
-	theirs := bootstrap.Hash{2}
-	third := bootstrap.Hash{3}
-	member := bootstrap.State{ID: "a", Home: ours, Started: true, Member: true}
-	joining := bootstrap.State{ID: "a", Home: ours, Started: true}
-	list := func(near ...bool) (l []bootstrap.ListEntry) {
+	ours := rules.Hash{1}
+	theirs := rules.Hash{2}
+	third := rules.Hash{3}
+	member := rules.State{ID: "a", Home: ours, Started: true, Member: true}
+	joining := rules.State{ID: "a", Home: ours, Started: true}
+	list := func(near ...bool) (l []rules.ListEntry) {
 		for i, n := range near {
-			l = append(l, bootstrap.ListEntry{ID: bootstrap.RaftID(i + 1), Node: string(rune('a' + i)), Near: n})
+			l = append(l, rules.ListEntry{ID: rules.RaftID(i + 1), Node: string(rune('a' + i)), Near: n})
 		}
 		return l
 	}
-	of := func(clusters ...bootstrap.Hash) (l []bootstrap.NodeStatus) {
+	of := func(clusters ...rules.Hash) (l []bootstrap.NodeStatus) {
 		for _, h := range clusters {
 			l = append(l, bootstrap.NodeStatus{ID: h.Short(), Member: h, RPC: true})
 		}
@@ -122,7 +123,7 @@ func TestRejoinTarget(t *testing.T) {
 	for name, tt := range map[string]struct {
 		d       bootstrap.DriverStatus
 		refused string
-		home    bootstrap.Hash
+		home    rules.Hash
 	}{
 		"the others have it all":        {bootstrap.DriverStatus{State: member, List: list(false, true, true), Leader: 2}, "", ours},
 		"one of two is missing":         {bootstrap.DriverStatus{State: member, List: list(true, true, false), Leader: 2}, "no-quorum", ours},
@@ -131,19 +132,19 @@ func TestRejoinTarget(t *testing.T) {
 		"removed meanwhile":             {bootstrap.DriverStatus{State: member, List: list(true, true)[1:], Leader: 2}, "", ours},
 		"another cluster answers":       {bootstrap.DriverStatus{State: member, List: list(true), Leader: 1, Nodes: of(ours, theirs)}, "", theirs},
 		"but the own data is lost": {bootstrap.DriverStatus{State: member, List: list(false, true, true),
-			Leader: 2, Nodes: of(ours, theirs), Plan: bootstrap.Blocked}, "", ours},
+			Leader: 2, Nodes: of(ours, theirs), Plan: rules.Blocked}, "", ours},
 		"two others answer":                   {bootstrap.DriverStatus{State: member, Nodes: of(theirs, third)}, "two-clusters", ours},
-		"no data, and its cluster is no more": {bootstrap.DriverStatus{State: bootstrap.State{ID: "a", Home: ours}, Nodes: of(theirs)}, "", theirs},
-		"no data":                             {bootstrap.DriverStatus{State: bootstrap.State{ID: "a"}}, "no-data", bootstrap.Hash{}},
+		"no data, and its cluster is no more": {bootstrap.DriverStatus{State: rules.State{ID: "a", Home: ours}, Nodes: of(theirs)}, "", theirs},
+		"no data":                             {bootstrap.DriverStatus{State: rules.State{ID: "a"}}, "no-data", rules.Hash{}},
 		"it is joining":                       {bootstrap.DriverStatus{State: joining, List: list(false, true, true), Leader: 2}, "no-data", ours},
 		"damaged while it joined": {bootstrap.DriverStatus{State: joining, List: list(false, true, true),
-			Leader: 2, Plan: bootstrap.Blocked, Damage: "files"}, "", ours},
-		"the same without a leader": {bootstrap.DriverStatus{State: joining, Plan: bootstrap.Blocked, Damage: "files"}, "no-quorum", ours},
+			Leader: 2, Plan: rules.Blocked, Damage: "files"}, "", ours},
+		"the same without a leader": {bootstrap.DriverStatus{State: joining, Plan: rules.Blocked, Damage: "files"}, "no-quorum", ours},
 		"another disk has the ID": {bootstrap.DriverStatus{
 			State:    member,
 			List:     list(false, true, true),
 			Leader:   2,
-			Plan:     bootstrap.Blocked,
+			Plan:     rules.Blocked,
 			Problems: []problem.Problem{{Code: "disk-old"}},
 		}, "disk-old", ours},
 	} {
@@ -181,7 +182,7 @@ func (f *fakeNode) called() (all []string) {
 func TestLeaveAndJoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, owner := envtest.New(t, env.Config{Name: "a"})
-		driver := envtest.Join(owner, bootstrap.DriverStatus{State: bootstrap.State{Started: true}})
+		driver := envtest.Join(owner, bootstrap.DriverStatus{State: rules.State{Started: true}})
 		f := &fakeNode{members: []diagnosis.Member{{Self: true, Role: "voter"}}, calls: driver.Calls}
 		n := &Members{Env: e, Node: f, Holders: f, Files: f, SealSocket: func() func() { return func() {} }}
 		if err, calls := n.Leave(t.Context(), true), f.called(); codeOf(err) != "last-voter" || calls != nil {
@@ -197,7 +198,7 @@ func TestLeaveAndJoin(t *testing.T) {
 		if calls := f.called(); !slices.Equal(calls, []string{"release", "leave"}) || len(left) > 0 {
 			t.Errorf("while its member runs it has called %q, and returned %d times", calls, len(left))
 		}
-		driver.Set(func(s *bootstrap.DriverStatus) { s.State = bootstrap.State{Left: true} })
+		driver.Set(func(s *bootstrap.DriverStatus) { s.State = rules.State{Left: true} })
 		if err := errors.Join(<-left, n.Join(t.Context())); err != nil || !slices.Equal(f.called(), []string{"rejoin", "resume"}) {
 			t.Errorf("it has not left and joined again: %v", err)
 		}

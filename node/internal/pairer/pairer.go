@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/osdep"
 	"github.com/quorate/quorate/internal/problem"
@@ -88,7 +89,7 @@ func (pr *Pairer) beginPairing(ctx context.Context) (unlock func(), err error) {
 }
 
 // pairedPorts returns where this node listens once it is paired.
-func (pr *Pairer) pairedPorts() (netip.Addr, bootstrap.Ports) {
+func (pr *Pairer) pairedPorts() (netip.Addr, rules.Ports) {
 	return address.Listen(pr.Hook.PairedListen, nil), env.PortsAt(pr.Hook.PairedPort)
 }
 
@@ -101,7 +102,7 @@ func (pr *Pairer) openPorts() (_ *bootstrap.Sockets, release func(), err error) 
 			ports.Raft = 0
 		}
 	}
-	s, err := bootstrap.Bind(listen, ports, bootstrap.Ports{})
+	s, err := bootstrap.Bind(listen, ports, rules.Ports{})
 	if p := (*problem.Error)(nil); errors.As(err, &p) {
 		return nil, nil, problem.RefuseCause(ErrPairing, err, "pair-port", p.What, p.Why,
 			"stop the program that uses the port: paired machines use 4780 to 4782")

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -44,7 +45,7 @@ func paired(t *testing.T, role string, quorum bool, others ...string) (*Pairer, 
 		t.Fatal(err)
 	}
 	owner.Publish(func(s *env.Setup) { s.Paired, s.File = true, p })
-	envtest.Join(owner, bootstrap.DriverStatus{State: bootstrap.State{Member: role != ""}})
+	envtest.Join(owner, bootstrap.DriverStatus{State: rules.State{Member: role != ""}})
 	f := &fakeNode{status: diagnosis.Status{Quorum: quorum, Members: []diagnosis.Member{{Self: true, Role: role}}}}
 	for _, name := range others {
 		f.status.Members = append(f.status.Members, diagnosis.Member{Name: name, Role: "voter"})

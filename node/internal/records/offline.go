@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/api"
@@ -29,7 +30,7 @@ type Stopped struct {
 
 // offlineData is what a stopped node has left in its directory.
 type offlineData struct {
-	state      bootstrap.State
+	state      rules.State
 	journal    []events.Event
 	stateErr   error
 	journalErr error

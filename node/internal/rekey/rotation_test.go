@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/diagnosis"
@@ -83,7 +84,7 @@ func (n *fakeNode) Change(ctx context.Context, c env.Change) error {
 func (n *fakeNode) Facts() diagnosis.Facts {
 	f := diagnosis.Facts{ID: n.ID(), Name: n.ID(), Driver: &bootstrap.DriverStatus{}}
 	for i, o := range n.cluster.nodes {
-		f.Driver.List = append(f.Driver.List, bootstrap.ListEntry{ID: bootstrap.RaftID(1 + i), Node: o.ID()})
+		f.Driver.List = append(f.Driver.List, rules.ListEntry{ID: rules.RaftID(1 + i), Node: o.ID()})
 		if o != n {
 			f.Driver.Nodes = append(f.Driver.Nodes, bootstrap.NodeStatus{ID: o.ID(), Name: o.ID(), RPCAddr: address(i)})
 		}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/env"
 )
@@ -95,10 +96,10 @@ func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort, accepted fu
 	return &bootstrap.EtcdConn{Conn: c, To: addr, Cluster: m.cluster, Fallback: m.fallback}, nil
 }
 
-func (f *fakeMembers) Ask(ctx context.Context, addr netip.AddrPort, _ bootstrap.Caller) (bootstrap.Answer, error) {
+func (f *fakeMembers) Ask(ctx context.Context, addr netip.AddrPort, _ bootstrap.Caller) (rules.Answer, error) {
 	f.change(func() { f.queries++ })
 	m, err := f.reach(ctx, addr)
-	a := bootstrap.Answer{Runs: bootstrap.RaftID(addr.Addr().As4()[3] + 1), Leader: bootstrap.RaftID(m.leader), Advertise: bootstrap.Founder{RPC: addr}}
+	a := rules.Answer{Runs: rules.RaftID(addr.Addr().As4()[3] + 1), Leader: rules.RaftID(m.leader), Advertise: rules.Founder{RPC: addr}}
 	if m.fallback {
 		a.FallbackSince = time.Now()
 	}

@@ -11,7 +11,7 @@ import (
 // The time after which a node proxies runs on after its admission, until its member has started.
 func TestAdmissionEndsWithMember(t *testing.T) {
 	var l proxyLoop
-	l.trackAdmission(nil, bootstrap.DriverStatus{Plan: bootstrap.Join})
+	l.trackAdmission(nil, bootstrap.DriverStatus{Plan: rules.Join})
 	began := l.joiningSince
 	if l.trackAdmission(nil, bootstrap.DriverStatus{Plan: rules.Enter}); began.IsZero() || l.joiningSince != began {
 		t.Errorf("it has waited since %v, and after the admission since %v", began, l.joiningSince)

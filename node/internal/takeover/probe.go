@@ -31,7 +31,7 @@ type lostPorts struct {
 // unreachablePorts returns the ports of the members that were unreachable in the last round.
 func unreachablePorts(d bootstrap.DriverStatus) (all []lostPorts) {
 	for _, x := range d.Nodes {
-		at := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.Node == x.ID })
+		at := slices.IndexFunc(d.List, func(e rules.ListEntry) bool { return e.Node == x.ID })
 		if at < 0 || x.RPC {
 			continue
 		}

@@ -18,13 +18,13 @@ import (
 
 // A fakeNode's member does not run. It records whether a Change got beyond its check.
 type fakeNode struct {
-	state   bootstrap.State
+	state   rules.State
 	stopped bool
 }
 
 func (f *fakeNode) Member() *embed.Member       { return nil }
 func (f *fakeNode) CaughtUp(*embed.Member) bool { return false }
-func (f *fakeNode) State() bootstrap.State      { return f.state }
+func (f *fakeNode) State() rules.State          { return f.state }
 func (f *fakeNode) AwaitService()               {}
 
 func (f *fakeNode) Change(ctx context.Context, c env.Change) error {
@@ -61,7 +61,7 @@ func TestRefusals(t *testing.T) {
 // Between the check and the stop the node may have learned of another take-over.
 func TestYieldedMeanwhile(t *testing.T) {
 	e, _ := envtest.New(t, env.Config{Name: "a"})
-	over := &takeOver{n: node{e, &fakeNode{state: bootstrap.State{Member: true, Yields: &rules.Yield{}}}}}
+	over := &takeOver{n: node{e, &fakeNode{state: rules.State{Member: true, Yields: &rules.Yield{}}}}}
 	if err := over.apply(t.Context()); envtest.Code(err) != "take-over-unchecked" {
 		t.Errorf("got %v", err)
 	}

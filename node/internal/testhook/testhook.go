@@ -8,14 +8,14 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/gossip"
 	"github.com/quorate/quorate/embed"
 )
 
 // A Hook is handed to node.Start in its context. The zero Hook changes nothing.
 type Hook struct {
 	// Gate is what the node's gossip and cluster RPC pass through.
-	Gate *bootstrap.Gate
+	Gate *gossip.Gate
 
 	// Raft is called before the member first starts. It gets the raft address that the other
 	// members use, and the server and client TLS configurations. The hook listens on that address

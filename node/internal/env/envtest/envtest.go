@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/env"
@@ -71,14 +72,14 @@ func (d *Driver) Hurry() {
 	}
 }
 
-func (d *Driver) Close()                                       {}
-func (d *Driver) Asked(bootstrap.Caller)                       {}
-func (d *Driver) Answer() bootstrap.Answer                     { return bootstrap.Answer{} }
-func (d *Driver) State() bootstrap.State                       { return d.Status().State }
-func (d *Driver) Leave(context.Context, bool) error            { d.Calls <- "leave"; return nil }
-func (d *Driver) Part(context.Context) error                   { d.Calls <- "part"; return nil }
-func (d *Driver) Rejoin(context.Context) error                 { d.Calls <- "rejoin"; return nil }
-func (d *Driver) GiveUp(context.Context, bootstrap.Hash) error { d.Calls <- "give up"; return nil }
+func (d *Driver) Close()                                   {}
+func (d *Driver) Asked(bootstrap.Caller)                   {}
+func (d *Driver) Answer() rules.Answer                     { return rules.Answer{} }
+func (d *Driver) State() rules.State                       { return d.Status().State }
+func (d *Driver) Leave(context.Context, bool) error        { d.Calls <- "leave"; return nil }
+func (d *Driver) Part(context.Context) error               { d.Calls <- "part"; return nil }
+func (d *Driver) Rejoin(context.Context) error             { d.Calls <- "rejoin"; return nil }
+func (d *Driver) GiveUp(context.Context, rules.Hash) error { d.Calls <- "give up"; return nil }
 
 // Code returns the code of the problem in err, or "".
 func Code(err error) string {
