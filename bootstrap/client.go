@@ -31,7 +31,7 @@ type ClientConfig struct {
 	// Seeds returns the cluster RPC addresses of the machines of the join list. It is called for each
 	// round in which no leader is known.
 	Seeds func(context.Context) []netip.AddrPort
-	Ask   func(context.Context, netip.AddrPort, Caller) (rules.Answer, error)
+	Probe func(context.Context, netip.AddrPort, Caller) (rules.PeerStatus, error)
 	// NextLeader returns the cluster RPC address of the leader that follows the one at was, if the member
 	// that serves this node knows it. Only that node is asked then. NextLeader may be nil.
 	NextLeader func(ctx context.Context, was netip.AddrPort) (netip.AddrPort, bool)
@@ -55,29 +55,29 @@ type Client struct {
 	changed wait.Notifier
 
 	// Owned by run.
-	home    rules.Hash                     // the cluster that serves this node
+	cluster rules.Hash                     // the cluster that serves this node
 	list    []rules.ListEntry              // the last list from a member of home
-	answers map[netip.AddrPort]clientProbe // the last result from each address
+	probes  map[netip.AddrPort]clientProbe // the last result from each address
 }
 
 type clientProbe struct {
-	answer *rules.Answer // the last answer; nil if there was never one
-	when   time.Time     // of that answer
-	err    error         // why the last request failed
+	status *rules.PeerStatus // the last answer; nil if there was never one
+	when   time.Time         // of that answer
+	err    error             // why the last request failed
 }
 
-func (p clientProbe) isMemberOf(home rules.Hash) bool {
-	return p.err == nil && p.answer != nil && p.answer.Member == home && home != (rules.Hash{})
+func (p clientProbe) isMemberOf(cluster rules.Hash) bool {
+	return p.err == nil && p.status != nil && p.status.Member == cluster && cluster != (rules.Hash{})
 }
 
-func (p clientProbe) isLeaderOf(home rules.Hash) bool {
-	return p.isMemberOf(home) && p.answer.Runs != 0 && p.answer.Runs == p.answer.Leader
+func (p clientProbe) isLeaderOf(cluster rules.Hash) bool {
+	return p.isMemberOf(cluster) && p.status.Runs != 0 && p.status.Runs == p.status.Leader
 }
 
 // StartClient starts a Client, which asks for the members in the background.
 func StartClient(cfg ClientConfig) *Client {
 	ctx, cancel := context.WithCancel(context.Background())
-	c := &Client{cfg: cfg, wakeup: make(chan struct{}, 1), cancel: cancel, done: make(chan struct{}), answers: map[netip.AddrPort]clientProbe{}}
+	c := &Client{cfg: cfg, wakeup: make(chan struct{}, 1), cancel: cancel, done: make(chan struct{}), probes: map[netip.AddrPort]clientProbe{}}
 	c.status.Store(&DriverStatus{State: cfg.State, Phase: "waiting", Plan: rules.Join})
 	go c.run(ctx)
 	return c
@@ -93,8 +93,8 @@ func (c *Client) Changed() <-chan struct{} {
 	return c.changed.Changed()
 }
 
-// Hurry starts a round at once, in which all members are asked.
-func (c *Client) Hurry() {
+// PollNow starts a round at once, in which all members are asked.
+func (c *Client) PollNow() {
 	select {
 	case c.wakeup <- struct{}{}:
 	default:
@@ -160,7 +160,7 @@ func (c *Client) probeAll(ctx context.Context, seeds []netip.AddrPort) {
 	}
 	slices.SortFunc(addrs, netip.AddrPort.Compare)
 	addrs = slices.Compact(addrs)
-	maps.DeleteFunc(c.answers, func(a netip.AddrPort, _ clientProbe) bool { return !slices.Contains(addrs, a) })
+	maps.DeleteFunc(c.probes, func(a netip.AddrPort, _ clientProbe) bool { return !slices.Contains(addrs, a) })
 	c.probe(ctx, addrs)
 	c.probe(ctx, slices.DeleteFunc(c.memberAddrs(), func(a netip.AddrPort) bool { return slices.Contains(addrs, a) }))
 }
@@ -177,8 +177,8 @@ func (c *Client) probe(ctx context.Context, addrs []netip.AddrPort) {
 	results := make(chan result, len(addrs))
 	for _, at := range addrs {
 		go func() {
-			a, err := c.cfg.Ask(ctx, at, Caller{})
-			results <- result{at, clientProbe{&a, time.Now(), err}}
+			st, err := c.cfg.Probe(ctx, at, Caller{})
+			results <- result{at, clientProbe{&st, time.Now(), err}}
 		}()
 	}
 	var late *time.Timer
@@ -186,34 +186,34 @@ func (c *Client) probe(ctx context.Context, addrs []netip.AddrPort) {
 		r := <-results
 		switch {
 		case r.err != nil:
-			r.answer, r.when = c.answers[r.at].answer, c.answers[r.at].when
-		case late == nil && r.isLeaderOf(c.home), late == nil && c.home == (rules.Hash{}) && r.isLeaderOf(r.answer.Member):
+			r.status, r.when = c.probes[r.at].status, c.probes[r.at].when
+		case late == nil && r.isLeaderOf(c.cluster), late == nil && c.cluster == (rules.Hash{}) && r.isLeaderOf(r.status.Member):
 			late = time.AfterFunc(clientGrace, cancel)
 			defer late.Stop()
 		}
-		c.answers[r.at] = r.clientProbe
+		c.probes[r.at] = r.clientProbe
 	}
 	c.updateMembers()
 }
 
 // updateMembers chooses the cluster, and takes its newest member list.
 func (c *Client) updateMembers() {
-	if home := chooseHome(c.home, c.answers); home != c.home {
-		c.home, c.list = home, nil
+	if cluster := chooseCluster(c.cluster, c.probes); cluster != c.cluster {
+		c.cluster, c.list = cluster, nil
 	}
 	if at, hasLeader := c.leader(); hasLeader {
-		c.list = c.answers[at].answer.List
+		c.list = c.probes[at].status.List
 	}
 }
 
-// chooseHome returns the cluster that serves a client. If two clusters with the same name exist, the
+// chooseCluster returns the cluster that serves a client. If two clusters with the same name exist, the
 // client must not read from one and write to the other. So the client keeps its current cluster,
 // home, while any member of that cluster answers.
-func chooseHome(home rules.Hash, answers map[netip.AddrPort]clientProbe) rules.Hash {
+func chooseCluster(home rules.Hash, probes map[netip.AddrPort]clientProbe) rules.Hash {
 	count := map[rules.Hash]int{}
-	for _, h := range answers {
-		if h.err == nil && h.answer.Member != (rules.Hash{}) {
-			count[h.answer.Member]++
+	for _, h := range probes {
+		if h.err == nil && h.status.Member != (rules.Hash{}) {
+			count[h.status.Member]++
 		}
 	}
 	if count[home] > 0 {
@@ -229,8 +229,8 @@ func chooseHome(home rules.Hash, answers map[netip.AddrPort]clientProbe) rules.H
 
 // leader returns the RPC address of the leader's node.
 func (c *Client) leader() (at netip.AddrPort, ok bool) {
-	for a, h := range c.answers {
-		if h.isLeaderOf(c.home) && (!ok || h.answer.Term > c.answers[at].answer.Term) {
+	for a, h := range c.probes {
+		if h.isLeaderOf(c.cluster) && (!ok || h.status.Term > c.probes[at].status.Term) {
 			at, ok = a, true
 		}
 	}
@@ -248,9 +248,9 @@ func (c *Client) memberAddrs() (addrs []netip.AddrPort) {
 	if _, hasLeader := c.leader(); hasLeader {
 		return addrs
 	}
-	for _, h := range c.answers {
-		if h.isMemberOf(c.home) {
-			addrs = append(addrs, guessRPCAddrs(h.answer)...)
+	for _, h := range c.probes {
+		if h.isMemberOf(c.cluster) {
+			addrs = append(addrs, guessRPCAddrs(h.status)...)
 		}
 	}
 	slices.SortFunc(addrs, netip.AddrPort.Compare)

@@ -17,7 +17,7 @@ import (
 // fakeNetwork serves a client's probes. Machine i is at 10.0.0.i.
 type fakeNetwork struct {
 	mu       sync.Mutex
-	answers  map[netip.AddrPort]rules.Answer
+	statuses map[netip.AddrPort]rules.PeerStatus
 	errs     map[netip.AddrPort]error
 	requests int
 	saved    rules.State
@@ -32,7 +32,7 @@ func (net *fakeNetwork) addCluster(id byte, hasLeader bool, machines ...int) {
 	net.mu.Lock()
 	defer net.mu.Unlock()
 	for _, i := range machines {
-		a := rules.Answer{ID: fmt.Sprint("id", i), Name: fmt.Sprint("n", i), Member: rules.Hash{id}, Runs: rules.RaftID(i), Term: 2}
+		a := rules.PeerStatus{ID: fmt.Sprint("id", i), Name: fmt.Sprint("n", i), Member: rules.Hash{id}, Runs: rules.RaftID(i), Term: 2}
 		a.Advertise = rules.Founder{ID: a.ID, RPC: machineAt(i), Gossip: netip.AddrPortFrom(machineAt(i).Addr(), 4780)}
 		for _, j := range machines {
 			e := rules.ListEntry{ID: rules.RaftID(j), Node: fmt.Sprint("id", j), URL: fmt.Sprintf("https://10.0.0.%d:4782", j)}
@@ -44,7 +44,7 @@ func (net *fakeNetwork) addCluster(id byte, hasLeader bool, machines ...int) {
 		if hasLeader {
 			a.Leader = rules.RaftID(machines[0])
 		}
-		net.answers[machineAt(i)] = a
+		net.statuses[machineAt(i)] = a
 	}
 }
 
@@ -52,24 +52,24 @@ func (net *fakeNetwork) powerOff(machines ...int) {
 	net.mu.Lock()
 	defer net.mu.Unlock()
 	for _, i := range machines {
-		delete(net.answers, machineAt(i))
+		delete(net.statuses, machineAt(i))
 	}
 }
 
-func (net *fakeNetwork) ask(ctx context.Context, at netip.AddrPort, from Caller) (rules.Answer, error) {
+func (net *fakeNetwork) probe(ctx context.Context, at netip.AddrPort, from Caller) (rules.PeerStatus, error) {
 	net.mu.Lock()
 	net.requests++
-	a, on := net.answers[at]
+	a, on := net.statuses[at]
 	err := net.errs[at]
 	net.mu.Unlock()
 	switch {
 	case from != (Caller{}):
-		return rules.Answer{}, fmt.Errorf("%w: a client has named itself", ErrStranger)
+		return rules.PeerStatus{}, fmt.Errorf("%w: a client has named itself", ErrStranger)
 	case err != nil:
-		return rules.Answer{}, err
+		return rules.PeerStatus{}, err
 	case !on:
 		<-ctx.Done()
-		return rules.Answer{}, fmt.Errorf("%w: timed out", ErrUnreachable)
+		return rules.PeerStatus{}, fmt.Errorf("%w: timed out", ErrUnreachable)
 	}
 	return a, nil
 }
@@ -80,7 +80,7 @@ func (net *fakeNetwork) client(t *testing.T, join ...int) *Client {
 	for _, i := range join {
 		seeds = append(seeds, machineAt(i))
 	}
-	c := StartClient(ClientConfig{State: net.saved, Cluster: "acme", Ask: net.ask, Logger: slog.New(slog.DiscardHandler),
+	c := StartClient(ClientConfig{State: net.saved, Cluster: "acme", Probe: net.probe, Logger: slog.New(slog.DiscardHandler),
 		Seeds: func(context.Context) []netip.AddrPort { return seeds },
 		Local: func(a netip.Addr) bool { return a == machineAt(9).Addr() },
 		Save:  func(s rules.State) error { net.saved = s; return nil },
@@ -90,7 +90,7 @@ func (net *fakeNetwork) client(t *testing.T, join ...int) *Client {
 }
 
 func newFakeNetwork() *fakeNetwork {
-	return &fakeNetwork{answers: map[netip.AddrPort]rules.Answer{}, errs: map[netip.AddrPort]error{}}
+	return &fakeNetwork{statuses: map[netip.AddrPort]rules.PeerStatus{}, errs: map[netip.AddrPort]error{}}
 }
 
 func problemCodes(s DriverStatus) (codes []string) {
@@ -107,7 +107,7 @@ func TestClientPollsOnlyLeader(t *testing.T) {
 		w.addCluster(1, true, 5, 2, 4)
 		c := w.client(t, 1, 2, 3)
 		time.Sleep(5 * time.Second)
-		if s := c.Status(); !s.Guest || s.Leader != 5 || len(s.Nodes) != 3 || s.Nodes[1].Name != "n4" || len(s.Problems) > 0 {
+		if s := c.Status(); !s.MayProxy || s.Leader != 5 || len(s.Nodes) != 3 || s.Nodes[1].Name != "n4" || len(s.Problems) > 0 {
 			t.Fatalf("%+v", s)
 		}
 		w.mu.Lock()
@@ -178,11 +178,11 @@ func TestClientFollowsAnExchangeOfAddresses(t *testing.T) {
 		c := w.client(t, 1, 2)
 		time.Sleep(time.Second)
 		w.mu.Lock()
-		moved := w.answers[machineAt(2)]
+		moved := w.statuses[machineAt(2)]
 		moved.Advertise.RPC = machineAt(1)
 		moved.Leader = 2
 		moved.Term = 3
-		w.answers[machineAt(1)] = moved
+		w.statuses[machineAt(1)] = moved
 		w.mu.Unlock()
 		for range 20 {
 			time.Sleep(2 * clientInterval)
@@ -208,9 +208,9 @@ func TestClientStoresOtherAddress(t *testing.T) {
 		c := net.client(t, 1)
 		time.Sleep(time.Second)
 		net.mu.Lock()
-		a := net.answers[machineAt(1)]
+		a := net.statuses[machineAt(1)]
 		a.Other = machineAt(7)
-		net.answers[machineAt(1)] = a
+		net.statuses[machineAt(1)] = a
 		net.mu.Unlock()
 		time.Sleep(2 * clientInterval)
 		c.Close()

@@ -51,8 +51,8 @@ func TestSpareReplacesDeadVoter(t *testing.T) {
 		t.Logf("became a learner in %v: %v", took, c.stepLog())
 		w.all[0].stop()
 		for range 9 * 60 { // extra rounds must not inflate the measured downtime
-			w.all[1].driver.Hurry()
-			w.all[2].driver.Hurry()
+			w.all[1].driver.PollNow()
+			w.all[2].driver.PollNow()
 			time.Sleep(time.Second)
 		}
 		if !slices.Equal(c.stepLog(), []string{"voters 3", "admit n4"}) {
@@ -301,7 +301,7 @@ func TestNewcomerIsListed(t *testing.T) {
 		w.addLateNode(c, 4)
 		w.until("it is admitted", 8*time.Second, func() bool { return c.size() == 4 })
 		for _, n := range w.all[:3] {
-			if a := n.driver.Answer(); a.Leader == a.Runs && len(a.List) != 4 {
+			if a := n.driver.PeerStatus(); a.Leader == a.Runs && len(a.List) != 4 {
 				t.Errorf("the leader's node lists %d members", len(a.List))
 			}
 		}

@@ -22,7 +22,7 @@ type checksumMember struct {
 
 func (m *checksumMember) Check(ctx context.Context, c rules.Check) (rules.Check, error) {
 	c.Witness = true
-	c.Standing = rules.Standing{Revision: 1, From: 1, To: 1}
+	c.Applied = rules.AppliedRevision{Revision: 1, From: 1, To: 1}
 	if m.slow.Load() {
 		<-ctx.Done()
 		return c, ctx.Err()
@@ -53,15 +53,17 @@ func (m *checksumMember) Raft() rules.Raft {
 	return r
 }
 
-func (m *checksumMember) Unsound(damage string, _ bool) { m.w.t.Error("a member stops:", damage) }
+func (m *checksumMember) RecordCorruption(corruption string, _ bool) {
+	m.w.t.Error("a member stops:", corruption)
+}
 
 func (*checksumMember) Sum(context.Context, int64) (uint64, bool, error) { panic("Check replaces Sum") }
-func (*checksumMember) Damage() string                                   { return "" }
+func (*checksumMember) Corruption() string                               { return "" }
 func (*checksumMember) Revision() int64                                  { return 1 }
 func (*checksumMember) Agreed()                                          {}
 func (*checksumMember) Size() int64                                      { return 0 }
-func (*checksumMember) Room(int64) (why, do string)                      { return "", "" }
-func (*checksumMember) Keep(rules.Keep)                                  {}
+func (*checksumMember) CheckSpace(int64) (why, do string)                { return "", "" }
+func (*checksumMember) SetRetention(rules.Retention)                     {}
 func (*checksumMember) Disputed(bool)                                    {}
 
 // restartWithChecksums restarts the node with a checksumMember.
@@ -69,7 +71,7 @@ func restartWithChecksums(t *testing.T, n *vnode) *checksumMember {
 	n.stop()
 	m := &checksumMember{raftMember: n.raft}
 	d, err := bootstrap.StartDriver(bootstrap.DriverConfig{State: n.state, Boot: n.boot, Save: n.save, Own: n.own, Seeds: n.seeds,
-		Member: m, Ask: n.ask, Gossip: n.gossip})
+		Member: m, Probe: n.probe, Gossip: n.gossip})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -81,7 +81,7 @@ func (d *Driver) initSources() {
 }
 
 // isForming reports whether this node may still become a founder.
-func (d *Driver) isForming() bool { return !d.state.Started && d.state.Home == (rules.Hash{}) }
+func (d *Driver) isForming() bool { return !d.state.Started && d.state.TargetCluster == (rules.Hash{}) }
 
 // updateMissing records, after a round, which sources may find a machine that is missing. On a proxy node no machine
 // counts as missing, because a proxy node asks only one node.
@@ -92,8 +92,8 @@ func (d *Driver) updateMissing(now time.Time) {
 	for _, n := range d.view.Nodes {
 		if n.Fresh {
 			anyReachable = true
-			claimed[n.Answer.Is] = true
-			if n.Answer.Member != (rules.Hash{}) {
+			claimed[n.Status.Is] = true
+			if n.Status.Member != (rules.Hash{}) {
 				members++
 			}
 		}

@@ -313,8 +313,8 @@ func TestOpenList(t *testing.T) {
 			w.addPool(5, 3)
 			w.startAll()
 			w.until("all know one cluster", 5*time.Second, func() bool {
-				home := w.all[0].driver.State().Cluster()
-				return home != rules.Hash{} && !slices.ContainsFunc(w.all, func(n *vnode) bool { return n.driver.State().Cluster() != home })
+				cluster := w.all[0].driver.State().Cluster()
+				return cluster != rules.Hash{} && !slices.ContainsFunc(w.all, func(n *vnode) bool { return n.driver.State().Cluster() != cluster })
 			})
 			w.assertOneCluster()
 		})

@@ -20,7 +20,7 @@ func TestDriverClustersMeet(t *testing.T) {
 		a := w.add(1, 1, "10.0.0.1").start()
 		b := w.add(2, 1, "10.0.0.2").start()
 		w.until("each is a cluster", time.Second, func() bool { return len(members(w)) == 2 })
-		b.driver.Asked(bootstrap.Caller{ID: a.own.Advertise.ID, Boot: "b", RPC: a.own.Advertise.RPC})
+		b.driver.OnProbe(bootstrap.Caller{ID: a.own.Advertise.ID, Boot: "b", RPC: a.own.Advertise.RPC})
 		w.until("both report the foreign cluster", 10*time.Second,
 			func() bool { return a.hasProblem("foreign-cluster", "n2") && b.hasProblem("foreign-cluster", "n1") })
 		if !a.isRunning() || !b.isRunning() {
@@ -49,7 +49,7 @@ func TestDriverClonedDisk(t *testing.T) {
 
 		clone := w.add(9, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")
 		clone.state = disk
-		clone.dir = rules.DataWhole
+		clone.dir = rules.DataPresent
 		clone.roster = original.roster
 		clone.own.Advertise.ID = disk.ID
 		clone.start()
@@ -184,7 +184,7 @@ func TestStopNeedsNoSave(t *testing.T) {
 		w.until("the save error is reported", 20*time.Second, func() bool { return original.hasProblem("state-write", "") })
 
 		clone := w.add(9, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")
-		clone.state, clone.dir, clone.roster = disk, rules.DataWhole, original.roster
+		clone.state, clone.dir, clone.roster = disk, rules.DataPresent, original.roster
 		clone.own.Advertise.ID = disk.ID
 		clone.start()
 		w.until("the original stops its member", time.Minute, func() bool { return !original.isRunning() })
@@ -268,7 +268,7 @@ func TestOriginalNamesItsClone(t *testing.T) {
 		original := w.all[0]
 		clone := w.add(9, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")
 		clone.state = original.driver.State()
-		clone.dir = rules.DataWhole
+		clone.dir = rules.DataPresent
 		clone.roster = original.roster
 		clone.own.Advertise.ID = clone.state.ID
 		clone.start()

@@ -42,10 +42,10 @@ type vnode struct {
 	seeds     []netip.AddrPort
 	search    bootstrap.Search
 	driver    *bootstrap.Driver
-	blackHole bool                                                                          // drop packets while down
-	boot      string                                                                        // of the next process; empty = any
-	gossip    bootstrap.Finder                                                              // nil = none
-	asker     func(context.Context, netip.AddrPort, bootstrap.Caller) (rules.Answer, error) // nil = the fleet's network
+	blackHole bool                                                                              // drop packets while down
+	boot      string                                                                            // of the next process; empty = any
+	gossip    bootstrap.Finder                                                                  // nil = none
+	asker     func(context.Context, netip.AddrPort, bootstrap.Caller) (rules.PeerStatus, error) // nil = the fleet's network
 
 	mu       sync.Mutex
 	state    rules.State // on disk
@@ -148,7 +148,7 @@ func (n *vnode) start() *vnode {
 		Seeds:  n.seeds,
 		Search: n.search,
 		Member: n.host(),
-		Ask:    n.ask,
+		Probe:  n.probe,
 		Gossip: n.gossip,
 		Notify: func(e bootstrap.DriverEvent) {
 			n.mu.Lock()
@@ -206,8 +206,8 @@ func (n *vnode) save(s rules.State) error {
 	return nil
 }
 
-// ask simulates an RPC with 1ms of latency each way and a JSON-encoded response.
-func (n *vnode) ask(ctx context.Context, addr netip.AddrPort, from bootstrap.Caller) (rules.Answer, error) {
+// probe simulates an RPC with 1ms of latency each way and a JSON-encoded response.
+func (n *vnode) probe(ctx context.Context, addr netip.AddrPort, from bootstrap.Caller) (rules.PeerStatus, error) {
 	if n.asker != nil {
 		return n.asker(ctx, addr, from)
 	}
@@ -234,18 +234,18 @@ func (n *vnode) ask(ctx context.Context, addr netip.AddrPort, from bootstrap.Cal
 	}
 	switch how {
 	case refused:
-		return rules.Answer{}, fmt.Errorf("ask %v: %w: connection refused", addr, bootstrap.ErrUnreachable)
+		return rules.PeerStatus{}, fmt.Errorf("ask %v: %w: connection refused", addr, bootstrap.ErrUnreachable)
 	case dropped:
 		<-ctx.Done()
-		return rules.Answer{}, fmt.Errorf("ask %v: %w: %w", addr, bootstrap.ErrUnreachable, ctx.Err())
+		return rules.PeerStatus{}, fmt.Errorf("ask %v: %w: %w", addr, bootstrap.ErrUnreachable, ctx.Err())
 	}
-	d.Asked(from)
-	b, err := json.Marshal(d.Answer())
+	d.OnProbe(from)
+	b, err := json.Marshal(d.PeerStatus())
 	if err != nil {
-		return rules.Answer{}, err
+		return rules.PeerStatus{}, err
 	}
 	time.Sleep(time.Millisecond)
-	return rules.ParseAnswer(b)
+	return rules.ParsePeerStatus(b)
 }
 
 func (n *vnode) dead() bool {

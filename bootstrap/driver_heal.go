@@ -18,9 +18,9 @@ type CheckedMember interface {
 	// committed and known. History returns nil if there is no readable log. It does not block.
 	History(at []uint64) *rules.History
 
-	// Damage says what is wrong with the member's files, if they have failed their checks. Look must then report
-	// DataWhole without an error. Expel clears the damage.
-	Damage() string
+	// Corruption says what is wrong with the member's files, if they have failed their checks. Look must then report
+	// DataPresent without an error. Expel clears the damage.
+	Corruption() string
 
 	// Revision returns the current revision of the running member's data.
 	Revision() int64
@@ -39,8 +39,8 @@ type CheckedMember interface {
 	// alarms.
 	Alarm(ctx context.Context, raise bool, odd []rules.RaftID) error
 
-	// Unsound is called before a plan with a Damage is saved.
-	Unsound(damage string, heals bool)
+	// RecordCorruption is called before a plan with a Corruption is saved.
+	RecordCorruption(corruption string, heals bool)
 }
 
 // compareEvery is so short that damage is noticed within an hour, even if one comparison fails. It is a variable only
@@ -64,12 +64,12 @@ type checks struct {
 	marks atomic.Pointer[[]rules.Mark] // this log's marks at the indexes where another log differs
 
 	proofs      proofs
-	salvage     atomic.Bool // see [rules.View]
-	canTakeOver atomic.Bool // see [rules.Answer]
+	walCorrupt  atomic.Bool // see [rules.View]
+	canTakeOver atomic.Bool // see [rules.PeerStatus]
 
 	// Owned by the Driver's goroutine.
-	prevAnswers  []*rules.Answer
-	damagedSince time.Time // since when the plan has had a Damage
+	prevStatuses []*rules.PeerStatus
+	corruptSince time.Time // since when the plan has had a Corruption
 	cancel       func()    // cancels the computation of the checksum in own
 	startedAt    time.Time // when the current comparison began
 	covered      []string  // servingMembers at that time
@@ -82,30 +82,30 @@ type checks struct {
 	failedIn rules.RaftID // the last of them
 }
 
-// fillAnswer adds the facts about the node's data to an answer.
-func (c *checks) fillAnswer(a *rules.Answer) {
+// fillStatus adds the facts about the node's data to an answer.
+func (c *checks) fillStatus(st *rules.PeerStatus) {
 	if c.member == nil {
 		return
 	}
-	a.History = c.member.History(nil)
-	if a.History != nil && c.marks.Load() != nil {
-		a.History.Marks = append(a.History.Marks, *c.marks.Load()...)
+	st.History = c.member.History(nil)
+	if st.History != nil && c.marks.Load() != nil {
+		st.History.Marks = append(st.History.Marks, *c.marks.Load()...)
 	}
-	if a.History != nil {
-		a.History.Found = c.proofs.marks()
+	if st.History != nil {
+		st.History.Found = c.proofs.marks()
 	}
-	a.Salvage = c.salvage.Load()
-	a.TakesOver = new(c.canTakeOver.Load())
-	if a.Runs != 0 {
-		a.Check = c.own.Load()
+	st.WALCorrupt = c.walCorrupt.Load()
+	st.TakesOver = new(c.canTakeOver.Load())
+	if st.Runs != 0 {
+		st.Check = c.own.Load()
 	}
 	if p := c.plan.Load(); p != nil {
-		a.Damage, a.Heals = p.Damage, p.Heals
-		a.CatchUp = p.CatchUp
-	} else if c.member.Damage() != "" {
+		st.Corruption, st.Heals = p.Corruption, p.Heals
+		st.CatchUp = p.CatchUp
+	} else if c.member.Corruption() != "" {
 		// There is no plan before the first round. A node that has taken over may ask meanwhile, and would stop in
 		// favour of this log.
-		a.Damage = rules.DamageFiles
+		st.Corruption = rules.CorruptionFiles
 	}
 }
 
@@ -119,8 +119,8 @@ func (d *Driver) observeData() {
 	var at []uint64
 	own := c.member.History(nil)
 	for _, n := range v.Nodes {
-		if own != nil && n.Answer != nil && n.Answer.History != nil && n.Answer.History.Cluster == own.Cluster {
-			theirs = append(theirs, n.Answer.History.Marks...)
+		if own != nil && n.Status != nil && n.Status.History != nil && n.Status.History.Cluster == own.Cluster {
+			theirs = append(theirs, n.Status.History.Marks...)
 		}
 	}
 	for _, m := range theirs {
@@ -128,11 +128,11 @@ func (d *Driver) observeData() {
 	}
 	v.Checked = true
 	v.Log = c.member.History(at)
-	v.Earlier = c.prevAnswers
+	v.Earlier = c.prevStatuses
 	v.Odd = c.outvoted && d.running
-	v.Damaged = c.member.Damage()
+	v.FileCorruption = c.member.Corruption()
 	v.Now = time.Now()
-	v.Alone = d.plan.Damage != "" && time.Since(c.damagedSince) >= cloneDetectionDelay && !d.duplicateSeen()
+	v.Alone = d.plan.Corruption != "" && time.Since(c.corruptSince) >= cloneDetectionDelay && !d.duplicateSeen()
 	var differ []rules.Mark
 	if v.Log != nil {
 		for _, m := range v.Log.Marks {
@@ -143,9 +143,9 @@ func (d *Driver) observeData() {
 	}
 	c.marks.Store(&differ)
 	v.CatchUp = d.plan.CatchUp
-	v.Salvage = d.data.Salvage && !d.running
-	c.salvage.Store(v.Salvage)
-	v.Word = d.dryRunTakeOver()
+	v.WALCorrupt = d.data.WALCorrupt && !d.running
+	c.walCorrupt.Store(v.WALCorrupt)
+	v.TakeOver = d.dryRunTakeOver()
 	d.observeProofs()
 }
 
@@ -156,30 +156,30 @@ func (d *Driver) duplicateSeen() bool {
 	})
 }
 
-// recordDamage must run before the plan is saved. After a crash, the data is moved aside without a plan that names the
-// damage.
-func (d *Driver) recordDamage(p rules.Plan) {
-	if p.Damage != "" {
-		d.checks.member.Unsound(p.Damage, p.Healed != nil)
+// recordCorruption must run before the plan is saved. After a crash, the data is moved aside without a plan that names
+// the damage.
+func (d *Driver) recordCorruption(p rules.Plan) {
+	if p.Corruption != "" {
+		d.checks.member.RecordCorruption(p.Corruption, p.Healed != nil)
 	}
 }
 
-// publishDamage adds the plan's damage to this node's answers, and announces any change.
-func (d *Driver) publishDamage(p rules.Plan) {
+// publishCorruption adds the plan's damage to this node's answers, and announces any change.
+func (d *Driver) publishCorruption(p rules.Plan) {
 	if p.Kind == rules.Expel {
-		p.Damage = ""
+		p.Corruption = ""
 	}
 	prev := d.checks.plan.Swap(&p)
 	if prev == nil {
 		prev = &rules.Plan{}
 	}
-	if prev.Damage == "" && p.Damage != "" {
-		d.checks.damagedSince = time.Now()
+	if prev.Corruption == "" && p.Corruption != "" {
+		d.checks.corruptSince = time.Now()
 	}
 	if p.Soon && !prev.Soon {
 		d.wake()
 	}
-	if prev.Damage != p.Damage || prev.Heals != p.Heals {
+	if prev.Corruption != p.Corruption || prev.Heals != p.Heals {
 		d.announce()
 	}
 }
@@ -197,8 +197,8 @@ func (d *Driver) shouldProxy() bool {
 		return d.noSpace.Load() || d.state.Healed.Within(time.Minute, time.Now())
 	}
 	_, leader := d.memberList()
-	canHeal := d.plan.Damage != "" && d.plan.Damage != rules.DamageMissing && !d.cfg.Own.Manual
-	yielded := d.state.Yields != nil || d.plan.Overtaken
-	maybeCloned := d.plan.Damage == rules.DamageOld && !d.view.Alone
-	return canHeal && leader != 0 && !yielded && !maybeCloned
+	canHeal := d.plan.Corruption != "" && d.plan.Corruption != rules.CorruptionMissing && !d.cfg.Own.Manual
+	superseded := d.state.Superseded != nil || d.plan.Overtaken
+	maybeCloned := d.plan.Corruption == rules.CorruptionRollback && !d.view.Alone
+	return canHeal && leader != 0 && !superseded && !maybeCloned
 }

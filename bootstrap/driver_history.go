@@ -81,17 +81,17 @@ func (d *Driver) exchangeLogs() {
 	if booted {
 		timeout = logExchangeBootTimeout
 	}
-	tookOver := func(a *rules.Answer) bool {
-		return a.Member != (rules.Hash{}) && a.Member != d.state.MemberOf() && len(a.TookOver) > 0
+	tookOver := func(st *rules.PeerStatus) bool {
+		return st.Member != (rules.Hash{}) && st.Member != d.state.MemberOf() && len(st.TookOver) > 0
 	}
 	for d.ctx.Err() == nil {
-		if slices.ContainsFunc(d.freshAnswers(d.view.Nodes), tookOver) {
+		if slices.ContainsFunc(d.freshStatuses(d.view.Nodes), tookOver) {
 			return // the first decision must see that answer, which a further round could miss
 		}
-		d.checks.prevAnswers = d.freshAnswers(d.view.Nodes)
+		d.checks.prevStatuses = d.freshStatuses(d.view.Nodes)
 		heardAllBefore := rules.Unheard(d.state, d.view, d.data.List) == nil
 		d.probeAllWithin(roundGrace)
-		d.lastAnswers = slices.Clone(d.view.Nodes)
+		d.lastObservations = slices.Clone(d.view.Nodes)
 		heardAll := rules.Unheard(d.state, d.view, d.data.List) == nil
 		switch {
 		case d.clusterIsRunning(booted):
@@ -119,17 +119,17 @@ func (d *Driver) givesHeadStart() bool {
 	if own == nil {
 		return false
 	}
-	voters := slices.DeleteFunc(d.freshAnswers(d.view.Nodes), func(a *rules.Answer) bool {
-		votes := a.History != nil && a.History.Cluster == own.Cluster && slices.Contains(own.Voters, a.History.Member)
-		return !votes || a.Damage != "" || a.Yields != (rules.Hash{})
+	voters := slices.DeleteFunc(d.freshStatuses(d.view.Nodes), func(st *rules.PeerStatus) bool {
+		votes := st.History != nil && st.History.Cluster == own.Cluster && slices.Contains(own.Voters, st.History.Member)
+		return !votes || st.Corruption != "" || st.SupersededBy != (rules.Hash{})
 	})
 	var longest uint64
-	for _, a := range voters {
-		longest = max(longest, a.End)
+	for _, st := range voters {
+		longest = max(longest, st.End)
 	}
 	shorter := 1
-	for _, a := range voters {
-		if a.End < longest && a.History.Member < own.Member {
+	for _, st := range voters {
+		if st.End < longest && st.History.Member < own.Member {
 			shorter++
 		}
 	}
@@ -140,26 +140,26 @@ func (d *Driver) givesHeadStart() bool {
 func (d *Driver) oneOfSeveralVoters() bool {
 	voters := slices.DeleteFunc(slices.Clone(d.data.List), func(e rules.ListEntry) bool { return e.Learner })
 	votes := slices.ContainsFunc(voters, func(e rules.ListEntry) bool { return e.Node == d.state.ID })
-	starts := d.checks.member != nil && d.state.Member && d.state.Yields == nil
+	starts := d.checks.member != nil && d.state.Member && d.state.Superseded == nil
 	return starts && votes && len(voters) > 1
 }
 
 // clusterIsRunning reports whether the last round shows that not the whole site is starting. After a boot only a leader
 // shows that, since another member may run merely because it has stopped waiting.
 func (d *Driver) clusterIsRunning(booted bool) bool {
-	return slices.ContainsFunc(d.freshAnswers(d.view.Nodes), func(a *rules.Answer) bool {
-		runs := a.Member == d.state.MemberOf() && a.Runs != 0
-		votes := a.History == nil || slices.Contains(a.History.Voters, a.Runs)
+	return slices.ContainsFunc(d.freshStatuses(d.view.Nodes), func(st *rules.PeerStatus) bool {
+		runs := st.Member == d.state.MemberOf() && st.Runs != 0
+		votes := st.History == nil || slices.Contains(st.History.Voters, st.Runs)
 		onlyWeRestart := !booted && votes && rules.Unheard(d.state, d.view, d.data.List) != nil
-		return runs && (a.Leader == a.Runs || onlyWeRestart)
+		return runs && (st.Leader == st.Runs || onlyWeRestart)
 	})
 }
 
-// freshAnswers returns the answers that other nodes have given in a round.
-func (d *Driver) freshAnswers(round []rules.Seen) (all []*rules.Answer) {
+// freshStatuses returns the answers that other nodes have given in a round.
+func (d *Driver) freshStatuses(round []rules.Observation) (all []*rules.PeerStatus) {
 	for _, n := range round {
-		if n.Fresh && n.Answer != nil && n.ID != d.state.ID {
-			all = append(all, n.Answer)
+		if n.Fresh && n.Status != nil && n.ID != d.state.ID {
+			all = append(all, n.Status)
 		}
 	}
 	return all

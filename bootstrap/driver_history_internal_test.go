@@ -21,7 +21,7 @@ func logOfVoter(id rules.RaftID, end uint64) *rules.History {
 }
 
 func (shortVoter) History([]uint64) *rules.History { return logOfVoter(4, 9) }
-func (shortVoter) Damage() string                  { return "" }
+func (shortVoter) Corruption() string              { return "" }
 func (shortVoter) Alarmed() bool                   { return false }
 func (shortVoter) Agreed()                         {}
 
@@ -53,13 +53,13 @@ func TestVoterExchangesLogsBeforeStart(t *testing.T) {
 			list := []rules.ListEntry{{ID: 4, Node: ids[0]}, {ID: 2, Node: ids[1]}, {ID: 3, Node: ids[2]}}
 			m := shortVoter{soleVoter: &soleVoter{booted: tt.booted, started: make(chan time.Time, 1), list: list}}
 			s := rules.Grow(rules.State{ID: ids[0], Started: true, Member: true, Peers: []rules.KnownNode{{ID: ids[1], RPC: second}, {ID: ids[2], RPC: third}}})
-			ask := func(_ context.Context, at netip.AddrPort, _ Caller) (rules.Answer, error) {
-				a := rules.Answer{ID: ids[1], Runs: tt.runs, Leader: tt.leader, History: logOfVoter(2, 9)}
+			probe := func(_ context.Context, at netip.AddrPort, _ Caller) (rules.PeerStatus, error) {
+				a := rules.PeerStatus{ID: ids[1], Runs: tt.runs, Leader: tt.leader, History: logOfVoter(2, 9)}
 				if at == third {
 					if time.Since(began) < tt.thirdUp {
-						return rules.Answer{}, ErrUnreachable
+						return rules.PeerStatus{}, ErrUnreachable
 					}
-					a = rules.Answer{ID: ids[2], History: logOfVoter(3, 20)}
+					a = rules.PeerStatus{ID: ids[2], History: logOfVoter(3, 20)}
 				}
 				if tt.name == unsure {
 					a.History.Committed = 9
@@ -70,11 +70,11 @@ func TestVoterExchangesLogsBeforeStart(t *testing.T) {
 				a.End = a.History.End
 				a.Boot = "b"
 				a.Cluster = "acme"
-				a.Member = s.Home
+				a.Member = s.TargetCluster
 				a.Advertise = rules.Founder{ID: a.ID, RPC: at}
 				return a, nil
 			}
-			d, err := StartDriver(DriverConfig{State: s, Save: func(rules.State) error { return nil }, Member: m, Ask: ask,
+			d, err := StartDriver(DriverConfig{State: s, Save: func(rules.State) error { return nil }, Member: m, Probe: probe,
 				Own: rules.Own{Cluster: "acme", Voters: 3, Advertise: rules.Founder{ID: ids[0]}}})
 			if err != nil {
 				t.Fatal(err)
@@ -93,28 +93,28 @@ func TestVoterExchangesLogsBeforeStart(t *testing.T) {
 
 type unreadableVoter struct{ shortVoter }
 
-func (unreadableVoter) Damage() string { return "the database is cut short" }
+func (unreadableVoter) Corruption() string { return "the database is cut short" }
 
 // A node answers while it still asks whether its partner has taken over.
-func TestFirstAnswerNamesDamage(t *testing.T) {
+func TestFirstStatusNamesCorruption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const self, partner = "aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb"
 		list := []rules.ListEntry{{ID: 4, Node: self}, {ID: 2, Node: partner, Learner: true}}
 		m := unreadableVoter{shortVoter{soleVoter: &soleVoter{booted: true, list: list}}}
 		s := rules.Grow(rules.State{ID: self, Started: true, Member: true})
-		silent := func(context.Context, netip.AddrPort, Caller) (rules.Answer, error) {
-			return rules.Answer{}, ErrUnreachable
+		silent := func(context.Context, netip.AddrPort, Caller) (rules.PeerStatus, error) {
+			return rules.PeerStatus{}, ErrUnreachable
 		}
-		d, err := StartDriver(DriverConfig{State: s, Save: func(rules.State) error { return nil }, Member: m, Ask: silent,
+		d, err := StartDriver(DriverConfig{State: s, Save: func(rules.State) error { return nil }, Member: m, Probe: silent,
 			Own: rules.Own{Cluster: "acme", Voters: 1, Advertise: rules.Founder{ID: self}}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer d.Close()
-		var a rules.Answer
-		d.checks.fillAnswer(&a)
-		if a.Damage != rules.DamageFiles {
-			t.Errorf("it reports the damage %q", a.Damage)
+		var a rules.PeerStatus
+		d.checks.fillStatus(&a)
+		if a.Corruption != rules.CorruptionFiles {
+			t.Errorf("it reports the damage %q", a.Corruption)
 		}
 	})
 }

@@ -11,10 +11,10 @@ import (
 
 type noMember struct{ Member }
 
-func (noMember) Look() (MemberData, error) { return MemberData{}, nil }
+func (noMember) Inspect() (MemberData, error) { return MemberData{}, nil }
 
 // bareDriver is a Driver whose goroutine does not run.
-func bareDriver(t *testing.T, ask func() (rules.Answer, error)) *Driver {
+func bareDriver(t *testing.T, ask func() (rules.PeerStatus, error)) *Driver {
 	t.Helper()
 	s := rules.NewState()
 	at := netip.MustParseAddrPort("10.0.0.1:4780")
@@ -26,7 +26,7 @@ func bareDriver(t *testing.T, ask func() (rules.Answer, error)) *Driver {
 			Join:      []string{"10.0.0.1:4780", "10.0.0.2:4780"},
 			Advertise: rules.Founder{ID: s.ID, Gossip: at, RPC: at, PeerURL: "https://10.0.0.1:4782"},
 		},
-		Ask: func(ctx context.Context, addr netip.AddrPort, from Caller) (rules.Answer, error) { return ask() }})
+		Probe: func(ctx context.Context, addr netip.AddrPort, from Caller) (rules.PeerStatus, error) { return ask() }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,17 +36,17 @@ func bareDriver(t *testing.T, ask func() (rules.Answer, error)) *Driver {
 	return d
 }
 
-// TestAnswersServeOneDecision checks that a response is fresh for one step only, and that a late one is never fresh.
-func TestAnswersServeOneDecision(t *testing.T) {
+// TestStatusServesOneDecision checks that a response is fresh for one step only, and that a late one is never fresh.
+func TestStatusServesOneDecision(t *testing.T) {
 	other := rules.Begin(rules.NewState(), rules.NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("10.0.0.2:4780")
-	a := rules.Attest(other, rules.Own{
+	a := rules.NewPeerStatus(other, rules.Own{
 		Cluster:   "acme",
 		Voters:    2,
 		Join:      []string{"10.0.0.1:4780", "10.0.0.2:4780"},
 		Advertise: rules.Founder{ID: other.ID, Gossip: at, RPC: netip.MustParseAddrPort("10.0.0.2:4781"), PeerURL: "https://10.0.0.2:4782"},
 	})
-	d := bareDriver(t, func() (rules.Answer, error) { return a, nil })
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return a, nil })
 	for end := time.Now().Add(time.Minute); (len(d.view.Nodes) == 0 || !d.view.Nodes[0].Fresh) && time.Now().Before(end); {
 		d.probeAll() // waits only briefly for unknown nodes, which may not suffice under load
 	}
@@ -60,18 +60,18 @@ func TestAnswersServeOneDecision(t *testing.T) {
 
 	addr := netip.MustParseAddrPort("10.0.0.2:4781")
 	d.addrs[addr].inFlight, d.addrs[addr].result = true, nil // a probe from an earlier round is in flight
-	if !d.recordLateResult(probeResult{round: d.round, addr: addr, answer: &a}) {
+	if !d.recordLateResult(probeResult{round: d.round, addr: addr, status: &a}) {
 		t.Error("a late answer is no reason for another round")
 	}
 	d.updateView(d.targets())
-	if n := d.view.Nodes[0]; n.Fresh || n.Answer == nil {
+	if n := d.view.Nodes[0]; n.Fresh || n.Status == nil {
 		t.Errorf("a late answer makes %+v", n)
 	}
 }
 
 func TestStableNeedsTwoProbes(t *testing.T) {
-	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
-	other := rules.Answer{ID: "1111111111111111", Boot: "b"}
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, ErrUnreachable })
+	other := rules.PeerStatus{ID: "1111111111111111", Boot: "b"}
 	now := time.Now()
 	for _, tt := range []struct {
 		after  time.Duration
@@ -82,7 +82,7 @@ func TestStableNeedsTwoProbes(t *testing.T) {
 		d.addKnownNodes(now)
 		a := other
 		a.Boot = tt.boot
-		d.storeAnswer(&probeResult{addr: netip.MustParseAddrPort("10.0.0.2:4781"), answer: &a}, now.Add(tt.after))
+		d.storeStatus(&probeResult{addr: netip.MustParseAddrPort("10.0.0.2:4781"), status: &a}, now.Add(tt.after))
 		if got := d.nodes[other.ID].stable; got != tt.stable {
 			t.Errorf("after %v with boot %s: stable = %v", tt.after, tt.boot, got)
 		}
@@ -91,10 +91,10 @@ func TestStableNeedsTwoProbes(t *testing.T) {
 
 // TestDuplicateNodeIDs has two processes with one ID, and one with ours: none is lost.
 func TestDuplicateNodeIDs(t *testing.T) {
-	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, ErrUnreachable })
 	at := netip.MustParseAddrPort("10.0.0.2:4781")
-	hear := func(id, boot string) []rules.Seen {
-		return d.storeAnswer(&probeResult{addr: at, answer: &rules.Answer{ID: id, Boot: boot, Advertise: rules.Founder{ID: id, RPC: at}}}, time.Now())
+	hear := func(id, boot string) []rules.Observation {
+		return d.storeStatus(&probeResult{addr: at, status: &rules.PeerStatus{ID: id, Boot: boot, Advertise: rules.Founder{ID: id, RPC: at}}}, time.Now())
 	}
 	if s := hear("1111111111111111", "a"); s != nil {
 		t.Errorf("the first: %+v", s)
@@ -112,11 +112,11 @@ func TestDuplicateNodeIDs(t *testing.T) {
 
 // TestNodesAreBounded records more nodes than the driver tracks.
 func TestNodesAreBounded(t *testing.T) {
-	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, ErrUnreachable })
 	for range 3 * maxNodes {
 		d.addKnownNodes(time.Now())
 		id := rules.NewState().ID
-		d.storeAnswer(&probeResult{answer: &rules.Answer{ID: id, Boot: "b"}}, time.Now())
+		d.storeStatus(&probeResult{status: &rules.PeerStatus{ID: id, Boot: "b"}}, time.Now())
 		d.hints.add(Caller{ID: id, RPC: netip.MustParseAddrPort("10.0.0.2:4781")})
 	}
 	if len(d.nodes) > maxNodes || len(d.hints.addrs(nil)) > maxNodes || len(d.targets()) > maxNodes {

@@ -38,11 +38,11 @@ func SafeToStop(l []rules.ListEntry, id rules.RaftID) bool {
 
 // fillLinks records which followers have no connection with each other. One stream is enough for a connection: raft
 // sends its messages in the other direction as single requests. answerOf returns nil for a node without an answer.
-func fillLinks(list []rules.ListEntry, leader rules.RaftID, answerOf func(rules.ListEntry) *rules.Answer) {
+func fillLinks(list []rules.ListEntry, leader rules.RaftID, answerOf func(rules.ListEntry) *rules.PeerStatus) {
 	links := map[rules.RaftID][]rules.RaftID{}
 	for _, e := range list {
-		if a := answerOf(e); a != nil && a.Runs == e.ID && e.ID != leader && !e.Learner {
-			links[e.ID] = a.Links
+		if st := answerOf(e); st != nil && st.Runs == e.ID && e.ID != leader && !e.Learner {
+			links[e.ID] = st.Links
 		}
 	}
 	for i, e := range list {
@@ -74,7 +74,7 @@ func withCounters(list, round []rules.ListEntry) []rules.ListEntry {
 	return list
 }
 
-func isLeader(a *rules.Answer) bool { return a != nil && a.Runs != 0 && a.Leader == a.Runs }
+func isLeader(st *rules.PeerStatus) bool { return st != nil && st.Runs != 0 && st.Leader == st.Runs }
 
 // memberList returns the leader's member list and the leader's raft ID. If no
 // leader answers, it returns what the local member knows.
@@ -85,13 +85,13 @@ func (d *Driver) memberList() ([]rules.ListEntry, rules.RaftID) {
 		}
 		return r.List, r.ID
 	}
-	var best *rules.Answer
-	home := d.state.Cluster()
+	var best *rules.PeerStatus
+	cluster := d.state.Cluster()
 	for _, n := range d.nodes {
-		a := n.answer
-		leadsHome := n.fresh && a.Member == home && isLeader(a)
-		if leadsHome && (best == nil || a.Term > best.Term) {
-			best = a
+		st := n.status
+		leadsCluster := n.fresh && st.Member == cluster && isLeader(st)
+		if leadsCluster && (best == nil || st.Term > best.Term) {
+			best = st
 		}
 	}
 	switch {
@@ -105,7 +105,7 @@ func (d *Driver) memberList() ([]rules.ListEntry, rules.RaftID) {
 }
 
 // redirectMoved gives the local member the new addresses of members that have moved.
-func (d *Driver) redirectMoved(nodes []rules.Seen) {
+func (d *Driver) redirectMoved(nodes []rules.Observation) {
 	if d.changing == nil || !d.running {
 		return
 	}

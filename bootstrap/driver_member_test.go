@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// Look and the methods below implement bootstrap.Member.
-func (n *vnode) Look() (bootstrap.MemberData, error) {
+// Inspect and the methods below implement bootstrap.Member.
+func (n *vnode) Inspect() (bootstrap.MemberData, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return bootstrap.MemberData{Data: n.dir}, nil
@@ -25,7 +25,7 @@ func (n *vnode) Start(_ context.Context, r *rules.Roster, fresh bool) error {
 		return errors.Join(err, errCrashed)
 	}
 	if fresh {
-		n.dir, n.roster = rules.DataWhole, r
+		n.dir, n.roster = rules.DataPresent, r
 	}
 	ready, began := make(chan struct{}), n.roster
 	n.ready = ready

@@ -70,7 +70,7 @@ func (d *Driver) candidateRank(p gossip.Peer) int {
 	switch {
 	case p.Phase == "left" || p.Phase == "blocked":
 		return 2
-	case n != nil && n.answer != nil && n.answer.RaftID != 0:
+	case n != nil && n.status != nil && n.status.RaftID != 0:
 		return 1
 	}
 	return 0
@@ -87,7 +87,7 @@ func (d *Driver) isFounder(id string) bool {
 // listedByName reports whether the node claims one of the host names on the join list.
 func (d *Driver) listedByName(id string) bool {
 	n := d.nodes[id]
-	return n != nil && n.answer != nil && n.answer.Is != ""
+	return n != nil && n.status != nil && n.status.Is != ""
 }
 
 func (d *Driver) isMemberOrSeed() bool {
@@ -101,7 +101,7 @@ func (d *Driver) isProxy() bool {
 
 func (d *Driver) phase() string {
 	if d.isProxy() {
-		return Served
+		return PhaseProxy
 	}
 	return phaseOf(d.state, d.plan.Kind)
 }
@@ -115,7 +115,7 @@ func (d *Driver) leaderAddr() (netip.AddrPort, bool) {
 	}
 	var best *nodeState
 	for _, n := range d.nodes {
-		if a := n.answer; isLeader(a) && (best == nil || a.Term > best.answer.Term) {
+		if st := n.status; isLeader(st) && (best == nil || st.Term > best.status.Term) {
 			best = n
 		}
 	}
@@ -123,7 +123,7 @@ func (d *Driver) leaderAddr() (netip.AddrPort, bool) {
 		return netip.AddrPort{}, false
 	}
 	m := d.addrs[best.addr]
-	return best.addr, m != nil && m.failures == 0 && best.answer.FallbackSince.IsZero()
+	return best.addr, m != nil && m.failures == 0 && best.status.FallbackSince.IsZero()
 }
 
 // nextLeaderAddr is leaderAddr at the start of a round. If the last leader has failed, it returns the next leader's
@@ -168,8 +168,8 @@ func (d *Driver) gossipSummary() string {
 	return b.String()
 }
 
-// Served is the phase of a proxy node, which has no member because the cluster needs no more.
-const Served = "served"
+// PhaseProxy is the phase of a proxy node, which has no member because the cluster needs no more.
+const PhaseProxy = "served"
 
 // phaseOf returns the name of a node's phase, for gossip and for operators.
 func phaseOf(s rules.State, k rules.Kind) string {
@@ -180,7 +180,7 @@ func phaseOf(s rules.State, k rules.Kind) string {
 		return "member"
 	case s.Left && !s.Started:
 		return "left"
-	case k == rules.Join, s.Home != (rules.Hash{}):
+	case k == rules.Join, s.TargetCluster != (rules.Hash{}):
 		return "joining"
 	case s.Started:
 		return "started"

@@ -84,7 +84,7 @@ func (c *raftCluster) elect() {
 	case !slices.Contains(up, c.leader):
 		c.leader, c.term = up[0], c.term+1
 		for _, id := range up { // as a real node does on a leader change
-			time.AfterFunc(time.Millisecond, c.running[id].hurry)
+			time.AfterFunc(time.Millisecond, c.running[id].pollNow)
 		}
 	}
 	c.applied++
@@ -99,16 +99,16 @@ func (m *raftMember) markRunning(id rules.RaftID) {
 	if m.c.entry(id) < 0 && m.c.leader != 0 && m.hasData { // peers report the removal, but a member with an empty log has no peers
 		m.removed = true
 		delete(m.c.running, id)
-		time.AfterFunc(50*time.Millisecond, m.hurry)
+		time.AfterFunc(50*time.Millisecond, m.pollNow)
 	}
 }
 
-func (m *raftMember) hurry() {
+func (m *raftMember) pollNow() {
 	m.w.mu.Lock()
 	d := m.driver
 	m.w.mu.Unlock()
 	if d != nil {
-		d.Hurry()
+		d.PollNow()
 	}
 }
 
@@ -159,7 +159,7 @@ func (m *raftMember) Enter(_ context.Context, list []rules.ListEntry, id rules.R
 	m.c.mu.Unlock()
 	ready := make(chan struct{})
 	m.mu.Lock()
-	m.dir, m.ready = rules.DataWhole, ready
+	m.dir, m.ready = rules.DataPresent, ready
 	m.mu.Unlock()
 	if fresh {
 		m.hasData = false
@@ -256,9 +256,9 @@ func (m *raftMember) Change(_ context.Context, s rules.Step) error {
 		if x := m.c.running[s.ID]; x != nil && x.hasData {
 			delete(m.c.running, s.ID)
 			x.removed = true
-			time.AfterFunc(50*time.Millisecond, x.hurry)
+			time.AfterFunc(50*time.Millisecond, x.pollNow)
 		}
-	case rules.StepHandOn:
+	case rules.StepTransferLeadership:
 		m.c.leader, m.c.term = s.ID, m.c.term+1
 	}
 	m.c.elect()

@@ -82,16 +82,16 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 	t.Cleanup(func() { n.gossip.Close() })
 	asker := bootstrap.NewAsker(bootstrap.AskConfig{TLS: n.id.client, Cluster: cluster, Gate: n.gate})
 	t.Cleanup(asker.Close)
-	n.vnode.asker, n.vnode.gossip = asker.Ask, n.gossip
+	n.vnode.asker, n.vnode.gossip = asker.Probe, n.gossip
 	w.register(n.vnode)
 	n.start()
 	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{
-		Listener: s.RPC,
-		TLS:      n.id.server,
-		Cluster:  cluster,
-		Answer:   n.driver.Answer,
-		Asked:    n.driver.Asked,
-		Gate:     n.gate,
+		Listener:   s.RPC,
+		TLS:        n.id.server,
+		Cluster:    cluster,
+		PeerStatus: n.driver.PeerStatus,
+		OnProbe:    n.driver.OnProbe,
+		Gate:       n.gate,
 	})
 	if err != nil {
 		t.Fatal(err)

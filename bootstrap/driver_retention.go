@@ -18,14 +18,15 @@ type KeepingMember interface {
 	// Size returns the size of the running member's database file in bytes, or 0. It does not block.
 	Size() int64
 
-	// Room says why a new member with a database of that size does not fit, and what to do. Both are empty if it fits.
-	Room(size int64) (why, do string)
+	// CheckSpace says why a new member with a database of that size does not fit, and what to do. Both are empty if it
+	// fits.
+	CheckSpace(size int64) (why, do string)
 
-	// Keep records the retention policy for Expel. It is called before that plan is saved.
-	Keep(rules.Keep)
+	// SetRetention records the retention policy for Expel. It is called before that plan is saved.
+	SetRetention(rules.Retention)
 
 	// Disputed records whether the data differs from another member's, so that an operator must choose between them.
-	// Disputed data stays until an operator deletes it, whatever Keep says.
+	// Disputed data stays until an operator deletes it, whatever SetRetention says.
 	Disputed(bool)
 }
 
@@ -36,30 +37,30 @@ func (d *Driver) observeSpace() {
 	if d.keeping == nil {
 		return
 	}
-	d.replicaSize = cmp.Or(rules.CopySize(d.state, *v), d.replicaSize)
-	v.NoRoom, v.MakeRoom = "", ""
+	d.replicaSize = cmp.Or(rules.SnapshotSize(d.state, *v), d.replicaSize)
+	v.NoSpace, v.NoSpaceAdvice = "", ""
 	if !d.running && d.replicaSize > 0 {
-		v.NoRoom, v.MakeRoom = d.keeping.Room(d.replicaSize)
+		v.NoSpace, v.NoSpaceAdvice = d.keeping.CheckSpace(d.replicaSize)
 	}
-	lacks := v.NoRoom != ""
+	lacks := v.NoSpace != ""
 	lacked := d.noSpace.Swap(lacks)
 	if lacked != lacks {
 		d.announce()
 	}
 }
 
-func (d *Driver) reportSpace(a *rules.Answer) {
+func (d *Driver) reportSpace(st *rules.PeerStatus) {
 	if d.keeping != nil {
-		a.Size = d.keeping.Size()
-		a.NoRoom = a.Applies && d.noSpace.Load()
+		st.Size = d.keeping.Size()
+		st.NoSpace = st.Applies && d.noSpace.Load()
 	}
 }
 
 // recordRetention must run before the plan is saved. After a crash, the data is moved aside by a plan that no longer
 // knows why.
 func (d *Driver) recordRetention(p rules.Plan) {
-	if d.keeping != nil && p.Keep != "" {
-		d.keeping.Keep(p.Keep)
+	if d.keeping != nil && p.Retention != "" {
+		d.keeping.SetRetention(p.Retention)
 	}
 }
 

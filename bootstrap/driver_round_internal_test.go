@@ -13,13 +13,13 @@ import (
 
 // Machines that get a new address on every start leave many dead addresses behind. The join list must still be probed.
 func TestManyDeadAddresses(t *testing.T) {
-	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, ErrUnreachable })
 	at := func(a, b int) netip.AddrPort { return netip.MustParseAddrPort(fmt.Sprintf("9.0.%d.%d:4781", a, b)) }
 	for i := range rules.MaxKnown {
 		d.state.Peers = append(d.state.Peers, rules.KnownNode{ID: fmt.Sprintf("%016x", i), Gossip: at(1, i), RPC: at(1, i)})
 	}
 	for i := range maxNodes - 1 {
-		d.Asked(Caller{ID: fmt.Sprintf("%016x", 1<<20+i), Boot: "b", RPC: at(2, i)})
+		d.OnProbe(Caller{ID: fmt.Sprintf("%016x", 1<<20+i), Boot: "b", RPC: at(2, i)})
 	}
 	if seed := netip.MustParseAddrPort("10.0.0.2:4781"); !slices.Contains(d.targets(), seed) {
 		t.Error("the join list is not asked")
@@ -29,12 +29,12 @@ func TestManyDeadAddresses(t *testing.T) {
 // A caller's address that has become a black hole is forgotten, although each probe outlasts its round.
 func TestBlackHoleAddressIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := bareDriver(t, func() (rules.Answer, error) {
+		d := bareDriver(t, func() (rules.PeerStatus, error) {
 			time.Sleep(probeTimeout)
-			return rules.Answer{}, ErrUnreachable
+			return rules.PeerStatus{}, ErrUnreachable
 		})
 		gone := netip.MustParseAddrPort("10.0.0.9:4781")
-		d.Asked(Caller{ID: "1111111111111111", Boot: "b", RPC: gone})
+		d.OnProbe(Caller{ID: "1111111111111111", Boot: "b", RPC: gone})
 		for range 4 * maxHintFailures {
 			d.probeAll()
 			d.step()
@@ -49,12 +49,12 @@ func TestBlackHoleAddressIsForgotten(t *testing.T) {
 }
 
 // A proxy node asks only the leader, unless it must learn the fallback addresses of the other members.
-func TestProxyThatFallsBackAsksAll(t *testing.T) {
-	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
+func TestProxyThatFallsBackProbesAll(t *testing.T) {
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, ErrUnreachable })
 	at := netip.MustParseAddrPort("10.0.0.3:4781")
-	leader := &rules.Answer{ID: "leader", Member: rules.Hash{1}, Runs: 1, Leader: 1}
-	d.state.Home, d.plan = leader.Member, rules.Plan{Kind: rules.Join, Waiting: []rules.Reason{{Code: "copy-taken"}}}
-	d.nodes[leader.ID], d.addrs[at] = &nodeState{addr: at, answer: leader}, &addrState{}
+	leader := &rules.PeerStatus{ID: "leader", Member: rules.Hash{1}, Runs: 1, Leader: 1}
+	d.state.TargetCluster, d.plan = leader.Member, rules.Plan{Kind: rules.Join, Waiting: []rules.Reason{{Code: "copy-taken"}}}
+	d.nodes[leader.ID], d.addrs[at] = &nodeState{addr: at, status: leader}, &addrState{}
 	for _, since := range []time.Time{{}, time.Now(), {}} {
 		leader.FallbackSince = since
 		if targets := d.targets(); slices.Equal(targets, []netip.AddrPort{at}) != since.IsZero() {

@@ -99,7 +99,7 @@ func (d *Driver) nextInterval() time.Duration {
 	switch {
 	case asksLeader:
 		p = proxyInterval
-	case d.plan.Damage != "" && time.Since(d.checks.damagedSince) < fastPeriod:
+	case d.plan.Corruption != "" && time.Since(d.checks.corruptSince) < fastPeriod:
 		p = fastInterval
 	case d.plan.Soon && time.Since(d.lastActivity) < fastPeriod:
 		p = fastInterval

@@ -32,11 +32,11 @@ func TestGossipChangeDuringRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &fakeGossip{changed: make(chan struct{})}
 		asked := false
-		d := bareDriver(t, func() (rules.Answer, error) {
+		d := bareDriver(t, func() (rules.PeerStatus, error) {
 			if asked {
 				g.discoverNode()
 			}
-			return rules.Answer{}, ErrUnreachable
+			return rules.PeerStatus{}, ErrUnreachable
 		})
 		d.cfg.Gossip, asked = g, true
 		d.lastActivity, d.interval = time.Now().Add(-time.Hour), slowInterval

@@ -25,7 +25,7 @@ func TestGossipProblem(t *testing.T) {
 		{"gossip is blocked", NodeStatus{RPC: true, GossipSince: ago(time.Minute), UDP: ago(2 * time.Minute)}, "gossip-dead"},
 		{"it has just died in gossip", NodeStatus{RPC: true, GossipSince: ago(time.Second)}, ""},
 		{"after a long silence", NodeStatus{RPC: true, GossipSince: ago(time.Second), UDP: ago(udpTimeout)}, "gossip-dead"},
-		{"it responds at another address", NodeStatus{RPC: true, GossipSince: ago(time.Minute), Answer: &rules.Answer{FallbackSince: now}}, ""},
+		{"it responds at another address", NodeStatus{RPC: true, GossipSince: ago(time.Minute), Status: &rules.PeerStatus{FallbackSince: now}}, ""},
 		{"it is off", NodeStatus{GossipSince: ago(time.Hour)}, ""},
 		{"RPC is blocked", NodeStatus{Gossip: true, GossipSince: ago(time.Hour)}, ""},
 		{"gossip never saw it", NodeStatus{RPC: true}, ""},
@@ -40,7 +40,7 @@ func TestGossipProblem(t *testing.T) {
 }
 
 func TestConflictsAreShown(t *testing.T) {
-	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, ErrUnreachable })
 	g := &conflicting{}
 	d.cfg.Gossip = g
 	own, other := d.cfg.Own.Advertise.Gossip, netip.MustParseAddrPort("10.0.0.9:4780")
@@ -56,12 +56,12 @@ func TestConflictsAreShown(t *testing.T) {
 
 // A node that has moved causes a conflict only until its old address is known to be dead.
 func TestConflictEndsWithTheMove(t *testing.T) {
-	d := bareDriver(t, func() (rules.Answer, error) { return rules.Answer{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, ErrUnreachable })
 	own := d.cfg.Own.Advertise.Gossip
 	prev := netip.MustParseAddrPort("10.0.0.8:4780")
 	is := netip.MustParseAddrPort("10.0.0.9:4780")
 	ours, theirs := gossip.Conflict{ID: d.state.ID, Have: own, Other: prev}, gossip.Conflict{ID: "b", Have: prev, Other: is}
-	answers := func(id string) *addrState { return &addrState{result: &probeResult{answer: &rules.Answer{ID: id}}} }
+	answers := func(id string) *addrState { return &addrState{result: &probeResult{status: &rules.PeerStatus{ID: id}}} }
 	for name, tt := range map[string]struct {
 		c     gossip.Conflict
 		peer  gossip.Peer

@@ -18,8 +18,8 @@ type soleVoter struct {
 	started chan time.Time
 }
 
-func (m *soleVoter) Look() (MemberData, error) {
-	return MemberData{Data: rules.DataWhole, End: rules.Position{Index: 9, Term: 2}, List: m.list}, nil
+func (m *soleVoter) Inspect() (MemberData, error) {
+	return MemberData{Data: rules.DataPresent, End: rules.Position{Index: 9, Term: 2}, List: m.list}, nil
 }
 func (m *soleVoter) Start(context.Context, *rules.Roster, bool) error {
 	m.started <- time.Now()
@@ -54,11 +54,11 @@ func TestProbesBeforeStart(t *testing.T) {
 			s := rules.Grow(rules.State{ID: self, Started: true, Member: true, Peers: []rules.KnownNode{{ID: other, RPC: at}}})
 			d, err := StartDriver(DriverConfig{
 				State: s, Save: func(rules.State) error { return nil }, Member: m, Own: rules.Own{Cluster: "acme", Voters: 1, Advertise: rules.Founder{ID: self}},
-				Ask: func(context.Context, netip.AddrPort, Caller) (rules.Answer, error) {
+				Probe: func(context.Context, netip.AddrPort, Caller) (rules.PeerStatus, error) {
 					if time.Since(began) < tt.otherUp {
-						return rules.Answer{}, ErrUnreachable
+						return rules.PeerStatus{}, ErrUnreachable
 					}
-					return rules.Answer{ID: other, Boot: "b", Cluster: "acme", Member: s.Home, Advertise: rules.Founder{ID: other, RPC: at}}, nil
+					return rules.PeerStatus{ID: other, Boot: "b", Cluster: "acme", Member: s.TargetCluster, Advertise: rules.Founder{ID: other, RPC: at}}, nil
 				},
 			})
 			if err != nil {

@@ -15,11 +15,13 @@ type joinWait struct {
 
 // observeWaiting puts the durations of that wait into the view.
 func (d *Driver) observeWaiting(now time.Time) {
-	hasLeader := slices.ContainsFunc(d.view.Nodes, func(n rules.Seen) bool { return n.Fresh && n.Answer.Member == d.state.Home && n.Answer.Led() })
+	hasLeader := slices.ContainsFunc(d.view.Nodes, func(n rules.Observation) bool {
+		return n.Fresh && n.Status.Member == d.state.TargetCluster && n.Status.HasLeader()
+	})
 	applies := slices.ContainsFunc(d.plan.Waiting, func(r rules.Reason) bool {
 		return r.Code == "applies" || r.Code == "applies-long" || r.Code == "copy-silent"
 	})
-	d.view.Unled = trackDuration(&d.joinWait.leaderlessSince, !hasLeader && d.state.Home != (rules.Hash{}), now)
+	d.view.Unled = trackDuration(&d.joinWait.leaderlessSince, !hasLeader && d.state.TargetCluster != (rules.Hash{}), now)
 	d.view.Overdue = trackDuration(&d.joinWait.appliedAt, applies, now) >= rules.AppliesFor
 }
 

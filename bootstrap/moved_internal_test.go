@@ -12,13 +12,13 @@ func TestMovedAndBack(t *testing.T) {
 	const listed, between = "https://10.0.0.2:4782", "https://10.0.0.9:4782"
 	cluster, other := rules.Hash{1}, rules.NewState().ID
 	m := &redirectRecorder{list: []rules.ListEntry{{ID: 2, Node: other, URL: listed}}}
-	d := &Driver{state: rules.State{ID: rules.NewState().ID, Home: cluster}, running: true, changing: m}
+	d := &Driver{state: rules.State{ID: rules.NewState().ID, TargetCluster: cluster}, running: true, changing: m}
 	round := func(url string, want ...string) {
 		t.Helper()
 		m.urls = nil
-		a := &rules.Answer{ID: other, Runs: 2, Home: cluster}
+		a := &rules.PeerStatus{ID: other, Runs: 2, TargetCluster: cluster}
 		a.Advertise.PeerURL = url
-		d.redirectMoved([]rules.Seen{{ID: other, Answer: a, Fresh: true}})
+		d.redirectMoved([]rules.Observation{{ID: other, Status: a, Fresh: true}})
 		if !slices.Equal(m.urls, want) {
 			t.Errorf("it is at %s: raft was told %q, want %q", url, m.urls, want)
 		}

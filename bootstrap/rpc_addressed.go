@@ -17,7 +17,7 @@ type addressedRequest struct {
 // requireNodeID returns a handler that calls serve only for requests that are meant for this node.
 func (r *RPC) requireNodeID(serve func(w http.ResponseWriter, q *http.Request, ask []byte)) http.HandlerFunc {
 	return r.requireCluster(func(w http.ResponseWriter, q *http.Request, s addressedRequest) {
-		if s.Node != r.cfg.Answer().ID {
+		if s.Node != r.cfg.PeerStatus().ID {
 			w.WriteHeader(http.StatusForbidden)
 			return
 		}

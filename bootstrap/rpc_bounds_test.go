@@ -33,7 +33,7 @@ func TestServeRefusesLaxTLS(t *testing.T) {
 			}
 			c := id.server.Clone()
 			lax(c)
-			if r, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: c, Cluster: "acme", Answer: attest}); err == nil {
+			if r, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: c, Cluster: "acme", PeerStatus: newPeerStatus}); err == nil {
 				r.Close()
 				t.Error("it serves")
 			}
@@ -65,7 +65,7 @@ func TestServeBounds(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	id := acme(t)
-	s := serve(t, "acme", id.server, attest(), nil)
+	s := serve(t, "acme", id.server, newPeerStatus(), nil)
 	// Each connection sends a ClientHello. One that gets a permit receives a response and holds the permit until the
 	// handshake timeout. The others are closed without a response.
 	hello := clientHello(t, id.client)
@@ -99,7 +99,7 @@ func TestServeBounds(t *testing.T) {
 			t.Fatal("unauthenticated connections were not closed")
 		}
 	}
-	if _, err := asker(t, "acme", id.client, nil).Ask(t.Context(), s.addr, caller); err != nil {
+	if _, err := asker(t, "acme", id.client, nil).Probe(t.Context(), s.addr, caller); err != nil {
 		t.Errorf("unauthenticated connections block a peer: %v", err)
 	}
 

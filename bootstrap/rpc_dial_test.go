@@ -52,7 +52,7 @@ func TestLargePackets(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	id := acme(t)
-	s := serve(t, "acme", id.server, attest(), nil)
+	s := serve(t, "acme", id.server, newPeerStatus(), nil)
 	narrow := tunnel(t, s.addr, func(first []byte) bool { return len(first) > 100 })
 	frozen := tunnel(t, s.addr, func([]byte) bool { return true })
 	starved := tunnel(t, s.addr, func(first []byte) bool { return !strings.HasPrefix(string(first), "GET") }) // only handshakes cost time
@@ -60,7 +60,7 @@ func TestLargePackets(t *testing.T) {
 	named := func(at netip.AddrPort, within time.Duration) bool {
 		ctx, cancel := context.WithTimeout(t.Context(), within)
 		defer cancel()
-		_, err := a.Ask(ctx, at, caller)
+		_, err := a.Probe(ctx, at, caller)
 		if !errors.Is(err, bootstrap.ErrUnreachable) {
 			t.Errorf("got %v", err)
 			return true

@@ -30,7 +30,7 @@ func TestGreeting(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: id.server, Cluster: "acme", Answer: attest, Etcd: tt.member})
+			r, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: id.server, Cluster: "acme", PeerStatus: newPeerStatus, Etcd: tt.member})
 			if err != nil {
 				t.Fatal(err)
 			}

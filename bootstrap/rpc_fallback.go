@@ -94,21 +94,21 @@ func (b *addrBook) update(node string, advertised netip.AddrPort) *memberAddrs {
 }
 
 // record learns from a response that came from addr, and fills in its fields about addresses.
-func (b *addrBook) record(a *rules.Answer, addr netip.AddrPort, fellBack bool) {
-	if a.Member == (rules.Hash{}) || !a.Advertise.RPC.IsValid() {
+func (b *addrBook) record(st *rules.PeerStatus, addr netip.AddrPort, fellBack bool) {
+	if st.Member == (rules.Hash{}) || !st.Advertise.RPC.IsValid() {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, e := range a.List {
-		if e.RPC.IsValid() && e.Node != a.ID {
+	for _, e := range st.List {
+		if e.RPC.IsValid() && e.Node != st.ID {
 			b.update(e.Node, e.RPC)
 		}
 	}
-	m := b.update(a.ID, a.Advertise.RPC)
+	m := b.update(st.ID, st.Advertise.RPC)
 	m.recordResponse(addr, fellBack)
-	if a.FallbackSince = m.fallbackSince; len(m.others) > 0 {
-		a.Other = m.others[0]
+	if st.FallbackSince = m.fallbackSince; len(m.others) > 0 {
+		st.Other = m.others[0]
 	}
 }
 
@@ -139,13 +139,13 @@ func (a *Asker) mayFallBack() bool {
 	return !isFounder && !s.Member
 }
 
-// Ask is like [Asker.AskDirect], and has the same errors. But it may fall back to other addresses; see [AskConfig].
-func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (rules.Answer, error) {
+// Probe is like [Asker.ProbeDirect], and has the same errors. But it may fall back to other addresses; see [AskConfig].
+func (a *Asker) Probe(ctx context.Context, addr netip.AddrPort, from Caller) (rules.PeerStatus, error) {
 	if !a.mayFallBack() {
-		return a.AskDirect(ctx, addr, from)
+		return a.ProbeDirect(ctx, addr, from)
 	}
 	r := a.queryMember(ctx, addr, from)
-	return r.answer, r.err
+	return r.status, r.err
 }
 
 // chooseAddr returns where to connect to the node that advertises addr. It costs a query if that node has other
@@ -159,7 +159,7 @@ func (a *Asker) chooseAddr(ctx context.Context, addr netip.AddrPort) netip.AddrP
 
 type queryResult struct {
 	addr   netip.AddrPort
-	answer rules.Answer
+	status rules.PeerStatus
 	err    error
 }
 
@@ -167,13 +167,13 @@ type queryResult struct {
 func (a *Asker) queryMember(ctx context.Context, addr netip.AddrPort, from Caller) queryResult {
 	r, fellBack := queryResult{addr: addr}, false
 	if m := a.book.find(addr); len(m.others) == 0 {
-		r.answer, r.err = a.AskDirect(ctx, addr, from)
+		r.status, r.err = a.ProbeDirect(ctx, addr, from)
 	} else {
 		r = a.raceAddrs(ctx, m, addr, from)
-		fellBack = r.addr != m.advertised && r.answer.ID == m.node
+		fellBack = r.addr != m.advertised && r.status.ID == m.node
 	}
 	if r.err == nil {
-		a.book.record(&r.answer, r.addr, fellBack)
+		a.book.record(&r.status, r.addr, fellBack)
 	}
 	return r
 }
@@ -187,8 +187,8 @@ func (a *Asker) raceAddrs(ctx context.Context, m memberAddrs, addr netip.AddrPor
 	defer cancel()
 	results := make(chan queryResult, 1+len(m.others))
 	query := func(at netip.AddrPort) {
-		answer, err := a.AskDirect(ctx, at, from)
-		results <- queryResult{at, answer, err}
+		status, err := a.ProbeDirect(ctx, at, from)
+		results <- queryResult{at, status, err}
 	}
 	headStart, endHeadStart := context.WithTimeout(ctx, advertisedHeadStart)
 	defer endHeadStart()
@@ -202,8 +202,8 @@ func (a *Asker) raceAddrs(ctx context.Context, m memberAddrs, addr netip.AddrPor
 	var requested queryResult
 	for range cap(results) {
 		r := <-results
-		hasReplacedNode := r.addr == addr && r.answer.Advertise.RPC == addr // another node advertises the address now
-		if r.err == nil && (r.answer.ID == m.node || hasReplacedNode) {
+		hasReplacedNode := r.addr == addr && r.status.Advertise.RPC == addr // another node advertises the address now
+		if r.err == nil && (r.status.ID == m.node || hasReplacedNode) {
 			return r
 		}
 		if r.addr == m.last && isProcessGone(r.err) { // waiting for a silent address would delay the reconnection

@@ -18,7 +18,7 @@ import (
 // A port responds as the node that it was last given. Without one, its queries hang, and it closes other connections.
 type port struct {
 	addr     netip.AddrPort
-	node     atomic.Pointer[rules.Answer]
+	node     atomic.Pointer[rules.PeerStatus]
 	requests atomic.Int64
 	close    func()
 }
@@ -31,15 +31,15 @@ func newPort(t *testing.T, id identity) *port {
 	p := &port{addr: l.Addr().(*net.TCPAddr).AddrPort()}
 	sendAddr := func(c net.Conn) { io.WriteString(c, p.addr.String()) }
 	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{
-		Listener: l, TLS: id.server, Cluster: "acme", Asked: func(bootstrap.Caller) {}, Etcd: sendAddr, Files: sendAddr,
+		Listener: l, TLS: id.server, Cluster: "acme", OnProbe: func(bootstrap.Caller) {}, Etcd: sendAddr, Files: sendAddr,
 		Problems: func() []byte { return []byte(p.addr.String()) },
-		Answer: func() rules.Answer {
+		PeerStatus: func() rules.PeerStatus {
 			p.requests.Add(1)
 			if a := p.node.Load(); a != nil {
 				return *a
 			}
 			<-t.Context().Done()
-			return attest()
+			return newPeerStatus()
 		},
 	})
 	if err != nil {
@@ -51,7 +51,7 @@ func newPort(t *testing.T, id identity) *port {
 }
 
 // serveMember makes p respond as a member that advertises another port, or p itself.
-func (p *port) serveMember(a rules.Answer, advertised *port) {
+func (p *port) serveMember(a rules.PeerStatus, advertised *port) {
 	a.Member, a.Advertise.RPC = rules.Hash{1}, advertised.addr
 	p.node.Store(&a)
 }
@@ -60,7 +60,7 @@ func (p *port) serveMember(a rules.Answer, advertised *port) {
 type twoNetworks struct {
 	*bootstrap.Asker
 	t                 *testing.T
-	member            rules.Answer
+	member            rules.PeerStatus
 	advertised, other *port
 	state             rules.State
 	restart           func()
@@ -69,7 +69,7 @@ type twoNetworks struct {
 func newTwoNetworks(t *testing.T) *twoNetworks {
 	t.Parallel()
 	id := acme(t)
-	s := &twoNetworks{t: t, member: attest(), advertised: newPort(t, id), other: newPort(t, id)}
+	s := &twoNetworks{t: t, member: newPeerStatus(), advertised: newPort(t, id), other: newPort(t, id)}
 	s.restart = func() {
 		s.Asker = bootstrap.NewAsker(bootstrap.AskConfig{TLS: id.client, Cluster: "acme", State: func() rules.State { return s.state }})
 		t.Cleanup(s.Asker.Close)
@@ -80,9 +80,9 @@ func newTwoNetworks(t *testing.T) *twoNetworks {
 	return s
 }
 
-func (s *twoNetworks) mustReach(p *port, when string) rules.Answer {
+func (s *twoNetworks) mustReach(p *port, when string) rules.PeerStatus {
 	s.t.Helper()
-	a, err := s.Ask(s.t.Context(), p.addr, caller)
+	a, err := s.Probe(s.t.Context(), p.addr, caller)
 	if err != nil || a.ID != s.member.ID {
 		s.t.Fatalf("%s: got node %q, want %q; err = %v", when, a.ID, s.member.ID, err)
 	}
@@ -90,11 +90,11 @@ func (s *twoNetworks) mustReach(p *port, when string) rules.Answer {
 }
 
 // mustMiss checks that ask does not reach the member by its advertised address.
-func (s *twoNetworks) mustMiss(ask func(context.Context, netip.AddrPort, bootstrap.Caller) (rules.Answer, error)) {
+func (s *twoNetworks) mustMiss(probe func(context.Context, netip.AddrPort, bootstrap.Caller) (rules.PeerStatus, error)) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
 	defer cancel()
-	if a, err := ask(ctx, s.advertised.addr, caller); err == nil {
+	if a, err := probe(ctx, s.advertised.addr, caller); err == nil {
 		s.t.Errorf("node %s has responded", a.ID)
 	}
 }
@@ -155,16 +155,16 @@ func TestFallbackPrefersAdvertisedAddress(t *testing.T) {
 
 func TestFallbackChecksNodeID(t *testing.T) {
 	s := newTwoNetworks(t)
-	s.advertised.node.Store(new(attest())) // as the own machine does at the address of Docker's bridge
+	s.advertised.node.Store(new(newPeerStatus())) // as the own machine does at the address of Docker's bridge
 	s.mustReach(s.advertised, "with another node at the advertised address")
 	s.advertised.node.Store(nil)
-	s.other.node.Store(new(attest()))
-	s.mustMiss(s.Ask)
+	s.other.node.Store(new(newPeerStatus()))
+	s.mustMiss(s.Probe)
 }
 
 func TestFallbackAcceptsNewOwnerOfAddress(t *testing.T) {
 	s := newTwoNetworks(t)
-	s.member = attest()
+	s.member = newPeerStatus()
 	s.other.node.Store(nil)
 	s.advertised.serveMember(s.member, s.advertised)
 	if a := s.mustReach(s.advertised, "after the machine was replaced"); a.Other.IsValid() {
@@ -183,12 +183,12 @@ func TestFallbackSurvivesRestart(t *testing.T) {
 func TestFallbackUsesFormerAddress(t *testing.T) {
 	s := newTwoNetworks(t)
 	s.restart()
-	leader := attest()
+	leader := newPeerStatus()
 	for _, at := range []*port{s.other, s.advertised} {
 		leader.List = []rules.ListEntry{{ID: 1, Node: s.member.ID, URL: "https://127.0.0.1:3", RPC: at.addr}}
 		leader.Member = rules.Hash{1}
 		s.other.node.Store(new(leader))
-		if _, err := s.Ask(t.Context(), s.other.addr, caller); err != nil {
+		if _, err := s.Probe(t.Context(), s.other.addr, caller); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -198,13 +198,13 @@ func TestFallbackUsesFormerAddress(t *testing.T) {
 
 func TestMembersAndWitnessesNeverFallBack(t *testing.T) {
 	s := newTwoNetworks(t)
-	s.mustMiss(s.AskDirect)
+	s.mustMiss(s.ProbeDirect)
 	s.state.Started = true
-	s.mustMiss(s.Ask)
+	s.mustMiss(s.Probe)
 	s.state.RaftID = 4
 	s.mustReach(s.advertised, "while it is admitted, and no member yet")
 	s.state.Member = true
-	s.mustMiss(s.Ask)
+	s.mustMiss(s.Probe)
 	if got, _ := s.Problems(t.Context(), s.advertised.addr, s.member.ID); string(got) == s.other.addr.String() {
 		t.Error("a member's request went to the other address")
 	}
@@ -240,7 +240,7 @@ func TestFallbackReportsStoppedMember(t *testing.T) {
 			stopping.close()
 			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second) // before the silent address times out
 			defer cancel()
-			_, err := s.Ask(ctx, s.advertised.addr, caller)
+			_, err := s.Probe(ctx, s.advertised.addr, caller)
 			if !errors.Is(err, bootstrap.ErrUnreachable) || ctx.Err() != nil {
 				t.Errorf("got %v, and the context has %v", err, ctx.Err())
 			}

@@ -14,7 +14,7 @@ import (
 func FuzzRPC(f *testing.F) {
 	own := rules.Begin(rules.NewState(), rules.NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("127.0.0.1:1")
-	answer := rules.Attest(own, rules.Own{
+	answer := rules.NewPeerStatus(own, rules.Own{
 		Cluster:   "acme",
 		Voters:    3,
 		Join:      []string{"127.0.0.1:1"},
@@ -40,9 +40,9 @@ func FuzzRPC(f *testing.F) {
 		f.Add(200, []byte(s))
 	}
 	f.Fuzz(func(t *testing.T, status int, b []byte) {
-		code, resp, from := respond(b, "acme", func() rules.Answer { return answer })
-		if (code == http.StatusOK) != (resp.Answer != nil) {
-			t.Errorf("status %d with answer %s", code, resp.Answer)
+		code, resp, from := respond(b, "acme", func() rules.PeerStatus { return answer })
+		if (code == http.StatusOK) != (resp.Status != nil) {
+			t.Errorf("status %d with answer %s", code, resp.Status)
 		}
 		if from.ID != "" && (!rules.ValidID(from.ID) || !rules.Reachable(from.RPC)) {
 			t.Errorf("caller = %+v", from)
@@ -67,8 +67,8 @@ func TestRPCRoundTrip(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	code, resp, from := respond(q, "acme", func() rules.Answer {
-		return rules.Attest(own, rules.Own{Cluster: "acme", Voters: 3, Advertise: rules.Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"}})
+	code, resp, from := respond(q, "acme", func() rules.PeerStatus {
+		return rules.NewPeerStatus(own, rules.Own{Cluster: "acme", Voters: 3, Advertise: rules.Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"}})
 	})
 	if code != http.StatusOK || from != (Caller{own.ID, own.Boot, at, 7}) {
 		t.Fatalf("status %d, from %+v", code, from)

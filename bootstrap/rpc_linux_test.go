@@ -17,13 +17,13 @@ func TestReachedNamesLocalAddress(t *testing.T) {
 			t.Fatal(err)
 		}
 		id, reached := acme(t), make(chan netip.Addr, 8)
-		rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: id.server, Cluster: "acme", Answer: attest,
+		rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: id.server, Cluster: "acme", PeerStatus: newPeerStatus,
 			Reached: func(_ bootstrap.Caller, local netip.Addr) { reached <- local }})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer rpc.Close()
-		if _, err := asker(t, "acme", id.client, nil).Ask(t.Context(), l.Addr().(*net.TCPAddr).AddrPort(), caller); err != nil {
+		if _, err := asker(t, "acme", id.client, nil).Probe(t.Context(), l.Addr().(*net.TCPAddr).AddrPort(), caller); err != nil {
 			t.Fatal(err)
 		}
 		if got := len(reached); got != want || (got > 0 && (<-reached).String() != listen) {

@@ -7,8 +7,8 @@ import (
 	"net/netip"
 )
 
-// problemsPath is where a node is asked for its current problems. A node is asked only if its [rules.Answer] or gossip
-// has a digest of problems.
+// problemsPath is where a node is asked for its current problems. A node is asked only if its [rules.PeerStatus] or
+// gossip has a digest of problems.
 const problemsPath = "/v1/problems"
 
 const maxProblemsBytes = 2 << 20
@@ -24,7 +24,7 @@ func (r *RPC) routeProblems(mux *http.ServeMux) {
 }
 
 // Problems returns what [RPCConfig].Problems answers on the node with that ID at addr. The errors are those
-// of [Asker.Ask].
+// of [Asker.Probe].
 func (a *Asker) Problems(ctx context.Context, addr netip.AddrPort, node string) ([]byte, error) {
 	status, b, err := a.post(ctx, addr, problemsPath,
 		addressedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node}, maxProblemsBytes+1)

@@ -31,7 +31,7 @@ func (r *RPC) routeRecords(mux *http.ServeMux) {
 }
 
 // Records sends the JSON ask to the node with that ID at addr, and returns what [RPCConfig].Records answers
-// there. The errors are those of [Asker.Ask].
+// there. The errors are those of [Asker.Probe].
 func (a *Asker) Records(ctx context.Context, addr netip.AddrPort, node string, ask []byte) ([]byte, error) {
 	fail := func(err error) ([]byte, error) { return nil, fmt.Errorf("query %s: %w", addr, err) }
 	status, b, err := a.post(ctx, addr, recordsPath,

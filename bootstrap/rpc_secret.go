@@ -20,15 +20,15 @@ type SecretRequest struct {
 	Secret string `json:"secret,omitempty"` // the new secret, for "trust"
 }
 
-// A SecretAnswer reports a node's progress in changing the secret. It names secrets only by their fingerprints.
-type SecretAnswer struct {
-	ID     string `json:"id"`
-	Paired bool   `json:"paired"` // its secrets are in paired.json, so it can change them
-	Shows  string `json:"shows"`
-	Also   string `json:"also_trusts,omitempty"`
-	Ready  bool   `json:"ready"`            // no step is in progress, and a majority answers the node
-	Ticket string `json:"ticket,omitempty"` // allows one step, until the next "look"
-	Failed string `json:"failed,omitempty"` // why its last step failed or was refused
+// A SecretResponse reports a node's progress in changing the secret. It names secrets only by their fingerprints.
+type SecretResponse struct {
+	ID        string `json:"id"`
+	Paired    bool   `json:"paired"` // its secrets are in paired.json, so it can change them
+	Primary   string `json:"shows"`
+	Secondary string `json:"also_trusts,omitempty"`
+	Ready     bool   `json:"ready"`            // no step is in progress, and a majority answers the node
+	Ticket    string `json:"ticket,omitempty"` // allows one step, until the next "look"
+	Failed    string `json:"failed,omitempty"` // why its last step failed or was refused
 }
 
 type secretRequest struct {
@@ -59,19 +59,21 @@ func (r *RPC) routeSecret(mux *http.ServeMux) {
 }
 
 // Secret sends one step of changing the secret to the node at addr. The node may carry out the step even if
-// its answer is lost. The errors are those of [Asker.Ask].
-func (a *Asker) Secret(ctx context.Context, addr netip.AddrPort, s SecretRequest) (SecretAnswer, error) {
-	fail := func(err error) (SecretAnswer, error) { return SecretAnswer{}, fmt.Errorf("query %s: %w", addr, err) }
+// its answer is lost. The errors are those of [Asker.Probe].
+func (a *Asker) Secret(ctx context.Context, addr netip.AddrPort, s SecretRequest) (SecretResponse, error) {
+	fail := func(err error) (SecretResponse, error) {
+		return SecretResponse{}, fmt.Errorf("query %s: %w", addr, err)
+	}
 	status, b, err := a.post(ctx, addr, secretPath, secretRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, SecretRequest: s}, maxBodyBytes)
-	var ans SecretAnswer
+	var resp SecretResponse
 	switch {
 	case err != nil:
 		return fail(err)
 	case status == http.StatusNotFound || status == http.StatusUpgradeRequired:
 		return fail(fmt.Errorf("%w: it cannot change its secret", ErrVersion))
-	case status != http.StatusOK || json.Unmarshal(b, &ans) != nil || !rules.ValidID(ans.ID):
+	case status != http.StatusOK || json.Unmarshal(b, &resp) != nil || !rules.ValidID(resp.ID):
 		return fail(fmt.Errorf("%w: it responds with status %d and an unknown format", ErrStranger, status))
 	}
-	ans.Failed = rules.Tidy(ans.Failed, 500)
-	return ans, nil
+	resp.Failed = rules.Tidy(resp.Failed, 500)
+	return resp, nil
 }

@@ -66,11 +66,11 @@ func acme(t testing.TB) identity {
 	return newIdentity(t, pki.NewSecret(), "acme", 0, time.Now())
 }
 
-// attest returns a minimal valid answer.
-func attest() rules.Answer {
+// newPeerStatus returns a minimal valid answer.
+func newPeerStatus() rules.PeerStatus {
 	s := rules.Begin(rules.NewState(), rules.NewBoot(), rules.DataNone)
 	at := func(port uint16) netip.AddrPort { return netip.AddrPortFrom(loopback, port) }
-	return rules.Attest(s, rules.Own{Cluster: "acme", Voters: 3, Join: []string{"127.0.0.1:1"}, Version: "0.0.1",
+	return rules.NewPeerStatus(s, rules.Own{Cluster: "acme", Voters: 3, Join: []string{"127.0.0.1:1"}, Version: "0.0.1",
 		Advertise: rules.Founder{ID: s.ID, Gossip: at(1), RPC: at(2), PeerURL: "https://127.0.0.1:3"}})
 }
 
@@ -82,7 +82,7 @@ type testServer struct {
 	rpc      *bootstrap.RPC
 }
 
-func serve(t testing.TB, cluster string, config *tls.Config, a rules.Answer, gate *gossip.Gate) *testServer {
+func serve(t testing.TB, cluster string, config *tls.Config, a rules.PeerStatus, gate *gossip.Gate) *testServer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -90,7 +90,7 @@ func serve(t testing.TB, cluster string, config *tls.Config, a rules.Answer, gat
 	}
 	s := &testServer{addr: l.Addr().(*net.TCPAddr).AddrPort()}
 	s.rpc, err = bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: config, Cluster: cluster, Gate: gate,
-		Answer: func() rules.Answer { return a }, Asked: func(bootstrap.Caller) { s.requests.Add(1) }})
+		PeerStatus: func() rules.PeerStatus { return a }, OnProbe: func(bootstrap.Caller) { s.requests.Add(1) }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,13 +104,13 @@ func asker(t testing.TB, cluster string, config *tls.Config, gate *gossip.Gate) 
 	return a
 }
 
-func TestAsk(t *testing.T) {
+func TestProbe(t *testing.T) {
 	t.Parallel()
-	id, want := acme(t), attest()
+	id, want := acme(t), newPeerStatus()
 	s := serve(t, "acme", id.server, want, nil)
 	a := asker(t, "acme", id.client, nil)
 	for range 3 {
-		got, err := a.Ask(t.Context(), s.addr, caller)
+		got, err := a.Probe(t.Context(), s.addr, caller)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -122,13 +122,13 @@ func TestAsk(t *testing.T) {
 		t.Errorf("Asked was called %d times, want 3", n)
 	}
 	s.rpc.Close()
-	if _, err := a.Ask(t.Context(), s.addr, caller); !errors.Is(err, bootstrap.ErrUnreachable) {
+	if _, err := a.Probe(t.Context(), s.addr, caller); !errors.Is(err, bootstrap.ErrUnreachable) {
 		t.Errorf("err = %v after Close", err)
 	}
 }
 
-// TestAskErrors checks the classification of each kind of bad peer.
-func TestAskErrors(t *testing.T) {
+// TestProbeErrors checks the classification of each kind of bad peer.
+func TestProbeErrors(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	secret := pki.NewSecret()
@@ -162,21 +162,21 @@ func TestAskErrors(t *testing.T) {
 		want   error
 		text   string
 	}{
-		{"other secret", serve(t, "acme", foreign.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrOtherSecret,
+		{"other secret", serve(t, "acme", foreign.server, newPeerStatus(), nil).addr, ours.client, nil, bootstrap.ErrOtherSecret,
 			"its certificate is not one of ours"},
-		{"other cluster name", serve(t, "emca", renamed.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrOtherSecret,
+		{"other cluster name", serve(t, "emca", renamed.server, newPeerStatus(), nil).addr, ours.client, nil, bootstrap.ErrOtherSecret,
 			"its certificate is not one of ours"},
-		{"it refuses our authority", serve(t, "acme", ours.server, attest(), nil).addr, skipVerify, nil, bootstrap.ErrOtherSecret,
+		{"it refuses our authority", serve(t, "acme", ours.server, newPeerStatus(), nil).addr, skipVerify, nil, bootstrap.ErrOtherSecret,
 			"it rejects our certificate"},
-		{"it refuses our role", serve(t, "acme", ours.server, attest(), nil).addr, clientLeaf, nil, bootstrap.ErrOtherSecret, "it rejects our certificate"},
-		{"we have none", serve(t, "acme", ours.server, attest(), nil).addr, noCert, nil, bootstrap.ErrOtherSecret, "it rejects our certificate"},
-		{"other cluster, same authority", serve(t, "other", ours.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrStranger,
+		{"it refuses our role", serve(t, "acme", ours.server, newPeerStatus(), nil).addr, clientLeaf, nil, bootstrap.ErrOtherSecret, "it rejects our certificate"},
+		{"we have none", serve(t, "acme", ours.server, newPeerStatus(), nil).addr, noCert, nil, bootstrap.ErrOtherSecret, "it rejects our certificate"},
+		{"other cluster, same authority", serve(t, "other", ours.server, newPeerStatus(), nil).addr, ours.client, nil, bootstrap.ErrStranger,
 			`it belongs to cluster "other"`},
-		{"its certificate is expired", serve(t, "acme", expired.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrCertDates, "its certificate"},
-		{"ours is", serve(t, "acme", ours.server, attest(), nil).addr, expired.client, nil, bootstrap.ErrCertDates, "it rejects our certificate"},
+		{"its certificate is expired", serve(t, "acme", expired.server, newPeerStatus(), nil).addr, ours.client, nil, bootstrap.ErrCertDates, "its certificate"},
+		{"ours is", serve(t, "acme", ours.server, newPeerStatus(), nil).addr, expired.client, nil, bootstrap.ErrCertDates, "it rejects our certificate"},
 		{"nobody", netip.AddrPortFrom(loopback, 1), ours.client, nil, bootstrap.ErrUnreachable, "refused"},
-		{"we are cut off", serve(t, "acme", ours.server, attest(), nil).addr, ours.client, shut, bootstrap.ErrUnreachable, "partitioned"},
-		{"it is cut off", serve(t, "acme", ours.server, attest(), shut).addr, ours.client, nil, bootstrap.ErrUnreachable, ""},
+		{"we are cut off", serve(t, "acme", ours.server, newPeerStatus(), nil).addr, ours.client, shut, bootstrap.ErrUnreachable, "partitioned"},
+		{"it is cut off", serve(t, "acme", ours.server, newPeerStatus(), shut).addr, ours.client, nil, bootstrap.ErrUnreachable, ""},
 		{"it hangs up", raw(func(net.Conn) {}), ours.client, nil, bootstrap.ErrUnreachable, ""},
 		{"it speaks no TLS", raw(func(c net.Conn) { io.WriteString(c, "220 mail.example.com ESMTP\r\n") }), ours.client, nil,
 			bootstrap.ErrStranger, "does not speak TLS"},
@@ -196,7 +196,7 @@ func TestAskErrors(t *testing.T) {
 		}), ours.client, nil, bootstrap.ErrVersion, "does not understand"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			_, err := asker(t, "acme", tt.client, tt.gate).Ask(t.Context(), tt.addr, caller)
+			_, err := asker(t, "acme", tt.client, tt.gate).Probe(t.Context(), tt.addr, caller)
 			if !errors.Is(err, tt.want) || !strings.Contains(err.Error(), tt.text) {
 				t.Errorf("err = %v, want %v with %q", err, tt.want, tt.text)
 			}
@@ -212,8 +212,8 @@ func TestAskErrors(t *testing.T) {
 	}
 }
 
-// TestAskIsBounded probes a server that accepts the connection but never responds.
-func TestAskIsBounded(t *testing.T) {
+// TestProbeIsBounded probes a server that accepts the connection but never responds.
+func TestProbeIsBounded(t *testing.T) {
 	t.Parallel()
 	held := make(chan struct{})
 	defer close(held)
@@ -221,7 +221,7 @@ func TestAskIsBounded(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	start := time.Now()
-	if _, err := asker(t, "acme", acme(t).client, nil).Ask(ctx, addr, caller); !errors.Is(err, bootstrap.ErrUnreachable) {
+	if _, err := asker(t, "acme", acme(t).client, nil).Probe(ctx, addr, caller); !errors.Is(err, bootstrap.ErrUnreachable) {
 		t.Errorf("err = %v", err)
 	}
 	if d := time.Since(start); d > 20*time.Second {
@@ -230,7 +230,7 @@ func TestAskIsBounded(t *testing.T) {
 }
 
 // The server keeps accepting after an Accept error such as ENOMEM.
-func TestAskAfterFailedAccept(t *testing.T) {
+func TestProbeAfterFailedAccept(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -238,11 +238,11 @@ func TestAskAfterFailedAccept(t *testing.T) {
 	}
 	id := acme(t)
 	r, err := bootstrap.ServeRPC(bootstrap.RPCConfig{
-		Listener: &failsOnce{Listener: l},
-		TLS:      id.server,
-		Cluster:  "acme",
-		Answer:   attest,
-		Asked:    func(bootstrap.Caller) {},
+		Listener:   &failsOnce{Listener: l},
+		TLS:        id.server,
+		Cluster:    "acme",
+		PeerStatus: newPeerStatus,
+		OnProbe:    func(bootstrap.Caller) {},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -250,7 +250,7 @@ func TestAskAfterFailedAccept(t *testing.T) {
 	t.Cleanup(r.Close)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if _, err := asker(t, "acme", id.client, nil).Ask(ctx, l.Addr().(*net.TCPAddr).AddrPort(), caller); err != nil {
+	if _, err := asker(t, "acme", id.client, nil).Probe(ctx, l.Addr().(*net.TCPAddr).AddrPort(), caller); err != nil {
 		t.Error(err)
 	}
 }

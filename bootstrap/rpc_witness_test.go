@@ -17,7 +17,7 @@ func TestWitnessAnswersOnlyItsCluster(t *testing.T) {
 	}
 	id, addr := acme(t), l.Addr().(*net.TCPAddr).AddrPort()
 	var calls atomic.Int32
-	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: id.server, Cluster: "acme", Answer: attest,
+	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, TLS: id.server, Cluster: "acme", PeerStatus: newPeerStatus,
 		Witness: func(_ context.Context, question []byte) []byte { calls.Add(1); return question }})
 	if err != nil {
 		t.Fatal(err)
@@ -36,7 +36,7 @@ func TestWitnessAnswersOnlyItsCluster(t *testing.T) {
 			t.Errorf("%s: %v, after %d calls", name, err, calls.Load())
 		}
 	}
-	if _, err := own.Witness(t.Context(), serve(t, "acme", id.server, attest(), nil).addr, []byte("{}")); err == nil {
+	if _, err := own.Witness(t.Context(), serve(t, "acme", id.server, newPeerStatus(), nil).addr, []byte("{}")); err == nil {
 		t.Error("a node without a witness answers")
 	}
 }

@@ -49,7 +49,7 @@ func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip
 func (c *SearchingClient) startLookups(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now, hasLeader := time.Now(), c.Client.Status().Guest
+	now, hasLeader := time.Now(), c.Client.Status().MayProxy
 	for _, s := range c.sources {
 		if hasLeader || s.missingSince.IsZero() { // the leader was lost just now
 			s.missingSince, s.next = now, now
@@ -63,7 +63,7 @@ func (c *SearchingClient) startLookups(ctx context.Context) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if s.store(f) {
-				c.Hurry()
+				c.PollNow()
 			}
 			if !c.isLookingUp() {
 				c.firstLookupsDone()
@@ -90,7 +90,7 @@ func (c *SearchingClient) foundAddrs() (addrs []netip.AddrPort) {
 // Status returns the newest status. While no member serves this node, it adds a problem for each lookup that fails.
 func (c *SearchingClient) Status() DriverStatus {
 	status := c.Client.Status()
-	if status.Guest {
+	if status.MayProxy {
 		return status
 	}
 	c.mu.Lock()

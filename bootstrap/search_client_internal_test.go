@@ -26,7 +26,7 @@ func (net *fakeNetwork) searchingClient(t *testing.T, resolve func(i int) error)
 		return []netip.Addr{machineAt(i).Addr()}, nil
 	}}
 	c := StartSearchingClient(ClientConfig{
-		State: net.saved, Cluster: "acme", Ask: net.ask, Logger: slog.New(slog.DiscardHandler), Save: func(rules.State) error { return nil },
+		State: net.saved, Cluster: "acme", Probe: net.probe, Logger: slog.New(slog.DiscardHandler), Save: func(rules.State) error { return nil },
 		Seeds: func(context.Context) []netip.AddrPort { return nil }, Local: func(netip.Addr) bool { return false },
 	}, search, BasePort, func(gossip []netip.AddrPort) (rpc []netip.AddrPort) {
 		for _, a := range gossip {
@@ -45,7 +45,7 @@ func TestFirstRoundHasAllNames(t *testing.T) {
 		net.addCluster(1, true, 3, 2)
 		c := net.searchingClient(t, func(i int) error { time.Sleep(time.Duration(i) * time.Millisecond); return nil })
 		time.Sleep(clientTimeout / 2)
-		if s := c.Status(); !s.Guest {
+		if s := c.Status(); !s.MayProxy {
 			t.Errorf("the client is not served: %v", s.Problems)
 		}
 	})

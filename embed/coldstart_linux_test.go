@@ -35,7 +35,7 @@ func TestColdWalkReadsLargePieces(t *testing.T) {
 	if err := errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), unix.Getrusage(unix.RUSAGE_THREAD, &before)); err != nil {
 		t.Fatal(err)
 	}
-	_, err = memberdir.ReadHolders(memberdir.Kept{Dir: c.Dir}, func([]byte, int64, time.Duration) bool { return false })
+	_, err = memberdir.ReadHolders(memberdir.Retained{Dir: c.Dir}, func([]byte, int64, time.Duration) bool { return false })
 	if err := errors.Join(err, unix.Getrusage(unix.RUSAGE_THREAD, &after)); err != nil {
 		t.Fatal(err)
 	}

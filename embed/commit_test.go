@@ -61,7 +61,7 @@ func TestSmallWriteWaitsInLog(t *testing.T) {
 			if os.RemoveAll(crashed.Dir) != nil || os.CopyFS(crashed.Dir, os.DirFS(c.Dir)) != nil {
 				return false
 			}
-			found, err := embed.Look(crashed)
+			found, err := embed.Inspect(crashed)
 			return err == nil && found.Committed == found.LastIndex
 		})
 	}
@@ -124,7 +124,7 @@ func TestRestartLoadsLittleLog(t *testing.T) {
 }
 
 // A voter that is killed just after it has admitted a learner knows of that learner before its next start.
-func TestLookFindsLearnerInLog(t *testing.T) {
+func TestInspectFindsLearnerInLog(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)
 	governed(&c)
@@ -142,7 +142,7 @@ func TestLookFindsLearnerInLog(t *testing.T) {
 	if err := os.WriteFile(database, before, 0o600); err != nil { // as if the kill had come before the commit
 		t.Fatal(err)
 	}
-	found, err := embed.Look(c)
+	found, err := embed.Inspect(c)
 	if err != nil || len(found.Members) != 2 || found.Members[1] != (memberdir.Listed{ID: 7, Name: "partner", Learner: true}) {
 		t.Errorf("the members are %v, %v", found.Members, err)
 	}

@@ -13,8 +13,8 @@ import (
 
 	etcdembed "go.etcd.io/etcd/server/v3/embed"
 
-	"github.com/quorate/quorate/embed/clientslot"
 	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/embed/router"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/process"
 )
@@ -71,9 +71,9 @@ type Config struct {
 	// SocketMode is the mode of Socket. If zero, 0600.
 	SocketMode fs.FileMode
 
-	// Meanwhile is a router to which requests on Socket are proxied while its target is a [clientslot.Uplink].
+	// Meanwhile is a router to which requests on Socket are proxied while its target is a [router.Remote].
 	// Otherwise, or if Meanwhile is nil, the member serves them, and they wait for its first quorum.
-	Meanwhile *clientslot.Slot
+	Meanwhile *router.Router
 
 	// Tick is the interval of raft's clock and heartbeats. Election is the time without
 	// a heartbeat after which an election starts. If zero, Tick is 100 ms, and Election
@@ -87,7 +87,7 @@ type Config struct {
 	QuotaBytes int64
 
 	// LargeRequests lets requests on the keys of applications be as large as any application may allow; see
-	// package appwall. All other keys keep etcd's usual limits.
+	// package tenant. All other keys keep etcd's usual limits.
 	LargeRequests bool
 
 	// MinFreeBytes is the free space that must remain on the disks of Dir and WALDir.

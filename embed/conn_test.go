@@ -13,18 +13,18 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
 // Services that clientv3 derives from an in-process client behave like the client's own.
 func TestMadeOfClient(t *testing.T) {
 	t.Parallel()
-	router := clientslot.New()
-	t.Cleanup(router.Close)
+	rt := router.New()
+	t.Cleanup(rt.Close)
 	m := startReady(t, fastConfig(t))
-	router.Put(m)
-	for who, c := range map[string]*clientv3.Client{"the member's client": m.Client(), "the seat's client": router.Client()} {
+	rt.Put(m)
+	for who, c := range map[string]*clientv3.Client{"the member's client": m.Client(), "the seat's client": rt.Client()} {
 		t.Run(who, func(t *testing.T) {
 			ctx := t.Context()
 			kv := clientv3.NewKV(c)
@@ -145,16 +145,16 @@ func TestGetStream(t *testing.T) {
 // Closing the process's shared client does not affect its other users.
 func TestSharedClientIsClosed(t *testing.T) {
 	t.Parallel()
-	router := clientslot.New()
-	t.Cleanup(router.Close)
-	router.Put(startReady(t, fastConfig(t)))
-	mine, ctx := router.Client(), t.Context()
+	rt := router.New()
+	t.Cleanup(rt.Close)
+	rt.Put(startReady(t, fastConfig(t)))
+	mine, ctx := rt.Client(), t.Context()
 	l, err := mine.Grant(ctx, 60)
 	if err != nil {
 		t.Fatal(err)
 	}
 	before := mine.Watch(ctx, "k")
-	if err := router.Client().Close(); err != nil {
+	if err := rt.Client().Close(); err != nil {
 		t.Errorf("close: %v", err)
 	}
 	after := mine.Watch(ctx, "k")
@@ -169,7 +169,7 @@ func TestSharedClientIsClosed(t *testing.T) {
 	if alive, err := mine.KeepAlive(ctx, l.ID); err != nil || <-alive == nil {
 		t.Errorf("keep-alive: %v", err)
 	}
-	s, err := concurrency.NewSession(router.Client()) // which refuses a closed client
+	s, err := concurrency.NewSession(rt.Client()) // which refuses a closed client
 	if err != nil {
 		t.Fatal(err)
 	}

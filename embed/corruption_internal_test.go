@@ -147,8 +147,8 @@ func TestRaftSnapshotMustFit(t *testing.T) {
 		q, began := httptest.NewRequest("POST", rafthttp.RaftSnapshotPrefix, nil), false
 		q.Header.Set(snapshotSizeHeader, fmt.Sprint(size))
 		m.snapshotHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { began = true })).ServeHTTP(httptest.NewRecorder(), q)
-		if fits := size < 1<<20; began != fits || (m.NeedsRoom() == 0) != fits {
-			t.Errorf("%d bytes: began %t, needs %d", size, began, m.NeedsRoom())
+		if fits := size < 1<<20; began != fits || (m.SpaceNeeded() == 0) != fits {
+			t.Errorf("%d bytes: began %t, needs %d", size, began, m.SpaceNeeded())
 		}
 	}
 }

@@ -1,8 +1,8 @@
 package embed
 
 import (
-	"github.com/quorate/quorate/embed/clientslot"
 	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/embed/router"
 )
 
 // The sentinel errors of this package, for errors.Is. Each comes in a
@@ -29,6 +29,6 @@ var (
 	// a full database, so code that handles etcd's error also handles this one.
 	ErrNoSpace = failure.ErrNoSpace
 
-	// ErrNoMember means that a call's context was done before a member occupied the [clientslot.Slot].
-	ErrNoMember = clientslot.ErrNoMember
+	// ErrNoMember means that a call's context was done before a member occupied the [router.Router].
+	ErrNoMember = router.ErrNoMember
 )

@@ -46,7 +46,7 @@ func makeLeader(t *testing.T, ms []*embed.Member, to *embed.Member) {
 	t.Helper()
 	eventually(t, "the leadership is transferred", func() bool {
 		from := leader(t, ms)
-		return from == to || from.HandOn(t.Context(), to.Status().ID) == nil && leader(t, ms) == to
+		return from == to || from.TransferLeadership(t.Context(), to.Status().ID) == nil && leader(t, ms) == to
 	})
 }
 

@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
@@ -41,14 +41,14 @@ func proxyClient(t *testing.T, ms []*embed.Member, upstream *embed.Member) *clie
 		route.members[m.Status().ID] = remoteSocketOf(t, m)
 	}
 	route.dial = route.members[upstream.Status().ID]
-	u, err := clientslot.NewUplink(route)
+	rc, err := router.NewRemote(route)
 	if err != nil {
 		t.Fatal(err)
 	}
-	router := clientslot.New()
-	router.PutUplink(u)
-	t.Cleanup(func() { router.Close(); u.Close() })
-	return router.Client()
+	rt := router.New()
+	rt.PutRemote(rc)
+	t.Cleanup(func() { rt.Close(); rc.Close() })
+	return rt.Client()
 }
 
 func socketClient(t *testing.T, m *embed.Member) *clientv3.Client {
@@ -115,7 +115,7 @@ func TestHandoverFailsNoCall(t *testing.T) {
 	}
 	for _, next := range []*embed.Member{rest[0], last} {
 		awaitWrites()
-		if err := leader(t, ms).HandOn(t.Context(), next.Status().ID); err != nil {
+		if err := leader(t, ms).TransferLeadership(t.Context(), next.Status().ID); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -32,7 +32,7 @@ func TestHistory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	stopped, err := embed.Look(cfg)
+	stopped, err := embed.Inspect(cfg)
 	if err != nil || stopped.Committed != stopped.LastIndex || len(stopped.Marks.Brief()) != 4 || len(running.Marks) != 5 {
 		t.Fatalf("%+v, %v; it ran with %+v", stopped, err, running)
 	}

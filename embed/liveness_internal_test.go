@@ -14,7 +14,7 @@ func TestAnswersDuringDefrag(t *testing.T) {
 	}
 	defer m.Stop(context.Background())
 	<-m.Ready()
-	if err := m.Answers(t.Context()); err != nil {
+	if err := m.CheckResponsive(t.Context()); err != nil {
 		t.Errorf("a healthy member: %v", err)
 	}
 	began := m.gates.Defrag.Count()
@@ -31,7 +31,7 @@ func TestAnswersDuringDefrag(t *testing.T) {
 	probe := func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		return m.Answers(ctx)
+		return m.CheckResponsive(ctx)
 	}
 	if probe() == nil {
 		t.Error("an unresponsive member is reported healthy")

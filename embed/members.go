@@ -67,9 +67,9 @@ func (m *Member) Remove(ctx context.Context, id uint64) error {
 	}, func(l []MemberInfo) bool { return findMember(l, id) == nil })
 }
 
-// HandOn transfers leadership to another voter, if this member leads. Meanwhile all members delay new writes, for one
-// election timeout at most, so that none is lost.
-func (m *Member) HandOn(ctx context.Context, to uint64) error {
+// TransferLeadership transfers leadership to another voter, if this member leads. Meanwhile all members delay new
+// writes, for one election timeout at most, so that none is lost.
+func (m *Member) TransferLeadership(ctx context.Context, to uint64) error {
 	if x := findMember(m.Members(), to); x != nil && !x.Learner && to != uint64(m.srv.MemberID()) {
 		m.beginHandover(ctx)
 	}
@@ -98,7 +98,7 @@ func (m *Member) transferLeadership(ctx context.Context, to uint64) error {
 
 // Yield asks the member to transfer raft leadership, if it leads and another voter is fit to lead. why is logged.
 // Yield does not wait. It is for a member that is unfit to lead, so it delays no writes, and some may fail.
-func (m *Member) Yield(why string) { m.yielder.Yield(leadership.Request{Reason: why}) }
+func (m *Member) Yield(why string) { m.transferer.Yield(leadership.Request{Reason: why}) }
 
 // changeMembership proposes one change. It reserves a third of ctx's time to find out the outcome.
 func (m *Member) changeMembership(ctx context.Context, what string,

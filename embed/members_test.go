@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
@@ -106,7 +106,7 @@ func TestJoin(t *testing.T) {
 	}
 	checkSocketServes(t, m)
 	eventually(t, "the learner is promoted", func() bool { return l.Promote(ctx, id) == nil })
-	if err := l.HandOn(ctx, id); err != nil {
+	if err := l.TransferLeadership(ctx, id); err != nil {
 		t.Fatal(err)
 	}
 	list, err := m.List(ctx)
@@ -181,7 +181,7 @@ func TestJoinUnreachableCluster(t *testing.T) {
 			}
 		}
 	}
-	if d, err := embed.Look(c); err != nil || d.Log {
+	if d, err := embed.Inspect(c); err != nil || d.Log {
 		t.Errorf("Look returned %+v, %v", d, err)
 	}
 }
@@ -198,7 +198,7 @@ func TestJoinAgain(t *testing.T) {
 			t.Errorf("the ID is %x, want %x", got, c.RaftID)
 		}
 		stop(t, m)
-		if d, err := embed.Look(c); err != nil || !d.Unborn {
+		if d, err := embed.Inspect(c); err != nil || !d.Unborn {
 			t.Errorf("Look returned %+v, %v", d, err)
 		}
 	}
@@ -223,10 +223,10 @@ func TestGoverned(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer outside.Close()
-	router := clientslot.New()
-	defer router.Close()
-	router.Put(m)
-	for name, cl := range map[string]*clientv3.Client{"in process": m.Client(), "on the socket": outside, "in the seat": router.Client()} {
+	rt := router.New()
+	defer rt.Close()
+	rt.Put(m)
+	for name, cl := range map[string]*clientv3.Client{"in process": m.Client(), "on the socket": outside, "in the seat": rt.Client()} {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()

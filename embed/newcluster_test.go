@@ -33,7 +33,7 @@ func restoreSnapshot(t *testing.T, c embed.Config, file string, at int64) embed.
 	if err != nil {
 		t.Fatal(err)
 	}
-	if d, err := embed.Look(c); err != nil || d.ClusterID != cluster || d.MemberID != member {
+	if d, err := embed.Inspect(c); err != nil || d.ClusterID != cluster || d.MemberID != member {
 		t.Errorf("Refound returned %x and %x, but Look returned %+v, %v", cluster, member, d, err)
 	}
 	return c
@@ -225,7 +225,7 @@ func TestRefound(t *testing.T) {
 }
 
 // A retained directory has every acknowledged write, though many are only in its WAL.
-func TestTakeKept(t *testing.T) {
+func TestTakeRetained(t *testing.T) {
 	t.Parallel()
 	for _, apart := range []bool{false, true} {
 		t.Run(fmt.Sprint("log apart ", apart), func(t *testing.T) {
@@ -253,13 +253,13 @@ func TestTakeKept(t *testing.T) {
 			if err := os.WriteFile(db, early.Bytes()[:early.Len()-32], 0o600); err != nil {
 				t.Fatal(err)
 			}
-			kept := memberdir.Kept{Dir: c.Dir}
+			retained := memberdir.Retained{Dir: c.Dir}
 			if apart {
-				kept.Log = filepath.Join(c.WALDir, "wal")
+				retained.Log = filepath.Join(c.WALDir, "wal")
 			}
 			next := c
 			next.Dir, next.WALDir = filepath.Join(t.TempDir(), "next"), ""
-			if err := embed.TakeKept(ctx, next.Dir, kept); err != nil {
+			if err := embed.TakeRetained(ctx, next.Dir, retained); err != nil {
 				t.Fatal(err)
 			}
 			if b, err := os.ReadFile(db); err != nil || !bytes.Equal(b, early.Bytes()[:early.Len()-32]) {
@@ -283,7 +283,7 @@ func TestTakeKept(t *testing.T) {
 
 // A WAL may end exactly at a raft snapshot. Here every second entry triggers one. The cluster has two voters, since a
 // sole voter would elect itself and apply further entries.
-func TestTakeKeptAtSnapshot(t *testing.T) {
+func TestTakeRetainedAtSnapshot(t *testing.T) {
 	t.Parallel()
 	for puts := range 2 {
 		var dir string
@@ -310,7 +310,7 @@ func TestTakeKeptAtSnapshot(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := embed.TakeKept(t.Context(), filepath.Join(t.TempDir(), "next"), memberdir.Kept{Dir: dir}); err != nil {
+		if err := embed.TakeRetained(t.Context(), filepath.Join(t.TempDir(), "next"), memberdir.Retained{Dir: dir}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -318,7 +318,7 @@ func TestTakeKeptAtSnapshot(t *testing.T) {
 
 // Single-board computers give a process 512 GiB of address space, and systemd may allow less. Importing retained data
 // must work in 8 GiB, which is more than the program and a small database need.
-func TestTakeKeptInLittleSpace(t *testing.T) {
+func TestTakeRetainedInLittleSpace(t *testing.T) {
 	t.Parallel()
 	if raceDetector {
 		t.Skip("the race detector reserves terabytes")
@@ -387,7 +387,7 @@ func TestReadHolders(t *testing.T) {
 	filter := func(key []byte, _ int64, _ time.Duration) bool { return !bytes.HasPrefix(key, []byte("not")) }
 	at := func(what string, want time.Duration, intact bool) {
 		t.Helper()
-		got, err := memberdir.ReadHolders(memberdir.Kept{Dir: c.Dir}, filter)
+		got, err := memberdir.ReadHolders(memberdir.Retained{Dir: c.Dir}, filter)
 		if got.Held != want || (err == nil) != intact {
 			t.Errorf("%s: held for %v, want %v; %v", what, got.Held, want, err)
 		}
@@ -421,7 +421,7 @@ func TestReadHolders(t *testing.T) {
 			t.Fatal(err)
 		}
 		at(step.what+", after a kill", step.want*time.Second, true)
-		if rest, _ := memberdir.ReadHolders(memberdir.Kept{Dir: c.Dir}, filter); rest.Revision < end {
+		if rest, _ := memberdir.ReadHolders(memberdir.Retained{Dir: c.Dir}, filter); rest.Revision < end {
 			t.Errorf("%s: clients saw revision %d, but ReadHolders reports %d", step.what, end, rest.Revision)
 		}
 		if err := os.WriteFile(db, intact, 0o600); err != nil {
@@ -446,7 +446,7 @@ func TestReadHolders(t *testing.T) {
 	if err := os.RemoveAll(c.Dir); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := memberdir.ReadHolders(memberdir.Kept{Dir: c.Dir}, filter); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := memberdir.ReadHolders(memberdir.Retained{Dir: c.Dir}, filter); !errors.Is(err, fs.ErrNotExist) {
 		t.Error("without any data:", err)
 	}
 }

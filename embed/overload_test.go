@@ -18,7 +18,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/testenv"
 )
@@ -166,9 +166,9 @@ func TestLeaderThrottlesForMajority(t *testing.T) {
 	defer followers[0].Stall()()
 	resume := followers[1].Stall()
 	defer resume()
-	eventually(t, "the leader throttles writes", func() bool { return lead.Load().Brake > 0 })
+	eventually(t, "the leader throttles writes", func() bool { return lead.Load().Backpressure > 0 })
 	resume()
-	eventually(t, "the leader stops throttling", func() bool { return lead.Load().Brake == 0 })
+	eventually(t, "the leader stops throttling", func() bool { return lead.Load().Backpressure == 0 })
 }
 
 // awaitStart waits until m has applied the member names and the cluster version. etcd applies them under a lock that
@@ -188,11 +188,11 @@ func TestRejectedWriteHasNoEffect(t *testing.T) {
 	cfg := fastConfig(t)
 	cfg.Socket = testenv.ShortDir(t) + "/s"
 	m := startReady(t, cfg)
-	router := clientslot.New()
-	defer router.Close()
-	router.Put(m)
+	rt := router.New()
+	defer rt.Close()
+	rt.Put(m)
 	time.Sleep(3 * cfg.Election) // rejections right after an election do not count as overload
-	for name, c := range map[string]*clientv3.Client{"in process": m.Client(), "slot": router.Client(), "socket": dial(t, cfg.Socket)} {
+	for name, c := range map[string]*clientv3.Client{"in process": m.Client(), "slot": rt.Client(), "socket": dial(t, cfg.Socket)} {
 		if _, err := c.Put(t.Context(), "k", ""); err != nil {
 			t.Fatal(err)
 		}
@@ -215,7 +215,7 @@ func TestRejectedWriteHasNoEffect(t *testing.T) {
 		if len(refused) == 0 || !m.Load().Overloaded {
 			t.Errorf("%s: a stalled member refused %d writes: %+v", name, len(refused), m.Load())
 		}
-		eventually(t, "all permits are released", func() bool { return m.Load().Lanes[0].Taken == 0 })
+		eventually(t, "all permits are released", func() bool { return m.Load().Classes[0].Taken == 0 })
 		for key := range refused {
 			if r, err := m.Client().Get(t.Context(), key); err != nil || r.Count > 0 {
 				t.Fatalf("%s was refused: %v, %v", key, r, err)
@@ -225,7 +225,7 @@ func TestRejectedWriteHasNoEffect(t *testing.T) {
 }
 
 // A leader transfers leadership to a fit member. One that has just yielded is not fit.
-func TestYield(t *testing.T) {
+func TestUnfitLeaderStepsDown(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	ms := startCluster(t, 3)

@@ -149,10 +149,10 @@ func (c Config) owner() memberdir.Owner {
 	return memberdir.Owner{Name: c.Name, Alone: c.InitialCluster == nil && c.RaftID == 0}
 }
 
-// Look reads what is in the directories of c without changing them; see [memberdir.Look].
+// Inspect reads what is in the directories of c without changing them; see [memberdir.Describe].
 // If a member has died on them in this process, the error wraps [ErrRestartProcess].
-func Look(c Config) (memberdir.Directory, error) {
-	found, err := memberdir.Look(c.dir())
+func Inspect(c Config) (memberdir.Directory, error) {
+	found, err := memberdir.Describe(c.dir())
 	if errors.Is(err, ErrDirInUse) {
 		err = cmp.Or(checkDead(c.Dir), err) // a dead member keeps its files open
 	}

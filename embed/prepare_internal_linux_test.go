@@ -26,7 +26,7 @@ func TestLogIsReadFromTheDisk(t *testing.T) {
 	}
 	defer f.Close()
 	unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
-	if blocksRead(func() { Look(c) }) == 0 { // this fills the cache again
+	if blocksRead(func() { Inspect(c) }) == 0 { // this fills the cache again
 		t.Skip("the temporary directory has no disk whose reads are counted")
 	}
 	read := blocksRead(func() {

@@ -57,10 +57,10 @@ func TestAwaitsElectedLeader(t *testing.T) {
 		voted  time.Time
 		want   bool
 	}{
-		"the elected leader has not responded": {majority.State{Asked: before}, voted, true},
-		"it responded, and was lost later":     {majority.State{Proven: after, Asked: after}, voted, false},
+		"the elected leader has not responded": {majority.State{RequestedAt: before}, voted, true},
+		"it responded, and was lost later":     {majority.State{Proven: after, RequestedAt: after}, voted, false},
 		"leadership was transferred":           {majority.State{Proven: before}, voted, false},
-		"the member never voted":               {majority.State{Asked: before}, time.Time{}, false},
+		"the member never voted":               {majority.State{RequestedAt: before}, time.Time{}, false},
 	} {
 		if got := awaitsElectedLeader(tt.quorum, tt.voted); got != tt.want {
 			t.Errorf("%s: got %t, want %t", name, got, tt.want)

@@ -16,7 +16,7 @@ func TestWriteConfirmsQuorum(t *testing.T) {
 		if _, err := m.Client().Put(t.Context(), "k", ""); err != nil {
 			t.Fatal(err)
 		}
-		if at := m.Proof().Look().Proven; at.Before(began) {
+		if at := m.Proof().State().Proven; at.Before(began) {
 			t.Fatalf("the confirmation is %v older than the write", began.Sub(at))
 		}
 	}

@@ -41,7 +41,7 @@ func TestOutageOfOneDirection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const election = time.Second
 		var p quorumChecker
-		p.record.Asked()
+		p.record.RecordRequest()
 		time.Sleep(election)
 		if p.inOutage(election) {
 			t.Error("a read that waits for the backlog counts as an outage")

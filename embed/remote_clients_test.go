@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 )
 
 // remoteClientOf returns a plain gRPC connection to a member's server for remote clients.
@@ -31,7 +31,7 @@ func remoteClientOf(t *testing.T, m *embed.Member) *grpc.ClientConn {
 // greeting returns how a member greets a new connection: "serves", "full" or "nothing".
 func greeting(m *embed.Member) string {
 	got := "nothing"
-	m.ServeGuest(nil, func(full bool) error {
+	m.ServeProxy(nil, func(full bool) error {
 		got = map[bool]string{false: "serves", true: "full"}[full]
 		return errors.New("that is enough")
 	})
@@ -60,7 +60,7 @@ func TestFirstRemoteClientDuringStop(t *testing.T) {
 	ours, theirs := net.Pipe()
 	theirs.Close()
 	stopped := errors.New("the member does not greet")
-	m.ServeGuest(ours, func(bool) error {
+	m.ServeProxy(ours, func(bool) error {
 		stopped = m.Stop(t.Context())
 		return nil
 	})
@@ -123,7 +123,7 @@ func TestRemoteClientRenewals(t *testing.T) {
 			if now := m.Status(); now.Leader == now.ID {
 				return err == nil
 			}
-			return errors.Is(err, clientslot.ErrNotLeading)
+			return errors.Is(err, router.ErrNotLeading)
 		})
 	}
 }

@@ -17,7 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
@@ -39,7 +39,7 @@ func remoteSocketOf(t *testing.T, m *embed.Member) func(context.Context) (net.Co
 			}
 			serving.Go(func() {
 				defer c.Close()
-				m.ServeGuest(c, func(bool) error { return nil })
+				m.ServeProxy(c, func(bool) error { return nil })
 			})
 		}
 	})
@@ -80,7 +80,7 @@ func (r *singleRoute) Other(context.Context) (net.Conn, error) {
 func (r *singleRoute) Leave()                                                    {}
 func (r *singleRoute) Return(context.Context, func(net.Conn) bool)               {}
 func (r *singleRoute) Lead(ctx context.Context, _ leaderQuery) (net.Conn, error) { return r.dial(ctx) }
-func (r *singleRoute) Look(context.Context, bool)                                {}
+func (r *singleRoute) RecheckLeader(context.Context, bool)                       {}
 
 // hangingConn delivers nothing once the member hangs.
 type hangingConn struct {
@@ -119,7 +119,7 @@ func (h *hangingRoute) Lead(ctx context.Context, _ leaderQuery) (net.Conn, error
 	return &hangingConn{Conn: c, hangs: &h.hangs, closed: make(chan struct{})}, nil
 }
 
-func (h *hangingRoute) Look(context.Context, bool) {
+func (h *hangingRoute) RecheckLeader(context.Context, bool) {
 	select {
 	case h.queried <- struct{}{}:
 	default:
@@ -127,7 +127,7 @@ func (h *hangingRoute) Look(context.Context, bool) {
 }
 
 // A process that only renews a lease notices when the leader hangs.
-func TestUplinkRenewal(t *testing.T) {
+func TestRemoteRenewal(t *testing.T) {
 	t.Run("on the shared stream", func(t *testing.T) { renewalNoticesHang(t.Context(), t) })
 	t.Run("on a stream of its own", func(t *testing.T) { renewalNoticesHang(clientv3.WithRequireLeader(t.Context()), t) })
 }
@@ -135,21 +135,21 @@ func TestUplinkRenewal(t *testing.T) {
 func renewalNoticesHang(ctx context.Context, t *testing.T) {
 	m := startReady(t, fastConfig(t))
 	route := &hangingRoute{singleRoute: singleRoute{dial: remoteSocketOf(t, m)}, queried: make(chan struct{}, 1)}
-	u, err := clientslot.NewUplink(route)
+	rc, err := router.NewRemote(route)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer u.Close()
-	router := clientslot.New()
-	defer router.Close()
-	router.PutUplink(u)
+	defer rc.Close()
+	rt := router.New()
+	defer rt.Close()
+	rt.PutRemote(rc)
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	l, err := router.Client().Grant(ctx, 60)
+	l, err := rt.Client().Grant(ctx, 60)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := router.Client().KeepAliveOnce(ctx, l.ID); err != nil {
+	if _, err := rt.Client().KeepAliveOnce(ctx, l.ID); err != nil {
 		t.Fatal(err)
 	}
 	select {
@@ -157,7 +157,7 @@ func renewalNoticesHang(ctx context.Context, t *testing.T) {
 	default:
 	}
 	route.hangs.Store(true)
-	go router.Client().KeepAliveOnce(ctx, l.ID)
+	go rt.Client().KeepAliveOnce(ctx, l.ID)
 	select {
 	case <-route.queried:
 	case <-ctx.Done():
@@ -166,22 +166,22 @@ func renewalNoticesHang(ctx context.Context, t *testing.T) {
 }
 
 // A watch delivers each event once and in order, across broken connections and the switch to a local member.
-func TestUplinkWatch(t *testing.T) {
+func TestRemoteWatch(t *testing.T) {
 	m := startReady(t, fastConfig(t))
 	route := &singleRoute{dial: remoteSocketOf(t, m)}
-	u, err := clientslot.NewUplink(route)
+	rc, err := router.NewRemote(route)
 	if err != nil {
 		t.Fatal(err)
 	}
-	router := clientslot.New()
-	defer router.Close()
-	router.PutUplink(u)
+	rt := router.New()
+	defer rt.Close()
+	rt.PutRemote(rc)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if _, err := router.Client().Put(ctx, "k", "0"); err != nil {
+	if _, err := rt.Client().Put(ctx, "k", "0"); err != nil {
 		t.Fatal(err)
 	}
-	watched := router.Client().Watch(ctx, "k", clientv3.WithCreatedNotify())
+	watched := rt.Client().Watch(ctx, "k", clientv3.WithCreatedNotify())
 	if r := <-watched; !r.Created {
 		t.Fatalf("the first response is %+v", r)
 	}
@@ -196,8 +196,8 @@ func TestUplinkWatch(t *testing.T) {
 			}
 			switch {
 			case i == events/2:
-				router.Put(m)
-				if err := u.Close(); err != nil {
+				rt.Put(m)
+				if err := rc.Close(); err != nil {
 					written <- err
 					return
 				}
@@ -269,7 +269,7 @@ func (r *followerFirstRoute) Lead(ctx context.Context, _ leaderQuery) (c net.Con
 	return c, err
 }
 
-func (r *followerFirstRoute) Look(_ context.Context, reconnect bool) {
+func (r *followerFirstRoute) RecheckLeader(_ context.Context, reconnect bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if reconnect {
@@ -278,7 +278,7 @@ func (r *followerFirstRoute) Look(_ context.Context, reconnect bool) {
 }
 
 // A write that a follower rejects is transparently retried on the leader.
-func TestUplinkRefusal(t *testing.T) {
+func TestRemoteRefusal(t *testing.T) {
 	ms := startCluster(t, 3)
 	leader(t, ms)
 	var dialers []func(context.Context) (net.Conn, error)
@@ -298,26 +298,26 @@ func TestUplinkRefusal(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for i := range 50 {
-		u, err := clientslot.NewUplink(&followerFirstRoute{singleRoute: singleRoute{dial: to(true)}, follower: to(false), leader: to(true)})
+		rc, err := router.NewRemote(&followerFirstRoute{singleRoute: singleRoute{dial: to(true)}, follower: to(false), leader: to(true)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		router := clientslot.New()
-		router.PutUplink(u)
-		if _, err := router.Client().Put(ctx, "k", strconv.Itoa(i)); err != nil {
+		rt := router.New()
+		rt.PutRemote(rc)
+		if _, err := rt.Client().Put(ctx, "k", strconv.Itoa(i)); err != nil {
 			t.Errorf("write %d: %v", i, err)
 		}
-		router.Close()
-		if err := u.Close(); err != nil {
+		rt.Close()
+		if err := rc.Close(); err != nil {
 			t.Error(err)
 		}
 	}
 }
 
 // An idle process connects anyway, so that its status shows which member serves it.
-func TestUplinkConnects(t *testing.T) {
+func TestRemoteConnects(t *testing.T) {
 	dialed := make(chan struct{}, 1)
-	u, err := clientslot.NewUplink(&singleRoute{dial: func(context.Context) (net.Conn, error) {
+	rc, err := router.NewRemote(&singleRoute{dial: func(context.Context) (net.Conn, error) {
 		select {
 		case dialed <- struct{}{}:
 		default:
@@ -327,7 +327,7 @@ func TestUplinkConnects(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer u.Close()
+	defer rc.Close()
 	select {
 	case <-dialed:
 	case <-time.After(8 * time.Second): // the first probe is sent after ten
@@ -340,17 +340,17 @@ func TestUplinkConnects(t *testing.T) {
 func TestWatchReturnsToOwnMember(t *testing.T) {
 	t.Parallel()
 	other, own := startReady(t, fastConfig(t)), startReady(t, fastConfig(t)) // two clusters, so the remote connection never sees the write
-	u, err := clientslot.NewUplink(&singleRoute{dial: remoteSocketOf(t, other)})
+	rc, err := router.NewRemote(&singleRoute{dial: remoteSocketOf(t, other)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	router := clientslot.New()
-	defer func() { router.Close(); u.Close() }()
-	router.PutUplink(u)
+	rt := router.New()
+	defer func() { rt.Close(); rc.Close() }()
+	rt.PutRemote(rc)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	watched := router.Client().Watch(ctx, "k")
-	router.Put(own)
+	watched := rt.Client().Watch(ctx, "k")
+	rt.Put(own)
 	if _, err := own.Client().Put(ctx, "k", "v"); err != nil {
 		t.Fatal(err)
 	}

@@ -20,7 +20,7 @@ func TestTornWriteIsTruncatedFirst(t *testing.T) {
 	if err := errors.Join(os.WriteFile(segment, torn, 0o600), os.WriteFile(segment+".broken", torn, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if err := embed.TakeKept(t.Context(), filepath.Join(t.TempDir(), "next"), memberdir.Kept{Dir: c.Dir}); err != nil {
+	if err := embed.TakeRetained(t.Context(), filepath.Join(t.TempDir(), "next"), memberdir.Retained{Dir: c.Dir}); err != nil {
 		t.Errorf("import the torn WAL: %v", err)
 	}
 	stop(t, startReady(t, c))
@@ -43,7 +43,7 @@ func TestUnreadableRecordIsCorrupt(t *testing.T) {
 		if err := os.WriteFile(segment, log, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, looked := embed.Look(c)
+		_, looked := embed.Inspect(c)
 		_, examined := embed.Examine(c)
 		_, started := embed.Start(t.Context(), c)
 		for call, err := range map[string]error{"Look": looked, "Examine": examined, "Start": started} {

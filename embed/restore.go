@@ -18,10 +18,10 @@ func Refound(c Config, log string, at int64) (clusterID, memberID uint64, err er
 	return memberdir.NewCluster(c.Dir, memberdir.Founder{Name: c.Name, PeerURL: c.PeerURL, Token: c.Token}, log, at)
 }
 
-// TakeKept imports the retained data directory kept into the new directory dir, for [Refound]; see
-// [memberdir.ImportKept]. A temporary member without a network replays its WAL.
-func TakeKept(ctx context.Context, dir string, kept memberdir.Kept) error {
-	return memberdir.ImportKept(ctx, dir, kept, func(quota int64, end uint64) error {
+// TakeRetained imports the retained data directory kept into the new directory dir, for [Refound]; see
+// [memberdir.ImportRetained]. A temporary member without a network replays its WAL.
+func TakeRetained(ctx context.Context, dir string, retained memberdir.Retained) error {
+	return memberdir.ImportRetained(ctx, dir, retained, func(quota int64, end uint64) error {
 		return replayWAL(ctx, Config{Name: "kept", Dir: dir, QuotaBytes: quota, MinFreeBytes: -1, Tick: virtualTick}.withDefaults(), end)
 	})
 }

@@ -62,7 +62,7 @@ func TestExpiryOfEarlierTerm(t *testing.T) {
 	lead := func(m *embed.Member) {
 		eventually(t, "the member leads", func() bool {
 			now := leader(t, ms)
-			return now == m || now.HandOn(t.Context(), m.Status().ID) == nil
+			return now == m || now.TransferLeadership(t.Context(), m.Status().ID) == nil
 		})
 	}
 	exists := func(id clientv3.LeaseID) bool {

@@ -7,16 +7,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/namespace"
 
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 )
 
 // Closing a namespace's watcher closes its own watches, read or not, and no others.
 func TestNamespaceWatcherCloses(t *testing.T) {
 	t.Parallel()
-	router := clientslot.New()
-	t.Cleanup(router.Close)
-	router.Put(startReady(t, fastConfig(t)))
-	c, ctx := router.Client(), t.Context()
+	rt := router.New()
+	t.Cleanup(rt.Close)
+	rt.Put(startReady(t, fastConfig(t)))
+	c, ctx := rt.Client(), t.Context()
 	mine, other := namespace.NewWatcher(c.Watcher, "mine/"), namespace.NewWatcher(c.Watcher, "other/")
 	var open []clientv3.WatchChan
 	for range 20 {

@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 )
 
-func TestSlotWaitsForMember(t *testing.T) {
+func TestRouterWaitsForMember(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		router := clientslot.New()
-		c, ctx := router.Client(), t.Context()
+		rt := router.New()
+		c, ctx := rt.Client(), t.Context()
 
 		short, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
@@ -36,7 +36,7 @@ func TestSlotWaitsForMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-m.Ready()
-		router.Put(m)
+		rt.Put(m)
 		if err := <-put; err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +61,7 @@ func TestSlotWaitsForMember(t *testing.T) {
 		stop()
 		for range events {
 		}
-		router.Clear()
+		rt.Clear()
 		late := make(chan error, 1)
 		go func() {
 			_, err := c.Get(ctx, "k")
@@ -71,7 +71,7 @@ func TestSlotWaitsForMember(t *testing.T) {
 		if err := m.Stop(ctx); err != nil {
 			t.Error(err)
 		}
-		router.Close()
+		rt.Close()
 		if err := <-late; !errors.Is(err, embed.ErrStopped) {
 			t.Errorf("a read on a closed router: %v", err)
 		}

@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/client/v3/namespace"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/embed/clientslot"
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/embed/router"
 )
 
 func nextResponse(t *testing.T, w clientv3.WatchChan) clientv3.WatchResponse {
@@ -46,12 +46,12 @@ func TestWatchBeforeFirstMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, client := range map[string]func(*clientslot.Slot) *clientv3.Client{"shared": (*clientslot.Slot).Client, "own": (*clientslot.Slot).NewClient} {
-		router := clientslot.New()
-		defer router.Close()
-		c, late := client(router), lateMember{m, make(chan struct{})}
+	for name, client := range map[string]func(*router.Router) *clientv3.Client{"shared": (*router.Router).Client, "own": (*router.Router).NewClient} {
+		rt := router.New()
+		defer rt.Close()
+		c, late := client(rt), lateMember{m, make(chan struct{})}
 		plain, withLeader := c.Watch(ctx, name), c.Watch(clientv3.WithRequireLeader(ctx), name)
-		router.Put(late)
+		rt.Put(late)
 		if _, err := c.KeepAliveOnce(ctx, lease.ID); err != nil {
 			t.Fatal(err)
 		}
@@ -75,48 +75,48 @@ func TestWatchBeforeFirstMember(t *testing.T) {
 // A watch that ends before it has a member lets the writes pass, even if nobody reads it.
 func TestCancelledWatchDelaysNoWrite(t *testing.T) {
 	t.Parallel()
-	router := clientslot.New()
-	defer router.Close()
+	rt := router.New()
+	defer rt.Close()
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(t.Context()))
-	router.Client().Watch(ctx, "k")
-	router.Put(lateMember{startReady(t, fastConfig(t)), nil})
+	rt.Client().Watch(ctx, "k")
+	rt.Put(lateMember{startReady(t, fastConfig(t)), nil})
 	cancel()
-	if _, err := router.Client().Put(t.Context(), "k", "v"); err != nil {
+	if _, err := rt.Client().Put(t.Context(), "k", "v"); err != nil {
 		t.Error(err)
 	}
 }
 
 // forEachTarget runs test with a router whose target is a member, and with one whose target is remote.
-func forEachTarget(t *testing.T, test func(*testing.T, *clientslot.Slot)) {
+func forEachTarget(t *testing.T, test func(*testing.T, *router.Router)) {
 	m := startReady(t, fastConfig(t))
 	t.Run("member", func(t *testing.T) {
-		router := clientslot.New()
-		defer router.Close()
-		router.Put(m)
-		test(t, router)
+		rt := router.New()
+		defer rt.Close()
+		rt.Put(m)
+		test(t, rt)
 	})
 	t.Run("proxy", func(t *testing.T) {
-		u, err := clientslot.NewUplink(&singleRoute{dial: remoteSocketOf(t, m)})
+		rc, err := router.NewRemote(&singleRoute{dial: remoteSocketOf(t, m)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer u.Close() // last, or the open watches would resume on it
-		router := clientslot.New()
-		defer router.Close()
-		router.PutUplink(u)
-		test(t, router)
+		defer rc.Close() // last, or the open watches would resume on it
+		rt := router.New()
+		defer rt.Close()
+		rt.PutRemote(rc)
+		test(t, rt)
 	})
 }
 
 func TestProgressReachesOneClient(t *testing.T) {
 	t.Parallel()
-	forEachTarget(t, func(t *testing.T, router *clientslot.Slot) {
-		ctx, a := t.Context(), router.NewClient()
-		second := clientv3.NewWatcher(router.NewClient())
+	forEachTarget(t, func(t *testing.T, rt *router.Router) {
+		ctx, a := t.Context(), rt.NewClient()
+		second := clientv3.NewWatcher(rt.NewClient())
 		defer second.Close()
-		stream := clientv3.NewWatcher(router.Client()) // as of a client of etcd.sock
+		stream := clientv3.NewWatcher(rt.Client()) // as of a client of etcd.sock
 		defer stream.Close()
-		watchers := []clientv3.Watcher{a, router.NewClient(), second, stream, router.Client()}
+		watchers := []clientv3.Watcher{a, rt.NewClient(), second, stream, rt.Client()}
 		var watches []clientv3.WatchChan
 		for _, w := range watchers {
 			watches = append(watches, w.Watch(ctx, "k"))
@@ -144,10 +144,10 @@ func TestProgressReachesOneClient(t *testing.T) {
 
 func TestCloseEndsStreamsOfClient(t *testing.T) {
 	t.Parallel()
-	forEachTarget(t, func(t *testing.T, router *clientslot.Slot) {
+	forEachTarget(t, func(t *testing.T, rt *router.Router) {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
-		c := router.NewClient()
+		c := rt.NewClient()
 		watch, watchErr := pb.NewWatchClient(c.ActiveConnection()).Watch(ctx)
 		renewals, renewErr := pb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx)
 		if err := errors.Join(watchErr, renewErr); err != nil {
@@ -166,10 +166,10 @@ func TestCloseEndsStreamsOfClient(t *testing.T) {
 func TestNamespaceCloseKeepsHeaders(t *testing.T) {
 	t.Parallel()
 	m, ctx := startReady(t, fastConfig(t)), t.Context()
-	router := clientslot.New()
-	defer router.Close()
-	router.Put(m)
-	c := router.Client()
+	rt := router.New()
+	defer rt.Close()
+	rt.Put(m)
+	c := rt.Client()
 	put, err := c.Put(ctx, "shop/a", "v")
 	if err != nil {
 		t.Fatal(err)

@@ -38,10 +38,10 @@ func TestSalvage(t *testing.T) {
 	stop(t, m)
 	dir := memberdir.Dir{Data: c.Dir}
 	must(os.WriteFile(dir.DB(), early.Bytes()[:early.Len()-32], 0o600))
-	if left, err := (memberdir.Kept{Dir: c.Dir}).Salvage(); left != nil || err != nil {
+	if left, err := (memberdir.Retained{Dir: c.Dir}).Salvage(); left != nil || err != nil {
 		t.Fatalf("an intact WAL was salvaged: %+v, %v", left, err)
 	}
-	d, err := memberdir.Look(dir)
+	d, err := memberdir.Describe(dir)
 	must(err)
 	if found, err := memberdir.FindMarks(dir.WAL(), []uint64{0, d.LastIndex, d.LastIndex + 1}); !slices.Equal(found, memberdir.Marks{d.Last}) {
 		t.Errorf("the WAL ends with %v; FindMarks returned %v, %v", d.Last, found, err)
@@ -63,13 +63,13 @@ func TestSalvage(t *testing.T) {
 		"garbage in the last write":   {slices.Concat(log[:bytes.Index(log, []byte("key-29"))], bytes.Repeat([]byte{0xff}, 512)), 28, true},
 	} {
 		must(os.WriteFile(segments[0], tt.log, 0o600))
-		kept, next := memberdir.Kept{Dir: c.Dir}, filepath.Join(t.TempDir(), "next")
-		kept.Remains, err = kept.Salvage()
+		retained, next := memberdir.Retained{Dir: c.Dir}, filepath.Join(t.TempDir(), "next")
+		retained.Remains, err = retained.Salvage()
 		must(err)
-		if kept.Remains.TailOnly != tt.tailOnly {
-			t.Errorf("%s: TailOnly is %t", name, kept.Remains.TailOnly)
+		if retained.Remains.TailOnly != tt.tailOnly {
+			t.Errorf("%s: TailOnly is %t", name, retained.Remains.TailOnly)
 		}
-		must(embed.TakeKept(ctx, next, kept))
+		must(embed.TakeRetained(ctx, next, retained))
 		if got, err := memberdir.RevisionAtRest(next); got != revisions[tt.last] {
 			t.Errorf("%s: revision %d, want %d; %v", name, got, revisions[tt.last], err)
 		}

@@ -14,7 +14,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
@@ -39,11 +39,11 @@ func TestGuardOfServices(t *testing.T) {
 // etcd's services other than KV and Watch are available in process too.
 func TestServicesInProcess(t *testing.T) {
 	t.Parallel()
-	router := clientslot.New()
-	t.Cleanup(router.Close)
+	rt := router.New()
+	t.Cleanup(rt.Close)
 	m := startReady(t, fastConfig(t))
-	router.Put(m)
-	for who, c := range map[string]*clientv3.Client{"the member's client": m.Client(), "the seat's client": router.Client()} {
+	rt.Put(m)
+	for who, c := range map[string]*clientv3.Client{"the member's client": m.Client(), "the seat's client": rt.Client()} {
 		for call, do := range map[string]func(context.Context) error{
 			"members":    func(ctx context.Context) error { _, err := c.MemberList(ctx); return err },
 			"alarms":     func(ctx context.Context) error { _, err := c.AlarmList(ctx); return err },
@@ -78,13 +78,13 @@ func TestHealthService(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)
 	cfg.Socket = filepath.Join(testenv.ShortDir(t), "s")
-	router := clientslot.New()
-	t.Cleanup(router.Close)
+	rt := router.New()
+	t.Cleanup(rt.Close)
 	m := startReady(t, cfg)
-	router.Put(m)
+	rt.Put(m)
 	for who, c := range map[string]*clientv3.Client{
 		"the member's client": m.Client(),
-		"the seat's client":   router.Client(),
+		"the seat's client":   rt.Client(),
 		"the socket":          dial(t, cfg.Socket),
 	} {
 		health := healthpb.NewHealthClient(c.ActiveConnection())

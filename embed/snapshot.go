@@ -59,11 +59,11 @@ func (m *Member) saveSnapshot(ctx context.Context, path string, writes func() ui
 	m.cfg.dir().ReadAhead(ctx, throttle)
 	err = m.withSnapshotTx(ctx, nil, func(tx snapshotTx) error {
 		inUse := tx.db.SizeInUse()
-		throttle.Hurry = func() bool { return grewTooMuch(inUse, tx.db.SizeInUse(), m.cfg.QuotaBytes) }
+		throttle.Urgent = func() bool { return grewTooMuch(inUse, tx.db.SizeInUse(), m.cfg.QuotaBytes) }
 		content, err = memberdir.CopyDB(tx, path, m.snapshotSpaceCheck(path, inUse), throttle)
 		return err
 	})
-	throttle.Hurry = nil
+	throttle.Urgent = nil
 	if errors.Is(err, ErrDamaged) && m.isReplaceable() { // a checksum of the current keys may never show it
 		m.srv.GoAttach(func() { m.etcdLogger().Fatal(unreadableDB, zap.Error(err)) })
 	}

@@ -50,9 +50,9 @@ func (m *Member) maybeRejectSnapshot(w http.ResponseWriter, req *http.Request) b
 	return true
 }
 
-// NeedsRoom returns how many bytes must be free in Config.Dir for the raft snapshot that this member has rejected.
+// SpaceNeeded returns how many bytes must be free in Config.Dir for the raft snapshot that this member has rejected.
 // It returns 0 if the member is not waiting for such a snapshot. It does not block.
-func (m *Member) NeedsRoom() int64 {
+func (m *Member) SpaceNeeded() int64 {
 	if r := m.rejectedSnapshot.Load(); r != nil && r.applied == m.srv.AppliedIndex() {
 		return r.requiredBytes
 	}
@@ -152,7 +152,7 @@ func (m *Member) advanceAppliedIndex() {
 	if last >= first || m.srv.AppliedIndex() >= m.srv.CommittedIndex() {
 		return
 	}
-	if m.NeedsRoom() > 0 { // the entry would not reach this member, so each call would add another
+	if m.SpaceNeeded() > 0 { // the entry would not reach this member, so each call would add another
 		return
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Tick) // a proposal blocks while there is no leader

@@ -8,21 +8,21 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
 // A socket read that is waiting for the local member moves to remote members as soon as they serve the node.
 func TestSocketReadsMove(t *testing.T) {
 	t.Parallel()
-	u, err := clientslot.NewUplink(&singleRoute{dial: remoteSocketOf(t, startReady(t, fastConfig(t)))})
+	rc, err := router.NewRemote(&singleRoute{dial: remoteSocketOf(t, startReady(t, fastConfig(t)))})
 	if err != nil {
 		t.Fatal(err)
 	}
-	router := clientslot.New()
-	t.Cleanup(func() { router.Close(); u.Close() })
+	rt := router.New()
+	t.Cleanup(func() { rt.Close(); rc.Close() })
 	own := fastConfig(t)
-	own.Socket, own.Meanwhile = filepath.Join(testenv.ShortDir(t), "s"), router
+	own.Socket, own.Meanwhile = filepath.Join(testenv.ShortDir(t), "s"), rt
 	own.InitialCluster = map[string]string{own.Name: own.PeerURL, "b": freeURL(t)} // b never starts
 	m := start(t, own)
 	c := dial(t, own.Socket)
@@ -41,8 +41,8 @@ func TestSocketReadsMove(t *testing.T) {
 			}
 			return
 		case <-time.After(100 * time.Millisecond):
-			router.PutUplink(u)
-			router.Dismiss(m)
+			rt.PutRemote(rc)
+			rt.Dismiss(m)
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -19,12 +19,12 @@ import (
 // requests about the member itself stay local then.
 
 // proxyFor returns the router to proxy method to, or nil if this member serves it.
-func (m *Member) proxyFor(method string) *clientslot.Slot {
-	s := m.cfg.Meanwhile
-	if s == nil || !s.Remote() || (m.hadQuorum() && !isDataMethod(method)) {
+func (m *Member) proxyFor(method string) *router.Router {
+	rt := m.cfg.Meanwhile
+	if rt == nil || !rt.Remote() || (m.hadQuorum() && !isDataMethod(method)) {
 		return nil
 	}
-	return s
+	return rt
 }
 
 // isDataMethod reports whether every member gives the same response to method.
@@ -43,15 +43,15 @@ func (m *Member) socketUnary(ctx context.Context, req any, info *grpc.UnaryServe
 	if err := m.cfg.Meanwhile.CheckSocketCall(ctx); err != nil {
 		return nil, err
 	}
-	s, moved := m.proxyFor(info.FullMethod), false
-	if s == nil {
-		s = m.cfg.Meanwhile
-		if resp, moved, err = clientslot.TryLocal(ctx, s, m, req, local); !moved {
+	rt, moved := m.proxyFor(info.FullMethod), false
+	if rt == nil {
+		rt = m.cfg.Meanwhile
+		if resp, moved, err = router.TryLocal(ctx, rt, m, req, local); !moved {
 			return resp, err
 		}
 	}
 	err = m.callUntilStopped(ctx, func(ctx context.Context) (err error) {
-		resp, err = s.RelayCall(ctx, info.FullMethod, req)
+		resp, err = rt.RelayCall(ctx, info.FullMethod, req)
 		return err
 	})
 	return resp, err
@@ -67,12 +67,12 @@ func (m *Member) socketStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 	ss, done := m.cfg.Meanwhile.TrackSocketStream(ss)
 	defer done()
 	drain := m.cfg.Meanwhile.Dismissed() // before the choice, so that no stream stays behind
-	s := m.proxyFor(info.FullMethod)
-	if s == nil {
+	rt := m.proxyFor(info.FullMethod)
+	if rt == nil {
 		return serveUntilDrained(drain, ss, info.FullMethod, func(ss grpc.ServerStream) error { return m.learnerStream(srv, ss, info, next) })
 	}
 	return m.callUntilStopped(ss.Context(), func(ctx context.Context) error {
-		return s.Relay(&contextStream{ServerStream: ss, ctx: ctx})
+		return rt.Relay(&contextStream{ServerStream: ss, ctx: ctx})
 	})
 }
 

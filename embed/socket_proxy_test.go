@@ -8,7 +8,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
@@ -16,17 +16,17 @@ import (
 // quorum.
 func TestSocketProxy(t *testing.T) {
 	t.Parallel()
-	u, err := clientslot.NewUplink(&singleRoute{dial: remoteSocketOf(t, startReady(t, fastConfig(t)))})
+	rc, err := router.NewRemote(&singleRoute{dial: remoteSocketOf(t, startReady(t, fastConfig(t)))})
 	if err != nil {
 		t.Fatal(err)
 	}
-	router := clientslot.New()
-	t.Cleanup(func() { router.Close(); u.Close() })
-	router.PutUplink(u)
+	rt := router.New()
+	t.Cleanup(func() { rt.Close(); rc.Close() })
+	rt.PutRemote(rc)
 	own := fastConfig(t)
 	own.Socket = filepath.Join(testenv.ShortDir(t), "s")
 	own.InitialCluster = map[string]string{own.Name: own.PeerURL, "b": freeURL(t), "c": freeURL(t)} // b and c never start
-	own.Meanwhile = router
+	own.Meanwhile = rt
 	start(t, own)
 	c := dial(t, own.Socket)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/embed/appwall"
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
+	"github.com/quorate/quorate/embed/tenant"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
@@ -75,18 +75,18 @@ func TestStopWithSilentSocket(t *testing.T) {
 
 func TestStopWithSilentRelay(t *testing.T) {
 	t.Parallel()
-	router, l := clientslot.New(), listenUnix(t)
-	defer router.Close()
-	checkStopDuringHandshake(t, connectUnix(t, l.Addr().String()), router.Serve(l))
+	rt, l := router.New(), listenUnix(t)
+	defer rt.Close()
+	checkStopDuringHandshake(t, connectUnix(t, l.Addr().String()), rt.Serve(l))
 }
 
 func TestStopWithSilentApplication(t *testing.T) {
 	t.Parallel()
 	m, l := startReady(t, fastConfig(t)), listenUnix(t)
-	w, err := appwall.New(appwall.Config{Name: "shop", Quota: 1 << 20, Store: m.Client().ActiveConnection(), Log: slog.New(slog.DiscardHandler)})
+	ns, err := tenant.New(tenant.Config{Name: "shop", Quota: 1 << 20, Store: m.Client().ActiveConnection(), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Serve(l)
-	checkStopDuringHandshake(t, connectUnix(t, l.Addr().String()), w.Close)
+	ns.Serve(l)
+	checkStopDuringHandshake(t, connectUnix(t, l.Addr().String()), ns.Close)
 }

@@ -291,7 +291,7 @@ var rows = map[string]row{
 	"look after a death": {
 		run: func(dir string) error {
 			fillDisk(launchReady(config(dir)))
-			_, err := embed.Look(config(dir))
+			_, err := embed.Inspect(config(dir))
 			return err
 		},
 		is: embed.ErrRestartProcess, exit: 1,

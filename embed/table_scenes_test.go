@@ -47,7 +47,7 @@ func startWithoutDescriptors(dir string) error {
 	populateDir(dir)
 	c := config(dir)
 	defer exhaustDescriptors()()
-	if d, err := embed.Look(c); !errors.Is(err, embed.ErrConfig) {
+	if d, err := embed.Inspect(c); !errors.Is(err, embed.ErrConfig) {
 		return fmt.Errorf("Look returned %+v, %v", d, err)
 	}
 	return startError(c)

@@ -108,7 +108,7 @@ func (c *trialCluster) lead(ctx context.Context, i int) error {
 	return pollTrial(ctx, "no leadership transfer", func(ctx context.Context) bool {
 		for _, m := range c.members {
 			if s := m.Status(); s.Leader == s.ID && m != next {
-				m.HandOn(ctx, next.Status().ID) // the next poll shows the outcome
+				m.TransferLeadership(ctx, next.Status().ID) // the next poll shows the outcome
 			}
 		}
 		_, err := next.Client().Put(ctx, "leader", next.cfg.Name)

@@ -119,7 +119,7 @@ func (c *Config) checkDependencies() error {
 // checkRanges validates sizes and durations.
 func (c *Config) checkRanges() error {
 	switch t := c.Timing; {
-	case c.Database != 0 && (c.Database < rules.DefaultDatabase || c.Database > rules.MostDatabase):
+	case c.Database != 0 && (c.Database < rules.DefaultDatabase || c.Database > rules.MaxDatabase):
 		return configError(fmt.Sprintf("Database is %d MiB", c.Database>>20),
 			"the range is 512 MiB to 8 GiB, which is also the maximum that etcd recommends", "set Database within that range, or leave it unset for 512 MiB")
 	case c.TTL < minTTL || c.TTL%time.Second != 0:

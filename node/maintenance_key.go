@@ -154,7 +154,7 @@ func (n *Node) awaitHolderReturn(ctx context.Context, held *maintenanceRecord) (
 	}
 	// A learner or a proxy node is not settled while a voter is out, and that voter may be waiting for the lock.
 	servesWithoutVote := slices.ContainsFunc(s.Members, func(m MemberStatus) bool {
-		return m.Self && (m.Phase == bootstrap.Served || (m.Role == "learner" && n.core.CaughtUp(n.core.Member())))
+		return m.Self && (m.Phase == bootstrap.PhaseProxy || (m.Role == "learner" && n.core.CaughtUp(n.core.Member())))
 	})
 	if held.ID == s.ID && servesWithoutVote {
 		return true, nil

@@ -43,7 +43,7 @@ func applicantOf(c pairing.Caller) Applicant {
 // Pairing returns whether this node is paired, and the state of its last invitation. It never blocks.
 func (n *Node) Pairing() Pairing {
 	s := n.core.Setup()
-	return Pairing{Paired: s.Paired, With: s.File.With, Kept: s.File.Kept, Invitation: n.invitationOf(n.pairer.Invitation())}
+	return Pairing{Paired: s.Paired, With: s.File.With, Kept: s.File.Retained, Invitation: n.invitationOf(n.pairer.Invitation())}
 }
 
 func (n *Node) invitationOf(i *pairing.Invitation) Invitation {
@@ -99,7 +99,7 @@ func (n *Node) Invite(ctx context.Context, opts ...InviteOptions) (Invitation, e
 // AcceptOptions specifies what Accept may do. The zero value is the safe default.
 type AcceptOptions struct {
 	// GiveUpData lets a node accept a code although it has data. The node then uses the other
-	// machine's data. Its old data is not deleted: it stays in DataDir, as [Pairing].Kept. If false,
+	// machine's data. Its old data is not deleted: it stays in DataDir, as [Pairing].Retained. If false,
 	// Accept refuses on a node that has data.
 	GiveUpData bool
 }

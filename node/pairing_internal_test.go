@@ -164,7 +164,7 @@ func TestAcceptAgainAndUnpair(t *testing.T) {
 	if err := b.Accept(ctx, a.invite(t).Code); err != nil {
 		t.Fatal(err)
 	}
-	if got := b.core.Setup().File; got.Secret != p.Secret || got.Trust != p.Trust || b.core.ID() != id || got.Kept != kept {
+	if got := b.core.Setup().File; got.Secret != p.Secret || got.Trust != p.Trust || b.core.ID() != id || got.Retained != kept {
 		t.Fatal("b lacks a secret, or is a new node")
 	}
 	b.put(t, "k", "of both again")

@@ -327,7 +327,7 @@ func TestChangeSecretFive(t *testing.T) {
 	wantChanged(t, done, err, nodes...)
 	a.await(t, "all in gossip", func() bool {
 		all := a.Status().Members
-		return len(all) == 5 && all[4].Phase == bootstrap.Served && all[4].Gossip == "alive"
+		return len(all) == 5 && all[4].Phase == bootstrap.PhaseProxy && all[4].Gossip == "alive"
 	})
 	var off, on []*testNode
 	for _, m := range a.Status().Members {

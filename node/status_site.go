@@ -81,7 +81,7 @@ func (s *Status) addOtherMachines(f diagnosis.Facts, others []diagnosis.Machine,
 	}
 	if healed.Within(rules.HealsEvery, f.Now) {
 		s.Healed = new(time.Unix(healed.At, 0).UTC())
-		s.Salvaged = healed.Damage == env.DamageWALTail
+		s.Salvaged = healed.Corruption == env.CorruptionWALTail
 	}
 	healings := f.Healings()
 	for _, m := range others {

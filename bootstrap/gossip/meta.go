@@ -33,7 +33,7 @@ type Peer struct {
 	Raft    netip.AddrPort
 
 	// The fingerprints of its secrets; see [Secrets].
-	Shows, AlsoTrusts string
+	Primary, Secondary string
 
 	Problems string // a digest of its current problems
 
@@ -52,19 +52,19 @@ var (
 // meta is the JSON of a node's gossip meta. The names are short, since memberlist panics if a meta exceeds 512 bytes. A
 // build ignores unknown fields and accepts a higher format, so later builds can add fields.
 type meta struct {
-	Format   int            `json:"f"`
-	Cluster  string         `json:"c"`
-	Name     string         `json:"n,omitempty"`
-	Boot     string         `json:"b"`
-	Phase    string         `json:"p,omitempty"`
-	Member   string         `json:"m,omitempty"`
-	Version  string         `json:"v,omitempty"`
-	Quorate  string         `json:"l,omitempty"`
-	RPC      netip.AddrPort `json:"r"`
-	Raft     netip.AddrPort `json:"t"`
-	Shows    string         `json:"s,omitempty"`
-	Also     string         `json:"a,omitempty"`
-	Problems string         `json:"q,omitempty"`
+	Format    int            `json:"f"`
+	Cluster   string         `json:"c"`
+	Name      string         `json:"n,omitempty"`
+	Boot      string         `json:"b"`
+	Phase     string         `json:"p,omitempty"`
+	Member    string         `json:"m,omitempty"`
+	Version   string         `json:"v,omitempty"`
+	Quorate   string         `json:"l,omitempty"`
+	RPC       netip.AddrPort `json:"r"`
+	Raft      netip.AddrPort `json:"t"`
+	Primary   string         `json:"s,omitempty"`
+	Secondary string         `json:"a,omitempty"`
+	Problems  string         `json:"q,omitempty"`
 }
 
 // The longest texts in a meta, in bytes.
@@ -83,19 +83,19 @@ func clusterHash(cluster string) string {
 // encodeMeta never exceeds memberlist's limit. Fields that are only for display are cut or left out.
 func encodeMeta(cluster string, p Peer) []byte {
 	m := meta{
-		Format:   MetaFormat,
-		Cluster:  clusterHash(cluster),
-		Name:     rules.Tidy(p.Name, NameMax),
-		Boot:     rules.Tidy(p.Boot, maxShortLen),
-		Phase:    rules.Tidy(p.Phase, maxShortLen),
-		Member:   rules.Tidy(p.Member, HashLen),
-		Version:  rules.Tidy(p.Version, maxShortLen),
-		Quorate:  rules.Tidy(p.Quorate, maxShortLen),
-		RPC:      p.RPC,
-		Raft:     p.Raft,
-		Shows:    fingerprint(p.Shows),
-		Also:     fingerprint(p.AlsoTrusts),
-		Problems: rules.Tidy(p.Problems, HashLen),
+		Format:    MetaFormat,
+		Cluster:   clusterHash(cluster),
+		Name:      rules.Tidy(p.Name, NameMax),
+		Boot:      rules.Tidy(p.Boot, maxShortLen),
+		Phase:     rules.Tidy(p.Phase, maxShortLen),
+		Member:    rules.Tidy(p.Member, HashLen),
+		Version:   rules.Tidy(p.Version, maxShortLen),
+		Quorate:   rules.Tidy(p.Quorate, maxShortLen),
+		RPC:       p.RPC,
+		Raft:      p.Raft,
+		Primary:   fingerprint(p.Primary),
+		Secondary: fingerprint(p.Secondary),
+		Problems:  rules.Tidy(p.Problems, HashLen),
 	}
 	for _, drop := range []func(){func() { m.Name = "" }, func() { m.Version, m.Quorate, m.Phase = "", "", "" }, func() { m.Boot, m.Member = "", "" }} {
 		if b, err := json.Marshal(m); err == nil && len(b) <= memberlist.MetaMaxSize {
@@ -133,19 +133,19 @@ func decodeMeta(cluster, id string, gossip netip.AddrPort, b []byte) (Peer, erro
 		return Peer{}, fmt.Errorf("%w: its roster is %q", errMeta, m.Member)
 	}
 	return Peer{
-		ID:         id,
-		Name:       rules.Tidy(m.Name, NameMax),
-		Boot:       rules.Tidy(m.Boot, maxShortLen),
-		Phase:      rules.Tidy(m.Phase, maxShortLen),
-		Member:     m.Member,
-		Version:    rules.Tidy(m.Version, maxShortLen),
-		Quorate:    rules.Tidy(m.Quorate, maxShortLen),
-		Gossip:     unmap(gossip),
-		RPC:        unmap(m.RPC),
-		Raft:       unmap(m.Raft),
-		Shows:      fingerprint(m.Shows),
-		AlsoTrusts: fingerprint(m.Also),
-		Problems:   rules.Tidy(m.Problems, HashLen),
+		ID:        id,
+		Name:      rules.Tidy(m.Name, NameMax),
+		Boot:      rules.Tidy(m.Boot, maxShortLen),
+		Phase:     rules.Tidy(m.Phase, maxShortLen),
+		Member:    m.Member,
+		Version:   rules.Tidy(m.Version, maxShortLen),
+		Quorate:   rules.Tidy(m.Quorate, maxShortLen),
+		Gossip:    unmap(gossip),
+		RPC:       unmap(m.RPC),
+		Raft:      unmap(m.Raft),
+		Primary:   fingerprint(m.Primary),
+		Secondary: fingerprint(m.Secondary),
+		Problems:  rules.Tidy(m.Problems, HashLen),
 	}, nil
 }
 

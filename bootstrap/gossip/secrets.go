@@ -15,7 +15,7 @@ func (g *Gossip) Rekey(key []byte, s Secrets) error {
 	// memberlist removes a key by shifting the later keys, while other goroutines read them. So remove the last key
 	// first.
 	for _, old := range slices.Backward(g.keyring.GetKeys()[1:]) {
-		if !bytes.Equal(old, s.AlsoKey) {
+		if !bytes.Equal(old, s.SecondaryKey) {
 			err = errors.Join(err, g.keyring.RemoveKey(old))
 		}
 	}
@@ -27,7 +27,7 @@ func (g *Gossip) Rekey(key []byte, s Secrets) error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.self.Shows, g.self.AlsoTrusts = s.Shows, s.AlsoTrusts
+	g.self.Primary, g.self.Secondary = s.Primary, s.Secondary
 	g.publish()
 	return nil
 }

@@ -18,9 +18,9 @@ type survivor struct {
 	intact      bool // no damage was found in the machine's data
 }
 
-func survivorOf(a *Answer) survivor {
-	return survivor{id: a.ID, name: cmp.Or(a.Name, a.ID), end: a.End, log: a.History,
-		canTakeOver: a.TakesOver != nil && *a.TakesOver, intact: a.Damage == ""}
+func survivorOf(st *PeerStatus) survivor {
+	return survivor{id: st.ID, name: cmp.Or(st.Name, st.ID), end: st.End, log: st.History,
+		canTakeOver: st.TakesOver != nil && *st.TakesOver, intact: st.Corruption == ""}
 }
 
 // betterThan reports whether the operator should keep the data of c rather than the data of o. The order does not
@@ -37,31 +37,31 @@ func (s survivor) betterThan(o survivor) bool {
 	return s.id < o.id
 }
 
-// takeOverVerdict returns whether this node would accept `peer take-over`. It takes State.Yields from the plan,
+// takeOverVerdict returns whether this node would accept `peer take-over`. It takes State.Superseded from the plan,
 // since the current decision may have changed it.
 func (d *decision) takeOverVerdict() Verdict {
 	s := *d.state
-	s.Yields = d.plan.yields
-	return MayTakeOver(s, *d.view, d.view.Word)
+	s.Superseded = d.plan.supersession
+	return MayTakeOver(s, *d.view, d.view.TakeOver)
 }
 
 // bestSurvivor returns the reachable node, including this one, whose usable data has the most writes. Data that
 // differs from the majority's is skipped, except for the local data as a last resort.
 func (d *decision) bestSurvivor() (best survivor, ok bool) {
 	for i := range d.view.Nodes {
-		if a := d.freshAnswer(i); a != nil && d.hasUsableData(a) {
-			if c := survivorOf(a); !ok || c.betterThan(best) {
+		if st := d.freshStatus(i); st != nil && d.hasUsableData(st) {
+			if c := survivorOf(st); !ok || c.betterThan(best) {
 				best, ok = c, true
 			}
 		}
 	}
-	lastResort := d.plan.Damage == DamageDiffers
-	hasData := d.state.Member && isUsable(d.plan.Damage, d.view.Salvage)
+	lastResort := d.plan.Corruption == CorruptionMismatch
+	hasData := d.state.Member && isUsable(d.plan.Corruption, d.view.WALCorrupt)
 	if !hasData || (ok && lastResort) {
 		return best, ok
 	}
 	own := survivor{id: d.state.ID, name: cmp.Or(d.view.Name, d.state.ID), end: d.view.End.Index, log: d.view.Log,
-		canTakeOver: d.takeOverVerdict().Accepted(), intact: d.plan.Damage == ""}
+		canTakeOver: d.takeOverVerdict().Accepted(), intact: d.plan.Corruption == ""}
 	if !ok || own.betterThan(best) {
 		return own, true
 	}
@@ -95,8 +95,8 @@ func (d *decision) adviseTakenOver() string {
 
 func (d *decision) unreachableMembers() (nodes []NodeRef) {
 	g := governor{decision: *d}
-	for _, e := range d.view.Word.List {
-		if e.Node != d.state.ID && d.answerOf(e.Node) == nil {
+	for _, e := range d.view.TakeOver.List {
+		if e.Node != d.state.ID && d.statusOf(e.Node) == nil {
 			nodes = append(nodes, g.namedRef(e.Node))
 		}
 	}
@@ -105,12 +105,12 @@ func (d *decision) unreachableMembers() (nodes []NodeRef) {
 
 // losesWrites reports whether another member is known to have committed writes that c lacks.
 func (d *decision) losesWrites(c survivor) bool {
-	if y := d.plan.yields; y != nil && c.end < d.lostIndex(y) {
+	if sup := d.plan.supersession; sup != nil && c.end < d.lostIndex(sup) {
 		return true
 	}
 	differs := func(h *History) bool { return h != nil && c.log != nil && h.contradicts(c.log) }
 	for i := range d.view.Nodes {
-		if a := d.freshAnswer(i); a != nil && a.Member == d.state.Cluster() && differs(a.History) {
+		if st := d.freshStatus(i); st != nil && st.Member == d.state.Cluster() && differs(st.History) {
 			return true
 		}
 	}
@@ -133,8 +133,8 @@ func (d *decision) isLossless(c survivor, members []ListEntry) bool {
 		var log *History
 		if e.Node == d.state.ID {
 			log = d.view.Log
-		} else if a := d.logOf(e.ID); a != nil {
-			log = a.History
+		} else if st := d.logOf(e.ID); st != nil {
+			log = st.History
 		}
 		proven := log != nil && !log.isTruncated() && log.isPrefixOf(c.log)
 		if e.Node != c.id && !proven {
@@ -165,7 +165,7 @@ func (d *decision) adviseNoQuorum() string {
 	cost := "which has the most surviving writes"
 	if d.losesWrites(best) {
 		cost = "so that the writes which it lacks will no longer be used"
-	} else if d.isLossless(best, d.view.Word.List) {
+	} else if d.isLossless(best, d.view.TakeOver.List) {
 		cost = "which loses nothing"
 	}
 	return "continue with the data of " + best.name + ", " + cost + ": peer take-over on " + best.name
@@ -177,8 +177,8 @@ func (d *decision) adviseStartMembers() string {
 	if nodes := d.unreachableMembers(); nodes != nil {
 		return "start " + Reason{Nodes: nodes}.names() + ", and check again; if that is not possible, "
 	}
-	listUnreadable := len(d.view.Word.List) == 0
-	if listUnreadable && slices.ContainsFunc(d.view.Nodes, func(n Seen) bool { return !n.Fresh }) {
+	listUnreadable := len(d.view.TakeOver.List) == 0
+	if listUnreadable && slices.ContainsFunc(d.view.Nodes, func(n Observation) bool { return !n.Fresh }) {
 		return "start the machines that are missing, and check again; if that is not possible, "
 	}
 	return ""
@@ -208,9 +208,9 @@ func (d *decision) adviseLostCommits() string {
 
 // adviseLogConflict returns the advice for diverged logs. The operator must choose a side, so it names a command
 // for each. Either leaves a working cluster.
-func (d *decision) adviseLogConflict(y *Yield, r Reason) string {
+func (d *decision) adviseLogConflict(sup *Supersession, r Reason) string {
 	theirs := "to use that of " + r.names() + ", so that the last " + writes(r.Have) + " of this machine will no longer be used: "
-	switch by := d.logOf(y.Member); {
+	switch by := d.logOf(sup.Member); {
 	case by != nil && d.otherSideHasQuorum(by.History):
 		theirs += "peer join --give-up-data"
 	case by != nil && survivorOf(by).canTakeOver:
@@ -231,14 +231,14 @@ func (d *decision) adviseLogConflict(y *Yield, r Reason) string {
 // discards its data.
 func (d *decision) otherSideHasQuorum(theirs *History) bool {
 	logs := d.comparableLogs()
-	onlyRival := !slices.ContainsFunc(logs, func(a *Answer) bool { return a.History.contradicts(theirs) })
+	onlyRival := !slices.ContainsFunc(logs, func(st *PeerStatus) bool { return st.History.contradicts(theirs) })
 	voters := 0
-	for _, a := range logs {
-		h := a.History
+	for _, st := range logs {
+		h := st.History
 		onThatSide := theirs.hasVoter(h.Member) && !h.contradicts(theirs)
 		stoppedForUs := onlyRival && h.contradicts(d.view.Log)
-		intact := a.Damage == "" && !h.isTruncated() && !d.provesRollback(a)
-		willRun := intact && (a.isActiveMember() || stoppedForUs)
+		intact := st.Corruption == "" && !h.isTruncated() && !d.provesRollback(st)
+		willRun := intact && (st.isActiveMember() || stoppedForUs)
 		if onThatSide && willRun {
 			voters++
 		}
@@ -248,13 +248,13 @@ func (d *decision) otherSideHasQuorum(theirs *History) bool {
 
 // provesRollback reports whether this node's record of the other node's start counter will block that node, which may
 // not have read the record yet. The record outlasts `peer join --give-up-data`.
-func (d *decision) provesRollback(a *Answer) bool {
-	at, known := Find(d.state.Peers, a.ID)
+func (d *decision) provesRollback(st *PeerStatus) bool {
+	at, known := Find(d.state.Peers, st.ID)
 	if !known {
 		return false
 	}
 	record := d.state.Peers[at]
-	other := State{ID: a.ID, Starts: a.Starts, Boot: a.Boot}
+	other := State{ID: st.ID, Starts: st.Starts, Boot: st.Boot}
 	_, blocked := other.checkStartCounter(&Counter{ID: record.ID, Starts: record.Starts, Boots: record.Boots})
 	return blocked
 }

@@ -10,8 +10,8 @@ import (
 // DefaultDatabase is the size limit of a database, in bytes, if its node reports no limit.
 const DefaultDatabase = 512 << 20
 
-// MostDatabase is the highest size limit that a node may set for its database, in bytes.
-const MostDatabase = 8 << 30
+// MaxDatabase is the highest size limit that a node may set for its database, in bytes.
+const MaxDatabase = 8 << 30
 
 func quotaOrDefault(quota int64) int64 { return cmp.Or(quota, DefaultDatabase) }
 
@@ -31,8 +31,8 @@ func Databases(s State, v View, l Leading) string {
 	raised := false
 	for _, e := range l.List {
 		size := known[e.Node]
-		if a := g.nodeAnswer(e.Node); a != nil {
-			size = a.Database
+		if st := g.nodeStatus(e.Node); st != nil {
+			size = st.Database
 		} else if e.Node == s.ID {
 			size = v.Database
 		}
@@ -48,15 +48,15 @@ func Databases(s State, v View, l Leading) string {
 
 // quotaTooSmall reports whether an applicant's quota is below the leader's, and the leader's database would fill
 // more than 7/8 of it. A member that runs out of space stops the writes of the whole cluster.
-func (g *governor) quotaTooSmall(a *Answer) bool {
-	size := quotaOrDefault(a.Database)
+func (g *governor) quotaTooSmall(st *PeerStatus) bool {
+	size := quotaOrDefault(st.Database)
 	return size < quotaOrDefault(g.view.Database) && g.leading.Used > size/8*7
 }
 
 // checkQuota warns if another member has a smaller quota, which then applies to this node too.
-func (d *decision) checkQuota(a *Answer) []Reason {
-	if a.Member != d.state.MemberOf() || quotaOrDefault(a.Database) >= quotaOrDefault(d.view.Database) {
+func (d *decision) checkQuota(st *PeerStatus) []Reason {
+	if st.Member != d.state.MemberOf() || quotaOrDefault(st.Database) >= quotaOrDefault(d.view.Database) {
 		return nil
 	}
-	return []Reason{{Code: "database-differs", Nodes: []NodeRef{d.ref(a.ID)}, Have: int(d.view.Database >> 20), Want: int(quotaOrDefault(a.Database) >> 20)}}
+	return []Reason{{Code: "database-differs", Nodes: []NodeRef{d.ref(st.ID)}, Have: int(d.view.Database >> 20), Want: int(quotaOrDefault(st.Database) >> 20)}}
 }

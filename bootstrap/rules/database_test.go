@@ -20,11 +20,11 @@ func TestDatabases(t *testing.T) {
 		want string
 	}{
 		{func() {}, ""},
-		{func() { c.v.Database, c.v.Nodes[0].Answer.Database = large, large }, lines(large, large, usual)},
-		{func() { c.v.Nodes[1].Answer.Database = large }, lines(large, large, large)},
+		{func() { c.v.Database, c.v.Nodes[0].Status.Database = large, large }, lines(large, large, usual)},
+		{func() { c.v.Nodes[1].Status.Database = large }, lines(large, large, large)},
 		{func() { c.setUnreachable(1) }, lines(large, large, large)},
 		{func() { c.l.Databases = "" }, lines(large, usual, large)},
-		{func() { c.v.Database, c.v.Nodes[1].Answer.Database = 0, 0 }, ""},
+		{func() { c.v.Database, c.v.Nodes[1].Status.Database = 0, 0 }, ""},
 	} {
 		step.do()
 		c.l.Databases = rules.Databases(c.s, c.v, c.l)
@@ -57,9 +57,9 @@ func TestSmallQuotaIsNotAdmitted(t *testing.T) {
 // A node with a larger database names the members that lack it.
 func TestDatabaseDiffers(t *testing.T) {
 	c := newGovernCase()
-	c.v.Data = rules.DataWhole
+	c.v.Data = rules.DataPresent
 	c.v.Database = 2 << 30
-	c.v.Nodes[0].Answer.Database = 2 << 30
+	c.v.Nodes[0].Status.Database = 2 << 30
 	notices := slices.DeleteFunc(rules.Decide(c.s, c.v).Notices, func(r rules.Reason) bool { return r.Code != "database-differs" })
 	if len(notices) != 1 || notices[0].Nodes[0].ID != nodeID('c') {
 		t.Errorf("notices: %+v", notices)
@@ -75,7 +75,7 @@ func TestGathered(t *testing.T) {
 	}{
 		{"three members", func(*governCase) {}, 3, 3},
 		{"one is silent", func(c *governCase) { c.setUnreachable(1) }, 2, 3},
-		{"one is of another cluster", func(c *governCase) { c.v.Nodes[0].Answer.Member = rules.Hash{1} }, 2, 3},
+		{"one is of another cluster", func(c *governCase) { c.v.Nodes[0].Status.Member = rules.Hash{1} }, 2, 3},
 		{"a member is not listed", func(c *governCase) { c.addMember('f', 9) }, 3, 3},
 		{"one waits for its place", func(c *governCase) { c.addApplicant('d') }, 3, 3},
 		{"one waits, and there are few places", func(c *governCase) { c.addApplicant('d'); c.v.Voters = 1 }, 4, 3},

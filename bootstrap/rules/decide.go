@@ -18,7 +18,7 @@ func Decide(s State, v View) Plan {
 	d.plan.Kind = kind
 	d.plan.Waiting = append(reasons, d.plan.Waiting...)
 	d.plan.takeOvers = d.inheritedTakeOvers()
-	d.plan.Keep = d.retention()
+	d.plan.Retention = d.retention()
 	return d.plan
 }
 
@@ -46,52 +46,52 @@ func (d *decision) seedsHash() Hash {
 func (d *decision) collectFacts() {
 	d.pledgeHash = d.state.Pledged()
 	d.maxAttempt = d.state.Attempt
-	evidence := d.state.Evidence
+	proof := d.state.Proof
 	for i := range d.view.Nodes {
-		a := d.lastAnswer(i)
-		if a == nil {
+		st := d.lastStatus(i)
+		if st == nil {
 			continue
 		}
-		d.maxAttempt = max(d.maxAttempt, a.Attempt)
-		if a.Pledge != nil {
-			d.maxAttempt = max(d.maxAttempt, a.Pledge.Attempt)
+		d.maxAttempt = max(d.maxAttempt, st.Attempt)
+		if st.Pledge != nil {
+			d.maxAttempt = max(d.maxAttempt, st.Pledge.Attempt)
 		}
-		if evidence == nil && !d.state.Member {
-			evidence = d.evidenceFrom(a)
+		if proof == nil && !d.state.Member {
+			proof = d.proofFrom(st)
 		}
 	}
-	d.plan.Evidence = evidence
+	d.plan.Proof = proof
 	d.addWarnings()
 }
 
-// lastAnswer returns the latest answer of node i, possibly from an earlier round. It returns nil if there is none,
+// lastStatus returns the latest answer of node i, possibly from an earlier round. It returns nil if there is none,
 // or if that node has our ID or another cluster name.
-func (d *decision) lastAnswer(i int) *Answer {
+func (d *decision) lastStatus(i int) *PeerStatus {
 	n := &d.view.Nodes[i]
-	if n.Answer == nil || n.ID == d.state.ID || n.Answer.Cluster != d.view.Cluster {
+	if n.Status == nil || n.ID == d.state.ID || n.Status.Cluster != d.view.Cluster {
 		return nil
 	}
-	return n.Answer
+	return n.Status
 }
 
-// freshAnswer is like lastAnswer, but only for the current round.
-func (d *decision) freshAnswer(i int) *Answer {
+// freshStatus is like lastStatus, but only for the current round.
+func (d *decision) freshStatus(i int) *PeerStatus {
 	if !d.view.Nodes[i].Fresh {
 		return nil
 	}
-	return d.lastAnswer(i)
+	return d.lastStatus(i)
 }
 
-// evidenceFrom returns proof that a cluster other than the pledged one exists, or nil. Answer.Started is no proof,
+// proofFrom returns proof that a cluster other than the pledged one exists, or nil. Answer.Started is no proof,
 // since that cluster may never reach a quorum.
 //
 // It implements the rule "evidence".
-func (d *decision) evidenceFrom(a *Answer) *Evidence {
-	if a.Member != (Hash{}) && a.Member != d.pledgeHash {
-		return &Evidence{Roster: a.Member, By: a.ID}
+func (d *decision) proofFrom(st *PeerStatus) *ClusterProof {
+	if st.Member != (Hash{}) && st.Member != d.pledgeHash {
+		return &ClusterProof{Roster: st.Member, By: st.ID}
 	}
-	if a.Evidence != nil && a.Evidence.Roster != d.pledgeHash && !d.unlistedWithoutData(a) {
-		return a.Evidence
+	if st.Proof != nil && st.Proof.Roster != d.pledgeHash && !d.unlistedWithoutData(st) {
+		return st.Proof
 	}
 	return nil
 }
@@ -102,13 +102,13 @@ func (d *decision) evidenceFrom(a *Answer) *Evidence {
 // It implements the rules "one pledge" and "data first".
 func (d *decision) choosePlan() (Kind, []Reason) {
 	blocked := d.checkBlocked()
-	damage, cause := d.detectDamage(blocked)
-	d.plan.Damage = damage
+	corruption, cause := d.detectCorruption(blocked)
+	d.plan.Corruption = corruption
 	if d.view.GiveUp != (Hash{}) {
-		d.plan.Home = d.view.GiveUp
+		d.plan.TargetCluster = d.view.GiveUp
 		return Expel, nil
 	}
-	if blocked != nil && damage == "" {
+	if blocked != nil && corruption == "" {
 		return Blocked, blocked
 	}
 	if kind, r := d.decideOvertaken(); kind != "" {
@@ -117,8 +117,8 @@ func (d *decision) choosePlan() (Kind, []Reason) {
 	if kind, r := d.decideHistory(); kind != "" {
 		return kind, r
 	}
-	if damage != "" {
-		return d.decideHealing(damage, cause)
+	if corruption != "" {
+		return d.decideHealing(corruption, cause)
 	}
 	if kind, r := d.decideMembership(); kind != "" {
 		return kind, r
@@ -158,7 +158,7 @@ func (d *decision) abortedFounders() []string {
 			continue
 		}
 		for i := range d.view.Nodes {
-			if a := d.lastAnswer(i); a != nil && a.ID == f.ID && a.rejectsRoster(d.state.Pledge, d.pledgeHash) {
+			if st := d.lastStatus(i); st != nil && st.ID == f.ID && st.rejectsRoster(d.state.Pledge, d.pledgeHash) {
 				ids = append(ids, f.ID)
 				break
 			}
@@ -173,10 +173,10 @@ func (d *decision) decideStarted() (Kind, []Reason) {
 		return d.abort(r, nil)
 	}
 	switch {
-	case d.view.Data == DataWhole:
+	case d.view.Data == DataPresent:
 		return Restart, d.explainMissingQuorum()
-	case d.plan.Evidence != nil:
-		return Wait, []Reason{d.explainForeignCluster(d.plan.Evidence)}
+	case d.plan.Proof != nil:
+		return Wait, []Reason{d.explainForeignCluster(d.plan.Proof)}
 	default: // the process died during etcd's first start, before the member sent anything
 		return Start, nil
 	}
@@ -226,9 +226,9 @@ func (d *decision) abort(r *Roster, why []Reason) (Kind, []Reason) {
 // It implements the rule "MEMBER, not STARTED".
 func (d *decision) founderInQuorum() string {
 	for i := range d.view.Nodes {
-		if a := d.freshAnswer(i); a != nil && a.Member == d.pledgeHash {
-			if _, ok := d.state.Pledge.Founder(a.ID); ok {
-				return a.ID
+		if st := d.freshStatus(i); st != nil && st.Member == d.pledgeHash {
+			if _, ok := d.state.Pledge.Founder(st.ID); ok {
+				return st.ID
 			}
 		}
 	}
@@ -244,9 +244,9 @@ func (d *decision) pledgedFounders() []string {
 			continue
 		}
 		for i := range d.view.Nodes {
-			a := d.freshAnswer(i)
-			isFounder := a != nil && a.ID == f.ID
-			if isFounder && a.isPledgedTo(d.state.Pledge, d.pledgeHash) && a.Advertise == f {
+			st := d.freshStatus(i)
+			isFounder := st != nil && st.ID == f.ID
+			if isFounder && st.isPledgedTo(d.state.Pledge, d.pledgeHash) && st.Advertise == f {
 				ids = append(ids, f.ID)
 				break
 			}
@@ -260,17 +260,17 @@ func (d *decision) pledgedFounders() []string {
 // be released.
 func (d *decision) rosterToReject() *Roster {
 	for i := range d.view.Nodes {
-		a := d.freshAnswer(i)
-		if a == nil || a.Pledge == nil {
+		st := d.freshStatus(i)
+		if st == nil || st.Pledge == nil {
 			continue
 		}
-		isOurRoster := d.state.Pledge != nil && a.Pledge.Equal(*d.state.Pledge)
-		mayBecomeOurs := d.state.Pledge == nil && !a.abortedPledge()
+		isOurRoster := d.state.Pledge != nil && st.Pledge.Equal(*d.state.Pledge)
+		mayBecomeOurs := d.state.Pledge == nil && !st.abortedPledge()
 		if isOurRoster || mayBecomeOurs {
 			continue
 		}
-		if _, on := a.Pledge.Founder(d.state.ID); on && !d.hasAborted(a.Pledge) {
-			return a.Pledge
+		if _, on := st.Pledge.Founder(d.state.ID); on && !d.hasAborted(st.Pledge) {
+			return st.Pledge
 		}
 	}
 	return nil
@@ -290,7 +290,7 @@ func (d *decision) hasAborted(r *Roster) bool {
 // It implements the rule "founder started".
 func (d *decision) anyFounderStarted() bool {
 	for i := range d.view.Nodes {
-		if a := d.freshAnswer(i); a != nil && a.Started && a.isPledgedTo(d.state.Pledge, d.pledgeHash) {
+		if st := d.freshStatus(i); st != nil && st.Started && st.isPledgedTo(d.state.Pledge, d.pledgeHash) {
 			return d.checkPledgeOutdated() == nil
 		}
 	}
@@ -337,31 +337,31 @@ func (d *decision) checkFounderLost(f Founder) (Reason, bool) {
 	for i := range d.view.Nodes {
 		n := &d.view.Nodes[i]
 		if n.ID != f.ID {
-			if a := d.freshAnswer(i); a != nil && a.Advertise.Gossip == f.Gossip {
-				return Reason{Code: "founder-replaced", Nodes: []NodeRef{d.ref(f.ID)}, Addr: f.Gossip, Theirs: a.ID}, true
+			if st := d.freshStatus(i); st != nil && st.Advertise.Gossip == f.Gossip {
+				return Reason{Code: "founder-replaced", Nodes: []NodeRef{d.ref(f.ID)}, Addr: f.Gossip, Theirs: st.ID}, true
 			}
 			continue
 		}
 		if n.Silent {
 			return Reason{Code: "founder-silent", Nodes: []NodeRef{d.ref(f.ID)}, Addr: f.RPC, For: n.For}, true
 		}
-		a := d.lastAnswer(i)
-		if a == nil {
+		st := d.lastStatus(i)
+		if st == nil {
 			continue
 		}
-		if a.rejectsRoster(d.state.Pledge, d.pledgeHash) {
+		if st.rejectsRoster(d.state.Pledge, d.pledgeHash) {
 			return Reason{Code: "founder-aborted", Nodes: []NodeRef{d.ref(f.ID)}}, true
 		}
 		if !n.Fresh {
 			continue
 		}
-		moved := a.Advertise != f
-		configDiffers := a.Voters != d.view.Voters || a.Seeds != d.seedsHash() || a.JoinOnly
+		moved := st.Advertise != f
+		configDiffers := st.Voters != d.view.Voters || st.Seeds != d.seedsHash() || st.JoinOnly
 		switch {
-		case a.Pledge != nil && !a.Pledge.Equal(*d.state.Pledge):
+		case st.Pledge != nil && !st.Pledge.Equal(*d.state.Pledge):
 			return Reason{Code: "founder-elsewhere", Nodes: []NodeRef{d.ref(f.ID)}}, true
 		case moved || configDiffers:
-			return Reason{Code: "founder-changed", Nodes: []NodeRef{d.ref(f.ID)}, Ours: f.PeerURL, Theirs: a.Advertise.PeerURL}, true
+			return Reason{Code: "founder-changed", Nodes: []NodeRef{d.ref(f.ID)}, Ours: f.PeerURL, Theirs: st.Advertise.PeerURL}, true
 		}
 	}
 	return Reason{}, false

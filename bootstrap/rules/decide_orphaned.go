@@ -23,35 +23,35 @@ func (d *decision) decideOrphaned() (Kind, []Reason) {
 	if d.state.Started || d.view.Unled == 0 {
 		return "", nil
 	}
-	var homes []Hash
+	var clusters []Hash
 	var by []NodeRef
 	listed, hasLeader := 0, false
 	for i := range d.view.Nodes {
-		a := d.freshAnswer(i)
-		if a == nil || !a.isActiveMember() || a.Member == d.state.Home {
+		st := d.freshStatus(i)
+		if st == nil || !st.isActiveMember() || st.Member == d.state.TargetCluster {
 			continue
 		}
-		if related, _ := d.compareCluster(a); related {
+		if related, _ := d.compareCluster(st); related {
 			return "", nil // related by a take-over: see decideOvertaken
 		}
-		if !slices.Contains(homes, a.Member) {
-			homes, by = append(homes, a.Member), append(by, d.ref(a.ID))
+		if !slices.Contains(clusters, st.Member) {
+			clusters, by = append(clusters, st.Member), append(by, d.ref(st.ID))
 		}
-		hasLeader = hasLeader || a.Led()
-		if d.isOnJoinList(a.Advertise, a.Is) {
+		hasLeader = hasLeader || st.HasLeader()
+		if d.isOnJoinList(st.Advertise, st.Is) {
 			listed++
 		}
 	}
 	switch {
-	case homes == nil:
+	case clusters == nil:
 		return "", nil
-	case len(homes) > 1:
-		return Join, []Reason{{Code: "two-clusters", Roster: homes[0], Nodes: by}}
+	case len(clusters) > 1:
+		return Join, []Reason{{Code: "two-clusters", Roster: clusters[0], Nodes: by}}
 	case !hasLeader || d.view.Unled < minOrphanDelay || (d.view.Unled < SilentFor && listed <= len(d.view.Seeds)/2):
-		return Join, []Reason{{Code: "cluster-replaced", Roster: homes[0], Nodes: by}}
+		return Join, []Reason{{Code: "cluster-replaced", Roster: clusters[0], Nodes: by}}
 	}
-	d.plan.Home, d.plan.Overtaken = homes[0], true
-	return Expel, []Reason{{Code: "cluster-replaced", Roster: homes[0], Nodes: by}}
+	d.plan.TargetCluster, d.plan.Overtaken = clusters[0], true
+	return Expel, []Reason{{Code: "cluster-replaced", Roster: clusters[0], Nodes: by}}
 }
 
 // unlistedWithoutData reports whether the answer comes from a machine that has no data and is not on the join list.
@@ -63,17 +63,17 @@ func (d *decision) decideOrphaned() (Kind, []Reason) {
 // Ignoring the evidence is safe. Each cluster is founded by a majority of the join list. So an old and a new cluster
 // share at least one machine of the list, and that machine's evidence does count. This argument fails if the join list
 // names no machines (see OpenList). In that case the result is always false, and all evidence counts.
-func (d *decision) unlistedWithoutData(a *Answer) bool {
-	listed := a.Is != "" || slices.ContainsFunc(d.view.Seeds, func(s Seed) bool { return s.Addr == a.Advertise.Gossip })
-	return !d.view.Open() && !listed && a.Home != (Hash{}) && !a.Started
+func (d *decision) unlistedWithoutData(st *PeerStatus) bool {
+	listed := st.Is != "" || slices.ContainsFunc(d.view.Seeds, func(s Seed) bool { return s.Addr == st.Advertise.Gossip })
+	return !d.view.Open() && !listed && st.TargetCluster != (Hash{}) && !st.Started
 }
 
 // explainOverdue returns why this node is still not admitted after AppliesFor.
-func (d *decision) explainOverdue(lead *Answer) Reason {
+func (d *decision) explainOverdue(lead *PeerStatus) Reason {
 	for _, e := range lead.List {
 		if e.Learner && e.Node != d.state.ID && e.Silent > 0 {
-			return Reason{Code: "copy-silent", Roster: d.plan.Home, Nodes: []NodeRef{(&governor{decision: *d}).namedRef(e.Node)}}
+			return Reason{Code: "copy-silent", Roster: d.plan.TargetCluster, Nodes: []NodeRef{(&governor{decision: *d}).namedRef(e.Node)}}
 		}
 	}
-	return Reason{Code: "applies-long", Roster: d.plan.Home, Nodes: []NodeRef{d.ref(lead.ID)}}
+	return Reason{Code: "applies-long", Roster: d.plan.TargetCluster, Nodes: []NodeRef{d.ref(lead.ID)}}
 }

@@ -43,8 +43,8 @@ func (d *decision) decideUnpledged() (Kind, []Reason) {
 func (d *decision) configMismatches() []Reason {
 	var r []Reason
 	for i := range d.view.Nodes {
-		if a := d.freshAnswer(i); a != nil {
-			r = append(r, d.compareConfig(i, a)...)
+		if st := d.freshStatus(i); st != nil {
+			r = append(r, d.compareConfig(i, st)...)
 		}
 	}
 	return r
@@ -53,7 +53,7 @@ func (d *decision) configMismatches() []Reason {
 // candidate is a node that may be a founder; answer is nil for this node.
 type candidate struct {
 	Founder
-	answer *Answer
+	status *PeerStatus
 	seed   bool // it counts as a machine of the join list
 }
 
@@ -63,22 +63,22 @@ type candidate struct {
 func (d *decision) candidates() []candidate {
 	c := []candidate{{Founder: d.view.Advertise, seed: d.isOnJoinList(d.view.Advertise, d.view.Is)}}
 	for i := range d.view.Nodes {
-		a := d.freshAnswer(i)
-		if a == nil || !d.view.Nodes[i].Stable {
+		st := d.freshStatus(i)
+		if st == nil || !d.view.Nodes[i].Stable {
 			continue
 		}
-		hasCluster := a.Started || a.Member != (Hash{}) || a.Evidence != nil
-		if hasCluster || a.JoinOnly {
+		hasCluster := st.Started || st.Member != (Hash{}) || st.Proof != nil
+		if hasCluster || st.JoinOnly {
 			continue
 		}
-		c = append(c, candidate{a.Advertise, a, d.isOnJoinList(a.Advertise, a.Is)})
+		c = append(c, candidate{st.Advertise, st, d.isOnJoinList(st.Advertise, st.Is)})
 	}
 	all := slices.Clone(c) // DeleteFunc overwrites c while it runs
 
 	c = slices.DeleteFunc(c, func(x candidate) bool { // if two candidates share an ID or address, neither counts
 		return slices.ContainsFunc(all, func(y candidate) bool {
 			same := x.ID == y.ID || x.PeerURL == y.PeerURL || x.Gossip == y.Gossip || x.RPC == y.RPC
-			return x.answer != y.answer && same
+			return x.status != y.status && same
 		})
 	})
 	slices.SortFunc(c, func(a, b candidate) int {
@@ -126,10 +126,10 @@ func (d *decision) isSeedMajority(n int) bool {
 func (d *decision) adoptRoster(c []candidate) *Roster {
 	var best *Roster
 	for _, x := range c {
-		if x.answer == nil || x.answer.Pledge == nil {
+		if x.status == nil || x.status.Pledge == nil {
 			continue
 		}
-		r := x.answer.Pledge
+		r := x.status.Pledge
 		noBetter := best != nil && (best.Equal(*r) || !preferRoster(r, best))
 		if noBetter || d.hasAborted(r) || !d.acceptsRoster(r, c) {
 			continue
@@ -166,14 +166,14 @@ func (d *decision) acceptsRoster(r *Roster, c []candidate) bool {
 		if c[i].seed {
 			seeds++
 		}
-		if a := c[i].answer; a != nil {
-			if a.Pledge != nil && !a.Pledge.Equal(*r) {
+		if st := c[i].status; st != nil {
+			if st.Pledge != nil && !st.Pledge.Equal(*r) {
 				return false
 			}
-			if h == (Hash{}) && len(a.Aborted) > 0 {
+			if h == (Hash{}) && len(st.Aborted) > 0 {
 				h = r.Hash()
 			}
-			if a.rejectsRoster(r, h) {
+			if st.rejectsRoster(r, h) {
 				return false
 			}
 		}
@@ -189,14 +189,14 @@ func (d *decision) proposeRoster(c []candidate) *Roster {
 	var founders []Founder
 	seeds, self := 0, false
 	for _, x := range c {
-		if len(founders) == d.numFounders() || (x.answer != nil && x.answer.Pledge != nil) {
+		if len(founders) == d.numFounders() || (x.status != nil && x.status.Pledge != nil) {
 			continue
 		}
 		founders = append(founders, x.Founder)
 		if x.seed {
 			seeds++
 		}
-		self = self || x.answer == nil
+		self = self || x.status == nil
 	}
 	if !self || len(founders) < d.numFounders() || !d.isSeedMajority(seeds) {
 		return nil

@@ -25,7 +25,7 @@ func TestCandidatesWithOneAddress(t *testing.T) {
 			d := decision{state: &State{ID: founders[0].ID}, view: &View{}}
 			d.view.Advertise = founders[0]
 			for _, f := range founders[1:] {
-				d.view.Nodes = append(d.view.Nodes, Seen{ID: f.ID, Fresh: true, Stable: true, Answer: &Answer{ID: f.ID, Advertise: f}})
+				d.view.Nodes = append(d.view.Nodes, Observation{ID: f.ID, Fresh: true, Stable: true, Status: &PeerStatus{ID: f.ID, Advertise: f}})
 			}
 			var got []string
 			for _, c := range d.candidates() {

@@ -22,7 +22,7 @@ type disk struct {
 type actor struct {
 	disk
 	own  rules.Own
-	last *rules.Answer // before its current one
+	last *rules.PeerStatus // before its current one
 }
 
 type stage struct {
@@ -73,7 +73,7 @@ func (s *stage) event(w []string) []string {
 	case "keeps":
 		s.backups[rest] = n.disk
 	case "is": // trusted: somebody set the counter to what the others know
-		n.state.Starts = n.state.Doubt
+		n.state.Starts = n.state.ReportedStarts
 	case "gives": // back N
 		n.disk = s.backups[w[3]]
 	case "goes": // on as x
@@ -85,7 +85,7 @@ func (s *stage) event(w []string) []string {
 	case "was": // single: a member that was never on a roster
 		n.state.Started = true
 		n.state.Member = true
-		n.data = rules.DataWhole
+		n.data = rules.DataPresent
 	case "leaves":
 		n.state.Left = true
 	case "joins":
@@ -152,7 +152,7 @@ func (s *stage) round(n *actor, w []string) []string {
 		case c[0] == "seed": // x by y
 			s.seed(&v, c[1][0], s.node(c[3]))
 		case len(c) == 2 && c[1] == "silent":
-			v.Nodes = append(v.Nodes, rules.Seen{ID: nodeID(c[0][0]), Addr: founder("", hostOf(c[0][0])).RPC, Silent: true})
+			v.Nodes = append(v.Nodes, rules.Observation{ID: nodeID(c[0][0]), Addr: founder("", hostOf(c[0][0])).RPC, Silent: true})
 		case c[0] == "old" || c[0] == "late" || c[0] == "just":
 			for _, x := range c[1:] {
 				s.answer(&v, x, c[0])
@@ -174,7 +174,7 @@ func (s *stage) round(n *actor, w []string) []string {
 // an earlier round.
 func (s *stage) answer(v *rules.View, word, how string) {
 	o := s.node(word)
-	a := rules.Attest(o.state, o.own)
+	a := rules.NewPeerStatus(o.state, o.own)
 	a.Changes = true
 	if o.state.Member {
 		a.Runs = 1
@@ -187,24 +187,24 @@ func (s *stage) answer(v *rules.View, word, how string) {
 		}
 	}
 	a = s.roundTrip(a)
-	seen := rules.Seen{ID: o.state.ID, Addr: o.own.Advertise.RPC, Answer: &a, Fresh: true, Stable: how != "just"}
+	observation := rules.Observation{ID: o.state.ID, Addr: o.own.Advertise.RPC, Status: &a, Fresh: true, Stable: how != "just"}
 	if how == "old" && o.last != nil {
-		seen.Answer = o.last
+		observation.Status = o.last
 	}
-	seen.Fresh = how != "old" && how != "late"
-	if seen.Fresh {
+	observation.Fresh = how != "old" && how != "late"
+	if observation.Fresh {
 		s.seed(v, word[0], o)
 	}
-	v.Nodes = append(v.Nodes, seen)
+	v.Nodes = append(v.Nodes, observation)
 }
 
 // roundTrip encodes and decodes an answer.
-func (s *stage) roundTrip(a rules.Answer) rules.Answer {
+func (s *stage) roundTrip(a rules.PeerStatus) rules.PeerStatus {
 	b, err := json.Marshal(a)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	got, err := rules.ParseAnswer(b)
+	got, err := rules.ParsePeerStatus(b)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -220,7 +220,7 @@ func (s *stage) seed(v *rules.View, machine byte, by *actor) {
 }
 
 func (s *stage) decide(n *actor, v rules.View, dies string) []string {
-	old := rules.Attest(n.state, n.own)
+	old := rules.NewPeerStatus(n.state, n.own)
 	n.state = rules.Learn(n.state, v.Nodes)
 	p := rules.Decide(n.state, v)
 	out := []string{planText(p)}
@@ -244,10 +244,10 @@ func (s *stage) decide(n *actor, v rules.View, dies string) []string {
 	case p.Kind == rules.Start && dies == "in the start":
 		n.data = rules.DataEmpty
 	case p.Kind == rules.Start:
-		n.data = rules.DataWhole
+		n.data = rules.DataPresent
 	case p.Kind == rules.Enter && dies == "in the start":
 	case p.Kind == rules.Enter:
-		n.data = rules.DataWhole
+		n.data = rules.DataPresent
 	case p.Kind == rules.Release, p.Kind == rules.Expel:
 		n.data = rules.DataNone
 	}
@@ -279,7 +279,7 @@ func planText(p rules.Plan) string {
 }
 
 func stateText(s rules.State) string {
-	a := rules.Attest(s, rules.Own{})
+	a := rules.NewPeerStatus(s, rules.Own{})
 	return answerText(&a)
 }
 

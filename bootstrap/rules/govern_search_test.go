@@ -14,9 +14,9 @@ func formedOf(n, founders int, want uint8) memberWorld {
 	w := memberWorld{n: n, want: want}
 	var l []entry
 	for i := range n {
-		b := machine{up: true, node: uint8(i + 1), addr: uint8(i + 1), home: true}
+		b := machine{up: true, node: uint8(i + 1), addr: uint8(i + 1), cluster: true}
 		if i < founders {
-			b.home = false
+			b.cluster = false
 			b.founder = true
 			b.started = true
 			b.member = true
@@ -70,12 +70,12 @@ func lateFounder(n int) memberWorld {
 // grown returns a former single-node cluster, with data, and n-1 empty nodes that join it.
 func grown(n int) memberWorld {
 	w := formedOf(n, 1, uint8(n))
-	w.machines[0].founder, w.machines[0].home = false, true
+	w.machines[0].founder, w.machines[0].cluster = false, true
 	for i := range n {
 		w.machines[i].joins = true
 	}
 	for i := 1; i < n; i++ {
-		w.machines[i].home = false
+		w.machines[i].cluster = false
 	}
 	return w
 }

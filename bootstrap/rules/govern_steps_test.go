@@ -32,20 +32,20 @@ type transition struct {
 
 // nodeset holds the node identities of all worlds. It memoizes results, since Decide is called millions of times.
 type nodeset struct {
-	ids     [32]string
-	urls    [32]string
-	nodes   map[string]uint8
-	addrs   map[string]uint8
-	roster  rules.Roster
-	hash    rules.Hash
-	pledged [32]rules.State // pledged
-	peers   []rules.KnownNode
-	answers map[answerKey]*rules.Answer
-	calls   int
-	names   bool // as in the events of the world at hand
-	kinds   map[rules.Kind]int
-	steps   map[rules.StepKind]int
-	decided map[string]rules.Plan
+	ids      [32]string
+	urls     [32]string
+	nodes    map[string]uint8
+	addrs    map[string]uint8
+	roster   rules.Roster
+	hash     rules.Hash
+	pledged  [32]rules.State // pledged
+	peers    []rules.KnownNode
+	statuses map[answerKey]*rules.PeerStatus
+	calls    int
+	names    bool // as in the events of the world at hand
+	kinds    map[rules.Kind]int
+	steps    map[rules.StepKind]int
+	decided  map[string]rules.Plan
 }
 
 // answerKey is what an answer depends on, beside what its member knows.
@@ -92,7 +92,7 @@ func (m *nodeset) form(n int) {
 	for i := 1; i <= n; i++ {
 		m.pledged[i] = rules.Apply(rules.State{ID: m.ids[i]}, rules.Plan{Kind: rules.Pledge, Roster: &m.roster})
 	}
-	m.answers = map[answerKey]*rules.Answer{}
+	m.statuses = map[answerKey]*rules.PeerStatus{}
 	m.kinds = map[rules.Kind]int{}
 	m.steps = map[rules.StepKind]int{}
 	m.decided = map[string]rules.Plan{}
@@ -109,8 +109,8 @@ func (m *nodeset) state(b *machine) rules.State {
 	s.Discard = b.discard
 	s.Left = b.left
 	s.RaftID = rules.RaftID(b.high)
-	if b.home {
-		s.Home = m.hash
+	if b.cluster {
+		s.TargetCluster = m.hash
 	}
 	if b.aborted {
 		s.Aborted = []rules.Hash{m.hash}
@@ -129,7 +129,7 @@ func (b *machine) save(s *rules.State) {
 	b.discard = s.Discard
 	b.left = s.Left
 	b.high = uint8(s.RaftID)
-	b.home, b.aborted = s.Home != (rules.Hash{}), len(s.Aborted) > 0
+	b.cluster, b.aborted = s.TargetCluster != (rules.Hash{}), len(s.Aborted) > 0
 }
 
 func (m *nodeset) own(b *machine, want uint8) rules.Own {
@@ -150,8 +150,8 @@ func (m *nodeset) own(b *machine, want uint8) rules.Own {
 	return o
 }
 
-// answer is what a machine attests, with the list that its member knows.
-func (m *nodeset) answer(w *memberWorld, j int, leader rules.RaftID) *rules.Answer {
+// status is what a machine attests, with the list that its member knows.
+func (m *nodeset) status(w *memberWorld, j int, leader rules.RaftID) *rules.PeerStatus {
 	b := w.machines[j]
 	k := answerKey{b, w.want}
 	k.machine.up = false
@@ -159,12 +159,12 @@ func (m *nodeset) answer(w *memberWorld, j int, leader rules.RaftID) *rules.Answ
 	k.machine.data = 0
 	k.machine.id = 0
 	k.machine.ver = 0
-	base := m.answers[k]
+	base := m.statuses[k]
 	if base == nil {
-		a := rules.Attest(m.state(&b), m.own(&b, w.want))
+		a := rules.NewPeerStatus(m.state(&b), m.own(&b, w.want))
 		a.Changes, a.AtOnce = true, b.left
 		base = &a
-		m.answers[k] = base
+		m.statuses[k] = base
 	}
 	a := *base
 	if b.data > 0 && !b.stuck && w.at(b.id) >= 0 {
@@ -189,7 +189,7 @@ func (m *nodeset) view(w *memberWorld, i int, hear uint8) rules.View {
 	b := &w.machines[i]
 	v := rules.View{Own: m.own(b, w.want), AtOnce: b.left}
 	if b.data > 0 {
-		v.Data = rules.DataWhole
+		v.Data = rules.DataPresent
 	}
 	if m.names {
 		v.Seeds = []rules.Seed{{Name: entryOf(1)}, {Name: entryOf(2)}, {Name: entryOf(3)}}
@@ -204,7 +204,7 @@ func (m *nodeset) view(w *memberWorld, i int, hear uint8) rules.View {
 		if j == i || !w.machines[j].up || hear>>j&1 == 0 {
 			continue
 		}
-		v.Nodes = append(v.Nodes, rules.Seen{ID: m.ids[w.machines[j].node], Answer: m.answer(w, j, leader), Fresh: true, Stable: true})
+		v.Nodes = append(v.Nodes, rules.Observation{ID: m.ids[w.machines[j].node], Status: m.status(w, j, leader), Fresh: true, Stable: true})
 	}
 	return v
 }
@@ -263,7 +263,7 @@ func (m *nodeset) successors(w *memberWorld, r *events) (out []transition) {
 		if !b.up && int(w.wipes) < r.wipes && b.data > 0 {
 			x := *w
 			x.wipes++
-			x.machines[i] = machine{node: b.node + heirOf, addr: b.addr, home: !b.joins, joins: b.joins}
+			x.machines[i] = machine{node: b.node + heirOf, addr: b.addr, cluster: !b.joins, joins: b.joins}
 			if r.names {
 				x.machines[i].addr += heirOf
 			}
@@ -379,7 +379,7 @@ func (m *nodeset) leaderTransitions(w *memberWorld, i int, r *events) (out []tra
 		}
 		m.links(w, i, r, func(hear, reach uint8) {
 			s := m.govern(w, i, hear, reach, gone)
-			if s.Kind == rules.StepNone || s.Kind == rules.StepHandOn || slices.Contains(seen, s) {
+			if s.Kind == rules.StepNone || s.Kind == rules.StepTransferLeadership || slices.Contains(seen, s) {
 				return
 			}
 			seen = append(seen, s)
@@ -397,8 +397,8 @@ func (m *nodeset) leaderTransitions(w *memberWorld, i int, r *events) (out []tra
 }
 
 // links calls yield with each combination of peers that the cluster RPC and raft can reach.
-func (m *nodeset) links(w *memberWorld, i int, r *events, yield func(hear, reach uint8)) {
-	yield(0xff, 0xff)
+func (m *nodeset) links(w *memberWorld, i int, r *events, supersede func(hear, reach uint8)) {
+	supersede(0xff, 0xff)
 	if !r.links {
 		return
 	}
@@ -414,7 +414,7 @@ func (m *nodeset) links(w *memberWorld, i int, r *events, yield func(hear, reach
 			hear &^= uint8(k>>(2*n)&1) << j
 			reach &^= uint8(k>>(2*n+1)&1) << j
 		}
-		yield(hear, reach)
+		supersede(hear, reach)
 	}
 }
 

@@ -26,8 +26,8 @@ type machine struct {
 	want       uint8 // configured voters, if different from memberWorld.want
 
 	// The node's state, as far as it matters here; see state.
-	founder, started, member, home, discard, left, aborted bool
-	high                                                   uint8 // State.RaftID
+	founder, started, member, cluster, discard, left, aborted bool
+	high                                                      uint8 // State.RaftID
 
 	// The member directory.
 	data uint8 // 0: none; 1: empty log, so it grants any vote; 2: complete
@@ -279,7 +279,7 @@ func (w *memberWorld) text() string {
 		b = append(b, n)
 	}
 	for _, m := range w.machines[:w.n] {
-		bit(m.up, m.stuck, m.moved, m.founder, m.started, m.member, m.home, m.discard)
+		bit(m.up, m.stuck, m.moved, m.founder, m.started, m.member, m.cluster, m.discard)
 		bit(m.left, m.aborted, m.joins)
 		b = append(b, m.want, m.node, m.addr, m.high, m.data, m.id, m.ver)
 	}

@@ -87,13 +87,13 @@ func (w site) view(i int) View {
 	for j, b := range w.machines[:w.n] {
 		own := healView(j).Own
 		own.Voters = w.want
-		a := Attest(w.state(j), own)
+		a := NewPeerStatus(w.state(j), own)
 		a.Changes = true
 		a.History = log(j)
 		a.Heals = b.asks
-		a.NoRoom = b.full
+		a.NoSpace = b.full
 		if b.differs {
-			a.Damage = DamageDiffers
+			a.Corruption = CorruptionMismatch
 		}
 		if b.runs {
 			a.Runs = RaftID(j + 1)
@@ -116,7 +116,7 @@ func (w site) viewBeforeFaults(i int) View {
 		w.machines[j].data = 0
 	}
 	v := w.view(i)
-	v.Check.Standing.Copied = v.Check.Revision + 1
+	v.Check.Applied.Copied = v.Check.Revision + 1
 	return v
 }
 
@@ -174,13 +174,13 @@ func (w site) next(visit func(site)) string {
 		}
 		p := Decide(w.state(i), v)
 		switch {
-		case p.Damage != "" && b.data == 0:
+		case p.Corruption != "" && b.data == 0:
 			return "correct data is reported as corrupt"
 		case p.Kind == Expel && b.listed:
 			return "data is set aside before its member is removed"
 		case p.Kind == Expel && b.healed:
 			return "a machine heals twice in a day"
-		case p.Kind == Expel && p.Keep != KeepHealed:
+		case p.Kind == Expel && p.Retention != RetainHealed:
 			return "the data of a healing is not kept as such"
 		case p.Kind == Expel:
 			with(i, func(_ *site, b *machine) { *b = machine{healed: p.Healed != nil} })
@@ -283,16 +283,16 @@ func TestHealingObstacles(t *testing.T) {
 		"switched off":      func(_ *State, v *View) { v.Manual = true },
 		"it still runs":     func(_ *State, v *View) { v.Runs = true },
 		"no majority":       func(_ *State, v *View) { v.Nodes = v.Nodes[:1] },
-		"no leader":         func(_ *State, v *View) { v.Nodes[0].Answer.Leader = 0 },
-		"no history":        func(_ *State, v *View) { v.Nodes[0].Answer.History = nil },
-		"another version":   func(_ *State, v *View) { v.Nodes[1].Answer.Version = "2" },
-		"another cluster":   func(_ *State, v *View) { v.Nodes[0].Answer.History.Cluster = 10 },
+		"no leader":         func(_ *State, v *View) { v.Nodes[0].Status.Leader = 0 },
+		"no history":        func(_ *State, v *View) { v.Nodes[0].Status.History = nil },
+		"another version":   func(_ *State, v *View) { v.Nodes[1].Status.Version = "2" },
+		"another cluster":   func(_ *State, v *View) { v.Nodes[0].Status.History.Cluster = 10 },
 		"a longer log":      func(_ *State, v *View) { v.Log.Committed, v.Log.End = 1, 1 },
 		"healed lately":     func(s *State, _ *View) { s.Healed = &Healing{At: lately} },
-		"the others recall": func(s *State, v *View) { v.Nodes[1].Answer.Known = []Counter{{ID: s.ID, Healed: lately}} },
-		"a copy may run":    func(s *State, _ *View) { s.Doubt = s.Starts + 1 },
+		"the others recall": func(s *State, v *View) { v.Nodes[1].Status.Known = []Counter{{ID: s.ID, Healed: lately}} },
+		"a copy may run":    func(s *State, _ *View) { s.ReportedStarts = s.Starts + 1 },
 		"id-twice": func(s *State, v *View) {
-			v.Alone, v.Nodes = true, append(v.Nodes, freshAnswers(&Answer{ID: s.ID, Boot: "other"})...)
+			v.Alone, v.Nodes = true, append(v.Nodes, freshAnswers(&PeerStatus{ID: s.ID, Boot: "other"})...)
 		},
 	} {
 		w := site{n: 3, want: 3}
@@ -300,7 +300,7 @@ func TestHealingObstacles(t *testing.T) {
 			w.machines[i] = machine{runs: i < 2, listed: true, member: true}
 		}
 		s, v := w.state(2), w.view(2)
-		v.Damaged = "a page is unreadable"
+		v.FileCorruption = "a page is unreadable"
 		change(&s, &v)
 		if p := Decide(s, v); p.Kind != Blocked || p.Heals != (name == "") || (p.Waiting[0].Code == "healing") != (p.Heals || v.Runs) {
 			t.Errorf("%s: %+v", name, p)
@@ -315,15 +315,15 @@ func TestOldDiskHeals(t *testing.T) {
 	w.machines[2].member = true
 	s, v := w.state(2), w.view(2)
 	later := KnownNode{ID: s.ID, Starts: s.Starts + 3, Boots: []string{"later"}}
-	v.Alone, v.Nodes[0].Answer.Known = true, []Counter{{ID: later.ID, Starts: later.Starts, Boots: later.Boots}}
+	v.Alone, v.Nodes[0].Status.Known = true, []Counter{{ID: later.ID, Starts: later.Starts, Boots: later.Boots}}
 	healed := Apply(s, Decide(s, v))
 	if healed.Member || healed.Healed == nil || healed.Starts <= later.Starts || healed.RaftID < s.RaftID+3<<44 {
 		t.Fatalf("%+v", healed)
 	}
-	answer := Attest(healed, v.Own)
-	other := Learn(State{ID: healID(0), Peers: []KnownNode{later}}, freshAnswers(&answer))
-	old := Attest(s, v.Own)
-	if known := Attest(Learn(other, freshAnswers(&old)), v.Own).Known; known[0].Healed != searchNow.Unix() {
+	status := NewPeerStatus(healed, v.Own)
+	other := Learn(State{ID: healID(0), Peers: []KnownNode{later}}, freshAnswers(&status))
+	old := NewPeerStatus(s, v.Own)
+	if known := NewPeerStatus(Learn(other, freshAnswers(&old)), v.Own).Known; known[0].Healed != searchNow.Unix() {
 		t.Errorf("the others forget the healing: %+v", known)
 	}
 }

@@ -8,32 +8,32 @@ import (
 // raft assumes that a disk keeps what it has synced, and cannot notice a rollback. So the nodes compare their logs in
 // every round. The rule numbers refer to "Rolled-back disks" in DESIGN.md.
 //
-// If the comparison stops a member, a saved Yield keeps it stopped across restarts. If Yield.Ours is 0, the member only
-// lacks writes, and may resume automatically. Otherwise an operator must choose whose data to keep.
+// If the comparison stops a member, a saved Supersession keeps it stopped across restarts. If Supersession.Ours is 0,
+// the member only lacks writes, and may resume automatically. Otherwise an operator must choose whose data to keep.
 
 // decideHistory stops a member whose log has lost committed entries, or conflicts with another member's. The Kind is
 // empty if the member may run.
 func (d *decision) decideHistory() (Kind, []Reason) {
-	stop := d.state.Yields
+	stop := d.state.Superseded
 	if d.plan.released || (stop != nil && d.rivalDiscardedData(stop)) {
 		d.plan.released = true
 		stop = nil
 	}
-	hasLog := d.state.Member && d.view.Log != nil && d.plan.Damage != DamageMissing
+	hasLog := d.state.Member && d.view.Log != nil && d.plan.Corruption != CorruptionMissing
 	awaitsChoice := stop != nil && stop.Ours > 0
 	if hasLog && !awaitsChoice {
 		stop = d.compareLogs(stop)
 	}
 	if stop != nil {
-		return d.yield(stop)
+		return d.supersede(stop)
 	}
 	return "", nil
 }
 
-// compareLogs returns why this member must stop or stay stopped, or nil. stop is the saved Yield, if any.
-func (d *decision) compareLogs(stop *Yield) *Yield {
-	if y := d.checkLogConflict(); y != nil {
-		return y
+// compareLogs returns why this member must stop or stay stopped, or nil. stop is the saved Supersession, if any.
+func (d *decision) compareLogs(stop *Supersession) *Supersession {
+	if sup := d.checkLogConflict(); sup != nil {
+		return sup
 	}
 	d.plan.Soon = stop != nil || d.lagsWithoutLeader()
 	if stop != nil {
@@ -43,8 +43,8 @@ func (d *decision) compareLogs(stop *Yield) *Yield {
 		d.plan.released = true
 		return nil
 	}
-	if y := d.checkLostCommits(); y != nil {
-		return y
+	if sup := d.checkLostCommits(); sup != nil {
+		return sup
 	}
 	if d.isCatchingUp() {
 		d.plan.CatchUp = d.view.CatchUp
@@ -54,30 +54,30 @@ func (d *decision) compareLogs(stop *Yield) *Yield {
 }
 
 // comparableLogs returns this round's answers of the members whose logs can be compared with this node's.
-func (d *decision) comparableLogs() (all []*Answer) {
+func (d *decision) comparableLogs() (all []*PeerStatus) {
 	for i := range d.view.Nodes {
-		if a := d.freshAnswer(i); a != nil && d.isComparable(a) {
-			all = append(all, a)
+		if st := d.freshStatus(i); st != nil && d.isComparable(st) {
+			all = append(all, st)
 		}
 	}
 	return all
 }
 
 // logOf returns this round's answer of that member, or nil if the member is unreachable or its log cannot be compared.
-func (d *decision) logOf(member RaftID) *Answer {
-	for _, a := range d.comparableLogs() {
-		if a.History.Member == member {
-			return a
+func (d *decision) logOf(member RaftID) *PeerStatus {
+	for _, st := range d.comparableLogs() {
+		if st.History.Member == member {
+			return st
 		}
 	}
 	return nil
 }
 
-func (d *decision) isComparable(a *Answer) bool {
-	if d.view.Log == nil || a.History == nil {
+func (d *decision) isComparable(st *PeerStatus) bool {
+	if d.view.Log == nil || st.History == nil {
 		return false
 	}
-	return a.History.Cluster == d.view.Log.Cluster && a.History.Member != d.view.Log.Member
+	return st.History.Cluster == d.view.Log.Cluster && st.History.Member != d.view.Log.Member
 }
 
 func (d *decision) hasLeader() bool { return d.view.Leads || d.leader() != nil }
@@ -96,7 +96,7 @@ func (d *decision) commitPosition(h *History) Position {
 // lagsWithoutLeader reports whether this member lacks a committed entry while there is no leader. The logs should then
 // be compared again soon, so that the voters that lack the entry stop before they elect a leader.
 func (d *decision) lagsWithoutLeader() bool {
-	hasMore := func(a *Answer) bool { return d.view.Log.lacks(d.commitPosition(a.History)) }
+	hasMore := func(st *PeerStatus) bool { return d.view.Log.lacks(d.commitPosition(st.History)) }
 	return !d.hasLeader() && slices.ContainsFunc(d.comparableLogs(), hasMore)
 }
 
@@ -107,20 +107,20 @@ func (d *decision) lagsWithoutLeader() bool {
 // it is checked against this round's commits. Other logs are checked only against those of the previous round.
 //
 // It implements the rules "lost commits" and "read later".
-func (d *decision) checkLostCommits() *Yield {
+func (d *decision) checkLostCommits() *Supersession {
 	logs := d.comparableLogs()
-	for _, a := range logs {
-		if d.quorumLacks(a.History, nil) {
-			return d.yieldForLostCommits(a)
+	for _, st := range logs {
+		if d.quorumLacks(st.History, nil) {
+			return d.supersedeForLostCommits(st)
 		}
 	}
-	for _, a := range d.view.Earlier {
-		if !d.isComparable(a) || !d.quorumLacks(a.History, logs) {
+	for _, st := range d.view.Earlier {
+		if !d.isComparable(st) || !d.quorumLacks(st.History, logs) {
 			continue
 		}
-		hasItsTurn := d.isCatchingUp() && d.laggingVotersBelowQuorum(d.findSource(a, d.commitPosition(a.History).Index), d.view.CatchUp, noClaim)
+		hasItsTurn := d.isCatchingUp() && d.laggingVotersBelowQuorum(d.findSource(st, d.commitPosition(st.History).Index), d.view.CatchUp, noClaim)
 		if !hasItsTurn {
-			return d.yieldForLostCommits(a)
+			return d.supersedeForLostCommits(st)
 		}
 	}
 	return nil
@@ -128,23 +128,23 @@ func (d *decision) checkLostCommits() *Yield {
 
 // quorumLacks reports whether this voter, together with voters among others, forms a quorum that lacks the last
 // committed entry of reference.
-func (d *decision) quorumLacks(reference *History, others []*Answer) bool {
+func (d *decision) quorumLacks(reference *History, others []*PeerStatus) bool {
 	entry := d.commitPosition(reference)
 	votesWithout := func(h *History) bool { return reference.hasVoter(h.Member) && !h.isTruncated() && h.lacks(entry) }
 	lacking := 1
-	for _, a := range others {
-		if votesWithout(a.History) {
+	for _, st := range others {
+		if votesWithout(st.History) {
 			lacking++
 		}
 	}
 	return votesWithout(d.view.Log) && lacking >= reference.quorum()
 }
 
-func (d *decision) yieldForLostCommits(a *Answer) *Yield {
-	index := d.commitPosition(a.History).Index
-	y := d.yieldTo(a, 0, index-min(d.view.Log.End, index-1))
-	y.Index = index
-	return y
+func (d *decision) supersedeForLostCommits(st *PeerStatus) *Supersession {
+	index := d.commitPosition(st.History).Index
+	sup := d.supersedeBy(st, 0, index-min(d.view.Log.End, index-1))
+	sup.Index = index
+	return sup
 }
 
 // canResume implements rule 2. A voter that has stopped for lack of committed entries normally resumes if:
@@ -159,22 +159,22 @@ func (d *decision) yieldForLostCommits(a *Answer) *Yield {
 // least one sees the other's claim. If they cannot both start, the voter with the higher raft ID withdraws its claim.
 //
 // It implements the rule "proof".
-func (d *decision) canResume(y *Yield) bool {
-	own, need := d.view.Log, d.catchUpIndex(y)
-	source := d.findSource(d.logOf(y.Member), need)
+func (d *decision) canResume(sup *Supersession) bool {
+	own, need := d.view.Log, d.catchUpIndex(sup)
+	source := d.findSource(d.logOf(sup.Member), need)
 	switch {
 	case own.isTruncated(): // no member starts on a truncated log anyway
 		return true
 	case source == nil:
 		return false
-	case d.plan.Damage != "": // a corrupt member never starts; ending the stop lets its node replace the data
+	case d.plan.Corruption != "": // a corrupt member never starts; ending the stop lets its node replace the data
 		return d.healthyQuorum() != nil
 	case d.hasRecoveredCommits(source, need):
 		return true
 	case !own.isPrefixOf(source.History):
 		return false
 	}
-	lowerClaim := func(a *Answer) bool { return anyClaim(a) && a.History.Member < own.Member }
+	lowerClaim := func(st *PeerStatus) bool { return anyClaim(st) && st.History.Member < own.Member }
 	if d.laggingVotersBelowQuorum(source, need, lowerClaim) {
 		d.plan.CatchUp = need
 	}
@@ -185,29 +185,29 @@ func (d *decision) canResume(y *Yield) bool {
 // hasRecoveredCommits reports whether this stopped member has the missing entries after all. A member runs until the
 // decision to stop is saved; meanwhile it receives entries, and may even be elected. Its log must contain the source's
 // last committed entry, and that must reach need and every other voter's Answer.CatchUp.
-func (d *decision) hasRecoveredCommits(source *Answer, need uint64) bool {
-	for _, a := range d.comparableLogs() {
-		need = max(need, a.CatchUp)
+func (d *decision) hasRecoveredCommits(source *PeerStatus, need uint64) bool {
+	for _, st := range d.comparableLogs() {
+		need = max(need, st.CatchUp)
 	}
 	last := source.History.lastCommitted()
 	return last.Index >= need && slices.Contains(d.view.Log.Found, last)
 }
 
-func anyClaim(a *Answer) bool { return a.CatchUp != 0 }
+func anyClaim(st *PeerStatus) bool { return st.CatchUp != 0 }
 
-func noClaim(*Answer) bool { return false }
+func noClaim(*PeerStatus) bool { return false }
 
 // isCatchingUp reports whether this member has resumed, but has not reached its catch-up index yet.
 func (d *decision) isCatchingUp() bool {
-	return d.plan.Damage == "" && d.view.Log.Committed < d.view.CatchUp
+	return d.plan.Corruption == "" && d.view.Log.Committed < d.view.CatchUp
 }
 
 // catchUpIndex returns the highest index that this stopped member knows to be committed. The next leader must have it.
-func (d *decision) catchUpIndex(y *Yield) uint64 {
-	need := d.lostIndex(y)
-	for _, a := range d.view.Earlier {
-		if d.isComparable(a) {
-			need = max(need, d.commitPosition(a.History).Index)
+func (d *decision) catchUpIndex(sup *Supersession) uint64 {
+	need := d.lostIndex(sup)
+	for _, st := range d.view.Earlier {
+		if d.isComparable(st) {
+			need = max(need, d.commitPosition(st.History).Index)
 		}
 	}
 	return need
@@ -215,24 +215,26 @@ func (d *decision) catchUpIndex(y *Yield) uint64 {
 
 // lostIndex returns the index of the committed entry that this member lacked when it stopped. An older build did not
 // save that index, only the number of missing entries.
-func (d *decision) lostIndex(y *Yield) uint64 { return cmp.Or(y.Index, d.view.End.Index+y.Theirs) }
+func (d *decision) lostIndex(sup *Supersession) uint64 {
+	return cmp.Or(sup.Index, d.view.End.Index+sup.Theirs)
+}
 
 // findSource returns a running voter that has committed the index need, or nil. Its log must agree with that of by,
 // the member that revealed the loss. A voter whose log provably extends ours is preferred.
-func (d *decision) findSource(by *Answer, need uint64) (found *Answer) {
+func (d *decision) findSource(by *PeerStatus, need uint64) (found *PeerStatus) {
 	if by == nil {
 		return nil
 	}
-	for _, a := range d.comparableLogs() {
-		h := a.History
-		works := a.Runs != 0 && a.isActiveMember() && a.Damage == ""
+	for _, st := range d.comparableLogs() {
+		h := st.History
+		works := st.Runs != 0 && st.isActiveMember() && st.Corruption == ""
 		// Compare "need" with the commit index, not with h.End: an uncommitted entry may be a different write.
 		hasWrites := h.Committed >= need && !h.contradicts(by.History)
 		if !works || !hasWrites || !h.hasVoter(h.Member) {
 			continue
 		}
 		if found == nil || d.view.Log.isPrefixOf(h) {
-			found = a
+			found = st
 		}
 	}
 	return found
@@ -246,22 +248,22 @@ func (d *decision) findSource(by *Answer, need uint64) (found *Answer) {
 // start.
 //
 // It implements the rule "resume in turns".
-func (d *decision) laggingVotersBelowQuorum(source *Answer, need uint64, claims func(*Answer) bool) bool {
+func (d *decision) laggingVotersBelowQuorum(source *PeerStatus, need uint64, claims func(*PeerStatus) bool) bool {
 	if source == nil {
 		return false
 	}
 	long, mayRun := source.History, 0
 	for _, id := range long.Voters {
-		a := d.logOf(id)
-		if a == nil {
+		st := d.logOf(id)
+		if st == nil {
 			if !d.reportsNoLog(source.List, id) {
 				mayRun++
 			}
 			continue
 		}
-		caughtUp := a.History.Committed >= need && !a.History.contradicts(long)
-		staysStopped := a.Yields != (Hash{}) && a.Runs == 0 && !claims(a)
-		if !caughtUp && !staysStopped && !a.History.isTruncated() {
+		caughtUp := st.History.Committed >= need && !st.History.contradicts(long)
+		staysStopped := st.SupersededBy != (Hash{}) && st.Runs == 0 && !claims(st)
+		if !caughtUp && !staysStopped && !st.History.isTruncated() {
 			mayRun++
 		}
 	}
@@ -271,19 +273,19 @@ func (d *decision) laggingVotersBelowQuorum(source *Answer, need uint64, claims 
 // reportsNoLog reports whether the member cannot be running, since its node applies again or cannot read its files.
 func (d *decision) reportsNoLog(list []ListEntry, member RaftID) bool {
 	return slices.ContainsFunc(list, func(e ListEntry) bool {
-		a := d.answerOf(e.Node)
-		if e.ID != member || a == nil {
+		st := d.statusOf(e.Node)
+		if e.ID != member || st == nil {
 			return false
 		}
-		return a.Applies || isUnreadable(a.Damage)
+		return st.Applies || isUnreadable(st.Corruption)
 	})
 }
 
-// answerOf returns this round's answer of the node with that ID, or nil.
-func (d *decision) answerOf(id string) *Answer {
+// statusOf returns this round's answer of the node with that ID, or nil.
+func (d *decision) statusOf(id string) *PeerStatus {
 	for i := range d.view.Nodes {
-		if a := d.freshAnswer(i); a != nil && a.ID == id {
-			return a
+		if st := d.freshStatus(i); st != nil && st.ID == id {
+			return st
 		}
 	}
 	return nil
@@ -299,28 +301,28 @@ func (d *decision) answerOf(id string) *Answer {
 //     must not repeat.
 //
 // It implements the rule "log conflict".
-func (d *decision) checkLogConflict() *Yield {
+func (d *decision) checkLogConflict() *Supersession {
 	own := d.view.Log
-	var longest *Yield
+	var longest *Supersession
 	agree := len(own.Voters)
 	shorter := false
-	for _, a := range d.comparableLogs() {
-		at := own.divergesAt(a.History)
+	for _, st := range d.comparableLogs() {
+		at := own.divergesAt(st.History)
 		if at == 0 {
 			continue
 		}
-		if own.hasVoter(a.History.Member) {
+		if own.hasVoter(st.History.Member) {
 			agree--
 		}
-		shorter = shorter || own.End < a.History.Committed
-		y := d.yieldTo(a, committedSince(own, at), committedSince(a.History, at))
-		if longest == nil || y.Theirs > longest.Theirs {
-			longest = y
+		shorter = shorter || own.End < st.History.Committed
+		sup := d.supersedeBy(st, committedSince(own, at), committedSince(st.History, at))
+		if longest == nil || sup.Theirs > longest.Theirs {
+			longest = sup
 		}
 	}
 	hasMajority := agree >= own.quorum()
 	if longest != nil && hasMajority && !shorter {
-		r := d.explainYield(longest)
+		r := d.explainSupersession(longest)
 		r.Code = "history-differs-there"
 		d.plan.Notices = append(d.plan.Notices, r)
 		return nil
@@ -335,13 +337,13 @@ func committedSince(h *History, at uint64) uint64 { return max(h.Committed, at) 
 // unreachable node proves nothing. Neither does an answer without a log, since that may only be unreadable.
 //
 // It implements the rule "the stop stays".
-func (d *decision) rivalDiscardedData(y *Yield) bool {
-	a := d.answerOf(y.By)
-	if a == nil {
+func (d *decision) rivalDiscardedData(sup *Supersession) bool {
+	st := d.statusOf(sup.By)
+	if st == nil {
 		return false
 	}
-	gaveUpItsData := a.Applies && a.Home == y.Home
-	hasNewMember := d.isComparable(a) && a.History.Member != y.Member
+	gaveUpItsData := st.Applies && st.TargetCluster == sup.Cluster
+	hasNewMember := d.isComparable(st) && st.History.Member != sup.Member
 	return gaveUpItsData || hasNewMember
 }
 
@@ -349,34 +351,34 @@ func (d *decision) rivalDiscardedData(y *Yield) bool {
 // writes. The warning is added to the plan only while the cluster has no leader.
 func (d *decision) warnOfStoppedMember() {
 	own := d.view.Log
-	if d.hasLeader() || d.plan.Damage != "" {
+	if d.hasLeader() || d.plan.Corruption != "" {
 		return
 	}
-	for _, a := range d.comparableLogs() {
-		lacksOurWrites := a.History.End < own.Committed && !own.contradicts(a.History)
-		if a.Yields == d.home() && lacksOurWrites {
-			d.plan.Notices = append(d.plan.Notices, Reason{Code: "history-lost-there", Nodes: []NodeRef{d.ref(a.ID)},
-				Have: int(own.Committed - a.History.End), Cure: d.adviseLostCommits()})
+	for _, st := range d.comparableLogs() {
+		lacksOurWrites := st.History.End < own.Committed && !own.contradicts(st.History)
+		if st.SupersededBy == d.cluster() && lacksOurWrites {
+			d.plan.Notices = append(d.plan.Notices, Reason{Code: "history-lost-there", Nodes: []NodeRef{d.ref(st.ID)},
+				Have: int(own.Committed - st.History.End), Cure: d.adviseLostCommits()})
 			return
 		}
 	}
 }
 
-func (d *decision) yieldTo(a *Answer, ours, theirs uint64) *Yield {
-	return &Yield{Home: d.home(), By: a.ID, Name: a.Name, Member: a.History.Member, Ours: ours, Theirs: theirs}
+func (d *decision) supersedeBy(st *PeerStatus, ours, theirs uint64) *Supersession {
+	return &Supersession{Cluster: d.cluster(), By: st.ID, Name: st.Name, Member: st.History.Member, Ours: ours, Theirs: theirs}
 }
 
-func (d *decision) explainYield(y *Yield) Reason {
-	by := d.ref(y.By)
-	by.Name = cmp.Or(by.Name, y.Name)
-	r := Reason{Code: "taken-over", Nodes: []NodeRef{by}, Roster: y.Home, Have: int(y.Ours), Want: int(y.Theirs)}
+func (d *decision) explainSupersession(sup *Supersession) Reason {
+	by := d.ref(sup.By)
+	by.Name = cmp.Or(by.Name, sup.Name)
+	r := Reason{Code: "taken-over", Nodes: []NodeRef{by}, Roster: sup.Cluster, Have: int(sup.Ours), Want: int(sup.Theirs)}
 	switch {
-	case y.Member != 0 && y.Ours == 0:
+	case sup.Member != 0 && sup.Ours == 0:
 		r.Code = "history-lost"
 		r.Cure = d.adviseLostCommits()
-	case y.Member != 0:
+	case sup.Member != 0:
 		r.Code = "history-differs"
-		r.Cure = d.adviseLogConflict(y, r)
+		r.Cure = d.adviseLogConflict(sup, r)
 	default:
 		r.Cure = d.adviseTakenOver()
 	}
@@ -387,5 +389,5 @@ func (d *decision) explainYield(y *Yield) Reason {
 // may then discard this node's data although the cluster has no leader.
 func Disputed(s State, v View) bool {
 	d := decision{state: &s, view: &v}
-	return s.Yields != nil && s.Yields.Member != 0 && d.logOf(s.Yields.Member) != nil
+	return s.Superseded != nil && s.Superseded.Member != 0 && d.logOf(s.Superseded.Member) != nil
 }

@@ -120,16 +120,16 @@ func (h *History) isPrefixOf(long *History) bool {
 func Sought(s State, v View) (indexes []uint64) {
 	d := decision{state: &s, view: &v}
 	for i := range v.Nodes {
-		a := d.lastAnswer(i)
-		if a == nil || !d.isComparable(a) {
+		st := d.lastStatus(i)
+		if st == nil || !d.isComparable(st) {
 			continue
 		}
-		if a.Yields == s.Cluster() && a.History.Last != (Mark{}) {
-			indexes = append(indexes, a.History.Last.Index, a.History.lastCommitted().Index)
+		if st.SupersededBy == s.Cluster() && st.History.Last != (Mark{}) {
+			indexes = append(indexes, st.History.Last.Index, st.History.lastCommitted().Index)
 		}
-		theirs := a.History.lastCommitted().Index
-		lackedWrites := s.Yields != nil && s.Yields.Index != 0
-		if lackedWrites && s.Yields.Index <= theirs && theirs <= v.Log.End {
+		theirs := st.History.lastCommitted().Index
+		lackedWrites := s.Superseded != nil && s.Superseded.Index != 0
+		if lackedWrites && s.Superseded.Index <= theirs && theirs <= v.Log.End {
 			indexes = append(indexes, theirs)
 		}
 	}

@@ -60,7 +60,7 @@ type vm struct {
 	log     letters
 	kind    vmKind
 	phase   vmPhase
-	stop    Yield
+	stop    Supersession
 	catchUp uint64
 	asked   [3]bool // who answered in its last round
 }
@@ -83,14 +83,14 @@ var trioStates = [3]State{healState(0), healState(1), healState(2)}
 
 var trioList = []ListEntry{{ID: 1, Node: trioIDs[0]}, {ID: 2, Node: trioIDs[1]}, {ID: 3, Node: trioIDs[2]}}
 
-func (m vm) stopped() bool { return m.stop != Yield{} }
+func (m vm) stopped() bool { return m.stop != Supersession{} }
 
 func (m vm) damage() string {
 	switch m.kind {
 	case vmTorn, vmUnreadable:
-		return DamageFiles
+		return CorruptionFiles
 	case vmOldDisk:
-		return DamageOld
+		return CorruptionRollback
 	}
 	return ""
 }
@@ -127,10 +127,10 @@ func (m vm) history(i int) *History {
 func (m vm) state(i int) State {
 	s := trioStates[i]
 	if m.stopped() {
-		s.Yields = &m.stop
+		s.Superseded = &m.stop
 	}
 	if m.kind == vmOldDisk {
-		s.Doubt = s.Starts + 1
+		s.ReportedStarts = s.Starts + 1
 	}
 	if m.phase == vmEmpty {
 		s.Member, s.Started = false, false
@@ -139,18 +139,18 @@ func (m vm) state(i int) State {
 }
 
 // answers returns what each node answers; nil if it is off.
-func (w trio) answers() (all [3]*Answer) {
+func (w trio) answers() (all [3]*PeerStatus) {
 	for i, m := range w.vms {
 		if m.phase == vmOff {
 			continue
 		}
-		a := Attest(m.state(i), trioViews[i].Own)
+		a := NewPeerStatus(m.state(i), trioViews[i].Own)
 		a.Changes = true
 		a.History = m.history(i)
 		a.End = uint64(len(m.log))
 		a.CatchUp = m.catchUp
 		if m.phase == vmStopped {
-			a.Damage, a.Salvage = m.damage(), m.kind == vmTorn
+			a.Corruption, a.WALCorrupt = m.damage(), m.kind == vmTorn
 		}
 		if m.phase == vmRunning {
 			a.Runs = RaftID(i + 1)
@@ -172,25 +172,25 @@ func (w trio) answers() (all [3]*Answer) {
 	return all
 }
 
-func (w trio) view(i int, answers [3]*Answer) View {
+func (w trio) view(i int, statuses [3]*PeerStatus) View {
 	m, v := w.vms[i], trioViews[i]
 	v.Log, v.End = m.history(i), Position{m.log.last().Index, m.log.last().Term}
 	if v.Log != nil {
-		v.Log.Found = answers[i].History.Found
+		v.Log.Found = statuses[i].History.Found
 	}
 	v.Runs = m.phase == vmRunning
 	v.Leads = w.leader == i
 	v.CatchUp = m.catchUp
-	v.Salvage = m.kind == vmTorn
-	v.Word, v.Alone = Word{After: LostAfter, List: trioList}, true
-	if m.damage() == DamageFiles {
-		v.Damaged = "a file is damaged"
+	v.WALCorrupt = m.kind == vmTorn
+	v.TakeOver, v.Alone = TakeOverRequest{After: LostAfter, List: trioList}, true
+	if m.damage() == CorruptionFiles {
+		v.FileCorruption = "a file is damaged"
 	}
-	for j, a := range answers {
+	for j, a := range statuses {
 		if j == i {
 			continue
 		}
-		v.Nodes = append(v.Nodes, Seen{ID: trioIDs[j], Answer: a, Fresh: a != nil, For: time.Minute})
+		v.Nodes = append(v.Nodes, Observation{ID: trioIDs[j], Status: a, Fresh: a != nil, For: time.Minute})
 		if a != nil && m.asked[j] {
 			v.Earlier = append(v.Earlier, a)
 		}
@@ -199,22 +199,22 @@ func (w trio) view(i int, answers [3]*Answer) View {
 }
 
 // round returns the site after the node i has acted on these answers.
-func (w trio) round(i int, answers [3]*Answer) trio {
+func (w trio) round(i int, statuses [3]*PeerStatus) trio {
 	m := &w.vms[i]
 	if m.phase == vmAsking && m.kind != vmOldBuild { // it asks twice before it starts
 		m.asked = [3]bool{true, true, true}
 	}
-	s, v := m.state(i), w.view(i, answers)
+	s, v := m.state(i), w.view(i, statuses)
 	p := Decide(s, v)
 	if m.kind == vmOldBuild {
 		p = decideAsOldBuild(s, v)
 	}
-	for j, a := range answers {
+	for j, a := range statuses {
 		m.asked[j] = a != nil
 	}
-	m.stop, m.catchUp = Yield{}, p.CatchUp
-	if y := Apply(s, p).Yields; y != nil {
-		m.stop = *y
+	m.stop, m.catchUp = Supersession{}, p.CatchUp
+	if sup := Apply(s, p).Superseded; sup != nil {
+		m.stop = *sup
 	}
 	if p.Kind != Restart {
 		m.phase = vmStopped
@@ -228,22 +228,22 @@ func (w trio) round(i int, answers [3]*Answer) trio {
 func decideAsOldBuild(s State, v View) Plan {
 	d := decision{state: &s, view: &v}
 	own, logs := v.Log, d.comparableLogs()
-	if y := s.Yields; y != nil {
-		lacks := func(a *Answer) bool { return a.History.Committed < own.End+y.Theirs }
+	if sup := s.Superseded; sup != nil {
+		lacks := func(a *PeerStatus) bool { return a.History.Committed < own.End+sup.Theirs }
 		recovered := len(logs) == 2 && !slices.ContainsFunc(logs, lacks) && !logs[0].History.contradicts(logs[1].History)
-		if !d.rivalDiscardedData(y) && (y.Ours > 0 || !recovered) {
-			return Plan{Kind: Blocked, yields: y}
+		if !d.rivalDiscardedData(sup) && (sup.Ours > 0 || !recovered) {
+			return Plan{Kind: Blocked, supersession: sup}
 		}
 	}
-	if y := d.checkLogConflict(); y != nil {
-		return Plan{Kind: Blocked, yields: y}
+	if sup := d.checkLogConflict(); sup != nil {
+		return Plan{Kind: Blocked, supersession: sup}
 	}
 	for _, has := range v.Earlier {
 		for _, o := range logs {
 			bothLack := has.History != nil && max(own.End, o.History.End) < has.History.Committed
 			otherGoesOn := o.Runs != 0 && o.History.Member < own.Member
 			if bothLack && (has.Runs == 0 || otherGoesOn) {
-				return Plan{Kind: Blocked, yields: d.yieldTo(has, 0, has.History.Committed-own.End)}
+				return Plan{Kind: Blocked, supersession: d.supersedeBy(has, 0, has.History.Committed-own.End)}
 			}
 		}
 	}
@@ -307,7 +307,7 @@ func (w trio) growsWhileStopping(i int) []trio {
 }
 
 // step lets the node i finish its start, or have a round.
-func (w trio) step(i int, answers [3]*Answer) trio {
+func (w trio) step(i int, statuses [3]*PeerStatus) trio {
 	switch w.vms[i].phase {
 	case vmOff, vmEmpty:
 		return w
@@ -315,7 +315,7 @@ func (w trio) step(i int, answers [3]*Answer) trio {
 		w.vms[i].phase = vmRunning
 		return w
 	}
-	return w.round(i, answers)
+	return w.round(i, statuses)
 }
 
 // turn gives each node and raft one step.

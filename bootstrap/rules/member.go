@@ -56,7 +56,7 @@ type Raft struct {
 	Links     []RaftID    // this member, and those that have a raft stream open to it
 
 	// Removed is true if this process's most recent member stopped because the cluster removed it. The process itself
-	// keeps running. It calls bootstrap.Driver.Hurry, so that the driver soon decides what to do next.
+	// keeps running. It calls bootstrap.Driver.PollNow, so that the driver soon decides what to do next.
 	Removed bool
 }
 
@@ -93,8 +93,9 @@ const (
 	StepPromote StepKind = "promote"
 	// StepRemove takes a member off the list, and clears any etcd alarm that names that member.
 	StepRemove StepKind = "remove"
-	// StepHandOn transfers raft leadership to the step's voter, because the current leader is to be removed.
-	StepHandOn StepKind = "hand-on"
+	// StepTransferLeadership transfers raft leadership to the step's voter, because the current leader is to be
+	// removed.
+	StepTransferLeadership StepKind = "hand-on"
 	// StepVoters writes Step.Voters, the wanted number of voters, to /quorate/v1/members/voters in decimal digits.
 	StepVoters StepKind = "voters"
 	// StepReturned deletes a node's key below /quorate/v1/members/gone/. An operator has declared the node gone, but it

@@ -21,17 +21,17 @@ import (
 // a third node. That node must have answered in the latest round of requests. Its answer must show that it is in this
 // node's cluster, and runs its member under the listed raft ID. The set of voters does not change, and raft checks the
 // cluster ID and member ID of each peer.
-func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []ListEntry {
-	home := s.Cluster()
-	if home == (Hash{}) && s.Started {
-		home = s.Pledged()
+func Astray(s State, list []ListEntry, nodes []Observation, told map[RaftID]string) []ListEntry {
+	cluster := s.Cluster()
+	if cluster == (Hash{}) && s.Started {
+		cluster = s.Pledged()
 	}
-	if home == (Hash{}) {
+	if cluster == (Hash{}) {
 		return nil
 	}
 	var moved []ListEntry
 	for _, e := range list {
-		url, before := advertisedURL(home, e, nodes), told[e.ID]
+		url, before := advertisedURL(cluster, e, nodes), told[e.ID]
 		outdated := !SameURL(url, e.URL) || (before != "" && url != before)
 		if e.Node != s.ID && url != "" && outdated {
 			e.URL = url
@@ -43,25 +43,25 @@ func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []L
 
 // advertisedURL returns the peer URL that the member e advertises. It returns "" if the member is unreachable, or if
 // two processes answer for it with different URLs, as with a cloned disk.
-func advertisedURL(home Hash, e ListEntry, nodes []Seen) string {
+func advertisedURL(cluster Hash, e ListEntry, nodes []Observation) string {
 	url := ""
 	for _, n := range nodes {
-		a := n.Answer
-		if !n.Fresh || a == nil || a.ID != e.Node || a.Runs != e.ID || !a.belongsTo(home) {
+		st := n.Status
+		if !n.Fresh || st == nil || st.ID != e.Node || st.Runs != e.ID || !st.belongsTo(cluster) {
 			continue
 		}
-		if url != "" && url != a.Advertise.PeerURL {
+		if url != "" && url != st.Advertise.PeerURL {
 			return ""
 		}
-		url = a.Advertise.PeerURL
+		url = st.Advertise.PeerURL
 	}
 	return url
 }
 
 // belongsTo reports whether the node is a member of the cluster home, or has begun to form or join it.
-func (a *Answer) belongsTo(home Hash) bool {
-	founding := a.Member == Hash{} && a.Started && a.Pledge != nil
-	return a.Member == home || a.Home == home || (founding && a.Pledge.Hash() == home)
+func (st *PeerStatus) belongsTo(cluster Hash) bool {
+	founding := st.Member == Hash{} && st.Started && st.Pledge != nil
+	return st.Member == cluster || st.TargetCluster == cluster || (founding && st.Pledge.Hash() == cluster)
 }
 
 // OffList returns a problem if this node is a voter, and its entry on the join list seems to be out of date.

@@ -12,31 +12,31 @@ func TestMoved(t *testing.T) {
 	t.Parallel()
 	const there = "https://10.60.0.2:4782"
 	for name, c := range map[string]struct {
-		change func(*governCase, *rules.Answer)
+		change func(*governCase, *rules.PeerStatus)
 		moved  bool
 	}{
-		"has another address":         {func(*governCase, *rules.Answer) {}, true},
-		"was let in, is no voter yet": {func(c *governCase, a *rules.Answer) { a.Member, a.Home = rules.Hash{}, c.s.MemberOf() }, true},
-		"never saw a quorum, nor did this node": {func(c *governCase, a *rules.Answer) {
+		"has another address":         {func(*governCase, *rules.PeerStatus) {}, true},
+		"was let in, is no voter yet": {func(c *governCase, a *rules.PeerStatus) { a.Member, a.TargetCluster = rules.Hash{}, c.s.MemberOf() }, true},
+		"never saw a quorum, nor did this node": {func(c *governCase, a *rules.PeerStatus) {
 			a.Member = rules.Hash{}
 			a.Started = true
 			a.Pledge = c.s.Pledge
 			c.s.Member = false
 		}, true},
-		"is where the list says":           {func(c *governCase, a *rules.Answer) { a.Advertise.PeerURL = c.l.List[1].URL }, false},
-		"answered in an earlier round":     {func(c *governCase, _ *rules.Answer) { c.v.Nodes[0].Fresh = false }, false},
-		"runs under another raft ID":       {func(_ *governCase, a *rules.Answer) { a.Runs++ }, false},
-		"does not run":                     {func(_ *governCase, a *rules.Answer) { a.Runs = 0 }, false},
-		"is in another cluster":            {func(_ *governCase, a *rules.Answer) { a.Member = rules.Hash{1} }, false},
-		"is another node with its raft ID": {func(_ *governCase, a *rules.Answer) { a.ID = nodeID('x') }, false},
-		"answers from two disks": {func(c *governCase, a *rules.Answer) {
+		"is where the list says":           {func(c *governCase, a *rules.PeerStatus) { a.Advertise.PeerURL = c.l.List[1].URL }, false},
+		"answered in an earlier round":     {func(c *governCase, _ *rules.PeerStatus) { c.v.Nodes[0].Fresh = false }, false},
+		"runs under another raft ID":       {func(_ *governCase, a *rules.PeerStatus) { a.Runs++ }, false},
+		"does not run":                     {func(_ *governCase, a *rules.PeerStatus) { a.Runs = 0 }, false},
+		"is in another cluster":            {func(_ *governCase, a *rules.PeerStatus) { a.Member = rules.Hash{1} }, false},
+		"is another node with its raft ID": {func(_ *governCase, a *rules.PeerStatus) { a.ID = nodeID('x') }, false},
+		"answers from two disks": {func(c *governCase, a *rules.PeerStatus) {
 			b := *a
 			b.Advertise.PeerURL = "https://10.60.0.9:4782"
-			c.v.Nodes = append(c.v.Nodes, rules.Seen{ID: b.ID, Answer: &b, Fresh: true})
+			c.v.Nodes = append(c.v.Nodes, rules.Observation{ID: b.ID, Status: &b, Fresh: true})
 		}, false},
 	} {
 		k := newGovernCase()
-		a := k.v.Nodes[0].Answer
+		a := k.v.Nodes[0].Status
 		a.Advertise.PeerURL = there
 		c.change(k, a)
 		var want []rules.ListEntry

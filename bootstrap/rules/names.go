@@ -36,8 +36,8 @@ func (d *decision) nameOwner(s *Seed) string {
 		id, n = d.state.ID, 1
 	}
 	for i := range d.view.Nodes {
-		if a := d.freshAnswer(i); a != nil && a.Is == s.Name && s.allows(a.Advertise) {
-			id, n = a.ID, n+1
+		if st := d.freshStatus(i); st != nil && st.Is == s.Name && s.allows(st.Advertise) {
+			id, n = st.ID, n+1
 		}
 	}
 	if n != 1 {
@@ -73,8 +73,8 @@ func (d *decision) claimedName(node string) string {
 		return d.view.Is
 	}
 	for i := range d.view.Nodes {
-		if a := d.lastAnswer(i); a != nil && a.ID == node {
-			return a.Is
+		if st := d.lastStatus(i); st != nil && st.ID == node {
+			return st.Is
 		}
 	}
 	if at, known := Find(d.state.Peers, node); known {
@@ -105,7 +105,7 @@ func (d *decision) rosterLostSeedMajority() bool {
 
 func (d *decision) isReachable(node string) bool {
 	for i := range d.view.Nodes {
-		if a := d.freshAnswer(i); a != nil && a.ID == node {
+		if st := d.freshStatus(i); st != nil && st.ID == node {
 			return true
 		}
 	}
@@ -122,7 +122,7 @@ func (d *decision) checkOpenList() []Reason {
 	}
 	heard := 1
 	for i := range d.view.Nodes {
-		if d.lastAnswer(i) != nil {
+		if d.lastStatus(i) != nil {
 			heard++
 		}
 	}
@@ -151,8 +151,8 @@ func (d *decision) explainMissingName(s *Seed) Reason {
 		addClaim(d.view.Advertise)
 	}
 	for i := range d.view.Nodes {
-		if a := d.freshAnswer(i); a != nil && a.Is == s.Name {
-			addClaim(a.Advertise)
+		if st := d.freshStatus(i); st != nil && st.Is == s.Name {
+			addClaim(st.Advertise)
 		}
 	}
 	switch {
@@ -205,8 +205,8 @@ func (d *decision) unclaimedNames() []Reason {
 // claims only a name on its own join list.
 func (d *decision) hasSameJoinList(node string) bool {
 	for i := range d.view.Nodes {
-		if a := d.lastAnswer(i); a != nil && a.ID == node {
-			return a.Seeds == d.seedsHash()
+		if st := d.lastStatus(i); st != nil && st.ID == node {
+			return st.Seeds == d.seedsHash()
 		}
 	}
 	return true

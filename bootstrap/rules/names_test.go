@@ -23,9 +23,9 @@ func TestEntryCountsOnce(t *testing.T) {
 		"DNS has one":        {at: []netip.AddrPort{d.Advertise.Gossip}, holder: nodeID('d')},
 		"DNS is yet to say":  {at: []netip.AddrPort{d.Advertise.Gossip}, pending: true},
 	} {
-		s, twin := rules.State{ID: nodeID('a')}, rules.Attest(rules.State{ID: nodeID('d')}, d)
+		s, twin := rules.State{ID: nodeID('a')}, rules.NewPeerStatus(rules.State{ID: nodeID('d')}, d)
 		v := rules.View{Own: a, Seeds: []rules.Seed{{Name: "a:4780", At: tt.at, Pending: tt.pending}, {Name: "b:4780"}, {Name: "c:4780"}},
-			Nodes: []rules.Seen{{ID: twin.ID, Answer: &twin, Fresh: true, Stable: true}}}
+			Nodes: []rules.Observation{{ID: twin.ID, Status: &twin, Fresh: true, Stable: true}}}
 		if got := rules.Holder(s, v, v.Seeds[0]); got != tt.holder {
 			t.Errorf("%s: the name counts for %q, want %q", name, got, tt.holder)
 		}

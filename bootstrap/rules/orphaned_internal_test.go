@@ -7,19 +7,19 @@ import (
 )
 
 // orphanView has a join list of three machines. The answers come from the first of them, then from others.
-func orphanView(listed int, answers ...Answer) View {
+func orphanView(listed int, statuses ...PeerStatus) View {
 	v := View{Own: Own{Voters: 3}}
-	for i := range 3 + len(answers) {
+	for i := range 3 + len(statuses) {
 		at := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}), 4780)
 		if i < 3 {
 			v.Seeds = append(v.Seeds, Seed{Addr: at})
 		}
-		if len(answers) > 0 && (i < listed || i >= 3) {
-			a := answers[0]
+		if len(statuses) > 0 && (i < listed || i >= 3) {
+			a := statuses[0]
 			a.ID = at.String()
 			a.Advertise = Founder{ID: at.String(), Gossip: at}
-			answers = answers[1:]
-			v.Nodes = append(v.Nodes, Seen{ID: a.ID, Fresh: true, Answer: &a})
+			statuses = statuses[1:]
+			v.Nodes = append(v.Nodes, Observation{ID: a.ID, Fresh: true, Status: &a})
 			if i < 3 {
 				v.Seeds[i].By = a.ID
 			}
@@ -31,7 +31,7 @@ func orphanView(listed int, answers ...Answer) View {
 // A node without data follows a cluster that was recreated, but not while its own may only be restarting.
 func TestOrphanJoinsRecreatedCluster(t *testing.T) {
 	old, recreated := Hash{1}, Hash{2}
-	hasLeader, unled := Answer{Member: recreated, Changes: true, Leader: 1}, Answer{Member: recreated, Changes: true}
+	hasLeader, unled := PeerStatus{Member: recreated, Changes: true, Leader: 1}, PeerStatus{Member: recreated, Changes: true}
 	for name, tt := range map[string]struct {
 		view    View
 		unled   time.Duration
@@ -44,21 +44,21 @@ func TestOrphanJoinsRecreatedCluster(t *testing.T) {
 		"elsewhere, soon":           {orphanView(1, hasLeader, hasLeader), 30 * time.Second, false, false},
 		"elsewhere, later":          {orphanView(1, hasLeader, hasLeader), time.Minute, false, true},
 		"the new one has no leader": {orphanView(2, unled, unled), time.Hour, false, false},
-		"two new ones":              {orphanView(2, hasLeader, hasLeader, Answer{Member: Hash{3}}), time.Hour, false, false},
+		"two new ones":              {orphanView(2, hasLeader, hasLeader, PeerStatus{Member: Hash{3}}), time.Hour, false, false},
 		"it has left":               {orphanView(2, hasLeader, hasLeader), time.Hour, true, false},
 	} {
 		tt.view.Unled = tt.unled
-		s := State{ID: "served", Home: old, Left: tt.left}
+		s := State{ID: "served", TargetCluster: old, Left: tt.left}
 		p := Decide(s, tt.view)
-		if follows := Apply(s, p).Home == recreated; follows != tt.follows || follows != p.Overtaken {
-			t.Errorf("%s: %s to %v for %v", name, p.Kind, p.Home, p.Waiting)
+		if follows := Apply(s, p).TargetCluster == recreated; follows != tt.follows || follows != p.Overtaken {
+			t.Errorf("%s: %s to %v for %v", name, p.Kind, p.TargetCluster, p.Waiting)
 		}
 	}
 }
 
 // A proxy node's evidence does not keep the machines of the join list from forming a cluster.
-func TestProxyNodeEvidenceIsIgnored(t *testing.T) {
-	remembers := Answer{Home: Hash{1}, Evidence: &Evidence{Roster: Hash{1}}}
+func TestProxyNodeProofIsIgnored(t *testing.T) {
+	remembers := PeerStatus{TargetCluster: Hash{1}, Proof: &ClusterProof{Roster: Hash{1}}}
 	copies := remembers
 	copies.Started = true
 	open := orphanView(0, remembers)
@@ -72,8 +72,8 @@ func TestProxyNodeEvidenceIsIgnored(t *testing.T) {
 		"a machine with data":   {orphanView(0, copies), true},
 		"an open list":          {open, true},
 	} {
-		if p := Decide(State{ID: "new"}, tt.view); (p.Evidence != nil) != tt.counts {
-			t.Errorf("%s: the evidence is %v", name, p.Evidence)
+		if p := Decide(State{ID: "new"}, tt.view); (p.Proof != nil) != tt.counts {
+			t.Errorf("%s: the evidence is %v", name, p.Proof)
 		}
 	}
 }
@@ -88,9 +88,9 @@ func TestOverdue(t *testing.T) {
 		"applies-long": {nil, true},
 		"copy-silent":  {[]ListEntry{{Node: "d", Learner: true, Silent: 7}}, true},
 	} {
-		v := orphanView(1, Answer{Member: Hash{1}, Changes: true, Runs: 1, Leader: 1, List: tt.list})
+		v := orphanView(1, PeerStatus{Member: Hash{1}, Changes: true, Runs: 1, Leader: 1, List: tt.list})
 		v.Overdue = tt.overdue
-		if p := Decide(State{ID: "served", Home: Hash{1}}, v); p.Waiting[0].Code != want {
+		if p := Decide(State{ID: "served", TargetCluster: Hash{1}}, v); p.Waiting[0].Code != want {
 			t.Errorf("it waits for %v, want %s", p.Waiting, want)
 		}
 	}

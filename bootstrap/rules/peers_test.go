@@ -15,8 +15,8 @@ func TestLearnAfterManyWipes(t *testing.T) {
 	at := func(i byte) netip.AddrPort { return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, i}), 4781) }
 	s := rules.NewState()
 	meet := func(id string, addr netip.AddrPort) {
-		a := rules.Answer{ID: id, Boot: "b" + id, Starts: 7, Advertise: rules.Founder{ID: id, RPC: addr}}
-		s = rules.Learn(s, []rules.Seen{{ID: id, Answer: &a, Fresh: true}})
+		a := rules.PeerStatus{ID: id, Boot: "b" + id, Starts: 7, Advertise: rules.Founder{ID: id, RPC: addr}}
+		s = rules.Learn(s, []rules.Observation{{ID: id, Status: &a, Fresh: true}})
 	}
 	meet("00000000000000aa", at(2))
 	for i := range 200 {
@@ -42,14 +42,14 @@ func TestLearnAfterManyWipes(t *testing.T) {
 // The same holds if its address changes each time: unreachable peers are evicted.
 func TestLearnAfterManyAddresses(t *testing.T) {
 	s := rules.NewState()
-	var gone []rules.Seen
+	var gone []rules.Observation
 	id := ""
 	for i := range 200 {
 		id = fmt.Sprintf("%016x", i<<8)
 		addr := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), 4781)
-		a := rules.Answer{ID: id, Boot: "b" + id, Starts: 7, Advertise: rules.Founder{ID: id, RPC: addr}}
-		s = rules.Learn(s, append(gone, rules.Seen{ID: id, Answer: &a, Fresh: true}))
-		gone = append(gone, rules.Seen{ID: id, Answer: &a, Silent: true})
+		a := rules.PeerStatus{ID: id, Boot: "b" + id, Starts: 7, Advertise: rules.Founder{ID: id, RPC: addr}}
+		s = rules.Learn(s, append(gone, rules.Observation{ID: id, Status: &a, Fresh: true}))
+		gone = append(gone, rules.Observation{ID: id, Status: &a, Silent: true})
 	}
 	if len(s.Peers) != 64 || s.Peers[63].ID != id {
 		t.Errorf("%d are known, the last is %s and not %s", len(s.Peers), s.Peers[len(s.Peers)-1].ID, id)
@@ -60,29 +60,29 @@ func TestLearnAfterManyAddresses(t *testing.T) {
 func TestLearnMemberAmongProxyNodes(t *testing.T) {
 	for _, asked := range []bool{true, false} {
 		s := rules.NewState()
-		var proxies []rules.Seen
+		var proxies []rules.Observation
 		for i := range 64 {
 			id := fmt.Sprintf("%016x", i<<8)
-			a := rules.Answer{
+			a := rules.PeerStatus{
 				ID:        id,
 				Boot:      "b",
 				Starts:    7,
 				Advertise: rules.Founder{ID: id, RPC: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), 4781)},
 			}
-			proxies = append(proxies, rules.Seen{ID: id, Answer: &a, Fresh: true})
+			proxies = append(proxies, rules.Observation{ID: id, Status: &a, Fresh: true})
 		}
 		s = rules.Learn(s, proxies)
 		if !asked {
 			proxies = nil
 		}
-		voter := rules.Answer{
+		voter := rules.PeerStatus{
 			ID:        "00000000000000aa",
 			Boot:      "b",
 			Starts:    9,
 			Member:    rules.HashSeeds([]string{"a"}),
 			Advertise: rules.Founder{ID: "00000000000000aa", RPC: netip.MustParseAddrPort("10.0.0.1:4781")},
 		}
-		s = rules.Learn(s, append(proxies, rules.Seen{ID: voter.ID, Answer: &voter, Fresh: true}))
+		s = rules.Learn(s, append(proxies, rules.Observation{ID: voter.ID, Status: &voter, Fresh: true}))
 		known := false
 		for _, p := range s.Peers {
 			known = known || (p.ID == voter.ID && p.Starts == 9)
@@ -96,8 +96,8 @@ func TestLearnMemberAmongProxyNodes(t *testing.T) {
 func TestOtherAddressIsStored(t *testing.T) {
 	s := rules.NewState()
 	for _, other := range []netip.AddrPort{netip.MustParseAddrPort("192.168.1.1:4781"), {}} {
-		a := rules.Answer{ID: "00000000000000aa", Boot: "b", Starts: 7, Other: other}
-		text, err := json.Marshal(rules.Learn(s, []rules.Seen{{ID: a.ID, Answer: &a, Fresh: true}}))
+		a := rules.PeerStatus{ID: "00000000000000aa", Boot: "b", Starts: 7, Other: other}
+		text, err := json.Marshal(rules.Learn(s, []rules.Observation{{ID: a.ID, Status: &a, Fresh: true}}))
 		if err != nil {
 			t.Fatal(err)
 		}

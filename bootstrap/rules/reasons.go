@@ -12,8 +12,8 @@ func (d *decision) ref(id string) NodeRef {
 	for i := range d.view.Nodes {
 		if n := &d.view.Nodes[i]; n.ID == id {
 			r := NodeRef{ID: id, Addr: n.Addr}
-			if n.Answer != nil {
-				r.Name = n.Answer.Name
+			if n.Status != nil {
+				r.Name = n.Status.Name
 			}
 			return r
 		}
@@ -61,12 +61,12 @@ func (d *decision) explainMissingAborts() []Reason {
 func (d *decision) explainMissingQuorum() []Reason {
 	have := []string{d.state.ID}
 	for i := range d.view.Nodes {
-		a := d.freshAnswer(i)
-		if a == nil || (!a.Started && a.Member == (Hash{})) {
+		st := d.freshStatus(i)
+		if st == nil || (!st.Started && st.Member == (Hash{})) {
 			continue
 		}
-		if _, on := d.state.Pledge.Founder(a.ID); on && a.Pledge != nil && a.Pledge.Equal(*d.state.Pledge) {
-			have = append(have, a.ID)
+		if _, on := d.state.Pledge.Founder(st.ID); on && st.Pledge != nil && st.Pledge.Equal(*d.state.Pledge) {
+			have = append(have, st.ID)
 		}
 	}
 	r := []Reason{{Code: "quorum-missing", Roster: d.pledgeHash, Have: len(have), Want: Quorum(d.state.Pledge.Voters), Nodes: d.foundersExcept(have)}}
@@ -86,14 +86,14 @@ func (d *decision) explainMissingCandidates(c []candidate) []Reason {
 	seeds, self := 0, false
 	for _, x := range c {
 		ref := d.ref(x.ID)
-		if x.answer != nil && x.answer.Pledge != nil {
+		if x.status != nil && x.status.Pledge != nil {
 			bound = append(bound, ref)
 			continue
 		}
 		free = append(free, ref)
 		if len(picked) < d.numFounders() {
 			picked = append(picked, ref)
-			self = self || x.answer == nil
+			self = self || x.status == nil
 			if x.seed {
 				seeds++
 			}
@@ -112,13 +112,13 @@ func (d *decision) explainMissingCandidates(c []candidate) []Reason {
 		r = append(r, Reason{Code: "bound-elsewhere", Nodes: bound})
 	}
 	for i := range d.view.Nodes {
-		a := d.freshAnswer(i)
+		st := d.freshStatus(i)
 		switch {
-		case a == nil:
+		case st == nil:
 		case !d.view.Nodes[i].Stable:
-			r = append(r, Reason{Code: "settling", Nodes: []NodeRef{d.ref(a.ID)}})
-		case !slices.ContainsFunc(c, func(x candidate) bool { return x.ID == a.ID }) && !a.Started && !a.JoinOnly:
-			r = append(r, Reason{Code: "node-twice", Nodes: []NodeRef{d.ref(a.ID)}, Addr: a.Advertise.Gossip})
+			r = append(r, Reason{Code: "settling", Nodes: []NodeRef{d.ref(st.ID)}})
+		case !slices.ContainsFunc(c, func(x candidate) bool { return x.ID == st.ID }) && !st.Started && !st.JoinOnly:
+			r = append(r, Reason{Code: "node-twice", Nodes: []NodeRef{d.ref(st.ID)}, Addr: st.Advertise.Gossip})
 		}
 	}
 	return append(r, d.explainMissingSeeds()...)
@@ -165,27 +165,27 @@ func (d *decision) gossipAddr(id string) string {
 		return addrText(d.view.Advertise.Gossip)
 	}
 	for i := range d.view.Nodes {
-		if n := &d.view.Nodes[i]; n.ID == id && n.Answer != nil {
-			return addrText(n.Answer.Advertise.Gossip)
+		if n := &d.view.Nodes[i]; n.ID == id && n.Status != nil {
+			return addrText(n.Status.Advertise.Gossip)
 		}
 	}
 	return ""
 }
 
 // compareConfig returns a reason each if node i, which sent a, has another number of voters or another join list.
-func (d *decision) compareConfig(i int, a *Answer) []Reason {
+func (d *decision) compareConfig(i int, st *PeerStatus) []Reason {
 	var r []Reason
-	who := []NodeRef{{a.ID, a.Name, d.view.Nodes[i].Addr}}
-	if a.Voters != d.view.Voters {
-		r = append(r, Reason{Code: "voters-differ", Nodes: who, Have: d.view.Voters, Want: a.Voters})
+	who := []NodeRef{{st.ID, st.Name, d.view.Nodes[i].Addr}}
+	if st.Voters != d.view.Voters {
+		r = append(r, Reason{Code: "voters-differ", Nodes: who, Have: d.view.Voters, Want: st.Voters})
 	}
-	if a.Seeds != d.seedsHash() {
-		r = append(r, Reason{Code: "join-differs", Nodes: who, Ours: strings.Join(d.view.Join, " "), Theirs: strings.Join(a.Join, " ")})
+	if st.Seeds != d.seedsHash() {
+		r = append(r, Reason{Code: "join-differs", Nodes: who, Ours: strings.Join(d.view.Join, " "), Theirs: strings.Join(st.Join, " ")})
 	}
 	return r
 }
 
-func (d *decision) explainForeignCluster(e *Evidence) Reason {
+func (d *decision) explainForeignCluster(e *ClusterProof) Reason {
 	return Reason{Code: "foreign-cluster", Roster: e.Roster, Ours: d.pledgeHash.Short(), Nodes: []NodeRef{d.ref(e.By)}}
 }
 
@@ -204,23 +204,23 @@ func (d *decision) addWarnings() {
 		d.plan.Notices = append(d.plan.Notices, d.unclaimedNames()...)
 	}
 	for i := range d.view.Nodes {
-		a := d.freshAnswer(i)
-		if a == nil {
+		st := d.freshStatus(i)
+		if st == nil {
 			continue
 		}
-		if d.view.Name != "" && a.Name == d.view.Name {
-			add(Reason{Code: "name-twice", Nodes: []NodeRef{d.ref(a.ID)}, Ours: a.Name})
+		if d.view.Name != "" && st.Name == d.view.Name {
+			add(Reason{Code: "name-twice", Nodes: []NodeRef{d.ref(st.ID)}, Ours: st.Name})
 		}
 		switch {
-		case own == (Hash{}) || a.Member == (Hash{}) || a.Member == own || d.state.Yields != nil:
-		case a.Yields != (Hash{}):
-			add(Reason{Code: "other-stopped", Roster: a.Member, Nodes: []NodeRef{d.ref(a.ID)}})
+		case own == (Hash{}) || st.Member == (Hash{}) || st.Member == own || d.state.Superseded != nil:
+		case st.SupersededBy != (Hash{}):
+			add(Reason{Code: "other-stopped", Roster: st.Member, Nodes: []NodeRef{d.ref(st.ID)}})
 		default:
-			add(Reason{Code: "foreign-cluster", Roster: a.Member, Ours: own.Short(), Nodes: []NodeRef{d.ref(a.ID)}})
+			add(Reason{Code: "foreign-cluster", Roster: st.Member, Ours: own.Short(), Nodes: []NodeRef{d.ref(st.ID)}})
 		}
 		if own != (Hash{}) {
-			d.plan.Notices = append(d.plan.Notices, d.compareConfig(i, a)...)
-			d.plan.Notices = append(d.plan.Notices, d.checkQuota(a)...)
+			d.plan.Notices = append(d.plan.Notices, d.compareConfig(i, st)...)
+			d.plan.Notices = append(d.plan.Notices, d.checkQuota(st)...)
 		}
 	}
 }

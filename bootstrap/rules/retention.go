@@ -5,45 +5,45 @@ import "slices"
 // A node never deletes the data that it gives up, but moves the member directory aside. This file decides how long that
 // is retained. Only an operator may delete writes that the cluster is known to lack.
 
-// Keep is the retention policy of a member directory that was moved aside.
-type Keep string
+// Retention is the retention policy of a member directory that was moved aside.
+type Retention string
 
 // Every directory is retained at least until the node has a full replica of the same cluster again.
 //
-//   - KeepForPerson applies in three cases. An operator gave up the data. Or another machine's data was preferred, as
+//   - RetainForOperator applies in three cases. An operator gave up the data. Or another machine's data was preferred, as
 //     after `peer take-over`. Or the directory is known to hold writes that the cluster lacks.
 //
-//   - KeepHealed applies after a [Healing].
+//   - RetainHealed applies after a [Healing].
 //
-//   - KeepRemoved is a precaution. The cluster may lack some of a removed member's writes, even if no loss is known.
+//   - RetainRemoved is a precaution. The cluster may lack some of a removed member's writes, even if no loss is known.
 const (
-	KeepForPerson Keep = "person"  // kept until an operator deletes it
-	KeepHealed    Keep = "healed"  // replaced by a healing: kept until the next healing
-	KeepRemoved   Keep = "removed" // its member was removed: kept until the next removal
-	KeepEmpty     Keep = "empty"   // its member never received a write: expires at once
+	RetainForOperator Retention = "person"  // kept until an operator deletes it
+	RetainHealed      Retention = "healed"  // replaced by a healing: kept until the next healing
+	RetainRemoved     Retention = "removed" // its member was removed: kept until the next removal
+	RetainEmpty       Retention = "empty"   // its member never received a write: expires at once
 )
 
 // retention returns the policy for the directory that the plan moves aside. It is empty if there is none, or if the
 // plan only completes an earlier move.
 //
 // It implements the rule "retention".
-func (d *decision) retention() Keep {
+func (d *decision) retention() Retention {
 	givenUp := d.view.GiveUp != (Hash{})
 	switch {
 	case d.plan.Kind != Expel:
 		return ""
 	case givenUp:
-		return KeepForPerson
+		return RetainForOperator
 	case !d.state.Started:
 		return ""
 	case d.plan.Overtaken, d.hasOtherWrites():
-		return KeepForPerson
+		return RetainForOperator
 	case d.plan.Healed != nil:
-		return KeepHealed
+		return RetainHealed
 	case d.receivedNothing():
-		return KeepEmpty
+		return RetainEmpty
 	}
-	return KeepRemoved
+	return RetainRemoved
 }
 
 // hasOtherWrites reports whether this member is known to have writes that the leader lacks.
@@ -70,11 +70,11 @@ func (d *decision) receivedNothing() bool {
 
 // Expired reports whether the retained directory i may be deleted. kept has the policies of one cluster's
 // directories, oldest first. The node must have a full replica of that cluster again.
-func Expired(kept []Keep, i int) bool {
+func Expired(kept []Retention, i int) bool {
 	switch kept[i] {
-	case KeepEmpty:
+	case RetainEmpty:
 		return true
-	case KeepHealed, KeepRemoved:
+	case RetainHealed, RetainRemoved:
 		return slices.Contains(kept[i+1:], kept[i])
 	}
 	return false

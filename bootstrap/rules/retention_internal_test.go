@@ -14,13 +14,13 @@ func twoOfThree(third machine) site {
 // TestSearchKeep tries every combination of reasons for which a node retains its old data.
 func TestSearchKeep(t *testing.T) {
 	const givenUp, removed, damaged, longer, differs, newcomer, empty, alone = 1, 2, 4, 8, 16, 32, 64, 128
-	seen := map[Keep]bool{}
+	seen := map[Retention]bool{}
 	for causes := range 256 {
 		is := func(cause int) bool { return causes&cause != 0 }
 		w := twoOfThree(machine{member: true})
 		s, v := w.state(2), w.view(2)
 		s.Member, v.Removed = !is(newcomer), is(removed)
-		lead := v.Nodes[0].Answer.History
+		lead := v.Nodes[0].Status.History
 		lead.End, lead.Marks = 5, []Mark{{Index: 5, Term: 2}}
 		if !is(empty) {
 			v.Log.End, v.Log.Committed = 5, 5
@@ -35,7 +35,7 @@ func TestSearchKeep(t *testing.T) {
 			v.GiveUp = healHome
 		}
 		if is(damaged) {
-			v.Damaged = "a page is unreadable"
+			v.FileCorruption = "a page is unreadable"
 		}
 		if is(alone) {
 			v.Nodes = nil
@@ -44,14 +44,14 @@ func TestSearchKeep(t *testing.T) {
 		if p.Kind != Expel {
 			continue
 		}
-		seen[p.Keep] = true
+		seen[p.Retention] = true
 		forOperator := is(givenUp) || (is(longer|differs) && !is(alone))
-		if forOperator != (p.Keep == KeepForPerson) || (p.Keep == KeepEmpty && v.Log.End > 0) {
-			t.Fatalf("causes %08b: %q", causes, p.Keep)
+		if forOperator != (p.Retention == RetainForOperator) || (p.Retention == RetainEmpty && v.Log.End > 0) {
+			t.Fatalf("causes %08b: %q", causes, p.Retention)
 		}
 		v.GiveUp = Hash{}
-		if again := Decide(Apply(s, p), v); again.Keep != "" {
-			t.Fatalf("causes %08b: after a crash, %q becomes %q", causes, p.Keep, again.Keep)
+		if again := Decide(Apply(s, p), v); again.Retention != "" {
+			t.Fatalf("causes %08b: after a crash, %q becomes %q", causes, p.Retention, again.Retention)
 		}
 	}
 	if len(seen) != 4 {
@@ -61,16 +61,16 @@ func TestSearchKeep(t *testing.T) {
 
 // TestSearchExpired tries each sequence of up to six directories.
 func TestSearchExpired(t *testing.T) {
-	var grow func(kept []Keep)
-	grow = func(kept []Keep) {
-		stays := map[Keep]bool{KeepEmpty: true} // that a newer one of its kind stays, or none needs to
+	var grow func(kept []Retention)
+	grow = func(kept []Retention) {
+		stays := map[Retention]bool{RetainEmpty: true} // that a newer one of its kind stays, or none needs to
 		for i, k := range slices.Backward(kept) {
-			if want := k != KeepForPerson && stays[k]; Expired(kept, i) != want {
+			if want := k != RetainForOperator && stays[k]; Expired(kept, i) != want {
 				t.Fatalf("%v: want %t for %d", kept, want, i)
 			}
 			stays[k] = true
 		}
-		for _, k := range []Keep{KeepForPerson, KeepHealed, KeepRemoved, KeepEmpty} {
+		for _, k := range []Retention{RetainForOperator, RetainHealed, RetainRemoved, RetainEmpty} {
 			if len(kept) < 6 {
 				grow(append(kept, k))
 			}
@@ -88,7 +88,7 @@ func TestNoSpaceForReplica(t *testing.T) {
 		if p := Decide(s, v); (p.Kind == Enter) != learner {
 			t.Fatalf("with disk space: %+v", p)
 		}
-		v.NoRoom = "it lacks 5 MiB"
+		v.NoSpace = "it lacks 5 MiB"
 		if p := Decide(s, v); p.Kind != Join || p.Waiting[0].Code != "copy-no-room" {
 			t.Errorf("without disk space: %+v", p)
 		}

@@ -1,6 +1,6 @@
 package rules
 
-// SafeToGoOn reports whether a rolling replacement may proceed to the next machine. id is the member on the machine
+// SafeToContinue reports whether a rolling replacement may proceed to the next machine. id is the member on the machine
 // that was just replaced. The conditions are:
 //   - That member is on the member list. If it is meant to become a voter, it is already a voter.
 //   - The cluster has no more voters than configured.
@@ -11,7 +11,7 @@ package rules
 // all voters are up.
 //
 // It implements the rule "next".
-func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
+func SafeToContinue(l []ListEntry, id RaftID, want int) bool {
 	voters, healthy := 0, 0
 	on, learner := false, false
 	for _, e := range l {

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// replacement is a cluster in a rolling replacement. Each machine is replaced as soon as SafeToGoOn holds for the
+// replacement is a cluster in a rolling replacement. Each machine is replaced as soon as SafeToContinue holds for the
 // previous one.
 type replacement struct {
 	memberWorld
@@ -17,7 +17,8 @@ type replacement struct {
 	left int // how many more are exchanged
 }
 
-// canProceed reports whether SafeToGoOn holds for machine i, with the current member list or any that it may still see.
+// canProceed reports whether SafeToContinue holds for machine i, with the current member list or any that it may still
+// see.
 func (r *replacement) canProceed(i int) bool {
 	b := &r.machines[i]
 	if b.data != 2 || !b.member {
@@ -29,7 +30,7 @@ func (r *replacement) canProceed(i int) bool {
 			j := r.holder(e.id)
 			l[k].Near = j >= 0 && r.machines[j].up && r.machines[j].data == 2
 		}
-		if rules.SafeToGoOn(l, rules.RaftID(b.id), int(r.key)) {
+		if rules.SafeToContinue(l, rules.RaftID(b.id), int(r.key)) {
 			return true
 		}
 	}
@@ -39,7 +40,7 @@ func (r *replacement) canProceed(i int) bool {
 // replace puts a machine with an empty disk in the place of i, at its address or at a new one.
 func (r replacement) replace(i int, moves bool) replacement {
 	b := r.machines[i]
-	r.machines[i] = machine{up: true, node: b.node + heirOf, addr: b.addr, home: true}
+	r.machines[i] = machine{up: true, node: b.node + heirOf, addr: b.addr, cluster: true}
 	if moves {
 		r.machines[i].addr += heirOf
 	}
@@ -54,11 +55,11 @@ func TestSafeToGoOnWithoutOne(t *testing.T) {
 	for i := range l {
 		l[i] = rules.ListEntry{ID: rules.RaftID(i + 1), Near: i > 0}
 	}
-	if !rules.SafeToGoOn(l, 5, 5) {
+	if !rules.SafeToContinue(l, 5, 5) {
 		t.Error("one is off, and no other one may go")
 	}
 	l[1].Near = false
-	if rules.SafeToGoOn(l, 5, 5) {
+	if rules.SafeToContinue(l, 5, 5) {
 		t.Error("two are off, and a third one may go")
 	}
 }
@@ -66,7 +67,7 @@ func TestSafeToGoOnWithoutOne(t *testing.T) {
 // Two machines with one vote form their cluster as two voters. Until one has given up its vote, both are needed.
 func TestSurplusVoterIsNotSettled(t *testing.T) {
 	l := []rules.ListEntry{{ID: 1, Near: true}, {ID: 2, Near: true}}
-	if rules.SafeToGoOn(l, 1, 1) || !rules.SafeToGoOn(l, 1, 2) {
+	if rules.SafeToContinue(l, 1, 1) || !rules.SafeToContinue(l, 1, 2) {
 		t.Error("two voters are settled exactly if two are wanted")
 	}
 }

@@ -83,7 +83,7 @@ func (x *search) turn(now *[maxSlots]uint16, i int) {
 		}
 	}
 	l := x.at(now, i)
-	m.ready = l.started && !l.member && l.data == rules.DataWhole && x.started(now, l.roster) >= rules.Quorum(x.rosters[l.roster].Voters)
+	m.ready = l.started && !l.member && l.data == rules.DataPresent && x.started(now, l.roster) >= rules.Quorum(x.rosters[l.roster].Voters)
 	s := x.slots[i]
 	out := &s.outcomes[x.outcome(s, int(now[i]), &m)]
 	now[i] = uint16(out.next[len(out.next)-1])
@@ -102,7 +102,7 @@ func (x *search) unfinished(start, now *[maxSlots]uint16) string {
 		switch {
 		case now[i] < firstLocal:
 		case l.member && l.roster == roster:
-		case roster >= 0 && l.state.Home == x.rosters[roster].Hash(): // it is joining
+		case roster >= 0 && l.state.TargetCluster == x.rosters[roster].Hash(): // it is joining
 		default:
 			return "no convergence:\n" + x.nowText(start) + "ends as\n" + x.nowText(now)
 		}

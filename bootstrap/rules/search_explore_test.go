@@ -38,8 +38,8 @@ type search struct {
 	rosters  []rules.Roster
 	rosterOf map[rules.Hash]int
 
-	noSeeds []rules.Seed // the join list, with nobody there
-	nodes   []rules.Seen // of the view at hand
+	noSeeds []rules.Seed        // the join list, with nobody there
+	nodes   []rules.Observation // of the view at hand
 	seeds   []rules.Seed
 	bits    int   // of an answer's index in the key of a memo
 	lived   []int // rosters that had a quorum in some state
@@ -125,7 +125,7 @@ func (x *search) run() string {
 
 // step calls yield with every state that may follow k and the move that leads
 // there, nil for a wipe, until it returns false.
-func (x *search) step(k key, yield func(n key, m *move) bool) {
+func (x *search) step(k key, supersede func(n key, m *move) bool) {
 	for i, s := range x.slots {
 		h := s.hists[k.hist(i)]
 		if h.local < firstLocal {
@@ -147,7 +147,7 @@ func (x *search) step(k key, yield func(n key, m *move) bool) {
 				n := k
 				n.setHist(i, x.hist(s, h, next))
 				x.recordQuorums(&n)
-				if !yield(n, m) {
+				if !supersede(n, m) {
 					return
 				}
 			}
@@ -159,7 +159,7 @@ func (x *search) step(k key, yield func(n key, m *move) bool) {
 			} else {
 				n = x.rollBack(k, i)
 			}
-			if !yield(n, nil) {
+			if !supersede(n, nil) {
 				return
 			}
 		}
@@ -238,7 +238,7 @@ func (x *search) plans(k key, i int) []move {
 		m.seen[j] = 0
 	}
 	enumerate(0)
-	if l.started && !l.member && l.data == rules.DataWhole && x.running(k, l.roster) {
+	if l.started && !l.member && l.data == rules.DataPresent && x.running(k, l.roster) {
 		m.ready = true
 		x.consider(s, now, m)
 	}
@@ -249,7 +249,7 @@ func (x *search) plans(k key, i int) []move {
 func (x *search) running(k key, roster int) bool {
 	n := 0
 	for i, s := range x.slots {
-		if l := &s.locals[s.hists[k.hist(i)].local]; l.started && l.roster == roster && l.data == rules.DataWhole {
+		if l := &s.locals[s.hists[k.hist(i)].local]; l.started && l.roster == roster && l.data == rules.DataPresent {
 			n++
 		}
 	}
@@ -266,7 +266,7 @@ func (x *search) consider(s *slot, now int, m move) {
 
 // outcome returns the memoized result of Decide for that local state and view.
 func (x *search) outcome(s *slot, now int, m *move) int {
-	if now >= 1<<12 || len(s.answers) >= 1<<x.bits {
+	if now >= 1<<12 || len(s.statuses) >= 1<<x.bits {
 		panic("search: too many local states")
 	}
 	k := uint64(now)<<3 | b2u(x.repaired)<<2 | b2u(m.silent)<<1 | b2u(m.ready)

@@ -26,7 +26,7 @@ func (x *search) wipe(k key, i int) key {
 func (x *search) outdate(s *slot, h hist) []uint16 {
 	var l []uint16
 	for _, a := range h.answers {
-		l = append(l, uint16(x.answer(s, fmt.Sprint("stale ", a), s.answers[a], true)))
+		l = append(l, uint16(x.answer(s, fmt.Sprint("stale ", a), s.statuses[a], true)))
 	}
 	slices.Sort(l)
 	return l
@@ -88,7 +88,7 @@ func wipedBefore(x *search, k key, i int) bool {
 // wipedAfter: a member of a cluster of which everybody knows.
 func wipedAfter(x *search, k key, i int) bool {
 	for j, s := range x.slots[:len(x.w.nodes)] {
-		if o := &s.locals[s.hists[k.hist(j)].local]; (j == i && !o.member) || (!o.member && o.state.Evidence == nil) {
+		if o := &s.locals[s.hists[k.hist(j)].local]; (j == i && !o.member) || (!o.member && o.state.Proof == nil) {
 			return false
 		}
 	}

@@ -138,10 +138,10 @@ func (x *search) resolve(i int, v *rules.View) {
 		v.Is = ""
 	}
 	for j, n := range v.Nodes {
-		if n.ID == twin && n.Answer != nil {
-			renamed := *n.Answer
+		if n.ID == twin && n.Status != nil {
+			renamed := *n.Status
 			renamed.Is = ""
-			v.Nodes[j].Answer = &renamed
+			v.Nodes[j].Status = &renamed
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (x *search) viewText(m *move) string {
 		if m.seen[j] == 0 || j == m.slot {
 			continue
 		}
-		t := fmt.Sprintf("%c %s", o.letter, answerText(&o.answers[m.seen[j]]))
+		t := fmt.Sprintf("%c %s", o.letter, answerText(&o.statuses[m.seen[j]]))
 		if o.stale[m.seen[j]] {
 			t += " (an old answer)"
 		}
@@ -83,11 +83,11 @@ func (x *search) viewText(m *move) string {
 }
 
 func (x *search) stateText(s *rules.State) string {
-	a := rules.Attest(*s, rules.Own{})
+	a := rules.NewPeerStatus(*s, rules.Own{})
 	return answerText(&a)
 }
 
-func answerText(a *rules.Answer) string {
+func answerText(a *rules.PeerStatus) string {
 	t := "free"
 	switch {
 	case a.Member != rules.Hash{} && a.Pledge == nil && a.RaftID != 0:
@@ -112,7 +112,7 @@ func answerText(a *rules.Answer) string {
 		t += ", leaves"
 	case a.Applies:
 		t += ", wants into a cluster"
-	case a.Evidence != nil && a.Member == rules.Hash{}:
+	case a.Proof != nil && a.Member == rules.Hash{}:
 		t += ", knows of a cluster"
 	}
 	return t

@@ -54,7 +54,7 @@ type world struct {
 type local struct {
 	state   rules.State
 	data    rules.Data
-	answer  int // index in slot.answers
+	answer  int // index in slot.statuses
 	roster  int // index of the pledged roster in search.rosters, -1
 	started bool
 	member  bool
@@ -70,7 +70,7 @@ type slot struct {
 	heir     int // slot of the identity that follows a wipe, -1
 	locals   []local
 	byKey    map[string]int
-	answers  []rules.Answer
+	statuses []rules.PeerStatus
 	stale    []bool // same index: given by an identity that is gone
 	ansKey   map[string]int
 	hists    []hist
@@ -123,7 +123,7 @@ func newSlots(w world) []*slot {
 			letter: letter, seed: strings.IndexByte(strings.ToUpper(w.seeds), upper(letter)), heir: -1,
 			own:   rules.Own{Cluster: "acme", Voters: w.voters, Join: join, Name: string(letter), Version: "1", Advertise: f},
 			byKey: map[string]int{}, ansKey: map[string]int{}, histKey: map[string]int{}, outKey: map[string]int{}, memo: newMemo(),
-			locals: make([]local, firstLocal), answers: make([]rules.Answer, 1), stale: make([]bool, 1), hists: make([]hist, 1),
+			locals: make([]local, firstLocal), statuses: make([]rules.PeerStatus, 1), stale: make([]bool, 1), hists: make([]hist, 1),
 		})
 	}
 	for i := range w.nodes {
@@ -171,15 +171,15 @@ func (x *search) local(s *slot, state rules.State, data rules.Data) int {
 		l.member = state.Member
 		l.aborted = state.HasAborted(state.Pledged())
 	}
-	evidence := "-"
-	if state.Evidence != nil {
-		evidence = fmt.Sprint(x.rosterOf[state.Evidence.Roster])
+	proof := "-"
+	if state.Proof != nil {
+		proof = fmt.Sprint(x.rosterOf[state.Proof.Roster])
 	}
-	home := "-"
-	if state.Home != (rules.Hash{}) {
-		home = fmt.Sprint(x.rosterOf[state.Home])
+	cluster := "-"
+	if state.TargetCluster != (rules.Hash{}) {
+		cluster = fmt.Sprint(x.rosterOf[state.TargetCluster])
 	}
-	fingerprint := fmt.Sprint(home, l.roster, state.Started, state.Member, aborted, state.Attempt, state.Floor, evidence)
+	fingerprint := fmt.Sprint(cluster, l.roster, state.Started, state.Member, aborted, state.Attempt, state.Floor, proof)
 	if x.w.rollback != 0 {
 		fingerprint += fmt.Sprint(state.Starts, state.Boot, state.Peers)
 	}
@@ -187,7 +187,7 @@ func (x *search) local(s *slot, state rules.State, data rules.Data) int {
 	if i, ok := s.byKey[k]; ok {
 		return i
 	}
-	a := rules.Attest(state, s.own)
+	a := rules.NewPeerStatus(state, s.own)
 	a.Changes = true
 	if state.Member { // nobody comes or goes in these worlds
 		for _, f := range state.Pledge.Founders {
@@ -200,14 +200,14 @@ func (x *search) local(s *slot, state rules.State, data rules.Data) int {
 	return len(s.locals) - 1
 }
 
-func (x *search) answer(s *slot, fingerprint string, a rules.Answer, stale bool) int {
+func (x *search) answer(s *slot, fingerprint string, a rules.PeerStatus, stale bool) int {
 	k := fmt.Sprint(fingerprint, stale)
 	if i, ok := s.ansKey[k]; ok {
 		return i
 	}
-	s.ansKey[k] = len(s.answers)
-	s.answers, s.stale = append(s.answers, a), append(s.stale, stale)
-	return len(s.answers) - 1
+	s.ansKey[k] = len(s.statuses)
+	s.statuses, s.stale = append(s.statuses, a), append(s.stale, stale)
+	return len(s.statuses) - 1
 }
 
 // hist interns the history that follows h when the node is in local now.
@@ -276,11 +276,11 @@ func (x *search) view(i int, data rules.Data, seen *[maxSlots]uint16, silent, re
 		if (o.heir >= 0 && x.slots[o.heir].moved && (o.heir == i || seen[o.heir] != 0)) || (o.moved && seen[j] == 0) {
 			continue // both slots are one node, of which only the newest answer is remembered
 		}
-		n := rules.Seen{ID: o.own.Advertise.ID, Addr: o.own.Advertise.RPC}
+		n := rules.Observation{ID: o.own.Advertise.ID, Addr: o.own.Advertise.RPC}
 		if a := seen[j]; a == 0 {
 			n.Silent = silent
 		} else {
-			n.Answer = &o.answers[a]
+			n.Status = &o.statuses[a]
 			n.Fresh, n.Stable = !o.stale[a], !o.stale[a]
 			n.Silent = silent && o.stale[a]
 			if n.Fresh && o.seed >= 0 {
@@ -299,7 +299,7 @@ func (x *search) act(s *slot, l *local, p rules.Plan, m *move) outcome {
 	state := rules.Apply(l.state, p)
 	if x.w.rollback != 0 {
 		v := x.view(m.slot, l.data, &m.seen, m.silent, m.ready)
-		state = rules.Learn(state, slices.DeleteFunc(v.Nodes, func(n rules.Seen) bool { return n.ID != nodeID(x.w.rollback) }))
+		state = rules.Learn(state, slices.DeleteFunc(v.Nodes, func(n rules.Observation) bool { return n.ID != nodeID(x.w.rollback) }))
 	}
 	o := outcome{kind: p.Kind, roster: -1}
 	if p.Roster != nil {
@@ -308,9 +308,9 @@ func (x *search) act(s *slot, l *local, p rules.Plan, m *move) outcome {
 	o.outside = p.Kind == rules.Pledge && !x.w.allowed(p.Roster)
 	switch {
 	case p.Kind == rules.Start && x.w.torn: // it may die before etcd has written anything, or in the middle
-		o.next = []int{x.local(s, state, rules.DataNone), x.local(s, state, rules.DataEmpty), x.local(s, state, rules.DataWhole)}
+		o.next = []int{x.local(s, state, rules.DataNone), x.local(s, state, rules.DataEmpty), x.local(s, state, rules.DataPresent)}
 	case p.Kind == rules.Start:
-		o.next = []int{x.local(s, state, rules.DataWhole)}
+		o.next = []int{x.local(s, state, rules.DataPresent)}
 	case p.Kind == rules.Release && x.w.torn && l.data != rules.DataNone: // or before the directory is moved
 		o.next = []int{x.local(s, state, l.data), x.local(s, state, rules.DataNone)}
 	case p.Kind == rules.Release:

@@ -21,12 +21,12 @@ func Gathered(s State, v View) (have, want int) {
 		have++
 	}
 	for i := range v.Nodes {
-		a := d.freshAnswer(i)
-		if a == nil || !listed(a.Advertise, a.Is) {
+		st := d.freshStatus(i)
+		if st == nil || !listed(st.Advertise, st.Is) {
 			continue
 		}
-		countsAsApplicant := v.Voters < want && a.Applies && a.Home == own
-		if a.Member == own || countsAsApplicant {
+		countsAsApplicant := v.Voters < want && st.Applies && st.TargetCluster == own
+		if st.Member == own || countsAsApplicant {
 			have++
 		}
 	}

@@ -32,7 +32,7 @@ func FuzzState(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := ParseState(b)
 		if err != nil {
-			if !errors.Is(err, ErrStateDamaged) && !errors.Is(err, ErrStateNewer) {
+			if !errors.Is(err, ErrStateCorrupt) && !errors.Is(err, ErrStateNewer) {
 				t.Fatalf("refused without a sentinel: %v", err)
 			}
 			return

@@ -24,7 +24,7 @@ func TestStateGolden(t *testing.T) {
 		Ports:   rules.Ports{Gossip: 4780, RPC: 4781, Raft: 41234, Client: 4783},
 		Attempt: 3, Pledge: &roster, Started: true, Member: true,
 		Aborted: []rules.Hash{rules.HashSeeds([]string{"old"})}, Floor: 1,
-		Evidence: &rules.Evidence{Roster: rules.HashSeeds([]string{"other"}), By: "dddddddddddddddd"}, Discard: true,
+		Proof: &rules.ClusterProof{Roster: rules.HashSeeds([]string{"other"}), By: "dddddddddddddddd"}, Discard: true,
 		EtcdCluster: 0xcdf818194e3a8c32, EtcdMember: 0x8e9e05c52164694d,
 		Peers: []rules.KnownNode{{
 			ID:     "bbbbbbbbbbbbbbbb",
@@ -35,7 +35,7 @@ func TestStateGolden(t *testing.T) {
 		}},
 	}
 	v3 := rules.State{
-		ID: "00c0ffee12345678", Starts: 9, Boot: "b00900000000000b", Started: true, Member: true, Home: roster.Hash(), RaftID: 0x10000030390, Left: true,
+		ID: "00c0ffee12345678", Starts: 9, Boot: "b00900000000000b", Started: true, Member: true, TargetCluster: roster.Hash(), RaftID: 0x10000030390, Left: true,
 		Born: "https://10.0.0.4:4782", EtcdCluster: 0xcdf818194e3a8c32, EtcdMember: 0x10000030390,
 	}
 	for _, tt := range []struct {
@@ -45,7 +45,7 @@ func TestStateGolden(t *testing.T) {
 		{"state-v1.json", rules.State{ID: "00c0ffee12345678", Ports: rules.Ports{Raft: 41234}}},
 		{"state-v2.json", v2},
 		{"state-v3.json", v3},
-		{"state-v2-old-disk.json", rules.State{ID: "00c0ffee12345678", Starts: 7, Boot: "b00700000000000b", Doubt: 9}},
+		{"state-v2-old-disk.json", rules.State{ID: "00c0ffee12345678", Starts: 7, Boot: "b00700000000000b", ReportedStarts: 9}},
 	} {
 		text, err := os.ReadFile(filepath.Join("testdata", tt.file))
 		if err != nil {
@@ -91,7 +91,7 @@ func TestStateOfFormat1Begins(t *testing.T) {
 	for _, tt := range []struct {
 		data   rules.Data
 		member bool
-	}{{rules.DataNone, false}, {rules.DataEmpty, false}, {rules.DataWhole, true}} {
+	}{{rules.DataNone, false}, {rules.DataEmpty, false}, {rules.DataPresent, true}} {
 		dir := t.TempDir()
 		put(t, dir, `{"format":1,"id":"00c0ffee12345678","raft_port":41234}`)
 		s, err := bootstrap.LoadState(dir)
@@ -115,7 +115,7 @@ func TestStateOfFormat1Begins(t *testing.T) {
 		if diff := stateDiff(again, s); diff != "" {
 			t.Errorf("data %v: %s", tt.data, diff)
 		}
-		if next := rules.Begin(again, "b00200000000000b", rules.DataWhole); next.Member != tt.member {
+		if next := rules.Begin(again, "b00200000000000b", rules.DataPresent); next.Member != tt.member {
 			t.Errorf("data %v: a state of format 2 became a member by beginning", tt.data)
 		}
 	}
@@ -143,18 +143,18 @@ func TestStateRefused(t *testing.T) {
 		want       error
 		do         string
 	}{
-		{"empty", ``, rules.ErrStateDamaged, "peer reset --data-dir"},
-		{"cut", `{"format":1,"id":"00c0f`, rules.ErrStateDamaged, "peer reset --data-dir"},
-		{"no format", `{"id":"00c0ffee12345678"}`, rules.ErrStateDamaged, "peer reset --data-dir"},
-		{"no id", `{"format":1}`, rules.ErrStateDamaged, "peer reset --data-dir"},
-		{"id of a host name", `{"format":1,"id":"gw-a"}`, rules.ErrStateDamaged, "peer reset --data-dir"},
-		{"roster edited", strings.Replace(goldenState(t), "10.0.0.2:4782", "10.0.0.9:4782", 1), rules.ErrStateDamaged, "peer reset --data-dir"},
-		{"roster of others", strings.Replace(goldenState(t), "00c0ffee12345678", "00c0ffee12345679", 1), rules.ErrStateDamaged, "peer reset --data-dir"},
-		{"member that never started", `{"format":2,"id":"00c0ffee12345678","member":true}`, rules.ErrStateDamaged, "peer reset --data-dir"},
-		{"started on nothing", `{"format":2,"id":"00c0ffee12345678","started":true}`, rules.ErrStateDamaged, "peer reset --data-dir"},
-		{"attempt", `{"format":2,"id":"00c0ffee12345678","attempt":-1}`, rules.ErrStateDamaged, "peer reset --data-dir"},
-		{"port", `{"format":1,"id":"00c0ffee12345678","raft_port":70000}`, rules.ErrStateDamaged, "peer reset --data-dir"},
-		{"raft ID of no cluster", `{"format":3,"id":"00c0ffee12345678","raft_id":"1f"}`, rules.ErrStateDamaged, "peer reset --data-dir"},
+		{"empty", ``, rules.ErrStateCorrupt, "peer reset --data-dir"},
+		{"cut", `{"format":1,"id":"00c0f`, rules.ErrStateCorrupt, "peer reset --data-dir"},
+		{"no format", `{"id":"00c0ffee12345678"}`, rules.ErrStateCorrupt, "peer reset --data-dir"},
+		{"no id", `{"format":1}`, rules.ErrStateCorrupt, "peer reset --data-dir"},
+		{"id of a host name", `{"format":1,"id":"gw-a"}`, rules.ErrStateCorrupt, "peer reset --data-dir"},
+		{"roster edited", strings.Replace(goldenState(t), "10.0.0.2:4782", "10.0.0.9:4782", 1), rules.ErrStateCorrupt, "peer reset --data-dir"},
+		{"roster of others", strings.Replace(goldenState(t), "00c0ffee12345678", "00c0ffee12345679", 1), rules.ErrStateCorrupt, "peer reset --data-dir"},
+		{"member that never started", `{"format":2,"id":"00c0ffee12345678","member":true}`, rules.ErrStateCorrupt, "peer reset --data-dir"},
+		{"started on nothing", `{"format":2,"id":"00c0ffee12345678","started":true}`, rules.ErrStateCorrupt, "peer reset --data-dir"},
+		{"attempt", `{"format":2,"id":"00c0ffee12345678","attempt":-1}`, rules.ErrStateCorrupt, "peer reset --data-dir"},
+		{"port", `{"format":1,"id":"00c0ffee12345678","raft_port":70000}`, rules.ErrStateCorrupt, "peer reset --data-dir"},
+		{"raft ID of no cluster", `{"format":3,"id":"00c0ffee12345678","raft_id":"1f"}`, rules.ErrStateCorrupt, "peer reset --data-dir"},
 		{"newer", `{"format":5,"id":"00c0ffee12345678"}`, rules.ErrStateNewer, "start the version that wrote it"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -14,14 +14,14 @@ const (
 	// DataEmpty: a WAL with metadata and nothing else, left by a process that
 	// died inside etcd's first start. No such member has ever sent a message.
 	DataEmpty
-	// DataWhole: a WAL with entries or a hard state; also used whenever a member runs in this
+	// DataPresent: a WAL with entries or a hard state; also used whenever a member runs in this
 	// process, whatever is on its disk.
-	DataWhole
+	DataPresent
 )
 
 // A View holds local facts about this node, and the answers of other nodes. [Decide] works from a View and the node's
-// [State]. Each round of requests to the other nodes serves one decision; afterwards [Seen.Fresh] is false for that
-// round's answers. In the comments of the fields, "the member" is this node's etcd member.
+// [State]. Each round of requests to the other nodes serves one decision; afterwards [Observation.Fresh] is false for
+// that round's answers. In the comments of the fields, "the member" is this node's etcd member.
 type View struct {
 	Own
 	Data  Data
@@ -46,8 +46,8 @@ type View struct {
 	Lonely  bool // no member has reported a raft leader for 10 minutes
 	Overdue bool // this node has waited to be admitted for [AppliesFor]
 
-	// Unled is how long no member of the cluster State.Home has reported a raft leader. It is 0 while any member
-	// reports a leader. State.Home is the cluster that this node has joined or wants to join.
+	// Unled is how long no member of the cluster State.TargetCluster has reported a raft leader. It is 0 while any
+	// member reports a leader. State.TargetCluster is the cluster that this node has joined or wants to join.
 	Unled time.Duration
 
 	// Blind says that neither DNS nor the application's Discover function has answered yet, so this node cannot know
@@ -60,11 +60,11 @@ type View struct {
 	// Log describes the member's raft log, or is nil if there is no log. To compare two logs, a node needs their
 	// entries at the same indexes. So Log is read after the other nodes have answered, and includes this member's
 	// entries at the indexes that their answers mention.
-	Log     *History
-	Earlier []*Answer // the answers of the round before
-	Check   *Check    // the member's checksum in the current comparison of all members' data
-	Odd     bool      // [Compare] has found that the member's data differs from that of a majority
-	Damaged string    // what is wrong with the member's files; empty if nothing is
+	Log            *History
+	Earlier        []*PeerStatus // the answers of the round before
+	Check          *Check        // the member's checksum in the current comparison of all members' data
+	Odd            bool          // [Compare] has found that the member's data differs from that of a majority
+	FileCorruption string        // what is wrong with the member's files; empty if nothing is
 	// Clone is where a second process with this node's ID last responded, if one ever has. It is only for display.
 	Clone netip.AddrPort
 	// Alone says that no clone with this node's ID was seen within 3 s of detecting damage. Without that wait, the
@@ -72,22 +72,22 @@ type View struct {
 	Alone bool
 	Now   time.Time // the wall clock; used only to keep two healings at least [HealsEvery] apart
 
-	// NoRoom says why a replica (see [CopySize]) does not fit on this node's disk, and MakeRoom how to free space.
-	// Both are empty if it fits.
-	NoRoom, MakeRoom string
+	// NoSpace says why a replica (see [SnapshotSize]) does not fit on this node's disk, and NoSpaceAdvice how to free
+	// space. Both are empty if it fits.
+	NoSpace, NoSpaceAdvice string
 
 	// CatchUp repeats [Plan.CatchUp] of the previous plan: the log index that this voter must reach after its restart,
 	// or 0. This node has announced that value in its answers to other nodes during the whole round.
 	CatchUp uint64
-	// Salvage says that the member's WAL is corrupt, but its database is intact. End is then the last entry that a
+	// WALCorrupt says that the member's WAL is corrupt, but its database is intact. End is then the last entry that a
 	// take-over can recover.
-	Salvage bool
-	// Word holds the facts that [MayTakeOver] needs besides the View. [Decide] uses them to check that a take-over
+	WALCorrupt bool
+	// TakeOver holds the facts that [MayTakeOver] needs besides the View. [Decide] uses them to check that a take-over
 	// would be accepted, before it recommends the take-over to the operator.
-	Word Word
+	TakeOver TakeOverRequest
 
-	Seeds []Seed // the machines of the join list, each once
-	Nodes []Seen // the other nodes; also any other process that answers with this node's ID
+	Seeds []Seed        // the machines of the join list, each once
+	Nodes []Observation // the other nodes; also any other process that answers with this node's ID
 }
 
 // A Seed is one machine of the join list, an address or a host name, with the node that answered there.
@@ -120,9 +120,9 @@ const (
 	FaultLarge    Fault = "large-packets" // the other node's port answers, but large packets do not pass
 )
 
-// A Clash describes a TLS handshake with a node that has another cluster secret. It says which of the two nodes has the
-// newer secret, and is zero if that is not known.
-type Clash struct {
+// A SecretMismatch describes a TLS handshake with a node that has another cluster secret. It says which of the two
+// nodes has the newer secret, and is zero if that is not known.
+type SecretMismatch struct {
 	Older bool // the other node uses a secret that this node has replaced
 	Newer bool // the other node has proven that it once had this node's secret, and has replaced it
 
@@ -134,11 +134,11 @@ type Clash struct {
 // SilentFor is how long a node must fail to answer before it counts as unreachable.
 const SilentFor = 60 * time.Second
 
-// Seen is what is known of a node: its last answer, and how recent that answer is.
-type Seen struct {
+// Observation is what is known of a node: its last answer, and how recent that answer is.
+type Observation struct {
 	ID     string         // node ID
 	Addr   netip.AddrPort // where it was asked: the address of its cluster RPC
-	Answer *Answer        // its last answer; nil if it never answered
+	Status *PeerStatus    // its last answer; nil if it never answered
 
 	// Fresh says that Answer is the reply to a request of this round, as the request's nonce proves. An older answer
 	// counts only for facts that are never undone, for example that a cluster exists, or that a roster was aborted.
@@ -148,10 +148,10 @@ type Seen struct {
 	// Silent: no answer for 60 s, and at least three requests failed.
 	Silent bool
 
-	Fault Fault         // why there is no fresh answer
-	Text  string        // the error of the request, for display
-	For   time.Duration // how long the node has not answered; for display and for MayTakeOver
-	Clash Clash         // from the last handshake at Addr; kept while the node is unreachable
+	Fault          Fault          // why there is no fresh answer
+	Text           string         // the error of the request, for display
+	For            time.Duration  // how long the node has not answered; for display and for MayTakeOver
+	SecretMismatch SecretMismatch // from the last handshake at Addr; kept while the node is unreachable
 }
 
 // Kind is what a [Plan] says to do.
@@ -202,15 +202,15 @@ type Plan struct {
 	// [Release]. If Kind is Abort, the node may never have pledged itself to this roster. If Kind is Release and the
 	// pledge has already ended, Roster is nil.
 	Roster *Roster
-	// Evidence is proof that a cluster already exists. The cluster that this node has promised to form does not count.
+	// Proof is proof that a cluster already exists. The cluster that this node has promised to form does not count.
 	// Whatever the plan's Kind, [Apply] saves the proof, unless the node is a member or has saved such proof before.
-	Evidence *Evidence
-	Waiting  []Reason // what the node waits for, or why it is blocked
-	Notices  []Reason // warnings that block nothing
+	Proof   *ClusterProof
+	Waiting []Reason // what the node waits for, or why it is blocked
+	Notices []Reason // warnings that block nothing
 
-	Home Hash        // Join, Expel: the cluster that the node wants to join
-	ID   RaftID      // Enter: the raft ID to use
-	List []ListEntry // Enter: the cluster's members
+	TargetCluster Hash        // Join, Expel: the cluster that the node wants to join
+	ID            RaftID      // Enter: the raft ID to use
+	List          []ListEntry // Enter: the cluster's members
 
 	// Overtaken says that this node stops its member in favour of another machine's data. Kind is then [Expel] or
 	// [Blocked]. There are three causes:
@@ -226,10 +226,10 @@ type Plan struct {
 	// is set only if Kind is [Expel].
 	Unshared uint64
 
-	Damage string   // why the member must not run on its data: DamageFiles or another Damage constant
-	Heals  bool     // if Kind is Blocked: the node asks the leader to remove its member, so that it can heal
-	Healed *Healing // if Kind is Expel: the node gives up its data in order to heal
-	Keep   Keep     // if Kind is Expel: how long the old data is kept; empty if an earlier plan has decided that
+	Corruption string    // why the member must not run on its data: CorruptionFiles or another Corruption constant
+	Heals      bool      // if Kind is Blocked: the node asks the leader to remove its member, so that it can heal
+	Healed     *Healing  // if Kind is Expel: the node gives up its data in order to heal
+	Retention  Retention // if Kind is Expel: how long the old data is kept; empty if an earlier plan has decided that
 
 	// CatchUp is set by a voter that has stopped because it lacks committed entries. It is the log index that the voter
 	// must reach after its restart. Such voters must restart in turns, since together they could elect a leader that
@@ -238,9 +238,9 @@ type Plan struct {
 	// Soon says that the next round should not be delayed, because its decision may stop or start the member.
 	Soon bool
 
-	takeOvers []TookOver // the cluster's past take-overs, to save in State.TookOver; nil if no node has reported any
-	yields    *Yield     // if Kind is Blocked: whose data is preferred to this node's; to save in State.Yields
-	released  bool       // the member no longer has to stay stopped for another machine's data: clear State.Yields
+	takeOvers    []TookOver    // the cluster's past take-overs, to save in State.TookOver; nil if no node has reported any
+	supersession *Supersession // if Kind is Blocked: whose data is preferred to this node's; to save in State.Superseded
+	released     bool          // the member no longer has to stay stopped for another machine's data: clear State.Superseded
 
 	etcdCluster, etcdMember uint64 // Settle: etcd's IDs, to be saved in the state
 	maxSeenStarts           uint64 // this node's highest start counter that others saw, if above State.Starts

@@ -56,7 +56,7 @@ func params(p testscript.Params) testscript.Params {
 		e.Setenv("Q", dir)
 		e.Setenv("TMPDIR", filepath.Join(dir, "tmp"))
 		e.Setenv("PEER_SOCKET", "")
-		recorded, _ := filepath.Abs("../../embed/appwall/testdata/etcd-3.5.tar.gz")
+		recorded, _ := filepath.Abs("../../embed/tenant/testdata/etcd-3.5.tar.gz")
 		e.Setenv("ETCD_DATA", recorded)
 		return os.Mkdir(filepath.Join(dir, "tmp"), 0o700)
 	}

@@ -8,20 +8,20 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 )
 
-// NewLogRoom returns the bytes that a new WAL takes when its member starts: a segment, the next one, and half a
+// NewWALSpace returns the bytes that a new WAL takes when its member starts: a segment, the next one, and half a
 // segment for the first writes beside them.
-func NewLogRoom() int64 { return wal.SegmentSizeBytes * 5 / 2 }
+func NewWALSpace() int64 { return wal.SegmentSizeBytes * 5 / 2 }
 
-// ReplayRoom returns the bytes that [ImportKept] takes beside the database, until it returns. These are copies
+// ReplaySpace returns the bytes that [ImportRetained] takes beside the database, until it returns. These are copies
 // of the other files, and the next segment. running means that the member of k still runs; it removes its own
 // next segment when it stops.
-func (k Kept) ReplayRoom(running bool) int64 {
-	if k.Remains != nil {
-		return k.Remains.replayBytes()
+func (r Retained) ReplaySpace(running bool) int64 {
+	if r.Remains != nil {
+		return r.Remains.replayBytes()
 	}
-	src := Dir{Data: k.Dir}
+	src := Dir{Data: r.Dir}
 	bytes := wal.SegmentSizeBytes
-	for _, dir := range []string{filepath.Dir(src.DB()), cmp.Or(k.Log, src.WAL())} {
+	for _, dir := range []string{filepath.Dir(src.DB()), cmp.Or(r.Log, src.WAL())} {
 		entries, _ := os.ReadDir(dir) // the copy reports a directory that cannot be read
 		for _, e := range entries {
 			if filepath.Join(dir, e.Name()) == src.DB() || (running && filepath.Ext(e.Name()) == ".tmp") {

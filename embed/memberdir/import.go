@@ -29,20 +29,20 @@ func ImportSnapshot(ctx context.Context, dir, file string) error {
 	return copyFile(ctx, file, to, fi.Size()-fi.Size()%512) // without the checksum
 }
 
-// Kept locates the retained data of a former member.
-type Kept struct {
+// Retained locates the retained data of a former member.
+type Retained struct {
 	Dir string // as Config.Dir was
 	Log string // the directory of the WAL's files; if empty, the WAL is in Dir
 
-	// Remains, if set, is imported in place of the WAL. It is the result of [Kept.Salvage].
+	// Remains, if set, is imported in place of the WAL. It is the result of [Retained.Salvage].
 	Remains *Remains
 }
 
-func (k Kept) walDir() string { return cmp.Or(k.Log, Dir{Data: k.Dir}.WAL()) }
+func (r Retained) walDir() string { return cmp.Or(r.Log, Dir{Data: r.Dir}.WAL()) }
 
 // Size returns the size of the database file, in bytes.
-func (k Kept) Size() (int64, error) {
-	fi, err := os.Stat(Dir{Data: k.Dir}.DB())
+func (r Retained) Size() (int64, error) {
+	fi, err := os.Stat(Dir{Data: r.Dir}.DB())
 	if err != nil {
 		return 0, err
 	}
@@ -51,19 +51,19 @@ func (k Kept) Size() (int64, error) {
 
 // HasLog reports whether the WAL exists at the location that k names. It also returns true if that location cannot be
 // read.
-func (k Kept) HasLog() bool {
-	exists, err := containsWAL(k.walDir())
+func (r Retained) HasLog() bool {
+	exists, err := containsWAL(r.walDir())
 	return exists || err != nil
 }
 
-// ImportKept writes the retained data into the new directory dir, for NewCluster. It replays the whole WAL, because
+// ImportRetained writes the retained data into the new directory dir, for NewCluster. It replays the whole WAL, because
 // after a kill the latest acknowledged writes are only there. The files of kept are not changed. replay must start a
 // member on dir with the given quota, and make it apply the WAL up to the index end.
-func ImportKept(ctx context.Context, dir string, kept Kept, replay func(quota int64, end uint64) error) error {
-	if err := kept.copyTo(ctx, dir); err != nil {
+func ImportRetained(ctx context.Context, dir string, retained Retained, replay func(quota int64, end uint64) error) error {
+	if err := retained.copyTo(ctx, dir); err != nil {
 		return err
 	}
-	if kept.Remains != nil && len(kept.Remains.entries) == 0 { // the database has all that is left
+	if retained.Remains != nil && len(retained.Remains.entries) == 0 { // the database has all that is left
 		return nil
 	}
 	quota, err := replayQuota(dir)
@@ -71,12 +71,12 @@ func ImportKept(ctx context.Context, dir string, kept Kept, replay func(quota in
 		return err
 	}
 	dst := Dir{Data: dir}
-	if _, err := Look(dst); err != nil {
+	if _, err := Describe(dst); err != nil {
 		return err
 	}
 	end, err := commitAll(dst.WAL())
 	if err != nil {
-		return readError("the WAL in", kept.walDir(), err)
+		return readError("the WAL in", retained.walDir(), err)
 	}
 	if err := dst.AwaitLog(); err != nil {
 		return err
@@ -98,11 +98,11 @@ func ImportKept(ctx context.Context, dir string, kept Kept, replay func(quota in
 }
 
 // copyTo copies the database and the WAL into the new directory dir.
-func (k Kept) copyTo(ctx context.Context, dir string) error {
-	if k.Remains != nil {
-		return k.Remains.copyTo(ctx, k, Dir{Data: dir})
+func (r Retained) copyTo(ctx context.Context, dir string) error {
+	if r.Remains != nil {
+		return r.Remains.copyTo(ctx, r, Dir{Data: dir})
 	}
-	for from, to := range map[string]string{filepath.Dir(Dir{Data: k.Dir}.DB()): "snap", k.walDir(): "wal"} {
+	for from, to := range map[string]string{filepath.Dir(Dir{Data: r.Dir}.DB()): "snap", r.walDir(): "wal"} {
 		if err := copyDir(ctx, from, filepath.Join(dir, "member", to)); err != nil {
 			return fmt.Errorf("copy %s: %w", from, err)
 		}

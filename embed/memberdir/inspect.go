@@ -164,7 +164,7 @@ func isUninitialized(db *dbInfo, log *walInfo) bool {
 
 func (w *walInfo) isEmpty() bool { return w.clean && w.lastIndex == 0 && !w.voted }
 
-// Directory is what a member directory holds, as Look finds it.
+// Directory is what a member directory holds, as Describe finds it.
 type Directory struct {
 	Log    bool // there is a WAL
 	Unborn bool // the WAL has only its header: its member never sent a message
@@ -189,10 +189,10 @@ type Listed struct {
 	Learner bool
 }
 
-// Look reads a member's directories without changing them. No member may be running on them. If the WAL or the database
-// is corrupt, the error wraps ErrDamaged, and the result has what Look found in the WAL. If the WAL is not in WALDir,
-// the error wraps ErrConfig. Other errors mean that the data cannot be read now.
-func Look(dir Dir) (Directory, error) {
+// Describe reads a member's directories without changing them. No member may be running on them. If the WAL or the
+// database is corrupt, the error wraps ErrDamaged, and the result has what Describe found in the WAL. If the WAL is not
+// in WALDir, the error wraps ErrConfig. Other errors mean that the data cannot be read now.
+func Describe(dir Dir) (Directory, error) {
 	hasLog, hasDB, err := findFiles(dir)
 	if err != nil || (!hasLog && !hasDB) {
 		return Directory{}, err

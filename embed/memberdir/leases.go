@@ -28,11 +28,11 @@ type AtRest struct {
 //
 // If a part cannot be read, ReadHolders returns the facts from the rest, and an error. The error wraps fs.ErrNotExist if
 // there are no data.
-func ReadHolders(k Kept, selects func(key []byte, lease int64, ttl time.Duration) bool) (AtRest, error) {
+func ReadHolders(r Retained, selects func(key []byte, lease int64, ttl time.Duration) bool) (AtRest, error) {
 	l := leaseState{ttl: map[int64]int64{}, keys: map[string][]int64{}}
 	l.selects = func(key []byte, lease int64) bool { return selects(key, lease, 0) }
 	applied := uint64(0)
-	err := viewDB(Dir{Data: k.Dir}.DB(), func(tx *bolt.Tx) error {
+	err := viewDB(Dir{Data: r.Dir}.DB(), func(tx *bolt.Tx) error {
 		l.revision = maxRevision(tx)
 		applied = appliedIndex(tx)
 		if tx.Bucket(schema.Key.Name()) == nil {
@@ -40,7 +40,7 @@ func ReadHolders(k Kept, selects func(key []byte, lease int64, ttl time.Duration
 		}
 		return l.loadDB(tx)
 	})
-	log := cmp.Or(k.Log, Dir{Data: k.Dir}.WAL())
+	log := cmp.Or(r.Log, Dir{Data: r.Dir}.WAL())
 	dbEmpty := errors.Is(err, fs.ErrNotExist) || (err == nil && applied == 0)
 	if hasLog, _ := containsWAL(log); !hasLog && dbEmpty { // nothing was ever written
 		return AtRest{Revision: l.revision}, err

@@ -50,31 +50,31 @@ func changesMembership(e *raftpb.Entry) bool {
 
 // Salvage returns what is left of a stopped member's data, if the database is intact and the WAL is corrupt or missing.
 // Otherwise it returns nil. It reads the whole WAL, and changes nothing.
-func (k Kept) Salvage() (*Remains, error) {
-	path := Dir{Data: k.Dir}.DB()
+func (r Retained) Salvage() (*Remains, error) {
+	path := Dir{Data: r.Dir}.DB()
 	db, err := readDB(path)
 	if err != nil {
 		return nil, readError("the database", path, err)
 	}
-	log, corruption, err := scanWAL(k.walDir(), db.applied)
+	log, corruption, err := scanWAL(r.walDir(), db.applied)
 	if err == nil && corruption == walIntact {
-		if last, err := readWAL(k.walDir()); err == nil && errors.Is(last.checkEnd(k.walDir(), db), errHole) {
+		if last, err := readWAL(r.walDir()); err == nil && errors.Is(last.checkEnd(r.walDir(), db), errHole) {
 			corruption = walCorrupt
 		}
 	}
 	if err != nil || corruption == walIntact || db.applied == 0 {
 		return nil, err
 	}
-	r := &Remains{Index: db.applied, Term: db.term, Members: db.members, member: log.Member, applied: db.applied, appliedTerm: db.term}
-	r.TailOnly = corruption == walTailCorrupt
+	remains := &Remains{Index: db.applied, Term: db.term, Members: db.members, member: log.Member, applied: db.applied, appliedTerm: db.term}
+	remains.TailOnly = corruption == walTailCorrupt
 	for _, e := range log.Entries {
-		if continues := e.GetIndex() == r.Index+1 && e.GetTerm() >= r.Term; !continues {
+		if continues := e.GetIndex() == remains.Index+1 && e.GetTerm() >= remains.Term; !continues {
 			break
 		}
-		r.entries = append(r.entries, e)
-		r.Index, r.Term = e.GetIndex(), e.GetTerm()
+		remains.entries = append(remains.entries, e)
+		remains.Index, remains.Term = e.GetIndex(), e.GetTerm()
 	}
-	return r, nil
+	return remains, nil
 }
 
 // appliedTerm returns the term of the last WAL entry that the database has applied.
@@ -88,7 +88,7 @@ func appliedTerm(tx *bolt.Tx) uint64 {
 }
 
 // copyTo copies the database of k. If any entries are left, it writes a new WAL with them.
-func (r *Remains) copyTo(ctx context.Context, k Kept, to Dir) error {
+func (r *Remains) copyTo(ctx context.Context, k Retained, to Dir) error {
 	size, err := k.Size()
 	if err != nil {
 		return err

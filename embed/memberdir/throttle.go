@@ -18,7 +18,7 @@ type throttle struct {
 	seen       uint64
 	lastWrite  time.Time
 	burstStart time.Time
-	Hurry      func() bool // if set and it returns true, the work does not pause
+	Urgent     func() bool // if set and it returns true, the work does not pause
 }
 
 const (
@@ -51,7 +51,7 @@ func (t *throttle) yield() error {
 	if w := t.writes(); w != t.seen {
 		t.seen, t.lastWrite = w, now
 	}
-	if now.Sub(t.lastWrite) < idleTimeout && (t.Hurry == nil || !t.Hurry()) {
+	if now.Sub(t.lastWrite) < idleTimeout && (t.Urgent == nil || !t.Urgent()) {
 		if !wait.Sleep(t.ctx, min(pauseFactor*worked, maxPause)) {
 			return context.Cause(t.ctx)
 		}

@@ -15,7 +15,7 @@ func TestThrottle(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var writes uint64
 			began := time.Now()
-			p := &throttle{ctx: t.Context(), writes: func() uint64 { writes += each; return writes }, burstStart: began, Hurry: hurry}
+			p := &throttle{ctx: t.Context(), writes: func() uint64 { writes += each; return writes }, burstStart: began, Urgent: hurry}
 			for range steps {
 				time.Sleep(step)
 				if err := p.yield(); err != nil {

@@ -31,8 +31,8 @@ type Fact struct {
 	Wrote  time.Time // when a write last succeeded; set only if writes use another connection than reads
 }
 
-// AnsweredWithin reports whether the quorum is not lost, and a majority has answered within the last d.
-func (f Fact) AnsweredWithin(d time.Duration) bool {
+// RespondedWithin reports whether the quorum is not lost, and a majority has answered within the last d.
+func (f Fact) RespondedWithin(d time.Duration) bool {
 	return f.Lost == nil && (time.Since(f.Proven) < d || time.Since(f.Wrote) < d)
 }
 
@@ -75,18 +75,18 @@ type Record struct {
 
 // State is the content of a Record.
 type State struct {
-	Proven   time.Time // when a majority last answered
-	Asked    time.Time // when the oldest unanswered request was made; zero if there is none
-	Lost     bool      // the oldest unanswered request has waited for Timeout or longer
-	Regained time.Time // when Lost last became false
+	Proven      time.Time // when a majority last answered
+	RequestedAt time.Time // when the oldest unanswered request was made; zero if there is none
+	Lost        bool      // the oldest unanswered request has waited for Timeout or longer
+	Regained    time.Time // when Lost last became false
 }
 
 // Waiting returns how long the oldest unanswered request has waited, or 0 if there is none.
 func (s State) Waiting() time.Duration {
-	if s.Asked.IsZero() {
+	if s.RequestedAt.IsZero() {
 		return 0
 	}
-	return time.Since(s.Asked)
+	return time.Since(s.RequestedAt)
 }
 
 // Fact converts the state to a Fact. A quorum that was never confirmed counts as lost.
@@ -105,8 +105,8 @@ func (r *Record) OnChange(f func()) {
 	r.onChange = f
 }
 
-// Look returns the current state.
-func (r *Record) Look() State {
+// State returns the current state.
+func (r *Record) State() State {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.state
@@ -115,15 +115,15 @@ func (r *Record) Look() State {
 // Sure reports whether the quorum was confirmed, and no request is waiting for an answer. It takes no lock.
 func (r *Record) Sure() bool { return r.confirmed.Load() }
 
-// Asked records that a request is waiting for the answer of a majority. It starts a timer, unless an earlier request is
-// still waiting. If [Record.Proved] is not called within Timeout, the timer marks the quorum as lost.
-func (r *Record) Asked() {
+// RecordRequest records that a request is waiting for the answer of a majority. It starts a timer, unless an earlier
+// request is still waiting. If [Record.Proved] is not called within Timeout, the timer marks the quorum as lost.
+func (r *Record) RecordRequest() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.state.Asked.IsZero() {
+	if !r.state.RequestedAt.IsZero() {
 		return
 	}
-	r.state.Asked = time.Now()
+	r.state.RequestedAt = time.Now()
 	r.confirmed.Store(false)
 	if r.timer == nil {
 		r.timer = time.AfterFunc(Timeout, r.expire)
@@ -148,10 +148,10 @@ func (r *Record) Proved() {
 		if s.Lost {
 			s.Regained = s.Proven
 		}
-		if !s.Asked.IsZero() {
+		if !s.RequestedAt.IsZero() {
 			r.timer.Stop()
 		}
-		s.Asked = time.Time{}
+		s.RequestedAt = time.Time{}
 		s.Lost = false
 		r.confirmed.Store(true)
 		return changed
@@ -175,8 +175,8 @@ func (r *Record) Overheard(at time.Time) {
 // helps when one call times out while other writes succeed: that call sees that the quorum was confirmed recently, and
 // so does not report a lost quorum.
 //
-// Unlike [Record.Proved], Wrote does not stop the timer that [Record.Asked] has started. It also does not make a lost
-// quorum count as regained.
+// Unlike [Record.Proved], Wrote does not stop the timer that [Record.RecordRequest] has started. It also does not make
+// a lost quorum count as regained.
 func (r *Record) Wrote() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

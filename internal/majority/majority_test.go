@@ -17,7 +17,7 @@ func TestRecord(t *testing.T) {
 			t.Helper()
 			time.Sleep(d)
 			synctest.Wait()
-			if got := r.Look().Fact().Lost == nil; got != current || notified.Load() != changes {
+			if got := r.State().Fact().Lost == nil; got != current || notified.Load() != changes {
 				t.Errorf("%s: current is %t after %d changes", what, got, notified.Load())
 			}
 		}
@@ -26,19 +26,19 @@ func TestRecord(t *testing.T) {
 		r.Proved()
 		after(time.Hour, "idle", true, 1)
 
-		r.Asked()
+		r.RecordRequest()
 		after(Timeout-1, "during an election", true, 1)
 		r.Proved()
 		proven := time.Now()
 		after(Timeout, "after the election", true, 1)
 
-		r.Asked()
+		r.RecordRequest()
 		time.Sleep(Timeout / 2)
-		r.Asked()
+		r.RecordRequest()
 		after(Timeout/2, "the first request counts", false, 2)
 		r.Overheard(time.Now())
 		after(time.Hour, "a heartbeat answers no request", false, 2)
-		if at := r.Look().Proven; !at.Equal(proven) {
+		if at := r.State().Proven; !at.Equal(proven) {
 			t.Errorf("proven at %v, want %v", at, proven)
 		}
 		r.Proved()
@@ -50,18 +50,18 @@ func TestWrote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Record
 		r.Wrote()
-		if r.Look().Fact().Lost == nil {
+		if r.State().Fact().Lost == nil {
 			t.Error("a write gave the first proof, without a notification")
 		}
 		r.Proved()
-		r.Asked()
+		r.RecordRequest()
 		time.Sleep(Timeout / 2)
 		r.Wrote()
 		wrote := time.Now()
 		time.Sleep(Timeout)
 		r.Wrote()
-		if !r.Look().Lost || !r.Look().Proven.Equal(wrote) {
-			t.Errorf("%+v, want a proof of %v that is lost", r.Look(), wrote)
+		if !r.State().Lost || !r.State().Proven.Equal(wrote) {
+			t.Errorf("%+v, want a proof of %v that is lost", r.State(), wrote)
 		}
 	})
 }

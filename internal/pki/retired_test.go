@@ -27,7 +27,7 @@ func TestNotices(t *testing.T) {
 	old := derive(secret)
 	fresh := derive(NewSecret())
 	stranger := derive(NewSecret())
-	both, err := fresh.AlsoTrusting(secret)
+	both, err := fresh.WithSecondary(secret)
 	check(err)
 
 	all := ParseNotices(append(Notices{notice(old)}.With(notice(old, "0a0b0c0d")).With(notice(fresh)).PEM(), old.CAPEM()...))

@@ -1,9 +1,9 @@
 package pki
 
-// AlsoTrusting returns keys that sign and encrypt like k, and also accept what the keys of a second secret
+// WithSecondary returns keys that sign and encrypt like k, and also accept what the keys of a second secret
 // have signed or encrypted. A cluster needs this while its secret changes. If s is zero or k's own secret,
 // the result trusts no second one.
-func (k *Keys) AlsoTrusting(s Secret) (*Keys, error) {
+func (k *Keys) WithSecondary(s Secret) (*Keys, error) {
 	both := *k
 	both.secondary = nil
 	if s.IsZero() {
@@ -19,7 +19,7 @@ func (k *Keys) AlsoTrusting(s Secret) (*Keys, error) {
 	return &both, nil
 }
 
-// Secondary returns the keys of the second secret, or nil; see [Keys.AlsoTrusting].
+// Secondary returns the keys of the second secret, or nil; see [Keys.WithSecondary].
 func (k *Keys) Secondary() *Keys { return k.secondary }
 
 // SecretFingerprint is the [Secret.Fingerprint] of the secret behind the keys. It is empty for nil.

@@ -12,7 +12,7 @@ func TestAlsoTrusting(t *testing.T) {
 	secrets := map[byte]pki.Secret{'a': pki.NewSecret(), 'b': pki.NewSecret(), 'c': pki.NewSecret()}
 	files := map[string]pki.Files{}
 	for _, state := range []string{"a-", "aa", "ab", "ba", "b-", "ca"} {
-		k, err := derive(t, secrets[state[0]].Text(), "acme").AlsoTrusting(secrets[state[1]])
+		k, err := derive(t, secrets[state[0]].Text(), "acme").WithSecondary(secrets[state[1]])
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -116,11 +116,11 @@ func TestAdmissionKeepsThroughputInFlood(t *testing.T) {
 			if int64(proposed) != o.good.Load() {
 				t.Errorf("%d writes were proposed, and %d were not refused", proposed, o.good.Load())
 			}
-			if load := l.gates.Quota.Admission.Load(); !load.Overloaded || load.Lanes[classData].Refused != uint64(o.refused.Load()) {
+			if load := l.gates.Quota.Admission.Load(); !load.Overloaded || load.Classes[classData].Refused != uint64(o.refused.Load()) {
 				t.Errorf("after %d refusals: %+v", o.refused.Load(), load)
 			}
 			time.Sleep(overloadWindow)
-			if load := l.gates.Quota.Admission.Load(); load.Overloaded || load.Lanes[classData].Taken != 0 {
+			if load := l.gates.Quota.Admission.Load(); load.Overloaded || load.Classes[classData].Taken != 0 {
 				t.Errorf("after the flood: %+v", load)
 			}
 		})
@@ -147,7 +147,7 @@ func TestAdmissionCountsAbandonedWrites(t *testing.T) {
 			t.Errorf("callers that give up made the log lag by %v", longest)
 		}
 		time.Sleep(10 * time.Second)
-		if taken := l.gates.Quota.Admission.Load().Lanes[classData].Taken; taken != 0 {
+		if taken := l.gates.Quota.Admission.Load().Classes[classData].Taken; taken != 0 {
 			t.Errorf("%d permits are never freed", taken)
 		}
 	})
@@ -218,7 +218,7 @@ func TestNoOverloadWithoutLeader(t *testing.T) {
 		}
 		l.gates.Leaderships.advance(t.Context()).cancel(errors.New("a new leader has taken over"))
 		synctest.Wait()
-		if taken := l.gates.Quota.Admission.Load().Lanes[classData].Taken; taken > 0 {
+		if taken := l.gates.Quota.Admission.Load().Classes[classData].Taken; taken > 0 {
 			t.Errorf("the writes that were lost with the old leader keep %d permits", taken)
 		}
 	})
@@ -332,7 +332,7 @@ func TestLostWritesDoNotBlockOthers(t *testing.T) {
 		cancel()
 		lost.Wait()
 		time.Sleep(time.Second)
-		if load := l.gates.Quota.Admission.Load(); load.Lanes[classData].Taken != 0 || load.Overloaded {
+		if load := l.gates.Quota.Admission.Load(); load.Classes[classData].Taken != 0 || load.Overloaded {
 			t.Errorf("in the end: %+v", load)
 		}
 	})

@@ -19,15 +19,16 @@ type Member interface {
 	PeerURLs(id uint64) []string
 	// QueryPeer sends a GET to a peer's raft port. It returns the response with its body closed, or nil on failure.
 	QueryPeer(ctx context.Context, id uint64, path string) *http.Response
-	// HandOn and StepDown transfer leadership to a voter, and wait for the result. Only HandOn delays writes meanwhile.
-	HandOn(ctx context.Context, to uint64) error
+	// TransferLeadership and StepDown transfer leadership to a voter, and wait for the result. Only TransferLeadership
+	// delays writes meanwhile.
+	TransferLeadership(ctx context.Context, to uint64) error
 	StepDown(ctx context.Context, to uint64) error
 	// SpaceLow reports whether the member's disk is nearly full.
 	SpaceLow() bool
 	IsStopping() bool
 }
 
-// Config configures a Failover or a Yielder.
+// Config configures a Failover or a Transferer.
 type Config struct {
 	Member          Member
 	Server          *etcdserver.EtcdServer
@@ -37,7 +38,7 @@ type Config struct {
 	ElectionTimeout time.Duration
 }
 
-// deps is the immutable part of Failover and Yielder.
+// deps is the immutable part of Failover and Transferer.
 type deps struct {
 	member   Member
 	srv      *etcdserver.EtcdServer

@@ -32,8 +32,8 @@ func (s quotaSample) isFragmented() bool {
 
 // quotaPolicy decides what a member does after the quota was reached. It reads no clock and does no I/O.
 type quotaPolicy struct {
-	dueSince time.Time
-	yielded  bool
+	dueSince   time.Time
+	superseded bool
 
 	disarmedAt time.Time     // when this member last disarmed the alarm
 	backoff    time.Duration // from then until it may do so again
@@ -56,14 +56,14 @@ func (p *quotaPolicy) decide(s quotaSample) defragAction {
 		if s.at.Sub(p.dueSince) < time.Duration(s.rank)*turn {
 			return skipDefrag
 		}
-		if s.leader && turn > 0 && !p.yielded {
-			p.yielded = true
+		if s.leader && turn > 0 && !p.superseded {
+			p.superseded = true
 			return yieldFirst
 		}
 		step = defragNow
 	}
 	p.dueSince = time.Time{}
-	p.yielded = false
+	p.superseded = false
 	return step
 }
 

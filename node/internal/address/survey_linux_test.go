@@ -209,7 +209,7 @@ func TestMoveWaitsForItsTurn(t *testing.T) {
 func TestProxyNodeLeavesItsFallback(t *testing.T) {
 	n := newSurveyedNode(t, rules.State{})
 	n.run(phase{dns: private, want: uplink})
-	n.state.Home = rules.Hash{1}
+	n.state.TargetCluster = rules.Hash{1}
 	n.run(phase{ip: addPrivate, want: uplink + " " + private})
 }
 
@@ -271,8 +271,8 @@ func (n *surveyedNode) witnesses() (w Witnesses, known bool) {
 	return w, true
 }
 
-// ask passes a question to a real Witness. The outsider is wherever the node's own join list leads.
-func (n *surveyedNode) ask(ctx context.Context, rpc netip.AddrPort, question []byte) ([]byte, error) {
+// query passes a question to a real Witness. The outsider is wherever the node's own join list leads.
+func (n *surveyedNode) query(ctx context.Context, rpc netip.AddrPort, question []byte) ([]byte, error) {
 	id, named, reached := witnessIDs[rpc.String()], cmp.Or(n.phase.named, private), n.phase.reached
 	switch id {
 	case "":
@@ -293,7 +293,7 @@ func (n *surveyedNode) ask(ctx context.Context, rpc netip.AddrPort, question []b
 		w.Names = NewNames(bootstrap.OwnAddr{}, bootstrap.Search{Discover: func(context.Context) ([]string, error) { return nil, nil }}, "")
 		w.Names.SetDiscovered(n.discovered)
 	}
-	return w.Answer(ctx, question), nil
+	return w.Respond(ctx, question), nil
 }
 
 func (n *surveyedNode) run(p phase) {
@@ -335,7 +335,7 @@ func (n *surveyedNode) advance(p phase) (advertised []string) {
 		n.Named.Store(nil)
 		n.Names.SetDiscovered(n.discovered)
 		n.state.Advertised = netip.AddrPortFrom(addr, 4781)
-		n.survey = &Survey{Advertiser: n.Advertiser, Node: "node", Current: addr, Witnesses: n.witnesses, Ask: n.ask,
+		n.survey = &Survey{Advertiser: n.Advertiser, Node: "node", Current: addr, Witnesses: n.witnesses, Query: n.query,
 			RPCAddrs: func(gossip []netip.AddrPort) []netip.AddrPort { return gossip }}
 	}
 	if n.Advertiser == nil || p.restart {

@@ -42,8 +42,8 @@ type Witness struct {
 	questions atomic.Int32
 }
 
-// Answer returns the report for a question, both in JSON. It returns nil if the question is invalid, or one too many.
-func (w *Witness) Answer(ctx context.Context, text []byte) []byte {
+// Respond returns the report for a question, both in JSON. It returns nil if the question is invalid, or one too many.
+func (w *Witness) Respond(ctx context.Context, text []byte) []byte {
 	defer w.questions.Add(-1)
 	var q question
 	if w.questions.Add(1) > maxQuestions || json.Unmarshal(text, &q) != nil || q.Node == "" {

@@ -29,7 +29,7 @@ func TestWitnessBelievesOnlyTheNode(t *testing.T) {
 	w := newWitness("w", resolveToFirst, func(_ context.Context, at netip.AddrPort) string {
 		return map[string]string{"10.0.0.1:4781": "node", "10.1.0.1:4781": "another", "127.0.0.1:4781": "node"}[at.String()]
 	})
-	got := w.Answer(t.Context(), []byte(`{"node":"node","current":"10.2.0.1","candidates":["10.0.0.1","10.1.0.1","10.2.0.1","127.0.0.1"]}`))
+	got := w.Respond(t.Context(), []byte(`{"node":"node","current":"10.2.0.1","candidates":["10.0.0.1","10.1.0.1","10.2.0.1","127.0.0.1"]}`))
 	if want := `{"witness":"w","named":["10.0.0.1"],"reached":["10.0.0.1"]}`; string(got) != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -45,7 +45,7 @@ func TestWitnessLimitsItsWork(t *testing.T) {
 		for round := int32(1); round <= 2; round++ {
 			var callers sync.WaitGroup
 			for range 100 {
-				callers.Go(func() { answers.Add(int32(count(w.Answer(t.Context(), text) != nil))) })
+				callers.Go(func() { answers.Add(int32(count(w.Respond(t.Context(), text) != nil))) })
 			}
 			callers.Wait()
 			got := fmt.Sprint(answers.Load(), probes.Load(), lookups.Load())
@@ -67,7 +67,7 @@ func TestWitnessWithSlowDNS(t *testing.T) {
 		s := Survey{Advertiser: &Advertiser{Names: w.Names}, Witnesses: func() (Witnesses, bool) { return Witnesses{}, false }}
 		for _, want := range []string{"10.2.0.1", "10.0.0.1"} {
 			var r report
-			err := json.Unmarshal(w.Answer(t.Context(), []byte(`{"node":"node","current":"10.2.0.1"}`)), &r)
+			err := json.Unmarshal(w.Respond(t.Context(), []byte(`{"node":"node","current":"10.2.0.1"}`)), &r)
 			if err != nil || fmt.Sprint(r.Named) != "["+want+"]" {
 				t.Errorf("it names %v, want %s: %v", r.Named, want, err)
 			}
@@ -88,7 +88,7 @@ func FuzzWitness(f *testing.F) {
 			return ""
 		})
 		var r report
-		if answer := w.Answer(t.Context(), text); answer != nil && (json.Unmarshal(answer, &r) != nil || len(r.Reached) > 0) {
+		if answer := w.Respond(t.Context(), text); answer != nil && (json.Unmarshal(answer, &r) != nil || len(r.Reached) > 0) {
 			t.Errorf("it answers %s", answer)
 		}
 	})

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/quorate/quorate/embed/appwall"
+	"github.com/quorate/quorate/embed/tenant"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
@@ -22,26 +22,26 @@ import (
 )
 
 // guard returns the access control of the application's ports. No port is open to a network by default.
-func (cfg Config) guard() appwall.Guard {
+func (cfg Config) guard() tenant.Guard {
 	switch {
 	case cfg.Plain != "":
-		return appwall.GuardPlain
+		return tenant.GuardPlain
 	case cfg.CAFile != "":
-		return appwall.GuardOwnCA
+		return tenant.GuardOwnCA
 	case cfg.CertFile != "":
-		return appwall.GuardTLS
+		return tenant.GuardTLS
 	case cfg.isPublic():
-		return appwall.GuardCluster
+		return tenant.GuardCluster
 	}
-	return appwall.GuardLoopback
+	return tenant.GuardLoopback
 }
 
 // usesTLS reports whether the ports speak TLS.
-func (cfg Config) usesTLS() bool { return cfg.CertFile != "" || cfg.guard() == appwall.GuardCluster }
+func (cfg Config) usesTLS() bool { return cfg.CertFile != "" || cfg.guard() == tenant.GuardCluster }
 
 // requiresClientCert reports whether callers need a certificate.
 func (cfg Config) requiresClientCert() bool {
-	return cfg.CAFile != "" || cfg.guard() == appwall.GuardCluster
+	return cfg.CAFile != "" || cfg.guard() == tenant.GuardCluster
 }
 
 // checksGroup reports whether Group applies to the users of this machine at the ports.
@@ -130,14 +130,14 @@ func (a *app) portConfig(port int) (cfg appport.Config, err error) {
 		cfg.Group = &appport.Group{Name: a.Group, ID: a.sockets.GID}
 	}
 	switch a.guard() {
-	case appwall.GuardPlain:
+	case tenant.GuardPlain:
 		cfg.From, err = netip.ParsePrefix(a.Plain)
-	case appwall.GuardOwnCA, appwall.GuardTLS:
+	case tenant.GuardOwnCA, tenant.GuardTLS:
 		if a.userTLS == nil { // its ports share them
 			a.userTLS, err = a.loadTLS()
 		}
 		cfg.TLS = a.userTLS
-	case appwall.GuardCluster:
+	case tenant.GuardCluster:
 		cfg.TLS, err = a.portTLS()
 	}
 	return cfg, err
@@ -146,7 +146,7 @@ func (a *app) portConfig(port int) (cfg appport.Config, err error) {
 // guardBrowsers keeps web pages out. Cross-site requests are refused on every port, even from a browser that has the
 // certificate. Any Host is accepted where a certificate or a token admits the caller.
 func (a *app) guardBrowsers(next http.Handler) http.Handler {
-	loopback, own := a.guard() == appwall.GuardLoopback, a.advertisedHosts()
+	loopback, own := a.guard() == tenant.GuardLoopback, a.advertisedHosts()
 	if machine, _ := os.Hostname(); !loopback {
 		own = append(own, strings.ToLower(machine), strings.ToLower(a.mgr.Config().Name))
 	}
@@ -198,13 +198,13 @@ func (a *app) refusalProblem() *problem.Problem {
 }
 
 // kindText describes the credentials that a port requires.
-func kindText(k appwall.Kind) string {
-	text := map[appwall.Guard]string{
-		appwall.GuardLoopback: "is on loopback",
-		appwall.GuardPlain:    "is plain",
-		appwall.GuardCluster:  "accepts the cluster's certificates",
-		appwall.GuardOwnCA:    "accepts the certificates of ca_file",
-		appwall.GuardTLS:      "accepts no certificates",
+func kindText(k tenant.Kind) string {
+	text := map[tenant.Guard]string{
+		tenant.GuardLoopback: "is on loopback",
+		tenant.GuardPlain:    "is plain",
+		tenant.GuardCluster:  "accepts the cluster's certificates",
+		tenant.GuardOwnCA:    "accepts the certificates of ca_file",
+		tenant.GuardTLS:      "accepts no certificates",
 	}[k.Guard]
 	text = cmp.Or(text, "is of a newer kind")
 	if k.Password {
@@ -219,7 +219,7 @@ func (a *app) portMismatchProblem() *problem.Problem {
 		return &problem.Problem{
 			Code: "app-ports-differ",
 			What: "the ports of application " + a.Name + " differ",
-			Why: "the port here " + kindText(appwall.Kind{Guard: a.guard(), Password: a.PasswordFile != ""}) + "; " +
+			Why: "the port here " + kindText(tenant.Kind{Guard: a.guard(), Password: a.PasswordFile != ""}) + "; " +
 				"the port at " + p.Name + " " + kindText(p.Kind) + "; a caller may use the weakest",
 			Do: `set "ca_file", "cert_file", "password_file" and "plain" of that application alike on all nodes, and restart them`,
 		}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quorate/quorate/embed/appwall"
+	"github.com/quorate/quorate/embed/tenant"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -42,14 +42,14 @@ type Certificate struct {
 	Key  string
 }
 
-func (m *Manager) partition(name string) appwall.Part {
-	return appwall.PartOf(m.Etcd().ActiveConnection(), name)
+func (m *Manager) partition(name string) tenant.Part {
+	return tenant.PartOf(m.Etcd().ActiveConnection(), name)
 }
 
 // names returns the names of this node's applications and of all others that have data in the
 // store.
 func (m *Manager) names(ctx context.Context) ([]string, error) {
-	names, err := appwall.Names(ctx, m.Etcd().ActiveConnection())
+	names, err := tenant.Names(ctx, m.Etcd().ActiveConnection())
 	if err != nil {
 		return nil, fmt.Errorf("list applications: %w", err)
 	}
@@ -149,7 +149,7 @@ func (m *Manager) Certificate(ctx context.Context, name string, lifetime time.Du
 	if err != nil {
 		return Certificate{}, err
 	}
-	if at := ports[appwall.GuardOwnCA]; at != "" && ports[appwall.GuardCluster] == "" {
+	if at := ports[tenant.GuardOwnCA]; at != "" && ports[tenant.GuardCluster] == "" {
 		return Certificate{}, &problem.Error{Problem: problem.Problem{
 			Code: "app-cert",
 			What: "no port of application " + name + " would accept that certificate",
@@ -182,12 +182,12 @@ func (m *Manager) Certificate(ctx context.Context, name string, lifetime time.Du
 }
 
 // nodesByGuard maps each kind of access control on the application's ports to a node that uses it.
-func (m *Manager) nodesByGuard(ctx context.Context, name string) (map[appwall.Guard]string, error) {
+func (m *Manager) nodesByGuard(ctx context.Context, name string) (map[tenant.Guard]string, error) {
 	ports, err := m.partition(name).Ports(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("read the ports of application %s: %w", name, err)
 	}
-	nodes := map[appwall.Guard]string{}
+	nodes := map[tenant.Guard]string{}
 	for _, p := range ports {
 		if p.Node != m.ID() {
 			nodes[p.Guard] = p.Name
@@ -211,9 +211,9 @@ func (m *Manager) Revoke(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	other := cmp.Or(ports[appwall.GuardOwnCA], ports[appwall.GuardPlain], ports[appwall.GuardTLS])
+	other := cmp.Or(ports[tenant.GuardOwnCA], ports[tenant.GuardPlain], ports[tenant.GuardTLS])
 	what := "nothing was revoked"
-	if other == "" || ports[appwall.GuardCluster] != "" {
+	if other == "" || ports[tenant.GuardCluster] != "" {
 		if err := m.partition(name).RevokeCertificates(ctx); err != nil {
 			return fmt.Errorf("revoke the certificates of application %s: %w", name, err)
 		}
@@ -234,7 +234,7 @@ func (m *Manager) Revoke(ctx context.Context, name string) error {
 func (m *Manager) NeedCertificates() []string {
 	names := []string{}
 	for _, a := range m.all {
-		if a.guard() == appwall.GuardCluster && m.Config().OwnTLS == nil {
+		if a.guard() == tenant.GuardCluster && m.Config().OwnTLS == nil {
 			names = append(names, a.Name)
 		}
 	}

@@ -1,5 +1,5 @@
 // Package apps lets other programs, called applications, use the cluster as their etcd. The package manages each
-// application's sockets, ports, files and certificates on this node. Package appwall confines each application to its
+// application's sockets, ports, files and certificates on this node. Package tenant confines each application to its
 // own keys, and package appport implements the TCP port of an application.
 package apps
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/quorate/quorate/embed/appwall"
 	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/embed/tenant"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/env"
@@ -34,7 +34,7 @@ func (m *Manager) BeginRestored() error {
 	}
 	key := ""
 	if m.hasJoinList() {
-		key = appwall.GateKey
+		key = tenant.GateKey
 	}
 	if err := dir.ForgetRestored(key); err != nil {
 		return datadir.Refuse("the restored data in "+m.Dir.Path+" cannot be prepared", err.Error(), m.Dir.Advice(err), err)
@@ -48,7 +48,7 @@ func (m *Manager) startGate() {
 	if !m.hasJoinList() || (len(m.all) == 0 && !m.Config().StartAlone) {
 		return
 	}
-	m.gate = appwall.NewGate(m.Etcd().ActiveConnection())
+	m.gate = tenant.NewGate(m.Etcd().ActiveConnection())
 	m.work.Go(func() {
 		m.gate.Run(m.ctx, func() (majority, leads bool) {
 			have, want := m.joinProgress()
@@ -92,7 +92,7 @@ func (a *app) ready(ctx context.Context) error {
 	if shut, _ := a.mgr.gate.Shut(); shut {
 		return errors.New("too few machines have joined the restored data")
 	}
-	if a.namespace.Import() != appwall.ImportThere {
+	if a.namespace.Import() != tenant.ImportThere {
 		return errors.New("the cluster does not have the imported data")
 	}
 	return a.mgr.Probe(ctx)

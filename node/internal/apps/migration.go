@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/quorate/quorate/embed/appwall"
+	"github.com/quorate/quorate/embed/tenant"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -24,8 +24,8 @@ func (m *Manager) Begin(ctx context.Context, name string) error {
 func (a *app) importProblem() *problem.Problem {
 	why := "it is marked as moving, and this cluster does not have the data of its etcd; clients would see an empty store"
 	switch state := a.namespace.Import(); {
-	case state == appwall.ImportMissing:
-	case state == appwall.ImportUnknown && a.mgr.Member() == nil && time.Since(a.started) >= portCloseDelay:
+	case state == tenant.ImportMissing:
+	case state == tenant.ImportUnknown && a.mgr.Member() == nil && time.Since(a.started) >= portCloseDelay:
 		why = "it is marked as moving, and this node has not reached a cluster with the data of its etcd"
 	default:
 		return nil

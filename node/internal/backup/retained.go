@@ -54,9 +54,9 @@ func (b *Backup) Retained() []datadir.RetainedData {
 // updateSpaceProblem records a problem while the member lacks the space for a raft snapshot. m may be nil.
 func (b *Backup) updateSpaceProblem(m *embed.Member) {
 	var found *problem.Problem
-	if m != nil && m.NeedsRoom() > 0 {
-		b.Dir.ReclaimReplaced(m.NeedsRoom())
-		if why, do := b.Dir.CheckSpaceForReplica(datadir.SpaceNeeded{Data: m.NeedsRoom()}); why != "" {
+	if m != nil && m.SpaceNeeded() > 0 {
+		b.Dir.ReclaimReplaced(m.SpaceNeeded())
+		if why, do := b.Dir.CheckSpaceForReplica(datadir.SpaceNeeded{Data: m.SpaceNeeded()}); why != "" {
 			found = new(rules.Reason{Code: "copy-no-room", Theirs: why, Cure: do}.Problem())
 		}
 	}

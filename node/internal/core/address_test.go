@@ -52,9 +52,9 @@ func TestWitnessDoesNotFallBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	state, dead := rules.Begin(rules.NewState(), rules.NewBoot(), rules.DataNone), netip.MustParseAddrPort("127.0.0.1:1")
-	answer := rules.Attest(state, rules.Own{Cluster: "acme", Voters: 3, Join: []string{dead.String()}, Version: "0.0.1",
+	status := rules.NewPeerStatus(state, rules.Own{Cluster: "acme", Voters: 3, Join: []string{dead.String()}, Version: "0.0.1",
 		Advertise: rules.Founder{ID: state.ID, Gossip: dead, RPC: dead, PeerURL: "https://127.0.0.1:3"}})
-	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, Cluster: "acme", Answer: func() rules.Answer { return answer },
+	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, Cluster: "acme", PeerStatus: func() rules.PeerStatus { return status },
 		TLS: &tls.Config{Certificates: []tls.Certificate{server.TLS()}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: ca}})
 	if err != nil {
 		t.Fatal(err)
@@ -64,7 +64,7 @@ func TestWitnessDoesNotFallBack(t *testing.T) {
 	asker := bootstrap.NewAsker(bootstrap.AskConfig{Cluster: "acme", State: func() rules.State { return stored },
 		TLS: &tls.Config{Certificates: []tls.Certificate{client.TLS()}, RootCAs: ca, ServerName: keys.ServerName()}})
 	defer asker.Close()
-	if a, err := asker.Ask(t.Context(), dead, bootstrap.Caller{}); a.ID != state.ID {
+	if a, err := asker.Probe(t.Context(), dead, bootstrap.Caller{}); a.ID != state.ID {
 		t.Fatalf("an ordinary query does not fall back: %v", err)
 	}
 	if id := newUnstartedCore(t).newWitness(&env.Cluster{Asker: asker}).NodeAt(t.Context(), dead); id != "" {

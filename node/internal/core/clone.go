@@ -32,7 +32,7 @@ func (c *Core) claimIdentity(ctx context.Context, asker *bootstrap.Asker, own ne
 	if inCluster && moved && !c.claimed {
 		ctx, cancel := context.WithTimeout(ctx, originalTimeout)
 		defer cancel()
-		original, err := asker.AskDirect(ctx, former, bootstrap.Caller{}) // anonymous, so that the original does not call back
+		original, err := asker.ProbeDirect(ctx, former, bootstrap.Caller{}) // anonymous, so that the original does not call back
 		if err == nil && original.ID == c.state.ID {
 			return problem.Refuse(datadir.ErrRefused, "disk-cloned", "this data directory is a clone of a node that still runs at "+former.String(),
 				"a backup or a copied virtual machine was started beside its original, and two processes with one node ID could vote twice",

@@ -38,7 +38,7 @@ func (c *Core) finishStart(ctx context.Context, m *embed.Member) {
 // wait for the driver's next round.
 func (c *Core) watchMembersKeys(ctx context.Context, m *embed.Member) {
 	for range m.Client().Watch(ctx, env.MembersKeys, clientv3.WithPrefix()) { // the watch ends with the member
-		c.Cluster().Driver.Hurry()
+		c.Cluster().Driver.PollNow()
 	}
 }
 
@@ -117,16 +117,16 @@ func uniquePeerURL(m *embed.Member, url string) string {
 }
 
 // revokePeerLeases revokes the leases of another node's process that has exited.
-func (c *Core) revokePeerLeases(ctx context.Context, e bootstrap.Ended) error {
+func (c *Core) revokePeerLeases(ctx context.Context, notice bootstrap.ExitNotice) error {
 	if c.Phase() != diagnosis.Running {
 		return errors.New("this node is starting, or closed")
 	}
 	for {
 		try, cancel := context.WithTimeout(ctx, env.WriteTimeout)
-		err := recipes.RevokeLeases(try, c.Etcd(), e.Leases)
+		err := recipes.RevokeLeases(try, c.Etcd(), notice.Leases)
 		cancel()
 		if err == nil {
-			c.Log.Info("revoked the leases of a process that has exited", "node", e.Node, "leases", e.Leases)
+			c.Log.Info("revoked the leases of a process that has exited", "node", notice.Node, "leases", notice.Leases)
 			return nil
 		}
 		if !c.Sleep(ctx, 10*time.Millisecond) { // perhaps there is no raft leader yet

@@ -14,7 +14,7 @@ func (r *Runner) recordGracefulLeave() error {
 	state := r.savedState.Load()
 	log := r.History(nil)
 	noHistory := log == nil || len(log.Marks) == 0
-	if state == nil || !leavesGracefully(*state) || r.Damage() != "" || noHistory {
+	if state == nil || !leavesGracefully(*state) || r.Corruption() != "" || noHistory {
 		return nil
 	}
 	last := slices.MaxFunc(log.Marks, func(a, b rules.Mark) int { return cmp.Compare(a.Index, b.Index) })
@@ -23,7 +23,7 @@ func (r *Runner) recordGracefulLeave() error {
 
 // leavesGracefully reports whether the node has asked to leave, and its data is not suspect.
 func leavesGracefully(s rules.State) bool {
-	suspect := s.Yields != nil || s.Differs || s.Doubt > s.Starts
+	suspect := s.Superseded != nil || s.Differs || s.ReportedStarts > s.Starts
 	return s.Left && !suspect
 }
 
@@ -34,8 +34,8 @@ func (c *Core) deleteExpiredData(m *embed.Member) error {
 	left := c.Dir.PruneLeft(cluster, func(last rules.Mark) bool {
 		logs := []*rules.History{c.Runner.History([]uint64{last.Index})}
 		for _, other := range c.Cluster().Driver.Status().Nodes {
-			if other.Answer != nil {
-				logs = append(logs, other.Answer.History)
+			if other.Status != nil {
+				logs = append(logs, other.Status.History)
 			}
 		}
 		return historyIncludes(last, rules.RaftID(cluster), m.Server().AppliedIndex(), logs)

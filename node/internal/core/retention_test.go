@@ -31,7 +31,7 @@ func TestLeavesGracefully(t *testing.T) {
 	if !leavesGracefully(rules.State{Left: true}) {
 		t.Error("a healthy member does not leave gracefully")
 	}
-	for _, s := range []rules.State{{}, {Left: true, Differs: true}, {Left: true, Doubt: 1}, {Left: true, Yields: &rules.Yield{}}} {
+	for _, s := range []rules.State{{}, {Left: true, Differs: true}, {Left: true, ReportedStarts: 1}, {Left: true, Superseded: &rules.Supersession{}}} {
 		if leavesGracefully(s) {
 			t.Errorf("%+v leaves gracefully", s)
 		}

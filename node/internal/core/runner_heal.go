@@ -104,13 +104,13 @@ func (r *Runner) Find(indexes []uint64) (found []rules.Mark, err error) {
 
 // salvage fills in data from the database, if only the WAL is corrupt.
 func (r *Runner) salvage(data *bootstrap.MemberData) {
-	remains, err := memberdir.Kept{Dir: r.core.Dir.Member(), Log: r.core.Dir.ExternalWAL()}.Salvage()
+	remains, err := memberdir.Retained{Dir: r.core.Dir.Member(), Log: r.core.Dir.ExternalWAL()}.Salvage()
 	if remains == nil {
 		r.core.Log.Debug("the corruption is not limited to the WAL", "err", err)
 		return
 	}
 	salvaged := env.MemberData(memberdir.Directory{LastIndex: remains.Index, LastTerm: remains.Term, Members: remains.Members})
-	data.Salvage = true
+	data.WALCorrupt = true
 	data.End = salvaged.End
 	data.List = salvaged.List
 }
@@ -200,8 +200,8 @@ func (r *Runner) recordCorruption(err error) bool {
 	return true
 }
 
-// Damage implements [bootstrap.CheckedMember].
-func (r *Runner) Damage() string {
+// Corruption implements [bootstrap.CheckedMember].
+func (r *Runner) Corruption() string {
 	if m, _ := r.Current(); m != nil {
 		r.recordCorruption(m.Err())
 	}
@@ -291,9 +291,9 @@ func disarmCorruptAlarms(ctx context.Context, m *embed.Member, shouldDisarm func
 	return remaining, nil
 }
 
-// Unsound implements [bootstrap.CheckedMember].
-func (r *Runner) Unsound(damage string, _ bool) {
-	if damage == rules.DamageOld {
+// RecordCorruption implements [bootstrap.CheckedMember].
+func (r *Runner) RecordCorruption(corruption string, _ bool) {
+	if corruption == rules.CorruptionRollback {
 		r.staleDisk.Store(true)
 	}
 }
@@ -314,7 +314,7 @@ func (c *Core) beforeRaftSnapshot(ctx context.Context) {
 	err := c.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool {
 		compared := leaderRespondedSince(d, since)
 		if !compared {
-			cluster.Driver.Hurry()
+			cluster.Driver.PollNow()
 		}
 		return compared
 	})
@@ -327,6 +327,6 @@ func (c *Core) beforeRaftSnapshot(ctx context.Context) {
 // leaderRespondedSince reports whether the driver's plan is based on a status that it requested from the leader after
 // since. A completed round is not enough: it does not wait for addresses that were unreachable before.
 func leaderRespondedSince(d bootstrap.DriverStatus, since time.Time) bool {
-	isLeader := func(n bootstrap.NodeStatus) bool { return n.Answer != nil && n.Answer.Runs == d.Leader }
-	return !d.Asked.Before(since) && d.Leader != 0 && slices.ContainsFunc(d.Nodes, isLeader)
+	isLeader := func(n bootstrap.NodeStatus) bool { return n.Status != nil && n.Status.Runs == d.Leader }
+	return !d.ProbedAt.Before(since) && d.Leader != 0 && slices.ContainsFunc(d.Nodes, isLeader)
 }

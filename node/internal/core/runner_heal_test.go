@@ -12,12 +12,12 @@ import (
 func TestLeaderRespondedSince(t *testing.T) {
 	since := time.Now()
 	before, after := since.Add(-time.Second), since.Add(time.Second)
-	leader, follower, stopped := &rules.Answer{Runs: 1}, &rules.Answer{Runs: 2}, &rules.Answer{}
+	leader, follower, stopped := &rules.PeerStatus{Runs: 1}, &rules.PeerStatus{Runs: 2}, &rules.PeerStatus{}
 	for _, tt := range []struct {
 		name   string
 		asked  time.Time
 		leader rules.RaftID
-		answer *rules.Answer
+		status *rules.PeerStatus
 		want   bool
 	}{
 		{"the leader responded", after, 1, leader, true},
@@ -26,7 +26,7 @@ func TestLeaderRespondedSince(t *testing.T) {
 		{"only a follower responded", after, 1, follower, false},
 		{"no leader is known", after, 0, stopped, false},
 	} {
-		d := bootstrap.DriverStatus{Asked: tt.asked, Leader: tt.leader, Nodes: []bootstrap.NodeStatus{{Answer: tt.answer}}}
+		d := bootstrap.DriverStatus{ProbedAt: tt.asked, Leader: tt.leader, Nodes: []bootstrap.NodeStatus{{Status: tt.status}}}
 		if got := leaderRespondedSince(d, since); got != tt.want {
 			t.Errorf("%s: got %v, want %v", tt.name, got, tt.want)
 		}

@@ -5,18 +5,18 @@ import (
 	"os"
 	"sync"
 
-	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/router"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/fallback"
 )
 
 // SetRemote routes requests over u. The local member is used again when u is nil, or once it is ready and cause is
 // None.
-func (r *Runner) SetRemote(u *clientslot.Uplink, cause fallback.Cause) {
+func (r *Runner) SetRemote(rc *router.Remote, cause fallback.Cause) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.remote != u || r.fallbackCause != cause {
-		r.remote, r.fallbackCause = u, cause
+	if r.remote != rc || r.fallbackCause != cause {
+		r.remote, r.fallbackCause = rc, cause
 		r.updateRouter()
 	}
 	// Watches follow the reads, even if the member still applies writes: a cache needs both from one member.
@@ -29,7 +29,7 @@ func (r *Runner) SetRemote(u *clientslot.Uplink, cause fallback.Cause) {
 func (r *Runner) updateRouter() {
 	switch {
 	case r.isProxyingLocked():
-		r.router.PutUplink(r.remote)
+		r.router.PutRemote(r.remote)
 	case r.member != nil:
 		r.router.Put(r.member)
 	default:

@@ -102,7 +102,7 @@ func (c *Core) isSettled(ctx context.Context, m *embed.Member) bool {
 	for i := range list { // the leader's node says which members are up to date
 		list[i].Near = slices.ContainsFunc(reported, func(e rules.ListEntry) bool { return e.ID == list[i].ID && e.Near })
 	}
-	return rules.SafeToGoOn(list, list[self].ID, want)
+	return rules.SafeToContinue(list, list[self].ID, want)
 }
 
 // CaughtUp reports whether m is running and has reached quorum since its start. It has then replayed its WAL, so each

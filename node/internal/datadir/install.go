@@ -34,9 +34,9 @@ const manifestFormat = 1
 
 // A restoreManifest describes the data in etcd.next.
 type restoreManifest struct {
-	Format  int    `json:"format"`       // manifestFormat
-	Cluster string `json:"etcd_cluster"` // the ID of its etcd cluster, in hexadecimal digits
-	Kept    string `json:"kept"`         // the name under which the old data is retained
+	Format   int    `json:"format"`       // manifestFormat
+	Cluster  string `json:"etcd_cluster"` // the ID of its etcd cluster, in hexadecimal digits
+	Retained string `json:"kept"`         // the name under which the old data is retained
 }
 
 // A location identifies one of the directories that a restore renames.
@@ -109,9 +109,9 @@ func (d Dir) Install(state rules.State) error {
 			},
 		}
 	}
-	present := func(p location) bool { return (p < walLive || d.WAL != "") && exists(d.path(p, manifest.Kept)) }
+	present := func(p location) bool { return (p < walLive || d.WAL != "") && exists(d.path(p, manifest.Retained)) }
 	for _, m := range pendingMoves(present) {
-		from, to := d.path(m.from, manifest.Kept), d.path(m.to, manifest.Kept)
+		from, to := d.path(m.from, manifest.Retained), d.path(m.to, manifest.Retained)
 		if err := disk.Rename(from, to); err != nil {
 			return fmt.Errorf("put the restored data in place: %w", err)
 		}
@@ -156,7 +156,7 @@ func (d Dir) NextReady() bool { return exists(filepath.Join(d.Next(), manifestNa
 // and Install does the rest. It returns the name under which the old data will be retained, or "" if there is none.
 func (d Dir) CommitRestore(state *rules.State, cluster, member uint64, now time.Time) (retained string, err error) {
 	retained = d.newRetainedName(state.EtcdCluster, now)
-	manifest, err := json.Marshal(restoreManifest{Format: manifestFormat, Cluster: strconv.FormatUint(cluster, 16), Kept: retained})
+	manifest, err := json.Marshal(restoreManifest{Format: manifestFormat, Cluster: strconv.FormatUint(cluster, 16), Retained: retained})
 	if err != nil {
 		return "", err
 	}

@@ -15,7 +15,7 @@ const formatOne = `{"format":1,"cluster":"paired-a","secret":"` + testSecret + `
 
 func TestPairedFormat(t *testing.T) {
 	want := Paired{Format: 1, Cluster: "paired-a", Secret: testSecret, Trust: testSecret, Join: []string{"10.0.0.1:4780"},
-		ResetPending: true, WasStandalone: true, With: "box1", Kept: "kept-1", RestoreFrom: "kept-2", Unpair: UnpairRetain}
+		ResetPending: true, WasStandalone: true, With: "box1", Retained: "kept-1", RestoreFrom: "kept-2", Unpair: UnpairRetain}
 	if got, err := parsePaired([]byte(formatOne)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v", got, err)
 	}

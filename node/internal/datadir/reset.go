@@ -87,7 +87,7 @@ func (d Dir) clusterID() uint64 {
 	if s, err := d.LoadState(); err == nil && s.EtcdCluster != 0 {
 		return s.EtcdCluster
 	}
-	data, _ := embed.Look(embed.Config{Dir: d.Member(), WALDir: d.WAL})
+	data, _ := embed.Inspect(embed.Config{Dir: d.Member(), WALDir: d.WAL})
 	return data.ClusterID
 }
 

@@ -127,11 +127,13 @@ func (d Dir) Discard() error {
 }
 
 // LiveData returns the paths of the current member's data and WAL.
-func (d Dir) LiveData() memberdir.Kept { return memberdir.Kept{Dir: d.Member(), Log: d.ExternalWAL()} }
+func (d Dir) LiveData() memberdir.Retained {
+	return memberdir.Retained{Dir: d.Member(), Log: d.ExternalWAL()}
+}
 
 // RetainedAt returns the paths of the member's data and WAL for dir, which is a directory of retained data (kept-…).
-func (d Dir) RetainedAt(dir string) memberdir.Kept {
-	retained := memberdir.Kept{Dir: dir}
+func (d Dir) RetainedAt(dir string) memberdir.Retained {
+	retained := memberdir.Retained{Dir: dir}
 	if whole := (Dir{Path: dir}); whole.HasMember() { // Reset retained a whole data directory
 		retained.Dir = whole.Member()
 	}

@@ -85,20 +85,20 @@ func TestPruneRetained(t *testing.T) {
 	writeFiles(t, "1\n", d.join("kept-ab-20300101T000000Z", "healed")) // of an older version
 	var want []RetainedData
 	for _, step := range []struct {
-		keep            rules.Keep
+		retention       rules.Retention
 		disputed, stays bool
 	}{
-		{rules.KeepForPerson, false, true}, {rules.KeepRemoved, true, true}, {rules.KeepHealed, false, false}, {rules.KeepRemoved, false, false},
-		{rules.KeepHealed, false, true}, {rules.KeepRemoved, false, true}, {rules.KeepEmpty, false, false}, {rules.KeepForPerson, false, true},
+		{rules.RetainForOperator, false, true}, {rules.RetainRemoved, true, true}, {rules.RetainHealed, false, false}, {rules.RetainRemoved, false, false},
+		{rules.RetainHealed, false, true}, {rules.RetainRemoved, false, true}, {rules.RetainEmpty, false, false}, {rules.RetainForOperator, false, true},
 	} {
 		now = now.Add(-time.Hour)
 		writeFiles(t, strings.Repeat("x", 1000), d.join(memberName, "member", "snap", "db"))
-		unsaved := d.SetRetention(rules.KeepEmpty) // of a plan that was never carried out
-		if err := errors.Join(unsaved, d.SetDisputed(step.disputed), d.SetRetention(step.keep), d.Retain(0xab, now)); err != nil {
+		unsaved := d.SetRetention(rules.RetainEmpty) // of a plan that was never carried out
+		if err := errors.Join(unsaved, d.SetDisputed(step.disputed), d.SetRetention(step.retention), d.Retain(0xab, now)); err != nil {
 			t.Fatal(err)
 		}
 		name := retainedName(0xab, now)
-		os.Chtimes(d.join(name, string(step.keep)), now, now)
+		os.Chtimes(d.join(name, string(step.retention)), now, now)
 		if step.stays {
 			want = slices.Insert(want, 0, RetainedData{name, 1000})
 		}

@@ -18,13 +18,13 @@ import (
 // stays: if the marker could not be written, and after a reset, a restore or a take-over. The marker is in the member's
 // directory, and moves with it. It has one line, "1 SEQ"; the sequence number orders retained data, since clocks can go
 // back.
-var expiringPolicies = []rules.Keep{rules.KeepHealed, rules.KeepRemoved, rules.KeepEmpty}
+var expiringPolicies = []rules.Retention{rules.RetainHealed, rules.RetainRemoved, rules.RetainEmpty}
 
 // disputedName is an empty file that overrules such a marker.
 const disputedName = "disputed"
 
 // SetRetention sets the policy that applies once the member's data is retained.
-func (d Dir) SetRetention(k rules.Keep) error {
+func (d Dir) SetRetention(k rules.Retention) error {
 	if err := d.removeMarker(leftName); err != nil {
 		return err
 	}
@@ -66,13 +66,13 @@ func (d Dir) removeMarker(name string) error {
 // A retention is the policy of one retained directory, as read from its markers.
 type retention struct {
 	name    string
-	policy  rules.Keep
+	policy  rules.Retention
 	seq     uint64 // 0 if an older version wrote the marker
 	written time.Time
 }
 
 func (d Dir) readRetention(name string) retention {
-	r := retention{name: name, policy: rules.KeepForPerson}
+	r := retention{name: name, policy: rules.RetainForOperator}
 	hasOtherWrites := !disk.IsMissing(d.join(name, disputedName)) || !disk.IsMissing(d.join(name, unreplicatedName))
 	if hasOtherWrites {
 		return r
@@ -101,7 +101,7 @@ func (d Dir) PruneRetained(cluster uint64) error {
 	slices.SortStableFunc(all, func(a, b retention) int {
 		return cmp.Or(cmp.Compare(a.seq, b.seq), a.written.Compare(b.written))
 	})
-	var policies []rules.Keep
+	var policies []rules.Retention
 	for _, r := range all {
 		policies = append(policies, r.policy)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// leftName is a marker beside that of [rules.KeepRemoved]: the member left at its own request. It identifies the
+// leftName is a marker beside that of [rules.RetainRemoved]: the member left at its own request. It identifies the
 // member's last committed entry by index, term and checksum. Older versions ignore it.
 const (
 	leftName   = "left"
@@ -29,7 +29,7 @@ func (d Dir) PruneLeft(cluster uint64, inHistory func(rules.Mark) bool) error {
 		text, _ := os.ReadFile(d.join(name, leftName)) // a marker that cannot be read allows nothing
 		var last rules.Mark
 		_, err := fmt.Sscanf(string(text), leftFormat, &last.Index, &last.Term, &last.Sum)
-		if err != nil || d.readRetention(name).policy != rules.KeepRemoved {
+		if err != nil || d.readRetention(name).policy != rules.RetainRemoved {
 			continue
 		}
 		if inHistory(last) {

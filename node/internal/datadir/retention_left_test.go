@@ -22,9 +22,9 @@ func TestPruneLeft(t *testing.T) {
 	} {
 		d := Dir{Path: t.TempDir()}
 		writeFiles(t, "data", d.join(memberName, "member", "snap", "db"))
-		err := errors.Join(d.SetDisputed(tt.disputed), d.SetRetention(rules.KeepRemoved), d.MarkLeft(last))
+		err := errors.Join(d.SetDisputed(tt.disputed), d.SetRetention(rules.RetainRemoved), d.MarkLeft(last))
 		if tt.resumed {
-			err = errors.Join(err, d.SetRetention(rules.KeepRemoved))
+			err = errors.Join(err, d.SetRetention(rules.RetainRemoved))
 		}
 		err = errors.Join(err,
 			d.Retain(tt.cluster, time.Now()),

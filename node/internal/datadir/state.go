@@ -21,7 +21,7 @@ import (
 // beside a member's data: without both, the node is a new one.
 func (d Dir) LoadState() (rules.State, error) {
 	s, err := bootstrap.LoadState(d.Path)
-	if errors.Is(err, rules.ErrStateDamaged) || (errors.Is(err, fs.ErrNotExist) && d.HasMember()) {
+	if errors.Is(err, rules.ErrStateCorrupt) || (errors.Is(err, fs.ErrNotExist) && d.HasMember()) {
 		text, _ := os.ReadFile(d.join(stateCopyName))
 		if copied, err := rules.ParseState(text); err == nil {
 			return copied, nil

@@ -82,7 +82,7 @@ func (f Facts) appendTakeOverAdvice(do string) string {
 
 // adviseTakeOver returns how to continue without the unreachable machines. It applies the same rule as the command.
 func (f Facts) adviseTakeOver() string {
-	return takeOverAdvice(f.Driver.MayTakeOver(rules.Word{After: rules.LostAfter}).Refusal)
+	return takeOverAdvice(f.Driver.MayTakeOver(rules.TakeOverRequest{After: rules.LostAfter}).Refusal)
 }
 
 // takeOverAdvice names a take-over only where it would be accepted, or after the step that makes it so.

@@ -34,15 +34,15 @@ func (f Facts) clockSkewProblems() []problem.Problem {
 	for i := range f.Driver.Nodes {
 		n := &f.Driver.Nodes[i]
 		switch {
-		case n.Answer == nil || n.Foreign || hasLeft(n):
-		case n.Answer.ClockAhead.Abs() <= bound:
+		case n.Status == nil || n.Foreign || hasLeft(n):
+		case n.Status.ClockAhead.Abs() <= bound:
 			agree++
-		case !f.Running && f.mayHaveClockSkew(n.ID, n.Answer.Problems):
+		case !f.Running && f.mayHaveClockSkew(n.ID, n.Status.Problems):
 			// A proxy node polls only the leader's node, which compares its clock with more machines.
 		default:
 			name := cmp.Or(n.Name, n.ID)
 			differ = append(differ, name)
-			offsets = append(offsets, formatOffset(name, n.Answer.ClockAhead))
+			offsets = append(offsets, formatOffset(name, n.Status.ClockAhead))
 		}
 	}
 	if agree > len(differ) {

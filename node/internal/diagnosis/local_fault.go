@@ -11,7 +11,7 @@ func (f Facts) LocalFault(stalled bool) string {
 	if f.Starvation == Starved {
 		return "this process gets too little CPU time"
 	}
-	servesItself := f.Running && f.Phase == Running && !f.Served.Active
+	servesItself := f.Running && f.Phase == Running && !f.Proxy.Active
 	if !servesItself {
 		return ""
 	}

@@ -27,7 +27,7 @@ func TestOutageIsNoOverload(t *testing.T) {
 			if letter == 'D' {
 				f.Member.ID, f.LeaderKnownFor = 1, time.Hour
 				f.List, f.Driver = voters(time.Second)
-				f.Driver.Asked = f.Now
+				f.Driver.ProbedAt = f.Now
 			}
 			o.Confirm(&f)
 			if f.Refusals.Busy || f.Load.Overloaded {

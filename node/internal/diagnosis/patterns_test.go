@@ -87,7 +87,7 @@ func TestClockSkew(t *testing.T) {
 		for i, ahead := range tt.ahead {
 			id := fmt.Sprint("n", i)
 			digest := newSummary(id, f.PeerReports[id].Own.Problems, nil, f.Now).Digest
-			f.Driver.Nodes = append(f.Driver.Nodes, bootstrap.NodeStatus{ID: id, Answer: &rules.Answer{ClockAhead: ahead, Problems: digest}})
+			f.Driver.Nodes = append(f.Driver.Nodes, bootstrap.NodeStatus{ID: id, Status: &rules.PeerStatus{ClockAhead: ahead, Problems: digest}})
 		}
 		got := ""
 		for _, p := range f.clockSkewProblems() {

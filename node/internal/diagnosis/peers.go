@@ -58,8 +58,8 @@ func (f Facts) neighbours(members []Member) (all []neighbour) {
 		switch {
 		case m.Self || n.node == nil || (m.Role == "" && (n.node.Foreign || hasLeft(n.node))):
 			continue
-		case n.node.Answer != nil:
-			n.digest, n.present = n.node.Answer.Problems, true
+		case n.node.Status != nil:
+			n.digest, n.present = n.node.Status.Problems, true
 		default:
 			n.digest, n.present = digests[m.ID]
 		}
@@ -69,8 +69,8 @@ func (f Facts) neighbours(members []Member) (all []neighbour) {
 }
 
 func hasLeft(n *bootstrap.NodeStatus) bool {
-	if n.Answer != nil {
-		return n.Answer.Leaving
+	if n.Status != nil {
+		return n.Status.Leaving
 	}
 	return n.Phase == "left"
 }
@@ -84,9 +84,9 @@ func (f Facts) isLeader() bool {
 // isRelay reports whether n relays the problems of others. A leader accepts no relayed problems, or two leaders could
 // keep a resolved one alive between them.
 func (f Facts) isRelay(n neighbour) bool {
-	a := n.node.Answer
-	peerLeads := a != nil && a.Runs != 0 && a.Runs == a.Leader
-	return !f.isLeader() && peerLeads && a.Problems != ""
+	st := n.node.Status
+	peerLeads := st != nil && st.Runs != 0 && st.Runs == st.Leader
+	return !f.isLeader() && peerLeads && st.Problems != ""
 }
 
 // Sources returns the nodes whose reports this node needs.
@@ -97,9 +97,9 @@ func (f Facts) Sources(members []Member) (all []Source) {
 			s.Addr = n.node.Founder.RPC
 		}
 		if f.isRelay(n) {
-			s.Digest += n.node.Answer.Relays
+			s.Digest += n.node.Status.Relays
 		}
-		fetchable := n.node.Answer != nil || (n.node.Unasked && f.isLeader())
+		fetchable := n.node.Status != nil || (n.node.Unprobed && f.isLeader())
 		if hasProblems(s.Digest) && fetchable && len(all) < maxSummaries {
 			all = append(all, s)
 		}
@@ -144,7 +144,7 @@ func (f Facts) relayedSummaries(neighbours []neighbour) (summaries []Summary, co
 	switch {
 	case at < 0:
 		return nil, false
-	case neighbours[at].node.Answer.Relays == "":
+	case neighbours[at].node.Status.Relays == "":
 		return nil, true
 	}
 	report := f.PeerReports[neighbours[at].ID]
@@ -189,11 +189,11 @@ func (f Facts) Healings() map[string]time.Time {
 		}
 	}
 	for _, n := range f.Driver.Nodes {
-		if n.Answer == nil {
+		if n.Status == nil {
 			continue
 		}
-		record(n.ID, n.Answer.Healed)
-		for _, known := range n.Answer.Known {
+		record(n.ID, n.Status.Healed)
+		for _, known := range n.Status.Known {
 			record(known.ID, known.Healed)
 		}
 	}

@@ -83,7 +83,7 @@ func TestDiagnose(t *testing.T) {
 			f.List, f.Driver = voters(0, MissingGrace-1)
 			f.UnreachableTimeout = MissingGrace
 		}, "", "", ""},
-		{"nobody was asked yet", func(f *Facts) { f.List, f.Driver = voters(0, 1); f.Driver.Asked = time.Time{} }, "", "", ""},
+		{"nobody was asked yet", func(f *Facts) { f.List, f.Driver = voters(0, 1); f.Driver.ProbedAt = time.Time{} }, "", "", ""},
 		{"a learner is away", func(f *Facts) {
 			f.List, f.Driver = voters(0, 0, 1)
 			f.List[3].Learner = true
@@ -105,19 +105,19 @@ func TestDiagnose(t *testing.T) {
 		}, "no-quorum", "3 of 3 voters", "raft port"},
 		{"two voters do not answer, and raft has yet to notice", func(f *Facts) {
 			f.List, f.Driver = voters(time.Second, time.Second)
-			f.Driver.Asked, f.LeaderKnownFor = now, time.Hour
+			f.Driver.ProbedAt, f.LeaderKnownFor = now, time.Hour
 		}, "no-quorum", "01, 02 unreachable", "start the missing ones"},
 		{"they were asked before there was a leader", func(f *Facts) {
 			f.List, f.Driver = voters(time.Second, time.Second)
-			f.Driver.Asked, f.LeaderKnownFor = now.Add(-3*time.Second), 2*time.Second
+			f.Driver.ProbedAt, f.LeaderKnownFor = now.Add(-3*time.Second), 2*time.Second
 		}, "", "", ""},
 		{"two voters have not answered for long, and raft goes on", func(f *Facts) {
 			f.List, f.Driver = voters(MissingGrace, MissingGrace)
-			f.Driver.Asked, f.LeaderKnownFor = now, time.Hour
+			f.Driver.ProbedAt, f.LeaderKnownFor = now, time.Hour
 		}, "rpc-blocked", "raft still reaches a quorum", "cluster RPC port"},
 		{"they were asked since the leader was lost", func(f *Facts) {
 			f.List, f.Driver = voters(time.Second, time.Second)
-			f.Driver.Asked = now.Add(-time.Millisecond)
+			f.Driver.ProbedAt = now.Add(-time.Millisecond)
 			f.Member.Leader = 0
 			f.Leaderless = 2 * time.Millisecond
 		}, "no-quorum", "01, 02 unreachable", "start the missing ones"},
@@ -157,7 +157,7 @@ func TestDiagnose(t *testing.T) {
 // voters returns a cluster of this member and one peer for each duration, which is how long it has been unreachable.
 func voters(away ...time.Duration) ([]embed.MemberInfo, *bootstrap.DriverStatus) {
 	list := []embed.MemberInfo{{ID: 1, Name: "00"}}
-	d := bootstrap.DriverStatus{Asked: time.Unix(1, 0)}
+	d := bootstrap.DriverStatus{ProbedAt: time.Unix(1, 0)}
 	for i, a := range away {
 		id := fmt.Sprintf("%02d", i+1)
 		list = append(list, embed.MemberInfo{ID: uint64(i + 2), Name: id})
@@ -169,7 +169,7 @@ func voters(away ...time.Duration) ([]embed.MemberInfo, *bootstrap.DriverStatus)
 // partitionedCluster returns a cluster of three in which one peer reported having no leader at the given time.
 func partitionedCluster(asked time.Time) ([]embed.MemberInfo, *bootstrap.DriverStatus) {
 	list, d := voters(0, 0)
-	d.Asked, d.Nodes[0].Leaderless = asked, true
+	d.ProbedAt, d.Nodes[0].Leaderless = asked, true
 	return list, d
 }
 
@@ -247,7 +247,7 @@ func TestNoOverloadWhileQuorumSuspect(t *testing.T) {
 	now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	f := Facts{Running: true, Phase: Running, Now: now, LeaderKnownFor: time.Hour, Member: embed.Status{ID: 1, Leader: 1}}
 	f.List, f.Driver = voters(time.Second)
-	f.Driver.Asked = now
+	f.Driver.ProbedAt = now
 	f.Majority = majority.Fact{Proven: now}
 	f.Load.Overloaded = true
 	if ps := diagnose(f); !slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == "no-quorum" }) ||

@@ -17,12 +17,12 @@ func TestMissingOnProxyNode(t *testing.T) {
 	at := netip.MustParseAddrPort("10.0.0.2:4781")
 	d := &bootstrap.DriverStatus{Problems: []problem.Problem{{Code: "copy-taken", What: "this node has no member"}},
 		Nodes: []bootstrap.NodeStatus{{ID: "b", Name: "n2", Founder: rules.Founder{RPC: at}}}}
-	for want, g := range map[string]Served{
+	for want, g := range map[string]ProxyFacts{
 		"this node forwards requests to n2":            {Active: true, Upstream: at},
 		"this node is not connected to any member yet": {Active: true},
 		"this node is not connected to any member, so": {Active: true, Since: time.Now().Add(-time.Minute)},
 	} {
-		if got := (Facts{Phase: Waiting, Now: time.Now(), Driver: d, Served: g}).DescribeMissing(); !strings.HasPrefix(got, want) {
+		if got := (Facts{Phase: Waiting, Now: time.Now(), Driver: d, Proxy: g}).DescribeMissing(); !strings.HasPrefix(got, want) {
 			t.Errorf("it reports %q, want %q", got, want)
 		}
 	}
@@ -37,7 +37,7 @@ func TestPhaseOfProxyNode(t *testing.T) {
 	if p := PhaseOf(founder, false); p != Forming {
 		t.Errorf("a founder that nobody serves is %s", p)
 	}
-	founder.State.Home = rules.Hash{1}
+	founder.State.TargetCluster = rules.Hash{1}
 	if p := PhaseOf(founder, false); p != Waiting {
 		t.Errorf("a founder that has left is %s", p)
 	}
@@ -49,9 +49,9 @@ func TestUnreachableOnProxyNode(t *testing.T) {
 		n    bootstrap.NodeStatus
 		want bool
 	}{
-		"alive":        {bootstrap.NodeStatus{Unasked: true, Gossip: true, GossipSince: time.Now()}, false},
-		"not seen yet": {bootstrap.NodeStatus{Unasked: true}, false},
-		"dead":         {bootstrap.NodeStatus{Unasked: true, GossipSince: time.Now()}, true},
+		"alive":        {bootstrap.NodeStatus{Unprobed: true, Gossip: true, GossipSince: time.Now()}, false},
+		"not seen yet": {bootstrap.NodeStatus{Unprobed: true}, false},
+		"dead":         {bootstrap.NodeStatus{Unprobed: true, GossipSince: time.Now()}, true},
 	} {
 		var m Member
 		m.fillFrom(tt.n)
@@ -71,10 +71,10 @@ func TestAdvertiseUnreachable(t *testing.T) {
 		"one slow response":            {since: now.Add(-9 * time.Second), polled: now.Add(-10 * time.Second)},
 		"two polls":                    {since: now.Add(-9 * time.Second), polled: now, want: true},
 	} {
-		a := &rules.Answer{Runs: 1, Other: netip.MustParseAddrPort("192.168.1.1:4781"), FallbackSince: tt.since}
+		a := &rules.PeerStatus{Runs: 1, Other: netip.MustParseAddrPort("192.168.1.1:4781"), FallbackSince: tt.since}
 		a.Advertise.RPC = netip.MustParseAddrPort("10.60.0.1:4781")
-		d := &bootstrap.DriverStatus{Asked: tt.polled, Leader: 1, Nodes: []bootstrap.NodeStatus{{Name: "box2"}, {Name: "box1", Answer: a}}}
-		ps := Facts{Now: now, Driver: d, Served: Served{Active: true, Upstream: a.Advertise.RPC}}.proxyNodeProblems()
+		d := &bootstrap.DriverStatus{ProbedAt: tt.polled, Leader: 1, Nodes: []bootstrap.NodeStatus{{Name: "box2"}, {Name: "box1", Status: a}}}
+		ps := Facts{Now: now, Driver: d, Proxy: ProxyFacts{Active: true, Upstream: a.Advertise.RPC}}.proxyNodeProblems()
 		const what = "box1 does not respond at 10.60.0.1, which it advertises, so this node uses 192.168.1.1"
 		if (len(ps) > 0) != tt.want || (tt.want && (ps[0].What != what || !problem.Is(ps[0].Code, problem.Advisory))) {
 			t.Errorf("%s: %v", name, ps)
@@ -82,8 +82,8 @@ func TestAdvertiseUnreachable(t *testing.T) {
 	}
 }
 
-func TestServedMissing(t *testing.T) {
-	served := gossip.Peer{ID: "e", Name: "box5", Phase: bootstrap.Served, Alive: true}
+func TestProxyNodeMissing(t *testing.T) {
+	served := gossip.Peer{ID: "e", Name: "box5", Phase: bootstrap.PhaseProxy, Alive: true}
 	modified := func(change func(*gossip.Peer)) []gossip.Peer {
 		p := served
 		change(&p)
@@ -114,11 +114,11 @@ func TestServedMissing(t *testing.T) {
 }
 
 // After a reset, gossip may still show the machine's former node for a moment.
-func TestServedMachineDoesNotMissItself(t *testing.T) {
+func TestProxyNodeDoesNotMissItself(t *testing.T) {
 	var former gossip.Peer
 	former.ID = "old"
 	former.Name = "box5"
-	former.Phase = bootstrap.Served
+	former.Phase = bootstrap.PhaseProxy
 	former.Alive = true
 	var s ProxyTracker
 	now := time.Now()

@@ -113,7 +113,7 @@ func nameOf(m embed.MemberInfo, n *bootstrap.NodeStatus) string {
 func (f Facts) hasActiveMember() bool { return f.Running && f.Phase != Stopped && f.Phase != Blocked }
 
 func (f Facts) polledWithin(d time.Duration) bool {
-	return f.Driver != nil && f.Now.Sub(f.Driver.Asked) < d
+	return f.Driver != nil && f.Now.Sub(f.Driver.ProbedAt) < d
 }
 
 // noQuorumProblem reports a missing leader: immediately if too few voters are reachable, and otherwise after
@@ -127,11 +127,11 @@ func (f Facts) noQuorumProblem() (problem.Problem, bool) {
 	switch {
 	case f.Member.Leader != 0 && !f.lostMajority():
 		return f.suspectQuorumProblem(t)
-	case f.quorumCheckTimedOut() && f.leaderStopped() && !f.Served.Active:
+	case f.quorumCheckTimedOut() && f.leaderStopped() && !f.Proxy.Active:
 		return problem.Problem{Code: "no-quorum", What: "no quorum: the leader has stopped working",
 			Why: "no member is running on " + strings.Join(t.memberless, ", ") + "; writes need a quorum", Do: adviceCheckMachine}, true
 	case f.Member.Leader != 0 && (t.hasMajority() || len(t.absent) == 0):
-		if f.quorumCheckTimedOut() && f.hasNewLeader() && !f.Served.Active {
+		if f.quorumCheckTimedOut() && f.hasNewLeader() && !f.Proxy.Active {
 			return problem.Problem{Code: "no-quorum", What: "a new leader was just elected, and has not responded yet",
 				Why: "a new raft leader first commits the entries of the previous term", Do: "wait a second and check again with peer status"}, true
 		}
@@ -224,7 +224,7 @@ func (f Facts) slowMemberProblem() (problem.Problem, bool) {
 	}
 	late := f.Slow || (f.quorumCheckTimedOut() && !f.hasNewLeader())
 	hasOtherCause := f.leaderStopped() || tooFewReachable
-	if !late || f.Served.Active || hasOtherCause {
+	if !late || f.Proxy.Active || hasOtherCause {
 		return problem.Problem{}, false
 	}
 	return problem.Problem{Code: "member-slow", What: "this machine responds slowly or not at all",
@@ -269,7 +269,7 @@ const orCheckLogs = ", or check the logs and the status there: peer status"
 // missingMembers returns the problems of a cluster that works without some of its members. The
 // field What does not change while the same members are missing.
 func (f Facts) missingMembers() (ps []problem.Problem) {
-	polled := f.Driver != nil && !f.Driver.Asked.IsZero()
+	polled := f.Driver != nil && !f.Driver.ProbedAt.IsZero()
 	if !f.hasActiveMember() || f.Member.Leader == 0 || !polled {
 		return nil
 	}
@@ -327,10 +327,10 @@ func (f Facts) unreachableMembers(learners bool) (names []string, why string, to
 
 // DescribeMissing names the missing nodes, for errors about quorum.
 func (f Facts) DescribeMissing() string {
-	if p, slow := f.slowMemberProblem(); slow && !f.Served.Active {
+	if p, slow := f.slowMemberProblem(); slow && !f.Proxy.Active {
 		return p.What
 	}
-	if f.Running && !f.Served.Upstream.IsValid() {
+	if f.Running && !f.Proxy.Upstream.IsValid() {
 		t := f.tallyVoters()
 		if len(t.absent) == 0 {
 			return fmt.Sprintf("this member has no raft leader among %d voters", t.voters)
@@ -347,9 +347,9 @@ func (f Facts) DescribeMissing() string {
 	switch {
 	case len(texts) > 0:
 		return strings.Join(texts, "; ")
-	case f.Served.Upstream.IsValid():
-		return "this node forwards requests to " + f.nameAt(f.Served.Upstream) + ", which cannot reach a quorum"
-	case f.Served.Active:
+	case f.Proxy.Upstream.IsValid():
+		return "this node forwards requests to " + f.nameAt(f.Proxy.Upstream) + ", which cannot reach a quorum"
+	case f.Proxy.Active:
 		return "this node is not connected to any member yet"
 	}
 	return "this node is not in a cluster yet"

@@ -19,7 +19,7 @@ func (f Facts) fillSecrets(all []Member) {
 		if m.Self && f.Driver != nil && f.Keys != nil {
 			m.Shows, m.AlsoTrusts = f.Keys.SecretFingerprint(), f.Keys.Secondary().SecretFingerprint()
 		} else if at := slices.IndexFunc(f.Peers, func(p gossip.Peer) bool { return p.ID == m.ID }); at >= 0 {
-			m.Shows, m.AlsoTrusts = f.Peers[at].Shows, f.Peers[at].AlsoTrusts
+			m.Shows, m.AlsoTrusts = f.Peers[at].Primary, f.Peers[at].Secondary
 		}
 	}
 }
@@ -47,7 +47,7 @@ func (f Facts) addSecretMismatch(ps []problem.Problem) []problem.Problem {
 	var outside []string // a machine that was declared lost is on no list, and may serve its old data
 	for _, n := range f.Driver.Nodes {
 		listed := slices.ContainsFunc(f.List, func(m embed.MemberInfo) bool { return m.Name == n.ID })
-		if !isolated && !listed && hasSecretMismatch(n) && n.Clash.Older {
+		if !isolated && !listed && hasSecretMismatch(n) && n.SecretMismatch.Older {
 			outside = append(outside, nodeName(n))
 		}
 	}
@@ -98,9 +98,9 @@ func SecretMismatches(nodes []bootstrap.NodeStatus) (newer, older []string) {
 	for _, x := range nodes {
 		switch {
 		case !hasSecretMismatch(x):
-		case x.Clash.Newer:
+		case x.SecretMismatch.Newer:
 			newer = append(newer, nodeName(x))
-		case x.Clash.Older:
+		case x.SecretMismatch.Older:
 			older = append(older, nodeName(x))
 		}
 	}

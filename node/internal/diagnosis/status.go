@@ -85,7 +85,7 @@ func (f Facts) hasQuorum() bool {
 	case f.Phase == Stopped || f.Majority.Lost != nil:
 		return false
 	case f.Running:
-		return f.Member.Leader != 0 || f.Served.Upstream.IsValid()
+		return f.Member.Leader != 0 || f.Proxy.Upstream.IsValid()
 	}
 	return f.Phase == Running && f.Driver != nil && f.Driver.Leader != 0 // as the leader's node reports it
 }
@@ -96,8 +96,8 @@ func (f Facts) Status() Status {
 	s.Others = f.otherMachines(s.Members)
 	f.fillMemberStates(s)
 	f.fillSecrets(s.Members)
-	if f.Served.Upstream.IsValid() {
-		s.ServedBy = f.nameAt(f.Served.Upstream)
+	if f.Proxy.Upstream.IsValid() {
+		s.ServedBy = f.nameAt(f.Proxy.Upstream)
 	}
 	s.Quorum = f.hasQuorum()
 	for _, m := range s.Members {
@@ -128,7 +128,7 @@ func (f Facts) Members() []Member {
 			f.List = append(f.List, embed.MemberInfo{ID: uint64(e.ID), Name: e.Node, PeerURLs: []string{e.URL}, Learner: e.Learner})
 		}
 	}
-	proxiesWithoutLeader := leader == 0 && f.Served.Upstream.IsValid()
+	proxiesWithoutLeader := leader == 0 && f.Proxy.Upstream.IsValid()
 	if f.Driver != nil && (!f.Running || proxiesWithoutLeader) {
 		leader = uint64(f.Driver.Leader)
 	}
@@ -216,11 +216,11 @@ func (m *Member) fillFrom(n bootstrap.NodeStatus) {
 		m.Since = &since
 	}
 	m.Silent = !n.RPC && n.RPCFault == rules.FaultSilent && (!n.Gossip || n.RPCFor < gossipLag)
-	if n.Unasked { // a proxy node polls few nodes, and knows of the others only by gossip
+	if n.Unprobed { // a proxy node polls few nodes, and knows of the others only by gossip
 		m.Silent = m.Gossip == "dead"
 	}
 	switch {
-	case n.Unasked && n.Gossip:
+	case n.Unprobed && n.Gossip:
 	case n.RPC:
 		m.RPC = "ok"
 	case n.RPCText != "":

@@ -24,7 +24,7 @@ func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
 	case errors.Is(err, embed.ErrDamaged):
 		first, _, _ := strings.Cut(e.Do, "; ") // what follows is the member's own advice
 		p.Do = first + "; " + adviseOnCorruption(cfg, dir)
-	case errors.Is(err, rules.ErrStateDamaged):
+	case errors.Is(err, rules.ErrStateCorrupt):
 		p.Do = resetAdvice(cfg, dir)
 	case e.Code == "wal-dir" && len(cfg.Join) == 0:
 		p.Do += "; to put the WAL there anyway, " + resetAdvice(cfg, dir)

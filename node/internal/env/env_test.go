@@ -78,7 +78,7 @@ func TestCheckState(t *testing.T) {
 		"a new single node":           {env.Config{}, rules.State{}, ""},
 		"a new node of a cluster":     {joins, rules.State{}, ""},
 		"a member":                    {joins, rules.State{Started: true, Pledge: &rules.Roster{Cluster: "c"}}, ""},
-		"a member without Join":       {env.Config{}, rules.State{Home: rules.Hash{1}}, "belongs to a node of a cluster"},
+		"a member without Join":       {env.Config{}, rules.State{TargetCluster: rules.Hash{1}}, "belongs to a node of a cluster"},
 		"a member of another cluster": {joins, rules.State{Started: true, Pledge: &rules.Roster{Cluster: "d"}}, "belongs to cluster d"},
 		"a member as a client":        {env.Config{Client: true}, rules.State{Member: true}, "belongs to a member"},
 		"a disk that is not mounted":  {env.Config{}, rules.State{Member: true}, "is missing"},

@@ -6,14 +6,14 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// DamageWALTail is the kind of corruption that the state file records after an automatic recovery from a corrupt WAL
-// tail.
-const DamageWALTail = "wal-tail"
+// CorruptionWALTail is the kind of corruption that the state file records after an automatic recovery from a corrupt
+// WAL tail.
+const CorruptionWALTail = "wal-tail"
 
 // SalvageSoleMember returns what is left of the stopped member's data, if its WAL is corrupt, its database is intact,
 // and its cluster has no other member. Otherwise it returns nil.
 func SalvageSoleMember(dir datadir.Dir, s rules.State) *memberdir.Remains {
-	if !s.Member || s.Yields != nil {
+	if !s.Member || s.Superseded != nil {
 		return nil
 	}
 	remains, _ := dir.LiveData().Salvage() // the member's start reports what cannot be read

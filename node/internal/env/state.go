@@ -47,7 +47,7 @@ func CheckState(cfg Config, dir datadir.Dir, state *rules.State) (grown bool, er
 	if cfg.Client {
 		return false, checkClientDir(dir, s)
 	}
-	admitted := s.Home != (rules.Hash{}) // by a running cluster, perhaps without any roster
+	admitted := s.TargetCluster != (rules.Hash{}) // by a running cluster, perhaps without any roster
 	switch {
 	case admitted && len(cfg.Join) == 0:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of a cluster", "without Join this would be a single node",
@@ -102,7 +102,7 @@ func checkClientDir(dir datadir.Dir, s rules.State) error {
 
 // InspectMemberDir reports what the member directory holds.
 func InspectMemberDir(dir datadir.Dir) (bootstrap.MemberData, error) {
-	d, err := embed.Look(embed.Config{Dir: dir.Member(), WALDir: dir.WAL})
+	d, err := embed.Inspect(embed.Config{Dir: dir.Member(), WALDir: dir.WAL})
 	return MemberData(d), err
 }
 
@@ -117,7 +117,7 @@ func MemberData(d memberdir.Directory) bootstrap.MemberData {
 	case d.Unborn:
 		data.Data = rules.DataEmpty
 	case d.Log:
-		data.Data = rules.DataWhole
+		data.Data = rules.DataPresent
 	}
 	return data
 }

@@ -54,7 +54,7 @@ func (i *Identity) Notices() pki.Notices {
 }
 
 // CompareSecrets implements [bootstrap.AskConfig].Compare.
-func (i *Identity) CompareSecrets(chain []*x509.Certificate) (c rules.Clash) {
+func (i *Identity) CompareSecrets(chain []*x509.Certificate) (c rules.SecretMismatch) {
 	if keys := i.Current().Keys; keys != nil {
 		c.TookOver, c.Newer = keys.RetiredBy(chain[1:])
 		c.Older = !c.Newer && i.Notices().Signed(chain[0])

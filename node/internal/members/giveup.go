@@ -21,10 +21,10 @@ func (m *Members) GiveUpData(ctx context.Context) error {
 		return env.ClientNodeError("it has no data")
 	}
 	var before bootstrap.DriverStatus
-	var home rules.Hash
+	var cluster rules.Hash
 	err := m.awaitPrecondition(ctx, func() (err error) {
 		before = c.Driver.Status()
-		home, err = rejoinTarget(before)
+		cluster, err = rejoinTarget(before)
 		return err
 	})
 	if err != nil {
@@ -36,7 +36,7 @@ func (m *Members) GiveUpData(ctx context.Context) error {
 	}
 	unseal := m.SealSocket()
 	defer unseal()
-	if err := c.Member.GiveUp(ctx, home); err != nil {
+	if err := c.Member.GiveUp(ctx, cluster); err != nil {
 		return fmt.Errorf("give up the data: %w", err)
 	}
 	if err := m.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool { return !d.State.Started || d.State.RaftID != before.State.RaftID }); err != nil {
@@ -47,7 +47,7 @@ func (m *Members) GiveUpData(ctx context.Context) error {
 
 // rejoinTarget returns the cluster that this node joins after GiveUpData.
 func rejoinTarget(d bootstrap.DriverStatus) (rules.Hash, error) {
-	own := d.State.Home
+	own := d.State.TargetCluster
 	if own == (rules.Hash{}) {
 		own = d.State.MemberOf()
 	}
@@ -55,7 +55,7 @@ func rejoinTarget(d bootstrap.DriverStatus) (rules.Hash, error) {
 		return own, err
 	}
 	others := otherClusters(d.Nodes, own)
-	rolledBackNonMember := d.Damage == rules.DamageOld && !d.State.Member
+	rolledBackNonMember := d.Corruption == rules.CorruptionRollback && !d.State.Member
 	if rolledBackNonMember && len(others) == 0 && d.Leader != 0 {
 		return own, nil
 	}
@@ -63,14 +63,14 @@ func rejoinTarget(d bootstrap.DriverStatus) (rules.Hash, error) {
 		return own, nil
 	}
 	// A joining node has data before its state says that it is a member, and that data can be corrupt too.
-	hasData := d.State.Member || (d.State.Started && d.Damage != "")
-	switch blocked := d.Plan == rules.Blocked && d.State.Yields == nil; {
+	hasData := d.State.Member || (d.State.Started && d.Corruption != "")
+	switch blocked := d.Plan == rules.Blocked && d.State.Superseded == nil; {
 	case !blocked && len(others) == 1:
 		return others[0], nil
 	case !blocked && len(others) > 1:
 		return own, membershipError("two-clusters", fmt.Sprintf("%d other clusters are reachable", len(others)),
 			"this node cannot know which one it should join", "switch off the nodes of the unwanted clusters: peer status")
-	case d.State.Yields != nil && d.Leader == 0:
+	case d.State.Superseded != nil && d.Leader == 0:
 		return own, winnerUnreachableError(d)
 	case !hasData:
 		return own, membershipError("no-data", "this node has no data of a cluster to give up",
@@ -82,7 +82,7 @@ func rejoinTarget(d bootstrap.DriverStatus) (rules.Hash, error) {
 // otherClusters returns the clusters other than own that have a reachable member which has not stepped down.
 func otherClusters(nodes []bootstrap.NodeStatus, own rules.Hash) (others []rules.Hash) {
 	for _, n := range nodes {
-		active := n.RPC && !n.Yields
+		active := n.RPC && !n.Superseded
 		foreign := n.Member != (rules.Hash{}) && n.Member != own
 		if active && foreign && !slices.Contains(others, n.Member) {
 			others = append(others, n.Member)
@@ -94,7 +94,7 @@ func otherClusters(nodes []bootstrap.NodeStatus, own rules.Hash) (others []rules
 // checkUniqueID fails if another disk has this node's ID.
 func checkUniqueID(d bootstrap.DriverStatus) error {
 	for _, p := range d.Problems {
-		cloned := d.Damage == "" && (p.Code == "disk-copied" || p.Code == "disk-old")
+		cloned := d.Corruption == "" && (p.Code == "disk-copied" || p.Code == "disk-old")
 		if p.Code == "id-twice" || cloned {
 			return membershipError(p.Code, p.What, "another disk has this node's ID, so this node must join as a new one", p.Do)
 		}
@@ -120,7 +120,7 @@ func checkQuorumWithoutSelf(d bootstrap.DriverStatus) error {
 
 // winnerUnreachableError is for a node that stopped after a take-over by another. It would have no cluster to join.
 func winnerUnreachableError(d bootstrap.DriverStatus) error {
-	name := cmp.Or(d.State.Yields.Name, "the other machine")
+	name := cmp.Or(d.State.Superseded.Name, "the other machine")
 	return membershipError("winner-silent", "the data of "+name+" cannot be used now",
 		"that machine is unreachable, or has stopped too; this machine keeps its data",
 		"switch it on and check its network cable; if it is lost, use this machine's data: peer take-over")

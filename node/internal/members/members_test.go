@@ -106,8 +106,8 @@ func TestRejoinTarget(t *testing.T) {
 	ours := rules.Hash{1}
 	theirs := rules.Hash{2}
 	third := rules.Hash{3}
-	member := rules.State{ID: "a", Home: ours, Started: true, Member: true}
-	joining := rules.State{ID: "a", Home: ours, Started: true}
+	member := rules.State{ID: "a", TargetCluster: ours, Started: true, Member: true}
+	joining := rules.State{ID: "a", TargetCluster: ours, Started: true}
 	list := func(near ...bool) (l []rules.ListEntry) {
 		for i, n := range near {
 			l = append(l, rules.ListEntry{ID: rules.RaftID(i + 1), Node: string(rune('a' + i)), Near: n})
@@ -123,7 +123,7 @@ func TestRejoinTarget(t *testing.T) {
 	for name, tt := range map[string]struct {
 		d       bootstrap.DriverStatus
 		refused string
-		home    rules.Hash
+		cluster rules.Hash
 	}{
 		"the others have it all":        {bootstrap.DriverStatus{State: member, List: list(false, true, true), Leader: 2}, "", ours},
 		"one of two is missing":         {bootstrap.DriverStatus{State: member, List: list(true, true, false), Leader: 2}, "no-quorum", ours},
@@ -134,12 +134,12 @@ func TestRejoinTarget(t *testing.T) {
 		"but the own data is lost": {bootstrap.DriverStatus{State: member, List: list(false, true, true),
 			Leader: 2, Nodes: of(ours, theirs), Plan: rules.Blocked}, "", ours},
 		"two others answer":                   {bootstrap.DriverStatus{State: member, Nodes: of(theirs, third)}, "two-clusters", ours},
-		"no data, and its cluster is no more": {bootstrap.DriverStatus{State: rules.State{ID: "a", Home: ours}, Nodes: of(theirs)}, "", theirs},
+		"no data, and its cluster is no more": {bootstrap.DriverStatus{State: rules.State{ID: "a", TargetCluster: ours}, Nodes: of(theirs)}, "", theirs},
 		"no data":                             {bootstrap.DriverStatus{State: rules.State{ID: "a"}}, "no-data", rules.Hash{}},
 		"it is joining":                       {bootstrap.DriverStatus{State: joining, List: list(false, true, true), Leader: 2}, "no-data", ours},
 		"damaged while it joined": {bootstrap.DriverStatus{State: joining, List: list(false, true, true),
-			Leader: 2, Plan: rules.Blocked, Damage: "files"}, "", ours},
-		"the same without a leader": {bootstrap.DriverStatus{State: joining, Plan: rules.Blocked, Damage: "files"}, "no-quorum", ours},
+			Leader: 2, Plan: rules.Blocked, Corruption: "files"}, "", ours},
+		"the same without a leader": {bootstrap.DriverStatus{State: joining, Plan: rules.Blocked, Corruption: "files"}, "no-quorum", ours},
 		"another disk has the ID": {bootstrap.DriverStatus{
 			State:    member,
 			List:     list(false, true, true),
@@ -148,9 +148,9 @@ func TestRejoinTarget(t *testing.T) {
 			Problems: []problem.Problem{{Code: "disk-old"}},
 		}, "disk-old", ours},
 	} {
-		home, err := rejoinTarget(tt.d)
-		if codeOf(err) != tt.refused || home != tt.home {
-			t.Errorf("%s: %v, %v; want %q, %v", name, home.Short(), err, tt.refused, tt.home.Short())
+		cluster, err := rejoinTarget(tt.d)
+		if codeOf(err) != tt.refused || cluster != tt.cluster {
+			t.Errorf("%s: %v, %v; want %q, %v", name, cluster.Short(), err, tt.refused, tt.cluster.Short())
 		}
 	}
 }

@@ -116,10 +116,10 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	for t, n := range state.Events {
 		ch <- prometheus.MustNewConstMetric(events, prometheus.CounterValue, float64(n), t)
 	}
-	if len(state.Load.Lanes) > 0 {
-		gauge(permits, float64(state.Load.Places))
+	if len(state.Load.Classes) > 0 {
+		gauge(permits, float64(state.Load.Permits))
 	}
-	for _, l := range state.Load.Lanes {
+	for _, l := range state.Load.Classes {
 		gauge(permitsTaken, float64(l.Taken), l.Name)
 		gauge(writesWaiting, float64(l.Waiting), l.Name)
 		ch <- prometheus.MustNewConstMetric(writesRefused, prometheus.CounterValue, float64(l.Refused), l.Name)

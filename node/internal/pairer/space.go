@@ -8,7 +8,7 @@ import (
 
 // checkSpace fails if no new member could start while this node's data is retained.
 func (pr *Pairer) checkSpace() error {
-	if why, do := pr.Dir.CheckSpace(datadir.SpaceNeeded{Log: memberdir.NewLogRoom()}); why != "" {
+	if why, do := pr.Dir.CheckSpace(datadir.SpaceNeeded{Log: memberdir.NewWALSpace()}); why != "" {
 		return problem.Refuse(ErrPairing, "disk-full",
 			"there is not enough space for other data on this machine, so nothing was changed", why+", for a new WAL", do+", then run the command again")
 	}

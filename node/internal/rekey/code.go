@@ -27,7 +27,7 @@ type pendingInvitation struct {
 
 // awaitCode ensures that an invitation is open for the machines that lack the new secret.
 func (r *rotation) awaitCode(ctx context.Context) error {
-	lacking := r.names(func(m *machine) bool { return !r.isExcluded(m) && m.state.Also != r.secret.Fingerprint() })
+	lacking := r.names(func(m *machine) bool { return !r.isExcluded(m) && m.state.Secondary != r.secret.Fingerprint() })
 	if r.code.invitation == nil || len(lacking) < r.code.lacking {
 		return r.invite(ctx, lacking)
 	}

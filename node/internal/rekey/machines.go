@@ -22,8 +22,8 @@ type machine struct {
 	rpc                 netip.AddrPort
 	self, voter, leader bool
 
-	state bootstrap.SecretAnswer // from the last inspectAll
-	err   error                  // why it did not respond
+	state bootstrap.SecretResponse // from the last inspectAll
+	err   error                    // why it did not respond
 }
 
 // discover adds the machines that need the new secret: members, other running nodes, and proxy nodes that are down.
@@ -57,7 +57,7 @@ func (r *rotation) discover() {
 			return x.Gossip && x.Founder.RPC == o.Founder.RPC
 		})
 		runs := (o.Gossip || o.RPC) && o.Phase != "left" && !o.Foreign
-		if known || runs || (o.Phase == bootstrap.Served && !replaced) {
+		if known || runs || (o.Phase == bootstrap.PhaseProxy && !replaced) {
 			m := upsert(o.ID, o.Name)
 			m.rpc = cmp.Or(o.Founder.RPC, o.RPCAddr, m.rpc)
 		}
@@ -143,17 +143,17 @@ func (r *rotation) inspectAll(ctx context.Context) {
 	wg.Wait()
 }
 
-func (r *rotation) send(ctx context.Context, m *machine, req bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
+func (r *rotation) send(ctx context.Context, m *machine, req bootstrap.SecretRequest) (bootstrap.SecretResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout+2*time.Second)
 	defer cancel()
 	if !m.rpc.IsValid() {
-		return bootstrap.SecretAnswer{}, errNoAddress
+		return bootstrap.SecretResponse{}, errNoAddress
 	}
-	a, err := r.node.Send(ctx, m.rpc, req)
-	if err == nil && a.ID != m.id {
-		return bootstrap.SecretAnswer{}, fmt.Errorf("another node responds at %s", m.rpc)
+	resp, err := r.node.Send(ctx, m.rpc, req)
+	if err == nil && resp.ID != m.id {
+		return bootstrap.SecretResponse{}, fmt.Errorf("another node responds at %s", m.rpc)
 	}
-	return a, err
+	return resp, err
 }
 
 // checkFeasible returns why the machines cannot change their secret, however long the caller waits.
@@ -182,8 +182,8 @@ func (r *rotation) checkFeasible() error {
 }
 
 // checkMachine returns why a machine with that state cannot change its secret.
-func checkMachine(name string, a bootstrap.SecretAnswer, err error) error {
-	if err == nil && !a.Paired {
+func checkMachine(name string, resp bootstrap.SecretResponse, err error) error {
+	if err == nil && !resp.Paired {
 		return errStaticSecret(name)
 	}
 	return nil
@@ -237,12 +237,12 @@ func newError(code, what, why, do string) error {
 }
 
 // OverRPC returns a Changer.Send that uses the cluster RPC.
-func OverRPC(e *env.Env) func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
-	return func(ctx context.Context, at netip.AddrPort, req bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
+func OverRPC(e *env.Env) func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretResponse, error) {
+	return func(ctx context.Context, at netip.AddrPort, req bootstrap.SecretRequest) (bootstrap.SecretResponse, error) {
 		if c := e.Cluster(); c != nil {
 			return c.Asker.Secret(ctx, at, req)
 		}
-		return bootstrap.SecretAnswer{}, errNoAddress
+		return bootstrap.SecretResponse{}, errNoAddress
 	}
 }
 

@@ -48,7 +48,7 @@ type Changer struct {
 	// TryLock takes the lock of that name in the cluster, or returns recipes.ErrLocked.
 	TryLock func(ctx context.Context, name string) (Held, error)
 	// Send sends a request to the Serve of another node.
-	Send func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretAnswer, error)
+	Send func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretResponse, error)
 	// Invite opens an invitation for a change by codes.
 	Invite func(ctx context.Context, allow func(context.Context, pairing.Caller) bool) (*pairing.Invitation, error)
 
@@ -231,7 +231,7 @@ func (r *rotation) next() rotate.Step {
 	for i, m := range r.machines {
 		all[i] = rotate.Machine{Secrets: m.secrets(), Ready: m.state.Ready, Excluded: r.isExcluded(m)}
 		if m.self {
-			own = m.state.Shows
+			own = m.state.Primary
 		}
 	}
 	for i, m := range r.machines {
@@ -245,15 +245,15 @@ func (r *rotation) next() rotate.Step {
 func (r *rotation) aheadOfLeader(m *machine) bool {
 	secret := r.secret.Fingerprint()
 	behind := func(o *machine) bool {
-		return o.state.Shows != secret || (m.state.Also == "" && o.state.Also != "")
+		return o.state.Primary != secret || (m.state.Secondary == "" && o.state.Secondary != "")
 	}
-	return m.state.Ticket != "" && m.state.Shows == secret &&
+	return m.state.Ticket != "" && m.state.Primary == secret &&
 		slices.ContainsFunc(r.machines, func(o *machine) bool { return o.voter && r.isExcluded(o) }) &&
 		slices.ContainsFunc(r.machines, func(o *machine) bool { return !r.isExcluded(o) && o.state.Ready && behind(o) })
 }
 
 func (m *machine) secrets() rotate.Secrets {
-	return rotate.Secrets{Primary: m.state.Shows, Secondary: m.state.Also}
+	return rotate.Secrets{Primary: m.state.Primary, Secondary: m.state.Secondary}
 }
 
 // applyStep carries out the step that is due on m. Within a round, the order of the machines does not matter.
@@ -262,7 +262,7 @@ func (r *rotation) applyStep(ctx context.Context, m *machine, k rotate.Kind) err
 		return r.sendStep(ctx, m, k)
 	}
 	self := r.machines[slices.IndexFunc(r.machines, func(m *machine) bool { return m.self })]
-	if self.state.Also != r.secret.Fingerprint() {
+	if self.state.Secondary != r.secret.Fingerprint() {
 		return r.sendStep(ctx, self, k)
 	}
 	return r.awaitCode(ctx)
@@ -304,7 +304,7 @@ func (r *rotation) describe(m *machine, k rotate.Kind) Step {
 	switch {
 	case k == rotate.Drop:
 		s.Round, s.Text = 3, m.name+" forgets the old secret"
-	case k == rotate.Use && m.state.Also == r.secret.Fingerprint():
+	case k == rotate.Use && m.state.Secondary == r.secret.Fingerprint():
 		s.Round, s.Text = 2, m.name+" begins to use the new secret"
 	case k == rotate.Use:
 		s.Text = m.name + " catches up with a change that was interrupted"

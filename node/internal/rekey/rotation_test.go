@@ -43,11 +43,11 @@ func newFakeCluster(t *testing.T, names ...string) *fakeCluster {
 		e.Identity = identity.Identity{Dir: e.Dir.TLS(), RetiredFile: e.Dir.Retired(), Log: e.Log}
 		b := &fakeNode{t: t, owner: owner, cluster: s}
 		b.Changer = &Changer{Env: e, Node: b, TryLock: func(context.Context, string) (Held, error) { return s, nil },
-			Send: func(ctx context.Context, at netip.AddrPort, req bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
+			Send: func(ctx context.Context, at netip.AddrPort, req bootstrap.SecretRequest) (bootstrap.SecretResponse, error) {
 				if to := s.nodes[at.Port()-1]; !to.off {
 					return to.Serve(ctx, req), nil
 				}
-				return bootstrap.SecretAnswer{}, bootstrap.ErrUnreachable
+				return bootstrap.SecretResponse{}, bootstrap.ErrUnreachable
 			}}
 		b.write(p)
 		s.nodes = append(s.nodes, b)
@@ -165,10 +165,10 @@ func TestSecretStepNeedsTicket(t *testing.T) {
 // A machine with a secret file cannot write it, so it is refused before round 1.
 func TestCheckMachine(t *testing.T) {
 	for want, m := range map[string]struct {
-		answer bootstrap.SecretAnswer
+		answer bootstrap.SecretResponse
 		err    error
 	}{
-		"secret-in-files": {answer: bootstrap.SecretAnswer{Ready: true}},
+		"secret-in-files": {answer: bootstrap.SecretResponse{Ready: true}},
 		"":                {err: bootstrap.ErrUnreachable},
 	} {
 		if err := checkMachine("c", m.answer, m.err); envtest.Code(err) != want {

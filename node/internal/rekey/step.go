@@ -33,20 +33,20 @@ type stepSequencer struct {
 }
 
 // Serve handles another node's request. The response to a step may be lost, since the step may close its connection.
-func (ch *Changer) Serve(ctx context.Context, req bootstrap.SecretRequest) bootstrap.SecretAnswer {
+func (ch *Changer) Serve(ctx context.Context, req bootstrap.SecretRequest) bootstrap.SecretResponse {
 	if req.Step == stepInspect {
 		return ch.Inspect(ctx)
 	}
 	change, err := ch.beginStep(req)
 	if err != nil {
-		return bootstrap.SecretAnswer{ID: ch.ID(), Failed: err.Error()}
+		return bootstrap.SecretResponse{ID: ch.ID(), Failed: err.Error()}
 	}
 	ch.ChangeAsync(change, ch.endStep)
-	return bootstrap.SecretAnswer{ID: ch.ID()}
+	return bootstrap.SecretResponse{ID: ch.ID()}
 }
 
 // Inspect returns the fingerprints of this node's secrets, and issues a new ticket.
-func (ch *Changer) Inspect(ctx context.Context) bootstrap.SecretAnswer {
+func (ch *Changer) Inspect(ctx context.Context) bootstrap.SecretResponse {
 	s := &ch.steps
 	s.mu.Lock()
 	keys := ch.Identity.Secrets()
@@ -54,15 +54,15 @@ func (ch *Changer) Inspect(ctx context.Context) bootstrap.SecretAnswer {
 	if !s.busy && !ch.Restarting() {
 		s.ticket = rand.Text()
 	}
-	a := bootstrap.SecretAnswer{ID: ch.ID(), Paired: ch.Setup().Paired, Shows: s.seen.Primary, Also: s.seen.Secondary, Ticket: s.ticket, Failed: s.failed}
+	resp := bootstrap.SecretResponse{ID: ch.ID(), Paired: ch.Setup().Paired, Primary: s.seen.Primary, Secondary: s.seen.Secondary, Ticket: s.ticket, Failed: s.failed}
 	s.mu.Unlock()
-	if a.Ticket != "" {
+	if resp.Ticket != "" {
 		// After a linearizable read the member follows the leader and has all commits, so the next machine may stop.
 		ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 		defer cancel()
-		a.Ready = ch.Ready(ctx) == nil
+		resp.Ready = ch.Ready(ctx) == nil
 	}
-	return a
+	return resp
 }
 
 // beginStep validates a step, and returns the Change that applies it. The caller runs that, and then calls endStep.

@@ -16,7 +16,7 @@ import (
 // A small database with a long WAL needs space for a copy of that WAL.
 func TestCheckCountsWAL(t *testing.T) {
 	dir := datadir.Dir{Path: t.TempDir()}
-	r := &Replacement{Dir: dir, Retained: memberdir.Kept{Dir: dir.Member()}}
+	r := &Replacement{Dir: dir, Retained: memberdir.Retained{Dir: dir.Member()}}
 	log := memberdir.Dir{Data: dir.Member()}.WAL()
 	segment := filepath.Join(log, "0.wal")
 	free, err := disk.FreeSpace(dir.Path)

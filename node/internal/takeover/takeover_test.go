@@ -43,7 +43,7 @@ func TestRefusals(t *testing.T) {
 			envtest.Join(o, bootstrap.DriverStatus{})
 			o.Publish(func(s *env.Setup) { s.Config.Client = true })
 		},
-		"take-over-unchecked": func(o env.Owner) { envtest.Join(o, bootstrap.DriverStatus{Asked: time.Now()}).Stalled = true },
+		"take-over-unchecked": func(o env.Owner) { envtest.Join(o, bootstrap.DriverStatus{ProbedAt: time.Now()}).Stalled = true },
 		"take-over-no-copy":   func(o env.Owner) { envtest.Join(o, bootstrap.DriverStatus{}) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -51,7 +51,7 @@ func TestRefusals(t *testing.T) {
 			prepare(owner)
 			time.Sleep(time.Second)
 			f := &fakeNode{}
-			if _, err := Run(t.Context(), e, f, rules.Word{Lost: []string{"b"}}); envtest.Code(err) != want || f.stopped {
+			if _, err := Run(t.Context(), e, f, rules.TakeOverRequest{Lost: []string{"b"}}); envtest.Code(err) != want || f.stopped {
 				t.Errorf("got %v, and it has stopped: %t; want %s", err, f.stopped, want)
 			}
 		})
@@ -59,9 +59,9 @@ func TestRefusals(t *testing.T) {
 }
 
 // Between the check and the stop the node may have learned of another take-over.
-func TestYieldedMeanwhile(t *testing.T) {
+func TestSupersededMeanwhile(t *testing.T) {
 	e, _ := envtest.New(t, env.Config{Name: "a"})
-	over := &takeOver{n: node{e, &fakeNode{state: rules.State{Member: true, Yields: &rules.Yield{}}}}}
+	over := &takeOver{n: node{e, &fakeNode{state: rules.State{Member: true, Superseded: &rules.Supersession{}}}}}
 	if err := over.apply(t.Context()); envtest.Code(err) != "take-over-unchecked" {
 		t.Errorf("got %v", err)
 	}
@@ -98,7 +98,7 @@ func TestPreviewOfOldData(t *testing.T) {
 		over := &takeOver{
 			n:        node{Env: e},
 			caughtUp: heard,
-			verdict:  rules.Verdict{Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Word: "b", Silent: 3 * time.Hour}}},
+			verdict:  rules.Verdict{Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Argument: "b", Silent: 3 * time.Hour}}},
 		}
 		r := over.preview()
 		if strings.Contains(r.Confirm, "may be old") == heard || r.Text[0] != "b has not answered for at least 3 hours." {
@@ -111,7 +111,7 @@ func TestPreviewOfOldData(t *testing.T) {
 func TestPreviewIfAllReachable(t *testing.T) {
 	e, _ := envtest.New(t, env.Config{Name: "a"})
 	for _, proven := range []bool{true, false} {
-		over := &takeOver{n: node{Env: e}, verdict: rules.Verdict{Lossless: proven, Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Word: "b"}}}}
+		over := &takeOver{n: node{Env: e}, verdict: rules.Verdict{Lossless: proven, Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Argument: "b"}}}}
 		for _, r := range []Report{over.preview(), over.report()} {
 			text := strings.Join(r.Text, " ") + r.Confirm
 			if strings.Contains(text, "power") || strings.Contains(text, "nothing is lost") != proven {

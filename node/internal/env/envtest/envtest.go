@@ -66,15 +66,15 @@ func (d *Driver) Changed() <-chan struct{} {
 	return d.changed.Changed()
 }
 
-func (d *Driver) Hurry() {
+func (d *Driver) PollNow() {
 	if !d.Stalled {
-		d.Set(func(s *bootstrap.DriverStatus) { s.Asked = time.Now() })
+		d.Set(func(s *bootstrap.DriverStatus) { s.ProbedAt = time.Now() })
 	}
 }
 
 func (d *Driver) Close()                                   {}
-func (d *Driver) Asked(bootstrap.Caller)                   {}
-func (d *Driver) Answer() rules.Answer                     { return rules.Answer{} }
+func (d *Driver) OnProbe(bootstrap.Caller)                 {}
+func (d *Driver) PeerStatus() rules.PeerStatus             { return rules.PeerStatus{} }
 func (d *Driver) State() rules.State                       { return d.Status().State }
 func (d *Driver) Leave(context.Context, bool) error        { d.Calls <- "leave"; return nil }
 func (d *Driver) Part(context.Context) error               { d.Calls <- "part"; return nil }
