@@ -121,7 +121,7 @@ func (c *consumer) evaluateConditionLocked(now session.Instant) (op *clientv3.Op
 // by then.
 func (c *consumer) commitOpen(op clientv3.Op) {
 	for try := 1; ; try++ {
-		ctx, cancel := context.WithTimeout(c.client.queueState.settles.ctx, session.RequestTimeout)
+		ctx, cancel := context.WithTimeout(c.client.writePath.settles.ctx, session.RequestTimeout)
 		_, err := c.client.engine.Etcd.Do(ctx, op)
 		cancel()
 		if err == nil {

@@ -26,13 +26,13 @@ type scanKey struct {
 }
 
 // scanAlone runs scan when this client runs no other with that key.
-func (s *queueState) scanAlone(ctx context.Context, key scanKey, scan func() error) error {
+func (wp *writePath) scanAlone(ctx context.Context, key scanKey, scan func() error) error {
 	done := make(chan struct{})
 	defer close(done)
 	for {
-		running, isBusy := s.scans.LoadOrStore(key, done)
+		running, isBusy := wp.scans.LoadOrStore(key, done)
 		if !isBusy {
-			defer s.scans.Delete(key)
+			defer wp.scans.Delete(key)
 			return scan()
 		}
 		select {
@@ -56,7 +56,7 @@ func (q *queue) scanDependents(ctx context.Context) (b *backlog.Backlog, err err
 		}
 		return true
 	}
-	err = q.c.queueState.scanAlone(ctx, scanKey{prefix: q.prefix}, func() error {
+	err = q.c.writePath.scanAlone(ctx, scanKey{prefix: q.prefix}, func() error {
 		// The values are read after the keys. An application's streams share one memory budget, so streams inside
 		// streams would wait for each other.
 		var sparse []string
@@ -116,7 +116,7 @@ func (q *queue) searchIDs(ctx context.Context, names []string) (queued, dead map
 		return refs, err
 	}
 	err = q.retryRead(ctx, func(ctx context.Context) error {
-		return q.c.queueState.scanAlone(ctx, scanKey{prefix: q.prefix, forIDs: true}, func() error {
+		return q.c.writePath.scanAlone(ctx, scanKey{prefix: q.prefix, forIDs: true}, func() error {
 			_, rev, err := q.c.engine.Range(ctx, q.pausedKey(), "") // one revision, since items move between the two ranges
 			if err == nil {
 				queued, err = search(ctx, q.itemKey(""), rev)
@@ -188,7 +188,7 @@ func (q *queue) preferNewerOutcome(ctx context.Context, id string, dead []string
 		return err
 	}
 	err = q.retryRead(ctx, func(ctx context.Context) error {
-		return q.c.queueState.scanAlone(ctx, scanKey{prefix: q.prefix, forIDs: true}, func() error { return search(ctx) })
+		return q.c.writePath.scanAlone(ctx, scanKey{prefix: q.prefix, forIDs: true}, func() error { return search(ctx) })
 	})
 	return refs, err
 }

@@ -48,7 +48,7 @@ func TestTopicAttemptsGolden(t *testing.T) {
 // A batch that may have arrived requires the epoch of its first attempt, whatever other batches have learned.
 func TestTopicRetryKeepsEpoch(t *testing.T) {
 	c := &Client{engine: &session.Engine{Context: t.Context()}}
-	c.queueState = newQueueState(c)
+	c.writePath = newWritePath(c)
 	p := c.topicState.publisherFor(newTopic(c, "t", TopicOptions{}))
 	b := p.newBatch()
 	b.messages = []*outgoing{{}}

@@ -101,6 +101,6 @@ func grantRowLease(ctx context.Context, c *Client, ttl time.Duration) (*rowLease
 			return err
 		}
 		l.id = r.ID
-		return c.queueState.markLease(ctx, r.ID, ttl, true)
+		return c.writePath.markLease(ctx, r.ID, ttl, true)
 	})
 }

@@ -46,7 +46,7 @@ func (e *Engine) LostQuorum() bool {
 // out must not report a lost quorum.
 func (e *Engine) IsSlow(began Instant) bool {
 	f, _ := e.Majority()
-	return f.AnsweredWithin(min(time.Duration(e.Clock.Now()-began), majority.Timeout))
+	return f.RespondedWithin(min(time.Duration(e.Clock.Now()-began), majority.Timeout))
 }
 
 // SlowCause is the cause of a timeout while IsSlow is true.

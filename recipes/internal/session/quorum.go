@@ -39,15 +39,15 @@ func (e *Engine) Majority() (majority.Fact, <-chan struct{}) {
 	}
 	e.quorum.mu.Lock()
 	defer e.quorum.mu.Unlock()
-	return e.quorum.own.Look().Fact(), e.quorum.changes.Changed()
+	return e.quorum.own.State().Fact(), e.quorum.changes.Changed()
 }
 
 // Refresh asks for a new quorum check in the background, if the last one is old.
 func (e *Engine) Refresh() {
 	if e.Source != nil {
 		e.Source.Refresh()
-	} else if time.Since(e.quorum.own.Look().Proven) >= majority.Timeout {
-		e.quorum.own.Asked()
+	} else if time.Since(e.quorum.own.State().Proven) >= majority.Timeout {
+		e.quorum.own.RecordRequest()
 		e.reprobe(0)
 	}
 }
@@ -57,7 +57,7 @@ func (e *Engine) beginProbe() (finish func(error)) {
 	if e.Source != nil {
 		return func(error) {}
 	}
-	e.quorum.own.Asked()
+	e.quorum.own.RecordRequest()
 	return func(err error) {
 		if err == nil || IsDenied(err) { // a user may be allowed to read only some keys
 			e.quorum.own.Proved()
