@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/wait"
 )
@@ -28,11 +29,11 @@ type ClientConfig struct {
 	State   rules.State
 	Cluster string
 
-	// Seeds returns the cluster RPC addresses of the machines of the join list. It is called for each
+	// Seeds returns the cluster Server addresses of the machines of the join list. It is called for each
 	// round in which no leader is known.
 	Seeds func(context.Context) []netip.AddrPort
-	Probe func(context.Context, netip.AddrPort, Caller) (rules.PeerStatus, error)
-	// NextLeader returns the cluster RPC address of the leader that follows the one at was, if the member
+	Probe func(context.Context, netip.AddrPort, rpc.Caller) (rules.PeerStatus, error)
+	// NextLeader returns the cluster Server address of the leader that follows the one at was, if the member
 	// that serves this node knows it. Only that node is asked then. NextLeader may be nil.
 	NextLeader func(ctx context.Context, was netip.AddrPort) (netip.AddrPort, bool)
 	// Local reports whether an address belongs to this machine.
@@ -177,7 +178,7 @@ func (c *Client) probe(ctx context.Context, addrs []netip.AddrPort) {
 	results := make(chan result, len(addrs))
 	for _, at := range addrs {
 		go func() {
-			st, err := c.cfg.Probe(ctx, at, Caller{})
+			st, err := c.cfg.Probe(ctx, at, rpc.Caller{})
 			results <- result{at, clientProbe{&st, time.Now(), err}}
 		}()
 	}
@@ -227,7 +228,7 @@ func chooseCluster(home rules.Hash, probes map[netip.AddrPort]clientProbe) rules
 	return home
 }
 
-// leader returns the RPC address of the leader's node.
+// leader returns the Server address of the leader's node.
 func (c *Client) leader() (at netip.AddrPort, ok bool) {
 	for a, h := range c.probes {
 		if h.isLeaderOf(c.cluster) && (!ok || h.status.Term > c.probes[at].status.Term) {
@@ -237,8 +238,8 @@ func (c *Client) leader() (at netip.AddrPort, ok bool) {
 	return at, ok
 }
 
-// memberAddrs returns the cluster RPC addresses of the members. Only the leader's list has these addresses. A
-// follower's list has only raft addresses, so the RPC ports are then guessed from the default port layout.
+// memberAddrs returns the cluster Server addresses of the members. Only the leader's list has these addresses. A
+// follower's list has only raft addresses, so the Server ports are then guessed from the default port layout.
 func (c *Client) memberAddrs() (addrs []netip.AddrPort) {
 	for _, e := range c.list {
 		if e.RPC.IsValid() {

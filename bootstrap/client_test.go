@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
@@ -56,20 +57,20 @@ func (net *fakeNetwork) powerOff(machines ...int) {
 	}
 }
 
-func (net *fakeNetwork) probe(ctx context.Context, at netip.AddrPort, from Caller) (rules.PeerStatus, error) {
+func (net *fakeNetwork) probe(ctx context.Context, at netip.AddrPort, from rpc.Caller) (rules.PeerStatus, error) {
 	net.mu.Lock()
 	net.requests++
 	a, on := net.statuses[at]
 	err := net.errs[at]
 	net.mu.Unlock()
 	switch {
-	case from != (Caller{}):
-		return rules.PeerStatus{}, fmt.Errorf("%w: a client has named itself", ErrStranger)
+	case from != (rpc.Caller{}):
+		return rules.PeerStatus{}, fmt.Errorf("%w: a client has named itself", rpc.ErrStranger)
 	case err != nil:
 		return rules.PeerStatus{}, err
 	case !on:
 		<-ctx.Done()
-		return rules.PeerStatus{}, fmt.Errorf("%w: timed out", ErrUnreachable)
+		return rules.PeerStatus{}, fmt.Errorf("%w: timed out", rpc.ErrUnreachable)
 	}
 	return a, nil
 }
@@ -155,7 +156,7 @@ func TestClientProblems(t *testing.T) {
 	for want, prepare := range map[string]func(*fakeNetwork) []int{
 		"client-alone":   func(w *fakeNetwork) []int { return []int{1, 2} },
 		"client-early":   func(w *fakeNetwork) []int { w.addCluster(0, false, 1); return []int{1, 2} },
-		"client-refused": func(w *fakeNetwork) []int { w.errs[machineAt(2)] = ErrOtherSecret; return []int{1, 2} },
+		"client-refused": func(w *fakeNetwork) []int { w.errs[machineAt(2)] = rpc.ErrOtherSecret; return []int{1, 2} },
 		"client-listed":  func(w *fakeNetwork) []int { w.addCluster(1, true, 1, 2); return []int{1, 2, 9} },
 		"":               func(w *fakeNetwork) []int { w.addCluster(1, true, 1, 2, 9); return []int{1, 2, 9} }, // a job beside a voter
 	} {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/testenv"
 )
@@ -20,7 +20,7 @@ func TestDriverClustersMeet(t *testing.T) {
 		a := w.add(1, 1, "10.0.0.1").start()
 		b := w.add(2, 1, "10.0.0.2").start()
 		w.until("each is a cluster", time.Second, func() bool { return len(members(w)) == 2 })
-		b.driver.OnProbe(bootstrap.Caller{ID: a.own.Advertise.ID, Boot: "b", RPC: a.own.Advertise.RPC})
+		b.driver.OnProbe(rpc.Caller{ID: a.own.Advertise.ID, Boot: "b", RPC: a.own.Advertise.RPC})
 		w.until("both report the foreign cluster", 10*time.Second,
 			func() bool { return a.hasProblem("foreign-cluster", "n2") && b.hasProblem("foreign-cluster", "n1") })
 		if !a.isRunning() || !b.isRunning() {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
@@ -20,7 +21,7 @@ import (
 type fleet struct {
 	t     *testing.T
 	mu    sync.Mutex
-	nodes map[netip.AddrPort]*vnode // by RPC address
+	nodes map[netip.AddrPort]*vnode // by Server address
 	all   []*vnode
 	dns   zone
 	fault func(from, to *vnode) linkFault // nil = none
@@ -42,10 +43,10 @@ type vnode struct {
 	seeds     []netip.AddrPort
 	search    bootstrap.Search
 	driver    *bootstrap.Driver
-	blackHole bool                                                                              // drop packets while down
-	boot      string                                                                            // of the next process; empty = any
-	gossip    bootstrap.Finder                                                                  // nil = none
-	asker     func(context.Context, netip.AddrPort, bootstrap.Caller) (rules.PeerStatus, error) // nil = the fleet's network
+	blackHole bool                                                                        // drop packets while down
+	boot      string                                                                      // of the next process; empty = any
+	gossip    bootstrap.Finder                                                            // nil = none
+	prober    func(context.Context, netip.AddrPort, rpc.Caller) (rules.PeerStatus, error) // nil = the fleet's network
 
 	mu       sync.Mutex
 	state    rules.State // on disk
@@ -206,10 +207,10 @@ func (n *vnode) save(s rules.State) error {
 	return nil
 }
 
-// probe simulates an RPC with 1ms of latency each way and a JSON-encoded response.
-func (n *vnode) probe(ctx context.Context, addr netip.AddrPort, from bootstrap.Caller) (rules.PeerStatus, error) {
-	if n.asker != nil {
-		return n.asker(ctx, addr, from)
+// probe simulates a Server with 1ms of latency each way and a JSON-encoded response.
+func (n *vnode) probe(ctx context.Context, addr netip.AddrPort, from rpc.Caller) (rules.PeerStatus, error) {
+	if n.prober != nil {
+		return n.prober(ctx, addr, from)
 	}
 	w := n.w
 	time.Sleep(time.Millisecond)
@@ -234,10 +235,10 @@ func (n *vnode) probe(ctx context.Context, addr netip.AddrPort, from bootstrap.C
 	}
 	switch how {
 	case refused:
-		return rules.PeerStatus{}, fmt.Errorf("ask %v: %w: connection refused", addr, bootstrap.ErrUnreachable)
+		return rules.PeerStatus{}, fmt.Errorf("ask %v: %w: connection refused", addr, rpc.ErrUnreachable)
 	case dropped:
 		<-ctx.Done()
-		return rules.PeerStatus{}, fmt.Errorf("ask %v: %w: %w", addr, bootstrap.ErrUnreachable, ctx.Err())
+		return rules.PeerStatus{}, fmt.Errorf("ask %v: %w: %w", addr, rpc.ErrUnreachable, ctx.Err())
 	}
 	d.OnProbe(from)
 	b, err := json.Marshal(d.PeerStatus())

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
@@ -53,11 +54,11 @@ func TestVoterExchangesLogsBeforeStart(t *testing.T) {
 			list := []rules.ListEntry{{ID: 4, Node: ids[0]}, {ID: 2, Node: ids[1]}, {ID: 3, Node: ids[2]}}
 			m := shortVoter{soleVoter: &soleVoter{booted: tt.booted, started: make(chan time.Time, 1), list: list}}
 			s := rules.Grow(rules.State{ID: ids[0], Started: true, Member: true, Peers: []rules.KnownNode{{ID: ids[1], RPC: second}, {ID: ids[2], RPC: third}}})
-			probe := func(_ context.Context, at netip.AddrPort, _ Caller) (rules.PeerStatus, error) {
+			probe := func(_ context.Context, at netip.AddrPort, _ rpc.Caller) (rules.PeerStatus, error) {
 				a := rules.PeerStatus{ID: ids[1], Runs: tt.runs, Leader: tt.leader, History: logOfVoter(2, 9)}
 				if at == third {
 					if time.Since(began) < tt.thirdUp {
-						return rules.PeerStatus{}, ErrUnreachable
+						return rules.PeerStatus{}, rpc.ErrUnreachable
 					}
 					a = rules.PeerStatus{ID: ids[2], History: logOfVoter(3, 20)}
 				}
@@ -102,8 +103,8 @@ func TestFirstStatusNamesCorruption(t *testing.T) {
 		list := []rules.ListEntry{{ID: 4, Node: self}, {ID: 2, Node: partner, Learner: true}}
 		m := unreadableVoter{shortVoter{soleVoter: &soleVoter{booted: true, list: list}}}
 		s := rules.Grow(rules.State{ID: self, Started: true, Member: true})
-		silent := func(context.Context, netip.AddrPort, Caller) (rules.PeerStatus, error) {
-			return rules.PeerStatus{}, ErrUnreachable
+		silent := func(context.Context, netip.AddrPort, rpc.Caller) (rules.PeerStatus, error) {
+			return rules.PeerStatus{}, rpc.ErrUnreachable
 		}
 		d, err := StartDriver(DriverConfig{State: s, Save: func(rules.State) error { return nil }, Member: m, Probe: silent,
 			Own: rules.Own{Cluster: "acme", Voters: 1, Advertise: rules.Founder{ID: self}}})

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
@@ -26,7 +27,9 @@ func bareDriver(t *testing.T, ask func() (rules.PeerStatus, error)) *Driver {
 			Join:      []string{"10.0.0.1:4780", "10.0.0.2:4780"},
 			Advertise: rules.Founder{ID: s.ID, Gossip: at, RPC: at, PeerURL: "https://10.0.0.1:4782"},
 		},
-		Probe: func(ctx context.Context, addr netip.AddrPort, from Caller) (rules.PeerStatus, error) { return ask() }})
+		Probe: func(ctx context.Context, addr netip.AddrPort, from rpc.Caller) (rules.PeerStatus, error) {
+			return ask()
+		}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +73,7 @@ func TestStatusServesOneDecision(t *testing.T) {
 }
 
 func TestStableNeedsTwoProbes(t *testing.T) {
-	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, rpc.ErrUnreachable })
 	other := rules.PeerStatus{ID: "1111111111111111", Boot: "b"}
 	now := time.Now()
 	for _, tt := range []struct {
@@ -91,7 +94,7 @@ func TestStableNeedsTwoProbes(t *testing.T) {
 
 // TestDuplicateNodeIDs has two processes with one ID, and one with ours: none is lost.
 func TestDuplicateNodeIDs(t *testing.T) {
-	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, rpc.ErrUnreachable })
 	at := netip.MustParseAddrPort("10.0.0.2:4781")
 	hear := func(id, boot string) []rules.Observation {
 		return d.storeStatus(&probeResult{addr: at, status: &rules.PeerStatus{ID: id, Boot: boot, Advertise: rules.Founder{ID: id, RPC: at}}}, time.Now())
@@ -112,12 +115,12 @@ func TestDuplicateNodeIDs(t *testing.T) {
 
 // TestNodesAreBounded records more nodes than the driver tracks.
 func TestNodesAreBounded(t *testing.T) {
-	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, rpc.ErrUnreachable })
 	for range 3 * maxNodes {
 		d.addKnownNodes(time.Now())
 		id := rules.NewState().ID
 		d.storeStatus(&probeResult{status: &rules.PeerStatus{ID: id, Boot: "b"}}, time.Now())
-		d.hints.add(Caller{ID: id, RPC: netip.MustParseAddrPort("10.0.0.2:4781")})
+		d.hints.add(rpc.Caller{ID: id, RPC: netip.MustParseAddrPort("10.0.0.2:4781")})
 	}
 	if len(d.nodes) > maxNodes || len(d.hints.addrs(nil)) > maxNodes || len(d.targets()) > maxNodes {
 		t.Errorf("%d nodes, %d hints, %d targets", len(d.nodes), len(d.hints.addrs(nil)), len(d.targets()))

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
@@ -144,14 +145,14 @@ func (d *Driver) nextLeaderAddr() (netip.AddrPort, bool) {
 // caller returns how this node identifies itself in requests. A proxy node stays anonymous if gossip shows the leader's
 // node alive, and an unprobed one also while it looks for the leader. Otherwise each of a thousand would wake the
 // members and cause a request back.
-func (d *Driver) caller() Caller {
+func (d *Driver) caller() rpc.Caller {
 	if a, ok := d.leaderAddr(); ok && slices.ContainsFunc(d.peers(), func(p gossip.Peer) bool { return p.Alive && p.RPC == a }) {
-		return Caller{}
+		return rpc.Caller{}
 	}
 	if d.unprobedCount() > 0 && slices.ContainsFunc(d.peers(), func(p gossip.Peer) bool { return p.Alive && p.Member != "" }) {
-		return Caller{}
+		return rpc.Caller{}
 	}
-	return Caller{ID: d.state.ID, Boot: d.state.Boot, RPC: d.cfg.Own.Advertise.RPC, News: d.generation.Load()}
+	return rpc.Caller{ID: d.state.ID, Boot: d.state.Boot, RPC: d.cfg.Own.Advertise.RPC, News: d.generation.Load()}
 }
 
 // gossipSummary summarizes what gossip says about the probed nodes. Gossip starts a round only if that changes. It is

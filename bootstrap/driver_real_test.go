@@ -1,6 +1,8 @@
 package bootstrap_test
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -10,17 +12,43 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// realNode uses real sockets, gossip, cluster RPC and certificates. Only its member is fake.
+// realNode uses real sockets, gossip, cluster Server and certificates. Only its member is fake.
 type realNode struct {
 	*vnode
 	id     identity
 	gate   *gossip.Gate
 	gossip *gossip.Gossip
+}
+
+// identity holds a node's keys and TLS configurations.
+type identity struct {
+	keys           *pki.Keys
+	server, client *tls.Config
+}
+
+func newIdentity(t *testing.T, secret pki.Secret, cluster string) identity {
+	t.Helper()
+	keys, err := pki.Derive(secret, cluster)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server, client, err := keys.Mint(pki.RoleVoter, 0, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	pool := x509.NewCertPool()
+	pool.AppendCertsFromPEM(keys.CAPEM())
+	return identity{
+		keys:   keys,
+		server: &tls.Config{Certificates: []tls.Certificate{server.TLS()}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: pool},
+		client: &tls.Config{Certificates: []tls.Certificate{client.TLS()}, RootCAs: pool, ServerName: keys.ServerName()},
+	}
 }
 
 // bindPortRanges finds n free ranges of ports.
@@ -59,7 +87,7 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &realNode{vnode: &vnode{w: w, seeds: list.Addrs}, id: newIdentity(t, secret, cluster, 0, time.Now()), gate: &gossip.Gate{}}
+	n := &realNode{vnode: &vnode{w: w, seeds: list.Addrs}, id: newIdentity(t, secret, cluster), gate: &gossip.Gate{}}
 	n.own = rules.Own{Cluster: cluster, Voters: 3, Join: list.Texts(), Name: fmt.Sprint("n", i), Version: "0.0.1"}
 	n.wipe()
 	n.boot = rules.NewBoot()
@@ -80,12 +108,12 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.gossip.Close() })
-	asker := bootstrap.NewAsker(bootstrap.AskConfig{TLS: n.id.client, Cluster: cluster, Gate: n.gate})
-	t.Cleanup(asker.Close)
-	n.vnode.asker, n.vnode.gossip = asker.Probe, n.gossip
+	client := rpc.NewClient(rpc.ClientConfig{TLS: n.id.client, Cluster: cluster, Gate: n.gate})
+	t.Cleanup(client.Close)
+	n.vnode.prober, n.vnode.gossip = client.Probe, n.gossip
 	w.register(n.vnode)
 	n.start()
-	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{
+	server, err := rpc.Serve(rpc.ServerConfig{
 		Listener:   s.RPC,
 		TLS:        n.id.server,
 		Cluster:    cluster,
@@ -96,7 +124,7 @@ func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster st
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(rpc.Close)
+	t.Cleanup(server.Close)
 	return n
 }
 

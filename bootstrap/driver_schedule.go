@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
@@ -44,7 +45,7 @@ func (d *Driver) throttle() {
 // unprobedCount). A request that times out closes its connection, so the next request costs a busy member a handshake.
 func (d *Driver) requestTimeout() time.Duration {
 	if d.unprobedCount() > 0 {
-		return rpcTimeout
+		return rpc.Timeout
 	}
 	return probeTimeout
 }
@@ -132,17 +133,17 @@ func (d *Driver) sleep(t time.Duration) {
 // hints holds the nodes that sent us a request. Gossip might not know these nodes.
 type hints struct {
 	mu    sync.Mutex
-	nodes map[string]Caller
+	nodes map[string]rpc.Caller
 }
 
-func (h *hints) add(c Caller) (changed bool) {
+func (h *hints) add(c rpc.Caller) (changed bool) {
 	if c.ID == "" {
 		return false
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.nodes == nil {
-		h.nodes = map[string]Caller{}
+		h.nodes = map[string]rpc.Caller{}
 	}
 	if h.nodes[c.ID] == c {
 		return false
@@ -158,10 +159,10 @@ func (h *hints) add(c Caller) (changed bool) {
 func (h *hints) drop(addr netip.AddrPort) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	maps.DeleteFunc(h.nodes, func(_ string, c Caller) bool { return c.RPC == addr })
+	maps.DeleteFunc(h.nodes, func(_ string, c rpc.Caller) bool { return c.RPC == addr })
 }
 
-// addrs returns the RPC addresses of the callers, except for those IDs.
+// addrs returns the Server addresses of the callers, except for those IDs.
 func (h *hints) addrs(except map[string]bool) []netip.AddrPort {
 	h.mu.Lock()
 	defer h.mu.Unlock()

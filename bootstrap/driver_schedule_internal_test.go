@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
@@ -36,7 +37,7 @@ func TestGossipChangeDuringRound(t *testing.T) {
 			if asked {
 				g.discoverNode()
 			}
-			return rules.PeerStatus{}, ErrUnreachable
+			return rules.PeerStatus{}, rpc.ErrUnreachable
 		})
 		d.cfg.Gossip, asked = g, true
 		d.lastActivity, d.interval = time.Now().Add(-time.Hour), slowInterval

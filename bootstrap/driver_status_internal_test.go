@@ -6,10 +6,11 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// TestGossipProblem checks when a disagreement between gossip and the cluster RPC is reported.
+// TestGossipProblem checks when a disagreement between gossip and the cluster Server is reported.
 func TestGossipProblem(t *testing.T) {
 	now := time.Now()
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
@@ -40,7 +41,7 @@ func TestGossipProblem(t *testing.T) {
 }
 
 func TestConflictsAreShown(t *testing.T) {
-	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, rpc.ErrUnreachable })
 	g := &conflicting{}
 	d.cfg.Gossip = g
 	own, other := d.cfg.Own.Advertise.Gossip, netip.MustParseAddrPort("10.0.0.9:4780")
@@ -56,7 +57,7 @@ func TestConflictsAreShown(t *testing.T) {
 
 // A node that has moved causes a conflict only until its old address is known to be dead.
 func TestConflictEndsWithTheMove(t *testing.T) {
-	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, ErrUnreachable })
+	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, rpc.ErrUnreachable })
 	own := d.cfg.Own.Advertise.Gossip
 	prev := netip.MustParseAddrPort("10.0.0.8:4780")
 	is := netip.MustParseAddrPort("10.0.0.9:4780")

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
@@ -54,9 +55,9 @@ func TestProbesBeforeStart(t *testing.T) {
 			s := rules.Grow(rules.State{ID: self, Started: true, Member: true, Peers: []rules.KnownNode{{ID: other, RPC: at}}})
 			d, err := StartDriver(DriverConfig{
 				State: s, Save: func(rules.State) error { return nil }, Member: m, Own: rules.Own{Cluster: "acme", Voters: 1, Advertise: rules.Founder{ID: self}},
-				Probe: func(context.Context, netip.AddrPort, Caller) (rules.PeerStatus, error) {
+				Probe: func(context.Context, netip.AddrPort, rpc.Caller) (rules.PeerStatus, error) {
 					if time.Since(began) < tt.otherUp {
-						return rules.PeerStatus{}, ErrUnreachable
+						return rules.PeerStatus{}, rpc.ErrUnreachable
 					}
 					return rules.PeerStatus{ID: other, Boot: "b", Cluster: "acme", Member: s.TargetCluster, Advertise: rules.Founder{ID: other, RPC: at}}, nil
 				},

@@ -25,8 +25,8 @@ type SearchingClient struct {
 }
 
 // StartSearchingClient is like [StartClient], but also tries the machines that s finds, in addition to cfg.Seeds. port
-// is the gossip port for entries without one. rpc maps gossip addresses to cluster RPC addresses.
-func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip.AddrPort) []netip.AddrPort) *SearchingClient {
+// is the gossip port for entries without one. rpc maps gossip addresses to cluster Server addresses.
+func StartSearchingClient(cfg ClientConfig, s Search, port int, toRPC func([]netip.AddrPort) []netip.AddrPort) *SearchingClient {
 	// A round with only some of the machines may miss the leader, and then waits for its unreachable advertised address.
 	// A client that has stored members asks those first, so that it stays with them if a name now leads to another cluster.
 	firstLookups, done := context.WithTimeout(context.Background(), clientGrace)
@@ -37,7 +37,7 @@ func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip
 		if len(c.sources) > 0 && len(cfg.State.Peers) == 0 {
 			<-firstLookups.Done()
 		}
-		return slices.Concat(listed(ctx), rpc(c.foundAddrs()))
+		return slices.Concat(listed(ctx), toRPC(c.foundAddrs()))
 	}
 	c.mu.Lock() // no lookup may begin before c.Client is set
 	defer c.mu.Unlock()

@@ -28,11 +28,11 @@ func (net *fakeNetwork) searchingClient(t *testing.T, resolve func(i int) error)
 	c := StartSearchingClient(ClientConfig{
 		State: net.saved, Cluster: "acme", Probe: net.probe, Logger: slog.New(slog.DiscardHandler), Save: func(rules.State) error { return nil },
 		Seeds: func(context.Context) []netip.AddrPort { return nil }, Local: func(netip.Addr) bool { return false },
-	}, search, BasePort, func(gossip []netip.AddrPort) (rpc []netip.AddrPort) {
+	}, search, BasePort, func(gossip []netip.AddrPort) (toRPC []netip.AddrPort) {
 		for _, a := range gossip {
-			rpc = append(rpc, netip.AddrPortFrom(a.Addr(), a.Port()+1))
+			toRPC = append(toRPC, netip.AddrPortFrom(a.Addr(), a.Port()+1))
 		}
-		return rpc
+		return toRPC
 	})
 	t.Cleanup(c.Close)
 	return c

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -146,7 +146,7 @@ func TestExcludedLearner(t *testing.T) {
 	var open []net.Conn
 	for _, port := range []struct{ at, proto, send string }{ // neither connection has a timeout afterwards
 		{raft.String(), "http/1.1", "POST /raft HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n"},
-		{a.core.Cluster().Own.RPC.String(), bootstrap.EtcdProto, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"},
+		{a.core.Cluster().Own.RPC.String(), rpc.EtcdProto, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"},
 	} {
 		conf := conf.Clone()
 		conf.NextProtos = []string{port.proto}

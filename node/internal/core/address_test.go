@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/pki"
@@ -54,20 +55,20 @@ func TestWitnessDoesNotFallBack(t *testing.T) {
 	state, dead := rules.Begin(rules.NewState(), rules.NewBoot(), rules.DataNone), netip.MustParseAddrPort("127.0.0.1:1")
 	status := rules.NewPeerStatus(state, rules.Own{Cluster: "acme", Voters: 3, Join: []string{dead.String()}, Version: "0.0.1",
 		Advertise: rules.Founder{ID: state.ID, Gossip: dead, RPC: dead, PeerURL: "https://127.0.0.1:3"}})
-	rpc, err := bootstrap.ServeRPC(bootstrap.RPCConfig{Listener: l, Cluster: "acme", PeerStatus: func() rules.PeerStatus { return status },
+	rpcServer, err := rpc.Serve(rpc.ServerConfig{Listener: l, Cluster: "acme", PeerStatus: func() rules.PeerStatus { return status },
 		TLS: &tls.Config{Certificates: []tls.Certificate{server.TLS()}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: ca}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer rpc.Close()
+	defer rpcServer.Close()
 	stored := rules.State{Peers: []rules.KnownNode{{ID: state.ID, RPC: dead, Other: l.Addr().(*net.TCPAddr).AddrPort()}}}
-	asker := bootstrap.NewAsker(bootstrap.AskConfig{Cluster: "acme", State: func() rules.State { return stored },
+	rpcClient := rpc.NewClient(rpc.ClientConfig{Cluster: "acme", State: func() rules.State { return stored },
 		TLS: &tls.Config{Certificates: []tls.Certificate{client.TLS()}, RootCAs: ca, ServerName: keys.ServerName()}})
-	defer asker.Close()
-	if a, err := asker.Probe(t.Context(), dead, bootstrap.Caller{}); a.ID != state.ID {
+	defer rpcClient.Close()
+	if a, err := rpcClient.Probe(t.Context(), dead, rpc.Caller{}); a.ID != state.ID {
 		t.Fatalf("an ordinary query does not fall back: %v", err)
 	}
-	if id := newUnstartedCore(t).newWitness(&env.Cluster{Asker: asker}).NodeAt(t.Context(), dead); id != "" {
+	if id := newUnstartedCore(t).newWitness(&env.Cluster{RPCClient: rpcClient}).NodeAt(t.Context(), dead); id != "" {
 		t.Errorf("the witness has reached %s at %s", id, dead)
 	}
 }
@@ -75,8 +76,8 @@ func TestWitnessDoesNotFallBack(t *testing.T) {
 // Any ordinary node may become the learner, also one on another network.
 func TestSelectWitnesses(t *testing.T) {
 	node := func(id string, port uint16, cluster byte) bootstrap.NodeStatus {
-		rpc := netip.AddrPortFrom(netip.MustParseAddr("10.0.0.2"), port)
-		return bootstrap.NodeStatus{ID: id, Member: rules.Hash{cluster}, Founder: rules.Founder{RPC: rpc}}
+		addr := netip.AddrPortFrom(netip.MustParseAddr("10.0.0.2"), port)
+		return bootstrap.NodeStatus{ID: id, Member: rules.Hash{cluster}, Founder: rules.Founder{RPC: addr}}
 	}
 	nodes := []bootstrap.NodeStatus{node("proxy", 1, 0), node("learner", 2, 1), node("voter", 3, 1)}
 	members := []embed.MemberInfo{{Name: "self"}, {Name: "learner", Learner: true}, {Name: "voter"}}

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/address"
@@ -23,7 +23,7 @@ const originalTimeout = 1500 * time.Millisecond
 // The caller has not yet raised the start counter, nor started gossip, the cluster RPC or raft. So for the other nodes
 // a rejected clone is a machine that was never switched on. A node that starts without a network is checked again when
 // it gets an address; it then looks like a machine that has crashed.
-func (c *Core) claimIdentity(ctx context.Context, asker *bootstrap.Asker, own netip.AddrPort) error {
+func (c *Core) claimIdentity(ctx context.Context, client *rpc.Client, own netip.AddrPort) error {
 	former := address.Last(c.state)
 	hasAddress := c.address.Problem() == nil // otherwise own is a placeholder
 	isSelf := (hasAddress && former == own) || (former.Port() == own.Port() && address.IsLocal(former.Addr()))
@@ -32,7 +32,7 @@ func (c *Core) claimIdentity(ctx context.Context, asker *bootstrap.Asker, own ne
 	if inCluster && moved && !c.claimed {
 		ctx, cancel := context.WithTimeout(ctx, originalTimeout)
 		defer cancel()
-		original, err := asker.ProbeDirect(ctx, former, bootstrap.Caller{}) // anonymous, so that the original does not call back
+		original, err := client.ProbeDirect(ctx, former, rpc.Caller{}) // anonymous, so that the original does not call back
 		if err == nil && original.ID == c.state.ID {
 			return problem.Refuse(datadir.ErrRefused, "disk-cloned", "this data directory is a clone of a node that still runs at "+former.String(),
 				"a backup or a copied virtual machine was started beside its original, and two processes with one node ID could vote twice",

@@ -8,7 +8,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/node/internal/address"
@@ -117,7 +117,7 @@ func uniquePeerURL(m *embed.Member, url string) string {
 }
 
 // revokePeerLeases revokes the leases of another node's process that has exited.
-func (c *Core) revokePeerLeases(ctx context.Context, notice bootstrap.ExitNotice) error {
+func (c *Core) revokePeerLeases(ctx context.Context, notice rpc.ExitNotice) error {
 	if c.Phase() != diagnosis.Running {
 		return errors.New("this node is starting, or closed")
 	}

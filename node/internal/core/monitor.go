@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/diagnosis"
@@ -72,7 +72,7 @@ func (c *Core) exchangeProblems(ctx context.Context, f diagnosis.Facts, s diagno
 	}
 	for _, source := range c.monitor.exchange.StartFetches(f.Sources(s.Members), f.Now) {
 		c.loop.Go(func() {
-			report, err := fetchReport(ctx, cl.Asker, source)
+			report, err := fetchReport(ctx, cl.RPCClient, source)
 			if err != nil {
 				c.Log.Debug("read the problems of another node", "node", source.ID, "err", err)
 			}
@@ -93,10 +93,10 @@ func (c *Core) PublishUnfitness() {
 	}
 }
 
-func fetchReport(ctx context.Context, asker *bootstrap.Asker, s diagnosis.Source) (diagnosis.Report, error) {
+func fetchReport(ctx context.Context, client *rpc.Client, s diagnosis.Source) (diagnosis.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	b, err := asker.Problems(ctx, s.Addr, s.ID)
+	b, err := client.Problems(ctx, s.Addr, s.ID)
 	if err != nil {
 		return diagnosis.Report{}, err
 	}

@@ -53,7 +53,7 @@ func (i *Identity) Notices() pki.Notices {
 	return nil
 }
 
-// CompareSecrets implements [bootstrap.AskConfig].Compare.
+// CompareSecrets implements [rpc.ClientConfig].Compare.
 func (i *Identity) CompareSecrets(chain []*x509.Certificate) (c rules.SecretMismatch) {
 	if keys := i.Current().Keys; keys != nil {
 		c.TookOver, c.Newer = keys.RetiredBy(chain[1:])

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/env"
@@ -71,12 +71,12 @@ func (f *fakeMembers) reach(ctx context.Context, addr netip.AddrPort) (m fakeMem
 	f.change(func() { m = *f.at(addr) })
 	if m.hangs {
 		wait.Sleep(ctx, 5*time.Second)
-		return m, bootstrap.ErrUnreachable
+		return m, rpc.ErrUnreachable
 	}
 	return m, nil
 }
 
-func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error) {
+func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*rpc.EtcdConn, error) {
 	var acceptDelay, busy time.Duration
 	f.change(func() { f.dialed++; acceptDelay, busy = f.at(addr).acceptDelay, f.at(addr).busy })
 	wait.Sleep(ctx, acceptDelay)
@@ -90,13 +90,13 @@ func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort, accepted fu
 	wait.Sleep(ctx, busy)
 	m, err := f.reach(ctx, addr)
 	if err = cmp.Or(err, m.err); err != nil || m.leader == 0 {
-		return nil, cmp.Or(err, bootstrap.ErrUnreachable)
+		return nil, cmp.Or(err, rpc.ErrUnreachable)
 	}
 	c, _ := net.Pipe()
-	return &bootstrap.EtcdConn{Conn: c, To: addr, Cluster: m.cluster, Fallback: m.fallback}, nil
+	return &rpc.EtcdConn{Conn: c, To: addr, Cluster: m.cluster, Fallback: m.fallback}, nil
 }
 
-func (f *fakeMembers) Probe(ctx context.Context, addr netip.AddrPort, _ bootstrap.Caller) (rules.PeerStatus, error) {
+func (f *fakeMembers) Probe(ctx context.Context, addr netip.AddrPort, _ rpc.Caller) (rules.PeerStatus, error) {
 	f.change(func() { f.queries++ })
 	m, err := f.reach(ctx, addr)
 	a := rules.PeerStatus{Runs: rules.RaftID(addr.Addr().As4()[3] + 1), Leader: rules.RaftID(m.leader), Advertise: rules.Founder{RPC: addr}}

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/osdep"
 	"github.com/quorate/quorate/internal/wait"
@@ -58,7 +58,7 @@ type probeKey struct{}
 func withProbe(ctx context.Context) context.Context { return context.WithValue(ctx, probeKey{}, true) }
 
 // Etcd waits for a token. A connection that the member does not accept costs none.
-func (l *handshakeLimiter) Etcd(ctx context.Context, at netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error) {
+func (l *handshakeLimiter) Etcd(ctx context.Context, at netip.AddrPort, accepted func()) (*rpc.EtcdConn, error) {
 	burst := connectBurst
 	if ctx.Value(probeKey{}) != nil {
 		burst = probeBurst
@@ -87,17 +87,17 @@ func (l *handshakeLimiter) Etcd(ctx context.Context, at netip.AddrPort, accepted
 }
 
 // Probe fails immediately if the query needs a handshake and no token is available.
-func (l *handshakeLimiter) Probe(ctx context.Context, at netip.AddrPort, from bootstrap.Caller) (rules.PeerStatus, error) {
+func (l *handshakeLimiter) Probe(ctx context.Context, at netip.AddrPort, from rpc.Caller) (rules.PeerStatus, error) {
 	return l.query(ctx, at, from, false)
 }
 
 // queryUnlimited takes a token if there is one, but never fails for lack of it. It is for the driver, which paces
 // itself and would count a skipped query as an unreachable node.
-func (l *handshakeLimiter) queryUnlimited(ctx context.Context, at netip.AddrPort, from bootstrap.Caller) (rules.PeerStatus, error) {
+func (l *handshakeLimiter) queryUnlimited(ctx context.Context, at netip.AddrPort, from rpc.Caller) (rules.PeerStatus, error) {
 	return l.query(ctx, at, from, true)
 }
 
-func (l *handshakeLimiter) query(ctx context.Context, at netip.AddrPort, from bootstrap.Caller, unlimited bool) (rules.PeerStatus, error) {
+func (l *handshakeLimiter) query(ctx context.Context, at netip.AddrPort, from rpc.Caller, unlimited bool) (rules.PeerStatus, error) {
 	l.mu.Lock()
 	needsHandshake := time.Since(l.lastResponse[at]) > idleConnTTL
 	hasToken := needsHandshake && l.delay(queryBurst) <= 0

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/majority"
 	"github.com/quorate/quorate/internal/wait"
@@ -46,7 +46,7 @@ func (r *route) Lead(ctx context.Context, leaderID func(context.Context) (uint64
 				return c, nil
 			}
 			leaderID = r.queryUpstream // uses the newest uplink
-			if errors.Is(err, bootstrap.ErrFull) {
+			if errors.Is(err, rpc.ErrFull) {
 				wait.Sleep(ctx, fullBackoff+rand.N(fullBackoff))
 			}
 		}
@@ -126,7 +126,7 @@ func (r *route) dialLeader(ctx context.Context, at netip.AddrPort) (net.Conn, er
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.rejection = leaderRejection{}
-	if errors.Is(err, bootstrap.ErrFull) {
+	if errors.Is(err, rpc.ErrFull) {
 		r.rejection = leaderRejection{by: at, at: time.Now()}
 	}
 	if err != nil {
@@ -249,7 +249,7 @@ func (r *route) query(ctx context.Context, at netip.AddrPort) (rules.PeerStatus,
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), queryTimeout)
 	defer cancel()
-	q.resp, q.err = r.client.Probe(ctx, at, bootstrap.Caller{})
+	q.resp, q.err = r.client.Probe(ctx, at, rpc.Caller{})
 	r.mu.Lock()
 	delete(r.inflight, at)
 	r.mu.Unlock()

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/router"
@@ -58,8 +59,8 @@ type Proxy struct {
 }
 
 // Connect returns the route of a node that starts, or restarts. Call it before Run.
-func (p *Proxy) Connect(asker *bootstrap.Asker) env.Route {
-	limiter := newHandshakeLimiter(asker)
+func (p *Proxy) Connect(client *rpc.Client) env.Route {
+	limiter := newHandshakeLimiter(client)
 	r := &route{self: p.ID(), client: limiter, list: p.KnownMembers, log: p.Log}
 	p.route = r
 	return env.Route{Probe: limiter.queryUnlimited, NextLeader: r.awaitNewLeader, Facts: r.status}
@@ -76,7 +77,7 @@ const (
 // Serve hands a proxy node's connection, accepted by the cluster RPC, to the local member.
 func (p *Proxy) Serve(c net.Conn) {
 	if m := p.Member(); m != nil {
-		m.ServeProxy(c, func(full bool) error { return bootstrap.Greet(c, m.Status().ClusterID, full) })
+		m.ServeProxy(c, func(full bool) error { return rpc.Greet(c, m.Status().ClusterID, full) })
 	}
 }
 

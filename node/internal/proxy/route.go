@@ -16,7 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed/router"
 	"github.com/quorate/quorate/internal/wait"
@@ -39,12 +39,12 @@ type route struct {
 	recheck    recheckBackoff // owned by that lookup
 
 	mu             sync.Mutex
-	readConn       *memberConn         // for reads and watches
-	writeConn      *memberConn         // for writes
-	spare          *bootstrap.EtcdConn // established in advance, for the next Dial
-	leaderHint     netip.AddrPort      // the new leader, as found by the last lookup
-	cluster        uint64              // the upstream's etcd cluster ID; 0 before the first
-	pinned         bool                // the node has a member in that cluster, so it uses no other
+	readConn       *memberConn    // for reads and watches
+	writeConn      *memberConn    // for writes
+	spare          *rpc.EtcdConn  // established in advance, for the next Dial
+	leaderHint     netip.AddrPort // the new leader, as found by the last lookup
+	cluster        uint64         // the upstream's etcd cluster ID; 0 before the first
+	pinned         bool           // the node has a member in that cluster, so it uses no other
 	lastUpstream   netip.AddrPort
 	disconnectedAt time.Time
 	lastErr        error // why there is no upstream
@@ -55,10 +55,10 @@ type route struct {
 	foreign        map[netip.AddrPort]time.Time // members of another cluster, and when each entry expires
 }
 
-// rpcClient is a [bootstrap.Asker].
+// rpcClient is an [rpc.Client].
 type rpcClient interface {
-	Probe(context.Context, netip.AddrPort, bootstrap.Caller) (rules.PeerStatus, error)
-	Etcd(ctx context.Context, at netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error)
+	Probe(context.Context, netip.AddrPort, rpc.Caller) (rules.PeerStatus, error)
+	Etcd(ctx context.Context, at netip.AddrPort, accepted func()) (*rpc.EtcdConn, error)
 }
 
 const (
@@ -79,7 +79,7 @@ var errOtherCluster = errors.New("its member belongs to a different cluster from
 
 // A memberConn is a connection to a member. Closing it removes it from its route.
 type memberConn struct {
-	*bootstrap.EtcdConn
+	*rpc.EtcdConn
 	route *route
 }
 
@@ -140,7 +140,7 @@ func (r *route) Dial(ctx context.Context) (net.Conn, error) {
 }
 
 // connectAny connects to any available member, or records why that failed.
-func (r *route) connectAny(ctx context.Context) (*bootstrap.EtcdConn, error) {
+func (r *route) connectAny(ctx context.Context) (*rpc.EtcdConn, error) {
 	r.mu.Lock()
 	clusterLost := r.cluster != 0 && !r.disconnectedAt.IsZero() && time.Since(r.disconnectedAt) >= clusterSwitchDelay
 	r.mu.Unlock()
@@ -151,21 +151,21 @@ func (r *route) connectAny(ctx context.Context) (*bootstrap.EtcdConn, error) {
 		defer time.AfterFunc(queryTimeout, cancel).Stop()
 	}
 	c, err := r.dialHedged(attemptCtx, r.rankedMembers(), false)
-	onlyOtherCluster := errors.Is(err, errOtherCluster) && !errors.Is(err, bootstrap.ErrFull)
+	onlyOtherCluster := errors.Is(err, errOtherCluster) && !errors.Is(err, rpc.ErrFull)
 	if clusterLost && r.canSwitchCluster() && onlyOtherCluster {
 		c, err = r.dialHedged(ctx, r.rankedMembers(), true)
 	}
 	if err != nil {
 		r.recordFailure(err)
 	}
-	if errors.Is(err, bootstrap.ErrFull) {
+	if errors.Is(err, rpc.ErrFull) {
 		wait.Sleep(ctx, fullBackoff+rand.N(fullBackoff))
 	}
 	return c, err
 }
 
 // connect makes one connection. It refuses a member of another cluster, unless anyCluster is set.
-func (r *route) connect(ctx context.Context, at netip.AddrPort, anyCluster bool, accepted func()) (*bootstrap.EtcdConn, error) {
+func (r *route) connect(ctx context.Context, at netip.AddrPort, anyCluster bool, accepted func()) (*rpc.EtcdConn, error) {
 	c, err := r.client.Etcd(ctx, at, accepted)
 	if err != nil {
 		return nil, err
@@ -185,7 +185,7 @@ func (r *route) connect(ctx context.Context, at netip.AddrPort, anyCluster bool,
 }
 
 // isSameCluster reports whether c leads to the cluster that serves this node. The caller holds mu.
-func (r *route) isSameCluster(c *bootstrap.EtcdConn) bool {
+func (r *route) isSameCluster(c *rpc.EtcdConn) bool {
 	return r.cluster == 0 || c.Cluster == 0 || c.Cluster == r.cluster
 }
 
@@ -196,7 +196,7 @@ func (r *route) isForeign(at netip.AddrPort) bool {
 }
 
 // setSpare stores c for the next Dial.
-func (r *route) setSpare(c *bootstrap.EtcdConn) {
+func (r *route) setSpare(c *rpc.EtcdConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.spare != nil {
@@ -310,7 +310,7 @@ func (r *route) rankedMembers() []netip.AddrPort {
 
 // dialHedged dials addrs in order, and returns the first connection that succeeds. It starts the next attempt when the
 // previous one fails, or after hedgeDelay.
-func (r *route) dialHedged(ctx context.Context, addrs []netip.AddrPort, anyCluster bool) (*bootstrap.EtcdConn, error) {
+func (r *route) dialHedged(ctx context.Context, addrs []netip.AddrPort, anyCluster bool) (*rpc.EtcdConn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan dialResult, len(addrs))
@@ -375,7 +375,7 @@ func lockHandshake(ctx context.Context, mutex chan struct{}) (unlock func()) {
 }
 
 type dialResult struct {
-	c   *bootstrap.EtcdConn
+	c   *rpc.EtcdConn
 	err error
 }
 
@@ -411,8 +411,8 @@ func (r *route) status() diagnosis.ProxyFacts {
 	s.Since, s.Why = r.disconnectedAt, "none has responded yet"
 	if r.lastErr != nil {
 		s.Why = strings.ReplaceAll(r.lastErr.Error(), "\n", "; ")
-		s.Full = errors.Is(r.lastErr, bootstrap.ErrFull)
-		s.Refused = errors.Is(r.lastErr, bootstrap.ErrOtherSecret)
+		s.Full = errors.Is(r.lastErr, rpc.ErrFull)
+		s.Refused = errors.Is(r.lastErr, rpc.ErrOtherSecret)
 	}
 	return s
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/node/internal/diagnosis"
 	"github.com/quorate/quorate/node/internal/env"
@@ -129,7 +130,7 @@ func TestRouteKeepsToOneCluster(t *testing.T) {
 		}
 
 		f.change(func() { f.members[0].leader, f.members[1].leader, f.members[2].hangs = 0, 0, true })
-		if c, err := r.Other(ctx); err != nil || c.(*bootstrap.EtcdConn).Cluster != 2 {
+		if c, err := r.Other(ctx); err != nil || c.(*rpc.EtcdConn).Cluster != 2 {
 			t.Errorf("its own cluster is gone, and the second opinion is %v, %v", c, err)
 		}
 		f.change(func() { f.members[2] = fakeMember{cluster: 1} })
@@ -181,7 +182,7 @@ func TestMembersFull(t *testing.T) {
 		}
 		full := []string{"members-full"}
 		for i := range f.members {
-			f.members[i].err = bootstrap.ErrFull
+			f.members[i].err = rpc.ErrFull
 		}
 		began := time.Now()
 		if _, err := r.Dial(t.Context()); err == nil || !slices.Equal(problems(), full) || time.Since(began) < fullBackoff {
@@ -259,7 +260,7 @@ func TestHedgedDialHandshakesOnce(t *testing.T) {
 		time.Sleep(time.Minute)
 		first := r.rankedMembers()[0]
 		f.change(func() {
-			f.at(first).err = bootstrap.ErrUnreachable
+			f.at(first).err = rpc.ErrUnreachable
 			if f.dialed != 3 || f.handshakes != 1 {
 				t.Errorf("%d handshakes on %d connections", f.handshakes, f.dialed)
 			}
@@ -289,7 +290,7 @@ func TestRouteIsDisconnected(t *testing.T) {
 		after(env.ProxyCheckInterval, false) // it is still connecting
 		after(queryTimeout, true)
 		mustConnect(t)(r.Dial(t.Context())).Close()
-		r.recordFailure(bootstrap.ErrUnreachable)
+		r.recordFailure(rpc.ErrUnreachable)
 		after(env.ProxyCheckInterval, true)
 	})
 }
@@ -297,15 +298,15 @@ func TestRouteIsDisconnected(t *testing.T) {
 // handshakeCounter accepts every connection, and lets every query time out.
 type handshakeCounter struct{ made int }
 
-func (h *handshakeCounter) Probe(context.Context, netip.AddrPort, bootstrap.Caller) (rules.PeerStatus, error) {
+func (h *handshakeCounter) Probe(context.Context, netip.AddrPort, rpc.Caller) (rules.PeerStatus, error) {
 	h.made++
-	return rules.PeerStatus{}, bootstrap.ErrUnreachable
+	return rules.PeerStatus{}, rpc.ErrUnreachable
 }
 
-func (h *handshakeCounter) Etcd(_ context.Context, _ netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error) {
+func (h *handshakeCounter) Etcd(_ context.Context, _ netip.AddrPort, accepted func()) (*rpc.EtcdConn, error) {
 	h.made++
 	accepted()
-	return nil, bootstrap.ErrUnreachable
+	return nil, rpc.ErrUnreachable
 }
 
 // Queries and connections share one limiter, and queries never delay a connection.
@@ -314,14 +315,14 @@ func TestHandshakeLimiter(t *testing.T) {
 		h := &handshakeCounter{}
 		b, began := newHandshakeLimiter(h), time.Now()
 		for range 100 {
-			b.Probe(t.Context(), fakeAddr(0), bootstrap.Caller{})
+			b.Probe(t.Context(), fakeAddr(0), rpc.Caller{})
 		}
 		b.Etcd(t.Context(), fakeAddr(0), nil)
 		if h.made != queryBurst+1 || time.Since(began) > 0 {
 			t.Errorf("%d handshakes after %v", h.made, time.Since(began))
 		}
 		for time.Since(began) < time.Minute && h.made < 1000 {
-			b.Probe(t.Context(), fakeAddr(0), bootstrap.Caller{})
+			b.Probe(t.Context(), fakeAddr(0), rpc.Caller{})
 			b.Etcd(t.Context(), fakeAddr(0), nil)
 		}
 		if h.made < 50 || h.made > 61+connectBurst {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/env"
 )
@@ -22,8 +23,8 @@ type machine struct {
 	rpc                 netip.AddrPort
 	self, voter, leader bool
 
-	state bootstrap.SecretResponse // from the last inspectAll
-	err   error                    // why it did not respond
+	state rpc.SecretResponse // from the last inspectAll
+	err   error              // why it did not respond
 }
 
 // discover adds the machines that need the new secret: members, other running nodes, and proxy nodes that are down.
@@ -137,21 +138,21 @@ func (r *rotation) inspectAll(ctx context.Context) {
 		case m.self:
 			wg.Go(func() { m.state = r.node.Inspect(ctx) })
 		case !r.isExcluded(m):
-			wg.Go(func() { m.state, m.err = r.send(ctx, m, bootstrap.SecretRequest{Step: stepInspect}) })
+			wg.Go(func() { m.state, m.err = r.send(ctx, m, rpc.SecretRequest{Step: stepInspect}) })
 		}
 	}
 	wg.Wait()
 }
 
-func (r *rotation) send(ctx context.Context, m *machine, req bootstrap.SecretRequest) (bootstrap.SecretResponse, error) {
+func (r *rotation) send(ctx context.Context, m *machine, req rpc.SecretRequest) (rpc.SecretResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout+2*time.Second)
 	defer cancel()
 	if !m.rpc.IsValid() {
-		return bootstrap.SecretResponse{}, errNoAddress
+		return rpc.SecretResponse{}, errNoAddress
 	}
 	resp, err := r.node.Send(ctx, m.rpc, req)
 	if err == nil && resp.ID != m.id {
-		return bootstrap.SecretResponse{}, fmt.Errorf("another node responds at %s", m.rpc)
+		return rpc.SecretResponse{}, fmt.Errorf("another node responds at %s", m.rpc)
 	}
 	return resp, err
 }
@@ -182,7 +183,7 @@ func (r *rotation) checkFeasible() error {
 }
 
 // checkMachine returns why a machine with that state cannot change its secret.
-func checkMachine(name string, resp bootstrap.SecretResponse, err error) error {
+func checkMachine(name string, resp rpc.SecretResponse, err error) error {
 	if err == nil && !resp.Paired {
 		return errStaticSecret(name)
 	}
@@ -198,7 +199,7 @@ func (r *rotation) errNotReady() error {
 		}
 		why := "it responds, but cannot reach a quorum"
 		switch {
-		case errors.Is(m.err, bootstrap.ErrOtherSecret):
+		case errors.Is(m.err, rpc.ErrOtherSecret):
 			why = "it already has a different secret"
 		case m.err != nil:
 			why = "it does not respond"
@@ -237,12 +238,12 @@ func newError(code, what, why, do string) error {
 }
 
 // OverRPC returns a Changer.Send that uses the cluster RPC.
-func OverRPC(e *env.Env) func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretResponse, error) {
-	return func(ctx context.Context, at netip.AddrPort, req bootstrap.SecretRequest) (bootstrap.SecretResponse, error) {
+func OverRPC(e *env.Env) func(context.Context, netip.AddrPort, rpc.SecretRequest) (rpc.SecretResponse, error) {
+	return func(ctx context.Context, at netip.AddrPort, req rpc.SecretRequest) (rpc.SecretResponse, error) {
 		if c := e.Cluster(); c != nil {
-			return c.Asker.Secret(ctx, at, req)
+			return c.RPCClient.Secret(ctx, at, req)
 		}
-		return bootstrap.SecretResponse{}, errNoAddress
+		return rpc.SecretResponse{}, errNoAddress
 	}
 }
 

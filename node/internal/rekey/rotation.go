@@ -1,6 +1,6 @@
 // Package rekey changes the cluster secret while the machines run. It is for machines that got the secret by pairing
-// (see package pairer), rather than from their configuration. The change takes several steps. Package rotate decides
-// which step is next, and this package carries out that step.
+// (see package pairer), rather than from their configuration. The change takes several steps: plan.go decides
+// which is next, rotation.go sends it, and step.go carries it out on each machine.
 package rekey
 
 import (
@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
@@ -20,7 +20,6 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/pairing"
-	"github.com/quorate/quorate/node/internal/rotate"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -48,7 +47,7 @@ type Changer struct {
 	// TryLock takes the lock of that name in the cluster, or returns recipes.ErrLocked.
 	TryLock func(ctx context.Context, name string) (Held, error)
 	// Send sends a request to the Serve of another node.
-	Send func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretResponse, error)
+	Send func(context.Context, netip.AddrPort, rpc.SecretRequest) (rpc.SecretResponse, error)
 	// Invite opens an invitation for a change by codes.
 	Invite func(ctx context.Context, allow func(context.Context, pairing.Caller) bool) (*pairing.Invitation, error)
 
@@ -156,8 +155,8 @@ type rotation struct {
 // An attempt identifies a step, so that a retry can be distinguished from a new step.
 type attempt struct {
 	id   string
-	kind rotate.Kind
-	from rotate.Secrets
+	kind stepKind
+	from secretPair
 }
 
 // run reads the state of all machines before each step, so it needs no response to a step and persists nothing.
@@ -182,12 +181,12 @@ func (r *rotation) run(ctx context.Context) error {
 		s := r.next()
 		waitsFor = nil
 		switch m := r.machines[s.Machine]; s.Kind {
-		case rotate.Done:
+		case stepDone:
 			return nil
-		case rotate.Stuck:
+		case stepStuck:
 			return newError("secret-waits", "the secret rotation needs "+m.name, "it already has a different secret",
 				"let it join with a pairing code, or leave it out: peer secret change --without "+m.id)
-		case rotate.Wait:
+		case stepWait:
 			waitsFor = r.errNotReady()
 			waited := time.Since(since)
 			downFromStart := r.tries == 0 && m.err != nil
@@ -226,10 +225,10 @@ func (r *rotation) errInterrupted(ctx context.Context, waitsFor error) error {
 	return &problem.Error{Problem: p, Err: errors.Join(ErrSecretChange, context.Cause(ctx))}
 }
 
-func (r *rotation) next() rotate.Step {
-	all, own := make([]rotate.Machine, len(r.machines)), ""
+func (r *rotation) next() plannedStep {
+	all, own := make([]machineState, len(r.machines)), ""
 	for i, m := range r.machines {
-		all[i] = rotate.Machine{Secrets: m.secrets(), Ready: m.state.Ready, Excluded: r.isExcluded(m)}
+		all[i] = machineState{secretPair: m.secrets(), Ready: m.state.Ready, Excluded: r.isExcluded(m)}
 		if m.self {
 			own = m.state.Primary
 		}
@@ -237,7 +236,7 @@ func (r *rotation) next() rotate.Step {
 	for i, m := range r.machines {
 		all[i].Ready = all[i].Ready || r.aheadOfLeader(m)
 	}
-	return rotate.Next(all, own, r.secret.Fingerprint())
+	return nextStep(all, own, r.secret.Fingerprint())
 }
 
 // aheadOfLeader reports whether m may lack a quorum until the next machine has taken round 2 or 3. That happens if the
@@ -252,13 +251,13 @@ func (r *rotation) aheadOfLeader(m *machine) bool {
 		slices.ContainsFunc(r.machines, func(o *machine) bool { return !r.isExcluded(o) && o.state.Ready && behind(o) })
 }
 
-func (m *machine) secrets() rotate.Secrets {
-	return rotate.Secrets{Primary: m.state.Primary, Secondary: m.state.Secondary}
+func (m *machine) secrets() secretPair {
+	return secretPair{Primary: m.state.Primary, Secondary: m.state.Secondary}
 }
 
 // applyStep carries out the step that is due on m. Within a round, the order of the machines does not matter.
-func (r *rotation) applyStep(ctx context.Context, m *machine, k rotate.Kind) error {
-	if !r.opts.ByCode || k != rotate.Trust {
+func (r *rotation) applyStep(ctx context.Context, m *machine, k stepKind) error {
+	if !r.opts.ByCode || k != stepTrust {
 		return r.sendStep(ctx, m, k)
 	}
 	self := r.machines[slices.IndexFunc(r.machines, func(m *machine) bool { return m.self })]
@@ -269,7 +268,7 @@ func (r *rotation) applyStep(ctx context.Context, m *machine, k rotate.Kind) err
 }
 
 // sendStep ignores the response. The next inspectAll shows whether the machine has applied the step.
-func (r *rotation) sendStep(ctx context.Context, m *machine, k rotate.Kind) error {
+func (r *rotation) sendStep(ctx context.Context, m *machine, k stepKind) error {
 	if now := (attempt{m.id, k, m.secrets()}); now != r.last {
 		r.last, r.tries = now, 0
 		r.reportProgress(r.describe(m, k))
@@ -287,8 +286,8 @@ func (r *rotation) sendStep(ctx context.Context, m *machine, k rotate.Kind) erro
 	if ctx.Err() != nil {
 		return r.errInterrupted(ctx, nil)
 	}
-	req := bootstrap.SecretRequest{Step: string(k), Ticket: m.state.Ticket}
-	if k == rotate.Trust {
+	req := rpc.SecretRequest{Step: string(k), Ticket: m.state.Ticket}
+	if k == stepTrust {
 		req.Secret = r.secret.Text()
 	}
 	if !m.self {
@@ -299,14 +298,14 @@ func (r *rotation) sendStep(ctx context.Context, m *machine, k rotate.Kind) erro
 	return nil
 }
 
-func (r *rotation) describe(m *machine, k rotate.Kind) Step {
+func (r *rotation) describe(m *machine, k stepKind) Step {
 	s := Step{Round: 1, Machine: m.name, Text: m.name + " learns the new secret"}
 	switch {
-	case k == rotate.Drop:
+	case k == stepDrop:
 		s.Round, s.Text = 3, m.name+" forgets the old secret"
-	case k == rotate.Use && m.state.Secondary == r.secret.Fingerprint():
+	case k == stepUse && m.state.Secondary == r.secret.Fingerprint():
 		s.Round, s.Text = 2, m.name+" begins to use the new secret"
-	case k == rotate.Use:
+	case k == stepUse:
 		s.Text = m.name + " catches up with a change that was interrupted"
 	}
 	return s

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -43,11 +44,11 @@ func newFakeCluster(t *testing.T, names ...string) *fakeCluster {
 		e.Identity = identity.Identity{Dir: e.Dir.TLS(), RetiredFile: e.Dir.Retired(), Log: e.Log}
 		b := &fakeNode{t: t, owner: owner, cluster: s}
 		b.Changer = &Changer{Env: e, Node: b, TryLock: func(context.Context, string) (Held, error) { return s, nil },
-			Send: func(ctx context.Context, at netip.AddrPort, req bootstrap.SecretRequest) (bootstrap.SecretResponse, error) {
+			Send: func(ctx context.Context, at netip.AddrPort, req rpc.SecretRequest) (rpc.SecretResponse, error) {
 				if to := s.nodes[at.Port()-1]; !to.off {
 					return to.Serve(ctx, req), nil
 				}
-				return bootstrap.SecretResponse{}, bootstrap.ErrUnreachable
+				return rpc.SecretResponse{}, rpc.ErrUnreachable
 			}}
 		b.write(p)
 		s.nodes = append(s.nodes, b)
@@ -133,7 +134,7 @@ func TestRun(t *testing.T) {
 func TestSecretStepNeedsTicket(t *testing.T) {
 	b, ctx := newFakeCluster(t, "b").nodes[0], t.Context()
 	p := b.Setup().File
-	try := func(req bootstrap.SecretRequest) error {
+	try := func(req rpc.SecretRequest) error {
 		r, err := b.beginStep(req)
 		if err == nil {
 			err = r.Check()
@@ -141,14 +142,14 @@ func TestSecretStepNeedsTicket(t *testing.T) {
 		}
 		return err
 	}
-	late := bootstrap.SecretRequest{Step: "trust", Secret: pki.NewSecret().Text(), Ticket: b.Inspect(ctx).Ticket}
+	late := rpc.SecretRequest{Step: "trust", Secret: pki.NewSecret().Text(), Ticket: b.Inspect(ctx).Ticket}
 	good := late
 	good.Ticket = b.Inspect(ctx).Ticket
-	if errs := []error{try(late), try(good), try(good), try(bootstrap.SecretRequest{Step: "drop"})}; errs[0] == nil ||
+	if errs := []error{try(late), try(good), try(good), try(rpc.SecretRequest{Step: "drop"})}; errs[0] == nil ||
 		errs[1] != nil || errs[2] == nil || errs[3] == nil {
 		t.Errorf("an old ticket, the last one, the same again, and none: %v", errs)
 	}
-	for _, req := range []bootstrap.SecretRequest{{Step: "trust", Secret: "password"}, {Step: "trust"}, {Step: "use"}, {Step: "done"}} {
+	for _, req := range []rpc.SecretRequest{{Step: "trust", Secret: "password"}, {Step: "trust"}, {Step: "use"}, {Step: "done"}} {
 		req.Ticket = b.Inspect(ctx).Ticket
 		if try(req) == nil {
 			t.Errorf("%+v is taken", req)
@@ -165,11 +166,11 @@ func TestSecretStepNeedsTicket(t *testing.T) {
 // A machine with a secret file cannot write it, so it is refused before round 1.
 func TestCheckMachine(t *testing.T) {
 	for want, m := range map[string]struct {
-		answer bootstrap.SecretResponse
+		answer rpc.SecretResponse
 		err    error
 	}{
-		"secret-in-files": {answer: bootstrap.SecretResponse{Ready: true}},
-		"":                {err: bootstrap.ErrUnreachable},
+		"secret-in-files": {answer: rpc.SecretResponse{Ready: true}},
+		"":                {err: rpc.ErrUnreachable},
 	} {
 		if err := checkMachine("c", m.answer, m.err); envtest.Code(err) != want {
 			t.Errorf("got %v, want %q", err, want)

@@ -7,11 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/env"
-	"github.com/quorate/quorate/node/internal/rotate"
 )
 
 // This file is each machine's side of a secret rotation. The coordinator is in rotation.go.
@@ -26,35 +25,35 @@ const (
 // coordinator changes nothing once the next coordinator has read the state.
 type stepSequencer struct {
 	mu     sync.Mutex
-	ticket string         // empty if no step is allowed
-	seen   rotate.Secrets // the secrets that were reported together with that ticket
-	busy   bool           // a step runs
-	failed string         // the error of the last step
+	ticket string     // empty if no step is allowed
+	seen   secretPair // the secrets that were reported together with that ticket
+	busy   bool       // a step runs
+	failed string     // the error of the last step
 }
 
 // Serve handles another node's request. The response to a step may be lost, since the step may close its connection.
-func (ch *Changer) Serve(ctx context.Context, req bootstrap.SecretRequest) bootstrap.SecretResponse {
+func (ch *Changer) Serve(ctx context.Context, req rpc.SecretRequest) rpc.SecretResponse {
 	if req.Step == stepInspect {
 		return ch.Inspect(ctx)
 	}
 	change, err := ch.beginStep(req)
 	if err != nil {
-		return bootstrap.SecretResponse{ID: ch.ID(), Failed: err.Error()}
+		return rpc.SecretResponse{ID: ch.ID(), Failed: err.Error()}
 	}
 	ch.ChangeAsync(change, ch.endStep)
-	return bootstrap.SecretResponse{ID: ch.ID()}
+	return rpc.SecretResponse{ID: ch.ID()}
 }
 
 // Inspect returns the fingerprints of this node's secrets, and issues a new ticket.
-func (ch *Changer) Inspect(ctx context.Context) bootstrap.SecretResponse {
+func (ch *Changer) Inspect(ctx context.Context) rpc.SecretResponse {
 	s := &ch.steps
 	s.mu.Lock()
 	keys := ch.Identity.Secrets()
-	s.ticket, s.seen = "", rotate.Secrets{Primary: keys.SecretFingerprint(), Secondary: keys.Secondary().SecretFingerprint()}
+	s.ticket, s.seen = "", secretPair{Primary: keys.SecretFingerprint(), Secondary: keys.Secondary().SecretFingerprint()}
 	if !s.busy && !ch.Restarting() {
 		s.ticket = rand.Text()
 	}
-	resp := bootstrap.SecretResponse{ID: ch.ID(), Paired: ch.Setup().Paired, Primary: s.seen.Primary, Secondary: s.seen.Secondary, Ticket: s.ticket, Failed: s.failed}
+	resp := rpc.SecretResponse{ID: ch.ID(), Paired: ch.Setup().Paired, Primary: s.seen.Primary, Secondary: s.seen.Secondary, Ticket: s.ticket, Failed: s.failed}
 	s.mu.Unlock()
 	if resp.Ticket != "" {
 		// After a linearizable read the member follows the leader and has all commits, so the next machine may stop.
@@ -66,7 +65,7 @@ func (ch *Changer) Inspect(ctx context.Context) bootstrap.SecretResponse {
 }
 
 // beginStep validates a step, and returns the Change that applies it. The caller runs that, and then calls endStep.
-func (ch *Changer) beginStep(req bootstrap.SecretRequest) (env.Change, error) {
+func (ch *Changer) beginStep(req rpc.SecretRequest) (env.Change, error) {
 	s := &ch.steps
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,7 +88,7 @@ func (ch *Changer) beginStep(req bootstrap.SecretRequest) (env.Change, error) {
 				return errors.New("it is not paired")
 			}
 			before = *p
-			after, err = afterStep(before, seen, rotate.Kind(req.Step), req.Secret)
+			after, err = afterStep(before, seen, stepKind(req.Step), req.Secret)
 			return err
 		},
 		Apply: func(context.Context) error { return after.Write(ch.Dir) },
@@ -109,15 +108,15 @@ func (ch *Changer) endStep(err error) {
 }
 
 // afterStep returns the file's content after a step. The step was chosen for the secrets in seen.
-func afterStep(p datadir.Paired, seen rotate.Secrets, k rotate.Kind, secret string) (datadir.Paired, error) {
-	has := rotate.Secrets{Primary: fingerprintOf(p.Secret), Secondary: fingerprintOf(p.Trust)}
+func afterStep(p datadir.Paired, seen secretPair, k stepKind, secret string) (datadir.Paired, error) {
+	has := secretPair{Primary: fingerprintOf(p.Secret), Secondary: fingerprintOf(p.Trust)}
 	if has.Secondary == has.Primary {
 		has.Secondary = ""
 	}
 	if has != seen {
 		return p, errors.New("its secrets have changed since the caller read its state")
 	}
-	next, ok := rotate.Apply(rotate.Secrets{Primary: p.Secret, Secondary: p.Trust}, k, secret)
+	next, ok := secretsAfter(secretPair{Primary: p.Secret, Secondary: p.Trust}, k, secret)
 	if !ok {
 		return p, errors.New("the step does not apply to its secrets")
 	}

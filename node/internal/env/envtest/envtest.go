@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
@@ -73,7 +74,7 @@ func (d *Driver) PollNow() {
 }
 
 func (d *Driver) Close()                                   {}
-func (d *Driver) OnProbe(bootstrap.Caller)                 {}
+func (d *Driver) OnProbe(rpc.Caller)                       {}
 func (d *Driver) PeerStatus() rules.PeerStatus             { return rules.PeerStatus{} }
 func (d *Driver) State() rules.State                       { return d.Status().State }
 func (d *Driver) Leave(context.Context, bool) error        { d.Calls <- "leave"; return nil }

@@ -1,7 +1,0 @@
-//go:build !linux
-
-package bootstrap
-
-import "net"
-
-func setUserTimeout(net.Conn) {}
