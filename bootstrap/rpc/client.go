@@ -3,7 +3,6 @@ package rpc
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
@@ -15,7 +14,6 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/quorate/quorate/bootstrap/gossip"
 	"github.com/quorate/quorate/bootstrap/rules"
@@ -92,26 +90,6 @@ func (cl *Client) Close() {
 	cl.transport.CloseIdleConnections()
 }
 
-// ProbeDirect requests the [rules.PeerStatus] of the node at addr, and identifies the caller as from. The response
-// carries the request's nonce, which proves that it was made after the request was sent. ctx limits how long the call
-// may take. The errors are [ErrUnreachable], [ErrOtherSecret], [ErrCertDates], [ErrStranger] and [ErrVersion], wrapped
-// with details.
-func (cl *Client) ProbeDirect(ctx context.Context, addr netip.AddrPort, from Caller) (rules.PeerStatus, error) {
-	nonce := rand.Text()
-	sent := time.Now()
-	resp, b, err := cl.roundTrip(ctx, addr, probePath,
-		request{Format: Format, Since: Format, Cluster: cl.cfg.Cluster, Nonce: nonce, From: from}, maxBodyBytes+1)
-	if err != nil {
-		return rules.PeerStatus{}, fmt.Errorf("query %s: %w", addr, err)
-	}
-	st, err := readResponse(resp.StatusCode, b, cl.cfg.Cluster, nonce)
-	if err != nil {
-		return rules.PeerStatus{}, fmt.Errorf("query %s: %w", addr, err)
-	}
-	st.ClockAhead = clockAhead(resp.Header.Get("Date"), sent, time.Now())
-	return st, nil
-}
-
 // post sends v as JSON, and returns the status and up to maxBytes of the response body. If only the body is lost, the
 // status comes with the error.
 func (cl *Client) post(ctx context.Context, addr netip.AddrPort, path string, v any, maxBytes int64) (int, []byte, error) {
@@ -143,35 +121,6 @@ func (cl *Client) roundTrip(ctx context.Context, addr netip.AddrPort, path strin
 		err = classify(err)
 	}
 	return resp, b, err
-}
-
-// readResponse parses the response to Probe. It does not use the network.
-func readResponse(status int, b []byte, cluster, nonce string) (rules.PeerStatus, error) {
-	if len(b) > maxBodyBytes {
-		return rules.PeerStatus{}, fmt.Errorf("%w: its response has more than %d bytes", ErrStranger, maxBodyBytes)
-	}
-	var r response
-	if err := json.Unmarshal(b, &r); err != nil || !validVersions(r.Format, r.Since) {
-		return rules.PeerStatus{}, fmt.Errorf("%w: it responds with status %d and an unknown format", ErrStranger, status)
-	}
-	switch {
-	case r.Since > Format:
-		return rules.PeerStatus{}, fmt.Errorf("%w: it speaks version %d, which needs version %d or later; this program has version %d",
-			ErrVersion, r.Format, r.Since, Format)
-	case status == http.StatusUpgradeRequired:
-		return rules.PeerStatus{}, fmt.Errorf("%w: it speaks version %d and does not understand version %d", ErrVersion, r.Format, Format)
-	case r.Cluster != cluster:
-		return rules.PeerStatus{}, fmt.Errorf("%w: it belongs to cluster %q", ErrStranger, rules.Tidy(r.Cluster, gossip.NameMax))
-	case status != http.StatusOK:
-		return rules.PeerStatus{}, fmt.Errorf("%w: it responds with status %d", ErrStranger, status)
-	case r.Nonce != nonce:
-		return rules.PeerStatus{}, fmt.Errorf("%w: its response belongs to another request", ErrStranger)
-	}
-	st, err := rules.ParsePeerStatus(r.Status)
-	if err != nil {
-		return rules.PeerStatus{}, fmt.Errorf("%w: %w", ErrStranger, err)
-	}
-	return st, nil
 }
 
 // classify distinguishes a peer that does not trust us from an unreachable peer. crypto/tls has no error type for an

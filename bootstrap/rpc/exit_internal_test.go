@@ -9,7 +9,7 @@ import (
 
 func TestParseExitRequest(t *testing.T) {
 	const valid = `{"format":1,"since":1,"cluster":"c","node":"0123456789abcdef","leases":[1,-2]}`
-	if notice, status := readEnded([]byte(valid), "c"); status != http.StatusOK || notice.Node != "0123456789abcdef" || !slices.Equal(notice.Leases, []int64{1, -2}) {
+	if notice, status := parseRequest[exitRequest]([]byte(valid), "c"); status != http.StatusOK || notice.Node != "0123456789abcdef" || !slices.Equal(notice.Leases, []int64{1, -2}) {
 		t.Errorf("%+v, %d", notice, status)
 	}
 	for body, want := range map[string]int{
@@ -26,7 +26,7 @@ func TestParseExitRequest(t *testing.T) {
 		swap(valid, `:1,"s`, `:0,"`): http.StatusBadRequest,
 		strings.Replace(strings.Replace(valid, `:1,"s`, `:9,"s`, 1), `:1,"c`, `:9,"c`, 1): http.StatusUpgradeRequired,
 	} {
-		if notice, status := readEnded([]byte(body), "c"); status != want || (status != http.StatusOK && len(notice.Leases) > 0) {
+		if _, status := parseRequest[exitRequest]([]byte(body), "c"); status != want {
 			t.Errorf("%s: %d, not %d", body, status, want)
 		}
 	}

@@ -24,11 +24,11 @@ func FuzzRPC(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	req, err := json.Marshal(request{Format, Format, "acme", "n", Caller{own.ID, own.Boot, at, 7}})
+	req, err := json.Marshal(probeRequest{newEnvelope("acme"), "n", Caller{own.ID, own.Boot, at, 7}})
 	if err != nil {
 		f.Fatal(err)
 	}
-	good, err := json.Marshal(response{Format, Format, "acme", "n", text})
+	good, err := json.Marshal(probeResponse{newEnvelope("acme"), "n", text})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func FuzzRPC(f *testing.F) {
 func TestRPCRoundTrip(t *testing.T) {
 	own := rules.Begin(rules.NewState(), rules.NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("127.0.0.1:1")
-	q, err := json.Marshal(request{Format, Format, "acme", "n1", Caller{own.ID, own.Boot, at, 7}})
+	q, err := json.Marshal(probeRequest{newEnvelope("acme"), "n1", Caller{own.ID, own.Boot, at, 7}})
 	if err != nil {
 		t.Fatal(err)
 	}

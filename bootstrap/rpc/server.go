@@ -3,10 +3,7 @@ package rpc
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -19,12 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// Format is the version of the cluster Server that this build speaks. This build understands any
-// message whose Since is at most this version.
-const Format = 1
-
 const (
-	probePath       = "/v1/answer"
 	maxBodyBytes    = 64 << 10 // of a request or a response
 	maxHeaderBytes  = 8 << 10
 	maxConns        = 128
@@ -32,35 +24,7 @@ const (
 	Timeout         = 5 * time.Second
 	idleTimeout     = time.Minute
 	maxNodes        = 128 // of which a client remembers addresses
-	maxNonceLen     = 64
 )
-
-// A Caller identifies the node that sends a request. It is only a hint: the receiver checks it by
-// sending a request back.
-type Caller struct {
-	ID   string         `json:"id"`
-	Boot string         `json:"boot"`
-	RPC  netip.AddrPort `json:"rpc"`  // where it answers
-	News uint64         `json:"news"` // incremented when the node's state changes; receivers then query it again
-}
-
-// request and response are the JSON of the cluster Server. Each side sends its format, and in Since the oldest format
-// that can read the message. Unknown fields are ignored.
-type request struct {
-	Format  int    `json:"format"`
-	Since   int    `json:"since"`
-	Cluster string `json:"cluster"`
-	Nonce   string `json:"nonce"`
-	From    Caller `json:"from"`
-}
-
-type response struct {
-	Format  int             `json:"format"`
-	Since   int             `json:"since"`
-	Cluster string          `json:"cluster"`
-	Nonce   string          `json:"nonce"`
-	Status  json.RawMessage `json:"answer,omitempty"` // empty if Cluster or Since does not match
-}
 
 // ServerConfig is what [Serve] needs.
 type ServerConfig struct {
@@ -78,7 +42,7 @@ type ServerConfig struct {
 	Secret func(context.Context, SecretRequest) SecretResponse
 	// Records answers a request for the journal, or for a part of a report (see [Client.Records]). If nil,
 	// such requests get 404.
-	Records func(ctx context.Context, ask []byte) []byte
+	Records func(ctx context.Context, query []byte) []byte
 	// Problems returns the node's current problems as JSON (see [Client.Problems]). It must not block. If nil, such
 	// requests get 404.
 	Problems func() []byte
@@ -131,17 +95,8 @@ func Serve(cfg ServerConfig) (*Server, error) {
 	c.MinVersion = tls.VersionTLS13
 	c.NextProtos = []string{"http/1.1"}
 	s.l = newHandshakeLimiter(listen.Retrying{Listener: cfg.Listener, Log: cfg.Logger, Warning: gossip.Unheard}, cfg.Gate)
-	mux := http.NewServeMux()
-	mux.HandleFunc("POST "+probePath, s.handleProbe)
-	if cfg.RevokeLeases != nil {
-		mux.HandleFunc("POST "+exitPath, s.handleExit)
-	}
-	s.routeSecret(mux)
-	s.routeRecords(mux)
-	s.routeProblems(mux)
-	s.routeWitness(mux)
 	s.srv = &http.Server{
-		Handler: mux, TLSConfig: c,
+		Handler: s.routes(), TLSConfig: c,
 		ReadHeaderTimeout: Timeout, // also limits the TLS handshake
 		ReadTimeout:       Timeout, WriteTimeout: Timeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeaderBytes,
@@ -167,6 +122,28 @@ func Serve(cfg ServerConfig) (*Server, error) {
 		}
 	})
 	return s, nil
+}
+
+// routes omits the requests for which the configuration has no function.
+func (s *Server) routes() *http.ServeMux {
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST "+probePath, s.handleProbe)
+	if s.cfg.RevokeLeases != nil {
+		mux.Handle("POST "+exitPath, checkEnvelope(s.cfg.Cluster, s.handleExit))
+	}
+	if s.cfg.Secret != nil {
+		mux.Handle("POST "+secretEndpoint.path, checkEnvelope(s.cfg.Cluster, s.handleSecret))
+	}
+	if s.cfg.Witness != nil {
+		mux.Handle("POST "+witnessEndpoint.path, checkEnvelope(s.cfg.Cluster, s.handleWitness))
+	}
+	if s.cfg.Records != nil {
+		mux.Handle("POST "+recordsEndpoint.path, s.requireNodeID(s.handleRecords))
+	}
+	if s.cfg.Problems != nil {
+		mux.Handle("POST "+problemsEndpoint.path, s.requireNodeID(s.handleProblems))
+	}
+	return mux
 }
 
 var errWeakTLS = errors.New("serve cluster RPC: the TLS configuration does not require client certificates signed by a CA")
@@ -221,70 +198,3 @@ func (s *Server) shutdown() {
 	s.srv.Close()
 	s.conns.Wait()
 }
-
-func (s *Server) handleProbe(w http.ResponseWriter, q *http.Request) {
-	body, err := io.ReadAll(http.MaxBytesReader(w, q.Body, maxBodyBytes))
-	if err != nil {
-		http.Error(w, "the request cannot be read", http.StatusBadRequest)
-		return
-	}
-	status, resp, from := respond(body, s.cfg.Cluster, s.cfg.PeerStatus)
-	if status == http.StatusOK && s.cfg.OnProbe != nil {
-		s.cfg.OnProbe(from)
-	}
-	if status == http.StatusOK && s.cfg.Reached != nil {
-		local, _ := q.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
-		remote, _ := netip.ParseAddrPort(q.RemoteAddr)
-		if at := local.AddrPort().Addr().Unmap(); at != remote.Addr().Unmap() {
-			s.cfg.Reached(from, at)
-		}
-	}
-	b, err := json.Marshal(resp)
-	if err != nil || len(b) > maxBodyBytes {
-		s.cfg.Logger.Error("respond to a peer", "err", err, "bytes", len(b))
-		http.Error(w, "the response cannot be written", http.StatusInternalServerError)
-		return
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(status)
-	w.Write(b)
-}
-
-// respond returns the response to a request body. It does not use the network.
-func respond(body []byte, cluster string, answer func() rules.PeerStatus) (status int, resp response, from Caller) {
-	resp = response{Format: Format, Since: Format, Cluster: cluster}
-	q, err := readRequest(body)
-	if err != nil {
-		return http.StatusBadRequest, resp, Caller{}
-	}
-	resp.Nonce = q.Nonce
-	if q.Since > Format {
-		return http.StatusUpgradeRequired, resp, Caller{}
-	}
-	if q.Cluster != cluster {
-		return http.StatusForbidden, resp, Caller{}
-	}
-	b, err := json.Marshal(answer())
-	if err != nil {
-		return http.StatusInternalServerError, resp, Caller{}
-	}
-	resp.Status = b
-	return http.StatusOK, resp, q.From
-}
-
-func readRequest(body []byte) (request, error) {
-	var q request
-	if err := json.Unmarshal(body, &q); err != nil {
-		return request{}, fmt.Errorf("read request: %w", err)
-	}
-	if !validVersions(q.Format, q.Since) || q.Nonce == "" || len(q.Nonce) > maxNonceLen {
-		return request{}, errors.New("read request: no valid format number or nonce")
-	}
-	if !rules.ValidID(q.From.ID) || len(q.From.Boot) > maxNonceLen || !rules.Reachable(q.From.RPC) {
-		q.From = Caller{}
-	}
-	return q, nil
-}
-
-// validVersions reports whether the Format and Since of a message are well-formed.
-func validVersions(format, since int) bool { return 1 <= since && since <= format }

@@ -2,30 +2,19 @@ package rpc
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"net/netip"
 )
 
-// witnessPath is where a node asks another one at which addresses it is reached.
-const witnessPath = "/v1/witness"
+// witnessEndpoint is where a node asks another one at which addresses it is reached.
+var witnessEndpoint = endpoint{path: "/v1/witness", maxBytes: maxBodyBytes, unsupported: "it cannot be a witness"}
 
-func (r *Server) routeWitness(mux *http.ServeMux) {
-	if r.cfg.Witness == nil {
-		return
-	}
-	mux.HandleFunc("POST "+witnessPath, r.requireCluster(func(w http.ResponseWriter, q *http.Request, s addressedRequest) {
-		w.Write(r.cfg.Witness(q.Context(), s.Payload))
-	}))
+func (s *Server) handleWitness(w http.ResponseWriter, q *http.Request, req addressedRequest) {
+	w.Write(s.cfg.Witness(q.Context(), req.Payload))
 }
 
 // Witness sends a question in JSON to whichever node of the cluster is at addr, and returns the result of its
-// [ServerConfig].Witness. It fails if that node is unreachable, or has no such function.
+// [ServerConfig].Witness. The errors are those of [Client.Probe].
 func (cl *Client) Witness(ctx context.Context, addr netip.AddrPort, question []byte) ([]byte, error) {
-	status, b, err := cl.post(ctx, addr, witnessPath,
-		addressedRequest{Format: Format, Since: Format, Cluster: cl.cfg.Cluster, Payload: question}, maxBodyBytes)
-	if err == nil && status != http.StatusOK {
-		return nil, fmt.Errorf("ask the witness at %s: it responds with status %d", addr, status)
-	}
-	return b, err
+	return cl.call(ctx, addr, witnessEndpoint, addressedRequest{envelope: newEnvelope(cl.cfg.Cluster), Payload: question})
 }
