@@ -57,15 +57,6 @@ func (m *checksumMember) RecordCorruption(corruption string, _ bool) {
 	m.w.t.Error("a member stops:", corruption)
 }
 
-func (*checksumMember) Sum(context.Context, int64) (uint64, bool, error) { panic("Check replaces Sum") }
-func (*checksumMember) Corruption() string                               { return "" }
-func (*checksumMember) Revision() int64                                  { return 1 }
-func (*checksumMember) Agreed()                                          {}
-func (*checksumMember) Size() int64                                      { return 0 }
-func (*checksumMember) CheckSpace(int64) (why, do string)                { return "", "" }
-func (*checksumMember) SetRetention(rules.Retention)                     {}
-func (*checksumMember) Disputed(bool)                                    {}
-
 // restartWithChecksums restarts the node with a checksumMember.
 func restartWithChecksums(t *testing.T, n *vnode) *checksumMember {
 	n.stop()

@@ -38,6 +38,8 @@ const (
 
 // vnode is one machine: its disk and, while it runs, its driver.
 type vnode struct {
+	bootstrap.StubMember
+
 	w         *fleet
 	own       rules.Own
 	seeds     []netip.AddrPort

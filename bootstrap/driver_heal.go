@@ -1,7 +1,6 @@
 package bootstrap
 
 import (
-	"context"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -9,39 +8,6 @@ import (
 	"github.com/quorate/quorate/bootstrap/gossip"
 	"github.com/quorate/quorate/bootstrap/rules"
 )
-
-// A CheckedMember is a [ChangingMember] whose log and data can be compared with those of other members. A node can heal
-// only if its member is a CheckedMember. History may be called from any goroutine, and Sum runs on a separate
-// goroutine. All other calls come from the Driver's goroutine.
-type CheckedMember interface {
-	// History describes the log, even if the member is stopped. The result has a mark for each index in at that is
-	// committed and known. History returns nil if there is no readable log. It does not block.
-	History(at []uint64) *rules.History
-
-	// Corruption says what is wrong with the member's files, if they have failed their checks. Look must then report
-	// DataPresent without an error. Expel clears the damage.
-	Corruption() string
-
-	// Revision returns the current revision of the running member's data.
-	Revision() int64
-
-	// Sum returns a checksum of the data at that revision, which is never 0, and [rules.Check.Witness].
-	Sum(ctx context.Context, revision int64) (sum uint64, witness bool, err error)
-
-	// Agreed tells the member that all members have reported the checksum that Sum last returned; see
-	// [rules.Comparison.Confirms].
-	Agreed()
-
-	// Alarmed reports whether etcd's CORRUPT alarm is raised.
-	Alarmed() bool
-
-	// Alarm raises that alarm and names the members in odd, which may be empty. If raise is false, it clears all such
-	// alarms.
-	Alarm(ctx context.Context, raise bool, odd []rules.RaftID) error
-
-	// RecordCorruption is called before a plan with a Corruption is saved.
-	RecordCorruption(corruption string, heals bool)
-}
 
 // compareEvery is so short that damage is noticed within an hour, even if one comparison fails. It is a variable only
 // for the simulation, which shortens it by linkname.
@@ -56,8 +22,6 @@ const (
 
 // checks holds the Driver's state for healing and for data comparisons.
 type checks struct {
-	member CheckedMember // nil if the member is not a CheckedMember
-
 	// Read when the node answers a request.
 	own   atomic.Pointer[rules.Check]
 	plan  atomic.Pointer[rules.Plan]
@@ -82,12 +46,10 @@ type checks struct {
 	failedIn rules.RaftID // the last of them
 }
 
-// fillStatus adds the facts about the node's data to an answer.
-func (c *checks) fillStatus(st *rules.PeerStatus) {
-	if c.member == nil {
-		return
-	}
-	st.History = c.member.History(nil)
+// reportData adds the facts about the node's data to its status.
+func (d *Driver) reportData(st *rules.PeerStatus) {
+	c := &d.checks
+	st.History = d.cfg.Member.History(nil)
 	if st.History != nil && c.marks.Load() != nil {
 		st.History.Marks = append(st.History.Marks, *c.marks.Load()...)
 	}
@@ -102,7 +64,7 @@ func (c *checks) fillStatus(st *rules.PeerStatus) {
 	if p := c.plan.Load(); p != nil {
 		st.Corruption, st.Heals = p.Corruption, p.Heals
 		st.CatchUp = p.CatchUp
-	} else if c.member.Corruption() != "" {
+	} else if d.cfg.Member.Corruption() != "" {
 		// There is no plan before the first round. A node that has taken over may ask meanwhile, and would stop in
 		// favour of this log.
 		st.Corruption = rules.CorruptionFiles
@@ -112,12 +74,9 @@ func (c *checks) fillStatus(st *rules.PeerStatus) {
 // observeData adds the facts about the member's log and data to the view.
 func (d *Driver) observeData() {
 	c, v := &d.checks, &d.view
-	if c.member == nil {
-		return
-	}
 	var theirs []rules.Mark
 	var at []uint64
-	own := c.member.History(nil)
+	own := d.cfg.Member.History(nil)
 	for _, n := range v.Nodes {
 		if own != nil && n.Status != nil && n.Status.History != nil && n.Status.History.Cluster == own.Cluster {
 			theirs = append(theirs, n.Status.History.Marks...)
@@ -127,10 +86,10 @@ func (d *Driver) observeData() {
 		at = append(at, m.Index)
 	}
 	v.Checked = true
-	v.Log = c.member.History(at)
+	v.Log = d.cfg.Member.History(at)
 	v.Earlier = c.prevStatuses
 	v.Odd = c.outvoted && d.running
-	v.FileCorruption = c.member.Corruption()
+	v.FileCorruption = d.cfg.Member.Corruption()
 	v.Now = time.Now()
 	v.Alone = d.plan.Corruption != "" && time.Since(c.corruptSince) >= cloneDetectionDelay && !d.duplicateSeen()
 	var differ []rules.Mark
@@ -160,7 +119,7 @@ func (d *Driver) duplicateSeen() bool {
 // the damage.
 func (d *Driver) recordCorruption(p rules.Plan) {
 	if p.Corruption != "" {
-		d.checks.member.RecordCorruption(p.Corruption, p.Healed != nil)
+		d.cfg.Member.RecordCorruption(p.Corruption, p.Healed != nil)
 	}
 }
 

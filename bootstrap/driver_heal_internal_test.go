@@ -11,7 +11,7 @@ import (
 
 // countingMember counts checksum computations and alarm disarms.
 type countingMember struct {
-	CheckedMember
+	Member
 	checksums, disarms int
 	alarmed            bool
 }
@@ -19,9 +19,10 @@ type countingMember struct {
 func (m *countingMember) Revision() int64 { return 7 }
 func (m *countingMember) Alarmed() bool   { return m.alarmed }
 
-func (m *countingMember) Sum(context.Context, int64) (uint64, bool, error) {
+func (m *countingMember) Check(_ context.Context, c rules.Check) (rules.Check, error) {
 	m.checksums++
-	return 1, true, nil
+	c.Sum, c.Witness = 1, true
+	return c, nil
 }
 
 func (m *countingMember) Alarm(_ context.Context, raise bool, _ []rules.RaftID) error {
@@ -37,8 +38,7 @@ func (m *countingMember) Alarm(_ context.Context, raise bool, _ []rules.RaftID) 
 func TestComparisonsAreDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &countingMember{}
-		d := &Driver{ctx: t.Context()}
-		d.checks.member = m
+		d := &Driver{ctx: t.Context(), cfg: DriverConfig{Member: m}}
 		round := func() {
 			d.leadComparison(rules.Comparison{Done: true, Agree: true, All: true}, m.alarmed)
 			d.wg.Wait()

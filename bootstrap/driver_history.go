@@ -17,14 +17,6 @@ const (
 // headStart is how much longer a voter waits for the longest log to be elected; see [Driver.givesHeadStart].
 const headStart = 2 * time.Second
 
-// A ProvingMember is a [CheckedMember] that can search its WAL. Rolled-back voters resume automatically only with the
-// help of such a member.
-type ProvingMember interface {
-	// Find returns the entries at these ascending indexes, committed or not, as far as the log still has them. The
-	// member may be running. All calls come from the Driver's goroutine.
-	Find(indexes []uint64) ([]rules.Mark, error)
-}
-
 // proofs holds the result of the last search of the log, and what that result depends on.
 type proofs struct {
 	found atomic.Pointer[[]rules.Mark] // read when the node answers a request
@@ -44,16 +36,15 @@ func (p *proofs) marks() []rules.Mark {
 // observeProofs adds the entries that stopped members seek to the view, and to this node's answers.
 func (d *Driver) observeProofs() {
 	p, log := &d.checks.proofs, d.view.Log
-	m, ok := d.cfg.Member.(ProvingMember)
 	indexes := rules.Sought(d.state, d.view)
-	if !ok || len(indexes) == 0 {
+	if len(indexes) == 0 {
 		p.found.Store(nil)
 		p.indexes = nil
 		return
 	}
 	committed := min(log.Committed, slices.Max(indexes))
 	if current := slices.Equal(indexes, p.indexes) && log.Member == p.member && committed == p.committed; !current {
-		found, err := m.Find(indexes)
+		found, err := d.cfg.Member.Find(indexes)
 		p.found.Store(&found)
 		if err != nil {
 			d.log.Debug("search the WAL for the last entries of stopped members", "err", err)
@@ -77,7 +68,7 @@ func (d *Driver) exchangeLogs() {
 	if !d.oneOfSeveralVoters() || d.cfg.Own.Advertise.RPC.Addr().IsLoopback() {
 		return
 	}
-	timeout, booted := logExchangeTimeout, d.justBooted()
+	timeout, booted := logExchangeTimeout, d.cfg.Member.JustBooted()
 	if booted {
 		timeout = logExchangeBootTimeout
 	}
@@ -115,7 +106,7 @@ func (d *Driver) exchangeLogs() {
 //
 // The site does not wait with this voter: those shorter logs and the longest one all answer, and they are a quorum.
 func (d *Driver) givesHeadStart() bool {
-	own := d.checks.member.History(nil)
+	own := d.cfg.Member.History(nil)
 	if own == nil {
 		return false
 	}
@@ -140,7 +131,7 @@ func (d *Driver) givesHeadStart() bool {
 func (d *Driver) oneOfSeveralVoters() bool {
 	voters := slices.DeleteFunc(slices.Clone(d.data.List), func(e rules.ListEntry) bool { return e.Learner })
 	votes := slices.ContainsFunc(voters, func(e rules.ListEntry) bool { return e.Node == d.state.ID })
-	starts := d.checks.member != nil && d.state.Member && d.state.Superseded == nil
+	starts := d.state.Member && d.state.Superseded == nil
 	return starts && votes && len(voters) > 1
 }
 

@@ -12,19 +12,13 @@ import (
 )
 
 // shortVoter is one of three voters, with the highest ID. Its log has 9 entries.
-type shortVoter struct {
-	*soleVoter
-	CheckedMember
-}
+type shortVoter struct{ *soleVoter }
 
 func logOfVoter(id rules.RaftID, end uint64) *rules.History {
 	return &rules.History{Cluster: 9, Member: id, End: end, Committed: end, Voters: []rules.RaftID{2, 3, 4}}
 }
 
 func (shortVoter) History([]uint64) *rules.History { return logOfVoter(4, 9) }
-func (shortVoter) Corruption() string              { return "" }
-func (shortVoter) Alarmed() bool                   { return false }
-func (shortVoter) Agreed()                         {}
 
 // The second voter answers at once, and has the same log. Only the third has later writes.
 func TestVoterExchangesLogsBeforeStart(t *testing.T) {
@@ -113,7 +107,7 @@ func TestFirstStatusNamesCorruption(t *testing.T) {
 		}
 		defer d.Close()
 		var a rules.PeerStatus
-		d.checks.fillStatus(&a)
+		d.reportData(&a)
 		if a.Corruption != rules.CorruptionFiles {
 			t.Errorf("it reports the damage %q", a.Corruption)
 		}

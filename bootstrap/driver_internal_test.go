@@ -10,9 +10,31 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-type noMember struct{ Member }
+// StubMember has no raft state, no log and no faults. Fakes embed it, and add the methods that their tests reach. It is
+// exported for the tests in package bootstrap_test.
+type StubMember struct{ Member }
 
-func (noMember) Inspect() (MemberData, error) { return MemberData{}, nil }
+func (StubMember) Inspect() (MemberData, error)        { return MemberData{}, nil }
+func (StubMember) Raft() rules.Raft                    { return rules.Raft{} }
+func (StubMember) JustBooted() bool                    { return false }
+func (StubMember) EndHolds(bool)                       {}
+func (StubMember) Unshared(uint64)                     {}
+func (StubMember) History([]uint64) *rules.History     { return nil }
+func (StubMember) Find([]uint64) ([]rules.Mark, error) { return nil, nil }
+func (StubMember) Corruption() string                  { return "" }
+func (StubMember) RecordCorruption(string, bool)       {}
+func (StubMember) Revision() int64                     { return 1 }
+func (StubMember) Agreed()                             {}
+func (StubMember) Alarmed() bool                       { return false }
+func (StubMember) Size() int64                         { return 0 }
+func (StubMember) CheckSpace(int64) (why, do string)   { return "", "" }
+func (StubMember) SetRetention(rules.Retention)        {}
+func (StubMember) Disputed(bool)                       {}
+
+func (StubMember) Check(_ context.Context, c rules.Check) (rules.Check, error) {
+	c.Sum = 7
+	return c, nil
+}
 
 // bareDriver is a Driver whose goroutine does not run.
 func bareDriver(t *testing.T, ask func() (rules.PeerStatus, error)) *Driver {
@@ -20,7 +42,7 @@ func bareDriver(t *testing.T, ask func() (rules.PeerStatus, error)) *Driver {
 	s := rules.NewState()
 	at := netip.MustParseAddrPort("10.0.0.1:4780")
 	seed := netip.MustParseAddrPort("10.0.0.2:4780")
-	d, err := StartDriver(DriverConfig{State: s, Save: func(rules.State) error { return nil }, Member: noMember{}, Seeds: []netip.AddrPort{seed},
+	d, err := StartDriver(DriverConfig{State: s, Save: func(rules.State) error { return nil }, Member: StubMember{}, Seeds: []netip.AddrPort{seed},
 		Own: rules.Own{
 			Cluster:   "acme",
 			Voters:    2,

@@ -94,23 +94,20 @@ func (d *Driver) memberList() ([]rules.ListEntry, rules.RaftID) {
 			best = st
 		}
 	}
-	switch {
-	case best != nil:
+	if best != nil {
 		return slices.Clone(best.List), best.Leader
-	case d.changing != nil:
-		r := d.changing.Raft()
-		return r.List, r.Leader
 	}
-	return nil, 0
+	r := d.cfg.Member.Raft()
+	return r.List, r.Leader
 }
 
 // redirectMoved gives the local member the new addresses of members that have moved.
 func (d *Driver) redirectMoved(nodes []rules.Observation) {
-	if d.changing == nil || !d.running {
+	if !d.running {
 		return
 	}
-	for _, e := range rules.Astray(d.state, d.changing.Raft().List, nodes, d.redirects) {
-		if err := d.changing.Redirect(e.ID, e.URL); err != nil {
+	for _, e := range rules.Astray(d.state, d.cfg.Member.Raft().List, nodes, d.redirects) {
+		if err := d.cfg.Member.Redirect(e.ID, e.URL); err != nil {
 			d.log.Warn("look for a member at its new address", "node", e.Node, "url", e.URL, "err", err)
 			continue
 		}

@@ -13,7 +13,7 @@ import (
 
 // soleVoter is the only voting member. It records its start time.
 type soleVoter struct {
-	noMember
+	StubMember
 	list    []rules.ListEntry
 	booted  bool
 	started chan time.Time
@@ -29,7 +29,6 @@ func (m *soleVoter) Start(context.Context, *rules.Roster, bool) error {
 func (m *soleVoter) Ready() <-chan struct{}        { return nil }
 func (m *soleVoter) IDs() (cluster, member uint64) { return 0, 0 }
 func (m *soleVoter) JustBooted() bool              { return m.booted }
-func (m *soleVoter) EndHolds(bool)                 {}
 
 func TestProbesBeforeStart(t *testing.T) {
 	const self, other = "aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb"

@@ -12,7 +12,7 @@ func TestMovedAndBack(t *testing.T) {
 	const listed, between = "https://10.0.0.2:4782", "https://10.0.0.9:4782"
 	cluster, other := rules.Hash{1}, rules.NewState().ID
 	m := &redirectRecorder{list: []rules.ListEntry{{ID: 2, Node: other, URL: listed}}}
-	d := &Driver{state: rules.State{ID: rules.NewState().ID, TargetCluster: cluster}, running: true, changing: m}
+	d := &Driver{state: rules.State{ID: rules.NewState().ID, TargetCluster: cluster}, running: true, cfg: DriverConfig{Member: m}}
 	round := func(url string, want ...string) {
 		t.Helper()
 		m.urls = nil
@@ -35,7 +35,7 @@ func TestMovedAndBack(t *testing.T) {
 
 // redirectRecorder records calls to Redirect.
 type redirectRecorder struct {
-	ChangingMember
+	Member
 	list []rules.ListEntry
 	urls []string
 }

@@ -21,10 +21,6 @@ import (
 )
 
 // These interfaces let the driver compare the member's WAL and data with its peers', and heal it.
-var (
-	_ bootstrap.CheckedMember = (*Runner)(nil)
-	_ bootstrap.ProvingMember = (*Runner)(nil)
-)
 
 // A walReader describes a WAL, as [embed.Member.History] does.
 type walReader func(at []uint64) (memberdir.Directory, bool)
@@ -70,7 +66,7 @@ func offlineWALReader(d memberdir.Directory) walReader {
 	}
 }
 
-// History implements [bootstrap.CheckedMember].
+// History implements [bootstrap.Member].
 func (r *Runner) History(at []uint64) *rules.History {
 	read := r.walReader.Load()
 	if read == nil {
@@ -93,7 +89,7 @@ func (r *Runner) History(at []uint64) *rules.History {
 	return log
 }
 
-// Find implements [bootstrap.ProvingMember].
+// Find implements [bootstrap.Member].
 func (r *Runner) Find(indexes []uint64) (found []rules.Mark, err error) {
 	marks, err := memberdir.FindMarks(memberdir.Dir{Data: r.core.Dir.Member(), Log: r.core.Dir.WAL}.WAL(), indexes)
 	for _, m := range marks {
@@ -200,7 +196,7 @@ func (r *Runner) recordCorruption(err error) bool {
 	return true
 }
 
-// Corruption implements [bootstrap.CheckedMember].
+// Corruption implements [bootstrap.Member].
 func (r *Runner) Corruption() string {
 	if m, _ := r.Current(); m != nil {
 		r.recordCorruption(m.Err())
@@ -211,7 +207,7 @@ func (r *Runner) Corruption() string {
 	return ""
 }
 
-// Revision implements [bootstrap.CheckedMember].
+// Revision implements [bootstrap.Member].
 func (r *Runner) Revision() int64 {
 	if m, _ := r.Current(); m != nil {
 		return m.Revision()
@@ -219,23 +215,14 @@ func (r *Runner) Revision() int64 {
 	return 0
 }
 
-// Sum implements [bootstrap.CheckedMember].
-func (r *Runner) Sum(ctx context.Context, revision int64) (uint64, bool, error) {
-	m, _ := r.Current()
-	if m == nil || revision == 0 {
-		return 0, false, errNoMember
-	}
-	return m.Sum(ctx, revision)
-}
-
-// Agreed implements [bootstrap.CheckedMember].
+// Agreed implements [bootstrap.Member].
 func (r *Runner) Agreed() {
 	if m, _ := r.Current(); m != nil {
 		m.Agreed()
 	}
 }
 
-// Alarmed implements [bootstrap.CheckedMember].
+// Alarmed implements [bootstrap.Member].
 func (r *Runner) Alarmed() bool {
 	m, _ := r.Current()
 	return m != nil && isCorrupt(m)
@@ -246,7 +233,7 @@ func isCorrupt(m *embed.Member) bool {
 	return slices.Contains(m.Status().Alarms, pb.AlarmType_CORRUPT.String())
 }
 
-// Alarm implements [bootstrap.CheckedMember].
+// Alarm implements [bootstrap.Member].
 func (r *Runner) Alarm(ctx context.Context, raise bool, outliers []rules.RaftID) error {
 	m, _ := r.Current()
 	if m == nil {
@@ -291,7 +278,7 @@ func disarmCorruptAlarms(ctx context.Context, m *embed.Member, shouldDisarm func
 	return remaining, nil
 }
 
-// RecordCorruption implements [bootstrap.CheckedMember].
+// RecordCorruption implements [bootstrap.Member].
 func (r *Runner) RecordCorruption(corruption string, _ bool) {
 	if corruption == rules.CorruptionRollback {
 		r.staleDisk.Store(true)
