@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/bootstrap/rpc"
@@ -29,9 +28,12 @@ type ClientConfig struct {
 	State   rules.State
 	Cluster string
 
-	// Seeds returns the cluster Server addresses of the machines of the join list. It is called for each
-	// round in which no leader is known.
-	Seeds func(context.Context) []netip.AddrPort
+	Seeds      []netip.AddrPort // the gossip addresses of the join list
+	Search     Search           // the other entries of the join list
+	GossipPort int              // for entries without a port
+	// RPCAddrs maps gossip addresses to cluster RPC addresses.
+	RPCAddrs func([]netip.AddrPort) []netip.AddrPort
+
 	Probe func(context.Context, netip.AddrPort, rpc.Caller) (rules.PeerStatus, error)
 	// NextLeader returns the cluster Server address of the leader that follows the one at was, if the member
 	// that serves this node knows it. Only that node is asked then. NextLeader may be nil.
@@ -49,11 +51,16 @@ type Client struct {
 	cfg    ClientConfig
 	wakeup chan struct{}
 	cancel context.CancelFunc
-	done   chan struct{}
-	status atomic.Pointer[DriverStatus]
+	wg     sync.WaitGroup
 
-	mu      sync.Mutex
-	changed wait.Notifier
+	firstLookups     context.Context // the first round waits until it is done
+	firstLookupsDone context.CancelFunc
+
+	mu         sync.Mutex
+	status     DriverStatus // of the last round
+	hadNoAddrs bool         // that round had no address to probe
+	sources    []*source
+	changed    wait.Notifier
 
 	// Owned by run.
 	cluster rules.Hash                     // the cluster that serves this node
@@ -78,14 +85,12 @@ func (p clientProbe) isLeaderOf(cluster rules.Hash) bool {
 // StartClient starts a Client, which asks for the members in the background.
 func StartClient(cfg ClientConfig) *Client {
 	ctx, cancel := context.WithCancel(context.Background())
-	c := &Client{cfg: cfg, wakeup: make(chan struct{}, 1), cancel: cancel, done: make(chan struct{}), probes: map[netip.AddrPort]clientProbe{}}
-	c.status.Store(&DriverStatus{State: cfg.State, Phase: "waiting", Plan: rules.Join})
-	go c.run(ctx)
+	c := &Client{cfg: cfg, wakeup: make(chan struct{}, 1), cancel: cancel, sources: cfg.Search.sources(), probes: map[netip.AddrPort]clientProbe{}}
+	c.firstLookups, c.firstLookupsDone = context.WithTimeout(ctx, clientGrace)
+	c.status = DriverStatus{State: cfg.State, Phase: "waiting", Plan: rules.Join}
+	c.wg.Go(func() { c.run(ctx) })
 	return c
 }
-
-// Status returns the newest status. It does not block.
-func (c *Client) Status() DriverStatus { return *c.status.Load() }
 
 // Changed returns a channel that is closed after the next round.
 func (c *Client) Changed() <-chan struct{} {
@@ -102,14 +107,13 @@ func (c *Client) PollNow() {
 	}
 }
 
-// Close stops the Client and waits for its requests to end.
+// Close stops the Client and waits for its requests and lookups to end.
 func (c *Client) Close() {
 	c.cancel()
-	<-c.done
+	c.wg.Wait()
 }
 
 func (c *Client) run(ctx context.Context) {
-	defer close(c.done)
 	var seeds []netip.AddrPort
 	for pause, all := clientMinBackoff, true; ; {
 		start := time.Now()
@@ -125,7 +129,7 @@ func (c *Client) run(ctx context.Context) {
 			}
 		}
 		if !hasLeader {
-			seeds = c.cfg.Seeds(ctx)
+			seeds = c.findSeeds(ctx)
 		}
 		if !hasLeader || all {
 			c.probeAll(ctx, seeds)

@@ -82,9 +82,10 @@ func (net *fakeNetwork) client(t *testing.T, join ...int) *Client {
 		seeds = append(seeds, machineAt(i))
 	}
 	c := StartClient(ClientConfig{State: net.saved, Cluster: "acme", Probe: net.probe, Logger: slog.New(slog.DiscardHandler),
-		Seeds: func(context.Context) []netip.AddrPort { return seeds },
-		Local: func(a netip.Addr) bool { return a == machineAt(9).Addr() },
-		Save:  func(s rules.State) error { net.saved = s; return nil },
+		Seeds:    seeds,
+		RPCAddrs: slices.Clone[[]netip.AddrPort],
+		Local:    func(a netip.Addr) bool { return a == machineAt(9).Addr() },
+		Save:     func(s rules.State) error { net.saved = s; return nil },
 	})
 	t.Cleanup(c.Close)
 	return c

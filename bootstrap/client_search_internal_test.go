@@ -13,7 +13,7 @@ import (
 )
 
 // searchingClient starts a client whose join list has the names n1 to n3. resolve gets the number of each.
-func (net *fakeNetwork) searchingClient(t *testing.T, resolve func(i int) error) *SearchingClient {
+func (net *fakeNetwork) searchingClient(t *testing.T, resolve func(i int) error) *Client {
 	list, err := ParseJoin([]string{"n1", "n2", "n3"}, BasePort)
 	if err != nil {
 		t.Fatal(err)
@@ -25,14 +25,16 @@ func (net *fakeNetwork) searchingClient(t *testing.T, resolve func(i int) error)
 		}
 		return []netip.Addr{machineAt(i).Addr()}, nil
 	}}
-	c := StartSearchingClient(ClientConfig{
+	c := StartClient(ClientConfig{
 		State: net.saved, Cluster: "acme", Probe: net.probe, Logger: slog.New(slog.DiscardHandler), Save: func(rules.State) error { return nil },
-		Seeds: func(context.Context) []netip.AddrPort { return nil }, Local: func(netip.Addr) bool { return false },
-	}, search, BasePort, func(gossip []netip.AddrPort) (toRPC []netip.AddrPort) {
-		for _, a := range gossip {
-			toRPC = append(toRPC, netip.AddrPortFrom(a.Addr(), a.Port()+1))
-		}
-		return toRPC
+		Local:  func(netip.Addr) bool { return false },
+		Search: search, GossipPort: BasePort,
+		RPCAddrs: func(gossip []netip.AddrPort) (addrs []netip.AddrPort) {
+			for _, a := range gossip {
+				addrs = append(addrs, netip.AddrPortFrom(a.Addr(), a.Port()+1))
+			}
+			return addrs
+		},
 	})
 	t.Cleanup(c.Close)
 	return c
