@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// BasePort is the default gossip port. The next three ports are for the cluster Server, raft and, if enabled, clients.
+// BasePort is the default gossip port. The next three ports are for the cluster RPC, raft and, if enabled, clients.
 const BasePort = 4780
 
 var (

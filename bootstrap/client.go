@@ -35,7 +35,7 @@ type ClientConfig struct {
 	RPCAddrs func([]netip.AddrPort) []netip.AddrPort
 
 	Probe func(context.Context, netip.AddrPort, rpc.Caller) (rules.PeerStatus, error)
-	// NextLeader returns the cluster Server address of the leader that follows the one at was, if the member
+	// NextLeader returns the cluster RPC address of the leader that follows the one at was, if the member
 	// that serves this node knows it. Only that node is asked then. NextLeader may be nil.
 	NextLeader func(ctx context.Context, was netip.AddrPort) (netip.AddrPort, bool)
 	// Local reports whether an address belongs to this machine.
@@ -232,7 +232,7 @@ func chooseCluster(home rules.Hash, probes map[netip.AddrPort]clientProbe) rules
 	return home
 }
 
-// leader returns the Server address of the leader's node.
+// leader returns the RPC address of the leader's node.
 func (c *Client) leader() (at netip.AddrPort, ok bool) {
 	for a, h := range c.probes {
 		if h.isLeaderOf(c.cluster) && (!ok || h.status.Term > c.probes[at].status.Term) {
@@ -242,8 +242,8 @@ func (c *Client) leader() (at netip.AddrPort, ok bool) {
 	return at, ok
 }
 
-// memberAddrs returns the cluster Server addresses of the members. Only the leader's list has these addresses. A
-// follower's list has only raft addresses, so the Server ports are then guessed from the default port layout.
+// memberAddrs returns the cluster RPC addresses of the members. Only the leader's list has these addresses. A
+// follower's list has only raft addresses, so the RPC ports are then guessed from the default port layout.
 func (c *Client) memberAddrs() (addrs []netip.AddrPort) {
 	for _, e := range c.list {
 		if e.RPC.IsValid() {

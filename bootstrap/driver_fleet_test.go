@@ -21,7 +21,7 @@ import (
 type fleet struct {
 	t     *testing.T
 	mu    sync.Mutex
-	nodes map[netip.AddrPort]*vnode // by Server address
+	nodes map[netip.AddrPort]*vnode // by RPC address
 	all   []*vnode
 	dns   zone
 	fault func(from, to *vnode) linkFault // nil = none

@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// realNode uses real sockets, gossip, cluster Server and certificates. Only its member is fake.
+// realNode uses real sockets, gossip, cluster RPC and certificates. Only its member is fake.
 type realNode struct {
 	*vnode
 	id     identity

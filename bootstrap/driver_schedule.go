@@ -162,7 +162,7 @@ func (h *hints) drop(addr netip.AddrPort) {
 	maps.DeleteFunc(h.nodes, func(_ string, c rpc.Caller) bool { return c.RPC == addr })
 }
 
-// addrs returns the Server addresses of the callers, except for those IDs.
+// addrs returns the RPC addresses of the callers, except for those IDs.
 func (h *hints) addrs(except map[string]bool) []netip.AddrPort {
 	h.mu.Lock()
 	defer h.mu.Unlock()

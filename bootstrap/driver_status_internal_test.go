@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// TestGossipProblem checks when a disagreement between gossip and the cluster Server is reported.
+// TestGossipProblem checks when a disagreement between gossip and the cluster RPC is reported.
 func TestGossipProblem(t *testing.T) {
 	now := time.Now()
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }

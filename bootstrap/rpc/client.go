@@ -30,7 +30,7 @@ var (
 	ErrCertDates = errors.New("bootstrap: certificate outside its dates")
 	// ErrStranger says that the peer belongs to another cluster, or is not a Quorate node.
 	ErrStranger = errors.New("bootstrap: not a node of this cluster")
-	// ErrVersion says that this node or the peer does not understand the other's version of the cluster Server.
+	// ErrVersion says that this node or the peer does not understand the other's version of the cluster RPC.
 	ErrVersion = errors.New("bootstrap: incompatible version")
 )
 
@@ -50,7 +50,7 @@ type ClientConfig struct {
 	State func() rules.State
 }
 
-// Client is the cluster Server client. It is safe for concurrent use.
+// Client is the cluster RPC client. It is safe for concurrent use.
 type Client struct {
 	cfg       ClientConfig
 	transport *http.Transport

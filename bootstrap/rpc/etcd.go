@@ -78,7 +78,7 @@ func readGreeting(r *bufio.Reader) (cluster uint64, err error) {
 	return uint64(binary.BigEndian.Uint32(b[11:]))<<32 | uint64(binary.BigEndian.Uint32(b[17:])), nil
 }
 
-// Etcd connects to the member of the node whose cluster Server is at addr. The member sends the first bytes, and does
+// Etcd connects to the member of the node whose cluster RPC is at addr. The member sends the first bytes, and does
 // so only while it knows a leader. So a successful connection proves that the member serves. Etcd fails for a member
 // that is starting, cut off or stopped. The error for a member with too many proxy nodes wraps [ErrFull]. If accepted
 // is not nil, Etcd calls it as soon as the TCP connection is established. The handshake begins when that call returns.

@@ -21,7 +21,7 @@ const (
 	maxOtherAddrs       = 4
 )
 
-// memberAddrs are the known cluster Server addresses of one member's node.
+// memberAddrs are the known cluster RPC addresses of one member's node.
 type memberAddrs struct {
 	node          string
 	advertised    netip.AddrPort

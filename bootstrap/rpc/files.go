@@ -12,12 +12,12 @@ import (
 	"sync"
 )
 
-// FilesProto is the ALPN protocol that a node requests at the cluster Server port to fetch files. The
+// FilesProto is the ALPN protocol that a node requests at the cluster RPC port to fetch files. The
 // connection then carries HTTP/1.1.
 const FilesProto = "quorate-files/1"
 
 // offerFiles hands connections for FilesProto to ServerConfig.Files. These connections no longer count against
-// the limits of handshakeLimiter, so they cannot block cluster Server requests.
+// the limits of handshakeLimiter, so they cannot block cluster RPC requests.
 func (s *Server) offerFiles(c *tls.Config) {
 	if s.cfg.Files == nil {
 		return
@@ -32,7 +32,7 @@ func (s *Server) offerFiles(c *tls.Config) {
 	}
 }
 
-// Files connects to the cluster Server at addr, for FilesProto.
+// Files connects to the cluster RPC at addr, for FilesProto.
 func (cl *Client) Files(ctx context.Context, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*Timeout)
 	defer cancel()

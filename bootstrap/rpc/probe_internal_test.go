@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// FuzzRPC feeds both sides of the cluster Server with what the other may send.
+// FuzzRPC feeds both sides of the cluster RPC with what the other may send.
 func FuzzRPC(f *testing.F) {
 	own := rules.Begin(rules.NewState(), rules.NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("127.0.0.1:1")

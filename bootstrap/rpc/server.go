@@ -64,11 +64,11 @@ type ServerConfig struct {
 	Witness func(ctx context.Context, question []byte) []byte
 }
 
-// EtcdProto is the ALPN protocol that a node without a member requests at the cluster Server port. The
+// EtcdProto is the ALPN protocol that a node without a member requests at the cluster RPC port. The
 // connection then carries etcd's gRPC.
 const EtcdProto = "quorate-etcd/1"
 
-// Server is the cluster Server server.
+// Server is the cluster RPC server.
 type Server struct {
 	cfg    ServerConfig
 	l      *handshakeLimiter
