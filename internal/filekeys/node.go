@@ -56,19 +56,6 @@ type Node interface {
 	Hold(dir string) (release func(), err error)
 }
 
-// FormatSize formats a number of bytes for display.
-func FormatSize(n int64) string {
-	switch {
-	case n >= 1<<30:
-		return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
-	case n >= 10<<20:
-		return fmt.Sprintf("%d MiB", n>>20)
-	case n >= 10<<10:
-		return fmt.Sprintf("%d KiB", n>>10)
-	}
-	return fmt.Sprintf("%d B", n)
-}
-
 // CheckName returns an error that wraps sentinel unless name is valid.
 func CheckName(name string, sentinel error) error {
 	if ValidName(name) {

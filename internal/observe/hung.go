@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 	"unicode"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/text"
 )
 
 const (
@@ -45,14 +45,9 @@ func (h Hang) Tidy() Hang {
 	return h
 }
 
-// printable truncates text to maxBytes, and replaces control characters.
-func printable(text string, maxBytes int) string {
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return unicode.ReplacementChar
-		}
-		return r
-	}, strings.ToValidUTF8(text[:min(len(text), maxBytes)], ""))
+// printable truncates s to maxBytes, and replaces control characters.
+func printable(s string, maxBytes int) string {
+	return text.ReplaceUnprintable(text.Truncate(s, maxBytes), unicode.ReplacementChar)
 }
 
 // Watch observes a callback that is about to get ctx. It hangs if it still runs more than ttl after ctx has

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/zookeeper"
 )
@@ -166,7 +167,7 @@ func importedText(name string, in *node.Imported, dry bool) string {
 	if dry {
 		verb = "would import"
 	}
-	text := fmt.Sprintf("%s as %s: keys: %d (%s), leases: %d, revision: %d", verb, name, in.Keys, roundBytes(in.Bytes), in.Leases, in.Revision)
+	text := fmt.Sprintf("%s as %s: keys: %d (%s), leases: %d, revision: %d", verb, name, in.Keys, text.SizeRoundedUp(in.Bytes), in.Leases, in.Revision)
 	if in.Index > 0 {
 		text += fmt.Sprintf("; etcd's WAL ends at term %d, index %d", in.Term, in.Index)
 	}
@@ -233,7 +234,7 @@ func (c *call) importZooKeeper(name string) error {
 			Quota:       app.Quota,
 			MaxRequest:  app.ZooKeeperMaxRequest,
 			Oversized: func(path string, request int64) {
-				c.logf("the znode %q can be read, but not written again: that takes a request of %s", path, roundBytes(request))
+				c.logf("the znode %q can be read, but not written again: that takes a request of %s", path, text.SizeRoundedUp(request))
 				largest = max(largest, request)
 			},
 		})
@@ -250,14 +251,14 @@ func (c *call) importZooKeeper(name string) error {
 		c.logf("znodes whose ACLs were replaced: %d", imported.Replaced)
 	}
 	if limit := (largest>>20 + 1) << 20; limit > maxZooKeeperRequest {
-		c.logf(`"zookeeper_max_request" in "apps" can be %s at most, so clients must store less in the larger znodes`, exactBytes(maxZooKeeperRequest))
+		c.logf(`"zookeeper_max_request" in "apps" can be %s at most, so clients must store less in the larger znodes`, text.ExactSize(maxZooKeeperRequest))
 	} else if largest > 0 {
 		c.logf(`to write them, set "zookeeper_max_request" of %s in "apps" to %s and its quota to at least %s on all nodes, and restart the nodes one at a time`,
-			name, exactBytes(limit), exactBytes(max(app.Quota, 8*limit)))
+			name, text.ExactSize(limit), text.ExactSize(max(app.Quota, 8*limit)))
 	}
 	if c.format() != "table" {
 		return c.print(imported, nil)
 	}
 	return c.printf("imported as %s: znodes: %d (%s), ephemerals left out: %d; clients can now use %s\n",
-		name, imported.Znodes, roundBytes(imported.Bytes), imported.Ephemerals, app.ZooKeeper)
+		name, imported.Znodes, text.SizeRoundedUp(imported.Bytes), imported.Ephemerals, app.ZooKeeper)
 }

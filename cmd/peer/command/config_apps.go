@@ -3,7 +3,6 @@ package command
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"regexp"
 	"slices"
 	"strconv"
@@ -13,6 +12,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
+	"github.com/quorate/quorate/cmd/peer/internal/yamltext"
+	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/node"
 )
@@ -104,8 +105,8 @@ func (k configKey) setAppsText(s *daemonConfig, origin, text string) error {
 
 // setAppField sets one field of a. It refuses an empty value: an empty group, for example, would
 // open the port to all users.
-func (k configKey) setAppField(a *node.App, seen map[string]bool, origin, field, text string) (err error) {
-	text = trimInput(text)
+func (k configKey) setAppField(a *node.App, seen map[string]bool, origin, field, value string) (err error) {
+	value = trimInput(value)
 	bad := func(what, why string) error {
 		return k.valueError(origin, "has "+quoteRedacted(a.Name)+" with "+what, why)
 	}
@@ -114,63 +115,63 @@ func (k configKey) setAppField(a *node.App, seen map[string]bool, origin, field,
 		return bad("the unknown key "+quoteRedacted(field), cmdline.SuggestOrList(field, appFields))
 	case seen[field]:
 		return bad(field+" twice", "each key may be given only once")
-	case text == "":
+	case value == "":
 		return bad("no value for "+field, "it takes one value; an unset variable may be the cause")
 	}
 	seen[field] = true
 	switch field {
 	case "port":
-		if a.Port, err = strconv.Atoi(text); err != nil || a.Port == 0 {
-			return bad("the port "+quoteRedacted(text), `it takes a number from 1 to 65535; an address belongs in "listen"`)
+		if a.Port, err = strconv.Atoi(value); err != nil || a.Port == 0 {
+			return bad("the port "+quoteRedacted(value), `it takes a number from 1 to 65535; an address belongs in "listen"`)
 		}
 	case "zookeeper":
-		if a.ZooKeeper, err = strconv.Atoi(text); err != nil || a.ZooKeeper == 0 {
-			return bad("the port "+quoteRedacted(text), `zookeeper takes a number from 1 to 65535; an address belongs in "listen"`)
+		if a.ZooKeeper, err = strconv.Atoi(value); err != nil || a.ZooKeeper == 0 {
+			return bad("the port "+quoteRedacted(value), `zookeeper takes a number from 1 to 65535; an address belongs in "listen"`)
 		}
 	case "zookeeper_max_request":
 		var ok bool
-		if a.ZooKeeperMaxRequest, ok = parseBytes(text); !ok {
-			return bad(field+" "+quoteRedacted(text), "it takes an integer above 0 and a unit, such as 4MiB")
+		if a.ZooKeeperMaxRequest, ok = text.ParseSize(value); !ok {
+			return bad(field+" "+quoteRedacted(value), "it takes a number above 0 and a unit, such as 4MiB")
 		}
 	case "zookeeper_max_session":
-		if a.ZooKeeperMaxSession, err = values.ParseDuration(text); err != nil || a.ZooKeeperMaxSession <= 0 {
-			return bad(field+" "+quoteRedacted(text), "it takes a number above 0 and a unit, such as 90s; ZooKeeper's maxSessionTimeout is in ms")
+		if a.ZooKeeperMaxSession, err = values.ParseDuration(value); err != nil || a.ZooKeeperMaxSession <= 0 {
+			return bad(field+" "+quoteRedacted(value), "it takes a number above 0 and a unit, such as 90s; ZooKeeper's maxSessionTimeout is in ms")
 		}
 	case "ca_file", "cert_file", "key_file", "password_file":
 		to := map[string]*string{"ca_file": &a.CAFile, "cert_file": &a.CertFile, "key_file": &a.KeyFile, "password_file": &a.PasswordFile}[field]
-		if *to, err = expandPath(text); err != nil || *to == "" {
-			return bad(field+" "+quoteRedacted(text), "it takes the path of a file")
+		if *to, err = expandPath(value); err != nil || *to == "" {
+			return bad(field+" "+quoteRedacted(value), "it takes the path of a file")
 		}
 	case "plain":
-		a.Plain = text
+		a.Plain = value
 	case "advertise":
-		a.Advertise = text
+		a.Advertise = value
 	case "moving":
 		var ok bool
-		if a.Moving, ok = parseBool(text); !ok {
-			return bad("moving "+quoteRedacted(text), "it takes true or false")
+		if a.Moving, ok = parseBool(value); !ok {
+			return bad("moving "+quoteRedacted(value), "it takes true or false")
 		}
 	case "max_request":
 		var ok bool
-		if a.MaxRequest, ok = parseBytes(text); !ok {
-			return bad("max_request "+quoteRedacted(text), "it takes an integer and a unit, such as 4MiB")
+		if a.MaxRequest, ok = text.ParseSize(value); !ok {
+			return bad("max_request "+quoteRedacted(value), "it takes a number above 0 and a unit, such as 4MiB")
 		}
 	case "max_txn_ops":
-		if a.MaxTxnOps, err = strconv.Atoi(text); err != nil || a.MaxTxnOps == 0 {
-			return bad("max_txn_ops "+quoteRedacted(text), "it takes a number from 128 to 16384")
+		if a.MaxTxnOps, err = strconv.Atoi(value); err != nil || a.MaxTxnOps == 0 {
+			return bad("max_txn_ops "+quoteRedacted(value), "it takes a number from 128 to 16384")
 		}
 	case "listen":
-		a.Listen = unbracketed(text)
+		a.Listen = unbracketed(value)
 	case "group":
-		a.Group = text
+		a.Group = value
 	case "files":
-		if !(*byteSize)(&a.Files).set(text) {
-			return bad("files of "+quoteRedacted(text), "it takes a number above 0 and a unit, such as 2GiB")
+		if !(*byteSize)(&a.Files).set(value) {
+			return bad("files of "+quoteRedacted(value), "it takes a number above 0 and a unit, such as 2GiB")
 		}
 	case "quota":
 		var ok bool
-		if a.Quota, ok = parseBytes(text); !ok {
-			return bad("the quota "+quoteRedacted(text), "it takes an integer above 0 and a unit, such as 64MiB")
+		if a.Quota, ok = text.ParseSize(value); !ok {
+			return bad("the quota "+quoteRedacted(value), "it takes a number above 0 and a unit, such as 64MiB")
 		}
 	}
 	return nil
@@ -223,13 +224,13 @@ func appsText(apps []node.App) string {
 			fields = append(fields, "port: "+strconv.Itoa(a.Port))
 		}
 		if a.Listen != "" {
-			fields = append(fields, "listen: "+yamlScalar(a.Listen))
+			fields = append(fields, "listen: "+yamltext.Scalar(a.Listen))
 		}
 		if a.Group != "" {
-			fields = append(fields, "group: "+yamlScalar(a.Group))
+			fields = append(fields, "group: "+yamltext.Scalar(a.Group))
 		}
 		if a.Quota != 0 {
-			fields = append(fields, "quota: "+exactBytes(a.Quota))
+			fields = append(fields, "quota: "+text.ExactSize(a.Quota))
 		}
 		if a.Files != 0 {
 			fields = append(fields, "files: "+byteSize(a.Files).String())
@@ -239,14 +240,14 @@ func appsText(apps []node.App) string {
 			{"password_file", a.PasswordFile}, {"plain", a.Plain}, {"advertise", a.Advertise},
 		} {
 			if f[1] != "" {
-				fields = append(fields, f[0]+": "+yamlScalar(f[1]))
+				fields = append(fields, f[0]+": "+yamltext.Scalar(f[1]))
 			}
 		}
 		if a.Moving {
 			fields = append(fields, "moving: true")
 		}
 		if a.MaxRequest != 0 {
-			fields = append(fields, "max_request: "+exactBytes(a.MaxRequest))
+			fields = append(fields, "max_request: "+text.ExactSize(a.MaxRequest))
 		}
 		if a.MaxTxnOps != 0 {
 			fields = append(fields, "max_txn_ops: "+strconv.Itoa(a.MaxTxnOps))
@@ -255,47 +256,12 @@ func appsText(apps []node.App) string {
 			fields = append(fields, "zookeeper: "+strconv.Itoa(a.ZooKeeper))
 		}
 		if a.ZooKeeperMaxRequest != 0 {
-			fields = append(fields, "zookeeper_max_request: "+exactBytes(a.ZooKeeperMaxRequest))
+			fields = append(fields, "zookeeper_max_request: "+text.ExactSize(a.ZooKeeperMaxRequest))
 		}
 		if a.ZooKeeperMaxSession != 0 {
 			fields = append(fields, "zookeeper_max_session: "+a.ZooKeeperMaxSession.String())
 		}
-		all = append(all, yamlScalar(a.Name)+": {"+strings.Join(fields, ", ")+"}")
+		all = append(all, yamltext.Scalar(a.Name)+": {"+strings.Join(fields, ", ")+"}")
 	}
 	return "{" + strings.Join(all, ", ") + "}"
-}
-
-var (
-	bytesText = regexp.MustCompile(`^([0-9]+) *(?:([kmg])(?:(i?)b?)|b?)$`)
-	byteUnits = []string{"B", "KiB", "MiB", "GiB"}
-)
-
-// parseBytes reads a size above 0. 1MB is a million bytes; 1MiB, 1Mi and 1M are 1,048,576.
-func parseBytes(text string) (int64, bool) {
-	text = strings.ToLower(text)
-	m := bytesText.FindStringSubmatch(text)
-	if m == nil {
-		return 0, false
-	}
-	n, err := strconv.ParseInt(m[1], 10, 64)
-	step := int64(1024)
-	if m[3] == "" && strings.HasSuffix(text, "b") {
-		step = 1000
-	}
-	for range slices.Index([]string{"", "k", "m", "g"}, m[2]) {
-		if n > math.MaxInt64/step {
-			return 0, false
-		}
-		n *= step
-	}
-	return n, err == nil && n > 0
-}
-
-// exactBytes formats a size in the largest unit that needs no rounding.
-func exactBytes(n int64) string {
-	unit := 0
-	for ; unit+1 < len(byteUnits) && n%1024 == 0; unit++ {
-		n /= 1024
-	}
-	return strconv.FormatInt(n, 10) + byteUnits[unit]
 }

@@ -22,10 +22,11 @@ func TestAppsKey(t *testing.T) {
 
 		`"shop" port=1, 'b' port=2`: "{shop: {port: 1}, b: {port: 2}}",
 
-		"{a: {advertise: [[b]]}}": "no value for advertise",
-		"a moving=soon":           "true or false",
-		"a max_request=much":      "such as 4MiB",
-		"a max_txn_ops=1k":        "from 128",
+		"{a: {advertise: [[b]]}}":          "no value for advertise",
+		"a moving=soon":                    "true or false",
+		"a quota=1.5GiB max_request=2.5MB": "{a: {quota: 1536MiB, max_request: 2500000B}}",
+		"a max_request=much":               "such as 4MiB",
+		"a max_txn_ops=1k":                 "from 128",
 		"a zookeeper_max_session=90s zookeeper_max_request=4194304": "{a: {zookeeper_max_request: 4MiB, zookeeper_max_session: 1m30s}}",
 		"a zookeeper_max_session=90000":                             "is in ms",
 		"a zookeeper_max_request=large":                             "such as 4MiB",

@@ -10,18 +10,17 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"math"
 	"os"
 	"os/user"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/recipes"
 )
@@ -320,29 +319,15 @@ func (v durationValue) Set(text string) error {
 // A byteSize is a number of bytes in the configuration; -1 stands for the value "none".
 type byteSize int64
 
-var sizePattern = regexp.MustCompile(`^(\d+(?:\.\d+)?) *(?:([kmgt])(i?)b?|b)(/s)?$`)
-
-// set reads a size such as 20GiB, 1.5 GB or none. A bare number is refused, since its unit is
-// unclear.
-func (b *byteSize) set(text string) bool {
-	text = strings.ToLower(text)
-	if text == "none" {
+// set reads a size such as 20GiB, 1.5 GB, 40MiB/s or none. A bare number is refused, since its unit is unclear.
+func (b *byteSize) set(s string) bool {
+	s = strings.ToLower(s)
+	if s == "none" {
 		*b = -1
 		return true
 	}
-	m := sizePattern.FindStringSubmatch(text)
-	if m == nil {
-		return false
-	}
-	n, _ := strconv.ParseFloat(m[1], 64)
-	if m[2] != "" {
-		step := 1024.0 // a unit such as G also counts in steps of 1024, as in df and systemd
-		if m[3] == "" && strings.Contains(text, "b") {
-			step = 1000
-		}
-		n *= math.Pow(step, float64(strings.Index("kmgt", m[2])+1))
-	}
-	if n < 1 || n > 1<<60 {
+	n, ok := text.ParseSize(strings.TrimSuffix(s, "/s"))
+	if !ok || n > 1<<60 || !strings.ContainsAny(s, "bkmgt") {
 		return false
 	}
 	*b = byteSize(n)
@@ -357,13 +342,7 @@ func (b byteSize) String() string {
 	case b < 0:
 		return "none"
 	}
-	n, unit := int64(b), "B"
-	for _, next := range []string{"KiB", "MiB", "GiB", "TiB"} {
-		if n%1024 == 0 {
-			n, unit = n/1024, next
-		}
-	}
-	return fmt.Sprint(n, unit)
+	return text.ExactSize(int64(b))
 }
 
 // warnOfWildcard warns if a name or key looks like a pattern. Names may have any bytes, so the command continues. hint

@@ -20,6 +20,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
+	"github.com/quorate/quorate/internal/text"
 	jsonvalues "github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/recipes"
 )
@@ -209,13 +210,8 @@ func yamlNode(v any, depth int) *yaml.Node {
 
 // printable makes s safe to print in one line. It quotes s if s has unprintable characters or is not UTF-8.
 func printable(s string) string {
-	if !utf8.ValidString(s) {
+	if !text.IsPrintable(s) {
 		return strconv.Quote(s)
-	}
-	for _, r := range s {
-		if !strconv.IsPrint(r) {
-			return strconv.Quote(s)
-		}
 	}
 	return s
 }
@@ -358,5 +354,3 @@ func age(from, to time.Time) string {
 		return max(d, 0).Round(time.Second).String()
 	}
 }
-
-func mib(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
 )
@@ -70,7 +71,7 @@ func resultCell(i schedule.Info) Cell {
 	case "":
 		c = Text("none yet")
 	case schedule.RunDone:
-		c.More = []string{"in " + formatDuration(i.Ended.Sub(i.Began))}
+		c.More = []string{"in " + text.Duration(i.Ended.Sub(i.Began))}
 	case schedule.RunFailed:
 		c = c.BadIf(true, i.Error)
 	case schedule.RunAbandoned:

@@ -1,11 +1,12 @@
 package page
 
 import (
-	"fmt"
 	"net/url"
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/quorate/quorate/internal/text"
 )
 
 // A Section is a heading and a table.
@@ -130,20 +131,7 @@ func Moment(t, now time.Time) Cell {
 		form = time.TimeOnly
 	}
 	if t.After(now) {
-		return Fixed(t.Format(form), "in "+formatDuration(t.Sub(now)))
+		return Fixed(t.Format(form), "in "+text.Duration(t.Sub(now)))
 	}
-	return Fixed(t.Format(form), formatDuration(now.Sub(t))+" ago")
-}
-
-// formatDuration rounds d down for display.
-func formatDuration(d time.Duration) string {
-	switch {
-	case d >= 48*time.Hour:
-		return fmt.Sprintf("%d days", d/(24*time.Hour))
-	case d >= time.Hour:
-		return fmt.Sprintf("%d h %d min", d/time.Hour, d%time.Hour/time.Minute)
-	case d >= time.Minute:
-		return fmt.Sprintf("%d min", d/time.Minute)
-	}
-	return fmt.Sprintf("%d s", d/time.Second)
+	return Fixed(t.Format(form), text.Duration(now.Sub(t))+" ago")
 }

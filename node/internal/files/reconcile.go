@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/node/internal/files/store"
 )
 
@@ -256,10 +257,7 @@ func reasonOf(err error) string {
 	if p := (*problem.Error)(nil); errors.As(err, &p) {
 		why = p.What + ": " + p.Why
 	}
-	if r := []rune(why); len(r) > maxReasonLen {
-		why = string(r[:maxReasonLen]) + "…"
-	}
-	return why
+	return text.ShortenRunes(why, maxReasonLen)
 }
 
 // cancelUnwanted cancels the fetches of versions that no key refers to any more.

@@ -7,13 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
-	"unicode"
 
 	"golang.org/x/crypto/scrypt"
 
 	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/text"
 )
 
 const (
@@ -109,12 +108,7 @@ func receive(r io.Reader, v any) error {
 
 // printable makes another machine's name fit for a log and a terminal.
 func printable(name string) string {
-	r := []rune(strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return '?'
-	}, name))
+	r := []rune(text.ReplaceUnprintable(name, '?'))
 	return string(r[:min(len(r), maxNameLen)])
 }
 

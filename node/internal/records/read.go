@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/incident"
 )
@@ -122,10 +123,10 @@ func Read(r io.ReaderAt, size int64) (s Report, err error) {
 	case in.Format != format || len(in.Machines) == 0 || len(in.Machines) > maxMachines:
 		return s, errNotReport(fmt.Sprintf("%s has no format, no machine, or more than %d", indexName, maxMachines), resendHint)
 	}
-	s = Report{Time: in.Time, Cluster: truncate(in.Cluster, maxNameBytes)}
+	s = Report{Time: in.Time, Cluster: text.Shorten(in.Cluster, maxNameBytes)}
 	var journals [][]events.Event
 	for i, e := range in.Machines {
-		m := Machine{Name: truncate(e.Name, maxNameBytes), ID: truncate(e.ID, maxNameBytes), Missing: truncate(e.Missing, maxTextBytes)}
+		m := Machine{Name: text.Shorten(e.Name, maxNameBytes), ID: text.Shorten(e.ID, maxNameBytes), Missing: text.Shorten(e.Missing, maxTextBytes)}
 		if e.Missing == "" {
 			journals = append(journals, setMachine(m.Name, a.readMachine(&m, path.Join(top, e.Dir), len(in.Machines)-i)))
 		}
@@ -151,8 +152,8 @@ func (a *archive) readMachine(m *Machine, dir string, remaining int) (journal []
 	if v.Version == "" {
 		v.Version, v.Quorate = v.Quorate, ""
 	}
-	m.Version = truncate(v.Version, maxNameBytes)
-	m.Quorate = truncate(v.Quorate, maxNameBytes)
+	m.Version = text.Shorten(v.Version, maxNameBytes)
+	m.Quorate = text.Shorten(v.Quorate, maxNameBytes)
 	m.Time = v.Time
 	share := a.texts / remaining
 	fits := func(size int) bool {
@@ -166,7 +167,7 @@ func (a *archive) readMachine(m *Machine, dir string, remaining int) (journal []
 	var status struct{ Problems [maxListLen]problem.Problem } // encoding/json drops the elements beyond an array's length
 	record(a.decode(path.Join(dir, statusName), &status))
 	for _, p := range status.Problems {
-		p = problem.Problem{Code: truncate(p.Code, maxNameBytes), What: truncate(p.What, maxTextBytes), Why: truncate(p.Why, maxTextBytes)}
+		p = problem.Problem{Code: text.Shorten(p.Code, maxNameBytes), What: text.Shorten(p.What, maxTextBytes), Why: text.Shorten(p.Why, maxTextBytes)}
 		if p.What != "" && fits(len(p.Code)+len(p.What)+len(p.Why)) {
 			m.Problems = append(m.Problems, p)
 		}
@@ -174,7 +175,7 @@ func (a *archive) readMachine(m *Machine, dir string, remaining int) (journal []
 	trouble, _ := a.read(path.Join(dir, troubleName), maxListLen*maxListLen) // usually there is none
 	for line := range strings.Lines(string(trouble)) {
 		if len(m.Trouble) < maxListLen {
-			m.Trouble = append(m.Trouble, truncate(strings.TrimSpace(line), maxTextBytes))
+			m.Trouble = append(m.Trouble, text.Shorten(strings.TrimSpace(line), maxTextBytes))
 		}
 	}
 
@@ -214,21 +215,14 @@ func parseEvent(line []byte) (e events.Event, size int) {
 	}
 	e.Problem, e.About = nil, slices.Clone(e.About[:min(len(e.About), events.MaxAbout)])
 	for i := range e.About {
-		e.About[i] = truncate(e.About[i], maxNameBytes)
+		e.About[i] = text.Shorten(e.About[i], maxNameBytes)
 		size += len(e.About[i])
 	}
-	for _, text := range []*string{&e.ID, &e.Type, &e.Name, &e.Text, &e.Error, &e.By} {
-		*text = truncate(*text, maxTextBytes)
-		size += len(*text)
+	for _, s := range []*string{&e.ID, &e.Type, &e.Name, &e.Text, &e.Error, &e.By} {
+		*s = text.Shorten(*s, maxTextBytes)
+		size += len(*s)
 	}
 	return e, size
-}
-
-func truncate(text string, limit int) string {
-	if len(text) > limit {
-		return strings.ToValidUTF8(text[:limit], "") + "…"
-	}
-	return text
 }
 
 // read returns what it could read of a file, also with an error.

@@ -101,7 +101,7 @@ func TestPreviewOfOldData(t *testing.T) {
 			verdict:  rules.Verdict{Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Argument: "b", Silent: 3 * time.Hour}}},
 		}
 		r := over.preview()
-		if strings.Contains(r.Confirm, "may be old") == heard || r.Text[0] != "b has not answered for at least 3 hours." {
+		if strings.Contains(r.Confirm, "may be old") == heard || r.Text[0] != "b has not answered for at least 3 h 0 min." {
 			t.Errorf("heard: %t: %+v", heard, r)
 		}
 	}

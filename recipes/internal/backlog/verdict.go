@@ -3,9 +3,9 @@ package backlog
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
+	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
@@ -46,15 +46,15 @@ func Classify(err error, attempt int, stopped bool, policy RetryPolicy) Verdict 
 	var dead *rejectError
 	switch {
 	case errors.As(err, &dead):
-		return Verdict{Action: Dead, Why: truncateReason(err.Error())}
+		return Verdict{Action: Dead, Why: text.Truncate(err.Error(), maxReasonSize)}
 	case errors.As(err, &again):
 		return Verdict{Action: Retry, Delay: again.delay, Uncounted: true}
 	case stopped:
 		return Verdict{Action: Retry, Uncounted: true}
 	case policy.MaxAttempts > 0 && attempt >= policy.MaxAttempts:
-		return Verdict{Action: Dead, Why: truncateReason(err.Error())}
+		return Verdict{Action: Dead, Why: text.Truncate(err.Error(), maxReasonSize)}
 	}
-	return Verdict{Action: Retry, Delay: backoff(attempt, policy), Why: truncateReason(err.Error())}
+	return Verdict{Action: Retry, Delay: backoff(attempt, policy), Why: text.Truncate(err.Error(), maxReasonSize)}
 }
 
 // backoff returns the pause after a failed attempt. It doubles each time.
@@ -76,8 +76,6 @@ func AddJitter(pause time.Duration, random float64) time.Duration {
 	}
 	return pause + time.Duration(random*float64(pause/4))
 }
-
-func truncateReason(s string) string { return strings.ToValidUTF8(s[:min(len(s), maxReasonSize)], "") }
 
 type retryAfterError struct{ delay time.Duration }
 

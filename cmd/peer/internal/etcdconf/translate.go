@@ -7,15 +7,16 @@ import (
 	"net/netip"
 	"net/url"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/cmd/peer/internal/yamltext"
 	"github.com/quorate/quorate/internal/bounds"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/text"
 )
 
 // usedSettings are the settings that Translate reads.
@@ -77,7 +78,7 @@ func (s *Settings) Translate(app string) (text string, warnings []string, err er
 	t.writeMetrics()
 	database := t.writeDatabase()
 	t.add("apps:")
-	t.add("  %s:", yamlScalar(app))
+	t.add("  %s:", yamltext.Scalar(app))
 	t.writePort(app)
 	t.add("    quota: %dMiB", database/4*3>>20)
 	t.writeLimits()
@@ -187,7 +188,7 @@ func (t *translation) writeCluster() {
 	}
 	own := t.ownMember(members)
 	if name := t.nodeName(members, own); name != "" && name != "default" {
-		t.add("name: %s", yamlScalar(name))
+		t.add("name: %s", yamltext.Scalar(name))
 	}
 	switch {
 	case t.liveMembers:
@@ -208,9 +209,9 @@ func (t *translation) writeCluster() {
 		if m.host == "localhost" {
 			m.host = "127.0.0.1"
 		}
-		join = append(join, yamlScalar(m.host))
+		join = append(join, yamltext.Scalar(m.host))
 		if len(hosts) < len(members) {
-			join[i] = yamlScalar(net.JoinHostPort(m.host, strconv.Itoa(basePort+i*portsPerNode)))
+			join[i] = yamltext.Scalar(net.JoinHostPort(m.host, strconv.Itoa(basePort+i*portsPerNode)))
 		}
 	}
 	t.add("cluster: etcd")
@@ -224,7 +225,7 @@ func (t *translation) writeCluster() {
 	}
 	for _, e := range t.endpoints("initial-advertise-peer-urls") {
 		if ip, err := netip.ParseAddr(e.host); err == nil && !ip.IsUnspecified() && !e.isLoopback() && !hosts[e.host] {
-			t.add("advertise: %s", yamlScalar(e.host))
+			t.add("advertise: %s", yamltext.Scalar(e.host))
 			break
 		}
 	}
@@ -296,7 +297,7 @@ func (t *translation) writeMetrics() {
 		}
 	}
 	if chosen.port != 0 {
-		t.add("metrics_listen: %s  # probes of /health must use /livez or /readyz", yamlScalar(net.JoinHostPort(chosen.host, strconv.Itoa(chosen.port))))
+		t.add("metrics_listen: %s  # probes of /health must use /livez or /readyz", yamltext.Scalar(net.JoinHostPort(chosen.host, strconv.Itoa(chosen.port))))
 	}
 	for _, e := range all {
 		if e != chosen {
@@ -344,7 +345,7 @@ func (t *translation) writeAdvertise(main endpoint, listeners []endpoint) {
 		ip, _ := netip.ParseAddr(e.host)
 		ofAnother := e.port != main.port && slices.ContainsFunc(listeners, func(l endpoint) bool { return l.port == e.port })
 		if e.tls == main.tls && !ofAnother && !ip.IsUnspecified() {
-			all = append(all, yamlScalar(net.JoinHostPort(e.host, strconv.Itoa(e.port))))
+			all = append(all, yamltext.Scalar(net.JoinHostPort(e.host, strconv.Itoa(e.port))))
 		} else if !slices.Contains(listeners, e) && !ip.IsUnspecified() {
 			t.warn("advertise-client-urls has %s, which is not of the application's port: those clients must use %s", e, main)
 		}
@@ -388,7 +389,7 @@ func (t *translation) writePort(app string) {
 	} else if listen != main.host && !slices.ContainsFunc(all, func(e endpoint) bool { return e.host == listen }) {
 		t.add("    listen: 0.0.0.0  # etcd had several addresses; this is all of the host's")
 	} else if listen != "localhost" && ip != netip.AddrFrom4([4]byte{127, 0, 0, 1}) {
-		t.add("    listen: %s", yamlScalar(listen))
+		t.add("    listen: %s", yamltext.Scalar(listen))
 	}
 	t.writeAdvertise(main, all)
 	cert := t.value("cert-file")
@@ -424,10 +425,10 @@ func (t *translation) writePath(key, path string) {
 		t.warn("%s is %s, which was relative to etcd's working directory: make it absolute", key, path)
 	}
 	if key == "key_file" {
-		t.add("    %s: %s  # the node's user must be able to read it", key, yamlScalar(path))
+		t.add("    %s: %s  # the node's user must be able to read it", key, yamltext.Scalar(path))
 		return
 	}
-	t.add("    %s: %s", key, yamlScalar(path))
+	t.add("    %s: %s", key, yamltext.Scalar(path))
 }
 
 // writeUnused names the settings that were not used.
@@ -458,24 +459,7 @@ func (t *translation) writeUnused() {
 	}
 }
 
-var plainScalar = regexp.MustCompile(`^(?:[a-zA-Z/][\w./-]*|\d+\.\d+\.\d+\.\d+)$`)
-
-// yamlScalar formats text as a YAML string.
-func yamlScalar(text string) string {
-	if plainScalar.MatchString(text) && !slices.Contains([]string{"null", "true", "false"}, strings.ToLower(text)) {
-		return text
-	}
-	return strconv.Quote(strings.ToValidUTF8(text, "\ufffd"))
-}
-
 // oneLine keeps text from ending the comment that it is in.
-func oneLine(text string) string {
-	return strings.Map(func(r rune) rune {
-		if !strconv.IsPrint(r) {
-			return '?'
-		}
-		return r
-	}, text)
-}
+func oneLine(s string) string { return text.ReplaceUnprintable(s, '?') }
 
 func quoteTruncated(text string) string { return fmt.Sprintf("%.200q", text) }

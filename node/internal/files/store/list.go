@@ -11,13 +11,12 @@ import (
 	"io/fs"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/text"
 )
 
 const (
@@ -214,17 +213,7 @@ func errLink(e *entry) error {
 
 func errListTooLong() error {
 	return refuse("the list of these files is too long",
-		"their names and hashes take more than "+filekeys.FormatSize(maxList), "divide the files among several names")
-}
-
-// escapeUnprintable makes text safe for a terminal or a log. Disk errors quote file names, which may contain any
-// character.
-func escapeUnprintable(text string) string {
-	if utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsGraphic(r) }) {
-		return text
-	}
-	quoted := strconv.QuoteToGraphic(text)
-	return quoted[1 : len(quoted)-1]
+		"their names and hashes take more than "+text.Size(maxList), "divide the files among several names")
 }
 
 func errSpecial(path string) error {

@@ -7,7 +7,7 @@ import (
 	"os"
 
 	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/text"
 )
 
 // Config.Space counts all that takes disk space, an inode or memory:
@@ -120,13 +120,13 @@ func (s *Store) checkMinSize(l List) error {
 		}
 	}
 	if s.cfg.Space > 0 && names+largest > s.cfg.Space {
-		return errOverLimit(fmt.Sprintf("at least %s are needed", filekeys.FormatSize(names+largest)), s.cfg.Space)
+		return errOverLimit(fmt.Sprintf("at least %s are needed", text.Size(names+largest)), s.cfg.Space)
 	}
 	return nil
 }
 
 func errOverLimit(cause string, limit int64) error {
-	return errNoSpace(cause+", and the limit is "+filekeys.FormatSize(limit),
+	return errNoSpace(cause+", and the limit is "+text.Size(limit),
 		"raise files.space, or the application's setting files; or remove a name: peer files rm NAME")
 }
 

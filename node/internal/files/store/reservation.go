@@ -11,6 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -68,7 +69,7 @@ func (res *reservation) add(bytes, present, inodes int64) error {
 		}
 		if bytes > 0 && bytes > limit-used {
 			return errOverLimit(fmt.Sprintf("at least %s are needed, %s are in use",
-				filekeys.FormatSize(res.total+bytes), filekeys.FormatSize(used-res.total)), limit)
+				text.Size(res.total+bytes), text.Size(used-res.total)), limit)
 		}
 	}
 	if err := res.checkFree(bytes-present, inodes); err != nil {
@@ -105,7 +106,7 @@ func (res *reservation) checkFree(bytes, inodes int64) error {
 	keepBytes, keepInodes := minFree(free, res.hasWAL)
 	if bytes > free.Bytes-res.s.reservations.bytes-keepBytes {
 		return errNoSpace(fmt.Sprintf("%s are needed, %s are free, and %s must stay free",
-			filekeys.FormatSize(max(bytes, bytes+res.s.reservations.bytes)), filekeys.FormatSize(free.Bytes), filekeys.FormatSize(keepBytes)),
+			text.Size(max(bytes, bytes+res.s.reservations.bytes)), text.Size(free.Bytes), text.Size(keepBytes)),
 			disk.SpaceAdvice(dir, nil))
 	}
 	inodes += res.s.reservations.links
