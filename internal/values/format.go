@@ -88,64 +88,36 @@ const (
 	slack           = 4 << 10
 )
 
-// Indent indents valid JSON as json.Indent does with two spaces. Indenting costs the size times the
-// depth. So if the text would grow too much, only its two outer levels are indented.
+// Indent indents valid JSON with two spaces. Indenting costs the size times the depth, so Indent returns compact JSON
+// if the text is deeper than MaxDepth, or would grow too much.
 func Indent(text []byte) []byte {
-	if out := indent(text, len(text), maxIndentGrowth*len(text)+slack); out != nil {
-		return out
+	var out bytes.Buffer
+	if Depth(text) > MaxDepth || indentedSize(text) > maxIndentGrowth*int64(len(text))+slack {
+		json.Compact(&out, text)
+	} else {
+		json.Indent(&out, bytes.TrimSpace(text), "", "  ")
 	}
-	return indent(text, 2, maxIndentGrowth*len(text)+slack)
+	return out.Bytes()
 }
 
-// indent indents that many levels. It returns nil if the result exceeds maxBytes.
-func indent(text []byte, levels, maxBytes int) []byte {
-	out, depth := make([]byte, 0, 2*len(text)), 0
-	newLine := func(at int) {
-		if depth <= levels {
-			out = append(out, '\n')
-			for range at {
-				out = append(out, ' ', ' ')
-			}
-		}
-	}
-	opened := false // the last byte began a list or an object
-	for i := 0; i < len(text) && len(out) <= maxBytes; i++ {
-		c := text[i]
-		switch c {
-		case ' ', '\t', '\r', '\n':
-			continue
-		case ']', '}':
-			if !opened {
-				newLine(depth - 1)
-			}
-			out = append(out, c)
-			depth--
-			opened = false
-			continue
-		}
-		if opened {
-			newLine(depth)
-		}
-		out = append(out, c)
-		opened = false
-		switch c {
+// indentedSize returns an upper bound for the size of the indented text.
+func indentedSize(text []byte) int64 {
+	size, depth := int64(len(text)), int64(0)
+	for i := 0; i < len(text); i++ {
+		switch text[i] {
 		case '"':
-			end := closingQuote(text, i)
-			out = append(out, text[i+1:end+1]...)
-			i = end
+			i = closingQuote(text, i)
 		case '[', '{':
 			depth++
-			opened = true
+			size += 1 + 2*depth
+		case ']', '}':
+			depth--
+			size += 1 + 2*depth
 		case ',':
-			newLine(depth)
+			size += 1 + 2*depth
 		case ':':
-			if depth <= levels {
-				out = append(out, ' ')
-			}
+			size++
 		}
 	}
-	if len(out) > maxBytes {
-		return nil
-	}
-	return out
+	return size
 }

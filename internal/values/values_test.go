@@ -106,6 +106,7 @@ func FuzzValues(f *testing.F) {
 		f.Add([]byte(v[:r.IntN(len(v))]))
 	}
 	f.Add([]byte(nested(2000, 10_000)))
+	f.Add([]byte("[" + nested(values.MaxDepth, 1) + `,"` + strings.Repeat("x", 10_000) + `"]`))
 	f.Add([]byte(nested(values.MaxDepth, 10_000)))
 	f.Add([]byte("[" + strings.Repeat("[0],", 10_000) + "0]"))
 	f.Fuzz(func(t *testing.T, text []byte) {
@@ -125,6 +126,9 @@ func FuzzValues(f *testing.F) {
 			t.Fatalf("indenting changed the value: %v", err)
 		}
 		back.Reset()
+		if depth > values.MaxDepth && !bytes.Equal(wide, flat.Bytes()) {
+			t.Fatalf("a value of depth %d is not compact", depth)
+		}
 		if len(text) < 1000 && json.Indent(&back, flat.Bytes(), "", "  ") == nil && back.Len() < 4096 && !bytes.Equal(back.Bytes(), wide) {
 			t.Fatalf("indented as\n%s\nwant\n%s", wide, &back)
 		}
