@@ -6,6 +6,7 @@ import (
 
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/node/internal/identity"
 	"github.com/quorate/quorate/node/internal/rekey"
 )
@@ -20,14 +21,16 @@ type Secret struct {
 // SecretFile takes the secret from a file, as peer secret new printed it. The
 // file is read by Start, and must be readable by its owner only.
 func SecretFile(path string) Secret {
-	return Secret{read: func() (pki.Secret, error) { return pki.ReadSecretFile(path) }}
+	return Secret{read: func() (pki.Secret, error) { return pki.ReadSecretFile(path, text.DecodeBOM) }}
 }
 
 // SecretText takes the secret as peer secret new printed it, for programs that
 // keep their secrets somewhere other than in files.
 func SecretText(text string) Secret {
-	return Secret{read: func() (pki.Secret, error) { return pki.ParseSecret(text) }}
+	return Secret{read: func() (pki.Secret, error) { return parseSecret(text) }}
 }
+
+func parseSecret(s string) (pki.Secret, error) { return pki.ParseSecret(text.DecodeBOM(s)) }
 
 // NewSecret generates a secret of 256 bits for a new cluster and returns its
 // text.

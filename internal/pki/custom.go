@@ -210,7 +210,7 @@ func readCerts(path string) ([]*x509.Certificate, error) {
 // hasBadEncoding reports whether an editor has put a byte order mark before the PEM, or saved it as UTF-16. etcd reads
 // the file itself, so the file must be fixed.
 func hasBadEncoding(text []byte) bool {
-	return bytes.HasPrefix(text, []byte("\xef\xbb\xbf")) || fromUTF16(string(text)) != string(text)
+	return bytes.HasPrefix(text, []byte("\xef\xbb\xbf")) || isUTF16(string(text), "-----BEGIN")
 }
 
 func encodingError(path string) error {

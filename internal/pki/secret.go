@@ -45,9 +45,9 @@ func NewSecret() Secret {
 	return Secret{hide(b[:])}
 }
 
-// ParseSecret reads the text of a secret. It ignores surrounding quotes and white space, line breaks, letter case and
-// the encoding (UTF-8 or UTF-16). Its errors wrap [ErrSecret] and never quote the text. Their codes are
-// "secret-mistyped", "secret-password", "secret-empty" and "secret-version".
+// ParseSecret reads the text of a secret. It ignores surrounding quotes and white space, line breaks and letter case.
+// Its errors wrap [ErrSecret] and never quote the text. Their codes are
+// "secret-mistyped", "secret-encoding", "secret-password", "secret-empty" and "secret-version".
 func ParseSecret(text string) (Secret, error) {
 	t := normalize(text)
 	s, err := parseSecret(t)
@@ -59,6 +59,10 @@ func ParseSecret(text string) (Secret, error) {
 	}
 	if b, err := base64.StdEncoding.DecodeString(strings.TrimSpace(text)); err == nil && strings.HasPrefix(string(b), secretPrefix) {
 		return Secret{}, mistypedError("it is encoded in base64: decode it once")
+	}
+	if isUTF16(t, secretPrefix) {
+		return Secret{}, secretError("secret-encoding", "the secret is not in UTF-8", "it is in UTF-16 without a byte order mark",
+			"save the same line as UTF-8")
 	}
 	if why := describeExtraText(t); why != "" {
 		return Secret{}, mistypedError(why)

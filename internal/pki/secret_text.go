@@ -3,7 +3,6 @@ package pki
 import (
 	"strings"
 	"unicode"
-	"unicode/utf16"
 )
 
 // normalize returns the text of a secret without the characters that editors, chats and shells add or replace. That
@@ -19,30 +18,15 @@ func normalize(text string) string {
 			return -1 // a byte order mark, a soft hyphen, a zero-width space
 		}
 		return r
-	}, fromUTF16(text))
+	}, text)
 	return strings.TrimFunc(t, func(r rune) bool {
 		return unicode.IsSpace(r) || strings.ContainsRune("\"'`<>‘’‚“”„‹›«»", r)
 	})
 }
 
-// fromUTF16 decodes UTF-16 with or without a BOM, as Windows redirection writes it. Other text is returned unchanged.
-func fromUTF16(text string) string {
-	if len(text) < 2 || len(text)%2 != 0 {
-		return text
-	}
-	var low int // which of two bytes is the low one
-	switch {
-	case text[:2] == "\xff\xfe" || (text[0] != 0 && text[1] == 0):
-	case text[:2] == "\xfe\xff" || (text[0] == 0 && text[1] != 0):
-		low = 1
-	default:
-		return text
-	}
-	units := make([]uint16, len(text)/2)
-	for i := range units {
-		units[i] = uint16(text[2*i+low]) | uint16(text[2*i+1-low])<<8
-	}
-	return string(utf16.Decode(units))
+// isUTF16 reports whether text has the ASCII string marker in UTF-16, in either byte order.
+func isUTF16(text, marker string) bool {
+	return strings.Contains(text, strings.Join(strings.Split(marker, ""), "\x00"))
 }
 
 // stripSpace undoes line wrapping.

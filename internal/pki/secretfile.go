@@ -13,8 +13,8 @@ import (
 // ReadSecretFile reads a secret from a file that holds its one line. The file must be regular (or a link to one) and
 // closed to others: no bits for group and others, except that root's file may be readable by the group of a process
 // that is not root, as systemd's LoadCredential makes it. Errors wrap [ErrMode], [ErrSecret] or the cause,
-// fs.ErrNotExist for instance.
-func ReadSecretFile(path string) (Secret, error) {
+// fs.ErrNotExist for instance. decode converts the content to UTF-8; this package imports only the standard library.
+func ReadSecretFile(path string, decode func(string) string) (Secret, error) {
 	b, err := readPrivate(path)
 	if errors.Is(err, ErrMode) {
 		return Secret{}, err
@@ -32,7 +32,7 @@ func ReadSecretFile(path string) (Secret, error) {
 		}
 		return Secret{}, fileError("secret-file", "cannot read the secret file "+path, do, err)
 	}
-	s, err := ParseSecret(string(b))
+	s, err := ParseSecret(decode(string(b)))
 	var p *problem.Error
 	if errors.As(err, &p) {
 		p.What += " (file " + path + ")"

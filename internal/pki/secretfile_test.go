@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/text"
 )
 
 func TestSecretFile(t *testing.T) {
@@ -31,7 +32,7 @@ func TestSecretFile(t *testing.T) {
 	if got := string(read(t, path)); got != s.Text()+"\n" {
 		t.Errorf("wrote %d bytes that are not the line", len(got))
 	}
-	back, err := pki.ReadSecretFile(path)
+	back, err := pki.ReadSecretFile(path, text.DecodeBOM)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +41,7 @@ func TestSecretFile(t *testing.T) {
 	}
 	err = pki.WriteSecretFile(path, pki.NewSecret())
 	wantProblem(t, err, "secret-file", fs.ErrExist)
-	if back, err := pki.ReadSecretFile(path); err != nil || !back.Equal(s) {
+	if back, err := pki.ReadSecretFile(path, text.DecodeBOM); err != nil || !back.Equal(s) {
 		t.Errorf("a refused write changed the file: %v", err)
 	}
 	left, err := os.ReadDir(filepath.Dir(path))
@@ -93,7 +94,7 @@ func TestReadSecretFile(t *testing.T) {
 			if err := tt.make(path); err != nil {
 				t.Fatal(err)
 			}
-			s, err := pki.ReadSecretFile(path)
+			s, err := pki.ReadSecretFile(path, text.DecodeBOM)
 			if tt.code == "" {
 				if err != nil || s.Text() != counting {
 					t.Fatalf("%v, %v", s, err)
@@ -153,5 +154,16 @@ func TestChmodAdvice(t *testing.T) {
 		if got := pki.ChmodAdvice("/s/cluster.secret", false, tt.owner, 990, tt.readOnly); !strings.Contains(got, tt.want) {
 			t.Errorf("%+v: %s", tt, got)
 		}
+	}
+}
+
+// PowerShell's > writes UTF-16 with a byte order mark.
+func TestSecretFileInUTF16(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(path, []byte(utf16LE("\ufeff"+counting+"\r\n")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if s, err := pki.ReadSecretFile(path, text.DecodeBOM); err != nil || s.Text() != counting {
+		t.Errorf("got %v, %v", s, err)
 	}
 }

@@ -39,3 +39,13 @@ func TestDuration(t *testing.T) {
 		}
 	}
 }
+
+func TestDecodeBOM(t *testing.T) {
+	for s, want := range map[string]string{
+		"": "", "a": "a", "\ufeffä": "ä", "\xff\xfea\x00\xe4\x00": "aä", "\xfe\xff\x00a": "a", "\xff\xfea": "\ufffd", "a\x00b\x00": "a\x00b\x00",
+	} {
+		if got := text.DecodeBOM(s); got != want {
+			t.Errorf("%q: %q, want %q", s, got, want)
+		}
+	}
+}

@@ -19,6 +19,7 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/process"
+	"github.com/quorate/quorate/internal/text"
 )
 
 func configCommand() *cli.Command {
@@ -142,15 +143,15 @@ func (s *daemonConfig) checkSecrets() error {
 	switch {
 	case s.secretFile == "":
 	case s.origins["secret_file"] == fromCredential:
-		text, err := readConfig(s.secretFile)
+		content, err := readConfig(s.secretFile)
 		if err == nil {
-			_, err = pki.ParseSecret(string(text))
+			_, err = pki.ParseSecret(text.DecodeBOM(string(content)))
 		}
 		if err != nil {
 			return s.translateError(err)
 		}
 	default:
-		if _, err := pki.ReadSecretFile(s.secretFile); err != nil {
+		if _, err := pki.ReadSecretFile(s.secretFile, text.DecodeBOM); err != nil {
 			return s.translateError(err)
 		}
 	}
