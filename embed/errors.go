@@ -32,3 +32,6 @@ var (
 	// ErrNoMember means that a call's context was done before a member occupied the [router.Router].
 	ErrNoMember = router.ErrNoMember
 )
+
+// A CorruptError is a cause of an error that wraps ErrDamaged. It has the part of the advice that precedes the recovery.
+type CorruptError = failure.CorruptError

@@ -9,6 +9,7 @@ import (
 
 	"github.com/quorate/quorate/embed/internal/maintenance"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/problem/field"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -64,7 +65,7 @@ func checkAndSaveQuota(c Config) error {
 		return problem.Refuse(ErrConfig, "database-lowered",
 			fmt.Sprintf("the database may hold only %d MiB, and its file has %d MiB", quota>>20, fi.Size()>>20),
 			"the data grew under a higher limit; with this one, the member would stop the writes of the whole cluster",
-			fmt.Sprintf("set Database to %dMiB again; to lower it, delete data first, and wait until peer status shows a smaller file", previous>>20))
+			fmt.Sprintf("set "+field.Database+" to %dMiB again; to lower it, delete data first, and wait until peer status shows a smaller file", previous>>20))
 	}
 	if quota <= defaultQuota {
 		quota = 0

@@ -17,6 +17,7 @@ import (
 	"github.com/quorate/quorate/internal/osdep"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/problem/field"
 	"github.com/quorate/quorate/internal/process"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/apps"
@@ -105,13 +106,14 @@ func (c *Config) resolvePaths() error {
 func (c *Config) checkDependencies() error {
 	switch {
 	case c.Client && len(c.Join) == 0:
-		return configError("Client is set without Join", "a client has no data, and finds the members by that list",
-			`set "Join" to the same list as on the members, or remove "Client"`)
+		return configError(field.Client+" is set without "+field.Join, "a client has no data, and finds the members by that list",
+			`set "`+field.Join+`" to the same list as on the members, or remove "`+field.Client+`"`)
 	case c.WALDir != "" && c.DataDir == "":
-		return configError("WALDir is set without DataDir", "a node without DataDir is temporary, so its WAL cannot be kept", "set DataDir")
+		return configError(field.WALDir+" is set without "+field.DataDir,
+			"a node without "+field.DataDir+" is temporary, so its WAL cannot be kept", "set "+field.DataDir)
 	case c.SocketGroup != "" && c.Socket == "":
-		return configError("SocketGroup is set without Socket", "the socket would be in DataDir, which other users cannot access",
-			"set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
+		return configError(field.SocketGroup+" is set without "+field.Socket, "the socket would be in "+field.DataDir+", which other users cannot access",
+			"set "+field.Socket+" to a path in a dedicated directory, such as /run/peer/peer.sock")
 	}
 	return nil
 }
@@ -120,19 +122,22 @@ func (c *Config) checkDependencies() error {
 func (c *Config) checkRanges() error {
 	switch t := c.Timing; {
 	case c.Database != 0 && (c.Database < rules.DefaultDatabase || c.Database > rules.MaxDatabase):
-		return configError(fmt.Sprintf("Database is %d MiB", c.Database>>20),
-			"the range is 512 MiB to 8 GiB, which is also the maximum that etcd recommends", "set Database within that range, or leave it unset for 512 MiB")
+		return configError(fmt.Sprintf(field.Database+" is %d MiB", c.Database>>20),
+			"the range is 512 MiB to 8 GiB, which is also the maximum that etcd recommends",
+			"set "+field.Database+" within that range, or leave it unset for 512 MiB")
 	case c.TTL < minTTL || c.TTL%time.Second != 0:
-		return configError(fmt.Sprintf("TTL is %v", c.TTL),
-			"leases last whole seconds, and under 2 s an election alone would expire them", `set "TTL" to 2s or more, in whole seconds`)
+		return configError(fmt.Sprintf(field.TTL+" is %v", c.TTL),
+			"leases last whole seconds, and under 2 s an election alone would expire them", `set "`+field.TTL+`" to 2s or more, in whole seconds`)
 	case !t.isValid():
-		return configError(fmt.Sprintf("Timing is %v and %v", t.Tick, t.Election),
-			"Election must be 5 to 500 times Tick and at most 50s, Tick at least 1ms, both in whole milliseconds", "leave Timing zero, or set both")
+		return configError(fmt.Sprintf(field.Timing+" is %v and %v", t.Tick, t.Election),
+			field.Election+" must be 5 to 500 times "+field.Tick+" and at most 50s, "+field.Tick+" at least 1ms, both in whole milliseconds",
+			"leave "+field.Timing+" zero, or set both")
 	case c.CertLifetime != 0 && !c.TLS.isZero():
-		return configError("CertLifetime is set together with TLS", "certificates of your own are not renewed by the node", "remove one of the two")
+		return configError(field.CertLifetime+" is set together with "+field.TLS,
+			"certificates of your own are not renewed by the node", "remove one of the two")
 	case c.CertLifetime != 0 && c.CertLifetime < minCertLifetime:
-		return configError(fmt.Sprintf("CertLifetime is %v", c.CertLifetime),
-			"the certificates would expire before they could safely be renewed", "set CertLifetime to 1h or more, or leave it zero")
+		return configError(fmt.Sprintf(field.CertLifetime+" is %v", c.CertLifetime),
+			"the certificates would expire before they could safely be renewed", "set "+field.CertLifetime+" to 1h or more, or leave it zero")
 	case c.Drain < 0:
 		return configError(fmt.Sprintf("Drain is %v", c.Drain), "a duration cannot be negative", "leave Drain zero, so that handlers are cancelled immediately")
 	case c.CloseTimeout < 0:
@@ -177,7 +182,7 @@ func (c *FilesConfig) check() (err error) {
 		c.Space = -1 // calls report that files are unsupported
 	}
 	if c.Rate > 0 && c.Rate < 128<<10 {
-		return configError(fmt.Sprintf("Files.Rate is %d bytes a second", c.Rate), "files would be copied too slowly",
+		return configError(fmt.Sprintf(field.FilesRate+" is %d bytes a second", c.Rate), "files would be copied too slowly",
 			"set it to 128 KiB or more, or omit it for 40 MiB")
 	}
 	if c.Dir != "" {
@@ -188,13 +193,13 @@ func (c *FilesConfig) check() (err error) {
 
 // checkLocations rejects conflicting paths, which Start would notice only after creating some of them.
 func (c *Config) checkLocations() error {
-	dirs := []struct{ field, path string }{{"DataDir", c.DataDir}, {"WALDir", c.WALDir}, {"Files.Dir", c.Files.Dir}}
+	dirs := []struct{ field, path string }{{field.DataDir, c.DataDir}, {field.WALDir, c.WALDir}, {field.FilesDir, c.Files.Dir}}
 	if c.Files.Space < 0 { // the directory is not used
 		dirs = dirs[:2]
 	}
 	for _, d := range dirs[1:] {
 		if d.path != "" && d.path == c.DataDir {
-			return configError(d.field+" is the same directory as DataDir", "each of the two is locked for one purpose",
+			return configError(d.field+" is the same directory as "+field.DataDir, "each of the two is locked for one purpose",
 				"remove "+d.field+", or set it to a separate directory")
 		}
 	}
@@ -202,13 +207,13 @@ func (c *Config) checkLocations() error {
 		return nil
 	}
 	if len(c.Apps) > 0 {
-		dirs = append(dirs, struct{ field, path string }{"the directory for the sockets of Apps", filepath.Join(filepath.Dir(c.Socket), apps.Dir)})
+		dirs = append(dirs, struct{ field, path string }{"the directory for the sockets of " + field.Apps, filepath.Join(filepath.Dir(c.Socket), apps.Dir)})
 	}
 	for _, socket := range []string{c.Socket, filepath.Join(filepath.Dir(c.Socket), sockets.EtcdName)} {
 		for _, d := range dirs {
 			if strings.HasPrefix(d.path+"/", socket+"/") {
-				return configError("Socket puts a socket at "+socket, d.field+" needs a directory there",
-					"set Socket to a file in a dedicated directory, such as /run/peer/peer.sock")
+				return configError(field.Socket+" puts a socket at "+socket, d.field+" needs a directory there",
+					"set "+field.Socket+" to a file in a dedicated directory, such as /run/peer/peer.sock")
 			}
 		}
 	}
@@ -231,35 +236,36 @@ func (c *Config) checkKind() error {
 	oneHostName := len(list.Names) == 1 && len(c.Join) == 1 && c.Discover == nil
 	switch {
 	case c.Cluster == "":
-		return configError("Join is set without Cluster", "the name keeps clusters on one network apart", "set Cluster, to the same name on all nodes")
+		return configError(field.Join+" is set without "+field.Cluster, "the name keeps clusters on one network apart",
+			"set "+field.Cluster+", to the same name on all nodes")
 	case c.Secret.read == nil:
-		return configError("Join is set without Secret", "nodes use the secret to authenticate each other",
-			"make one with peer secret new or NewSecret, and set Secret on all nodes")
+		return configError(field.Join+" is set without "+field.Secret, "nodes use the secret to authenticate each other",
+			"make one with peer secret new or NewSecret, and set "+field.Secret+" on all nodes")
 	case c.DataDir == "" && !c.Client:
-		return configError("Join is set without DataDir",
-			"a node of a cluster must remember on disk which cluster it agreed to form", "set DataDir, such as /var/lib/peer")
+		return configError(field.Join+" is set without "+field.DataDir,
+			"a node of a cluster must remember on disk which cluster it agreed to form", "set "+field.DataDir+", such as /var/lib/peer")
 	case c.BasePort != 0 && c.Ports != nil:
-		return configError("BasePort is set together with Ports", "both set the same ports", "remove one of the two")
+		return configError(field.BasePort+" is set together with "+field.Ports, "both set the same ports", "remove one of the two")
 	case c.BasePort < 0 || c.BasePort > 65532:
-		return configError(fmt.Sprintf("BasePort is %d", c.BasePort), "the two ports after it must exist too",
+		return configError(fmt.Sprintf(field.BasePort+" is %d", c.BasePort), "the two ports after it must exist too",
 			"set it to a value from 1 to 65532, or leave it zero for 4780")
 	case listErr != nil:
 		return listErr
 	case c.Voters == 0:
-		return configError("Join names no machine, and Voters is not set", "the nodes cannot know how many of them form the cluster",
-			"set Voters to 3 on all nodes, and start at most 5 until the cluster has formed")
+		return configError(field.Join+" names no machine, and "+field.Voters+" is not set", "the nodes cannot know how many of them form the cluster",
+			"set "+field.Voters+" to 3 on all nodes, and start at most 5 until the cluster has formed")
 	case oneHostName && !c.Client:
 		name := list.Names[0].Host
-		return configError("Join has only the host name "+name, "a name stands for one machine; does this one resolve to all of them?",
+		return configError(field.Join+" has only the host name "+name, "a name stands for one machine; does this one resolve to all of them?",
 			"if it does, write dns:"+strings.TrimSpace(c.Join[0])+
-				" and set Voters; if not, list the names of all machines, or write the address of the only one")
+				" and set "+field.Voters+"; if not, list the names of all machines, or write the address of the only one")
 	case c.Voters < 1 || c.Voters > rules.MaxVoters:
-		return configError(fmt.Sprintf("Voters is %d", c.Voters),
+		return configError(fmt.Sprintf(field.Voters+" is %d", c.Voters),
 			fmt.Sprintf("every write waits for a majority of the voters, so the allowed range is 1 to %d", rules.MaxVoters), votersAdvice(list.Machines()))
 	}
 	if osdep.Windows && !c.Client && !address.Listen(c.Listen, list.Addrs).IsLoopback() {
 		return problem.RefuseCause(ErrConfig, errors.ErrUnsupported, "config", "a node on Windows cannot be a member beside other machines",
-			osdep.NoMemberWhy, `set "Client" to use their cluster, or list only loopback addresses in "Join"`)
+			osdep.NoMemberWhy, `set "`+field.Client+`" to use their cluster, or list only loopback addresses in "`+field.Join+`"`)
 	}
 	if err := pki.CheckCluster(c.Cluster); err != nil {
 		return err
@@ -272,7 +278,8 @@ func (c *Config) checkAddresses(list bootstrap.JoinList) error {
 	var err error
 	if c.Listen != "" {
 		if own.Listen, err = netip.ParseAddr(c.Listen); err != nil {
-			return configError(fmt.Sprintf("Listen is %q", c.Listen), err.Error(), "set Listen to an IP address of this machine, or leave it empty")
+			return configError(fmt.Sprintf(field.Listen+" is %q", c.Listen), err.Error(),
+				"set "+field.Listen+" to an IP address of this machine, or leave it empty")
 		}
 	}
 	if err := c.toEnv().Ports.Check(); err != nil {
@@ -285,11 +292,12 @@ func (c *Config) checkAddresses(list bootstrap.JoinList) error {
 func votersAdvice(join int) string {
 	switch majority := join/2 + 1; {
 	case majority <= 3:
-		return "set Voters to 3, or 5 to survive two failures"
+		return "set " + field.Voters + " to 3, or 5 to survive two failures"
 	case majority <= rules.MaxVoters:
-		return fmt.Sprintf("set Voters to %d on all nodes; they serve all other nodes", majority|1)
+		return fmt.Sprintf("set "+field.Voters+" to %d on all nodes; they serve all other nodes", majority|1)
 	}
-	return fmt.Sprintf("set Voters to %d and shorten Join to at most %d addresses, on all nodes", rules.MaxVoters, 2*rules.MaxVoters-1)
+	return fmt.Sprintf("set "+field.Voters+" to %d and shorten "+field.Join+" to at most %d addresses, on all nodes",
+		rules.MaxVoters, 2*rules.MaxVoters-1)
 }
 
 func (c *Config) checkSingle() error {
@@ -297,21 +305,21 @@ func (c *Config) checkSingle() error {
 		name string
 		set  bool
 	}{
-		{"Cluster", c.Cluster != ""},
-		{"Secret", c.Secret.read != nil},
-		{"AlsoTrust", c.AlsoTrust.read != nil},
-		{"StartAlone", c.StartAlone},
-		{"Voters", c.Voters != 0},
-		{"Listen", c.Listen != ""},
-		{"Advertise", c.Advertise != ""},
-		{"BasePort", c.BasePort != 0},
-		{"Ports", c.Ports != nil},
-		{"LeaveOnClose", c.LeaveOnClose},
+		{field.Cluster, c.Cluster != ""},
+		{field.Secret, c.Secret.read != nil},
+		{field.AlsoTrust, c.AlsoTrust.read != nil},
+		{field.StartAlone, c.StartAlone},
+		{field.Voters, c.Voters != 0},
+		{field.Listen, c.Listen != ""},
+		{field.Advertise, c.Advertise != ""},
+		{field.BasePort, c.BasePort != 0},
+		{field.Ports, c.Ports != nil},
+		{field.LeaveOnClose, c.LeaveOnClose},
 	} {
 		if f.set {
-			return configError(f.name+" is set without Join",
-				"a node without Join is standalone, so three such nodes would be three separate clusters",
-				`set "Join" to the addresses of all nodes, or remove `+f.name)
+			return configError(f.name+" is set without "+field.Join,
+				"a node without "+field.Join+" is standalone, so three such nodes would be three separate clusters",
+				`set "`+field.Join+`" to the addresses of all nodes, or remove `+f.name)
 		}
 	}
 	return nil
@@ -333,7 +341,7 @@ func (c *Config) checkAddressSpace() error {
 	switch {
 	case why == "" || c.Client:
 	case c.DataDir == "" || !c.toEnv().Dir().HasState():
-		return configError(fmt.Sprintf("Database is %d MiB", c.Database>>20), why, "leave Database unset on all nodes, or use a 64-bit build")
+		return configError(fmt.Sprintf(field.Database+" is %d MiB", c.Database>>20), why, "leave "+field.Database+" unset on all nodes, or use a 64-bit build")
 	case c.Logger != nil:
 		c.Logger.Warn("the database quota is too large for this platform", "why", why, "do", "lower it on all nodes, or use a 64-bit build")
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/problem/field"
 )
 
 // Owner is the member that will run on a directory.
@@ -118,9 +119,9 @@ func checkWALLocation(dir Dir) error {
 	if exists, err := containsWAL(inside); err != nil || !exists {
 		return err
 	}
-	return problem.Refuse(failure.ErrConfig, "wal-dir", "WALDir is "+dir.Log+", and the member's WAL is not there",
-		"the member first started without WALDir, and its WAL is still in "+inside,
-		"unset WALDir")
+	return problem.Refuse(failure.ErrConfig, "wal-dir", field.WALDir+" is "+dir.Log+", and the member's WAL is not there",
+		"the member first started without "+field.WALDir+", and its WAL is still in "+inside,
+		"unset "+field.WALDir)
 }
 
 func missingDBError(dir Dir) error {
@@ -129,12 +130,12 @@ func missingDBError(dir Dir) error {
 		return failure.Corrupt(why, nil)
 	}
 	return failure.CorruptWithAdvice(why, nil,
-		"check that the disk of the data directory is mounted; "+failure.DataLossAdvice)
+		"check that the disk of the data directory is mounted")
 }
 
 func missingWALError(dir Dir) error {
 	return failure.CorruptWithAdvice(fmt.Sprintf("there is a database at %s, but no WAL in %s", dir.DB(), dir.WAL()), nil,
-		"if the WAL has its own directory, set WALDir to it and check that its disk is mounted; "+failure.DataLossAdvice)
+		"if the WAL has its own directory, set "+field.WALDir+" to it and check that its disk is mounted")
 }
 
 // readError returns the error for data that cannot be read. Only some causes mean that the data are corrupt.

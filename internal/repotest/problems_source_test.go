@@ -130,6 +130,9 @@ func parseWordings(dir string) ([]wording, error) {
 	if err := texts.read("internal/problem/*.go", "problem."); err != nil {
 		return nil, err
 	}
+	if err := texts.read("internal/problem/field/*.go", "field."); err != nil {
+		return nil, err
+	}
 	if err := texts.read("internal/disk/*.go", "disk."); err != nil {
 		return nil, err
 	}
@@ -273,6 +276,9 @@ func (c constants) evalText(e ast.Expr) string {
 			return c.evalText(text)
 		}
 	case *ast.SelectorExpr:
+		if name := types.ExprString(e); strings.HasPrefix(name, "field.") && c[name] != nil {
+			return problem.Unmark(constants{"mark": c["problem.FieldMark"]}.evalText(c[name]))
+		}
 		if x, ok := e.X.(*ast.Ident); ok && c[x.Name+"."+e.Sel.Name] != nil {
 			return c.evalText(c[x.Name+"."+e.Sel.Name])
 		}

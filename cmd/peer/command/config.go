@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/process"
@@ -201,64 +201,38 @@ func (s *daemonConfig) yaml(origins bool) string {
 	return b.String()
 }
 
-// keysByField maps the field names in errors of package node, such as DataDir, to keys of the
-// configuration file. Most pairs are derived from the key. The other pairs, such as Secret for
-// secret_file, are listed here.
-var keysByField = func() map[string]string {
-	m := map[string]string{
-		"Secret":       "secret_file",
-		"Ports":        "ports",
-		"Files":        "files",
-		"Dir":          "dir",
-		"Rate":         "rate",
-		"TLS":          "tls",
-		"Timing":       "timing",
-		"Tick":         "timing.tick",
-		"Election":     "timing.election",
-		"CloseTimeout": "CloseTimeout",
-	}
-	for _, k := range configKeys {
-		if k.group() != k.path {
-			continue
-		}
-		field := ""
-		for part := range strings.SplitSeq(k.path, "_") {
-			field += strings.ToUpper(part[:1]) + part[1:]
-		}
-		m[strings.NewReplacer("Wal", "WAL", "Ttl", "TTL").Replace(field)] = k.path
-	}
-	return m
-}()
+// keysBySentinel has the keys that an error is about although it names no field.
+var keysBySentinel = map[error][]string{
+	bootstrap.ErrJoin:      {"join"},
+	bootstrap.ErrAdvertise: {"listen", "advertise"},
+	pki.ErrCluster:         {"cluster"},
+	pki.ErrCustomCert:      {"tls"},
+}
 
-var fieldWord = regexp.MustCompile(`\b[A-Z][A-Za-z]+\b`)
-
-// translateError rewrites an error of package node for the author of the configuration file. It replaces
-// Go field names with the file's keys, and adds where each of these keys was set.
-func (s *daemonConfig) translateError(err error) error {
-	var p *problem.Error
-	if !errors.As(err, &p) {
+// translateError rewrites an error of package node for the author of the configuration file. It names the file's keys
+// instead of Go's fields, and adds where the keys that the error is about were set. keys are further such keys.
+func (s *daemonConfig) translateError(err error, keys ...string) error {
+	e, ok := errors.AsType[*problem.Error](err)
+	if !ok {
 		return err
 	}
-	rewritten := *p
-	var where []string
-	for _, text := range []*string{&rewritten.What, &rewritten.Why, &rewritten.Do} {
-		*text = fieldWord.ReplaceAllStringFunc(*text, func(word string) string {
-			path, ok := keysByField[word]
-			if !ok {
-				return word
-			}
-			return path
-		})
+	keys = append(keys, problem.SubjectKeys(e)...)
+	for sentinel, more := range keysBySentinel {
+		if errors.Is(err, sentinel) {
+			keys = append(keys, more...)
+		}
 	}
+	var where []string
 	for _, k := range configKeys {
-		if origin := s.origins[k.path]; origin != "" && strings.Contains(" "+rewritten.What+" ", " "+k.group()+" ") {
+		if origin := s.origins[k.path]; origin != "" && (slices.Contains(keys, k.path) || slices.Contains(keys, k.group())) {
 			where = append(where, k.path+" is set in "+origin)
 		}
 	}
+	p := problem.RenameFields(e, func(f problem.Field) string { return f.Key })
 	if len(where) > 0 {
-		rewritten.Why += " (" + strings.Join(where, ", ") + ")"
+		p.Why += " (" + strings.Join(where, ", ") + ")"
 	}
-	return &codedError{codeConfig, &problem.Error{Problem: rewritten.Problem, Err: err}}
+	return &codedError{codeConfig, &problem.Error{Problem: p, Err: err}}
 }
 
 // A configWarning is about one configured value.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -64,29 +65,16 @@ func TestEveryKey(t *testing.T) {
 	}
 }
 
-// Every key has the field name that node's errors use for it.
+// Every field that node's errors name has a key.
 func TestFieldNames(t *testing.T) {
-	for _, k := range configKeys {
-		if k.group() == k.path && !slices.ContainsFunc([]string{"secret_file"}, func(p string) bool { return p == k.path }) {
-			found := false
-			for _, path := range keysByField {
-				found = found || path == k.path
-			}
-			if !found {
-				t.Errorf("no field stands for %s", k.path)
-			}
-		}
+	source, err := os.ReadFile("../../../internal/problem/field/field.go")
+	fields := regexp.MustCompile(`"(.+)" \+ mark \+ "(.+)"`).FindAllStringSubmatch(string(source), -1)
+	if err != nil || len(fields) < 20 {
+		t.Fatalf("%d fields: %v", len(fields), err)
 	}
-	for field, want := range map[string]string{
-		"DataDir":     "data_dir",
-		"WALDir":      "wal_dir",
-		"TTL":         "ttl",
-		"Secret":      "secret_file",
-		"BasePort":    "base_port",
-		"SocketGroup": "socket_group",
-	} {
-		if keysByField[field] != want {
-			t.Errorf("%s is %q", field, keysByField[field])
+	for _, f := range fields {
+		if !slices.ContainsFunc(configKeys, func(k configKey) bool { return k.path == f[2] || k.group() == f[2] }) {
+			t.Errorf("%s stands for %s, which is no key", f[1], f[2])
 		}
 	}
 }
@@ -182,6 +170,10 @@ func TestTranslateError(t *testing.T) {
 		{"cluster: acme\njoin: [10.0.0.1]\nbase_port: 1\nports: {raft: 2}\n",
 			"base_port is set together with ports | both set the same ports (base_port is set in f:3, ports.raft is set in f:4)"},
 		{"cluster: Acme\njoin: [10.0.0.1]\n", ""},
+		{"apps: {DataDir: }\n", `apps has an application called "DataDir" | `},
+		{"socket: /Files/Cluster/etcd.sock\n", "socket is /Files/Cluster/etcd.sock | " +
+			"that name in the same directory belongs to etcd's own socket (socket is set in f:1)"},
+		{"files: {rate: 1k}\n", "files.rate is 1024 bytes a second | files would be copied too slowly (files.rate is set in f:1)"},
 		{"cluster: acme\njoin: [gw-a]\n", "join has only the host name gw-a | "},
 	} {
 		s := emptyConfig()
@@ -191,6 +183,23 @@ func TestTranslateError(t *testing.T) {
 		err := s.complete()
 		if got := problemText(err); !strings.HasPrefix(got, tt.want) || codeOf(err) != codeConfig {
 			t.Errorf("%q: got  %s\nwant %s", tt.file, got, tt.want)
+		}
+	}
+}
+
+// An error that names no field still says where its key was set.
+func TestTranslateErrorBySentinel(t *testing.T) {
+	for file, want := range map[string]string{
+		"cluster: Client\njoin: [10.0.0.1]\n":                "(cluster is set in f:1)",
+		"cluster: a\njoin: [10.0.0.1, 10.0.0.1]\n":           "(join is set in f:2)",
+		"cluster: a\njoin: [10.0.0.1]\nadvertise: 0.0.0.0\n": "(advertise is set in f:3)",
+	} {
+		s := emptyConfig()
+		if err := s.readFile("f", []byte(file)); err != nil {
+			t.Fatal(err)
+		}
+		if got := problemText(s.complete()); !strings.Contains(got, want) {
+			t.Errorf("%q: %s", file, got)
 		}
 	}
 }
@@ -213,7 +222,7 @@ func TestCheckRefuses(t *testing.T) {
 		{several + "timing: {tick: 12.5ms, election: 1s}\n", "timing is 12.5ms and 1s"},
 		{"socket: /" + strings.Repeat("x", 120) + "/peer.sock\n", "the socket path "},
 		{"socket: /run/x/etcd.sock\n", "socket is /run/x/etcd.sock"},
-		{"tls: {server_name: peer.acme}\n", "the tls configuration is incomplete"},
+		{"tls: {server_name: peer.acme}\n", "the TLS configuration is incomplete"},
 	} {
 		s := emptyConfig()
 		err := s.readFile("f", []byte(tt.file))

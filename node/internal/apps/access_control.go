@@ -16,6 +16,7 @@ import (
 	"github.com/quorate/quorate/embed/tenant"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/problem/field"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/appport"
 	"github.com/quorate/quorate/node/internal/env"
@@ -51,7 +52,7 @@ func (cfg Config) checksGroup() bool {
 
 // checkAdmission rejects settings that would leave a port more open than they suggest.
 func (cfg Config) checkAdmission(c *env.Config) error {
-	prefix := "Apps has " + cfg.Name + " with "
+	prefix := field.Apps + " has " + cfg.Name + " with "
 	network, err := netip.ParsePrefix(cfg.Plain)
 	switch {
 	case cfg.Plain+cfg.CAFile+cfg.CertFile+cfg.KeyFile != "" && len(cfg.ports()) == 0, cfg.PasswordFile != "" && cfg.Port == 0:
@@ -76,7 +77,7 @@ func (cfg Config) checkAdmission(c *env.Config) error {
 		return env.RefuseConfig(prefix+"a group and a port without certificates",
 			"only Linux reports which user has opened a connection", "remove one of the two")
 	case cfg.requiresClientCert() && c.OwnTLS != nil && len(c.OwnTLS.AllowedCNs) == 0:
-		return env.RefuseConfig(prefix+"a port for holders of certificates, and TLS allows all common names",
+		return env.RefuseConfig(prefix+"a port for holders of certificates, and "+field.TLS+" allows all common names",
 			"the certificate of an application would let its holder act as a member",
 			"set AllowedCNs (tls.allowed_cns) on all nodes to the common names of the members")
 	}
@@ -90,7 +91,7 @@ func (cfg Config) loadTLS() (*appport.TLS, error) {
 	}
 	t, err := appport.LoadTLS(cfg.CAFile, cfg.CertFile, cfg.KeyFile)
 	if err != nil {
-		return nil, env.RefuseConfig("Apps has "+cfg.Name+" with certificates that cannot be used", err.Error(),
+		return nil, env.RefuseConfig(field.Apps+" has "+cfg.Name+" with certificates that cannot be used", err.Error(),
 			"name files in PEM that the node's user may read, and a key without a passphrase")
 	}
 	return t, nil
@@ -104,7 +105,7 @@ func (cfg Config) readPassword() (string, error) {
 	text, err := pki.ReadFile(cfg.PasswordFile)
 	password := strings.TrimRight(strings.TrimPrefix(string(text), "\ufeff"), "\r\n")
 	if strings.TrimSpace(password) == "" || strings.ContainsAny(password, "\n\x00") {
-		return "", env.RefuseConfig("Apps has "+cfg.Name+" with a password that cannot be used",
+		return "", env.RefuseConfig(field.Apps+" has "+cfg.Name+" with a password that cannot be used",
 			cmp.Or(err, errors.New(cfg.PasswordFile+" does not have exactly one line of text")).Error(),
 			"write the password into that file, and let the node's user read it")
 	}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/quorate/quorate/internal/problem/field"
 	"github.com/quorate/quorate/node/internal/env"
 )
 
@@ -26,7 +27,7 @@ func (cfg Config) scheme() string {
 func (cfg Config) advertisedURLs() (all []*url.URL, err error) {
 	for _, given := range strings.Fields(strings.ReplaceAll(cfg.Advertise, ",", " ")) {
 		bad := func(why, do string) error {
-			return env.RefuseConfig(fmt.Sprintf("Apps has %s with the advertised address %q", cfg.Name, given), why, do)
+			return env.RefuseConfig(fmt.Sprintf(field.Apps+" has %s with the advertised address %q", cfg.Name, given), why, do)
 		}
 		text := strings.ToLower(strings.TrimSuffix(given, "/"))
 		if ip, err := netip.ParseAddr(text); err == nil && ip.Is6() {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/quorate/quorate/internal/bounds"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/problem/field"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/sockets"
@@ -87,7 +88,7 @@ func Check(all []Config, c *env.Config, zooKeeper bool) error {
 			return err
 		}
 		if a.ZooKeeper != 0 && !zooKeeper {
-			return env.RefuseConfig("Apps has "+a.Name+" with a port for ZooKeeper, and the program has no server for it",
+			return env.RefuseConfig(field.Apps+" has "+a.Name+" with a port for ZooKeeper, and the program has no server for it",
 				"a program links that server only if it asks for it",
 				"import github.com/quorate/quorate/zookeeper, and set Config.ZooKeeper = zookeeper.Serve")
 		}
@@ -96,9 +97,10 @@ func Check(all []Config, c *env.Config, zooKeeper bool) error {
 			shared := slices.DeleteFunc(a.ports(), func(port int) bool { return !slices.Contains(b.ports(), port) })
 			switch {
 			case a.Name == b.Name:
-				return env.RefuseConfig("Apps has "+a.Name+" twice", "the name decides which keys an application gets", "remove one, or give it another name")
+				return env.RefuseConfig(field.Apps+" has "+a.Name+" twice", "the name decides which keys an application gets",
+					"remove one, or give it another name")
 			case len(shared) > 0 && (x == y || x.IsUnspecified() || y.IsUnspecified()):
-				return env.RefuseConfig(fmt.Sprintf("Apps has port %d for both %s and %s", shared[0], b.Name, a.Name),
+				return env.RefuseConfig(fmt.Sprintf(field.Apps+" has port %d for both %s and %s", shared[0], b.Name, a.Name),
 					"the node recognises an application by its port", "give each its own port")
 			}
 		}
@@ -107,10 +109,10 @@ func Check(all []Config, c *env.Config, zooKeeper bool) error {
 }
 
 func (cfg Config) check(c *env.Config) error {
-	prefix := "Apps has " + cfg.Name + " with "
+	prefix := field.Apps + " has " + cfg.Name + " with "
 	switch {
 	case !validName.MatchString(cfg.Name):
-		return env.RefuseConfig(fmt.Sprintf("Apps has an application called %q", cfg.Name), "its name becomes a part of paths and keys", nameRule)
+		return env.RefuseConfig(fmt.Sprintf(field.Apps+" has an application called %q", cfg.Name), "its name becomes a part of paths and keys", nameRule)
 	case cfg.Port < 0 || cfg.Port > 65535:
 		return env.RefuseConfig(fmt.Sprintf("%sport %d", prefix, cfg.Port), "a port must be in the range 1 to 65535", "set another port, such as 2379")
 	case cfg.ZooKeeper < 0 || cfg.ZooKeeper > 65535:
@@ -132,8 +134,8 @@ func (cfg Config) check(c *env.Config) error {
 		return env.RefuseConfig(fmt.Sprintf("%stransactions of %d operations", prefix, cfg.MaxTxnOps),
 			"the recipes need 128, and more than 16384 stall the whole cluster", "set max_txn_ops between 128 and 16384")
 	case cfg.Group != "" && (c.Socket == "" || filepath.Dir(c.Socket) == c.DataDir):
-		return env.RefuseConfig(prefix+"a group, and the sockets are in DataDir",
-			"other users cannot enter that directory", "set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
+		return env.RefuseConfig(prefix+"a group, and the sockets are in "+field.DataDir,
+			"other users cannot enter that directory", "set "+field.Socket+" to a path in a dedicated directory, such as /run/peer/peer.sock")
 	}
 	if err := cfg.checkAdmission(c); err != nil {
 		return err
@@ -163,7 +165,7 @@ func (cfg Config) shareSockets(own *sockets.Pair) error {
 		return nil
 	}
 	if err := own.Share(cfg.Group); err != nil {
-		return sockets.Refuse("Apps has "+cfg.Name+" with the group "+cfg.Group, err.Error(),
+		return sockets.Refuse(field.Apps+" has "+cfg.Name+" with the group "+cfg.Group, err.Error(),
 			"create the group with groupadd, or name another", errors.Join(sockets.ErrUnusable, err))
 	}
 	return nil

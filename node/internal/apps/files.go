@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/quorate/quorate/internal/problem/field"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/files"
@@ -20,8 +21,8 @@ func (a *app) openFiles() (*files.Replicator, error) {
 	dir := filepath.Join(root, "@"+a.Name)
 	if a.Files > 0 && a.mgr.Config().Files.Space >= 0 {
 		if a.Group != "" && !a.mgr.Files.HasOwnDir() {
-			return nil, env.RefuseConfig("Apps has "+a.Name+" with files and a group, and the files are in DataDir",
-				"other users cannot enter that directory", "set Files.Dir to a dedicated directory, such as /var/lib/peer-files")
+			return nil, env.RefuseConfig(field.Apps+" has "+a.Name+" with files and a group, and the files are in "+field.DataDir,
+				"other users cannot enter that directory", "set "+field.FilesDir+" to a dedicated directory, such as /var/lib/peer-files")
 		}
 		if err := a.makeFilesDir(root, dir); err != nil {
 			return nil, datadir.Refuse("the directory "+dir+" for the files of application "+a.Name+" cannot be created",

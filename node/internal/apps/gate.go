@@ -10,6 +10,7 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/embed/tenant"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/problem/field"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/env"
 )
@@ -29,8 +30,8 @@ func (m *Manager) BeginRestored() error {
 		return nil
 	}
 	if name != "" && !slices.ContainsFunc(m.all, func(a *app) bool { return a.Name == name }) {
-		return env.RefuseConfig("the data was imported as application "+name+", and Apps does not have it", "clients would see an empty store",
-			"add it to Apps; or, to import again under another name: peer reset --data-dir "+problem.ShellQuote(m.Dir.Path))
+		return env.RefuseConfig("the data was imported as application "+name+", and "+field.Apps+" does not have it", "clients would see an empty store",
+			"add it to "+field.Apps+"; or, to import again under another name: peer reset --data-dir "+problem.ShellQuote(m.Dir.Path))
 	}
 	key := ""
 	if m.hasJoinList() {

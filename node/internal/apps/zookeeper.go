@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/internal/bounds"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/problem/field"
 	"github.com/quorate/quorate/node/internal/appport"
 	"github.com/quorate/quorate/node/internal/env"
 )
@@ -37,7 +38,7 @@ const (
 )
 
 func (cfg Config) checkZooKeeper() error {
-	prefix := "Apps has " + cfg.Name + " with "
+	prefix := field.Apps + " has " + cfg.Name + " with "
 	request := cfg.ZooKeeperMaxRequest
 	session := cfg.ZooKeeperMaxSession
 	switch {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/problem/field"
 )
 
 // A product that embedded etcd before may give the node the directory that has etcd's data.
@@ -31,7 +32,7 @@ func (d Dir) CheckEtcdData(log *slog.Logger) error {
 		return nil
 	}
 	return Refuse(what, why, "import them before the first start, with node.Restore and RestoreOptions.App, or with: peer app import NAME "+
-		problem.ShellQuote(d.Path)+"; to start without them, set DataDir elsewhere", nil)
+		problem.ShellQuote(d.Path)+"; to start without them, set "+field.DataDir+" elsewhere", nil)
 }
 
 // EtcdInTheWay returns advice if the member's directory has files although no node has used the data directory, or "".
@@ -39,7 +40,7 @@ func (d Dir) EtcdInTheWay() string {
 	if d.wasUsed() || len(namesWithPrefix(d.Member(), "")) == 0 {
 		return ""
 	}
-	return "if " + d.Member() + " has the data of an etcd, set DataDir elsewhere, such as " + problem.ShellQuote(d.join("node")) +
+	return "if " + d.Member() + " has the data of an etcd, set " + field.DataDir + " elsewhere, such as " + problem.ShellQuote(d.join("node")) +
 		", and import that data (peer app import NAME FROM)"
 }
 
@@ -58,7 +59,7 @@ func (d Dir) CheckImport(sources ...string) error {
 			if dir != "" && (Dir{Path: dir}).contains(path) {
 				return Refuse("the source "+source+" is in the node's way, so nothing was changed",
 					"the node uses "+dir+" for its own data, and would move what is there",
-					"set DataDir and WALDir elsewhere, such as "+problem.ShellQuote(d.join("node"))+", or move the source", nil)
+					"set "+field.DataDir+" and "+field.WALDir+" elsewhere, such as "+problem.ShellQuote(d.join("node"))+", or move the source", nil)
 			}
 		}
 	}

@@ -3,7 +3,6 @@ package env
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
@@ -22,8 +21,10 @@ func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
 	p := e.Problem
 	switch {
 	case errors.Is(err, embed.ErrDamaged):
-		first, _, _ := strings.Cut(e.Do, "; ") // what follows is the member's own advice
-		p.Do = first + "; " + adviseOnCorruption(cfg, dir)
+		if corrupt, ok := errors.AsType[*embed.CorruptError](err); ok {
+			p.Do = corrupt.Check // without the member's own way to recover
+		}
+		p.Do += "; " + adviseOnCorruption(cfg, dir)
 	case errors.Is(err, rules.ErrStateCorrupt):
 		p.Do = resetAdvice(cfg, dir)
 	case e.Code == "wal-dir" && len(cfg.Join) == 0:
@@ -37,7 +38,7 @@ func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
 	default:
 		return err
 	}
-	return &problem.Error{Problem: p, Err: err}
+	return problem.Refuse(err, p.Code, p.What, p.Why, p.Do)
 }
 
 // adviseOnCorruption returns the recovery that loses the fewest writes. An intact database is newer than any snapshot.

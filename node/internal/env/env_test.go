@@ -17,17 +17,17 @@ import (
 )
 
 func TestAdvice(t *testing.T) {
-	lost := &problem.Error{Problem: problem.Problem{Code: "data-damaged", Do: "check the disk; move it aside and restore a snapshot"}, Err: embed.ErrDamaged}
+	lost := problem.RefuseCause(embed.ErrDamaged, &embed.CorruptError{Check: "mount it; check the disk"}, "data-damaged", "", "", "restore a snapshot")
 	for _, tt := range []struct {
 		cfg  env.Config
 		want string
 	}{
 		{env.Config{},
-			"check the disk; " +
+			"mount it; check the disk; " +
 				"if the data is lost, there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir '/a b'; " +
 				"to start with no data: peer reset --data-dir '/a b'"},
 		{env.Config{Join: []string{"10.0.0.1"}, WALDir: "/fast"},
-			"check the disk; if the data is lost, peer reset --data-dir '/a b' --wal-dir /fast and start it again: " +
+			"mount it; check the disk; if the data is lost, peer reset --data-dir '/a b' --wal-dir /fast and start it again: " +
 				"the node rejoins as a new member and gets a fresh replica; do so on one node at a time"},
 	} {
 		dir := datadir.Dir{Path: "/a b", WAL: tt.cfg.WALDir}

@@ -10,6 +10,7 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/problem/field"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
@@ -50,15 +51,15 @@ func CheckState(cfg Config, dir datadir.Dir, state *rules.State) (grown bool, er
 	admitted := s.TargetCluster != (rules.Hash{}) // by a running cluster, perhaps without any roster
 	switch {
 	case admitted && len(cfg.Join) == 0:
-		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of a cluster", "without Join this would be a single node",
-			"set Cluster, Join and Secret as they were; to start with no data: "+ResetCommand(dir), nil)
+		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of a cluster", "without "+field.Join+" this would be a single node",
+			"set "+field.Cluster+", "+field.Join+" and "+field.Secret+" as they were; to start with no data: "+ResetCommand(dir), nil)
 	case s.Pledge != nil && len(cfg.Join) == 0:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of cluster "+s.Pledge.Cluster,
-			"without Join this would be a single node",
-			"set Cluster, Join and Secret as they were; to start with no data: "+ResetCommand(dir), nil)
+			"without "+field.Join+" this would be a single node",
+			"set "+field.Cluster+", "+field.Join+" and "+field.Secret+" as they were; to start with no data: "+ResetCommand(dir), nil)
 	case s.Started && s.Pledge != nil && s.Pledge.Cluster != cfg.Cluster:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to cluster "+s.Pledge.Cluster, "this node is configured for cluster "+cfg.Cluster,
-			`set "Cluster" to `+s.Pledge.Cluster+"; to join as a new node: "+ResetCommand(dir), nil)
+			`set "`+field.Cluster+`" to `+s.Pledge.Cluster+"; to join as a new node: "+ResetCommand(dir), nil)
 	case s.Pledge == nil && len(cfg.Join) == 0 && s.Member:
 		if dir.MemberEmpty() {
 			return false, datadir.Refuse("the data of this node is missing from "+dir.Member(),
@@ -75,9 +76,9 @@ func CheckState(cfg Config, dir datadir.Dir, state *rules.State) (grown bool, er
 		case !single.Member:
 		case !cfg.StartAlone:
 			return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a single node",
-				"Join is set, but each former single node would form a separate cluster",
-				"to start the cluster with this node's data, set StartAlone on all nodes; to join without that data, "+
-					ResetCommand(dir)+"; to run it as it was, remove Cluster, Join and Secret", nil)
+				field.Join+" is set, but each former single node would form a separate cluster",
+				"to start the cluster with this node's data, set "+field.StartAlone+" on all nodes; to join without that data, "+
+					ResetCommand(dir)+"; to run it as it was, remove "+field.Cluster+", "+field.Join+" and "+field.Secret, nil)
 		default:
 			s.Started, s.Member = true, true // state files of format 1 lack these flags
 			*state = rules.Grow(s)
@@ -95,9 +96,9 @@ func checkClientDir(dir datadir.Dir, s rules.State) error {
 	if notMember && notPledged && !dir.HasMember() {
 		return nil
 	}
-	return datadir.Refuse("the data directory "+dir.Path+" belongs to a member", "Client is set, and a client has no data and no vote",
-		"give the client another DataDir, or none; "+
-			"to make this machine a client permanently, start it once more without Client, and run on it: peer leave", nil)
+	return datadir.Refuse("the data directory "+dir.Path+" belongs to a member", field.Client+" is set, and a client has no data and no vote",
+		"give the client another "+field.DataDir+", or none; "+
+			"to make this machine a client permanently, start it once more without "+field.Client+", and run on it: peer leave", nil)
 }
 
 // InspectMemberDir reports what the member directory holds.

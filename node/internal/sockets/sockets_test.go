@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
@@ -68,7 +69,7 @@ func TestOneTakesStaleSocket(t *testing.T) {
 // In a user namespace, as with systemd's PrivateUsers=, joining the group does not help.
 func TestGroupAdvice(t *testing.T) {
 	for err, want := range map[error]string{syscall.EPERM: "as a member of SocketGroup", syscall.EINVAL: "this process's own group"} {
-		if do := groupAdvice(&os.PathError{Op: "lchown", Path: "x", Err: err}); !strings.Contains(do, want) {
+		if do := problem.Unmark(groupAdvice(&os.PathError{Op: "lchown", Path: "x", Err: err})); !strings.Contains(do, want) {
 			t.Errorf("after %v: %s", err, do)
 		}
 	}
