@@ -1,7 +1,6 @@
 package router
 
 import (
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -54,7 +53,7 @@ func (r *refusals) record(err error) {
 		r.database.Store(new(time.Now()))
 	case cause == space.ErrDiskFull:
 		r.disk.Store(new(time.Now()))
-		if strings.Contains(err.Error(), space.VotersDisks) {
+		if refusal, _ := space.RefusalOf(err); refusal.Disk == space.MajorityDisks {
 			r.voters.Store(r.disk.Load())
 		}
 	}

@@ -40,7 +40,7 @@ func Full(err error) (string, problem.Problem) {
 	case space.ErrDatabaseFull:
 		full = "database"
 		why = "the cluster's database is full"
-		do = "make room first: peer status says what is full, and how much to delete"
+		do = space.Advice
 	case space.ErrQuotaFull:
 		full = "quota"
 		why = "the application's quota is exceeded"
@@ -52,17 +52,15 @@ func Full(err error) (string, problem.Problem) {
 	if own := (*problem.Error)(nil); errors.As(err, &own) {
 		p = own.Problem
 	}
-	if p.Code != "no-space" && !strings.HasPrefix(p.Do, "make room first") {
+	if p.Code != "no-space" && p.Do != space.Advice {
 		return full, p // it knows more, such as the directory
 	}
-	// A socket carries the member's problem as one text. Its advice names the right disk, which in a pair
-	// may be that of the other machine.
-	_, detail, _ := strings.Cut(p.Why, "desc = "+space.DiskRefusal+": ")
-	if cause, advice, ok := strings.Cut(detail, "; "); ok {
-		if cause == space.VoterDisk || cause == space.VotersDisks {
+	// The member's advice names the right disk, which in a pair may be that of the other machine.
+	if refusal, ok := space.RefusalOf(err); ok && refusal.Do != "" {
+		if refusal.Disk != space.OwnDisk {
 			why = "a disk is nearly full"
 		}
-		p.Why, p.Do = why+": "+cause, advice
+		p.Why, p.Do = why+": "+refusal.Why, refusal.Do
 		return full, p
 	}
 	p.Do = do

@@ -11,7 +11,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
@@ -25,8 +24,8 @@ var (
 	ErrQuotaFull    = fmt.Errorf("the application's quota is exceeded: %w", rpctypes.ErrNoSpace)
 )
 
-// DiskRefusal is the beginning of the error text when a write is refused for a full disk. An error that arrives over
-// gRPC has lost its Go type, so [Cause] recognizes it by this text. Members of all versions use the same text.
+// DiskRefusal is the beginning of the error text when a write is refused for a full disk. Version 1.5 recognizes
+// the refusal by this text and the next two, so they must not change.
 const DiskRefusal = "writes are refused because the disk is nearly full"
 
 // VoterDisk is the text that follows DiskRefusal if the cluster has only one voter, and that voter's disk is nearly
@@ -37,12 +36,17 @@ const VoterDisk = "it is the disk of the only voter, which stores every write to
 // [QuorumLacksSpace].
 const VotersDisks = "the voters that have room are no majority, and each voter stores every write"
 
+// Advice is the general advice for a lack of space, where a retry does not help.
+const Advice = "make room first: peer status says what is full, and how much to delete"
+
 // Cause classifies err as ErrDiskFull, ErrQuotaFull or ErrDatabaseFull. It returns nil for any other error.
 func Cause(err error) error {
-	switch {
-	case err == nil:
+	if err == nil {
 		return nil
-	case errors.Is(err, ErrDiskFull), strings.Contains(err.Error(), "desc = "+DiskRefusal):
+	}
+	_, refused := RefusalOf(err)
+	switch {
+	case errors.Is(err, ErrDiskFull), refused:
 		return ErrDiskFull
 	case errors.Is(err, ErrQuotaFull):
 		return ErrQuotaFull

@@ -76,9 +76,6 @@ func IsNoSpace(err error) bool {
 	return IsRejected(err) && etcderr.Code(err) == codes.ResourceExhausted && !IsTooLarge(err)
 }
 
-// NoSpaceAdvice is the advice for a lack of space, where a retry does not help.
-const NoSpaceAdvice = "make room first: peer status says what is full, and how much to delete"
-
 // OverloadCause and OverloadAdvice describe a rejection by an overloaded cluster.
 const (
 	OverloadCause  = "more writes arrive than the members can apply"
@@ -95,7 +92,7 @@ func WithAdvice(err error) error {
 		}, Err: errors.Join(ErrBusy, err)}
 	case IsNoSpace(err):
 		return &problem.Error{Problem: problem.Problem{
-			Code: "no-space", What: "the cluster has no space for it", Why: err.Error(), Do: NoSpaceAdvice,
+			Code: "no-space", What: "the cluster has no space for it", Why: err.Error(), Do: space.Advice,
 		}, Err: errors.Join(space.Cause(err), err)}
 	}
 	return err
