@@ -34,6 +34,7 @@ type Event struct {
 
 	Problem *problem.Problem `json:"problem,omitempty"` // the Problem behind Text, for the status page and for reports
 	About   []string         `json:"about,omitempty"`   // the other machines that the problems with that code name now
+	Crash   *Crash           `json:"crash,omitempty"`   // of the event "crashed"
 }
 
 // MaxAbout limits the length of Event.About.

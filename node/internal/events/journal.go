@@ -73,51 +73,13 @@ func OpenJournal(log *Log, cfg JournalConfig) *Journal {
 		j.repeats.countRepeat(r.Event) // a node that restarts in a loop repeats itself too
 	}
 	if len(records) > 0 {
-		if text := describeCrash(records[len(records)-1], cfg); text != "" {
-			cfg.Logger.Info(text)
-			log.Add(Event{Type: "crashed", Text: text})
+		if e, crashed := detectCrash(records[len(records)-1], cfg); crashed {
+			cfg.Logger.Info(e.Text)
+			log.Add(e)
 		}
 	}
 	go j.run()
 	return j
-}
-
-// describeCrash returns how the node that wrote the last record exited, or "" after a graceful shutdown. An idle node
-// writes nothing, so the time is only a lower bound.
-func describeCrash(last record, cfg JournalConfig) string {
-	if cfg.Alive.After(last.Time) {
-		last.Time = cfg.Alive
-	}
-	how := killedText + ", or has crashed"
-	bootUnknown := cfg.Boot == "" || cfg.Boot == UnknownBoot
-	switch {
-	case last.Type == "stopped" || last.Boot == "":
-		return ""
-	case bootUnknown && !cfg.BootedAt.After(last.Time): // a clock without a battery may hide a boot
-		how = killedText + ", or its machine lost power"
-	case bootUnknown || last.Boot != cfg.Boot:
-		how = "its machine lost power, or was reset"
-	}
-	return "the node did not shut down gracefully: " + how + lastAliveText + last.Time.Format(time.RFC3339)
-}
-
-const (
-	killedText    = "its process was killed"
-	lastAliveText = "; it still ran at "
-)
-
-// ProcessCrashed reports whether e is a crash that is not known to have affected the whole machine.
-func (e Event) ProcessCrashed() bool {
-	return e.Type == "crashed" && strings.Contains(e.Text, killedText)
-}
-
-// LastAlive returns when the node last surely ran before the event "crashed". Of other events it returns the time.
-func (e Event) LastAlive() time.Time {
-	_, text, _ := strings.Cut(e.Text, lastAliveText)
-	if at, err := time.Parse(time.RFC3339, text); e.Type == "crashed" && err == nil && at.Before(e.Time) {
-		return at
-	}
-	return e.Time
 }
 
 // UnknownBoot is JournalConfig.Boot on a system that does not tell its boots apart.

@@ -2,6 +2,7 @@ package events
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"log/slog"
 	"os"
@@ -87,14 +88,25 @@ func TestCrash(t *testing.T) {
 		{"stopping", "one", "two", at.Add(time.Hour), "lost power, or was reset; it still ran at 2026-01-01T04:00:00Z"},
 		{"ready", UnknownBoot, UnknownBoot, at, "was killed, or its machine lost power"},
 	} {
-		got := describeCrash(record{Event{Type: tt.last, Time: at}, tt.was}, JournalConfig{Boot: tt.is, Alive: tt.alive})
-		if !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
-			t.Errorf("%+v: %q", tt, got)
+		got, crashed := detectCrash(record{Event{Type: tt.last, Time: at}, tt.was}, JournalConfig{Boot: tt.is, Alive: tt.alive})
+		if !strings.Contains(got.Text, tt.want) || crashed != (tt.want != "") {
+			t.Errorf("%+v: %q", tt, got.Text)
+		}
+		if !crashed {
+			continue
+		}
+		got.Time = at.Add(24 * time.Hour)
+		reworded, former := got, got
+		reworded.Text, former.Crash = "any wording", nil
+		for _, e := range []Event{reworded, former} {
+			if e.ProcessCrashed() != (tt.was == tt.is) || !e.LastAlive().Equal(cmp.Or(tt.alive, at)) {
+				t.Errorf("%q: ProcessCrashed is %v, and LastAlive %v", e.Text, e.ProcessCrashed(), e.LastAlive())
+			}
 		}
 	}
-	got := describeCrash(record{Event{Type: "ready", Time: at}, UnknownBoot}, JournalConfig{Boot: UnknownBoot, BootedAt: at.Add(time.Minute)})
-	if !strings.Contains(got, "lost power, or was reset") {
-		t.Errorf("after a boot without an ID: %q", got)
+	got, _ := detectCrash(record{Event{Type: "ready", Time: at}, UnknownBoot}, JournalConfig{Boot: UnknownBoot, BootedAt: at.Add(time.Minute)})
+	if !strings.Contains(got.Text, "lost power, or was reset") {
+		t.Errorf("after a boot without an ID: %q", got.Text)
 	}
 }
 
