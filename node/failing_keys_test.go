@@ -31,7 +31,7 @@ func TestFailingKeyIsAdvisory(t *testing.T) {
 		ended <- me.RunAssigned(ctx, slices.Values([]string{"door"}), func(context.Context, string, *recipes.Held) error { return errors.New("no route") })
 	}()
 	defer func() { cancel(); <-ended }()
-	for !slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "key-failing" }) {
+	for !slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "key-failing" && p.Subject != "" }) {
 		if !wait.Sleep(ctx, 50*time.Millisecond) {
 			t.Fatalf("the problems are %v", n.Status().Problems)
 		}

@@ -161,3 +161,19 @@ func TestAge(t *testing.T) {
 		}
 	}
 }
+
+// A problem's code says whether it reports a member. Its text may contain the member's name by chance.
+func TestUnreportedMissing(t *testing.T) {
+	for _, tt := range []struct {
+		code       string
+		down, want int
+	}{{"space-low", 1, 1}, {"learner-missing", 1, 1}, {"voter-missing", 1, 0}, {"no-quorum", 1, 1}, {"no-quorum", 2, 0}} {
+		s := node.Status{Phase: node.Running, Problems: []node.Problem{{Code: tt.code, What: "a disk is full"}}}
+		for i, name := range []string{"a", "b", "c"} {
+			s.Members = append(s.Members, node.MemberStatus{Name: name, Role: "voter", Self: i >= tt.down})
+		}
+		if got := unreportedMissing(s); len(got) != tt.want {
+			t.Errorf("%+v: %v", tt, got)
+		}
+	}
+}

@@ -79,10 +79,8 @@ func (n Node) markFailing(c Cell, service string) Cell {
 	}
 	var texts []string
 	for _, p := range all {
-		if p.Code != "key-failing" {
-			continue
-		}
-		if what, ok := strings.CutPrefix(p.What, fmt.Sprintf("service %q ", service)); ok {
+		what, named := strings.CutPrefix(p.What, fmt.Sprintf("service %q ", service))
+		if p.Code == "key-failing" && (p.Subject == service || p.Subject == "" && named) { // version 1.5 sends no Subject
 			texts = append(texts, what+": "+p.Why)
 		}
 	}

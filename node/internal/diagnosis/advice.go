@@ -54,12 +54,27 @@ func (f Facts) adviseMissing(ps []problem.Problem) {
 	blackHole := slices.IndexFunc(ps, func(p problem.Problem) bool { return p.Code == "seed-"+string(rules.FaultLarge) })
 	for i := range ps {
 		switch p := &ps[i]; {
-		case blackHole >= 0 && (strings.HasPrefix(p.Do, rules.StartThem) || p.Code == "voter-missing" || p.Code == "learner-missing"):
+		case blackHole >= 0 && f.blamesAbsence(p.Code, ps):
 			p.Do = ps[blackHole].What + ": " + ps[blackHole].Do
-		case p.Code == "no-quorum" && !strings.Contains(p.Do, "take-over"):
+		case p.Code == "no-quorum":
 			p.Do = f.appendTakeOverAdvice(p.Do)
 		}
 	}
+}
+
+// blamesAbsence reports whether the problem with that code has no better cause than that machines are unreachable.
+func (f Facts) blamesAbsence(code string, ps []problem.Problem) bool {
+	otherSecret := slices.ContainsFunc(ps, withCode("other-secret")) // see addSecretMismatch
+	switch code {
+	case "voter-missing", "learner-missing", "voters-missing", "quorum-missing", "leader-missing", "removal-waits":
+		return true
+	case "members-silent":
+		return !otherSecret
+	case "no-quorum":
+		t := f.tallyVoters()
+		return !otherSecret && !t.hasMajority() && len(t.absent) > 0
+	}
+	return false
 }
 
 // appendTakeOverAdvice adds the take-over to the advice of a node that has the data, while most voters are unreachable.

@@ -78,10 +78,11 @@ func (s Summary) sanitize(now time.Time) Summary {
 	b := Summary{ID: rules.Tidy(s.ID, maxNameLen), Digest: rules.Tidy(s.Digest, maxNameLen), More: max(s.More, len(s.Problems)-maxProblems, 0), at: now}
 	for _, p := range s.Problems[:min(len(s.Problems), maxProblems)] {
 		b.Problems = append(b.Problems, problem.Problem{
-			Code: truncate(p.Code, maxNameLen),
-			What: truncate(p.What, maxWhatLen),
-			Why:  truncate(p.Why, maxTextLen),
-			Do:   truncate(p.Do, maxTextLen),
+			Code:    truncate(p.Code, maxNameLen),
+			What:    truncate(p.What, maxWhatLen),
+			Why:     truncate(p.Why, maxTextLen),
+			Do:      truncate(p.Do, maxTextLen),
+			Subject: truncate(p.Subject, maxTextLen),
 		})
 	}
 	for _, h := range s.Hung[:min(len(s.Hung), maxProblems)] {
