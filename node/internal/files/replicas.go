@@ -30,7 +30,11 @@ const (
 
 // A replicaCount counts the machines that store files by the state of their replica of one version. down counts the
 // nodes that may store files but have no machine key.
-type replicaCount struct{ complete, pending, failed, down int }
+type replicaCount struct {
+	complete, pending, failed, down int
+
+	absent int // like down, but also after they have come to count as failed
+}
 
 type verdict int
 
@@ -99,6 +103,7 @@ func (p *put) countReplicas(running, others map[string]string) (t replicaCount, 
 			continue
 		}
 		lacking = append(lacking, name+reasonDown)
+		t.absent++
 		if time.Since(p.discovery.first) < joinTimeout {
 			t.down++
 		} else {
@@ -147,7 +152,7 @@ func (p *put) awaitReplicas(ctx context.Context, next record) ([]clientv3.Cmp, e
 			return copies, nil
 		case v == verdictFail:
 			do := "fix the problem on one of those machines, and put the files again"
-			if !slices.ContainsFunc(lacking, func(why string) bool { return !strings.HasSuffix(why, reasonDown) }) {
+			if t.absent == len(lacking) {
 				do = "start one of those machines; or accept a single copy, with --copies 1 or PutOptions.Copies; " +
 					"if a member is permanently lost: peer member remove NAME"
 			}
