@@ -64,13 +64,13 @@ type Client struct {
 
 	// Owned by run.
 	cluster rules.Hash                     // the cluster that serves this node
-	list    []rules.ListEntry              // the last list from a member of home
+	list    []rules.ListEntry              // the last list from a member of cluster
 	probes  map[netip.AddrPort]clientProbe // the last result from each address
 }
 
 type clientProbe struct {
-	status *rules.PeerStatus // the last answer; nil if there was never one
-	when   time.Time         // of that answer
+	status *rules.PeerStatus // the last response; nil if there was never one
+	when   time.Time         // of that response
 	err    error             // why the last request failed
 }
 
@@ -212,8 +212,8 @@ func (c *Client) updateMembers() {
 }
 
 // chooseCluster returns the cluster that serves a client. If two clusters with the same name exist, the
-// client must not read from one and write to the other. So the client keeps its current cluster,
-// home, while any member of that cluster answers.
+// client must not read from one and write to the other. So the client keeps its current cluster
+// while any member of that cluster answers.
 func chooseCluster(home rules.Hash, probes map[netip.AddrPort]clientProbe) rules.Hash {
 	count := map[rules.Hash]int{}
 	for _, h := range probes {

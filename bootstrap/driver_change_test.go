@@ -206,7 +206,7 @@ func TestClusterIsLost(t *testing.T) {
 	})
 }
 
-// A leader that reaches most voters only by raft, and not by Server, declares none dead.
+// A leader that reaches most voters only by raft, and not by RPC, declares none dead.
 func TestLeaderWithoutRPCRemovesNobody(t *testing.T) {
 	testenv.Long(t)
 	virtual(t, func(t *testing.T, w *fleet) {

@@ -209,7 +209,7 @@ func (n *vnode) save(s rules.State) error {
 	return nil
 }
 
-// probe simulates a Server with 1ms of latency each way and a JSON-encoded response.
+// probe simulates an RPC with 1ms of latency each way and a JSON-encoded response.
 func (n *vnode) probe(ctx context.Context, addr netip.AddrPort, from rpc.Caller) (rules.PeerStatus, error) {
 	if n.prober != nil {
 		return n.prober(ctx, addr, from)

@@ -42,7 +42,7 @@ func TestProbesBeforeStart(t *testing.T) {
 		{"it is off", false, false, never, preStartTimeout},
 		{"it is off after a boot", true, false, never, preStartBootTimeout},
 		{"it boots too", true, false, 12 * time.Second, 12 * time.Second},
-		{"it votes too", true, true, never, 0},
+		{"it votes too", true, true, never, logExchangeBootTimeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began, at := time.Now(), netip.MustParseAddrPort("10.0.0.2:4781")

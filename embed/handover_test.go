@@ -173,7 +173,7 @@ func TestUnfitLeaderDelaysNoWrite(t *testing.T) {
 	rest := without(ms, l)
 	defer rest[0].BeginEndlessWrite()() // a handover would wait for it
 	eventually(t, "another member leads", func() bool {
-		l.Yield("a test asks for it")
+		l.RequestStepDown("a test asks for it")
 		if l.DelaysWrites() {
 			t.Fatal("writes are delayed")
 		}

@@ -19,7 +19,7 @@ func TestInspectUnreadableDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d, err := embed.Inspect(cfg); err == nil {
-		t.Errorf("Look returned %+v, want an error", d)
+		t.Errorf("Inspect returned %+v, want an error", d)
 	}
 }
 
@@ -30,7 +30,7 @@ func TestInspectWithoutLog(t *testing.T) {
 	stop(t, startReady(t, cfg))
 	cfg.WALDir = t.TempDir()
 	if d, err := embed.Inspect(cfg); !errors.Is(err, embed.ErrDamaged) {
-		t.Errorf("Look returned %+v, %v, want ErrDamaged", d, err)
+		t.Errorf("Inspect returned %+v, %v, want ErrDamaged", d, err)
 	}
 }
 

@@ -96,9 +96,12 @@ func (m *Member) transferLeadership(ctx context.Context, to uint64) error {
 	}
 }
 
-// Yield asks the member to transfer raft leadership, if it leads and another voter is fit to lead. why is logged.
-// Yield does not wait. It is for a member that is unfit to lead, so it delays no writes, and some may fail.
-func (m *Member) Yield(why string) { m.transferer.Yield(leadership.Request{Reason: why}) }
+// RequestStepDown asks the member to transfer raft leadership, if it leads and another voter is fit to lead. why is
+// logged. RequestStepDown does not wait. It is for a member that is unfit to lead, so it delays no writes, and some may
+// fail.
+func (m *Member) RequestStepDown(why string) {
+	m.transferer.RequestStepDown(leadership.Request{Reason: why})
+}
 
 // changeMembership proposes one change. It reserves a third of ctx's time to find out the outcome.
 func (m *Member) changeMembership(ctx context.Context, what string,

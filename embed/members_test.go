@@ -182,7 +182,7 @@ func TestJoinUnreachableCluster(t *testing.T) {
 		}
 	}
 	if d, err := embed.Inspect(c); err != nil || d.Log {
-		t.Errorf("Look returned %+v, %v", d, err)
+		t.Errorf("Inspect returned %+v, %v", d, err)
 	}
 }
 
@@ -199,7 +199,7 @@ func TestJoinAgain(t *testing.T) {
 		}
 		stop(t, m)
 		if d, err := embed.Inspect(c); err != nil || !d.Unborn {
-			t.Errorf("Look returned %+v, %v", d, err)
+			t.Errorf("Inspect returned %+v, %v", d, err)
 		}
 	}
 }

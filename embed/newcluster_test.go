@@ -34,7 +34,7 @@ func restoreSnapshot(t *testing.T, c embed.Config, file string, at int64) embed.
 		t.Fatal(err)
 	}
 	if d, err := embed.Inspect(c); err != nil || d.ClusterID != cluster || d.MemberID != member {
-		t.Errorf("Refound returned %x and %x, but Look returned %+v, %v", cluster, member, d, err)
+		t.Errorf("Refound returned %x and %x, but Inspect returned %+v, %v", cluster, member, d, err)
 	}
 	return c
 }

@@ -234,7 +234,7 @@ func TestUnfitLeaderStepsDown(t *testing.T) {
 	for range 2 {
 		l := leader(t, ms)
 		eventually(t, "leadership is transferred", func() bool {
-			l.Yield("a test asks for it")
+			l.RequestStepDown("a test asks for it")
 			return l.ServePeerRequest("/quorate/fit") == 503 && !leads(l)
 		})
 		yielded = append(yielded, l)

@@ -46,7 +46,7 @@ func TestUnreadableRecordIsCorrupt(t *testing.T) {
 		_, looked := embed.Inspect(c)
 		_, examined := embed.Examine(c)
 		_, started := embed.Start(t.Context(), c)
-		for call, err := range map[string]error{"Look": looked, "Examine": examined, "Start": started} {
+		for call, err := range map[string]error{"Inspect": looked, "Examine": examined, "Start": started} {
 			if !errors.Is(err, embed.ErrDamaged) {
 				t.Errorf("%s, with a record that %s: %v", call, name, err)
 			}

@@ -48,7 +48,7 @@ func startWithoutDescriptors(dir string) error {
 	c := config(dir)
 	defer exhaustDescriptors()()
 	if d, err := embed.Inspect(c); !errors.Is(err, embed.ErrConfig) {
-		return fmt.Errorf("Look returned %+v, %v", d, err)
+		return fmt.Errorf("Inspect returned %+v, %v", d, err)
 	}
 	return startError(c)
 }

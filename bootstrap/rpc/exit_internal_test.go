@@ -9,7 +9,8 @@ import (
 
 func TestParseExitRequest(t *testing.T) {
 	const valid = `{"format":1,"since":1,"cluster":"c","node":"0123456789abcdef","leases":[1,-2]}`
-	if notice, status := parseRequest[exitRequest]([]byte(valid), "c"); status != http.StatusOK || notice.Node != "0123456789abcdef" || !slices.Equal(notice.Leases, []int64{1, -2}) {
+	notice, status := parseRequest[exitRequest]([]byte(valid), "c")
+	if status != http.StatusOK || notice.Node != "0123456789abcdef" || !slices.Equal(notice.Leases, []int64{1, -2}) {
 		t.Errorf("%+v, %d", notice, status)
 	}
 	for body, want := range map[string]int{

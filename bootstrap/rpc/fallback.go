@@ -28,7 +28,7 @@ type memberAddrs struct {
 	others        []netip.AddrPort // the most promising first; never modified in place
 	last          netip.AddrPort   // where it has last responded
 	proven        bool             // it has responded at one of the others, so they are not just addresses that it has lost
-	fallbackSince time.Time        // see Answer.FallbackSince
+	fallbackSince time.Time        // see PeerStatus.FallbackSince
 }
 
 // setAdvertised keeps the former address among the others.

@@ -68,7 +68,8 @@ func TestRPCRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, resp, from := respond(q, "acme", func() rules.PeerStatus {
-		return rules.NewPeerStatus(own, rules.Own{Cluster: "acme", Voters: 3, Advertise: rules.Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"}})
+		return rules.NewPeerStatus(own, rules.Own{Cluster: "acme", Voters: 3,
+			Advertise: rules.Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"}})
 	})
 	if code != http.StatusOK || from != (Caller{own.ID, own.Boot, at, 7}) {
 		t.Fatalf("status %d, from %+v", code, from)

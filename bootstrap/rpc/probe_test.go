@@ -121,7 +121,7 @@ func TestProbe(t *testing.T) {
 		}
 	}
 	if n := s.requests.Load(); n != 3 {
-		t.Errorf("Asked was called %d times, want 3", n)
+		t.Errorf("OnProbe was called %d times, want 3", n)
 	}
 	s.rpc.Close()
 	if _, err := cl.Probe(t.Context(), s.addr, caller); !errors.Is(err, rpc.ErrUnreachable) {

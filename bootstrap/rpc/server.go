@@ -28,7 +28,7 @@ const (
 
 // ServerConfig is what [Serve] needs.
 type ServerConfig struct {
-	Listener net.Listener // from [Bind]; closed with the Server, or when Serve fails
+	Listener net.Listener // from bootstrap.Bind; closed with the Server, or when Serve fails
 	// TLS must require and verify client certificates of the cluster's voters. Every caller with such a
 	// certificate is trusted. Use GetCertificate for renewal. GetConfigForClient is refused, since it
 	// could return a weaker configuration.
@@ -57,7 +57,7 @@ type ServerConfig struct {
 	Logger *slog.Logger // discards if nil
 	Gate   *gossip.Gate // for tests
 
-	// Reached is called like Asked, with the local address at which another machine's request arrived. It may be nil.
+	// Reached is called like OnProbe, with the local address at which another machine's request arrived. It may be nil.
 	Reached func(by Caller, local netip.Addr)
 	// Witness answers a node that asks at which of its addresses this one reaches it (see [Client.Witness]). If nil,
 	// such requests get 404.

@@ -7,7 +7,7 @@ import (
 
 // This file builds the advice that `peer status` shows for a cluster that is unavailable. It must recommend
 // `peer take-over` only on a node that would accept it. So each node calls MayTakeOver for itself, and reports the
-// result in Answer.TakesOver.
+// result in PeerStatus.TakesOver.
 
 // A survivor is a machine whose data could start a new cluster, after the old cluster has lost its majority.
 type survivor struct {
@@ -84,7 +84,7 @@ func (d *decision) adviseLeaderless() string {
 	return "start a machine that still has the data, and see how to continue: peer status there"
 }
 
-// adviseTakenOver says how to keep this node's data although it has yielded to another cluster.
+// adviseTakenOver says how to keep this node's data although it has stopped in favour of another cluster.
 func (d *decision) adviseTakenOver() string {
 	refusal := d.takeOverVerdict().Refusal
 	if refusal == nil {

@@ -42,7 +42,7 @@ func (d *decision) seedsHash() Hash {
 }
 
 // collectFacts gathers what every plan needs: warnings, evidence of another cluster, and the highest attempt.
-// Evidence and attempts never become stale, so answers from earlier rounds count too.
+// Proofs and attempts never become stale, so answers from earlier rounds count too.
 func (d *decision) collectFacts() {
 	d.pledgeHash = d.state.Pledged()
 	d.maxAttempt = d.state.Attempt
@@ -82,7 +82,7 @@ func (d *decision) freshStatus(i int) *PeerStatus {
 	return d.lastStatus(i)
 }
 
-// proofFrom returns proof that a cluster other than the pledged one exists, or nil. Answer.Started is no proof,
+// proofFrom returns proof that a cluster other than the pledged one exists, or nil. PeerStatus.Started is no proof,
 // since that cluster may never reach a quorum.
 //
 // It implements the rule "evidence".

@@ -184,7 +184,7 @@ func (d *decision) canResume(sup *Supersession) bool {
 
 // hasRecoveredCommits reports whether this stopped member has the missing entries after all. A member runs until the
 // decision to stop is saved; meanwhile it receives entries, and may even be elected. Its log must contain the source's
-// last committed entry, and that must reach need and every other voter's Answer.CatchUp.
+// last committed entry, and that must reach need and every other voter's PeerStatus.CatchUp.
 func (d *decision) hasRecoveredCommits(source *PeerStatus, need uint64) bool {
 	for _, st := range d.comparableLogs() {
 		need = max(need, st.CatchUp)
@@ -333,8 +333,8 @@ func (d *decision) checkLogConflict() *Supersession {
 // committedSince counts the committed entries from index at onwards. The result is at least 1.
 func committedSince(h *History, at uint64) uint64 { return max(h.Committed, at) - at + 1 }
 
-// rivalDiscardedData implements rule 5: a member resumes once the node that it yielded to has discarded its data. An
-// unreachable node proves nothing. Neither does an answer without a log, since that may only be unreadable.
+// rivalDiscardedData implements rule 5: a member resumes once the node that it stopped in favour of has discarded its
+// data. An unreachable node proves nothing. Neither does an answer without a log, since that may only be unreadable.
 //
 // It implements the rule "the stop stays".
 func (d *decision) rivalDiscardedData(sup *Supersession) bool {
@@ -385,8 +385,8 @@ func (d *decision) explainSupersession(sup *Supersession) Reason {
 	return r
 }
 
-// Disputed reports whether this node has yielded to a member that has reported its log in this round. An operator
-// may then discard this node's data although the cluster has no leader.
+// Disputed reports whether this node has stopped in favour of a member that has reported its log in this round. An
+// operator may then discard this node's data although the cluster has no leader.
 func Disputed(s State, v View) bool {
 	d := decision{state: &s, view: &v}
 	return s.Superseded != nil && s.Superseded.Member != 0 && d.logOf(s.Superseded.Member) != nil

@@ -6,8 +6,8 @@ import (
 )
 
 // A host name on the join list stands for one machine. The node on that machine claims the name: it reports the name to
-// other nodes in Answer.Is. DNS only helps to find the machine. But if DNS resolves the name to another machine, the
-// claim does not count. So a cluster can form without DNS, and wrong DNS records cannot create two clusters.
+// other nodes in PeerStatus.Is. DNS only helps to find the machine. But if DNS resolves the name to another machine,
+// the claim does not count. So a cluster can form without DNS, and wrong DNS records cannot create two clusters.
 
 // OpenList is the only entry of Own.Join if the join list names no machine. DNS or the application's Discover function
 // then finds the machines.

@@ -140,7 +140,7 @@ type Observation struct {
 	Addr   netip.AddrPort // where it was asked: the address of its cluster RPC
 	Status *PeerStatus    // its last answer; nil if it never answered
 
-	// Fresh says that Answer is the reply to a request of this round, as the request's nonce proves. An older answer
+	// Fresh says that Status is the reply to a request of this round, as the request's nonce proves. An older answer
 	// counts only for facts that are never undone, for example that a cluster exists, or that a roster was aborted.
 	Fresh bool
 	// Stable says that the node has been answering for at least 500 ms without a restart (a change of its boot ID).
@@ -222,8 +222,8 @@ type Plan struct {
 	// locks to other processes.
 	Overtaken bool
 
-	// Unshared counts the entries at the end of this node's log that the new cluster (Home) lacks after a take-over. It
-	// is set only if Kind is [Expel].
+	// Unshared counts the entries at the end of this node's log that the new cluster (TargetCluster) lacks after a
+	// take-over. It is set only if Kind is [Expel].
 	Unshared uint64
 
 	Corruption string    // why the member must not run on its data: CorruptionFiles or another Corruption constant

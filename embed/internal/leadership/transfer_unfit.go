@@ -38,8 +38,8 @@ type Request struct {
 	Healthy bool
 }
 
-// Yield requests a transfer, if this member leads and another voter is fit. It does not block.
-func (tr *Transferer) Yield(r Request) {
+// RequestStepDown requests a transfer, if this member leads and another voter is fit. It does not block.
+func (tr *Transferer) RequestStepDown(r Request) {
 	select {
 	case tr.requests <- r:
 	default:

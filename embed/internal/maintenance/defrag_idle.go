@@ -92,7 +92,7 @@ func (m *Maintainer) maybeDefragment(ctx context.Context, p *idlePolicy, justSta
 	case skipDefrag:
 		return nil
 	case yieldFirst:
-		m.member.Yield("it is about to defragment its database")
+		m.member.RequestStepDown("it is about to defragment its database")
 		return nil
 	case defragWithLock:
 		unlock, err := m.TryLockDefrag(ctx)

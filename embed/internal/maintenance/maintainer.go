@@ -30,8 +30,8 @@ type Member interface {
 	// RunAttached runs f while the server cannot close its database. It returns early if the member stops.
 	RunAttached(f func() error) error
 	Client() *clientv3.Client
-	// Yield requests a leadership transfer without waiting for it.
-	Yield(reason string)
+	// RequestStepDown requests a leadership transfer without waiting for it.
+	RequestStepDown(reason string)
 	// LastChange scans the history that was added since its previous call.
 	LastChange() int64
 }

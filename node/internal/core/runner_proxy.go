@@ -91,8 +91,8 @@ func (s *RouterSocket) Open() {
 	s.stop = c.Router.Serve(l)
 }
 
-// Yield closes the socket, for a member that is about to open it.
-func (s *RouterSocket) Yield() {
+// Release closes the socket, for a member that is about to open it.
+func (s *RouterSocket) Release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ownedByMember = true

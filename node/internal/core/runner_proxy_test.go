@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/node/internal/fallback"
 )
 
-// unreachableMembers is enough for an uplink that gets no call.
+// unreachableMembers is enough for a remote connection that gets no call.
 type unreachableMembers struct{ router.Members }
 
 func (unreachableMembers) Dial(context.Context) (net.Conn, error) { return nil, net.ErrClosed }

@@ -35,7 +35,8 @@ func (s *fallbackState) observe(m *embed.Member, leaderless time.Duration) fallb
 	return symptoms
 }
 
-// maybeFallBack returns an uplink if m is unhealthy and remote members perform better. Otherwise it returns nil.
+// maybeFallBack returns a remote connection if m is unhealthy and remote members perform better. Otherwise it returns
+// nil.
 func (s *fallbackState) maybeFallBack(ctx context.Context, m *embed.Member, symptoms fallback.Symptoms) *router.Remote {
 	cause := s.Evaluate(symptoms, time.Now())
 	if cause == fallback.None {
@@ -64,7 +65,7 @@ func remoteIsBetter(ctx context.Context, up *router.Remote, m *embed.Member, cau
 	case cause == fallback.Slow && !compareLatency(ctx, m.Prove, up.Read).LocalLags():
 		return false
 	case isLeader: // all writes and renewals would still wait for this member
-		m.Yield("it serves reads much more slowly than another member")
+		m.RequestStepDown("it serves reads much more slowly than another member")
 		return false
 	}
 	readCtx, cancel = context.WithTimeout(ctx, queryTimeout)

@@ -45,7 +45,7 @@ func (r *route) Lead(ctx context.Context, leaderID func(context.Context) (uint64
 			if err == nil {
 				return c, nil
 			}
-			leaderID = r.queryUpstream // uses the newest uplink
+			leaderID = r.queryUpstream // uses the newest remote connection
 			if errors.Is(err, rpc.ErrFull) {
 				wait.Sleep(ctx, fullBackoff+rand.N(fullBackoff))
 			}
@@ -59,7 +59,7 @@ func (r *route) Lead(ctx context.Context, leaderID func(context.Context) (uint64
 
 // findLeader returns the leader's address, if known. It calls leaderID, which uses the existing connection, and queries
 // all members only if that fails: the handshakes of a thousand proxy nodes would take seconds. A partitioned upstream
-// may briefly name a stale leader, but it serves no reads, so the uplink soon abandons it.
+// may briefly name a stale leader, but it serves no reads, so the remote connection soon abandons it.
 func (r *route) findLeader(ctx context.Context, leaderID func(context.Context) (uint64, error)) (netip.AddrPort, bool) {
 	short, cancel := context.WithTimeout(ctx, queryAllDelay)
 	defer cancel()

@@ -31,7 +31,7 @@ type Node interface {
 	Go(func())
 }
 
-// A Runner owns the local member, and routes requests to it or to an uplink.
+// A Runner owns the local member, and routes requests to it or to a remote connection.
 type Runner interface {
 	Current() (*embed.Member, <-chan struct{})
 	Ready() <-chan struct{}
@@ -42,7 +42,7 @@ type Runner interface {
 // A Socket is etcd.sock while no member owns it.
 type Socket interface {
 	Open()
-	Yield()
+	Release()
 	Reclaim()
 }
 
@@ -70,7 +70,7 @@ const (
 	// admissionTimeout is how long a node waits to become a member before it proxies. Admission can take long, for
 	// example while sending a raft snapshot would block all writes.
 	admissionTimeout = 15 * time.Second
-	// drainTimeout is how long in-flight requests may continue on an uplink that is no longer needed.
+	// drainTimeout is how long in-flight requests may continue on a remote connection that is no longer needed.
 	drainTimeout = 5 * time.Second
 )
 
@@ -129,8 +129,8 @@ type proxyLoop struct {
 	lastRefresh  time.Time // when a client last requested a new member list
 }
 
-// step routes requests to the local member m, which may be nil, or to an uplink. The returned channel, if any, fires
-// when m may turn out to be slow before the next tick.
+// step routes requests to the local member m, which may be nil, or to a remote connection. The returned channel, if
+// any, fires when m may turn out to be slow before the next tick.
 func (l *proxyLoop) step(ctx context.Context, m *embed.Member, ready <-chan struct{}, d bootstrap.DriverStatus) <-chan time.Time {
 	l.trackAdmission(m, d)
 	l.checkVoters(ctx, d)
@@ -182,7 +182,7 @@ func (l *proxyLoop) checkVoters(ctx context.Context, d bootstrap.DriverStatus) {
 	}
 }
 
-// remoteWithoutMember returns the uplink that a node without a member should use, or nil.
+// remoteWithoutMember returns the remote connection that a node without a member should use, or nil.
 func (l *proxyLoop) remoteWithoutMember(ctx context.Context, d bootstrap.DriverStatus) *router.Remote {
 	admissionOverdue := !l.joiningSince.IsZero() && time.Since(l.joiningSince) >= admissionTimeout
 	switch {
@@ -194,7 +194,7 @@ func (l *proxyLoop) remoteWithoutMember(ctx context.Context, d bootstrap.DriverS
 	return l.remote
 }
 
-// remoteWithMember returns the uplink to use instead of the ready member m, or nil.
+// remoteWithMember returns the remote connection to use instead of the ready member m, or nil.
 func (l *proxyLoop) remoteWithMember(ctx context.Context, m *embed.Member) (next *router.Remote, recheck <-chan time.Time) {
 	switch {
 	case l.remote == nil:
@@ -214,7 +214,7 @@ func (l *proxyLoop) remoteWithMember(ctx context.Context, m *embed.Member) (next
 	return l.remote, nil
 }
 
-// checkRemote reacts to failures that the uplink cannot detect or repair itself.
+// checkRemote reacts to failures that the remote connection cannot detect or repair itself.
 func (l *proxyLoop) checkRemote(d bootstrap.DriverStatus) {
 	if !d.ProbedAt.Equal(l.lastRound) && !leaderReachable(d) {
 		l.remote.SuspectWritePath() // a node that never writes would not notice it otherwise
@@ -226,7 +226,7 @@ func (l *proxyLoop) checkRemote(d bootstrap.DriverStatus) {
 }
 
 func (l *proxyLoop) stop() {
-	l.Socket.Yield()
+	l.Socket.Release()
 	if l.remote != nil {
 		l.Runner.SetRemote(nil, fallback.None) // do this first, so that no watch is resumed on the closed connection
 		l.remote.Close()
@@ -243,7 +243,7 @@ func (p *Proxy) switchRemote(ctx context.Context, old, next *router.Remote, caus
 		p.Go(func() { p.RevokeInherited(ctx) })
 	case old != nil && next == nil:
 		if m := p.Member(); m == nil {
-			p.Socket.Yield()
+			p.Socket.Release()
 			p.Socket.Reclaim()
 		}
 		p.Go(func() {
@@ -276,7 +276,7 @@ func votersCaughtUp(list []rules.ListEntry, want int) bool {
 	return voters >= want
 }
 
-// openRemote returns a new uplink, or nil if no member is available.
+// openRemote returns a new remote connection, or nil if no member is available.
 func (r *route) openRemote(ctx context.Context) *router.Remote {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -284,7 +284,7 @@ func (r *route) openRemote(ctx context.Context) *router.Remote {
 	if err != nil {
 		return nil
 	}
-	r.setSpare(c) // for the uplink's first Dial
+	r.setSpare(c) // for the remote connection's first Dial
 	up, err := router.NewRemote(r)
 	if err != nil {
 		r.log.Warn("use the members of other nodes", "err", err)
