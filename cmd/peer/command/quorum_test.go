@@ -31,6 +31,7 @@ func nodeWith(t *testing.T, quorum bool, serve func(net.Listener), edits ...func
 	etcd := listen("etcd.sock")
 	serve(etcd)
 	mux := http.NewServeMux()
+	mux.HandleFunc("GET /livez", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
 		s := node.Status{Version: node.StatusVersion, Phase: node.Running, Quorum: quorum, Etcd: node.EtcdStatus{Socket: etcd.Addr().String()}}
 		if !quorum {

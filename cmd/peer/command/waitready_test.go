@@ -19,6 +19,7 @@ func unsettledNode(t *testing.T, members ...node.MemberStatus) string {
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
 		json.NewEncoder(w).Encode(node.Status{Version: node.StatusVersion, Phase: node.Running, Quorum: true, Members: members})
 	})
+	mux.HandleFunc("GET /livez", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.RawQuery != "" {
 			http.Error(w, "not yet", http.StatusServiceUnavailable)
