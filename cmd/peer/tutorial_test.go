@@ -104,7 +104,7 @@ func TestTutorial(t *testing.T) {
 		await("out", fmt.Sprintf("block %d is done", i))
 		if kills {
 			// Only the two survivors can write after that line.
-			await("shop/shop.log", `(?s)was killed.*leads.*shipped.*shipped`)
+			await("shop/shop.log", `(?s)was killed.* leads\n.*shipped \S+ \(2 clerks\)`)
 			killed = true
 		}
 	}
