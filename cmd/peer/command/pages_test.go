@@ -100,6 +100,9 @@ func writeHelp(b *strings.Builder, path []cmdline.Level) {
 			text, common = lines.ReplaceAllString(text, ""), append(common, strings.Fields(f[0])[0])
 		}
 	}
+	if withoutKeys := configFlagLines.ReplaceAllString(text, ""); strings.Contains(text, "   --cluster NAME ") && cmdline.PathName(path) != "peer run" {
+		text, common = withoutKeys, append(common, "and the configuration's flags, as for peer run")
+	}
 	if len(common) > 0 {
 		text += "   " + strings.Join(common, ", ")
 	}
@@ -111,6 +114,15 @@ var commonFlags = [][2]string{
 	{"--timeout D", "give up after D (default: 10s)"},
 	{"--socket PATH", `the node's control socket is PATH (default: "/run/peer/peer.sock") [$PEER_SOCKET]`},
 }
+
+// configFlagLines matches the help of each flag that sets a key of the configuration.
+var configFlagLines = func() *regexp.Regexp {
+	var flags []string
+	for _, k := range configKeys {
+		flags = append(flags, k.flag())
+	}
+	return regexp.MustCompile(`(?m)^   --(` + strings.Join(flags, "|") + `) .*\n( {10}.*\n)*`)
+}()
 
 // flagLines matches the help of a flag, however it is wrapped.
 func flagLines(names, usage string) *regexp.Regexp {

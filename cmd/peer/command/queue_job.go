@@ -27,15 +27,15 @@ const (
 const waitRetention = 10 * time.Minute
 
 const refHelp = "REF is what enqueue printed. An ID given with --id works for ten minutes, and after that\n" +
-	"names the newest item with that ID that is queued, a dead letter or retained. enqueue --ref\n" +
-	"prints a REF that always names the same item, and is faster to find."
+	"names the newest job with that ID that is queued, a dead letter or retained. enqueue --ref\n" +
+	"prints a REF that always names the same job, and is faster to find."
 
 func queueLookupCommand(o Options) *cli.Command {
 	return command(&cli.Command{
-		Name: "lookup", Usage: "print the state of one item", ArgsUsage: "NAME REF",
+		Name: "lookup", Usage: "print the state of one job", ArgsUsage: "NAME REF",
 		Description: "The state is ready, delayed, blocked, running, dead or not_found; with enqueue --retain\n" +
-			"also done or cancelled. A running item also has its progress, if its handler reports any.\n" +
-			"Exits with 3 if the item is not found.\n\n" + refHelp,
+			"also done or cancelled. A running job also has its progress, if its handler reports any.\n" +
+			"Exits with 3 if the job is not found.\n\n" + refHelp,
 		Flags: requestFlags(o, outputFlag("table", "json", "yaml")),
 	}, func(c *call) error {
 		return c.withQueue("look up an item of", func(ctx context.Context, q *rawQueue) error {
@@ -66,8 +66,8 @@ func jobTable(w io.Writer, job recipes.JobInfo) {
 
 func queueCancelCommand(o Options) *cli.Command {
 	return command(&cli.Command{
-		Name: "cancel", Usage: "cancel an item, even a running one, and all items that depend on it", ArgsUsage: "NAME REF",
-		Description: "The item is never delivered again, and its handler is told to stop. Exits with 3 if it\n" +
+		Name: "cancel", Usage: "cancel a job, even a running one, and all jobs that depend on it", ArgsUsage: "NAME REF",
+		Description: "The job is never delivered again, and its handler is told to stop. Exits with 3 if it\n" +
 			"has finished already. If its consumer has died, this command waits for that consumer's\n" +
 			"TTL. It exits with 8 if the cancellation is unconfirmed at the timeout, and is safe to\n" +
 			"repeat.\n\n" + refHelp,
@@ -79,9 +79,9 @@ func queueCancelCommand(o Options) *cli.Command {
 
 func queueWaitCommand(o Options) *cli.Command {
 	return command(&cli.Command{
-		Name: "wait", Usage: "wait until an item has finished, and print its result", ArgsUsage: "NAME REF",
-		Description: "Exits with 0 if the item is done, 3 at the timeout, 6 if it is a dead letter, 7 if it was\n" +
-			"cancelled, and 8 if it is gone and its outcome is unknown. An item is known to be done\n" +
+		Name: "wait", Usage: "wait until a job has finished, and print its result", ArgsUsage: "NAME REF",
+		Description: "Exits with 0 if the job is done, 3 at the timeout, 6 if it is a dead letter, 7 if it was\n" +
+			"cancelled, and 8 if it is gone and its outcome is unknown. A job is known to be done\n" +
 			"only if it was enqueued with --retain.\n\n" + refHelp,
 		Flags: []cli.Flag{unquoteFlag(), timeoutFlag("exit with 3 after waiting for `D`; 0 means no limit", 0), socketFlag(o)},
 	}, func(c *call) error {

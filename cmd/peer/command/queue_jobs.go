@@ -17,12 +17,12 @@ import (
 
 func queueJobsCommand(o Options) *cli.Command {
 	return command(&cli.Command{
-		Name: "jobs", Usage: "list the items of a queue with their states, including finished ones", ArgsUsage: "NAME",
-		Description: "The list is sorted by priority, and then roughly by age. It has an item that is done or\n" +
+		Name: "jobs", Usage: "list the jobs of a queue with their states, including finished ones", ArgsUsage: "NAME",
+		Description: "The list is sorted by priority, and then roughly by age. It has a job that is done or\n" +
 			"cancelled only while its outcome is retained; see enqueue --retain.",
 		Flags: requestFlags(o,
-			&cli.StringFlag{Name: "state", Usage: "list only items in `STATE`: ready, delayed, blocked (or waiting), running (or taken), dead, done or cancelled"},
-			&cli.IntFlag{Name: "max", Usage: "print at most `N` items", DefaultText: "all"},
+			&cli.StringFlag{Name: "state", Usage: "list only jobs in `STATE`: ready, delayed, blocked (or waiting), running (or taken), dead, done or cancelled"},
+			&cli.IntFlag{Name: "max", Usage: "print at most `N` jobs", DefaultText: "all"},
 			&cli.BoolFlag{Name: "values", Usage: "also print payloads, results and progress", DisableDefaultText: true},
 			outputFlag("table", "json")),
 	}, runQueueJobs)

@@ -20,36 +20,36 @@ import (
 
 func receiveCommand(o Options) *cli.Command {
 	return command(&cli.Command{
-		Name: "receive", Usage: "run a command on the next item", ArgsUsage: "NAME -- CMD [ARG…]",
-		Description: "Waits for an item and runs CMD, with the item's value on stdin and its ID in\n" +
+		Name: "receive", Usage: "run a command on the next job", ArgsUsage: "NAME -- CMD [ARG…]",
+		Description: "Waits for a job and runs CMD, with the job's value on stdin and its ID in\n" +
 			"PEER_ITEM. The value is JSON with a final line break, so a text is in quotes unless\n" +
 			"--text is set. A zero byte in the ID is written as %00.\n\n" +
-			"PEER_FENCE is a number that grows with every delivery. If CMD exits with 0, the item is\n" +
+			"PEER_FENCE is a number that grows with every delivery. If CMD exits with 0, the job is\n" +
 			"done. Otherwise it has failed, and is retried later. Exits with CMD's code, or with 3 if\n" +
-			"no item came in time.\n\n" +
-			"With --result, CMD's stdout is the item's result, for queue wait. It is stored as a string\n" +
-			"if it is not JSON, or with --text. Output over 64 KiB makes the item a dead letter.\n\n" +
-			"The item is done only when all processes that CMD started have exited; daemons do not\n" +
+			"no job came in time.\n\n" +
+			"With --result, CMD's stdout is the job's result, for queue wait. It is stored as a string\n" +
+			"if it is not JSON, or with --text. Output over 64 KiB makes the job a dead letter.\n\n" +
+			"The job is done only when all processes that CMD started have exited; daemons do not\n" +
 			"count. If this process is about to lose its lease, CMD and all processes that it\n" +
-			"started get TERM and then KILL, before another consumer can get the item. The same\n" +
+			"started get TERM and then KILL, before another consumer can get the job. The same\n" +
 			"happens if this process is killed or suspended. When this process is asked to stop,\n" +
 			"those processes get TERM, and KILL five seconds later.\n\n" +
 			"--at-once and --per-second limit all consumers of the queue together. Give every\n" +
 			"consumer the same values. Each consumer has an equal share of the limit, even while it\n" +
 			"is idle. --at-once is exact, but --per-second can be exceeded while consumers come and\n" +
-			"go. With --per-second, a consumer takes its first item after a second; a limit below 1\n" +
+			"go. With --per-second, a consumer takes its first job after a second; a limit below 1\n" +
 			"needs --loop. queue limit stores limits that bind every consumer.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "loop", Usage: "handle item after item, until this command is stopped", DisableDefaultText: true},
-			&cli.IntFlag{Name: "at-once", Usage: "let all consumers together work on at most `N` items at a time", DefaultText: "no limit"},
-			&cli.Float64Flag{Name: "per-second", Usage: "let all consumers together begin at most `N` items per second", DefaultText: "no limit"},
-			&cli.DurationFlag{Name: "time-limit", Usage: "stop CMD after `D`, and count the item as failed", DefaultText: "no limit"},
-			&cli.IntFlag{Name: "max-dead", Usage: "keep the latest `N` dead letters, and those that items wait for", DefaultText: "all"},
-			&cli.BoolFlag{Name: "result", Usage: "store CMD's stdout as the item's result", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "loop", Usage: "handle job after job, until this command is stopped", DisableDefaultText: true},
+			&cli.IntFlag{Name: "at-once", Usage: "let all consumers together work on at most `N` jobs at a time", DefaultText: "no limit"},
+			&cli.Float64Flag{Name: "per-second", Usage: "let all consumers together begin at most `N` jobs per second", DefaultText: "no limit"},
+			&cli.DurationFlag{Name: "time-limit", Usage: "stop CMD after `D`, and count the job as failed", DefaultText: "no limit"},
+			&cli.IntFlag{Name: "max-dead", Usage: "keep the latest `N` dead letters, and those that jobs wait for", DefaultText: "all"},
+			&cli.BoolFlag{Name: "result", Usage: "store CMD's stdout as the job's result", DisableDefaultText: true},
 			unquoteFlag(),
 			exactFlag(),
 			timeoutFlag("exit with 3 after waiting for `D`; 0 means no limit", 0),
-			ttlFlag("if this process dies, another consumer gets the item after `D` (at least 2s)"),
+			ttlFlag("if this process dies, another consumer gets the job after `D` (at least 2s)"),
 			socketFlag(o),
 		},
 	}, runReceive)
