@@ -127,7 +127,7 @@ func ExampleConditionQueue() {
 
 	totals := recipes.NewConditionQueue[int](client, "totals", recipes.Condition{
 		IDs: []string{"till 1", "till 2", "till 3"}, After: time.Hour,
-	})
+	}, recipes.QueueOptions{Window: 2 * time.Minute}) // for a round every five minutes, or less often
 	for till, total := range map[string]int{"till 1": 100, "till 2": 200, "till 3": 300} {
 		if _, err := totals.Enqueue(ctx, total, recipes.ItemOptions{ID: till}); err != nil {
 			log.Fatal(err)

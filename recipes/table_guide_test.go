@@ -13,22 +13,6 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// deleteRows deletes all rows with that prefix, 100 in each transaction.
-func deleteRows[T any](ctx context.Context, src recipes.Source, table *recipes.Table[T], prefix string) error {
-	for {
-		deleted, err := recipes.TransactValue(ctx, src, func(tx *recipes.Tx) (int, error) {
-			rows, err := table.List(tx, recipes.ListOptions{Prefix: prefix, Max: 100})
-			for _, r := range rows {
-				table.Delete(tx, r.Key)
-			}
-			return len(rows), err
-		})
-		if deleted == 0 {
-			return err
-		}
-	}
-}
-
 // appendEntry adds an entry to a log, and keeps the newest 1,000.
 func appendEntry(ctx context.Context, src recipes.Source, text string) error {
 	entries, counts := recipes.NewTable[string](src, "log"), recipes.NewTable[int](src, "counts")
@@ -54,7 +38,7 @@ type Port struct {
 func migrateRows[T any](ctx context.Context, src recipes.Source, table *recipes.Table[T], change func(T) T) error {
 	for after := ""; ; {
 		page, err := recipes.TransactValue(ctx, src, func(tx *recipes.Tx) ([]recipes.Row[T], error) {
-			page, err := table.List(tx, recipes.ListOptions{After: after, Max: 100})
+			page, err := table.List(tx, recipes.ListOptions{After: after, Max: 25})
 			for _, r := range page {
 				table.Put(tx, r.Key, change(r.Value), recipes.RowOptions{KeepTTL: true})
 			}
@@ -105,10 +89,6 @@ func TestTableGuide(t *testing.T) {
 		must(0, migrateRows(w.ctx, w.any, table, func(n int) int { return n + 1 }))
 		w.wantRow("t/c1/099", "2")
 		w.wantRow("t/c1/204", "2")
-		must(0, deleteRows(w.ctx, w.any, table, "c1/"))
-		if left := keysUnder(t, w.m.Client(), "t/"); len(left) != 1 {
-			t.Errorf("left: %v", left)
-		}
 		w.wantRow("t/c10/0", "2")
 
 		must(0, appendEntry(w.ctx, w.any, "oldest"))

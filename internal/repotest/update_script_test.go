@@ -9,19 +9,19 @@ import (
 	"testing"
 )
 
-// TestUpdateScriptDownloadsBeforeLock checks that the script of upgrading.md takes no maintenance lock while its mirror
+// TestUpdateScriptDownloadsBeforeLock checks that the script of unattended-updates.md takes no maintenance lock while its mirror
 // is down. A machine that kept the lock would stop the updates of all others. `ctrun systemd` runs the script with apt.
 func TestUpdateScriptDownloadsBeforeLock(t *testing.T) {
 	if _, err := exec.LookPath("sh"); err != nil {
 		t.Skip("it needs a shell")
 	}
-	page, err := os.ReadFile("docs/upgrading.md")
+	page, err := os.ReadFile("docs/unattended-updates.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	found := regexp.MustCompile("(?s)# /usr/local/sbin/nightly-update\n(.*?)```").FindSubmatch(page)
 	if found == nil {
-		t.Fatal("docs/upgrading.md has no update script")
+		t.Fatal("docs/unattended-updates.md has no update script")
 	}
 	for _, mirror := range []string{"up", "down"} {
 		dir := t.TempDir()

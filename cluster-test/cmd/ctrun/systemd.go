@@ -55,7 +55,7 @@ var systemdChecks = []check{
 	{"peer-vip@ waits for the network after a boot, and the status says so", (*fleet).vipBoot, "late network", 3},
 	{"the virtual IP moves when its holder is upgraded, stopped or killed", (*fleet).vipMoves, "end of a holder", 3},
 	{"peer-vip@ starts no node that is down", (*fleet).vipLeavesNode, "", 0},
-	{"the unattended update of docs/upgrading.md reboots one host at a time", (*fleet).unattendedUpdate, "reboot", 3},
+	{"the unattended update of docs/unattended-updates.md reboots one host at a time", (*fleet).unattendedUpdate, "reboot", 3},
 	{"all that was acknowledged is there, and no secret in any journal", (*fleet).last, "", 0},
 	{"a sole voter that boots after a take-over grants no lock", (*fleet).bootAfterTakeOver, "power cut and late network", 1},
 	{"removing keeps the data, purging says what it deletes", (*fleet).purge, "", 0},

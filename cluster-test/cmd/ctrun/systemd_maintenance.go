@@ -44,7 +44,7 @@ done
 echo 'deb [trusted=yes] file:/srv/repo ./' >/etc/apt/sources.list
 `
 
-// unattendedUpdate runs the script of docs/upgrading.md for several nights. In the first there is nothing to install. Then
+// unattendedUpdate runs the script of docs/unattended-updates.md for several nights. In the first there is nothing to install. Then
 // updates are paused, the last host loses power while it unpacks, and the update of the first host is interrupted. At last
 // all hosts run the script at once, and the first host's product is broken for a while.
 func (f *fleet) unattendedUpdate(ctx context.Context) (string, error) {
@@ -163,14 +163,14 @@ func (f *fleet) installUpdater(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	page, err := os.ReadFile(filepath.Join(dir, "docs/upgrading.md"))
+	page, err := os.ReadFile(filepath.Join(dir, "docs/unattended-updates.md"))
 	if err != nil {
 		return err
 	}
 	blocks := host.Blocks(string(page))
 	at := slices.IndexFunc(blocks, func(b host.Block) bool { return strings.Contains(b.Code, "# "+updateScript) })
 	if at < 0 {
-		return errors.New("docs/upgrading.md does not show " + updateScript)
+		return errors.New("docs/unattended-updates.md does not show " + updateScript)
 	}
 	return f.each(func(h *host.Host) error {
 		putErr := h.Put(updateScript, []byte(blocks[at].Code), 0o755)
