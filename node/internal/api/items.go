@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"strconv"
 
@@ -69,6 +70,9 @@ func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
 			list = queueOf(c, r).DeadLetters
 		}
 		items, err = list(values.WithBudget(ctx, maxItemListBytes), limit)
+		if errors.Is(err, recipes.ErrValue) { // an item that is not JSON must not hide the others
+			return nil
+		}
 		return err
 	})
 	if err != nil {
