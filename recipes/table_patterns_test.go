@@ -73,15 +73,23 @@ func returnAddress(ctx context.Context, src recipes.Source, job *recipes.Deliver
 	})
 }
 
+// A Customer stays until its meters are gone, so that its ID cannot be used again meanwhile.
+type Customer struct{ Deleted bool }
+
 // A Meter is a row with the key CUSTOMER/METER. The table "serials" is its index.
 type Meter struct{ Serial string }
 
-// deleteCustomer deletes a customer at once, and leaves the meters to a job.
+// deleteCustomer marks a customer as deleted, and leaves the rest to a job.
 func deleteCustomer(ctx context.Context, src recipes.Source, id string) error {
+	customers := recipes.NewTable[Customer](src, "customers")
 	return recipes.Transact(ctx, src, func(tx *recipes.Tx) error {
-		recipes.NewTable[User](src, "customers").Delete(tx, id)
-		recipes.NewQueue[string](src, "deletions").EnqueueTx(tx, id)
-		return nil
+		c, found, err := customers.Get(tx, id)
+		if found && !c.Deleted {
+			c.Deleted = true
+			customers.Put(tx, id, c)
+			recipes.NewQueue[string](src, "deletions").EnqueueTx(tx, id)
+		}
+		return err
 	})
 }
 
@@ -95,8 +103,12 @@ func deleteMeters(ctx context.Context, src recipes.Source, job *recipes.Delivery
 				meters.Delete(tx, r.Key)
 				serials.Delete(tx, r.Value.Serial)
 			}
+			if len(page) == 0 {
+				recipes.NewTable[Customer](src, "customers").Delete(tx, job.Value)
+				job.AckTx(tx)
+			}
 			return len(page), err
-		})
+		}, recipes.TxOptions{Guard: job})
 		if err != nil || deleted == 0 {
 			return err
 		}
@@ -198,7 +210,12 @@ func TestDeletionSurvivesCrash(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		addMeters(t, v, "c1", 45)
 		addMeters(t, v, "c10", 1)
+		create := func() error {
+			return transact(t.Context(), v, func(tx *recipes.Tx) { recipes.NewTable[Customer](v, "customers").Create(tx, "c1", Customer{}) })
+		}
+		must(0, create())
 		must(0, deleteCustomer(t.Context(), v, "c1"))
+		wantError(t, create(), recipes.ErrExists)
 		box1 := v.Process("box1")
 		crashAtFirstWrite(t, v, box1, "meters/", func() { consumeWith(box1, "deletions", deleteMeters) })
 		if left := len(listRows[Meter](t, v, "meters")); left != 21 {
@@ -209,6 +226,7 @@ func TestDeletionSurvivesCrash(t *testing.T) {
 		if meters, serials := listRows[Meter](t, v, "meters"), listRows[string](t, v, "serials"); len(meters) != 1 || len(serials) != 1 {
 			t.Errorf("left: %v, %v", meters, serials)
 		}
+		must(0, create())
 	})
 }
 
