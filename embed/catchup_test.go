@@ -50,7 +50,9 @@ func TestWriteAfterRaftSnapshot(t *testing.T) {
 	for range 32 {
 		writers.Go(func() {
 			for lead.Status().Applied <= isolated.Status().Applied+maxGap+100 && ctx.Err() == nil {
-				lead.Client().Put(ctx, "k", "")
+				if _, err := lead.Client().Put(ctx, "k", ""); err != nil {
+					time.Sleep(10 * time.Millisecond) // writes are refused until the other voter with space is connected
+				}
 			}
 		})
 	}
