@@ -1,3 +1,5 @@
+//lint:file-ignore SA5008 odd tags are what this file tests
+
 package values
 
 import (
