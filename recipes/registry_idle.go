@@ -64,8 +64,9 @@ func (r *Registration) alertWhileIdle(ctx context.Context, keys []string, since 
 		}
 		alert.SetDelayed(problem.Problem{Code: "work-undone",
 			What: fmt.Sprintf("some keys of service %q have no worker", r.service),
-			Why:  fmt.Sprintf("in the process %s RunAssigned has returned, but the instance is still registered, and keeps keys such as %.200q", r.c.opt.Owner, keys[at]),
-			Do:   "restart that process, and make the program close the registration when it stops working"})
+			Why: fmt.Sprintf("in the process %s RunAssigned has returned, but the instance is still registered, and keeps keys such as %.200q",
+				r.c.opt.Owner, keys[at]),
+			Do: "restart that process, and make the program close the registration when it stops working"})
 	}
 }
 

@@ -30,7 +30,9 @@ func (ns *Namespace) RouteJSON(mux *http.ServeMux) error {
 	gateway := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
 		MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 		UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
-	}}), runtime.WithIncomingHeaderMatcher(matchHeader), runtime.WithMetadata(func(_ context.Context, r *http.Request) metadata.MD { return metadata.Pairs(callerKey, r.RemoteAddr) }))
+	}}), runtime.WithIncomingHeaderMatcher(matchHeader), runtime.WithMetadata(func(_ context.Context, r *http.Request) metadata.MD {
+		return metadata.Pairs(callerKey, r.RemoteAddr)
+	}))
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
 		gw.RegisterKVHandler, gw.RegisterWatchHandler, gw.RegisterLeaseHandler, gw.RegisterClusterHandler,
 		gw.RegisterMaintenanceHandler, gw.RegisterAuthHandler, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler,
