@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // One address may be configured under two election names by mistake. Each new leader therefore lists all elections, so
@@ -21,17 +22,18 @@ const (
 
 var errOtherName = errors.New("one of the addresses is held under another name")
 
-// awaitNames starts checkNames in tasks, and returns errOtherName if that is known in time.
-func (m *monitor) awaitNames(ctx context.Context, tasks *sync.WaitGroup) error {
+// awaitNames starts checkNames in tasks, and returns errOtherName if that is known in time. claim is this leader's key.
+func (m *monitor) awaitNames(ctx context.Context, tasks *sync.WaitGroup, claim string) error {
 	m.mu.Lock()
 	timeout := firstNamesTimeout
-	if m.namesRead && !m.hasYielded {
+	if m.lastNameCheck > 0 && !m.hasYielded {
 		timeout = failoverNamesTimeout
 	}
 	m.mu.Unlock()
 	checked := make(chan struct{})
 	tasks.Go(func() {
 		defer close(checked)
+		m.awaitMark(ctx, claim)
 		m.checkNames(ctx)
 	})
 	select {
@@ -44,18 +46,31 @@ func (m *monitor) awaitNames(ctx context.Context, tasks *sync.WaitGroup) error {
 	return nil
 }
 
+// awaitMark waits until other leaders can recognize the claim as a virtual IP's. Its mark is written in the background,
+// and a list before that could miss a leader that misses this one too.
+func (m *monitor) awaitMark(ctx context.Context, claim string) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	for !m.hasExactTTL(ctx, claim) && wait.Sleep(ctx, failoverNamesTimeout) {
+	}
+}
+
 // checkNames records whether one of the addresses is held under another name. If the elections cannot be read, the last
 // result stays.
 func (m *monitor) checkNames(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
+	check := m.nameChecks.Add(1)
 	found, err := m.scanNames(ctx)
 	if err != nil || ctx.Err() != nil { // the result may be incomplete
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.yieldsTo, m.namesRead = found, true
+	if check < m.lastNameCheck { // the poll's check may have begun before this machine led, and returns late
+		return
+	}
+	m.yieldsTo, m.lastNameCheck = found, check
 	m.hasYielded = m.hasYielded || found != nil
 }
 
@@ -63,7 +78,7 @@ func (m *monitor) checkNames(ctx context.Context) {
 func (m *monitor) mustCheckNames() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.yieldsTo != nil || (!m.namesRead && !m.holds.Load())
+	return m.yieldsTo != nil || (m.lastNameCheck == 0 && !m.holds.Load())
 }
 
 func (m *monitor) yielding() []problem.Problem {
