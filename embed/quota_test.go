@@ -49,6 +49,36 @@ func TestQuotaRefuses(t *testing.T) {
 	})
 }
 
+// A large write raises the alarm for a file with many free pages. The next write is refused before it is sent.
+func TestWriteAfterOwnAlarmIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		m, err := embed.StartVirtual(t.Context(), embed.Config{Name: "v", Dir: dir, QuotaBytes: smallQuota})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer m.Stop(t.Context())
+		<-m.Ready()
+		db := m.Server().Backend()
+		for _, size := range []int{smallQuota - 512<<10, 1, 2, 3, 4, 5} { // later commits free the pages of the first value
+			tx := db.BatchTx()
+			tx.LockOutsideApply()
+			tx.UnsafePut(schema.Meta, []byte("filler"), make([]byte, size))
+			tx.Unlock()
+			db.ForceCommit()
+			synctest.Wait() // until etcd has closed the previous read transaction
+		}
+		for _, size := range []int{1 << 20, 1} {
+			if _, err := m.Client().Put(t.Context(), "k", strings.Repeat("x", size)); !errors.Is(err, rpctypes.ErrNoSpace) {
+				t.Errorf("a put of %d bytes returned %v", size, err)
+			}
+		}
+		if len(m.Server().Alarms()) == 0 {
+			t.Errorf("no alarm, with %d of %d bytes in use", db.SizeInUse(), db.Size())
+		}
+	})
+}
+
 // A member whose file was full before a partition checks the quota against the raft snapshot that replaces it.
 func TestQuotaAfterRaftSnapshot(t *testing.T) {
 	testenv.Long(t)
