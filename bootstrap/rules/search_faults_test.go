@@ -26,7 +26,7 @@ func (x *search) wipe(k key, i int) key {
 func (x *search) outdate(s *slot, h hist) []uint16 {
 	var l []uint16
 	for _, a := range h.answers {
-		l = append(l, uint16(x.answer(s, fmt.Sprint("stale ", a), s.statuses[a], true)))
+		l = append(l, uint16(x.internStatus(s, fmt.Sprint("stale ", a), s.statuses[a], true)))
 	}
 	slices.Sort(l)
 	return l

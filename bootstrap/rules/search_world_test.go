@@ -194,13 +194,13 @@ func (x *search) local(s *slot, state rules.State, data rules.Data) int {
 			a.List = append(a.List, rules.ListEntry{ID: 1, Node: f.ID, URL: f.PeerURL})
 		}
 	}
-	l.answer = x.answer(s, fingerprint, a, false)
+	l.answer = x.internStatus(s, fingerprint, a, false)
 	s.byKey[k] = len(s.locals)
 	s.locals = append(s.locals, l)
 	return len(s.locals) - 1
 }
 
-func (x *search) answer(s *slot, fingerprint string, a rules.PeerStatus, stale bool) int {
+func (x *search) internStatus(s *slot, fingerprint string, a rules.PeerStatus, stale bool) int {
 	k := fmt.Sprint(fingerprint, stale)
 	if i, ok := s.ansKey[k]; ok {
 		return i
