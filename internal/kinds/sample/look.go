@@ -24,6 +24,7 @@ type Picture struct {
 	Items      map[string][]recipes.Item[string] `json:"items"` // by queue
 	Dead       []recipes.Item[string]            `json:"dead"`
 	Services   map[string]recipes.ServiceInfo    `json:"services"`
+	Records    *Records                          `json:"records,omitempty"`
 }
 
 // A Key is one key as etcd has it.
@@ -65,7 +66,8 @@ func Look(ctx context.Context, c *recipes.Client) (p Picture, err error) {
 			return p, err
 		}
 	}
-	return p, nil
+	p.Records, err = readRecords(ctx, c)
+	return p, err
 }
 
 func byName[T any](list []T, name func(T) string) map[string]T {

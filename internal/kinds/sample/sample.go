@@ -1,6 +1,5 @@
 // Package sample stores data of every recipe, and checks later that all of it is there and usable.
-// It is compiled against every version since the first one with a stable data format. So it uses
-// only the API of that first version.
+// It is also compiled against the oldest version from which a cluster upgrades, so it uses only the API of 1.5.
 package sample
 
 import (

@@ -25,7 +25,7 @@ func Use(ctx context.Context, c *recipes.Client) error {
 		return err
 	}
 	u := verifier{c, ctx, before}
-	if err := u.checkStillHeld(); err != nil {
+	if err := errors.Join(u.checkStillHeld(), u.checkRecords()); err != nil {
 		return err
 	}
 	if err := u.revoke(); err != nil {
