@@ -157,7 +157,7 @@ var behaviours = map[string]behaviour{
 		late, stop := context.WithTimeout(ctx, time.Nanosecond)
 		defer stop()
 		put := clientv3.OpPut(at, "")
-		many := make([]clientv3.Op, 129)
+		many := make([]clientv3.Op, 1281) // above the limits of a member and of a stock server
 		for i := range many {
 			many[i] = clientv3.OpPut(fmt.Sprint(at, i), "")
 		}
