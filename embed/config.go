@@ -108,7 +108,8 @@ type Config struct {
 	BeforeCopy func(ctx context.Context)
 	// BeforeUnverifiedCopy, if set, is called after BeforeCopy if the leader could not verify that it has this member's
 	// writes, as when its WAL no longer reaches back to them. m has applied all that it has committed, and size is that
-	// of the raft snapshot in bytes, or 0. If the leader has to repeat its snapshot, there is no second call.
+	// of the raft snapshot in bytes, or 0. If the leader has to repeat its snapshot, there is no second call. The snapshot
+	// waits only until ctx is done: for 10 s, and a second for each 4 MiB of m's data.
 	BeforeUnverifiedCopy func(ctx context.Context, m *Member, size int64)
 	// NoFsync disables fsync. A crash of the machine
 	// then loses acknowledged writes, so use NoFsync only in tests.

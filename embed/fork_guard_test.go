@@ -125,7 +125,8 @@ func TestDeposedLeaderRefusesNobody(t *testing.T) {
 	}
 }
 
-// A member that was away catches up in any case. It retains its data first if the leader's WAL lacks its last entry.
+// A member that was away catches up in any case. It retains its data first if the leader's WAL lacks its last entry,
+// but does not wait for a disk that hangs.
 func TestUnverifiedSnapshot(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -135,6 +136,7 @@ func TestUnverifiedSnapshot(t *testing.T) {
 		c.EtcdConfig = shortLog
 		c.BeforeUnverifiedCopy = func(_ context.Context, m *embed.Member, _ int64) {
 			retained <- fmt.Sprint(m.Name(), ": ", countLocal(t, m, "old"), " old, ", countLocal(t, m, "new"), " new")
+			<-t.Context().Done()
 		}
 		configs = append(configs, *c)
 	})

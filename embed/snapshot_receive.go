@@ -2,6 +2,7 @@ package embed
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"path/filepath"
 	"strconv"
@@ -113,8 +114,40 @@ func (m *Member) retainUnverified(snapshot *http.Request) {
 	defer m.forks.retaining.Unlock()
 	const emptyRevision = 1
 	if rev := m.Revision(); rev > max(m.forks.retainedRev, emptyRevision) {
-		m.cfg.BeforeUnverifiedCopy(m.ctx, m, announcedSize(snapshot))
+		m.retainWithinLimit(announcedSize(snapshot))
 		m.forks.retainedRev = rev
+	}
+}
+
+// The time for Config.BeforeUnverifiedCopy.
+const (
+	minRetainTime        = 10 * time.Second
+	retainBytesPerSecond = 4 << 20
+)
+
+// retainWithinLimit does not wait for a call that hangs, as on a frozen mount, since the member is behind meanwhile.
+func (m *Member) retainWithinLimit(size int64) {
+	limit := minRetainTime + time.Duration(m.Status().DBInUse/retainBytesPerSecond)*time.Second
+	ctx, cancel := context.WithTimeout(m.ctx, limit)
+	defer cancel()
+	select {
+	case m.forks.retentions <- func() { m.cfg.BeforeUnverifiedCopy(ctx, m, size); cancel() }:
+	case <-ctx.Done():
+	}
+	if <-ctx.Done(); errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		m.log.Warn("accepting a raft snapshot without retaining this member's data, since the disk for snapshots is too slow", "limit", limit)
+	}
+}
+
+// runRetentions owns the calls of retainWithinLimit, which may outlast their requests.
+func (m *Member) runRetentions() {
+	for {
+		select {
+		case retain := <-m.forks.retentions:
+			retain()
+		case <-m.ctx.Done():
+			return
+		}
 	}
 }
 
