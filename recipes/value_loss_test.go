@@ -87,3 +87,24 @@ func TestUpdateOfListWithoutIDs(t *testing.T) {
 		}
 	})
 }
+
+// A rank reads each value that it does not know as "guest".
+type rank string
+
+func (r *rank) UnmarshalText([]byte) error { *r = "guest"; return nil }
+
+func TestUnknownEnumStaysOnlyIfRowWasRead(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		c, names := w.processWithEvents("value_altered")
+		ranks := recipes.NewTable[rank](c, "t")
+		must(w.m.Client().Put(w.ctx, "t/k", `"owner"`))
+		w.wantTxErr(transact(w.ctx, c, func(tx *recipes.Tx) { r, _, _ := ranks.Get(tx, "k"); ranks.Put(tx, "k", r) }), nil)
+		w.wantTxErr(transact(w.ctx, c, func(tx *recipes.Tx) { ranks.Put(tx, "k", must(ranks.List(tx))[0].Value) }), nil)
+		w.wantRow("t/k", `"owner"`)
+		w.wantTxErr(transact(w.ctx, c, func(tx *recipes.Tx) { ranks.Put(tx, "k", "guest") }), nil)
+		w.wantRow("t/k", `"guest"`)
+		if fmt.Sprint(*names) != "[t]" {
+			t.Errorf("got the events %v", *names)
+		}
+	})
+}

@@ -16,7 +16,11 @@ type elementKey struct {
 func (m *merger) mergeList(v versions) {
 	stored, known, next := v.stored.children(), v.known.children(), v.next.children()
 	knownIDs, nextIDs := uniqueIDs(known), uniqueIDs(next)
-	stored = alignByID(stored, knownIDs)
+	if v.belowUnmarshaler && slices.Contains(knownIDs, "") {
+		stored = alignByValue(v.part("", node{}, node{}, node{}).t, stored, known)
+	} else {
+		stored = alignByID(stored, knownIDs)
+	}
 	if len(stored) != len(known) {
 		return
 	}
@@ -55,7 +59,7 @@ func (m *merger) mergeList(v versions) {
 			if n < len(now) {
 				m.merge(element(i, next[now[n]], key.id == ""))
 			} else if hasAdded && m.dropped == nil && knownIDs[i] == "" && hasUnseenData(i) {
-				m.dropped = fmt.Errorf("element %d of %s has no ID, and was replaced", i, m.describePath())
+				m.dropped = fmt.Errorf("element %d of %s has no ID, and was replaced; give the elements a field ID", i, m.describePath())
 			}
 		}
 	}
@@ -98,6 +102,23 @@ func alignByID(stored []node, ids []string) (aligned []node) {
 			return stored
 		}
 		aligned = append(aligned, stored[i])
+	}
+	return aligned
+}
+
+// alignByValue is alignByID for elements of type t that have no IDs.
+func alignByValue(t reflect.Type, stored, known []node) (aligned []node) {
+	byValue := map[string][]node{}
+	for _, element := range stored {
+		text := string(reencode(t, element.text()))
+		byValue[text] = append(byValue[text], element)
+	}
+	for _, element := range known {
+		same := byValue[string(element.text())]
+		if len(same) == 0 {
+			return stored
+		}
+		aligned, byValue[string(element.text())] = append(aligned, same[0]), same[1:]
 	}
 	return aligned
 }

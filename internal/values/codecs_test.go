@@ -1,0 +1,186 @@
+package values
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"math/big"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// An account masks its secret for a web page, and has an unmarshaler for another reason.
+type account[T any] struct {
+	Secret T
+	Tags   []string
+	Since  time.Time
+}
+
+type plainAccount[T any] account[T]
+
+func (a *account[T]) MarshalJSON() ([]byte, error) {
+	text, err := json.Marshal(plainAccount[T]{a.Secret, append([]string{}, slices.Sorted(slices.Values(a.Tags))...), a.Since.UTC().Truncate(time.Second)})
+	return []byte(strings.NewReplacer("hunter2", "***", "aHVudGVyMg==", "Kioq").Replace(string(text))), err
+}
+func (a *account[T]) UnmarshalJSON(b []byte) error { return json.Unmarshal(b, (*plainAccount[T])(a)) }
+
+func TestRedactingMarshalerIsRefused(t *testing.T) {
+	now := time.Now()
+	for i, v := range []any{
+		account[*string]{Secret: new("hunter2"), Since: now}, account[[]string]{Secret: []string{"a", "hunter2"}},
+		account[map[string]string]{Secret: map[string]string{"a": "hunter2"}}, account[[]byte]{Secret: []byte("hunter2")},
+	} {
+		if text, err := Marshal(boxed(v)); err == nil {
+			t.Errorf("case %d is stored as %s", i, text)
+		}
+	}
+	if _, err := Marshal(account[*string]{new("public"), []string{"b", "a"}, now}); err != nil {
+		t.Errorf("a marshaler that sorts and rounds: %v", err)
+	}
+}
+
+// A logged has a marshaler for logs, and an unmarshaler for its defaults.
+type logged struct{ Port int }
+
+func (l *logged) MarshalText() ([]byte, error) { return fmt.Append(nil, "port ", l.Port), nil }
+func (l *logged) UnmarshalJSON(b []byte) error {
+	return json.Unmarshal(b, &struct{ Port *int }{&l.Port})
+}
+
+type hexNumber int
+
+func (h *hexNumber) MarshalText() ([]byte, error) { return fmt.Appendf(nil, "%x", int(*h)), nil }
+func (h *hexNumber) UnmarshalText(b []byte) error {
+	n, err := strconv.ParseInt(string(b), 16, 0)
+	*h = hexNumber(n)
+	return err
+}
+
+func TestMarshalChoosesTheFormThatReadsBack(t *testing.T) {
+	type credentials struct{ Password keyed }
+	for want, v := range map[string]any{
+		`{"V":""}`:         boxed(masked("")),
+		`{"V":{"Port":1}}`: boxed(logged{1}),
+		`{"ID":"7"}`: struct {
+			ID grade `json:",string"`
+		}{7},
+		`{"login":{"Password":"key2:a"}}`: struct {
+			credentials `json:"login"`
+		}{credentials{"a"}},
+	} {
+		if got, err := Marshal(v); string(got) != want {
+			t.Errorf("got %s, %v; want %s", got, err, want)
+		}
+	}
+}
+
+// A feature has defaults that omitempty lets replace a zero.
+type feature struct {
+	Name    string
+	Enabled bool `json:",omitempty"`
+	Retries int  `json:",omitempty"`
+}
+
+func (f *feature) UnmarshalJSON(b []byte) error {
+	type fields feature
+	*f = feature{Enabled: true, Retries: 3}
+	return json.Unmarshal(b, (*fields)(f))
+}
+
+func TestOmittedDataIsRefused(t *testing.T) {
+	type Date time.Time
+	type Created struct{ time.Time }
+	type Updated struct{ time.Time }
+	type Base struct{ ID int }
+	type User struct{ Base }
+	type Order struct{ Base }
+	type helper struct{ dirty bool }
+	now := time.Now()
+	for i, v := range []any{
+		struct {
+			Date
+			Guest string
+		}{Date(now), "ada"},
+		struct {
+			Created
+			Updated
+			Title string
+		}{Updated: Updated{now}},
+		struct {
+			time.Time
+			*big.Int
+			Symbol string
+		}{Int: big.NewInt(1)},
+		struct {
+			User
+			Order
+			Note string
+		}{Order: Order{Base{1}}},
+	} {
+		if _, _, err := EncodeSent(v); !strings.Contains(fmt.Sprint(err), "so JSON omits it") {
+			t.Errorf("case %d: %v", i, err)
+		}
+	}
+	for want, err := range map[string]error{
+		`"Enabled" true`: checkThoroughly([]feature{{Enabled: true}, {}}),
+		"has a key":      checkThoroughly(map[hexNumber]bool{16: false}),
+	} {
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+	for i, err := range []error{
+		checkThoroughly(feature{Enabled: true}), checkThoroughly(map[hexNumber]bool{9: false}),
+		checkThoroughly(struct {
+			helper
+			Date
+			Name string
+		}{helper: helper{true}}),
+	} {
+		if err != nil {
+			t.Errorf("case %d: %v", i, err)
+		}
+	}
+}
+
+func TestEncodesAlike(t *testing.T) {
+	type value struct {
+		Keys []sealed
+		On   bool `json:",omitempty"`
+	}
+	v := value{Keys: []sealed{"a"}}
+	if !EncodesAlike(v, v) || EncodesAlike(v, value{v.Keys, true}) || EncodesAlike(v, value{Keys: []sealed{"a", "b"}}) {
+		t.Error("nonces must be ignored, and nothing else")
+	}
+}
+
+// byName sorts what it reads, and its elements have no IDs.
+type byName []struct{ Name string }
+
+func (l *byName) UnmarshalJSON(b []byte) error {
+	err := json.Unmarshal(b, (*[]struct{ Name string })(l))
+	slices.SortFunc(*l, func(a, b struct{ Name string }) int { return strings.Compare(a.Name, b.Name) })
+	return err
+}
+
+// A required does not encode its zero value.
+type required int
+
+func (r required) MarshalJSON() ([]byte, error) { return []byte([]string{"", "1"}[r]), nil }
+
+// A hiddenText equals no other, and has a nonce.
+type hiddenText struct{ get func() string }
+
+func (h hiddenText) MarshalText() ([]byte, error) { return []byte("nonce" + rand.Text()), nil }
+func (h *hiddenText) UnmarshalText([]byte) error  { h.get = rand.Text; return nil }
+
+func TestMergeWithUnusualCodecs(t *testing.T) {
+	wantUpdate(t, `{"Seen":1,"V":[{"Name":"b","Root":true},{"Name":"a"}]}`, func(v *record[byName]) { v.Seen++ },
+		`{"Seen":2,"V":[{"Name":"a"},{"Name":"b","Root":true}]}`)
+	wantUpdate(t, `{"Name":"a","Enabled":true,"Retries":0}`, func(v *feature) { v.Name = "b" }, `{"Name":"b","Enabled":true,"Retries":0}`)
+	wantUpdate(t, `{"Seen":1,"New":1}`, func(v *record[required]) { v.V = 1 }, `{"Seen":1,"V":1,"New":1}`)
+	wantUpdate(t, `{"Seen":1,"V":"x","New":1}`, func(v *record[hiddenText]) { v.Seen++ }, `{"Seen":2,"V":"nonce"}`+andDropped)
+}
