@@ -54,6 +54,26 @@ func TestUnreadableRecordIsCorrupt(t *testing.T) {
 	}
 }
 
+// etcd parses the revisions on a goroutine of its own, whose panic would end the process at each start.
+func TestMalformedRevisionIsCorrupt(t *testing.T) {
+	c := fastConfig(t)
+	m := startReady(t, c)
+	put, err := m.Client().Put(t.Context(), "k", "v")
+	if err != nil {
+		t.Fatal(err)
+	}
+	stop(t, m)
+	path := filepath.Join(c.Dir, "member", "snap", "db")
+	main := binary.BigEndian.AppendUint64(nil, uint64(put.Header.Revision))
+	db := bytes.ReplaceAll(readSegment(t, path), slices.Concat(main, []byte("_")), slices.Concat(main, []byte("]")))
+	if err := os.WriteFile(path, db, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := embed.Start(t.Context(), c); !errors.Is(err, embed.ErrDamaged) {
+		t.Errorf("got %v", err)
+	}
+}
+
 // stoppedMember starts and stops a member. It returns the path of the only WAL segment, and the records in it.
 func stoppedMember(t *testing.T) (c embed.Config, segment string, records []byte) {
 	t.Helper()
