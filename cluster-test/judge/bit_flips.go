@@ -14,6 +14,8 @@ const (
 	// recipes whose keys were hit, and Error has those keys and their values. Live: any key may be hit. Unknown: the bit
 	// may change what the member applies, so that all its later revisions are wrong.
 	Flipped = "flipped"
+	// SoleWALFlipped records that a bit has flipped inside the WAL of the machine Name, which is the only one.
+	SoleWALFlipped = "flipped WAL"
 )
 
 type flip struct{ history.Op }
@@ -61,5 +63,13 @@ func (all flips) withoutSuspectResponses(ops []history.Op, recipe string) (trust
 func (all flips) explain(b Violation, recipe string) bool {
 	return slices.ContainsFunc(all, func(f flip) bool {
 		return f.affectsRecipe(recipe) && (slices.ContainsFunc(b.ops, f.overlaps) || slices.ContainsFunc(b.ops, f.corrupts))
+	})
+}
+
+// asksForWALRecovery reports whether exit is that of a single node which has met a flipped bit in its WAL, and names the
+// command that recovers it. docs/disks.md promises no more, since completed writes may follow the bit.
+func asksForWALRecovery(h []history.Op, exit history.Op) bool {
+	return strings.Contains(exit.Error, "peer snapshot restore") && slices.ContainsFunc(h, func(o history.Op) bool {
+		return o.Kind == SoleWALFlipped && o.Name == nodeOf(exit.Process) && o.Call <= exit.Call
 	})
 }

@@ -9,9 +9,10 @@ import (
 
 // The operation kinds for checking recovery from corruption. The corruption begins between Call and Return.
 const (
-	HealingExpected  = "heals"       // the manual promises that the machine Name repairs this corruption by itself
-	UnforkedRollback = "one history" // disks were rolled back, all have booted by Return, and a voter has the longest log
-	DiskFilled       = "filled"      // the node Name has written until its disk was full, and no other program has
+	HealingExpected  = "heals"        // the manual promises that the machine Name repairs this corruption by itself
+	HealedToday      = "healed today" // the machine Name has healed, and now refuses to do so again within a day
+	UnforkedRollback = "one history"  // disks were rolled back, all have booted by Return, and a voter has the longest log
+	DiskFilled       = "filled"       // the node Name has written until its disk was full, and no other program has
 
 	MemberRefused = "refused" // the leader Name has logged [RefusalMessage]
 	ForkMet       = "fork"    // from Call to Return, the two sides of a fork reach each other only by raft; Name is on one of them
@@ -34,7 +35,8 @@ const ruleRollbackRecovers = "a site with one history of several lengths returns
 //
 // It requires:
 //   - Without corruption or an operator's intervention, a site recovers by itself.
-//   - A member heals by itself where the manual says so, unless more corruption follows. It does not fill its disk.
+//   - A member heals by itself where the manual says so, unless more corruption follows, or it has healed that day. It
+//     does not fill its disk.
 //   - A site whose logs are prefixes of one history recovers by itself, and accepts writes within [MaxWriteOutage].
 //   - No leader refuses a member, unless a rollback, corruption or a take-over came before. At a fork one does.
 func Healing(h []history.Op) Verdict {
@@ -106,10 +108,19 @@ func (v *Verdict) checkOperatorNeeded(h []history.Op, all causes, advice, expect
 	switch {
 	case len(severe) == 0:
 		v.addViolation("a site without damage recovers without a person", "%v", advice)
-	case len(severe.except(expected)) > 0:
+	case len(severe.except(expected)) > 0, hasHealedBefore(h, all, advice, expected):
 	case expected.Kind == UnforkedRollback:
 		v.addViolation(ruleRollbackRecovers, "%v, after %v", advice, expected)
 	case !forked:
 		v.addViolation("a member heals without a person", "%v, after %v", advice, expected)
 	}
+}
+
+// hasHealedBefore reports whether the machine that should heal has used up that day's healing, on an earlier corruption.
+func hasHealedBefore(h []history.Op, all causes, advice, expected history.Op) bool {
+	refuses := func(o history.Op) bool {
+		return o.Kind == HealedToday && o.Name == expected.Name && o.Call <= advice.Call
+	}
+	earlier := func(c cause) bool { return c.is(Corruption) && c.Call < expected.Call }
+	return slices.ContainsFunc(h, refuses) && slices.ContainsFunc(all, earlier)
 }

@@ -116,11 +116,14 @@ func TestHealing(t *testing.T) {
 	}
 	person, wrote := op("plan", AdviceShown, 60_000, 60_000, live), op("a", WriteAcked, 5000, 5001)
 	heals, one := op("plan", HealingExpected, 999, 1001), op("plan", UnforkedRollback, 999, 1500)
+	spent := op("plan", HealedToday, 60_000, 60_000)
 	fork := op("plan", ForkMet, 3000, 9000, name("a"))
 	conflict := func(on string) history.Op { return op(on, ProblemReported, 4000, 4000, name("history-conflict")) }
 	runCases(t, Healing, []testCase{
 		{"it heals", after(Corruption, heals), ""},
 		{"it does not", after(Corruption, heals, person), "a member heals without a person"},
+		{"it has healed today", after(Corruption, op("plan", Cause, 100, 200, value(Corruption)), op("plan", Recovered, 300, 300), heals, spent, person), ""},
+		{"it only says so", after(Corruption, heals, spent, person), "a member heals without a person"},
 		{"it need not", after(Corruption, person), ""},
 		{"more damage meets it", after(Corruption, heals, op("plan", Cause, 3000, 4000, value(Corruption)), person), ""},
 		{"a cut needs a person", after(Cut, person), "a site without damage recovers without a person"},

@@ -48,7 +48,7 @@ func Progress(h []history.Op) Verdict {
 		case o.Live:
 			v.addViolation("no process panics", "%v", o)
 		case own.has(Corruption, BrokenDisk, DiskFull, NoDescriptors):
-		case slices.ContainsFunc(flips, func(f flip) bool { return f.overlaps(o) }):
+		case slices.ContainsFunc(flips, func(f flip) bool { return f.overlaps(o) }), asksForWALRecovery(h, o):
 		case own.has(DiskLow) && own.has(Operator): // the new WAL of a restore takes the remaining space
 		case !own.has(DiskLow):
 			v.addViolation("a node ends only if its machine leaves it no choice", "%v", o)

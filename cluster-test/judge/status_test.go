@@ -183,6 +183,7 @@ func TestVoterOutOnProxyNode(t *testing.T) {
 
 func TestProgress(t *testing.T) {
 	exit := func(more ...func(*history.Op)) []history.Op { return ops(op("n1.1", Exit, 80_000, 80_000, more...)) }
+	flippedWAL := op("plan", SoleWALFlipped, 1, 1, name("n1"))
 	runCases(t, Progress, []testCase{
 		{"its own fault", scenario{cause: Cut, fails: []string{ProbeRead}}.history(), ""},
 		{"another's fault", scenario{cause: Down, victim: "n2", fails: []string{ProbeRead}}.history(), "calls go on while a minority of other machines fails"},
@@ -193,6 +194,9 @@ func TestProgress(t *testing.T) {
 		{"it ends with its disk", scenario{cause: BrokenDisk, more: exit()}.history(), ""},
 		{"it ends with a cut", scenario{cause: Cut, more: exit()}.history(), "a node ends only if its machine leaves it no choice"},
 		{"it ends with another's damage", scenario{cause: Corruption, victim: "n2", more: exit()}.history(), "a node ends only if its machine leaves it no choice"},
+		{"it asks for a WAL recovery", append(ops(flippedWAL), exit(text("run peer snapshot restore"))...), ""},
+		{"it ends without advice", append(ops(flippedWAL), exit()...), "a node ends only if its machine leaves it no choice"},
+		{"it asks without a cause", exit(text("run peer snapshot restore")), "a node ends only if its machine leaves it no choice"},
 		{"it panics", scenario{cause: Corruption, more: exit(live)}.history(), "no process panics"},
 		{"one box stops at a flipped value", ops(op("plan", Flipped, 1, 0, name("n1"), live), op("n1.1", NotRecovered, 2, 2)), ""},
 		{"another machine stops", ops(op("plan", Flipped, 1, 0, name("n1"), live), op("n2.1", NotRecovered, 2, 2)), "with all faults over everything goes on"},

@@ -140,6 +140,11 @@ func (s *site) keepDataOf(b *box, p node.Problem) {
 // advised records that a person follows the advice of p on b, and returns the incident for that work.
 func (s *site) advised(p node.Problem, b *box) *incident {
 	s.say("ADVICE %s: %s", p.Code, p)
+	for _, o := range s.boxes() {
+		if slices.ContainsFunc(o.problems(), func(p node.Problem) bool { return strings.Contains(p.String(), "already healed itself within the last day") }) {
+			s.rec.Note(history.Op{Kind: judge.HealedToday, Name: o.Name})
+		}
+	}
 	s.rec.Note(history.Op{Kind: judge.AdviceShown, Name: p.Code, Item: p.Do, Result: history.OK, Live: s.lacks() != nil})
 	return &incident{site: s, Step: plan.Step{Kind: "advice"}, b: b}
 }
