@@ -304,6 +304,9 @@ func (s *site) unwell(since time.Duration) error {
 func (s *site) recover() {
 	s.say("all faults are over")
 	followed, since := map[string]int{}, s.Now()
+	if s.voters() < 3 && slices.ContainsFunc(s.all, func(b *box) bool { return b.flipped }) {
+		time.Sleep(10 * time.Second) // a node that has just started verifies its values only at its first poll
+	}
 	s.until("recover", func() error {
 		err := s.unwell(since)
 		if err != nil && s.Now()-since > judge.MaxFalseHealthy+2*judge.MaxDetectionDelay && s.followAdvice(followed) {
