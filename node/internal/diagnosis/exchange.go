@@ -71,6 +71,9 @@ func (e *Exchange) publishLocked(f Facts, s Status) {
 	if f.Now.Sub(e.unhealthySince) < publishDelay {
 		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), maybeTransient)
 	}
+	if f.hasNeighbourOf15(s.Members) { // its probes would fail on a code that it does not know
+		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), func(p problem.Problem) bool { return p.Code == "work-undone" || p.Code == "voter-alone" })
+	}
 	prev := e.own.Own
 	next := newSummary(f.ID, s.Problems, f.Hung, f.Now)
 	codesChanged := ShortDigest(next.Digest) != ShortDigest(prev.Digest)
