@@ -3,6 +3,7 @@ package recipes_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -190,5 +191,38 @@ func TestQueueReleasesPrefetchSurplus(t *testing.T) {
 		if n := must(q.Info(w.ctx)).Taken; n > 10 {
 			t.Errorf("%d jobs are still taken", n)
 		}
+	})
+}
+
+// A crash would turn the prefetched jobs into dead letters.
+func TestQueuePrefetchesLessForFewAttempts(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		q := recipes.NewQueue[int](w.any, "a", recipes.QueueOptions{MaxAttempts: 1})
+		must(q.EnqueueAll(w.ctx, make([]int, 1200)))
+		ctx, cancel := context.WithCancel(w.ctx)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer cancel()
+		wg.Go(func() {
+			q.Consume(ctx, 1, func(ctx context.Context, job *recipes.Delivery[int]) error {
+				if must(q.Info(ctx)).Taken > 1 {
+					<-ctx.Done()
+				}
+				return nil
+			})
+		})
+		time.Sleep(25 * time.Millisecond)
+		if n := must(q.Info(w.ctx)).Taken; n < 100 || n > 260 {
+			t.Errorf("%d jobs are taken", n)
+		}
+	})
+}
+
+func TestEnqueueAllWithLongKeys(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		long := strings.Repeat("ü", 125)
+		q := recipes.NewQueue[string](w.any, long, recipes.QueueOptions{Bound: 1000})
+		_, err := q.EnqueueAll(w.ctx, slices.Repeat([]string{strings.Repeat("x", 5000)}, 200), recipes.ItemOptions{ID: long})
+		wantError(t, err, nil)
 	})
 }
