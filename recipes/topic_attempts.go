@@ -3,6 +3,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/quorate/quorate/internal/etcderr"
@@ -17,12 +18,13 @@ var errHandlerDied error = observe.Failure{Err: errors.New("the process that was
 
 // A messageRun is a subscriber's attempts at one message. internal/topiclog/DESIGN.md has the rules.
 type messageRun struct {
-	m        topiclog.Message
-	after    topiclog.Checkpoint // once the message is done
-	failures int                 // in all processes
-	streak   int                 // decides the backoff, so it includes the faults of the store
-	diedAt   int64               // see topiclog.Attempts
-	suspect  bool                // an earlier term has stopped at the message, or may have crashed at it
+	m         topiclog.Message
+	after     topiclog.Checkpoint // once the message is done
+	failures  int                 // in all processes
+	streak    int                 // decides the backoff, so it includes the faults of the store
+	diedAt    int64               // see topiclog.Attempts
+	suspect   bool                // an earlier term has stopped at the message, or may have crashed at it
+	undecoded bool                // its last attempt has failed with an undecodedError
 }
 
 // isRecorded reports whether each attempt is stored before it begins.
@@ -88,6 +90,7 @@ func (s *subscription) runAttempt(ctx, handlerCtx, storeCtx context.Context, cp 
 			return v, err
 		}
 	}
+	_, run.undecoded = errors.AsType[undecodedError](err)
 	v = s.classify(run, err, handlerCtx.Err() != nil)
 	s.observer.End(&s.work, failureOf(v))
 	v = s.applyVerdict(cp, run, v, err)
@@ -193,11 +196,24 @@ func (ts *topicState) isolate(ctx context.Context, owner string) (release func()
 
 // awaitRetry waits for delay, or until a message that has failed is skipped. It returns false if ctx is done first.
 func (s *subscription) awaitRetry(ctx context.Context, cp *checkpointer, run *messageRun, delay time.Duration) bool {
-	if run.failures == 0 || delay <= time.Second {
+	if run.undecoded {
+		delay = min(delay, s.t.remainingWait(run.m))
+	} else if run.failures == 0 || delay <= time.Second {
 		return wait.Sleep(ctx, delay)
 	}
+	var watching sync.WaitGroup
+	defer watching.Wait()
 	paused, cancel := context.WithTimeout(ctx, delay)
 	defer cancel()
+	if run.undecoded {
+		watching.Go(func() {
+			for range s.t.cache.Watch(paused) {
+				if s.t.remainingWait(run.m) == 0 {
+					cancel()
+				}
+			}
+		})
+	}
 	keys := s.t.keysUnder(cp.key)
 	for range keys.cache.Watch(paused) {
 		value, _ := keys.Get(cp.key)

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/node/nodetest"
@@ -45,6 +47,33 @@ func TestTopicPublishAll(t *testing.T) {
 		must(bounded.PublishAll(ctx, values))
 		if info := must(bounded.Info(ctx)); info.Published != 1500 || info.Messages > 200 {
 			t.Errorf("%d of %d messages are retained, with a bound of 160", info.Messages, info.Published)
+		}
+	})
+}
+
+// A write takes longer than the handler does for one message, but much less than it does for a batch.
+func TestPublishAllKeepsPace(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		slow := w.interceptTxns(func(_ *pb.TxnRequest, send func() (*pb.TxnResponse, error)) (*pb.TxnResponse, error) {
+			time.Sleep(5 * time.Millisecond)
+			return send()
+		})
+		ctx, cancel := context.WithCancel(w.ctx)
+		var subscribing sync.WaitGroup
+		defer subscribing.Wait()
+		defer cancel()
+		subscribing.Go(func() {
+			_ = recipes.NewTopic[int](w.any, "t").Subscribe(ctx, "s", func(context.Context, *recipes.Message[int]) error {
+				time.Sleep(3 * time.Millisecond)
+				return nil
+			})
+		})
+		time.Sleep(time.Second)
+		topic := recipes.NewTopic[int](slow, "t", recipes.TopicOptions{Bound: 320})
+		must(topic.PublishAll(ctx, make([]int, 800)))
+		time.Sleep(time.Minute)
+		if s := must(topic.Info(ctx)).Subscribers[0]; s.Missed != 0 || s.Behind != 0 {
+			t.Errorf("got %+v", s)
 		}
 	})
 }

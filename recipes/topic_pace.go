@@ -1,0 +1,85 @@
+package recipes
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/quorate/quorate/recipes/internal/session"
+	"github.com/quorate/quorate/recipes/internal/topiclog"
+)
+
+// The shares of a topic's limits that PublishAll may publish before it looks at the subscribers.
+const (
+	firstPaceShare = 1.0 / 64 // a short-lived process reads the topic only if that saves many writes
+	paceShare      = 1.0 / 16
+)
+
+// A pacer keeps PublishAll from outrunning a subscriber that keeps up with Publish. It never waits for a subscriber, so a
+// slow one cannot stop a publisher.
+type pacer struct {
+	mu        sync.Mutex
+	checked   bool
+	unchecked float64      // the share of the limits that was published since the last check
+	outruns   bool         // at that check
+	outline   topiclog.Log // of that check
+}
+
+// countPaced returns how many of the first entries the next write may carry: one, while a running subscriber is at risk.
+func (p *publisher) countPaced(ctx context.Context, entries []topiclog.Entry) int {
+	n := p.countFitting(entries)
+	if last, due := p.pacer.beginCheck(p.shareOf(entries[:n])); due {
+		p.pacer.endCheck(p.checkSubscribers(ctx, last))
+	}
+	p.pacer.mu.Lock()
+	defer p.pacer.mu.Unlock()
+	if p.pacer.outruns {
+		n = 1
+	}
+	p.pacer.unchecked += p.shareOf(entries[:n])
+	return n
+}
+
+// beginCheck reports whether a check is due before a write of that share, and returns the outline of the last one.
+func (p *pacer) beginCheck(share float64) (last topiclog.Log, due bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if due = p.unchecked >= paceShare || !p.checked && p.unchecked+share >= firstPaceShare; due {
+		p.checked, p.unchecked = true, 0
+	}
+	return p.outline, due
+}
+
+func (p *pacer) endCheck(outline topiclog.Log, outruns bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.outline, p.outruns = outline, outruns
+}
+
+// shareOf returns the larger of the shares of Bound and of Bytes that entries take.
+func (p *publisher) shareOf(entries []topiclog.Entry) float64 {
+	size := 0
+	for _, e := range entries {
+		size += e.Size()
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return max(float64(len(entries))/float64(p.limits.Bound), float64(size)/float64(p.limits.Bytes))
+}
+
+// checkSubscribers reports whether half the topic's limits wait for a running subscriber. It leaves errors to the write.
+func (p *publisher) checkSubscribers(ctx context.Context, last topiclog.Log) (outline topiclog.Log, atRisk bool) {
+	ctx, cancel := context.WithTimeout(ctx, session.RequestTimeout)
+	defer cancel()
+	checkpoints, locks, err := p.t.subscribers(ctx)
+	if err != nil || len(locks) == 0 {
+		return topiclog.Log{}, false
+	}
+	if outline, err = p.t.readOutline(ctx, last); err != nil {
+		return last, true
+	}
+	return outline, slices.ContainsFunc(p.t.infoOf(outline, checkpoints, locks).Subscribers, func(s TopicSubscriber) bool {
+		at, _ := topiclog.ParseID(s.At)
+		return s.Owner != "" && outline.IsHalfFullAfter(at)
+	})
+}
