@@ -163,3 +163,11 @@ func TestSnapshotNames(t *testing.T) {
 		}
 	}
 }
+
+// After a downgrade, release 1.5 lists and erases only the names of this form.
+func TestReplacedSnapshotName(t *testing.T) {
+	f := Snapshot{Revision: 0x1234, At: time.Date(2027, 1, 5, 21, 30, 0, 0, time.UTC), Replaced: true}
+	if parsed, ok := ParseSnapshot(f.Name()); f.Name() != "4000000000001234-20270105T2130.db" || !ok || parsed != f {
+		t.Errorf("%s is read as %+v", f.Name(), parsed)
+	}
+}
