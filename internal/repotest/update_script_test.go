@@ -10,7 +10,8 @@ import (
 )
 
 // TestUpdateScriptDownloadsBeforeLock checks that the script of unattended-updates.md takes no maintenance lock while its mirror
-// is down. A machine that kept the lock would stop the updates of all others. `ctrun systemd` runs the script with apt.
+// is down. A machine that kept the lock would stop the updates of all others. One that holds it already must still repair
+// dpkg. `ctrun systemd` runs the script with apt.
 func TestUpdateScriptDownloadsBeforeLock(t *testing.T) {
 	if _, err := exec.LookPath("sh"); err != nil {
 		t.Skip("it needs a shell")
@@ -23,14 +24,16 @@ func TestUpdateScriptDownloadsBeforeLock(t *testing.T) {
 	if found == nil {
 		t.Fatal("docs/unattended-updates.md has no update script")
 	}
-	for _, mirror := range []string{"up", "down"} {
+	for _, tc := range []struct{ mirror, held string }{{"up", "false"}, {"down", "false"}, {"down", "true"}} {
 		dir := t.TempDir()
 		for name, body := range map[string]string{
 			"apt-get": `case "$*" in *--simulate*) echo 'Inst tool';; *upgrade*) [ "$MIRROR" = up ];; esac`,
 			"peer":    `case "$1" in kv) exit 3;; maintenance) echo locked;; esac`,
 			"reboot":  "echo rebooted",
-			"dpkg":    "", "jq": "", "grep": "", "rm": "",
-			"touch": `: >"$1"`,
+			"dpkg":    "echo configured",
+			"jq":      "echo " + tc.held,
+			"touch":   `: >"$1"`,
+			"grep":    "", "rm": "",
 		} {
 			if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+body+"\n"), 0o700); err != nil {
 				t.Fatal(err)
@@ -39,10 +42,12 @@ func TestUpdateScriptDownloadsBeforeLock(t *testing.T) {
 		// The script must find none of this machine's commands, whatever PATH it asks for.
 		script := strings.NewReplacer("export PATH=", "export UNUSED=", "/var/lib/", "./lib-", "/run/", "./run-").Replace(string(found[1]))
 		cmd := exec.Command("sh", "-c", "readonly PATH\n"+script)
-		cmd.Dir, cmd.Env = dir, []string{"PATH=" + dir, "MIRROR=" + mirror}
+		cmd.Dir, cmd.Env = dir, []string{"PATH=" + dir, "MIRROR=" + tc.mirror}
 		out, err := cmd.CombinedOutput()
-		if isUp := mirror == "up"; (err == nil) != isUp || strings.Contains(string(out), "locked") != isUp {
-			t.Errorf("the mirror is %s: %v\n%s", mirror, err, out)
+		isUp := tc.mirror == "up"
+		proceeds := isUp || tc.held == "true"
+		if (err == nil) != isUp || strings.Contains(string(out), "locked") != proceeds || strings.Contains(string(out), "configured") != proceeds {
+			t.Errorf("%+v: %v\n%s", tc, err, out)
 		}
 	}
 }
