@@ -168,6 +168,23 @@ func (s *daemonConfig) checkSecrets() error {
 	return nil
 }
 
+// findMalformedSecrets checks the content of the files with secrets. It skips those that it cannot read, and ignores
+// their modes, since systemd may pass the secret to the node as a credential.
+func (s *daemonConfig) findMalformedSecrets() (problems []problem.Problem) {
+	for _, file := range []string{s.secretFile, s.alsoTrustFile} {
+		content, err := readConfig(file)
+		if err != nil {
+			continue
+		}
+		_, err = pki.ParseSecret(text.DecodeBOM(string(content)))
+		if e, ok := errors.AsType[*problem.Error](err); ok {
+			e.What += " (file " + printable(file) + ")"
+			problems = append(problems, e.Problem)
+		}
+	}
+	return problems
+}
+
 // yaml returns the configuration as the text of a file.
 func (s *daemonConfig) yaml(origins bool) string {
 	var lines, from []string

@@ -147,6 +147,7 @@ func runInspect(c *call) error {
 		return err
 	}
 	in := node.Inspect(s.Config)
+	in.Problems = append(in.Problems, s.findMalformedSecrets()...)
 	if err := c.print(in, func(w io.Writer) {
 		for _, p := range in.Problems {
 			fmt.Fprintf(w, "%s\n  why: %s\n  do: %s\n", p.What, p.Why, c.line.rewriteCommands(p.Do, ""))
