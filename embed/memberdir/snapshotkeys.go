@@ -15,13 +15,13 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// SnapshotKeys returns keys and their values from a snapshot. It returns the keys that have no lease and for which
-// wanted is true. The parameter at is the revision to read; 0 means the latest. Errors wrap embed.ErrSnapshot,
+// SnapshotKeys returns those keys of a snapshot for which wanted is true: the permanent ones with their values, and the
+// names of those on leases. The parameter at is the revision to read; 0 means the latest. Errors wrap embed.ErrSnapshot,
 // including the error for a revision that the file does not have.
-func SnapshotKeys(path string, at int64, wanted func(key string) bool) (map[string]string, error) {
-	keys := map[string]string{}
+func SnapshotKeys(path string, at int64, wanted func(key string) bool) (keys map[string]string, leased map[string]bool, err error) {
+	keys, leased = map[string]string{}, map[string]bool{}
 	var oldest, newest int64
-	err := viewDB(path, func(tx *bolt.Tx) error {
+	err = viewDB(path, func(tx *bolt.Tx) error {
 		all := tx.Bucket(schema.Key.Name())
 		meta := tx.Bucket(schema.Meta.Name())
 		if all == nil || meta == nil {
@@ -39,9 +39,14 @@ func SnapshotKeys(path string, at int64, wanted func(key string) bool) (map[stri
 			}
 			switch key := string(kv.Key); {
 			case !wanted(key):
-			case mvcc.IsTombstone(rev) || kv.Lease != 0:
+			case mvcc.IsTombstone(rev):
 				delete(keys, key)
+				delete(leased, key)
+			case kv.Lease != 0:
+				delete(keys, key)
+				leased[key] = true
 			default:
+				delete(leased, key)
 				keys[key] = string(kv.Value)
 			}
 		}
@@ -49,14 +54,14 @@ func SnapshotKeys(path string, at int64, wanted func(key string) bool) (map[stri
 	})
 	switch {
 	case failure.IsResourceExhausted(err):
-		return nil, unreadableSnapshotError(path, err)
+		return nil, nil, unreadableSnapshotError(path, err)
 	case err != nil:
-		return nil, corruptSnapshotError(path, err.Error(), err)
+		return nil, nil, corruptSnapshotError(path, err.Error(), err)
 	case at != 0 && (at < oldest || at > newest):
-		return nil, problem.Refuse(failure.ErrSnapshot, "snapshot-revision", fmt.Sprintf("the snapshot %s does not have revision %d", path, at),
+		return nil, nil, problem.Refuse(failure.ErrSnapshot, "snapshot-revision", fmt.Sprintf("the snapshot %s does not have revision %d", path, at),
 			fmt.Sprintf("it has the revisions from %d to %d", max(oldest, 1), newest), "name one of these, or leave @ and the number out")
 	}
-	return keys, nil
+	return keys, leased, nil
 }
 
 // SnapshotMembers returns the IDs of the members that the cluster of a snapshot had.

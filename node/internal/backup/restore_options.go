@@ -51,3 +51,17 @@ func rowsDifferProblem(rows *rollback.RowsError) problem.Problem {
 	}
 	return p
 }
+
+func leasedKeyProblem(lease *rollback.LeaseError) problem.Problem {
+	p := problem.Problem{
+		Code: "restore-leased",
+		What: "nothing was restored, because " + lease.Error(),
+		Why:  "a restore by name changes no key on a lease, since that may be a lock",
+		Do:   "if it is no lock, run peer kv del " + problem.QuoteArg(lease.Key) + ", and repeat the restore",
+	}
+	if lease.InSnapshot {
+		p.Why = "a restore by name cannot bring back the lease, and without it the key would never expire"
+		p.Do = `choose another snapshot; or read the value as "Test a backup" in docs/disks.md says, and put it again`
+	}
+	return p
+}

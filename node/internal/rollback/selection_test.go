@@ -80,7 +80,7 @@ func TestSelectionThatSnapshotLacks(t *testing.T) {
 
 func TestInvalidSelection(t *testing.T) {
 	for _, only := range []rollback.Selection{
-		{}, {Settings: []string{""}}, {Keys: []string{"/quorate/v1/x"}},
+		{}, {Settings: []string{""}}, {Keys: []string{"/quorate/v1/x"}}, {Keys: []string{"shop//quorate/v1/x"}},
 		{Prefixes: []string{"app"}}, {Prefixes: []string{"/"}}, {Prefixes: []string{"/quorate/"}},
 	} {
 		if err := only.Check(); !errors.Is(err, rollback.ErrSelection) {
