@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -151,27 +150,4 @@ func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
 		_, _ = p.kv.Put(space.Reserve(ctx), &pb.PutRequest{Key: []byte(removedKey)})
 	}
 	return resp.GetSucceeded(), err
-}
-
-// Revocations returns how many times the application's certificates were revoked. If local is set, the
-// read is serializable and needs no majority.
-func (p Part) Revocations(ctx context.Context, local bool) (int64, error) {
-	resp, err := p.kv.Range(ctx, &pb.RangeRequest{Key: p.metaKey("certs"), Serializable: local})
-	if err != nil || len(resp.Kvs) == 0 {
-		return 0, err
-	}
-	return resp.Kvs[0].Version, nil
-}
-
-// CountsRevocations reports whether the version of that key is an application's count of certificate revocations.
-func CountsRevocations(key string) bool {
-	rest, ok := strings.CutPrefix(key, metaRoot)
-	_, rest, _ = strings.Cut(rest, "/")
-	return ok && rest == "certs"
-}
-
-// RevokeCertificates adds one to the count of certificate revocations.
-func (p Part) RevokeCertificates(ctx context.Context) error {
-	_, err := p.kv.Put(space.Reserve(ctx), &pb.PutRequest{Key: p.metaKey("certs")}) // also when that application has filled the store
-	return err
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// AppRole is the common name in the certificates of an application. revocations is how often its
-// certificates were revoked before. No such role may speak raft or the cluster RPC.
+// AppRole is the common name in the certificates of an application. revocations is a count that each
+// revocation of its certificates raises. No such role may speak raft or the cluster RPC.
 func AppRole(name string, revocations int64) Role {
 	return Role(fmt.Sprintf("app %s %d", name, revocations))
 }

@@ -22,7 +22,7 @@ type TLS struct {
 	// CAs returns the current authorities for the callers' certificates, in PEM. If it is nil, callers
 	// present no certificate, so the server behind the port must require a password.
 	CAs func() []byte
-	// Revocations returns how many times the application's certificates were revoked. If local is set,
+	// Revocations returns a count that each revocation of the certificates raises. If local is set,
 	// it asks no other member. Only certificates that were issued for this application after the last
 	// revocation are admitted. If it is nil, each certificate of the CAs is admitted, as with etcd.
 	Revocations func(ctx context.Context, local bool) (int64, error)
