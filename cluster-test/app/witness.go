@@ -74,6 +74,8 @@ type witness struct {
 	results map[string]history.Op // the last of each try
 	again   chan struct{}         // closed to have all tries made now
 	writes  int
+
+	allReadAt time.Time // of the last status without problems-unread
 }
 
 func newWitness(a *app) use {
@@ -270,6 +272,9 @@ func (w *witness) look(outer context.Context, thorough bool) {
 			o.Error += "On " + m.Name + ": " + p.Code + ". "
 		}
 	}
+	if !strings.Contains(o.Error, "problems-unread") {
+		w.allReadAt = time.Now()
+	}
 	for _, m := range s.Members {
 		if m.Role == "voter" {
 			o.Name += m.Name + " "
@@ -279,7 +284,7 @@ func (w *witness) look(outer context.Context, thorough bool) {
 	failing := w.results[judge.ProbeWrite].Result == history.No
 	_, listed := w.service.List()
 	current := map[string]bool{
-		"quorum": s.Quorum, "in order": s.Health().Well, judge.SiteHealthy: s.Health().Text == "in order" || (o.Live && onlyStanding(s)),
+		"quorum": s.Quorum, "in order": s.Health().Well, judge.SiteHealthy: s.Health().Text == "in order" || (o.Live && w.onlyStanding(s)),
 		"keys": fresh(w.keys.Fresh()), "setting": fresh(w.conf.Fresh()), "service": fresh(listed),
 		"DNS": failing && w.resolves(ctx), "metrics": failing && thorough && w.metricsSayQuorum(),
 		judge.Readyz: (o.Live && !failing && !thorough) || w.ask(ctx, http.MethodGet, "/readyz", "", nil) == nil,
@@ -306,10 +311,14 @@ func (w *witness) notePatterns(machine string, ps []node.Problem) {
 	}
 }
 
-// onlyStanding reports whether the site has problems, and all of them are of the configuration or patterns.
-func onlyStanding(s node.Status) bool {
+// onlyStanding reports whether the site has problems, and all of them are of the configuration or patterns. A proxy
+// node hears of another machine's new problems by gossip, and reads them at its next poll of the leader.
+func (w *witness) onlyStanding(s node.Status) bool {
 	all := s.SiteProblems()
-	return all != nil && !slices.ContainsFunc(all, func(p node.SiteProblem) bool { return !judge.Tolerated(p.Problem.Code) })
+	return all != nil && !slices.ContainsFunc(all, func(p node.SiteProblem) bool {
+		justBegun := p.Problem.Code == "problems-unread" && time.Since(w.allReadAt) < judge.MaxDetectionDelay
+		return !judge.Tolerated(p.Problem.Code) && !justBegun
+	})
 }
 
 func fresh(f recipes.Freshness) bool { return f.Err == nil && f.StaleSince.IsZero() }
