@@ -43,7 +43,7 @@ var limits = []limit{
 	{"recipes maxWaiting", plainNumber, "pending queue writes, in one process", "`ErrBusy`, 503", nil},
 	{"recipes maxWaitingBytes", inBytes, "the size of these writes", "`ErrBusy`, 503", nil},
 	{"recipes maxWriteWait", inTime, "the expected wait of an enqueue", "`ErrBusy`, 503", nil},
-	{"recipes maxTxRows", plainNumber, "rows that a transaction reads, lists or writes, if it writes", "`ErrValue`", nil},
+	{"recipes maxTxRows", plainNumber, "rows that a transaction reads, lists or writes, if it writes; 100 in an application", "`ErrValue`", nil},
 	{"recipes maxTxLists", plainNumber, "lists of such a transaction", "`ErrValue`", nil},
 	{"recipes maxTxWrites", plainNumber, "its writes of rows, jobs, messages and an ack", "`ErrValue`", nil},
 	{"internal/bounds MemberTxnOps", plainNumber, "operations in one part of an etcd transaction, outside applications", "etcd's \"too many operations\"", nil},
