@@ -11,9 +11,9 @@ import (
 
 // announce tells the neighbours that the addresses are at this device. Otherwise they would send to the former
 // holder for up to a minute. It reports no error: the gate drops a late packet, and another one follows soon.
-func (m *machine) announce(dev link) {
-	for _, a := range m.addresses {
-		if a.Is4() {
+func (m *machine) announce(dev link, prefixes []netip.Prefix) {
+	for _, p := range prefixes {
+		if a := p.Addr(); a.Is4() {
 			sendFrame(m.packets, dev.index, [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}, unix.ETH_P_ARP, gratuitousARP(a, dev.mac))
 		} else {
 			sendFrame(m.packets, dev.index, [8]byte{0x33, 0x33, 0, 0, 0, 1}, unix.ETH_P_IPV6, neighbourAdvertisement(a, dev.mac, dev.router))

@@ -2,154 +2,190 @@ package vip
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net/netip"
 	"os"
-	"sync"
-	"sync/atomic"
+	"slices"
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/lan"
-	"github.com/quorate/quorate/internal/leasemark"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/internal/wiring"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
 
-// leadAsVIP returns once the leader of that name has the address as its value, and the mark of its lease.
-func leadAsVIP(t *testing.T, v *nodetest.VirtualNode, name string) *recipes.Leadership {
-	defer v.Elapse(time.Millisecond)
-	return must(v.Recipes().Election(name, wiring.With(recipes.ElectionOptions{}, wiring.Election{ExactTTL: true})).Campaign(t.Context(), ipv4.String()))
+// leadAsVIP returns once it leads that name as a holder of these addresses does.
+func leadAsVIP(t *testing.T, c *recipes.Client, name, addresses string) *recipes.Leadership {
+	return must(c.Election(name, wiring.With(recipes.ElectionOptions{}, wiring.Election{VirtualIP: true})).Campaign(t.Context(), addresses))
 }
 
-// A leader lists the names only once the others can recognize it.
-func TestListFollowsOwnMark(t *testing.T) {
-	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		l, _ := startMonitor(t, v)
-		own, etcd := leadAsVIP(t, v, "web").Key(), v.Recipes().Etcd()
-		mark := must(etcd.Delete(t.Context(), leasemark.Root, clientv3.WithPrefix(), clientv3.WithPrevKV())).PrevKvs[0]
-		var tasks sync.WaitGroup
-		defer tasks.Wait()
-		tasks.Go(func() {
-			time.Sleep(100 * time.Millisecond)
-			must(v.Process("other").Recipes().Election("www", wiring.With(recipes.ElectionOptions{}, wiring.Election{ExactTTL: true})).
-				Campaign(t.Context(), ipv4.String()))
-			time.Sleep(100 * time.Millisecond)
-			must(etcd.Put(t.Context(), string(mark.Key), string(mark.Value), clientv3.WithLease(clientv3.LeaseID(mark.Lease))))
-		})
-		if err := l.awaitNames(t.Context(), &tasks, own); !errors.Is(err, errOtherName) {
-			t.Errorf("beside a leader that could not see this one: %v", err)
-		}
-	})
+// startNameWatcher runs a watcher for both addresses. omitted returns what a new leader of that name must omit.
+func startNameWatcher(t *testing.T, c *recipes.Client, name string) (omitted func(*recipes.Leadership) []netip.Addr, stop func()) {
+	w := &nameWatcher{client: c, name: name, addresses: []netip.Addr{ipv4, ipv6}}
+	return func(l *recipes.Leadership) []netip.Addr {
+		w.awaitList(t.Context(), l.Key())
+		held, _ := w.heldByOthers(l.Fence())
+		return held
+	}, background(w.run)
 }
 
-// The later of two leaders with one address does not take it, reports why, and is a candidate again once the other is gone.
-func TestLaterNameYields(t *testing.T) {
-	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		l, expectAfter := startMonitor(t, v)
-		defer background(l.run)()
-		expectAfter(time.Second)
-		first := leadAsVIP(t, v, "www")
-		var tasks sync.WaitGroup
-		defer tasks.Wait()
-		own := leadAsVIP(t, v, "web").Key()
-		if err := l.awaitNames(t.Context(), &tasks, own); !errors.Is(err, errOtherName) {
-			t.Fatalf("beside another name: %v", err)
-		}
-		expectAfter(2*vacancyTimeout, "vip-two-names", "web and www")
-		check(first.Resign(t.Context()))
-		expectAfter(2 * vacantPollInterval)
-		if err := l.awaitNames(t.Context(), &tasks, own); err != nil {
-			t.Errorf("after it has gone: %v", err)
-		}
-	})
-}
-
-// slowKV delays each read.
-type slowKV struct {
+// listHookKV calls before ahead of each list of all elections.
+type listHookKV struct {
 	clientv3.KV
-	delay time.Duration
+	before func(context.Context) error
 }
 
-func (s slowKV) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
-	time.Sleep(s.delay)
-	return s.KV.Get(ctx, key, opts...)
-}
-
-// A slow list of elections delays a standby's term by less than 20 ms. Its result still counts.
-func TestSlowNamesDelayNoFailover(t *testing.T) {
-	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		etcd := clientv3.NewCtxClient(t.Context())
-		etcd.KV, etcd.Lease, etcd.Watcher = slowKV{v.Recipes().Etcd().KV, 200 * time.Millisecond}, v.Recipes().Etcd().Lease, v.Recipes().Etcd().Watcher
-		c := must(recipes.New(etcd, wiring.With(recipes.Options{}, wiring.Node{ID: "box"})))
-		defer c.Close(t.Context())
-		l := &monitor{client: c, name: "web", addresses: []netip.Addr{ipv4}}
-		l.checkNames(t.Context())
-		leadAsVIP(t, v, "www")
-		var tasks sync.WaitGroup
-		own, began := leadAsVIP(t, v, "web").Key(), time.Now()
-		if err := l.awaitNames(t.Context(), &tasks, own); err != nil || time.Since(began) >= 20*time.Millisecond {
-			t.Errorf("after %v: %v", time.Since(began), err)
+func (l listHookKV) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	if key == "/quorate/v1/election/" {
+		if err := l.before(ctx); err != nil {
+			return nil, err
 		}
-		if tasks.Wait(); l.yielding() == nil {
-			t.Error("the late list is ignored")
-		}
-	})
-}
-
-// lateKV delays the response of its first read.
-type lateKV struct {
-	clientv3.KV
-	used *atomic.Bool
-}
-
-func (l lateKV) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
-	if !l.used.Swap(true) {
-		defer time.Sleep(500 * time.Millisecond)
 	}
 	return l.KV.Get(ctx, key, opts...)
 }
 
-func TestLateListHidesNoOtherName(t *testing.T) {
+func clientWithListHook(t *testing.T, plain *clientv3.Client, before func(context.Context) error) *recipes.Client {
+	etcd := clientv3.NewCtxClient(t.Context())
+	etcd.KV, etcd.Lease, etcd.Watcher, etcd.Cluster = listHookKV{plain.KV, before}, plain.Lease, plain.Watcher, plain.Cluster
+	return must(recipes.New(etcd, wiring.With(recipes.Options{}, wiring.Node{ID: "box"})))
+}
+
+func clientWithSlowList(t *testing.T, v *nodetest.VirtualNode) *recipes.Client {
+	return clientWithListHook(t, v.Recipes().Etcd(), func(context.Context) error { time.Sleep(listTimeout / 5); return nil })
+}
+
+// Two leaders are elected at once, and each one's list has the other. Exactly one of them has the shared address.
+func TestOldestClaimHasAddress(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		etcd := clientv3.NewCtxClient(t.Context())
-		etcd.KV, etcd.Lease, etcd.Watcher = lateKV{v.Recipes().Etcd().KV, new(atomic.Bool)}, v.Recipes().Etcd().Lease, v.Recipes().Etcd().Watcher
-		c := must(recipes.New(etcd, wiring.With(recipes.Options{}, wiring.Node{ID: "box"})))
+		c := clientWithSlowList(t, v)
 		defer c.Close(t.Context())
-		l := &monitor{client: c, name: "web", addresses: []netip.Addr{ipv4}}
-		var tasks sync.WaitGroup
-		tasks.Go(func() { l.checkNames(t.Context()) })
-		v.Elapse(100 * time.Millisecond)
-		leadAsVIP(t, v, "www")
-		if err := l.awaitNames(t.Context(), &tasks, leadAsVIP(t, v, "web").Key()); !errors.Is(err, errOtherName) {
-			t.Errorf("beside another name: %v", err)
+		omittedByWWW, stopWWW := startNameWatcher(t, c, "www")
+		defer stopWWW()
+		omittedByWeb, stopWeb := startNameWatcher(t, c, "web")
+		defer stopWeb()
+		v.Elapse(time.Minute)
+		www, web := leadAsVIP(t, c, "www", ipv4.String()), leadAsVIP(t, c, "web", ipv4.String())
+		if later, earlier := omittedByWeb(web), omittedByWWW(www); earlier != nil || !slices.Equal(later, []netip.Addr{ipv4}) {
+			t.Errorf("the earlier leader omits %v, and the later one %v", earlier, later)
 		}
-		if tasks.Wait(); l.yielding() == nil {
-			t.Error("an older list has replaced the newer one")
+		v.Elapse(time.Minute)
+		check(www.Resign(t.Context()))
+		v.Elapse(listTimeout / 2)
+		if omitted := omittedByWeb(web); omitted != nil {
+			t.Errorf("the remaining leader omits %v", omitted)
 		}
 	})
 }
 
-// Hold takes no address that is held under another name, and takes it afterwards.
-func TestHoldWaitsForOtherName(t *testing.T) {
+// An election may publish the address to its observers, also under a short lease, which has a mark as a holder's does.
+func TestOrdinaryElectionHoldsNoAddress(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		omitted, stop := startNameWatcher(t, v.Recipes(), "web")
+		defer stop()
+		must(v.Recipes().Election("api", recipes.ElectionOptions{TTL: 1500 * time.Millisecond}).Campaign(t.Context(), ipv4.String()))
+		v.Elapse(time.Second)
+		if got := omitted(leadAsVIP(t, v.Recipes(), "web", ipv4.String())); got != nil {
+			t.Errorf("the leader omits %v", got)
+		}
+	})
+}
+
+// A standby knows the other names when it is elected, however slow the list is.
+func TestSlowNamesDelayNoFailover(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		c := clientWithSlowList(t, v)
+		defer c.Close(t.Context())
+		omitted, stop := startNameWatcher(t, c, "web")
+		defer stop()
+		former := leadAsVIP(t, v.Recipes(), "web", ipv4.String())
+		v.Elapse(time.Second)
+		leadAsVIP(t, v.Recipes(), "www", ipv4.String())
+		time.AfterFunc(time.Minute, func() { former.Resign(t.Context()) })
+		standby := leadAsVIP(t, c, "web", ipv4.String())
+		began := time.Now()
+		if got := omitted(standby); len(got) != 1 || time.Since(began) > 0 {
+			t.Errorf("after %v the standby omits %v", time.Since(began), got)
+		}
+	})
+}
+
+// A refused list delays no leader, and is repeated.
+func TestRefusedListIsRepeated(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		began := time.Now()
+		c := clientWithListHook(t, v.Recipes().Etcd(), func(context.Context) error {
+			if time.Since(began) < time.Minute {
+				return rpctypes.ErrPermissionDenied
+			}
+			return nil
+		})
+		defer c.Close(t.Context())
+		omitted, stop := startNameWatcher(t, c, "web")
+		defer stop()
+		leadAsVIP(t, c, "www", ipv4.String())
+		web := leadAsVIP(t, c, "web", ipv4.String())
+		if got := omitted(web); got != nil || time.Since(began) >= listTimeout {
+			t.Errorf("after %v the leader omits %v", time.Since(began), got)
+		}
+		v.Elapse(time.Minute + 2*pollInterval)
+		if omitted(web) == nil {
+			t.Error("the other name stays unknown")
+		}
+	})
+}
+
+// holdWithLog runs Hold for both addresses on machine 0 until the test ends. has reports whether the machine has one.
+func (s *testLAN) holdWithLog(c *recipes.Client) (log logFile, has func(netip.Addr) bool) {
+	observer := must(s.open(0, "observer", []netip.Prefix{netip.MustParsePrefix("10.98.0.99/24")}, ""))
+	log = logFile{must(os.CreateTemp(s.t.TempDir(), ""))}
+	stop := background(func(ctx context.Context) {
+		s.hold(ctx, c, Options{Addresses: both, TTL: time.Minute, Logger: slog.New(slog.NewTextHandler(log, nil))})
+	})
+	s.t.Cleanup(func() { stop(); log.Close() })
+	return log, func(address netip.Addr) bool {
+		return slices.ContainsFunc(must(observer.stableAddresses()), func(a deviceAddr) bool { return a.Addr() == address })
+	}
+}
+
+// Hold takes each address as soon as no other name has it.
+func TestHoldOmitsSharedAddress(t *testing.T) {
 	testenv.Long(t)
 	s, n := newTestLAN(t, 1), nodetest.New(t)
-	first := must(n.Election("www", wiring.With(recipes.ElectionOptions{}, wiring.Election{ExactTTL: true})).Campaign(t.Context(), ipv4.String()))
-	log := logFile{must(os.CreateTemp(t.TempDir(), ""))}
-	defer log.Close()
-	defer background(func(ctx context.Context) {
-		s.hold(ctx, n, Options{Addresses: both, Logger: slog.New(slog.NewTextHandler(log, nil))})
-	})()
+	www, db := leadAsVIP(t, n.Recipes(), "www", ipv4.String()), leadAsVIP(t, n.Recipes(), "db", ipv6.String())
+	log, has := s.holdWithLog(n.Recipes())
 	taken := func() bool { return log.has("acquired the virtual IP") }
 	s.eventually("Hold logs why", func() bool { return log.has(errOtherName.Error()) || taken() })
 	if taken() {
-		t.Fatal("two machines have the address")
+		t.Fatal("a term has begun without a free address")
 	}
-	check(first.Resign(t.Context()))
+	check(db.Resign(t.Context()))
+	s.eventually("a term begins", taken)
+	if has(ipv4) || !has(ipv6) {
+		t.Fatalf("the machine has the shared address: %v; its own: %v", has(ipv4), has(ipv6))
+	}
+	check(www.Resign(t.Context()))
 	s.holder(-1, lan.Ping)
+	if log.has("released the virtual IP") {
+		t.Error("the second address has interrupted the first")
+	}
+}
+
+// Without a list Hold takes all addresses. Once it has one, it keeps only its own.
+func TestLateListEndsTerm(t *testing.T) {
+	testenv.Long(t)
+	s, n := newTestLAN(t, 1), nodetest.New(t)
+	leadAsVIP(t, n.Recipes(), "www", ipv4.String())
+	blocked, unblock := context.WithCancel(t.Context())
+	defer unblock()
+	c := clientWithListHook(t, n.Etcd(), func(context.Context) error { <-blocked.Done(); return nil })
+	t.Cleanup(func() { c.Close(context.Background()) })
+	_, has := s.holdWithLog(c)
+	s.holder(-1, lan.Ping)
+	unblock()
+	s.eventually("the machine has only its own address", func() bool { return !has(ipv4) && has(ipv6) })
 }

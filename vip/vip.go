@@ -95,7 +95,8 @@ type Term interface {
 // addresses. Observers of the election see the addresses as its value.
 //
 // Hold reports two problems to its node: vip-no-holder when the election has had no leader for 20 s, and
-// vip-two-names when one of the addresses is also held under another name.
+// vip-two-names when one of the addresses is also configured under another name. The leader that has been a
+// candidate for longer then has that address. The other one has only its remaining addresses, and waits if it has none.
 //
 // Hold first removes what a killed call with that name has left on this machine. It returns as recipes.Election.Run
 // does: when ctx is done, or the client is closed. The addresses and the gate are gone by then. At the start it may
