@@ -35,6 +35,7 @@ func (c *Client) checkAvailable(ctx context.Context, r request) error {
 			order, err = c.engine.ReadClaims(ctx, blockers)
 		} else {
 			order, lim, _, err = c.engine.ReadWaitQueue(ctx, r.kind, r.name)
+			order = r.dropLosingTries(order)
 		}
 		switch {
 		case err == nil:
@@ -63,6 +64,7 @@ func (c *Client) inspectCache(ctx context.Context, r request) (free bool, blocke
 	defer cancel()
 	_ = wait.Until(ctx, func() (bool, <-chan struct{}, error) { // after the timeout, the stale state serves too
 		upToDate, changed := q.Inspect(func(order []session.Entry, lim session.Limit) {
+			order = r.dropLosingTries(order)
 			free = r.checkWeight(lim) == nil && r.isGrantable(order, lim)
 			if !r.kind.HasLimitKey {
 				blockers = r.findBlockers(order, maxConfirmedClaims)
@@ -89,6 +91,15 @@ func (r request) isGrantable(order []session.Entry, lim session.Limit) bool {
 	return r.kind.Rule(withOurs, lim) == len(withOurs)
 }
 
+// dropLosingTries returns a wait queue without the claims that must not fail a reader: those of writers that only try,
+// and are not first. Such a writer neither holds nor waits.
+func (r request) dropLosingTries(order []session.Entry) []session.Entry {
+	if !r.value.Shared || len(order) == 0 {
+		return order
+	}
+	return slices.DeleteFunc(slices.Clone(order), func(e session.Entry) bool { return e.Value.Try && e.Key != order[0].Key })
+}
+
 // findBlockers returns the first n of a lock's claims that would each block this request.
 func (r request) findBlockers(order []session.Entry, n int) (blockers []session.Entry) {
 	for _, e := range order {
@@ -105,17 +116,31 @@ func (r request) findBlockers(order []session.Entry, n int) (blockers []session.
 // leaveIfBlocked ends the try of a lock that has lost a race, and reports whether it did. The claim leaves only while
 // another blocks it. Otherwise it could stand first for a moment without taking the lock, and a free lock would fail
 // other tries. If the blocker has gone, leaveIfBlocked returns false once the cache has changed.
+//
+// A reader that only a losing try blocks deletes that claim instead, as its writer is about to. To wait for that would
+// take a whole TTL if the writer has died.
 func (r request) leaveIfBlocked(ctx context.Context, cl *session.Claim) bool {
-	var blockers []session.Entry
+	var first session.Entry
+	var blockers, losers []session.Entry
 	_, changed := cl.WaitQueue.Inspect(func(order []session.Entry, _ session.Limit) {
-		at := slices.IndexFunc(order, func(e session.Entry) bool { return e.Key == cl.Key })
-		blockers = r.findBlockers(order[:max(at, 0)], 1)
+		if at := slices.IndexFunc(order, func(e session.Entry) bool { return e.Key == cl.Key }); at > 0 {
+			first = order[0]
+			if blockers = r.findBlockers(r.dropLosingTries(order[:at]), 1); blockers == nil {
+				losers = r.findBlockers(order[:at], 1)
+			}
+		}
 	})
-	if blockers == nil {
+	switch {
+	case blockers != nil:
+		if left, err := cl.DeleteIfPresent(ctx, blockers[0]); left || err != nil {
+			return true // after an error the claim is withdrawn as usual
+		}
+	case losers != nil:
+		if _, err := cl.WaitQueue.DeleteBehind(ctx, losers[0].Key, first); err != nil {
+			return true
+		}
+	default:
 		return false
-	}
-	if left, err := cl.DeleteIfPresent(ctx, blockers[0]); left || err != nil {
-		return true // after an error the claim is withdrawn as usual
 	}
 	select {
 	case <-changed:

@@ -149,3 +149,68 @@ func TestTryOvertaken(t *testing.T) {
 		}
 	})
 }
+
+// The claim of a writer's try that has lost a race fails no reader, whatever the reader has cached.
+func TestLosingTryFailsNoReader(t *testing.T) {
+	for _, cached := range []bool{false, true} {
+		inVirtualTime(t, func(t *testing.T, w *world) {
+			reader, _ := w.process(recipes.Options{})
+			if cached {
+				releaseAll(t, must(reader.RWMutex("x").RLock(w.ctx)))
+			}
+			first, tried := startLosingTry(t, w)
+			second, err := reader.RWMutex("x").TryRLock(w.ctx)
+			if err != nil {
+				t.Fatalf("cached %v: %v", cached, err)
+			}
+			wantError(t, <-tried, recipes.ErrLocked)
+			if keys := w.keys("x"); len(keys) != 2 || !first.Valid() || !second.Valid() {
+				t.Errorf("wait queue: %v", keys)
+			}
+		})
+	}
+}
+
+// A try that has become first keeps its claim, also if a reader's cache still shows it behind a holder.
+func TestReaderDeletesNoFirstTry(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		const lag = 100 * time.Millisecond
+		reader, f := w.process(recipes.Options{})
+		f.set(func(f *faults) { f.lag = lag })
+		first, tried := startLosingTry(t, w)
+		released := make(chan struct{})
+		go func() { // once the reader's claim is stored, and before its cache shows that
+			defer close(released)
+			for len(w.keys("x")) < 3 {
+				time.Sleep(lag / 10)
+			}
+			releaseAll(t, first)
+		}()
+		_, err := reader.RWMutex("x").TryRLock(w.ctx)
+		wantError(t, err, recipes.ErrLocked)
+		<-released
+		if err := <-tried; err != nil {
+			t.Errorf("the writer that stood first: %v", err)
+		}
+	})
+}
+
+// startLosingTry returns once a TryLock of x has put its claim behind a reader. The writer notices that seconds later.
+func startLosingTry(t *testing.T, w *world) (reader *recipes.Held, tried <-chan error) {
+	const lag = 2 * time.Second
+	writer, f := w.process(recipes.Options{})
+	f.set(func(f *faults) { f.lag = lag })
+	releaseAll(t, must(writer.Mutex("x").Lock(w.ctx)))
+	time.Sleep(5 * lag)
+	reader = must(w.any.RWMutex("x").RLock(w.ctx))
+	result := make(chan error, 1)
+	go func() {
+		_, err := writer.RWMutex("x").TryLock(w.ctx)
+		result <- err
+	}()
+	time.Sleep(lag / 10)
+	if keys := w.keys("x"); len(keys) != 2 {
+		t.Fatalf("wait queue: %v", keys)
+	}
+	return reader, result
+}
