@@ -21,6 +21,8 @@ func TestCorruptValueAdvice(t *testing.T) {
 		want             string
 	}{
 		{"a plain key", "it's", "4", intact("it's", "5"), byName + `key 'it'\''s';`},
+		{"a row", "t/a", "4", intact("t/a", "5"), byName + "key t/a --tables rollback;"},
+		{"a recipe's key in a namespace", "ns/quorate/v1/queue/q/1", "4", intact("ns/quorate/v1/queue/q/1", "5"), whole},
 		{"a setting's body", setting, "{}\n4", intact(setting, "{}\n5"), byName + "setting 'a b';"},
 		{"its header", setting, "{|\n5", intact(setting, "{}\n5"), whole},
 		{"a recipe's key", "/quorate/v1/queue/q/1", "4", intact("/quorate/v1/queue/q/1", "5"), whole},
