@@ -11,7 +11,7 @@ import (
 
 // TestUpdateScriptDownloadsBeforeLock checks that the script of unattended-updates.md takes no maintenance lock while its mirror
 // is down. A machine that kept the lock would stop the updates of all others. One that holds it already must still repair
-// dpkg. `ctrun systemd` runs the script with apt.
+// dpkg. No machine takes the lock if updates are paused, or may be. `ctrun systemd` runs the script with apt.
 func TestUpdateScriptDownloadsBeforeLock(t *testing.T) {
 	if _, err := exec.LookPath("sh"); err != nil {
 		t.Skip("it needs a shell")
@@ -24,11 +24,14 @@ func TestUpdateScriptDownloadsBeforeLock(t *testing.T) {
 	if found == nil {
 		t.Fatal("docs/unattended-updates.md has no update script")
 	}
-	for _, tc := range []struct{ mirror, held string }{{"up", "false"}, {"down", "false"}, {"down", "true"}} {
+	for _, tc := range []struct{ mirror, held, kv string }{
+		{"up", "false", "exit 0"}, {"down", "false", "exit 0"}, {"down", "true", "exit 0"},
+		{"up", "false", "echo updates/paused"}, {"up", "false", "exit 3"}, // a pause, and a time-out
+	} {
 		dir := t.TempDir()
 		for name, body := range map[string]string{
 			"apt-get": `case "$*" in *--simulate*) echo 'Inst tool';; *upgrade*) [ "$MIRROR" = up ];; esac`,
-			"peer":    `case "$1" in kv) exit 3;; maintenance) echo locked;; esac`,
+			"peer":    `case "$1" in kv) ` + tc.kv + `;; maintenance) echo locked;; esac`,
 			"reboot":  "echo rebooted",
 			"dpkg":    "echo configured",
 			"jq":      "echo " + tc.held,
@@ -45,7 +48,7 @@ func TestUpdateScriptDownloadsBeforeLock(t *testing.T) {
 		cmd.Dir, cmd.Env = dir, []string{"PATH=" + dir, "MIRROR=" + tc.mirror}
 		out, err := cmd.CombinedOutput()
 		isUp := tc.mirror == "up"
-		proceeds := isUp || tc.held == "true"
+		proceeds := (isUp || tc.held == "true") && tc.kv == "exit 0"
 		if (err == nil) != isUp || strings.Contains(string(out), "locked") != proceeds || strings.Contains(string(out), "configured") != proceeds {
 			t.Errorf("%+v: %v\n%s", tc, err, out)
 		}
