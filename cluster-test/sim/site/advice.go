@@ -141,7 +141,9 @@ func (s *site) keepDataOf(b *box, p node.Problem) {
 func (s *site) advised(p node.Problem, b *box) *incident {
 	s.say("ADVICE %s: %s", p.Code, p)
 	for _, o := range s.boxes() {
-		if slices.ContainsFunc(o.problems(), func(p node.Problem) bool { return strings.Contains(p.String(), "already healed itself within the last day") }) {
+		if slices.ContainsFunc(o.problems(), func(p node.Problem) bool {
+			return strings.Contains(p.String(), "already healed itself within the last day")
+		}) {
 			s.rec.Note(history.Op{Kind: judge.HealedToday, Name: o.Name})
 		}
 	}
