@@ -63,6 +63,10 @@ func TestPublishAllKeepsPace(t *testing.T) {
 		defer subscribing.Wait()
 		defer cancel()
 		subscribing.Go(func() {
+			first, stop := context.WithTimeout(ctx, time.Second/2) // it is restarting when the bulk begins
+			defer stop()
+			_ = recipes.NewTopic[int](w.any, "t").Subscribe(first, "s", func(context.Context, *recipes.Message[int]) error { return nil })
+			time.Sleep(time.Second)
 			_ = recipes.NewTopic[int](w.any, "t").Subscribe(ctx, "s", func(context.Context, *recipes.Message[int]) error {
 				time.Sleep(3 * time.Millisecond)
 				return nil

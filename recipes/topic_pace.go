@@ -25,7 +25,7 @@ type pacer struct {
 	outline   topiclog.Log // of that check
 }
 
-// countPaced returns how many of the first entries the next write may carry: one, while a running subscriber is at risk.
+// countPaced returns how many of the first entries the next write may carry: one, while a subscriber is at risk.
 func (p *publisher) countPaced(ctx context.Context, entries []topiclog.Entry) int {
 	n := p.countFitting(entries)
 	if last, due := p.pacer.beginCheck(p.shareOf(entries[:n])); due {
@@ -67,12 +67,12 @@ func (p *publisher) shareOf(entries []topiclog.Entry) float64 {
 	return max(float64(len(entries))/float64(p.limits.Bound), float64(size)/float64(p.limits.Bytes))
 }
 
-// checkSubscribers reports whether half the topic's limits wait for a running subscriber. It leaves errors to the write.
+// checkSubscribers reports whether half the topic's limits wait for a subscriber. It leaves errors to the write.
 func (p *publisher) checkSubscribers(ctx context.Context, last topiclog.Log) (outline topiclog.Log, atRisk bool) {
 	ctx, cancel := context.WithTimeout(ctx, session.RequestTimeout)
 	defer cancel()
 	checkpoints, locks, err := p.t.subscribers(ctx)
-	if err != nil || len(locks) == 0 {
+	if err != nil || len(checkpoints) == 0 {
 		return topiclog.Log{}, false
 	}
 	if outline, err = p.t.readOutline(ctx, last); err != nil {
@@ -80,6 +80,7 @@ func (p *publisher) checkSubscribers(ctx context.Context, last topiclog.Log) (ou
 	}
 	return outline, slices.ContainsFunc(p.t.infoOf(outline, checkpoints, locks).Subscribers, func(s TopicSubscriber) bool {
 		at, _ := topiclog.ParseID(s.At)
-		return s.Owner != "" && outline.IsHalfFullAfter(at)
+		isRetired := s.Owner == "" && at.Compare(outline.Cut.Last()) < 0 // one that restarts has missed nothing yet
+		return !isRetired && outline.IsHalfFullAfter(at)
 	})
 }
