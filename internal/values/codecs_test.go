@@ -90,6 +90,28 @@ func (f *feature) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, (*fields)(f))
 }
 
+// An unsetFlag has a default for a field that can also store false.
+type unsetFlag struct {
+	On *bool `json:",omitempty"`
+}
+
+func (u *unsetFlag) UnmarshalJSON(b []byte) error {
+	u.On = new(true)
+	return json.Unmarshal(b, &struct{ On *bool }{u.On})
+}
+
+// A roundedDuration is stored in milliseconds, so its plain form reads as another value.
+type roundedDuration time.Duration
+
+func (d *roundedDuration) MarshalJSON() ([]byte, error) {
+	return json.Marshal(time.Duration(*d).Milliseconds())
+}
+func (d *roundedDuration) UnmarshalJSON(b []byte) error {
+	err := json.Unmarshal(b, (*int64)(d))
+	*d *= roundedDuration(time.Millisecond)
+	return err
+}
+
 func TestOmittedDataIsRefused(t *testing.T) {
 	type Date time.Time
 	type Created struct{ time.Time }
@@ -133,7 +155,7 @@ func TestOmittedDataIsRefused(t *testing.T) {
 		}
 	}
 	for i, err := range []error{
-		checkThoroughly(feature{Enabled: true}), checkThoroughly(map[hexNumber]bool{9: false}),
+		checkThoroughly(feature{Enabled: true}), checkThoroughly(unsetFlag{}), check(boxed(roundedDuration(time.Microsecond))), checkThoroughly(map[hexNumber]bool{9: false}),
 		checkThoroughly(struct {
 			helper
 			Date

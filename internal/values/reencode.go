@@ -50,7 +50,10 @@ func equalExceptNonces(first, second, other node) bool {
 
 // findRaisedFlag finds a false that text omits, and that an unmarshaler has replaced by its default. back is the value
 // that text reads as. Members are counted by name, since the unmarshaler may also sort a list.
-func findRaisedFlag(text []byte, back reflect.Value) (loss string) {
+func findRaisedFlag(text []byte, given, back reflect.Value) (loss string) {
+	if !raisesBool(given, back) {
+		return ""
+	}
 	again := tryEncodeAsIs(back)
 	if again == nil || bytes.Equal(text, again) {
 		return ""
@@ -66,6 +69,17 @@ func findRaisedFlag(text []byte, back reflect.Value) (loss string) {
 		}
 	})
 	return loss
+}
+
+// raisesBool reports whether a bool of given is false, and is true in back. It trusts the types that have a marshaler.
+func raisesBool(given, back reflect.Value) bool {
+	if !back.IsValid() || traitsOf(given.Type()).marshals {
+		return false
+	}
+	if given.Kind() == reflect.Bool {
+		return !given.Bool() && back.Bool()
+	}
+	return anyPart(given, back, func(_ string, part, backPart reflect.Value) bool { return raisesBool(part, backPart) })
 }
 
 // eachMember visits the members of all objects in n. A name has its quotes.

@@ -36,6 +36,22 @@ type maskedText string
 func (*maskedText) MarshalText() ([]byte, error)   { return []byte("***"), nil }
 func (m *maskedText) UnmarshalText(b []byte) error { *m = maskedText(b); return nil }
 
+// A portRef has a marshaler that panics on its zero value.
+type portRef struct{ Port *int }
+
+func (p *portRef) MarshalJSON() ([]byte, error) { return json.Marshal(map[string]int{"Port": *p.Port}) }
+func (p *portRef) UnmarshalJSON(b []byte) error {
+	return json.Unmarshal(b, &struct{ Port **int }{&p.Port})
+}
+
+func TestEmptyDefaultIsNotMarshaled(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, _ context.Context) {
+		if got := setting.New(v, "port", portRef{}).Load(); got.Port != nil {
+			t.Errorf("got %+v", got)
+		}
+	})
+}
+
 func TestDefaultWithRedactingMarshaler(t *testing.T) {
 	type database struct {
 		Host     string
