@@ -59,11 +59,21 @@ func (h *hexNumber) UnmarshalText(b []byte) error {
 	return err
 }
 
+// A portRef has a marshaler that panics on its zero value.
+type portRef struct{ Port *int }
+
+func (p *portRef) MarshalJSON() ([]byte, error) { return json.Marshal(map[string]int{"Port": *p.Port}) }
+func (p *portRef) UnmarshalJSON(b []byte) error {
+	p.Port = new(int)
+	return json.Unmarshal(b, &struct{ Port *int }{p.Port})
+}
+
 func TestMarshalChoosesTheFormThatReadsBack(t *testing.T) {
 	type credentials struct{ Password keyed }
 	for want, v := range map[string]any{
-		`{"V":""}`:         boxed(masked("")),
-		`{"V":{"Port":1}}`: boxed(logged{1}),
+		`{"V":""}`:            boxed(masked("")),
+		`{"V":{"Port":1}}`:    boxed(logged{1}),
+		`{"V":{"Port":null}}`: boxed(portRef{}),
 		`{"ID":"7"}`: struct {
 			ID grade `json:",string"`
 		}{7},
