@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -31,8 +30,6 @@ const (
 	minRestoredRevision = 1 << 40
 )
 
-var errRevocationUnfinished = errors.New("the last revocation has not finished, so no certificate is valid; repeat peer app revoke")
-
 // Revocations returns the count that the application's valid certificates carry. Each revocation raises it. If local is
 // set, the read is serializable and needs no majority.
 func (p Part) Revocations(ctx context.Context, local bool) (int64, error) {
@@ -41,7 +38,7 @@ func (p Part) Revocations(ctx context.Context, local bool) (int64, error) {
 		return 0, err
 	}
 	if string(resp.Kvs[0].Value) == skipping {
-		return 0, errRevocationUnfinished
+		return 0, fmt.Errorf("the last revocation has not finished, so no certificate is valid; repeat peer app revoke %s", p.name)
 	}
 	return resp.Kvs[0].Version, nil
 }
