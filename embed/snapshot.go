@@ -151,6 +151,11 @@ func (m *Member) withSnapshotTx(ctx context.Context, interrupt func(), do func(s
 	if err != nil {
 		return err
 	}
+	return m.runSnapshotTx(c, do)
+}
+
+// runSnapshotTx is withSnapshotTx for a snapshot that has passed the defragmentation gate. It ends c.
+func (m *Member) runSnapshotTx(c *inprocess.ActiveSnapshot, do func(snapshotTx) error) (err error) {
 	defer c.End()
 	if !m.gates.Store.Acquire() {
 		return ErrStopped

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/testenv"
 )
 
@@ -127,6 +129,34 @@ func TestDefragDuringRaftSnapshot(t *testing.T) {
 		r, err := back.Client().Get(t.Context(), "k", clientv3.WithSerializable())
 		return err == nil && len(r.Kvs) == 1
 	})
+}
+
+// A bit flips in the running leader's database, and a late member needs a raft snapshot. It gets an intact member's.
+func TestCorruptLeaderSendsNoRaftSnapshot(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	for name, text := range map[string]string{"revision": "_" + strings.Repeat("\x00", 8) + "\x0a\x07the-key", "record": "\x07the-key"} {
+		t.Run(name, func(t *testing.T) {
+			var configs []embed.Config
+			ms := startCluster(t, 3, func(c *embed.Config) {
+				c.EtcdConfig = shortLog
+				configs = append(configs, *c)
+			})
+			stop(t, ms[2])
+			putMany(t, ms[0], "earlier", 1)
+			l := leader(t, ms[:2])
+			putAll(t, l, "the-key", "v")
+			putMany(t, l, "later", 150)
+			wantCorrupt(t, l) // commits
+			flipText(t, memberdir.Dir{Data: configs[slices.Index(ms, l)].Dir}.DB(), text)
+			late := start(t, configs[2])
+			eventually(t, "the late member has intact data", func() bool { return countLocal(t, late, "the-key") == 1 })
+			putMany(t, late, "last", 1)
+			if err := l.Err(); err != nil {
+				t.Errorf("the former leader, whose vote the quorum needed, has died: %v", err)
+			}
+		})
+	}
 }
 
 // slowProxy forwards connections to a raft port. While hold is set, it throttles those that carry a snapshot.

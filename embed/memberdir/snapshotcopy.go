@@ -20,6 +20,7 @@ const (
 // embed a bolt transaction.
 type Tx interface {
 	Size() int64
+	Cursor() *bolt.Cursor
 	WriteTo(io.Writer) (int64, error)
 	ForEach(func(name []byte, b *bolt.Bucket) error) error
 }
