@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/plainkeys"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
@@ -46,5 +47,31 @@ func TestRestoreKeepsLocks(t *testing.T) {
 	result = must(n.Restore(ctx, saved.Name, node.RestoreOptions{NoWait: true}))
 	if info := must(jobs.Info(ctx)); info.Ready != 1 || !strings.HasPrefix(result.Kept, "kept-") {
 		t.Errorf("%+v: the queue is %+v", result, info)
+	}
+}
+
+// One transaction cannot bring back a key with a TTL, so the node replaces its data if such a key differs.
+func TestRestoreOfKeyWithTTL(t *testing.T) {
+	t.Parallel()
+	n, ctx := start(t, node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync}), testContext(t, time.Minute)
+	put := func(value string) {
+		must(plainkeys.Write{Key: "licence", Value: value, TTL: time.Hour}.Apply(ctx, n.Etcd()))
+	}
+	put("trial")
+	put("pro")
+	saved := must(n.SaveSnapshot(ctx)).Name
+	must(n.Mutex("m").Lock(ctx))
+	wantReplacement := func(when string, want bool) {
+		if plan := must(n.Restore(ctx, saved, node.RestoreOptions{DryRun: true})); (plan.Spared == "") != want {
+			t.Errorf("the key is %s: %+v", when, plan)
+		}
+	}
+	wantReplacement("unchanged", false)
+	put("basic")
+	wantReplacement("changed", true)
+	must(n.Etcd().Delete(ctx, "licence"))
+	wantReplacement("deleted", true)
+	if must(n.Restore(ctx, saved, node.RestoreOptions{NoWait: true})); value(t, n, "licence") != "pro" {
+		t.Error("the key is not back")
 	}
 }

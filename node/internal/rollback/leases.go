@@ -34,8 +34,8 @@ func (s Store) checkLeases(want map[string]string, current view) error {
 }
 
 // spareLeased returns the store without the keys that had a lease in the snapshot and are permanent now, since a plan
-// would delete them. skipped has these keys, and those that have got a lease since. Rows are exempt: the other rows of
-// the transaction that made one permanent are rolled back too.
+// would delete them. skipped has these keys, those that have got a lease since, and those that had one and are gone. Rows
+// are exempt: the other rows of the transaction that made one permanent are rolled back too.
 func (s Store) spareLeased(want map[string]string, current view, tables dirSet) (spared view, skipped []string) {
 	var holes []keyRange
 	spared = current
@@ -48,6 +48,11 @@ func (s Store) spareLeased(want map[string]string, current view, tables dirSet) 
 			delete(spared.keys, key)
 			holes, skipped = append(holes, singleKeyRange(key)), append(skipped, key)
 		case kv.Lease != 0 && wasPermanent:
+			skipped = append(skipped, key)
+		}
+	}
+	for key := range s.Leased {
+		if current.keys[key] == nil && isPlain(key) && tables.find(key) == "" && recipesDirOf(key) == "" {
 			skipped = append(skipped, key)
 		}
 	}

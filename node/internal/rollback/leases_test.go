@@ -53,7 +53,8 @@ func TestKeyThatChangedItsLease(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, send := store(t)
 				s.Only, s.RollBackRows = only, true
-				s.Leased = map[string]bool{"licence/bought": true, "licence/expired": true, "users/1": true}
+				s.Leased = map[string]bool{"licence/bought": true, "licence/expired": true, "users/1": true, "users/2": true}
+				s.Leased["licence//quorate/v1/lock/m/1"] = true // neither a claim nor a row is named
 				putAll(t, s.Client, "licence/base", "new", "licence/bought", "new", "licence/new", "new", records+"users", "", "users/1", "new")
 				putLeased(t, s.Client, "licence/leased", "new")
 				s.Propose = func(ctx context.Context, txn *pb.TxnRequest) error {
@@ -67,7 +68,7 @@ func TestKeyThatChangedItsLease(t *testing.T) {
 				for _, key := range []string{"licence/base", "licence/bought", "licence/leased", "licence/expired", "licence/new", "users/1"} {
 					got = append(got, value(t, s.Client, key))
 				}
-				if err != nil || fmt.Sprint(got) != "[old new new   ]" || res.Skipped != `"licence/bought", "licence/leased"` {
+				if err != nil || fmt.Sprint(got) != "[old new new   ]" || res.Skipped != `"licence/bought", "licence/expired", "licence/leased"` {
 					t.Errorf("%v, %t: the values are %q; %+v, %v", only, conflicts, got, res, err)
 				}
 			})
