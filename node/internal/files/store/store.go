@@ -14,6 +14,7 @@
 package store
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -200,7 +201,10 @@ func loadTree(name, sum, dir string, complete bool) *tree {
 		}
 	}
 	t.index()
-	t.corrupt = complete && (t.list == nil || verifyMetadata(dir, t.list) != nil)
+	if complete {
+		err := verifyMetadata(dir, t.list)
+		t.corrupt = t.list == nil || (err != nil && !errors.Is(err, fs.ErrPermission))
+	}
 	return t
 }
 
@@ -228,16 +232,21 @@ func (t *tree) index() {
 }
 
 // verifyMetadata returns an error unless dir has each entry of the list, by its exact name, size and time. It
-// reads no content.
+// reads no content. It returns a permission error only if the entries that it can read are unchanged.
 func verifyMetadata(dir string, l List) error {
 	found := 0
+	var denied error
 	err := fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {
 		e := l.find(path)
-		if err != nil || e == nil {
-			return err
+		var fi fs.FileInfo
+		if err == nil && e != nil {
+			fi, err = d.Info()
 		}
-		fi, err := d.Info()
-		if err != nil {
+		if errors.Is(err, fs.ErrPermission) {
+			denied = err
+			return nil
+		}
+		if err != nil || e == nil {
 			return err
 		}
 		to := ""
@@ -251,7 +260,7 @@ func verifyMetadata(dir string, l List) error {
 		return nil
 	})
 	if err == nil && found < len(l) {
-		err = fmt.Errorf("%d of its entries are missing", len(l)-found)
+		err = cmp.Or(denied, fmt.Errorf("%d of its entries are missing", len(l)-found))
 	}
 	return err
 }
@@ -411,9 +420,12 @@ func (e *entry) readUnchecked(f io.ReaderAt, i int, buf []byte) ([]byte, error) 
 	return b, err
 }
 
-// markCorrupt marks a complete version as corrupt. It ignores a lack of file descriptors, memory or space, which
-// implies nothing about the files.
+// markCorrupt marks a complete version as corrupt. It ignores a lack of file descriptors, memory, space or
+// permission, which implies nothing about the files.
 func (s *Store) markCorrupt(t *tree, cause error) {
+	if errors.Is(cause, fs.ErrPermission) {
+		return
+	}
 	if errors.Is(cause, syscall.EMFILE) || errors.Is(cause, syscall.ENFILE) || errors.Is(cause, syscall.ENOMEM) || disk.IsFull(cause) {
 		return
 	}
