@@ -68,11 +68,6 @@ func (f Facts) neighbours(members []Member) (all []neighbour) {
 	return all
 }
 
-// hasNeighbourOf15 reports whether a node of version 1.5 runs, which does not send its version of Quorate.
-func (f Facts) hasNeighbourOf15(members []Member) bool {
-	return slices.ContainsFunc(f.neighbours(members), func(n neighbour) bool { return n.present && n.node.Quorate == "" })
-}
-
 func hasLeft(n *bootstrap.NodeStatus) bool {
 	if n.Status != nil {
 		return n.Status.Leaving
