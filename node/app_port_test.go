@@ -59,7 +59,7 @@ func TestAppCertificates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	foreign := must(must(pki.Derive(pki.NewSecret(), voter.Cluster)).MintApp("traefik", 0, 0, time.Now()))
+	foreign := must(must(pki.Derive(pki.NewSecret(), voter.Cluster)).MintApp("traefik", pki.Generation{}, 0, time.Now()))
 	for _, url := range urls {
 		if got := must(get(strings.Replace(url, "127.0.0.1", "localhost", 1)+"/v1/locks", appPair(made))); !strings.HasPrefix(got, "200 ") {
 			t.Errorf("with its certificate: %s", got)

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/tenant"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
@@ -93,33 +96,86 @@ func TestRestoreKeepsRevocations(t *testing.T) {
 	}
 }
 
-// If a restore has lost revocations, the next one revives none of their certificates.
+const shopCertsKey = "/quorate/v1/app/shop/certs"
+
+// count returns the count of revocations, as 1.5 reads it.
+func (n *shopNode) count() int64 { return must(n.Etcd().Get(n.ctx, shopCertsKey)).Kvs[0].Version }
+
+// revokeAs15 revokes as 1.5 does, and returns a certificate that has only a count, like those of 1.5.
+func (n *shopNode) revokeAs15() node.AppCertificate {
+	must(n.Etcd().Put(n.ctx, shopCertsKey, ""))
+	return must(n.AppCertificate(n.ctx, "shop"))
+}
+
+// setCount gives the last revocation another count, and the ID id.
+func (n *shopNode) setCount(count int64, id string) {
+	must(n.Etcd().Delete(n.ctx, shopCertsKey))
+	for range count {
+		must(n.Etcd().Put(n.ctx, shopCertsKey, id))
+	}
+}
+
+// However revocations were lost, the next one revives none of their certificates.
 func TestRevocationSkipsLostCounts(t *testing.T) {
 	t.Parallel()
-	const key = "/quorate/v1/app/shop/certs"
-	n := startShop(t, true)
-	count := func() int64 { return must(n.Etcd().Get(n.ctx, key)).Kvs[0].Version } // as 1.5 reads it
-	revoked := []node.AppCertificate{n.revoke()}
-	saved := must(n.SaveSnapshot(n.ctx))
-	revoked = append(revoked, n.revoke(), n.revoke())
-	if count() != 3 {
-		t.Errorf("three revocations without a restore count as %d", count())
+	n := startShop(t, false)
+	revoked := []node.AppCertificate{n.revokeAs15(), n.revokeAs15(), n.revokeAs15()}
+	n.setCount(0, "")
+	lost, lostCount := n.revoke(), n.count()
+	eventually(t, "the port accepts the new certificate", n.Node, func() bool { return n.admits(lost) })
+	if slices.ContainsFunc(revoked, n.admits) {
+		t.Error("a revoked certificate of 1.5 works")
 	}
-	n.restore(saved.Path, true)
-
-	current := n.revoke()
-	eventually(t, "the port accepts the new certificate", n.Node, func() bool { return n.admits(current) })
-	for i, c := range revoked {
-		if n.admits(c) {
-			t.Errorf("revoked certificate %d works", i)
-		}
-	}
-	before := count()
-	if n.revoke(); count() != before+1 {
-		t.Errorf("the second revocation went from %d to %d", before, count())
+	if name := appPair(lost).Leaf.Subject.CommonName; name != fmt.Sprint("app shop ", lostCount) {
+		t.Errorf("1.5 would refuse %q at the count %d", name, lostCount)
 	}
 
-	must(n.Etcd().Put(n.ctx, key, "skipping")) // as an interrupted revocation leaves it
+	n.setCount(0, "")
+	n.revoke()
+	id := string(must(n.Etcd().Get(n.ctx, shopCertsKey)).Kvs[0].Value)
+	n.setCount(lostCount, id) // by chance
+	if n.admits(lost) || !n.admits(must(n.AppCertificate(n.ctx, "shop"))) {
+		t.Errorf("at the same count, the revoked certificate works: %t", n.admits(lost))
+	}
+
+	n.setCount(3, id)
+	if !n.admits(revoked[2]) {
+		t.Error("a certificate that 1.5 issues after a revocation is refused")
+	}
+}
+
+func TestRevocationOnFullDatabase(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	cfg := node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: func(e *embed.EtcdConfig) { e.QuotaBackendBytes = 16 << 20 }}
+	cfg.Apps = []node.App{{Name: "shop", Port: reservePorts(t, 1), Listen: "0.0.0.0"}}
+	n := &shopNode{start(t, cfg), t, testContext(t, time.Minute), cfg}
+	keepFull(t, n.ctx, n.Node, strings.Repeat("x", 8<<10))
+	if revoked, current := n.revoke(), n.revoke(); n.admits(revoked) || !n.admits(current) {
+		t.Errorf("the revoked certificate works: %t; the current one: %t", n.admits(revoked), n.admits(current))
+	}
+}
+
+// An interrupted revocation closes the open connections, and admits no certificate until it is repeated.
+func TestUnfinishedRevocation(t *testing.T) {
+	t.Parallel()
+	n := startShop(t, false)
+	lost := n.revokeAs15()
+	n.setCount(0, "")
+	old := must(n.AppCertificate(n.ctx, "shop"))
+	eventually(t, "the port accepts a certificate", n.Node, func() bool { return n.admits(old) })
+	url := fmt.Sprint("https://127.0.0.1:", n.cfg.Apps[0].Port, "/v3/watch")
+	watch := must(http.NewRequestWithContext(n.ctx, "POST", url, strings.NewReader(`{"create_request": {"key": "eA=="}}`)))
+	open := must((&http.Transport{TLSClientConfig: appTLS(old.CA, appPair(old))}).RoundTrip(watch))
+	defer open.Body.Close()
+
+	must(n.Etcd().Put(n.ctx, shopCertsKey, "skipping"))
+	if _, _ = io.Copy(io.Discard, open.Body); n.ctx.Err() != nil {
+		t.Fatal("an open connection has outlived its certificate")
+	}
+	if n.admits(old) || n.admits(lost) {
+		t.Error("a certificate works during a revocation")
+	}
 	if _, err := n.AppCertificate(n.ctx, "shop"); err == nil || !strings.Contains(err.Error(), "repeat peer app revoke") {
 		t.Errorf("a certificate during a revocation: %v", err)
 	}

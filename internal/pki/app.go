@@ -1,8 +1,11 @@
 package pki
 
 import (
+	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"time"
 )
 
@@ -10,6 +13,41 @@ import (
 // revocation of its certificates raises. No such role may speak raft or the cluster RPC.
 func AppRole(name string, revocations int64) Role {
 	return Role(fmt.Sprintf("app %s %d", name, revocations))
+}
+
+// A Generation is the set of an application's certificates that were issued since its last revocation.
+type Generation struct {
+	Count      int64  // see [AppRole]
+	ID         string // of that revocation; empty if there was none, or if 1.5 made it
+	Unfinished bool   // that revocation is under way, or was interrupted
+}
+
+// revocationUnit precedes a generation's ID in the organizational unit of a certificate.
+const revocationUnit = "quorate revocation "
+
+// CheckFinished returns an error if no certificate of the named application is valid.
+func (g Generation) CheckFinished(name string) error {
+	if g.Unfinished {
+		return fmt.Errorf("the last revocation has not finished, so no certificate is valid; repeat peer app revoke %s", name)
+	}
+	return nil
+}
+
+// Check returns an error unless c is a valid certificate of the named application. A certificate from 1.5 or from the
+// user's CA has no ID, so only its count decides.
+func (g Generation) Check(name string, c *x509.Certificate) error {
+	if err := g.CheckFinished(name); err != nil {
+		return err
+	}
+	if has, want := c.Subject.CommonName, string(AppRole(name, g.Count)); has != want {
+		return fmt.Errorf("its certificate is for %q, but this port requires %q; run peer app cert NAME DIR to get such a certificate", has, want)
+	}
+	for _, unit := range c.Subject.OrganizationalUnit {
+		if id, ok := strings.CutPrefix(unit, revocationUnit); ok && id != g.ID {
+			return errors.New("its certificate was revoked; run peer app cert NAME DIR to get a new one")
+		}
+	}
+	return nil
 }
 
 // TokenKeys returns the key that signs the tokens of applications. If a second secret is trusted, its key follows.
@@ -25,8 +63,12 @@ func (k *Keys) TokenKeys() (keys [][]byte) {
 const rolePort Role = "apps"
 
 // MintApp makes a client leaf for an application. The lifetime is that of [Keys.Mint].
-func (k *Keys) MintApp(name string, revocations int64, lifetime time.Duration, now time.Time) (Leaf, error) {
-	return k.mint(AppRole(name, revocations), clientUse, nil, lifetime, now)
+func (k *Keys) MintApp(name string, g Generation, lifetime time.Duration, now time.Time) (Leaf, error) {
+	u := clientUse
+	if g.ID != "" {
+		u.units = []string{revocationUnit + g.ID}
+	}
+	return k.mint(AppRole(name, g.Count), u, nil, lifetime, now)
 }
 
 // MintAppPort makes a server leaf for the port of an application, valid for these host names and IP

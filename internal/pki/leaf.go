@@ -77,12 +77,13 @@ func (k *Keys) Mint(role Role, lifetime time.Duration, now time.Time) (server, c
 type usage struct {
 	file          string // the stem of its files' names
 	key           x509.ExtKeyUsage
-	hasServerName bool // carries the server's name
+	hasServerName bool     // carries the server's name
+	units         []string // the subject's organizational units
 }
 
 var (
-	serverUse = usage{"server", x509.ExtKeyUsageServerAuth, true}
-	clientUse = usage{"client", x509.ExtKeyUsageClientAuth, false}
+	serverUse = usage{file: "server", key: x509.ExtKeyUsageServerAuth, hasServerName: true}
+	clientUse = usage{file: "client", key: x509.ExtKeyUsageClientAuth}
 )
 
 // mint signs a leaf for key, or for a new key if it is nil. hosts are for the ports of applications.
@@ -102,7 +103,7 @@ func (k *Keys) mint(role Role, u usage, key *ecdsa.PrivateKey, lifetime time.Dur
 	t := &x509.Certificate{
 		SignatureAlgorithm:    x509.PureEd25519,
 		SerialNumber:          new(big.Int).SetBytes(serial),
-		Subject:               pkix.Name{CommonName: string(role)},
+		Subject:               pkix.Name{CommonName: string(role), OrganizationalUnit: u.units},
 		NotBefore:             validFrom,
 		NotAfter:              until,
 		KeyUsage:              x509.KeyUsageDigitalSignature,

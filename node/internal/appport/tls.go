@@ -22,10 +22,9 @@ type TLS struct {
 	// CAs returns the current authorities for the callers' certificates, in PEM. If it is nil, callers
 	// present no certificate, so the server behind the port must require a password.
 	CAs func() []byte
-	// Revocations returns a count that each revocation of the certificates raises. If local is set,
-	// it asks no other member. Only certificates that were issued for this application after the last
-	// revocation are admitted. If it is nil, each certificate of the CAs is admitted, as with etcd.
-	Revocations func(ctx context.Context, local bool) (int64, error)
+	// Generation returns which certificates of this application are admitted. If local is set, it asks
+	// no other member. If it is nil, each certificate of the CAs is admitted, as with etcd.
+	Generation func(ctx context.Context, local bool) (pki.Generation, error)
 	// Check reads the files again. It returns the certificates in use, and why the files cannot replace them.
 	// It is nil unless the certificates are the user's own.
 	Check func(now time.Time) ([]FileCert, error)
@@ -44,16 +43,15 @@ func (p *Port) handshake(c *conn) error {
 	if p.cfg.TLS.CAs != nil {
 		cfg.ClientAuth, cfg.ClientCAs = tls.RequireAndVerifyClientCert, p.authorities()
 	}
-	if p.cfg.TLS.Revocations != nil {
-		cfg.VerifyConnection = func(s tls.ConnectionState) (err error) {
+	if p.cfg.TLS.Generation != nil {
+		cfg.VerifyConnection = func(s tls.ConnectionState) error {
 			c.authority = s.VerifiedChains[0][len(s.VerifiedChains[0])-1]
-			if c.generation, err = p.revocations(ctx); err != nil {
+			generation, err := p.readGeneration(ctx)
+			if err != nil {
 				return fmt.Errorf("read whether the certificate was revoked: %w", err)
 			}
-			if has, want := s.PeerCertificates[0].Subject.CommonName, string(pki.AppRole(p.cfg.App, c.generation)); has != want {
-				return fmt.Errorf("its certificate is for %q, but this port requires %q; run peer app cert NAME DIR to get such a certificate", has, want)
-			}
-			return nil
+			c.generation = generation.Count
+			return generation.Check(p.cfg.App, s.PeerCertificates[0])
 		}
 	}
 	secure := tls.Server(c.raw, cfg)
@@ -67,15 +65,15 @@ func (p *Port) authorities() *x509.CertPool {
 	return pool
 }
 
-// revocations reads the revocation count linearizably, so that a revocation takes effect on all nodes at once. Without
-// a quorum it reads the local member's count, so that callers can still make serializable reads.
-func (p *Port) revocations(ctx context.Context) (int64, error) {
+// readGeneration reads the generation linearizably, so that a revocation takes effect on all nodes at once. Without
+// a quorum it reads the local member's data, so that callers can still make serializable reads.
+func (p *Port) readGeneration(ctx context.Context) (pki.Generation, error) {
 	short, cancel := context.WithTimeout(ctx, quorumReadTimeout)
 	defer cancel()
-	if n, err := p.cfg.TLS.Revocations(short, false); err == nil {
-		return n, nil
+	if g, err := p.cfg.TLS.Generation(short, false); err == nil {
+		return g, nil
 	}
-	return p.cfg.TLS.Revocations(ctx, true)
+	return p.cfg.TLS.Generation(ctx, true)
 }
 
 // closeRevoked closes each connection whose certificate was revoked after its handshake. It also closes
@@ -93,7 +91,7 @@ func (p *Port) closeRevoked() {
 		if len(conns) == 0 {
 			continue
 		}
-		generation, err := p.cfg.TLS.Revocations(p.ctx, true)
+		generation, err := p.cfg.TLS.Generation(p.ctx, true)
 		trusted := p.authorities()
 		for _, c := range conns {
 			_, verifyErr := c.authority.Verify(x509.VerifyOptions{
@@ -101,7 +99,7 @@ func (p *Port) closeRevoked() {
 				CurrentTime: c.authority.NotBefore,
 				KeyUsages:   []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 			})
-			if (err == nil && c.generation < generation) || verifyErr != nil {
+			if (err == nil && c.generation < generation.Count) || verifyErr != nil {
 				c.raw.Close() // the close_notify of TLS would wait for a caller that does not read
 			}
 		}

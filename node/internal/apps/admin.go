@@ -157,7 +157,10 @@ func (m *Manager) Certificate(ctx context.Context, name string, lifetime time.Du
 			Do:   "have that CA sign a client certificate",
 		}, Err: ErrApp}
 	}
-	revocations, err := m.partition(name).Revocations(ctx, false)
+	generation, err := m.partition(name).Generation(ctx, false)
+	if err == nil {
+		err = generation.CheckFinished(name)
+	}
 	if err != nil {
 		return Certificate{}, fmt.Errorf("read the revocations of application %s: %w", name, err)
 	}
@@ -167,10 +170,10 @@ func (m *Manager) Certificate(ctx context.Context, name string, lifetime time.Du
 			Code: "app-cert",
 			What: "this node does not issue certificates",
 			Why:  "it uses certificates from your own CA",
-			Do:   fmt.Sprintf("have that CA sign a client certificate with the common name %q", pki.AppRole(name, revocations)),
+			Do:   fmt.Sprintf("have that CA sign a client certificate with the common name %q", pki.AppRole(name, generation.Count)),
 		}, Err: ErrApp}
 	}
-	leaf, err := keys.MintApp(name, revocations, lifetime, time.Now())
+	leaf, err := keys.MintApp(name, generation, lifetime, time.Now())
 	if err != nil {
 		return Certificate{}, err
 	}

@@ -89,7 +89,7 @@ func (a *app) host() string {
 // portTLS returns the cluster's certificates, for a port that other machines reach.
 func (a *app) portTLS() (*appport.TLS, error) {
 	c := a.mgr.Identity.Current()
-	t := &appport.TLS{Revocations: a.mgr.partition(a.Name).Revocations}
+	t := &appport.TLS{Generation: a.mgr.partition(a.Name).Generation}
 	if c.Keys == nil {
 		ca, err := pki.ReadFile(c.Files.CAFile)
 		if err != nil {
