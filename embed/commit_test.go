@@ -83,6 +83,8 @@ func TestWorkIsCommitted(t *testing.T) {
 		{name: "bytes", key: "k", size: 300 << 10},
 		{name: "quota", key: "k", quota: 32 << 20},
 		{name: "members", key: "/quorate/v1/members/k"},
+		{name: "revocation", key: "/quorate/v1/app/shop/certs"},
+		{name: "secret", key: "/quorate/v1/set/smtp/secret"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()

@@ -1,18 +1,21 @@
 package node_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/embed/tenant"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
@@ -54,17 +57,14 @@ func (n *shopNode) admits(c node.AppCertificate) bool {
 }
 
 // restore stops the node, restores the snapshot, and starts the node again. A member of a cluster must be reset first.
-func (n *shopNode) restore(snapshot string, losesData bool) {
+func (n *shopNode) restore(snapshot string) {
 	n.t.Helper()
-	err := n.Close()
+	if err := n.Close(); err != nil {
+		n.t.Fatal(err)
+	}
 	if len(n.cfg.Join) > 0 {
 		n.cfg.StartAlone = true
-		if kept := must(node.Reset(n.cfg)); losesData {
-			err = errors.Join(err, os.RemoveAll(kept))
-		}
-	}
-	if err != nil {
-		n.t.Fatal(err)
+		must(node.Reset(n.cfg))
 	}
 	must(node.Restore(n.ctx, n.cfg, snapshot, node.RestoreOptions{NoWait: true}))
 	n.Node = start(n.t, n.cfg)
@@ -81,7 +81,7 @@ func TestRestoreKeepsRevocations(t *testing.T) {
 			n.revoke()
 			current := n.revoke()
 			must(n.Etcd().Put(n.ctx, tenant.BegunRoot+"shop", ""))
-			n.restore(saved.Path, false)
+			n.restore(saved.Path)
 
 			eventually(t, "the port accepts a certificate", n.Node, func() bool { return n.admits(current) || n.admits(revoked) })
 			if n.admits(revoked) || !n.admits(current) {
@@ -201,12 +201,104 @@ func TestRestoreKeepsSecretMarks(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			n.restore(saved.Path, false)
+			n.restore(saved.Path)
 			for name, want := range secret {
 				if got := must(setting.Get(n.ctx, n.Node, name)).Secret; got != want {
 					t.Errorf("%s is secret: %t", name, got)
 				}
 			}
 		})
+	}
+}
+
+// A restore keeps revocations and secret marks that lie behind a corrupt page, or only in the WAL. If it cannot read
+// what has changed since the snapshot, it revokes all certificates, and marks all settings.
+func TestRestoreOverFaultyData(t *testing.T) {
+	t.Parallel()
+	for _, fault := range []string{"crash", "old page", "new page", "whole file"} {
+		t.Run(fault, func(t *testing.T) {
+			n := startShop(t, false)
+			db := memberdir.Dir{Data: filepath.Join(n.cfg.DataDir, "etcd")}.DB()
+			fillPages := func(text string) {
+				for i := range 30 {
+					must(n.Etcd().Put(n.ctx, fmt.Sprint(text, i), strings.Repeat("x", 1000)))
+				}
+			}
+			fillPages("old page ")
+			revoked := must(n.AppCertificate(n.ctx, "shop"))
+			must(setting.New(n.Node, "smtp", "").Set(n.ctx, "hunter2"))
+			must(setting.New(n.Node, "colour", "").Set(n.ctx, "red"))
+			saved := must(n.SaveSnapshot(n.ctx))
+			if err := n.Close(); err != nil {
+				t.Fatal(err)
+			}
+			data := must(os.ReadFile(db))
+
+			n.Node = start(t, n.cfg)
+			fillPages("new page ")
+			current := n.revoke()
+			if err := errors.Join(setting.New(n.Node, "smtp", "").MarkSecret(n.ctx, true), n.Close()); err != nil {
+				t.Fatal(err)
+			}
+			if fault != "crash" { // which leaves the earlier database
+				data = must(os.ReadFile(db))
+			}
+			for page := range slices.Chunk(data, os.Getpagesize()) {
+				if fault == "whole file" || bytes.Contains(page, []byte(fault+" 15")) {
+					clear(page)
+				}
+			}
+			if err := os.WriteFile(db, data, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			must(node.Restore(n.ctx, n.cfg, saved.Path, node.RestoreOptions{NoWait: true}))
+			n.Node = start(t, n.cfg)
+
+			issued := must(n.AppCertificate(n.ctx, "shop"))
+			eventually(t, "the port accepts a new certificate", n.Node, func() bool { return n.admits(issued) })
+			isLost := fault == "new page" || fault == "whole file"
+			if n.admits(revoked) || n.admits(current) == isLost {
+				t.Errorf("the revoked certificate works: %t; the current one: %t", n.admits(revoked), n.admits(current))
+			}
+			for name, want := range map[string]bool{"smtp": true, "colour": isLost} {
+				if got := must(setting.Get(n.ctx, n.Node, name)).Secret; got != want {
+					t.Errorf("%s is secret: %t", name, got)
+				}
+			}
+		})
+	}
+}
+
+// An import after a reset keeps the revocations, but nothing else about other applications.
+func TestImportKeepsRevocations(t *testing.T) {
+	t.Parallel()
+	n := startShop(t, true)
+	revoked := must(n.AppCertificate(n.ctx, "shop"))
+	saved := must(n.SaveSnapshot(n.ctx))
+	current := n.revoke()
+	others := []string{tenant.BegunRoot + "other", "/quorate/app/other//quorate/v1/set/smtp/secret"}
+	for _, key := range others {
+		must(n.Etcd().Put(n.ctx, key, ""))
+	}
+	if err := n.Close(); err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "etcd.db")
+	if err := os.Rename(saved.Path, file); err != nil {
+		t.Fatal(err)
+	}
+	n.cfg.StartAlone = true
+	must(node.Reset(n.cfg))
+	must(node.Restore(n.ctx, n.cfg, file, node.RestoreOptions{App: "shop", NoWait: true}))
+	n.Node = start(t, n.cfg)
+
+	eventually(t, "the port accepts a certificate", n.Node, func() bool { return n.admits(current) || n.admits(revoked) })
+	if n.admits(revoked) {
+		t.Error("the revoked certificate works")
+	}
+	for _, key := range others {
+		if must(n.Etcd().Get(n.ctx, key)).Count != 0 {
+			t.Errorf("the import has kept %s", key)
+		}
 	}
 }

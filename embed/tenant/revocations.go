@@ -41,6 +41,20 @@ func (p Part) Generation(ctx context.Context, local bool) (pki.Generation, error
 	return pki.Generation{Count: resp.Kvs[0].Version, ID: id, Unfinished: id == skipping}, nil
 }
 
+// RevocationsKey returns the key that has the named application's generation.
+func RevocationsKey(name string) string { return string(Part{name: name}.metaKey("certs")) }
+
+// AppOfKey returns the application that stores key, or about which a node stores it.
+func AppOfKey(key string) (name string, ok bool) {
+	for _, root := range []string{keysRoot, metaRoot} {
+		if rest, ok := strings.CutPrefix(key, root); ok {
+			name, _, ok = strings.Cut(rest, "/")
+			return name, ok
+		}
+	}
+	return "", false
+}
+
 // CountsRevocations reports whether the version of that key is an application's count of certificate revocations.
 func CountsRevocations(key string) bool {
 	rest, ok := strings.CutPrefix(key, metaRoot)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/embed/internal/etcdpatch"
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -137,7 +138,7 @@ func (m *Maintainer) appliedSince(seen uint64) (w appliedWork, last uint64) {
 	}
 	w.urgent = len(entries) < w.entries || m.nearQuota()
 	for i := 0; i < len(entries) && !w.needsCommit(); i++ {
-		w.urgent = changesClusterMetadata(entries[i])
+		w.urgent = changesClusterMetadata(entries[i]) || mayRestrictAccess(entries[i].GetData())
 	}
 	return w, last
 }
@@ -157,4 +158,11 @@ func changesClusterMetadata(e *raftpb.Entry) bool {
 	}
 	namesMembersKey := bytes.Contains(e.GetData(), []byte("/quorate/v1/members/"))
 	return namesMembersKey || r.ClusterMemberAttrSet != nil || r.ClusterVersionSet != nil
+}
+
+// mayRestrictAccess reports whether an entry may revoke an application's certificates, or mark a setting as secret. A
+// restore keeps these, and must find them even if the WAL is corrupt.
+func mayRestrictAccess(entry []byte) bool {
+	has := func(text string) bool { return bytes.Contains(entry, []byte(text)) }
+	return (has("/quorate/v1/app/") && has("/certs")) || (has(settingform.CurrentRoot) && has("/secret"))
 }
