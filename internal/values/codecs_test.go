@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/big"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,6 +43,59 @@ func TestRedactingMarshalerIsRefused(t *testing.T) {
 	}
 }
 
+// A hook masks its secret even if that is empty, and hides its balance. Its unmarshaler normalizes another field.
+type hook[T any] struct {
+	URL     string
+	Secret  T
+	Balance int
+}
+
+type plainHook[T any] hook[T]
+
+func (h *hook[T]) MarshalJSON() ([]byte, error) {
+	return json.Marshal(plainHook[string]{URL: h.URL, Secret: "***"})
+}
+
+func (h *hook[T]) UnmarshalJSON(b []byte) error {
+	err := json.Unmarshal(b, (*plainHook[T])(h))
+	h.URL = strings.TrimSuffix(h.URL, "/")
+	return err
+}
+
+// A stampedLogin encrypts its password, and fills in its kind.
+type stampedLogin struct{ Kind, Password string }
+
+func (l *stampedLogin) MarshalJSON() ([]byte, error) {
+	return json.Marshal(map[string]any{"Kind": "login", "Sealed": []byte(l.Password)})
+}
+
+func (l *stampedLogin) UnmarshalJSON(b []byte) error {
+	var fields struct {
+		Kind, Password string
+		Sealed         []byte
+	}
+	err := json.Unmarshal(b, &fields)
+	*l = stampedLogin{fields.Kind, fields.Password + string(fields.Sealed)}
+	return err
+}
+
+func TestEachFieldIsJudgedAlone(t *testing.T) {
+	for i, c := range []struct {
+		value any
+		field string
+	}{
+		{hook[string]{URL: "a/", Secret: "hunter2"}, ".Secret"},
+		{hook[string]{URL: "a/", Secret: "***", Balance: 5000}, ".Balance"},
+		{hook[json.RawMessage]{Secret: []byte(`{"token":1}`)}, ".Secret"},
+		{hook[string]{URL: "a/"}, ".Secret"},
+		{stampedLogin{Password: "hunter2"}, ".Kind"},
+	} {
+		if text, err := Marshal(c.value); !strings.Contains(fmt.Sprint(err), c.field+" would read back") {
+			t.Errorf("case %d is stored as %s, %v", i, text, err)
+		}
+	}
+}
+
 // A logged has a marshaler for logs, and an unmarshaler for its defaults.
 type logged struct{ Port int }
 
@@ -71,9 +125,11 @@ func (p *portRef) UnmarshalJSON(b []byte) error {
 func TestMarshalChoosesTheFormThatReadsBack(t *testing.T) {
 	type credentials struct{ Password keyed }
 	for want, v := range map[string]any{
-		`{"V":""}`:            boxed(masked("")),
-		`{"V":{"Port":1}}`:    boxed(logged{1}),
-		`{"V":{"Port":null}}`: boxed(portRef{}),
+		`{"V":""}`:                            boxed(masked("")),
+		`{"V":{"Port":1}}`:                    boxed(logged{1}),
+		`{"URL":"a","Secret":"","Balance":0}`: hook[string]{URL: "a"},
+		`{"Kind":"login","Sealed":"YQ=="}`:    stampedLogin{"login", "a"},
+		`{"V":{"Port":null}}`:                 boxed(portRef{}),
 		`{"ID":"7"}`: struct {
 			ID grade `json:",string"`
 		}{7},
@@ -99,6 +155,12 @@ func (f *feature) UnmarshalJSON(b []byte) error {
 	*f = feature{Enabled: true, Retries: 3}
 	return json.Unmarshal(b, (*fields)(f))
 }
+
+// A timedFeature also has a marshaler.
+type timedFeature feature
+
+func (f timedFeature) MarshalJSON() ([]byte, error)  { return json.Marshal(feature(f)) }
+func (f *timedFeature) UnmarshalJSON(b []byte) error { return (*feature)(f).UnmarshalJSON(b) }
 
 // An unsetFlag has a default for a field that can also store false.
 type unsetFlag struct {
@@ -157,8 +219,10 @@ func TestOmittedDataIsRefused(t *testing.T) {
 		}
 	}
 	for want, err := range map[string]error{
-		`"Enabled" true`: checkThoroughly([]feature{{Enabled: true}, {}}),
-		"has a key":      checkThoroughly(map[hexNumber]bool{16: false}),
+		`"Enabled" true`:       checkThoroughly([]feature{{Enabled: true}, {}}),
+		`with "Enabled"`:       checkThoroughly(timedFeature{Name: "a"}),
+		"leaves out its false": checkThoroughly(map[netip.Addr]feature{netip.IPv6Loopback(): {}}),
+		"has a key":            checkThoroughly(map[hexNumber]bool{16: false}),
 	} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %s", err, want)

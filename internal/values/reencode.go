@@ -51,7 +51,7 @@ func equalExceptNonces(first, second, other node) bool {
 // findRaisedFlag finds a false that text omits, and that an unmarshaler has replaced by its default. back is the value
 // that text reads as. Members are counted by name, since the unmarshaler may also sort a list.
 func findRaisedFlag(text []byte, given, back reflect.Value) (loss string) {
-	if !raisesBool(given, back) {
+	if !mayRaiseBool(given, back, false) {
 		return ""
 	}
 	again := tryEncodeAsIs(back)
@@ -71,15 +71,18 @@ func findRaisedFlag(text []byte, given, back reflect.Value) (loss string) {
 	return loss
 }
 
-// raisesBool reports whether a bool of given is false, and is true in back. It trusts the types that have a marshaler.
-func raisesBool(given, back reflect.Value) bool {
-	if !back.IsValid() || traitsOf(given.Type()).marshals {
-		return false
-	}
-	if given.Kind() == reflect.Bool {
+// mayRaiseBool reports whether a bool of given is false, and may be true in back. Below a marshaler it follows no
+// references, since they may form a cycle.
+func mayRaiseBool(given, back reflect.Value, belowMarshaler bool) bool {
+	t, kind := traitsOf(given.Type()), given.Kind()
+	switch {
+	case !back.IsValid(), belowMarshaler && kind != reflect.Bool && kind != reflect.Struct:
+		return t.hasStructUnmarshaler
+	case kind == reflect.Bool:
 		return !given.Bool() && back.Bool()
 	}
-	return anyPart(given, back, func(_ string, part, backPart reflect.Value) bool { return raisesBool(part, backPart) })
+	belowMarshaler = belowMarshaler || t.marshals && kind != reflect.Pointer
+	return anyPart(given, back, func(_ string, part, backPart reflect.Value) bool { return mayRaiseBool(part, backPart, belowMarshaler) })
 }
 
 // eachMember visits the members of all objects in n. A name has its quotes.
