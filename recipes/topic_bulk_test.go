@@ -53,11 +53,20 @@ func TestTopicPublishAll(t *testing.T) {
 
 // A write takes longer than the handler does for one message, but much less than it does for a batch.
 func TestPublishAllKeepsPace(t *testing.T) {
+	t.Run("one call", func(t *testing.T) { checkPace(t, recipes.TopicOptions{Bound: 320}, 1, 2000) })
+	t.Run("short-lived publishers", func(t *testing.T) { checkPace(t, recipes.TopicOptions{Bound: 320}, 100, 19) })
+	t.Run("short keep", func(t *testing.T) { checkPace(t, recipes.TopicOptions{Keep: time.Minute}, 1, 4900) })
+}
+
+// checkPace lets several clients publish in turn. They know only the limits that the topic has stored.
+func checkPace(t *testing.T, limits recipes.TopicOptions, publishers, messages int) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
-		slow := w.interceptTxns(func(_ *pb.TxnRequest, send func() (*pb.TxnResponse, error)) (*pb.TxnResponse, error) {
-			time.Sleep(5 * time.Millisecond)
+		slowly := func(_ *pb.TxnRequest, send func() (*pb.TxnResponse, error)) (*pb.TxnResponse, error) {
+			time.Sleep(30 * time.Millisecond)
 			return send()
-		})
+		}
+		topic := recipes.NewTopic[int](w.any, "t", limits)
+		must(topic.Publish(w.ctx, 0))
 		ctx, cancel := context.WithCancel(w.ctx)
 		var subscribing sync.WaitGroup
 		defer subscribing.Wait()
@@ -68,14 +77,15 @@ func TestPublishAllKeepsPace(t *testing.T) {
 			_ = recipes.NewTopic[int](w.any, "t").Subscribe(first, "s", func(context.Context, *recipes.Message[int]) error { return nil })
 			time.Sleep(time.Second)
 			_ = recipes.NewTopic[int](w.any, "t").Subscribe(ctx, "s", func(context.Context, *recipes.Message[int]) error {
-				time.Sleep(3 * time.Millisecond)
+				time.Sleep(18 * time.Millisecond)
 				return nil
 			})
 		})
 		time.Sleep(time.Second)
-		topic := recipes.NewTopic[int](slow, "t", recipes.TopicOptions{Bound: 320})
-		must(topic.PublishAll(ctx, make([]int, 800)))
-		time.Sleep(time.Minute)
+		for range publishers {
+			must(recipes.NewTopic[int](w.interceptTxns(slowly), "t").PublishAll(ctx, make([]int, messages)))
+		}
+		time.Sleep(3 * time.Minute)
 		if s := must(topic.Info(ctx)).Subscribers[0]; s.Missed != 0 || s.Behind != 0 {
 			t.Errorf("got %+v", s)
 		}

@@ -9,11 +9,8 @@ import (
 	"github.com/quorate/quorate/recipes/internal/topiclog"
 )
 
-// The shares of a topic's limits that PublishAll may publish before it looks at the subscribers.
-const (
-	firstPaceShare = 1.0 / 64 // a short-lived process reads the topic only if that saves many writes
-	paceShare      = 1.0 / 16
-)
+// paceShare is the share of a topic's limits after which PublishAll looks at the subscribers again.
+const paceShare = 1.0 / 16
 
 // A pacer keeps PublishAll from outrunning a subscriber that keeps up with Publish. It never waits for a subscriber, so a
 // slow one cannot stop a publisher.
@@ -27,10 +24,10 @@ type pacer struct {
 
 // countPaced returns how many of the first entries the next write may carry: one, while a subscriber is at risk.
 func (p *publisher) countPaced(ctx context.Context, entries []topiclog.Entry) int {
-	n := p.countFitting(entries)
-	if last, due := p.pacer.beginCheck(p.shareOf(entries[:n])); due {
+	if last, due := p.pacer.beginCheck(len(entries)); due {
 		p.pacer.endCheck(p.checkSubscribers(ctx, last))
 	}
+	n := p.countFitting(entries)
 	p.pacer.mu.Lock()
 	defer p.pacer.mu.Unlock()
 	if p.pacer.outruns {
@@ -40,11 +37,11 @@ func (p *publisher) countPaced(ctx context.Context, entries []topiclog.Entry) in
 	return n
 }
 
-// beginCheck reports whether a check is due before a write of that share, and returns the outline of the last one.
-func (p *pacer) beginCheck(share float64) (last topiclog.Log, due bool) {
+// beginCheck reports whether a check is due before that many messages, and returns the outline of the last one.
+func (p *pacer) beginCheck(messages int) (last topiclog.Log, due bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if due = p.unchecked >= paceShare || !p.checked && p.unchecked+share >= firstPaceShare; due {
+	if due = messages > 1 && (!p.checked || p.unchecked >= paceShare); due {
 		p.checked, p.unchecked = true, 0
 	}
 	return p.outline, due
@@ -67,7 +64,8 @@ func (p *publisher) shareOf(entries []topiclog.Entry) float64 {
 	return max(float64(len(entries))/float64(p.limits.Bound), float64(size)/float64(p.limits.Bytes))
 }
 
-// checkSubscribers reports whether half the topic's limits wait for a subscriber. It leaves errors to the write.
+// checkSubscribers reports whether half the topic's limits wait for a subscriber, or so many messages that they may
+// outlast a Keep. It adopts the stored limits, and leaves errors to the write.
 func (p *publisher) checkSubscribers(ctx context.Context, last topiclog.Log) (outline topiclog.Log, atRisk bool) {
 	ctx, cancel := context.WithTimeout(ctx, session.RequestTimeout)
 	defer cancel()
@@ -78,9 +76,13 @@ func (p *publisher) checkSubscribers(ctx context.Context, last topiclog.Log) (ou
 	if outline, err = p.t.readOutline(ctx, last); err != nil {
 		return last, true
 	}
+	p.mu.Lock()
+	limits := p.configured.Or(outline.Cut.Limits)
+	p.limits = limits.Or(topiclog.Defaults())
+	p.mu.Unlock()
 	return outline, slices.ContainsFunc(p.t.infoOf(outline, checkpoints, locks).Subscribers, func(s TopicSubscriber) bool {
 		at, _ := topiclog.ParseID(s.At)
 		isRetired := s.Owner == "" && at.Compare(outline.Cut.Last()) < 0 // one that restarts has missed nothing yet
-		return !isRetired && outline.IsHalfFullAfter(at)
+		return !isRetired && (outline.IsHalfFullAfter(at) || limits.Keep > 0 && s.Behind > maxBatchMessages)
 	})
 }
