@@ -74,8 +74,10 @@ func (e *Exchange) publishLocked(f Facts, s Status) {
 	if f.Now.Sub(e.unhealthySince) < publishDelay {
 		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), maybeTransient)
 	}
-	if e.trackNodesOf15Locked(f, s.Members) { // its probes would fail on a code that it does not know
-		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), func(p problem.Problem) bool { return p.Code == "work-undone" || p.Code == "voter-alone" })
+	if e.trackNodesOf15Locked(f, s.Members) { // its probes would fail on a problem that it did not report itself
+		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), func(p problem.Problem) bool {
+			return p.Code == "work-undone" || p.Code == "voter-alone" || p.Code == "snapshot-same-disk"
+		})
 	}
 	prev := e.own.Own
 	next := newSummary(f.ID, s.Problems, f.Hung, f.Now)
