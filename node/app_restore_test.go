@@ -251,12 +251,15 @@ func TestRestoreOverFaultyData(t *testing.T) {
 			if err := os.WriteFile(db, data, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			must(node.Restore(n.ctx, n.cfg, saved.Path, node.RestoreOptions{NoWait: true}))
+			warning := must(node.Restore(n.ctx, n.cfg, saved.Path, node.RestoreOptions{NoWait: true})).Warning
 			n.Node = start(t, n.cfg)
 
 			issued := must(n.AppCertificate(n.ctx, "shop"))
 			eventually(t, "the port accepts a new certificate", n.Node, func() bool { return n.admits(issued) })
 			isLost := fault == "new page" || fault == "whole file"
+			if strings.Contains(warning, "are revoked") != isLost {
+				t.Errorf("the warning is %q", warning)
+			}
 			if n.admits(revoked) || n.admits(current) == isLost {
 				t.Errorf("the revoked certificate works: %t; the current one: %t", n.admits(revoked), n.admits(current))
 			}
