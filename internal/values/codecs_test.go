@@ -113,6 +113,13 @@ func (h *hexNumber) UnmarshalText(b []byte) error {
 	return err
 }
 
+type twoDecimals float64
+
+func (d *twoDecimals) MarshalJSON() ([]byte, error) {
+	return fmt.Appendf(nil, "%.2f", float64(*d)), nil
+}
+func (d *twoDecimals) UnmarshalJSON(b []byte) error { return json.Unmarshal(b, (*float64)(d)) }
+
 // A portRef has a marshaler that panics on its zero value.
 type portRef struct{ Port *int }
 
@@ -129,6 +136,7 @@ func TestMarshalChoosesTheFormThatReadsBack(t *testing.T) {
 		`{"V":{"Port":1}}`:                    boxed(logged{1}),
 		`{"URL":"a","Secret":"","Balance":0}`: hook[string]{URL: "a"},
 		`{"Kind":"login","Sealed":"YQ=="}`:    stampedLogin{"login", "a"},
+		`{"V":0.00}`:                          boxed(twoDecimals(1e-17)),
 		`{"V":{"Port":null}}`:                 boxed(portRef{}),
 		`{"ID":"7"}`: struct {
 			ID grade `json:",string"`

@@ -53,7 +53,9 @@ func newLeaf(path string, v reflect.Value) leaf {
 		l.essence = "bytes " + l.json
 	case kind == reflect.String, isBytes(v), kind == reflect.Bool && l.isZero:
 		l.essence, l.isZero = path+" is empty", true
-	case !l.isZero && !((kind == reflect.Slice || kind == reflect.Map) && v.Len() == 0):
+	case l.isZero, (kind == reflect.Slice || kind == reflect.Map) && v.Len() == 0:
+	case traitsOf(v.Type()).hasCodec() && encodesAlike(v, reflect.Zero(v.Type())): // its own marshaler rounds it to zero
+	default:
 		l.essence = path + " is set"
 	}
 	return l
