@@ -1,5 +1,5 @@
 # docker build -f packaging/Dockerfile -t peer .      at the root of the repository
-FROM --platform=$BUILDPLATFORM golang:1.26 AS build
+FROM --platform=$BUILDPLATFORM golang:1.27 AS build
 WORKDIR /src
 COPY . .
 ARG TARGETARCH

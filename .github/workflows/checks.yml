@@ -36,7 +36,7 @@ jobs:
     name: ${{ matrix.check }}
     runs-on: ubuntu-24.04
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init
       volumes:
         - /tmp # the systemd step mounts overlays, whose upper directory cannot be on Docker's own overlay
@@ -49,6 +49,9 @@ jobs:
       - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # older versions are built from the history
+      - uses: actions/setup-node@v6
+        with:
+          node-version: "26"
       - uses: actions/cache@v6
         with:
           path: |
@@ -79,7 +82,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - run: go vet ./...
       - run: go run ./examples/hello
       - run: go test ${{ matrix.packages }}

@@ -12,7 +12,7 @@ import (
 func TestProduct(t *testing.T) {
 	product := fstest.MapFS{}
 	for name, text := range map[string]string{
-		"go.mod":                "module acme\ngo 1.26\nrequire (\nlib v1.0.0\nbare v1.0.0\n)\nreplace lib => ./lib\nreplace bare => ./bare\n",
+		"go.mod":                "module acme\ngo 1.27\nrequire (\nlib v1.0.0\nbare v1.0.0\n)\nreplace lib => ./lib\nreplace bare => ./bare\n",
 		"main.go":               "package main\nimport (_ \"lib/copied\"; _ \"bare\")\nfunc main() {}\n",
 		"LICENSE":               "unwanted: the product's own",
 		"lib/go.mod":            "module lib\n",
@@ -91,7 +91,7 @@ func TestManualNamesTheMPL(t *testing.T) {
 func TestWorkspace(t *testing.T) {
 	dir := t.TempDir()
 	err := os.CopyFS(dir, fstest.MapFS{
-		"go.work":    {Data: []byte("go 1.26\nuse .\nuse ./lib\n")},
+		"go.work":    {Data: []byte("go 1.27\nuse .\nuse ./lib\n")},
 		"go.mod":     {Data: []byte("module acme\n")},
 		"main.go":    {Data: []byte("package main\nimport (_ \"lib\"; _ \"acme/own\")\nfunc main() {}\n")},
 		"own/own.go": {Data: []byte("package own\n")},

@@ -1,4 +1,4 @@
-// Hold a lock of a Quorate cluster, or lead. Copy this file: it needs Node.js 16 alone.
+// Hold a lock of a Quorate cluster, or lead. Copy this file: it needs Node.js 26 alone.
 //
 //   await hold('/v1/locks/nightly', async h => {
 //     for (const part of parts) {

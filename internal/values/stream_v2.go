@@ -7,7 +7,7 @@ import (
 	"reflect"
 )
 
-// Since Go 1.27, package json also calls the methods of its version 2.
+// Package json also calls the methods of its version 2, unless GOEXPERIMENT has nojsonv2.
 
 func isStreamMarshaler(t reflect.Type) bool   { return implements[json.MarshalerTo](t) }
 func isStreamUnmarshaler(t reflect.Type) bool { return implements[json.UnmarshalerFrom](t) }

@@ -35,7 +35,7 @@ func TestCheck(t *testing.T) {
 }
 
 func TestBadElementDoesNotFailList(t *testing.T) {
-	deep := nested(9_999, 1) // with its element, the most that Go 1.27 encodes
+	deep := nested(9_999, 1) // with its element, the most that package json encodes
 	line, err := values.MarshalLine([]element{{Value: []byte(deep)}, {At: time.UnixMilli(1 << 60)}, {Value: []byte("\"\xff\"")}, {Value: []byte(`{"a":1}`)}})
 	var got []element
 	if err := errors.Join(err, json.Unmarshal(values.Indent(line), &got)); err != nil || len(got) != 4 || !utf8.Valid(line) {
@@ -61,7 +61,7 @@ func TestDeepestStoredValue(t *testing.T) {
 	if err := errors.Join(err, json.Unmarshal(line, &got)); err != nil || len(got) != 2 {
 		t.Fatalf("%d elements, %v", len(got), err)
 	}
-	if marked := got[0].TooDeep || got[0].Unreadable != ""; !marked || string(got[1].Value) != "1" { // Go 1.27 cannot encode it
+	if marked := got[0].TooDeep || got[0].Unreadable != ""; !marked || string(got[1].Value) != "1" { // package json cannot encode it
 		t.Errorf("%.200s", line)
 	}
 }

@@ -89,18 +89,9 @@ var edits = []edit{
 	{"internal/poll/fd_poll_runtime.go", ":= runtime_pollReset(", ":= simReset("},
 	{"internal/poll/fd_poll_runtime.go", ":= runtime_pollWait(", ":= simWait("},
 	{"internal/poll/fd_poll_runtime.go", "	runtime_pollSetDeadline(", "	simDeadline("},
-}
 
-// releaseEdits has the edits that differ between releases. They make the hash of a map's key independent of the
-// processor, and of an object's address.
-var releaseEdits = map[string][]edit{
-	"go1.26": {
-		after("runtime/alg.go", "func alginit() {", "for i := range hashkey { hashkey[i] = uintptr(bootstrapRand()) }; if true { return }"),
-		{"runtime/hash64.go", "	a := r8(p)\n	return mix(m5^8,", "a := simStable(r8(p))\nreturn mix(m5^8,"},
-	},
-	"go1.27": {
-		before("internal/runtime/maps/runtime_alg.go", "	// Install AES hash algorithms", "if true { return }"),
-		after("internal/runtime/maps/runtime.go", "func bootstrapRand() uint64", "\n//go:linkname stable\nfunc stable(a uintptr) uintptr"),
-		{"internal/runtime/maps/runtime_hash64.go", "	a := uintptr(k)\n	return mix(m5^8,", "a := stable(uintptr(k))\nreturn mix(m5^8,"},
-	},
+	// The hash of a map's key depends neither on the processor, nor on an object's address.
+	before("internal/runtime/maps/runtime_alg.go", "	// Install AES hash algorithms", "if true { return }"),
+	after("internal/runtime/maps/runtime.go", "func bootstrapRand() uint64", "\n//go:linkname stable\nfunc stable(a uintptr) uintptr"),
+	{"internal/runtime/maps/runtime_hash64.go", "	a := uintptr(k)\n	return mix(m5^8,", "a := stable(uintptr(k))\nreturn mix(m5^8,"},
 }

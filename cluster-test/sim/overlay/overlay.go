@@ -12,12 +12,11 @@ import (
 	goversion "go/version"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 )
 
-// Fits names the releases of Go that the edits were written for.
-const Fits = "go1.26 and go1.27"
+// Fits names the release of Go that the edits were written for.
+const Fits = "go1.27"
 
 // ErrMisfit says that the standard library is not the one that the edits were written for.
 var ErrMisfit = errors.New("the simulation's overlay does not fit this version of Go")
@@ -30,8 +29,7 @@ func Files(goroot, version string) (map[string]string, error) {
 	misfit := func(why string) error {
 		return fmt.Errorf("%w: %s: %s. It fits %s: put such a go first in PATH, or adapt cluster-test/sim/overlay/edits.go", ErrMisfit, version, why, Fits)
 	}
-	ofRelease, tried := releaseEdits[goversion.Lang(version)]
-	if !tried {
+	if goversion.Lang(version) != Fits {
 		return nil, misfit("its runtime was not tried")
 	}
 	files := map[string]string{}
@@ -42,7 +40,7 @@ func Files(goroot, version string) (map[string]string, error) {
 		}
 		files[filepath.Join(goroot, "src", dir, "sim.go")] = string(text)
 	}
-	for _, e := range slices.Concat(edits, ofRelease) {
+	for _, e := range edits {
 		path := filepath.Join(goroot, "src", e.file)
 		if files[path] == "" {
 			text, err := os.ReadFile(path)
