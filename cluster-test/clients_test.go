@@ -84,7 +84,7 @@ func formerHolders(t *testing.T, log string) (late int) {
 		t.Fatal(err)
 	}
 	top := int64(0)
-	for _, l := range strings.Fields(string(b)) {
+	for l := range strings.FieldsSeq(string(b)) {
 		n, err := strconv.ParseInt(l, 10, 64)
 		if err != nil {
 			t.Fatalf("%s has %q", log, l)

@@ -183,7 +183,7 @@ func (e *engine) build() {
 	}
 	files := map[string]string{peer: "peer"}
 	libraries, _ := e.run("ldd", peer) // fails for a static one
-	for _, word := range strings.Fields(libraries) {
+	for word := range strings.FieldsSeq(libraries) {
 		if filepath.IsAbs(word) {
 			files[word] = "own" + word
 		}

@@ -188,8 +188,7 @@ func runChild(name string) int {
 	if err != nil {
 		code = 1
 		rep.Text = err.Error()
-		var p *problem.Error
-		if errors.As(err, &p) {
+		if p, ok := errors.AsType[*problem.Error](err); ok {
 			rep.Code = p.Code
 			rep.What = p.What
 			rep.Why = p.Why

@@ -15,7 +15,7 @@ func TestFaultsPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	rows := 0
-	for _, row := range strings.Split(string(page), "\n") {
+	for row := range strings.SplitSeq(string(page), "\n") {
 		cells := strings.Split(row, "|")
 		if len(cells) != 5 || strings.HasPrefix(cells[1], "-") || strings.TrimSpace(cells[3]) == "test" {
 			continue

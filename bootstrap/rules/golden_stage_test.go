@@ -113,7 +113,7 @@ func (s *stage) configure(n *actor, options []string) {
 			n.own.Voters, _ = strconv.Atoi(v)
 		case "join":
 			n.own.Join = nil
-			for _, m := range strings.Split(v, ",") {
+			for m := range strings.SplitSeq(v, ",") {
 				n.own.Join = append(n.own.Join, hostOf(m[0])+":4780")
 			}
 		default:

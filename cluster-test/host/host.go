@@ -166,7 +166,7 @@ func (h *Host) find() bool {
 	if err != nil {
 		return false
 	}
-	for _, child := range strings.Fields(string(text)) {
+	for child := range strings.FieldsSeq(string(text)) {
 		if name, err := os.ReadFile("/proc/" + child + "/comm"); err == nil && string(name) == "systemd\n" {
 			h.init, err = strconv.Atoi(child)
 			return err == nil

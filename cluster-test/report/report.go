@@ -4,6 +4,7 @@ package report
 import (
 	"encoding/json"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"time"
@@ -63,9 +64,7 @@ func (r *Report) Sum(runs []Run) {
 				r.Faults[o.Item]++
 			}
 		}
-		for kind, why := range run.Skipped {
-			r.Skipped[kind] = why
-		}
+		maps.Copy(r.Skipped, run.Skipped)
 		for _, p := range run.Parts {
 			r.Operations += p.Verdict.Operations
 			r.Violations += len(p.Verdict.Violations)

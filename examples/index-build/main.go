@@ -90,7 +90,7 @@ func build(ctx context.Context, docs, dir string, log *log.Logger) error {
 		if err != nil {
 			return err
 		}
-		for _, word := range strings.Fields(string(text)) {
+		for word := range strings.FieldsSeq(string(text)) {
 			if !slices.Contains(index[word], file) {
 				index[word] = append(index[word], file)
 			}

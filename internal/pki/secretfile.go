@@ -33,8 +33,7 @@ func ReadSecretFile(path string, decode func(string) string) (Secret, error) {
 		return Secret{}, fileError("secret-file", "cannot read the secret file "+path, do, err)
 	}
 	s, err := ParseSecret(decode(string(b)))
-	var p *problem.Error
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*problem.Error](err); ok {
 		p.What += " (file " + path + ")"
 	}
 	return s, err
@@ -60,8 +59,7 @@ func WriteSecretFile(path string, s Secret) error {
 // fileError wraps an I/O error. It omits the cause's path, which what already names.
 func fileError(code, what, do string, err error) error {
 	why := err.Error()
-	var p *fs.PathError
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		why = p.Err.Error()
 	}
 	return &problem.Error{Problem: problem.Problem{Code: code, What: what, Why: why, Do: do}, Err: err}

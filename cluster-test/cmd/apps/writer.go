@@ -108,7 +108,7 @@ func (w *writer) check(ctx context.Context, port int) (acknowledged int, err err
 		return 0, err
 	}
 	there := map[string]bool{}
-	for _, number := range strings.Fields(out) {
+	for number := range strings.FieldsSeq(out) {
 		there[number] = true
 	}
 	lost := 0

@@ -104,8 +104,7 @@ func (c *call) loadConfig(ignoredFlags ...string) (*daemonConfig, error) {
 
 // badFlag turns the error about a flag's invalid value into a usage error.
 func (c *call) badFlag(err error) error {
-	var p *problem.Error
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*problem.Error](err); ok {
 		return c.usage(p.What, p.Why)
 	}
 	return err

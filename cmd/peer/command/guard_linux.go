@@ -318,7 +318,7 @@ func processesIn(group string) (others []string, err error) {
 			return err
 		}
 		text, err := os.ReadFile(path)
-		for _, pid := range strings.Fields(string(text)) {
+		for pid := range strings.FieldsSeq(string(text)) {
 			if pid == strconv.Itoa(os.Getpid()) {
 				self = true
 			} else {

@@ -31,10 +31,8 @@ func outputFlag(formats ...string) cli.Flag {
 		Name: "output", Aliases: []string{"o"}, Value: formats[0],
 		Usage: "print as `FORMAT`: " + strings.Join(formats, ", "),
 		Action: func(cliCtx *cli.Context, format string) error {
-			for _, f := range formats {
-				if f == format {
-					return nil
-				}
+			if slices.Contains(formats, format) {
+				return nil
 			}
 			if slices.Contains([]string{"table", "text", "simple", "pretty"}, format) { // other tools' names for the default
 				return cliCtx.Set("output", formats[0])

@@ -110,8 +110,7 @@ func TestWatchRequireLeaderReal(t *testing.T) {
 			survivor = m
 		}
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
+	ctx := t.Context()
 	// A busy machine may hold an election at any time, so retry until both watches have seen a write.
 	var plain, withLeader clientv3.WatchChan
 	tries := 0

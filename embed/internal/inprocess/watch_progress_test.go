@@ -78,8 +78,7 @@ func TestWatchRequestProgressOfSlow(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			checkNoLeaks(t)
 			m := startWatchMember(t)
-			ctx, cancel := context.WithCancel(context.Background())
-			defer cancel()
+			ctx := t.Context()
 			ch := m.w.Watch(ctx, "k")
 			var rev int64
 			for range events {

@@ -15,8 +15,7 @@ import (
 func TestWatchEventsAreCloned(t *testing.T) {
 	checkNoLeaks(t)
 	m := startWatchMember(t)
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
+	ctx := t.Context()
 	opts := []clientv3.OpOption{clientv3.WithPrevKV(), clientv3.WithPrefix()}
 	mutator, observer := m.w.Watch(ctx, "key", opts...), m.w.Watch(ctx, "key", opts...)
 	m.put(t, "key", "old")

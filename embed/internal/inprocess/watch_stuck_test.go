@@ -1,7 +1,6 @@
 package inprocess
 
 import (
-	"context"
 	"runtime"
 	"slices"
 	"strings"
@@ -19,8 +18,7 @@ func TestWatchStuckConsumers(t *testing.T) {
 	testenv.Long(t)
 	const stuck, puts, size = 20, 1500, 1 << 10
 	checkNoLeaks(t)
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
+	ctx := t.Context()
 	ms := [2]*watchMember{startWatchMember(t), startWatchMember(t)} // the first has none
 	good := [2]clientv3.WatchChan{ms[0].w.Watch(ctx, "k"), ms[1].w.Watch(ctx, "k")}
 	val := strings.Repeat("x", size)

@@ -135,7 +135,7 @@ func (r *resolver) resolve(_ context.Context, host string) ([]netip.Addr, error)
 		return []netip.Addr{netip.MustParseAddr(cmp.Or(r.others, "10.50.0.2"))}, nil
 	}
 	var addrs []netip.Addr
-	for _, text := range strings.Fields(r.own) {
+	for text := range strings.FieldsSeq(r.own) {
 		addrs = append(addrs, netip.MustParseAddr(text))
 	}
 	return addrs, nil

@@ -235,8 +235,7 @@ func (p waitPolicy) acquire(ctx context.Context, fn func(context.Context) (*reci
 
 // reasonOf returns the reason, without the advice that applies only to Go programs.
 func reasonOf(err error) string {
-	var p *problem.Error
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*problem.Error](err); ok {
 		return p.Why
 	}
 	return err.Error()

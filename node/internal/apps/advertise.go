@@ -25,7 +25,7 @@ func (cfg Config) scheme() string {
 
 // advertisedURLs returns the addresses in Advertise as URLs. What an address leaves out is taken from the port.
 func (cfg Config) advertisedURLs() (all []*url.URL, err error) {
-	for _, given := range strings.Fields(strings.ReplaceAll(cfg.Advertise, ",", " ")) {
+	for given := range strings.FieldsSeq(strings.ReplaceAll(cfg.Advertise, ",", " ")) {
 		bad := func(why, do string) error {
 			return env.RefuseConfig(fmt.Sprintf(field.Apps+" has %s with the advertised address %q", cfg.Name, given), why, do)
 		}

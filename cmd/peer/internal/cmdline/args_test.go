@@ -397,7 +397,7 @@ func TestSuggestionsAreNotDestructive(t *testing.T) {
 func TestHelpHasGroups(t *testing.T) {
 	var help strings.Builder
 	cmdline.ShowHelp(&help, []cmdline.Level{peerLevel()})
-	for _, part := range strings.Split(help.String(), "\n\n") {
+	for part := range strings.SplitSeq(help.String(), "\n\n") {
 		if n := strings.Count(part, "\n   "); n > 8 || strings.HasPrefix(part, "commands:") {
 			t.Errorf("%d commands stand under no heading, or under one:\n%s", n, part)
 		}

@@ -21,7 +21,7 @@ type argSpec struct {
 
 func parseArgSpec(argsUsage string) argSpec {
 	var s argSpec
-	for _, word := range strings.Fields(argsUsage) {
+	for word := range strings.FieldsSeq(argsUsage) {
 		switch {
 		case word == "--", word == "[--":
 			s.cmd, s.cmdOptional = true, word == "[--"

@@ -44,7 +44,7 @@ func TestMisspeltReadSuggestsNoWrite(t *testing.T) {
 	for _, group := range []string{"", "kv", "setting", "files", "snapshot", "queue"} {
 		for _, read := range []string{"get", "ls", "list", "see", "show", "peek"} {
 			for i := range read {
-				for _, letter := range strings.Split(" a e l m p r s t u", " ") {
+				for letter := range strings.SplitSeq(" a e l m p r s t u", " ") {
 					for _, typed := range []string{read[:i] + letter + read[i+1:], read[:i] + letter + read[i:]} {
 						_, err := cmdline.Parse(root, words("peer "+group+" "+typed))
 						if write.MatchString(fmt.Sprint(err)) && typed != "ste" { // that is set, with two letters swapped

@@ -95,10 +95,8 @@ func (l Level) subcommandFlag(name string) cli.Flag {
 // FlagOf returns the flag with the given name, or nil.
 func FlagOf(flags []cli.Flag, name string) cli.Flag {
 	for _, f := range flags {
-		for _, n := range f.Names() {
-			if n == name {
-				return f
-			}
+		if slices.Contains(f.Names(), name) {
+			return f
 		}
 	}
 	return nil
