@@ -37,10 +37,15 @@ func TestOnlyOneFollowerPauses(t *testing.T) {
 		}
 	})
 	eventually(t, "one follower pauses", func() bool { _ = put(); return a.LimitBacklog(false, limit) })
+	aPaused, bPaused := true, false
 	eventually(t, "writes are refused", func() bool {
 		// Each member also checks its backlog once a second, with the real limit, and then releases its permit. If that
 		// falls between the two calls, the other follower rightly gets the permit, so both retry.
-		for round := 1; a.LimitBacklog(true, limit) && b.LimitBacklog(false, limit); round++ {
+		for round := 1; ; round++ {
+			aPaused = a.LimitBacklog(aPaused, limit)
+			if bPaused = b.LimitBacklog(bPaused, limit); !aPaused || !bPaused {
+				break
+			}
 			if round == 3 {
 				t.Fatal("both followers are paused")
 			}
@@ -50,6 +55,9 @@ func TestOnlyOneFollowerPauses(t *testing.T) {
 	eventually(t, "a lease is granted", func() bool { _, err := lead.Client().Grant(t.Context(), 60); return err == nil })
 	if err := lead.Abandon(t.Context()); err != nil {
 		t.Fatal(err)
+	}
+	if bPaused {
+		a = b
 	}
 	eventually(t, "the follower needed for a quorum resumes", func() bool { return !a.LimitBacklog(true, limit) })
 }
