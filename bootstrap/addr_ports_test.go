@@ -99,10 +99,7 @@ func TestBindLeavesNothing(t *testing.T) {
 
 func udpOnly(t *testing.T) int {
 	t.Helper()
-	c, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	return c.LocalAddr().(*net.UDPAddr).Port
+	s := bind(t) // no outgoing connection takes such a port
+	s.TCP.Close()
+	return s.Ports.Gossip
 }
