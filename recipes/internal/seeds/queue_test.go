@@ -143,6 +143,7 @@ func (a *workers) enqueue(p *nodetest.Process, r *rand.Rand) {
 			a.w.count("full")
 		case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled), errors.Is(err, recipes.ErrNoQuorum):
 		case errors.Is(err, recipes.ErrClosed) && p.Crashed():
+		case errors.Is(err, recipes.ErrBusy) && ctx.Err() != nil: // it was rejected, and had no time left for another attempt
 		case errors.Is(err, rpctypes.ErrNoSpace):
 			a.w.count("refused")
 		default:
