@@ -326,8 +326,8 @@ func TestTakeRetainedInLittleSpace(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("ulimit -v requires Linux")
 	}
-	out, err := exec.CommandContext(t.Context(), "sh", "-c", `ulimit -v 8388608 && exec "$0" -test.run '^TestTakeKept$'`, os.Args[0]).CombinedOutput()
-	if err != nil {
+	out, err := exec.CommandContext(t.Context(), "sh", "-c", `ulimit -v 8388608 && exec "$0" -test.v -test.run '^TestTakeRetained$'`, os.Args[0]).CombinedOutput()
+	if err != nil || !bytes.Contains(out, []byte("--- PASS: TestTakeRetained ")) {
 		t.Errorf("%v: %s", err, out)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/etcd/server/v3/storage/schema"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quorate/quorate/embed/internal/failure"
@@ -38,6 +39,27 @@ func TestKeysOutOfOrderAreCorruption(t *testing.T) {
 	}
 	if err := with(read); !errors.Is(err, failure.ErrDamaged) {
 		t.Errorf("got %v", err)
+	}
+}
+
+// A restore by 1.5 writes no key. Only the compaction that it schedules shows its revision.
+func TestCompactionCountsAsRevision(t *testing.T) {
+	db, err := bolt.Open(filepath.Join(t.TempDir(), "db"), 0o600, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	err = db.Update(func(tx *bolt.Tx) error {
+		keys, keysErr := tx.CreateBucket(schema.Key.Name())
+		meta, metaErr := tx.CreateBucket(schema.Meta.Name())
+		err := errors.Join(keysErr, metaErr, keys.Put(revisionKey(2), recordOf("a")), meta.Put(schema.ScheduledCompactKeyName, revisionKey(400)))
+		if got := maxRevision(tx); got != 400 {
+			t.Errorf("got revision %d, want 400", got)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -228,7 +228,8 @@ const horizon = 45 * 366 * 24 * time.Hour
 func (c cron) Next(t time.Time) time.Time {
 	end := t.Add(horizon)
 	for from := t.Add(1).In(c.zone); from.Before(end); {
-		start, change := zoneBounds(from)
+		start, change := from.ZoneBounds()
+		change = correctZoneEnd(from, change)
 		until := change
 		if change.IsZero() || change.After(end) {
 			until = end
@@ -241,16 +242,15 @@ func (c cron) Next(t time.Time) time.Time {
 	return time.Time{}
 }
 
-// zoneBounds is t.ZoneBounds with an end that is after t, or zero. Where a zone's changes follow from a rule, Go ends
-// each year after 365 days. So on the last day of a leap year it reports an end that is past, though the offset holds
-// until midnight in UTC.
-func zoneBounds(t time.Time) (start, end time.Time) {
+// correctZoneEnd returns the end that t.ZoneBounds has reported, so that it is after t, or zero. Where a zone's changes
+// follow from a rule, Go 1.27.0 ends each year after 365 days. So on the last day of a leap year it reports an end that
+// is past, though the offset holds until midnight in UTC.
+func correctZoneEnd(t, end time.Time) time.Time {
 	const day = 24 * time.Hour
-	start, end = t.ZoneBounds()
 	if !end.IsZero() && !end.After(t) {
-		end = t.Truncate(day).Add(day)
+		return t.Truncate(day).Add(day)
 	}
-	return start, end
+	return end
 }
 
 // nextInPeriod returns the first match in [from, until). The zone's offset is constant from start to until.

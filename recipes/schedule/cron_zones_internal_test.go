@@ -127,6 +127,13 @@ func TestCronInEachZone(t *testing.T) {
 	}
 }
 
+func TestZoneEndsAfterALeapYear(t *testing.T) {
+	lastDay := time.Date(2040, 12, 31, 0, 0, 0, 0, time.UTC)
+	if got := correctZoneEnd(lastDay.Add(time.Hour), lastDay); !got.Equal(lastDay.AddDate(0, 0, 1)) {
+		t.Errorf("the zone ends at %v", got)
+	}
+}
+
 // The search for a day that never comes passes the ends of many leap years.
 func TestCronRejectsImpossibleDate(t *testing.T) {
 	refused := make(chan error, 1)
