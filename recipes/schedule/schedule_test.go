@@ -387,7 +387,7 @@ func TestOvertakenWhileUnreachable(t *testing.T) {
 		if runs.Load() != 1 {
 			t.Fatalf("%d runs in the first hour", runs.Load())
 		}
-		p.Faults(nodetest.Faults{NoLeader: 0.05, MaxNoLeader: 20 * time.Second})
+		p.Faults(nodetest.Faults{Error: 0.3, NoLeader: 0.05, MaxNoLeader: 20 * time.Second})
 		q := recipes.NewQueue[any](v, "schedule/report", recipes.QueueOptions{Strict: true})
 		for i := range 50 {
 			late := map[string]time.Time{"slot": hour.Add(-time.Duration(i+1) * time.Second)}
