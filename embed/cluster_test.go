@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // startCluster starts n members, applying change to each configuration, and waits until they are ready.
@@ -97,29 +98,45 @@ func TestStopTransfersLeadership(t *testing.T) {
 	}
 }
 
-// Members that stop together exit quickly: the leader does not wait for a successor that is stopping too. The test
-// retries, since the machine may be busy.
+// Members that stop together exit quickly: the leader does not wait for a successor that is stopping too.
 func TestStopAllAtOnce(t *testing.T) {
 	t.Parallel()
+	checkStopsWithoutSuccessor(t, func(ms []*embed.Member) {
+		var wg sync.WaitGroup
+		for _, m := range ms {
+			wg.Go(func() { stop(t, m) })
+		}
+		wg.Wait()
+	})
+}
+
+// This is the worst order of TestStopAllAtOnce: the followers are still connected, so etcd chooses one of them.
+func TestStopAfterFollowersBeganToStop(t *testing.T) {
+	t.Parallel()
+	testenv.Long(t)
+	checkStopsWithoutSuccessor(t, func(ms []*embed.Member) {
+		l := leader(t, ms)
+		for _, m := range without(ms, l) {
+			m.BeginStop()
+		}
+		stop(t, l)
+	})
+}
+
+// checkStopsWithoutSuccessor fails if stopCluster lasts until etcd gives up a leadership transfer. It retries, since the
+// machine may be busy.
+func checkStopsWithoutSuccessor(t *testing.T, stopCluster func([]*embed.Member)) {
+	t.Helper()
 	for try := 1; ; try++ {
 		ms := startCluster(t, 3)
 		begin := time.Now()
-		stopped := make(chan struct{}, len(ms))
-		for _, m := range ms {
-			go func() {
-				stop(t, m)
-				stopped <- struct{}{}
-			}()
-		}
-		for range ms {
-			<-stopped
-		}
+		stopCluster(ms)
 		took := time.Since(begin)
 		if took < 6*time.Second { // etcd waits for more than seven
 			return
 		}
 		if try == 3 {
-			t.Fatalf("they stopped in %v", took)
+			t.Fatalf("the stop took %v", took)
 		}
 	}
 }
