@@ -2,6 +2,7 @@ package bootstrap
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -9,6 +10,31 @@ import (
 	"github.com/quorate/quorate/bootstrap/rpc"
 	"github.com/quorate/quorate/bootstrap/rules"
 )
+
+// Replaced machines stay in the status, but must not delay the report of a closed gossip port.
+func TestGossipTimeout(t *testing.T) {
+	now := time.Now()
+	ago := func(d time.Duration) time.Time { return now.Add(-d) }
+	five := slices.Repeat([]NodeStatus{{RPC: true, Gossip: true, GossipSince: ago(time.Hour)}}, 5)
+	for _, tt := range []struct {
+		name string
+		more NodeStatus // three of these, beside five live nodes
+		want time.Duration
+	}{
+		{"gone", NodeStatus{GossipSince: ago(time.Minute)}, 20 * time.Second},
+		{"never seen", NodeStatus{}, 20 * time.Second},
+		{"just gone", NodeStatus{GossipSince: ago(time.Second)}, 32 * time.Second},
+		{"only in gossip", NodeStatus{Gossip: true, GossipSince: ago(time.Hour)}, 32 * time.Second},
+		{"only in the cluster RPC", NodeStatus{RPC: true, GossipSince: ago(time.Hour)}, 32 * time.Second},
+	} {
+		if got := gossipTimeout(slices.Concat(five, slices.Repeat([]NodeStatus{tt.more}, 3)), now); got != tt.want {
+			t.Errorf("%s: got %v, want %v", tt.name, got, tt.want)
+		}
+	}
+	if got := gossipTimeout(five[:2], now); got != udpTimeout {
+		t.Errorf("a small cluster: got %v, want %v", got, udpTimeout)
+	}
+}
 
 // TestGossipProblem checks when a disagreement between gossip and the cluster RPC is reported.
 func TestGossipProblem(t *testing.T) {
