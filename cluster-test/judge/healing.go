@@ -14,6 +14,8 @@ const (
 	UnforkedRollback = "one history"  // disks were rolled back, all have booted by Return, and a voter has the longest log
 	DiskFilled       = "filled"       // the node Name has written until its disk was full, and no other program has
 
+	RaftSnapshotInstalled = "raft snapshot" // the member on the machine Name has replaced its database by another member's
+
 	MemberRefused = "refused" // the leader Name has logged [RefusalMessage]
 	ForkMet       = "fork"    // from Call to Return, the two sides of a fork reach each other only by raft; Name is on one of them
 )
@@ -35,8 +37,8 @@ const ruleRollbackRecovers = "a site with one history of several lengths returns
 //
 // It requires:
 //   - Without corruption or an operator's intervention, a site recovers by itself.
-//   - A member heals by itself where the manual says so, unless more corruption follows, or it has healed that day. It
-//     does not fill its disk.
+//   - A member heals by itself where the manual says so, unless more corruption follows, it has healed that day, or
+//     another member has installed a raft snapshot before the mismatch was found. It does not fill its disk.
 //   - A site whose logs are prefixes of one history recovers by itself, and accepts writes within [MaxWriteOutage].
 //   - No leader refuses a member, unless a rollback, corruption or a take-over came before. At a fork one does.
 func Healing(h []history.Op) Verdict {
@@ -108,7 +110,7 @@ func (v *Verdict) checkOperatorNeeded(h []history.Op, all causes, advice, expect
 	switch {
 	case len(severe) == 0:
 		v.addViolation("a site without damage recovers without a person", "%v", advice)
-	case len(severe.except(expected)) > 0, hasHealedBefore(h, all, advice, expected):
+	case len(severe.except(expected)) > 0, hasHealedBefore(h, all, advice, expected), mayShareFault(h, advice, expected):
 	case expected.Kind == UnforkedRollback:
 		v.addViolation(ruleRollbackRecovers, "%v, after %v", advice, expected)
 	case !forked:
@@ -123,4 +125,19 @@ func hasHealedBefore(h []history.Op, all causes, advice, expected history.Op) bo
 	}
 	earlier := func(c cause) bool { return c.is(Corruption) && c.Call < expected.Call }
 	return slices.ContainsFunc(h, refuses) && slices.ContainsFunc(all, earlier)
+}
+
+// mayShareFault reports whether the advice is about a checksum mismatch, and another member has installed a raft snapshot
+// between the corruption and the first report of that mismatch. Slow disks can delay that report for any time.
+func mayShareFault(h []history.Op, advice, expected history.Op) bool {
+	const mismatch = "data-corrupt"
+	reported := advice.Call
+	for _, o := range h {
+		if o.Kind == ProblemReported && o.Name == mismatch && o.Call >= expected.Call {
+			reported = min(reported, o.Call)
+		}
+	}
+	return advice.Name == mismatch && slices.ContainsFunc(h, func(o history.Op) bool {
+		return o.Kind == RaftSnapshotInstalled && o.Name != expected.Name && expected.Call <= o.Call && o.Call <= reported
+	})
 }

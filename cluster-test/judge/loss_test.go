@@ -117,6 +117,9 @@ func TestHealing(t *testing.T) {
 	person, wrote := op("plan", AdviceShown, 60_000, 60_000, live), op("a", WriteAcked, 5000, 5001)
 	heals, one := op("plan", HealingExpected, 999, 1001), op("plan", UnforkedRollback, 999, 1500)
 	spent := op("plan", HealedToday, 60_000, 60_000)
+	chooseSide := op("plan", AdviceShown, 60_000, 60_000, live, name("data-corrupt"))
+	mismatch := op("a", ProblemReported, 50_000, 50_000, name("data-corrupt"))
+	snapshot := func(on string, at int64) history.Op { return op("plan", RaftSnapshotInstalled, at, at, name(on)) }
 	fork := op("plan", ForkMet, 3000, 9000, name("a"))
 	conflict := func(on string) history.Op { return op(on, ProblemReported, 4000, 4000, name("history-conflict")) }
 	runCases(t, Healing, []testCase{
@@ -124,6 +127,11 @@ func TestHealing(t *testing.T) {
 		{"it does not", after(Corruption, heals, person), "a member heals without a person"},
 		{"it has healed today", after(Corruption, op("plan", Cause, 100, 200, value(Corruption)), op("plan", Recovered, 300, 300), heals, spent, person), ""},
 		{"it only says so", after(Corruption, heals, spent, person), "a member heals without a person"},
+		{"the others may share a fault", after(Corruption, heals, snapshot("b", 40_000), mismatch, chooseSide), ""},
+		{"a snapshot before the corruption", after(Corruption, snapshot("b", 500), heals, mismatch, chooseSide), "a member heals without a person"},
+		{"a snapshot after the mismatch", after(Corruption, heals, mismatch, snapshot("b", 55_000), chooseSide), "a member heals without a person"},
+		{"its own snapshot", after(Corruption, heals, snapshot(heals.Name, 40_000), mismatch, chooseSide), "a member heals without a person"},
+		{"a snapshot, and other advice", after(Corruption, heals, snapshot("b", 40_000), person), "a member heals without a person"},
 		{"it need not", after(Corruption, person), ""},
 		{"more damage meets it", after(Corruption, heals, op("plan", Cause, 3000, 4000, value(Corruption)), person), ""},
 		{"a cut needs a person", after(Cut, person), "a site without damage recovers without a person"},

@@ -124,6 +124,8 @@ func (b *box) beforeChange(what, path string) {
 	if what != "write" && what != "sync" && strings.HasSuffix(path, ".snap.db"+b.database()) {
 		b.s.result.Counts[copiesMade]++
 		b.copiedAt = b.s.Now()
+		b.s.say("%s installs a raft snapshot", b.Name)
+		b.s.rec.Note(history.Op{Kind: judge.RaftSnapshotInstalled, Name: b.Name})
 		b.cutAfter = max(b.cutAfter, b.cutAfterCopy)
 	}
 	if strings.Contains(path, "/etcd"+b.cfg.DataDir+"/kept-") {
