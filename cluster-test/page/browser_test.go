@@ -114,6 +114,16 @@ func eval[T any](b *tab, js string) T {
 	return do(b, chromedp.Evaluate[T](js))
 }
 
+// follow clicks a link or submits a form, and waits for the new page. An expression fails while its page is replaced.
+func (b *tab) follow(selector chromedp.CSS) {
+	b.t.Helper()
+	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	defer cancel()
+	if _, err := chromedp.RunResponse(ctx, chromedp.Click(selector)); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
 // await waits until a JavaScript expression is true in the page.
 func (b *tab) await(js string) {
 	b.t.Helper()

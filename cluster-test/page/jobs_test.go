@@ -50,7 +50,7 @@ func TestDeadLetter(t *testing.T) {
 	for _, width := range []int64{360, 1440} {
 		b.resize(width, 800, "light")
 		do(b, chromedp.Navigate(server.URL+"/a/b/"))
-		do(b, chromedp.Click(`#queues td.bad a`))
+		b.follow(`#queues td.bad a`)
 		b.await(fmt.Sprintf(`document.querySelectorAll("#jobs tbody tr").length == %d`, len(odd)))
 		for _, text := range odd {
 			b.await(hasText("#jobs th a bdi", text) + " && " + hasText("#jobs th small bdi", "key "+text))
@@ -64,7 +64,7 @@ func TestDeadLetter(t *testing.T) {
 		// The list abbreviates a long error; the job's own page has all of it.
 		id, _ := json.Marshal(odd[2])
 		eval[string](b, `document.querySelector("input[name=job]").value = `+string(id))
-		do(b, chromedp.Click(`#queue button`))
+		b.follow(`#queue button`)
 		b.await(`document.querySelectorAll("#jobs tbody tr").length == 1 && ` + hasText(lastError, odd[2]))
 		b.await(`document.querySelectorAll("#jobs button").length == 0`)
 		b.look("one dead letter")
@@ -83,10 +83,10 @@ func TestDeadLetter(t *testing.T) {
 	}
 
 	// Payloads are one more click away.
-	do(b, chromedp.Click(`#queue nav a`))
+	b.follow(`#queue nav a`)
 	b.await(fmt.Sprintf(`document.querySelectorAll("#jobs tbody tr").length == %d`, len(odd)))
-	do(b, chromedp.Click(`a[href^="v1/"]`))
-	b.await(`document.body?.textContent.includes("confidential") == true`)
+	b.follow(`a[href^="v1/"]`)
+	b.await(`document.body.textContent.includes("confidential")`)
 }
 
 // TestButtons requeues, drops and cancels jobs on the page of a handler with Operate.
