@@ -426,7 +426,12 @@ func takeOver(in *incident) {
 	for _, release := range releases {
 		release()
 	}
-	if in.awaitOneSide() && in.served[cluster] > back { // they could not ask b, and went on with the old data
+	if !in.awaitOneSide() {
+		return
+	}
+	// The lost machines could not ask b, or have written much that it lacks. In that case b stops before they serve.
+	yielded := slices.ContainsFunc(b.problems(), func(p node.Problem) bool { return p.Code == "taken-over" })
+	if in.served[cluster] > back || yielded {
 		in.lostSince(back, loss.N)
 	}
 }
