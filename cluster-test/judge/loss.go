@@ -72,11 +72,11 @@ func staleDeadlines(h []history.Op, at int64) map[string]int64 {
 	missing := map[string]int{} // reads
 	for _, o := range h {
 		switch {
-		case o.Kind != Probe || o.Result != history.OK || o.Name == ProbeApp:
-		case o.Return < at:
+		case o.Kind != Probe || o.Name == ProbeApp:
+		case o.End() < at: // even if it failed: a cache also loads from a member without quorum
 			missing[o.Process] = 2
 			stale[o.Process] = never
-		case o.Name == ProbeRead:
+		case o.Name == ProbeRead && o.Result == history.OK:
 			missing[o.Process]--
 			if missing[o.Process] == 0 {
 				stale[o.Process] = o.Return

@@ -42,6 +42,19 @@ func TestLocksAcrossLosses(t *testing.T) {
 	})
 }
 
+// A process without quorum loads a setting from its own member, and shows it until it reaches the cluster.
+func TestSettingsAcrossLosses(t *testing.T) {
+	read := func(at int64, r func(*history.Op)) history.Op { return op("old", Probe, at, at+1, name(ProbeRead), r) }
+	failed, worked := result(history.No), result(history.OK)
+	branch := concat(lossOps(), ops(op("new", SettingChange, 300, 301, n(1), value("new"))))
+	discarded := op("old", SettingRead, 400, 401, n(1), value("discarded"))
+	runCases(t, acrossLosses(Settings), []testCase{
+		{"it never had quorum", concat(ops(read(150, failed)), branch, ops(read(310, failed), read(320, failed), discarded)), ""},
+		{"it has quorum again", concat(ops(read(150, failed)), branch, ops(read(310, worked), read(320, worked), discarded)), ruleConsecutiveVersions},
+		{"it began after the loss", concat(branch, ops(read(310, failed), discarded)), ruleConsecutiveVersions},
+	})
+}
+
 func TestQueueAcrossLosses(t *testing.T) {
 	const lost, twice = "what is acknowledged is delivered until it is settled", "an item is settled once"
 	put := func(at int64) []history.Op {
