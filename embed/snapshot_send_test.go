@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"path/filepath"
 	"slices"
@@ -156,6 +157,39 @@ func TestCorruptLeaderSendsNoRaftSnapshot(t *testing.T) {
 				t.Errorf("the former leader, whose vote the quorum needed, has died: %v", err)
 			}
 		})
+	}
+}
+
+// A sole voter cannot step down, so raft asks it again for the snapshot that it has just aborted.
+func TestCorruptLeaderBacksOff(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	var aborts atomic.Int32
+	var dir string
+	l := startCluster(t, 1, governed, withShortLog, func(c *embed.Config) {
+		dir = c.Dir
+		c.Logger = slog.New(slog.NewTextHandler(lineWriter(func(line string) {
+			if strings.Contains(line, "aborting a raft snapshot") {
+				aborts.Add(1)
+			}
+		}), nil))
+	})[0]
+	putAll(t, l, "the-key", "v")
+	putMany(t, l, "later", 150)
+	wantCorrupt(t, l) // commits
+	flipText(t, memberdir.Dir{Data: dir}.DB(), "\x07the-key")
+
+	c := fastConfig(t)
+	c.Name, c.PeerURL, c.RaftID, c.Governed, c.InitialCluster = "late", freeURL(t), 0x100000003039, refuseRemoval, urls(t, l)
+	began := time.Now()
+	if err := l.Admit(t.Context(), embed.MemberInfo{ID: c.RaftID, Name: c.Name, PeerURLs: []string{c.PeerURL}}); err != nil {
+		t.Fatal(err)
+	}
+	start(t, c)
+	eventually(t, "the snapshot is aborted", func() bool { return aborts.Load() > 0 })
+	time.Sleep(time.Second) // 20 heartbeats
+	if n, lasted := aborts.Load(), time.Since(began); time.Duration(n-1)*5*time.Second > lasted {
+		t.Errorf("%d snapshots in %v", n, lasted)
 	}
 }
 
