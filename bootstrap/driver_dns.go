@@ -83,6 +83,14 @@ func (d *Driver) initSources() {
 // isForming reports whether this node may still become a founder.
 func (d *Driver) isForming() bool { return !d.state.Started && d.state.TargetCluster == (rules.Hash{}) }
 
+// SetGathering says whether a caller waits for [DriverStatus.Gathered]. A host name counts there only after its lookup,
+// which a member otherwise skips once the machine is found.
+func (d *Driver) SetGathering(waits bool) {
+	if !d.gathering.Swap(waits) && waits {
+		d.wake()
+	}
+}
+
 // updateMissing records, after a round, which sources may find a machine that is missing. On a proxy node no machine
 // counts as missing, because a proxy node asks only one node.
 func (d *Driver) updateMissing(now time.Time) {
@@ -100,11 +108,12 @@ func (d *Driver) updateMissing(now time.Time) {
 	}
 	anyMissing := d.cfg.Own.Open() && (!d.state.Member || members+1 < d.cfg.Own.Voters)
 	missing := map[string]bool{}
+	countsNames := d.isForming() || d.gathering.Load()
 	for _, s := range d.view.Seeds {
 		switch {
 		case s.Name == "":
 			anyMissing = anyMissing || (s.By == "" && s.Addr != d.cfg.Own.Advertise.Gossip)
-		case !claimed[s.Name] || (d.isForming() && rules.Holder(d.state, d.view, s) == ""):
+		case !claimed[s.Name] || (countsNames && rules.Holder(d.state, d.view, s) == ""):
 			missing[s.Name] = true
 			anyMissing = true
 		}

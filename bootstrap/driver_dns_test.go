@@ -186,6 +186,21 @@ func TestNamesComeLate(t *testing.T) {
 	})
 }
 
+// Members that find each other need no DNS, until a caller waits for the count of listed machines.
+func TestNamesCountWhileGathering(t *testing.T) {
+	virtual(t, func(t *testing.T, w *fleet) {
+		w.addNamed(threeNames...)
+		w.startAll()
+		w.until("all are members", 5*time.Second, formed(w.all...))
+		w.stopAll()
+		w.startAll()
+		time.Sleep(10 * time.Second)
+		d := w.all[0].driver
+		d.SetGathering(true)
+		w.until("all machines count", 10*time.Second, func() bool { return d.Status().Gathered == 3 })
+	})
+}
+
 // All machines come back elsewhere. DNS has their old addresses at first.
 func TestNamesMove(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {

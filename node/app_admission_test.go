@@ -204,3 +204,43 @@ func TestAppsOfRestoredData(t *testing.T) {
 	eventually(t, "the larger database size applies", first, quotaIs(1<<30))
 	awaitProblemText(t, second, "app-ports-differ", "n1")
 }
+
+// Machines outside the join list may start first, and take all places. One of them then makes room for a listed machine.
+func TestRestoredAppWithUnlistedMembers(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	ctx := testContext(t, 2*time.Minute)
+	cfgs := clusterConfigs(t, 6)
+	join := joinOf(cfgs[:3]...)
+	for i := range cfgs {
+		cfgs[i].Join, cfgs[i].StartAlone = join, true
+	}
+	port := reservePorts(t, 1)
+	cfgs[0].Apps = []node.App{{Name: "shop", Port: port}}
+	source := start(t, node.Config{})
+	put(t, ctx, source)
+	saved := must(source.SaveSnapshot(ctx))
+	if err := os.Mkdir(cfgs[0].DataDir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	must(node.Restore(ctx, node.Config{DataDir: cfgs[0].DataDir, Logger: slog.New(slog.DiscardHandler)}, saved.Path))
+	served := func() bool {
+		got, _ := appRequestText(ctx, &http.Transport{DisableKeepAlives: true}, "POST", fmt.Sprint("http://127.0.0.1:", port, "/v3/kv/put"), `{"key":"aw=="}`)
+		return strings.HasPrefix(got, "200 ")
+	}
+
+	first := start(t, cfgs[0])
+	for _, cfg := range cfgs[3:] {
+		start(t, cfg)
+	}
+	eventually(t, "all places are taken", first, func() bool {
+		list, err := first.Etcd().MemberList(ctx)
+		return err == nil && len(list.Members) == 4
+	})
+	awaitProblemText(t, first, "app-waits", "1 of 2")
+	if served() {
+		t.Error("machines outside the join list count")
+	}
+	start(t, cfgs[1])
+	eventually(t, "the application is served", first, served)
+}

@@ -91,3 +91,40 @@ func TestGathered(t *testing.T) {
 		}
 	}
 }
+
+// The voters are a, which leads, b and c. The learner is d, and e applies. Other listed machines have not started.
+func TestRoomForJoinList(t *testing.T) {
+	promote := func(c *governCase) { c.l.List[3].Learner = false }
+	for _, tt := range []struct {
+		name, listed string
+		do           func(c *governCase)
+		want         string // kind and node
+	}{
+		{"an unlisted learner", "aex", func(*governCase) {}, "remove d"},
+		{"the listed applicant comes first", "afx", func(c *governCase) { c.l.List = c.l.List[:3]; c.addApplicant('f').RaftID = 9 }, "admit f"},
+		{"a listed learner replaces a voter", "dex", func(*governCase) {}, "promote d"},
+		{"that voter is not listed", "dex", promote, "remove c"},
+		{"nor is it the leader", "bcdewxy", func(c *governCase) { c.v.Voters = 5 }, ""},
+		{"the applicant is not listed", "axy", func(*governCase) {}, ""},
+		{"the members are a majority", "abe", func(*governCase) {}, ""},
+		{"the data is not restored", "aex", func(c *governCase) { c.l.Gathering = false }, ""},
+		{"no replacement could be admitted", "aex", func(c *governCase) { c.l.Outgrown = true }, ""},
+		{"an open list", "aex", func(c *governCase) { c.v.Join = []string{rules.OpenList} }, ""},
+	} {
+		c := newGovernCase()
+		for _, n := range []byte(tt.listed) {
+			c.v.Seeds = append(c.v.Seeds, rules.Seed{Addr: founder("", hostOf(n)).Gossip, By: nodeID(n)})
+		}
+		c.l.Gathering = true
+		c.addLearner('d', true)
+		c.addApplicant('e')
+		tt.do(c)
+		got := ""
+		if step, _ := rules.Govern(c.s, c.v, c.l); step.Kind != rules.StepNone {
+			got = string(step.Kind) + " " + letterOf(step.Node)
+		}
+		if got != tt.want {
+			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}

@@ -75,6 +75,9 @@ type Leading struct {
 
 	Databases string // the value of /quorate/v1/members/database; see [Databases]
 
+	// Gathering says that the data is restored, and a majority of the join list has not joined it yet; see [Gathered].
+	Gathering bool
+
 	// Outgrown says that the admission of nodes is paused. bootstrap.Driver begins a pause when a learner is removed
 	// because the leader's database is nearly full. The first pause lasts 15 s. Each further pause is twice as long, up
 	// to an hour.

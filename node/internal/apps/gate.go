@@ -51,7 +51,9 @@ func (m *Manager) startGate() {
 	}
 	m.gate = tenant.NewGate(m.Etcd().ActiveConnection())
 	m.work.Go(func() {
+		defer m.setGathering(false)
 		m.gate.Run(m.ctx, func() (majority, leads bool) {
+			m.setGathering(true)
 			have, want := m.joinProgress()
 			if member := m.Member(); member != nil {
 				s := member.Status()
@@ -60,6 +62,12 @@ func (m *Manager) startGate() {
 			return have > 0 && have >= want, leads
 		})
 	})
+}
+
+func (m *Manager) setGathering(waits bool) {
+	if c := m.Cluster(); c != nil && c.Member != nil {
+		c.Member.SetGathering(waits)
+	}
 }
 
 // joinProgress returns how many machines of the join list have joined, and how many are a majority.

@@ -75,6 +75,7 @@ func (d *Driver) PollNow() {
 
 func (d *Driver) Close()                                   {}
 func (d *Driver) OnProbe(rpc.Caller)                       {}
+func (d *Driver) SetGathering(bool)                        {}
 func (d *Driver) PeerStatus() rules.PeerStatus             { return rules.PeerStatus{} }
 func (d *Driver) State() rules.State                       { return d.Status().State }
 func (d *Driver) Leave(context.Context, bool) error        { d.Calls <- "leave"; return nil }
