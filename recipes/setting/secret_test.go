@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
@@ -89,6 +90,60 @@ func TestSecret(t *testing.T) {
 		}
 		if _, err := s.Set(ctx, "hunter4"); !strings.Contains(err.Error(), "hunter4") {
 			t.Errorf("without the mark: %v", err)
+		}
+	})
+}
+
+// An operator who finds a value in an error marks the setting. The reports that were published before then change too.
+func TestSecretMarkRedactsEarlierReports(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+		must(setting.New[json.RawMessage](v, "db/password", nil).Set(ctx, json.RawMessage(`"hunter2"`)))
+		idle, agent := setting.New(v.Process("idle"), "db/password", password("")), v.Process("agent")
+		idle.Load() // and not again until the reports are checked
+		me := must(agent.Recipes().Register(ctx, recipes.Instance{Service: "agents", Addr: recipes.NoAddr}))
+		applying, stop := context.WithCancel(ctx)
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer stop()
+		running.Go(func() {
+			_ = setting.New(agent, "db/password", password("")).Apply(applying, me, func(context.Context, setting.Version[password]) error {
+				t.Error("an invalid version is applied")
+				return nil
+			})
+		})
+		check := func(want int) {
+			t.Helper()
+			v.Elapse(time.Second)
+			refusals := must(setting.Get(ctx, v, "db/password")).RefusedBy
+			agents := must(v.Recipes().Service("agents").Info(ctx)).All
+			_, err := idle.Now()
+			if len(refusals) != 2 || !agents[0].Applied["db/password"].Refused || !errors.Is(err, errWeak) {
+				t.Fatalf("a refusal is lost: %+v, %+v, %v", refusals, agents, err)
+			}
+			if text := fmt.Sprint(refusals, agents[0].Applied, err); strings.Count(text, "hunter2") != want {
+				t.Errorf("want the value %d times in: %s", want, text)
+			}
+		}
+		check(4)
+		if err := setting.New(v, "db/password", "").MarkSecret(ctx, true); err != nil {
+			t.Fatal(err)
+		}
+		check(0)
+	})
+}
+
+// A reader that does not read the next version keeps its report on the earlier one.
+func TestSecretVersionRedactsEarlierReport(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+		raw := setting.New[json.RawMessage](v, "db/password", nil)
+		must(raw.Set(ctx, json.RawMessage(`"hunter2"`)))
+		setting.New(v.Process("idle"), "db/password", password("")).Load()
+		v.Elapse(time.Second)
+		must(raw.Set(ctx, json.RawMessage(`"hunter2"`), setting.SetOptions{Secret: true}))
+		v.Elapse(time.Second)
+		all := must(v.Recipes().Service(settingform.RejectersService).Info(ctx)).All
+		if len(all) != 1 || all[0].Applied["db/password"].Error != settingform.Redacted {
+			t.Errorf("the reports: %+v", all)
 		}
 	})
 }
