@@ -168,8 +168,8 @@ func (s *daemonConfig) checkSecrets() error {
 	return nil
 }
 
-// findMalformedSecrets checks the content of the files with secrets. It skips those that it cannot read, and ignores
-// their modes, since systemd may pass the secret to the node as a credential.
+// findMalformedSecrets checks the encoding of the files with secrets. It ignores their modes and their content, and skips
+// those that it cannot read, since systemd may pass the secret to the node as a credential, perhaps an encrypted one.
 func (s *daemonConfig) findMalformedSecrets() (problems []problem.Problem) {
 	for _, file := range []string{s.secretFile, s.alsoTrustFile} {
 		content, err := readConfig(file)
@@ -177,7 +177,7 @@ func (s *daemonConfig) findMalformedSecrets() (problems []problem.Problem) {
 			continue
 		}
 		_, err = pki.ParseSecret(text.DecodeBOM(string(content)))
-		if e, ok := errors.AsType[*problem.Error](err); ok {
+		if e, ok := errors.AsType[*problem.Error](err); ok && e.Code == "secret-encoding" {
 			e.What += " (file " + printable(file) + ")"
 			problems = append(problems, e.Problem)
 		}
