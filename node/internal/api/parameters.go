@@ -42,7 +42,8 @@ var foreignParams = []struct{ names, do string }{
 }
 
 // secretParam matches the likely misspellings of "secret". Ignoring one would store a password unmarked.
-var secretParam = regexp.MustCompile(`^((is)?s[ecrt]{4,6}s?|sensitive)$`)
+// Words such as "setter" have the same letters, apart from the c.
+var secretParam = regexp.MustCompile(`^((is)?s[ert]{0,4}c[ecrt]{1,5}s?|serets?|sensitive)$`)
 
 type object = map[string]any
 
