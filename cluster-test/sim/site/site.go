@@ -119,6 +119,7 @@ func Play(w *kernel.World, p plan.Plan, dir string, debug bool) plan.Result {
 		s.askCalendar()
 		s.outliveHolders()
 		<-quiet
+		s.awaitLateAlarm()
 		s.lastWords()
 	}()
 	select {
