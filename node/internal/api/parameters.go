@@ -42,8 +42,10 @@ var foreignParams = []struct{ names, do string }{
 }
 
 // secretParam matches the likely misspellings of "secret". Ignoring one would store a password unmarked.
-// Words such as "setter" have the same letters, apart from the c.
-var secretParam = regexp.MustCompile(`^((is)?s[ert]{0,4}c[ecrt]{1,5}s?|serets?|sensitive)$`)
+var secretParam = regexp.MustCompile(`^((is)?s[ecrt]{4,6}s?|sensitive)$`)
+
+// otherWords matches the words that secretParam would mistake for a misspelling.
+var otherWords = regexp.MustCompile(`^(setter|steer|street)s?$`)
 
 type object = map[string]any
 
@@ -148,7 +150,7 @@ func (t routeTable) checkParam(op *operation, method, pattern, pair string) (str
 			name = plain
 		}
 		do, known := t.known[canonicalName(name)]
-		if op.query["secret"] != "" && secretParam.MatchString(canonicalName(name)) {
+		if op.query["secret"] != "" && secretParam.MatchString(canonicalName(name)) && !otherWords.MatchString(canonicalName(name)) {
 			do, known = "to mark the setting as secret, write ?secret=true", true
 		}
 		kind, supported := op.query[name]

@@ -57,6 +57,7 @@ func TestWrites(t *testing.T) {
 			{"DELETE", "/v1/settings/new", ``, ``, 404, `"code": "not-found"`},
 			{"PUT", "/v1/settings/new", `1`, `If-Match: "0"`, 200, `"version": 1`},
 			{"PUT", "/v1/settings/password?secrets=true", `"a"`, ``, 400, `write ?secret=true`},
+			{"PUT", "/v1/settings/password?serret", `"a"`, ``, 400, `write ?secret=true`},
 			{"PUT", "/v1/settings/password?secert", `"a"`, ``, 400, `write ?secret=true`},
 			{"PUT", "/v1/settings/password?secret=true&session_id=7&setter=bob&street=a", `"a"`, ``, 200, `"version": 1`},
 			{"PUT", "/v1/settings/password", `"b"`, ``, 200, `"version": 2`},
