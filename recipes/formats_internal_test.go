@@ -107,6 +107,12 @@ func TestKeyHashGolden(t *testing.T) {
 	golden(t, "instance-key-hash.json", lines)
 }
 
+func TestDrainGolden(t *testing.T) {
+	order := drainOrder{Version: drainOrderVersion, Places: []instancePlace{{Node: "694d8a1b2c3d4e5f", Addr: "10.0.0.4:25"}}}
+	in := Instance{Service: "mail", ID: "box4", Addr: "10.0.0.4:25", Weight: 1, NotServing: true, DrainedAs: []string{"box4"}}
+	golden(t, "drain.txt", drainPrefix("mail/in")+"box4 "+order.encode()+"\n"+in.encode()+"\n")
+}
+
 func TestItemGolden(t *testing.T) {
 	s := backlog.State{Version: backlog.Version, Owner: "694d8a1b2c3d4e5f.12", Attempt: 2, Delay: 1500, At: 1767225600000, Slot: 3, Why: "no luck"}
 	l := backlog.Label{ID: "order-4711", Priority: -1, Key: "customer-7", Since: 1767225600000}

@@ -320,7 +320,11 @@ func (h *Held) lose(why error) bool {
 
 // report writes the log and the event of a loss.
 func (h *Held) report(why error) {
-	h.c.engine.Log.Warn(h.req.kind.Noun+" lost", "name", h.req.name, "fence", h.fence, "why", why)
+	if h.req.logLoss != nil {
+		h.req.logLoss(h.req.name, why)
+	} else {
+		h.c.engine.Log.Warn(h.req.kind.Noun+" lost", "name", h.req.name, "fence", h.fence, "why", why)
+	}
 	h.req.emit(h.c, "lost", why.Error(), h.fence)
 	h.observeEnd(why)
 }

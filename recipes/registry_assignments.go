@@ -64,12 +64,15 @@ func (s *Service) joinAssignments(claims, instances []*mvccpb.KeyValue) (all []A
 		holder := order[0]
 		claim := own[slices.IndexFunc(own, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == holder.Key })]
 		if ids := idsByLease[claim.Lease]; len(ids) > 0 {
+			if slices.Contains(ids, holder.Value.Instance) {
+				ids = []string{holder.Value.Instance}
+			}
 			key := strings.TrimPrefix(name, assignmentLockName(s.name, ""))
 			all = append(all, Assignment{key, ids[0], holder.Value.Owner, holder.Value.Node, holder.Rev, holder.Value.Since})
 			keys, candidates = append(keys, key), append(candidates, ids)
 		}
 	}
-	if len(idsByLease) < len(records) { // one process has several instances, so the lease does not decide
+	if len(idsByLease) < len(records) { // one process has several instances, and claims of version 1.6 name none
 		slices.SortFunc(records, byID)
 		for i, id := range (serviceSnapshot{records: newestPerID(records)}).assignAll(keys) {
 			if slices.Contains(candidates[i], id) {

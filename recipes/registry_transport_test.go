@@ -239,3 +239,32 @@ func (c *closing) Close() error {
 	c.once.Do(func() { close(c.closed) })
 	return nil
 }
+
+// Callers that never close a finished body leave nothing behind.
+func TestRoundTripperUnclosedBody(t *testing.T) {
+	w := newWeb(t)
+	w.serve("a", func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.URL.RawQuery) })
+	var sent context.Context
+	base := roundTripFunc(func(r *http.Request) (*http.Response, error) {
+		sent = r.Context()
+		return http.DefaultTransport.RoundTrip(r)
+	})
+	c := w.client(1, recipes.TransportOptions{Base: base})
+	for _, body := range []string{"", "text"} {
+		resp := must(c.Get("http://web/?" + body))
+		if body != "" {
+			must(io.ReadAll(resp.Body))
+		}
+		if sent.Err() == nil || resp.Request.Context().Err() != nil {
+			t.Errorf("body %q: the attempt has %v, and the request %v", body, sent.Err(), resp.Request.Context().Err())
+		}
+	}
+}
+
+func TestRoundTripperAdvisesDroppingThePort(t *testing.T) {
+	base := roundTripFunc(func(*http.Request) (*http.Response, error) { return nil, &net.DNSError{Name: "web", IsNotFound: true} })
+	_, err := newWeb(t).client(0, recipes.TransportOptions{Base: base}).Get("http://web:8080/")
+	if _, ok := errors.AsType[*net.DNSError](err); !ok || !strings.Contains(err.Error(), "leave the port out") {
+		t.Error(err)
+	}
+}
