@@ -24,7 +24,6 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/keepalive"
 
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
@@ -33,8 +32,7 @@ import (
 
 // config makes gRPC use all replicas in turn, and retry a greeting that was lost with a dying
 // replica. Greeting twice does no harm.
-const config = `{
-	"loadBalancingConfig": [{"round_robin": {}}],
+const config = `{` + grpcresolver.Balancing + `,
 	"methodConfig": [{"name": [{}], "waitForReady": true, "retryPolicy": {
 		"maxAttempts": 5, "initialBackoff": "0.01s", "maxBackoff": "0.1s", "backoffMultiplier": 2,
 		"retryableStatusCodes": ["UNAVAILABLE"]
@@ -77,7 +75,7 @@ func serve(ctx context.Context, socket, name, listen string) error {
 	if err != nil {
 		return err
 	}
-	s := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}))
+	s := grpc.NewServer()
 	s.RegisterService(&greeterService, greeter{name})
 	r, err := c.Register(ctx, recipes.Instance{Service: "greeter", ID: name, Addr: l.Addr().String()})
 	if err != nil {
@@ -119,9 +117,8 @@ func runDemo(ctx context.Context, out io.Writer) error {
 		defer r.Process.Signal(syscall.SIGTERM)
 		replicas = append(replicas, r)
 	}
-	conn, err := grpc.NewClient("peer:///greeter", grpc.WithResolvers(grpcresolver.New(n)), grpc.WithNoProxy(),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}), // detects a machine that lost power
-		grpc.WithDefaultServiceConfig(config), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("peer:///greeter", grpcresolver.DialOptions(n,
+		grpc.WithDefaultServiceConfig(config), grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 	if err != nil {
 		return err
 	}
