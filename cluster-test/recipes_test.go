@@ -30,6 +30,7 @@ var everywhere = []struct {
 	{"registry", testRegistry},
 	{"queue", testQueue},
 	{"tables", testTables},
+	{"views", testViews},
 }
 
 func TestDial(t *testing.T) {

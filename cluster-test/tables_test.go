@@ -57,3 +57,35 @@ func testTables(t *testing.T, dial func() *recipes.Client) {
 		}
 	}
 }
+
+// testViews: one process writes a row, and another sees each write in its view. Its reconciler gets the last one.
+func testViews(t *testing.T, dial func() *recipes.Client) {
+	const writes = 20
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	writer, reader := dial(), dial()
+	levels := recipes.NewTable[int](reader, "levels")
+	for want := 1; want <= writes; want++ {
+		for _, table := range []string{"levels", "unviewed"} { // only a progress response can show the second revision
+			if _, err := writer.Etcd().Put(ctx, table+"/tank", fmt.Sprint(want)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got, _, err := levels.View(ctx).Get("tank"); got != want {
+			t.Fatalf("got %d and %v, want %d", got, err, want)
+		}
+	}
+	me, err := reader.Register(ctx, recipes.Instance{Service: "levels", Addr: recipes.NoAddr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	applied := 0
+	err = levels.Reconcile(ctx, recipes.Reconciler[int]{Among: me, Apply: func(_ context.Context, row recipes.Row[int], _ *recipes.Held) error {
+		applied = row.Value
+		cancel()
+		return nil
+	}})
+	if applied != writes {
+		t.Errorf("got %d and %v, want %d", applied, err, writes)
+	}
+}

@@ -28,7 +28,7 @@ type MachineProblems struct {
 // A HungCallback stands for the callbacks of one recipe in one process that still run more than a TTL after
 // their contexts were cancelled. Its machine has the problem callback-hung.
 type HungCallback struct {
-	Kind    string    `json:"kind"`    // of the recipe: queue, topic, schedule, lock, semaphore, election, service, setting or files
+	Kind    string    `json:"kind"`    // of the recipe: queue, topic, schedule, lock, semaphore, election, service, setting, table or files
 	Name    string    `json:"name"`    // of the recipe
 	Machine string    `json:"machine"` // the name of its node
 	Owner   string    `json:"owner"`   // the process, as in recipes.Options.Owner

@@ -66,11 +66,8 @@ func ExampleTable() {
 	_, err = signUp(ctx, n, "ada@example.org")
 	fmt.Println(err)
 
-	for range n.Keys("users/").Watch(ctx) { // once, and after each change
-		u, err := recipes.TransactValue(ctx, n, func(tx *recipes.Tx) (User, error) {
-			u, _, err := recipes.NewTable[User](n, "users").Get(tx, id)
-			return u, err
-		})
+	for view := range recipes.NewTable[User](n, "users").Watch(ctx) { // once, and after each change
+		u, _, err := view.Get(id)
 		if err != nil {
 			log.Fatal(err)
 		}

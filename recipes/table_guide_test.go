@@ -4,7 +4,6 @@ package recipes_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"testing"
 	"time"
@@ -51,16 +50,6 @@ func migrateRows[T any](ctx context.Context, src recipes.Source, table *recipes.
 	}
 }
 
-// cachedUser reads a user from the cache of Keys("users/"). The result may be stale; users.Fresh says since when.
-func cachedUser(users *recipes.Keys, id string) (u User, found bool, err error) {
-	value, revision := users.Get("users/" + id)
-	if revision == 0 {
-		return u, false, users.Fresh().Err
-	}
-	err = json.Unmarshal(value, &u)
-	return u, true, err
-}
-
 func TestSignUpSurvivesLostResponses(t *testing.T) {
 	nodetest.Virtual(t, 3, func(t *testing.T, v *nodetest.VirtualNode) {
 		box1 := v.Process("box1")
@@ -96,13 +85,6 @@ func TestTableGuide(t *testing.T) {
 		must(0, appendEntry(w.ctx, w.any, "newest"))
 		w.wantRow("log/000000000000", "")
 		w.wantRow("log/000000001000", `"newest"`)
-
-		id := must(signUp(w.ctx, w.any, "ada@example.org"))
-		c, f := w.process(recipes.Options{})
-		f.set(func(f *faults) { f.noReads = true })
-		if u, found, err := cachedUser(c.Keys("users/"), id); !found || err != nil || u.Email != "ada@example.org" {
-			t.Errorf("without quorum: %+v, %t, %v", u, found, err)
-		}
 	})
 }
 

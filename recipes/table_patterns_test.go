@@ -76,7 +76,7 @@ func returnAddress(ctx context.Context, src recipes.Source, job *recipes.Deliver
 // A Customer stays until its meters are gone, so that its ID cannot be used again meanwhile.
 type Customer struct{ Deleted bool }
 
-// A Meter is a row with the key CUSTOMER/METER. The table "serials" is its index.
+// A Meter is a row with the key CUSTOMER/METER. The table "serials" keeps its Serial unique.
 type Meter struct{ Serial string }
 
 // deleteCustomer marks a customer as deleted, and leaves the rest to a job.

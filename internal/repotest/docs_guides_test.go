@@ -18,6 +18,7 @@ var guidePrograms = map[string]string{
 	"docs/topics.md":       "recipes/guide_topics_test.go",
 	"docs/files.md":        "recipes/guide_files_test.go",
 	"docs/tables.md":       "recipes/guide_tables_test.go",
+	"docs/views.md":        "recipes/guide_views_test.go",
 	"docs/settings.md":     "recipes/setting/guide_program_test.go",
 	"docs/schedules.md":    "recipes/schedule/guide_program_test.go",
 }

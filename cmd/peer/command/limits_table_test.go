@@ -46,6 +46,7 @@ var limits = []limit{
 	{"recipes maxTxRows", plainNumber, "rows that a transaction reads, lists or writes, if it writes; 100 in an application", "`ErrValue`", nil},
 	{"recipes maxTxLists", plainNumber, "lists of such a transaction", "`ErrValue`", nil},
 	{"recipes maxTxWrites", plainNumber, "its writes of rows, jobs, messages and an ack", "`ErrValue`", nil},
+	{"recipes maxIndexes", plainNumber, "indexes of a table, in one process", "`ErrOption`", nil},
 	{"internal/bounds MemberTxnOps", plainNumber, "operations in one part of an etcd transaction, outside applications", "etcd's \"too many operations\"", nil},
 	{"recipes maxTopicBound", plainNumber, "messages that a topic may keep", "`ErrOption`", pastTopicBound},
 	{"recipes maxTopicBytes", inBytes, "the size that a topic may keep", "`ErrOption`", pastTopicBytes},

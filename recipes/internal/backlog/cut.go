@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/google/btree"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"k8s.io/utils/third_party/forked/golang/btree"
 
 	"github.com/quorate/quorate/recipes/internal/session"
 )
@@ -20,9 +20,9 @@ type Cut struct {
 	Mod   int64 // revision of its key; 0 if the queue was never opened
 	Newer bool  // a newer build wrote it; leave it alone
 
-	Waiting    *btree.BTreeG[*Item] // items that are held back, oldest first
-	named      map[string]int       // how many of them have each ItemOptions.ID
-	OpeningRev int64                // the Mod on which an opening is in flight, or -1
+	Waiting    *btree.BTree[*Item] // items that are held back, oldest first
+	named      map[string]int      // how many of them have each ItemOptions.ID
+	OpeningRev int64               // the Mod on which an opening is in flight, or -1
 }
 
 // cutValue is the JSON in the cut's key.
@@ -37,7 +37,7 @@ type cutValue struct {
 const cutVersion = 1
 
 func NewCut() *Cut {
-	return &Cut{Waiting: btree.NewG(32, func(a, b *Item) bool { return compareAge(a, b) < 0 }), named: map[string]int{}, OpeningRev: -1}
+	return &Cut{Waiting: btree.New(32, func(a, b *Item) bool { return compareAge(a, b) < 0 }), named: map[string]int{}, OpeningRev: -1}
 }
 
 // Passes reports whether the cut lets an item through. Without a cut all pass.

@@ -1,0 +1,283 @@
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
+)
+
+// The job and its row come from one transaction, but their events travel on different streams.
+func TestViewHasTheRowOfAJob(t *testing.T) {
+	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
+		p, ctx := v.Process("a"), t.Context()
+		noError(t, camerasOf(p).View(ctx).Fresh().Err)
+		p.Faults(nodetest.Faults{Delay: 0.2})
+		var missed atomic.Int64
+		go recipes.NewQueue[string](p, "jobs").Consume(p.Context(), 1, func(ctx context.Context, job *recipes.Delivery[string]) error {
+			_, found, err := camerasOf(p).View(ctx).Get(job.Value)
+			if !found && err == nil {
+				missed.Add(1)
+			}
+			return err
+		})
+		for i := range 30 {
+			noError(t, recipes.Transact(ctx, v, func(tx *recipes.Tx) error {
+				camerasOf(v).Put(tx, fmt.Sprint(i), camera{})
+				recipes.NewQueue[string](v, "jobs").EnqueueTx(tx, fmt.Sprint(i))
+				return nil
+			}))
+			v.Elapse(10 * time.Second)
+		}
+		if missed.Load() > 0 {
+			t.Errorf("%d of 30 jobs have missed their row", missed.Load())
+		}
+	})
+}
+
+func TestCachedViewLacksWhatAListLacked(t *testing.T) {
+	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
+		p, ctx := v.Process("a"), t.Context()
+		p.Faults(nodetest.Faults{Delay: 0.5, MaxDelay: 100 * time.Millisecond})
+		for i := range 20 {
+			noError(t, putCamera(ctx, p, "c", camera{}))
+			noError(t, camerasOf(p).CachedView(ctx).Fresh().Err)
+			noError(t, deleteCamera(ctx, v, "c"))
+			must(recipes.TransactValue(ctx, p, func(tx *recipes.Tx) ([]recipes.Row[camera], error) { return camerasOf(p).List(tx) }))
+			if _, found, _ := camerasOf(p).CachedView(ctx).Get("c"); found {
+				t.Fatalf("step %d: a row is back that a list has lacked", i)
+			}
+		}
+	})
+}
+
+func TestCachedViewDoesNotWaitThroughoutAnOutage(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		ctx := t.Context()
+		noError(t, putCamera(ctx, v, "c", camera{}))
+		v.LoseLeader(time.Minute)
+		table, began := camerasOf(v.Process("new")), time.Now()
+		for range 10 {
+			if _, found, err := table.CachedView(ctx).Get("c"); !found {
+				t.Errorf("no row: %v", err)
+			}
+		}
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("ten reads took %v", took)
+		}
+		bounded, cancel := context.WithTimeout(ctx, 5*time.Second)
+		defer cancel()
+		for view := range table.Watch(bounded) {
+			if _, found, err := view.Get("c"); !found || view.Fresh().Err == nil {
+				t.Errorf("Watch begins with %v, %v, %+v", found, err, view.Fresh())
+			}
+			break
+		}
+	})
+}
+
+func TestViewKeepsItsIndexOverAPause(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		calls, table := 0, camerasOf(v)
+		index := recipes.NewIndex(func(camera, func(int, int)) { calls++ })
+		noError(t, putCamera(t.Context(), v, "c", camera{}))
+		for range 3 {
+			must(table.View(t.Context()).Find(index, 0).Count())
+			v.Elapse(5 * time.Minute)
+		}
+		if calls != 1 {
+			t.Errorf("the index was built %d times", calls)
+		}
+	})
+}
+
+func TestIndexWithNaNAndPanic(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		ctx := t.Context()
+		share := recipes.NewIndex(func(c camera, add func(bool, float64)) { add(true, float64(c.Seen)/float64(len(c.Tags))) })
+		firstTag := recipes.NewIndex(func(c camera, add func(string, int)) { add(c.Tags[0], 0) })
+		noError(t, errors.Join(putCamera(ctx, v, "nan", camera{}), putCamera(ctx, v, "one", camera{Seen: 1, Tags: []string{"x"}})))
+		func() {
+			defer func() { _ = recover() }()
+			camerasOf(v).View(ctx).Find(firstTag, "x")
+			t.Error("no panic")
+		}()
+		checkRange(t, camerasOf(v).View(ctx).Find(share, true).From(math.Inf(-1)), []string{"one"})
+		checkRange(t, camerasOf(v).View(ctx).Find(share, true).From(math.NaN()), []string{"nan", "one"})
+		noError(t, deleteCamera(ctx, v, "nan"))
+		checkRange(t, camerasOf(v).View(ctx).Find(firstTag, "x"), []string{"one"})
+	})
+}
+
+func TestCursorStaysInItsRange(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		for _, key := range []string{"a/1", "a/2", "b/1", "b/2", "c/1", "c/2"} {
+			noError(t, putCamera(t.Context(), v, key, camera{Site: key[:1]}))
+		}
+		view := camerasOf(v).View(t.Context())
+		cursors := []string{"~", "~AA", "~____"}
+		for _, site := range []string{"a", "c"} {
+			one := recipes.PageOptions{Max: 1}
+			cursors = append(cursors, must(view.Rows(site+"/").List(one)).Next, must(view.Find(camerasBySite, site).List(one)).Next)
+		}
+		for _, cursor := range cursors {
+			for _, reverse := range []bool{false, true} {
+				o := recipes.PageOptions{Cursor: cursor, Reverse: reverse}
+				for _, row := range slices.Concat(must(view.Rows("b/").List(o)).Rows, must(view.Find(camerasBySite, "b").List(o)).Rows) {
+					if row.Value.Site != "b" {
+						t.Errorf("%+v shows %s", o, row.Key)
+					}
+				}
+			}
+		}
+	})
+}
+
+// The function puts the value that it was called with.
+func TestReconcileOverwritesNoChange(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		ctx := t.Context()
+		go camerasOf(v).Reconcile(ctx, recipes.Reconciler[camera]{Apply: func(ctx context.Context, row recipes.Row[camera], _ *recipes.Held) error {
+			time.Sleep(time.Second)
+			row.Value.Seen = 1
+			return errors.Join(putCamera(ctx, v, row.Key, row.Value), putCamera(ctx, v, row.Key, row.Value))
+		}})
+		noError(t, errors.Join(setURL(ctx, v, "edited", "old"), setURL(ctx, v, "deleted", "old")))
+		v.Elapse(500 * time.Millisecond)
+		noError(t, errors.Join(setURL(ctx, v, "edited", "new"), deleteCamera(ctx, v, "deleted")))
+		v.Elapse(5 * time.Second)
+		if rows := must(camerasOf(v).View(ctx).Rows("").List()).Rows; len(rows) != 1 || rows[0].Value.URL != "new" || rows[0].Value.Seen != 1 {
+			t.Errorf("got %+v", rows)
+		}
+	})
+}
+
+// traces are what a Reconciler lists and removes.
+type traces struct {
+	mu            sync.Mutex
+	keys, removed []string
+}
+
+func (o *traces) reconciler() recipes.Reconciler[camera] {
+	return recipes.Reconciler[camera]{
+		Existing: func(context.Context) ([]string, error) { return o.keys, nil },
+		Remove: func(_ context.Context, key string, _ *recipes.Held) error {
+			o.mu.Lock()
+			defer o.mu.Unlock()
+			o.removed = append(o.removed, key)
+			return nil
+		},
+	}
+}
+
+func (o *traces) check(t *testing.T, want ...string) {
+	t.Helper()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if slices.Sort(o.removed); !slices.Equal(slices.Compact(slices.Clone(o.removed)), want) {
+		t.Errorf("removed %q, want %q", o.removed, want)
+	}
+}
+
+func TestReconcileSparesTracesAfterALossOfData(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		o := traces{keys: []string{"a", "b", "c"}}
+		go camerasOf(v).Reconcile(t.Context(), o.reconciler())
+		v.Elapse(time.Minute)
+		noError(t, setURL(t.Context(), v, "a", "")) // the operator begins to enter the rows again
+		v.Elapse(time.Minute)
+		o.check(t)
+		noError(t, deleteCamera(t.Context(), v, "a"))
+		v.Elapse(time.Minute)
+		o.check(t, "a")
+	})
+}
+
+func TestReconcileRemovesNoOtherFormOfAKey(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		noError(t, errors.Join(setURL(t.Context(), v, "hq/door", ""), setURL(t.Context(), v, "Gate", "")))
+		o := traces{keys: []string{"hq", "hq/", "gate", "", "h"}}
+		go camerasOf(v).Reconcile(t.Context(), o.reconciler())
+		v.Elapse(time.Minute)
+		o.check(t, "h")
+	})
+}
+
+func TestReconcileRemovesTheLastRowOfAPlainClient(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		var o traces
+		must(v.Server().Put(t.Context(), "cameras/c", "{}"))
+		go camerasOf(v).Reconcile(t.Context(), o.reconciler())
+		v.Elapse(time.Second)
+		must(v.Server().Delete(t.Context(), "cameras/c"))
+		v.Elapse(time.Minute)
+		o.check(t, "c")
+	})
+}
+
+// The member responds only after the first attempts.
+func TestReconcileStartsStaleOnASlowMachine(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		noError(t, setURL(t.Context(), v, "c", ""))
+		v.LoseLeader(10 * time.Minute)
+		o, p := newOutside(t), v.Process("a")
+		p.Pause()
+		r := o.applier(p)
+		r.StartStale = true
+		go camerasOf(p).Reconcile(p.Context(), r)
+		v.Elapse(3 * time.Second)
+		p.Resume()
+		if v.Elapse(time.Minute); o.callsOf("c") == 0 {
+			t.Error("the work has not begun")
+		}
+	})
+}
+
+// Quorum is lost between the read and the commit of the function's own write.
+func TestReconcileRestartsWorkWithoutQuorum(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		noError(t, setURL(t.Context(), v, "c", ""))
+		var calls atomic.Int64
+		p := v.Process("a")
+		go camerasOf(p).Reconcile(p.Context(), recipes.Reconciler[camera]{Run: func(ctx context.Context, row recipes.Row[camera], _ *recipes.Held) error {
+			if calls.Add(1) == 1 {
+				ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+				defer cancel()
+				_ = recipes.Transact(ctx, p, func(tx *recipes.Tx) error {
+					camerasOf(p).Put(tx, row.Key, camera{Seen: 1})
+					v.LoseLeader(5 * time.Minute)
+					return nil
+				})
+			}
+			return errors.New("the camera has dropped its connection")
+		}})
+		if v.Elapse(time.Minute); calls.Load() < 3 {
+			t.Errorf("%d calls", calls.Load())
+		}
+	})
+}
+
+func TestReconcileSlowsDownAnEcho(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		var calls atomic.Int64
+		noError(t, setURL(t.Context(), v, "c", ""))
+		for _, name := range []string{"a", "b"} {
+			p := v.Process(name)
+			go camerasOf(p).Reconcile(p.Context(), recipes.Reconciler[camera]{Apply: func(ctx context.Context, row recipes.Row[camera], _ *recipes.Held) error {
+				calls.Add(1)
+				return markSeen(ctx, p, row.Key)
+			}})
+		}
+		if v.Elapse(2 * time.Minute); calls.Load() > 400 {
+			t.Errorf("%d calls in two minutes", calls.Load())
+		}
+	})
+}
