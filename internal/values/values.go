@@ -1,5 +1,6 @@
-// Package values bounds what a JSON value of a user may cost. New values have a limit for their depth.
-// Values that are stored already may be deeper, and are printed at a cost that follows their size.
+// Package values turns a program's values into stored JSON without losing data. It encodes them, refuses one that would
+// not read back, and keeps during an update the stored data that the program's type cannot see. It also bounds the depth
+// of a value, and the cost of printing one. DESIGN.md has the rules.
 package values
 
 import (
