@@ -24,6 +24,8 @@ const (
 	SecretMarkValue = `{"v":1}`
 	// Redacted stands in place of an error's text that may quote a secret value.
 	Redacted = "the reason is not shown, since it may quote a secret value"
+	// RedactedFields stands in place of the names of a secret value's fields.
+	RedactedFields = "(not shown, since the setting is secret)"
 
 	// StuckAfter is how long a process may take to apply a version before it logs a warning.
 	StuckAfter = 30 * time.Second

@@ -168,3 +168,23 @@ func TestSecretInLists(t *testing.T) {
 		}
 	})
 }
+
+func TestNoteSettingRedactsSecret(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+		for name, secret := range map[string]bool{"a/secret": true, "a/plain": false} {
+			for _, report := range []recipes.Applied{{Error: "hunter2"}, {Error: "hunter2", Refused: true}, {Unknown: "hunter2"}} {
+				var events []recipes.Event
+				p := v.Process(fmt.Sprint(name, report), recipes.Options{Owner: "p", Notify: func(e recipes.Event) { events = append(events, e) }})
+				report.Version = must(setting.New(v, name, "").Set(ctx, "hunter2", setting.SetOptions{Secret: secret}))
+				p.Recipes().NoteSetting(name, report)
+				v.Elapse(time.Second)
+				published := must(v.Recipes().Service(settingform.RejectersService).Info(ctx)).All
+				if got := fmt.Sprint(events, published); len(events) != 1 || strings.Contains(got, "hunter2") == secret {
+					t.Errorf("%s: %+v gives %s", name, report, got)
+				}
+				p.Recipes().NoteSetting(name, recipes.Applied{})
+				v.Elapse(time.Second)
+			}
+		}
+	})
+}
