@@ -12,14 +12,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-const (
-	alertFailures = 3 // consecutive failed runs that are the problem schedule-failing
-
-	// A run that did not succeed is the problem work-undone, unless one has succeeded within recentSuccess, or the run
-	// is older than maxFailureAge.
-	recentSuccess = 10 * time.Minute
-	maxFailureAge = 7 * 24 * time.Hour
-)
+// alertFailures is the number of consecutive failed runs that are the problem schedule-failing.
+const alertFailures = 3
 
 // alertOnFailures shows a problem while runs do not succeed, on whichever process. It returns when ctx is done.
 func (r *runner) alertOnFailures(ctx context.Context) {
@@ -38,26 +32,21 @@ func (r *runner) alertOnFailures(ctx context.Context) {
 		stop()
 		monitor.Wait()
 		seen = rev
-		switch last := decodeLastRun(record); {
-		case last.Failures >= alertFailures:
-			alert.Set(problem.Problem{Code: "schedule-failing",
-				What: fmt.Sprintf("the last three runs of schedule %q failed", r.name),
-				Why:  "its job returned an error, or exceeded its time limit",
-				Do:   "fix the job; the next successful run clears this; to see the last error: peer schedule ls"})
-		case last.recordedState() == RunRunning || last.recordedState() == RunFailed:
-			unchanged, cancel := context.WithCancel(ctx)
-			stop = cancel
-			monitor.Go(func() { r.monitorRun(unchanged, alert, last, rev) })
-		default:
+		last := decodeLastRun(record)
+		if state := last.recordedState(); state != RunRunning && last.lastFailure(state) == (failure{}) {
 			alert.Set()
+			continue
 		}
+		unchanged, cancel := context.WithCancel(ctx)
+		stop = cancel
+		monitor.Go(func() { r.monitorRun(unchanged, alert, last, rev) })
 	}
 }
 
-// monitorRun follows a run that has failed or has not ended, until ctx is done. Its record, written at rev, stays the
-// same, but the run may be abandoned, the schedule paused, and the time limits pass.
+// monitorRun follows a run that has failed, was skipped or has not ended, until ctx is done. Its record, written at rev,
+// stays the same, but the run may be abandoned, the schedule paused, and the time limits pass.
 func (r *runner) monitorRun(ctx context.Context, alert *observe.Alert, last lastRun, rev int64) {
-	if last.lastFailure(last.recordedState()) == (failure{}) {
+	if last.lastFailure(last.recordedState()) == (failure{}) && last.Failures < alertFailures {
 		alert.Set()
 		sleep(ctx, wakeInterval) // most runs end sooner, and so cost no reads
 	}
@@ -68,7 +57,7 @@ func (r *runner) monitorRun(ctx context.Context, alert *observe.Alert, last last
 				break
 			}
 			if state, err := r.readState(round, last, rev); err == nil {
-				r.setUndone(alert, last, state, queue.Paused)
+				r.setProblem(alert, last, state, queue.Paused)
 			}
 		}
 		<-round.Done()
@@ -76,16 +65,24 @@ func (r *runner) monitorRun(ctx context.Context, alert *observe.Alert, last last
 	}
 }
 
-// setUndone raises or clears the problem work-undone. Other machines' clocks wrote the times, so they may be ahead.
-func (r *runner) setUndone(alert *observe.Alert, last lastRun, state RunState, paused bool) {
-	failed, now := last.lastFailure(state), r.now()
-	tolerated := now.Sub(last.Succeeded).Abs() < recentSuccess || now.Sub(failed.At).Abs() >= maxFailureAge
-	if failed.Error == "" || paused || tolerated {
+// setProblem raises or clears the problems schedule-failing and work-undone. A paused schedule has none, since no run
+// could clear them.
+func (r *runner) setProblem(alert *observe.Alert, last lastRun, state RunState, paused bool) {
+	switch failed := last.lastFailure(state); {
+	case paused:
 		alert.Set()
-		return
+	case last.Failures >= alertFailures:
+		alert.Set(problem.Problem{Code: "schedule-failing",
+			What: fmt.Sprintf("the last three runs of schedule %q failed", r.name),
+			Why:  "its job returned an error, or exceeded its time limit",
+			Do:   "fix the job; the next successful run clears this; to see the last error: peer schedule ls"})
+	case failed.Error == "" || observe.IsLostRunTolerated(r.now(), failed.At, last.lastSuccess()):
+		alert.Set()
+	default:
+		alert.SetDelayed(problem.Problem{Code: "work-undone",
+			What: fmt.Sprintf("the last run of schedule %q did not succeed", r.name),
+			Why:  failed.Error,
+			Do: "fix the cause; the next successful run clears this, and so does pausing or removing the schedule; " +
+				"to start a run now: peer schedule trigger " + problem.QuoteArg(r.name)})
 	}
-	alert.SetDelayed(problem.Problem{Code: "work-undone",
-		What: fmt.Sprintf("the last run of schedule %q did not succeed", r.name),
-		Why:  failed.Error,
-		Do:   "fix the cause; the next successful run clears this; to start one now: peer schedule trigger " + problem.QuoteArg(r.name)})
 }

@@ -3,12 +3,14 @@ package schedule_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/quorate/quorate/internal/observe"
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/internal/wiring"
 	"github.com/quorate/quorate/node/nodetest"
@@ -23,6 +25,8 @@ type alertSite struct {
 	meter observe.Meter
 	runs  *recipes.Queue[any]
 
+	skips atomic.Int64 // events run_skipped
+
 	fails atomic.Bool
 	takes atomic.Int64 // the duration of a run
 	ahead atomic.Int64 // of the processes' clocks
@@ -36,7 +40,7 @@ func inAlertSite(t *testing.T, test func(s *alertSite)) {
 }
 
 func (s *alertSite) start(name string, when schedule.When, o schedule.Options) *nodetest.Process {
-	p := s.v.Process(name, wiring.With(recipes.Options{}, wiring.Node{Meter: &s.meter}))
+	p := s.v.Process(name, wiring.With(recipes.Options{Notify: s.countSkips}, wiring.Node{Meter: &s.meter}))
 	go schedule.Run(p.Context(), p, "backup", when, func(ctx context.Context, _ *schedule.Job) error {
 		if !wait.Sleep(ctx, time.Duration(s.takes.Load())) {
 			return ctx.Err()
@@ -48,6 +52,12 @@ func (s *alertSite) start(name string, when schedule.When, o schedule.Options) *
 	}, schedule.Clock(o, func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }))
 	time.Sleep(time.Second)
 	return p
+}
+
+func (s *alertSite) countSkips(e recipes.Event) {
+	if e.Type == "run_skipped" {
+		s.skips.Add(1)
+	}
 }
 
 var never = schedule.Every(1_000_000 * time.Hour)
@@ -155,6 +165,68 @@ func TestInterruptedRun(t *testing.T) {
 				} else {
 					s.expect(45*time.Second, "on the next process", schedule.RunAbandoned, "abandoned")
 				}
+			})
+		})
+	}
+}
+
+func TestLateRunIsLost(t *testing.T) {
+	inAlertSite(t, func(s *alertSite) {
+		const period = 2 * time.Minute
+		when, o := schedule.Every(period), schedule.Options{Late: 5 * time.Second}
+		a := s.start("a", when, o)
+		s.check(s.runs.Pause(s.t.Context()))
+		time.Sleep(period) // one due time waits in the queue when the site goes off
+		a.Crash()
+		s.check(s.runs.Resume(s.t.Context()))
+		due := time.Now().Truncate(period).Add(2 * period)
+		sleepUntil(due.Add(10 * time.Second))
+		s.start("b", when, o)
+		in := s.expect(25*time.Second, "after the gap", "", "skipped: the run of "+due.UTC().Format(time.RFC3339))
+		if !in.Next.Equal(due.Add(period)) || s.skips.Load() != 1 {
+			s.t.Errorf("after %d events, the schedule is %+v", s.skips.Load(), in)
+		}
+		s.check(s.runs.Pause(s.t.Context()))
+		s.expect(time.Second, "after a pause", "", "")
+		s.check(s.runs.Resume(s.t.Context()))
+		s.expect(25*time.Second, "after the pause", "", "skipped")
+		s.expect(time.Minute, "after a success", schedule.RunDone, "")
+	})
+}
+
+func TestPauseClearsScheduleProblems(t *testing.T) {
+	wantCode := func(s *alertSite, d time.Duration, code string) {
+		s.t.Helper()
+		time.Sleep(d)
+		if ps := s.meter.Alerts(); (code == "") != (len(ps) == 0) || code != "" && !slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == code }) {
+			s.t.Fatalf("the problems are %v, want %q", ps, code)
+		}
+	}
+	for code, cause := range map[string]func(s *alertSite){
+		"schedule-failing": func(s *alertSite) {
+			s.start("a", never, schedule.Options{})
+			for range 3 {
+				s.trigger(true, 0)
+			}
+		},
+		"schedule-overrun": func(s *alertSite) {
+			p := s.v.Process("a", wiring.With(recipes.Options{TTL: time.Hour}, wiring.Node{Meter: &s.meter}))
+			go schedule.Run(p.Context(), p, "backup", never, func(context.Context, *schedule.Job) error {
+				<-p.Context().Done()
+				return nil
+			}, schedule.Options{TimeLimit: time.Second})
+			time.Sleep(time.Second)
+			s.trigger(false, 0)
+		},
+	} {
+		t.Run(code, func(t *testing.T) {
+			inAlertSite(t, func(s *alertSite) {
+				cause(s)
+				wantCode(s, 15*time.Second, code)
+				s.check(s.runs.Pause(s.t.Context()))
+				wantCode(s, 11*time.Second, "")
+				s.check(s.runs.Resume(s.t.Context()))
+				wantCode(s, 11*time.Second, code)
 			})
 		})
 	}
