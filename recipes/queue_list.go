@@ -22,8 +22,9 @@ const (
 type listedQueue struct {
 	escaped string // its name in keys
 	keys    int
-	live    int // keys below q/
-	settled int // dead letters and outcomes
+	live    int  // keys below q/
+	settled int  // dead letters and outcomes
+	hasDead bool // also if the scan has skipped keys, since dead letters sort first
 }
 
 func (c *Client) queues(ctx context.Context, kind *session.Kind) ([]QueueInfo, error) {
@@ -85,6 +86,7 @@ func (c *Client) scanQueues(ctx context.Context, prefix string) (listed []listed
 				l.live++
 			case strings.HasPrefix(part, deadPart), strings.HasPrefix(part, outcomePart):
 				l.settled++
+				l.hasDead = l.hasDead || strings.HasPrefix(part, deadPart)
 			}
 		}
 		from = string(kvs[len(kvs)-1].Key) + "\x00"
