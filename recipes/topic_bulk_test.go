@@ -92,6 +92,50 @@ func checkPace(t *testing.T, limits recipes.TopicOptions, publishers, messages i
 	})
 }
 
+// A subscriber stores its position once a second, so in a bulk it always looks behind.
+func TestPublishAllWithKeep(t *testing.T) {
+	for keep, maxWrites := range map[time.Duration]int{time.Hour: 20, 5 * time.Second: 1000} {
+		inVirtualTime(t, func(t *testing.T, w *world) {
+			writes, o := 0, recipes.TopicOptions{Keep: keep, Bound: 100_000}
+			c := w.interceptTxns(func(_ *pb.TxnRequest, send func() (*pb.TxnResponse, error)) (*pb.TxnResponse, error) {
+				time.Sleep(5 * time.Millisecond)
+				return send()
+			})
+			go recipes.NewTopic[int](w.any, "t", o).Subscribe(w.ctx, "s", func(context.Context, *recipes.Message[int]) error { return nil })
+			time.Sleep(time.Second)
+			last := ""
+			for _, id := range must(recipes.NewTopic[int](c, "t", o).PublishAll(w.ctx, make([]int, 12_000))) {
+				if batch := id[:len(id)-3]; batch != last { // the last three digits are its line
+					writes, last = writes+1, batch
+				}
+			}
+			if writes > maxWrites {
+				t.Errorf("%d writes with a Keep of %v", writes, keep)
+			}
+		})
+	}
+}
+
+func TestPublishAllErrorCountsPublished(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		held := must(w.any.Mutex("m").Lock(w.ctx))
+		batches := 0
+		c := w.interceptTxns(func(in *pb.TxnRequest, send func() (*pb.TxnResponse, error)) (*pb.TxnResponse, error) {
+			if len(in.String()) > 1000 {
+				if batches++; batches == 2 {
+					wantError(t, held.Release(w.ctx), nil)
+				}
+			}
+			return send()
+		})
+		ids, err := recipes.NewTopic[int](c, "t").PublishAll(w.ctx, make([]int, 1000), recipes.PublishOptions{Guard: held})
+		want := fmt.Sprintf("only the first %d messages were published", len(ids))
+		if len(ids) == 0 || !errors.Is(err, recipes.ErrLost) || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("%d IDs, and %v", len(ids), err)
+		}
+	})
+}
+
 // valueCounter counts the bytes of the values that Get returns.
 type valueCounter struct {
 	clientv3.KV

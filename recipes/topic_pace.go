@@ -4,22 +4,26 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/quorate/quorate/recipes/internal/session"
 	"github.com/quorate/quorate/recipes/internal/topiclog"
 )
 
-// paceShare is the share of a topic's limits after which PublishAll looks at the subscribers again.
-const paceShare = 1.0 / 16
+const (
+	paceShare    = 1.0 / 16           // of a topic's limits, after which PublishAll checks the subscribers again
+	paceInterval = checkpointInterval // between two checks while it is slowed down
+)
 
 // A pacer keeps PublishAll from outrunning a subscriber that keeps up with Publish. It never waits for a subscriber, so a
 // slow one cannot stop a publisher.
 type pacer struct {
 	mu        sync.Mutex
-	checked   bool
-	unchecked float64      // the share of the limits that was published since the last check
-	outruns   bool         // at that check
-	outline   topiclog.Log // of that check
+	checkedAt time.Time     // zero before the first check
+	unchecked float64       // the share of the limits that was published since the last check
+	outruns   bool          // at that check
+	outline   topiclog.Log  // of that check
+	writeTime time.Duration // of the last write; 0 if there was none
 }
 
 // countPaced returns how many of the first entries the next write may carry: one, while a subscriber is at risk.
@@ -41,8 +45,10 @@ func (p *publisher) countPaced(ctx context.Context, entries []topiclog.Entry) in
 func (p *pacer) beginCheck(messages int) (last topiclog.Log, due bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if due = messages > 1 && (!p.checked || p.unchecked >= paceShare); due {
-		p.checked, p.unchecked = true, 0
+	mayHaveCaughtUp := p.outruns && time.Since(p.checkedAt) >= paceInterval
+	isOutdated := p.checkedAt.IsZero() || p.unchecked >= paceShare || mayHaveCaughtUp
+	if due = messages > 1 && isOutdated; due {
+		p.checkedAt, p.unchecked = time.Now(), 0
 	}
 	return p.outline, due
 }
@@ -51,6 +57,23 @@ func (p *pacer) endCheck(outline topiclog.Log, outruns bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.outline, p.outruns = outline, outruns
+}
+
+func (p *pacer) recordWrite(took time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.writeTime = took
+}
+
+// mayOutlast reports whether a subscriber that handles one message in the time of a write would need more than half of
+// keep for that many. One batch never counts, since a subscriber stores its position only once a second.
+func (p *pacer) mayOutlast(keep time.Duration, messages int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if keep <= 0 || messages <= maxBatchMessages {
+		return false
+	}
+	return p.writeTime == 0 || messages > int64(keep/2/p.writeTime)
 }
 
 // shareOf returns the larger of the shares of Bound and of Bytes that entries take.
@@ -83,6 +106,6 @@ func (p *publisher) checkSubscribers(ctx context.Context, last topiclog.Log) (ou
 	return outline, slices.ContainsFunc(p.t.infoOf(outline, checkpoints, locks).Subscribers, func(s TopicSubscriber) bool {
 		at, _ := topiclog.ParseID(s.At)
 		isRetired := s.Owner == "" && at.Compare(outline.Cut.Last()) < 0 // one that restarts has missed nothing yet
-		return !isRetired && (outline.IsHalfFullAfter(at) || limits.Keep > 0 && s.Behind > maxBatchMessages)
+		return !isRetired && (outline.IsHalfFullAfter(at) || p.pacer.mayOutlast(time.Duration(limits.Keep)*time.Second, int64(s.Behind)))
 	})
 }
