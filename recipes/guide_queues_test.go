@@ -16,7 +16,7 @@ type Export struct{ Table string }
 // exportQueue gives producers and consumers the same queue with the same options.
 func exportQueue(src recipes.Source) *recipes.Queue[Export] {
 	return recipes.NewQueue[Export](src, "exports", recipes.QueueOptions{
-		RecoverPanics: true, RetryUndecodable: true, MaxDead: 1000, TimeLimit: time.Hour,
+		RecoverPanics: true, MaxDead: 1000, TimeLimit: time.Hour,
 	})
 }
 

@@ -40,7 +40,7 @@ func ExampleQueue_Consume() {
 	}
 	defer client.Close(ctx)
 
-	mails := recipes.NewQueue[Mail](client, "mails", recipes.QueueOptions{RecoverPanics: true, RetryUndecodable: true, MaxDead: 1000})
+	mails := recipes.NewQueue[Mail](client, "mails", recipes.QueueOptions{RecoverPanics: true, MaxDead: 1000})
 	err = mails.Consume(ctx, 4, func(ctx context.Context, d *recipes.Delivery[Mail]) error {
 		switch {
 		case d.Value.To == "":

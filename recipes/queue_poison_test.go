@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -185,7 +186,7 @@ func deploy[T any](p *deployment) (stop func()) {
 	ctx, cancel := context.WithCancel(p.w.ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		o := recipes.QueueOptions{RecoverPanics: true, RetryUndecodable: true, MaxDead: 10, MaxAttempts: 5}
+		o := recipes.QueueOptions{RecoverPanics: true, MaxDead: 10, MaxAttempts: 5}
 		recipes.NewQueue[T](c, "jobs", o).Consume(ctx, 8, func(_ context.Context, d *recipes.Delivery[T]) error {
 			if fmt.Sprint(d.Value) == "13" {
 				panic("unlucky")
@@ -253,4 +254,21 @@ func TestUndecodableUntilKeep(t *testing.T) {
 			t.Errorf("the messages are %s", got)
 		}
 	})
+}
+
+// An old build gets the job of a new one, and stops soon after.
+func TestUndecodableJobWaitsForNewBuild(t *testing.T) {
+	for o, want := range map[recipes.QueueOptions]error{{}: nil, {MaxAttempts: -1}: recipes.ErrDead, {MaxAttempts: -1, RetryUndecodable: true}: nil} {
+		nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+			next := recipes.NewQueue[string](v, "q", o)
+			ref := must(next.Enqueue(t.Context(), "new", recipes.ItemOptions{Retain: time.Hour})).Ref
+			old, stop := context.WithTimeout(t.Context(), 3*time.Second)
+			defer stop()
+			recipes.NewQueue[int](v.Process("old"), "q", o).Consume(old, 1, func(context.Context, *recipes.Delivery[int]) error { return nil })
+			go next.Consume(v.Self().Context(), 1, func(context.Context, *recipes.Delivery[string]) error { return nil })
+			if _, err := next.Wait(t.Context(), ref); !errors.Is(err, want) {
+				t.Errorf("%+v: got %v, want %v", o, err, want)
+			}
+		})
+	}
 }

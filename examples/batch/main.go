@@ -38,7 +38,7 @@ func run(ctx context.Context, args []string) error {
 	}
 	defer c.Close(context.Background())
 	letters := recipes.NewConditionQueue[string](c, "letters", recipes.Condition{Size: 5, IDs: []string{"last"}},
-		recipes.QueueOptions{RetryUndecodable: true, MaxDead: 1000})
+		recipes.QueueOptions{MaxDead: 1000})
 
 	if len(args) == 0 {
 		err := letters.Consume(ctx, 1, func(_ context.Context, d *recipes.Delivery[string]) error {

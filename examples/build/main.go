@@ -98,11 +98,10 @@ func run(ctx context.Context, builds []string) error {
 	defer c.Close(context.WithoutCancel(ctx))
 	// At most four tasks run concurrently across all workers.
 	tasks := recipes.NewQueue[Task](c, "builds", recipes.QueueOptions{
-		AtOnce:           4,
-		TTL:              3 * time.Second,
-		RecoverPanics:    true,
-		RetryUndecodable: true,
-		MaxDead:          1000,
+		AtOnce:        4,
+		TTL:           3 * time.Second,
+		RecoverPanics: true,
+		MaxDead:       1000,
 	})
 	for _, build := range builds {
 		if err := add(ctx, tasks, build); err != nil {

@@ -40,7 +40,7 @@ func add(ctx context.Context, s recipes.Source, urls ...string) error {
 // work indexes pages, four at a time, until ctx is done. index may be called again for a page whose worker died or lost
 // its lease. The result is stored exactly once, by the transaction that acknowledges the page.
 func work(ctx context.Context, s recipes.Source, index func(context.Context, Page) (string, error)) error {
-	pages := recipes.NewQueue[Page](s, "pages", recipes.QueueOptions{RecoverPanics: true, RetryUndecodable: true, MaxDead: 1000})
+	pages := recipes.NewQueue[Page](s, "pages", recipes.QueueOptions{RecoverPanics: true, MaxDead: 1000})
 	return pages.Consume(ctx, 4, func(ctx context.Context, d *recipes.Delivery[Page]) error {
 		ctx, cancel := context.WithCancel(ctx) // the given context outlives this call
 		defer cancel()

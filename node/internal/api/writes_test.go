@@ -170,6 +170,25 @@ func TestNobodyIsRedirected(t *testing.T) {
 }
 
 // An item with ?after= waits for those that it names, by their refs or their keys.
+func TestEnqueueCoalesce(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		h := writable(v)
+		const items = "/v1/queues/jobs/items?coalesce=true"
+		for _, duplicate := range []bool{false, true} {
+			var got struct{ Duplicate bool }
+			if w := send(h, "POST", items, `"a"`); w.Code != 201 || json.Unmarshal(w.Body.Bytes(), &got) != nil || got.Duplicate != duplicate {
+				t.Errorf("%d %s", w.Code, w.Body)
+			}
+		}
+		for query, body := range map[string]string{"": `{"on":true}`, "&priority=1": `"a"`, "&delay=2m": `"a"`, "&key=k": `"a"`, "x": `"a"`} {
+			if w := send(h, "POST", items+query, body); w.Code != 400 {
+				t.Errorf("%s with %s: %d %s", query, body, w.Code, w.Body)
+			}
+		}
+	})
+}
+
 func TestEnqueueAfter(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
