@@ -27,11 +27,13 @@ const (
 // queues: all processes put items into one queue and take them out again. Half of
 // the items have a key that keeps them in order, and there is a strict queue too.
 // In a third queue, items wait for others. In a fourth, producers wait for their items and cancel some.
+// In a fifth, equal requests coalesce.
 type queues struct {
 	*app
 	jobs, strict, graph *recipes.Queue[string]
 	oldJobs             *recipes.Queue[oldPayload] // jobs, as the old build sees it
 	tracked             *recipes.Queue[trackedJob]
+	coalescing          *recipes.Queue[string]
 	items               atomic.Int64
 }
 
@@ -40,6 +42,7 @@ func newQueues(a *app) use {
 	q := &queues{app: a, jobs: recipes.NewQueue[string](a.node, "jobs", o)}
 	q.oldJobs = recipes.NewQueue[oldPayload](a.node, "jobs", o)
 	q.tracked = recipes.NewQueue[trackedJob](a.node, "tracked", recipes.QueueOptions{MaxAttempts: -1, TTL: TTL, MaxDead: 5})
+	q.coalescing = recipes.NewQueue[string](a.node, "coalescing", o)
 	limited := o
 	limited.AtOnce = 2 * handlers
 	q.graph = recipes.NewQueue[string](a.node, graphQueue, limited)
@@ -75,6 +78,8 @@ func (q *queues) work(ctx context.Context) {
 	clients.Go(func() { q.consume(ctx) })
 	clients.Go(func() { q.produceTracked(ctx) })
 	clients.Go(func() { q.consumeTracked(ctx) })
+	clients.Go(func() { q.produceRequests(ctx) })
+	clients.Go(func() { q.consumeRequests(ctx) })
 	clients.Go(func() { q.produceGraphs(ctx) })
 	clients.Go(func() { q.consumeGraphs(ctx, true) })
 	clients.Go(func() {
@@ -251,8 +256,9 @@ func (q *queues) empty(ctx context.Context) error {
 	done.Go(func() { q.receive(drain, q.strict, "strict") })
 	done.Go(func() { q.consumeGraphs(drain, false) })
 	done.Go(func() { q.consumeTracked(drain) })
+	done.Go(func() { q.consumeRequests(drain) })
 	began := time.Now()
-	for _, queue := range []*recipes.Queue[string]{q.jobs, q.strict, q.graph} {
+	for _, queue := range []*recipes.Queue[string]{q.jobs, q.strict, q.graph, q.coalescing} {
 		for {
 			if queue == q.graph {
 				q.requeueGraphs(ctx)

@@ -34,6 +34,7 @@ var lossEffects = map[string]lossEffect{
 	JobWait:       {minScope: scopeData, cached: true},
 	JobSettle:     {minScope: scopeData, write: true},
 	JobCancel:     {minScope: scopeData, write: true},
+	RunRequest:    {minScope: scopeData, write: true},
 	Publish:       {minScope: scopeData, write: true},
 	Receive:       {minScope: scopeData, reset: true, cached: true},
 	SettingChange: {minScope: scopeData, write: true},

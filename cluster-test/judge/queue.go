@@ -27,6 +27,7 @@ const (
 //   - Items of one key, and items of a strict queue, come in the order of their commits.
 //   - A cancelled job is neither delivered again nor acknowledged, and the jobs that depend on it never start.
 //   - Wait and Cancel report only what happened.
+//   - A run begins after each acknowledged request with Coalesce.
 func Queue(h []history.Op) Verdict {
 	v := newVerdict(h)
 	emptied := slices.ContainsFunc(h, func(o history.Op) bool { return o.Kind == QueuesDrained })
@@ -49,6 +50,7 @@ func Queue(h []history.Op) Verdict {
 		}
 	}
 	v.checkJobs(h)
+	v.checkRequests(h, emptied)
 	return *v
 }
 

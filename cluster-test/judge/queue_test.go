@@ -58,3 +58,20 @@ func TestQueueJobs(t *testing.T) {
 		{"not too late", then(job(JobCancel, TooLate, 5, 0, history.No)), ruleOutcomeIsTrue},
 	})
 }
+
+func TestQueueCoalescing(t *testing.T) {
+	request := func(at int64, more ...func(*history.Op)) []history.Op {
+		return ops(op("a", RunRequest, at, at+5, more...))
+	}
+	run := func(at int64) []history.Op { return ops(op("b", RequestedRun, at, at)) }
+	drained := ops(op("a", QueuesDrained, 900, 900))
+	runCases(t, acrossLosses(Queue), []testCase{
+		{"merged", concat(request(10), request(20), run(30), drained), ""},
+		{"before the response", concat(request(10), run(12), drained), ""},
+		{"during the run", concat(request(10), run(30), request(31), drained), ruleRunAfterRequest},
+		{"still waiting", request(10), ""},
+		{"not acknowledged", concat(request(10, result(history.Unknown)), drained), ""},
+		{"discarded by a restore", concat(request(150), lossOps(), drained), ""},
+		{"in the snapshot", concat(request(50), lossOps(), drained), ruleRunAfterRequest},
+	})
+}

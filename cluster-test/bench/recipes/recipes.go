@@ -71,6 +71,7 @@ var parts = []part{
 	{"transactions, separate rows", increments(false, 0.85)},
 	{"transactions, one row", increments(true, 1.2)},
 	{"transactions, lists", listings},
+	{"coalescing jobs", coalescing},
 }
 
 // Run measures all parts, or those that --only names. What cannot be measured is
