@@ -13,8 +13,6 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-const keepAliveInterval = 15 * time.Second
-
 // A Capacity limits how many streams are open at a time, so that they leave connections for short requests.
 type Capacity chan struct{}
 
@@ -110,9 +108,9 @@ func (s *Stream) write(text string) error {
 	return s.rc.Flush()
 }
 
-// keepAlive writes a comment at intervals, to notice a reader that went away without closing the
-// connection.
+// keepAlive writes a comment as often as a hold writes a line. So a client can use one read timeout for both, and the node
+// notices a reader that went away without closing the connection.
 func (s *Stream) keepAlive(ctx context.Context) {
-	for wait.Sleep(ctx, keepAliveInterval) && s.write(":\n\n") == nil {
+	for wait.Sleep(ctx, lineInterval) && s.write(":\n\n") == nil {
 	}
 }
