@@ -142,7 +142,7 @@ func (b *tab) look(name string) {
 	if *pictures != "" {
 		schemes = append(schemes, "dark")
 	}
-	for _, width := range []int64{360, 768, 1100, 1440} {
+	for _, width := range []int64{360, 768, 1040, 1160, 1440} {
 		for _, scheme := range schemes {
 			b.resize(width, 1600, scheme)
 			if got := eval[int64](b, "document.scrollingElement.scrollWidth"); got > width {

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/url"
+	"math"
 	"slices"
 	"strings"
-	"time"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/recipes"
 )
@@ -33,46 +33,37 @@ func assignmentsCell(service string, all []recipes.Assignment) Cell {
 	for _, holder := range slices.Sorted(maps.Keys(keys)) {
 		lines = append(lines, holder+": "+truncate(problem.JoinAbbreviated(keys[holder], maxPreviewKeys)))
 	}
-	c := Text(fmt.Sprintf("keys: %d", len(all))).linkTo("?assignments=" + url.QueryEscape(service))
-	for _, line := range problem.Abbreviate(lines, maxPreviewInstances) {
-		c.Lines = append(c.Lines, Line{Text: line})
-	}
-	return c
+	link := detailURL("assignments", service)
+	return Text(fmt.Sprintf("keys: %d", len(all))).linkTo(link).withLines(lines, maxPreviewInstances, link)
 }
 
-// readAssignmentsSection has a row for each key that the instances of a service share.
-func readAssignmentsSection(ctx context.Context, c *recipes.Client, service string, now time.Time) Section {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
+// readAssignments has a row for each key that the instances of a service share. The problem key-failing comes first,
+// since a key is not listed between two attempts.
+func readAssignments(ctx context.Context, c *recipes.Client, service string, v *view) (Section, error) {
 	s := Section{ID: "assignments", Title: "Shared work of " + service, Heads: []string{"Key", "Instance", "Fence", "Requested"}}
-	all, err := c.Service(service).Assignments(ctx)
-	if err != nil {
-		s.Trouble = err.Error()
+	if failing := v.markFailing(Cell{}, service, math.MaxInt); failing.Bad {
+		s.Rows = [][]Cell{{Text("failing keys"), failing, {}, {}}}
 	}
+	all, err := c.Service(service).Assignments(ctx)
 	return addRows(s, all, func(a recipes.Assignment) []Cell {
-		return []Cell{Text(a.Key), Text(a.Instance, a.Owner), Fixed(fmt.Sprint(a.Fence)), Moment(a.Since, now)}
-	})
+		return []Cell{Text(a.Key), Text(a.Instance, a.Owner), Fixed(fmt.Sprint(a.Fence)), Moment(a.Since, v.At)}
+	}), err
 }
 
-// addFailingKeys shows the problem key-failing beside the keys of its service, since a key is not listed between two
-// attempts. service is that of the section "assignments".
-func (n Node) addFailingKeys(sections []Section, service string) {
-	for i, s := range sections {
-		switch s.ID {
-		case "services":
-			for _, row := range s.Rows {
-				row[len(row)-1] = n.markFailing(row[len(row)-1], row[0].Main[0])
-			}
-		case "assignments":
-			if c := n.markFailing(Cell{}, service); c.Bad {
-				sections[i].Rows = slices.Insert(s.Rows, 0, []Cell{Text("failing keys"), c, {}, {}})
-			}
+// addFailingKeys shows the problem key-failing in the list of services.
+func (n Node) addFailingKeys(sections []Section) {
+	for _, s := range sections {
+		if s.ID != kinds.Services.Plural {
+			continue
+		}
+		for _, row := range s.Rows {
+			row[len(row)-1] = n.markFailing(row[len(row)-1], row[0].Main[0], maxPreviewInstances)
 		}
 	}
 }
 
-// markFailing adds a line to c for each instance of the service whose keys keep failing, on any machine.
-func (n Node) markFailing(c Cell, service string) Cell {
+// markFailing adds a line to c for each instance of the service whose keys keep failing, on any machine, up to maxLines.
+func (n Node) markFailing(c Cell, service string, maxLines int) Cell {
 	all := slices.Clone(n.Problems)
 	for _, e := range n.Elsewhere {
 		all = append(all, e.Problem)
@@ -84,8 +75,6 @@ func (n Node) markFailing(c Cell, service string) Cell {
 			texts = append(texts, what+": "+p.Why)
 		}
 	}
-	for _, text := range problem.Abbreviate(texts, maxPreviewInstances) {
-		c.Bad, c.Lines = true, append(c.Lines, Line{Text: text})
-	}
-	return c
+	c.Bad = c.Bad || len(texts) > 0
+	return c.withLines(texts, maxLines, detailURL("assignments", service))
 }

@@ -16,9 +16,13 @@ type button struct {
 	Method, Route string
 	Question      string // is asked first, unless it is empty
 	Done          string // is shown after success
+	Undone        string // replaces Done if the same button is back afterwards
 
 	subcommand string // of peer queue, with the same effect
 }
+
+// isRoutable reports whether a button can put the name into a path. A browser or the router would resolve the others.
+func isRoutable(name string) bool { return name != "." && name != ".." && name != "/" }
 
 // buttonsFor returns what an operator can do with a job. The routes name it by its ref, since an ID may recur.
 func (q jobsQuery) buttonsFor(j recipes.JobInfo) []button {
@@ -28,12 +32,13 @@ func (q jobsQuery) buttonsFor(j recipes.JobInfo) []button {
 	case recipes.JobDead:
 		question := "Drop the dead letter " + name + " permanently? All jobs that depend on it are removed too."
 		return []button{
-			{"Requeue", http.MethodPost, route + "/requeue", "", "Requeued.", "dead requeue"},
-			{"Drop", http.MethodDelete, route + "?dead=true", question, "Dropped.", "dead drop"},
+			{Text: "Requeue", Method: http.MethodPost, Route: route + "/requeue", Done: "Requeued.", Undone: "It was requeued, and has failed again.",
+				subcommand: "dead requeue"},
+			{Text: "Drop", Method: http.MethodDelete, Route: route + "?dead=true", Question: question, Done: "Dropped.", subcommand: "dead drop"},
 		}
 	case recipes.JobReady, recipes.JobDelayed, recipes.JobBlocked, recipes.JobRunning:
 		question := "Cancel the job " + name + "? All jobs that depend on it are cancelled too."
-		return []button{{"Cancel", http.MethodPost, route + "/cancel", question, "Cancelled.", "cancel"}}
+		return []button{{Text: "Cancel", Method: http.MethodPost, Route: route + "/cancel", Question: question, Done: "Cancelled.", subcommand: "cancel"}}
 	}
 	return nil
 }

@@ -4,7 +4,8 @@
 const view = document.getElementById('view'), lost = document.getElementById('lost');
 const unreachable = lost.cloneNode(true), loggedOut = document.getElementById('logged-out').content.firstElementChild;
 const address = location.origin + location.pathname + view.dataset.subpage; // fetch refuses a URL with a login
-const timeout = 15000; // ms
+const timeout = 15000, maxPause = 10000; // ms
+const isErrorPage = view.childElementCount === 0; // it stands for the page that the address names, which may have another script
 const sleep = ms => new Promise(done => setTimeout(done, ms));
 
 // patch makes a like b where they differ, so that focus and selection stay.
@@ -26,25 +27,29 @@ fold(document);
 view.addEventListener('toggle', e => { open = e.target.open; }, true);
 addEventListener('hashchange', () => { if (location.hash === '#events') { open = true; fold(document); } });
 
+// refresh reports whether the node has responded.
 async function refresh() {
 	try {
 		const response = await fetch(address, { cache: 'no-store', redirect: 'manual', signal: AbortSignal.timeout(timeout) });
 		if (response.type === 'opaqueredirect' || response.status === 401) {
 			patch(lost, loggedOut.cloneNode(true));
 			document.title = 'Login expired';
-			return;
+			return true;
 		}
 		const page = new DOMParser().parseFromString(await response.text(), 'text/html');
 		if (!page.getElementById('view')) throw response.status;
 		patch(lost, page.getElementById('lost'));
 		document.title = page.title;
-		if (!response.ok) return;
+		if (!response.ok) return false;
+		if (isErrorPage && location.search) location.reload();
 		fold(page);
 		patch(view, page.getElementById('view'));
+		return true;
 	} catch {
 		patch(lost, unreachable.cloneNode(true));
 		lost.hidden = false;
 		document.title = 'Connection lost';
+		return false;
 	}
 }
 
@@ -54,10 +59,9 @@ document.addEventListener('visibilitychange', () => { if (!document.hidden) wake
 (async () => {
 	for (let took = 0; ;) {
 		// A hidden tab only keeps its title current. A node with much to show has other work too.
-		const pause = (document.hidden ? 30000 : 1000) + 4 * took;
+		const pause = (document.hidden ? 30000 : 1000) + Math.min(4 * took, maxPause);
 		await Promise.race([sleep(pause), new Promise(done => { wake = done; })]);
 		const began = performance.now();
-		await refresh();
-		took = performance.now() - began;
+		took = await refresh() ? performance.now() - began : 0;
 	}
 })();

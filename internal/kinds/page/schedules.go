@@ -53,10 +53,13 @@ func (v *jobsView) readSchedule(ctx context.Context, c *recipes.Client, now time
 
 func scheduleCells(i schedule.Info, paused bool, now time.Time) []Cell {
 	next := Moment(i.Next, now)
-	if paused {
+	switch isPast := !i.Next.IsZero() && i.Next.Before(now); {
+	case paused:
 		next = Fixed("paused")
-	} else if i.State != schedule.RunRunning { // runs never overlap, so the next one waits
-		next = next.BadIf(!i.Next.IsZero() && now.Sub(i.Next) > time.Minute, "overdue")
+	case isPast && i.State == schedule.RunRunning: // runs never overlap
+		next.Lines = []Line{{Text: "it waits for the running one"}}
+	default:
+		next = next.BadIf(isPast && now.Sub(i.Next) > time.Minute, "overdue")
 	}
 	var by Cell
 	if i.By != "" {

@@ -89,6 +89,38 @@ func (c Cell) linkTo(url string) Cell {
 	return c
 }
 
+// maxPreviewNames bounds a list in a cell.
+const maxPreviewNames = 3
+
+// listCell has the first names as its main text, and links to the page that has the rest.
+func listCell(names []string, link string) Cell {
+	shown, rest := splitList(names, maxPreviewNames, link)
+	return Cell{Main: shown, Lines: rest}
+}
+
+// withList is listCell for names that are details of c.
+func (c Cell) withList(names []string, link string) Cell {
+	c.More, c.Lines = splitList(names, maxPreviewNames, link)
+	return c
+}
+
+// withLines adds a line for each of the first n texts, and links to the page that has the rest.
+func (c Cell) withLines(texts []string, n int, link string) Cell {
+	shown, rest := splitList(texts, n, link)
+	for _, text := range shown {
+		c.Lines = append(c.Lines, Line{Text: text})
+	}
+	c.Lines = append(c.Lines, rest...)
+	return c
+}
+
+func splitList(all []string, n int, link string) (shown []string, rest []Line) {
+	if len(all) <= n {
+		return all, nil
+	}
+	return all[:n:n], []Line{{Text: "and " + strconv.Itoa(len(all)-n) + " more", Link: link}}
+}
+
 // Text makes a Cell.
 func Text(main string, more ...string) Cell { return Cell{Main: []string{main}, More: more} }
 

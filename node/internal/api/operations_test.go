@@ -44,6 +44,8 @@ func TestOperations(t *testing.T) {
 			{"GET /v1/locks/a%2Fb", "", 200, fmt.Sprint(`"fence": `, lock.Fence())},
 			{fmt.Sprint("POST /v1/locks/a%2Fb/break?fence=", lock.Fence()), "", 204, ""},
 			{fmt.Sprint("POST /v1/semaphores/gpu/break?fence=", units.Fence()), "", 204, ""},
+			{"POST /v1/services/web/drain?instance=nobody", "", 409, "nobody"},
+			{"POST /v1/services/web/undrain?id=a", "", 400, "takes instance"},
 			{"POST /v1/elections/vip/transfer?to=", "", 400, "?to= is empty"},
 			{"POST /v1/elections/vip/transfer", `{"to": "second"}`, 400, "body"},
 			{"POST /v1/elections/vip/transfer?to=third", "", 409, "third"},

@@ -80,7 +80,7 @@ func TestWrites(t *testing.T) {
 			{"POST", items + "?priority=5&delay=30s&key=a%26b", `1`, `Idempotency-Key: order-7`, 201, `"id": "order-7"`},
 			{"POST", items, `1`, `Idempotency-Key: "order-7"`, 201, `"duplicate": true`},
 			{"POST", items, `1`, `Idempotency-Key: `, 400, `the Idempotency-Key is empty`},
-			{"POST", items + "?prio=5", `1`, ``, 400, `items have priority, delay, retain, key and after`},
+			{"POST", items + "?prio=5", `1`, ``, 400, `items have priority, delay, retain, key, coalesce and after`},
 			{"POST", items + "?priority=high", `1`, ``, 400, `?priority=high`},
 			{"POST", items + "?key=", `1`, ``, 400, `an unset variable`},
 			{"POST", items + "?delay=-1s", `1`, ``, 400, `a negative delay`},
