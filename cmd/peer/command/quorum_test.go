@@ -64,7 +64,12 @@ func TestNoResponse(t *testing.T) {
 		{"kv get k --timeout LIMIT", false, 4, "gw-b is down"},
 		{"kv put k v --timeout LIMIT", false, 4, "gw-b is down"},
 		{"kv ls --timeout LIMIT", false, 4, "gw-b is down"},
-		{"kv get k --timeout LIMIT", true, 3, "the node has quorum, so it may be slow or busy"},
+		{"kv ls --timeout LIMIT", true, 3, "the node has quorum, so it may be slow or busy"},
+		{"kv get k --timeout LIMIT", true, 1, "timed out after"}, // 3 would say that there is no such key
+		{"queue lookup q a --timeout LIMIT", true, 1, "timed out after"},
+		{"setting set s 1 --if-version 1 --timeout LIMIT", true, 1, "timed out after"},
+		{"schedule trigger s --timeout LIMIT", true, 1, "timed out after"},
+		{"registry resolve api", true, 4, "could not be read"},
 		{"queue enqueue q 1 --timeout LIMIT", false, 4, "or enqueue with --id"}, // a retry without it may create a duplicate
 		{"wait-ready", false, 0, ""},
 		{"wait-ready --quorum --timeout LIMIT", false, 4, "gw-b is down"},

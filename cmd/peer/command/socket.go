@@ -121,12 +121,17 @@ func (c *call) requestError(ctx context.Context, what string, err error) error {
 	case s.Quorum && ctx.Err() == nil: // the node gave up, and the cluster has regained quorum since then
 		return failure(codeError, what, err.Error(), "try again, or see "+do)
 	case s.Quorum:
-		return failure(codeFalse, what+": timed out after "+c.flags.Duration("timeout").String(),
-			"the node has quorum, so it may be slow or busy", "try a longer --timeout, or see "+do)
+		return c.timeoutError(what, "the node has quorum, so it may be slow or busy", "try a longer --timeout, or see "+do)
 	case s.Phase == node.Starting:
 		return failure(codeNoQuorum, what+": no quorum", headline(s), "see what the node waits for: "+do)
 	}
 	return failure(codeNoQuorum, what+": no quorum", noQuorumReason(s, "no raft leader"), "see which members are down: "+do)
+}
+
+// timeoutError is the error of a request that got no response within --timeout; see withTimeoutsAsErrors.
+func (c *call) timeoutError(what, why, do string) error {
+	p := problem.Problem{Code: "cli", What: what + ": timed out after " + c.flags.Duration("timeout").String(), Why: why, Do: do}
+	return &codedError{codeFalse, &problem.Error{Problem: p, Err: context.DeadlineExceeded}}
 }
 
 // failureReason returns the text of err. If the connection broke, failureReason adds a warning that a write may have
@@ -214,9 +219,7 @@ func (c *call) withClient(what string, do func(context.Context, *recipes.Client)
 // dialError explains an error from dialling the node.
 func (c *call) dialError(ctx context.Context, what string, err error) error {
 	if ctx.Err() != nil && c.ctx.Err() == nil {
-		return failure(codeFalse, what+": timed out after "+c.flags.Duration("timeout").String(),
-			"the node on "+c.socket()+" accepts connections but does not respond",
-			"try a longer --timeout, or restart the node")
+		return c.timeoutError(what, "the node on "+c.socket()+" accepts connections but does not respond", "try a longer --timeout, or restart the node")
 	}
 	return err
 }
