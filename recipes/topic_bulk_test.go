@@ -94,7 +94,7 @@ func checkPace(t *testing.T, limits recipes.TopicOptions, publishers, messages i
 
 // A subscriber stores its position once a second, so in a bulk it always looks behind.
 func TestPublishAllWithKeep(t *testing.T) {
-	for keep, maxWrites := range map[time.Duration]int{time.Hour: 20, 5 * time.Second: 1000} {
+	for keep, maxWrites := range map[time.Duration]int{time.Hour: 20, time.Minute: 1000} {
 		inVirtualTime(t, func(t *testing.T, w *world) {
 			writes, o := 0, recipes.TopicOptions{Keep: keep, Bound: 100_000}
 			c := w.interceptTxns(func(_ *pb.TxnRequest, send func() (*pb.TxnResponse, error)) (*pb.TxnResponse, error) {
