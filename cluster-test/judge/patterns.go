@@ -43,7 +43,16 @@ func IsPattern(code string) bool {
 // MayRemain reports whether a problem with that code and text may be left at the end of a run. The checker of patterns
 // bounds a slow crash loop, and compares a sole voter with the members.
 func MayRemain(code, what string) bool {
-	return code == VotersEven || code == "crash-loop" || code == voterAlone || (code == workUndone && namesIntendedDeadLetters(what))
+	if code == workUndone {
+		return namesIntendedDeadLetters(what) || namesOverdueWorkload(what)
+	}
+	return code == VotersEven || code == "crash-loop" || code == voterAlone
+}
+
+// namesOverdueWorkload reports whether a text says that no process runs a schedule of the workloads. That is true once
+// they have ended. The dormant schedule is paused, and so is never overdue.
+func namesOverdueWorkload(what string) bool {
+	return strings.Contains(what, "is overdue") && !strings.Contains(what, Dormant)
 }
 
 // namesIntendedDeadLetters reports whether a text is about the dead letters of a queue whose handlers reject jobs on purpose.
@@ -64,10 +73,11 @@ type patternChecker struct {
 	shown, samples []history.Op
 	ends           map[string][]int64 // by machine: when its processes ended
 	machines       map[string]bool
+	workloadEnd    int64
 }
 
 func checkPatterns(v *Verdict, h []history.Op) {
-	p := patternChecker{Verdict: v, causes: causesOf(h), ends: map[string][]int64{}, machines: map[string]bool{}}
+	p := patternChecker{Verdict: v, causes: causesOf(h), ends: map[string][]int64{}, machines: map[string]bool{}, workloadEnd: workloadEnd(h)}
 	for _, o := range h {
 		switch {
 		case o.Kind == Pattern:
@@ -116,6 +126,8 @@ func (p patternChecker) hasCause(o history.Op) bool {
 		return p.keepsCrashing(o)
 	case o.Name == voterAlone:
 		return p.hadOneVoter(o)
+	case o.Name == workUndone && namesOverdueWorkload(o.Error) && o.Call > p.workloadEnd:
+		return true
 	case o.Name == workUndone && strings.Contains(o.Error, "schedule"): // only a fault ends a run early, and the next run needs time
 		return len(p.causes.active(o.Call, o.Call, 2*MaxClearDelay)) > 0
 	case o.Name == workUndone && namesIntendedDeadLetters(o.Error):

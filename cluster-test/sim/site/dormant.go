@@ -46,7 +46,8 @@ func (s *site) leaveDormant() {
 		defer cancel()
 		go schedule.Run(briefly, c, name, schedule.Every(time.Hour), func(context.Context, *schedule.Job) error { return nil })
 		topic.Subscribe(briefly, name, func(context.Context, *recipes.Message[string]) error { return nil })
-		return errors.Join(enqueue, publish, set, queue.Pause(ctx), c.Semaphore(name, 1).SetLimit(ctx, 3))
+		retire := recipes.NewQueue[string](c, "schedule/"+name).Pause(ctx) // or it would be reported as overdue
+		return errors.Join(enqueue, publish, set, retire, queue.Pause(ctx), c.Semaphore(name, 1).SetLimit(ctx, 3))
 	})
 	s.readDormant()
 }
