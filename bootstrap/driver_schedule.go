@@ -100,6 +100,8 @@ func (d *Driver) nextInterval() time.Duration {
 	switch {
 	case asksLeader:
 		p = proxyInterval
+	case !d.overruledStopped.IsZero(): // the status counts down
+		p = time.Second
 	case d.plan.Corruption != "" && time.Since(d.checks.corruptSince) < fastPeriod:
 		p = fastInterval
 	case d.plan.Soon && time.Since(d.lastActivity) < fastPeriod:

@@ -8,11 +8,14 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -160,6 +163,113 @@ func TestTakeOverFromCorruptNode(t *testing.T) {
 	putKey(t, n, "new")
 	eventually(t, "it gives its data up", back, func() bool { return back.GiveUpData(testContext(t, time.Minute)) == nil })
 	awaitKeys(t, back, "before", "new")
+}
+
+// takeOverOnOldData lets the spare miss 400 writes, and take over behind a partition. beforehand runs in between.
+func takeOverOnOldData(t *testing.T, beforehand func(c *nodetest.Machines, voter int)) (c *nodetest.Machines, voter, spare int) {
+	c, voter, spare = voterAndLearner(t)
+	awaitKeys(t, c.Node(spare), "before")
+	c.Isolate(voter)
+	for range 400 {
+		putKey(t, c.Node(voter), "old")
+	}
+	time.Sleep(2 * time.Second) // the voter records its last write
+	beforehand(c, voter)
+	time.Sleep(time.Second) // the rule compares whole seconds
+	mustTakeOver(t, c.Node(spare), c.Config(voter).Name)
+	putKey(t, c.Node(spare), "new")
+	return c, voter, spare
+}
+
+// awaitWinner requires that the other of two nodes stops.
+func awaitWinner(t *testing.T, winner, loser *node.Node) {
+	t.Helper()
+	eventually(t, "one side stops", loser, func() bool { return hasProblem(loser, "taken-over") || hasProblem(winner, "taken-over") })
+	if hasProblem(winner, "taken-over") {
+		t.Fatal("the wrong side has stopped")
+	}
+}
+
+func TestReturningMachineYields(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c, voter, spare := takeOverOnOldData(t, func(c *nodetest.Machines, voter int) { c.Stop(voter) })
+	c.Heal(voter)
+	awaitWinner(t, c.Node(spare), c.Restart(voter))
+	awaitKeys(t, c.Node(spare), "before", "new")
+}
+
+// Version 1.6 may have run for long without a write, so the first start after it gives up nothing.
+func TestUpgradedMachineGivesUpNothing(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c, voter, spare := takeOverOnOldData(t, func(c *nodetest.Machines, voter int) { c.Stop(voter) })
+	dir := datadir.Dir{Path: c.Config(voter).DataDir}
+	state, err := rules.ParseState(must(os.ReadFile(filepath.Join(dir.Path, "state.json"))))
+	if err == nil {
+		err = dir.SaveState(rules.Begin(state, rules.NewBoot(), rules.DataPresent)) // as version 1.6 starts
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Heal(voter)
+	awaitWinner(t, c.Restart(voter), c.Node(spare))
+}
+
+// The voter is idle during the take-over, and restarts before the two meet.
+func TestQuietMachineWasNotDown(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c, voter, spare := takeOverOnOldData(t, func(*nodetest.Machines, int) {})
+	c.Stop(voter)
+	c.Heal(voter)
+	dir := datadir.Dir{Path: c.Config(voter).DataDir}
+	stopped := dir.LastRun()
+	n := c.Restart(voter)
+	awaitWinner(t, n, c.Node(spare))
+	eventually(t, "it records that it runs", n, func() bool { return dir.LastRun().After(stopped) })
+}
+
+// TakeOver reports no success while it waits for the other side's locks, nor if it is overruled meanwhile.
+func TestOverrulingFailsWithoutService(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	for _, overruled := range []bool{false, true} {
+		t.Run(fmt.Sprint("overruled ", overruled), func(t *testing.T) {
+			t.Parallel()
+			c, voter, spare := voterAndLearner(t)
+			old, taker := c.Node(voter), c.Node(spare)
+			c.Isolate(voter)
+			mustTakeOver(t, taker, c.Config(voter).Name)
+			c.Heal(voter)
+			awaitProblemText(t, old, "taken-over", c.Config(spare).Name)
+			awaitProblemText(t, taker, "other-stopped", c.Config(voter).Name)
+			c.Isolate(spare)
+			ctx, cancel := context.WithCancel(testContext(t, time.Minute))
+			defer cancel()
+			result := make(chan error, 1)
+			go func() {
+				_, err := old.TakeOverAtOnce(ctx, c.Config(spare).Name)
+				result <- err
+			}()
+			eventually(t, "it waits", old, func() bool { return hasProblem(old, "take-over-waits") })
+			if !overruled {
+				cancel()
+				if err := <-result; !errors.Is(err, context.Canceled) {
+					t.Errorf("TakeOver returns %v", err)
+				}
+				return
+			}
+			c.Heal(spare) // it yields, and is chosen in turn
+			awaitProblemText(t, taker, "taken-over", c.Config(voter).Name)
+			var second sync.WaitGroup
+			second.Go(func() { _, _ = taker.TakeOverAtOnce(ctx, c.Config(voter).Name) }) // it waits until cancel
+			defer func() { cancel(); second.Wait() }()
+			if err := <-result; refusalCode(err) != "take-over-overruled" {
+				t.Errorf("TakeOver returns %v", err)
+			}
+		})
+	}
 }
 
 // The lost node kept running behind a partition. An operator then chooses its data, and the other node steps down.

@@ -2,6 +2,7 @@ package judge
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/history"
@@ -49,7 +50,9 @@ func Healing(h []history.Op) Verdict {
 		case DiskFilled:
 			v.addViolation("healing does not fill the disk", "%v", o)
 		case MemberRefused:
-			mayFork := func(c cause) bool { return c.Call <= o.Call && (c.is(Corruption) || c.Error == "take over") }
+			mayFork := func(c cause) bool {
+				return c.Call <= o.Call && (c.is(Corruption) || strings.HasPrefix(c.Error, "take over"))
+			}
 			if !slices.ContainsFunc(all, mayFork) {
 				v.addViolation(RuleNoRefusal, "%v", o)
 			}

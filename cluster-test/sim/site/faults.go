@@ -89,6 +89,7 @@ var kinds = []kind{
 	{"restore stopped", 1, true, anyShape, restoreStopped},
 	{"pair", 2, true, unlisted, pairAnother},
 	{"take over", 3, true, twoOrThree, takeOver},
+	{"take over old data", 2, true, func(s shape) bool { return s.name == "pair" }, takeOverOldData},
 	{"change secret", 1, true, several, changeSecret},
 }
 

@@ -390,17 +390,74 @@ func (in *incident) outsideHolder() (next func()) {
 
 // takeOver pulls the plugs of the voters, and has another machine go on alone. Later they come back.
 func takeOver(in *incident) {
+	in.chooseSurvivor()
+	in.work()
+	in.takeOverAndReturn(func() {})
+}
+
+func (in *incident) chooseSurvivor() {
 	if len(in.boxes()) == 2 && in.voters() == 1 && in.b.votes() {
 		in.b = in.others(in.b)[0]
 	}
-	b := in.b
+}
+
+// takeOverOldData has a machine take over that has missed too many writes for the others to rejoin by themselves. So
+// one side stops when they return. The operator keeps the running side, or overrules it.
+func takeOverOldData(in *incident) {
+	in.chooseSurvivor()
 	in.work()
+	release := in.b.hold()
+	in.b.PowerCut()
+	for range 1000 {
+		in.others(in.b)[0].must("kv put missed x")
+	}
+	common := in.takeOverAndReturn(release)
+	var stopped []*box
+	in.until("one side continues", func() error {
+		if stopped = slices.DeleteFunc(in.boxes(), func(b *box) bool { return !b.hasYielded() }); len(stopped) == len(in.boxes()) {
+			return errors.New("both sides have stopped")
+		}
+		return nil
+	})
+	if slices.Contains(stopped, in.b) && !in.disturbed() {
+		in.giveUp(errors.New("writes that were given up have stopped the survivor"))
+	}
+	if len(stopped) == 1 && in.rand.IntN(2) == 0 {
+		chosen, loss := stopped[0], in.doubt(common)
+		in.until("overrule on "+chosen.Name, func() error {
+			if chosen.answers() && !chosen.hasYielded() { // an earlier try has taken over
+				return nil
+			}
+			return chosen.confirm("take-over")
+		})
+		chosen.must(waitReady)
+		in.rec.Return(loss)
+		stopped = in.others(chosen)
+	}
+	for _, b := range stopped {
+		in.until("give up the data of "+b.Name, func() (err error) {
+			if _, err = b.peer(waitReady + " --timeout 1s"); err != nil {
+				b.peer("join --give-up-data")
+			}
+			return err
+		})
+	}
+}
+
+func (b *box) hasYielded() bool {
+	return slices.ContainsFunc(b.problems(), func(p node.Problem) bool { return p.Code == "taken-over" })
+}
+
+// takeOverAndReturn calls switchOn once the others are off. It returns the revision that both sides have.
+func (in *incident) takeOverAndReturn(switchOn func()) (common int64) {
+	b := in.b
 	var lost []string
 	var releases []func()
 	for _, o := range in.others(b) {
 		lost, releases = append(lost, o.Name), append(releases, o.hold())
 		o.PowerCut()
 	}
+	switchOn()
 	if len(lost) > 1 && !in.paired() {
 		for _, o := range in.boxes() {
 			o.cfg.StartAlone = true
@@ -426,14 +483,11 @@ func takeOver(in *incident) {
 	for _, release := range releases {
 		release()
 	}
-	if !in.awaitOneSide() {
-		return
-	}
 	// The lost machines could not ask b, or have written much that it lacks. In that case b stops before they serve.
-	yielded := slices.ContainsFunc(b.problems(), func(p node.Problem) bool { return p.Code == "taken-over" })
-	if in.served[cluster] > back || yielded {
+	if in.awaitOneSide() && (in.served[cluster] > back || b.hasYielded()) {
 		in.lostSince(back, loss.N)
 	}
+	return loss.N
 }
 
 func changeSecret(in *incident) {

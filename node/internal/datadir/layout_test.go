@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -91,4 +92,26 @@ func FuzzNotes(f *testing.F) {
 			t.Errorf("revision %d at %v", revision, at)
 		}
 	})
+}
+
+// A copy that has lost its modification times must not look as if it had been off since 1970.
+func TestLastRun(t *testing.T) {
+	d := Dir{Path: t.TempDir()}
+	path := d.join(memberName, lastWriteName)
+	d.MarkRunning()
+	if at := d.LastRun(); !at.IsZero() {
+		t.Errorf("without a record it is %v", at)
+	}
+	began := time.Now().Add(-time.Minute)
+	writeFiles(t, "", path)
+	if err := errors.Join(d.RecordLastWrite(5, began), os.Chtimes(path, time.Time{}, time.Unix(1, 0))); err != nil {
+		t.Fatal(err)
+	}
+	if at := d.LastRun(); !at.IsZero() {
+		t.Errorf("with a lost modification time it is %v", at)
+	}
+	d.MarkRunning()
+	if _, written := d.LastWrite(); !d.LastRun().After(began) || written.Unix() != began.Unix() {
+		t.Errorf("after a mark it is %v, and the last write was at %v", d.LastRun(), written)
+	}
 }
