@@ -5,7 +5,7 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/rollback"
+	"github.com/quorate/quorate/node/internal/keyrestore"
 )
 
 const (
@@ -39,7 +39,7 @@ func selectionError(err error) error {
 		"correct the name, or choose another snapshot; a dry run without names lists what differs")
 }
 
-func rowsDifferProblem(rows *rollback.RowsError) problem.Problem {
+func rowsDifferProblem(rows *keyrestore.RowsError) problem.Problem {
 	p := problem.Problem{
 		Code: "restore-tables",
 		What: "nothing was restored, because the rows of these tables differ from the snapshot: " + problem.JoinAbbreviated(rows.Tables, maxNamedTables),
@@ -52,7 +52,7 @@ func rowsDifferProblem(rows *rollback.RowsError) problem.Problem {
 	return p
 }
 
-func leasedKeyProblem(lease *rollback.LeaseError) problem.Problem {
+func leasedKeyProblem(lease *keyrestore.LeaseError) problem.Problem {
 	p := problem.Problem{
 		Code: "restore-leased",
 		What: "nothing was restored, because " + lease.Error(),

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/env/envtest"
-	"github.com/quorate/quorate/node/internal/rollback"
+	"github.com/quorate/quorate/node/internal/keyrestore"
 )
 
 type memberNode struct {
@@ -32,7 +32,7 @@ func TestRefusedRestoreLeavesNoSnapshot(t *testing.T) {
 		e, _ := envtest.New(t, env.Config{DataDir: t.TempDir()})
 		b := &Backup{Env: e, Node: memberNode{member: m}}
 		for saved := range 2 {
-			full := rollback.Store{Client: m.Client(), Propose: m.Propose, FreeBytes: 0}
+			full := keyrestore.Store{Client: m.Client(), Propose: m.Propose, FreeBytes: 0}
 			_, err := b.commitRestore(ctx, full, map[string]string{"k": "old"}, Options{}, Restored{})
 			if left, _ := b.List(); envtest.Code(err) != "restore-space" || len(left) != saved {
 				t.Errorf("the snapshots are %v, want %d; %v", left, saved, err)

@@ -1,4 +1,4 @@
-package rollback_test
+package keyrestore_test
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/node/internal/rollback"
+	"github.com/quorate/quorate/node/internal/keyrestore"
 )
 
 const records = "/quorate/v1/table/"
@@ -38,7 +38,7 @@ func TestRowPolicies(t *testing.T) {
 			_, dryErr := s.DryRun(t.Context(), want)
 			_, runErr := s.Run(t.Context(), want)
 			for _, err := range []error{dryErr, runErr} {
-				rows, refused := errors.AsType[*rollback.RowsError](err)
+				rows, refused := errors.AsType[*keyrestore.RowsError](err)
 				if refused == rollBack || (refused && fmt.Sprint(rows.Tables) != "[gone users]") || (!refused && err != nil) {
 					t.Errorf("%t: %v", rollBack, err)
 				}
@@ -57,7 +57,7 @@ func TestRowPolicies(t *testing.T) {
 // A transaction commits just before one try of the restore, which other writes have failed until then. The later tries
 // write all keys, whatever differs. The table is known or new.
 func TestRowsWrittenDuringRestore(t *testing.T) {
-	for _, only := range []*rollback.Selection{nil, {Keys: []string{"plain"}, Prefixes: []string{"users/", "orders/"}}} {
+	for _, only := range []*keyrestore.Selection{nil, {Keys: []string{"plain"}, Prefixes: []string{"users/", "orders/"}}} {
 		for _, table := range []string{"users", "orders"} {
 			for _, commitAt := range []int{1, 6} {
 				synctest.Test(t, func(t *testing.T) {
@@ -77,7 +77,7 @@ func TestRowsWrittenDuringRestore(t *testing.T) {
 						return send(ctx, txn)
 					}
 					_, err := s.Run(t.Context(), map[string]string{"users/1": "old", "plain": "old"})
-					_, refused := errors.AsType[*rollback.RowsError](err)
+					_, refused := errors.AsType[*keyrestore.RowsError](err)
 					restored := err == nil && value(t, s.Client, "plain") == "old"
 					wantRefusal := table != "users"
 					if row := value(t, s.Client, table+"/1"); row != "new" || refused != wantRefusal || restored == wantRefusal {
@@ -91,7 +91,7 @@ func TestRowsWrittenDuringRestore(t *testing.T) {
 
 // Before each try, a request changes a row, and adds a row with a TTL to a table of its own and to a mixed one.
 func TestRollbackUnderRequests(t *testing.T) {
-	for _, only := range []*rollback.Selection{nil, {Keys: []string{"users/1"}, Prefixes: []string{"users/", "requests/"}}} {
+	for _, only := range []*keyrestore.Selection{nil, {Keys: []string{"users/1"}, Prefixes: []string{"users/", "requests/"}}} {
 		synctest.Test(t, func(t *testing.T) {
 			s, send := store(t)
 			s.RollBackRows, s.Only = true, only

@@ -1,4 +1,4 @@
-package rollback_test
+package keyrestore_test
 
 import (
 	"context"
@@ -11,18 +11,18 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/node/internal/rollback"
+	"github.com/quorate/quorate/node/internal/keyrestore"
 )
 
 // store returns a real etcd in virtual time. send hands it a transaction.
-func store(t *testing.T) (s rollback.Store, send func(context.Context, *pb.TxnRequest) error) {
+func store(t *testing.T) (s keyrestore.Store, send func(context.Context, *pb.TxnRequest) error) {
 	m, err := embed.StartVirtual(t.Context(), embed.Config{Name: "virtual", Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { m.Stop(context.Background()) })
 	<-m.Ready()
-	return rollback.Store{Client: m.Client(), Propose: m.Propose, FreeBytes: 1 << 30}, m.Propose
+	return keyrestore.Store{Client: m.Client(), Propose: m.Propose, FreeBytes: 1 << 30}, m.Propose
 }
 
 func value(t *testing.T, c *clientv3.Client, key string) string {
@@ -83,7 +83,7 @@ func TestConcurrentDelete(t *testing.T) {
 func TestTooLarge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := store(t)
-		if _, err := s.Run(t.Context(), map[string]string{"a": strings.Repeat("x", rollback.MaxBytes)}); !errors.Is(err, rollback.ErrTooLarge) ||
+		if _, err := s.Run(t.Context(), map[string]string{"a": strings.Repeat("x", keyrestore.MaxBytes)}); !errors.Is(err, keyrestore.ErrTooLarge) ||
 			value(t, s.Client, "a") != "" {
 			t.Error(err)
 		}

@@ -1,4 +1,4 @@
-package rollback
+package keyrestore
 
 import (
 	"fmt"

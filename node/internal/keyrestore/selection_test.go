@@ -1,4 +1,4 @@
-package rollback_test
+package keyrestore_test
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quorate/quorate/internal/settingform"
-	"github.com/quorate/quorate/node/internal/rollback"
+	"github.com/quorate/quorate/node/internal/keyrestore"
 )
 
 func settingKey(name string) string { return settingform.CurrentRoot + name + "/now" }
@@ -21,7 +21,7 @@ func version(n int64, value string) string {
 }
 
 // selectFrom returns what a restore reads of the snapshot.
-func selectFrom(snapshot map[string]string, only *rollback.Selection) map[string]string {
+func selectFrom(snapshot map[string]string, only *keyrestore.Selection) map[string]string {
 	want, needs := maps.Clone(snapshot), only.Needs()
 	maps.DeleteFunc(want, func(key, _ string) bool { return !needs(key) })
 	return want
@@ -31,7 +31,7 @@ func selectFrom(snapshot map[string]string, only *rollback.Selection) map[string
 func TestSelection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, send := store(t)
-		s.Only = &rollback.Selection{Settings: []string{"a/tax"}, Keys: []string{"k", "app/1", "app/"}, Prefixes: []string{"app/sub/", "app/"}}
+		s.Only = &keyrestore.Selection{Settings: []string{"a/tax"}, Keys: []string{"k", "app/1", "app/"}, Prefixes: []string{"app/sub/", "app/"}}
 		want := selectFrom(map[string]string{settingKey("a%2Ftax"): version(1, "19"), settingKey("counter"): version(1, "20"),
 			"k": "old", "k2": "old", "app/": "old", "app/1": "old", "app/sub/1": "old", "apple": "old"}, s.Only)
 		putAll(t, s.Client, settingKey("a%2Ftax"), version(2, "190"), settingKey("counter"), version(2, "50"),
@@ -67,10 +67,10 @@ func TestSelectionThatSnapshotLacks(t *testing.T) {
 		s, _ := store(t)
 		putAll(t, s.Client, settingKey("new"), version(1, "1"), settingKey("deleted"), version(3, "1"), "dir/k", "new")
 		snapshot := map[string]string{settingKey("deleted"): version(2, ""), "dir": "old"}
-		for _, only := range []rollback.Selection{{Settings: []string{"new"}}, {Settings: []string{"deleted"}}, {Keys: []string{"dir/k"}}, {Prefixes: []string{"dir/"}}} {
+		for _, only := range []keyrestore.Selection{{Settings: []string{"new"}}, {Settings: []string{"deleted"}}, {Keys: []string{"dir/k"}}, {Prefixes: []string{"dir/"}}} {
 			for _, undo := range []bool{false, true} {
 				s.Only, s.Undo = &only, undo
-				if _, err := s.DryRun(t.Context(), selectFrom(snapshot, &only)); errors.Is(err, rollback.ErrSelection) == undo {
+				if _, err := s.DryRun(t.Context(), selectFrom(snapshot, &only)); errors.Is(err, keyrestore.ErrSelection) == undo {
 					t.Errorf("%v, undo %t: %v", only, undo, err)
 				}
 			}
@@ -79,11 +79,11 @@ func TestSelectionThatSnapshotLacks(t *testing.T) {
 }
 
 func TestInvalidSelection(t *testing.T) {
-	for _, only := range []rollback.Selection{
+	for _, only := range []keyrestore.Selection{
 		{}, {Settings: []string{""}}, {Keys: []string{"/quorate/v1/x"}}, {Keys: []string{"shop//quorate/v1/x"}},
 		{Prefixes: []string{"app"}}, {Prefixes: []string{"/"}}, {Prefixes: []string{"/quorate/"}},
 	} {
-		if err := only.Check(); !errors.Is(err, rollback.ErrSelection) {
+		if err := only.Check(); !errors.Is(err, keyrestore.ErrSelection) {
 			t.Errorf("%v: %v", only, err)
 		}
 	}

@@ -1,4 +1,4 @@
-// Package rollback rolls the store of a running cluster back to a snapshot, in one transaction.
+// Package keyrestore restores the keys and settings of a running cluster from a snapshot, in one transaction.
 //
 //	plain keys           as in the snapshot
 //	rows of tables       see Store.RollBackRows
@@ -6,7 +6,7 @@
 //	all else in /quorate/ stays, so no item is delivered twice and no lock is lost
 //	namespaced recipes   cause a NamespaceError if their keys differ; their rows count as rows
 //	keys on leases       stay, so nobody waits for a TTL; so do those that had a lease in the snapshot, except rows
-package rollback
+package keyrestore
 
 import (
 	"bytes"

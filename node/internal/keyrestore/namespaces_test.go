@@ -1,4 +1,4 @@
-package rollback_test
+package keyrestore_test
 
 import (
 	"context"
@@ -10,24 +10,24 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quorate/quorate/node/internal/rollback"
+	"github.com/quorate/quorate/node/internal/keyrestore"
 )
 
 // Since the snapshot, a job was finished and the table was created, or only a row was added.
 func TestNamespace(t *testing.T) {
 	for ns, above := range map[string]string{"shop/": "shop/", "a/shop:": "a/"} {
 		job := ns + "/quorate/v1/queue/mail/q/1"
-		rows := &rollback.Selection{Prefixes: []string{ns + "orders/"}}
+		rows := &keyrestore.Selection{Prefixes: []string{ns + "orders/"}}
 		for _, tc := range []struct {
-			only               *rollback.Selection
+			only               *keyrestore.Selection
 			finished, rollBack bool
 			want               string
 		}{
 			{nil, true, true, "recipes"},
-			{&rollback.Selection{Prefixes: []string{above}}, true, true, "recipes"},
+			{&keyrestore.Selection{Prefixes: []string{above}}, true, true, "recipes"},
 			{nil, false, false, "rows"},
 			{rows, true, false, "rows"},
-			{&rollback.Selection{Keys: []string{ns + "orders/1"}}, true, false, "rows"},
+			{&keyrestore.Selection{Keys: []string{ns + "orders/1"}}, true, false, "rows"},
 			{nil, false, true, "restored"},
 			{rows, true, true, "restored"},
 		} {
@@ -40,9 +40,9 @@ func TestNamespace(t *testing.T) {
 				}
 				_, err := s.Run(t.Context(), selectFrom(map[string]string{job: "job", ns + "orders/1": "old"}, tc.only))
 				got, row := fmt.Sprint(err), "new"
-				if e, ok := errors.AsType[*rollback.NamespaceError](err); ok && e.Namespaces[0] == ns {
+				if e, ok := errors.AsType[*keyrestore.NamespaceError](err); ok && e.Namespaces[0] == ns {
 					got = "recipes"
-				} else if e, ok := errors.AsType[*rollback.RowsError](err); ok && e.Tables[0] == ns+"orders" {
+				} else if e, ok := errors.AsType[*keyrestore.RowsError](err); ok && e.Tables[0] == ns+"orders" {
 					got = "rows"
 				} else if err == nil {
 					got, row = "restored", "old"

@@ -1,4 +1,4 @@
-package rollback_test
+package keyrestore_test
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/node/internal/rollback"
+	"github.com/quorate/quorate/node/internal/keyrestore"
 )
 
 func putLeased(t *testing.T, c *clientv3.Client, key, value string) {
@@ -29,18 +29,18 @@ func TestNamedKeyOnLease(t *testing.T) {
 		putLeased(t, s.Client, "now", "old")
 		s.Leased = map[string]bool{"then": true}
 		for _, key := range []string{"now", "then"} {
-			s.Only = &rollback.Selection{Keys: []string{key}}
+			s.Only = &keyrestore.Selection{Keys: []string{key}}
 			want := selectFrom(map[string]string{"now": "old"}, s.Only)
 			_, dryErr := s.DryRun(t.Context(), want)
 			_, runErr := s.Run(t.Context(), want)
 			for _, err := range []error{dryErr, runErr} {
-				if e, ok := errors.AsType[*rollback.LeaseError](err); !ok || e.Key != key || e.InSnapshot != (key == "then") {
+				if e, ok := errors.AsType[*keyrestore.LeaseError](err); !ok || e.Key != key || e.InSnapshot != (key == "then") {
 					t.Errorf("%s: %v", key, err)
 				}
 			}
 		}
-		s.Only = &rollback.Selection{Keys: []string{"now"}}
-		if _, err := s.DryRun(t.Context(), nil); !errors.Is(err, rollback.ErrSelection) {
+		s.Only = &keyrestore.Selection{Keys: []string{"now"}}
+		if _, err := s.DryRun(t.Context(), nil); !errors.Is(err, keyrestore.ErrSelection) {
 			t.Errorf("the snapshot lacks the key: %v", err)
 		}
 	})
@@ -48,7 +48,7 @@ func TestNamedKeyOnLease(t *testing.T) {
 
 // Such keys stay and are reported, also in the tries that write all keys. A row that has lost its TTL is deleted.
 func TestKeyThatChangedItsLease(t *testing.T) {
-	for _, only := range []*rollback.Selection{nil, {Prefixes: []string{"licence/", "users/"}}} {
+	for _, only := range []*keyrestore.Selection{nil, {Prefixes: []string{"licence/", "users/"}}} {
 		for _, conflicts := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
 				s, send := store(t)
