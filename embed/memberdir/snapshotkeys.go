@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"strings"
 
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -75,26 +74,4 @@ func SnapshotMembers(path string) (ids []uint64, err error) {
 		ids = append(ids, m.ID)
 	}
 	return ids, nil
-}
-
-// SnapshotExpiringKeys returns the users' keys with a TTL that a replacement of the data restores, with their values.
-func SnapshotExpiringKeys(path string) (map[string]string, error) {
-	values := map[string]string{}
-	err := viewDB(path, func(tx *bolt.Tx) error {
-		all := tx.Bucket(schema.Key.Name())
-		held, err := leasedKeys(all, func([]byte, int64) bool { return true })
-		if err != nil {
-			return err
-		}
-		isData := findDataLeases(held)
-		return all.ForEach(func(_, record []byte) error {
-			var kv mvccpb.KeyValue
-			err := proto.Unmarshal(record, &kv)
-			if key := string(kv.Key); isData[held[key]] && !strings.Contains(key, recipesRoot) {
-				values[key] = string(kv.Value) // the last record is the current one
-			}
-			return err
-		})
-	})
-	return values, err
 }
