@@ -25,8 +25,11 @@ type keyspace struct {
 	log    *slog.Logger
 }
 
+// KeyPrefix returns the prefix below which the store has an application's keys.
+func KeyPrefix(name string) string { return keysRoot + name + "/" }
+
 func newKeyspace(name string, log *slog.Logger) keyspace {
-	prefix := []byte(keysRoot + name + "/")
+	prefix := []byte(KeyPrefix(name))
 	return keyspace{prefix: prefix, end: prefixEnd(prefix), log: log}
 }
 

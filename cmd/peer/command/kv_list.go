@@ -23,13 +23,9 @@ func (c *call) listKeys(withValues bool) error {
 	if withValues {
 		read = keyrange.Values
 	}
-	return c.withListing("list keys", func(ctx context.Context, client *recipes.Client, out *listing) error {
-		rev, err := keyrange.Revision(ctx, client.Etcd(), from)
-		if err != nil {
-			return err
-		}
-		warnOfInternal := c.internalKeysWarner(prefix)
-		err = read(ctx, client.Etcd(), from, clientv3.GetPrefixRangeEnd(prefix), rev, func(kvs []*mvccpb.KeyValue) bool {
+	warnOfInternal := c.internalKeysWarner(prefix)
+	printTo := func(out *listing) keyrange.Visitor {
+		return func(kvs []*mvccpb.KeyValue) bool {
 			for _, kv := range kvs {
 				warnOfInternal(kv.Key)
 				switch {
@@ -42,7 +38,24 @@ func (c *call) listKeys(withValues bool) error {
 				}
 			}
 			return out.endPage()
-		})
+		}
+	}
+	if c.flags.IsSet("snapshot") {
+		out := c.newListing(func() {}) // a file needs no time-out
+		if err := c.readSnapshot(func(key string) bool { return strings.HasPrefix(key, prefix) }, printTo(out)); err != nil {
+			return err
+		}
+		if out.count == 0 {
+			c.warnOfWildcard(prefix, prefixHint)
+		}
+		return out.finish()
+	}
+	return c.withListing("list keys", func(ctx context.Context, client *recipes.Client, out *listing) error {
+		rev, err := keyrange.Revision(ctx, client.Etcd(), from)
+		if err != nil {
+			return err
+		}
+		err = read(ctx, client.Etcd(), from, clientv3.GetPrefixRangeEnd(prefix), rev, printTo(out))
 		switch {
 		case errors.Is(err, rpctypes.ErrCompacted):
 			return failure(codeError, "the list of keys is incomplete", "its revision was compacted before the output had been read",

@@ -119,6 +119,7 @@ var limits = []limit{
 	{"bootstrap/rules MaxVoters", plainNumber, "voters", "`ErrConfig`", pastVoters},
 	{"node/internal/keyrestore MaxKeys", plainNumber, "keys that a restore changes while the cluster runs", "refused; restore with all nodes stopped", nil},
 	{"node/internal/keyrestore MaxBytes", inBytes, "data that a restore changes while the cluster runs", "refused; restore with all nodes stopped", nil},
+	{"node maxRestoreURL", plainNumber, "bytes of the URL that has the names of a restore", "refused; name a prefix", nil},
 	{"node/internal/events maxJournalBytes", inBytes, "a node's journal", "the oldest events are dropped", nil},
 	{"node/internal/events maxFieldBytes", inBytes, "a text in the journal", "truncated", nil},
 	{"node/internal/records maxArchiveBytes", inBytes, "a report that is read", "`ErrReport`", nil},

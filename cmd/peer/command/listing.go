@@ -32,8 +32,7 @@ func (c *call) withListing(what string, read func(context.Context, *recipes.Clie
 	return c.withClient(what, func(_ context.Context, client *recipes.Client) error {
 		ctx, cancel := context.WithCancel(c.ctx)
 		defer cancel()
-		out := &listing{c: c, timeout: cmp.Or(c.flags.Duration("timeout"), math.MaxInt64)}
-		out.timer = time.AfterFunc(out.timeout, cancel)
+		out := c.newListing(cancel)
 		defer out.timer.Stop()
 		err := read(ctx, client, out)
 		out.flush()
@@ -48,13 +47,28 @@ func (c *call) withListing(what string, read func(context.Context, *recipes.Clie
 			return err
 		case err != nil:
 			return c.requestError(ctx, what, err)
-		case c.format() == "json" && out.count > 0:
-			return c.printf("\n]\n")
-		case c.format() == "json":
-			return c.printf("[]\n")
 		}
-		return nil
+		return out.finish()
 	})
+}
+
+// newListing returns a listing that calls onTimeout if a page takes longer than --timeout.
+func (c *call) newListing(onTimeout func()) *listing {
+	timeout := cmp.Or(c.flags.Duration("timeout"), math.MaxInt64)
+	return &listing{c: c, timeout: timeout, timer: time.AfterFunc(timeout, onTimeout)}
+}
+
+// finish prints the rest of a complete list.
+func (l *listing) finish() error {
+	switch {
+	case l.c.format() != "json":
+	case l.count > 0:
+		l.page.WriteString("\n]\n")
+	default:
+		l.page.WriteString("[]\n")
+	}
+	l.flush()
+	return l.err
 }
 
 func (l *listing) addText(text string) {
@@ -62,7 +76,7 @@ func (l *listing) addText(text string) {
 	l.count++
 }
 
-// addJSON adds v to an indented array, which withListing closes.
+// addJSON adds v to an indented array, which finish closes.
 func (l *listing) addJSON(v any) {
 	var element bytes.Buffer
 	l.err = cmp.Or(l.err, writeJSON(&element, v, "  "))

@@ -9,9 +9,10 @@ import (
 )
 
 const (
-	rollBackRows   = "rollback" // the value of Options.Tables
-	maxNamedTables = 10
-	selectionHint  = "name what you want to repair, with --setting NAME, --key KEY or --prefix PREFIX"
+	rollBackRows    = "rollback" // the value of Options.Tables
+	maxNamedTables  = 10
+	selectionHint   = "name what you want to repair, with --setting NAME, --key KEY or --prefix PREFIX"
+	unnamedRowsHint = "name those that belong to the named rows too, such as an index's; find them with peer kv ls -o json --snapshot FILE"
 )
 
 // Check checks Tables and Only.
@@ -39,7 +40,12 @@ func selectionError(err error) error {
 		"correct the name, or choose another snapshot; a dry run without names lists what differs")
 }
 
-func rowsDifferProblem(rows *keyrestore.RowsError) problem.Problem {
+func describeUnnamedRows(tables []string) string {
+	return "rows that are not named also differ from the snapshot, in these tables: " + problem.JoinAbbreviated(tables, maxNamedTables)
+}
+
+// rowsDifferProblem explains the refusal. named says that the restore has names.
+func rowsDifferProblem(rows *keyrestore.RowsError, named bool) problem.Problem {
 	p := problem.Problem{
 		Code: "restore-tables",
 		What: "nothing was restored, because the rows of these tables differ from the snapshot: " + problem.JoinAbbreviated(rows.Tables, maxNamedTables),
@@ -48,6 +54,13 @@ func rowsDifferProblem(rows *keyrestore.RowsError) problem.Problem {
 	}
 	if rows.Others != "" {
 		p.Why += "; these differ too: " + rows.Others
+	}
+	if named {
+		p.Do = "add --tables rollback to restore the named rows"
+	}
+	if rows.Unnamed != nil {
+		p.Why += "; " + describeUnnamedRows(rows.Unnamed)
+		p.Do += "; of the other rows, " + unnamedRowsHint
 	}
 	return p
 }
@@ -61,7 +74,7 @@ func leasedKeyProblem(lease *keyrestore.LeaseError) problem.Problem {
 	}
 	if lease.InSnapshot {
 		p.Why = "a restore by name cannot bring back the lease, and without it the key would never expire"
-		p.Do = `choose another snapshot; or read the value as "Test a backup" in docs/disks.md says, and put it again`
+		p.Do = "choose another snapshot; or read the value with peer kv get " + problem.QuoteArg(lease.Key) + " --snapshot FILE, and put it again"
 	}
 	return p
 }

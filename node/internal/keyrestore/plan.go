@@ -20,7 +20,6 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/settingform"
 )
 
@@ -93,15 +92,15 @@ type view struct {
 type plan struct {
 	conds    []*pb.Compare
 	ops      []*pb.RequestOp
-	keys     []change // the plain keys that differ
-	settings []change
+	keys     []Change // the plain keys that differ
+	settings []Change
 	skipped  []string // see Store.spareLeased
 }
 
-// A change names a key or a setting that a plan writes.
-type change struct {
-	name    string
-	deleted bool
+// A Change names a key or a setting that a restore writes or deletes.
+type Change struct {
+	Name             string
+	Setting, Deleted bool
 }
 
 func (p plan) countChanges() int { return len(p.keys) + len(p.settings) }
@@ -109,25 +108,26 @@ func (p plan) countChanges() int { return len(p.keys) + len(p.settings) }
 // maxNamed limits each list of names in a message.
 const maxNamed = 20
 
-// describe names what the plan changes. It shows no value.
-func (p plan) describe() string {
+// listChanges returns what the plan changes, and a text that names the first of each kind. Deletions come first, since
+// an operator expects them least. Neither shows a value.
+func (p plan) listChanges() (all []Change, text string) {
 	var parts []string
-	add := func(kind string, changes []change) {
+	add := func(kind string, changes []Change, deleted bool) {
 		var names []string
 		for _, c := range changes {
-			name := fmt.Sprintf("%.100q", c.name)
-			if c.deleted {
-				name += " (deleted)"
+			if c.Deleted == deleted {
+				all, names = append(all, c), append(names, c.Name)
 			}
-			names = append(names, name)
 		}
 		if len(names) > 0 {
-			parts = append(parts, kind+" "+problem.JoinAbbreviated(names, maxNamed))
+			parts = append(parts, kind+" "+quoteNames(names))
 		}
 	}
-	add("settings", p.settings)
-	add("keys", p.keys)
-	return strings.Join(parts, "; ")
+	add("deleted settings", p.settings, true)
+	add("deleted keys", p.keys, true)
+	add("settings", p.settings, false)
+	add("keys", p.keys, false)
+	return all, strings.Join(parts, "; ")
 }
 
 // differences returns the plain keys that must be put and deleted, in order.
@@ -150,7 +150,7 @@ func differences(want map[string]string, current view) (put, del []string) {
 // newPlan returns a plan without operations, which names these keys.
 func newPlan(put, del []string) (p plan) {
 	for i, key := range slices.Concat(put, del) {
-		p.keys = append(p.keys, change{name: key, deleted: i >= len(put)})
+		p.keys = append(p.keys, Change{Name: key, Deleted: i >= len(put)})
 	}
 	return p
 }
@@ -174,11 +174,22 @@ func planChanges(want map[string]string, current view) plan {
 // planAll puts each wanted key and deletes each range between them, whatever others write meanwhile. It changes no key
 // that has a lease. Such a key could be a lock of etcd's own clients, and deleting it would give the lock to a second caller.
 func planAll(want map[string]string, current view) plan {
+	return planRanges(want, current, (*plan).replaceRange)
+}
+
+// planAllAmidLeases is planAll for a store in which keys with a lease keep appearing outside tables, wherever that is.
+// Its transaction is larger.
+func planAllAmidLeases(want map[string]string, current view) plan {
+	return planRanges(want, current, (*plan).replaceExpiringRange)
+}
+
+// planRanges uses replaceExpiringRange for the tables that have rows with a TTL, and replaceOther for the rest.
+func planRanges(want map[string]string, current view, replaceOther func(*plan, keyRange, []string, map[string]string, view)) plan {
 	p := newPlan(differences(want, current))
 	keys := sortedKeys(want, current)
 	expiring, others := splitRanges(current.ranges, tablesWithLeases(current).ranges())
 	for _, r := range others {
-		p.replaceRange(r, r.filter(keys), want, current)
+		replaceOther(&p, r, r.filter(keys), want, current)
 	}
 	for _, r := range expiring {
 		p.replaceExpiringRange(r, r.filter(keys), want, current)
@@ -212,9 +223,13 @@ func (p *plan) replaceRange(r keyRange, keys []string, want map[string]string, c
 	p.conds = append(p.conds, cmpNoLease(keyRange{free, r.end}))
 }
 
-// replaceExpiringRange restores a table that has rows with a TTL. Programs add such rows with each request, so the
-// condition of replaceRange would never hold. Each operation checks its own keys instead. That misses a new row without
-// a TTL directly beside a new row with one; the second read of Run finds it.
+// minLeasedRun is the number of adjacent keys with a lease that one condition covers, so that they do not enlarge the
+// transaction. The condition fails if all of them expire meanwhile.
+const minLeasedRun = 100
+
+// replaceExpiringRange restores a range that has keys with a TTL. Programs add such keys with each request, so the
+// condition of replaceRange would never hold. Each operation checks its own keys instead. That misses a new key without
+// a TTL directly beside a new key with one; the second read of Run finds it.
 func (p *plan) replaceExpiringRange(r keyRange, keys []string, want map[string]string, current view) {
 	isRestored := func(key string) bool {
 		_, wanted := want[key]
@@ -225,9 +240,21 @@ func (p *plan) replaceExpiringRange(r keyRange, keys []string, want map[string]s
 		return
 	}
 	gap := r.from
-	for _, key := range keys {
+	for i, key := range keys {
+		if key < gap { // a run has covered it
+			continue
+		}
 		if gap < key {
 			p.addUnlessLeased(keyRange{gap, key}, deleteOp(keyRange{gap, key}))
+		}
+		run := keys[i:]
+		if end := slices.IndexFunc(run, isRestored); end >= 0 {
+			run = run[:end]
+		}
+		if len(run) >= minLeasedRun {
+			gap = run[len(run)-1] + "\x00"
+			p.conds = append(p.conds, cmpLease(keyRange{key, gap}, pb.Compare_NOT_EQUAL))
+			continue
 		}
 		gap = key + "\x00"
 		op := deleteOp(keyRange{from: key})
@@ -275,7 +302,7 @@ func (p *plan) addSettings(want map[string]string, current view, head settingfor
 		next.As = live.As
 		next.Deleted = old.Deleted
 		name, _ := url.PathUnescape(strings.TrimSuffix(strings.TrimPrefix(key, settingform.CurrentRoot), "/now"))
-		p.settings = append(p.settings, change{name: name, deleted: old.Deleted})
+		p.settings = append(p.settings, Change{Name: name, Setting: true, Deleted: old.Deleted})
 		if mark := settingform.SecretMarkKey(key); want[mark] != "" && current.keys[mark] == nil { // a secret value comes back as secret
 			p.ops = append(p.ops, putOp(mark, want[mark]))
 		}

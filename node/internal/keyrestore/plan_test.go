@@ -87,7 +87,8 @@ func checkPlans(t *testing.T, names []string) {
 					current.keys[key] = kv
 				}
 			}
-			for all, p := range map[bool]plan{false: planChanges(want, current), true: planAll(want, current)} {
+			for rank, planner := range planners {
+				p, all := planner(want, current), rank > 0
 				for write := range 2*len(names) + 1 {
 					before, lease := maps.Clone(current.keys), int64(write%2)
 					if write < 2*len(names) {
@@ -98,7 +99,7 @@ func checkPlans(t *testing.T, names []string) {
 					}
 					after := maps.Clone(before)
 					if !apply(t, p, after) {
-						if write == 2*len(names) || (all && lease == 0 && len(tablesWithLeases(current)) == 0) {
+						if write == 2*len(names) || (lease == 0 && rank == 1 && len(tablesWithLeases(current)) == 0) {
 							t.Fatalf("want %q, store %v, write %d: refused without need", want, current.keys, write)
 						}
 						continue

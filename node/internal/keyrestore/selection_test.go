@@ -36,7 +36,7 @@ func TestSelection(t *testing.T) {
 			"k": "old", "k2": "old", "app/": "old", "app/1": "old", "app/sub/1": "old", "apple": "old"}, s.Only)
 		putAll(t, s.Client, settingKey("a%2Ftax"), version(2, "190"), settingKey("counter"), version(2, "50"),
 			"k", "new", "k2", "new", "app/", "old", "app/1", "new", "app/2", "new", "apple", "new", "other", "new")
-		const changes = `settings "a/tax"; keys "app/1", "app/sub/1", "k", "app/2" (deleted)`
+		const changes = `deleted keys "app/2"; settings "a/tax"; keys "app/1", "app/sub/1", "k"`
 		if res, err := s.DryRun(t.Context(), want); err != nil || res.Changes != changes {
 			t.Errorf("%+v, %v", res, err)
 		}

@@ -28,11 +28,15 @@ const (
 )
 
 const (
-	maxDiffTries    = 5 // the first tries, which write only what differs
+	triesPerPlanner = 5 // see planners
 	maxTries        = 20
 	pageSize        = 5_000
 	proposalTimeout = 15 * time.Second // after this time a proposal counts as lost
 )
+
+// planners are in the order in which Run tries them. Each tolerates more concurrent writes than the one before it, and
+// needs a larger transaction.
+var planners = []func(map[string]string, view) plan{planChanges, planAll, planAllAmidLeases}
 
 // outcomeKey is written by each try, and records whether the try succeeded. Each try requires that the key
 // still has the revision that was read before. So only one write can follow that revision, and an
@@ -60,7 +64,8 @@ type Store struct {
 	Only *Selection // if not nil, the snapshot must have only the keys that it needs
 	Undo bool       // the snapshot is the state before an earlier restore
 
-	Leased map[string]bool // the keys that had a lease in the snapshot
+	Leased       map[string]bool // the keys that had a lease in the snapshot
+	ScanSnapshot Scan            // DryRun needs it if Only names rows
 
 	committed bool // a transaction has taken effect, so rows that differ are newer than the restore
 }
@@ -68,13 +73,16 @@ type Store struct {
 // A Result counts what differs, or what was rolled back.
 type Result struct {
 	Keys, Settings int
-	Changes        string // their names, for display
-	Skipped        string // for display, the keys that stay because only the snapshot or only the store has them on a lease
-	Revision       int64  // of the first transaction that took effect; 0 if none did
+	List           []Change // all of them, deletions first
+	Changes        string   // the first names, for display
+	UnnamedRows    []string // of DryRun: the tables in which rows differ that Only does not name
+	Skipped        string   // for display, the keys that stay because only the snapshot or only the store has them on a lease
+	Revision       int64    // of the first transaction that took effect; 0 if none did
 }
 
 func (p plan) result(revision int64) Result {
-	return Result{Keys: len(p.keys), Settings: len(p.settings), Changes: p.describe(), Skipped: quoteNames(p.skipped), Revision: revision}
+	list, text := p.listChanges()
+	return Result{Keys: len(p.keys), Settings: len(p.settings), List: list, Changes: text, Skipped: quoteNames(p.skipped), Revision: revision}
 }
 
 // DryRun reports what Run would roll back, and rejects what Run would reject.
@@ -87,7 +95,16 @@ func (s Store) DryRun(ctx context.Context, want map[string]string) (Result, erro
 		return Result{}, err
 	}
 	p, err := s.plan(want, current, planChanges)
-	return p.result(0), err
+	res := p.result(0)
+	rows, rowsDiffer := errors.AsType[*RowsError](err)
+	switch {
+	case s.Only == nil:
+	case rowsDiffer:
+		rows.Unnamed, _ = s.findUnnamedRows(ctx, want, current) // the refusal stands in any case
+	case err == nil:
+		res.UnnamedRows, err = s.findUnnamedRows(ctx, want, current)
+	}
+	return res, err
 }
 
 // Run makes the store equal to want, which has only restorable keys. It returns nil once it has
@@ -99,13 +116,11 @@ func (s Store) Run(ctx context.Context, want map[string]string) (res Result, err
 		if err != nil {
 			return res, err
 		}
-		planner := planChanges
-		if try >= maxDiffTries {
-			planner = planAll
-		}
-		p, err := s.plan(want, current, planner)
-		if errors.Is(err, ErrTooLarge) && try >= maxDiffTries {
-			p, err = s.plan(want, current, planChanges) // the store is too large for planAll
+		var p plan
+		for _, planner := range slices.Backward(planners[:min(1+try/triesPerPlanner, len(planners))]) {
+			if p, err = s.plan(want, current, planner); !errors.Is(err, ErrTooLarge) {
+				break
+			}
 		}
 		if err != nil || p.countChanges() == 0 {
 			return res, err
@@ -169,7 +184,8 @@ func (s Store) plan(want map[string]string, current view, planner func(map[strin
 	}
 	switch size := proto.Size(&pb.TxnRequest{Compare: p.conds, Success: p.ops}); {
 	case len(differing) > 0:
-		return plan{}, &RowsError{Tables: differing, Others: p.describe()}
+		_, others := p.listChanges()
+		return plan{}, &RowsError{Tables: differing, Others: others}
 	case p.countChanges() > MaxKeys || len(p.ops) > 3*MaxKeys || size > MaxBytes:
 		return p, fmt.Errorf("%w: %d keys with %.1f MiB, and the limits are %d and %d MiB", ErrTooLarge,
 			p.countChanges(), float64(size)/(1<<20), MaxKeys, MaxBytes>>20)

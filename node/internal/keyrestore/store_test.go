@@ -3,6 +3,7 @@ package keyrestore_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -88,4 +89,48 @@ func TestTooLarge(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// Before each try, a program adds keys with a TTL, wherever their slashes are. Many more of them exist already.
+func TestRestoreAmidNewLeasedKeys(t *testing.T) {
+	for _, tt := range []struct{ prefix, permanent, leased string }{
+		{"/app/", "/app/routes/%d", "/app/sessions/%d"},
+		{"/app/", "/app/users/%d/name", "/app/users/%d/token"},
+		{"//", "//%d", "//%d/x/y"},
+		{"", "route%d", "session%d"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s, send := store(t)
+			if tt.prefix != "" {
+				s.Only = &keyrestore.Selection{Prefixes: []string{tt.prefix}}
+			}
+			lease, err := s.Client.Grant(t.Context(), 3600)
+			if err != nil {
+				t.Fatal(err)
+			}
+			added := 0
+			addLeased := func() error {
+				added++
+				_, err := s.Client.Put(t.Context(), fmt.Sprintf(tt.leased, added), "live", clientv3.WithLease(lease.ID))
+				return err
+			}
+			for range 300 {
+				if err := addLeased(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			spoilt, newer := fmt.Sprintf(tt.permanent, 1), fmt.Sprintf(tt.permanent, 2)
+			putAll(t, s.Client, spoilt, "new", newer, "new")
+			var ops int
+			s.Propose = func(ctx context.Context, txn *pb.TxnRequest) error {
+				ops = len(txn.Success[0].GetRequestTxn().Success)
+				return errors.Join(addLeased(), send(ctx, txn))
+			}
+			_, err = s.Run(t.Context(), map[string]string{spoilt: "old"})
+			left, _ := s.Client.TimeToLive(t.Context(), lease.ID, clientv3.WithAttachedKeys())
+			if err != nil || value(t, s.Client, spoilt) != "old" || value(t, s.Client, newer) != "" || len(left.Keys) != added || ops > 20 {
+				t.Errorf("%+v: %d of %d leased keys are left, after %d operations; %v", tt, len(left.Keys), added, ops, err)
+			}
+		})
+	}
 }

@@ -12,8 +12,9 @@ import (
 
 // A RowsError names the tables whose rows differ, in order.
 type RowsError struct {
-	Tables []string
-	Others string // what else differs, for display
+	Tables  []string
+	Others  string   // what else differs, for display
+	Unnamed []string // see Result.UnnamedRows
 }
 
 func (e *RowsError) Error() string {
