@@ -159,3 +159,20 @@ func TestRestoreOfUnreadable(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A member retains the data that a raft snapshot replaces even if snapshots are off, so it must delete them then too.
+func TestRetainedCopyYieldsSpace(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	if !testenv.InOwnMounts(t) {
+		return
+	}
+	dir := testenv.ShortDir(t)
+	testenv.Mount(t, dir, "size=250M,mode=0700")
+	n := start(t, node.Config{DataDir: dir, Snapshots: node.Snapshots{Every: -1}})
+	retained := dir + "/snapshots/former/4000000000000029-20270108T1950.db"
+	if err := errors.Join(os.MkdirAll(filepath.Dir(retained), 0o700), os.WriteFile(retained, []byte("old"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the copy is deleted", n, func() bool { _, err := os.Stat(retained); return err != nil })
+}
