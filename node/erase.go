@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
@@ -23,8 +24,8 @@ type Erased struct {
 
 // Erase is the factory reset of a stopped node. It deletes the node's data, WAL, retained data, snapshots, files,
 // journal, pairing and the secret in DataDir. That cannot be undone. The next start is like the first one.
-// Erase uses only cfg.DataDir, cfg.WALDir and cfg.Files.Dir; if WALDir is empty, it uses the WAL directory that
-// the node has recorded. The error wraps [ErrInUse] if a node runs there.
+// Erase uses only cfg.DataDir, cfg.WALDir and cfg.Files.Dir; the last two may be empty, since the node records them
+// at each start. The error wraps [ErrInUse] if a node runs there.
 //
 // Erase deletes only names that a node makes, so the program's own files in these directories stay. It
 // refuses a directory in which no node has run, and a WAL or files that a node in another existing directory has used
@@ -66,8 +67,15 @@ func Erase(cfg Config, o EraseOptions) (Erased, error) {
 		return Erased{}, err
 	}
 	defer lock.Unlock()
-	if dir.FilesDir != "" && dir.FilesDir != dir.Path {
-		unlock, err := datadir.LockFiles(dir.FilesDir)
+	for _, files := range dir.ExternalFilesDirs() {
+		if files == dir.Path {
+			continue
+		}
+		if _, err := os.Stat(files); err != nil {
+			return Erased{}, datadir.Refuse("the node's files in "+files+" cannot be reached, so nothing was erased", err.Error(),
+				"mount their disk; if it is permanently gone, try again after: mkdir -p "+problem.ShellQuote(files), err)
+		}
+		unlock, err := datadir.LockFiles(files)
 		if err != nil {
 			return Erased{}, err
 		}

@@ -32,7 +32,7 @@ func resetCommand() *cli.Command {
 			&cli.BoolFlag{Name: "yes", Usage: "confirm --erase", DisableDefaultText: true},
 			&cli.StringFlag{
 				Name:      "files-dir",
-				Usage:     "for --erase: the node's files.dir is `DIR`; needed unless the default configuration file has it",
+				Usage:     "for --erase: the node's files.dir is `DIR`; needed only if the node did not record it",
 				TakesFile: true,
 			},
 		},
@@ -110,8 +110,8 @@ func (c *call) erase(cfg node.Config) error {
 	return nil
 }
 
-// configuredFiles returns files.dir from a configuration file, if the file belongs to the node in dir. The node does
-// not record that directory. A bad configuration is not an error: a node that cannot start must still be erasable.
+// configuredFiles returns files.dir from a configuration file, if the file belongs to the node in dir. Version 1.6
+// did not record that directory. A bad configuration is not an error: a node that cannot start must still be erasable.
 func configuredFiles(file, dir string) string {
 	s := &daemonConfig{origins: map[string]string{}, configFile: file}
 	text, err := readConfig(file)

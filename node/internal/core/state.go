@@ -24,8 +24,10 @@ func (c *Core) saveSingleState() error {
 	cluster, member := c.Runner.IDs()
 	s := &c.state
 	unchanged := s.EtcdCluster == cluster && s.EtcdMember == member && s.WALDir == c.cfg.WALDir
+	filesMoved := s.FilesDir != c.Dir.FilesDir
+	s.FilesDir = c.Dir.FilesDir
 	if s.Started && s.Member && unchanged {
-		if !c.Dir.StateCopyMatches() {
+		if filesMoved || !c.Dir.StateCopyMatches() {
 			if err := c.saveState(); err != nil { // a node must start on a full disk too
 				c.Log.Warn("write both copies of the state file", "err", err)
 			}
