@@ -39,7 +39,7 @@ func TestOperations(t *testing.T) {
 	pause, rebuild := find("Pause voter replacement"), len(recovery)-1
 	sections = slices.Concat(sections[:pause], recovery[:rebuild], sections[pause:pause+1], recovery[rebuild:], sections[pause+1:])
 	// The restores in a running cluster come last, where it has three voters.
-	for _, title := range []string{"Restore a running cluster", "Repair a setting"} {
+	for _, title := range []string{"Restore a running cluster", "Repair a setting", "Bring back a deleted row"} {
 		i := find(title)
 		sections = slices.Concat(sections[:i], sections[i+1:], sections[i:i+1])
 	}
@@ -77,6 +77,11 @@ func (h *hosts) runSections(sections []string) {
 		"Repair a setting": func() {
 			h.run("peer setting set tax 19\npeer kv put licence 1234\npeer kv put routes/default 10.0.0.1")
 			h.saved = strings.TrimSpace(h.peer([]string{"peer", "snapshot", "save"}))
+		},
+		"Bring back a deleted row": func() {
+			h.run("peer kv put users/7 ann\npeer kv put emails/ann@example.com 7")
+			h.saved = strings.TrimSpace(h.peer([]string{"peer", "snapshot", "save"}))
+			h.run("peer kv del users/7\npeer kv del emails/ann@example.com")
 		},
 	}
 	after := map[string]string{
