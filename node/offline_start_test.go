@@ -2,24 +2,26 @@ package node_test
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
 // unreachablePeersConfig configures one node of three, whose peers have addresses that are reserved for documentation.
-func unreachablePeersConfig(t *testing.T, env ...string) processConfig {
+func unreachablePeersConfig(t *testing.T) processConfig {
 	t.Helper()
 	c, _ := toProcessConfig(t, clusterConfigs(t, 1)[0])
 	c.Join = nil
 	for i := range 3 {
 		c.Join = append(c.Join, fmt.Sprintf("192.0.2.%d:%d", i+1, c.BasePort))
 	}
-	c.Advertise, c.Env = "192.0.2.1", env
+	c.Advertise = "192.0.2.1"
 	c.Under = ownNetwork(t, "ip address add 192.0.2.1/32 dev lo") // so no packet leaves this machine
 	return c
 }
@@ -79,32 +81,35 @@ func TestStartWithoutANetwork(t *testing.T) {
 	}
 }
 
-// An HTTP proxy in the environment would intercept peer traffic.
+// A cluster forms, and admits a node, although the environment names a proxy that leads nowhere. Go exempts loopback
+// from a proxy, and reads the environment once, so the test runs itself in a network of its own.
 func TestProxyInTheEnvironment(t *testing.T) {
 	t.Parallel()
-	for _, tt := range []struct {
-		no   string
-		want []string
-	}{
-		{"", []string{"add 192.0.2.2,192.0.2.3 to NO_PROXY", "proxy.corp:3128"}},
-		{"192.0.2.2", []string{"data for 192.0.2.3 would go", "add 192.0.2.3 to NO_PROXY"}},
-		{"192.0.2.0/24", nil},
-	} {
-		t.Run(tt.no, func(t *testing.T) {
-			t.Parallel()
-			r, _ := startProcess(t, unreachablePeersConfig(t, "HTTPS_PROXY=http://user:hunter2@proxy.corp:3128", "NO_PROXY="+tt.no))
-			awaitRemoteStatus(t, "the proxy problem is as expected", r, func(s node.Status) bool {
-				i := slices.IndexFunc(s.Problems, func(p node.Problem) bool { return p.Code == "proxy" })
-				if i < 0 {
-					return tt.want == nil && len(s.Problems) > 0
-				}
-				for _, w := range tt.want {
-					if !strings.Contains(s.Problems[i].String()+s.Problems[i].Do, w) {
-						return false
-					}
-				}
-				return tt.want != nil && !strings.Contains(s.Problems[i].String(), "hunter2")
-			})
-		})
+	testenv.Long(t)
+	const proxy, address = "http://127.0.0.1:1", "192.0.2.1"
+	if os.Getenv("HTTPS_PROXY") != proxy {
+		under := ownNetwork(t, "ip address add "+address+"/32 dev lo")
+		under[len(under)-1] += " -test.run=" + t.Name()
+		child := exec.CommandContext(t.Context(), under[0], append(under[1:], os.Args[0])...)
+		child.Env = append(os.Environ(), "HTTPS_PROXY="+proxy, "NO_PROXY=", "no_proxy=")
+		if out, err := child.CombinedOutput(); err != nil || !strings.Contains(string(out), "PASS") {
+			t.Errorf("%v: %s", err, out)
+		}
+		return
 	}
+	cfgs := clusterConfigs(t, 4)
+	var join []string
+	for _, c := range cfgs[:3] {
+		join = append(join, fmt.Sprintf("%s:%d", address, c.BasePort))
+	}
+	var nodes []*node.Node
+	for i, c := range cfgs {
+		c.Join, c.Advertise = join, address
+		n := must(node.Start(t.Context(), c))
+		defer n.Close()
+		if nodes = append(nodes, n); i >= 2 {
+			putKey(t, n, "k")
+		}
+	}
+	eventually(t, "the fourth node has a replica", nodes[3], func() bool { return nodes[3].Status().Etcd.Applied > 0 })
 }
