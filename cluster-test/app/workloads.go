@@ -28,6 +28,7 @@ var Workloads = []Workload{
 	{Name: "kv", start: newKV, Judge: judge.KV},
 	{Name: "keys", start: newTree, Judge: judge.Keys},
 	{Name: "bank", start: newBank, Judge: judge.Bank},
+	{Name: "views", start: newViews, Judge: judge.Views},
 	{Name: "setting", start: newSettings, Judge: judge.Settings},
 	{Name: "schedule", start: newSchedules, Judge: judge.Schedules},
 	{Name: "files", start: newFiles, Judge: judge.Files},

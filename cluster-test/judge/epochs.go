@@ -50,6 +50,10 @@ var lossEffects = map[string]lossEffect{
 	Limit:         {minScope: scopeData, write: true},
 	Voters:        {minScope: scopeData, reset: true},
 
+	RowWrite:       {minScope: scopeData, write: true},
+	ViewRead:       {minScope: scopeData, reset: true},
+	CachedViewRead: {minScope: scopeData, reset: true, cached: true},
+
 	Acquire:       {minScope: scopeFences},
 	HolderSample:  {minScope: scopeFences},
 	Release:       {minScope: scopeFences},
