@@ -19,23 +19,23 @@ type tableCache struct {
 	keys   keysCache
 	prefix string
 
-	mu       sync.RWMutex
-	latest   *keyTree              // the state to which found belongs; nil while that changes
-	found    map[string]any        // the *decodedRow of each row that View.Get has read, by its key without the prefix
-	builders map[any]*indexBuilder // by *Index
+	mu      sync.RWMutex
+	latest  *keyTree       // the state to which found belongs; nil while that changes
+	found   map[string]any // the *decodedRow of each row that View.Get has read, by its key without the prefix
+	indexes map[any]any    // the *indexState of each *Index
 }
 
 // A tableSnapshot is an immutable state of a tableCache.
 type tableSnapshot struct {
 	keysSnapshot
-	table   *tableCache
-	indexes *sync.Map // the *indexTree of each *Index that was used with this state
+	table      *tableCache
+	oldIndexes *sync.Map // an *indexTree for each *indexState that had passed this state when it was queried
 }
 
 func newTableCache(v *session.View) *session.Cache[tableSnapshot] {
 	v.TrackProgress()
 	return session.NewCache(v, fmt.Sprintf("table %q", tableform.TableOf(v.Prefix)), &tableCache{
-		keys: keysCache{epochs: &v.Engine.Epochs, tree: newKeyTree()}, prefix: v.Prefix, found: map[string]any{}, builders: map[any]*indexBuilder{},
+		keys: keysCache{epochs: &v.Engine.Epochs, tree: newKeyTree()}, prefix: v.Prefix, found: map[string]any{}, indexes: map[any]any{},
 	})
 }
 
@@ -71,7 +71,7 @@ func (c *tableCache) Apply(events []*clientv3.Event) time.Duration {
 
 // Publish publishes the current rows.
 func (c *tableCache) Publish(s *session.State[tableSnapshot]) {
-	s.Data = tableSnapshot{keysSnapshot: c.keys.snapshot(), table: c, indexes: new(sync.Map)}
+	s.Data = tableSnapshot{keysSnapshot: c.keys.snapshot(), table: c, oldIndexes: new(sync.Map)}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.latest = s.Data.tree
@@ -90,28 +90,34 @@ type decoding struct {
 	next *decoding
 }
 
-// findRow returns a row, or nil if it does not exist. In the latest state, a repeated read avoids the tree.
-func (t *Table[T]) findRow(s *tableSnapshot, key string) (*decodedRow[T], error) {
+// findRow returns a row, and assigns its value; or nil if it does not exist. In the latest state, a repeated read avoids
+// the tree.
+func (t *Table[T]) findRow(s *tableSnapshot, key string, value *T) (*decodedRow[T], error) {
 	c := s.table
 	c.mu.RLock()
-	row, isLatest := c.found[key], c.latest == s.tree
-	c.mu.RUnlock()
-	if row, ok := row.(*decodedRow[T]); ok && isLatest {
+	found, isLatest := c.found[key], c.latest == s.tree
+	if row, ok := found.(*decodedRow[T]); ok && isLatest {
+		*value = row.value // before the unlock, so the processor fetches the key and the row at once
+		c.mu.RUnlock()
 		return row, nil
 	}
+	c.mu.RUnlock()
 	e, exists := s.tree.Get(keyEntry{key: t.prefix + key})
 	if !exists {
 		return nil, nil
 	}
-	decoded, err := t.decodeOnce(e)
-	if err == nil && row == nil && isLatest {
+	row, err := t.decodeOnce(e)
+	if err != nil {
+		return nil, err
+	}
+	if *value = row.value; found == nil && isLatest {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.latest == s.tree {
-			c.found[decoded.key] = decoded
+			c.found[row.key] = row
 		}
 	}
-	return decoded, err
+	return row, nil
 }
 
 // decodeOnce decodes an entry, unless that has succeeded before.

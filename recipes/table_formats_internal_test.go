@@ -46,7 +46,7 @@ func FuzzCursor(f *testing.F) {
 		f.Add(seed, true)
 	}
 	f.Fuzz(func(t *testing.T, text string, reverse bool) {
-		whole := Range[int, string]{index: &indexTree[int]{}, from: encodeIndexKey("a"), end: encodeIndexKey("c")}
+		whole := Range[int, string]{index: &indexState[int]{}, from: encodeIndexKey("a"), end: encodeIndexKey("c")}
 		r := whole
 		if err := r.resume(PageOptions{Cursor: text, Reverse: reverse}); err == nil && (r.from < whole.from || r.end > whole.end) {
 			t.Errorf("the range is now %q to %q", r.from, r.end)

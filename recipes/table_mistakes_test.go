@@ -107,7 +107,7 @@ func TestIndexWithNaNAndPanic(t *testing.T) {
 		noError(t, errors.Join(putCamera(ctx, v, "nan", camera{}), putCamera(ctx, v, "one", camera{Seen: 1, Tags: []string{"x"}})))
 		func() {
 			defer func() { _ = recover() }()
-			camerasOf(v).View(ctx).Find(firstTag, "x")
+			_, _ = camerasOf(v).View(ctx).Find(firstTag, "x").Count()
 			t.Error("no panic")
 		}()
 		checkRange(t, camerasOf(v).View(ctx).Find(share, true).From(math.Inf(-1)), []string{"one"})
