@@ -38,6 +38,9 @@ type ClientConfig struct {
 	// NextLeader returns the cluster RPC address of the leader that follows the one at was, if the member
 	// that serves this node knows it. Only that node is asked then. NextLeader may be nil.
 	NextLeader func(ctx context.Context, was netip.AddrPort) (netip.AddrPort, bool)
+	// OtherLeader returns the cluster RPC address of the leader, if the member that serves this node names another
+	// than the one at that address. A former leader whose disk hangs still claims to lead. OtherLeader may be nil.
+	OtherLeader func(ctx context.Context, than netip.AddrPort) (netip.AddrPort, bool)
 	// Local reports whether an address belongs to this machine.
 	Local func(netip.Addr) bool
 	// Save keeps the members' addresses for the next start, and for the node's guard process.
@@ -119,7 +122,7 @@ func (c *Client) run(ctx context.Context) {
 		start := time.Now()
 		at, hasLeader := c.leader()
 		if hasLeader && !all { // ask only the leader: a thousand clients then send a hundred requests a second
-			c.probe(ctx, []netip.AddrPort{at})
+			c.probe(ctx, withOtherLeader(ctx, at, c.cfg.OtherLeader))
 			_, hasLeader = c.leader()
 			if !hasLeader && c.cfg.NextLeader != nil {
 				if next, ok := c.cfg.NextLeader(ctx, at); ok {

@@ -2,6 +2,7 @@ package bootstrap
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -140,6 +141,16 @@ func (d *Driver) nextLeaderAddr() (netip.AddrPort, bool) {
 		return netip.AddrPort{}, false
 	}
 	return d.cfg.NextLeader(d.ctx, prev)
+}
+
+// withOtherLeader returns at, and the address of a rival that findOther names. Both are asked, and the higher term wins.
+func withOtherLeader(ctx context.Context, at netip.AddrPort, findOther func(context.Context, netip.AddrPort) (netip.AddrPort, bool)) []netip.AddrPort {
+	if findOther != nil {
+		if other, ok := findOther(ctx, at); ok {
+			return []netip.AddrPort{at, other}
+		}
+	}
+	return []netip.AddrPort{at}
 }
 
 // caller returns how this node identifies itself in requests. A proxy node stays anonymous if gossip shows the leader's

@@ -107,6 +107,14 @@ func (r *route) awaitNewLeader(ctx context.Context, was netip.AddrPort) (netip.A
 	}
 }
 
+// findOtherLeader returns the leader that the upstream reports, unless that is at the given address.
+func (r *route) findOtherLeader(ctx context.Context, than netip.AddrPort) (netip.AddrPort, bool) {
+	ctx, cancel := context.WithTimeout(ctx, queryAllDelay)
+	defer cancel()
+	at, _ := r.resolveLeader(ctx, r.queryUpstream)
+	return at, at.IsValid() && at != than
+}
+
 // dialLeader connects to the reported leader. If that member hangs, the others soon elect a new leader,
 // and dialLeader then gives up.
 func (r *route) dialLeader(ctx context.Context, at netip.AddrPort) (net.Conn, error) {

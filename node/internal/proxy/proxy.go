@@ -63,7 +63,7 @@ func (p *Proxy) Connect(client *rpc.Client) env.Route {
 	limiter := newHandshakeLimiter(client)
 	r := &route{self: p.ID(), client: limiter, list: p.KnownMembers, log: p.Log}
 	p.route = r
-	return env.Route{Probe: limiter.queryUnlimited, NextLeader: r.awaitNewLeader, Facts: r.status}
+	return env.Route{Probe: limiter.queryUnlimited, NextLeader: r.awaitNewLeader, OtherLeader: r.findOtherLeader, Facts: r.status}
 }
 
 const (
