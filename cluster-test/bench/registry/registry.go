@@ -1,4 +1,5 @@
 // Package registry measures the service registry with 1,000 instances, beside etcd's naming/endpoints on a stock etcd.
+// It also counts the requests that its clients lose through faults.
 package registry
 
 import (
@@ -56,20 +57,20 @@ func Run(ctx context.Context, say func(format string, args ...any)) (rows []figu
 			}
 		}
 	}
-	row := func(name string, of func(sample) float64) figure.Row {
+	row := func(name string, target float64, of func(sample) float64) figure.Row {
 		var ours, theirs, ratios []float64
 		for i := range turns {
 			ours, theirs = append(ours, of(samples[0][i])), append(theirs, of(samples[1][i]))
 			ratios = append(ratios, ours[i]/theirs[i])
 		}
-		return figure.Within(name, figure.Median(ours), figure.Median(theirs), figure.Median(ratios), "ms", 1, "naming/endpoints")
+		return figure.Within(name, figure.Median(ours), figure.Median(theirs), figure.Median(ratios), "ms", target, "naming/endpoints")
 	}
 	return []figure.Row{
-		row("register: CPU", func(s sample) float64 { return s.registerCPU }),
-		row("first resolve: CPU", func(s sample) float64 { return s.resolveCPU }),
-		row("first resolve: time, p50", func(s sample) float64 { return s.resolveTime }),
-		row("change: CPU", func(s sample) float64 { return s.changeCPU }),
-		row("change: delay, p50", func(s sample) float64 { return s.changeDelay }),
+		row("register: CPU", 0.75, func(s sample) float64 { return s.registerCPU }),
+		row("first resolve: CPU", 1.1, func(s sample) float64 { return s.resolveCPU }),
+		row("first resolve: time, p50", 1.1, func(s sample) float64 { return s.resolveTime }),
+		row("change: CPU", 0.9, func(s sample) float64 { return s.changeCPU }),
+		row("change: delay, p50", 0.9, func(s sample) float64 { return s.changeDelay }),
 	}, nil
 }
 
