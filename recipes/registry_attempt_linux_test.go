@@ -59,7 +59,8 @@ func newWiredWeb(t *testing.T, http2 bool, h http.HandlerFunc) *wiredWeb {
 		l.Machines[wiredClient].Do(func() { conn, err = net.DialTimeout(network, addr, time.Second) })
 		return conn, err
 	}
-	w.client = &http.Client{Timeout: time.Minute, Transport: w.c.Service("web", recipes.ServiceOptions{Zone: "0"}).RoundTripper(recipes.TransportOptions{Base: base})}
+	service := w.c.Service("web", recipes.ServiceOptions{Zone: "0"})
+	w.client = &http.Client{Timeout: time.Minute, Transport: service.RoundTripper(recipes.TransportOptions{Base: base})}
 	t.Cleanup(w.client.CloseIdleConnections)
 	check(t, w.fetch("GET", "/", nil)) // leaves an idle connection
 	return w
