@@ -213,7 +213,7 @@ func TestMaintenanceMatchReason(t *testing.T) {
 	unlockMaintenance(t, n, true, node.UnlockMaintenanceOptions{Reason: "acme"})
 }
 
-// A node of version 1.4 would ignore the reason.
+// A node without these routes is named as older.
 func TestMaintenanceMatchReasonOnOlderNode(t *testing.T) {
 	t.Parallel()
 	ctx, remote := testContext(t, time.Minute), node.Remote{Socket: filepath.Join(testenv.ShortDir(t), "s")}

@@ -18,7 +18,7 @@ const (
 )
 
 // A txnSizer decides whether takes and settlements may exceed etcd's default limit on operations. Embedded members
-// accept that. Members of 1.5, applications and a plain etcd reject it, without any effect. A nil txnSizer never allows
+// accept that. Applications and a plain etcd reject it, without any effect. A nil txnSizer never allows
 // it.
 type txnSizer struct {
 	engine     *session.Engine

@@ -73,7 +73,7 @@ func TestQueueBacklogNeedsFewWrites(t *testing.T) {
 	})
 }
 
-// An application, a node of version 1.5 and a plain etcd take 128 operations.
+// An application and a plain etcd take 128 operations.
 func TestQueueTakesOnServerWithFewerOps(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		s := w.newLimitedServer()

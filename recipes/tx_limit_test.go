@@ -140,7 +140,7 @@ func TestTxLimits(t *testing.T) {
 	})
 }
 
-// An application, a node of version 1.5 and a plain etcd take 128 operations.
+// An application and a plain etcd take 128 operations.
 func TestTxOnServerWithFewerOps(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c := w.interceptTxns(func(in *pb.TxnRequest, send func() (*pb.TxnResponse, error)) (*pb.TxnResponse, error) {

@@ -105,23 +105,6 @@ func TestAckTxAfterLostLease(t *testing.T) {
 	}
 }
 
-// A take-over by version 1.5 keeps the leases of rows, and drops those of outcomes.
-func TestAckTxOutcomeHasItsOwnLease(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T, w *world) {
-		jobs := recipes.NewQueue[int](w.any, "jobs")
-		ref := must(jobs.Enqueue(w.ctx, 1, recipes.ItemOptions{Retain: time.Minute})).Ref
-		d := must(jobs.Receive(w.ctx, 1))[0]
-		w.wantTxErr(transact(w.ctx, w.any, func(tx *recipes.Tx) {
-			recipes.NewTable[int](w.any, "t").Put(tx, "k", 1, recipes.RowOptions{TTL: time.Minute})
-			d.AckTx(tx)
-		}), nil)
-		leaseOf := func(key string) int64 { return must(w.m.Client().Get(w.ctx, key)).Kvs[0].Lease }
-		if leaseOf("t/k") == leaseOf("/quorate/v1/queue/jobs/outcome/"+ref) {
-			t.Error("a row shares its lease with an outcome")
-		}
-	})
-}
-
 func TestTxWithoutSpaceCostsNoAttempt(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

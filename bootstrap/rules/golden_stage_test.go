@@ -175,7 +175,6 @@ func (s *stage) round(n *actor, w []string) []string {
 func (s *stage) answer(v *rules.View, word, how string) {
 	o := s.node(word)
 	a := rules.NewPeerStatus(o.state, o.own)
-	a.Changes = true
 	if o.state.Member {
 		a.Runs = 1
 		a.Leader = 1

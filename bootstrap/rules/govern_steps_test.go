@@ -162,7 +162,7 @@ func (m *nodeset) status(w *memberWorld, j int, leader rules.RaftID) *rules.Peer
 	base := m.statuses[k]
 	if base == nil {
 		a := rules.NewPeerStatus(m.state(&b), m.own(&b, w.want))
-		a.Changes, a.AtOnce = true, b.left
+		a.AtOnce = b.left
 		base = &a
 		m.statuses[k] = base
 	}

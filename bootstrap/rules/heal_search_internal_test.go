@@ -88,7 +88,6 @@ func (w site) view(i int) View {
 		own := healView(j).Own
 		own.Voters = w.want
 		a := NewPeerStatus(w.state(j), own)
-		a.Changes = true
 		a.History = log(j)
 		a.Heals = b.asks
 		a.NoSpace = b.full

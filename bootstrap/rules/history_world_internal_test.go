@@ -145,7 +145,6 @@ func (w trio) answers() (all [3]*PeerStatus) {
 			continue
 		}
 		a := NewPeerStatus(m.state(i), trioViews[i].Own)
-		a.Changes = true
 		a.History = m.history(i)
 		a.End = uint64(len(m.log))
 		a.CatchUp = m.catchUp

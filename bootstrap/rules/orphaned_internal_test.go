@@ -31,7 +31,7 @@ func orphanView(listed int, statuses ...PeerStatus) View {
 // A node without data follows a cluster that was recreated, but not while its own may only be restarting.
 func TestOrphanJoinsRecreatedCluster(t *testing.T) {
 	old, recreated := Hash{1}, Hash{2}
-	hasLeader, unled := PeerStatus{Member: recreated, Changes: true, Leader: 1}, PeerStatus{Member: recreated, Changes: true}
+	hasLeader, unled := PeerStatus{Member: recreated, Leader: 1}, PeerStatus{Member: recreated}
 	for name, tt := range map[string]struct {
 		view    View
 		unled   time.Duration
@@ -88,7 +88,7 @@ func TestOverdue(t *testing.T) {
 		"applies-long": {nil, true},
 		"copy-silent":  {[]ListEntry{{Node: "d", Learner: true, Silent: 7}}, true},
 	} {
-		v := orphanView(1, PeerStatus{Member: Hash{1}, Changes: true, Runs: 1, Leader: 1, List: tt.list})
+		v := orphanView(1, PeerStatus{Member: Hash{1}, Runs: 1, Leader: 1, List: tt.list})
 		v.Overdue = tt.overdue
 		if p := Decide(State{ID: "served", TargetCluster: Hash{1}}, v); p.Waiting[0].Code != want {
 			t.Errorf("it waits for %v, want %s", p.Waiting, want)

@@ -21,7 +21,6 @@ func TestPeerStatusGolden(t *testing.T) {
 	s.RaftID = 0x10000030390
 	s.Born = "https://10.0.0.1:4782"
 	a := rules.NewPeerStatus(s, rules.Own{Cluster: "acme", Voters: 3, Name: "n1", Version: "1", Advertise: founder(s.ID, "10.0.0.1")})
-	a.Changes = true
 	a.Runs = s.RaftID
 	a.Leader = s.RaftID
 	a.Term = 7

@@ -188,7 +188,6 @@ func (x *search) local(s *slot, state rules.State, data rules.Data) int {
 		return i
 	}
 	a := rules.NewPeerStatus(state, s.own)
-	a.Changes = true
 	if state.Member { // nobody comes or goes in these worlds
 		for _, f := range state.Pledge.Founders {
 			a.List = append(a.List, rules.ListEntry{ID: 1, Node: f.ID, URL: f.PeerURL})

@@ -9,8 +9,8 @@
 // A fixed mark, whose value ends in " fixed", is for a lease that is never renewed. Its TTL counts from the put of the
 // mark, and does not restart at a leader change.
 //
-// Version 1.2 takes a key that ends in its lease for a lock, and waits for that lease in a restore or a take-over. The key
-// of a data mark ends in ".data" instead. Leaders before 1.3 cannot read it.
+// A restore or a take-over takes a key that ends in its lease for a lock, and waits for that lease. The key of a data
+// mark ends in ".data" instead.
 //
 // A leader that does not know marks, or cannot read one, expires the lease later.
 package leasemark

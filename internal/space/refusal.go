@@ -58,19 +58,5 @@ func RefusalOf(err error) (Refusal, bool) {
 			return Refusal{Disk: Disk(info.Reason), Why: info.Metadata["why"], Do: info.Metadata["do"]}, true
 		}
 	}
-	return parseRefusal(received.GRPCStatus().Message())
-}
-
-// parseRefusal reads the text of a member of version 1.5, which sends no details.
-func parseRefusal(message string) (Refusal, bool) {
-	rest, ok := strings.CutPrefix(message, DiskRefusal)
-	r := Refusal{Disk: OwnDisk}
-	r.Why, r.Do, _ = strings.Cut(strings.TrimPrefix(rest, ": "), "; ")
-	switch r.Why {
-	case VoterDisk:
-		r.Disk = SoleVoterDisk
-	case VotersDisks:
-		r.Disk = MajorityDisks
-	}
-	return r, ok
+	return Refusal{Disk: OwnDisk}, strings.HasPrefix(received.GRPCStatus().Message(), DiskRefusal) // the details could not be encoded
 }

@@ -21,15 +21,10 @@ func TestRefusalCrossesGRPC(t *testing.T) {
 	}
 }
 
-// Version 1.5 sends and reads only this text.
-func TestRefusalOfFormerVersion(t *testing.T) {
-	const text = "writes are refused because the disk is nearly full: " +
-		"the voters that have room are no majority, and each voter stores every write; free space"
-	sent := space.StatusError(problem.Refuse(space.MajorityDisks, "leader-space-low", space.DiskRefusal, space.VotersDisks, "free space"))
-	if s := status.Convert(sent); s.Message() != text || s.Code() != codes.ResourceExhausted {
-		t.Errorf("sent %v", sent)
-	}
-	if got, ok := space.RefusalOf(status.Error(codes.ResourceExhausted, text)); !ok || got.Disk != space.MajorityDisks || got.Do != "free space" {
+// Details must be UTF-8, which a path need not be.
+func TestRefusalWithoutDetails(t *testing.T) {
+	sent := space.StatusError(problem.Refuse(space.OwnDisk, "space-low", space.DiskRefusal, "5 MiB are free under /\xff", "free space"))
+	if got, ok := space.RefusalOf(sent); !ok || got != (space.Refusal{Disk: space.OwnDisk}) {
 		t.Errorf("got %+v, %v", got, ok)
 	}
 	if _, ok := space.RefusalOf(status.Error(codes.ResourceExhausted, "too many leases")); ok {

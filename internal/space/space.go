@@ -24,17 +24,9 @@ var (
 	ErrQuotaFull    = fmt.Errorf("the application's quota is exceeded: %w", rpctypes.ErrNoSpace)
 )
 
-// DiskRefusal is the beginning of the error text when a write is refused for a full disk. Version 1.5 recognizes
-// the refusal by this text and the next two, so they must not change.
+// DiskRefusal is the beginning of the error text when a write is refused for a full disk. Other nodes recognize a
+// refusal without details by it, so it must not change.
 const DiskRefusal = "writes are refused because the disk is nearly full"
-
-// VoterDisk is the text that follows DiskRefusal if the cluster has only one voter, and that voter's disk is nearly
-// full. A learner (a member without a vote) refuses writes with this text.
-const VoterDisk = "it is the disk of the only voter, which stores every write too"
-
-// VotersDisks is the text that follows DiskRefusal if no majority of the voters has enough disk space; see
-// [QuorumLacksSpace].
-const VotersDisks = "the voters that have room are no majority, and each voter stores every write"
 
 // Advice is the general advice for a lack of space, where a retry does not help.
 const Advice = "make room first: peer status says what is full, and how much to delete"

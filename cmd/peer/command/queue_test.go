@@ -88,14 +88,4 @@ func TestQueueLimitAndProgress(t *testing.T) {
 	if !prints(`running .* "half"\n`, "jobs", "jobs", "--values") || prints("half", "jobs", "jobs", "-o", "json") {
 		t.Error("jobs does not print the progress exactly with --values")
 	}
-
-	const olderPresence = `{"cancels":true,"obeys":true,"owner":"box9:1","v":1}`
-	if _, err := client.Etcd().Put(ctx, "/quorate/v1/queue/jobs/q/c/1f.1", olderPresence); err != nil {
-		t.Fatal(err)
-	}
-	for _, verb := range []string{"show", "limit"} {
-		if !prints(`not exact .*; upgrade box9:1\n`, verb, "jobs") {
-			t.Errorf("%s does not name the older consumer", verb)
-		}
-	}
 }

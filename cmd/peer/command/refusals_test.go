@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quorate/quorate/cmd/peer/command"
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
@@ -35,16 +36,16 @@ func (r *refusingKV) Put(context.Context, *etcdserverpb.PutRequest) (*etcdserver
 // A refusal names its cause and the next step, even if the node has lost its quorum since.
 func TestRefusalsNameTheirCause(t *testing.T) {
 	t.Parallel()
-	full := func(why string) error {
-		return status.Error(codes.ResourceExhausted, space.DiskRefusal+": "+why+"; remove files; see: peer status")
+	full := func(disk space.Disk, why string) error {
+		return space.StatusError(problem.Refuse(disk, "space-low", space.DiskRefusal, why, "remove files; see: peer status"))
 	}
 	for want, err := range map[string]error{
 		"do: try again after a pause":         rpctypes.ErrGRPCRequestTooManyRequests,
 		"why: the cluster's database is full": rpctypes.ErrGRPCNoSpace,
 		"do: free space on that disk":         status.Error(codes.ResourceExhausted, space.DiskRefusal),
-		"why: a disk is nearly full: it is":   full(space.VoterDisk),
-		"this node is nearly full: 5 MiB":     full("5 MiB are free"),
-		"do: remove files":                    full("its inodes are nearly exhausted"),
+		"why: a disk is nearly full: it is":   full(space.SoleVoterDisk, "it is the disk of the only voter"),
+		"this node is nearly full: 5 MiB":     full(space.OwnDisk, "5 MiB are free"),
+		"do: remove files":                    full(space.OwnDisk, "its inodes are nearly exhausted"),
 	} {
 		server := grpc.NewServer()
 		defer server.Stop()

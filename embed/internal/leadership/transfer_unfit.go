@@ -210,10 +210,6 @@ func (tr *Transferer) transferLeadership(ctx context.Context, st raft.Status, re
 // has stored, not how much space it has, or how fast it applies the log.
 const fitPath = "/quorate/fit"
 
-// spaceHeader is set in the response of a member whose disk is nearly full. Only a learner of version 1.5 reads it, and
-// would otherwise discard the voter's notice.
-const spaceHeader = "Quorate-Space-Low"
-
 // isFit reports whether a peer is reachable, and fit to lead.
 func (tr *Transferer) isFit(ctx context.Context, id uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, tr.election)
@@ -231,9 +227,8 @@ func (tr *Transferer) FitnessHandler(next http.Handler) http.Handler {
 			return
 		}
 		status := http.StatusServiceUnavailable
-		if tr.member.SpaceLow() {
-			w.Header().Set(spaceHeader, "1")
-		} else if !tr.inCooldown() && !tr.member.IsStopping() && !tr.gates.Defrag.Running() {
+		busy := tr.member.IsStopping() || tr.gates.Defrag.Running()
+		if !tr.member.SpaceLow() && !tr.inCooldown() && !busy {
 			select {
 			case <-tr.srv.ApplyWaitCommit():
 				status = http.StatusNoContent

@@ -1,5 +1,5 @@
 // Package sample stores data of every recipe, and checks later that all of it is there and usable.
-// It is also compiled against the oldest version from which a cluster upgrades, so it uses only the API of 1.5.
+// It is also compiled against the oldest version from which a cluster upgrades, so it uses only the API of 1.6.
 package sample
 
 import (

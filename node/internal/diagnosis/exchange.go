@@ -19,8 +19,6 @@ const (
 	// digest.
 	refetchInterval = time.Minute
 	fetchRetryDelay = 5 * time.Second
-	// rebootTime is how long an absent node of version 1.5 is expected back.
-	rebootTime = 15 * time.Minute
 )
 
 // An Exchange holds the report that this node publishes, and those fetched from its peers. The zero value is ready to
@@ -33,7 +31,6 @@ type Exchange struct {
 	reports        map[string]Report // by node ID; copy-on-write, so that Facts can share it
 	fetches        map[string]fetch
 	fetched        wait.Notifier
-	nodesOf15      map[string]time.Time // by node ID, when each was last present
 }
 
 // A fetch is the last request for a node's report.
@@ -74,11 +71,6 @@ func (e *Exchange) publishLocked(f Facts, s Status) {
 	if f.Now.Sub(e.unhealthySince) < publishDelay {
 		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), maybeTransient)
 	}
-	if e.trackNodesOf15Locked(f, s.Members) { // its probes would fail on a problem that it did not report itself
-		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), func(p problem.Problem) bool {
-			return p.Code == "work-undone" || p.Code == "voter-alone" || p.Code == "snapshot-same-disk"
-		})
-	}
 	prev := e.own.Own
 	next := newSummary(f.ID, s.Problems, f.Hung, f.Now)
 	codesChanged := ShortDigest(next.Digest) != ShortDigest(prev.Digest)
@@ -87,23 +79,6 @@ func (e *Exchange) publishLocked(f Facts, s Status) {
 		e.own.Own = next
 	}
 	e.own.Others, e.own.Relays = f.summariesToRelay(s.Others)
-}
-
-// trackNodesOf15Locked reports whether a node of version 1.5 runs, or may be rebooting. After its start it would read
-// the reports before they are withdrawn. Such a node does not send its version of Quorate.
-func (e *Exchange) trackNodesOf15Locked(f Facts, members []Member) bool {
-	if e.nodesOf15 == nil {
-		e.nodesOf15 = map[string]time.Time{}
-	}
-	for _, n := range f.neighbours(members) {
-		if n.node.Quorate != "" {
-			delete(e.nodesOf15, n.ID)
-		} else if n.present {
-			e.nodesOf15[n.ID] = f.Now
-		}
-	}
-	maps.DeleteFunc(e.nodesOf15, func(_ string, seen time.Time) bool { return f.Now.Sub(seen) > rebootTime })
-	return len(e.nodesOf15) > 0
 }
 
 // LocalReport returns this node's report.

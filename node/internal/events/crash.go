@@ -31,7 +31,7 @@ func detectCrash(last record, cfg JournalConfig) (Event, bool) {
 	return Event{Type: "crashed", Text: text, Crash: &crash}, true
 }
 
-// Version 1.5 and its journals have the facts of a crash only in these words.
+// The journals of version 1.5 have the facts of a crash only in these words.
 const (
 	killedText    = "its process was killed"
 	lastAliveText = "; it still ran at "

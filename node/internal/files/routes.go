@@ -48,7 +48,7 @@ func (rs Routes) routeChanges(mux api.Mux) {
 		return rs.Replicator.rollBack(r.Context(), name, by, t)
 	}))
 	mux.HandleFunc("POST /v1/files/{name}/rollback", rollBack)
-	mux.HandleFunc("POST /v1/files/{name}/back", rollBack) // clients and nodes use this one, since 1.4 has no other
+	mux.HandleFunc("POST /v1/files/{name}/back", rollBack) // clients and nodes use this one, also those of 1.6
 }
 
 type handler func(w http.ResponseWriter, r *http.Request, name string) error
