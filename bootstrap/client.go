@@ -82,7 +82,7 @@ func (p clientProbe) isMemberOf(cluster rules.Hash) bool {
 }
 
 func (p clientProbe) isLeaderOf(cluster rules.Hash) bool {
-	return p.isMemberOf(cluster) && p.status.Runs != 0 && p.status.Runs == p.status.Leader
+	return p.isMemberOf(cluster) && p.status.RunningID != 0 && p.status.RunningID == p.status.Leader
 }
 
 // StartClient starts a Client, which asks for the members in the background.

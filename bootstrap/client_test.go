@@ -33,12 +33,12 @@ func (net *fakeNetwork) addCluster(id byte, hasLeader bool, machines ...int) {
 	net.mu.Lock()
 	defer net.mu.Unlock()
 	for _, i := range machines {
-		a := rules.PeerStatus{ID: fmt.Sprint("id", i), Name: fmt.Sprint("n", i), Member: rules.Hash{id}, Runs: rules.RaftID(i), Term: 2}
+		a := rules.PeerStatus{ID: fmt.Sprint("id", i), Name: fmt.Sprint("n", i), Member: rules.Hash{id}, RunningID: rules.RaftID(i), Term: 2}
 		a.Advertise = rules.Founder{ID: a.ID, RPC: machineAt(i), Gossip: netip.AddrPortFrom(machineAt(i).Addr(), 4780)}
 		for _, j := range machines {
 			e := rules.ListEntry{ID: rules.RaftID(j), Node: fmt.Sprint("id", j), URL: fmt.Sprintf("https://10.0.0.%d:4782", j)}
 			if hasLeader && i == machines[0] {
-				e.RPC, e.Near = machineAt(j), true
+				e.RPC, e.UpToDate = machineAt(j), true
 			}
 			a.List = append(a.List, e)
 		}

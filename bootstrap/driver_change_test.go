@@ -261,7 +261,7 @@ func TestNewLeaderLearnsMemberProgress(t *testing.T) {
 			c.withLock(func() { id = c.leader })
 			near := 0
 			for _, e := range s.List {
-				if e.Near {
+				if e.UpToDate {
 					near++
 				}
 			}
@@ -301,7 +301,7 @@ func TestNewcomerIsListed(t *testing.T) {
 		w.addLateNode(c, 4)
 		w.until("it is admitted", 8*time.Second, func() bool { return c.size() == 4 })
 		for _, n := range w.all[:3] {
-			if a := n.driver.PeerStatus(); a.Leader == a.Runs && len(a.List) != 4 {
+			if a := n.driver.PeerStatus(); a.Leader == a.RunningID && len(a.List) != 4 {
 				t.Errorf("the leader's node lists %d members", len(a.List))
 			}
 		}

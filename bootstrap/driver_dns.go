@@ -37,7 +37,7 @@ type source struct {
 	next         time.Time // when the next lookup may begin
 	missingSince time.Time // when a machine that this source may find went missing; zero if none is missing
 
-	state string    // its last state, for Seed.For
+	state string    // its last state, for Seed.UnchangedFor
 	since time.Time // when that state began
 }
 
@@ -71,7 +71,7 @@ func (s Search) sources() (l []*source) {
 // It implements the rule "late lookup".
 func (d *Driver) initSources() {
 	d.sources = d.cfg.Search.sources()
-	names, ownName := d.cfg.Search.Names, d.cfg.Own.Is
+	names, ownName := d.cfg.Search.Names, d.cfg.Own.ClaimedName
 	for i, s := range d.sources[:len(names)] {
 		if (ownName != "" && s.name.String() >= ownName) || i == len(names)-1 {
 			s.next = d.startedAt.Add(ownLookupDelay)
@@ -96,11 +96,11 @@ func (d *Driver) SetGathering(waits bool) {
 func (d *Driver) updateMissing(now time.Time) {
 	_, asksLeader := d.leaderAddr()
 	anyReachable, members := false, 0
-	claimed := map[string]bool{d.cfg.Own.Is: true}
+	claimed := map[string]bool{d.cfg.Own.ClaimedName: true}
 	for _, n := range d.view.Nodes {
 		if n.Fresh {
 			anyReachable = true
-			claimed[n.Status.Is] = true
+			claimed[n.Status.ClaimedName] = true
 			if n.Status.Member != (rules.Hash{}) {
 				members++
 			}
@@ -112,7 +112,7 @@ func (d *Driver) updateMissing(now time.Time) {
 	for _, s := range d.view.Seeds {
 		switch {
 		case s.Name == "":
-			anyMissing = anyMissing || (s.By == "" && s.Addr != d.cfg.Own.Advertise.Gossip)
+			anyMissing = anyMissing || (s.Responder == "" && s.Addr != d.cfg.Own.Advertise.Gossip)
 		case !claimed[s.Name] || (countsNames && rules.Holder(d.state, d.view, s) == ""):
 			missing[s.Name] = true
 			anyMissing = true
@@ -239,7 +239,7 @@ func (d *Driver) observeSources(now time.Time) {
 
 // seedForName converts a host name of the join list into a Seed for the view.
 func (d *Driver) seedForName(src *source, now time.Time) rules.Seed {
-	s := rules.Seed{Name: src.name.String(), Pending: src.pending(), At: src.addrs, Loopback: src.loopback, Fault: rules.FaultSilent}
+	s := rules.Seed{Name: src.name.String(), Pending: src.pending(), Addrs: src.addrs, Loopback: src.loopback, Fault: rules.FaultSilent}
 	switch {
 	case len(src.addrs) > 0:
 		s.Addr = src.addrs[0]
@@ -251,22 +251,23 @@ func (d *Driver) seedForName(src *source, now time.Time) rules.Seed {
 	for _, at := range src.addrs {
 		x := d.responderAt(at)
 		if at == d.cfg.Own.Advertise.Gossip {
-			x.By = d.state.ID
+			x.Responder = d.state.ID
 		}
-		if x.By != "" && !slices.Contains(s.All, x.By) {
-			s.All = append(s.All, x.By)
+		if x.Responder != "" && !slices.Contains(s.Responders, x.Responder) {
+			s.Responders = append(s.Responders, x.Responder)
 		}
-		if s.By == "" && (x.By != "" || s.Text == "" || x.Fault != rules.FaultSilent) {
+		saysMore := x.Responder != "" || s.Text == "" || x.Fault != rules.FaultSilent
+		if s.Responder == "" && saysMore {
 			s.Addr = at
-			s.By = x.By
+			s.Responder = x.Responder
 			s.Fault = x.Fault
 			s.Text = x.Text
 		}
 	}
-	if state := s.By + string(s.Fault); state != src.state {
+	if state := s.Responder + string(s.Fault); state != src.state {
 		src.state, src.since = state, now
 	}
-	s.For = now.Sub(src.since)
+	s.UnchangedFor = now.Sub(src.since)
 	return s
 }
 
@@ -283,7 +284,8 @@ func (d *Driver) searchProblems() (ps []problem.Problem) {
 
 // problem returns why the source fails. It reports a failure only while a machine is missing.
 func (s *source) problem() (problem.Problem, bool) {
-	if !s.lookedUp || s.missingSince.IsZero() || (s.err == nil && len(s.addrs) > 0) {
+	resolves := s.err == nil && len(s.addrs) > 0
+	if !s.lookedUp || s.missingSince.IsZero() || resolves {
 		return problem.Problem{}, false
 	}
 	why := "it found no machine"

@@ -106,7 +106,7 @@ func (n *vnode) move(to string) *vnode {
 // allReachable reports whether every node reached all others in its last round.
 func (w *fleet) allReachable() bool {
 	return !slices.ContainsFunc(w.all, func(n *vnode) bool {
-		silent := slices.DeleteFunc(slices.Clone(n.driver.Status().Nodes), func(s bootstrap.NodeStatus) bool { return s.RPC })
+		silent := slices.DeleteFunc(slices.Clone(n.driver.Status().Nodes), func(s bootstrap.NodeStatus) bool { return s.Responds })
 		return len(silent) > 0 || len(n.driver.Status().Nodes) < len(w.all)-1
 	})
 }
@@ -274,7 +274,7 @@ func TestNameProblems(t *testing.T) {
 				if tt.third == "" {
 					w.all = w.all[:2]
 				} else { // the cluster forms with it as a spare, and the problem stays
-					w.all[2].own.Name, w.all[2].own.Is = tt.third, ""
+					w.all[2].own.Name, w.all[2].own.ClaimedName = tt.third, ""
 				}
 				w.startAll()
 				time.Sleep(time.Minute)
@@ -293,7 +293,7 @@ func TestCloneWaitsForDNS(t *testing.T) {
 	virtual(t, func(t *testing.T, w *fleet) {
 		w.dns.set(threeNames...)
 		clone, n2 := w.add(9, 2, "n1", "n2", "n3"), w.add(2, 2, "n1", "n2", "n3")
-		clone.own.Name, clone.own.Is = "n1", "n1:4780"
+		clone.own.Name, clone.own.ClaimedName = "n1", "n1:4780"
 		for _, n := range w.all {
 			n.search.Resolve = func(ctx context.Context, host string) ([]netip.Addr, error) {
 				if host == "n1" {

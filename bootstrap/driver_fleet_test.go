@@ -95,7 +95,7 @@ func (w *fleet) add(i int, voters int, join ...string) *vnode {
 	}
 	n := &vnode{w: w, seeds: list.Addrs, own: rules.Own{Cluster: "acme", Voters: voters, Name: fmt.Sprint("n", i), Version: "0.0.1"}}
 	if len(join) > 0 {
-		n.own.Join, n.own.Is = list.Texts(), list.Is(bootstrap.BasePort, n.own.Name)
+		n.own.Join, n.own.ClaimedName = list.Texts(), list.Is(bootstrap.BasePort, n.own.Name)
 	}
 	n.search = bootstrap.Search{Names: list.Names, Pools: list.Pools, Resolve: w.dns.resolve}
 	n.wipe()

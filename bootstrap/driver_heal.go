@@ -58,7 +58,7 @@ func (d *Driver) reportData(st *rules.PeerStatus) {
 	}
 	st.WALCorrupt = c.walCorrupt.Load()
 	st.TakesOver = new(c.canTakeOver.Load())
-	if st.Runs != 0 {
+	if st.RunningID != 0 {
 		st.Check = c.own.Load()
 	}
 	if p := c.plan.Load(); p != nil {

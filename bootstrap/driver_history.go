@@ -139,10 +139,10 @@ func (d *Driver) oneOfSeveralVoters() bool {
 // shows that, since another member may run merely because it has stopped waiting.
 func (d *Driver) clusterIsRunning(booted bool) bool {
 	return slices.ContainsFunc(d.freshStatuses(d.view.Nodes), func(st *rules.PeerStatus) bool {
-		runs := st.Member == d.state.MemberOf() && st.Runs != 0
-		votes := st.History == nil || slices.Contains(st.History.Voters, st.Runs)
+		runs := st.Member == d.state.MemberOf() && st.RunningID != 0
+		votes := st.History == nil || slices.Contains(st.History.Voters, st.RunningID)
 		onlyWeRestart := !booted && votes && rules.Unheard(d.state, d.view, d.data.List) != nil
-		return runs && (st.Leader == st.Runs || onlyWeRestart)
+		return runs && (st.Leader == st.RunningID || onlyWeRestart)
 	})
 }
 

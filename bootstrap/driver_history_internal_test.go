@@ -49,7 +49,7 @@ func TestVoterExchangesLogsBeforeStart(t *testing.T) {
 			m := shortVoter{soleVoter: &soleVoter{booted: tt.booted, started: make(chan time.Time, 1), list: list}}
 			s := rules.Grow(rules.State{ID: ids[0], Started: true, Member: true, Peers: []rules.KnownNode{{ID: ids[1], RPC: second}, {ID: ids[2], RPC: third}}})
 			probe := func(_ context.Context, at netip.AddrPort, _ rpc.Caller) (rules.PeerStatus, error) {
-				a := rules.PeerStatus{ID: ids[1], Runs: tt.runs, Leader: tt.leader, History: logOfVoter(2, 9)}
+				a := rules.PeerStatus{ID: ids[1], RunningID: tt.runs, Leader: tt.leader, History: logOfVoter(2, 9)}
 				if at == third {
 					if time.Since(began) < tt.thirdUp {
 						return rules.PeerStatus{}, rpc.ErrUnreachable

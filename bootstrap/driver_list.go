@@ -2,7 +2,6 @@ package bootstrap
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/quorate/quorate/bootstrap/rules"
 )
@@ -12,23 +11,22 @@ import (
 // [DriverStatus]. A voter that does not report its connections counts as connected to all.
 func SafeToStop(l []rules.ListEntry, id rules.RaftID) bool {
 	voters := 0
-	var rest []rules.ListEntry
+	var remaining []rules.ListEntry
 	for _, e := range l {
 		switch {
 		case e.Learner && e.ID == id:
 			return true
 		case e.Learner:
 			continue
-		case e.Near && e.ID != id:
-			rest = append(rest, e)
+		case e.UpToDate && e.ID != id:
+			remaining = append(remaining, e)
 		}
 		voters++
 	}
-	return slices.ContainsFunc(rest, func(candidate rules.ListEntry) bool {
-		unlinked := strings.Split(candidate.Unlinked, ",")
+	return slices.ContainsFunc(remaining, func(candidate rules.ListEntry) bool {
 		votes := 0
-		for _, e := range rest {
-			if candidate.Unlinked == "" || !slices.Contains(unlinked, e.Node) {
+		for _, e := range remaining {
+			if !slices.Contains(candidate.Unlinked, e.Node) {
 				votes++
 			}
 		}
@@ -37,11 +35,12 @@ func SafeToStop(l []rules.ListEntry, id rules.RaftID) bool {
 }
 
 // fillLinks records which followers have no connection with each other. One stream is enough for a connection: raft
-// sends its messages in the other direction as single requests. answerOf returns nil for a node without an answer.
-func fillLinks(list []rules.ListEntry, leader rules.RaftID, answerOf func(rules.ListEntry) *rules.PeerStatus) {
+// sends its messages in the other direction as single requests. statusOf returns nil for an unreachable node.
+func fillLinks(list []rules.ListEntry, leader rules.RaftID, statusOf func(rules.ListEntry) *rules.PeerStatus) {
 	links := map[rules.RaftID][]rules.RaftID{}
 	for _, e := range list {
-		if st := answerOf(e); st != nil && st.Runs == e.ID && e.ID != leader && !e.Learner {
+		isFollower := e.ID != leader && !e.Learner
+		if st := statusOf(e); isFollower && st != nil && st.RunningID == e.ID {
 			links[e.ID] = st.Links
 		}
 	}
@@ -53,7 +52,7 @@ func fillLinks(list []rules.ListEntry, leader rules.RaftID, answerOf func(rules.
 				unlinked = append(unlinked, o.Node)
 			}
 		}
-		list[i].Unlinked, list[i].LinksKnown = strings.Join(unlinked, ","), len(links[e.ID]) > 0
+		list[i].Unlinked, list[i].LinksKnown = unlinked, len(links[e.ID]) > 0
 	}
 }
 
@@ -64,7 +63,7 @@ func withCounters(list, round []rules.ListEntry) []rules.ListEntry {
 	for i := range list {
 		e := &list[i]
 		if at := slices.IndexFunc(round, func(x rules.ListEntry) bool { return x.ID == e.ID }); at >= 0 {
-			e.Near = round[at].Near
+			e.UpToDate = round[at].UpToDate
 			e.Silent = round[at].Silent
 			e.Late = round[at].Late
 			e.RPC = round[at].RPC
@@ -74,10 +73,12 @@ func withCounters(list, round []rules.ListEntry) []rules.ListEntry {
 	return list
 }
 
-func isLeader(st *rules.PeerStatus) bool { return st != nil && st.Runs != 0 && st.Leader == st.Runs }
+func isLeader(st *rules.PeerStatus) bool {
+	return st != nil && st.RunningID != 0 && st.Leader == st.RunningID
+}
 
 // memberList returns the leader's member list and the leader's raft ID. If no
-// leader answers, it returns what the local member knows.
+// leader responds, it returns what the local member knows.
 func (d *Driver) memberList() ([]rules.ListEntry, rules.RaftID) {
 	if r, leads := d.leaderState(); leads {
 		if l := d.governedList.Load(); l != nil {

@@ -25,13 +25,13 @@ func TestSafeToStopNeedsLinks(t *testing.T) {
 	} {
 		var list []rules.ListEntry
 		for id := range rules.RaftID(len(c.links) + 1) {
-			list = append(list, rules.ListEntry{ID: id + 1, Node: fmt.Sprint("n", int(id)+1), Near: true})
+			list = append(list, rules.ListEntry{ID: id + 1, Node: fmt.Sprint("n", int(id)+1), UpToDate: true})
 		}
 		fillLinks(list, 1, func(e rules.ListEntry) *rules.PeerStatus {
 			if e.ID == 1 {
 				return nil
 			}
-			a := &rules.PeerStatus{Runs: e.ID}
+			a := &rules.PeerStatus{RunningID: e.ID}
 			for _, digit := range c.links[e.ID-2] {
 				a.Links = append(a.Links, rules.RaftID(digit-'0'))
 			}

@@ -62,7 +62,8 @@ func (d *Driver) unprobedCount() int {
 
 // isSpare reports whether the node is not a member, not a founder, and not on the join list.
 func (d *Driver) isSpare(p gossip.Peer) bool {
-	return !p.Foreign && p.Member == "" && !slices.Contains(d.cfg.Seeds, p.Gossip) && !d.isFounder(p.ID) && !d.listedByName(p.ID)
+	isNamed := slices.Contains(d.cfg.Seeds, p.Gossip) || d.isFounder(p.ID) || d.listedByName(p.ID)
+	return !p.Foreign && p.Member == "" && !isNamed
 }
 
 // candidateRank ranks proxy nodes as candidates for membership; lower is better. A proxy node that was admitted before
@@ -89,11 +90,11 @@ func (d *Driver) isFounder(id string) bool {
 // listedByName reports whether the node claims one of the host names on the join list.
 func (d *Driver) listedByName(id string) bool {
 	n := d.nodes[id]
-	return n != nil && n.status != nil && n.status.Is != ""
+	return n != nil && n.status != nil && n.status.ClaimedName != ""
 }
 
 func (d *Driver) isMemberOrSeed() bool {
-	return d.state.Member || d.state.Started || d.cfg.Own.Is != "" || slices.Contains(d.cfg.Seeds, d.cfg.Own.Advertise.Gossip)
+	return d.state.Member || d.state.Started || d.cfg.Own.ClaimedName != "" || slices.Contains(d.cfg.Seeds, d.cfg.Own.Advertise.Gossip)
 }
 
 // isProxy reports whether the cluster needs no member on this node, according to the last answer of the leader's node.

@@ -167,7 +167,7 @@ func TestThreeForm(t *testing.T) {
 		for _, n := range nodes {
 			s := n.driver.Status()
 			if len(s.Nodes) != 2 || len(s.Problems) != 0 || slices.ContainsFunc(s.Nodes, func(o bootstrap.NodeStatus) bool {
-				return !o.RPC || !o.Gossip || o.Member != n.member() || o.Name == ""
+				return !o.Responds || !o.Gossip || o.Member != n.member() || o.Name == ""
 			}) {
 				return false
 			}

@@ -53,7 +53,7 @@ func TestBlackHoleAddressIsForgotten(t *testing.T) {
 func TestProxyThatFallsBackProbesAll(t *testing.T) {
 	d := bareDriver(t, func() (rules.PeerStatus, error) { return rules.PeerStatus{}, rpc.ErrUnreachable })
 	at := netip.MustParseAddrPort("10.0.0.3:4781")
-	leader := &rules.PeerStatus{ID: "leader", Member: rules.Hash{1}, Runs: 1, Leader: 1}
+	leader := &rules.PeerStatus{ID: "leader", Member: rules.Hash{1}, RunningID: 1, Leader: 1}
 	d.state.TargetCluster, d.plan = leader.Member, rules.Plan{Kind: rules.Join, Waiting: []rules.Reason{{Code: "copy-taken"}}}
 	d.nodes[leader.ID], d.addrs[at] = &nodeState{addr: at, status: leader}, &addrState{}
 	for _, since := range []time.Time{{}, time.Now(), {}} {

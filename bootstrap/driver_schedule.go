@@ -97,6 +97,7 @@ func (d *Driver) awaitRound() (ready bool) {
 func (d *Driver) nextInterval() time.Duration {
 	p := max(d.interval, fastInterval)
 	_, asksLeader := d.leaderAddr()
+	isIdleMember := d.state.Member && (d.leadership == nil || !d.leadership.busy)
 	switch {
 	case asksLeader:
 		p = proxyInterval
@@ -106,7 +107,7 @@ func (d *Driver) nextInterval() time.Duration {
 		p = fastInterval
 	case d.plan.Soon && time.Since(d.lastActivity) < fastPeriod:
 		p = fastInterval
-	case d.plan.Kind == rules.Blocked || (d.state.Member && (d.leadership == nil || !d.leadership.busy)):
+	case d.plan.Kind == rules.Blocked || isIdleMember:
 		p = memberInterval
 	case time.Since(d.lastActivity) > fastPeriod:
 		d.interval = min(p*3/2, slowInterval)

@@ -15,7 +15,7 @@ import (
 func TestGossipTimeout(t *testing.T) {
 	now := time.Now()
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
-	five := slices.Repeat([]NodeStatus{{RPC: true, Gossip: true, GossipSince: ago(time.Hour)}}, 5)
+	five := slices.Repeat([]NodeStatus{{Responds: true, Gossip: true, GossipSince: ago(time.Hour)}}, 5)
 	for _, tt := range []struct {
 		name string
 		more NodeStatus // three of these, beside five live nodes
@@ -25,7 +25,7 @@ func TestGossipTimeout(t *testing.T) {
 		{"never seen", NodeStatus{}, 20 * time.Second},
 		{"just gone", NodeStatus{GossipSince: ago(time.Second)}, 32 * time.Second},
 		{"only in gossip", NodeStatus{Gossip: true, GossipSince: ago(time.Hour)}, 32 * time.Second},
-		{"only in the cluster RPC", NodeStatus{RPC: true, GossipSince: ago(time.Hour)}, 32 * time.Second},
+		{"only in the cluster RPC", NodeStatus{Responds: true, GossipSince: ago(time.Hour)}, 32 * time.Second},
 	} {
 		if got := gossipTimeout(slices.Concat(five, slices.Repeat([]NodeStatus{tt.more}, 3)), now); got != tt.want {
 			t.Errorf("%s: got %v, want %v", tt.name, got, tt.want)
@@ -45,18 +45,18 @@ func TestGossipProblem(t *testing.T) {
 		n    NodeStatus
 		want string
 	}{
-		{"all is well", NodeStatus{RPC: true, Gossip: true, GossipSince: ago(time.Hour), UDP: ago(time.Second)}, ""},
-		{"UDP is blocked from the start", NodeStatus{RPC: true, Gossip: true, GossipSince: ago(time.Minute)}, "gossip-udp"},
-		{"UDP is blocked now", NodeStatus{RPC: true, Gossip: true, GossipSince: ago(time.Hour), UDP: ago(time.Minute)}, "gossip-udp"},
-		{"not yet probed", NodeStatus{RPC: true, Gossip: true, GossipSince: ago(5 * time.Second)}, ""},
-		{"gossip is blocked", NodeStatus{RPC: true, GossipSince: ago(time.Minute), UDP: ago(2 * time.Minute)}, "gossip-dead"},
-		{"it has just died in gossip", NodeStatus{RPC: true, GossipSince: ago(time.Second)}, ""},
-		{"after a long silence", NodeStatus{RPC: true, GossipSince: ago(time.Second), UDP: ago(udpTimeout)}, "gossip-dead"},
-		{"it responds at another address", NodeStatus{RPC: true, GossipSince: ago(time.Minute), Status: &rules.PeerStatus{FallbackSince: now}}, ""},
+		{"all is well", NodeStatus{Responds: true, Gossip: true, GossipSince: ago(time.Hour), UDP: ago(time.Second)}, ""},
+		{"UDP is blocked from the start", NodeStatus{Responds: true, Gossip: true, GossipSince: ago(time.Minute)}, "gossip-udp"},
+		{"UDP is blocked now", NodeStatus{Responds: true, Gossip: true, GossipSince: ago(time.Hour), UDP: ago(time.Minute)}, "gossip-udp"},
+		{"not yet probed", NodeStatus{Responds: true, Gossip: true, GossipSince: ago(5 * time.Second)}, ""},
+		{"gossip is blocked", NodeStatus{Responds: true, GossipSince: ago(time.Minute), UDP: ago(2 * time.Minute)}, "gossip-dead"},
+		{"it has just died in gossip", NodeStatus{Responds: true, GossipSince: ago(time.Second)}, ""},
+		{"after a long silence", NodeStatus{Responds: true, GossipSince: ago(time.Second), UDP: ago(udpTimeout)}, "gossip-dead"},
+		{"it responds at another address", NodeStatus{Responds: true, GossipSince: ago(time.Minute), Status: &rules.PeerStatus{FallbackSince: now}}, ""},
 		{"it is off", NodeStatus{GossipSince: ago(time.Hour)}, ""},
 		{"RPC is blocked", NodeStatus{Gossip: true, GossipSince: ago(time.Hour)}, ""},
-		{"gossip never saw it", NodeStatus{RPC: true}, ""},
-		{"foreign", NodeStatus{RPC: true, Foreign: true, GossipSince: ago(time.Hour)}, ""},
+		{"gossip never saw it", NodeStatus{Responds: true}, ""},
+		{"foreign", NodeStatus{Responds: true, Foreign: true, GossipSince: ago(time.Hour)}, ""},
 	} {
 		tt.n.Founder.Gossip = netip.MustParseAddrPort("10.0.0.2:4780")
 		p, ok := tt.n.gossipProblem(now, udpTimeout)

@@ -113,7 +113,7 @@ func startOverruling(t *testing.T) *overruling {
 			s.Boot = "b"
 			st := rules.NewPeerStatus(s, rules.Own{Cluster: "acme", Name: "rival", Voters: 1, Advertise: rules.Founder{ID: other, RPC: at}})
 			if s.Superseded == nil {
-				st.Runs = 2
+				st.RunningID = 2
 			}
 			return st, nil
 		},

@@ -16,7 +16,7 @@ func TestMovedAndBack(t *testing.T) {
 	round := func(url string, want ...string) {
 		t.Helper()
 		m.urls = nil
-		a := &rules.PeerStatus{ID: other, Runs: 2, TargetCluster: cluster}
+		a := &rules.PeerStatus{ID: other, RunningID: 2, TargetCluster: cluster}
 		a.Advertise.PeerURL = url
 		d.redirectMoved([]rules.Observation{{ID: other, Status: a, Fresh: true}})
 		if !slices.Equal(m.urls, want) {

@@ -165,7 +165,8 @@ func (b *batch) duplicateReceipts(ctx context.Context, full error) (rs []Receipt
 		}
 		return nil
 	}))
-	if err != nil || len(rs) == 0 || (b.unconfirmed && len(rs) < len(b.items)) {
+	isPartlyUnknown := b.unconfirmed && len(rs) < len(b.items)
+	if err != nil || len(rs) == 0 || isPartlyUnknown {
 		return nil, cmp.Or(err, full)
 	}
 	b.items = b.items[:len(rs)]

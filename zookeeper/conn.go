@@ -260,7 +260,8 @@ func (c *conn) swapBuffers(written wire.Writer) (next wire.Writer) {
 // that was refused, or has closed its session, trusts no session. A client whose session has expired learns that when
 // it connects again.
 func (c *conn) maySend() bool {
-	return c.server.ctx.Err() == nil && (c.session == nil || c.sessionClosed || c.lease.covers(time.Now(), c.timeout))
+	trustsNoSession := c.session == nil || c.sessionClosed
+	return c.server.ctx.Err() == nil && (trustsNoSession || c.lease.covers(time.Now(), c.timeout))
 }
 
 // push stores out, which is c.out with one more packet appended, and wakes writeLoop.

@@ -188,7 +188,8 @@ func (c *conn) awaitRenewalDue() (due bool) {
 // eventNeedsRenewal reports whether the lease may be renewed for a packet that it does not cover. A live client pings
 // within two thirds of its timeout. After that nothing is renewed, so events cannot keep a dead client's session.
 func (c *conn) eventNeedsRenewal(now time.Time) bool {
-	return !c.closing && c.sending > 0 && !c.lease.covers(now, c.timeout) && now.Sub(c.lastActive) < c.timeout*2/3
+	clientIsAlive := now.Sub(c.lastActive) < c.timeout*2/3
+	return !c.closing && c.sending > 0 && !c.lease.covers(now, c.timeout) && clientIsAlive
 }
 
 // hasSession reports whether the session lives, and is still this connection's.

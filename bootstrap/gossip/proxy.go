@@ -19,7 +19,8 @@ func (g *Gossip) lostMembers() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, p := range g.peers {
-		if p.Alive && (p.Member != "" || (hasNoData(p) && p.ID < g.self.ID)) {
+		reportsInstead := hasNoData(p) && p.ID < g.self.ID
+		if p.Alive && (p.Member != "" || reportsInstead) {
 			return false
 		}
 	}

@@ -83,7 +83,7 @@ func TestGathered(t *testing.T) {
 	} {
 		c := newGovernCase()
 		for _, n := range "abcde" {
-			c.v.Seeds = append(c.v.Seeds, rules.Seed{Addr: founder("", hostOf(byte(n))).Gossip, By: nodeID(byte(n))})
+			c.v.Seeds = append(c.v.Seeds, rules.Seed{Addr: founder("", hostOf(byte(n))).Gossip, Responder: nodeID(byte(n))})
 		}
 		tt.do(c)
 		if have, want := rules.Gathered(c.s, c.v); have != tt.have || want != tt.want {
@@ -113,7 +113,7 @@ func TestRoomForJoinList(t *testing.T) {
 	} {
 		c := newGovernCase()
 		for _, n := range []byte(tt.listed) {
-			c.v.Seeds = append(c.v.Seeds, rules.Seed{Addr: founder("", hostOf(n)).Gossip, By: nodeID(n)})
+			c.v.Seeds = append(c.v.Seeds, rules.Seed{Addr: founder("", hostOf(n)).Gossip, Responder: nodeID(n)})
 		}
 		c.l.Gathering = true
 		c.addLearner('d', true)

@@ -343,7 +343,7 @@ func (d *decision) checkFounderLost(f Founder) (Reason, bool) {
 			continue
 		}
 		if n.Silent {
-			return Reason{Code: "founder-silent", Nodes: []NodeRef{d.ref(f.ID)}, Addr: f.RPC, For: n.For}, true
+			return Reason{Code: "founder-silent", Nodes: []NodeRef{d.ref(f.ID)}, Addr: f.RPC, Duration: n.UnreachableFor}, true
 		}
 		st := d.lastStatus(i)
 		if st == nil {

@@ -38,16 +38,17 @@ func (d *decision) decideOrphaned() (Kind, []Reason) {
 			clusters, by = append(clusters, st.Member), append(by, d.ref(st.ID))
 		}
 		hasLeader = hasLeader || st.HasLeader()
-		if d.isOnJoinList(st.Advertise, st.Is) {
+		if d.isOnJoinList(st.Advertise, st.ClaimedName) {
 			listed++
 		}
 	}
+	formerMayReturn := d.view.Unled < minOrphanDelay || (d.view.Unled < SilentFor && listed <= len(d.view.Seeds)/2)
 	switch {
 	case clusters == nil:
 		return "", nil
 	case len(clusters) > 1:
 		return Join, []Reason{{Code: "two-clusters", Roster: clusters[0], Nodes: by}}
-	case !hasLeader || d.view.Unled < minOrphanDelay || (d.view.Unled < SilentFor && listed <= len(d.view.Seeds)/2):
+	case !hasLeader || formerMayReturn:
 		return Join, []Reason{{Code: "cluster-replaced", Roster: clusters[0], Nodes: by}}
 	}
 	d.plan.TargetCluster, d.plan.Overtaken = clusters[0], true
@@ -64,7 +65,7 @@ func (d *decision) decideOrphaned() (Kind, []Reason) {
 // share at least one machine of the list, and that machine's evidence does count. This argument fails if the join list
 // names no machines (see OpenList). In that case the result is always false, and all evidence counts.
 func (d *decision) unlistedWithoutData(st *PeerStatus) bool {
-	listed := st.Is != "" || slices.ContainsFunc(d.view.Seeds, func(s Seed) bool { return s.Addr == st.Advertise.Gossip })
+	listed := st.ClaimedName != "" || slices.ContainsFunc(d.view.Seeds, func(s Seed) bool { return s.Addr == st.Advertise.Gossip })
 	return !d.view.Open() && !listed && st.TargetCluster != (Hash{}) && !st.Started
 }
 

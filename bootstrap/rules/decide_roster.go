@@ -61,7 +61,7 @@ type candidate struct {
 // sorted in the order in which founders are picked: machines of the join list first, then by node ID. Some may be
 // pledged to a roster already.
 func (d *decision) candidates() []candidate {
-	c := []candidate{{Founder: d.view.Advertise, seed: d.isOnJoinList(d.view.Advertise, d.view.Is)}}
+	c := []candidate{{Founder: d.view.Advertise, seed: d.isOnJoinList(d.view.Advertise, d.view.ClaimedName)}}
 	for i := range d.view.Nodes {
 		st := d.freshStatus(i)
 		if st == nil || !d.view.Nodes[i].Stable {
@@ -71,7 +71,7 @@ func (d *decision) candidates() []candidate {
 		if hasCluster || st.JoinOnly {
 			continue
 		}
-		c = append(c, candidate{st.Advertise, st, d.isOnJoinList(st.Advertise, st.Is)})
+		c = append(c, candidate{st.Advertise, st, d.isOnJoinList(st.Advertise, st.ClaimedName)})
 	}
 	all := slices.Clone(c) // DeleteFunc overwrites c while it runs
 
@@ -98,7 +98,7 @@ func (d *decision) candidates() []candidate {
 func (d *decision) isSeed(f Founder) bool {
 	for i := range d.view.Seeds {
 		if s := &d.view.Seeds[i]; s.Name == "" && s.Addr == f.Gossip {
-			return s.By == f.ID || (s.By == "" && f.ID == d.state.ID)
+			return s.Responder == f.ID || (s.Responder == "" && f.ID == d.state.ID)
 		}
 	}
 	return false

@@ -176,12 +176,12 @@ func (s *stage) answer(v *rules.View, word, how string) {
 	o := s.node(word)
 	a := rules.NewPeerStatus(o.state, o.own)
 	if o.state.Member {
-		a.Runs = 1
+		a.RunningID = 1
 		a.Leader = 1
 		a.List = s.list
 		if s.list == nil && o.state.Pledge != nil {
 			for i, f := range o.state.Pledge.Founders {
-				a.List = append(a.List, rules.ListEntry{ID: rules.RaftID(100 + i), Node: f.ID, URL: f.PeerURL, Near: true})
+				a.List = append(a.List, rules.ListEntry{ID: rules.RaftID(100 + i), Node: f.ID, URL: f.PeerURL, UpToDate: true})
 			}
 		}
 	}
@@ -213,7 +213,7 @@ func (s *stage) roundTrip(a rules.PeerStatus) rules.PeerStatus {
 func (s *stage) seed(v *rules.View, machine byte, by *actor) {
 	for i := range v.Seeds {
 		if v.Seeds[i].Addr == addr(hostOf(machine)+":4780") {
-			v.Seeds[i].By = by.state.ID
+			v.Seeds[i].Responder = by.state.ID
 		}
 	}
 }
@@ -258,7 +258,7 @@ func (s *stage) decide(n *actor, v rules.View, dies string) []string {
 func (s *stage) listed(words []string) {
 	s.list = nil
 	for i, w := range words {
-		e := rules.ListEntry{ID: rules.RaftID(100 + i), Node: nodeID(w[0]), URL: founder("", hostOf(w[0])).PeerURL, Near: true}
+		e := rules.ListEntry{ID: rules.RaftID(100 + i), Node: nodeID(w[0]), URL: founder("", hostOf(w[0])).PeerURL, UpToDate: true}
 		if id, err := strconv.Atoi(w[1:]); err == nil {
 			e.ID, e.Learner = rules.RaftID(id), true
 		}

@@ -14,7 +14,7 @@ func TestLostLearnerIsRemoved(t *testing.T) {
 		l := rules.Leading{
 			Voters: 1,
 			Gone:   []string{lost},
-			List:   []rules.ListEntry{{ID: 1, Node: self, Near: true}, {ID: 2, Node: lost, Learner: true, Near: near}},
+			List:   []rules.ListEntry{{ID: 1, Node: self, UpToDate: true}, {ID: 2, Node: lost, Learner: true, UpToDate: near}},
 		}
 		step, _ := rules.Govern(s, rules.View{Own: rules.Own{Voters: 1}}, l)
 		if step.Kind != want || (want != rules.StepNone && step.ID != 2) {

@@ -65,7 +65,7 @@ func newNodeset() *nodeset {
 		m.ids[i] = fmt.Sprintf("%016x", i)
 		m.urls[i] = founder("", fmt.Sprint("10.0.0.", i)).PeerURL
 		m.nodes[m.ids[i]], m.addrs[m.urls[i]] = uint8(i), uint8(i)
-		m.peers = append(m.peers, rules.KnownNode{ID: m.ids[i], Name: machineName(uint8(i)), Is: entryOf(uint8(i))})
+		m.peers = append(m.peers, rules.KnownNode{ID: m.ids[i], Name: machineName(uint8(i)), ClaimedName: entryOf(uint8(i))})
 	}
 	return m
 }
@@ -145,7 +145,7 @@ func (m *nodeset) own(b *machine, want uint8) rules.Own {
 		Advertise: founder(m.ids[b.node], fmt.Sprint("10.0.0.", b.addr)),
 	}
 	if m.names {
-		o.Is = entryOf(b.node)
+		o.ClaimedName = entryOf(b.node)
 	}
 	return o
 }
@@ -168,7 +168,7 @@ func (m *nodeset) status(w *memberWorld, j int, leader rules.RaftID) *rules.Peer
 	}
 	a := *base
 	if b.data > 0 && !b.stuck && w.at(b.id) >= 0 {
-		a.Runs, a.Leader = rules.RaftID(b.id), leader
+		a.RunningID, a.Leader = rules.RaftID(b.id), leader
 	}
 	if b.data == 2 {
 		a.List = m.list(w.lists[b.ver])
@@ -423,8 +423,8 @@ func (m *nodeset) govern(w *memberWorld, i int, hear, reach uint8, gone bool) ru
 	l := rules.Leading{List: m.list(w.list()), Voters: int(w.key)}
 	for k, e := range w.list() {
 		j := w.holder(e.id)
-		l.List[k].Near = j >= 0 && w.machines[j].up && !w.machines[j].stuck && w.machines[j].data == 2 && (j == i || reach>>j&1 != 0)
-		if !l.List[k].Near && (gone || (j >= 0 && w.machines[j].stuck) || (j < 0 && !e.learner)) {
+		l.List[k].UpToDate = j >= 0 && w.machines[j].up && !w.machines[j].stuck && w.machines[j].data == 2 && (j == i || reach>>j&1 != 0)
+		if !l.List[k].UpToDate && (gone || (j >= 0 && w.machines[j].stuck) || (j < 0 && !e.learner)) {
 			l.List[k].Silent, l.List[k].Late = 120, 120
 		}
 	}

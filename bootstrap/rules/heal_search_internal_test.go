@@ -36,7 +36,7 @@ var searchNow = time.Unix(1_800_000_000, 0)
 func (w site) list() (l []ListEntry) {
 	for i, b := range w.machines[:w.n] {
 		if b.listed {
-			l = append(l, ListEntry{ID: RaftID(i + 1), Node: healID(i), URL: healView(i).Advertise.PeerURL, Learner: b.learner, Near: b.runs})
+			l = append(l, ListEntry{ID: RaftID(i + 1), Node: healID(i), URL: healView(i).Advertise.PeerURL, Learner: b.learner, UpToDate: b.runs})
 		}
 	}
 	return l
@@ -81,7 +81,7 @@ func (w site) view(i int) View {
 	v := healView(i)
 	v.Voters = w.want
 	v.Now = searchNow
-	v.Runs = w.machines[i].runs
+	v.Running = w.machines[i].runs
 	v.Log = log(i)
 	v.Check = check(w.machines[i])
 	for j, b := range w.machines[:w.n] {
@@ -95,7 +95,7 @@ func (w site) view(i int) View {
 			a.Corruption = CorruptionMismatch
 		}
 		if b.runs {
-			a.Runs = RaftID(j + 1)
+			a.RunningID = RaftID(j + 1)
 			a.List = w.list()
 			a.Check = check(b)
 		}
@@ -280,7 +280,7 @@ func TestHealingObstacles(t *testing.T) {
 	for name, change := range map[string]func(*State, *View){
 		"":                  func(*State, *View) {},
 		"switched off":      func(_ *State, v *View) { v.Manual = true },
-		"it still runs":     func(_ *State, v *View) { v.Runs = true },
+		"it still runs":     func(_ *State, v *View) { v.Running = true },
 		"no majority":       func(_ *State, v *View) { v.Nodes = v.Nodes[:1] },
 		"no leader":         func(_ *State, v *View) { v.Nodes[0].Status.Leader = 0 },
 		"no history":        func(_ *State, v *View) { v.Nodes[0].Status.History = nil },
@@ -301,7 +301,7 @@ func TestHealingObstacles(t *testing.T) {
 		s, v := w.state(2), w.view(2)
 		v.FileCorruption = "a page is unreadable"
 		change(&s, &v)
-		if p := Decide(s, v); p.Kind != Blocked || p.Heals != (name == "") || (p.Waiting[0].Code == "healing") != (p.Heals || v.Runs) {
+		if p := Decide(s, v); p.Kind != Blocked || p.Heals != (name == "") || (p.Waiting[0].Code == "healing") != (p.Heals || v.Running) {
 			t.Errorf("%s: %+v", name, p)
 		}
 	}

@@ -227,7 +227,7 @@ func (d *decision) findSource(by *PeerStatus, need uint64) (found *PeerStatus) {
 	}
 	for _, st := range d.comparableLogs() {
 		h := st.History
-		works := st.Runs != 0 && st.isActiveMember() && st.Corruption == ""
+		works := st.RunningID != 0 && st.isActiveMember() && st.Corruption == ""
 		// Compare "need" with the commit index, not with h.End: an uncommitted entry may be a different write.
 		hasWrites := h.Committed >= need && !h.contradicts(by.History)
 		if !works || !hasWrites || !h.hasVoter(h.Member) {
@@ -262,7 +262,7 @@ func (d *decision) laggingVotersBelowQuorum(source *PeerStatus, need uint64, cla
 			continue
 		}
 		caughtUp := st.History.Committed >= need && !st.History.contradicts(long)
-		staysStopped := st.SupersededBy != (Hash{}) && st.Runs == 0 && !claims(st)
+		staysStopped := st.SupersededBy != (Hash{}) && st.RunningID == 0 && !claims(st)
 		if !caughtUp && !staysStopped && !st.History.isTruncated() {
 			mayRun++
 		}

@@ -152,7 +152,7 @@ func (w trio) answers() (all [3]*PeerStatus) {
 			a.Corruption, a.WALCorrupt = m.damage(), m.kind == vmTorn
 		}
 		if m.phase == vmRunning {
-			a.Runs = RaftID(i + 1)
+			a.RunningID = RaftID(i + 1)
 			a.List = trioList
 			a.Leader = RaftID(w.leader + 1)
 		}
@@ -177,7 +177,7 @@ func (w trio) view(i int, statuses [3]*PeerStatus) View {
 	if v.Log != nil {
 		v.Log.Found = statuses[i].History.Found
 	}
-	v.Runs = m.phase == vmRunning
+	v.Running = m.phase == vmRunning
 	v.Leads = w.leader == i
 	v.CatchUp = m.catchUp
 	v.WALCorrupt = m.kind == vmTorn
@@ -189,7 +189,7 @@ func (w trio) view(i int, statuses [3]*PeerStatus) View {
 		if j == i {
 			continue
 		}
-		v.Nodes = append(v.Nodes, Observation{ID: trioIDs[j], Status: a, Fresh: a != nil, For: time.Minute})
+		v.Nodes = append(v.Nodes, Observation{ID: trioIDs[j], Status: a, Fresh: a != nil, UnreachableFor: time.Minute})
 		if a != nil && m.asked[j] {
 			v.Earlier = append(v.Earlier, a)
 		}
@@ -240,8 +240,8 @@ func decideAsOldBuild(s State, v View) Plan {
 	for _, has := range v.Earlier {
 		for _, o := range logs {
 			bothLack := has.History != nil && max(own.End, o.History.End) < has.History.Committed
-			otherGoesOn := o.Runs != 0 && o.History.Member < own.Member
-			if bothLack && (has.Runs == 0 || otherGoesOn) {
+			otherGoesOn := o.RunningID != 0 && o.History.Member < own.Member
+			if bothLack && (has.RunningID == 0 || otherGoesOn) {
 				return Plan{Kind: Blocked, supersession: d.supersedeBy(has, 0, has.History.Committed-own.End)}
 			}
 		}

@@ -1,6 +1,9 @@
 package rules
 
-import "net/netip"
+import (
+	"net/netip"
+	"strings"
+)
 
 // A RaftID is the ID under which raft knows a member. A machine gets a new ID each time that it is admitted to a
 // cluster. A member must never restart with an empty directory under the same ID, because it would have forgotten how
@@ -20,29 +23,41 @@ type ListEntry struct {
 	URL     string `json:"url"`  // its raft peer URL
 	Learner bool   `json:"learner,omitempty"`
 
-	// Near, Silent, Late and WasNear are computed in each round, only on the leader's node. They are zero in a list
+	// UpToDate, Silent, Late and WasUpToDate are computed in each round, only on the leader's node. They are zero in a list
 	// that comes directly from bootstrap.Member.
 	//
-	// Near says that the member is up to date. That means: in each of the last two rounds the member ran, followed this
+	// UpToDate says that in each of the last two rounds the member ran, followed this
 	// leader, and had applied everything that was committed by the previous round.
-	Near bool `json:"near,omitempty"`
+	UpToDate bool `json:"near,omitempty"`
 	// Silent counts the rounds since the last sign that the member is running. Any round can reset Silent and Late,
 	// but increments them only if:
 	//   - A majority of the voters answers.
 	//   - [Leading.Paused] is false.
 	//   - The last counted round was at least 5 s ago.
-	Silent  int  `json:"silent,omitempty"`
-	Late    int  `json:"late,omitempty"` // rounds since the member was last up to date; see Silent
-	WasNear bool `json:"-"`              // Near has been true at some time under this leader
+	Silent      int  `json:"silent,omitempty"`
+	Late        int  `json:"late,omitempty"` // rounds since the member was last up to date; see Silent
+	WasUpToDate bool `json:"-"`              // UpToDate has been true at some time under this leader
 
-	// Unlinked has the node IDs of the other followers with which this voter has no raft connection, separated by
-	// commas. LinksKnown is false if the voter does not report its connections. The leader's node fills in both.
-	Unlinked   string `json:"unlinked,omitempty"`
-	LinksKnown bool   `json:"links_known,omitempty"`
+	// Unlinked has the other followers with which this voter has no raft connection. LinksKnown is false if the voter
+	// does not report its connections. The leader's node fills in both.
+	Unlinked   NodeIDs `json:"unlinked,omitempty"`
+	LinksKnown bool    `json:"links_known,omitempty"`
 
 	// RPC is the cluster RPC address of the member's node. The leader's node fills it in. It is invalid if the member's
 	// node never answered.
 	RPC netip.AddrPort `json:"rpc,omitzero"`
+}
+
+// NodeIDs is a list of node IDs. It is sent as one text with commas.
+type NodeIDs []string
+
+// MarshalText joins the IDs with commas.
+func (ids NodeIDs) MarshalText() ([]byte, error) { return []byte(strings.Join(ids, ",")), nil }
+
+// UnmarshalText splits the text at its commas.
+func (ids *NodeIDs) UnmarshalText(b []byte) error {
+	*ids = strings.FieldsFunc(string(b), func(r rune) bool { return r == ',' })
+	return nil
 }
 
 // Raft is what a running member knows of its cluster from its own log. It may lag behind.

@@ -47,7 +47,8 @@ func advertisedURL(cluster Hash, e ListEntry, nodes []Observation) string {
 	url := ""
 	for _, n := range nodes {
 		st := n.Status
-		if !n.Fresh || st == nil || st.ID != e.Node || st.Runs != e.ID || !st.belongsTo(cluster) {
+		runsMember := st != nil && st.ID == e.Node && st.RunningID == e.ID
+		if !n.Fresh || !runsMember || !st.belongsTo(cluster) {
 			continue
 		}
 		if url != "" && url != st.Advertise.PeerURL {
@@ -72,7 +73,8 @@ func (st *PeerStatus) belongsTo(cluster Hash) bool {
 func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 	own := v.Own.Advertise.Gossip
 	e, on := findEntry(list, s.ID)
-	if !on || e.Learner || v.Is != "" || slices.ContainsFunc(v.Seeds, func(x Seed) bool { return x.Addr == own }) {
+	isListed := v.ClaimedName != "" || slices.ContainsFunc(v.Seeds, func(x Seed) bool { return x.Addr == own })
+	if !on || e.Learner || isListed {
 		return problem.Problem{}, false
 	}
 	var was netip.AddrPort
@@ -81,7 +83,8 @@ func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 		was = f.Gossip
 	}
 	for _, x := range v.Seeds {
-		if x.Name == "" && x.By == "" && (x.Addr == was || x.For >= SilentFor) {
+		isSilentAddress := x.Name == "" && x.Responder == ""
+		if isSilentAddress && (x.Addr == was || x.UnchangedFor >= SilentFor) {
 			return problem.Problem{Code: "join-outdated", What: "this node's address " + own.String() + " is not on the join list",
 				Why: "no node is reachable at " + x.Addr.String() + ", which is on the list: new nodes, and nodes on other networks, may not find this node",
 				Do:  `if that machine has another address now, correct "join" on all nodes and restart them one by one`}, true

@@ -20,15 +20,15 @@ func TestOffList(t *testing.T) {
 		want  bool
 	}{
 		{"moved", "10.0.0.9:4780", State{ID: id, Pledge: &roster}, []ListEntry{{Node: id}}, Seed{}, true},
-		{"moved, and another one has its address", "10.0.0.9:4780", State{ID: id, Pledge: &roster}, []ListEntry{{Node: id}}, Seed{By: "x"}, false},
+		{"moved, and another one has its address", "10.0.0.9:4780", State{ID: id, Pledge: &roster}, []ListEntry{{Node: id}}, Seed{Responder: "x"}, false},
 		{"on the list", "10.0.0.1:4780", State{ID: id, Pledge: &roster}, []ListEntry{{Node: id}}, Seed{}, false},
-		{"came in the place of a lost one", "10.0.0.9:4780", State{ID: id}, []ListEntry{{Node: id}}, Seed{For: time.Hour}, true},
-		{"another one restarts", "10.0.0.9:4780", State{ID: id}, []ListEntry{{Node: id}}, Seed{For: time.Second}, false},
-		{"keeps a copy", "10.0.0.9:4780", State{ID: id}, []ListEntry{{Node: id, Learner: true}}, Seed{For: time.Hour}, false},
-		{"waits", "10.0.0.9:4780", State{ID: id}, nil, Seed{For: time.Hour}, false},
+		{"came in the place of a lost one", "10.0.0.9:4780", State{ID: id}, []ListEntry{{Node: id}}, Seed{UnchangedFor: time.Hour}, true},
+		{"another one restarts", "10.0.0.9:4780", State{ID: id}, []ListEntry{{Node: id}}, Seed{UnchangedFor: time.Second}, false},
+		{"keeps a copy", "10.0.0.9:4780", State{ID: id}, []ListEntry{{Node: id, Learner: true}}, Seed{UnchangedFor: time.Hour}, false},
+		{"waits", "10.0.0.9:4780", State{ID: id}, nil, Seed{UnchangedFor: time.Hour}, false},
 	} {
 		tt.first.Addr = at("10.0.0.1:4780")
-		v := View{Seeds: []Seed{tt.first, {Addr: at("10.0.0.2:4780"), By: "y"}}}
+		v := View{Seeds: []Seed{tt.first, {Addr: at("10.0.0.2:4780"), Responder: "y"}}}
 		v.Own.Advertise.Gossip = at(tt.own)
 		if p, ok := OffList(tt.s, v, tt.role); ok != tt.want || (ok && p.Code != "join-outdated") {
 			t.Errorf("%s: %v", tt.name, p)

@@ -1,6 +1,7 @@
 package rules_test
 
 import (
+	"reflect"
 	"slices"
 	"testing"
 
@@ -25,8 +26,8 @@ func TestMoved(t *testing.T) {
 		}, true},
 		"is where the list says":           {func(c *governCase, a *rules.PeerStatus) { a.Advertise.PeerURL = c.l.List[1].URL }, false},
 		"answered in an earlier round":     {func(c *governCase, _ *rules.PeerStatus) { c.v.Nodes[0].Fresh = false }, false},
-		"runs under another raft ID":       {func(_ *governCase, a *rules.PeerStatus) { a.Runs++ }, false},
-		"does not run":                     {func(_ *governCase, a *rules.PeerStatus) { a.Runs = 0 }, false},
+		"runs under another raft ID":       {func(_ *governCase, a *rules.PeerStatus) { a.RunningID++ }, false},
+		"does not run":                     {func(_ *governCase, a *rules.PeerStatus) { a.RunningID = 0 }, false},
 		"is in another cluster":            {func(_ *governCase, a *rules.PeerStatus) { a.Member = rules.Hash{1} }, false},
 		"is another node with its raft ID": {func(_ *governCase, a *rules.PeerStatus) { a.ID = nodeID('x') }, false},
 		"answers from two disks": {func(c *governCase, a *rules.PeerStatus) {
@@ -45,7 +46,7 @@ func TestMoved(t *testing.T) {
 			e.URL = there
 			want = append(want, e)
 		}
-		if got := rules.Astray(k.s, k.l.List, k.v.Nodes, nil); !slices.Equal(got, want) {
+		if got := rules.Astray(k.s, k.l.List, k.v.Nodes, nil); !slices.EqualFunc(got, want, func(a, b rules.ListEntry) bool { return reflect.DeepEqual(a, b) }) {
 			t.Errorf("b %s: %+v, want %+v", name, got, want)
 		}
 	}

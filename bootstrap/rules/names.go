@@ -6,7 +6,7 @@ import (
 )
 
 // A host name on the join list stands for one machine. The node on that machine claims the name: it reports the name to
-// other nodes in PeerStatus.Is. DNS only helps to find the machine. But if DNS resolves the name to another machine,
+// other nodes in PeerStatus.ClaimedName. DNS only helps to find the machine. But if DNS resolves the name to another machine,
 // the claim does not count. So a cluster can form without DNS, and wrong DNS records cannot create two clusters.
 
 // OpenList is the only entry of Own.Join if the join list names no machine. DNS or the application's Discover function
@@ -32,11 +32,11 @@ func (d *decision) nameOwner(s *Seed) string {
 		return ""
 	}
 	id, n := "", 0
-	if d.view.Is == s.Name && s.allows(d.view.Advertise) {
+	if d.view.ClaimedName == s.Name && s.allows(d.view.Advertise) {
 		id, n = d.state.ID, 1
 	}
 	for i := range d.view.Nodes {
-		if st := d.freshStatus(i); st != nil && st.Is == s.Name && s.allows(st.Advertise) {
+		if st := d.freshStatus(i); st != nil && st.ClaimedName == s.Name && s.allows(st.Advertise) {
 			id, n = st.ID, n+1
 		}
 	}
@@ -50,7 +50,7 @@ func (d *decision) nameOwner(s *Seed) string {
 //
 // It implements the rule "veto".
 func (s *Seed) allows(f Founder) bool {
-	return len(s.At) == 0 || slices.Contains(s.At, f.Gossip) || slices.Contains(s.All, f.ID)
+	return len(s.Addrs) == 0 || slices.Contains(s.Addrs, f.Gossip) || slices.Contains(s.Responders, f.ID)
 }
 
 // isOnJoinList reports whether f counts as a machine of the join list, by its address or its claimed host name.
@@ -70,15 +70,15 @@ func (d *decision) hasHostNames() bool {
 // claimedName returns the join list entry that the node last claimed, or "".
 func (d *decision) claimedName(node string) string {
 	if node == d.state.ID {
-		return d.view.Is
+		return d.view.ClaimedName
 	}
 	for i := range d.view.Nodes {
 		if st := d.lastStatus(i); st != nil && st.ID == node {
-			return st.Is
+			return st.ClaimedName
 		}
 	}
 	if at, known := Find(d.state.Peers, node); known {
-		return d.state.Peers[at].Is
+		return d.state.Peers[at].ClaimedName
 	}
 	return ""
 }
@@ -139,7 +139,7 @@ func (d *decision) checkOpenList() []Reason {
 
 // explainMissingName returns why no node has a valid claim to the host name of s.
 func (d *decision) explainMissingName(s *Seed) Reason {
-	r := Reason{Name: s.Name, Addr: s.Addr, Theirs: s.Text, For: s.For}
+	r := Reason{Name: s.Name, Addr: s.Addr, Theirs: s.Text, Duration: s.UnchangedFor}
 	var claim, allowed []NodeRef // the nodes that claim the name, and those of them that DNS allows
 	addClaim := func(f Founder) {
 		claim = append(claim, d.ref(f.ID))
@@ -147,11 +147,11 @@ func (d *decision) explainMissingName(s *Seed) Reason {
 			allowed = append(allowed, d.ref(f.ID))
 		}
 	}
-	if d.view.Is == s.Name {
+	if d.view.ClaimedName == s.Name {
 		addClaim(d.view.Advertise)
 	}
 	for i := range d.view.Nodes {
-		if st := d.freshStatus(i); st != nil && st.Is == s.Name {
+		if st := d.freshStatus(i); st != nil && st.ClaimedName == s.Name {
 			addClaim(st.Advertise)
 		}
 	}
@@ -160,18 +160,18 @@ func (d *decision) explainMissingName(s *Seed) Reason {
 		r.Code, r.Nodes = "name-shared", allowed
 	case s.Pending:
 		r.Code = "name-pending"
-	case len(s.At) == 0 && s.Loopback.IsValid():
+	case len(s.Addrs) == 0 && s.Loopback.IsValid():
 		r.Code, r.Theirs = "name-loopback", s.Loopback.String()
-	case len(s.At) == 0:
+	case len(s.Addrs) == 0:
 		r.Code = "name-unknown"
-	case s.By != "":
-		for _, id := range s.All {
+	case s.Responder != "":
+		for _, id := range s.Responders {
 			r.Nodes = append(r.Nodes, d.ref(id))
 		}
 		switch {
-		case len(s.All) > 1 || d.gossipAddr(s.By) != addrText(s.Addr):
+		case len(s.Responders) > 1 || d.gossipAddr(s.Responder) != addrText(s.Addr):
 			r.Code = "name-balancer"
-		case d.claimedName(s.By) == "" && claim == nil:
+		case d.claimedName(s.Responder) == "" && claim == nil:
 			r.Code = "name-unclaimed"
 		default:
 			r.Code = "name-elsewhere"
@@ -191,10 +191,11 @@ func (d *decision) unclaimedNames() []Reason {
 	var r []Reason
 	for i := range d.view.Seeds {
 		s := &d.view.Seeds[i]
-		if s.Name == "" || s.Pending || s.Name == d.view.Is || slices.ContainsFunc(d.state.Peers, func(k KnownNode) bool { return k.Is == s.Name }) {
+		wasClaimed := s.Name == d.view.ClaimedName || slices.ContainsFunc(d.state.Peers, func(k KnownNode) bool { return k.ClaimedName == s.Name })
+		if s.Name == "" || s.Pending || wasClaimed {
 			continue
 		}
-		if why := d.explainMissingName(s); strings.HasPrefix(why.Code, "name-") && d.hasSameJoinList(s.By) {
+		if why := d.explainMissingName(s); strings.HasPrefix(why.Code, "name-") && d.hasSameJoinList(s.Responder) {
 			r = append(r, why)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // Two nodes with one name are no majority of three, whatever DNS says.
 func TestEntryCountsOnce(t *testing.T) {
 	own := func(n byte) rules.Own {
-		return rules.Own{Cluster: "acme", Voters: 2, Join: []string{"a:4780", "b:4780", "c:4780"}, Is: "a:4780", Advertise: founder(nodeID(n), hostOf(n))}
+		return rules.Own{Cluster: "acme", Voters: 2, Join: []string{"a:4780", "b:4780", "c:4780"}, ClaimedName: "a:4780", Advertise: founder(nodeID(n), hostOf(n))}
 	}
 	a, d := own('a'), own('d')
 	for name, tt := range map[string]struct {
@@ -24,7 +24,7 @@ func TestEntryCountsOnce(t *testing.T) {
 		"DNS is yet to say":  {at: []netip.AddrPort{d.Advertise.Gossip}, pending: true},
 	} {
 		s, twin := rules.State{ID: nodeID('a')}, rules.NewPeerStatus(rules.State{ID: nodeID('d')}, d)
-		v := rules.View{Own: a, Seeds: []rules.Seed{{Name: "a:4780", At: tt.at, Pending: tt.pending}, {Name: "b:4780"}, {Name: "c:4780"}},
+		v := rules.View{Own: a, Seeds: []rules.Seed{{Name: "a:4780", Addrs: tt.at, Pending: tt.pending}, {Name: "b:4780"}, {Name: "c:4780"}},
 			Nodes: []rules.Observation{{ID: twin.ID, Status: &twin, Fresh: true, Stable: true}}}
 		if got := rules.Holder(s, v, v.Seeds[0]); got != tt.holder {
 			t.Errorf("%s: the name counts for %q, want %q", name, got, tt.holder)

@@ -21,7 +21,7 @@ func orphanView(listed int, statuses ...PeerStatus) View {
 			statuses = statuses[1:]
 			v.Nodes = append(v.Nodes, Observation{ID: a.ID, Fresh: true, Status: &a})
 			if i < 3 {
-				v.Seeds[i].By = a.ID
+				v.Seeds[i].Responder = a.ID
 			}
 		}
 	}
@@ -88,7 +88,7 @@ func TestOverdue(t *testing.T) {
 		"applies-long": {nil, true},
 		"copy-silent":  {[]ListEntry{{Node: "d", Learner: true, Silent: 7}}, true},
 	} {
-		v := orphanView(1, PeerStatus{Member: Hash{1}, Runs: 1, Leader: 1, List: tt.list})
+		v := orphanView(1, PeerStatus{Member: Hash{1}, RunningID: 1, Leader: 1, List: tt.list})
 		v.Overdue = tt.overdue
 		if p := Decide(State{ID: "served", TargetCluster: Hash{1}}, v); p.Waiting[0].Code != want {
 			t.Errorf("it waits for %v, want %s", p.Waiting, want)

@@ -21,11 +21,11 @@ func TestPeerStatusGolden(t *testing.T) {
 	s.RaftID = 0x10000030390
 	s.Born = "https://10.0.0.1:4782"
 	a := rules.NewPeerStatus(s, rules.Own{Cluster: "acme", Voters: 3, Name: "n1", Version: "1", Advertise: founder(s.ID, "10.0.0.1")})
-	a.Runs = s.RaftID
+	a.RunningID = s.RaftID
 	a.Leader = s.RaftID
 	a.Term = 7
 	a.Applied = 48213
-	a.List = []rules.ListEntry{{ID: s.RaftID, Node: s.ID, URL: "https://10.0.0.1:4782", Near: true},
+	a.List = []rules.ListEntry{{ID: s.RaftID, Node: s.ID, URL: "https://10.0.0.1:4782", UpToDate: true},
 		{ID: 0x8e9e05c52164694d, Node: "bbbbbbbbbbbbbbbb", URL: "https://10.0.0.2:4782", Learner: true, Silent: 3, Late: 4}}
 	b, err := json.MarshalIndent(a, "", "  ")
 	if err != nil {

@@ -136,17 +136,17 @@ func (d *decision) explainMissingSeeds() []Reason {
 			}
 			continue
 		}
-		why := Reason{Addr: s.Addr, Theirs: s.Text, For: s.For}
+		why := Reason{Addr: s.Addr, Theirs: s.Text, Duration: s.UnchangedFor}
 		switch {
-		case s.Addr == d.view.Advertise.Gossip && (s.By == "" || s.By == d.state.ID):
+		case s.Addr == d.view.Advertise.Gossip && (s.Responder == "" || s.Responder == d.state.ID):
 			continue
-		case s.By == "" && s.Fault == FaultNone:
+		case s.Responder == "" && s.Fault == FaultNone:
 			why.Code = "seed-" + string(FaultSilent)
-		case s.By == "":
+		case s.Responder == "":
 			why.Code = "seed-" + string(s.Fault)
 		default:
-			by := d.ref(s.By)
-			own := d.gossipAddr(s.By)
+			by := d.ref(s.Responder)
+			own := d.gossipAddr(s.Responder)
 			if own == addrText(s.Addr) {
 				continue
 			}
@@ -211,8 +211,9 @@ func (d *decision) addWarnings() {
 		if d.view.Name != "" && st.Name == d.view.Name {
 			add(Reason{Code: "name-twice", Nodes: []NodeRef{d.ref(st.ID)}, Ours: st.Name})
 		}
+		inOtherCluster := own != (Hash{}) && st.Member != (Hash{}) && st.Member != own
 		switch {
-		case own == (Hash{}) || st.Member == (Hash{}) || st.Member == own || d.state.Superseded != nil:
+		case !inOtherCluster || d.state.Superseded != nil:
 		case st.SupersededBy != (Hash{}):
 			add(Reason{Code: "other-stopped", Roster: st.Member, Nodes: []NodeRef{d.ref(st.ID)}})
 		default:

@@ -20,7 +20,7 @@ func SafeToContinue(l []ListEntry, id RaftID, want int) bool {
 		}
 		if !e.Learner {
 			voters++
-			if e.Near || e.ID == id {
+			if e.UpToDate || e.ID == id {
 				healthy++
 			}
 		}

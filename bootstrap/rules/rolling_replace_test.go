@@ -28,7 +28,7 @@ func (r *replacement) canProceed(i int) bool {
 		l := allNodes.list(known)
 		for k, e := range known {
 			j := r.holder(e.id)
-			l[k].Near = j >= 0 && r.machines[j].up && r.machines[j].data == 2
+			l[k].UpToDate = j >= 0 && r.machines[j].up && r.machines[j].data == 2
 		}
 		if rules.SafeToContinue(l, rules.RaftID(b.id), int(r.key)) {
 			return true
@@ -53,12 +53,12 @@ func TestSafeToGoOnWithoutOne(t *testing.T) {
 	t.Parallel()
 	l := make([]rules.ListEntry, 5)
 	for i := range l {
-		l[i] = rules.ListEntry{ID: rules.RaftID(i + 1), Near: i > 0}
+		l[i] = rules.ListEntry{ID: rules.RaftID(i + 1), UpToDate: i > 0}
 	}
 	if !rules.SafeToContinue(l, 5, 5) {
 		t.Error("one is off, and no other one may go")
 	}
-	l[1].Near = false
+	l[1].UpToDate = false
 	if rules.SafeToContinue(l, 5, 5) {
 		t.Error("two are off, and a third one may go")
 	}
@@ -66,7 +66,7 @@ func TestSafeToGoOnWithoutOne(t *testing.T) {
 
 // Two machines with one vote form their cluster as two voters. Until one has given up its vote, both are needed.
 func TestSurplusVoterIsNotSettled(t *testing.T) {
-	l := []rules.ListEntry{{ID: 1, Near: true}, {ID: 2, Near: true}}
+	l := []rules.ListEntry{{ID: 1, UpToDate: true}, {ID: 2, UpToDate: true}}
 	if rules.SafeToContinue(l, 1, 1) || !rules.SafeToContinue(l, 1, 2) {
 		t.Error("two voters are settled exactly if two are wanted")
 	}

@@ -108,9 +108,9 @@ func (w *world) giveNames(slots []*slot) {
 			s.own.Join = []string{rules.OpenList}
 		case !w.names:
 		case w.twin != "" && s.letter == w.twin[0]:
-			s.own.Join, s.own.Is = join, join[strings.IndexByte(w.seeds, w.twin[1])]
+			s.own.Join, s.own.ClaimedName = join, join[strings.IndexByte(w.seeds, w.twin[1])]
 		case s.seed >= 0:
-			s.own.Join, s.own.Is = join, join[s.seed]
+			s.own.Join, s.own.ClaimedName = join, join[s.seed]
 		default:
 			s.own.Join = join
 		}
@@ -126,7 +126,7 @@ func (x *search) resolve(i int, v *rules.View) {
 		}
 		for j := range v.Seeds {
 			for _, to := range []byte(leads(i, j)) {
-				v.Seeds[j].At = append(v.Seeds[j].At, x.slots[strings.IndexByte(x.w.nodes, to)].own.Advertise.Gossip)
+				v.Seeds[j].Addrs = append(v.Seeds[j].Addrs, x.slots[strings.IndexByte(x.w.nodes, to)].own.Advertise.Gossip)
 			}
 		}
 	}
@@ -135,12 +135,12 @@ func (x *search) resolve(i int, v *rules.View) {
 	}
 	twin := nodeID(x.w.twin[0])
 	if v.Advertise.ID == twin {
-		v.Is = ""
+		v.ClaimedName = ""
 	}
 	for j, n := range v.Nodes {
 		if n.ID == twin && n.Status != nil {
 			renamed := *n.Status
-			renamed.Is = ""
+			renamed.ClaimedName = ""
 			v.Nodes[j].Status = &renamed
 		}
 	}

@@ -283,7 +283,7 @@ func (x *search) view(i int, data rules.Data, seen *[maxSlots]uint16, silent, re
 			n.Fresh, n.Stable = !o.stale[a], !o.stale[a]
 			n.Silent = silent && o.stale[a]
 			if n.Fresh && o.seed >= 0 {
-				x.seeds[o.seed].By = n.ID
+				x.seeds[o.seed].Responder = n.ID
 			}
 		}
 		x.nodes = append(x.nodes, n)

@@ -15,12 +15,12 @@ func Gathered(s State, v View) (have, want int) {
 	if own == (Hash{}) {
 		return 0, want
 	}
-	if d.countsForMajority(v.Advertise, v.Is) {
+	if d.countsForMajority(v.Advertise, v.ClaimedName) {
 		have++
 	}
 	for i := range v.Nodes {
 		st := d.freshStatus(i)
-		if st == nil || !d.countsForMajority(st.Advertise, st.Is) {
+		if st == nil || !d.countsForMajority(st.Advertise, st.ClaimedName) {
 			continue
 		}
 		countsAsApplicant := v.Voters < want && st.Applies && st.TargetCluster == own
@@ -46,7 +46,7 @@ func (d *decision) countsForMajority(f Founder, host string) bool {
 
 // isNeededForMajority reports whether restored data waits for machines like this applicant.
 func (g *governor) isNeededForMajority(applicant *PeerStatus) bool {
-	return g.leading.Gathering && g.countsForMajority(applicant.Advertise, applicant.Is)
+	return g.leading.Gathering && g.countsForMajority(applicant.Advertise, applicant.ClaimedName)
 }
 
 // mustMakeRoom reports whether the member e is not on the join list, and holds a place that [Gathered] needs for a
@@ -64,5 +64,5 @@ func (g *governor) mustMakeRoom(e ListEntry) bool {
 		return false
 	}
 	st := g.nodeStatus(e.Node)
-	return e.Node != g.state.ID && st != nil && st.Is == "" && !g.countsForMajority(st.Advertise, st.Is)
+	return e.Node != g.state.ID && st != nil && st.ClaimedName == "" && !g.countsForMajority(st.Advertise, st.ClaimedName)
 }

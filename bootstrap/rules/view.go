@@ -33,9 +33,9 @@ type View struct {
 
 	// End is the position of the last entry in the member's log. While the member runs, End instead holds the index of
 	// the last committed entry, and raft's current term.
-	End   Position
-	Runs  bool // the member runs in this process
-	Leads bool // the member runs and is the raft leader
+	End     Position
+	Running bool // the member runs in this process
+	Leads   bool // the member runs and is the raft leader
 
 	Removed bool // the cluster removed the member, or does not list the raft ID with which the member tried to join
 	Refused bool // the cluster admitted this node, but this process failed to start the member, which never ran
@@ -93,18 +93,18 @@ type View struct {
 // A Seed is one machine of the join list, an address or a host name, with the node that answered there.
 type Seed struct {
 	// Addr is the machine's gossip address. If the join list gives a host name, Addr is one of that name's addresses
-	// (At). The fields By and Fault describe the request to Addr.
-	Addr  netip.AddrPort
-	By    string        // ID of the node that answered a direct request there in this round, "" if none
-	Fault Fault         // why no node answered
-	Text  string        // the error of the request, for display
-	For   time.Duration // how long the fields By and Fault have been unchanged; only for display and warnings
+	// (Addrs). The fields Responder and Fault describe the request to Addr.
+	Addr         netip.AddrPort
+	Responder    string        // ID of the node that answered a direct request there in this round, "" if none
+	Fault        Fault         // why no node answered
+	Text         string        // the error of the request, for display
+	UnchangedFor time.Duration // how long the fields Responder and Fault have been unchanged; only for display and warnings
 
-	Name     string           // the host name with its port; empty for an address
-	Pending  bool             // DNS has not answered for the name yet
-	At       []netip.AddrPort // the name's addresses as this node resolves them now; if none, Text says why
-	All      []string         // IDs of all nodes that answered in this round at one of the name's addresses
-	Loopback netip.Addr       // a loopback address that DNS gave for the name, and that is ignored; for display
+	Name       string           // the host name with its port; empty for an address
+	Pending    bool             // DNS has not answered for the name yet
+	Addrs      []netip.AddrPort // the name's addresses as this node resolves them now; if none, Text says why
+	Responders []string         // IDs of all nodes that answered in this round at one of the name's addresses
+	Loopback   netip.Addr       // a loopback address that DNS gave for the name, and that is ignored; for display
 }
 
 // Fault is why a direct request got no answer.
@@ -150,7 +150,7 @@ type Observation struct {
 
 	Fault          Fault          // why there is no fresh answer
 	Text           string         // the error of the request, for display
-	For            time.Duration  // how long the node has not answered; for display and for MayTakeOver
+	UnreachableFor time.Duration  // how long the node has not answered; for display and for MayTakeOver
 	SecretMismatch SecretMismatch // from the last handshake at Addr; kept while the node is unreachable
 }
 
@@ -248,17 +248,17 @@ type Plan struct {
 
 // A Reason explains a plan, as data. [Reason.Problem] turns it into text.
 type Reason struct {
-	Code   string         // stable, kebab-case
-	Nodes  []NodeRef      // the nodes that it is about
-	Addr   netip.AddrPort // the address that it is about
-	Name   string         // the host name of the join list that it is about
-	Have   int            // the actual count
-	Want   int            // the required count
-	Ours   string         // this node's value
-	Theirs string         // the other node's value
-	Roster Hash
-	For    time.Duration // how long the condition has lasted, if known
-	Cure   string        // advice for the operator, if it depends on the other nodes' data
+	Code     string         // stable, kebab-case
+	Nodes    []NodeRef      // the nodes that it is about
+	Addr     netip.AddrPort // the address that it is about
+	Name     string         // the host name of the join list that it is about
+	Have     int            // the actual count
+	Want     int            // the required count
+	Ours     string         // this node's value
+	Theirs   string         // the other node's value
+	Roster   Hash
+	Duration time.Duration // how long the condition has lasted, if known
+	Cure     string        // advice for the operator, if it depends on the other nodes' data
 }
 
 // A NodeRef identifies a node in messages for operators.

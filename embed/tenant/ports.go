@@ -34,7 +34,8 @@ type Kind struct {
 // Differs reports whether one of two ports of an application lacks a check of the other. A port on loopback
 // needs no certificates, so only its password counts.
 func (k Kind) Differs(o Kind) bool {
-	return k.Password != o.Password || (k.Guard != o.Guard && k.Guard != GuardLoopback && o.Guard != GuardLoopback)
+	bothOnNetwork := k.Guard != GuardLoopback && o.Guard != GuardLoopback
+	return k.Password != o.Password || (k.Guard != o.Guard && bothOnNetwork)
 }
 
 // A Port is one node's port of an application, as that node has published it.

@@ -206,7 +206,8 @@ func (q *quota) refresh(ctx context.Context, cost int64) error {
 	}
 	c := q.counting
 	unknown := q.countedAt.IsZero() || q.now().Sub(q.countedAt) >= q.countInterval()+historyRetention
-	waits := q.wouldExceed(cost) || (unknown && (q.inUse <= fastCountBytes || cost == 0))
+	worthWaiting := q.inUse <= fastCountBytes || cost == 0
+	waits := q.wouldExceed(cost) || (unknown && worthWaiting)
 	q.mu.Unlock()
 	if c == nil || !waits {
 		return nil

@@ -68,7 +68,8 @@ func (s Selector) Tiers() (tiers [3][]netip.Addr) {
 	var loopback []netip.Addr
 	for _, a := range all {
 		i := slices.IndexFunc(devices, func(d net.Interface) bool { return d.Index == a.device })
-		if i < 0 || devices[i].Flags&net.FlagUp == 0 || a.unusable || (devices[i].Name != s.device && !s.subnet.Contains(a.addr)) {
+		isUsable := i >= 0 && devices[i].Flags&net.FlagUp != 0 && !a.unusable
+		if !isUsable || (devices[i].Name != s.device && !s.subnet.Contains(a.addr)) {
 			continue
 		}
 		switch {

@@ -15,7 +15,8 @@ func Stable(addr netip.Addr) netip.Addr {
 	at := slices.IndexFunc(all, func(a assignment) bool { return a.addr == addr && a.shortLived })
 	subnet := netip.PrefixFrom(addr, 64)
 	for _, a := range all {
-		if at >= 0 && a.device == all[at].device && !a.shortLived && !a.unusable && subnet.Contains(a.addr) {
+		isStable := !a.shortLived && !a.unusable
+		if at >= 0 && a.device == all[at].device && isStable && subnet.Contains(a.addr) {
 			return a.addr
 		}
 	}

@@ -70,8 +70,9 @@ func atCommandEnd(s string) bool {
 	}
 	word := rest[:len(rest)-len(strings.TrimLeft(rest, "abcdefghijklmnopqrstuvwxyz"))]
 	after := rest[len(word):]
+	endsWord := after == "" || strings.ContainsRune(" ;,:)", rune(after[0])) || strings.HasPrefix(after+" ", ". ")
 	for _, p := range proseWords {
-		if word == p && (after == "" || strings.ContainsRune(" ;,:)", rune(after[0])) || strings.HasPrefix(after+" ", ". ")) {
+		if word == p && endsWord {
 			return true
 		}
 	}

@@ -50,7 +50,8 @@ func (m *merger) mergeList(v versions) {
 	for _, key := range keys {
 		was, now := before[key], after[key]
 		differs := func(i int) bool { return !stored[i].equal(stored[was[0]]) }
-		if 0 < len(now) && len(now) < len(was) && slices.ContainsFunc(was, differs) && slices.ContainsFunc(was, hasUnseenData) {
+		someRemain := 0 < len(now) && len(now) < len(was)
+		if someRemain && slices.ContainsFunc(was, differs) && slices.ContainsFunc(was, hasUnseenData) {
 			m.err = fmt.Errorf("elements %d and %d of %s differ only in data that this program does not know, so it is unclear which one remains",
 				was[0], was[slices.IndexFunc(was, differs)], m.describePath())
 			return

@@ -17,7 +17,7 @@ import (
 const formerRuns = 7200
 
 // coalescing compares the processor time of a merged request with that of a plain job.
-func coalescing(ctx context.Context, b *Bench, t *trio) (rows []figure.Row, err error) {
+func coalescing(ctx context.Context, b *Bench, t *cluster) (rows []figure.Row, err error) {
 	plain, merged := t.queue(0, "plain"), t.queue(0, "merged")
 	enqueue := func(q *recipes.Queue[string], o recipes.ItemOptions) side {
 		return repeating(func(ctx context.Context) error { _, err := q.Enqueue(ctx, job, o); return err })
@@ -74,7 +74,7 @@ func repeating(f func(context.Context) error) side {
 
 // addFormerRuns leaves the deleted keys of formerRuns runs of the value job. Each turn needs that, since the members
 // compact their history. The keys have the same names each time, so they do not add up.
-func (t *trio) addFormerRuns(ctx context.Context, q *recipes.Queue[string]) error {
+func (t *cluster) addFormerRuns(ctx context.Context, q *recipes.Queue[string]) error {
 	receipt, err := q.Enqueue(ctx, job, recipes.ItemOptions{Coalesce: true})
 	if err != nil {
 		return err

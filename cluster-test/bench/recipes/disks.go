@@ -103,8 +103,8 @@ func OnDisk(ctx context.Context, stdin io.Reader) error {
 	return errors.Join(err, figure.JSON(os.Stdout, rows))
 }
 
-func besideNATS(choose func(*Peers) brokerPart) func(context.Context, *Bench, *trio) ([]figure.Row, error) {
-	return func(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
+func besideNATS(choose func(*Peers) brokerPart) func(context.Context, *Bench, *cluster) ([]figure.Row, error) {
+	return func(ctx context.Context, b *Bench, t *cluster) ([]figure.Row, error) {
 		n, err := startBrokers(ctx, t.dir)
 		if err != nil {
 			return nil, fmt.Errorf("start three NATS servers: %w", err)

@@ -66,7 +66,7 @@ func startBrokers(ctx context.Context, dir string) (_ *brokers, err error) {
 		s.Start()
 	}
 	for _, s := range b.servers {
-		if !s.ReadyForConnections(patience) {
+		if !s.ReadyForConnections(setupTimeout) {
 			return nil, errors.New("a NATS server did not start")
 		}
 		c, err := nats.Connect("", nats.InProcessServer(s))
@@ -80,7 +80,7 @@ func startBrokers(ctx context.Context, dir string) (_ *brokers, err error) {
 		}
 		b.conns, b.streams = append(b.conns, c), append(b.streams, js)
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
 	for { // until the three have a leader
 		if err = b.stream(ctx, "ready"); err == nil {

@@ -16,7 +16,7 @@ import (
 type Peers struct{ Bench }
 
 // A brokerPart measures some rows beside NATS.
-type brokerPart func(context.Context, *trio, *brokers) ([]figure.Row, error)
+type brokerPart func(context.Context, *cluster, *brokers) ([]figure.Row, error)
 
 // Flags adds the flags of this benchmark.
 func (p *Peers) Flags(f *flag.FlagSet) { p.Bench.Flags(f) }
@@ -27,7 +27,7 @@ func (p *Peers) Run(ctx context.Context, say func(format string, args ...any)) (
 	if p.turn < time.Millisecond || p.turns < 1 {
 		return nil, errors.New("--turn and --turns must be positive")
 	}
-	t, err := newTrio(ctx)
+	t, err := startCluster(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("start three nodes: %w", err)
 	}
@@ -81,7 +81,7 @@ func (p placement) String() string {
 // enqueue has producers on three nodes, each of which waits for one item to be in the queue
 // before it brings the next. first is where the first producer runs, on both sides.
 func (p *Peers) enqueue(producers int, first placement, limit float64) brokerPart {
-	return func(ctx context.Context, t *trio, b *brokers) ([]figure.Row, error) {
+	return func(ctx context.Context, t *cluster, b *brokers) ([]figure.Row, error) {
 		what := fmt.Sprintf("enqueue, %d producers on 3 nodes", producers)
 		if producers == 1 {
 			what = "enqueue, one item after the other, " + first.String()
@@ -145,7 +145,7 @@ func (p *Peers) enqueue(producers int, first placement, limit float64) brokerPar
 
 // dequeue has 16 consumers on three nodes, who take the items of a full queue, and
 // counts the time until the last one is settled.
-func (p *Peers) dequeue(ctx context.Context, t *trio, b *brokers) ([]figure.Row, error) {
+func (p *Peers) dequeue(ctx context.Context, t *cluster, b *brokers) ([]figure.Row, error) {
 	what, items := "take and confirmed ack, 16 consumers on 3 nodes", 20_000
 	ours := func(ctx context.Context, d time.Duration) (w work, err error) {
 		q, err := t.backlog(ctx)

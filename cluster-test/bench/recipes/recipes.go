@@ -57,7 +57,7 @@ func (p *pattern) String() string {
 // A part measures some rows on a cluster of its own.
 type part struct {
 	name string
-	run  func(context.Context, *Bench, *trio) ([]figure.Row, error)
+	run  func(context.Context, *Bench, *cluster) ([]figure.Row, error)
 }
 
 var parts = []part{
@@ -123,7 +123,7 @@ func partNames(parts []part) (all []string) {
 // measure runs one part on a new cluster: what others left in a store, and in
 // the process, would slow it down.
 func (b *Bench) measure(ctx context.Context, p part) (rows []figure.Row, err error) {
-	t, err := newTrio(ctx)
+	t, err := startCluster(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("start three nodes: %w", err)
 	}

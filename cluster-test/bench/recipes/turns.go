@@ -63,7 +63,7 @@ type pair struct {
 }
 
 // compare lets both sides work in turns; each begins every other time.
-func (b *Bench) compare(ctx context.Context, t *trio, what string, ours, theirs side) ([]pair, error) {
+func (b *Bench) compare(ctx context.Context, t *cluster, what string, ours, theirs side) ([]pair, error) {
 	var pairs []pair
 	for i := range b.turns {
 		round, err := t.round(ctx)

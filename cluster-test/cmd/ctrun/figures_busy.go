@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/cluster-test/report"
 )
 
-// busyHost lets the program around the node that leads raft use all processors,
-// which here are those of the other nodes too, and replace its heap all the time.
+// busyHost measures a cluster while the raft leader's program keeps its garbage collector busy. That takes all
+// processors, which the other nodes share here.
 func busyHost(ctx context.Context, st *stage) (r report.Run, rows []figure.Row, err error) {
 	c, err := st.site.NewCluster(ctx, st.seed, "steady")
 	if err != nil {
@@ -45,30 +45,31 @@ func busyHost(ctx context.Context, st *stage) (r report.Run, rows []figure.Row, 
 	if r, err = lockRun(c); err != nil {
 		return r, nil, err
 	}
-	var lost, short int
-	var took []time.Duration
+	var lostWithDefaultTTL, lostWithShortTTL int
+	var putLatencies []time.Duration
 	for _, o := range r.History {
+		isLoss := o.Kind == judge.HolderSample && o.Result == history.No
 		switch {
 		case o.Call < from || o.Call > to:
-		case o.Kind == judge.HolderSample && o.Result == history.No && strings.HasPrefix(o.Name, app.Own):
-			lost++
-		case o.Kind == judge.HolderSample && o.Result == history.No:
-			short++
+		case isLoss && strings.HasPrefix(o.Name, app.Own):
+			lostWithDefaultTTL++
+		case isLoss:
+			lostWithShortTTL++
 		case o.Kind == judge.Put:
-			took = append(took, time.Duration(o.Return-o.Call))
+			putLatencies = append(putLatencies, time.Duration(o.Return-o.Call))
 		}
 	}
 	what := fmt.Sprintf("busy host, %d MiB of heap, %v: ", st.heap, st.busy)
 	return r, []figure.Row{
-		figure.AtMost(what+"sessions lost, with the default TTL", float64(lost), "", 0, ""),
-		figure.Print(what+"locks lost with a TTL of 5 s", float64(short), ""),
+		figure.AtMost(what+"sessions lost, with the default TTL", float64(lostWithDefaultTTL), "", 0, ""),
+		figure.Print(what+"locks lost with a TTL of 5 s", float64(lostWithShortTTL), ""),
 		figure.Print(what+"changes of the raft leader", float64(elections), ""),
-		figure.Print(what+"a write, p99", figure.Milliseconds(figure.Quantile(took, 0.99)), "ms"),
+		figure.Print(what+"a write, p99", figure.Milliseconds(figure.Quantile(putLatencies, 0.99)), "ms"),
 		figure.Print(what+"processors idle", idle.Seconds()/st.busy.Seconds(), "of them"),
 	}, nil
 }
 
-// idleTime is how long the machine's processors have had nothing to do, together.
+// idleTime is the sum of the idle times of all processors.
 func idleTime() time.Duration {
 	text, _ := os.ReadFile("/proc/uptime")
 	var up, idle float64

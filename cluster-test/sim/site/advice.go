@@ -148,7 +148,7 @@ func (s *site) advised(p node.Problem, b *box) *incident {
 		}
 	}
 	s.rec.Note(history.Op{Kind: judge.AdviceShown, Name: p.Code, Item: p.Do, Result: history.OK, Live: s.lacks() != nil})
-	return &incident{site: s, Step: plan.Step{Kind: "advice"}, b: b}
+	return &incident{site: s, Step: plan.Step{Kind: "advice"}, victim: b}
 }
 
 func (s *site) followRefusal(p node.Problem, refused action, err error) {

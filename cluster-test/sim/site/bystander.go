@@ -16,7 +16,7 @@ import (
 // standBy has another voter take a lock with a long TTL, right before a fault hits one machine of a whole site.
 // It reports whether there is such a voter.
 func (in *incident) standBy() bool {
-	voters := slices.DeleteFunc(in.others(in.b), func(b *box) bool { return !b.answers() || !b.votes() })
+	voters := slices.DeleteFunc(in.others(in.victim), func(b *box) bool { return !b.answers() || !b.votes() })
 	sound := in.whole && !in.hasFlip()
 	if !sound || len(voters) < 2 {
 		return false

@@ -25,7 +25,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// dial runs another program on the machine, which uses the node at that socket for so long at most.
+// dial runs another program on the machine, which uses the node at socket for up to limit.
 func (b *box) dial(socket string, limit time.Duration, use func(context.Context, *clientv3.Client) error) error {
 	return b.Run(func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -38,11 +38,10 @@ func (b *box) dial(socket string, limit time.Duration, use func(context.Context,
 	})
 }
 
-// compactions drops the whole history again and again. So every watch that was interrupted for a moment
-// must start anew.
+// compactions compacts the whole history repeatedly, so every interrupted watch must reload its keys.
 func compactions(in *incident) {
 	in.begin(judge.Client, nobody, "")
-	in.b.dial(in.b.cfg.Socket, in.For, func(ctx context.Context, c *clientv3.Client) error {
+	in.victim.dial(in.victim.cfg.Socket, in.For, func(ctx context.Context, c *clientv3.Client) error {
 		for ; ctx.Err() == nil; time.Sleep(300 * time.Millisecond) {
 			if now, err := c.Get(ctx, "now", clientv3.WithSerializable()); err == nil {
 				c.Compact(ctx, now.Header.Revision)
@@ -60,31 +59,31 @@ func fullDatabase(in *incident) {
 				in.rec.Note(history.Op{Kind: judge.LearnerOutgrown, Name: b.Name})
 			}
 		}
-		in.fill(in.b, in.b.cfg.Socket, 32<<20, 0, func() {})
+		in.fill(in.victim, in.victim.cfg.Socket, 32<<20, 0, func() {})
 	}
 }
 
 func fullQuota(in *incident) {
 	if in.has(apps) {
 		in.begin(judge.QuotaFull, everybody, "")
-		in.fill(in.b, filepath.Join(in.b.Dir, "run", "apps", app.Guest, "peer.sock"), 2*app.GuestQuota, 0, func() {})
+		in.fill(in.victim, filepath.Join(in.victim.Dir, "run", "apps", app.Guest, "peer.sock"), 2*app.GuestQuota, 0, func() {})
 	}
 }
 
-// fill is a program that begins after a delay, and stores so many bytes unless that is refused. It goes on
-// trying, since the compaction of history makes room. In the end it calls over, and deletes its keys.
-func (in *incident) fill(b *box, socket string, most int64, delay time.Duration, over func()) {
-	prefix := fmt.Sprint(filling, in.N, "/")
+// fill runs a program that starts after delay, and stores up to maxBytes. It retries refused writes, since a compaction
+// frees space. At the end of the incident it calls onEnd, and deletes its keys.
+func (in *incident) fill(b *box, socket string, maxBytes int64, delay time.Duration, onEnd func()) {
+	prefix := fmt.Sprint(fillPrefix, in.N, "/")
 	end := in.Now() + delay + in.For
 	time.Sleep(delay)
 	b.dial(socket, in.For, func(ctx context.Context, c *clientv3.Client) error {
-		sizes := []int64{min(most/16, 1<<20), 8 << 10, 1}
-		for i, at := 0, 0; ctx.Err() == nil && most > 0; i++ {
+		sizes := []int64{min(maxBytes/16, 1<<20), 8 << 10, 1}
+		for i, at := 0, 0; ctx.Err() == nil && maxBytes > 0; i++ {
 			_, err := c.Put(ctx, fmt.Sprint(prefix, i), strings.Repeat("x", int(sizes[at])))
 			if errors.Is(err, rpctypes.ErrNoSpace) {
 				at = (at + 1) % len(sizes)
 			} else {
-				most -= sizes[at]
+				maxBytes -= sizes[at]
 			}
 			time.Sleep(10 * time.Millisecond)
 			if err != nil || at == len(sizes)-1 {
@@ -94,34 +93,34 @@ func (in *incident) fill(b *box, socket string, most int64, delay time.Duration,
 		return nil
 	})
 	time.Sleep(end - in.Now())
-	over()
+	onEnd()
 	deleted := make(chan struct{})
 	go func() {
 		defer close(deleted)
 		for !slices.ContainsFunc(in.boxes(), func(o *box) bool {
-			return o.unfill(strings.Replace(socket, b.Dir, o.Dir, 1), prefix) == nil
+			return o.deleteFillKeys(strings.Replace(socket, b.Dir, o.Dir, 1), prefix) == nil
 		}) {
 			time.Sleep(time.Second)
 		}
 	}()
 	select {
 	case <-deleted:
-	case <-time.After(judge.MaxRecoveryTime): // a damaged site may need a person first, who comes only when all faults are over
+	case <-time.After(judge.MaxRecoveryTime): // a corrupt site may need an operator first, who acts only when all faults are over
 	}
 }
 
-const filling = "filling/"
+const fillPrefix = "filling/"
 
-func (b *box) unfill(socket, prefix string) error {
+func (b *box) deleteFillKeys(socket, prefix string) error {
 	return b.dial(socket, 5*time.Second, func(ctx context.Context, c *clientv3.Client) error {
 		_, err := c.Delete(ctx, prefix, clientv3.WithPrefix())
 		return err
 	})
 }
 
-// stock runs a client of etcd's on the machine. Its window stays small, so a stream that it does not read
-// holds up the sender.
-func (b *box) stock(limit time.Duration, use func(context.Context, *grpc.ClientConn) error) error {
+// runGRPCClient runs a plain gRPC client of etcd.sock on the machine. Its window stays small, so a stream that it does
+// not read blocks the sender.
+func (b *box) runGRPCClient(limit time.Duration, use func(context.Context, *grpc.ClientConn) error) error {
 	return b.Run(func() error {
 		conn, err := grpc.NewClient("unix://"+filepath.Join(b.Dir, "run", "etcd.sock"), grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithInitialWindowSize(64<<10), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)),
@@ -136,14 +135,14 @@ func (b *box) stock(limit time.Duration, use func(context.Context, *grpc.ClientC
 }
 
 // slowReader is etcdctl snapshot save into a pipe that nobody reads, and then etcdctl defrag. Writes through
-// the node must go on, and its own member must answer.
+// the node must continue, and its own member must respond.
 func slowReader(in *incident) {
-	const answerTime = 30 * time.Second // a rewrite of the database ends a copy that stands still after ten seconds
-	if in.b.role() == "served" {
+	const responseTimeout = 30 * time.Second // a defragmentation cancels a stalled snapshot after ten seconds
+	if in.victim.role() == "served" {
 		return
 	}
 	in.begin(judge.Client, ifLeader, "")
-	in.b.stock(2*answerTime, func(ctx context.Context, conn *grpc.ClientConn) error {
+	in.victim.runGRPCClient(2*responseTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		kv := pb.NewKVClient(conn)
 		member := pb.NewMaintenanceClient(conn)
 		ballast := []byte("ballast")
@@ -159,7 +158,7 @@ func slowReader(in *incident) {
 		}
 		go member.Defragment(ctx, &pb.DefragmentRequest{}) // it may wait, or be refused
 		time.Sleep(500 * time.Millisecond)
-		answer, cancel := context.WithTimeout(ctx, answerTime)
+		answer, cancel := context.WithTimeout(ctx, responseTimeout)
 		defer cancel()
 		for err = errors.New("not yet"); err != nil && answer.Err() == nil; time.Sleep(100 * time.Millisecond) {
 			if _, err = kv.DeleteRange(answer, &pb.DeleteRangeRequest{Key: ballast}); err == nil {
@@ -167,15 +166,15 @@ func slowReader(in *incident) {
 			}
 		}
 		if err != nil && len(in.unsettled) == 1 {
-			in.rec.Note(history.Op{Kind: judge.WriteDuringStall, Name: in.b.Name, Result: history.No, Error: err.Error()})
+			in.rec.Note(history.Op{Kind: judge.WriteDuringStall, Name: in.victim.Name, Result: history.No, Error: err.Error()})
 		}
 		return nil
 	})
 }
 
-// deadly are requests that crash etcd, at once, at a later start, or while it starts. None of them changes
-// anything in a sound cluster.
-var deadly = []struct {
+// crashingRequests crash an unprotected etcd: at once, at a later start, or while it starts. None of them changes
+// anything in a healthy cluster.
+var crashingRequests = []struct {
 	method   string
 	req, res any
 }{
@@ -188,14 +187,14 @@ var deadly = []struct {
 	{pb.Auth_UserAdd_FullMethodName, &pb.AuthUserAddRequest{Name: strings.Repeat("u", 40_000), Options: &authpb.UserAddOptions{NoPassword: true}}, &pb.AuthUserAddResponse{}},
 }
 
-// oddRequests restarts the program while a client sends those, from the moment at which the socket is there.
+// oddRequests restarts the program while a client sends crashingRequests, from the moment at which the socket exists.
 func oddRequests(in *incident) {
 	in.begin(judge.Down, itsVictim, "")
-	in.b.proc.Kill()
-	in.b.start()
-	in.b.stock(in.For, func(ctx context.Context, conn *grpc.ClientConn) error {
+	in.victim.proc.Kill()
+	in.victim.start()
+	in.victim.runGRPCClient(in.For, func(ctx context.Context, conn *grpc.ClientConn) error {
 		for pause := time.Millisecond; ctx.Err() == nil; pause *= 2 {
-			for _, r := range deadly {
+			for _, r := range crashingRequests {
 				try, cancel := context.WithTimeout(ctx, time.Second)
 				conn.Invoke(try, r.method, r.req, r.res) // most are refused
 				cancel()

@@ -26,7 +26,7 @@ type harm struct {
 
 // damage switches the machine off, changes its disk, and switches it on again.
 func (in *incident) damage(h harm, change func()) {
-	b, began := in.b, history.Now()
+	b, began := in.victim, history.Now()
 	mayVote := b.votes() || !in.whole
 	in.begin(judge.Corruption, itsVictim, ": %s", h.what)
 	if h.heals && (!h.ofMember || b.mayHeal()) {
@@ -58,10 +58,10 @@ func loseDisk(in *incident) {
 	began := history.Now()
 	in.begin(judge.Corruption, itsVictim, "")
 	if in.voters() >= 3 {
-		in.rec.Note(history.Op{Kind: judge.HealingExpected, Name: in.b.Name, Call: began})
+		in.rec.Note(history.Op{Kind: judge.HealingExpected, Name: in.victim.Name, Call: began})
 	}
-	defer in.b.hold()()
-	in.b.wipe()
+	defer in.victim.hold()()
+	in.victim.wipe()
 	in.last()
 }
 
@@ -74,8 +74,8 @@ func (b *box) wipe() {
 // have the same chance. It returns "" if there is none.
 func (in *incident) file(directory bool) (path string, ofMember bool) {
 	var groups [4][]string
-	filepath.WalkDir(in.b.Disk.Dir, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || path == in.b.Disk.Dir || path == in.b.cfg.DataDir || e.IsDir() != directory || (!directory && !e.Type().IsRegular()) {
+	filepath.WalkDir(in.victim.Disk.Dir, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || path == in.victim.Disk.Dir || path == in.victim.cfg.DataDir || e.IsDir() != directory || (!directory && !e.Type().IsRegular()) {
 			return nil
 		}
 		i := 1 + slices.IndexFunc([][]string{{".wal", "/wal"}, {"/db", "/snap"}, {"/state.json", "/etcd"}}, func(ends []string) bool {
@@ -90,19 +90,19 @@ func (in *incident) file(directory bool) (path string, ofMember bool) {
 	}
 	path = pick(in.rand, pick(in.rand, some...)...)
 	if strings.Contains(path, "/snapshots/") {
-		in.rec.For("snapshot").Note(history.Op{Kind: judge.FileCorrupted, Name: in.b.Name, Item: filepath.Base(path)})
+		in.rec.For("snapshot").Note(history.Op{Kind: judge.FileCorrupted, Name: in.victim.Name, Item: filepath.Base(path)})
 	}
 	if strings.Contains(path, "/journal") {
-		in.b.forget(0)
+		in.victim.forget(0)
 	}
 	if strings.Contains(path, "/kept-") {
-		in.b.auditKept()
+		in.victim.auditKept()
 		return path, false
 	}
-	if path == in.b.cfg.WALDir { // it has the logs of kept data too
-		in.b.auditKept()
+	if path == in.victim.cfg.WALDir { // it has the logs of kept data too
+		in.victim.auditKept()
 	}
-	return path, strings.HasPrefix(path, in.b.cfg.DataDir+"/etcd") || !strings.HasPrefix(path, in.b.cfg.DataDir)
+	return path, strings.HasPrefix(path, in.victim.cfg.DataDir+"/etcd") || !strings.HasPrefix(path, in.victim.cfg.DataDir)
 }
 
 // written returns the position of a random byte of the file that is not zero, or -1.
@@ -130,7 +130,7 @@ func cutFile(in *incident) {
 	size, _ := in.written(path)
 	size = pick(in.rand, 0, max(size, 0))
 	rewritten := strings.HasSuffix(path, "/state.json") || strings.Contains(path, "/tls/")
-	h := harm{what: path, ofMember: ofMember, heals: ofMember || rewritten, plain: filepath.Ext(path) != ".wal", keeps: in.b.inDatabase()}
+	h := harm{what: path, ofMember: ofMember, heals: ofMember || rewritten, plain: filepath.Ext(path) != ".wal", keeps: in.victim.inDatabase()}
 	if h.ofMember && h.plain {
 		in.standBy()
 	}

@@ -107,14 +107,14 @@ func (b *box) take(recipe, name string, ttl time.Duration) error {
 // contest has the victim's program hold a lock for which another machine waits, right before half of the faults that
 // silence it. The workloads alone seldom have a short lease in that state.
 func (in *incident) contest() {
-	rivals := slices.DeleteFunc(in.others(in.b), func(b *box) bool { return !b.answers() })
-	if in.N%2 == 0 || len(rivals) == 0 || !in.b.answers() {
+	rivals := slices.DeleteFunc(in.others(in.victim), func(b *box) bool { return !b.answers() })
+	if in.N%2 == 0 || len(rivals) == 0 || !in.victim.answers() {
 		return
 	}
 	ttl := pick(in.rand, 500*time.Millisecond, 500*time.Millisecond, 1200*time.Millisecond, 2*time.Second)
 	name := fmt.Sprint("lock/contested-", in.Now())
 	limit := min(in.For, 10*time.Second) + time.Second
-	in.b.compete(name, ttl, limit, limit)
+	in.victim.compete(name, ttl, limit, limit)
 	time.Sleep(20 * time.Millisecond)
 	pick(in.rand, rivals...).compete(name, ttl, limit, 0)
 	time.Sleep(20*time.Millisecond + in.upTo(ttl/4))
@@ -152,12 +152,12 @@ func (b *box) compete(name string, ttl, wait, keep time.Duration) {
 // holdItem has the victim's program work on an item right before a pause, if the plan's focus is on queues. After a
 // long pause the program then settles an item that it has lost. The workload alone seldom does that.
 func (in *incident) holdItem() {
-	if !slices.Contains(in.plan.Focus, "queue") || !in.b.answers() {
+	if !slices.Contains(in.plan.Focus, "queue") || !in.victim.answers() {
 		return
 	}
 	const limit = 3 * time.Second
-	program, taken := in.b.program, make(chan struct{}, 1)
-	in.b.proc.Go(func() {
+	program, taken := in.victim.program, make(chan struct{}, 1)
+	in.victim.proc.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), limit)
 		defer cancel()
 		program.HandleItem(ctx, func() {

@@ -113,12 +113,12 @@ func cut(inwards, outwards bool) func(*incident) {
 		if inwards != outwards { // a leader that is half cut off steps down late
 			harms = ifLeader
 		}
-		if in.N%2 == 0 && in.b.leads() && in.standBy() {
+		if in.N%2 == 0 && in.victim.leads() && in.standBy() {
 			time.Sleep(judge.BystanderTTL/3 - 50*time.Millisecond) // so the first renewal meets the election
 		}
 		in.contest()
 		in.begin(judge.Cut, harms, "")
-		defer in.Impair(kernel.Link{Cut: true}, in.b.links(inwards, outwards))()
+		defer in.Impair(kernel.Link{Cut: true}, in.victim.links(inwards, outwards))()
 		in.last()
 	}
 }
@@ -127,7 +127,7 @@ func cutLink(in *incident) {
 	if len(in.boxes()) < 2 {
 		return
 	}
-	a, b, both := in.b.Machine, pick(in.rand, in.others(in.b)...).Machine, in.rand.IntN(2) == 0
+	a, b, both := in.victim.Machine, pick(in.rand, in.others(in.victim)...).Machine, in.rand.IntN(2) == 0
 	in.begin(judge.Cut, everybody, ", towards %s, both ways: %t", b.Name, both)
 	defer in.Impair(kernel.Link{Cut: true}, func(from, to *kernel.Machine) bool { return (from == a && to == b) || (both && from == b && to == a) })()
 	in.last()
@@ -136,7 +136,7 @@ func cutLink(in *incident) {
 func partition(in *incident) {
 	var side []string
 	for _, b := range in.boxes() {
-		if b == in.b || in.rand.IntN(3) == 0 {
+		if b == in.victim || in.rand.IntN(3) == 0 {
 			side = append(side, b.Name)
 		}
 	}
@@ -149,9 +149,9 @@ func partition(in *incident) {
 
 func cutPort(port uint16) func(*incident) {
 	return func(in *incident) {
-		if in.b.role() != "served" {
+		if in.victim.role() != "served" {
 			in.begin(judge.BadLink, ifLeader, "")
-			defer in.Impair(kernel.Link{Cut: true, Port: port}, in.b.links(true, true))()
+			defer in.Impair(kernel.Link{Cut: true, Port: port}, in.victim.links(true, true))()
 			in.last()
 		}
 	}
@@ -160,7 +160,7 @@ func cutPort(port uint16) func(*incident) {
 func flap(in *incident) {
 	in.begin(judge.BadLink, ifLeader, "")
 	for end := in.Now() + in.For; in.Now() < end; time.Sleep(in.upTo(time.Second)) {
-		heal := in.Impair(kernel.Link{Cut: true}, in.b.links(true, true))
+		heal := in.Impair(kernel.Link{Cut: true}, in.victim.links(true, true))
 		time.Sleep(in.upTo(time.Second))
 		heal()
 	}
@@ -170,7 +170,7 @@ func badLink(how func(*incident) kernel.Link) func(*incident) {
 	return func(in *incident) {
 		l := how(in)
 		in.begin(judge.BadLink, ifLeader, ": %+v", l)
-		defer in.Impair(l, in.b.links(true, true))()
+		defer in.Impair(l, in.victim.links(true, true))()
 		in.last()
 	}
 }
@@ -179,9 +179,9 @@ func badLink(how func(*incident) kernel.Link) func(*incident) {
 func newAddress(in *incident) {
 	in.begin(judge.Operator, everybody, "")
 	move := func(by int) {
-		defer in.b.hold()()
-		in.b.PowerCut()
-		in.b.Addr = address(slices.Index(in.all, in.b) + by)
+		defer in.victim.hold()()
+		in.victim.PowerCut()
+		in.victim.Addr = address(slices.Index(in.all, in.victim) + by)
 	}
 	move(100)
 	in.last()
@@ -193,8 +193,8 @@ func down(end func(*box)) func(*incident) {
 		in.standBy()
 		in.contest()
 		in.begin(judge.Down, itsVictim, "")
-		defer in.b.hold()()
-		end(in.b)
+		defer in.victim.hold()()
+		end(in.victim)
 		in.last()
 	}
 }
@@ -217,7 +217,7 @@ func killGuarded(b *box) {
 
 func pause(in *incident) {
 	in.holdItem()
-	b, p, rec := in.b, in.b.proc, in.b.rec
+	b, p, rec := in.victim, in.victim.proc, in.victim.rec
 	if !p.Runs() {
 		return
 	}
@@ -244,7 +244,7 @@ func blackout(in *incident) {
 // cutAmidWrites cuts the power right before some write, sync or change of a name. Half of the time that
 // falls into a start.
 func cutAmidWrites(in *incident) {
-	b := in.b
+	b := in.victim
 	in.begin(judge.Down, itsVictim, "")
 	if in.rand.IntN(2) == 0 {
 		b.proc.Kill()
@@ -259,7 +259,7 @@ func cutAmidWrites(in *incident) {
 // cutAfterCopy keeps a machine off until it has fallen behind. If it then gets a copy of the database, the power
 // goes soon after.
 func cutAfterCopy(in *incident) {
-	b := in.b
+	b := in.victim
 	in.begin(judge.Down, itsVictim, "")
 	on := b.switchOff()
 	time.Sleep(10 * time.Second)
@@ -271,11 +271,11 @@ func cutAfterCopy(in *incident) {
 }
 
 func noDescriptors(in *incident) {
-	if !in.b.NoFiles {
+	if !in.victim.NoFiles {
 		in.begin(judge.NoDescriptors, ifLeader, "")
-		in.b.NoFiles = true
+		in.victim.NoFiles = true
 		in.last()
-		in.b.NoFiles = false
+		in.victim.NoFiles = false
 	}
 }
 
@@ -287,17 +287,17 @@ func wrongClock(in *incident) {
 	by := pick(in.rand, time.Hour, -time.Hour, 365*24*time.Hour, time.Unix(0, 0).Sub(kernel.Epoch))
 	in.ahead = by
 	in.begin(judge.WrongClock, nobody, ", by %v", by)
-	in.b.SetClock(by)
+	in.victim.SetClock(by)
 	in.last()
-	in.b.SetClock(0)
+	in.victim.SetClock(0)
 }
 
 func slowDisk(in *incident) {
 	more := pick(in.rand, in.upTo(100*time.Millisecond), in.upTo(2*time.Second), time.Hour)
 	in.begin(judge.SlowDisk, ifLeader, ", by %v", more)
-	in.b.Disk.SyncTime += more
+	in.victim.Disk.SyncTime += more
 	in.last()
-	in.b.Disk.SyncTime -= more
+	in.victim.Disk.SyncTime -= more
 }
 
 func allDisksSlow(in *incident) {
@@ -322,7 +322,7 @@ func fullDisk(in *incident) {
 	stores := left > 0 && !in.stored && !in.has(smallDatabase) && in.rand.IntN(3) < 1+int(left/promised)
 	in.stored = in.stored || stores
 	in.begin(cause, everybody, ", %d MiB left, large values: %t", left>>20, stores)
-	free := in.b.Disk.Fill(left)
+	free := in.victim.Disk.Fill(left)
 	if !stores {
 		in.last()
 		free()
@@ -333,10 +333,10 @@ func fullDisk(in *incident) {
 }
 
 func failSyncs(in *incident) {
-	if !in.b.Disk.FailSyncs {
+	if !in.victim.Disk.FailSyncs {
 		in.begin(judge.BrokenDisk, itsVictim, "")
-		in.b.Disk.FailSyncs = true
+		in.victim.Disk.FailSyncs = true
 		in.last()
-		in.b.Disk.FailSyncs = false
+		in.victim.Disk.FailSyncs = false
 	}
 }

@@ -17,12 +17,12 @@ import (
 type incident struct {
 	*site
 	plan.Step
-	rand  *rand.Rand    // from N; nil for the following of advice
-	b     *box          // its victim
-	cause string        // empty until it has begun
-	fault history.Op    // lasts until the site is whole
-	ahead time.Duration // how far the victim's clock is set forward
-	over  func()
+	rand   *rand.Rand    // from N; nil for the following of advice
+	victim *box          // its victim
+	cause  string        // empty until it has begun
+	fault  history.Op    // lasts until the site is whole
+	ahead  time.Duration // how far the victim's clock is set forward
+	over   func()
 }
 
 // inflictAll plays all steps, and returns when the last is over.
@@ -36,7 +36,7 @@ func (s *site) inflictAll() {
 			if k.risky && !s.reserve() {
 				return
 			}
-			in := &incident{site: s, Step: step, rand: rand.New(rand.NewPCG(uint64(step.N), 3)), b: s.victim(step)}
+			in := &incident{site: s, Step: step, rand: rand.New(rand.NewPCG(uint64(step.N), 3)), victim: s.chooseVictim(step)}
 			k.do(in)
 			if in.over != nil {
 				in.over()
@@ -61,7 +61,7 @@ func (s *site) reserve() bool {
 	return false
 }
 
-func (s *site) victim(step plan.Step) *box {
+func (s *site) chooseVictim(step plan.Step) *box {
 	all := s.boxes()
 	if some := slices.DeleteFunc(slices.Clone(all), func(b *box) bool { return b.role() != step.On && b.Name != step.On }); len(some) > 0 {
 		all = some
@@ -79,7 +79,7 @@ const (
 
 // begin records that the incident has begun. It ends when its kind's function returns.
 func (in *incident) begin(cause string, harms int, format string, args ...any) {
-	s, b := in.site, in.b
+	s, b := in.site, in.victim
 	s.say("FAULT %s on %s (%s) for %v"+format, append([]any{in.Kind, b.Name, b.role(), in.For}, args...)...)
 	if in.rand != nil {
 		s.result.Faults[in.Kind]++
@@ -87,7 +87,7 @@ func (in *incident) begin(cause string, harms int, format string, args ...any) {
 		s.result.Counts["actions that a problem named"]++
 	}
 	// Roles are uncertain while the site has not recovered from trouble on another machine.
-	uncertain := !s.formed || slices.ContainsFunc(s.unsettled, func(o *incident) bool { return o.fault.Kind != "" && (o.b != b || len(o.fault.Items) > 0) })
+	uncertain := !s.formed || slices.ContainsFunc(s.unsettled, func(o *incident) bool { return o.fault.Kind != "" && (o.victim != b || len(o.fault.Items) > 0) })
 	leads := b.role() == "leader" || uncertain
 	var harmed []string
 	if harms == everybody || (harms != nobody && (uncertain || (b.votes() && s.voters() < 3) || (harms == ifLeader && leads))) {

@@ -29,8 +29,8 @@ func crashLoop(in *incident) {
 	in.begin(judge.Down, ifLeader, "")
 	for range 5 {
 		time.Sleep(2*time.Second + in.upTo(2*time.Second))
-		release := in.b.hold()
-		in.b.proc.Kill()
+		release := in.victim.hold()
+		in.victim.proc.Kill()
 		time.Sleep(time.Second)
 		release()
 	}
@@ -46,10 +46,10 @@ func oddProgram(in *incident) {
 		in.For = max(in.For, judge.MaxPatternDelay)
 	}
 	in.begin(judge.Client, nobody, "")
-	in.b.Run(func() error { // its goroutines end with its process
+	in.victim.Run(func() error { // its goroutines end with its process
 		ctx, cancel := context.WithTimeout(context.Background(), in.For)
 		defer cancel()
-		c, err := node.Dial(ctx, in.b.cfg.Socket)
+		c, err := node.Dial(ctx, in.victim.cfg.Socket)
 		if err != nil {
 			return err
 		}

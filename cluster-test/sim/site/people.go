@@ -85,7 +85,7 @@ func (in *incident) work() { in.begin(judge.Operator, everybody, "") }
 // mayTrip may hinder the work that begins now on a machine: the power goes before some change of the disk, or
 // the disk has little room. So procedures are interrupted at any point.
 func (in *incident) mayTrip(b *box) {
-	trip := &incident{site: in.site, rand: in.rand, b: b}
+	trip := &incident{site: in.site, rand: in.rand, victim: b}
 	var end func()
 	switch in.rand.IntN(3) {
 	case 0:
@@ -126,15 +126,15 @@ func pairAnother(in *incident) {
 		in.work()
 		in.all[n].start()
 		time.Sleep(time.Second)
-		in.mayTrip(pick(in.rand, in.b, in.all[n]))
-		in.pair(in.b, in.all[n])
+		in.mayTrip(pick(in.rand, in.victim, in.all[n]))
+		in.pair(in.victim, in.all[n])
 	}
 }
 
 // replace gives machines new disks, each as soon as the exit code of the one before allows it.
 func replace(in *incident) {
 	in.work()
-	them := append([]*box{in.b}, in.others(in.b)...)
+	them := append([]*box{in.victim}, in.others(in.victim)...)
 	for _, b := range them[:pick(in.rand, 1, min(3, len(them)))] {
 		if in.voters() < 3 {
 			b.must("leave --force")
@@ -157,8 +157,8 @@ func replace(in *incident) {
 
 func leave(in *incident) {
 	in.work()
-	in.mayTrip(in.b)
-	in.b.must("leave --force")
+	in.mayTrip(in.victim)
+	in.victim.must("leave --force")
 	in.last()
 	in.comeBack()
 }
@@ -166,11 +166,11 @@ func leave(in *incident) {
 // comeBack does what the node that has left advises.
 func (in *incident) comeBack() {
 	in.until("come back", func() error {
-		all := in.b.problems()
+		all := in.victim.problems()
 		if i := slices.IndexFunc(all, func(p node.Problem) bool { return p.Code == "left" }); i >= 0 {
-			return in.carryOut(all[i], actions(in.b, all[i])[0])
+			return in.carryOut(all[i], actions(in.victim, all[i])[0])
 		}
-		_, err := in.b.peer("join")
+		_, err := in.victim.peer("join")
 		return err
 	})
 }
@@ -178,7 +178,7 @@ func (in *incident) comeBack() {
 // leaveWhileCopying has a node leave when it was just let in, and its member has no data yet. raft never
 // tells such a member that it was removed.
 func leaveWhileCopying(in *incident) {
-	b := in.b
+	b := in.victim
 	in.work()
 	b.must("leave --force")
 	heal := in.Impair(kernel.Link{Delay: 100 * time.Millisecond}, b.links(true, true)) // so that the data is some round trips behind
@@ -200,31 +200,31 @@ func leaveWhileCopying(in *incident) {
 
 func snapshot(in *incident) {
 	in.begin(judge.Client, nobody, "")
-	in.mayTrip(in.b)
-	in.b.peer("snapshot save")
+	in.mayTrip(in.victim)
+	in.victim.peer("snapshot save")
 }
 
 // save takes a snapshot on a machine with a member, and lets the site work on. It returns the loss that the
 // person accepts by restoring it.
 func (in *incident) save() (name string, loss history.Op, p *probe) {
-	if in.b.role() == "served" {
+	if in.victim.role() == "served" {
 		in.until("find a voter", func() error {
 			voter := slices.IndexFunc(in.boxes(), (*box).votes)
 			if voter < 0 { // its program is starting
 				return errors.New("no machine says that it votes")
 			}
-			in.b = in.boxes()[voter]
+			in.victim = in.boxes()[voter]
 			return nil
 		})
 	}
 	in.work()
-	p = &probe{b: in.b, name: fmt.Sprint("probe/", in.N)}
+	p = &probe{b: in.victim, name: fmt.Sprint("probe/", in.N)}
 	p.beforeSnapshot()
 	var info node.SnapshotInfo
-	name = in.b.Dir + "/backup.db" // the program removes the node's own snapshots, and a fault may too
+	name = in.victim.Dir + "/backup.db" // the program removes the node's own snapshots, and a fault may too
 	in.until("save a snapshot", func() error {
-		path := strings.TrimSpace(in.b.must("snapshot save"))
-		return in.b.Run(func() error {
+		path := strings.TrimSpace(in.victim.must("snapshot save"))
+		return in.victim.Run(func() error {
 			data, err := os.ReadFile(path)
 			if err = errors.Join(err, os.WriteFile(name, data, 0o600)); err == nil {
 				info, err = node.CheckSnapshot(name)
@@ -240,7 +240,7 @@ func (in *incident) save() (name string, loss history.Op, p *probe) {
 // replaced ends the loss of a restore that has replaced all data. Fences are above all earlier ones only if the
 // machine's clock was right.
 func (in *incident) replaced(loss history.Op) {
-	loss.Live = slices.ContainsFunc(in.unsettled, func(o *incident) bool { return o.cause == judge.WrongClock && o.b == in.b })
+	loss.Live = slices.ContainsFunc(in.unsettled, func(o *incident) bool { return o.cause == judge.WrongClock && o.victim == in.victim })
 	loss.Name, loss.Result = "", history.OK
 	in.rec.Return(loss)
 }
@@ -249,16 +249,16 @@ func restore(in *incident) {
 	name, loss, probe := in.save()
 	defer in.outsideHolder()()
 	running := in.rec.Call(loss)
-	in.mayTrip(in.b)
+	in.mayTrip(in.victim)
 	tooLarge, tries, command := false, 0, "snapshot restore "+name
 	namedAt := 0 // the try from which on only the probe is restored
-	in.until("restore on "+in.b.Name, func() error {
+	in.until("restore on "+in.victim.Name, func() error {
 		tries++
-		_, err := in.b.peer(command)
+		_, err := in.victim.peer(command)
 		if err != nil && strings.Contains(err.Error(), "--setting NAME") { // rows differ, and the bank must not notice the restore
 			namedAt = tries
 			command += " --setting " + probe.name + " --prefix " + probe.name + "/"
-			_, err = in.b.peer(command)
+			_, err = in.victim.peer(command)
 		}
 		if err != nil && probe.err != nil && strings.Contains(err.Error(), "the snapshot does not have") { // the probe's write has failed
 			return nil
@@ -274,7 +274,7 @@ func restore(in *incident) {
 	})
 	running.Name = judge.ByTransaction
 	running.Fence = int64(tries - 1)
-	replacedAt, replaced := in.b.replacedSince(running.Call)
+	replacedAt, replaced := in.victim.replacedSince(running.Call)
 	switch {
 	case tooLarge: // as the refusal says
 		in.rec.Return(running)
@@ -296,14 +296,14 @@ func restore(in *incident) {
 		in.rec.Return(running)
 	}
 	in.makeRoom()
-	in.b.must(waitReady)
+	in.victim.must(waitReady)
 	probe.afterRestore()
 }
 
 // makeRoom deletes the large values that a restore has brought back, as the problem quota-exceeded says.
 func (in *incident) makeRoom() {
 	if in.has(smallDatabase) {
-		in.until("delete large values", func() error { return in.b.unfill(in.b.cfg.Socket, filling) })
+		in.until("delete large values", func() error { return in.victim.deleteFillKeys(in.victim.cfg.Socket, fillPrefix) })
 	}
 }
 
@@ -316,7 +316,7 @@ func restoreStopped(in *incident) {
 }
 
 func (in *incident) restoreAll(name string, loss history.Op) {
-	b, alone := in.b, len(in.boxes()) == 1
+	b, alone := in.victim, len(in.boxes()) == 1
 	var starts []func()
 	for _, o := range append(in.others(b), b) {
 		o.cfg.StartAlone = !in.paired()
@@ -343,7 +343,7 @@ func (in *incident) restoreAll(name string, loss history.Op) {
 // outsideHolder is another program of the machine that takes a lock with a long TTL, and is then paused. So it
 // hears nothing of a restore. next has one more program take that lock.
 func (in *incident) outsideHolder() (next func()) {
-	b := in.b
+	b := in.victim
 	lock := func(got chan<- struct{}) *kernel.Process {
 		rec := in.log.Begin(fmt.Sprint(b.Name, ".outside", in.Now())).For("lock")
 		return b.Start(func() {
@@ -396,8 +396,8 @@ func takeOver(in *incident) {
 }
 
 func (in *incident) chooseSurvivor() {
-	if len(in.boxes()) == 2 && in.voters() == 1 && in.b.votes() {
-		in.b = in.others(in.b)[0]
+	if len(in.boxes()) == 2 && in.voters() == 1 && in.victim.votes() {
+		in.victim = in.others(in.victim)[0]
 	}
 }
 
@@ -406,10 +406,10 @@ func (in *incident) chooseSurvivor() {
 func takeOverOldData(in *incident) {
 	in.chooseSurvivor()
 	in.work()
-	release := in.b.hold()
-	in.b.PowerCut()
+	release := in.victim.hold()
+	in.victim.PowerCut()
 	for range 1000 {
-		in.others(in.b)[0].must("kv put missed x")
+		in.others(in.victim)[0].must("kv put missed x")
 	}
 	common := in.takeOverAndReturn(release)
 	var stopped []*box
@@ -419,7 +419,7 @@ func takeOverOldData(in *incident) {
 		}
 		return nil
 	})
-	if slices.Contains(stopped, in.b) && !in.disturbed() {
+	if slices.Contains(stopped, in.victim) && !in.disturbed() {
 		in.giveUp(errors.New("writes that were given up have stopped the survivor"))
 	}
 	if len(stopped) == 1 && in.rand.IntN(2) == 0 {
@@ -450,7 +450,7 @@ func (b *box) hasYielded() bool {
 
 // takeOverAndReturn calls switchOn once the others are off. It returns the revision that both sides have.
 func (in *incident) takeOverAndReturn(switchOn func()) (common int64) {
-	b := in.b
+	b := in.victim
 	var lost []string
 	var releases []func()
 	for _, o := range in.others(b) {
@@ -494,10 +494,10 @@ func changeSecret(in *incident) {
 	in.work()
 	if in.paired() {
 		in.mayTrip(pick(in.rand, in.boxes()...))
-		in.b.must("secret change")
+		in.victim.must("secret change")
 		return
 	}
-	old, next := in.b.cfg.Secret, node.SecretText(node.NewSecret())
+	old, next := in.victim.cfg.Secret, node.SecretText(node.NewSecret())
 	for _, round := range [][2]node.Secret{{old, next}, {next, old}, {next, {}}} {
 		for _, b := range in.boxes() {
 			b.cfg.Secret, b.cfg.AlsoTrust = round[0], round[1]

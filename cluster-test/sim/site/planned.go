@@ -46,7 +46,7 @@ func drawPlanned(r *rand.Rand, p plan.Plan) plan.Plan {
 func (in *incident) operate(op operator.Operation) {
 	in.operator <- struct{}{}
 	defer func() { <-in.operator }()
-	in.b = in.victim(in.Step)
+	in.victim = in.chooseVictim(in.Step)
 	in.work()
 	if in.maintained == nil {
 		in.maintained = &operator.Site{Secret: in.secret, History: in.rec}
@@ -103,7 +103,7 @@ func (o *operated) SetSecrets(secret, also string) error {
 // dieAmidHandover stops the leader gracefully, and kills it or cuts its power while the members delay their writes. A
 // distant member makes that delay last.
 func dieAmidHandover(in *incident) {
-	b := in.b
+	b := in.victim
 	in.standBy()
 	in.begin(judge.Down, itsVictim, "")
 	defer b.hold()()

@@ -20,23 +20,23 @@ import (
 
 // cutDatabase is damage that the next start surely finds. also changes the disk further.
 func (in *incident) cutDatabase(also func()) {
-	in.damage(harm{what: in.b.database(), ofMember: true, heals: true, plain: true}, func() {
-		os.Truncate(in.b.database(), 8192)
+	in.damage(harm{what: in.victim.database(), ofMember: true, heals: true, plain: true}, func() {
+		os.Truncate(in.victim.database(), 8192)
 		also()
 	})
 }
 
 // secondFault damages a member, and strikes again while the site recovers. One voter's disk is always spared.
 func secondFault(in *incident) {
-	b := in.b
+	b := in.victim
 	if !b.hasMember() || len(in.boxes()) == 1 {
 		return
 	}
-	second := &incident{site: in.site, rand: in.rand, b: b, Step: plan.Step{For: min(in.For, 5*time.Second)}}
+	second := &incident{site: in.site, rand: in.rand, victim: b, Step: plan.Step{For: min(in.For, 5*time.Second)}}
 	if in.voters() >= 3 && in.rand.IntN(2) == 0 {
-		second.b = pick(in.rand, in.others(b)...)
+		second.victim = pick(in.rand, in.others(b)...)
 	}
-	old := second.b.image()
+	old := second.victim.image()
 	time.Sleep(in.upTo(2 * time.Second))
 	in.cutDatabase(func() {})
 	// Steps of a recovery take milliseconds, so the moment is counted in changes of the disk.
@@ -65,19 +65,19 @@ func damageWithLittleRoom(in *incident) {
 		stored  = 44        // MiB
 		toStart = 160 << 20 // what a new member demands
 	)
-	b := in.b
+	b := in.victim
 	if in.stored || in.has(smallDatabase) || !b.mayHeal() {
 		return
 	}
 	in.stored = true
-	prefix := fmt.Sprint(filling, in.N, "/")
+	prefix := fmt.Sprint(fillPrefix, in.N, "/")
 	b.dial(b.cfg.Socket, 10*time.Second, func(ctx context.Context, c *clientv3.Client) error {
 		for i := range stored {
 			c.Put(ctx, fmt.Sprint(prefix, i), strings.Repeat("x", 1<<20)) // with less data the copy fits
 		}
 		return nil
 	})
-	scarce := &incident{site: in.site, rand: in.rand, b: b, Step: plan.Step{Kind: "full disk", For: 15 * time.Second}}
+	scarce := &incident{site: in.site, rand: in.rand, victim: b, Step: plan.Step{Kind: "full disk", For: 15 * time.Second}}
 	var free func()
 	in.cutDatabase(func() {
 		spares, _ := filepath.Glob(b.logDir() + "/*.tmp") // the next start would free their room
@@ -94,12 +94,12 @@ func damageWithLittleRoom(in *incident) {
 	for end := in.Now() + scarce.For; in.Now() < end && b.leastFree >= full; { // each failed copy costs real memory
 		time.Sleep(10 * time.Millisecond)
 	}
-	filledByOthers := slices.ContainsFunc(in.unsettled, func(o *incident) bool { return o != scarce && o.b == b && o.Kind == scarce.Kind })
+	filledByOthers := slices.ContainsFunc(in.unsettled, func(o *incident) bool { return o != scarce && o.victim == b && o.Kind == scarce.Kind })
 	if b.leastFree < full && !filledByOthers {
 		in.rec.Note(history.Op{Kind: judge.DiskFilled, Name: b.Name, N: b.leastFree})
 	}
 	free()
 	other := pick(in.rand, in.others(b)...)
-	other.unfill(other.cfg.Socket, prefix) // if that fails, they only cost time
+	other.deleteFillKeys(other.cfg.Socket, prefix) // if that fails, they only cost time
 	scarce.over()
 }

@@ -40,8 +40,8 @@ func (b *box) forget(since int64) {
 
 // setBack is a virtual machine that is set back to a snapshot.
 func setBack(in *incident) {
-	im := in.b.image()
-	if in.N%2 == 0 && in.whole && in.b.mayHeal() {
+	im := in.victim.image()
+	if in.N%2 == 0 && in.whole && in.victim.mayHeal() {
 		in.restart()
 	}
 	in.last()
@@ -50,14 +50,14 @@ func setBack(in *incident) {
 
 // restart lets the others see a later start of the victim. They then know an earlier disk by its counter of starts.
 func (in *incident) restart() {
-	kill := &incident{site: in.site, rand: in.rand, b: in.b, Step: plan.Step{Kind: "kill"}}
+	kill := &incident{site: in.site, rand: in.rand, victim: in.victim, Step: plan.Step{Kind: "kill"}}
 	down(func(b *box) { b.proc.Kill() })(kill)
 	kill.over()
 	time.Sleep(5 * time.Second)
 }
 
 func (in *incident) setBackTo(im image) {
-	in.damage(harm{what: "the whole disk", ofMember: true, heals: true, keeps: im.revision}, func() { in.b.putBack(im) })
+	in.damage(harm{what: "the whole disk", ofMember: true, heals: true, keeps: im.revision}, func() { in.victim.putBack(im) })
 }
 
 func setBackAll(in *incident) { in.setBackTogether(in.shuffled()) }
@@ -119,7 +119,7 @@ func (in *incident) setBackTogether(them []*box) {
 // RPC cut, so only the fork guard protects its writes.
 func fork(in *incident) {
 	const alone, withoutRPC = 20 * time.Second, 20 * time.Second
-	newest, them := in.b, in.others(in.b)
+	newest, them := in.victim, in.others(in.victim)
 	if !newest.votes() {
 		return
 	}
@@ -197,7 +197,7 @@ func (in *incident) damageAll(them []*box) (boot func(within time.Duration)) {
 	for _, b := range them {
 		names = append(names, b.Name)
 	}
-	in.b, in.hurt = them[0], pick(in.rand, them...)
+	in.victim, in.hurt = them[0], pick(in.rand, them...)
 	in.begin(judge.Corruption, everybody, ": %v", names)
 	for _, b := range them {
 		b.damaged = true

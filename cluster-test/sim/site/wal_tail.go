@@ -18,7 +18,7 @@ import (
 // corruptWALTail is a power cut that leaves garbage in a single machine's last, unacknowledged record. The machine must
 // recover without an operator. It must keep all that it was seen to have, and its fencing tokens must keep growing.
 func corruptWALTail(in *incident) {
-	b := in.b
+	b := in.victim
 	if len(in.boxes()) > 1 || !b.answers() {
 		return
 	}

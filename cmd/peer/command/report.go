@@ -117,7 +117,8 @@ func (c *call) collectReport(ctx context.Context, archive *bytes.Buffer) error {
 		}
 		archive.Reset()
 		dir = c.guessDataDir()
-		if configErr == nil && (c.flags.IsSet("config") || (s.DataDir != "" && cmp.Or(s.Socket, DefaultSocket) == remote.Socket)) {
+		describesNode := configErr == nil && s.DataDir != "" && cmp.Or(s.Socket, DefaultSocket) == remote.Socket
+		if describesNode || (configErr == nil && c.flags.IsSet("config")) {
 			dir = cmp.Or(s.DataDir, defaultDataDir)
 		}
 	}

@@ -70,8 +70,8 @@ func (n Node) markFailing(c Cell, service string, maxLines int) Cell {
 	}
 	var texts []string
 	for _, p := range all {
-		what, named := strings.CutPrefix(p.What, fmt.Sprintf("service %q ", service))
-		if p.Code == "key-failing" && (p.Subject == service || p.Subject == "" && named) { // version 1.5 sends no Subject
+		if p.Code == "key-failing" && p.Subject == service {
+			what := strings.TrimPrefix(p.What, fmt.Sprintf("service %q ", service))
 			texts = append(texts, what+": "+p.Why)
 		}
 	}

@@ -154,12 +154,13 @@ func (a *app) guardBrowsers(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host := hostOf(r.Host)
 		_, notAddress := netip.ParseAddr(host)
+		mayBeRebound := a.Plain != "" && a.PasswordFile == "" && notAddress != nil && strings.Contains(host, ".")
 		switch { // DNS rebinding needs a name with a dot
 		case slices.Contains(own, host):
 		case loopback && (notAddress == nil || host == "localhost"):
 			web.Guard(nil, next).ServeHTTP(w, r)
 			return
-		case loopback, a.Plain != "" && a.PasswordFile == "" && notAddress != nil && strings.Contains(host, "."):
+		case loopback, mayBeRebound:
 			a.portByNumber[a.Port].RecordRefusal(r.RemoteAddr, fmt.Errorf(`it asked for the host %.100q, which is not in "advertise"`, host))
 			web.WriteJSON(w, http.StatusMisdirectedRequest, problem.Problem{
 				Code: "host",

@@ -314,6 +314,6 @@ func (c *Core) beforeRaftSnapshot(ctx context.Context) {
 // leaderRespondedSince reports whether the driver's plan is based on a status that it requested from the leader after
 // since. A completed round is not enough: it does not wait for addresses that were unreachable before.
 func leaderRespondedSince(d bootstrap.DriverStatus, since time.Time) bool {
-	isLeader := func(n bootstrap.NodeStatus) bool { return n.Status != nil && n.Status.Runs == d.Leader }
+	isLeader := func(n bootstrap.NodeStatus) bool { return n.Status != nil && n.Status.RunningID == d.Leader }
 	return !d.ProbedAt.Before(since) && d.Leader != 0 && slices.ContainsFunc(d.Nodes, isLeader)
 }

@@ -12,7 +12,7 @@ import (
 func TestLeaderRespondedSince(t *testing.T) {
 	since := time.Now()
 	before, after := since.Add(-time.Second), since.Add(time.Second)
-	leader, follower, stopped := &rules.PeerStatus{Runs: 1}, &rules.PeerStatus{Runs: 2}, &rules.PeerStatus{}
+	leader, follower, stopped := &rules.PeerStatus{RunningID: 1}, &rules.PeerStatus{RunningID: 2}, &rules.PeerStatus{}
 	for _, tt := range []struct {
 		name   string
 		asked  time.Time

@@ -92,7 +92,10 @@ func (c *Core) isSettled(ctx context.Context, m *embed.Member) bool {
 	if f.Driver == nil {
 		return false // a restart has begun
 	}
-	if !slices.Contains(env.Entries(f.List), list[self]) {
+	showsSelf := func(e rules.ListEntry) bool {
+		return e.ID == list[self].ID && e.Learner == list[self].Learner && e.URL == list[self].URL
+	}
+	if !slices.ContainsFunc(env.Entries(f.List), showsSelf) {
 		return false // Status is a moment behind, and does not show the new vote yet
 	}
 	if own := c.Config().Voters; want == 0 && env.PeersVoterTarget(*f.Driver) == own {
@@ -100,7 +103,7 @@ func (c *Core) isSettled(ctx context.Context, m *embed.Member) bool {
 	}
 	reported, _ := f.ReportedMembers()
 	for i := range list { // the leader's node says which members are up to date
-		list[i].Near = slices.ContainsFunc(reported, func(e rules.ListEntry) bool { return e.ID == list[i].ID && e.Near })
+		list[i].UpToDate = slices.ContainsFunc(reported, func(e rules.ListEntry) bool { return e.ID == list[i].ID && e.UpToDate })
 	}
 	return rules.SafeToContinue(list, list[self].ID, want)
 }

@@ -85,10 +85,10 @@ func (f Facts) appendTakeOverAdvice(do string) string {
 	for _, m := range f.List {
 		lost := f.node(m)
 		switch {
-		case m.Learner || lost == nil || lost.RPC:
+		case m.Learner || lost == nil || lost.Responds:
 		case lost.RPCFault != rules.FaultSilent && lost.RPCFault != rules.FaultNone:
 			return do // it runs
-		case slices.ContainsFunc(f.Driver.Nodes, func(x bootstrap.NodeStatus) bool { return x.RPC && x.Founder.RPC == lost.RPCAddr }):
+		case slices.ContainsFunc(f.Driver.Nodes, func(x bootstrap.NodeStatus) bool { return x.Responds && x.Founder.RPC == lost.RPCAddr }):
 			return nodeName(*lost) + " runs without its data, as after a new disk; start the other voters, if there are any; else " + f.adviseTakeOver()
 		}
 	}

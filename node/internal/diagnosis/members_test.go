@@ -12,10 +12,10 @@ import (
 // State and SafeToStop follow the leader's report. Without a leader, no voter is safe to stop.
 func TestFillMemberStates(t *testing.T) {
 	near := func(id rules.RaftID, node string) rules.ListEntry {
-		return rules.ListEntry{ID: id, Node: node, Near: true, LinksKnown: true}
+		return rules.ListEntry{ID: id, Node: node, UpToDate: true, LinksKnown: true}
 	}
 	b, c, older := near(2, "b"), near(3, "c"), near(3, "c")
-	b.Unlinked, c.Unlinked, older.LinksKnown = "c", "b", false
+	b.Unlinked, c.Unlinked, older.LinksKnown = rules.NodeIDs{"c"}, rules.NodeIDs{"b"}, false
 	unreachable := rules.ListEntry{ID: 2, Node: "b", Silent: 24}
 	learner := near(4, "d")
 	learner.Learner = true
@@ -44,7 +44,7 @@ func TestFillMemberStates(t *testing.T) {
 		f := Facts{Phase: Running, Driver: &bootstrap.DriverStatus{List: tt.list, Leader: tt.lead}}
 		if tt.name == "a leader that tells nothing" {
 			f.Running, f.Member = true, embed.Status{ID: 2, Leader: 1}
-			f.Driver.Nodes = []bootstrap.NodeStatus{{ID: "a", RPC: true}}
+			f.Driver.Nodes = []bootstrap.NodeStatus{{ID: "a", Responds: true}}
 			for _, e := range tt.list {
 				f.List = append(f.List, embed.MemberInfo{ID: uint64(e.ID), Name: e.Node})
 			}

@@ -56,7 +56,9 @@ func (f Facts) neighbours(members []Member) (all []neighbour) {
 	for _, m := range members {
 		n := neighbour{Member: m, node: nodes[m.ID]}
 		switch {
-		case m.Self || n.node == nil || (m.Role == "" && (n.node.Foreign || hasLeft(n.node))):
+		case m.Self || n.node == nil:
+			continue
+		case m.Role == "" && (n.node.Foreign || hasLeft(n.node)): // it is not part of this cluster
 			continue
 		case n.node.Status != nil:
 			n.digest, n.present = n.node.Status.Problems, true
@@ -85,7 +87,7 @@ func (f Facts) isLeader() bool {
 // keep a resolved one alive between them.
 func (f Facts) isRelay(n neighbour) bool {
 	st := n.node.Status
-	peerLeads := st != nil && st.Runs != 0 && st.Runs == st.Leader
+	peerLeads := st != nil && st.RunningID != 0 && st.RunningID == st.Leader
 	return !f.isLeader() && peerLeads && st.Problems != ""
 }
 
@@ -170,7 +172,7 @@ func (f Facts) summariesToRelay(others []Machine) (summaries []Summary, sum stri
 
 // UnreachableFor returns how long that node has been unreachable; 0 if it is reachable, or is not polled.
 func (f Facts) UnreachableFor(id string) time.Duration {
-	if n := f.node(embed.MemberInfo{Name: id}); n != nil && !n.RPC {
+	if n := f.node(embed.MemberInfo{Name: id}); n != nil && !n.Responds {
 		return n.RPCFor
 	}
 	return 0

@@ -159,7 +159,7 @@ func voters(away ...time.Duration) ([]embed.MemberInfo, *bootstrap.DriverStatus)
 	for i, a := range away {
 		id := fmt.Sprintf("%02d", i+1)
 		list = append(list, embed.MemberInfo{ID: uint64(i + 2), Name: id})
-		d.Nodes = append(d.Nodes, bootstrap.NodeStatus{ID: id, RPC: a == 0, RPCFor: a})
+		d.Nodes = append(d.Nodes, bootstrap.NodeStatus{ID: id, Responds: a == 0, RPCFor: a})
 	}
 	return list, &d
 }
@@ -200,7 +200,7 @@ func TestSlowBetweenLeaders(t *testing.T) {
 	} {
 		list, driver := voters(0, 0)
 		for i := range driver.Nodes {
-			driver.Nodes[i].RPC = tt.othersAnswer
+			driver.Nodes[i].Responds = tt.othersAnswer
 		}
 		f := Facts{
 			Running:    true,

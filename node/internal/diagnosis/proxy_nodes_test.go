@@ -71,7 +71,7 @@ func TestAdvertiseUnreachable(t *testing.T) {
 		"one slow response":            {since: now.Add(-9 * time.Second), polled: now.Add(-10 * time.Second)},
 		"two polls":                    {since: now.Add(-9 * time.Second), polled: now, want: true},
 	} {
-		a := &rules.PeerStatus{Runs: 1, Other: netip.MustParseAddrPort("192.168.1.1:4781"), FallbackSince: tt.since}
+		a := &rules.PeerStatus{RunningID: 1, Other: netip.MustParseAddrPort("192.168.1.1:4781"), FallbackSince: tt.since}
 		a.Advertise.RPC = netip.MustParseAddrPort("10.60.0.1:4781")
 		d := &bootstrap.DriverStatus{ProbedAt: tt.polled, Leader: 1, Nodes: []bootstrap.NodeStatus{{Name: "box2"}, {Name: "box1", Status: a}}}
 		ps := Facts{Now: now, Driver: d, Proxy: ProxyFacts{Active: true, Upstream: a.Advertise.RPC}}.proxyNodeProblems()

@@ -53,7 +53,7 @@ func (f Facts) tallyVoters() voterTally {
 			continue
 		}
 		n := f.node(m)
-		if n != nil && n.RPC {
+		if n != nil && n.Responds {
 			t.present++
 			if f.outageOf(n) != "" {
 				t.unhealthy++
@@ -257,7 +257,7 @@ func (f Facts) suspectQuorumProblem(t voterTally) (problem.Problem, bool) {
 func (f Facts) minUnreachableFor() time.Duration {
 	shortest := time.Duration(math.MaxInt64)
 	for _, m := range f.List {
-		if n := f.node(m); !m.Learner && n != nil && !n.RPC {
+		if n := f.node(m); !m.Learner && n != nil && !n.Responds {
 			shortest = min(shortest, n.RPCFor)
 		}
 	}
@@ -311,7 +311,7 @@ func (f Facts) unreachableMembers(learners bool) (names []string, why string, to
 			continue
 		}
 		total++
-		if n := f.node(m); m.ID != f.Member.ID && n != nil && !n.RPC && n.RPCFor >= f.UnreachableTimeout {
+		if n := f.node(m); m.ID != f.Member.ID && n != nil && !n.Responds && n.RPCFor >= f.UnreachableTimeout {
 			names = append(names, cmp.Or(n.Name, m.Name))
 			cause := n.RPCText
 			if at := strings.LastIndex(cause, ": "); at >= 0 {

@@ -38,7 +38,7 @@ func (f Facts) addSecretMismatch(ps []problem.Problem) []problem.Problem {
 			names = append(names, nameOf(m, n))
 		}
 	}
-	isolated := !f.Running && !slices.ContainsFunc(f.Driver.Nodes, func(n bootstrap.NodeStatus) bool { return n.RPC })
+	isolated := !f.Running && !slices.ContainsFunc(f.Driver.Nodes, func(n bootstrap.NodeStatus) bool { return n.Responds })
 	for _, n := range f.Driver.Nodes {
 		if isolated && hasSecretMismatch(n) { // a node without a member knows the others from its state file
 			names = append(names, cmp.Or(n.Name, n.ID))
@@ -90,7 +90,9 @@ func (f Facts) addSecretMismatch(ps []problem.Problem) []problem.Problem {
 }
 
 // hasSecretMismatch reports whether a node runs, and TLS with it fails because the two nodes have different CAs.
-func hasSecretMismatch(n bootstrap.NodeStatus) bool { return !n.RPC && n.RPCFault == rules.FaultSecret }
+func hasSecretMismatch(n bootstrap.NodeStatus) bool {
+	return !n.Responds && n.RPCFault == rules.FaultSecret
+}
 
 // SecretMismatches returns the names of the running nodes whose secret is newer than this node's, and of those
 // whose secret is older.

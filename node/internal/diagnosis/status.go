@@ -156,7 +156,7 @@ func (f Facts) Members() []Member {
 	}
 	for _, n := range f.Driver.Nodes {
 		at := slices.IndexFunc(out, func(m Member) bool { return m.ID == n.ID })
-		unreachable := !n.Gossip && !n.RPC
+		unreachable := !n.Gossip && !n.Responds
 		if at < 0 && len(f.Driver.List) > 0 && unreachable {
 			continue // a former member or applicant that no longer responds
 		}
@@ -215,13 +215,13 @@ func (m *Member) fillFrom(n bootstrap.NodeStatus) {
 		since := n.GossipSince
 		m.Since = &since
 	}
-	m.Silent = !n.RPC && n.RPCFault == rules.FaultSilent && (!n.Gossip || n.RPCFor < gossipLag)
+	m.Silent = !n.Responds && n.RPCFault == rules.FaultSilent && (!n.Gossip || n.RPCFor < gossipLag)
 	if n.Unprobed { // a proxy node polls few nodes, and knows of the others only by gossip
 		m.Silent = m.Gossip == "dead"
 	}
 	switch {
 	case n.Unprobed && n.Gossip:
-	case n.RPC:
+	case n.Responds:
 		m.RPC = "ok"
 	case n.RPCText != "":
 		m.RPC = n.RPCText

@@ -152,12 +152,13 @@ func (r *reconciler) reconcile() {
 func (r *reconciler) updateLink(name string, now record) {
 	current := r.store.Current(name)
 	var err error
+	isBehind := current.Sum != now.Sum || current.Number != now.Number
 	switch {
 	case now.Deleted && current.Sum != "":
 		if err = r.store.Unlink(name); err == nil {
 			r.cfg.Event(name, fmt.Sprintf("the files %s were removed by version %d", name, now.Number))
 		}
-	case now.Sum != "" && (current.Sum != now.Sum || current.Number != now.Number) && r.store.IsComplete(name, now.Sum):
+	case now.Sum != "" && isBehind && r.store.IsComplete(name, now.Sum):
 		if err = r.store.Switch(name, now.Record); err == nil {
 			r.cfg.Event(name, fmt.Sprintf("this machine has version %d of the files %s", now.Number, name))
 		}
@@ -201,9 +202,10 @@ func (r *reconciler) maybeFetch(ver version, put string, isCurrent bool) bool {
 			running++
 		}
 	}
+	hasNewSource := source && !a.hadSource
 	switch {
 	case a.cancel != nil, running == maxConcurrentFetches, !source && !isCurrent: // fetch "next" only once a source has it
-	case a.put == put && (a.hadSource || !source) && time.Now().Before(a.notBefore):
+	case a.put == put && !hasNewSource && time.Now().Before(a.notBefore):
 		r.retry = true
 	default:
 		if a.put != put {

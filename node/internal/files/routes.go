@@ -123,7 +123,8 @@ func (rs Routes) parseTerms(r *http.Request) (t filekeys.Terms, err error) {
 		return t, badRequest("the query cannot be read", err.Error(), "escape its values")
 	}
 	for key := range q { // a misspelt guard must not be ignored
-		if key != "copies" && key != "guard" && key != "hold" && !(key == "by" && rs.forwarded) {
+		isKnown := key == "copies" || key == "guard" || key == "hold" || (key == "by" && rs.forwarded)
+		if !isKnown {
 			return t, badRequest("?"+strconv.Quote(key)+" is unknown", "the only parameters are copies, guard and hold", "omit it")
 		}
 	}

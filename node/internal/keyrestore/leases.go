@@ -26,7 +26,8 @@ func (s Store) checkLeases(want map[string]string, current view) error {
 	}
 	for _, key := range s.Only.Keys {
 		_, wasPermanent := want[key] // otherwise checkExists refuses it, and deleting the key would not help
-		if s.Leased[key] || (current.keys[key].GetLease() != 0 && (wasPermanent || s.Undo)) {
+		gainedLease := current.keys[key].GetLease() != 0 && (wasPermanent || s.Undo)
+		if s.Leased[key] || gainedLease {
 			return &LeaseError{Key: key, InSnapshot: s.Leased[key]}
 		}
 	}

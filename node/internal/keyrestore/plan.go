@@ -133,7 +133,9 @@ func (p plan) listChanges() (all []Change, text string) {
 // differences returns the plain keys that must be put and deleted, in order.
 func differences(want map[string]string, current view) (put, del []string) {
 	for key, value := range want {
-		if kv := current.keys[key]; isPlain(key) && (kv == nil || (kv.Lease == 0 && string(kv.Value) != value)) {
+		kv := current.keys[key]
+		differs := kv == nil || (kv.Lease == 0 && string(kv.Value) != value)
+		if isPlain(key) && differs {
 			put = append(put, key)
 		}
 	}

@@ -82,7 +82,7 @@ func rejoinTarget(d bootstrap.DriverStatus) (rules.Hash, error) {
 // otherClusters returns the clusters other than own that have a reachable member which has not stepped down.
 func otherClusters(nodes []bootstrap.NodeStatus, own rules.Hash) (others []rules.Hash) {
 	for _, n := range nodes {
-		active := n.RPC && !n.Superseded
+		active := n.Responds && !n.Superseded
 		foreign := n.Member != (rules.Hash{}) && n.Member != own
 		if active && foreign && !slices.Contains(others, n.Member) {
 			others = append(others, n.Member)

@@ -110,13 +110,13 @@ func TestRejoinTarget(t *testing.T) {
 	joining := rules.State{ID: "a", TargetCluster: ours, Started: true}
 	list := func(near ...bool) (l []rules.ListEntry) {
 		for i, n := range near {
-			l = append(l, rules.ListEntry{ID: rules.RaftID(i + 1), Node: string(rune('a' + i)), Near: n})
+			l = append(l, rules.ListEntry{ID: rules.RaftID(i + 1), Node: string(rune('a' + i)), UpToDate: n})
 		}
 		return l
 	}
 	of := func(clusters ...rules.Hash) (l []bootstrap.NodeStatus) {
 		for _, h := range clusters {
-			l = append(l, bootstrap.NodeStatus{ID: h.Short(), Member: h, RPC: true})
+			l = append(l, bootstrap.NodeStatus{ID: h.Short(), Member: h, Responds: true})
 		}
 		return l
 	}

@@ -72,7 +72,7 @@ func (pr *Pairer) Grant() (pairing.Grant, error) {
 	}
 	at := []netip.AddrPort{s.Cluster.Own.Gossip}
 	for _, x := range s.Cluster.Driver.Status().Nodes {
-		if !x.Foreign && (x.Gossip || x.RPC) {
+		if !x.Foreign && (x.Gossip || x.Responds) {
 			at = append(at, x.Founder.Gossip)
 		}
 	}

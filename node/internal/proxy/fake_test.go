@@ -62,7 +62,7 @@ func (f *fakeMembers) list() (l []env.MemberAddr) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, i := range f.listed {
-		l = append(l, env.MemberAddr{Node: fmt.Sprint("n", i), RPC: fakeAddr(i), Raft: uint64(i + 1)})
+		l = append(l, env.MemberAddr{Node: fmt.Sprint("n", i), RPCAddr: fakeAddr(i), Raft: uint64(i + 1)})
 	}
 	return l
 }
@@ -99,7 +99,7 @@ func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort, accepted fu
 func (f *fakeMembers) Probe(ctx context.Context, addr netip.AddrPort, _ rpc.Caller) (rules.PeerStatus, error) {
 	f.change(func() { f.queries++ })
 	m, err := f.reach(ctx, addr)
-	a := rules.PeerStatus{Runs: rules.RaftID(addr.Addr().As4()[3] + 1), Leader: rules.RaftID(m.leader), Advertise: rules.Founder{RPC: addr}}
+	a := rules.PeerStatus{RunningID: rules.RaftID(addr.Addr().As4()[3] + 1), Leader: rules.RaftID(m.leader), Advertise: rules.Founder{RPC: addr}}
 	if m.fallback {
 		a.FallbackSince = time.Now()
 	}

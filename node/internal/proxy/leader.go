@@ -77,7 +77,7 @@ func (r *route) resolveLeader(ctx context.Context, leaderID func(context.Context
 	}
 	for _, m := range r.knownMembers() {
 		if m.Raft == id {
-			return m.RPC, true
+			return m.RPCAddr, true
 		}
 	}
 	return at, false
@@ -158,7 +158,7 @@ func (r *route) Reach(ctx context.Context, leaderID func(context.Context) (uint6
 	responded := make(chan error, 1)
 	go func() { // ends within queryTimeout
 		st, err := r.query(ctx, at)
-		if err == nil && (st.Runs == 0 || st.Runs != st.Leader) {
+		if err == nil && (st.RunningID == 0 || st.RunningID != st.Leader) {
 			err = fmt.Errorf("the member at %s is no longer the leader", at)
 		}
 		responded <- err
@@ -268,11 +268,11 @@ func (r *route) query(ctx context.Context, at netip.AddrPort) (rules.PeerStatus,
 // queryAllForLeader queries all members concurrently. It returns early if one reports that it is the leader.
 func (r *route) queryAllForLeader(ctx context.Context) (at netip.AddrPort, ok bool) {
 	var late <-chan time.Time
-	list := slices.DeleteFunc(r.knownMembers(), func(m env.MemberAddr) bool { return r.isForeign(m.RPC) })
+	list := slices.DeleteFunc(r.knownMembers(), func(m env.MemberAddr) bool { return r.isForeign(m.RPCAddr) })
 	responses := make(chan *rules.PeerStatus, len(list))
 	for _, m := range list {
 		go func() {
-			st, err := r.query(ctx, m.RPC)
+			st, err := r.query(ctx, m.RPCAddr)
 			if err != nil {
 				responses <- nil
 				return
@@ -298,7 +298,7 @@ collect:
 			continue
 		}
 		best = st
-		if st.Runs == st.Leader {
+		if st.RunningID == st.Leader {
 			return st.Advertise.RPC, true
 		}
 	}
@@ -308,7 +308,7 @@ collect:
 	for _, e := range best.List {
 		i := slices.IndexFunc(list, func(m env.MemberAddr) bool { return e.ID == best.Leader && m.Node == e.Node })
 		if i >= 0 {
-			return list[i].RPC, true
+			return list[i].RPCAddr, true
 		}
 	}
 	return at, false
@@ -319,7 +319,7 @@ collect:
 func (r *route) votersHealthy(ctx context.Context, list []rules.ListEntry) bool {
 	at := map[string]netip.AddrPort{}
 	for _, m := range r.knownMembers() {
-		at[m.Node] = m.RPC
+		at[m.Node] = m.RPCAddr
 	}
 	responses := make(chan bool, len(list))
 	voters := 0
@@ -330,7 +330,7 @@ func (r *route) votersHealthy(ctx context.Context, list []rules.ListEntry) bool 
 		voters++
 		go func() {
 			st, err := r.query(ctx, at[e.Node])
-			responses <- err == nil && st.Runs == e.ID && st.Leader != 0
+			responses <- err == nil && st.RunningID == e.ID && st.Leader != 0
 		}()
 	}
 	for range voters {

@@ -256,7 +256,7 @@ func (p *Proxy) switchRemote(ctx context.Context, old, next *router.Remote, caus
 // leaderReachable reports whether the leader's node has responded in the driver's last round.
 func leaderReachable(d bootstrap.DriverStatus) bool {
 	i := slices.IndexFunc(d.List, func(e rules.ListEntry) bool { return e.ID == d.Leader })
-	return i >= 0 && slices.ContainsFunc(d.Nodes, func(x bootstrap.NodeStatus) bool { return x.ID == d.List[i].Node && x.RPC })
+	return i >= 0 && slices.ContainsFunc(d.Nodes, func(x bootstrap.NodeStatus) bool { return x.ID == d.List[i].Node && x.Responds })
 }
 
 // votersCaughtUp reports whether the list has at least want voters, and the leader's node reports all of
@@ -267,7 +267,7 @@ func votersCaughtUp(list []rules.ListEntry, want int) bool {
 	for _, e := range list {
 		switch {
 		case e.Learner:
-		case !e.Near:
+		case !e.UpToDate:
 			return false
 		default:
 			voters++

@@ -272,14 +272,14 @@ func (r *route) knownMembers() []env.MemberAddr {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	has := func(l []env.MemberAddr, at netip.AddrPort) bool {
-		return slices.ContainsFunc(l, func(m env.MemberAddr) bool { return m.RPC == at })
+		return slices.ContainsFunc(l, func(m env.MemberAddr) bool { return m.RPCAddr == at })
 	}
 	if len(list) > 0 && (!r.lastUpstream.IsValid() || has(list, r.lastUpstream)) {
 		r.lastMembers = list
 	}
 	all := slices.Clone(list)
 	for _, m := range r.lastMembers {
-		if !has(list, m.RPC) {
+		if !has(list, m.RPCAddr) {
 			all = append(all, m)
 		}
 	}
@@ -299,10 +299,10 @@ func (r *route) rankedMembers() []netip.AddrPort {
 	defer r.mu.Unlock()
 	var addrs, last []netip.AddrPort
 	for _, m := range list {
-		if time.Now().Before(r.avoidUntil[m.RPC]) {
-			last = append(last, m.RPC)
+		if time.Now().Before(r.avoidUntil[m.RPCAddr]) {
+			last = append(last, m.RPCAddr)
 		} else {
-			addrs = append(addrs, m.RPC)
+			addrs = append(addrs, m.RPCAddr)
 		}
 	}
 	return append(addrs, last...)

@@ -19,7 +19,7 @@ import (
 
 // Right after the leader dies there is no member list. A proxy node finds the next leader among the previous members.
 func TestRouteBetweenLeaders(t *testing.T) {
-	listed := []env.MemberAddr{{Node: "a", RPC: netip.MustParseAddrPort("10.0.0.1:4781")}, {Node: "b", RPC: netip.MustParseAddrPort("10.0.0.2:4781")}}
+	listed := []env.MemberAddr{{Node: "a", RPCAddr: netip.MustParseAddrPort("10.0.0.1:4781")}, {Node: "b", RPCAddr: netip.MustParseAddrPort("10.0.0.2:4781")}}
 	r := &route{self: "guest", list: func() []env.MemberAddr { return listed }}
 	if n := len(r.rankedMembers()); n != 2 {
 		t.Fatalf("it knows %d members", n)
@@ -28,8 +28,8 @@ func TestRouteBetweenLeaders(t *testing.T) {
 	if n := len(r.rankedMembers()); n != 2 {
 		t.Errorf("without a leader it knows %d members", n)
 	}
-	listed = []env.MemberAddr{{Node: "c", RPC: netip.MustParseAddrPort("10.0.0.3:4781")}}
-	if m := r.rankedMembers(); len(m) != 1 || m[0] != listed[0].RPC {
+	listed = []env.MemberAddr{{Node: "c", RPCAddr: netip.MustParseAddrPort("10.0.0.3:4781")}}
+	if m := r.rankedMembers(); len(m) != 1 || m[0] != listed[0].RPCAddr {
 		t.Errorf("the next leader tells %v, and it knows %v", listed, m)
 	}
 }

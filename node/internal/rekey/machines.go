@@ -57,7 +57,7 @@ func (r *rotation) discover() {
 		replaced := o.Founder.Gossip == f.Own || slices.ContainsFunc(f.Driver.Nodes, func(x bootstrap.NodeStatus) bool {
 			return x.Gossip && x.Founder.RPC == o.Founder.RPC
 		})
-		runs := (o.Gossip || o.RPC) && o.Phase != "left" && !o.Foreign
+		runs := (o.Gossip || o.Responds) && o.Phase != "left" && !o.Foreign
 		if known || runs || (o.Phase == bootstrap.PhaseProxy && !replaced) {
 			m := upsert(o.ID, o.Name)
 			m.rpc = cmp.Or(o.Founder.RPC, o.RPCAddr, m.rpc)

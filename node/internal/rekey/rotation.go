@@ -246,9 +246,10 @@ func (r *rotation) aheadOfLeader(m *machine) bool {
 	behind := func(o *machine) bool {
 		return o.state.Primary != secret || (m.state.Secondary == "" && o.state.Secondary != "")
 	}
-	return m.state.Ticket != "" && m.state.Primary == secret &&
-		slices.ContainsFunc(r.machines, func(o *machine) bool { return o.voter && r.isExcluded(o) }) &&
-		slices.ContainsFunc(r.machines, func(o *machine) bool { return !r.isExcluded(o) && o.state.Ready && behind(o) })
+	hasSwitched := m.state.Ticket != "" && m.state.Primary == secret
+	excludesVoter := slices.ContainsFunc(r.machines, func(o *machine) bool { return o.voter && r.isExcluded(o) })
+	otherIsBehind := slices.ContainsFunc(r.machines, func(o *machine) bool { return !r.isExcluded(o) && o.state.Ready && behind(o) })
+	return hasSwitched && excludesVoter && otherIsBehind
 }
 
 func (m *machine) secrets() secretPair {

@@ -32,7 +32,7 @@ type lostPorts struct {
 func unreachablePorts(d bootstrap.DriverStatus) (all []lostPorts) {
 	for _, x := range d.Nodes {
 		at := slices.IndexFunc(d.List, func(e rules.ListEntry) bool { return e.Node == x.ID })
-		if at < 0 || x.RPC {
+		if at < 0 || x.Responds {
 			continue
 		}
 		raft, _ := address.RaftAddr(d.List[at].URL)

@@ -200,7 +200,8 @@ func (s *Store) Fetch(ctx context.Context, name, sum string, o Sources) error {
 	s.mu.Lock()
 	t.fetching = false
 	s.mu.Unlock()
-	if err != nil && (ctx.Err() != nil || errors.Is(err, ErrNoSource)) && !b.reserved.failed.Load() {
+	mayResume := ctx.Err() != nil || errors.Is(err, ErrNoSource)
+	if err != nil && mayResume && !b.reserved.failed.Load() {
 		b.retained = true
 		return err
 	}

@@ -67,7 +67,8 @@ func (s *Store) usedBytes(exceptName, exceptSum string) (bytes int64) {
 	s.lock("", false)
 	for name, vs := range s.names {
 		for _, t := range vs.trees() {
-			if t.complete || (vs.pins[t.sum] == 0 && (name != exceptName || t.sum != exceptSum)) {
+			isExcepted := name == exceptName && t.sum == exceptSum
+			if t.complete || (vs.pins[t.sum] == 0 && !isExcepted) {
 				lists[name] = append(lists[name], t.list)
 			}
 		}

@@ -14,18 +14,17 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// patience bounds whatever is waited for that is not measured.
-const patience = 3 * time.Minute
+// setupTimeout bounds each wait that is not measured.
+const setupTimeout = 3 * time.Minute
 
-// A trio is three nodes of one cluster in this process, as a product has them,
-// but for the disk.
-type trio struct {
+// A cluster is three nodes in this process, with their data in memory.
+type cluster struct {
 	dir   string
 	nodes []*node.Node
 	close func() error
 }
 
-func newTrio(ctx context.Context) (*trio, error) {
+func startCluster(ctx context.Context) (*cluster, error) {
 	dir, err := os.MkdirTemp(memory(), "qb") // short, for the sockets in it
 	if err != nil {
 		return nil, err
@@ -34,7 +33,7 @@ func newTrio(ctx context.Context) (*trio, error) {
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
-	return &trio{dir, c.Nodes, func() error { return errors.Join(c.Close(), os.RemoveAll(dir)) }}, nil
+	return &cluster{dir, c.Nodes, func() error { return errors.Join(c.Close(), os.RemoveAll(dir)) }}, nil
 }
 
 // memory is a directory without a disk behind it, where the system has one. On a disk
@@ -48,10 +47,10 @@ func memory() string {
 }
 
 // etcd is the client in process of the node whose turn i is.
-func (t *trio) etcd(i int) *clientv3.Client { return t.nodes[i%len(t.nodes)].Etcd() }
+func (t *cluster) etcd(i int) *clientv3.Client { return t.nodes[i%len(t.nodes)].Etcd() }
 
 // leader returns the index of the raft leader.
-func (t *trio) leader() (int, error) {
+func (t *cluster) leader() (int, error) {
 	for i, n := range t.nodes {
 		if s := n.Status(); s.Leader == s.ID {
 			return i, nil
@@ -62,7 +61,7 @@ func (t *trio) leader() (int, error) {
 
 // round is what one round of consensus takes now: the median of raw puts, one
 // after the other, on each node in turn.
-func (t *trio) round(ctx context.Context) (time.Duration, error) {
+func (t *cluster) round(ctx context.Context) (time.Duration, error) {
 	const samples, warm = 900, 90
 	var took []time.Duration
 	began := time.Now()
