@@ -12,7 +12,7 @@ import (
 
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/api"
@@ -113,7 +113,7 @@ func (c control) routeJournal(mux api.Mux) {
 		q := r.URL.Query()
 		o := JournalOptions{All: q.Get("all_machines") == "true"}
 		if since := q.Get("since"); q.Has("since") {
-			if ago, err := values.ParseDuration(since); err == nil && ago >= 0 {
+			if ago, err := text.ParseDuration(since); err == nil && ago >= 0 {
 				o.Since = time.Now().Add(-ago)
 			} else if o.Since, err = time.Parse(time.RFC3339, since); err != nil {
 				web.WriteJSON(w, http.StatusBadRequest, Problem{Code: "request", What: "since is " + problem.ShellQuote(truncateText(since)),

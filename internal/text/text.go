@@ -1,4 +1,4 @@
-// Package text truncates, sanitizes and formats text for logs, terminals and pages.
+// Package text truncates, sanitizes and formats text for logs, terminals and pages, and parses what people type.
 package text
 
 import (

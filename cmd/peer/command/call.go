@@ -13,6 +13,8 @@ import (
 
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wiring"
+	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -79,6 +81,9 @@ func (c *call) name() (string, error) {
 	return c.arg(0), nil
 }
 
+// display reads the recipes as the node's HTTP routes do.
+var display = wiring.Of(new(node.Node))
+
 // A resource describes how to show one kind of recipe, such as locks. All resources have the same
 // subcommands ls, show and watch. T is the type that describes one object, such as
 // recipes.LockInfo. -o json prints T for other programs, so T's JSON field names must not change.
@@ -92,7 +97,7 @@ type resource[T any] struct {
 	// summary, and watch prints only that line.
 	text func(t T, now time.Time) string
 
-	// These functions come from the table in package kinds.
+	// These functions come from display.
 	list  func(context.Context, *recipes.Client) ([]T, error)
 	get   func(ctx context.Context, c *recipes.Client, name string) (T, error)
 	watch func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[T, error]

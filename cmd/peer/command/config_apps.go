@@ -14,7 +14,6 @@ import (
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/cmd/peer/internal/yamltext"
 	"github.com/quorate/quorate/internal/text"
-	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/node"
 )
 
@@ -134,7 +133,7 @@ func (k configKey) setAppField(a *node.App, seen map[string]bool, origin, field,
 			return bad(field+" "+quoteRedacted(value), "it takes a number above 0 and a unit, such as 4MiB")
 		}
 	case "zookeeper_max_session":
-		if a.ZooKeeperMaxSession, err = values.ParseDuration(value); err != nil || a.ZooKeeperMaxSession <= 0 {
+		if a.ZooKeeperMaxSession, err = text.ParseDuration(value); err != nil || a.ZooKeeperMaxSession <= 0 {
 			return bad(field+" "+quoteRedacted(value), "it takes a number above 0 and a unit, such as 90s; ZooKeeper's maxSessionTimeout is in ms")
 		}
 	case "ca_file", "cert_file", "key_file", "password_file":

@@ -308,8 +308,8 @@ func (f durationFlag) Apply(set *flag.FlagSet) error {
 // durationValue converts a duration to the syntax that cli.DurationFlag accepts.
 type durationValue struct{ flag.Value }
 
-func (v durationValue) Set(text string) error {
-	d, err := values.ParseDuration(text)
+func (v durationValue) Set(s string) error {
+	d, err := text.ParseDuration(s)
 	if err != nil {
 		return err
 	}
@@ -348,7 +348,7 @@ func (b byteSize) String() string {
 // warnOfWildcard warns if a name or key looks like a pattern. Names may have any bytes, so the command continues. hint
 // tells the user how to select several.
 func (c *call) warnOfWildcard(name, hint string) {
-	if w := values.FindWildcard(name); w != "" {
+	if w := text.FindWildcard(name); w != "" {
 		c.logf("%s is not a wildcard here, so %s is taken literally; %s", quote(w), quote(name), hint)
 	}
 }

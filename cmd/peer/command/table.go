@@ -7,7 +7,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -22,7 +21,7 @@ func tableCommand(o Options) *cli.Command {
 
 func runTableList(c *call) error {
 	return c.withClient("list the tables", func(ctx context.Context, client *recipes.Client) error {
-		all, err := kinds.ListTables(ctx, client.Etcd())
+		all, err := display.ListTables(ctx, client.Etcd())
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -180,7 +180,7 @@ func (p *waitPolicy) parse(v string) (err error) {
 		p.never = !wait
 		return nil
 	}
-	if p.timeout, err = values.ParseDuration(v); err == nil && p.timeout <= 0 {
+	if p.timeout, err = text.ParseDuration(v); err == nil && p.timeout <= 0 {
 		err = errors.New("a wait must be longer than 0; use wait=false if you do not want to wait")
 	}
 	return err

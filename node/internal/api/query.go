@@ -9,7 +9,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/internal/text"
 )
 
 // parseQuery calls the parser of each query parameter. It rejects an unknown parameter, since the caller expects it to
@@ -45,7 +45,7 @@ func adviseExample(method, example string) string {
 }
 
 func parseNonNegativeDuration(v string) (time.Duration, error) {
-	d, err := values.ParseDuration(v)
+	d, err := text.ParseDuration(v)
 	if err == nil && d < 0 {
 		err = errors.New("a duration cannot be negative")
 	}

@@ -6,9 +6,9 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/node/internal/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
 )

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/internal/text"
 )
 
 // MaxPath is the longest path or pattern, in bytes.
@@ -27,19 +27,19 @@ func CheckPattern(pattern string) string {
 	return check(strings.TrimSuffix(pattern, "/"), true)
 }
 
-func check(text string, pattern bool) string {
-	if len(text) > MaxPath {
+func check(path string, pattern bool) string {
+	if len(path) > MaxPath {
 		return fmt.Sprintf("it has more than %d bytes", MaxPath)
 	}
-	for part := range strings.SplitSeq(text, "/") {
+	for part := range strings.SplitSeq(path, "/") {
 		foreign := part == "#" || part == "*" || part == "**" || part == ">" // wildcards of other systems
 		switch {
 		case part == "":
 			return "one of its parts is empty"
 		case strings.TrimSpace(part) != part:
 			return fmt.Sprintf("the part %q begins or ends with whitespace", part)
-		case pattern && part != "+" && values.FindWildcard(part) != "":
-			return fmt.Sprintf("%q is not a wildcard here", values.FindWildcard(part))
+		case pattern && part != "+" && text.FindWildcard(part) != "":
+			return fmt.Sprintf("%q is not a wildcard here", text.FindWildcard(part))
 		case !pattern && (foreign || part == "+"):
 			return fmt.Sprintf("the part %q looks like a wildcard, and a message has one path", part)
 		}

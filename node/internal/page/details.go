@@ -1,0 +1,110 @@
+package page
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+
+	"github.com/quorate/quorate/node/internal/kinds"
+	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/recipes/setting"
+)
+
+// A detailPage shows all of one object, of which the overview has only a short list. It leaves no row out.
+type detailPage struct {
+	param string // of the query; its value is the object's name
+	kind  string // the plural of the kind that the handler must show
+	read  func(ctx context.Context, c *recipes.Client, name string, v *view) (Section, error)
+}
+
+var detailPages = []detailPage{
+	{"service", kinds.Services.Plural, readInstances},
+	{"assignments", kinds.Services.Plural, readAssignments},
+	{"lock", kinds.Locks.Plural, readLockClaims},
+	{"semaphore", kinds.Semaphores.Plural, readSemaphoreClaims},
+	{"election", kinds.Elections.Plural, readCandidates},
+	{"topic", kinds.Topics.Plural, readSubscribers},
+	{"setting", kinds.Settings.Plural, readSetting},
+}
+
+func detailURL(param, name string) string { return "?" + param + "=" + url.QueryEscape(name) }
+
+func (p detailPage) readSection(ctx context.Context, c *recipes.Client, name string, v *view) Section {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	s, err := p.read(ctx, c, name, v)
+	if err != nil {
+		s.Trouble = err.Error()
+	}
+	return s
+}
+
+// machineCell names the machine of a node, as far as this node knows it.
+func (n Node) machineCell(id string) Cell {
+	if id == "" {
+		return Cell{}
+	}
+	return Text(cmp.Or(n.Names[id], id))
+}
+
+func readLockClaims(ctx context.Context, c *recipes.Client, name string, v *view) (Section, error) {
+	info, err := kinds.Locks.Get(ctx, c, name)
+	return v.claimsSection("Lock "+name, "holds", info.Holders, info.Waiters), err
+}
+
+func readSemaphoreClaims(ctx context.Context, c *recipes.Client, name string, v *view) (Section, error) {
+	info, err := kinds.Semaphores.Get(ctx, c, name)
+	return v.claimsSection("Semaphore "+name, "holds", info.Holders, info.Waiters), err
+}
+
+func readCandidates(ctx context.Context, c *recipes.Client, name string, v *view) (Section, error) {
+	info, err := kinds.Elections.Get(ctx, c, name)
+	var leader []recipes.Contender
+	if info.Leader != nil {
+		leader = append(leader, info.Leader.Contender)
+	}
+	return v.claimsSection("Election "+name, "leads", leader, waitersOf(info)), err
+}
+
+// claimsSection lists the holders, whose state is that verb, and then the waiters in their order.
+func (v *view) claimsSection(title, verb string, holders, waiters []recipes.Contender) Section {
+	s := Section{ID: "claims", Title: title, Heads: []string{"Owner", "State", "Machine", "Fence", "Requested"}}
+	for i, c := range slices.Concat(holders, waiters) {
+		state := Text(verb)
+		if i >= len(holders) {
+			state = Text("waits")
+		}
+		if c.Shared {
+			state.More = []string{"to read"}
+		} else if c.Weight > 1 {
+			state.More = []string{fmt.Sprintf("%d units", c.Weight)}
+		}
+		s.Rows = append(s.Rows, []Cell{Text(owner(c)), state, v.machineCell(c.Node), fenceCell(c), Moment(c.Since, v.At)})
+	}
+	return s
+}
+
+func readSubscribers(ctx context.Context, c *recipes.Client, name string, _ *view) (Section, error) {
+	s := Section{ID: "subscribers", Title: "Topic " + name, Heads: []string{"Subscriber", "State"}}
+	info, err := kinds.Topics.Get(ctx, c, name)
+	for _, sub := range info.Subscribers {
+		state, bad := describeSubscriber(sub, info)
+		s.Rows = append(s.Rows, []Cell{Text(sub.Name, cmp.Or(sub.Owner, "nobody")), Text(state).BadIf(bad)})
+	}
+	return s, err
+}
+
+// readSetting has the whole value, and every reader that lacks it.
+func readSetting(ctx context.Context, c *recipes.Client, name string, _ *view) (Section, error) {
+	s := Section{ID: "setting", Title: "Setting " + name, Heads: []string{"Value", "Version", "Applied"}}
+	info, err := setting.Get(ctx, c, name)
+	if err != nil || info.Number == 0 {
+		return s, err
+	}
+	agents, err := newSource(ctx, c).settingReaders(ctx)
+	applied, behind := appliedCell(info, agents)
+	s.Rows = [][]Cell{{valueCell(info), versionCell(info), applied.withLines(behind, len(behind), "")}}
+	return s, err
+}
