@@ -93,8 +93,8 @@ func TestParseJoinRefuses(t *testing.T) {
 // wantProblem checks the sentinel, code, cause and remedy of err.
 func wantProblem(t *testing.T, err, sentinel error, code, why, do string) {
 	t.Helper()
-	var p *problem.Error
-	if !errors.Is(err, sentinel) || !errors.As(err, &p) {
+	p, ok := errors.AsType[*problem.Error](err)
+	if !errors.Is(err, sentinel) || !ok {
 		t.Fatalf("err = %v, want a problem that is %v", err, sentinel)
 	}
 	if p.Code != code || !strings.Contains(p.Why, why) || !strings.Contains(p.Do, do) {

@@ -176,7 +176,7 @@ func (s Search) firstFound(ctx context.Context, ownName string, port int) []neti
 
 // causeOfLookup returns the text of a lookup's error, without the name that was looked up.
 func causeOfLookup(err error) string {
-	if e := (*net.DNSError)(nil); errors.As(err, &e) && e.Err != "" {
+	if e, ok := errors.AsType[*net.DNSError](err); ok && e.Err != "" {
 		return e.Err
 	}
 	return rules.Tidy(err.Error(), 400)

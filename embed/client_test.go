@@ -177,8 +177,7 @@ func TestAuthIsRefused(t *testing.T) {
 	cfg.Socket = testenv.ShortDir(t) + "/s"
 	m := startReady(t, cfg)
 	_, err := m.Client().AuthEnable(t.Context())
-	var p *problem.Error
-	if !errors.Is(err, embed.ErrAuthRefused) || !errors.As(err, &p) || p.Do == "" {
+	if p, ok := errors.AsType[*problem.Error](err); !errors.Is(err, embed.ErrAuthRefused) || !ok || p.Do == "" {
 		t.Errorf("in process: %v", err)
 	}
 	out := dial(t, cfg.Socket)

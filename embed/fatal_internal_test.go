@@ -100,8 +100,7 @@ func TestClassify(t *testing.T) {
 		if !errors.Is(err, tt.want) || (tt.cause != nil && !errors.Is(err, tt.cause)) {
 			t.Errorf("%s: %v, want %v", tt.msg, err, tt.want)
 		}
-		var p *problem.Error
-		if !errors.As(err, &p) || p.What == "" || p.Do == "" || !strings.Contains(p.Why, tt.msg) {
+		if p, ok := errors.AsType[*problem.Error](err); !ok || p.What == "" || p.Do == "" || !strings.Contains(p.Why, tt.msg) {
 			t.Errorf("%s: %#v", tt.msg, p)
 		}
 	}
@@ -156,8 +155,7 @@ func TestClassifyStart(t *testing.T) {
 		{errors.New("something else"), ErrConfig, "correct the configuration"},
 	} {
 		err := classifyStart(tt.err, Config{Dir: "/d", PeerURL: "http://h:1"})
-		var p *problem.Error
-		if !errors.Is(err, tt.want) || !errors.Is(err, tt.err) || !errors.As(err, &p) || !strings.Contains(p.Do, tt.do) {
+		if p, ok := errors.AsType[*problem.Error](err); !errors.Is(err, tt.want) || !errors.Is(err, tt.err) || !ok || !strings.Contains(p.Do, tt.do) {
 			t.Errorf("%v: %v; %#v", tt.err, err, p)
 		}
 	}
@@ -174,8 +172,7 @@ func TestResourceExhaustionIsNotCorruption(t *testing.T) {
 			"a panic":        m.startPanicError(cause),
 			"etcd's own end": classifyFatal("failed to open database", cause, "/d"),
 		} {
-			var p *problem.Error
-			if errors.Is(err, ErrDamaged) || !errors.As(err, &p) || !strings.Contains(p.Do, "raise ") {
+			if p, ok := errors.AsType[*problem.Error](err); errors.Is(err, ErrDamaged) || !ok || !strings.Contains(p.Do, "raise ") {
 				t.Errorf("%s, %v: %v", what, cause, err)
 			}
 		}

@@ -53,8 +53,7 @@ func TestControlAfterFailedAccept(t *testing.T) {
 // A permission error advises socket_group, not starting another node.
 func TestSocketOfAnotherUser(t *testing.T) {
 	err := Remote{Socket: "/run/peer/peer.sock"}.dialError(&net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.EACCES)})
-	var p *Error
-	if !errors.Is(err, ErrSocket) || !errors.As(err, &p) || !strings.Contains(p.Do, "socket_group") || strings.Contains(p.Do, "start") {
+	if p, ok := errors.AsType[*Error](err); !errors.Is(err, ErrSocket) || !ok || !strings.Contains(p.Do, "socket_group") || strings.Contains(p.Do, "start") {
 		t.Errorf("err = %v", err)
 	}
 }

@@ -38,7 +38,7 @@ func (c control) routeMembers(mux *http.ServeMux) {
 				return nil, env.StartingError(ErrMembers)
 			}
 			err := do(ctx, q)
-			if p := (*Error)(nil); err != nil && !errors.As(err, &p) {
+			if _, ok := errors.AsType[*Error](err); err != nil && !ok {
 				err = &Error{Problem: Problem{Code: "members", What: err.Error()}}
 			}
 			return struct{}{}, err

@@ -117,8 +117,7 @@ func TestRemoteWithoutANode(t *testing.T) {
 	t.Parallel()
 	sock := filepath.Join(testenv.ShortDir(t), "peer.sock")
 	_, err := node.Remote{Socket: sock}.Status(t.Context())
-	var p *node.Error
-	if !errors.Is(err, node.ErrSocket) || !errors.As(err, &p) || !strings.Contains(p.Do, "peer dev") {
+	if p, ok := errors.AsType[*node.Error](err); !errors.Is(err, node.ErrSocket) || !ok || !strings.Contains(p.Do, "peer dev") {
 		t.Errorf("err = %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 120*time.Millisecond)

@@ -24,8 +24,7 @@ func TestFIPSOnly(t *testing.T) {
 	}
 	dir := filepath.Join(t.TempDir(), "data")
 	_, err := node.Start(t.Context(), node.Config{DataDir: dir})
-	var p *node.Error
-	if !errors.Is(err, node.ErrConfig) || !errors.As(err, &p) || !strings.Contains(p.Do, "GODEBUG=fips140=on") {
+	if p, ok := errors.AsType[*node.Error](err); !errors.Is(err, node.ErrConfig) || !ok || !strings.Contains(p.Do, "GODEBUG=fips140=on") {
 		t.Errorf("got %v, want advice about GODEBUG", err)
 	}
 	if _, err := os.Stat(dir); err == nil {

@@ -26,8 +26,7 @@ func TestStartAmidRestoreOfNewerVersion(t *testing.T) {
 	if err == nil {
 		n.Close()
 	}
-	var p *Error
-	if !errors.As(err, &p) || !strings.Contains(p.Do, "start that version") || !errors.Is(err, embed.ErrVersion) {
+	if p, ok := errors.AsType[*Error](err); !ok || !strings.Contains(p.Do, "start that version") || !errors.Is(err, embed.ErrVersion) {
 		t.Errorf("%v", err)
 	}
 }

@@ -53,8 +53,7 @@ func TestVolumeOfAGroup(t *testing.T) {
 	// World-readable data needs an operator's review, and one command fixes the modes.
 	give(0o077)
 	_, err := node.Start(t.Context(), node.Config{DataDir: dir})
-	var p *node.Error
-	if !errors.Is(err, node.ErrDataDir) || !errors.As(err, &p) || !strings.Contains(p.Do, "chmod -R go= "+dir) {
+	if p, ok := errors.AsType[*node.Error](err); !errors.Is(err, node.ErrDataDir) || !ok || !strings.Contains(p.Do, "chmod -R go= "+dir) {
 		t.Fatalf("open to all: %v", err)
 	}
 	// A directory that no node has created may belong to another program.

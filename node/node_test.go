@@ -302,8 +302,8 @@ func TestWALDirSetLater(t *testing.T) {
 			}
 			c.WALDir = filepath.Join(testenv.ShortDir(t), "wal")
 			_, err := node.Start(t.Context(), c)
-			var p *node.Error
-			if !errors.As(err, &p) || !strings.Contains(p.What, "WALDir is "+c.WALDir) {
+			p, ok := errors.AsType[*node.Error](err)
+			if !ok || !strings.Contains(p.What, "WALDir is "+c.WALDir) {
 				t.Fatalf("err = %v", err)
 			}
 			if !strings.HasPrefix(p.Do, "unset WALDir") || strings.Contains(p.Do, "peer snapshot restore kept-") != (c.Join == nil) {

@@ -58,8 +58,7 @@ func (tn *testNode) awaitRoles(t *testing.T, voters, learners int) {
 
 func wantRefusal(t *testing.T, err error, code string) {
 	t.Helper()
-	var e *Error
-	if !errors.Is(err, ErrPairing) || !errors.As(err, &e) || e.Code != code {
+	if e, ok := errors.AsType[*Error](err); !errors.Is(err, ErrPairing) || !ok || e.Code != code {
 		t.Fatalf("got %v, want %s", err, code)
 	}
 }

@@ -135,8 +135,8 @@ func (tt refusal) run(t *testing.T) {
 	if tt.want != nil && !errors.Is(err, tt.want) {
 		t.Errorf("err = %v, want %v", err, tt.want)
 	}
-	var p *node.Error
-	if !errors.As(err, &p) {
+	p, ok := errors.AsType[*node.Error](err)
+	if !ok {
 		t.Fatalf("err = %v (%T), want a *node.Error", err, err)
 	}
 	if p.What == "" || p.Why == "" || p.Do == "" || !strings.Contains(err.Error(), tt.text) || !strings.Contains(p.Do, tt.advice) {

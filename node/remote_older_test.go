@@ -38,8 +38,7 @@ func TestRemoteOfOlderNode(t *testing.T) {
 		s := &http.Server{Handler: tt.serve}
 		go s.Serve(l)
 		_, err = node.Remote{Socket: l.Addr().String()}.Snapshots(testContext(t, time.Minute))
-		var p *node.Error
-		if !errors.As(err, &p) || !strings.Contains(p.What, tt.what) || !strings.Contains(p.Do, tt.does) || errors.Is(err, node.ErrSocket) != tt.socket {
+		if p, ok := errors.AsType[*node.Error](err); !ok || !strings.Contains(p.What, tt.what) || !strings.Contains(p.Do, tt.does) || errors.Is(err, node.ErrSocket) != tt.socket {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 		s.Close()
@@ -67,8 +66,7 @@ func TestRemoteOfNodeThatEnds(t *testing.T) {
 		s := &http.Server{Handler: serve, ErrorLog: log.New(io.Discard, "", 0)}
 		go s.Serve(l)
 		_, err = node.Remote{Socket: l.Addr().String()}.RestoreFrom(testContext(t, time.Minute), io.LimitReader(zeros{}, 1<<26))
-		var p *node.Error
-		if !errors.As(err, &p) || !strings.Contains(p.What, "stopped before it responded") || !errors.Is(err, node.ErrSocket) {
+		if p, ok := errors.AsType[*node.Error](err); !ok || !strings.Contains(p.What, "stopped before it responded") || !errors.Is(err, node.ErrSocket) {
 			t.Errorf("%s: %v", name, err)
 		}
 		s.Close()

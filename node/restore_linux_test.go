@@ -76,8 +76,8 @@ func TestRestoreRefusesDisks(t *testing.T) {
 		{node.Config{DataDir: foreign}, "data-dir", []string{"there is no data directory", "install -d -m 0700"}},
 	} {
 		_, err := node.Restore(t.Context(), tt.cfg, file)
-		var p *node.Error
-		if !errors.As(err, &p) || p.Code != tt.code {
+		p, ok := errors.AsType[*node.Error](err)
+		if !ok || p.Code != tt.code {
 			t.Errorf("%s: %v", tt.cfg.DataDir, err)
 			continue
 		}
@@ -154,8 +154,7 @@ func TestRestoreOfUnreadable(t *testing.T) {
 		runtime.UnlockOSThread()
 	}()
 	_, err := n.Restore(t.Context(), kept)
-	var p *node.Error
-	if !errors.As(err, &p) || !errors.Is(err, node.ErrSnapshot) || !strings.Contains(p.Do, "chown -R") || !strings.Contains(p.Do, kept) {
+	if p, ok := errors.AsType[*node.Error](err); !ok || !errors.Is(err, node.ErrSnapshot) || !strings.Contains(p.Do, "chown -R") || !strings.Contains(p.Do, kept) {
 		t.Error(err)
 	}
 }

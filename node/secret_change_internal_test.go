@@ -85,7 +85,7 @@ func changeSecret(t *testing.T, call func(context.Context, ...ChangeSecretOption
 }
 
 func codeIn(err error) string {
-	if e := (*Error)(nil); errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Code
 	}
 	return ""

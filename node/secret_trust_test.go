@@ -137,7 +137,7 @@ func TestAlsoTrustRefused(t *testing.T) {
 		if err == nil {
 			n.Close()
 		}
-		if p := (*node.Error)(nil); !errors.As(err, &p) || p.Code != want || !strings.HasPrefix(p.What, "AlsoTrust: ") {
+		if p, ok := errors.AsType[*node.Error](err); !ok || p.Code != want || !strings.HasPrefix(p.What, "AlsoTrust: ") {
 			t.Errorf("got %v, want %s", err, want)
 		}
 	}

@@ -50,7 +50,7 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 	go func() { closed <- n.Close() }()
 	select {
 	case err := <-closed:
-		if e := (*Error)(nil); !errors.As(err, &e) || e.Code != "not-closed" { // the member's own timeout is longer
+		if e, ok := errors.AsType[*Error](err); !ok || e.Code != "not-closed" { // the member's own timeout is longer
 			t.Errorf("Close did not time out with not-closed: %v", err)
 		}
 	case <-time.After(time.Minute):

@@ -72,7 +72,7 @@ func mustTakeOver(t *testing.T, n *node.Node, lost ...string) (report node.TakeO
 }
 
 func refusalCode(err error) string {
-	if p := (*node.Error)(nil); errors.Is(err, node.ErrMembers) && errors.As(err, &p) {
+	if p, ok := errors.AsType[*node.Error](err); errors.Is(err, node.ErrMembers) && ok {
 		return p.Code
 	}
 	return fmt.Sprint(err)

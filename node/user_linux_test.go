@@ -38,8 +38,7 @@ func TestStateOfAnotherUser(t *testing.T) {
 		runtime.UnlockOSThread()
 	}()
 	_, err := node.Start(t.Context(), node.Config{DataDir: data})
-	var p *node.Error
-	if !errors.As(err, &p) || !errors.Is(err, node.ErrDataDir) || !strings.Contains(p.Do, "chown -R ") || !strings.Contains(p.Do, data) {
+	if p, ok := errors.AsType[*node.Error](err); !ok || !errors.Is(err, node.ErrDataDir) || !strings.Contains(p.Do, "chown -R ") || !strings.Contains(p.Do, data) {
 		t.Errorf("err = %v", err)
 	}
 }

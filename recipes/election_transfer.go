@@ -208,7 +208,7 @@ func (t transferRequest) noCandidateError(what, why, do string) error {
 // matchesName reports whether a name that an operator typed identifies this claim.
 func matchesName(e session.Entry, name string) bool {
 	owner := e.Value.Owner
-	if i := strings.LastIndexByte(owner, ':'); i >= 0 && name == owner[:i] {
+	if machine, _, ok := strings.CutLast(owner, ":"); ok && name == machine {
 		return name != ""
 	}
 	return name != "" && (name == owner || name == e.Value.Node || name == e.Key)

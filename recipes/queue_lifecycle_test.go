@@ -311,8 +311,7 @@ func TestQueueRefusals(t *testing.T) {
 			"ID":       {new("a", recipes.QueueOptions{})(recipes.ItemOptions{ID: strings.Repeat("x", 256)}), recipes.ErrOption},
 			"strict":   {new("a", recipes.QueueOptions{Strict: true})(recipes.ItemOptions{Priority: 1}), recipes.ErrOption},
 		} {
-			var p *problem.Error
-			if !errors.Is(tc.err, tc.want) || !errors.As(tc.err, &p) || p.What == "" || p.Why == "" || p.Do == "" {
+			if p, ok := errors.AsType[*problem.Error](tc.err); !errors.Is(tc.err, tc.want) || !ok || p.What == "" || p.Why == "" || p.Do == "" {
 				t.Errorf("%s: %v", name, tc.err)
 			}
 		}

@@ -80,7 +80,7 @@ func (cl *Client) dialTLS(ctx context.Context, network, addr string) (net.Conn, 
 	c := tls.Client(raw, config)
 	err = c.HandshakeContext(ctx)
 	chain := c.ConnectionState().PeerCertificates
-	if refused := (*tls.CertificateVerificationError)(nil); errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		chain = refused.UnverifiedCertificates
 	}
 	if mismatch := cl.compareSecrets(chain); mismatch.Newer || mismatch.Older {

@@ -164,8 +164,7 @@ func TestStateRefused(t *testing.T) {
 			if !errors.Is(err, tt.want) {
 				t.Fatalf("err = %v, want %v", err, tt.want)
 			}
-			var p *problem.Error
-			if !errors.As(err, &p) || !strings.Contains(p.Do, tt.do) {
+			if p, ok := errors.AsType[*problem.Error](err); !ok || !strings.Contains(p.Do, tt.do) {
 				t.Errorf("err = %v, want a problem that says %q", err, tt.do)
 			}
 		})

@@ -243,7 +243,7 @@ func (s *stage) awaitAdvice(d *rig.Daemon, command string) {
 func (s *stage) refuses(code string, call func(context.Context) error) *shown {
 	return s.await(code, func(ctx context.Context) ([]node.Problem, error) {
 		err := call(ctx)
-		if e := (*node.Error)(nil); errors.As(err, &e) && e.Code == code {
+		if e, ok := errors.AsType[*node.Error](err); ok && e.Code == code {
 			return []node.Problem{e.Problem}, nil
 		}
 		return nil, err

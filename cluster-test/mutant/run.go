@@ -114,8 +114,7 @@ func (r runner) runInRealTime(ctx context.Context, m mutant, bin, pattern string
 	cmd.WaitDelay = 5 * time.Second // children of a killed test hold its pipes
 	out, err := cmd.CombinedOutput()
 	killGroup(cmd) // a test that died leaves the processes it had started
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) && ctx.Err() == nil {
+	if _, ok := errors.AsType[*exec.ExitError](err); err != nil && !ok && ctx.Err() == nil {
 		return false, "", fmt.Errorf("run %s: %w", m.Test, err)
 	}
 	return err == nil, string(out), nil

@@ -48,8 +48,8 @@ func call(ts *testscript.TestScript, args []string) commandResult {
 		return runInProcess(ts.Getenv("PEER_SOCKET"), args[1:]...)
 	}
 	err := ts.Exec(args[0], args[1:]...)
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if err != nil && !ok {
 		ts.Fatalf("run %q: %v", args, err)
 	}
 	t := commandResult{out: ts.ReadFile("stdout"), errs: ts.ReadFile("stderr"), recorded: true}

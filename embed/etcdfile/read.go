@@ -154,7 +154,7 @@ func permissionError(path string, err error) error {
 
 // withImportAdvice replaces advice that is meant for the snapshots of a node.
 func withImportAdvice(err error) error {
-	if p := (*problem.Error)(nil); errors.As(err, &p) && p.Code == "snapshot-damaged" {
+	if p, ok := errors.AsType[*problem.Error](err); ok && p.Code == "snapshot-damaged" {
 		return refuse(p.Code, p.What, p.Why, "name the data directory of a stopped etcd, or a file that etcdctl snapshot save has written")
 	}
 	return err

@@ -40,8 +40,7 @@ func TestResourceExhaustionIsNotCorruption(t *testing.T) {
 			"an inspection": readError("the database", "/d", cause),
 			"a snapshot":    unreadableSnapshotError("/d/s.db", cause),
 		} {
-			var p *problem.Error
-			if errors.Is(err, failure.ErrDamaged) || !errors.As(err, &p) || !strings.Contains(p.Do, "raise ") {
+			if p, ok := errors.AsType[*problem.Error](err); errors.Is(err, failure.ErrDamaged) || !ok || !strings.Contains(p.Do, "raise ") {
 				t.Errorf("%s, %v: %v", what, cause, err)
 			}
 		}

@@ -65,7 +65,7 @@ func saveSnapshot(t *testing.T, ctx context.Context, conn *grpc.ClientConn) stri
 
 func wantRefusal(t *testing.T, code string, _ node.Restored, err error) {
 	t.Helper()
-	if p := (*node.Error)(nil); !errors.As(err, &p) || p.Code != code {
+	if p, ok := errors.AsType[*node.Error](err); !ok || p.Code != code {
 		t.Errorf("want %s, got %v", code, err)
 	}
 }

@@ -77,8 +77,8 @@ func TestOtherProcess(t *testing.T) {
 		t.Fatalf("child said %q, %v", b, err)
 	}
 	_, err := disk.LockDir(dir)
-	var pe *problem.Error
-	if !errors.Is(err, disk.ErrInUse) || !errors.As(err, &pe) {
+	pe, ok := errors.AsType[*problem.Error](err)
+	if !errors.Is(err, disk.ErrInUse) || !ok {
 		t.Fatalf("got %v, want a *problem.Error that is ErrInUse", err)
 	}
 	if pid := strconv.Itoa(c.Process.Pid); !strings.Contains(pe.Why, pid) || !strings.Contains(pe.Do, pid) {

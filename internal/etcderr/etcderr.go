@@ -49,7 +49,7 @@ func Full(err error) (string, problem.Problem) {
 		return "", problem.Problem{}
 	}
 	p := problem.Problem{Code: "no-space", What: "the cluster rejects writes", Why: err.Error()}
-	if own := (*problem.Error)(nil); errors.As(err, &own) {
+	if own, ok := errors.AsType[*problem.Error](err); ok {
 		p = own.Problem
 	}
 	if p.Code != "no-space" && p.Do != space.Advice {

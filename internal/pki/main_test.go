@@ -34,8 +34,8 @@ func derive(t testing.TB, text, cluster string) *pki.Keys {
 // wantProblem demands an error that an operator can act on, with this code and this sentinel or cause.
 func wantProblem(t testing.TB, err error, code string, is error) *problem.Error {
 	t.Helper()
-	var p *problem.Error
-	if !errors.As(err, &p) {
+	p, ok := errors.AsType[*problem.Error](err)
+	if !ok {
 		t.Fatalf("error %v (%T) is no *problem.Error", err, err)
 	}
 	if p.Code != code {

@@ -108,8 +108,7 @@ func TestTypos(t *testing.T) {
 	refused := func(text string) {
 		n++
 		_, err := pki.ParseSecret(text)
-		var p *problem.Error
-		if !errors.As(err, &p) || (p.Code != "secret-mistyped" && p.Code != "secret-version") {
+		if p, ok := errors.AsType[*problem.Error](err); !ok || (p.Code != "secret-mistyped" && p.Code != "secret-version") {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
@@ -243,8 +242,8 @@ func FuzzParseSecret(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		s, err := pki.ParseSecret(text)
 		if err != nil {
-			var p *problem.Error
-			if !errors.As(err, &p) || !errors.Is(err, pki.ErrSecret) || !s.IsZero() {
+			p, ok := errors.AsType[*problem.Error](err)
+			if !ok || !errors.Is(err, pki.ErrSecret) || !s.IsZero() {
 				t.Fatalf("%q: untyped refusal %v", text, err)
 			}
 			wantComplete(t, p.Problem)

@@ -41,8 +41,7 @@ func TestVersionOfNewerBuild(t *testing.T) {
 		c := v.Process("old").Recipes()
 		must(c.Etcd().Put(ctx, settingform.CurrentRoot+"limits/now", `{"v":2,"version":7}`+"\n1"))
 		_, err := setting.Get(ctx, c, "limits")
-		var p *problem.Error
-		if !errors.As(err, &p) || p.Do != "update this program" {
+		if p, ok := errors.AsType[*problem.Error](err); !ok || p.Do != "update this program" {
 			t.Errorf("%v", err)
 		}
 	})

@@ -100,7 +100,7 @@ func runFigures(ctx context.Context, args []string) error {
 			continue
 		}
 		run, own, serr := s.play(ctx, st)
-		if skip := (skipped{}); errors.As(serr, &skip) {
+		if skip, ok := errors.AsType[skipped](serr); ok {
 			run.Skipped, serr = map[string]string{s.name: skip.Error()}, nil
 		}
 		runs, rows = append(runs, run), append(rows, own...)

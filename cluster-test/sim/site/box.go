@@ -198,7 +198,7 @@ func (b *box) start() {
 
 // told records the problem that an error has, if any.
 func (s *site) told(rec *history.Recorder, err error) {
-	if e := (*node.Error)(nil); errors.As(err, &e) {
+	if e, ok := errors.AsType[*node.Error](err); ok {
 		rec.Note(history.Op{Kind: judge.ProblemReported, Name: e.Code, Error: e.Error()})
 	}
 }
@@ -343,7 +343,7 @@ func (b *box) votes() bool { return b.role() == "leader" || b.role() == "followe
 
 // problems are what a person at the machine reads: its status, or the last words of its program.
 func (b *box) problems() []node.Problem {
-	if e := (*node.Error)(nil); !b.answers() && errors.As(b.exit, &e) {
+	if e, ok := errors.AsType[*node.Error](b.exit); !b.answers() && ok {
 		return []node.Problem{e.Problem}
 	} else if !b.answers() {
 		return nil

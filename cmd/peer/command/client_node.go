@@ -66,8 +66,8 @@ func (c *call) runAsClient(run func() error) error {
 	if err = c.awaitCluster(n); err == nil {
 		err = run()
 	}
-	var p *problem.Error
-	if !errors.As(err, &p) {
+	p, ok := errors.AsType[*problem.Error](err)
+	if !ok {
 		return err
 	}
 	rewritten := p.Problem // the advice must not name the socket, which disappears with this command

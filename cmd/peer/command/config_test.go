@@ -20,8 +20,8 @@ func emptyConfig() *daemonConfig { return &daemonConfig{origins: map[string]stri
 
 // problemText formats the what, why and do of err.
 func problemText(err error) string {
-	var p *problem.Error
-	if !errors.As(err, &p) {
+	p, ok := errors.AsType[*problem.Error](err)
+	if !ok {
 		return fmt.Sprint(err)
 	}
 	return p.What + " | " + p.Why + " | " + p.Do

@@ -77,9 +77,9 @@ func onUsageError(cliCtx *cli.Context, err error, _ bool) error {
 		path = in.line.Path
 	}
 	text := err.Error()
-	if i := strings.LastIndex(text, " for flag -"); i >= 0 {
-		name, why, _ := strings.Cut(text[i+len(" for flag -"):], ": ")
-		text = text[:i] + " for --" + name + ": " + cmp.Or(flagSyntax(path, name), why)
+	if before, flag, ok := strings.CutLast(text, " for flag -"); ok {
+		name, why, _ := strings.Cut(flag, ": ")
+		text = before + " for --" + name + ": " + cmp.Or(flagSyntax(path, name), why)
 	}
 	return cmdline.Usage(path, text, "")
 }
@@ -153,7 +153,7 @@ func isRejectedWrite(err error) bool {
 
 // explainRejection describes a rejected write with the same problem as the HTTP API, for any command.
 func explainRejection(err error) error {
-	if coded := (*codedError)(nil); errors.As(err, &coded) || !isRejectedWrite(err) {
+	if _, ok := errors.AsType[*codedError](err); ok || !isRejectedWrite(err) {
 		return err
 	}
 	full, p := etcderr.Full(err)
@@ -200,8 +200,8 @@ func reportError(w io.Writer, program string, err error) {
 // withProductAdvice replaces the advice in a socket error if app is a product. The original advice applies
 // only to the peer binary.
 func withProductAdvice(app *cli.App, err error) error {
-	var p *problem.Error
-	if cmdline.Marked(app.Flags) || !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) || !errors.As(err, &p) {
+	p, ok := errors.AsType[*problem.Error](err)
+	if cmdline.Marked(app.Flags) || !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) || !ok {
 		return err
 	}
 	return failure(codeOf(err), p.What, p.Why, "make sure that "+app.Name+" runs, or name its socket with --socket or PEER_SOCKET")

@@ -53,7 +53,7 @@ func (c *call) guard(g *node.Guard) error {
 	defer c.signals.forwardTo(nil)
 	defer context.AfterFunc(c.ctx, func() { // an earlier signal or the product may cancel ctx
 		s := syscall.SIGTERM
-		if sig := (signalError{}); errors.As(context.Cause(c.ctx), &sig) {
+		if sig, ok := errors.AsType[signalError](context.Cause(c.ctx)); ok {
 			if n, ok := sig.signal.(syscall.Signal); ok {
 				s = n
 			}

@@ -139,7 +139,7 @@ func (c *call) collectReport(ctx context.Context, archive *bytes.Buffer) error {
 
 // causeOf returns the cause of a file error without the path, which the message already has.
 func causeOf(err error) error {
-	if p := (*fs.PathError)(nil); errors.As(err, &p) {
+	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		return p.Err
 	}
 	return err
@@ -165,7 +165,7 @@ func runReportShow(c *call) error {
 	}
 	defer f.Close()
 	r, err := node.ReadReport(f, fi.Size())
-	if p := (*problem.Error)(nil); errors.As(err, &p) {
+	if p, ok := errors.AsType[*problem.Error](err); ok {
 		return failure(codeError, printable(file)+" is not a report that this program can read", p.Why, c.line.rewriteCommands(p.Do, ""))
 	}
 	if c.format() == "json" || c.format() == "yaml" {

@@ -73,7 +73,7 @@ func runSecretChange(c *call) error {
 	}
 	defer cancel()
 	done, err := c.remote().ChangeSecret(ctx, opts)
-	if p := (*node.Error)(nil); errors.As(err, &p) {
+	if _, ok := errors.AsType[*node.Error](err); ok {
 		return err
 	}
 	if err != nil {

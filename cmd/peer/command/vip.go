@@ -71,7 +71,7 @@ func runVIP(c *call) error {
 			if ctx.Err() != nil || errors.Is(err, recipes.ErrLost) { // CMD was terminated
 				return nil
 			}
-			if failed := (*exec.ExitError)(nil); errors.As(err, &failed) {
+			if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 				err = exit(statusCode(failed.Sys().(syscall.WaitStatus)))
 			}
 			cmdErr = err

@@ -102,8 +102,8 @@ func (a API) isLocal(leader recipes.Candidate, value string) bool {
 
 // machineOf returns an owner without its process ID: "box1" for "box1:4711".
 func machineOf(owner string) string {
-	if i := strings.LastIndexByte(owner, ':'); i > 0 && strings.Trim(owner[i+1:], "0123456789") == "" {
-		return owner[:i]
+	if machine, pid, ok := strings.CutLast(owner, ":"); ok && machine != "" && strings.Trim(pid, "0123456789") == "" {
+		return machine
 	}
 	return owner
 }

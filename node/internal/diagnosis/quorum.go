@@ -314,8 +314,8 @@ func (f Facts) unreachableMembers(learners bool) (names []string, why string, to
 		if n := f.node(m); m.ID != f.Member.ID && n != nil && !n.Responds && n.RPCFor >= f.UnreachableTimeout {
 			names = append(names, cmp.Or(n.Name, m.Name))
 			cause := n.RPCText
-			if at := strings.LastIndex(cause, ": "); at >= 0 {
-				cause = cause[at+2:] // "connection refused", without the addresses
+			if _, last, ok := strings.CutLast(cause, ": "); ok {
+				cause = last // "connection refused", without the addresses
 			}
 			causes = append(causes, nameOf(m, n)+": "+cmp.Or(cause, "no response"))
 		}

@@ -256,7 +256,7 @@ func (rep *Replicator) fetch(ctx context.Context, ver version, a *fetchState, tr
 // reasonOf returns the text of an error without its advice, for other machines to show.
 func reasonOf(err error) string {
 	why := err.Error()
-	if p := (*problem.Error)(nil); errors.As(err, &p) {
+	if p, ok := errors.AsType[*problem.Error](err); ok {
 		why = p.What + ": " + p.Why
 	}
 	return text.ShortenRunes(why, maxReasonLen)

@@ -81,7 +81,7 @@ func (r Remote) sendChange(ctx context.Context, method, path string, t filekeys.
 		q.Set("guard", string(guard))
 	}
 	err = r.do(ctx, method, path+"?"+q.Encode(), body, "", func(in io.Reader) error { return json.NewDecoder(in).Decode(&v) })
-	if p := (*problem.Error)(nil); err == nil || errors.As(err, &p) {
+	if _, ok := errors.AsType[*problem.Error](err); err == nil || ok {
 		return v, err
 	}
 	name, _, _ := strings.Cut(path, "/")
@@ -133,7 +133,7 @@ func (r Remote) do(ctx context.Context, method, path string, body io.ReadCloser,
 		req.Header.Set("Accept", accept)
 	}
 	resp, err := r.Transport.RoundTrip(req)
-	if op := (*net.OpError)(nil); errors.As(err, &op) && op.Op == "dial" {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		return problem.RefuseCause(errConnClosed, err, "socket", "the node does not respond", err.Error(), "wait for it with peer wait-ready, and try again")
 	} else if err != nil {
 		return err

@@ -260,7 +260,7 @@ func writeError(w http.ResponseWriter, err error) {
 			break
 		}
 	}
-	if e := (*problem.Error)(nil); errors.As(err, &e) {
+	if e, ok := errors.AsType[*problem.Error](err); ok {
 		p = e.Problem
 	}
 	web.WriteJSON(w, status, p)

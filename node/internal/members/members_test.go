@@ -75,8 +75,7 @@ func TestCheckRemoveAndLeave(t *testing.T) {
 }
 
 func codeOf(err error) string {
-	var p *problem.Error
-	if errors.As(err, &p) && errors.Is(err, env.ErrMembers) {
+	if p, ok := errors.AsType[*problem.Error](err); ok && errors.Is(err, env.ErrMembers) {
 		return p.Code
 	}
 	return ""

@@ -103,7 +103,7 @@ func (pr *Pairer) openPorts() (_ *bootstrap.Sockets, release func(), err error) 
 		}
 	}
 	s, err := bootstrap.Bind(listen, ports, rules.Ports{})
-	if p := (*problem.Error)(nil); errors.As(err, &p) {
+	if p, ok := errors.AsType[*problem.Error](err); ok {
 		return nil, nil, problem.RefuseCause(ErrPairing, err, "pair-port", p.What, p.Why,
 			"stop the program that uses the port: paired machines use 4780 to 4782")
 	}

@@ -95,7 +95,7 @@ func (s Stopped) problems(data offlineData) []problem.Problem {
 	if s.Refusals != nil {
 		return append(all, s.Refusals()...)
 	}
-	if p := (*problem.Error)(nil); errors.As(data.stateErr, &p) {
+	if p, ok := errors.AsType[*problem.Error](data.stateErr); ok {
 		all = append(all, p.Problem)
 	}
 	return all

@@ -219,7 +219,7 @@ func (r *rotation) errInterrupted(ctx context.Context, waitsFor error) error {
 		Why:  context.Cause(ctx).Error(),
 		Do:   "change the secret again; all machines keep working together, and the old secret may still be accepted",
 	}
-	if e := (*problem.Error)(nil); errors.As(waitsFor, &e) {
+	if e, ok := errors.AsType[*problem.Error](waitsFor); ok {
 		p.Why += "; it waited for " + e.Why
 	}
 	return &problem.Error{Problem: p, Err: errors.Join(ErrSecretChange, context.Cause(ctx))}

@@ -256,8 +256,7 @@ func TestParseRefuses(t *testing.T) {
 	} {
 		t.Run(tt.in, func(t *testing.T) {
 			l, err := cmdline.Parse(peerLevel(), words(tt.in))
-			var bad *cmdline.UsageError
-			if !errors.As(err, &bad) || !strings.Contains(bad.Error(), tt.what) {
+			if bad, ok := errors.AsType[*cmdline.UsageError](err); !ok || !strings.Contains(bad.Error(), tt.what) {
 				t.Fatalf("got %+v, %v; want %q", l.Argv, err, tt.what)
 			}
 			app := command.App()
