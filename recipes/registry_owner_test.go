@@ -196,7 +196,7 @@ func TestPacedHandOver(t *testing.T) {
 		keys := numberedKeys(20)
 		var mu sync.Mutex
 		var stops []time.Time
-		record := func(ctx context.Context, _ string) error {
+		poll := func(ctx context.Context, _ string) error {
 			<-ctx.Done()
 			mu.Lock()
 			defer mu.Unlock()
@@ -205,7 +205,7 @@ func TestPacedHandOver(t *testing.T) {
 		}
 		for _, id := range []string{"a", "b"} {
 			me, turn := registerIn(v.Process(id), recipes.Instance{ID: id, Addr: recipes.NoAddr, EvenShares: true}), time.Tick(time.Second)
-			go me.RunAssigned(v.Process(id).Context(), slices.Values(keys), func(ctx context.Context, camera string, h *recipes.Held) error {
+			go me.RunAssigned(v.Process(id).Context(), slices.Values(keys), func(ctx context.Context, sensor string, h *recipes.Held) error {
 				work, stop := context.WithCancel(h.Context(context.WithoutCancel(ctx))) // ends if the lock is lost
 				defer stop()
 				context.AfterFunc(ctx, func() {
@@ -217,7 +217,7 @@ func TestPacedHandOver(t *testing.T) {
 					}
 					stop()
 				})
-				return record(work, camera)
+				return poll(work, sensor)
 			})
 			v.Elapse(15 * time.Second)
 		}

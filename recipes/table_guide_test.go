@@ -33,6 +33,20 @@ type Port struct {
 	On bool
 }
 
+// A Room has both fields in steps 1 to 3.
+type Room struct{ Name, Title string }
+
+// SetTitle writes both fields, so that every running build sees the edit. New rows need it too.
+func (r *Room) SetTitle(title string) { r.Name, r.Title = title, title }
+
+// copyNames is step 2. It also overwrites a Title that is set, since an old build may have changed Name afterwards.
+func copyNames(ctx context.Context, src recipes.Source) error {
+	return migrateRows(ctx, src, recipes.NewTable[Room](src, "rooms"), func(r Room) Room {
+		r.SetTitle(r.Name)
+		return r
+	})
+}
+
 // migrateRows applies change to each row. It can be repeated after a crash, if change is idempotent.
 func migrateRows[T any](ctx context.Context, src recipes.Source, table *recipes.Table[T], change func(T) T) error {
 	for after := ""; ; {
@@ -95,4 +109,66 @@ func TestPortKeepsNewerFields(t *testing.T) {
 		w.wantTxErr(migrateRows(w.ctx, w.any, recipes.NewTable[Switch](w.any, "switches"), switchOff), nil)
 		w.wantRow("switches/a", `{"Ports":[{"ID":2,"On":false,"VLAN":20}]}`)
 	})
+}
+
+// In each step of the guide's rename, two builds edit the rows. Both must read every edit.
+func TestRenameHidesNoEdit(t *testing.T) {
+	type oldRoom struct{ Name string }
+	type newRoom struct{ Title string }
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		builds := []roomBuild{
+			newRoomBuild(w, func(r oldRoom) string { return r.Name }, func(r *oldRoom, s string) { r.Name = s }),
+			newRoomBuild(w, func(r Room) string { return r.Name }, (*Room).SetTitle),
+			newRoomBuild(w, func(r Room) string { return r.Title }, (*Room).SetTitle),
+			newRoomBuild(w, func(r newRoom) string { return r.Title }, func(r *newRoom, s string) { r.Title = s }),
+		}
+		want := map[string]string{}
+		for step := range 3 {
+			running := builds[step : step+2]
+			if step == 1 {
+				check(t, copyNames(w.ctx, w.any))
+			}
+			// The bits of i choose the order of the builds. The rows of earlier steps stay as they are.
+			for i := range 32 {
+				key := fmt.Sprint(step, "/", i)
+				for edit := range 3 {
+					want[key] = fmt.Sprint(key, " edit ", edit)
+					running[i>>edit&1].write(key, want[key])
+				}
+			}
+			for key, title := range want {
+				for i, b := range running {
+					if got := b.read(key); got != title {
+						t.Fatalf("build %d reads %q, want %q", step+i, got, title)
+					}
+				}
+			}
+		}
+	})
+}
+
+// A roomBuild is one release of a program.
+type roomBuild struct {
+	read  func(key string) string
+	write func(key, title string)
+}
+
+func newRoomBuild[T any](w *world, get func(T) string, set func(*T, string)) roomBuild {
+	rooms := recipes.NewTable[T](w.any, "rooms")
+	return roomBuild{
+		read: func(key string) (title string) {
+			must(0, transact(w.ctx, w.any, func(tx *recipes.Tx) {
+				r, _, _ := rooms.Get(tx, key)
+				title = get(r)
+			}))
+			return title
+		},
+		write: func(key, title string) {
+			must(0, transact(w.ctx, w.any, func(tx *recipes.Tx) {
+				r, _, _ := rooms.Get(tx, key)
+				set(&r, title)
+				rooms.Put(tx, key, r)
+			}))
+		},
+	}
 }

@@ -96,13 +96,14 @@ func run(ctx context.Context, builds []string) error {
 		return err
 	}
 	defer c.Close(context.WithoutCancel(ctx))
-	// At most four tasks run concurrently across all workers.
 	tasks := recipes.NewQueue[Task](c, "builds", recipes.QueueOptions{
-		AtOnce:        4,
 		TTL:           3 * time.Second,
 		RecoverPanics: true,
 		MaxDead:       1000,
 	})
+	if err := tasks.SetLimits(ctx, recipes.QueueLimits{AtOnce: 4}); err != nil { // across all workers
+		return err
+	}
 	for _, build := range builds {
 		if err := add(ctx, tasks, build); err != nil {
 			return err
