@@ -9,7 +9,7 @@ import (
 )
 
 // quantity is a number with its unit.
-var quantity = regexp.MustCompile(`\d[\d,.]*(?: (?:ms|s|×|%|MiB)|/s)`)
+var quantity = regexp.MustCompile(`\d[\d,.]*(?: (?:µs|ms|s|×|%|MiB)|/s)`)
 
 // measuredQuantities returns the quantities in the second column of each row of the tables in text.
 func measuredQuantities(text string) (rows [][]string) {

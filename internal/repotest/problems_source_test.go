@@ -24,7 +24,7 @@ type wording struct {
 }
 
 // requestErrorPackages are the packages of a node whose problems are only returned to callers.
-var requestErrorPackages = []string{"node/internal/api", "node/internal/appport", "node/internal/files", "node/internal/records"}
+var requestErrorPackages = []string{"node/internal/api", "node/internal/appport", "node/internal/files", "node/internal/kinds", "node/internal/records"}
 
 // The status shows why the member does not start. These packages make such errors, with any sentinel but nonStartupErrors.
 var (
