@@ -21,7 +21,7 @@ func buildGraph(t *testing.T, s *site.Site) func(*testing.T) {
 	}
 	s.Run(t, 1, "build", "v1", "v2", "v3")
 	site.Eventually(t, said(`v1/(\w+) is done`, "compile", "docs", "fetch", "package"), all...)
-	shows(t, "0 ready, 0 delayed, 3 waiting, 0 taken, 3 dead\nitems wait for the dead letters v1/test, v2/test, v3/test\n")
+	shows(t, "0 ready, 0 delayed, 3 waiting, 0 taken, 3 dead\nlimits: 4 at once\nitems wait for the dead letters v1/test, v2/test, v3/test\n")
 	return func(t *testing.T) {
 		if !said(`(\w+)/publish begins`)() {
 			t.Error("a build was published although its tests failed")
