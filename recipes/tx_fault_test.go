@@ -138,6 +138,67 @@ func TestListResumesOnSlowLink(t *testing.T) {
 	})
 }
 
+// narrowLinkKV is a slowLinkKV on which no response with more than ten rows arrives in time.
+type narrowLinkKV struct{ slowLinkKV }
+
+func (k narrowLinkKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+	r, err := k.KVClient.Range(ctx, in, o...)
+	if len(r.GetKvs()) > 10 {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return r, err
+}
+
+func (k narrowLinkKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
+	if onlyReads := len(in.Compare) == 0; onlyReads && len(in.Success) > 10 {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return k.KVClient.Txn(ctx, in, o...)
+}
+
+// onNarrowLink runs test with 100 rows in the table "t", and a client on a narrowLinkKV.
+func onNarrowLink(t *testing.T, test func(context.Context, *testing.T, *world, *recipes.Client)) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		for i := range 100 {
+			must(w.m.Client().Put(w.ctx, fmt.Sprint("t/", i), "1"))
+		}
+		seam := embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { return narrowLinkKV{slowLinkKV{kv}} }}
+		c := must(recipes.New(w.m.NewClient(seam), recipes.Options{CloseEtcd: true}))
+		defer c.Close(w.ctx)
+		ctx, cancel := context.WithTimeout(w.ctx, 2*time.Minute)
+		defer cancel()
+		test(ctx, t, w, c)
+	})
+}
+
+func TestViewLoadsOnSlowLink(t *testing.T) {
+	onNarrowLink(t, func(ctx context.Context, t *testing.T, _ *world, c *recipes.Client) {
+		if n, err := recipes.NewTable[int](c, "t").View(ctx).Rows("").Count(); n != 100 {
+			t.Errorf("got %d rows, and %v", n, err)
+		}
+	})
+}
+
+func TestRerunCommitsOnSlowLink(t *testing.T) {
+	onNarrowLink(t, func(ctx context.Context, t *testing.T, w *world, c *recipes.Client) {
+		table, runs := recipes.NewTable[int](c, "t"), 0
+		w.wantTxErr(transact(ctx, c, func(tx *recipes.Tx) {
+			sum := 0
+			for i := range 100 {
+				n, _, _ := table.Get(tx, fmt.Sprint(i))
+				sum += n
+			}
+			if runs++; runs == 1 {
+				must(w.m.Client().Put(w.ctx, "t/0", "2"))
+			}
+			table.Put(tx, "sum", sum)
+		}), nil)
+		w.wantRow("t/sum", "101")
+	})
+}
+
 func TestTxAfterLongOutage(t *testing.T) {
 	for _, warm := range []int{0, 1} {
 		for outage, want := range map[time.Duration]error{9 * time.Minute: nil, 15 * time.Minute: recipes.ErrUnknownOutcome} {
