@@ -24,6 +24,21 @@ func unmarshalsText(t reflect.Type) bool { return implements[encoding.TextUnmars
 func isMarshaler(t reflect.Type) bool   { return marshalsJSON(t) || marshalsText(t) }
 func isUnmarshaler(t reflect.Type) bool { return unmarshalsJSON(t) || unmarshalsText(t) }
 
+// marshalerRank orders the marshalers as package json prefers them. It is 0 if t has none.
+func marshalerRank(t reflect.Type) int {
+	switch {
+	case implements[jsonv2.MarshalerTo](t):
+		return 4
+	case implements[json.Marshaler](t):
+		return 3
+	case implements[encoding.TextAppender](t):
+		return 2
+	case implements[encoding.TextMarshaler](t):
+		return 1
+	}
+	return 0
+}
+
 // hasMatchingCodec reports whether t has a marshaler and an unmarshaler that are both for JSON, or both for text.
 func hasMatchingCodec(t reflect.Type) bool {
 	p := reflect.PointerTo(t)
