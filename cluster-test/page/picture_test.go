@@ -92,13 +92,13 @@ func atWork(ctx context.Context, n *node.Node, i int) {
 			return ctx.Err()
 		})
 	})
-	recorder, err := n.Register(ctx, recipes.Instance{Service: "cameras", ID: name, Addr: recipes.NoAddr, EvenShares: true})
+	poller, err := n.Register(ctx, recipes.Instance{Service: "sensors", ID: name, Addr: recipes.NoAddr, EvenShares: true})
 	if err != nil {
 		return
 	}
 	all.Go(func() {
-		cameras := slices.Values([]string{"dock", "gate", "hall", "lobby", "roof", "yard"})
-		recorder.RunAssigned(ctx, cameras, func(ctx context.Context, _ string, _ *recipes.Held) error { <-ctx.Done(); return nil })
+		sensors := slices.Values([]string{"dock", "gate", "hall", "lobby", "roof", "yard"})
+		poller.RunAssigned(ctx, sensors, func(ctx context.Context, _ string, _ *recipes.Held) error { <-ctx.Done(); return nil })
 	})
 	me, err := n.Register(ctx, recipes.Instance{Service: "api", ID: name, Addr: "10.0.0." + string(rune('1'+i)) + ":8080"})
 	if err != nil {
