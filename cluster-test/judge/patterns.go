@@ -57,7 +57,8 @@ func namesOverdueWorkload(what string) bool {
 
 // namesIntendedDeadLetters reports whether a text is about the dead letters of a queue whose handlers reject jobs on purpose.
 func namesIntendedDeadLetters(what string) bool {
-	return strings.Contains(what, "dead letters") && (strings.Contains(what, `"tracked"`) || strings.Contains(what, `"graph"`))
+	queues := []string{`"tracked"`, `"graph"`, `queue "dead"`} // the last is that of the populated site
+	return strings.Contains(what, "dead letters") && slices.ContainsFunc(queues, func(name string) bool { return strings.Contains(what, name) })
 }
 
 // Tolerated reports whether a node that has only such problems counts as healthy. The work on assigned keys fails
