@@ -20,7 +20,7 @@ func quotaOrDefault(quota int64) int64 { return cmp.Or(quota, DefaultDatabase) }
 // writes. A member that is unreachable keeps its line, since all data must still fit into its database when it returns.
 // If no member's limit is above the default, the result is empty.
 func Databases(s State, v View, l Leading) string {
-	g, known := governor{decision: decision{state: &s, view: &v}}, map[string]int64{}
+	g, known := governor{decision: newDecision(&s, &v)}, map[string]int64{}
 	for line := range strings.Lines(l.Databases) {
 		var node string
 		var bytes int64

@@ -12,7 +12,7 @@ import "slices"
 // uses no clock and no I/O. It is called after every round, even while the member runs. DESIGN.md says why the rules
 // are safe.
 func Decide(s State, v View) Plan {
-	d := decision{state: &s, view: &v}
+	d := newDecision(&s, &v)
 	d.collectFacts()
 	kind, reasons := d.choosePlan()
 	d.plan.Kind = kind
@@ -33,6 +33,10 @@ type decision struct {
 	maxAttempt int // of all rosters seen; a new roster gets a higher one
 }
 
+func newDecision(s *State, v *View) decision {
+	return decision{state: s, view: v, pledgeHash: s.Pledged()}
+}
+
 // seedsHash returns the hash of this node's join list.
 func (d *decision) seedsHash() Hash {
 	if d.joinHash == (Hash{}) {
@@ -44,7 +48,6 @@ func (d *decision) seedsHash() Hash {
 // collectFacts gathers what every plan needs: warnings, evidence of another cluster, and the highest attempt.
 // Proofs and attempts never become stale, so answers from earlier rounds count too.
 func (d *decision) collectFacts() {
-	d.pledgeHash = d.state.Pledged()
 	d.maxAttempt = d.state.Attempt
 	proof := d.state.Proof
 	for i := range d.view.Nodes {

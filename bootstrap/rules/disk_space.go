@@ -9,7 +9,7 @@ package rules
 // SnapshotSize returns the size in bytes of the raft snapshot that this node would receive: that of the leader's
 // database, or else the largest that any member has reported, or 0.
 func SnapshotSize(s State, v View) (size int64) {
-	d := decision{state: &s, view: &v, pledgeHash: s.Pledged()}
+	d := newDecision(&s, &v)
 	if lead := d.leader(); lead != nil && lead.Size > 0 {
 		return lead.Size
 	}

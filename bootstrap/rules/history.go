@@ -388,6 +388,6 @@ func (d *decision) explainSupersession(sup *Supersession) Reason {
 // Disputed reports whether this node has stopped in favour of a member that has reported its log in this round. An
 // operator may then discard this node's data although the cluster has no leader.
 func Disputed(s State, v View) bool {
-	d := decision{state: &s, view: &v}
+	d := newDecision(&s, &v)
 	return s.Superseded != nil && s.Superseded.Member != 0 && d.logOf(s.Superseded.Member) != nil
 }

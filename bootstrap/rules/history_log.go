@@ -118,7 +118,7 @@ func (h *History) isPrefixOf(long *History) bool {
 //   - This node has itself stopped because it lacked entries. It looks up the index of each other member's last
 //     committed entry. The result shows whether this node has received the missing entries after all.
 func Sought(s State, v View) (indexes []uint64) {
-	d := decision{state: &s, view: &v}
+	d := newDecision(&s, &v)
 	for i := range v.Nodes {
 		st := d.lastStatus(i)
 		if st == nil || !d.isComparable(st) {

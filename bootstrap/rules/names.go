@@ -18,7 +18,7 @@ func (o *Own) Open() bool { return len(o.Join) == 1 && o.Join[0] == OpenList }
 
 // Holder returns the ID of the node that a host name of the join list stands for, or "" if there is none.
 func Holder(s State, v View, seed Seed) string {
-	d := decision{state: &s, view: &v}
+	d := newDecision(&s, &v)
 	return d.nameOwner(&seed)
 }
 

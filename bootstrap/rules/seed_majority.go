@@ -10,7 +10,7 @@ import "slices"
 // members. For example, a single voter and its learner are no majority of five machines. In such a cluster, machines
 // that have asked to join count too.
 func Gathered(s State, v View) (have, want int) {
-	d, own := decision{state: &s, view: &v}, s.MemberOf()
+	d, own := newDecision(&s, &v), s.MemberOf()
 	want = v.joinMajority()
 	if own == (Hash{}) {
 		return 0, want
