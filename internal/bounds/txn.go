@@ -96,60 +96,51 @@ type repeat struct {
 }
 
 // repeated returns the reads that must be measured.
-func (b *branch) repeated() []repeat {
-	found := overlapping(b.keys, freeKeys)
-	for _, group := range splitDisjoint(append(b.ranges, b.compared...)) {
-		found = append(found, overlapping(group, freeRanges)...)
+func (b *branch) repeated() (found []repeat) {
+	if keys := slices.Concat(findOverlaps(b.keys)...); len(keys) > freeKeys {
+		found = appendRepeats(found, keys)
+	}
+	// Groups share no key, so a few reads of each load no more than as many of all keys.
+	for _, group := range findOverlaps(append(b.ranges, b.compared...)) {
+		if len(group) > freeRanges {
+			found = appendRepeats(found, group)
+		}
 	}
 	return found
 }
 
-// splitDisjoint sorts ranges into groups that share no key. A few reads of each group load no more than as many of all keys.
-func splitDisjoint(ranges []*pb.RangeRequest) (groups [][]*pb.RangeRequest) {
-	slices.SortFunc(ranges, compareKeys)
-	var furthest *pb.RangeRequest
-	for _, r := range ranges {
-		if furthest == nil || !covers(furthest, r.Key) {
-			groups, furthest = append(groups, nil), r
-		} else if endsLater(r, furthest) {
-			furthest = r
+// findOverlaps sorts reads, and returns the groups in which each read shares a key with another one.
+func findOverlaps(reads []*pb.RangeRequest) (groups [][]*pb.RangeRequest) {
+	slices.SortFunc(reads, func(a, b *pb.RangeRequest) int { return bytes.Compare(a.Key, b.Key) })
+	for len(reads) > 0 {
+		n, furthest := 1, reads[0]
+		for ; n < len(reads) && covers(furthest, reads[n].Key); n++ {
+			if endsLater(reads[n], furthest) {
+				furthest = reads[n]
+			}
 		}
-		groups[len(groups)-1] = append(groups[len(groups)-1], r)
+		if n > 1 {
+			groups = append(groups, reads[:n])
+		}
+		reads = reads[n:]
 	}
 	return groups
 }
 
-func compareKeys(a, b *pb.RangeRequest) int { return bytes.Compare(a.Key, b.Key) }
+// appendRepeats adds reads to found, and counts equal neighbours as one repeat.
+func appendRepeats(found []repeat, reads []*pb.RangeRequest) []repeat {
+	for _, r := range reads {
+		if last := len(found) - 1; last >= 0 && proto.Equal(found[last].RangeRequest, r) {
+			found[last].times++
+		} else {
+			found = append(found, repeat{r, 1})
+		}
+	}
+	return found
+}
 
 func endsLater(r, other *pb.RangeRequest) bool {
 	return isOpen(r) || (!isOpen(other) && bytes.Compare(r.RangeEnd, other.RangeEnd) > 0)
-}
-
-// overlapping returns the reads that share a key with another one, if they are more than free. It sorts reads.
-func overlapping(reads []*pb.RangeRequest, free int) (found []repeat) {
-	if len(reads) <= free {
-		return nil
-	}
-	slices.SortFunc(reads, compareKeys)
-	n, furthest := 0, reads[0] // of the reads so far, the one that ends last
-	for i, r := range reads {
-		inside := i > 0 && covers(furthest, r.Key)
-		if inside || (i+1 < len(reads) && covers(r, reads[i+1].Key)) {
-			n++
-			if len(found) > 0 && proto.Equal(found[len(found)-1].RangeRequest, r) {
-				found[len(found)-1].times++
-			} else {
-				found = append(found, repeat{r, 1})
-			}
-		}
-		if !inside || endsLater(r, furthest) {
-			furthest = r
-		}
-	}
-	if n <= free {
-		return nil
-	}
-	return found
 }
 
 func isOpen(r *pb.RangeRequest) bool { return string(r.RangeEnd) == "\x00" }

@@ -2,13 +2,14 @@ package bounds
 
 import (
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// overlapping finds exactly the reads that share a key with another.
-func TestOverlapping(t *testing.T) {
+// findOverlaps finds exactly the reads that share a key with another.
+func TestFindOverlaps(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 0))
 	for range 2000 {
 		reads, single := make([]*pb.RangeRequest, 1+rng.IntN(5)), rng.IntN(3) == 0
@@ -30,7 +31,7 @@ func TestOverlapping(t *testing.T) {
 				}
 			}
 		}
-		for _, r := range overlapping(reads, 0) {
+		for _, r := range appendRepeats(nil, slices.Concat(findOverlaps(reads)...)) {
 			got += r.times
 		}
 		if got != want {
