@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"html"
 	"net/http/httptest"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,8 +16,10 @@ import (
 
 	"github.com/quorate/quorate/node/internal/kinds"
 	"github.com/quorate/quorate/node/internal/page"
+	"github.com/quorate/quorate/node/internal/sample"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/recipes/schedule"
 	"github.com/quorate/quorate/recipes/setting"
 )
 
@@ -94,6 +99,42 @@ func TestDetailPages(t *testing.T) {
 
 		_, body := getQuery(page.Node{}, v.Etcd(), "?queue=mistyped")
 		wantTexts(t, body, true, "No queue of this name")
+	})
+}
+
+// The page's client has no watcher, so a page that opens a cache would crash the node.
+func TestEveryLinkOpens(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		ctx, p := t.Context(), v.Process("worker")
+		check(t, sample.Store(ctx, v.Recipes()))
+		check(t, sample.StoreRecords(ctx, v.Recipes()))
+		_, err := setting.New(v, "limit", 0).Set(ctx, 1)
+		check(t, err)
+		me, err := p.Recipes().Register(ctx, recipes.Instance{Service: "pollers", Addr: "a:80"})
+		check(t, err)
+		go me.RunAssigned(p.Context(), slices.Values([]string{"k"}), func(ctx context.Context, _ string, _ *recipes.Held) error { <-ctx.Done(); return nil })
+		go schedule.Run(p.Context(), p, "backup", schedule.Every(time.Minute), func(context.Context, *schedule.Job) error { return nil })
+		v.Elapse(2 * time.Minute)
+
+		link := regexp.MustCompile(`<a href="(\?[^"#]*)`)
+		queries := []string{""}
+		for i := 0; i < len(queries); i++ {
+			_, body := getQuery(page.Node{Operate: true}, v.Etcd(), queries[i])
+			if strings.Contains(body, "cannot be read") {
+				t.Errorf("%q cannot be read", queries[i])
+			}
+			for _, m := range link.FindAllStringSubmatch(body, -1) {
+				if query := html.UnescapeString(m[1]); !slices.Contains(queries, query) {
+					queries = append(queries, query)
+				}
+			}
+		}
+		for _, kind := range []string{"lock", "semaphore", "election", "queue", "topic", "setting", "service", "list"} {
+			if !slices.ContainsFunc(queries, func(q string) bool { return strings.Contains(q, kind+"=") }) {
+				t.Errorf("no link with %q among %q", kind, queries)
+			}
+		}
 	})
 }
 
