@@ -23,10 +23,13 @@ func (c *call) checkSpelling(ctx context.Context, client *recipes.Client, name s
 		return nil
 	}
 	now, err := setting.Get(ctx, client, name)
-	var before, after any
 	conflicts := c.flags.IsSet("if-version") && int64(c.flags.Int("if-version")) != now.Number
-	if err != nil || conflicts || json.Unmarshal(now.Value, &before) != nil || json.Unmarshal(value, &after) != nil {
-		return nil // there is nothing to compare with, or the write reports the same fault
+	if err != nil || conflicts {
+		return nil // the write reports that
+	}
+	var before, after any
+	if json.Unmarshal(now.Value, &before) != nil || json.Unmarshal(value, &after) != nil {
+		return nil // there is nothing to compare
 	}
 	fields := shape{}
 	fields.add(before)
