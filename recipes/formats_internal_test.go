@@ -98,19 +98,19 @@ func TestKeyHashGolden(t *testing.T) {
 	in := Instance{Service: "pollers", ID: "box1", Addr: NoAddr, Weight: 1, EvenShares: true}
 	var lines string
 	for _, keys := range [][]string{nil, {"s01", "s02", "größe"}} {
-		value := in.encodeWithWork(sharedWork{keyHash: hashKeys(keys)})
+		value := in.encodeWith(internalFields{keyHash: hashKeys(keys)})
 		lines += value + "\n"
-		if got, work, ok := decodeInstanceWithWork("pollers", "1f.1", []byte(value)); !ok || !got.equal(in) || work.keyHash != hashKeys(keys) || work.keyHash == 0 {
-			t.Errorf("read back: %+v, %+v", got, work)
+		if got, internal, ok := decodeAllFields("pollers", "1f.1", []byte(value)); !ok || !got.equal(in) || internal.keyHash != hashKeys(keys) || internal.keyHash == 0 {
+			t.Errorf("read back: %+v, %+v", got, internal)
 		}
 	}
 	golden(t, "instance-key-hash.json", lines)
 }
 
-func TestInstanceTablesGolden(t *testing.T) {
-	value := Instance{ID: "box1", Addr: NoAddr, Weight: 1}.encodeWithWork(sharedWork{tables: []string{"cameras", "kiosks"}})
-	if _, work, ok := decodeInstanceWithWork("pollers", "1f.1", []byte(value)); !ok || len(work.tables) != 2 {
-		t.Errorf("read back: %+v", work)
+func TestInternalFieldsGolden(t *testing.T) {
+	value := Instance{ID: "box1", Addr: NoAddr, Weight: 1}.encodeWith(internalFields{randomID: true, tables: []string{"cameras", "kiosks"}})
+	if _, internal, ok := decodeAllFields("pollers", "1f.1", []byte(value)); !ok || !internal.randomID || len(internal.tables) != 2 {
+		t.Errorf("read back: %+v", internal)
 	}
 	golden(t, "instance-tables.json", value+"\n")
 }

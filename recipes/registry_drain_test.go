@@ -104,6 +104,9 @@ func TestDrainSparesInstanceAtSameAddress(t *testing.T) {
 		check(t, web.Drain(w.ctx, drained.Instance().ID, recipes.DrainOptions{Force: true}))
 		time.Sleep(time.Second)
 		wantPicked(t, web, spared.Instance().ID)
+
+		w.registerOn("n1", recipes.Instance{ID: "provisioners", Addr: "a:80"}) // has the form of a random ID
+		check(t, web.Drain(w.ctx, "provisioners"))
 	})
 }
 

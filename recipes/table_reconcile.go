@@ -62,7 +62,8 @@ type Reconciler[T any] struct {
 	// work that must resume when a machine restarts while it is cut off. Remove still waits for the cluster.
 	StartStale bool
 
-	// Workers is how many calls of Apply and Remove run at once. If zero, 8.
+	// Workers is how many calls of Apply and Remove run at once. If zero, 8. While changed rows wait, retries get
+	// at most half of them.
 	Workers int
 
 	// TimeLimit cancels the context of Apply, Remove and Existing, so that a call that hangs frees its worker. If zero,
@@ -85,7 +86,7 @@ func (t *Table[T]) Reconcile(ctx context.Context, r Reconciler[T]) error {
 	name := tableform.TableOf(t.prefix)
 	if r.Among != nil {
 		share := tableShare{table: name, service: r.Among.service}
-		if !r.Among.randomID {
+		if !r.Among.internal.randomID {
 			share.instance = r.Among.Instance().ID
 		}
 		if _, inUse := t.c.tableShares.LoadOrStore(share, true); inUse {
