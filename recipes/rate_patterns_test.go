@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -55,7 +56,7 @@ func callVendor(ctx context.Context, vendor *recipes.Semaphore, call func(contex
 }
 
 func (g *grantLog) keepCalling(p *nodetest.Process, limit int) {
-	for vendor := p.Recipes().Semaphore("vendor", limit); p.Context().Err() == nil; time.Sleep(time.Millisecond) {
+	for vendor := p.Recipes().Semaphore("vendor", limit); wait.Sleep(p.Context(), time.Millisecond); {
 		_ = callVendor(p.Context(), vendor, func(context.Context) error { g.add(p.Name()); return nil })
 	}
 }
