@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/recipes/setting"
 )
 
 // voterAndLearner returns two machines with one vote. The learner has the key "before".
@@ -309,4 +311,43 @@ func TestTakeOverWhileTheLostOneRuns(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+// Both machines of a pair take over. The later one has the higher revisions, but has written less.
+func TestLaterTakeOverGivesUpSettings(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c := nodetest.Cluster(t, 2, node.Config{Voters: 2})
+	ctx, cancel := context.WithCancel(testContext(t, 3*time.Minute))
+	earlier, later := c.Node(0), c.Node(1)
+	putKey(t, earlier, "before")
+	awaitKeys(t, later, "before")
+	c.Isolate(0)
+	mustTakeOver(t, earlier, c.Config(1).Name)
+	for range 400 {
+		putKey(t, earlier, "old")
+	}
+	time.Sleep(2 * time.Second) // a take-over's revision follows the clock's seconds
+	mustTakeOver(t, later, c.Config(0).Name)
+	putKey(t, later, "new")
+
+	limit := setting.New(later, "limits/eu", int64(7))
+	must(limit.Set(ctx, 99))
+	var watched atomic.Int64
+	var watcher sync.WaitGroup
+	defer func() { cancel(); watcher.Wait() }()
+	watcher.Go(func() {
+		for changed := range setting.WatchAll(ctx, later, "limits/", int64(7)) {
+			if v, ok := changed["limits/eu"]; ok {
+				watched.Store(v.Value)
+			}
+		}
+	})
+	eventually(t, "the watcher has the value", later, func() bool { return watched.Load() == 99 })
+
+	c.Heal(0)
+	awaitWinner(t, earlier, later)
+	eventually(t, "it gives up its data", later, func() bool { return later.GiveUpData(ctx) == nil })
+	awaitKeys(t, later, "before", "old")
+	eventually(t, "both readers have the default", later, func() bool { return limit.Load() == 7 && watched.Load() == 7 })
 }
