@@ -101,6 +101,11 @@ func TestLeaderRefusesForkedMember(t *testing.T) {
 				own, leaders := forked.Status(), lead.Status()
 				return obeys() || slices.Contains(leaders.Refused, own.ID) && slices.Contains(own.RefusedBy, leaders.ID)
 			})
+			for _, m := range ms[:2] { // one of them does not lead, like a leader that has stepped down since
+				if m.PostHeartbeat(t.Context(), configs[2].PeerURL, forked.Status().ID) == nil {
+					t.Errorf("%s has sent a queued heartbeat", m.Name())
+				}
+			}
 			time.Sleep(20 * configs[0].Tick)
 			if obeys() {
 				t.Fatalf("a message of the leader has reached the member: %v", forked.Err())
