@@ -199,6 +199,33 @@ func TestOwnWriteSparesRowThatWasCreatedAgain(t *testing.T) {
 	})
 }
 
+// The same, while the watch has yet to show the new row.
+func TestOwnWriteSparesNewRowWhileWatchLags(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		c, f := w.process(recipes.Options{})
+		f.set(func(f *faults) { f.lag = time.Second })
+		noError(t, setURL(w.ctx, w.any, "a", "reboot"))
+		var calls atomic.Int32
+		go camerasOf(c).Reconcile(w.ctx, recipes.Reconciler[camera]{Apply: func(ctx context.Context, row recipes.Row[camera], _ *recipes.Held) error {
+			if calls.Add(1) > 1 {
+				return deleteCamera(ctx, c, row.Key)
+			}
+			if err := errors.Join(deleteCamera(w.ctx, w.any, "a"), setURL(w.ctx, w.any, "a", "reboot")); err != nil {
+				t.Error(err)
+			}
+			err := deleteCamera(ctx, c, row.Key)
+			if !errors.Is(err, recipes.ErrLost) {
+				t.Errorf("the first call's deletion of the second command returns %v", err)
+			}
+			return err
+		}})
+		time.Sleep(time.Minute)
+		if n, err := camerasOf(w.any).View(w.ctx).Rows("").Count(); n != 0 || err != nil {
+			t.Errorf("the second command is not carried out: %d rows, %v", n, err)
+		}
+	})
+}
+
 // An instance may only serve requests, be an older build, or have stopped its reconciler. A second registration of an ID
 // hides the first.
 func TestOnlyReconcilingInstancesShareRows(t *testing.T) {

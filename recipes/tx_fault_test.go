@@ -190,8 +190,8 @@ func TestRerunCommitsOnSlowLink(t *testing.T) {
 				n, _, _ := table.Get(tx, fmt.Sprint(i))
 				sum += n
 			}
-			if runs++; runs == 1 {
-				must(w.m.Client().Put(w.ctx, "t/0", "2"))
+			if runs++; runs == 1 { // a conflict would bring the rows with it, so the rerun would need no batch
+				must(w.m.Client().Compact(w.ctx, must(w.m.Client().Put(w.ctx, "t/0", "2")).Header.GetRevision()))
 			}
 			table.Put(tx, "sum", sum)
 		}), nil)
