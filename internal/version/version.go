@@ -3,4 +3,4 @@
 package version
 
 // Quorate is the version of this source. packaging/release refuses a tag that differs from it.
-const Quorate = "1.6.0"
+const Quorate = "1.7.0"
