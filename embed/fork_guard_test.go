@@ -130,6 +130,22 @@ func TestDeposedLeaderRefusesNobody(t *testing.T) {
 	}
 }
 
+// A stream may still have a leader's messages in its queue after that has stepped down. A follower's stream has none.
+func TestStreamStaysGuardedAfterSteppingDown(t *testing.T) {
+	t.Parallel()
+	ms := startCluster(t, 2)
+	makeLeader(t, ms, ms[0])
+	openedAsLeader := ms[0].OpenStreamToLongerLog()
+	makeLeader(t, ms, ms[1])
+	eventually(t, "a follower's stream passes", func() bool {
+		_, err := ms[0].OpenStreamToLongerLog().Write([]byte("vote"))
+		return err == nil
+	})
+	if _, err := openedAsLeader.Write([]byte("heartbeat")); err == nil {
+		t.Error("a former leader has sent a queued message")
+	}
+}
+
 // A member that was away catches up in any case. It retains its data first if the leader's WAL lacks its last entry,
 // but does not wait for a disk that hangs.
 func TestUnverifiedSnapshot(t *testing.T) {
