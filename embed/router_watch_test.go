@@ -35,8 +35,9 @@ type lateMember struct {
 	ready chan struct{}
 }
 
-func (l lateMember) Calls() *inprocess.Calls { return l.m.Calls() }
-func (l lateMember) Ready() <-chan struct{}  { return l.ready }
+func (l lateMember) Calls() *inprocess.Calls                   { return l.m.Calls() }
+func (l lateMember) CheckResponsive(ctx context.Context) error { return l.m.CheckResponsive(ctx) }
+func (l lateMember) Ready() <-chan struct{}                    { return l.ready }
 
 // A watch that was begun without a member sees the client's later writes. They wait for it, but renewals do not.
 func TestWatchBeforeFirstMember(t *testing.T) {

@@ -162,7 +162,11 @@ func (rt *Router) updateEndpoints() {
 }
 
 // A LocalMember is the member of this process: an *embed.Member.
-type LocalMember interface{ Calls() *inprocess.Calls }
+type LocalMember interface {
+	Calls() *inprocess.Calls
+	// CheckResponsive waits for a local read, and returns when ctx is done even if the database hangs.
+	CheckResponsive(ctx context.Context) error
+}
 
 // Put makes m the router's target. Waiting calls then proceed.
 func (rt *Router) Put(m LocalMember) {

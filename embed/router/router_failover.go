@@ -43,8 +43,8 @@ func TryLocal[T any](ctx context.Context, rt *Router, m LocalMember, req any, ca
 	defer cancel()
 	// A read that waits for the database ignores its context. So a quorum check first waits for a read that runs on
 	// another goroutine. Doing that for all reads would slow them down.
-	if a, ok := m.(interface{ Answers(context.Context) error }); ok && bytes.Equal(read.GetKey(), quorumCheckKey) {
-		_ = a.Answers(localCtx) // the call itself reports a member that has ended
+	if bytes.Equal(read.GetKey(), quorumCheckKey) {
+		_ = m.CheckResponsive(localCtx) // the call itself reports a member that has ended
 	}
 	if err = localCtx.Err(); err == nil {
 		v, err = call(localCtx)

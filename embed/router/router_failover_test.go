@@ -25,7 +25,7 @@ func (f frozenMember) Calls() *inprocess.Calls {
 }
 func (f frozenMember) Ready() <-chan struct{} { return f.ready }
 
-func (f frozenMember) Answers(ctx context.Context) error {
+func (f frozenMember) CheckResponsive(ctx context.Context) error {
 	if f.locked {
 		<-ctx.Done()
 	}

@@ -25,6 +25,8 @@ func (m stubMember) Calls() *inprocess.Calls {
 	return &inprocess.Calls{KV: m, Endpoint: membersEndpoint}
 }
 
+func (stubMember) CheckResponsive(context.Context) error { return nil }
+
 func (m stubMember) Range(context.Context, *pb.RangeRequest, ...grpc.CallOption) (*pb.RangeResponse, error) {
 	return &pb.RangeResponse{}, m.err
 }
