@@ -40,15 +40,20 @@ func TestProbesBeforeStart(t *testing.T) {
 	const self, other = "aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb"
 	const never = time.Hour
 	for _, tt := range []struct {
-		name             string
-		booted, votes    bool
-		otherUp, started time.Duration
+		name                   string
+		booted, votes          bool
+		down, otherUp, started time.Duration
 	}{
-		{"the copy answers", true, false, 0, 0},
-		{"it is off", false, false, never, preStartTimeout},
-		{"it is off after a boot", true, false, never, preStartBootTimeout},
-		{"it boots too", true, false, 12 * time.Second, 12 * time.Second},
-		{"it votes too", true, true, never, logExchangeBootTimeout},
+		{"the copy answers", true, false, 0, 0, 0},
+		{"it is off", false, false, 0, never, preStartTimeout},
+		{"it is off after a boot", true, false, 0, never, preStartBootTimeout},
+		{"it boots too", true, false, 0, 12 * time.Second, 12 * time.Second},
+		{"it votes too", true, true, 0, never, logExchangeBootTimeout},
+		{"it is off after a quick restart", false, false, 15 * time.Minute, never, preStartTimeout},
+		{"it is off after a long downtime", false, false, 16 * time.Minute, never, preStartBootTimeout},
+		{"it is busy after a long downtime", false, false, 24 * time.Hour, 4 * time.Second, 4 * time.Second},
+		{"it is busy, and the clock went back", false, false, -time.Minute, 4 * time.Second, 4 * time.Second},
+		{"it votes too, after a long downtime", false, true, 24 * time.Hour, never, logExchangeTimeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began, at := time.Now(), netip.MustParseAddrPort("10.0.0.2:4781")
@@ -61,6 +66,7 @@ func TestProbesBeforeStart(t *testing.T) {
 			s := rules.Grow(rules.State{ID: self, Started: true, Member: true, Peers: []rules.KnownNode{{ID: other, RPC: at}}})
 			d, err := StartDriver(DriverConfig{
 				State: s, Save: func(rules.State) error { return nil }, Member: m, Own: rules.Own{Cluster: "acme", Voters: 1, Advertise: rules.Founder{ID: self}},
+				LastRun: began.Add(-tt.down),
 				Probe: func(context.Context, netip.AddrPort, rpc.Caller) (rules.PeerStatus, error) {
 					if time.Since(began) < tt.otherUp {
 						return rules.PeerStatus{}, rpc.ErrUnreachable
@@ -77,6 +83,29 @@ func TestProbesBeforeStart(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSingleNodeStartsAtOnceAfterLongDowntime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const self = "aaaaaaaaaaaaaaaa"
+		began := time.Now()
+		m := &soleVoter{end: 9, started: make(chan time.Time, 1), list: []rules.ListEntry{{ID: 1, Node: self}}}
+		former := []rules.KnownNode{{ID: "bbbbbbbbbbbbbbbb", RPC: netip.MustParseAddrPort("10.0.0.2:4781")}}
+		d, err := StartDriver(DriverConfig{
+			State: rules.Grow(rules.State{ID: self, Started: true, Member: true, Peers: former}), Save: func(rules.State) error { return nil },
+			Member: m, Own: rules.Own{Cluster: "acme", Voters: 1, Advertise: rules.Founder{ID: self}}, LastRun: began.Add(-24 * time.Hour),
+			Probe: func(context.Context, netip.AddrPort, rpc.Caller) (rules.PeerStatus, error) {
+				return rules.PeerStatus{}, rpc.ErrUnreachable
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer d.Close()
+		if took := (<-m.started).Sub(began); took > 0 {
+			t.Errorf("the member started after %v", took)
+		}
+	})
 }
 
 // An overruling is the driver of a node that has just overruled another cluster.
