@@ -22,7 +22,7 @@ import (
 
 // SaveSnapshot writes all data of this member into a new file at path, as `etcdctl snapshot save` does, but without
 // the database's free pages. It contacts no peer. The file is synced and read back before SaveSnapshot returns; after
-// an error no file is left.
+// an error no file is left. A member that has never caught up waits for up to 5 s, and then fails with [ErrSnapshot].
 //
 // SaveSnapshot fails with [ErrNoSpace] if the file would leave less than twice [Config.MinFreeBytes] free. It aborts
 // when ctx is done or the member stops. It is throttled while clients write: under constant writes, a snapshot of
@@ -54,6 +54,9 @@ func (m *Member) createSnapshotFile(ctx context.Context, path string, writes fun
 func (m *Member) saveSnapshot(ctx context.Context, path string, writes func() uint64) (facts memberdir.SnapshotFacts, err error) {
 	ctx, cancel := m.withLifetime(ctx)
 	defer cancel()
+	if err := m.checkKnownData(ctx); err != nil {
+		return facts, err
+	}
 	throttle := memberdir.NewThrottle(ctx, writes)
 	var content memberdir.Content
 	m.cfg.dir().ReadAhead(ctx, throttle)
@@ -95,6 +98,9 @@ func grewTooMuch(before, now, quota int64) bool {
 func (m *Member) SendSnapshot(ctx context.Context, w io.Writer) error {
 	ctx, cancel := m.withLifetime(ctx)
 	defer cancel()
+	if err := m.checkKnownData(ctx); err != nil {
+		return err
+	}
 	interrupt := func() {
 		if c, ok := w.(interface{ SetWriteDeadline(time.Time) error }); ok {
 			c.SetWriteDeadline(time.Now())

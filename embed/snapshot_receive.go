@@ -113,7 +113,7 @@ func (m *Member) retainUnverified(snapshot *http.Request) {
 	m.forks.retaining.Lock()
 	defer m.forks.retaining.Unlock()
 	const emptyRevision = 1
-	if rev := m.Revision(); rev > max(m.forks.retainedRev, emptyRevision) {
+	if rev := m.Revision(); rev > max(m.forks.retainedRev, emptyRevision) && m.HasKnownData() {
 		m.retainWithinLimit(announcedSize(snapshot))
 		m.forks.retainedRev = rev
 	}

@@ -59,6 +59,7 @@ func CopyMessage(to, from any) error {
 // maintenance replaces the calls of etcd's service that do not work in process.
 type maintenance struct {
 	pb.MaintenanceClient
+	kv pb.KVClient
 	Caller
 	store  *storeGuard
 	etcd   *etcdserver.EtcdServer
@@ -96,6 +97,10 @@ func (m *maintenance) Defragment(ctx context.Context, _ *pb.DefragmentRequest, _
 
 // Snapshot is cancelled when the member stops, because a database that is being read cannot be closed.
 func (m *maintenance) Snapshot(ctx context.Context, in *pb.SnapshotRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[pb.SnapshotResponse], error) {
+	// A local read waits if the member has never caught up.
+	if _, err := m.kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true, Serializable: true}); err != nil {
+		return nil, err
+	}
 	ctx, abort := context.WithCancelCause(ctx)
 	f, err := newStream(ctx, m.MemberCtx, m.store, func(out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
 		defer abort(nil)
