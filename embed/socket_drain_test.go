@@ -28,7 +28,7 @@ func TestSocketReadsMove(t *testing.T) {
 	c := dial(t, own.Socket)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if _, err := c.Get(ctx, "k", clientv3.WithSerializable()); err != nil {
+	if _, err := c.Status(ctx, c.Endpoints()[0]); err != nil {
 		t.Fatal(err)
 	}
 	read := make(chan error, 1)
@@ -58,7 +58,7 @@ func TestSocketWatchAwaitsFirstLeader(t *testing.T) {
 	b.InitialCluster = a.InitialCluster
 	start(t, a)
 	c := dial(t, a.Socket)
-	if _, err := c.Get(t.Context(), "k", clientv3.WithSerializable()); err != nil {
+	if _, err := c.Status(t.Context(), c.Endpoints()[0]); err != nil {
 		t.Fatal(err)
 	}
 	first := make(chan error, 1)
