@@ -176,3 +176,20 @@ func TestRefused(t *testing.T) {
 		}
 	})
 }
+
+func TestCallsReportLostQuorum(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		v.LoseLeader(time.Minute)
+		for name, call := range map[string]func(context.Context) error{
+			"List":    func(ctx context.Context) error { _, err := schedule.List(ctx, v); return err },
+			"Trigger": func(ctx context.Context) error { return schedule.Trigger(ctx, v, "nightly") },
+			"Remove":  func(ctx context.Context) error { return schedule.Remove(ctx, v, "nightly") },
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+			if err := call(ctx); !errors.Is(err, recipes.ErrNoQuorum) {
+				t.Errorf("%s: got %v, want ErrNoQuorum", name, err)
+			}
+			cancel()
+		}
+	})
+}
