@@ -181,6 +181,29 @@ func TestViewLoadsOnSlowLink(t *testing.T) {
 	})
 }
 
+// partitionedKV is a narrowLinkKV without quorum.
+type partitionedKV struct{ narrowLinkKV }
+
+func (k partitionedKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+	if !in.Serializable {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return k.narrowLinkKV.Range(ctx, in, o...)
+}
+
+func TestCachedViewLoadsOnSlowLinkWithoutQuorum(t *testing.T) {
+	onNarrowLink(t, func(ctx context.Context, t *testing.T, w *world, _ *recipes.Client) {
+		seam := embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { return partitionedKV{narrowLinkKV{slowLinkKV{kv}}} }}
+		c := must(recipes.New(w.m.NewClient(seam), recipes.Options{CloseEtcd: true}))
+		defer c.Close(w.ctx)
+		view := recipes.NewTable[int](c, "t").CachedView(ctx)
+		if n, err := view.Rows("").Count(); n != 100 || view.Fresh().Err == nil {
+			t.Errorf("got %d rows, %v and %+v, want 100 stale ones", n, err, view.Fresh())
+		}
+	})
+}
+
 func TestRerunCommitsOnSlowLink(t *testing.T) {
 	onNarrowLink(t, func(ctx context.Context, t *testing.T, w *world, c *recipes.Client) {
 		table, runs := recipes.NewTable[int](c, "t"), 0
