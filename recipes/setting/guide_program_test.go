@@ -46,12 +46,16 @@ func startGateway(ctx context.Context, src recipes.Source, machine string, maxRP
 func changeLimit(ctx context.Context, src recipes.Source, rps int) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	limits := newLimits(src)
+	limits, gateways := newLimits(src), src.Recipes().Service("gateways")
+	before, err := gateways.Info(ctx) // so that a gateway which the version kills is missed
+	if err != nil {
+		return err
+	}
 	version, err := limits.Set(ctx, Limits{RPS: rps})
 	if err != nil {
 		return err
 	}
-	return limits.Settled(ctx, src.Recipes().Service("gateways"), version)
+	return limits.SettledOn(ctx, gateways, version, len(before.Instances))
 }
 
 func Example() {
