@@ -16,7 +16,7 @@ import (
 // auditedCommands change a recipe through the etcd socket, where the node cannot see the caller. So they report the
 // change to the node's journal afterwards.
 var auditedCommands = []string{
-	"setting set", "setting secret", "setting delete", "setting rollback",
+	"setting set", "setting secret", "setting delete", "setting rollback", "setting forget",
 	"lock break", "semaphore break", "semaphore limit", "semaphore rm", "election resign", "election transfer",
 	"queue break", "queue cancel", "queue remove", "queue purge", "queue limit", "queue pause", "queue resume",
 	"queue dead requeue", "queue dead waive", "queue dead drop",

@@ -12,7 +12,7 @@ import (
 var questions = map[string]string{
 	"status": "check",
 	"kv get": "", "kv put": "if-revision", "kv del": "if-revision",
-	"setting set": "if-version", "setting delete": "", "setting rollback": "", "setting secret": "",
+	"setting set": "if-version", "setting delete": "", "setting rollback": "", "setting secret": "", "setting forget": "",
 	"lock": "try", "lock break": "", "semaphore": "try", "semaphore break": "", "semaphore rm": "", "election transfer": "",
 	"queue lookup": "", "queue cancel": "", "queue remove": "", "queue break": "",
 	"queue dead requeue": "", "queue dead waive": "", "queue dead drop": "",
