@@ -15,7 +15,8 @@ import (
 // A Problem is something that an operator may have to fix. It has the same fields
 // everywhere. Code is a stable kebab-case identifier, What says what is wrong,
 // Why gives the cause as far as it is known, and Do says what to do next.
-// The problem key-failing of a service also has a Subject, the name of that service.
+// The problem key-failing of a service also has a Subject, the name of that service. That of program-problem is
+// the name that [Node.SetProblem] got.
 type Problem = problem.Problem
 
 // Error is an error that carries a Problem. errors.Is finds the sentinel that

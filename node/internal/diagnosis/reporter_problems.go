@@ -11,9 +11,10 @@ import (
 	"github.com/quorate/quorate/node/internal/incident"
 )
 
-// An openProblem is a code that was reported, and is not resolved yet.
+// An openProblem is a code, or one of a program's own problems, that was reported, and is not resolved yet.
 type openProblem struct {
 	code         string
+	subject      string            // it counts only for problem.OfProgram
 	fromFeature  bool              // a component reports it, regardless of the cluster's state
 	shown        []problem.Problem // with that code, when it was last shown
 	about        []string          // the other machines that those name
@@ -22,6 +23,10 @@ type openProblem struct {
 
 	since      time.Time // when it was first reported
 	asProgress bool      // it has been logged only as information
+}
+
+func (o *openProblem) covers(p problem.Problem) bool {
+	return p.Code == o.code && (o.code != problem.OfProgram || p.Subject == o.subject)
 }
 
 // New causes of one code are rate-limited, because a text may change constantly, as when it quotes a command.
@@ -33,18 +38,17 @@ const (
 // reportNew adds an event for each new problem, and for each new cause of an open one.
 func (r *Reporter) reportNew(f Facts, status Status) {
 	for i, first := range status.Problems {
-		other := func(p problem.Problem) bool { return p.Code != first.Code }
-		if slices.ContainsFunc(status.Problems[:i], withCode(first.Code)) {
-			continue
-		}
-		at := slices.IndexFunc(r.open, func(o *openProblem) bool { return o.code == first.Code })
+		at := slices.IndexFunc(r.open, func(o *openProblem) bool { return o.covers(first) })
 		if at < 0 {
 			fromFeature := slices.Contains(f.Urgent, first) || slices.Contains(f.Minor, first)
 			at = len(r.open)
-			r.open = append(r.open, &openProblem{code: first.Code, fromFeature: fromFeature, since: f.Now})
+			r.open = append(r.open, &openProblem{code: first.Code, subject: first.Subject, fromFeature: fromFeature, since: f.Now})
 		}
 		o := r.open[at]
-		shown := slices.DeleteFunc(slices.Clone(status.Problems), other)
+		if slices.ContainsFunc(status.Problems[:i], o.covers) {
+			continue
+		}
+		shown := slices.DeleteFunc(slices.Clone(status.Problems), func(p problem.Problem) bool { return !o.covers(p) })
 		progress := o.isProgress(f, status)
 		if o.asProgress && !progress {
 			r.logProblem(first, false)
@@ -137,13 +141,17 @@ func (s *Status) machinesNamedIn(ps []problem.Problem) (names []string) {
 func (r *Reporter) reportResolved(f Facts, status Status, noClusterView bool) {
 	var open []*openProblem
 	for i, o := range r.open {
-		present := slices.ContainsFunc(status.Problems, withCode(o.code))
+		present := slices.ContainsFunc(status.Problems, o.covers)
 		unknown := status.Phase == Stopped || (noClusterView && !o.isLocal(f))
 		if present || unknown || o.isMasked(status, r.open[i+1:]) {
 			open = append(open, o)
 			continue
 		}
-		r.Log.Info("problem resolved", "problem", o.code)
+		log := r.Log
+		if o.code == problem.OfProgram {
+			log = log.With("name", o.subject)
+		}
+		log.Info("problem resolved", "problem", o.code)
 		r.Events.Add(events.Event{Type: "problem_solved", Name: o.code, Text: "resolved: " + o.shown[0].What})
 	}
 	r.open = open

@@ -35,9 +35,9 @@ func reportRounds(t *testing.T, all ...string) string {
 			case "silent":
 				now.Members[1].Silent = true
 			default:
-				now.Problems = append(now.Problems, problem.Problem{Code: code, What: what})
+				now.Problems = append(now.Problems, problem.Problem{Code: code, What: what, Subject: what})
 				if strings.HasPrefix(code, "app-") {
-					f.Urgent = append(f.Urgent, problem.Problem{Code: code, What: what})
+					f.Urgent = append(f.Urgent, now.Problems[len(now.Problems)-1])
 				}
 			}
 		}
@@ -114,4 +114,12 @@ func TestLearnerReportsNoQuorum(t *testing.T) {
 			time.Sleep(suspectQuorumGrace)
 		}
 	})
+}
+
+func TestProgramProblemsAreTrackedByName(t *testing.T) {
+	both, one := "program-problem: licence; program-problem: firewall", "program-problem: licence"
+	const want = "+program-problem+program-problem|-program-problem|+program-problem|-program-problem-program-problem"
+	if got := reportRounds(t, both, one, both, ""); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
 }

@@ -169,3 +169,19 @@ func FuzzFind(f *testing.F) {
 		}
 	})
 }
+
+// The incident lasts until the last of a program's own problems is resolved.
+func TestProgramProblemsEndSeparately(t *testing.T) {
+	event := func(second time.Duration, kind, text string) events.Event {
+		return events.Event{Machine: "a", Time: zero.Add(second * time.Second), Type: kind, Name: "program-problem", Text: text}
+	}
+	found := Find([][]events.Event{{
+		event(0, "problem", `a program reports its problem "licence": it has expired`),
+		event(10, "problem", `a program reports its problem "firewall": it is "stale"`),
+		event(20, "problem_solved", `resolved: a program reports its problem "firewall"`),
+		event(500, "problem_solved", `resolved: a program reports its problem "licence"`),
+	}})
+	if got := formatIncidents(found); got != "a 0-500 program-problem program-problem" {
+		t.Errorf("got %s", got)
+	}
+}
