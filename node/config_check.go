@@ -89,7 +89,7 @@ func (c *Config) setDefaults() {
 }
 
 func (c *Config) resolvePaths() error {
-	for _, p := range []*string{&c.DataDir, &c.WALDir, &c.Socket} {
+	for _, p := range []*string{&c.DataDir, &c.WALDir, &c.Socket, &c.Snapshots.EncryptTo} {
 		if *p == "" {
 			continue
 		}
@@ -111,6 +111,9 @@ func (c *Config) checkDependencies() error {
 	case c.WALDir != "" && c.DataDir == "":
 		return configError(field.WALDir+" is set without "+field.DataDir,
 			"a node without "+field.DataDir+" is temporary, so its WAL cannot be kept", "set "+field.DataDir)
+	case c.Snapshots.EncryptTo != "" && c.CopySnapshot == nil:
+		return configError(field.EncryptTo+" is set without "+field.CopySnapshot,
+			"only copies are encrypted, and not the snapshots in "+field.DataDir, "set "+field.CopySnapshot)
 	case c.SocketGroup != "" && c.Socket == "":
 		return configError(field.SocketGroup+" is set without "+field.Socket, "the socket would be in "+field.DataDir+", which other users cannot access",
 			"set "+field.Socket+" to a path in a dedicated directory, such as /run/peer/peer.sock")

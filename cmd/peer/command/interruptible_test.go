@@ -2,7 +2,6 @@ package command
 
 import (
 	"bytes"
-	"encoding/binary"
 	"io"
 	"os"
 	"path/filepath"
@@ -41,9 +40,8 @@ func TestFirstInterruptStopsReading(t *testing.T) {
 
 func TestSpoolSnapshotLimit(t *testing.T) {
 	data := make([]byte, 4096)
-	binary.NativeEndian.PutUint32(data[boltMagicOffset:], boltMagic)
 	for limit, fits := range map[int64]bool{4096: true, 4095: false} {
-		err := spoolSnapshot(filepath.Join(t.TempDir(), "db"), bytes.NewReader(data), limit)
+		err := spoolSnapshot(io.Discard, t.TempDir(), bytes.NewReader(data), limit)
 		if (err == nil) != fits {
 			t.Errorf("limit %d: %v", limit, err)
 		}

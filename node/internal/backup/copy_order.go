@@ -72,11 +72,9 @@ func (o copyOrder) surplus(keep int) []orderedCopy {
 	})
 }
 
-// updateOrder reads the order of the copies, adds the one that the node has just made, and writes what has changed.
-// copies are sorted by revision, the highest first. Those that an older version has made get their numbers now.
-func updateOrder(receipts string, copies []datadir.Snapshot, made datadir.Snapshot, node string) (copyOrder, error) {
-	var stored copyOrder
-	var unnumbered []datadir.Snapshot
+// readOrder reads the order of the copies, which are sorted by revision, the highest first. unnumbered are those that an
+// older version has made.
+func readOrder(receipts string, copies []datadir.Snapshot) (stored copyOrder, unnumbered []datadir.Snapshot, err error) {
 	for _, s := range slices.Backward(copies) {
 		c := orderedCopy{Snapshot: s}
 		text, err := os.ReadFile(filepath.Join(receipts, s.Name()+orderSuffix))
@@ -86,12 +84,22 @@ func updateOrder(receipts string, copies []datadir.Snapshot, made datadir.Snapsh
 				stored = append(stored, c) // a copy with a corrupt order file is left out, and so never deleted
 			}
 		case !os.IsNotExist(err):
-			return nil, err
-		case s.Name() != made.Name():
+			return nil, nil, err
+		default:
 			unnumbered = append(unnumbered, s)
 		}
 	}
 	slices.SortStableFunc(stored, func(a, b orderedCopy) int { return cmp.Compare(a.number, b.number) })
+	return stored, unnumbered, nil
+}
+
+// updateOrder numbers the copies that lack a number, adds the one that the node has just made, and writes what has changed.
+func updateOrder(receipts string, copies []datadir.Snapshot, made datadir.Snapshot, node string) (copyOrder, error) {
+	stored, unnumbered, err := readOrder(receipts, copies)
+	if err != nil {
+		return nil, err
+	}
+	unnumbered = slices.DeleteFunc(unnumbered, func(s datadir.Snapshot) bool { return s.Name() == made.Name() })
 	o := stored
 	for _, s := range unnumbered {
 		o = o.with(s, "")
