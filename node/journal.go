@@ -58,7 +58,8 @@ type MissingMachine struct {
 //
 // The events changed and change_failed are an audit log, in the journal of the node that received the request. They
 // cover the methods of Node that change members, data, secrets and applications; the HTTP requests that change a
-// recipe; and the commands of peer that do so. They do not cover a program's own recipe calls, nor plain keys.
+// recipe; the commands of peer that do so; and [Node.Snapshot], which exports all data. They do not cover a program's
+// own recipe calls, nor plain keys. Config.Logger gets each of them too, as the message "audit" at the info level.
 func (n *Node) Journal(ctx context.Context, opts ...JournalOptions) (Journal, error) {
 	observe.WarnExtraOptions(opts, n.warn)
 	all, found, missing := n.reports.Journal(ctx, first(opts).Since, first(opts).All)

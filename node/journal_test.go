@@ -3,6 +3,7 @@ package node_test
 import (
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -60,6 +61,10 @@ func TestJournal(t *testing.T) {
 	if remote.RecordChange(ctx, "setting set", "limits") != nil || remote.RecordChange(ctx, `setting set {"a": 1}`, "limits") == nil {
 		t.Error("RecordChange takes a value, or no command")
 	}
+	if err := remote.Snapshot(ctx, io.Discard); err != nil {
+		t.Error(err)
+	}
+	eventually(t, "the export is logged", n, func() bool { return strings.Contains(output.String(), `what="snapshot save FILE"`) })
 	n.Close()
 	eventually(t, "the journal has the stop", n, func() bool {
 		j, _ := node.ReadJournal(cfg.DataDir, time.Time{})
@@ -73,11 +78,14 @@ func TestJournal(t *testing.T) {
 	n = start(t, cfg)
 	j, err := remote.Journal(ctx, node.JournalOptions{All: true})
 	const want = "changed||PUT /v1/settings/limits\nchange_failed|box2|member remove: refused, " +
-		"or not finished (node-alone)\nchanged|limits|setting set\nchanged||reset\n"
+		"or not finished (node-alone)\nchanged|limits|setting set\nchanged||snapshot save FILE\nchanged||reset\n"
 	if got := changesIn(j); err != nil || got != want {
 		t.Fatalf("%v; the changes are\n%s", err, got)
 	}
 	by := slices.DeleteFunc(slices.Clone(j.Events), func(e node.Event) bool { return e.By == "" })
+	if logged := strings.Count(output.String(), "msg=audit "); logged != len(by) || !strings.Contains(output.String(), "by=192.0.2.1:1234") {
+		t.Errorf("the log has %d of %d changes:\n%s", logged, len(by), output.String())
+	}
 	if by[0].By != "192.0.2.1:1234" || !strings.Contains(by[1].By, fmt.Sprint("(process ", os.Getpid())) ||
 		slices.ContainsFunc(j.Events, func(e node.Event) bool { return e.Type == "crashed" }) {
 		t.Errorf("the journal is %+v", j)

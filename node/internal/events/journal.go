@@ -78,8 +78,25 @@ func OpenJournal(log *Log, cfg JournalConfig) *Journal {
 			log.Add(e)
 		}
 	}
+	logOfflineChanges(cfg.Logger, records)
 	go j.run()
 	return j
+}
+
+// LogChange logs an event of the audit trail.
+func LogChange(log *slog.Logger, e Event, attrs ...any) {
+	log.Info("audit", append([]any{"type", e.Type, "what", e.Text, "name", e.Name, "by", e.By}, attrs...)...)
+}
+
+// logOfflineChanges logs the changes that were recorded since a node last ran, since no log has them yet.
+func logOfflineChanges(log *slog.Logger, records []record) {
+	first := len(records)
+	for first > 0 && records[first-1].Boot == "" && records[first-1].By != "" {
+		first--
+	}
+	for _, r := range records[first:] {
+		LogChange(log, r.Event, "at", r.Time)
+	}
 }
 
 // UnknownBoot is JournalConfig.Boot on a system that does not tell its boots apart.
