@@ -65,6 +65,9 @@ func recipeCalls(c *recipes.Client, me *recipes.Registration) map[string]func(co
 			apply := func(context.Context, recipes.Row[camera], *recipes.Held) error { return called() }
 			return errors.Join(writeElsewhere(ctx), table.Reconcile(ctx, recipes.Reconciler[camera]{Apply: apply}))
 		},
+		"Derive": func(ctx context.Context, called func() error) error {
+			return recipes.Derive(ctx, c, "firewall", firewallOf(c), func(context.Context, string) error { return called() })
+		},
 		"RunAssigned": func(ctx context.Context, called func() error) error {
 			return me.RunAssigned(ctx, slices.Values([]string{"k"}), func(context.Context, string, *recipes.Held) error { return called() })
 		},

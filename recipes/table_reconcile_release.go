@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/recipes/internal/backlog"
 )
 
 // A releasedRowError is the error of a call of Run that has released its row's lock, as lockexec.Run does. The row's task
@@ -22,11 +21,6 @@ func (l *reconcileLoop[T]) recordRelease(p *tablePart, key string, value []byte,
 		return
 	}
 	p.failure.CompareAndSwap(nil, &releasedRowError{result.err, func(ctx context.Context) { l.awaitChange(ctx, key, value) }})
-}
-
-// isRetryRequest reports whether err is a result of RetryAfter.
-func isRetryRequest(err error) bool {
-	return backlog.Classify(err, 1, false, backlog.RetryPolicy{}).Uncounted
 }
 
 // awaitChange returns when ctx is done, or the row differs from value. A row that keeps changing gets a call each second.

@@ -19,6 +19,7 @@ var guidePrograms = map[string]string{
 	"docs/files.md":        "recipes/guide_files_test.go",
 	"docs/tables.md":       "recipes/guide_tables_test.go",
 	"docs/views.md":        "recipes/guide_views_test.go",
+	"docs/derive.md":       "recipes/guide_derive_test.go",
 	"docs/settings.md":     "recipes/setting/guide_program_test.go",
 	"docs/schedules.md":    "recipes/schedule/guide_program_test.go",
 }
