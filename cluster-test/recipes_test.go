@@ -31,6 +31,7 @@ var everywhere = []struct {
 	{"queue", testQueue},
 	{"tables", testTables},
 	{"views", testViews},
+	{"derive", testDerive},
 }
 
 func TestDial(t *testing.T) {

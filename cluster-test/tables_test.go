@@ -89,3 +89,31 @@ func testViews(t *testing.T, dial func() *recipes.Client) {
 		t.Errorf("got %d and %v, want %d", applied, err, writes)
 	}
 }
+
+// Each result is the cue for the next write, so a change that is missed ends the test.
+func testDerive(t *testing.T, dial func() *recipes.Client) {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	writer, reader := dial(), dial()
+	next := map[string]func(*recipes.Tx){
+		"[] 0": func(tx *recipes.Tx) {
+			recipes.NewTable[int](writer, "ports").Put(tx, "web", 443)
+			recipes.NewTable[int](writer, "limits").Put(tx, "web", 1)
+		},
+		"[{web 443}] 1": func(tx *recipes.Tx) { recipes.NewTable[int](writer, "limits").Put(tx, "web", 2) },
+		"[{web 443}] 2": func(tx *recipes.Tx) { recipes.NewTable[int](writer, "ports").Delete(tx, "web") },
+		"[] 2":          func(*recipes.Tx) { cancel() },
+	}
+	var results []string
+	err := recipes.Derive(ctx, reader, "firewall", func(tx *recipes.Tx) (string, error) {
+		ports, _ := recipes.NewTable[int](reader, "ports").List(tx)
+		limit, _, err := recipes.NewTable[int](reader, "limits").Get(tx, "web")
+		return fmt.Sprint(ports, limit), err
+	}, func(ctx context.Context, result string) error {
+		results = append(results, result)
+		return recipes.Transact(ctx, writer, func(tx *recipes.Tx) error { next[result](tx); return nil })
+	})
+	if len(results) != len(next) || !errors.Is(err, context.Canceled) {
+		t.Errorf("got %q and %v", results, err)
+	}
+}

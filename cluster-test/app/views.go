@@ -251,15 +251,20 @@ func (v *views) afterFaults(ctx context.Context) error {
 		return nil
 	}
 	v.settled = true
+	return v.recordFinalWork(ctx, v.readFinalState)
+}
+
+// recordFinalWork records the results of read, once the work matches the rows, or when half of the patience is over.
+func (a *app) recordFinalWork(ctx context.Context, read func(context.Context) (rows history.Op, work []history.Op, err error)) error {
 	for began := history.Now(); ; sleep(ctx, 500*time.Millisecond) {
-		rows, work, err := v.readFinalState(ctx)
+		rows, work, err := read(ctx)
 		if err != nil {
 			return err
 		}
 		differs := func(o history.Op) bool { return !slices.Equal(o.Items, rows.Items) }
 		if !slices.ContainsFunc(work, differs) || history.Now()-began > int64(patience/2) {
 			for _, o := range append(work, rows) {
-				v.rec.Note(o)
+				a.rec.Note(o)
 			}
 			return nil
 		}

@@ -29,6 +29,7 @@ var Workloads = []Workload{
 	{Name: "keys", start: newTree, Judge: judge.Keys},
 	{Name: "bank", start: newBank, Judge: judge.Bank},
 	{Name: "views", start: newViews, Judge: judge.Views},
+	{Name: "derive", start: newDerivations, Judge: judge.Derivations},
 	{Name: "setting", start: newSettings, Judge: judge.Settings},
 	{Name: "schedule", start: newSchedules, Judge: judge.Schedules},
 	{Name: "files", start: newFiles, Judge: judge.Files},

@@ -54,6 +54,9 @@ var lossEffects = map[string]lossEffect{
 	ViewRead:       {minScope: scopeData, reset: true},
 	CachedViewRead: {minScope: scopeData, reset: true, cached: true},
 
+	PairWrite:     {minScope: scopeData, write: true},
+	DerivedSerial: {minScope: scopeData, reset: true, cached: true},
+
 	Acquire:       {minScope: scopeFences},
 	HolderSample:  {minScope: scopeFences},
 	Release:       {minScope: scopeFences},
