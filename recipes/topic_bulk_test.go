@@ -5,14 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -184,6 +188,43 @@ func TestTopicsReadsOnlyNewMessages(t *testing.T) {
 		must(0, tp.Remove(ctx))
 		if all := must(lister.Topics(ctx)); len(all) != 0 || lister.CountTopicOutlines() != 0 {
 			t.Errorf("after the removal: %v, and %d outlines", all, lister.CountTopicOutlines())
+		}
+	})
+}
+
+// streamCountingKV counts the range streams that are opened.
+type streamCountingKV struct {
+	pb.KVClient
+	streams *atomic.Int64
+}
+
+func (k streamCountingKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (pb.KV_RangeStreamClient, error) {
+	k.streams.Add(1)
+	return k.KVClient.RangeStream(ctx, in, o...)
+}
+
+// A stream for each topic would make the list quadratic.
+func TestTopicsListsManyInOneStream(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		want := []string{"a", "a-b"}
+		for range 100 {
+			must(recipes.NewTopic[int](w.any, "a").Publish(w.ctx, 1))
+			want = append(want, fmt.Sprint("t", 100+len(want)))
+		}
+		for _, name := range want {
+			must(recipes.NewTopic[int](w.any, name).Publish(w.ctx, 1))
+		}
+		must(w.m.Client().Put(w.ctx, "/quorate/v1/topic/a", "no topic's key"))
+		var streams atomic.Int64
+		c := must(recipes.New(w.m.NewClient(embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { return streamCountingKV{kv, &streams} }}),
+			recipes.Options{CloseEtcd: true}))
+		defer c.Close(w.ctx)
+		var got []string
+		for _, info := range must(c.Topics(w.ctx)) {
+			got = append(got, info.Name)
+		}
+		if !slices.Equal(got, want) || streams.Load() > 3 {
+			t.Errorf("got %v in %d streams", got, streams.Load())
 		}
 	})
 }
