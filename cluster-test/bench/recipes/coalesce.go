@@ -34,7 +34,7 @@ func coalescing(ctx context.Context, b *Bench, t *cluster) (rows []figure.Row, e
 		limit        float64
 	}{
 		{"a merged Enqueue after two hours of runs", enqueue(merged, coalesce), enqueue(plain, recipes.ItemOptions{}), 2},
-		{"a merged EnqueueTx after two hours of runs", enqueueTx(merged, coalesce), enqueueTx(plain, recipes.ItemOptions{}), 0},
+		{"a merged EnqueueTx after two hours of runs", enqueueTx(merged, coalesce), enqueueTx(plain, recipes.ItemOptions{}), 2.5},
 	} {
 		aged := func(ctx context.Context, d time.Duration) (work, error) {
 			if err := t.addFormerRuns(ctx, merged); err != nil {
@@ -46,11 +46,7 @@ func coalescing(ctx context.Context, b *Bench, t *cluster) (rows []figure.Row, e
 		if err != nil {
 			return rows, err
 		}
-		row := within(c.name+": processor time, members included", pairs, work.processor, "ms", c.limit, "")
-		if c.limit == 0 {
-			row.Target, row.Met = "", true
-		}
-		rows = append(rows, row)
+		rows = append(rows, within(c.name+": processor time, members included", pairs, work.processor, "ms", c.limit, ""))
 	}
 	return rows, nil
 }
