@@ -89,6 +89,11 @@ func (c *Config) setDefaults() {
 }
 
 func (c *Config) resolvePaths() error {
+	for _, path := range c.RequirePaths {
+		if !filepath.IsAbs(path) {
+			return configError(fmt.Sprintf(field.RequirePaths+" has %q", path), "it is not an absolute path", "write the whole path of a file on the volume")
+		}
+	}
 	for _, p := range []*string{&c.DataDir, &c.WALDir, &c.Socket, &c.Snapshots.EncryptTo} {
 		if *p == "" {
 			continue

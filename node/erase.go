@@ -55,6 +55,9 @@ func Erase(cfg Config, o EraseOptions) (Erased, error) {
 		}
 		*path = abs
 	}
+	if err := dir.CheckMounted(dir.Path); err != nil { // the volume would keep its data
+		return Erased{}, err
+	}
 	plan, err := dir.PlanErasure() // before locking, which would create a file in an unrelated directory
 	if err != nil {
 		return Erased{}, err

@@ -30,6 +30,9 @@ func Reset(cfg Config) (kept string, err error) {
 		return "", datadir.Refuse("there is no data directory "+cfg.DataDir, err.Error(), "name the directory of the node, as its configuration has it", err)
 	}
 	dir := cfg.toEnv().Dir()
+	if err := dir.CheckMounted(dir.Path); err != nil { // the lock would put the bare mount point in use
+		return "", err
+	}
 	defer func() { // after the lock is free
 		if kept != "" {
 			records.RecordOfflineChange(dir, "reset", "")

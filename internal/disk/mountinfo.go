@@ -7,7 +7,8 @@ import (
 )
 
 // A Mount is a line of /proc/PID/mountinfo: it shows the directory Root of a Device at a mount Point.
-type Mount struct{ Device, Root, Point, Type, Source string }
+// Options are those of its file system.
+type Mount struct{ Device, Root, Point, Type, Source, Options string }
 
 var unescapeMount = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
 
@@ -17,7 +18,8 @@ func ReadMounts(file string) (all []Mount) {
 	for line := range strings.Lines(string(text)) {
 		f := strings.Split(line, " ")
 		if dash := slices.Index(f, "-"); dash >= 5 && dash+2 < len(f) {
-			all = append(all, Mount{f[2], unescapeMount(f[3]), unescapeMount(f[4]), f[dash+1], unescapeMount(f[dash+2])})
+			options := unescapeMount(strings.TrimSpace(strings.Join(f[dash+3:], " ")))
+			all = append(all, Mount{f[2], unescapeMount(f[3]), unescapeMount(f[4]), f[dash+1], unescapeMount(f[dash+2]), options})
 		}
 	}
 	return all

@@ -72,6 +72,9 @@ func runAppImport(c *call) error {
 	if err != nil {
 		return err
 	}
+	if err := s.checkVolumes(); err != nil { // before mkdirForService
+		return err
+	}
 	c.warnOfMigration(s)
 	input, err := c.openSnapshot(from)
 	if err != nil {
