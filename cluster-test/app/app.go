@@ -52,6 +52,8 @@ type Config struct {
 	Pace      time.Duration // the longest time that a client rests between two operations
 	Light     bool          // it has a fifth of the clients and names, and Pace holds for all that it does
 
+	EmptyAt int64 // when the machine last got an empty disk, by history.Now; 0 if unknown, or if an older disk has returned
+
 	Zone      string   // of cron lines; if empty, UTC
 	Short     bool     // locks and elections have TTLs below two seconds
 	Focus     []string // recipes that have FocusPace instead

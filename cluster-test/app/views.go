@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/history"
@@ -48,6 +49,7 @@ type views struct {
 	followers     sync.WaitGroup
 	stopFollowers func()
 	settled       bool
+	proxied       atomic.Bool // a stale view may have come from another machine's member, which may lag
 
 	mu                       sync.Mutex
 	watched, running, traces map[string]string
@@ -115,6 +117,12 @@ func (v *views) read(ctx context.Context, client int, kind string, get func(cont
 	values, err := pageThrough(view)
 	o.Items, o.Live = rowItems(values), view.Fresh().Err == nil
 	o.Result, o.Error = v.outcome(err)
+	if !o.Live && err == nil && v.node.Status().ServedBy != "" {
+		v.proxied.Store(true)
+	}
+	if !v.proxied.Load() {
+		o.N = v.EmptyAt
+	}
 	v.rec.Note(o)
 }
 

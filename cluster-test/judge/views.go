@@ -1,6 +1,7 @@
 package judge
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -12,7 +13,7 @@ import (
 const (
 	RowWrite       = "row write"   // a transaction gives the row Name the unique value Item, or deletes it if that is empty
 	ViewRead       = "view"        // Items: all rows of a View
-	CachedViewRead = "cached view" // Items: all rows of a CachedView; Live: it was not marked as stale
+	CachedViewRead = "cached view" // Items: all rows of a CachedView; Live: it was not marked as stale; N: when its disk was empty, or 0
 	RowCall        = "row call"    // the reconciler Client calls one of its functions for the row Name
 	FollowerEnd    = "follower"    // a watch or a reconciler has returned
 	FinalRows      = "final rows"  // Items: what a transaction lists, once nobody writes
@@ -22,6 +23,7 @@ const (
 const (
 	ruleViewCurrent   = "View has every acknowledged write"
 	ruleCachedViewOwn = "CachedView has its client's own writes, or says that it is stale"
+	ruleNewMember     = "no read shows less than the cluster had before this member joined"
 	ruleViewWritten   = "a view has only what was written"
 	ruleCallsSerial   = "a reconciler's calls for a key never overlap"
 	ruleSharedSerial  = "with Among, the calls of different machines never overlap"
@@ -36,6 +38,7 @@ func RowItem(key, value string) string { return key + "=" + value }
 // It requires:
 //   - No view shows a value or a deletion that an earlier acknowledged write has replaced. For a cached view, only the
 //     writes of its own process count. Reconcilers put back the values that they got, so an undone edit shows here too.
+//   - Not even a stale view lacks a write that was acknowledged before its machine got an empty disk.
 //   - No calls for a key overlap: in one reconciler, and among the holders of its lock.
 //   - In the end, each reconciler's work and the sum of each watch's changes equal the table.
 func Views(h []history.Op) Verdict {
@@ -54,6 +57,10 @@ func Views(h []history.Op) Verdict {
 			v.Counts["fresh cached views"]++
 		}
 	}
+	byEmptyAt := map[int64][]history.Op{}
+	for _, o := range filter(h, func(o history.Op) bool { return o.Kind == CachedViewRead && o.Result == history.OK && o.N > 0 }) {
+		byEmptyAt[o.N] = append(byEmptyAt[o.N], o)
+	}
 	views := filter(h, func(o history.Op) bool { return o.Kind == ViewRead && o.Result == history.OK })
 	_, writes := groupByName(h, func(o history.Op) bool { return o.Kind == RowWrite && o.Result != history.No })
 	_, putBacks := groupByName(h, func(o history.Op) bool { return o.Kind == Lead })
@@ -61,6 +68,9 @@ func Views(h []history.Op) Verdict {
 		row := rowHistory{v: v, key: key, writes: writes[key], putBacks: putBacks[key]}
 		acknowledged := filter(row.writes, func(o history.Op) bool { return o.Result == history.OK })
 		row.checkReads(ruleViewCurrent, views, acknowledged)
+		for _, at := range slices.Sorted(maps.Keys(byEmptyAt)) {
+			row.checkReads(ruleNewMember, byEmptyAt[at], filter(acknowledged, func(o history.Op) bool { return o.Return < at }))
+		}
 		for _, process := range processes {
 			row.checkReads(ruleCachedViewOwn, cached[process], filter(acknowledged, func(o history.Op) bool { return o.Process == process }))
 		}

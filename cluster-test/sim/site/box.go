@@ -38,6 +38,7 @@ type box struct {
 	pauses  int
 	onLog   func(message string) // may be nil
 
+	emptyAt int64 // see app.Config
 	life    int
 	proc    *kernel.Process
 	rec     *history.Recorder
@@ -160,6 +161,9 @@ func (b *box) start() {
 		b.Start(func() {})
 		return
 	}
+	if b.life == 0 {
+		b.emptyAt = history.Now()
+	}
 	b.life++
 	b.rec = b.s.log.Begin(b.process())
 	b.node = nil
@@ -264,7 +268,7 @@ func (b *box) workloads() app.Config {
 	return app.Config{
 		Node: b.Name, Life: b.life, Dir: b.Dir, Voters: b.s.voters(), Seed: b.s.plan.Seed, Zone: b.s.plan.Zone, Light: true, Short: b.s.has(shortLeases),
 		Recipes: b.s.recipes(), Pace: 4*time.Second*scale + 10*time.Second, Focus: b.s.plan.Focus, FocusPace: 250 * time.Millisecond * scale,
-		AppPorts: [2]int{app.WithPorts.Port, app.WithPorts.ZooKeeper},
+		AppPorts: [2]int{app.WithPorts.Port, app.WithPorts.ZooKeeper}, EmptyAt: b.emptyAt,
 	}
 }
 

@@ -68,6 +68,7 @@ func loseDisk(in *incident) {
 func (b *box) wipe() {
 	b.PowerCut()
 	b.putBack(image{})
+	b.emptyAt = history.Now()
 }
 
 // file picks a file or directory of the node. The log, the database, the state file and all others together

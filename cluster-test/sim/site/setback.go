@@ -29,7 +29,7 @@ func (b *box) image() image { return image{b.Disk.Image(), history.Now(), b.revi
 func (b *box) putBack(im image) {
 	b.auditKept()
 	b.Disk.Replace(im.disk)
-	b.revision, b.revisions = im.revision, nil
+	b.revision, b.revisions, b.emptyAt = im.revision, nil, 0
 	b.forget(im.at)
 }
 
