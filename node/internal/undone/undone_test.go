@@ -108,3 +108,34 @@ func TestDeadLettersWithoutConsumer(t *testing.T) {
 		s.expect(11*time.Second, "after they were dropped", "")
 	})
 }
+
+func TestForgottenDrain(t *testing.T) {
+	inSite(t, func(s *site) {
+		ctx, web := s.Context(), s.v.Recipes().Service("web")
+		register := func(id string) *recipes.Registration {
+			r, err := s.v.Recipes().Register(ctx, recipes.Instance{Service: "web", ID: id, Addr: id + ":80"})
+			s.check(err)
+			return r
+		}
+		const problem = `no instance of service "web" serves`
+		register("a")
+		b := register("b")
+		s.check(web.Drain(ctx, "a"))
+		s.expect(5*time.Minute, "while another instance serves", "")
+		s.check(b.Close(ctx))
+		s.expect(time.Minute, "within the first minute", "")
+		s.expect(25*time.Second, "after a minute", problem)
+		register("b")
+		s.expect(15*time.Second, "when the other one is back", "")
+
+		s.check(web.Drain(ctx, "b", recipes.DrainOptions{Force: true}))
+		s.expect(5*time.Minute, "when the last one is drained by force", "")
+		s.check(web.Undrain(ctx, "b"))
+		s.check(web.Undrain(ctx, "a"))
+		for _, id := range []string{"a", "b"} {
+			_, err := s.v.Etcd().Put(ctx, "/quorate/v1/svc/%/drained/web/"+id, `{"places":[],"v":1}`)
+			s.check(err)
+		}
+		s.expect(5*time.Minute, "with orders of version 1.7", "")
+	})
+}
