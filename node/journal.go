@@ -62,7 +62,7 @@ type MissingMachine struct {
 // own recipe calls, nor plain keys. Config.Logger gets each of them too, as the message "audit" at the info level.
 func (n *Node) Journal(ctx context.Context, opts ...JournalOptions) (Journal, error) {
 	observe.WarnExtraOptions(opts, n.warn)
-	all, found, missing := n.reports.Journal(ctx, first(opts).Since, first(opts).All)
+	all, found, missing := n.reports.Journal(ctx, first(opts).Since, first(opts).All, n.masks.Mask(true))
 	if ctx.Err() != nil {
 		return Journal{}, wait.Cause(ctx)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/diagnosis"
 	"github.com/quorate/quorate/node/internal/env"
+	"github.com/quorate/quorate/node/internal/mask"
 )
 
 // MachineProblems are the current problems of another machine, as its own Status has them. A problem arrives
@@ -66,6 +67,20 @@ func (s Status) SiteProblems() (all []SiteProblem) {
 func (p SiteProblem) Where() string {
 	const maxNames = 5
 	return problem.JoinAbbreviated(p.Others, maxNames)
+}
+
+// masked returns the status without what m hides.
+func (s Status) masked(m mask.Mask) Status {
+	s.Problems, s.Others, s.Hung = m.Problems(s.Problems), slices.Clone(s.Others), slices.Clone(s.Hung)
+	for i, other := range s.Others {
+		s.Others[i].Problems = m.Problems(other.Problems)
+	}
+	for i, h := range s.Hung {
+		if h.Kind == "lock" {
+			s.Hung[i].Name = m.Lock(h.Name, 0)
+		}
+	}
+	return s
 }
 
 // addOtherMachines fills in the problems, hung callbacks and healings of all machines.

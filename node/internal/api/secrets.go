@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/quorate/quorate/internal/problem"
@@ -25,8 +26,15 @@ type redactedSetting struct {
 	Value *struct{} `json:"value,omitempty"` // always nil; it shadows that of Info
 }
 
-// redact returns a list without the values of the secret settings in it.
+// redact returns a list without the values of the secret settings in it, and without rows' keys.
 func (a API) redact(list any) any {
+	if locks, ok := list.([]recipes.LockInfo); ok {
+		locks = slices.Clone(locks)
+		for i, l := range locks {
+			locks[i] = a.Mask.LockInfo(l)
+		}
+		return locks
+	}
 	settings, ok := list.([]setting.Info)
 	if !ok || !a.HideSecrets {
 		return list

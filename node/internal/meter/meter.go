@@ -12,6 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/version"
 	"github.com/quorate/quorate/node/internal/files"
+	"github.com/quorate/quorate/node/internal/mask"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -40,6 +41,8 @@ type Collector struct {
 	Client func() *recipes.Client
 	// Files may be nil.
 	Files *files.Replicator
+	// Mask hides rows' keys in the names of locks.
+	Mask mask.Mask
 
 	cluster clusterCache
 }
@@ -137,7 +140,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	collectWork(ch, state.Work)
 	collectHung(ch, state.Hung)
 	if client := c.Client(); state.Leads && client != nil {
-		for _, m := range c.cluster.metrics(client) {
+		for _, m := range c.cluster.metrics(client, c.Mask) {
 			ch <- m
 		}
 	}

@@ -45,7 +45,7 @@ func readAssignments(ctx context.Context, c *recipes.Client, service string, v *
 		s.Rows = [][]Cell{{Text("failing keys"), failing, {}, {}}}
 	}
 	all, err := c.Service(service).Assignments(ctx)
-	return addRows(s, all, func(a recipes.Assignment) []Cell {
+	return addRows(s, v.hide.Assignments(service, all), func(a recipes.Assignment) []Cell {
 		return []Cell{Text(a.Key), Text(a.Instance, a.Owner), Fixed(fmt.Sprint(a.Fence)), Moment(a.Since, v.At)}
 	}), err
 }
@@ -64,12 +64,8 @@ func (n Node) addFailingKeys(sections []Section) {
 
 // markFailing adds a line to c for each instance of the service whose keys keep failing, on any machine, up to maxLines.
 func (n Node) markFailing(c Cell, service string, maxLines int) Cell {
-	all := slices.Clone(n.Problems)
-	for _, e := range n.Elsewhere {
-		all = append(all, e.Problem)
-	}
 	var texts []string
-	for _, p := range all {
+	for _, p := range n.allProblems() {
 		if p.Code == "key-failing" && p.Subject == service {
 			what := strings.TrimPrefix(p.What, fmt.Sprintf("service %q ", service))
 			texts = append(texts, what+": "+p.Why)

@@ -17,6 +17,7 @@ type button struct {
 	Question      string // is asked first, unless it is empty
 	Done          string // is shown after success
 	Undone        string // replaces Done if the same button is back afterwards
+	Force         string // the command that overrides a refusal, if there is one
 
 	subcommand string // of peer queue, with the same effect
 }

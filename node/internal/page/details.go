@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"slices"
 
+	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/node/internal/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
@@ -56,16 +57,29 @@ func readLockClaims(ctx context.Context, c *recipes.Client, name string, v *view
 
 func readSemaphoreClaims(ctx context.Context, c *recipes.Client, name string, v *view) (Section, error) {
 	info, err := kinds.Semaphores.Get(ctx, c, name)
-	return v.claimsSection("Semaphore "+name, "holds", info.Holders, info.Waiters), err
+	s := v.claimsSection("Semaphore "+name, "holds", info.Holders, info.Waiters)
+	if err == nil && info.Limit > 0 {
+		s.Summary.Text = fmt.Sprintf("Its limit is %d, of which %d are in use.", info.Limit, info.Used)
+	}
+	return s, err
 }
 
 func readCandidates(ctx context.Context, c *recipes.Client, name string, v *view) (Section, error) {
 	info, err := kinds.Elections.Get(ctx, c, name)
 	var leader []recipes.Contender
+	candidates := info.Waiters
 	if info.Leader != nil {
-		leader = append(leader, info.Leader.Contender)
+		leader, candidates = append(leader, info.Leader.Contender), slices.Concat([]recipes.Candidate{*info.Leader}, candidates)
 	}
-	return v.claimsSection("Election "+name, "leads", leader, waitersOf(info)), err
+	s := v.claimsSection("Election "+name, "leads", leader, waitersOf(info))
+	s.Heads = append(s.Heads, "Value", "Priority")
+	for i, c := range candidates {
+		s.Rows[i] = append(s.Rows[i], Text(c.Value), numberCell(c.Priority))
+	}
+	if info.Leader == nil && len(candidates) > 0 {
+		s.Summary = Summary{"Nobody leads.", true}
+	}
+	return s, err
 }
 
 // claimsSection lists the holders, whose state is that verb, and then the waiters in their order.
@@ -86,29 +100,38 @@ func (v *view) claimsSection(title, verb string, holders, waiters []recipes.Cont
 	return s
 }
 
-func readSubscribers(ctx context.Context, c *recipes.Client, name string, _ *view) (Section, error) {
+func readSubscribers(ctx context.Context, c *recipes.Client, name string, v *view) (Section, error) {
 	s := Section{ID: "subscribers", Title: "Topic " + name, Heads: []string{"Subscriber", "State"}}
 	all, err := c.Topics(ctx) // Topic.Info needs a watch, which the page's client lacks
 	at := slices.IndexFunc(all, func(info recipes.TopicInfo) bool { return info.Name == name })
 	if at < 0 {
 		return s, err
 	}
-	for _, sub := range all[at].Subscribers {
-		state, bad := describeSubscriber(sub, all[at])
-		s.Rows = append(s.Rows, []Cell{Text(sub.Name, cmp.Or(sub.Owner, "nobody")), Text(state).BadIf(bad)})
+	t := all[at]
+	s.Summary.Text, s.Empty = fmt.Sprintf("Messages retained: %d, in %s.", t.Messages, text.SizeRoundedUp(int64(t.Bytes))), "It has no named subscriber."
+	if newest := Moment(t.Newest, v.At); t.Messages > 0 && !t.Newest.IsZero() {
+		s.Summary.Text += fmt.Sprintf(" The newest is from %s, %s.", newest.Main[0], newest.More[0])
+	}
+	for _, sub := range t.Subscribers {
+		state, bad := describeSubscriber(sub, t)
+		cell := Text(state).BadIf(bad)
+		if sub.Failing != "" {
+			cell.More = []string{fmt.Sprintf("failures: %d", sub.Failures), "message " + sub.Failing}
+		}
+		s.Rows = append(s.Rows, []Cell{Text(sub.Name, cmp.Or(sub.Owner, "nobody")), cell})
 	}
 	return s, err
 }
 
 // readSetting has the whole value, and every reader that lacks it.
-func readSetting(ctx context.Context, c *recipes.Client, name string, _ *view) (Section, error) {
-	s := Section{ID: "setting", Title: "Setting " + name, Heads: []string{"Value", "Version", "Applied"}}
+func readSetting(ctx context.Context, c *recipes.Client, name string, v *view) (Section, error) {
+	s := Section{ID: "setting", Title: "Setting " + name, Heads: []string{"Value", "Version", "Changed", "Applied"}}
 	info, err := setting.Get(ctx, c, name)
 	if err != nil || info.Number == 0 {
 		return s, err
 	}
 	agents, err := newSource(ctx, c).settingReaders(ctx)
 	applied, behind := appliedCell(info, agents)
-	s.Rows = [][]Cell{{valueCell(info), versionCell(info), applied.withLines(behind, len(behind), "")}}
+	s.Rows = [][]Cell{{valueCell(info), versionCell(info), changedCell(info, v.At), applied.withLines(behind, len(behind), "")}}
 	return s, err
 }

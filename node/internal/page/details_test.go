@@ -14,7 +14,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/kinds"
+	"github.com/quorate/quorate/node/internal/mask"
 	"github.com/quorate/quorate/node/internal/page"
 	"github.com/quorate/quorate/node/internal/sample"
 	"github.com/quorate/quorate/node/nodetest"
@@ -59,7 +61,7 @@ func TestServicePage(t *testing.T) {
 		if rows := strings.Count(body, `scope="row"`); rows != 9 {
 			t.Errorf("%d rows", rows)
 		}
-		wantTexts(t, body, true, "web0", "10.0.0.1:8006", "no disk", "no instance follows this order")
+		wantTexts(t, body, true, "web0", "10.0.0.1:8006", "no disk", "not running")
 		wantTexts(t, body, false, "data-route=")
 		header, body := getQuery(page.Node{Operate: true}, v.Etcd(), link)
 		checkPolicy(t, header, body)
@@ -94,7 +96,7 @@ func TestDetailPages(t *testing.T) {
 			wantTexts(t, body, false, "hunter2", "cannot be read")
 		}
 		w := httptest.NewRecorder()
-		page.Handler(func(context.Context) page.Node { return page.Node{} }, v.Etcd, kinds.Mounted()).ServeHTTP(w, httptest.NewRequest("GET", "/?topic=t", nil))
+		page.Handler(func(context.Context) page.Node { return page.Node{} }, v.Etcd, kinds.Mounted(), mask.Mask{}).ServeHTTP(w, httptest.NewRequest("GET", "/?topic=t", nil))
 		wantTexts(t, w.Body.String(), false, "Topic t")
 
 		_, body := getQuery(page.Node{}, v.Etcd(), "?queue=mistyped")
@@ -170,7 +172,7 @@ func TestTablesAreCountedRarely(t *testing.T) {
 		}
 		counts, etcd := 0, clientv3.NewCtxClient(t.Context())
 		etcd.KV = countingKV{v.Etcd(), t, &counts}
-		h := page.Handler(func(context.Context) page.Node { return page.Node{} }, func() *clientv3.Client { return etcd }, nil)
+		h := page.Handler(func(context.Context) page.Node { return page.Node{} }, func() *clientv3.Client { return etcd }, nil, mask.Mask{})
 		for range 12 {
 			w := httptest.NewRecorder()
 			h.ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
@@ -182,4 +184,12 @@ func TestTablesAreCountedRarely(t *testing.T) {
 			t.Errorf("the rows were counted %d times in 12 s", counts)
 		}
 	})
+}
+
+func TestDeadLetterProblemLinksToItsJobs(t *testing.T) {
+	p := problem.Problem{Code: "work-undone", What: `queue "a b" has dead letters`, Do: "to see their errors: peer queue dead ls 'a b'"}
+	_, body := get(page.Node{Problems: []problem.Problem{p}}, nil)
+	if link := findLink(t, body, "Show the dead letters"); link != "?queue=a%2520b&state=dead" {
+		t.Errorf("it links to %s", link)
+	}
 }

@@ -61,6 +61,14 @@ func (q jobsQuery) ValuesURL() string {
 	return route + "/jobs?" + v.Encode()
 }
 
+// PayloadsURL returns the route that has the payload of the page's one job. Only a list has payloads.
+func (v *jobsView) PayloadsURL() string {
+	if v.Job == "" || len(v.jobs) == 0 {
+		return ""
+	}
+	return jobsQuery{Queue: v.Queue, State: v.jobs[0].State}.ValuesURL()
+}
+
 func (q jobsQuery) pageParams() url.Values {
 	v := url.Values{}
 	if q.State != "" {

@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/internal/text"
 	"github.com/quorate/quorate/node/internal/kinds"
+	"github.com/quorate/quorate/node/internal/mask"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
 )
@@ -40,10 +41,11 @@ var layouts = map[string]layout{
 }
 
 // readSections reads a section for each kind.
-func readSections(ctx context.Context, client *recipes.Client, shown []kinds.Kind, now time.Time) []Section {
+func readSections(ctx context.Context, client *recipes.Client, shown []kinds.Kind, now time.Time, hide mask.Mask) []Section {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	c := newSource(ctx, client)
+	c.hide = hide
 	all := make([]Section, len(shown))
 	var wg sync.WaitGroup
 	for i, k := range shown {
@@ -90,6 +92,9 @@ func fillLocks(_ context.Context, c *source, s Section, now time.Time) (Section,
 	all, err := c.unassignedLocks()
 	return addRows(s, all, func(l recipes.LockInfo) []Cell {
 		link := detailURL("lock", l.Name)
+		if masked := c.hide.LockInfo(l); masked.Name != l.Name {
+			l, link = masked, ""
+		}
 		name, waiters := Text(l.Name).linkTo(link), waitersCell(l.Waiters, link)
 		if len(l.Holders) == 0 {
 			return []Cell{name, Text("nobody"), {}, {}, waiters}
@@ -172,6 +177,9 @@ func describeSubscriber(sub recipes.TopicSubscriber, t recipes.TopicInfo) (state
 	if sub.Missed > 0 {
 		state += fmt.Sprintf(" and %d missed", sub.Missed)
 	}
+	if sub.Failing != "" {
+		return state + "; it is stuck at its next message", true
+	}
 	unattended := sub.Owner == "" && sub.Behind > 0
 	if unattended {
 		state += "; it does not run, or cannot decode its next message"
@@ -188,12 +196,8 @@ func fillSettings(ctx context.Context, c *source, s Section, now time.Time) (Sec
 	return addRows(s, all, func(i setting.Info) []Cell {
 		link, value := detailURL("setting", i.Name), valueCell(i)
 		value.Main[0] = truncate(value.Main[0])
-		changed := Moment(i.At, now)
-		if i.By != "" {
-			changed.More = append(changed.More, "by "+i.By)
-		}
 		applied, behind := appliedCell(i, agents)
-		return []Cell{Text(i.Name).linkTo(link), value, versionCell(i), changed, applied.withList(behind, link)}
+		return []Cell{Text(i.Name).linkTo(link), value, versionCell(i), changedCell(i, now), applied.withList(behind, link)}
 	}), err
 }
 
@@ -216,6 +220,14 @@ func valueCell(i setting.Info) Cell {
 		return Text("secret", "not shown")
 	}
 	return Text(htmlUnescaper.Replace(string(i.Value)))
+}
+
+func changedCell(i setting.Info, now time.Time) Cell {
+	c := Moment(i.At, now)
+	if i.By != "" {
+		c.More = append(c.More, "by "+i.By)
+	}
+	return c
 }
 
 func versionCell(i setting.Info) Cell { return Fixed(fmt.Sprint(cmp.Or(i.As, i.Number))) }

@@ -25,6 +25,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/kinds"
+	"github.com/quorate/quorate/node/internal/mask"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -118,10 +119,13 @@ type view struct {
 	Trouble  *problem.Problem
 
 	Subpage string    // the URL of the page, unless it is the overview
+	Reasons []Line    // why a subpage's headline is not "Healthy"
 	Jobs    *jobsView // of a queue's page, which never refreshes itself: that could repeat a search of the whole queue
 
 	HasLiveButtons bool // the page has buttons, and refreshes itself
 	PageOnly       bool // see web.PageOnlyHeader
+
+	hide mask.Mask
 }
 
 // Advice splits a text into prose and the commands of this product.
@@ -140,14 +144,15 @@ func (view) Buttons(c Cell) []button { return c.buttons }
 //
 // The query selects a subpage: ?list= has all rows of one section, ?queue= the jobs of a queue, and each of detailPages
 // one object.
-func Handler(status func(context.Context) Node, etcd func() *clientv3.Client, shown []kinds.Kind) http.Handler {
-	return &handler{status: status, etcd: etcd, shown: shown, searches: make(chan struct{}, 1)}
+func Handler(status func(context.Context) Node, etcd func() *clientv3.Client, shown []kinds.Kind, hide mask.Mask) http.Handler {
+	return &handler{status: status, etcd: etcd, shown: shown, hide: hide, searches: make(chan struct{}, 1)}
 }
 
 type handler struct {
 	status   func(context.Context) Node
 	etcd     func() *clientv3.Client
 	shown    []kinds.Kind
+	hide     mask.Mask
 	searches chan struct{} // one at a time, so that they do not multiply their memory
 	local    localClient
 	tables   tableCounts
@@ -157,7 +162,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// The server's read timeout would cancel the request, as if the caller had disconnected.
 	http.NewResponseController(w).SetReadDeadline(time.Time{})
 	ctx, query, c := r.Context(), r.URL.Query(), h.local.of(h.etcd())
-	v := &view{At: time.Now(), PageOnly: r.Header.Get(web.PageOnlyHeader) != ""}
+	v := &view{At: time.Now(), PageOnly: r.Header.Get(web.PageOnlyHeader) != "", hide: h.hide}
+	code := http.StatusOK
 	detail := slices.IndexFunc(detailPages, func(p detailPage) bool { return query.Has(p.param) && h.shows(p.kind) })
 	switch {
 	case c != nil && query.Has("queue") && h.shows(kinds.Queues.Plural):
@@ -173,11 +179,17 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case c != nil && query.Has("list"):
 		v.Subpage = detailURL("list", query.Get("list"))
 		v.Sections = h.readLists(ctx, c, v, func(id string) bool { return id == query.Get("list") })
+		if len(v.Sections) == 0 {
+			code, v.Sections = http.StatusNotFound, []Section{{ID: "unknown", Title: "No such list", Empty: "The overview links to the lists of this page."}}
+		}
 	default:
 		lists := h.readLists(ctx, c, v, func(string) bool { return c != nil })
 		v.addPreviews(slices.Concat([]Section{v.Members}, lists, []Section{v.Events}))
 	}
-	v.write(w, http.StatusOK)
+	if v.Subpage != "" {
+		v.explainHeadline()
+	}
+	v.write(w, code)
 }
 
 func (h *handler) shows(plural string) bool {
@@ -188,7 +200,7 @@ func (h *handler) shows(plural string) bool {
 func (h *handler) readLists(ctx context.Context, c *recipes.Client, v *view, wanted func(id string) bool) []Section {
 	var status sync.WaitGroup
 	status.Go(func() { v.Node = h.status(ctx) })
-	sections := readSections(ctx, c, slices.DeleteFunc(slices.Clone(h.shown), func(k kinds.Kind) bool { return !wanted(k.Plural) }), v.At)
+	sections := readSections(ctx, c, slices.DeleteFunc(slices.Clone(h.shown), func(k kinds.Kind) bool { return !wanted(k.Plural) }), v.At, h.hide)
 	if wanted("tables") {
 		sections = append(sections, h.tables.readSection(ctx, c, v.At))
 	}

@@ -27,6 +27,9 @@ fold(document);
 view.addEventListener('toggle', e => { open = e.target.open; }, true);
 addEventListener('hashchange', () => { if (location.hash === '#events') { open = true; fold(document); } });
 
+// decorate adds to a newer page what a script has added to this one, so that patch keeps it; see buttons.js.
+let decorate = () => {};
+
 // refresh reports whether the node has responded.
 async function refresh() {
 	try {
@@ -43,6 +46,7 @@ async function refresh() {
 		if (!response.ok) return false;
 		if (isErrorPage && location.search) location.reload();
 		fold(page);
+		decorate(page);
 		patch(view, page.getElementById('view'));
 		return true;
 	} catch {

@@ -17,6 +17,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wiring"
 	"github.com/quorate/quorate/node/internal/kinds"
+	"github.com/quorate/quorate/node/internal/mask"
 	"github.com/quorate/quorate/node/internal/page"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -29,7 +30,7 @@ func get(n page.Node, etcd *clientv3.Client) (http.Header, string) { return getQ
 func getQuery(n page.Node, etcd *clientv3.Client, query string) (http.Header, string) {
 	w := httptest.NewRecorder()
 	page.Handler(func(context.Context) page.Node { return n }, func() *clientv3.Client { return etcd },
-		kinds.All()).ServeHTTP(w, httptest.NewRequest("GET", "/"+query, nil))
+		kinds.All(), mask.Mask{}).ServeHTTP(w, httptest.NewRequest("GET", "/"+query, nil))
 	return w.Header(), w.Body.String()
 }
 
@@ -175,7 +176,7 @@ func TestKindWithoutLayout(t *testing.T) {
 		k := kinds.Semaphores.Any()
 		k.Plural = "berths"
 		w := httptest.NewRecorder()
-		page.Handler(func(context.Context) page.Node { return page.Node{} }, v.Etcd, []kinds.Kind{k}).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
+		page.Handler(func(context.Context) page.Node { return page.Node{} }, v.Etcd, []kinds.Kind{k}, mask.Mask{}).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
 		for _, want := range []string{">Berths</h2>", "<bdi>&lt;dock&gt;</bdi>", `"Limit"><bdi>7<`, `"Used"><bdi>2<`, "<bdi>1</bdi> <small><bdi>box1<"} {
 			if !strings.Contains(w.Body.String(), want) {
 				t.Errorf("the page lacks %s", want)

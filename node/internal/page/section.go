@@ -15,10 +15,18 @@ type Section struct {
 	Title   string
 	Heads   []string // one for each cell of a row
 	Rows    [][]Cell // the first cell is the name of what the row is about
-	Trouble string   // why there are no rows, if something went wrong
-	Left    int      // rows that are not shown
-	Folded  bool     // the table starts collapsed
-	Link    string   // the URL of a page with the rows that are not shown, if any
+	Summary Summary
+	Empty   string // replaces "None found."
+	Trouble string // why there are no rows, if something went wrong
+	Left    int    // rows that are not shown
+	Folded  bool   // the table starts collapsed
+	Link    string // the URL of a page with the rows that are not shown, if any
+}
+
+// A Summary has the facts about the whole object of a section.
+type Summary struct {
+	Text string
+	Bad  bool
 }
 
 // maxRows bounds a table, and so the cost of a page that stays open all night.
@@ -58,7 +66,7 @@ func isBad(row []Cell) bool { return slices.ContainsFunc(row, func(c Cell) bool 
 
 // NeedsAttention reports whether the section has a bad row, or cannot be read. A folded one only has history.
 func (s Section) NeedsAttention() bool {
-	return !s.Folded && (s.Trouble != "" || slices.ContainsFunc(s.Rows, isBad))
+	return !s.Folded && (s.Trouble != "" || s.Summary.Bad || slices.ContainsFunc(s.Rows, isBad))
 }
 
 // Count returns the number of rows, including those not shown.

@@ -1,6 +1,7 @@
 package page
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -8,11 +9,26 @@ import (
 	"slices"
 	"time"
 
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wiring"
 	"github.com/quorate/quorate/recipes"
 )
 
-func fillServices(_ context.Context, c *source, s Section, _ time.Time) (Section, error) {
-	all, err := c.services()
+// readServicesAndDrains also returns the services that have only a drain order left.
+func readServicesAndDrains(ctx context.Context, c *source) ([]recipes.ServiceInfo, error) {
+	running, err := c.services()
+	drained, drainErr := wiring.Of(c.Client).DrainedServices(ctx)
+	all := slices.Clone(running)
+	for _, name := range drained {
+		if at, found := slices.BinarySearchFunc(all, name, func(v recipes.ServiceInfo, name string) int { return cmp.Compare(v.Name, name) }); !found {
+			all = slices.Insert(all, at, recipes.ServiceInfo{Name: name})
+		}
+	}
+	return all, cmp.Or(err, drainErr)
+}
+
+func fillServices(ctx context.Context, c *source, s Section, _ time.Time) (Section, error) {
+	all, err := readServicesAndDrains(ctx, c)
 	return addRows(s, all, func(v recipes.ServiceInfo) []Cell {
 		var failing, idle, serving []string // in the order of the list
 		withAddr := 0
@@ -34,12 +50,14 @@ func fillServices(_ context.Context, c *source, s Section, _ time.Time) (Section
 			}
 		}
 		count := Fixed(fmt.Sprintf("%d of %d", v.Serving(), withAddr)).BadIf(v.Serving() == 0)
-		if withAddr == 0 {
+		if len(v.Instances) == 0 {
+			count = numberCell(0, "none runs, but a drain is still in effect")
+		} else if withAddr == 0 {
 			count = numberCell(len(v.Instances), "no address")
 		}
 		link := detailURL("service", v.Name)
 		instances := listCell(slices.Concat(failing, idle, serving), link).BadIf(len(failing) > 0)
-		return []Cell{Text(v.Name).linkTo(link), count, instances, assignmentsCell(v.Name, c.assignments()[v.Name])}
+		return []Cell{Text(v.Name).linkTo(link), count, instances, assignmentsCell(v.Name, c.hide.Assignments(v.Name, c.assignments()[v.Name]))}
 	}), err
 }
 
@@ -59,20 +77,30 @@ func readInstances(ctx context.Context, c *recipes.Client, service string, v *vi
 	if operate {
 		s.Heads = append(s.Heads, "Actions")
 	}
-	addRow := func(id string, addr, machine, health Cell, drained bool) {
-		state := Text("no")
-		if drained {
-			state = Text("yes")
-		}
-		cells := []Cell{Text(id), addr, machine, health, state, {buttons: []button{drainButton(service, id, drained)}}}
-		s.Rows = append(s.Rows, cells[:len(s.Heads)])
+	addRow := func(id string, addr, machine, health, drained Cell, b button) {
+		s.Rows = append(s.Rows, []Cell{Text(id), addr, machine, health, drained, {buttons: []button{b}}}[:len(s.Heads)])
 	}
+	unused := slices.Clone(orders)
 	for _, in := range info.Instances {
-		addRow(in.ID, Text(in.Addr), v.machineCell(in.Node), healthCell(in), len(in.DrainedAs) > 0)
-		orders = slices.DeleteFunc(orders, func(name string) bool { return slices.Contains(in.DrainedAs, name) })
+		isOwn := func(name string) bool {
+			return slices.Contains(in.DrainedAs, name) || name == in.ID || name == in.Addr && name != recipes.NoAddr
+		}
+		drained, b := Text("no"), v.drainButton(service, in.ID)
+		if len(in.DrainedAs) > 0 {
+			drained, b = Text("yes"), undrainButton(service, in.ID)
+		} else if at := slices.IndexFunc(orders, isOwn); at >= 0 {
+			drained, b = Text("not yet", "it has not confirmed the drain"), undrainButton(service, orders[at])
+		}
+		addRow(in.ID, Text(in.Addr), v.machineCell(in.Node), healthCell(in), drained, b)
+		unused = slices.DeleteFunc(unused, isOwn)
 	}
-	for _, name := range orders {
-		addRow(name, Cell{}, Cell{}, Text("no instance follows this order"), true)
+	for _, name := range unused {
+		addRow(name, Cell{}, Cell{}, Text("not running"), Text("yes", "also when it starts again"), undrainButton(service, name))
+	}
+	if len(info.Instances) > 0 && !slices.ContainsFunc(info.Instances, func(in recipes.Instance) bool { return !in.NotServing }) {
+		s.Summary = Summary{"No instance serves.", true}
+	} else if failing := v.markFailing(Cell{}, service, 1); failing.Bad {
+		s.Summary = Summary{"It " + failing.Lines[0].Text, true}
 	}
 	return s, err
 }
@@ -89,14 +117,17 @@ func healthCell(in recipes.Instance) Cell {
 	return Text("healthy")
 }
 
-func drainButton(service, instance string, drained bool) button {
-	route := func(verb string) string {
-		return "v1/services/" + url.PathEscape(service) + "/" + verb + "?instance=" + url.QueryEscape(instance)
-	}
+func instanceRoute(service, verb, instance string) string {
+	return "v1/services/" + url.PathEscape(service) + "/" + verb + "?instance=" + url.QueryEscape(instance)
+}
+
+func (n Node) drainButton(service, instance string) button {
 	name := truncate(instance)
-	if drained {
-		return button{Text: "Undrain", Method: http.MethodPost, Route: route("undrain"), Done: name + " is no longer drained."}
-	}
-	return button{Text: "Drain", Method: http.MethodPost, Route: route("drain"), Done: name + " is drained.",
-		Question: "Drain the instance " + name + "? It gets no work until it is undrained, also after a restart."}
+	return button{Text: "Drain", Method: http.MethodPost, Route: instanceRoute(service, "drain", instance), Done: name + " is drained.",
+		Question: "Drain the instance " + name + "? It gets no work until it is undrained, also after a restart.",
+		Force:    fmt.Sprintf("%s registry drain --force %s %s", cmp.Or(n.Command, "peer"), problem.QuoteArg(service), problem.QuoteArg(instance))}
+}
+
+func undrainButton(service, instance string) button {
+	return button{Text: "Undrain", Method: http.MethodPost, Route: instanceRoute(service, "undrain", instance), Done: truncate(instance) + " is no longer drained."}
 }

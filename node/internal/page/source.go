@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/node/internal/mask"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -39,6 +40,7 @@ func (l *localClient) of(etcd *clientv3.Client) *recipes.Client {
 // A source has the lists that several sections of one page need, and reads each only once.
 type source struct {
 	*recipes.Client
+	hide        mask.Mask
 	locks       func() ([]recipes.LockInfo, error)
 	queues      func() ([]recipes.QueueInfo, error)
 	services    func() ([]recipes.ServiceInfo, error)

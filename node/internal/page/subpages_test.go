@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/node/internal/kinds"
+	"github.com/quorate/quorate/node/internal/mask"
 	"github.com/quorate/quorate/node/internal/page"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -90,7 +91,7 @@ func TestQueuePages(t *testing.T) {
 
 		// A handler that does not show queues does not open one.
 		w := httptest.NewRecorder()
-		page.Handler(func(context.Context) page.Node { return page.Node{} }, v.Etcd, []kinds.Kind{kinds.Locks.Any()}).
+		page.Handler(func(context.Context) page.Node { return page.Node{} }, v.Etcd, []kinds.Kind{kinds.Locks.Any()}, mask.Mask{}).
 			ServeHTTP(w, httptest.NewRequest("GET", "/"+list, nil))
 		wantTexts(t, w.Body.String(), false, "invoice")
 	})

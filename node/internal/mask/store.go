@@ -1,0 +1,72 @@
+package mask
+
+import (
+	"context"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/settingform"
+	"github.com/quorate/quorate/internal/tableform"
+	"github.com/quorate/quorate/node/internal/kinds"
+)
+
+const (
+	readTimeout = time.Second
+	retryDelay  = 5 * time.Second // after a failed read, so that a long list does not wait for each of its names
+)
+
+// A Store finds out what to hide by serializable reads, so it needs no quorum. What it cannot read is hidden.
+type Store struct {
+	Etcd func() *clientv3.Client
+
+	tables   sync.Map // the names of known tables; events outlast a table's rows
+	failedAt atomic.Pointer[time.Time]
+}
+
+// Mask returns a mask for secret settings, which also hides rows' keys unless showRows is set.
+func (s *Store) Mask(showRows bool) Mask {
+	if showRows {
+		return Mask{IsSecret: s.isSecret}
+	}
+	return Mask{IsTable: s.isTable, IsSecret: s.isSecret}
+}
+
+func (s *Store) isSecret(setting string) bool {
+	secret, known := s.exists(settingform.SecretMarkKey(settingform.CurrentRoot + url.PathEscape(setting) + "/now"))
+	return secret || !known
+}
+
+func (s *Store) isTable(escapedService, table string) bool {
+	if _, ok := s.tables.Load(table); ok {
+		return true
+	}
+	found, known := s.exists(tableform.RecordRoot + table)
+	if known && !found { // rows that no transaction has written leave no record
+		found, known = s.exists(kinds.Root+kinds.Services.Keys+"/"+escapedService+"/", clientv3.WithPrefix())
+		if found {
+			found, known = s.exists(tableform.RowPrefix(table), clientv3.WithPrefix())
+		}
+	}
+	if found {
+		s.tables.Store(table, true)
+	}
+	return found || !known
+}
+
+func (s *Store) exists(key string, opts ...clientv3.OpOption) (found, known bool) {
+	if at := s.failedAt.Load(); at != nil && time.Since(*at) < retryDelay {
+		return false, false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), readTimeout)
+	defer cancel()
+	got, err := s.Etcd().Get(ctx, key, append(opts, clientv3.WithCountOnly(), clientv3.WithSerializable())...)
+	if err != nil {
+		s.failedAt.Store(new(time.Now()))
+		return false, false
+	}
+	return got.Count > 0, true
+}
