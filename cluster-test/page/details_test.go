@@ -52,14 +52,16 @@ func TestServicePage(t *testing.T) {
 	b.follow(`#services td.bad a`)
 	b.await(`document.querySelectorAll("#instances tbody tr").length == 9 && document.querySelectorAll("#instances td.bad").length == 2`)
 	b.await(fmt.Sprintf(`document.querySelector('#instances [data-head=Machine]').textContent == %q`, n.Status().Name))
+	b.awaitText(`h1.bad a[href="#instances"]`, "Needs attention")
 	b.look("service")
 	b.resize(1040, 900, "light")
 
 	click := func(outcome, drained string) {
 		t.Helper()
 		do(b, chromedp.Click(`#instances button`))
-		b.await(fmt.Sprintf(`document.getElementById("outcome").textContent.includes(%q)`, outcome))
+		b.await(fmt.Sprintf(`document.querySelector(".outcome")?.textContent.includes(%q) ?? false`, outcome))
 		b.await(fmt.Sprintf(`document.querySelector("#instances [data-head=Drained]").textContent == %q`, drained))
+		b.await(`!document.querySelector("[aria-disabled]")`)
 	}
 	wantOrders := func(want string) {
 		t.Helper()
