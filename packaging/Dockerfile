@@ -6,7 +6,8 @@ ARG TARGETARCH
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
     mkdir -p /own/var/lib/peer /own/run/peer /doc && \
     cp LICENSE /doc/ && go run ./cmd/notices ./cmd/peer >/doc/NOTICES && \
-    CGO_ENABLED=0 GOARCH=$TARGETARCH go build -trimpath -ldflags='-s -w' -o /peer ./cmd/peer
+    CGO_ENABLED=0 GOARCH=$TARGETARCH go build -trimpath -ldflags='-s -w' -o /peer ./cmd/peer && \
+    GOARCH=$TARGETARCH packaging/sbom /peer >/doc/sbom.cdx.json
 
 FROM scratch
 COPY --from=build /peer /usr/bin/peer
