@@ -38,10 +38,26 @@ func (c *call) openInput(path string) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
+	if fi, err := f.Stat(); err == nil && fi.Mode().IsRegular() {
+		return regularInput{c.ctx, f}, nil
+	}
 	return struct {
 		io.Reader
 		io.Closer
 	}{interruptibleReader{c.ctx, f}, f}, nil
+}
+
+// A regularInput checks its context between reads. They do not wait for a writer, so they need no goroutine and no copy.
+type regularInput struct {
+	ctx context.Context
+	io.ReadCloser
+}
+
+func (r regularInput) Read(p []byte) (int, error) {
+	if r.ctx.Err() != nil {
+		return 0, context.Cause(r.ctx)
+	}
+	return r.ReadCloser.Read(p)
 }
 
 // readConfig reads a configuration file, which may be a pipe.
