@@ -1,7 +1,7 @@
 //go:build linux
 
 // Views measures the views of a table beside go-memdb, statedb and client-go's Indexer, beside a read from stock etcd,
-// and the delay of a reconciler:
+// the delay of a reconciler, and the cost of Derive:
 //
 //	cd cluster-test && go run ./bench/views [-only REGEXP] [-rounds 5]
 //
@@ -31,7 +31,7 @@ func main() {
 		}
 		return
 	}
-	only := flag.String("only", "", "measure the parts that match: flat, nested, reads, delay")
+	only := flag.String("only", "", "measure the parts that match: flat, nested, reads, delay, derive")
 	rounds := flag.Int("rounds", 5, "turns of each store in the parts flat and nested")
 	flag.Parse()
 	pattern, err := regexp.Compile(*only)
@@ -54,6 +54,7 @@ func run(ctx context.Context, only *regexp.Regexp, rounds int) (rows []figure.Ro
 	}{
 		{"reads", measureReads},
 		{"delay", measureDelay},
+		{"derive", measureDerive},
 		{"flat", func(ctx context.Context) ([]figure.Row, error) { return compareStores(ctx, flatShape, rounds) }},
 		{"nested", func(ctx context.Context) ([]figure.Row, error) { return compareStores(ctx, nestedShape, rounds) }},
 	} {
