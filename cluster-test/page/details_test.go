@@ -148,5 +148,11 @@ func TestCancelledRun(t *testing.T) {
 	b.await(result + `.startsWith("running")`)
 	eval[bool](b, `window.confirm = () => true; true`)
 	do(b, chromedp.Click(`#jobs button`))
-	b.await(result + `.startsWith("abandoned")`)
+	b.await(`document.querySelector("#jobs [role=status]")?.textContent == "Cancelled."`)
+	for end := time.Now().Add(patience); eval[string](b, result) != "cancelled"; do(b, chromedp.Navigate(url+"/?queue=schedule%2Fbackup")) {
+		if time.Now().After(end) { // the job's process records it a moment after the click
+			t.Fatalf("the result is %q", eval[string](b, result))
+		}
+	}
+	b.awaitText("h1", "Healthy")
 }

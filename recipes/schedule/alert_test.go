@@ -129,7 +129,7 @@ func TestUndoneRunClearsUnattended(t *testing.T) {
 	})
 }
 
-func TestCancelledRunIsAbandoned(t *testing.T) {
+func TestCancelledRunIsNoProblem(t *testing.T) {
 	inAlertSite(t, func(s *alertSite) {
 		s.start("a", never, schedule.Options{})
 		s.trigger(false, time.Hour)
@@ -137,9 +137,9 @@ func TestCancelledRunIsAbandoned(t *testing.T) {
 		page, err := s.runs.Jobs(s.t.Context())
 		s.check(err)
 		s.check(s.runs.Cancel(s.t.Context(), page.Jobs[0].Ref))
-		s.expect(25*time.Second, "a cancelled run", schedule.RunAbandoned, "abandoned")
+		s.expect(time.Hour, "a cancelled run", schedule.RunAbandoned, "")
 		s.trigger(false, time.Minute)
-		s.expect(50*time.Second, "during the next run", schedule.RunRunning, "abandoned")
+		s.expect(50*time.Second, "during the next run", schedule.RunRunning, "")
 		s.expect(11*time.Second, "after a success", schedule.RunDone, "")
 	})
 }

@@ -78,7 +78,11 @@ func resultCell(i schedule.Info) Cell {
 	case schedule.RunFailed:
 		c = c.BadIf(true, i.Error)
 	case schedule.RunAbandoned:
-		c = c.BadIf(true, "it was cancelled, or is not started again")
+		if i.Cancelled {
+			c = Text("cancelled")
+		} else {
+			c = c.BadIf(true, "it was cancelled, or is not started again")
+		}
 	case schedule.RunInterrupted:
 		c.More = []string{"it waits for a process"}
 	}
