@@ -143,7 +143,7 @@ func TestCanaries(t *testing.T) {
 		t.Fatal(err)
 	}
 	var rules strings.Builder
-	for _, file := range append(judges, filepath.Join("..", "sim", "boots", "judge.go"), filepath.Join("..", "sim", "trials", "judge.go")) {
+	for _, file := range append(judges, filepath.Join("..", "sim", "boots", "judge.go")) {
 		if !strings.HasSuffix(file, "_test.go") {
 			rules.WriteString(read(t, file))
 		}

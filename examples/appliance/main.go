@@ -1,6 +1,6 @@
 // Appliance is acme, the product of docs/appliance.md: one binary and no configuration. Machines are paired by a code,
-// one of them holds the virtual IP, and each serves the status page. They call their leader with mutual TLS, revert
-// a network setting that cuts them off, and restart one at a time after an update.
+// one of them holds the virtual IP, and each serves the status page. They call their leader with mutual TLS, and
+// restart one at a time after an update.
 //
 //	acme serve
 //	acme status
@@ -63,7 +63,6 @@ func serve(c *cli.Context) error {
 	}
 	tasks := []func() error{
 		server.ListenAndServe,
-		func() error { return applyNetwork(ctx, n) },
 		func() error { return lead(ctx, n) },
 		func() error { return serveCalls(ctx, n, leader) },
 		func() error { return awaitUpdate(ctx, n, healthy) },

@@ -45,7 +45,7 @@ func runSim(ctx context.Context, args []string) error {
 	s := &simulation{faults: map[string]int{}, counts: map[string]int{}, known: map[string]int{}}
 	seeds := flags.String("seeds", "", "a `seed`, or a range such as 1-100; with --for the default is a random one and those after it")
 	lasts := flags.Duration("for", 0, "begin no run after this time")
-	shape := flags.String("shape", "", "box, pair, two, three, five, served, fleet, boots or trials; if empty, the seed decides")
+	shape := flags.String("shape", "", "box, pair, two, three, five, served, fleet or boots; if empty, the seed decides")
 	only := flags.String("only", "", "these `recipes` only, with commas between them")
 	faults := flags.String("faults", "", "these `kinds` of faults only, with commas between them")
 	debug := flags.Bool("debug", false, "the logs also have each operation, and the goroutines of a site that is stuck")

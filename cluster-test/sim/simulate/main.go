@@ -19,7 +19,6 @@ import (
 	"github.com/quorate/quorate/cluster-test/sim/kernel"
 	"github.com/quorate/quorate/cluster-test/sim/plan"
 	"github.com/quorate/quorate/cluster-test/sim/site"
-	"github.com/quorate/quorate/cluster-test/sim/trials"
 )
 
 // root gets a tmpfs, so that all runs have the same paths and inodes.
@@ -55,11 +54,8 @@ func main() {
 	over := make(chan plan.Result) // made outside the simulation, like the goroutine of the profile
 	go kernel.Run(p.Seed, func(w *kernel.World) {
 		play := site.Play
-		switch p.Shape {
-		case site.FirstBoots:
+		if p.Shape == site.FirstBoots {
 			play = boots.Play
-		case site.Trials:
-			play = trials.Play
 		}
 		r := play(w, p, root, *debug)
 		r.Plan, r.Lasted, r.Hash = p, w.Now(), r.Hash^w.Trace()

@@ -44,7 +44,7 @@ func Complete(p plan.Plan) (plan.Plan, error) {
 	}
 	sh, err := shapeOf(cmp.Or(p.Shape, pick(r, deck...)))
 	p.Shape = sh.name
-	if err != nil || sh.machines == 0 { // another package plays it
+	if err != nil || sh.name == FirstBoots {
 		return plan.Plan{Seed: p.Seed, Shape: p.Shape, With: append(p.With, p.Kinds...)}, err
 	}
 	var names, recipes []string

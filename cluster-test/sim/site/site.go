@@ -34,12 +34,9 @@ type shape struct {
 // FirstBoots is the shape that package boots plays.
 const FirstBoots = "boots"
 
-// Trials is the shape that package trials plays.
-const Trials = "trials"
-
 var shapes = []shape{
 	{"box", 1, 0, 2}, {"pair", 2, 0, 5}, {"two", 2, 2, 3}, {"three", 3, 3, 6}, {"five", 5, 5, 1}, {"served", 6, 3, 1},
-	{FirstBoots, 0, 0, 2}, {"fleet", 20, 3, 0}, {Trials, 0, 0, 0},
+	{FirstBoots, 0, 0, 2}, {"fleet", 20, 3, 0},
 }
 
 // The options of a plan.
